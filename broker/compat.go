@@ -289,3 +289,12 @@ func (c *Compat) Level() string { return c.name }
 
 // ReportedVersion returns the RabbitMQ version that is reported to clients.
 func (c *Compat) ReportedVersion() string { return c.reportedVersion }
+
+// ListedArguments returns the arguments that are reported for a queue. RabbitMQ 4 adds x-queue-type if the queue was
+// declared without it.
+func (c *Compat) ListedArguments(args message.Table, queueType string) message.Table {
+	if _, given := args.Get("x-queue-type"); given || c.name != "4.3" {
+		return args
+	}
+	return append(slices.Clip(args), message.Field{Name: "x-queue-type", Value: queueType})
+}

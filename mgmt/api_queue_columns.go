@@ -10,7 +10,6 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/diskwait"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 )
 
@@ -308,13 +307,8 @@ var queueDetailsColumns = slices.Concat(queueColumns, []column[*queueRow]{
 	{"incoming", func(*queueRow) any { return list{} }},
 })
 
-// arguments returns the queue's arguments. RabbitMQ 4 adds x-queue-type if the queue was declared
-// without it.
 func (q *queueRow) arguments() any {
-	if _, given := q.Arguments.Get("x-queue-type"); given || !q.cache.c.srv.isRabbitMQ4() {
-		return q.Arguments
-	}
-	return append(slices.Clip(q.Arguments), message.Field{Name: "x-queue-type", Value: q.Type()})
+	return q.cache.c.srv.opt.Broker.Compat.ListedArguments(q.Arguments, q.Type())
 }
 
 // removals returns the messages that have left without an acknowledgement, for the reasons that have occurred.

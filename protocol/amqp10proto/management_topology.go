@@ -60,7 +60,7 @@ func (o *object) add(key string, value any) {
 	case string:
 		o.b = amqp10.AppendString(o.b, v)
 	case bool:
-		o.b = amqp10.AppendBool(o.b, v)
+		o.b = amqp10.AppendWideBool(o.b, v) // rabbitmq-amqp-js-client reads the short encoding as false
 	case uint32:
 		o.b = amqp10.AppendUint(o.b, v)
 	case uint64:
@@ -120,12 +120,9 @@ func (r *request) describeQueue(status int, info broker.QueueInfo) (response, er
 	if q, ok := b.Views.Queue(r.c.peer.vhost, info.Name); ok {
 		def, kind, leader = q.Queue, q.Type(), b.Nodes.LeaderOf(&q.Queue)
 		replicas, _ = b.Nodes.MembersOf(&q.Queue)
+		def.Arguments = b.Compat.ListedArguments(def.Arguments, kind)
 	} else if !strings.HasPrefix(info.Name, replyPrefix) {
 		return response{}, r.errQueueNotFound(info.Name)
-	}
-	args := def.Arguments
-	if _, ok := args.Get("x-queue-type"); !ok && def.Name != "" { // RabbitMQ 4 adds it to every declare
-		args = append(slices.Clone(args), message.Field{Name: "x-queue-type", Value: kind})
 	}
 	o := newObject(nil)
 	if leader != "" {
@@ -139,7 +136,7 @@ func (r *request) describeQueue(status int, info broker.QueueInfo) (response, er
 	o.add("auto_delete", def.AutoDelete)
 	o.add("exclusive", def.Exclusive)
 	o.add("type", kind)
-	o.add("arguments", args)
+	o.add("arguments", def.Arguments)
 	o.add("replicas", replicas)
 	return response{status, o.end()}, nil
 }
@@ -172,6 +169,10 @@ func (r *request) putQueue(name string) (response, error) {
 	}
 	if err != nil {
 		return response{}, err
+	}
+	if ref, ok := r.c.broker.QueueRefByName(name); ok && ref.Leader() == "" {
+		// The leader answers a passive declare, so this awaits the election. The queue exists even if it fails.
+		_, _ = r.c.declareQueue(&broker.QueueDeclare{Queue: name, Passive: true})
 	}
 	return r.describeQueue(status, info)
 }

@@ -42,6 +42,17 @@ func TestAMQP10Clients(t *testing.T) {
 	parts.Wait()
 }
 
+// TestAMQP10DeclareReply needs the default compatibility level, at which the HTTP API adds no x-queue-type.
+func TestAMQP10DeclareReply(t *testing.T) {
+	t.Parallel()
+	requireInstalled(t, "nodejs", "node", "node/node_modules/rhea")
+	api := "127.0.0.1:" + testport.Reserve(t)
+	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api}})
+	_, port, _ := net.SplitHostPort(b.Address())
+	script{command: []string{"node", "node/declare.js", port, api},
+		steps: []string{"classic", "temporary", "quorum", "stream"}}.run(t)
+}
+
 // runAMQP10Scenarios runs the script of a general-purpose AMQP 1.0 client.
 func runAMQP10Scenarios(t *testing.T, command ...string) {
 	a := servertest.NewAuthority(t, "ca")
