@@ -22,6 +22,8 @@ type consumerLink struct {
 	unregister func() // ends direct reply-to
 	filters    []frontend.AMQP10Filter
 
+	defaultOutcome wire.State // for deliveries that the client settles without an outcome, or leaves with its detach
+
 	touched bool // listed in readCycle.consumers; owned by the reader
 
 	// Guarded by the lock.
@@ -224,8 +226,8 @@ func (l *consumerLink) closeLocked() {
 	if l.unsettled > 0 {
 		for i, end := s.unsettled.Range(0, s.unsettled.LastTag()); i < end; i++ {
 			if d := s.unsettled.At(i); d.IsOpen() && d.Slot() == l.handle {
-				if l.detachedByClient { // a release would count towards the delivery limit
-					l.settleLocked(&wire.State{Code: wire.Released}, d.ID(), d.ID())
+				if l.detachedByClient { // releasing the consumer would always count towards the delivery limit
+					l.settleLocked(&l.defaultOutcome, d.ID(), d.ID())
 				}
 				s.unsettled.Drop(d)
 			}

@@ -18,7 +18,7 @@ func (s *session) disposition(body []byte) error {
 	case undecided && !d.Settled:
 		return nil
 	case undecided:
-		state.Code = wire.Released // the default outcome
+		state.Code = 0 // each link has its default outcome
 	case state.Code < wire.Accepted || state.Code > wire.Modified:
 		s.fail(wire.Errorf(wire.InvalidField, "Unrecognised state: %s in DISPOSITION", wire.Name(state.Code)))
 		return nil
@@ -66,6 +66,9 @@ func (s *session) settleRangeLocked(d *wire.Disposition) {
 func (l *consumerLink) settleLocked(state *wire.State, from, to uint64) {
 	if l == nil {
 		return
+	}
+	if state.Code == 0 {
+		state = &l.defaultOutcome
 	}
 	cy := &l.s.conn.cycle
 	if cy.outcomes == nil {

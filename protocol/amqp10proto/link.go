@@ -25,7 +25,7 @@ type link struct {
 	temporaryQueue string // deleted with the link
 	earlyFailure   error  // see failLater; owned by the reader
 
-	// detachedByClient means that the unsettled deliveries have not failed. It is owned by the reader.
+	// detachedByClient means that the unsettled deliveries get the default outcome. It is owned by the reader.
 	detachedByClient bool
 
 	// Guarded by the lock. Only the reader changes closed, so it may read it without the lock.

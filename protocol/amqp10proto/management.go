@@ -26,7 +26,9 @@ func (l *link) resolveManagement(a, reply *wire.Attach) error {
 	if !a.Properties.Lookup("paired").Bool() {
 		return wire.Errorf(wire.InvalidField, "Link property 'paired' is not set to boolean value 'true'")
 	}
-	l.management, reply.Properties = true, a.Properties
+	b, start := amqp10.Begin(nil)
+	b = amqp10.AppendBool(amqp10.AppendSymbol(b, "paired"), true)
+	l.management, reply.Properties = true, amqp10.EndMap(b, start, 1)
 	return nil
 }
 
@@ -72,9 +74,6 @@ func failure(status int, format string, args ...any) error {
 // request runs a management request. An error detaches the link.
 func (l *publisherLink) request(m *incoming) error {
 	s, c := l.s, l.s.conn
-	if len(m.encoded) > maxRequestBytes {
-		return wire.Errorf(wire.MessageSizeExceeded, "a management request must not exceed %d bytes", maxRequestBytes)
-	}
 	r, id, err := parseRequest(bytes.Clone(m.encoded))
 	if err != nil {
 		return err

@@ -56,9 +56,12 @@ func (l *publisherLink) resolve(a, reply *wire.Attach) error {
 		return invalid
 	}
 	l.maxMessageSize = c.srv.opt.Broker.MaxMessageSize()
-	reply.Source, reply.Target, reply.MaxMessageSize = a.Source, a.Target, l.maxMessageSize
+	reply.Source, reply.MaxMessageSize = a.Source, l.maxMessageSize
 	reply.SenderSettleMode, reply.ReceiverSettleMode = a.SenderSettleMode, wire.Some(wire.SettleFirst)
 	if l.address = target.Address; l.address == managementAddress {
+		nodeTraits{}.limit(&target)
+		l.maxMessageSize = min(l.maxMessageSize, maxRequestBytes)
+		reply.Target, reply.MaxMessageSize = target.Target(), l.maxMessageSize
 		return l.resolveManagement(a, reply)
 	}
 	l.publisher = c.broker.NewProtocolPublisher(broker.ProtocolAMQP10, l.s.channel, l)
@@ -74,9 +77,10 @@ func (l *publisherLink) resolve(a, reply *wire.Attach) error {
 			temporaryCapability)
 	case target.Dynamic:
 		target, err = l.declareDynamicQueue()
-		l.address, l.target, reply.Target = target.Address, node{key: l.temporaryQueue, isQueue: true}, target.Target()
+		l.address, l.target = target.Address, node{key: l.temporaryQueue, isQueue: true}
 	case !target.HasAddress:
-		l.anonymous = true
+		nodeTraits{}.limit(&target)
+		l.anonymous, reply.Target = true, target.Target()
 		return nil
 	default:
 		if l.target, err = c.parseAddress(l.address); err == nil && l.target.isQueue {
@@ -90,7 +94,11 @@ func (l *publisherLink) resolve(a, reply *wire.Attach) error {
 		return err
 	}
 	l.route = l.target.route()
-	return l.publisher.Check(l.route.Exchange)
+	if err = l.publisher.Check(l.route.Exchange); !target.Dynamic {
+		c.traitsOf(l.target).limit(&target)
+	}
+	reply.Target = target.Target()
+	return err
 }
 
 func (l *publisherLink) checkAccess() error {

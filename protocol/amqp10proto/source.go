@@ -32,7 +32,9 @@ func (l *consumerLink) resolve(a, reply *wire.Attach) error {
 	reply.MaxMessageSize, reply.InitialDeliveryCount = a.MaxMessageSize, wire.Some(0)
 	reply.SenderSettleMode, reply.ReceiverSettleMode = wire.Some(l.settleMode), a.ReceiverSettleMode
 	if l.address == managementAddress {
-		reply.Source, reply.Target = a.Source, a.Target // RabbitMQ returns the client's target only here
+		nodeTraits{}.limit(&source)
+		source.Filter, source.DefaultOutcome, source.Outcomes = nil, nil, nil
+		reply.Source, reply.Target = source.Source(), a.Target // RabbitMQ returns the client's target only here
 		return l.resolveManagement(a, reply)
 	}
 	outcomes := source.Outcomes
@@ -46,14 +48,37 @@ func (l *consumerLink) resolve(a, reply *wire.Attach) error {
 		reply.Source = l.registerReplyTo()
 		return nil
 	}
+	l.defaultOutcome = defaultOutcome(source.DefaultOutcome)
 	err := l.resolveQueue(&source)
 	if err == nil {
 		err = l.consume(a, reply, &source)
 	}
-	source.DefaultOutcome, source.Outcomes = wire.State{Code: wire.Released}.Raw(), outcomes
+	if err != nil {
+		return err
+	}
+	l.limitSource(&source)
+	source.DefaultOutcome, source.Outcomes = l.defaultOutcome.Raw(), outcomes
 	reply.Source = source.Source()
-	return err
+	return nil
 }
+
+// limitSource reduces a source to what the link's queue provides.
+func (l *consumerLink) limitSource(source *wire.Terminus) {
+	switch c := l.s.conn; {
+	case source.Dynamic: // the server has written it
+	case l.temporaryQueue == "":
+		c.traitsOf(node{key: l.queueName, isQueue: true}).limit(source)
+	default:
+		if source.ExpiryPolicy == "never" { // most clients do not look at the reply
+			c.warn("AMQP 1.0 subscription is not durable", errTemporarySubscription,
+				"link", logName(l.name), "address", logName(l.address))
+		}
+		subscriptionTraits.limit(source)
+	}
+}
+
+var errTemporarySubscription = wire.Errorf(wire.NotImplemented, "its messages are deleted when the link ends; "+
+	"bind a durable queue to the exchange, and consume from /queues/QUEUE")
 
 // wantsReplies reports whether a source asks for direct reply-to, whose messages are neither stored nor acknowledged.
 func (l *consumerLink) wantsReplies(t *wire.Terminus) bool {
@@ -73,7 +98,9 @@ func (l *consumerLink) resolveQueue(source *wire.Terminus) (err error) {
 	c := l.s.conn
 	switch {
 	case source.Dynamic && !source.HasAddress && slices.Contains(source.Capabilities, temporaryCapability):
+		filters := source.Filter
 		*source, err = l.declareDynamicQueue()
+		source.Filter = filters // so that consume reports them as ignored
 		l.address, l.queueName = source.Address, l.temporaryQueue
 		return err
 	case source.Dynamic:
@@ -129,6 +156,7 @@ func (l *consumerLink) consume(a, reply *wire.Attach, source *wire.Terminus) err
 		args = append(args, message.Field{Name: queue.ForwardingArgument, Value: forwarding.Bool()})
 	}
 	if q.IsStream() {
+		l.defaultOutcome = wire.State{Code: wire.Released} // a stream counts no failures
 		reply.OfferedCapabilities = []string{"AMQP_FILTEX_PROP_V1_0", "AMQP_FILTEX_SQL_V1_0"}
 	}
 	if source.Filter != nil {

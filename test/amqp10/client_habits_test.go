@@ -328,8 +328,8 @@ func deletedDuringDrain(r *scenarioRun, s *rawSession) {
 	s.expectParts("detach(", "amqp:resource-deleted")
 }
 
-// TestIgnoredSelectorIsReported checks that the reply claims neither a selector nor a default outcome that is not in
-// effect. Most clients do not look at the reply, so the log must name the selector too.
+// TestIgnoredSelectorIsReported checks that the reply does not claim a selector that is not in effect. Most clients
+// do not look at the reply, so the log must name the selector too.
 func TestIgnoredSelectorIsReported(t *testing.T) {
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	if err != nil {
@@ -352,7 +352,7 @@ func TestIgnoredSelectorIsReported(t *testing.T) {
 		_, p := s.attachFrame(roleReceiver, jmsSource(with{"filter": symbolMap{
 			"jms-selector": describedAs{uint64(0x468c00000004), "color = 'red'"}}}))
 		s.quietly(p)
-		s.expectParts("attach(", "filter={} default-outcome=released")
+		s.expectParts("attach(", "filter={} default-outcome=modified(delivery-failed=true)")
 	}, "")
 	text, err := os.ReadFile(log.Name())
 	if err != nil || !regexp.MustCompile(`ignoring a filter .*jms-selector .*'q' is not a stream`).Match(text) {

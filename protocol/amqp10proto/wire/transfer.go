@@ -125,6 +125,18 @@ type State struct {
 	Annotations                       Raw
 }
 
+// ParseState decodes Terminus.DefaultOutcome. A null or malformed state gives the zero State.
+func ParseState(raw Raw) State {
+	if raw == nil {
+		return State{}
+	}
+	d := decoder{b: raw, left: 1}
+	if s := d.state(); d.err == nil {
+		return s
+	}
+	return State{}
+}
+
 // Raw encodes the state.
 func (s State) Raw() Raw { return s.append(nil) }
 
