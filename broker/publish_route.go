@@ -121,6 +121,7 @@ type router struct {
 	queueSet     map[*queue.Queue]bool // the same queues as a set; nil below queueSetThreshold
 	dests        []exchange.Dest       // destinations of the current exchange
 	effects      *sideEffects          // nil until a stateful exchange intercepts a message
+	sequence     queue.Sequence        // of the current message; see Publisher.SetSequence
 	skipStateful bool                  // stateful exchanges only route, and neither store nor drop the message
 	fromClient   bool                  // a client published the message; see queue
 	isRetry      bool                  // the message was routed before, but some targets did not accept it
@@ -168,6 +169,9 @@ func (rt *router) step(x *exchangeRef, m routingInput, msg *queue.Message) {
 	if x.def.Name == "" {
 		rt.byQueueName(x, m)
 		return
+	}
+	if s := &rt.sequence; s.Number != 0 { // a resend must reach the queue that knows its number
+		m.Seed = exchange.Seed(x.def.ID, s.Producer, s.Epoch, s.Number)
 	}
 	r := x.routes.Load()
 	rt.dests = r.Route(m.Message, rt.dests[:0])

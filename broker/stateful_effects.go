@@ -59,7 +59,11 @@ func (s *sideEffects) nextMessage() {
 // exchanges. It returns false if neither a queue nor an exchange accepted m; the caller must then
 // release its body.
 func (rt *router) send(batch *queue.Batch, m *queue.Message, targets []*queue.Queue) bool {
-	batch.Publish(*m, targets)
+	if rt.sequence.Number == 0 { // saves a copy of the message
+		batch.Publish(*m, targets)
+	} else {
+		batch.PublishOnce(*m, rt.sequence, targets)
+	}
 	s := rt.effects
 	if s == nil {
 		return len(targets) > 0
@@ -78,7 +82,7 @@ func (rt *router) send(batch *queue.Batch, m *queue.Message, targets []*queue.Qu
 		if x.isKey {
 			batch.PublishIfAccepted(x.Message, x.queue)
 		} else {
-			batch.Publish(x.Message, []*queue.Queue{x.queue})
+			batch.PublishOnce(x.Message, rt.sequence, []*queue.Queue{x.queue})
 		}
 	}
 	for i := s.firstMark; i < len(s.marks); i++ {

@@ -37,6 +37,8 @@ type Message struct {
 	// Forwarded is true if the node that routes the message is not the publisher's
 	// node. x-local-random then chooses among all queues.
 	Forwarded bool
+	// Seed, unless it is 0, replaces the random number of x-random and x-local-random.
+	Seed uint32
 }
 
 // Router holds the bindings of one exchange. It is immutable and safe for concurrent use.

@@ -57,6 +57,7 @@ func TestStructIsSmall(t *testing.T) {
 	for name, size := range map[string][2]uintptr{
 		"Queue": {unsafe.Sizeof(Queue{}), 1528}, "state": {unsafe.Sizeof(state{}), 696},
 		"consumerState": {unsafe.Sizeof(consumerState{}), 256},
+		"Message":       {unsafe.Sizeof(Message{}), 128}, // two cache lines, which every publish copies
 	} {
 		if size[0] > size[1] {
 			t.Errorf("%s is %d bytes, want at most %d", name, size[0], size[1])

@@ -30,12 +30,12 @@ type remoteTarget struct {
 func targetTag(t int) uint32 { return uint32(t) + 1 }
 
 // eachTarget implements Each for an operation with op.perTarget set.
-func (p PeerBatch) eachTarget(o *op, publish func(m *Message, to []*Queue)) {
+func (p PeerBatch) eachTarget(o *op, publish func(m *Message, s Sequence, to []*Queue)) {
 	for t := int(o.to); t < int(o.end); t++ {
 		if p.hosts(p.b.targets[t]) {
 			m := p.b.msgs[o.from]
 			m.Tag = targetTag(t)
-			publish(&m, p.b.targets[t:t+1])
+			publish(&m, Sequence{}, p.b.targets[t:t+1])
 		}
 	}
 }

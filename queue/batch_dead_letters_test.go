@@ -21,7 +21,7 @@ func (n *fakePeer) Congested() bool { return false }
 
 func (n *fakePeer) SendBatch(p PeerBatch, f *PendingWrite) {
 	n.writes = append(n.writes, f)
-	p.Each(func(m *Message, to []*Queue) {
+	p.Each(func(m *Message, _ Sequence, to []*Queue) {
 		for _, q := range to {
 			n.got = append(n.got, fmt.Sprintf("%s→%d", m.Body, q.ID()))
 			n.tags[q.ID()] = m.Tag

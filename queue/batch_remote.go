@@ -12,8 +12,10 @@ type PeerBatch struct {
 }
 
 // Each visits the peer's operations in batch order. It calls publish for each message with its
-// target queues, and settle for each settlement. The arguments are valid only during the call.
-func (p PeerBatch) Each(publish func(m *Message, to []*Queue), settle func(c *Consumer, kind Kind, from, to uint64)) {
+// sequence and target queues, and settle for each settlement. The arguments are valid only during the call.
+func (p PeerBatch) Each(
+	publish func(m *Message, s Sequence, to []*Queue), settle func(c *Consumer, kind Kind, from, to uint64),
+) {
 	var to []*Queue
 	for i := range p.b.ops {
 		o := &p.b.ops[i]
@@ -34,7 +36,7 @@ func (p PeerBatch) Each(publish func(m *Message, to []*Queue), settle func(c *Co
 				}
 			}
 			if len(to) > 0 {
-				publish(&p.b.msgs[o.from], to)
+				publish(&p.b.msgs[o.from], p.b.sequenceOf(o), to)
 			}
 		}
 	}

@@ -85,7 +85,7 @@ func (b *Batch) subBatch(q *Queue) *Batch {
 			if m.Shared != nil {
 				m.Shared.Retain()
 			}
-			p.Publish(m, []*Queue{q})
+			p.PublishOnce(m, b.sequenceOf(o), []*Queue{q})
 		}
 	}
 	return p

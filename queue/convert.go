@@ -152,7 +152,9 @@ func (q *Queue) Convert(remote Remote, to Successor) (converted bool) {
 		} else {
 			q.exportMessages(w, to)
 			q.exportKeys(w, to)
-			q.exportBuckets(w, to)
+			for r, v := range auxRecordsOf[auxValue](q) {
+				to.Record(r.index, r.loc, r.size, v.attribute(q, w))
+			}
 			for _, r := range q.annotations.logged() {
 				to.Record(r.index, r.loc, r.size, r.attribute())
 			}
@@ -314,6 +316,9 @@ func (q *Queue) Persist(from uint64) (next uint64, err error) {
 				q.persist(w, m, e)
 			}
 			messages[i].Content.Shared.Release()
+		}
+		if next == 0 && err == nil && q.aux != nil && !q.closed {
+			q.aux.producers.markUnlogged()
 		}
 	})
 	return next, err

@@ -41,6 +41,7 @@
 //	tasks              work that a queue delegates to the broker
 //	consumer, deliver  consumers, and delivery to their sinks
 //	batch              publishing, settling and moving
+//	producer           dropping the duplicates of idempotent producers
 //	log                log records, recovery, and reading from disk
 //	content, memory    message contents and the memory that holds them
 //	settings           arguments and policies

@@ -38,7 +38,8 @@ const (
 	attrPublished = 14 // 8 bytes
 
 	attrAnnotated = 15 // 8 bytes sequence number; the only field of an annotationRecord
-	attrBucket    = 16 // see bucketAttribute; the only field of a bucketRecord
+	attrBucket    = 16 // see bucketState.attribute; the only field of its auxRecord
+	attrProducer  = 17 // see producerEpoch.attribute; the only field of its auxRecord
 )
 
 // MessageCount returns how many sequence numbers the record with this attribute takes.

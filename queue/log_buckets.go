@@ -6,8 +6,7 @@ import (
 	"slices"
 )
 
-// The bucket of a slow rate has a record in the log, which each delivery replaces in its own append. Like an
-// annotation record, it uses up a sequence number and never changes.
+// The bucket of a slow rate has an auxiliary record, which each delivery replaces in its own append.
 //
 // Invariant: the summary is in the log only while the records of all groups are up to date. Recovery can then conclude
 // from a missing record that a group has had no recent delivery.
@@ -15,48 +14,20 @@ import (
 // maxBucketStep is the number of groups whose records one pass changes. A new rate changes those of all groups.
 const maxBucketStep = 4096
 
-// bucketRecord is the log record of a bucketState.
-type bucketRecord struct {
-	entry
-	index uint64
-	state bucketState
-}
-
-// bucketLog holds the bucket records of a queue. Until FinishRestore, it has only byIndex.
-type bucketLog struct {
-	byIndex, byHash map[uint64]*bucketRecord
-	uncommitted     []*bucketRecord // their locations are relative to the append
-}
-
-func (l *bucketLog) add(r *bucketRecord) {
-	if l.byIndex == nil {
-		l.byIndex, l.byHash = map[uint64]*bucketRecord{}, map[uint64]*bucketRecord{}
-	}
-	l.byIndex[r.index] = r
-}
-
-// bucketRecords returns the queue's bucket records by index.
-func (q *Queue) bucketRecords() map[uint64]*bucketRecord {
-	if q.work == nil {
-		return nil
-	}
-	return q.work.buckets.byIndex
-}
-
 // logBuckets brings the records up to date, or takes one step towards that. q.work must exist.
 func (q *Queue) logBuckets(w *workspace) {
-	work, l := q.state.work, &q.work.buckets
+	work := q.state.work
 	if work == nil || q.closed || !work.journal.hasTicked {
 		return
 	}
 	j, summary := &work.journal, work.bucketSummary()
 	// If there are records, an earlier leader has seen that all nodes know them.
-	if len(l.byIndex) == 0 && (summary == bucketState{} || !q.logged || !q.isUpgraded()) {
+	if len(q.work.buckets) == 0 && (summary == bucketState{} || !q.logged || !q.isUpgraded()) {
 		j.changed, j.allChanged = nil, true
 		return
 	}
 	if j.allChanged {
-		j.changed, j.allChanged = slices.AppendSeq(j.changed[:0], maps.Keys(l.byHash)), false
+		j.changed, j.allChanged = slices.AppendSeq(j.changed[:0], maps.Keys(q.work.buckets)), false
 		for n := uint32(unkeyed); work.groups != nil && n < work.groups.unused; n++ {
 			j.changed = append(j.changed, work.groups.at(n).hash)
 		}
@@ -74,40 +45,28 @@ func (q *Queue) logBuckets(w *workspace) {
 
 // replaceBucket makes b the record of hash, or removes that record if b is zero. It reports whether that is a change.
 func (q *Queue) replaceBucket(w *workspace, hash uint64, b bucketState) bool {
-	l := &q.work.buckets
-	old := l.byHash[hash]
-	if old != nil {
-		if old.state == b {
-			return false
-		}
-		q.settleBucket(w, old)
+	old := q.work.buckets[hash]
+	if old != nil && old.value == b {
+		return false
 	}
-	if b == (bucketState{}) {
+	if q.settleAux(w, old); b == (bucketState{}) {
+		delete(q.work.buckets, hash)
 		return old != nil
 	}
-	x := &q.state.index
-	r := &bucketRecord{entry: entry{size: keyPayloadSize}, index: auxIndexBase + x.tail, state: b}
-	x.raiseTail(x.tail + 1)
-	r.loc = w.append().Store([]uint64{q.opt.ID, r.index}, 0, q.bucketAttribute(w, b), nil, nil, nil)
-	l.add(r)
-	l.byHash[hash], l.uncommitted = r, append(l.uncommitted, r)
+	q.work.setBucket(hash, q.storeAux(w, b))
 	return true
 }
 
-func (q *Queue) settleBucket(w *workspace, r *bucketRecord) {
-	w.append().Release(r.loc, r.size)
-	w.append().Control(ControlSettle, q.opt.ID, r.index, r.index)
-	delete(q.work.buckets.byIndex, r.index)
-	delete(q.work.buckets.byHash, r.state.hash)
+func (r *workRuntime) setBucket(hash uint64, record *auxRecord) {
+	if r.buckets == nil {
+		r.buckets = map[uint64]*auxRecord{}
+	}
+	r.buckets[hash] = record
 }
 
-// finishBucketPass runs after the append is committed at base.
-func (q *Queue) finishBucketPass(base uint64) {
-	l, j := &q.work.buckets, &q.state.work.journal
-	for _, r := range l.uncommitted {
-		r.loc += base
-	}
-	l.uncommitted = nil
+// finishBucketPass asks for a Tick if logBuckets has more to do.
+func (q *Queue) finishBucketPass() {
+	j := &q.state.work.journal
 	j.wantsTick = len(j.changed) > 0 || !j.hasTicked && q.state.work.bucketSummary() != bucketState{}
 }
 
@@ -117,7 +76,8 @@ const (
 	bucketSummarySize = groupBucketSize + 3*8 + 4
 )
 
-func (q *Queue) bucketAttribute(w *workspace, b bucketState) []byte {
+// attribute implements auxValue.
+func (b bucketState) attribute(q *Queue, w *workspace) []byte {
 	le, now := binary.LittleEndian, q.now(w)
 	wall := func(b bucket) uint64 {
 		if int64(b) <= now { // it is full by any node's clock
@@ -133,11 +93,8 @@ func (q *Queue) bucketAttribute(w *workspace, b bucketState) []byte {
 	return le.AppendUint32(le.AppendUint64(attr, uint64(b.groupInterval)), b.groupFingerprint)
 }
 
-// restoreBucketRecord is Restore for a bucket record. It returns false for any other record.
-func (q *Queue) restoreBucketRecord(index uint64, e entry, attr []byte) bool {
-	if len(attr) < groupBucketSize || attr[0] != attrBucket {
-		return false
-	}
+// parseBucket decodes an attribute of at least groupBucketSize bytes.
+func (q *Queue) parseBucket(attr []byte) bucketState {
 	field := func(i int) int64 { return int64(binary.LittleEndian.Uint64(attr[1+8*i:])) }
 	local := func(i int) bucket { return bucket(max(field(i)-q.epoch.UnixNano(), 0)) }
 	b := bucketState{hash: uint64(field(0)), bucket: local(1)}
@@ -145,29 +102,16 @@ func (q *Queue) restoreBucketRecord(index uint64, e entry, attr []byte) bool {
 		b.newBucket = local(2)
 		b.slowRates = slowRates{field(3), field(4), binary.LittleEndian.Uint32(attr[bucketSummarySize-4:])}
 	}
-	q.state.needWork()
-	q.needRuntime().buckets.add(&bucketRecord{e, index, b})
-	q.state.index.raiseTail(index - auxIndexBase + 1)
-	return true
+	return b
 }
 
 // finishBucketRestore passes the restored buckets to the state machine. It must precede doRecover.
 func (q *Queue) finishBucketRestore(w *workspace, clean bool) {
-	records := q.bucketRecords()
-	for _, index := range slices.Sorted(maps.Keys(records)) {
-		r, l, j := records[index], &q.work.buckets, &q.state.work.journal
-		if old := l.byHash[r.state.hash]; old != nil { // a salvaged log or an interrupted snapshot can leave one
-			q.settleBucket(w, old)
-		}
-		l.byHash[r.state.hash], j.restored, j.crashed = r, append(j.restored, r.state), !clean
-	}
-}
-
-// exportBuckets hands over the bucket records.
-func (q *Queue) exportBuckets(w *workspace, to Successor) {
-	records := q.bucketRecords()
-	for _, index := range slices.Sorted(maps.Keys(records)) {
-		r := records[index]
-		to.Record(index, r.loc, r.size, q.bucketAttribute(w, r.state))
+	for r, b := range auxRecordsOf[bucketState](q) {
+		q.state.needWork()
+		q.settleAux(w, q.needRuntime().buckets[b.hash]) // a salvaged log or an interrupted snapshot can leave one
+		q.work.setBucket(b.hash, r)
+		j := &q.state.work.journal
+		j.restored, j.crashed = append(j.restored, b), !clean
 	}
 }

@@ -76,6 +76,9 @@ func (q *Queue) logLateControl(w *workspace) {
 		q.logFinished(w)
 		q.logBuckets(w)
 	}
+	if q.aux != nil {
+		q.logProducers(w)
+	}
 }
 
 // logSent logs which messages were sent to consumers and await an acknowledgement, so that recovery

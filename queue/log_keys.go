@@ -109,8 +109,8 @@ func (q *Queue) storeKey(w *workspace, seq uint64, key string) {
 // record only when it is settled, so a replicated queue also settles them.
 func (q *Queue) releaseKeys(w *workspace) {
 	first := q.state.firstKeySeq()
-	// A range must not span the index of an annotation or bucket record, which lies in a gap between keys.
-	mayBridgeGaps := (q.annotations == nil || len(q.annotations.byIndex) == 0) && len(q.bucketRecords()) == 0
+	// A range must not span the index of an annotation or auxiliary record, which lies in a gap between keys.
+	mayBridgeGaps := (q.annotations == nil || len(q.annotations.byIndex) == 0) && len(q.aux.records()) == 0
 	var evicted seqRange
 	for ks := &q.keys.list; ks.n > 0 && ks.front().seq < first; ks.pop() {
 		k := ks.front()

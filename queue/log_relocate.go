@@ -13,7 +13,7 @@ func (q *Queue) VisitLive(visit func(pos uint64, size uint32)) {
 		}
 	}
 	q.keys.visitLive(visit)
-	for _, r := range q.bucketRecords() {
+	for _, r := range q.aux.records() {
 		visit(r.loc, r.size)
 	}
 	for _, r := range q.annotations.logged() {
@@ -100,7 +100,7 @@ func (q *Queue) rewriteControl(seq uint64, e *entry) {
 }
 
 // entryAt returns the entry with log index seq if its record is at pos, and nil otherwise. The
-// entry may be that of a message, a deduplication key, annotations, a bucket or a state record.
+// entry may be that of a message, a deduplication key, annotations, an auxiliary record or a state record.
 func (q *Queue) entryAt(pos, seq uint64) *entry {
 	e := q.state.index.entry(seq)
 	switch {
@@ -108,8 +108,8 @@ func (q *Queue) entryAt(pos, seq uint64) *entry {
 		e = q.stream.entryOf(seq)
 	case seq >= auxIndexBase && q.annotations.entryOf(seq) != nil:
 		e = q.annotations.entryOf(seq)
-	case seq >= auxIndexBase && q.bucketRecords()[seq] != nil:
-		e = &q.bucketRecords()[seq].entry
+	case seq >= auxIndexBase && q.aux.records()[seq] != nil:
+		e = &q.aux.records()[seq].entry
 	case seq >= auxIndexBase && !q.closed:
 		e = q.keys.find(seq - auxIndexBase)
 	}

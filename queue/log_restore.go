@@ -9,14 +9,14 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 		q.stream.restoreRecord(entry{loc: pos, size: size}, index, attr)
 		return
 	}
+	q.logged = q.logged || q.opt.Log != nil // a transient queue with records from Persist needs a tombstone
 	if index >= auxIndexBase {
 		e := entry{loc: pos, size: size}
-		if !q.restoreAnnotationRecord(index, e, attr) && !q.restoreBucketRecord(index, e, attr) {
+		if !q.restoreAnnotationRecord(index, e, attr) && !q.restoreAuxRecord(index, e, attr) {
 			q.restoreKey(index-auxIndexBase, pos, size, attr)
 		}
 		return
 	}
-	q.logged = q.logged || q.opt.Log != nil // a transient queue with records from Persist needs a tombstone
 	x := &q.state.index
 	e := entry{loc: pos, size: size, meta: statusReady | metaPersistent}
 	if flags&FlagDelivered != 0 {
@@ -56,7 +56,7 @@ func (q *Queue) RestoreSettled(from, to uint64) {
 	}
 	if from >= auxIndexBase {
 		q.restoreSettledAnnotations(from)
-		delete(q.bucketRecords(), from)
+		delete(q.aux.records(), from)
 		return
 	}
 	s := q.state
@@ -113,7 +113,7 @@ func (q *Queue) restoreTombstone() {
 	s.index, s.redeliveredBelow, s.dedup = index{}, 0, nil
 	s.index.init(&q.opt.Memory.blockPools)
 	s.configureDedup(s.config.Dedup)
-	s.work, q.work, q.keys, q.annotations = nil, nil, nil, nil
+	s.work, q.work, q.keys, q.annotations, q.aux = nil, nil, nil, nil, nil
 	s.configureWork(nil)
 }
 
@@ -145,6 +145,7 @@ func (q *Queue) FinishRestore(clean bool) {
 		s.next, _ = s.index.nextLive(1)
 		q.finishAnnotationRestore(w)
 		q.finishBucketRestore(w, clean)
+		q.finishProducerRestore(w)
 		q.startMeasuring()
 		q.apply(w, &command{Kind: doRecover})
 		q.finishKeyRestore(w)

@@ -14,6 +14,8 @@ type MemoryPool struct {
 
 	arenaBytes atomic.Int64 // total size of the chunks in all arenas
 	limit      atomic.Int64 // limit on arenaBytes; 0 means no limit
+
+	producerBytes atomic.Int64 // total size of all producerTables
 }
 
 // SetLimit limits the bytes of transient messages that all queues together keep in memory. Further

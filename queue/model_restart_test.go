@@ -79,7 +79,8 @@ func (run *randomRun) publishRandom() {
 	if run.r.IntN(4) == 0 {
 		m.TTL = int64(run.r.IntN(100))
 	}
-	run.settle(func(b *Batch) { b.Publish(m, []*Queue{run.q}) })
+	s := Sequence{Epoch: uint64(run.serial / 8 % 2), Number: uint64(run.serial % 8 * (run.serial % 2))}
+	run.settle(func(b *Batch) { b.PublishOnce(m, s, []*Queue{run.q}) })
 }
 
 // settleRandom settles a random delivery of a consumer in a random way.
@@ -138,7 +139,7 @@ func (run *randomRun) dropConsumers() {
 func (run *randomRun) outcome() string {
 	run.q.Tick(run.sched.now)
 	var got []string
-	for range 4 {
+	for i := range uint64(4) {
 		var round []string
 		g := run.q.NewGetter()
 		for id := uint64(1); ; id++ {
@@ -154,6 +155,7 @@ func (run *randomRun) outcome() string {
 		for key := range 3 {
 			run.settle(func(b *Batch) { b.Publish(keyedMessage("again", fmt.Sprint(key)), []*Queue{run.q}) })
 		}
+		run.sendOnce(Sequence{Number: 2*i + 1})
 		got = append(got, fmt.Sprint(round, " known ", run.q.Stats().Deduplicated-before))
 		run.sched.advance(60 * time.Millisecond)
 	}
@@ -244,7 +246,9 @@ func tracePolicyChanges(t *testing.T, seed uint64, restarts bool) (trace []strin
 	}
 	for step := range 200 {
 		var seen any
-		switch k := r.IntN(20); {
+		switch k := r.IntN(23); {
+		case k >= 20:
+			seen = f.sendOnce(Sequence{Epoch: r.Uint64N(6), Number: 1 + r.Uint64N(3)})
 		case k < 7:
 			f.send(fmt.Sprint(step), "key", r.IntN(3), "id", r.IntN(5), dedupHeader, r.IntN(9))
 		case k < 11:

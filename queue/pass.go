@@ -21,6 +21,7 @@ type workspace struct {
 	buf           []byte      // payloads of out that were copied from the log's cache
 	msgs          []Message   // the messages being published; pending locations index this slice
 	refused       []uint32    // tags of messages that a queue refused
+	hasRefused    bool        // noteRefused was called since publishOnce cleared this field
 	minConfirmPos uint64      // confirms for duplicates wait until the log is durable up to here
 	key           dedupKey    // key of the message being enqueued
 	workKeys      workKeySet  // work queue keys of that message
@@ -108,6 +109,7 @@ func (w *workspace) flush() {
 // noteRefused records that a queue refused the message with this tag. The targets of one message
 // are processed consecutively, so only the last tag can be a repeat.
 func (w *workspace) noteRefused(tag uint32) {
+	w.hasRefused = true
 	if n := len(w.refused); n == 0 || w.refused[n-1] != tag {
 		w.refused = append(w.refused, tag)
 	}
@@ -264,7 +266,10 @@ func (q *Queue) finishPass(w *workspace) {
 		q.finishGrants(w)
 	}
 	if q.state.work != nil {
-		q.finishWorkPass(w.base)
+		q.finishWorkPass()
+	}
+	if q.aux != nil {
+		q.finishAuxPass(w.base)
 	}
 	if q.demand != nil {
 		q.reportDemand()
@@ -284,7 +289,7 @@ func (q *Queue) finishPass(w *workspace) {
 	if q.state.needsTimeoutCheck() {
 		q.apply(w, &command{Kind: doCheckTimeouts, Now: q.now(w)})
 	}
-	if q.state.needsClock() || q.state.checks.next != 0 && q.nextTick == noDeadline || q.stream != nil {
+	if q.state.needsClock() || q.state.checks.next != 0 && q.nextTick == noDeadline || q.stream != nil || q.aux != nil {
 		q.scheduleTick()
 	}
 }
@@ -292,7 +297,7 @@ func (q *Queue) finishPass(w *workspace) {
 // scheduleTick requests a Tick if one is due earlier than the one already requested. If the
 // deadline moved later instead, the early Tick finds nothing to do and schedules the next one.
 func (q *Queue) scheduleTick() {
-	at := min(q.state.Deadline(), q.stream.deadline())
+	at := min(q.state.Deadline(), q.stream.deadline(), q.producerDeadline())
 	if at < q.nextTick {
 		q.nextTick = at
 		q.opt.Scheduler.ScheduleTick(q, q.epoch.Add(time.Duration(at)))

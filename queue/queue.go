@@ -100,6 +100,7 @@ type Queue struct {
 	work   *workRuntime // nil unless the queue uses work queue features
 	demand *demandWatch // nil unless the queue is federated
 	table  TableIndex   // nil unless the queue is a table whose index is loaded
+	aux    *auxState    // nil unless the queue has auxiliary records or producers
 	// annotations is nil until a consumer annotates a message.
 	annotations *annotationTable
 	queueStats
@@ -112,6 +113,7 @@ type traits struct {
 	plain          bool          // publishing can skip applyFeatures
 	persistAll     bool          // see Persist
 	showsCount     bool          // deliveries carry x-delivery-count
+	deposed        bool          // see EndLeadership
 	closed         bool          // deleted, closed or a proxy: the queue ignores all message traffic
 }
 
@@ -314,6 +316,9 @@ func (q *Queue) Tick(time.Time) {
 		q.apply(w, &command{Kind: doTick, Now: q.now(w)})
 		if q.stream != nil {
 			q.tickStream(w)
+		}
+		if q.aux != nil && !q.closed {
+			q.forgetProducers(w)
 		}
 		q.releaseSpare()
 	})

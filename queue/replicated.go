@@ -1,6 +1,10 @@
 package queue
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+
+	"github.com/leveretmq/leveret/stream"
+)
 
 // This file has the hooks that the log of a replicated queue needs, because that log relocates the
 // queue's records itself, and has entries of its own.
@@ -18,6 +22,17 @@ func (q *Queue) CommitEmpty(log Log) uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return log.Begin().Commit()
+}
+
+// EndLeadership tells a replicated queue that its leadership is over. Its producers no longer count against the limit
+// of the node. A stream ends its sessions, and refuses new ones.
+func (q *Queue) EndLeadership() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.uncountProducers()
+	if q.deposed = true; q.stream != nil {
+		q.stream.endSessions(stream.ErrUnavailable)
+	}
 }
 
 // UpdatePosition records that the log record of message seq has moved from one position to another.

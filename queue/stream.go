@@ -32,7 +32,6 @@ type streamState struct {
 	// failed is set if recovery could not read a record that may become readable. The stream then
 	// refuses publishes, so that the record stays in the log until the next start.
 	failed        bool
-	deposed       bool        // see EndLeadership
 	commitPending atomic.Bool // a streamCommit is waiting for the log
 	scratch       []byte      // for batch headers
 

@@ -122,7 +122,7 @@ func (q *Queue) archivePolicy() stream.ArchivePolicy {
 // SpaceArchive, so they are all committed. q.mu must be held.
 func (q *Queue) openArchive() {
 	s, archiver := q.stream, q.opt.Retention.Archiver
-	if s.archive != nil || s.deposed || archiver == nil || !q.settings.archive().namesStore() &&
+	if s.archive != nil || q.deposed || archiver == nil || !q.settings.archive().namesStore() &&
 		!s.wasArchived {
 		return
 	}

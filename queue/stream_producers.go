@@ -25,7 +25,7 @@ import (
 const (
 	// producerBatches is how many batches a Kafka client may have in flight for one partition.
 	producerBatches = 5
-	// producerLifetime is how long a stream remembers a producer after its last batch.
+	// producerLifetime is how long a stream or queue remembers a producer after its last batch.
 	producerLifetime = 24 * time.Hour
 )
 

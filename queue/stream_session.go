@@ -40,7 +40,7 @@ func (q *Queue) ConnectStream(events stream.Events) (stream.Leader, error) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	s := q.stream
-	if s == nil || q.closed || s.failed || s.deposed {
+	if s == nil || q.closed || s.failed || q.deposed {
 		return nil, stream.ErrUnavailable
 	}
 	session := &streamSession{q: q, store: s.store, events: events}
@@ -49,18 +49,6 @@ func (q *Queue) ConnectStream(events stream.Events) (stream.Leader, error) {
 	}
 	s.sessions[session] = true
 	return session, nil
-}
-
-// EndLeadership ends the sessions of a replicated stream whose leadership is over, and refuses new
-// ones. It does nothing for other queues.
-func (q *Queue) EndLeadership() {
-	if q.stream == nil {
-		return
-	}
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.stream.deposed = true
-	q.stream.endSessions(stream.ErrUnavailable)
 }
 
 // SuspendAppends makes an append end its session instead, until resume is called. It does nothing unless

@@ -34,6 +34,7 @@ const (
 	stateMarker                         // takes the highest index when another record is removed
 	stateFirst                          // the oldest offset in the archive; stateStart is then the local start
 	stateTimeSpan                       // a timeSpan
+	stateEpoch                          // a producerEpoch
 
 	// stateSpace + n is the kind of the values of the stream.Space n.
 	stateSpace stateKind = 16

@@ -147,7 +147,7 @@ func (rq *remoteQueue) SendBatch(p queue.PeerBatch, f *queue.PendingWrite) {
 	}
 	rq.sendTracked(msgBatch, f, func(dst []byte) []byte {
 		dst = appendAnnotations(dst, p)
-		p.Each(func(m *queue.Message, to []*queue.Queue) { dst = appendPublish(dst, m, to) },
+		p.Each(func(m *queue.Message, s queue.Sequence, to []*queue.Queue) { dst = appendPublish(dst, m, s, to) },
 			func(c *queue.Consumer, kind queue.Kind, from, to uint64) {
 				dst = settlement{c.RemoteID(), kind, from, to}.append(dst)
 			})

@@ -16,7 +16,8 @@ import (
 // The bodies are:
 //
 //   - msgBatch (1): batch number, or 0 if no acknowledgement is wanted. Then operations: 1, a message (protocol 7:
-//     flag 8 means that its source keeps it after a refusal) and the IDs of its queues; or 2, consumer, kind, first
+//     flag 8 means that its source keeps it after a refusal; with flag 16, the producer, epoch, number and floor
+//     of its queue.Sequence precede its content) and the IDs of its queues; or 2, consumer, kind, first
 //     and last delivery ID; or 3, the commit may be delayed briefly; or 4 (protocol 5), consumer, delivery ID and
 //     the annotations of a modified outcome, before all settlements.
 //   - msgAttach (2): consumer, queue, channel, flags, tag, prefetch, priority, arguments. The sixth flag skips the
@@ -123,12 +124,18 @@ const (
 )
 
 // appendPublish appends a message and the IDs of its queues. A node before protocol 7 ignores Kept: it refuses
-// the message too, but dead-letters a copy.
-func appendPublish(dst []byte, m *queue.Message, to []*queue.Queue) []byte {
-	dst = message.AppendBits(append(dst, opPublish), m.Persistent, m.Republished, m.TTL >= 0, m.Kept)
+// the message too, but dead-letters a copy. Such a node cannot read a sequence, so publishers set none while
+// it is a member.
+func appendPublish(dst []byte, m *queue.Message, s queue.Sequence, to []*queue.Queue) []byte {
+	dst = message.AppendBits(append(dst, opPublish), m.Persistent, m.Republished, m.TTL >= 0, m.Kept, s.Number != 0)
 	dst = append(binary.AppendUvarint(dst, uint64(m.Tag)), m.Priority)
 	if m.TTL >= 0 {
 		dst = binary.AppendUvarint(dst, uint64(m.TTL))
+	}
+	if s.Number != 0 {
+		for _, n := range [...]uint64{s.Producer, s.Epoch, s.Number, s.Floor} {
+			dst = binary.AppendUvarint(dst, n)
+		}
 	}
 	dst = binary.AppendUvarint(appendContent(dst, &m.Content), uint64(len(to)))
 	for _, q := range to {
@@ -138,19 +145,22 @@ func appendPublish(dst []byte, m *queue.Message, to []*queue.Queue) []byte {
 }
 
 // publish reads what appendPublish wrote after opPublish, and calls to with the ID of each queue.
-func (p *parser) publish(to func(id uint64)) queue.Message {
-	var expires bool
-	m := queue.Message{TTL: -1}
-	p.bools(&m.Persistent, &m.Republished, &expires, &m.Kept)
+func (p *parser) publish(to func(id uint64)) (m queue.Message, s queue.Sequence) {
+	var expires, hasSequence bool
+	m.TTL = -1
+	p.bools(&m.Persistent, &m.Republished, &expires, &m.Kept, &hasSequence)
 	m.Tag, m.Priority = uint32(p.Uvarint()), p.Byte()
 	if expires {
 		m.TTL = int64(p.Uvarint())
+	}
+	if hasSequence {
+		s = queue.Sequence{Producer: p.Uvarint(), Epoch: p.Uvarint(), Number: p.Uvarint(), Floor: p.Uvarint()}
 	}
 	m.Content = p.content()
 	for n := p.Uvarint(); n > 0 && !p.Failed(); n-- {
 		to(p.Uvarint())
 	}
-	return m
+	return m, s
 }
 
 // settlement settles a consumer's deliveries with IDs between from and to, both inclusive.

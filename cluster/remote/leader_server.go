@@ -107,7 +107,8 @@ func (s *Server) handleDuplicateBatch(r batchAck, p *parser) error {
 	for p.More() {
 		switch p.Byte() {
 		case opPublish:
-			tags = append(tags, p.publish(func(uint64) {}).Tag)
+			m, _ := p.publish(func(uint64) {})
+			tags = append(tags, m.Tag)
 		case opSettle:
 			p.settlement()
 		case opAnnotate:

@@ -42,7 +42,7 @@ func (l *LeaderClient) sendBatch(p queue.PeerBatch, f *queue.PendingWrite) {
 	}
 	b.annotations = appendAnnotations(nil, p)
 	b.body = append(b.body, b.annotations...)
-	p.Each(func(m *queue.Message, to []*queue.Queue) { b.body = appendPublish(b.body, m, to) },
+	p.Each(func(m *queue.Message, s queue.Sequence, to []*queue.Queue) { b.body = appendPublish(b.body, m, s, to) },
 		func(c *queue.Consumer, kind queue.Kind, from, to uint64) {
 			l.settleLocked(b, settlement{c.RemoteID(), kind, from, to})
 		})

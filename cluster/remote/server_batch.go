@@ -77,8 +77,8 @@ func (s *Server) decodeBatch(p *parser, b *queue.Batch, r *batchAck,
 		switch p.Byte() {
 		case opPublish:
 			s.targets = s.targets[:0]
-			m := p.publish(target)
-			b.Publish(m, s.targets)
+			m, sequence := p.publish(target)
+			b.PublishOnce(m, sequence, s.targets)
 			if listTags {
 				r.tags = append(r.tags, m.Tag)
 			}
