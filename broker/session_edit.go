@@ -64,6 +64,11 @@ func (v TopologyView) Bindings(source, queue string) []*meta.Binding {
 	return slices.DeleteFunc(all, func(bd *meta.Binding) bool { return bd.Source != source })
 }
 
+// CountBindings returns the number of bindings from an exchange.
+func (v TopologyView) CountBindings(source string) int {
+	return v.s.b.meta.CountBindings(meta.Name{VHost: v.s.vhost.name, Name: source})
+}
+
 // RoutedQueues returns the names of the queues whose bindings to an exchange match a routing key.
 func (v TopologyView) RoutedQueues(source, key string) (names []string) {
 	x := v.s.vhost.exchanges[source]
@@ -217,6 +222,11 @@ func (e *TopologyEdit) Unbind(bd *meta.Binding) error {
 	cs, err := e.s.unbind(bd, nil)
 	e.changes = append(e.changes, cs...)
 	return err
+}
+
+// UnbindKey removes the binding that Bind creates for the same parameters, if it exists.
+func (e *TopologyEdit) UnbindKey(source, queue, key string, args message.Table) error {
+	return e.Unbind(&meta.Binding{VHost: e.s.vhost.name, Source: source, Dest: queue, Key: key, Arguments: args})
 }
 
 // SetExpires changes the x-expires of a queue, and restarts its timer. 0 removes the argument. Every

@@ -60,8 +60,11 @@ type MQTT struct {
 	MailboxLimit int
 	// TopicAliasMaximum limits the topic aliases of a connection. 0 means 16, and a negative value allows none.
 	TopicAliasMaximum int
-	// MaxSubscriptions limits the subscriptions of a session. 0 means 1,000.
+	// MaxSubscriptions limits the subscriptions of a session. 0 means 100,000.
 	MaxSubscriptions int
+	// MaxSubscriptionsPerVHost limits the subscriptions of all sessions in a virtual host, counted as the bindings of
+	// Exchange. 0 means 5,000,000.
+	MaxSubscriptionsPerVHost int
 	// MaxRetainedMessages limits the retained topics of a virtual host. 0 means 1,000,000. It applies on the node that
 	// stores them, even if that node has no MQTT listener.
 	MaxRetainedMessages int
@@ -108,8 +111,9 @@ func (s *Server) newMQTT() (tcp, web *frontend.Acceptor) {
 		VHost: cmp.Or(o.VHost, s.opt.FirstBoot.VHost), Exchange: o.Exchange,
 		Mapping: topic.Mapping{Strict: o.StrictTopics, Sparkplug: o.Sparkplug}, Quorum: o.QuorumQueues,
 		Prefetch: o.Prefetch, MailboxLimit: o.MailboxLimit, TopicAliasMaximum: o.TopicAliasMaximum,
-		MaxSubscriptions: o.MaxSubscriptions, MaxSessionExpiry: o.MaxSessionExpiry,
-		MaxConnectBytes: o.MaxConnectBytes, MaxPacketBytes: o.MaxPacketBytes,
+		MaxSubscriptions: o.MaxSubscriptions, MaxSubscriptionsPerVHost: o.MaxSubscriptionsPerVHost,
+		MaxSessionExpiry: o.MaxSessionExpiry,
+		MaxConnectBytes:  o.MaxConnectBytes, MaxPacketBytes: o.MaxPacketBytes,
 		Timeouts:   amqp.SharedTimeouts(p, o.LoginTimeout),
 		ReverseDNS: p.ReverseDNS})
 	return m.Acceptor, m.WebAcceptor

@@ -411,9 +411,10 @@ func (s *State) BindingsTo(n Name, exchange bool) []*Binding {
 }
 
 // HasBindings reports whether the exchange is the source of any binding.
-func (s *State) HasBindings(exchange Name) bool {
-	return len(s.bySource[bindingEnd{exchange, true}]) > 0
-}
+func (s *State) HasBindings(exchange Name) bool { return s.CountBindings(exchange) > 0 }
+
+// CountBindings returns the number of bindings whose source is the exchange.
+func (s *State) CountBindings(exchange Name) int { return len(s.bySource[bindingEnd{exchange, true}]) }
 
 func (s *State) bindingList(m bindings) []*Binding {
 	bs := make([]*Binding, 0, len(m))

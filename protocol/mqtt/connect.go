@@ -100,7 +100,8 @@ func (c *conn) connect(m *wire.Connect) error {
 		TopicAliasMaximum: uint16(opt.TopicAliasMaximum), MaxPacketSize: uint32(c.maxPacketBytes())}
 	c.session, ack.SessionPresent, err = session.Open(ctx, c.broker, session.Options{ClientID: c.client.id,
 		Exchange: opt.Exchange, Mapping: opt.Mapping, CleanStart: m.CleanStart, Expiry: c.expiry, Quorum: opt.Quorum,
-		MaxSubscriptions: opt.MaxSubscriptions, Version: m.Version, Attach: c.attachSession})
+		MaxSubscriptions: opt.MaxSubscriptions, MaxBindings: opt.MaxSubscriptionsPerVHost, Bridge: m.Bridge,
+		Version: m.Version, Attach: c.attachSession})
 	if err != nil { // c.session is nil, so Close does not end a stored session
 		return err
 	}

@@ -26,9 +26,11 @@ type consumer struct {
 	backlog   int  // messages in a lossy queue at the last check; see watchBacklog
 
 	// Guarded by the lock.
-	subs     []session.Subscription // those that this queue serves
-	uniform  bool                   // subs differ only in their filters, and have no option that needs a match
-	waiting  bool                   // has refused a delivery, and the reader must resume it
+	subs     []session.Subscription // those that this queue serves; if indexed, the result of lookUpLocked
+	indexed  bool                   // see session.Selection, also for uniform and qos
+	uniform  bool
+	qos      byte
+	waiting  bool // has refused a delivery, and the reader must resume it
 	inFlight int
 	skip     int          // how many of the next messages are dropped
 	settled  []settlement // for the reader to commit
@@ -66,26 +68,26 @@ func (k *consumer) attach() (err error) {
 	return nil
 }
 
-// setSubscriptions selects the consumer's subscriptions from those of the session.
-func (k *consumer) setSubscriptions(all []session.Subscription) {
-	foreign := func(s session.Subscription) bool { return s.Queue != k.queue.Name }
-	subs := all
-	if slices.ContainsFunc(all, foreign) {
-		subs = slices.Clone(slices.DeleteFunc(slices.Clone(all), foreign))
-	}
-	uniform := !k.conn.srv.opt.Mapping.Strict && !slices.ContainsFunc(subs, func(s session.Subscription) bool {
-		return s.ID != 0 || s.NoLocal || s.RetainAsPublished || s.QoS != subs[0].QoS
-	})
-	k.conn.out.LockState()
-	k.subs, k.uniform = subs, uniform && len(subs) > 0
-	k.conn.out.UnlockBuffered()
+// selectSubscriptions takes the consumer's subscriptions from the session.
+func (k *consumer) selectSubscriptions() {
+	c := k.conn
+	sel := c.session.Select(k.queue)
+	c.out.LockState()
+	k.subs, k.indexed, k.uniform, k.qos = sel.Subs, sel.Indexed, sel.Uniform && !c.srv.opt.Mapping.Strict, sel.QoS
+	c.out.UnlockBuffered()
+}
+
+// lookUpLocked sets k.subs to the subscriptions of its queue that match a routing key.
+func (k *consumer) lookUpLocked(key []byte) {
+	k.subs = slices.DeleteFunc(k.conn.session.AppendMatching(k.subs[:0], key),
+		func(s session.Subscription) bool { return s.Queue != k.queue.Name })
 }
 
 // cancel stops the deliveries. flushAcks releases the consumer once the client has acknowledged the earlier ones.
 func (k *consumer) cancel() {
 	k.conn.broker.Cancel(k.qc)
 	k.conn.out.LockState()
-	k.cancelled, k.conn.outbound.dirty = true, true // under the lock, for describeSubscriptions
+	k.cancelled, k.conn.outbound.dirty = true, true
 	k.conn.out.UnlockBuffered()
 }
 
@@ -146,7 +148,10 @@ func (k *consumer) Deliver(ds []queue.Delivery) int {
 	}
 	first := n
 	var counts broker.DeliverCounts
-	for ; n < len(ds) && !c.outbound.held && s.Size() < limit && !w.DiscardingLocked(); n++ {
+	for ; n < len(ds) && s.Size() < limit && !w.DiscardingLocked(); n++ {
+		if c.outbound.held && !k.mayOvertakeLocked(&ds[n]) {
+			break
+		}
 		result := k.deliverLocked(&ds[n], scratch, &counts)
 		if result == windowFull {
 			break
@@ -215,8 +220,8 @@ func (c *conn) watchBacklog(now time.Time) (next time.Time) {
 		ready, unsent, _ := k.qc.Queue().Counts()
 		excess := min(k.backlog, ready+unsent) - limit
 		k.backlog, behind = ready+unsent, behind || ready+unsent > 0
-		if excess < 0 || o.retained.takeProgress() {
-			excess = 0
+		if excess = max(excess, 0); c.retainedExcusesBacklog(now) {
+			k.backlog, excess = 0, 0
 		}
 		c.out.LockState()
 		k.skip = excess // also clears what the last check has left, if the client has caught up by itself

@@ -54,7 +54,7 @@ func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte, counts *bro
 		return done
 	}
 	// The publisher's topic counts only while it agrees with the routing key, which dead-lettering may have changed.
-	key, mapping, start := d.Route[2+int(d.Route[0]):], c.srv.opt.Mapping, len(*scratch)
+	key, mapping, start := routingKey(d), c.srv.opt.Mapping, len(*scratch)
 	*scratch = mapping.AppendTopic(*scratch, key)
 	derived, original := (*scratch)[start:], m.Topic
 	m.Topic = derived
@@ -66,7 +66,7 @@ func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte, counts *bro
 		}
 	}
 	if k.uniform && (plain || original == nil) && !isReserved(derived) {
-		m.QoS, m.Retain = min(m.QoS, k.subs[0].QoS), false
+		m.QoS, m.Retain = min(m.QoS, k.qos), false
 	} else if !k.matchLocked(&m, key, original, scratch) {
 		return done
 	}
@@ -95,6 +95,9 @@ func (k *consumer) matchLocked(m *outgoing, key, original []byte, scratch *[]byt
 	c, derived, start := k.conn, m.Topic, len(*scratch)
 	var bound, wanted, keepsRetain bool
 	var qos byte
+	if k.indexed {
+		k.lookUpLocked(key)
+	}
 	for i := range k.subs {
 		sub := &k.subs[i]
 		if !topic.KeyMatches(sub.Key, key) {
@@ -123,6 +126,8 @@ func (k *consumer) matchLocked(m *outgoing, key, original []byte, scratch *[]byt
 	m.QoS, m.Retain, m.ids = min(m.QoS, qos), m.Retain && keepsRetain, (*scratch)[start:]
 	return wanted
 }
+
+func routingKey(d *queue.Delivery) []byte { return d.Route[2+int(d.Route[0]):] }
 
 // innerFilter returns the filter of a subscription without "$share/group/".
 func innerFilter(sub *session.Subscription) string {

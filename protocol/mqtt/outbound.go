@@ -20,6 +20,7 @@ type outbound struct {
 	// Guarded by the lock. Only the reader changes consumers and held, so it may read them without the lock.
 	consumers []*consumer
 	held      bool // consumers accept no deliveries
+	overtake  bool // while held: see mayOvertakeLocked. Only the reader changes it
 	dirty     bool // flushAcks has work
 	watched   bool // a consumer has found the socket full, or a lossy one has refused a delivery
 	flights   flights
@@ -38,7 +39,7 @@ func (o *outbound) init(persistent bool) {
 
 func (c *conn) holdDeliveries() {
 	c.out.LockState()
-	c.outbound.held = true
+	c.outbound.held, c.outbound.overtake = true, false
 	c.out.UnlockBuffered()
 }
 
@@ -169,7 +170,7 @@ func (c *conn) flushAcks() {
 		switch k.settled = k.settled[:0]; {
 		case k.cancelled && k.inFlight == 0:
 			finished = append(finished, k)
-		case k.waiting && !o.held:
+		case k.waiting && (!o.held || o.overtake && k.queue.NoAck):
 			k.waiting, resumed = false, append(resumed, k)
 		}
 	}

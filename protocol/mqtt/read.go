@@ -69,6 +69,21 @@ func (c *conn) nextPacket() (p packet, err error) {
 	}
 }
 
+// takePipelined offers accept the bodies of the complete packets of one type that are next in the read buffer. It
+// leaves the first one that accept declines to nextPacket.
+func (c *conn) takePipelined(t wire.Type, accept func(body []byte) bool) {
+	for in := &c.input; in.start < in.end; {
+		data := in.buffer[in.start:in.end]
+		h, complete, err := wire.ParseHeader(data)
+		size := h.Size + h.Remaining
+		if err != nil || !complete || h.Type != t || size > len(data) || c.checkHeader(h) != nil ||
+			!accept(data[h.Size:size:size]) {
+			return
+		}
+		in.start += size
+	}
+}
+
 // checkHeader refuses a packet before its body is read.
 func (c *conn) checkHeader(h wire.Header) error {
 	limit := c.srv.opt.MaxConnectBytes

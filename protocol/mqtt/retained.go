@@ -1,54 +1,97 @@
 package mqtt
 
 import (
+	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/mqtt/session"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/topic"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // retainedDelivery sends the retained messages of new subscriptions, one page at a time and as fast as the client
-// reads and acknowledges them. Live messages are held meanwhile, so that no retained message follows a newer one.
+// reads and acknowledges them. Live messages are held meanwhile, so that no retained message follows a newer one; see
+// mayOvertakeLocked for the exception.
 type retainedDelivery struct {
-	searches   []retainedSearch // the first one is being sent
-	progressed bool             // since takeProgress
-	counted    int              // the bytes of all pages, as added to MemoryBudgets.Retained
-	tight      bool             // a page was evicted, so further ones stay small
+	head, tail *retainedSearch // the head is being sent
+	unfetched  *retainedSearch // it and its successors have had no page yet
+	// byFilter has all searches. Consumers read it while outbound.overtake is set, so it must not change then.
+	byFilter map[string]*retainedSearch
+
+	progressed   bool      // since progressedAt
+	progressedAt time.Time // see retainedExcusesBacklog
+	counted      int       // the bytes of all pages, as added to MemoryBudgets.Retained
+	tight        bool      // a page was evicted, so further ones stay small
 }
 
 // retainedSearch finds the retained messages of one subscription.
 type retainedSearch struct {
 	wire.Subscription
-	page  []state.Message // what remains of the current page
-	after string          // the last topic that was fetched
-	last  bool            // there is no further page
-	bytes int             // of the whole page, whose messages may be parts of one allocation
-	sent  string          // the last topic that was sent or skipped
+	prev, next *retainedSearch
+
+	page  []state.Message
+	done  int    // how many messages of page were sent or skipped
+	after string // the last topic that was fetched
+	bytes int    // of page, whose messages may be parts of one allocation
+	sent  string // the last topic that was sent or skipped
+	// repeats counts the further SUBSCRIBEs for the filter, each of which gets all messages again (MQTT-3.8.4-3).
+	// replays of them need no fetch, because page is the whole result and was fetched after they had arrived.
+	repeats, replays int
+	last             bool // there is no further page
 	// evicted is set if the page was dropped to save memory. It is fetched again when the client can receive it.
 	evicted bool
 }
 
-// queueRetained makes sendRetained send the retained messages that match a subscription.
+// queueRetained makes sendRetained send the retained messages that match a subscription. It follows holdDeliveries.
 func (c *conn) queueRetained(sub *wire.Subscription) {
 	if strings.HasPrefix(sub.Filter, "$share/") {
 		return
 	}
-	c.cancelRetained(sub.Filter)
 	if c.outbound.retained == nil {
-		c.outbound.retained = &retainedDelivery{}
+		c.outbound.retained = &retainedDelivery{byFilter: map[string]*retainedSearch{}, progressed: true}
 	}
-	c.outbound.retained.searches = append(c.outbound.retained.searches, retainedSearch{Subscription: *sub})
+	r := c.outbound.retained
+	if s := r.byFilter[sub.Filter]; s != nil {
+		s.Subscription = *sub
+		s.repeats++
+		return
+	}
+	s := &retainedSearch{Subscription: *sub, prev: r.tail}
+	if r.tail != nil {
+		r.tail.next = s
+	}
+	r.head, r.unfetched, r.tail, r.byFilter[s.Filter] = cmp.Or(r.head, s), cmp.Or(r.unfetched, s), s, s
 }
 
 func (c *conn) cancelRetained(filter string) {
-	if r := c.outbound.retained; r != nil {
-		if i := slices.IndexFunc(r.searches, func(s retainedSearch) bool { return s.Filter == filter }); i >= 0 {
-			c.setPage(&r.searches[i], nil)
-			r.searches = slices.Delete(r.searches, i, i+1)
-		}
+	if r := c.outbound.retained; r != nil && r.byFilter[filter] != nil {
+		c.holdDeliveries()
+		c.endSearch(r.byFilter[filter])
+	}
+}
+
+// endSearch removes a search that is finished or cancelled.
+func (c *conn) endSearch(s *retainedSearch) {
+	r := c.outbound.retained
+	c.setPage(s, nil)
+	delete(r.byFilter, s.Filter)
+	if s == r.unfetched {
+		r.unfetched = s.next
+	}
+	if s == r.head {
+		r.head = s.next
+	} else {
+		s.prev.next = s.next
+	}
+	if s == r.tail {
+		r.tail = s.prev
+	} else {
+		s.next.prev = s.prev
 	}
 }
 
@@ -62,7 +105,7 @@ func (c *conn) setPage(s *retainedSearch, page []state.Message) {
 	}
 	c.retainedBudget().Add(size - s.bytes)
 	c.outbound.retained.counted += size - s.bytes
-	s.page, s.bytes = page, size
+	s.page, s.bytes, s.done, s.replays = page, size, 0, 0
 }
 
 // endRetained drops all searches.
@@ -77,8 +120,8 @@ func (c *conn) endRetained() {
 // alone would not limit the memory, because each has at least one message of any size.
 func (c *conn) evictPages(r *retainedDelivery) {
 	const large = 4 * broker.TightLimit
-	for i := 0; i < len(r.searches) && r.counted > large && c.retainedBudget().Exhausted(); i++ {
-		if s := &r.searches[i]; s.bytes > 0 {
+	for s := r.head; s != nil && r.counted > large && c.retainedBudget().Exhausted(); s = s.next {
+		if s.bytes > 0 {
 			c.setPage(s, nil)
 			s.after, s.last, s.evicted = s.sent, false, true
 			r.tight = true
@@ -93,39 +136,59 @@ const pageBytes = 1 << 20
 // would otherwise arrive twice, as a retained and as a live message.
 func (c *conn) prefetchRetained() error {
 	r := c.outbound.retained
-	for i := 0; r != nil && i < len(r.searches) && r.counted < c.retainedBudget().PerClient(pageBytes); i++ {
-		s := &r.searches[i]
-		if s.after == "" && !s.last && !s.evicted {
-			if err := c.fetchPage(s); err != nil {
-				return err
-			}
+	for r != nil && r.unfetched != nil && r.counted < c.retainedBudget().PerClient(pageBytes) {
+		if err := c.fetchPages(r.unfetched); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (c *conn) fetchPage(s *retainedSearch) error {
+// fetchPages fetches the next page of s. If that is its first, the following searches get theirs too if they fit.
+func (c *conn) fetchPages(s *retainedSearch) error {
 	if failure := c.base.Failure(); failure != nil {
 		return failure
 	}
-	budget := c.retainedBudget()
+	r, budget, filters := c.outbound.retained, c.retainedBudget(), []string{s.Filter}
+	for n := s.next; s == r.unfetched && n != nil && n.after == "" && len(filters) < state.MaxFilters; n = n.next {
+		filters = append(filters, n.Filter)
+	}
 	size := budget.PerClient(pageBytes)
-	if c.outbound.retained.tight {
+	if r.tight {
 		size = broker.TightLimit
 	}
 	budget.Add(size) // many clients may wait for their pages at once
 	defer budget.Add(-size)
-	page, more, err := c.srv.opt.State.Match(c.acceptor.Context(), c.client.vhost, s.Filter, s.after, size)
+	pages, err := c.srv.opt.State.Match(c.acceptor.Context(), c.client.vhost, filters, s.after, size)
 	if err != nil {
 		return wire.Errorf(wire.ImplementationSpecificError, "cannot read the retained messages: %v", err)
 	}
-	c.setPage(s, page)
-	if s.evicted, s.last, c.input.heard = false, !more || len(page) == 0, true; len(page) > 0 {
-		s.after = page[len(page)-1].Topic
-		s.page = c.dropUnbound(page, s.Filter)
-		c.srv.payloads.share(s.page)
+	c.input.heard = true
+	for _, page := range pages {
+		if s == r.unfetched {
+			r.unfetched = s.next
+		}
+		c.takePage(s, page)
+		s = s.next
 	}
 	return nil
+}
+
+// takePage gives a search the page that was fetched for it, or ends the search if it has found nothing at all.
+func (c *conn) takePage(s *retainedSearch, p state.Page) {
+	c.setPage(s, p.Messages)
+	s.evicted, s.last = false, !p.More || len(s.page) == 0
+	whole := s.last && s.after == ""
+	if len(s.page) > 0 {
+		s.after = s.page[len(s.page)-1].Topic
+		s.page = c.dropUnbound(s.page, s.Filter)
+		c.srv.payloads.share(s.page)
+	}
+	if whole && len(s.page) == 0 {
+		c.endSearch(s)
+	} else if whole {
+		s.replays = s.repeats
+	}
 }
 
 // dropUnbound removes the messages that the exchange would not route to a filter that they match, because a dot in
@@ -139,12 +202,39 @@ func (c *conn) dropUnbound(page []state.Message, filter string) []state.Message 
 	})
 }
 
-// takeProgress reports whether a retained message has been sent since the last call. r may be nil.
-func (r *retainedDelivery) takeProgress() (progressed bool) {
-	if r != nil {
-		progressed, r.progressed = r.progressed, false
+// mayOvertakeLocked reports whether a live message may be sent although deliveries are held. While retained messages
+// wait for acknowledgements, that is true of a QoS 0 queue's message whose topic no unfinished search can find.
+func (k *consumer) mayOvertakeLocked(d *queue.Delivery) bool {
+	c := k.conn
+	if !c.outbound.overtake || !k.queue.NoAck {
+		return false
 	}
-	return progressed
+	var few [4]session.Subscription
+	return !slices.ContainsFunc(c.session.AppendMatching(few[:0], routingKey(d)), func(s session.Subscription) bool {
+		return c.outbound.retained.byFilter[s.Filter] != nil
+	})
+}
+
+// allowOvertaking resumes the QoS 0 queue if the window is full. A full socket is left to the retained messages.
+func (c *conn) allowOvertaking() {
+	o := &c.outbound
+	c.out.LockState()
+	o.overtake, o.dirty = o.flights.len() >= c.client.window, true
+	c.out.UnlockBuffered()
+	c.flushAcks()
+}
+
+// retainedAckPatience is how long a client may acknowledge no retained message before it counts as a slow subscriber.
+const retainedAckPatience = 30 * time.Second
+
+// retainedExcusesBacklog reports whether live messages may be waiting for retained ones, not for a slow client.
+func (c *conn) retainedExcusesBacklog(now time.Time) bool {
+	r := c.outbound.retained
+	if r != nil && r.progressed {
+		r.progressed, r.progressedAt = false, now
+		return true
+	}
+	return r != nil && c.outbound.overtake && now.Sub(r.progressedAt) < retainedAckPatience
 }
 
 // maySendRetained reports whether sendRetained has stopped at a full socket that has drained since.
@@ -178,19 +268,25 @@ func (c *conn) sendRetained() error {
 	if !c.outbound.held {
 		return nil
 	}
-	for r := c.outbound.retained; r != nil && len(r.searches) > 0; {
-		s := &r.searches[0]
-		if len(s.page) > 0 && !c.sendPage(r) || s.evicted && !c.maySendRetained() {
+	c.holdDeliveries() // ends the overtaking
+	for r := c.outbound.retained; r != nil && r.head != nil; {
+		switch s := r.head; {
+		case s.done < len(s.page) && !c.sendPage(r) || s.evicted && !c.maySendRetained():
 			c.evictPages(r)
+			c.allowOvertaking()
 			return nil
-		}
-		if c.setPage(s, nil); s.last {
-			r.searches = r.searches[1:]
-			continue
-		}
-		c.out.Flush()
-		if err := c.fetchPage(s); err != nil {
-			return err
+		case !s.last:
+			c.setPage(s, nil)
+			c.out.Flush()
+			if err := c.fetchPages(s); err != nil {
+				return err
+			}
+		case s.replays > 0:
+			s.repeats, s.replays, s.sent, s.done = s.repeats-1, s.replays-1, "", 0
+		case s.repeats > 0:
+			s.repeats, s.sent, s.after, s.last = s.repeats-1, "", "", false
+		default:
+			c.endSearch(s)
 		}
 	}
 	c.endRetained()
@@ -204,18 +300,18 @@ func (c *conn) sendPage(r *retainedDelivery) bool {
 	defer putScratch(scratch)
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
-	s := &r.searches[0]
+	s := r.head
 	ids := c.appendSubscriptionID(nil, s.ID)
-	for ; len(s.page) > 0; s.sent, s.page, r.progressed = s.page[0].Topic, s.page[1:], true {
+	for ; s.done < len(s.page); s.sent, s.done, r.progressed = s.page[s.done].Topic, s.done+1, true {
 		if !c.hasRoomLocked() {
 			c.in.Wake() // see frontend.Options.ClientsMustRead
 			return false
 		}
 		m := outgoing{ids: ids}
-		if !c.decode(&m, &s.page[0].Content, scratch) || s.NoLocal && m.Client == c.client.hash {
+		if !c.decode(&m, &s.page[s.done].Content, scratch) || s.NoLocal && m.Client == c.client.hash {
 			continue
 		}
-		m.Topic, m.QoS, m.Retain = []byte(s.page[0].Topic), min(m.QoS, s.QoS), true
+		m.Topic, m.QoS, m.Retain = []byte(s.page[s.done].Topic), min(m.QoS, s.QoS), true
 		if c.publishLocked(&m, nil, 0) == windowFull {
 			return false
 		}

@@ -7,30 +7,56 @@ import (
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 
-func (c *conn) handleSubscribe(body []byte) error {
+// filterAck is a SUBACK or UNSUBACK.
+type filterAck struct {
+	id    uint16
+	codes []wire.Code
+}
+
+// subscribeBatch holds consecutive SUBSCRIBE packets. Many clients send one for each filter without waiting, and each
+// would otherwise cost an fsync and a round trip to other nodes.
+type subscribeBatch struct {
+	acks  []filterAck
+	valid []wire.Subscription
+	codes []*wire.Code // of valid, in acks
+}
+
+// add adds a packet. After an error, the batch is unchanged.
+func (b *subscribeBatch) add(c *conn, body []byte) error {
 	id, all, err := wire.ParseSubscribe(body, c.client.version)
 	if err != nil {
 		return err
 	}
 	codes := make([]wire.Code, len(all))
-	var valid []wire.Subscription
-	var positions []int // of valid in all
-	for i, sub := range all {
-		if codes[i], err = c.checkSubscription(&sub); err != nil {
+	for i := range all {
+		c.session.Adapt(&all[i])
+		if codes[i], err = c.checkSubscription(&all[i]); err != nil {
 			return err
 		}
+	}
+	for i, sub := range all {
 		if codes[i] < wire.UnspecifiedError {
-			valid, positions = append(valid, sub), append(positions, i)
+			b.valid, b.codes = append(b.valid, sub), append(b.codes, &codes[i])
 		}
 	}
+	b.acks = append(b.acks, filterAck{id, codes})
+	return nil
+}
+
+func (c *conn) handleSubscribe(body []byte) error {
+	var batch subscribeBatch
+	if err := batch.add(c, body); err != nil {
+		return err
+	}
+	c.takePipelined(wire.TypeSubscribe, func(body []byte) bool { return batch.add(c, body) == nil })
 	c.flush() // earlier publishes must not reach the new subscriptions
 	c.out.Flush()
 	// The first messages of a new binding must wait for the consumer to know the subscription, for SUBACK and for the
 	// retained messages. sendRetained resumes the deliveries.
 	c.holdDeliveries()
-	var fatal error
-	for i, result := range c.session.Subscribe(c.acceptor.Context(), valid) {
-		sub := &valid[i]
+	var fatal, refused error
+	for i, result := range c.session.Subscribe(c.acceptor.Context(), batch.valid) {
+		sub := &batch.valid[i]
 		if result.Err == nil {
 			if sub.RetainHandling == 0 || sub.RetainHandling == 1 && !result.Existed {
 				c.queueRetained(sub)
@@ -38,12 +64,15 @@ func (c *conn) handleSubscribe(body []byte) error {
 			continue
 		}
 		code := codeOf(result.Err, wire.UnspecifiedError)
-		codes[positions[i]] = code
+		*batch.codes[i] = code
 		if code != wire.QuotaExceeded && (code != wire.NotAuthorized || !c.srv.opt.StayConnected) {
 			fatal = cmp.Or(fatal, result.Err)
-		} else if i == len(valid)-1 || i == 0 { // limits the log lines for one packet
-			c.warn("refusing the subscription of an MQTT client", result.Err)
+		} else {
+			refused = cmp.Or(refused, result.Err)
 		}
+	}
+	if refused != nil {
+		c.warn("refusing the subscription of an MQTT client", refused)
 	}
 	if err := c.updateConsumers(); err != nil {
 		return err
@@ -51,7 +80,9 @@ func (c *conn) handleSubscribe(body []byte) error {
 	if fatal == nil {
 		fatal = c.prefetchRetained()
 	}
-	c.send(func(b []byte) []byte { return wire.AppendSuback(b, c.client.version, id, codes) })
+	for _, ack := range batch.acks {
+		c.send(func(b []byte) []byte { return wire.AppendSuback(b, c.client.version, ack.id, ack.codes) })
+	}
 	return fatal
 }
 
@@ -78,21 +109,38 @@ func (c *conn) checkSubscription(sub *wire.Subscription) (wire.Code, error) {
 }
 
 func (c *conn) handleUnsubscribe(body []byte) error {
-	id, filters, err := wire.ParseUnsubscribe(body, c.client.version)
-	if err != nil {
+	var acks []filterAck
+	var filters []string
+	var codes []*wire.Code // of filters, in acks
+	add := func(body []byte) error {
+		id, more, err := wire.ParseUnsubscribe(body, c.client.version)
+		if err != nil {
+			return err
+		}
+		ack := filterAck{id, make([]wire.Code, len(more))}
+		for i := range more {
+			codes = append(codes, &ack.codes[i])
+		}
+		acks, filters = append(acks, ack), append(filters, more...)
+		return nil
+	}
+	if err := add(body); err != nil {
 		return err
 	}
+	c.takePipelined(wire.TypeUnsubscribe, func(body []byte) bool { return add(body) == nil })
 	c.flush()
+	if err := c.sendRetained(); err != nil { // of a SUBSCRIBE in the same read
+		return err
+	}
 	c.out.Flush()
-	codes := make([]wire.Code, len(filters))
 	for i, result := range c.session.Unsubscribe(c.acceptor.Context(), filters) {
 		switch {
 		case result.Err != nil && c.client.version < wire.V5: // its UNSUBACK could only report success
 			return result.Err
 		case result.Err != nil:
-			codes[i] = codeOf(result.Err, wire.UnspecifiedError)
+			*codes[i] = codeOf(result.Err, wire.UnspecifiedError)
 		case !result.Existed:
-			codes[i] = wire.NoSubscriptionExisted
+			*codes[i] = wire.NoSubscriptionExisted
 		default:
 			c.cancelRetained(filters[i])
 		}
@@ -100,13 +148,15 @@ func (c *conn) handleUnsubscribe(body []byte) error {
 	if err := c.updateConsumers(); err != nil {
 		return err
 	}
-	c.send(func(b []byte) []byte { return wire.AppendUnsuback(b, c.client.version, id, codes) })
+	for _, ack := range acks {
+		c.send(func(b []byte) []byte { return wire.AppendUnsuback(b, c.client.version, ack.id, ack.codes) })
+	}
 	return nil
 }
 
 // updateConsumers makes the consumers match the session's queues and subscriptions.
 func (c *conn) updateConsumers() error {
-	queues, subs := c.session.Queues(), c.session.Subscriptions()
+	queues := c.session.Queues()
 	active := make(map[string]*consumer, len(queues))
 	for _, k := range c.outbound.consumers {
 		if !k.cancelled {
@@ -117,14 +167,14 @@ func (c *conn) updateConsumers() error {
 		k := active[q.Name]
 		if k == nil || k.queue.NoAck != q.NoAck {
 			k = &consumer{conn: c, queue: q}
-			k.setSubscriptions(subs)
+			k.selectSubscriptions()
 			if err := k.attach(); err != nil {
 				return err
 			}
 			continue
 		}
 		delete(active, q.Name)
-		k.setSubscriptions(subs)
+		k.selectSubscriptions()
 	}
 	for _, k := range active {
 		k.cancel()

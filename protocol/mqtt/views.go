@@ -36,20 +36,13 @@ func describeWill(w *wire.Will) *frontend.MQTTWillView {
 }
 
 func (c *conn) describeSubscriptions() (all []frontend.SubscriptionView) {
-	c.out.LockState()
-	defer c.out.UnlockBuffered()
-	for _, k := range c.outbound.consumers {
-		if k.cancelled {
-			continue
+	for _, s := range c.session.Subscriptions() {
+		v := frontend.SubscriptionView{Destination: s.Filter, Queue: s.Queue, QoS: s.QoS, NoLocal: s.NoLocal,
+			RetainAsPublished: s.RetainAsPublished}
+		if s.ID != 0 {
+			v.ID = strconv.Itoa(int(s.ID))
 		}
-		for _, s := range k.subs {
-			v := frontend.SubscriptionView{Destination: s.Filter, Queue: s.Queue, QoS: s.QoS, NoLocal: s.NoLocal,
-				RetainAsPublished: s.RetainAsPublished}
-			if s.ID != 0 {
-				v.ID = strconv.Itoa(int(s.ID))
-			}
-			all = append(all, v)
-		}
+		all = append(all, v)
 	}
 	return all
 }

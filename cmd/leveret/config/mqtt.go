@@ -31,8 +31,8 @@ type MQTT struct {
 func defaultMQTT() MQTT {
 	return MQTT{clientID: amqp.CertificateName{SANType: "dns"}, sessionExpiry: 86400,
 		server: server.MQTT{LoginTimeout: 10 * time.Second, VHost: "/", Exchange: "amq.topic", Prefetch: 10,
-			MailboxLimit: 200, TopicAliasMaximum: 16, MaxSubscriptions: 1000, MaxRetainedMessages: 1_000_000,
-			MaxRetainedBytes: 1 << 30, MaxConnectBytes: 64 << 10}}
+			MailboxLimit: 200, TopicAliasMaximum: 16, MaxSubscriptions: 100_000, MaxSubscriptionsPerVHost: 5_000_000,
+			MaxRetainedMessages: 1_000_000, MaxRetainedBytes: 1 << 30, MaxConnectBytes: 64 << 10}}
 }
 
 const (
@@ -66,6 +66,7 @@ func mqttKeys(t *MQTT) []key {
 		{name: "mqtt.mailbox_soft_limit", set: capped(&s.MailboxLimit, 0, math.MaxInt32)},
 		{name: "mqtt.topic_alias_maximum", set: capped(&s.TopicAliasMaximum, 0, math.MaxUint16)},
 		{name: "mqtt.max_subscriptions", set: integer(&s.MaxSubscriptions, 1, math.MaxInt32)},
+		{name: "mqtt.max_subscriptions_per_vhost", set: integer(&s.MaxSubscriptionsPerVHost, 1, math.MaxInt32)},
 		{name: "mqtt.max_retained_messages", set: integer(&s.MaxRetainedMessages, 1, math.MaxInt32)},
 		{name: "mqtt.max_retained_bytes", set: quantity(&s.MaxRetainedBytes, units.Bytes, 1, math.MaxInt64)},
 		{name: "mqtt.max_session_expiry_interval_seconds", set: withUnit(units.Seconds, t.maxSessionExpiry)},
@@ -152,6 +153,7 @@ func (t *MQTT) values() Values {
 	v["ignore_colons_in_username"] = s.IgnoreColons
 	v["vhost"], v["exchange"], v["sparkplug"], v["strict_topics"] = s.VHost, s.Exchange, s.Sparkplug, s.StrictTopics
 	v["prefetch"], v["mailbox_soft_limit"], v["topic_alias_maximum"] = s.Prefetch, s.MailboxLimit, s.TopicAliasMaximum
+	v["max_subscriptions_per_vhost"] = s.MaxSubscriptionsPerVHost
 	v["max_subscriptions"], v["max_retained_messages"] = s.MaxSubscriptions, s.MaxRetainedMessages
 	v["max_retained_bytes"], v["max_session_expiry_interval_seconds"] = s.MaxRetainedBytes, t.sessionExpiry
 	v["max_packet_size_unauthenticated"] = s.MaxConnectBytes

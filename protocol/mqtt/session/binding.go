@@ -1,6 +1,7 @@
 package session
 
 import (
+	"strings"
 	"sync"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -20,6 +21,15 @@ const (
 
 // maxSubscriptionID is the highest subscription identifier, which is a variable byte integer.
 const maxSubscriptionID = wire.MaxRemaining
+
+// Adapt sets the options that a client before MQTT 5.0 cannot choose. A bridge must not get its own messages back, and
+// needs the retain flag to pass it on.
+func (s *Session) Adapt(w *wire.Subscription) {
+	if s.opt.Version == wire.V31 || s.opt.Version == wire.V311 {
+		*w = wire.Subscription{Filter: w.Filter, QoS: w.QoS, RetainAsPublished: s.opt.Bridge,
+			NoLocal: s.opt.Bridge && !strings.HasPrefix(w.Filter, "$share/")}
+	}
+}
 
 // describe completes a subscription, and checks that a binding can represent it.
 func (s *Session) describe(w wire.Subscription) (Subscription, error) {

@@ -9,7 +9,6 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 
 // Open resumes or discards the stored session of a client ID, and reports whether it has resumed one.
@@ -140,12 +139,10 @@ func (s *Session) resume(ctx context.Context, old stored) error {
 	if changed && s.checkConfigureAccess() != nil {
 		s.opt.Expiry, changed = old.expiry(), false
 	}
-	s.subs = old.subs
-	if s.opt.Version == wire.V31 || s.opt.Version == wire.V311 {
-		for i, sub := range s.subs {
-			s.subs[i].Subscription = wire.Subscription{Filter: sub.Filter, QoS: sub.QoS}
-		}
+	for i := range old.subs {
+		s.Adapt(&old.subs[i].Subscription)
 	}
+	s.setSubscriptions(old.subs)
 	if err := s.rejoinGroups(ctx); err != nil {
 		return err
 	}

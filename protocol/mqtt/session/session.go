@@ -17,6 +17,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -52,14 +53,16 @@ type Options struct {
 	// Version is the client's protocol version. As in RabbitMQ, the bindings of an MQTT 5.0 client always
 	// have arguments, and an earlier client resumes subscriptions without their 5.0 options.
 	Version    wire.Version
+	Bridge     bool // see wire.Connect
 	CleanStart bool
 	// Quorum selects quorum queues for the qos1 queue of a persistent session, and for shared
 	// subscriptions.
 	Quorum bool
 	// Expiry is how many seconds the session outlives its connection, or NeverExpires.
 	Expiry uint32
-	// MaxSubscriptions limits the session's subscriptions. 0 means no limit.
-	MaxSubscriptions int
+	// MaxSubscriptions limits the session's subscriptions. MaxBindings limits those of all sessions in the virtual
+	// host, counted as the bindings of Exchange. 0 means no limit.
+	MaxSubscriptions, MaxBindings int
 	// Attach, if not nil, starts the consumers of a session. Open calls it before it changes the expiry, so
 	// that an error leaves a stored session as it was.
 	Attach func(*Session) error
@@ -87,7 +90,10 @@ type Session struct {
 	bs     *broker.Session
 	opt    Options
 	queues [2]ownQueue // indexed by slotOf
-	subs   []Subscription
+
+	mu    sync.Mutex // guards changes of subs and index, and their use by other goroutines
+	subs  []Subscription
+	index *index // nil for a few subscriptions
 
 	interrupted bool // see Interrupt
 }
@@ -112,9 +118,6 @@ func (s *Session) queueName(slot int) string {
 
 const queuePrefix = broker.MQTTSessionPrefix
 
-// Subscriptions returns the session's subscriptions. The slice is immutable.
-func (s *Session) Subscriptions() []Subscription { return s.subs }
-
 // Queues returns the queues that the connection must consume from now.
 func (s *Session) Queues() (all []Queue) {
 	for slot, q := range s.queues {
@@ -122,10 +125,8 @@ func (s *Session) Queues() (all []Queue) {
 			all = append(all, Queue{Name: q.name, NoAck: slot == 0, Lossy: slot == 0 && q.exclusive})
 		}
 	}
-	for _, sub := range s.subs {
-		if sub.Shared {
-			all = append(all, Queue{Name: sub.Queue, Shared: true})
-		}
+	for _, name := range s.groupQueues() {
+		all = append(all, Queue{Name: name, Shared: true})
 	}
 	return all
 }
@@ -214,7 +215,8 @@ func (s *Session) Close(ctx context.Context) {
 	}
 	// If this fails, the broker's session deletes the exclusive queues, and the others expire.
 	_ = s.discard(ctx, queues, s.groupsToLeave())
-	s.queues, s.subs = [2]ownQueue{}, nil
+	s.queues = [2]ownQueue{}
+	s.setSubscriptions(nil)
 }
 
 // discard deletes the queues of a session that has ended, and takes it out of the groups among subs.

@@ -26,61 +26,59 @@ type Result struct {
 // replaced subscription also loses its old binding, so it misses no message.
 func (s *Session) Subscribe(ctx context.Context, subs []wire.Subscription) []Result {
 	results := make([]Result, len(subs))
-	known := s.byFilter()
-	var batch []Subscription
-	var indexes []int // of the results for batch
-	flush := func() {
-		for i, err := range s.addEach(ctx, batch) {
-			results[indexes[i]].Err = translate(err)
-			if err != nil && results[indexes[i]].Existed {
-				known[batch[i].Filter] = s.find(batch[i].Filter)
-			} else if err != nil {
-				delete(known, batch[i].Filter)
-			}
-		}
-		batch, indexes = nil, nil
+	for done := 0; done < len(subs); {
+		done += s.subscribeBatch(ctx, subs[done:], results[done:])
 	}
-	for i, w := range subs {
-		repeated := slices.ContainsFunc(batch, func(sub Subscription) bool { return sub.Filter == w.Filter })
-		if repeated || len(batch) == maxFiltersPerChange {
-			flush()
+	return results
+}
+
+// subscribeBatch handles as many of subs as fit into one metadata change, and returns their number.
+func (s *Session) subscribeBatch(ctx context.Context, subs []wire.Subscription, results []Result) (n int) {
+	var batch []Subscription
+	indexes := map[string]int{} // of the results for batch, by filter
+	added, bindings := 0, 0
+	s.bs.ViewTopology(func(v broker.TopologyView) { bindings = v.CountBindings(s.opt.Exchange) })
+	for ; n < len(subs) && len(batch) < maxFiltersPerChange; n++ {
+		w := subs[n]
+		if _, repeated := indexes[w.Filter]; repeated {
+			break
 		}
-		old, existed := known[w.Filter]
+		at := s.position(w.Filter)
 		sub, err := s.describe(w)
-		if limit := s.opt.MaxSubscriptions; err == nil && !existed && limit > 0 && len(known) >= limit {
-			err = wire.Errorf(wire.QuotaExceeded, "the session has reached its limit of %d subscriptions", limit)
+		if err == nil && at < 0 {
+			err = s.checkLimits(added+1, bindings)
 		}
 		if err == nil {
 			err = s.checkSubscribeAccess(sub)
 		}
-		if err == nil && existed && slotOf(old.QoS) != slotOf(w.QoS) {
-			err = s.bs.CheckQueueAccess(s.queueName(slotOf(old.QoS)), broker.Write)
+		if err == nil && at >= 0 && slotOf(s.subs[at].QoS) != slotOf(w.QoS) {
+			err = s.bs.CheckQueueAccess(s.queueName(slotOf(s.subs[at].QoS)), broker.Write)
 		}
 		// Many clients repeat their subscriptions after they have resumed a session.
-		if results[i] = (Result{err, existed}); err == nil && (!existed || old != w) {
-			known[w.Filter], batch, indexes = w, append(batch, sub), append(indexes, i)
+		if results[n] = (Result{err, at >= 0}); err == nil && (at < 0 || s.subs[at].Subscription != w) {
+			if batch, indexes[w.Filter] = append(batch, sub), n; at < 0 {
+				added++
+			}
 		}
 	}
-	flush()
-	return results
-}
-
-func (s *Session) byFilter() map[string]wire.Subscription {
-	m := make(map[string]wire.Subscription, len(s.subs))
-	for _, sub := range s.subs {
-		m[sub.Filter] = sub.Subscription
+	for i, err := range s.addEach(ctx, batch) {
+		results[indexes[batch[i].Filter]].Err = translate(err)
 	}
-	return m
+	return n
 }
 
-// indexOf returns the index of a filter's subscription in subs, or -1.
-func indexOf(subs []Subscription, filter string) int {
-	return slices.IndexFunc(subs, func(sub Subscription) bool { return sub.Filter == filter })
-}
-
-// find returns an existing subscription.
-func (s *Session) find(filter string) wire.Subscription {
-	return s.subs[indexOf(s.subs, filter)].Subscription
+// checkLimits checks that the session may add subscriptions while the exchange has the given number of bindings.
+func (s *Session) checkLimits(added, bindings int) error {
+	switch o := &s.opt; {
+	case added == 0:
+	case o.MaxSubscriptions > 0 && len(s.subs)+added > o.MaxSubscriptions:
+		return wire.Errorf(wire.QuotaExceeded, "the session has reached its limit of %d subscriptions; "+
+			"use wildcards, or raise mqtt.max_subscriptions", o.MaxSubscriptions)
+	case o.MaxBindings > 0 && bindings+added > o.MaxBindings:
+		return wire.Errorf(wire.QuotaExceeded, "the virtual host has reached its limit of %d subscriptions; "+
+			"delete unused sessions, or raise mqtt.max_subscriptions_per_vhost", o.MaxBindings)
+	}
+	return nil
 }
 
 // ownDefinition returns the definition of one of the session's queues.
@@ -215,6 +213,16 @@ func (s *Session) findObstacles(v broker.TopologyView, subs []Subscription) (fou
 // bind creates the queues and bindings of subs, and records the session's new queues in queues. The
 // queues come first, so that a queue limit leaves no subscription half made.
 func (s *Session) bind(e *broker.TopologyEdit, subs []Subscription, queues *[2]ownQueue) error {
+	var replaced []Subscription
+	for _, sub := range subs {
+		if at := s.position(sub.Filter); at >= 0 {
+			replaced = append(replaced, s.subs[at])
+		}
+	}
+	// Other sessions may have subscribed since the first check.
+	if err := s.checkLimits(len(subs)-len(replaced), e.CountBindings(s.opt.Exchange)); err != nil {
+		return err
+	}
 	for _, sub := range subs {
 		if slot := slotOf(sub.QoS); queues[slot].name == "" {
 			def := s.ownDefinition(slot)
@@ -232,10 +240,8 @@ func (s *Session) bind(e *broker.TopologyEdit, subs []Subscription, queues *[2]o
 			}
 		}
 	}
-	if slices.ContainsFunc(subs, func(sub Subscription) bool { return indexOf(s.subs, sub.Filter) >= 0 }) {
-		if err := s.unbind(e, subs); err != nil {
-			return err
-		}
+	if err := s.unbind(e, replaced); err != nil {
+		return err
 	}
 	for _, sub := range subs {
 		key := s.bindingKey(sub)
@@ -246,44 +252,46 @@ func (s *Session) bind(e *broker.TopologyEdit, subs []Subscription, queues *[2]o
 	return nil
 }
 
-// unbind removes the bindings of the session's queues that have the filters of subs.
+// unbind removes the bindings of existing subscriptions.
 func (s *Session) unbind(e *broker.TopologyEdit, subs []Subscription) error {
-	keys := make(map[string]bool, len(subs))
+	if len(subs) == 0 {
+		return nil
+	}
+	stored := s.storedBindings(e.TopologyView)
 	for _, sub := range subs {
-		if i := indexOf(s.subs, sub.Filter); i >= 0 {
-			keys[s.bindingKey(s.subs[i])] = true
+		key := s.bindingKey(sub)
+		if err := e.UnbindKey(s.opt.Exchange, s.queueName(slotOf(sub.QoS)), key, s.arguments(sub, key)); err != nil {
+			return err
 		}
-	}
-	var old []*meta.Binding
-	for _, q := range s.queues {
-		if q.name != "" {
-			old = append(old, e.Bindings(s.opt.Exchange, q.name)...)
-		}
-	}
-	for _, bd := range old {
-		if keys[bd.Key] && indexOf(subs, s.filterOf(bd)) >= 0 {
-			if err := e.Unbind(bd); err != nil {
-				return err
+		for _, bd := range stored[key] {
+			if s.filterOf(bd) == sub.Filter {
+				if err := e.Unbind(bd); err != nil {
+					return err
+				}
 			}
 		}
 	}
 	return nil
 }
 
-// remember adds or replaces subscriptions in a new snapshot.
-func (s *Session) remember(subs []Subscription) {
-	all := append(make([]Subscription, 0, len(s.subs)+len(subs)), s.subs...)
-	for _, sub := range subs {
-		if !sub.Shared {
-			sub.Queue = s.queues[slotOf(sub.QoS)].name // all subscriptions share one copy of the name
-		}
-		if i := indexOf(s.subs, sub.Filter); i >= 0 {
-			all[i] = sub
-		} else {
-			all = append(all, sub)
+// storedBindings returns the bindings of the session's queues by key. Those from an import or an earlier connection
+// may have other arguments than this connection would choose. Only they must be listed, so an index keeps the result.
+func (s *Session) storedBindings(v broker.TopologyView) map[string][]*meta.Binding {
+	if s.index != nil && s.index.bindings != nil {
+		return s.index.bindings
+	}
+	byKey := make(map[string][]*meta.Binding, len(s.subs))
+	for _, q := range s.queues {
+		if q.name != "" {
+			for _, bd := range v.Bindings(s.opt.Exchange, q.name) {
+				byKey[bd.Key] = append(byKey[bd.Key], bd)
+			}
 		}
 	}
-	s.subs = all
+	if s.index != nil {
+		s.index.bindings = byKey
+	}
+	return byKey
 }
 
 // Unsubscribe removes subscriptions, and returns a result for each filter. The session's queues stay,
@@ -292,14 +300,15 @@ func (s *Session) Unsubscribe(ctx context.Context, filters []string) []Result {
 	results := make([]Result, len(filters))
 	for start := 0; start < len(filters); start += maxFiltersPerChange {
 		var batch []Subscription
-		var indexes []int // of the results for batch
+		var indexes []int       // of the results for batch
+		taken := map[int]bool{} // the positions of batch
 		for i := start; i < min(start+maxFiltersPerChange, len(filters)); i++ {
-			at := indexOf(s.subs, filters[i])
-			if at < 0 || indexOf(batch, filters[i]) >= 0 {
+			at := s.position(filters[i])
+			if at < 0 || taken[at] {
 				continue
 			}
 			if results[i] = (Result{s.checkUnsubscribeAccess(s.subs[at]), true}); results[i].Err == nil {
-				batch, indexes = append(batch, s.subs[at]), append(indexes, i)
+				batch, indexes, taken[at] = append(batch, s.subs[at]), append(indexes, i), true
 			}
 		}
 		err := translate(s.remove(ctx, batch))
@@ -340,8 +349,7 @@ func (s *Session) remove(ctx context.Context, subs []Subscription) error {
 		return err
 	})
 	if err == nil {
-		removed := func(sub Subscription) bool { return indexOf(subs, sub.Filter) >= 0 }
-		s.subs = slices.DeleteFunc(slices.Clone(s.subs), removed)
+		s.forget(subs)
 	}
 	return err
 }

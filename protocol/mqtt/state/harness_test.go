@@ -119,12 +119,12 @@ func (f *fixture) retain(topic, payload string, properties ...byte) error {
 func (f *fixture) match(filter string) (all []string) {
 	f.t.Helper()
 	for after, more := "", true; more; {
-		page, hasMore, err := f.Match(f.t.Context(), "/", filter, after, maxPageBytes)
+		pages, err := f.Match(f.t.Context(), "/", []string{filter}, after, maxPageBytes)
 		f.check(err)
-		for _, m := range page {
+		for _, m := range pages[0].Messages {
 			all, after = append(all, m.Topic+"="+string(m.Body)), m.Topic
 		}
-		more = hasMore
+		more = pages[0].More
 	}
 	return all
 }

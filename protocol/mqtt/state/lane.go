@@ -39,7 +39,15 @@ type op struct {
 	done   func(error) // may be nil
 }
 
-func (o *op) size() int { return opOverhead + o.row.Size() }
+func (o *op) size() int {
+	n := opOverhead + o.row.Size()
+	if o.call != nil {
+		for _, filter := range o.call.Further {
+			n += len(filter) + 1
+		}
+	}
+	return n
+}
 
 func finish(ops []*op, err error) {
 	for _, o := range ops {

@@ -195,7 +195,7 @@ func (l *leader) serve(ctx context.Context, calls []*call) (answers []answer, er
 		var a answer
 		switch {
 		case c != nil && c.Search != nil:
-			a, err = l.search(c.Search, &w)
+			a, err = l.searchEach(*c.Search, c.Further, &w)
 		case c != nil && c.EndWill != nil:
 			err = l.endWill(c.EndWill, &w)
 		default:

@@ -22,6 +22,8 @@ const maxRequestBytes = 32 << 20
 type call struct {
 	Search  *searchCall  `json:",omitempty"`
 	EndWill *endWillCall `json:",omitempty"`
+	// Further has more filters for Search, as long as its page has room. A leader before protocol 7 ignores it.
+	Further []string `json:",omitempty"`
 }
 
 type searchCall struct {
@@ -40,6 +42,7 @@ type endWillCall struct {
 type answer struct {
 	Messages []Message `json:",omitempty"`
 	More     bool      `json:",omitempty"`
+	Further  []Page    `json:",omitempty"` // for the first of call.Further
 	Usage    Usage     `json:",omitzero"`
 }
 

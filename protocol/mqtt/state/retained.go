@@ -43,14 +43,34 @@ func (st *Store) Retain(vhost string, topic []byte, m queue.Content, done func(e
 	st.submit(tableID{vhost, broker.RetainedTable}, &op{row: h.wrap(m), creates: h.kind == rowRetained, done: done})
 }
 
-// Match returns the next page of the retained messages that match a valid filter, sorted by topic. after is the
-// last Topic of the previous page, or "". If more is true, the page is not empty. The page has about the given size.
+// Page is a part of the retained messages that match a filter, sorted by topic. If More is true, it is not empty.
+type Page struct {
+	Messages []Message `json:",omitempty"`
+	More     bool      `json:",omitempty"`
+}
+
+// MaxFilters is the most filters that Match accepts.
+const MaxFilters = 256
+
+// emptyPages saves an allocation in a virtual host without retained messages. It never changes.
+var emptyPages [MaxFilters]Page
+
+// Match returns a page for one or more of the first filters, which must be valid. Together, the pages have about the
+// given size. after is the last Topic of the first filter's previous page, or "".
 //
 // Match sees every Retain that was called earlier on this node, and every Retain that is done on any node. It
 // fails with ErrUnavailable if there is no leader for 12 seconds.
-func (st *Store) Match(ctx context.Context, vhost, filter, after string, bytes int) (_ []Message, more bool, _ error) {
-	return st.List(ctx, vhost, Query{Filter: filter, After: after, Limit: bytes / MessageOverhead, Truncate: -1,
-		Bytes: bytes})
+func (st *Store) Match(ctx context.Context, vhost string, filters []string, after string, bytes int) ([]Page, error) {
+	id := tableID{vhost, broker.RetainedTable}
+	if st.isUnused(id) {
+		return emptyPages[:len(filters)], nil
+	}
+	a, err := st.call(ctx, id, call{Further: filters[1:],
+		Search: &searchCall{Filter: filters[0], After: after, Limit: bytes / MessageOverhead, Truncate: -1, Bytes: bytes}})
+	if err != nil {
+		return nil, err
+	}
+	return append([]Page{{a.Messages, a.More}}, a.Further[:min(len(a.Further), len(filters)-1)]...), nil
 }
 
 // Query selects the messages that List returns.
@@ -101,6 +121,21 @@ func (st *Store) Delete(ctx context.Context, vhost, filter string, selected func
 			return nil
 		}
 	}
+}
+
+// searchEach answers a searchCall, and spends what that leaves of its limits on further filters.
+func (l *leader) searchEach(c searchCall, further []string, w *work) (answer, error) {
+	end := w.bytes + min(c.Bytes, maxPageBytes)
+	a, err := l.search(&c, w)
+	for last := a; err == nil && len(a.Further) < len(further); {
+		c.Filter, c.After, c.Limit, c.Bytes = further[len(a.Further)], "", c.Limit-len(last.Messages), end-w.bytes
+		if c.Limit <= 0 || c.Bytes <= 0 || w.steps >= maxServeSteps {
+			break
+		}
+		last, err = l.search(&c, w)
+		a.Further = append(a.Further, Page{last.Messages, last.More})
+	}
+	return a, err
 }
 
 // search answers a searchCall. It releases the queue's mutex after every maxSteps keys.

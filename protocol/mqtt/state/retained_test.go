@@ -26,8 +26,8 @@ func TestRetainReplacesAndDeletes(t *testing.T) {
 	equal(t, "$SYS/+", f.match("$SYS/+"), "$SYS/x=s")
 	equal(t, "rows", []int{f.rows(broker.RetainedTable), f.stats().Retained.Count}, 3, 3)
 
-	page, _, err := f.Match(t.Context(), "/", "a/2", "", maxPageBytes)
-	if want := f.content("a/2", "two"); err != nil || !reflect.DeepEqual(page[0].Content, want) {
+	page, err := f.Match(t.Context(), "/", []string{"a/2"}, "", maxPageBytes)
+	if want := f.content("a/2", "two"); err != nil || !reflect.DeepEqual(page[0].Messages[0].Content, want) {
 		t.Errorf("got %+v and %v, want %+v", page, err, want)
 	}
 }
@@ -36,10 +36,10 @@ func TestUnusedStateCostsNothing(t *testing.T) {
 	f := newFixture(t, Options{})
 	f.check(f.retain("a", ""))
 	f.eventually("the lane to end", func() bool { return f.isUnused(tableID{"/", broker.RetainedTable}) })
-	ctx := t.Context()
+	ctx, filters := t.Context(), []string{"#"}
 	if n := testing.AllocsPerRun(100, func() {
-		page, _, err := f.Match(ctx, "/", "#", "", maxPageBytes)
-		if err = errors.Join(err, f.EndWillDelay(ctx, "/", "client", true)); err != nil || page != nil {
+		page, err := f.Match(ctx, "/", filters, "", maxPageBytes)
+		if err = errors.Join(err, f.EndWillDelay(ctx, "/", "client", true)); err != nil || page[0].Messages != nil {
 			t.Errorf("got %v and %v", page, err)
 		}
 	}); n > 0 || len(f.b.StateQueues.List()) > 0 {
@@ -58,13 +58,22 @@ func TestPagesAreBounded(t *testing.T) {
 	}
 	sizes := func(filter string) (all []int) {
 		for after, more := "", true; more; {
-			page, hasMore, err := f.Match(t.Context(), "/", filter, after, maxPageBytes)
+			pages, err := f.Match(t.Context(), "/", []string{filter}, after, maxPageBytes)
 			f.check(err)
-			all, after, more = append(all, len(page)), page[len(page)-1].Topic, hasMore
+			page := pages[0].Messages
+			all, after, more = append(all, len(page)), page[len(page)-1].Topic, pages[0].More
 		}
 		return all
 	}
 	equal(t, "pages of small messages", sizes("small/+"), 1000, 1000, 500)
+
+	pages, err := f.Match(t.Context(), "/", []string{"none", "small/+", "small/+", "none"}, "", 1200*MessageOverhead)
+	f.check(err)
+	var shared []int
+	for _, p := range pages {
+		shared = append(shared, len(p.Messages))
+	}
+	equal(t, "pages that share a size", shared, 0, 1000, 200)
 	equal(t, "pages of large messages", sizes("large/+"), 1, 1, 1)
 
 	page, more, err := f.List(t.Context(), "/", Query{Limit: 1, Truncate: 2})
@@ -185,7 +194,7 @@ func TestClose(t *testing.T) {
 	f := newFixture(t, Options{})
 	f.Retain("/", []byte("a"), f.content("a", "1"), nil)
 	f.Close()
-	_, _, err := f.Match(context.Background(), "/", "#", "", maxPageBytes)
+	_, err := f.Match(context.Background(), "/", []string{"#"}, "", maxPageBytes)
 	equal(t, "errors", []error{f.retain("b", "2"), err}, ErrClosed, ErrClosed)
 	f.reopen()
 	equal(t, "#", f.match("#"), "a=1")

@@ -8,6 +8,7 @@ import (
 // Connect is a CONNECT packet. It owns its memory.
 type Connect struct {
 	Version                      Version
+	Bridge                       bool   // the client is a broker that forwards messages; see bridgeBit
 	CleanStart                   bool   // Clean Session before 5.0
 	KeepAlive                    uint16 // seconds; 0 = none
 	ClientID, UserName, Password string
@@ -50,7 +51,7 @@ const (
 func ParseConnect(body []byte, c *Connect) error {
 	*c = Connect{ReceiveMaximum: math.MaxUint16, RequestProblemInfo: true}
 	r := reader{b: body, packet: TypeConnect}
-	c.Version = r.version()
+	c.Version, c.Bridge = r.version()
 	flags := r.connectFlags(c.Version)
 	c.CleanStart = flags&connectCleanStart != 0
 	c.KeepAlive = r.uint16("keep alive")
@@ -71,17 +72,23 @@ func ParseConnect(body []byte, c *Connect) error {
 	return r.end()
 }
 
-func (r *reader) version() Version {
+// bridgeBit is set in the protocol level by the bridges of Mosquitto and other brokers. It is not in the specification,
+// and MQTT 5.0 has subscription options instead.
+const bridgeBit = 0x80
+
+func (r *reader) version() (_ Version, bridge bool) {
 	name, v := string(r.binary("protocol name")), Version(r.uint8("protocol level"))
 	switch {
 	case name == "MQTT" && (v == V311 || v == V5), name == "MQIsdp" && v == V31:
-		return v
+		return v, false
+	case name == "MQTT" && v == V311|bridgeBit, name == "MQIsdp" && v == V31|bridgeBit:
+		return v &^ bridgeBit, true
 	case name == "MQTT" || name == "MQIsdp":
 		r.fail(UnsupportedProtocolVersion, "protocol %s level %d is not supported; use MQTT 3.1, 3.1.1 or 5.0", name, v)
 	default:
 		r.fail(MalformedPacket, "the protocol name is '%.16s', expected 'MQTT' or 'MQIsdp'", name)
 	}
-	return 0
+	return 0, false
 }
 
 func (r *reader) connectFlags(v Version) byte {

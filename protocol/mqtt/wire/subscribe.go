@@ -2,7 +2,7 @@ package wire
 
 // MaxFilters is the most topic filters in one SUBSCRIBE or UNSUBSCRIBE packet. A decoded filter is up to ten times
 // the size of its encoding, so the packet size alone would bound the memory poorly.
-const MaxFilters = 10_000
+const MaxFilters = 100_000
 
 // Subscription is one topic filter of a SUBSCRIBE packet, with its options.
 type Subscription struct {
