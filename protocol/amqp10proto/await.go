@@ -18,7 +18,7 @@ const maxParkedBytes = 1 << 20
 const frameOverhead = 64
 
 type parkedChannel struct {
-	waiting bool     // an operation is running
+	waiting bool     // an operation is running, or an alarm holds the first frame
 	frames  [][]byte // deferred frame bodies, oldest first
 }
 
@@ -55,24 +55,7 @@ func (c *conn) runRequests() (first error) {
 // even if the session has ended by then, and handles the deferred frames. An error closes the connection. The reader
 // may call unpark to handle the frames earlier.
 func (s *session) await(work func(), finish func() error) (unpark func() error) {
-	c := s.conn
-	p := c.parked[s.channel]
-	if p == nil {
-		p = new(parkedChannel)
-		if c.parked == nil {
-			c.parked = make(map[uint16]*parkedChannel)
-		}
-		c.parked[s.channel] = p
-	}
-	p.waiting = true
-	unparked := false
-	unpark = func() error {
-		if unparked { // p may wait for another operation by now
-			return nil
-		}
-		unparked, p.waiting = true, false
-		return c.unpark(s.channel, p)
-	}
+	c, unpark := s.conn, s.park()
 	c.operations++
 	c.in.BeginOperation()
 	c.base.Go(func() { // ends when the broker responds or gives up
@@ -87,6 +70,28 @@ func (s *session) await(work func(), finish func() error) (unpark func() error) 
 		})
 	})
 	return unpark
+}
+
+// park defers the frames of the session's channel until the reader calls unpark.
+func (s *session) park() (unpark func() error) {
+	c := s.conn
+	p := c.parked[s.channel]
+	if p == nil {
+		p = new(parkedChannel)
+		if c.parked == nil {
+			c.parked = make(map[uint16]*parkedChannel)
+		}
+		c.parked[s.channel] = p
+	}
+	p.waiting = true
+	unparked := false
+	return func() error {
+		if unparked { // p may wait for another operation by now
+			return nil
+		}
+		unparked, p.waiting = true, false
+		return c.unpark(s.channel, p)
+	}
 }
 
 func (c *conn) deferFrame(f wire.Frame) {

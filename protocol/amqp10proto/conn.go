@@ -35,6 +35,9 @@ type conn struct {
 	operations  int // the calls of session.await whose finish function has not run
 	requests    requests
 
+	allowance alarmUsage // see alarm.go
+	consumers int        // attached links that consume from a queue
+
 	// The reader changes the following fields with the lock held.
 	sessions map[uint16]*session
 	alarmed  bool
@@ -196,7 +199,10 @@ func (c *conn) HandleWakeup(now time.Time) (next time.Time, err error) {
 		return next, err
 	}
 	c.followAlarm()
-	next = c.dropSlowMessages(now)
+	if next, err = c.resumeHeld(now); err != nil {
+		return next, err
+	}
+	next = frontend.Earlier(next, c.dropSlowMessages(now))
 	c.flush()
 	unread, err := c.checkUnread(now)
 	return frontend.Earlier(next, unread), err

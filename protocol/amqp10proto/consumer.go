@@ -41,6 +41,7 @@ type consumerLink struct {
 
 func (l *consumerLink) start() {
 	if l.consumer != nil {
+		l.s.conn.consumers++
 		l.consumer.Start()
 	}
 }
@@ -219,7 +220,9 @@ func (l *consumerLink) Cancelled() {
 
 func (l *consumerLink) closeLocked() {
 	s := l.s
-	l.closed = true
+	if l.closed = true; l.consumer != nil {
+		s.conn.consumers--
+	}
 	s.delivered.Add(&l.counts)
 	s.forgetRefusalLocked(l)
 	s.dropOutboxLocked(&l.link)

@@ -14,8 +14,9 @@ import (
 
 // partialMessage is a message whose last frame has not arrived.
 type partialMessage struct {
-	incoming // encoded is what has arrived, in shared
-	progress frontend.Progress
+	incoming  // encoded is what has arrived, in shared
+	progress  frontend.Progress
+	mayFinish bool // an alarm's allowance ran out in this message, and nothing else would free its memory
 }
 
 // assemble adds a frame to the link's partial message. After the last frame, it stores the message in m.

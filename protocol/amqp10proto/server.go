@@ -23,6 +23,7 @@ import (
 	"cmp"
 	"log/slog"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -52,6 +53,8 @@ type server struct {
 	opt    Options
 	auth   frontend.Authenticator
 	bodies message.BodyPool // memory for large messages that are being received
+
+	allowanceUsed atomic.Int64 // bytes published during the current alarm, also by connections that have closed
 }
 
 // New returns the front end.

@@ -35,6 +35,14 @@ func (s *session) transfer(body []byte) error {
 	w := s.conn.out
 	w.LockState()
 	inWindow, hasCredit := s.tolerated > 0, l != nil && l.credit > 0
+	verdict := admitted
+	if s.conn.alarmed && inWindow && hasCredit {
+		if verdict = l.admit(&t, len(body)); verdict == held {
+			w.UnlockBuffered()
+			s.hold(body)
+			return nil
+		}
+	}
 	s.nextIncomingID++
 	s.window, s.tolerated = s.window-min(s.window, 1), s.tolerated-min(s.tolerated, 1)
 	s.remoteOutgoingWindow -= min(s.remoteOutgoingWindow, 1)
@@ -54,7 +62,7 @@ func (s *session) transfer(body []byte) error {
 		l.fail(wire.Errorf(wire.TransferLimitExceeded, "received a transfer without link credit"))
 	default:
 		l.touch()
-		if err := l.receive(&t); err != nil {
+		if err := l.receive(&t, verdict); err != nil {
 			l.fail(err)
 		}
 	}
@@ -62,7 +70,7 @@ func (s *session) transfer(body []byte) error {
 }
 
 // receive handles a transfer for which the link has credit. An error detaches the link.
-func (l *publisherLink) receive(t *wire.Transfer) error {
+func (l *publisherLink) receive(t *wire.Transfer, verdict admission) error {
 	if t.Aborted {
 		l.endPartial()
 		return nil
@@ -94,6 +102,9 @@ func (l *publisherLink) receive(t *wire.Transfer) error {
 		return errSettleSecond
 	case l.management:
 		return l.request(&m)
+	case verdict == rejected:
+		m.shared.Release()
+		return l.reject(&m, errAllowance)
 	}
 	return l.publish(&m)
 }
@@ -116,9 +127,6 @@ func errMessage(err error) *wire.Error {
 	case errors.Is(err, convert.ErrUserID):
 		return wire.Errorf(wire.UnauthorizedAccess, "%v", err)
 	}
-	if errors.Is(err, convert.ErrNoBody) {
-		return wire.Errorf(wire.DecodeError, "message has no body")
-	}
 	return wire.Errorf(wire.DecodeError, "%v", err)
 }
 
@@ -136,9 +144,6 @@ func (l *publisherLink) publish(m *incoming) error {
 	if errors.Is(err, convert.ErrCC) {
 		return l.refuse(m, wire.Errorf(wire.InvalidField,
 			"bad value for 'x-cc' message-annotation: expected a list of strings"))
-	}
-	if errors.Is(err, convert.ErrCC) {
-		return l.refuse(m, wire.Errorf(wire.InvalidField, "bad value for 'x-cc' message-annotation: expected a list of strings"))
 	}
 	if err != nil {
 		return errMessage(err)
