@@ -441,3 +441,22 @@ func (n *node) peekOverAMQP10(queue string) {
 		}
 	}
 }
+
+// The reply to a declare waits for the first election, also if another node wins it.
+func TestAMQP10DeclareNamesLeader(t *testing.T) { testcluster.Run(t, testAMQP10DeclareNamesLeader) }
+
+func testAMQP10DeclareNamesLeader(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	s := nodes[0].dialAMQP10().Begin()
+	for i := range 12 {
+		args := amqp10test.Map{"x-queue-type": []string{"quorum", "stream"}[i%2], "x-queue-leader-locator": "balanced"}
+		if i >= 6 {
+			args[[]string{"x-quorum-initial-group-size", "x-initial-cluster-size"}[i%2]] = 1
+		}
+		reply, err := s.Call("PUT", fmt.Sprint("/queues/q", i), amqp10test.Map{"arguments": args})
+		if err != nil || !bytes.Contains(reply.Bare, []byte("\x06leader")) {
+			t.Errorf("%v: got %q, %v, want a leader", args, reply.Bare, err)
+		}
+	}
+}

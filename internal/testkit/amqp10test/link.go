@@ -279,17 +279,23 @@ func (l *Link) Detach() {
 }
 
 // Request makes a management request. A status of 300 or higher is an error. The calls of a session must not overlap.
-func (s *Session) Request(method, path string, body any) (err error) {
+func (s *Session) Request(method, path string, body any) error {
+	_, err := s.Call(method, path, body)
+	return err
+}
+
+// Call is Request with the response.
+func (s *Session) Call(method, path string, body any) (response Delivery, err error) {
 	if s.requests == nil {
 		node := wire.Terminus{Address: "/management"}
 		a := wire.Attach{Name: "management", Source: node.Source(), Target: node.Target(),
 			Properties: appendValue(nil, Fields{"paired": true})}
 		if s.requests, err = s.Attach(a); err != nil {
-			return err
+			return response, err
 		}
 		a.Receiver = true
 		if s.responses, err = s.Attach(a); err != nil {
-			return err
+			return response, err
 		}
 	}
 	s.responses.Grant(1)
@@ -299,11 +305,11 @@ func (s *Session) Request(method, path string, body any) (err error) {
 		err = s.requests.Outcome(id)
 	}
 	if err != nil {
-		return err
+		return response, err
 	}
-	response, err := s.responses.Receive()
+	response, err = s.responses.Receive()
 	if err == nil && response.Subject >= "300" {
-		return fmt.Errorf("%s %s: status %s: %s", method, path, response.Subject, response.Body)
+		return response, fmt.Errorf("%s %s: status %s: %s", method, path, response.Subject, response.Body)
 	}
-	return err
+	return response, err
 }
