@@ -60,6 +60,14 @@ func (r *receipt) OnDone(done func()) {
 	})
 }
 
+// CommitSettlements commits a batch without publishes, and calls done once its queues have stored it or are
+// unavailable. done must not block.
+func (s *Session) CommitSettlements(batch *queue.Batch, done func()) {
+	r := s.b.commits.newReceipt()
+	r.commitRouted(batch)
+	r.OnDone(done)
+}
+
 // afterWrites collects the refusals of the writes, and then calls then.
 func (r *receipt) afterWrites(writes []*queue.PendingWrite, then func()) {
 	if len(writes) == 0 {

@@ -13,7 +13,7 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// A virtual host keeps MQTT's retained messages and delayed wills in two tables; see queue.TableIndex. Like
+// A virtual host keeps MQTT's retained messages and session records in two tables; see queue.TableIndex. Like
 // the group stream, a table is a state queue that belongs to no exchange, is created on first use, and also
 // exists on a standalone node. The broker only stores the rows. Package protocol/mqtt/state knows their keys.
 
@@ -23,7 +23,7 @@ type TableKind string
 // The kinds of tables.
 const (
 	RetainedTable TableKind = "retained"
-	WillTable     TableKind = "wills"
+	WillTable     TableKind = "wills" // has the whole session records
 )
 
 var tableKinds = [...]TableKind{RetainedTable, WillTable}
@@ -84,12 +84,17 @@ func (sq *StateQueues) tableLocked(v *vhost, kind TableKind) (Table, bool) {
 }
 
 // LocalTables returns the tables that this node hosts or leads.
-func (sq *StateQueues) LocalTables() (all []Table) {
+func (sq *StateQueues) LocalTables() []Table {
+	return slices.DeleteFunc(sq.Tables(tableKinds[:]...), func(t Table) bool { return t.Local == nil })
+}
+
+// Tables returns the tables of some kinds in all virtual hosts.
+func (sq *StateQueues) Tables(kinds ...TableKind) (all []Table) {
 	sq.mu.RLock()
 	defer sq.mu.RUnlock()
 	for _, v := range sq.vhosts {
-		for _, kind := range tableKinds {
-			if t, ok := sq.tableLocked(v, kind); ok && t.Local != nil {
+		for _, kind := range kinds {
+			if t, ok := sq.tableLocked(v, kind); ok {
 				all = append(all, t)
 			}
 		}

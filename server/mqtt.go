@@ -71,6 +71,9 @@ type MQTT struct {
 	// MaxRetainedBytes limits the size of these messages on disk. 0 means 1 GiB. Both limits also apply, separately, to
 	// the delayed wills of a virtual host.
 	MaxRetainedBytes int64
+	// MaxSessionBytes limits the wills and the other stored state of the sessions of a virtual host, apart from their
+	// queues. 0 means 1 GiB. Like the limits above, it applies on the node that stores them.
+	MaxSessionBytes int64
 	// MaxSessionExpiry is the longest time, in seconds, that a session outlives its connection. Nil means 86,400, and
 	// math.MaxUint32 means forever.
 	MaxSessionExpiry *uint32
@@ -152,11 +155,11 @@ func (s *Server) WebMQTTAddr() string { return s.webMQTT.firstAddr() }
 // WebMQTTURL returns the ws:// or wss:// URL of the first open Web MQTT listener, or "" if there is none.
 func (s *Server) WebMQTTURL() string { return s.webMQTT.webSocketURL(&s.opt.WebMQTT) }
 
-// startMQTTState creates the store of MQTT's retained messages and delayed wills. A node without MQTT listeners
+// startMQTTState creates the store of MQTT's retained messages and session records. A node without MQTT listeners
 // has it too, because it may lead the queues that hold them.
 func (s *Server) startMQTTState() {
 	o := state.Options{Broker: s.broker, Logger: s.opt.Logger, MaxMessages: s.opt.MQTT.MaxRetainedMessages,
-		MaxBytes: s.opt.MQTT.MaxRetainedBytes}
+		MaxBytes: s.opt.MQTT.MaxRetainedBytes, MaxSessionBytes: s.opt.MQTT.MaxSessionBytes, ClientIDs: s.clientIDs}
 	if s.clusterNode != nil {
 		o.Peers = s.clusterNode
 	}

@@ -290,6 +290,8 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 	}
 	if err == nil { // before the waits below, during which the node copies queues and serves other nodes
 		s.startMonitor()
+		s.startClientIDs()
+		s.startMQTTState()
 	}
 	if err == nil && s.clusterNode != nil {
 		err = s.waitUnlessFailed(ctx, s.clusterNode.AwaitRedundancy)
@@ -648,11 +650,11 @@ func (s *Server) release(ctx context.Context) error {
 	if s.groups != nil {
 		s.groups.Close()
 	}
-	if s.clientIDs != nil {
-		s.clientIDs.Close()
-	}
 	if s.mqttState != nil {
 		s.mqttState.Close()
+	}
+	if s.clientIDs != nil {
+		s.clientIDs.Close()
 	}
 	s.backup.stop()
 	if s.broker != nil { // before the cluster, on which its changes wait

@@ -54,6 +54,7 @@ var (
 	UnknownObjects     = gated(7, "keeping unknown archive objects")
 	ShovelQueues       = gated(7, "replacing the expiring queue of a shovel")
 	StreamReaders      = gated(7, "asking nodes for the readers of a stream")
+	MQTTRecords        = gated(7, "MQTT session records")
 	LateOffsets        = gated(7, "repeating a stored offset")
 )
 

@@ -15,6 +15,7 @@ import (
 //	kind        1 byte
 //	flags       1 byte: the QoS in bits 0 and 1, retain in bit 2, and one bit for each optional part
 //	client      8 bytes
+//	ID          with bit 6: 8 bytes
 //	expiry      with bit 3: the arrival in Unix milliseconds (8 bytes), and the interval in seconds (4 bytes)
 //	properties  with bit 4: uvarint size, then the properties as they were published
 //	reply       with bit 5: the exchange and the routing key of the response topic, each after a uvarint size
@@ -28,6 +29,7 @@ const (
 	mqttHasExpiry     = 1 << 3
 	mqttHasProperties = 1 << 4
 	mqttHasReply      = 1 << 5
+	mqttHasID         = 1 << 6
 )
 
 const (
@@ -51,6 +53,7 @@ type MQTT struct {
 	Retain  bool
 	Arrived int64  // in Unix milliseconds; stored only if the message has an expiry interval
 	Client  uint64 // a hash of the publisher's client ID
+	ID      uint64 // identifies a message with QoS 2 when it is delivered again; 0 if there is none
 	// Properties are encoded as in a PUBLISH packet, without their length and without a topic alias.
 	Topic, Properties []byte
 	// Mapping converts the response topic. It is an input of both directions. If it is nil, slashes and dots
@@ -107,12 +110,18 @@ func AppendMQTTEnvelope(dst []byte, m *MQTT, exchange string) (out, props, nativ
 
 func (m *MQTT) deliveryMode() byte { return 1 + min(m.QoS, 1) }
 
-// appendHead appends the kind, the flags and the client of an envelope.
+// appendHead appends the kind, the flags, the client and the ID of an envelope.
 func (m *MQTT) appendHead(dst []byte, flags byte) []byte {
 	if m.Retain {
 		flags |= mqttRetain
 	}
-	return binary.BigEndian.AppendUint64(append(dst, KindMQTT, flags|m.QoS&mqttQoSMask), m.Client)
+	if m.ID != 0 {
+		flags |= mqttHasID
+	}
+	if dst = binary.BigEndian.AppendUint64(append(dst, KindMQTT, flags|m.QoS&mqttQoSMask), m.Client); m.ID != 0 {
+		dst = binary.BigEndian.AppendUint64(dst, m.ID)
+	}
+	return dst
 }
 
 // appendMQTT5Envelope is AppendMQTTEnvelope for a message with properties.
@@ -212,7 +221,7 @@ func (m *MQTT) appendHeaders(dst []byte, p *mqttProperties) []byte {
 // mqttEnvelope holds the parts of an MQTT envelope. They are within bounds, but their contents are unchecked.
 type mqttEnvelope struct {
 	flags                   byte
-	client                  uint64
+	client, id              uint64
 	arrived                 int64
 	interval                uint32
 	properties              []byte
@@ -227,6 +236,12 @@ func (e *mqttEnvelope) parse(native []byte) bool {
 	}
 	e.flags, e.client = native[1], binary.BigEndian.Uint64(native[2:])
 	rest, ok := native[10:], e.flags&mqttQoSMask <= 2
+	if e.flags&mqttHasID != 0 {
+		if len(rest) < 8 {
+			return false
+		}
+		e.id, rest = binary.BigEndian.Uint64(rest), rest[8:]
+	}
 	if e.flags&mqttHasExpiry != 0 {
 		if len(rest) < 12 {
 			return false
@@ -252,4 +267,24 @@ func MQTTExpiry(native []byte) (atUnixMilli int64, ok bool) {
 		return 0, false
 	}
 	return e.arrived + 1000*int64(e.interval), true
+}
+
+// MQTTClient returns the MQTT.Client of an envelope, or 0 if it is not that of an MQTT message.
+func MQTTClient(native []byte) uint64 {
+	var e mqttEnvelope
+	e.parse(native)
+	return e.client
+}
+
+// RestartMQTTExpiry changes MQTT.Arrived in the results of AppendMQTTEnvelope, for a will that is published later.
+func RestartMQTTExpiry(props, native []byte, arrived int64) {
+	var e mqttEnvelope
+	if !e.parse(native) || e.flags&mqttHasExpiry == 0 || len(props) < 8 {
+		return
+	}
+	if native = native[10:]; e.flags&mqttHasID != 0 {
+		native = native[8:]
+	}
+	binary.BigEndian.PutUint64(native, uint64(arrived))
+	binary.BigEndian.PutUint64(props[len(props)-8:], uint64(arrived/1000)) // the timestamp is the last property
 }

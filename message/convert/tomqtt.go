@@ -33,7 +33,7 @@ func AppendMQTTDelivery(
 		return m.fromAMQP(dst, s, exchange, withProperties), s.Body, false
 	}
 	m.QoS, m.Retain, m.Arrived, m.Client = e.flags&mqttQoSMask, e.flags&mqttRetain != 0, e.arrived, e.client
-	m.Topic, m.Properties = e.topic, nil
+	m.ID, m.Topic, m.Properties = e.id, e.topic, nil
 	if withProperties {
 		m.Properties = e.properties
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 )
 
-// The metrics of retained messages and delayed wills are Leveret extensions. Only the node that hosts or leads
+// The metrics of retained messages and session records are Leveret extensions. Only the node that hosts or leads
 // their state queue counts them.
 var mqttStateMetrics = []struct {
 	name, kind, help string
@@ -21,6 +21,12 @@ var mqttStateMetrics = []struct {
 		func(s state.Stats) float64 { return float64(s.Retained.Refused) }},
 	{"mqtt_delayed_wills", gauge, "MQTT wills that wait for their delay to pass",
 		func(s state.Stats) float64 { return float64(s.Wills.Count) }},
+	{"mqtt_session_records", gauge, "Stored records of MQTT sessions",
+		func(s state.Stats) float64 { return float64(s.Sessions.Count) }},
+	{"mqtt_session_bytes", gauge, "Size of the records of MQTT sessions, with their wills",
+		func(s state.Stats) float64 { return float64(s.Sessions.Bytes) }},
+	{"mqtt_session_refused_total", counter, "MQTT connections that a limit on session records has refused or closed",
+		func(s state.Stats) float64 { return float64(s.Sessions.Refused) }},
 }
 
 // mqttState writes the metrics of each virtual host whose state this node has. The limits apply to each virtual

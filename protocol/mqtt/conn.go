@@ -10,7 +10,9 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
+	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
@@ -22,6 +24,8 @@ var (
 	// The causes with which another connection takes over the client ID. Only the second ends the session.
 	errTakenOver = wire.Errorf(wire.SessionTakenOver, "another client connected with the same client ID")
 	errReplaced  = wire.Errorf(wire.SessionTakenOver, "another client connected with the same client ID and a clean start")
+	// errSuperseded closes a connection that a takeover has missed.
+	errSuperseded = wire.Errorf(wire.SessionTakenOver, "another client has connected with the same client ID")
 )
 
 // conn is one connection, and implements frontend.Handler. The reader owns the fields that name no other guard.
@@ -37,15 +41,17 @@ type conn struct {
 	client client
 	broker *broker.Session
 	claim  *takeover.Claim
+	record *state.Handle // nil if the session stores nothing
 
-	session  *session.Session
-	expiry   uint32     // of the session, in seconds
-	will     *wire.Will // nil if there is none, or the client has withdrawn it
-	running  bool       // between CONNACK and the close
-	deadline time.Time  // when the keepalive interval is exceeded
-	input    input
-	inbound  *inbound // nil until the client publishes
-	outbound outbound
+	session    *session.Session
+	expiry     uint32     // of the session, in seconds
+	will       *wire.Will // nil if there is none, or the client has withdrawn it
+	willStored bool       // the record has the will
+	running    bool       // between CONNACK and the close
+	deadline   time.Time  // when the keepalive interval is exceeded
+	input      input
+	inbound    *inbound // nil until the client publishes
+	outbound   outbound
 
 	lostGroup atomic.Bool // the queue of a shared subscription has cancelled its consumer
 }
@@ -170,8 +176,12 @@ func (c *conn) endSession(cause error) {
 	ctx, cancel := context.WithTimeout(context.Background(), sessionEndTimeout) // also during a shutdown
 	defer cancel()
 	c.awaitRetained(ctx)
+	end := record.Call{Expiry: c.expiry}
 	if c.will != nil {
-		c.sendWill(ctx, cause)
+		c.sendWill(ctx, cause, &end)
+	}
+	if c.record != nil {
+		c.record.End(ctx, end)
 	}
 	if c.session != nil {
 		if c.lostGroup.Load() || codeOf(cause, 0) == wire.ServerUnavailable {
@@ -209,11 +219,14 @@ func (c *conn) wrap(b []byte, start int) []byte {
 }
 
 // TakeOver implements takeover.Holder.
-func (c *conn) TakeOver(cleanStart bool) {
-	if cleanStart {
-		c.base.Fail(errReplaced)
-	} else {
+func (c *conn) TakeOver(reason takeover.Reason) {
+	switch reason {
+	case takeover.Resumed:
 		c.base.Fail(errTakenOver)
+	case takeover.CleanStart:
+		c.base.Fail(errReplaced)
+	default:
+		c.base.Fail(errSuperseded)
 	}
 }
 

@@ -14,7 +14,9 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
+	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
@@ -66,7 +68,7 @@ func (c *conn) handshake() error {
 func (c *conn) refuse(err error) {
 	ack := wire.Connack{Code: wire.ServerUnavailable}
 	switch reason := reasonOf(err); {
-	case reason == nil:
+	case reason == nil || err == state.ErrFenced:
 	case errors.As(err, new(*loginError)):
 		ack.Code = reason.Code
 	default:
@@ -98,17 +100,22 @@ func (c *conn) connect(m *wire.Connect) error {
 	}
 	ack := wire.Connack{HasSessionExpiry: true, ReceiveMaximum: receiveMaximum,
 		TopicAliasMaximum: uint16(opt.TopicAliasMaximum), MaxPacketSize: uint32(c.maxPacketBytes())}
+	var resumed bool
+	attach := func(s *session.Session) (err error) {
+		resumed, err = c.attachSession(s, m.Will)
+		return err
+	}
 	c.session, ack.SessionPresent, err = session.Open(ctx, c.broker, session.Options{ClientID: c.client.id,
 		Exchange: opt.Exchange, Mapping: opt.Mapping, CleanStart: m.CleanStart, Expiry: c.expiry, Quorum: opt.Quorum,
 		MaxSubscriptions: opt.MaxSubscriptions, MaxBindings: opt.MaxSubscriptionsPerVHost, Bridge: m.Bridge,
-		Version: m.Version, Attach: c.attachSession})
+		Version: m.Version, Attach: attach})
 	if err != nil { // c.session is nil, so Close does not end a stored session
+		if resumed {
+			c.expiry = *opt.MaxSessionExpiry
+		}
 		return err
 	}
-	ack.SessionExpiry = c.expiry
-	if err := opt.State.EndWillDelay(ctx, c.client.vhost, c.client.id, m.CleanStart); err != nil {
-		c.warn("cannot cancel the delayed will of an MQTT client's last connection, which may be published", err)
-	}
+	ack.SessionExpiry, ack.SessionPresent = c.expiry, ack.SessionPresent || resumed
 	if m.ClientID == "" {
 		ack.AssignedClientID = c.client.id
 	}
@@ -121,11 +128,23 @@ func (c *conn) connect(m *wire.Connect) error {
 	return nil
 }
 
-// attachSession starts the consumers of a session that is being opened.
-func (c *conn) attachSession(s *session.Session) error {
+// attachSession starts the consumers of a session that is being opened, and takes over its record. It reports whether
+// that continues an earlier session.
+func (c *conn) attachSession(s *session.Session, will *wire.Will) (resumed bool, err error) {
 	c.session, c.expiry = s, s.Expiry()
 	c.outbound.init(c.expiry > 0)
-	return c.updateConsumers()
+	if err := c.updateConsumers(); err != nil {
+		return false, err
+	}
+	open := record.Call{ClientID: c.client.id, CleanStart: c.client.cleanStart, Expiry: c.expiry,
+		HasQueues: len(c.outbound.consumers) > 0}
+	if will != nil {
+		open.Will, open.WillDelay = c.willToStore(will), min(will.Delay, c.expiry)
+	}
+	var a record.Answer
+	c.record, a, err = c.srv.opt.State.Open(c.acceptor.Context(), c.client.vhost, c.claim, open, c.base)
+	c.willStored = open.Will != nil
+	return a.Resumed, err
 }
 
 // checkConnect makes the checks that need no login, and settles the client ID.

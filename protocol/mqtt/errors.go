@@ -18,8 +18,11 @@ func reasonOf(err error) *wire.Error {
 	if e, ok := errors.AsType[*wire.Error](err); ok {
 		return e
 	}
-	if errors.Is(err, state.ErrLimit) {
+	if errors.Is(err, state.ErrLimit) || err == state.ErrRecordLimit {
 		return wire.Errorf(wire.QuotaExceeded, "%v", err)
+	}
+	if err == state.ErrFenced { // not SessionTakenOver, after which some clients do not reconnect
+		return wire.Errorf(wire.UnspecifiedError, "%v", err)
 	}
 	e, ok := errors.AsType[*message.Error](err)
 	switch {

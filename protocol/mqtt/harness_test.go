@@ -64,7 +64,8 @@ func withAuthNode(t *testing.T, opt Options, auth broker.AuthProvider, test func
 		n.must(err)
 		defer n.session.Close()
 		opt.Broker, opt.Logger, opt.AnonymousUser, opt.AnonymousPassword = b, logger, "guest", "guest"
-		opt.State, opt.ClientIDs = state.New(state.Options{Broker: b, Logger: logger}), takeover.New(takeover.Options{})
+		opt.ClientIDs = takeover.New(takeover.Options{})
+		opt.State = state.New(state.Options{Broker: b, Logger: logger, ClientIDs: opt.ClientIDs})
 		defer opt.State.Close()
 		n.broker, n.server = b, New(opt)
 		defer n.shutDown()

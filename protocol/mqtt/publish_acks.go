@@ -101,7 +101,7 @@ func (in *inbound) retain(pub *wire.Publish, m queue.Content) {
 		a.pending[len(a.pending)-1].retaining = true
 	}
 	c.out.UnlockBuffered()
-	c.srv.opt.State.Retain(c.client.vhost, pub.Topic, m, func(err error) {
+	c.srv.opt.State.Retain(c.client.vhost, pub.Topic, m, c.fenceFor(pub.Topic, false), func(err error) {
 		c.out.LockState()
 		a.retainedBytes -= size
 		if acked {

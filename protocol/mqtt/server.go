@@ -5,7 +5,7 @@
 //
 // Package wire has the packets, and package topic maps topics to routing keys. Package session keeps the queues and
 // bindings of a client, package takeover ensures one connection for each client ID, and package state stores retained
-// messages and delayed wills. This package is the connection.
+// messages and the session records of package record. This package is the connection.
 //
 // # Goroutines and locks
 //

@@ -1,51 +1,103 @@
 package mqtt
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
+	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 
-// sendWill publishes the will of a closed connection, or stores it until its delay has passed. It waits for the result,
-// so that the will precedes whatever the client publishes on its next connection.
-func (c *conn) sendWill(ctx context.Context, cause error) {
-	delay := time.Duration(min(c.will.Delay, c.expiry)) * time.Second
-	switch {
+// A connection publishes its own will if it can do so at once, so that the will precedes whatever the client publishes
+// on its next connection. Otherwise, and if its node is lost, the leader of the session records publishes the copy that
+// CONNECT has stored.
+
+// ownerCheckTimeout leaves a will enough of the time for which the client's next connection waits.
+const ownerCheckTimeout = 2 * time.Second
+
+var errWillUnconfirmed = errors.New("it has not been confirmed in time, but may still arrive")
+
+// willToStore returns the will of a CONNECT for the session record, or nil if the user may not publish it now.
+func (c *conn) willToStore(w *wire.Will) *record.Will {
+	publisher := c.broker.NewProtocolPublisher(c.protocol(), 1, nil)
+	defer publisher.Close()
+	m, err := c.convertWill(w, publisher, 0)
+	if err != nil {
+		return nil // as in RabbitMQ, the client is accepted; sendWill checks again, and logs the refusal
+	}
+	return storedWill(w, m)
+}
+
+func storedWill(w *wire.Will, m *converted) *record.Will {
+	return &record.Will{Route: m.Route, Props: m.Props, Native: m.Native, Body: m.Body, Topic: string(w.Topic),
+		Retain: w.Retain}
+}
+
+// sendWill publishes the will of a closed connection, or makes end leave that to the leader.
+func (c *conn) sendWill(ctx context.Context, cause error, end *record.Call) {
+	switch end.WillDelay = min(c.will.Delay, c.expiry); {
+	case cause == errSuperseded:
+		return
 	case cause == errReplaced: // the session ends
-		delay = 0
-	case cause == errTakenOver && delay > 0: // the session continues
+		end.WillDelay = 0
+	case cause == errTakenOver && end.WillDelay > 0: // the session continues
+		return
+	}
+	hasRecord := c.record != nil && !c.record.IsDeferred()
+	expires := c.broker.ExpiresAt()
+	expired := cause == frontend.ErrExpired || !expires.IsZero() && !time.Now().Before(expires)
+	if expired && hasRecord && c.willStored {
+		end.PublishWill = true // an expired token permits nothing, so the check at CONNECT counts
 		return
 	}
 	c.broker.SetContext(ctx) // a shutdown has ended the context in which an authorization backend is asked
 	publisher := c.broker.NewProtocolPublisher(c.protocol(), 1, nil)
 	defer publisher.Close()
-	m, err := c.convertWill(publisher, delay)
-	if err == nil && delay > 0 {
-		err = c.srv.opt.State.DelayWill(ctx, c.client.vhost, c.client.id, state.Will{Content: m.Content,
-			Topic: string(c.will.Topic), Retain: c.will.Retain, Due: c.srv.opt.Broker.Now().Add(delay)})
-		if err == nil {
-			return
-		}
-		c.warn("cannot delay the will of an MQTT client; publishing it now", err)
-		m, err = c.convertWill(publisher, 0)
-	}
-	if err == nil {
+	m, err := c.convertWill(c.will, publisher, 0)
+	switch waits := end.WillDelay > 0 || c.acceptor.Alarm() != ""; {
+	case err != nil:
+	case hasRecord && (waits || c.record.Check(ctx, ownerCheckTimeout) != nil):
+		end.PublishWill = true
+	case waits && c.delayWill(ctx, publisher, time.Duration(end.WillDelay)*time.Second):
+	default:
 		err = c.publishWill(ctx, publisher, m)
+		end.PublishWill = err == errWillUnconfirmed
+	}
+	if end.PublishWill && !c.willStored {
+		end.Will = storedWill(c.will, m)
 	}
 	if err != nil {
 		c.warn("cannot publish the will of an MQTT client", err)
 	}
 }
 
-// convertWill converts the will, and checks that the user may publish it.
-func (c *conn) convertWill(publisher *broker.Publisher, delay time.Duration) (*converted, error) {
-	w, m := c.will, &converted{}
+// delayWill stores the will of a connection that has no session record, and reports whether that has worked.
+func (c *conn) delayWill(ctx context.Context, publisher *broker.Publisher, delay time.Duration) bool {
+	m, err := c.convertWill(c.will, publisher, delay)
+	if err == nil {
+		err = c.srv.opt.State.DelayWill(ctx, c.client.vhost, c.client.id, state.Will{Content: m.Content,
+			Topic: string(c.will.Topic), Retain: c.will.Retain, Due: c.srv.opt.Broker.Now().Add(delay)})
+	}
+	if err != nil {
+		c.warn("cannot delay the will of an MQTT client; publishing it now", err)
+	}
+	return err == nil
+}
+
+// convertWill converts a will, and checks that the user may publish it.
+func (c *conn) convertWill(w *wire.Will, publisher *broker.Publisher, delay time.Duration) (*converted, error) {
+	m := &converted{}
 	from := convert.MQTT{QoS: w.QoS, Retain: w.Retain, Topic: w.Topic, Properties: w.Properties,
 		Arrived: c.srv.now() + delay.Milliseconds()}
+	if epoch := c.claim.Stamp(); w.QoS == 2 && c.srv.opt.State.HasRecords() {
+		from.ID = epoch.Time ^ epoch.Origin // the same for the stored copy
+	}
 	if _, err := c.convert(nil, &from, m); err != nil {
 		return nil, err
 	}
@@ -53,11 +105,20 @@ func (c *conn) convertWill(publisher *broker.Publisher, delay time.Duration) (*c
 	return m, errors.Join(publisher.CheckRoute(&m.route), publisher.CheckSize(uint64(len(m.Body))))
 }
 
+// fenceFor returns the fence for a retained message of this connection.
+func (c *conn) fenceFor(topic []byte, isWill bool) state.Fence {
+	if c.will == nil || !c.will.Retain || !bytes.Equal(topic, c.will.Topic) {
+		return 0
+	}
+	return state.FenceOf(c.claim.Stamp(), isWill)
+}
+
 func (c *conn) publishWill(ctx context.Context, publisher *broker.Publisher, m *converted) (err error) {
 	var retained chan error
 	if c.will.Retain {
 		done := make(chan error, 1)
-		c.srv.opt.State.Retain(c.client.vhost, c.will.Topic, m.Content, func(err error) { done <- err })
+		c.srv.opt.State.Retain(c.client.vhost, c.will.Topic, m.Content, c.fenceFor(c.will.Topic, true),
+			func(err error) { done <- err })
 		retained = done
 	}
 	confirmable := make(chan struct{}, 1)
@@ -85,7 +146,7 @@ func (c *conn) publishWill(ctx context.Context, publisher *broker.Publisher, m *
 		case failed := <-retained:
 			retained, err = nil, errors.Join(err, failed)
 		case <-ctx.Done():
-			return errors.New("it has not been confirmed in time, but may still arrive")
+			return errWillUnconfirmed
 		}
 	}
 }

@@ -32,7 +32,7 @@ func defaultMQTT() MQTT {
 	return MQTT{clientID: amqp.CertificateName{SANType: "dns"}, sessionExpiry: 86400,
 		server: server.MQTT{LoginTimeout: 10 * time.Second, VHost: "/", Exchange: "amq.topic", Prefetch: 10,
 			MailboxLimit: 200, TopicAliasMaximum: 16, MaxSubscriptions: 100_000, MaxSubscriptionsPerVHost: 5_000_000,
-			MaxRetainedMessages: 1_000_000, MaxRetainedBytes: 1 << 30, MaxConnectBytes: 64 << 10}}
+			MaxRetainedMessages: 1_000_000, MaxRetainedBytes: 1 << 30, MaxSessionBytes: 1 << 30, MaxConnectBytes: 64 << 10}}
 }
 
 const (
@@ -69,6 +69,7 @@ func mqttKeys(t *MQTT) []key {
 		{name: "mqtt.max_subscriptions_per_vhost", set: integer(&s.MaxSubscriptionsPerVHost, 1, math.MaxInt32)},
 		{name: "mqtt.max_retained_messages", set: integer(&s.MaxRetainedMessages, 1, math.MaxInt32)},
 		{name: "mqtt.max_retained_bytes", set: quantity(&s.MaxRetainedBytes, units.Bytes, 1, math.MaxInt64)},
+		{name: "mqtt.max_session_bytes", set: quantity(&s.MaxSessionBytes, units.Bytes, 1, math.MaxInt64)},
 		{name: "mqtt.max_session_expiry_interval_seconds", set: withUnit(units.Seconds, t.maxSessionExpiry)},
 		{name: "mqtt.subscription_ttl", set: t.setSubscriptionTTL},
 		{name: "mqtt.max_packet_size_unauthenticated",
@@ -156,7 +157,7 @@ func (t *MQTT) values() Values {
 	v["max_subscriptions_per_vhost"] = s.MaxSubscriptionsPerVHost
 	v["max_subscriptions"], v["max_retained_messages"] = s.MaxSubscriptions, s.MaxRetainedMessages
 	v["max_retained_bytes"], v["max_session_expiry_interval_seconds"] = s.MaxRetainedBytes, t.sessionExpiry
-	v["max_packet_size_unauthenticated"] = s.MaxConnectBytes
+	v["max_packet_size_unauthenticated"], v["max_session_bytes"] = s.MaxConnectBytes, s.MaxSessionBytes
 	if s.MaxPacketBytes != 0 {
 		v["max_packet_size_authenticated"] = s.MaxPacketBytes
 	}

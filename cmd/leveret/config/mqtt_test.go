@@ -64,6 +64,7 @@ mqtt.max_subscriptions = 4
 mqtt.max_subscriptions_per_vhost = 40
 mqtt.max_retained_messages = 5
 mqtt.max_retained_bytes = 2kB
+mqtt.max_session_bytes = 3kB
 mqtt.max_session_expiry_interval_seconds = infinity
 mqtt.max_packet_size_unauthenticated = 600
 mqtt.max_packet_size_authenticated = 536870912`)
@@ -73,8 +74,8 @@ mqtt.max_packet_size_authenticated = 536870912`)
 		server: server.MQTT{MaxConnections: 9, RefuseAnonymous: true, CertificateLogin: true, StayConnected: true,
 			LoginTimeout: 2 * time.Second, VHost: "iot", Exchange: "devices", Sparkplug: true, StrictTopics: true,
 			QuorumQueues: true, Prefetch: 65535, TopicAliasMaximum: 3, MaxSubscriptions: 4, MaxRetainedMessages: 5,
-			MaxSubscriptionsPerVHost: 40,
-			MaxRetainedBytes:         2000, MaxConnectBytes: 600, MaxPacketBytes: maxMQTTPacketBytes}}
+			MaxSubscriptionsPerVHost: 40, MaxSessionBytes: 3000,
+			MaxRetainedBytes: 2000, MaxConnectBytes: 600, MaxPacketBytes: maxMQTTPacketBytes}}
 	if !reflect.DeepEqual(o.MQTT, want) {
 		t.Errorf("got %+v", o.MQTT)
 	}

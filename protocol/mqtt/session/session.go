@@ -116,6 +116,12 @@ func (s *Session) queueName(slot int) string {
 	return queuePrefix + s.opt.ClientID + [...]string{"qos0", "qos1"}[slot]
 }
 
+// QueueNames returns the names of the queues that a client's session can have.
+func QueueNames(clientID string) []string {
+	s := Session{opt: Options{ClientID: clientID}}
+	return []string{s.queueName(0), s.queueName(1)}
+}
+
 const queuePrefix = broker.MQTTSessionPrefix
 
 // Queues returns the queues that the connection must consume from now.

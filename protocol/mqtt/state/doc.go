@@ -1,13 +1,14 @@
-// Package state stores MQTT's retained messages and delayed wills, for all nodes of a cluster.
+// Package state stores MQTT's retained messages and session records, for all nodes of a cluster.
 //
 // # Tables
 //
 // A virtual host has one table for each; see broker.Table. A table is a hidden quorum queue with one message, a
-// row, for each topic or client ID. The rows stay on disk. The node that hosts or leads the queue runs a leader,
-// which keeps their keys in an index, answers calls from all nodes, and acts when a row is due.
+// row, for each topic, or for each head, will and item of a record. Messages stay on disk. The node that hosts or leads
+// the queue runs a leader, which keeps the keys in an index, answers calls from all nodes, and acts when a row is due.
 //
 // Each node sends its operations on a table through a lane. Rows are published to the queue, which stores them
-// once and in order across a failover. Calls go to the leader, and are repeated until one answers.
+// once and in order across a failover. Calls go to the leader, and are repeated until one answers. Only the leader
+// writes the rows of session records, so that it can refuse a stale owner; package record has the rules.
 //
 // # Invariants
 //
@@ -19,7 +20,10 @@
 //
 //	store.go     Store: options, life cycle and the leaders of a node
 //	retained.go  storing, matching, listing and deleting retained messages
-//	will.go      storing, ending and publishing delayed wills
+//	handle.go    a connection's access to its session record
+//	heartbeat.go how a node learns that its connections have lost their records
+//	records.go   the records on the leader, and the detection of lost nodes
+//	will.go      the wills of closed connections
 //	lane.go      the order and batching of a node's operations
 //	peer.go      calls, and how they reach the leader
 //	leader.go    loading, answering, timers and compaction

@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -75,7 +76,7 @@ type fixture struct {
 
 func newFixture(t testing.TB, o Options) *fixture {
 	f := &fixture{t: t, clock: &testClock{now: time.Unix(1_700_000_000, 0), timers: map[*func()]time.Time{}}}
-	o.Logger = slog.New(slog.DiscardHandler)
+	o.Logger, o.ClientIDs = slog.New(slog.DiscardHandler), takeover.New(takeover.Options{})
 	var err error
 	o.Broker, err = broker.Open(broker.Options{Meta: nopMetaStore{}, Clock: f.clock, Rand: rand.Reader,
 		Logger: o.Logger, NodeName: "test"})
@@ -111,7 +112,7 @@ func (f *fixture) content(topic, payload string, properties ...byte) queue.Conte
 // retain waits for the result of a Retain in the default virtual host.
 func (f *fixture) retain(topic, payload string, properties ...byte) error {
 	done := make(chan error, 1)
-	f.Retain("/", []byte(topic), f.content(topic, payload, properties...), func(err error) { done <- err })
+	f.Retain("/", []byte(topic), f.content(topic, payload, properties...), 0, func(err error) { done <- err })
 	return <-done
 }
 

@@ -1,8 +1,12 @@
 package state
 
 import (
+	"bytes"
+	"strings"
+
 	"github.com/google/btree"
 
+	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -12,7 +16,7 @@ type entry struct {
 	seq      uint64 // of the row in the queue
 	size     int64
 	deadline int64      // see header.deadline; changed only by index.setDeadline
-	will     *willState // nil for a retained message
+	will     *willState // nil for any other row
 }
 
 // limits bounds a table.
@@ -29,18 +33,21 @@ type index struct {
 	limits     limits
 	byKey      *btree.BTreeG[*entry]
 	byDeadline *btree.BTreeG[*entry] // the entries that have a deadline
-	bytes      int64                 // of all rows
-	added      int                   // rows since the last compaction
-	refused    uint64
-	probe      entry  // saves an allocation in each lookup
-	wake       func() // reports a new earliest deadline, or that compaction is due
+	used       limits                // by the retained messages, or the wills of closed connections
+	fences     map[string]fenced     // by topic
+	// loading has the values of the session records until the table is loaded, and is nil afterwards.
+	loading map[string][]byte
+	added   int // rows since the last compaction
+	refused uint64
+	probe   entry  // saves an allocation in each lookup
+	wake    func() // reports a new earliest deadline, or that compaction is due
 }
 
 // treeDegree is half the number of entries in a full node of a tree.
 const treeDegree = 32
 
 func newIndex(l limits, wake func()) *index {
-	return &index{limits: l, wake: wake,
+	return &index{limits: l, wake: wake, fences: map[string]fenced{}, loading: map[string][]byte{},
 		byKey: btree.NewG(treeDegree, func(a, b *entry) bool { return a.key < b.key }),
 		byDeadline: btree.NewG(treeDegree, func(a, b *entry) bool {
 			return a.deadline < b.deadline || a.deadline == b.deadline && a.key < b.key
@@ -57,14 +64,14 @@ func (x *index) get(key string) *entry {
 // Admit implements queue.TableIndex. A row that does not make the table larger is always admitted.
 func (x *index) Admit(c *queue.Content) bool {
 	growth := int64(c.Size())
-	if x.byKey.Len() < x.limits.rows && x.bytes+growth <= x.limits.bytes {
+	if x.used.rows < x.limits.rows && x.used.bytes+growth <= x.limits.bytes {
 		return true
 	}
 	h, _, ok := unwrap(*c)
-	if !ok || h.kind == rowDeletion {
+	if !ok || h.kind == rowRecord || h.kind != rowRetained && h.deadline == 0 { // record.Set has its own limits
 		return true
 	}
-	if e := x.get(string(h.key)); e != nil && (growth <= e.size || x.bytes+growth-e.size <= x.limits.bytes) {
+	if e := x.get(string(h.key)); e != nil && (growth <= e.size || x.used.bytes+growth-e.size <= x.limits.bytes) {
 		return true
 	}
 	x.refused++
@@ -81,6 +88,12 @@ func (x *index) Add(seq uint64, c *queue.Content) (replaced uint64, keep bool) {
 		x.wake()
 	}
 	key := string(h.key)
+	if x.isFenced(key, &h, c) {
+		return 0, false
+	}
+	if delete(x.loading, key); x.loading != nil && h.kind == rowRecord {
+		x.loading[key] = bytes.Clone(c.Body)
+	}
 	e := x.get(key)
 	if e != nil {
 		replaced = e.seq
@@ -97,15 +110,47 @@ func (x *index) Add(seq uint64, c *queue.Content) (replaced uint64, keep bool) {
 		return replaced, false
 	}
 	if e == nil {
-		if e = (&entry{key: key}); h.kind != rowRetained {
-			e.will = &willState{stamp: h.stamp}
+		if e = (&entry{key: key}); h.kind == rowWill || h.kind == rowRetainedWill {
+			e.will = &willState{stamp: h.stamp, held: h.deadline == 0}
 		}
 		x.byKey.ReplaceOrInsert(e)
+	} else {
+		x.count(e, -1)
 	}
-	x.bytes += int64(c.Size()) - e.size
 	e.seq, e.size = seq, int64(c.Size())
+	x.count(e, 1)
 	x.setDeadline(e, h.deadline)
 	return replaced, true
+}
+
+// count adds an entry to x.used, or subtracts it if n is -1.
+func (x *index) count(e *entry, n int) {
+	if e.will != nil && !e.will.held || e.will == nil && !strings.Contains(e.key, keySeparator) {
+		x.used = limits{x.used.rows + n, x.used.bytes + int64(n)*e.size}
+	}
+}
+
+// fenced is the connection that has last retained a message on the topic of its own will.
+type fenced struct {
+	client uint64
+	epoch  int64
+}
+
+// isFenced reports whether a row is a will that a later connection of its client has overtaken. If not, it notes the
+// row's Fence.
+func (x *index) isFenced(key string, h *header, c *queue.Content) bool {
+	if h.kind != rowRetained && h.kind != rowDeletion || h.stamp == 0 {
+		delete(x.fences, key)
+		return false
+	}
+	now, last := fenced{convert.MQTTClient(c.Native), max(h.stamp, -h.stamp)}, x.fences[key]
+	if h.stamp < 0 && now.client == last.client && now.epoch < last.epoch {
+		return true
+	}
+	if h.kind == rowRetained {
+		x.fences[key] = now
+	}
+	return false
 }
 
 // needsCompaction reports whether enough rows were added to pay for a pass over the queue's index.
@@ -133,5 +178,6 @@ func (x *index) earliest() *entry {
 func (x *index) remove(e *entry) {
 	x.setDeadline(e, 0)
 	x.byKey.Delete(e)
-	x.bytes -= e.size
+	x.count(e, -1)
+	delete(x.fences, e.key)
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/queue"
@@ -30,9 +31,11 @@ var (
 
 // op is an operation on a table: a row to store, or else a call.
 type op struct {
-	row     queue.Content
-	creates bool // the row needs the table, which a deletion does not
-	call    *call
+	row       queue.Content
+	creates   bool         // the operation needs the table, which a deletion does not
+	unlimited bool         // maxLaneBytes does not apply
+	late      *atomic.Bool // the source of record.Call.Late, or nil
+	call      *call
 	// ctx, if not nil, is cancelled when the caller stops waiting for the response.
 	ctx    context.Context
 	answer answer
@@ -41,13 +44,17 @@ type op struct {
 
 func (o *op) size() int {
 	n := opOverhead + o.row.Size()
-	if o.call != nil {
+	if o.call != nil && o.call.Record != nil {
+		n += o.call.Record.Size()
+	} else if o.call != nil {
 		for _, filter := range o.call.Further {
 			n += len(filter) + 1
 		}
 	}
 	return n
 }
+
+func creates(o *op) bool { return o.creates }
 
 func finish(ops []*op, err error) {
 	for _, o := range ops {
@@ -67,8 +74,15 @@ type lane struct {
 
 // submit adds an operation to the lane of a table. It does not block.
 func (st *Store) submit(id tableID, o *op) {
-	var err error
+	if err := st.enqueue(id, o); err != nil {
+		finish([]*op{o}, err)
+	}
+}
+
+// enqueue is submit, except that it does not finish an operation that it refuses.
+func (st *Store) enqueue(id tableID, o *op) (err error) {
 	st.mu.Lock()
+	defer st.mu.Unlock()
 	switch l := st.lanes[id]; {
 	case st.closed:
 		err = ErrClosed
@@ -76,15 +90,12 @@ func (st *Store) submit(id tableID, o *op) {
 		l = &lane{id: id, waiting: []*op{o}, bytes: o.size()}
 		st.lanes[id] = l
 		st.lanesDone.Go(func() { st.drain(l) })
-	case l.bytes >= maxLaneBytes:
+	case l.bytes >= maxLaneBytes && !o.unlimited:
 		err = errLaneFull
 	default:
 		l.waiting, l.bytes = append(l.waiting, o), l.bytes+o.size()
 	}
-	st.mu.Unlock()
-	if err != nil {
-		finish([]*op{o}, err)
-	}
+	return err
 }
 
 // isUnused reports whether a table does not exist, and no earlier operation of this node is about to create it.
@@ -98,8 +109,13 @@ func (st *Store) isUnused(id tableID) bool {
 // await submits an operation and waits for it, but for no longer than timeout. The operation may continue
 // afterwards, so its answer is valid only if the error is nil.
 func (st *Store) await(ctx context.Context, id tableID, o *op, timeout time.Duration) error {
-	done := make(chan error, 1)
-	o.done = func(err error) { done <- err }
+	done, first := make(chan error, 1), o.done
+	o.done = func(err error) {
+		if first != nil {
+			first(err)
+		}
+		done <- err
+	}
 	st.submit(id, o)
 	timer := time.NewTimer(timeout)
 	defer timer.Stop()
@@ -177,7 +193,7 @@ func (st *Store) write(id tableID, ops []*op) {
 }
 
 func (st *Store) writeOnce(id tableID, ops []*op) (refused []uint32, err error) {
-	creates := slices.ContainsFunc(ops, func(o *op) bool { return o.creates })
+	creates := slices.ContainsFunc(ops, creates)
 	switch {
 	case st.b.StateQueues.HasTable(id.VHost, id.Kind):
 	case creates:
@@ -220,9 +236,15 @@ func (st *Store) send(id tableID, ops []*op) {
 		}
 		calls := make([]*call, len(ops))
 		for i, o := range ops {
-			calls[i] = o.call
+			if calls[i] = o.call; o.late != nil {
+				o.call.Record.Late = o.late.Load()
+			}
 		}
-		answers, err := st.ask(st.ctx, id, calls)
+		var answers []answer
+		err := st.createFor(id, ops)
+		if err == nil {
+			answers, err = st.ask(st.ctx, id, calls)
+		}
 		if err != nil && !sleep(st.ctx, retryInterval) {
 			finish(ops, ErrClosed)
 			return
@@ -233,6 +255,18 @@ func (st *Store) send(id tableID, ops []*op) {
 		finish(ops[:len(answers)], nil)
 		ops = ops[len(answers):]
 	}
+}
+
+// createFor creates a table if a call needs it, unless its virtual host is gone.
+func (st *Store) createFor(id tableID, ops []*op) error {
+	if !slices.ContainsFunc(ops, creates) || st.b.StateQueues.HasTable(id.VHost, id.Kind) {
+		return nil
+	}
+	err := st.b.StateQueues.CreateTable(st.ctx, id.VHost, id.Kind)
+	if _, missing := st.b.VHosts.Get(id.VHost); missing != nil {
+		return nil
+	}
+	return err
 }
 
 // orClosed replaces an error that Close has caused with ErrClosed.

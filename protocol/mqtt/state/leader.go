@@ -1,7 +1,10 @@
 package state
 
 import (
+	"cmp"
 	"context"
+	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -21,20 +24,22 @@ const (
 
 // leader runs a table while this node hosts or leads its queue.
 type leader struct {
-	st     *Store
-	table  broker.Table
-	q      *queue.Queue
-	ctx    context.Context // ends with the leadership
-	cancel context.CancelFunc
-	loaded chan struct{} // closed when the index is complete
-	wakeup chan struct{} // has capacity 1
+	st      *Store
+	table   broker.Table
+	q       *queue.Queue
+	ctx     context.Context // ends with the leadership
+	cancel  context.CancelFunc
+	loaded  chan struct{} // closed when the index is complete
+	wakeup  chan struct{} // has capacity 1
+	records *records      // set before loaded is closed; always empty for retained messages
 
-	flightsDone sync.WaitGroup
+	flightsDone sync.WaitGroup // also waits for watchOwners
 	// The queue's mutex guards the fields below.
 	index   *index
 	flights limits // the wills that are being published
 	// holdUntil delays the wills that a new leader has loaded; see willGrace.
 	holdUntil int64
+	expiring  []string // the clients whose heads are due
 }
 
 func newLeader(st *Store, t broker.Table) *leader {
@@ -60,6 +65,9 @@ func (l *leader) run() {
 	// The caller's snapshot may be older than the last signal of StateQueues.TablesChanged.
 	if now, _ := l.st.b.StateQueues.Table(l.table.VHost, l.table.Kind); now.Local != l.q || l.load() != nil {
 		return
+	}
+	if l.table.Kind == broker.WillTable {
+		l.flightsDone.Go(l.records.watchOwners)
 	}
 	for {
 		next, err := l.step()
@@ -99,30 +107,36 @@ func (l *leader) load() error {
 		return retries >= 0 && sleep(l.ctx, time.Second)
 	})
 	if unreadable > 0 {
-		l.st.opt.Logger.Error("cannot read MQTT retained messages or delayed wills from disk; they will not be delivered",
+		l.st.opt.Logger.Error("cannot read MQTT retained messages or session records from disk; they are skipped",
 			"vhost", l.table.VHost, "queue", l.table.Kind.QueueName(), "count", unreadable)
 	}
 	if err != nil {
 		return err
 	}
-	defer close(l.loaded)
 	_, err = l.q.UseTable(func(*queue.Table) {
 		if l.table.Kind == broker.WillTable && l.index.byKey.Len() > 0 {
 			l.holdUntil = l.now() + willGrace.Milliseconds()
 		}
+		l.records = l.loadRecords()
+		close(l.loaded)
 	})
 	return err
 }
 
 // step does some of the work that is due. It returns when more is, or 0 if a wakeup will tell.
 func (l *leader) step() (next int64, err error) {
-	now, compact := l.now(), false
+	now, alarm, compact := l.now(), l.st.hasAlarm(), false
+	var expiring []string
 	_, err = l.q.UseTable(func(t *queue.Table) {
 		if compact = l.index.needsCompaction(); compact {
 			l.index.added = 0
 		}
-		next = l.handleDue(t, now)
+		next = l.handleDue(t, now, alarm)
+		expiring, l.expiring = l.expiring, nil
 	})
+	if err == nil && expiring != nil {
+		err = l.records.expire(expiring)
+	}
 	if err == nil && compact {
 		err = l.compact()
 	}
@@ -130,19 +144,24 @@ func (l *leader) step() (next int64, err error) {
 }
 
 // handleDue removes expired messages and starts to publish the wills that are due.
-func (l *leader) handleDue(t *queue.Table, now int64) (next int64) {
+func (l *leader) handleDue(t *queue.Table, now int64, alarm bool) (next int64) {
 	for range maxSteps {
 		switch e := l.index.earliest(); {
 		case e == nil:
 			return 0
 		case max(e.deadline, l.holdUntil) > now:
 			return max(e.deadline, l.holdUntil)
+		case strings.HasSuffix(e.key, keySeparator):
+			l.index.setDeadline(e, 0)
+			l.expiring = append(l.expiring, strings.TrimSuffix(e.key, keySeparator))
 		case e.will == nil:
 			l.remove(t, e)
+		case alarm:
+			return now + alarmRetry.Milliseconds()
 		case l.flights.rows >= maxFlights || l.flights.bytes >= maxFlightBytes:
 			return 0
 		default:
-			l.startFlight(e)
+			l.startFlight(e, false)
 		}
 	}
 	l.wake()
@@ -151,7 +170,11 @@ func (l *leader) handleDue(t *queue.Table, now int64) (next int64) {
 
 func (l *leader) remove(t *queue.Table, e *entry) {
 	l.index.remove(e)
-	t.Remove(e.seq)
+	if t.Remove(e.seq); e.will != nil {
+		if head := l.index.get(e.key + keySeparator); head != nil {
+			l.index.setDeadline(head, 1)
+		}
+	}
 }
 
 // compact packs the rows that keep nearly empty blocks of the queue's index in memory.
@@ -164,9 +187,14 @@ func (l *leader) compact() (err error) {
 	return err
 }
 
-func (l *leader) usage() (u Usage, err error) {
-	_, err = l.q.UseTable(func(*queue.Table) { u = Usage{l.index.byKey.Len(), l.index.bytes, l.index.refused} })
-	return u, err
+func (l *leader) usage() (a answer, err error) {
+	select {
+	case <-l.loaded:
+		a.Sessions = l.records.usage()
+	default:
+	}
+	_, err = l.q.UseTable(func(*queue.Table) { a.Usage = Usage{l.index.used.rows, l.index.used.bytes, l.index.refused} })
+	return a, err
 }
 
 // work accumulates what the calls of one batch have done.
@@ -191,26 +219,41 @@ func (l *leader) serve(ctx context.Context, calls []*call) (answers []answer, er
 		return nil, nil
 	}
 	var w work
-	for _, c := range calls {
-		var a answer
-		switch {
-		case c != nil && c.Search != nil:
-			a, err = l.searchEach(*c.Search, c.Further, &w)
-		case c != nil && c.EndWill != nil:
-			err = l.endWill(c.EndWill, &w)
-		default:
-			a.Usage, err = l.usage()
-		}
+	for len(answers) < len(calls) && w.bytes < maxServeBytes && w.steps < maxServeSteps {
+		next, err := l.answerNext(ctx, calls[len(answers):], &w)
 		if err != nil {
 			return nil, err
 		}
-		if answers = append(answers, a); w.bytes >= maxServeBytes || w.steps >= maxServeSteps {
-			break
-		}
+		answers = append(answers, next...)
+	}
+	// A wrong digest does no harm, so an idle table writes nothing.
+	if c := calls[0]; len(calls) == 1 && c != nil && c.Heartbeat != nil && !c.Heartbeat.List {
+		return answers, nil
 	}
 	awaitFlights(ctx, w.flights)
 	if err := l.table.Confirm(ctx, w.changed); err != nil {
 		return nil, err
 	}
 	return answers, nil
+}
+
+// answerNext answers the first call, or several if they can share an append.
+func (l *leader) answerNext(ctx context.Context, calls []*call, w *work) (_ []answer, err error) {
+	var a answer
+	switch c := cmp.Or(calls[0], &call{}); {
+	case c.Record != nil:
+		if end := slices.IndexFunc(calls, func(c *call) bool { return c == nil || c.Record == nil }); end > 0 {
+			calls = calls[:end]
+		}
+		return l.records.serve(ctx, calls, w)
+	case c.Heartbeat != nil:
+		a = l.records.heartbeat(c.Heartbeat)
+	case c.Search != nil:
+		a, err = l.searchEach(*c.Search, c.Further, w)
+	case c.EndWill != nil:
+		err = l.endWill(c.EndWill, w)
+	default:
+		a, err = l.usage()
+	}
+	return []answer{a}, err
 }

@@ -9,13 +9,14 @@ import (
 	"sync"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/mqtt/record"
 )
 
 // PeerPath is the inter-node endpoint at which a Store answers the calls of other nodes.
 const PeerPath = "/mqtt/state"
 
-// maxRequestBytes is more than a batch of calls can take.
-const maxRequestBytes = 32 << 20
+// maxRequestBytes is more than a batch of calls can take. One call can have all items of a record.
+const maxRequestBytes = 4 * record.MaxItemBytes
 
 // call is a request to the leader of a table. Making it twice does no harm. With no field set, it asks for the
 // table's Usage. The JSON forms of the types in this file are part of the inter-node protocol.
@@ -24,6 +25,14 @@ type call struct {
 	EndWill *endWillCall `json:",omitempty"`
 	// Further has more filters for Search, as long as its page has room. A leader before protocol 7 ignores it.
 	Further []string `json:",omitempty"`
+	// From protocol 7 on.
+	Record    *record.Call   `json:",omitempty"`
+	Heartbeat *heartbeatCall `json:",omitempty"`
+}
+
+type heartbeatCall struct {
+	Owner record.Owner
+	List  bool `json:",omitempty"`
 }
 
 type searchCall struct {
@@ -44,6 +53,11 @@ type answer struct {
 	More     bool      `json:",omitempty"`
 	Further  []Page    `json:",omitempty"` // for the first of call.Further
 	Usage    Usage     `json:",omitzero"`
+
+	Sessions    Usage               `json:",omitzero"`
+	Record      record.Answer       `json:",omitzero"`
+	Digest      uint64              `json:",omitempty"`
+	Connections []record.Connection `json:",omitempty"`
 }
 
 type request struct {

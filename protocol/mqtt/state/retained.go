@@ -6,6 +6,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -28,15 +29,27 @@ type Message struct {
 	Expires int64 `json:",omitempty"`
 }
 
+// Fence keeps a will that was delayed on its way from replacing what a later connection of its client has retained.
+// The zero value is for messages on topics other than that of their connection's will.
+type Fence int64
+
+// FenceOf returns the Fence for the messages of a connection, or for its will.
+func FenceOf(epoch takeover.Stamp, isWill bool) Fence {
+	if isWill {
+		return -Fence(epoch.Time)
+	}
+	return Fence(epoch.Time)
+}
+
 // Retain makes m the retained message of a topic, or deletes that message if m.Body is empty. It copies its
 // arguments and does not block. Changes take effect in the order of the calls.
 //
 // done may be nil. Otherwise it is called once, on any goroutine including this one, and must not block. It
 // gets nil when the change is fsynced, on a majority in a cluster, and ErrLimit if a limit has refused it.
-func (st *Store) Retain(vhost string, topic []byte, m queue.Content, done func(error)) {
-	h := header{kind: rowRetained, key: topic}
+func (st *Store) Retain(vhost string, topic []byte, m queue.Content, f Fence, done func(error)) {
+	h := header{kind: rowRetained, key: topic, stamp: int64(f)}
 	if len(m.Body) == 0 {
-		h.kind, m = rowDeletion, queue.Content{}
+		h.kind, m = rowDeletion, queue.Content{Native: m.Native}
 	} else if at, ok := convert.MQTTExpiry(m.Native); ok {
 		h.deadline = max(at, 1)
 	}
@@ -103,7 +116,7 @@ func (st *Store) Delete(ctx context.Context, vhost, filter string, selected func
 		results, pending := make(chan error, len(page)), 0
 		for _, m := range page {
 			if q.After = m.Topic; selected(&m) {
-				st.Retain(vhost, []byte(m.Topic), queue.Content{}, func(err error) { results <- err })
+				st.Retain(vhost, []byte(m.Topic), queue.Content{}, 0, func(err error) { results <- err })
 				pending++
 			}
 		}

@@ -20,7 +20,7 @@ func TestRetainReplacesAndDeletes(t *testing.T) {
 	f := newFixture(t, Options{})
 	for _, m := range [][2]string{{"a/1", "old"}, {"a/2", "two"}, {"b", "b"}, {"$SYS/x", "s"}, {"a/1", "new"},
 		{"b", ""}, {"missing", ""}} {
-		f.Retain("/", []byte(m[0]), f.content(m[0], m[1]), nil) // Match must not need done
+		f.Retain("/", []byte(m[0]), f.content(m[0], m[1]), 0, nil) // Match must not need done
 	}
 	equal(t, "#", f.match("#"), "a/1=new", "a/2=two")
 	equal(t, "$SYS/+", f.match("$SYS/+"), "$SYS/x=s")
@@ -51,7 +51,7 @@ func TestPagesAreBounded(t *testing.T) {
 	f := newFixture(t, Options{})
 	for i := range 2500 {
 		name := fmt.Sprintf("small/%04d", i)
-		f.Retain("/", []byte(name), f.content(name, "x"), nil)
+		f.Retain("/", []byte(name), f.content(name, "x"), 0, nil)
 	}
 	for i := range 3 {
 		f.check(f.retain(fmt.Sprint("large/", i), strings.Repeat("x", 5<<20)))
@@ -144,7 +144,7 @@ func TestCompactionPacksScatteredRows(t *testing.T) {
 	for i := range cold + 2 {
 		f.check(f.retain(fmt.Sprint("cold/", i), "x"))
 		for range gap {
-			f.Retain("/", []byte("hot"), hot, nil)
+			f.Retain("/", []byte("hot"), hot, 0, nil)
 		}
 	}
 	table, _ := f.b.StateQueues.Table("/", broker.RetainedTable)
@@ -158,7 +158,7 @@ func TestCompactionPacksScatteredRows(t *testing.T) {
 func TestDeleteSelects(t *testing.T) {
 	f := newFixture(t, Options{})
 	for i := range 2500 {
-		f.Retain("/", fmt.Append(nil, "a/", i), f.content("", "x"), nil)
+		f.Retain("/", fmt.Append(nil, "a/", i), f.content("", "x"), 0, nil)
 	}
 	f.check(f.retain("b", "x"))
 	f.check(f.Delete(t.Context(), "/", "a/#", func(m *Message) bool { return m.Topic != "a/7" }))
@@ -192,7 +192,7 @@ func TestStateIsHiddenFromClients(t *testing.T) {
 
 func TestClose(t *testing.T) {
 	f := newFixture(t, Options{})
-	f.Retain("/", []byte("a"), f.content("a", "1"), nil)
+	f.Retain("/", []byte("a"), f.content("a", "1"), 0, nil)
 	f.Close()
 	_, err := f.Match(context.Background(), "/", []string{"#"}, "", maxPageBytes)
 	equal(t, "errors", []error{f.retain("b", "2"), err}, ErrClosed, ErrClosed)

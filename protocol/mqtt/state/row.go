@@ -15,15 +15,17 @@ const (
 	rowDeletion
 	rowWill
 	rowRetainedWill
+	rowRecord // the head or an item of a session record, as the body
 )
 
 // header is what a row stores before the properties of its message.
 type header struct {
 	kind     rowType
-	deadline int64  // when the message expires or the will is due, in Unix milliseconds; 0 means never
-	stamp    int64  // when a will was stored, in Unix nanoseconds; it identifies the will
-	key      []byte // the topic of a retained message, or the client ID of a will
-	topic    []byte // of a will
+	deadline int64 // when the message expires or the will is due, in Unix milliseconds; 0 means never
+	// stamp identifies a will, and is when it was stored, in Unix nanoseconds. For a retained message, it is a Fence.
+	stamp int64
+	key   []byte // the topic of a retained message, the client ID of a will, or see keySeparator
+	topic []byte // of a will
 }
 
 // wrap returns the row for a message. It owns its memory.
@@ -47,7 +49,7 @@ func (h *header) wrap(c queue.Content) queue.Content {
 // unwrap reverses wrap. The results alias the row. It returns false if the row is corrupt.
 func unwrap(row queue.Content) (h header, c queue.Content, ok bool) {
 	b := row.Props
-	if len(b) == 0 || rowType(b[0]) < rowRetained || rowType(b[0]) > rowRetainedWill {
+	if len(b) == 0 || rowType(b[0]) < rowRetained || rowType(b[0]) > rowRecord {
 		return h, c, false
 	}
 	h.kind, b = rowType(b[0]), b[1:]

@@ -6,19 +6,22 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"math/rand/v2"
 	"net/http"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/mqtt/record"
+	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
 )
 
 // The defaults of Options.
 const (
 	DefaultMaxMessages = 1_000_000
-	DefaultMaxBytes    = 1 << 30
+	DefaultMaxBytes    = 1 << 30 // also of Options.MaxSessionBytes
 )
 
 // Errors of a Store.
@@ -31,10 +34,11 @@ var (
 	ErrClosed = errors.New("the node is stopping")
 )
 
-// Options configures a Store. Broker and Logger are required.
+// Options configures a Store. Broker, Logger and ClientIDs are required.
 type Options struct {
-	Broker *broker.Broker
-	Logger *slog.Logger
+	Broker    *broker.Broker
+	Logger    *slog.Logger
+	ClientIDs *takeover.Registry
 	// Peers sends a request to the node that its Host names, where the Store must be served at PeerPath. It is
 	// nil on a standalone node.
 	Peers http.RoundTripper
@@ -42,6 +46,8 @@ type Options struct {
 	// The values of the leader's node apply. 0 selects the default.
 	MaxMessages int
 	MaxBytes    int64
+	// MaxSessionBytes limits the session records of each virtual host in the same way.
+	MaxSessionBytes int64
 }
 
 // tableID names a table.
@@ -50,15 +56,20 @@ type tableID struct {
 	Kind  broker.TableKind
 }
 
-// Store is the retained messages and delayed wills as one node sees them. Every node needs one, even without
+// Store is the retained messages and session records as one node sees them. Every node needs one, even without
 // MQTT listeners, because it may lead a table. It is safe for concurrent use.
 type Store struct {
 	opt    Options
 	b      *broker.Broker
 	ctx    context.Context // ends in Close
 	cancel context.CancelFunc
-	// lanesDone waits for the lanes, and leadersDone for the leaders and for watch.
+	// lanesDone waits for the lanes, and leadersDone for the leaders, watch and sendHeartbeats.
 	lanesDone, leadersDone sync.WaitGroup
+	self                   record.Owner
+
+	ownersMu    sync.Mutex           // guards the next fields, and some of each Handle; taken before mu
+	owners      map[string]*holdings // by virtual host
+	hasDeferred bool
 
 	mu        sync.Mutex // guards the fields below, and those of each lane
 	lanes     map[tableID]*lane
@@ -70,11 +81,20 @@ type Store struct {
 // New returns the Store of a node whose broker has restored its queues. The caller must close it before the broker.
 func New(o Options) *Store {
 	o.MaxMessages, o.MaxBytes = cmp.Or(o.MaxMessages, DefaultMaxMessages), cmp.Or(o.MaxBytes, DefaultMaxBytes)
+	o.MaxSessionBytes = cmp.Or(o.MaxSessionBytes, DefaultMaxBytes)
 	st := &Store{opt: o, b: o.Broker, lanes: map[tableID]*lane{}, leaders: map[*queue.Queue]*leader{}}
 	st.ctx, st.cancel = context.WithCancel(context.Background())
+	st.owners = map[string]*holdings{}
+	// The random part tells two runs apart on a machine whose clock always starts at the same time.
+	st.self = record.Owner{Node: st.b.NodeName(), Started: time.Now().UnixNano() + rand.Int64N(1e6)}
 	st.leadersDone.Go(st.watch)
+	if o.Peers != nil {
+		st.leadersDone.Go(st.sendHeartbeats)
+	}
 	return st
 }
+
+func (st *Store) hasAlarm() bool { return len(st.b.Alarms.Raised()) > 0 }
 
 // flushTimeout is how long Close waits for the operations that have been accepted.
 const flushTimeout = 2 * time.Second
@@ -142,13 +162,18 @@ type Usage struct {
 }
 
 // Stats describes the state of one virtual host.
-type Stats struct{ Retained, Wills Usage }
+type Stats struct {
+	Retained Usage
+	Wills    Usage // of closed connections
+	Sessions Usage // as Options.MaxSessionBytes counts them
+}
 
-func (s *Stats) of(kind broker.TableKind) *Usage {
+func (s *Stats) set(kind broker.TableKind, a answer) {
 	if kind == broker.WillTable {
-		return &s.Wills
+		s.Wills, s.Sessions = a.Usage, a.Sessions
+	} else {
+		s.Retained = a.Usage
 	}
-	return &s.Retained
 }
 
 // Stats asks the leaders for the state of a virtual host.
@@ -158,7 +183,7 @@ func (st *Store) Stats(ctx context.Context, vhost string) (s Stats, err error) {
 		if err != nil {
 			return s, err
 		}
-		*s.of(kind) = a.Usage
+		s.set(kind, a)
 	}
 	return s, nil
 }
@@ -173,7 +198,7 @@ func (st *Store) LocalStats() map[string]Stats {
 	for _, l := range leaders {
 		if u, err := l.usage(); err == nil && l.ctx.Err() == nil {
 			s := all[l.table.VHost]
-			*s.of(l.table.Kind) = u
+			s.set(l.table.Kind, u)
 			all[l.table.VHost] = s
 		}
 	}

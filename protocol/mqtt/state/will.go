@@ -3,9 +3,13 @@ package state
 import (
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/protocol/mqtt/record"
+	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -19,6 +23,8 @@ const (
 	willGrace = 2 * time.Second
 	// willRetry is the pause before a will is published again to the queues that were unavailable.
 	willRetry = 5 * time.Second
+	// alarmRetry is how often the wills that wait for the end of an alarm check for it.
+	alarmRetry = time.Second / 2
 
 	// maxFlights and maxFlightBytes limit the wills of a virtual host that are being published.
 	maxFlights     = 1024
@@ -36,14 +42,24 @@ type Will struct {
 // DelayWill stores the will of a client, whose permissions the caller has checked. When it is due, it is published
 // at least once to the exchange and key in its Route. DelayWill returns when the will is fsynced, on a majority
 // in a cluster, or with ErrLimit. After ErrUnavailable or the end of ctx, it may still be stored.
+//
+// It is for connections without a session record, as during a rolling upgrade, and so is EndWillDelay.
 func (st *Store) DelayWill(ctx context.Context, vhost, clientID string, w Will) error {
-	h := header{kind: rowWill, deadline: max(w.Due.UnixMilli()+1, 1), stamp: st.stamp(), key: []byte(clientID),
-		topic: []byte(w.Topic)}
-	if w.Retain {
-		h.kind = rowRetainedWill
-	}
+	h := st.willHeader(clientID, w.Topic, w.Retain)
+	h.deadline = max(w.Due.UnixMilli()+1, 1)
 	return st.await(ctx, tableID{vhost, broker.WillTable}, &op{row: h.wrap(w.Content), creates: true}, leaderTimeout)
 }
+
+func (st *Store) willHeader(clientID, topic string, retain bool) header {
+	h := header{kind: rowWill, stamp: st.stamp(), key: []byte(clientID), topic: []byte(topic)}
+	if retain {
+		h.kind = rowRetainedWill
+	}
+	return h
+}
+
+// anyStamp is later than the stamp of any will.
+const anyStamp = math.MaxInt64
 
 // stamp returns the time in Unix nanoseconds, but never the same twice.
 func (st *Store) stamp() int64 {
@@ -72,6 +88,8 @@ func (st *Store) EndWillDelay(ctx context.Context, vhost, clientID string, publi
 // willState is what a leader knows about a will besides its row. The queue's mutex guards it.
 type willState struct {
 	stamp int64
+	held  bool           // its connection is open
+	epoch takeover.Stamp // of that connection, once it has ended; zero without a session record
 	// flight is not nil while the will is being published, and is closed afterwards. Meanwhile, the will has no
 	// deadline, and the fields below belong to the goroutine that publishes it.
 	flight   chan struct{}
@@ -79,12 +97,26 @@ type willState struct {
 	served   []uint64 // see broker.Table.Forward
 }
 
+// scheduleWill starts the delay of a will if the head of its record says so. The queue's mutex must be held.
+func (l *leader) scheduleWill(clientID string, h record.Head) {
+	x := l.index
+	e := x.get(clientID)
+	if e == nil || e.will == nil || !e.will.held || h.WillDue == 0 {
+		return
+	}
+	e.will.held, e.will.epoch = false, h.Epoch
+	if x.count(e, 1); h.WillDelay > 0 && (x.used.rows > x.limits.rows || x.used.bytes > x.limits.bytes) {
+		h.WillDue = 1
+	}
+	x.setDeadline(e, h.WillDue)
+}
+
 // endWill answers an endWillCall. A will that is being published should arrive before anything that the new
 // connection publishes, so it adds the flight to w.
 func (l *leader) endWill(c *endWillCall, w *work) error {
 	_, err := l.q.UseTable(func(t *queue.Table) {
 		e := l.index.get(c.ClientID)
-		if e == nil || e.will == nil || e.will.stamp > c.Before {
+		if e == nil || e.will == nil || e.will.held || e.will.stamp > c.Before {
 			return
 		}
 		switch w.changed = true; {
@@ -92,7 +124,7 @@ func (l *leader) endWill(c *endWillCall, w *work) error {
 			l.remove(t, e)
 		case e.will.flight != nil:
 		case l.flights.rows < maxFlights+maxBatchOps && l.flights.bytes < 2*maxFlightBytes:
-			l.startFlight(e)
+			l.startFlight(e, true)
 		default:
 			l.index.setDeadline(e, 1)
 		}
@@ -119,8 +151,8 @@ func awaitFlights(ctx context.Context, flights []chan struct{}) {
 }
 
 // startFlight starts to publish a will. Each has a goroutine, so that an unavailable queue delays only the wills
-// for that queue. The queue's mutex must be held.
-func (l *leader) startFlight(e *entry) {
+// for that queue. If awaited is set, the client's next connection waits for it. The queue's mutex must be held.
+func (l *leader) startFlight(e *entry, awaited bool) {
 	if l.ctx.Err() != nil { // run may be waiting for the flights already
 		return
 	}
@@ -129,7 +161,7 @@ func (l *leader) startFlight(e *entry) {
 	e.will.flight, l.flights = flight, limits{l.flights.rows + 1, l.flights.bytes + e.size}
 	l.flightsDone.Go(func() {
 		defer close(flight)
-		err := l.publishWill(e)
+		err := l.publishWill(e, awaited)
 		retryAt := l.now() + willRetry.Milliseconds()
 		_, _ = l.q.UseTable(func(t *queue.Table) { // after an error, the next leader publishes the will again
 			e.will.flight, l.flights = nil, limits{l.flights.rows - 1, l.flights.bytes - e.size}
@@ -146,7 +178,12 @@ func (l *leader) startFlight(e *entry) {
 }
 
 // publishWill publishes a will, unless it has been cancelled. After an error it must be called again.
-func (l *leader) publishWill(e *entry) error {
+func (l *leader) publishWill(e *entry, awaited bool) error {
+	// A connection that stores nothing leaves no trace in the table if its call overtakes that of an earlier one.
+	if epoch := e.will.epoch; !awaited && epoch != (takeover.Stamp{}) &&
+		l.st.opt.ClientIDs.HasSuccessor(l.ctx, l.table.VHost, e.key, epoch) {
+		return nil
+	}
 	// A deposed leader does not know that the client has reconnected.
 	if err := l.table.Confirm(l.ctx, false); err != nil {
 		return err
@@ -170,9 +207,12 @@ func (l *leader) publishWill(e *entry) error {
 			"vhost", l.table.VHost, "client_id", e.key)
 		return nil
 	}
+	if h.deadline == 0 {
+		convert.RestartMQTTExpiry(c.Props, c.Native, l.now())
+	}
 	// Retain first, so that a client that subscribes meanwhile gets the will one way or the other.
 	if h.kind == rowRetainedWill && !e.will.retained {
-		if err := l.retainWill(h.topic, c); errors.Is(err, ErrLimit) {
+		if err := l.retainWill(h.topic, c, e.will.epoch); errors.Is(err, ErrLimit) {
 			l.st.opt.Logger.Warn("MQTT will is not retained; raise mqtt.max_retained_messages or mqtt.max_retained_bytes",
 				"vhost", l.table.VHost, "client_id", e.key, "err", err)
 		} else if err != nil {
@@ -184,9 +224,9 @@ func (l *leader) publishWill(e *entry) error {
 	return err
 }
 
-func (l *leader) retainWill(topic []byte, c queue.Content) error {
+func (l *leader) retainWill(topic []byte, c queue.Content, epoch takeover.Stamp) error {
 	done := make(chan error, 1)
-	l.st.Retain(l.table.VHost, topic, c, func(err error) { done <- err })
+	l.st.Retain(l.table.VHost, topic, c, FenceOf(epoch, true), func(err error) { done <- err })
 	select {
 	case err := <-done:
 		return err

@@ -22,15 +22,15 @@ const (
 	batchWait    = 20 * time.Millisecond
 	batchTimeout = 5 * time.Second // for one HTTP request
 
-	requestBytes  = 33 // key, time and origin of the stamp, clean start
+	requestBytes  = 33 // key, time and origin of the stamp, reason
 	responseBytes = 9  // outcome, time
 )
 
 // request asks a node to evict its claim of a client ID. It may be repeated.
 type request struct {
-	key        key
-	stamp      stamp
-	cleanStart bool
+	key    key
+	stamp  Stamp
+	reason Reason
 }
 
 // outcome is a node's response to a request.
@@ -54,12 +54,12 @@ type response struct {
 // inquiry is a request in an outbox.
 type inquiry struct {
 	request
-	responses chan<- response // has space for the response
+	responses chan<- response // has space for the response; nil for a repeated claim
 }
 
 // askPeers evicts the claims of the other nodes, and waits until they are released. It gives up on the
 // nodes that have not responded for responseTimeout, and on all nodes at the deadline.
-func (c *Claim) askPeers(ctx context.Context, peers []string, cleanStart bool, deadline time.Time) error {
+func (c *Claim) askPeers(ctx context.Context, peers []string, reason Reason, deadline time.Time) error {
 	if len(peers) == 0 {
 		return nil
 	}
@@ -68,10 +68,10 @@ func (c *Claim) askPeers(ctx context.Context, peers []string, cleanStart bool, d
 	ask := func(node string, after uint64) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if !c.evicted && after > c.stamp.time {
+		if !c.evicted && after > c.stamp.Time {
 			c.stamp = r.nextStamp(after)
 		}
-		r.post(node, inquiry{request{c.key, c.stamp, cleanStart}, responses})
+		r.post(node, inquiry{request{c.key, c.stamp, reason}, responses})
 	}
 	for _, node := range peers {
 		ask(node, 0)
@@ -111,7 +111,9 @@ func (c *Claim) askPeers(ctx context.Context, peers []string, cleanStart bool, d
 // still closes its connection. mu must be held.
 func (r *Registry) post(node string, q inquiry) {
 	if r.closing.Err() != nil {
-		q.responses <- response{node: node}
+		if q.responses != nil {
+			q.responses <- response{node: node}
+		}
 		return
 	}
 	box, running := r.outboxes[node]
@@ -135,13 +137,22 @@ func (r *Registry) send(node string) {
 		r.mu.Unlock()
 		for batch := range slices.Chunk(box, maxBatch) {
 			body, err := r.exchange(node, batch)
+			if err != nil {
+				r.mu.Lock()
+				delete(r.informed, node)
+				r.mu.Unlock()
+			}
 			for i, q := range batch {
 				res := response{node: node} // a node that cannot be asked counts as free
 				if err == nil {
 					b := body[i*responseBytes:]
 					res.outcome, res.time = outcome(b[0]), binary.BigEndian.Uint64(b[1:])
 				}
-				q.responses <- res
+				if q.responses != nil {
+					q.responses <- res
+				} else if res.outcome == outcomeStale {
+					r.execute(q.request)
+				}
 			}
 		}
 	}
@@ -175,17 +186,14 @@ func (r *Registry) exchange(node string, batch []inquiry) ([]byte, error) {
 }
 
 func (q request) appendTo(dst []byte) []byte {
-	dst = binary.BigEndian.AppendUint64(append(dst, q.key[:]...), q.stamp.time)
-	dst = binary.BigEndian.AppendUint64(dst, q.stamp.origin)
-	if q.cleanStart {
-		return append(dst, 1)
-	}
-	return append(dst, 0)
+	dst = binary.BigEndian.AppendUint64(append(dst, q.key[:]...), q.stamp.Time)
+	dst = binary.BigEndian.AppendUint64(dst, q.stamp.Origin)
+	return append(dst, byte(q.reason))
 }
 
 // parseRequest decodes requestBytes bytes.
 func parseRequest(b []byte) request {
-	return request{key(b), stamp{binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint64(b[24:])}, b[32] != 0}
+	return request{key(b), Stamp{binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint64(b[24:])}, Reason(b[32])}
 }
 
 // ServeHTTP handles a batch of requests from another node.

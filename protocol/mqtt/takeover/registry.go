@@ -3,8 +3,8 @@
 //
 // A connection makes a [Claim] before it opens its session. The claim closes the connections that have
 // the client ID, on this node and on all reachable nodes, and waits until they have released their
-// queues. No node stores the claims of another, so a claim writes nothing to disk, and a network
-// partition can leave one connection on each side.
+// queues. No node stores the claims of another, so a claim writes nothing to disk. A network
+// partition can leave one connection on each side, until the nodes meet again and repeat their claims.
 //
 // Every claim has a stamp, and evicts only claims with lower stamps. Of concurrent claims, the one with
 // the highest stamp therefore survives, however long their requests are delayed. Stamps come from a
@@ -44,12 +44,21 @@ type Options struct {
 	Transport http.RoundTripper
 }
 
+// Reason is why a connection loses its client ID. The values are part of the inter-node protocol.
+type Reason byte
+
+// The reasons.
+const (
+	Resumed    Reason = iota // a new connection waits to continue the session
+	CleanStart               // a new connection waits to end the session
+	Superseded               // a later connection was accepted without waiting for this one
+)
+
 // Holder is the connection that has made a claim.
 type Holder interface {
-	// TakeOver starts closing the connection, which must then call Claim.Release. cleanStart is the
-	// flag of the new connection. It is called at most once, possibly before Claim has returned, and
-	// must not block.
-	TakeOver(cleanStart bool)
+	// TakeOver starts closing the connection, which must then call Claim.Release. It is called at most once,
+	// possibly before Claim has returned, and must not block.
+	TakeOver(Reason)
 }
 
 // key identifies a client ID in a virtual host. It is a hash, so that claims and requests have a fixed
@@ -63,14 +72,15 @@ func keyOf(vhost, clientID string) key {
 	return key(sum[:])
 }
 
-// stamp orders the claims of a client ID.
-type stamp struct {
-	time   uint64
-	origin uint64 // breaks ties between nodes
+// Stamp orders the claims of a client ID. It is also the epoch of a session record.
+type Stamp struct {
+	Time   uint64
+	Origin uint64 // breaks ties between nodes
 }
 
-func (s stamp) before(t stamp) bool {
-	return s.time < t.time || s.time == t.time && s.origin < t.origin
+// Before reports whether s is earlier than t.
+func (s Stamp) Before(t Stamp) bool {
+	return s.Time < t.Time || s.Time == t.Time && s.Origin < t.Origin
 }
 
 // Registry holds the claims of one node. It is safe for concurrent use.
@@ -83,21 +93,33 @@ type Registry struct {
 
 	closing context.Context // ends with Close
 	cancel  context.CancelFunc
-	senders sync.WaitGroup
+	senders sync.WaitGroup // also waits for reconcile
 
 	mu       sync.Mutex           // guards the following fields, and the mutable ones of claims
 	clock    uint64               // the highest time of all stamps that this node has seen
 	claims   map[key][]*Claim     // those not yet released; at most one of a key is not evicted
 	outboxes map[string][]inquiry // unsent inquiries by node; an entry exists while its sender runs
+	informed map[string]bool      // the nodes that have missed no claim
 }
 
 // New returns an empty Registry.
 func New(o Options) *Registry {
 	r := &Registry{opt: o, origin: rand.Uint64(), now: time.Now,
 		responseTimeout: responseTimeout, releaseTimeout: releaseTimeout,
-		claims: map[key][]*Claim{}, outboxes: map[string][]inquiry{}}
+		claims: map[key][]*Claim{}, outboxes: map[string][]inquiry{}, informed: map[string]bool{}}
 	r.closing, r.cancel = context.WithCancel(context.Background())
+	if o.Peers != nil {
+		r.senders.Go(r.reconcile)
+	}
 	return r
+}
+
+// Peers returns the names of the other nodes that are up.
+func (r *Registry) Peers() []string {
+	if r.opt.Peers == nil {
+		return nil
+	}
+	return r.opt.Peers()
 }
 
 // Close cancels the requests to other nodes and waits for their goroutines. Later claims affect only
@@ -115,8 +137,9 @@ type Claim struct {
 	key    key
 	holder Holder
 
-	stamp    stamp
+	stamp    Stamp
 	evicted  bool
+	missed   []string      // see repeatClaims
 	lost     chan struct{} // closed by the eviction of a pending claim; nil once the claim is granted
 	released chan struct{} // closed by Release; nil until the claim is evicted
 }
@@ -126,20 +149,27 @@ type Claim struct {
 // ErrLost if a concurrent claim wins, or the error of ctx.
 func (r *Registry) Claim(ctx context.Context, vhost, clientID string, cleanStart bool, h Holder) (*Claim, error) {
 	c := &Claim{r: r, key: keyOf(vhost, clientID), holder: h, lost: make(chan struct{})}
+	reason := Resumed
+	if cleanStart {
+		reason = CleanStart
+	}
 	r.mu.Lock()
 	c.stamp = r.nextStamp(0)
 	var evictions evictions
-	r.evict(request{c.key, c.stamp, cleanStart}, &evictions)
+	r.evict(request{c.key, c.stamp, reason}, &evictions)
 	r.claims[c.key] = append(r.claims[c.key], c)
 	r.mu.Unlock()
 	evictions.notify()
 
-	err := c.wait(ctx, cleanStart, evictions.releases)
+	err := c.wait(ctx, reason, evictions.releases)
 	r.mu.Lock()
 	if err == nil && c.evicted {
 		err = ErrLost
 	} else if err == nil {
-		c.lost = nil
+		for _, node := range c.missed {
+			r.post(node, inquiry{request: request{c.key, c.stamp, Superseded}})
+		}
+		c.lost, c.missed = nil, nil
 	}
 	r.mu.Unlock()
 	if err != nil {
@@ -149,24 +179,40 @@ func (r *Registry) Claim(ctx context.Context, vhost, clientID string, cleanStart
 	return c, nil
 }
 
+// Stamp returns the stamp of a granted claim.
+func (c *Claim) Stamp() Stamp {
+	c.r.mu.Lock()
+	defer c.r.mu.Unlock()
+	return c.stamp
+}
+
+// Advance gives the claim a stamp after the given one if that lies in the future, and so comes from a clock that is
+// ahead. It returns false if the given stamp can belong to a newer connection, or the claim is evicted.
+func (c *Claim) Advance(after Stamp) bool {
+	c.r.mu.Lock()
+	defer c.r.mu.Unlock()
+	if c.evicted || after.Time <= uint64(max(c.r.now().UnixNano(), 0)) {
+		return false
+	}
+	c.stamp = c.r.nextStamp(after.Time)
+	return true
+}
+
 // nextStamp returns a stamp that is later than the given time and all stamps seen so far. mu must be
 // held.
-func (r *Registry) nextStamp(after uint64) stamp {
+func (r *Registry) nextStamp(after uint64) Stamp {
 	r.clock = max(r.clock+1, after+1, uint64(max(r.now().UnixNano(), 0)))
-	return stamp{r.clock, r.origin}
+	return Stamp{r.clock, r.origin}
 }
 
 // wait evicts the claims of the other nodes, and waits for those and for the local releases.
-func (c *Claim) wait(ctx context.Context, cleanStart bool, releases []chan struct{}) error {
-	var peers []string
-	if c.r.opt.Peers != nil {
-		peers = c.r.opt.Peers()
-	}
+func (c *Claim) wait(ctx context.Context, reason Reason, releases []chan struct{}) error {
+	peers := c.r.peersToAsk()
 	if len(peers) == 0 && len(releases) == 0 {
 		return nil
 	}
 	deadline := time.Now().Add(c.r.releaseTimeout)
-	if err := c.askPeers(ctx, peers, cleanStart, deadline); err != nil {
+	if err := c.askPeers(ctx, peers, reason, deadline); err != nil {
 		return err
 	}
 	timeout := time.NewTimer(time.Until(deadline))
@@ -200,17 +246,17 @@ func (e *evictions) notify() {
 // evict evicts this node's claim of a client ID, unless it is later than the request. In that case it
 // returns the claim. mu must be held.
 func (r *Registry) evict(q request, e *evictions) (later *Claim) {
-	r.clock = max(r.clock, q.stamp.time)
+	r.clock = max(r.clock, q.stamp.Time)
 	for _, c := range r.claims[q.key] {
 		if !c.evicted {
-			if q.stamp.before(c.stamp) {
+			if q.stamp.Before(c.stamp) {
 				return c
 			}
 			c.evicted, c.released = true, make(chan struct{})
 			if c.lost != nil {
 				close(c.lost)
 			} else {
-				e.takeOvers = append(e.takeOvers, func() { c.holder.TakeOver(q.cleanStart) })
+				e.takeOvers = append(e.takeOvers, func() { c.holder.TakeOver(q.reason) })
 			}
 		}
 		e.releases = append(e.releases, c.released)

@@ -72,9 +72,9 @@ type connection struct {
 	released   atomic.Bool
 }
 
-func (c *connection) TakeOver(cleanStart bool) {
+func (c *connection) TakeOver(reason Reason) {
 	c.takeOvers.Add(1)
-	c.cleanStart.Store(cleanStart)
+	c.cleanStart.Store(reason == CleanStart)
 	time.AfterFunc(c.closeTime, func() {
 		<-c.granted
 		c.released.Store(true)

@@ -1,0 +1,202 @@
+package state
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
+	"github.com/leveretmq/leveret/protocol/mqtt/record"
+	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
+)
+
+// Errors of a Handle.
+var (
+	// ErrFenced means that the client has connected again, or that the cluster has given up this node's connections.
+	ErrFenced = errors.New("the connection no longer owns its session")
+	// ErrRecordLimit means that a limit has refused a session record or a change to it.
+	ErrRecordLimit = fmt.Errorf("the state of MQTT sessions has reached a limit: mqtt.max_session_bytes, %d MiB for one "+
+		"client, or the space for wills during an alarm", record.MaxItemBytes>>20)
+)
+
+// Failer is the connection of a Handle.
+type Failer interface {
+	// Fail starts to close the connection. It must not block.
+	Fail(cause error)
+}
+
+// Handle is a connection's access to its session record. Its calls take effect in order, and are repeated until a
+// leader answers. Only one goroutine at a time may use it.
+type Handle struct {
+	st              *Store
+	vhost, clientID string
+	epoch           takeover.Stamp
+	conn            Failer
+	number          uint64      // of the last update
+	late            atomic.Bool // Open has stopped waiting
+
+	// Store.ownersMu guards the fields below.
+	deferred     *record.Call // the Open, until all nodes support records
+	owns, ending bool         // the leader has accepted the Open; End was called
+}
+
+// HasRecords reports whether all nodes support session records. The result never changes back to false.
+func (st *Store) HasRecords() bool { return st.b.Features.Supports(feature.MQTTRecords) }
+
+// Open makes a connection the owner of its session record. c needs the client ID and the fields that describe the
+// session. The Handle is nil if there is nothing to store.
+//
+// A session that starts and ends with its connection needs no majority: Open returns after a second, and the Store
+// keeps trying. During a rolling upgrade, it waits in the same way for the last node. The answer is then zero, and a
+// later refusal fails the connection.
+func (st *Store) Open(
+	ctx context.Context, vhost string, claim *takeover.Claim, c record.Call, conn Failer,
+) (*Handle, record.Answer, error) {
+	stores := c.Will != nil || c.Expiry > 0
+	if !stores && st.isUnused(tableID{vhost, broker.WillTable}) {
+		return nil, record.Answer{}, nil
+	}
+	timeout, mayBeLate := leaderTimeout, c.Expiry == 0 && !c.HasQueues
+	if mayBeLate {
+		timeout = endWillTimeout
+	}
+	for c.Verb, c.Owner = record.Open, st.self; ; {
+		c.Epoch = claim.Stamp()
+		h := &Handle{st: st, vhost: vhost, clientID: c.ClientID, epoch: c.Epoch, conn: conn}
+		if !st.HasRecords() {
+			if err := st.EndWillDelay(ctx, vhost, c.ClientID, c.CleanStart); err != nil || !stores {
+				return nil, record.Answer{}, err
+			}
+			h.deferred = new(c)
+			st.addHandle(h)
+			return h, record.Answer{}, nil
+		}
+		st.addHandle(h)
+		o := h.openOp(new(c))
+		err := st.await(ctx, h.table(), o, timeout)
+		if h.late.Store(true); err == ErrUnavailable && mayBeLate && st.hasHandle(h) {
+			return h, record.Answer{}, nil
+		} else if err != nil {
+			h.end(record.Call{Expiry: max(c.Expiry, 1)}, nil) // a refused client does not end its session
+			return nil, record.Answer{}, err
+		}
+		switch a := o.answer.Record; {
+		case a.Outcome == record.Done:
+			return h, a, nil
+		case a.Outcome == record.NoRecord && !stores:
+			return nil, a, nil
+		case a.Outcome != record.Fenced || !claim.Advance(a.Epoch): // the last owner's clock may be ahead
+			return nil, a, errorOf(a)
+		}
+	}
+}
+
+func errorOf(a record.Answer) error {
+	switch a.Outcome {
+	case record.Done:
+		return nil
+	case record.Full:
+		return ErrRecordLimit
+	}
+	return ErrFenced
+}
+
+func (h *Handle) table() tableID { return tableID{h.vhost, broker.WillTable} }
+
+func (h *Handle) openOp(c *record.Call) *op {
+	o := &op{call: &call{Record: c}, creates: c.Will != nil || c.Expiry > 0, late: &h.late}
+	o.done = func(err error) {
+		if err == nil {
+			err = errorOf(o.answer.Record)
+		}
+		if err == nil {
+			h.st.setOwner(h)
+			return
+		}
+		if h.st.removeHandle(h); h.late.Load() && (o.creates || o.answer.Record.Outcome == record.Fenced) {
+			h.conn.Fail(err)
+		}
+	}
+	return o
+}
+
+// IsDeferred reports whether the record waits for a rolling upgrade. Only End and NoteQueues may then be called.
+func (h *Handle) IsDeferred() bool {
+	h.st.openDeferred(h)
+	h.st.ownersMu.Lock()
+	defer h.st.ownersMu.Unlock()
+	return h.deferred != nil
+}
+
+func (h *Handle) updateOp(c record.Call) *op {
+	h.number++
+	c.Verb, c.ClientID, c.Epoch, c.Number = record.Update, h.clientID, h.epoch, h.number
+	return &op{call: &call{Record: &c}}
+}
+
+// Update changes items atomically. It keeps the slice and does not block. done is called as by Store.Retain. After an
+// error, the connection must close.
+func (h *Handle) Update(items []record.Item, done func(error)) {
+	o := h.updateOp(record.Call{Items: items})
+	o.done = func(err error) {
+		if err == nil {
+			err = errorOf(o.answer.Record)
+		}
+		done(err)
+	}
+	h.st.submit(h.table(), o)
+}
+
+// NoteQueues records that the session has got its first queue.
+func (h *Handle) NoteQueues() {
+	h.st.ownersMu.Lock()
+	deferred := h.deferred
+	if deferred != nil {
+		deferred.HasQueues = true
+	}
+	h.st.ownersMu.Unlock()
+	if deferred == nil {
+		h.st.submit(h.table(), h.updateOp(record.Call{HasQueues: true}))
+	}
+}
+
+// Check returns nil if a majority confirms within timeout that the connection still owns the record.
+func (h *Handle) Check(ctx context.Context, timeout time.Duration) error {
+	o := h.updateOp(record.Call{})
+	if err := h.st.await(ctx, h.table(), o, timeout); err != nil {
+		return err
+	}
+	return errorOf(o.answer.Record)
+}
+
+// End gives up the record; c has the fields of a record.End. It waits at most a second, and the Store keeps trying.
+func (h *Handle) End(ctx context.Context, c record.Call) {
+	ctx, cancel := context.WithTimeout(ctx, endWillTimeout)
+	defer cancel()
+	if h.end(c, cancel) {
+		<-ctx.Done()
+	}
+}
+
+// end reports whether it has made a call, after which it calls done unless that is nil.
+func (h *Handle) end(c record.Call, done func()) bool {
+	st := h.st
+	st.ownersMu.Lock()
+	deferred := h.deferred != nil
+	h.deferred, h.ending = nil, true
+	st.ownersMu.Unlock()
+	if deferred || !st.hasHandle(h) {
+		st.removeHandle(h)
+		return false
+	}
+	c.Verb, c.ClientID, c.Epoch = record.End, h.clientID, h.epoch
+	st.submit(h.table(), &op{call: &call{Record: &c}, unlimited: true, done: func(error) {
+		if st.removeHandle(h); done != nil {
+			done()
+		}
+	}})
+	return true
+}
