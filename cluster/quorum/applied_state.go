@@ -452,9 +452,8 @@ func (r *reader) watermarks() (w watermarks) {
 	return w
 }
 
-// Messages returns the number of live records in this node's replica of queue id, or 0 if it has
-// none. During a snapshot transfer, that includes the messages copied so far. Deduplication keys
-// and annotation records count as messages.
+// Messages returns the number of messages in this node's replica of queue id, or 0 if it has
+// none. During a snapshot transfer, that includes the messages copied so far.
 func (n *Node) Messages(id uint64) int {
 	r := n.replica(id)
 	if r == nil {
@@ -462,12 +461,14 @@ func (n *Node) Messages(id uint64) int {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.state.liveRecords()
+	return r.state.liveMessages()
 }
 
-func (s *appliedState) liveRecords() (count int) {
-	for _, b := range s.blocks {
-		count += b.live
+func (s *appliedState) liveMessages() (count int) {
+	for key, b := range s.blocks {
+		if key < keyBase/blockLen {
+			count += b.live
+		}
 	}
 	return count
 }

@@ -64,7 +64,7 @@ func (r *replica) logRestored() {
 	if q != nil {
 		r.n.opts.Logger.Warn("this node's data predates the move of a queue or a change of its replicas; the queue "+
 			"continues with only the messages on this node, and a backup of a former node may have the others",
-			"vhost", q.VHost, "queue", q.Name, "messages", r.state.liveRecords())
+			"vhost", q.VHost, "queue", q.Name, "messages", r.state.liveMessages())
 	}
 }
 

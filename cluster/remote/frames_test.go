@@ -153,3 +153,12 @@ func TestClientArgumentDoesNotSetSelfCounted(t *testing.T) {
 		}
 	}
 }
+
+func TestPublishCarriesSequence(t *testing.T) {
+	for _, want := range []queue.Sequence{{}, {Producer: 1 << 63, Epoch: 2, Number: 4, Floor: 3}} {
+		p := newParser(appendPublish(nil, &queue.Message{TTL: 5}, want, nil)[1:])
+		if m, got := p.publish(nil); got != want || m.TTL != 5 || p.err() != nil {
+			t.Errorf("got %+v with TTL %d, want %+v: %v", got, m.TTL, want, p.err())
+		}
+	}
+}
