@@ -89,6 +89,19 @@ func TestLeaderClientTimesOutWithoutLeader(t *testing.T) {
 	}
 }
 
+func TestExpiredBatchesDoNotPileUp(t *testing.T) {
+	l, q := newTestLeaderClient()
+	for second := range int64(200) {
+		if second < 100 {
+			publishTo(q, 1)
+		}
+		l.expireAt(time.Unix(1e9+second, 0))
+	}
+	if len(l.pending) != 1 || l.remote.inflightBytes != len(l.pending[0].body) {
+		t.Errorf("%d batches with %d bytes are left", len(l.pending), l.remote.inflightBytes)
+	}
+}
+
 // Deleting the queue completes all operations that wait for it.
 func TestQueueDeletionCompletesPendingOperations(t *testing.T) {
 	l, q := newTestLeaderClient()

@@ -171,5 +171,21 @@ func (l *LeaderClient) expirePublishesLocked() (lost []*queue.PendingWrite) {
 		b.dropPublishes()
 		l.releaseBytesLocked(before - len(b.body))
 	}
+	if len(lost) > 0 {
+		l.dropEmptyBatchesLocked()
+	}
 	return lost
+}
+
+// dropEmptyBatchesLocked removes the expired batches that have no settlements, which would otherwise pile up until
+// there is a leader. The last batch stays, because its number makes the leader ignore late copies of the earlier ones.
+func (l *LeaderClient) dropEmptyBatchesLocked() {
+	l.pending = slices.DeleteFunc(l.pending, func(b *pendingBatch) bool {
+		_, header := binary.Uvarint(b.body)
+		empty := b.write == nil && len(b.body) == header && b.number != l.lastBatch
+		if empty && !b.acked {
+			l.releaseBytesLocked(header)
+		}
+		return empty || b.acked
+	})
 }
