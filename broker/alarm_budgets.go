@@ -30,6 +30,8 @@ type MemoryBudgets struct {
 	// Links counts the messages that links have received and not forwarded. Over the limit, each link takes only
 	// a few at a time.
 	Links Budget
+	// QoS0 counts the messages in flight to MQTT's qos0 queues on other nodes. Over its fixed limits, they are dropped.
+	QoS0 QoS0Budgets
 }
 
 // Budget is one of the MemoryBudgets: a byte count with a limit.

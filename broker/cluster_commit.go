@@ -162,7 +162,7 @@ func (c *committer) dependencyTicket(targets []*queue.Queue) uint64 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, p := range slices.Backward(c.proposed) {
-		created := func(q *queue.Queue) bool { return p.createdIDs.contains(q.ID()) }
+		created := func(q *queue.Queue) bool { return p.createdIDs.contains(q.ID()) && !isBestEffort(q) }
 		if p.removes || slices.ContainsFunc(targets, created) {
 			return p.ticket
 		}

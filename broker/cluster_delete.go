@@ -489,6 +489,9 @@ func (ds *pendingDeletions) inDoubt(targets []*queue.Queue, lastAborted uint64) 
 	ds.mu.Lock()
 	defer ds.mu.Unlock()
 	for _, q := range targets {
+		if isBestEffort(q) {
+			continue
+		}
 		for _, d := range ds.byQueue[q.ID()] {
 			if d.inherited || d.proposed && d.lastAborted < lastAborted || !hasLease {
 				return true

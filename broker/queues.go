@@ -111,7 +111,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	o := queue.Options{ID: def.ID, VHost: def.VHost, Name: def.Name,
 		Durable: def.Durable, Exclusive: def.Exclusive, AutoDelete: def.AutoDelete, Arguments: args,
 		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory,
-		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.Compat.rules,
+		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.Compat.rules, BestEffort: b.Budgets.QoS0.of(def),
 		Upgraded: func() bool { return b.Features.Supports(feature.QueueRecords) }}
 	b.Compat.quorum.apply(&o)
 	if isTable(def) {

@@ -256,6 +256,9 @@ func (s *Session) ConsumeAsync(name string, o queue.ConsumerOptions, reply func(
 			reply(nil, err)
 			return
 		}
+		if isBestEffort(q) { // RecreateQueue is faster than the node's return
+			retry = func(error) bool { return false }
+		}
 		if err := s.b.Nodes.hostDownError(q.ID()); err != nil {
 			if !retry(err) {
 				reply(nil, err)

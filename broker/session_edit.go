@@ -29,6 +29,8 @@ type QueueState struct {
 	Abandoned bool          // it is transient or exclusive, and its node is down; CreateQueue replaces it
 	NodeDown  bool          // its only copy is on a node that is down
 	Expires   time.Duration // x-expires; 0 if there is none
+	// Recreatable is set if NodeDown is, and the queue's messages may be lost; see Session.RecreateQueue.
+	Recreatable bool
 }
 
 // TopologyView reads the topology of a session's virtual host. It is valid only during its callback.
@@ -55,6 +57,7 @@ func (v TopologyView) Queue(name string) (QueueState, bool) {
 	} else if b.opt.Cluster != nil {
 		state.NodeDown = b.opt.Cluster.IsHomeDown(q.def)
 	}
+	state.Recreatable = state.NodeDown && !state.Exclusive && isMQTTQoS0(q.def)
 	return state, true
 }
 
@@ -156,6 +159,11 @@ func (n NewQueue) arguments() message.Table {
 		args = message.Table{{Name: "x-queue-type", Value: "quorum"}}
 	}
 	return withExpires(args, n.Expires)
+}
+
+// CanReplicate reports whether this node is in a cluster and allows quorum queues.
+func (s *Session) CanReplicate() bool {
+	return s.b.opt.MetadataLog != nil && !s.b.opt.Rules.forbidsType("quorum")
 }
 
 // PrepareQueue checks the permission to create a queue, and matches the policies against it, which is

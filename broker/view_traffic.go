@@ -2,7 +2,6 @@ package broker
 
 import (
 	"slices"
-	"strings"
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/queue"
@@ -54,15 +53,6 @@ func (vw *Views) Churn() Churn {
 var QueueTypes = [3]string{"classic", "quorum", "stream"}
 
 func typeIndex(kind string) int { return max(slices.Index(QueueTypes[:], kind), 0) }
-
-// The prefixes of the queues of MQTT sessions and shared subscriptions.
-const (
-	MQTTSessionPrefix = "mqtt-subscription-"
-	MQTTSharePrefix   = "mqtt-share-"
-)
-
-// IsMQTTSession reports whether a queue belongs to the session of an MQTT client.
-func IsMQTTSession(queue string) bool { return strings.HasPrefix(queue, MQTTSessionPrefix) }
 
 // KeepsForLater reports whether the ready messages of a queue are no backlog, because it is a stream or the session of
 // an MQTT client that is offline.

@@ -32,7 +32,7 @@ func (p PeerBatch) EachAnnotation(visit func(c *Consumer, id uint64, annotations
 		return
 	}
 	for i := range p.b.ops {
-		if o := &p.b.ops[i]; o.kind == doAnnotate && p.hosts(o.c.q) {
+		if o := &p.b.ops[i]; o.kind == doAnnotate && p.settles(o.c) {
 			visit(o.c, o.from, p.b.annotations[o.seq])
 		}
 	}

@@ -32,7 +32,7 @@ func targetTag(t int) uint32 { return uint32(t) + 1 }
 // eachTarget implements Each for an operation with op.perTarget set.
 func (p PeerBatch) eachTarget(o *op, publish func(m *Message, s Sequence, to []*Queue)) {
 	for t := int(o.to); t < int(o.end); t++ {
-		if p.hosts(p.b.targets[t]) {
+		if p.publishesTo(p.b.targets[t]) {
 			m := p.b.msgs[o.from]
 			m.Tag = targetTag(t)
 			publish(&m, Sequence{}, p.b.targets[t:t+1])
@@ -54,7 +54,7 @@ func (b *Batch) deadLetterFate(i int) Removal {
 	}
 	for i--; i >= 0 && b.ops[i].kind != doDeadLettered; i-- {
 		for o, t := &b.ops[i], b.ops[i].to; o.kind == doEnqueue && t < uint64(o.end); t++ {
-			if b.seqs[t] == 0 && b.targets[t].proxy.Load() == nil {
+			if q := b.targets[t]; b.seqs[t] == 0 && q.proxy.Load() == nil && q.opt.BestEffort == nil {
 				return DeadLetterRefused
 			}
 		}

@@ -65,6 +65,9 @@ func (b *Batch) move(o *op) {
 // wouldAccept reports whether the queue would accept m. It returns false if the queue is closed, or
 // if it or the group of m is full and rejects publishes.
 func (q *Queue) wouldAccept(w *workspace, m *Message) bool {
+	if q.opt.BestEffort != nil {
+		return !q.closed
+	}
 	if q.state.config.Work != nil && !q.wouldAcceptWork(w, m) {
 		return false
 	}

@@ -7,8 +7,9 @@ import (
 
 // PeerBatch is the part of a batch that is addressed to the queues of one other node.
 type PeerBatch struct {
-	b    *Batch
-	peer any
+	b          *Batch
+	peer       any
+	bestEffort bool
 }
 
 // Each visits the peer's operations in batch order. It calls publish for each message with its
@@ -21,7 +22,7 @@ func (p PeerBatch) Each(
 		o := &p.b.ops[i]
 		switch {
 		case o.c != nil:
-			if p.hosts(o.c.q) && o.kind != doAnnotate {
+			if p.settles(o.c) && o.kind != doAnnotate {
 				settle(o.c, o.kind, o.from, o.to)
 			}
 		case o.kind == doEnqueue:
@@ -31,7 +32,7 @@ func (p PeerBatch) Each(
 			}
 			to = to[:0]
 			for _, q := range p.b.targets[o.to:o.end] {
-				if p.hosts(q) {
+				if p.publishesTo(q) {
 					to = append(to, q)
 				}
 			}
@@ -53,6 +54,16 @@ func (p PeerBatch) SizeHint() int {
 
 // Deferrable reports whether the batch was marked with Batch.Deferrable.
 func (p PeerBatch) Deferrable() bool { return p.b.deferrable }
+
+// BestEffort reports whether the part consists of publishes to best-effort queues. BestEffort limits such parts, and
+// they must not make the peer's other queues congested.
+func (p PeerBatch) BestEffort() bool { return p.bestEffort }
+
+func (p PeerBatch) publishesTo(q *Queue) bool {
+	return p.bestEffort == (q.opt.BestEffort != nil) && p.hosts(q)
+}
+
+func (p PeerBatch) settles(c *Consumer) bool { return !p.bestEffort && p.hosts(c.q) }
 
 // hosts reports whether q is a proxy for a queue on this peer.
 func (p PeerBatch) hosts(q *Queue) bool {
@@ -108,6 +119,9 @@ func (p *PendingWrite) Result() (refused []uint32, failed, done bool) {
 
 // FailedFor reports whether the outcome of the messages sent to the proxy q is unknown.
 func (p *PendingWrite) FailedFor(q *Queue) bool {
+	if q.opt.BestEffort != nil {
+		return false
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	proxy := q.proxy.Load()
@@ -128,7 +142,7 @@ func (p *PendingWrite) OnDone(callback func()) {
 	}
 }
 
-// PendingWrite returns the remote writes of the last Commit, or nil if all queues were local.
+// PendingWrite returns the remote writes of the last Commit, or nil if there are none to wait for.
 func (b *Batch) PendingWrite() *PendingWrite { return b.pendingWrite }
 
 // HasRemoteQueues reports whether the batch affects a queue that another node hosts.
@@ -144,18 +158,30 @@ func (b *Batch) HasRemoteQueues() bool {
 // sendToPeers sends each peer the operations for its queues. The queues must be unlocked.
 func (b *Batch) sendToPeers() {
 	var remotes []Remote
+	hasBestEffort := false
 	for _, q := range b.queues {
-		if remote := q.Remote(); remote != nil &&
-			!slices.ContainsFunc(remotes, func(r Remote) bool { return r.Peer() == remote.Peer() }) {
-			remotes = append(remotes, remote)
+		if q.opt.BestEffort == nil {
+			remotes = appendPeer(remotes, q.Remote())
+		} else {
+			hasBestEffort = true
 		}
 	}
-	b.pendingWrite = &PendingWrite{outstanding: len(remotes)}
+	for i := 0; hasBestEffort && i < len(b.ops); i++ {
+		if c := b.ops[i].c; c != nil {
+			remotes = appendPeer(remotes, c.q.Remote())
+		}
+	}
+	if len(remotes) > 0 {
+		b.pendingWrite = &PendingWrite{outstanding: len(remotes)}
+	}
 	for _, r := range remotes {
-		r.SendBatch(PeerBatch{b, r.Peer()}, b.pendingWrite)
+		r.SendBatch(PeerBatch{b: b, peer: r.Peer()}, b.pendingWrite)
+	}
+	if hasBestEffort {
+		b.sendBestEffort()
 	}
 	for _, q := range b.queues {
-		if remote := q.Remote(); remote != nil && remote.Congested() {
+		if remote := q.Remote(); remote != nil && q.opt.BestEffort == nil && remote.Congested() {
 			b.congested = q
 		}
 		q.leave() // pairs with the enter in lock
@@ -164,4 +190,12 @@ func (b *Batch) sendToPeers() {
 		b.pendingWrite.OnDone(deadLetterWrite{b.pendingWrite, b.pendingDeadLetters}.finish)
 		b.pendingDeadLetters = nil
 	}
+}
+
+// appendPeer appends remote unless it is nil or its peer is already listed.
+func appendPeer(remotes []Remote, remote Remote) []Remote {
+	if remote == nil || slices.ContainsFunc(remotes, func(r Remote) bool { return r.Peer() == remote.Peer() }) {
+		return remotes
+	}
+	return append(remotes, remote)
 }

@@ -55,6 +55,8 @@ type Options struct {
 	ConsumerTimeout time.Duration
 	// Upgraded reports whether all nodes know the records of data format 8. nil means that they do.
 	Upgraded func() bool
+	// BestEffort is nil unless publishers must not depend on the queue.
+	BestEffort *BestEffort
 }
 
 // Rules selects among queue behaviours that differ between RabbitMQ versions.

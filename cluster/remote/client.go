@@ -45,6 +45,7 @@ type inflightBatch struct {
 	*queue.PendingWrite // nil if no caller waits for the result
 	size                int
 	isReply             bool
+	bestEffort          bool // charged to no budget here, so size stays 0; see queue.BestEffort
 }
 
 // maxInflightBytes is how many bytes of batches may be unacknowledged before publishers must wait.
@@ -145,7 +146,7 @@ func (rq *remoteQueue) SendBatch(p queue.PeerBatch, f *queue.PendingWrite) {
 		rq.leaderClient.sendBatch(p, f)
 		return
 	}
-	rq.sendTracked(msgBatch, f, func(dst []byte) []byte {
+	rq.sendTracked(msgBatch, inflightBatch{PendingWrite: f, bestEffort: p.BestEffort()}, func(dst []byte) []byte {
 		dst = appendAnnotations(dst, p)
 		p.Each(func(m *queue.Message, s queue.Sequence, to []*queue.Queue) { dst = appendPublish(dst, m, s, to) },
 			func(c *queue.Consumer, kind queue.Kind, from, to uint64) {
@@ -157,16 +158,16 @@ func (rq *remoteQueue) SendBatch(p queue.PeerBatch, f *queue.PendingWrite) {
 
 // sendTracked sends a frame that is acknowledged with msgBatchAck. encode appends the body after
 // the batch number.
-func (c *Client) sendTracked(kind byte, f *queue.PendingWrite, encode func(dst []byte) []byte) {
+func (c *Client) sendTracked(kind byte, batch inflightBatch, encode func(dst []byte) []byte) {
 	c.mu.Lock()
 	c.lastNumber++
 	number, up := c.lastNumber, c.up
 	if up {
-		c.inflight[number] = inflightBatch{PendingWrite: f, isReply: kind == msgDirectReply}
+		c.inflight[number] = batch
 	}
 	c.mu.Unlock()
 	if !up {
-		f.Fail(c)
+		batch.Fail(c)
 		return
 	}
 	size := 0
@@ -184,7 +185,7 @@ func (c *Client) sendTracked(kind byte, f *queue.PendingWrite, encode func(dst [
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if p, ok := c.inflight[number]; ok { // unless the acknowledgement has already arrived
+	if p, ok := c.inflight[number]; ok && !p.bestEffort { // unless the acknowledgement has already arrived
 		p.size = size
 		c.inflight[number] = p
 		*c.budget(p) += size

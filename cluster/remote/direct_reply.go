@@ -18,7 +18,7 @@ func (c *Client) Reply(to []byte, content queue.Content) {
 	fits := c.replyBytes < maxReplyBytes
 	c.mu.Unlock()
 	if fits {
-		c.sendTracked(msgDirectReply, nil, func(dst []byte) []byte {
+		c.sendTracked(msgDirectReply, inflightBatch{isReply: true}, func(dst []byte) []byte {
 			return appendContent(codec.AppendBytes(dst, to), &content)
 		})
 	}

@@ -13,8 +13,8 @@ import (
 
 // Another node can learn of a queue before its home node has the definition, or while the home node
 // is still opening it. A Server then holds back the frame that names the queue, and all later
-// frames of that node, to keep them in order. The other node's flow control (maxInflightBytes)
-// bounds the memory that they use.
+// frames of that node, to keep them in order. The other node's flow control (maxInflightBytes and
+// queue.BestEffort) bounds the memory that they use.
 
 const (
 	// openTimeout is how long a frame waits for its queue. After that, publishes fail and requests

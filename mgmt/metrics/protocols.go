@@ -105,10 +105,11 @@ func splitDeliveries(c *queue.Counters) (channels, links broker.DeliverCounts) {
 	return channels, links
 }
 
-// mqttDrops writes the QoS 0 messages that were dropped for slow subscribers. RabbitMQ counts them as dead letters.
+// mqttDrops writes the messages that were dropped for QoS 0 subscribers. RabbitMQ counts them as dead letters.
 func (x *scrape) mqttDrops(name string) {
 	if c := &x.src.Clients.Counters().MQTT; c.Enabled.Load() {
-		x.sample(name, deadLetterLabels("mqtt_qos0", "disabled"), float64(c.Dropped.Load()))
+		dropped := c.Dropped.Load() + x.src.Broker.Budgets.QoS0.Dropped()
+		x.sample(name, deadLetterLabels("mqtt_qos0", "disabled"), float64(dropped))
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 // The caller must have claimed the client ID; see package takeover.
 //
 // Unless o.CleanStart is set, Open never replaces a stored session by an empty one. It fails with
-// wire.ServerUnavailable if the session is on a node that is down, or if this node cannot tell whether
-// there is one.
+// wire.ServerUnavailable if the qos1 queue is on a node that is down, or if this node cannot tell whether
+// there is a session. A qos0 queue on such a node loses its messages, but keeps its subscriptions.
 func Open(ctx context.Context, bs *broker.Session, o Options) (s *Session, present bool, err error) {
 	s = &Session{bs: bs, opt: o}
 	// A change is normally applied on all nodes before its client gets a reply, but not on a node that
@@ -127,6 +127,16 @@ func (s *Session) discardStored(ctx context.Context, old stored) error {
 func (s *Session) resume(ctx context.Context, old stored) error {
 	if err := s.checkResumeAccess(old); err != nil {
 		return err
+	}
+	if q := old.queues[0]; q.Recreatable && !old.queues[1].NodeDown {
+		if err := s.bs.RecreateQueue(ctx, q.Name); err != nil {
+			return err
+		}
+		s.bs.ViewTopology(func(v broker.TopologyView) {
+			if now, exists := v.Queue(q.Name); exists {
+				old.queues[0] = now
+			}
+		})
 	}
 	changed := false
 	for slot, q := range old.queues {
