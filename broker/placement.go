@@ -85,13 +85,18 @@ func (pl *Placer) placement(def *meta.Queue, a *appliedPolicies) Placement {
 		byPolicy("queue-master-locator"), o.MasterLocator, o.LeaderLocator)}
 	if !def.Exclusive {
 		p.applyMirrorPolicy(policy)
-		// Otherwise the failure of one node would stop the link, and fail every publish to the link's exchange.
-		if p.Replicas == 0 && def.Durable && belongsToLink(def.Arguments) {
+		if p.Replicas == 0 && isReplicatedByDefault(def) {
 			p.Replicas = defaultQuorumReplicas
 		}
 		p.Exact = p.Replicas > 0
 	}
 	return p
+}
+
+// isReplicatedByDefault reports whether a classic queue gets replicas without a policy. Otherwise the failure of one
+// node would stop a link or all members of a shared subscription, and fail every publish that is routed to them.
+func isReplicatedByDefault(def *meta.Queue) bool {
+	return def.Durable && belongsToLink(def.Arguments) || isMQTTClassicGroup(def)
 }
 
 // defaultStreamReplicas is the number of replicas of a new stream in a cluster that is large enough.

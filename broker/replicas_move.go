@@ -116,6 +116,8 @@ func (rp *Replicas) checkMovable(q *queueRef) error {
 	case def.Moving():
 	case p.Exact && p.Replicas > 1 && belongsToLink(def.Arguments):
 		return moveImpossible(def, "the internal queue of a link is replicated; place it with an ha-mode policy")
+	case p.Exact && p.Replicas > 1 && isMQTTClassicGroup(def):
+		return moveImpossible(def, "the queue of a shared subscription is replicated; place it with an ha-mode policy")
 	case p.Exact && (p.Replicas > 1 || p.Nodes != nil):
 		return moveImpossible(def, "a mirroring policy places it; change ha-mode and ha-params in that policy instead")
 	case !def.SingleCopy():

@@ -184,7 +184,8 @@ func (c *conn) endSession(cause error) {
 		c.record.End(ctx, end)
 	}
 	if c.session != nil {
-		if c.lostGroup.Load() || codeOf(cause, 0) == wire.ServerUnavailable {
+		_, forced := cause.(frontend.Forced)
+		if forced || c.lostGroup.Load() || codeOf(cause, 0) == wire.ServerUnavailable {
 			c.session.Interrupt()
 		}
 		c.session.Close(ctx)

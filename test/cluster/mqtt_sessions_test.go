@@ -320,7 +320,8 @@ func testMQTTSharedSubscriptionAcrossNodes(t *testing.T) {
 	last.Ping()
 }
 
-// The worker loses its clean session with the node of one group. The backlogs of both of its groups must wait for it.
+// The worker loses its clean session with the queue of one group, while the only replica of another is down. The
+// backlogs of both remaining groups must wait for it.
 func TestMQTTGroupsOutlastANodeThatIsDown(t *testing.T) {
 	testcluster.Run(t, testMQTTGroupsOutlastANodeThatIsDown)
 }
@@ -330,6 +331,9 @@ func testMQTTGroupsOutlastANodeThatIsDown(t *testing.T) {
 	awaitVoters(t, nodes)
 	const far, near = "$share/g/far", "$share/g/near"
 	first, worker := nodes[0].cleanMQTT5(), nodes[1].cleanMQTT5()
+	nodes[0].put("policies/%2f/single", `{"pattern":"^mqtt-share-","definition":{"ha-mode":"exactly","ha-params":1}}`)
+	worker.Subscribe("$share/g/deleted", 1)
+	deleted := nodes[1].groupQueue()
 	first.Subscribe(far, 1)
 	worker.Subscribe(far, 1)
 	worker.Subscribe(near, 1)
@@ -339,6 +343,10 @@ func testMQTTGroupsOutlastANodeThatIsDown(t *testing.T) {
 		worker.Expect(mqtttest.Publish)
 	}
 	nodes[0].Stop()
+	eventuallySucceeds(t, func() error { // an election may abort the change
+		_, err := nodes[1].ctl("delete_queue " + deleted)
+		return err
+	})
 	worker.ExpectDisconnect(0x80)
 
 	worker = nodes[1].cleanMQTT5()

@@ -220,7 +220,7 @@ func (s *Session) Close(ctx context.Context) {
 		}
 	}
 	// If this fails, the broker's session deletes the exclusive queues, and the others expire.
-	_ = s.discard(ctx, queues, s.groupsToLeave())
+	_ = s.discard(ctx, queues, s.groupsToLeave(ctx))
 	s.queues = [2]ownQueue{}
 	s.setSubscriptions(nil)
 }
@@ -230,7 +230,7 @@ func (s *Session) discard(ctx context.Context, queues []broker.QueueState, subs 
 	if err := s.bs.DiscardQueues(ctx, queues...); err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(subs, func(sub Subscription) bool { return sub.Shared }) {
+	if !slices.ContainsFunc(subs, isShared) {
 		return nil
 	}
 	return s.bs.EditTopology(ctx, func(e *broker.TopologyEdit) (err error) {

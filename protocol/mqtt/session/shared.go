@@ -20,7 +20,10 @@ import (
 // member leaves, the queue loses its binding and expires. It is never bound again: a later member
 // replaces it, and gets none of its messages.
 //
-// An unavailable queue never ends a group. Its members are disconnected and refused, but they have not
+// In a cluster, the broker replicates a group's queue, whatever its type. The queue is never best-effort,
+// because a member with QoS 1 can join at any time.
+//
+// A failure or a drained node never ends a group. Its members are disconnected, but they have not
 // chosen to leave, so only x-expires deletes the messages that they have yet to process.
 
 const (
@@ -131,15 +134,25 @@ func (s *Session) rejoinGroups(ctx context.Context) (err error) {
 	return s.add(ctx, lost)
 }
 
-// Interrupt records that the connection ends because a queue is unavailable. Close then ends no group.
+// Interrupt records that the broker ends the connection, because a queue is unavailable, the node stops or an operator
+// has asked for it. Close then ends no group.
 func (s *Session) Interrupt() { s.interrupted = true }
 
-// groupsToLeave returns the shared subscriptions that end with the connection.
-func (s *Session) groupsToLeave() (subs []Subscription) {
+func isShared(sub Subscription) bool { return sub.Shared }
+
+// groupsToLeave returns the shared subscriptions that end with the connection. There are none if the session has lost
+// a queue: the cluster deletes those of a frozen or partitioned node, which learns that only when it catches up.
+func (s *Session) groupsToLeave(ctx context.Context) (subs []Subscription) {
+	if s.interrupted || !slices.ContainsFunc(s.subs, isShared) {
+		return nil
+	}
+	if s.bs.Clustered() && s.bs.EditTopology(ctx, func(*broker.TopologyEdit) error { return nil }) != nil {
+		return nil
+	}
 	for _, sub := range s.subs {
-		if sub.Shared && !s.interrupted {
+		if sub.Shared {
 			s.bs.ViewTopology(func(v broker.TopologyView) {
-				if q, _ := v.Queue(sub.Queue); !q.NodeDown {
+				if q, _ := v.Queue(sub.Queue); !q.NodeDown && s.queues[slotOf(sub.QoS)].check(v) == nil {
 					subs = append(subs, sub)
 				}
 			})

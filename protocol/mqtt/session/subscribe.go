@@ -81,13 +81,14 @@ func (s *Session) checkLimits(added, bindings int) error {
 	return nil
 }
 
-// ownDefinition returns the definition of one of the session's queues.
-func (s *Session) ownDefinition(slot int) broker.NewQueue {
+// ownDefinition returns the definition of one of the session's queues, which is created for subs.
+func (s *Session) ownDefinition(slot int, subs ...Subscription) broker.NewQueue {
 	if s.opt.Expiry == 0 && !s.hasPersistentQueue() {
 		return broker.NewQueue{Name: s.queueName(slot), Exclusive: true}
 	}
-	return broker.NewQueue{Name: s.queueName(slot), Quorum: s.opt.Quorum && slot == 1,
-		Expires: expiresFor(s.opt.Expiry)}
+	// A member could not return to its group while the only copy of its qos1 queue is down.
+	quorum := slot == 1 && (s.opt.Quorum || s.bs.CanReplicate() && slices.ContainsFunc(subs, isShared))
+	return broker.NewQueue{Name: s.queueName(slot), Quorum: quorum, Expires: expiresFor(s.opt.Expiry)}
 }
 
 func (s *Session) hasPersistentQueue() bool {
@@ -99,7 +100,7 @@ func (s *Session) hasPersistentQueue() bool {
 func (s *Session) checkSubscribeAccess(sub Subscription) error {
 	slot := slotOf(sub.QoS)
 	if s.queues[slot].name == "" {
-		if err := s.bs.PrepareQueue(s.ownDefinition(slot)); err != nil {
+		if err := s.bs.PrepareQueue(s.ownDefinition(slot, sub)); err != nil {
 			return err
 		}
 	}
@@ -225,7 +226,7 @@ func (s *Session) bind(e *broker.TopologyEdit, subs []Subscription, queues *[2]o
 	}
 	for _, sub := range subs {
 		if slot := slotOf(sub.QoS); queues[slot].name == "" {
-			def := s.ownDefinition(slot)
+			def := s.ownDefinition(slot, subs...)
 			id, err := e.CreateQueue(def)
 			if err != nil {
 				return err
