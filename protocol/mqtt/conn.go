@@ -52,6 +52,7 @@ type conn struct {
 	input      input
 	inbound    *inbound // nil until the client publishes
 	outbound   outbound
+	journal    *journal // nil unless the session is persistent; set with the lock held
 
 	lostGroup atomic.Bool // the queue of a shared subscription has cancelled its consumer
 }
@@ -156,6 +157,8 @@ func (c *conn) Close(cause error) {
 	c.base.MarkClosed()
 	c.flush()
 	c.stopPublishing()
+	c.holdDeliveries()
+	c.closeJournal()
 	c.releaseConsumers()
 	c.endRetained()
 	if reason := c.disconnectReason(cause); wasRunning && reason != nil && c.client.version == wire.V5 {

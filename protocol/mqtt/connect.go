@@ -100,9 +100,9 @@ func (c *conn) connect(m *wire.Connect) error {
 	}
 	ack := wire.Connack{HasSessionExpiry: true, ReceiveMaximum: receiveMaximum,
 		TopicAliasMaximum: uint16(opt.TopicAliasMaximum), MaxPacketSize: uint32(c.maxPacketBytes())}
-	var resumed bool
+	var stored record.Answer
 	attach := func(s *session.Session) (err error) {
-		resumed, err = c.attachSession(s, m.Will)
+		stored, err = c.attachSession(s, m.Will)
 		return err
 	}
 	c.session, ack.SessionPresent, err = session.Open(ctx, c.broker, session.Options{ClientID: c.client.id,
@@ -110,12 +110,12 @@ func (c *conn) connect(m *wire.Connect) error {
 		MaxSubscriptions: opt.MaxSubscriptions, MaxBindings: opt.MaxSubscriptionsPerVHost, Bridge: m.Bridge,
 		Version: m.Version, Attach: attach})
 	if err != nil { // c.session is nil, so Close does not end a stored session
-		if resumed {
+		if stored.Resumed {
 			c.expiry = *opt.MaxSessionExpiry
 		}
 		return err
 	}
-	ack.SessionExpiry, ack.SessionPresent = c.expiry, ack.SessionPresent || resumed
+	ack.SessionExpiry, ack.SessionPresent = c.expiry, ack.SessionPresent || stored.Resumed
 	if m.ClientID == "" {
 		ack.AssignedClientID = c.client.id
 	}
@@ -123,28 +123,32 @@ func (c *conn) connect(m *wire.Connect) error {
 	c.client.expiry, c.client.will = c.expiry, describeWill(m.Will)
 	c.base.MarkOpen()
 	c.send(func(b []byte) []byte { return wire.AppendConnack(b, m.Version, &ack) })
-	c.resumeDeliveries()
+	if c.restoreJournal(stored.Items); c.outbound.retained == nil {
+		c.resumeDeliveries()
+	}
 	c.base.Log(slog.LevelInfo, "Accepted MQTT connection", nil)
 	return nil
 }
 
-// attachSession starts the consumers of a session that is being opened, and takes over its record. It reports whether
-// that continues an earlier session.
-func (c *conn) attachSession(s *session.Session, will *wire.Will) (resumed bool, err error) {
+// attachSession starts the consumers of a session that is being opened, and takes over its record.
+func (c *conn) attachSession(s *session.Session, will *wire.Will) (a record.Answer, err error) {
 	c.session, c.expiry = s, s.Expiry()
-	c.outbound.init(c.expiry > 0)
+	c.holdDeliveries() // until CONNACK
 	if err := c.updateConsumers(); err != nil {
-		return false, err
+		return a, err
 	}
 	open := record.Call{ClientID: c.client.id, CleanStart: c.client.cleanStart, Expiry: c.expiry,
 		HasQueues: len(c.outbound.consumers) > 0}
 	if will != nil {
 		open.Will, open.WillDelay = c.willToStore(will), min(will.Delay, c.expiry)
 	}
-	var a record.Answer
 	c.record, a, err = c.srv.opt.State.Open(c.acceptor.Context(), c.client.vhost, c.claim, open, c.base)
 	c.willStored = open.Will != nil
-	return a.Resumed, err
+	c.outbound.init(c.expiry > 0 || a.Resumed)
+	if c.outbound.persistent {
+		c.client.window = min(c.client.window, maxPersistentWindow)
+	}
+	return a, err
 }
 
 // checkConnect makes the checks that need no login, and settles the client ID.

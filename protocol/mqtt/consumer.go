@@ -91,9 +91,8 @@ func (k *consumer) cancel() {
 	k.conn.out.UnlockBuffered()
 }
 
-// releaseConsumers requeues the unacknowledged deliveries of a closing connection.
+// releaseConsumers requeues the unacknowledged deliveries of a closing connection. Deliveries must be held.
 func (c *conn) releaseConsumers() {
-	c.holdDeliveries()
 	c.abandonSharedQoS2()
 	c.flushAcks()
 	for _, k := range c.outbound.consumers {
@@ -154,6 +153,7 @@ func (k *consumer) Deliver(ds []queue.Delivery) int {
 		}
 		result := k.deliverLocked(&ds[n], scratch, &counts)
 		if result == windowFull {
+			k.reserveAheadLocked(ds[n+1:], scratch)
 			break
 		}
 		if result != inFlight && !k.queue.NoAck {

@@ -3,6 +3,7 @@ package mqtt
 import (
 	"bytes"
 	"encoding/binary"
+	"hash/crc32"
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
@@ -47,11 +48,11 @@ func (c *conn) decode(m *outgoing, from *queue.Content, scratch *[]byte) bool {
 	return !expired
 }
 
-func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte, counts *broker.DeliverCounts) result {
+// prepareLocked fills m from a delivery, and reports whether the client should get it.
+func (k *consumer) prepareLocked(m *outgoing, d *queue.Delivery, scratch *[]byte) bool {
 	c := k.conn
-	var m outgoing
-	if !c.decode(&m, &d.Content, scratch) || d.Redelivered && m.QoS == 0 && m.Topic != nil { // at most once
-		return done
+	if !c.decode(m, &d.Content, scratch) || d.Redelivered && m.QoS == 0 && m.Topic != nil { // at most once
+		return false
 	}
 	// The publisher's topic counts only while it agrees with the routing key, which dead-lettering may have changed.
 	key, mapping, start := routingKey(d), c.srv.opt.Mapping, len(*scratch)
@@ -67,14 +68,42 @@ func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte, counts *bro
 	}
 	if k.uniform && (plain || original == nil) && !isReserved(derived) {
 		m.QoS, m.Retain = min(m.QoS, k.qos), false
-	} else if !k.matchLocked(&m, key, original, scratch) {
-		return done
+	} else if !k.matchLocked(m, key, original, scratch) {
+		return false
 	}
 	if k.queue.NoAck {
 		m.QoS = 0
+	} else if c.outbound.persistent && (m.QoS == 2 || m.ID != 0) {
+		if k.queue.Shared {
+			m.ID = 0
+		} else if m.ID != 0 { // a copy that returns under another topic is another message
+			m.ID ^= uint64(crc32.Checksum(d.Route, castagnoli)) << 32
+		}
+		if !c.screenLocked(m) {
+			return false
+		}
 	}
 	m.dup = d.Redelivered && m.QoS > 0
-	r := c.publishLocked(&m, k, d.ID)
+	return true
+}
+
+// reserveAheadLocked lets the deliveries that follow a blocked QoS 2 message share its wait for the record.
+func (k *consumer) reserveAheadLocked(ds []queue.Delivery, scratch *[]byte) {
+	c := k.conn
+	for i := 0; c.journal != nil && c.journal.blocked && i < min(len(ds), maxQoS2); i++ {
+		var m outgoing
+		if k.prepareLocked(&m, &ds[i], scratch) && m.QoS == 2 {
+			c.reserveLocked(m.ID)
+		}
+	}
+}
+
+func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte, counts *broker.DeliverCounts) result {
+	var m outgoing
+	if !k.prepareLocked(&m, d, scratch) {
+		return done
+	}
+	r := k.conn.publishLocked(&m, k, d.ID)
 	switch r {
 	case done:
 		counts.NoAck++
@@ -119,9 +148,6 @@ func (k *consumer) matchLocked(m *outgoing, key, original []byte, scratch *[]byt
 	if !bound && !isReserved(derived) {
 		// The message was queued before an UNSUBSCRIBE, or routed by a binding that an operator has added.
 		wanted, qos = true, 1
-	}
-	if c.outbound.persistent {
-		qos = min(qos, 1)
 	}
 	m.QoS, m.Retain, m.ids = min(m.QoS, qos), m.Retain && keepsRetain, (*scratch)[start:]
 	return wanted
@@ -170,6 +196,17 @@ func (c *conn) publishLocked(m *outgoing, k *consumer, id uint64) result {
 	if size > c.client.maxPacketSize {
 		return undeliverable
 	}
+	var packetID uint16
+	if m.QoS > 0 {
+		f := flight{consumer: k, delivery: id, awaits: wire.TypePuback}
+		if m.QoS == 2 {
+			f.awaits = wire.TypePubrec
+		}
+		if c.journal != nil && !c.claimIDLocked(m, &f) {
+			return windowFull
+		}
+		packetID = c.addFlightLocked(f)
+	}
 	s := c.out.SegmentLocked()
 	b := s.Bytes()
 	if c.web {
@@ -179,7 +216,7 @@ func (c *conn) publishLocked(m *outgoing, k *consumer, id uint64) result {
 	b = append(binary.BigEndian.AppendUint16(b, uint16(len(name))), name...)
 	r := done
 	if m.QoS > 0 {
-		b, r = binary.BigEndian.AppendUint16(b, o.flights.add(k, id, m.QoS)), inFlight
+		b, r = binary.BigEndian.AppendUint16(b, packetID), inFlight
 	}
 	if c.client.version == wire.V5 {
 		b = append(append(wire.AppendVarint(b, properties), m.Properties...), m.ids...)

@@ -123,9 +123,9 @@ func TestMessageRetainedAfterSubackArrivesOnce(t *testing.T) {
 
 func TestPacketIDsSkipThoseInUse(t *testing.T) {
 	var f flights
-	held := []uint16{f.add(nil, 0, 1), f.add(nil, 0, 1)}
+	held := []uint16{f.add(flight{}), f.add(flight{})}
 	for i := range 3 * maxPacketID {
-		id := f.add(nil, 0, 1)
+		id := f.add(flight{})
 		if id == 0 || slices.Contains(held, id) {
 			t.Fatalf("delivery %d got the packet ID %d while %v are in use", i, id, held)
 		}

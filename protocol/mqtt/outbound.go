@@ -27,11 +27,11 @@ type outbound struct {
 	aliases   map[string]uint16
 }
 
-// init prepares the deliveries of a new connection, which are held until CONNACK.
+// init prepares the deliveries of a new connection, which must be held.
 func (o *outbound) init(persistent bool) {
-	// Packet IDs are not kept across connections. A random start makes it unlikely that a late acknowledgement from
-	// the client's previous connection settles another message.
-	o.persistent, o.held = persistent, true
+	// A random start makes it unlikely that a late acknowledgement from the client's previous connection settles another
+	// message.
+	o.persistent = persistent
 	if persistent {
 		o.flights.issued = rand.Uint64N(maxPacketID)
 	}
@@ -56,7 +56,8 @@ const maxPacketID = 0xFFFF
 type flights struct {
 	all    []flight // from head on
 	head   int
-	issued uint64 // counts packet IDs, without wrapping
+	issued uint64          // counts packet IDs, without wrapping
+	taken  map[uint16]bool // the packet IDs of reservations, until their flights end
 }
 
 type flight struct {
@@ -64,37 +65,66 @@ type flight struct {
 	delivery uint64
 	number   uint64    // the value of flights.issued
 	awaits   wire.Type // PUBACK, PUBREC or PUBCOMP
+	id       uint16
+
+	// In a persistent session; see resend.go.
+	journaled, released bool // the record has the QoS 2 delivery; also its PUBREC
+	identity            uint64
+	search              *searchFlight
+}
+
+// settleLocked settles the delivery of a flight, unless that is done.
+func (f *flight) settleLocked(discard bool) {
+	if k := f.consumer; k != nil {
+		k.inFlight--
+		k.newAcks++
+		k.settleLocked(f.delivery, discard)
+		f.consumer = nil
+	}
 }
 
 func packetID(number uint64) uint16 { return uint16(number%maxPacketID) + 1 }
 
 func (f *flights) len() int { return len(f.all) - f.head }
 
-// add records a delivery and returns its packet ID. Fewer than maxPacketID deliveries may be in flight.
-func (f *flights) add(k *consumer, delivery uint64, qos byte) uint16 {
-	// An ID can be in use only if the IDs have wrapped since the oldest delivery.
-	for f.len() > 0 && f.issued-f.all[f.head].number >= maxPacketID && f.find(packetID(f.issued)) >= 0 {
+// nextID returns a free packet ID. There must be one.
+func (f *flights) nextID() uint16 {
+	// Any other ID can be in use only if the IDs have wrapped since the oldest delivery.
+	for len(f.taken) > 0 && f.taken[packetID(f.issued)] ||
+		f.len() > 0 && f.issued-f.all[f.head].number >= maxPacketID && f.find(packetID(f.issued)) >= 0 {
 		f.issued++
+	}
+	f.issued++
+	return packetID(f.issued - 1)
+}
+
+// take keeps nextID from returning a packet ID, until a flight with that ID is removed.
+func (f *flights) take(id uint16) {
+	if f.taken == nil {
+		f.taken = map[uint16]bool{}
+	}
+	f.taken[id] = true
+}
+
+// add records a delivery and returns its packet ID, which is a new one unless it has one.
+func (f *flights) add(d flight) uint16 {
+	if d.number = f.issued; d.id == 0 {
+		d.id = f.nextID()
 	}
 	if f.head > 0 && len(f.all) == cap(f.all) {
 		f.all, f.head = slices.Delete(f.all, 0, f.head), 0
 	}
-	awaits := wire.TypePuback
-	if qos == 2 {
-		awaits = wire.TypePubrec
+	if d.consumer != nil {
+		d.consumer.inFlight++
 	}
-	if k != nil {
-		k.inFlight++
-	}
-	f.all = append(f.all, flight{k, delivery, f.issued, awaits})
-	f.issued++
-	return packetID(f.issued - 1)
+	f.all = append(f.all, d)
+	return d.id
 }
 
 // find returns the index of the delivery with a packet ID, or -1.
 func (f *flights) find(id uint16) int {
 	for i := f.head; i < len(f.all); i++ {
-		if packetID(f.all[i].number) == id {
+		if f.all[i].id == id {
 			return i
 		}
 	}
@@ -102,6 +132,9 @@ func (f *flights) find(id uint16) int {
 }
 
 func (f *flights) remove(i int) {
+	if len(f.taken) > 0 {
+		delete(f.taken, f.all[i].id)
+	}
 	copy(f.all[f.head+1:], f.all[f.head:i])
 	f.all[f.head] = flight{}
 	if f.head++; f.len() == 0 {
@@ -117,7 +150,7 @@ func (c *conn) handleAck(t wire.Type, id uint16, code wire.Code) error {
 	defer c.out.UnlockBuffered()
 	i := o.flights.find(id)
 	if i < 0 {
-		if t == wire.TypePubrec && !failed {
+		if t == wire.TypePubrec && !failed && (c.journal == nil || !c.releaseReservedLocked(id)) {
 			c.sendAckLocked(wire.TypePubrel, id, wire.PacketIDNotFound)
 		}
 		return nil
@@ -126,15 +159,23 @@ func (c *conn) handleAck(t wire.Type, id uint16, code wire.Code) error {
 	if repeated := t == wire.TypePubrec && f.awaits == wire.TypePubcomp; t != f.awaits && !repeated {
 		return wire.Errorf(wire.ProtocolError, "expected %s for packet ID %d, got %s", f.awaits, id, t)
 	}
-	if k := f.consumer; k != nil {
-		k.inFlight--
-		k.newAcks++
-		k.settleLocked(f.delivery, failed)
+	switch {
+	case !f.journaled:
+	case t == wire.TypePubrec && (!failed || f.awaits == wire.TypePubcomp):
+		c.releaseLocked(f)
+		return nil
+	case t == wire.TypePubcomp && !f.released:
+		return wire.Errorf(wire.ProtocolError, "PUBCOMP for packet ID %d precedes its PUBREL", id)
+	default:
+		c.completeLocked(f)
 	}
-	if t == wire.TypePubrec && !failed {
-		f.consumer, f.awaits = nil, wire.TypePubcomp
+	if f.settleLocked(failed); t == wire.TypePubrec && !failed {
+		f.awaits = wire.TypePubcomp
 		c.sendAckLocked(wire.TypePubrel, id, wire.Success)
 		return nil
+	}
+	if f.search != nil {
+		c.journal.noteAcked(f.search)
 	}
 	o.flights.remove(i)
 	o.dirty = true
@@ -179,13 +220,19 @@ func (c *conn) flushAcks() {
 			return slices.Contains(finished, k)
 		})
 	}
+	settling := 0
+	if j := c.journal; j != nil {
+		settling, j.unflushed = j.unflushed, 0
+	}
 	c.out.UnlockBuffered()
 	// Consumers that have waited for the window go first, or a queue with a backlog would keep it to itself.
 	rand.Shuffle(len(resumed), func(i, j int) { resumed[i], resumed[j] = resumed[j], resumed[i] })
 	for _, k := range resumed {
 		k.qc.Resume()
 	}
-	if !b.Empty() {
+	if n := settling; n > 0 {
+		c.broker.CommitSettlements(b, func() { c.settled(n) })
+	} else if !b.Empty() {
 		b.Commit(nil) // nil selects the queues' own log
 	}
 	batches.Put(b)

@@ -131,6 +131,14 @@ func (in *inbound) publish(p *packet) error {
 	if err := wire.ParsePublish(p.Header, p.body, c.client.version, &pub); err != nil {
 		return err
 	}
+	var from convert.MQTT
+	var seq queue.Sequence
+	var err error
+	if pub.QoS == 2 {
+		if from.ID, seq, err = in.identify(&pub); err != nil {
+			return err
+		}
+	}
 	if p.shared != nil {
 		if err := in.reserve(len(p.body)); err != nil {
 			return err
@@ -148,12 +156,11 @@ func (in *inbound) publish(p *packet) error {
 			return err
 		}
 	}
-	from := convert.MQTT{QoS: pub.QoS, Retain: pub.Retain, Topic: pub.Topic, Properties: pub.Properties}
+	from.QoS, from.Retain, from.Topic, from.Properties = pub.QoS, pub.Retain, pub.Topic, pub.Properties
 	if len(pub.Properties) > 0 {
 		from.Arrived = c.srv.now()
 	}
 	var m converted
-	var err error
 	if *in.scratch, err = c.convert(*in.scratch, &from, &m); err != nil {
 		return err
 	}
@@ -161,7 +168,7 @@ func (in *inbound) publish(p *packet) error {
 		m.Shared = p.shared
 	}
 	if pub.QoS == 0 || in.expectAck(&pub) {
-		err = in.route(&pub, &m)
+		err = in.route(&pub, &m, &seq)
 	}
 	if p.shared != nil {
 		in.flush() // before the packet's memory is released
@@ -174,7 +181,7 @@ func (in *inbound) publish(p *packet) error {
 
 // route retains a message if the client asks for that, and passes it to the queues. In this order, a new subscription
 // on this node receives it in at least one of the two ways.
-func (in *inbound) route(pub *wire.Publish, m *converted) error {
+func (in *inbound) route(pub *wire.Publish, m *converted, seq *queue.Sequence) error {
 	if pub.Retain {
 		if err := in.publisher.CheckRoute(&m.route); err != nil {
 			return err
@@ -186,6 +193,9 @@ func (in *inbound) route(pub *wire.Publish, m *converted) error {
 	}
 	if m.Shared != nil {
 		m.Shared.Retain()
+	}
+	if seq.Number != 0 {
+		in.publisher.SetSequence(*seq)
 	}
 	if err := in.publisher.PublishNative(&m.route, m.Props, &m.view, m.Native, m.Body, m.Shared); err != nil {
 		m.Shared.Release()

@@ -43,6 +43,15 @@ type pendingAck struct {
 	retaining bool
 }
 
+// noteReceived adds a packet ID to a.received, and reports whether it was there.
+func (a *acks) noteReceived(id uint16) (duplicate bool) {
+	if a.received == nil {
+		a.received = map[uint16]bool{}
+	}
+	duplicate, a.received[id] = a.received[id], true
+	return duplicate
+}
+
 // expectAck records a message that is about to be published. It returns false for a duplicate, which must not be.
 func (in *inbound) expectAck(pub *wire.Publish) bool {
 	a, w := &in.acks, in.conn.out
@@ -50,10 +59,7 @@ func (in *inbound) expectAck(pub *wire.Publish) bool {
 	w.LockState()
 	defer w.UnlockBuffered()
 	if p.qos == 2 {
-		if a.received == nil {
-			a.received = map[uint16]bool{}
-		}
-		p.duplicate, a.received[p.id] = a.received[p.id], true
+		p.duplicate = a.noteReceived(p.id)
 	}
 	if a.head > 0 && len(a.pending) == cap(a.pending) {
 		a.pending, a.removed = slices.Delete(a.pending, 0, a.head), a.removed+uint64(a.head)
@@ -172,6 +178,11 @@ func (in *inbound) sendAcksLocked() {
 			}
 		case p.duplicate && !a.received[p.id]: // the original has failed, or is complete
 		case p.qos == 2:
+			if j := c.journal; j != nil && failed {
+				j.removeReceipt(p.id)
+			} else if j != nil {
+				j.confirmReceipt(p.id)
+			}
 			c.sendAckLocked(wire.TypePubrec, p.id, p.code)
 		default:
 			c.sendAckLocked(wire.TypePuback, p.id, p.code)
@@ -181,20 +192,6 @@ func (in *inbound) sendAcksLocked() {
 		a.readerWaits = false
 		c.in.Wake()
 	}
-}
-
-// handlePubrel completes a publish with QoS 2.
-func (c *conn) handlePubrel(id uint16) {
-	c.out.LockState()
-	defer c.out.UnlockBuffered()
-	code := wire.PacketIDNotFound
-	if in := c.inbound; in != nil && in.acks.received[id] {
-		code = wire.Success
-		delete(in.acks.received, id)
-	} else if c.expiry > 0 && !c.client.cleanStart { // the session's previous connection has sent the PUBREC
-		code = wire.Success
-	}
-	c.sendAckLocked(wire.TypePubcomp, id, code)
 }
 
 // checkRefusal closes the connection of a 3.x client once refusalDelay has passed.

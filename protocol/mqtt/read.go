@@ -151,6 +151,7 @@ func (c *conn) flush() {
 		c.inbound.flush()
 	}
 	c.flushAcks()
+	c.flushJournal()
 }
 
 // endRead does the work that the packets of one read have left, and applies backpressure.
@@ -165,6 +166,11 @@ func (c *conn) endRead() error {
 	}
 	if err := c.sendRetained(); err != nil {
 		return err
+	}
+	if c.flushJournal() > maxJournalBacklog {
+		if err := c.awaitJournal(); err != nil {
+			return err
+		}
 	}
 	if err := c.base.AwaitOutput(); err != nil {
 		return err

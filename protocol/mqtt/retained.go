@@ -33,6 +33,7 @@ type retainedDelivery struct {
 type retainedSearch struct {
 	wire.Subscription
 	prev, next *retainedSearch
+	passes     []*storedSearch // the first is being sent; see resend_retained.go
 
 	page  []state.Message
 	done  int    // how many messages of page were sent or skipped
@@ -79,6 +80,7 @@ func (c *conn) cancelRetained(filter string) {
 func (c *conn) endSearch(s *retainedSearch) {
 	r := c.outbound.retained
 	c.setPage(s, nil)
+	c.finishPasses(s.passes)
 	delete(r.byFilter, s.Filter)
 	if s == r.unfetched {
 		r.unfetched = s.next
@@ -219,7 +221,7 @@ func (k *consumer) mayOvertakeLocked(d *queue.Delivery) bool {
 func (c *conn) allowOvertaking() {
 	o := &c.outbound
 	c.out.LockState()
-	o.overtake, o.dirty = o.flights.len() >= c.client.window, true
+	o.overtake, o.dirty = c.isWindowFullLocked(), true
 	c.out.UnlockBuffered()
 	c.flushAcks()
 }
@@ -244,10 +246,15 @@ func (c *conn) maySendRetained() bool {
 	}
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
-	if c.outbound.flights.len() >= c.client.window {
+	if c.isWindowFullLocked() {
 		return false
 	}
 	return c.hasRoomLocked()
+}
+
+// isWindowFullLocked reports whether a retained message may have to wait for the client or the session record.
+func (c *conn) isWindowFullLocked() bool {
+	return c.outbound.flights.len() >= c.client.window || c.journal != nil && c.journal.blocked
 }
 
 // hasRoomLocked reports whether the output buffer can take a retained message. If not, the reader is woken when it can.
@@ -282,8 +289,10 @@ func (c *conn) sendRetained() error {
 				return err
 			}
 		case s.replays > 0:
+			c.nextPass(s)
 			s.repeats, s.replays, s.sent, s.done = s.repeats-1, s.replays-1, "", 0
 		case s.repeats > 0:
+			c.nextPass(s)
 			s.repeats, s.sent, s.after, s.last = s.repeats-1, "", "", false
 		default:
 			c.endSearch(s)
@@ -301,20 +310,46 @@ func (c *conn) sendPage(r *retainedDelivery) bool {
 	c.out.LockState()
 	defer c.out.UnlockBuffered()
 	s := r.head
-	ids := c.appendSubscriptionID(nil, s.ID)
+	ids, pass := c.appendSubscriptionID(nil, s.ID), c.passLocked(s)
 	for ; s.done < len(s.page); s.sent, s.done, r.progressed = s.page[s.done].Topic, s.done+1, true {
 		if !c.hasRoomLocked() {
 			c.in.Wake() // see frontend.Options.ClientsMustRead
 			return false
 		}
 		m := outgoing{ids: ids}
-		if !c.decode(&m, &s.page[s.done].Content, scratch) || s.NoLocal && m.Client == c.client.hash {
+		if !c.prepareRetainedLocked(&m, s, &s.page[s.done], scratch) {
 			continue
 		}
-		m.Topic, m.QoS, m.Retain = []byte(s.page[s.done].Topic), min(m.QoS, s.QoS), true
-		if c.publishLocked(&m, nil, 0) == windowFull {
+		result := c.publishLocked(&m, nil, 0)
+		if result == windowFull {
+			// The following QoS 2 messages share the wait for the record.
+			for i := s.done; pass != nil && s.QoS == 2 && i < min(len(s.page), s.done+maxQoS2); i++ {
+				if c.prepareRetainedLocked(&m, s, &s.page[i], scratch) && m.QoS == 2 {
+					c.reserveLocked(m.ID)
+				}
+			}
 			return false
+		}
+		if pass != nil {
+			c.noteSentLocked(pass, s.page[s.done].Topic, result == inFlight)
 		}
 	}
 	return true
+}
+
+// prepareRetainedLocked fills m from a message of a search, and reports whether the client should get it.
+func (c *conn) prepareRetainedLocked(m *outgoing, s *retainedSearch, from *state.Message, scratch *[]byte) bool {
+	if !c.decode(m, &from.Content, scratch) || s.NoLocal && m.Client == c.client.hash {
+		return false
+	}
+	m.Topic, m.QoS, m.Retain = []byte(from.Topic), min(m.QoS, s.QoS), true
+	pass := c.passLocked(s)
+	if pass == nil {
+		return true
+	}
+	owed, again := pass.owes(from.Topic)
+	if m.dup = again && m.QoS > 0; m.ID != 0 {
+		m.ID ^= pass.number
+	}
+	return owed && c.screenLocked(m)
 }

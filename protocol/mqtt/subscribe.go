@@ -74,11 +74,20 @@ func (c *conn) handleSubscribe(body []byte) error {
 	if refused != nil {
 		c.warn("refusing the subscription of an MQTT client", refused)
 	}
+	hadQueues := len(c.outbound.consumers) > 0
 	if err := c.updateConsumers(); err != nil {
 		return err
 	}
+	if !hadQueues && len(c.outbound.consumers) > 0 && c.outbound.persistent && c.record != nil {
+		c.record.NoteQueues()
+	}
 	if fatal == nil {
 		fatal = c.prefetchRetained()
+	}
+	if fatal == nil {
+		if err := c.storeSearches(batch.valid); err != nil {
+			return err
+		}
 	}
 	for _, ack := range batch.acks {
 		c.send(func(b []byte) []byte { return wire.AppendSuback(b, c.client.version, ack.id, ack.codes) })
@@ -102,7 +111,7 @@ func (c *conn) checkSubscription(sub *wire.Subscription) (wire.Code, error) {
 		return 0, wire.Errorf(wire.ProtocolError, "a shared subscription cannot have the option No Local")
 	case len(sub.Filter) > topic.MaxBytes || len(c.srv.opt.Mapping.BindingKey(sub.Filter)) > topic.MaxBytes:
 		return wire.TopicFilterInvalid, nil
-	case c.expiry > 0: // the packet IDs of QoS 2 would have to outlive the connection
+	case c.outbound.persistent && (!c.hasJournal() || shared): // QoS 2 would tie a group's message to an offline member
 		sub.QoS = min(sub.QoS, 1)
 	}
 	return wire.Code(sub.QoS), nil

@@ -1,10 +1,13 @@
 package mqtt
 
 import (
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
 	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
+	"github.com/leveretmq/leveret/server"
 )
 
 func TestSessionIsResumed(t *testing.T) {
@@ -14,7 +17,7 @@ func TestSessionIsResumed(t *testing.T) {
 		want(t, "session present", c.Connack.SessionPresent, false)
 		c.Disconnect()
 		c = b.resume("client")
-		want(t, "session present before any subscription", c.Connack.SessionPresent, false) // listed as not met
+		want(t, "session present before any subscription", c.Connack.SessionPresent, b.version != m.V31)
 		c.Subscribe("t/+", 2)
 		drop(t, c)
 		b.publish(msg("t/1", "one", 1), msg("other", "", 1), msg("t/2", "two", 2))
@@ -95,7 +98,6 @@ func TestSessionExpiry(t *testing.T) {
 	})
 }
 
-// The packet identifiers of the second attempt are new, which the specifications do not allow.
 func TestRedeliveryAfterReconnect(t *testing.T) {
 	covers{v311: "3.3.1-1 4.3.2-1 4.4.0-1 4.6.0-1", v5: "3.3.1-1 4.3.2-3 4.4.0-1", v31: true}.
 		run(t, func(t *testing.T, b *node) {
@@ -103,14 +105,14 @@ func TestRedeliveryAfterReconnect(t *testing.T) {
 			c.Subscribe("t", 1)
 			b.publish(msg("t", "1", 1), msg("t", "2", 1), msg("t", "3", 1))
 			c.Receive()
-			c.Expect(m.Publish)
-			c.Expect(m.Publish)
+			ids := []uint16{c.Expect(m.Publish).ID, c.Expect(m.Publish).ID}
 			b.clock.Advance(time.Minute)
 			wantSilence(t, c)
 			drop(t, c)
 			b.publish(msg("t", "4", 1))
 			got := b.expect(b.resume("client"), "2", "3", "4")
 			wantAll(t, "DUP", []bool{got[0].Dup, got[1].Dup, got[2].Dup}, true, true, false)
+			wantAll(t, "packet IDs", []uint16{got[0].ID, got[1].ID}, ids...)
 		})
 }
 
@@ -128,4 +130,149 @@ func TestRefusedDeliveryIsNotRepeated(t *testing.T) {
 		wantSilence(t, exact) // no PUBREL
 		b.expect(exact)
 	})
+}
+
+func TestSessionWithoutSubscriptionsExpires(t *testing.T) {
+	covers{v5: "3.2.2-3 4.1.0-2"}.run(t, func(t *testing.T, b *node) {
+		for away, present := range map[time.Duration]bool{59 * time.Minute: true, 61 * time.Minute: false} {
+			b.resume("client").Disconnect()
+			b.clock.Advance(away)
+			want(t, "session present", b.resume("client").Connack.SessionPresent, present)
+		}
+	})
+}
+
+func TestQoS2PublishAcrossReconnects(t *testing.T) {
+	covers{v311: "4.3.3-2", v5: "4.3.3-10", v31: true}.run(t, func(t *testing.T, b *node) {
+		watcher := b.subscriber("watcher", "t", 2)
+		send := func(c *m.Client, payload string) *m.Client {
+			c.Send(withID(msg("t", payload, 2), 7))
+			wantNext(t, c, m.Pubrec, 7)
+			return c
+		}
+		for range 3 {
+			drop(t, send(b.resume("client"), "once"))
+		}
+		b.expect(watcher, "once")
+
+		c := b.resume("client")
+		c.Send(m.Packet{Type: m.Pubrel, ID: 7})
+		want(t, "code", wantNext(t, c, m.Pubcomp, 7).Code, 0)
+		drop(t, send(b.resume("client"), "once"))
+		b.expect(watcher, "once")
+
+		drop(t, send(b.resume("client"), "from a client that has lost its state"))
+		b.connect("client").Disconnect()
+		send(b.resume("client"), "from a client that has lost its state")
+		want(t, "messages", len(b.received(watcher)), 2)
+	})
+}
+
+func TestQoS2DeliveryAcrossReconnects(t *testing.T) {
+	covers{v311: "2.3.1-4 4.3.3-1 4.4.0-1", v5: "4.3.3-6 4.4.0-1", v31: true}.run(t, func(t *testing.T, b *node) {
+		for name, create := range map[string]func(string, string, byte, ...m.Property) m.Packet{
+			"live": msg, "retained": retained} {
+			publish := func() {
+				b.publish(create(name+"/1", "1", 2), create(name+"/2", "2", 2), create(name+"/3", "3", 2),
+					create(name+"/4", "4", 2))
+			}
+			publish()
+			c := b.resume(name)
+			if want(t, "granted QoS", c.Subscribe(name+"/+", 2), 2); name == "live" {
+				publish()
+			}
+			complete, released, early, unacked := c.Expect(m.Publish), c.Expect(m.Publish), c.Expect(m.Publish),
+				c.Expect(m.Publish)
+			c.Ack(complete)
+			c.Send(m.Packet{Type: m.Pubrec, ID: released.ID})
+			wantNext(t, c, m.Pubrel, released.ID)
+			for range 2 {
+				drop(t, c)
+				c = b.resume(name)
+				wantNext(t, c, m.Pubrel, released.ID)
+				for _, first := range []m.Packet{early, unacked} {
+					p := wantNext(t, c, m.Publish, first.ID)
+					wantAll[any](t, "resend", []any{p.Payload, p.QoS, p.Dup, p.Retain}, first.Payload, byte(2), true, first.Retain)
+				}
+			}
+			if b.version == m.V5 { // the PUBREL fills the window, so this PUBREC precedes the resend
+				c = b.resume(name, m.Int(m.ReceiveMaximum, 1))
+				wantNext(t, c, m.Pubrel, released.ID)
+			}
+			c.Ack(early)
+			if c.Send(m.Packet{Type: m.Pubcomp, ID: released.ID}); b.version == m.V5 {
+				wantNext(t, c, m.Publish, unacked.ID)
+			}
+			c.Ack(unacked)
+			c.Disconnect()
+			c = b.resume(name)
+			wantSilence(t, c)
+			b.publish(msg(name+"/5", "5", 2))
+			want(t, "QoS after resuming", b.expect(c, "5")[0].QoS, 2)
+		}
+	})
+}
+
+// The client still knows their packet IDs, and would take later messages with them for duplicates.
+func TestPacketIDsOfExpiredQoS2DeliveriesAreReleased(t *testing.T) {
+	covers{v5: "2.2.1-4"}.run(t, func(t *testing.T, b *node) {
+		c, known := b.resume("client"), map[uint16]bool{}
+		c.Subscribe("t", 2)
+		for range 300 {
+			b.publish(msg("t", "", 2, m.Int(m.MessageExpiry, 1)))
+			p := c.Next()
+			for ; p.Type == m.Pubrel; p = c.Next() {
+				delete(known, p.ID)
+				c.Send(m.Packet{Type: m.Pubcomp, ID: p.ID})
+			}
+			want(t, "the packet ID is in use", known[p.ID], false)
+			known[p.ID] = true
+			drop(t, c)
+			b.clock.Advance(2 * time.Second)
+			c = b.resume("client")
+		}
+		want(t, "reserved packet IDs", len(known), 256)
+	})
+}
+
+func TestRetainedMessagesAreResent(t *testing.T) {
+	covers{v311: "4.4.0-1", v5: "4.4.0-1", v31: true}.run(t, func(t *testing.T, b *node) {
+		all := strings.Split("abcdefghijklmno", "")
+		for _, name := range all {
+			b.publish(retained("t/"+name, name, 1))
+		}
+		c := b.resume("client")
+		c.Subscribe("t/+", 1)
+		first := c.Expect(m.Publish)
+		c.Receive()
+		drop(t, c)
+		b.publish(retained("t/c", "", 1))
+		c = b.resume("client")
+		got := b.expect(c, slices.Concat(all[:1], all[3:], []string{""})...)
+		wantAll[any](t, "resend", []any{got[0].ID, got[0].Dup, got[0].Retain, got[12].Dup}, first.ID, true, true, false)
+		c.Disconnect()
+		b.expect(b.resume("client"))
+	})
+}
+
+func TestSessionStateIsLimited(t *testing.T) {
+	covers{v5: "3.2.2-7", options: func(o *server.Options) { o.MQTT.MaxSessionBytes = 8000 }}.
+		run(t, func(t *testing.T, b *node) {
+			watcher, c := b.subscriber("watcher", "t", 2), b.resume("client")
+			will := msg("t", long(6000), 1)
+			want(t, "code", b.dial().TryConnect(m.Packet{ClientID: "large", Will: &will}).Code, quotaExceeded)
+			id := uint16(1)
+			for ; ; id++ {
+				c.Send(withID(msg("t", "", 2), id))
+				if p := c.Next(); p.Type != m.Pubrec {
+					wantAll[any](t, "refusal", []any{p.Type, p.Code}, m.Disconnect, byte(quotaExceeded))
+					break
+				}
+			}
+			c = b.resume("client")
+			c.Send(m.Packet{Type: m.Pubrel, ID: 1})
+			wantNext(t, c, m.Pubcomp, 1)
+			c.Publish(withID(msg("t", "", 2), id))
+			want(t, "messages", len(b.received(watcher)), int(id))
+		})
 }

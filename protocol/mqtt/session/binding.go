@@ -121,7 +121,9 @@ func (s *Session) subscriptionOf(bd *meta.Binding, slot int) (Subscription, bool
 	w := wire.Subscription{Filter: s.filterOf(bd), QoS: byte(slot), NoLocal: flag("no-local"),
 		RetainAsPublished: flag("retain-as-published"), RetainHandling: byte(number("retain-handling", 2)),
 		ID: uint32(number("id", maxSubscriptionID))}
-	// The QoS is that of the queue: only a persistent session is resumed, and it is never granted QoS 2.
+	if slot == 1 && number("qos", 2) == 2 {
+		w.QoS = 2
+	}
 	sub, err := s.describe(w)
 	if !sub.Shared {
 		sub.Key = bd.Key // differs if the mapping has changed since the subscription was made

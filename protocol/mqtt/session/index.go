@@ -79,6 +79,14 @@ func (s *Session) position(filter string) int {
 	return -1
 }
 
+// Find returns the subscription with a filter.
+func (s *Session) Find(filter string) (Subscription, bool) {
+	if at := s.position(filter); at >= 0 {
+		return s.subs[at], true
+	}
+	return Subscription{}, false
+}
+
 // remember adds or replaces subscriptions with distinct filters.
 func (s *Session) remember(subs []Subscription) {
 	for i, sub := range subs {
