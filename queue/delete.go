@@ -133,7 +133,7 @@ func (q *Queue) delete(w *workspace) int {
 		q.deleteStream(w)
 	}
 	for _, r := range q.aux.records() {
-		q.settleAux(w, r)
+		q.aux.settle(w, r)
 	}
 	q.settledRange = seqRange{} // the tombstone supersedes this control record
 	if q.logged {
@@ -157,7 +157,7 @@ func (q *Queue) delete(w *workspace) int {
 
 // dropState closes the queue and frees its in-memory state after it was deleted or converted.
 func (q *Queue) dropState() {
-	q.uncountProducers()
+	q.aux.uncountProducers()
 	q.closed, q.work, q.annotations, q.aux = true, nil, nil, nil
 	q.consumerSet, q.pages, q.tasks = consumerSet{}, pageCache{scheduled: q.pages.scheduled}, pendingTasks{}
 	// Stats must keep reporting these counts after the state machine is replaced.

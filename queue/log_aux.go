@@ -23,6 +23,7 @@ type auxRecord struct {
 
 // auxState holds a queue's auxiliary records, and its producers, for which Queue has no room.
 type auxState struct {
+	q           *Queue // its mutex guards the other fields
 	byIndex     map[uint64]*auxRecord
 	uncommitted []*auxRecord // their locations are relative to the append
 	producers   producerTable
@@ -31,7 +32,7 @@ type auxState struct {
 // needAux returns q.aux, and creates it on first use.
 func (q *Queue) needAux() *auxState {
 	if q.aux == nil {
-		q.aux = new(auxState)
+		q.aux = &auxState{q: q, producers: producerTable{q: q}}
 	}
 	return q.aux
 }
@@ -56,40 +57,39 @@ func auxRecordsOf[T auxValue](q *Queue) iter.Seq2[*auxRecord, T] {
 	}
 }
 
-func (q *Queue) addAux(r *auxRecord) {
-	if q.needAux().byIndex == nil {
-		q.aux.byIndex = map[uint64]*auxRecord{}
+func (a *auxState) add(r *auxRecord) {
+	if a.byIndex == nil {
+		a.byIndex = map[uint64]*auxRecord{}
 	}
-	q.aux.byIndex[r.index] = r
-	q.state.index.raiseTail(r.index - auxIndexBase + 1)
+	a.byIndex[r.index] = r
+	a.q.state.index.raiseTail(r.index - auxIndexBase + 1)
 }
 
-// storeAux adds a record of v to the append. The same pass must not settle it.
-func (q *Queue) storeAux(w *workspace, v auxValue) *auxRecord {
-	r := &auxRecord{entry: entry{size: keyPayloadSize}, index: auxIndexBase + q.state.index.tail, value: v}
-	r.loc = w.append().Store([]uint64{q.opt.ID, r.index}, 0, v.attribute(q, w), nil, nil, nil)
-	q.addAux(r)
-	q.aux.uncommitted = append(q.aux.uncommitted, r)
+// store adds a record of v to the append. The same pass must not settle it.
+func (a *auxState) store(w *workspace, v auxValue) *auxRecord {
+	r := &auxRecord{entry: entry{size: keyPayloadSize}, index: auxIndexBase + a.q.state.index.tail, value: v}
+	r.loc = w.append().Store([]uint64{a.q.opt.ID, r.index}, 0, v.attribute(a.q, w), nil, nil, nil)
+	a.add(r)
+	a.uncommitted = append(a.uncommitted, r)
 	return r
 }
 
-// settleAux removes a record from the log. r may be nil.
-func (q *Queue) settleAux(w *workspace, r *auxRecord) {
+// settle removes a record from the log. If r is nil, a may be nil too.
+func (a *auxState) settle(w *workspace, r *auxRecord) {
 	if r != nil {
 		w.append().Release(r.loc, r.size)
-		w.append().Control(ControlSettle, q.opt.ID, r.index, r.index)
-		delete(q.aux.byIndex, r.index)
+		w.append().Control(ControlSettle, a.q.opt.ID, r.index, r.index)
+		delete(a.byIndex, r.index)
 	}
 }
 
-// finishAuxPass runs after the append is committed at base. q.aux must exist.
-func (q *Queue) finishAuxPass(base uint64) {
-	a := q.aux
+// finishPass runs after the append is committed at base.
+func (a *auxState) finishPass(base uint64) {
 	for _, r := range a.uncommitted {
 		r.loc += base
 	}
 	if a.uncommitted = nil; len(a.byIndex)+len(a.producers.epochs) == 0 {
-		q.aux = nil // maps never shrink
+		a.q.aux = nil // maps never shrink
 	}
 }
 
@@ -97,9 +97,9 @@ func (q *Queue) finishAuxPass(base uint64) {
 func (q *Queue) restoreAuxRecord(index uint64, e entry, attr []byte) bool {
 	switch {
 	case len(attr) >= groupBucketSize && attr[0] == attrBucket:
-		q.addAux(&auxRecord{e, index, q.parseBucket(attr)})
+		q.needAux().add(&auxRecord{e, index, q.parseBucket(attr)})
 	case len(attr) > epochHeaderSize && attr[0] == attrProducer:
-		q.addAux(&auxRecord{e, index, q.parseEpoch(attr[1:])})
+		q.needAux().add(&auxRecord{e, index, q.parseEpoch(attr[1:])})
 	default:
 		return false
 	}

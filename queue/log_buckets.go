@@ -49,11 +49,11 @@ func (q *Queue) replaceBucket(w *workspace, hash uint64, b bucketState) bool {
 	if old != nil && old.value == b {
 		return false
 	}
-	if q.settleAux(w, old); b == (bucketState{}) {
+	if q.aux.settle(w, old); b == (bucketState{}) {
 		delete(q.work.buckets, hash)
 		return old != nil
 	}
-	q.work.setBucket(hash, q.storeAux(w, b))
+	q.work.setBucket(hash, q.needAux().store(w, b))
 	return true
 }
 
@@ -94,9 +94,9 @@ func (b bucketState) attribute(q *Queue, w *workspace) []byte {
 }
 
 // parseBucket decodes an attribute of at least groupBucketSize bytes.
-func (q *Queue) parseBucket(attr []byte) bucketState {
+func (t *timing) parseBucket(attr []byte) bucketState {
 	field := func(i int) int64 { return int64(binary.LittleEndian.Uint64(attr[1+8*i:])) }
-	local := func(i int) bucket { return bucket(max(field(i)-q.epoch.UnixNano(), 0)) }
+	local := func(i int) bucket { return bucket(max(field(i)-t.epoch.UnixNano(), 0)) }
 	b := bucketState{hash: uint64(field(0)), bucket: local(1)}
 	if len(attr) >= bucketSummarySize {
 		b.newBucket = local(2)
@@ -109,7 +109,7 @@ func (q *Queue) parseBucket(attr []byte) bucketState {
 func (q *Queue) finishBucketRestore(w *workspace, clean bool) {
 	for r, b := range auxRecordsOf[bucketState](q) {
 		q.state.needWork()
-		q.settleAux(w, q.needRuntime().buckets[b.hash]) // a salvaged log or an interrupted snapshot can leave one
+		q.aux.settle(w, q.needRuntime().buckets[b.hash]) // a salvaged log or an interrupted snapshot can leave one
 		q.work.setBucket(b.hash, r)
 		j := &q.state.work.journal
 		j.restored, j.crashed = append(j.restored, b), !clean

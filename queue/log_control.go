@@ -77,7 +77,7 @@ func (q *Queue) logLateControl(w *workspace) {
 		q.logBuckets(w)
 	}
 	if q.aux != nil {
-		q.logProducers(w)
+		q.aux.producers.log(w)
 	}
 }
 

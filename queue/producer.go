@@ -26,7 +26,7 @@ const (
 	minQueueProducerBytes = 2 << 10
 
 	epochOverhead = 320  // the approximate memory of a producerEpoch, its record and their map entries
-	maxForgetStep = 4096 // the number of epochs that forgetProducers removes at a time
+	maxForgetStep = 4096 // the number of epochs that trim removes at a time
 )
 
 // numberWord has bit i set if a queue has accepted the number 64*at + i.
@@ -74,6 +74,7 @@ type producerEpoch struct {
 
 // producerTable holds the epochs of a queue's producers. It is empty until FinishRestore.
 type producerTable struct {
+	q       *Queue                      // its mutex guards the other fields
 	epochs  map[uint64][]*producerEpoch // by producer; the least recently used is first
 	recency list.List                   // of all *producerEpoch, in that order too
 	dirty   []*producerEpoch
@@ -134,73 +135,71 @@ func (q *Queue) publishOnce(w *workspace, n uint64, s Sequence) (seq uint64) {
 	}
 	e.add(s.Number, s.Floor)
 	e.usedAt = q.now(w)
-	q.rememberEpoch(w, e)
+	t.remember(w, e)
 	t.markDirty(e) // for a duplicate too: its confirm then waits for an append that follows the original
-	q.forgetProducers(w)
+	t.trim(w)
 	return seq
 }
 
-// rememberEpoch makes e, which may be new, the most recently used epoch.
-func (q *Queue) rememberEpoch(w *workspace, e *producerEpoch) {
-	t := &q.aux.producers
+// remember makes e, which may be new, the most recently used epoch.
+func (t *producerTable) remember(w *workspace, e *producerEpoch) {
 	if t.epochs == nil {
 		t.epochs = map[uint64][]*producerEpoch{}
 	}
 	if e.recency == nil {
 		if epochs := t.epochs[e.producer]; len(epochs) == maxProducerEpochs {
-			q.forgetEpoch(w, epochs[0])
+			t.forget(w, epochs[0])
 		}
 		e.recency = t.recency.PushBack(e)
 	}
 	t.recency.MoveToBack(e.recency)
 	t.epochs[e.producer] = append(t.siblings(e), e)
-	q.countEpoch(e, epochOverhead+16*cap(e.words))
+	t.count(e, epochOverhead+16*cap(e.words))
 }
 
-// countEpoch sets what e counts against the limits of the queue and the node.
-func (q *Queue) countEpoch(e *producerEpoch, bytes int) {
+// count sets what e counts against the limits of the queue and the node.
+func (t *producerTable) count(e *producerEpoch, bytes int) {
 	growth := bytes - e.bytes
 	e.bytes = bytes
-	if q.aux.producers.bytes += growth; growth != 0 && !q.deposed {
-		q.opt.Memory.producerBytes.Add(int64(growth))
+	if t.bytes += growth; growth != 0 && !t.q.deposed {
+		t.q.opt.Memory.producerBytes.Add(int64(growth))
 	}
 }
 
 // uncountProducers returns the queue's share of the node's limit. The caller must set q.deposed or drop q.aux.
-func (q *Queue) uncountProducers() {
-	if q.aux != nil && !q.deposed {
-		q.opt.Memory.producerBytes.Add(-int64(q.aux.producers.bytes))
+// a may be nil.
+func (a *auxState) uncountProducers() {
+	if a != nil && !a.q.deposed {
+		a.q.opt.Memory.producerBytes.Add(-int64(a.producers.bytes))
 	}
 }
 
-func (q *Queue) forgetEpoch(w *workspace, e *producerEpoch) {
-	t := &q.aux.producers
+func (t *producerTable) forget(w *workspace, e *producerEpoch) {
 	if t.epochs[e.producer] = t.siblings(e); len(t.epochs[e.producer]) == 0 {
 		delete(t.epochs, e.producer)
 	}
 	t.recency.Remove(e.recency)
-	q.countEpoch(e, 0)
-	q.unlogEpoch(w, e)
+	t.count(e, 0)
+	t.unlog(w, e)
 }
 
-// forgetProducers removes the epochs that have expired or exceed a limit. q.aux must exist.
-func (q *Queue) forgetProducers(w *workspace) {
-	t := &q.aux.producers
+// trim removes the epochs that have expired or exceed a limit.
+func (t *producerTable) trim(w *workspace) {
 	for range min(t.recency.Len(), maxForgetStep) {
 		isFull := t.bytes > maxQueueProducerBytes || t.bytes > minQueueProducerBytes && t.recency.Len() > 1 &&
-			q.opt.Memory.producerBytes.Load() > maxNodeProducerBytes
-		if !isFull && q.now(w)-t.oldest().usedAt < int64(producerLifetime) {
+			t.q.opt.Memory.producerBytes.Load() > maxNodeProducerBytes
+		if !isFull && t.q.now(w)-t.oldest().usedAt < int64(producerLifetime) {
 			return
 		}
-		q.forgetEpoch(w, t.oldest())
+		t.forget(w, t.oldest())
 	}
 }
 
-// producerDeadline returns when forgetProducers needs a Tick, or noDeadline. The Tick is late on purpose, so that
-// one append removes many epochs.
-func (q *Queue) producerDeadline() int64 {
-	if q.aux == nil || q.aux.producers.recency.Len() == 0 {
+// producerDeadline returns when trim needs a Tick, or noDeadline. The Tick is late on purpose, so that
+// one append removes many epochs. a may be nil.
+func (a *auxState) producerDeadline() int64 {
+	if a == nil || a.producers.recency.Len() == 0 {
 		return noDeadline
 	}
-	return q.aux.producers.oldest().usedAt + int64(producerLifetime+time.Minute)
+	return a.producers.oldest().usedAt + int64(producerLifetime+time.Minute)
 }

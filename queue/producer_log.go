@@ -29,31 +29,30 @@ func (t *producerTable) markUnlogged() {
 	}
 }
 
-// logProducers adds the epochs that the pass has changed to its append. q.aux must exist.
-func (q *Queue) logProducers(w *workspace) {
-	t := &q.aux.producers
+// log adds the epochs that the pass has changed to its append.
+func (t *producerTable) log(w *workspace) {
 	for _, e := range t.dirty {
 		switch {
-		case !e.dirty || !q.logged:
-		case q.stream != nil:
-			q.stream.table.setData(e.stateKey(), string(e.attribute(q, w)[1+epochNameSize:]))
+		case !e.dirty || !t.q.logged:
+		case t.q.stream != nil:
+			t.q.stream.table.setData(e.stateKey(), string(e.attribute(t.q, w)[1+epochNameSize:]))
 		default:
-			q.settleAux(w, e.record)
-			e.record = q.storeAux(w, e)
+			t.q.aux.settle(w, e.record)
+			e.record = t.q.aux.store(w, e)
 		}
 		e.dirty = false
 	}
-	if t.dirty = nil; q.stream != nil {
-		q.storeState(w)
+	if t.dirty = nil; t.q.stream != nil {
+		t.q.storeState(w)
 	}
 }
 
-// unlogEpoch removes the record of e, if it has one.
-func (q *Queue) unlogEpoch(w *workspace, e *producerEpoch) {
-	if e.dirty = false; q.stream != nil {
-		q.stream.table.setData(e.stateKey(), "")
+// unlog removes the record of e, if it has one.
+func (t *producerTable) unlog(w *workspace, e *producerEpoch) {
+	if e.dirty = false; t.q.stream != nil {
+		t.q.stream.table.setData(e.stateKey(), "")
 	} else {
-		q.settleAux(w, e.record)
+		t.q.aux.settle(w, e.record)
 	}
 }
 
@@ -76,11 +75,11 @@ func (e *producerEpoch) attribute(q *Queue, w *workspace) []byte {
 }
 
 // parseEpoch decodes an attribute after its type byte. b must have at least epochHeaderSize bytes.
-func (q *Queue) parseEpoch(b []byte) *producerEpoch {
+func (t *timing) parseEpoch(b []byte) *producerEpoch {
 	le := binary.LittleEndian
 	e := &producerEpoch{producer: le.Uint64(b), epoch: le.Uint64(b[8:])}
 	// A time in the future would delay the expiry of all later epochs.
-	e.usedAt, e.floor = min(q.fromUnixMilli(int64(le.Uint64(b[16:]))), 0), le.Uint64(b[24:])
+	e.usedAt, e.floor = min(t.fromUnixMilli(int64(le.Uint64(b[16:]))), 0), le.Uint64(b[24:])
 	for at, b := e.floor/64, b[epochHeaderSize:]; ; {
 		gap, n := binary.Uvarint(b)
 		missing, m := binary.Uvarint(b[max(n, 0):])
@@ -97,10 +96,10 @@ func (q *Queue) finishProducerRestore(w *workspace) {
 	for r, e := range auxRecordsOf[*producerEpoch](q) {
 		// A salvaged log or an interrupted snapshot can leave an older record.
 		if old := q.aux.producers.find(e.producer, e.epoch); old != nil {
-			q.forgetEpoch(w, old)
+			q.aux.producers.forget(w, old)
 		}
 		e.record = r
-		q.rememberEpoch(w, e)
+		q.aux.producers.remember(w, e)
 	}
 	if q.stream == nil {
 		return
@@ -108,8 +107,7 @@ func (q *Queue) finishProducerRestore(w *workspace) {
 	records := q.stream.table.byIndex
 	for _, index := range slices.Sorted(maps.Keys(records)) {
 		if r := records[index]; r.kind == stateEpoch && len(r.name)+len(r.data) >= epochHeaderSize {
-			q.needAux()
-			q.rememberEpoch(w, q.parseEpoch([]byte(r.name+r.data)))
+			q.needAux().producers.remember(w, q.parseEpoch([]byte(r.name+r.data)))
 		}
 	}
 }

@@ -320,7 +320,7 @@ func (q *Queue) Tick(time.Time) {
 			q.tickStream(w)
 		}
 		if q.aux != nil && !q.closed {
-			q.forgetProducers(w)
+			q.aux.producers.trim(w)
 		}
 		q.releaseSpare()
 	})

@@ -29,7 +29,7 @@ func (q *Queue) CommitEmpty(log Log) uint64 {
 func (q *Queue) EndLeadership() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.uncountProducers()
+	q.aux.uncountProducers()
 	if q.deposed = true; q.stream != nil {
 		q.stream.endSessions(stream.ErrUnavailable)
 	}
