@@ -11,6 +11,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // This file gives the operations simulation (package quorum_test) a view of the replicas. That
@@ -153,4 +154,12 @@ func (n *Node) StreamRecords(id uint64) (count int, err error) {
 		count += b.live
 	}
 	return count, err
+}
+
+// LeaderQueue returns the queue with this ID if the node leads it, and otherwise nil.
+func (n *Node) LeaderQueue(id uint64) *queue.Queue {
+	if l := n.activeLeadership(id); l != nil {
+		return l.q
+	}
+	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/quorum"
+	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -324,4 +325,30 @@ func TestOldStreamIsReplicated(t *testing.T) {
 			pause(3 * time.Second)
 		})
 	}
+}
+
+func TestNewStreamLeaderDropsResend(t *testing.T) {
+	runStreamScenario(t, fullStream, func(c *streamScenario) {
+		body := c.clients.compose(c.leader.running(), c.name, 100).body()
+		send := func(m *machine, duplicates uint64) bool {
+			q := m.running().replicas.LeaderQueue(c.id)
+			if q == nil {
+				return false
+			}
+			b := queue.NewBatch()
+			b.PublishOnce(queue.Message{Content: queue.Content{Route: []byte{0, 0}, Props: []byte{0, 0}, Body: body},
+				TTL: -1}, queue.Sequence{Number: 1}, []*queue.Queue{q})
+			b.Commit(nil)
+			if pause(time.Second); q.Stats().Deduplicated != duplicates {
+				c.violation("the leader has dropped %d messages, want %d", q.Stats().Deduplicated, duplicates)
+			}
+			return true
+		}
+		send(c.leader, 0)
+		c.isolate(c.leader, true)
+		c.expect("the stream has no new leader", func() bool {
+			return slices.ContainsFunc(c.others(c.leader), func(m *machine) bool { return send(m, 1) })
+		})
+		c.isolate(c.leader, false)
+	})
 }
