@@ -12,7 +12,8 @@ import (
 
 // attachTo attaches a link on a new connection, and returns the server's terminus.
 func (n *testNode) attachTo(wanted wire.Terminus, receiver bool) (*rawClient, wire.Terminus) {
-	a := wire.Attach{Name: "l", Receiver: receiver, Source: wanted.Source(), Target: wanted.Target(), Properties: paired}
+	a := wire.Attach{Name: "l", Receiver: receiver, Source: wanted.Source(), Target: wanted.Target(),
+		Properties: paired}
 	c := n.connect(1 << 20)
 	n.must(a.Parse(c.exchange(beginFrame(0, 100), a.Append(nil, 0))[1].Body))
 	got, err := wire.ParseTarget(a.Target)
@@ -62,7 +63,8 @@ func TestAttachStatesWhatExists(t *testing.T) {
 }
 
 func TestDefaultOutcome(t *testing.T) {
-	released, failed := wire.State{Code: wire.Released}.Raw(), wire.State{Code: wire.Modified, DeliveryFailed: true}.Raw()
+	released := wire.State{Code: wire.Released}.Raw()
+	failed := wire.State{Code: wire.Modified, DeliveryFailed: true}.Raw()
 	for _, c := range []struct {
 		wanted, stated wire.Raw
 		deliveries     int
