@@ -28,7 +28,7 @@ func TestDeliveryHasTheLowerQoS(t *testing.T) {
 			topic := "t" + strconv.Itoa(int(requested))
 			clean, persistent := b.subscriber("clean", topic, requested), b.resume("persistent")
 			granted := persistent.Subscribe(topic, requested)
-			want(t, "QoS granted to a persistent session", granted, min(requested, 1))
+			want(t, "QoS granted to a persistent session", granted, requested)
 			for published := range byte(3) {
 				b.publish(msg(topic, "x", published))
 				want(t, "QoS", b.expect(clean, "x")[0].QoS, min(published, requested))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -125,4 +126,18 @@ func TestManyWillsAtOnce(t *testing.T) {
 	f.clock.advance(time.Hour)
 	f.awaitWills(0)
 	equal(t, "retained", []int{f.stats().Retained.Count}, 3*maxFlights)
+}
+
+func TestLateWillDoesNotReplaceWhatItsClientHasRetainedSince(t *testing.T) {
+	f := newFixture(t, Options{})
+	retain := func(payload string, epoch uint64, isWill bool) []string {
+		f.Retain("/", []byte("t"), f.content("t", payload), FenceOf(takeover.Stamp{Time: epoch}, isWill), nil)
+		return f.match("t")
+	}
+	retain("online", 2, false)
+	f.reopen()
+	equal(t, "after the old will", retain("offline", 1, true), "t=online")
+	equal(t, "after an empty old will", retain("", 1, true), "t=online")
+	equal(t, "after its own will", retain("offline", 2, true), "t=offline")
+	equal(t, "after a clock was set back", retain("online", 1, false), "t=online")
 }

@@ -265,3 +265,30 @@ func TestInvalidBatchIsRefused(t *testing.T) {
 		}
 	}
 }
+
+func TestClaimsAreRepeatedAfterAPartition(t *testing.T) {
+	withNetwork(t, 2, func(t *testing.T, n *network) {
+		var cut atomic.Bool
+		n.delay = func(int) time.Duration {
+			if cut.Load() {
+				return time.Hour
+			}
+			return time.Millisecond
+		}
+		old, other := mustConnect(t, n.nodes[0], "a", 0), mustConnect(t, n.nodes[0], "b", 0)
+		cut.Store(true)
+		newer := mustConnect(t, n.nodes[1], "a", 0)
+		<-time.After(time.Minute)
+		cut.Store(false)
+		<-time.After(2 * batchTimeout)
+		if !old.released.Load() || newer.released.Load() || other.released.Load() {
+			t.Errorf("closed: old %t, newer %t, other %t", old.released.Load(), newer.released.Load(), other.released.Load())
+		}
+		for _, want := range []bool{true, false} {
+			if n.nodes[0].HasSuccessor(t.Context(), "/", "a", old.claim.Stamp()) != want {
+				t.Errorf("HasSuccessor is not %t", want)
+			}
+			newer.claim.Release()
+		}
+	})
+}

@@ -1,0 +1,97 @@
+package mqtt
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
+)
+
+func (n *testNode) records() int {
+	stats, err := n.server.opt.State.Stats(n.t.Context(), "/")
+	n.must(err)
+	return stats.Sessions.Count
+}
+
+func TestWillsWaitDuringAnAlarm(t *testing.T) {
+	withNode(t, Options{}, func(n *testNode) {
+		n.bind("wills", "will", nil)
+		watcher := n.connect(v5, "watcher")
+		watcher.Subscribe("will", 1)
+		n.broker.Alarms.Force(broker.MemoryAlarm, true)
+		for _, id := range []string{"back", "gone"} {
+			n.dial(v5).Connect(mqtttest.Packet{ClientID: id, CleanStart: true, Will: &mqtttest.Packet{Topic: "will",
+				Payload: id, QoS: 1, Properties: mqtttest.Properties{mqtttest.Int(mqtttest.MessageExpiry, 30)}}}).Close()
+		}
+		pass(time.Second)
+		n.connect(v5, "back")
+		if got := n.messages("wills"); got != 0 {
+			t.Errorf("%d wills were published during the alarm", got)
+		}
+		pass(time.Minute) // the expiry starts when a will is published
+		n.broker.Alarms.Force(broker.MemoryAlarm, false)
+		pass(time.Second)
+		if p := watcher.Receive(); p.Payload != "gone" || n.messages("wills") != 1 || n.records() != 0 {
+			t.Errorf("got %v, %d wills and %d records", p, n.messages("wills"), n.records())
+		}
+	})
+}
+
+func TestRecordsEndWithTheirSessions(t *testing.T) {
+	withNode(t, Options{MaxSessionExpiry: new(uint32(60))}, func(n *testNode) {
+		clean := n.connect(v311, "clean")
+		clean.Subscribe("other", 2)
+		if n.broker.StateQueues.HasTable("/", broker.WillTable) {
+			t.Error("a clean session without a will has created the table")
+		}
+		n.dial(v311).Connect(mqtttest.Packet{ClientID: "publisher"}).Close()
+		c := n.dial(v311).Connect(mqtttest.Packet{ClientID: "subscriber"})
+		c.Subscribe("t", 2)
+		clean.Publish(mqtttest.Packet{Topic: "t", QoS: 2})
+		c.Expect(mqtttest.Publish)
+		c.Close()
+		for _, want := range []int{2, 0} {
+			if pass(time.Second); n.records() != want {
+				t.Errorf("got %d records, want %d", n.records(), want)
+			}
+			pass(11 * time.Minute)
+		}
+	})
+}
+
+// tokenBackend permits everything until its token expires.
+type tokenBackend struct {
+	remoteBackend
+	expires time.Time
+}
+
+func (b *tokenBackend) ExpiresAt() time.Time { return b.expires }
+
+func (b *tokenBackend) Login(_ context.Context, a broker.LoginAttempt) (*broker.User, error) {
+	b.expires = time.Now().Add(time.Minute)
+	return broker.NewExternalUser(a.User, nil, b), nil
+}
+
+func (b *tokenBackend) Authorize(_ context.Context, r broker.AccessRequest) error {
+	if !time.Now().Before(b.expires) || r.Key == "forbidden" {
+		return errors.New("denied")
+	}
+	return nil
+}
+
+func TestWillIsPublishedWhenTheTokenExpires(t *testing.T) {
+	withAuthNode(t, Options{}, &tokenBackend{}, func(n *testNode) {
+		n.bind("wills", "#", nil)
+		for _, id := range []string{"permitted", "forbidden"} {
+			n.dial(v311).Connect(mqtttest.Packet{ClientID: id, CleanStart: true, Will: &mqtttest.Packet{Topic: id}})
+			synctest.Wait()
+		}
+		if pass(2 * time.Minute); n.messages("wills") != 1 {
+			t.Errorf("%d wills were published, want 1", n.messages("wills"))
+		}
+	})
+}
