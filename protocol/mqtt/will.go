@@ -31,7 +31,11 @@ func (c *conn) willToStore(w *wire.Will) *record.Will {
 	if err != nil {
 		return nil // as in RabbitMQ, the client is accepted; sendWill checks again, and logs the refusal
 	}
-	return storedWill(w, m)
+	stored := storedWill(w, m)
+	if !c.broker.IsExternalUser() {
+		stored.User = c.client.user
+	}
+	return stored
 }
 
 func storedWill(w *wire.Will, m *converted) *record.Will {

@@ -42,6 +42,8 @@ type Head struct {
 	HasQueues bool   `json:",omitempty"`
 	WillDelay uint32 `json:",omitempty"`
 	WillDue   int64  `json:",omitempty"`
+	// WillUser is Will.User, unless the connection has checked its will again when it ended.
+	WillUser string `json:",omitempty"`
 }
 
 // Expires returns when an offline session without queues ends, or math.MaxInt64.
@@ -56,7 +58,8 @@ func (h *Head) Expires() int64 {
 type Will struct {
 	Route, Props, Native, Body []byte
 	Topic                      string
-	Retain                     bool `json:",omitempty"`
+	Retain                     bool   `json:",omitempty"`
+	User                       string `json:",omitempty"` // empty if an external backend decides the permissions
 }
 
 // Size returns the bytes of a will, which may be nil.

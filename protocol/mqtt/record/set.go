@@ -215,7 +215,9 @@ func (s *Set) open(c *Call, r *record, now int64) Answer {
 	r.lastNumber, r.refused = 0, false
 	s.setHead(r, Head{Epoch: c.Epoch, Owner: c.Owner, Expiry: c.Expiry, Resumed: resumed, HasQueues: c.HasQueues,
 		WillDelay: c.WillDelay})
-	s.putWill(c.ClientID, r, c.Will)
+	if s.putWill(c.ClientID, r, c.Will); c.Will != nil {
+		r.WillUser = c.Will.User
+	}
 	s.rows.PutHead(c.ClientID, &r.Head)
 	return r.opened()
 }
@@ -340,9 +342,10 @@ func (s *Set) Connections(o Owner) (all []Connection) {
 // Lose ends a connection whose node is lost, unless its client has reconnected.
 func (s *Set) Lose(c Connection, now int64) {
 	if r := s.records[c.ClientID]; r != nil && r.Epoch == c.Epoch && r.Owner != (Owner{}) {
+		user := r.WillUser
 		s.end(&Call{ClientID: c.ClientID, Expiry: r.Expiry, PublishWill: true, WillDelay: r.WillDelay}, r, now)
 		if r.willBytes > 0 {
-			r.WillDue, r.WillDelay = now+1000*int64(max(r.WillDelay, lostWillDelay)), 0
+			r.WillDue, r.WillDelay, r.WillUser = now+1000*int64(max(r.WillDelay, lostWillDelay)), 0, user
 			s.rows.PutHead(c.ClientID, &r.Head)
 		}
 	}

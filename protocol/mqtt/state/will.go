@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
@@ -90,6 +92,7 @@ type willState struct {
 	stamp int64
 	held  bool           // its connection is open
 	epoch takeover.Stamp // of that connection, once it has ended; zero without a session record
+	user  string         // see record.Head.WillUser
 	// flight is not nil while the will is being published, and is closed afterwards. Meanwhile, the will has no
 	// deadline, and the fields below belong to the goroutine that publishes it.
 	flight   chan struct{}
@@ -104,7 +107,7 @@ func (l *leader) scheduleWill(clientID string, h record.Head) {
 	if e == nil || e.will == nil || !e.will.held || h.WillDue == 0 {
 		return
 	}
-	e.will.held, e.will.epoch = false, h.Epoch
+	e.will.held, e.will.epoch, e.will.user = false, h.Epoch, h.WillUser
 	if x.count(e, 1); h.WillDelay > 0 && (x.used.rows > x.limits.rows || x.used.bytes > x.limits.bytes) {
 		h.WillDue = 1
 	}
@@ -207,6 +210,11 @@ func (l *leader) publishWill(e *entry, awaited bool) error {
 			"vhost", l.table.VHost, "client_id", e.key)
 		return nil
 	}
+	if !l.mayPublish(e, c.Route) {
+		l.st.opt.Logger.Warn("dropping the will of an MQTT client whose user may no longer publish it",
+			"vhost", l.table.VHost, "client_id", e.key, "user", e.will.user)
+		return nil
+	}
 	if h.deadline == 0 {
 		convert.RestartMQTTExpiry(c.Props, c.Native, l.now())
 	}
@@ -222,6 +230,15 @@ func (l *leader) publishWill(e *entry, awaited bool) error {
 	}
 	e.will.served, err = l.table.Forward(l.ctx, c, e.will.served)
 	return err
+}
+
+// mayPublish makes the permission checks that a connection on a lost node could not make at its end.
+func (l *leader) mayPublish(e *entry, route []byte) bool {
+	exchange, key := message.SplitRoute(route)
+	return e.will.user == "" || !slices.ContainsFunc([]string{"exchange", "topic"}, func(kind string) bool {
+		return !l.st.b.Users.HasPermission(e.will.user, broker.AccessRequest{VHost: l.table.VHost, Kind: kind,
+			Name: string(exchange), Permission: "write", Key: string(key), ClientID: e.key})
+	})
 }
 
 func (l *leader) retainWill(topic []byte, c queue.Content, epoch takeover.Stamp) error {

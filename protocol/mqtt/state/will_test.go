@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -140,4 +142,25 @@ func TestLateWillDoesNotReplaceWhatItsClientHasRetainedSince(t *testing.T) {
 	equal(t, "after an empty old will", retain("", 1, true), "t=online")
 	equal(t, "after its own will", retain("offline", 2, true), "t=offline")
 	equal(t, "after a clock was set back", retain("online", 1, false), "t=online")
+}
+
+func TestWillsOfARestartedNodeAreAuthorizedAgain(t *testing.T) {
+	f := newFixture(t, Options{})
+	received := f.subscribe()
+	for _, id := range []string{"permitted", "revoked"} {
+		claim, err := f.opt.ClientIDs.Claim(t.Context(), "/", id, true, nil)
+		f.check(err)
+		c := f.content(id, id)
+		_, _, err = f.Open(t.Context(), "/", claim, record.Call{ClientID: id, Expiry: 1, Will: &record.Will{
+			Route: c.Route, Props: c.Props, Native: c.Native, Body: c.Body, Topic: id, User: "guest"}}, nil)
+		f.check(err)
+		claim.Release()
+	}
+	_, err := f.b.Users.PutTopicPermission(t.Context(),
+		meta.TopicPermission{VHost: "/", User: "guest", Exchange: "amq.topic", Write: "^permitted$"})
+	f.check(err)
+	f.reopen()
+	f.eventually("the end of the records", func() bool { return f.stats().Sessions == Usage{} })
+	equal(t, "published", received(), "permitted")
+	equal(t, "rows", []int{f.rows(broker.WillTable)}, 0)
 }
