@@ -3,6 +3,7 @@ package session
 import (
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
@@ -17,9 +18,12 @@ const maxUnindexed = 16
 type index struct {
 	positions map[string]int          // in Session.subs, by filter
 	groups    map[string]Subscription // the shared subscriptions, by queue
-	routes    exchange.Router         // from a routing key to the positions of the other subscriptions
-	routed    []exchange.Dest         // scratch for routes
-	tallies   [2]tally                // of the subscriptions in routes, by slotOf
+	tallies   [2]tally                // of the other subscriptions, by slotOf
+
+	// The position of each subscription that is not shared is either in exact or in routes, which costs much more.
+	exact  map[string]int // by key, if that has no wildcard
+	routes exchange.Router
+	routed []exchange.Dest // scratch for routes
 
 	bindings map[string][]*meta.Binding // see storedBindings
 }
@@ -41,7 +45,11 @@ func (x *index) add(sub *Subscription, at int) {
 		x.groups[sub.Queue] = *sub
 		return
 	}
-	x.routes = x.routes.Bind(exchange.Binding{Dest: exchange.Dest{ID: uint64(at)}, Key: sub.Key})
+	if _, taken := x.exact[sub.Key]; taken || strings.ContainsAny(sub.Key, "*#") { // a.b and a/b have one key
+		x.routes = x.routes.Bind(exchange.Binding{Dest: exchange.Dest{ID: uint64(at)}, Key: sub.Key})
+	} else {
+		x.exact[sub.Key] = at
+	}
 	x.tallies[slotOf(sub.QoS)].add(sub, 1)
 }
 
@@ -50,7 +58,11 @@ func (x *index) remove(sub *Subscription, at int) {
 		delete(x.groups, sub.Queue)
 		return
 	}
-	x.routes = x.routes.Unbind(exchange.Binding{Dest: exchange.Dest{ID: uint64(at)}, Key: sub.Key})
+	if found, ok := x.exact[sub.Key]; ok && found == at {
+		delete(x.exact, sub.Key)
+	} else {
+		x.routes = x.routes.Unbind(exchange.Binding{Dest: exchange.Dest{ID: uint64(at)}, Key: sub.Key})
+	}
 	x.tallies[slotOf(sub.QoS)].add(sub, -1)
 }
 
@@ -58,7 +70,7 @@ func (x *index) remove(sub *Subscription, at int) {
 func (s *Session) setSubscriptions(subs []Subscription) {
 	var x *index
 	if len(subs) > maxUnindexed {
-		x = &index{positions: make(map[string]int, len(subs)), groups: map[string]Subscription{}}
+		x = &index{positions: map[string]int{}, exact: map[string]int{}, groups: map[string]Subscription{}}
 		x.routes, _ = exchange.New("topic", exchange.Options{}) // the type exists
 		for i := range subs {
 			x.add(&subs[i], i)
@@ -166,6 +178,9 @@ func (s *Session) AppendMatching(dst []Subscription, key []byte) []Subscription 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if x := s.index; x != nil {
+		if at, ok := x.exact[string(key)]; ok {
+			dst = append(dst, s.subs[at])
+		}
 		x.routed = x.routes.Route(exchange.Message{Key: key}, x.routed[:0])
 		for _, d := range x.routed {
 			dst = append(dst, s.subs[d.ID])
