@@ -24,6 +24,7 @@ gcc                                         gcc
 /usr/share/rubygems-integration/all/gems/bunny-*  ruby-bunny
 /usr/lib/python3/dist-packages/stomp        python3-stomp
 mosquitto_pub                               mosquitto-clients
+/usr/sbin/mosquitto                         mosquitto
 amqp-publish                                amqp-tools
 kcat                                        kcat
 javac                                       default-jdk-headless
