@@ -58,6 +58,14 @@ func TestMQTTAndSTOMPConnections(t *testing.T) {
 	p.seeNo("Consumed queues")
 	queue := "mqtt-subscription-lamp" + markup + "qos1"
 	p.seeRow("Subscriptions", "room/+/"+markup+"|1|Retain As Published|7|"+queue)
+	many := make([]mqtttest.Filter, 250)
+	for i := range many {
+		many[i] = mqtttest.Filter{Topic: fmt.Sprintf("sensor/%03d", i), QoS: 1}
+	}
+	lamp.TrySubscribe(nil, many...)
+	p.see("Only the first 200 rows")
+	p.fill("Filter subscriptions", "/249")
+	p.seeRow("Subscriptions", "sensor/249|1|–|–|"+queue)
 	p.checkNarrowAndWide("an MQTT connection")
 	p.click(queue)
 	p.see("0/10 unacked")

@@ -1,6 +1,7 @@
 // What MQTT and STOMP connections have in addition to others: a client ID, a session and subscriptions.
 import { apiPath, get } from '../api.js'
-import { clientId, formatDuration } from '../format.js'
+import { h } from '../dom.js'
+import { clientId, formatCount, formatDuration } from '../format.js'
 import { liveTable } from '../live-table.js'
 import { link } from '../location.js'
 
@@ -79,6 +80,25 @@ export function connectionSubscriptions({ name, vhost, mqtt }, signal) {
 			['Queue', s => (s.queue ? { text: s.queue, href: link('queues', vhost, s.queue) } : '–')],
 		],
 	})
-	const reload = async () => table.show(await get(apiPath`leveret/connections/${name}/subscriptions`, { signal }))
+	let all = /** @type {Subscription[]} */ ([])
+	const filter = h('input', {
+		type: 'search',
+		'aria-label': 'Filter subscriptions',
+		spellcheck: 'false',
+		hidden: true,
+		oninput: () => render(),
+	})
+	table.element.querySelector('h2')?.after(filter)
+	function render() {
+		const text = filter.value.trim().toLowerCase()
+		const matching = all.filter(s => s.destination.toLowerCase().includes(text))
+		filter.hidden = all.length < 12 && !text
+		filter.placeholder = `Filter ${formatCount(all.length)} subscriptions`
+		table.show(matching, text ? 'No matching subscriptions.' : undefined)
+	}
+	async function reload() {
+		all = await get(apiPath`leveret/connections/${name}/subscriptions`, { signal })
+		render()
+	}
 	return { element: table.element, reload }
 }
