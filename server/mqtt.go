@@ -60,7 +60,7 @@ type MQTT struct {
 	MailboxLimit int
 	// TopicAliasMaximum limits the topic aliases of a connection. 0 means 16, and a negative value allows none.
 	TopicAliasMaximum int
-	// MaxSubscriptions limits the subscriptions of a session. 0 means 100,000.
+	// MaxSubscriptions limits the subscriptions of a session. 0 means 50,000.
 	MaxSubscriptions int
 	// MaxSubscriptionsPerVHost limits the subscriptions of all sessions in a virtual host, counted as the bindings of
 	// Exchange. 0 means 5,000,000.

@@ -62,7 +62,7 @@ type Options struct {
 	Prefetch          uint16 // unacknowledged deliveries per connection; 10
 	MailboxLimit      int    // QoS 0 messages that wait for a slow client; 200, or no limit if negative
 	TopicAliasMaximum int    // 16, or no aliases if negative
-	MaxSubscriptions  int    // per session; 100,000
+	MaxSubscriptions  int    // per session; 50,000
 	// MaxSubscriptionsPerVHost refuses new subscriptions while Exchange has this many bindings; 5,000,000.
 	MaxSubscriptionsPerVHost int
 	// MaxSessionExpiry is in seconds. Nil means 86,400, and 0xFFFFFFFF means that sessions may last forever.
@@ -94,7 +94,7 @@ func New(opt Options) *Server {
 	opt.VHost, opt.Exchange = cmp.Or(opt.VHost, "/"), cmp.Or(opt.Exchange, "amq.topic")
 	opt.Prefetch, opt.MailboxLimit = cmp.Or(opt.Prefetch, 10), cmp.Or(opt.MailboxLimit, 200)
 	opt.TopicAliasMaximum = min(max(cmp.Or(opt.TopicAliasMaximum, 16), 0), 0xFFFF)
-	opt.MaxSubscriptions = cmp.Or(opt.MaxSubscriptions, 100_000)
+	opt.MaxSubscriptions = cmp.Or(opt.MaxSubscriptions, 50_000)
 	opt.MaxSubscriptionsPerVHost = cmp.Or(opt.MaxSubscriptionsPerVHost, 5_000_000)
 	opt.MaxConnectBytes = cmp.Or(opt.MaxConnectBytes, 64<<10)
 	opt.MaxSessionExpiry = cmp.Or(opt.MaxSessionExpiry, new(uint32(86400)))

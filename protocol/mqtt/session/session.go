@@ -227,6 +227,14 @@ func (s *Session) Close(ctx context.Context) {
 
 // discard deletes the queues of a session that has ended, and takes it out of the groups among subs.
 func (s *Session) discard(ctx context.Context, queues []broker.QueueState, subs []Subscription) error {
+	if bindings := s.bindingsOf(queues); len(bindings) > maxUnbindsPerChange {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(context.WithoutCancel(ctx), dismantleTimeout)
+		defer cancel()
+		if err := s.dismantle(ctx, queues, bindings); err != nil {
+			return err
+		}
+	}
 	if err := s.bs.DiscardQueues(ctx, queues...); err != nil {
 		return err
 	}
