@@ -68,6 +68,7 @@ func (c *conn) sendWill(ctx context.Context, cause error, end *record.Call) {
 	case err != nil:
 	case hasRecord && (waits || c.record.Check(ctx, ownerCheckTimeout) != nil):
 		end.PublishWill = true
+	case hasRecord && c.claim.IsOvertaken(ctx): // the will would follow the messages of the newer connection
 	case waits && c.delayWill(ctx, publisher, time.Duration(end.WillDelay)*time.Second):
 	default:
 		err = c.publishWill(ctx, publisher, m)

@@ -65,10 +65,24 @@ func (r *Registry) execute(q request) bool {
 	return granted
 }
 
+// IsOvertaken reports whether the claim that has evicted c has stopped waiting for it, as when a partition has delayed
+// its request. Only an eviction that does not look recent costs a question to the other nodes.
+func (c *Claim) IsOvertaken(ctx context.Context) bool {
+	r := c.r
+	r.mu.Lock()
+	late := c.evicted && r.now().Sub(time.Unix(0, int64(c.evictor))).Abs() > r.responseTimeout/2
+	r.mu.Unlock()
+	return late && r.hasSuccessor(ctx, c.key, c.Stamp())
+}
+
 // HasSuccessor reports whether a reachable node has a connection that is later than the one with a stamp, which must
 // have ended. It waits at most 1 s.
 func (r *Registry) HasSuccessor(ctx context.Context, vhost, clientID string, ended Stamp) bool {
-	q := request{keyOf(vhost, clientID), ended, Superseded}
+	return r.hasSuccessor(ctx, keyOf(vhost, clientID), ended)
+}
+
+func (r *Registry) hasSuccessor(ctx context.Context, k key, ended Stamp) bool {
+	q := request{k, ended, Superseded}
 	if r.execute(q) {
 		return true
 	}

@@ -139,6 +139,7 @@ type Claim struct {
 
 	stamp    Stamp
 	evicted  bool
+	evictor  uint64        // the time in the stamp that has evicted it
 	missed   []string      // see repeatClaims
 	lost     chan struct{} // closed by the eviction of a pending claim; nil once the claim is granted
 	released chan struct{} // closed by Release; nil until the claim is evicted
@@ -252,7 +253,7 @@ func (r *Registry) evict(q request, e *evictions) (later *Claim) {
 			if q.stamp.Before(c.stamp) {
 				return c
 			}
-			c.evicted, c.released = true, make(chan struct{})
+			c.evicted, c.evictor, c.released = true, q.stamp.Time, make(chan struct{})
 			if c.lost != nil {
 				close(c.lost)
 			} else {
