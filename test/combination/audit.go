@@ -44,6 +44,9 @@ func (r *run) eachQueue(visit func(queueInfo) error) error {
 		return err
 	}
 	for _, listed := range all {
+		if strings.Contains(listed.Name, device) {
+			continue
+		}
 		q, err := r.queueInfo(listed.Name)
 		if err == nil && q.Name != historyStream {
 			err = visit(q)
@@ -104,7 +107,10 @@ func (r *run) audit() {
 		r.violate("count", "%v", mismatch)
 	}
 	for queue, entries := range stored {
-		for _, e := range entries {
+		for i, e := range entries {
+			if queue == r.queue && r.has("publish-qos2") && !r.has(forwarded) && slices.Contains(entries[:i], e) {
+				r.violate("exactly-once", "#%d is stored twice", e.id)
+			}
 			r.note("#%d is stored in %s", e.id, queue)
 			e.browsed = true
 			if queue == r.queue && r.has("queue") && !r.has(forwarded) && !e.got(reject) && r.settledBefore(e, since) {

@@ -20,8 +20,8 @@ import (
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
-// Publishers and consumers use one connection, which the end of the context drops. A consumer returns nil only
-// if it has seen and settled every message that the broker has sent to it.
+// Publishers and consumers use one connection at a time, which the end of the context drops. A consumer returns nil
+// only if it has seen and settled every message that the broker has sent to it.
 type (
 	publisher func(context.Context, *burst, *node) error
 	consumer  func(context.Context, *worker, *node) error
@@ -445,22 +445,35 @@ func (c mqttConn) read(want mqtttest.Type) (mqtttest.Packet, error) {
 }
 
 // openMQTT resumes the session of a client ID. Without an ID, the session ends with the connection.
-func openMQTT(ctx context.Context, r *run, n *node, id string) (c mqttConn, err error) {
+func openMQTT(ctx context.Context, r *run, n *node, id string) (mqttConn, error) {
+	p := mqtttest.Packet{ClientID: id, CleanStart: id == ""}
+	if id != "" {
+		p.Properties = mqtttest.Properties{mqtttest.Int(mqtttest.SessionExpiry, 86400),
+			mqtttest.Int(mqtttest.ReceiveMaximum, uint32(r.prefetch))}
+	}
+	return connectMQTT(ctx, r, n, p)
+}
+
+func connectMQTT(ctx context.Context, r *run, n *node, p mqtttest.Packet) (c mqttConn, err error) {
 	nc, err := dial(ctx, n, "1883")
 	if err != nil {
 		return c, err
 	}
 	c.Client = mqtttest.New(r.t, nc, mqtttest.V5)
 	c.Timeout = never
-	p := mqtttest.Packet{Type: mqtttest.Connect, UserName: "guest", Password: "guest", ClientID: id, CleanStart: id == ""}
-	if id != "" {
-		p.Properties = mqtttest.Properties{mqtttest.Int(mqtttest.SessionExpiry, 86400),
-			mqtttest.Int(mqtttest.ReceiveMaximum, uint32(r.prefetch))}
-	}
+	p.Type, p.UserName, p.Password = mqtttest.Connect, "guest", "guest"
 	if err = c.write(p); err == nil {
 		_, err = c.read(mqtttest.Connack)
 	}
 	return c, err
+}
+
+func (b *burst) mqttPublish(m *message, headers object) mqtttest.Packet {
+	p := mqtttest.Packet{Type: mqtttest.Publish, ID: uint16(m.id + 1), QoS: 1, Topic: b.key, Payload: b.body(m.id)}
+	for name, value := range headers {
+		p.Properties = append(p.Properties, mqtttest.User(name, fmt.Sprint(value)))
+	}
+	return p
 }
 
 func publishMQTT(ctx context.Context, b *burst, n *node) error {
@@ -468,13 +481,7 @@ func publishMQTT(ctx context.Context, b *burst, n *node) error {
 	if err != nil {
 		return err
 	}
-	sent := b.send(len(b.unsent), func(m *message, headers object) error {
-		p := mqtttest.Packet{Type: mqtttest.Publish, ID: uint16(m.id + 1), QoS: 1, Topic: b.key, Payload: b.body(m.id)}
-		for name, value := range headers {
-			p.Properties = append(p.Properties, mqtttest.User(name, fmt.Sprint(value)))
-		}
-		return c.write(p)
-	})
+	sent := b.send(len(b.unsent), func(m *message, headers object) error { return c.write(b.mqttPublish(m, headers)) })
 	for _, m := range sent {
 		p, err := c.read(mqtttest.Puback)
 		if err != nil || int(p.ID) != m.id+1 {

@@ -62,12 +62,19 @@ var onceFailed = []struct {
 	{"panic when a node's first conditional deletion fails", 231, "cluster,partition,delete-if-empty"},
 	{"small history backlog keeps a disk alarm", 225,
 		"small-disk,ordered-groups,cancel-held,history,disk-alarm"},
+	{"will after a takeover that a partition has delayed", 2, "cluster,partition,takeovers"},
 }
 
 func TestOnceFailed(t *testing.T) {
 	for _, c := range onceFailed {
 		t.Run(c.name, func(t *testing.T) { check(t, c.seed, mustComplete(t, c.features)) })
 	}
+}
+
+// TestMQTTSessions adds what a small sample of seeds rarely draws.
+func TestMQTTSessions(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,quorum,consume-qos2,kill,partition,freeze,"+
+		"wills,takeovers,shared-subscription,qos2-sessions"))
 }
 
 func mustComplete(t *testing.T, names string) combination {

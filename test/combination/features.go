@@ -72,6 +72,8 @@ var features = combination{ // read-only
 		permits: &sentWithoutAck},
 	{name: "consume-stream", slot: "consumer", needs: tags{"stream"}, apply: consuming(consumeStream, "rabbitmq_stream")},
 	{name: "consume-kafka", slot: "consumer", needs: tags{"stream"}, apply: consuming(consumeKafka, "leveret_kafka")},
+	{name: "publish-qos2", needs: tags{"publish-mqtt"}, apply: publishing(publishQoS2)},
+	{name: "consume-qos2", needs: tags{"publish-qos2", "consume-mqtt"}, weight: 2, apply: qos2Worker},
 
 	// Workers.
 	{name: "two-workers", apply: func(p *plan) { p.workers = 2 }},
@@ -230,6 +232,12 @@ var features = combination{ // read-only
 	// This command looks for a round with a fault. Its publisher must see returns while the queue is missing.
 	{name: "delete-if-empty", is: tags{"deletes"}, needs: tags{"classic", "publish-amqp"},
 		excludes: tags{forwarded, "expires"}, weight: 2, apply: deleteIfEmpty, permits: &racedDeletion},
+
+	// MQTT clients beside the work queue. They look for the rounds with faults and commands.
+	{name: "wills", apply: wills},
+	{name: "takeovers", apply: takeovers},
+	{name: "shared-subscription", apply: sharedDevices},
+	{name: "qos2-sessions", apply: qos2Devices},
 }
 
 // smallDisk lets a backlog of a few dozen messages raise the disk alarm.

@@ -72,7 +72,13 @@ type round struct {
 	commands []step
 	pause    time.Duration
 	after    []step // once the fault has healed
+
+	bystanders []bystander
 }
+
+// bystander connects clients that do not use the work queue. The round calls begin with its first message, judge when
+// the nodes have reconciled after the heal, and stop even if the run is aborted.
+type bystander func(*run) (begin, judge, stop func())
 
 type step func(*run)
 

@@ -160,11 +160,14 @@ func (r *run) play(round *round) {
 	}
 	r.setWorking(round.working)
 	defer r.startRelay()()
+	begin, judge, stop := r.startBystanders(round.bystanders)
+	defer stop()
 	finish := func() {}
 	if !round.deferred {
 		finish = r.startBurst(round)
 	}
 	defer finish()
+	begin()
 	time.Sleep(round.lead)
 	if round.fault != nil {
 		round.fault(r)
@@ -176,7 +179,31 @@ func (r *run) play(round *round) {
 		undo()
 	}
 	finish()
+	judge()
+	stop()
 	r.perform(round.after)
+}
+
+// startBystanders joins the bystanders of a round into one.
+func (r *run) startBystanders(all []bystander) (begin, judge, stop func()) {
+	var begins, judges, stops []func()
+	for _, connect := range all {
+		begin, judge, stop := connect(r)
+		begins, judges, stops = append(begins, begin), append(judges, judge), append(stops, stop)
+	}
+	if len(all) > 0 {
+		time.Sleep(slack)
+		judges = slices.Insert(judges, 0, func() { time.Sleep(reconciliation) })
+	}
+	return inTurn(begins), inTurn(judges), inTurn(stops)
+}
+
+func inTurn(calls []func()) func() {
+	return func() {
+		for _, call := range calls {
+			call()
+		}
+	}
 }
 
 func (r *run) undoLater(undo func()) { r.undo = append(r.undo, undo) }

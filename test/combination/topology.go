@@ -40,11 +40,13 @@ func (r *run) setPolicies() {
 // declareWorkQueue declares the work queue and the route to it.
 func (r *run) declareWorkQueue() {
 	arguments, policy, operatorPolicy := r.divideSettings()
-	if r.has("consume-mqtt") {
+	switch {
+	case r.has("consume-qos2"): // its session has subscribed
+	case r.has("consume-mqtt"):
 		ctx, drop := context.WithCancel(r.t.Context())
 		r.await("setup", func() error { return subscribeMQTT(ctx, r) })
 		drop()
-	} else {
+	default:
 		r.declareQueue(r.queue, arguments)
 	}
 	// A policy with a key for another queue type would silently not apply.
