@@ -23,7 +23,8 @@ import (
 
 func protocolFeatures() []feature {
 	return []feature{queueKind("stream").amqp10(), streamProtocol(), kafkaProducer(), kafkaGroup(),
-		mqttSession(mqtttest.V311), mqttSession(mqtttest.V5), mqttRetained(), mqttWills(), stompSubscription()}
+		mqttSession(mqtttest.V311), mqttSession(mqtttest.V5), mqttGroup(), mqttRetained(), mqttWills(),
+		stompSubscription()}
 }
 
 // amqp091 stores a binding, and messages with all properties.
@@ -250,7 +251,7 @@ func (s *session) expectMQTT(c *mqtttest.Client, want mqtttest.Packet) mqtttest.
 	return p
 }
 
-// mqttSession stores a subscription of a disconnected client, and its messages.
+// mqttSession stores a subscription of a disconnected client, and its messages. The client then changes to QoS 2.
 func mqttSession(v mqtttest.Version) feature {
 	name := fmt.Sprintf("mqtt-session-%d", v)
 	message := func(round int) mqtttest.Packet {
@@ -268,6 +269,51 @@ func mqttSession(v mqtttest.Version) feature {
 				s.equal("subscription identifier", p.Properties.Get(mqtttest.SubscriptionID).Int, uint32(7))
 			}
 		}
+		s.equal("granted QoS", c.Subscribe("old/"+name+"/+", 2), byte(2))
+		s.interruptQoS2(c, name, message(0).Topic)
+	}}
+}
+
+// interruptQoS2 lets a subscriber publish to itself, and reconnects before each step of both exchanges.
+func (s *session) interruptQoS2(c *mqtttest.Client, id, topic string) {
+	p := mqtttest.Packet{Type: mqtttest.Publish, ID: 100, QoS: 2, Topic: topic, Payload: "once"}
+	c.Send(p)
+	c.Expect(mqtttest.Pubrec)
+	delivery := c.Expect(mqtttest.Publish)
+
+	c = s.mqtt(c.Version, persistentSession(id))
+	p.Dup, delivery.Dup = true, true
+	s.equal("resent delivery", c.Expect(mqtttest.Publish), delivery)
+	c.Send(p, mqtttest.Packet{Type: mqtttest.Pubrec, ID: delivery.ID})
+	c.Expect(mqtttest.Pubrec)
+	c.Expect(mqtttest.Pubrel)
+
+	c = s.mqtt(c.Version, persistentSession(id))
+	s.equal("resent PUBREL", c.Expect(mqtttest.Pubrel).ID, delivery.ID)
+	c.Send(mqtttest.Packet{Type: mqtttest.Pubrel, ID: p.ID}, mqtttest.Packet{Type: mqtttest.Pubcomp, ID: delivery.ID})
+	c.Expect(mqtttest.Pubcomp)
+	p.Dup, p.Payload = false, "next"
+	c.Publish(p)
+	s.expectMQTT(c, p)
+}
+
+// mqttGroup stores a session with a shared subscription and its messages, and with a subscription of QoS 0.
+func mqttGroup() feature {
+	const shared, live = "old/group/jobs", "old/group/live"
+	return feature{"mqtt-group", func(s *session) {
+		c := s.mqtt(mqtttest.V5, persistentSession(s.name))
+		c.Subscribe("$share/old/"+shared, 1)
+		c.Subscribe(live, 0)
+		c.Disconnect()
+	}, func(s *session) { s.cleanMQTT("").Publish(mqttMessage(shared, s.body("m"))) }, func(s *session) {
+		c := s.mqtt(mqtttest.V5, persistentSession(s.name))
+		s.equal("session present", c.Connack.SessionPresent, true)
+		for _, body := range s.bodies("m") {
+			s.expectMQTT(c, mqttMessage(shared, body))
+		}
+		p := mqtttest.Packet{Topic: live, Payload: "live"}
+		s.cleanMQTT("").Publish(p)
+		s.expectMQTT(c, p)
 	}}
 }
 
@@ -298,20 +344,26 @@ func mqttRetained() feature {
 }
 
 // mqttWills stores wills with a delay of an hour. A clean start ends a client's session, which makes its will due.
+// Resuming the session cancels it.
 func mqttWills() feature {
-	return feature{"mqtt-wills", func(*session) {}, func(s *session) {
-		p, will := persistentSession(s.body("will")), mqttMessage("old/wills", s.body("will"))
+	leave := func(s *session, id string) {
+		p, will := persistentSession(id), mqttMessage("old/wills", id)
 		will.Properties = append(will.Properties, mqtttest.Int(mqtttest.WillDelay, 3600))
 		p.Will = &will
 		s.mqtt(mqtttest.V5, p).Close()
+	}
+	return feature{"mqtt-wills", func(s *session) { leave(s, "resumed") }, func(s *session) {
+		leave(s, s.body("will"))
 		s.await("the wills of all rounds are stored", func() bool {
 			var stored struct{ Wills int }
 			s.get("leveret/mqtt/retained/%2F?limit=0", &stored)
-			return stored.Wills == s.round+1
+			return stored.Wills == s.round+2
 		})
 	}, func(s *session) {
 		c := s.cleanMQTT("")
 		c.Subscribe("old/wills", 1)
+		s.mqtt(mqtttest.V5, persistentSession("resumed")).Disconnect()
+		s.cleanMQTT("resumed")
 		for _, id := range s.bodies("will") {
 			s.cleanMQTT(id)
 			s.expectMQTT(c, mqttMessage("old/wills", id))
