@@ -23,6 +23,9 @@ func mqttRows() []row {
 			measure: mqttFlow(mqttLoad{name: "qos1", qos: 1}, false, 1)},
 		{key: "mqtt-persistent", title: "same, persistent session", relative: tenth,
 			measure: mqttFlow(mqttLoad{name: "persistent", qos: 1, persistent: true}, false, 1)},
+		{key: "mqtt-qos2", title: "MQTT QoS 2, persistent sessions, 1,000 in flight, 1p 1c", leveretOnly: true,
+			measure:    mqttFlow(mqttLoad{name: "qos2", qos: 2, persistent: true}, false, 1),
+			thresholds: []threshold{{micros, 0, 30}}},
 		{key: "mqtt-prefetch-10", title: "MQTT QoS 1, clean session, 10 deliveries in flight (the default), 1p 1c",
 			relative: tenth, measure: mqttFlow(mqttLoad{name: "prefetch", qos: 1, inFlight: 10}, false, 1)},
 		{key: "mqtt-web", title: "MQTT over WebSocket, QoS 0, 1p 1c", relative: fifth,
@@ -36,7 +39,7 @@ func mqttRows() []row {
 			measure: idleSubscribers(1), thresholds: small},
 	}
 	for i := range rows {
-		rows[i].plugins, rows[i].mosquitto = true, true
+		rows[i].plugins, rows[i].mosquitto = true, !rows[i].leveretOnly
 	}
 	return rows
 }
@@ -55,6 +58,9 @@ func pluginConfig(p ports) string {
 func mqttFlow(load mqttLoad, web bool, subscribers int) measureFunc {
 	return func(ctx context.Context, r *runner, b *broker) ([]metric, error) {
 		count := b.pickCount(200_000, 2_000_000)
+		if load.qos == 2 { // each step of the exchange waits for the disk
+			count /= 10
+		}
 		if subscribers > 1 { // a further delivery costs less than a message
 			count = 5 * count / subscribers
 		}

@@ -11,14 +11,16 @@ import (
 type mqttLoad struct {
 	name       string // the topic, and the start of the client IDs
 	qos        byte
-	persistent bool   // the subscribers' sessions outlast their connections
+	persistent bool   // the subscribers' sessions outlast their connections, and with QoS 2 the publisher's
 	inFlight   uint16 // the subscribers' Receive Maximum; 0 leaves the limit to the broker
+	will       bool
 }
 
 // The first bytes of the packets.
 const (
 	mqttConnect, mqttConnack, mqttPublish, mqttPuback = 0x10, 0x20, 0x30, 0x40
 	mqttSubscribe, mqttSuback, mqttDisconnect         = 0x82, 0x90, 0xe0
+	mqttPubrec, mqttPubrel, mqttPubcomp               = 0x50, 0x62, 0x70
 )
 
 // The identifiers of the properties.
@@ -51,16 +53,21 @@ func readMQTT(c *rawConn, first byte, minSize int) ([]byte, error) {
 }
 
 func (l mqttLoad) login(c *rawConn, subscriber int) error {
-	const userPasswordCleanStart = 0xc2
-	var properties []byte
-	if l.persistent && subscriber >= 0 {
+	const userPasswordCleanStart, willWithQoS1 = 0xc2, 0x0c
+	var properties, will []byte
+	flags := byte(userPasswordCleanStart)
+	if l.will {
+		flags |= willWithQoS1
+		will = slices.Concat([]byte{0}, mqttString("status/"+l.name), mqttString("offline"))
+	}
+	if l.persistent && (subscriber >= 0 || l.qos == 2) {
 		properties = binary.BigEndian.AppendUint32(append(properties, mqttSessionExpiry), 3600)
 	}
 	if l.inFlight > 0 {
 		properties = binary.BigEndian.AppendUint16(append(properties, mqttReceiveMaximum), l.inFlight)
 	}
-	c.send(mqttPacket(mqttConnect, mqttString("MQTT"), []byte{5, userPasswordCleanStart, 0, 0, byte(len(properties))},
-		properties, mqttString(l.name+strconv.Itoa(subscriber)), mqttString("guest"), mqttString("guest")))
+	c.send(mqttPacket(mqttConnect, mqttString("MQTT"), []byte{5, flags, 0, 0, byte(len(properties))},
+		properties, mqttString(l.name+strconv.Itoa(subscriber)), will, mqttString("guest"), mqttString("guest")))
 	connack, err := readMQTT(c, mqttConnack, 2)
 	if err == nil && connack[1] != 0 {
 		err = fmt.Errorf("CONNACK has the reason code %#x", connack[1])
@@ -86,22 +93,53 @@ func (l mqttLoad) message(n int, body []byte) []byte {
 
 func (l mqttLoad) confirms() bool { return l.qos > 0 }
 
-func (l mqttLoad) readConfirm(c *rawConn) error {
-	puback, err := readMQTT(c, mqttPuback, 2)
-	if err == nil && len(puback) > 2 && puback[2] != 0 {
-		err = fmt.Errorf("PUBACK has the reason code %#x", puback[2])
+// readMQTTAck returns the packet ID of an acknowledgement, which must report success.
+func readMQTTAck(c *rawConn, first byte) ([]byte, error) {
+	ack, err := readMQTT(c, first, 2)
+	if err == nil && len(ack) > 2 && ack[2] != 0 {
+		err = fmt.Errorf("the acknowledgement %#x has the reason code %#x", first, ack[2])
+	}
+	return ack, err
+}
+
+// answerMQTT responds to acknowledgements that start with the byte first, until another packet is next.
+func answerMQTT(c *rawConn, first, response byte) error {
+	for {
+		if next, err := c.in.Peek(1); err != nil || next[0] != first {
+			return err
+		}
+		id, err := readMQTTAck(c, first)
+		if err != nil {
+			return err
+		}
+		c.send([]byte{response, 2, id[0], id[1]})
+	}
+}
+
+func (l mqttLoad) readConfirm(c *rawConn) (err error) {
+	if l.qos == 1 {
+		_, err = readMQTTAck(c, mqttPuback)
+	} else if err = answerMQTT(c, mqttPubrec, mqttPubrel); err == nil {
+		_, err = readMQTTAck(c, mqttPubcomp)
 	}
 	return err
 }
 
 func (l mqttLoad) readDelivery(c *rawConn) ([]byte, error) {
+	ack := byte(mqttPuback)
+	if l.qos == 2 {
+		ack = mqttPubrec
+		if err := answerMQTT(c, mqttPubrel, mqttPubcomp); err != nil {
+			return nil, err
+		}
+	}
 	p, err := readMQTT(c, mqttPublish|l.qos<<1, flowBodyBytes)
 	if err != nil {
 		return nil, err
 	}
 	if l.qos > 0 {
 		id := p[2+len("bench/")+len(l.name):]
-		c.send([]byte{mqttPuback, 2, id[0], id[1]})
+		c.send([]byte{ack, 2, id[0], id[1]})
 	}
 	return p[len(p)-flowBodyBytes:], nil
 }

@@ -23,6 +23,7 @@ func TestMessageFlows(t *testing.T) {
 	p := startPlugins(t)
 	for name, f := range map[string]messageFlow{
 		"MQTT":      mqttLoad{name: "a", qos: 1, persistent: true}.flow(p, false, 2),
+		"QoS 2":     mqttLoad{name: "c", qos: 2, persistent: true}.flow(p, false, 1),
 		"Web MQTT":  mqttLoad{name: "b", qos: 1}.flow(p, true, 1),
 		"STOMP":     stompLoad{persistent: true}.flow(p, false),
 		"Web STOMP": stompLoad{}.flow(p, true),

@@ -28,20 +28,46 @@ const (
 )
 
 func stormRows() []row {
-	return []row{{key: "mqtt-storm", once: true, leveretOnly: true,
-		title:          "30,000 clean MQTT subscribers reconnect to three nodes: taking over, after a disconnect",
-		measureCluster: onCluster(3, withPlugins, reconnectStorm),
-		thresholds:     []threshold{{"takeover " + seconds, 0, 20}, {"disconnect " + seconds, 0, 20}}}}
+	return []row{
+		{key: "mqtt-storm", once: true, leveretOnly: true,
+			title:          "30,000 clean MQTT subscribers reconnect to three nodes: taking over, after a disconnect",
+			measureCluster: storm{}.measure,
+			thresholds:     []threshold{{"takeover " + seconds, 0, 20}, {"disconnect " + seconds, 0, 20}}},
+		{key: "mqtt-storm-wills", once: true, leveretOnly: true,
+			title: "same, each with a will, and the ratio to the time without", measureCluster: compareStorms,
+			thresholds: []threshold{{"takeover " + times, 0, 1.5}, {"disconnect " + times, 0, 1.5}}},
+	}
+}
+
+// A storm describes the subscribers that reconnect.
+type storm struct{ wills bool }
+
+func (s storm) measure(ctx context.Context, r *runner, p *product) ([]metric, error) {
+	return onCluster(3, withPlugins, s.reconnect)(ctx, r, p)
+}
+
+// compareStorms runs each storm on a new cluster.
+func compareStorms(ctx context.Context, r *runner, p *product) ([]metric, error) {
+	without, err := storm{}.measure(ctx, r, p)
+	if err != nil {
+		return nil, err
+	}
+	fs, err := storm{wills: true}.measure(ctx, r, p)
+	for i, f := range fs {
+		fs = append(fs, metric{f.name, times, f.value / max(without[i].value, 0.001)})
+	}
+	return fs, err
 }
 
 // A stormRound moves every subscriber to the next node.
 type stormRound struct {
+	storm
 	number    int
 	dropFirst bool // all old connections break at once; otherwise the cluster must close them
 }
 
-// reconnectStorm connects the subscribers, and measures two rounds. CPU time is the sum over all nodes.
-func reconnectStorm(ctx context.Context, r *runner, n cluster) (fs []metric, err error) {
+// reconnect connects the subscribers, and measures two rounds. CPU time is the sum over all nodes.
+func (s storm) reconnect(ctx context.Context, r *runner, n cluster) (fs []metric, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var processes sync.WaitGroup
 	defer processes.Wait()
@@ -65,7 +91,7 @@ func reconnectStorm(ctx context.Context, r *runner, n cluster) (fs []metric, err
 		var all sync.WaitGroup
 		start := time.Now()
 		for i, run := range groups {
-			all.Go(func() { errs[i] = run(stormRound{number, name == "disconnect"}) })
+			all.Go(func() { errs[i] = run(stormRound{s, number, name == "disconnect"}) })
 		}
 		all.Wait()
 		elapsed := time.Since(start)
@@ -109,7 +135,8 @@ func (g *stormGroup) run(ctx context.Context, round stormRound) error {
 			for i := int(next.Add(1) - 1); i < g.size && failure.Load() == nil; i = int(next.Add(1) - 1) {
 				c, err := dialRaw(ctx, g.ports[(i+round.number)%len(g.ports)], "", 256)
 				if err == nil {
-					g.conns[i], err = c, mqttLoad{name: "device" + strconv.Itoa(g.index*g.size+i)}.login(c, 0)
+					load := mqttLoad{name: "device" + strconv.Itoa(g.index*g.size+i), will: round.wills}
+					g.conns[i], err = c, load.login(c, 0)
 				}
 				if drop(i); err != nil {
 					failure.CompareAndSwap(nil, &err)
@@ -143,7 +170,7 @@ func (g *stormGroup) startProcess(ctx context.Context, processes *sync.WaitGroup
 	processes.Go(func() { _ = cmd.Wait() }) // ctx kills it
 	results := bufio.NewReader(out)
 	return func(round stormRound) error {
-		if _, err := fmt.Fprintln(in, round.number, round.dropFirst); err != nil {
+		if _, err := fmt.Fprintln(in, round.wills, round.number, round.dropFirst); err != nil {
 			return err
 		}
 		var failure string
@@ -162,7 +189,7 @@ func serveStormGroup(spec string, in io.Reader, out io.Writer) error {
 	}
 	for rounds := bufio.NewScanner(in); rounds.Scan(); {
 		var round stormRound
-		_, err := fmt.Sscan(rounds.Text(), &round.number, &round.dropFirst)
+		_, err := fmt.Sscan(rounds.Text(), &round.wills, &round.number, &round.dropFirst)
 		if err == nil {
 			err = g.run(context.Background(), round)
 		}
