@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"log/slog"
 	"net"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -31,13 +32,21 @@ type testNode struct {
 	broker  *broker.Broker
 	server  *Server
 	session *broker.Session
+	meta    nopMetaStore
 	clients []net.Conn
 }
 
-type nopMetaStore struct{}
+// nopMetaStore stores nothing, and takes delay nanoseconds for that.
+type nopMetaStore struct{ delay atomic.Int64 }
 
-func (nopMetaStore) Load(func(key, value []byte) error) error { return nil }
-func (nopMetaStore) Commit([]meta.Change) error               { return nil }
+func (*nopMetaStore) Load(func(key, value []byte) error) error { return nil }
+
+func (s *nopMetaStore) Commit([]meta.Change) error {
+	if d := s.delay.Load(); d > 0 {
+		<-time.After(time.Duration(d))
+	}
+	return nil
+}
 
 type bubbleClock struct{}
 
@@ -54,7 +63,7 @@ func withNode(t *testing.T, opt Options, test func(n *testNode)) {
 func withAuthNode(t *testing.T, opt Options, auth broker.AuthProvider, test func(n *testNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		n, logger := &testNode{t: t}, slog.New(slog.DiscardHandler)
-		b, err := broker.Open(broker.Options{Meta: nopMetaStore{}, Clock: bubbleClock{}, Rand: rand.Reader,
+		b, err := broker.Open(broker.Options{Meta: &n.meta, Clock: bubbleClock{}, Rand: rand.Reader,
 			Logger: logger, NodeName: "test", Auth: auth})
 		n.must(err)
 		defer b.Close()

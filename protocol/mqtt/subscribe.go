@@ -2,7 +2,9 @@ package mqtt
 
 import (
 	"cmp"
+	"slices"
 
+	"github.com/leveretmq/leveret/protocol/mqtt/session"
 	"github.com/leveretmq/leveret/protocol/mqtt/topic"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
@@ -54,8 +56,15 @@ func (c *conn) handleSubscribe(body []byte) error {
 	// The first messages of a new binding must wait for the consumer to know the subscription, for SUBACK and for the
 	// retained messages. sendRetained resumes the deliveries.
 	c.holdDeliveries()
+	results := make([]session.Result, 0, len(batch.valid))
+	for part := range slices.Chunk(batch.valid, session.MaxFiltersPerChange) {
+		results = append(results, c.session.Subscribe(c.acceptor.Context(), part)...)
+		if err := c.updateConsumers(); err != nil { // a new queue could expire while it waits for its consumer
+			return err
+		}
+	}
 	var fatal, refused error
-	for i, result := range c.session.Subscribe(c.acceptor.Context(), batch.valid) {
+	for i, result := range results {
 		sub := &batch.valid[i]
 		if result.Err == nil {
 			if sub.RetainHandling == 0 || sub.RetainHandling == 1 && !result.Existed {

@@ -222,3 +222,36 @@ func TestBridge(t *testing.T) {
 		})
 	}
 }
+
+func TestSessionDoesNotExpireDuringALongSubscribe(t *testing.T) {
+	withNode(t, Options{}, func(n *testNode) {
+		c := n.dial(v5).Connect(mqtttest.Packet{ClientID: "c",
+			Properties: mqtttest.Properties{mqtttest.Int(mqtttest.SessionExpiry, 1)}})
+		n.meta.delay.Store(int64(400 * time.Millisecond))
+		filters := make([]mqtttest.Filter, 1000)
+		for i := range filters {
+			filters[i].Topic = numbered(i)
+		}
+		if code := slices.Max(c.TrySubscribe(nil, filters...)); code != 0 {
+			t.Errorf("got the code %#x", code)
+		}
+	})
+}
+
+func TestPipelinedSubscribesShareAMetadataChange(t *testing.T) {
+	withNode(t, Options{}, func(n *testNode) {
+		c := n.dial(v311).Connect(mqtttest.Packet{ClientID: "c"})
+		n.meta.delay.Store(int64(time.Millisecond))
+		var packets []mqtttest.Packet
+		for _, kind := range []mqtttest.Type{mqtttest.Subscribe, mqtttest.Unsubscribe} {
+			for i := range 100 {
+				packets = append(packets, filterPacket(kind, len(packets)+1, numbered(i), 0))
+			}
+		}
+		start := time.Now()
+		c.Send(packets...)
+		if c.Ping(); time.Since(start) > 4*time.Millisecond {
+			t.Errorf("200 packets took %d changes", time.Since(start).Milliseconds())
+		}
+	})
+}

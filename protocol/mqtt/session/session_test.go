@@ -165,7 +165,7 @@ func TestManyFiltersInOnePacket(t *testing.T) {
 	withNode(t, func(t *testing.T, n *node) {
 		var subs []wire.Subscription
 		var filters []string
-		for i := range 2*maxFiltersPerChange + 1 {
+		for i := range 2*MaxFiltersPerChange + 1 {
 			subs, filters = append(subs, sub(fmt.Sprintf("%04d", i), 1)), append(filters, fmt.Sprintf("%04d", i))
 		}
 		n.open(Options{Expiry: 60}).subscribe(subs...).expectSubscriptions(subs...)

@@ -11,9 +11,9 @@ import (
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 
-// maxFiltersPerChange limits the filters of one metadata change, and so how long it holds the broker's
+// MaxFiltersPerChange limits the filters of one metadata change, and so how long it holds the broker's
 // lock.
-const maxFiltersPerChange = 256
+const MaxFiltersPerChange = 256
 
 // Result is the outcome for one filter of a SUBSCRIBE or UNSUBSCRIBE.
 type Result struct {
@@ -38,7 +38,7 @@ func (s *Session) subscribeBatch(ctx context.Context, subs []wire.Subscription, 
 	indexes := map[string]int{} // of the results for batch, by filter
 	added, bindings := 0, 0
 	s.bs.ViewTopology(func(v broker.TopologyView) { bindings = v.CountBindings(s.opt.Exchange) })
-	for ; n < len(subs) && len(batch) < maxFiltersPerChange; n++ {
+	for ; n < len(subs) && len(batch) < MaxFiltersPerChange; n++ {
 		w := subs[n]
 		if _, repeated := indexes[w.Filter]; repeated {
 			break
@@ -299,11 +299,11 @@ func (s *Session) storedBindings(v broker.TopologyView) map[string][]*meta.Bindi
 // with the messages that they hold.
 func (s *Session) Unsubscribe(ctx context.Context, filters []string) []Result {
 	results := make([]Result, len(filters))
-	for start := 0; start < len(filters); start += maxFiltersPerChange {
+	for start := 0; start < len(filters); start += MaxFiltersPerChange {
 		var batch []Subscription
 		var indexes []int       // of the results for batch
 		taken := map[int]bool{} // the positions of batch
-		for i := start; i < min(start+maxFiltersPerChange, len(filters)); i++ {
+		for i := start; i < min(start+MaxFiltersPerChange, len(filters)); i++ {
 			at := s.position(filters[i])
 			if at < 0 || taken[at] {
 				continue
