@@ -59,8 +59,12 @@ func (c *conn) handleSubscribe(body []byte) error {
 	results := make([]session.Result, 0, len(batch.valid))
 	for part := range slices.Chunk(batch.valid, session.MaxFiltersPerChange) {
 		results = append(results, c.session.Subscribe(c.acceptor.Context(), part)...)
+		hadQueues := len(c.outbound.consumers) > 0
 		if err := c.updateConsumers(); err != nil { // a new queue could expire while it waits for its consumer
 			return err
+		}
+		if !hadQueues && len(c.outbound.consumers) > 0 && c.outbound.persistent && c.record != nil {
+			c.record.NoteQueues()
 		}
 	}
 	var fatal, refused error
@@ -82,13 +86,6 @@ func (c *conn) handleSubscribe(body []byte) error {
 	}
 	if refused != nil {
 		c.warn("refusing the subscription of an MQTT client", refused)
-	}
-	hadQueues := len(c.outbound.consumers) > 0
-	if err := c.updateConsumers(); err != nil {
-		return err
-	}
-	if !hadQueues && len(c.outbound.consumers) > 0 && c.outbound.persistent && c.record != nil {
-		c.record.NoteQueues()
 	}
 	if fatal == nil {
 		fatal = c.prefetchRetained()
