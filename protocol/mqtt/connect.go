@@ -122,6 +122,7 @@ func (c *conn) connect(m *wire.Connect) error {
 	c.will, c.running, c.input.heard = m.Will, true, true
 	c.client.expiry, c.client.will = c.expiry, describeWill(m.Will)
 	c.base.MarkOpen()
+	c.claim.Accept()
 	c.send(func(b []byte) []byte { return wire.AppendConnack(b, m.Version, &ack) })
 	if c.restoreJournal(stored.Items); c.outbound.retained == nil {
 		c.resumeDeliveries()

@@ -72,17 +72,16 @@ func (c *Claim) IsOvertaken(ctx context.Context) bool {
 	r.mu.Lock()
 	late := c.evicted && r.now().Sub(time.Unix(0, int64(c.evictor))).Abs() > r.responseTimeout/2
 	r.mu.Unlock()
-	return late && r.hasSuccessor(ctx, c.key, c.Stamp())
+	return late && r.hasSuccessor(ctx, request{c.key, c.Stamp(), Superseded})
 }
 
-// HasSuccessor reports whether a reachable node has a connection that is later than the one with a stamp, which must
-// have ended. It waits at most 1 s.
+// HasSuccessor reports whether a reachable node has an accepted connection that is later than the one with a stamp.
+// It waits at most 1 s.
 func (r *Registry) HasSuccessor(ctx context.Context, vhost, clientID string, ended Stamp) bool {
-	return r.hasSuccessor(ctx, keyOf(vhost, clientID), ended)
+	return r.hasSuccessor(ctx, request{keyOf(vhost, clientID), ended, probe})
 }
 
-func (r *Registry) hasSuccessor(ctx context.Context, k key, ended Stamp) bool {
-	q := request{k, ended, Superseded}
+func (r *Registry) hasSuccessor(ctx context.Context, q request) bool {
 	if r.execute(q) {
 		return true
 	}

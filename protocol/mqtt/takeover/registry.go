@@ -52,6 +52,7 @@ const (
 	Resumed    Reason = iota // a new connection waits to continue the session
 	CleanStart               // a new connection waits to end the session
 	Superseded               // a later connection was accepted without waiting for this one
+	probe                    // evicts nothing, and finds only an accepted claim; see HasSuccessor
 )
 
 // Holder is the connection that has made a claim.
@@ -138,6 +139,7 @@ type Claim struct {
 	holder Holder
 
 	stamp    Stamp
+	accepted bool
 	evicted  bool
 	evictor  uint64        // the time in the stamp that has evicted it
 	missed   []string      // see repeatClaims
@@ -178,6 +180,13 @@ func (r *Registry) Claim(ctx context.Context, vhost, clientID string, cleanStart
 		return nil, err
 	}
 	return c, nil
+}
+
+// Accept notes that the client of a granted claim is connected.
+func (c *Claim) Accept() {
+	c.r.mu.Lock()
+	defer c.r.mu.Unlock()
+	c.accepted = true
 }
 
 // Stamp returns the stamp of a granted claim.
@@ -249,6 +258,9 @@ func (e *evictions) notify() {
 func (r *Registry) evict(q request, e *evictions) (later *Claim) {
 	r.clock = max(r.clock, q.stamp.Time)
 	for _, c := range r.claims[q.key] {
+		if q.reason == probe && !(c.accepted && q.stamp.Before(c.stamp)) {
+			continue
+		}
 		if !c.evicted {
 			if q.stamp.Before(c.stamp) {
 				return c

@@ -284,6 +284,10 @@ func TestClaimsAreRepeatedAfterAPartition(t *testing.T) {
 		if !old.released.Load() || newer.released.Load() || other.released.Load() {
 			t.Errorf("closed: old %t, newer %t, other %t", old.released.Load(), newer.released.Load(), other.released.Load())
 		}
+		if n.nodes[0].HasSuccessor(t.Context(), "/", "a", old.claim.Stamp()) {
+			t.Error("a client that may still be refused counts as a successor")
+		}
+		newer.claim.Accept()
 		for _, want := range []bool{true, false} {
 			if n.nodes[0].HasSuccessor(t.Context(), "/", "a", old.claim.Stamp()) != want {
 				t.Errorf("HasSuccessor is not %t", want)
