@@ -84,7 +84,7 @@ func (c *conn) restoreJournal(items []record.Item) {
 	c.resumeSearches(searches)
 }
 
-// flushJournal passes the changes to the record, as one atomic update. It returns journal.backlog if there are any.
+// flushJournal passes the changes to the record, as one atomic update. It returns journal.backlog.
 func (c *conn) flushJournal() (backlog int) {
 	j := c.journal
 	if j == nil {
@@ -98,7 +98,7 @@ func (c *conn) flushJournal() (backlog int) {
 	j.changes, j.effects, j.backlog = nil, nil, j.backlog+size
 	backlog = j.backlog
 	if c.out.UnlockBuffered(); size == 0 {
-		return 0
+		return backlog
 	}
 	c.record.Update(changes, func(err error) {
 		c.out.LockState()

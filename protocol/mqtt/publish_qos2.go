@@ -41,6 +41,10 @@ func appendBool(b []byte, v bool) []byte {
 	return append(b, 0)
 }
 
+// ownProducer is set in the epoch of a connection that has inherited unconfirmed receipts. A queue remembers only a few
+// epochs of each producer, so such a connection counts as another producer, and does not displace their epochs.
+const ownProducer = 1
+
 // receipts is the inbound part of a journal.
 type receipts struct {
 	received          map[uint16]*receipt
@@ -51,7 +55,7 @@ type receipts struct {
 
 func (rs *receipts) setReceipt(id uint16, r *receipt) {
 	if rs.received == nil {
-		rs.received, rs.unfinished, rs.epoch = map[uint16]*receipt{}, map[uint64]bool{}, rand.Uint64()
+		rs.received, rs.unfinished, rs.epoch = map[uint16]*receipt{}, map[uint64]bool{}, rand.Uint64()&^ownProducer
 	}
 	rs.received[id] = r
 }
@@ -60,6 +64,9 @@ func (rs *receipts) restoreReceipt(id uint16, b []byte) {
 	if be := binary.BigEndian; len(b) >= receiptBytes {
 		rs.setReceipt(id, &receipt{epoch: be.Uint64(b), number: be.Uint64(b[8:]), checksum: be.Uint32(b[16:]),
 			confirmed: b[20] != 0})
+		if !rs.received[id].confirmed {
+			rs.epoch |= ownProducer
+		}
 	}
 }
 
@@ -130,6 +137,9 @@ func (in *inbound) identify(pub *wire.Publish) (id uint64, seq queue.Sequence, e
 		in.acks.noteReceived(pub.PacketID)
 	}
 	r.routed, seq = true, queue.Sequence{Producer: c.client.hash, Epoch: r.epoch, Number: r.number}
+	if r.epoch&ownProducer != 0 {
+		seq.Producer ^= r.epoch
+	}
 	if r.epoch == j.epoch {
 		seq.Floor = min(j.floor, r.number)
 	}

@@ -110,7 +110,9 @@ func (c *conn) maxPacketBytes() int {
 func (c *conn) fill() error {
 	in := &c.input
 	c.renewKeepAlive()
-	in.interruptible = true
+	if in.interruptible = true; c.mayReplayParked() || c.maySendRetained() {
+		c.in.Wake() // a stall has used up the wake-up
+	}
 	c.in.SetBetweenFrames(in.start == in.end)
 	defer func() {
 		in.interruptible = false

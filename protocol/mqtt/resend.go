@@ -190,7 +190,7 @@ func (c *conn) reserveLocked(identity uint64) *reservation {
 	if i := j.findReserved(2, identity); i >= 0 {
 		return j.reserved[i]
 	}
-	if j.storing >= maxQoS2 ||
+	if j.storing >= maxQoS2 || j.active >= maxReservations || // releaseReservedLocked ignores the window
 		slices.ContainsFunc(flights.all[flights.head:], func(f flight) bool { return f.identity == identity }) {
 		return nil
 	}
@@ -250,14 +250,16 @@ func (c *conn) claimIDLocked(m *outgoing, f *flight) bool {
 // there is one.
 func (c *conn) releaseReservedLocked(id uint16) bool {
 	j, flights := c.journal, &c.outbound.flights
-	i := slices.IndexFunc(j.reserved, func(r *reservation) bool { return r.qos == 2 && r.id == id })
+	i := slices.IndexFunc(j.reserved, func(r *reservation) bool { return r.qos == 2 && r.restored && r.id == id })
 	if i < 0 {
 		return false
 	}
 	identity := j.reserved[i].identity
 	if j.reserved = slices.Delete(j.reserved, i, i+1); identity != 0 {
-		j.inherited = lastN(append(j.inherited, identity), maxInherited)
-		j.put(itemInherited, appendNumbers(nil, j.inherited), nil)
+		j.effects = append(j.effects, func() { // until the release is stored, the message must stay in its queue
+			j.inherited = lastN(append(j.inherited, identity), maxInherited)
+			j.put(itemInherited, appendNumbers(nil, j.inherited), nil)
+		})
 	}
 	c.addFlightLocked(flight{id: id, identity: identity, journaled: true, awaits: wire.TypePubrec})
 	c.releaseLocked(&flights.all[len(flights.all)-1])

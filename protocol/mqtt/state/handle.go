@@ -36,6 +36,7 @@ type Handle struct {
 	epoch           takeover.Stamp
 	conn            Failer
 	number          uint64      // of the last update
+	unsent          error       // why an update was not sent; later ones may depend on it
 	late            atomic.Bool // Open has stopped waiting
 
 	// Store.ownersMu guards the fields below.
@@ -63,6 +64,8 @@ func (st *Store) Open(
 	if mayBeLate {
 		timeout = endWillTimeout
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
 	for c.Verb, c.Owner = record.Open, st.self; ; {
 		c.Epoch = claim.Stamp()
 		h := &Handle{st: st, vhost: vhost, clientID: c.ClientID, epoch: c.Epoch, conn: conn}
@@ -76,9 +79,14 @@ func (st *Store) Open(
 		}
 		st.addHandle(h)
 		o := h.openOp(new(c))
+		if !mayBeLate { // the Open of a refused client would cancel its pending will
+			o.ctx = ctx
+		}
 		err := st.await(ctx, h.table(), o, timeout)
 		if h.late.Store(true); err == ErrUnavailable && mayBeLate && st.hasHandle(h) {
 			return h, record.Answer{}, nil
+		} else if err == errLaneFull && mayBeLate && !stores {
+			return nil, record.Answer{}, nil
 		} else if err != nil {
 			h.end(record.Call{Expiry: max(c.Expiry, 1)}, nil) // a refused client does not end its session
 			return nil, record.Answer{}, err
@@ -147,7 +155,14 @@ func (h *Handle) Update(items []record.Item, done func(error)) {
 		}
 		done(err)
 	}
-	h.st.submit(h.table(), o)
+	if o.call.Record.Size() > record.MaxItemBytes { // the lane would repeat a request beyond maxRequestBytes forever
+		h.unsent = ErrRecordLimit
+	} else if h.unsent == nil {
+		h.unsent = h.st.enqueue(h.table(), o)
+	}
+	if h.unsent != nil {
+		done(h.unsent)
+	}
 }
 
 // NoteQueues records that the session has got its first queue.
