@@ -165,6 +165,18 @@ func TestSubBatchesAndRefusedEntries(t *testing.T) {
 	c.expectMessages(0, "a", "b", "c", large[1:])
 }
 
+// RabbitMQ accepts both frames, and the tests of its .NET client send them.
+func TestFramesOfDotNetClient(t *testing.T) {
+	c := startNode(t).connect()
+	c.create("large", "max-length-bytes", "18446744073709551615").is(wire.OK)
+	c.create("larger", "max-length-bytes", "18446744073709551616").is(wire.PreconditionFailed)
+	c.declare(0, "", "large").is(wire.OK)
+	c.send(publishFrame(0, 1, "counted").Uint64(2).Raw(simpleEntry("not counted")))
+	c.expectConfirms(0, 1, 2)
+	c.subscribe(0, "large", first, 10).is(wire.OK)
+	c.expectMessages(0, "counted", "not counted")
+}
+
 // TestMalformedFrames checks that a bad frame closes only its own connection, and stores nothing.
 func TestMalformedFrames(t *testing.T) {
 	n := startNode(t)
@@ -174,7 +186,7 @@ func TestMalformedFrames(t *testing.T) {
 	}
 	for name, frame := range map[string][]byte{
 		"count too high":     valid(2).End(),
-		"count too low":      valid(0).End(),
+		"partial entry":      valid(1).Uint64(2).End(),
 		"huge count":         valid(-1).End(),
 		"message too long":   valid(2).Uint64(2).Count(1 << 30).End(),
 		"filter too long":    wire.Begin(nil, wire.Publish, 2).Uint8(0).Count(1).Uint64(1).Uint16(999).End(),

@@ -71,6 +71,9 @@ func queueArguments(given wire.Properties) (message.Table, error) {
 			continue
 		}
 		n, err := strconv.ParseInt(value, 10, 64)
+		if _, unsignedErr := strconv.ParseUint(value, 10, 64); unsignedErr == nil && key == "max-length-bytes" {
+			err = nil // the .NET client's limit is unsigned, and ParseInt has returned the nearest value
+		}
 		if err != nil {
 			return nil, fmt.Errorf("invalid argument %s: expected an integer", key)
 		}

@@ -119,8 +119,9 @@ type Messages struct {
 	rest     []byte
 }
 
-// ParsePublish prepares m for a Publish frame. It verifies that the frame consists of exactly the
-// announced number of entries, but does not look into sub-batches.
+// ParsePublish prepares m for a Publish frame. It verifies that the frame consists of whole entries,
+// but does not look into sub-batches. Like RabbitMQ, it accepts more entries than the frame announces:
+// the .NET client counts too few after its filter function has thrown.
 func (m *Messages) ParsePublish(version uint16, fields []byte) error {
 	if version != 1 && version != 2 {
 		return ErrUnknownCommand
@@ -129,13 +130,10 @@ func (m *Messages) ParsePublish(version uint16, fields []byte) error {
 		return ErrTruncated
 	}
 	m.Publisher, m.filtered, m.Filter, m.rest, m.Count = fields[0], version == 2, nil, fields[5:], 0
-	for count := binary.BigEndian.Uint32(fields[1:]); uint32(m.Count) < count; m.Count++ {
+	for count := binary.BigEndian.Uint32(fields[1:]); uint32(m.Count) < count || len(m.rest) > 0; m.Count++ {
 		if !m.Next() {
 			return ErrTruncated
 		}
-	}
-	if len(m.rest) > 0 {
-		return ErrTrailing
 	}
 	m.rest = fields[5:]
 	return nil
