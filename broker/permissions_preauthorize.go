@@ -16,6 +16,11 @@ import (
 // user.
 func (s *Session) IsExternalUser() bool { return s.opt.User.IsExternal() }
 
+// AsksBackend reports whether a permission check of the session may wait for an authorization backend.
+func (s *Session) AsksBackend() bool {
+	return s.IsExternalUser() && !s.opt.User.authorizer.NonBlocking()
+}
+
 // ExpiresAt returns when the session's login expires, or the zero time if it does not.
 func (s *Session) ExpiresAt() time.Time { return s.opt.User.ExpiresAt() }
 
@@ -32,7 +37,7 @@ func (s *Session) Renew(ctx context.Context, secret string) error {
 		return message.Errorf(message.NotAllowed, "New secret was refused by one of the backends")
 	}
 	s.access.Store(newExternalPermissions(s))
-	s.preauthorized.Store(nil)
+	s.renewals.Add(1) // after the cache is replaced; see Preauthorization.begin
 	return nil
 }
 
@@ -40,20 +45,74 @@ func (s *Session) Renew(ctx context.Context, secret string) error {
 // returns a function, the caller runs that function on a goroutine that may block, and then calls
 // Preauthorize again with the same m and c. If it returns nil, the caller runs m immediately.
 func (s *Session) Preauthorize(m Request, c *Preauthorization) (fetch func(context.Context)) {
-	if !s.IsExternalUser() || s.opt.User.authorizer.NonBlocking() {
+	if !s.AsksBackend() {
 		return nil
 	}
-	c.begin(s.access.Load().cache)
+	if running := s.preauthorization(); running != nil && running.held {
+		return nil // m is a step of what PreauthorizeAll has prepared
+	}
+	return s.preauthorize(c, func(d DryRun) { d.Request(m) }, false)
+}
+
+// PreauthorizeAll is Preauthorize for an operation of several steps, whose permission checks the function checks
+// makes. The decisions apply until EndPreauthorization. AsksBackend must be true.
+func (s *Session) PreauthorizeAll(c *Preauthorization, checks func(DryRun)) (fetch func(context.Context)) {
+	return s.preauthorize(c, checks, true)
+}
+
+// EndPreauthorization follows the operation that PreauthorizeAll has prepared.
+func (s *Session) EndPreauthorization() { s.preauthorized.Store(nil) }
+
+func (s *Session) preauthorize(c *Preauthorization, checks func(DryRun), held bool) (fetch func(context.Context)) {
+	c.begin(s)
 	dryRun := &Session{b: s.b, vhost: s.vhost, opt: s.opt, access: &sharedPermissions{}}
 	dryRun.access.Store(&permissions{cache: c.cache, collecting: c})
-	dryRun.collectChecks(m)
+	checks(DryRun{dryRun})
 	if fetch = c.fetchFunc(); fetch != nil {
 		return fetch
 	}
-	s.preauthorized.Store(&Preauthorization{decisions: c.decisions, queueName: c.queueName,
-		expiresAt: s.b.Now().Add(preauthorizationTTL)})
+	complete, ttl := *c, preauthorizationTTL
+	if held {
+		ttl = authzCacheTTL
+	}
+	complete.held, complete.expiresAt = held, s.b.Now().Add(ttl)
+	s.preauthorized.Store(&complete)
 	*c = Preauthorization{}
 	return nil
+}
+
+// DryRun is a session whose permission checks never wait: a check whose decision is missing notes the request, and
+// succeeds. Use it only for checks. The operation itself repeats them on the real session, so a check that the dry
+// run omits costs a wait, but is not skipped.
+type DryRun struct{ *Session }
+
+// Request makes the checks of a request.
+func (d DryRun) Request(m Request) { d.collectChecks(m) }
+
+// QueueName returns the name that a declare gives to a queue: name, or the generated one if that is empty.
+func (d DryRun) QueueName(name string) string {
+	if name == "" {
+		name, _ = d.generatedQueueName() // the declare reports the error
+	}
+	return name
+}
+
+// StreamAccess makes the check of Stream.CheckAccess.
+func (d DryRun) StreamAccess(st *Stream, r Access) {
+	c, q := d.access.Load().collecting, st.accessRequest(r)
+	if _, known := c.find(q); !known && st.IsGranted(r) {
+		c.add(q, true) // the cache may have evicted it
+	}
+	c.collect(q)
+}
+
+// SuperStream makes the checks of CreateSuperStream and DeleteSuperStream.
+func (d DryRun) SuperStream(name string, partitions []string) {
+	view := SuperStreamView{Name: stripLineBreaks(name)}
+	for _, stream := range partitions[:min(len(partitions), MaxPartitions)] {
+		view.Partitions = append(view.Partitions, Partition{Stream: stripLineBreaks(stream)})
+	}
+	_ = d.checkSuperStreamAccess(view)
 }
 
 // collectChecks runs the permission checks of a method and ignores their results. The method
@@ -130,7 +189,7 @@ func (s *Session) isOtherThanTopic(exchange string) bool {
 // runs immediately, so the limit only keeps later callers from reusing the decisions.
 const preauthorizationTTL = time.Second
 
-// Preauthorization collects the authorization decisions for one AMQP method of an external user.
+// Preauthorization collects the authorization decisions for one method of an external user.
 // The method is then checked against these decisions, even if the connection's cache has expired in
 // the meantime. Each request therefore reaches the backend once, however slow the backend is, and
 // never from the goroutine that runs the method.
@@ -138,12 +197,16 @@ const preauthorizationTTL = time.Second
 // The zero value is ready to use. A channel owns its Preauthorization, except while the function
 // returned by Session.Preauthorize or Publisher.Preauthorize is running.
 type Preauthorization struct {
-	cache     *authzCache // the connection's cache when the method arrived
-	decisions []decision
+	cache     *authzCache            // the connection's cache when the method arrived
+	renewals  uint32                 // Session.renewals at that time
+	decisions []decision             // the first fewRequests
+	further   map[AccessRequest]bool // the other decisions
 	toFetch   []AccessRequest
-	retry     bool      // the backend has responded, and the same method is being retried
-	queueName string    // the generated name of a server-named queue, as sent to the backend
-	expiresAt time.Time // see preauthorizationTTL
+	missing   map[AccessRequest]bool // toFetch as a set
+	held      bool                   // see PreauthorizeAll
+	retry     bool                   // the backend has responded, and the same method is being retried
+	queueName string                 // the generated name of a server-named queue, as sent to the backend
+	expiresAt time.Time              // of the decisions
 }
 
 type decision struct {
@@ -151,24 +214,46 @@ type decision struct {
 	allowed bool
 }
 
-// begin prepares c for a new method, or for the retry of the method that waited.
-func (c *Preauthorization) begin(cache *authzCache) {
-	if !c.retry {
-		c.cache, c.decisions, c.queueName = cache, c.decisions[:0], ""
+const (
+	// fewRequests is more than a single method needs. More requests are those of a list, such as the topic filters of
+	// an MQTT client.
+	fewRequests = 16
+	// maxPreauthorized limits the requests of a Preauthorization. The operation itself waits for further decisions.
+	maxPreauthorized = 32 << 10
+)
+
+// begin prepares c for a new method, or for the retry of the method that waited. A retry keeps its decisions, unless
+// they are too old or belong to a secret that has been replaced.
+func (c *Preauthorization) begin(s *Session) {
+	if renewals := s.renewals.Load(); !c.retry || c.renewals != renewals || s.b.Now().After(c.expiresAt) {
+		*c = Preauthorization{cache: s.access.Load().cache, decisions: c.decisions[:0], renewals: renewals}
 	}
-	c.retry, c.toFetch = false, c.toFetch[:0]
+	c.retry, c.toFetch, c.missing = false, nil, nil
 }
 
 // find returns the collected decision for q. c may be nil.
 func (c *Preauthorization) find(q AccessRequest) (allowed, known bool) {
-	if c != nil {
-		for i := range c.decisions {
-			if c.decisions[i].AccessRequest == q {
-				return c.decisions[i].allowed, true
-			}
+	if c == nil {
+		return false, false
+	}
+	for i := range c.decisions {
+		if c.decisions[i].AccessRequest == q {
+			return c.decisions[i].allowed, true
 		}
 	}
-	return false, false
+	allowed, known = c.further[q]
+	return allowed, known
+}
+
+func (c *Preauthorization) add(q AccessRequest, allowed bool) {
+	switch {
+	case len(c.decisions) < fewRequests:
+		c.decisions = append(c.decisions, decision{q, allowed})
+	case c.further == nil:
+		c.further = map[AccessRequest]bool{q: allowed}
+	default:
+		c.further[q] = allowed
+	}
 }
 
 // collect adds the decision for q if it is available without blocking. Otherwise it adds q to
@@ -178,15 +263,21 @@ func (c *Preauthorization) collect(q AccessRequest) bool {
 	if known {
 		return allowed
 	}
+	if c.missing[q] || len(c.further)+len(c.toFetch) >= maxPreauthorized {
+		return true
+	}
 	if allowed, known = c.cache.find(q); !known {
 		s := c.cache.s
 		if !s.opt.User.authorizer.NonBlocking() {
-			c.toFetch = append(c.toFetch, q)
+			if c.missing == nil {
+				c.missing = map[AccessRequest]bool{}
+			}
+			c.toFetch, c.missing[q] = append(c.toFetch, q), true
 			return true
 		}
 		allowed = c.cache.fetch(s.context(), q)
 	}
-	c.decisions = append(c.decisions, decision{q, allowed})
+	c.add(q, allowed)
 	return allowed
 }
 
@@ -199,19 +290,24 @@ func (c *Preauthorization) fetchFunc() func(context.Context) {
 }
 
 func (c *Preauthorization) fetch(ctx context.Context) {
-	c.retry = true
 	for _, q := range c.toFetch {
+		if ctx.Err() != nil {
+			c.add(q, false)
+			continue
+		}
 		allowed := c.cache.fetch(ctx, q)
-		c.decisions = append(c.decisions, decision{q, allowed})
-		if !allowed { // as in RabbitMQ, the remaining requests are skipped
-			return
+		// As in RabbitMQ, a denial skips the remaining requests of a method. A list continues after a denial, and would
+		// need another dry run for each.
+		if c.add(q, allowed); !allowed && len(c.toFetch) <= fewRequests {
+			break
 		}
 	}
+	c.retry, c.expiresAt = true, c.cache.s.b.Now().Add(authzCacheTTL)
 }
 
 // preauthorization returns the decisions for the running method, or nil.
 func (s *Session) preauthorization() *Preauthorization {
-	if c := s.preauthorized.Load(); c != nil && s.b.Now().Before(c.expiresAt) {
+	if c := s.preauthorized.Load(); c != nil && c.renewals == s.renewals.Load() && s.b.Now().Before(c.expiresAt) {
 		return c
 	}
 	return nil

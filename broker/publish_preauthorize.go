@@ -16,6 +16,8 @@ type publishPreauthorization struct {
 	// active is true from Preauthorize until Publish. The decisions stay valid during that time,
 	// even if the cache expires while a large message is arriving.
 	active bool
+	x      *exchangeRef      // of the latest Preauthorize
+	cc     *Preauthorization // for the keys in the CC and BCC headers; nil if there are none
 }
 
 // find is like Preauthorization.find, but does not allocate for the key. All requests of a
@@ -48,6 +50,7 @@ func (p *Publisher) Preauthorize(pub *message.Publish) (fetch func(context.Conte
 	x := p.x
 	if x == nil || x.deleted.Load() || x.def.Name != string(pub.Exchange) {
 		if x, err = p.s.findExchange(pub.Exchange); err != nil {
+			p.preauth = nil
 			return nil, err
 		}
 	}
@@ -55,18 +58,65 @@ func (p *Publisher) Preauthorize(pub *message.Publish) (fetch func(context.Conte
 		p.preauth = new(publishPreauthorization)
 	}
 	c, cache := p.preauth, p.s.access.Load().cache
-	if !c.retry && c.cache == cache && c.covers(x, pub.RoutingKey) {
+	if c.x = x; !c.retry && c.cache == cache && c.covers(x, pub.RoutingKey) {
 		cache.touch()
 		c.active = true
 		return nil, nil
 	}
-	c.begin(cache)
+	c.begin(p.s)
 	if c.collect(p.accessRequest("exchange", x, nil)) && x.def.Kind == "topic" {
 		c.collect(p.accessRequest("topic", x, pub.RoutingKey))
 	}
 	fetch = c.fetchFunc()
 	c.active = fetch == nil
 	return fetch, nil
+}
+
+// PreauthorizeCC is Preauthorize for the routing keys in a message's CC and BCC headers. It follows a call of
+// Preauthorize that has returned a nil function.
+func (p *Publisher) PreauthorizeCC(headers []byte) (fetch func(context.Context)) {
+	c := p.preauth
+	if c == nil || c.x.def.Kind != "topic" || !p.s.AsksBackend() {
+		return nil
+	}
+	cc, err := parseCC(headers)
+	if err != nil || len(cc.keys) == 0 { // Publish reports the error
+		return nil
+	}
+	if c.cc == nil {
+		c.cc = new(Preauthorization)
+	}
+	c.cc.begin(p.s)
+	for _, key := range cc.keys {
+		if !c.cc.collect(p.accessRequest("topic", c.x, []byte(key))) {
+			break
+		}
+	}
+	return c.cc.fetchFunc()
+}
+
+// checkCCAccess checks the keys in the CC and BCC headers. They route the message, so the topic permission applies.
+func (p *Publisher) checkCCAccess(keys []string) error {
+	if p.x.def.Kind != "topic" {
+		return nil
+	}
+	var decided *Preauthorization
+	if p.preauth != nil {
+		decided, p.preauth.cc = p.preauth.cc, nil
+	}
+	for _, key := range keys {
+		q := p.accessRequest("topic", p.x, nil)
+		q.Key = key
+		if allowed, known := decided.find(q); known && !allowed {
+			return p.s.topicAccessRefused(Write, q.Name, key)
+		} else if allowed {
+			continue
+		}
+		if err := p.s.checkRoutingKey(Write, q.Name, key); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (p *Publisher) accessRequest(kind string, x *exchangeRef, key []byte) AccessRequest {

@@ -49,6 +49,7 @@ type Session struct {
 	// preauthorized holds the decisions for an external user's latest method. The value is
 	// immutable.
 	preauthorized atomic.Pointer[Preauthorization]
+	renewals      atomic.Uint32 // how often Renew has replaced the secret
 
 	mu    sync.Mutex // guards owned; taken after Broker.mu
 	owned map[*queueRef]bool

@@ -109,11 +109,33 @@ func (st *Stream) CheckAccess(r Access) error {
 		return nil
 	}
 	perms := st.session.access.Load()
+	if perms != nil && perms.cache != nil {
+		return st.checkExternalAccess(perms, r)
+	}
 	err := st.session.checkAccess(r, "queue", st.name)
 	if err == nil {
 		st.allowed[r].Store(perms)
 	}
 	return err
+}
+
+func (st *Stream) checkExternalAccess(perms *permissions, r Access) error {
+	q, running := st.accessRequest(r), st.session.preauthorization()
+	allowed, preauthorized := running.find(q)
+	if !preauthorized {
+		allowed = perms.cache.authorize(q)
+	}
+	if !allowed {
+		return st.session.accessRefused(r, "queue", st.name)
+	}
+	if !preauthorized || running.cache == perms.cache { // a grant must expire with the cache that it came from
+		st.allowed[r].Store(perms)
+	}
+	return nil
+}
+
+func (st *Stream) accessRequest(r Access) AccessRequest {
+	return AccessRequest{VHost: st.session.vhost.name, Kind: "queue", Name: st.name, Permission: r.String()}
 }
 
 // Deleted returns a channel that is closed when the stream is deleted.

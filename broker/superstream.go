@@ -326,6 +326,18 @@ func (s *Session) Partitions(name string) (streams []string, err error) {
 	return streams, err
 }
 
+// KnownPartitions is Partitions as far as this node knows. It does not block.
+func (s *Session) KnownPartitions(name string) (streams []string) {
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	if x := s.vhost.exchanges[name]; x != nil {
+		for _, bd := range s.b.partitionBindings(x) {
+			streams = append(streams, bd.Dest)
+		}
+	}
+	return streams
+}
+
 // RouteSuperStream returns those of Partitions to which the exchange routes a key.
 func (s *Session) RouteSuperStream(name, key string) (streams []string, err error) {
 	err = s.lookUpExchange(name, func(x *exchangeRef) error {

@@ -126,7 +126,7 @@ func (c *Conn) checkHeartbeats(now time.Time) (next time.Time, _ error) {
 		c.out.sendHeartbeat(h.appendFrame)
 	}
 	if IsDue(h.nextCheck, now) {
-		if h.nextCheck, h.missed = now.Add(h.receive/2), h.missed+1; c.in.takeHeard() {
+		if h.nextCheck, h.missed = now.Add(h.receive/2), h.missed+1; c.in.takeHeard() || c.deferring {
 			h.missed = 0
 		}
 		if h.missed >= maxMissedChecks {

@@ -79,9 +79,13 @@
 //   - Streams. Call queue.Queue.CheckRequeue before requeueing or rejecting a delivery.
 //   - Tracing. While Session.Tracing is true, pass every delivery to Session.TraceDeliveries.
 //
-// If Session.IsExternalUser is true, a permission check may block the reader while it waits for an
-// authorization backend. Session.Preauthorize and Publisher.Preauthorize avoid that wait. Call them
-// only for external users.
+// # Slow backends and the archive
+//
+// A wait for an authorization backend or the archive may delay only the frames that the protocol
+// orders behind it. The reader therefore never reads the archive. If Session.AsksBackend is true,
+// it calls Session.Preauthorize or Publisher.Preauthorize before a permission check. While a helper
+// fetches the decisions, a protocol with channels parks the channel, and another uses Deferred, or
+// Conn.Authorize if nothing may overtake the frame. Conn.StartRenewal checks a new secret.
 //
 // This package is not part of Leveret's Go API; see package server.
 package frontend

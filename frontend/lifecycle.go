@@ -68,14 +68,16 @@ func isEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.
 
 // lifecycle is the stage of a Conn. The reader owns the fields that are not atomic.
 type lifecycle struct {
-	opened    bool           // since MarkOpen
-	closing   bool           // since Handler.Serve returned, or BeginClose
-	abandoned bool           // see Abandon
-	cause     error          // what Handler.Serve returned
-	deadline  time.Time      // of a closing or abandoned connection
-	goneAt    time.Time      // when a stall first found that the client has closed its socket
-	wakeups   uint32         // how often wakeup has begun
-	helpers   sync.WaitGroup // the goroutines of Go
+	opened    bool             // since MarkOpen
+	closing   bool             // since Handler.Serve returned, or BeginClose
+	abandoned bool             // see Abandon
+	deferring bool             // a Deferred has frames, for which a synchronous client waits without heartbeats
+	cause     error            // what Handler.Serve returned
+	deadline  time.Time        // of a closing or abandoned connection
+	goneAt    time.Time        // when a stall first found that the client has closed its socket
+	wakeups   uint32           // how often wakeup has begun
+	helpers   sync.WaitGroup   // the goroutines of Go
+	backend   *backendRequests // nil until backendContext is called
 
 	// A login may run on a helper goroutine.
 	handshakeEnd atomic.Pointer[time.Time] // nil during a login, and once the connection is open
@@ -98,7 +100,9 @@ func (c *Conn) run() {
 	if isEOF(c.cause) || c.refused.Load() {
 		c.DisableReset() // the client may still read
 	}
-	c.handler.Close(c.cause)
+	if c.handler.Close(c.cause); c.backend != nil {
+		c.backend.cancel()
+	}
 	c.CountPartial(-c.partial.bytes)
 	if c.owesDelay() {
 		c.Drain(c.Timeouts().RefusedLogin)
