@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/json"
+	"errors"
+	"log/slog"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,8 +15,11 @@ import (
 	"github.com/leveretmq/leveret/archive/export"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit/archivetest"
+	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/streamproto"
 )
 
 // archivedNode is a standalone node with one stream, which is archived and exported to one store.
@@ -158,6 +164,34 @@ func TestReadersWaitForTheArchive(t *testing.T) {
 			n.expect("the reader gets everything", seen == 100)
 		})
 	}
+}
+
+func TestStreamConnectionDoesNotWaitForTheArchive(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.write(2)
+		since := uint64(time.Now().UnixMilli())
+		n.write(30)
+		n.store.SetFault(archivetest.Hang)
+		srv := streamproto.New(streamproto.Options{Broker: n.b, Logger: slog.New(slog.DiscardHandler)})
+		ours, theirs := net.Pipe()
+		srv.ServeConn(theirs)
+		defer func() { n.must(errors.Join(ours.Close(), srv.Shutdown(n.t.Context()))) }()
+		const subscribe, resolveOffsetSpec, byTime = 0x07, 0x1f, uint16(5)
+		c, start := &streamtest.Client{Conn: ours}, time.Now()
+		n.must(c.Open("guest", "guest", "/"))
+		n.must(c.Call(subscribe, uint8(0), "s", byTime, since, uint16(1)))
+		n.must(c.Send(resolveOffsetSpec, uint32(1000), "s", byTime, since))
+		n.must(c.Call(streamtest.DeclarePublisher, uint8(0), "", "s"))
+		n.must(c.Publish("m"))
+		n.expect("the publisher has not waited", time.Since(start) < time.Second)
+		n.wait(time.Minute)
+		n.store.SetFault(archivetest.None)
+		n.wait(2 * time.Minute)
+		var clients frontend.Registry
+		clients.Add(srv.Acceptor)
+		k := clients.Connections()[0].Stream.Consumers[0]
+		n.expect("the consumer starts at its timestamp", k.Consumed > 0 && k.Offset+1-k.Consumed == 2)
+	})
 }
 
 func TestReadFailureEndsWithItsCause(t *testing.T) {

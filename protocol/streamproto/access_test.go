@@ -21,6 +21,9 @@ type slowBackend struct {
 }
 
 func (b *slowBackend) Login(_ context.Context, a broker.LoginAttempt) (*broker.User, error) {
+	if a.Password == "slow" {
+		time.Sleep(10 * time.Second)
+	}
 	return broker.NewExternalUser(a.User, nil, b), nil
 }
 
@@ -82,6 +85,48 @@ func TestHeartbeatsDuringSlowAuthorization(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSlowAuthorizationDelaysOnlyItsStream(t *testing.T) {
+	withSlowBackend(t, 0, func(t *testing.T, backend *slowBackend, c *client) {
+		c.create("other").is(wire.OK)
+		backend.delay.Store(int64(10 * time.Second))
+		start := time.Now()
+		c.send(c.request(wire.DeclarePublisher).Uint8(1).Text("app").Text("other"), publishFrame(1, 7, "before"),
+			c.request(wire.Subscribe).Uint8(0).Text("other").OffsetSpec(next).Uint16(0), credit(0, 10),
+			publishFrame(1, 8, "after"), c.request(wire.QueryPublisherSequence).Text("app").Text("other"))
+		c.publish(0, 1, "m")
+		equal(t, "delay of the other stream", time.Since(start), 0)
+		c.expectConfirms(1, 7, 8)
+		c.expectMessages(1, "after")
+		r := c.next(wire.QueryPublisherSequence | wire.Response)
+		r.Raw(4 + 2) // the correlation ID and the code
+		equal(t, "sequence", r.Uint64(), 8)
+	})
+}
+
+func TestSlowSecretUpdateDoesNotDelayPublishers(t *testing.T) {
+	withSlowBackend(t, 0, func(t *testing.T, _ *slowBackend, c *client) {
+		start, secret := time.Now(), plain("app", "slow")
+		c.send(c.request(wire.SASLAuthenticate).Text("PLAIN").Count(len(secret)).Raw([]byte(secret)))
+		c.publish(0, 1, "m")
+		equal(t, "the confirm precedes the login", time.Since(start) < time.Second, true)
+		c.next(wire.SASLAuthenticate | wire.Response)
+	})
+}
+
+// The cache expires while the backend decides. The decision must apply to its frame, and not for ever.
+func TestDecisionThatOutlastsTheCacheExpires(t *testing.T) {
+	withSlowBackend(t, 0, func(t *testing.T, backend *slowBackend, c *client) {
+		backend.delay.Store(int64(70 * time.Second))
+		before := backend.requests.Load()
+		c.send(c.request(wire.StreamStats).Text("s"))
+		time.Sleep(80 * time.Second)
+		c.next(wire.StreamStats | wire.Response)
+		backend.delay.Store(0)
+		c.stats("s")
+		equal(t, "requests", backend.requests.Load()-before, 2)
+	})
 }
 
 func TestBusyPublisherKeepsItsAuthorization(t *testing.T) {

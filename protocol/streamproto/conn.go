@@ -43,8 +43,16 @@ type conn struct {
 	cancel context.CancelFunc
 
 	// The handshake sets these. They are constant once the connection is open.
-	peer    peer
-	session *broker.Session // nil before Open
+	peer        peer
+	session     *broker.Session // nil before Open
+	asksBackend bool            // see broker.Session.AsksBackend
+
+	// See authorize.go.
+	deferred *frontend.Deferred[lane]
+	declared map[lane]string // the stream that the latest frame has named for a publisher or subscription ID
+	renewed  <-chan struct{} // closed when the latest new secret has been checked; nil if there was none
+
+	searches atomic.Int32 // the running ResolveOffsetSpec commands
 
 	handling bool   // a command is in progress, so events must wait
 	closeID  uint32 // the correlation ID of the client's Close
@@ -81,6 +89,7 @@ func newConn(s *Server, base *frontend.Conn) *conn {
 	}
 	c.frames.base, c.frames.budget = base, &s.opt.Broker.Budgets.PartialBodies
 	c.deliverVersion.Store(1)
+	c.deferred = frontend.NewDeferred[lane](base, c.appendStaged)
 	return c
 }
 
@@ -88,9 +97,11 @@ func newConn(s *Server, base *frontend.Conn) *conn {
 func (c *conn) Serve() (err error) {
 	c.ctx, c.cancel = context.WithCancel(c.srv.Context())
 	for err == nil {
-		err = c.handleNextFrame()
+		if err = c.handleNextFrame(); err == errDeferredReady || err == nil && !c.deferred.Empty() {
+			err = c.deferred.Run()
+		}
 	}
-	return err
+	return c.deferred.Finish(err)
 }
 
 // handleNextFrame reads and handles one frame. An error closes the connection.
@@ -99,8 +110,15 @@ func (c *conn) handleNextFrame() error {
 	if err != nil {
 		return err
 	}
+	if c.asksBackend {
+		return c.handleOrDefer(f)
+	}
+	return c.handleFrame(f)
+}
+
+func (c *conn) handleFrame(f frame) error {
 	if f.key == wire.Publish && c.session != nil {
-		return c.publish(f)
+		return c.publish(f, false)
 	}
 	r, err := wire.ParseRequest(f.key, f.version, f.fields)
 	switch {
@@ -229,6 +247,9 @@ func (c *conn) HandleWakeup(now time.Time) (next time.Time, err error) {
 		next = now.Add(handleCheckInterval)
 	}
 	updateDue, err := c.checkConsumerUpdates(now)
+	if err == nil && c.frames.reading && c.deferred.Ready() {
+		err = errDeferredReady
+	}
 	return frontend.Earlier(next, updateDue), err
 }
 

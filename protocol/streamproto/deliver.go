@@ -65,7 +65,8 @@ type deliveryBuffers struct {
 	kafka     []byte     // holds the entries that were converted from Kafka records
 }
 
-func (s *subscription) startDelivery(offset uint64) {
+// startDelivery starts the goroutine. offset is the result of startOffset for spec.
+func (s *subscription) startDelivery(spec wire.OffsetSpec, offset uint64) {
 	c := s.handle.c
 	d := &delivery{c: c, s: s, resumed: make(chan struct{}, 1), offset: offset,
 		maxBytes: c.entryBytesLimit(maxChunkBytes), frameBytes: c.entryBytesLimit(math.MaxInt32)}
@@ -73,7 +74,7 @@ func (s *subscription) startDelivery(offset uint64) {
 	s.delivery = d
 	s.next.Store(offset)
 	s.started.Store(false)
-	c.base.Go(d.run)
+	c.base.Go(func() { d.run(spec) })
 }
 
 // stopDelivery ensures that no further chunk is appended to the output. It does not wait for the
@@ -90,8 +91,12 @@ func (s *subscription) stopDelivery() {
 // Resume implements frontend.Resumer.
 func (d *delivery) Resume() { frontend.Signal(d.resumed) }
 
-func (d *delivery) run() {
-	var err error
+func (d *delivery) run(spec wire.OffsetSpec) {
+	offset, err := seek(d.ctx, d.s.handle.stream, spec, d.offset)
+	if err == nil && d.ctx.Err() == nil {
+		d.s.next.CompareAndSwap(d.offset, offset)
+		d.offset = offset
+	}
 	for err == nil && d.ctx.Err() == nil {
 		if err = d.sendPage(); errors.Is(err, errIdle) {
 			d.deliveryBuffers, err = deliveryBuffers{}, nil

@@ -9,6 +9,9 @@
 // reading but keeps sending heartbeats. Each active subscription has a delivery goroutine. The reader
 // waits for all of these before it exits.
 //
+// The reader waits neither for the archive, which deliveries and searches read, nor for an authorization
+// backend; see authorize.go.
+//
 // Other goroutines change no state. They append frames to the frontend.Writer, or leave an event for
 // the reader (conn.post), which runs events only between commands.
 //

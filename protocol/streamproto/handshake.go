@@ -150,6 +150,7 @@ func (c *conn) open(r *wire.Request) error {
 		return c.refuse(r, wire.VirtualHostAccessFailure, err, "vhost", r.Name)
 	}
 	c.session, c.peer.vhost, c.log = session, r.Name, c.log.With("vhost", r.Name)
+	c.asksBackend = session.AsksBackend()
 	c.base.MarkOpen()
 	own := c.ownAddress()
 	c.respond(r, wire.OK, func(f wire.Frame) wire.Frame {
@@ -179,21 +180,31 @@ func (c *conn) reauthenticate(r *wire.Request) error {
 	if r.Name != c.peer.mechanism {
 		return c.refuse(r, wire.SASLCannotChangeMechanism, errors.New("the mechanism cannot change"), "mechanism", r.Name)
 	}
-	var code wire.Code
-	var cause error
-	if err := c.await(func(ctx context.Context) { code, cause = c.renew(ctx, r.SASLData) }); err != nil {
-		return err
-	}
-	if cause != nil {
-		return c.refuse(r, code, cause)
-	}
-	c.log.Info("stream connection has updated its secret")
-	c.respond(r, wire.OK, nil)
-	for _, h := range c.handles {
-		if err := h.checkAccess(); err != nil {
+	if c.renewed != nil { // secrets apply in order
+		if err := c.awaitClosed(c.renewed); err != nil {
 			return err
 		}
 	}
+	var code wire.Code
+	var cause error
+	done := c.base.StartRenewal(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, commandTimeout)
+		defer cancel()
+		code, cause = c.renew(ctx, r.SASLData)
+	})
+	c.renewed = done
+	c.deferred.Add([]lane{{kind: secretLane}}, len(r.SASLData),
+		func(*broker.Preauthorization) (func(context.Context), error) {
+			if !frontend.IsDone(done) {
+				return func(context.Context) { <-done }, nil
+			}
+			if c.appendStaged(); cause != nil {
+				return nil, c.refuse(r, code, cause)
+			}
+			c.log.Info("stream connection has updated its secret")
+			c.respond(r, wire.OK, nil)
+			return nil, c.recheckAccess()
+		})
 	return nil
 }
 

@@ -219,16 +219,13 @@ func isValidSpec(spec wire.OffsetSpec) bool {
 }
 
 // startOffset returns the offset from which a subscription reads. It asks the leader only if it must,
-// so that consumers can start on a replica that has lost its leader.
+// so that consumers can start on a replica that has lost its leader. For a timestamp it returns the end
+// of the stream, which seek then lowers.
 func (h *streamHandle) startOffset(spec wire.OffsetSpec) (uint64, wire.Code, error) {
 	start, end, isLocal := h.stream.LocalBounds()
 	switch spec.Type {
 	case wire.OffsetFirst:
 		return start, wire.OK, nil // a read skips what retention has removed
-	case wire.OffsetTimestamp:
-		return h.awaitOffset(func(ctx context.Context) (uint64, error) {
-			return h.stream.OffsetAtTime(ctx, int64(spec.Value))
-		})
 	case wire.OffsetAbsolute:
 		if isLocal && spec.Value <= end {
 			return max(spec.Value, start), wire.OK, nil
@@ -244,45 +241,66 @@ func (h *streamHandle) startOffset(spec wire.OffsetSpec) (uint64, wire.Code, err
 	return a.End, code, err
 }
 
-// awaitOffset stalls while find runs.
-func (h *streamHandle) awaitOffset(find func(context.Context) (uint64, error)) (uint64, wire.Code, error) {
-	var offset uint64
-	var failure error
-	if err := h.c.await(func(ctx context.Context) { offset, failure = find(ctx) }); err != nil {
-		return 0, 0, err
+// seek completes the result of startOffset. It may wait for the archive, so the reader must not call it. However long
+// it takes, it skips no message that was published after startOffset.
+func seek(ctx context.Context, st *broker.Stream, spec wire.OffsetSpec, offset uint64) (uint64, error) {
+	if spec.Type != wire.OffsetTimestamp {
+		return offset, nil
 	}
-	return offset, codeOf(failure), nil
+	found, err := st.OffsetAtTime(ctx, int64(spec.Value))
+	return min(found, offset), err
 }
 
+// maxSearches is the number of unanswered ResolveOffsetSpec commands at which the reader stops reading. Each may
+// read a page.
+const maxSearches = 32
+
+// resolveOffsetSpec responds with the offset of the first message that a subscription would receive.
 func (c *conn) resolveOffsetSpec(r *wire.Request) error {
-	offset, code, err := c.firstDelivered(r)
-	if err == nil {
-		c.respond(r, code, func(f wire.Frame) wire.Frame {
+	reply, spec := wire.Request{Key: r.Key, Correlation: r.Correlation}, r.Offset
+	respond := func(offset uint64, code wire.Code) {
+		c.respond(&reply, code, func(f wire.Frame) wire.Frame {
 			return f.OffsetSpec(wire.OffsetSpec{Type: wire.OffsetAbsolute, Value: offset})
 		})
 	}
-	return err
+	var offset uint64
+	var bounds stream.Answer
+	h, code, err := c.attach(r.Stream, broker.Read)
+	if code == wire.OK && !isValidSpec(spec) {
+		code = wire.PreconditionFailed
+	}
+	if code == wire.OK {
+		offset, code, err = h.startOffset(spec)
+	}
+	if code == wire.OK && spec.Type != wire.OffsetNext {
+		bounds, code, err = h.query(stream.Query{})
+	}
+	if err != nil {
+		return err
+	}
+	if code != wire.OK || spec.Type == wire.OffsetNext {
+		respond(offset, code)
+		return nil
+	}
+	c.searches.Add(1)
+	c.base.Go(func() {
+		ctx, cancel := context.WithTimeout(c.ctx, commandTimeout)
+		defer cancel()
+		offset, err := seek(ctx, h.stream, spec, offset)
+		if err == nil {
+			offset, err = firstDelivered(ctx, h.stream, offset, bounds)
+		}
+		c.searches.Add(-1)
+		c.post(func() { respond(offset, codeOf(err)) })
+	})
+	return c.base.Stall(nil, func() bool { return c.searches.Load() >= maxSearches })
 }
 
-// firstDelivered returns the offset of the first message that a subscription would receive.
-func (c *conn) firstDelivered(r *wire.Request) (uint64, wire.Code, error) {
-	h, code, err := c.attach(r.Stream, broker.Read)
-	switch {
-	case h == nil:
-		return 0, code, err
-	case !isValidSpec(r.Offset):
-		return 0, wire.PreconditionFailed, nil
+// firstDelivered returns the offset at which a delivery from offset begins. It may wait for the archive.
+func firstDelivered(ctx context.Context, st *broker.Stream, offset uint64, bounds stream.Answer) (uint64, error) {
+	if max(offset, bounds.Start) >= bounds.End {
+		return bounds.End, nil
 	}
-	offset, code, err := h.startOffset(r.Offset)
-	if code != wire.OK || r.Offset.Type == wire.OffsetNext {
-		return offset, code, err
-	}
-	a, code, err := h.query(stream.Query{})
-	if code != wire.OK || max(offset, a.Start) >= a.End {
-		return a.End, code, err
-	}
-	return h.awaitOffset(func(ctx context.Context) (uint64, error) {
-		page, err := h.stream.Next(ctx, offset, new([]byte))
-		return page.Offset, err
-	})
+	page, err := st.Next(ctx, offset, new([]byte))
+	return page.Offset, err
 }

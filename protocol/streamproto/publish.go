@@ -118,14 +118,18 @@ func (p *publisher) remove() {
 	p.handle.removeUser()
 }
 
-// publish handles a Publish frame. It only stages the entries; appendStaged passes them on.
-func (c *conn) publish(f frame) error {
+// publish handles a Publish frame. It only stages the entries; appendStaged passes them on. granted
+// means that the caller has just checked the publisher's permission.
+func (c *conn) publish(f frame, granted bool) error {
 	var m wire.Messages
 	if err := m.ParsePublish(f.version, f.fields); err != nil {
 		return errBadFrame(f.key, err)
 	}
-	if err := c.awaitAlarm(); err != nil {
-		return err
+	if c.srv.Alarm() != "" {
+		granted = false
+		if err := c.awaitAlarm(); err != nil {
+			return err
+		}
 	}
 	c.frames.published = true
 	p := c.publishers[m.Publisher]
@@ -133,7 +137,11 @@ func (c *conn) publish(f frame) error {
 		c.refuseAll(&m, wire.PublisherDoesNotExist)
 		return nil
 	}
-	switch denial, err := p.handle.authorize(broker.Write); {
+	var denial, err error
+	if !granted {
+		denial, err = p.handle.authorize(broker.Write)
+	}
+	switch {
 	case err != nil:
 		return err
 	case p.removed.Load(): // an event has ended the publisher while the backend decided

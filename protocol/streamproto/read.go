@@ -64,6 +64,7 @@ type frameReader struct {
 	lastRead   int     // bytes of the last read
 	inflated   uint    // bytes decompressed since the reader last made time for HandleWakeup
 	published  bool    // the frames of the last read included a Publish
+	reading    bool    // the reader waits for the client, and errDeferredReady may interrupt it
 }
 
 // resize moves the unhandled data to a buffer of at least size bytes. Size 0 releases the buffer.
@@ -162,8 +163,13 @@ func (c *conn) fill(need int) error {
 	if len(r.buf) > busyBufferSize || c.base.IsExempt() { // such a buffer is released after this frame
 		space = space[:min(len(space), need-(r.end-r.start))]
 	}
+	if c.deferred.Ready() { // a stall may have used up the wake-up
+		return errDeferredReady
+	}
 	c.in.SetBetweenFrames(r.start == r.end)
+	r.reading = true
 	n, err := c.in.Read(space)
+	r.reading = false
 	c.in.SetBetweenFrames(false)
 	r.end, r.lastRead, r.unyielded = r.end+n, n, r.unyielded+n
 	switch {
@@ -229,7 +235,12 @@ func (c *conn) awaitAlarm() error {
 func (c *conn) prepareBuffer(need int) error {
 	r := &c.frames
 	if r.buf == nil {
-		if err := c.in.Wait(); err != nil {
+		if c.deferred.Ready() {
+			return errDeferredReady
+		}
+		r.reading = true
+		err := c.in.Wait()
+		if r.reading = false; err != nil {
 			return err
 		}
 	}

@@ -122,13 +122,13 @@ func (c *conn) attach(name string, access broker.Access) (*streamHandle, wire.Co
 	return h, wire.OK, nil
 }
 
-// authorize returns a denial if the user lacks a permission on the handle's stream. It stalls while an
-// authorization backend decides.
+// authorize returns a denial if the user lacks a permission on the handle's stream. It stalls if it
+// needs a decision that handleOrDefer has not fetched.
 func (h *streamHandle) authorize(access broker.Access) (denial, err error) {
 	if h.stream.IsGranted(access) {
 		return nil, nil
 	}
-	if !h.c.session.IsExternalUser() {
+	if !h.c.asksBackend {
 		return h.stream.CheckAccess(access), nil
 	}
 	var decision error
@@ -282,23 +282,34 @@ func (h *streamHandle) dependsOnLeader() bool {
 	return false
 }
 
-// checkAccess evicts the handle's users if the user has lost a permission that one of them needs.
-func (h *streamHandle) checkAccess() error {
-	var denial, err error
+// neededAccess returns the permissions that the handle's publishers and subscriptions need.
+func (h *streamHandle) neededAccess() (needed []broker.Access) {
 	for _, p := range h.c.publishers {
-		if p.handle == h && denial == nil && err == nil {
-			denial, err = h.authorize(broker.Write)
+		if p.handle == h {
+			needed = append(needed, broker.Write)
+			break
 		}
 	}
 	for _, s := range h.c.subscriptions {
-		if s.handle == h && denial == nil && err == nil {
-			denial, err = h.authorize(broker.Read)
+		if s.handle == h {
+			return append(needed, broker.Read)
 		}
 	}
-	if denial != nil {
-		h.evict(denial)
+	return needed
+}
+
+// checkAccess evicts the handle's users if the user has lost a permission that one of them needs.
+func (h *streamHandle) checkAccess() error {
+	for _, access := range h.neededAccess() {
+		denial, err := h.authorize(access)
+		if denial != nil {
+			h.evict(denial)
+		}
+		if denial != nil || err != nil {
+			return err
+		}
 	}
-	return err
+	return nil
 }
 
 // evict ends the handle's publishers and subscriptions, and tells the client. It ends all of them,

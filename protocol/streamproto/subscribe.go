@@ -106,7 +106,7 @@ func (s *subscription) start(r *wire.Request) (wire.Code, error) {
 		s.active.Store(true)
 		s.next.Store(offset)
 		s.accept(r)
-		s.startDelivery(offset)
+		s.startDelivery(s.spec, offset)
 	}
 	return code, err
 }
@@ -234,7 +234,7 @@ func (c *conn) consumerUpdated(r *wire.Request) error {
 	case code != wire.OK:
 		s.handle.evict(stream.ErrUnavailable)
 	default:
-		s.startDelivery(offset)
+		s.startDelivery(spec, offset)
 	}
 	return err
 }
