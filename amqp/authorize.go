@@ -5,6 +5,8 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/message"
 )
 
 // preauthorize returns a function that fetches the authorization decisions that m needs from an
@@ -18,6 +20,18 @@ func (ch *channel) preauthorize(m wire.Method) (fetch func(context.Context)) {
 		return nil // the handler of m reports the error
 	}
 	return session.Preauthorize(requestOf(m), &ch.preauth)
+}
+
+// preauthorizeCC is preauthorize for the properties of a message.
+func (ch *channel) preauthorizeCC(props []byte) (fetch func(context.Context)) {
+	if !ch.conn.session.AsksBackend() {
+		return nil
+	}
+	var view message.PropertyView
+	if view.Scan(props) != nil {
+		return nil // complete reports the error
+	}
+	return ch.publisher.PreauthorizeCC(view.Headers)
 }
 
 // requestOf returns the broker's request for a method, or nil if the method needs no permission.
@@ -69,12 +83,12 @@ func (ch *channel) resolve(m wire.Method) (err error) {
 }
 
 // parkForAuthorization parks the channel while fetch queries the backend; other channels continue.
-// The method in payload is handled again once fetch has returned.
-func (ch *channel) parkForAuthorization(fetch func(context.Context), payload []byte) {
+// The frame is handled again once fetch has returned.
+func (ch *channel) parkForAuthorization(fetch func(context.Context), kind uint8, payload []byte) {
 	a := &pendingReply{ch: ch, noWait: true}
 	ch.park.replies = append(ch.park.replies, a)
 	ch.park.parked = true
-	ch.deferFrame(wire.FrameMethod, payload)
+	ch.deferFrame(kind, payload)
 	ch.conn.srv.Go(func() { // ends when the backend responds, or at shutdown
 		fetch(ch.conn.srv.Context())
 		a.complete(nil, nil)
@@ -82,4 +96,40 @@ func (ch *channel) parkForAuthorization(fetch func(context.Context), payload []b
 	if ch.sendReplies(); len(ch.park.replies) == 0 {
 		ch.conn.in.Wake() // fetch has already finished, so complete did not wake the reader
 	}
+}
+
+// renewal is a connection.update-secret that has no reply yet.
+type renewal struct {
+	method *wire.ConnectionUpdateSecret
+	done   <-chan struct{}
+	err    error // set before done is closed
+}
+
+// updateSecret handles connection.update-secret.
+func (c *conn) updateSecret(m *wire.ConnectionUpdateSecret) {
+	if c.renewal != nil { // the method is synchronous, so only a client that ignores that waits here
+		<-c.renewal.done
+		if c.finishRenewal(); c.state != running {
+			return
+		}
+	}
+	r := &renewal{method: m}
+	r.done = c.base.StartRenewal(func(ctx context.Context) { r.err = c.base.Renew(ctx, m.NewSecret) })
+	c.renewal = r
+	c.finishRenewal()
+}
+
+// finishRenewal replies to connection.update-secret if the backend has responded.
+func (c *conn) finishRenewal() {
+	r := c.renewal
+	if r == nil || c.state != running || !frontend.IsDone(r.done) {
+		return
+	}
+	if c.renewal = nil; r.err != nil {
+		class, method := r.method.ID()
+		c.fail(nil, class, method, r.err)
+		return
+	}
+	c.logSecretUpdated(r.method.Reason)
+	c.send(0, &wire.ConnectionUpdateSecretOk{})
 }

@@ -39,7 +39,8 @@ func (c *conn) tryFastPublish() bool {
 	var err error
 	if c.session.IsExternalUser() {
 		var fetch func(context.Context)
-		if fetch, err = ch.publisher.Preauthorize(&m.Publish); fetch != nil {
+		fetch, err = ch.publisher.Preauthorize(&m.Publish)
+		if fetch != nil || ch.publisher.PreauthorizeCC(view.Headers) != nil {
 			return false
 		}
 	}

@@ -291,15 +291,3 @@ func (c *conn) openVHost(user *broker.User, m *wire.ConnectionOpen) error {
 	c.logOpened()
 	return nil
 }
-
-// updateSecret handles connection.update-secret. It may block the reader, which delays only this
-// client.
-func (c *conn) updateSecret(m *wire.ConnectionUpdateSecret) {
-	if err := c.base.Renew(c.srv.Context(), m.NewSecret); err != nil {
-		class, method := m.ID()
-		c.fail(nil, class, method, err)
-		return
-	}
-	c.logSecretUpdated(m.Reason)
-	c.send(0, &wire.ConnectionUpdateSecretOk{})
-}

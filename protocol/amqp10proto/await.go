@@ -18,8 +18,8 @@ const maxParkedBytes = 1 << 20
 const frameOverhead = 64
 
 type parkedChannel struct {
-	waiting bool     // an operation is running, or an alarm holds the first frame
-	frames  [][]byte // deferred frame bodies, oldest first
+	waits  int      // the running operations, and an alarm that holds the first frame
+	frames [][]byte // deferred frame bodies, oldest first
 }
 
 // requests holds the work that other goroutines have left for the reader.
@@ -83,13 +83,13 @@ func (s *session) park() (unpark func() error) {
 		}
 		c.parked[s.channel] = p
 	}
-	p.waiting = true
+	p.waits++
 	unparked := false
 	return func() error {
 		if unparked { // p may wait for another operation by now
 			return nil
 		}
-		unparked, p.waiting = true, false
+		unparked, p.waits = true, p.waits-1
 		return c.unpark(s.channel, p)
 	}
 }
@@ -102,7 +102,7 @@ func (c *conn) deferFrame(f wire.Frame) {
 
 // unpark handles deferred frames until one of them parks the channel again.
 func (c *conn) unpark(channel uint16, p *parkedChannel) error {
-	for c.running && !p.waiting && len(p.frames) > 0 {
+	for c.running && p.waits == 0 && len(p.frames) > 0 {
 		body := p.frames[0]
 		p.frames[0], p.frames = nil, p.frames[1:]
 		c.countParked(-len(body) - frameOverhead)
@@ -110,7 +110,7 @@ func (c *conn) unpark(channel uint16, p *parkedChannel) error {
 			return err
 		}
 	}
-	if !p.waiting {
+	if p.waits == 0 {
 		delete(c.parked, channel)
 	}
 	return nil

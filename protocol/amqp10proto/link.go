@@ -80,16 +80,19 @@ func (s *session) attach(body []byte) error {
 	}
 	reply := &wire.Attach{Name: a.Name, Handle: a.Handle, Receiver: !a.Receiver}
 	pending := &pendingAttach{Attach: a}
-	unpark := s.await(func() { err = l.resolve(a, reply) }, func() error {
+	var finish func() error
+	finish = func() error {
+		if err == nil && c.renewals != renewals && !s.ended {
+			renewals = c.renewals
+			s.await(func() { err = l.checkAccess() }, finish)
+			return nil
+		}
 		s.finishPending(pending)
 		if err == nil {
 			err = l.common().earlyFailure
 		}
 		if err == nil && l.common().management {
 			err = s.checkPair(l)
-		}
-		if err == nil && c.renewals != renewals {
-			err = l.checkAccess()
 		}
 		if err != nil || s.ended || pending.abandoned {
 			if c.releaseLinks([]attached{l}); !pending.abandoned {
@@ -107,8 +110,8 @@ func (s *session) attach(body []byte) error {
 			c.out.UnlockBuffered()
 		}
 		return nil
-	})
-	s.backgroundIfSlow(pending, unpark)
+	}
+	s.backgroundIfSlow(pending, s.await(func() { err = l.resolve(a, reply) }, finish))
 	return nil
 }
 
@@ -129,7 +132,7 @@ func (s *session) newLink(a *wire.Attach) (attached, error) {
 		return nil, wire.Errorf(wire.InvalidField, "the link name is longer than %d bytes", maxNameBytes)
 	case !a.Receiver:
 		common.deliveryCount = a.InitialDeliveryCount.N
-		return &publisherLink{link: common}, nil
+		return &publisherLink{link: common, asksBackend: s.conn.broker.AsksBackend()}, nil
 	}
 	consumers := len(s.slow)
 	for _, l := range s.links {
@@ -239,20 +242,14 @@ func (s *session) remove(l attached, d wire.Detach) {
 // deleteTemporaryQueue starts to delete the queue that was created for a link. If that fails, the queue is deleted with
 // the connection, because it is exclusive.
 func (c *conn) deleteTemporaryQueue(l *link) {
-	if l.temporaryQueue != "" && c.running {
-		c.broker.DeleteQueue(&broker.QueueDelete{Queue: l.temporaryQueue}, func(int, error) {})
+	if l.temporaryQueue == "" || !c.running {
+		return
 	}
-}
-
-// recheckAccess ends the sessions whose links the user's new token does not permit.
-func (c *conn) recheckAccess() {
-	for _, s := range c.sessions {
-		for _, l := range s.sortedLinks() {
-			if err := l.checkAccess(); err != nil {
-				s.fail(err)
-				break
-			}
-		}
+	start := func() { c.broker.DeleteQueue(&broker.QueueDelete{Queue: l.temporaryQueue}, func(int, error) {}) }
+	if c.broker.AsksBackend() {
+		c.base.Go(start)
+	} else {
+		start()
 	}
 }
 

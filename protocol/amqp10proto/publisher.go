@@ -22,6 +22,7 @@ const (
 // slow queue must delay only the links that publish to it.
 type publisherLink struct {
 	link
+	asksBackend bool // see broker.Session.AsksBackend
 
 	// Owned by the reader.
 	publisher  *broker.Publisher // nil for a management link

@@ -1,6 +1,7 @@
 package amqp10proto
 
 import (
+	"context"
 	"errors"
 
 	"github.com/leveretmq/leveret/broker"
@@ -18,6 +19,8 @@ type incoming struct {
 	settled bool
 	encoded []byte        // valid until the end of the read
 	shared  *message.Body // the memory of encoded, or nil
+
+	decisions *broker.Preauthorization // see routeOrFetch
 }
 
 // transfer handles a transfer frame.
@@ -154,10 +157,18 @@ func (l *publisherLink) publish(m *incoming) error {
 		return errMessage(err)
 	}
 	route := l.route
+	var fetch func(context.Context)
 	if l.anonymous || l.target.keyInSubject {
-		if route, err = l.routeOf(&parsed); err != nil {
+		if route, fetch, err = l.routeOrFetch(m, &parsed); err != nil {
 			return l.refuse(m, err)
 		}
+	}
+	if l.asksBackend && fetch == nil {
+		fetch = l.preauthorize(&route, view.Headers)
+	}
+	if fetch != nil {
+		l.publishAfter(fetch, m)
+		return nil
 	}
 	if reserved, err := l.publisher.Reserve(len(m.encoded)); !reserved {
 		return l.reject(m, errNoDiskSpace(len(m.encoded), err))
@@ -237,7 +248,7 @@ func (l *publisherLink) routeOf(m *amqp10.Message) (message.Publish, error) {
 	if !ok {
 		return message.Publish{}, wire.Errorf(wire.PreconditionFailed, "bad 'to' address string: %s", address)
 	}
-	if l.lastTo == "" || target.exchange != l.target.exchange { // as in RabbitMQ, before the exchange is looked up
+	if l.isNewExchange(target) { // as in RabbitMQ, before the exchange is looked up
 		if err := l.s.conn.broker.CheckExchangeAccess(target.exchange, broker.Write); err != nil {
 			return message.Publish{}, err
 		}

@@ -40,6 +40,8 @@ type conn struct {
 	rotateFetch bool // the last Fetch has had to leave out partitions
 	pipeline    pipeline
 
+	readAccess, writeAccess pendingAccess // of Fetch and Produce
+
 	// The reader's own fields.
 	refusals refusals
 	requests requestReader

@@ -55,6 +55,7 @@ type fetcher struct {
 	size, limit int
 	ready       bool // a partition has an error or is full, so the response must not wait
 	slow        bool // the last pass has left a read unfinished
+	undecided   bool // the authorization backend has not responded in time
 }
 
 // fetch waits until the partitions have enough messages. There are no transactions, so both isolation
@@ -70,8 +71,10 @@ func (c *conn) fetch(r *kmsg.FetchRequest) *fetchResponse {
 		f.limit = min(f.limit, tightFetchBytes)
 	}
 	c.partitions.begin()
-	f.open()
 	deadline := c.partitions.now.Add(min(time.Duration(r.MaxWaitMillis)*time.Millisecond, maxFetchWait))
+	defer c.session.EndPreauthorization()
+	f.authorize(deadline)
+	f.open()
 	enough := min(int(r.MinBytes), maxFetchMinBytes)
 	for len(f.partitions) > 0 {
 		f.scan()
@@ -79,6 +82,7 @@ func (c *conn) fetch(r *kmsg.FetchRequest) *fetchResponse {
 			!f.slow && !f.wait(deadline) {
 			break
 		}
+		f.authorize(deadline)
 	}
 	f.count()
 	return f.fetchResponse
@@ -95,12 +99,19 @@ func (f *fetcher) open() {
 		for _, asked := range t.Partitions {
 			p := fetchedPartition{index: asked.Partition, offset: asked.FetchOffset,
 				limit: int(asked.PartitionMaxBytes)}
-			err := errPartitionLimit
-			if len(f.partitions) < maxDataPartitions {
+			var err error
+			switch {
+			case len(f.partitions) >= maxDataPartitions:
+				err = errPartitionLimit
+			case f.undecided:
+				p.partition = f.c.readyPartition(t.Topic, asked.Partition, broker.Read)
+			default:
 				p.partition, err = f.c.openPartition(t.Topic, asked.Partition, broker.Read)
 			}
 			if err != nil {
 				f.fail(&p, err)
+			} else if p.partition == nil {
+				p.withhold()
 			} else {
 				f.c.partitions.usage.noteFetch(p.partition, p.offset, f.c.partitions.now)
 			}
@@ -119,6 +130,12 @@ func (f *fetcher) fail(p *fetchedPartition, err error) {
 	if p.code == codeKafkaStorageError && f.request.Version < 6 { // such a client does not know that code
 		p.code = codeNotLeaderOrFollower
 	}
+}
+
+// withhold responds for a partition whose permission is not known: with no records, no bounds and no error, so the
+// client asks again.
+func (p *fetchedPartition) withhold() {
+	*p = fetchedPartition{index: p.index, full: true, start: -1, end: -1}
 }
 
 // scan reads what the partitions have now.
@@ -151,11 +168,18 @@ func (f *fetcher) checkOffsets() {
 	var doubts map[*fetchedPartition]*query
 	for i := range f.partitions {
 		p := &f.partitions[i]
-		if p.code != codeNone {
+		if p.code != codeNone || p.partition == nil {
 			continue
 		}
-		if err := p.stream.CheckAccess(broker.Read); err != nil {
-			f.fail(p, err)
+		var denial error
+		if !f.undecided {
+			denial = p.stream.CheckAccess(broker.Read)
+		} else if !p.stream.IsGranted(broker.Read) {
+			p.full = true // it keeps the records that were read with the permission
+			continue
+		}
+		if denial != nil {
+			f.fail(p, denial)
 		} else if frontend.IsDone(p.stream.Deleted()) {
 			f.fail(p, stream.ErrDeleted)
 		} else if p.ended.Load() {

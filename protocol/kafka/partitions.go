@@ -135,7 +135,7 @@ func (c *conn) openPartition(topic string, index int32, access broker.Access) (*
 	}
 	pc, st := &c.partitions, c.lookUpStream(topic, index)
 	if st == nil {
-		if len(topic) <= maxTopicName && !c.mayKnowTopic(topic) {
+		if len(topic) <= maxTopicName && !mayKnowTopic(c.session, topic) {
 			return nil, c.errForbidden(topic)
 		}
 		return nil, errNoPartition

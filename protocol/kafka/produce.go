@@ -160,13 +160,18 @@ func (c *conn) produce(h header, body []byte) error {
 	c.pipeline.mu.Unlock()
 
 	c.partitions.begin()
-	refusal := c.checkProduce(&r)
+	refusal, undecided := c.checkProduce(&r), false
+	if refusal == nil && c.session.AsksBackend() {
+		defer c.session.EndPreauthorization()
+		undecided, err = c.authorizeProduce(&r)
+	}
 	for i, t := range r.Topics {
 		results := make([]kmsg.ProduceResponseTopicPartition, len(t.Partitions))
 		pending.resp.Topics[i] = kmsg.ProduceResponseTopic{Topic: t.Topic, Partitions: results}
 		for j, p := range t.Partitions {
 			results[j].Partition = p.Partition
-			b := incomingBatch{topic: t.Topic, data: p.Records, request: pending, result: &results[j]}
+			b := incomingBatch{topic: t.Topic, data: p.Records, request: pending, result: &results[j],
+				undecided: undecided}
 			if err == nil {
 				err = c.produceBatch(b, refusal)
 			}
@@ -205,10 +210,11 @@ func (c *conn) checkUpgraded() error {
 
 // incomingBatch is the part of a Produce request for one partition.
 type incomingBatch struct {
-	topic   string
-	data    []byte
-	request *pendingProduce
-	result  *kmsg.ProduceResponseTopicPartition
+	topic     string
+	data      []byte
+	request   *pendingProduce
+	result    *kmsg.ProduceResponseTopicPartition
+	undecided bool // the authorization backend has not responded in time
 }
 
 // produceBatch passes a batch to its leader or refuses it. An error closes the connection.
@@ -216,7 +222,7 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 	var p *partition
 	var info records.Info
 	if refusal == nil {
-		p, refusal, err = c.partitionForProduce(b.topic, b.result.Partition)
+		p, refusal, err = c.partitionForProduce(b.topic, b.result.Partition, b.undecided)
 	}
 	if refusal == nil && err == nil {
 		refusal = c.checkBatchSize(b.topic, len(b.data))
@@ -252,9 +258,12 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 }
 
 // partitionForProduce is openPartition for the reader.
-func (c *conn) partitionForProduce(topic string, index int32) (p *partition, refusal, err error) {
+func (c *conn) partitionForProduce(topic string, index int32, undecided bool) (p *partition, refusal, err error) {
 	if p := c.readyPartition(topic, index, broker.Write); p != nil {
 		return p, nil, nil
+	}
+	if undecided {
+		return nil, errUndecided, nil
 	}
 	var opened *partition
 	var failure error

@@ -31,7 +31,7 @@ func (c *conn) findTopic(name string, access broker.Access) (broker.Topic, error
 	if ok {
 		return t, c.checkTopicAccess(t, access)
 	}
-	if !c.mayKnowTopic(name) {
+	if !mayKnowTopic(c.session, name) {
 		return broker.Topic{}, c.errForbidden(name)
 	}
 	if t.Unusable != nil {
@@ -76,7 +76,7 @@ func (c *conn) checkTopicAccess(t broker.Topic, access broker.Access) error {
 			continue
 		}
 		if access == anyAccess {
-			if c.hasAnyAccess(st.Name()) {
+			if hasAnyAccess(c.session, st.Name()) {
 				return nil
 			}
 		} else if err := st.CheckAccess(access); err != nil {
@@ -90,14 +90,14 @@ func (c *conn) checkTopicAccess(t broker.Topic, access broker.Access) error {
 }
 
 // mayKnowTopic reports whether the user has a permission on the first stream that a topic would have.
-func (c *conn) mayKnowTopic(name string) bool {
-	return c.hasAnyAccess(name) || c.hasAnyAccess(name+"-0")
+func mayKnowTopic(s *broker.Session, name string) bool {
+	return hasAnyAccess(s, name) || hasAnyAccess(s, name+"-0")
 }
 
-func (c *conn) hasAnyAccess(queue string) bool {
-	return c.session.CheckQueueAccess(queue, broker.Read) == nil ||
-		c.session.CheckQueueAccess(queue, broker.Write) == nil ||
-		c.session.CheckQueueAccess(queue, broker.Configure) == nil
+func hasAnyAccess(s *broker.Session, queue string) bool {
+	return s.CheckQueueAccess(queue, broker.Read) == nil ||
+		s.CheckQueueAccess(queue, broker.Write) == nil ||
+		s.CheckQueueAccess(queue, broker.Configure) == nil
 }
 
 func (c *conn) errForbidden(topic string) error {

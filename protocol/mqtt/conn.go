@@ -54,6 +54,8 @@ type conn struct {
 	outbound   outbound
 	journal    *journal // nil unless the session is persistent; set with the lock held
 
+	deferred *frontend.Deferred[lane] // nil unless permission checks may wait; see authorize.go
+
 	lostGroup atomic.Bool // the queue of a shared subscription has cancelled its consumer
 }
 
@@ -79,6 +81,9 @@ type client struct {
 func (c *conn) Serve() error {
 	if err := c.handshake(); err != nil {
 		return err
+	}
+	if c.broker.AsksBackend() {
+		return c.serveDeferring()
 	}
 	for {
 		p, err := c.nextPacket()
@@ -239,7 +244,7 @@ func (c *conn) HandleWakeup(now time.Time) (next time.Time, err error) {
 	if !c.running {
 		return next, nil
 	}
-	if c.base.IsStalled() { // the client's packets may be waiting in the socket
+	if c.base.IsStalled() || !c.deferred.Empty() { // the client may be waiting for the server
 		c.input.heard = true
 		c.renewKeepAlive()
 	}
@@ -252,7 +257,7 @@ func (c *conn) HandleWakeup(now time.Time) (next time.Time, err error) {
 	next = frontend.Earlier(next, c.watchBacklog(now))
 	c.flush()
 	at, err := c.checkRefusal(now)
-	if err == nil && c.input.interruptible && (c.mayReplayParked() || c.maySendRetained()) {
+	if err == nil && c.input.interruptible && (c.mayReplayParked() || c.maySendRetained() || c.deferred.Ready()) {
 		err = errWork
 	}
 	return frontend.Earlier(next, at), err

@@ -78,7 +78,7 @@ func (c *conn) stopPublishing() {
 
 func (c *conn) handlePublish(p *packet) error {
 	c.startPublishing()
-	if p.shared == nil && (c.inbound.parked != nil || c.acceptor.Alarm() != "") {
+	if c.mustPark(p) {
 		return c.park(p)
 	}
 	return c.inbound.publish(p)

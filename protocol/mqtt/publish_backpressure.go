@@ -2,6 +2,7 @@ package mqtt
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"fmt"
 	"sync/atomic"
@@ -21,6 +22,10 @@ const (
 	maxPendingAcks          = 16 << 10
 	maxPendingRetainedBytes = 1 << 20
 )
+
+func (c *conn) mustPark(p *packet) bool {
+	return p.shared == nil && (c.inbound.parked != nil || c.acceptor.Alarm() != "")
+}
 
 func (c *conn) park(p *packet) error {
 	in := c.inbound
@@ -79,6 +84,12 @@ func (c *conn) replay(p *packet) error {
 	if p.Type == wire.TypePubrel {
 		c.handlePubrel(binary.BigEndian.Uint16(p.body))
 		return nil
+	}
+	if c.deferred != nil {
+		err := c.base.Authorize(c.flush, func() func(context.Context) { return c.inbound.preauthorize(p) })
+		if err != nil {
+			return err
+		}
 	}
 	return c.inbound.publish(p)
 }

@@ -34,6 +34,8 @@ type input struct {
 	sinceYield    int  // bytes
 	heard         bool // the client has been active since the keepalive deadline was set
 	interruptible bool // HandleWakeup may return errWork
+
+	pipelined [][]byte // the bodies that were deferred with the current packet; see deferFilters
 }
 
 // nextPacket returns the next packet. Before each read from the socket, it does the work that earlier packets left.
@@ -69,9 +71,19 @@ func (c *conn) nextPacket() (p packet, err error) {
 	}
 }
 
-// takePipelined offers accept the bodies of the complete packets of one type that are next in the read buffer. It
-// leaves the first one that accept declines to nextPacket.
+// takePipelined is takeBuffered for a handler, whose packet may have left the read buffer long ago.
 func (c *conn) takePipelined(t wire.Type, accept func(body []byte) bool) {
+	if c.deferred == nil {
+		c.takeBuffered(t, accept)
+	}
+	for in := &c.input; len(in.pipelined) > 0 && accept(in.pipelined[0]); {
+		in.pipelined = in.pipelined[1:]
+	}
+}
+
+// takeBuffered offers accept the bodies of the complete packets of one type that are next in the read buffer. It
+// leaves the first one that accept declines to nextPacket.
+func (c *conn) takeBuffered(t wire.Type, accept func(body []byte) bool) {
 	for in := &c.input; in.start < in.end; {
 		data := in.buffer[in.start:in.end]
 		h, complete, err := wire.ParseHeader(data)
@@ -108,6 +120,9 @@ func (c *conn) maxPacketBytes() int {
 
 // fill reads more data into the buffer. No slice of the buffer may be in use.
 func (c *conn) fill() error {
+	if c.deferred.Ready() { // a stall may have used up the wake-up
+		return errWork
+	}
 	in := &c.input
 	c.renewKeepAlive()
 	if in.interruptible = true; c.mayReplayParked() || c.maySendRetained() {
@@ -161,6 +176,9 @@ func (c *conn) endRead() error {
 	if err := c.replayParked(); err != nil {
 		return err
 	}
+	if err := c.deferred.Run(); err != nil {
+		return err
+	}
 	c.flush()
 	if c.input.sinceYield >= yieldBytes {
 		c.input.sinceYield = 0
@@ -187,6 +205,9 @@ func (c *conn) endRead() error {
 // gets memory of its own.
 func (c *conn) readLargePacket(p *packet) error {
 	in, srv := &c.input, c.srv
+	if err := c.deferred.Drain(); err != nil {
+		return err
+	}
 	c.flush()
 	if p.Type == wire.TypePublish {
 		if err := c.finishParked(); err != nil {

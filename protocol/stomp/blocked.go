@@ -12,7 +12,7 @@ import (
 
 const maxBacklogBytes = 128 << 10
 
-// errUnblocked interrupts a read because the backlog can run.
+// errUnblocked interrupts a read because the backlog or a deferred frame can run.
 var errUnblocked = errors.New("stomp: unblocked")
 
 // backlog holds the frames that an alarm blocks.

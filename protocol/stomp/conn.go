@@ -35,6 +35,10 @@ type conn struct {
 	replyTo  string // the connection's address for direct replies, if it has subscribed to them
 	logged   int    // errors that did not close the connection
 
+	// See authorize.go.
+	deferred     *frontend.Deferred[lane] // nil unless permission checks may wait
+	plannedQueue string                   // of the SUBSCRIBE that waits
+
 	blocked   atomic.Bool // an alarm blocks a frame
 	congested atomic.Bool // another node cannot keep up with the connection's publishes
 
@@ -50,6 +54,7 @@ func (c *conn) Serve() error {
 		return err
 	}
 	err := c.readFrames()
+	err = c.deferred.Finish(err)
 	if errors.Is(err, io.EOF) && len(c.backlog.frames) > 0 {
 		c.abandon()
 		if blockedErr := c.drainBacklog(); blockedErr != nil {
@@ -112,7 +117,7 @@ func (c *conn) dispatch(f *wire.Frame) (err error) {
 // HandleWakeup implements frontend.Handler.
 func (c *conn) HandleWakeup(time.Time) (next time.Time, err error) {
 	c.endCancelled()
-	if c.input.reading && c.canRunBacklog() {
+	if c.input.reading && (c.canRunBacklog() || c.deferred.Ready()) {
 		return next, errUnblocked
 	}
 	if c.base.IsStalled() && c.blocked.Load() {

@@ -67,7 +67,7 @@ func (c *conn) queueExists(name string) bool {
 // declare declares a queue and returns its name.
 func (c *conn) declare(request broker.QueueDeclare) (string, error) {
 	var name string
-	err := c.await(func(done func(error)) {
+	err := c.awaitRequest(&request, func(done func(error)) {
 		c.session.DeclareQueue(&request, func(info broker.QueueInfo, err error) {
 			name = info.Name
 			done(err)
@@ -80,8 +80,9 @@ func (c *conn) declare(request broker.QueueDeclare) (string, error) {
 }
 
 func (c *conn) deleteQueue(name string) error {
-	return c.await(func(done func(error)) {
-		c.session.DeleteQueue(&broker.QueueDelete{Queue: name}, func(_ int, err error) { done(err) })
+	request := &broker.QueueDelete{Queue: name}
+	return c.awaitRequest(request, func(done func(error)) {
+		c.session.DeleteQueue(request, func(_ int, err error) { done(err) })
 	})
 }
 

@@ -48,6 +48,9 @@ func (c *conn) readFrames() error {
 		if err := c.runBacklog(); err != nil {
 			return err
 		}
+		if err := c.deferred.Run(); err != nil {
+			return err
+		}
 		if err := c.handleBuffered(); err != nil {
 			return err
 		}
@@ -67,9 +70,12 @@ func (c *conn) handleBuffered() error {
 			return err
 		}
 		c.cycle.bytes += n
-		if in.large == nil {
+		switch {
+		case in.large == nil && c.deferred == nil:
 			err = c.receive(f)
-		} else {
+		case in.large == nil:
+			err = c.receiveOrDefer(f)
+		default:
 			err = c.handle(f) // an alarm does not block it, because nothing else would free its memory
 			in.data = append(in.buffer.bytes[:0], in.data...)
 			c.setLarge(nil, 0)
@@ -90,7 +96,7 @@ func (c *conn) maxFrameBytes() int {
 
 // read reads from the socket once. The frames of earlier reads must have been flushed.
 func (c *conn) read() (err error) {
-	if c.canRunBacklog() { // a stall may have used up the wake-up for the end of the alarm
+	if c.canRunBacklog() || c.deferred.Ready() { // a stall may have used up the wake-up
 		return errUnblocked
 	}
 	in := &c.input
@@ -156,6 +162,9 @@ func (c *conn) grow() error {
 		return err
 	}
 	if in.large == nil {
+		if err := c.deferred.Drain(); err != nil {
+			return err
+		}
 		if err := c.drainBacklog(); err != nil {
 			return err
 		}

@@ -182,7 +182,9 @@ func (c *conn) refuseLogin(cause error) error {
 }
 
 func (c *conn) open(session *broker.Session) {
-	c.session = session
+	if c.session = session; session.AsksBackend() {
+		c.deferred = frontend.NewDeferred[lane](c.base, c.flush)
+	}
 	// Every SEND is confirmed, because the client may later ask for a receipt for DISCONNECT.
 	c.publisher = session.NewProtocolPublisher(broker.ProtocolSTOMP, 1, c)
 	c.publisher.CountAsChannel()

@@ -33,6 +33,11 @@ func (c *conn) publish(d *destination, f *wire.Frame) error {
 	if err := c.awaitCapacity(); err != nil {
 		return err
 	}
+	if c.deferred != nil {
+		if err := c.authorizePublish(c.publisher, d.exchange, d.key); err != nil {
+			return err
+		}
+	}
 	if c.input.large != nil {
 		c.flush() // which would end the reservation
 		if err := c.reserve(func() (bool, error) { return c.publisher.Reserve(len(f.Body)) }); err != nil {
@@ -74,12 +79,17 @@ func appendRoute(dst []byte, d *destination) []byte {
 	return append(append(dst, byte(len(d.key))), d.key...)
 }
 
-// publishEncoded publishes a message whose route and properties follow each other in head.
-func publishEncoded(p *broker.Publisher, head, body []byte, shared *message.Body) error {
+// routeOf returns the route at the start of head.
+func routeOf(head []byte) message.Publish {
 	key := 2 + int(head[0])
 	end := key + int(head[key-1])
-	pub := message.Publish{Exchange: head[1 : key-1], RoutingKey: head[key:end], Route: head[:end:end]}
-	props := head[end:len(head):len(head)]
+	return message.Publish{Exchange: head[1 : key-1], RoutingKey: head[key:end], Route: head[:end:end]}
+}
+
+// publishEncoded publishes a message whose route and properties follow each other in head.
+func publishEncoded(p *broker.Publisher, head, body []byte, shared *message.Body) error {
+	pub := routeOf(head)
+	props := head[len(pub.Route):len(head):len(head)]
 	var view message.PropertyView
 	if err := view.Scan(props); err != nil {
 		return err

@@ -155,7 +155,7 @@ func streamArgument(name string, value []byte) (any, error) {
 
 // subscribeToExchange declares the queue of a subscription, consumes from it and binds it.
 func (c *conn) subscribeToExchange(sub *subscription, d *destination, f *wire.Frame, o queue.ConsumerOptions) error {
-	name, err := subscriptionQueue(d.key, f)
+	name, err := c.queueToBind(d, f)
 	if err != nil {
 		return err
 	}
@@ -172,7 +172,7 @@ func (c *conn) subscribeToExchange(sub *subscription, d *destination, f *wire.Fr
 	}
 	bind := &broker.QueueBind{Queue: name, Exchange: string(d.exchange), RoutingKey: string(d.key)}
 	if err = c.consume(sub, name, o); err == nil {
-		err = c.await(func(done func(error)) { c.session.BindQueue(bind, done) })
+		err = c.awaitRequest(bind, func(done func(error)) { c.session.BindQueue(bind, done) })
 	}
 	e, refused := errors.AsType[*message.Error](err)
 	if !refused {
@@ -196,7 +196,7 @@ func (c *conn) consume(sub *subscription, name string, o queue.ConsumerOptions) 
 	// If the connection fails during the wait, the reader or the callback, whichever runs last, releases the consumer.
 	var consumer *queue.Consumer
 	var arrivals atomic.Int32
-	err := c.await(func(done func(error)) {
+	err := c.awaitRequest(&broker.QueueConsume{Queue: name}, func(done func(error)) {
 		c.session.ConsumeAsync(name, o, func(attached *queue.Consumer, err error) {
 			if consumer = attached; err == nil && arrivals.Add(1) == 2 {
 				attached.Release()

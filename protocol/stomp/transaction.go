@@ -170,6 +170,12 @@ func (c *conn) commit(id string, t *transaction) error {
 	p.SetReplyTo(c.replyTo)
 	c.abort(id) // the publisher counts the messages from here on
 	for _, m := range t.sends {
+		if c.deferred != nil {
+			route := routeOf(m.head)
+			if err := c.authorizePublish(p, route.Exchange, route.RoutingKey); err != nil {
+				return err
+			}
+		}
 		if err := publishEncoded(p, m.head, m.body, message.NewBody(m.body)); err != nil {
 			return err
 		}

@@ -57,6 +57,11 @@ func dialAMQP10(c *client, user, password string) {
 		return
 	}
 	c.publish, c.consume = a.publishTo, a.consumeFrom
+	c.useAside = func(key string) {
+		if l, err := conn.Begin().Sender(""); !a.failed(err) {
+			go l.Publish(amqp10test.Message{To: "/exchanges/amq.topic/" + key})
+		}
+	}
 	c.ack = func(uint64) { (<-a.accept)() } // the tests acknowledge in order
 	c.report("open")
 	go func() { a.failed(conn.Wait()) }()

@@ -89,6 +89,9 @@ type client struct {
 	publish func(queue, body string)
 	consume func(queue string)
 	ack     func(tag uint64)
+	// useAside begins to use a queue or a routing key, in a way that later frames need not wait for. If it is nil,
+	// consume does that.
+	useAside func(name string)
 
 	keepAlive uint16 // seconds; the heartbeat interval that the client announces
 }
@@ -157,6 +160,12 @@ func dialAMQP(c *client, user, password string) {
 		}
 	}
 	c.ack = func(tag uint64) { _ = ch.Ack(tag, false) }
+	c.useAside = func(key string) {
+		if other, err := conn.Channel(); err == nil {
+			_ = other.Publish("amq.topic", "", false, false,
+				amqp091.Publishing{Headers: amqp091.Table{"CC": []any{key}}})
+		}
+	}
 	c.report("open")
 }
 

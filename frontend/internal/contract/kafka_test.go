@@ -54,10 +54,11 @@ func dialKafka(c *client, user, password string) {
 		var b records.Builder
 		batch := b.Append(nil, 0, &records.Record{Value: []byte(body)})
 		b.Finish(batch)
-		k.send(&kmsg.ProduceRequest{Version: 8, Acks: -1, Topics: []kmsg.ProduceRequestTopic{
+		k.send(&kmsg.ProduceRequest{Version: 8, Acks: -1, TimeoutMillis: 20_000, Topics: []kmsg.ProduceRequestTopic{
 			{Topic: queue, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}}}})
 	}
-	c.consume = func(queue string) { k.fetch(queue, 0) }
+	c.consume = func(queue string) { k.fetch(queue, 0, 60_000) }
+	c.useAside = func(queue string) { k.fetch(queue, 0, 500) }
 	c.ack = func(uint64) {} // the next Fetch has already moved on
 	k.send(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
 	go k.read() // ends when the server or the test closes the socket
@@ -70,8 +71,8 @@ func (k *kafkaClient) send(r kmsg.Request) {
 	_, _ = k.nc.Write(new(kmsg.RequestFormatter).AppendRequest(nil, r, 0)) // read reports a failed socket
 }
 
-func (k *kafkaClient) fetch(topic string, offset int64) {
-	k.send(&kmsg.FetchRequest{Version: 11, MaxWaitMillis: 60_000, MinBytes: 1, MaxBytes: 1 << 20,
+func (k *kafkaClient) fetch(topic string, offset int64, waitMillis int32) {
+	k.send(&kmsg.FetchRequest{Version: 11, MaxWaitMillis: waitMillis, MinBytes: 1, MaxBytes: 1 << 20,
 		Topics: []kmsg.FetchRequestTopic{{Topic: topic,
 			Partitions: []kmsg.FetchRequestTopicPartition{{FetchOffset: offset, PartitionMaxBytes: 1 << 20}}}}})
 }
@@ -125,8 +126,9 @@ func (k *kafkaClient) handle(request kmsg.Request, resp kmsg.Response) (code int
 			return 0
 		}
 		if code = p.ErrorCode; code == 0 {
-			offset := request.(*kmsg.FetchRequest).Topics[0].Partitions[0].FetchOffset
-			k.fetch(r.Topics[0].Topic, k.deliver(p.RecordBatches, offset))
+			asked := request.(*kmsg.FetchRequest)
+			offset := asked.Topics[0].Partitions[0].FetchOffset
+			k.fetch(r.Topics[0].Topic, k.deliver(p.RecordBatches, offset), asked.MaxWaitMillis)
 		}
 	}
 	return code
