@@ -47,7 +47,7 @@ const (
 	slowScenarios = "TestFaults$/disk|TestFaults$/res|TestStream(FollowerCatchesUp|SegmentIs|Backups|sRebalance)|" +
 		"TestWork(PolicyChanges|Scheduled|RateLimit)|TestMoveSurvivesKill|TestLinksFailOver|TestKafkaState|" +
 		"TestStandaloneNodeGrows|TestDefinitionsAreVisible|TestMirrorRunningQueue|TestRetainedStateIsRestored|" +
-		"TestIdleQueuesFailOver|TestLongPartition"
+		"TestIdleQueuesFailOver|TestLongPartition|TestMQTTQoS2(FailsOver|Waits)|TestMQTTWillsOfALostNode"
 )
 
 var lastUpgrade = "^TestRollingUpgrade$/" + harness.Releases[len(harness.Releases)-1] // read-only
