@@ -29,8 +29,8 @@ type outbound struct {
 
 // init prepares the deliveries of a new connection, which must be held.
 func (o *outbound) init(persistent bool) {
-	// A random start makes it unlikely that a late acknowledgement from the client's previous connection settles another
-	// message.
+	// A random start makes it unlikely that a late acknowledgement from the client's previous connection settles
+	// another message.
 	o.persistent = persistent
 	if persistent {
 		o.flights.issued = rand.Uint64N(maxPacketID)

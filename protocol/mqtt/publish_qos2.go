@@ -160,7 +160,8 @@ func (in *inbound) addReceiptsAheadLocked() {
 		}
 		start += h.Size + h.Remaining
 		var pub wire.Publish
-		if h.Type == wire.TypePublish && wire.ParsePublish(h, data[h.Size:][:h.Remaining], c.client.version, &pub) == nil &&
+		if h.Type == wire.TypePublish &&
+			wire.ParsePublish(h, data[h.Size:][:h.Remaining], c.client.version, &pub) == nil &&
 			pub.QoS == 2 && c.journal.received[pub.PacketID] == nil {
 			c.journal.addReceipt(pub.PacketID, in.checksum(&pub))
 		}

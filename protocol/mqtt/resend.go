@@ -162,7 +162,8 @@ func (c *conn) putUnackedLocked() {
 
 // fingerprint is the identity of a QoS 1 message. Messages that share it get their packet IDs in the original order.
 func (m *outgoing) fingerprint() uint64 {
-	return uint64(crc32.Update(uint32(len(m.Topic)<<24+len(m.payload)), castagnoli, m.payload[:min(len(m.payload), 64)]))
+	sizes := uint32(len(m.Topic)<<24 + len(m.payload))
+	return uint64(crc32.Update(sizes, castagnoli, m.payload[:min(len(m.payload), 64)]))
 }
 
 func (rs *resends) findReserved(qos byte, identity uint64) int {

@@ -25,7 +25,8 @@ func TestWillsWaitDuringAnAlarm(t *testing.T) {
 		n.broker.Alarms.Force(broker.MemoryAlarm, true)
 		for _, id := range []string{"back", "gone"} {
 			n.dial(v5).Connect(mqtttest.Packet{ClientID: id, CleanStart: true, Will: &mqtttest.Packet{Topic: "will",
-				Payload: id, QoS: 1, Properties: mqtttest.Properties{mqtttest.Int(mqtttest.MessageExpiry, 30)}}}).Close()
+				Payload: id, QoS: 1,
+				Properties: mqtttest.Properties{mqtttest.Int(mqtttest.MessageExpiry, 30)}}}).Close()
 		}
 		pass(time.Second)
 		n.connect(v5, "back")

@@ -192,7 +192,8 @@ func TestQoS2DeliveryAcrossReconnects(t *testing.T) {
 				wantNext(t, c, m.Pubrel, released.ID)
 				for _, first := range []m.Packet{early, unacked} {
 					p := wantNext(t, c, m.Publish, first.ID)
-					wantAll[any](t, "resend", []any{p.Payload, p.QoS, p.Dup, p.Retain}, first.Payload, byte(2), true, first.Retain)
+					wantAll[any](t, "resend", []any{p.Payload, p.QoS, p.Dup, p.Retain},
+						first.Payload, byte(2), true, first.Retain)
 				}
 			}
 			if b.version == m.V5 { // the PUBREL fills the window, so this PUBREC precedes the resend

@@ -32,7 +32,8 @@ func defaultMQTT() MQTT {
 	return MQTT{clientID: amqp.CertificateName{SANType: "dns"}, sessionExpiry: 86400,
 		server: server.MQTT{LoginTimeout: 10 * time.Second, VHost: "/", Exchange: "amq.topic", Prefetch: 10,
 			MailboxLimit: 200, TopicAliasMaximum: 16, MaxSubscriptions: 50_000, MaxSubscriptionsPerVHost: 5_000_000,
-			MaxRetainedMessages: 1_000_000, MaxRetainedBytes: 1 << 30, MaxSessionBytes: 1 << 30, MaxConnectBytes: 64 << 10}}
+			MaxRetainedMessages: 1_000_000, MaxRetainedBytes: 1 << 30, MaxSessionBytes: 1 << 30,
+			MaxConnectBytes: 64 << 10}}
 }
 
 const (

@@ -97,7 +97,8 @@ func TestFailoversRepetitionsAndStaleCallsChangeNothing(t *testing.T) {
 				for _, old := range stale {
 					expect(t, s, old, Fenced)
 				}
-				if !reflect.DeepEqual(calm, rough) || s.bytes != reference.bytes || s.Digest(node) != reference.Digest(node) {
+				if !reflect.DeepEqual(calm, rough) || s.bytes != reference.bytes ||
+					s.Digest(node) != reference.Digest(node) {
 					t.Fatalf("seed %d: got %+v, want %+v", seed, rough, calm)
 				}
 			}

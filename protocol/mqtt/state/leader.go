@@ -193,7 +193,9 @@ func (l *leader) usage() (a answer, err error) {
 		a.Sessions = l.records.usage()
 	default:
 	}
-	_, err = l.q.UseTable(func(*queue.Table) { a.Usage = Usage{l.index.used.rows, l.index.used.bytes, l.index.refused} })
+	_, err = l.q.UseTable(func(*queue.Table) {
+		a.Usage = Usage{l.index.used.rows, l.index.used.bytes, l.index.refused}
+	})
 	return a, err
 }
 

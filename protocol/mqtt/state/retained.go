@@ -79,7 +79,8 @@ func (st *Store) Match(ctx context.Context, vhost string, filters []string, afte
 		return emptyPages[:len(filters)], nil
 	}
 	a, err := st.call(ctx, id, call{Further: filters[1:],
-		Search: &searchCall{Filter: filters[0], After: after, Limit: bytes / MessageOverhead, Truncate: -1, Bytes: bytes}})
+		Search: &searchCall{Filter: filters[0], After: after, Limit: bytes / MessageOverhead, Truncate: -1,
+			Bytes: bytes}})
 	if err != nil {
 		return nil, err
 	}
