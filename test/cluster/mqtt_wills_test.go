@@ -124,7 +124,8 @@ func TestMQTTClientsMoveToAMinority(t *testing.T) {
 		kept := nodes[0].connectMQTT5(persistentConnect("persistent", 600))
 		nodes[2].Partition()
 		time.Sleep(willTime)
-		live := nodes[2].connectAll(cleanConnect("plain"), withWill(cleanConnect("new-will"), 0), cleanConnect("no-will"))
+		live := nodes[2].connectAll(cleanConnect("plain"), withWill(cleanConnect("new-will"), 0),
+			cleanConnect("no-will"))
 		if got := nodes[2].tryMQTT5(persistentConnect("persistent", 600)).Connack; got.Code != codeServerUnavailable {
 			t.Errorf("a persistent session got %v without a majority", got)
 		}

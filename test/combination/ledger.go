@@ -52,6 +52,7 @@ type entry struct {
 	outcome        outcome
 	sent, answered time.Duration
 	due            time.Duration // 0 unless it is scheduled
+	resends        int           // with QoS 2; the queue counts each one that it drops as a duplicate
 	deliveries     []delivery    // from the work queue
 	cancelled      bool          // a client has requested its cancellation
 	revoked        time.Duration // when a cancellation with held=cancel followed its confirm, or 0
@@ -321,7 +322,14 @@ func (l *ledger) judgeRemovals(counted map[string]int) {
 		add(reason, bounds{counted: n})
 		add(total, bounds{counted: n})
 	}
+	ofResends := []string{total, duplicateReason}
+	if l.has("reject-publish-dlx") { // each refused attempt is dead-lettered
+		ofResends = append(ofResends, overLength.reason, droppedDeadLetter)
+	}
 	for _, e := range l.entries {
+		for _, reason := range ofResends {
+			add(reason, bounds{most: e.resends})
+		}
 		if e.outcome == unsent || l.consumed(e) && l.settledBefore(e, never) {
 			continue
 		}

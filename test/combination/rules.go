@@ -109,8 +109,8 @@ func (l *ledger) mayOverflow(e *entry) bool {
 	switch {
 	case l.has("reject-publish"):
 		return false
-	case l.has("reject-publish-dlx"): // a refused attempt to forward a message can leave a copy, but must not lose it
-		return e.outcome != confirmed || l.has(forwarded) && e.death != ""
+	case l.has("reject-publish-dlx"): // a refused attempt to forward or resend can leave a copy, but must not lose it
+		return e.outcome != confirmed || (l.has(forwarded) || e.resends > 0) && e.death != ""
 	case l.has(forwarded): // copies can fill the queue at any time
 		return true
 	}

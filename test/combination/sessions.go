@@ -52,6 +52,10 @@ func publishQoS2(ctx context.Context, b *burst, n *node) error {
 	s.OnAnswer = func(p mqtttest.Packet, accepted bool) {
 		b.recordAnswer(b.identify(p.Payload, b.bodySize).message, accepted)
 	}
+	s.OnResend = func(p mqtttest.Packet) {
+		e := b.identify(p.Payload, b.bodySize)
+		b.locked(func() { e.resends++ })
+	}
 	defer b.roam(ctx, slices.Index(b.nodes, n), s)()
 	time.Sleep(slack) // so that the fault strikes the messages, and not CONNECT
 	b.send(len(b.unsent), func(m *message, headers object) error {

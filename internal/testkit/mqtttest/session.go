@@ -28,6 +28,8 @@ type Session struct {
 	Errorf func(format string, a ...any) // receives the server's violations of the protocol
 	// OnAnswer, if set, is called once for each published message that the server accepts or refuses.
 	OnAnswer func(p Packet, accepted bool)
+	// OnResend, if set, is called whenever the client sends a message again.
+	OnResend func(p Packet)
 	// OnPublish, if set, is called for each PUBLISH, even a resent one. An error ends the connection.
 	OnPublish func(p Packet) error
 
@@ -178,6 +180,9 @@ func (s *Session) write(nc net.Conn, packets []Packet) (err error) {
 	var b []byte
 	for _, p := range packets {
 		s.Logf("%s sends %v", s.ID, p)
+		if p.Dup && s.OnResend != nil {
+			s.OnResend(p)
+		}
 		b = append(b, p.Encode(s.Version)...)
 	}
 	if len(b) > 0 {
