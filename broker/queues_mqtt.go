@@ -32,6 +32,12 @@ func isMQTTQoS0(def *meta.Queue) bool {
 	return ok && rest != "qos0" && strings.HasSuffix(rest, "qos0") && isLikeMQTTClassic(def)
 }
 
+// keepsMQTTOrder reports whether def is the qos1 queue of a persistent session. After a failure, its messages must not
+// overtake those that a lost leader or the client's old connection still holds.
+func keepsMQTTOrder(def *meta.Queue) bool {
+	return IsMQTTSession(def.Name) && strings.HasSuffix(def.Name, "qos1") && !def.Exclusive
+}
+
 var mqttShareSuffix = regexp.MustCompile(`-[0-9a-f]{32}$`)
 
 // isMQTTClassicGroup reports whether def is the classic queue of a shared subscription.

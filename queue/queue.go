@@ -30,6 +30,8 @@ type Options struct {
 	Durable    bool
 	Exclusive  bool
 	AutoDelete bool
+	// SingleActive selects a single active consumer without the argument, and so still permits basic.get.
+	SingleActive bool
 	// Replicated is set if the queue has replicas on several nodes. Deliveries are then logged, and
 	// every pass that offers one ends with Append.Commit, so that a Sink can hold deliveries back
 	// until they are replicated.
@@ -146,7 +148,8 @@ func (q *Queue) deriveConfig() config {
 	c := config{
 		TTL: -1, Expires: int64(s.Expires), AutoDelete: q.opt.AutoDelete, ExpireAnywhere: s.ExpireAnywhere,
 		Limit: s.limit(), DeadLetter: s.DeadLetterExchange != nil,
-		Quorum: q.isQuorum(), SingleActive: q.opt.Arguments.SingleActive, MaxPriority: q.opt.Arguments.MaxPriority,
+		Quorum: q.isQuorum(), MaxPriority: q.opt.Arguments.MaxPriority,
+		SingleActive:  q.opt.Arguments.SingleActive || q.opt.SingleActive,
 		DeliveryLimit: -1, Rules43: rules43, Retry: s.Retry.active(),
 		ConsumerTimeout: int64(q.nodeTimeout), Replicated: q.opt.Replicated,
 	}

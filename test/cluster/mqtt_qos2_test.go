@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -152,6 +153,18 @@ func (l *qos2Load) verify() {
 	}
 }
 
+func (l *qos2Load) verifyOrder() {
+	last := map[string]int{}
+	for _, payload := range l.subscriber.Received() {
+		publisher, text, _ := strings.Cut(payload, "/")
+		n, _ := strconv.Atoi(text)
+		if n < last[publisher] {
+			l.t.Errorf("the subscriber has got %s after number %d", payload, last[publisher])
+		}
+		last[publisher] = n
+	}
+}
+
 // Each fault strikes the node of the publishers, that of the subscriber, and the leaders of the session's queue and of
 // the session records. Messages must flow before the node returns.
 func TestMQTTQoS2FailsOver(t *testing.T) {
@@ -180,6 +193,7 @@ func TestMQTTQoS2FailsOver(t *testing.T) {
 				l.during(others[0], others[1], lose(leader))
 			}
 			l.verify()
+			l.verifyOrder()
 		})
 	}
 }
