@@ -204,8 +204,8 @@ func (t Table) Confirm(ctx context.Context, changed bool) error {
 
 // Forward publishes a message whose permissions were checked earlier to the exchange in its Route, and waits
 // until its queues have stored it. It skips the queues in served, and returns served with the queues that
-// need no further attempt. If the error is not nil, the caller should try again with that list.
-func (t Table) Forward(ctx context.Context, c queue.Content, served []uint64) ([]uint64, error) {
+// need no further attempt. If the error is not nil, the caller should try again with that list. s may be zero.
+func (t Table) Forward(ctx context.Context, c queue.Content, s queue.Sequence, served []uint64) ([]uint64, error) {
 	sq, batch, rt := t.sq, queue.NewBatch(), router{}
 	m, input, err := restoreMessage(c, c.Props, nil)
 	if err != nil {
@@ -220,7 +220,7 @@ func (t Table) Forward(ctx context.Context, c queue.Content, served []uint64) ([
 	sq.mu.RLock()
 	if v := sq.vhosts[t.VHost]; v != nil && v.exchanges[string(name)] != nil {
 		rt.reset(sq.topology)
-		rt.isRetry = len(served) > 0
+		rt.isRetry, rt.sequence = len(served) > 0, s
 		rt.route(v.exchanges[string(name)], input, &m)
 		rt.send(batch, &m, rt.remainingTargets(rt.queues, served))
 	}

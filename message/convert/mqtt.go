@@ -269,11 +269,11 @@ func MQTTExpiry(native []byte) (atUnixMilli int64, ok bool) {
 	return e.arrived + 1000*int64(e.interval), true
 }
 
-// MQTTClient returns the MQTT.Client of an envelope, or 0 if it is not that of an MQTT message.
-func MQTTClient(native []byte) uint64 {
+// MQTTOrigin returns MQTT.Client and MQTT.ID of an envelope, or zeros if it is not that of an MQTT message.
+func MQTTOrigin(native []byte) (client, id uint64) {
 	var e mqttEnvelope
 	e.parse(native)
-	return e.client
+	return e.client, e.id
 }
 
 // RestartMQTTExpiry changes MQTT.Arrived in the results of AppendMQTTEnvelope, for a will that is published later.

@@ -21,7 +21,10 @@ import (
 // ownerCheckTimeout leaves a will enough of the time for which the client's next connection waits.
 const ownerCheckTimeout = 2 * time.Second
 
-var errWillUnconfirmed = errors.New("it has not been confirmed in time, but may still arrive")
+var (
+	errWillUnconfirmed = errors.New("it has not been confirmed in time, but may still arrive")
+	errWillRefused     = errors.New("a queue is full or unavailable")
+)
 
 // willToStore returns the will of a CONNECT for the session record, or nil if the user may not publish it now.
 func (c *conn) willToStore(w *wire.Will) *record.Will {
@@ -72,7 +75,11 @@ func (c *conn) sendWill(ctx context.Context, cause error, end *record.Call) {
 	case waits && c.delayWill(ctx, publisher, time.Duration(end.WillDelay)*time.Second):
 	default:
 		err = c.publishWill(ctx, publisher, m)
-		end.PublishWill = err == errWillUnconfirmed
+		// The leader tries again until the unavailable queues have returned. QoS 0 forbids the possible duplicate.
+		retry := err == errWillUnconfirmed || errors.Is(err, errWillRefused) && c.broker.Clustered()
+		if retry && hasRecord && c.will.QoS > 0 {
+			end.PublishWill, err = true, nil
+		}
 	}
 	if end.PublishWill && !c.willStored {
 		end.Will = storedWill(c.will, m)
@@ -133,6 +140,7 @@ func (c *conn) publishWill(ctx context.Context, publisher *broker.Publisher, m *
 		default:
 		}
 	})
+	publisher.SetSequence(state.WillSequence(m.Native))
 	if err := publisher.PublishNative(&m.route, m.Props, &m.view, m.Native, m.Body, nil); err != nil {
 		return err
 	}
@@ -140,7 +148,7 @@ func (c *conn) publishWill(ctx context.Context, publisher *broker.Publisher, m *
 	for confirmed := false; ; {
 		publisher.Confirms().Take(func(_ uint64, _, ack bool) {
 			if confirmed = true; !ack {
-				err = errors.Join(err, errors.New("a queue is full or unavailable"))
+				err = errors.Join(err, errWillRefused)
 			}
 		})
 		if confirmed && retained == nil {

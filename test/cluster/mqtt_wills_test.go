@@ -207,3 +207,21 @@ func TestMQTTWillsAreStoredAfterUpgrade(t *testing.T) {
 		t.Errorf("the upgraded cluster has granted QoS %d", qos)
 	}
 }
+
+func TestMQTTWillWaitsForAQueueThatIsDown(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startWillCluster(t)
+		nodes[2].bindToTopic("classic", "status.*", nil)
+		nodes[2].Kill()
+		time.Sleep(willTime)
+		connect := withWill(cleanConnect("gone"), 0)
+		connect.Will.QoS = 2
+		nodes[1].connectMQTT5(connect).Close()
+		nodes[0].expectWills(willTime, "gone")
+		nodes[2].Start()
+		nodes[0].expectWills(willTime)
+		if got := nodes[0].open().Drain("classic"); len(got) != 1 {
+			t.Errorf("the queue that was down has got %d wills", len(got))
+		}
+	})
+}

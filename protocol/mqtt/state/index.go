@@ -143,7 +143,8 @@ func (x *index) isFenced(key string, h *header, c *queue.Content) bool {
 		delete(x.fences, key)
 		return false
 	}
-	now, last := fenced{convert.MQTTClient(c.Native), max(h.stamp, -h.stamp)}, x.fences[key]
+	client, _ := convert.MQTTOrigin(c.Native)
+	now, last := fenced{client, max(h.stamp, -h.stamp)}, x.fences[key]
 	if h.stamp < 0 && now.client == last.client && now.epoch < last.epoch {
 		return true
 	}

@@ -228,8 +228,16 @@ func (l *leader) publishWill(e *entry, awaited bool) error {
 		}
 		e.will.retained = true
 	}
-	e.will.served, err = l.table.Forward(l.ctx, c, e.will.served)
+	e.will.served, err = l.table.Forward(l.ctx, c, WillSequence(c.Native), e.will.served)
 	return err
+}
+
+// WillSequence returns the sequence with which a QoS 2 will reaches each queue once, however many nodes publish it.
+func WillSequence(native []byte) (s queue.Sequence) {
+	if client, id := convert.MQTTOrigin(native); id != 0 {
+		s = queue.Sequence{Producer: ^client, Epoch: id, Number: 1}
+	}
+	return s
 }
 
 // mayPublish makes the permission checks that a connection on a lost node could not make at its end.
