@@ -39,7 +39,9 @@ func (b *Batch) MoveOutcomes() []MoveOutcome { return b.moveOutcomes }
 func (b *Batch) move(o *op) {
 	outcome := MoveDone
 	for _, q := range b.targets[o.to:o.end] {
-		if !q.wouldAccept(&b.workspace, &b.msgs[o.from]) {
+		// A full best-effort queue must not hold up other targets. Without any, the move would only delete the message.
+		mayDrop := q.opt.BestEffort != nil && !q.closed && uint64(o.end)-o.to > 1
+		if !mayDrop && !q.wouldAccept(&b.workspace, &b.msgs[o.from]) {
 			outcome = MoveRefused
 		}
 	}
@@ -65,9 +67,6 @@ func (b *Batch) move(o *op) {
 // wouldAccept reports whether the queue would accept m. It returns false if the queue is closed, or
 // if it or the group of m is full and rejects publishes.
 func (q *Queue) wouldAccept(w *workspace, m *Message) bool {
-	if q.opt.BestEffort != nil {
-		return !q.closed
-	}
 	if q.state.config.Work != nil && !q.wouldAcceptWork(w, m) {
 		return false
 	}
