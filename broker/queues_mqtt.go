@@ -102,6 +102,33 @@ func (s *Session) RecreateQueue(ctx context.Context, name string) error {
 	})
 }
 
+// keepQoS0Subscriptions recreates the qos0 queues among lost whose qos1 queue survives. Their clients are told that the
+// session is present, and so do not subscribe again. A failure must not prevent the removal of a node.
+func keepQoS0Subscriptions(ctx context.Context, b *Broker, lost []*queueRef) {
+	isLost := make(map[*queueRef]bool, len(lost))
+	for _, q := range lost {
+		isLost[q] = true
+	}
+	internal := SessionOptions{User: &User{def: &meta.User{Name: internalUser}}}
+	for _, q := range lost {
+		b.mu.RLock()
+		def := q.def
+		qos1 := q.vhost.queues[strings.TrimSuffix(def.Name, "qos0")+"qos1"]
+		b.mu.RUnlock()
+		if !isMQTTQoS0(def) || qos1 == nil || isLost[qos1] {
+			continue
+		}
+		s := &Session{b: b, vhost: q.vhost, opt: internal}
+		if err := s.RecreateQueue(context.WithoutCancel(ctx), def.Name); err != nil {
+			b.opt.Logger.Warn("cannot keep the QoS 0 subscriptions of an MQTT session; its client must subscribe again",
+				"vhost", def.VHost, "queue", EscapeForLog(def.Name), "error", err)
+			if b.Nodes.mayMissDefinitions() { // without a majority, each further queue would time out too
+				return
+			}
+		}
+	}
+}
+
 // proposeRecreation implements RecreateQueue. This node must hold the metadata write lock.
 func (s *Session) proposeRecreation(name string, reply func(error)) {
 	b := s.b

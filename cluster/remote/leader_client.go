@@ -26,6 +26,7 @@ type LeaderClient struct {
 
 	batchLimit int // maxBatchBytes, unless a test lowers it
 	connected  bool
+	lostAt     time.Duration             // when connected last became false
 	pending    []*pendingBatch           // by number, from the oldest unacknowledged batch on
 	lastBatch  uint64                    // the last batch number used
 	leaving    map[uint32]*consumerProxy // removed consumers that still have pending settlements
@@ -132,6 +133,9 @@ func (l *LeaderClient) resumeLocked(all []*consumerProxy) {
 func (l *LeaderClient) Disconnect() {
 	rq := l.remote
 	rq.mu.Lock()
+	if l.connected {
+		l.lostAt = l.node.Clock.now()
+	}
 	rq.sender, l.connected = disconnectedSender{}, false
 	all := slices.Collect(maps.Values(rq.consumers))
 	requests := map[uint64]pendingRequest{}
@@ -235,7 +239,7 @@ func (l *LeaderClient) noLeaderError() error {
 }
 
 // expireRequestsLocked removes the requests, attaches and gets that have waited for requestTimeout,
-// and returns their error callbacks.
+// and the best-effort consumers that have had no leader for as long. It returns their error callbacks.
 func (l *LeaderClient) expireRequestsLocked() (callbacks []func(error)) {
 	rq := l.remote
 	timedOut := func(since time.Duration) bool { return l.node.Clock.now()-since >= requestTimeout }
@@ -249,6 +253,9 @@ func (l *LeaderClient) expireRequestsLocked() (callbacks []func(error)) {
 		if cp.onAttached != nil && timedOut(cp.resume.since) {
 			callbacks = append(callbacks, cp.onAttached)
 			rq.removeLocked(n, cp)
+		} else if cp.onAttached == nil && timedOut(l.lostAt) && cp.isBestEffort() {
+			callbacks = append(callbacks, cp.fail)
+			rq.removeLocked(n, cp)
 		}
 		for len(cp.gets) > 0 && timedOut(cp.gets[0].since) {
 			callbacks = append(callbacks, cp.gets[0].fail)
@@ -256,6 +263,12 @@ func (l *LeaderClient) expireRequestsLocked() (callbacks []func(error)) {
 		}
 	}
 	return callbacks
+}
+
+// isBestEffort reports whether the consumer would miss messages while it waits for a leader, and has none to settle.
+// It is better cancelled, because an MQTT client that reconnects gets a new queue.
+func (cp *consumerProxy) isBestEffort() bool {
+	return !cp.isGetter() && cp.consumer.Options().NoAck && cp.consumer.Queue().Options().BestEffort != nil
 }
 
 // Idle reports whether the queue has no consumers on this node and no operations in flight.

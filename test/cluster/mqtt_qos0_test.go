@@ -113,12 +113,55 @@ func testMQTTQoS0QueueIsUnavailable(t *testing.T, first int, outage func(*node) 
 		t.Fatalf("got %v", p)
 	}
 	eventually(t, "the drops are counted", func() bool { return nodes[0].qos0Drops() >= 5 })
-	panel.Disconnect()
 	end()
 	awaitSameDefinitions(t, nodes)
-	panel = nodes[2].resumeSession("panel", 600)
+	successor := nodes[2].resumeSession("panel", 600)
+	panel.ExpectClose()
 	nodes[2].publishMQTT("plant", "returned")
-	expectPayloads(t, panel, "returned")
+	expectPayloads(t, successor, "returned")
+}
+
+func TestMQTTClientOfLostMovedQueueIsDisconnected(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startClusterWith(t, 3, sessionConfig)
+		awaitVoters(t, nodes)
+		nodes[0].leavePanel()
+		nodes[0].startMove(panelQueue, nodes[2].name(2))
+		eventually(t, "the move ends", func() bool { return nodes[0].moveStatus(panelQueue).MovingTo == "" })
+		panel := nodes[1].resumeSession("panel", 600)
+		nodes[2].Kill()
+		time.Sleep(10 * time.Second)
+		panel.ExpectClose()
+		panel = nodes[1].resumeSession("panel", 600)
+		nodes[0].publishMQTT("plant", "resumed")
+		expectPayloads(t, panel, "resumed")
+	})
+}
+
+func TestMQTTQoS0SubscriptionsSurviveAForgottenNode(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startClusterWith(t, 3, quorumSessionConfig)
+		awaitVoters(t, nodes)
+		nodes[2].leavePanel()
+		nodes[0].awaitVoterCount("mqtt-subscription-panelqos1", 3)
+		nodes[2].Stop()
+		nodes[2].forgetThrough(nodes[0])
+		panel := nodes[1].resumeSession("panel", 600)
+		nodes[0].publishMQTT("plant", "resumed")
+		expectPayloads(t, panel, "resumed")
+	})
+}
+
+func TestMQTTSessionEndsWithItsDeletedQueues(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		n := startClusterWith(t, 2, sessionConfig)[0]
+		n.leavePanel()
+		n.deleteByAPI("queues/%2f/"+panelQueue, "")
+		n.deleteByAPI("queues/%2f/mqtt-subscription-panelqos1", "")
+		if n.connectMQTT5(persistentConnect("panel", 600)).Connack.SessionPresent {
+			t.Error("the session is present without its subscriptions")
+		}
+	})
 }
 
 func TestMQTTQoS0BurstPassesAStalledNode(t *testing.T) {
