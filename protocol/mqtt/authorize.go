@@ -81,6 +81,27 @@ func (c *conn) tryPacket(p *packet) (fetch func(context.Context), err error) {
 	return nil, c.inbound.publish(p)
 }
 
+// tryParked is publishParked as a frontend.Step. Publishes that were deferred before it have joined the parked ones.
+func (in *inbound) tryParked(*broker.Preauthorization) (fetch func(context.Context), err error) {
+	if in.conn.acceptor.Alarm() != "" {
+		in.replaying = false
+		return nil, nil
+	}
+	for ; len(in.parked) > 0 && err == nil; in.parked = in.parked[1:] {
+		if p := &in.parked[0]; p.Type != wire.TypePublish {
+			err = in.conn.replay(p)
+		} else if fetch = in.preauthorize(p); fetch != nil {
+			return fetch, nil
+		} else {
+			err = in.publish(p)
+		}
+	}
+	in.takeParked()
+	in.blocked.Store(false)
+	in.replaying = false
+	return nil, err
+}
+
 // preauthorize is broker.Publisher.Preauthorize for a PUBLISH. It leaves all errors to publish.
 func (in *inbound) preauthorize(p *packet) (fetch func(context.Context)) {
 	var pub wire.Publish

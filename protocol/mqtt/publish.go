@@ -21,6 +21,7 @@ type inbound struct {
 	scratch   *[]byte             // routes, properties and envelopes, which the publisher reads until it is flushed
 	aliases   map[uint16][]byte
 	parked    []packet // see publish_backpressure.go
+	replaying bool     // tryParked is deferred
 	published bool     // since the last waitForCapacity
 	warned    bool     // an unauthorized publish has been logged
 	blocked   atomic.Bool

@@ -40,12 +40,17 @@ func (c *conn) park(p *packet) error {
 }
 
 func (c *conn) mayReplayParked() bool {
-	return c.inbound != nil && c.inbound.parked != nil && c.acceptor.Alarm() == ""
+	return c.inbound != nil && c.inbound.parked != nil && !c.inbound.replaying && c.acceptor.Alarm() == ""
 }
 
-// replayParked publishes the parked messages if the alarm has cleared.
+// replayParked publishes the parked messages if the alarm has cleared. Deferred.Run must follow.
 func (c *conn) replayParked() error {
 	if !c.mayReplayParked() {
+		return nil
+	}
+	if c.deferred != nil {
+		c.inbound.replaying = true
+		c.deferred.Add(allLanes, 0, c.inbound.tryParked)
 		return nil
 	}
 	return c.inbound.publishParked()

@@ -133,6 +133,9 @@ func (c *conn) tryFrame(f frame, r *wire.Request, decisions *broker.Preauthoriza
 	case wire.Credit, wire.Heartbeat:
 		return nil, c.handleFrame(f)
 	case wire.Publish:
+		if err := c.awaitAlarm(); err != nil { // first, because the permission may expire meanwhile
+			return nil, err
+		}
 		if p := c.publishers[r.ID]; p != nil && p.handle.stream.IsGranted(broker.Write) {
 			return nil, c.publish(f, true)
 		}
