@@ -106,9 +106,16 @@ func (d DryRun) StreamAccess(st *Stream, r Access) {
 	c.collect(q)
 }
 
+// Undecided reports whether a decision is missing. If the checks stop there, the next dry run continues them, and a
+// denial saves the backend the remaining requests.
+func (d DryRun) Undecided() bool { return len(d.access.Load().collecting.toFetch) > 0 }
+
 // SuperStream makes the checks of CreateSuperStream and DeleteSuperStream.
 func (d DryRun) SuperStream(name string, partitions []string) {
 	view := SuperStreamView{Name: stripLineBreaks(name)}
+	if d.checkSuperStreamAccess(view) != nil || d.Undecided() {
+		return
+	}
 	for _, stream := range partitions[:min(len(partitions), MaxPartitions)] {
 		view.Partitions = append(view.Partitions, Partition{Stream: stripLineBreaks(stream)})
 	}

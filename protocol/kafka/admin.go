@@ -3,6 +3,7 @@ package kafka
 import (
 	"errors"
 	"strings"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -11,7 +12,7 @@ import (
 )
 
 // This file has the APIs that create, extend and delete topics. Each topic is one metadata change, which
-// any node can make. The handlers wait for the changes, whatever the request's timeout.
+// any node can make. The request's timeout limits the wait for an authorization backend, but not for the changes.
 
 const (
 	// maxNewTopicName is Kafka's limit. It leaves room for the number in the name of a partition's stream.
@@ -57,10 +58,16 @@ func (c *conn) createTopics(r *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsRespo
 	for _, t := range r.Topics {
 		partitions += min(max(c.partitionCount(t), 1), broker.MaxPartitions)
 	}
+	deadline := adminDeadline(r.TimeoutMillis)
+	defer c.session.EndPreauthorization()
 	var notice string
 	forEachTopic(c, r.Topics, func(t topic) string { return t.Topic }, func(t topic) (err error) {
 		if partitions > maxPartitionsPerRequest {
 			return errTooManyPartitions
+		}
+		checks := func(d broker.DryRun) { collectNewPartitions(d, t.Topic, 0, c.partitionCount(t)) }
+		if err := c.authorizeAdmin(deadline, checks); err != nil {
+			return err
 		}
 		notice, err = c.createTopic(t, r.ValidateOnly)
 		return err
@@ -168,8 +175,12 @@ func topologyError(topic string, err error) error {
 func (c *conn) createPartitions(r *kmsg.CreatePartitionsRequest) *kmsg.CreatePartitionsResponse {
 	type topic = kmsg.CreatePartitionsRequestTopic
 	resp, added := kmsg.NewPtrCreatePartitionsResponse(), 0
+	deadline := adminDeadline(r.TimeoutMillis)
+	defer c.session.EndPreauthorization()
 	forEachTopic(c, r.Topics, func(t topic) string { return t.Topic }, func(t topic) error {
-		found, err := c.findTopic(t.Topic, broker.Configure)
+		found, err := c.findTopicToChange(t.Topic, deadline, func(d broker.DryRun, found broker.Topic) {
+			collectNewPartitions(d, t.Topic, len(found.Partitions), int(t.Count))
+		})
 		more := min(max(int(t.Count), 0), broker.MaxPartitions) - len(found.Partitions)
 		switch {
 		case err != nil:
@@ -198,7 +209,10 @@ func (c *conn) createPartitions(r *kmsg.CreatePartitionsRequest) *kmsg.CreatePar
 
 func (c *conn) deleteTopics(r *kmsg.DeleteTopicsRequest) *kmsg.DeleteTopicsResponse {
 	resp := kmsg.NewPtrDeleteTopicsResponse()
-	forEachTopic(c, r.TopicNames, func(name string) string { return name }, c.deleteTopic,
+	deadline := adminDeadline(r.TimeoutMillis)
+	defer c.session.EndPreauthorization()
+	forEachTopic(c, r.TopicNames, func(name string) string { return name },
+		func(name string) error { return c.deleteTopic(name, deadline) },
 		func(name string, err error) {
 			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{Topic: &name, ErrorCode: codeOf(err)})
 		})
@@ -206,8 +220,10 @@ func (c *conn) deleteTopics(r *kmsg.DeleteTopicsRequest) *kmsg.DeleteTopicsRespo
 }
 
 // deleteTopic deletes a super stream or a single stream, with its messages.
-func (c *conn) deleteTopic(name string) error {
-	t, err := c.findTopic(name, broker.Configure)
+func (c *conn) deleteTopic(name string, deadline time.Time) error {
+	t, err := c.findTopicToChange(name, deadline, func(d broker.DryRun, _ broker.Topic) {
+		d.SuperStream(name, c.session.KnownPartitions(name))
+	})
 	switch {
 	case err != nil:
 	case t.Super:

@@ -25,6 +25,8 @@ func (c *conn) deleteRecords(r *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecordsRe
 	timeout := min(max(time.Duration(r.TimeoutMillis)*time.Millisecond, minTrimTimeout), maxTrimTimeout)
 	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
+	deadline, _ := ctx.Deadline()
+	defer c.session.EndPreauthorization()
 	type lookup struct {
 		topic broker.Topic
 		err   error
@@ -35,7 +37,7 @@ func (c *conn) deleteRecords(r *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecordsRe
 	for _, t := range r.Topics {
 		l, known := found[t.Topic]
 		if !known {
-			l.topic, l.err = c.findTopic(t.Topic, broker.Configure)
+			l.topic, l.err = c.findTopicToChange(t.Topic, deadline, nil)
 			found[t.Topic] = l
 		}
 		results := make([]kmsg.DeleteRecordsResponseTopicPartition, len(t.Partitions))

@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"context"
+	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -12,9 +13,9 @@ import (
 
 // Responses are ordered, so a request that waits for an authorization backend holds up its connection. Fetch and
 // Produce therefore wait only as long as the client allows, and then serve the partitions that are already granted.
-// The backend's decisions are kept for the client's next attempt.
+// Admin requests end at their timeout too. The backend's decisions are kept for the client's next attempt.
 
-// errUndecided refuses a batch whose permission is not known yet. Clients retry it.
+// errUndecided refuses a batch or topic whose permission is not known yet. Clients retry it.
 var errUndecided = errorf(codeRequestTimedOut, "the authorization backend has not responded within the request's "+
 	"timeout; check the backend")
 
@@ -27,8 +28,8 @@ type pendingAccess struct {
 // preauthorize returns true if no decision for checks is missing. They then apply until
 // Session.EndPreauthorization. Otherwise it has a helper fetch them.
 func (c *conn) preauthorize(a *pendingAccess, checks func(broker.DryRun)) bool {
-	if a.fetched != nil && !frontend.IsDone(a.fetched) {
-		return false
+	if a.fetched != nil && !frontend.IsDone(a.fetched) { // this request may not need what an earlier one has asked for
+		return c.session.PreauthorizeAll(new(broker.Preauthorization), checks) == nil
 	}
 	fetch := c.session.PreauthorizeAll(&a.decisions, checks)
 	if fetch != nil {
@@ -104,4 +105,59 @@ func (c *conn) authorizeProduce(r *kmsg.ProduceRequest) (undecided bool, err err
 		return false, err
 	}
 	return !decided, nil
+}
+
+// adminDeadline returns until when an admin request waits for the backend, or the zero time if it has no timeout.
+func adminDeadline(timeoutMillis int32) time.Time {
+	if timeoutMillis <= 0 {
+		return time.Time{}
+	}
+	return time.Now().Add(max(time.Duration(timeoutMillis)*time.Millisecond, minAdminWait))
+}
+
+// minAdminWait protects the clients that send a tiny timeout and do not retry.
+const minAdminWait = 5 * time.Second
+
+// authorizeAdmin returns errUndecided unless the decisions for checks are known by the deadline. They apply until
+// Session.EndPreauthorization.
+func (c *conn) authorizeAdmin(deadline time.Time, checks func(broker.DryRun)) error {
+	if c.session.AsksBackend() && !deadline.IsZero() && !c.awaitDecisions(&c.adminAccess, checks, deadline) {
+		return errUndecided
+	}
+	return nil
+}
+
+// findTopicToChange is findTopic with a deadline for the backend. further makes the other checks for a super stream,
+// and may be nil.
+func (c *conn) findTopicToChange(
+	name string, deadline time.Time, further func(broker.DryRun, broker.Topic),
+) (broker.Topic, error) {
+	if err := c.authorizeAdmin(deadline, func(d broker.DryRun) {
+		t, ok := c.session.Topic(name)
+		if !ok && len(name) <= maxTopicName {
+			mayKnowTopic(d.Session, name)
+		}
+		for i, st := range t.Partitions {
+			if st != nil && (d.CheckQueueAccess(st.Name(), broker.Configure) != nil || i == 0 && d.Undecided()) {
+				return
+			}
+		}
+		if ok && t.Super && further != nil {
+			further(d, t)
+		}
+	}); err != nil {
+		return broker.Topic{}, err
+	}
+	return c.findTopic(name, broker.Configure)
+}
+
+// collectNewPartitions makes the checks for adding the partitions from first to end-1 to a topic.
+func collectNewPartitions(d broker.DryRun, topic string, first, end int) {
+	var streams []string
+	for n := first; n < end && end <= broker.MaxPartitions; n++ {
+		streams = append(streams, topic+"-"+strconv.Itoa(n))
+	}
+	if streams != nil && len(topic) <= maxTopicName {
+		d.SuperStream(topic, streams)
+	}
 }

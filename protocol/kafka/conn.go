@@ -40,7 +40,7 @@ type conn struct {
 	rotateFetch bool // the last Fetch has had to leave out partitions
 	pipeline    pipeline
 
-	readAccess, writeAccess pendingAccess // of Fetch and Produce
+	readAccess, writeAccess, adminAccess pendingAccess // of Fetch, Produce and the admin requests
 
 	// The reader's own fields.
 	refusals refusals

@@ -98,7 +98,7 @@ func (f *fetcher) open() {
 	for _, t := range f.request.Topics {
 		for _, asked := range t.Partitions {
 			p := fetchedPartition{index: asked.Partition, offset: asked.FetchOffset,
-				limit: int(asked.PartitionMaxBytes)}
+				limit: int(asked.PartitionMaxBytes), start: -1, end: -1}
 			var err error
 			switch {
 			case len(f.partitions) >= maxDataPartitions:

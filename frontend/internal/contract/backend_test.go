@@ -13,6 +13,7 @@ import (
 	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
@@ -323,5 +324,94 @@ func TestAMQP10OrderWithSlowBackend(t *testing.T) {
 		backend.expectFirstWait(t)
 		n.receive(receiver, "second")
 		n.receive(receiver, "third")
+	})
+}
+
+// The decisions have expired by the end of an alarm.
+func TestMQTTPingOvertakesPublishesAfterAlarm(t *testing.T) {
+	withSlowBackend(t, only("mqtt"), func(t *testing.T, n *node, p protocol, backend *delayingBackend) {
+		nc := n.dialBuffered(p.label)
+		in := bufio.NewReader(nc)
+		send := func(p mqtttest.Packet) { nc.Write(p.Encode(mqtttest.V5)); synctest.Wait() }
+		send(mqtttest.Packet{Type: mqtttest.Connect, CleanStart: true, UserName: "app", Password: "app"})
+		n.broker.Alarms.Set(broker.MemoryAlarm, true)
+		send(mqtttest.Packet{Type: mqtttest.Publish, QoS: 1, ID: 1, Topic: "slow/1"})
+		send(mqtttest.Packet{Type: mqtttest.Publish, QoS: 1, ID: 2, Topic: "slow/2"})
+		n.broker.Alarms.Set(broker.MemoryAlarm, false)
+		backend.expectFirstWait(t)
+		send(mqtttest.Packet{Type: mqtttest.Publish, QoS: 1, ID: 3, Topic: "q"})
+		send(mqtttest.Packet{Type: mqtttest.Pingreq})
+		for _, want := range []mqtttest.Packet{{Type: mqtttest.Connack}, {Type: mqtttest.Pingresp},
+			{Type: mqtttest.Puback, ID: 1}, {Type: mqtttest.Puback, ID: 2}, {Type: mqtttest.Puback, ID: 3}} {
+			b, err := mqtttest.ReadFrame(in)
+			n.check(err)
+			if got, _ := mqtttest.Decode(b, mqtttest.V5); got.Type != want.Type || got.ID != want.ID {
+				t.Fatalf("got %v, want %v", got, want)
+			}
+		}
+	})
+}
+
+func TestStreamReaderContinuesAfterAlarm(t *testing.T) {
+	withSlowBackend(t, only("stream"), func(t *testing.T, n *node, p protocol, backend *delayingBackend) {
+		c := n.connectApp(p)
+		c.publish("q", "m")
+		c.expect("confirm 1")
+		n.broker.Alarms.Set(broker.MemoryAlarm, true)
+		c.publish("q", "m")
+		<-time.After(5 * time.Second) // the decisions expire
+		backend.all.Store(true)
+		n.broker.Alarms.Set(broker.MemoryAlarm, false)
+		backend.expectFirstWait(t)
+		c.consume("other")
+		if synctest.Wait(); backend.waiting.Load() != 2 {
+			t.Error("a frame for another stream waits behind the publish")
+		}
+	})
+}
+
+func TestKafkaGrantedPartitionIgnoresPendingDecision(t *testing.T) {
+	withSlowBackend(t, only("kafka"), func(t *testing.T, n *node, p protocol, backend *delayingBackend) {
+		c := n.connectApp(p)
+		c.publish("q", "m")
+		c.expect("confirm 1")
+		c.request(&kmsg.ProduceRequest{Version: 8, Acks: -1, TimeoutMillis: 100, Topics: []kmsg.ProduceRequestTopic{
+			{Topic: "slow", Partitions: make([]kmsg.ProduceRequestTopicPartition, 1)}}})
+		c.expect("Kafka error 7") // REQUEST_TIMED_OUT
+		c.publish("q", "m")
+		c.expect("confirm 2")
+		backend.expectFirstWait(t)
+	})
+}
+
+func TestKafkaAdminRequestsEndAtTheirTimeout(t *testing.T) {
+	withSlowBackend(t, only("kafka"), func(t *testing.T, n *node, p protocol, backend *delayingBackend) {
+		const timeout = 7000
+		create := func(partitions int32) kmsg.Request {
+			return &kmsg.CreateTopicsRequest{Version: 4, TimeoutMillis: timeout, Topics: []kmsg.CreateTopicsRequestTopic{
+				{Topic: "slow", NumPartitions: partitions, ReplicationFactor: -1}}}
+		}
+		retry := func(r kmsg.Request, want string) {
+			c := n.connectApp(p)
+			for got := "Kafka error 7"; got != want; { // REQUEST_TIMED_OUT
+				start := time.Now()
+				c.request(r)
+				got = <-c.events
+				if time.Since(start) > timeout*time.Millisecond || got != want && got != "Kafka error 7" {
+					t.Fatalf("%T: %q after %v", r, got, time.Since(start))
+				}
+			}
+		}
+		retry(create(1), "done")
+		retry(&kmsg.CreatePartitionsRequest{Version: 1, TimeoutMillis: timeout,
+			Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "slow", Count: 2}}}, "done")
+		retry(&kmsg.DeleteRecordsRequest{Version: 1, TimeoutMillis: timeout, Topics: []kmsg.DeleteRecordsRequestTopic{
+			{Topic: "slow", Partitions: make([]kmsg.DeleteRecordsRequestTopicPartition, 1)}}}, "done")
+		retry(&kmsg.DeleteTopicsRequest{Version: 3, TimeoutMillis: timeout, TopicNames: []string{"slow"}}, "done")
+		backend.denies.Store(true)
+		backend.requests.Store(0)
+		if retry(create(20), "error 403"); backend.requests.Load() != 2 {
+			t.Errorf("the denial took %d requests, want the two for the exchange", backend.requests.Load())
+		}
 	})
 }

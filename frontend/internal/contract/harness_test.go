@@ -20,6 +20,7 @@ import (
 	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -92,6 +93,7 @@ type client struct {
 	// useAside begins to use a queue or a routing key, in a way that later frames need not wait for. If it is nil,
 	// consume does that.
 	useAside func(name string)
+	request  func(kmsg.Request) // nil unless the protocol is Kafka
 
 	keepAlive uint16 // seconds; the heartbeat interval that the client announces
 }

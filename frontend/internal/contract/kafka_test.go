@@ -59,6 +59,7 @@ func dialKafka(c *client, user, password string) {
 	}
 	c.consume = func(queue string) { k.fetch(queue, 0, 60_000) }
 	c.useAside = func(queue string) { k.fetch(queue, 0, 500) }
+	c.request = k.send
 	c.ack = func(uint64) {} // the next Fetch has already moved on
 	k.send(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
 	go k.read() // ends when the server or the test closes the socket
@@ -120,6 +121,14 @@ func (k *kafkaClient) handle(request kmsg.Request, resp kmsg.Response) (code int
 			k.confirms++
 			k.report("confirm %d", k.confirms)
 		}
+	case *kmsg.CreateTopicsResponse:
+		return k.reportDone(r.Topics[0].ErrorCode)
+	case *kmsg.CreatePartitionsResponse:
+		return k.reportDone(r.Topics[0].ErrorCode)
+	case *kmsg.DeleteTopicsResponse:
+		return k.reportDone(r.Topics[0].ErrorCode)
+	case *kmsg.DeleteRecordsResponse:
+		return k.reportDone(r.Topics[0].Partitions[0].ErrorCode)
 	case *kmsg.FetchResponse:
 		p := r.Topics[0].Partitions[0]
 		if p.ErrorCode == kafkaNotLeader { // may precede the close at a shutdown; clients retry silently
@@ -130,6 +139,14 @@ func (k *kafkaClient) handle(request kmsg.Request, resp kmsg.Response) (code int
 			offset := asked.Topics[0].Partitions[0].FetchOffset
 			k.fetch(r.Topics[0].Topic, k.deliver(p.RecordBatches, offset), asked.MaxWaitMillis)
 		}
+	}
+	return code
+}
+
+// reportDone reports the success of an admin request, and returns code.
+func (k *kafkaClient) reportDone(code int16) int16 {
+	if code == 0 {
+		k.report("done")
 	}
 	return code
 }
