@@ -297,6 +297,11 @@ func (c *Preauthorization) fetchFunc() func(context.Context) {
 }
 
 func (c *Preauthorization) fetch(ctx context.Context) {
+	// Only the wait extends the earlier decisions, so that a client cannot renew them by adding requests.
+	b, left := c.cache.s.b, authzCacheTTL
+	if !c.expiresAt.IsZero() {
+		left = c.expiresAt.Sub(b.Now())
+	}
 	for _, q := range c.toFetch {
 		if ctx.Err() != nil {
 			c.add(q, false)
@@ -309,7 +314,7 @@ func (c *Preauthorization) fetch(ctx context.Context) {
 			break
 		}
 	}
-	c.retry, c.expiresAt = true, c.cache.s.b.Now().Add(authzCacheTTL)
+	c.retry, c.expiresAt = true, b.Now().Add(left)
 }
 
 // preauthorization returns the decisions for the running method, or nil.

@@ -122,3 +122,19 @@ func TestPreauthorizeInternalUser(t *testing.T) {
 		t.Errorf("a publish of an internal user waits for a backend, or fails: %v", err)
 	}
 }
+
+func TestFurtherRequestsDoNotRenewPreauthorizedDecisions(t *testing.T) {
+	clock := newFakeClock()
+	n := newNode(t, func(o *Options) { o.Clock = clock })
+	s, err := n.OpenSession(SessionOptions{User: NewExternalUser("ann", nil, &recordingAuthorizer{}), VHost: "/"})
+	n.must(err)
+	defer s.Close()
+	var c Preauthorization
+	for _, name := range []string{"first", "second", "third"} {
+		s.Preauthorize(&QueueGet{Queue: name}, &c)(t.Context())
+		clock.advance(authzCacheTTL * 2 / 3)
+	}
+	if len(c.decisions) != 1 {
+		t.Errorf("got the decisions %+v, want only the last", c.decisions)
+	}
+}
