@@ -102,9 +102,7 @@ func (c *conn) resumeHeld(now time.Time) (next time.Time, _ error) {
 	channels := a.held
 	switch due := a.exceededAt.Add(maxConsumerDelay); {
 	case c.srv.Alarm() == "":
-		if *a = (alarmUsage{}); c.srv.allowanceUsed.Load() != 0 {
-			c.srv.allowanceUsed.Store(0)
-		}
+		*a = alarmUsage{}
 	case len(channels) == 0 || a.rejects || c.consumers == 0:
 		return next, nil
 	case now.Before(due):

@@ -73,5 +73,10 @@ func New(opt Options) *frontend.Acceptor {
 			return &conn{srv: s, base: base, in: base.Socket(), out: base.Writer()}
 		},
 	})
+	opt.Broker.Alarms.OnChange(func(reason string) {
+		if reason == "" {
+			s.allowanceUsed.Store(0)
+		}
+	})
 	return s.Acceptor
 }
