@@ -58,6 +58,11 @@ func (c *conn) handleOrDefer(p *packet) error {
 			return err
 		}
 	}
+	if p.Type == wire.TypeDisconnect { // the connection may end before its turn
+		if d, err := wire.ParseDisconnect(p.body, c.client.version); err == nil && d.Code == wire.Success {
+			c.will = nil
+		}
+	}
 	kept := *p
 	if kept.shared == nil {
 		kept.body = bytes.Clone(p.body)

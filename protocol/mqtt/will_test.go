@@ -96,3 +96,29 @@ func TestWillIsPublishedWhenTheTokenExpires(t *testing.T) {
 		}
 	})
 }
+
+// hangingBackend does not decide on the topic "slow".
+type hangingBackend struct{ remoteBackend }
+
+func (b hangingBackend) Login(_ context.Context, a broker.LoginAttempt) (*broker.User, error) {
+	return broker.NewExternalUser(a.User, nil, b), nil
+}
+
+func (hangingBackend) Authorize(ctx context.Context, r broker.AccessRequest) error {
+	if r.Key == "slow" {
+		<-ctx.Done()
+	}
+	return ctx.Err()
+}
+
+func TestDisconnectBehindAWaitingPublishWithdrawsTheWill(t *testing.T) {
+	withAuthNode(t, Options{}, hangingBackend{}, func(n *testNode) {
+		n.bind("wills", "will", nil)
+		c := n.dial(v311).Connect(mqtttest.Packet{ClientID: "c", CleanStart: true, Will: &mqtttest.Packet{Topic: "will"}})
+		c.Send(mqtttest.Packet{Type: mqtttest.Publish, Topic: "slow"}, mqtttest.Packet{Type: mqtttest.Disconnect})
+		synctest.Wait()
+		if n.must(n.server.Acceptor.Shutdown(n.t.Context())); n.messages("wills") != 0 {
+			t.Error("the will was published")
+		}
+	})
+}
