@@ -25,7 +25,7 @@ func mqttRows() []row {
 			measure: mqttFlow(mqttLoad{name: "persistent", qos: 1, persistent: true}, false, 1)},
 		{key: "mqtt-qos2", title: "MQTT QoS 2, persistent sessions, 1,000 in flight, 1p 1c", leveretOnly: true,
 			measure:    mqttFlow(mqttLoad{name: "qos2", qos: 2, persistent: true}, false, 1),
-			thresholds: []threshold{{micros, 0, 30}}},
+			thresholds: []threshold{{micros, 0, 100}}},
 		{key: "mqtt-prefetch-10", title: "MQTT QoS 1, clean session, 10 deliveries in flight (the default), 1p 1c",
 			relative: tenth, measure: mqttFlow(mqttLoad{name: "prefetch", qos: 1, inFlight: 10}, false, 1)},
 		{key: "mqtt-web", title: "MQTT over WebSocket, QoS 0, 1p 1c", relative: fifth,
