@@ -121,7 +121,7 @@ type router struct {
 	queueSet     map[*queue.Queue]bool // the same queues as a set; nil below queueSetThreshold
 	dests        []exchange.Dest       // destinations of the current exchange
 	effects      *sideEffects          // nil until a stateful exchange intercepts a message
-	sequence     queue.Sequence        // of the current message; see Publisher.SetSequence
+	sequence     queue.Sequence        // of the current message; see Publisher.PublishOnce
 	skipStateful bool                  // stateful exchanges only route, and neither store nor drop the message
 	fromClient   bool                  // a client published the message; see queue
 	isRetry      bool                  // the message was routed before, but some targets did not accept it

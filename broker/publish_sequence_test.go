@@ -19,9 +19,9 @@ func (s *replicaRig) sendOnce(headers message.Table, numbers ...uint64) {
 	v, err := message.ScanProperties(props)
 	s.must(err)
 	for _, n := range numbers {
-		p.SetSequence(queue.Sequence{Producer: 1, Epoch: 2, Number: n})
+		sequence := queue.Sequence{Producer: 1, Epoch: 2, Number: n}
 		pub := message.Publish{Route: message.AppendRoute(nil, "x", ""), Exchange: []byte("x")}
-		s.must(p.Publish(&pub, props, &v, fmt.Append(nil, n), nil))
+		s.must(p.PublishOnce(sequence, &pub, &queue.Content{Props: props, Body: fmt.Append(nil, n)}, &v))
 	}
 	p.Flush()
 	s.awaitIdle()
@@ -34,11 +34,13 @@ func TestFailedPublishUsesUpItsSequence(t *testing.T) {
 	p := s.c.NewPublisher(1, discardReturns{})
 	defer p.Close()
 	for _, name := range []string{"missing", "x"} {
-		if name == "missing" {
-			p.SetSequence(queue.Sequence{Producer: 1, Epoch: 2, Number: 1})
-		}
 		pub := message.Publish{Route: message.AppendRoute(nil, name, ""), Exchange: []byte(name)}
-		_ = p.Publish(&pub, []byte{0, 0}, &message.PropertyView{}, []byte(name), nil)
+		c, v := queue.Content{Props: []byte{0, 0}, Body: []byte(name)}, &message.PropertyView{}
+		if name == "x" {
+			s.must(p.Publish(&pub, c.Props, v, c.Body, nil))
+		} else if p.PublishOnce(queue.Sequence{Producer: 1, Epoch: 2, Number: 1}, &pub, &c, v) == nil {
+			t.Fatal("the publish to a missing exchange has succeeded")
+		}
 	}
 	p.Flush()
 	s.expect("q", "1 x")

@@ -182,7 +182,7 @@ func (in *inbound) publish(p *packet) error {
 
 // route retains a message if the client asks for that, and passes it to the queues. In this order, a new subscription
 // on this node receives it in at least one of the two ways.
-func (in *inbound) route(pub *wire.Publish, m *converted, seq *queue.Sequence) error {
+func (in *inbound) route(pub *wire.Publish, m *converted, seq *queue.Sequence) (err error) {
 	if pub.Retain {
 		if err := in.publisher.CheckRoute(&m.route); err != nil {
 			return err
@@ -195,14 +195,15 @@ func (in *inbound) route(pub *wire.Publish, m *converted, seq *queue.Sequence) e
 	if m.Shared != nil {
 		m.Shared.Retain()
 	}
-	if seq.Number != 0 {
-		in.publisher.SetSequence(*seq)
+	if seq.Number == 0 {
+		err = in.publisher.PublishNative(&m.route, m.Props, &m.view, m.Native, m.Body, m.Shared)
+	} else {
+		err = in.publisher.PublishOnce(*seq, &m.route, &m.Content, &m.view)
 	}
-	if err := in.publisher.PublishNative(&m.route, m.Props, &m.view, m.Native, m.Body, m.Shared); err != nil {
+	if err != nil {
 		m.Shared.Release()
-		return err
 	}
-	return nil
+	return err
 }
 
 // refuse handles the error of a publish, and returns it if the connection must close.

@@ -140,8 +140,7 @@ func (c *conn) publishWill(ctx context.Context, publisher *broker.Publisher, m *
 		default:
 		}
 	})
-	publisher.SetSequence(state.WillSequence(m.Native))
-	if err := publisher.PublishNative(&m.route, m.Props, &m.view, m.Native, m.Body, nil); err != nil {
+	if err := publisher.PublishOnce(state.WillSequence(m.Native), &m.route, &m.Content, &m.view); err != nil {
 		return err
 	}
 	publisher.Flush()
