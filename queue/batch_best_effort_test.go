@@ -56,12 +56,15 @@ func TestMoveToFullBestEffortQueueKeepsTheMessage(t *testing.T) {
 	f := newFixture(t, true, nil)
 	full := f.queue(2, true, table("x-max-length", int64(1), "x-overflow", "reject-publish"))
 	full.opt.BestEffort = new(BestEffort)
+	other := f.queue(4, true, table("x-max-length", int64(1), "x-overflow", "reject-publish"))
+	other.opt.BestEffort = full.opt.BestEffort
 	f.publish("a", "b", "c")
 	b := NewBatch()
-	b.Move(f.q, 1, newMessage("a", true), []*Queue{full})
+	b.Move(f.q, 1, newMessage("a", true), []*Queue{full, other})
+	b.Move(f.q, 2, newMessage("b", true), []*Queue{full, other})
 	b.Move(f.q, 2, newMessage("b", true), []*Queue{full})
 	b.Move(f.q, 3, newMessage("c", true), []*Queue{full, f.queue(3, true, nil)})
 	b.Commit(f.log)
-	equal(t, b.MoveOutcomes(), []MoveOutcome{MoveDone, MoveRefused, MoveDone})
+	equal(t, b.MoveOutcomes(), []MoveOutcome{MoveDone, MoveRefused, MoveRefused, MoveDone})
 	f.checkCounts(1, 0)
 }

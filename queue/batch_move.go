@@ -37,13 +37,17 @@ func (b *Batch) MoveOutcomes() []MoveOutcome { return b.moveOutcomes }
 // move executes a doMove operation. On success it turns the operation into a doEnqueue, so that
 // store treats the message like any other publish.
 func (b *Batch) move(o *op) {
-	outcome := MoveDone
+	outcome, hasTaker := MoveDone, uint64(o.end) == o.to
 	for _, q := range b.targets[o.to:o.end] {
 		// A full best-effort queue must not hold up other targets. Without any, the move would only delete the message.
-		mayDrop := q.opt.BestEffort != nil && !q.closed && uint64(o.end)-o.to > 1
-		if !mayDrop && !q.wouldAccept(&b.workspace, &b.msgs[o.from]) {
+		if q.wouldAccept(&b.workspace, &b.msgs[o.from]) {
+			hasTaker = true
+		} else if q.opt.BestEffort == nil || q.closed {
 			outcome = MoveRefused
 		}
+	}
+	if !hasTaker {
+		outcome = MoveRefused
 	}
 	if outcome == MoveDone && o.q != nil {
 		o.q.apply(&b.workspace, &command{Kind: doMove, From: o.seq, To: uint64(o.removal)})
