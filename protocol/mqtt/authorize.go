@@ -59,9 +59,7 @@ func (c *conn) handleOrDefer(p *packet) error {
 		}
 	}
 	if p.Type == wire.TypeDisconnect { // the connection may end before its turn
-		if d, err := wire.ParseDisconnect(p.body, c.client.version); err == nil && d.Code == wire.Success {
-			c.will = nil
-		}
+		_, _ = c.readDisconnect(p.body) // its handler reports the error
 	}
 	kept := *p
 	if kept.shared == nil {

@@ -45,7 +45,8 @@ type conn struct {
 
 	session    *session.Session
 	expiry     uint32     // of the session, in seconds
-	will       *wire.Will // nil if there is none, or the client has withdrawn it
+	will       *wire.Will // nil if there is none
+	withdrawn  bool       // by DISCONNECT
 	willStored bool       // the record has the will
 	running    bool       // between CONNACK and the close
 	deadline   time.Time  // when the keepalive interval is exceeded
@@ -131,16 +132,20 @@ func (c *conn) handle(p *packet) error {
 	return wire.Errorf(wire.ProtocolError, "unexpected %s from a connected client", p.Type)
 }
 
-func (c *conn) handleDisconnect(body []byte) error {
+// readDisconnect parses a DISCONNECT, and withdraws the will if it says so.
+func (c *conn) readDisconnect(body []byte) (wire.Disconnect, error) {
 	d, err := wire.ParseDisconnect(body, c.client.version)
+	if err == nil && d.HasSessionExpiry && d.SessionExpiry > 0 && c.expiry == 0 {
+		err = wire.Errorf(wire.ProtocolError, "DISCONNECT cannot set a session expiry interval if CONNECT had none")
+	}
+	c.withdrawn = err == nil && d.Code == wire.Success
+	return d, err
+}
+
+func (c *conn) handleDisconnect(body []byte) error {
+	d, err := c.readDisconnect(body)
 	if err != nil {
 		return err
-	}
-	if d.HasSessionExpiry && d.SessionExpiry > 0 && c.expiry == 0 {
-		return wire.Errorf(wire.ProtocolError, "DISCONNECT cannot set a session expiry interval if CONNECT had none")
-	}
-	if d.Code == wire.Success {
-		c.will = nil
 	}
 	c.flush()
 	if expiry := min(d.SessionExpiry, *c.srv.opt.MaxSessionExpiry); d.HasSessionExpiry && expiry != c.expiry {
@@ -185,7 +190,7 @@ func (c *conn) endSession(cause error) {
 	defer cancel()
 	c.awaitRetained(ctx)
 	end := record.Call{Expiry: c.expiry}
-	if c.will != nil {
+	if c.will != nil && !c.withdrawn {
 		c.sendWill(ctx, cause, &end)
 	}
 	if c.record != nil {

@@ -388,8 +388,9 @@ func TestKafkaAdminRequestsEndAtTheirTimeout(t *testing.T) {
 	withSlowBackend(t, only("kafka"), func(t *testing.T, n *node, p protocol, backend *delayingBackend) {
 		const timeout = 7000
 		create := func(partitions int32) kmsg.Request {
-			return &kmsg.CreateTopicsRequest{Version: 4, TimeoutMillis: timeout, Topics: []kmsg.CreateTopicsRequestTopic{
-				{Topic: "slow", NumPartitions: partitions, ReplicationFactor: -1}}}
+			return &kmsg.CreateTopicsRequest{Version: 4, TimeoutMillis: timeout,
+				Topics: []kmsg.CreateTopicsRequestTopic{
+					{Topic: "slow", NumPartitions: partitions, ReplicationFactor: -1}}}
 		}
 		retry := func(r kmsg.Request, want string) {
 			c := n.connectApp(p)
