@@ -73,7 +73,7 @@ func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 		return ErrNoNode
 	}
 	node := nodes[at]
-	keepQoS0Subscriptions(ctx, b, b.queuesOnlyOn(node.ID))
+	keepSubscriptions(ctx, b, b.queuesOnlyOn(node.ID))
 	for chunk := range slices.Chunk(b.queuesOnlyOn(node.ID), chunkSize) {
 		if err := b.Archives.abandon(ctx, chunk); err != nil {
 			return err

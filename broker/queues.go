@@ -114,7 +114,8 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.Compat.rules, BestEffort: b.Budgets.QoS0.of(def),
 		Upgraded: func() bool { return b.Features.Supports(feature.QueueRecords) }}
 	b.Compat.quorum.apply(&o)
-	o.SingleActive = b.opt.Cluster != nil && keepsMQTTOrder(def)
+	// After a failure, no message may overtake those that a lost leader or the client's old connection still holds.
+	o.SingleActive = b.opt.Cluster != nil && isMQTTPersistentQoS1(def)
 	if isTable(def) {
 		o.DefaultPriority = 0 // its rows do not start with properties
 	}

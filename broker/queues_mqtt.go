@@ -32,9 +32,8 @@ func isMQTTQoS0(def *meta.Queue) bool {
 	return ok && rest != "qos0" && strings.HasSuffix(rest, "qos0") && isLikeMQTTClassic(def)
 }
 
-// keepsMQTTOrder reports whether def is the qos1 queue of a persistent session. After a failure, its messages must not
-// overtake those that a lost leader or the client's old connection still holds.
-func keepsMQTTOrder(def *meta.Queue) bool {
+// isMQTTPersistentQoS1 reports whether def is the qos1 queue of a persistent session.
+func isMQTTPersistentQoS1(def *meta.Queue) bool {
 	return IsMQTTSession(def.Name) && strings.HasSuffix(def.Name, "qos1") && !def.Exclusive
 }
 
@@ -81,6 +80,10 @@ func isBestEffort(q *queue.Queue) bool { return q.Options().BestEffort != nil }
 // subscription. The user gains nothing, so neither permissions nor queue limits apply. If ctx ends first, the change
 // continues.
 func (s *Session) RecreateQueue(ctx context.Context, name string) error {
+	return s.recreateIf(ctx, name, func(q QueueState) bool { return q.Recreatable })
+}
+
+func (s *Session) recreateIf(ctx context.Context, name string, isLost func(QueueState) bool) error {
 	if s.b.opt.MetadataLog == nil {
 		return nil
 	}
@@ -91,7 +94,7 @@ func (s *Session) RecreateQueue(ctx context.Context, name string) error {
 				done <- notCommittedError(err)
 				return
 			}
-			s.proposeRecreation(name, func(err error) { done <- err })
+			s.proposeRecreation(name, isLost, func(err error) { done <- err })
 		})
 		select {
 		case err := <-done:
@@ -102,9 +105,9 @@ func (s *Session) RecreateQueue(ctx context.Context, name string) error {
 	})
 }
 
-// keepQoS0Subscriptions recreates the qos0 queues among lost whose qos1 queue survives. Their clients are told that the
-// session is present, and so do not subscribe again. A failure must not prevent the removal of a node.
-func keepQoS0Subscriptions(ctx context.Context, b *Broker, lost []*queueRef) {
+// keepSubscriptions recreates the queues among lost whose MQTT session has another queue. Their clients are told that
+// the session is present, and so do not subscribe again. A failure must not prevent the removal of a node.
+func keepSubscriptions(ctx context.Context, b *Broker, lost []*queueRef) {
 	isLost := make(map[*queueRef]bool, len(lost))
 	for _, q := range lost {
 		isLost[q] = true
@@ -113,14 +116,20 @@ func keepQoS0Subscriptions(ctx context.Context, b *Broker, lost []*queueRef) {
 	for _, q := range lost {
 		b.mu.RLock()
 		def := q.def
-		qos1 := q.vhost.queues[strings.TrimSuffix(def.Name, "qos0")+"qos1"]
+		var other *queueRef
+		if isMQTTQoS0(def) {
+			other = q.vhost.queues[strings.TrimSuffix(def.Name, "0")+"1"]
+		} else if isMQTTPersistentQoS1(def) && isLikeMQTTClassic(def) {
+			other = q.vhost.queues[strings.TrimSuffix(def.Name, "1")+"0"]
+		}
 		b.mu.RUnlock()
-		if !isMQTTQoS0(def) || qos1 == nil || isLost[qos1] {
+		if other == nil || isLost[other] || def.Exclusive {
 			continue
 		}
 		s := &Session{b: b, vhost: q.vhost, opt: internal}
-		if err := s.RecreateQueue(context.WithoutCancel(ctx), def.Name); err != nil {
-			b.opt.Logger.Warn("cannot keep the QoS 0 subscriptions of an MQTT session; its client must subscribe again",
+		isSame := func(now QueueState) bool { return now.ID == def.ID }
+		if err := s.recreateIf(context.WithoutCancel(ctx), def.Name, isSame); err != nil {
+			b.opt.Logger.Warn("cannot keep the subscriptions of an MQTT session; its client must subscribe again",
 				"vhost", def.VHost, "queue", EscapeForLog(def.Name), "error", err)
 			if b.Nodes.mayMissDefinitions() { // without a majority, each further queue would time out too
 				return
@@ -130,11 +139,11 @@ func keepQoS0Subscriptions(ctx context.Context, b *Broker, lost []*queueRef) {
 }
 
 // proposeRecreation implements RecreateQueue. This node must hold the metadata write lock.
-func (s *Session) proposeRecreation(name string, reply func(error)) {
+func (s *Session) proposeRecreation(name string, isLost func(QueueState) bool, reply func(error)) {
 	b := s.b
 	var old *queueRef
 	b.updates.propose(s.opt.User.Name(), reply, func() (uint64, []meta.Change, error) {
-		if state, _ := (TopologyView{s}).Queue(name); !state.Recreatable {
+		if state, _ := (TopologyView{s}).Queue(name); !isLost(state) {
 			return 0, nil, nil
 		}
 		old = s.vhost.queues[name]
@@ -160,7 +169,7 @@ func (s *Session) proposeRecreation(name string, reply func(error)) {
 		}
 		return 0, cs, err
 	}, func() uint64 {
-		b.opt.Logger.Info("QoS 0 queue of an MQTT session recreated without its messages because its node is down",
+		b.opt.Logger.Info("queue of an MQTT session recreated without its messages because its node is down",
 			"vhost", s.vhost.name, "queue", EscapeForLog(name))
 		_, pos := b.deleteQueueContents([]*queueRef{old})
 		return pos

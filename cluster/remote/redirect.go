@@ -192,6 +192,7 @@ func (l *LeaderClient) Adopt(t queue.ConsumerTransfer) {
 
 func (l *LeaderClient) adoptLocked(t queue.ConsumerTransfer) *consumerProxy {
 	rq := l.remote
+	l.lostAt = l.node.Clock.now() // the consumer has been served until now
 	t.Consumer.SetRemoteID(rq.nextConsumerIDLocked())
 	cp := rq.addConsumerLocked(t.Consumer)
 	cp.received = t.LastID

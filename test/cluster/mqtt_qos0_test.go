@@ -225,3 +225,24 @@ func testMQTTFullQoS0Queue(t *testing.T) {
 		}
 	}
 }
+
+func TestMQTTSessionOutlastsAMoveAndItsForgottenNode(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startClusterWith(t, 3, sessionConfig)
+		awaitVoters(t, nodes)
+		nodes[2].leavePanel()
+		panel := nodes[1].resumeSession("panel", 600)
+		time.Sleep(11 * time.Second) // longer than a consumer waits for a leader
+		nodes[0].startMove(panelQueue, nodes[0].name(0))
+		eventually(t, "the move ends", func() bool { return nodes[0].moveStatus(panelQueue).MovingTo == "" })
+		nodes[0].publishMQTT("plant", "moved")
+		expectPayloads(t, panel, "moved")
+		panel.Disconnect()
+
+		nodes[2].Stop()
+		nodes[2].forgetThrough(nodes[0])
+		panel = nodes[1].resumeSession("panel", 600)
+		nodes[0].publishMQTT("orders", "resumed")
+		expectPayloads(t, panel, "resumed")
+	})
+}
