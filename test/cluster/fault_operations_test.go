@@ -270,7 +270,8 @@ func (f *faultRun) replicasOn(n *node) (names []string, err error) {
 			return nil, err
 		}
 		for _, q := range queues {
-			isUsed := strings.Contains(q.Name, "load.") || q.Name == "amq.state.groups.kafka" || q.Name == retainedQueue
+			isUsed := strings.Contains(q.Name, "load.") ||
+				slices.Contains([]string{"amq.state.groups.kafka", retainedQueue, willQueue}, q.Name)
 			if isUsed && len(q.Members) > 1 && slices.Contains(q.Members, f.nameOf(n)) {
 				names = append(names, q.Name)
 			}
