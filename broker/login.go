@@ -22,6 +22,7 @@ type User struct {
 	def                *meta.User
 	operator           bool
 	authorizer         Authorizer // decides the user's permissions; nil means those in the metadata
+	principal          string     // see Session.Principal
 	externallyModified bool       // an external backend authenticated the user or changed the tags
 }
 

@@ -39,6 +39,17 @@ func NewExternalUser(name string, tags []string, a Authorizer) *User {
 	return &User{def: &meta.User{Name: name, Tags: tags}, authorizer: a}
 }
 
+// WithPrincipal returns an external user with the text for Session.Principal.
+func (u *User) WithPrincipal(principal string) *User {
+	copied := *u
+	copied.principal = principal
+	return &copied
+}
+
+// Principal describes an external user to its backends, for checks after the session has ended. It is empty for other
+// users, and if the decisions cannot change.
+func (s *Session) Principal() string { return s.opt.User.principal }
+
 // IsExternal reports whether an authorization backend decides the user's permissions.
 func (u *User) IsExternal() bool { return u.authorizer != nil }
 

@@ -105,7 +105,7 @@ func (b *ldapBackend) NonBlocking() bool {
 // ldapUser is the BackendData of a user that the LDAP backend has accepted.
 type ldapUser struct {
 	vars  variableMap
-	creds *credentials // nil after a certificate login
+	creds *credentials // nil after a certificate login, and for a principal
 }
 
 // Login binds as the user and evaluates the tag queries.
@@ -216,7 +216,8 @@ func (b Bind) forUser(m *ldapUser) (Bind, error) {
 		return b, nil
 	}
 	if m.creds == nil {
-		return b, fmt.Errorf("%w: a certificate login has no password for the LDAP bind: set auth_ldap.other_bind", ErrRefused)
+		return b, fmt.Errorf("%w: a certificate login or a stored MQTT will has no password for the LDAP bind: "+
+			"set auth_ldap.other_bind", ErrRefused)
 	}
 	b.user = m.creds
 	return b, nil

@@ -29,6 +29,7 @@ func (s *Server) openAuth() (broker.AuthProvider, error) {
 	if err != nil {
 		return nil, err
 	}
+	s.logins = l
 	return authProvider{l, internal, s.opt.Logger}, nil
 }
 
@@ -93,7 +94,7 @@ func (p authProvider) Login(ctx context.Context, a broker.LoginAttempt) (*broker
 	}
 	authorizer := &chainAuthorizer{chain: p.Chain}
 	authorizer.user.Store(u)
-	return broker.NewExternalUser(u.Name, u.Tags, authorizer), nil
+	return broker.NewExternalUser(u.Name, u.Tags, authorizer).WithPrincipal(p.Principal(u)), nil
 }
 
 // chainAuthorizer implements broker.Authorizer for one user of the backend chain.

@@ -159,7 +159,8 @@ func (s *Server) WebMQTTURL() string { return s.webMQTT.webSocketURL(&s.opt.WebM
 // has it too, because it may lead the queues that hold them.
 func (s *Server) startMQTTState() {
 	o := state.Options{Broker: s.broker, Logger: s.opt.Logger, MaxMessages: s.opt.MQTT.MaxRetainedMessages,
-		MaxBytes: s.opt.MQTT.MaxRetainedBytes, MaxSessionBytes: s.opt.MQTT.MaxSessionBytes, ClientIDs: s.clientIDs}
+		MaxBytes: s.opt.MQTT.MaxRetainedBytes, MaxSessionBytes: s.opt.MQTT.MaxSessionBytes, ClientIDs: s.clientIDs,
+		Logins: s.logins}
 	if s.clusterNode != nil {
 		o.Peers = s.clusterNode
 	}

@@ -240,6 +240,7 @@ type Server struct {
 	kafka       pluginListeners
 	groups      *group.Service
 	mqttState   *state.Store
+	logins      *login.Chain // nil without auth backends; the broker closes it
 	clientIDs   *takeover.Registry
 	mqtt        pluginListeners
 	webMQTT     pluginListeners

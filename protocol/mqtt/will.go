@@ -35,7 +35,7 @@ func (c *conn) willToStore(w *wire.Will) *record.Will {
 		return nil // as in RabbitMQ, the client is accepted; sendWill checks again, and logs the refusal
 	}
 	stored := storedWill(w, m)
-	if !c.broker.IsExternalUser() {
+	if stored.Principal = c.broker.Principal(); !c.broker.IsExternalUser() {
 		stored.User = c.client.user
 	}
 	return stored
@@ -60,7 +60,7 @@ func (c *conn) sendWill(ctx context.Context, cause error, end *record.Call) {
 	expires := c.broker.ExpiresAt()
 	expired := cause == frontend.ErrExpired || !expires.IsZero() && !time.Now().Before(expires)
 	if expired && hasRecord && c.willStored {
-		end.PublishWill = true // an expired token permits nothing, so the check at CONNECT counts
+		end.PublishWill, end.CheckWill = true, true // an expired token permits nothing, but has permitted this
 		return
 	}
 	c.broker.SetContext(ctx) // a shutdown has ended the context in which an authorization backend is asked

@@ -2,7 +2,10 @@ package cluster
 
 import (
 	"fmt"
+	"net/url"
 	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -44,8 +47,8 @@ func (n *node) expectWills(wait time.Duration, want ...string) {
 }
 
 // startWillCluster returns the leader of the session records first.
-func startWillCluster(t *testing.T) []*node {
-	nodes := startClusterWith(t, 3, sessionConfig)
+func startWillCluster(t *testing.T, config ...string) []*node {
+	nodes := startClusterWith(t, 3, sessionConfig+strings.Join(config, ""))
 	awaitVoters(t, nodes)
 	nodes[0].recordWills()
 	nodes[0].connectMQTT5(withWill(cleanConnect("first"), 0)).Disconnect()
@@ -97,6 +100,38 @@ func TestMQTTWillsOfALostNode(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestMQTTWillsOfALostNodeAskTheBackend(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		var lost, repaired atomic.Bool
+		reconnected := make(chan struct{})
+		nodes := startWillCluster(t, testcluster.StartAuthService(t, func(form url.Values) string {
+			switch key := form.Get("routing_key"); {
+			case !lost.Load():
+			case key == "status.revoked":
+				return "deny"
+			case key == "status.failing" && !repaired.Load():
+				return "error"
+			case key == "status.back":
+				select {
+				case <-reconnected:
+				case <-t.Context().Done():
+				}
+			}
+			return "allow"
+		}))
+		for _, id := range []string{"permitted", "revoked", "failing", "back"} {
+			nodes[0].connectMQTT5(withWill(cleanConnect(id), 0))
+		}
+		lost.Store(true)
+		nodes[0].Kill()
+		nodes[1].expectWills(willTime, "permitted")
+		nodes[1].connectMQTT5(cleanConnect("back"))
+		close(reconnected)
+		repaired.Store(true)
+		nodes[1].expectWills(willTime, "failing")
+	})
 }
 
 // connectAll connects clients at the same time.

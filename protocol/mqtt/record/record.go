@@ -42,8 +42,8 @@ type Head struct {
 	HasQueues bool   `json:",omitempty"`
 	WillDelay uint32 `json:",omitempty"`
 	WillDue   int64  `json:",omitempty"`
-	// WillUser is Will.User, unless the connection has checked its will again when it ended.
-	WillUser string `json:",omitempty"`
+	// Will.User and Will.Principal, unless the connection has checked its will again when it ended.
+	WillUser, WillPrincipal string `json:",omitempty"`
 }
 
 // Expires returns when an offline session without queues ends, or math.MaxInt64.
@@ -60,6 +60,7 @@ type Will struct {
 	Topic                      string
 	Retain                     bool   `json:",omitempty"`
 	User                       string `json:",omitempty"` // empty if an external backend decides the permissions
+	Principal                  string `json:",omitempty"` // see broker.Session.Principal
 }
 
 // Size returns the bytes of a will, which may be nil.
@@ -67,7 +68,7 @@ func (w *Will) Size() int {
 	if w == nil {
 		return 0
 	}
-	return len(w.Route) + len(w.Props) + len(w.Native) + len(w.Body) + len(w.Topic)
+	return len(w.Route) + len(w.Props) + len(w.Native) + len(w.Body) + len(w.Topic) + len(w.Principal)
 }
 
 // Item is a part of a session's state. In a Call, an empty Value deletes the item.
@@ -104,6 +105,7 @@ type Call struct {
 	Will        *Will  `json:",omitempty"` // Open; End, if Open had none
 	WillDelay   uint32 `json:",omitempty"` // Open, End
 	PublishWill bool   `json:",omitempty"` // End
+	CheckWill   bool   `json:",omitempty"` // End: the connection could not check the permissions again
 }
 
 // Size returns about the bytes of a call.

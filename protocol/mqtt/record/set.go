@@ -216,7 +216,7 @@ func (s *Set) open(c *Call, r *record, now int64) Answer {
 	s.setHead(r, Head{Epoch: c.Epoch, Owner: c.Owner, Expiry: c.Expiry, Resumed: resumed, HasQueues: c.HasQueues,
 		WillDelay: c.WillDelay})
 	if s.putWill(c.ClientID, r, c.Will); c.Will != nil {
-		r.WillUser = c.Will.User
+		r.WillUser, r.WillPrincipal = c.Will.User, c.Will.Principal
 	}
 	s.rows.PutHead(c.ClientID, &r.Head)
 	return r.opened()
@@ -276,6 +276,9 @@ func (s *Set) end(c *Call, r *record, now int64) {
 	h := Head{Epoch: r.Epoch, Expiry: c.Expiry, Ended: now, HasQueues: r.HasQueues}
 	if r.willBytes > 0 {
 		h.WillDelay, h.WillDue = c.WillDelay, now+1000*int64(c.WillDelay)
+		if c.CheckWill {
+			h.WillUser, h.WillPrincipal = r.WillUser, r.WillPrincipal
+		}
 	}
 	if s.setHead(r, h); c.Expiry == 0 {
 		s.clearItems(c.ClientID, r)
@@ -342,10 +345,9 @@ func (s *Set) Connections(o Owner) (all []Connection) {
 // Lose ends a connection whose node is lost, unless its client has reconnected.
 func (s *Set) Lose(c Connection, now int64) {
 	if r := s.records[c.ClientID]; r != nil && r.Epoch == c.Epoch && r.Owner != (Owner{}) {
-		user := r.WillUser
-		s.end(&Call{ClientID: c.ClientID, Expiry: r.Expiry, PublishWill: true, WillDelay: r.WillDelay}, r, now)
-		if r.willBytes > 0 {
-			r.WillDue, r.WillDelay, r.WillUser = now+1000*int64(max(r.WillDelay, lostWillDelay)), 0, user
+		end := Call{ClientID: c.ClientID, Expiry: r.Expiry, PublishWill: true, CheckWill: true, WillDelay: r.WillDelay}
+		if s.end(&end, r, now); r.willBytes > 0 {
+			r.WillDue, r.WillDelay = now+1000*int64(max(r.WillDelay, lostWillDelay)), 0
 			s.rows.PutHead(c.ClientID, &r.Head)
 		}
 	}

@@ -51,7 +51,7 @@ func (l *leader) loadRecords() *records {
 		} else if json.Unmarshal(value, &h) == nil {
 			willBytes := 0
 			if e := l.index.get(id); e != nil {
-				willBytes = int(e.size)
+				willBytes = int(e.size) + len(h.WillPrincipal)
 			}
 			r.set.RestoreHead(id, h, willBytes)
 			l.scheduleWill(id, h)

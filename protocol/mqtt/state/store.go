@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
@@ -39,6 +40,7 @@ type Options struct {
 	Broker    *broker.Broker
 	Logger    *slog.Logger
 	ClientIDs *takeover.Registry
+	Logins    *login.Chain // nil without auth backends
 	// Peers sends a request to the node that its Host names, where the Store must be served at PeerPath. It is
 	// nil on a standalone node.
 	Peers http.RoundTripper

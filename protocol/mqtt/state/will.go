@@ -1,13 +1,14 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
@@ -25,6 +26,8 @@ const (
 	willGrace = 2 * time.Second
 	// willRetry is the pause before a will is published again to the queues that were unavailable.
 	willRetry = 5 * time.Second
+	// backendPatience is how long a will waits for an authorization backend that fails.
+	backendPatience = 10 * time.Minute
 	// alarmRetry is how often the wills that wait for the end of an alarm check for it.
 	alarmRetry = time.Second / 2
 
@@ -92,12 +95,13 @@ type willState struct {
 	stamp int64
 	held  bool           // its connection is open
 	epoch takeover.Stamp // of that connection, once it has ended; zero without a session record
-	user  string         // see record.Head.WillUser
 	// flight is not nil while the will is being published, and is closed afterwards. Meanwhile, the will has no
 	// deadline, and the fields below belong to the goroutine that publishes it.
-	flight   chan struct{}
-	retained bool
-	served   []uint64 // see broker.Table.Forward
+	flight          chan struct{}
+	user, principal string // see record.Head.WillUser
+	firstCheck      int64  // of the permissions, in Unix milliseconds
+	retained        bool
+	served          []uint64 // see broker.Table.Forward
 }
 
 // scheduleWill starts the delay of a will if the head of its record says so. The queue's mutex must be held.
@@ -107,7 +111,7 @@ func (l *leader) scheduleWill(clientID string, h record.Head) {
 	if e == nil || e.will == nil || !e.will.held || h.WillDue == 0 {
 		return
 	}
-	e.will.held, e.will.epoch, e.will.user = false, h.Epoch, h.WillUser
+	e.will.held, e.will.epoch, e.will.user, e.will.principal = false, h.Epoch, h.WillUser, h.WillPrincipal
 	if x.count(e, 1); h.WillDelay > 0 && (x.used.rows > x.limits.rows || x.used.bytes > x.limits.bytes) {
 		h.WillDue = 1
 	}
@@ -182,6 +186,10 @@ func (l *leader) startFlight(e *entry, awaited bool) {
 
 // publishWill publishes a will, unless it has been cancelled. After an error it must be called again.
 func (l *leader) publishWill(e *entry, awaited bool) error {
+	// This comes first, because the client may reconnect while a backend decides.
+	if ok, err := l.mayPublish(e); !ok {
+		return err
+	}
 	// A connection that stores nothing leaves no trace in the table if its call overtakes that of an earlier one.
 	if epoch := e.will.epoch; !awaited && epoch != (takeover.Stamp{}) &&
 		l.st.opt.ClientIDs.HasSuccessor(l.ctx, l.table.VHost, e.key, epoch) {
@@ -191,29 +199,9 @@ func (l *leader) publishWill(e *entry, awaited bool) error {
 	if err := l.table.Confirm(l.ctx, false); err != nil {
 		return err
 	}
-	rows, err := l.q.UseTable(func(t *queue.Table) {
-		if l.index.get(e.key) == e {
-			t.Select(e.seq)
-		}
-	})
-	if len(rows) == 0 {
-		return err
-	}
-	if rows[0].Route == nil {
-		l.st.opt.Logger.Error("cannot read a delayed MQTT will from disk; trying again",
-			"vhost", l.table.VHost, "client_id", e.key)
-		return ErrUnavailable
-	}
-	h, c, ok := unwrap(rows[0].Content)
+	h, c, ok, err := l.readWill(e)
 	if !ok {
-		l.st.opt.Logger.Error("a delayed MQTT will is corrupt; it will not be published",
-			"vhost", l.table.VHost, "client_id", e.key)
-		return nil
-	}
-	if !l.mayPublish(e, c.Route) {
-		l.st.opt.Logger.Warn("dropping the will of an MQTT client whose user may no longer publish it",
-			"vhost", l.table.VHost, "client_id", e.key, "user", e.will.user)
-		return nil
+		return err
 	}
 	if h.deadline == 0 {
 		convert.RestartMQTTExpiry(c.Props, c.Native, l.now())
@@ -232,6 +220,28 @@ func (l *leader) publishWill(e *entry, awaited bool) error {
 	return err
 }
 
+// readWill returns neither ok nor an error if a will is cancelled or corrupt.
+func (l *leader) readWill(e *entry) (h header, c queue.Content, ok bool, err error) {
+	rows, err := l.q.UseTable(func(t *queue.Table) {
+		if l.index.get(e.key) == e {
+			t.Select(e.seq)
+		}
+	})
+	if len(rows) == 0 {
+		return h, c, false, err
+	}
+	if rows[0].Route == nil {
+		l.st.opt.Logger.Error("cannot read a delayed MQTT will from disk; trying again",
+			"vhost", l.table.VHost, "client_id", e.key)
+		return h, c, false, ErrUnavailable
+	}
+	if h, c, ok = unwrap(rows[0].Content); !ok {
+		l.st.opt.Logger.Error("a delayed MQTT will is corrupt; it will not be published",
+			"vhost", l.table.VHost, "client_id", e.key)
+	}
+	return h, c, ok, nil
+}
+
 // WillSequence returns the sequence with which a QoS 2 will reaches each queue once, however many nodes publish it.
 func WillSequence(native []byte) (s queue.Sequence) {
 	if client, id := convert.MQTTOrigin(native); id != 0 {
@@ -240,13 +250,46 @@ func WillSequence(native []byte) (s queue.Sequence) {
 	return s
 }
 
-// mayPublish makes the permission checks that a connection on a lost node could not make at its end.
-func (l *leader) mayPublish(e *entry, route []byte) bool {
-	exchange, key := message.SplitRoute(route)
-	return e.will.user == "" || !slices.ContainsFunc([]string{"exchange", "topic"}, func(kind string) bool {
-		return !l.st.b.Users.HasPermission(e.will.user, broker.AccessRequest{VHost: l.table.VHost, Kind: kind,
-			Name: string(exchange), Permission: "write", Key: string(key), ClientID: e.key})
-	})
+// mayPublish makes the permission checks that a connection could not make at its end. An error means that there is no
+// decision yet.
+func (l *leader) mayPublish(e *entry) (bool, error) {
+	w := e.will
+	if w.user == "" && w.principal == "" {
+		return true, nil
+	}
+	_, c, ok, err := l.readWill(e)
+	if !ok {
+		return false, err
+	}
+	w.firstCheck = cmp.Or(w.firstCheck, l.now())
+	exchange, key := message.SplitRoute(c.Route)
+	q := broker.AccessRequest{VHost: l.table.VHost, Kind: "exchange", Name: string(exchange), Permission: "write",
+		ClientID: e.key}
+	x, exists := l.st.b.Views.Exchange(q.VHost, q.Name)
+	if err = l.authorize(w, q); err == nil && (!exists || x.Kind == "topic") {
+		q.Kind, q.Key = "topic", string(key)
+		err = l.authorize(w, q)
+	}
+	switch {
+	case err == nil:
+		w.user, w.principal = "", "" // once, as for any other will
+		return true, nil
+	case l.ctx.Err() != nil, !errors.Is(err, login.ErrRefused) && l.now()-w.firstCheck < backendPatience.Milliseconds():
+		return false, err
+	}
+	l.st.opt.Logger.Warn("dropping the will of an MQTT client whose user may no longer publish it",
+		"vhost", l.table.VHost, "client_id", e.key, "user", cmp.Or(w.user, w.principal), "err", err)
+	return false, nil
+}
+
+func (l *leader) authorize(w *willState, q broker.AccessRequest) error {
+	switch logins := l.st.opt.Logins; {
+	case w.principal != "" && logins != nil:
+		return logins.AuthorizePrincipal(l.ctx, w.principal, login.AccessRequest(q))
+	case w.principal == "" && l.st.b.Users.HasPermission(w.user, q):
+		return nil
+	}
+	return login.ErrRefused
 }
 
 func (l *leader) retainWill(topic []byte, c queue.Content, epoch takeover.Stamp) error {
