@@ -63,6 +63,11 @@ func (d *Deferred[L]) Empty() bool { return d == nil || d.bytes == 0 }
 // Ready reports whether Run has a frame to handle. d may be nil.
 func (d *Deferred[L]) Ready() bool { return !d.Empty() && d.hasReady.Load() }
 
+// HasRoom reports whether a further frame of size bytes would stay within the limit. d may be nil.
+func (d *Deferred[L]) HasRoom(size int) bool {
+	return d != nil && d.bytes+size <= d.budget().PerClient(maxDeferredBytes)
+}
+
 // Holds reports whether a new frame in these lanes must be deferred behind an earlier one.
 func (d *Deferred[L]) Holds(lanes []L) bool {
 	return !d.Empty() && slices.ContainsFunc(lanes, func(l L) bool { return d.last[l] != nil })

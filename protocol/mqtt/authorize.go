@@ -78,6 +78,9 @@ func (c *conn) tryPacket(p *packet) (fetch func(context.Context), err error) {
 	if c.startPublishing(); c.mustPark(p) {
 		return nil, c.park(p)
 	}
+	if err := c.finishParked(); err != nil { // a large packet is never parked, but must not overtake those that are
+		return nil, err
+	}
 	if fetch = c.inbound.preauthorize(p); fetch != nil {
 		return fetch, nil
 	}

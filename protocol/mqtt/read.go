@@ -205,15 +205,8 @@ func (c *conn) endRead() error {
 // gets memory of its own.
 func (c *conn) readLargePacket(p *packet) error {
 	in, srv := &c.input, c.srv
-	if err := c.deferred.Drain(); err != nil {
-		return err
-	}
-	c.flush()
-	if p.Type == wire.TypePublish {
-		if err := c.finishParked(); err != nil {
-			return err
-		}
-		if err := c.stallDuringAlarm(); err != nil {
+	if c.flush(); c.deferred.Empty() || !c.deferred.HasRoom(p.Remaining) || c.acceptor.Alarm() != "" {
+		if err := c.awaitTurn(p.Type); err != nil {
 			return err
 		}
 	}
@@ -236,4 +229,18 @@ func (c *conn) readLargePacket(p *packet) error {
 	}
 	in.sinceYield += have
 	return nil
+}
+
+// awaitTurn stalls until a large packet could be handled at once, so that it does not wait in memory.
+func (c *conn) awaitTurn(t wire.Type) error {
+	if err := c.deferred.Drain(); err != nil {
+		return err
+	}
+	if c.flush(); t != wire.TypePublish {
+		return nil
+	}
+	if err := c.finishParked(); err != nil {
+		return err
+	}
+	return c.stallDuringAlarm()
 }

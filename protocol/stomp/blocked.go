@@ -74,6 +74,21 @@ func (c *conn) runBacklog() (err error) {
 	return err
 }
 
+// resumeBacklog is runBacklog, except that the frames may be deferred for an authorization backend.
+func (c *conn) resumeBacklog() (err error) {
+	if c.deferred == nil || !c.deferred.Empty() || !c.canRunBacklog() {
+		return c.runBacklog()
+	}
+	rest := c.backlog.frames
+	c.keepBacklog(nil)
+	var parser wire.Parser
+	for len(rest) > 0 && err == nil {
+		f, n, _ := parser.Next(rest, len(rest)) // it was parsed before
+		err, rest = c.receiveOrDefer(f), rest[n:]
+	}
+	return err
+}
+
 // keepBacklog removes the frames before rest from the backlog.
 func (c *conn) keepBacklog(rest []byte) {
 	b := &c.backlog

@@ -45,7 +45,7 @@ func (c *conn) readFrames() error {
 		default:
 			return err
 		}
-		if err := c.runBacklog(); err != nil {
+		if err := c.resumeBacklog(); err != nil {
 			return err
 		}
 		if err := c.deferred.Run(); err != nil {

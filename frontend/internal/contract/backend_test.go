@@ -295,16 +295,8 @@ func TestMQTTOrderWithSlowBackend(t *testing.T) {
 			all = append(all, packet.Encode(mqtttest.V5)...)
 		}
 		nc.Write(all)
-		in := bufio.NewReader(nc)
-		for _, want := range []mqtttest.Packet{{Type: mqtttest.Connack}, {Type: mqtttest.Pingresp},
-			{Type: mqtttest.Suback, ID: 1}, {Type: mqtttest.Suback, ID: 2}, {Type: mqtttest.Publish, Payload: "late"}} {
-			b, err := mqtttest.ReadFrame(in)
-			n.check(err)
-			if got, _ := mqtttest.Decode(b, mqtttest.V5); got.Type != want.Type || got.ID != want.ID ||
-				got.Payload != want.Payload {
-				t.Fatalf("got %v, want %v", got, want)
-			}
-		}
+		n.expectMQTT(nc, []mqtttest.Packet{{Type: mqtttest.Connack}, {Type: mqtttest.Pingresp},
+			{Type: mqtttest.Suback, ID: 1}, {Type: mqtttest.Suback, ID: 2}, {Type: mqtttest.Publish, Payload: "late"}}...)
 	})
 }
 
@@ -331,7 +323,6 @@ func TestAMQP10OrderWithSlowBackend(t *testing.T) {
 func TestMQTTPingOvertakesPublishesAfterAlarm(t *testing.T) {
 	withSlowBackend(t, only("mqtt"), func(t *testing.T, n *node, p protocol, backend *delayingBackend) {
 		nc := n.dialBuffered(p.label)
-		in := bufio.NewReader(nc)
 		send := func(p mqtttest.Packet) { nc.Write(p.Encode(mqtttest.V5)); synctest.Wait() }
 		send(mqtttest.Packet{Type: mqtttest.Connect, CleanStart: true, UserName: "app", Password: "app"})
 		n.broker.Alarms.Set(broker.MemoryAlarm, true)
@@ -341,14 +332,8 @@ func TestMQTTPingOvertakesPublishesAfterAlarm(t *testing.T) {
 		backend.expectFirstWait(t)
 		send(mqtttest.Packet{Type: mqtttest.Publish, QoS: 1, ID: 3, Topic: "q"})
 		send(mqtttest.Packet{Type: mqtttest.Pingreq})
-		for _, want := range []mqtttest.Packet{{Type: mqtttest.Connack}, {Type: mqtttest.Pingresp},
-			{Type: mqtttest.Puback, ID: 1}, {Type: mqtttest.Puback, ID: 2}, {Type: mqtttest.Puback, ID: 3}} {
-			b, err := mqtttest.ReadFrame(in)
-			n.check(err)
-			if got, _ := mqtttest.Decode(b, mqtttest.V5); got.Type != want.Type || got.ID != want.ID {
-				t.Fatalf("got %v, want %v", got, want)
-			}
-		}
+		n.expectMQTT(nc, []mqtttest.Packet{{Type: mqtttest.Connack}, {Type: mqtttest.Pingresp},
+			{Type: mqtttest.Puback, ID: 1}, {Type: mqtttest.Puback, ID: 2}, {Type: mqtttest.Puback, ID: 3}}...)
 	})
 }
 
@@ -414,5 +399,54 @@ func TestKafkaAdminRequestsEndAtTheirTimeout(t *testing.T) {
 		if retry(create(20), "error 403"); backend.requests.Load() != 2 {
 			t.Errorf("the denial took %d requests, want the two for the exchange", backend.requests.Load())
 		}
+	})
+}
+
+// The alarm parks the first message after the large one has been read.
+func TestMQTTLargePacketWaitsForBackendLikeAnyOther(t *testing.T) {
+	withSlowBackend(t, only("mqtt"), func(t *testing.T, n *node, p protocol, backend *delayingBackend) {
+		n.broker.SetMaxMessageSize(1 << 20)
+		nc := n.dialBuffered(p.label)
+		send := func(p mqtttest.Packet) { nc.Write(p.Encode(mqtttest.V5)); synctest.Wait() }
+		send(mqtttest.Packet{Type: mqtttest.Connect, CleanStart: true, UserName: "app", Password: "app"})
+		send(mqtttest.Packet{Type: mqtttest.Publish, QoS: 1, ID: 1, Topic: "slow"})
+		send(mqtttest.Packet{Type: mqtttest.Publish, QoS: 1, ID: 2, Topic: "q", Payload: strings.Repeat("x", 200<<10)})
+		send(mqtttest.Packet{Type: mqtttest.Pingreq})
+		n.expectMQTT(nc, mqtttest.Packet{Type: mqtttest.Connack}, mqtttest.Packet{Type: mqtttest.Pingresp})
+		backend.expectFirstWait(t)
+		n.broker.Alarms.Set(broker.MemoryAlarm, true)
+		<-time.After(2 * backendDelay)
+		n.broker.Alarms.Set(broker.MemoryAlarm, false)
+		n.expectMQTT(nc, mqtttest.Packet{Type: mqtttest.Puback, ID: 1}, mqtttest.Packet{Type: mqtttest.Puback, ID: 2})
+	})
+}
+
+// expectMQTT compares the type, ID and payload of the next packets.
+func (n *node) expectMQTT(nc net.Conn, packets ...mqtttest.Packet) {
+	n.t.Helper()
+	in := bufio.NewReader(nc)
+	for _, want := range packets {
+		b, err := mqtttest.ReadFrame(in)
+		n.check(err)
+		if got, _ := mqtttest.Decode(b, mqtttest.V5); got.Type != want.Type || got.ID != want.ID ||
+			got.Payload != want.Payload {
+			n.t.Fatalf("got %v, want %v", got, want)
+		}
+	}
+}
+
+func TestSTOMPAckOvertakesSubscriptionAfterAlarm(t *testing.T) {
+	withSlowBackend(t, only("stomp"), func(t *testing.T, n *node, p protocol, backend *delayingBackend) {
+		c := n.connectApp(p)
+		c.consume("q")
+		n.broker.Alarms.Set(broker.MemoryAlarm, true)
+		c.publish("q", "m")
+		c.consume("slow")
+		synctest.Wait()
+		n.broker.Alarms.Set(broker.MemoryAlarm, false)
+		c.expect("confirm 1", "message 1 m")
+		c.ack(1)
+		n.expectUnacked(0)
+		backend.expectFirstWait(t)
 	})
 }
