@@ -114,6 +114,20 @@ func TestAlarmBoundsAllConnections(t *testing.T) {
 	})
 }
 
+func TestAllowanceIsRenewedWithoutConnections(t *testing.T) {
+	withNode(t, func(n *testNode) {
+		n.broker.Budgets.SetWatermark(smallWatermark)
+		for round := 1; round <= 2; round++ {
+			c := n.sender()
+			n.setAlarm(broker.DiskAlarm, true)
+			c.flood(8, true, wire.AppendClose(nil, nil))
+			<-time.After(time.Minute)
+			n.expectPublished(8 * round)
+			n.setAlarm(broker.DiskAlarm, false)
+		}
+	})
+}
+
 func TestConsumersContinueBehindBlockedTransfers(t *testing.T) {
 	withNode(t, func(n *testNode) {
 		n.broker.Budgets.SetWatermark(smallWatermark)
