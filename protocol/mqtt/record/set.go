@@ -15,6 +15,8 @@ const (
 	alarmBytes = 16 << 20
 	// lostWillDelay is how many seconds the clients of a lost node have to reconnect before their wills are due.
 	lostWillDelay = 5
+	// exemptMillis is how long a record can exceed the limit after its last growth; see mayGrow.
+	exemptMillis = 2000
 
 	// About the memory of a record and of an item, apart from their contents.
 	recordOverhead, itemOverhead = 640, 192
@@ -52,6 +54,8 @@ type Set struct {
 	bytes, maxBytes int64
 	willCeiling     int64 // see SetAlarm
 	refused         uint64
+	exempt          *record // see mayGrow
+	exemptUntil     int64
 }
 
 // ownership summarizes the records of an owner.
@@ -193,7 +197,7 @@ func (s *Set) Apply(c *Call, now int64) Answer {
 	case c.Verb == Open:
 		return r.opened()
 	}
-	return s.update(c, r)
+	return s.update(c, r, now)
 }
 
 func (s *Set) open(c *Call, r *record, now int64) Answer {
@@ -239,13 +243,27 @@ func (r *record) opened() Answer {
 	return a
 }
 
-func (s *Set) update(c *Call, r *record) Answer {
+// mayGrow reports whether the Set has room for further items of a record. One existing session at a time may exceed
+// the limit. Finishing an exchange can take space too, so a Set that is full of exchanges would otherwise stay full.
+func (s *Set) mayGrow(r *record, growth int, now int64) bool {
+	excess := s.bytes + int64(growth) - s.maxBytes
+	if excess <= 0 {
+		return true
+	}
+	if !r.Resumed && !r.HasQueues || excess > min(s.maxBytes, MaxItemBytes) || s.exempt != r && now < s.exemptUntil {
+		return false
+	}
+	s.exempt, s.exemptUntil = r, now+exemptMillis
+	return true
+}
+
+func (s *Set) update(c *Call, r *record, now int64) Answer {
 	if !r.refused && c.Number > r.lastNumber {
 		growth := 0
 		for _, item := range c.Items {
 			growth += r.growth(item)
 		}
-		if growth > 0 && (r.itemBytes+growth > MaxItemBytes || s.bytes+int64(growth) > s.maxBytes) {
+		if growth > 0 && (r.itemBytes+growth > MaxItemBytes || !s.mayGrow(r, growth, now)) {
 			s.refused++
 			r.refused = true // later updates may depend on this one
 		}

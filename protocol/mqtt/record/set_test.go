@@ -160,3 +160,26 @@ func TestRecordLastsAsLongAsItsQueues(t *testing.T) {
 		t.Errorf("a session whose queues were deleted is resumed: %+v", a)
 	}
 }
+
+func TestOneResumedSessionMayExceedTheLimit(t *testing.T) {
+	s := NewSet(newTable(), 10_000)
+	expect(t, s, open("b", 1, 60, 0), Done)
+	for i, step := range []struct {
+		id    string
+		bytes int
+		now   int64
+		want  Outcome
+	}{
+		{"a", 8000, 1, Done}, {"b", 1000, 1, Full}, // a new session
+		{"b", 1000, 1, Done}, {"a", 9000, exemptMillis, Full}, {"a", 9000, 1 + exemptMillis, Done},
+		{"a", 19_000, 1 + exemptMillis, Full},
+	} {
+		c := open(step.id, uint64(i+1), 60, 0)
+		c.CleanStart = i < 2
+		expect(t, s, c, Done)
+		c = c.then(Call{Verb: Update, Number: 1, Items: []Item{{"k", make([]byte, step.bytes)}}})
+		if got := s.Apply(c, step.now).Outcome; got != step.want {
+			t.Fatalf("step %d: got the outcome %d, want %d", i, got, step.want)
+		}
+	}
+}
