@@ -198,15 +198,12 @@ func TestSubscriptionLimitOfAVirtualHost(t *testing.T) {
 }
 
 func TestBridge(t *testing.T) {
-	for v, name := range map[mqtttest.Version]string{3: "MQIsdp", v311: "MQTT"} {
+	for _, v := range []mqtttest.Version{3, v311} {
 		withNode(t, Options{}, func(n *testNode) {
 			pub := n.connect(v311, "pub")
 			for i, bridge := range []bool{true, true, false} {
-				c, connect := n.dial(v), mqtttest.Packet{Type: mqtttest.Connect, ClientID: "edge"}.Encode(v)
-				if bridge {
-					connect[4+len(name)] |= 0x80
-				}
-				c.SendRaw(connect)
+				c := n.dial(v)
+				c.Send(mqtttest.Packet{Type: mqtttest.Connect, ClientID: "edge", Bridge: bridge})
 				if c.Expect(mqtttest.Connack); i == 0 {
 					c.Subscribe("a", 1)
 					c.Subscribe("$share/g/b", 1)
@@ -214,7 +211,7 @@ func TestBridge(t *testing.T) {
 				c.Publish(mqtttest.Packet{Topic: "a", QoS: 1, Retain: true, Payload: "own"})
 				pub.Publish(mqtttest.Packet{Topic: "a", QoS: 1, Retain: true, Payload: "other"})
 				if p := c.Receive(); p.Retain != bridge || (p.Payload == "other") != bridge {
-					t.Errorf("connection %d of %s got %v", i, name, p)
+					t.Errorf("connection %d of %s got %v", i, v, p)
 				}
 				c.Ping()
 				c.Close()

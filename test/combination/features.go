@@ -238,6 +238,13 @@ var features = combination{ // read-only
 	{name: "takeovers", apply: takeovers},
 	{name: "shared-subscription", apply: sharedDevices},
 	{name: "qos2-sessions", apply: qos2Devices},
+	{name: "bridge", needs: tags{"qos2-sessions"}},
+	// The limits leave room for only some of the exchanges, and for no further subscription.
+	{name: "session-limits", needs: tags{"bridge"},
+		excludes: tags{"publish-mqtt", "consume-mqtt", "wills", "takeovers", "shared-subscription"},
+		apply:    configured("mqtt.max_session_bytes = 3200\nmqtt.max_subscriptions_per_vhost = 3")},
+
+	{name: "slow-backend"},
 }
 
 // smallDisk lets a backlog of a few dozen messages raise the disk alarm.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +18,8 @@ const (
 	storeName = "cold"
 	// patience is how long a healthy broker may take to recover. Links back off for up to a minute at a time.
 	patience = 10 * time.Minute
+	// backendDelay lets a client log in and subscribe within slack.
+	backendDelay = slack / 10
 
 	listeners = `mqtt.listeners.tcp.default = 0.0.0.0:1883
 stomp.listeners.tcp.default = 0.0.0.0:61613
@@ -101,6 +104,12 @@ func (r *run) startNodes() {
 	if r.has("store") {
 		r.store = testcluster.StartObjectStore(r.t)
 		config += r.store.Config(storeName)
+	}
+	if r.has("slow-backend") {
+		config += testcluster.StartAuthService(r.t, func(url.Values) string {
+			time.Sleep(backendDelay)
+			return "allow"
+		})
 	}
 	plugins := []string{"rabbitmq_management"}
 	if !r.has("stored-plugins") {

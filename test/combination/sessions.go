@@ -136,6 +136,9 @@ func deviceTraffic(p *plan, topic, filter string, subscribers int, judge func(r 
 		version, first := pick(p, mqtttest.V311, mqtttest.V5), p.random.IntN(3)
 		p.prepare = append(p.prepare, func(r *run) {
 			sessions = append(sessions, r.newSession(fmt.Sprint(topic, i), filter, version))
+			if s := sessions[i]; i == 0 && p.has("bridge") && subscribers == 1 { // an echo counts as a duplicate
+				s.Bridge, s.Version, s.Filter = true, mqtttest.V311, topic
+			}
 			defer r.roam(r.t.Context(), first, sessions[i])()
 			r.awaitSessions("setup", sessions[i])
 		})

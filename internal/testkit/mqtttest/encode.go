@@ -57,7 +57,11 @@ func (p Packet) connectBody(v Version) []byte {
 	if w := p.Will; w != nil {
 		flags |= bit(w.Retain, 5) | w.QoS<<3 | 1<<2
 	}
-	b := binary.BigEndian.AppendUint16(append(appendString(nil, name), byte(v), flags), p.KeepAlive)
+	level := byte(v)
+	if p.Bridge {
+		level |= 0x80
+	}
+	b := binary.BigEndian.AppendUint16(append(appendString(nil, name), level, flags), p.KeepAlive)
 	b = appendString(p.Properties.appendList(b, v), p.ClientID)
 	if w := p.Will; w != nil {
 		b = appendString(appendString(w.Properties.appendList(b, v), w.Topic), w.Payload)

@@ -72,6 +72,7 @@ type Packet struct {
 	ClientID, UserName, Password string
 	CleanStart                   bool
 	KeepAlive                    uint16
+	Bridge                       bool    // sets the bit with which Mosquitto announces a bridge
 	Will                         *Packet // with the fields of PUBLISH
 
 	SessionPresent bool     // CONNACK

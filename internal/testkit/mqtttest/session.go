@@ -20,6 +20,7 @@ import (
 type Session struct {
 	ID      string
 	Version Version
+	Bridge  bool
 	Filter  string        // if set, the client subscribes to it with QoS 2, until it has got one SUBACK
 	Window  int           // limits the unfinished messages in each direction
 	Silence time.Duration // after which the client abandons a connection
@@ -133,7 +134,7 @@ func (s *Session) Serve(ctx context.Context, address string) error {
 	s.mu.Unlock()
 
 	s.Logf("%s connects to %s", s.ID, address)
-	out := []Packet{{Type: Connect, ClientID: s.ID, UserName: "guest", Password: "guest",
+	out := []Packet{{Type: Connect, ClientID: s.ID, UserName: "guest", Password: "guest", Bridge: s.Bridge,
 		Properties: Properties{Int(SessionExpiry, 86400), Int(ReceiveMaximum, uint32(s.Window))}}}
 	for connected := false; ; {
 		if err := s.write(nc, out); err != nil {
