@@ -219,16 +219,31 @@ func (c *conn) readLargePacket(p *packet) error {
 	p.body = p.shared.Bytes()[:p.Remaining]
 	have := copy(p.body, in.buffer[in.start+p.Size:in.end])
 	for in.releaseBuffer(); have < len(p.body); {
-		c.renewKeepAlive()
-		n, err := c.in.Read(p.body[have:])
+		n, err := c.readBody(p.body[have:])
 		if err != nil {
 			p.shared.Release()
 			return err
 		}
-		have, in.heard = have+n, true
+		have += n
 	}
 	in.sinceYield += have
 	return nil
+}
+
+// readBody reads a part of a large packet, or handles the earlier packets whose wait for a backend has ended.
+func (c *conn) readBody(body []byte) (int, error) {
+	if c.deferred.Ready() {
+		defer c.flush()
+		return 0, c.deferred.Run()
+	}
+	in := &c.input
+	c.renewKeepAlive()
+	in.interruptible = !c.deferred.Empty()
+	n, err := c.in.Read(body)
+	if in.interruptible, in.heard = false, n > 0; err == errWork {
+		err = nil
+	}
+	return n, err
 }
 
 // awaitTurn stalls until a large packet could be handled at once, so that it does not wait in memory.

@@ -421,6 +421,24 @@ func TestMQTTLargePacketWaitsForBackendLikeAnyOther(t *testing.T) {
 	})
 }
 
+func TestMQTTUnfinishedLargePacketDelaysNothing(t *testing.T) {
+	withSlowBackend(t, only("mqtt"), func(t *testing.T, n *node, p protocol, _ *delayingBackend) {
+		n.broker.SetMaxMessageSize(1 << 20)
+		nc := n.dialBuffered(p.label)
+		n.check(nc.SetDeadline(time.Now().Add(30 * time.Second)))
+		for _, p := range []mqtttest.Packet{
+			{Type: mqtttest.Connect, CleanStart: true, UserName: "app", Password: "app", KeepAlive: 10},
+			{Type: mqtttest.Publish, QoS: 1, ID: 1, Topic: "slow"},
+			{Type: mqtttest.Publish, Topic: "q", Payload: strings.Repeat("x", 200<<10)},
+		} {
+			b := p.Encode(mqtttest.V5)
+			nc.Write(b[:min(len(b), 1000)])
+		}
+		n.expectMQTT(nc, []mqtttest.Packet{{Type: mqtttest.Connack}, {Type: mqtttest.Puback, ID: 1},
+			{Type: mqtttest.Disconnect}}...)
+	})
+}
+
 // expectMQTT compares the type, ID and payload of the next packets.
 func (n *node) expectMQTT(nc net.Conn, packets ...mqtttest.Packet) {
 	n.t.Helper()
