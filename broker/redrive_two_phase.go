@@ -119,6 +119,7 @@ func (r *redrive) finishTwoPhase(result *receipt, sent []twoPhaseMove, tally *Re
 		} else {
 			batch.Move(r.q, x.seq, x.out, local)
 		}
+		batch.AcceptedElsewhere()
 	}
 	if r.movesFromReplicated() {
 		batch.Commit(nil) // to the queue's own log

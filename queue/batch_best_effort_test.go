@@ -67,4 +67,8 @@ func TestMoveToFullBestEffortQueueKeepsTheMessage(t *testing.T) {
 	b.Commit(f.log)
 	equal(t, b.MoveOutcomes(), []MoveOutcome{MoveDone, MoveRefused, MoveRefused, MoveDone})
 	f.checkCounts(1, 0)
+	b.Move(f.q, 2, newMessage("b", true), []*Queue{full})
+	b.AcceptedElsewhere()
+	b.Commit(f.log)
+	f.checkCounts(0, 0)
 }

@@ -30,6 +30,9 @@ func (b *Batch) Drop(from *Queue, seq uint64) {
 // Copy is like Move but removes no message.
 func (b *Batch) Copy(m Message, targets []*Queue) { b.Move(nil, 0, m, targets) }
 
+// AcceptedElsewhere notes that a queue outside of the batch has accepted the message of the last Move or Copy.
+func (b *Batch) AcceptedElsewhere() { b.ops[len(b.ops)-1].routed = true }
+
 // MoveOutcomes returns the outcomes of the moves and copies in the last Commit, in order. The slice
 // is valid until the next Commit.
 func (b *Batch) MoveOutcomes() []MoveOutcome { return b.moveOutcomes }
@@ -37,7 +40,7 @@ func (b *Batch) MoveOutcomes() []MoveOutcome { return b.moveOutcomes }
 // move executes a doMove operation. On success it turns the operation into a doEnqueue, so that
 // store treats the message like any other publish.
 func (b *Batch) move(o *op) {
-	outcome, hasTaker := MoveDone, uint64(o.end) == o.to
+	outcome, hasTaker := MoveDone, o.routed || uint64(o.end) == o.to
 	for _, q := range b.targets[o.to:o.end] {
 		// A full best-effort queue must not hold up other targets. Without any, the move would only delete the message.
 		if q.wouldAccept(&b.workspace, &b.msgs[o.from]) {
