@@ -15,7 +15,7 @@ const (
 	alarmBytes = 16 << 20
 	// lostWillDelay is how many seconds the clients of a lost node have to reconnect before their wills are due.
 	lostWillDelay = 5
-	// exemptMillis is how long a record can exceed the limit after its last growth; see mayGrow.
+	// exemptMillis is the shortest turn of a record that grows beyond the limit; see mayGrow.
 	exemptMillis = 2000
 
 	// About the memory of a record and of an item, apart from their contents.
@@ -243,7 +243,7 @@ func (r *record) opened() Answer {
 	return a
 }
 
-// mayGrow reports whether the Set has room for further items of a record. One existing session at a time may exceed
+// mayGrow reports whether the Set has room for further items of a record. Existing sessions take turns to exceed
 // the limit. Finishing an exchange can take space too, so a Set that is full of exchanges would otherwise stay full.
 func (s *Set) mayGrow(r *record, growth int, now int64) bool {
 	excess := s.bytes + int64(growth) - s.maxBytes
@@ -253,7 +253,9 @@ func (s *Set) mayGrow(r *record, growth int, now int64) bool {
 	if !r.Resumed && !r.HasQueues || excess > min(s.maxBytes, MaxItemBytes) || s.exempt != r && now < s.exemptUntil {
 		return false
 	}
-	s.exempt, s.exemptUntil = r, now+exemptMillis
+	if s.exempt != r {
+		s.exempt, s.exemptUntil = r, now+exemptMillis
+	}
 	return true
 }
 

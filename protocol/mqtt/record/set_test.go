@@ -171,8 +171,8 @@ func TestOneResumedSessionMayExceedTheLimit(t *testing.T) {
 		want  Outcome
 	}{
 		{"a", 8000, 1, Done}, {"b", 1000, 1, Full}, // a new session
-		{"b", 1000, 1, Done}, {"a", 9000, exemptMillis, Full}, {"a", 9000, 1 + exemptMillis, Done},
-		{"a", 19_000, 1 + exemptMillis, Full},
+		{"b", 1000, 1, Done}, {"b", 1100, exemptMillis, Done}, {"a", 9000, exemptMillis, Full},
+		{"a", 9000, 1 + exemptMillis, Done}, {"a", 19_000, 1 + exemptMillis, Full},
 	} {
 		c := open(step.id, uint64(i+1), 60, 0)
 		c.CleanStart = i < 2
