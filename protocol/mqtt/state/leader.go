@@ -158,6 +158,8 @@ func (l *leader) handleDue(t *queue.Table, now int64, alarm bool) (next int64) {
 			l.remove(t, e)
 		case alarm:
 			return now + alarmRetry.Milliseconds()
+		case e.will.principal != "" && (l.flights.rows >= maxFlights/2 || l.flights.bytes >= maxFlightBytes/2):
+			l.index.setDeadline(e, now+alarmRetry.Milliseconds()) // a slow backend must not delay the other wills
 		case l.flights.rows >= maxFlights || l.flights.bytes >= maxFlightBytes:
 			return 0
 		default:

@@ -277,7 +277,7 @@ func (l *leader) mayPublish(e *entry) (bool, error) {
 	case l.ctx.Err() != nil, !errors.Is(err, login.ErrRefused) && l.now()-w.firstCheck < backendPatience.Milliseconds():
 		return false, err
 	}
-	l.st.opt.Logger.Warn("dropping the will of an MQTT client whose user may no longer publish it",
+	l.st.opt.Logger.Warn("dropping the will of an MQTT client because its permission check has failed",
 		"vhost", l.table.VHost, "client_id", e.key, "user", cmp.Or(w.user, w.principal), "err", err)
 	return false, nil
 }

@@ -1,13 +1,16 @@
 package state
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
@@ -163,4 +166,45 @@ func TestWillsOfARestartedNodeAreAuthorizedAgain(t *testing.T) {
 	f.eventually("the end of the records", func() bool { return f.stats().Sessions == Usage{} })
 	equal(t, "published", received(), "permitted")
 	equal(t, "rows", []int{f.rows(broker.WillTable)}, 0)
+}
+
+// hangingBackend fails once release is closed.
+type hangingBackend struct {
+	login.Backend
+	release chan struct{}
+}
+
+func (b hangingBackend) Authorize(ctx context.Context, _ *login.Identity, _ login.AccessRequest) error {
+	select {
+	case <-b.release:
+	case <-ctx.Done():
+	}
+	return context.DeadlineExceeded
+}
+
+func TestHangingBackendDelaysOnlyItsOwnWills(t *testing.T) {
+	backend := hangingBackend{release: make(chan struct{})}
+	logins, err := login.New(login.Options{}, login.Dependencies{Internal: backend})
+	f := newFixture(t, Options{Logins: logins})
+	f.check(err)
+	received := f.subscribe()
+	for i := range maxFlights + 1 {
+		id := strconv.Itoa(i)
+		claim, err := f.opt.ClientIDs.Claim(t.Context(), "/", id, true, nil)
+		f.check(err)
+		c := f.content(id, id)
+		h, _, err := f.Open(t.Context(), "/", claim, record.Call{ClientID: id, Expiry: 1, Will: &record.Will{
+			Route: c.Route, Props: c.Props, Native: c.Native, Body: c.Body, Topic: id,
+			Principal: `[{"Backend": "internal"}]`}}, nil)
+		f.check(err)
+		h.End(t.Context(), record.Call{PublishWill: true, CheckWill: i < maxFlights, WillDelay: uint32(i / maxFlights)})
+		claim.Release()
+	}
+	f.eventually("the checked will", func() bool { return f.stats().Sessions.Count == maxFlights })
+	close(backend.release)
+	f.eventually("the end of the retries", func() bool {
+		f.clock.advance(backendPatience)
+		return f.stats().Sessions.Count == 0
+	})
+	equal(t, "published", received(), strconv.Itoa(maxFlights))
 }
