@@ -262,7 +262,8 @@ func (c *conn) HandleWakeup(now time.Time) (next time.Time, err error) {
 	next = frontend.Earlier(next, c.watchBacklog(now))
 	c.flush()
 	at, err := c.checkRefusal(now)
-	if err == nil && c.input.interruptible && (c.mayReplayParked() || c.maySendRetained() || c.deferred.Ready()) {
+	hasWork := c.input.interruptible && (c.mayReplayParked() || c.maySendRetained() || c.deferred.Ready())
+	if err == nil && (hasWork || c.input.readsBody && c.deferred.Ready()) {
 		err = errWork
 	}
 	return frontend.Earlier(next, at), err

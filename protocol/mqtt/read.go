@@ -34,6 +34,7 @@ type input struct {
 	sinceYield    int  // bytes
 	heard         bool // the client has been active since the keepalive deadline was set
 	interruptible bool // HandleWakeup may return errWork
+	readsBody     bool // it may do so for deferred packets only
 
 	pipelined [][]byte // the bodies that were deferred with the current packet; see deferFilters
 }
@@ -238,9 +239,9 @@ func (c *conn) readBody(body []byte) (int, error) {
 	}
 	in := &c.input
 	c.renewKeepAlive()
-	in.interruptible = !c.deferred.Empty()
+	in.readsBody = true
 	n, err := c.in.Read(body)
-	if in.interruptible, in.heard = false, n > 0; err == errWork {
+	if in.readsBody, in.heard = false, n > 0; err == errWork {
 		err = nil
 	}
 	return n, err
