@@ -114,12 +114,17 @@ func (r *redrive) finishTwoPhase(result *receipt, sent []twoPhaseMove, tally *Re
 			continue
 		}
 		seqs = append(seqs, x.seq)
+		stored := slices.ContainsFunc(x.targets, func(q *queue.Queue) bool {
+			return r.isFirstPhase(q) && !isBestEffort(q)
+		})
 		if local := slices.DeleteFunc(x.targets, r.isFirstPhase); r.opt.Copy {
 			batch.Copy(x.out, local)
 		} else {
 			batch.Move(r.q, x.seq, x.out, local)
 		}
-		batch.AcceptedElsewhere()
+		if stored {
+			batch.AcceptedElsewhere()
+		}
 	}
 	if r.movesFromReplicated() {
 		batch.Commit(nil) // to the queue's own log

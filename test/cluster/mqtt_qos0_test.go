@@ -233,8 +233,11 @@ func TestMQTTSessionOutlastsAMoveAndItsForgottenNode(t *testing.T) {
 		nodes[2].leavePanel()
 		panel := nodes[1].resumeSession("panel", 600)
 		time.Sleep(11 * time.Second) // longer than a consumer waits for a leader
+		// The consumer is without a leader for as long as the conversion of its queue takes.
+		restore := nodes[2].DelaySyncs(nodes[2].Process(), 400*time.Millisecond)
 		nodes[0].startMove(panelQueue, nodes[0].name(0))
 		eventually(t, "the move ends", func() bool { return nodes[0].moveStatus(panelQueue).MovingTo == "" })
+		restore()
 		nodes[0].publishMQTT("plant", "moved")
 		expectPayloads(t, panel, "moved")
 		panel.Disconnect()
@@ -244,5 +247,33 @@ func TestMQTTSessionOutlastsAMoveAndItsForgottenNode(t *testing.T) {
 		panel = nodes[1].resumeSession("panel", 600)
 		nodes[0].publishMQTT("orders", "resumed")
 		expectPayloads(t, panel, "resumed")
+	})
+}
+
+func TestRedriveToFullQoS0QueuesNeedsAnotherTarget(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startClusterWith(t, 3, sessionConfig)
+		nodes[0].put("policies/%2f/short",
+			`{"pattern":"qos0","definition":{"max-length":1,"overflow":"reject-publish"}}`)
+		nodes[0].bindToTopic(panelQueue, "plant", nil)
+		nodes[1].bindToTopic("mqtt-subscription-remoteqos0", "plant", nil)
+		ch := nodes[0].open()
+		ch.Declare("source", true, nil)
+		ch.Publish("source", amqp.Persistent, "m")
+		nodes[0].publishMQTT("plant", "fills the queues")
+		redrive := func(want string) {
+			const path = ":15672/api/leveret/queues/%2f/source/redrive"
+			const body = `{"to": {"exchange": "amq.topic", "routing_key": "plant"}}`
+			if _, err := nodes[0].Request("POST", path, body); err != nil {
+				t.Fatal(err)
+			}
+			eventually(t, want, func() bool { return strings.Contains(string(nodes[0].get(path)), want) })
+		}
+		redrive(`"refused":1`)
+		nodes[1].bindToTopic("target", "plant", nil)
+		redrive(`"moved":1`)
+		if left, moved := len(ch.Drain("source")), len(ch.Drain("target")); left != 0 || moved != 1 {
+			t.Errorf("the source has %d messages and the target %d", left, moved)
+		}
 	})
 }
