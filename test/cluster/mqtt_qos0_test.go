@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"regexp"
 	"strconv"
 	"strings"
@@ -85,14 +86,18 @@ func testMQTTQoS0QueueIsUnavailable(t *testing.T, first int, outage func(*node) 
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := tx.Tx(); err != nil {
+	if err := errors.Join(tx.Tx(), confirms.Confirm(false)); err != nil {
 		t.Fatal(err)
 	}
 
 	end := outage(nodes[2])
 	expectNoWait(t, func() {
 		publish("plant", "mqtt")
-		confirms.Send("amq.topic", "plant", amqp.Publishing{Body: []byte("confirm")})
+		confirm, err := confirms.PublishWithDeferredConfirm("amq.topic", "plant", false, false,
+			amqp.Publishing{Body: []byte("confirm")})
+		if err != nil || !confirm.Wait() {
+			t.Fatalf("the publish was not confirmed: %v", err)
+		}
 		if err := tx.Publish("amq.topic", "plant", false, false, amqp.Publishing{Body: []byte("tx")}); err != nil {
 			t.Fatal(err)
 		}
