@@ -40,7 +40,7 @@ var features = combination{ // read-only
 		"stream-max-segment-size-bytes": segmentBytes, "stream-max-segment-age": "5s"}},
 	{name: "mirrored", needs: tags{"cluster", "classic"}, excludes: tags{"level-4.3"}, weight: 3,
 		set: object{"ha-mode": "exactly", "ha-params": 3}},
-	{name: "quorum-size", needs: tags{"cluster", "quorum"},
+	{name: "quorum-size", needs: tags{"cluster", "quorum"}, weight: 2,
 		set: object{"x-quorum-initial-group-size": oneOf{1, 2}, "target-group-size": oneOf{2, 3}}},
 	{name: "stream-size", needs: tags{"cluster", "stream"}, set: object{"initial-cluster-size": oneOf{1, 2}}},
 	{name: "leader-locator", needs: tags{"cluster", "raft"}, set: object{"queue-leader-locator": "balanced"}},
