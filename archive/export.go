@@ -37,7 +37,7 @@ func (a *streamArchive) exportFile() (time.Duration, error) {
 	a.mu.Lock()
 	to = max(to, a.flushTo)
 	a.mu.Unlock()
-	if s.export.Planned == nil && from >= to {
+	if to, wait = a.decided(to, wait); s.export.Planned == nil && from >= to {
 		return wait, nil
 	}
 	if wait, ok := a.mayWrite(); !ok {

@@ -308,6 +308,15 @@ func (a *streamArchive) due(segmentAge time.Duration) (end uint64, wait time.Dur
 	return newest.End, segmentAge
 }
 
+// decided ends a result of due at the oldest open transaction. A read there would wait, and hold one of the store's few
+// writers meanwhile.
+func (a *streamArchive) decided(end uint64, wait time.Duration) (uint64, time.Duration) {
+	if open := a.store.Decided(end); open < end {
+		return open, untilWritable
+	}
+	return end, wait
+}
+
 // status returns false if the stream has no policy, no objects and no problem.
 func (a *streamArchive) status() (StreamStatus, bool) {
 	policy, s := a.snapshot()

@@ -21,7 +21,7 @@ func (a *streamArchive) upload() (time.Duration, error) {
 		return 0, err
 	}
 	from, nextObject := s.objects.gap(a.store.Status().LocalStart)
-	to, wait := a.due(policy.SegmentAge)
+	to, wait := a.decided(a.due(policy.SegmentAge))
 	if from >= to {
 		return wait, nil
 	}

@@ -52,7 +52,7 @@ func (rc *Recovery) HasQueueID(id uint64) bool { return rc.queueForReplay(id) !=
 func (rc *Recovery) ReplayRecord(pos uint64, size uint32, flags uint8, group, index uint64, attr []byte) bool {
 	q := rc.queueForReplay(group)
 	if q == nil {
-		rc.noteOrphan(group, index+queue.MessageCount(attr)-1) // a stream's batch takes many numbers
+		rc.noteOrphan(group, index+queue.MessageCount(attr)-1, attr) // a stream's batch takes many numbers
 		return false
 	}
 	q.Restore(pos, size, flags, index, attr)
@@ -158,7 +158,10 @@ func (b *Broker) warnAboutInvalidIDs() {
 const maxSequence = 1 << 62
 
 // orphanIndexes holds the highest log indexes among the orphans of a queue.
-type orphanIndexes struct{ message, other uint64 }
+type orphanIndexes struct {
+	message, other  uint64
+	hasTransactions bool
+}
 
 // NoteDataLoss reports during startup that this node has lost data. Orphans may then be confirmed
 // messages whose definition was lost.
@@ -169,7 +172,7 @@ func (rc *Recovery) NoteDataLoss() {
 }
 
 // noteOrphan records that the log has a record of an unknown queue.
-func (rc *Recovery) noteOrphan(id, index uint64) {
+func (rc *Recovery) noteOrphan(id, index uint64, attr []byte) {
 	rc.mu.Lock()
 	defer rc.mu.Unlock()
 	if rc.orphans == nil {
@@ -180,6 +183,9 @@ func (rc *Recovery) noteOrphan(id, index uint64) {
 		last.message = max(last.message, index)
 	} else {
 		last.other = max(last.other, index)
+	}
+	if _, ok := queue.StreamOutcome(attr); ok {
+		last.hasTransactions = true
 	}
 	rc.orphans[id] = last
 }
@@ -197,7 +203,9 @@ func (rc *Recovery) skipOrphans(q *queue.Queue) {
 	o := q.Options()
 	switch last, found := rc.orphans[o.ID]; {
 	case found && rc.dataLost && q.IsStream(): // its next flush would cut the orphans from the log
-		q.AwaitReplay(last.other)
+		if q.AwaitReplay(last.other); last.hasTransactions {
+			q.StreamStore().RestoreOutcomes(nil, 0) // its readers wait, because any record may be aborted
+		}
 		rc.opt.Logger.Error("stream refuses publishes, because its definition was missing at startup; "+
 			"restart this node to recover its messages", "vhost", o.VHost, "stream", o.Name)
 	case last.message > 0:

@@ -231,20 +231,53 @@ func (st *Stream) Connect(ctx context.Context, events stream.Events) (session st
 func (st *Stream) Query(
 	ctx context.Context, q stream.Query, first ...stream.OffsetWrite,
 ) (answer stream.Answer, err error) {
-	err = st.withLeader(ctx, func(ctx context.Context, leader StreamPeer) error {
+	err = st.call(ctx, func(session stream.Leader, done func(error)) {
+		for _, w := range first {
+			session.WriteOffset(w)
+		}
+		session.Query(q, func(a stream.Answer, err error) {
+			answer = a
+			done(err)
+		})
+	})
+	return answer, err
+}
+
+// MarkStream commits a marker on the leader of the stream with the given ID, wherever that is.
+func (pb PeerBackend) MarkStream(ctx context.Context, id uint64, m stream.Marker) (result error) {
+	b := pb.b
+	b.mu.RLock()
+	st := &Stream{streamIdentity: b.streams[id], b: b, id: id}
+	b.mu.RUnlock()
+	if st.streamIdentity == nil {
+		if deleted, err := b.DeletedStreams(ctx, []uint64{id}); err == nil && len(deleted) > 0 {
+			return stream.ErrDeleted
+		}
+		return stream.ErrUnavailable
+	}
+	if err := st.call(ctx, func(session stream.Leader, done func(error)) {
+		session.Mark(m, func(err error) {
+			if result = err; errors.Is(err, stream.ErrTransactionLimit) {
+				err = nil
+			}
+			done(err)
+		})
+	}); err != nil {
+		return err
+	}
+	return result
+}
+
+// call starts an operation in a session of its own, and repeats that until done gets nil; see withLeader.
+func (st *Stream) call(ctx context.Context, start func(session stream.Leader, done func(error))) error {
+	return st.withLeader(ctx, func(ctx context.Context, leader StreamPeer) error {
 		session, err := leader.Connect(ctx, st.id, noEvents{})
 		if err != nil {
 			return err
 		}
 		defer session.Close() // afterwards the callback no longer runs
-		for _, w := range first {
-			session.WriteOffset(w)
-		}
 		done := make(chan error, 1)
-		session.Query(q, func(a stream.Answer, err error) {
-			answer = a
-			done <- err
-		})
+		start(session, func(err error) { done <- err })
 		select {
 		case err := <-done:
 			return err
@@ -252,7 +285,6 @@ func (st *Stream) Query(
 			return ctx.Err()
 		}
 	})
-	return answer, err
 }
 
 // noEvents is the stream.Events of a session that only makes a query.

@@ -101,22 +101,28 @@ func (c *streamSession) Produce(p *stream.Produce, done func(stream.Produced, er
 		if p.Count == 0 || c.q.stream.suspensions.Load() > 0 {
 			return false
 		}
-		if result, refusal = c.q.produce(w, p); refusal != nil {
+		if result, refusal = c.produce(w, p); refusal != nil {
 			c.confirmLeadership(w) // clients give up after a refusal, so stale state must not cause one
 		}
 		return true
 	}, func(err error) { done(result, cmp.Or(err, refusal)) })
 }
 
-func (q *Queue) produce(w *workspace, p *stream.Produce) (stream.Produced, error) {
+func (c *streamSession) produce(w *workspace, p *stream.Produce) (stream.Produced, error) {
+	q := c.q
 	t, key := &q.stream.table, stateKey{kind: stateKafkaProducer}
 	var before, after [producerHeaderSize + producerBatches*producerBatchSize]byte
 	var producer kafkaProducer
+	var txn transaction
 	full := q.stream.isFull() // then the batches behind a refused one are not out of order
 	if p.ProducerID >= 0 {
 		key.name = string(binary.LittleEndian.AppendUint64(before[:0], uint64(p.ProducerID)))
 		producer = before[:copy(before[:], t.getData(key))]
 		result, err := producer.check(p)
+		txn = t.transaction(key.name)
+		if err := txn.check(p, result.Duplicate); err != nil {
+			return stream.Produced{}, err
+		}
 		if full && !result.Duplicate && err != stream.ErrFenced {
 			err = stream.ErrFull
 		}
@@ -134,6 +140,7 @@ func (q *Queue) produce(w *workspace, p *stream.Produce) (stream.Produced, error
 		return stream.Produced{}, stream.ErrFull
 	}
 	b := stream.Batch{Format: stream.FormatKafka, Count: p.Count, Entries: 1, Data: p.Data}
+	c.joinTransaction(w, key.name, txn)
 	q.appendBatch(w, &b)
 	if p.ProducerID >= 0 {
 		t.setData(key, string(producer.appendNext(after[:0], p, &b)))
@@ -148,15 +155,36 @@ func (q *Queue) produce(w *workspace, p *stream.Produce) (stream.Produced, error
 	return stream.Produced{Offset: b.Offset}, nil
 }
 
-// expireProducers forgets the Kafka producers whose last batch is older than before. One producer must
-// be newer.
+// expireProducers forgets the Kafka producers whose last batch is older than before, unless their transaction is open.
 func (t *stateTable) expireProducers(before int64) {
-	for {
-		r := t.kafkaProducers.Front().Value.(*stateRecord)
+	for e := t.kafkaProducers.Front(); e != nil; {
+		r := e.Value.(*stateRecord)
 		var header [producerHeaderSize]byte
 		if copy(header[:], r.data); kafkaProducer(header[:]).lastTime() >= before {
 			return
 		}
-		t.remove(r)
+		if e = e.Next(); !t.transaction(r.name).open {
+			t.remove(r)
+		}
 	}
+}
+
+// Producers implements stream.LocalLeader.
+func (c *streamSession) Producers(done func([]stream.Producer, error)) {
+	var all []stream.Producer
+	c.run(func(w *workspace) bool {
+		t, le := &c.q.stream.table, binary.LittleEndian
+		t.init()
+		for e := t.kafkaProducers.Front(); e != nil; e = e.Next() {
+			r := e.Value.(*stateRecord)
+			if k, txn := kafkaProducer(r.data), t.transaction(r.name); k.known() {
+				last := k[len(k)-producerBatchSize:]
+				all = append(all, stream.Producer{ID: int64(le.Uint64([]byte(r.name))), Epoch: max(k.epoch(), txn.epoch),
+					Sequence: int32((le.Uint32(last) + le.Uint32(last[4:]) - 1) & math.MaxInt32), Time: k.lastTime(),
+					OpenAt: int64(txn.firstSeq) - 1})
+			}
+		}
+		c.confirmLeadership(w)
+		return true
+	}, func(err error) { done(all, err) })
 }

@@ -148,6 +148,7 @@ func (q *Queue) restoreStream(w *workspace) {
 	floor, _ := s.table.get(stateKey{kind: stateFloor})
 	if !q.opt.Replicated {
 		s.end = max(s.end, floor) // DeleteBefore may have removed every other trace of the offsets
+		s.restoreOutcomes()
 		q.refillStore(w)
 	}
 	q.stream.restoreArchive()

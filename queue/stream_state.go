@@ -35,6 +35,9 @@ const (
 	stateFirst                          // the oldest offset in the archive; stateStart is then the local start
 	stateTimeSpan                       // a timeSpan
 	stateEpoch                          // a producerEpoch
+	stateTransaction                    // the data is a transaction
+	stateAbort                          // see stateValue.outcome
+	statePurge                          // every replica has compacted the offsets below it; it has no name
 
 	// stateSpace + n is the kind of the values of the stream.Space n.
 	stateSpace stateKind = 16
@@ -75,10 +78,34 @@ type stateTable struct {
 	lastIndex uint64
 	// producers and kafkaProducers hold *stateRecord; the one that published least recently is first.
 	producers, kafkaProducers *list.List
-	offsets                   int // records of the kinds stateTag and stateOffset
+	txn                       *transactionLists // nil until the stream has a transaction
+	offsets                   int               // records of the kinds stateTag and stateOffset
 	spaces                    [stream.NumSpaces]spaceUsage
 	dirty                     []*stateRecord // to be written by storeState
 	stored                    []*stateRecord // in the current append; their positions are relative to it
+}
+
+// transactionLists orders the records of the kinds stateTransaction and stateAbort by their last change.
+type transactionLists struct {
+	transactions, aborts list.List
+	open                 int // the number of open transactions
+}
+
+func (t *stateTable) transactionLists() *transactionLists {
+	if t.txn == nil {
+		t.txn = &transactionLists{}
+	}
+	return t.txn
+}
+
+// oldestIdle returns the first record in a list of producers that has no open transaction, or nil.
+func (t *stateTable) oldestIdle(producers *list.List) *stateRecord {
+	for e := producers.Front(); e != nil; e = e.Next() {
+		if r := e.Value.(*stateRecord); r.kind == stateProducer || !t.transaction(r.name).open {
+			return r
+		}
+	}
+	return nil
 }
 
 // spaceUsage counts the values of a stream.Space, and the bytes of their keys and data.
@@ -108,6 +135,10 @@ func (t *stateTable) recencyOf(kind stateKind) *list.List {
 		return t.producers
 	case stateKafkaProducer:
 		return t.kafkaProducers
+	case stateTransaction:
+		return &t.transactionLists().transactions
+	case stateAbort:
+		return &t.transactionLists().aborts
 	}
 	return nil
 }
@@ -189,8 +220,11 @@ func (t *stateTable) add(r *stateRecord) {
 	} else if space, ok := r.kind.space(); ok {
 		t.spaces[space].change(r.name, 0, len(r.data))
 	} else if producers := t.recencyOf(r.kind); producers != nil {
-		if r.recency = producers.PushBack(r); producers.Len() > stream.MaxProducers {
-			t.remove(producers.Front().Value.(*stateRecord))
+		if r.recency = producers.PushBack(r); producers.Len() > stream.MaxProducers && r.kind != stateAbort {
+			t.remove(t.oldestIdle(producers))
+		}
+		if r.kind == stateTransaction && decodeTransaction(r.data).open { // restored
+			t.txn.open++
 		}
 	}
 }

@@ -13,7 +13,7 @@ func (q *Queue) scanStream(
 	if store == nil || o.State != "" && o.State != StateReady {
 		return nil, after, false, nil
 	}
-	end := store.Status().Committed
+	end := store.Status().Stable
 	if o.Until > 0 {
 		end = min(end, o.Until)
 	}

@@ -201,7 +201,8 @@ type readMode uint8
 const (
 	readAsLeader readMode = iota
 	readAsFollower
-	readBriefly // as the leader, for at most archiveWait
+	readBriefly     // as the leader, for at most archiveWait
+	readUncommitted // as the leader; see Uncommitted
 )
 
 // read returns the page at offset, from the archive or from the local messages.
@@ -216,7 +217,13 @@ func (s *Store) read(ctx context.Context, offset uint64, buf *[]byte, mode readM
 			return Page{}, ErrUnavailable
 		}
 		if offset = max(offset, first); offset >= start {
-			if p, err := s.readLocal(offset, buf, false); err != errTrimmed {
+			var p Page
+			if mode == readUncommitted {
+				p, err = s.readLocal(offset, buf, false)
+			} else {
+				p, err = s.readStable(offset, buf)
+			}
+			if err != errTrimmed {
 				return p, err
 			}
 			continue

@@ -15,6 +15,8 @@ const (
 	FormatEntries Format = 1
 	// FormatKafka is one Kafka record batch of version 2, still compressed; see package records.
 	FormatKafka Format = 2
+	// FormatGap stands for messages that were aborted or compacted. It has no data.
+	FormatGap Format = 254
 	// FormatLost stands for messages that no replica can read. It has no data.
 	FormatLost Format = 255
 )

@@ -39,6 +39,7 @@
 //	read.go       reading from memory and from files
 //	retention.go  segments and their removal
 //	archive.go    messages that are retained in an object store
+//	transactions.go  open and aborted Kafka transactions
 //	flush.go      writing to files
 //	stores.go     Stores: the workers and the memory budget of a node
 //	files.go      the interface to package persistence

@@ -94,6 +94,9 @@ type Leader interface {
 	WriteOffset(w OffsetWrite)
 	// Query answers q once everything before it is committed.
 	Query(q Query, done func(Answer, error))
+	// Mark begins or ends a Kafka transaction. done gets nil once that is committed. ErrTransactionLimit refuses a
+	// MarkBegin, and does not end the session.
+	Mark(m Marker, done func(error))
 	// Join adds a member to a single active consumer group. The caller chooses member, which must
 	// be unique within the session. partition is the stream's index in its super stream, or
 	// negative. The member is inactive until Events.SetActive says otherwise.

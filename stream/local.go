@@ -9,11 +9,13 @@ type LocalLeader interface {
 	Leader
 	// Store returns the leader's replica, for reads.
 	Store() *Store
-	// Produce stores a FormatKafka batch, as Append does. It can also fail with ErrFull, ErrOutOfOrder, ErrFenced
-	// or ErrUnknownProducer, which store no message and do not end the session. An unknown producer may
-	// start at any sequence that it repeats, so a caller that fails a batch must also fail the producer's
+	// Produce stores a FormatKafka batch, as Append does. It can also fail with ErrFull, ErrOutOfOrder, ErrFenced,
+	// ErrNoTransaction or ErrUnknownProducer, which store no message and do not end the session. An unknown producer
+	// may start at any sequence that it repeats, so a caller that fails a batch must also fail the producer's
 	// later batches until the failed one is repeated.
 	Produce(p *Produce, done func(Produced, error))
+	// Producers lists the Kafka producers that have stored a batch, once everything before it is committed.
+	Producers(done func([]Producer, error))
 	// SetValues stores and deletes values in one atomic step. done gets nil once that is fsynced, on a
 	// majority if the stream is replicated. ErrValueLimit means that nothing has changed.
 	SetValues(space Space, values []Value, done func(error))
@@ -46,9 +48,19 @@ type Produce struct {
 	Count        uint32 // the number of records
 	MaxTimestamp int64  // the latest timestamp of a record, in Unix milliseconds; see QueryTimestampLead
 	// ProducerID is negative unless the producer is idempotent.
-	ProducerID int64
-	Epoch      int16
-	Sequence   int32 // of the first record
+	ProducerID    int64
+	Epoch         int16
+	Sequence      int32 // of the first record
+	Transactional bool
+}
+
+// Producer describes an idempotent or transactional Kafka producer of a stream.
+type Producer struct {
+	ID       int64
+	Epoch    int16
+	Sequence int32 // of its last record
+	Time     int64 // of its last batch, in Unix milliseconds
+	OpenAt   int64 // the first offset of its open transaction, or -1
 }
 
 // Produced is the result of a Produce. For a repeated batch, it describes the original.
@@ -61,8 +73,9 @@ type Produced struct {
 type Space uint8
 
 const (
-	SpaceGroups  Space = iota // the consumer groups that the stream's leader coordinates
-	SpaceArchive              // the objects that hold the stream's archived messages
+	SpaceGroups       Space = iota // the consumer groups that the stream's leader coordinates
+	SpaceArchive                   // the objects that hold the stream's archived messages
+	SpaceTransactions              // the Kafka transactions that the stream's leader coordinates
 	// NumSpaces is the number of spaces.
 	NumSpaces
 )

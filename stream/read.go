@@ -35,7 +35,7 @@ func (s *Store) notifyLeader() {
 func (s *Store) AwaitCommit(offset uint64) (available bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	available = max(offset, s.firstLocked()) < s.committed
+	available = max(offset, s.firstLocked()) < s.stableLocked()
 	s.leaderWaits = s.leaderWaits || !available
 	return available
 }
@@ -57,7 +57,8 @@ func (s *Store) Read(offset uint64, buf *[]byte) (Page, error) {
 	return s.read(context.Background(), offset, buf, readBriefly)
 }
 
-// ReadLocal is Read as if retention had removed the messages below the local start.
+// ReadLocal is Read as if retention had removed the messages below the local start. It includes open and aborted
+// transactions.
 func (s *Store) ReadLocal(offset uint64, buf *[]byte) (Page, error) {
 	return s.readLocal(offset, buf, true)
 }
@@ -176,7 +177,7 @@ func (s *Store) Next(ctx context.Context, offset uint64, buf *[]byte) (Page, err
 
 func (s *Store) next(ctx context.Context, offset uint64, buf *[]byte, mode readMode) (Page, error) {
 	for {
-		changed, err := s.watchCommits(offset, mode == readAsFollower)
+		changed, err := s.watchCommits(offset, mode)
 		if err != nil {
 			return Page{}, err
 		}
@@ -196,15 +197,19 @@ func (s *Store) next(ctx context.Context, offset uint64, buf *[]byte, mode readM
 
 // watchCommits returns nil if offset can be read, and otherwise a channel that is closed when that
 // may have changed.
-func (s *Store) watchCommits(offset uint64, asFollower bool) (<-chan struct{}, error) {
+func (s *Store) watchCommits(offset uint64, mode readMode) (<-chan struct{}, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	asFollower, end := mode == readAsFollower, s.committed
+	if mode != readUncommitted {
+		end = s.stableLocked()
+	}
 	switch {
 	case s.deleted:
 		return nil, ErrDeleted
 	case s.suspended && asFollower:
 		return nil, ErrUnavailable
-	case max(offset, s.firstLocked()) < s.committed:
+	case max(offset, s.firstLocked()) < end:
 		return nil, nil
 	case asFollower && offset < s.start && s.followerFirstLocked() < s.start:
 		return nil, ErrUnavailable
@@ -288,4 +293,6 @@ func (f Follower) Next(ctx context.Context, offset uint64, buf *[]byte) (Page, e
 // Changed returns nil if a read at offset would return messages. Otherwise it returns a channel that is
 // closed when that may have changed, so that one goroutine can wait for many Stores. Like a waiting
 // Next, it makes the owner commit the messages that were published without confirms.
-func (s *Store) Changed(offset uint64) (<-chan struct{}, error) { return s.watchCommits(offset, false) }
+func (s *Store) Changed(offset uint64) (<-chan struct{}, error) {
+	return s.watchCommits(offset, readAsLeader)
+}

@@ -88,6 +88,7 @@ func (s *Store) trimLocked(start uint64) {
 	if s.start = start; start > s.end {
 		s.end, s.committed = start, start
 	}
+	s.forgetAborts(start)
 	for len(s.segments) > 0 && s.segments[0].End <= start {
 		s.bytes -= s.segments[0].Bytes
 		s.segments = s.segments[1:]

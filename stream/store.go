@@ -43,6 +43,7 @@ type Store struct {
 	buffer
 	readers
 	archiveState
+	transactions
 	deleted   bool
 	keepFiles bool // Close has deleted the Store, but Delete has not been called yet
 }
@@ -98,6 +99,7 @@ type Status struct {
 	// Start is the oldest retained offset. The messages below Flushed need no record in the message
 	// store, those below Committed are visible, and End is the offset of the next message.
 	Start, Flushed, Committed, End uint64
+	Stable                         uint64 // readers stop here; below Committed while a transaction is open
 	LocalStart                     uint64 // the oldest local offset; the archive holds those from Start to here
 	Newest                         int64  // the time of the last message, or 0
 	Segments                       int
@@ -110,7 +112,7 @@ func (s *Store) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return Status{Start: s.firstLocked(), LocalStart: s.start, Flushed: s.flushed, Committed: s.committed, End: s.end,
-		Newest: s.newest, Segments: len(s.segments), Bytes: s.bytes, Buffered: s.buffered}
+		Stable: s.stableLocked(), Newest: s.newest, Segments: len(s.segments), Bytes: s.bytes, Buffered: s.buffered}
 }
 
 // Errors of Append.

@@ -27,6 +27,8 @@ import (
 // The table of features. Parameter names are a stored format. A parameter is never removed, because
 // messages outlive their connections and settings.
 var (
+	// Transactions covers the state records of Kafka transactions. An older node would show aborted records.
+	Transactions = recorded(7, "Kafka transactions", "internal_kafka_transactions")
 	// PausedLinks covers LinkRecord.Paused in package broker. An older node would run the link.
 	PausedLinks = recorded(7, "paused links", "internal_paused_links")
 	// MQTT covers its envelopes, the x-expires of session queues, takeover requests and tables.

@@ -477,7 +477,7 @@ func (r *replica) installSnapshot(s *pb.Snapshot) {
 	}
 	r.trackTrailer(base, rel, 0)
 	if r.stream != nil {
-		r.stream.confirmStart()
+		r.stream.passState()
 		r.stream.onApplied()
 	}
 }

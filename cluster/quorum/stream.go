@@ -64,7 +64,7 @@ func (s *streamReplica) open() {
 	if end := r.state.nextSeq - 1; end > start && !s.store.Expect(start, end) {
 		s.markCorrupt(stream.ErrGap)
 	}
-	s.confirmStart()
+	s.passState()
 	s.store.SetOwner(s)
 	s.release(s.store.Status().Flushed)
 	s.updateServing()
@@ -115,19 +115,23 @@ func (s *streamReplica) recoveredStart() (start uint64, known bool) {
 	return start, known
 }
 
-// confirmStart passes the start offsets of the applied state to the Store, after a recovery or a
+// passState passes the start offsets and transactions of the applied state to the Store, after a recovery or a
 // snapshot. Until then, readers below the local start turn to the leader. r.mu must be held.
-func (s *streamReplica) confirmStart() {
+func (s *streamReplica) passState() {
 	confirmed := uint64(0)
+	var outcomes []stream.Outcome
 	for seq := range s.r.state.streamState {
 		attr := s.r.state.attr(seq)
 		if start, ok := queue.StreamStart(attr); ok {
 			confirmed = max(confirmed, start)
 		} else if first, ok := queue.StreamFirst(attr); ok {
 			s.store.SetFirst(first)
+		} else if outcome, ok := queue.StreamOutcome(attr); ok {
+			outcomes = append(outcomes, outcome)
 		}
 	}
 	s.store.ConfirmStart(confirmed)
+	s.store.RestoreOutcomes(outcomes, s.r.state.nextSeq-1)
 }
 
 // refill passes the applied message records to the Store. At originIndex, a converted stream may have records that are
@@ -160,6 +164,8 @@ func (s *streamReplica) apply(o *op) {
 			s.store.Trim(start)
 		} else if first, ok := queue.StreamFirst(o.attr); ok {
 			s.store.SetFirst(first)
+		} else if outcome, ok := queue.StreamOutcome(o.attr); ok {
+			s.store.SetOutcome(outcome)
 		}
 		return
 	}
@@ -173,6 +179,7 @@ func (s *streamReplica) apply(o *op) {
 
 // onApplied shows the applied messages to readers. r.mu must be held.
 func (s *streamReplica) onApplied() {
+	s.store.KnowOutcomes(s.r.state.nextSeq - 1)
 	s.store.Commit(s.r.state.nextSeq - 1)
 	if s.flushedAhead {
 		s.release(s.store.Status().Flushed)
@@ -249,6 +256,7 @@ func (s *streamReplica) mustThrottle() bool {
 func (s *streamReplica) restoreLeader(q *queue.Queue) {
 	state := s.r.state
 	// After a forced recovery, the files may have messages that the Raft log lacks.
+	s.store.KnowOutcomes(s.store.Status().End)
 	s.store.Commit(math.MaxUint64)
 	q.AttachStore(s.store)
 	q.RestoreSettled(1, state.nextSeq-1)

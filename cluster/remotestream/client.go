@@ -180,7 +180,7 @@ func (s *session) request(op byte, args func([]byte) []byte, then pendingOp) {
 		then.fail(s.err)
 		return
 	}
-	if op == opAppend || op == opQuery {
+	if op == opAppend || op == opQuery || op == opMark {
 		s.pending = append(s.pending, then)
 	}
 	if send(s.client.to, KindRequest, op, s.number, args) != nil {
@@ -251,6 +251,17 @@ func (s *session) WriteOffset(w stream.OffsetWrite) {
 func (s *session) Query(q stream.Query, done func(stream.Answer, error)) {
 	s.request(opQuery, func(dst []byte) []byte { return codec.AppendBytes(append(dst, byte(q.Kind)), q.Name) },
 		pendingOp{answered: done})
+}
+
+// Mark implements stream.Leader.
+func (s *session) Mark(m stream.Marker, done func(error)) {
+	s.request(opMark, numbers(uint64(m.Kind), uint64(m.ProducerID), uint64(m.Epoch), m.Number),
+		pendingOp{answered: func(a stream.Answer, err error) {
+			if a.Found {
+				err = stream.ErrTransactionLimit
+			}
+			done(err)
+		}})
 }
 
 // Join implements stream.Leader.

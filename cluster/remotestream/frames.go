@@ -46,6 +46,10 @@ const (
 	opDone      // the session's oldest append or query has succeeded
 	opSetActive // member, active
 	opEnded     // an error code; the session's pending operations have failed
+
+	// opMark is a request of protocol 7: kind, producer ID, epoch, number. Its opDone has the form of a query's, and
+	// the value exists if the marker was refused.
+	opMark
 )
 
 // Error codes.

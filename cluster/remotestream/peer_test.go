@@ -40,6 +40,11 @@ func (r *recorder) Query(q stream.Query, done func(stream.Answer, error)) {
 	r.later(func() { done(stream.Answer{Start: 1, End: 2, Value: 3, Found: true}, nil) })
 }
 
+func (r *recorder) Mark(m stream.Marker, done func(error)) {
+	r.note(m)
+	r.later(func() { done(stream.ErrTransactionLimit) })
+}
+
 func (r *recorder) WriteOffset(w stream.OffsetWrite)           { r.StoreOffset(w.Name, w.Offset) }
 func (r *recorder) StoreOffset(name string, offset uint64)     { r.note("store", name, offset) }
 func (r *recorder) Join(m uint64, group string, partition int) { r.note("join", m, group, partition) }

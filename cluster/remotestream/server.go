@@ -194,6 +194,10 @@ func (c *servedSession) handle(leader stream.Leader, op byte, in *codec.Reader) 
 			w.Issued, w.Late = in.Varint(), in.Byte() != 0
 		}
 		run = func() { leader.WriteOffset(w) }
+	case opMark:
+		m := stream.Marker{Kind: stream.MarkerKind(in.Byte()), ProducerID: int64(in.Uvarint()),
+			Epoch: int16(in.Uvarint()), Number: in.Uvarint()}
+		run = func() { leader.Mark(m, c.marked) }
 	case opJoin:
 		member, group, partition := in.Uvarint(), string(in.Bytes()), int(in.Varint())
 		run = func() { leader.Join(member, group, partition) }
@@ -227,6 +231,12 @@ func (c *servedSession) appended(err error) {
 func (c *servedSession) answered(a stream.Answer, err error) {
 	if err == nil {
 		c.server.respond(opDone, c.number, numbers(a.Start, a.End, a.Value, boolNumber(a.Found)))
+	}
+}
+
+func (c *servedSession) marked(err error) {
+	if refused := errors.Is(err, stream.ErrTransactionLimit); refused || err == nil {
+		c.answered(stream.Answer{Found: refused}, nil)
 	}
 }
 

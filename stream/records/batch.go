@@ -57,9 +57,9 @@ const NoTimestamp = -1
 
 // Every error of this package wraps one of these. The comments name Kafka's error codes for them.
 var (
-	ErrCorrupt       = errors.New("the record batch is corrupt")                                               // CORRUPT_MESSAGE
-	ErrTooLarge      = errors.New("the record batch exceeds 64 MiB when uncompressed; send smaller batches")   // MESSAGE_TOO_LARGE
-	ErrTransactional = errors.New("transactions are not supported; remove transactional.id from the producer") // INVALID_RECORD
+	ErrCorrupt       = errors.New("the record batch is corrupt")                                                   // CORRUPT_MESSAGE
+	ErrTooLarge      = errors.New("the record batch exceeds 64 MiB when uncompressed; send smaller batches")       // MESSAGE_TOO_LARGE
+	ErrTransactional = errors.New("a producer cannot send a control batch, or a transactional one without its ID") // INVALID_RECORD
 	ErrOldMagic      = errors.New("message formats before version 2 are not supported; configure the client for Kafka 0.11 or later")
 	ErrUnknownCodec  = errors.New("the compression codec is unknown; use none, gzip, snappy, lz4 or zstd")
 )
@@ -130,19 +130,21 @@ func (b Batch) seal(maxTimestamp int64) {
 
 // Info describes a valid batch.
 type Info struct {
-	Count        uint32 // at least 1
-	MaxTimestamp int64
-	MaxValueSize int   // of the largest value, uncompressed
-	ProducerID   int64 // negative unless the producer is idempotent
-	Epoch        int16
-	Sequence     int32
+	Count         uint32 // at least 1
+	MaxTimestamp  int64
+	MaxValueSize  int   // of the largest value, uncompressed
+	ProducerID    int64 // negative unless the producer is idempotent
+	Epoch         int16
+	Sequence      int32
+	Transactional bool
 }
 
 // Validate verifies that b is exactly one batch that a stream can store and that every reader can
 // decode. It decompresses the records once, and may wait for other decompressions to finish first.
 //
 // Some clients do not set the maximum timestamp in the header. Like Kafka, Validate then corrects it
-// and the CRC in place, so that a search by time can rely on the header of a stored batch.
+// and the CRC in place, so that a search by time can rely on the header of a stored batch. It also clears the
+// transactional bit, because the broker hides aborted batches, and consumers must not wait for control batches.
 func Validate(b Batch) (Info, error) {
 	_, rest, err := Cut(b)
 	switch {
@@ -152,7 +154,7 @@ func Validate(b Batch) (Info, error) {
 		return Info{}, corrupt("%d bytes follow it", len(rest))
 	case b.checksum() != uint32(b.int32(crcAt)):
 		return Info{}, corrupt("its CRC does not match")
-	case b.attributes()&(transactionalBit|controlBit) != 0:
+	case b.attributes()&controlBit != 0 || b.attributes()&transactionalBit != 0 && b.ProducerID() < 0:
 		return Info{}, ErrTransactional
 	case b.Count() <= 0 || int(b.int32(lastDeltaAt)) != b.Count()-1:
 		return Info{}, corrupt("it declares %d records and the last offset delta %d", b.Count(), b.int32(lastDeltaAt))
@@ -160,11 +162,12 @@ func Validate(b Batch) (Info, error) {
 		return Info{}, corrupt("it has a producer ID, but the epoch %d and the sequence number %d", b.Epoch(), b.Sequence())
 	}
 	info := Info{Count: uint32(b.Count()), MaxTimestamp: math.MinInt64, ProducerID: b.ProducerID(), Epoch: b.Epoch(),
-		Sequence: b.Sequence()}
+		Sequence: b.Sequence(), Transactional: b.attributes()&transactionalBit != 0}
 	if err := b.uncompressed(func(data []byte) error { return b.checkRecords(data, &info) }); err != nil {
 		return Info{}, err
 	}
-	if info.MaxTimestamp != b.MaxTimestamp() {
+	if info.MaxTimestamp != b.MaxTimestamp() || info.Transactional {
+		b[attributesAt+1] &^= transactionalBit
 		b.seal(info.MaxTimestamp)
 	}
 	return info, nil

@@ -1,0 +1,257 @@
+package stream
+
+import (
+	"context"
+	"errors"
+	"math"
+	"sort"
+
+	"github.com/leveretmq/leveret/stream/records"
+)
+
+// A Kafka transaction's batches are stored as they arrive, and its outcome takes no offset. The owner of a Store tells
+// it which transactions are open and which were aborted. Readers stop at the stable offset, which is the first offset
+// of the oldest open transaction, and get a FormatGap for each aborted batch. Only Uncommitted and ReadLocal show
+// everything.
+
+// Limits on the transactions of one stream.
+const (
+	MaxOpenTransactions = 10_000
+	MaxAborts           = 1 << 18 // the runs of aborted transactions whose batches are on the local disk
+)
+
+// Errors about transactions.
+var (
+	ErrNoTransaction = errors.New("a batch must be transactional exactly while its producer's transaction is open " +
+		"on the partition; abort the transaction")
+	ErrTransactionLimit = errors.New("the partition has too many open or aborted transactions; end transactions, " +
+		"or remove old records with retention or DeleteRecords")
+)
+
+// MarkerKind says what a Marker does. The values are part of the inter-node protocol.
+type MarkerKind uint8
+
+// Kinds of markers.
+const (
+	MarkBegin MarkerKind = iota
+	MarkCommit
+	MarkAbort
+)
+
+// Marker begins or ends a transaction on one stream. The stream ignores it if it has ended that transaction or seen a
+// later one, so a coordinator may repeat it, and a deposed coordinator cannot affect a later transaction.
+type Marker struct {
+	Kind       MarkerKind
+	ProducerID int64
+	Epoch      int16  // afterwards the stream refuses the batches of lower epochs
+	Number     uint64 // rises with each transaction of the producer
+}
+
+// Outcome is what a Store knows about the batches of a producer from an offset on.
+type Outcome struct {
+	ProducerID int64
+	State      OutcomeState
+	First, End uint64 // End is set only for Aborted
+	Time       int64  // of the first batch, in Unix milliseconds; set only for Open
+}
+
+// OutcomeState is the state of an Outcome.
+type OutcomeState uint8
+
+// States of outcomes.
+const (
+	Closed  OutcomeState = iota // the producer has no batch in an open transaction
+	Open                        // its batches from First on are undecided
+	Aborted                     // its batches from First to End are aborted; this must precede Closed
+)
+
+// transactions is the part of a Store that concerns transactions. Store.mu guards it.
+type transactions struct {
+	open      map[int64]Outcome
+	firstOpen uint64                  // the lowest First in open
+	aborted   map[int64][]offsetRange // by producer; ascending and disjoint
+	forgotten uint64                  // see ForgetAborts
+	// A replica's files can be ahead of its state, after a restart or during a catch-up. It knows the outcomes only of
+	// the offsets below known, if hasKnown is set.
+	known    uint64
+	hasKnown bool
+}
+
+type offsetRange struct{ first, end uint64 }
+
+// endingAfter returns the ranges that end after offset.
+func endingAfter(all []offsetRange, offset uint64) []offsetRange {
+	return all[sort.Search(len(all), func(i int) bool { return all[i].end > offset }):]
+}
+
+// SetOutcome records an outcome. An Open must precede the Commit of its first batch.
+func (s *Store) SetOutcome(o Outcome) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	before := s.stableLocked()
+	if s.addOutcome(o); s.stableLocked() > before {
+		s.wakeReaders()
+	}
+}
+
+func (t *transactions) addOutcome(o Outcome) {
+	if t.open == nil {
+		t.open, t.aborted = map[int64]Outcome{}, map[int64][]offsetRange{}
+	}
+	switch old, wasOpen := t.open[o.ProducerID]; {
+	case o.State == Aborted:
+		all := t.aborted[o.ProducerID] // the new range extends the last one, or follows it
+		t.aborted[o.ProducerID] = append(all[:len(all)-len(endingAfter(all, o.First))], offsetRange{o.First, o.End})
+	case o.State == Open:
+		if len(t.open) == 0 || o.First < t.firstOpen {
+			t.firstOpen = o.First
+		}
+		t.open[o.ProducerID] = o
+	case wasOpen:
+		if delete(t.open, o.ProducerID); old.First == t.firstOpen {
+			t.firstOpen = math.MaxUint64
+			for _, other := range t.open {
+				t.firstOpen = min(t.firstOpen, other.First)
+			}
+		}
+	}
+}
+
+// RestoreOutcomes replaces all outcomes after a recovery or a snapshot. They cover the offsets below known. It sorts all.
+func (s *Store) RestoreOutcomes(all []Outcome, known uint64) {
+	sort.Slice(all, func(i, j int) bool { return all[i].First < all[j].First })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.transactions = transactions{forgotten: s.forgotten, known: known, hasKnown: true}
+	for _, o := range all {
+		s.addOutcome(o)
+	}
+	s.wakeReaders()
+}
+
+// KnowOutcomes records that the outcomes now cover the offsets below end.
+func (s *Store) KnowOutcomes(end uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.known < min(end, s.committed) {
+		s.wakeReaders()
+	}
+	s.known = max(s.known, end)
+}
+
+// ForgetAborts drops the aborts that end at or below an offset. The Store must no longer have their batches.
+func (s *Store) ForgetAborts(below uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.forgetAborts(below)
+}
+
+func (t *transactions) forgetAborts(below uint64) {
+	if below <= t.forgotten || len(t.aborted) == 0 {
+		return
+	}
+	t.forgotten = below
+	for producer, all := range t.aborted {
+		if t.aborted[producer] = endingAfter(all, below); len(t.aborted[producer]) == 0 {
+			delete(t.aborted, producer)
+		}
+	}
+}
+
+// OpenTransactions returns the open transactions that have a batch, oldest first.
+func (s *Store) OpenTransactions() (all []Outcome) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, o := range s.open {
+		all = append(all, o)
+	}
+	sort.Slice(all, func(i, j int) bool { return all[i].First < all[j].First })
+	return all
+}
+
+// Decided returns end, or the first offset below it whose outcome is unknown. Unlike Status.Stable, it does not depend
+// on whether the messages are committed.
+func (s *Store) Decided(end uint64) uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.decidedLocked(end)
+}
+
+func (s *Store) decidedLocked(end uint64) uint64 {
+	if s.hasKnown {
+		end = min(end, max(s.known, s.start))
+	}
+	if len(s.open) > 0 {
+		end = min(end, max(s.firstOpen, s.start)) // retention does not wait for a transaction
+	}
+	return end
+}
+
+func (s *Store) stableLocked() uint64 { return s.decidedLocked(s.committed) }
+
+// readStable is readLocal for the messages below the stable offset, with gaps for the aborted ones.
+func (s *Store) readStable(offset uint64, buf *[]byte) (Page, error) {
+	for {
+		s.mu.Lock()
+		forgotten := s.forgotten
+		s.mu.Unlock()
+		p, err := s.readLocal(offset, buf, false)
+		if err != nil || p.Empty() {
+			return p, err
+		}
+		s.mu.Lock()
+		isStale := s.forgotten > max(forgotten, offset) // p may have batches whose abort is no longer known
+		if stable := s.stableLocked(); offset >= stable {
+			p = Page{Offset: offset, End: offset}
+		} else if p = p.Before(stable); len(s.aborted) > 0 {
+			p = s.hideAborted(p)
+		}
+		s.mu.Unlock()
+		if !isStale {
+			return p, nil
+		}
+	}
+}
+
+// hideAborted replaces the aborted batches of p in place. A gap is smaller than any Kafka batch.
+func (t *transactions) hideAborted(p Page) Page {
+	var header [batchHeaderSize]byte
+	out := p.Data[:0]
+	for b, at := (Batch{Offset: p.Offset}), 0; ; b.Offset = b.End() {
+		n := b.decode(p.Data[at:])
+		switch {
+		case n == 0:
+			return Page{Offset: p.Offset, End: p.End, Data: out}
+		case t.isAborted(&b):
+			gap := (&Batch{Time: b.Time, Count: b.Count, Format: FormatGap}).Record(header[:])
+			out = appendRecord(out, &gap)
+		case len(out) == at:
+			out = out[:at+n]
+		default:
+			out = append(out, p.Data[at:at+n]...)
+		}
+		at += n
+	}
+}
+
+func (t *transactions) isAborted(b *Batch) bool {
+	if b.Format != FormatKafka || len(b.Data) < records.HeaderSize {
+		return false
+	}
+	next := endingAfter(t.aborted[records.Batch(b.Data).ProducerID()], b.Offset)
+	return len(next) > 0 && next[0].first <= b.Offset
+}
+
+// Uncommitted is a Store as a Kafka consumer with isolation.level=read_uncommitted sees it: with open transactions, and
+// with the aborted ones that are neither compacted nor archived.
+type Uncommitted struct{ Store *Store }
+
+// Next is like Store.Next.
+func (u Uncommitted) Next(ctx context.Context, offset uint64, buf *[]byte) (Page, error) {
+	return u.Store.next(ctx, offset, buf, readUncommitted)
+}
+
+// Changed is like Store.Changed.
+func (u Uncommitted) Changed(offset uint64) (<-chan struct{}, error) {
+	return u.Store.watchCommits(offset, readUncommitted)
+}
