@@ -13,6 +13,7 @@ import (
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/protocol/kafka"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/kafka/txn"
 )
 
 // Kafka configures the Kafka protocol. The zero value does not serve it. The login mechanisms, the
@@ -81,7 +82,7 @@ func (s *Server) bindKafka(ctx context.Context) error {
 		// them, and would take a local client off the loopback interface, where guest cannot log in.
 		plain = t.opt.advertised.Plain
 	}
-	t.acceptor = kafka.New(kafka.Options{Broker: s.broker, Groups: s.groups, Logger: s.opt.Logger,
+	t.acceptor = kafka.New(kafka.Options{Broker: s.broker, Groups: s.groups, Transactions: s.transactions, Logger: s.opt.Logger,
 		Counters:   &s.frontends.Counters().Kafka,
 		Mechanisms: s.kafkaMechanisms(), CertificateName: p.CertificateName, VHost: s.opt.FirstBoot.VHost,
 		AnonymousUser: p.Anonymous.User, AnonymousPassword: p.Anonymous.Password,
@@ -169,6 +170,7 @@ const defaultInitialRebalanceDelay = 3 * time.Second
 func (s *Server) openGroups() {
 	delay := max(cmp.Or(s.opt.Kafka.InitialRebalanceDelay, defaultInitialRebalanceDelay), 0)
 	s.groups = group.NewService(s.broker, group.Options{InitialDelay: delay, Logger: s.opt.Logger})
+	s.transactions = txn.NewService(s.broker, s.groups, s.opt.Logger)
 }
 
 // groupMayRead implements broker.Options.GroupMayRead, which is set before s.groups exists.
@@ -177,6 +179,7 @@ func (s *Server) groupMayRead(vhost string, id uint64) bool {
 }
 
 func (s *Server) startGroups() {
+	s.wg.Go(func() { s.transactions.Run(s.backup.ctx) }) // exits at shutdown
 	if len(s.opt.Kafka.Listeners) > 0 {
 		s.wg.Go(func() { s.groups.Run(s.backup.ctx) }) // exits at shutdown
 	}

@@ -58,6 +58,7 @@ import (
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/kafka/txn"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
@@ -221,42 +222,43 @@ func (o Options) withDefaults() Options {
 type Server struct {
 	opt Options
 	formation
-	plugins     atomic.Pointer[[]string] // set by SetPlugins; nil means Options.Web.Plugins
-	lock        io.Closer
-	meta        persistence.Meta
-	log         *persistence.Log
-	streams     *persistence.Streams // nil on an in-memory node
-	stores      *stream.Stores       // nil on an in-memory node
-	idIndex     *history.Index       // nil without a data directory
-	backup      backupGuard
-	broker      *broker.Broker
-	loopback    *loopbackCluster // nil except in tests; see trial.Options
-	clusterNode *cluster.Node    // nil on a standalone node
-	frontends   frontend.Registry
-	amqp        *amqp.Server
-	listeners   []net.Listener // in the order of opt.Listeners
-	certs       reloadableTLS  // shared by the AMQP listeners
-	stream      pluginListeners
-	kafka       pluginListeners
-	groups      *group.Service
-	mqttState   *state.Store
-	logins      *login.Chain // nil without auth backends; the broker closes it
-	clientIDs   *takeover.Registry
-	mqtt        pluginListeners
-	webMQTT     pluginListeners
-	stomp       pluginListeners
-	webSTOMP    pluginListeners
-	links       *link.Manager
-	web         webServer
-	maintenance maintenance
-	monitor     resourceMonitor
-	freeSpace   freeSpace
-	wg          sync.WaitGroup // tracks the node's background goroutines
-	clock       *fault.Clock   // nil unless the clock can be advanced
-	failed      chan error     // buffers the error that made the node unusable
-	stopped     chan struct{}  // closed when shutdown begins
-	stop        sync.Once      // makes Shutdown run once
-	stopErr     error          // the result of Shutdown
+	plugins      atomic.Pointer[[]string] // set by SetPlugins; nil means Options.Web.Plugins
+	lock         io.Closer
+	meta         persistence.Meta
+	log          *persistence.Log
+	streams      *persistence.Streams // nil on an in-memory node
+	stores       *stream.Stores       // nil on an in-memory node
+	idIndex      *history.Index       // nil without a data directory
+	backup       backupGuard
+	broker       *broker.Broker
+	loopback     *loopbackCluster // nil except in tests; see trial.Options
+	clusterNode  *cluster.Node    // nil on a standalone node
+	frontends    frontend.Registry
+	amqp         *amqp.Server
+	listeners    []net.Listener // in the order of opt.Listeners
+	certs        reloadableTLS  // shared by the AMQP listeners
+	stream       pluginListeners
+	kafka        pluginListeners
+	groups       *group.Service
+	transactions *txn.Service
+	mqttState    *state.Store
+	logins       *login.Chain // nil without auth backends; the broker closes it
+	clientIDs    *takeover.Registry
+	mqtt         pluginListeners
+	webMQTT      pluginListeners
+	stomp        pluginListeners
+	webSTOMP     pluginListeners
+	links        *link.Manager
+	web          webServer
+	maintenance  maintenance
+	monitor      resourceMonitor
+	freeSpace    freeSpace
+	wg           sync.WaitGroup // tracks the node's background goroutines
+	clock        *fault.Clock   // nil unless the clock can be advanced
+	failed       chan error     // buffers the error that made the node unusable
+	stopped      chan struct{}  // closed when shutdown begins
+	stop         sync.Once      // makes Shutdown run once
+	stopErr      error          // the result of Shutdown
 }
 
 func newServer(o Options) *Server {
@@ -648,8 +650,8 @@ func (s *Server) release(ctx context.Context) error {
 	if s.web.mgmt != nil {
 		s.web.mgmt.Wait()
 	}
-	if s.groups != nil {
-		s.groups.Close()
+	if s.transactions != nil {
+		s.transactions.Close() // and the groups
 	}
 	if s.mqttState != nil {
 		s.mqttState.Close()

@@ -19,6 +19,15 @@ import (
 
 // This file translates between the configuration of a topic and the arguments of its streams.
 
+func configAPIs() []api {
+	return []api{
+		newAPI(2, 4, (*conn).createTopics),
+		newAPI(0, 1, (*conn).createPartitions),
+		newAPI(1, 3, (*conn).describeConfigs),
+		newAPI(0, 1, (*conn).deleteRecords),
+	}
+}
+
 // The configuration keys that have an effect.
 const (
 	cleanupPolicy  = "cleanup.policy"

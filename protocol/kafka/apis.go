@@ -22,32 +22,17 @@ type api struct {
 // apiTable returns the APIs that the server implements and advertises.
 func apiTable() map[kmsg.Key]api {
 	table := map[kmsg.Key]api{}
-	for _, a := range []api{
+	for _, a := range slices.Concat(configAPIs(), groupAPIs(), transactionAPIs(), []api{
 		// librdkafka compresses only if version 0 is advertised. The reader calls produce itself.
 		{key: kmsg.Produce, min: 0, max: 8},
 		newAPI(0, 3, (*conn).apiVersions),
 		newAPI(0, 1, (*conn).saslHandshake),
 		newAPI(0, 1, (*conn).saslAuthenticate),
 		newAPI(0, 8, (*conn).metadata),
-		newAPI(0, 1, (*conn).initProducerID),
 		newAPI(4, 11, (*conn).fetch),
 		newAPI(1, 5, (*conn).listOffsets),
-		newAPI(2, 4, (*conn).createTopics),
-		newAPI(0, 1, (*conn).createPartitions),
 		newAPI(1, 3, (*conn).deleteTopics),
-		newAPI(1, 3, (*conn).describeConfigs),
-		newAPI(0, 1, (*conn).deleteRecords),
-		newAPI(0, 4, (*conn).describeGroups),
-		newAPI(0, 2, (*conn).listGroups),
-		newAPI(0, 1, (*conn).deleteGroups),
-		newAPI(0, 2, (*conn).findCoordinator),
-		newAPI(0, 5, (*conn).joinGroup),
-		newAPI(0, 3, (*conn).syncGroup),
-		newAPI(0, 3, (*conn).heartbeat),
-		newAPI(0, 3, (*conn).leaveGroup),
-		newAPI(2, 7, (*conn).offsetCommit),
-		newAPI(1, 5, (*conn).offsetFetch),
-	} {
+	}) {
 		table[a.key] = a
 	}
 	return table

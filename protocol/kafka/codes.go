@@ -28,6 +28,7 @@ const (
 	codeTopicAuthorizationFailed           int16 = 29
 	codeGroupAuthorizationFailed           int16 = 30
 	codeClusterAuthorizationFailed         int16 = 31
+	codeInvalidTimestamp                   int16 = 32
 	codeUnsupportedSASLMechanism           int16 = 33
 	codeIllegalSASLState                   int16 = 34
 	codeUnsupportedVersion                 int16 = 35
@@ -42,7 +43,13 @@ const (
 	codePolicyViolation                    int16 = 44
 	codeOutOfOrderSequenceNumber           int16 = 45
 	codeInvalidProducerEpoch               int16 = 47
+	codeInvalidTxnState                    int16 = 48
+	codeInvalidProducerIDMapping           int16 = 49
+	codeInvalidTransactionTimeout          int16 = 50
+	codeConcurrentTransactions             int16 = 51
 	codeTransactionalIDAuthorizationFailed int16 = 53
+	codeSecurityDisabled                   int16 = 54
+	codeOperationNotAttempted              int16 = 55
 	codeKafkaStorageError                  int16 = 56
 	codeSASLAuthenticationFailed           int16 = 58
 	codeNonEmptyGroup                      int16 = 68
@@ -52,7 +59,12 @@ const (
 	codeMemberIDRequired                   int16 = 79
 	codeGroupMaxSizeReached                int16 = 81
 	codeFencedInstanceID                   int16 = 82
+	codeGroupSubscribedToTopic             int16 = 86
 	codeInvalidRecord                      int16 = 87
+	codeUnstableOffsetCommit               int16 = 88
+	codeProducerFenced                     int16 = 90
+	codeUnknownTopicID                     int16 = 100
+	codeTransactionalIDNotFound            int16 = 105
 )
 
 // codeNames holds Kafka's names of the error codes, for metrics and logs.
@@ -83,6 +95,7 @@ var codeNames = map[int16]string{
 	codeTopicAuthorizationFailed:           "TOPIC_AUTHORIZATION_FAILED",
 	codeGroupAuthorizationFailed:           "GROUP_AUTHORIZATION_FAILED",
 	codeClusterAuthorizationFailed:         "CLUSTER_AUTHORIZATION_FAILED",
+	codeInvalidTimestamp:                   "INVALID_TIMESTAMP",
 	codeUnsupportedSASLMechanism:           "UNSUPPORTED_SASL_MECHANISM",
 	codeIllegalSASLState:                   "ILLEGAL_SASL_STATE",
 	codeUnsupportedVersion:                 "UNSUPPORTED_VERSION",
@@ -97,7 +110,13 @@ var codeNames = map[int16]string{
 	codePolicyViolation:                    "POLICY_VIOLATION",
 	codeOutOfOrderSequenceNumber:           "OUT_OF_ORDER_SEQUENCE_NUMBER",
 	codeInvalidProducerEpoch:               "INVALID_PRODUCER_EPOCH",
+	codeInvalidTxnState:                    "INVALID_TXN_STATE",
+	codeInvalidProducerIDMapping:           "INVALID_PRODUCER_ID_MAPPING",
+	codeInvalidTransactionTimeout:          "INVALID_TRANSACTION_TIMEOUT",
+	codeConcurrentTransactions:             "CONCURRENT_TRANSACTIONS",
 	codeTransactionalIDAuthorizationFailed: "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
+	codeSecurityDisabled:                   "SECURITY_DISABLED",
+	codeOperationNotAttempted:              "OPERATION_NOT_ATTEMPTED",
 	codeKafkaStorageError:                  "KAFKA_STORAGE_ERROR",
 	codeSASLAuthenticationFailed:           "SASL_AUTHENTICATION_FAILED",
 	codeNonEmptyGroup:                      "NON_EMPTY_GROUP",
@@ -107,5 +126,10 @@ var codeNames = map[int16]string{
 	codeMemberIDRequired:                   "MEMBER_ID_REQUIRED",
 	codeGroupMaxSizeReached:                "GROUP_MAX_SIZE_REACHED",
 	codeFencedInstanceID:                   "FENCED_INSTANCE_ID",
+	codeGroupSubscribedToTopic:             "GROUP_SUBSCRIBED_TO_TOPIC",
 	codeInvalidRecord:                      "INVALID_RECORD",
+	codeUnstableOffsetCommit:               "UNSTABLE_OFFSET_COMMIT",
+	codeProducerFenced:                     "PRODUCER_FENCED",
+	codeUnknownTopicID:                     "UNKNOWN_TOPIC_ID",
+	codeTransactionalIDNotFound:            "TRANSACTIONAL_ID_NOT_FOUND",
 }

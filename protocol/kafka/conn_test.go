@@ -90,7 +90,7 @@ func TestUnsupportedRequests(t *testing.T) {
 		versions := receive[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{})
 		equal(t, "ApiVersions", versions.ErrorCode, codeUnsupportedVersion)
 		equal(t, "listed APIs", len(versions.ApiKeys), len(apiTable()))
-		equal(t, "EndTxn", call[*kmsg.EndTxnResponse](c, &kmsg.EndTxnRequest{Version: 3}).ErrorCode, codeUnsupportedVersion)
+		equal(t, "Vote", call[*kmsg.VoteResponse](c, &kmsg.VoteRequest{}).ErrorCode, codeUnsupportedVersion)
 		c.send(&kmsg.MetadataRequest{Version: 9}) // the response has no field for the error
 		c.expectDisconnect()
 	})

@@ -230,16 +230,13 @@ func TestProduceRefusals(t *testing.T) {
 		c.expectProduce("t", 0, append(batchOf("a"), batchOf("b")...), "INVALID_RECORD")
 		c.expectProduce("t", 0, editBatch(batchOf("a"), func(b *kmsg.RecordBatch) { b.Attributes |= 0x10 }), "INVALID_RECORD")
 		for want, edit := range map[string]func(*kmsg.ProduceRequest){
-			"UNSUPPORTED_VERSION":                   func(r *kmsg.ProduceRequest) { r.Version = 2 },
-			"INVALID_REQUIRED_ACKS":                 func(r *kmsg.ProduceRequest) { r.Acks = 2 },
-			"TRANSACTIONAL_ID_AUTHORIZATION_FAILED": func(r *kmsg.ProduceRequest) { r.TransactionID = new("tx") },
+			"UNSUPPORTED_VERSION":   func(r *kmsg.ProduceRequest) { r.Version = 2 },
+			"INVALID_REQUIRED_ACKS": func(r *kmsg.ProduceRequest) { r.Acks = 2 },
 		} {
 			r := produceRequest("t", 0, batchOf("a"))
 			edit(r)
 			equal(t, "Produce", produceResult(call[*kmsg.ProduceResponse](c, r)), want)
 		}
-		resp := call[*kmsg.InitProducerIDResponse](c, &kmsg.InitProducerIDRequest{TransactionalID: new("tx")})
-		equal(t, "InitProducerId", resp.ErrorCode, codeTransactionalIDAuthorizationFailed)
 		c.expectFetch(fetchRequest("t", 0), ";")
 		_, errors := f.server.counters.Requests()
 		equal(t, "counted errors", errors[frontend.KafkaError{API: "Produce", Code: "CORRUPT_MESSAGE"}], 2)

@@ -50,6 +50,8 @@ func codeOf(err error) int16 {
 		return codeKafkaStorageError
 	case errors.Is(err, stream.ErrFenced):
 		return codeInvalidProducerEpoch
+	case errors.Is(err, stream.ErrNoTransaction):
+		return codeInvalidTxnState
 	case errors.Is(err, stream.ErrOutOfRange):
 		return codeOffsetOutOfRange
 	case errors.Is(err, context.DeadlineExceeded):

@@ -58,8 +58,7 @@ type fetcher struct {
 	undecided   bool // the authorization backend has not responded in time
 }
 
-// fetch waits until the partitions have enough messages. There are no transactions, so both isolation
-// levels get the same result.
+// fetch waits until the partitions have enough messages.
 func (c *conn) fetch(r *kmsg.FetchRequest) *fetchResponse {
 	f := fetcher{c: c, fetchResponse: &fetchResponse{request: r}, limit: min(int(r.MaxBytes), maxFetchBytes)}
 	if r.SessionID != 0 { // the server never creates a session
@@ -218,11 +217,19 @@ func (p *fetchedPartition) readBounds() {
 	p.start, p.end = int64(status.Start), int64(max(status.End, status.Start))
 }
 
+// stable returns the last stable offset that the response reports.
+func (p *fetchedPartition) stable() int64 {
+	if p.end < 0 {
+		return -1
+	}
+	return int64(p.leader.Store().Decided(uint64(p.end)))
+}
+
 // read adds pages of a partition to the response, until it reaches the end or a limit.
 func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (err error) {
-	store := p.leader.Store()
+	store, visible := p.leader.Store(), p.visible(f.request.IsolationLevel)
 	for last := 0; ; {
-		if p.changed, err = store.Changed(uint64(p.offset)); p.changed != nil || err != nil {
+		if p.changed, err = visible.Changed(uint64(p.offset)); p.changed != nil || err != nil {
 			return err
 		}
 		// A page is read whole. If it is unlikely to fit, the next request would have to read it again.
@@ -231,7 +238,7 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 			f.markFull(p)
 			return nil
 		}
-		page, err := store.Next(ctx, uint64(p.offset), buf)
+		page, err := visible.Next(ctx, uint64(p.offset), buf)
 		switch {
 		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil:
 			f.slow, f.c.rotateFetch = true, true

@@ -63,7 +63,7 @@ func (r *fetchResponse) writeTo(s *frontend.Segment, h header) {
 		for i := range t.Partitions {
 			p := &rest[i]
 			b = be.AppendUint16(be.AppendUint32(b, uint32(p.index)), uint16(p.code))
-			b = be.AppendUint64(be.AppendUint64(b, uint64(p.end)), uint64(p.end)) // also the last stable offset
+			b = be.AppendUint64(be.AppendUint64(b, uint64(p.end)), uint64(p.stable()))
 			if h.version >= 5 {
 				b = be.AppendUint64(b, uint64(p.start))
 			}

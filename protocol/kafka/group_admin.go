@@ -47,14 +47,20 @@ func (c *conn) describeGroups(r *kmsg.DescribeGroupsRequest) *kmsg.DescribeGroup
 	return resp
 }
 
+// mayCoordinate reports whether the virtual host has a group stream that no other node is known to lead.
+func (c *conn) mayCoordinate() bool {
+	st := c.srv.opt.Broker.StateQueues.GroupStream(c.vhost)
+	if st == nil {
+		return false
+	}
+	placement := st.Nodes()
+	return !placement.HasLeader || placement.Leader == c.srv.opt.Broker.Nodes.LocalID()
+}
+
 // listGroups lists the groups that this node coordinates. Clients ask every node.
 func (c *conn) listGroups(*kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse {
 	resp := kmsg.NewPtrListGroupsResponse()
-	st := c.srv.opt.Broker.StateQueues.GroupStream(c.vhost)
-	if st == nil {
-		return resp
-	}
-	if placement := st.Nodes(); placement.HasLeader && placement.Leader != c.srv.opt.Broker.Nodes.LocalID() {
+	if !c.mayCoordinate() {
 		return resp
 	}
 	var all []group.Description

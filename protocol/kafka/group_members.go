@@ -10,6 +10,21 @@ import (
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
+func groupAPIs() []api {
+	return []api{
+		newAPI(0, 4, (*conn).describeGroups),
+		newAPI(0, 2, (*conn).listGroups),
+		newAPI(0, 1, (*conn).deleteGroups),
+		newAPI(0, 2, (*conn).findCoordinator),
+		newAPI(0, 5, (*conn).joinGroup),
+		newAPI(0, 3, (*conn).syncGroup),
+		newAPI(0, 3, (*conn).heartbeat),
+		newAPI(0, 3, (*conn).leaveGroup),
+		newAPI(2, 7, (*conn).offsetCommit),
+		newAPI(1, 7, (*conn).offsetFetch),
+	}
+}
+
 // groupCode returns the Kafka error code for an error about a group.
 func groupCode(err error) int16 {
 	if err == nil {
@@ -67,8 +82,7 @@ func (c *conn) locateCoordinator(r *kmsg.FindCoordinatorRequest) (n node, err er
 	case groupCoordinator:
 		err = c.checkGroupAccess(r.CoordinatorKey)
 	case transactionCoordinator:
-		err = errorf(codeTransactionalIDAuthorizationFailed,
-			"Leveret does not support transactions; remove transactional.id from the producer's configuration")
+		err = c.checkTransactionAccess(r.CoordinatorKey)
 	default:
 		err = errorf(codeInvalidRequest, "unsupported coordinator type %d", r.CoordinatorType)
 	}

@@ -11,10 +11,12 @@ import (
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
-// offsetTopics looks up the topics of one request about offsets, each of them once.
+// offsetTopics looks up the topics of one request to a coordinator, each of them once.
 type offsetTopics struct {
-	c     *conn
-	known map[string]offsetTopic
+	c       *conn
+	known   map[string]offsetTopic
+	writes  bool           // the partitions need the write permission instead of the read permission
+	offsets []group.Offset // see add
 	// err fails the whole request, because a lookup could not tell whether its topic exists.
 	err error
 }
@@ -46,7 +48,7 @@ func (t *offsetTopics) find(name string) offsetTopic {
 	return found
 }
 
-// streamID returns the ID of a partition that the user may read.
+// streamID returns the ID of a partition that the user may use.
 func (t *offsetTopics) streamID(topic string, partition int32) (id uint64, code int16) {
 	found := t.find(topic)
 	st := streamAt(found.partitions, partition)
@@ -61,33 +63,42 @@ func (t *offsetTopics) streamID(topic string, partition int32) (id uint64, code 
 	if st == nil {
 		return 0, cmp.Or(found.code, codeUnknownTopicOrPartition)
 	}
-	if t.err = cmp.Or(t.err, t.c.ctx.Err()); t.err != nil || st.CheckAccess(broker.Read) != nil {
+	access := broker.Read
+	if t.writes {
+		access = broker.Write
+	}
+	if t.err = cmp.Or(t.err, t.c.ctx.Err()); t.err != nil || st.CheckAccess(access) != nil {
 		return 0, codeTopicAuthorizationFailed
 	}
 	return st.ID(), codeNone
+}
+
+// add adds an offset to those that the request commits, or returns the code that refuses it.
+func (t *offsetTopics) add(topic string, partition int32, offset int64, metadata *string) int16 {
+	id, code := t.streamID(topic, partition)
+	if code == codeNone && len(stringOf(metadata)) > group.MaxMetadataBytes {
+		return codeOffsetMetadataTooLarge
+	}
+	if code == codeNone {
+		t.offsets = append(t.offsets, group.Offset{Stream: id, Topic: topic, Partition: partition, Offset: offset,
+			Metadata: stringOf(metadata)})
+	}
+	return code
 }
 
 // offsetCommit ignores the retention time of versions 2 to 4, which Kafka has deprecated.
 func (c *conn) offsetCommit(r *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitResponse {
 	coordinator, err := c.coordinator(r.Group)
 	topics, resp := offsetTopics{c: c, err: err}, kmsg.NewPtrOffsetCommitResponse()
-	var offsets []group.Offset
 	for _, t := range r.Topics {
 		results := make([]kmsg.OffsetCommitResponseTopicPartition, len(t.Partitions))
 		for i, p := range t.Partitions {
-			id, code := topics.streamID(t.Topic, p.Partition)
-			if code == codeNone && len(stringOf(p.Metadata)) > group.MaxMetadataBytes {
-				code = codeOffsetMetadataTooLarge
-			}
-			if results[i].Partition, results[i].ErrorCode = p.Partition, code; code == codeNone {
-				offsets = append(offsets, group.Offset{Stream: id, Topic: t.Topic, Partition: p.Partition,
-					Offset: p.Offset, Metadata: stringOf(p.Metadata)})
-			}
+			results[i].Partition, results[i].ErrorCode = p.Partition, topics.add(t.Topic, p.Partition, p.Offset, p.Metadata)
 		}
 		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: t.Topic, Partitions: results})
 	}
 	if err = topics.err; err == nil {
-		err = coordinator.Commit(c.ctx, identity(r.Group, r.MemberID, r.InstanceID, r.Generation), offsets)
+		err = coordinator.Commit(c.ctx, identity(r.Group, r.MemberID, r.InstanceID, r.Generation), topics.offsets)
 	}
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
@@ -102,9 +113,10 @@ func (c *conn) offsetCommit(r *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRespo
 // offsetFetch responds with the offset -1 for a partition that has no offset or does not exist.
 func (c *conn) offsetFetch(r *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
 	var offsets map[uint64]group.Offset
+	var unstable map[uint64]int
 	coordinator, err := c.coordinator(r.Group)
 	if err == nil {
-		offsets, err = coordinator.Offsets(c.ctx, r.Group)
+		offsets, unstable, err = coordinator.StableOffsets(c.ctx, r.Group)
 	}
 	topics, resp, asked := offsetTopics{c: c, err: err}, kmsg.NewPtrOffsetFetchResponse(), r.Topics
 	if asked == nil && r.Version >= 2 {
@@ -120,6 +132,9 @@ func (c *conn) offsetFetch(r *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse
 		for _, n := range t.Partitions {
 			p := kmsg.OffsetFetchResponseTopicPartition{Partition: n, Offset: -1, LeaderEpoch: -1, Metadata: new("")}
 			id, code := topics.streamID(t.Topic, n)
+			if r.RequireStable && code == codeNone && unstable[id] > 0 {
+				code = codeUnstableOffsetCommit
+			}
 			if o, ok := offsets[id]; ok && code == codeNone {
 				key := partition{t.Topic, n}
 				if answered[key] {

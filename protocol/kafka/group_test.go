@@ -142,6 +142,6 @@ func TestGroupPermissions(t *testing.T) {
 	equal(t, "listed groups", len(call[*kmsg.ListGroupsResponse](stranger, &kmsg.ListGroupsRequest{}).Groups), 0)
 	equal(t, "group ID that is not UTF-8", admin.locateGroup("g\xff").ErrorCode, codeInvalidGroupID)
 	equal(t, "empty group ID", admin.locateGroup("").ErrorCode, codeInvalidGroupID)
-	equal(t, "transaction coordinator", call[*kmsg.FindCoordinatorResponse](admin, &kmsg.FindCoordinatorRequest{Version: 1,
-		CoordinatorKey: "x", CoordinatorType: transactionCoordinator}).ErrorCode, codeTransactionalIDAuthorizationFailed)
+	equal(t, "empty transactional ID", call[*kmsg.FindCoordinatorResponse](admin, &kmsg.FindCoordinatorRequest{Version: 1,
+		CoordinatorType: transactionCoordinator}).ErrorCode, codeInvalidRequest)
 }

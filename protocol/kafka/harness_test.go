@@ -19,6 +19,7 @@ import (
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/kafka/txn"
 )
 
 // TestMain fails if a goroutine of a connection outlives its server.
@@ -72,7 +73,8 @@ func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	}
 	o.Broker, o.Logger, o.Timeouts.RefusedLogin = b, quiet, time.Millisecond
 	o.Groups = group.NewService(b, group.Options{Logger: quiet})
-	t.Cleanup(o.Groups.Close)
+	o.Transactions = txn.NewService(b, o.Groups, quiet)
+	t.Cleanup(o.Transactions.Close)
 	f := &fixture{t: t, broker: b, server: New(o)}
 	f.registry.Add(f.server.Acceptor)
 	guest, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})

@@ -56,6 +56,9 @@ func (c *conn) listOffsets(r *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse
 	defer cancel()
 	for _, l := range lookups {
 		a, err := l.query.wait(ctx)
+		if r.IsolationLevel == readCommitted {
+			a.End = l.partition.leader.Store().Decided(a.End)
+		}
 		switch {
 		case err != nil:
 		case l.timestamp == latestTimestamp:
@@ -94,10 +97,10 @@ func findTime(
 	// Retention can advance during the search, and a page can begin before the start offset.
 	for err == nil && s.skip(store.Status().Start) < a.End {
 		var page stream.Page
-		if page, err = store.Next(ctx, s.next, buf); err != nil {
+		if page, err = (stream.Uncommitted{Store: store}).Next(ctx, s.next, buf); err != nil {
 			break
 		}
-		if at, timestamp, found := recordset.FindTime(page, s.next, ms); found {
+		if at, timestamp, found := recordset.FindTime(page.Before(a.End), s.next, ms); found {
 			return int64(at), timestamp, nil
 		}
 		s.next, err = page.End, ctx.Err()

@@ -67,6 +67,22 @@ func (p *partition) Ended(error) {
 	frontend.Signal(p.wake)
 }
 
+// readCommitted is the isolation level of a consumer that sees only committed transactions.
+const readCommitted = 1
+
+// pageSource is the part of a stream.Store that depends on the isolation level.
+type pageSource interface {
+	Changed(offset uint64) (<-chan struct{}, error)
+	Next(ctx context.Context, offset uint64, buf *[]byte) (stream.Page, error)
+}
+
+func (p *partition) visible(isolation int8) pageSource {
+	if isolation == readCommitted {
+		return p.leader.Store()
+	}
+	return stream.Uncommitted{Store: p.leader.Store()}
+}
+
 // begin is called at the start of each request that uses partitions.
 func (pc *partitionCache) begin() {
 	pc.request++

@@ -3,7 +3,6 @@ package kafka
 import (
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -30,22 +29,11 @@ const (
 var (
 	errOldProduce = errorf(codeUnsupportedVersion,
 		"Produce versions below 3 are not supported; configure the client for Kafka 0.11 or later")
-	errInvalidAcks  = errorf(codeInvalidRequiredAcks, "acks must be 0, 1 or all")
-	errTransactions = errorf(codeTransactionalIDAuthorizationFailed, "%v", records.ErrTransactional)
+	errInvalidAcks = errorf(codeInvalidRequiredAcks, "acks must be 0, 1 or all")
 	// The code is one that clients retry, because the condition also holds briefly while a node joins.
 	errNotUpgraded = errorf(codeNotEnoughReplicas,
 		"a cluster node runs a release that cannot store Kafka records, or has not connected yet; upgrade and start all nodes")
 )
-
-// initProducerID gives an idempotent producer a random ID, so that nodes need not coordinate.
-func (c *conn) initProducerID(r *kmsg.InitProducerIDRequest) *kmsg.InitProducerIDResponse {
-	if r.TransactionalID != nil && *r.TransactionalID != "" {
-		c.warnOnce("producer refused", "err", errTransactions)
-		return &kmsg.InitProducerIDResponse{ErrorCode: codeOf(errTransactions), ProducerID: -1, ProducerEpoch: -1}
-	}
-	// The ID has only 53 bits, so that a client may hold it in a JavaScript number.
-	return &kmsg.InitProducerIDResponse{ProducerID: rand.Int64N(1 << 53)}
-}
 
 // pipeline holds the Produce requests of a connection that are not answered yet.
 type pipeline struct {
@@ -194,8 +182,6 @@ func (c *conn) checkProduce(r *kmsg.ProduceRequest) error {
 		return errOldProduce
 	case r.Acks < -1 || r.Acks > 1:
 		return errInvalidAcks
-	case r.TransactionID != nil && *r.TransactionID != "":
-		return errTransactions
 	}
 	return c.checkUpgraded()
 }
@@ -247,7 +233,7 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 	c.partitions.usage.produced.Add(count)
 	p.inFlight.Add(1)
 	p.leader.Produce(&stream.Produce{Data: b.data, Count: info.Count, MaxTimestamp: info.MaxTimestamp,
-		ProducerID: info.ProducerID, Epoch: info.Epoch, Sequence: info.Sequence},
+		ProducerID: info.ProducerID, Epoch: info.Epoch, Sequence: info.Sequence, Transactional: info.Transactional},
 		func(produced stream.Produced, err error) {
 			if p.inFlight.Add(-1); err == nil && !request.silent {
 				p.stream.CountConfirmed(broker.ProtocolKafka, count)

@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/kafka/txn"
 )
 
 // Address is where clients reach a node.
@@ -22,10 +23,11 @@ type Address struct {
 
 // Options configures a Server.
 type Options struct {
-	Broker   *broker.Broker          // required; it also sets max_message_size
-	Groups   *group.Service          // required
-	Logger   *slog.Logger            // nil means slog.Default
-	Counters *frontend.KafkaCounters // of the Registry; nil if they are not read
+	Broker       *broker.Broker          // required; it also sets max_message_size
+	Groups       *group.Service          // required
+	Transactions *txn.Service            // required
+	Logger       *slog.Logger            // nil means slog.Default
+	Counters     *frontend.KafkaCounters // of the Registry; nil if they are not read
 
 	// Mechanisms are the enabled ways to log in. PLAIN is the only SASL mechanism. A client that skips
 	// SASL is identified by its TLS certificate if it has one and EXTERNAL is listed, and otherwise

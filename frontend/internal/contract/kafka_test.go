@@ -13,14 +13,16 @@ import (
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/kafka"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/kafka/txn"
 	"github.com/leveretmq/leveret/stream/records"
 )
 
 func kafkaProtocol(logger *slog.Logger) protocol {
 	start := func(t *testing.T, b *broker.Broker) *frontend.Acceptor {
 		groups := group.NewService(b, group.Options{Logger: quiet})
-		t.Cleanup(groups.Close)
-		return kafka.New(kafka.Options{Broker: b, Groups: groups, Logger: logger,
+		transactions := txn.NewService(b, groups, quiet)
+		t.Cleanup(transactions.Close)
+		return kafka.New(kafka.Options{Broker: b, Groups: groups, Transactions: transactions, Logger: logger,
 			Timeouts: frontend.Timeouts{RefusedLogin: silentClose(logger)}}).Acceptor
 	}
 	return protocol{name: frontend.KafkaProtocol, label: "kafka", dial: dialKafka, start: start, pulls: true,

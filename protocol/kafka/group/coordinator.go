@@ -32,16 +32,17 @@ type Options struct {
 type Coordinator struct {
 	opt   Options
 	store Store
-	// ended is closed by end. The store's callbacks may run while mu is held, so they only call end.
-	ended <-chan struct{}
-	end   func()
+	// life is cancelled by end. The store's callbacks may run while mu is held, so they only call end.
+	life context.Context
+	end  func()
 
 	// mu guards the fields below and all groups. It is held while the store is called, which puts the
 	// writes in the order of the changes in memory.
 	mu          sync.Mutex
 	groups      map[string]*group
-	offsetBytes int // see MaxOffsetBytes
-	memberBytes int // see MaxMemberBytes
+	staged      map[int64]map[stagedKey]Offset // by producer ID
+	offsetBytes int                            // see MaxOffsetBytes
+	memberBytes int                            // see MaxMemberBytes
 	lastWarning time.Time
 }
 
@@ -49,19 +50,15 @@ type Coordinator struct {
 // it, also after it has ended by itself.
 func Open(ctx context.Context, o Options, connect func(stream.Events) (Store, error)) (*Coordinator, error) {
 	life, end := context.WithCancel(context.Background())
-	c := &Coordinator{opt: o, ended: life.Done(), end: end, groups: map[string]*group{}}
+	c := &Coordinator{opt: o, life: life, end: end, groups: map[string]*group{},
+		staged: map[int64]map[stagedKey]Offset{}}
 	var err error
 	if c.store, err = connect(sessionEvents{end}); err != nil {
 		end()
 		return nil, ErrNotCoordinator
 	}
-	var values []stream.Value
-	loaded := c.newWrite()
-	c.store.Values(stream.SpaceGroups, func(all []stream.Value, err error) {
-		values = all
-		loaded.finish(err)
-	})
-	if err := loaded.wait(ctx); err != nil {
+	values, err := c.Load(ctx, stream.SpaceGroups)
+	if err != nil {
 		c.Close()
 		return nil, err
 	}
@@ -77,6 +74,23 @@ func Open(ctx context.Context, o Options, connect func(stream.Events) (Store, er
 	}
 	return c, nil
 }
+
+// Load returns the committed values of a space of the group stream.
+func (c *Coordinator) Load(ctx context.Context, space stream.Space) ([]stream.Value, error) {
+	var values []stream.Value
+	loaded := c.newWrite()
+	c.store.Values(space, func(all []stream.Value, err error) {
+		values = all
+		loaded.finish(err)
+	})
+	if err := loaded.Wait(ctx); err != nil {
+		return nil, err
+	}
+	return values, nil
+}
+
+// Context returns a context that ends with the coordinator.
+func (c *Coordinator) Context() context.Context { return c.life }
 
 // sessionEvents ends a Coordinator with its leadership.
 type sessionEvents struct{ end func() }
@@ -97,30 +111,30 @@ func (c *Coordinator) Close() {
 
 func (c *Coordinator) hasEnded() bool {
 	select {
-	case <-c.ended:
+	case <-c.life.Done():
 		return true
 	default:
 		return false
 	}
 }
 
-// write is an operation of the store that may not be committed yet.
-type write struct {
+// Write is an operation of the store that may not be committed yet.
+type Write struct {
 	c    *Coordinator
 	done chan struct{}
 }
 
-func (c *Coordinator) newWrite() write { return write{c, make(chan struct{})} }
+func (c *Coordinator) newWrite() Write { return Write{c, make(chan struct{})} }
 
-func (w write) finish(err error) {
+func (w Write) finish(err error) {
 	if err != nil {
 		w.c.end()
 	}
 	close(w.done)
 }
 
-// wait returns nil if the write and all earlier ones are committed.
-func (w write) wait(ctx context.Context) error {
+// Wait returns nil if the write and all earlier ones are committed.
+func (w Write) Wait(ctx context.Context) error {
 	if _, err := await(ctx, w.c, w.done); err != nil {
 		return err
 	}
@@ -134,7 +148,7 @@ func (w write) wait(ctx context.Context) error {
 func await[T any](ctx context.Context, c *Coordinator, ch <-chan T) (v T, err error) {
 	select {
 	case v = <-ch:
-	case <-c.ended:
+	case <-c.life.Done():
 		err = ErrNotCoordinator
 	case <-ctx.Done():
 		err = ctx.Err()
@@ -145,18 +159,23 @@ func await[T any](ctx context.Context, c *Coordinator, ch <-chan T) (v T, err er
 // maxValuesPerWrite keeps a write below 5 MB. The offsets of a topic of the largest size fit into one.
 const maxValuesPerWrite = 1024
 
-// save writes values, which must not be empty. mu must be held.
-func (c *Coordinator) save(values ...stream.Value) (last write) {
+// save writes the values of groups. mu must be held.
+func (c *Coordinator) save(values ...stream.Value) Write {
+	return c.Save(stream.SpaceGroups, values...)
+}
+
+// Save writes values in order, and returns the last write, or the zero value if there is none. The caller owns the space.
+func (c *Coordinator) Save(space stream.Space, values ...stream.Value) (last Write) {
 	for chunk := range slices.Chunk(values, maxValuesPerWrite) {
 		last = c.newWrite()
-		c.store.SetValues(stream.SpaceGroups, chunk, last.finish)
+		c.store.SetValues(space, chunk, last.finish)
 	}
 	return last
 }
 
-// barrier returns a write that changes nothing. Once it is committed, this node was still the leader,
+// Barrier returns a write that changes nothing. Once it is committed, this node was still the leader,
 // and what memory held before the call is stored.
-func (c *Coordinator) barrier() write {
+func (c *Coordinator) Barrier() Write {
 	w := c.newWrite()
 	c.store.Query(stream.Query{Kind: stream.QueryBounds}, func(_ stream.Answer, err error) { w.finish(err) })
 	return w
@@ -192,7 +211,7 @@ func (c *Coordinator) groupNamed(name string) *group {
 	g := c.groups[name]
 	if g == nil {
 		g = &group{c: c, name: name, state: Empty, members: map[string]*member{}, instances: map[string]*member{},
-			pending: map[string]time.Time{}, offsets: map[uint64]Offset{}}
+			pending: map[string]time.Time{}, offsets: map[uint64]Offset{}, unstable: map[uint64]int{}}
 		c.groups[name] = g
 	}
 	return g
@@ -200,7 +219,7 @@ func (c *Coordinator) groupNamed(name string) *group {
 
 // remove deletes a group without members. The group's record goes last, so a failover cannot leave
 // offsets that seem older than they are. mu must be held.
-func (c *Coordinator) remove(g *group) write {
+func (c *Coordinator) remove(g *group) Write {
 	var values []stream.Value
 	for id := range g.offsets {
 		values = append(values, g.deleteOffset(id))
@@ -220,12 +239,12 @@ func (c *Coordinator) remove(g *group) write {
 
 // Delete deletes a group and its offsets. It fails with ErrNotFound or ErrNotEmpty.
 func (c *Coordinator) Delete(ctx context.Context, name string) error {
-	var w write
+	var w Write
 	if err := c.withGroup(name, false, func(g *group) error {
 		switch {
 		case g == nil:
 			return ErrNotFound
-		case g.state != Empty:
+		case g.state != Empty || len(g.unstable) > 0:
 			return ErrNotEmpty
 		}
 		w = c.remove(g)
@@ -233,7 +252,7 @@ func (c *Coordinator) Delete(ctx context.Context, name string) error {
 	}); err != nil {
 		return err
 	}
-	return w.wait(ctx)
+	return w.Wait(ctx)
 }
 
 // limitReached returns ErrLimit. Clients show only its code, so the log names the limit, at most once a

@@ -27,6 +27,7 @@
 //	join.go         the requests of members
 //	rebalance.go    the states of a group, and its timeouts
 //	offsets.go      committing, fetching and removing offsets
+//	staged.go       the offsets of open transactions
 //	describe.go     snapshots of groups
 //	service.go      Service: the coordinators of a node
 //	admin.go        lag, and resets by an operator

@@ -11,6 +11,9 @@ type Error struct {
 	text string
 }
 
+// NewError returns an Error.
+func NewError(code int16, text string) *Error { return &Error{code, text} }
+
 // Error implements error.
 func (e *Error) Error() string { return e.text }
 
@@ -27,7 +30,7 @@ var (
 	ErrRebalancing      = &Error{27, "the group is rebalancing"}
 	ErrInvalid          = &Error{42, "a member may offer at most 32 protocols, and a name may have at most 255 bytes"}
 	ErrLimit            = &Error{44, "the consumer groups of the virtual host have reached a limit; delete unused groups"}
-	ErrNotEmpty         = &Error{68, "the group has members; stop its consumers first"}
+	ErrNotEmpty         = &Error{68, "the group has members or an open transaction; stop its consumers first"}
 	ErrNotFound         = &Error{69, "the group does not exist"}
 	ErrMemberIDRequired = &Error{79, "the member must join again with the ID that it was given"}
 	ErrGroupFull        = &Error{81, "the group already has 1000 members"}

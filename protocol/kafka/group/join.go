@@ -85,7 +85,7 @@ func (c *Coordinator) Join(ctx context.Context, r *JoinRequest) (JoinResult, err
 	if err = cmp.Or(err, reply.err); err != nil {
 		return JoinResult{MemberID: reply.MemberID}, err
 	}
-	if err := reply.stored.wait(ctx); err != nil {
+	if err := reply.stored.Wait(ctx); err != nil {
 		return JoinResult{}, err
 	}
 	return reply.JoinResult, nil

@@ -62,7 +62,7 @@ func (c *Coordinator) Commit(ctx context.Context, id Identity, offsets []Offset)
 // checks that.
 func (c *Coordinator) Reset(ctx context.Context, name string, offsets []Offset) error {
 	return c.commit(ctx, name, true, offsets, func(g *group) error {
-		if g.state != Empty {
+		if g.state != Empty || len(g.unstable) > 0 {
 			return ErrNotEmpty
 		}
 		return nil
@@ -80,7 +80,7 @@ func (c *Coordinator) commit(
 		}
 		latest[o.Stream] = o
 	}
-	var w write
+	var w Write
 	err := c.withGroup(name, create, func(g *group) error {
 		if err := check(g); err != nil || len(latest) == 0 {
 			return err
@@ -107,23 +107,31 @@ func (c *Coordinator) commit(
 	if err != nil || len(latest) == 0 {
 		return err
 	}
-	return w.wait(ctx)
+	return w.Wait(ctx)
 }
 
 // Offsets returns the committed offsets of a group by stream ID. An unknown group has none.
 func (c *Coordinator) Offsets(ctx context.Context, name string) (offsets map[uint64]Offset, err error) {
+	offsets, _, err = c.StableOffsets(ctx, name)
+	return offsets, err
+}
+
+// StableOffsets is Offsets, and also returns how many open transactions have staged an offset for each stream.
+func (c *Coordinator) StableOffsets(
+	ctx context.Context, name string,
+) (offsets map[uint64]Offset, unstable map[uint64]int, err error) {
 	if err = c.withGroup(name, false, func(g *group) error {
 		if g != nil {
-			offsets = maps.Clone(g.offsets)
+			offsets, unstable = maps.Clone(g.offsets), maps.Clone(g.unstable)
 		}
 		return nil
 	}); err == nil {
-		err = c.barrier().wait(ctx)
+		err = c.Barrier().Wait(ctx)
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return offsets, nil
+	return offsets, unstable, nil
 }
 
 // streams returns the IDs of the streams in which any group has an offset.

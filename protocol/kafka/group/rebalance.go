@@ -55,9 +55,10 @@ type group struct {
 	awaited   int
 
 	offsets   map[uint64]Offset // by stream ID
+	unstable  map[uint64]int    // the number of staged offsets, by stream ID
 	idleSince time.Time         // the later of when the group became empty and its last commit
 	recorded  bool              // the group has a groupRecord
-	stored    write             // of the current generation; valid while the group has one with members
+	stored    Write             // of the current generation; valid while the group has one with members
 
 	timer *time.Timer
 	due   time.Time // when timer fires, or zero
@@ -80,7 +81,7 @@ type member struct {
 
 type joinReply struct {
 	JoinResult
-	stored write
+	stored Write
 	err    error
 }
 
@@ -210,7 +211,7 @@ func (g *group) advance() {
 	if g.state == PreparingRebalance && g.endJoinPhase(now) {
 		g.nextGeneration(now)
 	}
-	if g.state == Empty && len(g.pending) == 0 && !now.Before(g.expiry()) {
+	if g.state == Empty && len(g.pending) == 0 && len(g.unstable) == 0 && !now.Before(g.expiry()) {
 		if len(g.offsets) > 0 {
 			g.c.opt.Logger.Info("deleting the offsets of a Kafka consumer group that was unused for 7 days", "group", g.name)
 		}

@@ -13,6 +13,7 @@ import (
 const (
 	kindGroup  = 'g'
 	kindOffset = 'o'
+	kindStaged = 's'
 )
 
 // groupRecord is what a group stores besides its offsets.
@@ -76,6 +77,11 @@ func (r *recordReader) string() string {
 	return s
 }
 
+func (r *recordReader) offset(streamID string) Offset {
+	return Offset{Stream: binary.BigEndian.Uint64([]byte(streamID)), Offset: r.int(), Time: time.UnixMilli(r.int()),
+		Partition: int32(r.int()), Topic: r.string(), Metadata: r.string()}
+}
+
 // load adds a stored value to the coordinator's memory. mu must be held.
 func (c *Coordinator) load(v stream.Value) error {
 	r := recordReader{rest: v.Data}
@@ -87,10 +93,12 @@ func (c *Coordinator) load(v stream.Value) error {
 			c.groupNamed(key[1:]).restore(record)
 		}
 	case len(key) > 9 && key[0] == kindOffset:
-		o := Offset{Stream: binary.BigEndian.Uint64([]byte(key[1:9])), Offset: r.int(), Time: time.UnixMilli(r.int()),
-			Partition: int32(r.int()), Topic: r.string(), Metadata: r.string()}
-		if !r.truncated {
+		if o := r.offset(key[1:9]); !r.truncated {
 			c.groupNamed(key[9:]).setOffset(o)
+		}
+	case len(key) > 17 && key[0] == kindStaged:
+		if o := r.offset(key[9:17]); !r.truncated {
+			c.groupNamed(key[17:]).stage(int64(binary.BigEndian.Uint64([]byte(key[1:9]))), o)
 		}
 	}
 	if r.truncated {

@@ -1,0 +1,95 @@
+package group
+
+import (
+	"encoding/binary"
+	"time"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// The offsets of an open transaction are staged: they are stored, and become the group's offsets only if the
+// transaction commits. Package txn decides that. A group with staged offsets neither expires, nor can it be deleted or
+// reset.
+
+// stagedKey identifies a staged offset among those of its producer.
+type stagedKey struct {
+	g      *group
+	stream uint64
+}
+
+func (k stagedKey) encode(producer int64) string {
+	be := binary.BigEndian
+	return string(be.AppendUint64(be.AppendUint64([]byte{kindStaged}, uint64(producer)), k.stream)) + k.g.name
+}
+
+// stage adds a staged offset to memory, and returns the value that stores it.
+func (g *group) stage(producer int64, o Offset) stream.Value {
+	c, key := g.c, stagedKey{g, o.Stream}
+	if c.staged[producer] == nil {
+		c.staged[producer] = map[stagedKey]Offset{}
+	}
+	if old, ok := c.staged[producer][key]; ok {
+		c.offsetBytes -= g.offsetCost(old)
+	} else {
+		g.unstable[o.Stream]++
+	}
+	c.staged[producer][key] = o
+	c.offsetBytes += g.offsetCost(o)
+	return stream.Value{Key: key.encode(producer), Data: o.value(g.name).Data}
+}
+
+// Stage begins to store offsets in the open transaction of a producer. If id names a member, that must belong to the
+// current generation (KIP-447).
+func (c *Coordinator) Stage(id Identity, producer int64, offsets []Offset) (stored Write, err error) {
+	anonymous := id.Generation < 0 && id.MemberID == ""
+	err = c.withGroup(id.Group, anonymous, func(g *group) error {
+		if !anonymous {
+			if _, err := g.authenticate(id); err != nil {
+				return err
+			}
+		}
+		size := c.offsetBytes
+		for _, o := range offsets {
+			if len(o.Metadata) > MaxMetadataBytes {
+				return ErrMetadataTooLarge
+			}
+			size += g.offsetCost(o)
+		}
+		if size > MaxOffsetBytes {
+			return c.limitReached(g.name, "size of offsets")
+		}
+		var values []stream.Value
+		for _, o := range offsets {
+			values = append(values, g.stage(producer, o))
+		}
+		stored = c.save(values...)
+		return nil
+	})
+	return stored, err
+}
+
+// Resolve begins to apply or to discard the staged offsets of a producer.
+func (c *Coordinator) Resolve(producer int64, commit bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var values []stream.Value
+	now, groups := time.Now(), map[*group]bool{}
+	for key, o := range c.staged[producer] {
+		g := key.g
+		if g.unstable[o.Stream]--; g.unstable[o.Stream] == 0 {
+			delete(g.unstable, o.Stream)
+		}
+		c.offsetBytes -= g.offsetCost(o)
+		if groups[g] = true; commit { // maxValuesPerWrite is even, so both values share a write
+			o.Time = now
+			g.setOffset(o)
+			values = append(values, o.value(g.name))
+		}
+		values = append(values, stream.Value{Key: key.encode(producer)})
+	}
+	delete(c.staged, producer)
+	c.save(values...)
+	for g := range groups {
+		g.advance()
+	}
+}
