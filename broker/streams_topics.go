@@ -14,6 +14,7 @@ import (
 type Topic struct {
 	Name  string
 	Super bool
+	ID    uint64 // of the exchange, or of the single stream; it is never reused
 	// Partitions is in partition order, and never empty. A partition is nil if its stream was deleted or
 	// unbound. The later ones keep their numbers, or clients would use their offsets in other streams.
 	Partitions []*Stream
@@ -29,10 +30,10 @@ func (s *Session) Topic(name string) (t Topic, ok bool) {
 	t.Name = name
 	var streams []string
 	if x := s.vhost.exchanges[name]; x != nil && isSuperStream(x) {
-		t.Super = true
+		t.Super, t.ID = true, x.def.ID
 		streams, t.Unusable = numberPartitions(s.b.partitionBindings(x))
 	} else if q := s.vhost.queues[name]; q != nil && q.IsStream() && !s.b.isPartitionOfSuperStream(q) {
-		streams = []string{name}
+		streams, t.ID = []string{name}, q.def.ID
 	}
 	for _, stream := range streams {
 		var st *Stream
@@ -42,6 +43,19 @@ func (s *Session) Topic(name string) (t Topic, ok bool) {
 		t.Partitions = append(t.Partitions, st)
 	}
 	return t, len(t.Partitions) > 0
+}
+
+// TopicName returns the only name for which Topic can return the given ID, or "" if there is none.
+func (s *Session) TopicName(id uint64) string {
+	s.b.mu.RLock()
+	defer s.b.mu.RUnlock()
+	if x := s.b.exchangesByID[id]; x != nil && x.vhost == s.vhost {
+		return x.def.Name
+	}
+	if st := s.b.streams[id]; st != nil && st.ref.Load().vhost == s.vhost {
+		return st.ref.Load().def.Name
+	}
+	return ""
 }
 
 // numberPartitions returns the stream of each partition number, or "" if no binding has that number. The

@@ -3,7 +3,6 @@ package kafka
 import (
 	"errors"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -11,7 +10,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// This file has the APIs that create, extend and delete topics. Each topic is one metadata change, which
+// This file has the APIs that create and extend topics. Each topic is one metadata change, which
 // any node can make. The request's timeout limits the wait for an authorization backend, but not for the changes.
 
 const (
@@ -205,38 +204,4 @@ func (c *conn) createPartitions(r *kmsg.CreatePartitionsRequest) *kmsg.CreatePar
 			kmsg.CreatePartitionsResponseTopic{Topic: name, ErrorCode: codeOf(err), ErrorMessage: messageOf(err)})
 	})
 	return resp
-}
-
-func (c *conn) deleteTopics(r *kmsg.DeleteTopicsRequest) *kmsg.DeleteTopicsResponse {
-	resp := kmsg.NewPtrDeleteTopicsResponse()
-	deadline := adminDeadline(r.TimeoutMillis)
-	defer c.session.EndPreauthorization()
-	forEachTopic(c, r.TopicNames, func(name string) string { return name },
-		func(name string) error { return c.deleteTopic(name, deadline) },
-		func(name string, err error) {
-			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{Topic: &name, ErrorCode: codeOf(err)})
-		})
-	return resp
-}
-
-// deleteTopic deletes a super stream or a single stream, with its messages.
-func (c *conn) deleteTopic(name string, deadline time.Time) error {
-	t, err := c.findTopicToChange(name, deadline, func(d broker.DryRun, _ broker.Topic) {
-		d.SuperStream(name, c.session.KnownPartitions(name))
-	})
-	switch {
-	case err != nil:
-	case t.Super:
-		err = c.session.DeleteSuperStream(name)
-	default:
-		_, err = awaitLeader(c.ctx, func(done func(int, error)) {
-			c.session.DeleteQueue(&broker.QueueDelete{Queue: name}, done)
-		})
-	}
-	if err == nil {
-		c.log.Info("Kafka topic deleted", "topic", name, "partitions", len(t.Partitions))
-	} else if codeOf(err) != codeUnknownTopicOrPartition { // the response has no field for the reason
-		c.warnOnce("topic cannot be deleted", "topic", truncate(name, maxTopicName), "err", err)
-	}
-	return err
 }

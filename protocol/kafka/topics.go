@@ -3,6 +3,8 @@ package kafka
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
+	"hash/fnv"
 	"net"
 	"slices"
 
@@ -48,6 +50,17 @@ func (c *conn) findTopic(name string, access broker.Access) (broker.Topic, error
 		return c.findTopic(name, access)
 	}
 	return t, errorf(codeUnknownTopicOrPartition, "no topic '%s' in vhost '%s'", name, c.vhost)
+}
+
+// topicID returns the UUID of a topic. Its second half is the ID in the broker's metadata. The first is a hash of
+// the name, because another cluster or a restored backup can give that ID to a different topic.
+func topicID(t broker.Topic) (id [16]byte) {
+	name := fnv.New64a()
+	name.Write([]byte(t.Name))
+	// The leading bits 01 avoid Kafka's reserved IDs, and a text form that starts with a hyphen.
+	binary.BigEndian.PutUint64(id[:], name.Sum64()>>2|1<<62)
+	binary.BigEndian.PutUint64(id[8:], t.ID)
+	return id
 }
 
 // catchUp waits for the cluster's metadata after a lookup has found nothing, and reports whether the lookup
