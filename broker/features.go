@@ -42,6 +42,11 @@ type featureUses []featureUse
 // such a release. The feature may be recorded or gated. The work settings have their own rules; see below.
 var gatedSettings = []featureUse{ // read-only
 	{queue.KeepDeadLettersKey, feature.KeptDeadLetters},
+	{queue.CompactionKey, feature.Compaction},
+	{queue.CompactionDirtyPercentKey, feature.Compaction},
+	{queue.CompactionMaxLagKey, feature.Compaction},
+	{queue.CompactionMinLagKey, feature.Compaction},
+	{queue.TombstoneRetentionKey, feature.Compaction},
 }
 
 // usesOf returns the features that a queue or policy needs. workKey is its first work setting, or "". value

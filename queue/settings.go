@@ -33,6 +33,8 @@ type Settings struct {
 	SegmentAge           time.Duration    // stream-max-segment-age; 0 means no limit, or one hour with an archive
 	Archive              *ArchiveSettings // nil if all are unset; immutable
 	Work                 *WorkSettings    // nil if all are unset; immutable
+
+	Compaction *CompactionSettings // nil if compaction is off; immutable
 }
 
 // KeepDeadLettersKey is the policy key that selects at-least-once dead-lettering for any queue type and overflow mode.
@@ -80,7 +82,7 @@ func readSettings(t message.Table) (s Settings) {
 	}
 	s.DeadLetterExchange = optionalString(t, "x-dead-letter-exchange")
 	s.DeadLetterRoutingKey = optionalString(t, "x-dead-letter-routing-key")
-	s.Work = mergeWork(workArguments(t), nil)
+	s.Work, s.Compaction = mergeWork(workArguments(t), nil), readCompaction(t, nil)
 	return s
 }
 

@@ -139,6 +139,14 @@ var declareArguments = withWorkArguments([]argument{
 		"Header that contains the deduplication key. Default: x-deduplication-header."},
 	{segmentAgeArgument, Stream, valueSpec{kind: "age", check: checkSegmentAge},
 		"Age at which a stream segment is closed even if it is not full, such as 1h. By default, only its size counts."},
+	{"x-" + CompactionKey, Stream, boolValue, "Compacts the stream: removes each message whose key has a later message."},
+	{"x-" + CompactionMinLagKey, Stream, durationValue(0), "Minimum age of a message that compaction removes. Default: 0."},
+	{"x-" + CompactionMaxLagKey, Stream, durationValue(1),
+		"Age at which a message is compacted even below the dirty percentage. Default: no limit."},
+	{"x-" + TombstoneRetentionKey, Stream, durationValue(0),
+		"How long a compacted stream keeps a tombstone, which is a message that deletes its key. Default: 1 day."},
+	{"x-" + CompactionDirtyPercentKey, Stream, intValue("count", 0, 100, "max_value_exceeded"),
+		"Percentage of uncompacted bytes at which compaction starts. Default: 50."},
 })
 
 var (

@@ -90,9 +90,14 @@ var policyKeys = withWorkPolicyKeys([]PolicyKey{
 		"invalid queue-master-locator value", nil},
 	{"queue-mode", Classic, false, isOneOf("default", "lazy"), "is not a valid queue-mode value", nil},
 	{"queue-version", AllTypes, true, isVersion, "is not a valid queue-version value", nil},
+	{CompactionKey, Stream, false, is[bool], "is not a valid compaction value; expected true or false", mergeCompaction},
+	{CompactionDirtyPercentKey, Stream, false, isPercent, "is not a valid dirty percentage; expected 0 to 100", mergeCompaction},
+	{CompactionMaxLagKey, Stream, false, isPositive, "is not a valid maximum compaction lag", mergeCompaction},
+	{CompactionMinLagKey, Stream, false, isNonNegative, "is not a valid minimum compaction lag", mergeCompaction},
 	{"stream-filter-size-bytes", Stream, false, isFilterSize, "is not a valid filter size. Valid range is 16-255", nil},
 	{"stream-max-segment-age", Stream, false, isAge, "is not a valid segment age", mergeSegmentAge},
 	{"stream-max-segment-size-bytes", Stream, false, isSegmentSize, "is not a valid segment size", mergeSegmentBytes},
+	{TombstoneRetentionKey, Stream, false, isNonNegative, "is not a valid tombstone retention", mergeCompaction},
 	{"target-group-size", Quorum, true, isPositive, "is not a valid target group size", nil},
 })
 
@@ -127,7 +132,9 @@ func (a *Arguments) WithPolicy(policy map[string]any) Settings {
 		}
 		k.merge(&s, v)
 	}
-	s.extendArchive(policy)
+	if s.extendArchive(policy); a.Type == "stream" {
+		s.Compaction = readCompaction(a.Table, policy)
+	}
 	if work := workPolicy(policy); work != nil && a.Type != "stream" {
 		var args workValues
 		if a.Work != nil { // otherwise Table can have arguments that an earlier build stored and ignored

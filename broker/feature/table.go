@@ -29,6 +29,8 @@ import (
 var (
 	// Transactions covers the state records of Kafka transactions. An older node would show aborted records.
 	Transactions = recorded(7, "Kafka transactions", "internal_kafka_transactions")
+	// Compaction covers gaps and sparse batches, which an older node would misread.
+	Compaction = recorded(7, "stream compaction", "internal_stream_compaction")
 	// PausedLinks covers LinkRecord.Paused in package broker. An older node would run the link.
 	PausedLinks = recorded(7, "paused links", "internal_paused_links")
 	// MQTT covers its envelopes, the x-expires of session queues, takeover requests and tables.
