@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -57,10 +58,22 @@ func (c *conn) mayCoordinate() bool {
 	return !placement.HasLeader || placement.Leader == c.srv.opt.Broker.Nodes.LocalID()
 }
 
+// classicGroup is the type of every group. Kafka's other types are those of KIP-848 and of share groups.
+const classicGroup = "classic"
+
+// filterOf returns a function that reports whether a filter of ListGroups selects a name, whatever its case.
+func filterOf(names []string) func(string) bool {
+	selected := map[string]bool{}
+	for _, name := range names {
+		selected[strings.ToLower(name)] = true
+	}
+	return func(name string) bool { return len(names) == 0 || selected[strings.ToLower(name)] }
+}
+
 // listGroups lists the groups that this node coordinates. Clients ask every node.
-func (c *conn) listGroups(*kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse {
+func (c *conn) listGroups(r *kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse {
 	resp := kmsg.NewPtrListGroupsResponse()
-	if !c.mayCoordinate() {
+	if !c.mayCoordinate() || !filterOf(r.TypesFilter)(classicGroup) {
 		return resp
 	}
 	var all []group.Description
@@ -71,9 +84,11 @@ func (c *conn) listGroups(*kmsg.ListGroupsRequest) *kmsg.ListGroupsResponse {
 	if err != nil { // an empty list would say that there are no groups
 		resp.ErrorCode = codeCoordinatorLoadInProgress
 	}
+	hasState := filterOf(r.StatesFilter)
 	for _, d := range all {
-		if c.checkGroupAccess(d.Name) == nil {
-			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{Group: d.Name, ProtocolType: d.ProtocolType})
+		if hasState(string(d.State)) && c.checkGroupAccess(d.Name) == nil {
+			resp.Groups = append(resp.Groups, kmsg.ListGroupsResponseGroup{Group: d.Name, ProtocolType: d.ProtocolType,
+				GroupState: string(d.State), GroupType: classicGroup})
 		}
 	}
 	return resp

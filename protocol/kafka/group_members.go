@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -12,16 +13,17 @@ import (
 
 func groupAPIs() []api {
 	return []api{
-		newAPI(0, 4, (*conn).describeGroups),
-		newAPI(0, 2, (*conn).listGroups),
-		newAPI(0, 1, (*conn).deleteGroups),
-		newAPI(0, 2, (*conn).findCoordinator),
-		newAPI(0, 5, (*conn).joinGroup),
-		newAPI(0, 3, (*conn).syncGroup),
-		newAPI(0, 3, (*conn).heartbeat),
-		newAPI(0, 3, (*conn).leaveGroup),
-		newAPI(2, 7, (*conn).offsetCommit),
-		newAPI(1, 7, (*conn).offsetFetch),
+		newAPI(0, 5, (*conn).describeGroups),
+		newAPI(0, 5, (*conn).listGroups),
+		newAPI(0, 2, (*conn).deleteGroups),
+		newAPI(0, 6, (*conn).findCoordinator),
+		newAPI(0, 9, (*conn).joinGroup),
+		newAPI(0, 5, (*conn).syncGroup),
+		newAPI(0, 4, (*conn).heartbeat),
+		newAPI(0, 5, (*conn).leaveGroup),
+		newAPI(2, 9, (*conn).offsetCommit),
+		newAPI(1, 9, (*conn).offsetFetch),
+		newAPI(0, 0, (*conn).offsetDelete),
 	}
 }
 
@@ -66,30 +68,56 @@ func (c *conn) coordinator(name string) (*group.Coordinator, error) {
 const (
 	groupCoordinator       = 0
 	transactionCoordinator = 1
+	shareCoordinator       = 2
 )
 
+// maxExplainedKeys limits the error messages of a response, each of which is far longer than its key.
+const maxExplainedKeys = 100
+
 func (c *conn) findCoordinator(r *kmsg.FindCoordinatorRequest) *kmsg.FindCoordinatorResponse {
-	n, err := c.locateCoordinator(r)
-	if err != nil {
-		n = node{id: -1, Address: Address{Port: -1}}
+	keys := distinct(r.CoordinatorKeys)
+	if r.Version < 4 {
+		keys = []string{r.CoordinatorKey}
 	}
-	return &kmsg.FindCoordinatorResponse{ErrorCode: groupCode(err), ErrorMessage: messageOf(err),
-		NodeID: n.id, Host: n.Host, Port: int32(n.Port)}
+	var all []kmsg.FindCoordinatorResponseCoordinator
+	locate := sync.OnceValues(c.locateCoordinator)
+	for i, key := range keys {
+		var n node
+		err := c.checkCoordinatorKey(r.CoordinatorType, key)
+		if err == nil {
+			n, err = locate()
+		}
+		one := kmsg.FindCoordinatorResponseCoordinator{Key: key, ErrorCode: groupCode(err), NodeID: -1, Port: -1}
+		if err == nil {
+			one.NodeID, one.Host, one.Port = n.id, n.Host, int32(n.Port)
+		} else if i < maxExplainedKeys {
+			if one.ErrorMessage = messageOf(err); !errors.Is(err, group.ErrUnavailable) {
+				c.warnOnce("coordinator request refused", "err", err) // many clients show only the code
+			}
+		}
+		all = append(all, one)
+	}
+	if r.Version < 4 {
+		return &kmsg.FindCoordinatorResponse{ErrorCode: all[0].ErrorCode, ErrorMessage: all[0].ErrorMessage,
+			NodeID: all[0].NodeID, Host: all[0].Host, Port: all[0].Port}
+	}
+	return &kmsg.FindCoordinatorResponse{Coordinators: all}
 }
 
-func (c *conn) locateCoordinator(r *kmsg.FindCoordinatorRequest) (n node, err error) {
-	switch r.CoordinatorType {
+func (c *conn) checkCoordinatorKey(kind int8, key string) error {
+	switch kind {
 	case groupCoordinator:
-		err = c.checkGroupAccess(r.CoordinatorKey)
+		return c.checkGroupAccess(key)
 	case transactionCoordinator:
-		err = c.checkTransactionAccess(r.CoordinatorKey)
-	default:
-		err = errorf(codeInvalidRequest, "unsupported coordinator type %d", r.CoordinatorType)
+		return c.checkTransactionAccess(key)
+	case shareCoordinator:
+		return errorf(codeCoordinatorNotAvailable, "share groups are not supported; use a consumer group or a queue")
 	}
-	var st *broker.Stream
-	if err == nil {
-		st, err = c.srv.opt.Groups.Locate(c.ctx, c.vhost)
-	}
+	return errorf(codeInvalidRequest, "unsupported coordinator type %d", kind)
+}
+
+func (c *conn) locateCoordinator() (n node, err error) {
+	st, err := c.srv.opt.Groups.Locate(c.ctx, c.vhost)
 	if err == nil {
 		n, err = c.leaderNode(st)
 		if p := st.Nodes(); err != nil && (!p.HasLeader || !c.srv.opt.Broker.Nodes.IsReachable(p.Leader)) {
@@ -98,9 +126,6 @@ func (c *conn) locateCoordinator(r *kmsg.FindCoordinatorRequest) (n node, err er
 			err = errorf(codeCoordinatorNotAvailable, "the node that coordinates the groups of vhost '%s' has no "+
 				"Kafka listener of this kind; enable the plugin leveret_kafka on all nodes", c.vhost)
 		}
-	}
-	if err != nil && !errors.Is(err, group.ErrUnavailable) { // many clients show only the code
-		c.warnOnce("coordinator request refused", "err", err)
 	}
 	return n, err
 }
@@ -123,8 +148,9 @@ func (c *conn) joinGroup(r *kmsg.JoinGroupRequest) *kmsg.JoinGroupResponse {
 	request := group.JoinRequest{Group: r.Group, RequireMemberID: r.Version >= 4, ProtocolType: r.ProtocolType,
 		MemberInfo: group.MemberInfo{ID: r.MemberID, InstanceID: stringOf(r.InstanceID), ClientID: c.clientID,
 			Host: c.clientHost()},
-		SessionTimeout:   time.Duration(r.SessionTimeoutMillis) * time.Millisecond,
-		RebalanceTimeout: time.Duration(r.RebalanceTimeoutMillis) * time.Millisecond}
+		CanSkipAssignment: r.Version >= 9,
+		SessionTimeout:    time.Duration(r.SessionTimeoutMillis) * time.Millisecond,
+		RebalanceTimeout:  time.Duration(r.RebalanceTimeoutMillis) * time.Millisecond}
 	for _, p := range r.Protocols {
 		request.Protocols = append(request.Protocols, group.Protocol{Name: p.Name, Metadata: p.Metadata})
 	}
@@ -134,9 +160,10 @@ func (c *conn) joinGroup(r *kmsg.JoinGroupRequest) *kmsg.JoinGroupResponse {
 		joined, err = coordinator.Join(c.ctx, &request)
 	}
 	resp := &kmsg.JoinGroupResponse{ErrorCode: groupCode(err), Generation: joined.Generation,
-		Protocol: &joined.Protocol, LeaderID: joined.Leader, MemberID: joined.MemberID}
+		Protocol: &joined.Protocol, LeaderID: joined.Leader, MemberID: joined.MemberID,
+		ProtocolType: &r.ProtocolType, SkipAssignment: joined.SkipAssignment}
 	if err != nil {
-		resp.Generation = -1
+		resp.Generation, resp.ProtocolType, resp.Protocol = -1, nil, nil
 	}
 	if err != nil && resp.MemberID == "" {
 		resp.MemberID = r.MemberID
@@ -153,22 +180,25 @@ func identity(name, member string, instance *string, generation int32) group.Ide
 }
 
 func (c *conn) syncGroup(r *kmsg.SyncGroupRequest) *kmsg.SyncGroupResponse {
-	var own []byte
+	var own group.SyncResult
 	coordinator, err := c.coordinator(r.Group)
 	if err == nil {
 		assignments := map[string][]byte{}
 		for _, a := range r.GroupAssignment {
 			assignments[a.MemberID] = a.MemberAssignment
 		}
-		own, err = coordinator.Sync(c.ctx, identity(r.Group, r.MemberID, r.InstanceID, r.Generation), assignments)
+		own, err = coordinator.Sync(c.ctx, group.SyncRequest{
+			Identity: identity(r.Group, r.MemberID, r.InstanceID, r.Generation), Assignments: assignments,
+			ProtocolType: stringOf(r.ProtocolType), Protocol: stringOf(r.Protocol)})
 	}
-	return &kmsg.SyncGroupResponse{ErrorCode: groupCode(err), MemberAssignment: own}
+	return &kmsg.SyncGroupResponse{ErrorCode: groupCode(err), MemberAssignment: own.Assignment,
+		ProtocolType: nullIfEmpty(own.ProtocolType), Protocol: nullIfEmpty(own.Protocol)}
 }
 
 func (c *conn) heartbeat(r *kmsg.HeartbeatRequest) *kmsg.HeartbeatResponse {
 	coordinator, err := c.coordinator(r.Group)
 	if err == nil {
-		err = coordinator.Heartbeat(identity(r.Group, r.MemberID, r.InstanceID, r.Generation))
+		err = coordinator.Heartbeat(c.ctx, identity(r.Group, r.MemberID, r.InstanceID, r.Generation))
 	}
 	return &kmsg.HeartbeatResponse{ErrorCode: groupCode(err)}
 }
@@ -186,6 +216,11 @@ func (c *conn) leaveGroup(r *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 		code := groupCode(coordinator.Leave(identity(r.Group, m.MemberID, m.InstanceID, 0)))
 		resp.Members = append(resp.Members,
 			kmsg.LeaveGroupResponseMember{MemberID: m.MemberID, InstanceID: m.InstanceID, ErrorCode: code})
+	}
+	if coordinator != nil {
+		if err := coordinator.Barrier().Wait(c.ctx); err != nil {
+			return &kmsg.LeaveGroupResponse{ErrorCode: groupCode(err)}
+		}
 	}
 	return resp
 }

@@ -110,33 +110,131 @@ func (c *conn) offsetCommit(r *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRespo
 	return resp
 }
 
-// offsetFetch responds with the offset -1 for a partition that has no offset or does not exist.
-func (c *conn) offsetFetch(r *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
-	var offsets map[uint64]group.Offset
-	var unstable map[uint64]int
+// offsetDelete needs the same permissions as a commit.
+func (c *conn) offsetDelete(r *kmsg.OffsetDeleteRequest) *kmsg.OffsetDeleteResponse {
 	coordinator, err := c.coordinator(r.Group)
-	if err == nil {
-		offsets, unstable, err = coordinator.StableOffsets(c.ctx, r.Group)
+	topics, resp := offsetTopics{c: c, err: err}, kmsg.NewPtrOffsetDeleteResponse()
+	var codes []*int16 // one for each of topics.offsets
+	for _, t := range r.Topics {
+		results := make([]kmsg.OffsetDeleteResponseTopicPartition, len(t.Partitions))
+		for i, p := range t.Partitions {
+			results[i].Partition, results[i].ErrorCode = p.Partition, topics.add(t.Topic, p.Partition, -1, nil)
+			if results[i].ErrorCode == codeNone {
+				codes = append(codes, &results[i].ErrorCode)
+			}
+		}
+		resp.Topics = append(resp.Topics, kmsg.OffsetDeleteResponseTopic{Topic: t.Topic, Partitions: results})
 	}
-	topics, resp, asked := offsetTopics{c: c, err: err}, kmsg.NewPtrOffsetFetchResponse(), r.Topics
-	if asked == nil && r.Version >= 2 {
-		asked = topics.committedPartitions(offsets)
+	var inUse map[uint64]bool
+	if err = topics.err; err == nil {
+		inUse, err = coordinator.DeleteOffsets(c.ctx, r.Group, topics.offsets)
 	}
+	if err != nil {
+		return &kmsg.OffsetDeleteResponse{ErrorCode: groupCode(err)}
+	}
+	for i, o := range topics.offsets {
+		if inUse[o.Stream] {
+			*codes[i] = codeGroupSubscribedToTopic
+		}
+	}
+	return resp
+}
+
+// offsetFetch ignores the member of version 9, which only the groups of KIP-848 check.
+func (c *conn) offsetFetch(r *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse {
+	if r.Version >= 8 {
+		return &kmsg.OffsetFetchResponse{Groups: c.fetchOffsets(r.Groups, r.RequireStable)}
+	}
+	asked := kmsg.OffsetFetchRequestGroup{Group: r.Group}
+	if r.Topics != nil || r.Version < 2 { // nil asks for all offsets
+		asked.Topics = make([]kmsg.OffsetFetchRequestGroupTopic, len(r.Topics))
+	}
+	for i, t := range r.Topics {
+		asked.Topics[i].Topic, asked.Topics[i].Partitions = t.Topic, t.Partitions
+	}
+	g := c.fetchOffsets([]kmsg.OffsetFetchRequestGroup{asked}, r.RequireStable)[0]
+	resp := &kmsg.OffsetFetchResponse{ErrorCode: g.ErrorCode}
+	for _, t := range g.Topics {
+		results := make([]kmsg.OffsetFetchResponseTopicPartition, len(t.Partitions))
+		for i, p := range t.Partitions {
+			results[i] = kmsg.OffsetFetchResponseTopicPartition(p)
+		}
+		resp.Topics = append(resp.Topics, kmsg.OffsetFetchResponseTopic{Topic: t.Topic, Partitions: results})
+	}
+	return resp
+}
+
+// fetchOffsets responds once for each group. All groups share one barrier.
+func (c *conn) fetchOffsets(
+	groups []kmsg.OffsetFetchRequestGroup, requireStable bool,
+) (all []kmsg.OffsetFetchResponseGroup) {
+	coordinator, err := c.srv.opt.Groups.Coordinator(c.ctx, c.vhost)
+	topics, answered, hasRead := offsetTopics{c: c}, map[string]bool{}, false
+	for _, g := range groups {
+		if answered[g.Group] {
+			continue
+		}
+		answered[g.Group] = true
+		var offsets map[uint64]group.Offset
+		var unstable map[uint64]group.Staged
+		if topics.err = cmp.Or(c.checkGroupAccess(g.Group), err); topics.err == nil {
+			offsets, unstable = coordinator.PeekOffsets(g.Group)
+			hasRead = true
+		}
+		if !requireStable {
+			unstable = nil
+		}
+		if g.Topics == nil {
+			g.Topics = topics.usedPartitions(offsets, unstable)
+		}
+		results := topics.lookUp(g.Topics, offsets, unstable)
+		all = append(all, kmsg.OffsetFetchResponseGroup{Group: g.Group, Topics: results, ErrorCode: groupCode(topics.err)})
+		if topics.err != nil {
+			clear(topics.known) // a failed lookup must fail the next group too
+		}
+	}
+	if hasRead {
+		err = coordinator.Barrier().Wait(c.ctx)
+	}
+	for i := range all {
+		if code := cmp.Or(all[i].ErrorCode, groupCode(err)); code != codeNone {
+			refuseOffsets(&all[i], code)
+		}
+	}
+	return all
+}
+
+// refuseOffsets repeats the code in each partition. Version 1 has no field for the error of the group, and some clients
+// do not read that field.
+func refuseOffsets(g *kmsg.OffsetFetchResponseGroup, code int16) {
+	g.ErrorCode = code
+	for _, t := range g.Topics {
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			p.Offset, p.Metadata, p.ErrorCode = -1, new(""), code
+		}
+	}
+}
+
+// lookUp returns the offset -1 for a partition that has no offset or does not exist.
+func (t *offsetTopics) lookUp(
+	asked []kmsg.OffsetFetchRequestGroupTopic, offsets map[uint64]group.Offset, unstable map[uint64]group.Staged,
+) (all []kmsg.OffsetFetchResponseGroupTopic) {
 	type partition struct {
 		topic  string
 		number int32
 	}
 	answered := map[partition]bool{} // repeating a partition must not multiply its metadata
-	for _, t := range asked {
-		results := kmsg.OffsetFetchResponseTopic{Topic: t.Topic}
-		for _, n := range t.Partitions {
-			p := kmsg.OffsetFetchResponseTopicPartition{Partition: n, Offset: -1, LeaderEpoch: -1, Metadata: new("")}
-			id, code := topics.streamID(t.Topic, n)
-			if r.RequireStable && code == codeNone && unstable[id] > 0 {
+	for _, topic := range asked {
+		results := kmsg.OffsetFetchResponseGroupTopic{Topic: topic.Topic}
+		for _, n := range topic.Partitions {
+			p := kmsg.OffsetFetchResponseGroupTopicPartition{Partition: n, Offset: -1, LeaderEpoch: -1, Metadata: new("")}
+			id, code := t.streamID(topic.Topic, n)
+			if _, staged := unstable[id]; staged && code == codeNone {
 				code = codeUnstableOffsetCommit
 			}
 			if o, ok := offsets[id]; ok && code == codeNone {
-				key := partition{t.Topic, n}
+				key := partition{topic.Topic, n}
 				if answered[key] {
 					continue
 				}
@@ -146,30 +244,26 @@ func (c *conn) offsetFetch(r *kmsg.OffsetFetchRequest) *kmsg.OffsetFetchResponse
 			}
 			results.Partitions = append(results.Partitions, p)
 		}
-		resp.Topics = append(resp.Topics, results)
+		all = append(all, results)
 	}
-	if topics.err != nil {
-		// Version 1 has no field for the error of the group, and some clients do not read that field.
-		resp.ErrorCode = groupCode(topics.err)
-		for _, t := range resp.Topics {
-			for i := range t.Partitions {
-				t.Partitions[i].Offset, t.Partitions[i].ErrorCode = -1, resp.ErrorCode
-			}
-		}
-	}
-	return resp
+	return all
 }
 
-// committedPartitions returns the partitions that have one of the offsets, and that the user may read.
-func (t *offsetTopics) committedPartitions(offsets map[uint64]group.Offset) (all []kmsg.OffsetFetchRequestTopic) {
+// usedPartitions returns the partitions that have a committed or staged offset, and that the user may read.
+func (t *offsetTopics) usedPartitions(
+	offsets map[uint64]group.Offset, unstable map[uint64]group.Staged,
+) (all []kmsg.OffsetFetchRequestGroupTopic) {
 	names := map[string]bool{}
 	for _, o := range offsets {
 		names[o.Topic] = true
 	}
+	for _, s := range unstable {
+		names[s.Topic] = true
+	}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		topic := kmsg.OffsetFetchRequestTopic{Topic: name}
+		topic := kmsg.OffsetFetchRequestGroupTopic{Topic: name}
 		for i, st := range t.find(name).partitions {
-			if st == nil || offsets[st.ID()].Topic != name {
+			if st == nil || offsets[st.ID()].Topic != name && unstable[st.ID()].Topic != name {
 				continue
 			}
 			if _, code := t.streamID(name, int32(i)); code == codeNone {

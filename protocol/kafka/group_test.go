@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
 func (c *testClient) locateGroup(name string) *kmsg.FindCoordinatorResponse {
@@ -42,9 +44,9 @@ func (c *testClient) committedOffsets(version int16, topic string, partitions ..
 func TestGroupMembershipInAllVersions(t *testing.T) {
 	f := startFixture(t, Options{})
 	c := f.connect()
-	for v := range int16(6) {
+	for v := range int16(10) {
 		found := call[*kmsg.FindCoordinatorResponse](c,
-			&kmsg.FindCoordinatorRequest{Version: min(v, 2), CoordinatorKey: "g"})
+			&kmsg.FindCoordinatorRequest{Version: min(v, 3), CoordinatorKey: "g"})
 		equal(t, "coordinator", fmt.Sprint(found.ErrorCode, " ", found.Host, ":", found.Port), "0 "+f.addr)
 		join := &kmsg.JoinGroupRequest{Version: v, Group: "g", SessionTimeoutMillis: 600_000, ProtocolType: "consumer",
 			Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte("topics")}}}
@@ -58,25 +60,31 @@ func TestGroupMembershipInAllVersions(t *testing.T) {
 		id := joined.MemberID
 		equal(t, "join result", fmt.Sprintf("%s %s %s", joined.LeaderID, *joined.Protocol, joined.Members[0].ProtocolMetadata),
 			id+" range topics")
-		synced := call[*kmsg.SyncGroupResponse](c, &kmsg.SyncGroupRequest{Version: min(v, 3), Group: "g", MemberID: id,
+		synced := call[*kmsg.SyncGroupResponse](c, &kmsg.SyncGroupRequest{Version: min(v, 5), Group: "g", MemberID: id,
 			Generation:      joined.Generation,
 			GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: id, MemberAssignment: []byte("mine")}}})
 		equal(t, "assignment", string(synced.MemberAssignment), "mine")
-		beat := &kmsg.HeartbeatRequest{Version: min(v, 3), Group: "g", MemberID: id, Generation: joined.Generation}
+		if v >= 7 {
+			equal(t, "protocols", *joined.ProtocolType+" "+*synced.ProtocolType+" "+*synced.Protocol, "consumer consumer range")
+			equal(t, "sync with another protocol", call[*kmsg.SyncGroupResponse](c, &kmsg.SyncGroupRequest{Version: 5,
+				Group: "g", MemberID: id, Generation: joined.Generation, Protocol: new("sticky")}).ErrorCode,
+				codeInconsistentGroupProtocol)
+		}
+		beat := &kmsg.HeartbeatRequest{Version: min(v, 4), Group: "g", MemberID: id, Generation: joined.Generation}
 		equal(t, "heartbeat", call[*kmsg.HeartbeatResponse](c, beat).ErrorCode, codeNone)
 
 		groups := call[*kmsg.DescribeGroupsResponse](c,
-			&kmsg.DescribeGroupsRequest{Version: min(v, 4), Groups: []string{"g", "g", "other"}}).Groups
+			&kmsg.DescribeGroupsRequest{Version: min(v, 5), Groups: []string{"g", "g", "other"}}).Groups
 		m := groups[0].Members[0]
 		equal(t, "description", fmt.Sprintf("%s %s %s %s %s", groups[0].State, m.ClientID, m.ClientHost, m.MemberAssignment,
 			groups[1].State), "Stable test /127.0.0.1 mine Dead")
-		equal(t, "listed", call[*kmsg.ListGroupsResponse](c, &kmsg.ListGroupsRequest{Version: min(v, 2)}).Groups[0].Group, "g")
+		equal(t, "listed", call[*kmsg.ListGroupsResponse](c, &kmsg.ListGroupsRequest{Version: min(v, 5)}).Groups[0].Group, "g")
 		remove := func() int16 {
 			return call[*kmsg.DeleteGroupsResponse](c,
-				&kmsg.DeleteGroupsRequest{Version: min(v, 1), Groups: []string{"g"}}).Groups[0].ErrorCode
+				&kmsg.DeleteGroupsRequest{Version: min(v, 2), Groups: []string{"g"}}).Groups[0].ErrorCode
 		}
 		equal(t, "delete with a member", remove(), codeNonEmptyGroup)
-		equal(t, "leave", call[*kmsg.LeaveGroupResponse](c, &kmsg.LeaveGroupRequest{Version: min(v, 3), Group: "g",
+		equal(t, "leave", call[*kmsg.LeaveGroupResponse](c, &kmsg.LeaveGroupRequest{Version: min(v, 5), Group: "g",
 			MemberID: id, Members: []kmsg.LeaveGroupRequestMember{{MemberID: id}}}).ErrorCode, codeNone)
 		equal(t, "heartbeat after leaving", call[*kmsg.HeartbeatResponse](c, beat).ErrorCode, codeUnknownMemberID)
 		equal(t, "delete", remove(), codeNone)
@@ -91,14 +99,14 @@ func TestGroupOffsets(t *testing.T) {
 	equal(t, "before FindCoordinator", c.committedOffsets(1, "t", 0), "t/0=-1,,16")
 	equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
 	equal(t, "unknown group", c.committedOffsets(5, "t", 0), "t/0=-1,,0")
-	for v := int16(2); v <= 7; v++ {
+	for v := int16(2); v <= 9; v++ {
 		equal(t, "commit", c.commitOffset(v, "t", 1, int64(v), "m"), codeNone)
-		equal(t, "fetch", c.committedOffsets(min(v-1, 5), "t", 1, 1, 2), fmt.Sprintf("t/1=%d,m,0 t/2=-1,,0", v))
+		equal(t, "fetch", c.committedOffsets(min(v-1, 7), "t", 1, 1, 2), fmt.Sprintf("t/1=%d,m,0 t/2=-1,,0", v))
 	}
 	equal(t, "missing partition", c.commitOffset(7, "t", -1, 1, ""), codeUnknownTopicOrPartition)
 	equal(t, "missing topic", c.commitOffset(7, "none", 0, 1, ""), codeUnknownTopicOrPartition)
 	equal(t, "long metadata", c.commitOffset(7, "t", 0, 1, strings.Repeat("m", 4097)), codeOffsetMetadataTooLarge)
-	equal(t, "all offsets", c.committedOffsets(2, ""), "t/1=7,m,0")
+	equal(t, "all offsets", c.committedOffsets(2, ""), "t/1=9,m,0")
 
 	check(t, f.admin.DeleteSuperStream("t"))
 	f.addTopic("t", 2)
@@ -130,6 +138,7 @@ func TestGroupPermissions(t *testing.T) {
 		"FindCoordinator": stranger.locateGroup("g").ErrorCode,
 		"OffsetCommit":    stranger.commitOffset(7, "t", 0, 1, ""),
 		"OffsetFetch":     call[*kmsg.OffsetFetchResponse](stranger, &kmsg.OffsetFetchRequest{Version: 5, Group: "g"}).ErrorCode,
+		"OffsetDelete":    call[*kmsg.OffsetDeleteResponse](stranger, &kmsg.OffsetDeleteRequest{Group: "g"}).ErrorCode,
 		"JoinGroup":       call[*kmsg.JoinGroupResponse](stranger, &kmsg.JoinGroupRequest{Group: "g"}).ErrorCode,
 		"SyncGroup":       call[*kmsg.SyncGroupResponse](stranger, &kmsg.SyncGroupRequest{Group: "g"}).ErrorCode,
 		"Heartbeat":       call[*kmsg.HeartbeatResponse](stranger, &kmsg.HeartbeatRequest{Group: "g"}).ErrorCode,
@@ -144,4 +153,63 @@ func TestGroupPermissions(t *testing.T) {
 	equal(t, "empty group ID", admin.locateGroup("").ErrorCode, codeInvalidGroupID)
 	equal(t, "empty transactional ID", call[*kmsg.FindCoordinatorResponse](admin, &kmsg.FindCoordinatorRequest{Version: 1,
 		CoordinatorType: transactionCoordinator}).ErrorCode, codeInvalidRequest)
+}
+
+func TestBatchedGroupRequests(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		f.setUser("reader", "", "", "^(g|h|t-.)$")
+		c, names := f.connectAs("reader"), []string{"secret", "g", "g", "h"}
+		got := ""
+		for _, one := range call[*kmsg.FindCoordinatorResponse](c,
+			&kmsg.FindCoordinatorRequest{Version: 6, CoordinatorKeys: names}).Coordinators {
+			got += fmt.Sprintf("%s %d %t;", one.Key, one.ErrorCode, one.NodeID >= 0)
+		}
+		equal(t, "coordinators", got, "secret 30 false;g 0 true;h 0 true;")
+
+		equal(t, "commit", c.commitOffset(9, "t", 0, 5, ""), codeNone)
+		coordinator, err := f.server.opt.Groups.Coordinator(t.Context(), "/")
+		check(t, err)
+		topic, _ := f.admin.Topic("t")
+		_, err = coordinator.Stage(group.Identity{Group: "g", Generation: -1}, 1,
+			[]group.Offset{{Stream: topic.Partitions[1].ID(), Topic: "t", Partition: 1, Offset: 7}})
+		check(t, err)
+		fetch := func(stable bool, topics []kmsg.OffsetFetchRequestGroupTopic) (got string) {
+			r := &kmsg.OffsetFetchRequest{Version: 9, RequireStable: stable}
+			for _, name := range names {
+				r.Groups = append(r.Groups, kmsg.OffsetFetchRequestGroup{Group: name, Topics: topics})
+			}
+			for _, g := range call[*kmsg.OffsetFetchResponse](c, r).Groups {
+				got += fmt.Sprintf("%s %d;", g.Group, g.ErrorCode)
+				for _, topic := range g.Topics {
+					for _, p := range topic.Partitions {
+						got += fmt.Sprintf("%d=%d,%d;", p.Partition, p.Offset, p.ErrorCode)
+					}
+				}
+			}
+			return got
+		}
+		equal(t, "no offsets", fetch(true, []kmsg.OffsetFetchRequestGroupTopic{}), "secret 30;g 0;h 0;")
+		equal(t, "all offsets", fetch(false, nil), "secret 30;g 0;0=5,0;h 0;")
+		equal(t, "all stable offsets", fetch(true, nil), "secret 30;g 0;0=5,0;1=-1,88;h 0;")
+
+		got = ""
+		for _, p := range call[*kmsg.OffsetDeleteResponse](c, &kmsg.OffsetDeleteRequest{Group: "g",
+			Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{
+				{Partition: 9}, {Partition: 0}, {Partition: 1}}}}}).Topics[0].Partitions {
+			got += codeNames[p.ErrorCode] + ";"
+		}
+		equal(t, "deletion", got, "UNKNOWN_TOPIC_OR_PARTITION;NONE;GROUP_SUBSCRIBED_TO_TOPIC;")
+		coordinator.Resolve(1, true)
+		equal(t, "remaining offsets", fetch(true, nil), "secret 30;g 0;1=7,0;h 0;")
+
+		for filter, want := range map[[2]string]string{{"EMPTY", "Classic"}: "g Empty classic", {"Stable", "classic"}: "",
+			{"Empty", "consumer"}: ""} {
+			got = ""
+			for _, g := range call[*kmsg.ListGroupsResponse](c,
+				&kmsg.ListGroupsRequest{Version: 5, StatesFilter: filter[:1], TypesFilter: filter[1:]}).Groups {
+				got += g.Group + " " + g.GroupState + " " + g.GroupType
+			}
+			equal(t, fmt.Sprint(filter), got, want)
+		}
+	})
 }

@@ -369,7 +369,7 @@ func testKafkaLargeGroup(t *testing.T) {
 	if firstTerm == 0 {
 		t.Fatalf("the group stream has no leader: %+v", found)
 	}
-	// A failover of the coordinator ends all sessions, and members keep their partitions until they notice.
+	// A failover of the coordinator fails the requests that wait for a rebalance.
 	g.Excuse = func(err error) bool {
 		if !failedOver && awaitGroupTerm(nodes[0], firstTerm) > 0 {
 			failedOver = true

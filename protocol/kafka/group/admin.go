@@ -75,7 +75,8 @@ func (s *Service) Views(ctx context.Context, in func(vhost string) bool) (all []
 		groups, _ := c.List()
 		topics := s.topicsOf(vhost)
 		for _, d := range groups {
-			all = append(all, View{d, vhost, progressOf(&d, c.peekOffsets(d.Name), topics)})
+			offsets, _ := c.PeekOffsets(d.Name)
+			all = append(all, View{d, vhost, progressOf(&d, offsets, topics)})
 		}
 	}
 	fillBounds(ctx, all)
@@ -94,7 +95,8 @@ func (s *Service) View(ctx context.Context, vhost, name string) (View, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lagTimeout)
 	defer cancel()
-	views := []View{{d, vhost, progressOf(&d, c.peekOffsets(name), s.topicsOf(vhost))}}
+	offsets, _ := c.PeekOffsets(name)
+	views := []View{{d, vhost, progressOf(&d, offsets, s.topicsOf(vhost))}}
 	fillBounds(ctx, views)
 	return views[0], nil
 }

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"slices"
@@ -44,6 +45,9 @@ type Coordinator struct {
 	offsetBytes int                            // see MaxOffsetBytes
 	memberBytes int                            // see MaxMemberBytes
 	lastWarning time.Time
+
+	storedMemberBytes int    // see maxStoredMemberBytes
+	lastSerial        uint64 // of a storedCopy
 }
 
 // Open starts a coordinator with the values of the store that connect returns. The caller must close
@@ -64,11 +68,13 @@ func Open(ctx context.Context, o Options, connect func(stream.Events) (Store, er
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	membership := loadedMembership{records: map[string]groupRecord{}}
 	for _, v := range values {
-		if err := c.load(v); err != nil {
+		if err := c.load(v, &membership); err != nil {
 			o.Logger.Error("ignoring a corrupt record of a Kafka consumer group; check the group's offsets", "err", err)
 		}
 	}
+	c.restore(&membership)
 	for _, g := range c.groups {
 		g.advance()
 	}
@@ -126,6 +132,13 @@ type Write struct {
 
 func (c *Coordinator) newWrite() Write { return Write{c, make(chan struct{})} }
 
+// noWrite returns a write that is already committed.
+func (c *Coordinator) noWrite() Write {
+	w := c.newWrite()
+	w.finish(nil)
+	return w
+}
+
 func (w Write) finish(err error) {
 	if err != nil {
 		w.c.end()
@@ -181,6 +194,15 @@ func (c *Coordinator) Barrier() Write {
 	return w
 }
 
+// confirm returns err. If err makes a member give up its partitions, it first waits for a Barrier: a deposed
+// coordinator sees sessions expire that its successor has restored.
+func (c *Coordinator) confirm(ctx context.Context, err error) error {
+	if err == ErrUnknownMember || err == ErrFenced || err == ErrGeneration {
+		return cmp.Or(c.Barrier().Wait(ctx), err)
+	}
+	return err
+}
+
 // withGroup calls f with mu held and with the named group, and afterwards lets the group react to what f
 // has changed. If the group does not exist, it is created if create is set, and is nil otherwise.
 func (c *Coordinator) withGroup(name string, create bool, f func(g *group) error) error {
@@ -211,7 +233,7 @@ func (c *Coordinator) groupNamed(name string) *group {
 	g := c.groups[name]
 	if g == nil {
 		g = &group{c: c, name: name, state: Empty, members: map[string]*member{}, instances: map[string]*member{},
-			pending: map[string]time.Time{}, offsets: map[uint64]Offset{}, unstable: map[uint64]int{}}
+			pending: map[string]time.Time{}, offsets: map[uint64]Offset{}, unstable: map[uint64]Staged{}}
 		c.groups[name] = g
 	}
 	return g
@@ -230,9 +252,7 @@ func (c *Coordinator) remove(g *group) Write {
 	g.stopTimer()
 	delete(c.groups, g.name)
 	if !g.recorded && len(values) == 0 {
-		nothing := c.newWrite()
-		nothing.finish(nil)
-		return nothing
+		return c.noWrite()
 	}
 	return c.save(append(values, stream.Value{Key: groupKey(g.name)})...)
 }

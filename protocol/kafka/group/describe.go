@@ -76,17 +76,6 @@ func (c *Coordinator) List() ([]Description, error) {
 	return all, nil
 }
 
-// peekOffsets is Offsets for statistics. It writes no Raft entry, so it may return an offset whose commit
-// is still in flight.
-func (c *Coordinator) peekOffsets(name string) map[uint64]Offset {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if g := c.groups[name]; g != nil {
-		return maps.Clone(g.offsets)
-	}
-	return nil
-}
-
 // consumerProtocol is the protocol type of consumers. The metadata and assignments of other types, such as
 // that of Kafka Connect, are opaque.
 const consumerProtocol = "consumer"
@@ -98,7 +87,7 @@ func subscribedTopics(protocolType string, metadata []byte) []string {
 		return nil
 	}
 	slices.Sort(subscription.Topics)
-	return subscription.Topics
+	return append([]string{}, subscription.Topics...)
 }
 
 // subscriptions returns the topics of all members. complete is false while members of the previous coordinator may
@@ -109,13 +98,8 @@ func (c *Coordinator) subscriptions() (topics map[string]bool, complete bool) {
 	topics, complete = map[string]bool{}, !c.hasEnded()
 	for _, g := range c.groups {
 		complete = complete && len(g.members) >= g.awaited
-		for _, m := range g.members {
-			for _, p := range m.protocols {
-				for _, topic := range subscribedTopics(g.protocolType, p.Metadata) {
-					topics[topic] = true
-				}
-			}
-		}
+		own, _ := g.subscriptions()
+		maps.Copy(topics, own)
 	}
 	return topics, complete
 }

@@ -8,13 +8,14 @@
 // stream (see broker.StateQueues.GroupStream). A Coordinator lasts for one leadership. It loads the values of
 // the stream when it starts, keeps them in memory, and writes every change through.
 //
-// Members exist only in memory. After a failover their IDs are unknown, so they cannot commit until they
-// have joined again. The new coordinator waits a few seconds for them before it rebalances.
+// The members are stored too, so the next coordinator continues their generation or rebalance. If the previous one has
+// not stored them, their IDs are unknown, and the next one waits a few seconds for them to join again.
 //
 // # Invariants
 //
-//   - A response that reveals stored state, which is an offset or a generation, is sent only after a
-//     write that follows that state is committed. A deposed leader cannot commit, and so cannot respond.
+//   - A response that reveals stored state, which is an offset, a generation, an assignment or the end of a
+//     membership, is sent only after a write that follows that state is committed. A deposed leader cannot commit,
+//     and so cannot respond.
 //   - Memory is updated before the write is committed. If any write fails, the Coordinator ends, and the
 //     next one loads what was really stored.
 //   - Offsets are keyed by stream ID, so a topic that is created again has none.
@@ -24,9 +25,11 @@
 //	errors.go       Kafka's error codes, and the limits
 //	coordinator.go  Coordinator: loading, writing, and the life cycle of groups
 //	records.go      the stored form of groups and offsets
+//	membership.go   storing and restoring members
 //	join.go         the requests of members
 //	rebalance.go    the states of a group, and its timeouts
 //	offsets.go      committing, fetching and removing offsets
+//	unread.go       removing the offsets in topics that a group no longer reads
 //	staged.go       the offsets of open transactions
 //	describe.go     snapshots of groups
 //	service.go      Service: the coordinators of a node

@@ -25,6 +25,7 @@ type memoryStream struct {
 	paused  bool
 	pending []func(error)
 	events  stream.Events
+	history []stream.Value // every committed value
 }
 
 // run commits an operation now or after the pause. The operation gets an error if it is lost.
@@ -65,6 +66,11 @@ func (s *memoryStream) size() int {
 func (s *memoryStream) SetValues(_ stream.Space, values []stream.Value, done func(error)) {
 	s.run(func(err error) {
 		for _, v := range values {
+			if len(v.Key) > stream.MaxValueKeyBytes || len(v.Data) > stream.MaxValueBytes {
+				err = stream.ErrValueLimit
+			} else if err == nil {
+				s.history = append(s.history, v)
+			}
 			if err == nil && len(v.Data) == 0 {
 				delete(s.values, v.Key)
 			} else if err == nil {
@@ -243,8 +249,8 @@ func (c *consumer) sync() call {
 		assignments[m.ID] = []byte(m.ClientID)
 	}
 	return start(func() error {
-		got, err := c.r.Sync(c.r.t.Context(), c.id(), assignments)
-		c.assignment = string(got)
+		got, err := c.r.Sync(c.r.t.Context(), SyncRequest{Identity: c.id(), Assignments: assignments})
+		c.assignment = string(got.Assignment)
 		return err
 	})
 }
@@ -271,9 +277,11 @@ func (r *rig) pass(d time.Duration) { time.Sleep(d) }
 func (r *rig) keepAlive(d time.Duration, all ...*consumer) {
 	for ; d > 0; d -= time.Second {
 		for _, c := range all {
-			_ = r.Heartbeat(c.id()) // it also renews the session during a rebalance
+			_ = r.heartbeat(c.id()) // it also renews the session during a rebalance
 		}
 		time.Sleep(min(d, time.Second))
 	}
 	synctest.Wait()
 }
+
+func (r *rig) heartbeat(id Identity) error { return r.Heartbeat(r.t.Context(), id) }

@@ -32,6 +32,7 @@ type JoinRequest struct {
 	// RequireMemberID makes a dynamic member without an ID get one with ErrMemberIDRequired. A client that
 	// gives up and retries then leaves no member behind for which the next rebalance would wait.
 	RequireMemberID                  bool
+	CanSkipAssignment                bool // the client knows JoinResult.SkipAssignment
 	SessionTimeout, RebalanceTimeout time.Duration
 	ProtocolType                     string
 	Protocols                        []Protocol // in the order of preference
@@ -44,6 +45,21 @@ type JoinResult struct {
 	Protocol   string
 	Leader     string
 	Members    []Member // only for the leader, which computes the assignments
+	// SkipAssignment tells the new process of a static leader that the assignments exist already (KIP-814).
+	SkipAssignment bool
+}
+
+// SyncRequest is a member's request for its assignment.
+type SyncRequest struct {
+	Identity
+	ProtocolType, Protocol string            // each must be empty, or that of the generation
+	Assignments            map[string][]byte // from the leader, by member ID
+}
+
+// SyncResult is a member's assignment.
+type SyncResult struct {
+	ProtocolType, Protocol string
+	Assignment             []byte
 }
 
 // Identity names the sender of a request. A consumer that commits without being a member has no MemberID
@@ -79,11 +95,11 @@ func (c *Coordinator) Join(ctx context.Context, r *JoinRequest) (JoinResult, err
 		}
 		return g.join(r, replies)
 	}); err != nil {
-		return JoinResult{}, err
+		return JoinResult{}, c.confirm(ctx, err)
 	}
 	reply, err := await(ctx, c, replies)
 	if err = cmp.Or(err, reply.err); err != nil {
-		return JoinResult{MemberID: reply.MemberID}, err
+		return JoinResult{MemberID: reply.MemberID}, c.confirm(ctx, err)
 	}
 	if err := reply.stored.Wait(ctx); err != nil {
 		return JoinResult{}, err
@@ -139,7 +155,7 @@ func (g *group) admit(r *JoinRequest, m *member, isPending bool) error {
 	return nil
 }
 
-// newMemberID returns an ID that no coordinator has used, which fences the members of earlier ones. As
+// newMemberID returns an ID that no coordinator has used, so a removed member stays fenced. As
 // in Kafka, it starts with the instance ID or the client ID, because assignors sort members by ID.
 func newMemberID(r *JoinRequest) string {
 	return shorten(cmp.Or(r.InstanceID, r.ClientID)) + "-" + strings.ToLower(rand.Text())
@@ -218,12 +234,16 @@ func (g *group) rejoin(m *member, r *JoinRequest, replies chan joinReply) {
 			current = g.currentGeneration(m)
 		}
 	}
-	if keepsGeneration {
-		replies <- current
-		return
+	if !keepsGeneration {
+		m.joining = replies
+		g.prepareRebalance()
 	}
-	m.joining = replies
-	g.prepareRebalance()
+	if m.isStored() {
+		g.saveMembers(m)
+	}
+	if current.stored = g.stored; keepsGeneration {
+		replies <- current
+	}
 }
 
 // replace gives a static member a new ID, which fences its earlier process. If the group needs no
@@ -232,8 +252,8 @@ func (g *group) replace(m *member, r *JoinRequest) (reply joinReply, keepsGenera
 	m.fail(ErrFenced)
 	before, _ := m.metadata(g.protocol)
 	if g.state == Stable {
-		// The response names the leader by its old ID. A new process that took itself for the leader would
-		// compute assignments that a stable group does not distribute.
+		// For a client that cannot skip the assignment, the response names the leader by its old ID. A new process
+		// that took itself for the leader would compute assignments that a stable group does not distribute.
 		reply = g.currentGeneration(m)
 	}
 	delete(g.members, m.ID)
@@ -241,6 +261,9 @@ func (g *group) replace(m *member, r *JoinRequest) (reply joinReply, keepsGenera
 	g.members[m.ID], g.replaced = m, true
 	g.update(m, r)
 	reply.MemberID, reply.Members = m.ID, nil
+	if r.CanSkipAssignment && m == g.leader {
+		reply.Leader, reply.Members, reply.SkipAssignment = m.ID, g.describeMembers(), true
+	}
 	after, _ := m.metadata(g.protocol)
 	return reply, g.state == Stable && g.selectProtocol() == g.protocol &&
 		slices.Equal(subscribedTopics(g.protocolType, before), subscribedTopics(g.protocolType, after))
@@ -249,7 +272,7 @@ func (g *group) replace(m *member, r *JoinRequest) (reply joinReply, keepsGenera
 // rebalanceUnassigned starts a rebalance in each group in which a static member has restarted, and a
 // subscribed partition has no owner. Clients leave that to the member that has noticed it: the leader watches
 // for new partitions, and a cooperative member joins again after it has given up a partition. Its new process
-// does neither. count returns the number of a topic's partitions, and is called without mu.
+// may miss both. count returns the number of a topic's partitions, and is called without mu.
 func (c *Coordinator) rebalanceUnassigned(count func(topic string) int) {
 	var candidates []Description
 	c.mu.Lock()
@@ -264,7 +287,7 @@ func (c *Coordinator) rebalanceUnassigned(count func(topic string) int) {
 		if !found {
 			continue
 		}
-		_ = c.withGroup(d.Name, false, func(g *group) error { // the next coordinator rebalances anyway
+		_ = c.withGroup(d.Name, false, func(g *group) error { // the next coordinator checks again
 			if g != nil && g.generation == d.Generation && g.state == Stable {
 				c.opt.Logger.Info("rebalancing a Kafka consumer group, because a partition has no consumer after the "+
 					"restart of a static member", "group", g.name, "topic", topic)
@@ -276,14 +299,14 @@ func (c *Coordinator) rebalanceUnassigned(count func(topic string) int) {
 }
 
 // withMember calls f with a member of the current generation, and renews the member's session.
-func (c *Coordinator) withMember(id Identity, f func(g *group, m *member) error) error {
-	return c.withGroup(id.Group, false, func(g *group) error {
+func (c *Coordinator) withMember(ctx context.Context, id Identity, f func(g *group, m *member) error) error {
+	return c.confirm(ctx, c.withGroup(id.Group, false, func(g *group) error {
 		m, err := g.authenticate(id)
 		if err != nil {
 			return err
 		}
 		return f(g, m)
-	})
+	}))
 }
 
 // authenticate returns the member of the current generation that id names, and renews its session. g may
@@ -303,29 +326,41 @@ func (g *group) authenticate(id Identity) (*member, error) {
 	return m, nil
 }
 
-// Sync returns a member's assignment, and waits for the leader to provide it. The leader passes the
-// assignments of all members, by member ID.
-func (c *Coordinator) Sync(ctx context.Context, id Identity, assignments map[string][]byte) ([]byte, error) {
+// Sync returns a member's assignment, and waits for the leader to provide it.
+func (c *Coordinator) Sync(ctx context.Context, r SyncRequest) (SyncResult, error) {
 	replies := make(chan syncReply, 1)
-	if err := c.withMember(id, func(g *group, m *member) error {
+	if err := c.withMember(ctx, r.Identity, func(g *group, m *member) error {
+		if cmp.Or(r.ProtocolType, g.protocolType) != g.protocolType || cmp.Or(r.Protocol, g.protocol) != g.protocol {
+			return ErrProtocol
+		}
 		if g.state == PreparingRebalance {
 			return ErrRebalancing
 		}
 		if g.state == CompletingRebalance && m == g.leader {
-			if err := g.assign(assignments); err != nil {
+			if err := g.assign(r.Assignments); err != nil {
 				return err
 			}
 		}
 		m.replySync(syncReply{err: ErrRebalancing}) // the client has given up on its earlier request
 		if m.syncing, m.synced = replies, true; g.state == Stable {
-			m.replySync(syncReply{assignment: m.assignment})
+			m.replySync(g.currentAssignment(m))
 		}
 		return nil
 	}); err != nil {
-		return nil, err
+		return SyncResult{}, err
 	}
 	reply, err := await(ctx, c, replies)
-	return reply.assignment, cmp.Or(err, reply.err)
+	if err = cmp.Or(err, reply.err); err == nil {
+		err = reply.stored.Wait(ctx)
+	}
+	if err != nil {
+		return SyncResult{}, c.confirm(ctx, err)
+	}
+	return reply.SyncResult, nil
+}
+
+func (g *group) currentAssignment(m *member) syncReply {
+	return syncReply{SyncResult: SyncResult{g.protocolType, g.protocol, m.assignment}, stored: g.stored}
 }
 
 // assign distributes the leader's assignments, which completes the rebalance.
@@ -340,7 +375,10 @@ func (g *group) assign(assignments map[string][]byte) error {
 	g.state = Stable
 	for id, m := range g.members {
 		g.setAssignment(m, assignments[id])
-		m.replySync(syncReply{assignment: m.assignment})
+	}
+	g.saveMembers(g.sortedMembers()...)
+	for _, m := range g.members {
+		m.replySync(g.currentAssignment(m))
 	}
 	g.c.opt.Logger.Info("Kafka consumer group has rebalanced", "group", g.name, "generation", g.generation,
 		"members", len(g.members))
@@ -348,8 +386,8 @@ func (g *group) assign(assignments map[string][]byte) error {
 }
 
 // Heartbeat renews a member's session. ErrRebalancing tells the member to join again.
-func (c *Coordinator) Heartbeat(id Identity) error {
-	return c.withMember(id, func(g *group, _ *member) error {
+func (c *Coordinator) Heartbeat(ctx context.Context, id Identity) error {
+	return c.withMember(ctx, id, func(g *group, _ *member) error {
 		if g.state == PreparingRebalance {
 			return ErrRebalancing
 		}
@@ -358,7 +396,7 @@ func (c *Coordinator) Heartbeat(id Identity) error {
 }
 
 // Leave removes a member, whatever its generation. An administrator may name a static member by its
-// instance ID alone.
+// instance ID alone. The caller must wait for a Barrier before it responds.
 func (c *Coordinator) Leave(id Identity) error {
 	return c.withGroup(id.Group, false, func(g *group) error {
 		if g == nil {

@@ -17,12 +17,12 @@ func TestRebalance(t *testing.T) {
 		a, b := r.consumer("a"), r.consumer("b")
 		r.stabilize(a)
 		equal(t, "first generation", a.result.Generation, 1)
-		expect(t, "heartbeat", r.Heartbeat(a.id()), nil)
+		expect(t, "heartbeat", r.heartbeat(a.id()), nil)
 
 		joining := b.join()
 		joining.expectWaiting(t)
 		r.expectState(PreparingRebalance, 2)
-		expect(t, "heartbeat", r.Heartbeat(a.id()), ErrRebalancing)
+		expect(t, "heartbeat", r.heartbeat(a.id()), ErrRebalancing)
 		a.sync().expectDone(t, ErrRebalancing)
 		old := a.id()
 		a.join().expectDone(t, nil)
@@ -33,8 +33,8 @@ func TestRebalance(t *testing.T) {
 
 		syncing := b.sync()
 		syncing.expectWaiting(t)
-		expect(t, "heartbeat before the assignment", r.Heartbeat(a.id()), nil)
-		expect(t, "heartbeat of the old generation", r.Heartbeat(old), ErrGeneration)
+		expect(t, "heartbeat before the assignment", r.heartbeat(a.id()), nil)
+		expect(t, "heartbeat of the old generation", r.heartbeat(old), ErrGeneration)
 		a.sync().expectDone(t, nil)
 		syncing.expectDone(t, nil)
 		equal(t, "assignments", a.assignment+b.assignment, "ab")
@@ -114,7 +114,7 @@ func TestTimeouts(t *testing.T) {
 				r.stabilize(a, b)
 				f(t, r, a, b)
 				r.stabilize(a)
-				expect(t, "heartbeat of the removed member", r.Heartbeat(b.id()), ErrUnknownMember)
+				expect(t, "heartbeat of the removed member", r.heartbeat(b.id()), ErrUnknownMember)
 			})
 		})
 	}
@@ -198,9 +198,9 @@ func TestStaticMemberRestarts(t *testing.T) {
 		equal(t, "leader", restarted.result.Leader, a.result.MemberID)
 		restarted.sync().expectDone(t, nil)
 		equal(t, "assignment", restarted.assignment, "a")
-		expect(t, "heartbeat of the other member", r.Heartbeat(b.id()), nil)
+		expect(t, "heartbeat of the other member", r.heartbeat(b.id()), nil)
 
-		expect(t, "heartbeat of the old process", r.Heartbeat(a.id()), ErrFenced)
+		expect(t, "heartbeat of the old process", r.heartbeat(a.id()), ErrFenced)
 		expect(t, "commit of the old process", r.commitAs(a.id(), 1), ErrFenced)
 		expect(t, "leave of the old process", r.Leave(a.id()), ErrFenced)
 		a.join().expectDone(t, ErrFenced)
@@ -231,7 +231,8 @@ func TestNewPartitionsAreAssignedAfterAStaticMemberRestarts(t *testing.T) {
 			Topics: []kmsg.ConsumerMemberAssignmentTopic{{Topic: "x", Partitions: []int32{0, 1}}}}
 		assignTwo := func(c *consumer) {
 			c.join().expectDone(t, nil)
-			_, err := r.Sync(t.Context(), c.id(), map[string][]byte{c.result.MemberID: assignment.AppendTo(nil)})
+			_, err := r.Sync(t.Context(), SyncRequest{Identity: c.id(),
+				Assignments: map[string][]byte{c.result.MemberID: assignment.AppendTo(nil)}})
 			expect(t, "sync", err, nil)
 		}
 		sweep := func(partitions int, want State) {
@@ -244,6 +245,7 @@ func TestNewPartitionsAreAssignedAfterAStaticMemberRestarts(t *testing.T) {
 		restarted := start()
 		assignTwo(restarted)
 		sweep(2, Stable)
+		r.failOver(0)
 		sweep(3, PreparingRebalance)
 		assignTwo(restarted)
 		sweep(3, Stable) // an assignor that skips partitions must not cause a loop
@@ -334,14 +336,14 @@ func runConsumer(r *rig, request JoinRequest, stop <-chan struct{}) error {
 		}
 		id := Identity{Group: "g", MemberID: request.ID, Generation: result.Generation}
 		if err == nil {
-			_, err = r.Sync(r.t.Context(), id, assignments)
+			_, err = r.Sync(r.t.Context(), SyncRequest{Identity: id, Assignments: assignments})
 		}
 		for err == nil {
 			select {
 			case <-stop:
 				return r.Leave(id)
 			case <-time.After(3 * time.Second):
-				err = r.Heartbeat(id)
+				err = r.heartbeat(id)
 			}
 		}
 		if !errors.Is(err, ErrRebalancing) {

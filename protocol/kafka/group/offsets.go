@@ -18,6 +18,8 @@ type Offset struct {
 	Offset    int64 // of the next message to read
 	Metadata  string
 	Time      time.Time // of the commit; set by the coordinator
+	// unreadSince is when the group was first seen to be stable without the topic, or zero; see expireUnread.
+	unreadSince time.Time
 }
 
 // offsetCost returns the share of an offset in MaxOffsetBytes.
@@ -105,33 +107,38 @@ func (c *Coordinator) commit(
 		return nil
 	})
 	if err != nil || len(latest) == 0 {
-		return err
+		return c.confirm(ctx, err)
 	}
 	return w.Wait(ctx)
 }
 
 // Offsets returns the committed offsets of a group by stream ID. An unknown group has none.
-func (c *Coordinator) Offsets(ctx context.Context, name string) (offsets map[uint64]Offset, err error) {
-	offsets, _, err = c.StableOffsets(ctx, name)
+func (c *Coordinator) Offsets(ctx context.Context, name string) (map[uint64]Offset, error) {
+	offsets, _, err := c.StableOffsets(ctx, name)
 	return offsets, err
 }
 
-// StableOffsets is Offsets, and also returns how many open transactions have staged an offset for each stream.
-func (c *Coordinator) StableOffsets(
-	ctx context.Context, name string,
-) (offsets map[uint64]Offset, unstable map[uint64]int, err error) {
-	if err = c.withGroup(name, false, func(g *group) error {
-		if g != nil {
-			offsets, unstable = maps.Clone(g.offsets), maps.Clone(g.unstable)
-		}
-		return nil
-	}); err == nil {
-		err = c.Barrier().Wait(ctx)
+// StableOffsets is Offsets, and also returns the streams in which open transactions have staged an offset.
+func (c *Coordinator) StableOffsets(ctx context.Context, name string) (map[uint64]Offset, map[uint64]Staged, error) {
+	if !IsValidID(name) {
+		return nil, nil, ErrGroupID
 	}
-	if err != nil {
+	offsets, unstable := c.PeekOffsets(name)
+	if err := c.Barrier().Wait(ctx); err != nil {
 		return nil, nil, err
 	}
 	return offsets, unstable, nil
+}
+
+// PeekOffsets is StableOffsets without its Raft entry. Until a later Barrier is committed, the results are only fit
+// for statistics.
+func (c *Coordinator) PeekOffsets(name string) (offsets map[uint64]Offset, unstable map[uint64]Staged) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if g := c.groups[name]; g != nil {
+		return maps.Clone(g.offsets), maps.Clone(g.unstable)
+	}
+	return nil, nil
 }
 
 // streams returns the IDs of the streams in which any group has an offset.

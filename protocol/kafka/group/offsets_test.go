@@ -67,7 +67,7 @@ func TestResponsesWaitForTheStore(t *testing.T) {
 	}
 }
 
-func TestFailoverFencesMembers(t *testing.T) {
+func TestFailoverFromAnEarlierReleaseFencesMembers(t *testing.T) {
 	withRig(t, time.Second, func(t *testing.T, r *rig) {
 		a, b := r.consumer("a"), r.static("b")
 		r.stabilize(a, b)
@@ -75,7 +75,11 @@ func TestFailoverFencesMembers(t *testing.T) {
 		expect(t, "commit", r.Commit(t.Context(), a.id(), []Offset{want}), nil)
 		oldA, oldB := a.id(), b.id()
 		waiting := a.join()
+		// That release overwrites the group's record, and leaves the members, which it does not know.
+		record := groupRecord{generation: oldA.Generation, members: 2, idleSince: time.Now(), protocolType: consumerProtocol}
+		r.save(record.value("g"))
 		r.failOver(time.Second)
+		equal(t, "stored values", r.stream.size(), 2)
 		waiting.expectDone(t, ErrNotCoordinator)
 		all, err := r.Offsets(t.Context(), "g")
 		expect(t, "fetch", err, nil)
@@ -116,7 +120,7 @@ func TestOffsetsExpire(t *testing.T) {
 		},
 		"after the members have not returned": func(t *testing.T, r *rig, a *consumer) time.Duration {
 			r.failOver(2 * Retention)
-			r.pass(rejoinTimeout + time.Hour)
+			r.pass(MaxSessionTimeout + time.Hour)
 			r.failOver(0)
 			return time.Hour
 		},
@@ -136,7 +140,7 @@ func TestOffsetsExpire(t *testing.T) {
 				expect(t, "commit", r.commitAs(a.id(), 5), nil)
 				for end := time.Now().Add(Retention + time.Hour); time.Now().Before(end); {
 					r.pass(MaxSessionTimeout - time.Second)
-					expect(t, "heartbeat", r.Heartbeat(a.id()), nil)
+					expect(t, "heartbeat", r.heartbeat(a.id()), nil)
 				}
 				r.pass(Retention - idle(t, r, a) - time.Millisecond)
 				equal(t, "offset before it expires", r.offset(1), 5)
@@ -179,8 +183,9 @@ func TestOffsetLimits(t *testing.T) {
 	withRig(t, 0, func(t *testing.T, r *rig) {
 		largest := Offset{Stream: 1, Topic: strings.Repeat("t", 255), Metadata: strings.Repeat("m", MaxMetadataBytes)}
 		if v := largest.value(strings.Repeat("g", MaxNameBytes)); len(v.Key) > stream.MaxValueKeyBytes ||
-			len(v.Data) > stream.MaxValueBytes || MaxOffsetBytes/offsetOverhead+MaxGroups > stream.MaxValues ||
-			MaxOffsetBytes+MaxGroups*1024 > stream.MaxSpaceBytes {
+			len(v.Data) > stream.MaxValueBytes ||
+			MaxOffsetBytes/offsetOverhead+maxStoredMemberBytes/partOverhead+MaxGroups > stream.MaxValues ||
+			MaxOffsetBytes+maxStoredMemberBytes+MaxGroups*1024 > stream.MaxSpaceBytes {
 			t.Error("the limits allow values that the stream refuses")
 		}
 		largest.Metadata += "m"
@@ -201,7 +206,7 @@ func TestUnknownAndTruncatedRecordsAreIgnored(t *testing.T) {
 	withRig(t, 0, func(t *testing.T, r *rig) {
 		o := Offset{Stream: 1, Topic: "t", Offset: 5, Time: time.Now()}
 		v := o.value("g")
-		r.stream.values[v.Key] = append(v.Data, "a later field"...)
+		r.stream.values[v.Key] = append(v.Data, "\x00a later field"...)
 		r.stream.values["x"] = []byte("a later kind")
 		for n := range v.Data {
 			r.stream.values[offsetKey("g", uint64(2+n))] = v.Data[:n]

@@ -21,7 +21,7 @@ const (
 )
 
 const (
-	// rejoinTimeout is how long a new coordinator waits for the members of the previous one. They notice the
+	// rejoinTimeout is how long a new coordinator waits for members that were not stored. They notice the
 	// failover with their next heartbeat, which clients send every 3 seconds by default. An earlier
 	// rebalance would give their partitions to others while they still consume them.
 	rejoinTimeout = 10 * time.Second
@@ -55,10 +55,12 @@ type group struct {
 	awaited   int
 
 	offsets   map[uint64]Offset // by stream ID
-	unstable  map[uint64]int    // the number of staged offsets, by stream ID
+	unstable  map[uint64]Staged // by stream ID
 	idleSince time.Time         // the later of when the group became empty and its last commit
 	recorded  bool              // the group has a groupRecord
-	stored    Write             // of the current generation; valid while the group has one with members
+	stored    Write             // the last change of the membership; valid while the group has a generation with members
+	// storesMembers is set if the store has every member that has been part of a generation.
+	storesMembers bool
 
 	timer *time.Timer
 	due   time.Time // when timer fires, or zero
@@ -73,6 +75,7 @@ type member struct {
 	lastSeen                         time.Time
 	assignment                       []byte
 	synced                           bool // it has asked for its assignment in this generation
+	stored                           storedCopy
 	// joining and syncing receive the response to a waiting request, and have room for it. The session
 	// of a member does not expire while it waits.
 	joining chan joinReply
@@ -86,8 +89,9 @@ type joinReply struct {
 }
 
 type syncReply struct {
-	assignment []byte
-	err        error
+	SyncResult
+	stored Write
+	err    error
 }
 
 func (m *member) replyJoin(r joinReply) {
@@ -128,19 +132,12 @@ func protocolBytes(all []Protocol) (n int) {
 	return n
 }
 
+// cost returns the share of a member in MaxMemberBytes.
+func (m *member) cost() int { return memberOverhead + protocolBytes(m.protocols) + len(m.assignment) }
+
 func (g *group) setAssignment(m *member, assignment []byte) {
 	g.c.memberBytes += len(assignment) - len(m.assignment)
 	m.assignment = bytes.Clone(assignment)
-}
-
-// restore applies a stored record.
-func (g *group) restore(r groupRecord) {
-	g.recorded, g.generation, g.protocolType = true, r.generation, r.protocolType
-	g.noteActivity(r.idleSince)
-	if r.members > 0 {
-		g.state, g.phaseStart, g.awaited = PreparingRebalance, time.Now(), r.members
-		g.notBefore = g.phaseStart.Add(rejoinTimeout)
-	}
 }
 
 func (g *group) noteActivity(t time.Time) {
@@ -157,13 +154,14 @@ func (g *group) sortedMembers() []*member {
 // removeMember removes a member, and starts a rebalance.
 func (g *group) removeMember(m *member) {
 	m.fail(ErrUnknownMember)
-	g.c.memberBytes -= memberOverhead + protocolBytes(m.protocols) + len(m.assignment)
+	g.prepareRebalance()
+	g.save(g.deleteCopy(m)...)
+	g.c.memberBytes -= m.cost()
 	delete(g.members, m.ID)
 	delete(g.instances, m.InstanceID)
 	if g.leader == m {
 		g.leader = nil
 	}
-	g.prepareRebalance()
 }
 
 func (g *group) removePending(id string) {
@@ -181,6 +179,9 @@ func (g *group) prepareRebalance() {
 		m.replySync(syncReply{err: ErrRebalancing})
 	}
 	g.state, g.phaseStart = PreparingRebalance, time.Now()
+	if g.storesMembers {
+		g.save(g.record())
+	}
 }
 
 // phaseEnd returns when the members that have not joined or synced yet are removed.
@@ -262,10 +263,9 @@ func (g *group) nextGeneration(now time.Time) {
 	g.generation = max(g.generation+1, 1) // a negative generation means none
 	g.notBefore, g.awaited, g.phaseStart, g.recorded, g.replaced = time.Time{}, 0, now, true, false
 	g.noteActivity(now)
-	record := groupRecord{g.generation, len(g.members), g.idleSince, g.protocolType}
-	g.stored = g.c.save(record.value(g.name))
-	if len(g.members) == 0 {
+	if g.storesMembers = len(g.members) > 0; !g.storesMembers {
 		g.state, g.protocol = Empty, ""
+		g.save(g.record())
 		return
 	}
 	members := g.sortedMembers()
@@ -273,6 +273,7 @@ func (g *group) nextGeneration(now time.Time) {
 		g.leader = members[slices.IndexFunc(members, func(m *member) bool { return m.joining != nil })]
 	}
 	g.state, g.protocol = CompletingRebalance, g.selectProtocol()
+	g.saveMembers(slices.DeleteFunc(slices.Clone(members), (*member).isStored)...)
 	for _, m := range members {
 		g.setAssignment(m, nil)
 		m.synced = m.joining == nil // an absent static member is only subject to its session timeout

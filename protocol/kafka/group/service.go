@@ -179,8 +179,8 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 // Sweep frees the coordinators that have ended, and starts those that no client has asked for, so that their
-// offsets expire. It also deletes the offsets of deleted streams, and looks for partitions that the restart
-// of a static member has left unassigned.
+// offsets expire. It also deletes the offsets of deleted streams and unread topics, and looks for partitions
+// that the restart of a static member has left unassigned.
 func (s *Service) Sweep(ctx context.Context) {
 	var over []*slot
 	s.mu.Lock()
@@ -201,6 +201,14 @@ func (s *Service) Sweep(ctx context.Context) {
 		}
 		topics := s.topicsOf(vhost)
 		c.rebalanceUnassigned(func(topic string) int { return len(topics(topic)) })
+		c.expireUnread(func(topic string) (ids []uint64) {
+			for _, st := range topics(topic) {
+				if st != nil {
+					ids = append(ids, st.ID())
+				}
+			}
+			return ids
+		})
 		limited, cancel := context.WithTimeout(ctx, storeTimeout)
 		deleted, _ := s.b.DeletedStreams(limited, c.streams()) // after an error, the next sweep tries again
 		cancel()

@@ -11,6 +11,12 @@ import (
 // transaction commits. Package txn decides that. A group with staged offsets neither expires, nor can it be deleted or
 // reset.
 
+// Staged describes the staged offsets of a group in one stream.
+type Staged struct {
+	Topic string
+	count int // of transactions
+}
+
 // stagedKey identifies a staged offset among those of its producer.
 type stagedKey struct {
 	g      *group
@@ -31,7 +37,7 @@ func (g *group) stage(producer int64, o Offset) stream.Value {
 	if old, ok := c.staged[producer][key]; ok {
 		c.offsetBytes -= g.offsetCost(old)
 	} else {
-		g.unstable[o.Stream]++
+		g.unstable[o.Stream] = Staged{o.Topic, g.unstable[o.Stream].count + 1}
 	}
 	c.staged[producer][key] = o
 	c.offsetBytes += g.offsetCost(o)
@@ -76,7 +82,9 @@ func (c *Coordinator) Resolve(producer int64, commit bool) {
 	now, groups := time.Now(), map[*group]bool{}
 	for key, o := range c.staged[producer] {
 		g := key.g
-		if g.unstable[o.Stream]--; g.unstable[o.Stream] == 0 {
+		if s := g.unstable[o.Stream]; s.count > 1 {
+			g.unstable[o.Stream] = Staged{s.Topic, s.count - 1}
+		} else {
 			delete(g.unstable, o.Stream)
 		}
 		c.offsetBytes -= g.offsetCost(o)
