@@ -13,8 +13,35 @@ var streams = test{pkg: "cluster/quorum", run: "TestStreams", arguments: []strin
 // rule selects a test of one safety rule in cluster/quorum.
 func rule(name string) test { return test{pkg: "cluster/quorum", run: name} }
 
+// coordinator selects a test of the transaction coordinator.
+func coordinator(name string) test { return test{pkg: "protocol/kafka/txn", run: name} }
+
 // Each mutant is named for the bug that it introduces.
 var mutants = []mutant{
+	{"markers precede the stored decision of a transaction", "protocol/kafka/txn/coordinator.go",
+		`if decision.Wait(c.ctx) == nil {`,
+		`if true {`, coordinator("TestDeposedCoordinatorHasNoEffect")},
+	{"a new coordinator leaves a commit incomplete", "protocol/kafka/txn/coordinator.go",
+		`c.index(t); t.phase == Committing ||`,
+		`c.index(t);`, coordinator("TestCrashAfterEveryWrite")},
+	{"a transaction begins on a partition that is not stored", "protocol/kafka/txn/requests.go",
+		`values = append(values, t.partitionValue(part))`,
+		``, coordinator("TestCrashAfterEveryWrite")},
+	{"a late marker affects the next transaction", "queue/stream_transactions.go",
+		`m.Number < x.number ||`,
+		``, test{pkg: "queue", run: "TestLateMarkersAndBatchesHaveNoEffect"}},
+	{"a timeout keeps the producer's epoch", "protocol/kafka/txn/coordinator.go",
+		`t.producer.Epoch++`,
+		``, coordinator("TestEpochsFenceEarlierProducers")},
+	{"the stable offset passes the applied state", "stream/transactions.go",
+		`if s.hasKnown {`,
+		`if false {`, test{pkg: "queue", run: "TestStableOffsetEndsWithTheAppliedState"}},
+	{"an aborted transaction moves a group's offsets", "protocol/kafka/txn/coordinator.go",
+		`outcome == Committed)`,
+		`true)`, coordinator("TestCrashAfterEveryWrite")},
+	{"a deposed coordinator fences a producer", "protocol/kafka/txn/requests.go",
+		`cmp.Or(last.Wait(ctx), err)`,
+		`cmp.Or(err, last.Wait(ctx))`, coordinator("TestDeposedCoordinatorHasNoEffect")},
 	{"a restart skips committed membership changes", "cluster/quorum/lifecycle.go",
 		`rec.members(rec.trailer.conf, rec.commit)`,
 		`rec.members(rec.trailer.conf, 0)`, operations},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"slices"
 	"strconv"
 	"sync"
@@ -107,6 +108,16 @@ func (l *Load) Administer(what string, work func(context.Context, *kadm.Client) 
 			l.t.Fatalf("%s topic %s: %s: %v", time.Now().Format(timeFormat), l.Topic, what, err)
 		}
 	}
+}
+
+// DialSlowly is the dialer for transactional clients. franz-go dials a coordinator that is down without a backoff, which
+// would stop virtual time.
+func DialSlowly(ctx context.Context, network, address string) (net.Conn, error) {
+	c, err := testnet.DialContext(ctx, network, address)
+	if err != nil {
+		sleep(ctx, 100*time.Millisecond)
+	}
+	return c, err
 }
 
 // sleep waits, and reports whether ctx is still active.
