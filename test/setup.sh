@@ -15,6 +15,7 @@ gcc                                         gcc
 /usr/include/stdio.h                        libc6-dev
 /usr/bin/python3                            python3
 /usr/lib/python3/dist-packages/pika         python3-pika
+/usr/lib/python3/dist-packages/confluent_kafka python3-confluent-kafka
 /usr/lib/python3/dist-packages/aio_pika     python3-aio-pika
 /usr/lib/python3/dist-packages/celery       python3-celery
 /usr/lib/python3/dist-packages/proton       python3-qpid-proton

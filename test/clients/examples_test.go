@@ -48,6 +48,8 @@ var exampleOutput = map[string][]string{
 	"celery": {"2 + 3 = 5", "20 + 22 = 42"},
 	"amqp-1.0": {"accepted: order 1", "accepted: order 2", "accepted: order 3", "done: order 1",
 		"done: order 2, requeued because: out of stock", "done: order 3"},
+	"exactly-once": {"the job crashes after writing invoice 4", "read_uncommitted sees the invoices 1 2 3 4 4 5 6",
+		"read_committed sees the invoices 1 2 3 4 5 6"},
 	"mqtt": {"example/kitchen/temperature 21.5", "example/heater/power on", "example/heater/target 22"},
 }
 
@@ -68,11 +70,14 @@ func TestExamples(t *testing.T) {
 	t.Parallel()
 	requireInstalled(t, "python3-pika", python, "/usr/lib/python3/dist-packages/pika")
 	requireInstalled(t, "python3-celery", "/usr/lib/python3/dist-packages/celery")
+	requireInstalled(t, "python3-confluent-kafka", "/usr/lib/python3/dist-packages/confluent_kafka")
 	requireInstalled(t, "mosquitto-clients", "/usr/bin/mosquitto_pub")
 	api, stream, mqtt := "127.0.0.1:"+testport.Reserve(t), "127.0.0.1:"+testport.Reserve(t), testport.Reserve(t)
-	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api, "--enable", "stream,mqtt"},
-		Environ: []string{"LEVERET_STREAM__LISTENERS__TCP__1=" + stream, "LEVERET_MQTT__LISTENERS__TCP__1=127.0.0.1:" + mqtt}})
-	env := []string{"AMQP_URL=" + b.URL(), "MANAGEMENT_URL=http://" + api, "MQTT_PORT=" + mqtt,
+	kafka := "127.0.0.1:" + testport.Reserve(t)
+	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api, "--enable", "stream,mqtt,kafka"},
+		Environ: []string{"LEVERET_STREAM__LISTENERS__TCP__1=" + stream, "LEVERET_MQTT__LISTENERS__TCP__1=127.0.0.1:" + mqtt,
+			"LEVERET_KAFKA__LISTENERS__TCP__1=" + kafka}})
+	env := []string{"AMQP_URL=" + b.URL(), "MANAGEMENT_URL=http://" + api, "MQTT_PORT=" + mqtt, "KAFKA_BROKER=" + kafka,
 		"STREAM_URL=rabbitmq-stream://guest:guest@" + stream + "/%2f", "PYTHONDONTWRITEBYTECODE=1",
 		"PATH=" + filepath.Dir(harness.Command(t).Path) + ":" + os.Getenv("PATH")}
 	restart := func(arguments ...string) {
