@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // A consumer that reads by offset may use any replica, so the stream's Queue does not know it. Each
@@ -219,6 +220,8 @@ func (vw *Views) usageOf(q *queue.Queue) *streamUsage {
 type StreamView struct {
 	// Start is the oldest retained offset, and End is the offset after the last committed message.
 	Start, End uint64
+	Stable     uint64 // where readers stop; below End while a Kafka transaction is open
+	Aborts     int    // see stream.MaxAborts
 	// PeerReaders is the number of consumers that read by offset on each other node that has any.
 	PeerReaders map[string]int
 }
@@ -235,6 +238,7 @@ func (vw *Views) readStats(v *QueueView) {
 	}
 	status := store.Status()
 	v.Stream.Start, v.Stream.End = status.Start, max(status.Committed, status.Start)
+	v.Stream.Stable, v.Stream.Aborts = max(status.Stable, status.Start), store.Aborts()
 	u := v.usage
 	if u == nil {
 		return
@@ -253,6 +257,16 @@ func (vw *Views) readStats(v *QueueView) {
 			v.Consumers, v.Stream.PeerReaders[node] = v.Consumers+p.consumers, p.consumers
 		}
 	}
+}
+
+// OpenTransactions is stream.Store.OpenTransactions for a stream that this node hosts or leads, and otherwise nil.
+func (r QueueRef) OpenTransactions() []stream.Outcome {
+	if q := r.q.localQueue(); q != nil && q.IsStream() {
+		if store := q.StreamStore(); store != nil {
+			return store.OpenTransactions()
+		}
+	}
+	return nil
 }
 
 // StreamTracking holds what a stream stores by name.

@@ -39,11 +39,16 @@ func (c *request) wantsPart() bool { return c.peer != nil && c.peer.wantsPart }
 // gatherParts returns own and the other nodes' parts of the response, by node. It omits the nodes that are down, or
 // too old to know the route.
 func gatherParts[T any](c *request, own *T) map[string]*T {
+	return gatherPartsAt(c, c.r.URL.EscapedPath(), c.r.URL.RawQuery, own)
+}
+
+// gatherPartsAt is gatherParts for another route.
+func gatherPartsAt[T any](c *request, path, query string, own *T) map[string]*T {
 	parts := map[string]*T{c.srv.nodeName(): own}
 	if c.srv.isStandalone() {
 		return parts
 	}
-	c.queryPeers(c.r.URL.EscapedPath(), c.r.URL.RawQuery, true, func(node string, body []byte) {
+	c.queryPeers(path, query, true, func(node string, body []byte) {
 		part := new(T)
 		if err := json.Unmarshal(body, part); err != nil {
 			c.srv.opt.Logger.Warn("cannot decode the partitions of a peer; omitting them from the response",

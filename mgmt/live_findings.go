@@ -78,6 +78,8 @@ var severityByCode = map[string]string{
 	"partition_lost":            severityBad,
 	"partition_unbound":         severityBad,
 	"partition_misnumbered":     severityBad,
+	"hanging_transaction":       severityBad,
+	"aborted_transactions":      severityWarn,
 	"under_replicated":          severityWarn,
 	"slow_consumer":             severityWarn,
 	"consumer_socket_stalled":   severityBad,
@@ -230,6 +232,9 @@ func (d *diagnosis) checkQueue(ref broker.QueueRef, v *broker.QueueView, row, pr
 		f.DeadLetterSample = d.sampleDeadLetters(ref, v, row)
 	}
 	if c := diagnose.Health(&row.replicas); c.Code != "" {
+		d.record(d.queueFinding(&c, row, &f))
+	}
+	for _, c := range transactionFindings(ref.OpenTransactions(), v.Stream.Aborts, d.now) {
 		d.record(d.queueFinding(&c, row, &f))
 	}
 	for _, c := range diagnose.Warnings(d.broker, ref, v, f) {

@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/kafka/txn"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 )
 
@@ -29,6 +30,8 @@ type Options struct {
 	SignOn  SingleSignOn // nil means that the UI accepts only passwords
 	Logger  *slog.Logger // nil means slog.Default
 	Log     *LogTail     // the source of the logs endpoint; nil means no lines
+	// Transactions coordinates the Kafka transactions. nil means that there are none.
+	Transactions *txn.Service
 	// Peers sends requests to the PeerHandler of other cluster nodes. The request's Host is the
 	// node's name. It fails immediately for a node that is known to be down. Peers is nil on a
 	// standalone node.

@@ -70,6 +70,7 @@ type transactions struct {
 	open      map[int64]Outcome
 	firstOpen uint64                  // the lowest First in open
 	aborted   map[int64][]offsetRange // by producer; ascending and disjoint
+	aborts    int                     // the number of ranges in aborted
 	forgotten uint64                  // see ForgetAborts
 	// A replica's files can be ahead of its state, after a restart or during a catch-up. It knows the outcomes only of
 	// the offsets below known, if hasKnown is set.
@@ -102,6 +103,7 @@ func (t *transactions) addOutcome(o Outcome) {
 	case o.State == Aborted:
 		all := t.aborted[o.ProducerID] // the new range extends the last one, or follows it
 		t.aborted[o.ProducerID] = append(all[:len(all)-len(endingAfter(all, o.First))], offsetRange{o.First, o.End})
+		t.aborts += len(t.aborted[o.ProducerID]) - len(all)
 	case o.State == Open:
 		if len(t.open) == 0 || o.First < t.firstOpen {
 			t.firstOpen = o.First
@@ -155,7 +157,15 @@ func (t *transactions) forgetAborts(below uint64) {
 		if t.aborted[producer] = endingAfter(all, below); len(t.aborted[producer]) == 0 {
 			delete(t.aborted, producer)
 		}
+		t.aborts -= len(all) - len(t.aborted[producer])
 	}
+}
+
+// Aborts returns the number that MaxAborts limits.
+func (s *Store) Aborts() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.aborts
 }
 
 // OpenTransactions returns the open transactions that have a batch, oldest first.

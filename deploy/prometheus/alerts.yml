@@ -210,6 +210,15 @@ groups:
           summary: "Kafka group {{ $labels.group }} in virtual host {{ $labels.vhost }} has no members and is {{ $value }} messages behind"
           next_step: "Start the group's consumers before retention removes unread messages, or delete the group."
 
+      # Raise the threshold if a job commits less often, as Flink does with a longer checkpoint interval.
+      - alert: LeveretKafkaTransactionOpenTooLong
+        expr: rabbitmq_kafka_transaction_max_age_seconds > 900
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "A Kafka transaction has held up the consumers of a stream on {{ $labels.instance }} for {{ $value | humanizeDuration }}"
+          next_step: "Run `leveret streams list_kafka_transactions`. Restart the producer, or abort the transaction, which discards its records."
+
       - alert: LeveretUnroutableMessagesDropped
         expr: increase(rabbitmq_global_messages_unroutable_dropped_total[5m]) > 0
         labels: {severity: warning}

@@ -136,6 +136,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics(), x.workState()))
 	x.aggregatedLag()
 	x.aggregatedKafkaGroups()
+	x.aggregatedTransactions()
 	x.mqttState()
 	x.aggregatedArchives()
 	x.aggregatedLinks()
@@ -168,6 +169,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.eachRemoval()
 	x.eachLag()
 	x.eachKafkaGroup()
+	x.eachTransactionalStream()
 	x.mqttState()
 	x.eachArchive()
 	x.linkTotals()
@@ -182,7 +184,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 }
 
 // detailedFamilies are the families that /metrics/detailed offers. All but queue_removal_metrics,
-// queue_replica_metrics, queue_work_metrics, link_metrics and kafka_group_metrics are RabbitMQ's.
+// queue_replica_metrics, queue_work_metrics, link_metrics and the Kafka families are RabbitMQ's.
 var detailedFamilies = []struct {
 	name  string
 	write func(*scrape)
@@ -196,6 +198,7 @@ var detailedFamilies = []struct {
 	{"stream_archive_metrics", (*scrape).eachArchive},
 	{"stream_consumer_metrics", (*scrape).eachLag},
 	{"kafka_group_metrics", (*scrape).eachKafkaGroup},
+	{"kafka_transaction_metrics", (*scrape).eachTransactionalStream},
 	{"link_metrics", (*scrape).eachLink},
 	{"queue_delivery_metrics", func(x *scrape) { x.eachQueue(queueDeliveries) }},
 	{"queue_exchange_metrics", func(x *scrape) { x.eachQueue(exchangeToQueue) }},

@@ -93,7 +93,8 @@ func (c *conn) offsetCommit(r *kmsg.OffsetCommitRequest) *kmsg.OffsetCommitRespo
 	for _, t := range r.Topics {
 		results := make([]kmsg.OffsetCommitResponseTopicPartition, len(t.Partitions))
 		for i, p := range t.Partitions {
-			results[i].Partition, results[i].ErrorCode = p.Partition, topics.add(t.Topic, p.Partition, p.Offset, p.Metadata)
+			results[i].Partition = p.Partition
+			results[i].ErrorCode = topics.add(t.Topic, p.Partition, p.Offset, p.Metadata)
 		}
 		resp.Topics = append(resp.Topics, kmsg.OffsetCommitResponseTopic{Topic: t.Topic, Partitions: results})
 	}
@@ -188,7 +189,8 @@ func (c *conn) fetchOffsets(
 			g.Topics = topics.usedPartitions(offsets, unstable)
 		}
 		results := topics.lookUp(g.Topics, offsets, unstable)
-		all = append(all, kmsg.OffsetFetchResponseGroup{Group: g.Group, Topics: results, ErrorCode: groupCode(topics.err)})
+		all = append(all, kmsg.OffsetFetchResponseGroup{Group: g.Group, Topics: results,
+			ErrorCode: groupCode(topics.err)})
 		if topics.err != nil {
 			clear(topics.known) // a failed lookup must fail the next group too
 		}
@@ -228,7 +230,8 @@ func (t *offsetTopics) lookUp(
 	for _, topic := range asked {
 		results := kmsg.OffsetFetchResponseGroupTopic{Topic: topic.Topic}
 		for _, n := range topic.Partitions {
-			p := kmsg.OffsetFetchResponseGroupTopicPartition{Partition: n, Offset: -1, LeaderEpoch: -1, Metadata: new("")}
+			p := kmsg.OffsetFetchResponseGroupTopicPartition{Partition: n, Offset: -1, LeaderEpoch: -1,
+				Metadata: new("")}
 			id, code := t.streamID(topic.Topic, n)
 			if _, staged := unstable[id]; staged && code == codeNone {
 				code = codeUnstableOffsetCommit

@@ -67,6 +67,13 @@ func TestOperatorsSeeFailures(t *testing.T) {
 	provokeLinkAlerts(first, alerts)
 	provokeSessionAlert(first, alerts)
 	alerts.expect("healthy")
+	aged := alerts.scrape() // a real transaction would take 15 minutes
+	for series := range aged {
+		if strings.HasPrefix(series, "rabbitmq_kafka_transaction_max_age_seconds{") {
+			aged[series] = "901"
+		}
+	}
+	alerts.expectOver("old transaction", func() map[string]string { return aged }, "KafkaTransactionOpenTooLong")
 	checkAuditLog(t, nodes)
 	provokeLoadAlerts(first, alerts)
 

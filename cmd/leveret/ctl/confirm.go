@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/server"
 	"github.com/spf13/pflag"
 	tty "golang.org/x/term"
@@ -103,6 +104,11 @@ func (r *run) printLosses(heading string, losses []server.QueueLoss, atRisk bool
 			count = "messages: unknown"
 		}
 		fmt.Fprintf(r.errOut, "  queue %q in vhost %q (%s)\n", q.Name, q.VHost, count)
+		if q.Name == broker.GroupStreamName {
+			fmt.Fprintln(r.errOut, "    It stores the offsets of all Kafka consumer groups, and the state of all Kafka "+
+				"transactions.\n    A lost open transaction blocks the consumers of its partitions until you run "+
+				"`leveret streams abort_kafka_transaction`.")
+		}
 	}
 }
 

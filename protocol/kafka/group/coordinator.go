@@ -177,7 +177,8 @@ func (c *Coordinator) save(values ...stream.Value) Write {
 	return c.Save(stream.SpaceGroups, values...)
 }
 
-// Save writes values in order, and returns the last write, or the zero value if there is none. The caller owns the space.
+// Save writes values in order, and returns the last write, or the zero value if there is none. The caller owns
+// the space.
 func (c *Coordinator) Save(space stream.Space, values ...stream.Value) (last Write) {
 	for chunk := range slices.Chunk(values, maxValuesPerWrite) {
 		last = c.newWrite()

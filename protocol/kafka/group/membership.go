@@ -203,8 +203,8 @@ func (g *group) restore(r groupRecord, members map[uint64]*member) {
 		g.state, g.awaited, g.notBefore = PreparingRebalance, r.members, now.Add(rejoinTimeout)
 		return
 	}
-	g.state, g.protocol, g.leader, g.replaced, g.storesMembers = r.state, r.protocol, members[r.leader], r.replaced, true
-	g.stored = g.c.noWrite()
+	g.state, g.protocol, g.leader, g.replaced = r.state, r.protocol, members[r.leader], r.replaced
+	g.storesMembers, g.stored = true, g.c.noWrite()
 	for _, m := range members {
 		if m.lastSeen, m.synced = now, true; g.state == CompletingRebalance {
 			m.assignment, m.synced = nil, m.InstanceID != "" && m != g.leader // a static member may be absent

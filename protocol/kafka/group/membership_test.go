@@ -146,7 +146,8 @@ func TestStaticLeaderSkipsTheAssignment(t *testing.T) {
 			c := r.static(name)
 			c.request.CanSkipAssignment = true
 			c.join().expectDone(t, nil)
-			equal(t, name, fmt.Sprint(c.result.SkipAssignment, c.result.Leader == c.result.MemberID, len(c.result.Members)), want)
+			equal(t, name, fmt.Sprint(c.result.SkipAssignment, c.result.Leader == c.result.MemberID,
+				len(c.result.Members)), want)
 		}
 		r.expectState(Stable, 2)
 	})

@@ -76,7 +76,8 @@ func TestFailoverFromAnEarlierReleaseFencesMembers(t *testing.T) {
 		oldA, oldB := a.id(), b.id()
 		waiting := a.join()
 		// That release overwrites the group's record, and leaves the members, which it does not know.
-		record := groupRecord{generation: oldA.Generation, members: 2, idleSince: time.Now(), protocolType: consumerProtocol}
+		record := groupRecord{generation: oldA.Generation, members: 2, idleSince: time.Now(),
+			protocolType: consumerProtocol}
 		r.save(record.value("g"))
 		r.failOver(time.Second)
 		equal(t, "stored values", r.stream.size(), 2)

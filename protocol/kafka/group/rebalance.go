@@ -58,7 +58,7 @@ type group struct {
 	unstable  map[uint64]Staged // by stream ID
 	idleSince time.Time         // the later of when the group became empty and its last commit
 	recorded  bool              // the group has a groupRecord
-	stored    Write             // the last change of the membership; valid while the group has a generation with members
+	stored    Write             // the last change of the membership; valid while a generation has members
 	// storesMembers is set if the store has every member that has been part of a generation.
 	storesMembers bool
 

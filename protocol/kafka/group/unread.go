@@ -23,8 +23,8 @@ func (g *group) subscriptions() (topics map[string]bool, complete bool) {
 }
 
 // DeleteOffsets deletes a group's offsets in partitions, of which it uses Stream and Topic. It keeps and returns the
-// streams that the group may still read, or that have a staged offset. It fails with ErrNotFound, or with ErrNotEmpty if
-// the members are not consumers.
+// streams that the group may still read, or that have a staged offset. It fails with ErrNotFound, or with ErrNotEmpty
+// if the members are not consumers.
 func (c *Coordinator) DeleteOffsets(ctx context.Context, name string, partitions []Offset) (map[uint64]bool, error) {
 	inUse := map[uint64]bool{}
 	if err := c.withGroup(name, false, func(g *group) error {
@@ -52,9 +52,10 @@ func (c *Coordinator) DeleteOffsets(ctx context.Context, name string, partitions
 	return inUse, c.Barrier().Wait(ctx)
 }
 
-// expireUnread deletes the offsets in topics to which a stable group has not subscribed for Retention. Kafka counts from
-// the last commit instead, but then an upgrade, or a short absence of an idle topic's consumer, would delete offsets
-// immediately. A stream can belong to several topics, so streamsOf resolves each topic. It is called without mu.
+// expireUnread deletes the offsets in topics to which a stable group has not subscribed for Retention. Kafka counts
+// from the last commit instead, but then an upgrade, or a short absence of an idle topic's consumer, would delete
+// offsets immediately. A stream can belong to several topics, so streamsOf resolves each topic. It is called
+// without mu.
 func (c *Coordinator) expireUnread(streamsOf func(topic string) []uint64) {
 	topics, _ := c.subscriptions()
 	streams := map[string][]uint64{}

@@ -346,6 +346,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				features,
 				q.committed_offset >= q.first_offset &&
 					`offsets ${formatCount(q.first_offset)} to ${formatCount(q.committed_offset)}`,
+				q.stable_offset <= q.committed_offset && `stable offset ${formatCount(q.stable_offset)} (open transaction)`,
 				q.messages_stored > q.messages_ready + q.messages_unacknowledged &&
 					`${pluralize(q.messages_stored, 'message')} stored`,
 				q.segments && pluralize(q.segments, 'segment'),

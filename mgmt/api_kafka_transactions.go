@@ -1,0 +1,293 @@
+package mgmt
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	gated "github.com/leveretmq/leveret/broker/feature"
+	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/kafka/txn"
+)
+
+const (
+	transactionsPath = "/api/leveret/kafka/transactions"
+	// coordinatorWait is how long a list waits for coordinators that are starting, and abortTimeout limits an abort.
+	coordinatorWait = time.Second
+	abortTimeout    = 20 * time.Second
+)
+
+// The states of a transaction that only a partition reports. The values are part of the HTTP API.
+const (
+	stateHanging = "Hanging" // the coordinator does not know it
+	stateUnknown = "Unknown" // the coordinator has not responded
+)
+
+// transactionPart is what one node knows about open transactions. Nodes exchange it and the types in it as JSON, so
+// their field names must not change.
+type transactionPart struct {
+	Coordinated map[string][]*transactionRow // for each virtual host that the node coordinates
+	Holds       []transactionHold            // on the streams that it leads
+}
+
+// transactionHold is a transaction that holds up the readers of one stream.
+type transactionHold struct {
+	VHost, Stream    string
+	StreamID, First  uint64
+	ProducerID, Time int64
+}
+
+// transactionRow is an open transaction. One that no coordinator reports has a row for each stream, and no ID.
+type transactionRow struct {
+	VHost, ID, State                 string
+	ProducerID, Since, TimeoutMillis int64
+	StreamIDs                        []uint64
+	holds                            []transactionHold
+}
+
+var transactionColumns = []column[*transactionRow]{
+	{"transactional_id", func(t *transactionRow) any { return orNull(t.ID) }},
+	{"vhost", func(t *transactionRow) any { return t.VHost }},
+	{"state", func(t *transactionRow) any { return t.State }},
+	{"producer_id", func(t *transactionRow) any { return t.ProducerID }},
+	{"started_at", func(t *transactionRow) any { return t.Since }},
+	{"age_ms", func(t *transactionRow) any { return max(time.Now().UnixMilli()-t.Since, 0) }},
+	{"timeout_ms", func(t *transactionRow) any { return knownOrNull(t.TimeoutMillis, t.ID != "") }},
+	{"streams", func(t *transactionRow) any {
+		names := []string{}
+		for _, h := range t.holds {
+			names = append(names, h.Stream)
+		}
+		slices.Sort(names)
+		return slices.Compact(names) // during a failover, two leaders may report a stream
+	}},
+}
+
+func (c *request) localTransactionPart() *transactionPart {
+	b, in, part := c.broker(), c.listScope(), &transactionPart{Coordinated: map[string][]*transactionRow{}}
+	for _, ref := range b.Views.LocalQueueRefs(in) {
+		for _, o := range ref.OpenTransactions() {
+			vhost, name, _ := ref.Identity()
+			part.Holds = append(part.Holds, transactionHold{VHost: vhost, Stream: name, StreamID: ref.Stream().ID(),
+				First: o.First, ProducerID: o.ProducerID, Time: o.Time})
+		}
+	}
+	if c.srv.opt.Transactions == nil || !b.Features.InUse(gated.Transactions) {
+		return part
+	}
+	ctx, cancel := context.WithTimeout(c.r.Context(), coordinatorWait)
+	defer cancel()
+	for _, vhost := range b.StateQueues.LocalGroupStreams() {
+		if !in(vhost) {
+			continue
+		}
+		coordinator, err := c.srv.opt.Transactions.Coordinator(ctx, vhost)
+		if err != nil { // the partitions still report the transactions
+			continue
+		}
+		rows := []*transactionRow{}
+		for _, d := range coordinator.Active() {
+			row := &transactionRow{VHost: vhost, ID: d.ID, State: d.Phase.String(), ProducerID: d.Producer.ID,
+				Since: d.Since.UnixMilli(), TimeoutMillis: d.Timeout.Milliseconds()}
+			for _, p := range d.Partitions {
+				row.StreamIDs = append(row.StreamIDs, p.Stream)
+			}
+			rows = append(rows, row)
+		}
+		part.Coordinated[vhost] = rows
+	}
+	return part
+}
+
+// surveyTransactions asks all nodes once. It returns the transactions of the coordinators, and the state of each
+// other hold.
+func (c *request) surveyTransactions() (rows []*transactionRow, others map[transactionHold]string) {
+	type key struct {
+		producer int64
+		stream   uint64
+	}
+	parts := gatherParts(c, c.localTransactionPart())
+	owners, responded := map[key]*transactionRow{}, map[string]bool{}
+	for node, part := range parts {
+		for vhost, all := range part.Coordinated {
+			if c.kafkaCoordinator(vhost) == node { // and not a deposed one
+				rows, responded[vhost] = append(rows, all...), true
+			}
+		}
+	}
+	for _, row := range rows {
+		for _, id := range row.StreamIDs {
+			owners[key{row.ProducerID, id}] = row
+		}
+	}
+	others = map[transactionHold]string{}
+	for _, part := range parts {
+		for _, h := range part.Holds {
+			switch row := owners[key{h.ProducerID, h.StreamID}]; {
+			case row != nil:
+				row.holds = append(row.holds, h)
+			case responded[h.VHost] || c.broker().StateQueues.GroupStream(h.VHost) == nil:
+				others[h] = stateHanging
+			default:
+				others[h] = stateUnknown
+			}
+		}
+	}
+	return rows, others
+}
+
+// confirmHanging removes the holds that only seemed to hang, because their transaction began or ended while the nodes
+// were responding. A hold in three consecutive surveys was open during the whole second one.
+func confirmHanging(holds map[transactionHold]string, survey func() map[transactionHold]string) {
+	for range 2 {
+		var again map[transactionHold]string
+		for h, state := range holds {
+			if state != stateHanging {
+				continue
+			}
+			if again == nil {
+				again = survey()
+			}
+			if holds[h] = again[h]; holds[h] == "" {
+				delete(holds, h)
+			}
+		}
+	}
+}
+
+func (c *request) kafkaTransactions() error {
+	if err := c.checkVHost(); err != nil {
+		return err
+	}
+	if c.wantsPart() {
+		writePeerResponse(c.w, c.localTransactionPart())
+		return nil
+	}
+	rows, others := c.surveyTransactions()
+	confirmHanging(others, func() (again map[transactionHold]string) {
+		rows, again = c.surveyTransactions()
+		return again
+	})
+	for h, state := range others {
+		rows = append(rows, &transactionRow{VHost: h.VHost, State: state, ProducerID: h.ProducerID, Since: h.Time,
+			StreamIDs: []uint64{h.StreamID}, holds: []transactionHold{h}})
+	}
+	slices.SortFunc(rows, func(x, y *transactionRow) int {
+		return cmp.Or(cmp.Compare(x.Since, y.Since), cmp.Compare(x.ProducerID, y.ProducerID),
+			slices.Compare(x.StreamIDs, y.StreamIDs))
+	})
+	return respondPage(c, transactionColumns, rows)
+}
+
+// abortKafkaTransaction needs the permission with which a Kafka client could fence the producer.
+func (c *request) abortKafkaTransaction() error {
+	id := c.vars["transactional_id"]
+	if err := c.checkVHost(); err != nil {
+		return err
+	}
+	if !txn.IsValidID(id) {
+		return badRequest(txn.ErrID.Error())
+	}
+	s, err := c.openSession()
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	if err := s.CheckQueueAccess(id, broker.Write); err != nil {
+		return fromAMQPError(err)
+	}
+	return c.abortOnCoordinator(func(ctx context.Context, coordinator *txn.Coordinator) error {
+		return coordinator.Abort(ctx, id)
+	}, "transactional_id", id)
+}
+
+// abortHangingTransaction discards the records of another user, and so needs the permission of DeleteRecords.
+func (c *request) abortHangingTransaction() error {
+	if err := c.checkVHost(); err != nil {
+		return err
+	}
+	producer, err := strconv.ParseInt(c.vars["producer_id"], 10, 64)
+	if err != nil || producer < 0 {
+		return badField("producer_id", "must be a number that is not negative")
+	}
+	s, err := c.openSession()
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	st, err := s.Stream(c.vars["stream"], broker.Configure)
+	if err != nil {
+		return fromAMQPError(err)
+	}
+	if c.peer == nil {
+		if err := c.prepareHangingAbort(st, producer); err != nil {
+			return err
+		}
+	}
+	return c.abortOnCoordinator(func(ctx context.Context, coordinator *txn.Coordinator) error {
+		return coordinator.AbortHanging(ctx, st.ID(), producer)
+	}, "stream", st.Name(), "producer_id", producer)
+}
+
+// prepareHangingAbort checks that the transaction exists, because a stream accepts the abort of any producer. It then
+// replaces a lost group stream.
+func (c *request) prepareHangingAbort(st *broker.Stream, producer int64) error {
+	leader, _ := st.Members()
+	part := gatherPartsAt(c, transactionsPath+"/"+url.PathEscape(c.vhost()), "", c.localTransactionPart())[leader]
+	isMeant := func(h transactionHold) bool { return h.StreamID == st.ID() && h.ProducerID == producer }
+	switch {
+	case part == nil:
+		return unavailable(fmt.Sprintf("stream '%s' has no reachable leader; start a majority of its nodes", st.Name()))
+	case !slices.ContainsFunc(part.Holds, isMeant) || c.srv.opt.Groups == nil:
+		return notFoundBecause(fmt.Sprintf("producer %d has no open transaction in stream '%s'", producer, st.Name()))
+	}
+	_, err := c.srv.opt.Groups.Locate(c.r.Context(), c.vhost())
+	return fromGroupError(err)
+}
+
+// abortOnCoordinator calls abort, or forwards the request to the coordinator. subject names the transaction in the log.
+func (c *request) abortOnCoordinator(abort func(context.Context, *txn.Coordinator) error, subject ...any) error {
+	switch node := c.kafkaCoordinator(c.vhost()); {
+	case c.srv.opt.Transactions == nil || !c.hasKafkaGroups():
+		return notFoundBecause(txn.ErrNotFound.Error())
+	case node == "":
+		return fromGroupError(group.ErrUnavailable)
+	case node != c.srv.nodeName() && c.peer == nil:
+		return c.forward(node)
+	}
+	ctx, cancel := context.WithTimeout(c.r.Context(), abortTimeout)
+	defer cancel()
+	coordinator, err := c.srv.opt.Transactions.Coordinator(ctx, c.vhost())
+	if err == nil {
+		err = abort(ctx, coordinator)
+	}
+	switch {
+	case errors.Is(err, txn.ErrNotFound):
+		return notFoundBecause(err.Error())
+	case errors.Is(err, txn.ErrState), errors.Is(err, txn.ErrCoordinated):
+		return &apiError{http.StatusConflict, "conflict", err.Error()}
+	case err != nil:
+		return fromGroupError(err)
+	}
+	c.srv.opt.Logger.Warn("aborted a Kafka transaction, and discarded its records",
+		append(subject, "vhost", c.vhost(), "user", c.user.Name())...)
+	return c.respondNoContent()
+}
+
+// withTransactionSpecs adds the OpenAPI descriptions of the endpoints for Kafka transactions.
+func withTransactionSpecs(specs map[string]operationSpec) map[string]operationSpec {
+	specs["GET kafka/transactions"] = operationSpec{response: arraySchema(objectSchema("transactional_id:string? "+
+		"vhost:string state:string producer_id:integer started_at:integer age_ms:integer timeout_ms:integer?",
+		field{"streams", arraySchema(typeSchema("string"))}))}
+	specs["GET kafka/transactions/{vhost}"] = specs["GET kafka/transactions"]
+	specs["DELETE kafka/transactions/{vhost}/{transactional_id}"] = operationSpec{}
+	specs["DELETE kafka/hanging-transactions/{vhost}/{stream}/{producer_id}"] = operationSpec{}
+	return specs
+}

@@ -1,0 +1,42 @@
+package mgmt
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
+	"github.com/leveretmq/leveret/protocol/kafka/txn"
+	streams "github.com/leveretmq/leveret/stream"
+)
+
+const (
+	// hangingAge leaves a coordinator time to abort a transaction with the longest timeout.
+	hangingAge = txn.MaxTimeout + time.Minute
+	manyAborts = streams.MaxAborts * 8 / 10
+)
+
+// transactionFindings checks the Kafka transactions of one stream. open starts with the oldest.
+func transactionFindings(open []streams.Outcome, aborts int, now time.Time) (all []diagnose.Finding) {
+	if len(open) > 0 && now.Sub(time.UnixMilli(open[0].Time)) > hangingAge {
+		o := open[0]
+		all = append(all, diagnose.Finding{Code: "hanging_transaction", Since: time.UnixMilli(o.Time),
+			Text: fmt.Sprintf("a Kafka transaction of producer %d has been open for longer than any timeout allows, "+
+				"so consumers cannot read from offset %d on", o.ProducerID, o.First),
+			Fix: "run `leveret streams list_kafka_transactions` in the stream's virtual host. If the state is Unknown, " +
+				"start a majority of the nodes. If it is Hanging, run `leveret streams abort_kafka_transaction --stream " +
+				"NAME --producer-id ID`; this discards the transaction's records in that stream",
+			Evidence: message.Table{{Name: "producer_id", Value: o.ProducerID},
+				{Name: "first_offset", Value: int64(o.First)}}})
+	}
+	if aborts >= manyAborts {
+		all = append(all, diagnose.Finding{Code: "aborted_transactions",
+			Text: fmt.Sprintf("the stream stores %d aborted Kafka transactions, and refuses new transactions at %d",
+				aborts, streams.MaxAborts),
+			Fix: "find out why the producers abort, and remove the oldest records with a shorter retention or with " +
+				"DeleteRecords; this also deletes the committed records among them",
+			Evidence: message.Table{{Name: "aborts", Value: int64(aborts)},
+				{Name: "limit", Value: int64(streams.MaxAborts)}}})
+	}
+	return all
+}
