@@ -118,6 +118,9 @@ func (a *streamArchive) awaitStores(policy stream.ArchivePolicy, s state, start,
 	now := a.n.clock.Now()
 	if first >= a.awaited {
 		a.awaited, a.awaitedUntil = expired, now.Add(storeGrace)
+		if policy.Total.TimeSpans != nil && a.overdue.Swap(expired) < expired {
+			a.Wake()
+		}
 	}
 	if wait = a.awaitedUntil.Sub(now); wait <= 0 {
 		if wait = untilWoken; !policy.RejectPublish {
@@ -155,12 +158,20 @@ func (a *streamArchive) Full() bool { return a.full.Load() }
 func (a *streamArchive) Expired(c stream.Cutoff) (first uint64, oldest int64) {
 	status := a.store.Status()
 	oldestSegment, _ := a.store.EndSegments()
+	_, s := a.snapshot()
+	objects, bytes := s.objects.from(status.Start), status.Bytes
+	latest := func(d *descriptor) int64 { return c.Latest(d.First, d.last().End, d.last().Newest) }
+	isYoung := func(d *descriptor) bool { return d.First < status.LocalStart && latest(d) >= c.Before }
 	expired, oldest := a.store.Expired(c)
+	// Unlike times of arrival, the timestamps in the archive can be later than the local ones.
+	if c.ByTimestamp && status.Start < status.LocalStart && slices.ContainsFunc(objects, isYoung) {
+		bySize := c
+		bySize.Before, oldest = math.MinInt64, 0
+		expired, _ = a.store.Expired(bySize)
+	}
 	if expired > a.store.Status().LocalStart { // the local messages alone exceed a limit
 		return expired, oldest
 	}
-	_, s := a.snapshot()
-	objects, bytes := s.objects.from(status.Start), status.Bytes
 	remoteOnly := min(oldestSegment.Start, status.LocalStart)
 	for _, d := range objects {
 		if d.last().End <= remoteOnly {
@@ -173,8 +184,8 @@ func (a *streamArchive) Expired(c stream.Cutoff) (first uint64, oldest int64) {
 		if first >= status.LocalStart {
 			break
 		}
-		if last.Newest >= c.Before && (c.Keeps(bytes, last.Limit) || last.End > remoteOnly) {
-			return first, min(last.Newest, cmp.Or(oldest, last.Newest))
+		if at := latest(d); at >= c.Before && (c.Keeps(bytes, last.Limit) || last.End > remoteOnly) {
+			return first, min(at, cmp.Or(oldest, at))
 		}
 		first, bytes = min(last.End, status.LocalStart), bytes-last.Limit
 	}

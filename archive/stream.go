@@ -70,6 +70,7 @@ type streamArchive struct {
 	awaited      uint64
 	awaitedUntil time.Time
 	full         atomic.Bool
+	overdue      atomic.Uint64 // the offsets below it have expired, perhaps before their segment was complete
 
 	rereadAt time.Time // only the job reread uses it
 
@@ -303,7 +304,7 @@ func (a *streamArchive) editHeader(edit func(*header)) (header, error) {
 func (a *streamArchive) due(segmentAge time.Duration) (end uint64, wait time.Duration) {
 	_, newest := a.store.EndSegments()
 	if left := time.UnixMilli(newest.Oldest).Add(segmentAge).Sub(a.n.clock.Now()); left > 0 {
-		return newest.Start, min(left, segmentAge)
+		return max(newest.Start, a.overdue.Load()), min(left, segmentAge)
 	}
 	return newest.End, segmentAge
 }

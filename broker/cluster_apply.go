@@ -220,12 +220,18 @@ func (a *changeApplier) put(d any) error {
 	return nil
 }
 
-// putQueue creates or updates a queue. Only the replicas, the paused state, the deletion mark and
-// x-expires of an existing queue can change.
+// putQueue creates or updates a queue. Only the replicas, the paused state, the deletion mark,
+// x-expires and the Kafka configuration of an existing queue can change.
 func (a *changeApplier) putQueue(d *meta.Queue) error {
 	b, v := a.b, a.b.vhosts[d.VHost]
 	if q := v.queueOf(d); q != nil {
 		b.meta.SetDeletionMark(q.def, d.DeletionMark)
+		if q.stream != nil {
+			if err := ValidateQueue(d); err != nil {
+				return err
+			}
+			setStreamArguments(b, q, d.Arguments)
+		}
 		if q.def.Unreplicated() && !d.Unreplicated() {
 			if q.localQueue() != nil {
 				return a.replicateRestored(q, d)

@@ -13,6 +13,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/selector"
+	"github.com/leveretmq/leveret/queue/topicconfig"
 )
 
 // newFeatures connects the table of cluster features to the metadata and the cluster.
@@ -71,10 +72,14 @@ func usesOf(workKey, prefix string, value func(name string) any) (uses featureUs
 
 // argumentUses returns the features that the arguments of a queue need.
 func argumentUses(t message.Table) featureUses {
-	return usesOf(firstWorkArgument(t), "x-", func(name string) any {
+	uses := usesOf(firstWorkArgument(t), "x-", func(name string) any {
 		v, _ := t.Get(name)
 		return v
 	})
+	if _, given := t.Get(topicconfig.Argument); given { // no policy key corresponds to it
+		uses = append(uses, featureUse{topicconfig.Argument, feature.TopicConfig})
+	}
+	return uses
 }
 
 // check refuses the settings while a member may not support them. Broker.mu must be held.

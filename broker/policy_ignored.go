@@ -92,7 +92,7 @@ func (q *queueRef) skippedStrategies() (all []*policy) {
 
 // missingProtections returns the protections that a queue lacks. mu must be held.
 func (pc *Policies) missingProtections(q *queueRef) []queue.MissingProtection {
-	args := q.Options().Arguments
+	args := q.Arguments()
 	return args.MissingProtections(q.applied.settings(), len(pc.meta.Nodes) > 1, len(q.def.Replicas) > 0)
 }
 

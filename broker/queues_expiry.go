@@ -9,7 +9,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// expiresArg is the only argument of a queue that can change, because an MQTT client chooses the
+// expiresArg is an argument that can change, because an MQTT client chooses the
 // expiry of its session again with each connection.
 const expiresArg = "x-expires"
 

@@ -201,18 +201,27 @@ func (b *Broker) OpenLeaderQueue(id uint64, log queue.Log) (*queue.Queue, error)
 type queueConfig struct {
 	policies *appliedPolicies
 	paused   bool
-	expires  time.Duration // x-expires
+	expires  time.Duration    // x-expires
+	topic    *queue.Arguments // of a stream with a Kafka configuration; otherwise nil
 }
 
 // config returns the queue's current settings. mu must be held.
 func (q *queueRef) config() queueConfig {
-	return queueConfig{q.applied, q.def.Paused, q.Arguments().Expires}
+	args := q.Arguments()
+	c := queueConfig{policies: q.applied, paused: q.def.Paused, expires: args.Expires}
+	if args.Topic != nil {
+		c.topic = new(args)
+	}
+	return c
 }
 
 // applyTo applies to q the settings that differ from before.
 func (c queueConfig) applyTo(q *queue.Queue, before queueConfig) error {
-	if c.policies != before.policies || c.expires != before.expires {
+	if c.policies != before.policies || c.expires != before.expires || c.topic != nil {
 		args := q.Options().Arguments
+		if c.topic != nil {
+			args = *c.topic
+		}
 		args.Expires = c.expires
 		q.Configure(args.WithPolicy(c.policies.settings()))
 	}

@@ -27,12 +27,16 @@ type Stream struct {
 type streamIdentity struct {
 	ref     atomic.Pointer[queueRef] // the current one
 	removed chan struct{}            // closed when the removal is committed
+	since   time.Time
 }
+
+// KnownSince returns when this node has learned of the stream, or has loaded it at its start.
+func (st *Stream) KnownSince() time.Time { return st.since }
 
 // trackStream makes q, which must be complete, the current queueRef of its stream. mu must be held.
 func (b *Broker) trackStream(q *queueRef) {
 	if q.stream = b.streams[q.def.ID]; q.stream == nil {
-		q.stream = &streamIdentity{removed: make(chan struct{})}
+		q.stream = &streamIdentity{removed: make(chan struct{}), since: time.Now()}
 		b.streams[q.def.ID] = q.stream
 	} else {
 		q.usage.Store(q.stream.ref.Load().streamUsage())

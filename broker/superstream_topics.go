@@ -11,15 +11,12 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/topicconfig"
 )
 
 // This file creates, extends and describes Kafka topics. A new topic T is a super stream in the form that
 // RabbitMQ's tools create: partition N is the stream T-N, with the binding key N. Two such topics never
 // need the same stream, because the text after a stream's last hyphen is the partition's number.
-
-// topicConfigArg is the argument of a topic's exchange that holds its Kafka configuration, as a table of
-// strings.
-const topicConfigArg = "x-kafka-config"
 
 // DefaultStreamReplicas is the replication factor of a topic in a cluster that is large enough.
 const DefaultStreamReplicas = defaultStreamReplicas
@@ -36,29 +33,59 @@ var (
 type NewTopic struct {
 	Name       string
 	Partitions int
-	Arguments  message.Table // the queue arguments of every partition
-	Config     message.Table // stored for TopicSettings.Config; the values are strings
+	Replicas   int // 0 selects the default
+	Config     []topicconfig.Edit
 	// ValidateOnly makes all checks and changes nothing.
 	ValidateOnly bool
 }
 
 // CreateTopic creates a topic in one metadata change, and waits until the change is stored. It needs the
-// permissions of CreateSuperStream.
-func (s *Session) CreateTopic(t NewTopic) error {
+// permissions of CreateSuperStream. It returns the settings that the topic has, or would have.
+func (s *Session) CreateTopic(t NewTopic) (TopicSettings, error) {
 	view, err := s.numberedPartitions(t.Name, 0, t.Partitions)
 	if err != nil {
-		return err
+		return TopicSettings{}, err
 	}
-	var exchangeArgs message.Table
-	if len(t.Config) > 0 {
-		exchangeArgs = message.Table{{Name: topicConfigArg, Value: t.Config}}
+	planned, exchangeArgs, err := s.planTopic(t, view.Partitions[0].Stream)
+	if err != nil {
+		return planned, err
 	}
-	return s.addPartitions(view, t.Arguments, t.ValidateOnly, func() error {
+	return planned, s.addPartitions(view, planned.arguments, t.ValidateOnly, func() error {
 		if _, exists := s.b.topicSettings(s.vhost, view.Name); exists { // a super stream would hide a stream
 			return ErrTopicExists
 		}
 		return s.checkNewSuperStream(view)
 	}, func() []meta.Change { return s.b.newSuperStreamExchange(view, exchangeArgs) })
+}
+
+// planTopic returns the settings of a new topic whose first stream has the given name. During a rolling upgrade it
+// plans a legacy topic, because applications create their topics when they start.
+func (s *Session) planTopic(n NewTopic, first string) (t TopicSettings, exchangeArgs message.Table, err error) {
+	b, args := s.b, message.Table{{Name: "x-queue-type", Value: "stream"}}
+	if n.Replicas > 0 {
+		args = append(args, message.Field{Name: "x-initial-cluster-size", Value: int64(n.Replicas)})
+	}
+	b.mu.RLock()
+	policies := s.vhost.policies
+	b.mu.RUnlock()
+	policy := policies.prematch(queueTarget(first, args)).settings()
+	t = TopicSettings{VHost: s.vhost.name, Name: n.Name, SuperStream: true, Partitions: n.Partitions,
+		Replicas: min(streamReplicas(args, policy), max(len(b.Nodes.List()), 1)), arguments: args}
+	if len(n.Config) > 0 {
+		if t.arguments, err = (topicconfig.Change{Edits: n.Config}).Apply(args, nil, t.Replicas); err != nil {
+			return t, nil, err
+		}
+		b.mu.RLock()
+		t.Config, t.Legacy = topicconfig.Read(t.arguments), argumentUses(t.arguments).check(b.Features) != nil
+		b.mu.RUnlock()
+	}
+	if t.Legacy {
+		exchangeArgs, t.arguments = t.Config.Legacy()
+		t.arguments = append(args, t.arguments...)
+	}
+	parsed, err := parseArguments(t.VHost, first, t.arguments)
+	t.Settings = parsed.WithPolicy(policy)
+	return t, exchangeArgs, err
 }
 
 // numberedPartitions returns a topic's partitions with the numbers from first to end-1.
@@ -95,7 +122,7 @@ func (s *Session) GrowTopic(name string, total int, validateOnly bool) error {
 		}
 		err = s.addPartitions(view, t.arguments, validateOnly, func() error {
 			if now, _ := s.b.topicSettings(s.vhost, name); !now.numbered || now.Partitions != t.Partitions ||
-				now.firstID != t.firstID {
+				now.firstID != t.firstID || !sameArguments(now.arguments, t.arguments) {
 				return errRetry
 			}
 			return s.checkNewPartitions(view)
@@ -111,10 +138,13 @@ type TopicSettings struct {
 	VHost, Name string
 	SuperStream bool // false for a single stream
 	Partitions  int
-	Config      map[string]string // as given to CreateTopic
+	Replicas    int // of the first partition
+	Config      topicconfig.Config
+	Legacy      bool // only the exchange has Config; see package topicconfig
 	// Settings are in effect for the first partition, and include its policies.
 	Settings queue.Settings
 
+	streams   []*queueRef   // sorted by id
 	firstID   uint64        // of the first partition
 	arguments message.Table // of the first partition
 	numbered  bool          // it is a super stream, and partition N has the binding key and the position N
@@ -136,12 +166,14 @@ func (s *Session) TopicSettings(name string) (TopicSettings, error) {
 func (b *Broker) topicSettings(v *vhost, name string) (t TopicSettings, exists bool) {
 	t = TopicSettings{VHost: v.name, Name: name, Partitions: 1}
 	first := v.queues[name]
+	t.streams = []*queueRef{first}
 	if x := v.exchanges[name]; x != nil && isSuperStream(x) {
 		bindings := b.partitionBindings(x)
 		if len(bindings) == 0 {
 			return t, false
 		}
-		t.SuperStream, t.Partitions, t.Config = true, len(b.partitionQueues(x)), topicConfig(x)
+		t.streams, t.Config = b.partitionQueues(x), topicconfig.Read(x.def.Arguments)
+		t.SuperStream, t.Partitions, t.Legacy = true, len(t.streams), t.Config != nil
 		t.numbered = t.Partitions == len(bindings)
 		for n, bd := range bindings {
 			t.numbered = t.numbered && bd.Key == strconv.Itoa(n) && partitionOrder(bd) == int64(n)
@@ -150,7 +182,14 @@ func (b *Broker) topicSettings(v *vhost, name string) (t TopicSettings, exists b
 	} else if first == nil || !first.IsStream() || b.isPartitionOfSuperStream(first) {
 		return t, false
 	}
-	args := first.Options().Arguments
+	for _, q := range t.streams { // a partition that was declared again by hand has none
+		if config := topicconfig.Read(q.def.Arguments); config != nil {
+			t.Config, t.Legacy = config, false
+			break
+		}
+	}
+	t.Replicas = max(len(remainingReplicas(first.def.Replicas)), 1)
+	args := first.Arguments()
 	t.firstID, t.arguments, t.Settings = first.def.ID, first.def.Arguments, args.WithPolicy(first.applied.settings())
 	return t, true
 }
@@ -164,25 +203,9 @@ func (top *topology) isPartitionOfSuperStream(q *queueRef) bool {
 	})
 }
 
-// topicConfig returns the Kafka configuration of a super stream. Any client can declare the argument, so
-// values of other types are skipped.
-func topicConfig(x *exchangeRef) (config map[string]string) {
-	arg, _ := x.def.Arguments.Get(topicConfigArg)
-	table, _ := arg.(message.Table)
-	for _, f := range table {
-		if text, ok := f.Value.(string); ok {
-			if config == nil {
-				config = map[string]string{}
-			}
-			config[f.Name] = text
-		}
-	}
-	return config
-}
-
 // noteTopic adds a new exchange to sizedTopics if it belongs there.
 func (v *vhost) noteTopic(x *exchangeRef) {
-	if size := strings.TrimSpace(topicConfig(x)["retention.bytes"]); size != "" && size != "-1" && isSuperStream(x) {
+	if topicconfig.Read(x.def.Arguments).Number(topicconfig.RetentionBytes) >= 0 && isSuperStream(x) {
 		v.sizedTopics.Store(x.def.Name, nil)
 	}
 }
@@ -201,14 +224,18 @@ func (v *vhost) isSizedPartition(name string) func() bool {
 	}
 }
 
-// TopicsWithConfig returns the topics whose Kafka configuration is accepted by match, sorted by virtual
-// host and name. match runs with the topology locked.
-func (b *Broker) TopicsWithConfig(match func(config map[string]string) bool) (all []TopicSettings) {
+// AwaitsCompaction reports whether cleanup.policy asks for compaction, but must be set again to start it.
+func (t *TopicSettings) AwaitsCompaction() bool {
+	return t.Config.Compacts() && t.Settings.Compaction == nil
+}
+
+// TopicsAwaitingCompaction returns the topics for which AwaitsCompaction holds, sorted by virtual host and name.
+func (b *Broker) TopicsAwaitingCompaction() (all []TopicSettings) {
 	b.mu.RLock()
 	for _, v := range b.vhosts {
 		for name, x := range v.exchanges {
-			if config := topicConfig(x); config != nil && isSuperStream(x) && match(config) {
-				if t, exists := b.topicSettings(v, name); exists {
+			if isSuperStream(x) && topicconfig.Read(x.def.Arguments).Compacts() {
+				if t, exists := b.topicSettings(v, name); exists && t.AwaitsCompaction() {
 					all = append(all, t)
 				}
 			}

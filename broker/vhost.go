@@ -65,7 +65,7 @@ type vhost struct {
 	// sorted caches the queues sorted by name, for listings. It is reset to nil when a queue is
 	// added or removed.
 	sorted atomic.Pointer[[]*queueRef]
-	// sizedTopics has the names of the Kafka topics with retention.bytes as keys. Streams read it without mu.
+	// sizedTopics has the names of the legacy Kafka topics with retention.bytes. Streams read it without mu.
 	sizedTopics sync.Map
 	// tracing is true while messages are copied to amq.rabbitmq.trace.
 	tracing atomic.Bool

@@ -44,16 +44,12 @@ func kafkaFinding(code, severity, text, fix string, evidence object) finding {
 // maxNamedTopics is how many topics the text of a finding names.
 const maxNamedTopics = 5
 
-// compactionFindings returns one finding for each virtual host that has compacted topics without a
-// retention limit.
+// compactionFindings returns one finding for each virtual host that has topics whose compaction waits for
+// an operator.
 func (d *diagnosis) compactionFindings() (all []finding) {
 	growing := map[string][]string{}
-	for _, t := range d.broker.TopicsWithConfig(func(config map[string]string) bool {
-		return strings.Contains(config["cleanup.policy"], "compact")
-	}) {
-		if t.Settings.MaxAge == 0 && t.Settings.MaxLengthBytes == nil {
-			growing[t.VHost] = append(growing[t.VHost], t.Name)
-		}
+	for _, t := range d.broker.TopicsAwaitingCompaction() {
+		growing[t.VHost] = append(growing[t.VHost], t.Name)
 	}
 	for vhost, topics := range growing {
 		named := topics[:min(len(topics), maxNamedTopics)]
@@ -62,9 +58,9 @@ func (d *diagnosis) compactionFindings() (all []finding) {
 			names += fmt.Sprintf(" and %d more", more)
 		}
 		f := nodeFinding("kafka_compaction", fmt.Sprintf("Kafka topics with cleanup.policy=compact in virtual host %q "+
-			"grow without limit, because Leveret does not compact topics: %s", vhost, names),
-			"allow disk space for every record that the topics receive, or set max-age or max-length-bytes in a "+
-				"policy for their partitions; such a limit also deletes the latest record of a key that is not rewritten",
+			"are not compacted, because they were created before all nodes supported that: %s", vhost, names),
+			"when all nodes are upgraded, run `leveret streams set_topic_config --vhost VHOST TOPIC cleanup.policy=compact`, "+
+				"or with compact,delete if topic_config shows that; compaction then deletes all but the latest record of each key",
 			object{{"topics", named}, {"count", len(topics)}})
 		f.queue.vhost, f.exchange, f.severity = vhost, topics[0], severityWarn
 		all = append(all, f)

@@ -244,7 +244,8 @@ func (q *Queue) ID() uint64 { return q.opt.ID }
 // Options returns the options that the queue was created with.
 func (q *Queue) Options() Options { return q.opt }
 
-// Arguments returns the queue's current arguments. Only x-expires can differ from those in Options.
+// Arguments returns the queue's current arguments. Only x-expires and the Kafka configuration of a stream can
+// differ from those in Options.
 func (q *Queue) Arguments() Arguments {
 	if a := q.amended.Load(); a != nil {
 		return *a
@@ -252,8 +253,8 @@ func (q *Queue) Arguments() Arguments {
 	return q.opt.Arguments
 }
 
-// SetArguments records arguments with a new x-expires. It does not lock the queue, and the expiry
-// takes effect only with the next call of Configure.
+// SetArguments records new arguments. It does not lock the queue, and they take effect only with the next call
+// of Configure.
 func (q *Queue) SetArguments(a Arguments) { q.amended.Store(&a) }
 
 // Counts returns the message and consumer counts for the management API. unacked includes messages

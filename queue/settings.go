@@ -6,6 +6,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue/topicconfig"
 )
 
 // Settings holds the queue arguments that policies can also set, and that can therefore change
@@ -35,6 +36,7 @@ type Settings struct {
 	Work                 *WorkSettings    // nil if all are unset; immutable
 
 	Compaction *CompactionSettings // nil if compaction is off; immutable
+	Topic      *topicconfig.Rules  // nil unless the stream has a Kafka configuration
 }
 
 // KeepDeadLettersKey is the policy key that selects at-least-once dead-lettering for any queue type and overflow mode.
@@ -69,6 +71,7 @@ func readSettings(t message.Table) (s Settings) {
 	s.Retry, s.Dedup = readRetry(t), readDedup(t)
 	s.SegmentBytes = optionalInt(t, segmentArgument)
 	s.MaxAge, s.SegmentAge = ageOrZero(t, "x-max-age"), ageOrZero(t, segmentAgeArgument)
+	s.Topic = topicconfig.RulesOf(t)
 	anywhere, _ := t.Get("x-expire-anywhere")
 	s.ExpireAnywhere = anywhere == true
 	keep, _ := t.Get("x-" + KeepDeadLettersKey)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue/topicconfig"
 )
 
 // CheckEquivalent returns RabbitMQ's error 406 if a queue with arguments a is redeclared with the
@@ -13,7 +14,12 @@ import (
 // queue type does not support, and treats a missing x-queue-type as classic. received need not be
 // valid, because RabbitMQ compares before it validates.
 func (a Arguments) CheckEquivalent(vhost, name string, received message.Table) error {
-	return a.compare(queueName{vhost, name}, received, a.comparedKeys())
+	keys := a.comparedKeys()
+	if a.Topic != nil && a.Type == "stream" && topicconfig.Read(received) == nil {
+		// An application must still start after an operator has reconfigured its stream as a Kafka topic.
+		keys = slices.DeleteFunc(keys, topicconfig.Controls)
+	}
+	return a.compare(queueName{vhost, name}, received, keys)
 }
 
 // CheckRelaxed is CheckEquivalent for a quorum queue that is redeclared as a classic queue. It

@@ -67,7 +67,7 @@ func localBytes(s *Settings) **int64 { return &s.editArchive().LocalBytes }
 func mergeArchiveOverflow(s *Settings, v any) { s.editArchive().RejectPublish = v == "reject-publish" }
 
 // extendArchive lets the limits of a policy with an archive exceed the arguments, which then limit the local
-// disk. An argument cannot change, so its stream could otherwise never have a longer archive. s has the lower
+// disk. A declared argument cannot change, so its stream could otherwise never have a longer archive. s has the lower
 // of each argument and its policy key.
 func (s *Settings) extendArchive(policy map[string]any) {
 	if s.archive().Store == "" {
@@ -178,6 +178,8 @@ func (c *streamSession) logRetention(first, localStart uint64) (apply func()) {
 	}
 	if localStart = max(localStart, first); c.q.opt.Replicated {
 		t.raise(stateKey{kind: stateStart}, localStart)
+	} else if first == c.q.stream.end { // see removeAll
+		t.raise(stateKey{kind: stateFloor}, first)
 	}
 	return func() {
 		c.store.SetFirst(first)

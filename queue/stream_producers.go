@@ -146,7 +146,7 @@ func (c *streamSession) produce(w *workspace, p *stream.Produce) (stream.Produce
 		t.setData(key, string(producer.appendNext(after[:0], p, &b)))
 		t.expireProducers(b.Time - producerLifetime.Milliseconds())
 	}
-	q.stream.addToTimeSpan(&b, p.MaxTimestamp)
+	q.stream.addToTimeSpan(&b, p.MaxTimestamp, q.settings.expiresByTimestamp())
 	if p.MaxTimestamp > b.Time {
 		const step = 1000 // so that a clock that is slightly ahead causes few records
 		lead := uint64(p.MaxTimestamp - b.Time)

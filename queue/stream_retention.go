@@ -1,8 +1,10 @@
 package queue
 
 import (
+	"cmp"
 	"time"
 
+	"github.com/leveretmq/leveret/queue/topicconfig"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -21,7 +23,7 @@ const (
 // RetentionOptions holds the Options of a stream's retention, which other queues do not spend memory on.
 type RetentionOptions struct {
 	Archiver      stream.Archiver // if nil, the stream ignores its ArchiveSettings
-	SizeIsMinimum func() bool     // see stream.Retention.IsMinimum
+	SizeIsMinimum func() bool     // for a legacy Kafka topic; see stream.Retention.IsMinimum
 }
 
 // streamRetention holds when retention must run next.
@@ -29,18 +31,36 @@ type streamRetention struct {
 	expiresAt int64 // when the oldest segment exceeds the age limit, in state machine time; 0 if never
 	// archive is nil unless it decides on retention instead; see stream_archive.go. It is set only once.
 	archive     stream.Archive
-	wasArchived bool // recovery has found the state of an archive
+	wasArchived bool              // recovery has found the state of an archive
+	spans       []stream.TimeSpan // see streamState.Spans
 }
 
 // StreamLimits returns when a segment of a stream is complete.
 func (s *Settings) StreamLimits() stream.Limits {
 	l := stream.Limits{SegmentBytes: s.segmentBytes(), SegmentAge: s.SegmentAge}
 	s.archive().adjust(&l, s.SegmentBytes != nil)
+	if s.expiresByTimestamp() && s.SegmentAge == 0 {
+		l.SegmentAge = min(cmp.Or(l.SegmentAge, topicconfig.MaxDefaultSegmentAge), s.MaxAge)
+	}
 	return l
 }
 
+func (s *Settings) expiresByTimestamp() bool {
+	return s.Topic != nil && s.Topic.ExpiresByTimestamp && s.MaxAge > 0
+}
+
+// retention returns the limits of s. Their TimeSpans take q.mu.
 func (q *Queue) retention(s *Settings) stream.Retention {
-	return stream.Retention{MaxBytes: s.MaxLengthBytes, MaxAge: s.MaxAge, IsMinimum: q.opt.Retention.SizeIsMinimum}
+	r := stream.Retention{MaxBytes: s.MaxLengthBytes, MaxAge: s.MaxAge}
+	if s.Topic == nil {
+		r.IsMinimum = q.opt.Retention.SizeIsMinimum
+	} else if s.Topic.SizeIsMinimum {
+		r.IsMinimum = func() bool { return true }
+	}
+	if s.expiresByTimestamp() {
+		r.TimeSpans = lockedSpans{q}
+	}
+	return r
 }
 
 // applyRetention removes the segments that exceed the stream's size or age limit.
@@ -57,17 +77,46 @@ func (q *Queue) applyRetention(w *workspace) {
 		return
 	}
 	now := q.now(w)
-	cutoff := q.retention(&q.settings).At(w.now)
+	limits := q.retention(&q.settings)
+	if limits.TimeSpans != nil {
+		limits.TimeSpans = s // q.mu is held
+	}
+	cutoff := limits.At(w.now)
 	start, oldest := s.store.Expired(cutoff)
 	if oldest != 0 && q.settings.MaxAge > 0 {
 		const year = 365 * 24 * time.Hour // a later Tick sets the rest, so that the sum cannot overflow
 		s.expiresAt = now + min(oldest-cutoff.Before+1, year.Milliseconds())*int64(time.Millisecond)
 	}
-	if !q.opt.Replicated {
+	if q.logged && !q.opt.Replicated && start == s.end && start > s.store.Status().LocalStart {
+		s.removeAll(q.opt.Log, now)
+	} else if !q.opt.Replicated {
 		s.store.Trim(start)
 	} else if logged, _ := s.table.get(stateKey{kind: stateStart}); start > logged {
 		s.table.set(stateKey{kind: stateStart}, start)
 	}
+}
+
+// removeAll empties an unreplicated stream. It trims the Store only once the end offset is durable in a state record,
+// because nothing else remains of the offsets that the stream has used.
+func (s *streamState) removeAll(log Log, now int64) {
+	floor := stateKey{kind: stateFloor}
+	if s.table.raise(floor, s.end); s.table.byKey[floor].dirty {
+		s.expiresAt = now + int64(time.Millisecond) // the current pass may already have made its append
+	} else if trim := (&streamTrim{s.store, s.end}); log.Notify(s.lastPos, trim) {
+		trim.OnDurable(0)
+	}
+}
+
+// streamTrim removes the messages below end when the log has made that offset durable.
+type streamTrim struct {
+	store *stream.Store
+	end   uint64
+}
+
+// OnDurable is called by the log. It does not take the queue's mutex.
+func (t *streamTrim) OnDurable(uint64) {
+	t.store.Commit(t.end)
+	t.store.Trim(t.end)
 }
 
 // deadline returns when the stream needs its next Tick, in state machine time, or noDeadline.

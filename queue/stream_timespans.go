@@ -2,6 +2,7 @@ package queue
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"github.com/leveretmq/leveret/stream"
 )
@@ -54,8 +55,9 @@ func timeSpanKey(number uint64) stateKey {
 	return stateKey{stateTimeSpan, string(name[:])}
 }
 
-// addToTimeSpan records the latest timestamp of a Kafka batch that the current pass has stored.
-func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64) {
+// addToTimeSpan records the latest timestamp of a Kafka batch that the current pass has stored. If retention uses
+// the spans, they also end with the segments, so that a segment does not wait for the records of later ones.
+func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64, perSegment bool) {
 	if maxTimestamp >= b.Time-stream.MaxTimelyLag && maxTimestamp <= b.Time+stream.MaxTimelyLead {
 		return
 	}
@@ -63,7 +65,9 @@ func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64) {
 	open := t.timeSpan(key)
 	gap := b.Offset - open.End
 	open.bytes += gap * gapMessageBytes
-	if open.End > 0 && open.bytes >= minSpanBytes+(open.number-open.oldest)*spanGrowth {
+	if open.End > 0 && (open.bytes >= minSpanBytes+(open.number-open.oldest)*spanGrowth ||
+		perSegment && open.Offset < s.store.CompleteBelow(b.Time)) {
+		s.spans = nil
 		t.setData(timeSpanKey(open.number), open.encode())
 		open = timeSpan{number: open.number + 1, oldest: open.oldest}
 		start := s.store.Status().Start
@@ -85,14 +89,35 @@ func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64) {
 func (c *streamSession) TimeSpans() ([]stream.TimeSpan, error) {
 	c.q.mu.Lock()
 	defer c.q.mu.Unlock()
-	t := &c.q.stream.table
-	open := t.timeSpan(stateKey{kind: stateTimeSpan})
-	if c.err != nil || open.End == 0 {
+	if c.err != nil {
 		return nil, c.err
 	}
-	var spans []stream.TimeSpan
-	for number := open.oldest; number < open.number; number++ {
-		spans = append(spans, t.timeSpan(timeSpanKey(number)).TimeSpan)
+	return slices.Clone(c.q.stream.Spans()), nil
+}
+
+// Spans implements stream.SpanSource for a caller that holds the queue's mutex. It caches the complete spans,
+// because retention asks after each append.
+func (s *streamState) Spans() []stream.TimeSpan {
+	open := s.table.timeSpan(stateKey{kind: stateTimeSpan})
+	if open.End == 0 {
+		return nil
 	}
-	return append(spans, open.TimeSpan), nil
+	if s.spans == nil {
+		for number := open.oldest; number < open.number; number++ {
+			s.spans = append(s.spans, s.table.timeSpan(timeSpanKey(number)).TimeSpan)
+		}
+		s.spans = append(s.spans, open.TimeSpan)
+	}
+	s.spans[len(s.spans)-1] = open.TimeSpan
+	return s.spans
+}
+
+// lockedSpans is the stream.SpanSource for a caller that does not hold the queue's mutex.
+type lockedSpans struct{ q *Queue }
+
+// Spans implements stream.SpanSource.
+func (l lockedSpans) Spans() []stream.TimeSpan {
+	l.q.mu.Lock()
+	defer l.q.mu.Unlock()
+	return slices.Clone(l.q.stream.Spans())
 }

@@ -42,7 +42,7 @@ func (q *Queue) lengthSurplus(l *Limit) int {
 	return int(max(int64(n), int64(ready)-l.Length))
 }
 
-// streamSurplus implements Surplus for a stream, which removes whole segments and keeps the newest.
+// streamSurplus implements Surplus for a stream, which removes whole segments.
 func (q *Queue) streamSurplus(s *Settings, now time.Time) int {
 	store := q.StreamStore()
 	if store == nil {

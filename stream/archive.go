@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sort"
 	"time"
 )
 
@@ -25,13 +26,27 @@ type Retention struct {
 	// IsMinimum, unless nil, reports whether MaxBytes is the size that must remain, as Kafka's retention.bytes
 	// is. It must not block.
 	IsMinimum func() bool
+	// TimeSpans, unless nil, makes MaxAge work as Kafka's retention.ms does: it applies to the timestamps of
+	// records, and also removes the newest segment.
+	TimeSpans SpanSource
 }
+
+// SpanSource provides the result of LocalLeader.TimeSpans. Spans may take the lock of the stream's owner.
+type SpanSource interface{ Spans() []TimeSpan }
+
+// arrivalGrace is how long a record with an old timestamp stays at least, unless the age limit is shorter. Running
+// consumers would otherwise miss it. Kafka applies retention at this interval.
+const arrivalGrace = 5 * time.Minute
 
 // Cutoff is a Retention at one point in time.
 type Cutoff struct {
 	Before    int64 // older messages have expired, in Unix milliseconds
 	bytes     int64
 	isMinimum bool
+
+	ByTimestamp bool // see Retention.TimeSpans
+	spans       []TimeSpan
+	maxLag      int64 // how much older than its arrival a record can count, in milliseconds
 }
 
 // At returns the Cutoff at the time now.
@@ -42,8 +57,29 @@ func (r Retention) At(now time.Time) Cutoff {
 	}
 	if r.MaxAge > 0 {
 		c.Before = now.UnixMilli() - r.MaxAge.Milliseconds()
+		if c.ByTimestamp = r.TimeSpans != nil; c.ByTimestamp {
+			c.spans, c.maxLag = r.TimeSpans.Spans(), max(r.MaxAge-arrivalGrace, 0).Milliseconds()
+		}
 	}
 	return c
+}
+
+// Latest returns the time to compare with Before for the messages from start to end, the last of which has arrived
+// at the given time. The arrival counts for the messages that are timely or have no timestamp.
+func (c Cutoff) Latest(start, end uint64, arrived int64) int64 {
+	latest := arrived - c.maxLag
+	i := sort.Search(len(c.spans), func(i int) bool { return c.spans[i].End > start })
+	for ; i < len(c.spans) && c.spans[i].Offset < end; i++ {
+		span := c.spans[i]
+		if span.Offset > start || span.MaxTimestamp <= 0 {
+			latest = max(latest, arrived)
+		}
+		latest, start = max(latest, span.MaxTimestamp), span.End
+	}
+	if start < end {
+		latest = max(latest, arrived)
+	}
+	return min(latest, math.MaxInt64/2) // callers subtract Before, which can be negative
 }
 
 // Keeps reports whether the size limit lets a stream of total bytes keep its oldest segment or object, which

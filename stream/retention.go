@@ -3,7 +3,7 @@ package stream
 import "time"
 
 // A stream's messages are divided into segments, each of which becomes one file. Retention removes
-// whole segments, oldest first. As in RabbitMQ, it never removes the newest.
+// whole segments, oldest first. As in RabbitMQ, it never removes the newest, unless Kafka's retention.ms applies.
 //
 // Each replica decides for itself where a segment ends. Only the start offset is replicated, so a
 // follower whose boundaries differ keeps part of one more segment on disk.
@@ -37,9 +37,8 @@ func (s *Store) SetLimits(limits Limits) {
 func (s *Store) addToSegment(r *Record) (begins bool) {
 	if n := len(s.segments); n == 0 || r.Offset != s.segments[n-1].End || s.isComplete(&s.segments[n-1], r.Time) {
 		s.segments, begins = append(s.segments, Segment{Start: r.Offset, Oldest: r.Time}), true
-		if s.wakeArchive(); n > 0 {
-			s.notifyLeader() // retention may now remove a segment
-		}
+		s.wakeArchive()
+		s.notifyLeader() // retention may now remove a segment, or needs a timer for the first
 	}
 	last, size := &s.segments[len(s.segments)-1], int64(r.Size())
 	last.End, last.Newest = r.Offset+uint64(r.Count), r.Time
@@ -55,18 +54,34 @@ func (s *Store) isComplete(g *Segment, ms int64) bool {
 	return g.Bytes >= s.limits.SegmentBytes || age > 0 && ms-g.Oldest >= age
 }
 
+// CompleteBelow returns the offset below which no segment would take a message of the time ms.
+func (s *Store) CompleteBelow(ms int64) uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if n := len(s.segments); n > 0 && !s.isComplete(&s.segments[n-1], ms) {
+		return s.segments[n-1].Start
+	}
+	return s.end
+}
+
 // Expired returns the start offset that results from removing the oldest segment for as long as the
 // stream is too large for c or that segment's last message is too old. It changes
-// nothing. oldest is the time of the last message of the segment that is removed next, or 0 if only
-// the newest segment is left.
+// nothing. oldest is the time of the last message of the segment that is removed next, or 0 if no
+// segment can expire.
 func (s *Store) Expired(c Cutoff) (start uint64, oldest int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	start, bytes := s.start, s.bytes
-	for i := 0; i+1 < len(s.segments); i++ {
-		g := &s.segments[i]
-		if c.Keeps(bytes, g.Bytes) && g.Newest >= c.Before {
-			return start, g.Newest
+	for i := range s.segments {
+		g, isNewest := &s.segments[i], i == len(s.segments)-1
+		switch latest := c.Latest(max(g.Start, s.start), g.End, g.Newest); {
+		case isNewest && !c.ByTimestamp:
+			return start, 0
+		case latest >= c.Before && (isNewest || c.Keeps(bytes, g.Bytes)):
+			return start, latest
+		case isNewest:
+			// A message that arrives before the removal joins the segment, and so wakes nobody.
+			return max(start, g.End), c.Before + time.Second.Milliseconds()
 		}
 		start, bytes = max(start, s.segments[i+1].Start), bytes-g.Bytes
 	}

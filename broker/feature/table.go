@@ -59,6 +59,7 @@ var (
 	ShovelQueues       = gated(7, "replacing the expiring queue of a shovel")
 	StreamReaders      = gated(7, "asking nodes for the readers of a stream")
 	MQTTRecords        = gated(7, "MQTT session records")
+	TopicConfig        = gated(7, "the configuration of Kafka topics")
 	LateOffsets        = gated(7, "repeating a stored offset")
 )
 

@@ -8,10 +8,12 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue/topicconfig"
 )
 
 // This file has the APIs that create and extend topics. Each topic is one metadata change, which
-// any node can make. The request's timeout limits the wait for an authorization backend, but not for the changes.
+// any node can make. The request's timeout limits the wait for an authorization backend and for the new
+// leaders, but not for the changes.
 
 const (
 	// maxNewTopicName is Kafka's limit. It leaves room for the number in the name of a partition's stream.
@@ -32,8 +34,10 @@ var (
 
 // forEachTopic calls respond once for each name in topics, with the result of apply. It refuses a name
 // that is listed several times, and stops applying when the connection closes.
-func forEachTopic[T any](c *conn, topics []T, name func(T) string, apply func(T) error, respond func(string, error)) {
-	counts := map[string]int{}
+func forEachTopic[T any, N comparable](
+	c *conn, topics []T, name func(T) N, apply func(T) error, respond func(N, error),
+) {
+	counts := map[N]int{}
 	for _, t := range topics {
 		counts[name(t)]++
 	}
@@ -59,7 +63,7 @@ func (c *conn) createTopics(r *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsRespo
 	}
 	deadline := adminDeadline(r.TimeoutMillis)
 	defer c.session.EndPreauthorization()
-	var notice string
+	var created broker.TopicSettings
 	forEachTopic(c, r.Topics, func(t topic) string { return t.Topic }, func(t topic) (err error) {
 		if partitions > maxPartitionsPerRequest {
 			return errTooManyPartitions
@@ -68,17 +72,55 @@ func (c *conn) createTopics(r *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsRespo
 		if err := c.authorizeAdmin(deadline, checks); err != nil {
 			return err
 		}
-		notice, err = c.createTopic(t, r.ValidateOnly)
+		created, err = c.createTopic(t, r.ValidateOnly)
 		return err
 	}, func(name string, err error) {
 		result := kmsg.NewCreateTopicsResponseTopic()
 		result.Topic, result.ErrorCode, result.ErrorMessage = name, codeOf(err), messageOf(err)
-		if err == nil && notice != "" { // these versions have no other field for it
-			result.ErrorMessage = new(truncate(notice, maxErrorText))
+		if err == nil {
+			c.describeCreated(&result, created)
 		}
 		resp.Topics = append(resp.Topics, result)
 	})
+	deadline = electionDeadline(r.TimeoutMillis)
+	for i := range resp.Topics {
+		if t := &resp.Topics[i]; t.ErrorCode == codeNone && !r.ValidateOnly {
+			if err := c.awaitElections(t.Topic, 0, deadline); err != nil {
+				t.ErrorCode, t.ErrorMessage = codeOf(err), messageOf(err)
+			}
+		}
+	}
 	return resp
+}
+
+func (c *conn) describeCreated(result *kmsg.CreateTopicsResponseTopic, t broker.TopicSettings) {
+	result.NumPartitions, result.ReplicationFactor = int32(t.Partitions), int16(t.Replicas)
+	if found, exists := c.session.Topic(t.Name); exists {
+		result.TopicID = topicID(found)
+	}
+	if notice := creationNotice(t); notice != "" { // the response has no other field for it
+		result.ErrorMessage = new(truncate(notice, maxErrorText))
+	}
+	for _, e := range c.describeTopicConfig(t) {
+		result.Configs = append(result.Configs,
+			kmsg.CreateTopicsResponseTopicConfig{Name: e.name, Value: new(e.text), Source: int8(e.source)})
+	}
+}
+
+// creationNotice says how a new topic differs from one in Kafka. It is empty if it does not.
+func creationNotice(t broker.TopicSettings) string {
+	var parts []string
+	if t.Legacy {
+		parts = append(parts, "only the limits on age and size apply, because a node runs an older release; "+
+			"set the configuration again when all nodes are upgraded")
+	}
+	if t.Replicas == 2 {
+		parts = append(parts, "a partition with two replicas is unavailable while either is down")
+	}
+	if ignored := t.Config.Ignored(); len(ignored) > 0 {
+		parts = append(parts, "these configuration keys are stored but have no effect: "+strings.Join(ignored, ", "))
+	}
+	return strings.Join(parts, "; ")
 }
 
 func (c *conn) partitionCount(t kmsg.CreateTopicsRequestTopic) int {
@@ -95,42 +137,41 @@ func (c *conn) autoCreateTopic(name string) error {
 	return err
 }
 
-// createTopic creates a topic. The notice names the parts of its configuration that have no effect.
-func (c *conn) createTopic(t kmsg.CreateTopicsRequestTopic, validateOnly bool) (notice string, err error) {
+func (c *conn) createTopic(t kmsg.CreateTopicsRequestTopic, validateOnly bool) (made broker.TopicSettings, err error) {
 	if err := checkNewTopicName(t.Topic); err != nil {
-		return "", err
+		return made, err
 	}
 	if len(t.ReplicaAssignment) > 0 {
-		return "", errManualAssignment
+		return made, errManualAssignment
 	}
-	config, err := parseTopicConfig(t.Configs)
-	if err != nil {
-		return "", err
+	topic := broker.NewTopic{Name: t.Topic, Partitions: c.partitionCount(t), ValidateOnly: validateOnly}
+	for _, e := range t.Configs {
+		topic.Config = append(topic.Config, topicconfig.SetOrDelete(e.Name, e.Value))
 	}
-	args, partitions := config.arguments(), c.partitionCount(t)
-	if factor, nodes := int(t.ReplicationFactor), c.clusterSize(); factor != useDefault {
-		if factor < 1 || factor > nodes {
-			return "", errorf(codeInvalidReplicationFactor, "invalid replication factor %d: expected -1 for the "+
-				"default, or at least 1 and at most the number of nodes, which is %d", factor, nodes)
-		}
-		args = append(args, message.Field{Name: "x-initial-cluster-size", Value: int64(factor)})
+	switch factor, nodes := int(t.ReplicationFactor), c.clusterSize(); {
+	case factor == useDefault:
+	case factor < 1 || factor > nodes:
+		return made, errorf(codeInvalidReplicationFactor, "invalid replication factor %d: expected -1 for the "+
+			"default, or at least 1 and at most the number of nodes, which is %d", factor, nodes)
+	case factor == 2: // two replicas tolerate one failure in Kafka, but Raft needs three for that
+		topic.Replicas = 3
+	default:
+		topic.Replicas = factor
 	}
 	if err := c.checkUpgraded(); err != nil {
-		return "", err
+		return made, err
 	}
-	if err := c.session.CreateTopic(broker.NewTopic{Name: t.Topic, Partitions: partitions, Arguments: args,
-		Config: config.given, ValidateOnly: validateOnly}); err != nil {
-		return "", topologyError(t.Topic, err)
+	if made, err = c.session.CreateTopic(topic); err != nil {
+		return made, topologyError(t.Topic, err)
 	}
-	notice = config.notice()
-	switch {
+	switch notice := creationNotice(made); {
 	case validateOnly:
 	case notice != "":
-		c.log.Warn("Kafka topic created; "+notice, "topic", t.Topic, "partitions", partitions)
+		c.log.Warn("Kafka topic created; "+notice, "topic", t.Topic, "partitions", made.Partitions)
 	default:
-		c.log.Info("Kafka topic created", "topic", t.Topic, "partitions", partitions)
+		c.log.Info("Kafka topic created", "topic", t.Topic, "partitions", made.Partitions)
 	}
-	return notice, nil
+	return made, nil
 }
 
 // clusterSize returns the number of nodes, including those that are down.
@@ -152,10 +193,12 @@ func checkNewTopicName(name string) error {
 	return nil
 }
 
-// topologyError gives an error of CreateTopic or GrowTopic its Kafka code.
+// topologyError gives an error of CreateTopic, GrowTopic or ConfigureTopic its Kafka code.
 func topologyError(topic string, err error) error {
 	refusal, _ := errors.AsType[*message.Error](err)
 	switch {
+	case errors.Is(err, topicconfig.ErrInvalid):
+		return errorf(codeInvalidConfig, "%v", err)
 	case errors.Is(err, broker.ErrTopicExists):
 		return errorf(codeTopicAlreadyExists, "Topic '%s' already exists.", topic) // some tools match Kafka's text
 	case errors.Is(err, broker.ErrSuperStreamExists):
@@ -173,7 +216,7 @@ func topologyError(topic string, err error) error {
 
 func (c *conn) createPartitions(r *kmsg.CreatePartitionsRequest) *kmsg.CreatePartitionsResponse {
 	type topic = kmsg.CreatePartitionsRequestTopic
-	resp, added := kmsg.NewPtrCreatePartitionsResponse(), 0
+	resp, added, firstNew := kmsg.NewPtrCreatePartitionsResponse(), 0, map[string]int{}
 	deadline := adminDeadline(r.TimeoutMillis)
 	defer c.session.EndPreauthorization()
 	forEachTopic(c, r.Topics, func(t topic) string { return t.Topic }, func(t topic) error {
@@ -196,6 +239,7 @@ func (c *conn) createPartitions(r *kmsg.CreatePartitionsRequest) *kmsg.CreatePar
 			return topologyError(t.Topic, err)
 		}
 		if added += more; !r.ValidateOnly {
+			firstNew[t.Topic] = len(found.Partitions)
 			c.log.Info("Kafka topic extended", "topic", t.Topic, "partitions", t.Count)
 		}
 		return nil
@@ -203,5 +247,12 @@ func (c *conn) createPartitions(r *kmsg.CreatePartitionsRequest) *kmsg.CreatePar
 		resp.Topics = append(resp.Topics,
 			kmsg.CreatePartitionsResponseTopic{Topic: name, ErrorCode: codeOf(err), ErrorMessage: messageOf(err)})
 	})
+	deadline = electionDeadline(r.TimeoutMillis)
+	for i := range resp.Topics {
+		if t := &resp.Topics[i]; t.ErrorCode == codeNone && !r.ValidateOnly {
+			err := c.awaitElections(t.Topic, firstNew[t.Topic], deadline)
+			t.ErrorCode, t.ErrorMessage = codeOf(err), messageOf(err)
+		}
+	}
 	return resp
 }

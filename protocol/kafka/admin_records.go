@@ -50,6 +50,8 @@ func (c *conn) deleteRecords(r *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecordsRe
 				result.ErrorCode = codeOf(l.err)
 			case streamAt(l.topic.Partitions, p.Partition) == nil:
 				result.ErrorCode = codeUnknownTopicOrPartition
+			case !allowsDeletion(l.topic.Partitions[p.Partition]):
+				result.ErrorCode = codePolicyViolation
 			case p.Offset < highWatermark:
 				result.ErrorCode = codeOffsetOutOfRange
 			default:
@@ -66,6 +68,11 @@ func (c *conn) deleteRecords(r *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecordsRe
 	}
 	trims.Wait()
 	return resp
+}
+
+func allowsDeletion(st *broker.Stream) bool {
+	rules := st.TopicRules()
+	return rules == nil || rules.AllowsDeletion
 }
 
 // trim deletes the records below offset from a stream that this node leads, and returns its new start.

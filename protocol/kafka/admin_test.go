@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue/topicconfig"
 )
 
 // topicToCreate describes a topic with configuration entries of the form key=value.
@@ -98,7 +99,7 @@ func TestRefusedTopicsChangeNothing(t *testing.T) {
 	replicated, assigned, manyKeys := topicToCreate("t", 1), topicToCreate("t", -1), topicToCreate("t", 1)
 	replicated.ReplicationFactor = 3
 	assigned.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{0}}}
-	for n := range maxConfigKeys + 1 {
+	for n := range 100 {
 		manyKeys.Configs = append(manyKeys.Configs, topicToCreate("", 1, strconv.Itoa(n)+"=").Configs...)
 	}
 	c, before := f.connect(), f.queueTotal()
@@ -115,10 +116,10 @@ func TestRefusedTopicsChangeNothing(t *testing.T) {
 		{topicToCreate("t", 0), "INVALID_PARTITIONS"}, {topicToCreate("t", -2), "INVALID_PARTITIONS"},
 		{topicToCreate("t", 1001), "INVALID_PARTITIONS"}, {topicToCreate("t", 1<<31-1), "INVALID_PARTITIONS"},
 		{replicated, "INVALID_REPLICATION_FACTOR"}, {assigned, "INVALID_REPLICA_ASSIGNMENT"},
-		{topicToCreate("t", 1, "retention.ms=1d"), "INVALID_CONFIG"}, {topicToCreate("t", 1, "retention.bytes=-2"), "INVALID_CONFIG"},
+		{topicToCreate("t", 1, "retention.ms=1d"), "INVALID_CONFIG"}, {topicToCreate("t", 1, "retention.ms=-2"), "INVALID_CONFIG"},
 		{topicToCreate("t", 1, "segment.bytes=0"), "INVALID_CONFIG"}, {topicToCreate("t", 1, "cleanup.policy=x"), "INVALID_CONFIG"},
-		{topicToCreate("t", 1, "a=1", "a=2"), "INVALID_CONFIG"}, {topicToCreate("t", 1, "a=\xff"), "INVALID_CONFIG"},
-		{topicToCreate("t", 1, "a="+strings.Repeat("x", maxConfigBytes)), "INVALID_CONFIG"}, {manyKeys, "INVALID_CONFIG"},
+		{topicToCreate("t", 1, "flush.ms=1", "flush.ms=2"), "INVALID_CONFIG"}, {topicToCreate("t", 1, "a=\xff"), "INVALID_CONFIG"},
+		{topicToCreate("t", 1, "flush.ms="+strings.Repeat("0", topicconfig.MaxBytes)), "INVALID_CONFIG"}, {manyKeys, "INVALID_CONFIG"},
 	} {
 		for _, validateOnly := range []bool{true, false} {
 			expectPrefix(t, fmt.Sprint("case ", n), requestTopics(c, validateOnly, test.topic), test.want)
@@ -204,31 +205,32 @@ func TestCreatePartitions(t *testing.T) {
 func TestTopicConfiguration(t *testing.T) {
 	f := startFixture(t, Options{DefaultPartitions: 2})
 	c := f.connect()
-	const grows = "NONE: Leveret does not compact topics, so the topic keeps every record and grows without limit;"
 	for n, test := range []struct{ config, outcome, arguments string }{
 		{"retention.ms=-1 retention.bytes=-1 compression.type=producer", "NONE;", "[]"},
 		{"retention.ms=1500 retention.bytes=9 segment.bytes=4096", "NONE;",
-			"[{x-max-age 2s} {x-max-length-bytes 9} {x-stream-max-segment-age 2s} {x-stream-max-segment-size-bytes 4096}]"},
-		{"retention.ms=0", "NONE;", "[{x-max-age 1s} {x-stream-max-segment-age 1s}]"},
-		{"retention.ms=9223372036854775807", "NONE;", "[{x-max-age 6307200000s} {x-stream-max-segment-age 86400s}]"},
-		{"cleanup.policy=compact retention.ms=1000 retention.bytes=9", grows, "[]"},
-		{"cleanup.policy=compact,delete retention.ms=1000 segment.ms=5000", "NONE: Leveret does not compact topics, so only",
-			"[{x-max-age 1s} {x-stream-max-segment-age 5s}]"},
-		{"min.insync.replicas=2", `NONE: these configuration keys are stored but have no effect: "min.insync.replicas"`, "[]"},
+			"[{x-max-age 2s} {x-max-length-bytes 9} {x-stream-max-segment-size-bytes 4096}]"},
+		{"retention.ms=0", "NONE;", "[{x-max-age 1s}]"},
+		{"retention.ms=9223372036854775807", "NONE;", "[{x-max-age 6307200000s}]"},
+		{"cleanup.policy=compact retention.ms=1000 retention.bytes=9", "NONE;", "[{x-stream-compaction true}]"},
+		{"cleanup.policy=compact,delete retention.ms=1000 segment.ms=5000", "NONE;",
+			"[{x-max-age 1s} {x-stream-max-segment-age 5s} {x-stream-compaction true}]"},
+		{"min.compaction.lag.ms=1 max.compaction.lag.ms=9223372036854775807 delete.retention.ms=0 min.cleanable.dirty.ratio=0.01", "NONE;",
+			"[{x-stream-compaction-min-lag 1} {x-stream-compaction-max-lag 315360000000} {x-stream-tombstone-retention 0} {x-stream-compaction-dirty-percent 1}]"},
+		{"min.insync.replicas=2 compression.type=zstd", `NONE: these configuration keys are stored but have no effect: compression.type;`, "[]"},
 	} {
 		name, entries := "t"+strconv.Itoa(n), strings.Fields(test.config)
 		expectPrefix(t, test.config, requestTopics(c, false, topicToCreate(name, -1, entries...)), test.outcome)
 		q, exists := f.broker.Views.Queue("/", name+"-1")
 		equal(t, "the second partition exists", exists, true)
 		equal(t, test.config,
-			fmt.Sprint([]message.Field(q.Arguments[1:len(q.Arguments)-1])), test.arguments) // without type and locator
+			fmt.Sprint([]message.Field(q.Arguments[1:len(q.Arguments)-2])), test.arguments) // without type, keys and locator
 		for _, entry := range entries {
 			key, _, _ := strings.Cut(entry, "=")
 			equal(t, "echo", requestConfig(c, kmsg.ConfigResourceTypeTopic, name, key), "NONE "+entry+"*")
 		}
 	}
 	describe := func(topic string) string {
-		return requestConfig(c, kmsg.ConfigResourceTypeTopic, topic, cleanupPolicy, retentionBytes, retentionMs)
+		return requestConfig(c, kmsg.ConfigResourceTypeTopic, topic, "cleanup.policy", "retention.bytes", "retention.ms")
 	}
 	f.declareQueueOfType("single", "stream")
 	equal(t, "defaults", describe("single"), "NONE cleanup.policy=delete retention.bytes=-1 retention.ms=-1")

@@ -11,6 +11,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/queue/topicconfig"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/entries"
 	"github.com/leveretmq/leveret/stream/records"
@@ -207,17 +208,22 @@ type incomingBatch struct {
 func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 	var p *partition
 	var info records.Info
+	var rules *topicconfig.Rules
 	if refusal == nil {
 		p, refusal, err = c.partitionForProduce(b.topic, b.result.Partition, b.undecided)
 	}
 	if refusal == nil && err == nil {
-		refusal = c.checkBatchSize(b.topic, len(b.data))
+		rules = p.stream.TopicRules()
+		refusal = c.checkBatchSize(b.topic, rules, len(b.data))
 	}
 	if refusal == nil && err == nil {
 		info, refusal, err = c.checkBatch(b.data)
 	}
 	if err != nil {
 		return err
+	}
+	if refusal == nil {
+		b.result.LogAppendTime, refusal = applyRules(rules, b.data, &info)
 	}
 	if refusal = c.refusals.check(b.topic, b.result.Partition, b.data, refusal); refusal != nil {
 		if code := codeOf(refusal); code != codeNotLeaderOrFollower && code != codeUnknownTopicOrPartition {
@@ -298,7 +304,7 @@ func recordsCode(err error) int16 {
 	switch {
 	case errors.Is(err, records.ErrTooLarge):
 		return codeMessageTooLarge
-	case errors.Is(err, records.ErrTransactional):
+	case errors.Is(err, records.ErrTransactional), errors.Is(err, records.ErrInvalid):
 		return codeInvalidRecord
 	case errors.Is(err, records.ErrOldMagic):
 		return codeUnsupportedForMessageFormat
@@ -310,9 +316,9 @@ func recordsCode(err error) int16 {
 
 // finishBatch records the result for one partition. Any goroutine may call it, with a leader's locks held.
 func (c *conn) finishBatch(r *pendingProduce, result *kmsg.ProduceResponseTopicPartition, offset uint64, err error) {
-	result.BaseOffset, result.LogAppendTime = int64(offset), -1
+	result.BaseOffset = int64(offset)
 	if err != nil {
-		result.BaseOffset, result.ErrorCode = -1, codeOf(err)
+		result.BaseOffset, result.LogAppendTime, result.ErrorCode = -1, records.NoTimestamp, codeOf(err)
 		c.srv.countError(kmsg.Produce, result.ErrorCode)
 		if result.ErrorMessage = messageOf(err); r.silent {
 			// As in Kafka, only the end of the connection can make such a producer look for the leader again.

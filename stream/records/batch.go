@@ -64,6 +64,13 @@ var (
 	ErrUnknownCodec  = errors.New("the compression codec is unknown; use none, gzip, snappy, lz4 or zstd")
 )
 
+// ErrInvalid is an ErrCorrupt of a batch with a matching CRC, which a retry cannot repair: INVALID_RECORD.
+var ErrInvalid = fmt.Errorf("%w, although its CRC matches", ErrCorrupt)
+
+func invalid(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", ErrInvalid, fmt.Sprintf(format, args...))
+}
+
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 func corrupt(format string, args ...any) error {
@@ -128,6 +135,12 @@ func (b Batch) seal(maxTimestamp int64) {
 	binary.BigEndian.PutUint32(b[crcAt:], b.checksum())
 }
 
+// SetAppendTime gives all records the timestamp ms, of the type LogAppendTime.
+func (b Batch) SetAppendTime(ms int64) {
+	b[attributesAt+1] |= appendTimeBit
+	b.seal(ms)
+}
+
 // Info describes a valid batch.
 type Info struct {
 	Count         uint32 // at least 1
@@ -137,6 +150,7 @@ type Info struct {
 	Epoch         int16
 	Sequence      int32
 	Transactional bool
+	HasNullKey    bool
 }
 
 // Validate verifies that b is exactly one batch that a stream can store and that every reader can
@@ -157,9 +171,9 @@ func Validate(b Batch) (Info, error) {
 	case b.attributes()&controlBit != 0 || b.attributes()&transactionalBit != 0 && b.ProducerID() < 0:
 		return Info{}, ErrTransactional
 	case b.Count() <= 0 || int(b.int32(lastDeltaAt)) != b.Count()-1:
-		return Info{}, corrupt("it declares %d records and the last offset delta %d", b.Count(), b.int32(lastDeltaAt))
+		return Info{}, invalid("it declares %d records and the last offset delta %d", b.Count(), b.int32(lastDeltaAt))
 	case b.ProducerID() >= 0 && (b.Epoch() < 0 || b.Sequence() < 0):
-		return Info{}, corrupt("it has a producer ID, but the epoch %d and the sequence number %d", b.Epoch(), b.Sequence())
+		return Info{}, invalid("it has a producer ID, but the epoch %d and the sequence number %d", b.Epoch(), b.Sequence())
 	}
 	info := Info{Count: uint32(b.Count()), MaxTimestamp: math.MinInt64, ProducerID: b.ProducerID(), Epoch: b.Epoch(),
 		Sequence: b.Sequence(), Transactional: b.attributes()&transactionalBit != 0}
@@ -181,14 +195,15 @@ func (b Batch) checkRecords(data []byte, info *Info) error {
 		case i == count && c.at == len(data):
 			return nil
 		case i == count:
-			return corrupt("it declares %d records, but %d more bytes follow them", count, len(data)-c.at)
+			return invalid("it declares %d records, but %d more bytes follow them", count, len(data)-c.at)
 		case c.at == len(data):
-			return corrupt("it declares %d records but has %d", count, i)
+			return invalid("it declares %d records but has %d", count, i)
 		case !c.next(&r) || !r.hasValidHeaders():
-			return corrupt("the fields of record %d do not match its size", i)
+			return invalid("the fields of record %d do not match its size", i)
 		case r.OffsetDelta != i:
-			return corrupt("record %d has the offset delta %d", i, r.OffsetDelta)
+			return invalid("record %d has the offset delta %d", i, r.OffsetDelta)
 		}
+		info.HasNullKey = info.HasNullKey || r.Key == nil
 		info.MaxTimestamp, info.MaxValueSize = max(info.MaxTimestamp, r.Timestamp), max(info.MaxValueSize, len(r.Value))
 	}
 }

@@ -86,6 +86,7 @@ func (c *cursor) skipSmall(delta, limit int, info *Info) int {
 		return delta
 	}
 	data, next, first, latest, largest := c.data, c.at, delta, math.MinInt, 0
+	keys := 0 // negative if a key is null
 	for ; delta < limit; delta++ {
 		size, at := smallAt(data, next)
 		end := at + size
@@ -110,11 +111,12 @@ func (c *cursor) skipSmall(delta, limit int, info *Info) int {
 		if at != end || at > len(data) {
 			break
 		}
-		next, latest, largest = end, max(latest, timestamp), max(largest, value)
+		next, latest, largest, keys = end, max(latest, timestamp), max(largest, value), keys|key
 	}
 	if c.at = next; delta > first {
 		info.MaxTimestamp = max(info.MaxTimestamp, c.baseTimestamp+int64(latest))
 		info.MaxValueSize = max(info.MaxValueSize, largest)
+		info.HasNullKey = info.HasNullKey || keys < 0
 	}
 	return delta
 }

@@ -122,7 +122,8 @@ func TestBatchesOfAnotherProgram(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := Info{Count: 3, MaxTimestamp: 3000, MaxValueSize: 120, ProducerID: 77, Epoch: 3, Sequence: 9}
+		want := Info{Count: 3, MaxTimestamp: 3000, MaxValueSize: 120, ProducerID: 77, Epoch: 3, Sequence: 9,
+			HasNullKey: true}
 		if info, err := Validate(b); err != nil || info != want || hex.EncodeToString(b) != text {
 			t.Errorf("got %+v, %v", info, err)
 		}
@@ -195,11 +196,11 @@ func TestRefusedBatches(t *testing.T) {
 		"control":            {patched(good, attributesAt+1, controlBit), ErrTransactional},
 		"codec":              {patched(good, attributesAt+1, 5), ErrUnknownCodec},
 		"no records":         {AppendGap(nil, 0, 1), ErrCorrupt},
-		"last offset delta":  {patched(good, lastDeltaAt+3, 3), ErrCorrupt},
-		"count too high":     {count(4), ErrCorrupt},
-		"count too low":      {count(2), ErrCorrupt},
+		"last offset delta":  {patched(good, lastDeltaAt+3, 3), ErrInvalid},
+		"count too high":     {count(4), ErrInvalid},
+		"count too low":      {count(2), ErrInvalid},
 		"no sequence":        {patched(good, producerIDAt, 0), ErrCorrupt},
-		"offset delta":       {one(12, 0, 0, 2, 1, 1, 0), ErrCorrupt},
+		"offset delta":       {one(12, 0, 0, 2, 1, 1, 0), ErrInvalid},
 		"record size":        {one(14, 0, 0, 0, 1, 1, 0), ErrCorrupt},
 		"unused bytes":       {one(14, 0, 0, 0, 1, 1, 0, 0), ErrCorrupt},
 		"key size -2":        {one(12, 0, 0, 0, 3, 1, 0), ErrCorrupt},
@@ -295,6 +296,7 @@ func FuzzValidate(f *testing.F) {
 			if r.OffsetDelta != int(read.Count) || !r.hasValidHeaders() {
 				t.Errorf("record %d is malformed", read.Count)
 			}
+			read.HasNullKey = read.HasNullKey || r.Key == nil
 			read.Count++
 			return true
 		})

@@ -335,8 +335,8 @@ export const findingTexts = {
 	},
 	kafka_compaction: {
 		title: 'Topic not compacted',
-		headline: 'A compacted Kafka topic grows without limit.',
-		advice: 'Watch its size, or limit it with a policy.',
+		headline: 'A Kafka topic from an earlier release is not compacted yet.',
+		advice: 'Set cleanup.policy again with leveret streams set_topic_config. Compaction deletes all but the latest record of each key.',
 		action: 'View exchange',
 		describe: () => null, // the server's text names the topics
 	},

@@ -1,0 +1,56 @@
+package broker
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/queue/topicconfig"
+)
+
+func settingKey(key, value string) topicconfig.Change {
+	return topicconfig.Change{Edits: []topicconfig.Edit{{Key: key, Value: value}}}
+}
+
+func TestTopicConfigurationAppliesAtItsCommit(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollbackRig(t)
+		declared := QueueDeclare{Queue: "s", Durable: true, Arguments: evidence("x-queue-type", "stream", "x-max-age", "1h")}
+		r.must(r.c.declare(declared))
+		expect := func(when string, want time.Duration) {
+			if topic, _ := r.c.TopicSettings("s"); topic.Settings.MaxAge != want {
+				t.Errorf("%s: the age limit is %v, want %v", when, topic.Settings.MaxAge, want)
+			}
+		}
+		shorten := func() error { return r.c.ConfigureTopic("s", settingKey("retention.ms", "1000"), false) }
+		decide := r.metaLog.startUndecided(errNotCommitted, shorten)
+		expect("undecided", time.Hour)
+		decide()
+		r.must(r.c.ConfigureTopic("s", settingKey("flush.ms", "1"), false))
+		expect("rolled back", time.Hour)
+		r.must(shorten())
+		expect("committed", time.Second)
+		r.must(r.vhosts["/"].queues["s"].CheckEquivalent(true, false, declared.Arguments))
+	})
+}
+
+func TestTopicOfARollingUpgrade(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, compact := newRollbackRig(t), settingKey("cleanup.policy", "compact")
+		r.Broker.opt.Cluster = withoutReplicas{r.singleNodeCluster}
+		made, err := r.c.CreateTopic(NewTopic{Name: "t", Partitions: 2, Config: compact.Edits})
+		r.must(err)
+		err = r.c.ConfigureTopic("t", compact, false)
+		if _, refused := errors.AsType[*OutdatedNodesError](err); !refused || !made.Legacy {
+			t.Fatalf("got %v for %+v", err, made)
+		}
+		r.Broker.opt.Cluster = r.singleNodeCluster
+		for i, change := range []topicconfig.Change{settingKey("segment.ms", "1"), compact} {
+			r.must(r.c.ConfigureTopic("t", change, false))
+			if waiting := r.TopicsAwaitingCompaction(); len(waiting) != 1-i {
+				t.Errorf("after %v, these topics await compaction: %v", change, waiting)
+			}
+		}
+	})
+}

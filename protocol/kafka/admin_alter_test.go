@@ -1,0 +1,101 @@
+package kafka
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/stream/records"
+)
+
+// alter sets the keys of entries of the form key=value in the topic "t", and deletes those without a value.
+func alter(c *testClient, entries ...string) string {
+	c.t.Helper()
+	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}
+	for _, entry := range entries {
+		key, value, isSet := strings.Cut(entry, "=")
+		e := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: key, Value: &value}
+		if !isSet {
+			e.Op, e.Value = kmsg.IncrementalAlterConfigOpDelete, nil
+		}
+		resource.Configs = append(resource.Configs, e)
+	}
+	return codeNames[call[*kmsg.IncrementalAlterConfigsResponse](c, &kmsg.IncrementalAlterConfigsRequest{Version: 1,
+		Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource}}).Resources[0].ErrorCode]
+}
+
+func TestAlterConfigs(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		c := f.connect()
+		describe := func() string {
+			return requestConfig(c, kmsg.ConfigResourceTypeTopic, "t", "retention.ms", "segment.ms")
+		}
+		replace := func(kind kmsg.ConfigResourceType, validateOnly bool) int16 {
+			return call[*kmsg.AlterConfigsResponse](c, &kmsg.AlterConfigsRequest{Version: 2, ValidateOnly: validateOnly,
+				Resources: []kmsg.AlterConfigsRequestResource{{ResourceType: kind, ResourceName: "t",
+					Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "segment.ms", Value: new("7")}}}},
+			}).Resources[0].ErrorCode
+		}
+		equal(t, "set", alter(c, "retention.ms=5000"), "NONE")
+		f.setUser("partial", "^t-[01]$", ".*", ".*")
+		equal(t, "forbidden", alter(f.connectAs("partial"), "retention.ms=1"), "TOPIC_AUTHORIZATION_FAILED")
+		equal(t, "unknown key", alter(c, "retention.ms=1", "retention.hours=1"), "INVALID_CONFIG")
+		equal(t, "broker", replace(kmsg.ConfigResourceTypeBroker, false), codeInvalidRequest)
+		equal(t, "validate", replace(kmsg.ConfigResourceTypeTopic, true), codeNone)
+		equal(t, "unchanged", describe(), "NONE retention.ms=5000* segment.ms=5000")
+		equal(t, "replace", replace(kmsg.ConfigResourceTypeTopic, false), codeNone)
+		equal(t, "replaced", describe(), "NONE retention.ms=-1 segment.ms=7*")
+
+		made := call[*kmsg.CreateTopicsResponse](c, &kmsg.CreateTopicsRequest{Version: 7,
+			Topics: []kmsg.CreateTopicsRequestTopic{topicToCreate("new", 2)}}).Topics[0]
+		equal(t, "CreateTopics",
+			fmt.Sprint(made.NumPartitions, made.ReplicationFactor, len(made.Configs), made.TopicID != [16]byte{}), "2 1 36 true")
+	})
+}
+
+func TestOpenConnectionsFollowTheConfiguration(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		admin, c, now := f.connect(), f.connect(), time.Now().UnixMilli()
+		c.expectProduce("t", 0, batchOf("a"), "0")
+		alter(admin, "max.message.bytes=10")
+		c.expectProduce("t", 0, batchOf("a"), "MESSAGE_TOO_LARGE")
+
+		alter(admin, "max.message.bytes", "message.timestamp.difference.max.ms=10", "message.timestamp.after.max.ms=20")
+		c.expectProduce("t", 0, batchAt(now-11, "a", "b"), "INVALID_TIMESTAMP")
+		c.expectProduce("t", 0, batchAt(now+20, "a", "b"), "INVALID_TIMESTAMP")
+		c.expectProduce("t", 0, batchAt(now+20, "a"), "1")
+		c.expectProduce("t", 0, batchAt(records.NoTimestamp, "a"), "2")
+
+		alter(admin, "message.timestamp.type=LogAppendTime")
+		time.Sleep(time.Minute)
+		result := call[*kmsg.ProduceResponse](c, produceRequest("t", 0, batchOf("a"))).Topics[0].Partitions[0]
+		equal(t, "append time", result.LogAppendTime, now+60_000)
+		equal(t, "search", c.offsetAt(now+60_000), 3)
+
+		alter(admin, "cleanup.policy=compact")
+		c.expectProduce("t", 0, batchOf("a"), "INVALID_RECORD")
+		equal(t, "DeleteRecords", call[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Version: 2,
+			Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}}}},
+		}).Topics[0].Partitions[0].ErrorCode, codePolicyViolation)
+	})
+}
+
+func TestRetentionFollowsTimestamps(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		c, begin := f.connect(), time.Now()
+		alter(c, "retention.ms=3600000", "segment.ms=1000")
+		at := func(d time.Duration) int64 { return begin.Add(d).UnixMilli() }
+		for i, ms := range []int64{at(-48 * time.Hour), at(-30 * time.Minute), records.NoTimestamp, at(time.Hour), at(0)} {
+			c.expectProduce("t", 0, batchAt(ms, "a"), fmt.Sprint(i))
+			time.Sleep(time.Second)
+		}
+		for _, step := range [][2]int64{{4, 0}, {6, 1}, {29, 1}, {31, 2}, {59, 2}, {61, 3}, {119, 3}, {121, 5}} {
+			time.Sleep(time.Until(begin.Add(time.Duration(step[0]) * time.Minute)))
+			equal(t, fmt.Sprint("start in minute ", step[0]), f.connect().offsetAt(-2), step[1])
+		}
+		f.connect().expectProduce("t", 0, batchOf("a"), "5")
+	})
+}

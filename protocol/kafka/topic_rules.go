@@ -1,0 +1,71 @@
+package kafka
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/leveretmq/leveret/queue/topicconfig"
+	"github.com/leveretmq/leveret/stream/records"
+)
+
+// This file applies the configuration of a topic to the batches of Kafka producers.
+
+// checkBatchSize applies max.message.bytes of a topic that lookUpStream has found. As in Kafka, it limits the
+// size of a batch as it was sent. It does not block.
+func (c *conn) checkBatchSize(topic string, rules *topicconfig.Rules, size int) error {
+	var limit int64
+	if rules != nil {
+		limit = rules.MaxBatchBytes
+	} else {
+		limit = c.legacyBatchLimit(topic)
+	}
+	if limit >= 0 && int64(size) > limit {
+		return errorf(codeMessageTooLarge, "a record batch has %d bytes, and the topic's %s is %d; send smaller batches",
+			size, topicconfig.MaxBatchBytes, limit)
+	}
+	return nil
+}
+
+// legacyBatchLimit returns max.message.bytes for a partition without rules. The cached value cannot become stale,
+// because a change of the configuration gives rules to every partition.
+func (c *conn) legacyBatchLimit(topic string) int64 {
+	t := c.partitions.topics[topic]
+	if !t.hasBatchLimit {
+		settings, _ := c.session.TopicSettings(topic) // if the topic was just deleted, its leader refuses the batch
+		t.batchLimit, t.hasBatchLimit = int(settings.Config.Number(topicconfig.MaxBatchBytes)), true
+		c.partitions.topics[topic] = t
+	}
+	return int64(t.batchLimit)
+}
+
+// applyRules refuses a valid batch that breaks a rule. If the topic uses the broker's clock, it changes the batch
+// and info, and returns the time. Otherwise it returns records.NoTimestamp.
+func applyRules(rules *topicconfig.Rules, b records.Batch, info *records.Info) (appendTime int64, refusal error) {
+	switch {
+	case rules == nil:
+	case rules.NeedsKeys && info.HasNullKey:
+		refusal = errorf(codeInvalidRecord, "a compacted topic needs a key in every record")
+	case rules.UsesAppendTime:
+		info.MaxTimestamp = time.Now().UnixMilli()
+		b.SetAppendTime(info.MaxTimestamp)
+		return info.MaxTimestamp, nil
+	case min(rules.MaxLag, rules.MaxLead) < math.MaxInt64:
+		refusal = checkTimestamps(rules, b)
+	}
+	return records.NoTimestamp, refusal
+}
+
+// checkTimestamps reads the records a second time, so that topics without bounds do not pay for them.
+func checkTimestamps(rules *topicconfig.Rules, b records.Batch) (refusal error) {
+	now := time.Now().UnixMilli()
+	earliest, latest := now-rules.MaxLag, now+min(rules.MaxLead, math.MaxInt64-now)
+	err := b.Records(func(r records.Record) bool {
+		if r.Timestamp != records.NoTimestamp && (r.Timestamp < earliest || r.Timestamp > latest) {
+			refusal = errorf(codeInvalidTimestamp, "record %d has the timestamp %d, and the topic accepts %d to %d; check "+
+				"the producer's clock", r.OffsetDelta, r.Timestamp, earliest, latest)
+		}
+		return refusal == nil
+	})
+	return cmp.Or(refusal, err)
+}

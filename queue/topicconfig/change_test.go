@@ -1,0 +1,81 @@
+package topicconfig
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/leveretmq/leveret/message"
+)
+
+// changeOf parses words such as key=value, key+=item, key-=item, key (which deletes it) and "replace".
+func changeOf(text string) (ch Change) {
+	for word := range strings.FieldsSeq(text) {
+		key, value, hasValue := strings.Cut(word, "=")
+		e := Edit{map[byte]Operation{'+': Append, '-': Subtract}[key[len(key)-1]], strings.TrimRight(key, "+-"), value}
+		if !hasValue {
+			e.Operation = Delete
+		}
+		ch.Edits, ch.Replaces = append(ch.Edits, e), ch.Replaces || word == "replace"
+	}
+	return ch
+}
+
+func TestDefaultsAreValid(t *testing.T) {
+	if len(Keys) != 36 || !slices.IsSortedFunc(Keys, func(x, y Key) int { return strings.Compare(x.Name, y.Name) }) {
+		t.Errorf("%d keys, want Kafka's 36 in order", len(Keys))
+	}
+	for _, k := range Keys {
+		if !k.accepts(k.Default) && (k.Default != "" || k.Type != Int) {
+			t.Errorf("%s refuses its default", k.Name)
+		}
+	}
+}
+
+func TestInvalidChanges(t *testing.T) {
+	for _, text := range []string{"retention.hours=1", "compression.type=rar", "retention.ms+=1", "cleanup.policy+=x",
+		"segment.bytes=13", "segment.bytes=2147483648", "min.cleanable.dirty.ratio=NaN", "min.insync.replicas=3",
+		"unclean.leader.election.enable=true", "min.compaction.lag.ms=2 max.compaction.lag.ms=1", "flush.ms=1 flush.ms"} {
+		if _, err := changeOf(text).Apply(nil, nil, 3); !errors.Is(err, ErrInvalid) {
+			t.Errorf("%s: got %v", text, err)
+		}
+	}
+}
+
+func TestChangesOfExistingStreams(t *testing.T) {
+	compact, weekly := Config{CleanupPolicy: "compact"}, Config{RetentionMs: "604800000", MinInSync: "3"}
+	const compacted = "[{x-stream-compaction true}]"
+	for _, test := range []struct {
+		legacy        Config // nil for a stream that was declared with x-max-age
+		changes, want string
+	}{
+		{compact, "flush.ms=1; flush.ms=2", "[]"},
+		{compact, "replace cleanup.policy=compact flush.ms=1", "[]"},
+		{compact, "replace cleanup.policy=compact", compacted},
+		{compact, "flush.ms=1; cleanup.policy=compact; replace cleanup.policy=compact flush.ms=2", compacted},
+		{compact, "cleanup.policy=compact; cleanup.policy", "[]"},
+		{weekly, "flush.ms=1", "[{x-max-age 604800s}]"},
+		{weekly, "cleanup.policy+=compact; cleanup.policy-=delete", compacted},
+		{weekly, "cleanup.policy=compact; cleanup.policy=delete", "[{x-max-age 604800s}]"},
+		{nil, "flush.ms=1", "[{x-max-age 1h}]"},
+		{nil, "retention.ms", "[]"},
+		{nil, "cleanup.policy=compact", compacted},
+	} {
+		_, args := test.legacy.Legacy()
+		if test.legacy == nil {
+			args = message.Table{{Name: "x-max-age", Value: "1h"}}
+		}
+		for text := range strings.SplitSeq(test.changes, ";") {
+			var err error
+			if args, err = changeOf(text).Apply(args, test.legacy, 3); err != nil {
+				t.Fatalf("%s: %v", test.changes, err)
+			}
+		}
+		got, rules := fmt.Sprint([]message.Field(without(args, Argument))), RulesOf(args)
+		if got != test.want || rules.NeedsKeys != (got == compacted) || test.legacy == nil && rules.ExpiresByTimestamp {
+			t.Errorf("%v, %s: got %s and %+v, want %s", test.legacy, test.changes, got, rules, test.want)
+		}
+	}
+}

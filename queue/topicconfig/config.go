@@ -1,0 +1,116 @@
+package topicconfig
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/leveretmq/leveret/message"
+)
+
+// Argument holds a Config as a table of strings.
+const Argument = "x-kafka-config"
+
+// Config holds the keys that were set for a topic. Its values are valid.
+type Config map[string]string
+
+// Read returns the Config in the arguments of a stream or an exchange, or nil if they have none. It skips
+// invalid entries, which legacy topics can have and any client can declare.
+func Read(args message.Table) Config {
+	v, _ := args.Get(Argument)
+	table, ok := v.(message.Table)
+	if !ok {
+		return nil
+	}
+	c := Config{}
+	for _, f := range table {
+		text, ok := f.Value.(string)
+		if k := find(f.Name); ok && k != nil && k.accepts(strings.TrimSpace(text)) {
+			c[k.Name] = strings.TrimSpace(text)
+		}
+	}
+	return c
+}
+
+func (c Config) field() message.Field {
+	table := message.Table{}
+	for _, key := range slices.Sorted(maps.Keys(c)) {
+		table = append(table, message.Field{Name: key, Value: c[key]})
+	}
+	return message.Field{Name: Argument, Value: table}
+}
+
+func (c Config) has(key string) bool {
+	_, ok := c[key]
+	return ok
+}
+
+// value returns the value of a known key, or its default.
+func (c Config) value(key string) string {
+	if c.has(key) {
+		return c[key]
+	}
+	return find(key).Default
+}
+
+// Number returns the value of an integer key or its default, or -1 if it has neither.
+func (c Config) Number(key string) int64 {
+	if n, err := strconv.ParseInt(c.value(key), 10, 64); err == nil {
+		return n
+	}
+	return -1
+}
+
+// Compacts reports whether cleanup.policy includes compact.
+func (c Config) Compacts() bool { return strings.Contains(c[CleanupPolicy], "compact") }
+
+func (c Config) deletes() bool { return strings.Contains(c.value(CleanupPolicy), "delete") }
+
+// Ignored returns the keys whose values have no effect.
+func (c Config) Ignored() (names []string) {
+	for _, k := range Keys {
+		if k.tuning && c.value(k.Name) != k.Default {
+			names = append(names, k.Name)
+		}
+	}
+	return names
+}
+
+// Rules is the part of a Config that no other queue argument expresses. It is immutable.
+type Rules struct {
+	ExpiresByTimestamp bool  // retention.ms applies; see stream.Retention.TimeSpans
+	SizeIsMinimum      bool  // retention.bytes applies; see stream.Retention.IsMinimum
+	AllowsDeletion     bool  // by DeleteRecords
+	NeedsKeys          bool  // the topic is compacted
+	UsesAppendTime     bool  // the broker's clock replaces the timestamps of records
+	MaxBatchBytes      int64 // negative if there is no limit
+	// A timestamp may be MaxLag milliseconds before the broker's clock, and MaxLead after it. math.MaxInt64 means
+	// that there is no limit.
+	MaxLag, MaxLead int64
+}
+
+// RulesOf returns the Rules in the arguments of a stream, or nil if it has no Config.
+func RulesOf(args message.Table) *Rules {
+	c := Read(args)
+	if c == nil {
+		return nil
+	}
+	bound := func(key string) int64 {
+		if n := c.Number(key); n != math.MaxInt64 {
+			return n
+		}
+		return c.Number(timestampDifference)
+	}
+	return &Rules{
+		ExpiresByTimestamp: c.deletes() && c.Number(RetentionMs) >= 0,
+		SizeIsMinimum:      c.deletes() && c.Number(RetentionBytes) >= 0,
+		AllowsDeletion:     c.deletes(),
+		NeedsKeys:          c.Compacts() && isCompacted(args),
+		UsesAppendTime:     c[timestampType] == "LogAppendTime",
+		MaxBatchBytes:      c.Number(MaxBatchBytes),
+		MaxLag:             bound(timestampBefore),
+		MaxLead:            bound(timestampAfter),
+	}
+}
