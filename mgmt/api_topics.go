@@ -274,6 +274,9 @@ func withTopicSpecs(specs map[string]operationSpec) map[string]operationSpec {
 			field{"items", browsedItemsSchema("partition:integer stream:string stored_at:integer")})}
 	specs["PUT streams/{vhost}/{name}/partitions"] = operationSpec{status: "204",
 		request: objectSchema("partitions:integer")}
+	specs["GET streams/{vhost}/{name}/config"] = operationSpec{
+		response: objectSchema("config:object legacy:boolean awaits_compaction:boolean")}
+	specs["PUT streams/{vhost}/{name}/config"] = operationSpec{status: "204", request: objectSchema("config:object")}
 	specs["GET kafka/groups/{vhost}/{group}/lag"] = operationSpec{
 		response: arraySchema(objectSchema("topic:string", samples))}
 	return specs

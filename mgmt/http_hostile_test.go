@@ -94,6 +94,7 @@ var validBodies = map[string]string{
 	"move":                         `{"node":"n"}`, "republish": `{"seq":1,"routing_key":"n","headers":{"a":1}}`,
 	"impact":       `{"changes":[{"name":"p","pattern":"","definition":{"max-length":1}}]}`,
 	"partitions":   `{"partitions":3}`,
+	"}/config":     `{"config":{"retention.ms":"1"}}`,
 	"reset-offset": `{"reference":"n"}`,
 	"replicas/add": `{"node":"n"}`, "grow": `{"vhost_pattern":".*","queue_pattern":".*","strategy":"all"}`,
 	"route": `{"routing_key":"n","headers":{"a":1}}`, "redrive": `{"to":"exchange","filter":{"headers":{"a":1},"text":"x"},"limit":3,"rate":1,"dry_run":true}`,
@@ -172,7 +173,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 				t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 			}
 		case strings.HasSuffix(r.path, "/clock/advance") && strings.Contains(w.Body.String(), "testing mode is off"):
-		case strings.HasSuffix(r.path, "/partitions") && strings.Contains(w.Body.String(), "no topic"):
+		case strings.Contains(r.path, "/leveret/streams/") && strings.Contains(w.Body.String(), "no topic"):
 		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group
 		case strings.Contains(r.path, linkPath) && strings.Contains(w.Body.String(), "rabbitmq_shovel is not enabled"):
 		case !ok:

@@ -236,6 +236,8 @@ var routes = []route{
 	{"GET", "/api/leveret/streams/{vhost}/{name}", (*request).getTopic, accessVHost, nil},
 	{"GET", "/api/leveret/streams/{vhost}/{name}/messages", (*request).browseTopic, accessVHost, nil},
 	{"PUT", "/api/leveret/streams/{vhost}/{name}/partitions", (*request).growTopic, accessVHost, nil},
+	{"GET", "/api/leveret/streams/{vhost}/{name}/config", (*request).getTopicConfig, accessVHost, nil},
+	{"PUT", "/api/leveret/streams/{vhost}/{name}/config", (*request).putTopicConfig, accessVHost, nil},
 	{"GET", "/api/leveret/connections/{connection}/subscriptions", (*request).connectionSubscriptions, accessAnyTag,
 		(*route).findOnAnyNode},
 	{"GET", "/api/leveret/mqtt/retained/{vhost}", (*request).listRetained, accessVHost, nil},

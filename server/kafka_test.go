@@ -198,13 +198,13 @@ func TestCompactedTopicIsReportedAfterARestart(t *testing.T) {
 	t.Parallel()
 	o := servertest.Options{Dir: t.TempDir(), HTTP: "127.0.0.1:0", Kafka: "127.0.0.1:0"}
 	s := servertest.Start(t, o)
-	createKafkaTopic(t, s, "changelog", 2, "cleanup.policy", "compact")
-	createKafkaTopic(t, s, "events", 2, "cleanup.policy", "delete")
+	declareLegacyTopic(t, s, "changelog")
+	createKafkaTopic(t, s, "events", 2, "cleanup.policy", "compact")
 	if err := s.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	got := kafkaFindings(t, servertest.Start(t, o), "kafka_compaction")
-	if len(got) != 1 || !strings.HasSuffix(got[0], `does not compact topics: "changelog"`) {
+	if len(got) != 1 || !strings.HasSuffix(got[0], `supported that: "changelog"`) {
 		t.Errorf("findings: %q", got)
 	}
 }
@@ -224,7 +224,8 @@ func testKafkaFindingsInCluster(t *testing.T) {
 		await(t, "Metadata lists both listeners", func() bool { return len(kafkaBrokers(nc)) == 2 })
 	}
 	await(t, "all nodes are members", func() bool { return len(getJSON[[]struct{}](t, nodes[0], "/api/nodes")) == 3 })
-	createKafkaTopic(t, nodes[0], "changelog", 6, "cleanup.policy", "compact")
+	declareLegacyTopic(t, nodes[0], "changelog")
+	createKafkaTopic(t, nodes[0], "events", 6, "cleanup.policy", "compact")
 	for code, want := range map[string]string{"kafka_address": "is lb.invalid:9092, but", "kafka_compaction": "changelog",
 		"kafka_listener": "node " + options[2].NodeName + " leads streams but has no open Kafka listener"} {
 		await(t, "the cluster reports "+code+" once", func() bool {

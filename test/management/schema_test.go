@@ -150,6 +150,8 @@ func TestResponsesConform(t *testing.T) {
 	b.must(t, "GET", "/api/leveret/unroutable/%2F", "")
 	b.must(t, "PUT", "/api/stream/super-streams/%2F/t", `{"partitions":1}`)
 	b.must(t, "PUT", "/api/leveret/streams/%2F/t/partitions", `{"partitions":2}`)
+	b.must(t, "PUT", "/api/leveret/streams/%2F/t/config", `{"config":{"retention.ms":"3600000"}}`)
+	b.must(t, "GET", "/api/leveret/streams/%2F/t/config", "")
 	b.publish(t, "t", "0", "{}", "kept")
 	for _, path := range []string{"streams", "streams/%2F/t", "streams/%2F/t/messages", "kafka/groups/%2F/g/lag"} {
 		b.must(t, "GET", "/api/leveret/"+path, "")

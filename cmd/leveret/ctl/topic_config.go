@@ -1,0 +1,76 @@
+package ctl
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+)
+
+// topicConfigCommands returns the commands for the configuration of Kafka topics, which are Leveret extensions.
+func topicConfigCommands() []command {
+	return []command{
+		{
+			use:     "topic_config TOPIC",
+			short:   "Show the Kafka configuration keys that are set for a topic",
+			example: "topic_config orders",
+			minArgs: 1, maxArgs: 1, do: showTopicConfig,
+		},
+		{
+			use:   "set_topic_config TOPIC KEY=VALUE...",
+			short: "Change Kafka configuration keys of a topic; lower retention limits and compaction delete messages",
+			long: "The keys are Kafka's, such as retention.ms, retention.bytes and cleanup.policy. KEY= without a value " +
+				"restores the default. Other keys keep their values.",
+			example: "set_topic_config orders retention.ms=604800000",
+			minArgs: 2, maxArgs: unlimitedArgs, do: setTopicConfig,
+		},
+	}
+}
+
+func topicConfigPath(r *run) string {
+	return "leveret/" + path("streams", r.vhost, r.args[0], "config")
+}
+
+// topicError explains a 404.
+func topicError(r *run, err error) error {
+	if hasStatus(err, http.StatusNotFound) {
+		return failed(exitUnavailable, fmt.Sprintf("No topic %q in vhost %q", r.args[0], r.vhost))
+	}
+	return err
+}
+
+func showTopicConfig(r *run) error {
+	topic, err := r.object(http.MethodGet, topicConfigPath(r), nil)
+	if err != nil {
+		return topicError(r, err)
+	}
+	r.banner("Configuration of topic %s", r.args[0])
+	var rows []Table
+	config, _ := topic.get("config").(Table)
+	for _, p := range config {
+		rows = append(rows, Table{{"key", p.Name}, {"value", p.Value}})
+	}
+	r.printBoxedList(plainColumns("key value"), rows)
+	if topic.get("legacy") == true {
+		fmt.Fprintln(r.errOut, "Only the limits on age and size apply until you run set_topic_config for this topic.")
+	}
+	if topic.get("awaits_compaction") == true {
+		fmt.Fprintln(r.errOut, "The topic is not compacted until you set cleanup.policy again.")
+	}
+	return nil
+}
+
+func setTopicConfig(r *run) error {
+	var config Table
+	for _, arg := range r.args[1:] {
+		switch key, value, ok := strings.Cut(arg, "="); {
+		case !ok:
+			return r.command.argumentError(r.tool, r.args, fmt.Sprintf("Invalid argument %q, expected KEY=VALUE.", arg))
+		case value == "":
+			config = append(config, Pair{key, nil})
+		default:
+			config = append(config, Pair{key, value})
+		}
+	}
+	r.banner("Changing the configuration of topic %s; lower limits and compaction delete messages ...", r.args[0])
+	return topicError(r, r.put(topicConfigPath(r), Table{{"config", config}}))
+}

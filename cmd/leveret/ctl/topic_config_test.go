@@ -1,0 +1,29 @@
+package ctl
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestTopicConfigCommands(t *testing.T) {
+	const config = "/api/leveret/streams/%2F/t/config"
+	node := &fakeNode{responses: map[string]string{
+		"GET " + config: `200 {"config":{"retention.ms":"5"}}`, "PUT " + config: "204 "}}
+	dir := node.serve(t)
+	for words, want := range map[string]string{
+		"topic_config t": "retention.ms\t5\n", "topic_config none": `No topic "none"`,
+		"set_topic_config t retention.ms": "expected KEY=VALUE", "set_topic_config t retention.ms=7 segment.ms=": "",
+	} {
+		got, exit := execute(t, dir, "", strings.Fields("streams -s --formatter table "+words)...)
+		if exit != nil {
+			got = exit.Error()
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", words, got, want)
+		}
+	}
+	if !slices.Contains(node.requests, "PUT "+config+` {"config":{"retention.ms":"7","segment.ms":null}}`) {
+		t.Errorf("requests: %q", node.requests)
+	}
+}

@@ -1,0 +1,55 @@
+package mgmt
+
+import (
+	"encoding/json"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue/topicconfig"
+)
+
+// getTopicConfig responds with the Kafka configuration keys that were set for a topic.
+func (c *request) getTopicConfig() error {
+	if err := c.checkVHost(); err != nil {
+		return err
+	}
+	s, err := c.openSession()
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	t, err := s.TopicSettings(c.vars["name"])
+	if err != nil {
+		return fromAMQPError(err)
+	}
+	config := object{}
+	for _, key := range slices.Sorted(maps.Keys(t.Config)) {
+		config = append(config, field{key, t.Config[key]})
+	}
+	return c.respond(object{{"config", config}, {"legacy", t.Legacy}, {"awaits_compaction", t.AwaitsCompaction()}})
+}
+
+// putTopicConfig changes the keys in the request, and keeps the others.
+func (c *request) putTopicConfig() error {
+	b, err := c.readObjectInVHost("config")
+	if err != nil {
+		return err
+	}
+	var values map[string]*string
+	if json.Unmarshal(b["config"], &values) != nil || len(values) == 0 {
+		return badField("config", "must be an object with at least one key; each value is a string, or null for the default")
+	}
+	var change topicconfig.Change
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		change.Edits = append(change.Edits, topicconfig.SetOrDelete(key, values[key]))
+	}
+	err = c.changeTopology(func(s *broker.Session, reply func(error)) {
+		reply(s.ConfigureTopic(c.vars["name"], change, false))
+	})
+	if _, outdated := errors.AsType[*broker.OutdatedNodesError](err); outdated || errors.Is(err, topicconfig.ErrInvalid) {
+		return badRequest(err.Error())
+	}
+	return c.respondChange(err)
+}

@@ -1,0 +1,102 @@
+package server_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/server"
+)
+
+// declareLegacyTopic declares a compacted topic as earlier releases have stored it.
+func declareLegacyTopic(t *testing.T, s *server.Server, name string) {
+	t.Helper()
+	changeByAPI(t, s, "POST", "/api/definitions/%2F", fmt.Sprintf(`{
+		"exchanges":[{"name":"%[1]s","type":"direct","durable":true,
+			"arguments":{"x-super-stream":true,"x-kafka-config":{"cleanup.policy":"compact"}}}],
+		"queues":[{"name":"%[1]s-0","durable":true,"arguments":{"x-queue-type":"stream"}}],
+		"bindings":[{"source":"%[1]s","destination":"%[1]s-0","destination_type":"queue","routing_key":"0",
+			"arguments":{"x-stream-partition-order":0}}]}`, name))
+}
+
+func TestTopicConfigurationInCluster(t *testing.T) {
+	testbubble.Run(t, testTopicConfigurationInCluster)
+}
+
+func testTopicConfigurationInCluster(t *testing.T) {
+	options := seededOptions(t, 3, server.Balancing{})
+	for i := range options {
+		options[i].Kafka = server.Kafka{Listeners: anyLoopbackPort, AllowAnonymous: new(true)}
+	}
+	nodes := startTogether(t, options)
+	nc := dialKafka(t, nodes[0].KafkaAddr())
+	await(t, "Metadata lists all nodes", func() bool { return len(kafkaBrokers(nc)) == 3 })
+	for _, n := range nodes {
+		awaitVoter(t, n)
+	}
+	resp, err := askKafka(nc, &kmsg.CreateTopicsRequest{Version: 4,
+		Topics: []kmsg.CreateTopicsRequestTopic{{Topic: "t", NumPartitions: 3, ReplicationFactor: 2}}})
+	if err != nil || resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode != 0 {
+		t.Fatalf("create: %+v, %v", resp, err)
+	}
+	resp, err = askKafka(nc, &kmsg.MetadataRequest{Version: 8, Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range resp.(*kmsg.MetadataResponse).Topics[0].Partitions {
+		if p.Leader < 0 || len(p.Replicas) != 3 {
+			t.Errorf("a new partition: %+v", p)
+		}
+	}
+
+	const topic = "/api/leveret/streams/%2F/t"
+	publish := func(n *server.Server) {
+		for key := range 3 {
+			changeByAPI(t, n, "POST", "/api/exchanges/%2F/t/publish",
+				fmt.Sprintf(`{"routing_key":"%d","payload":"m","payload_encoding":"string","properties":{}}`, key))
+		}
+	}
+	awaitOffsets := func(n *server.Server, want string) {
+		t.Helper()
+		type partition struct {
+			Start int `json:"start_offset"`
+			End   int `json:"end_offset"`
+		}
+		await(t, "all partitions have the offsets "+want, func() bool {
+			return fmt.Sprint(getJSON[struct{ Partitions []partition }](t, n, topic).Partitions) ==
+				fmt.Sprint([]string{want, want, want})
+		})
+	}
+	stop(t, nodes[2]) // it misses the records, the change and the removal
+	publish(nodes[0])
+	awaitOffsets(nodes[0], "{0 1}")
+	changeByAPI(t, nodes[0], "PUT", topic+"/config", `{"config":{"retention.ms":"2000"}}`)
+	awaitOffsets(nodes[0], "{1 1}")
+	nodes[2] = start(t, options[2])
+	time.Sleep(5 * time.Second)
+	stop(t, nodes[0])
+	awaitOffsets(nodes[2], "{1 1}")
+	publish(nodes[2])
+	awaitOffsets(nodes[2], "{2 2}")
+	stop(t, nodes[1])
+	stop(t, nodes[2])
+	nodes = startTogether(t, options)
+	awaitOffsets(nodes[0], "{2 2}")
+
+	// An empty configuration must also survive an export, because it hides that of a legacy exchange.
+	declareLegacyTopic(t, nodes[0], "old")
+	changeByAPI(t, nodes[0], "PUT", "/api/leveret/streams/%2F/old/config", `{"config":{"cleanup.policy":null}}`)
+	changeByAPI(t, nodes[0], "PUT", "/api/vhosts/copy", "{}")
+	changeByAPI(t, nodes[0], "POST", "/api/definitions/copy",
+		string(getJSON[json.RawMessage](t, nodes[2], "/api/definitions/%2F")))
+	for name, want := range map[string]string{"t": "map[retention.ms:2000]", "old": "map[]"} {
+		got := getJSON[map[string]any](t, nodes[1], "/api/leveret/streams/copy/"+name+"/config")
+		if fmt.Sprint(got["config"]) != want {
+			t.Errorf("the imported topic %s has %v", name, got)
+		}
+	}
+}
