@@ -116,8 +116,10 @@ func (s *Session) CheckQueueAccess(name string, r Access) error {
 // StreamNodes holds the IDs of the nodes of a stream. A standalone node has the ID 0.
 type StreamNodes struct {
 	Leader    uint64
-	HasLeader bool     // the leader is known and reachable
-	Replicas  []uint64 // includes the leader
+	HasLeader bool      // the leader is known and reachable
+	Replicas  []uint64  // includes the leader
+	Move      meta.Move // valid if IsMoving
+	IsMoving  bool
 }
 
 // Nodes returns the nodes that have a replica of the stream.
@@ -134,6 +136,7 @@ func (st *Stream) Nodes() (n StreamNodes) {
 		n.Replicas = []uint64{q.def.Home}
 		return n
 	}
+	n.Move, n.IsMoving = q.def.Move()
 	for _, r := range remainingReplicas(q.def.Replicas) {
 		n.Replicas = append(n.Replicas, r.Node)
 	}
@@ -141,4 +144,15 @@ func (st *Stream) Nodes() (n StreamNodes) {
 		n.Replicas = append(n.Replicas, n.Leader)
 	}
 	return n
+}
+
+// LocalBytes returns the size of this node's replica, or false if the node has none.
+func (st *Stream) LocalBytes() (int64, bool) {
+	if f, ok := st.follower(); ok {
+		return f.Store.Status().Bytes, true
+	}
+	if store := st.b.localStore(st.id); store != nil {
+		return store.Status().Bytes, true
+	}
+	return 0, false
 }

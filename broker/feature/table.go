@@ -60,6 +60,7 @@ var (
 	StreamReaders      = gated(7, "asking nodes for the readers of a stream")
 	MQTTRecords        = gated(7, "MQTT session records")
 	TopicConfig        = gated(7, "the configuration of Kafka topics")
+	TopicIDs           = gated(7, "Kafka topic IDs")
 	LateOffsets        = gated(7, "repeating a stored offset")
 )
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"reflect"
 	"slices"
 
@@ -22,16 +23,16 @@ type api struct {
 // apiTable returns the APIs that the server implements and advertises.
 func apiTable() map[kmsg.Key]api {
 	table := map[kmsg.Key]api{}
-	for _, a := range slices.Concat(configAPIs(), groupAPIs(), transactionAPIs(), []api{
+	for _, a := range slices.Concat(configAPIs(), groupAPIs(), transactionAPIs(), clusterAPIs(), absentAPIs(), []api{
 		// librdkafka compresses only if version 0 is advertised. The reader calls produce itself.
-		{key: kmsg.Produce, min: 0, max: 8},
-		newAPI(0, 3, (*conn).apiVersions),
+		{key: kmsg.Produce, min: 0, max: 11},
+		newAPI(0, 4, (*conn).apiVersions),
 		newAPI(0, 1, (*conn).saslHandshake),
-		newAPI(0, 1, (*conn).saslAuthenticate),
-		newAPI(0, 8, (*conn).metadata),
-		newAPI(4, 11, (*conn).fetch),
-		newAPI(1, 5, (*conn).listOffsets),
-		newAPI(1, 3, (*conn).deleteTopics),
+		newAPI(0, 2, (*conn).saslAuthenticate),
+		newAPI(0, 12, (*conn).metadata),
+		newAPI(4, 17, (*conn).fetch),
+		newAPI(1, 9, (*conn).listOffsets),
+		newAPI(0, 6, (*conn).deleteTopics),
 	}) {
 		table[a.key] = a
 	}
@@ -57,8 +58,12 @@ func (c *conn) apiVersions(r *kmsg.ApiVersionsRequest) *kmsg.ApiVersionsResponse
 	}
 	resp, apis := kmsg.NewPtrApiVersionsResponse(), c.srv.apis
 	for _, key := range slices.Sorted(maps.Keys(apis)) {
+		a := apis[key]
+		if key == kmsg.Fetch && !c.srv.showsTopicIDs() {
+			a.max = firstFetchByID - 1
+		}
 		resp.ApiKeys = append(resp.ApiKeys,
-			kmsg.ApiVersionsResponseApiKey{ApiKey: int16(key), MinVersion: apis[key].min, MaxVersion: apis[key].max})
+			kmsg.ApiVersionsResponseApiKey{ApiKey: int16(key), MinVersion: a.min, MaxVersion: a.max})
 	}
 	return resp
 }
@@ -70,19 +75,22 @@ type header struct {
 	correlation int32
 }
 
+// fixedHeaderSize includes the length of the client ID.
+const fixedHeaderSize = 10
+
 var errShortHeader = errors.New("malformed request: the header is incomplete")
 
 // parseHeader splits a request. The body of a flexible version still starts with the header's tags.
 func parseHeader(request []byte) (h header, clientID, body []byte, err error) {
-	if len(request) < 10 {
+	if len(request) < fixedHeaderSize {
 		return h, nil, nil, errShortHeader
 	}
 	h = header{kmsg.Key(int16At(request)), int16At(request[2:]), int32At(request[4:])}
 	n := max(int(int16At(request[8:])), 0)
-	if n > len(request)-10 {
+	if n > len(request)-fixedHeaderSize {
 		return h, nil, nil, errShortHeader
 	}
-	return h, request[10 : 10+n], request[10+n:], nil
+	return h, request[fixedHeaderSize:][:n], request[fixedHeaderSize+n:], nil
 }
 
 func int16At(b []byte) int16 { return int16(binary.BigEndian.Uint16(b)) }
@@ -123,7 +131,46 @@ func decode(h header, body []byte) (kmsg.Request, error) {
 	if err := r.ReadFrom(body); err != nil {
 		return nil, errMalformed(h, err)
 	}
+	if r.IsFlexible() && len(body) > maxLoginRequest && !trimDecoded(reflect.ValueOf(r)) {
+		return nil, errMalformed(h, errLongString)
+	}
 	return r, nil
+}
+
+// maxString is Kafka's limit. A flexible version can encode a longer string, but other versions could not return it.
+const maxString = math.MaxInt16
+
+var errLongString = fmt.Errorf("a string exceeds %d bytes", maxString)
+
+// trimDecoded frees the unknown tagged fields in v, which is a request or a part of one. It returns false if a
+// string is too long.
+func trimDecoded(v reflect.Value) (ok bool) {
+	ok = true
+	switch v.Kind() {
+	case reflect.String:
+		return v.Len() <= maxString
+	case reflect.Pointer:
+		return trimDecoded(v.Elem())
+	case reflect.Slice:
+		for i := 0; ok && v.Type().Elem().Kind() != reflect.Uint8 && i < v.Len(); i++ {
+			ok = trimDecoded(v.Index(i))
+		}
+	case reflect.Struct:
+		switch part := v.Addr().Interface().(type) {
+		case *kmsg.Tags:
+			*part = kmsg.Tags{}
+		case *kmsg.FetchRequestTopic: // reflection would slow down a consumer of many partitions
+			for i := range part.Partitions {
+				part.Partitions[i].UnknownTags = kmsg.Tags{}
+			}
+			part.UnknownTags, ok = kmsg.Tags{}, len(part.Topic) <= maxString
+		default:
+			for i := 0; ok && i < v.NumField(); i++ {
+				ok = trimDecoded(v.Field(i))
+			}
+		}
+	}
+	return ok
 }
 
 // kmsg checks the length of an array only against the number of bytes that follow, so a request can
@@ -132,6 +179,8 @@ func decode(h header, body []byte) (kmsg.Request, error) {
 const (
 	decodeBudget    = 32 << 20
 	decodeExpansion = 32 // the share of a request, as a multiple of its size
+	// peakExpansion applies until decode has freed the tagged fields, for each of which kmsg may allocate a map.
+	peakExpansion = 4 * decodeExpansion
 )
 
 // reserveDecoding stalls until the node may decode a request. The caller passes the result to
@@ -146,8 +195,8 @@ func (c *conn) reserveDecoding(size int) (share int64, err error) {
 			if used >= decodeBudget {
 				return true
 			}
-			if c.srv.decoded.CompareAndSwap(used, used+int64(size)*decodeExpansion) {
-				share = int64(size) * decodeExpansion
+			if c.srv.decoded.CompareAndSwap(used, used+int64(size)*peakExpansion) {
+				share = int64(size) * peakExpansion
 			}
 		}
 		return false
@@ -191,6 +240,10 @@ func (c *conn) handleRequest(request []byte) error {
 		return err
 	}
 	c.dropRequest()
+	if peak := share; peak > 0 {
+		share = int64(len(body)) * decodeExpansion
+		c.srv.decoded.Add(share - peak)
+	}
 	await := c.base.AwaitOperation
 	// A client decides how long these requests wait, so they must not keep others from the budget, or delay Settle.
 	if h.key == kmsg.Fetch || h.key == kmsg.JoinGroup || h.key == kmsg.SyncGroup {
@@ -245,7 +298,7 @@ func (c *conn) refuseUnsupported(h header) error {
 		if field := reflect.ValueOf(resp).Elem().FieldByName("ErrorCode"); field.IsValid() {
 			field.SetInt(int64(codeUnsupportedVersion))
 		}
-		if !bytes.Equal(resp.AppendTo(nil), success) {
+		if !bytes.Equal(resp.AppendTo(nil), success) && c.requests.unread == 0 {
 			c.warnOnce("request refused", "err", refusal)
 			c.respond(h, resp)
 			return nil

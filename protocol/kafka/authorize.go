@@ -60,7 +60,7 @@ func (c *conn) collectChecks(d broker.DryRun, topic string, index int32, access 
 		d.StreamAccess(c.partitions.byID[st.ID()].stream, access)
 	case st != nil:
 		d.StreamAccess(st, access)
-	case len(topic) <= maxTopicName:
+	case topic != "" && len(topic) <= maxTopicName:
 		mayKnowTopic(d.Session, topic)
 	}
 }

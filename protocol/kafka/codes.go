@@ -59,12 +59,15 @@ const (
 	codeMemberIDRequired                   int16 = 79
 	codeGroupMaxSizeReached                int16 = 81
 	codeFencedInstanceID                   int16 = 82
+	codeEligibleLeadersNotAvailable        int16 = 83
+	codeElectionNotNeeded                  int16 = 84
 	codeGroupSubscribedToTopic             int16 = 86
 	codeInvalidRecord                      int16 = 87
 	codeUnstableOffsetCommit               int16 = 88
 	codeProducerFenced                     int16 = 90
 	codeUnknownTopicID                     int16 = 100
 	codeTransactionalIDNotFound            int16 = 105
+	codeMismatchedEndpointType             int16 = 114
 )
 
 // codeNames holds Kafka's names of the error codes, for metrics and logs.
@@ -126,10 +129,13 @@ var codeNames = map[int16]string{
 	codeMemberIDRequired:                   "MEMBER_ID_REQUIRED",
 	codeGroupMaxSizeReached:                "GROUP_MAX_SIZE_REACHED",
 	codeFencedInstanceID:                   "FENCED_INSTANCE_ID",
+	codeEligibleLeadersNotAvailable:        "ELIGIBLE_LEADERS_NOT_AVAILABLE",
+	codeElectionNotNeeded:                  "ELECTION_NOT_NEEDED",
 	codeGroupSubscribedToTopic:             "GROUP_SUBSCRIBED_TO_TOPIC",
 	codeInvalidRecord:                      "INVALID_RECORD",
 	codeUnstableOffsetCommit:               "UNSTABLE_OFFSET_COMMIT",
 	codeProducerFenced:                     "PRODUCER_FENCED",
 	codeUnknownTopicID:                     "UNKNOWN_TOPIC_ID",
 	codeTransactionalIDNotFound:            "TRANSACTIONAL_ID_NOT_FOUND",
+	codeMismatchedEndpointType:             "MISMATCHED_ENDPOINT_TYPE",
 }

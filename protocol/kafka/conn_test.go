@@ -86,12 +86,12 @@ func TestLogin(t *testing.T) {
 func TestUnsupportedRequests(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		c := f.connect()
-		c.send(&kmsg.ApiVersionsRequest{Version: 4})
+		c.send(&kmsg.ApiVersionsRequest{Version: 5})
 		versions := receive[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{})
 		equal(t, "ApiVersions", versions.ErrorCode, codeUnsupportedVersion)
 		equal(t, "listed APIs", len(versions.ApiKeys), len(apiTable()))
 		equal(t, "Vote", call[*kmsg.VoteResponse](c, &kmsg.VoteRequest{}).ErrorCode, codeUnsupportedVersion)
-		c.send(&kmsg.MetadataRequest{Version: 9}) // the response has no field for the error
+		c.send(&kmsg.ListOffsetsRequest{Version: 10}) // the response has no field for the error
 		c.expectDisconnect()
 	})
 }
@@ -108,7 +108,10 @@ func TestBadRequestsCloseTheConnection(t *testing.T) {
 		"negative size":       requestStart(math.MaxUint32, kmsg.Metadata),
 		"large before login":  requestStart(maxLoginRequest+1, kmsg.ApiVersions),
 		"large Metadata":      requestStart(maxRequest+1, kmsg.Metadata),
-		"large Produce":       requestStart(maxProduceRequest+1, kmsg.Produce),
+		"large Produce":       requestStart(maxOversizedProduce+1, kmsg.Produce),
+		"AMQP":                []byte("AMQP\x00\x00\x09\x01"),
+		"long string":         encodeRequest(&kmsg.DeleteTopicsRequest{Version: 4, TopicNames: []string{strings.Repeat("x", maxString+1)}}, 1),
+		"huge body tag count": append(requestStart(18, kmsg.ApiVersions), 0, 3, 0, 0, 0, 1, 0, 0, 0, 1, 1, 0xff, 0xff, 0xff, 0xff, 0x0f),
 		"short header":        requestStart(2, kmsg.Metadata),
 		"unknown API":         append(requestStart(10, 999), make([]byte, 8)...),
 		"huge array":          withCount(&kmsg.MetadataRequest{}, math.MaxInt32),
@@ -215,9 +218,9 @@ func TestConnectionLimit(t *testing.T) {
 
 // FuzzRequest checks that no request makes the server panic, hang or leak its decode budget.
 func FuzzRequest(f *testing.F) {
-	for key, a := range apiTable() {
-		r := key.Request()
-		r.SetVersion(a.max)
+	for r := range everyVersion {
+		f.Add(encodeRequest(r, 1)[4:])
+		populate(r)
 		f.Add(encodeRequest(r, 1)[4:])
 	}
 	f.Add(encodeRequest(produceRequest("t", 0, sequenced(0, 0, "a", "b")), 1)[4:])

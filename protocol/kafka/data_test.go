@@ -119,9 +119,9 @@ func TestFetchReturnsProducedBatchesUnchanged(t *testing.T) {
 		c.expectProduce("t", 0, batchOf("a", "b"), "0")
 		c.expectProduce("t", 2, large, "0")
 		c.expectProduce("t", 0, batchOf("d"), "2")
-		for version := int16(4); version <= 11; version++ {
+		for version := int16(4); version <= 17; version++ {
 			r := fetchRequest("t", 1, 0)
-			r.Version, r.IsolationLevel = version, 1
+			r.Version, r.IsolationLevel, r.Topics[0].TopicID = version, 1, c.idOf("t")
 			resp := call[*kmsg.FetchResponse](c, r)
 			equal(t, "records", fetchResult(t, resp), "0a1b2d;;")
 			p := resp.Topics[0].Partitions[0]

@@ -28,6 +28,8 @@ const (
 	// scanTimeout is how long one pass over the partitions waits for the archive. A download continues
 	// afterwards, and a later pass gets its result.
 	scanTimeout = 20 * time.Millisecond
+
+	firstFetchByID = 13 // the version from which a request has topic IDs instead of names
 )
 
 // pageBuffers holds the *[]byte into which pages are read.
@@ -61,7 +63,8 @@ type fetcher struct {
 // fetch waits until the partitions have enough messages.
 func (c *conn) fetch(r *kmsg.FetchRequest) *fetchResponse {
 	f := fetcher{c: c, fetchResponse: &fetchResponse{request: r}, limit: min(int(r.MaxBytes), maxFetchBytes)}
-	if r.SessionID != 0 { // the server never creates a session
+	// The server never creates a session, and the epochs 0 and -1 do not continue one.
+	if r.ForgottenTopics = nil; r.SessionID != 0 && r.SessionEpoch > 0 {
 		f.ErrorCode, r.Topics = codeFetchSessionIDNotFound, nil
 		c.srv.countError(kmsg.Fetch, f.ErrorCode)
 		return f.fetchResponse
@@ -69,7 +72,9 @@ func (c *conn) fetch(r *kmsg.FetchRequest) *fetchResponse {
 	if c.srv.opt.Broker.Budgets.Output.Exhausted() {
 		f.limit = min(f.limit, tightFetchBytes)
 	}
-	c.partitions.begin()
+	if c.partitions.begin(); r.Version >= firstFetchByID {
+		f.nameTopics()
+	}
 	deadline := c.partitions.now.Add(min(time.Duration(r.MaxWaitMillis)*time.Millisecond, maxFetchWait))
 	defer c.session.EndPreauthorization()
 	f.authorize(deadline)
@@ -87,6 +92,40 @@ func (c *conn) fetch(r *kmsg.FetchRequest) *fetchResponse {
 	return f.fetchResponse
 }
 
+// nameTopics sets the name of each topic whose ID is known.
+func (f *fetcher) nameTopics() {
+	names := f.c.partitions.names
+	for i := range f.request.Topics {
+		t := &f.request.Topics[i]
+		id := metadataID(t.TopicID)
+		if t.Topic = names[id]; t.Topic != "" {
+			continue
+		}
+		if t.Topic = f.c.session.TopicName(id); t.Topic != "" {
+			names[id] = t.Topic
+		}
+	}
+}
+
+// openPartition returns nil if the permission is not known yet.
+func (f *fetcher) openPartition(t *kmsg.FetchRequestTopic, index int32) (p *partition, err error) {
+	byID := f.request.Version >= firstFetchByID
+	switch {
+	case len(f.partitions) >= maxDataPartitions:
+		return nil, errPartitionLimit
+	case byID && t.Topic == "":
+		return nil, errUnknownTopicID
+	case f.undecided:
+		p = f.c.readyPartition(t.Topic, index, broker.Read)
+	default:
+		p, err = f.c.openPartition(t.Topic, index, broker.Read)
+	}
+	if byID && f.c.partitions.topics[t.Topic].id != t.TopicID { // the lookup may have found a new topic of that name
+		return nil, errUnknownTopicID
+	}
+	return p, err
+}
+
 // open finds the partitions of the request.
 func (f *fetcher) open() {
 	n := 0
@@ -99,15 +138,7 @@ func (f *fetcher) open() {
 			p := fetchedPartition{index: asked.Partition, offset: asked.FetchOffset,
 				limit: int(asked.PartitionMaxBytes), start: -1, end: -1}
 			var err error
-			switch {
-			case len(f.partitions) >= maxDataPartitions:
-				err = errPartitionLimit
-			case f.undecided:
-				p.partition = f.c.readyPartition(t.Topic, asked.Partition, broker.Read)
-			default:
-				p.partition, err = f.c.openPartition(t.Topic, asked.Partition, broker.Read)
-			}
-			if err != nil {
+			if p.partition, err = f.openPartition(&t, asked.Partition); err != nil {
 				f.fail(&p, err)
 			} else if p.partition == nil {
 				p.withhold()

@@ -46,20 +46,46 @@ func (r *fetchResponse) keep(space, data []byte) piece {
 	return piece{data, r.buffers[len(r.buffers)-1]}
 }
 
+// encoding is true for a flexible version.
+type encoding bool
+
+// appendLength appends the length of an array or of bytes.
+func (flexible encoding) appendLength(b []byte, n int) []byte {
+	if flexible {
+		return binary.AppendUvarint(b, uint64(n+1))
+	}
+	return binary.BigEndian.AppendUint32(b, uint32(n))
+}
+
+// appendEnd ends a structure without tagged fields.
+func (flexible encoding) appendEnd(b []byte) []byte {
+	if flexible {
+		return append(b, 0)
+	}
+	return b
+}
+
 // writeTo appends the response, with its size and header, and releases the buffers.
 func (r *fetchResponse) writeTo(s *frontend.Segment, h header) {
-	be := binary.BigEndian
+	be, e := binary.BigEndian, encoding(r.request.IsFlexible())
 	sizeAt, before := len(s.Bytes()), s.Size()
 	b := be.AppendUint32(be.AppendUint32(s.Bytes(), 0), uint32(h.correlation))
-	b = be.AppendUint32(b, 0) // the throttle time
+	b = be.AppendUint32(e.appendEnd(b), 0) // the throttle time
 	if h.version >= 7 {
 		b = be.AppendUint32(be.AppendUint16(b, uint16(r.ErrorCode)), 0) // no session
 	}
-	b = be.AppendUint32(b, uint32(len(r.request.Topics)))
+	b = e.appendLength(b, len(r.request.Topics))
 	rest := r.partitions
 	for _, t := range r.request.Topics {
-		b = append(be.AppendUint16(b, uint16(len(t.Topic))), t.Topic...)
-		b = be.AppendUint32(b, uint32(len(t.Partitions)))
+		switch {
+		case h.version >= firstFetchByID:
+			b = append(b, t.TopicID[:]...)
+		case r.request.IsFlexible():
+			b = append(e.appendLength(b, len(t.Topic)), t.Topic...)
+		default:
+			b = append(be.AppendUint16(b, uint16(len(t.Topic))), t.Topic...)
+		}
+		b = e.appendLength(b, len(t.Partitions))
 		for i := range t.Partitions {
 			p := &rest[i]
 			b = be.AppendUint16(be.AppendUint32(b, uint32(p.index)), uint16(p.code))
@@ -67,11 +93,11 @@ func (r *fetchResponse) writeTo(s *frontend.Segment, h header) {
 			if h.version >= 5 {
 				b = be.AppendUint64(b, uint64(p.start))
 			}
-			b = be.AppendUint32(b, 0) // no aborted transactions
+			b = e.appendLength(b, 0) // no aborted transactions
 			if h.version >= 11 {
 				b = be.AppendUint32(b, math.MaxUint32) // no preferred replica
 			}
-			b = be.AppendUint32(b, uint32(p.size))
+			b = e.appendLength(b, p.size)
 			for _, piece := range p.pieces {
 				if len(piece.data) < frontend.MinRefBytes {
 					b = append(b, piece.data...)
@@ -80,9 +106,11 @@ func (r *fetchResponse) writeTo(s *frontend.Segment, h header) {
 					s.AppendRef(piece.data, piece.buffer)
 				}
 			}
+			b = e.appendEnd(b)
 		}
-		rest = rest[len(t.Partitions):]
+		b, rest = e.appendEnd(b), rest[len(t.Partitions):]
 	}
+	b = e.appendEnd(b)
 	s.Extend(b)
 	be.PutUint32(b[sizeAt:], uint32(s.Size()-before-4))
 	for _, buffer := range r.buffers {

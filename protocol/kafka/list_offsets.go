@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"math"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -12,23 +13,36 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-// The timestamps with which a client asks for the bounds of a partition.
+// The timestamps that have a special meaning.
 const (
-	latestTimestamp   = -1
-	earliestTimestamp = -2
+	latestTimestamp         = -1
+	earliestTimestamp       = -2
+	maxTimestamp            = -3 // from version 7
+	earliestLocalTimestamp  = -4 // from version 8
+	latestArchivedTimestamp = -5 // from version 9
 )
 
-// searchTimeout limits a ListOffsets request. It is below the request timeouts of most clients.
-const searchTimeout = 25 * time.Second
+// lowestTimestamp returns the last of those values that a version knows.
+func lowestTimestamp(version int16) int64 { return earliestTimestamp - max(int64(version)-6, 0) }
+
+const (
+	// searchTimeout limits a ListOffsets request. It is below the request timeouts of most clients.
+	searchTimeout = 25 * time.Second
+	// parallelSearches limits the partitions that a request reads at a time. An archive downloads no more.
+	parallelSearches = 8
+)
+
+// offsetLookup is the part of a ListOffsets request for one partition.
+type offsetLookup struct {
+	*partition
+	query     *query
+	timestamp int64
+	result    *kmsg.ListOffsetsResponseTopicPartition
+	readErr   error
+}
 
 func (c *conn) listOffsets(r *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse {
-	type lookup struct {
-		partition *partition
-		query     *query
-		timestamp int64
-		result    *kmsg.ListOffsetsResponseTopicPartition
-	}
-	var lookups []lookup
+	var lookups []offsetLookup
 	c.partitions.begin()
 	resp := &kmsg.ListOffsetsResponse{Topics: make([]kmsg.ListOffsetsResponseTopic, len(r.Topics))}
 	for i, t := range r.Topics {
@@ -41,39 +55,68 @@ func (c *conn) listOffsets(r *kmsg.ListOffsetsRequest) *kmsg.ListOffsetsResponse
 			}
 			switch {
 			case err != nil:
-			case asked.Timestamp < earliestTimestamp:
+			case asked.Timestamp < lowestTimestamp(r.Version):
 				err = errorf(codeUnsupportedVersion, "the timestamp belongs to a later version of ListOffsets")
 			case len(lookups) == maxDataPartitions:
 				err = errPartitionLimit
 			default:
-				lookups = append(lookups, lookup{p, p.ask(queryFor(asked.Timestamp)), asked.Timestamp, &results[j]})
+				lookups = append(lookups, offsetLookup{partition: p, query: p.ask(queryFor(asked.Timestamp)),
+					timestamp: asked.Timestamp, result: &results[j]})
 			}
 			results[j] = kmsg.ListOffsetsResponseTopicPartition{Partition: asked.Partition, ErrorCode: codeOf(err),
 				Timestamp: -1, Offset: -1, LeaderEpoch: -1}
 		}
 	}
+	c.completeLookups(lookups, r.IsolationLevel)
+	return resp
+}
+
+// completeLookups waits for the queries, and sets the results.
+func (c *conn) completeLookups(lookups []offsetLookup, isolation int8) {
 	ctx, cancel := context.WithTimeout(c.ctx, searchTimeout)
 	defer cancel()
-	for _, l := range lookups {
+	var searches sync.WaitGroup
+	slots := make(chan struct{}, parallelSearches)
+	for i := range lookups {
+		l := &lookups[i]
 		a, err := l.query.wait(ctx)
-		if r.IsolationLevel == readCommitted {
-			a.End = l.partition.leader.Store().Decided(a.End)
+		if isolation == readCommitted {
+			a.End = l.leader.Store().Decided(a.End)
 		}
 		switch {
 		case err != nil:
+			l.result.ErrorCode = codeOf(err)
 		case l.timestamp == latestTimestamp:
 			l.result.Offset = int64(a.End)
 		case l.timestamp == earliestTimestamp:
 			l.result.Offset = int64(a.Start)
+		case l.timestamp == earliestLocalTimestamp:
+			l.result.Offset = int64(max(a.Start, l.leader.Store().Status().LocalStart))
+		case l.timestamp == latestArchivedTimestamp:
+			status, _ := c.srv.opt.Broker.Archives.Node().Stream(l.stream.ID())
+			l.result.Offset = int64(status.ArchivedEnd) - 1
 		default:
-			l.result.Offset, l.result.Timestamp, err = findTime(ctx, l.partition.leader, a, l.timestamp)
-			if err != nil {
-				err = c.readError(l.partition, err)
-			}
+			slots <- struct{}{}
+			searches.Go(func() {
+				l.search(ctx, a)
+				<-slots
+			})
 		}
-		l.result.ErrorCode = codeOf(err)
 	}
-	return resp
+	searches.Wait()
+	for _, l := range lookups {
+		if l.readErr != nil {
+			l.result.ErrorCode = codeOf(c.readError(l.partition, l.readErr))
+		}
+	}
+}
+
+func (l *offsetLookup) search(ctx context.Context, a stream.Answer) {
+	if l.timestamp == maxTimestamp {
+		l.result.Offset, l.result.Timestamp, l.readErr = findMaxTime(ctx, l.leader, a.End)
+	} else {
+		l.result.Offset, l.result.Timestamp, l.readErr = findTime(ctx, l.leader, a, l.timestamp)
+	}
 }
 
 // queryFor returns the query that answers a timestamp. The earliest offset needs no commit: a stale one

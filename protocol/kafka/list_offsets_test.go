@@ -19,7 +19,7 @@ import (
 // offsetAt searches the first partition of the topic "t".
 func (c *testClient) offsetAt(timestamp int64) int64 {
 	c.t.Helper()
-	r := &kmsg.ListOffsetsRequest{Version: 5, Topics: []kmsg.ListOffsetsRequestTopic{
+	r := &kmsg.ListOffsetsRequest{Version: 9, Topics: []kmsg.ListOffsetsRequestTopic{
 		{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}},
 	}}
 	p := call[*kmsg.ListOffsetsResponse](c, r).Topics[0].Partitions[0]
@@ -113,6 +113,9 @@ func TestSearchByTimestampAgreesWithAScan(t *testing.T) {
 			}
 			timestamps = append(timestamps, time.Now().UnixMilli()+skews[random.IntN(len(skews))])
 			c.expectProduce("t", 0, batchAt(timestamps[i], value), decimal(i))
+			if i%7 == 0 {
+				equal(t, "latest", c.offsetAt(maxTimestamp), int64(slices.Index(timestamps, slices.Max(timestamps))))
+			}
 		}
 		for _, timestamp := range timestamps {
 			for _, ms := range []int64{timestamp, timestamp + 1} {
@@ -120,5 +123,29 @@ func TestSearchByTimestampAgreesWithAScan(t *testing.T) {
 				equal(t, "offset at "+decimal(ms), c.offsetAt(ms), int64(want))
 			}
 		}
+	})
+}
+
+func TestSpecialTimestamps(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		c, leader, value := f.connect(), f.leader(), strings.Repeat("x", 1<<20)
+		equal(t, "maximum of an empty partition", c.offsetAt(maxTimestamp), -1)
+		c.expectProduce("t", 0, batchAt(math.MaxInt64-1, "a", "b"), "0")
+		for i := range 30 {
+			time.Sleep(time.Second)
+			c.expectProduce("t", 0, batchAt(time.Now().UnixMilli(), value), decimal(2+i))
+		}
+		c.expectProduce("t", 0, batchAt(time.Now().UnixMilli(), "equal"), "32")
+		equal(t, "maximum", c.offsetAt(maxTimestamp), 1)
+
+		_, err := awaitLeader(t.Context(), func(done func(uint64, error)) { leader.DeleteBefore(2, done) })
+		check(t, err)
+		for end, want := range map[uint64]int64{33: 31, 20: 19, 2: -1} {
+			got, _, err := findMaxTime(&pageLimit{t.Context(), 12}, leader, end)
+			check(t, err)
+			equal(t, "maximum of the retained records", got, want)
+		}
+		equal(t, "earliest local offset", c.offsetAt(earliestLocalTimestamp), 2)
+		equal(t, "latest archived offset", c.offsetAt(latestArchivedTimestamp), -1)
 	})
 }

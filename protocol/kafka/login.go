@@ -187,15 +187,26 @@ func (c *conn) demandSASL(h header, body []byte) error {
 		resp.Brokers = []kmsg.MetadataResponseBroker{{NodeID: self.id, Host: self.Host, Port: int32(self.Port)}}
 		for _, asked := range r.Topics {
 			topic := kmsg.NewMetadataResponseTopic()
-			topic.Topic, topic.ErrorCode = asked.Topic, codeTopicAuthorizationFailed
+			topic.Topic, topic.TopicID, topic.ErrorCode = asked.Topic, asked.TopicID, codeTopicAuthorizationFailed
 			resp.Topics = append(resp.Topics, topic)
 		}
 		if len(resp.Topics) > 0 { // otherwise it would look like a success
 			c.respond(h, resp)
 		}
 	case *kmsg.FindCoordinatorRequest:
-		c.respond(h, &kmsg.FindCoordinatorResponse{ErrorCode: codeGroupAuthorizationFailed, NodeID: -1, Port: -1,
-			ErrorMessage: new("Authentication is required: configure the client for SASL PLAIN.")})
+		resp := &kmsg.FindCoordinatorResponse{ErrorCode: codeGroupAuthorizationFailed, NodeID: -1, Port: -1,
+			ErrorMessage: new("Authentication is required: configure the client for SASL PLAIN.")}
+		if r.CoordinatorType == 1 { // of a transaction
+			resp.ErrorCode = codeTransactionalIDAuthorizationFailed
+		}
+		for _, key := range r.CoordinatorKeys {
+			resp.Coordinators = append(resp.Coordinators, kmsg.FindCoordinatorResponseCoordinator{Key: key,
+				NodeID: -1, Port: -1, ErrorCode: resp.ErrorCode, ErrorMessage: resp.ErrorMessage})
+		}
+		if resp.Coordinators != nil {
+			resp.ErrorCode = codeNone // this version lacks the field, so the metrics must not count it
+		}
+		c.respond(h, resp)
 	}
 	return frontend.ErrRefused
 }

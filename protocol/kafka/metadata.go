@@ -23,30 +23,37 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	if r.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = clusterOperations
 	}
+	showsIDs := c.srv.showsTopicIDs()
 	describe := func(t broker.Topic) kmsg.MetadataResponseTopic {
 		described := describeTopic(t, nodes)
+		if showsIDs {
+			described.TopicID = topicID(t)
+		}
 		if r.IncludeTopicAuthorizedOperations {
 			described.AuthorizedOperations = c.topicOperations(t)
 		}
 		return described
 	}
 	if r.Topics == nil || r.Version == 0 && len(r.Topics) == 0 {
-		for _, name := range c.session.TopicNames() {
-			if t, ok := c.session.Topic(name); ok && c.checkTopicAccess(t, anyAccess) == nil {
-				resp.Topics = append(resp.Topics, describe(t))
-			}
+		for _, t := range c.visibleTopics() {
+			resp.Topics = append(resp.Topics, describe(t))
 		}
 		return resp
 	}
 	mayCreate := c.srv.opt.AutoCreateTopics && (r.Version < 4 || r.AllowAutoTopicCreation)
-	created, seen := 0, map[string]bool{}
+	created, seen := 0, map[topicRef]bool{}
 	for _, asked := range r.Topics {
-		if asked.Topic == nil || seen[*asked.Topic] {
+		ref := newTopicRef(asked.Topic, asked.TopicID)
+		if asked.Topic == nil && !ref.hasID() || seen[ref] {
 			continue
 		}
-		name := *asked.Topic
-		seen[name] = true
-		t, err := c.findTopic(name, anyAccess)
+		seen[ref] = true
+		var t broker.Topic
+		name, err := c.nameOf(ref)
+		if err == nil {
+			t, err = c.findTopic(name, anyAccess)
+			err = ref.verify(t, err)
+		}
 		if mayCreate && codeOf(err) == codeUnknownTopicOrPartition {
 			if created++; created > maxAutoCreated {
 				err = errorf(codeLeaderNotAvailable, "too many new topics in one request")
@@ -59,7 +66,9 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 		}
 		if err != nil {
 			failed := kmsg.NewMetadataResponseTopic()
-			failed.Topic, failed.ErrorCode = &name, codeOf(err)
+			if failed.TopicID, failed.ErrorCode = ref.id, codeOf(err); !ref.hasID() {
+				failed.Topic = &name
+			}
 			if r.IncludeTopicAuthorizedOperations {
 				failed.AuthorizedOperations = 0
 			}
@@ -92,23 +101,39 @@ func describeTopic(t broker.Topic, nodes []node) kmsg.MetadataResponseTopic {
 	described := kmsg.NewMetadataResponseTopic()
 	described.Topic, described.Partitions = &t.Name, make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, st := range t.Partitions {
-		p, placement := &described.Partitions[i], broker.StreamNodes{}
-		if st != nil {
-			placement = st.Nodes()
-		}
+		p, placement := &described.Partitions[i], nodesOf(st)
 		p.Partition, p.Leader, p.LeaderEpoch, p.ErrorCode = int32(i), -1, -1, codeLeaderNotAvailable
-		for _, replica := range placement.Replicas {
-			id := int32(replica)
-			p.Replicas = append(p.Replicas, id)
+		p.Replicas = replicaIDs(placement)
+		for _, id := range p.Replicas {
 			if !slices.ContainsFunc(nodes, func(n node) bool { return n.id == id }) {
 				p.OfflineReplicas = append(p.OfflineReplicas, id)
 				continue
 			}
 			p.ISR = append(p.ISR, id)
-			if placement.HasLeader && replica == placement.Leader {
+			if placement.HasLeader && id == int32(placement.Leader) {
 				p.Leader, p.ErrorCode = id, codeNone
 			}
 		}
 	}
 	return described
+}
+
+// nodesOf returns the nodes of a partition, which has none if its stream is missing.
+func nodesOf(st *broker.Stream) broker.StreamNodes {
+	if st == nil {
+		return broker.StreamNodes{}
+	}
+	return st.Nodes()
+}
+
+// replicaIDs lists the leader first. Tools take the first replica for the preferred leader, and would otherwise
+// report an imbalance that no election corrects.
+func replicaIDs(n broker.StreamNodes) []int32 {
+	ids := make([]int32, len(n.Replicas))
+	for i, replica := range n.Replicas {
+		if ids[i] = int32(replica); n.HasLeader && replica == n.Leader {
+			ids[0], ids[i] = ids[i], ids[0]
+		}
+	}
+	return ids
 }

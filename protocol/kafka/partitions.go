@@ -28,6 +28,7 @@ type partitionCache struct {
 	now     time.Time // when the current request began
 	expires time.Time // when topics is emptied
 	topics  map[string]cachedTopic
+	names   map[uint64]string // of the topics that Fetch has asked for by ID; emptied with topics
 	byID    map[uint64]*partition
 	ended   chan struct{} // has capacity 1; signalled when the session of a partition ends
 
@@ -35,6 +36,7 @@ type partitionCache struct {
 }
 
 type cachedTopic struct {
+	id      [16]byte
 	streams []*broker.Stream
 	request uint64 // that has looked it up
 
@@ -93,6 +95,7 @@ func (pc *partitionCache) begin() {
 		pc.byID, pc.ended = map[uint64]*partition{}, make(chan struct{}, 1)
 	}
 	pc.usage.prune(pc.now)
+	pc.names = map[uint64]string{}
 	pc.topics, pc.expires = map[string]cachedTopic{}, pc.now.Add(topicCacheLifetime)
 	for id, p := range pc.byID {
 		if pc.now.Sub(p.usedAt) >= partitionLifetime && p.inFlight.Load() == 0 {
@@ -126,7 +129,7 @@ func (c *conn) lookUpStream(topic string, index int32) *broker.Stream {
 			delete(pc.topics, topic)
 			return nil
 		}
-		t = cachedTopic{streams: found.Partitions, request: pc.request}
+		t = cachedTopic{id: topicID(found), streams: found.Partitions, request: pc.request}
 		pc.topics[topic] = t
 	}
 }

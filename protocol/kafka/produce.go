@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"sync"
@@ -90,57 +91,22 @@ func (c *conn) awaitProduced(limit int) error {
 	return c.base.Stall(c.pipeline.answered, func() bool { return c.pipeline.unanswered() > limit })
 }
 
-// countPartitions checks the arrays of a Produce request before kmsg allocates them.
-func countPartitions(h header, body []byte) (partitions int, err error) {
-	short := false
-	take := func(n int) []byte {
-		if short = short || n > len(body); short {
-			return make([]byte, 4)
-		}
-		field := body[:n]
-		body = body[n:]
-		return field
-	}
-	if h.version >= 3 {
-		take(max(int(int16At(take(2))), 0)) // the transactional ID
-	}
-	take(2 + 4) // acks and the timeout
-	topics := int(int32At(take(4)))
-	for i := 0; i < topics && !short; i++ {
-		take(max(int(int16At(take(2))), 0))
-		n := max(int(int32At(take(4))), 0)
-		if topics > maxDataPartitions || n > maxDataPartitions-partitions {
-			return 0, errMalformed(h, errPartitionLimit)
-		}
-		for partitions += n; n > 0 && !short; n-- {
-			take(4) // the partition's index
-			take(max(int(int32At(take(4))), 0))
-		}
-	}
-	if short {
-		return 0, errMalformed(h, errors.New("the request is shorter than its fields"))
-	}
-	return partitions, nil
-}
-
 // produce handles a Produce request on the reader. It returns once the leaders have the batches, and
 // settle responds. acks=1 is treated as acks=all.
-func (c *conn) produce(h header, body []byte) error {
+func (c *conn) produce(h header, body []byte) (err error) {
 	if c.requests.counted() == 0 { // see growBuffer
 		if err := c.base.AwaitAlarm(&c.blocked); err != nil {
 			return err
 		}
 	}
-	partitions, err := countPartitions(h, body)
-	if err != nil {
-		return err
+	defer c.releaseOversized()
+	parser := produceParser{c: c, body: body}
+	r := parser.parse(h.version)
+	if parser.err != nil {
+		return parser.err
 	}
-	r := kmsg.ProduceRequest{Version: h.version}
-	if err := r.ReadFrom(body); err != nil {
-		return errMalformed(h, err)
-	}
-	pending := &pendingProduce{header: h, silent: r.Acks == 0, waiting: 1 + partitions,
-		bytes: len(body) + (1+len(r.Topics)+partitions)*partitionOverhead}
+	pending := &pendingProduce{header: h, silent: r.Acks == 0, waiting: 1 + parser.partitions,
+		bytes: len(body) + c.requests.kept + (1+len(r.Topics)+parser.partitions)*partitionOverhead}
 	pending.resp.Topics = make([]kmsg.ProduceResponseTopic, len(r.Topics))
 	c.pipeline.used = true
 	c.pipeline.mu.Lock()
@@ -158,11 +124,12 @@ func (c *conn) produce(h header, body []byte) error {
 		results := make([]kmsg.ProduceResponseTopicPartition, len(t.Partitions))
 		pending.resp.Topics[i] = kmsg.ProduceResponseTopic{Topic: t.Topic, Partitions: results}
 		for j, p := range t.Partitions {
+			results[j].CurrentLeader.Default()
 			results[j].Partition = p.Partition
 			b := incomingBatch{topic: t.Topic, data: p.Records, request: pending, result: &results[j],
 				undecided: undecided}
 			if err == nil {
-				err = c.produceBatch(b, refusal)
+				err = c.produceBatch(b, cmp.Or(refusal, parser.discarded[&t.Partitions[j]]))
 			}
 			if err != nil { // the connection closes, but must still answer for the earlier partitions
 				c.finishBatch(pending, b.result, 0, stream.ErrUnavailable)
@@ -173,6 +140,7 @@ func (c *conn) produce(h header, body []byte) error {
 		return err
 	}
 	c.dropRequest()
+	c.releaseOversized()
 	return c.awaitStorage()
 }
 

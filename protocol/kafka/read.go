@@ -19,7 +19,9 @@ import (
 const (
 	maxLoginRequest   = 8 << 10  // limits a request before the login
 	maxRequest        = 1 << 20  // limits a request other than Produce
-	maxProduceRequest = 16 << 20 // limits Produce
+	maxProduceRequest = 16 << 20 // limits the batches of a Produce; see produceParser
+	// maxOversizedProduce is above librdkafka's largest request, and below the header of AMQP taken as a size.
+	maxOversizedProduce = 1 << 30
 
 	baseBufferSize = 64 << 10
 	// bufferGrowth makes the second size large enough for the default batch size of all clients.
@@ -40,6 +42,8 @@ type requestReader struct {
 	start, end int  // buf[start:end] has been read and not handled
 	received   uint // bytes read in total
 	yielded    uint // the value of received at the last runtime.Gosched
+	// Of an oversized request, unread bytes follow start, and kept bytes were copied and count in the memory budget.
+	unread, kept int
 }
 
 // counted returns how much of the buffer counts in the memory budget.
@@ -66,20 +70,26 @@ func (c *conn) dropRequest() {
 	}
 }
 
-// readRequest returns the next request without its size. It is valid until the next call.
+// readRequest returns the next request without its size. It is valid until the next call. Of an oversized
+// request it returns only the header, and the caller must read the rest or close the connection.
 func (c *conn) readRequest() ([]byte, error) {
 	r := &c.requests
 	for {
 		data, need := r.buf[r.start:r.end], 6 // the size and the API key
+		size := 0
 		if len(data) >= need {
-			size := int(int32At(data))
+			size = int(int32At(data))
 			if err := c.admit(size, kmsg.Key(int16At(data[4:]))); err != nil {
 				return nil, err
 			}
-			need = 4 + size
+			if need = 4 + size; size > maxProduceRequest {
+				if need = 4 + fixedHeaderSize; len(data) >= need {
+					need += max(int(int16At(data[need-2:])), 0) // the client ID
+				}
+			}
 		}
 		if len(data) >= need {
-			r.start += need
+			r.start, r.unread = r.start+need, 4+size-need
 			return data[4:need], nil
 		}
 		if err := c.fill(need); err != nil {
@@ -93,7 +103,7 @@ func (c *conn) readRequest() ([]byte, error) {
 func (c *conn) admit(size int, key kmsg.Key) error {
 	limit := maxRequest
 	switch {
-	case size < 2 || size > maxProduceRequest:
+	case size < 2 || size > maxOversizedProduce || size > maxProduceRequest && key != kmsg.Produce:
 		return fmt.Errorf("invalid request size %d: the limit is %d bytes; check that the client uses Kafka's "+
 			"protocol, and uses TLS only on the TLS port", uint32(size), maxProduceRequest)
 	case c.login.stage == needsSASL:
@@ -101,7 +111,7 @@ func (c *conn) admit(size int, key kmsg.Key) error {
 			return frontend.ErrRefused
 		}
 	case c.login.stage == awaitsRawToken, c.login.stage == awaitsToken && key == kmsg.SASLAuthenticate && !c.open:
-		limit = max(maxLoginRequest, int(c.srv.opt.InitialFrameMax))
+		limit = int(min(max(maxLoginRequest, c.srv.opt.InitialFrameMax), maxProduceRequest))
 	case key == kmsg.ApiVersions || key == kmsg.SASLHandshake || key == kmsg.SASLAuthenticate:
 		if !c.open {
 			limit = maxLoginRequest
@@ -114,7 +124,7 @@ func (c *conn) admit(size int, key kmsg.Key) error {
 		}
 		return c.admit(size, key)
 	case key == kmsg.Produce:
-		limit = maxProduceRequest
+		limit = maxOversizedProduce
 	}
 	if size > limit {
 		return fmt.Errorf("request too large: %d bytes, and the limit is %d", size, limit)
@@ -174,4 +184,44 @@ func (c *conn) growBuffer(need int) error {
 	}
 	c.resizeBuffer(min(need, bufferGrowth*len(r.buf)))
 	return nil
+}
+
+// readOversized consumes n bytes of an oversized request, and copies those that fit to dst.
+func (c *conn) readOversized(n int, dst []byte) error {
+	for r := &c.requests; n > 0; {
+		if r.start == r.end {
+			if err := c.fill(1); err != nil {
+				return err
+			}
+		}
+		part := min(n, r.end-r.start)
+		dst = dst[copy(dst, r.buf[r.start:r.start+part]):]
+		r.start, r.unread, n = r.start+part, r.unread-part, n-part
+	}
+	return nil
+}
+
+// keepOversized returns the next n bytes of an oversized request. They count in the memory budget until
+// releaseOversized.
+func (c *conn) keepOversized(n int) (data []byte, err error) {
+	for have := 0; have < n; have = len(data) {
+		if err := c.base.AwaitMemory(); err != nil {
+			return nil, err
+		}
+		grown := make([]byte, min(n, max(baseBufferSize, bufferGrowth*have)))
+		more := grown[copy(grown, data):]
+		data, c.requests.kept = grown, c.requests.kept+len(more)
+		c.base.CountPartial(len(more))
+		if err := c.readOversized(len(more), more); err != nil {
+			return nil, err
+		}
+	}
+	return data, nil
+}
+
+func (c *conn) releaseOversized() {
+	if r := &c.requests; r.kept > 0 {
+		c.base.CountPartial(-r.kept)
+		r.kept = 0
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -61,6 +62,66 @@ func topicID(t broker.Topic) (id [16]byte) {
 	binary.BigEndian.PutUint64(id[:], name.Sum64()>>2|1<<62)
 	binary.BigEndian.PutUint64(id[8:], t.ID)
 	return id
+}
+
+// metadataID returns the broker.Topic.ID within a topic's UUID.
+func metadataID(id [16]byte) uint64 { return binary.BigEndian.Uint64(id[8:]) }
+
+// showsTopicIDs is false while a node may respond to Metadata without IDs. franz-go ignores such a response once it
+// knows an ID, and librdkafka 2.5 fetches by ID without having one.
+func (s *Server) showsTopicIDs() bool { return s.opt.Broker.Features.WhyNot(feature.TopicIDs) == "" }
+
+var errUnknownTopicID = errorf(codeUnknownTopicID, "no topic has this ID")
+
+// topicRef is how a request names a topic: by its ID, unless that is zero.
+type topicRef struct {
+	name string
+	id   [16]byte
+}
+
+func newTopicRef(name *string, id [16]byte) (ref topicRef) {
+	if ref.id = id; name != nil && !ref.hasID() {
+		ref.name = *name
+	}
+	return ref
+}
+
+func (ref topicRef) hasID() bool { return ref.id != [16]byte{} }
+
+// nameOf returns the name of a topic. It checks no permission, so an error must not reveal the result. It may block.
+func (c *conn) nameOf(ref topicRef) (string, error) {
+	if !ref.hasID() {
+		return ref.name, nil
+	}
+	t := broker.Topic{ID: metadataID(ref.id)}
+	if t.Name = c.session.TopicName(t.ID); t.Name != "" && topicID(t) == ref.id {
+		return t.Name, nil
+	}
+	switch again, err := c.catchUp(); {
+	case err != nil:
+		return "", errorf(codeLeaderNotAvailable, "cannot look up a topic ID: %s", *messageOf(err))
+	case again:
+		return c.nameOf(ref)
+	}
+	return "", errUnknownTopicID
+}
+
+// verify checks the result of looking up the name that nameOf has returned, which may now be another topic's.
+func (ref topicRef) verify(t broker.Topic, err error) error {
+	if ref.hasID() && (err == nil && topicID(t) != ref.id || codeOf(err) == codeUnknownTopicOrPartition) {
+		return errUnknownTopicID
+	}
+	return err
+}
+
+// visibleTopics returns the topics on which the user has any permission, sorted by name.
+func (c *conn) visibleTopics() (topics []broker.Topic) {
+	for _, name := range c.session.TopicNames() {
+		if t, ok := c.session.Topic(name); ok && c.checkTopicAccess(t, anyAccess) == nil {
+			topics = append(topics, t)
+		}
+	}
+	return topics
 }
 
 // catchUp waits for the cluster's metadata after a lookup has found nothing, and reports whether the lookup

@@ -1,7 +1,7 @@
 // Package recordset shows the pages of a stream to Kafka clients. Kafka's own batches stay as they
 // are, and the messages of the other protocols become uncompressed batches with the same offsets.
 //
-// Both functions may wait for a decompression slot, so they must be called without locks.
+// The functions may wait for a decompression slot, so they must be called without locks.
 //
 // This package is not part of Leveret's Go API; see package server.
 package recordset
@@ -110,11 +110,20 @@ func eachConverted(c *convert.ToKafka, b *stream.Batch, offset uint64, visit fun
 // FindTime returns the first record of page from offset on whose timestamp, as Append shows it, is at
 // least ms. It decodes only the batches that can contain such a record.
 func FindTime(page stream.Page, offset uint64, ms int64) (at uint64, timestamp int64, found bool) {
+	return find(page, offset, ms, false)
+}
+
+// FindMaxTime is FindTime for the first of those records that have the latest timestamp.
+func FindMaxTime(page stream.Page, offset uint64, ms int64) (at uint64, timestamp int64, found bool) {
+	return find(page, offset, ms, true)
+}
+
+func find(page stream.Page, offset uint64, ms int64, latest bool) (at uint64, timestamp int64, found bool) {
 	visit := func(o uint64, r *records.Record) bool {
-		if o >= offset && r.Timestamp >= ms {
-			at, timestamp, found = o, r.Timestamp, true
+		if o >= offset && r.Timestamp >= ms && (!found || r.Timestamp > ms) {
+			at, timestamp, ms, found = o, r.Timestamp, r.Timestamp, true
 		}
-		return !found
+		return latest || !found
 	}
 	var converter convert.ToKafka
 	for b := range page.Batches() {
@@ -128,7 +137,7 @@ func FindTime(page stream.Page, offset uint64, ms int64) (at uint64, timestamp i
 		case b.Time >= ms: // no converted record is later than its batch
 			eachConverted(&converter, b, offset, visit)
 		}
-		if found {
+		if found && !latest {
 			break
 		}
 	}
