@@ -15,6 +15,7 @@ import (
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/kafka/recordset"
 	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/stream/records"
 )
 
 const (
@@ -28,6 +29,9 @@ const (
 	// scanTimeout is how long one pass over the partitions waits for the archive. A download continues
 	// afterwards, and a later pass gets its result.
 	scanTimeout = 20 * time.Millisecond
+	// maxSparsePages limits how often a request reads on after a page with gaps. Aborted records take time to read,
+	// but do not fill the response.
+	maxSparsePages = 64
 
 	firstFetchByID = 13 // the version from which a request has topic IDs instead of names
 )
@@ -41,6 +45,7 @@ type fetchedPartition struct {
 	index      int32
 	code       int16
 	offset     int64           // where the next read starts
+	sent       int64           // where the client continues after the pieces; below offset if a gap follows them
 	limit      int             // how many more bytes it may get
 	full       bool            // more messages are available than the response can take
 	changed    <-chan struct{} // see stream.Store.Changed; nil unless the last read has reached the end
@@ -55,6 +60,8 @@ type fetcher struct {
 	c *conn
 	*fetchResponse
 	size, limit int
+	sparsePages int  // see maxSparsePages
+	gapBytes    int  // the size of an empty batch, once a partition has ended with a gap
 	ready       bool // a partition has an error or is full, so the response must not wait
 	slow        bool // the last pass has left a read unfinished
 	undecided   bool // the authorization backend has not responded in time
@@ -82,12 +89,13 @@ func (c *conn) fetch(r *kmsg.FetchRequest) *fetchResponse {
 	enough := min(int(r.MinBytes), maxFetchMinBytes)
 	for len(f.partitions) > 0 {
 		f.scan()
-		if f.ready || f.size >= enough || c.ctx.Err() != nil || !time.Now().Before(deadline) ||
+		if f.ready || f.size+f.gapBytes >= enough || c.ctx.Err() != nil || !time.Now().Before(deadline) ||
 			!f.slow && !f.wait(deadline) {
 			break
 		}
 		f.authorize(deadline)
 	}
+	f.addGaps()
 	f.count()
 	return f.fetchResponse
 }
@@ -135,7 +143,7 @@ func (f *fetcher) open() {
 	f.partitions = make([]fetchedPartition, 0, n)
 	for _, t := range f.request.Topics {
 		for _, asked := range t.Partitions {
-			p := fetchedPartition{index: asked.Partition, offset: asked.FetchOffset,
+			p := fetchedPartition{index: asked.Partition, offset: asked.FetchOffset, sent: asked.FetchOffset,
 				limit: int(asked.PartitionMaxBytes), start: -1, end: -1}
 			var err error
 			if p.partition, err = f.openPartition(&t, asked.Partition); err != nil {
@@ -259,9 +267,19 @@ func (p *fetchedPartition) stable() int64 {
 // read adds pages of a partition to the response, until it reaches the end or a limit.
 func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (err error) {
 	store, visible := p.leader.Store(), p.visible(f.request.IsolationLevel)
-	for last := 0; ; {
+	for last, sparse := 0, false; ; {
 		if p.changed, err = visible.Changed(uint64(p.offset)); p.changed != nil || err != nil {
+			if p.sent < p.offset {
+				f.gapBytes = records.HeaderSize
+			}
 			return err
+		}
+		if sparse {
+			if f.sparsePages++; f.sparsePages > maxSparsePages {
+				f.c.rotateFetch = true
+				f.markFull(p)
+				return nil
+			}
 		}
 		// A page is read whole. If it is unlikely to fit, the next request would have to read it again.
 		limit := min(p.limit, f.limit-f.size)
@@ -284,18 +302,34 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 		}
 		p.end = max(p.end, int64(page.End))
 		space := f.reserve(&f.c.srv.buffers, min(len(page.Data), max(limit, 0)))
-		data, next := recordset.Append(space, page, uint64(p.offset), limit)
+		data, added := recordset.Append(space, page, uint64(p.offset), limit)
 		if len(data) > limit && f.size > 0 { // only the first batch of a response may exceed the limits
 			f.c.rotateFetch = true
 			f.markFull(p)
 			return nil
 		}
-		p.pieces = append(p.pieces, f.keep(space, data))
-		p.records, p.offset = p.records+next-uint64(p.offset), int64(next)
+		if len(data) > 0 {
+			p.pieces, p.sent = append(p.pieces, f.keep(space, data)), int64(added.End)
+		}
+		sparse = added.Records < added.Next-uint64(p.offset)
+		p.records, p.offset = p.records+added.Records, int64(added.Next)
 		last, p.size, p.limit, f.size = len(data), p.size+len(data), p.limit-len(data), f.size+len(data)
-		if next < page.End {
+		if added.Next < page.End {
 			f.markFull(p)
 			return nil
+		}
+	}
+}
+
+// addGaps moves the client past each gap that no record of the response follows.
+func (f *fetcher) addGaps() {
+	const size = records.HeaderSize
+	for i := range f.partitions {
+		p := &f.partitions[i]
+		if p.code == codeNone && p.sent < p.offset && (f.size == 0 || size <= min(p.limit, f.limit-f.size)) {
+			space := f.reserve(&f.c.srv.buffers, size)
+			p.pieces = append(p.pieces, f.keep(space, recordset.AppendGap(space, uint64(p.sent), uint64(p.offset))))
+			p.sent, p.size, f.size = p.offset, p.size+size, f.size+size
 		}
 	}
 }
@@ -327,9 +361,9 @@ func (f *fetcher) wait(deadline time.Time) bool {
 func (f *fetcher) count() {
 	for i := range f.partitions {
 		p := &f.partitions[i]
-		if f.c.srv.countError(kmsg.Fetch, p.code); p.records > 0 {
+		if f.c.srv.countError(kmsg.Fetch, p.code); p.size > 0 {
 			p.stream.CountRead(broker.ProtocolKafka, p.records)
-			p.position.Store(p.offset)
+			p.position.Store(p.sent)
 		}
 	}
 }

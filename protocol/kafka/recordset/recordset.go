@@ -14,30 +14,45 @@ import (
 	"github.com/leveretmq/leveret/stream/records"
 )
 
-// Append appends the messages of page from offset on to the records of a Fetch response, and returns
-// the offset after the last one. The first batch can start before offset, as in Kafka.
+// Progress says how far Append has got.
+type Progress struct {
+	Next uint64 // the offset at which to continue; below the page's end if the limit was reached
+	// End is where the consumer continues after the added batches, or 0 if there are none. It is below Next if a
+	// gap follows them.
+	End     uint64
+	Records uint64 // how many were added from the requested offset on
+}
+
+// Append appends the messages of page from offset on to the records of a Fetch response. It leaves out
+// gaps; see AppendGap. The first batch can start before offset, as in Kafka.
 //
 // Append adds at most limit bytes, with one exception that ensures progress: it always adds the first
 // Kafka batch or converted record. A caller that must not exceed the limit discards a longer result.
-// next is less than page.End if the limit was reached.
-func Append(dst []byte, page stream.Page, offset uint64, limit int) (out []byte, next uint64) {
-	w := writer{out: dst, start: len(dst), limit: limit, next: max(offset, page.Offset)}
+func Append(dst []byte, page stream.Page, offset uint64, limit int) ([]byte, Progress) {
+	w := writer{out: dst, start: len(dst), limit: limit, Progress: Progress{Next: max(offset, page.Offset)}}
 	for b := range page.Batches() {
-		if b.End() > w.next && !w.addBatch(b) {
+		if b.End() > w.Next && !w.addBatch(b) {
 			break
 		}
 	}
 	w.builder.Finish(w.out)
-	return w.out, w.next
+	return w.out, w.Progress
+}
+
+// AppendGap appends one empty batch, which moves a consumer from offset to end. A consumer skips the gaps between
+// records by itself, so it needs this only if no record follows.
+func AppendGap(dst []byte, offset, end uint64) []byte {
+	count := min(end-offset, records.MaxGap)
+	return records.AppendGap(dst, end-count, int(count))
 }
 
 // writer is the state of one call of Append. Its methods return false when the limit is reached.
 type writer struct {
 	out          []byte
 	start, limit int
-	next         uint64
-	builder      records.Builder
-	converter    convert.ToKafka
+	Progress
+	builder   records.Builder
+	converter convert.ToKafka
 }
 
 // fits reports whether n more bytes may be added.
@@ -49,33 +64,25 @@ func (w *writer) addBatch(b *stream.Batch) bool {
 			return false
 		}
 		w.builder.Finish(w.out)
-		w.out, w.next = records.AppendStored(w.out, b.Data, b.Offset), b.End()
+		w.Records += min(b.End()-w.Next, uint64(records.Batch(b.Data).Count())) // compaction may have removed some
+		w.out, w.Next, w.End = records.AppendStored(w.out, b.Data, b.Offset), b.End(), b.End()
 		return true
 	}
-	if !eachConverted(&w.converter, b, w.next, w.addRecord) {
+	if !eachConverted(&w.converter, b, w.Next, w.addRecord) {
 		return false
 	}
-	return w.addGap(b.End())
-}
-
-func (w *writer) addRecord(offset uint64, r *records.Record) bool {
-	if !w.addGap(offset) || !w.fits(w.builder.Size(r)) {
-		return false
-	}
-	w.out, w.next = w.builder.Append(w.out, offset, r), offset+1
+	w.Next = b.End()
 	return true
 }
 
-// addGap lets the consumer continue at end, if the messages before it are lost.
-func (w *writer) addGap(end uint64) bool {
-	for w.next < end {
-		if !w.fits(records.HeaderSize) {
-			return false
-		}
-		count := min(end-w.next, records.MaxGap)
+func (w *writer) addRecord(offset uint64, r *records.Record) bool {
+	if offset != w.End { // the builder needs consecutive offsets
 		w.builder.Finish(w.out)
-		w.out, w.next = records.AppendGap(w.out, w.next, int(count)), w.next+count
 	}
+	if !w.fits(w.builder.Size(r)) {
+		return false
+	}
+	w.out, w.Next, w.End, w.Records = w.builder.Append(w.out, offset, r), offset+1, offset+1, w.Records+1
 	return true
 }
 

@@ -101,7 +101,7 @@ func consume(t *testing.T, data []byte, offset uint64) (got []shown, next uint64
 				t.Fatal("the header has a wrong maximum timestamp")
 			}
 		}
-		if err != nil || uint64(b.NextOffset()) <= next || batches > 0 && uint64(b.BaseOffset()) != next {
+		if err != nil || uint64(b.NextOffset()) <= next || batches > 0 && uint64(b.BaseOffset()) < next {
 			t.Fatalf("bad batch %x at offset %d: %v", b, next, err)
 		}
 		_ = b.Records(func(r records.Record) bool { // Validate has succeeded
@@ -126,10 +126,11 @@ func TestAppendFromAnyOffsetWithAnyLimit(t *testing.T) {
 		for limit := 0; limit < 600; limit += 7 {
 			var got []shown
 			for offset := start; offset < page.End; {
-				out, next := Append([]byte(prefix), page, offset, limit)
+				out, p := Append([]byte(prefix), page, offset, limit)
+				next := p.Next
 				data, kept := bytes.CutPrefix(out, []byte(prefix))
 				part, end, batches := consume(t, data, offset)
-				if !kept || next != end || next <= offset {
+				if !kept || max(p.End, offset) != end || int(p.Records) != len(part) || next <= offset {
 					t.Fatalf("offset %d, limit %d: got the next offset %d, and the batches end at %d", offset, limit, next, end)
 				}
 				if len(data) > limit && (batches > 1 || len(part) > 1 && part[0].value[0] != 'k') {
@@ -146,22 +147,29 @@ func TestAppendFromAnyOffsetWithAnyLimit(t *testing.T) {
 
 func TestConvertedRunIsOneBatchAndKafkaBatchIsUnchanged(t *testing.T) {
 	page, _ := mixedPage(t)
-	out, next := Append(nil, page, page.Offset, math.MaxInt)
-	if _, _, batches := consume(t, out, page.Offset); batches != 6 || next != page.End {
-		t.Errorf("got %d batches up to offset %d", batches, next)
+	out, p := Append(nil, page, page.Offset, math.MaxInt)
+	if _, _, batches := consume(t, out, page.Offset); batches != 4 || p.Next != page.End {
+		t.Errorf("got %d batches up to offset %d", batches, p.Next)
 	}
 	if !bytes.Contains(out, kafkaBatch(30, 10, 50, 40).Data[8:]) {
 		t.Error("the Kafka batch has changed")
 	}
-	if out, next := Append(nil, page, page.End, math.MaxInt); len(out) > 0 || next != page.End {
-		t.Errorf("at the end: got %x and the offset %d", out, next)
+	if out, p := Append(nil, page, page.End, math.MaxInt); len(out) > 0 || p.Next != page.End {
+		t.Errorf("at the end: got %x and the offset %d", out, p.Next)
 	}
 }
 
 func TestGapLongerThanOneBatch(t *testing.T) {
-	out, next := Append(nil, pageOf(t, 0, lost(math.MaxUint32)), 0, 1000)
-	if _, end, _ := consume(t, out, 0); end != math.MaxUint32 || next != end {
-		t.Errorf("got the next offset %d, and the batches end at %d", next, end)
+	if _, end, _ := consume(t, AppendGap(nil, 0, math.MaxUint32), 0); end != math.MaxUint32 {
+		t.Errorf("the batches end at %d", end)
+	}
+}
+
+func TestConvertedRecordsKeepTheirOffsetsAcrossAGap(t *testing.T) {
+	page := pageOf(t, 0, amqpMessage(1, "a"), stream.Batch{Count: 3, Format: stream.FormatGap}, amqpMessage(1, "b"))
+	out, p := Append(nil, page, 0, math.MaxInt)
+	if got, _, _ := consume(t, out, 0); !slices.Equal(got, []shown{{0, 1, "a"}, {4, 1, "b"}}) || p.Records != 2 {
+		t.Errorf("got %v and %+v", got, p)
 	}
 }
 
