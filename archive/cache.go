@@ -18,6 +18,8 @@ const (
 	minBlockCost = 64 << 10
 	// abandonedAfter is when an unused block may give way to read-ahead, although no reader has finished it.
 	abandonedAfter = 10 * time.Second
+	// ownAbandonedAfter replaces it among the blocks of one Poller, which may be slow but has not left.
+	ownAbandonedAfter = time.Minute
 	// turnTime is how long a reader has for its block before that may give way to another reader's. Without
 	// it, more readers than blocks would evict each other's blocks as fast as the store delivers them.
 	turnTime = time.Second
@@ -43,9 +45,10 @@ type cachedBlock struct {
 	// cache.mu guards the fields below.
 	loadedAt time.Time // zero until done is closed
 	usedAt   time.Time
-	waiters  int  // the calls of wait that have not returned
-	wanted   bool // a reader has asked for it, so it is not only read-ahead
-	finished bool // a reader has got to its end, or it has failed
+	poller   *Poller // the reader for which it is cached, if that is one
+	waiters  int     // the calls of wait that have not returned
+	wanted   bool    // a reader has asked for it, so it is not only read-ahead
+	finished bool    // a reader has got to its end, or it has failed
 }
 
 // cache holds verified blocks of all streams. Downloads count towards its size from their start, and
@@ -64,7 +67,7 @@ type cache struct {
 }
 
 // download returns a block without waiting for it.
-func (n *Node) download(key blockKey) (*cachedBlock, error) {
+func (n *Node) download(key blockKey, p *Poller) (*cachedBlock, error) {
 	store, err := n.bucket(key.object.Store)
 	if err != nil {
 		return nil, err
@@ -75,20 +78,26 @@ func (n *Node) download(key blockKey) (*cachedBlock, error) {
 	if b := c.find(key); b != nil {
 		c.hits++
 		b.wanted, b.usedAt = true, time.Now()
+		if p == nil {
+			b.poller = nil
+		} else if !b.loadedAt.IsZero() && b.err == nil { // a search or an earlier reader may have finished it
+			b.poller, b.finished = p, false
+		}
 		return b, nil
 	}
 	c.misses++
-	b := c.add(store, key)
+	b := c.add(store, key, p)
 	b.wanted, c.queue = true, append(c.queue, b)
 	n.startQueued()
 	return b, nil
 }
 
 // wait returns the result of b's download. If that is known, it does not matter whether ctx has ended.
-func (c *cache) wait(ctx context.Context, b *cachedBlock) error {
+func (c *cache) wait(ctx context.Context, b *cachedBlock, p *Poller) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if b.loadedAt.IsZero() {
+		began := time.Now()
 		b.waiters++
 		c.mu.Unlock()
 		select {
@@ -96,10 +105,15 @@ func (c *cache) wait(ctx context.Context, b *cachedBlock) error {
 		case <-ctx.Done():
 		}
 		c.mu.Lock()
-		b.waiters, b.usedAt = b.waiters-1, time.Now()
+		if b.waiters, b.usedAt = b.waiters-1, time.Now(); p != nil {
+			p.waited += b.usedAt.Sub(began)
+		}
 	}
 	if b.loadedAt.IsZero() {
 		return ctx.Err()
+	}
+	if p != nil && b.err == nil {
+		p.waited = 0
 	}
 	return b.err
 }
@@ -107,19 +121,24 @@ func (c *cache) wait(ctx context.Context, b *cachedBlock) error {
 // startQueued starts the queued downloads that can start, and drops those whose readers have left. cache.mu
 // must be held.
 func (n *Node) startQueued() {
-	c, isFull := &n.cache, false
+	c, isFull, isFullForUrgent := &n.cache, false, false
 	c.queue = slices.DeleteFunc(c.queue, func(b *cachedBlock) bool {
 		if b.waiters == 0 && time.Since(b.usedAt) > abandonedAfter {
 			delete(c.blocks, b.key)
 			return true
 		}
-		if isFull || b.store.downloads >= downloadsPerStore {
+		urgent := b.poller.isUrgent()
+		if isFullForUrgent || isFull && !urgent || b.store.downloads >= downloadsPerStore {
 			return false
 		}
-		if isFull = !c.makeRoom(b.key.cost(), true); !isFull {
-			n.startDownload(b)
+		if !c.makeRoom(b.key.cost(), b.poller, urgent) {
+			isFull, isFullForUrgent = true, urgent
+			return false
 		}
-		return !isFull
+		if n.startDownload(b); urgent && b.poller != nil {
+			b.poller.waited = 0
+		}
+		return true
 	})
 	if isFull && c.retry == nil {
 		c.retry = time.AfterFunc(turnTime/10, func() {
@@ -132,22 +151,22 @@ func (n *Node) startQueued() {
 }
 
 // readAhead starts to download a block if that takes nothing from another reader.
-func (n *Node) readAhead(key blockKey) {
+func (n *Node) readAhead(key blockKey, p *Poller) {
 	store, c := n.buckets[key.object.Store], &n.cache
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if store != nil && c.find(key) == nil && store.downloads < readAheadLimit && key.cost() <= blockBytes &&
-		c.retry == nil && c.makeRoom(key.cost(), false) {
-		n.startDownload(c.add(store, key))
+		c.retry == nil && c.makeRoom(key.cost(), p, false) {
+		n.startDownload(c.add(store, key, p))
 	}
 }
 
 // add adds a block, which the caller must queue or download.
-func (c *cache) add(store *bucket, key blockKey) *cachedBlock {
+func (c *cache) add(store *bucket, key blockKey, p *Poller) *cachedBlock {
 	if c.blocks == nil {
 		c.blocks = map[blockKey]*cachedBlock{}
 	}
-	c.blocks[key] = &cachedBlock{key: key, store: store, done: make(chan struct{}), usedAt: time.Now()}
+	c.blocks[key] = &cachedBlock{key: key, store: store, poller: p, done: make(chan struct{}), usedAt: time.Now()}
 	return c.blocks[key]
 }
 
@@ -172,11 +191,12 @@ func (c *cache) remove(b *cachedBlock) {
 // makeRoom evicts blocks until cost bytes fit, and reports whether they do. Finished blocks go first, and
 // among equals the least recently used. Blocks that readers may still need go only if urgent is set, and
 // only after their turn. A block that exceeds the cache fits if it is alone.
-func (c *cache) makeRoom(cost int64, urgent bool) bool {
+func (c *cache) makeRoom(cost int64, p *Poller, urgent bool) bool {
 	for now := time.Now(); c.bytes > 0 && c.bytes+cost > CacheBytes; {
 		var victim *cachedBlock
 		for _, b := range c.blocks {
-			if b.loadedAt.IsZero() || b.wanted && !b.finished && now.Sub(b.loadedAt) < turnTime {
+			if b.loadedAt.IsZero() || b.wanted && !b.finished && now.Sub(b.loadedAt) < turnTime ||
+				!urgent && !b.finished && !b.isAbandoned(now, p) {
 				continue
 			}
 			if victim == nil || b.finished && !victim.finished ||
@@ -184,12 +204,20 @@ func (c *cache) makeRoom(cost int64, urgent bool) bool {
 				victim = b
 			}
 		}
-		if victim == nil || !urgent && !victim.finished && now.Sub(victim.usedAt) < abandonedAfter {
+		if victim == nil {
 			return false
 		}
 		c.remove(victim)
 	}
 	return true
+}
+
+// isAbandoned reports whether b has been unused for long enough to give way to any download for p, which may be nil.
+func (b *cachedBlock) isAbandoned(now time.Time, p *Poller) bool {
+	if p != nil && p == b.poller {
+		return now.Sub(b.usedAt) >= ownAbandonedAfter
+	}
+	return now.Sub(b.usedAt) >= abandonedAfter
 }
 
 // startDownload downloads a block for which the cache has room. cache.mu must be held.

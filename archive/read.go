@@ -67,20 +67,23 @@ func (a *streamArchive) Read(ctx context.Context, offset uint64, buf *[]byte) (s
 	if at.first() > offset {
 		return stream.Page{}, a.readError(ctx, offset, errNoObject(offset))
 	}
-	b, err := a.n.download(at.key())
+	poller, _ := ctx.Value(pollerKey{}).(*Poller)
+	b, err := a.n.download(at.key(), poller)
 	if err == nil {
 		localStart := a.store.Status().LocalStart
 		for i, ahead := 0, at.next(); i < readAheadBlocks && ahead.first() < localStart; i, ahead = i+1, ahead.next() {
-			a.n.readAhead(ahead.key())
+			a.n.readAhead(ahead.key(), poller)
 		}
-		err = a.n.cache.wait(ctx, b)
+		err = a.n.cache.wait(ctx, b, poller)
 	}
 	if err != nil {
 		return stream.Page{}, a.readError(ctx, offset, err)
 	}
 	a.report(OpRead, nil)
 	i := sort.Search(len(b.chunks), func(i int) bool { return b.chunks[i].End > offset })
-	if i == len(b.chunks)-1 {
+	if isLast := i == len(b.chunks)-1; isLast && poller != nil {
+		poller.finish = func() { a.n.finish(b) }
+	} else if isLast {
 		a.n.finish(b)
 	}
 	p := b.chunks[i].From(offset)
@@ -101,9 +104,9 @@ func (a *streamArchive) OffsetAtTime(ctx context.Context, ms int64, from, to uin
 	case at.first() >= to:
 		return to, nil
 	}
-	b, err := a.n.download(at.key())
+	b, err := a.n.download(at.key(), nil)
 	if err == nil {
-		err = a.n.cache.wait(ctx, b)
+		err = a.n.cache.wait(ctx, b, nil)
 	}
 	if err != nil {
 		return 0, a.readError(ctx, max(at.first(), from), err)

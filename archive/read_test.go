@@ -52,7 +52,6 @@ func (s *testStream) downloadedBlocks() int {
 	return int((s.node.buckets["cold"].snapshot().DownloadedBytes + blockBytes/2) / blockBytes)
 }
 
-// Each reader stands for a partition that a consumer replays.
 func TestReadersTakeTurnsInTheCache(t *testing.T) {
 	const readers = 2 * cachedBlocks
 	runLargeStream(t, readers, func(t *testing.T, s *testStream) {
@@ -70,6 +69,53 @@ func TestReadersTakeTurnsInTheCache(t *testing.T) {
 		}
 		if all.Wait(); s.downloadedBlocks() > readers*5/4 {
 			t.Errorf("reading %d blocks took %d downloads", readers, s.downloadedBlocks())
+		}
+	})
+}
+
+// poll reads a page as a Kafka fetch does, and reports whether it has got one.
+func (s *testStream) poll(p *Poller, offset uint64, buf *[]byte) bool {
+	ctx, cancel := context.WithTimeout(p.Context(), 20*time.Millisecond)
+	defer cancel()
+	_, err := s.store.Next(ctx, offset, buf)
+	return err == nil
+}
+
+// Each block stands for a partition, and each page needs two fetches.
+func TestSlowPollerDownloadsEachBlockOnce(t *testing.T) {
+	const blocks = 2 * cachedBlocks
+	runLargeStream(t, blocks, func(t *testing.T, s *testStream) {
+		var buf []byte
+		var halves [blocks]uint64
+		p := NewPoller(t.Context())
+		for left := blocks * 2 * chunksPerBlock; left > 0; time.Sleep(15 * time.Second) {
+			for i, n := range halves {
+				if n < 2*chunksPerBlock && s.poll(p, uint64(i)*chunksPerBlock+n/2, &buf) {
+					if halves[i], left = n+1, left-1; n%2 == 1 {
+						p.Consumed()
+					}
+				}
+				p.Postpone()
+			}
+		}
+		if s.downloadedBlocks() > blocks*5/4 { // read-ahead repeats a few, because the blocks are of one stream
+			t.Errorf("reading %d blocks took %d downloads", blocks, s.downloadedBlocks())
+		}
+	})
+}
+
+// A consumer can pause the partitions whose blocks fill the cache.
+func TestPollerWithNothingToReadGetsATurn(t *testing.T) {
+	const blocks = cachedBlocks + 2
+	runLargeStream(t, blocks, func(t *testing.T, s *testStream) {
+		var buf []byte
+		p := NewPoller(t.Context())
+		for block := range uint64(blocks) {
+			for began := time.Now(); !s.poll(p, block*chunksPerBlock, &buf); {
+				if time.Since(began) > 2*turnTime {
+					t.Fatalf("block %d has not arrived", block)
+				}
+			}
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
@@ -37,7 +38,8 @@ type conn struct {
 	warned     bool   // see warnOnce
 
 	partitions  partitionCache
-	rotateFetch bool // the last Fetch has had to leave out partitions
+	rotateFetch bool            // the last Fetch has had to leave out partitions
+	archive     *archive.Poller // nil before the first Fetch
 	pipeline    pipeline
 
 	readAccess, writeAccess, adminAccess pendingAccess // of Fetch, Produce and the admin requests

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/kafka/recordset"
@@ -78,6 +79,9 @@ func (c *conn) fetch(r *kmsg.FetchRequest) *fetchResponse {
 	}
 	if c.srv.opt.Broker.Budgets.Output.Exhausted() {
 		f.limit = min(f.limit, tightFetchBytes)
+	}
+	if c.archive == nil {
+		c.archive = archive.NewPoller(c.ctx)
 	}
 	if c.partitions.begin(); r.Version >= firstFetchByID {
 		f.nameTopics()
@@ -179,7 +183,7 @@ func (p *fetchedPartition) withhold() {
 // scan reads what the partitions have now.
 func (f *fetcher) scan() {
 	f.checkOffsets()
-	ctx, cancel := context.WithTimeout(f.c.ctx, scanTimeout)
+	ctx, cancel := context.WithTimeout(f.c.archive.Context(), scanTimeout)
 	defer cancel()
 	buf := pageBuffers.Get().(*[]byte)
 	defer pageBuffers.Put(buf)
@@ -193,6 +197,7 @@ func (f *fetcher) scan() {
 			if err := f.read(ctx, p, buf); err != nil {
 				f.fail(p, err)
 			}
+			f.c.archive.Postpone()
 		}
 	}
 }
@@ -303,7 +308,11 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 		p.end = max(p.end, int64(page.End))
 		space := f.reserve(&f.c.srv.buffers, min(len(page.Data), max(limit, 0)))
 		data, added := recordset.Append(space, page, uint64(p.offset), limit)
-		if len(data) > limit && f.size > 0 { // only the first batch of a response may exceed the limits
+		fits := len(data) <= limit || f.size == 0 // only the first batch of a response may exceed the limits
+		if fits && added.Next >= page.End {
+			f.c.archive.Consumed()
+		}
+		if !fits {
 			f.c.rotateFetch = true
 			f.markFull(p)
 			return nil
