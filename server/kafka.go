@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/protocol/kafka"
@@ -95,6 +96,7 @@ func (s *Server) bindKafka(ctx context.Context) error {
 			a, ok := t.directory.lookUpLast(node, secure)
 			return kafka.Address(a), ok
 		},
+		Survey:           func(ctx context.Context) broker.Survey { return s.clusterNode.Survey(ctx) },
 		AutoCreateTopics: o.AutoCreateTopics, DefaultPartitions: o.DefaultPartitions,
 		Timeouts: amqp.SharedTimeouts(p, p.HandshakeTimeout), InitialFrameMax: p.InitialFrameMax,
 		ReverseDNS: p.ReverseDNS}).Acceptor

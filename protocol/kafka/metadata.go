@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -24,8 +25,15 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 		resp.AuthorizedOperations = clusterOperations
 	}
 	showsIDs := c.srv.showsTopicIDs()
+	var replicated []replicatedPartition
+	defer func() { c.removeLagging(replicated) }()
 	describe := func(t broker.Topic) kmsg.MetadataResponseTopic {
 		described := describeTopic(t, nodes)
+		for i, st := range t.Partitions {
+			if p := &described.Partitions[i]; len(p.Replicas) > 1 {
+				replicated = append(replicated, replicatedPartition{st.ID(), p})
+			}
+		}
 		if showsIDs {
 			described.TopicID = topicID(t)
 		}
@@ -96,7 +104,7 @@ func (c *conn) createAndFindTopic(name string, missing error) (broker.Topic, err
 	return t, err
 }
 
-// describeTopic lists the partitions of a topic. Only the given nodes count as online.
+// describeTopic lists the partitions of a topic. Only the given nodes count as online, and as in sync.
 func describeTopic(t broker.Topic, nodes []node) kmsg.MetadataResponseTopic {
 	described := kmsg.NewMetadataResponseTopic()
 	described.Topic, described.Partitions = &t.Name, make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
@@ -116,6 +124,29 @@ func describeTopic(t broker.Topic, nodes []node) kmsg.MetadataResponseTopic {
 		}
 	}
 	return described
+}
+
+// replicatedPartition is a part of a response whose in-sync list must be measured.
+type replicatedPartition struct {
+	stream uint64
+	*kmsg.MetadataResponseTopicPartition
+}
+
+// removeLagging removes the followers from the in-sync lists that are online but not known to be in sync.
+func (c *conn) removeLagging(partitions []replicatedPartition) {
+	var led []uint64
+	for _, p := range partitions {
+		if p.Leader >= 0 {
+			led = append(led, p.stream)
+		}
+	}
+	c.srv.isr.Await(c.ctx, led)
+	now := time.Now()
+	for _, p := range partitions {
+		p.ISR = slices.DeleteFunc(p.ISR, func(id int32) bool {
+			return id != p.Leader && !c.srv.isr.InSync(p.stream, uint64(id), now)
+		})
+	}
 }
 
 // nodesOf returns the nodes of a partition, which has none if its stream is missing.

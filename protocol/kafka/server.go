@@ -2,6 +2,7 @@ package kafka
 
 import (
 	"cmp"
+	"context"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -12,6 +13,7 @@ import (
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
+	"github.com/leveretmq/leveret/protocol/kafka/isr"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
 )
 
@@ -52,6 +54,8 @@ type Options struct {
 	NodeAddress func(node string, tls bool) (Address, bool)
 	// LastNodeAddress is NodeAddress for a node that may be unreachable. It may be nil.
 	LastNodeAddress func(node string, tls bool) (Address, bool)
+	// Survey is broker.Cluster.Survey. It is required if streams can have several replicas.
+	Survey func(context.Context) broker.Survey
 
 	// AutoCreateTopics lets Metadata create a missing topic, if the client asks for that.
 	AutoCreateTopics bool
@@ -86,6 +90,7 @@ type Server struct {
 	opt      Options
 	auth     frontend.Authenticator
 	apis     map[kmsg.Key]api
+	isr      *isr.Tracker
 	counters *frontend.KafkaCounters
 	buffers  message.BodyPool // of requests and of responses to Fetch
 	decoded  atomic.Int64     // the used part of decodeBudget
@@ -106,5 +111,7 @@ func New(opt Options) *Server {
 		NoRates:    true,
 		NewHandler: func(base *frontend.Conn) frontend.Handler { return newConn(s, base) },
 	})
+	s.isr = isr.New(isr.Options{Survey: opt.Survey, IsReachable: opt.Broker.Nodes.IsReachable, Go: s.Go,
+		Context: s.Context()})
 	return s
 }
