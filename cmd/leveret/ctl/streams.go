@@ -11,7 +11,7 @@ import (
 // streamCommands returns the commands of rabbitmq-streams.
 func streamCommands() []command {
 	return slices.Concat(streamReplicaCommands(), superStreamCommands(), streamClientCommands(),
-		trackingCommands(), topicConfigCommands(), kafkaGroupCommands(),
+		trackingCommands(), topicConfigCommands(), kafkaGroupCommands(), kafkaTransactionCommands(),
 		[]command{streamStatusCommand, flushExportCommand, helpCommand, versionCommand})
 }
 

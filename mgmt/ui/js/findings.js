@@ -75,6 +75,7 @@ function actionUrl(f) {
 	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
 	if (f.code.startsWith('archive_')) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'cancellation_missed') return link('queues', f.vhost, f.evidence.queue)
+	if (f.code === 'hanging_transaction') return '#/kafka/transactions'
 	if (f.code === 'guest') return link('users', 'guest')
 	if (['alarm', 'disk_stalled', 'certificate', 'configuration_error', 'nodes_away', 'testing_mode'].includes(f.code))
 		return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'

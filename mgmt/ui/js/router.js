@@ -25,6 +25,7 @@ const routes = [
 	},
 	{ path: /^kafka\/groups$/, tab: 'Streams', load: () => import('./pages/kafka-groups.js') },
 	{ path: /^kafka\/groups\/[^/]+\/[^/]+$/, tab: 'Streams', load: () => import('./pages/kafka-group.js') },
+	{ path: /^kafka\/transactions$/, tab: 'Streams', load: () => import('./pages/kafka-transactions.js') },
 	{ path: /^exchanges$/, tab: 'Exchanges', load: () => import('./pages/exchanges.js') },
 	{
 		path: /^exchanges\/[^/]+\/[^/]+(\/(bindings|delayed|charts|settings))?$/,

@@ -153,7 +153,7 @@ export const stateColumn = status => ({
 export const stateOrder = (/** @type {[string, string]} */ [severity]) => ['bad', 'warn', 'ok'].indexOf(severity)
 
 /**
- * Renders the links between the two lists of the Streams tab.
+ * Renders the links between the lists of the Streams tab.
  * @param {string} current
  */
 export const listTabs = current =>
@@ -163,5 +163,6 @@ export const listTabs = current =>
 		[
 			['#/streams', 'Streams and topics'],
 			['#/kafka/groups', 'Kafka groups'],
+			['#/kafka/transactions', 'Transactions'],
 		].map(([href, label]) => h('a', { href, 'aria-current': href === current ? 'page' : null }, label)),
 	)

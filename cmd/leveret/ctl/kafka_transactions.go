@@ -1,0 +1,69 @@
+package ctl
+
+import (
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/spf13/pflag"
+)
+
+// kafkaTransactionCommands returns the commands for Kafka transactions, which are Leveret extensions.
+func kafkaTransactionCommands() []command {
+	transactions := listing{
+		name:    "list_kafka_transactions",
+		short:   "List the open Kafka transactions in a virtual host, oldest first",
+		example: "list_kafka_transactions transactional_id state age_ms",
+		banner:  "Listing open Kafka transactions ...",
+		rows: func(r *run) ([]Table, error) {
+			return r.list("leveret/" + path("kafka", "transactions", r.vhost))
+		},
+		columns:  plainColumns("transactional_id state producer_id age_ms streams started_at timeout_ms"),
+		defaults: "transactional_id state producer_id age_ms streams",
+	}
+	return []command{
+		transactions.command(),
+		{
+			use:   "abort_kafka_transaction [TRANSACTIONAL_ID]",
+			short: "Delete the records and offsets of an open Kafka transaction, by aborting it",
+			long: "The producer can no longer commit the transaction, and consumers continue after its records. A " +
+				"transaction in the state Hanging has no transactional ID: abort it in each of its streams, with " +
+				"--stream and --producer-id.",
+			example: "abort_kafka_transaction billing-1",
+			maxArgs: 1, do: abortKafkaTransaction,
+			flags: func(f *pflag.FlagSet) {
+				f.String("stream", "", "abort a hanging transaction in this `STREAM`, such as orders-0")
+				f.Uint64("producer-id", 0, "the producer `ID` of the hanging transaction")
+				f.BoolP("yes", "y", false, "do not ask for confirmation")
+			},
+		},
+	}
+}
+
+func abortKafkaTransaction(r *run) error {
+	f := r.cmd.Flags()
+	stream, _ := f.GetString("stream")
+	producer, _ := f.GetUint64("producer-id")
+	var target, loss string
+	switch {
+	case len(r.args) == 1 && r.args[0] != "" && !f.Changed("stream") && !f.Changed("producer-id"):
+		target = path("kafka", "transactions", r.vhost, r.args[0])
+		loss = fmt.Sprintf("and offsets of the open transaction of %q", r.args[0])
+	case len(r.args) == 0 && stream != "" && f.Changed("producer-id"):
+		target = path("kafka", "hanging-transactions", r.vhost, stream, fmt.Sprint(producer))
+		loss = fmt.Sprintf("of the open transaction of producer %d in stream %q, even if other streams have "+
+			"committed it", producer, stream)
+	default:
+		return r.badArgument("specify either a transactional ID, or both --stream and --producer-id")
+	}
+	fmt.Fprintf(r.errOut, "Warning: abort_kafka_transaction permanently discards the records %s.\n", loss)
+	if err := r.askToContinue(); err != nil {
+		return err
+	}
+	r.banner("Aborting the Kafka transaction in vhost %s ...", r.vhost)
+	err := r.remove("leveret/" + target)
+	if e, ok := errors.AsType[*apiError](err); ok && hasStatus(err, http.StatusNotFound) {
+		return failed(exitUnavailable, fmt.Sprintf("Nothing was aborted in vhost %q: %s", r.vhost, e.reason))
+	}
+	return err
+}
