@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/compaction"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -142,6 +143,7 @@ type Broker struct {
 	Replicas    *Replicas
 	StateQueues *StateQueues
 	Archives    *Archives
+	Compaction  *compaction.Node
 	Links       *LinkStore
 	Policies    *Policies
 	VHosts      *VHosts
@@ -211,6 +213,9 @@ func Open(o Options) (*Broker, error) {
 	b.scheduler = newScheduler(b)
 	b.Archives.node = archive.New(o.Archive, archiveMetadata{b.Archives}, o.Clock)
 	b.Archives.restored.Store(o.Restored)
+	b.Compaction = compaction.New(compaction.Options{Now: o.Clock.Now, Logger: o.Logger,
+		Enabled: func() bool { return b.Features.InUse(feature.Compaction) }})
+	o.Streams.SetCompactor(b.Compaction)
 	b.meta.OnChange = func(old, now any) {
 		if isHidden(old) || isHidden(now) {
 			b.Archives.node.MetadataChanged()
@@ -356,6 +361,7 @@ func (b *Broker) Fail() { b.commits.fail() }
 // clean shutdown preserves. The caller must close all sessions first.
 func (b *Broker) Close() {
 	b.Archives.node.Close()
+	b.Compaction.Close()
 	close(b.closing)
 	b.Redrives.close()
 	b.mu.RLock()

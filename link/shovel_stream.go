@@ -315,6 +315,12 @@ func (p streamProbe) checkSample(ctx context.Context) error {
 	case got.Offset < want.Offset: // only silence tells that an offset is beyond the end
 		got, err = p.read(ctx, want.Offset, sampleWait)
 	}
+	if err == nil && got.Offset > want.Offset {
+		// If older messages remain, compaction has removed the sample, and only checkTime can judge the position.
+		if first, err := p.read(ctx, "first", 0); err != nil || first.Offset < want.Offset {
+			return err
+		}
+	}
 	if err == nil && got != want {
 		return rewind(0)
 	}

@@ -293,6 +293,7 @@ var queueColumns = slices.Concat(queueBasicColumns, queueTotalColumns, queueRepl
 	{"readers", func(q *queueRow) any { return q.readers() }},
 	{"first_offset", func(q *queueRow) any { return q.forTypes(q.Stream.Start, stream) }},
 	{"archive", func(q *queueRow) any { return q.archiveStatus() }},
+	{"compaction", func(q *queueRow) any { return q.compactionStatus() }},
 	{"stable_offset", func(q *queueRow) any { return q.forTypes(q.Stream.Stable, stream) }},
 	{"committed_offset", func(q *queueRow) any { return q.forTypes(int64(q.Stream.End)-1, stream) }},
 	{"garbage_collection", func(q *queueRow) any { return q.forTypes(placeholderGC, classic, quorum) }},

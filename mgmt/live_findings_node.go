@@ -29,6 +29,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.linkFindings()...)
 	all = append(all,
 		archiveFindings(d.broker.NodeName(), d.broker.Archives.Node().Stats(), d.broker.Archives.Node().Streams())...)
+	all = append(all, compactedStreamFindings(d.broker.NodeName(), d.broker.Compaction.Streams())...)
 	if f, open := d.guestLoginFinding(); open {
 		all = append(all, f)
 	}

@@ -135,12 +135,16 @@ func (s *Streams) pin() (release func(), err error) {
 		return nil, ErrBackupInProgress
 	}
 	s.pinned = true
+	s.backups++
 	return func() {
 		s.mu.Lock()
 		names := s.deferredRemovals
 		s.pinned, s.deferredRemovals = false, nil
 		s.mu.Unlock()
 		_ = s.removeNow(names) // retention removes a leftover file again after a restart
+		s.mu.Lock()
+		s.backups--
+		s.mu.Unlock()
 	}, nil
 }
 

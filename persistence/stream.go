@@ -33,6 +33,7 @@ type Streams struct {
 	mu               sync.Mutex          // guards the fields below
 	unopened         map[uint64][]uint64 // for each unopened stream, the first message number of each file
 	pinned           bool                // a backup is copying the files
+	backups          int                 // the backups that are copying, or deleting their deferredRemovals
 	deferredRemovals []string            // files to delete after the backup
 }
 
@@ -52,6 +53,8 @@ func OpenStreams(fsys FS, salvage bool, logger *slog.Logger) (*Streams, error) {
 	for _, name := range names { // sorted, so each stream's files are in order
 		if id, first, ok := parseStreamName(name); ok {
 			s.unopened[id] = append(s.unopened[id], first)
+		} else if strings.HasSuffix(name, replacementSuffix) {
+			_ = fsys.Remove(streamDir + "/" + name) // it only takes space
 		}
 	}
 	return s, nil
@@ -157,6 +160,14 @@ type Stream struct {
 	// lastTrimmed is the newest file that Trim has removed since the last append. Only Trim and
 	// Append use it.
 	lastTrimmed *streamFile
+	// renamed is set until the last replacement is durable and the files in replaced are deleted. Only Trim and
+	// replacement.Install use them.
+	renamed  bool
+	replaced []string
+
+	// renameMu is held for reading while a file is read by its name, and for writing while a replacement takes over
+	// a name. It is taken after Streams.appendMu, and before mu.
+	renameMu iolock.RWMutex
 
 	mu     sync.Mutex    // guards the fields below
 	files  []*streamFile // oldest first
@@ -171,6 +182,8 @@ type streamFile struct {
 	newest      int64      // timestamp of the last message, in Unix milliseconds
 	sealed      bool       // the file ends with its chunk table and is immutable
 	chunks      []chunkRef // for a sealed file, set only while it is in Stream.loaded
+
+	cleaned, tombstoneEnd uint64 // see stream.Segment
 }
 
 // chunkRef is an entry of a file's chunk table.
@@ -186,13 +199,16 @@ func (s *Stream) Segments() (all []stream.Segment) {
 	defer s.mu.Unlock()
 	for _, f := range s.files {
 		all = append(all, stream.Segment{Start: f.first - 1, End: f.next - 1, Bytes: f.size,
-			Oldest: f.oldest, Newest: f.newest})
+			Oldest: f.oldest, Newest: f.newest, Cleaned: f.cleaned, TombstoneEnd: f.tombstoneEnd})
 	}
 	return all
 }
 
 // Trim implements stream.Files.
 func (s *Stream) Trim(start uint64) error {
+	if err := s.finishReplacement(); err != nil {
+		return err
+	}
 	s.mu.Lock()
 	for len(s.files) > 0 && s.files[0].next-1 <= start { // oldest first, so that a crash leaves no gap
 		s.trimmed = append(s.trimmed, streamName(s.id, s.files[0].first))

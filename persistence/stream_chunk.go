@@ -18,6 +18,7 @@ const (
 	sealMagic        = "LvrtSeal"
 	sealEntrySize    = 24 // size of one entry of the chunk table
 	sealTrailerSize  = 40
+	sealExtraSize    = 20 // in a compacted file, between the table and the trailer
 )
 
 func appendStreamHeader(dst []byte, id, first uint64) []byte {
@@ -85,20 +86,25 @@ func appendSeal(dst []byte, f *streamFile) []byte {
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(c.newest))
 		dst = binary.LittleEndian.AppendUint64(dst, uint64(c.at))
 	}
-	sum := checksum(dst[at:])
+	sum, extra := checksum(dst[at:]), uint32(0)
+	if at = len(dst); f.cleaned > 0 {
+		dst = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint64(dst, f.cleaned), f.tombstoneEnd)
+		dst, extra = binary.LittleEndian.AppendUint32(dst, checksum(dst[at:])), sealExtraSize
+	}
 	at = len(dst)
 	dst = append(dst, sealMagic...)
 	dst = binary.LittleEndian.AppendUint32(dst, uint32(len(f.chunks)))
 	dst = binary.LittleEndian.AppendUint32(dst, sum)
 	dst = binary.LittleEndian.AppendUint64(dst, f.next)
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(f.newest))
-	dst = binary.LittleEndian.AppendUint32(dst, 0)
+	dst = binary.LittleEndian.AppendUint32(dst, extra)
 	return binary.LittleEndian.AppendUint32(dst, checksum(dst[at:]))
 }
 
 // streamSeal is the trailer of a sealed file.
 type streamSeal struct {
 	count  int    // number of chunks
+	extra  int    // sealExtraSize or 0
 	sum    uint32 // CRC of the chunk table
 	next   uint64 // number of the first message after the file
 	newest int64  // timestamp of the last message
@@ -115,7 +121,10 @@ func parseSeal(b []byte, size int64) (s streamSeal, ok bool) {
 	s.sum = binary.LittleEndian.Uint32(b[12:])
 	s.next = binary.LittleEndian.Uint64(b[16:])
 	s.newest = int64(binary.LittleEndian.Uint64(b[24:]))
-	return s, s.count > 0 && int64(s.count)*sealEntrySize <= size-sealTrailerSize-streamHeaderSize
+	if binary.LittleEndian.Uint32(b[32:]) == sealExtraSize {
+		s.extra = sealExtraSize
+	}
+	return s, s.count > 0 && int64(s.count)*sealEntrySize+int64(s.extra) <= size-sealTrailerSize-streamHeaderSize
 }
 
 // parseChunks decodes the chunk table in b, and returns nil if it is corrupt. end is the offset at

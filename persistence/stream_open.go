@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -22,6 +23,12 @@ func (s *Streams) Open(id uint64, salvage bool) (stream.Files, error) {
 	s.mu.Unlock()
 	t := &Stream{streams: s, id: id}
 	for i, first := range firsts {
+		if f := t.last(); f != nil && f.cleaned > 0 && first < f.next { // a crash has interrupted its replacement
+			if err := s.removeNow([]string{streamName(id, first)}); err != nil {
+				return nil, err
+			}
+			continue
+		}
 		next := uint64(0)
 		if i+1 < len(firsts) {
 			next = firsts[i+1]
@@ -113,7 +120,14 @@ func (f *streamFile) loadSeal(file File, size int64) bool {
 	if !ok || seal.next <= f.first {
 		return false
 	}
-	f.size = size - sealTrailerSize - int64(seal.count)*sealEntrySize
+	size -= sealTrailerSize + int64(seal.extra)
+	if b = b[:seal.extra]; seal.extra > 0 {
+		if _, err := file.ReadAt(b, size); err != nil || checksum(b[:16]) != binary.LittleEndian.Uint32(b[16:]) {
+			return false
+		}
+		f.cleaned, f.tombstoneEnd = binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:])
+	}
+	f.size = size - int64(seal.count)*sealEntrySize
 	f.sealed, f.next, f.newest = true, seal.next, seal.newest
 	return true
 }

@@ -12,6 +12,12 @@ import (
 
 // Read implements stream.Files. The error for corrupt messages is a *CorruptionError.
 func (s *Stream) Read(offset uint64, buf *[]byte) (stream.Page, error) {
+	s.renameMu.RLock()
+	defer s.renameMu.RUnlock()
+	return s.read(offset, buf)
+}
+
+func (s *Stream) read(offset uint64, buf *[]byte) (stream.Page, error) {
 	seq := offset + 1
 	s.mu.Lock()
 	f := s.findLocked(seq)
@@ -27,7 +33,7 @@ func (s *Stream) Read(offset uint64, buf *[]byte) (stream.Page, error) {
 	}
 	p, err := s.readChunk(f, c, buf)
 	if err == nil && p.End <= offset && c.next > seq { // data format 2 allowed a gap between the chunks of a file
-		return s.Read(c.next-1, buf)
+		return s.read(c.next-1, buf)
 	}
 	if err != nil {
 		p = stream.Page{Offset: offset, End: c.next - 1}
@@ -37,6 +43,8 @@ func (s *Stream) Read(offset uint64, buf *[]byte) (stream.Page, error) {
 
 // ChunkAtTime implements stream.Files. After a corruption it returns the start of the file.
 func (s *Stream) ChunkAtTime(ms int64) (offset uint64, found bool, err error) {
+	s.renameMu.RLock()
+	defer s.renameMu.RUnlock()
 	s.mu.Lock()
 	i := sort.Search(len(s.files), func(i int) bool { return s.files[i].newest >= ms })
 	if i == len(s.files) {
@@ -138,10 +146,10 @@ func (f *streamFile) readTable(file File, size int64) []chunkRef {
 	}
 	table := b[:len(b)-sealTrailerSize]
 	seal, ok := parseSeal(b[len(table):], size)
-	if !ok || seal.count*sealEntrySize != len(table) {
+	if !ok || seal.count*sealEntrySize+seal.extra != len(table) {
 		return nil
 	}
-	return seal.parseChunks(table, f.size)
+	return seal.parseChunks(table[:len(table)-seal.extra], f.size)
 }
 
 // readChunk reads one chunk into *buf and verifies it.

@@ -7,6 +7,7 @@ import (
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue/topicconfig"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // Settings holds the queue arguments that policies can also set, and that can therefore change
@@ -35,8 +36,8 @@ type Settings struct {
 	Archive              *ArchiveSettings // nil if all are unset; immutable
 	Work                 *WorkSettings    // nil if all are unset; immutable
 
-	Compaction *CompactionSettings // nil if compaction is off; immutable
-	Topic      *topicconfig.Rules  // nil unless the stream has a Kafka configuration
+	Compaction *stream.CompactionPolicy // nil if compaction is off; immutable
+	Topic      *topicconfig.Rules       // nil unless the stream has a Kafka configuration
 }
 
 // KeepDeadLettersKey is the policy key that selects at-least-once dead-lettering for any queue type and overflow mode.

@@ -1,9 +1,11 @@
 package queue
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // The policy keys of compaction. The corresponding arguments take precedence.
@@ -15,19 +17,17 @@ const (
 	TombstoneRetentionKey     = "stream-tombstone-retention"
 )
 
-// CompactionSettings holds the settings of a compacted stream.
-type CompactionSettings struct {
-	MinLag             time.Duration // younger messages are not compacted
-	MaxLag             time.Duration // older messages are compacted whatever DirtyPercent says; 0 means no limit
-	TombstoneRetention time.Duration // since the compaction that first kept the tombstone
-	DirtyPercent       int64         // the share of uncompacted bytes at which a pass starts
-}
+// A segment is compacted only when it is complete, so the segments of a compacted stream are smaller by default.
+const (
+	defaultCompactedSegmentBytes = 64 << 20
+	defaultCompactedSegmentAge   = time.Hour
+)
 
-// readCompaction returns the settings from validated arguments and a policy, or nil if compaction is off.
-func readCompaction(t message.Table, policy map[string]any) *CompactionSettings {
+// readCompaction returns the settings from the arguments and a policy, or nil if compaction is off.
+func readCompaction(t message.Table, policy map[string]any) *stream.CompactionPolicy {
 	value := func(key string) any {
-		if v, given := t.Get("x-" + key); given {
-			return v
+		if v, given := t.Get("x-" + key); given && findDeclareArgument("x-"+key).check(v, t) == "" {
+			return v // an earlier release has stored any value
 		}
 		if v, given := policy[key]; given && FindPolicyKey(key).Valid(v) {
 			return v
@@ -43,7 +43,7 @@ func readCompaction(t message.Table, policy map[string]any) *CompactionSettings 
 		}
 		return otherwise
 	}
-	return &CompactionSettings{
+	return &stream.CompactionPolicy{
 		MinLag:             Milliseconds(number(CompactionMinLagKey, 0)),
 		MaxLag:             Milliseconds(number(CompactionMaxLagKey, 0)),
 		TombstoneRetention: Milliseconds(number(TombstoneRetentionKey, 24*time.Hour.Milliseconds())),
@@ -53,3 +53,15 @@ func readCompaction(t message.Table, policy map[string]any) *CompactionSettings 
 
 // mergeCompaction leaves a key to readCompaction, which needs all of them together.
 func mergeCompaction(*Settings, any) {}
+
+// adjustToCompaction applies the settings of compaction to the limits of a stream's segments.
+func (s *Settings) adjustToCompaction(l *stream.Limits) {
+	if s.Compaction == nil || s.archive().Store != "" {
+		return
+	}
+	if s.SegmentBytes == nil || *s.SegmentBytes == 0 {
+		l.SegmentBytes = defaultCompactedSegmentBytes
+	}
+	age := cmp.Or(l.SegmentAge, defaultCompactedSegmentAge)
+	l.Compacted, l.SegmentAge, l.MergeSpan = true, min(age, cmp.Or(s.Compaction.MaxLag, age)), s.MaxAge/4
+}

@@ -23,6 +23,8 @@ func (a *testArchive) Open(_ uint64, _ stream.Name, leader stream.ArchiveLeader,
 	return a
 }
 
+func (a *testArchive) Needs() (uint64, bool) { return 0, true }
+
 func (a *testArchive) Full() bool { return a.full }
 func (a *testArchive) Wake()      { a.start = a.leader.Store().Status().Start }
 

@@ -22,8 +22,9 @@ const (
 
 // RetentionOptions holds the Options of a stream's retention, which other queues do not spend memory on.
 type RetentionOptions struct {
-	Archiver      stream.Archiver // if nil, the stream ignores its ArchiveSettings
-	SizeIsMinimum func() bool     // for a legacy Kafka topic; see stream.Retention.IsMinimum
+	Archiver      stream.Archiver  // if nil, the stream ignores its ArchiveSettings
+	Compactor     stream.Compactor // if nil, the stream is not compacted
+	SizeIsMinimum func() bool      // for a legacy Kafka topic; see stream.Retention.IsMinimum
 }
 
 // streamRetention holds when retention must run next.
@@ -32,6 +33,7 @@ type streamRetention struct {
 	// archive is nil unless it decides on retention instead; see stream_archive.go. It is set only once.
 	archive     stream.Archive
 	wasArchived bool              // recovery has found the state of an archive
+	compacting  bool              // a compactionSession is open
 	spans       []stream.TimeSpan // see streamState.Spans
 }
 
@@ -39,6 +41,7 @@ type streamRetention struct {
 func (s *Settings) StreamLimits() stream.Limits {
 	l := stream.Limits{SegmentBytes: s.segmentBytes(), SegmentAge: s.SegmentAge}
 	s.archive().adjust(&l, s.SegmentBytes != nil)
+	s.adjustToCompaction(&l)
 	if s.expiresByTimestamp() && s.SegmentAge == 0 {
 		l.SegmentAge = min(cmp.Or(l.SegmentAge, topicconfig.MaxDefaultSegmentAge), s.MaxAge)
 	}
@@ -72,6 +75,7 @@ func (q *Queue) applyRetention(w *workspace) {
 	if s.expiresAt = 0; !s.active || q.closed {
 		return
 	}
+	s.openCompaction(q)
 	if q.openArchive(); s.archive != nil || s.wasArchived ||
 		q.settings.MaxAge == 0 && q.settings.MaxLengthBytes == nil {
 		return

@@ -74,6 +74,7 @@ func (s *Settings) StricterKeys(old *Settings) (keys []string) {
 		{"message-ttl", s.HasTTL && (!old.HasTTL || s.TTL < old.TTL)},
 		{"expires", s.Expires > 0 && (old.Expires == 0 || s.Expires < old.Expires)},
 		{"max-age", s.MaxAge > 0 && (old.MaxAge == 0 || s.MaxAge < old.MaxAge)},
+		{CompactionKey, s.StreamLimits().Compacted && !old.StreamLimits().Compacted},
 		// Without a delivery limit, a default may apply: the node's, or that of delayed retry.
 		{"delivery-limit", isLowerLimit(s.DeliveryLimit, old.DeliveryLimit) ||
 			s.DeliveryLimit == nil && (old.DeliveryLimit != nil && *old.DeliveryLimit < 0 ||

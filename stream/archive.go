@@ -139,6 +139,8 @@ type Archive interface {
 	// Full reports whether the stream must refuse publishes, because only the removal of messages that a
 	// store lacks would make room.
 	Full() bool
+	// Needs returns the fields Exported and Archived of a CompactionState.
+	Needs() (exported uint64, archived bool)
 	// Go runs f, which may wait for the archive, on a goroutine of its own. It does nothing once the node
 	// is shutting down.
 	Go(f func())

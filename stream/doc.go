@@ -22,7 +22,7 @@
 //   - Readers and segment files get committed messages only, so a file is never truncated and an
 //     offset never names two messages.
 //   - Owner.Flushed reports only offsets that are fsynced in a segment file or removed by retention.
-//   - One message takes one offset, and nothing else takes any.
+//   - One message takes one offset, and nothing else takes any. A gap keeps the offsets of removed messages.
 //
 // # Locks
 //
@@ -40,6 +40,7 @@
 //	retention.go  segments and their removal
 //	archive.go    messages that are retained in an object store
 //	transactions.go  open and aborted Kafka transactions
+//	compaction.go what package compaction needs, with rewrite.go and sparse.go
 //	flush.go      writing to files
 //	stores.go     Stores: the workers and the memory budget of a node
 //	files.go      the interface to package persistence

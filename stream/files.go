@@ -12,7 +12,7 @@ type Directory interface {
 }
 
 // Files is the part of one stream that is on disk. Its methods block on disk I/O. One goroutine at
-// a time calls Append and Trim; any number may read.
+// a time calls Append, Trim and Replacement.Install; any number may read.
 type Files interface {
 	// Segments lists the files, oldest first.
 	Segments() []Segment
@@ -25,8 +25,23 @@ type Files interface {
 	Read(offset uint64, buf *[]byte) (Page, error)
 	// ChunkAtTime returns the offset of the first chunk that has a message of at least the time ms.
 	ChunkAtTime(ms int64) (offset uint64, found bool, err error)
-	// Trim deletes the files whose messages are all below start.
+	// Trim deletes the files whose messages are all below start. It first completes a Replacement.Install.
 	Trim(start uint64) error
+	// Replace begins a file that replaces whole files from the offset start on. It fails with ErrInterrupted during a
+	// backup, as Install does.
+	Replace(start uint64) (Replacement, error)
+}
+
+// Replacement is a compacted file in the making. Its methods are called in this order.
+type Replacement interface {
+	// Write adds the next chunk.
+	Write(Chunk) error
+	// Seal completes and fsyncs the file; see Segment for the arguments.
+	Seal(cleaned, tombstoneEnd uint64) error
+	// Install atomically puts the file in the place of those that it covers. That is durable after the next Trim.
+	Install() error
+	// Close deletes the file unless it is installed.
+	Close()
 }
 
 // Segment describes the messages of one file, including those that are not flushed yet.
@@ -34,6 +49,9 @@ type Segment struct {
 	Start, End     uint64 // the offset of the first message, and the offset after the last
 	Bytes          int64
 	Oldest, Newest int64 // the times of the first and the last message; Oldest may be 0 if unknown
+	// Cleaned is 0 unless compaction has written the file, and then Progress.Cleaned at that time. TombstoneEnd is the
+	// offset after its first tombstone below Cleaned, or 0.
+	Cleaned, TombstoneEnd uint64
 }
 
 // Chunk is the unit in which files are written, checksummed and read. It has fewer than 2^32

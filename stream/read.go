@@ -79,10 +79,10 @@ func (s *Store) readLocal(offset uint64, buf *[]byte, skip bool) (Page, error) {
 		p, limit, err := s.readBuffered(offset, buf)
 		s.mu.Unlock()
 		if err != nil || limit == 0 {
-			return p, err
+			return p.clipGap(offset), err
 		}
 		if p, err = s.readFiles(offset, limit, buf); err == nil {
-			return p, nil
+			return p.clipGap(offset), nil
 		}
 		s.mu.Lock()
 		removed, owner := s.deleted || offset < s.start, s.owner
@@ -237,11 +237,15 @@ func (s *Store) localOffsetAtTime(ms int64) (uint64, error) {
 		return offset, nil
 	}
 	var buf []byte
-	p, err := s.ReadLocal(max(first, start), &buf)
-	if err != nil {
-		return 0, err
+	for first = max(first, start); ; { // the chunk may be lost, or compaction may just have moved its end
+		p, err := s.ReadLocal(first, &buf)
+		if err != nil {
+			return 0, err
+		}
+		if first = firstAtTime(p, ms); first < p.End || p.Empty() || first >= offset {
+			return min(offset, first), nil
+		}
 	}
-	return min(offset, firstAtTime(p, ms)), nil
 }
 
 // searchBuffered returns the offset of the first batch in memory whose time is at least ms, or else

@@ -12,6 +12,10 @@ import "time"
 type Limits struct {
 	SegmentBytes int64
 	SegmentAge   time.Duration // since its first message; 0 means no limit
+	Compacted    bool          // compaction may rewrite complete segments
+	// MergeSpan, unless 0, limits the time between the ends of the segments that compaction merges. A merged segment
+	// expires only with its newest message.
+	MergeSpan time.Duration
 }
 
 // DefaultLimits has RabbitMQ's default segment size.
@@ -24,13 +28,16 @@ type retention struct {
 	bytes    int64     // of all segments
 	// trimPending is set while files or chunks below the start may remain.
 	trimPending bool
+	sealedEnd   uint64 // a segment that ends here is complete; see Seal
 }
 
 // SetLimits applies limits from the next message on.
 func (s *Store) SetLimits(limits Limits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.limits = limits
+	if s.limits = limits; !limits.Compacted {
+		s.progress.Target = 0
+	}
 }
 
 // addToSegment accounts for a record, and reports whether it starts a segment.
@@ -51,7 +58,7 @@ func (s *Store) addToSegment(r *Record) (begins bool) {
 // unknown age is in a sealed file.
 func (s *Store) isComplete(g *Segment, ms int64) bool {
 	age := s.limits.SegmentAge.Milliseconds()
-	return g.Bytes >= s.limits.SegmentBytes || age > 0 && ms-g.Oldest >= age
+	return g.Bytes >= s.limits.SegmentBytes || age > 0 && ms-g.Oldest >= age || g.End == s.sealedEnd
 }
 
 // CompleteBelow returns the offset below which no segment would take a message of the time ms.

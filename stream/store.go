@@ -44,6 +44,7 @@ type Store struct {
 	readers
 	archiveState
 	transactions
+	progress  Progress
 	deleted   bool
 	keepFiles bool // Close has deleted the Store, but Delete has not been called yet
 }
@@ -137,6 +138,8 @@ func (s *Store) Append(r *Record) error {
 		return nil
 	case r.Offset < s.end && s.end == s.start: // the start offset lies within the batch
 		s.flushed = min(s.flushed, r.Offset)
+	case r.Offset < s.end && s.appendRest(r):
+		return nil
 	case r.Offset < s.end: // times never decrease, so a later time reveals a different history
 		return fmt.Errorf("%w at offset %d", ErrDiverged, r.Offset)
 	case r.Offset > s.end:
@@ -191,7 +194,8 @@ func (s *Store) chunkFor(r *Record, begins bool) *bufferedChunk {
 func (s *Store) AppendPage(p Page) error {
 	var scratch []byte
 	for b := range p.Batches() {
-		if end := s.Status().End; b.Format == FormatLost && b.Offset < end && end < b.End() {
+		hasNoData := b.Format == FormatLost || b.Format == FormatGap
+		if end := s.Status().End; hasNoData && b.Offset < end && end < b.End() {
 			b.Offset, b.Count = end, uint32(b.End()-end)
 		}
 		r := b.Record(scratch)

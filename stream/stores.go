@@ -59,6 +59,7 @@ type Stores struct {
 	blocked   bool              // the last argument of Options.OnBlocked
 	waiting   []func()          // see AfterBacklog
 	errors    uint64
+	compactor Compactor
 	closed    bool
 }
 
@@ -97,6 +98,9 @@ func (n *Stores) Open(id uint64, name Name, salvage bool) (*Store, error) {
 	for _, g := range s.segments {
 		s.bytes += g.Bytes
 		s.start, s.end, s.newest = s.segments[0].Start, g.End, max(s.newest, g.Newest)
+		if g.Cleaned > 0 {
+			s.progress.Cleaned, s.sealedEnd = max(s.progress.Cleaned, g.Cleaned), g.End
+		}
 	}
 	s.flushed, s.committed = s.end, s.end
 	n.mu.Lock()

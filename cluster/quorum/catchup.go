@@ -120,6 +120,8 @@ const (
 	fetchContents
 	// fetchPage has an offset of a stream; see replica.servePage. It was added in protocol 2.
 	fetchPage
+	// fetchCompaction has a compactionOrder. It was added in protocol 7.
+	fetchCompaction
 )
 
 const (
@@ -137,13 +139,19 @@ func (n *Node) HandleFetch(request []byte) ([]byte, error) {
 	kind, id := in.Byte(), in.Uvarint()
 	r := n.replica(id)
 	switch {
-	case in.Failed() || kind > fetchPage:
+	case in.Failed() || kind > fetchCompaction:
 		return nil, errMalformed
 	case r == nil:
 		return nil, nil
 	case kind == fetchManifest:
 		sm, err := r.manifest()
 		return sm.append(nil), cmp.Or(err, in.err())
+	case kind == fetchCompaction:
+		o := compactionOrder{in.Uvarint(), in.Uvarint(), in.Uvarint(), in.Uvarint()}
+		if in.err() != nil || r.stream == nil {
+			return nil, errMalformed
+		}
+		return r.stream.serveOrder(o), nil
 	case kind == fetchPage:
 		if offset := in.Uvarint(); in.err() == nil {
 			return r.servePage(offset)
@@ -331,8 +339,10 @@ func (r *replica) fetchSnapshot(from uint64) (*pb.Snapshot, error) {
 		}
 		if len(missing) == 0 {
 			s := snapshotAt(sm.index, sm.term, conf)
-			s.Data = encoded
-			return s, nil
+			if s.Data = encoded; r.stream != nil {
+				err = r.stream.noteIncomplete(from)
+			}
+			return s, err
 		}
 	}
 }

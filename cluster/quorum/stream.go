@@ -24,8 +24,10 @@ type streamReplica struct {
 	name   stream.Name
 	limits stream.Limits
 	store  *stream.Store // nil until start; it does not change afterwards
-	// behind is set from the start of a catch-up until the replica applies an entry again.
-	behind bool
+	// behind is set from the start of a catch-up until the replica applies an entry again, and has
+	// reached the index completeAt; see noteIncomplete.
+	behind     bool
+	completeAt uint64
 	// copiedStart is the highest start offset that a catch-up has received. The applied state may not
 	// have it yet, so every trailer stores it.
 	copiedStart uint64
@@ -34,6 +36,9 @@ type streamReplica struct {
 	flushedAhead bool
 	// throttled is set while the replica waits for stream.Stores.AfterBacklog.
 	throttled bool
+	// order waits until the replica has applied its index; see stream_compaction.go, also for token.
+	order compactionOrder
+	token uint64
 }
 
 // setLimits applies the segment limits of the definition. r.mu must be held.
@@ -118,6 +123,7 @@ func (s *streamReplica) recoveredStart() (start uint64, known bool) {
 // passState passes the start offsets and transactions of the applied state to the Store, after a recovery or a
 // snapshot. Until then, readers below the local start turn to the leader. r.mu must be held.
 func (s *streamReplica) passState() {
+	s.voidOrders()
 	confirmed := uint64(0)
 	var outcomes []stream.Outcome
 	for seq := range s.r.state.streamState {
@@ -128,6 +134,8 @@ func (s *streamReplica) passState() {
 			s.store.SetFirst(first)
 		} else if outcome, ok := queue.StreamOutcome(attr); ok {
 			outcomes = append(outcomes, outcome)
+		} else if below, ok := queue.StreamPurge(attr); ok {
+			s.store.SetPurge(below)
 		}
 	}
 	s.store.ConfirmStart(confirmed)
@@ -166,6 +174,8 @@ func (s *streamReplica) apply(o *op) {
 			s.store.SetFirst(first)
 		} else if outcome, ok := queue.StreamOutcome(o.attr); ok {
 			s.store.SetOutcome(outcome)
+		} else if below, ok := queue.StreamPurge(o.attr); ok {
+			s.store.SetPurge(below)
 		}
 		return
 	}
@@ -181,11 +191,11 @@ func (s *streamReplica) apply(o *op) {
 func (s *streamReplica) onApplied() {
 	s.store.KnowOutcomes(s.r.state.nextSeq - 1)
 	s.store.Commit(s.r.state.nextSeq - 1)
-	if s.flushedAhead {
+	if s.obey(); s.flushedAhead {
 		s.release(s.store.Status().Flushed)
 	}
-	if s.behind {
-		s.behind = false
+	if behind := s.r.applied < s.completeAt; behind != s.behind {
+		s.behind = behind
 		s.updateServing()
 	}
 }
@@ -258,6 +268,8 @@ func (s *streamReplica) restoreLeader(q *queue.Queue) {
 	// After a forced recovery, the files may have messages that the Raft log lacks.
 	s.store.KnowOutcomes(s.store.Status().End)
 	s.store.Commit(math.MaxUint64)
+	s.behind, s.completeAt = false, 0
+	s.updateServing()
 	q.AttachStore(s.store)
 	q.RestoreSettled(1, state.nextSeq-1)
 	for seq, at := range state.streamState {

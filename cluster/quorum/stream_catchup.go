@@ -105,6 +105,9 @@ func (r *replica) copyMessages(from, end uint64) (copied int, err error) {
 	if store == nil {
 		return 0, errCannotServeSnapshot
 	}
+	if err := r.stream.checkPurged(from, store.Status()); err != nil {
+		return 0, err
+	}
 	// The first page overlaps with the Store, which reveals a history that differs.
 	for offset := max(min(store.Status().End, end), 1) - 1; offset < end; {
 		if r.n.isClosed() {
@@ -185,4 +188,18 @@ func (r *replica) fetchPage(from, offset uint64) (start uint64, p stream.Page, e
 		return 0, p, errMalformed
 	}
 	return start, p, nil
+}
+
+// noteIncomplete is called when the state records of a snapshot have been fetched from the node from. That node has
+// omitted those that it has replaced since the manifest, so readers could see open and aborted transactions until the
+// replica has applied as much as that node has now.
+func (s *streamReplica) noteIncomplete(from uint64) error {
+	if !s.hasReports() {
+		return nil
+	}
+	leader, err := s.fetchReport(from, compactionOrder{})
+	if err == nil {
+		s.r.withRaft(func() { s.completeAt = max(s.completeAt, leader.applied) })
+	}
+	return err
 }

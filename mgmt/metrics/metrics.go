@@ -139,6 +139,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	x.aggregatedTransactions()
 	x.mqttState()
 	x.aggregatedArchives()
+	writeSum(&x.textWriter, compactionStreamMetrics, x.compactedStreams())
 	x.aggregatedLinks()
 	writeSum(&x.textWriter, channelGauges, x.eachChannel())
 	writeSum(&x.textWriter, connectionGauges, x.eachConnection())
@@ -172,6 +173,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.eachTransactionalStream()
 	x.mqttState()
 	x.eachArchive()
+	x.eachCompaction()
 	x.linkTotals()
 	x.eachLink()
 	x.exchanges()
@@ -196,6 +198,7 @@ var detailedFamilies = []struct {
 	{"queue_removal_metrics", (*scrape).eachRemoval},
 	{"queue_work_metrics", (*scrape).eachWorkQueue},
 	{"stream_archive_metrics", (*scrape).eachArchive},
+	{"stream_compaction_metrics", (*scrape).eachCompaction},
 	{"stream_consumer_metrics", (*scrape).eachLag},
 	{"kafka_group_metrics", (*scrape).eachKafkaGroup},
 	{"kafka_transaction_metrics", (*scrape).eachTransactionalStream},

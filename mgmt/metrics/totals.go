@@ -42,6 +42,7 @@ func (x *scrape) totals(node *broker.Traffic) {
 	x.faults()
 	x.segmentWriter()
 	x.archiveNode()
+	writeSingle(&x.textWriter, compactionNodeMetrics, new(x.src.Broker.Compaction.Stats()))
 }
 
 func (x *scrape) messageSizes(protocols []*protocolTotals) {

@@ -63,6 +63,7 @@ type deliveryBuffers struct {
 	size      int        // of chunk.Data
 	converted []byte     // holds the entries that were converted from AMQP 0-9-1 messages
 	kafka     []byte     // holds the entries that were converted from Kafka records
+	deltas    []int      // the offset deltas of the records that convertRecords has returned last
 }
 
 // startDelivery starts the goroutine. offset is the result of startOffset for spec.
@@ -128,6 +129,9 @@ func (d *delivery) sendPage() error {
 	_, end, _ := d.s.handle.stream.LocalBounds()
 	d.end = max(end, page.End, d.s.knownEnd.Load())
 	for b := range page.Batches() {
+		if b.Format == stream.FormatEntries && b.Offset < d.offset && d.s.started.Load() {
+			dropSent(b, int(d.offset-b.Offset))
+		}
 		switch {
 		case b.Format == stream.FormatEntries && len(b.Data) > d.frameBytes:
 			err = d.addInParts(*b)
@@ -141,6 +145,13 @@ func (d *delivery) sendPage() error {
 		}
 	}
 	return d.sendChunk()
+}
+
+// dropSent removes the first messages of a batch, because clients skip them only in their first chunk. A delivery
+// resumes within a batch if it has sent a part, or has come from a replica on which compaction has split the batch.
+func dropSent(b *stream.Batch, sent int) {
+	whole := *b // it was validated when it arrived; the one run keeps its memory
+	_ = whole.Split(func(i int) bool { return i >= sent }, new(entries.Compressor), func(r *stream.Batch) { *b = *r })
 }
 
 // read returns the next page. If the delivery has buffers, it waits only for bufferIdleTimeout.
@@ -266,16 +277,17 @@ func (d *delivery) addRecords(b *stream.Batch) error {
 		}
 		data := d.convertRecords(b.Data, int(next-b.Offset))
 		if len(data) == 0 {
-			return d.add(b) // skips the batch; it was validated, so this only ensures progress
+			return d.add(b) // skips the rest of the batch, which compaction has removed
 		}
-		for ; len(data) > 0; next++ {
+		for _, delta := range d.deltas {
+			next = b.Offset + uint64(delta)
 			size := 4 + int(binary.BigEndian.Uint32(data))
 			entry := stream.Batch{Offset: next, Time: b.Time, Count: 1, Entries: 1, Format: stream.FormatEntries,
 				Data: data[:size]}
 			if err := d.add(&entry); err != nil {
 				return err
 			}
-			data = data[size:]
+			data, next = data[size:], next+1
 		}
 	}
 	return nil
@@ -284,10 +296,12 @@ func (d *delivery) addRecords(b *stream.Batch) error {
 // convertRecords appends entries to d.kafka for the records from index first on, and returns them.
 func (d *delivery) convertRecords(batch records.Batch, first int) []byte {
 	start := len(d.kafka)
+	d.deltas = d.deltas[:0]
 	_ = batch.Records(func(r records.Record) bool { // the caller handles an empty result
 		if at := len(d.kafka); r.OffsetDelta >= first {
 			d.kafka = convert.AppendKafkaAsAMQP10(append(d.kafka, 0, 0, 0, 0), &r)
 			binary.BigEndian.PutUint32(d.kafka[at:], uint32(len(d.kafka)-at-4))
+			d.deltas = append(d.deltas, r.OffsetDelta)
 		}
 		return len(d.kafka)-start < maxKafkaBytes
 	})
@@ -299,7 +313,7 @@ func (d *delivery) add(b *stream.Batch) error {
 	data, wanted := d.entriesOf(b)
 	c := &d.chunk
 	if !wanted || d.size+len(data) > d.maxBytes || int(c.Entries)+int(b.Entries) > math.MaxUint16 ||
-		b.Time-c.Time >= maxChunkMillis {
+		b.Time-c.Time >= maxChunkMillis || b.Offset != c.Offset+uint64(c.Records) {
 		if err := d.sendChunk(); err != nil {
 			return err
 		}
@@ -343,7 +357,7 @@ func (d *delivery) entriesOf(b *stream.Batch) (data []byte, wanted bool) {
 		binary.BigEndian.PutUint32(data, uint32(len(data)-4))
 		return data, true
 	}
-	return nil, false // no replica can read these messages, or they are Kafka records that the filter excludes
+	return nil, false // the messages are lost or removed, or are Kafka records that the filter excludes
 }
 
 // filterHashOf returns the hash of the filter value in the headers of an AMQP 0-9-1 message.

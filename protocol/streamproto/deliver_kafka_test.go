@@ -21,12 +21,17 @@ func (noEvents) SetActive(uint64, bool) {}
 func (noEvents) Ended(error)            {}
 
 // produce stores a Kafka batch in the stream "s", and returns its messages as a consumer gets them.
+// The value "k=v" has the key k, which the result omits.
 func (n *node) produce(values ...string) (encoded []string) {
 	n.t.Helper()
 	var w records.Builder
 	var data []byte
 	for _, value := range values {
-		data = w.Append(data, 0, &records.Record{Timestamp: records.NoTimestamp, Value: []byte(value)})
+		r := records.Record{Timestamp: records.NoTimestamp, Value: []byte(value)}
+		if key, _, hasKey := strings.Cut(value, "="); hasKey {
+			r.Key = []byte(key)
+		}
+		data = w.Append(data, 0, &r)
 		encoded = append(encoded, string(amqp10.AppendBinary(amqp10.AppendDescriptor(nil, amqp10.SectionData), value)))
 	}
 	w.Finish(data)
@@ -111,4 +116,28 @@ func TestKafkaRecordsHaveNoFilterValue(t *testing.T) {
 	c = n.connect()
 	c.subscribe(0, "s", first, 10, "filter.0", "red").is(wire.OK)
 	c.expectMessages(2, "red")
+}
+
+// TestCompactedStreamFromAnyOffset has gaps within a batch, at both of its ends, and in place of a batch.
+func TestCompactedStreamFromAnyOffset(t *testing.T) {
+	withVirtualTime(t, func(t *testing.T, n *node, _ *client) {
+		admin := n.connectWithFrameMax(0)
+		defer admin.nc.Close()
+		admin.call(admin.request(wire.Delete).Text("s")).is(wire.OK)
+		admin.create("s", "stream-compaction", "true", "stream-compaction-max-lag", "1000").is(wire.OK)
+		all := slices.Concat(n.produce("k=0", "1", "2", "k=3", "4", "k=5"), n.produce("k=6"), n.produce("k=7", "8"))
+		time.Sleep(time.Minute)
+		n.produce("k=9")
+		time.Sleep(time.Minute)
+		for offset := range all {
+			c := n.connectWithFrameMax(0)
+			c.subscribe(0, "s", at(uint64(offset)), 10).is(wire.OK)
+			for _, run := range [][2]int{{1, 3}, {4, 5}, {8, 9}} {
+				if from := max(run[0], offset); from < run[1] {
+					c.expectMessages(uint64(from), all[from:run[1]]...)
+				}
+			}
+			check(t, c.nc.Close())
+		}
+	})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // change runs a blocking change of the topology and responds to r. The protocol's responses have no
@@ -63,8 +64,17 @@ func queueArguments(given wire.Properties) (message.Table, error) {
 			args = append(args, message.Field{Name: "x-" + key, Value: value})
 		}
 	}
+	switch value := given.Get(queue.CompactionKey); value {
+	case "":
+	case "true", "false":
+		args = append(args, message.Field{Name: "x-" + queue.CompactionKey, Value: value == "true"})
+	default:
+		return nil, fmt.Errorf("invalid argument %s: expected true or false", queue.CompactionKey)
+	}
 	for _, key := range []string{
 		"max-length-bytes", "stream-max-segment-size-bytes", "initial-cluster-size", "stream-filter-size-bytes",
+		queue.CompactionDirtyPercentKey, queue.CompactionMaxLagKey, queue.CompactionMinLagKey,
+		queue.TombstoneRetentionKey,
 	} {
 		value := given.Get(key)
 		if value == "" {

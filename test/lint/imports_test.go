@@ -20,7 +20,7 @@ var layers = [][]string{
 	{"amqp", "protocol/amqp10proto", "protocol/kafka", "protocol/mqtt", "protocol/stomp", "protocol/streamproto"},
 	{"frontend"},
 	{"broker"},
-	{"history", "archive/export", "archive/s3", "amqp/client"},
+	{"history", "compaction", "archive/export", "archive/s3", "amqp/client"},
 	{"queue", "exchange", "archive", "fault", "persistence", "login", "amqp/wire"},
 	{"stream", "message"},
 	{"stream/records"},
@@ -31,7 +31,7 @@ var layers = [][]string{
 // The core knows no wire format, storage or login backend, although these are in lower layers. Package server
 // supplies them through interfaces.
 var (
-	core     = []string{"frontend", "broker", "history"}
+	core     = []string{"frontend", "broker", "history", "compaction"}
 	adapters = []string{"amqp", "persistence", "archive/s3", "login"}
 )
 

@@ -188,6 +188,23 @@ func TestStreamIsRecreatedWhileTheShovelIsStopped(t *testing.T) {
 	})
 }
 
+func TestCompactedStreamIsNotMistakenForANewOne(t *testing.T) {
+	forEachSource(t, func(t *testing.T, n *node, set func(string)) {
+		n.declare("a", amqp.Table{"x-queue-type": "stream", "x-stream-compaction": true, "x-stream-compaction-max-lag": 1})
+		set("")
+		n.await("running", "")
+		messages, key := numbered(0, 4), amqp.Table{"x-kafka-key": "k"}
+		messages[2].Headers, messages[3].Headers = key, key
+		n.send("", "a", messages[:3]...)
+		n.expect("b", 0, 3)
+		n.pauseShovels(func() {
+			n.send("", "a", messages[3])
+			time.Sleep(5 * time.Second) // compaction removes the last message that the shovel has seen
+		})
+		n.expectOnly("b", 3, 4)
+	})
+}
+
 func TestRecreatedExchangeLeavesNoGap(t *testing.T) {
 	testbubble.Run(t, func(t *testing.T) {
 		up, n := start(t, named("up")), start(t, named("down"))

@@ -12,7 +12,7 @@ import (
 func streamCommands() []command {
 	return slices.Concat(streamReplicaCommands(), superStreamCommands(), streamClientCommands(),
 		trackingCommands(), topicConfigCommands(), kafkaGroupCommands(), kafkaTransactionCommands(),
-		[]command{streamStatusCommand, flushExportCommand, helpCommand, versionCommand})
+		[]command{streamStatusCommand, flushExportCommand, compactionStatusCommand, helpCommand, versionCommand})
 }
 
 func streamReplicaCommands() []command {

@@ -29,6 +29,11 @@ export const settingLabels = /** @type {Record<string, string>} */ ({
 	'consumer-timeout': 'Consumer timeout',
 	'queue-leader-locator': 'Leader locator',
 	'stream-max-segment-size-bytes': 'Segment size',
+	'stream-compaction': 'Compaction',
+	'stream-compaction-dirty-percent': 'Compaction dirty percentage',
+	'stream-compaction-min-lag': 'Min compaction lag',
+	'stream-compaction-max-lag': 'Max compaction lag',
+	'stream-tombstone-retention': 'Tombstone retention',
 	'cache-ttl': 'Cache TTL',
 	'queue-master-locator': 'Node locator',
 	'quorum-initial-group-size': 'Initial group size',
@@ -62,6 +67,9 @@ const durationKeys = [
 	'delayed-retry-max',
 	'delivery-rate-period',
 	'group-rate-period',
+	'stream-compaction-min-lag',
+	'stream-compaction-max-lag',
+	'stream-tombstone-retention',
 ]
 
 /**

@@ -397,6 +397,9 @@ export const findingTexts = {
 	archive_limited_by_argument: archiveText('Archive limited by an argument'),
 	archive_backlog: archiveText('Archive backlog'),
 	archive_read_only: archiveText('Archive read-only'),
+	compaction_stuck: archiveText('Compaction stuck'),
+	compaction_archived: archiveText('Archived stream not compacted'),
+	compaction_inactive: archiveText('Compaction inactive'),
 	certificate: {
 		title: 'Certificate expiry',
 		headline: 'A TLS certificate expires soon.',

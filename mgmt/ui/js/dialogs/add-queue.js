@@ -23,7 +23,7 @@ const basicArguments = /** @type {Record<string, Partial<import('../form.js').Fi
 	'x-max-age': { help: 'A duration such as 12h or 7d. 1m is a minute, and 1M a month.' },
 })
 
-/** The arguments that the node refuses without another argument. */
+/** The arguments that the node refuses or ignores without another argument. */
 const prerequisites = /** @type {Record<string, string>} */ ({
 	'x-delivery-rate-period': 'x-delivery-rate',
 	'x-delivery-burst': 'x-delivery-rate',
@@ -34,6 +34,10 @@ const prerequisites = /** @type {Record<string, string>} */ ({
 	'x-group-burst': 'x-group-rate',
 	'x-group-max-length': 'x-group-by',
 	'x-cancel-by-publish': 'x-id-by',
+	'x-stream-compaction-dirty-percent': 'x-stream-compaction',
+	'x-stream-compaction-min-lag': 'x-stream-compaction',
+	'x-stream-compaction-max-lag': 'x-stream-compaction',
+	'x-stream-tombstone-retention': 'x-stream-compaction',
 })
 
 /**

@@ -25,6 +25,7 @@ const consequences = /** @type {Record<string, (queues: string, messages: string
 	'message-ttl': q => `new messages in ${q} will expire. Existing messages keep their expiry time.`,
 	expires: (q, m) => `${q} with ${m} will be deleted if unused for this long.`,
 	'max-age': q => `${q} will delete older segments.`,
+	'stream-compaction': q => `${q} will delete each message whose key has a later message.`,
 	'delivery-limit': q => `${q} will remove messages that are redelivered too often.`,
 	'message-deduplication': q => `${q} will reject duplicates.`,
 	'cancel-by-publish': q => `publishers will be able to delete messages from ${q}, with the header x-cancel-id.`,

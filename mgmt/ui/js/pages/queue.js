@@ -25,6 +25,7 @@ import { hasPermission, isAdmin, isPolicymaker } from '../session.js'
 import { settingsTable } from '../settings.js'
 import { downReason, findingTexts, isDown, queueStatus } from '../status.js'
 import { streamArchive } from '../stream-archive.js'
+import { streamCompaction } from '../stream-compaction.js'
 import { createTabs } from '../tabs.js'
 import { trafficCharts } from '../traffic.js'
 import { messageFinder } from './queue-find.js'
@@ -235,6 +236,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			isRelevant: () => !superStream, // the topic's page has them
 		},
 		q.archive && { name: 'archive', label: 'Archive', render: s => streamArchive(vhost, name, q, s) },
+		q.compaction && { name: 'compaction', label: 'Compaction', render: s => streamCompaction(vhost, name, q, s) },
 		mayRead &&
 			!isStream && {
 				name: 'unacked',

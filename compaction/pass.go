@@ -1,0 +1,214 @@
+package compaction
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+
+	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/stream/entries"
+	"github.com/leveretmq/leveret/stream/records"
+)
+
+// maxMergedInput limits the input of one new file, in full segments, because none of it is freed before the end.
+const maxMergedInput = 8
+
+// pass compacts one replica, as far as one keyMap reaches.
+type pass struct {
+	n      *Node
+	store  *stream.Store
+	limits stream.Limits
+	// The pass takes the keys from cleaned to below, and drops the tombstones below purge.
+	cleaned, below, purge uint64
+	keys                  keyMap
+
+	tombstoneEnd uint64   // of the segment that is being written; see stream.Segment
+	kept         []uint64 // the result of judge, with a bit for each offset of the batch
+	page, sparse []byte
+	converter    convert.ToKafka
+	compressor   entries.Compressor
+}
+
+// hasWork reports whether a pass would change a replica.
+func hasWork(store *stream.Store) bool {
+	p := store.Progress()
+	segments, limits := store.Layout()
+	return limits.Compacted && slices.ContainsFunc(segments, func(g stream.Segment) bool {
+		return max(g.Start, p.Cleaned) < min(g.End, p.Target) || hasTombstone(g, p.Purge)
+	})
+}
+
+func hasTombstone(g stream.Segment, below uint64) bool {
+	return g.TombstoneEnd != 0 && g.TombstoneEnd <= below
+}
+
+func (n *Node) runPass(store *stream.Store) error {
+	at := store.Progress()
+	if err := store.Seal(at.Target); err != nil {
+		return err
+	}
+	segments, limits := store.Layout()
+	p := &pass{n: n, store: store, limits: limits, cleaned: at.Cleaned, below: at.Target, purge: at.Purge,
+		keys: newKeyMap(n.maxSlots)}
+	for _, g := range segments {
+		if err := p.scan(g); err != nil {
+			return err
+		}
+	}
+	// Oldest first, so that the values of a key are durably gone before its tombstone is.
+	for next := uint64(0); ; {
+		segments, _ = store.Layout() // retention may have removed some
+		segments = slices.DeleteFunc(segments, func(g stream.Segment) bool {
+			return g.Start < next || g.Start >= p.below
+		})
+		if len(segments) == 0 {
+			return nil
+		}
+		needed, err := p.needsRewrite(segments)
+		if next = segments[0].End; needed && err == nil {
+			next, err = p.rewrite(segments)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// errEnough ends a walk early.
+var errEnough = errors.New("the walk has found its result")
+
+// walk calls visit for the batches of a segment, from the one that contains the offset from.
+func (p *pass) walk(g stream.Segment, from uint64, visit func(*stream.Batch) error) error {
+	for from = max(from, g.Start); from < g.End; {
+		if !p.n.pace() {
+			return stream.ErrInterrupted
+		}
+		page, err := p.store.ReadSealed(from, p.below, &p.page)
+		if err != nil {
+			return err
+		}
+		if page.End > g.End { // retention has removed the segment
+			return stream.ErrInterrupted
+		}
+		for b := range page.Batches() {
+			if err := visit(b); errors.Is(err, errEnough) {
+				return nil
+			} else if err != nil {
+				return err
+			}
+		}
+		from = page.End
+	}
+	return nil
+}
+
+// scan adds the uncompacted keys of a segment to the map, and lowers p.below to the first that does not fit.
+func (p *pass) scan(g stream.Segment) error {
+	if max(g.Start, p.cleaned) >= p.below {
+		return nil
+	}
+	return p.walk(g, p.cleaned, func(b *stream.Batch) error {
+		if b.Offset >= p.below {
+			return errEnough
+		}
+		return eachMessage(&p.converter, b, func(offset uint64, key []byte, _ bool) {
+			if key != nil && offset >= p.cleaned && offset < p.below && !p.keys.put(key, offset) {
+				p.below = offset
+			}
+		})
+	})
+}
+
+// judge sets p.kept for a batch, and counts its messages.
+func (p *pass) judge(b *stream.Batch) (kept, dropped int, err error) {
+	if b.Offset >= p.below || len(b.Data) == 0 {
+		return 0, 0, nil
+	}
+	p.kept = append(p.kept[:0], make([]uint64, b.Count/64+1)...)
+	err = eachMessage(&p.converter, b, func(offset uint64, key []byte, isTombstone bool) {
+		switch {
+		case key == nil, offset >= p.below:
+		case p.keys.supersedes(key, offset), isTombstone && offset < p.purge:
+			dropped++
+			return
+		case isTombstone:
+			p.tombstoneEnd = cmp.Or(p.tombstoneEnd, offset+1)
+		}
+		p.kept[(offset-b.Offset)/64] |= 1 << ((offset - b.Offset) % 64)
+		kept++
+	})
+	return kept, dropped, err
+}
+
+func (p *pass) isKept(delta int) bool { return p.kept[delta/64]>>(delta%64)&1 != 0 }
+
+// needsRewrite reports whether the first of the segments changes, or merges with the second.
+func (p *pass) needsRewrite(segments []stream.Segment) (needed bool, err error) {
+	g := segments[0]
+	if min(g.End, p.below) > p.cleaned || hasTombstone(g, p.purge) || p.merges(segments, g.Bytes) {
+		return true, nil
+	}
+	if p.keys.used == 0 {
+		return false, nil
+	}
+	err = p.walk(g, g.Start, func(b *stream.Batch) error {
+		_, dropped, err := p.judge(b)
+		if needed = dropped > 0; needed {
+			return errEnough
+		}
+		return err
+	})
+	return needed, err
+}
+
+// merges reports whether a file of the given size that ends with the first of the segments also takes the second.
+func (p *pass) merges(segments []stream.Segment, size int64) bool {
+	span := p.limits.MergeSpan.Milliseconds()
+	return len(segments) > 1 && segments[0].End == segments[1].Start && size < p.limits.SegmentBytes/2 &&
+		(span == 0 || segments[0].Newest/span == segments[1].Newest/span)
+}
+
+// rewrite replaces one or more of the first segments by one, and returns its end.
+func (p *pass) rewrite(segments []stream.Segment) (end uint64, _ error) {
+	w, err := p.store.Rewrite(segments[0].Start)
+	if err != nil {
+		return 0, err
+	}
+	defer w.Close()
+	p.tombstoneEnd = 0
+	var input int64
+	for more := true; more; segments = segments[1:] {
+		g := segments[0]
+		if err := p.walk(g, g.Start, func(b *stream.Batch) error { return cmp.Or(p.copy(w, b), w.Err()) }); err != nil {
+			return 0, err
+		}
+		end, input = g.End, input+g.Bytes
+		more = p.merges(segments, w.Bytes()) && input < maxMergedInput*p.limits.SegmentBytes
+	}
+	if err := w.Commit(p.below, p.tombstoneEnd); err != nil {
+		return 0, err
+	}
+	p.n.reclaimed.Add(uint64(max(input-w.Bytes(), 0)))
+	return end, nil
+}
+
+// copy writes what remains of a batch.
+func (p *pass) copy(w *stream.Rewrite, b *stream.Batch) error {
+	kept, dropped, err := p.judge(b)
+	switch {
+	case err != nil, b.Format == stream.FormatGap:
+	case dropped == 0:
+		w.Add(b)
+	case kept == 0:
+	case b.Format == stream.FormatEntries:
+		err = b.Split(p.isKept, &p.compressor, w.Add)
+	default:
+		if p.sparse, err = records.Batch(b.Data).Keep(p.sparse, p.isKept, &p.compressor); err == nil {
+			b.Data = p.sparse
+			w.Add(b)
+		}
+	}
+	w.Skip(b.End(), b.Time)
+	return err
+}

@@ -1,0 +1,272 @@
+package compaction
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/stream/entries"
+	"github.com/leveretmq/leveret/stream/records"
+)
+
+// TestRandomHistories mixes all formats with aborts, purges, retention and restarts. The map is smaller than the keys.
+func TestRandomHistories(t *testing.T) {
+	for seed := range uint64(testsize.Pick(200, 20, 10)) {
+		synctest.Test(t, func(t *testing.T) {
+			t.Log("seed", seed)
+			rng, original, r := rand.New(rand.NewPCG(seed, 0)), open(t, nil, 1<<30), open(t, nil, 4000)
+			if seed%4 != 0 {
+				r = open(t, persistence.NewMemoryFS(), 4000)
+			}
+			var aborts []stream.Outcome
+			for range 15 {
+				for range 1 + rng.IntN(12) {
+					time.Sleep(time.Duration(rng.IntN(3)) * time.Millisecond)
+					b, first := randomBatch(rng), r.Status().End
+					if end := max(original.add(b), r.add(b)); rng.IntN(8) == 0 {
+						aborts = append(aborts,
+							stream.Outcome{ProducerID: -1, State: stream.Aborted, First: first, End: end})
+					}
+				}
+				end, purge := r.Status().End, rng.Uint64N(r.Progress().Cleaned+1)
+				original.RestoreOutcomes(aborts, end)
+				if check(t, r.Flush()); r.fs != nil && rng.IntN(3) == 0 {
+					r = open(t, r.fs.Crash(rng), 4000)
+				}
+				original.Trim(rng.Uint64N(end/8 + 1))
+				r.RestoreOutcomes(aborts, end)
+				r.Trim(original.Status().Start)
+				r.SetPurge(purge)
+				synctest.Wait()
+				r.node.maxSlots = 8 << rng.IntN(4)
+				target := end - rng.Uint64N(min(end, 20))
+				if r.compact(target); r.Progress().Cleaned < target {
+					t.Fatalf("got %+v, want offset %d", r.Progress(), target)
+				}
+				got := r.verify(original)
+				for i, m := range got {
+					at, err := r.OffsetAtTime(t.Context(), m.time)
+					if err != nil || at > m.offset || i > 0 && got[i-1].time < m.time && at <= got[i-1].offset {
+						t.Fatalf("a search for the time of offset %d finds %d: %v", m.offset, at, err)
+					}
+					if m.isTombstone && m.key != "" && m.offset < purge {
+						t.Fatalf("the tombstone at offset %d remains below %d", m.offset, purge)
+					}
+				}
+			}
+		})
+	}
+}
+
+func set(key, value string) stream.Batch { return kafkaBatch(entries.None, update(key, value)) }
+
+func TestOnlyCommittedMessagesSupersede(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := open(t, persistence.NewMemoryFS(), 4000)
+		r.SetOutcome(stream.Outcome{ProducerID: -1, State: stream.Open, First: 2})
+		r.compact(r.add(set("a", "old"), set("a", "committed"), set("a", "open")))
+		r.expectOffsets(1)
+		r.SetOutcome(stream.Outcome{ProducerID: -1, State: stream.Aborted, First: 2, End: 3})
+		r.SetOutcome(stream.Outcome{ProducerID: -1})
+		r.compact(3)
+		r.SetPurge(3) // forgets the abort
+		r.expectOffsets(1)
+	})
+}
+
+func TestEmptyBodyIsNoTombstone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := open(t, nil, 4000)
+		r.compact(r.add(set("a", ""), amqpMessage(update("b", "")), entriesBatch(1, update("c", ""), update("d", "-")),
+			amqpMessage(update("e", "-")), set("f", "-"), set("", "-")))
+		r.expectOffsets(0, 1, 2, 3, 4, 5, 6)
+		r.SetPurge(7)
+		r.compact(0)
+		r.expectOffsets(0, 1, 2, 6)
+	})
+}
+
+// TestFailureAtEveryFileOperation checks invariant 5, in a pass that also drops tombstones as a new replica's does.
+func TestFailureAtEveryFileOperation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rng, original, base := rand.New(rand.NewPCG(1, 0)), open(t, nil, 1<<30), open(t, persistence.NewMemoryFS(), 2000)
+		for range 25 {
+			b := randomBatch(rng)
+			original.add(b)
+			base.add(b)
+		}
+		check(t, base.Flush())
+		end := base.Status().End
+		finish := func(r *replica) {
+			r.verify(original)
+			r.SetPurge(end)
+			r.compact(end)
+			names, _ := r.fs.ReadDir("stream")
+			if got := r.verify(original); len(got) != len(table(got)) || len(names) != r.Status().Segments {
+				t.Fatalf("%d messages remain for %d keys, in the files %v", len(got), len(table(got)), names)
+			}
+		}
+		for _, fault := range []error{persistence.ErrPowerCut, syscall.ENOSPC} {
+			for at, failed := 1, true; failed; at++ {
+				r := open(t, base.fs.Crash(rng), 2000)
+				failing := r.fs.Calls() + at
+				r.fs.SetFault(func(call int, _, _ string) error {
+					if call == failing {
+						return fault
+					}
+					return nil
+				})
+				r.SetPurge(end)
+				r.compact(end)
+				failed = r.fs.Calls() >= failing
+				r.fs.SetFault(nil)
+				for range 3 {
+					restarted := open(t, r.fs.Crash(rng), 2000)
+					if got, promised := restarted.Progress().Cleaned, r.Progress().Cleaned; got < promised {
+						t.Fatalf("operation %d: compacted below %d after a report of %d", at, got, promised)
+					}
+					finish(restarted)
+				}
+				if !errors.Is(fault, persistence.ErrPowerCut) {
+					time.Sleep(retryInterval)
+					finish(r)
+				}
+				r.Stores().Close()
+			}
+		}
+	})
+}
+
+func TestCorruptChunkIsNotRewritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := open(t, persistence.NewMemoryFS(), 1)
+		r.add(set("a", "1"), set("a", "2"), set("a", "3"))
+		check(t, r.Flush())
+		names, _ := r.fs.ReadDir("stream")
+		file, err := r.fs.OpenFile("stream/"+names[0], false)
+		check(t, err)
+		_, err = file.WriteAt([]byte("garbage"), 100)
+		check(t, errors.Join(err, file.Close()))
+		if r.compact(3); !strings.Contains(r.Progress().Failure, names[0]) || r.node.Stats().Failures != 1 {
+			t.Fatalf("got %+v, want a failure that names the file", r.Progress())
+		}
+		r.Trim(1)
+		time.Sleep(retryInterval)
+		r.compact(3)
+		r.expectOffsets(2)
+	})
+}
+
+// TestCatchUpFromChangingLeaders copies one batch at a time, from replicas that are compacted differently.
+func TestCatchUpFromChangingLeaders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rng, original, leader := rand.New(rand.NewPCG(2, 0)), open(t, nil, 1<<30), open(t, persistence.NewMemoryFS(), 4000)
+		for range 100 {
+			time.Sleep(time.Millisecond)
+			b := randomBatch(rng)
+			original.add(b)
+			leader.add(b)
+		}
+		end := leader.Status().End
+		for round := range uint64(10) {
+			leader.compact(end * (round + 1) / 10)
+			follower := open(t, nil, 3000)
+			for next := uint64(0); next < end; next = follower.Status().End {
+				from := []*replica{original, leader}[rng.IntN(2)]
+				for _, offset := range []uint64{max(next, 1) - 1, next} {
+					page, err := from.ReadLocal(offset, new([]byte))
+					check(t, errors.Join(err, follower.AppendPage(page.Before(offset+1))))
+				}
+			}
+			follower.verify(original)
+		}
+	})
+}
+
+func TestMergedSegmentsStillExpire(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := open(t, nil, 0)
+		r.SetLimits(stream.Limits{SegmentBytes: 1 << 20, Compacted: true, MergeSpan: time.Hour})
+		for i := range 6 {
+			r.compact(r.add(set(fmt.Sprint(i), "")))
+			time.Sleep(30 * time.Minute)
+		}
+		if start, _ := r.Expired(stream.Retention{MaxAge: 2 * time.Hour}.At(time.Now())); start != 2 {
+			t.Fatalf("retention starts the stream at offset %d, want 2", start)
+		}
+	})
+}
+
+// fill adds count updates that cycle through the given number of keys, and calls each after every batch.
+func (r *replica) fill(count, keys int, value string, each func()) {
+	batch := slices.Repeat([]records.Record{update("", value)}, 100)
+	for i := 0; i < count; each() {
+		for j := range batch {
+			batch[j].Key = fmt.Append(batch[j].Key[:0], int64(i)*7919%int64(keys))
+			i++
+		}
+		r.add(kafkaBatch(entries.None, batch...))
+	}
+}
+
+func TestSizeFollowsTheLiveData(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const keys, valueBytes = 10_000, 1000
+		updates, segmentBytes := testsize.Pick(1_000_000, 80_000, 80_000), testsize.Pick(64<<20, 2<<20, 2<<20)
+		r := open(t, persistence.NewMemoryFS(), int64(segmentBytes))
+		r.lead(stream.CompactionPolicy{DirtyPercent: 50})
+		r.fill(updates, keys, strings.Repeat("v", valueBytes), func() {
+			if time.Sleep(100 * time.Millisecond); r.Status().Bytes >= int64(3*keys*valueBytes+2*segmentBytes) {
+				t.Fatalf("the stream has grown to %+v", r.Status())
+			}
+		})
+	})
+}
+
+func TestManyKeysNeedSeveralPasses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		keys, r := testsize.Pick(10_000_000, 30_000, 30_000), open(t, persistence.NewMemoryFS(), 16<<20)
+		r.node.maxSlots = testsize.Pick(maxSlots, 1<<13, 1<<13)
+		r.fill(keys+1000, keys, "", func() {})
+		r.compact(r.Status().End)
+		left := 0
+		for next, buf := uint64(0), new([]byte); next < r.Status().End; {
+			page, err := r.Read(next, buf)
+			check(t, err)
+			for b := range page.Batches() {
+				if next = b.End(); b.Format == stream.FormatKafka {
+					left += records.Batch(b.Data).Count()
+				}
+			}
+		}
+		if passes := r.node.Stats().Passes; left != keys || passes < 5 {
+			t.Fatalf("%d records remain for %d keys after %d passes", left, keys, passes)
+		}
+	})
+}
+
+func TestSparseBatchKeepsItsCodec(t *testing.T) {
+	for codec := range entries.Zstd + 1 {
+		r, value := open(t, nil, 1), strings.Repeat("v", 100_000)
+		r.Compact(r.add(kafkaBatch(codec, update("a", "latest timestamp"), update("b", value), update("a", value))))
+		r.node.pausedAt = time.Now()
+		check(t, r.node.runPass(r.Store))
+		r.expectOffsets(1, 2)
+		page, err := r.Read(0, new([]byte))
+		check(t, err)
+		for b := range page.Batches() {
+			if got := records.Batch(b.Data); got.Codec() != codec || got.MaxTimestamp() > b.Time-int64(len(value)) {
+				t.Errorf("a batch with %v has %v and the timestamp %d", codec, got.Codec(), got.MaxTimestamp())
+			}
+		}
+	}
+}

@@ -1,0 +1,63 @@
+package mgmt
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/leveretmq/leveret/compaction"
+)
+
+// compactionStatus returns the field "compaction", which only a compacted stream has.
+func (q *queueRow) compactionStatus() any {
+	if !q.is(stream) {
+		return absent{}
+	}
+	b := q.cache.c.broker()
+	s, ok := b.Compaction.Stream(q.ID)
+	if !ok {
+		return absent{}
+	}
+	replicas := list{object{{"node", b.NodeName()}, {"compacted_offset", s.Cleaned}, {"error", orNull(s.Failure)}}}
+	for _, r := range s.Followers {
+		replicas = append(replicas, object{{"node", r.Node}, {"compacted_offset", r.Cleaned},
+			{"error", orNull(r.Failure)}})
+	}
+	return object{{"state", string(s.State)}, {"compacted_offset", s.Cleaned}, {"target_offset", s.Target},
+		{"tombstone_offset", s.Purge}, {"bytes", s.Bytes}, {"dirty_bytes", s.DirtyBytes}, {"replicas", replicas}}
+}
+
+// compactedStreamFindings returns a finding for each kind of problem of the streams that this node leads. They name
+// streams of all virtual hosts, so only users with the tag monitoring see them.
+func compactedStreamFindings(node string, streams []compaction.Status) (all []finding) {
+	for _, s := range streams {
+		add := func(code, problem, fix string) {
+			if !slices.ContainsFunc(all, func(f finding) bool { return f.code == code }) {
+				f := nodeFinding(code, fmt.Sprintf("stream %q in virtual host %q %s", s.Stream, s.VHost, problem), fix,
+					object{})
+				f.severity, f.access = severityWarn, accessMonitor
+				all = append(all, f)
+			}
+		}
+		stuck := func(node, failure string) {
+			add("compaction_stuck", fmt.Sprintf("cannot be compacted on node %s, so all replicas keep their tombstones: %s",
+				node, failure), "start that node or free disk space on it, and compaction continues; if the only replica "+
+				"is corrupt, restore a backup, or remove the corrupt messages with retention")
+		}
+		switch s.State {
+		case compaction.Archived:
+			add("compaction_archived", "is not compacted, because it has an archive",
+				"turn off compaction, or replace the policy key archive by export and let the archived messages expire")
+		case compaction.Inactive:
+			add("compaction_inactive", "is not compacted, because an earlier build has stored the setting",
+				"upgrade all nodes, then set stream-compaction in a policy")
+		case compaction.Failed:
+			stuck(node, s.Failure)
+		}
+		for _, r := range s.Followers {
+			if r.Failure != "" && s.Target > 0 {
+				stuck(r.Node, r.Failure)
+			}
+		}
+	}
+	return all
+}

@@ -1,0 +1,128 @@
+package persistence
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// Compaction writes a temporary file, fsyncs it, and renames it over the first of the files that it replaces. That
+// rename is the atomic step. The other files are deleted once it is durable, or else by recovery, which finds them
+// within the range of a compacted file.
+
+const (
+	replacementSuffix = ".compacting"
+	// replacementSyncBytes limits the unsynced data, which could delay the fsyncs that publishers wait for.
+	replacementSyncBytes = 4 << 20
+	// replacementMargin is the free space that a replacement leaves to the node's other files.
+	replacementMargin = 8 << 20
+)
+
+// replacement implements stream.Replacement.
+type replacement struct {
+	s               *Stream
+	name            string
+	file            File // nil once it is closed
+	f               streamFile
+	written, synced int64
+}
+
+// Replace implements stream.Files.
+func (s *Stream) Replace(start uint64) (stream.Replacement, error) {
+	if s.streams.isBackingUp() {
+		return nil, stream.ErrInterrupted
+	}
+	name := fmt.Sprintf("%s/%016x%s", streamDir, s.id, replacementSuffix)
+	file, err := s.streams.fs.OpenFile(name, true)
+	if err != nil {
+		return nil, fmt.Errorf("create %s: %w", name, err)
+	}
+	return &replacement{s: s, name: name, file: file, f: streamFile{first: start + 1, next: start + 1}}, nil
+}
+
+// isBackingUp reports whether a backup needs the files unchanged, or has kept files that retention has removed.
+func (s *Streams) isBackingUp() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.backups > 0
+}
+
+func (r *replacement) put(b []byte) error {
+	_, err := r.file.WriteAt(b, r.written)
+	if r.written += int64(len(b)); err == nil && r.written-r.synced >= replacementSyncBytes {
+		r.synced, err = r.written, r.file.Datasync()
+	}
+	return err
+}
+
+// Write implements stream.Replacement.
+func (r *replacement) Write(c stream.Chunk) error {
+	if free, err := r.s.streams.fs.Free(); err == nil && free-int64(len(c.Data)) < replacementMargin {
+		return fmt.Errorf("write %s: the disk has no space for the compacted segment", r.name)
+	}
+	return r.f.writeChunks(r.put, r.s.id, []stream.Chunk{c})
+}
+
+// Seal implements stream.Replacement.
+func (r *replacement) Seal(cleaned, tombstoneEnd uint64) error {
+	r.f.cleaned, r.f.tombstoneEnd = cleaned, tombstoneEnd
+	// An earlier attempt may have left a longer file.
+	err := errors.Join(r.put(appendSeal(nil, &r.f)), r.file.Truncate(r.written), r.file.Datasync(), r.file.Close())
+	r.file, r.f.sealed, r.f.chunks = nil, true, nil
+	return err
+}
+
+// Install implements stream.Replacement.
+func (r *replacement) Install() error {
+	s, f := r.s, new(r.f)
+	s.streams.appendMu.RLock()
+	defer s.streams.appendMu.RUnlock()
+	if s.streams.isBackingUp() {
+		return stream.ErrInterrupted
+	}
+	if err := s.rollBackFailedAppend(); err != nil { // afterwards it would truncate the new file
+		return err
+	}
+	s.renameMu.Lock()
+	defer s.renameMu.Unlock()
+	if err := s.streams.fs.Rename(r.name, streamName(s.id, f.first)); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	from, to := 0, 0
+	for ; to < len(s.files) && s.files[to].first < f.next; to++ {
+		if first := s.files[to].first; first < f.first {
+			from++
+		} else if first > f.first {
+			s.replaced = append(s.replaced, streamName(s.id, first))
+		}
+	}
+	s.files, s.renamed = slices.Replace(s.files, from, to, f), true
+	return nil
+}
+
+// Close implements stream.Replacement. The next attempt or the next start deals with a file that it cannot delete.
+func (r *replacement) Close() {
+	if r.file != nil {
+		_ = r.file.Close()
+	}
+	_ = r.s.streams.fs.Remove(r.name)
+}
+
+// finishReplacement makes the last Install durable, and then deletes the files that it has replaced.
+func (s *Stream) finishReplacement() error {
+	if !s.renamed {
+		return nil
+	}
+	if err := s.streams.fs.SyncDir(streamDir); err != nil {
+		return fmt.Errorf("sync %s: %w", streamDir, err)
+	}
+	if err := s.streams.remove(s.replaced); err != nil {
+		return err
+	}
+	s.renamed, s.replaced = false, nil
+	return nil
+}

@@ -1,0 +1,45 @@
+package persistence
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// A backup copies the files by name, so none may be replaced until it has finished.
+func TestReplacementWaitsForBackup(t *testing.T) {
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	fs := NewMemoryFS()
+	l, _ := open(t, Options{FS: fs, SegmentSize: 64 << 10})
+	defer l.Close()
+	s := newTestStore(t, fs, l)
+	files, err := s.Streams.Open(7, false)
+	must(err)
+	for n := range uint64(2) {
+		must(appendMessages(files, 1+n, true, []int64{5}, []uint32{3}, []byte("old")))
+	}
+	r, err := files.Replace(0)
+	must(err)
+	defer r.Close()
+	must(errors.Join(r.Write(stream.Chunk{Page: stream.Page{End: 2, Data: []byte("new")}}), r.Seal(2, 1)))
+	out := &hookWriter{f: func() {
+		if err := r.Install(); !errors.Is(err, stream.ErrInterrupted) {
+			t.Errorf("during a backup, Install returns %v", err)
+		}
+	}}
+	must(s.Backup(t.Context(), out))
+	restoredLog(t, out.Bytes())
+	must(errors.Join(r.Install(), files.Trim(0)))
+
+	files, err = newTestStore(t, fs, l).Streams.Open(7, false)
+	must(err)
+	if all := files.Segments(); len(all) != 1 || all[0].End != 2 || all[0].Cleaned != 2 || all[0].TombstoneEnd != 1 {
+		t.Errorf("after a restart the segments are %+v", all)
+	}
+}

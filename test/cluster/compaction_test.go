@@ -1,0 +1,202 @@
+package cluster
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+// setCompaction sets a policy that compacts the stream "s" without delay. more has further keys.
+func (n *node) setCompaction(on bool, more string) {
+	n.put("policies/%2F/p", fmt.Sprintf(`{"pattern":"^s$","apply-to":"queues","definition":{"stream-compaction":%t,
+		"stream-compaction-max-lag":"1s","stream-tombstone-retention":1000%s}}`, on, more))
+}
+
+// update publishes to "s". "k=v" has the key k, and "k" is a tombstone.
+func (n *node) update(updates ...string) {
+	n.t.Helper()
+	ch := n.open()
+	err := ch.Confirm(false)
+	for _, u := range updates {
+		key, value, hasValue := strings.Cut(u, "=")
+		var confirm *amqp.DeferredConfirmation
+		if err == nil {
+			confirm, err = ch.PublishWithDeferredConfirm("", "s", false, false,
+				amqp.Publishing{Headers: amqp.Table{"x-kafka-key": key, "x-kafka-null": !hasValue}, Body: []byte(value)})
+		}
+		if err != nil || !confirm.Wait() {
+			n.t.Fatalf("%s was not confirmed: %v", u, err)
+		}
+	}
+}
+
+// expectUpdates checks the first messages of "s", as "OFFSET KEY=VALUE".
+func (n *node) expectUpdates(want ...string) {
+	n.t.Helper()
+	var got []string
+	for _, d := range client.Take(n.t, n.readFromFirstOffset("s").deliveries, len(want)) {
+		got = append(got, fmt.Sprintf("%d %s=%s", d.Headers["x-stream-offset"], d.Headers["x-kafka-key"], d.Body))
+	}
+	if !slices.Equal(got, want) {
+		n.t.Fatalf("the stream has %q, want %q", got, want)
+	}
+}
+
+// awaitCompaction waits until the leader of "s" has a state, and has reached exactly the given offsets.
+func (n *node) awaitCompaction(state string, compacted, tombstones int) {
+	n.t.Helper()
+	type status struct {
+		State      string
+		Compacted  int `json:"compacted_offset"`
+		Tombstones int `json:"tombstone_offset"`
+	}
+	want := status{state, compacted, tombstones}
+	eventually(n.t, fmt.Sprintf("the compaction is %+v", want), func() bool {
+		var q struct{ Compaction status }
+		body, _ := n.Request("GET", ":15672/api/queues/%2f/s", "")
+		return json.Unmarshal(body, &q) == nil && q.Compaction == want
+	})
+}
+
+func (n *node) expectDoctor(t *testing.T, texts ...string) {
+	t.Helper()
+	output, _ := n.runCommand("leveret doctor --data-dir " + n.Dir()) // a finding is an error
+	expectText(t, output, texts...)
+}
+
+func TestDeletedKeyStaysDeleted(t *testing.T) { testcluster.Run(t, testDeletedKeyStaysDeleted) }
+
+func testDeletedKeyStaysDeleted(t *testing.T) {
+	nodes := startCluster(t, 3)
+	names, leader, absent := allNames(nodes), nodes[0], nodes[2]
+	awaitVoters(t, nodes)
+	leader.open().Declare("s", true, streamWithReplicas(3))
+	leader.update("gone=1", "kept=1", "kept=2")
+	leader.setCompaction(true, "")
+	leader.awaitCompaction("idle", 3, 3)
+
+	absent.Kill()
+	leader.update("gone", "kept=3")
+	time.Sleep(10 * time.Second)
+	nodes[1].awaitCompaction("idle", 5, 3)
+	leader.expectUpdates("3 gone=", "4 kept=3")
+	leader.expectDoctor(t, "compaction_stuck", "cannot be compacted on node "+names[2])
+	expectText(t, nodes[1].mustRun("streams", "compaction_status s --formatter table"), names[1]+"\t5\t5\t3\t",
+		"the node is unreachable")
+	expectText(t, string(leader.get(":15692/metrics")), "\nrabbitmq_stream_compaction_dirty_bytes 0\n")
+	for _, n := range nodes[:2] { // they forget their Raft entries, so the third replica must copy their files
+		n.Stop()
+		n.Start()
+	}
+
+	absent.Start()
+	absent.awaitStreamReplicas("s", 5, names...)
+	absent.mustRun("streams", "restart_stream s --preferred-leader-node "+names[2])
+	absent.awaitCompaction("idle", 5, 5)
+	absent.expectUpdates("4 kept=3")
+}
+
+// TestCompactedStreamGainsReplicas adds them while passes run and keys are deleted.
+func TestCompactedStreamGainsReplicas(t *testing.T) {
+	testcluster.Run(t, testCompactedStreamGainsReplicas)
+}
+
+func testCompactedStreamGainsReplicas(t *testing.T) {
+	nodes := growStandalone(t, func(n *node) {
+		n.setCompaction(true, "")
+		n.open().Declare("s", true, streamWithReplicas(1))
+		n.update("early=1", "early", "k1=1", "k2=1", "kept=")
+		n.awaitCompaction("idle", 5, 5)
+		n.Kill()
+	})
+	names, home := allNames(nodes), nodes[0]
+	awaitVoters(t, nodes)
+	for i := 1; i <= 2; i++ {
+		home.update(append(slices.Repeat([]string{"busy=" + strings.Repeat("x", 1000)}, 48), "busy", fmt.Sprint("k", i))...)
+		time.Sleep(2 * time.Second)
+		home.mustRun("streams", "add_replica s "+names[i])
+		home.awaitStreamReplicas("s", 5+50*i, names[:i+1]...)
+	}
+	home.update("last=1")
+	for i, n := range nodes {
+		n.mustRun("streams", "restart_stream s --preferred-leader-node "+names[i])
+		n.awaitCompaction("idle", 106, 106)
+		n.expectUpdates("4 kept=", "105 last=1")
+	}
+
+	home.setCompaction(false, "")
+	home.awaitCompaction("", 0, 0)
+	home.update("last=2")
+	time.Sleep(5 * time.Second)
+	home.expectUpdates("4 kept=", "105 last=1", "106 last=2")
+	home.setCompaction(true, "")
+	home.awaitCompaction("idle", 107, 107)
+	home.expectUpdates("4 kept=", "106 last=2")
+}
+
+// TestCompactionRemovesAbortedBatches reads from each replica after the stream has forgotten the abort.
+func TestCompactionRemovesAbortedBatches(t *testing.T) {
+	testcluster.Run(t, testCompactionRemovesAbortedBatches)
+}
+
+func testCompactionRemovesAbortedBatches(t *testing.T) {
+	nodes, seeds := startKafkaCluster(t)
+	nodes[0].setCompaction(true, "")
+	nodes[0].open().Declare("s", true, streamWithReplicas(3))
+	producer := newKafkaClient(t, seeds, kgo.TransactionalID("t"), kgo.DefaultProduceTopic("s"))
+	for _, outcome := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort} {
+		err := producer.BeginTransaction()
+		if value := fmt.Sprint(outcome); err == nil {
+			err = producer.ProduceSync(t.Context(), kgo.KeyStringRecord("a", value), kgo.KeyStringRecord("b", "old"),
+				kgo.KeyStringRecord("b", value)).FirstErr()
+		}
+		if time.Sleep(5 * time.Second); err == nil {
+			err = producer.EndTransaction(t.Context(), outcome)
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	nodes[0].update("c=1")
+	for i, n := range nodes {
+		n.mustRun("streams", "restart_stream s --preferred-leader-node "+n.name(i))
+		n.awaitCompaction("idle", 7, 7)
+		n.expectUpdates("0 a=true", "2 b=true", "6 c=1")
+	}
+}
+
+func TestCompactionWithExportAndArchive(t *testing.T) {
+	testcluster.Run(t, testCompactionWithExportAndArchive)
+}
+
+func testCompactionWithExportAndArchive(t *testing.T) {
+	store := testcluster.StartObjectStore(t)
+	nodes := startClusterWith(t, 3, store.Config("cold"))
+	awaitVoters(t, nodes)
+	n := nodes[0]
+	n.setCompaction(true, `,"export":"missing"`)
+	n.open().Declare("s", true, streamWithReplicas(3))
+	n.update("a=1", "a=2")
+	time.Sleep(5 * time.Second)
+	n.expectUpdates("0 a=1", "1 a=2")
+	n.setCompaction(true, `,"export":"cold"`)
+	n.awaitCompaction("idle", 2, 2)
+
+	n.setCompaction(true, `,"archive":"cold","local-max-length-bytes":0,"stream-max-segment-age":"1s"`)
+	n.update("a=3", "a=4")
+	n.awaitArchive("s", "the upload", func(s archiveStatus) bool { return s.Archived == 4 && s.LocalFirst == 2 })
+	n.setCompaction(true, "") // the objects remain
+	time.Sleep(5 * time.Second)
+	n.awaitCompaction("archived", 2, 2)
+	n.expectUpdates("1 a=2", "2 a=3", "3 a=4")
+	n.expectDoctor(t, "compaction_archived")
+}
