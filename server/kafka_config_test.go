@@ -30,7 +30,7 @@ func TestTopicConfigurationInCluster(t *testing.T) {
 func testTopicConfigurationInCluster(t *testing.T) {
 	options := seededOptions(t, 3, server.Balancing{})
 	for i := range options {
-		options[i].Kafka = server.Kafka{Listeners: anyLoopbackPort, AllowAnonymous: new(true)}
+		options[i].Kafka = server.Kafka{Listeners: anyLoopbackPort, AllowAnonymous: new(true), AutoCreateTopics: true}
 	}
 	nodes := startTogether(t, options)
 	nc := dialKafka(t, nodes[0].KafkaAddr())
@@ -43,11 +43,13 @@ func testTopicConfigurationInCluster(t *testing.T) {
 	if err != nil || resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode != 0 {
 		t.Fatalf("create: %+v, %v", resp, err)
 	}
-	resp, err = askKafka(nc, &kmsg.MetadataRequest{Version: 8, Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}}})
+	resp, err = askKafka(nc, &kmsg.MetadataRequest{Version: 8, AllowAutoTopicCreation: true,
+		Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}, {Topic: new("automatic")}}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, p := range resp.(*kmsg.MetadataResponse).Topics[0].Partitions {
+	listed := resp.(*kmsg.MetadataResponse).Topics
+	for _, p := range append(listed[0].Partitions, listed[1].Partitions[0]) {
 		if p.Leader < 0 || len(p.Replicas) != 3 {
 			t.Errorf("a new partition: %+v", p)
 		}

@@ -95,7 +95,7 @@ func (c *conn) createTopics(r *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsRespo
 
 func (c *conn) describeCreated(result *kmsg.CreateTopicsResponseTopic, t broker.TopicSettings) {
 	result.NumPartitions, result.ReplicationFactor = int32(t.Partitions), int16(t.Replicas)
-	if found, exists := c.session.Topic(t.Name); exists {
+	if found, exists := c.session.Topic(t.Name); exists && c.srv.showsTopicIDs() {
 		result.TopicID = topicID(found)
 	}
 	if notice := creationNotice(t); notice != "" { // the response has no other field for it

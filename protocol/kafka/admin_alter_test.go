@@ -14,7 +14,8 @@ import (
 // alter sets the keys of entries of the form key=value in the topic "t", and deletes those without a value.
 func alter(c *testClient, entries ...string) string {
 	c.t.Helper()
-	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}
+	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic,
+		ResourceName: "t"}
 	for _, entry := range entries {
 		key, value, isSet := strings.Cut(entry, "=")
 		e := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: key, Value: &value}
@@ -78,7 +79,8 @@ func TestOpenConnectionsFollowTheConfiguration(t *testing.T) {
 		alter(admin, "cleanup.policy=compact")
 		c.expectProduce("t", 0, batchOf("a"), "INVALID_RECORD")
 		equal(t, "DeleteRecords", call[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Version: 2,
-			Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}}}},
+			Topics: []kmsg.DeleteRecordsRequestTopic{
+				{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}}}},
 		}).Topics[0].Partitions[0].ErrorCode, codePolicyViolation)
 	})
 }
@@ -88,7 +90,8 @@ func TestRetentionFollowsTimestamps(t *testing.T) {
 		c, begin := f.connect(), time.Now()
 		alter(c, "retention.ms=3600000", "segment.ms=1000")
 		at := func(d time.Duration) int64 { return begin.Add(d).UnixMilli() }
-		for i, ms := range []int64{at(-48 * time.Hour), at(-30 * time.Minute), records.NoTimestamp, at(time.Hour), at(0)} {
+		timestamps := []int64{at(-48 * time.Hour), at(-30 * time.Minute), records.NoTimestamp, at(time.Hour), at(0)}
+		for i, ms := range timestamps {
 			c.expectProduce("t", 0, batchAt(ms, "a"), fmt.Sprint(i))
 			time.Sleep(time.Second)
 		}

@@ -28,6 +28,7 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	var replicated []replicatedPartition
 	defer func() { c.removeLagging(replicated) }()
 	describe := func(t broker.Topic) kmsg.MetadataResponseTopic {
+		c.awaitFirstElections(t)
 		described := describeTopic(t, nodes)
 		for i, st := range t.Partitions {
 			if p := &described.Partitions[i]; len(p.Replicas) > 1 {
@@ -49,6 +50,14 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 		return resp
 	}
 	mayCreate := c.srv.opt.AutoCreateTopics && (r.Version < 4 || r.AllowAutoTopicCreation)
+	type lookup struct {
+		ref   topicRef
+		name  string
+		topic broker.Topic
+		isNew bool
+		err   error
+	}
+	var found []lookup // all topics are created before the first wait, so that their elections overlap
 	created, seen := 0, map[topicRef]bool{}
 	for _, asked := range r.Topics {
 		ref := newTopicRef(asked.Topic, asked.TopicID)
@@ -62,12 +71,21 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 			t, err = c.findTopic(name, anyAccess)
 			err = ref.verify(t, err)
 		}
-		if mayCreate && codeOf(err) == codeUnknownTopicOrPartition {
+		isNew := mayCreate && codeOf(err) == codeUnknownTopicOrPartition
+		if isNew {
 			if created++; created > maxAutoCreated {
 				err = errorf(codeLeaderNotAvailable, "too many new topics in one request")
 			} else {
 				t, err = c.createAndFindTopic(name, err)
 			}
+		}
+		found = append(found, lookup{ref, name, t, isNew, err})
+	}
+	deadline := time.Now().Add(firstElectionWait)
+	for _, l := range found {
+		ref, name, t, err := l.ref, l.name, l.topic, l.err
+		if l.isNew && err == nil && c.awaitElections(name, 0, deadline) != nil {
+			err = errorf(codeLeaderNotAvailable, "the new topic has no leaders yet")
 		}
 		if t.Unusable != nil { // clients report this code of Metadata to the application
 			err = errorf(codeInvalidTopicException, "%v", err)
