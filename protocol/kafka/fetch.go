@@ -62,7 +62,7 @@ type fetcher struct {
 	*fetchResponse
 	size, limit int
 	sparsePages int  // see maxSparsePages
-	gapBytes    int  // the size of an empty batch, once a partition has ended with a gap
+	gapBytes    int  // the size of a marker, once a partition has ended with a gap
 	ready       bool // a partition has an error or is full, so the response must not wait
 	slow        bool // the last pass has left a read unfinished
 	undecided   bool // the authorization backend has not responded in time
@@ -275,7 +275,7 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 	for last, sparse := 0, false; ; {
 		if p.changed, err = visible.Changed(uint64(p.offset)); p.changed != nil || err != nil {
 			if p.sent < p.offset {
-				f.gapBytes = records.HeaderSize
+				f.gapBytes = records.MarkerSize
 			}
 			return err
 		}
@@ -332,13 +332,14 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 
 // addGaps moves the client past each gap that no record of the response follows.
 func (f *fetcher) addGaps() {
-	const size = records.HeaderSize
+	const size = records.MarkerSize
 	for i := range f.partitions {
 		p := &f.partitions[i]
 		if p.code == codeNone && p.sent < p.offset && (f.size == 0 || size <= min(p.limit, f.limit-f.size)) {
 			space := f.reserve(&f.c.srv.buffers, size)
-			p.pieces = append(p.pieces, f.keep(space, recordset.AppendGap(space, uint64(p.sent), uint64(p.offset))))
-			p.sent, p.size, f.size = p.offset, p.size+size, f.size+size
+			data := recordset.AppendGap(space, uint64(p.sent), uint64(p.offset), f.request.Version, p.size == 0)
+			p.pieces = append(p.pieces, f.keep(space, data))
+			p.sent, p.size, f.size = p.offset, p.size+len(data), f.size+len(data)
 		}
 	}
 }

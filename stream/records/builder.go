@@ -65,6 +65,21 @@ func AppendGap(dst []byte, offset uint64, count int) []byte {
 	return dst
 }
 
+// MarkerSize is the number of bytes that AppendMarker adds.
+const MarkerSize = HeaderSize + 17
+
+// AppendMarker is like AppendGap, but the batch has a control record at its first offset: the commit marker of no
+// producer.
+func AppendMarker(dst []byte, offset uint64, count int) []byte {
+	var w Builder
+	// The key is a version and the type COMMIT, and the value is a version and a coordinator's epoch.
+	dst = w.Append(dst, offset, &Record{Timestamp: NoTimestamp, Key: []byte{0, 0, 0, 1}, Value: make([]byte, 6)})
+	b := Batch(dst[w.start:])
+	b[attributesAt+1] = transactionalBit | controlBit
+	b.finish(count, 1, NoTimestamp)
+	return dst
+}
+
 // AppendHeader appends a header for Record.HeaderData. A nil value is null.
 func AppendHeader[T ~string | ~[]byte](dst []byte, name T, value []byte) []byte {
 	return appendBytes(append(binary.AppendVarint(dst, int64(len(name))), name...), value)

@@ -39,9 +39,22 @@ func Append(dst []byte, page stream.Page, offset uint64, limit int) ([]byte, Pro
 	return w.out, w.Progress
 }
 
-// AppendGap appends one empty batch, which moves a consumer from offset to end. A consumer skips the gaps between
-// records by itself, so it needs this only if no record follows.
-func AppendGap(dst []byte, offset, end uint64) []byte {
+// firstFetchWithMarker is the Fetch version from which all known clients hide control records from the application.
+const firstFetchWithMarker = 11
+
+// AppendGap appends one batch of at most records.MarkerSize bytes, which moves a consumer from offset towards end.
+// A consumer skips the gaps between records by itself, so it needs this only if no record follows. first says that
+// the response has no other batch of the partition.
+//
+// A batch without records does not suit every client: kafkajs fetches it again forever, and the Reader of kafka-go,
+// which uses version 10, continues at offset 1 after a response without any record.
+func AppendGap(dst []byte, offset, end uint64, fetchVersion int16, first bool) []byte {
+	switch {
+	case fetchVersion >= firstFetchWithMarker:
+		return records.AppendMarker(dst, end-1, 1)
+	case first && offset > 0: // every client drops a record before the requested offset
+		return records.AppendMarker(dst, offset-1, int(min(end-offset+1, records.MaxGap)))
+	}
 	count := min(end-offset, records.MaxGap)
 	return records.AppendGap(dst, end-count, int(count))
 }

@@ -160,7 +160,7 @@ func TestConvertedRunIsOneBatchAndKafkaBatchIsUnchanged(t *testing.T) {
 }
 
 func TestGapLongerThanOneBatch(t *testing.T) {
-	if _, end, _ := consume(t, AppendGap(nil, 0, math.MaxUint32), 0); end != math.MaxUint32 {
+	if _, end, _ := consume(t, AppendGap(nil, 0, math.MaxUint32, 10, true), 0); end != math.MaxUint32 {
 		t.Errorf("the batches end at %d", end)
 	}
 }
