@@ -296,13 +296,8 @@ func (r *replica) handleSnapshotResult(id uint64, ok bool) {
 // index by other means during the transfer, fetchSnapshot starts over with a new manifest.
 func (r *replica) fetchSnapshot(from uint64) (*pb.Snapshot, error) {
 	for {
-		encoded, err := r.n.opts.Fetch(from, binary.AppendUvarint([]byte{fetchManifest}, r.id))
+		sm, encoded, err := r.requestManifest(from)
 		if err != nil {
-			return nil, err
-		}
-		in := newReader(encoded)
-		sm := in.manifest()
-		if err := in.err(); err != nil {
 			return nil, err
 		}
 		conf, err := parseConf(sm.conf)
@@ -347,6 +342,15 @@ func (r *replica) fetchSnapshot(from uint64) (*pb.Snapshot, error) {
 	}
 }
 
+func (r *replica) requestManifest(from uint64) (sm snapshotManifest, encoded []byte, err error) {
+	if encoded, err = r.n.opts.Fetch(from, binary.AppendUvarint([]byte{fetchManifest}, r.id)); err != nil {
+		return sm, nil, err
+	}
+	in := newReader(encoded)
+	sm = in.manifest()
+	return sm, encoded, in.err()
+}
+
 // fetchChunk requests the messages seqs of the manifest at index. It returns how many of seqs the
 // leader processed, which is at least one, and the encoded messages.
 func (r *replica) fetchChunk(from, index uint64, seqs []uint64) (done int, data []byte, err error) {
@@ -362,7 +366,10 @@ func (r *replica) fetchChunk(from, index uint64, seqs []uint64) (done int, data 
 	if in.Failed() || done <= 0 || done > len(seqs) {
 		return 0, nil, errMalformed
 	}
-	return done, in.Rest(), nil
+	if data = in.Rest(); r.stream != nil {
+		err = r.stream.awaitSuccessors(from, index, seqs[:done], data)
+	}
+	return done, data, err
 }
 
 // reconcileManifest removes the local messages that were settled according to sm, and returns the
@@ -373,6 +380,9 @@ func (r *replica) reconcileManifest(sm *snapshotManifest) (missing []seqRange) {
 	defer r.mu.Unlock()
 	if r.applied >= sm.index {
 		return nil
+	}
+	if r.stream != nil {
+		r.stream.mixUntil(sm.index)
 	}
 	a := r.n.log.Begin()
 	r.settleRemoved(a, sm)

@@ -163,3 +163,14 @@ func (n *Node) LeaderQueue(id uint64) *queue.Queue {
 	}
 	return nil
 }
+
+// BeforeContents makes a catch-up call f before it fetches records. No catch-up may be running.
+func (n *Node) BeforeContents(f func()) {
+	fetch := n.opts.Fetch
+	n.opts.Fetch = func(node uint64, request []byte) ([]byte, error) {
+		if request[0] == fetchContents {
+			f()
+		}
+		return fetch(node, request)
+	}
+}

@@ -113,6 +113,7 @@ func (r *replica) newTrailer(kind trailerKind, w watermarks) trailer {
 		hardState: r.hard, conf: r.confBytes, watermarks: w}
 	if r.stream != nil {
 		t.copiedStart = r.stream.copiedStart
+		t.mixedUntil = r.stream.mixedUntil
 	}
 	return t
 }

@@ -31,6 +31,10 @@ type streamReplica struct {
 	// copiedStart is the highest start offset that a catch-up has received. The applied state may not
 	// have it yet, so every trailer stores it.
 	copiedStart uint64
+	// mixedUntil is 0, or the index until which a catch-up has left the state records incomplete: it removes old ones
+	// before it has their successors. The replica may then lack an abort, so it serves no reader and its stable offset
+	// stays where it is. Every trailer stores it.
+	mixedUntil uint64
 	// flushedAhead is set while the files have messages that the replica has not applied, as after a restart
 	// with a stale commit index. No flush will release the records of those messages.
 	flushedAhead bool
@@ -68,6 +72,9 @@ func (s *streamReplica) open() {
 	}
 	if end := r.state.nextSeq - 1; end > start && !s.store.Expect(start, end) {
 		s.markCorrupt(stream.ErrGap)
+	}
+	if s.mixedUntil > 0 {
+		s.store.RestoreOutcomes(nil, 0)
 	}
 	s.passState()
 	s.store.SetOwner(s)
@@ -139,7 +146,11 @@ func (s *streamReplica) passState() {
 		}
 	}
 	s.store.ConfirmStart(confirmed)
-	s.store.RestoreOutcomes(outcomes, s.r.state.nextSeq-1)
+	if s.r.applied >= s.mixedUntil {
+		s.mixedUntil = 0
+		s.store.RestoreOutcomes(outcomes, s.r.state.nextSeq-1)
+		s.updateServing()
+	}
 }
 
 // refill passes the applied message records to the Store. At originIndex, a converted stream may have records that are
@@ -172,7 +183,7 @@ func (s *streamReplica) apply(o *op) {
 			s.store.Trim(start)
 		} else if first, ok := queue.StreamFirst(o.attr); ok {
 			s.store.SetFirst(first)
-		} else if outcome, ok := queue.StreamOutcome(o.attr); ok {
+		} else if outcome, ok := queue.StreamOutcome(o.attr); ok && s.mixedUntil == 0 {
 			s.store.SetOutcome(outcome)
 		} else if below, ok := queue.StreamPurge(o.attr); ok {
 			s.store.SetPurge(below)
@@ -189,7 +200,11 @@ func (s *streamReplica) apply(o *op) {
 
 // onApplied shows the applied messages to readers. r.mu must be held.
 func (s *streamReplica) onApplied() {
-	s.store.KnowOutcomes(s.r.state.nextSeq - 1)
+	if s.mixedUntil == 0 {
+		s.store.KnowOutcomes(s.r.state.nextSeq - 1)
+	} else if s.r.applied >= s.mixedUntil {
+		s.passState()
+	}
 	s.store.Commit(s.r.state.nextSeq - 1)
 	if s.obey(); s.flushedAhead {
 		s.release(s.store.Status().Flushed)
@@ -216,7 +231,7 @@ func (s *streamReplica) markCorrupt(err error) {
 // updateServing tells the Store whether this node's clients may read from it. r.mu must be held.
 func (s *streamReplica) updateServing() {
 	if s.store != nil {
-		s.store.Suspend(s.behind || s.r.corruptErr != nil || s.r.stopErr != nil)
+		s.store.Suspend(s.behind || s.mixedUntil > 0 || s.r.corruptErr != nil || s.r.stopErr != nil)
 	}
 }
 
@@ -265,6 +280,10 @@ func (s *streamReplica) mustThrottle() bool {
 // restoreLeader loads the applied state into the empty queue q. r.mu must be held.
 func (s *streamReplica) restoreLeader(q *queue.Queue) {
 	state := s.r.state
+	if s.mixedUntil > 0 { // only a forced recovery elects such a replica
+		s.mixedUntil = 0
+		s.passState()
+	}
 	// After a forced recovery, the files may have messages that the Raft log lacks.
 	s.store.KnowOutcomes(s.store.Status().End)
 	s.store.Commit(math.MaxUint64)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 
 	"github.com/leveretmq/leveret/stream"
@@ -141,6 +142,35 @@ func (r *replica) copyMessages(from, end uint64) (copied int, err error) {
 		return copied, fmt.Errorf("the segment files end at offset %d instead of %d", status.Flushed, end)
 	}
 	return copied, nil
+}
+
+// mixUntil raises mixedUntil. The trailer precedes the changes of the catch-up in the message store. r.mu must be held.
+func (s *streamReplica) mixUntil(index uint64) {
+	if index > max(s.mixedUntil, s.r.applied) {
+		s.mixedUntil = index
+		s.updateServing()
+		s.r.catchPanic(s.r.writeState)
+	}
+}
+
+// awaitSuccessors handles the state records that the node from has omitted from a chunk, because it has replaced them
+// since the manifest at index. The state is complete only at an index at which they are gone.
+func (s *streamReplica) awaitSuccessors(from, index uint64, asked []uint64, chunk []byte) error {
+	received := map[uint64]bool{}
+	if newReader(chunk).ops(func(o *op) { received[o.x] = true }); len(received) == len(asked) {
+		return nil
+	}
+	later, _, err := s.r.requestManifest(from)
+	if err != nil {
+		return err
+	}
+	if later.index <= index || slices.ContainsFunc(asked, func(seq uint64) bool { return !received[seq] && later.has(seq) }) {
+		return errCannotServeSnapshot // it has restarted
+	}
+	s.r.mu.Lock()
+	defer s.r.mu.Unlock()
+	s.mixUntil(later.index)
+	return nil
 }
 
 // storeCopiedStart makes the leader's start offset durable before the Store deletes the files below

@@ -26,6 +26,7 @@ type streamHistory struct {
 	// skippedTo is the highest offset to which a reader has jumped. Retention must have removed
 	// everything before it.
 	skippedTo uint64
+	aborted   map[uint64]bool // the offsets that must be gaps
 
 	produced     []*trackedMessage // of the named producer, by publishing ID
 	confirmedIDs int               // the IDs below it are confirmed
@@ -102,6 +103,10 @@ func (ss *streams) seePage(p *process, h *streamHistory, asked uint64, page stre
 		case stream.FormatMessage:
 			ss.see(p, h, offset, queue.MessageContent(b).Body)
 			offset++
+		case stream.FormatGap:
+			if h.aborted[offset] {
+				offset++
+			}
 		case stream.FormatEntries:
 			for data := b.Data; ; offset++ {
 				e, size, ok := entries.Cut(data)

@@ -29,6 +29,8 @@ type trailer struct {
 	// copiedStart is streamReplica.copiedStart. It is stored only if it is not 0, so the trailers of
 	// queues have the format that earlier releases read.
 	copiedStart uint64
+	// mixedUntil is streamReplica.mixedUntil, and is stored likewise.
+	mixedUntil uint64
 }
 
 // hardState is Raft's term, vote and commit index. The term and vote must be fsynced before the
@@ -53,8 +55,11 @@ func (t *trailer) append(b []byte) []byte {
 		b = binary.AppendUvarint(b, v)
 	}
 	b = t.watermarks.append(t.batchID.append(codec.AppendBytes(codec.AppendBytes(b, t.conf), t.change)))
-	if t.copiedStart > 0 {
+	if t.copiedStart > 0 || t.mixedUntil > 0 {
 		b = binary.AppendUvarint(b, t.copiedStart)
+	}
+	if t.mixedUntil > 0 {
+		b = binary.AppendUvarint(b, t.mixedUntil)
 	}
 	return b
 }
@@ -70,6 +75,9 @@ func parseTrailer(b []byte) (t trailer, err error) {
 	t.conf, t.change, t.batchID, t.watermarks = r.Bytes(), r.Bytes(), r.batchID(), r.watermarks()
 	if r.More() {
 		t.copiedStart = r.Uvarint()
+	}
+	if r.More() {
+		t.mixedUntil = r.Uvarint()
 	}
 	return t, r.err()
 }

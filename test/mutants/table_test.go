@@ -18,6 +18,12 @@ func coordinator(name string) test { return test{pkg: "protocol/kafka/txn", run:
 
 // Each mutant is named for the bug that it introduces.
 var mutants = []mutant{
+	{"a catch-up takes a replaced state record for a removed one", "cluster/quorum/stream_catchup.go",
+		`s.mixUntil(later.index)`,
+		``, rule("TestAbortDuringCatchUp")},
+	{"a restart forgets that a catch-up has left the state incomplete", "cluster/quorum/lifecycle.go",
+		`r.stream.mixedUntil = rec.trailer.mixedUntil`,
+		``, rule("TestRestartDuringCatchUpKeepsAnAbort")},
 	{"markers precede the stored decision of a transaction", "protocol/kafka/txn/coordinator.go",
 		`if decision.Wait(c.ctx) == nil {`,
 		`if true {`, coordinator("TestDeposedCoordinatorHasNoEffect")},
