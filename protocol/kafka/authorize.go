@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/kafka/txn"
 )
 
 // Responses are ordered, so a request that waits for an authorization backend holds up its connection. Fetch and
@@ -89,8 +90,11 @@ func (c *conn) authorizeProduce(r *kmsg.ProduceRequest) (undecided bool, err err
 	if r.Acks == 0 || r.TimeoutMillis <= 0 { // the client would not retry, or has set no limit
 		return false, nil
 	}
-	topics := r.Topics
+	topics, transaction := r.Topics, stringOf(r.TransactionID)
 	checks := func(d broker.DryRun) {
+		if txn.IsValidID(transaction) && d.CheckQueueAccess(transaction, broker.Write) != nil {
+			return
+		}
 		for _, t := range topics {
 			for _, p := range t.Partitions {
 				c.collectChecks(d, t.Topic, p.Partition, broker.Write)

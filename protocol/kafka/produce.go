@@ -120,6 +120,12 @@ func (c *conn) produce(h header, body []byte) (err error) {
 		defer c.session.EndPreauthorization()
 		undecided, err = c.authorizeProduce(&r)
 	}
+	transaction := stringOf(r.TransactionID)
+	if transaction != "" && refusal == nil && err == nil {
+		if refusal = errUndecided; !undecided {
+			refusal = c.checkTransactionAccess(transaction)
+		}
+	}
 	for i, t := range r.Topics {
 		results := make([]kmsg.ProduceResponseTopicPartition, len(t.Partitions))
 		pending.resp.Topics[i] = kmsg.ProduceResponseTopic{Topic: t.Topic, Partitions: results}
@@ -127,7 +133,7 @@ func (c *conn) produce(h header, body []byte) (err error) {
 			results[j].CurrentLeader.Default()
 			results[j].Partition = p.Partition
 			b := incomingBatch{topic: t.Topic, data: p.Records, request: pending, result: &results[j],
-				undecided: undecided}
+				undecided: undecided, inTransaction: transaction != ""}
 			if err == nil {
 				err = c.produceBatch(b, cmp.Or(refusal, parser.discarded[&t.Partitions[j]]))
 			}
@@ -165,11 +171,12 @@ func (c *conn) checkUpgraded() error {
 
 // incomingBatch is the part of a Produce request for one partition.
 type incomingBatch struct {
-	topic     string
-	data      []byte
-	request   *pendingProduce
-	result    *kmsg.ProduceResponseTopicPartition
-	undecided bool // the authorization backend has not responded in time
+	topic         string
+	data          []byte
+	request       *pendingProduce
+	result        *kmsg.ProduceResponseTopicPartition
+	undecided     bool // the authorization backend has not responded in time
+	inTransaction bool // the request has a transactional ID that the user may use
 }
 
 // produceBatch passes a batch to its leader or refuses it. An error closes the connection.
@@ -189,6 +196,9 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 	}
 	if err != nil {
 		return err
+	}
+	if info.Transactional && !b.inTransaction {
+		refusal = errorf(codeTransactionalIDAuthorizationFailed, "a transactional batch needs a request with its transactional ID")
 	}
 	if refusal == nil {
 		b.result.LogAppendTime, refusal = applyRules(rules, b.data, &info)

@@ -40,7 +40,9 @@ func (p *produceParser) parse(version int16) (r kmsg.ProduceRequest) {
 	r.Version = version
 	p.flexible = r.IsFlexible()
 	if p.skipTags(); version >= 3 {
-		p.text() // the transactional ID; a partition knows a transaction by its producer ID
+		if id := p.text(); len(id) > 0 {
+			r.TransactionID = new(string(id))
+		}
 	}
 	r.Acks, r.TimeoutMillis = p.int16(), p.int32()
 	r.Topics = make([]kmsg.ProduceRequestTopic, p.count(maxDataPartitions))

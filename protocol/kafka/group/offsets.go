@@ -99,7 +99,7 @@ func (c *Coordinator) commit(
 		}
 		now, values := time.Now(), make([]stream.Value, 0, len(latest))
 		for _, o := range latest {
-			o.Time = now
+			o.Time = g.writeTime(o.Stream, now)
 			g.setOffset(o)
 			values = append(values, o.value(name))
 		}

@@ -13,8 +13,9 @@ import (
 
 // Staged describes the staged offsets of a group in one stream.
 type Staged struct {
-	Topic string
-	count int // of transactions
+	Topic  string
+	count  int       // of transactions
+	latest time.Time // no staged offset has a later Time
 }
 
 // stagedKey identifies a staged offset among those of its producer.
@@ -28,17 +29,31 @@ func (k stagedKey) encode(producer int64) string {
 	return string(be.AppendUint64(be.AppendUint64([]byte{kindStaged}, uint64(producer)), k.stream)) + k.g.name
 }
 
+// writeTime returns the Time of a new offset. It orders the writes to a partition's offset whatever the clock does, so
+// that a slow transaction cannot overwrite a later commit.
+func (g *group) writeTime(streamID uint64, now time.Time) time.Time {
+	return later(later(now, g.offsets[streamID].Time), g.unstable[streamID].latest.Add(time.Millisecond))
+}
+
+func later(x, y time.Time) time.Time {
+	if x.UnixMilli() < y.UnixMilli() { // as stored, and without the monotonic clock
+		return y
+	}
+	return x
+}
+
 // stage adds a staged offset to memory, and returns the value that stores it.
 func (g *group) stage(producer int64, o Offset) stream.Value {
-	c, key := g.c, stagedKey{g, o.Stream}
+	c, key, s := g.c, stagedKey{g, o.Stream}, g.unstable[o.Stream]
 	if c.staged[producer] == nil {
 		c.staged[producer] = map[stagedKey]Offset{}
 	}
 	if old, ok := c.staged[producer][key]; ok {
 		c.offsetBytes -= g.offsetCost(old)
 	} else {
-		g.unstable[o.Stream] = Staged{o.Topic, g.unstable[o.Stream].count + 1}
+		s.count++
 	}
+	g.unstable[o.Stream] = Staged{o.Topic, s.count, later(s.latest, o.Time)}
 	c.staged[producer][key] = o
 	c.offsetBytes += g.offsetCost(o)
 	return stream.Value{Key: key.encode(producer), Data: o.value(g.name).Data}
@@ -66,6 +81,7 @@ func (c *Coordinator) Stage(id Identity, producer int64, offsets []Offset) (stor
 		}
 		var values []stream.Value
 		for _, o := range offsets {
+			o.Time = g.writeTime(o.Stream, time.Now())
 			values = append(values, g.stage(producer, o))
 		}
 		stored = c.save(values...)
@@ -79,17 +95,17 @@ func (c *Coordinator) Resolve(producer int64, commit bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var values []stream.Value
-	now, groups := time.Now(), map[*group]bool{}
+	groups := map[*group]bool{}
 	for key, o := range c.staged[producer] {
 		g := key.g
 		if s := g.unstable[o.Stream]; s.count > 1 {
-			g.unstable[o.Stream] = Staged{s.Topic, s.count - 1}
+			g.unstable[o.Stream] = Staged{s.Topic, s.count - 1, s.latest}
 		} else {
 			delete(g.unstable, o.Stream)
 		}
 		c.offsetBytes -= g.offsetCost(o)
-		if groups[g] = true; commit { // maxValuesPerWrite is even, so both values share a write
-			o.Time = now
+		// If a crash separates the two values, the next coordinator applies the same offset again.
+		if groups[g] = true; commit && o.Time.UnixMilli() >= g.offsets[o.Stream].Time.UnixMilli() {
 			g.setOffset(o)
 			values = append(values, o.value(g.name))
 		}

@@ -200,9 +200,14 @@ const (
 // complete passes a stored decision to the partitions, and then to the groups. A consumer that gets the new offsets can
 // thus read the whole output.
 func (c *Coordinator) complete(t *transaction, m stream.Marker, streams []uint64) {
-	for {
+	for warned := time.Now(); ; {
 		if streams, _ = c.markAll(c.ctx, streams, m); len(streams) == 0 {
 			break
+		}
+		if p := t.partitions[streams[0]]; time.Since(warned) >= time.Minute { // only this goroutine changes them now
+			warned = time.Now()
+			c.log.Warn("a Kafka transaction cannot complete, so its producer and group wait; start a majority of the "+
+				"partition's nodes", "transactional_id", t.id, "topic", p.Topic, "partition", p.Index)
 		}
 		if !pause(c.ctx, retryDelay) {
 			return

@@ -147,7 +147,7 @@ func (r *rig) offset() string {
 	synctest.Wait()
 	offsets, unstable, err := r.groups.StableOffsets(r.t.Context(), "g")
 	r.expect(err, nil)
-	return fmt.Sprint(offsets[9].Offset, "+", unstable[9])
+	return fmt.Sprint(offsets[9].Offset, "+", len(unstable))
 }
 
 func (r *rig) pass(d time.Duration) {
@@ -246,6 +246,17 @@ func TestCommitWaitsForAnUnavailablePartition(t *testing.T) {
 		r.pass(time.Second)
 		r.expect([]any{r.offset(), r.End(t.Context(), "tx", p, true), r.End(t.Context(), "tx", p, false)},
 			[]any{"7+0", nil, ErrState})
+	})
+}
+
+func TestCommitKeepsALaterOffset(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		p := r.init(NoProducer)
+		r.expect(r.begin(p), nil)
+		r.expect(r.groups.Commit(t.Context(), group.Identity{Group: "g", Generation: -1}, []group.Offset{{Stream: 9, Offset: 8}}), nil)
+		r.failOver()
+		r.expect([]any{r.End(t.Context(), "tx", p, true), r.offset()}, "[<nil> 8+0]")
+		r.expect([]any{r.begin(p), r.End(t.Context(), "tx", p, true), r.offset()}, "[<nil> <nil> 7+0]")
 	})
 }
 
