@@ -241,6 +241,8 @@ func (c *streamSession) Query(query stream.Query, done func(stream.Answer, error
 	}, func(err error) {
 		if err != nil {
 			a = stream.Answer{}
+		} else if stable := c.store.Decided(a.End); stable < a.End && query.Kind == stream.QueryBounds {
+			a.Value, a.Found = stable, true
 		}
 		done(a, err)
 	})

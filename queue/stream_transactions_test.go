@@ -52,6 +52,9 @@ func TestReadersSeeOnlyCommittedTransactions(t *testing.T) {
 	}
 	equal(t, []string{s.visible(), f.restartStream().visible()}, "[3 3]")
 	s = f.connect()
+	s.query(stream.QueryBounds, "")
+	next, _ := f.attachReader(offsetArgument, "next")
+	equal(t, []any{s.take(), next.NextSeq() - 1}, "[[{0 6 1 true} <nil>] 1]")
 	s.mark(stream.MarkAbort, 1, 0, 1)
 	equal(t, []any{s.visible(), f.flush(), f.restartStream().visible()}, "[3- <nil> 3-]")
 	s = f.connect()

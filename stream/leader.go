@@ -37,7 +37,7 @@ type QueryKind uint8
 
 // Kinds of queries. The values are part of the inter-node protocol.
 const (
-	QueryBounds   QueryKind = iota // nothing else
+	QueryBounds   QueryKind = iota // the stable offset, if a transaction holds it below the end
 	QueryOffset                    // the offset that was stored under Name
 	QuerySequence                  // the last publishing ID of the producer Name
 	// QueryProgress is QueryBounds for statistics. It writes no Raft entry, so a deposed leader may
@@ -61,6 +61,14 @@ type Answer struct {
 	Start, End uint64 // the oldest retained offset, and the offset of the next message
 	Value      uint64
 	Found      bool // Value is valid
+}
+
+// Stable returns the end of the readable messages, from the answer to a QueryBounds.
+func (a Answer) Stable() uint64 {
+	if a.Found {
+		return a.Value
+	}
+	return a.End
 }
 
 // OffsetWrite is a client's command to store an offset.

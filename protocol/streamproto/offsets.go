@@ -198,8 +198,8 @@ func (c *conn) streamStats(r *wire.Request) error {
 		return err
 	}
 	first, last := int64(-1), int64(-1)
-	if a.End > a.Start {
-		first, last = int64(a.Start), int64(a.End-1)
+	if a.Stable() > a.Start {
+		first, last = int64(a.Start), int64(a.Stable()-1)
 	}
 	c.respond(r, code, func(f wire.Frame) wire.Frame {
 		if code != wire.OK {
@@ -235,10 +235,12 @@ func (h *streamHandle) startOffset(spec wire.OffsetSpec) (uint64, wire.Code, err
 	switch {
 	case spec.Type == wire.OffsetAbsolute:
 		return min(max(spec.Value, a.Start), a.End), code, err
-	case spec.Type == wire.OffsetLast && a.End > a.Start:
-		return a.End - 1, code, err
+	case spec.Type == wire.OffsetTimestamp:
+		return a.End, code, err
+	case spec.Type == wire.OffsetLast && a.Stable() > a.Start:
+		return a.Stable() - 1, code, err
 	}
-	return a.End, code, err
+	return a.Stable(), code, err
 }
 
 // seek completes the result of startOffset. It may wait for the archive, so the reader must not call it. However long
