@@ -3,6 +3,7 @@ package cluster
 import (
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -32,9 +33,15 @@ func testKafkaMembersOutliveTheirCoordinator(t *testing.T) {
 		return nodes[slices.IndexFunc(nodes, func(n *node) bool { return n.ClientIP() == g.Coordinator.Host })]
 	}
 	coordinator()
+	time.Sleep(time.Second) // a leader that lost its SyncGroup response would start a rebalance
 	_, generation := members[0].GroupMetadata()
 	for _, stop := range []func(*node){(*node).Stop, (*node).Kill} {
 		victim := coordinator()
+		for _, m := range members { // franz-go gives up if it dials the victim twice, as a broker and as a seed
+			if err := m.UpdateSeedBrokers(seeds[(slices.Index(nodes, victim)+1)%len(nodes)]); err != nil {
+				t.Fatal(err)
+			}
+		}
 		stop(victim)
 		for _, m := range members {
 			if err := m.CommitRecords(t.Context(), &kgo.Record{Topic: "events"}); err != nil {

@@ -133,24 +133,24 @@ func TestKafkaCoordinatorFreezes(t *testing.T) { testcluster.Run(t, testKafkaCoo
 
 func testKafkaCoordinatorFreezes(t *testing.T) {
 	nodes, seeds := startKafkaCluster(t)
-	request := &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}
-	locate := func(through int, check func(*kmsg.FindCoordinatorResponse) bool) {
+	request := &kmsg.FindCoordinatorRequest{CoordinatorKeys: []string{"g"}}
+	locate := func(through int, check func(*kmsg.FindCoordinatorResponseCoordinator) bool) {
 		asked := newKafkaClient(t, seeds[through:through+1]).SeedBrokers()[0]
 		eventually(t, "a node names the coordinator", func() bool {
 			response, err := request.RequestWith(t.Context(), asked)
-			return err == nil && check(response)
+			return err == nil && check(&response.Coordinators[0])
 		})
 	}
 	var first int
 	for i := range nodes { // afterwards, every node knows the coordinator's address
-		locate(i, func(r *kmsg.FindCoordinatorResponse) bool {
+		locate(i, func(r *kmsg.FindCoordinatorResponseCoordinator) bool {
 			first = slices.IndexFunc(nodes, func(n *node) bool { return n.ClientIP() == r.Host })
 			return r.ErrorCode == 0
 		})
 	}
 	nodes[first].Freeze()
 	defer nodes[first].Thaw()
-	locate((first+1)%len(nodes), func(r *kmsg.FindCoordinatorResponse) bool {
+	locate((first+1)%len(nodes), func(r *kmsg.FindCoordinatorResponseCoordinator) bool {
 		if r.ErrorMessage != nil && strings.Contains(*r.ErrorMessage, "plugin") {
 			t.Fatalf("the node responded: %s", *r.ErrorMessage)
 		}

@@ -139,18 +139,18 @@ func kafkaGroupOperations() []kafkaOperation {
 	}
 	return []kafkaOperation{
 		{"FindCoordinator", "read:g", reads, func(c kafkaClient) error {
-			return kafkaCall(c, &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"},
-				func(r *kmsg.FindCoordinatorResponse) int16 { return r.ErrorCode })
+			return kafkaCall(c, &kmsg.FindCoordinatorRequest{CoordinatorKeys: []string{"g"}},
+				func(r *kmsg.FindCoordinatorResponse) int16 { return r.Coordinators[0].ErrorCode })
 		}},
 		{"OffsetCommit", "read:g read:s", changes, func(c kafkaClient) error { return c.commit("g") }},
 		{"OffsetFetch", "read:g read:s", reads, func(c kafkaClient) error {
-			return kafkaCall(c, &kmsg.OffsetFetchRequest{Group: "g",
-				Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "s", Partitions: []int32{0}}}},
-				func(r *kmsg.OffsetFetchResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+			return kafkaCall(c, &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g",
+				Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: "s", Partitions: []int32{0}}}}}},
+				func(r *kmsg.OffsetFetchResponse) int16 { return r.Groups[0].Topics[0].Partitions[0].ErrorCode })
 		}},
 		{"OffsetFetch of all topics", "read:g read:s", reads, func(c kafkaClient) error {
-			return kafkaList(c, &kmsg.OffsetFetchRequest{Group: "g"},
-				func(r *kmsg.OffsetFetchResponse) bool { return len(r.Topics) > 0 })
+			return kafkaList(c, &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{{Group: "g"}}},
+				func(r *kmsg.OffsetFetchResponse) bool { return len(r.Groups[0].Topics) > 0 })
 		}},
 		{"ListGroups", "read:g", reads, func(c kafkaClient) error {
 			return kafkaList(c, &kmsg.ListGroupsRequest{},

@@ -18,6 +18,10 @@ const (
 	sweepInterval = time.Minute
 	// storeTimeout limits a wait for the group stream or the metadata store that has no other limit.
 	storeTimeout = 10 * time.Second
+	// electionWait is how long Locate waits for a failover. franz-go gives up a member's partitions if it cannot
+	// connect to one node, and the next one knows no coordinator.
+	electionWait = 2 * time.Second
+	electionPoll = 20 * time.Millisecond
 )
 
 // Service holds the coordinators of one node. It starts a coordinator on first use, so it costs nothing on a
@@ -84,10 +88,24 @@ func (s *Service) Locate(ctx context.Context, vhost string) (*broker.Stream, err
 	if !existed { // the first client should not fail only because the first election is not over
 		_, _ = st.Query(ctx, stream.Query{Kind: stream.QueryProgress}) // a failure leaves it without a leader
 	}
-	if !st.Nodes().HasLeader {
+	if s.awaitElection(ctx, st); !st.Nodes().HasLeader {
 		return nil, ErrUnavailable
 	}
 	return st, nil
+}
+
+// awaitElection waits up to electionWait until a stream has a reachable leader.
+func (s *Service) awaitElection(ctx context.Context, st *broker.Stream) {
+	for range electionWait / electionPoll {
+		if n := st.Nodes(); n.HasLeader && (n.Leader == s.b.Nodes.LocalID() || s.b.Nodes.IsReachable(n.Leader)) {
+			return
+		}
+		select {
+		case <-time.After(electionPoll):
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // Coordinator returns the coordinator of a virtual host, or ErrNotCoordinator if this node is not the leader
