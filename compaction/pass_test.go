@@ -98,7 +98,8 @@ func TestEmptyBodyIsNoTombstone(t *testing.T) {
 // TestFailureAtEveryFileOperation checks invariant 5, in a pass that also drops tombstones as a new replica's does.
 func TestFailureAtEveryFileOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		rng, original, base := rand.New(rand.NewPCG(1, 0)), open(t, nil, 1<<30), open(t, persistence.NewMemoryFS(), 2000)
+		rng := rand.New(rand.NewPCG(1, 0))
+		original, base := open(t, nil, 1<<30), open(t, persistence.NewMemoryFS(), 2000)
 		for range 25 {
 			b := randomBatch(rng)
 			original.add(b)
@@ -169,7 +170,8 @@ func TestCorruptChunkIsNotRewritten(t *testing.T) {
 // TestCatchUpFromChangingLeaders copies one batch at a time, from replicas that are compacted differently.
 func TestCatchUpFromChangingLeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		rng, original, leader := rand.New(rand.NewPCG(2, 0)), open(t, nil, 1<<30), open(t, persistence.NewMemoryFS(), 4000)
+		rng := rand.New(rand.NewPCG(2, 0))
+		original, leader := open(t, nil, 1<<30), open(t, persistence.NewMemoryFS(), 4000)
 		for range 100 {
 			time.Sleep(time.Millisecond)
 			b := randomBatch(rng)

@@ -46,7 +46,9 @@ func TestReplicaThatHasMissedTombstonesIsReplaced(t *testing.T) {
 	for purge, diverged := range map[uint64]bool{5: false, 6: true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := startCompactedFollower(t)
-			s.r.n.opts.Fetch = func(uint64, []byte) ([]byte, error) { return appendNumbers(nil, 11, 0, 9, purge, 0), nil }
+			s.r.n.opts.Fetch = func(uint64, []byte) ([]byte, error) {
+				return appendNumbers(nil, 11, 0, 9, purge, 0), nil
+			}
 			if _, err := s.r.copyMessages(2, 9); errors.Is(err, stream.ErrDiverged) != diverged {
 				t.Errorf("with tombstones from offset %d on, the catch-up returns %v", purge, err)
 			}

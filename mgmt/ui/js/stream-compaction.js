@@ -41,7 +41,7 @@ export function streamCompaction(vhost, name, initial, signal) {
 		key: (/** @type {any} */ r) => r.node,
 		columns: [
 			['Node', r => r.node],
-			['Compacted below offset#', r => (r.error && !r.compacted_offset ? '–' : formatCount(r.compacted_offset))],
+			['Compacted below offset#', r => formatCount(r.compacted_offset || (r.error ? NaN : 0))],
 			['Last error', r => (r.error ? ['bad', r.error] : '–')],
 		],
 	})
