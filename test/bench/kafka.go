@@ -21,12 +21,19 @@ func kafkaRows() []streamRow {
 		converted = append(converted, threshold{name + " " + micros, 0, 1})
 	}
 	inTime := []threshold{{"all join " + seconds, 0, 45}, {"one leaves " + seconds, 0, 45}} // the session timeout
+	committing := againstIdempotent(keyedLoad{name: "transactional", transactional: true})
+	compacted := againstIdempotent(keyedLoad{name: "compacted", config: map[string]*string{"cleanup.policy": new("compact")}})
+	keepsUp := []threshold{{"time to idempotent " + times, 0, 1.25}} // 80% of the rate
 	rows := []streamRow{
 		{key: "kafka-small", title: "Kafka, 128 B, one node", nodes: 1, measure: small, thresholds: versus},
 		{key: "kafka-large", title: "Kafka, 1 KiB, one node", nodes: 1, measure: large, thresholds: versus},
 		{key: "kafka-five", title: "Kafka, 128 B, five batches in flight, one node", nodes: 1, measure: five, thresholds: versus},
 		{key: "kafka-small-3", title: "Kafka, 128 B, three replicas", nodes: 3, measure: small, thresholds: versus},
 		{key: "kafka-large-3", title: "Kafka, 1 KiB, three replicas", nodes: 3, measure: large, thresholds: versus},
+		{key: "kafka-transactions", title: "Kafka, a commit every 100 ms, one node", nodes: 1, measure: committing, thresholds: keepsUp},
+		{key: "kafka-transactions-3", title: "Kafka, a commit every 100 ms, three replicas", nodes: 3, measure: committing, thresholds: keepsUp},
+		{key: "kafka-compaction", title: "Kafka, a compacted topic, one node", nodes: 1, measure: compacted, thresholds: keepsUp},
+		{key: "kafka-compaction-3", title: "Kafka, a compacted topic, three replicas", nodes: 3, measure: compacted, thresholds: keepsUp},
 		{key: "kafka-converted", title: "Kafka, 128 B, read by another protocol", nodes: 1, measure: convertedKafkaReads, thresholds: converted},
 		{key: "kafka-rebalance", title: "Kafka, 1,000 partitions and 100 members, one node", nodes: 1, once: true, measure: rebalance, thresholds: inTime},
 		{key: "kafka-rebalance-3", title: "Kafka, 1,000 partitions and 100 members, three replicas", nodes: 3, once: true, measure: rebalance, thresholds: inTime},

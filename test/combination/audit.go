@@ -88,7 +88,11 @@ func (r *run) audit() {
 		previous, stored, mismatch = stored, map[string][]*entry{}, nil
 		err := r.eachQueue(func(q queueInfo) (err error) {
 			stored[q.Name], err = r.browse(q.Name)
-			if n := len(stored[q.Name]); q.Stored != n+q.Work.History.Pending || q.Messages != n-q.Scheduled {
+			n := len(stored[q.Name])
+			if q.Type == "stream" && r.has(gaps) {
+				n = max(n, q.Stored)
+			}
+			if q.Stored != n+q.Work.History.Pending || q.Messages != n-q.Scheduled {
 				mismatch = fmt.Errorf("browsing shows %d messages in %+v", n, q)
 			}
 			return err

@@ -18,6 +18,7 @@ import (
 	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/kafkaload"
 )
 
 // Publishers and consumers use one connection at a time, which the end of the context drops. A consumer returns nil
@@ -52,6 +53,9 @@ func (b *burst) send(limit int, write func(m *message, headers object) error) (s
 		}
 		if m.key != "" {
 			headers[dedupHeader] = m.key
+		}
+		if b.has("compaction") {
+			headers["x-kafka-key"] = m.compactionKey()
 		}
 		if m.delay > 0 {
 			headers["x-delay"] = int(m.delay.Milliseconds())
@@ -558,7 +562,7 @@ func consumeStream(ctx context.Context, w *worker, n *node) error {
 // Kafka
 
 func openKafka(ctx context.Context, n *node, more ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append(more, kgo.SeedBrokers(n.ClientIP()+":9092"), kgo.Dialer(testnet.DialContext),
+	return kgo.NewClient(append(more, kgo.SeedBrokers(n.ClientIP()+":9092"), kgo.Dialer(kafkaload.DialSlowly),
 		kgo.WithContext(ctx), kgo.MetadataMinAge(time.Second), kgo.DisableClientMetrics())...)
 }
 
@@ -572,7 +576,7 @@ func publishKafka(ctx context.Context, b *burst, n *node) error {
 	defer c.Close()
 	b.send(len(b.unsent), func(m *message, _ object) error {
 		answers.Add(1)
-		c.Produce(ctx, &kgo.Record{Topic: b.queue, Value: []byte(b.body(m.id))}, func(_ *kgo.Record, err error) {
+		c.Produce(ctx, b.kafkaRecord(m), func(_ *kgo.Record, err error) {
 			if err == nil {
 				b.recordAnswer(m, true)
 			}
@@ -584,7 +588,7 @@ func publishKafka(ctx context.Context, b *burst, n *node) error {
 }
 
 func consumeKafka(ctx context.Context, w *worker, n *node) error {
-	c, err := openKafka(ctx, n, kgo.ConsumeTopics(w.queue))
+	c, err := openKafka(ctx, n, kgo.ConsumeTopics(w.queue), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	if err != nil {
 		return err
 	}

@@ -78,6 +78,10 @@ func TestMQTTSessions(t *testing.T) {
 		"wills,takeovers,shared-subscription,qos2-sessions"))
 }
 
+func TestStreamProcessing(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,transactions,compaction,consume-stream,export,replace-replica,kill,partition"))
+}
+
 func mustComplete(t *testing.T, names string) combination {
 	t.Helper()
 	c := complete(names)

@@ -19,6 +19,8 @@ const (
 	inExchange = "in-exchange"
 	// keyCache: a deduplication key outlives its message.
 	keyCache = "key-cache"
+	// gaps: some offsets of a stream have no message, so its counts are upper bounds.
+	gaps = "gaps"
 	// keepsDead: a dead letter waits in the work queue until its target takes it.
 	keepsDead = "keeps-dead"
 )
@@ -72,6 +74,7 @@ var features = combination{ // read-only
 		permits: &sentWithoutAck},
 	{name: "consume-stream", slot: "consumer", needs: tags{"stream"}, apply: consuming(consumeStream, "rabbitmq_stream")},
 	{name: "consume-kafka", slot: "consumer", needs: tags{"stream"}, apply: consuming(consumeKafka, "leveret_kafka")},
+	{name: "transactions", is: tags{gaps}, needs: tags{"publish-kafka"}, weight: 2, apply: kafkaTransactions},
 	{name: "publish-qos2", needs: tags{"publish-mqtt"}, apply: publishing(publishQoS2)},
 	{name: "consume-qos2", needs: tags{"publish-qos2", "consume-mqtt"}, weight: 2, apply: qos2Worker},
 
@@ -161,6 +164,10 @@ var features = combination{ // read-only
 	// Retention and the archive.
 	{name: "max-age", needs: tags{"stream"}, set: object{"max-age": maxAge.String()}, permits: &overAge},
 	{name: "stream-bytes", needs: tags{"stream"}, set: object{"max-length-bytes": 10 * segmentBytes}, permits: &overSize},
+	{name: "compaction", is: tags{gaps}, needs: tags{"stream"}, excludes: tags{"publish-stream"}, weight: 2,
+		set: object{"stream-compaction": true, "stream-compaction-min-lag": oneOf{0, 3000}, "stream-compaction-max-lag": 10_000,
+			"stream-compaction-dirty-percent": oneOf{0, 50}, "stream-tombstone-retention": oneOf{0, 5000}},
+		permits: &superseded, apply: func(p *plan) { p.verify = append(p.verify, verifyCompaction) }},
 	{name: "archive", is: tags{"store"}, needs: tags{"stream"},
 		set: object{"archive": storeName, "local-max-age": "10s", "local-max-length-bytes": segmentBytes}},
 	{name: "export", is: tags{"store"}, needs: tags{"stream"}, set: object{"export": storeName},

@@ -257,10 +257,11 @@ func (l *ledger) certainlyRefused(e *entry) bool {
 
 // mayBeOutsideQueues reports whether a message may be in an exchange, or only in a link's buffer. A link keeps
 // its copy when it loses its source, where the original can then expire. A follower of a stream can apply
-// retention later than the leader, which browsing reads.
+// retention and compaction later than the leader, which browsing reads.
 func (l *ledger) mayBeOutsideQueues(e *entry) bool {
 	return l.has(inExchange) || l.has(relayed) && e.ttl > 0 && e.sent+e.ttl < l.audited ||
-		l.has("cluster") && l.has("consume-stream") && l.has("max-age") && e.sent+maxAge < l.audited
+		l.has("cluster") && l.has("consume-stream") && l.has("max-age") && e.sent+maxAge < l.audited ||
+		l.has("cluster") && l.has("compaction") && superseded.applies(l, e)
 }
 
 // outlivedCancellation reports whether a revoked message had a delivery that cannot have been on its way already.
