@@ -334,10 +334,8 @@ func (r *replica) fetchSnapshot(from uint64) (*pb.Snapshot, error) {
 		}
 		if len(missing) == 0 {
 			s := snapshotAt(sm.index, sm.term, conf)
-			if s.Data = encoded; r.stream != nil {
-				err = r.stream.noteIncomplete(from)
-			}
-			return s, err
+			s.Data = encoded
+			return s, nil
 		}
 	}
 }

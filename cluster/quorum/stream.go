@@ -24,10 +24,8 @@ type streamReplica struct {
 	name   stream.Name
 	limits stream.Limits
 	store  *stream.Store // nil until start; it does not change afterwards
-	// behind is set from the start of a catch-up until the replica applies an entry again, and has
-	// reached the index completeAt; see noteIncomplete.
-	behind     bool
-	completeAt uint64
+	// behind is set from the start of a catch-up until the replica applies an entry again.
+	behind bool
 	// copiedStart is the highest start offset that a catch-up has received. The applied state may not
 	// have it yet, so every trailer stores it.
 	copiedStart uint64
@@ -209,8 +207,8 @@ func (s *streamReplica) onApplied() {
 	if s.obey(); s.flushedAhead {
 		s.release(s.store.Status().Flushed)
 	}
-	if behind := s.r.applied < s.completeAt; behind != s.behind {
-		s.behind = behind
+	if s.behind {
+		s.behind = false
 		s.updateServing()
 	}
 }
@@ -287,8 +285,6 @@ func (s *streamReplica) restoreLeader(q *queue.Queue) {
 	// After a forced recovery, the files may have messages that the Raft log lacks.
 	s.store.KnowOutcomes(s.store.Status().End)
 	s.store.Commit(math.MaxUint64)
-	s.behind, s.completeAt = false, 0
-	s.updateServing()
 	q.AttachStore(s.store)
 	q.RestoreSettled(1, state.nextSeq-1)
 	for seq, at := range state.streamState {

@@ -164,7 +164,8 @@ func (s *streamReplica) awaitSuccessors(from, index uint64, asked []uint64, chun
 	if err != nil {
 		return err
 	}
-	if later.index <= index || slices.ContainsFunc(asked, func(seq uint64) bool { return !received[seq] && later.has(seq) }) {
+	if later.index <= index ||
+		slices.ContainsFunc(asked, func(seq uint64) bool { return !received[seq] && later.has(seq) }) {
 		return errCannotServeSnapshot // it has restarted
 	}
 	s.r.mu.Lock()
@@ -218,18 +219,4 @@ func (r *replica) fetchPage(from, offset uint64) (start uint64, p stream.Page, e
 		return 0, p, errMalformed
 	}
 	return start, p, nil
-}
-
-// noteIncomplete is called when the state records of a snapshot have been fetched from the node from. That node has
-// omitted those that it has replaced since the manifest, so readers could see open and aborted transactions until the
-// replica has applied as much as that node has now.
-func (s *streamReplica) noteIncomplete(from uint64) error {
-	if !s.hasReports() {
-		return nil
-	}
-	leader, err := s.fetchReport(from, compactionOrder{})
-	if err == nil {
-		s.r.withRaft(func() { s.completeAt = max(s.completeAt, leader.applied) })
-	}
-	return err
 }

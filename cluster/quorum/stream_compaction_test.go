@@ -55,29 +55,3 @@ func TestReplicaThatHasMissedTombstonesIsReplaced(t *testing.T) {
 		})
 	}
 }
-
-func TestFollowerServesOnlyWithCompleteOutcomes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := startCompactedFollower(t)
-		manifest, err := s.r.manifest()
-		manifest.nextSeq = 1 // no messages to copy
-		s.r.n.opts.Fetch = func(_ uint64, request []byte) ([]byte, error) {
-			if request[0] == fetchManifest {
-				return manifest.append(nil), err
-			}
-			return appendNumbers(nil, 11, 0, 0, 0, manifest.index+1), nil
-		}
-		if _, err := s.r.fetchSnapshot(2); err != nil {
-			t.Fatal(err)
-		}
-		for i, want := range []error{stream.ErrUnavailable, nil} {
-			s.r.mu.Lock()
-			s.r.applied = manifest.index + uint64(i)
-			s.onApplied()
-			s.r.mu.Unlock()
-			if _, err := (stream.Follower{Store: s.store}).Next(t.Context(), 0, new([]byte)); !errors.Is(err, want) {
-				t.Errorf("%d entries after the snapshot, a read returns %v", i, err)
-			}
-		}
-	})
-}

@@ -80,6 +80,7 @@ func TestRestartDuringCatchUpKeepsAnAbort(t *testing.T) {
 		c.expect("the follower needs no snapshot", interrupted.Load)
 		pause(5 * time.Second)
 		c.follower.crash()
+		c.follower.start()
 		pause(20 * time.Second)
 		c.followerReads()
 		c.isolate(c.follower, false)
