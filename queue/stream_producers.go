@@ -179,7 +179,8 @@ func (c *streamSession) Producers(done func([]stream.Producer, error)) {
 			r := e.Value.(*stateRecord)
 			if k, txn := kafkaProducer(r.data), t.transaction(r.name); k.known() {
 				last := k[len(k)-producerBatchSize:]
-				all = append(all, stream.Producer{ID: int64(le.Uint64([]byte(r.name))), Epoch: max(k.epoch(), txn.epoch),
+				all = append(all, stream.Producer{ID: int64(le.Uint64([]byte(r.name))),
+					Epoch:    max(k.epoch(), txn.epoch),
 					Sequence: int32((le.Uint32(last) + le.Uint32(last[4:]) - 1) & math.MaxInt32), Time: k.lastTime(),
 					OpenAt: int64(txn.firstSeq) - 1})
 			}

@@ -20,8 +20,8 @@ type transaction struct {
 	time   int64 // of the first batch or else the last marker, in Unix milliseconds
 	// firstSeq is the sequence number of the open transaction's first message, or 0.
 	firstSeq uint64
-	// abortedSeq is the sequence number from which on all earlier batches of the producer are aborted, or 0. It lets the
-	// aborts of a retry loop share one record.
+	// abortedSeq is the sequence number from which on all earlier batches of the producer are aborted, or 0. It lets
+	// the aborts of a retry loop share one record.
 	abortedSeq uint64
 }
 

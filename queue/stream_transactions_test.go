@@ -110,7 +110,8 @@ func TestOpenTransactionsAreLimitedAndDoNotExpire(t *testing.T) {
 	lists := f.q.stream.table.txn
 	equal(t, []any{s.send(1, 0, 1, true), lists.open, lists.transactions.Len()}, "[<nil> 2 2]")
 	lists.open = stream.MaxOpenTransactions
-	equal(t, []error{s.mark(stream.MarkBegin, 3, 0, 1), s.mark(stream.MarkCommit, 1, 0, 1), s.mark(stream.MarkBegin, 3, 0, 1)},
+	equal(t, []error{s.mark(stream.MarkBegin, 3, 0, 1), s.mark(stream.MarkCommit, 1, 0, 1),
+		s.mark(stream.MarkBegin, 3, 0, 1)},
 		[]error{stream.ErrTransactionLimit, nil, nil})
 }
 

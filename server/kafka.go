@@ -83,7 +83,8 @@ func (s *Server) bindKafka(ctx context.Context) error {
 		// them, and would take a local client off the loopback interface, where guest cannot log in.
 		plain = t.opt.advertised.Plain
 	}
-	t.acceptor = kafka.New(kafka.Options{Broker: s.broker, Groups: s.groups, Transactions: s.transactions, Logger: s.opt.Logger,
+	t.acceptor = kafka.New(kafka.Options{Broker: s.broker, Groups: s.groups, Transactions: s.transactions,
+		Logger:     s.opt.Logger,
 		Counters:   &s.frontends.Counters().Kafka,
 		Mechanisms: s.kafkaMechanisms(), CertificateName: p.CertificateName, VHost: s.opt.FirstBoot.VHost,
 		AnonymousUser: p.Anonymous.User, AnonymousPassword: p.Anonymous.Password,

@@ -119,7 +119,8 @@ func (t *transactions) addOutcome(o Outcome) {
 	}
 }
 
-// RestoreOutcomes replaces all outcomes after a recovery or a snapshot. They cover the offsets below known. It sorts all.
+// RestoreOutcomes replaces all outcomes after a recovery or a snapshot. They cover the offsets below known. It sorts
+// all.
 func (s *Store) RestoreOutcomes(all []Outcome, known uint64) {
 	sort.Slice(all, func(i, j int) bool { return all[i].First < all[j].First })
 	s.mu.Lock()

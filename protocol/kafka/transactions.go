@@ -103,7 +103,8 @@ func (c *conn) addPartitionsToTxn(r *kmsg.AddPartitionsToTxnRequest) *kmsg.AddPa
 		resp.Topics = append(resp.Topics, kmsg.AddPartitionsToTxnResponseTopic{Topic: t.Topic, Partitions: results})
 	}
 	if err = topics.err; err == nil && others == codeNone {
-		err = coordinator.Add(c.ctx, r.TransactionalID, txn.Producer{ID: r.ProducerID, Epoch: r.ProducerEpoch}, partitions)
+		err = coordinator.Add(c.ctx, r.TransactionalID, txn.Producer{ID: r.ProducerID, Epoch: r.ProducerEpoch},
+			partitions)
 	}
 	code := c.transactionCode(r.TransactionalID, err, r.Version >= 2)
 	for _, t := range resp.Topics {
@@ -135,7 +136,8 @@ func (c *conn) txnOffsetCommit(r *kmsg.TxnOffsetCommitRequest) *kmsg.TxnOffsetCo
 	for _, t := range r.Topics {
 		results := make([]kmsg.TxnOffsetCommitResponseTopicPartition, len(t.Partitions))
 		for i, p := range t.Partitions {
-			results[i].Partition, results[i].ErrorCode = p.Partition, topics.add(t.Topic, p.Partition, p.Offset, p.Metadata)
+			results[i].Partition = p.Partition
+			results[i].ErrorCode = topics.add(t.Topic, p.Partition, p.Offset, p.Metadata)
 		}
 		resp.Topics = append(resp.Topics, kmsg.TxnOffsetCommitResponseTopic{Topic: t.Topic, Partitions: results})
 	}
@@ -155,7 +157,8 @@ func (c *conn) txnOffsetCommit(r *kmsg.TxnOffsetCommitRequest) *kmsg.TxnOffsetCo
 func (c *conn) endTxn(r *kmsg.EndTxnRequest) *kmsg.EndTxnResponse {
 	coordinator, err := c.transactions(r.TransactionalID)
 	if err == nil {
-		err = coordinator.End(c.ctx, r.TransactionalID, txn.Producer{ID: r.ProducerID, Epoch: r.ProducerEpoch}, r.Commit)
+		err = coordinator.End(c.ctx, r.TransactionalID, txn.Producer{ID: r.ProducerID, Epoch: r.ProducerEpoch},
+			r.Commit)
 	}
 	return &kmsg.EndTxnResponse{ErrorCode: c.transactionCode(r.TransactionalID, err, r.Version >= 2)}
 }
@@ -171,7 +174,8 @@ func (c *conn) describeTransactions(r *kmsg.DescribeTransactionsRequest) *kmsg.D
 	for _, id := range ids {
 		state := kmsg.DescribeTransactionsResponseTransactionState{TransactionalID: id, StartTimestamp: -1,
 			ErrorCode: groupCode(cmp.Or(c.checkTransactionAccess(id), err))}
-		i, found := slices.BinarySearchFunc(all, id, func(d txn.Description, id string) int { return cmp.Compare(d.ID, id) })
+		i, found := slices.BinarySearchFunc(all, id,
+			func(d txn.Description, id string) int { return cmp.Compare(d.ID, id) })
 		if !found {
 			state.ErrorCode = cmp.Or(state.ErrorCode, txn.ErrNotFound.Code)
 		} else if state.ErrorCode == codeNone {
@@ -183,7 +187,9 @@ func (c *conn) describeTransactions(r *kmsg.DescribeTransactionsRequest) *kmsg.D
 }
 
 // describeTransaction leaves out the topics that the user may not see.
-func describeTransaction(state *kmsg.DescribeTransactionsResponseTransactionState, d txn.Description, topics *offsetTopics) {
+func describeTransaction(
+	state *kmsg.DescribeTransactionsResponseTransactionState, d txn.Description, topics *offsetTopics,
+) {
 	state.State, state.TimeoutMillis = d.Phase.String(), int32(d.Timeout.Milliseconds())
 	if state.ProducerID, state.ProducerEpoch = d.Producer.ID, d.Producer.Epoch; d.Phase.IsActive() {
 		state.StartTimestamp = d.Since.UnixMilli()
@@ -236,8 +242,8 @@ func (c *conn) listTransactions(r *kmsg.ListTransactionsRequest) *kmsg.ListTrans
 	return resp
 }
 
-// maxDescribedProducers limits a response to DescribeProducers. Beyond it, partitions list only their open transactions,
-// which is what Flink and Kafka's tools look for.
+// maxDescribedProducers limits a response to DescribeProducers. Beyond it, partitions list only their open
+// transactions, which is what Flink and Kafka's tools look for.
 const maxDescribedProducers = 100_000
 
 func (c *conn) describeProducers(r *kmsg.DescribeProducersRequest) *kmsg.DescribeProducersResponse {

@@ -46,10 +46,11 @@ func (x transactor) expectBatch(sequence int32, want string) {
 }
 
 func (x transactor) stage(member string, generation int32) int16 {
-	return call[*kmsg.TxnOffsetCommitResponse](x.testClient, &kmsg.TxnOffsetCommitRequest{Version: 3, TransactionalID: "tx",
-		Group: "g", ProducerID: x.id, ProducerEpoch: x.epoch, MemberID: member, Generation: generation,
-		Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t",
-			Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 7}}}}}).Topics[0].Partitions[0].ErrorCode
+	return call[*kmsg.TxnOffsetCommitResponse](x.testClient,
+		&kmsg.TxnOffsetCommitRequest{Version: 3, TransactionalID: "tx",
+			Group: "g", ProducerID: x.id, ProducerEpoch: x.epoch, MemberID: member, Generation: generation,
+			Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t",
+				Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 7}}}}}).Topics[0].Partitions[0].ErrorCode
 }
 
 func (x transactor) commit(version int16) int16 {
@@ -71,7 +72,8 @@ func TestTimeoutReleasesAWaitingFetch(t *testing.T) {
 		equal(t, "open", fmt.Sprint(p.LastStableOffset, p.HighWatermark, len(p.RecordBatches)), "0 2 0")
 		equal(t, "latest offset", call[*kmsg.ListOffsetsResponse](c, &kmsg.ListOffsetsRequest{Version: 2,
 			IsolationLevel: readCommitted, Topics: []kmsg.ListOffsetsRequestTopic{{Topic: "t",
-				Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}}}}}).Topics[0].Partitions[0].Offset, 0)
+				Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}}}},
+		}).Topics[0].Partitions[0].Offset, 0)
 		began := time.Now()
 		r.MaxWaitMillis = 30_000
 		c.expectFetch(r, "1p;")
@@ -99,7 +101,8 @@ func TestTransactionPermissions(t *testing.T) {
 			&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"tx"}}).TransactionStates[0].ErrorCode} {
 			equal(t, "forbidden ID", code, codeTransactionalIDAuthorizationFailed)
 		}
-		equal(t, "listed", len(call[*kmsg.ListTransactionsResponse](c, &kmsg.ListTransactionsRequest{}).TransactionStates), 0)
+		equal(t, "listed", len(call[*kmsg.ListTransactionsResponse](c,
+			&kmsg.ListTransactionsRequest{}).TransactionStates), 0)
 	})
 }
 
@@ -123,8 +126,9 @@ func TestOpenTransactionIsListedAndResumed(t *testing.T) {
 				StateFilters: []string{"Ongoing"}, ProducerIDFilters: []int64{producer.ProducerID}})
 			d := call[*kmsg.DescribeTransactionsResponse](c,
 				&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"tx"}}).TransactionStates[0]
-			o := call[*kmsg.OffsetFetchResponse](c, &kmsg.OffsetFetchRequest{Version: 7, Group: "g", RequireStable: true,
-				Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}}).Topics[0].Partitions[0]
+			o := call[*kmsg.OffsetFetchResponse](c,
+				&kmsg.OffsetFetchRequest{Version: 7, Group: "g", RequireStable: true,
+					Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}}).Topics[0].Partitions[0]
 			return fmt.Sprintln(len(listed.TransactionStates), d.State, len(d.Topics), o.Offset, codeNames[o.ErrorCode])
 		}
 		equal(t, "open", state(), "1 Ongoing 1 -1 UNSTABLE_OFFSET_COMMIT\n")

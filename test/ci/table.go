@@ -25,6 +25,7 @@ const (
 		"./harness/testcluster"
 	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker ./fault ./frontend/... ./history " +
 		"./compaction ./link ./login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
+		"./protocol/kafka/isr ./protocol/kafka/txn " +
 		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover ./protocol/stomp " +
 		"./protocol/streamproto ./queue ./stream"
 
@@ -38,14 +39,14 @@ const (
 		"TestCrashDuringPromotion|TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$|" +
 		"TestToolsAndOlderNode|TestSuperStreamsDuringUpgrade|TestMoveRefusedDuringUpgrade|TestMQTTNeedsAllNodesUpgraded|" +
 		"TestKillAfterDeleteMemberMixed|TestForgetNamesUnreplicated|TestExchangeStateMigrates|TestDowngradedNode|" +
-		"TestWorkSettingsNeedAllNodesUpgraded|TestKafkaWaitsForRollingUpgrade"
+		"TestWorkSettingsNeedAllNodesUpgraded|TestKafkaWaitsForRollingUpgrade|TestKafkaTopicIDsWaitForRollingUpgrade"
 
 	// Models and tests with much data run in "make test", but with the race detector only in ci-full.
 	slowUnits = "Model|^Fuzz|^TestRandom|OnSmallDisk|TestCanFit|TestStreamPowerCut|TestRestartMatches|TestHostileBodies|" +
 		"TestScale|TestArchiveOutlives|TestFailedUploads|TestSearchByTimestamp|TestLeastRecentProducer|" +
-		"TestLargeSubBatch|TestBacklogOnAllNodes|TestSurvivorOfTwo|TestLeadersSpread"
+		"TestLargeSubBatch|TestBacklogOnAllNodes|TestSurvivorOfTwo|TestLeadersSpread|TestLimitsOfIDs"
 	slowScenarios = "TestFaults$/disk|TestFaults$/res|TestStream(FollowerCatchesUp|SegmentIs|Backups|sRebalance)|" +
-		"TestWork(PolicyChanges|Scheduled|RateLimit)|TestMoveSurvivesKill|TestLinksFailOver|TestKafkaState|" +
+		"TestWork(PolicyChanges|Scheduled|RateLimit)|TestMoveSurvivesKill|TestLinksFailOver|TestKafkaState|TestKafkaCopies|" +
 		"TestStandaloneNodeGrows|TestDefinitionsAreVisible|TestMirrorRunningQueue|TestRetainedStateIsRestored|" +
 		"TestIdleQueuesFailOver|TestLongPartition|TestMQTTQoS2(FailsOver|Waits)|TestMQTTWillsOfALostNode"
 )

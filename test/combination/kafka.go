@@ -23,8 +23,8 @@ func kafkaTransactions(p *plan) {
 }
 
 // publishKafkaTransactions follows each committed transaction with one that it aborts, or abandons if that is the last.
-// The ledger does not know the body of an aborted record, so any reader that gets one causes a violation. That record also
-// repeats a key, and must not supersede its message.
+// The ledger does not know the body of an aborted record, so any reader that gets one causes a violation. That record
+// also repeats a key, and must not supersede its message.
 func publishKafkaTransactions(ctx context.Context, b *burst, n *node) error {
 	c, err := openKafka(ctx, n, kgo.TransactionalID("publisher"), kgo.TransactionTimeout(5*time.Second))
 	if err != nil {
@@ -47,7 +47,8 @@ func publishKafkaTransactions(ctx context.Context, b *burst, n *node) error {
 		for _, m := range sent {
 			b.recordAnswer(m, true)
 		}
-		err = errors.Join(c.BeginTransaction(), write(&kgo.Record{Topic: b.queue, Key: records[0].Key, Value: []byte("aborted")}))
+		err = errors.Join(c.BeginTransaction(),
+			write(&kgo.Record{Topic: b.queue, Key: records[0].Key, Value: []byte("aborted")}))
 		if len(b.unsent) == 0 {
 			break
 		}

@@ -54,7 +54,10 @@ func (c *Coordinator) Active() (all []Description) {
 	for t := range c.active {
 		all = append(all, t.describe())
 	}
-	slices.SortFunc(all, func(x, y Description) int { return cmp.Or(x.Since.Compare(y.Since), cmp.Compare(x.ID, y.ID)) })
+	slices.SortFunc(all, func(x,
+		y Description) int {
+		return cmp.Or(x.Since.Compare(y.Since), cmp.Compare(x.ID, y.ID))
+	})
 	return all
 }
 
@@ -80,11 +83,12 @@ func (c *Coordinator) Abort(ctx context.Context, id string) error {
 }
 
 // ErrCoordinated is an error of AbortHanging.
-var ErrCoordinated = group.NewError(51, "the producer's transaction is active on its coordinator; wait for it, or abort it "+
-	"by its transactional ID")
+var ErrCoordinated = group.NewError(51,
+	"the producer's transaction is active on its coordinator; wait for it, or abort it "+
+		"by its transactional ID")
 
-// AbortHanging aborts a producer's transaction on one stream. It is for a transaction that the coordinator does not know,
-// because the group stream was lost or restored.
+// AbortHanging aborts a producer's transaction on one stream. It is for a transaction that the coordinator does not
+// know, because the group stream was lost or restored.
 func (c *Coordinator) AbortHanging(ctx context.Context, streamID uint64, producerID int64) error {
 	abort := stream.Marker{Kind: stream.MarkAbort, ProducerID: producerID, Number: nextNumber(0)}
 	if err := c.request(ctx, "", func(*transaction) (none group.Write, err error) {

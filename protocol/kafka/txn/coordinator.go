@@ -90,7 +90,8 @@ type Coordinator struct {
 	partitions int                   // of all transactions
 }
 
-// Load starts a coordinator, which completes the transactions that its predecessor has decided. The caller must close it.
+// Load starts a coordinator, which completes the transactions that its predecessor has decided. The caller must close
+// it.
 func Load(ctx context.Context, groups *group.Coordinator, mark MarkFunc, log *slog.Logger) (*Coordinator, error) {
 	values, err := groups.Load(ctx, stream.SpaceTransactions)
 	if err != nil {
@@ -106,7 +107,8 @@ func Load(ctx context.Context, groups *group.Coordinator, mark MarkFunc, log *sl
 				"err", err)
 		}
 	}
-	for _, t := range slices.SortedFunc(maps.Values(c.byID), func(x, y *transaction) int { return x.since.Compare(y.since) }) {
+	byAge := func(x, y *transaction) int { return x.since.Compare(y.since) }
+	for _, t := range slices.SortedFunc(maps.Values(c.byID), byAge) {
 		if c.index(t); t.phase == Committing || t.phase == Aborting {
 			c.startCompletion(t, groups.Barrier())
 		}

@@ -139,7 +139,8 @@ func (r *rig) begin(p Producer) error {
 	if err := r.Add(r.t.Context(), "tx", p, both); err != nil {
 		return err
 	}
-	return r.Stage(r.t.Context(), "tx", p, group.Identity{Group: "g", Generation: -1}, []group.Offset{{Stream: 9, Offset: 7}})
+	return r.Stage(r.t.Context(), "tx", p, group.Identity{Group: "g", Generation: -1},
+		[]group.Offset{{Stream: 9, Offset: 7}})
 }
 
 // offset returns the group's offset, and the number of staged ones.
@@ -207,7 +208,8 @@ func TestEpochsFenceEarlierProducers(t *testing.T) {
 		p := r.init(NoProducer)
 		r.failOver()
 		_, err := r.Init(t.Context(), "tx", time.Minute, old)
-		r.expect([]error{err, r.begin(old), r.End(t.Context(), "tx", old, true)}, []error{ErrFenced, ErrFenced, ErrFenced})
+		r.expect([]error{err, r.begin(old), r.End(t.Context(), "tx", old, true)},
+			[]error{ErrFenced, ErrFenced, ErrFenced})
 		r.expect([]any{r.seen(1), r.markers[1][1].Epoch, r.offset()}, "[BA 1 0+0]")
 
 		r.expect(r.begin(p), nil)
@@ -217,7 +219,8 @@ func TestEpochsFenceEarlierProducers(t *testing.T) {
 		r.pass(time.Second)
 		r.expect([]any{r.seen(1), r.begin(p)}, []any{"BABA", ErrFenced})
 		next := r.init(p) // no other instance has replaced it
-		r.expect([]any{r.init(p), r.begin(next), r.Abort(t.Context(), "tx"), r.begin(next)}, []any{next, nil, nil, ErrFenced})
+		r.expect([]any{r.init(p), r.begin(next), r.Abort(t.Context(), "tx"), r.begin(next)},
+			[]any{next, nil, nil, ErrFenced})
 	})
 }
 
@@ -240,7 +243,8 @@ func TestCommitWaitsForAnUnavailablePartition(t *testing.T) {
 		r.expect(r.End(t.Context(), "tx", p, true), nil)
 		r.pass(2 * time.Minute)
 		_, err := r.Init(t.Context(), "tx", time.Minute, NoProducer)
-		r.expect([]any{err, r.begin(p), r.Abort(t.Context(), "tx"), r.AbortHanging(t.Context(), 2, p.ID), r.seen(1), r.offset()},
+		r.expect([]any{err, r.begin(p), r.Abort(t.Context(), "tx"), r.AbortHanging(t.Context(), 2, p.ID), r.seen(1),
+			r.offset()},
 			[]any{ErrBusy, ErrBusy, ErrState, ErrCoordinated, "BC", "0+1"})
 		r.expect(r.commit(func() { r.down[2] = stream.ErrDeleted }), nil)
 		r.pass(time.Second)
@@ -253,14 +257,15 @@ func TestCommitKeepsALaterOffset(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		p := r.init(NoProducer)
 		r.expect(r.begin(p), nil)
-		r.expect(r.groups.Commit(t.Context(), group.Identity{Group: "g", Generation: -1}, []group.Offset{{Stream: 9, Offset: 8}}), nil)
+		r.expect(r.groups.Commit(t.Context(), group.Identity{Group: "g", Generation: -1},
+			[]group.Offset{{Stream: 9, Offset: 8}}), nil)
 		r.failOver()
 		r.expect([]any{r.End(t.Context(), "tx", p, true), r.offset()}, "[<nil> 8+0]")
 		r.expect([]any{r.begin(p), r.End(t.Context(), "tx", p, true), r.offset()}, "[<nil> <nil> 7+0]")
 	})
 }
 
-func TestLimits(t *testing.T) {
+func TestLimitsOfIDsAndPartitions(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		_, err := r.Init(t.Context(), "tx", MaxTimeout+1, NoProducer)
 		r.expect(err, ErrTimeout)

@@ -9,8 +9,8 @@ import (
 )
 
 // The first byte of a key is the kind of the record; see docs/internals/storage-format.md. Values are loaded in the
-// order of their keys, so an ID precedes its partitions. A later release may add kinds, and fields at the end of an ID's
-// record.
+// order of their keys, so an ID precedes its partitions. A later release may add kinds, and fields at the end of an
+// ID's record.
 const (
 	kindID        = 'i'
 	kindPartition = 'p'
@@ -32,7 +32,8 @@ func (t *transaction) partitionKey(id uint64) string {
 }
 
 func (t *transaction) partitionValue(p Partition) stream.Value {
-	return stream.Value{Key: t.partitionKey(p.Stream), Data: append(binary.AppendVarint(nil, int64(p.Index)), p.Topic...)}
+	return stream.Value{Key: t.partitionKey(p.Stream),
+		Data: append(binary.AppendVarint(nil, int64(p.Index)), p.Topic...)}
 }
 
 // load adds a stored value to the coordinator's memory.
@@ -45,8 +46,9 @@ func (c *Coordinator) load(v stream.Value) error {
 	}
 	switch key := v.Key; {
 	case len(key) > 1 && key[0] == kindID:
-		t := &transaction{id: key[1:], producer: Producer{next(), int16(next())}, previous: Producer{next(), int16(next())},
-			number: uint64(next()), phase: Phase(next()), timeout: time.Duration(next()) * time.Millisecond,
+		t := &transaction{id: key[1:], producer: Producer{next(), int16(next())},
+			previous: Producer{next(), int16(next())},
+			number:   uint64(next()), phase: Phase(next()), timeout: time.Duration(next()) * time.Millisecond,
 			since: time.UnixMilli(next())}
 		if valid = valid && t.phase <= Aborted; valid {
 			c.byID[t.id] = t

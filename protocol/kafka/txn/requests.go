@@ -73,9 +73,11 @@ func (c *Coordinator) requestOf(
 }
 
 // Init ends the ID's last transaction, and returns a producer that fences all earlier ones. The first epoch of an ID is
-// 0, by which Flink recognizes an unused ID. A producer that recovers from an error passes itself as current, so that it
-// cannot fence its own successor (KIP-360).
-func (c *Coordinator) Init(ctx context.Context, id string, timeout time.Duration, current Producer) (p Producer, err error) {
+// 0, by which Flink recognizes an unused ID. A producer that recovers from an error passes itself as current, so that
+// it cannot fence its own successor (KIP-360).
+func (c *Coordinator) Init(
+	ctx context.Context, id string, timeout time.Duration, current Producer,
+) (p Producer, err error) {
 	if timeout <= 0 || timeout > MaxTimeout {
 		return NoProducer, ErrTimeout
 	}
@@ -161,7 +163,9 @@ func (c *Coordinator) Add(ctx context.Context, id string, p Producer, partitions
 }
 
 // Stage adds the offsets of a group to the open transaction.
-func (c *Coordinator) Stage(ctx context.Context, id string, p Producer, member group.Identity, offsets []group.Offset) error {
+func (c *Coordinator) Stage(
+	ctx context.Context, id string, p Producer, member group.Identity, offsets []group.Offset,
+) error {
 	return c.requestOf(ctx, id, p, func(t *transaction) (none group.Write, err error) {
 		if t.phase != Open {
 			return none, ErrState

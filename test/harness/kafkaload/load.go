@@ -110,8 +110,8 @@ func (l *Load) Administer(what string, work func(context.Context, *kadm.Client) 
 	}
 }
 
-// DialSlowly is the dialer for transactional clients. franz-go dials a coordinator that is down without a backoff, which
-// would stop virtual time.
+// DialSlowly is the dialer for transactional clients. franz-go dials a coordinator that is down without a backoff,
+// which would stop virtual time.
 func DialSlowly(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := testnet.DialContext(ctx, network, address)
 	if err != nil {
