@@ -123,6 +123,9 @@ func testKafkaCopiesExactlyOnce(t *testing.T) {
 	for reader, values := range readCopies(t, nodes, seeds, store) {
 		expectEachOnce(t, reader, values, total)
 	}
+	if !testcluster.Virtual() {
+		expectCopiesInPrograms(t, nodes[1], seeds, total)
+	}
 }
 
 // findVictim returns the coordinator, or else the leader of the topic's first partition.
