@@ -91,7 +91,7 @@ logins: ## the authentication backends, including a real OpenLDAP server, with t
 clients: ## real client libraries, the examples, the CLI tools, and the packages and image (as root)
 	@test/ci.sh $@
 
-kafka: ## real Kafka clients, streamz, franz-go's own tests and the pipeline example (as root)
+kafka: ## real Kafka clients, streamz, the tests of franz-go and kafka-go, and the pipeline example (as root)
 	@test/ci.sh $@
 
 migration: ## migrate from RabbitMQ and back by the manual's steps, and compare logins with it
@@ -180,7 +180,7 @@ release: ## build dist/ for VERSION, with release notes and a bill of materials
 	$(GO) run -C deploy/dist . -out $(CURDIR)/dist -release -version $(VERSION)
 
 clean: ## remove build output
-	rm -rf bin dist test/clients/node*/node_modules test/kafka/kafkajs/node_modules test/browser/types/node_modules test/browser/axe/node_modules
+	rm -rf bin dist test/clients/node*/node_modules test/kafka/node/node_modules test/browser/types/node_modules test/browser/axe/node_modules
 
 .NOTPARALLEL:
 .PHONY: help build quick run cluster test lint test-race test-e2e ci setup conformance oracle disks logins clients \

@@ -99,6 +99,7 @@ fi
 
 test/prometheus.sh >/dev/null
 test/conda.sh >/dev/null
+test/conda.sh aiokafka >/dev/null
 test/rabbitmq4.sh >/dev/null
 # RabbitMQ is unpacked, not installed. The download fails while the package lists are missing or stale.
 test/rabbitmq.sh >/dev/null 2>&1 || { apt-get update -q >/dev/null; test/rabbitmq.sh >/dev/null; }
@@ -113,7 +114,7 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/leveret
 mkdir -p "$cache"
 exec 9>"$cache/npm.lock"
 flock 9
-for node in test/clients/node test/clients/node-messaging test/clients/node-stream test/kafka/kafkajs test/browser/types test/browser/axe; do
+for node in test/clients/node test/clients/node-messaging test/clients/node-stream test/kafka/node test/browser/types test/browser/axe; do
 	# Clones share the packages through the user's cache directory. Each gets a real directory, because Node.js
 	# and the tests resolve paths relative to it.
 	key=npm-$(cat $node/package.json $node/package-lock.json <(node --version) | cksum | cut -d ' ' -f 1)
@@ -147,8 +148,8 @@ for commit in ${commits:?test/harness/released.go names no release}; do
 	rm -r "$released"
 done
 # The client libraries' own test suites run in copies of their modules, so fetch their dependencies.
-for client in amqp091-go rabbitmq-stream-go-client; do
-	go -C "$(go -C test list -m -f '{{.Dir}}' github.com/rabbitmq/$client)" mod download
+for client in rabbitmq/amqp091-go rabbitmq/rabbitmq-stream-go-client segmentio/kafka-go; do
+	go -C "$(go -C test list -m -f '{{.Dir}}' github.com/$client)" mod download
 done
 watermill=$(sed -n 's/.*"\(github.com\/ThreeDotsLabs[^"]*\)".*/\1/p' test/clients/suite_test.go)
 go mod download "$watermill"

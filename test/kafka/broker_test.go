@@ -87,9 +87,9 @@ func limited(t *testing.T) context.Context {
 }
 
 // condaProgram returns the path of a program that test/conda.sh has installed.
-func condaProgram(t *testing.T, name string) string {
+func condaProgram(t *testing.T, name string, packages ...string) string {
 	t.Helper()
-	cmd := exec.Command("../conda.sh")
+	cmd := exec.Command("../conda.sh", packages...)
 	cmd.Stderr = os.Stderr
 	dir, err := cmd.Output()
 	if err != nil {

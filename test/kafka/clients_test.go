@@ -39,13 +39,11 @@ type client interface {
 	partitions(topic string) (int, error)
 	// produce waits until all records are acknowledged.
 	produce(topic, codec string, records []record) error
-	// consume joins a group, which starts at the oldest record unless it has offsets. It reads count records,
-	// commits and leaves.
+	// consume joins a group, which starts at the oldest record unless it has offsets. It reads count records
+	// with read_committed, commits and leaves.
 	consume(topic, group string, count int) ([]record, error)
 	// offsetAt returns the offset of the first record in partition 0 that is not older than a time.
 	offsetAt(topic string, millis int64) (int64, error)
-	// transact tries to produce a record in a transaction.
-	transact(topic string) error
 }
 
 // administrator is a client that can also manage topics and groups.
@@ -63,20 +61,26 @@ type library struct {
 	name   string
 	open   func(*testing.T, endpoint) client
 	codecs []string
-	// The patterns of the errors that the library reports for a transaction and for a wrong password.
-	transactionError, passwordError string
+	// The patterns of the errors that the library reports for a wrong password and, if it is a transactor, when
+	// it is fenced.
+	passwordError, fencedError string
 }
 
+func (l library) idempotent() bool { return l.name != "kafka-go" }
+
 var libraries = []library{ // read-only
-	{"kcat", openKcat, allCodecs, "Transactional Id authorization failed", "SASL authentication error"},
-	{"franz-go", openFranz, allCodecs, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", "SASL_AUTHENTICATION_FAILED"},
-	{"sarama", openSarama, allCodecs, "Transactional ID authorization failed", "SASL Authentication failed"},
-	// kafkajs includes only gzip.
-	{"kafkajs", openKafkaJS, allCodecs[:2], "Transactional Id authorization failed", "SASL PLAIN authentication failed"},
-	{"kafka-python", openPython("with_kafka_python.py"), allCodecs, "TransactionalIdAuthorizationFailedError",
-		"SaslAuthenticationFailedError"},
-	{"confluent-kafka", openPython("with_confluent_kafka.py"), allCodecs, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED",
-		"SASL authentication error"},
+	{"kcat", openKcat, allCodecs, "SASL authentication error", ""},
+	{"franz-go", openFranz, allCodecs, "SASL_AUTHENTICATION_FAILED", ""},
+	{"sarama", openSarama, allCodecs, "SASL Authentication failed", "old epoch|newer producer"},
+	{"kafka-go", openKafkaGo, allCodecs, "SASL Authentication Failed", ""},
+	// kafkajs includes only gzip, and @platformatic/kafka has no zstd on Node.js 20.
+	{"kafkajs", openNode("with_kafkajs.js"), allCodecs[:2], "SASL PLAIN authentication failed", "old epoch"},
+	{"platformatic", openNode("with_platformatic.mjs"), allCodecs[:4], "SASL authentication failed", "newer producer"},
+	{"kafka-python", openPython("with_kafka_python.py"), allCodecs, "SaslAuthenticationFailedError", "InvalidProducerEpoch"},
+	// aiokafka first logs in with SaslHandshake version 0, after which a broker can only close the connection.
+	{"aiokafka", openAiokafka, allCodecs, "Connection at .* closed", "ProducerFenced"},
+	{"confluent-kafka", openPython("with_confluent_kafka.py"), allCodecs, "SASL authentication error", "_FENCED"},
+	{"confluent-kafka-debian", openDebianConfluent, allCodecs, "SASL authentication error", "_FENCED"},
 }
 
 // TestClients runs the same steps with each library, with and without TLS. The libraries run concurrently
@@ -93,7 +97,7 @@ func TestClients(t *testing.T) {
 					s.createTopic()
 					s.checkGroup(s.checkCodecs())
 					s.checkOffsetsByTime()
-					s.checkRefusals()
+					s.checkWrongPassword()
 					if a, ok := s.client.(administrator); ok {
 						s.checkAdministration(a)
 					}
@@ -175,7 +179,8 @@ func (s *scenario) checkCodecs() (sent []record) {
 		must(s.t, "read the records back", fetches.Err())
 		for _, r := range fetches.Records() {
 			stored = append(stored, fromFranz(r))
-			if codec := allCodecs[r.Attrs.CompressionType()]; codec != fromFranz(r).Header || r.ProducerID < 0 {
+			codec := allCodecs[r.Attrs.CompressionType()]
+			if codec != fromFranz(r).Header || s.idempotent() && r.ProducerID < 0 {
 				s.t.Fatalf("a record for the codec %s has the codec %s and the producer ID %d",
 					fromFranz(r).Header, codec, r.ProducerID)
 			}
@@ -227,18 +232,18 @@ func (s *scenario) checkOffsetsByTime() {
 	}
 }
 
-func (s *scenario) checkRefusals() {
-	expect := func(what string, err error, pattern string) {
-		s.t.Logf("%s: %v", what, err)
-		if err == nil || !regexp.MustCompile(pattern).MatchString(err.Error()) {
-			s.t.Errorf("the error for %s does not match %q", what, pattern)
-		}
+func (s *scenario) expectError(what string, err error, pattern string) {
+	s.t.Helper()
+	if err == nil || !regexp.MustCompile(pattern).MatchString(err.Error()) {
+		s.t.Errorf("the error for %s is %v, want a match of %q", what, err, pattern)
 	}
-	expect("a transaction", s.client.transact(s.topic), s.transactionError)
+}
+
+func (s *scenario) checkWrongPassword() {
 	wrong := s.endpoint
 	wrong.Password = "wrong"
 	_, err := s.open(s.t, wrong).partitions(s.topic)
-	expect("a wrong password", err, s.passwordError)
+	s.expectError("a wrong password", err, s.passwordError)
 }
 
 func (s *scenario) checkAdministration(a administrator) {

@@ -49,7 +49,9 @@ func (f franz) produce(topic, codec string, records []record) error {
 }
 
 func (f franz) consume(topic, group string, count int) (records []record, err error) {
-	c, ctx := f.connect(f.t, kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group), kgo.DisableAutoCommit()), limited(f.t)
+	ctx := limited(f.t)
+	c := f.connect(f.t, kgo.ConsumeTopics(topic), kgo.ConsumerGroup(group), kgo.DisableAutoCommit(),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	defer c.Close()
 	for len(records) < count && err == nil {
 		fetches := c.PollFetches(ctx)
@@ -62,14 +64,6 @@ func (f franz) consume(topic, group string, count int) (records []record, err er
 func (f franz) offsetAt(topic string, millis int64) (int64, error) {
 	offsets, err := f.admin().ListOffsetsAfterMilli(limited(f.t), millis, topic)
 	return offsets[topic][0].Offset, cmp.Or(err, offsets.Error())
-}
-
-func (f franz) transact(topic string) error {
-	c := f.connect(f.t, kgo.TransactionalID(topic))
-	if err := c.BeginTransaction(); err != nil {
-		return err
-	}
-	return c.ProduceSync(limited(f.t), &kgo.Record{Topic: topic}).FirstErr()
 }
 
 func (f franz) createTopic(topic string, partitions int, retentionMillis string) error {

@@ -76,8 +76,3 @@ func (k kcat) offsetAt(topic string, millis int64) (offset int64, err error) {
 	}
 	return offset, err
 }
-
-func (k kcat) transact(topic string) error {
-	_, err := k.run("record\n", "-P", "-m", "60", "-t", topic, "-X", "transactional.id="+topic)
-	return err
-}

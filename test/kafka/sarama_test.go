@@ -15,11 +15,12 @@ import (
 type saramaClient struct {
 	t *testing.T
 	endpoint
+	transactional sarama.SyncProducer // set by initTransactions
 }
 
 var _ administrator = saramaClient{}
 
-func openSarama(t *testing.T, e endpoint) client { return saramaClient{t, e} }
+func openSarama(t *testing.T, e endpoint) client { return &saramaClient{t: t, endpoint: e} }
 
 func (s saramaClient) config() *sarama.Config {
 	c := sarama.NewConfig()
@@ -27,7 +28,7 @@ func (s saramaClient) config() *sarama.Config {
 	c.Net.TLS.Enable, c.Net.TLS.Config = s.tls != nil, s.tls
 	c.Producer.Idempotent, c.Producer.RequiredAcks, c.Net.MaxOpenRequests = true, sarama.WaitForAll, 1
 	c.Producer.Return.Successes, c.Producer.Partitioner = true, sarama.NewManualPartitioner
-	c.Consumer.Offsets.Initial = sarama.OffsetOldest
+	c.Consumer.Offsets.Initial, c.Consumer.IsolationLevel = sarama.OffsetOldest, sarama.ReadCommitted
 	return c
 }
 
@@ -108,16 +109,28 @@ func (s saramaClient) offsetAt(topic string, millis int64) (int64, error) {
 	return c.GetOffset(topic, 0, millis)
 }
 
-// transact only creates the producer, which asks for its producer ID immediately.
-func (s saramaClient) transact(topic string) error {
+func (s *saramaClient) initTransactions(id string) (err error) {
 	config := s.config()
-	config.Producer.Transaction.ID = topic
-	p, err := sarama.NewSyncProducer([]string{s.Address}, config)
-	if err != nil {
-		return err
+	config.Producer.Transaction.ID = id
+	if s.transactional, err = sarama.NewSyncProducer([]string{s.Address}, config); err == nil {
+		s.t.Cleanup(func() { s.transactional.Close() })
 	}
-	return p.Close()
+	return err
 }
+
+func (s saramaClient) begin(topic, value string, offset int64) error {
+	var all []*sarama.ProducerMessage
+	for p := range int32(partitions) {
+		all = append(all, &sarama.ProducerMessage{Topic: topic, Partition: p, Value: sarama.StringEncoder(value)})
+	}
+	offsets := map[string][]*sarama.PartitionOffsetMetadata{topic: {{Offset: offset}}}
+	p := s.transactional
+	return cmp.Or(p.BeginTxn(), p.SendMessages(all), p.AddOffsetsToTxn(offsets, topic))
+}
+
+func (s saramaClient) commit() error { return s.transactional.CommitTxn() }
+
+func (s saramaClient) abort() error { return s.transactional.AbortTxn() }
 
 func (s saramaClient) administer(work func(sarama.ClusterAdmin) error) error {
 	a, err := sarama.NewClusterAdmin([]string{s.Address}, s.config())

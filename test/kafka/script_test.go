@@ -19,11 +19,29 @@ type script struct {
 
 var _ administrator = script{}
 
-func openKafkaJS(t *testing.T, e endpoint) client {
-	if _, err := os.Stat("kafkajs/node_modules/kafkajs"); err != nil {
-		t.Fatalf("%v; run test/setup.sh first", err)
+func openNode(file string) func(*testing.T, endpoint) client {
+	return func(t *testing.T, e endpoint) client {
+		if _, err := os.Stat("node/node_modules"); err != nil {
+			t.Fatalf("%v; run test/setup.sh first", err)
+		}
+		return startScript(t, e, "node", filepath.Join("node", file))
 	}
-	return startScript(t, e, "node", "kafkajs/client.js")
+}
+
+// noAdministrator is the script of a library that cannot delete groups.
+type noAdministrator struct {
+	client
+	transactor
+}
+
+func openAiokafka(t *testing.T, e endpoint) client {
+	s := startScript(t, e, condaProgram(t, "python", "aiokafka"), "-B", "python/with_aiokafka.py")
+	return noAdministrator{s, s}
+}
+
+func openDebianConfluent(t *testing.T, e endpoint) client {
+	s := startScript(t, e, "/usr/bin/python3", "-B", "python/with_confluent_kafka.py")
+	return noAdministrator{s, s}
 }
 
 func openPython(file string) func(*testing.T, endpoint) client {
@@ -79,7 +97,15 @@ func (s script) offsetAt(topic string, millis int64) (offset int64, err error) {
 	return offset, err
 }
 
-func (s script) transact(topic string) error { return s.call(nil, "transact", topic) }
+func (s script) initTransactions(id string) error { return s.call(nil, "init_transactions", id) }
+
+func (s script) begin(topic, value string, offset int64) error {
+	return s.call(nil, "begin", topic, partitions, value, offset)
+}
+
+func (s script) commit() error { return s.call(nil, "commit") }
+
+func (s script) abort() error { return s.call(nil, "abort") }
 
 func (s script) createTopic(topic string, partitions int, retentionMillis string) error {
 	return s.call(nil, "create_topic", topic, partitions, retentionMillis)

@@ -19,7 +19,7 @@ var suiteRecords = flag.Int("records", 20_000, "records of franz-go's ETL tests;
 
 // suitePasses is the number of top-level tests of franz-go's package kgo that must pass. It changes only with
 // the module's version. About 30 of them use the broker. The tests of its package kadm use none.
-const suitePasses = 144
+const suitePasses = 145
 
 const (
 	noShareGroups = "Leveret has no share groups"
@@ -29,7 +29,6 @@ const (
 
 // suiteExcluded gives the reason for each test that does not run. The test fails if the suite skips any other.
 var suiteExcluded = map[string]string{ // read-only
-	"TestTxnEtl":                         "Leveret has no transactions",
 	"TestShareGroup":                     noShareGroups,
 	"TestShareGroupETL":                  noShareGroups,
 	"TestShareGroupAckOnClose":           noShareGroups,
@@ -39,6 +38,9 @@ var suiteExcluded = map[string]string{ // read-only
 	"TestGroupETL/range/848":             noKIP848,
 	"TestGroupETL/sticky/848":            noKIP848,
 	"TestGroupETL/sticky/848/static":     noKIP848,
+	"TestTxnEtl/range/848":               noKIP848,
+	"TestTxnEtl/sticky/848":              noKIP848,
+	"TestTxnEtl/sticky/848/static":       noKIP848,
 	"TestGroupSimple/848":                noKIP848,
 	"TestSCRAMAuth":                      onlyPlain,
 	"TestSCRAMAuthBadCredentials":        onlyPlain,
@@ -65,6 +67,12 @@ func TestFranzGoSuite(t *testing.T) {
 	cmd := exec.CommandContext(ctx, "go", "test", "-json", "-count=1", "-vet=off", "-timeout=8m", "-parallel=16",
 		"-skip=^("+strings.Join(skipped, "|")+")$", "github.com/twmb/franz-go/pkg/kgo")
 	cmd.Env = append(os.Environ(), "KGO_SEEDS="+address, "KGO_TEST_RF=1", fmt.Sprint("KGO_TEST_RECORDS=", *suiteRecords))
+	runSuite(t, cmd, suitePasses, suiteExcluded)
+}
+
+// runSuite runs "go test -json", and requires that a number of top-level tests pass, that none fails, and that only
+// excluded ones are skipped.
+func runSuite(t *testing.T, cmd *exec.Cmd, passes int, excluded map[string]string) {
 	cmd.Stderr = t.Output()
 	out, runErr := cmd.Output()
 
@@ -79,11 +87,11 @@ func TestFranzGoSuite(t *testing.T) {
 		switch {
 		case e.Action == "pass" && e.Test != "" && !strings.Contains(e.Test, "/"):
 			passed++
-		case e.Action == "fail", e.Action == "skip" && suiteExcluded[e.Test] == "":
+		case e.Action == "fail", e.Action == "skip" && excluded[e.Test] == "":
 			t.Errorf("%s %s:\n%s", e.Action, e.Test, strings.Join(output[e.Test], ""))
 		}
 	}
-	if runErr != nil || passed != suitePasses {
-		t.Errorf("%d tests passed (error: %v), want %d", passed, runErr, suitePasses)
+	if runErr != nil || passed != passes {
+		t.Errorf("%d tests passed (error: %v), want %d", passed, runErr, passes)
 	}
 }

@@ -50,8 +50,27 @@ def offset_at(topic, millis):
         return consumer.offsets_for_times([TopicPartition(topic, 0, millis)])[0].offset
 
 
-def transact(topic):
-    Producer(librdkafka(transactional_id=topic)).init_transactions()
+def init_transactions(name):
+    global transactional
+    transactional = Producer(librdkafka(transactional_id=name))
+    transactional.init_transactions()
+
+
+def begin(topic, count, value, offset):
+    transactional.begin_transaction()
+    for partition in range(count):
+        transactional.produce(topic, value, partition=partition)
+    transactional.flush()
+    with closing(Consumer(librdkafka(group_id=topic))) as consumer:
+        transactional.send_offsets_to_transaction([TopicPartition(topic, 0, offset)], consumer.consumer_group_metadata())
+
+
+def commit():
+    transactional.commit_transaction()
+
+
+def abort():
+    transactional.abort_transaction()
 
 
 def administer(method, argument):

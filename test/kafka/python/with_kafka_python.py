@@ -5,7 +5,7 @@ from contextlib import closing
 from itertools import islice
 from logging.handlers import BufferingHandler
 
-from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
+from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, OffsetAndMetadata, TopicPartition
 from kafka.admin import ConfigResource, ConfigResourceType, NewPartitions, NewTopic
 from kafka.errors import KafkaTimeoutError, NoError
 
@@ -41,7 +41,8 @@ def produce(topic, codec, records):
 
 
 def consume(topic, group, count):
-    with connect(KafkaConsumer, group_id=group, auto_offset_reset="earliest", enable_auto_commit=False) as consumer:
+    with connect(KafkaConsumer, group_id=group, auto_offset_reset="earliest", enable_auto_commit=False,
+                 isolation_level="read_committed") as consumer:
         consumer.subscribe([topic])
         records = [record(m.partition, m.offset, m.key, m.value, m.headers) for m in islice(consumer, count)]
         consumer.commit()
@@ -54,9 +55,25 @@ def offset_at(topic, millis):
         return consumer.offsets_for_times({partition: millis})[partition].offset
 
 
-def transact(topic):
-    with connect(KafkaProducer, transactional_id=topic) as producer:
-        producer.init_transactions()
+def init_transactions(name):
+    global transactional
+    transactional = connect(KafkaProducer, transactional_id=name).thing
+    transactional.init_transactions()
+
+
+def begin(topic, count, value, offset):
+    transactional.begin_transaction()
+    for partition in range(count):
+        transactional.send(topic, value.encode(), partition=partition).get()
+    transactional.send_offsets_to_transaction({TopicPartition(topic, 0): OffsetAndMetadata(offset, "", -1)}, topic)
+
+
+def commit():
+    transactional.commit_transaction()
+
+
+def abort():
+    transactional.abort_transaction()
 
 
 def create_topic(topic, count, retention_millis):

@@ -1,22 +1,17 @@
-// The steps of TestClients with kafkajs, over the protocol that script_test.go describes.
+// The steps of TestClients with kafkajs.
 'use strict'
 
 const fs = require('node:fs')
-const readline = require('node:readline')
 const { Kafka, CompressionTypes, ConfigResourceTypes, Partitioners, logLevel } = require('kafkajs')
+const { endpoint, serve } = require('./calls.js')
 
-const endpoint = JSON.parse(process.argv[2])
-let loggedError // the last error code in a response, as text
 const kafka = new Kafka({
   brokers: [endpoint.address],
   ssl: endpoint.ca && { ca: fs.readFileSync(endpoint.ca) },
   sasl: { mechanism: 'plain', username: endpoint.user, password: endpoint.password },
   connectionTimeout: 30000, // the default of one second is too short for a busy machine
   logLevel: logLevel.WARN,
-  logCreator: () => ({ log }) => {
-    loggedError = log.error ?? loggedError
-    console.error(JSON.stringify(log))
-  },
+  logCreator: () => ({ log }) => console.error(JSON.stringify(log)),
 })
 
 async function using(client, work) {
@@ -31,6 +26,8 @@ async function using(client, work) {
 const administer = work => using(kafka.admin(), work)
 const producer = settings =>
   kafka.producer({ idempotent: true, maxInFlightRequests: 1, createPartitioner: Partitioners.DefaultPartitioner, ...settings })
+
+let transactional, transaction
 
 const functions = {
   partitions: topic =>
@@ -60,10 +57,17 @@ const functions = {
   offset_at: (topic, millis) =>
     administer(async admin => Number((await admin.fetchTopicOffsetsByTimestamp(topic, millis))[0].offset)),
 
-  // kafkajs throws the same error for every refusal of FindCoordinator, and reports the cause only in its log.
-  transact: topic => using(producer({ transactionalId: topic }), p => p.transaction()).catch(error => {
-    throw new Error(`${error.message}: ${loggedError}`)
-  }),
+  init_transactions: transactionalId => (transactional = producer({ transactionalId })).connect(),
+
+  begin: async (topic, length, value, offset) => {
+    transaction = await transactional.transaction()
+    await transaction.send({ topic, messages: Array.from({ length }, (_, partition) => ({ partition, value })) })
+    await transaction.sendOffsets({ consumerGroupId: topic, topics: [{ topic, partitions: [{ partition: 0, offset }] }] })
+  },
+
+  commit: () => transaction.commit(),
+
+  abort: () => transaction.abort(),
 
   create_topic: (topic, numPartitions, retention) => administer(admin =>
     admin.createTopics({ topics: [{ topic, numPartitions, configEntries: [{ name: 'retention.ms', value: retention }] }] })),
@@ -82,14 +86,4 @@ const functions = {
   delete_group: group => administer(admin => admin.deleteGroups([group])),
 }
 
-async function serve() {
-  for await (const line of readline.createInterface({ input: process.stdin })) {
-    const [name, ...args] = JSON.parse(line)
-    const response = await functions[name](...args).then(
-      result => ({ result }),
-      error => ({ error: `${error.name}: ${error.message}` }))
-    console.log(JSON.stringify(response))
-  }
-}
-
-serve()
+serve(functions)
