@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/test/harness"
 )
 
 // kafkaGoPasses is the number of top-level tests of kafka-go's main package that must pass.
@@ -71,7 +72,7 @@ var kafkaGoExcluded = map[string]string{ // read-only
 // TestKafkaGoSuite runs the tests of segmentio/kafka-go, unchanged. They have fixed ports and a fixed user. The
 // broker is a cluster of one node, because only a cluster has to elect the leaders of a new topic.
 func TestKafkaGoSuite(t *testing.T) {
-	startWithConfig(t, fmt.Sprintf(`
+	b := startWithConfig(t, fmt.Sprintf(`
 kafka.listeners.tcp.1 = 127.0.0.1:9092
 kafka.listeners.tcp.2 = 127.0.0.1:9093
 cluster.listen = 127.0.0.1:%[3]s
@@ -82,6 +83,11 @@ default_pass = %[2]s
 anonymous_login_user = %[1]s
 anonymous_login_pass = %[2]s
 `, "adminplain", "admin-secret", testport.Reserve(t)))
+	// TestReaderReadCompactedMessage waits until no key repeats. If a pass runs while that test writes, the rest of
+	// its records can stay below the default dirty ratio.
+	out, err := harness.Command(t, "ctl", "--data-dir", b.Dir(), "set_policy", "eager", "^kafka-go-",
+		`{"stream-compaction-dirty-percent":0}`).CombinedOutput()
+	must(t, "set a policy: "+string(out), err)
 	dir, err := exec.Command("go", "list", "-m", "-f={{.Dir}}", "github.com/segmentio/kafka-go").Output()
 	must(t, "find the module", err)
 	var skipped []string

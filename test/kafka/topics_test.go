@@ -146,7 +146,7 @@ func TestSaramaListsAndValidatesTopics(t *testing.T) {
 	must(t, "connect", err)
 	defer admin.Close()
 	detail := &sarama.TopicDetail{NumPartitions: 2, ReplicationFactor: 1,
-		ConfigEntries: map[string]*string{"cleanup.policy": new("compact")}}
+		ConfigEntries: map[string]*string{"cleanup.policy": new("compact,delete")}}
 	must(t, "validate", admin.CreateTopic("state", detail, true))
 	must(t, "create", admin.CreateTopic("state", detail, false))
 	if err := admin.CreateTopic("state", detail, false); !errors.Is(err, sarama.ErrTopicAlreadyExists) {
@@ -159,7 +159,7 @@ func TestSaramaListsAndValidatesTopics(t *testing.T) {
 	topics, err := admin.ListTopics()
 	must(t, "list", err)
 	if got := topics["state"]; got.NumPartitions != 2 || len(got.ConfigEntries) != 1 ||
-		*got.ConfigEntries["cleanup.policy"] != "compact" {
+		*got.ConfigEntries["cleanup.policy"] != "compact,delete" {
 		t.Errorf("the topic is %+v", got)
 	}
 	results, err := admin.DescribeConfigs([]*sarama.ConfigResource{{Type: sarama.BrokerResource, Name: "0",
