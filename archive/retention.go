@@ -45,6 +45,9 @@ func (s *state) pauses(now time.Time) []retentionPause {
 // retain is the step that applies total retention. It makes no requests, so a store delays it only as
 // awaitStores decides.
 func (a *streamArchive) retain() (time.Duration, error) {
+	if policy, _ := a.snapshot(); policy.Stale != nil && policy.Stale() { // before the snapshot that counts
+		return stream.StaleInterval, nil
+	}
 	policy, s := a.snapshot()
 	start, now := a.store.Status().Start, a.n.clock.Now()
 	if removed := policy.Archive == "" && s.objects.end() > start; removed != (s.header.PolicyRemoved != 0) {

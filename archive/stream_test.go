@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -285,6 +286,21 @@ func TestStreamGrowsUntilRefusalsAreReplicated(t *testing.T) {
 		<-time.After(3 * storeGrace)
 		if status, _ := s.node.Stream(1); status.Full || status.Start > 0 {
 			t.Errorf("the status is %+v", status)
+		}
+	})
+}
+
+func TestStaleLimitsDeleteNothing(t *testing.T) {
+	runStream(t, func(t *testing.T, s *testStream) {
+		var stale atomic.Bool
+		stale.Store(true)
+		s.lead(stream.ArchivePolicy{Archive: "cold", Total: stream.Retention{MaxAge: time.Second}, Stale: stale.Load})
+		s.write(t, 3)
+		for _, want := range []uint64{0, 2} {
+			if time.Sleep(time.Minute); s.store.Status().Start != want {
+				t.Errorf("the stream starts at %d, want %d", s.store.Status().Start, want)
+			}
+			stale.Store(false)
 		}
 	})
 }

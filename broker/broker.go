@@ -153,6 +153,7 @@ type Broker struct {
 	opt       Options
 	memory    queue.MemoryPool
 	scheduler *scheduler
+	limitGate *limitGate
 
 	topology
 	// deletionMu is read-locked while a queue whose contents are deleted is still in the topology.
@@ -251,6 +252,7 @@ func (b *Broker) assemble() {
 	b.events.init(top, o)
 	b.Redrives.idle.L = &b.Redrives.mu
 	b.Alarms = &Alarms{opt: o, events: b.events, raised: map[Alarm]alarmSources{}}
+	b.limitGate = &limitGate{opt: o, alarms: b.Alarms}
 	b.Limits = &Limits{topology: top, opt: o}
 	b.Faults = &Faults{topology: top, opt: o}
 	b.Recovery = &Recovery{topology: top, opt: o, recoverDelayed: b.recoverDelayed}

@@ -18,10 +18,11 @@ import (
 // stale is the result of StaleTransientQueues; InitCluster deletes these queues.
 func (b *Broker) InitCluster(ctx context.Context, stale []*queue.Queue) error {
 	err := b.updates.administer(ctx, func() ([]meta.Change, error) { return b.meta.ReserveIDs(), nil })
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case b.Nodes.ClusterID() == "":
+	}
+	b.limitGate.caughtUp.Store(true)
+	if b.Nodes.ClusterID() == "" {
 		return b.firstBoot(ctx)
 	}
 	if err = b.Replicas.announceConversions(ctx); err != nil {

@@ -39,9 +39,9 @@ type Placement struct {
 	TargetSize int
 	// Stream holds the segment limits of a stream, and is nil for other queues.
 	Stream *stream.Limits
-	// WorkPolicy reports that a policy gives the queue a work setting. Only
+	// NeedsMetadata reports that the queue has a work setting from a policy, or a Kafka configuration. Only
 	// Cluster.UpdateReplicatedQueue receives it.
-	WorkPolicy bool
+	NeedsMetadata bool
 	// ReplicaLoad is Placer.ReplicaLoad for Cluster.Place, which runs with the topology locked.
 	ReplicaLoad func() map[uint64]int
 }

@@ -121,7 +121,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	}
 	if args.Type == "stream" {
 		o.Retention = &queue.RetentionOptions{Archiver: b.Archives.node, Compactor: b.Compaction,
-			SizeIsMinimum: b.vhosts[def.VHost].isSizedPartition(def.Name)}
+			SizeIsMinimum: b.vhosts[def.VHost].isSizedPartition(def.Name), Stale: b.limitGate.isStale}
 	}
 	b.StateQueues.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back

@@ -16,7 +16,9 @@ import (
 // the order; see deleteInCluster.
 
 // DeleteQueue handles queue.delete. As in RabbitMQ, it succeeds if the queue does not exist.
-func (s *Session) DeleteQueue(m *QueueDelete, reply func(int, error)) {
+func (s *Session) DeleteQueue(m *QueueDelete, reply func(int, error)) { s.deleteQueue(m, anyID, reply) }
+
+func (s *Session) deleteQueue(m *QueueDelete, id uint64, reply func(int, error)) {
 	m.Queue = stripLineBreaks(m.Queue)
 	if err := s.checkAccess(Configure, "queue", m.Queue); err != nil {
 		reply(0, err)
@@ -26,8 +28,12 @@ func (s *Session) DeleteQueue(m *QueueDelete, reply func(int, error)) {
 	q := s.vhost.queues[m.Queue]
 	abandoned := q != nil && s.b.Nodes.isAbandoned(q)
 	s.b.mu.RUnlock()
+	if q != nil && id != anyID && id != q.ID() {
+		reply(0, errTopicReplaced)
+		return
+	}
 	if q == nil || abandoned {
-		s.deleteMissing(m, reply)
+		s.deleteMissing(m, id, reply)
 		return
 	}
 	if err := cmp.Or(s.checkOwner(q), checkDeleteConditions(q, m)); err != nil {
@@ -41,7 +47,7 @@ func (s *Session) DeleteQueue(m *QueueDelete, reply func(int, error)) {
 	done := func(n int, err error) {
 		if isNotFound(err) { // another client deleted it first, or the response was lost with the queue
 			s.b.awaitDeletions()
-			s.deleteMissing(m, func(more int, err error) { reply(max(n, more), err) })
+			s.deleteMissing(m, id, func(more int, err error) { reply(max(n, more), err) })
 			return
 		}
 		reply(n, err)
@@ -79,7 +85,7 @@ func deleteHosted(b *Broker, q *queueRef, by string, ifUnused, ifEmpty bool, rep
 }
 
 // deleteMissing replies to the delete of a queue that does not exist, or no longer exists.
-func (s *Session) deleteMissing(m *QueueDelete, reply func(int, error)) {
+func (s *Session) deleteMissing(m *QueueDelete, id uint64, reply func(int, error)) {
 	if s.b.opt.MetadataLog == nil {
 		s.b.commits.await(0, func(err error) { reply(0, err) }) // its deletion may not be stored yet
 		return
@@ -87,7 +93,7 @@ func (s *Session) deleteMissing(m *QueueDelete, reply func(int, error)) {
 	// This node may have been frozen or partitioned, so catch up with the cluster's metadata first.
 	s.updateTopology(func(err error) {
 		if err == errRetry {
-			s.b.scheduler.spawn(func() { s.DeleteQueue(m, reply) }) // DeleteQueue may block
+			s.b.scheduler.spawn(func() { s.deleteQueue(m, id, reply) }) // deleteQueue may block
 			return
 		}
 		reply(0, err)

@@ -79,7 +79,7 @@ func (rp *Replicas) announce(id uint64) {
 	def := *r.ref.def
 	def.Replicas = r.committed
 	p := rp.placer.placement(&def, r.ref.applied)
-	p.WorkPolicy = firstWorkKey(r.ref.applied.settings()) != ""
+	p.NeedsMetadata = firstWorkKey(r.ref.applied.settings()) != "" || r.ref.Arguments().Topic != nil
 	rp.mu.RUnlock()
 	rp.opt.Cluster.UpdateReplicatedQueue(&def, p)
 }

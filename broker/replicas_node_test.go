@@ -21,6 +21,7 @@ type singleNodeCluster struct {
 	mu            sync.Mutex // guards the following fields
 	memoryLogs    map[uint64]*trials.MemoryLog
 	updated       []meta.Queue
+	placement     Placement // of the last update
 	removed       []uint64
 	waitForLeader bool      // requests for a queue without a leader block
 	elected       sync.Cond // signalled when the node becomes a leader
@@ -74,10 +75,10 @@ func (s *singleNodeCluster) Place(q *meta.Queue, _ Placement, _ func() map[uint6
 func (s *singleNodeCluster) Peer(uint64) Peer { return s.Loopback.Peer() }
 
 // UpdateReplicatedQueue implements Cluster.
-func (s *singleNodeCluster) UpdateReplicatedQueue(q *meta.Queue, _ Placement) {
+func (s *singleNodeCluster) UpdateReplicatedQueue(q *meta.Queue, p Placement) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.updated = append(s.updated, *q)
+	s.updated, s.placement = append(s.updated, *q), p
 }
 
 // RemoveReplicatedQueue implements Cluster.

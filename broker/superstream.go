@@ -237,7 +237,9 @@ func (b *Broker) bindPartitions(view SuperStreamView, first int) (cs []meta.Chan
 //
 // Unlike RabbitMQ, it refuses an ordinary exchange with 404, so that a mistyped name cannot delete
 // the streams that happen to be bound to that exchange.
-func (s *Session) DeleteSuperStream(name string) error {
+func (s *Session) DeleteSuperStream(name string) error { return s.deleteSuperStream(name, anyID) }
+
+func (s *Session) deleteSuperStream(name string, id uint64) error {
 	name = stripLineBreaks(name)
 	if err := s.checkAccess(Configure, "exchange", name); err != nil {
 		return err
@@ -250,6 +252,9 @@ func (s *Session) DeleteSuperStream(name string) error {
 			if !isSuperStream(found) {
 				return message.Errorf(message.NotFound, "exchange '%s' in vhost '%s' is not a super stream",
 					name, s.vhost.name)
+			}
+			if id != anyID && id != found.def.ID {
+				return errTopicReplaced
 			}
 			x, view, streams = found, s.b.Views.superStreamView(found), s.b.partitionQueues(found)
 			return nil

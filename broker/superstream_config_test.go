@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/queue/topicconfig"
 )
 
@@ -51,6 +52,26 @@ func TestTopicOfARollingUpgrade(t *testing.T) {
 			if waiting := r.TopicsAwaitingCompaction(); len(waiting) != 1-i {
 				t.Errorf("after %v, these topics await compaction: %v", change, waiting)
 			}
+		}
+	})
+}
+
+// replicatingCluster gives streams a replica too.
+type replicatingCluster struct{ *singleNodeCluster }
+
+func (replicatingCluster) Place(q *meta.Queue, _ Placement, _ func() map[uint64]int) {
+	q.Replicas = []meta.Replica{{}}
+}
+
+func TestNextLeaderNeedsTheTopicConfiguration(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollbackRig(t)
+		r.Broker.opt.Cluster = replicatingCluster{r.singleNodeCluster}
+		_, err := r.c.CreateTopic(NewTopic{Name: "t", Partitions: 1})
+		r.must(err)
+		r.must(r.c.ConfigureTopic("t", settingKey("retention.ms", "1000"), false))
+		if synctest.Wait(); !r.placement.NeedsMetadata {
+			t.Error("the leader is not asked to log its metadata index")
 		}
 	})
 }

@@ -84,7 +84,7 @@ func (s *Session) planTopic(n NewTopic, first string) (t TopicSettings, exchange
 		t.arguments = append(args, t.arguments...)
 	}
 	parsed, err := parseArguments(t.VHost, first, t.arguments)
-	t.Settings = parsed.WithPolicy(policy)
+	t.Settings, t.Declared = parsed.WithPolicy(policy), parsed.WithPolicy(nil)
 	return t, exchangeArgs, err
 }
 
@@ -133,6 +133,21 @@ func (s *Session) GrowTopic(name string, total int, validateOnly bool) error {
 	}
 }
 
+// DeleteTopic deletes a topic with its messages. It replies with a 404 error if another topic has taken the name.
+// It may block.
+func (s *Session) DeleteTopic(t Topic, reply func(int, error)) {
+	if t.Super {
+		reply(0, s.deleteSuperStream(t.Name, t.ID))
+	} else {
+		s.deleteQueue(&QueueDelete{Queue: t.Name}, t.ID, reply)
+	}
+}
+
+// anyID makes a deletion apply to whatever has the name.
+const anyID = 0
+
+var errTopicReplaced = message.Errorf(message.NotFound, "the topic was deleted, and another has its name")
+
 // TopicSettings describes the configuration of a topic.
 type TopicSettings struct {
 	VHost, Name string
@@ -143,6 +158,7 @@ type TopicSettings struct {
 	Legacy      bool // only the exchange has Config; see package topicconfig
 	// Settings are in effect for the first partition, and include its policies.
 	Settings queue.Settings
+	Declared queue.Settings // without the policies
 
 	streams   []*queueRef   // sorted by id
 	firstID   uint64        // of the first partition
@@ -191,6 +207,7 @@ func (b *Broker) topicSettings(v *vhost, name string) (t TopicSettings, exists b
 	t.Replicas = max(len(remainingReplicas(first.def.Replicas)), 1)
 	args := first.Arguments()
 	t.firstID, t.arguments, t.Settings = first.def.ID, first.def.Arguments, args.WithPolicy(first.applied.settings())
+	t.Declared = args.WithPolicy(nil)
 	return t, true
 }
 

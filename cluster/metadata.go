@@ -49,6 +49,7 @@ func (n *Node) openGroup(b *broker.Broker) (err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.group = group
+	n.hasGroup.Store(true)
 	for _, f := range n.earlyLockRequests {
 		group.WithWriteLock(f)
 	}
@@ -96,11 +97,9 @@ func (n *Node) Propose(cs []meta.Change, done func(uint64, error)) {
 // WaitApplied implements broker.MetadataLog.
 func (n *Node) WaitApplied(index uint64, f func()) { n.group.WaitApplied(index, f) }
 
-// HasLease implements broker.MetadataLog.
+// HasLease implements broker.MetadataLog. It takes no lock, because streams call it with their own.
 func (n *Node) HasLease() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.group != nil && n.group.HasLease()
+	return n.hasGroup.Load() && n.group.HasLease()
 }
 
 // RoutingPaused implements broker.RoutingPauser.

@@ -97,6 +97,7 @@ type startupState struct {
 	snapshotApplied chan struct{}  // signalled when a metadata snapshot has been applied
 	writable        chan struct{}  // see MetadataWritable
 	joined          atomic.Bool    // Join has returned; see metadataStale
+	hasGroup        atomic.Bool    // Node.group is set, and can be read without mu
 
 	force      string                        // see readForce
 	formerName string                        // not empty if the node was renamed; see adoptName

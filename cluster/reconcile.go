@@ -15,7 +15,7 @@ import (
 // quorumQueue converts a definition for package quorum.
 func quorumQueue(q *meta.Queue, p broker.Placement) quorum.Queue {
 	r := quorum.Queue{ID: q.ID, VHost: q.VHost, Name: q.Name, InitialLeader: q.Home, TargetReplicas: p.Replicas,
-		AllowedNodes: p.Nodes, Exact: p.Exact, Moving: q.Moving(), Stream: p.Stream, WorkPolicy: p.WorkPolicy}
+		AllowedNodes: p.Nodes, Exact: p.Exact, Moving: q.Moving(), Stream: p.Stream, NeedsMetadata: p.NeedsMetadata}
 	for _, one := range q.Replicas {
 		r.Replicas = append(r.Replicas, quorum.Replica{Node: one.Node, ID: one.ID, Added: one.Added,
 			Lost: one.Lost, Leaving: one.Leaving})

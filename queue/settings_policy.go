@@ -273,8 +273,13 @@ func mergeOverflow(s *Settings, v any) {
 
 // mergeMaxAge sets a stream's maximum age to the lower of the argument and the policy value.
 func mergeMaxAge(s *Settings, v any) {
-	if d, ok := units.ParseAge(v.(string)); ok && (s.MaxAge == 0 || d < s.MaxAge) {
+	d, ok := units.ParseAge(v.(string))
+	if ok && (s.MaxAge == 0 || d < s.MaxAge) {
 		s.MaxAge = d
+	}
+	if ok && s.Topic != nil {
+		s.Topic = new(*s.Topic)
+		s.Topic.PolicyAge = d
 	}
 }
 

@@ -114,7 +114,7 @@ func (a ArchiveSettings) adjust(l *stream.Limits, hasSegmentBytes bool) {
 func (q *Queue) archivePolicy() stream.ArchivePolicy {
 	s, a := &q.settings, q.settings.archive()
 	return stream.ArchivePolicy{Archive: a.Store, Export: a.Export, SegmentAge: s.StreamLimits().SegmentAge,
-		Total: q.retention(s), RejectPublish: a.RejectPublish, Argument: a.argument,
+		Total: q.retention(s), RejectPublish: a.RejectPublish, Argument: a.argument, Stale: q.opt.Retention.Stale,
 		Local: stream.Retention{MaxBytes: a.LocalBytes, MaxAge: cmp.Or(a.LocalMaxAge, defaultLocalMaxAge)}}
 }
 

@@ -53,6 +53,9 @@ func (c *compactionSession) Compaction() (state stream.CompactionState, ok bool)
 	if s.archive != nil {
 		state.Exported, state.Archived = s.archive.Needs()
 	}
+	if c.q.opt.Retention.isStale() { // no further message or tombstone becomes due
+		state.Exported, state.Policy.TombstoneRetention = 0, math.MaxInt64
+	}
 	return state, true
 }
 

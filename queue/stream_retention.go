@@ -25,7 +25,12 @@ type RetentionOptions struct {
 	Archiver      stream.Archiver  // if nil, the stream ignores its ArchiveSettings
 	Compactor     stream.Compactor // if nil, the stream is not compacted
 	SizeIsMinimum func() bool      // for a legacy Kafka topic; see stream.Retention.IsMinimum
+	// Stale, unless nil, reports whether the node may have missed a change of the settings. Retention and compaction
+	// wait meanwhile. It is called with the queue's mutex held.
+	Stale func() bool
 }
+
+func (o *RetentionOptions) isStale() bool { return o.Stale != nil && o.Stale() }
 
 // streamRetention holds when retention must run next.
 type streamRetention struct {
@@ -42,14 +47,15 @@ func (s *Settings) StreamLimits() stream.Limits {
 	l := stream.Limits{SegmentBytes: s.segmentBytes(), SegmentAge: s.SegmentAge}
 	s.archive().adjust(&l, s.SegmentBytes != nil)
 	s.adjustToCompaction(&l)
-	if s.expiresByTimestamp() && s.SegmentAge == 0 {
+	if s.Topic != nil && s.Topic.MaxAge > 0 && s.SegmentAge == 0 {
 		l.SegmentAge = min(cmp.Or(l.SegmentAge, topicconfig.MaxDefaultSegmentAge), s.MaxAge)
 	}
 	return l
 }
 
+// expiresByTimestamp is false if the policy of an archive has replaced retention.ms; see extendArchive.
 func (s *Settings) expiresByTimestamp() bool {
-	return s.Topic != nil && s.Topic.ExpiresByTimestamp && s.MaxAge > 0
+	return s.Topic != nil && s.Topic.ExpiresByTimestamp && s.MaxAge <= s.Topic.MaxAge
 }
 
 // retention returns the limits of s. Their TimeSpans take q.mu.
@@ -61,7 +67,7 @@ func (q *Queue) retention(s *Settings) stream.Retention {
 		r.IsMinimum = func() bool { return true }
 	}
 	if s.expiresByTimestamp() {
-		r.TimeSpans = lockedSpans{q}
+		r.TimeSpans, r.MaxAge, r.MaxStay = lockedSpans{q}, s.Topic.MaxAge, s.Topic.PolicyAge
 	}
 	return r
 }
@@ -81,6 +87,10 @@ func (q *Queue) applyRetention(w *workspace) {
 		return
 	}
 	now := q.now(w)
+	if q.opt.Retention.isStale() {
+		s.expiresAt = now + int64(stream.StaleInterval)
+		return
+	}
 	limits := q.retention(&q.settings)
 	if limits.TimeSpans != nil {
 		limits.TimeSpans = s // q.mu is held

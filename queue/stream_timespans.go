@@ -79,6 +79,8 @@ func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64, perSegm
 		open.Offset, open.MaxTimestamp, open.bytes = b.Offset, maxTimestamp, 0
 	} else if gap > 0 {
 		maxTimestamp = max(maxTimestamp, b.Time+stream.MaxTimelyLead)
+	} else if (maxTimestamp <= 0) != (open.MaxTimestamp <= 0) { // without a timestamp, the arrival counts
+		maxTimestamp = max(maxTimestamp, b.Time)
 	}
 	open.End, open.MaxTimestamp = b.End(), max(open.MaxTimestamp, maxTimestamp)
 	open.bytes += uint64(len(b.Data))

@@ -1,15 +1,17 @@
 package server_test
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/internal/testbubble"
 	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/server/servertest"
 )
 
 // declareLegacyTopic declares a compacted topic as earlier releases have stored it.
@@ -64,13 +66,8 @@ func testTopicConfigurationInCluster(t *testing.T) {
 	}
 	awaitOffsets := func(n *server.Server, want string) {
 		t.Helper()
-		type partition struct {
-			Start int `json:"start_offset"`
-			End   int `json:"end_offset"`
-		}
 		await(t, "all partitions have the offsets "+want, func() bool {
-			return fmt.Sprint(getJSON[struct{ Partitions []partition }](t, n, topic).Partitions) ==
-				fmt.Sprint([]string{want, want, want})
+			return partitionOffsets(t, n, topic) == fmt.Sprint([]string{want, want, want})
 		})
 	}
 	stop(t, nodes[2]) // it misses the records, the change and the removal
@@ -79,7 +76,7 @@ func testTopicConfigurationInCluster(t *testing.T) {
 	changeByAPI(t, nodes[0], "PUT", topic+"/config", `{"config":{"retention.ms":"2000"}}`)
 	awaitOffsets(nodes[0], "{1 1}")
 	nodes[2] = start(t, options[2])
-	time.Sleep(5 * time.Second)
+	awaitOffsets(nodes[2], "{1 1}")
 	stop(t, nodes[0])
 	awaitOffsets(nodes[2], "{1 1}")
 	publish(nodes[2])
@@ -100,5 +97,56 @@ func testTopicConfigurationInCluster(t *testing.T) {
 		if fmt.Sprint(got["config"]) != want {
 			t.Errorf("the imported topic %s has %v", name, got)
 		}
+	}
+}
+
+func TestNodeMissesALongerRetention(t *testing.T) { testbubble.Run(t, testNodeMissesALongerRetention) }
+
+func testNodeMissesALongerRetention(t *testing.T) {
+	options := seededOptions(t, 3, server.Balancing{})
+	nodes := startTogether(t, options)
+	for _, n := range nodes {
+		awaitVoter(t, n)
+	}
+	const streams = "/api/leveret/streams/%2F/"
+	// The stream "clock" shows when the old limit has passed.
+	for i, name := range []string{"kept", "clock"} {
+		n := nodes[2-i]
+		changeByAPI(t, n, "PUT", "/api/queues/%2F/"+name, `{"durable":true,"arguments":{"x-queue-type":"stream",
+			"x-initial-cluster-size":1,"x-queue-leader-locator":"client-local"}}`)
+		changeByAPI(t, n, "PUT", streams+name+"/config", `{"config":{"retention.ms":"5000"}}`)
+		changeByAPI(t, n, "POST", "/api/exchanges/%2F/amq.default/publish",
+			`{"routing_key":"`+name+`","payload":"m","payload_encoding":"string","properties":{}}`)
+	}
+	stop(t, nodes[2])
+	changeByAPI(t, nodes[0], "PUT", streams+"kept/config", `{"config":{"retention.ms":"3600000"}}`)
+	await(t, "the old limit has passed",
+		func() bool { return partitionOffsets(t, nodes[1], streams+"clock") == "[{1 1}]" })
+	if got := partitionOffsets(t, start(t, options[2]), streams+"kept"); got != "[{0 1}]" {
+		t.Errorf("the stream has the offsets %s", got)
+	}
+}
+
+func partitionOffsets(t *testing.T, n *server.Server, path string) string {
+	t.Helper()
+	type partition struct {
+		Start int `json:"start_offset"`
+		End   int `json:"end_offset"`
+	}
+	return fmt.Sprint(getJSON[struct{ Partitions []partition }](t, n, path).Partitions)
+}
+
+func TestTopicConfigurationSurvivesABackup(t *testing.T) {
+	const path = "/api/leveret/streams/%2F/t/config"
+	o := servertest.Options{Dir: t.TempDir(), HTTP: "127.0.0.1:0"}
+	s := servertest.Start(t, o)
+	declareLegacyTopic(t, s, "t")
+	changeByAPI(t, s, "PUT", path, `{"config":{"cleanup.policy":"compact,delete","retention.ms":"5000"}}`)
+	var backup bytes.Buffer
+	o.Dir = t.TempDir()
+	succeed(t, cmp.Or(s.Backup(t.Context(), &backup), s.Shutdown(t.Context()), server.Restore(o.Dir, &backup)))
+	const want = "map[awaits_compaction:false config:map[cleanup.policy:compact,delete retention.ms:5000] legacy:false]"
+	if got := fmt.Sprint(getJSON[map[string]any](t, servertest.Start(t, o), path)); got != want {
+		t.Errorf("the restored topic has %s", got)
 	}
 }

@@ -29,6 +29,8 @@ type Retention struct {
 	// TimeSpans, unless nil, makes MaxAge work as Kafka's retention.ms does: it applies to the timestamps of
 	// records, and also removes the newest segment.
 	TimeSpans SpanSource
+	// MaxStay, unless 0, limits the time since the arrival as well. It applies only with TimeSpans.
+	MaxStay time.Duration
 }
 
 // SpanSource provides the result of LocalLeader.TimeSpans. Spans may take the lock of the stream's owner.
@@ -47,11 +49,12 @@ type Cutoff struct {
 	ByTimestamp bool // see Retention.TimeSpans
 	spans       []TimeSpan
 	maxLag      int64 // how much older than its arrival a record can count, in milliseconds
+	maxLead     int64 // how much younger; negative if MaxStay is below MaxAge
 }
 
 // At returns the Cutoff at the time now.
 func (r Retention) At(now time.Time) Cutoff {
-	c := Cutoff{Before: math.MinInt64, bytes: math.MaxInt64}
+	c := Cutoff{Before: math.MinInt64, bytes: math.MaxInt64, maxLead: math.MaxInt64 / 2}
 	if r.MaxBytes != nil {
 		c.bytes, c.isMinimum = *r.MaxBytes, r.IsMinimum != nil && r.IsMinimum()
 	}
@@ -59,6 +62,9 @@ func (r Retention) At(now time.Time) Cutoff {
 		c.Before = now.UnixMilli() - r.MaxAge.Milliseconds()
 		if c.ByTimestamp = r.TimeSpans != nil; c.ByTimestamp {
 			c.spans, c.maxLag = r.TimeSpans.Spans(), max(r.MaxAge-arrivalGrace, 0).Milliseconds()
+			if r.MaxStay > 0 {
+				c.maxLead = (r.MaxStay - r.MaxAge).Milliseconds()
+			}
 		}
 	}
 	return c
@@ -79,7 +85,7 @@ func (c Cutoff) Latest(start, end uint64, arrived int64) int64 {
 	if start < end {
 		latest = max(latest, arrived)
 	}
-	return min(latest, math.MaxInt64/2) // callers subtract Before, which can be negative
+	return min(latest, arrived+c.maxLead) // never near an overflow, because callers subtract Before
 }
 
 // Keeps reports whether the size limit lets a stream of total bytes keep its oldest segment or object, which
@@ -99,7 +105,12 @@ type ArchivePolicy struct {
 	// RejectPublish makes total retention keep the messages that a store lacks; see Archive.Full.
 	RejectPublish bool
 	Argument      ArgumentLimit
+	// Stale, unless nil, reports whether the node may have missed a change of Total. It must not block.
+	Stale func() bool
 }
+
+// StaleInterval is how often retention checks whether its limits are still stale.
+const StaleInterval = time.Second
 
 // ArgumentLimit is a queue argument that limits an archive, because the policy lacks the corresponding key.
 type ArgumentLimit struct {

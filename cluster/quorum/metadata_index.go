@@ -1,9 +1,10 @@
 package quorum
 
 // A leader must have the queue's policies before it restores the queue, or it would deliver a
-// scheduled message early, exceed a limit or reorder a group. canOpenQueue therefore waits until the
-// node has applied the metadata index that the queue's log requires, and until a starting node has
-// caught up with the metadata. Entries carry that index, so an idle queue needs an entry of its own.
+// scheduled message early, exceed a limit, reorder a group or delete records that a topic now retains.
+// canOpenQueue therefore waits until the node has applied the metadata index that the queue's log
+// requires, and until a starting node has caught up with the metadata. Entries carry that index, so an idle
+// queue needs an entry of its own.
 
 // notePolicyChange makes the leader log its metadata index once that index includes the change
 // that is being applied now. r.mu must be held.

@@ -19,7 +19,7 @@ func TestIdleQueueRequiresItsWorkPolicy(t *testing.T) {
 		}
 		wait(time.Minute)
 		leader, changed := tc.leader(), tc.queue
-		changed.WorkPolicy = true
+		changed.NeedsMetadata = true
 		leader.node.UpdateQueue(changed)
 		wait(2 * time.Second)
 		tc.staleMetadata.Store(true)

@@ -87,7 +87,7 @@ type Queue struct {
 	AllowedNodes   []string // the names of the nodes that may have replicas; nil means all
 	Exact          bool     // surplus replicas, and replicas outside AllowedNodes, are removed
 	Moving         bool     // its only copy is moving to another node, and the second replica may be given up
-	WorkPolicy     bool     // a policy schedules, limits or orders its deliveries; see metadata_index.go
+	NeedsMetadata  bool     // its leader must have the latest settings; see metadata_index.go
 	// Stream holds the segment limits of a stream. It is nil for any other queue.
 	Stream *stream.Limits
 }
@@ -301,7 +301,7 @@ func (n *Node) ensureReplica(q *Queue, lost bool) {
 	if r != nil {
 		r.mu.Lock()
 		r.setDefinition(q)
-		if q.WorkPolicy {
+		if q.NeedsMetadata {
 			r.notePolicyChange()
 		}
 		unconfigured = len(r.conf.GetVoters()) == 0

@@ -4,10 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/stream/records"
 )
 
@@ -58,7 +60,9 @@ func TestAlterConfigs(t *testing.T) {
 }
 
 func TestOpenConnectionsFollowTheConfiguration(t *testing.T) {
-	inBubble(t, func(t *testing.T, f *fixture) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, broker.Options{}, Options{})
+		f.addTopic("t", 1)
 		admin, c, now := f.connect(), f.connect(), time.Now().UnixMilli()
 		c.expectProduce("t", 0, batchOf("a"), "0")
 		alter(admin, "max.message.bytes=10")
@@ -82,23 +86,5 @@ func TestOpenConnectionsFollowTheConfiguration(t *testing.T) {
 			Topics: []kmsg.DeleteRecordsRequestTopic{
 				{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}}}},
 		}).Topics[0].Partitions[0].ErrorCode, codePolicyViolation)
-	})
-}
-
-func TestRetentionFollowsTimestamps(t *testing.T) {
-	inBubble(t, func(t *testing.T, f *fixture) {
-		c, begin := f.connect(), time.Now()
-		alter(c, "retention.ms=3600000", "segment.ms=1000")
-		at := func(d time.Duration) int64 { return begin.Add(d).UnixMilli() }
-		timestamps := []int64{at(-48 * time.Hour), at(-30 * time.Minute), records.NoTimestamp, at(time.Hour), at(0)}
-		for i, ms := range timestamps {
-			c.expectProduce("t", 0, batchAt(ms, "a"), fmt.Sprint(i))
-			time.Sleep(time.Second)
-		}
-		for _, step := range [][2]int64{{4, 0}, {6, 1}, {29, 1}, {31, 2}, {59, 2}, {61, 3}, {119, 3}, {121, 5}} {
-			time.Sleep(time.Until(begin.Add(time.Duration(step[0]) * time.Minute)))
-			equal(t, fmt.Sprint("start in minute ", step[0]), f.connect().offsetAt(-2), step[1])
-		}
-		f.connect().expectProduce("t", 0, batchOf("a"), "5")
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/topicconfig"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -87,16 +88,19 @@ func (c *conn) configOf(kind kmsg.ConfigResourceType, name string) ([]configEntr
 	return c.describeBrokerConfig(), nil
 }
 
-// describeTopicConfig returns all keys of a topic. A key is shown as it was set unless a policy or a declared
-// argument overrides it, so that tools find what they have set.
+// describeTopicConfig returns all keys of a topic. Tools write back the keys that are not defaults, so the value
+// of a policy appears only as the default of a key that is not set.
 func (c *conn) describeTopicConfig(t broker.TopicSettings) []configEntry {
-	limits, overrides := t.Settings.StreamLimits(), overriddenKeys(t)
+	limits, overrides := t.Settings.StreamLimits(), overriddenKeys(t, &t.Declared)
+	defaults := overriddenKeys(t, &t.Settings)
 	entries := make([]configEntry, len(topicconfig.Keys))
 	for i, k := range topicconfig.Keys {
 		e := configEntry{k.Name, k.Default, k.Type, kmsg.ConfigSourceDefaultConfig}
 		switch given, isSet := t.Config[k.Name]; {
 		case isSet || overrides[k.Name] != "":
 			e.text, e.source = cmp.Or(overrides[k.Name], given), kmsg.ConfigSourceDynamicTopicConfig
+		case defaults[k.Name] != "":
+			e.text = defaults[k.Name]
 		case k.Name == topicconfig.MaxBatchBytes:
 			e.text = c.maxMessageBytes()
 		case k.Name == topicconfig.MinInSync:
@@ -111,9 +115,9 @@ func (c *conn) describeTopicConfig(t broker.TopicSettings) []configEntry {
 	return entries
 }
 
-// overriddenKeys returns the settings in effect that do not follow from the topic's configuration.
-func overriddenKeys(t broker.TopicSettings) map[string]string {
-	s, values := &t.Settings, map[string]string{}
+// overriddenKeys returns the settings in s that do not follow from the topic's configuration.
+func overriddenKeys(t broker.TopicSettings, s *queue.Settings) map[string]string {
+	values := map[string]string{}
 	number := func(key string, n int64) {
 		if n != t.Config.Number(key) {
 			values[key] = decimal(n)

@@ -222,8 +222,8 @@ func TestTopicConfiguration(t *testing.T) {
 		expectPrefix(t, test.config, requestTopics(c, false, topicToCreate(name, -1, entries...)), test.outcome)
 		q, exists := f.broker.Views.Queue("/", name+"-1")
 		equal(t, "the second partition exists", exists, true)
-		equal(t, test.config,
-			fmt.Sprint([]message.Field(q.Arguments[1:len(q.Arguments)-2])), test.arguments) // without type, keys and locator
+		derived := q.Arguments[1 : len(q.Arguments)-2] // without type, keys and locator
+		equal(t, test.config, fmt.Sprint([]message.Field(derived)), test.arguments)
 		for _, entry := range entries {
 			key, _, _ := strings.Cut(entry, "=")
 			equal(t, "echo", requestConfig(c, kmsg.ConfigResourceTypeTopic, name, key), "NONE "+entry+"*")
@@ -239,8 +239,9 @@ func TestTopicConfiguration(t *testing.T) {
 		Pattern: "^t[13]", ApplyTo: "queues",
 		Definition: []byte(`{"max-age":"1h","max-length-bytes":5}`)})
 	check(t, err)
-	equal(t, "a longer policy", describe("t1"), "NONE cleanup.policy=delete retention.bytes=5* retention.ms=1500*")
-	equal(t, "a shorter policy", describe("t3"), "NONE cleanup.policy=delete retention.bytes=5* retention.ms=3600000*")
+	equal(t, "a longer policy", describe("t1"), "NONE cleanup.policy=delete retention.bytes=9* retention.ms=1500*")
+	equal(t, "a shorter policy", describe("t3"),
+		"NONE cleanup.policy=delete retention.bytes=5 retention.ms=9223372036854775807*")
 
 	equal(t, "broker", requestConfig(c, kmsg.ConfigResourceTypeBroker, "0", "num.partitions"), "NONE num.partitions=2*")
 	equal(t, "all brokers", requestConfig(c, kmsg.ConfigResourceTypeBroker, ""), "NONE")

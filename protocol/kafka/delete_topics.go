@@ -48,14 +48,9 @@ func (c *conn) deleteTopic(name string, ref topicRef, deadline time.Time) error 
 	t, err := c.findTopicToChange(name, deadline, func(d broker.DryRun, _ broker.Topic) {
 		d.SuperStream(name, c.session.KnownPartitions(name))
 	})
-	switch err = ref.verify(t, err); {
-	case err != nil:
-	case t.Super:
-		err = c.session.DeleteSuperStream(name)
-	default:
-		_, err = awaitLeader(c.ctx, func(done func(int, error)) {
-			c.session.DeleteQueue(&broker.QueueDelete{Queue: name}, done)
-		})
+	if err = ref.verify(t, err); err == nil {
+		_, err = awaitLeader(c.ctx, func(done func(int, error)) { c.session.DeleteTopic(t, done) })
+		err = ref.verify(t, err)
 	}
 	if err == nil {
 		c.log.Info("Kafka topic deleted", "topic", name, "partitions", len(t.Partitions))

@@ -6,10 +6,12 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 )
 
 const (
+	ageArgument        = "x-max-age"
 	compactionArgument = "x-stream-compaction"
 	segmentAgeArgument = "x-stream-max-segment-age"
 
@@ -32,7 +34,7 @@ type translation struct {
 }
 
 var translations = []translation{
-	{RetentionMs, "x-max-age", Config.deletes, asAge, true},
+	{RetentionMs, ageArgument, Config.deletes, asAge, true},
 	{RetentionBytes, "x-max-length-bytes", Config.deletes, asBytes, true},
 	{SegmentMs, segmentAgeArgument, always, asAge, true},
 	{SegmentBytes, "x-stream-max-segment-size-bytes", always, asBytes, true},
@@ -78,6 +80,14 @@ func asLag(c Config, key string) any { return min(c.Number(key), maxLag.Millisec
 func asPercent(c Config, key string) any {
 	ratio, _ := strconv.ParseFloat(c[key], 64) // a Config is valid
 	return int64(math.Round(100 * ratio))
+}
+
+// ageOf returns the age limit in the arguments of a stream, or 0.
+func ageOf(args message.Table) time.Duration {
+	v, _ := args.Get(ageArgument)
+	text, _ := v.(string)
+	age, _ := units.ParseAge(text)
+	return age
 }
 
 func isCompacted(args message.Table) bool {

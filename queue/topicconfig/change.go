@@ -68,8 +68,8 @@ func (ch Change) Apply(args message.Table, topic Config, replicas int) (message.
 	}
 	// Compaction deletes records that a legacy topic has kept so far, so it starts only on request. A client that
 	// replaces the configuration repeats the policy whenever it changes another key.
-	repeatsPolicy := ch.Replaces && c[CleanupPolicy] == old[CleanupPolicy] && old.Compacts() && !maps.Equal(c, old)
-	args = c.translate(args, func(t translation) bool {
+	repeatsPolicy := ch.Replaces && old.Compacts() && c.Compacts()
+	changed := c.translate(args, func(t translation) bool {
 		named := ch.Replaces || ch.edits(t.key)
 		switch {
 		case t.key == CleanupPolicy:
@@ -79,7 +79,12 @@ func (ch Change) Apply(args message.Table, topic Config, replicas int) (message.
 		}
 		return named || c.has(t.key) || !t.applies(c)
 	})
-	return append(without(args, Argument), c.field()), nil
+	// Expiry by timestamp also deletes records that the same limit has kept so far.
+	setsAge := ch.edits(RetentionMs) && (!ch.Replaces || ageOf(changed) != ageOf(args))
+	if c.maxAge(changed) > 0 && ageOf(args) > 0 && !expiresByTimestamp(args) && !setsAge {
+		c[byArrival] = "true"
+	}
+	return append(without(changed, Argument), c.field()), nil
 }
 
 // Majority returns how many of a partition's replicas have each acknowledged record.

@@ -53,7 +53,9 @@ func TestChangesOfExistingStreams(t *testing.T) {
 	}{
 		{compact, "flush.ms=1; flush.ms=2", "[]"},
 		{compact, "replace cleanup.policy=compact flush.ms=1", "[]"},
-		{compact, "replace cleanup.policy=compact", compacted},
+		{compact, "replace cleanup.policy=compact flush.ms=1; replace cleanup.policy=compact flush.ms=1", "[]"},
+		{compact, "replace cleanup.policy=compact", "[]"},
+		{weekly, "replace cleanup.policy=compact", compacted},
 		{compact, "flush.ms=1; cleanup.policy=compact; replace cleanup.policy=compact flush.ms=2", compacted},
 		{compact, "cleanup.policy=compact; cleanup.policy", "[]"},
 		{weekly, "flush.ms=1", "[{x-max-age 604800s}]"},
@@ -76,6 +78,28 @@ func TestChangesOfExistingStreams(t *testing.T) {
 		got, rules := fmt.Sprint([]message.Field(without(args, Argument))), RulesOf(args)
 		if got != test.want || rules.NeedsKeys != (got == compacted) || test.legacy == nil && rules.ExpiresByTimestamp {
 			t.Errorf("%v, %s: got %s and %+v, want %s", test.legacy, test.changes, got, rules, test.want)
+		}
+	}
+}
+
+func TestExpiryByTimestampStartsOnRequest(t *testing.T) {
+	for changes, want := range map[string]bool{
+		"flush.ms=1; flush.ms=2":                               false,
+		"replace retention.ms=5000; replace retention.ms=5000": false,
+		"flush.ms=1; retention.ms=5000; flush.ms=2":            true,
+		"replace retention.ms=9000; replace retention.ms=9000": true,
+	} {
+		for _, legacy := range []Config{{RetentionMs: "5000"}, nil} {
+			args := message.Table{{Name: ageArgument, Value: "5s"}}
+			for text := range strings.SplitSeq(changes, ";") {
+				var err error
+				if args, err = changeOf(text).Apply(args, legacy, 3); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if RulesOf(args).ExpiresByTimestamp != want || ageOf(args) == 0 {
+				t.Errorf("%v, %s: got %v", legacy, changes, args)
+			}
 		}
 	}
 }

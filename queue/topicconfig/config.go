@@ -6,12 +6,17 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/leveretmq/leveret/message"
 )
 
 // Argument holds a Config as a table of strings.
 const Argument = "x-kafka-config"
+
+// byArrival is an entry of Argument, but no key. It says that retention.ms stands for an age limit that the stream
+// had before, which still counts from the arrival.
+const byArrival = "leveret.retention.by.arrival"
 
 // Config holds the keys that were set for a topic. Its values are valid.
 type Config map[string]string
@@ -80,7 +85,11 @@ func (c Config) Ignored() (names []string) {
 
 // Rules is the part of a Config that no other queue argument expresses. It is immutable.
 type Rules struct {
-	ExpiresByTimestamp bool  // retention.ms applies; see stream.Retention.TimeSpans
+	MaxAge time.Duration // 0 unless retention.ms applies
+	// PolicyAge is the max-age of the stream's policies, or 0. Package queue sets it in a copy.
+	PolicyAge time.Duration
+
+	ExpiresByTimestamp bool  // for MaxAge; see stream.Retention.TimeSpans
 	SizeIsMinimum      bool  // retention.bytes applies; see stream.Retention.IsMinimum
 	AllowsDeletion     bool  // by DeleteRecords
 	NeedsKeys          bool  // the topic is compacted
@@ -104,7 +113,8 @@ func RulesOf(args message.Table) *Rules {
 		return c.Number(timestampDifference)
 	}
 	return &Rules{
-		ExpiresByTimestamp: c.deletes() && c.Number(RetentionMs) >= 0,
+		MaxAge:             c.maxAge(args),
+		ExpiresByTimestamp: expiresByTimestamp(args),
 		SizeIsMinimum:      c.deletes() && c.Number(RetentionBytes) >= 0,
 		AllowsDeletion:     c.deletes(),
 		NeedsKeys:          c.Compacts() && isCompacted(args),
@@ -113,4 +123,19 @@ func RulesOf(args message.Table) *Rules {
 		MaxLag:             bound(timestampBefore),
 		MaxLead:            bound(timestampAfter),
 	}
+}
+
+// maxAge returns the age limit in args if it stands for retention.ms, and otherwise 0.
+func (c Config) maxAge(args message.Table) time.Duration {
+	if !c.deletes() || c.Number(RetentionMs) < 0 {
+		return 0
+	}
+	return ageOf(args)
+}
+
+func expiresByTimestamp(args message.Table) bool {
+	v, _ := args.Get(Argument)
+	table, _ := v.(message.Table)
+	_, marked := table.Get(byArrival)
+	return !marked && Read(args).maxAge(args) > 0
 }
