@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -114,15 +115,23 @@ func testNodeMissesALongerRetention(t *testing.T) {
 		n := nodes[2-i]
 		changeByAPI(t, n, "PUT", "/api/queues/%2F/"+name, `{"durable":true,"arguments":{"x-queue-type":"stream",
 			"x-initial-cluster-size":1,"x-queue-leader-locator":"client-local"}}`)
-		changeByAPI(t, n, "PUT", streams+name+"/config", `{"config":{"retention.ms":"5000"}}`)
-		changeByAPI(t, n, "POST", "/api/exchanges/%2F/amq.default/publish",
-			`{"routing_key":"`+name+`","payload":"m","payload_encoding":"string","properties":{}}`)
+		changeByAPI(t, n, "PUT", streams+name+"/config", `{"config":{"retention.ms":"5000","segment.bytes":"14"}}`)
+		for range 2 {
+			changeByAPI(t, n, "POST", "/api/exchanges/%2F/amq.default/publish",
+				`{"routing_key":"`+name+`","payload":"fills a segment","payload_encoding":"string","properties":{}}`)
+		}
 	}
 	stop(t, nodes[2])
 	changeByAPI(t, nodes[0], "PUT", streams+"kept/config", `{"config":{"retention.ms":"3600000"}}`)
 	await(t, "the old limit has passed",
-		func() bool { return partitionOffsets(t, nodes[1], streams+"clock") == "[{1 1}]" })
-	if got := partitionOffsets(t, start(t, options[2]), streams+"kept"); got != "[{0 1}]" {
+		func() bool { return partitionOffsets(t, nodes[1], streams+"clock") == "[{2 2}]" })
+	stop(t, nodes[0])
+	stop(t, nodes[1])
+	alone := start(t, options[2]) // it gives up waiting for the metadata
+	await(t, "the stream runs",
+		func() bool { return strings.HasSuffix(partitionOffsets(t, alone, streams+"kept"), "2}]") })
+	start(t, options[0])
+	if got := partitionOffsets(t, alone, streams+"kept"); got != "[{0 2}]" {
 		t.Errorf("the stream has the offsets %s", got)
 	}
 }
