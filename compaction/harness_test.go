@@ -187,12 +187,14 @@ func (r *replica) read() (all []seen) {
 				m := queue.MessageContent(b)
 				add(b.Offset, 0, c.FromAMQP091(m.Route, m.Props, m.Body, b.Time))
 			case stream.FormatKafka:
-				if checksum(kafka) != binary.BigEndian.Uint32(kafka[17:]) || kafka.NextOffset() != int64(b.Count) {
+				var last uint64
+				check(r.t, kafka.Records(func(rec records.Record) bool {
+					last = uint64(rec.OffsetDelta)
+					return add(b.Offset+last, 0, &rec)
+				}))
+				if checksum(kafka) != binary.BigEndian.Uint32(kafka[17:]) || kafka.Span() != last+1 {
 					r.t.Fatalf("the batch at offset %d has a wrong header", b.Offset)
 				}
-				check(r.t, kafka.Records(func(rec records.Record) bool {
-					return add(b.Offset+uint64(rec.OffsetDelta), 0, &rec)
-				}))
 			case stream.FormatEntries:
 				for i, at, data := 0, b.Offset, b.Data; i < int(b.Entries); i++ {
 					e, size, _ := entries.Cut(data)

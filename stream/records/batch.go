@@ -109,6 +109,9 @@ func (b Batch) BaseOffset() int64 { return b.int64(0) }
 // NextOffset returns the offset after the batch. It is meaningless in a stored batch.
 func (b Batch) NextOffset() int64 { return b.BaseOffset() + int64(b.int32(lastDeltaAt)) + 1 }
 
+// Span returns the number of offsets up to the last record. After compaction, that can exceed Count.
+func (b Batch) Span() uint64 { return uint64(b.int32(lastDeltaAt)) + 1 }
+
 // Codec returns the compression of the records.
 func (b Batch) Codec() entries.Codec { return entries.Codec(b.attributes() & codecMask) }
 

@@ -72,17 +72,17 @@ type writer struct {
 func (w *writer) fits(n int) bool { return len(w.out) == w.start || len(w.out)-w.start+n <= w.limit }
 
 func (w *writer) addBatch(b *stream.Batch) bool {
-	if b.Format == stream.FormatKafka {
+	if b.Format != stream.FormatKafka {
+		if !eachConverted(&w.converter, b, w.Next, w.addRecord) {
+			return false
+		}
+	} else if end := b.Offset + records.Batch(b.Data).Span(); end > w.Next { // compaction may have removed records
 		if !w.fits(len(b.Data)) {
 			return false
 		}
 		w.builder.Finish(w.out)
-		w.Records += min(b.End()-w.Next, uint64(records.Batch(b.Data).Count())) // compaction may have removed some
-		w.out, w.Next, w.End = records.AppendStored(w.out, b.Data, b.Offset), b.End(), b.End()
-		return true
-	}
-	if !eachConverted(&w.converter, b, w.Next, w.addRecord) {
-		return false
+		w.Records += min(end-w.Next, uint64(records.Batch(b.Data).Count()))
+		w.out, w.End = records.AppendStored(w.out, b.Data, b.Offset), end
 	}
 	w.Next = b.End()
 	return true

@@ -119,6 +119,16 @@ func from(all []shown, offset uint64) []shown {
 	return slices.DeleteFunc(slices.Clone(all), func(s shown) bool { return s.offset < offset })
 }
 
+func TestCompactedEndOfABatchIsAGap(t *testing.T) {
+	b := kafkaBatch(1, 1, 1)
+	b.Count = 4
+	for offset, want := range map[uint64]Progress{10: {Next: 14, End: 12, Records: 2}, 12: {Next: 14}} {
+		if _, got := Append(nil, pageOf(t, 10, b), offset, 1000); got != want {
+			t.Errorf("from offset %d: got %+v, want %+v", offset, got, want)
+		}
+	}
+}
+
 func TestAppendFromAnyOffsetWithAnyLimit(t *testing.T) {
 	const prefix = "earlier partitions"
 	page, all := mixedPage(t)
