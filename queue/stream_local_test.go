@@ -135,7 +135,7 @@ func TestValuesSurviveRestart(t *testing.T) {
 	s = f.restartStream()
 	equal(t, []string{s.values(stream.SpaceGroups), s.values(stream.SpaceArchive)},
 		"[[{a 2} {b 4} {c 3}] [{"+long+" 5}]]")
-	equal(t, []any{f.q.stream.table.lastIndex > highest, f.q.stream.table.spaces}, "[true [{3 6} {1 513}]]")
+	equal(t, []any{f.q.stream.table.lastIndex > highest, f.q.stream.table.spaces}, "[true [{3 6} {1 513} {0 0}]]")
 }
 
 func TestValueLimitsRefuseTheWholeChange(t *testing.T) {
