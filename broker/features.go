@@ -119,6 +119,24 @@ func (e *OutdatedNodesError) Unwrap() error { return invalidf("%s", e.Error()) }
 //   - They apply only in a definition whose field Work is set, which an earlier build cannot have
 //     written. An upgrade therefore changes the behaviour of no queue.
 //   - Work is set only if all members support it, and the cluster admits no older node afterwards.
+//
+// The same holds for compaction, which deletes messages.
+
+const compactionArgument = "x-" + queue.CompactionKey
+
+// needsWorkFlag reports whether a new queue with these arguments gets the field Work.
+func needsWorkFlag(t message.Table) bool {
+	v, _ := t.Get(compactionArgument)
+	return v == true || firstWorkArgument(t) != ""
+}
+
+// ignoresCompaction reports whether an earlier build has stored the argument that turns on compaction. No such build
+// has configured a topic.
+func ignoresCompaction(def *meta.Queue) bool {
+	v, _ := def.Arguments.Get(compactionArgument)
+	_, isTopic := def.Arguments.Get(topicconfig.Argument)
+	return v == true && !def.Work && !isTopic
+}
 
 func isWorkArgument(f message.Field) bool {
 	key, ok := strings.CutPrefix(f.Name, "x-")
@@ -143,10 +161,10 @@ func firstWorkKey(definition map[string]any) (first string) {
 	return first
 }
 
-// enableWork sets p.Work if the policy has a work setting, and returns the features that the policy needs.
+// enableWork sets p.Work if the policy has a work setting or compacts, and returns the features that it needs.
 func enableWork(p *meta.Policy) featureUses {
 	definition, _ := decodeObject(p.Definition)
-	p.Work = firstWorkKey(definition) != ""
+	p.Work = firstWorkKey(definition) != "" || definition[queue.CompactionKey] == true
 	return policyUses(*p)
 }
 
@@ -156,17 +174,22 @@ func policyUses(p meta.Policy) featureUses {
 	key := ""
 	if p.Work {
 		key = firstWorkKey(definition)
+	} else {
+		delete(definition, queue.CompactionKey)
 	}
 	return usesOf(key, "", func(name string) any { return definition[name] })
 }
 
 // parseStoredArguments is parseArguments for a definition, whose work settings may not apply.
 func parseStoredArguments(def *meta.Queue) (queue.Arguments, error) {
-	if def.Work || firstWorkArgument(def.Arguments) == "" {
+	if def.Work || !needsWorkFlag(def.Arguments) {
 		return parseArguments(def.VHost, def.Name, def.Arguments)
 	}
 	args, err := parseArguments(def.VHost, def.Name, slices.DeleteFunc(slices.Clone(def.Arguments), isWorkArgument))
 	args.Table = def.Arguments // applications redeclare the queue with them
+	if ignoresCompaction(def) {
+		args.Compaction = nil
+	}
 	return args, err
 }
 
@@ -174,6 +197,9 @@ func parseStoredArguments(def *meta.Queue) (queue.Arguments, error) {
 func (p *policy) dropIgnoredWorkKeys() {
 	if !p.def.Work {
 		maps.DeleteFunc(p.values, func(key string, _ any) bool { return queue.IsWorkKey(key) })
+		if p.values[queue.CompactionKey] == true {
+			delete(p.values, queue.CompactionKey)
+		}
 	}
 }
 
@@ -182,14 +208,22 @@ func (b *Broker) warnAboutIgnoredWorkSettings() {
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	for _, q := range b.meta.Queues {
-		if name := firstWorkArgument(q.Arguments); name != "" && !q.Work {
+		name := firstWorkArgument(q.Arguments)
+		if ignoresCompaction(q) {
+			name = compactionArgument
+		}
+		if name != "" && !q.Work {
 			b.opt.Logger.Warn("queue argument has no effect, because an earlier build declared the queue; "+
 				"use a policy instead", "argument", name, "vhost", q.VHost, "queue", q.Name)
 		}
 	}
 	for _, p := range b.meta.Policies {
 		definition, _ := decodeObject(p.Definition)
-		if key := firstWorkKey(definition); key != "" && !p.Work {
+		key := firstWorkKey(definition)
+		if definition[queue.CompactionKey] == true {
+			key = queue.CompactionKey
+		}
+		if key != "" && !p.Work {
 			b.opt.Logger.Warn("policy key has no effect, because an earlier build stored the policy; "+
 				"set the policy again when all nodes are upgraded", "key", key, "vhost", p.VHost, "policy", p.Name)
 		}
@@ -197,12 +231,16 @@ func (b *Broker) warnAboutIgnoredWorkSettings() {
 }
 
 // checkPolicyWork checks the features of the imported policy p. A policy that an earlier build has
-// stored already stays as it is, so that a node that imports it at startup can be upgraded. mu must
-// be held.
+// stored already stays as it is, so that a node that imports it at startup can be upgraded, and
+// does not start to compact. mu must be held.
 func (i *importer) checkPolicyWork(p *meta.Policy) error {
-	err := enableWork(p).check(i.b.Features)
-	if old := i.b.meta.Policies[p.PolicyName]; err != nil && old != nil {
-		if p.Work = false; meta.Equal(old, p) {
+	uses := enableWork(p)
+	err := uses.check(i.b.Features)
+	compacts := slices.Contains(uses, featureUse{queue.CompactionKey, feature.Compaction})
+	if old := i.b.meta.Policies[p.PolicyName]; old != nil && (err != nil || compacts) {
+		ignored := *p
+		if ignored.Work = false; meta.Equal(old, &ignored) {
+			*p = ignored
 			return nil
 		}
 	}

@@ -59,6 +59,30 @@ func TestWorkSettingsOfAnEarlierBuildStayIgnored(t *testing.T) {
 	}
 }
 
+func TestCompactionOfAnEarlierBuildStaysOff(t *testing.T) {
+	n, old := newNode(t), meta.New()
+	n.Close()
+	args := message.Table{{Name: "x-queue-type", Value: "stream"}, {Name: compactionArgument, Value: true}}
+	policy := inFlightPolicy("old")
+	policy.Definition = json.RawMessage(`{"max-age":"1D","stream-compaction":true}`)
+	n.must(n.store.Commit(append(old.PutPolicy(&policy),
+		old.PutQueue(&meta.Queue{ID: 1000, VHost: "/", Name: "old", Durable: true, Arguments: args})...)))
+	n.open()
+	n.must(n.client("guest", "/").declare(QueueDeclare{Queue: "new", Durable: true, Arguments: args}))
+	_, err := n.Import(t.Context(), fmt.Appendf(nil,
+		`{"policies":[{"vhost":"/","name":"limit","pattern":"old","definition":%s}]}`, policy.Definition))
+	n.must(err)
+	compacts := func(name string) bool { return n.vhosts["/"].queues[name].Settings().Compaction != nil }
+	if n.restart(); compacts("old") || !compacts("new") {
+		t.Errorf("compaction is %t for the old stream, and %t for the new one", compacts("old"), compacts("new"))
+	}
+	_, err = n.Policies.Put(t.Context(), policy)
+	n.must(err)
+	if n.restart(); !compacts("old") {
+		t.Error("setting the policy again has no effect")
+	}
+}
+
 // A node that imports its definitions at startup must still start after the upgrade.
 func TestInvalidWorkSettingsOfAnEarlierBuildCanBeImportedAgain(t *testing.T) {
 	n, old := newNode(t), meta.New()

@@ -194,7 +194,7 @@ func (s *Session) newPartitions(
 	for _, p := range view.Partitions {
 		id, reserved := b.meta.NextID()
 		def := &meta.Queue{ID: id, VHost: view.VHost, Name: p.Stream, Arguments: args, User: s.opt.User.Name(),
-			Durable: true}
+			Durable: true, Work: needsWorkFlag(args)}
 		cs = append(append(cs, reserved...), place(def)...)
 		q, err := b.addQueue(def, nil)
 		if err != nil {

@@ -188,10 +188,11 @@ func (n *Node) Discover(ctx context.Context) error {
 	n.replicas = quorum.New(quorum.Options{NodeID: n.self.nodeID, Incarnation: n.incarnation,
 		CurrentIncarnation: n.transport.Incarnation, OnStaleIncarnation: n.onStaleIncarnation,
 		Fetch: n.fetchFromPeer, MetadataIndex: n.appliedIndex, MetadataStale: n.metadataStale,
-		AfterStored:     n.afterStored,
-		Upgraded:        func() bool { return n.broker.Features.Supports(feature.ReplicatedRefusals) },
-		PendingDeletion: n.pendingDeletion,
-		IsForgotten:     n.isForgotten, NodeName: n.nodeName, Streams: n.opt.Streams, Logger: n.opt.Logger})
+		AfterStored:      n.afterStored,
+		Upgraded:         func() bool { return n.broker.Features.Supports(feature.ReplicatedRefusals) },
+		UsesTransactions: func() bool { return n.broker.Features.InUse(feature.Transactions) },
+		PendingDeletion:  n.pendingDeletion,
+		IsForgotten:      n.isForgotten, NodeName: n.nodeName, Streams: n.opt.Streams, Logger: n.opt.Logger})
 	return nil
 }
 

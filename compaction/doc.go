@@ -10,8 +10,8 @@
 // maximum size (keys.go), and then rewrites the segments, oldest first. Each new file records how far the replica is
 // compacted, so a restart loses little work.
 //
-// Only a stream.Purge is replicated. The leader notes the offset that all replicas have reported, waits for the
-// tombstone retention, and then lets them drop the tombstones below it.
+// Only a stream.Purge is replicated. The leader notes the offset that all replicas have reported, which frees the
+// records of the aborts below it. After the tombstone retention, it lets them drop the tombstones below that offset.
 //
 // # Invariants
 //

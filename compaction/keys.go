@@ -79,8 +79,8 @@ func (m *keyMap) supersedes(key []byte, offset uint64) bool {
 	return m.find(m.hash(key)).end > offset+1
 }
 
-// eachMessage calls visit for the messages of b. Keys and tombstones are those that a Kafka consumer sees, so key is
-// nil for a message without one. visit must not block.
+// eachMessage calls visit for the messages of b. Keys and tombstones are those that a Kafka consumer sees. key is
+// nil for a message without an exact one. visit must not block.
 func eachMessage(c *convert.ToKafka, b *stream.Batch, visit func(offset uint64, key []byte, isTombstone bool)) error {
 	switch b.Format {
 	case stream.FormatKafka:
@@ -91,13 +91,13 @@ func eachMessage(c *convert.ToKafka, b *stream.Batch, visit func(offset uint64, 
 	case stream.FormatMessage:
 		m := queue.MessageContent(b)
 		r := c.FromAMQP091(m.Route, m.Props, m.Body, b.Time)
-		visit(b.Offset, r.Key, r.Value == nil)
+		visit(b.Offset, c.ExactKey(), r.Value == nil)
 	case stream.FormatEntries:
 		next, data := b.Offset, b.Data
 		for e, size, ok := entries.Cut(data); ok; e, size, ok = entries.Cut(data) {
 			if err := e.Messages(func(encoded []byte) {
 				r := c.FromAMQP10(encoded, b.Time)
-				visit(next, r.Key, r.Value == nil)
+				visit(next, c.ExactKey(), r.Value == nil)
 				next++
 			}); err != nil {
 				return err

@@ -62,12 +62,13 @@ func (l *leadership) check() bool {
 	if l.n.opt.Now().UnixMilli()-purge.Since >= state.Policy.TombstoneRetention.Milliseconds() {
 		purge.Below = max(purge.Below, purge.Next)
 	}
-	wantsNext := purge.Next <= purge.Below && own.Cleaned > purge.Below
 	lags := func(r stream.Report) bool { return r.Cleaned < own.Target || r.Failure != "" }
-	if wantsNext || time.Since(l.polledAt) >= idlePollInterval || slices.ContainsFunc(l.followers, lags) {
-		if everywhere := min(l.poll(own.Target), own.Cleaned); wantsNext && everywhere > purge.Below {
-			purge.Next, purge.Since = everywhere, l.n.opt.Now().UnixMilli()
-		}
+	if own.Cleaned > purge.Clean || time.Since(l.polledAt) >= idlePollInterval ||
+		slices.ContainsFunc(l.followers, lags) {
+		purge.Clean = max(purge.Clean, min(l.poll(own.Target), own.Cleaned))
+	}
+	if purge.Next <= purge.Below && purge.Clean > purge.Below {
+		purge.Next, purge.Since = purge.Clean, l.n.opt.Now().UnixMilli()
 	}
 	if purge != state.Purge {
 		committed := make(chan struct{})

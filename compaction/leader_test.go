@@ -70,6 +70,20 @@ func TestTombstoneWaitsForEveryReplica(t *testing.T) {
 	})
 }
 
+func TestCleanOffsetDoesNotWaitForTombstones(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := open(t, nil, 1)
+		l := r.lead(stream.CompactionPolicy{TombstoneRetention: time.Hour})
+		for range 2 {
+			end := r.add(set("a", "-"))
+			r.expectAfter(time.Minute, end-1)
+			if state, _ := l.Compaction(); state.Purge.Clean != end {
+				t.Fatalf("got %+v, want it clean up to offset %d", state.Purge, end)
+			}
+		}
+	})
+}
+
 func TestIdleSegmentIsCompactedAtItsAge(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, nil, 1<<20)

@@ -149,23 +149,24 @@ func (p *pass) needsRewrite(segments []stream.Segment) (needed bool, err error) 
 	if min(g.End, p.below) > p.cleaned || hasTombstone(g, p.purge) || p.merges(segments, g.Bytes) {
 		return true, nil
 	}
-	if p.keys.used == 0 {
-		return false, nil
+	if p.keys.used > 0 {
+		err = p.walk(g, g.Start, func(b *stream.Batch) error {
+			_, dropped, err := p.judge(b)
+			if needed = dropped > 0; needed {
+				return errEnough
+			}
+			return err
+		})
 	}
-	err = p.walk(g, g.Start, func(b *stream.Batch) error {
-		_, dropped, err := p.judge(b)
-		if needed = dropped > 0; needed {
-			return errEnough
-		}
-		return err
-	})
-	return needed, err
+	// The walk skips the messages below the start, which a restart can bring back while their file exists.
+	return needed || g.Start < p.store.Status().LocalStart, err
 }
 
 // merges reports whether a file of the given size that ends with the first of the segments also takes the second.
 func (p *pass) merges(segments []stream.Segment, size int64) bool {
 	span := p.limits.MergeSpan.Milliseconds()
 	return len(segments) > 1 && segments[0].End == segments[1].Start && size < p.limits.SegmentBytes/2 &&
+		(p.limits.MergeBytes == 0 || size < p.limits.MergeBytes) &&
 		(span == 0 || segments[0].Newest/span == segments[1].Newest/span)
 }
 

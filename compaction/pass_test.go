@@ -1,6 +1,7 @@
 package compaction
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/entries"
 	"github.com/leveretmq/leveret/stream/records"
@@ -45,6 +47,7 @@ func TestRandomHistories(t *testing.T) {
 				original.Trim(rng.Uint64N(end/8 + 1))
 				r.RestoreOutcomes(aborts, end)
 				r.Trim(original.Status().Start)
+				r.ForgetAborts(purge)
 				r.SetPurge(purge)
 				synctest.Wait()
 				r.node.maxSlots = 8 << rng.IntN(4)
@@ -78,7 +81,7 @@ func TestOnlyCommittedMessagesSupersede(t *testing.T) {
 		r.SetOutcome(stream.Outcome{ProducerID: -1, State: stream.Aborted, First: 2, End: 3})
 		r.SetOutcome(stream.Outcome{ProducerID: -1})
 		r.compact(3)
-		r.SetPurge(3) // forgets the abort
+		r.ForgetAborts(3)
 		r.expectOffsets(1)
 	})
 }
@@ -205,6 +208,49 @@ func TestMergedSegmentsStillExpire(t *testing.T) {
 		if start, _ := r.Expired(stream.Retention{MaxAge: 2 * time.Hour}.At(time.Now())); start != 2 {
 			t.Fatalf("retention starts the stream at offset %d, want 2", start)
 		}
+	})
+}
+
+func TestSizeLimitRemovesOnlyAPartOfMergedSegments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, limit := open(t, nil, 0), int64(8000)
+		r.SetLimits((&queue.Settings{Compaction: &stream.CompactionPolicy{}, MaxLengthBytes: &limit}).StreamLimits())
+		for i := 0; r.Status().Bytes <= limit; i++ {
+			r.compact(r.add(set(fmt.Sprint(i), "")))
+		}
+		end := r.add(set("last", ""))
+		if start, _ := r.Expired(stream.Retention{MaxBytes: &limit}.At(time.Now())); start == 0 || start > end/4 {
+			t.Fatalf("retention removes %d of %d messages", start, end)
+		}
+	})
+}
+
+// The start offset of an unreplicated stream is durable only as far as its files are deleted.
+func TestValueBelowTheStartDoesNotOutliveItsTombstone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := open(t, persistence.NewMemoryFS(), 1000)
+		r.compact(r.add(set("a", "old"), set("b", strings.Repeat("x", 600))))
+		r.Trim(1)
+		check(t, r.Flush())
+		r.compact(r.add(set("a", "-")))
+		r = open(t, r.fs, 1000)
+		r.SetPurge(3)
+		r.compact(0)
+		r.expectOffsets(1)
+	})
+}
+
+func TestTimestampIsNoKey(t *testing.T) {
+	const timestamp, long = 0x83, 0x81
+	synctest.Test(t, func(t *testing.T) {
+		r := open(t, nil, 1000)
+		for i, typ := range []byte{timestamp, timestamp, long, long, long} {
+			m := append([]byte("\x00\x53\x72\xc1\x17\x02\xa3\x0bx-kafka-key"), typ)
+			m = append(binary.BigEndian.AppendUint64(m, uint64(5000+i%2)), "\x00\x53\x75\xa0\x01v"...)
+			r.compact(r.add(stream.Batch{Format: stream.FormatEntries, Count: 1, Entries: 1,
+				Data: append(binary.BigEndian.AppendUint32(nil, uint32(len(m))), m...)}))
+		}
+		r.expectOffsets(0, 1, 3, 4)
 	})
 }
 

@@ -51,6 +51,15 @@ func readCompaction(t message.Table, policy map[string]any) *stream.CompactionPo
 	}
 }
 
+// compactionWith is readCompaction for parsed arguments. If Table turns compaction on but a.Compaction is nil, an
+// earlier build has stored the arguments, and they stay without effect.
+func (a *Arguments) compactionWith(policy map[string]any) *stream.CompactionPolicy {
+	if v, _ := a.Table.Get("x-" + CompactionKey); v == true && a.Compaction == nil {
+		return readCompaction(nil, policy)
+	}
+	return readCompaction(a.Table, policy)
+}
+
 // mergeCompaction leaves a key to readCompaction, which needs all of them together.
 func mergeCompaction(*Settings, any) {}
 
@@ -64,4 +73,7 @@ func (s *Settings) adjustToCompaction(l *stream.Limits) {
 	}
 	age := cmp.Or(l.SegmentAge, defaultCompactedSegmentAge)
 	l.Compacted, l.SegmentAge, l.MergeSpan = true, min(age, cmp.Or(s.Compaction.MaxLag, age)), s.MaxAge/4
+	if s.MaxLengthBytes != nil {
+		l.MergeBytes = max(*s.MaxLengthBytes/8, 1)
+	}
 }

@@ -133,7 +133,7 @@ func (a *Arguments) WithPolicy(policy map[string]any) Settings {
 		k.merge(&s, v)
 	}
 	if s.extendArchive(policy); a.Type == "stream" {
-		s.Compaction = readCompaction(a.Table, policy)
+		s.Compaction = a.compactionWith(policy)
 	}
 	if work := workPolicy(policy); work != nil && a.Type != "stream" {
 		var args workValues

@@ -9,6 +9,7 @@ import (
 // The state records of a stream.Purge. They are read-only.
 var (
 	purgeBelowKey = stateKey{statePurge, ""}
+	purgeCleanKey = stateKey{statePurge, "clean"}
 	purgeNextKey  = stateKey{statePurge, "next"}
 	purgeSinceKey = stateKey{statePurge, "since"}
 )
@@ -48,6 +49,7 @@ func (c *compactionSession) Compaction() (state stream.CompactionState, ok bool)
 	}
 	since, _ := s.table.get(purgeSinceKey)
 	state = stream.CompactionState{Policy: *policy, Purge: stream.Purge{Since: int64(since)}, Exported: math.MaxUint64}
+	state.Purge.Clean, _ = s.table.get(purgeCleanKey)
 	state.Purge.Below, _ = s.table.get(purgeBelowKey)
 	state.Purge.Next, _ = s.table.get(purgeNextKey)
 	if s.archive != nil {
@@ -63,6 +65,7 @@ func (c *compactionSession) Compaction() (state stream.CompactionState, ok bool)
 func (c *compactionSession) SetPurge(p stream.Purge, done func(error)) {
 	c.run(func(*workspace) bool {
 		t := &c.q.stream.table
+		t.raise(purgeCleanKey, p.Clean)
 		t.raise(purgeBelowKey, p.Below)
 		t.set(purgeNextKey, p.Next)
 		if t.set(purgeSinceKey, uint64(p.Since)); t.txn != nil {
@@ -71,6 +74,7 @@ func (c *compactionSession) SetPurge(p stream.Purge, done func(error)) {
 		return true
 	}, func(err error) {
 		if err == nil {
+			c.store.ForgetAborts(p.Clean)
 			c.store.SetPurge(p.Below)
 		}
 		done(err)
@@ -81,4 +85,10 @@ func (c *compactionSession) SetPurge(p stream.Purge, done func(error)) {
 func StreamPurge(attr []byte) (below uint64, ok bool) {
 	below, ok = stateNumber(attr, statePurge)
 	return below, ok && parseAttribute(attr).state.stateKey == purgeBelowKey
+}
+
+// StreamClean is StreamStart for stream.Purge.Clean.
+func StreamClean(attr []byte) (below uint64, ok bool) {
+	below, ok = stateNumber(attr, statePurge)
+	return below, ok && parseAttribute(attr).state.stateKey == purgeCleanKey
 }

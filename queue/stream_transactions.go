@@ -159,13 +159,13 @@ func (c *streamSession) forgetAborts() {
 	if c.q.opt.Replicated {
 		start, _ = t.get(stateKey{kind: stateStart})
 	}
-	purged, _ := t.get(stateKey{kind: statePurge})
+	clean, _ := t.get(purgeCleanKey)
 	for aborts := &t.txn.aborts; aborts.Len() > 0; {
 		r := aborts.Front().Value.(*stateRecord)
-		if r.value > max(start, purged) {
+		if r.value > max(start, clean) {
 			return
 		}
-		if r.value > purged && !c.q.opt.Replicated { // the deletion of the files may not be durable yet
+		if r.value <= start && !c.q.opt.Replicated { // the deletion of the files may not be durable yet
 			t.raise(stateKey{kind: stateFloor}, r.value)
 		}
 		t.remove(r)

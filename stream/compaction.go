@@ -18,8 +18,9 @@ type CompactionPolicy struct {
 
 // Purge is the replicated state of compaction.
 type Purge struct {
+	Clean uint64 // every replica has compacted up to here, so the aborts below it are forgotten
 	Below uint64 // replicas drop the tombstones below this offset
-	// Next, if above Below, is an offset up to which every replica had compacted at the time Since.
+	// Next, if above Below, is the value of Clean at the time Since.
 	Next  uint64
 	Since int64 // in Unix milliseconds
 }
@@ -114,7 +115,7 @@ func (s *Store) Layout() ([]Segment, Limits) {
 	return slices.Clone(s.segments), s.limits
 }
 
-// Compact lets the replica compact the messages below an offset. The Store must know all their outcomes.
+// Compact lets the replica compact the messages below an offset, as far as it knows their outcomes.
 func (s *Store) Compact(below uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -124,11 +125,11 @@ func (s *Store) Compact(below uint64) {
 	}
 }
 
-// CancelCompaction undoes Compact, and interrupts a pass.
-func (s *Store) CancelCompaction() {
+// StopCompaction interrupts a pass, and overrides Limits.Compacted for as long as the Store is open.
+func (s *Store) StopCompaction() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.progress.Target = 0
+	s.compactionStopped, s.limits.Compacted, s.progress.Target = true, false, 0
 }
 
 // SetPurge applies a committed Purge.Below.
@@ -137,7 +138,6 @@ func (s *Store) SetPurge(below uint64) {
 	defer s.mu.Unlock()
 	if below > s.progress.Purge {
 		s.progress.Purge = below
-		s.forgetAborts(below)
 		s.wakeCompactor()
 	}
 }

@@ -16,6 +16,8 @@ type Limits struct {
 	// MergeSpan, unless 0, limits the time between the ends of the segments that compaction merges. A merged segment
 	// expires only with its newest message.
 	MergeSpan time.Duration
+	// MergeBytes, unless 0, is a size from which on a segment takes no other, because retention removes it as a whole.
+	MergeBytes int64
 }
 
 // DefaultLimits has RabbitMQ's default segment size.
@@ -29,12 +31,15 @@ type retention struct {
 	// trimPending is set while files or chunks below the start may remain.
 	trimPending bool
 	sealedEnd   uint64 // a segment that ends here is complete; see Seal
+
+	compactionStopped bool // see StopCompaction
 }
 
 // SetLimits applies limits from the next message on.
 func (s *Store) SetLimits(limits Limits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	limits.Compacted = limits.Compacted && !s.compactionStopped
 	if s.limits = limits; !limits.Compacted {
 		s.progress.Target = 0
 	}

@@ -120,7 +120,7 @@ const (
 	fetchContents
 	// fetchPage has an offset of a stream; see replica.servePage. It was added in protocol 2.
 	fetchPage
-	// fetchCompaction has a compactionOrder. It was added in protocol 7.
+	// fetchCompaction has the offset below which to compact. It was added in protocol 7.
 	fetchCompaction
 )
 
@@ -147,11 +147,11 @@ func (n *Node) HandleFetch(request []byte) ([]byte, error) {
 		sm, err := r.manifest()
 		return sm.append(nil), cmp.Or(err, in.err())
 	case kind == fetchCompaction:
-		o := compactionOrder{in.Uvarint(), in.Uvarint(), in.Uvarint(), in.Uvarint()}
+		below := in.Uvarint()
 		if in.err() != nil || r.stream == nil {
 			return nil, errMalformed
 		}
-		return r.stream.serveOrder(o), nil
+		return r.stream.serveOrder(below), nil
 	case kind == fetchPage:
 		if offset := in.Uvarint(); in.err() == nil {
 			return r.servePage(offset)

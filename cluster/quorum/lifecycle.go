@@ -81,6 +81,7 @@ func (r *replica) resume(rec *recovery) error {
 	if r.stream != nil {
 		r.stream.copiedStart = rec.trailer.copiedStart
 		r.stream.mixedUntil = rec.trailer.mixedUntil
+		r.stream.copiedClean = rec.trailer.copiedClean
 	}
 	conf, replayed, err := rec.members(rec.trailer.conf, rec.commit)
 	if err != nil {

@@ -114,6 +114,7 @@ func (r *replica) newTrailer(kind trailerKind, w watermarks) trailer {
 	if r.stream != nil {
 		t.copiedStart = r.stream.copiedStart
 		t.mixedUntil = r.stream.mixedUntil
+		t.copiedClean = r.stream.copiedClean
 	}
 	return t
 }

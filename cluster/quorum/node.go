@@ -40,6 +40,8 @@ type Options struct {
 	AfterStored func(f func())
 	// Upgraded reports whether all nodes read the entries of protocol 7. nil means that they do.
 	Upgraded func() bool
+	// UsesTransactions reports whether a stream may have Kafka transactions. It may take locks, or be nil.
+	UsesTransactions func() bool
 	// PendingDeletion returns nil unless a conditional deletion of q is in progress. Publishes are then
 	// confirmed only if await reports ok. Neither function blocks. PendingDeletion may be nil.
 	PendingDeletion func(q *queue.Queue) (await func(func(ok bool)))

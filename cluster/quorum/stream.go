@@ -38,9 +38,8 @@ type streamReplica struct {
 	flushedAhead bool
 	// throttled is set while the replica waits for stream.Stores.AfterBacklog.
 	throttled bool
-	// order waits until the replica has applied its index; see stream_compaction.go, also for token.
-	order compactionOrder
-	token uint64
+	// copiedClean is how far the leader had compacted the files with which this replica began. Every trailer stores it.
+	copiedClean uint64
 }
 
 // setLimits applies the segment limits of the definition. r.mu must be held.
@@ -128,8 +127,7 @@ func (s *streamReplica) recoveredStart() (start uint64, known bool) {
 // passState passes the start offsets and transactions of the applied state to the Store, after a recovery or a
 // snapshot. Until then, readers below the local start turn to the leader. r.mu must be held.
 func (s *streamReplica) passState() {
-	s.voidOrders()
-	confirmed := uint64(0)
+	var confirmed, clean, purge uint64
 	var outcomes []stream.Outcome
 	for seq := range s.r.state.streamState {
 		attr := s.r.state.attr(seq)
@@ -140,12 +138,16 @@ func (s *streamReplica) passState() {
 		} else if outcome, ok := queue.StreamOutcome(attr); ok {
 			outcomes = append(outcomes, outcome)
 		} else if below, ok := queue.StreamPurge(attr); ok {
-			s.store.SetPurge(below)
+			purge = max(purge, below)
+		} else if below, ok := queue.StreamClean(attr); ok {
+			clean = max(clean, below)
 		}
 	}
 	s.store.ConfirmStart(confirmed)
 	if s.r.applied >= s.mixedUntil {
 		s.mixedUntil = 0
+		s.applyClean(clean)
+		s.store.SetPurge(purge)
 		s.store.RestoreOutcomes(outcomes, s.r.state.nextSeq-1)
 		s.updateServing()
 	}
@@ -183,8 +185,10 @@ func (s *streamReplica) apply(o *op) {
 			s.store.SetFirst(first)
 		} else if outcome, ok := queue.StreamOutcome(o.attr); ok && s.mixedUntil == 0 {
 			s.store.SetOutcome(outcome)
-		} else if below, ok := queue.StreamPurge(o.attr); ok {
+		} else if below, ok := queue.StreamPurge(o.attr); ok && s.mixedUntil == 0 {
 			s.store.SetPurge(below)
+		} else if below, ok := queue.StreamClean(o.attr); ok && s.mixedUntil == 0 {
+			s.applyClean(below)
 		}
 		return
 	}
@@ -204,7 +208,7 @@ func (s *streamReplica) onApplied() {
 		s.passState()
 	}
 	s.store.Commit(s.r.state.nextSeq - 1)
-	if s.obey(); s.flushedAhead {
+	if s.flushedAhead {
 		s.release(s.store.Status().Flushed)
 	}
 	if s.behind {
@@ -277,13 +281,15 @@ func (s *streamReplica) mustThrottle() bool {
 
 // restoreLeader loads the applied state into the empty queue q. r.mu must be held.
 func (s *streamReplica) restoreLeader(q *queue.Queue) {
-	state := s.r.state
+	state, status := s.r.state, s.store.Status()
+	known := state.nextSeq - 1
 	if s.mixedUntil > 0 { // only a forced recovery elects such a replica
-		s.mixedUntil = 0
+		s.mixedUntil, known = 0, 0 // a missing abort can be of any age
 		s.passState()
 	}
 	// After a forced recovery, the files may have messages that the Raft log lacks.
-	s.store.KnowOutcomes(s.store.Status().End)
+	s.warnOfUnknownOutcomes(max(known, s.store.Progress().Cleaned), status.End)
+	s.store.KnowOutcomes(status.End)
 	s.store.Commit(math.MaxUint64)
 	q.AttachStore(s.store)
 	q.RestoreSettled(1, state.nextSeq-1)

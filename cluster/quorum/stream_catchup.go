@@ -106,7 +106,7 @@ func (r *replica) copyMessages(from, end uint64) (copied int, err error) {
 	if store == nil {
 		return 0, errCannotServeSnapshot
 	}
-	if err := r.stream.checkPurged(from, store.Status()); err != nil {
+	if err := r.stream.noteCopiedClean(from, store); err != nil {
 		return 0, err
 	}
 	// The first page overlaps with the Store, which reveals a history that differs.

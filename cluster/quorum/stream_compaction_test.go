@@ -1,10 +1,13 @@
 package quorum
 
 import (
-	"errors"
+	"log/slog"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -25,33 +28,80 @@ func startCompactedFollower(t *testing.T) *streamReplica {
 func TestFollowerCompactsOnlyWithCompleteOutcomes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := startCompactedFollower(t)
-		order := func(ahead uint64) (o compactionOrder) {
-			s.r.withRaft(func() { o = compactionOrder{5, s.r.applied + ahead, s.term(), s.token} })
-			return o
+		copied := stream.Batch{Offset: 5, Count: 4, Format: stream.FormatGap}
+		if err := s.store.Append(new(copied.Record(nil))); err != nil {
+			t.Fatal(err)
 		}
-		expect := func(o compactionOrder, want uint64, what string) {
-			if s.serveOrder(o); s.store.Progress().Target != want {
-				t.Errorf("%s: the replica has %+v, want the target %d", what, s.store.Progress(), want)
+		expect := func(want uint64, when string) {
+			s.r.withRaft(s.onApplied)
+			if s.serveOrder(9); s.store.Progress().Target != want {
+				t.Errorf("%s, the replica has %+v, want the target %d", when, s.store.Progress(), want)
 			}
 		}
-		before := order(0)
-		expect(before, 5, "an order at the applied index")
-		s.r.withRaft(s.passState)
-		expect(before, 0, "an order from before a snapshot")
-		expect(order(1), 0, "an order at a later index")
+		expect(5, "during the copy")
+		s.r.withRaft(func() { s.r.state.nextSeq, s.mixedUntil = 10, s.r.applied+1; s.passState() })
+		expect(5, "after a snapshot that lacks state records")
+		s.r.withRaft(func() { s.mixedUntil-- })
+		expect(9, "with their successors")
 	})
 }
 
-func TestReplicaThatHasMissedTombstonesIsReplaced(t *testing.T) {
-	for purge, diverged := range map[uint64]bool{5: false, 6: true} {
+// idleQueue is the clock and the scheduler of a queue that never runs.
+type idleQueue struct {
+	queue.Clock
+	queue.Scheduler
+}
+
+func (idleQueue) Now() time.Time { return time.Now() }
+
+func TestForcedLeaderWarnsOfUnknownOutcomes(t *testing.T) {
+	for want, prepare := range map[string]func(*streamReplica){
+		"":               func(*streamReplica) {},
+		"first=3 last=4": func(s *streamReplica) { s.r.state.nextSeq = 4 },
+		"first=0 last=4": func(s *streamReplica) { s.mixedUntil = 99 },
+	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := startCompactedFollower(t)
-			s.r.n.opts.Fetch = func(uint64, []byte) ([]byte, error) {
-				return appendNumbers(nil, 11, 0, 9, purge, 0), nil
-			}
-			if _, err := s.r.copyMessages(2, 9); errors.Is(err, stream.ErrDiverged) != diverged {
-				t.Errorf("with tombstones from offset %d on, the catch-up returns %v", purge, err)
+			s, log := startCompactedFollower(t), new(strings.Builder)
+			s.r.n.opts.Logger = slog.New(slog.NewTextHandler(log, nil))
+			s.r.n.opts.UsesTransactions = func() bool { return true }
+			q := queue.New(queue.Options{Arguments: queue.Arguments{Type: "stream"}, Replicated: true,
+				Clock: idleQueue{}, Scheduler: idleQueue{}})
+			s.r.withRaft(func() { prepare(s); s.restoreLeader(q) })
+			if synctest.Wait(); !strings.Contains(log.String(), want) || want == "" && log.Len() > 0 {
+				t.Errorf("the log has %q, want %q", log, want)
 			}
 		})
+	}
+}
+
+// cleanRecord returns the state record of a stream.Purge.Clean.
+func cleanRecord(below byte) *op {
+	attr := append([]byte{8, 13, below, 0, 0, 0, 0, 0, 0, 0, 5}, "clean"...)
+	return &op{x: queue.StreamStateBase + 1, content: content{attr: attr}}
+}
+
+func TestRevertedReplicaIsReplaced(t *testing.T) {
+	for how, learn := range map[string]func(*streamReplica, *op){
+		"entry": (*streamReplica).apply,
+		"snapshot": func(s *streamReplica, o *op) {
+			s.r.state.store(o.x, record{pos: 1}, o.attr)
+			s.passState()
+		},
+	} {
+		for copied, want := range map[uint64]bool{3: true, 4: false} {
+			synctest.Test(t, func(t *testing.T) {
+				s, replaced := startCompactedFollower(t), false
+				s.serveOrder(5)
+				s.r.withRaft(func() {
+					s.copiedClean = copied
+					learn(s, cleanRecord(4))
+					replaced = s.r.corruptErr != nil
+				})
+				s.store.SetLimits(s.limits)
+				if s.serveOrder(5); replaced != want || (s.store.Progress().Target == 0) != want {
+					t.Errorf("%s, clean below %d: replaced is %t, %+v", how, copied, replaced, s.store.Progress())
+				}
+			})
+		}
 	}
 }

@@ -29,8 +29,8 @@ type trailer struct {
 	// copiedStart is streamReplica.copiedStart. It is stored only if it is not 0, so the trailers of
 	// queues have the format that earlier releases read.
 	copiedStart uint64
-	// mixedUntil is streamReplica.mixedUntil, and is stored likewise.
-	mixedUntil uint64
+	// mixedUntil and copiedClean are those of streamReplica, and are stored likewise.
+	mixedUntil, copiedClean uint64
 }
 
 // hardState is Raft's term, vote and commit index. The term and vote must be fsynced before the
@@ -55,13 +55,11 @@ func (t *trailer) append(b []byte) []byte {
 		b = binary.AppendUvarint(b, v)
 	}
 	b = t.watermarks.append(t.batchID.append(codec.AppendBytes(codec.AppendBytes(b, t.conf), t.change)))
-	if t.copiedStart > 0 || t.mixedUntil > 0 {
-		b = binary.AppendUvarint(b, t.copiedStart)
+	optional := []uint64{t.copiedStart, t.mixedUntil, t.copiedClean}
+	for len(optional) > 0 && optional[len(optional)-1] == 0 {
+		optional = optional[:len(optional)-1]
 	}
-	if t.mixedUntil > 0 {
-		b = binary.AppendUvarint(b, t.mixedUntil)
-	}
-	return b
+	return appendNumbers(b, optional...)
 }
 
 // parseTrailer decodes a trailer. Its conf and change alias b.
@@ -73,11 +71,10 @@ func parseTrailer(b []byte) (t trailer, err error) {
 		*v = r.Uvarint()
 	}
 	t.conf, t.change, t.batchID, t.watermarks = r.Bytes(), r.Bytes(), r.batchID(), r.watermarks()
-	if r.More() {
-		t.copiedStart = r.Uvarint()
-	}
-	if r.More() {
-		t.mixedUntil = r.Uvarint()
+	for _, v := range [...]*uint64{&t.copiedStart, &t.mixedUntil, &t.copiedClean} {
+		if r.More() {
+			*v = r.Uvarint()
+		}
 	}
 	return t, r.err()
 }

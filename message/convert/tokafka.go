@@ -18,6 +18,16 @@ type ToKafka struct {
 	record  records.Record
 	amqp091 []byte // the converted properties of an AMQP 1.0 message
 	key     []byte // a key that was not a string
+	keyType byte   // of the header from which the record has its key
+}
+
+// ExactKey returns the key of the last record, or nil if different values of one type yield that key: a timestamp has
+// lost its milliseconds.
+func (c *ToKafka) ExactKey() []byte {
+	if c.keyType == 'T' {
+		return nil
+	}
+	return c.record.Key
 }
 
 // FromAMQP10 converts a message of the stream protocol. It goes through AMQP 0-9-1, so that consumers
@@ -101,7 +111,7 @@ func (c *ToKafka) addField(name, value []byte) {
 	case offsetHeader:
 		return
 	case KafkaKeyHeader:
-		if r.Key = scalarText(c.key[:0], value); typ != 'S' && typ != 'x' {
+		if r.Key, c.keyType = scalarText(c.key[:0], value), typ; typ != 'S' && typ != 'x' {
 			c.key = r.Key
 		}
 		return

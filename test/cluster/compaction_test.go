@@ -51,20 +51,26 @@ func (n *node) expectUpdates(want ...string) {
 	}
 }
 
+type compactionStatus struct {
+	State      string
+	Compacted  int `json:"compacted_offset"`
+	Tombstones int `json:"tombstone_offset"`
+}
+
+// compaction returns the status of the leader of "s". Its state is "unknown" if the request fails.
+func (n *node) compaction() compactionStatus {
+	var q struct{ Compaction compactionStatus }
+	if body, _ := n.Request("GET", ":15672/api/queues/%2f/s", ""); json.Unmarshal(body, &q) != nil {
+		q.Compaction.State = "unknown"
+	}
+	return q.Compaction
+}
+
 // awaitCompaction waits until the leader of "s" has a state, and has reached exactly the given offsets.
 func (n *node) awaitCompaction(state string, compacted, tombstones int) {
 	n.t.Helper()
-	type status struct {
-		State      string
-		Compacted  int `json:"compacted_offset"`
-		Tombstones int `json:"tombstone_offset"`
-	}
-	want := status{state, compacted, tombstones}
-	eventually(n.t, fmt.Sprintf("the compaction is %+v", want), func() bool {
-		var q struct{ Compaction status }
-		body, _ := n.Request("GET", ":15672/api/queues/%2f/s", "")
-		return json.Unmarshal(body, &q) == nil && q.Compaction == want
-	})
+	want := compactionStatus{state, compacted, tombstones}
+	eventually(n.t, fmt.Sprintf("the compaction is %+v", want), func() bool { return n.compaction() == want })
 }
 
 func (n *node) expectDoctor(t *testing.T, texts ...string) {
@@ -105,7 +111,59 @@ func testDeletedKeyStaysDeleted(t *testing.T) {
 	absent.expectUpdates("4 kept=3")
 }
 
-// TestCompactedStreamGainsReplicas adds them while passes run and keys are deleted.
+func TestReplicaAddedDuringAPass(t *testing.T) { testcluster.Run(t, testReplicaAddedDuringAPass) }
+
+func testReplicaAddedDuringAPass(t *testing.T) {
+	const end = 203
+	nodes := startCluster(t, 3)
+	names, home, added := allNames(nodes), nodes[0], nodes[1]
+	awaitVoters(t, nodes)
+	args := streamWithReplicas(1)
+	args["x-stream-max-segment-size-bytes"] = 1 // with slow fsyncs, a file for each message makes the pass long
+	home.open().Declare("s", true, args)
+	home.update(append(slices.Repeat([]string{"gone=1"}, end-2), "gone", "kept=1")...)
+	time.Sleep(time.Minute)
+	restore := home.DelaySyncs(home.Process(), 4*time.Millisecond)
+	home.setCompaction(true, "")
+	eventually(t, "the pass has replaced a file", func() bool { return home.compaction().Compacted > 0 })
+	home.mustRun("streams", "add_replica s "+names[1])
+	home.awaitStreamReplicas("s", end, names[:2]...)
+	if s := home.compaction(); s.State != "running" || s.Compacted >= end-3 {
+		t.Fatalf("the new replica may have copied no old value: %+v", s)
+	}
+	restore()
+	home.awaitCompaction("idle", end, end)
+	added.mustRun("streams", "restart_stream s --preferred-leader-node "+names[1])
+	added.awaitCompaction("idle", end, end)
+	added.expectUpdates("202 kept=1")
+}
+
+// TestCopyOfCompactedFilesIsKept restarts a replica that has never compacted anything itself.
+func TestCopyOfCompactedFilesIsKept(t *testing.T) { testcluster.Run(t, testCopyOfCompactedFilesIsKept) }
+
+func testCopyOfCompactedFilesIsKept(t *testing.T) {
+	nodes := startCluster(t, 3)
+	names, home := allNames(nodes), nodes[0]
+	awaitVoters(t, nodes)
+	home.setCompaction(true, "")
+	home.open().Declare("s", true, streamWithReplicas(1))
+	home.update("a=1", "a=2")
+	home.awaitCompaction("idle", 2, 2)
+	home.setCompaction(false, "")
+	for i := 1; i <= 2; i++ { // the second one copies the copy
+		home.mustRun("streams", "add_replica s "+names[i])
+		home.awaitStreamReplicas("s", 2, names[:i+1]...)
+		nodes[i].Stop()
+		nodes[i].Start()
+		home.awaitStreamReplicas("s", 2, names[:i+1]...)
+		if strings.Contains(nodes[i].Output(), "will be replaced") {
+			t.Fatalf("%s discards its replica", names[i])
+		}
+		home.mustRun("streams", "restart_stream s --preferred-leader-node "+names[i])
+	}
+}
+
+// TestCompactedStreamGainsReplicas starts with a standalone node, and deletes keys in between.
 func TestCompactedStreamGainsReplicas(t *testing.T) {
 	testcluster.Run(t, testCompactedStreamGainsReplicas)
 }
