@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/leveretmq/leveret/stream"
 )
@@ -20,6 +21,8 @@ import (
 const (
 	// maxPageBytes ends a fetchPage response. The last chunk may exceed the limit.
 	maxPageBytes = 2 << 20
+	// maxPageTime also ends it, or a slow disk could never serve the many small files of a compacted stream in time.
+	maxPageTime = time.Second
 	// maxFinalCopy is the most that a follower copies for the manifest that it installs.
 	maxFinalCopy = 16 << 20
 	// For catchUpTicks after a leader has served a manifest, it may keep a share of
@@ -81,9 +84,11 @@ func (r *replica) servePage(offset uint64) ([]byte, error) {
 	// The page starts after offset only if retention has removed the messages in between.
 	start := min(store.Status().LocalStart, first.Offset)
 	out := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 0, maxPageBytes*9/8), start), first.Offset)
-	end := first.Offset
+	end, began := first.Offset, time.Now()
 	for p := first; err == nil && !p.Empty() && p.Offset == end && len(out) < maxPageBytes; {
-		out, end = append(out, p.Data...), p.End
+		if out, end = append(out, p.Data...), p.End; time.Since(began) >= maxPageTime {
+			break
+		}
 		p, err = store.ReadLocal(end, &buf) // the next request reports the error
 	}
 	return binary.LittleEndian.AppendUint64(out, end), nil

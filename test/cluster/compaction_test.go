@@ -123,7 +123,7 @@ func testReplicaAddedDuringAPass(t *testing.T) {
 	home.open().Declare("s", true, args)
 	home.update(append(slices.Repeat([]string{"gone=1"}, end-2), "gone", "kept=1")...)
 	time.Sleep(time.Minute)
-	restore := home.DelaySyncs(home.Process(), 4*time.Millisecond)
+	restore := home.DelaySyncs(home.Process(), 20*time.Millisecond)
 	home.setCompaction(true, "")
 	eventually(t, "the pass has replaced a file", func() bool { return home.compaction().Compacted > 0 })
 	home.mustRun("streams", "add_replica s "+names[1])

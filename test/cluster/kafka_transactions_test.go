@@ -32,7 +32,8 @@ func copyExactlyOnce(ctx context.Context, seeds []string, id string, faults <-ch
 	ctx, kill := context.WithCancel(ctx)
 	defer kill()
 	timeout := map[string]time.Duration{"a": 8 * time.Second, "b": time.Minute}[id] // only that of b outlasts a fault
-	s, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(seeds...), kgo.Dialer(kafkaload.DialSlowly), kgo.WithContext(ctx),
+	s, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(seeds...), kgo.Dialer(kafkaload.DialSlowly),
+		kgo.WithContext(ctx),
 		kgo.TransactionalID(id), kgo.TransactionTimeout(timeout), kgo.ConsumerGroup("copy"), kgo.ConsumeTopics("in"),
 		kgo.SessionTimeout(10*time.Second), kgo.MetadataMinAge(time.Second), kgo.FetchMaxWait(time.Second),
 		kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
@@ -87,7 +88,8 @@ func testKafkaCopiesExactlyOnce(t *testing.T) {
 	for i := range faults {
 		clients.Go(func() {
 			for n, share := 0, total/faults; n < share; n++ {
-				source.Produce(ctx, &kgo.Record{Topic: "in", Partition: int32(n % 4), Value: fmt.Append(nil, i*share+n)}, nil)
+				source.Produce(ctx, &kgo.Record{Topic: "in", Partition: int32(n % 4),
+					Value: fmt.Append(nil, i*share+n)}, nil)
 				if n%(share/100) == 0 {
 					time.Sleep(round / 100)
 				}
@@ -171,7 +173,8 @@ func readCopies(t *testing.T, nodes []*node, seeds []string, store *testcluster.
 		})
 		ch := nodes[0].open().Channel
 		_ = ch.Qos(1000, 0, false) // after an error, the next call fails
-		deliveries, err := ch.ConsumeWithContext(ctx, name, "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
+		deliveries, err := ch.ConsumeWithContext(ctx, name, "", false, false, false, false,
+			amqp.Table{"x-stream-offset": "first"})
 		if err != nil {
 			t.Fatal(err)
 		}
