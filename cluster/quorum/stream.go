@@ -107,9 +107,12 @@ func (s *streamReplica) deleteStore(pos uint64) {
 // the Raft log: the stored commit index may lag behind a start offset that was already applied.
 func (s *streamReplica) recoveredStart() (start uint64, known bool) {
 	start, known = s.copiedStart, s.copiedStart > 0
+	clean := uint64(0)
 	note := func(attr []byte) {
 		if offset, ok := queue.StreamStart(attr); ok {
 			start, known = max(start, offset), true
+		} else if below, ok := queue.StreamClean(attr); ok {
+			clean = max(clean, below)
 		}
 	}
 	for seq := range s.r.state.streamState {
@@ -120,6 +123,10 @@ func (s *streamReplica) recoveredStart() (start uint64, known bool) {
 		if len(encodeChange(e)) == 0 {
 			_, _ = eachOp(e.GetData(), func(o *op) { note(o.attr) }) // resume has encoded the entry itself
 		}
+	}
+	// Only retention deletes the last compacted file, and with it the proof that applyClean needs.
+	if s.store.Status().Segments == 0 {
+		s.store.Trim(min(start, clean))
 	}
 	return start, known
 }

@@ -111,6 +111,28 @@ func testDeletedKeyStaysDeleted(t *testing.T) {
 	absent.expectUpdates("4 kept=3")
 }
 
+func TestCompactedStreamExpires(t *testing.T) { testcluster.Run(t, testCompactedStreamExpires) }
+
+func testCompactedStreamExpires(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	nodes[0].open().Declare("s", true, streamWithReplicas(3))
+	nodes[0].mustRun("streams", "set_topic_config s retention.ms=20000")
+	nodes[0].setCompaction(true, "")
+	nodes[0].update("a=1", "a=2")
+	time.Sleep(30 * time.Second) // a query would store the commit index of the new start offset
+	for _, n := range nodes {
+		n.Kill()
+	}
+	launchCluster(t, nodes)
+	nodes[0].awaitStreamReplicas("s", 2, allNames(nodes)...)
+	for _, n := range nodes {
+		if strings.Contains(n.Output(), "corrupt") {
+			t.Errorf("a healthy replica counts as corrupt:\n%s", n.Output())
+		}
+	}
+}
+
 func TestReplicaAddedDuringAPass(t *testing.T) { testcluster.Run(t, testReplicaAddedDuringAPass) }
 
 func testReplicaAddedDuringAPass(t *testing.T) {
