@@ -138,6 +138,16 @@ func ignoresCompaction(def *meta.Queue) bool {
 	return v == true && !def.Work && !isTopic
 }
 
+// withoutIgnoredCompaction returns the arguments from which those of a changed or added partition derive.
+func withoutIgnoredCompaction(def *meta.Queue) message.Table {
+	if !ignoresCompaction(def) {
+		return def.Arguments
+	}
+	return slices.DeleteFunc(slices.Clone(def.Arguments), func(f message.Field) bool {
+		return f.Name == compactionArgument
+	})
+}
+
 func isWorkArgument(f message.Field) bool {
 	key, ok := strings.CutPrefix(f.Name, "x-")
 	return ok && queue.IsWorkKey(key)

@@ -73,6 +73,10 @@ func TestCompactionOfAnEarlierBuildStaysOff(t *testing.T) {
 		`{"policies":[{"vhost":"/","name":"limit","pattern":"old","definition":%s}]}`, policy.Definition))
 	n.must(err)
 	compacts := func(name string) bool { return n.vhosts["/"].queues[name].Settings().Compaction != nil }
+	if n.restart(); compacts("old") {
+		t.Error("the upgrade has started compaction")
+	}
+	n.must(n.client("guest", "/").ConfigureTopic("old", settingKey("segment.ms", "1"), false))
 	if n.restart(); compacts("old") || !compacts("new") {
 		t.Errorf("compaction is %t for the old stream, and %t for the new one", compacts("old"), compacts("new"))
 	}

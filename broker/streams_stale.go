@@ -17,20 +17,23 @@ type limitGate struct {
 	// caughtUp is set once the node has had the write lock. A lease alone may come from a node that is also starting.
 	caughtUp   atomic.Bool
 	staleSince atomic.Pointer[time.Time] // nil unless the last check has found the limits stale
+	checkedAt  atomic.Int64              // the time of that check, in Unix nanoseconds
 }
 
 // isStale implements queue.RetentionOptions.Stale. It takes no lock.
 func (g *limitGate) isStale() bool {
 	since := g.staleSince.Load()
-	switch log := g.opt.MetadataLog; {
-	case log == nil || g.caughtUp.Load() && log.HasLease():
+	if log := g.opt.MetadataLog; log == nil || g.caughtUp.Load() && log.HasLease() {
 		if since != nil {
 			g.staleSince.Store(nil)
 		}
 		return false
-	case since == nil:
-		g.staleSince.Store(new(g.opt.Clock.Now()))
+	}
+	// A waiting stream asks all the time, so a long silence has ended the earlier wait.
+	now := g.opt.Clock.Now()
+	if last := g.checkedAt.Swap(now.UnixNano()); since == nil || now.Sub(time.Unix(0, last)) > 2*lowDiskGrace {
+		g.staleSince.Store(new(now))
 		return true
 	}
-	return !g.alarms.lowOnDisk.Load() || g.opt.Clock.Now().Sub(*since) < lowDiskGrace
+	return !g.alarms.lowOnDisk.Load() || now.Sub(*since) < lowDiskGrace
 }

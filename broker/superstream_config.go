@@ -48,7 +48,7 @@ func (s *Session) configurePartitions(
 			continue
 		}
 		def := *q.def
-		if def.Arguments, err = change.Apply(def.Arguments, t.Config, t.Replicas); err != nil {
+		if def.Arguments, err = change.Apply(withoutIgnoredCompaction(q.def), t.Config, t.Replicas); err != nil {
 			return nil, err
 		}
 		if err := cmp.Or(ValidateQueue(&def), argumentUses(def.Arguments).check(b.Features)); err != nil {

@@ -206,7 +206,8 @@ func (b *Broker) topicSettings(v *vhost, name string) (t TopicSettings, exists b
 	}
 	t.Replicas = max(len(remainingReplicas(first.def.Replicas)), 1)
 	args := first.Arguments()
-	t.firstID, t.arguments, t.Settings = first.def.ID, first.def.Arguments, args.WithPolicy(first.applied.settings())
+	t.arguments = withoutIgnoredCompaction(first.def)
+	t.firstID, t.Settings = first.def.ID, args.WithPolicy(first.applied.settings())
 	t.Declared = args.WithPolicy(nil)
 	return t, true
 }
