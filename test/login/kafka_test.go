@@ -61,9 +61,9 @@ func kafkaList[Resp kmsg.Response](c kafkaClient, r kmsg.Request, shows func(Res
 }
 
 // fetch returns the record batches of the topic s.
-func (c kafkaClient) fetch() (batches []byte, err error) {
+func (c kafkaClient) fetch(id [16]byte) (batches []byte, err error) {
 	r := kmsg.NewPtrFetchRequest()
-	r.Topics = []kmsg.FetchRequestTopic{{Topic: "s",
+	r.Topics = []kmsg.FetchRequestTopic{{Topic: "s", TopicID: id,
 		Partitions: []kmsg.FetchRequestTopicPartition{{PartitionMaxBytes: 1 << 20}}}}
 	err = kafkaCall(c, r, func(r *kmsg.FetchResponse) int16 {
 		batches = r.Topics[0].Partitions[0].RecordBatches
@@ -85,7 +85,8 @@ func (c kafkaClient) commit(group string) error {
 }
 
 func (c kafkaClient) deleteTopic(topic string) error {
-	return kafkaCall(c, &kmsg.DeleteTopicsRequest{TopicNames: []string{topic}},
+	return kafkaCall(c, &kmsg.DeleteTopicsRequest{TopicNames: []string{topic},
+		Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: &topic}}},
 		func(r *kmsg.DeleteTopicsResponse) int16 { return r.Topics[0].ErrorCode })
 }
 
@@ -97,7 +98,7 @@ type kafkaOperation struct {
 }
 
 // kafkaDataOperations use the topic s. batch is a record batch.
-func kafkaDataOperations(batch []byte) []kafkaOperation {
+func kafkaDataOperations(id [16]byte, batch []byte) []kafkaOperation {
 	return []kafkaOperation{
 		{"Metadata", "write:s", reads, func(c kafkaClient) error { return c.metadata("s", false) }},
 		{"Metadata of all topics", "read:s", reads, func(c kafkaClient) error {
@@ -109,12 +110,22 @@ func kafkaDataOperations(batch []byte) []kafkaOperation {
 				{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "s"}}},
 				func(r *kmsg.DescribeConfigsResponse) int16 { return r.Resources[0].ErrorCode })
 		}},
+		{"AlterConfigs", "configure:s", reads, func(c kafkaClient) error {
+			return kafkaCall(c, &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{
+				{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "s"}}},
+				func(r *kmsg.AlterConfigsResponse) int16 { return r.Resources[0].ErrorCode })
+		}},
+		{"DescribeProducers", "read:s", reads, func(c kafkaClient) error {
+			return kafkaCall(c, &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{
+				{Topic: "s", Partitions: []int32{0}}}},
+				func(r *kmsg.DescribeProducersResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+		}},
 		{"Produce", "write:s", changes, func(c kafkaClient) error {
 			return kafkaCall(c, &kmsg.ProduceRequest{Acks: -1, Topics: []kmsg.ProduceRequestTopic{
 				{Topic: "s", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}}}},
 				func(r *kmsg.ProduceResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 		}},
-		{"Fetch", "read:s", reads, func(c kafkaClient) error { return second(c.fetch()) }},
+		{"Fetch", "read:s", reads, func(c kafkaClient) error { return second(c.fetch(id)) }},
 		{"ListOffsets", "read:s", reads, func(c kafkaClient) error {
 			return kafkaCall(c, &kmsg.ListOffsetsRequest{ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{
 				{Topic: "s", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}}}}},
@@ -297,11 +308,16 @@ func TestKafkaPermissionMatrix(t *testing.T) {
 			leader := m.kafkaLeader("queues/v/s")
 			admin := administrator.openKafka(t, leader)
 			defer admin.Close()
-			batch, err := admin.fetch()
+			topics, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), admin)
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, op := range kafkaDataOperations(batch) {
+			id := topics.Topics[0].TopicID
+			batch, err := admin.fetch(id)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, op := range kafkaDataOperations(id, batch) {
 				m.checkKafka(op, leader, admin)
 			}
 			administrator.must(t, m.host, "POST", "leveret/kafka/groups/v/other/reset", `{"to": "latest", "topic": "s"}`)
