@@ -50,7 +50,8 @@ func (x transactor) stage(member string, generation int32) int16 {
 		&kmsg.TxnOffsetCommitRequest{Version: 3, TransactionalID: "tx",
 			Group: "g", ProducerID: x.id, ProducerEpoch: x.epoch, MemberID: member, Generation: generation,
 			Topics: []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t",
-				Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 7}}}}}).Topics[0].Partitions[0].ErrorCode
+				Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 7}}}},
+		}).Topics[0].Partitions[0].ErrorCode
 }
 
 func (x transactor) commit(version int16) int16 {
@@ -128,7 +129,8 @@ func TestOpenTransactionIsListedAndResumed(t *testing.T) {
 				&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"tx"}}).TransactionStates[0]
 			o := call[*kmsg.OffsetFetchResponse](c,
 				&kmsg.OffsetFetchRequest{Version: 7, Group: "g", RequireStable: true,
-					Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}}).Topics[0].Partitions[0]
+					Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}},
+				}).Topics[0].Partitions[0]
 			return fmt.Sprintln(len(listed.TransactionStates), d.State, len(d.Topics), o.Offset, codeNames[o.ErrorCode])
 		}
 		equal(t, "open", state(), "1 Ongoing 1 -1 UNSTABLE_OFFSET_COMMIT\n")

@@ -121,8 +121,17 @@ func TestKafkaTopicIDsWaitForRollingUpgrade(t *testing.T) {
 	awaitVoters(t, nodes)
 	l := kafkaload.NewLoad(t, kafkaOrders, seeds...)
 	l.Start()
+	hasTransactions := func() bool { // an old node would show aborted records
+		r := &kmsg.InitProducerIDRequest{TransactionalID: new("tx"), TransactionTimeoutMillis: 1000, ProducerID: -1}
+		return slices.ContainsFunc(newKafkaClient(t, seeds).SeedBrokers(), func(b *kgo.Broker) bool {
+			response, err := r.RequestWith(t.Context(), b)
+			return err == nil && response.ErrorCode == 0
+		})
+	}
 	for _, n := range nodes {
-		l.AwaitProgress()
+		if l.AwaitProgress(); hasTransactions() {
+			t.Error("a node allows transactions before all nodes can")
+		}
 		if topic := ordersThrough(t, seeds[0]); topic.TopicID != [16]byte{} {
 			t.Error("a node reports a topic ID before all nodes can")
 		}
@@ -133,6 +142,7 @@ func TestKafkaTopicIDsWaitForRollingUpgrade(t *testing.T) {
 		n.UseBinary("")
 		n.Start()
 	}
+	eventually(t, "transactions work", hasTransactions)
 	eventually(t, "the topic has an ID", func() bool { return ordersThrough(t, seeds[0]).TopicID != [16]byte{} })
 	l.AwaitProgress()
 	l.Verify()
