@@ -111,6 +111,12 @@ func TestFailureAtEveryFileOperation(t *testing.T) {
 		check(t, base.Flush())
 		end := base.Status().End
 		finish := func(r *replica) {
+			segments, _ := r.Layout()
+			for i, g := range segments[1:] {
+				if g.Start != segments[i].End {
+					t.Fatalf("the segments are not consecutive: %+v", segments)
+				}
+			}
 			r.verify(original)
 			r.SetPurge(end)
 			r.compact(end)
