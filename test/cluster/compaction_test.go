@@ -145,9 +145,11 @@ func testReplicaAddedDuringAPass(t *testing.T) {
 	home.open().Declare("s", true, args)
 	home.update(append(slices.Repeat([]string{"gone=1"}, end-2), "gone", "kept=1")...)
 	time.Sleep(time.Minute)
-	restore := home.DelaySyncs(home.Process(), 20*time.Millisecond)
+	restore := home.DelaySyncs(home.Process(), 4*time.Millisecond)
 	home.setCompaction(true, "")
 	eventually(t, "the pass has replaced a file", func() bool { return home.compaction().Compacted > 0 })
+	restore()
+	restore = home.DelaySyncs(home.Process(), 20*time.Millisecond) // too slow to serve all files in one page
 	home.mustRun("streams", "add_replica s "+names[1])
 	home.awaitStreamReplicas("s", end, names[:2]...)
 	if s := home.compaction(); s.State != "running" || s.Compacted >= end-3 {
