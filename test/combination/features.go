@@ -46,7 +46,8 @@ var features = combination{ // read-only
 		set: object{"x-quorum-initial-group-size": oneOf{1, 2}, "target-group-size": oneOf{2, 3}}},
 	{name: "stream-size", needs: tags{"cluster", "stream"}, set: object{"initial-cluster-size": oneOf{1, 2}}},
 	{name: "leader-locator", needs: tags{"cluster", "raft"}, set: object{"queue-leader-locator": "balanced"}},
-	{name: "master-locator", needs: tags{"cluster", "classic"}, set: object{"queue-master-locator": "min-masters"}},
+	{name: "master-locator", needs: tags{"cluster", "classic"}, weight: 2,
+		set: object{"queue-master-locator": "min-masters"}},
 	{name: "policy", weight: 2},
 	{name: "operator-policy", needs: tags{"policy"}},
 	// An alarm blocks a link like any publisher, so a link cannot drain a source that fills its destination's disk.
@@ -194,7 +195,7 @@ var features = combination{ // read-only
 	{name: "tx-relay", slot: "route", is: tags{forwarded, relayed}, excludes: tags{"hours"}, apply: throughRelay},
 	{name: "source-limits", needs: tags{"source"}, weight: 2, permits: &overSourceLimit},
 	{name: "keep-route", needs: tags{"shovel"}, apply: keepRoute},
-	{name: "shovel-groups", needs: tags{"remote-shovel", "group-length"}, weight: 0.7,
+	{name: "shovel-groups", needs: tags{"remote-shovel", "group-length"},
 		apply: func(p *plan) { p.shovelKeys["dest-group-by"] = p.settings["group-by"] }},
 	{name: "shovel-delayed", needs: tags{"shovel", "source", "schedule"}, weight: 0.7, apply: shovelDelayed},
 
