@@ -2,7 +2,6 @@ package broker
 
 import (
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -29,8 +28,6 @@ const (
 type Alarms struct {
 	opt    *Options
 	events *events
-
-	lowOnDisk atomic.Bool // this node's own disk has raised the alarm
 
 	mu              sync.Mutex // guards the following fields; subscribers are called with it held
 	raised          map[Alarm]alarmSources
@@ -80,7 +77,6 @@ func (s *Alarms) set(a Alarm, source alarmSources, raised bool) {
 	if raised {
 		s.raised[a] |= source
 	}
-	s.lowOnDisk.Store(s.raised[DiskAlarm]&(sourceMonitor|sourceStreams) != 0)
 	if (before == 0) == (s.raised[a] == 0) {
 		return
 	}

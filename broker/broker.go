@@ -252,7 +252,7 @@ func (b *Broker) assemble() {
 	b.events.init(top, o)
 	b.Redrives.idle.L = &b.Redrives.mu
 	b.Alarms = &Alarms{opt: o, events: b.events, raised: map[Alarm]alarmSources{}}
-	b.limitGate = &limitGate{opt: o, alarms: b.Alarms}
+	b.limitGate = &limitGate{opt: o}
 	b.Limits = &Limits{topology: top, opt: o}
 	b.Faults = &Faults{topology: top, opt: o}
 	b.Recovery = &Recovery{topology: top, opt: o, recoverDelayed: b.recoverDelayed}

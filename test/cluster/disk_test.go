@@ -348,3 +348,34 @@ func testRestoreAllNodesFromSnapshots(t *testing.T) {
 	awaitInSync(t, nodes, "work")
 	consumeRange(nodes[0], "work", 300)
 }
+
+func TestRetentionOnAFullDisk(t *testing.T) { testcluster.Run(t, testRetentionOnAFullDisk) }
+
+func testRetentionOnAFullDisk(t *testing.T) {
+	const stream = ":15672/api/leveret/streams/%2F/s"
+	nodes := prepareCluster(t, 3, "")
+	home := nodes[2]
+	home.UseSmallDisk()
+	launchCluster(t, nodes)
+	awaitVoters(t, nodes)
+	home.open().Declare("s", true, streamWithReplicas(1))
+	home.mustRun("streams", "set_topic_config s retention.ms=20000")
+	home.update("k=expires")
+	home.FillDisk()
+	time.Sleep(20 * time.Second)
+	home.awaitResponse(stream, `"start_offset":1,`)
+
+	home.FreeDisk()
+	home.update("k=stays")
+	home.FillDisk()
+	home.Partition()
+	eventuallySucceeds(t, func() error {
+		_, err := nodes[0].Request(http.MethodPut, stream+"/config", `{"config":{"retention.ms":"3600000"}}`)
+		return err
+	})
+	time.Sleep(90 * time.Second)
+	home.Heal()
+	home.FreeDisk()
+	awaitSameDefinitions(t, nodes)
+	home.expectUpdates("1 k=stays")
+}
