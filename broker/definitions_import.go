@@ -349,7 +349,9 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 		cs = append(cs, putIfChanged(b.meta.GlobalParameters[p.Name], &p, b.meta.PutGlobalParameter)...)
 	}
 	for _, p := range i.policies {
-		cs = append(cs, policyUses(p).record(b.Features)...)
+		if uses := policyUses(p); uses.check(b.Features) == nil { // checkPolicyWork also admits a stored policy
+			cs = append(cs, uses.record(b.Features)...)
+		}
 		cs = append(cs, putIfChanged(b.meta.Policies[p.PolicyName], &p, b.Policies.putPolicy)...)
 	}
 	return cs

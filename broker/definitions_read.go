@@ -332,7 +332,7 @@ func (i *importer) readQueue(item json.RawMessage) error {
 		return invalidf("%s", errorText(err))
 	}
 	isGiven := func(s featureUse) bool { _, given := args.Get("x-" + s.key); return given }
-	if def.Work = needsWorkFlag(args); def.Work || slices.ContainsFunc(gatedSettings, isGiven) {
+	if enableArguments(&def); def.Work || slices.ContainsFunc(gatedSettings, isGiven) {
 		i.checks = append(i.checks, func() error { return i.checkQueueFeatures(&def) })
 	}
 	i.queues = append(i.queues, def)

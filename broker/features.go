@@ -120,14 +120,14 @@ func (e *OutdatedNodesError) Unwrap() error { return invalidf("%s", e.Error()) }
 //     written. An upgrade therefore changes the behaviour of no queue.
 //   - Work is set only if all members support it, and the cluster admits no older node afterwards.
 //
-// The same holds for compaction, which deletes messages.
+// The same holds for compaction and the field Compacts.
 
 const compactionArgument = "x-" + queue.CompactionKey
 
-// needsWorkFlag reports whether a new queue with these arguments gets the field Work.
-func needsWorkFlag(t message.Table) bool {
-	v, _ := t.Get(compactionArgument)
-	return v == true || firstWorkArgument(t) != ""
+// enableArguments sets the fields Work and Compacts of a new queue.
+func enableArguments(def *meta.Queue) {
+	v, _ := def.Arguments.Get(compactionArgument)
+	def.Work, def.Compacts = firstWorkArgument(def.Arguments) != "", v == true
 }
 
 // ignoresCompaction reports whether an earlier build has stored the argument that turns on compaction. No such build
@@ -135,7 +135,7 @@ func needsWorkFlag(t message.Table) bool {
 func ignoresCompaction(def *meta.Queue) bool {
 	v, _ := def.Arguments.Get(compactionArgument)
 	_, isTopic := def.Arguments.Get(topicconfig.Argument)
-	return v == true && !def.Work && !isTopic
+	return v == true && !def.Compacts && !isTopic
 }
 
 // withoutIgnoredCompaction returns the arguments from which those of a changed or added partition derive.
@@ -171,10 +171,10 @@ func firstWorkKey(definition map[string]any) (first string) {
 	return first
 }
 
-// enableWork sets p.Work if the policy has a work setting or compacts, and returns the features that it needs.
+// enableWork sets the fields Work and Compacts of a new policy, and returns the features that it needs.
 func enableWork(p *meta.Policy) featureUses {
 	definition, _ := decodeObject(p.Definition)
-	p.Work = firstWorkKey(definition) != "" || definition[queue.CompactionKey] == true
+	p.Work, p.Compacts = firstWorkKey(definition) != "", definition[queue.CompactionKey] == true
 	return policyUses(*p)
 }
 
@@ -184,7 +184,8 @@ func policyUses(p meta.Policy) featureUses {
 	key := ""
 	if p.Work {
 		key = firstWorkKey(definition)
-	} else {
+	}
+	if !p.Compacts {
 		delete(definition, queue.CompactionKey)
 	}
 	return usesOf(key, "", func(name string) any { return definition[name] })
@@ -192,11 +193,15 @@ func policyUses(p meta.Policy) featureUses {
 
 // parseStoredArguments is parseArguments for a definition, whose work settings may not apply.
 func parseStoredArguments(def *meta.Queue) (queue.Arguments, error) {
-	if def.Work || !needsWorkFlag(def.Arguments) {
-		return parseArguments(def.VHost, def.Name, def.Arguments)
+	applied := def.Arguments
+	ignoresWork := !def.Work && firstWorkArgument(applied) != ""
+	if ignoresWork {
+		applied = slices.DeleteFunc(slices.Clone(applied), isWorkArgument)
 	}
-	args, err := parseArguments(def.VHost, def.Name, slices.DeleteFunc(slices.Clone(def.Arguments), isWorkArgument))
-	args.Table = def.Arguments // applications redeclare the queue with them
+	args, err := parseArguments(def.VHost, def.Name, applied)
+	if ignoresWork {
+		args.Table = def.Arguments // applications redeclare the queue with them
+	}
 	if ignoresCompaction(def) {
 		args.Compaction = nil
 	}
@@ -207,9 +212,9 @@ func parseStoredArguments(def *meta.Queue) (queue.Arguments, error) {
 func (p *policy) dropIgnoredWorkKeys() {
 	if !p.def.Work {
 		maps.DeleteFunc(p.values, func(key string, _ any) bool { return queue.IsWorkKey(key) })
-		if p.values[queue.CompactionKey] == true {
-			delete(p.values, queue.CompactionKey)
-		}
+	}
+	if !p.def.Compacts && p.values[queue.CompactionKey] == true {
+		delete(p.values, queue.CompactionKey)
 	}
 }
 
@@ -221,8 +226,10 @@ func (b *Broker) warnAboutIgnoredWorkSettings() {
 		name := firstWorkArgument(q.Arguments)
 		if ignoresCompaction(q) {
 			name = compactionArgument
+		} else if q.Work {
+			continue
 		}
-		if name != "" && !q.Work {
+		if name != "" {
 			b.opt.Logger.Warn("queue argument has no effect, because an earlier build declared the queue; "+
 				"use a policy instead", "argument", name, "vhost", q.VHost, "queue", q.Name)
 		}
@@ -230,10 +237,12 @@ func (b *Broker) warnAboutIgnoredWorkSettings() {
 	for _, p := range b.meta.Policies {
 		definition, _ := decodeObject(p.Definition)
 		key := firstWorkKey(definition)
-		if definition[queue.CompactionKey] == true {
+		if definition[queue.CompactionKey] == true && !p.Compacts {
 			key = queue.CompactionKey
+		} else if p.Work {
+			continue
 		}
-		if key != "" && !p.Work {
+		if key != "" {
 			b.opt.Logger.Warn("policy key has no effect, because an earlier build stored the policy; "+
 				"set the policy again when all nodes are upgraded", "key", key, "vhost", p.VHost, "policy", p.Name)
 		}
@@ -244,13 +253,11 @@ func (b *Broker) warnAboutIgnoredWorkSettings() {
 // stored already stays as it is, so that a node that imports it at startup can be upgraded, and
 // does not start to compact. mu must be held.
 func (i *importer) checkPolicyWork(p *meta.Policy) error {
-	uses := enableWork(p)
-	err := uses.check(i.b.Features)
-	compacts := slices.Contains(uses, featureUse{queue.CompactionKey, feature.Compaction})
-	if old := i.b.meta.Policies[p.PolicyName]; old != nil && (err != nil || compacts) {
-		ignored := *p
-		if ignored.Work = false; meta.Equal(old, &ignored) {
-			*p = ignored
+	err := enableWork(p).check(i.b.Features)
+	if old := i.b.meta.Policies[p.PolicyName]; old != nil && (err != nil || p.Compacts) {
+		stored := *p
+		if stored.Work, stored.Compacts = old.Work, old.Compacts; meta.Equal(old, &stored) {
+			*p = stored
 			return nil
 		}
 	}

@@ -60,13 +60,19 @@ func TestWorkSettingsOfAnEarlierBuildStayIgnored(t *testing.T) {
 }
 
 func TestCompactionOfAnEarlierBuildStaysOff(t *testing.T) {
+	t.Run("alone", func(t *testing.T) { testIgnoredCompaction(t, false) })
+	t.Run("beside work settings", func(t *testing.T) { testIgnoredCompaction(t, true) })
+}
+
+func testIgnoredCompaction(t *testing.T, work bool) {
 	n, old := newNode(t), meta.New()
 	n.Close()
 	args := message.Table{{Name: "x-queue-type", Value: "stream"}, {Name: compactionArgument, Value: true}}
 	policy := inFlightPolicy("old")
 	policy.Definition = json.RawMessage(`{"max-age":"1D","stream-compaction":true}`)
+	policy.Work = work
 	n.must(n.store.Commit(append(old.PutPolicy(&policy),
-		old.PutQueue(&meta.Queue{ID: 1000, VHost: "/", Name: "old", Durable: true, Arguments: args})...)))
+		old.PutQueue(&meta.Queue{ID: 1000, VHost: "/", Name: "old", Durable: true, Arguments: args, Work: work})...)))
 	n.open()
 	n.must(n.client("guest", "/").declare(QueueDeclare{Queue: "new", Durable: true, Arguments: args}))
 	_, err := n.Import(t.Context(), fmt.Appendf(nil,
@@ -148,6 +154,18 @@ func TestWorkSettingsNeedUpgradedNodes(t *testing.T) {
 	cluster.outdated = []string{"joining@host"} // it has not connected yet, and is refused if it is too old
 	_, err = m.Policies.Put(t.Context(), inFlightPolicy("q"))
 	m.must(err)
+}
+
+func TestImportOfAStoredPolicyRecordsNoFeature(t *testing.T) {
+	m := newMember(t, true, func(o *Options) { o.Cluster = &mixedCluster{outdated: []string{"old@host"}} })
+	policy := inFlightPolicy("q")
+	policy.Definition = mustJSON(map[string]any{queue.CompactionDirtyPercentKey: 10})
+	m.must(m.updates.administer(t.Context(), func() ([]meta.Change, error) { return m.Policies.putPolicy(&policy), nil }))
+	_, err := m.Import(t.Context(), fmt.Appendf(nil,
+		`{"policies":[{"vhost":"/","name":"limit","pattern":"q","definition":%s}]}`, policy.Definition))
+	if m.must(err); m.Features.InUse(feature.Compaction) {
+		t.Error("the import has recorded a feature that a member does not support")
+	}
 }
 
 // An older leader would ignore the setting, and drop the dead letters.

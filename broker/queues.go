@@ -366,8 +366,8 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	}
 	id, cs := s.b.meta.NextID()
 	def := &meta.Queue{ID: id, VHost: s.vhost.name, Name: name, Arguments: m.Arguments, User: s.opt.User.Name(),
-		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete,
-		Work: needsWorkFlag(m.Arguments)}
+		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete}
+	enableArguments(def)
 	var owner *Session
 	if m.Exclusive {
 		owner = s

@@ -148,9 +148,10 @@ func (s *Session) partitionArguments(first string, given message.Table) (message
 	if _, located := args.Get(leaderLocatorArg); !located {
 		args = append(args, message.Field{Name: leaderLocatorArg, Value: "balanced"})
 	}
+	def := &meta.Queue{VHost: s.vhost.name, Name: first, Durable: true, Arguments: args}
+	enableArguments(def)
 	return args, cmp.Or(s.b.Compat.checkQueueArguments(s.vhost.name, first, args),
-		s.b.Limits.checkNewQueue(s.vhost.name, first, args),
-		ValidateQueue(&meta.Queue{VHost: s.vhost.name, Name: first, Durable: true, Arguments: args, Work: true}))
+		s.b.Limits.checkNewQueue(s.vhost.name, first, args), ValidateQueue(def))
 }
 
 // checkNewSuperStream refuses a super stream whose names are in use, or that would exceed a limit.
@@ -194,7 +195,8 @@ func (s *Session) newPartitions(
 	for _, p := range view.Partitions {
 		id, reserved := b.meta.NextID()
 		def := &meta.Queue{ID: id, VHost: view.VHost, Name: p.Stream, Arguments: args, User: s.opt.User.Name(),
-			Durable: true, Work: needsWorkFlag(args)}
+			Durable: true}
+		enableArguments(def)
 		cs = append(append(cs, reserved...), place(def)...)
 		q, err := b.addQueue(def, nil)
 		if err != nil {

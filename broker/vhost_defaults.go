@@ -117,7 +117,7 @@ func (vs *VHosts) addVHostDefaults(vhost string, defaults *VHostDefaults) (cs []
 		name := meta.PolicyName{VHost: vhost, Operator: true, Name: p.Name}
 		def := &meta.Policy{PolicyName: name, Pattern: p.Queues, ApplyTo: p.ApplyTo, Definition: p.Definition}
 		if err := enableWork(def).check(vs.features); err != nil {
-			def.Work = false // its other keys apply
+			def.Work, def.Compacts = false, false // its other keys apply
 			if policyUses(*def).check(vs.features) != nil {
 				vs.opt.Logger.Error("a default operator policy is skipped; set it later",
 					"vhost", vhost, "policy", p.Name, "err", err)

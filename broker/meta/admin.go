@@ -70,6 +70,8 @@ type Policy struct {
 	Definition json.RawMessage
 	// Work is true if Definition has work settings that apply; see Queue.Work.
 	Work bool `json:"-"`
+	// Compacts is the same for stream-compaction.
+	Compacts bool `json:"-"`
 }
 
 // ParameterName names a runtime parameter of a virtual host.

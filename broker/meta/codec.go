@@ -126,7 +126,7 @@ func (q *Queue) code(c *coder) {
 	c.uvarint(&q.ID)
 	c.strings(&q.VHost, &q.Name)
 	marked := q.DeletionMark != 0
-	if c.flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Paused, &marked); marked {
+	if c.flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Paused, &marked, &q.Compacts); marked {
 		c.uvarint(&q.DeletionMark)
 	}
 	c.table(&q.Arguments)

@@ -50,9 +50,11 @@ type Queue struct {
 	// Replicas lists the replicas of a replicated queue, which runs on its leader's node. It is nil
 	// for a queue that exists only on its home node.
 	Replicas []Replica
-	// Work is true if Arguments has work settings or compaction that apply. It is false if an earlier build, which
+	// Work is true if Arguments has work settings that apply. It is false if an earlier build, which
 	// ignored these arguments, declared the queue.
 	Work bool
+	// Compacts is the same for x-stream-compaction. The argument of a configured Kafka topic applies without it.
+	Compacts bool
 	// DeletionMark is not 0 while a node of a cluster may propose a conditional deletion. It is from NextID.
 	DeletionMark uint64
 }
