@@ -92,7 +92,7 @@ func (s *Store) Expired(c Cutoff) (start uint64, oldest int64) {
 		case latest >= c.Before && (isNewest || c.Keeps(bytes, g.Bytes)):
 			return start, latest
 		case isNewest:
-			// A message that arrives before the removal joins the segment, and so wakes nobody.
+			// A message that arrives before the removal joins the segment without triggering a wakeup.
 			return max(start, g.End), c.Before + time.Second.Milliseconds()
 		}
 		start, bytes = max(start, s.segments[i+1].Start), bytes-g.Bytes

@@ -28,7 +28,7 @@ func lowestTimestamp(version int16) int64 { return earliestTimestamp - max(int64
 const (
 	// searchTimeout limits a ListOffsets request. It is below the request timeouts of most clients.
 	searchTimeout = 25 * time.Second
-	// parallelSearches limits the partitions that a request reads at a time. An archive downloads no more.
+	// parallelSearches limits the partitions that a request reads at a time. It matches the download limit.
 	parallelSearches = 8
 )
 

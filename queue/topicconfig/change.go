@@ -61,7 +61,7 @@ func (ch Change) Apply(args message.Table, topic Config, replicas int) (message.
 	if err != nil {
 		return nil, err
 	}
-	// Kafka also requires no more replicas than a partition has.
+	// Kafka also caps the value at the partition's number of replicas.
 	if n := c.Number(MinInSync); n != old.Number(MinInSync) && min(int(n), replicas) > Majority(replicas) {
 		return nil, invalid("%s is %d, but a record is acknowledged when %d of the %d replicas have fsynced it; "+
 			"lower the value, or use more replicas", MinInSync, n, Majority(replicas), replicas)

@@ -175,7 +175,7 @@ func (c *Coordinator) Stage(
 }
 
 // End commits or aborts the open transaction. A repeat succeeds until the ID is used again. The stored decision is the
-// result, but End also waits for the partitions, so that a client can usually read what it has committed.
+// result, but End also waits for the partitions, so that a client can usually read its committed records.
 func (c *Coordinator) End(ctx context.Context, id string, p Producer, commit bool) error {
 	decision, outcome := Aborting, Aborted
 	if commit {
