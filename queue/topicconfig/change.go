@@ -9,7 +9,7 @@ import (
 )
 
 // MaxBytes limits the keys and values of a Config, which each of a topic's partitions stores.
-const MaxBytes = 2 << 10
+const MaxBytes = 8 << 10
 
 var errTooLarge = invalid("the keys and values of a topic may have at most %d bytes", MaxBytes)
 

@@ -130,7 +130,8 @@ func TestTopicAdministrationInCluster(t *testing.T) {
 // would send the request again and get TOPIC_ALREADY_EXISTS.
 func TestLargestTopicInCluster(t *testing.T) {
 	admin, started := kadm.NewClient(startEmbeddedCluster(t)), time.Now()
-	_, err := admin.CreateTopic(t.Context(), 1000, 3, nil, "wide")
+	config := map[string]*string{"leader.replication.throttled.replicas": new(strings.Repeat("0:1,", 2000) + "0:1")}
+	_, err := admin.CreateTopic(t.Context(), 1000, 3, config, "wide")
 	must(t, "create the topic", err)
 	t.Log("created after", time.Since(started))
 	awaitLeaders(t, admin, "wide", 1000, 3)
