@@ -77,6 +77,7 @@ func (r *replica) servePage(offset uint64) ([]byte, error) {
 		return nil, errCannotServeSnapshot
 	}
 	var buf []byte
+	began := time.Now()
 	first, err := store.ReadLocal(offset, &buf)
 	if err != nil {
 		return nil, fmt.Errorf("read offset %d: %w", offset, err)
@@ -84,7 +85,7 @@ func (r *replica) servePage(offset uint64) ([]byte, error) {
 	// The page starts after offset only if retention has removed the messages in between.
 	start := min(store.Status().LocalStart, first.Offset)
 	out := binary.AppendUvarint(binary.AppendUvarint(make([]byte, 0, maxPageBytes*9/8), start), first.Offset)
-	end, began := first.Offset, time.Now()
+	end := first.Offset
 	for p := first; err == nil && !p.Empty() && p.Offset == end && len(out) < maxPageBytes; {
 		if out, end = append(out, p.Data...), p.End; time.Since(began) >= maxPageTime {
 			break
