@@ -120,3 +120,19 @@ func TestRestoredMessages(t *testing.T) {
 		})
 	}
 }
+
+func TestUnreplayedTransactionsHoldBackReaders(t *testing.T) {
+	const offsetKind, abortKind = 2, 12 // of state records
+	for kind, want := range map[byte]uint64{offsetKind: 5, abortKind: 0} {
+		n := newNode(t)
+		n.must(n.client("guest", "/").declare(QueueDeclare{Queue: "s", Durable: true,
+			Arguments: message.Table{{Name: "x-queue-type", Value: "stream"}}}))
+		q := n.vhosts["/"].queues["s"]
+		n.Recovery.NoteDataLoss()
+		n.Recovery.noteOrphan(q.def.ID, maxSequence+1, []byte{8, kind, 5, 0, 0, 0, 0, 0, 0, 0, 1, 'p'})
+		n.Recovery.skipOrphans(q.Queue)
+		if got := q.StreamStore().Decided(5); got != want {
+			t.Errorf("after a record of kind %d, readers may go up to offset %d, want %d", kind, got, want)
+		}
+	}
+}

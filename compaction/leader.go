@@ -52,6 +52,9 @@ func (l *leadership) check() bool {
 	if !ok || state.Archived || !l.n.opt.Enabled() {
 		return ok
 	}
+	if l.n.salvaged.Load() {
+		l.store.StopCompaction(stream.UnknownAborts)
+	}
 	if target := l.due(&state); target > 0 {
 		l.store.Compact(target)
 	}

@@ -60,5 +60,5 @@ func withSalvageHint(err error) error {
 		return err
 	}
 	return fmt.Errorf("%w; restore a backup into a new directory, or start with --salvage (Options.Salvage), "+
-		"which recovers the readable data and deletes nothing", err)
+		"which recovers the readable data and deletes nothing, but can reveal aborted Kafka transactions", err)
 }

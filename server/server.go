@@ -418,6 +418,9 @@ func (s *Server) openLog(state *startupState) (err error) {
 	if err != nil {
 		return fmt.Errorf("open message store in %s: %w", s.opt.DataDir, err)
 	}
+	if s.log.Stats().Salvaged > 0 {
+		s.broker.Compaction.NoteSalvage()
+	}
 	s.removeDeletedStreams(deleted)
 	return nil
 }

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"time"
@@ -104,7 +105,7 @@ func (s *Store) Progress() Progress {
 func (s *Store) progressLocked() Progress {
 	p := s.progress
 	p.Cleaned = max(p.Cleaned, s.start)
-	p.Target = max(p.Target, p.Cleaned)
+	p.Target, p.Failure = max(p.Target, p.Cleaned), cmp.Or(s.stopReason, p.Failure)
 	return p
 }
 
@@ -125,11 +126,16 @@ func (s *Store) Compact(below uint64) {
 	}
 }
 
-// StopCompaction interrupts a pass, and overrides Limits.Compacted for as long as the Store is open.
-func (s *Store) StopCompaction() {
+// UnknownAborts is the reason for StopCompaction after a recovery that may have lost the outcomes of transactions.
+const UnknownAborts = "it is paused until that node restarts, because the recovery may have revealed records of " +
+	"aborted Kafka transactions, which would replace committed values; check the stream first"
+
+// StopCompaction interrupts a pass, and overrides Limits.Compacted for as long as the Store is open. The reason
+// becomes Progress.Failure.
+func (s *Store) StopCompaction(reason string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.compactionStopped, s.limits.Compacted, s.progress.Target = true, false, 0
+	s.stopReason, s.limits.Compacted, s.progress.Target = reason, false, 0
 }
 
 // SetPurge applies a committed Purge.Below.

@@ -32,14 +32,14 @@ type retention struct {
 	trimPending bool
 	sealedEnd   uint64 // a segment that ends here is complete; see Seal
 
-	compactionStopped bool // see StopCompaction
+	stopReason string // see StopCompaction
 }
 
 // SetLimits applies limits from the next message on.
 func (s *Store) SetLimits(limits Limits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	limits.Compacted = limits.Compacted && !s.compactionStopped
+	limits.Compacted = limits.Compacted && s.stopReason == ""
 	if s.limits = limits; !limits.Compacted {
 		s.progress.Target = 0
 	}

@@ -70,6 +70,9 @@ func TestForcedLeaderWarnsOfUnknownOutcomes(t *testing.T) {
 			if synctest.Wait(); !strings.Contains(log.String(), want) || want == "" && log.Len() > 0 {
 				t.Errorf("the log has %q, want %q", log, want)
 			}
+			if paused := s.store.Progress().Failure != ""; paused != (want != "") {
+				t.Errorf("compaction is paused: %t, with the log %q", paused, log)
+			}
 		})
 	}
 }

@@ -282,3 +282,21 @@ func testCompactionWithExportAndArchive(t *testing.T) {
 	n.expectUpdates("1 a=2", "2 a=3", "3 a=4")
 	n.expectDoctor(t, "compaction_archived")
 }
+
+func TestSalvagePausesCompaction(t *testing.T) { testcluster.Run(t, testSalvagePausesCompaction) }
+
+func testSalvagePausesCompaction(t *testing.T) {
+	n := prepareStandalone(t, testcluster.Reserve(t, 1), 0)
+	n.Start()
+	n.open().Declare("s", true, streamWithReplicas(1))
+	n.update("k=1", "k=2", "flush="+strings.Repeat("x", 5<<20))
+	n.Stop()
+	n.removeData("log")
+	n.startOrSalvage()
+	n.setCompaction(true, "")
+	time.Sleep(5 * time.Second)
+	n.expectUpdates("0 k=1", "1 k=2")
+	n.expectDoctor(t, "compaction_stuck", "aborted Kafka transactions")
+	n.Restart()
+	n.awaitCompaction("idle", 3, 3)
+}

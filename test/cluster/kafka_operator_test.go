@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -92,4 +93,33 @@ func testOperatorAbortsKafkaTransactions(t *testing.T) {
 	run(second, byProducer, false, "has no open transaction")
 	second.awaitResponse(stream, `"stable_offset":4,`)
 	first.awaitResponse(":15692/metrics", "\nrabbitmq_kafka_transaction_max_age_seconds 0\n")
+}
+
+// A node that starts without a stream's definition has its files, but has not replayed its aborts.
+func TestSalvagedDefinitionsShowNoAbortedRecord(t *testing.T) {
+	testcluster.Run(t, testSalvagedDefinitionsShowNoAbortedRecord)
+}
+
+func testSalvagedDefinitionsShowNoAbortedRecord(t *testing.T) {
+	nodes, seeds := startKafkaCluster(t)
+	home := nodes[2]
+	home.declareFilled("s", streamWithReplicas(1), 0)
+	awaitSameDefinitions(t, nodes)
+	c := newKafkaClient(t, seeds, kgo.TransactionalID("job"))
+	if err := errors.Join(c.BeginTransaction(), c.ProduceSync(t.Context(), &kgo.Record{Topic: "s"}).FirstErr(),
+		c.EndTransaction(t.Context(), kgo.TryAbort)); err != nil {
+		t.Fatal(err)
+	}
+	c.Close()
+	home.update("k=v", "flush="+strings.Repeat("x", 5<<20))
+	home.Stop()
+	home.flipKeys("\x00\x01/\x00\x01s")
+	home.startOrSalvage()
+	expectText(t, home.Output(), "definition was missing at startup")
+	ch := home.open()
+	ch.Prefetch(1)
+	_, err := ch.Consume("s", "", false, false, false, false, nil)
+	expectText(t, fmt.Sprint(err), "has no leader")
+	home.Restart()
+	home.expectUpdates("1 k=v")
 }

@@ -315,7 +315,7 @@ var mutants = []mutant{
 		`s.applyClean(clean)`,
 		``, rule("TestRevertedReplicaIsReplaced")},
 	{"a reverted replica compacts", "cluster/quorum/stream_compaction.go",
-		`s.store.StopCompaction()`,
+		`s.store.StopCompaction("the replica is being replaced")`,
 		``, rule("TestRevertedReplicaIsReplaced")},
 	{"merged segments ignore the size limit", "compaction/pass.go",
 		`p.limits.MergeBytes == 0`,

@@ -77,7 +77,8 @@ func clusterCommands() []command {
 			short: "Make a stopped node start with the data on its disk, after all nodes were restored from " +
 				"backups or snapshots",
 			long: "Stop the node's process or its broker first. The command takes effect at the next start. " +
-				"With --alone, it lists the queues that will be deleted, and asks for confirmation on a terminal.",
+				"With --alone, it lists the queues that will be deleted, and asks for confirmation on a terminal. " +
+				"A stream replica that was catching up can then show records of aborted Kafka transactions.",
 			example: "force_boot --data-dir /var/lib/leveret",
 			do:      forceBoot,
 			flags: func(f *pflag.FlagSet) {
