@@ -25,6 +25,7 @@ func absentAPIs() []api {
 		newAPI(0, 1, func(*conn, *kmsg.DescribeClientQuotasRequest) *kmsg.DescribeClientQuotasResponse {
 			return &kmsg.DescribeClientQuotasResponse{Entries: []kmsg.DescribeClientQuotasResponseEntry{}}
 		}),
+		newAPI(0, 1, refuseClientQuotas),
 		// librdkafka reports no error unless version 1 is advertised.
 		newAPI(0, 1, func(c *conn, _ *kmsg.ConsumerGroupHeartbeatRequest) *kmsg.ConsumerGroupHeartbeatResponse {
 			err := errorf(codeUnsupportedVersion, "group.protocol=consumer is not supported; set group.protocol=classic")
@@ -32,4 +33,18 @@ func absentAPIs() []api {
 			return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: codeOf(err), ErrorMessage: messageOf(err)}
 		}),
 	}
+}
+
+// refuseClientQuotas repeats each entity, because clients find their results by it.
+func refuseClientQuotas(_ *conn, r *kmsg.AlterClientQuotasRequest) *kmsg.AlterClientQuotasResponse {
+	refusal := []kmsg.AlterClientQuotasResponseEntry{
+		{ErrorCode: codeInvalidRequest, ErrorMessage: new("Client quotas are not supported.")}}
+	results := slices.Repeat(refusal, len(r.Entries))
+	for i, entry := range r.Entries {
+		for _, e := range entry.Entity {
+			results[i].Entity = append(results[i].Entity,
+				kmsg.AlterClientQuotasResponseEntryEntity{Type: e.Type, Name: e.Name})
+		}
+	}
+	return &kmsg.AlterClientQuotasResponse{Entries: results}
 }
