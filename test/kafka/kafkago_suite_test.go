@@ -65,7 +65,7 @@ var kafkaGoExcluded = map[string]string{ // read-only
 	"TestClientTxnOffsetCommit":   "it commits with an instance ID that no member has, which Kafka 3.9 refuses too",
 	"TestClientAlterClientQuotas": "Leveret has no client quotas",
 	"TestConn/nettest":            "kafka-go's README says to skip it from Kafka 2.3.1 on",
-	"TestDialerResolver":          otherAddress,
+	"TestDialerResolver":          "in four cases, " + brokerOne + "; in the fifth, " + otherAddress,
 	"TestWriter/running_out_of_max_attempts_should_return_an_error": otherAddress,
 }
 

@@ -110,10 +110,17 @@ func kafkaDataOperations(id [16]byte, batch []byte) []kafkaOperation {
 				{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "s"}}},
 				func(r *kmsg.DescribeConfigsResponse) int16 { return r.Resources[0].ErrorCode })
 		}},
-		{"AlterConfigs", "configure:s", reads, func(c kafkaClient) error {
+		{"AlterConfigs", "configure:s", changes, func(c kafkaClient) error {
 			return kafkaCall(c, &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{
 				{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "s"}}},
 				func(r *kmsg.AlterConfigsResponse) int16 { return r.Resources[0].ErrorCode })
+		}},
+		{"IncrementalAlterConfigs", "configure:s", changes, func(c kafkaClient) error {
+			r := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+				ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "s",
+				Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "flush.ms", Value: new("1")}}}}}
+			return kafkaCall(c, r,
+				func(r *kmsg.IncrementalAlterConfigsResponse) int16 { return r.Resources[0].ErrorCode })
 		}},
 		{"DescribeProducers", "read:s", reads, func(c kafkaClient) error {
 			return kafkaCall(c, &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{
@@ -196,6 +203,39 @@ func kafkaGroupOperations() []kafkaOperation {
 	}
 }
 
+// kafkaTransactionOperations commit an offset of the group g with the transactional ID tx.
+func kafkaTransactionOperations() []kafkaOperation {
+	var id int64 // its epoch is 0, unless a refused InitProducerID has had an effect
+	return []kafkaOperation{
+		{"InitProducerID", "write:tx", reads, func(c kafkaClient) error {
+			return kafkaCall(c, &kmsg.InitProducerIDRequest{TransactionalID: new("tx"), ProducerID: -1,
+				TransactionTimeoutMillis: 600_000}, func(r *kmsg.InitProducerIDResponse) int16 {
+				id = r.ProducerID
+				return r.ErrorCode
+			})
+		}},
+		{"AddPartitionsToTxn", "write:tx write:s", changes, func(c kafkaClient) error {
+			return kafkaCall(c, &kmsg.AddPartitionsToTxnRequest{TransactionalID: "tx", ProducerID: id,
+				Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "s", Partitions: []int32{0}}}},
+				func(r *kmsg.AddPartitionsToTxnResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+		}},
+		{"AddOffsetsToTxn", "write:tx read:g", reads, func(c kafkaClient) error {
+			return kafkaCall(c, &kmsg.AddOffsetsToTxnRequest{TransactionalID: "tx", ProducerID: id, Group: "g"},
+				func(r *kmsg.AddOffsetsToTxnResponse) int16 { return r.ErrorCode })
+		}},
+		{"TxnOffsetCommit", "write:tx read:g read:s", changes, func(c kafkaClient) error {
+			return kafkaCall(c, &kmsg.TxnOffsetCommitRequest{TransactionalID: "tx", ProducerID: id, Group: "g",
+				Generation: -1, Topics: []kmsg.TxnOffsetCommitRequestTopic{
+					{Topic: "s", Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{{Offset: 1}}}}},
+				func(r *kmsg.TxnOffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+		}},
+		{"EndTxn", "write:tx", changes, func(c kafkaClient) error {
+			return kafkaCall(c, &kmsg.EndTxnRequest{TransactionalID: "tx", ProducerID: id, Commit: true},
+				func(r *kmsg.EndTxnResponse) int16 { return r.ErrorCode })
+		}},
+	}
+}
+
 // kafkaGroupRoutes are the HTTP API's changes to a group. They create the group h, and delete it.
 func kafkaGroupRoutes() []operation {
 	const path, user = "leveret/kafka/groups/v/h", "tag:management vhost "
@@ -225,9 +265,11 @@ func kafkaTopicOperations() []kafkaOperation {
 	}
 }
 
-// kafkaState describes the topology and the groups of v, and the bounds of s. admin is connected to its leader.
+// kafkaState describes the topology, groups and transactions of v, and the bounds of s. admin is connected to its
+// leader.
 func (m *matrix) kafkaState(admin kafkaClient) string {
-	state := administrator.must(m.t, m.host, "GET", "queues/v?columns=name", "") +
+	state := administrator.must(m.t, m.host, "GET", "queues/v?columns=name,arguments.x-kafka-config", "") +
+		administrator.must(m.t, m.host, "GET", "leveret/kafka/transactions/v?columns=state", "") +
 		administrator.must(m.t, m.host, "GET", "exchanges/v?columns=name", "") +
 		administrator.must(m.t, m.host, "GET", "leveret/kafka/groups/v?columns=name", "")
 	bounds := &kmsg.ListOffsetsRequest{Topics: []kmsg.ListOffsetsRequestTopic{
@@ -273,6 +315,8 @@ func (m *matrix) checkKafka(op kafkaOperation, node *server.Server, admin kafkaC
 		switch lacking {
 		case "vhost":
 			want = kerr.SaslAuthenticationFailed
+		case "write:tx":
+			want = kerr.TransactionalIDAuthorizationFailed
 		case "read:g":
 			want = kerr.GroupAuthorizationFailed
 		}
@@ -322,7 +366,7 @@ func TestKafkaPermissionMatrix(t *testing.T) {
 			}
 			administrator.must(t, m.host, "POST", "leveret/kafka/groups/v/other/reset", `{"to": "latest", "topic": "s"}`)
 			coordinator := m.kafkaLeader("leveret/kafka/groups/v/other")
-			for _, op := range kafkaGroupOperations() {
+			for _, op := range slices.Concat(kafkaGroupOperations(), kafkaTransactionOperations()) {
 				m.checkKafka(op, coordinator, admin)
 			}
 			for _, op := range kafkaGroupRoutes() {

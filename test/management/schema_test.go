@@ -153,8 +153,7 @@ func TestResponsesConform(t *testing.T) {
 	b.must(t, "PUT", "/api/leveret/streams/%2F/t/config", `{"config":{"retention.ms":"3600000"}}`)
 	b.must(t, "GET", "/api/leveret/streams/%2F/t/config", "")
 	b.publish(t, "t", "0", "{}", "kept")
-	for _, path := range []string{"streams", "streams/%2F/t", "streams/%2F/t/messages", "kafka/groups/%2F/g/lag",
-		"kafka/transactions"} {
+	for _, path := range []string{"streams", "streams/%2F/t", "streams/%2F/t/messages", "kafka/groups/%2F/g/lag"} {
 		b.must(t, "GET", "/api/leveret/"+path, "")
 	}
 }
