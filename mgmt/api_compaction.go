@@ -26,30 +26,34 @@ func (q *queueRow) compactionStatus() any {
 		{"tombstone_offset", s.Purge}, {"bytes", s.Bytes}, {"dirty_bytes", s.DirtyBytes}, {"replicas", replicas}}
 }
 
-// compactedStreamFindings returns a finding for each kind of problem of the streams that this node leads. They name
-// streams of all virtual hosts, so only users with the tag monitoring see them.
+// compactedStreamFindings returns a finding for each kind of problem on each node, among the streams that this node
+// leads. They name streams of all virtual hosts, so only users with the tag monitoring see them.
 func compactedStreamFindings(node string, streams []compaction.Status) (all []finding) {
 	for _, s := range streams {
-		add := func(code, problem, fix string) {
-			if !slices.ContainsFunc(all, func(f finding) bool { return f.code == code }) {
+		add := func(code, replica, problem, fix string) {
+			if !slices.ContainsFunc(all, func(f finding) bool { return f.code == code && f.key == replica }) {
 				f := nodeFinding(code, fmt.Sprintf("stream %q in virtual host %q %s", s.Stream, s.VHost, problem), fix,
-					object{})
-				f.severity, f.access = severityWarn, accessMonitor
+					object{{"replica", replica}})
+				f.key, f.severity, f.access = replica, severityWarn, accessMonitor
 				all = append(all, f)
 			}
 		}
 		stuck := func(node, failure string) {
-			add("compaction_stuck", fmt.Sprintf("cannot be compacted on node %s, so all replicas keep their tombstones: %s",
-				node, failure), "start that node or free disk space on it, and compaction continues; if the only replica "+
-				"is corrupt, restore a backup, or remove the corrupt messages with retention")
+			add("compaction_stuck", node,
+				fmt.Sprintf("cannot be compacted on node %s, so all replicas keep their tombstones: %s", node, failure),
+				"start that node or free disk space on it, and compaction continues; if the only replica "+
+					"is corrupt, restore a backup, or remove the corrupt messages with retention, "+
+					"which also deletes all older messages")
 		}
 		switch s.State {
 		case compaction.Archived:
-			add("compaction_archived", "is not compacted, because it has an archive",
-				"turn off compaction, or replace the policy key archive by export and let the archived messages expire")
+			add("compaction_archived", node, "is not compacted, because it has an archive",
+				"turn off compaction, or replace the policy key archive by export and let the archived messages expire; "+
+					"that deletes them permanently, even the latest of a key, and starts compaction")
 		case compaction.Inactive:
-			add("compaction_inactive", "is not compacted, because an earlier build has stored the setting",
-				"upgrade all nodes, then set stream-compaction in a policy")
+			add("compaction_inactive", node, "is not compacted, because an earlier build has stored the setting",
+				"upgrade all nodes, then set stream-compaction in a policy; "+
+					"compaction then permanently deletes all but the latest message of each key")
 		case compaction.Failed:
 			stuck(node, s.Failure)
 		}

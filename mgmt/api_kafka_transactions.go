@@ -128,11 +128,12 @@ func (c *request) surveyTransactions() (rows []*transactionRow, others map[trans
 		}
 	}
 	others = map[transactionHold]string{}
-	for _, part := range parts {
+	for node, part := range parts {
 		for _, h := range part.Holds {
 			switch row := owners[key{h.ProducerID, h.StreamID}]; {
 			case row != nil:
 				row.holds = append(row.holds, h)
+			case !c.isLeaderOf(node, h): // a deposed leader may have missed the end of the transaction
 			case responded[h.VHost] || c.broker().StateQueues.GroupStream(h.VHost) == nil:
 				others[h] = stateHanging
 			default:
@@ -141,6 +142,12 @@ func (c *request) surveyTransactions() (rows []*transactionRow, others map[trans
 		}
 	}
 	return rows, others
+}
+
+// isLeaderOf reports whether a node leads the stream of a hold, as far as this node knows.
+func (c *request) isLeaderOf(node string, h transactionHold) bool {
+	ref, ok := c.broker().Views.QueueRef(h.VHost, h.Stream)
+	return ok && ref.Health().Leader == node
 }
 
 // confirmHanging removes the holds that only seemed to hang, because their transaction began or ended while the nodes

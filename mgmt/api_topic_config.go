@@ -15,6 +15,9 @@ func (c *request) getTopicConfig() error {
 	if err := c.checkVHost(); err != nil {
 		return err
 	}
+	if err := c.checkTopicKind(); err != nil {
+		return err
+	}
 	s, err := c.openSession()
 	if err != nil {
 		return err
@@ -35,6 +38,9 @@ func (c *request) getTopicConfig() error {
 func (c *request) putTopicConfig() error {
 	b, err := c.readObjectInVHost("config")
 	if err != nil {
+		return err
+	}
+	if err := c.checkTopicKind(); err != nil {
 		return err
 	}
 	var values map[string]*string

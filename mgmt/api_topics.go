@@ -29,6 +29,7 @@ type topicRow struct {
 	reported         int
 	sum              streamFigures // of the reported partitions; the retention is that of the first
 	mixedRetention   bool
+	compacted        bool  // at least one partition has compaction on
 	lag              int64 // negative if nothing reads the topic
 }
 
@@ -54,7 +55,8 @@ var topicColumns = []column[*topicRow]{
 	{"consumers", func(t *topicRow) any { return t.ifReported(t.sum.Consumers) }},
 	{"retention", func(t *topicRow) any {
 		return t.ifReported(object{{"max_age_ms", offsetOrNull(t.sum.Retention.Millis)},
-			{"max_bytes", offsetOrNull(t.sum.Retention.Bytes)}, {"mixed", t.mixedRetention}})
+			{"max_bytes", offsetOrNull(t.sum.Retention.Bytes)}, {"mixed", t.mixedRetention},
+			{"compacted", t.compacted}})
 	}},
 	{"group_count", func(t *topicRow) any { return knownOrNull(int64(len(t.groups)), t.groupsKnown) }},
 	{"lag", func(t *topicRow) any { return offsetOrNull(t.lag) }},
@@ -114,6 +116,7 @@ func (t *topicRow) summarize() {
 			s.Retention = f.Retention
 		}
 		t.mixedRetention = t.mixedRetention || f.Retention != s.Retention
+		t.compacted = t.compacted || f.Retention.Compacted
 		s.Messages, s.Bytes, s.ArchivedBytes = s.Messages+f.Messages, s.Bytes+f.Bytes, s.ArchivedBytes+f.ArchivedBytes
 		s.In, s.Out, s.Consumers = s.In+f.In, s.Out+f.Out, s.Consumers+f.Consumers
 		if f.Consumers > 0 {
@@ -194,6 +197,19 @@ func (c *request) findTopic() (broker.TopicView, error) {
 	return broker.TopicView{}, notFound()
 }
 
+// checkTopicKind refuses a query that selects another topic than a session finds by the name alone.
+func (c *request) checkTopicKind() error {
+	if !c.query.Has("super_stream") {
+		return nil
+	}
+	t, err := c.findTopic()
+	if _, hides := c.broker().Views.Topic(c.vhost(), c.vars["name"], true); err == nil && hides && !t.Super {
+		return badRequest(fmt.Sprintf("stream '%s' is not a Kafka topic, because a super stream has the same name; "+
+			"configure the stream with a policy", t.Name))
+	}
+	return err
+}
+
 func (c *request) getTopic() error {
 	t, err := c.findTopic()
 	if err != nil {
@@ -212,6 +228,9 @@ func (c *request) getTopic() error {
 func (c *request) growTopic() error {
 	b, err := c.readObjectInVHost()
 	if err != nil {
+		return err
+	}
+	if err := c.checkTopicKind(); err != nil {
 		return err
 	}
 	total, err := b.getInt("partitions")
@@ -272,11 +291,12 @@ func withTopicSpecs(specs map[string]operationSpec) map[string]operationSpec {
 		query: "super_stream:boolean before:string until:integer partition:integer limit:integer truncate:integer text:string",
 		response: objectSchema("next:string? scanned:integer unavailable:array refused:array",
 			field{"items", browsedItemsSchema("partition:integer stream:string stored_at:integer")})}
-	specs["PUT streams/{vhost}/{name}/partitions"] = operationSpec{status: "204",
+	specs["PUT streams/{vhost}/{name}/partitions"] = operationSpec{status: "204", query: "super_stream:boolean",
 		request: objectSchema("partitions:integer")}
-	specs["GET streams/{vhost}/{name}/config"] = operationSpec{
+	specs["GET streams/{vhost}/{name}/config"] = operationSpec{query: "super_stream:boolean",
 		response: objectSchema("config:object legacy:boolean awaits_compaction:boolean")}
-	specs["PUT streams/{vhost}/{name}/config"] = operationSpec{status: "204", request: objectSchema("config:object")}
+	specs["PUT streams/{vhost}/{name}/config"] = operationSpec{status: "204", query: "super_stream:boolean",
+		request: objectSchema("config:object")}
 	specs["GET kafka/groups/{vhost}/{group}/lag"] = operationSpec{
 		response: arraySchema(objectSchema("topic:string", samples))}
 	return specs

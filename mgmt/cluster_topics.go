@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/compaction"
 )
 
 // The partitions of a topic have different leaders, and its readers may use any node. Each node therefore
@@ -31,7 +32,10 @@ type streamFigures struct {
 }
 
 // streamRetention has a negative value where there is no limit.
-type streamRetention struct{ Millis, Bytes int64 }
+type streamRetention struct {
+	Millis, Bytes int64
+	Compacted     bool
+}
 
 // wantsPart reports whether another node has asked for this node's part of the response.
 func (c *request) wantsPart() bool { return c.peer != nil && c.peer.wantsPart }
@@ -121,11 +125,15 @@ func (c *request) streamFigures(ref broker.QueueRef) *streamFigures {
 	rates := c.seriesView(seriesKey{seriesQueue, q.ID, ""}, queueVector(&q.Stats))
 	f := &streamFigures{Start: q.Stream.Start, End: q.Stream.End, Messages: q.Stats.Length(), Consumers: q.Consumers,
 		Bytes: q.Bytes, In: rates.rate([]int{statPublish}), Out: rates.rate([]int{statDeliver, statDeliverNoAck}),
-		Retention: streamRetention{-1, -1}}
+		Retention: streamRetention{Millis: -1, Bytes: -1}}
 	if archived, ok := c.broker().Archives.Node().Stream(q.ID); ok {
 		f.ArchivedBytes = int64(archived.Bytes)
 	}
 	settings := ref.Settings()
+	if settings.Compaction != nil {
+		s, _ := c.broker().Compaction.Stream(q.ID) // a stream without messages has no state yet
+		f.Retention.Compacted = s.State != compaction.Archived && s.State != compaction.Inactive
+	}
 	if settings.MaxAge > 0 {
 		f.Retention.Millis = settings.MaxAge.Milliseconds()
 	}

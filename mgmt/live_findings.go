@@ -79,6 +79,7 @@ var severityByCode = map[string]string{
 	"partition_unbound":         severityBad,
 	"partition_misnumbered":     severityBad,
 	"hanging_transaction":       severityBad,
+	"long_transaction":          severityWarn,
 	"aborted_transactions":      severityWarn,
 	"under_replicated":          severityWarn,
 	"slow_consumer":             severityWarn,

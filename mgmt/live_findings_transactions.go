@@ -11,6 +11,8 @@ import (
 )
 
 const (
+	// longAge is five times the clients' default timeout. Only the coordinator knows whether such a transaction hangs.
+	longAge = 5 * time.Minute
 	// hangingAge leaves a coordinator time to abort a transaction with the longest timeout.
 	hangingAge = txn.MaxTimeout + time.Minute
 	manyAborts = streams.MaxAborts * 8 / 10
@@ -18,14 +20,18 @@ const (
 
 // transactionFindings checks the Kafka transactions of one stream. open starts with the oldest.
 func transactionFindings(open []streams.Outcome, aborts int, now time.Time) (all []diagnose.Finding) {
-	if len(open) > 0 && now.Sub(time.UnixMilli(open[0].Time)) > hangingAge {
-		o := open[0]
-		all = append(all, diagnose.Finding{Code: "hanging_transaction", Since: time.UnixMilli(o.Time),
-			Text: fmt.Sprintf("a Kafka transaction of producer %d has been open for longer than any timeout allows, "+
-				"so consumers cannot read from offset %d on", o.ProducerID, o.First),
-			Fix: "run `leveret streams list_kafka_transactions` in the stream's virtual host. If the state is Unknown, " +
-				"start a majority of the nodes. If it is Hanging, run `leveret streams abort_kafka_transaction --stream " +
-				"NAME --producer-id ID`; this discards the transaction's records in that stream",
+	if len(open) > 0 && now.Sub(time.UnixMilli(open[0].Time)) > longAge {
+		o, code, age := open[0], "long_transaction", fmt.Sprintf("%d minutes", longAge/time.Minute)
+		if now.Sub(time.UnixMilli(o.Time)) > hangingAge {
+			code, age = "hanging_transaction", "any timeout allows"
+		}
+		all = append(all, diagnose.Finding{Code: code, Since: time.UnixMilli(o.Time),
+			Text: fmt.Sprintf("a Kafka transaction of producer %d has been open for longer than %s, "+
+				"so consumers cannot read from offset %d on", o.ProducerID, age, o.First),
+			Fix: "run `leveret streams list_kafka_transactions` in the stream's virtual host. If the state is Ongoing, " +
+				"check its producer. If it is Unknown, start a majority of the nodes. If it is Hanging, run " +
+				"`leveret streams abort_kafka_transaction --stream NAME --producer-id ID`; " +
+				"this discards the transaction's records in that stream",
 			Evidence: message.Table{{Name: "producer_id", Value: o.ProducerID},
 				{Name: "first_offset", Value: int64(o.First)}}})
 	}

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
 	streams "github.com/leveretmq/leveret/stream"
 )
@@ -15,7 +16,9 @@ func TestTransactionFindings(t *testing.T) {
 		aborts, forgotten uint64
 		want, phrase      string
 	}{
-		{txn.MaxTimeout, manyAborts, 1, "[]", ""},
+		{4 * time.Minute, manyAborts, 1, "[]", ""},
+		{6 * time.Minute, 0, 0, "[warn long_transaction s]", "longer than 5 minutes"},
+		{txn.MaxTimeout, 0, 0, "[warn long_transaction s]", "producer 7"},
 		{2 * txn.MaxTimeout, 0, 0, "[bad hanging_transaction s]", "producer 7"},
 		{0, manyAborts, 0, "[warn aborted_transactions s]", "209715 aborted"},
 	} {
@@ -50,5 +53,28 @@ func TestShortTransactionsDoNotSeemToHang(t *testing.T) {
 	})
 	if !maps.Equal(got, holds{lost: stateHanging}) {
 		t.Errorf("got %v, want only %v", got, lost)
+	}
+}
+
+func TestDeposedLeaderReportsNoHangingTransaction(t *testing.T) {
+	const self, other = 0, 1
+	var leader uint64
+	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
+		o.Cluster = electedCluster{leader: &leader}
+	})
+	defer stop()
+	for _, name := range []string{"test", "other"} {
+		if _, err := s.opt.Broker.Nodes.Add(t.Context(), name, ""); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// The fake cluster elects leaders only for quorum queues.
+	requestAsGuest(t, s, "PUT", "/api/queues/%2F/s", `{"durable":true,"arguments":{"x-queue-type":"quorum"}}`)
+	s.opt.Peers = &partPeer{`{"Holds":[{"VHost":"/","Stream":"s"}]}`}
+	for node, want := range map[uint64]string{self: `[]`, other: `[{"state":"Hanging"}]`} {
+		leader = node
+		if got := requestAsGuest(t, s, "GET", transactionsPath+"?columns=state", ""); got != want {
+			t.Errorf("with the leader %d, the list is %s, want %s", leader, got, want)
+		}
 	}
 }

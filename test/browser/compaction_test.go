@@ -29,3 +29,23 @@ func TestCompaction(t *testing.T) {
 	p.seeRow("Progress", "Idle|", "|3|0")
 	p.seeRow("Progress by replica", "|3|–")
 }
+
+func TestCompactedTopic(t *testing.T) {
+	n := start(t)
+	n.callAPI("PUT", "stream/super-streams/%2F/prices", `{"partitions":1}`)
+	n.callAPI("PUT", "leveret/streams/%2F/prices/config", `{"config":{"cleanup.policy":"compact"}}`)
+	p := n.openUI("#/streams")
+	p.seeRow("Streams", "prices|topic|Running|Compacted|")
+	p.navigate("#/stream/super-streams/%2F/prices/settings")
+	p.see("A limit on age or size deletes those messages too.")
+	p.seeNo("To limit the retention")
+
+	links := p.runScript(`const main = document.querySelector('script[type=module]').src
+		const list = (await import(new URL('findings.js', main))).findingList()
+		list.show({sums: {}, findings: ['a', 'b'].map(replica =>
+			({code: 'compaction_stuck', severity: 'warn', queue: '', text: '', evidence: {replica}}))})
+		return [...list.element.querySelectorAll('a.button')].map(a => a.hash).join()`)
+	if links != "#/nodes,#/nodes" {
+		t.Errorf("the findings of two replicas link to %q", links)
+	}
+}

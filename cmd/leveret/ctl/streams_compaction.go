@@ -6,28 +6,63 @@ import (
 )
 
 var compactionStatusCommand = command{
-	use:     "compaction_status STREAM",
-	short:   "Show how far each replica of a stream is compacted",
-	long:    "The first row is the leader's. Only that row has the state and the sizes.",
+	use:   "compaction_status STREAM",
+	short: "Show how far each replica of a stream is compacted",
+	long: "STREAM can also be a Kafka topic or a super stream. The first row of each stream is the leader's. " +
+		"Only that row has the state and the sizes.",
 	example: "compaction_status prices",
 	minArgs: 1, maxArgs: 1, do: compactionStatus,
 }
 
 func compactionStatus(r *run) error {
 	r.banner("Compaction status of stream %s ...", r.args[0])
-	if err := r.checkStream("Cannot compact a %s queue"); err != nil {
-		return err
-	}
-	q, err := r.object(http.MethodGet, path("queues", r.vhost, r.args[0])+"?columns=compaction", nil)
+	streams, err := streamOrPartitions(r)
 	if err != nil {
 		return err
 	}
-	status, ok := q.get("compaction").(Table)
-	if !ok {
-		return failed(exitUnavailable, fmt.Sprintf("stream %q is down, has never had a message, or lacks the setting "+
-			"stream-compaction", r.args[0]))
-	}
+	const unknown = "is down, has never had a message, or lacks the setting stream-compaction"
 	var rows []Table
+	var found bool
+	for _, name := range streams {
+		q, err := r.object(http.MethodGet, path("queues", r.vhost, name)+"?columns=compaction", nil)
+		if err != nil {
+			return err
+		}
+		if status, ok := q.get("compaction").(Table); ok {
+			rows, found = append(rows, compactionRows(name, status)...), true
+		} else {
+			rows = append(rows, Table{{"stream", name}, {"error", "the stream " + unknown}})
+		}
+	}
+	if !found {
+		return failed(exitUnavailable, fmt.Sprintf("stream %q %s", r.args[0], unknown))
+	}
+	r.printBoxedList(
+		plainColumns("stream node compacted_offset target_offset tombstone_offset state bytes dirty_bytes error"), rows)
+	return nil
+}
+
+// streamOrPartitions returns the stream that the argument names, or else the streams of that super stream.
+func streamOrPartitions(r *run) (names []string, err error) {
+	noStream := r.checkStream("Cannot compact a %s queue")
+	if noStream == nil {
+		return r.args[:1], nil
+	}
+	topic, err := r.object(http.MethodGet, "leveret/"+path("streams", r.vhost, r.args[0])+"?columns=partitions", nil)
+	if hasStatus(err, http.StatusNotFound) {
+		return nil, noStream
+	}
+	partitions, _ := topic.get("partitions").([]any)
+	for _, v := range partitions {
+		if p, _ := v.(Table); p.get("name") != nil { // a missing partition has none
+			names = append(names, p.text("name"))
+		}
+	}
+	return names, err
+}
+
+// compactionRows returns a row for each replica of a stream.
+func compactionRows(stream string, status Table) (rows []Table) {
 	replicas, _ := status.get("replicas").([]any)
 	for i, v := range replicas {
 		replica, _ := v.(Table)
@@ -38,12 +73,11 @@ func compactionStatus(r *run) error {
 			return status.get(name)
 		}
 		failure, _ := replica.get("error").(string)
-		rows = append(rows, Table{{"node", replica.get("node")}, {"compacted_offset", replica.get("compacted_offset")},
+		rows = append(rows, Table{{"stream", stream}, {"node", replica.get("node")},
+			{"compacted_offset", replica.get("compacted_offset")},
 			{"target_offset", status.get("target_offset")}, {"tombstone_offset", status.get("tombstone_offset")},
 			{"state", ofLeader("state")}, {"bytes", ofLeader("bytes")}, {"dirty_bytes", ofLeader("dirty_bytes")},
 			{"error", failure}})
 	}
-	r.printBoxedList(plainColumns("node compacted_offset target_offset tombstone_offset state bytes dirty_bytes error"),
-		rows)
-	return nil
+	return rows
 }

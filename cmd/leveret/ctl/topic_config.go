@@ -1,9 +1,13 @@
 package ctl
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
+
+	"github.com/spf13/pflag"
 )
 
 // topicConfigCommands returns the commands for the configuration of Kafka topics, which are Leveret extensions.
@@ -19,9 +23,10 @@ func topicConfigCommands() []command {
 			use:   "set_topic_config TOPIC KEY=VALUE...",
 			short: "Change Kafka configuration keys of a topic; lower retention limits and compaction delete messages",
 			long: "The keys are Kafka's, such as retention.ms, retention.bytes and cleanup.policy. KEY= without a value " +
-				"restores the default. Other keys keep their values.",
+				"restores the default. Other keys keep their values. On a terminal, the command asks for confirmation.",
 			example: "set_topic_config orders retention.ms=604800000",
 			minArgs: 2, maxArgs: unlimitedArgs, do: setTopicConfig,
+			flags: func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "do not ask for confirmation") },
 		},
 	}
 }
@@ -32,10 +37,14 @@ func topicConfigPath(r *run) string {
 
 // topicError explains a 404.
 func topicError(r *run, err error) error {
-	if hasStatus(err, http.StatusNotFound) {
+	switch e, ok := errors.AsType[*apiError](err); {
+	case !ok || e.status != http.StatusNotFound:
+		return err
+	case strings.HasPrefix(e.reason, "no topic"):
 		return failed(exitUnavailable, fmt.Sprintf("No topic %q in vhost %q", r.args[0], r.vhost))
 	}
-	return err
+	return failed(exitUnavailable, fmt.Sprintf("vhost %q does not exist, or the node runs a version without topic "+
+		"configuration; check --vhost, or finish the rolling upgrade", r.vhost))
 }
 
 func showTopicConfig(r *run) error {
@@ -71,6 +80,14 @@ func setTopicConfig(r *run) error {
 			config = append(config, Pair{key, value})
 		}
 	}
-	r.banner("Changing the configuration of topic %s; lower limits and compaction delete messages ...", r.args[0])
+	fmt.Fprintf(r.errOut, "Warning: lower limits and compaction permanently delete messages of topic %q.\n", r.args[0])
+	if slices.ContainsFunc(config, func(p Pair) bool { return p.Name == "cleanup.policy" && p.Value != "compact" }) {
+		fmt.Fprintln(r.errOut, "Warning: this cleanup.policy applies any stored retention.ms and retention.bytes, "+
+			"which delete even the latest record of a key. topic_config shows them.")
+	}
+	if err := r.askToContinue(); err != nil {
+		return err
+	}
+	r.banner("Changing the configuration of topic %s ...", r.args[0])
 	return topicError(r, r.put(topicConfigPath(r), Table{{"config", config}}))
 }

@@ -56,6 +56,7 @@ const findingKey = (/** @type {Finding} */ f) =>
 			: [f.vhost, f.queue || exchangeOf(f) || nodeOf(f), f.evidence.alarm ?? f.evidence.port ?? f.evidence.store]),
 		...(f.code.startsWith('link_') ? [f.evidence.upstream || f.evidence.name] : []),
 		...(f.code === 'federation_policy' ? [f.evidence.policy] : []),
+		...(f.code === 'compaction_stuck' ? [f.evidence.replica] : []),
 		...(f.code === 'spring_user_queues' ? [f.evidence.pattern] : []),
 	].join('\n')
 const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getItem(storageKey) ?? '[]')))
@@ -73,9 +74,9 @@ function actionUrl(f) {
 			: link('dynamic-shovels', f.vhost, f.evidence.name)
 	if (f.code.startsWith('link_')) return link('shovels')
 	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
-	if (f.code.startsWith('archive_')) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
+	if (/^(archive|compaction)_/.test(f.code)) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'cancellation_missed') return link('queues', f.vhost, f.evidence.queue)
-	if (f.code === 'hanging_transaction') return '#/kafka/transactions'
+	if (['hanging_transaction', 'long_transaction'].includes(f.code)) return '#/kafka/transactions'
 	if (f.code === 'guest') return link('users', 'guest')
 	if (['alarm', 'disk_stalled', 'certificate', 'configuration_error', 'nodes_away', 'testing_mode'].includes(f.code))
 		return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'

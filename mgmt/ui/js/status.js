@@ -381,6 +381,7 @@ export const findingTexts = {
 	link_paused: linkText('Link paused'),
 	federation_policy: { ...linkText('Policy federates nothing'), action: 'View policies' },
 	hanging_transaction: { ...archiveText('Hanging transaction'), action: 'View transactions' },
+	long_transaction: { ...archiveText('Long transaction'), action: 'View transactions' },
 	aborted_transactions: { ...archiveText('Many aborted transactions'), action: 'View stream' },
 	archive_access_denied: archiveText('Archive access denied'),
 	archive_bucket_not_found: archiveText('Archive bucket missing'),

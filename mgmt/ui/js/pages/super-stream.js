@@ -149,7 +149,9 @@ async function settingsTab(t, signal) {
 			'p.footnote',
 			`These are the settings of ${name}. `,
 			t.retention?.mixed && 'Other partitions have a different retention. ',
-			'To limit the retention, set max-age or max-length-bytes in a policy that matches all partitions.',
+			t.retention?.compacted
+				? 'Compaction keeps the latest message of each key. A limit on age or size deletes those messages too.'
+				: 'To limit the retention, set max-age or max-length-bytes in a policy that matches all partitions.',
 		),
 	)
 }

@@ -23,7 +23,7 @@ import { numberCell } from '../table.js'
  *   publish_rate: number | null,
  *   deliver_rate: number | null,
  *   consumers: number | null,
- *   retention: {max_age_ms: number | null, max_bytes: number | null, mixed: boolean} | null,
+ *   retention: {max_age_ms: number | null, max_bytes: number | null, mixed: boolean, compacted: boolean} | null,
  *   group_count: number | null,
  *   lag: number | null,
  * }} Topic
@@ -100,7 +100,7 @@ export function formatRetention({ retention: r }) {
 	if (!r) return '–'
 	if (r.mixed) return 'Mixed'
 	const limits = [r.max_age_ms && formatDuration(r.max_age_ms), r.max_bytes !== null && formatSize(r.max_bytes)]
-	return limits.filter(Boolean).join(' or ') || 'Unlimited'
+	return [r.compacted && 'Compacted', limits.filter(Boolean).join(' or ')].filter(Boolean).join(', ') || 'Unlimited'
 }
 
 /**
