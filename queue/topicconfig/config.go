@@ -23,7 +23,10 @@ type Config map[string]string
 
 // Read returns the Config in the arguments of a stream or an exchange, or nil if they have none. It skips
 // invalid entries, which legacy topics can have and any client can declare.
-func Read(args message.Table) Config {
+func Read(args message.Table) Config { return read(args, true) }
+
+// read can skip the tuning keys. Their values can be long, and a topic has up to a thousand copies to check.
+func read(args message.Table, withTuning bool) Config {
 	v, _ := args.Get(Argument)
 	table, ok := v.(message.Table)
 	if !ok {
@@ -32,7 +35,7 @@ func Read(args message.Table) Config {
 	c := Config{}
 	for _, f := range table {
 		text, ok := f.Value.(string)
-		if k := find(f.Name); ok && k != nil && k.accepts(strings.TrimSpace(text)) {
+		if k := find(f.Name); ok && k != nil && (withTuning || !k.tuning) && k.accepts(strings.TrimSpace(text)) {
 			c[k.Name] = strings.TrimSpace(text)
 		}
 	}
@@ -102,7 +105,7 @@ type Rules struct {
 
 // RulesOf returns the Rules in the arguments of a stream, or nil if it has no Config.
 func RulesOf(args message.Table) *Rules {
-	c := Read(args)
+	c := read(args, false)
 	if c == nil {
 		return nil
 	}
@@ -137,5 +140,5 @@ func expiresByTimestamp(args message.Table) bool {
 	v, _ := args.Get(Argument)
 	table, _ := v.(message.Table)
 	_, marked := table.Get(byArrival)
-	return !marked && Read(args).maxAge(args) > 0
+	return !marked && read(args, false).maxAge(args) > 0
 }

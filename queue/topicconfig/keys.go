@@ -70,7 +70,7 @@ const never = "9223372036854775807"
 
 // Keys lists the topic keys of Kafka 3.9, sorted by name. It is read-only.
 var Keys = []Key{
-	{CleanupPolicy, "delete", matching(List, "delete, compact or both", `((delete|compact)(\s*,\s*(delete|compact))*)?`), false},
+	{CleanupPolicy, "delete", matching(List, "delete, compact or both", `((delete|compact)(\s{0,9},\s{0,9}(delete|compact)){0,9})?`), false},
 	{"compression.gzip.level", "-1", matching(Int, "-1, or 1 to 9", `-1|[1-9]`), true},
 	{"compression.lz4.level", "9", integer(Int, 1, 17), true},
 	{"compression.type", "producer", oneOf("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"), true},
