@@ -80,6 +80,7 @@ func TestMQTTSessions(t *testing.T) {
 
 func TestStreamProcessing(t *testing.T) {
 	check(t, 1, mustComplete(t, "cluster,transactions,compaction,consume-stream,export,replace-replica,kill,partition"))
+	check(t, 2, mustComplete(t, "cluster,kafka-group,topic-config,operator-abort,tombstones,kill,partition"))
 }
 
 func mustComplete(t *testing.T, names string) combination {

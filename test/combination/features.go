@@ -253,6 +253,14 @@ var features = combination{ // read-only
 		apply:    configured("mqtt.max_session_bytes = 3200\nmqtt.max_subscriptions_per_vhost = 3")},
 
 	{name: "slow-backend"},
+
+	// Kafka's clients and commands on the work stream.
+	{name: "kafka-group", needs: tags{"stream"}, apply: kafkaGroup},
+	{name: "topic-config", needs: tags{"stream"}, apply: configureTopic},
+	{name: "operator-abort", needs: tags{"transactions"}, apply: operatorAborts},
+	// A forwarded message can arrive after its tombstone. A stream with an archive is not compacted.
+	{name: "tombstones", needs: tags{"compaction"}, excludes: tags{forwarded, "archive"}, apply: tombstones,
+		permits: &keyDeleted},
 }
 
 // smallDisk lets a backlog of a few dozen messages raise the disk alarm.

@@ -54,7 +54,7 @@ type entry struct {
 	due            time.Duration // 0 unless it is scheduled
 	resends        int           // with QoS 2; the queue counts each one that it drops as a duplicate
 	deliveries     []delivery    // from the work queue
-	cancelled      bool          // a client has requested its cancellation
+	cancelled      bool          // a client has requested its cancellation, or sent a tombstone for its key
 	revoked        time.Duration // when a cancellation with held=cancel followed its confirm, or 0
 	death          string        // the reason with which the dead-letter queue delivered it
 	browsed        bool          // the audit saw it in some queue
@@ -86,12 +86,13 @@ type ledger struct {
 	*plan
 	start time.Time
 
-	mu         sync.Mutex // guards the fields below, and the entries
-	entries    []*entry   // by ID
-	events     map[event][]span
-	audited    time.Duration // when all queues were browsed; workers acknowledge everything afterwards
-	violations []violation
-	history    []string
+	mu           sync.Mutex // guards the fields below, and the entries
+	entries      []*entry   // by ID
+	events       map[event][]span
+	audited      time.Duration // when all queues were browsed; workers acknowledge everything afterwards
+	transactions []transaction // of Kafka
+	violations   []violation
+	history      []string
 }
 
 func newLedger(p *plan) *ledger {
@@ -168,8 +169,11 @@ func (l *ledger) recordAnswer(m *message, accepted bool) {
 }
 
 // identify returns the entry for the first size bytes of a body. If they were not published, it records a violation
-// and returns an entry outside of the ledger.
+// and returns an entry outside of the ledger. A tombstone also gets such an entry.
 func (l *ledger) identify(body string, size int) (e *entry) {
+	if body == "" && l.has("tombstones") {
+		return &entry{message: &message{id: -1}}
+	}
 	number, _, _ := strings.Cut(body, " ")
 	id, err := strconv.Atoi(number)
 	l.locked(func() {
@@ -261,7 +265,7 @@ func (l *ledger) certainlyRefused(e *entry) bool {
 func (l *ledger) mayBeOutsideQueues(e *entry) bool {
 	return l.has(inExchange) || l.has(relayed) && e.ttl > 0 && e.sent+e.ttl < l.audited ||
 		l.has("cluster") && l.has("consume-stream") && l.has("max-age") && e.sent+maxAge < l.audited ||
-		l.has("cluster") && l.has("compaction") && superseded.applies(l, e)
+		l.has("cluster") && l.has("compaction") && (superseded.applies(l, e) || e.cancelled)
 }
 
 // outlivedCancellation reports whether a revoked message had a delivery that cannot have been on its way already.

@@ -76,7 +76,7 @@ type round struct {
 	bystanders []bystander
 }
 
-// bystander connects clients that do not use the work queue. The round calls begin with its first message, judge when
+// bystander connects clients besides publishers and workers. The round calls begin with its first message, judge when
 // the nodes have reconciled after the heal, and stop even if the run is aborted.
 type bystander func(*run) (begin, judge, stop func())
 
@@ -91,6 +91,7 @@ type message struct {
 	ttl        time.Duration // the property expiration
 	schedule   time.Duration // from the start of its round to its due time
 	delay      time.Duration // in an exchange
+	abortLead  time.Duration // from an operator's abort to the commit of the transaction that it begins; 0 for no abort
 	reactions  []reaction    // to its first deliveries; later ones are acknowledged
 }
 

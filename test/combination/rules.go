@@ -189,6 +189,9 @@ func (l *ledger) mayExceedSize(e *entry) bool {
 		if o.outcome != unsent && (o.answered >= e.sent || l.has(forwarded) || l.disturbed(span{o.sent, e.sent})) {
 			bytes += l.bodySize + overhead
 		}
+		if o.cancelled { // by a tombstone
+			bytes += overhead
+		}
 	}
 	return bytes > l.number("max-length-bytes") && l.isOldest(e)
 }

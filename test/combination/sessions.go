@@ -92,9 +92,9 @@ func (r *run) judgeOnce(receiver string, payloads []string) {
 }
 
 // besideRounds runs clients during the first round, and those with a fault or a command.
-func (p *plan) besideRounds(clients func(number int) bystander) {
-	if !slices.Contains(p.plugins, "rabbitmq_mqtt") {
-		p.plugins = append(p.plugins, "rabbitmq_mqtt")
+func (p *plan) besideRounds(plugin string, clients func(number int) bystander) {
+	if !slices.Contains(p.plugins, plugin) {
+		p.plugins = append(p.plugins, plugin)
 	}
 	for i := range p.rounds {
 		if round := &p.rounds[i]; i == 0 || round.fault != nil || len(round.commands) > 0 {
@@ -143,7 +143,7 @@ func deviceTraffic(p *plan, topic, filter string, subscribers int, judge func(r 
 			r.awaitSessions("setup", sessions[i])
 		})
 	}
-	p.besideRounds(func(number int) bystander {
+	p.besideRounds("rabbitmq_mqtt", func(number int) bystander {
 		first := p.random.IntN(3)
 		return func(r *run) (begin, judge, stop func()) {
 			ctx, cancel := context.WithTimeout(r.t.Context(), aftermath) // a round can last for hours

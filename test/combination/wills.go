@@ -98,7 +98,7 @@ func wills(p *plan) {
 	read := p.recordTopic(topic, "quorum")
 	var all []*presence
 	for node := range 3 {
-		p.besideRounds(func(number int) bystander {
+		p.besideRounds("rabbitmq_mqtt", func(number int) bystander {
 			c := p.newPresence(topic, fmt.Sprint(topic, number, "-", node), "", node)
 			c.will, all = true, append(all, c)
 			lifetime := pick(p, never, p.moment(number))
@@ -139,7 +139,7 @@ func takeovers(p *plan) {
 	read := p.recordTopic(topic, "quorum")
 	var pairs [][2]*presence
 	for node := range 3 {
-		p.besideRounds(func(number int) bystander {
+		p.besideRounds("rabbitmq_mqtt", func(number int) bystander {
 			id, delay := fmt.Sprint(topic, number, "-", node), p.moment(number)
 			older, newer := p.newPresence(topic, id, " old", node), p.newPresence(topic, id, " new", node+pick(p, 1, 2))
 			pairs = append(pairs, [2]*presence{older, newer})
