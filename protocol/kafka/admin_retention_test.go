@@ -68,8 +68,9 @@ func TestRetentionWaitsForTheMetadata(t *testing.T) {
 		f.connect().expectProduce("t", 0, batchOf("a"), "1")
 		log.lost.Store(true)
 		f.broker.Alarms.Set(broker.DiskAlarm, true)
-		f.expectStartAfter(50*time.Second, 1)
-		f.expectStartAfter(20*time.Second, 2)
+		f.expectStartAfter(5*time.Minute, 1)
+		log.lost.Store(false)
+		f.expectStartAfter(2*time.Second, 2)
 	})
 }
 
