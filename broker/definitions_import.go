@@ -349,7 +349,9 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 		cs = append(cs, putIfChanged(b.meta.GlobalParameters[p.Name], &p, b.meta.PutGlobalParameter)...)
 	}
 	for _, p := range i.policies {
-		if uses := policyUses(p); uses.check(b.Features) == nil { // checkPolicyWork also admits a stored policy
+		// checkPolicyWork admits an unchanged policy even if a member lacks its features.
+		uses, old := policyUses(p), b.meta.Policies[p.PolicyName]
+		if old == nil || !meta.Equal(old, &p) || uses.check(b.Features) == nil {
 			cs = append(cs, uses.record(b.Features)...)
 		}
 		cs = append(cs, putIfChanged(b.meta.Policies[p.PolicyName], &p, b.Policies.putPolicy)...)

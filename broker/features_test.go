@@ -160,7 +160,8 @@ func TestImportOfAStoredPolicyRecordsNoFeature(t *testing.T) {
 	m := newMember(t, true, func(o *Options) { o.Cluster = &mixedCluster{outdated: []string{"old@host"}} })
 	policy := inFlightPolicy("q")
 	policy.Definition = mustJSON(map[string]any{queue.CompactionDirtyPercentKey: 10})
-	m.must(m.updates.administer(t.Context(), func() ([]meta.Change, error) { return m.Policies.putPolicy(&policy), nil }))
+	m.must(m.updates.administer(t.Context(),
+		func() ([]meta.Change, error) { return m.Policies.putPolicy(&policy), nil }))
 	_, err := m.Import(t.Context(), fmt.Appendf(nil,
 		`{"policies":[{"vhost":"/","name":"limit","pattern":"q","definition":%s}]}`, policy.Definition))
 	if m.must(err); m.Features.InUse(feature.Compaction) {
