@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/compaction"
+	streams "github.com/leveretmq/leveret/stream"
 )
 
 // compactionStatus returns the field "compaction", which only a compacted stream has.
@@ -28,8 +29,8 @@ func (q *queueRow) compactionStatus() any {
 
 // compactedStreamFindings returns a finding for each kind of problem on each node, among the streams that this node
 // leads. They name streams of all virtual hosts, so only users with the tag monitoring see them.
-func compactedStreamFindings(node string, streams []compaction.Status) (all []finding) {
-	for _, s := range streams {
+func compactedStreamFindings(node string, led []compaction.Status) (all []finding) {
+	for _, s := range led {
 		add := func(code, replica, problem, fix string) {
 			if !slices.ContainsFunc(all, func(f finding) bool { return f.code == code && f.key == replica }) {
 				f := nodeFinding(code, fmt.Sprintf("stream %q in virtual host %q %s", s.Stream, s.VHost, problem), fix,
@@ -39,6 +40,12 @@ func compactedStreamFindings(node string, streams []compaction.Status) (all []fi
 			}
 		}
 		stuck := func(node, failure string) {
+			if failure == streams.UnknownAborts {
+				add("compaction_stuck", node, fmt.Sprintf("is not compacted on node %s: %s", node, failure),
+					"that node's log lists all such streams. Publish their right values again, or turn off their "+
+						"compaction, before you restart the node, add nodes or move a leader")
+				return
+			}
 			add("compaction_stuck", node,
 				fmt.Sprintf("cannot be compacted on node %s, so all replicas keep their tombstones: %s", node, failure),
 				"start that node or free disk space on it, and compaction continues; if the only replica "+

@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"errors"
+	"log/slog"
 	"testing"
 
 	"github.com/leveretmq/leveret/stream"
@@ -41,5 +42,30 @@ func TestReplacementWaitsForBackup(t *testing.T) {
 	must(err)
 	if all := files.Segments(); len(all) != 1 || all[0].End != 2 || all[0].Cleaned != 2 || all[0].TombstoneEnd != 1 {
 		t.Errorf("after a restart the segments are %+v", all)
+	}
+}
+
+type almostFullFS struct{ *MemoryFS }
+
+func (almostFullFS) Free() (int64, error) { return replacementMargin + 2, nil }
+
+func TestReplacementLeavesSpaceForTheLog(t *testing.T) {
+	dir, err := OpenStreams(almostFullFS{NewMemoryFS()}, false, slog.New(slog.DiscardHandler))
+	if err != nil {
+		t.Fatal(err)
+	}
+	files, err := dir.Open(7, false)
+	if err != nil || appendMessages(files, 1, true, []int64{5}, []uint32{3}, []byte("old")) != nil {
+		t.Fatal("cannot write the stream:", err)
+	}
+	for data, fits := range map[string]bool{"ab": true, "abc": false} {
+		r, err := files.Replace(0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := r.Write(stream.Chunk{Page: stream.Page{End: 1, Data: []byte(data)}}); (err == nil) != fits {
+			t.Errorf("writing %d bytes returns %v", len(data), err)
+		}
+		r.Close()
 	}
 }

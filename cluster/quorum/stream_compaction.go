@@ -146,8 +146,8 @@ func (s *streamReplica) warnOfUnknownOutcomes(first, end uint64) {
 			if o.UsesTransactions() {
 				store.StopCompaction(stream.UnknownAborts)
 				o.Logger.Warn("stream was recovered from a replica that was catching up; records of aborted Kafka "+
-					"transactions may count as committed; check these offsets before a restart resumes compaction, "+
-					"or restore another backup",
+					"transactions may count as committed; check these offsets before a restart or a new leader "+
+					"resumes compaction, or restore another backup",
 					"vhost", s.name.VHost, "stream", s.name.Stream, "first", first, "last", end-1)
 			}
 		})

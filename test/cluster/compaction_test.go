@@ -296,7 +296,21 @@ func testSalvagePausesCompaction(t *testing.T) {
 	n.setCompaction(true, "")
 	time.Sleep(5 * time.Second)
 	n.expectUpdates("0 k=1", "1 k=2")
-	n.expectDoctor(t, "compaction_stuck", "aborted Kafka transactions")
+	n.expectDoctor(t, "compaction_stuck", "before you restart")
+	expectText(t, n.Output(), "stream is not compacted")
 	n.Restart()
 	n.awaitCompaction("idle", 3, 3)
+}
+
+func TestCompactionDuringADiskAlarm(t *testing.T) { testcluster.Run(t, testCompactionDuringADiskAlarm) }
+
+func testCompactionDuringADiskAlarm(t *testing.T) {
+	n := startCluster(t, 1)[0]
+	n.open().Declare("s", true, streamWithReplicas(1))
+	n.update("k=1", "k=2")
+	n.mustRun("ctl", "set_disk_free_limit 1000000GB")
+	n.awaitResponse(":15672/api/nodes", `"disk_free_alarm":true`)
+	n.setCompaction(true, "")
+	n.awaitCompaction("idle", 2, 2)
+	n.expectUpdates("1 k=2")
 }
