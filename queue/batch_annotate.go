@@ -28,12 +28,10 @@ func (b *Batch) Annotate(c *Consumer, id uint64, annotations []byte) {
 // EachAnnotation visits the peer's calls to Batch.Annotate. The peer must apply them before the
 // settlements of Each.
 func (p PeerBatch) EachAnnotation(visit func(c *Consumer, id uint64, annotations []byte)) {
-	if p.b.annotations == nil {
-		return
-	}
-	for i := range p.b.ops {
-		if o := &p.b.ops[i]; o.kind == doAnnotate && p.settles(o.c) {
-			visit(o.c, o.from, p.b.annotations[o.seq])
+	x, b := p.x, p.x.b
+	for i := p.part.head; b.annotations != nil && i != endOfPart; i = x.items[i].next {
+		if o := &b.ops[x.items[i].op]; o.kind == doAnnotate {
+			visit(o.c, o.from, b.annotations[o.seq])
 		}
 	}
 }

@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"slices"
 	"sync"
 	"sync/atomic"
 )
@@ -29,24 +28,10 @@ const (
 // message counts once for each queue.
 func (e *BestEffort) Dropped() uint64 { return e.dropped.Load() }
 
-// sendBestEffort sends each peer the publishes to its best-effort queues. They travel apart from the other operations,
-// so that their failure is not that of the batch.
-func (b *Batch) sendBestEffort() {
-	sent := make([]any, 0, 8)
-	for _, q := range b.queues {
-		if remote := q.Remote(); remote != nil && q.opt.BestEffort != nil && !slices.Contains(sent, remote.Peer()) {
-			sent = append(sent, remote.Peer())
-			q.opt.BestEffort.send(remote, PeerBatch{b: b, peer: remote.Peer(), bestEffort: true})
-		}
-	}
-}
-
-func (e *BestEffort) send(to Remote, p PeerBatch) {
+// send sends a best-effort part, or drops it if too much is in flight.
+func (e *BestEffort) send(p PeerBatch) {
 	size, copies := p.measure()
-	if copies == 0 {
-		return
-	}
-	peer := p.peer
+	peer := p.part.peer
 	if !e.reserve(peer, size) {
 		e.dropped.Add(copies)
 		return
@@ -61,7 +46,7 @@ func (e *BestEffort) send(to Remote, p PeerBatch) {
 			e.dropped.Add(uint64(len(refused))) // only an older node reports them instead of counting them
 		}
 	})
-	to.SendBatch(p, write)
+	p.part.remote.SendBatch(p, write)
 }
 
 // measure returns the memory that a best-effort part needs while it is in flight, and its pairs of message and queue.

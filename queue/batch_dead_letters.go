@@ -29,17 +29,6 @@ type remoteTarget struct {
 // targetTag returns the message tag for Batch.targets[t].
 func targetTag(t int) uint32 { return uint32(t) + 1 }
 
-// eachTarget implements Each for an operation with op.perTarget set.
-func (p PeerBatch) eachTarget(o *op, publish func(m *Message, s Sequence, to []*Queue)) {
-	for t := int(o.to); t < int(o.end); t++ {
-		if p.publishesTo(p.b.targets[t]) {
-			m := p.b.msgs[o.from]
-			m.Tag = targetTag(t)
-			publish(&m, Sequence{}, p.b.targets[t:t+1])
-		}
-	}
-}
-
 // deadLetterFate returns how to count the message of operation i if it leaves its queue now. A dead letter that only
 // some of its targets have accepted counts as refused.
 func (b *Batch) deadLetterFate(i int) Removal {

@@ -5,11 +5,10 @@ import (
 	"sync"
 )
 
-// PeerBatch is the part of a batch that is addressed to the queues of one other node.
+// PeerBatch is the part of a batch that is addressed to one Remote.Peer. It is valid only during Remote.SendBatch.
 type PeerBatch struct {
-	b          *Batch
-	peer       any
-	bestEffort bool
+	x    *peerIndex
+	part *peerPart
 }
 
 // Each visits the peer's operations in batch order. It calls publish for each message with its
@@ -17,66 +16,49 @@ type PeerBatch struct {
 func (p PeerBatch) Each(
 	publish func(m *Message, s Sequence, to []*Queue), settle func(c *Consumer, kind Kind, from, to uint64),
 ) {
-	var to []*Queue
-	for i := range p.b.ops {
-		o := &p.b.ops[i]
-		switch {
+	x, b := p.x, p.x.b
+	for i := p.part.head; i != endOfPart; i = x.items[i].next {
+		item := x.items[i]
+		switch o := &b.ops[item.op]; {
+		case o.kind == doAnnotate:
 		case o.c != nil:
-			if p.settles(o.c) && o.kind != doAnnotate {
-				settle(o.c, o.kind, o.from, o.to)
-			}
-		case o.kind == doEnqueue:
-			if o.perTarget {
-				p.eachTarget(o, publish)
-				continue
-			}
-			to = to[:0]
-			for _, q := range p.b.targets[o.to:o.end] {
-				if p.publishesTo(q) {
-					to = append(to, q)
-				}
-			}
-			if len(to) > 0 {
-				publish(&p.b.msgs[o.from], p.b.sequenceOf(o), to)
+			settle(o.c, o.kind, o.from, o.to)
+		case o.perTarget:
+			m := b.msgs[o.from]
+			m.Tag = targetTag(int(item.target))
+			publish(&m, Sequence{}, b.targets[item.target:item.target+1])
+		default:
+			x.to = append(x.to, b.targets[item.target])
+			if item.next == endOfPart || x.items[item.next].op != item.op {
+				publish(&b.msgs[o.from], b.sequenceOf(o), x.to)
+				clear(x.to)
+				x.to = x.to[:0]
 			}
 		}
 	}
 }
 
-// SizeHint estimates the bytes that an encoding of the peer's operations needs. It returns 0 if the
-// batch affects several queues, because most of the batch may then be for other peers.
+// SizeHint estimates the bytes that an encoding of the peer's operations needs.
 func (p PeerBatch) SizeHint() int {
-	if len(p.b.queues) > 1 {
-		return 0
-	}
-	return p.b.SizeHint()
+	size := opOverhead
+	p.Each(func(m *Message, _ Sequence, _ []*Queue) { size += opOverhead + m.payloadSize() },
+		func(*Consumer, Kind, uint64, uint64) { size += opOverhead })
+	return size
 }
 
 // Deferrable reports whether the batch was marked with Batch.Deferrable.
-func (p PeerBatch) Deferrable() bool { return p.b.deferrable }
+func (p PeerBatch) Deferrable() bool { return p.x.b.deferrable }
 
 // BestEffort reports whether the part consists of publishes to best-effort queues. BestEffort limits such parts, and
 // they must not make the peer's other queues congested.
-func (p PeerBatch) BestEffort() bool { return p.bestEffort }
-
-func (p PeerBatch) publishesTo(q *Queue) bool {
-	return p.bestEffort == (q.opt.BestEffort != nil) && p.hosts(q)
-}
-
-func (p PeerBatch) settles(c *Consumer) bool { return !p.bestEffort && p.hosts(c.q) }
-
-// hosts reports whether q is a proxy for a queue on this peer.
-func (p PeerBatch) hosts(q *Queue) bool {
-	proxy := q.proxy.Load()
-	return proxy != nil && proxy.Peer() == p.peer
-}
+func (p PeerBatch) BestEffort() bool { return p.part.bestEffort != nil }
 
 // PendingWrite is a future for the operations that one Commit sent to other nodes. It completes
 // when every peer has either acknowledged its part or failed.
 type PendingWrite struct {
-	mu          sync.Mutex // guards the fields below
-	outstanding int        // number of peers that have not responded yet
-	failedPeers []any      // peers that went down before responding
+	mu          sync.Mutex   // guards the fields below
+	outstanding int          // number of peers that have not responded yet
+	failedPeers map[any]bool // peers that went down before responding
 	refused     []uint32
 	callbacks   []func()
 }
@@ -86,15 +68,20 @@ type PendingWrite struct {
 func (p *PendingWrite) Ack(refused []uint32) { p.complete(refused, nil) }
 
 // Fail records that the outcome of peer's part is unknown.
-func (p *PendingWrite) Fail(peer any) { p.complete(nil, []any{peer}) }
+func (p *PendingWrite) Fail(peer any) { p.complete(nil, peer) }
 
-func (p *PendingWrite) complete(refused []uint32, failedPeers []any) {
+func (p *PendingWrite) complete(refused []uint32, failedPeer any) {
 	if p == nil {
 		return
 	}
 	p.mu.Lock()
 	p.outstanding--
-	p.failedPeers = append(p.failedPeers, failedPeers...)
+	if failedPeer != nil {
+		if p.failedPeers == nil {
+			p.failedPeers = map[any]bool{}
+		}
+		p.failedPeers[failedPeer] = true
+	}
 	p.refused = append(p.refused, refused...)
 	var callbacks []func()
 	if p.outstanding == 0 {
@@ -125,7 +112,7 @@ func (p *PendingWrite) FailedFor(q *Queue) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	proxy := q.proxy.Load()
-	return slices.Contains(p.failedPeers, proxy.Peer()) || slices.Contains(p.failedPeers, proxy.formerPeer)
+	return p.failedPeers[proxy.Peer()] || p.failedPeers[proxy.formerPeer]
 }
 
 // OnDone calls callback when the write completes, on an arbitrary goroutine. If the write is
@@ -157,29 +144,26 @@ func (b *Batch) HasRemoteQueues() bool {
 
 // sendToPeers sends each peer the operations for its queues. The queues must be unlocked.
 func (b *Batch) sendToPeers() {
-	var remotes []Remote
-	hasBestEffort := false
-	for _, q := range b.queues {
-		if q.opt.BestEffort == nil {
-			remotes = appendPeer(remotes, q.Remote())
-		} else {
-			hasBestEffort = true
+	x, awaited := b.indexByPeer(), 0
+	for i := range x.parts {
+		if x.parts[i].bestEffort == nil {
+			awaited++
 		}
 	}
-	for i := 0; hasBestEffort && i < len(b.ops); i++ {
-		if c := b.ops[i].c; c != nil {
-			remotes = appendPeer(remotes, c.q.Remote())
+	if awaited > 0 {
+		b.pendingWrite = &PendingWrite{outstanding: awaited}
+	}
+	for i := range x.parts {
+		if part := &x.parts[i]; part.bestEffort == nil {
+			part.remote.SendBatch(PeerBatch{x, part}, b.pendingWrite)
 		}
 	}
-	if len(remotes) > 0 {
-		b.pendingWrite = &PendingWrite{outstanding: len(remotes)}
+	for i := range x.parts {
+		if part := &x.parts[i]; part.bestEffort != nil {
+			part.bestEffort.send(PeerBatch{x, part})
+		}
 	}
-	for _, r := range remotes {
-		r.SendBatch(PeerBatch{b: b, peer: r.Peer()}, b.pendingWrite)
-	}
-	if hasBestEffort {
-		b.sendBestEffort()
-	}
+	x.release()
 	for _, q := range b.queues {
 		if remote := q.Remote(); remote != nil && q.opt.BestEffort == nil && remote.Congested() {
 			b.congested = q
@@ -190,12 +174,4 @@ func (b *Batch) sendToPeers() {
 		b.pendingWrite.OnDone(deadLetterWrite{b.pendingWrite, b.pendingDeadLetters}.finish)
 		b.pendingDeadLetters = nil
 	}
-}
-
-// appendPeer appends remote unless it is nil or its peer is already listed.
-func appendPeer(remotes []Remote, remote Remote) []Remote {
-	if remote == nil || slices.ContainsFunc(remotes, func(r Remote) bool { return r.Peer() == remote.Peer() }) {
-		return remotes
-	}
-	return append(remotes, remote)
 }

@@ -1,34 +1,30 @@
 package queue
 
-import "slices"
-
 // SplitByLog splits a batch of publishes and settlements whose queues may use different logs. Each
 // replicated queue has its own log and cannot share an append, so each gets its own batch. The
 // caller must commit every returned part to that part's Log. A nil result means that the whole
 // batch can be committed to log.
 func (b *Batch) SplitByLog(log Log) (parts []*Batch) {
-	var separate []*Queue
-	others := false
+	var last *Queue
+	separate, several := false, false
+	note := func(q *Queue) {
+		separate, several, last = separate || q.hasOtherLog(log), several || last != nil && last != q, q
+	}
 	for i := range b.ops {
-		o := &b.ops[i]
-		if o.c != nil {
-			separate, others = o.c.q.classifyByLog(separate, others, log)
-			continue
+		if c := b.ops[i].c; c != nil {
+			note(c.q)
 		}
-		for _, q := range b.targets[o.to:o.end] {
-			separate, others = q.classifyByLog(separate, others, log)
-		}
+	}
+	for _, q := range b.targets {
+		note(q)
 	}
 	switch {
-	case len(separate) == 0:
+	case !separate:
 		return nil
-	case len(separate) == 1 && !others:
+	case !several:
 		return []*Batch{b}
 	}
-	for _, q := range separate {
-		parts = append(parts, b.subBatch(q))
-	}
-	if b.removeQueues(separate); b.Empty() {
+	if parts = b.extractOtherLogs(log); b.Empty() {
 		b.reset()
 		return parts
 	}
@@ -60,54 +56,44 @@ func (b *Batch) Queue() *Queue {
 	return nil
 }
 
-// classifyByLog adds q to separate if q has a log other than log. Otherwise it sets others.
-func (q *Queue) classifyByLog(separate []*Queue, others bool, log Log) ([]*Queue, bool) {
-	switch {
-	case q.opt.Log == nil || q.opt.Log == log:
-		others = true
-	case !slices.Contains(separate, q):
-		separate = append(separate, q)
-	}
-	return separate, others
-}
+func (q *Queue) hasOtherLog(log Log) bool { return q.opt.Log != nil && q.opt.Log != log }
 
-// subBatch returns a new batch with copies of the operations that affect q.
-func (b *Batch) subBatch(q *Queue) *Batch {
-	p := &Batch{annotations: b.annotations}
-	for i := range b.ops {
-		switch o := &b.ops[i]; {
-		case o.c != nil:
-			if o.c.q == q {
-				p.ops = append(p.ops, *o)
+// extractOtherLogs moves the operations of each queue that has a log other than log to a new batch.
+func (b *Batch) extractOtherLogs(log Log) (parts []*Batch) {
+	byQueue := map[*Queue]*Batch{}
+	partOf := func(q *Queue) *Batch {
+		if byQueue[q] == nil {
+			byQueue[q] = &Batch{annotations: b.annotations}
+			parts = append(parts, byQueue[q])
+		}
+		return byQueue[q]
+	}
+	ops, targets := b.ops, b.targets
+	b.ops, b.targets = nil, nil
+	for _, o := range ops {
+		if o.c != nil {
+			part := b
+			if o.c.q.hasOtherLog(log) {
+				part = partOf(o.c.q)
 			}
-		case slices.Contains(b.targets[o.to:o.end], q):
-			m := b.msgs[o.from]
+			part.ops = append(part.ops, o)
+			continue
+		}
+		m, first := b.msgs[o.from], len(b.targets)
+		for _, q := range targets[o.to:o.end] {
+			if !q.hasOtherLog(log) {
+				b.targets = append(b.targets, q)
+				continue
+			}
 			if m.Shared != nil {
 				m.Shared.Retain()
 			}
-			p.PublishOnce(m, b.sequenceOf(o), []*Queue{q})
+			partOf(q).PublishOnce(m, b.sequenceOf(&o), []*Queue{q})
+		}
+		if len(b.targets) > first {
+			o.to, o.end = uint64(first), uint32(len(b.targets))
+			b.ops = append(b.ops, o)
 		}
 	}
-	return p
-}
-
-// removeQueues removes the given queues, and the operations that affect only them, from the batch.
-func (b *Batch) removeQueues(separate []*Queue) {
-	b.ops = slices.DeleteFunc(b.ops, func(o op) bool { return o.c != nil && slices.Contains(separate, o.c.q) })
-	var targets []*Queue
-	for i := range b.ops {
-		o := &b.ops[i]
-		if o.c != nil {
-			continue
-		}
-		from := len(targets)
-		for _, q := range b.targets[o.to:o.end] {
-			if !slices.Contains(separate, q) {
-				targets = append(targets, q)
-			}
-		}
-		o.to, o.end = uint64(from), uint32(len(targets))
-	}
-	b.targets = targets
-	b.ops = slices.DeleteFunc(b.ops, func(o op) bool { return o.c == nil && uint64(o.end) == o.to })
+	return parts
 }
