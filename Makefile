@@ -10,8 +10,8 @@ NODES ?= 3
 SEEDS ?= 1000
 COMBINATIONS ?= 10000
 SIM ?= PowerCuts|IdleGroupUnderFaults|TestOperations|TestStreams|TestArchivedStreams
-AGAINST ?= bb65c89
-ROUNDS ?= 3
+AGAINST ?= 9b2fe6a0
+ROUNDS ?= 0
 SCALE ?= 1
 SCALE_NODES ?= 15
 SCALE_QUEUES ?= 50000
@@ -152,15 +152,17 @@ fuzz: ## run every fuzz target for FUZZTIME
 	@grep -rno --include=*_test.go '^func Fuzz[A-Za-z0-9_]*' . | sed -E 's|/[^/]*:[0-9]+:func | |' | while read -r dir target; do \
 		$(TEST) -C "$$dir" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) </dev/null || exit 1; done
 
-bench: build ## benchmark Leveret against RabbitMQ 4.2.5, NATS 2.15, Mosquitto and the commit AGAINST (ROWS selects rows)
-	$(GO) build -C test -o ../bin/bench ./bench
-	bin/bench -rabbitmq "$$(test/rabbitmq4.sh)" -nats "$$(test/nats.sh)" -against '$(AGAINST)' -rows '$(ROWS)' \
-		-mosquitto "$$(command -v mosquitto)"
+# The peers run in a network namespace, because RabbitMQ's stream replicas listen on all interfaces.
+BENCH_WITH_PEERS = test/loopback-only.sh bin/bench -nats "$$(test/nats.sh)" -mosquitto "$$(command -v mosquitto)" \
+	$(if $(filter no,$(RABBITMQ)),-no-rabbitmq,-rabbitmq "$$(test/rabbitmq4.sh)")
 
-bench-streams: build ## benchmark the stream protocol against RabbitMQ, as root (ROWS, ROUNDS, SCALE, RABBITMQ=no)
+bench: build ## compare with the commit AGAINST, and as root with RabbitMQ, NATS and Mosquitto (ROWS, ROUNDS, SCALE, PEERS=no)
 	$(GO) build -C test -o ../bin/bench ./bench
-	test/loopback-only.sh bin/bench -streams -rows '$(ROWS)' -runs $(ROUNDS) -scale $(SCALE) -against '$(AGAINST)' \
-		$(if $(filter no,$(RABBITMQ)),-no-rabbitmq,-rabbitmq "$$(test/rabbitmq4.sh)")
+	$(if $(filter no,$(PEERS)),bin/bench -no-rabbitmq,$(BENCH_WITH_PEERS)) \
+		-against '$(AGAINST)' -rows '$(ROWS)' -runs $(ROUNDS) -scale $(SCALE)
+
+bench-streams: ROWS ?= streams
+bench-streams: bench ## "make bench" for the stream protocol (also RABBITMQ=no)
 
 profile: build ## regenerate the profile for profile-guided optimization
 	$(GO) build -C test -o ../bin/bench ./bench

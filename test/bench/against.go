@@ -1,18 +1,20 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"os/exec"
 	"path/filepath"
+	"slices"
+	"strings"
 )
 
 // buildCommit builds a commit of this repository in dir, as `make build` does, and returns
 // the path of the binary.
 func buildCommit(ctx context.Context, commit, dir string) (binary string, err error) {
 	source := filepath.Join(dir, "source")
-	binary = filepath.Join(dir, "leveret-"+commit)
+	binary = filepath.Join(dir, "leveret-against")
 	for _, args := range [][]string{
 		{"git", "clone", "--quiet", "--shared", "--no-checkout", ".", source},
 		{"git", "-C", source, "checkout", "--quiet", commit},
@@ -25,22 +27,18 @@ func buildCommit(ctx context.Context, commit, dir string) (binary string, err er
 	return binary, nil
 }
 
-// ratios compares two builds run by run, because adjacent runs see similar noise. For each metric
-// other than a rate, it returns the median of the ratios under the metric's name.
-func ratios(runs, against [][]metric) (out []metric) {
-	if len(runs) == 0 {
-		return nil
-	}
-	for _, f := range runs[0] {
-		if v, ok := pairedRatio(runs, against, f.key()); ok && f.unit != perSecond {
-			out = append(out, metric{f.name, times, v})
-		}
-	}
-	return out
+// A ratio compares one metric of two products round by round, because adjacent runs see similar noise.
+type ratio struct {
+	median float64
+	// From minPairs on, the true median is between low and high with a confidence of at least 90%, whatever the
+	// distribution of the noise. With fewer pairs, they are the extremes.
+	low, high float64
+	pairs     int // 0 if there is nothing to compare
 }
 
-// pairedRatio returns the median of one metric's ratios in adjacent runs of two products.
-func pairedRatio(runs, against [][]metric, key string) (ratio float64, ok bool) {
+const minPairs = 5
+
+func pairedRatio(runs, against [][]metric, key string) ratio {
 	var values []float64
 	for i := range min(len(runs), len(against)) {
 		a, b := valuesOf(runs[i:i+1], key), valuesOf(against[i:i+1], key)
@@ -48,28 +46,91 @@ func pairedRatio(runs, against [][]metric, key string) (ratio float64, ok bool) 
 			values = append(values, a[0]/b[0])
 		}
 	}
-	if values == nil {
-		return 0, false
+	n := len(values)
+	if n == 0 {
+		return ratio{}
 	}
-	return quantile(values, 0.5), true
+	// The sign test: the number of values below the true median has a binomial distribution.
+	outliers, exactly, atMost := 0, math.Pow(0.5, float64(n)), 0.0
+	for k := range n / 2 {
+		if atMost += exactly; atMost <= 0.05 {
+			outliers = k
+		}
+		exactly *= float64(n-k) / float64(k+1)
+	}
+	slices.Sort(values)
+	return ratio{median(values), values[outliers], values[n-1-outliers], n}
 }
 
-// A relativeLimit limits the ratio of a metric to that of another product. It is a minimum for rates
-// and a maximum for all other metrics.
-type relativeLimit struct {
+func (q ratio) String() string {
+	if q.pairs == 1 {
+		return formatValue(q.median, times)
+	}
+	return fmt.Sprintf("%s (%.2f to %.2f)", formatValue(q.median, times), q.low, q.high)
+}
+
+// A change says whether a metric is worse than that of another build by more than its tolerance.
+type change int
+
+const (
+	tolerated change = iota
+	noisy            // the median is, but the builds may be equal
+	suspected        // the median is, and the builds differ
+	regressed        // the whole confidence interval is
+)
+
+// change tolerates 3% more time, and 10% more space.
+func (q ratio) change(m metric) change {
+	tolerance, typical, least := 1.03, q.median, q.low
+	switch m.unit {
+	case perSecond:
+		typical, least = 1/q.median, 1/q.high
+	case megabytes, kilobytes, files:
+		tolerance = 1.10
+	case times: // a ratio also grows when its divisor improves
+		return tolerated
+	}
+	switch {
+	case q.pairs == 0 || typical <= tolerance:
+		return tolerated
+	case strings.HasSuffix(m.name, "p99") || m.name == stealTime: // the host decides these
+		return tolerated
+	case q.pairs < minPairs || least <= 1:
+		return noisy
+	case least <= tolerance:
+		return suspected
+	}
+	return regressed
+}
+
+// A limit bounds the ratio of a metric to that of another column. It is a minimum for rates and a maximum for all
+// other metrics. There are no absolute limits, because they would judge the machine.
+type limit struct {
 	key    string
 	factor float64
-	other  string // the product's name: RabbitMQ, or a commit
+	other  string // a peer's name, baselineName or itself
 }
 
-// check describes the limit and the measured ratio, and reports whether the limit is missed. It is not
-// missed if there is nothing to compare with.
-func (l relativeLimit) check(runs, against [][]metric) (text string, compared, missed bool) {
-	sign, miss := direction(l.key)
-	text = fmt.Sprintf("%s %s %s %s", l.key, sign, formatValue(l.factor, times), l.other)
-	ratio, ok := pairedRatio(runs, against, l.key)
-	if !ok {
-		return text + " (not compared)", false, false
+const (
+	baselineName = "no broker"
+	itself       = "" // the metric is already a ratio of two measurements in one run
+)
+
+// check returns the verdict, which is empty if the other column was not measured.
+func (l limit) check(runs, against [][]metric) (verdict string, missed bool) {
+	q := pairedRatio(runs, against, l.key)
+	if l.other == itself {
+		q.median = median(valuesOf(runs, l.key))
+	} else if q.pairs == 0 {
+		return "", false
 	}
-	return text + " (is " + formatValue(ratio, times) + ")", true, cmp.Compare(ratio, l.factor) == miss
+	sign, met := "≤", q.median <= l.factor
+	if strings.HasSuffix(l.key, perSecond) {
+		sign, met = "≥", q.median >= l.factor
+	}
+	text := strings.TrimSpace(sign + " " + formatValue(l.factor, times) + " " + l.other)
+	if !met {
+		return "NOT MET: " + text, true
+	}
+	return "met: " + text, false
 }

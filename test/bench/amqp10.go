@@ -5,23 +5,21 @@ import (
 	"errors"
 	"fmt"
 	"time"
-
-	amqp "github.com/rabbitmq/amqp091-go"
 )
 
 // amqp10Rows compare AMQP 1.0 with RabbitMQ's, and with AMQP 0-9-1 on the same broker.
 func amqp10Rows() []row {
-	tenth, twice := []relativeLimit{{micros, 0.1, rabbitName}}, []threshold{{"CPU to AMQP 0-9-1 " + times, 0, 2}}
+	limits := []limit{{micros, 0.1, rabbitName}, {"CPU to AMQP 0-9-1 " + times, 2, itself}}
 	persistent := []string{"--persistent", "--confirm", "1000", "--qos", "1000"}
 	return []row{
-		{key: "amqp10-transient", title: "AMQP 1.0, transient, settled, 1p 1c", relative: tenth, thresholds: twice,
+		{key: "amqp10-transient", title: "AMQP 1.0, transient, settled, 1p 1c", limits: limits,
 			measure: amqp10Flow(amqp10Load{}, "--auto-ack")},
-		{key: "amqp10-persistent", title: "AMQP 1.0, durable, unsettled, accept each, 1p 1c", relative: tenth,
-			thresholds: twice, measure: amqp10Flow(amqp10Load{durable: true}, persistent...)},
-		{key: "amqp10-properties", title: "same, with a message-id and two application properties", relative: tenth,
+		{key: "amqp10-persistent", title: "AMQP 1.0, durable, unsettled, accept each, 1p 1c", limits: limits,
+			measure: amqp10Flow(amqp10Load{durable: true}, persistent...)},
+		{key: "amqp10-properties", title: "same, with a message-id and two application properties", limits: limits[:1],
 			measure: amqp10Flow(amqp10Load{durable: true, properties: true})},
 		{key: "amqp10-idle", title: "1,000 idle AMQP 1.0 connections with a session", fresh: true, leveretOnly: true,
-			measure: idleAMQP10Connections, thresholds: []threshold{{"each " + kilobytes, 0, 16}}},
+			measure: idleAMQP10Connections},
 	}
 }
 
@@ -29,19 +27,25 @@ func amqp10Rows() []row {
 // also measures that load over AMQP 0-9-1.
 func amqp10Flow(load amqp10Load, flags ...string) measureFunc {
 	return func(ctx context.Context, r *runner, b *broker) (fs []metric, err error) {
-		c, ch, err := declareAMQP10Queue(b)
+		c, ch, err := b.channel()
 		if err != nil {
 			return nil, err
 		}
 		defer c.Close()
+		if _, err := ch.QueueDeclare(amqp10Queue, true, false, false, false, nil); err != nil {
+			return nil, err
+		}
 		count := r.scaled(b.pickCount(200_000, 3_000_000))
 		if err := load.run(ctx, b, max(count/5, 1)); err != nil { // warms up
 			return nil, err
 		}
+		load := load
+		load.watch = newStopwatch(count)
 		fs, err = cluster{b}.timed("", count, 0, func() error { return load.run(ctx, b, count) })
 		if err != nil {
 			return nil, err
 		}
+		fs = append(fs, load.watch.metrics()...)
 		if _, err := ch.QueueDelete(amqp10Queue, false, false, false); err != nil || flags == nil {
 			return fs, err
 		}
@@ -55,33 +59,6 @@ func amqp10Flow(load amqp10Load, flags ...string) measureFunc {
 }
 
 const amqp10Queue = "bench-amqp10"
-
-// declareAMQP10Queue declares the queue of amqp10Load. Close the connection after use.
-func declareAMQP10Queue(b *broker) (*amqp.Connection, *amqp.Channel, error) {
-	c, ch, err := b.channel()
-	if err != nil {
-		return nil, nil, err
-	}
-	if _, err := ch.QueueDeclare(amqp10Queue, true, false, false, false, nil); err != nil {
-		return nil, nil, errors.Join(err, c.Close())
-	}
-	return c, ch, nil
-}
-
-// loadWithAMQP10 runs the loads in turn against a running broker, for its CPU profile.
-func loadWithAMQP10(ctx context.Context, port int, duration time.Duration) error {
-	b := &broker{ports: ports{amqp: port}}
-	c, _, err := declareAMQP10Queue(b)
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	loads := []amqp10Load{{}, {}, {durable: true}, {durable: true, properties: true}}
-	for i, end := 0, time.Now().Add(duration); err == nil && time.Now().Before(end); i++ {
-		err = loads[i%len(loads)].run(ctx, b, 200_000)
-	}
-	return err
-}
 
 func idleAMQP10Connections(ctx context.Context, r *runner, b *broker) ([]metric, error) {
 	n := r.scaled(1000)

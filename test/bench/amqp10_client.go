@@ -81,6 +81,7 @@ func (c *amqp10Conn) next() (code uint64, body []byte, err error) {
 type amqp10Load struct {
 	durable    bool // the messages are durable, and both links are unsettled
 	properties bool
+	watch      *stopwatch
 }
 
 func (l amqp10Load) message() (b []byte) {
@@ -162,6 +163,7 @@ func (l amqp10Load) publish(c *amqp10Conn, count uint32) error {
 			}
 		}
 		for ; sent < count && credit > 0 && window > 0; sent, credit, window = sent+1, credit-1, window-1 {
+			l.watch.sent(int(sent))
 			start, head := len(c.out), wire.TransferHead{DeliveryID: sent, Settled: !l.durable}
 			c.out = append(head.Append(c.out), message...)
 			wire.FinishTransfer(c.out[start:], len(message), false)
@@ -199,6 +201,7 @@ func (l amqp10Load) consume(c *amqp10Conn, count uint32) error {
 				State: wire.State{Code: wire.Accepted}}
 			c.out = d.Append(c.out, 0)
 		}
+		l.watch.received(int(received))
 		if received++; received%(credit/2) == 0 {
 			grant(received)
 		}

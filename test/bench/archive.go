@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"time"
@@ -19,12 +18,12 @@ import (
 )
 
 // archiveRows returns the benchmarks of the archive. SeaweedFS runs on the same machine as the node.
-func archiveRows() []streamRow {
-	return []streamRow{
-		{key: "archive-read", title: "1 KiB, read from the archive", nodes: 1, optional: true, measure: withArchive(archiveRead),
-			thresholds: []threshold{{"time relative to download " + times, 0, 2}}},
-		{key: "archive-write", title: "1 KiB, write while archiving", nodes: 1, optional: true, measure: withArchive(archiveWrite),
-			thresholds: []threshold{{"slowdown " + percent, 0, 10}}},
+func archiveRows() []row {
+	return []row{
+		{key: "archive-read", title: "1 KiB, read from the archive", optional: true, leveretOnly: true, measureCluster: withArchive(archiveRead),
+			limits: []limit{{"time relative to download " + times, 2, itself}}},
+		{key: "archive-write", title: "1 KiB, write while archiving", optional: true, leveretOnly: true, measureCluster: withArchive(archiveWrite),
+			limits: []limit{{"time relative to no archive " + times, 1 / 0.9, itself}}},
 	}
 }
 
@@ -36,9 +35,8 @@ type archiveNode struct {
 }
 
 // withArchive wraps a measurement so that it runs on a new node with a new store.
-func withArchive(measure func(context.Context, *runner, *archiveNode) ([]metric, error)) func(context.Context, *runner,
-	cluster) ([]metric, error) {
-	return func(ctx context.Context, r *runner, idle cluster) (metrics []metric, err error) {
+func withArchive(measure func(context.Context, *runner, *archiveNode) ([]metric, error)) clusterFunc {
+	return func(ctx context.Context, r *runner, build *product) (metrics []metric, err error) {
 		n := &archiveNode{}
 		var free []string
 		for len(free) <= seaweed.Ports {
@@ -52,7 +50,7 @@ func withArchive(measure func(context.Context, *runner, *archiveNode) ([]metric,
 		if n.store, err = seaweed.Launch(free[:seaweed.Ports]); err != nil {
 			return nil, err
 		}
-		p := configuredNode(idle[0].product.binary, n.store.Config("cold"))
+		p := configuredNode(build.binary, n.store.Config("cold"))
 		withoutAPI := p.command
 		p.command = func(dir string, listeners ports) (*exec.Cmd, func(), error) {
 			cmd, cleanup, err := withoutAPI(dir, listeners)
@@ -61,6 +59,7 @@ func withArchive(measure func(context.Context, *runner, *archiveNode) ([]metric,
 		}
 		if n.broker, err = newBroker(ctx, p, r.scratch, withStreams); err == nil {
 			metrics, err = measure(ctx, r, n)
+			r.notePeak(cluster{n.broker})
 		}
 		return metrics, errors.Join(err, cluster{n.broker}.close(), n.store.Close())
 	}
@@ -68,12 +67,8 @@ func withArchive(measure func(context.Context, *runner, *archiveNode) ([]metric,
 
 // setPolicy sets the policy of all streams. definition holds the members of a JSON object.
 func (n *archiveNode) setPolicy(ctx context.Context, definition string) error {
-	out, err := exec.CommandContext(ctx, n.product.binary, "ctl", "set_policy", "archive", "", "{"+definition+"}",
-		"--data-dir", filepath.Join(n.dir, "data")).CombinedOutput()
-	if err != nil {
-		return fmt.Errorf("set_policy: %w: %s", err, out)
-	}
-	return nil
+	_, err := n.tool(ctx, "ctl", "set_policy", "archive", "", "{"+definition+"}")
+	return err
 }
 
 // awaitStatus waits until a field of a stream's archive status has reached goal.
@@ -176,5 +171,5 @@ func archiveWrite(ctx context.Context, r *runner, n *archiveNode) ([]metric, err
 	without, with := results[0], results[1]
 	return []metric{{"without archive", perSecond, without[0].value}, {"without archive", micros, without[1].value},
 		{"with archive", perSecond, with[0].value}, {"with archive", micros, with[1].value},
-		{"slowdown", percent, 100 * (1 - with[0].value/without[0].value)}}, nil
+		{"time relative to no archive", times, without[0].value / with[0].value}}, nil
 }

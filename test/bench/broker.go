@@ -12,6 +12,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -22,7 +24,7 @@ import (
 type product struct {
 	name        string
 	isRabbitMQ  bool   // RabbitMQ runs fewer operations in some rows
-	isNATS      bool   // NATS runs only as a cluster, and its client port takes the place of the AMQP port
+	isNATS      bool   // the client port of NATS takes the place of the AMQP port
 	isMosquitto bool   // Mosquitto has only the MQTT ports
 	natsOptions string // for the jetstream block of the configuration
 	binary      string // path of the server's binary, or of RabbitMQ's server script
@@ -112,13 +114,21 @@ func (b *broker) uri() string { return "amqp://guest:guest@" + address(b.amqp) +
 
 func (b *broker) pid() int { return b.cmd.Process.Pid }
 
-func freePort() (int, error) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		return 0, err
+// portsTried counts the candidates of freePort.
+var portsTried atomic.Int64
+
+// freePort returns an unused port below Linux's ephemeral range. A port that the kernel chooses could be chosen again,
+// for another node or an outgoing connection, before the broker listens on it.
+func freePort() (port int, err error) {
+	const first, count = 10_000, 20_000
+	for range count {
+		port = first + int((int64(os.Getpid())*997+portsTried.Add(1))%count)
+		var l net.Listener
+		if l, err = net.Listen("tcp", address(port)); err == nil {
+			return port, l.Close()
+		}
 	}
-	defer l.Close()
-	return l.Addr().(*net.TCPAddr).Port, nil
+	return 0, err
 }
 
 // newBroker starts a product on an empty directory.
@@ -187,7 +197,7 @@ func (b *broker) await(ctx context.Context, until time.Time) error {
 	others := []int{b.stream, b.kafka, b.mqtt, b.stomp, b.webMQTT, b.webSTOMP}
 	switch {
 	case b.product.isNATS:
-		accepts = acceptsTCP
+		accepts, others = acceptsTCP, nil
 	case b.product.isMosquitto:
 		accepts, first, others = acceptsTCP, b.mqtt, []int{b.webMQTT}
 	}
@@ -297,18 +307,16 @@ func (b *broker) diskUse() (total int64) {
 	return total
 }
 
-// anonymousMemory returns the resident anonymous memory of the broker's process group, in kB. The group includes the
-// node that RabbitMQ's script has started.
-func (b *broker) anonymousMemory() (total float64, _ error) {
-	processes, err := os.ReadDir("/proc")
-	for _, p := range processes {
-		pid, _ := strconv.Atoi(p.Name())
-		if group, err := syscall.Getpgid(pid); pid > 0 && err == nil && group == b.pid() {
-			kibibytes, _ := procValue(pid, "status", "RssAnon:") // 0 for a process that has exited
-			total += kibibytes * 1.024
-		}
+// tool runs a CLI tool against a Leveret node, and returns its output.
+func (b *broker) tool(ctx context.Context, args ...string) ([]byte, error) {
+	cmd := exec.CommandContext(ctx, b.product.binary, append(args, "--data-dir", filepath.Join(b.dir, "data"))...)
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%v: %w: %s", args, err, &stderr)
 	}
-	return total, err
+	return out, err
 }
 
 // pickCount returns the number of operations to run: fast for Leveret and slow for the others.

@@ -8,9 +8,10 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
-	"strings"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -21,44 +22,68 @@ type cluster []*broker
 type clusterFunc func(context.Context, *runner, *product) ([]metric, error)
 
 // onCluster wraps a measurement so that it runs on a new cluster of size nodes.
-func onCluster(size int, with listeners,
-	measure func(context.Context, *runner, cluster) ([]metric, error)) clusterFunc {
+func onCluster(size int, with listeners, measure nodesFunc) clusterFunc {
 	return func(ctx context.Context, r *runner, p *product) ([]metric, error) {
 		n, err := startCluster(ctx, p, size, r.scratch, with)
 		var fs []metric
 		if err == nil {
 			fs, err = measure(ctx, r, n)
+			r.notePeak(n)
 		}
 		return fs, errors.Join(err, n.close())
 	}
 }
 
-// close stops the brokers and deletes their directories.
+// close kills the brokers and deletes their directories.
 func (n cluster) close() (err error) {
 	for _, b := range n {
 		if b != nil {
-			err = errors.Join(err, b.stop(), b.remove())
+			err = errors.Join(err, b.kill())
+		}
+	}
+	for _, b := range n {
+		if b != nil {
+			err = errors.Join(err, b.remove())
 		}
 	}
 	return err
 }
 
-// startCluster starts the nodes concurrently, because none accepts clients before a majority is up.
+// quiesce keeps the nodes from disturbing another product's run. The nodes of a cluster would consider each other down
+// if they were suspended, so they get a few seconds to finish their background work instead.
+func (n cluster) quiesce(ctx context.Context) error {
+	if len(n) == 1 {
+		return n[0].suspend()
+	}
+	for range 25 {
+		if cores, err := n.cores(ctx, 0, 200*time.Millisecond); err != nil || sum(cores) < 0.05 {
+			return err
+		}
+	}
+	return nil
+}
+
+// startCluster starts the nodes concurrently, because none accepts clients before a majority is up. A size of 0
+// means a standalone node.
 func startCluster(ctx context.Context, p *product, size int, scratch string, with listeners) (cluster, error) {
 	var products []*product
 	var err error
 	switch {
+	case size == 0 && p.isLeveret() && (with == withStreams || with == withKafka):
+		products = []*product{configuredNode(p.binary, "")}
+	case size == 0 && !p.isNATS:
+		products = []*product{p}
 	case p.isRabbitMQ:
 		products, err = rabbitCluster(p.binary, size)
 	case p.isNATS:
-		products, err = natsCluster(p, size)
+		products, err = natsCluster(p, max(size, 1))
 	default:
 		products, err = leveretCluster(p.binary, size)
 	}
 	if err != nil {
 		return nil, err
 	}
-	n, errs := make(cluster, size), make([]error, size)
+	n, errs := make(cluster, len(products)), make([]error, len(products))
 	var all sync.WaitGroup
 	for i := range products {
 		all.Go(func() { n[i], errs[i] = newBroker(ctx, products[i], scratch, with) })
@@ -126,31 +151,39 @@ func configuredNode(binary, config string) *product {
 	}}
 }
 
-// cpu returns the CPU time that each node's process group has used. RabbitMQ's Erlang VM is a child
-// of its server script.
+// cpu returns the CPU time that each node's processes have used.
 func (n cluster) cpu() ([]time.Duration, error) {
 	all := make([]time.Duration, len(n))
-	names, err := filepath.Glob("/proc/[0-9]*/stat")
-	if err != nil || len(names) == 0 {
-		return all, errors.New("measuring the CPU time of a cluster needs Linux's /proc")
+	return all, n.eachProcess(func(node, pid int) {
+		used, _ := processCPU(pid) // 0 for a process that has exited
+		all[node] += used
+	})
+}
+
+// procTotal returns the sum of procValue over all processes of all nodes.
+func (n cluster) procTotal(file, label string) (total float64, err error) {
+	err = n.eachProcess(func(_, pid int) {
+		v, _ := procValue(pid, file, label) // 0 for a process that has exited
+		total += v
+	})
+	return total, err
+}
+
+// eachProcess visits the process group of each node. RabbitMQ's Erlang VM is a child of its server script.
+func (n cluster) eachProcess(visit func(node, pid int)) error {
+	entries, err := os.ReadDir("/proc")
+	if err != nil {
+		return fmt.Errorf("measuring a broker's processes needs Linux: %w", err)
 	}
-	for _, name := range names {
-		stat, err := os.ReadFile(name)
-		if err != nil {
-			continue // the process has exited
-		}
-		fields := strings.Fields(string(stat[bytes.LastIndexByte(stat, ')')+1:]))
-		for i, b := range n {
-			if fields[2] != strconv.Itoa(b.pid()) {
-				continue
-			}
-			pid, _ := strconv.Atoi(filepath.Base(filepath.Dir(name))) // a directory in /proc that starts with a digit
-			if used, err := processCPU(pid); err == nil {             // otherwise the process has exited
-				all[i] += used
+	for _, e := range entries {
+		if pid, err := strconv.Atoi(e.Name()); err == nil {
+			group, _ := syscall.Getpgid(pid) // no node's group, if the process has exited
+			if i := slices.IndexFunc(n, func(b *broker) bool { return b.pid() == group }); i >= 0 {
+				visit(i, pid)
 			}
 		}
 	}
-	return all, nil
+	return nil
 }
 
 // cores waits for delay, and then returns the average number of cores that each node uses during span.

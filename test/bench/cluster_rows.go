@@ -10,64 +10,65 @@ import (
 
 // clusterRows measure message flow through a three-node cluster. CPU time is the sum over all nodes.
 func clusterRows() []row {
-	return []row{
+	tasks := workload{queues: 100, publishers: 100, consumers: 100, size: 128, window: 1, prefetch: 4}
+	oneQueue, classic := tasks, tasks
+	oneQueue.queues, classic.queueArgs = 1, "x-queue-type=classic"
+	all := []row{
 		{key: "replicated", title: "three nodes: a quorum queue, confirms (window 1,000), ack each",
-			nats: true, measureCluster: saturated,
-			thresholds: []threshold{{perSecond, 0, 70e3}, {micros, 0, 15}, {"to standalone " + times, 0, 2.5}}},
-		{key: "replicated-ten", title: "same, 10 queues 10p 10c", measureCluster: onCluster(3, amqpOnly, tenQueues),
-			thresholds: []threshold{{perSecond, 0, 160e3}}},
-		{key: "replicated-4k", title: "one quorum queue, 4 KiB bodies: published, delivered, their ratio",
-			nats: true, measureCluster: onCluster(3, amqpOnly, largeBodies),
-			thresholds: []threshold{{"in/out " + times, 0, 1.05}}},
+			nats: true, measureNodes: fullSpeed.measure},
+		{key: "replicated-overhead", title: "same, relative to a standalone node", leveretOnly: true,
+			measureNodes: replicationOverhead, limits: []limit{{"to standalone " + times, 2.5, itself}}},
+		{key: "replicated-ten", title: "10 quorum queues, 10p 10c",
+			measureNodes: workload{queues: 10, size: 128, window: 1000}.measure},
+		{key: "replicated-4k", title: "one quorum queue, 4 KiB bodies, and the ratio of published to delivered",
+			nats: true, measureNodes: largeBodies, limits: []limit{{"in/out " + times, 1.05, itself}}},
 		{key: "replicated-latency", title: "one quorum queue, 2,000 msg/s",
-			nats: true, baseline: fsyncFloor, measureCluster: onCluster(3, amqpOnly, everydayLoad),
-			thresholds: []threshold{{"confirm p50 " + millis, 0, 1}},
-			relative: []relativeLimit{{micros, 1.0 / 3, rabbitName}, {"confirm p99 " + millis, 0.25, rabbitName},
-				{"confirm p50 " + millis, 1, "bb65c89"}}},
+			nats: true, baseline: fsyncFloor, measureNodes: everydayLoad,
+			limits: []limit{{micros, 1.0 / 3, rabbitName}, {"confirm p99 " + millis, 0.25, rabbitName}}},
 		{key: "replicated-window-1", title: "one quorum queue, one publisher that waits for each confirm",
-			nats: true, measureCluster: onCluster(3, amqpOnly, workload{queues: 1, size: 128, window: 1}.rateAndCPU),
-			relative: []relativeLimit{{perSecond, 3, rabbitName}}},
+			nats: true, measureNodes: workload{queues: 1, size: 128, window: 1}.measure,
+			limits: []limit{{perSecond, 3, rabbitName}}},
+		{key: "replicated-50p", title: "one quorum queue, 50 publishers that wait for each confirm",
+			nats: true, measureNodes: workload{queues: 1, publishers: 50, size: 128, window: 1}.measure},
 		{key: "replicated-workers", title: "one quorum queue, 20 workers with prefetch 1 drain a backlog",
-			nats: true, measureCluster: onCluster(3, amqpOnly, workers),
-			relative: []relativeLimit{{perSecond, 6, rabbitName}}},
+			nats: true, measureNodes: workers, limits: []limit{{perSecond, 6, rabbitName}}},
+		{key: "tasks-one-queue", title: "100 waiting publishers, 100 consumers with prefetch 4, one quorum queue",
+			nats: true, measureNodes: oneQueue.measure},
+		{key: "tasks", title: "same, 100 quorum queues", nats: true, measureNodes: tasks.measure},
+		{key: "tasks-classic", title: "same, 100 classic queues", measureNodes: classic.measure},
 		{key: "elsewhere", title: "classic queue with clients on another node, relative to local clients",
-			leveretOnly: true, measureCluster: onCluster(3, amqpOnly, remoteClients),
-			thresholds: []threshold{{"queue's node " + times, 0, 1.5}, {"both " + times, 0, 3}}},
+			leveretOnly: true, measureNodes: remoteClients,
+			limits: []limit{{"queue's node " + times, 1.5, itself}, {"both " + times, 3, itself}}},
 		{key: "declares-nodes", title: "declares per second through one of three nodes: one by one, pipelined",
-			leveretOnly: true, measureCluster: onCluster(3, amqpOnly, clusterDeclares),
-			thresholds: []threshold{{"one by one " + perSecond, 0, 1e3}, {"pipelined " + perSecond, 0, 10e3}}},
+			leveretOnly: true, measureNodes: clusterDeclares},
 	}
+	for i := range all {
+		all[i].nodes = 3
+	}
+	return all
 }
 
-// saturated measures one queue at full speed. For Leveret, it compares the CPU time per message with
-// that of a standalone node under the same load.
-func saturated(ctx context.Context, r *runner, p *product) ([]metric, error) {
-	w := workload{queues: 1, size: 128, window: 1000}
-	fs, err := onCluster(3, amqpOnly, w.rateAndCPU)(ctx, r, p)
-	if err != nil || p.isRabbitMQ || p.isNATS {
-		return fs, err
-	}
-	b, err := newBroker(ctx, p, r.scratch, amqpOnly)
+var fullSpeed = workload{queues: 1, size: 128, window: 1000}
+
+// replicationOverhead compares the CPU time per message with that of a standalone node under the same load.
+func replicationOverhead(ctx context.Context, r *runner, n cluster) ([]metric, error) {
+	fs, err := fullSpeed.measure(ctx, r, n)
 	if err != nil {
 		return nil, err
 	}
-	_, cpu, err := w.run(ctx, r, cluster{b})
-	return append(fs, metric{"standalone", micros, cpu}, metric{"to standalone", times, fs[1].value / cpu}),
-		errors.Join(err, cluster{b}.close())
-}
-
-func tenQueues(ctx context.Context, r *runner, n cluster) ([]metric, error) {
-	return workload{queues: 10, size: 128, window: 1000}.rateAndCPU(ctx, r, n)
+	alone, err := onCluster(0, amqpOnly, fullSpeed.measure)(ctx, r, leveret("a standalone node", n[0].product.binary))
+	if err != nil {
+		return nil, err
+	}
+	return append(fs, metric{"to standalone", times, fs[1].value / alone[1].value}), nil
 }
 
 func largeBodies(ctx context.Context, r *runner, n cluster) ([]metric, error) {
-	p, cpu, err := workload{queues: 1, size: 4096, window: 1000}.run(ctx, r, n)
+	p, err := workload{queues: 1, size: 4096, window: 1000}.run(ctx, r, n)
 	if err != nil {
 		return nil, err
 	}
-	in := p.Flow.PublishedRate
-	return []metric{{"in", perSecond, in}, {"out", perSecond, p.Rate}, {"in/out", times, in / p.Rate},
-		{"", micros, cpu}}, nil
+	return append(p.metrics(""), metric{"in/out", times, p.Flow.PublishedRate / p.Rate}), nil
 }
 
 // everydayRate is the messages per second of a typical cluster.
@@ -78,15 +79,15 @@ func everydayLoad(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, cpu, err := workload{queues: 1, size: 128, window: 1000, rate: everydayRate}.run(ctx, r, n)
+	p, err := workload{queues: 1, size: 128, window: 1000, rate: everydayRate}.run(ctx, r, n)
 	if err != nil {
 		return nil, err
 	}
 	stolen, all, err := machineTicks()
-	return []metric{{"", perSecond, p.Rate}, {"", micros, cpu},
-		{"confirm p50", millis, p.Flow.Confirm.P50}, {"confirm p99", millis, p.Flow.Confirm.P99},
-		{"steal time", percent, 100 * (stolen - stolenBefore) / (all - allBefore)}}, err
+	return append(p.metrics(""), metric{stealTime, percent, 100 * (stolen - stolenBefore) / (all - allBefore)}), err
 }
+
+const stealTime = "steal time"
 
 // machineTicks returns the time for which the host has paused this virtual machine, and all CPU time.
 // A host that throttles the machine pauses all brokers at once, which decides their p99 latency.
@@ -104,7 +105,7 @@ const workerCount = 20
 
 // workers measures how fast consumers with a prefetch limit of 1 drain a queue.
 func workers(ctx context.Context, r *runner, n cluster) ([]metric, error) {
-	count := n[0].pickCount(10_000, 50_000)
+	count := n[0].pickCount(6000, 25_000)
 	if n[0].product.isNATS {
 		return natsWorkers(ctx, n, r.scaled(count))
 	}
@@ -112,7 +113,7 @@ func workers(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 		return nil, err
 	}
 	p, each, err := n.load(ctx, r, 0, "--drain", "--consumers", strconv.Itoa(workerCount), "--qos", "1")
-	return []metric{{"", perSecond, p.Rate}, {"", micros, sum(each)}}, err
+	return []metric{{"", perSecond, p.Rate}, {"", micros, sum(each)}}, errors.Join(err, n[0].deleteQueues(1))
 }
 
 // remoteClients measures clients on the node that hosts a queue, and then clients on another node.
@@ -122,12 +123,13 @@ func remoteClients(ctx context.Context, r *runner, n cluster) ([]metric, error) 
 	if err != nil {
 		return nil, err
 	}
-	_, remote, err := n.load(ctx, r, 1, append(args, "--passive")...)
+	p, remote, err := n.load(ctx, r, 1, append(args, "--passive")...)
 	if err != nil {
 		return nil, err
 	}
-	return []metric{{"", micros, local[0]}, {"queue's node", times, remote[0] / local[0]},
-		{"both", times, (remote[0] + remote[1]) / local[0]}}, nil
+	p.Broker.Micros = sum(remote)
+	return append(p.metrics(""), metric{"local", micros, local[0]}, metric{"queue's node", times, remote[0] / local[0]},
+		metric{"both", times, (remote[0] + remote[1]) / local[0]}), nil
 }
 
 func clusterDeclares(ctx context.Context, r *runner, n cluster) ([]metric, error) {

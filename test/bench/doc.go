@@ -1,18 +1,17 @@
-// Bench runs Leveret's benchmarks and prints a Markdown table. Each row shows the results of one
-// case, the limits that Leveret must meet, and whether it meets them. RabbitMQ is measured too if
-// it is installed, NATS JetStream in some cluster rows if -nats is set, and Mosquitto in the MQTT
-// rows if -mosquitto is set. Run it from the repository root:
+// Bench runs Leveret's benchmarks and prints a Markdown table with a line for each metric. It also measures RabbitMQ
+// if it is installed, NATS JetStream if -nats is set, and Mosquitto if -mosquitto is set, in the rows that they can
+// run. `make bench` builds it and finds these peers. Run it from the repository root:
 //
-//	go build -C test -o ../bin/bench ./bench
-//	bin/bench                          # every row, with bin/leveret
-//	bin/bench -rows transient,fanout   # selected rows
-//	bin/bench -streams                 # the stream protocol, in a table of its own
-//	bin/bench -target old=/tmp/leveret # another build of Leveret
+//	bin/bench -list                         # the rows and the named selections
+//	bin/bench -rows 'transient,kafka-*'     # some rows, with bin/leveret
+//	bin/bench -rows page -against HEAD~1    # also prints the tables of the benchmarks page
+//	bin/bench -target new=a -target old=b   # two existing builds
 //
-// `leveret bench` generates the load. Each row is measured several times. The brokers alternate,
-// and those that are not being measured are suspended with SIGSTOP. The table shows the best rate
-// and the median of every other metric. Cluster rows show the median rate.
+// A row is measured in rounds, in which the products take turns. A cell shows the median of a product's runs. After
+// the colon follow the median of the first build's ratios to that product in each round, and its confidence interval.
+// The column "no broker" is what the disk or a bare TCP relay achieves in the same rounds. CPU time (µs) and bytes
+// written (kB) are those of all nodes per message, and peak RSS is that of the largest node.
 //
-// A limit that is relative to another product applies to the median of the ratios of paired runs.
-// It is checked if a column has that product's name, from -against or from -target.
+// Only ratios are judged: by the limits of a row, and against every other build. docs/internals/testing.md explains
+// the verdicts.
 package main

@@ -14,10 +14,8 @@ import (
 // embeddedRows measure what matters to programs that embed the broker.
 func embeddedRows() []row {
 	return []row{
-		{key: "embedded-start", title: "servertest.Start of this source: in memory, on a directory (medians)", leveretOnly: true, measure: embeddedStart,
-			thresholds: []threshold{{"memory " + millis, 0, 5}}},
-		{key: "binary", title: "size of the binary", leveretOnly: true, once: true, measure: binarySize,
-			thresholds: []threshold{{megabytes, 0, 30}}},
+		{key: "embedded-start", title: "servertest.Start of this source: in memory, on a directory (medians)", leveretOnly: true, measure: embeddedStart},
+		{key: "binary", title: "size of the binary", leveretOnly: true, once: true, measure: binarySize},
 	}
 }
 

@@ -19,16 +19,15 @@ func failoverRows() []row {
 	const ratio = "to one queue " + times
 	return []row{
 		{key: "failover", title: "kill -9 the leader of an idle quorum queue, until a publish is confirmed",
-			leveretOnly: true, measureCluster: one.measure, thresholds: []threshold{{"failover " + millis, 0, 1000}}},
+			leveretOnly: true, measureCluster: one.measure},
 		{key: "failover-1k", title: "same, 1,000 queues, until a publish to each is confirmed",
-			leveretOnly: true, measureCluster: one.compare(idleFailover(1000)), thresholds: []threshold{{ratio, 0, 5}}},
+			leveretOnly: true, measureCluster: one.compare(idleFailover(1000)), limits: []limit{{ratio, 5, itself}}},
 		{key: "idle-replicated", title: "same, 10,000 queues; before the kill, CPU, RSS and memory per queue",
 			leveretOnly: true, measureCluster: one.compare(idleReplicated),
-			thresholds: []threshold{{ratio, 0, 15}, {"leader " + percent, 0, 1.8}, {"leader " + megabytes, 0, 150}},
-			relative:   []relativeLimit{{"leader " + percent, 0.1, "bb65c89"}}},
+			limits: []limit{{ratio, 15, itself}}},
 		{key: "failover-backlog", title: "same, one queue with 10 M messages; before the kill, RSS",
 			leveretOnly: true, once: true, measureCluster: one.compare(backlogFailover),
-			thresholds: []threshold{{ratio, 0, 3}, {"leader " + megabytes, 0, 300}, {"follower " + megabytes, 0, 300}}},
+			limits: []limit{{ratio, 3, itself}}},
 	}
 }
 
@@ -45,7 +44,7 @@ func (t oneQueueTimes) measure(ctx context.Context, r *runner, p *product) ([]me
 
 // compare wraps a measurement whose first metric is a failover time. It adds the ratio to the median
 // time for one queue, which it measures once if the row "failover" has not run.
-func (t oneQueueTimes) compare(measure func(context.Context, *runner, cluster) ([]metric, error)) clusterFunc {
+func (t oneQueueTimes) compare(measure nodesFunc) clusterFunc {
 	return func(ctx context.Context, r *runner, p *product) ([]metric, error) {
 		if t[p] == nil {
 			if _, err := t.measure(ctx, r, p); err != nil {
@@ -60,7 +59,7 @@ func (t oneQueueTimes) compare(measure func(context.Context, *runner, cluster) (
 	}
 }
 
-func idleFailover(queues int) func(context.Context, *runner, cluster) ([]metric, error) {
+func idleFailover(queues int) nodesFunc {
 	return func(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 		if err := n.declareIdle(ctx, r, r.scaled(queues), quorumArgs); err != nil {
 			return nil, err

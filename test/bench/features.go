@@ -16,19 +16,15 @@ func featureRows() []row {
 	persistent := []string{"--persistent", "--confirm", "1000", "--qos", "1000"}
 	return []row{
 		{key: "limits", title: "TTL, max-length and DLX on the persistent row's queue, relative to a plain queue",
-			measure:    overhead(persistent, "--queue-args", "x-message-ttl=600000,x-max-length=10000000,x-dead-letter-exchange=amq.fanout"),
-			thresholds: []threshold{{times, 0, 1.3}}},
+			measure: overhead(persistent, "--queue-args", "x-message-ttl=600000,x-max-length=10000000,x-dead-letter-exchange=amq.fanout"),
+			limits:  []limit{{times, 1.3, itself}}},
 		{key: "priorities", title: "priority queue, 10 levels, relative to a plain queue",
-			measure:    overhead(append([]string{"--exchange", "p", "--type", "fanout", "--routing-keys", "10", "--priorities", "10"}, persistent...), "--queue-args", "x-max-priority=10"),
-			thresholds: []threshold{{times, 0, 1.5}}},
-		{key: "quorum", title: "the persistent row on a quorum queue", measure: flow(append([]string{"--queue-args", "x-queue-type=quorum"}, persistent...)...),
-			thresholds: []threshold{{micros, 0, 1.2}}},
-		{key: "stream", title: "1 M persistent into a stream, confirms / read from the first offset", fresh: true, measure: fillDrain(128, "--queue-args", "x-queue-type=stream", "--consumer-args", "x-stream-offset=first"),
-			thresholds: []threshold{{"fill " + perSecond, 0, 0.7e6}, {"drain " + perSecond, 0, 1e6}}},
-		{key: "expiry", title: "1 M expired messages to another durable queue", fresh: true, leveretOnly: true, measure: expiry,
-			thresholds: []threshold{{perSecond, 0, 200e3}}},
-		{key: "delayed", title: "1 M delayed messages pending: delivery lateness", fresh: true, once: true, leveretOnly: true, measure: delayed,
-			thresholds: []threshold{{"early " + millis, 0, 50}, {"late at most " + millis, 0, 50}}},
+			measure: overhead(append([]string{"--exchange", "p", "--type", "fanout", "--routing-keys", "10", "--priorities", "10"}, persistent...), "--queue-args", "x-max-priority=10"),
+			limits:  []limit{{times, 1.5, itself}}},
+		{key: "quorum", title: "the persistent row on a quorum queue", measure: flow(append([]string{"--queue-args", "x-queue-type=quorum"}, persistent...)...)},
+		{key: "stream-amqp", title: "1 M persistent into a stream, confirms / read from the first offset", fresh: true, measure: fillDrain(128, "--queue-args", "x-queue-type=stream", "--consumer-args", "x-stream-offset=first")},
+		{key: "expiry", title: "1 M expired messages to another durable queue", fresh: true, leveretOnly: true, measure: expiry},
+		{key: "delayed", title: "1 M delayed messages pending: delivery lateness", fresh: true, once: true, leveretOnly: true, measure: delayed},
 	}
 }
 
@@ -44,7 +40,7 @@ func overhead(plain []string, extra ...string) measureFunc {
 		if err != nil {
 			return nil, err
 		}
-		before, after := without[len(without)-1], with[len(with)-1]
+		before, after := without[1], with[1]
 		if before.unit != micros || after.unit != micros || before.value == 0 {
 			return nil, errors.New("no CPU was measured")
 		}

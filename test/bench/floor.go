@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"os"
 	"slices"
 	"sync"
@@ -55,6 +56,42 @@ func fsyncFloor(ctx context.Context, r *runner) ([]metric, error) {
 	all := slices.Concat(latencies[:]...)
 	messages := float64(len(all)) / replicas
 	return []metric{{"", perSecond, messages / r.duration.Seconds()},
-		{"three fsyncs", micros, float64((after - before).Microseconds()) / messages},
+		{"", micros, float64((after - before).Microseconds()) / messages},
 		{"fsync p50", millis, quantile(all, 0.5)}, {"fsync p99", millis, quantile(all, 0.99)}}, nil
+}
+
+// diskBandwidth measures how fast the disk takes appends with fsyncs, for the bodies of a load of 1 KiB messages.
+// The metric with the given name is the rate of a broker that writes nothing else, once for each replica.
+func diskBandwidth(name string, replicas int) func(context.Context, *runner) ([]metric, error) {
+	return func(ctx context.Context, r *runner) ([]metric, error) {
+		var errs [3]error // of the writers, of which one can copy while another syncs
+		block := make([]byte, 4<<20)
+		_, _ = rand.NewChaCha8([32]byte{}).Read(block) // never fails; a virtual disk may skip zeros
+		blocks := max(r.scaled(largeMessages)*1024*replicas/len(errs)/len(block), 1)
+		dir, err := os.MkdirTemp(r.scratch, "disk-")
+		if err != nil {
+			return nil, err
+		}
+		began := time.Now()
+		var writers sync.WaitGroup
+		for i := range errs {
+			writers.Go(func() { errs[i] = appendBlocks(ctx, dir, block, blocks) })
+		}
+		writers.Wait()
+		rate := float64(len(errs)*blocks*len(block)) / time.Since(began).Seconds()
+		return []metric{{name, perSecond, rate / 1024 / float64(replicas)}, {"disk", bandwidth, rate / 1e6}},
+			errors.Join(append(errs[:], os.RemoveAll(dir))...)
+	}
+}
+
+func appendBlocks(ctx context.Context, dir string, block []byte, count int) error {
+	f, err := os.CreateTemp(dir, "")
+	if err != nil {
+		return err
+	}
+	for i := 0; i < count && err == nil; i++ {
+		_, err = f.Write(block)
+		err = errors.Join(err, datasync(f), ctx.Err())
+	}
+	return errors.Join(err, f.Close())
 }

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"os/exec"
 	"strconv"
+	"strings"
+	"time"
 )
 
 // result is the part of the output of `leveret bench --json` that this program uses.
@@ -18,6 +20,7 @@ type phase struct {
 	Messages uint64     `json:"messages"`
 	Rate     float64    `json:"per_second"`
 	Flow     *flowStats `json:"flow"`
+	Latency  *latency   `json:"latency"`
 	Broker   *process   `json:"broker"`
 }
 
@@ -64,11 +67,33 @@ func (r *runner) generate(ctx context.Context, b *broker, args ...string) (*resu
 	return res, nil
 }
 
-// rateAndCPU returns the rate and the CPU time per message, which most rows report.
-func (p phase) rateAndCPU(name string) []metric {
+// metrics returns the rate, the CPU time per message, and the latencies that the phase has.
+func (p phase) metrics(name string) []metric {
 	fs := []metric{{name, perSecond, p.Rate}}
 	if p.Broker != nil {
 		fs = append(fs, metric{name, micros, p.Broker.Micros})
 	}
-	return fs
+	if p.Flow == nil {
+		return append(fs, p.Latency.metrics(name)...)
+	}
+	fs = append(fs, p.Flow.Confirm.metrics(name+" confirm")...)
+	if p.Flow.PublishedRate == 0 { // the age of a backlog is no latency
+		return fs
+	}
+	return append(fs, p.Flow.EndToEnd.metrics(name+" delivery")...)
+}
+
+// latencyOf sorts samples and returns their percentiles, or nil if there are none.
+func latencyOf(samples []time.Duration) *latency {
+	if len(samples) == 0 {
+		return nil
+	}
+	return &latency{milliseconds(quantile(samples, 0.5)), milliseconds(quantile(samples, 0.99))}
+}
+
+func (l *latency) metrics(name string) []metric {
+	if l == nil {
+		return nil
+	}
+	return []metric{{strings.TrimSpace(name + " p50"), millis, l.P50}, {strings.TrimSpace(name + " p99"), millis, l.P99}}
 }

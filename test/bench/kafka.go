@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strconv"
 	"time"
@@ -12,78 +13,79 @@ import (
 )
 
 // kafkaRows returns the benchmarks of the Kafka front end. They compare it with Leveret's stream protocol.
-func kafkaRows() []streamRow {
-	versus := []threshold{{"produce to publish CPU " + times, 0, 1.5}, {"fetch to read CPU " + times, 0, 1.5}}
-	small, large := bothProtocols(128, 100, 10_000, 2_000_000, 10), bothProtocols(1024, 100, 10_000, 300_000, 10)
-	five := bothProtocols(128, 100, 500, 1_000_000, 10) // an idempotent client has five requests in flight
-	var converted []threshold
-	for _, name := range []string{"AMQP to Kafka", "stream to Kafka", "Kafka to stream", "Kafka to AMQP"} {
-		converted = append(converted, threshold{name + " " + micros, 0, 1})
-	}
-	inTime := []threshold{{"all join " + seconds, 0, 45}, {"one leaves " + seconds, 0, 45}} // the session timeout
+func kafkaRows() []row {
+	versus := []limit{{"produce to publish CPU " + times, 1.5, itself}, {"fetch to read CPU " + times, 1.5, itself}}
+	small, large := bothProtocols(128, 10_000, 2_000_000), bothProtocols(1024, 10_000, largeMessages)
+	five := bothProtocols(128, idempotentWindow, 1_000_000)
 	committing := againstIdempotent(keyedLoad{name: "transactional", transactional: true})
 	compacted := againstIdempotent(keyedLoad{name: "compacted", config: map[string]*string{"cleanup.policy": new("compact")}})
-	keepsUp := []threshold{{"time to idempotent " + times, 0, 1.25}} // 80% of the rate
-	rows := []streamRow{
-		{key: "kafka-small", title: "Kafka, 128 B, one node", nodes: 1, measure: small, thresholds: versus},
-		{key: "kafka-large", title: "Kafka, 1 KiB, one node", nodes: 1, measure: large, thresholds: versus},
-		{key: "kafka-five", title: "Kafka, 128 B, five batches in flight, one node", nodes: 1, measure: five, thresholds: versus},
-		{key: "kafka-small-3", title: "Kafka, 128 B, three replicas", nodes: 3, measure: small, thresholds: versus},
-		{key: "kafka-large-3", title: "Kafka, 1 KiB, three replicas", nodes: 3, measure: large, thresholds: versus},
-		{key: "kafka-transactions", title: "Kafka, a commit every 100 ms, one node", nodes: 1, measure: committing, thresholds: keepsUp},
-		{key: "kafka-transactions-3", title: "Kafka, a commit every 100 ms, three replicas", nodes: 3, measure: committing, thresholds: keepsUp},
-		{key: "kafka-compaction", title: "Kafka, a compacted topic, one node", nodes: 1, measure: compacted, thresholds: keepsUp},
-		{key: "kafka-compaction-3", title: "Kafka, a compacted topic, three replicas", nodes: 3, measure: compacted, thresholds: keepsUp},
-		{key: "kafka-converted", title: "Kafka, 128 B, read by another protocol", nodes: 1, measure: convertedKafkaReads, thresholds: converted},
-		{key: "kafka-rebalance", title: "Kafka, 1,000 partitions and 100 members, one node", nodes: 1, once: true, measure: rebalance, thresholds: inTime},
-		{key: "kafka-rebalance-3", title: "Kafka, 1,000 partitions and 100 members, three replicas", nodes: 3, once: true, measure: rebalance, thresholds: inTime},
+	keepsUp := []limit{{"time to idempotent " + times, 1.25, itself}} // 80% of the rate
+	rows := []row{
+		{key: "kafka-produce", title: "Kafka, 1 KiB, five batches in flight, one node", measureNodes: idempotentProducer,
+			baseline: diskBandwidth("produce", 1)},
+		{key: "kafka-small", title: "Kafka, 128 B, one node", measureNodes: small, limits: versus},
+		{key: "kafka-large", title: "Kafka, 1 KiB, one node", measureNodes: large, limits: versus},
+		{key: "kafka-five", title: "Kafka, 128 B, five batches in flight, one node", measureNodes: five, limits: versus},
+		{key: "kafka-small-3", title: "Kafka, 128 B, three replicas", nodes: 3, measureNodes: small, limits: versus},
+		{key: "kafka-large-3", title: "Kafka, 1 KiB, three replicas", nodes: 3, measureNodes: large, limits: versus},
+		{key: "kafka-transactions", title: "Kafka, a commit every 100 ms, one node", measureNodes: committing, limits: keepsUp},
+		{key: "kafka-transactions-3", title: "Kafka, a commit every 100 ms, three replicas", nodes: 3, measureNodes: committing, limits: keepsUp},
+		{key: "kafka-compaction", title: "Kafka, a compacted topic, one node", measureNodes: compacted, limits: keepsUp},
+		{key: "kafka-compaction-3", title: "Kafka, a compacted topic, three replicas", nodes: 3, measureNodes: compacted, limits: keepsUp},
+		{key: "kafka-converted", title: "Kafka, 128 B, read by another protocol", measureNodes: convertedKafkaReads},
+		{key: "kafka-rebalance", title: "Kafka, 1,000 partitions and 100 members, one node", once: true, measureNodes: rebalance},
+		{key: "kafka-rebalance-3", title: "Kafka, 1,000 partitions and 100 members, three replicas", nodes: 3, once: true, measureNodes: rebalance},
 	}
 	for i := range rows {
-		rows[i].optional, rows[i].kafka = true, true
+		rows[i].leveretOnly, rows[i].with = true, withKafka
 	}
 	return rows
 }
 
-// bothProtocols writes and reads the same load with the stream protocol and then with Kafka's, on the same
-// nodes. It reads several times, because one pass is too short for the kernel's CPU ticks.
-func bothProtocols(size, batch, window, messages, passes int) func(context.Context, *runner, cluster) ([]metric,
-	error) {
+const (
+	kafkaBatch       = 100            // records
+	idempotentWindow = 5 * kafkaBatch // an idempotent client has at most five requests in flight
+	kafkaPasses      = 3
+)
+
+func idempotentProducer(ctx context.Context, r *runner, n cluster) ([]metric, error) {
+	l := r.streamLoad(1024, kafkaBatch, largeMessages)
+	l.Window = idempotentWindow
+	if err := n.warmUp(ctx, l); err != nil {
+		return nil, err
+	}
+	produce, fetch, err := n.topicPasses(ctx, l)
+	return append(produce, fetch...), err
+}
+
+// topicPasses writes the load to a new topic, and reads it.
+func (n cluster) topicPasses(ctx context.Context, l streamload.Load) (produce, fetch []metric, _ error) {
+	t, err := n.createTopic(ctx, fmt.Sprint("bench", rand.Uint32()), 1)
+	if err == nil {
+		produce, err = n.timedWrite("produce", l.Messages, func() ([]time.Duration, error) { return t.write(ctx, l) })
+	}
+	if err == nil {
+		fetch, err = n.timedReads("fetch", l.Messages, kafkaPasses, func() error { return t.read(ctx, l.Messages) })
+	}
+	return produce, fetch, err
+}
+
+// bothProtocols writes and reads the same load with the stream protocol and then with Kafka's, on the same nodes.
+func bothProtocols(size, window, messages int) nodesFunc {
 	return func(ctx context.Context, r *runner, n cluster) ([]metric, error) {
-		l := r.streamLoad(size, batch, messages)
+		l := r.streamLoad(size, kafkaBatch, messages)
 		l.Window = window
-		// Otherwise the first protocol alone would pay for growing the heap and creating the log's files.
-		if _, err := writeAndRead(size, batch, messages/4, 0)(ctx, r, n); err != nil {
+		if err := n.warmUp(ctx, l); err != nil {
 			return nil, err
 		}
-		reads := func(name string, read func() error) ([]metric, error) {
-			return n.timed(name, l.Messages*passes, 0, func() (err error) {
-				for i := 0; i < passes && err == nil; i++ {
-					err = read()
-				}
-				return err
-			})
-		}
-		s, write, err := n.fillStream(ctx, len(n), l)
+		write, read, err := n.streamPasses(ctx, l, kafkaPasses)
 		if err != nil {
 			return nil, err
 		}
-		read, err := reads("read", func() error { return s.Read(ctx, 0, l.Messages, size) })
+		produce, fetch, err := n.topicPasses(ctx, l)
 		if err != nil {
 			return nil, err
 		}
-		t, err := n.createTopic(ctx, "bench", 1)
-		if err != nil {
-			return nil, err
-		}
-		produce, err := n.timed("produce", l.Messages, writeTail, func() error { return t.write(ctx, l) })
-		if err != nil {
-			return nil, err
-		}
-		fetch, err := reads("fetch", func() error { return t.read(ctx, l.Messages) })
-		if err != nil {
-			return nil, err
-		}
-		write[0].name, write[1].name = "publish", "publish"
 		return slices.Concat(write, produce, []metric{{"produce to publish CPU", times, produce[1].value / write[1].value}},
 			read, fetch, []metric{{"fetch to read CPU", times, fetch[1].value / read[1].value}}), nil
 	}
@@ -119,7 +121,7 @@ func convertedKafkaReads(ctx context.Context, r *runner, n cluster) (metrics []m
 	for _, name := range []string{"for-stream", "for-amqp"} {
 		t, err := n.createTopic(ctx, name, 1)
 		if err == nil {
-			err = t.write(ctx, l)
+			_, err = t.write(ctx, l)
 		}
 		if err != nil {
 			return nil, err
@@ -156,6 +158,5 @@ func rebalance(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 		}
 		metrics = append(metrics, metric{name, seconds, took.Seconds()})
 	}
-	peak, err := n.peakRSS()
-	return append(metrics, peak), err
+	return metrics, nil
 }

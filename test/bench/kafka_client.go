@@ -120,8 +120,8 @@ func (c *kafkaConn) receive(r kmsg.Response) error {
 }
 
 // write fills the empty partition as an idempotent producer, with one batch per request, and checks the
-// offset of each batch.
-func (t *topic) write(ctx context.Context, l streamload.Load) error {
+// offset of each batch. It returns the latency of each request.
+func (t *topic) write(ctx context.Context, l streamload.Load) (latencies []time.Duration, err error) {
 	value := make([]byte, l.Size)
 	for i := range value {
 		value[i] = byte(rand.Uint32())
@@ -129,14 +129,14 @@ func (t *topic) write(ctx context.Context, l streamload.Load) error {
 	batch := kafkaload.Batch(rand.Int64(), 0, slices.Repeat([][]byte{value}, l.Batch)...)
 	request := kafkaload.ProduceRequest(t.name, 0, batch)
 	request.Version = 8
-	return t.connected(ctx, func(c *kafkaConn) error {
-		inFlight, done := make(chan struct{}, l.Window/l.Batch), make(chan error, 1)
+	err = t.connected(ctx, func(c *kafkaConn) error {
+		inFlight, done := make(chan time.Time, l.Window/l.Batch), make(chan error, 1)
 		go func() { // every return below waits for this goroutine
-			done <- c.acknowledgements(l, inFlight)
+			done <- c.acknowledgements(l, func() { latencies = append(latencies, time.Since(<-inFlight)) })
 		}()
 		for sent := 0; sent < l.Messages; sent += l.Batch {
 			select {
-			case inFlight <- struct{}{}:
+			case inFlight <- time.Now():
 			case err := <-done:
 				return err
 			}
@@ -147,9 +147,10 @@ func (t *topic) write(ctx context.Context, l streamload.Load) error {
 		}
 		return <-done
 	})
+	return latencies, err
 }
 
-func (c *kafkaConn) acknowledgements(l streamload.Load, inFlight <-chan struct{}) error {
+func (c *kafkaConn) acknowledgements(l streamload.Load, batchDone func()) error {
 	for next := 0; next < l.Messages; next += l.Batch {
 		response := kmsg.ProduceResponse{Version: 8}
 		if err := c.receive(&response); err != nil {
@@ -158,7 +159,7 @@ func (c *kafkaConn) acknowledgements(l streamload.Load, inFlight <-chan struct{}
 		if p := response.Topics[0].Partitions[0]; p.ErrorCode != 0 || p.BaseOffset != int64(next) {
 			return fmt.Errorf("record %d got offset %d and the error %v", next, p.BaseOffset, kerr.ErrorForCode(p.ErrorCode))
 		}
-		<-inFlight
+		batchDone()
 	}
 	return nil
 }

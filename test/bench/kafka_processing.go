@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -20,25 +21,23 @@ type keyedLoad struct {
 }
 
 // againstIdempotent alternates between an idempotent producer and load, and compares their rates.
-func againstIdempotent(load keyedLoad) func(context.Context, *runner, cluster) ([]metric, error) {
+func againstIdempotent(load keyedLoad) nodesFunc {
 	return func(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 		loads, messages := [2]keyedLoad{{name: "idempotent"}, load}, r.scaled(1_000_000/len(n))
-		var took [2]float64
-		for round, i := range []int{0, 0, 1, 1, 0} { // the first round grows the heap and creates the log's files
-			d, err := loads[i].run(ctx, n, fmt.Sprint("bench", round), messages)
+		var runs [2][][]metric
+		for round, i := range []int{0, 0, 1, 1, 0} {
+			fs, err := loads[i].run(ctx, n, fmt.Sprint("bench", round), messages)
 			if err != nil {
-				return nil, fmt.Errorf("%s: %w", loads[i].name, err)
+				return nil, err
 			}
-			if round > 0 {
-				took[i] += d.Seconds()
-			}
+			runs[i] = append(runs[i], fs)
 		}
-		return []metric{{"idempotent", seconds, took[0]}, {load.name, seconds, took[1]},
-			{"time to idempotent", times, took[1] / took[0]}}, nil
+		plain, other := medians(runs[0][1:]), medians(runs[1]) // the first round is a warm-up
+		return slices.Concat(plain, other, []metric{{"time to idempotent", times, plain[0].value / other[0].value}}), nil
 	}
 }
 
-func (l keyedLoad) run(ctx context.Context, n cluster, topic string, messages int) (time.Duration, error) {
+func (l keyedLoad) run(ctx context.Context, n cluster, topic string, messages int) (fs []metric, _ error) {
 	options := []kgo.Opt{kgo.SeedBrokers(address(n[0].kafka)), kgo.DefaultProduceTopic(topic),
 		kgo.ProducerBatchCompression(kgo.NoCompression())}
 	if l.transactional {
@@ -46,28 +45,40 @@ func (l keyedLoad) run(ctx context.Context, n cluster, topic string, messages in
 	}
 	c, err := kgo.NewClient(options...)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	defer c.Close()
 	admin := kadm.NewClient(c)
 	if _, err = admin.CreateTopic(ctx, 1, int16(len(n)), l.config, topic); err == nil {
 		_, _, err = c.ProducerID(ctx)
 	}
-	value, began, result := make([]byte, 1024), time.Now(), kgo.AbortingFirstErrPromise(c)
+	if err == nil {
+		fs, err = n.timedWrite(l.name, messages, func() ([]time.Duration, error) { return l.produce(ctx, c, messages) })
+	}
+	_, deleteErr := admin.DeleteTopic(ctx, topic) // its cleaner must not slow the next round
+	time.Sleep(writeTail)
+	return fs, errors.Join(err, deleteErr)
+}
+
+// produce returns the latency of each record.
+func (l keyedLoad) produce(ctx context.Context, c *kgo.Client, messages int) (_ []time.Duration, err error) {
+	latencies := make([]time.Duration, messages)
+	value, result := make([]byte, 1024), kgo.AbortingFirstErrPromise(c)
 	for sent := 0; sent < messages && err == nil; {
 		if l.transactional {
 			err = c.BeginTransaction()
 		}
 		for opened := time.Now(); sent < messages && time.Since(opened) < 100*time.Millisecond; sent++ {
-			c.Produce(ctx, &kgo.Record{Key: fmt.Append(nil, rand.IntN(10_000)), Value: value}, result.Promise())
+			began, took, done := time.Now(), &latencies[sent], result.Promise()
+			c.Produce(ctx, &kgo.Record{Key: fmt.Append(nil, rand.IntN(10_000)), Value: value},
+				func(r *kgo.Record, err error) {
+					*took = time.Since(began)
+					done(r, err)
+				})
 		}
 		if l.transactional {
 			err = cmp.Or(err, c.Flush(ctx), c.EndTransaction(ctx, kgo.TryCommit))
 		}
 	}
-	err = cmp.Or(err, c.Flush(ctx), result.Err())
-	took := time.Since(began)
-	_, deleteErr := admin.DeleteTopic(ctx, topic) // its cleaner must not slow the next round
-	time.Sleep(writeTail)
-	return took, errors.Join(err, deleteErr)
+	return latencies, cmp.Or(err, c.Flush(ctx), result.Err())
 }

@@ -6,6 +6,7 @@ import (
 	"flag"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -34,13 +35,14 @@ func main() {
 // settings are the values of the flags.
 type settings struct {
 	rows, generator, rabbit, scratch string
+	profiles                         string
 	nats                             string // path of nats-server; empty means none
 	mosquitto                        string // path of mosquitto; empty means none
 	against                          string // commit to compare with; empty means none
-	noRabbit, list, strict, streams  bool
+	noRabbit, list, strict           bool
 	targets                          targets
 	duration, idle                   time.Duration
-	runs, amqp10Port, pluginsPort    int
+	runs                             int
 	scale                            float64
 }
 
@@ -55,6 +57,9 @@ func (t *targets) Set(s string) error {
 	if !ok || name == "" || path == "" {
 		return fmt.Errorf("must be name=path")
 	}
+	if slices.ContainsFunc(*t, func(p *product) bool { return p.name == name }) {
+		return fmt.Errorf("two builds have the name %q", name)
+	}
 	path, err := filepath.Abs(path)
 	*t = append(*t, leveret(name, path))
 	return err
@@ -64,24 +69,22 @@ func parse(args []string, stderr io.Writer) (*settings, error) {
 	s := &settings{}
 	f := flag.NewFlagSet("bench", flag.ContinueOnError)
 	f.SetOutput(stderr)
-	f.StringVar(&s.rows, "rows", "", "rows to measure, comma-separated (default: all)")
-	f.BoolVar(&s.streams, "streams", false, "measure the rows for the stream protocol instead; see -streams -list")
+	f.StringVar(&s.rows, "rows", "", "rows, selections or patterns such as kafka-*, comma-separated; see -list (default: all)")
 	f.BoolVar(&s.list, "list", false, "list the rows")
-	f.Var(&s.targets, "target", "Leveret build to measure, as name=path; may be repeated (default ours=bin/leveret)")
-	f.StringVar(&s.against, "against", "", "commit to build and compare with the first target; adds a column of ratios")
+	f.Var(&s.targets, "target", "Leveret build to measure, as name=path; the first is compared with the others (default ours=bin/leveret)")
+	f.StringVar(&s.against, "against", "", "commit to build and compare with the first target")
 	f.StringVar(&s.generator, "generator", "bin/leveret", "build whose bench command generates the load")
 	f.StringVar(&s.rabbit, "rabbitmq", "/usr/lib/rabbitmq/bin/rabbitmq-server", "RabbitMQ's server script")
 	f.BoolVar(&s.noRabbit, "no-rabbitmq", false, "do not measure RabbitMQ")
-	f.StringVar(&s.nats, "nats", "", "nats-server binary to compare with in cluster rows (test/nats.sh builds one)")
+	f.StringVar(&s.nats, "nats", "", "nats-server binary to compare with in cluster and stream rows (test/nats.sh builds one)")
 	f.StringVar(&s.mosquitto, "mosquitto", "", "mosquitto binary to compare with in MQTT rows")
 	f.DurationVar(&s.idle, "idle", 30*time.Second, "idle time before the idle cost or a failover is measured")
 	f.StringVar(&s.scratch, "scratch", filepath.Join("data", "bench"), "directory for the brokers' data, on the disk to measure")
-	f.DurationVar(&s.duration, "duration", 3*time.Second, "duration of one run")
-	f.IntVar(&s.runs, "runs", 3, "runs per row")
+	f.DurationVar(&s.duration, "duration", 2*time.Second, "duration of one run")
+	f.IntVar(&s.runs, "runs", 0, "runs per row and build; 0 means 3, or 5 with several builds, or 1 in slow rows")
+	f.StringVar(&s.profiles, "profiles", "", "directory for CPU profiles of the first target, except in rows that start their own nodes")
 	f.Float64Var(&s.scale, "scale", 1, "fraction of the messages or queues in rows with a fixed count")
-	f.IntVar(&s.amqp10Port, "amqp10-load", 0, "only send AMQP 1.0 load to this local port for -duration; see test/profile.sh")
-	f.IntVar(&s.pluginsPort, "mqtt-stomp-load", 0, "like -amqp10-load, to four local ports from this one on")
-	f.BoolVar(&s.strict, "strict", false, "exit with code 1 if a limit is not met")
+	f.BoolVar(&s.strict, "strict", false, "exit with code 1 if a limit is not met or a metric is worse than in another build")
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
@@ -92,8 +95,8 @@ func parse(args []string, stderr io.Writer) (*settings, error) {
 		return nil, fmt.Errorf("-duration %v: must be at least 100ms", s.duration)
 	case s.idle < 100*time.Millisecond:
 		return nil, fmt.Errorf("-idle %v: must be at least 100ms", s.idle)
-	case s.runs < 1:
-		return nil, fmt.Errorf("-runs %d: must be at least 1", s.runs)
+	case s.runs < 0:
+		return nil, fmt.Errorf("-runs %d: must not be negative", s.runs)
 	case s.scale <= 0 || s.scale > 1:
 		return nil, fmt.Errorf("-scale %g: must be above 0 and at most 1", s.scale)
 	}
@@ -103,20 +106,53 @@ func parse(args []string, stderr io.Writer) (*settings, error) {
 	return s, nil
 }
 
-// selectRows returns the rows whose keys are in the comma-separated spec, in table order. An empty
-// spec selects all rows.
-func selectRows(spec string) ([]row, error) {
-	all := rows()
-	if spec == "" {
-		return all, nil
+// selections returns the named sets of rows.
+func selections() map[string][]string {
+	return map[string][]string{
+		"page":     pageRows(),
+		"everyday": {"tasks*", "replicated-50p", "replicated-latency", "stream-small", "stream-large*", "kafka-produce"},
+		"streams":  {"stream-small*", "stream-large*", "stream-single*"},
 	}
-	keys := strings.Split(spec, ",")
-	for _, k := range keys {
-		if !slices.ContainsFunc(all, func(w row) bool { return w.key == k }) {
-			return nil, fmt.Errorf("-rows: no row %q (see -list)", k)
+}
+
+// selectRows returns the rows that the comma-separated spec names, in table order. The prefix "stream-" may be omitted.
+// An empty spec selects all rows that are not optional.
+func selectRows(spec string) ([]row, error) {
+	all, chosen := rows(), map[string]bool{}
+	if spec == "" {
+		return slices.DeleteFunc(all, func(w row) bool { return w.optional }), nil
+	}
+	for name := range strings.SplitSeq(spec, ",") {
+		patterns := selections()[name]
+		if patterns == nil {
+			patterns = []string{name}
+		}
+		for _, pattern := range patterns {
+			found := false
+			for _, w := range all {
+				// A malformed pattern matches no row.
+				if ok, _ := filepath.Match(pattern, w.key); ok || w.key == "stream-"+pattern {
+					chosen[w.key], found = true, true
+				}
+			}
+			if !found {
+				return nil, fmt.Errorf("-rows: no row %q (see -list)", pattern)
+			}
 		}
 	}
-	return slices.DeleteFunc(all, func(w row) bool { return !slices.Contains(keys, w.key) }), nil
+	return slices.DeleteFunc(all, func(w row) bool { return !chosen[w.key] }), nil
+}
+
+func listRows(out io.Writer) {
+	for _, w := range rows() {
+		if w.optional {
+			w.title += " (only with -rows)"
+		}
+		fmt.Fprintf(out, "%-26s %s\n", w.key, w.title)
+	}
+	for _, name := range slices.Sorted(maps.Keys(selections())) {
+		fmt.Fprintf(out, "%-26s selects %s\n", name, strings.Join(selections()[name], ","))
+	}
 }
 
 func run(ctx context.Context, args []string, out, progress io.Writer) error {
@@ -127,19 +163,8 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	if err != nil {
 		return err
 	}
-	if s.amqp10Port != 0 {
-		return loadWithAMQP10(ctx, s.amqp10Port, s.duration)
-	}
-	if s.pluginsPort != 0 {
-		return loadPlugins(ctx, s.pluginsPort, s.duration)
-	}
-	if s.streams {
-		return runStreams(ctx, s, out, progress)
-	}
 	if s.list {
-		for _, w := range rows() {
-			fmt.Fprintf(out, "%-26s %s\n", w.key, w.title)
-		}
+		listRows(out)
 		return nil
 	}
 	chosen, err := selectRows(s.rows)
@@ -155,8 +180,19 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 		if err != nil {
 			return errors.Join(err, r.close())
 		}
-		r.against = leveret(s.against, binary)
-		r.products = append(r.products, r.against)
+		r.builds = append(r.builds, leveret(s.against, binary))
 	}
-	return errors.Join(r.runAll(ctx, chosen, s.strict, out), r.close())
+	outcomes, err := r.measureAll(ctx, chosen)
+	markdown, passed := r.table(outcomes)
+	if slices.Contains(strings.Split(s.rows, ","), "page") {
+		markdown += r.page(outcomes)
+	}
+	_, writeErr := io.WriteString(out, markdown)
+	switch {
+	case slices.ContainsFunc(outcomes, func(o *outcome) bool { return o.failed[r.primary().name] }):
+		err = errors.Join(err, errors.New("a row has failed"))
+	case s.strict && !passed:
+		err = errors.Join(err, errors.New("a limit is not met, or a metric is worse than in another build"))
+	}
+	return errors.Join(err, writeErr, r.close())
 }

@@ -91,11 +91,12 @@ func TestTable(t *testing.T) {
 		t.Fatalf("%v\n%s", err, progress)
 	}
 	for _, want := range []string{
-		"| case | ours | limit | |\n|---|---|---|---|\n",
-		"| transient, auto-ack, 1 publisher 1 consumer | 2.00 M/s, 0.50 µs | ≥ 1.50 M/s, ≤ 0.60 µs | met |\n",
-		"fill 2.00 M/s, fill 0.50 µs, drain 3.00 M/s, drain 0.40 µs, RSS 40.0 MB |",
-		"≤ 80.0 µs, ≥ 700 /s (baseline: 1.0 k/s, 50.0 µs) | met |\n",
-		"| cold start to accepting AMQP |",
+		"| row | metric | ours | no broker | verdict |\n|---|---|---|---|---|\n",
+		"| transient |  | 2,000,000/s |  |  |\n",
+		"| fill-drain | drain | 0.40 µs |",
+		"| window-1 |  | 0.50 µs | 50.0 µs: 0.01 × (0.01 to 0.01) |  |\n",
+		"| met: ≥ 0.70 × no broker |\n",
+		"| cold-start |",
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the table does not contain %q:\n%s", want, out)
@@ -107,11 +108,11 @@ func TestTable(t *testing.T) {
 }
 
 func TestFailedRowDoesNotStopOthers(t *testing.T) {
-	out, progress, err := runBench(t, "-rows", "transient,fanout,topic", "-strict")
-	if err == nil || !strings.Contains(err.Error(), "a limit is not met") {
+	out, progress, err := runBench(t, "-rows", "transient,fanout,topic")
+	if err == nil || !strings.Contains(err.Error(), "a row has failed") {
 		t.Errorf("error = %v", err)
 	}
-	if !strings.Contains(out, "| failed | ≤ 0.40 µs | FAILED |") || !strings.Contains(out, "| 2.00 M/s, 0.50 µs | ≤ 3.00 µs | met |") {
+	if !strings.Contains(out, "| fanout |  |  | FAILED |") || !strings.Contains(out, "| topic |  | 0.50 µs |") {
 		t.Errorf("table:\n%s", out)
 	}
 	if !strings.Contains(progress, "the broker closed the channel") {
@@ -122,7 +123,7 @@ func TestFailedRowDoesNotStopOthers(t *testing.T) {
 func TestBrokerThatDoesNotStart(t *testing.T) {
 	t.Setenv(fakeEnv, "broken")
 	out, progress, err := runBench(t, "-rows", "transient")
-	if err != nil || !strings.Contains(out, "FAILED") || !strings.Contains(progress, "exited before it accepted AMQP") || !strings.Contains(progress, "the disk is full") {
+	if err == nil || !strings.Contains(out, "FAILED") || !strings.Contains(progress, "exited before it accepted AMQP") || !strings.Contains(progress, "the disk is full") {
 		t.Errorf("error %v, table %s, progress %s", err, out, progress)
 	}
 }
@@ -148,10 +149,11 @@ func TestWrongFlags(t *testing.T) {
 		{"-nope", "flag provided but not defined"},
 		{"stray", `unexpected argument "stray"`},
 		{"-target x", "must be name=path"},
+		{"-target a=x -target a=y", "two builds have the name"},
 		{"-rows transient,nope", `no row "nope"`},
 		{"-duration 1ms", "-duration 1ms"},
 		{"-idle 0", "-idle 0s"},
-		{"-runs 0", "-runs 0"},
+		{"-runs -1", "-runs -1"},
 		{"-scale 2", "-scale 2"},
 	} {
 		t.Run(c.args, func(t *testing.T) {
@@ -170,14 +172,31 @@ func TestListNamesEveryRowOnce(t *testing.T) {
 	}
 	seen := map[string]bool{}
 	for _, w := range rows() {
-		if seen[w.key] || (w.measure == nil) == (w.measureCluster == nil) ||
-			len(w.thresholds)+len(w.relative) == 0 || !strings.Contains(out.String(), w.title) {
-			t.Errorf("row %q: duplicate key, no measure function, no thresholds, or not listed", w.key)
+		if seen[w.key] || (w.measure == nil && w.measureNodes == nil) == (w.measureCluster == nil) ||
+			!strings.Contains(out.String(), w.title) {
+			t.Errorf("row %q: duplicate key, no measure function, or not listed", w.key)
+		}
+		for _, l := range w.limits {
+			if l.other == itself && !strings.HasSuffix(l.key, times) {
+				t.Errorf("row %q has an absolute limit for %s", w.key, l.key)
+			}
 		}
 		seen[w.key] = true
 	}
 	if len(seen) < 20 {
 		t.Errorf("%d rows", len(seen))
+	}
+}
+
+func TestSelections(t *testing.T) {
+	for spec, want := range map[string]int{"page": len(pageRows()), "everyday": 9, "streams": 6, "memory,small": 2,
+		"stomp-*,stomp-web": 3} {
+		if chosen, err := selectRows(spec); err != nil || len(chosen) != want {
+			t.Errorf("%s selects %d rows, want %d: %v", spec, len(chosen), want, err)
+		}
+	}
+	if all, _ := selectRows(""); len(all) == 0 || slices.ContainsFunc(all, func(w row) bool { return w.optional }) {
+		t.Error("the default is empty, or has an optional row")
 	}
 }
 
@@ -226,7 +245,7 @@ func TestKillAndStartAgain(t *testing.T) {
 // TestEmbeddedRows checks the rows that measure the broker inside this process, and the binary.
 func TestEmbeddedRows(t *testing.T) {
 	out, progress, err := runBench(t, "-rows", "embedded-start,binary", "-runs", "1")
-	if err != nil || strings.Contains(out, "FAILED") || strings.Contains(out, "not measured") {
+	if err != nil || strings.Contains(out, "FAILED") || strings.Contains(out, "NOT MEASURED") {
 		t.Fatalf("%v\n%s\n%s", err, out, progress)
 	}
 	self, err := os.Executable()
@@ -237,7 +256,7 @@ func TestEmbeddedRows(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if want := formatValue(float64(info.Size())/1e6, megabytes); !strings.Contains(out, "| "+want+" | ≤ 30.0 MB |") {
+	if want := formatValue(float64(info.Size())/1e6, megabytes); !strings.Contains(out, "| "+want+" |") {
 		t.Errorf("the table does not contain %q:\n%s", want, out)
 	}
 }

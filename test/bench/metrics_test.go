@@ -1,7 +1,9 @@
 package main
 
 import (
-	"reflect"
+	"context"
+	"io"
+	"strings"
 	"testing"
 )
 
@@ -10,13 +12,13 @@ func TestMetricString(t *testing.T) {
 		f    metric
 		want string
 	}{
-		{metric{"", perSecond, 1_234_567}, "1.23 M/s"},
-		{metric{"", perSecond, 45_600}, "46 k/s"},
-		{metric{"", perSecond, 4_560}, "4.6 k/s"},
-		{metric{"", perSecond, 456}, "456 /s"},
+		{metric{"", perSecond, 1_234_567}, "1,230,000/s"},
+		{metric{"", perSecond, 45_600}, "45,600/s"},
+		{metric{"", perSecond, 4_560}, "4,560/s"},
+		{metric{"", perSecond, 456}, "456/s"},
 		{metric{"", micros, 0.256}, "0.26 µs"},
 		{metric{"fill", micros, 12.34}, "fill 12.3 µs"},
-		{metric{"RSS", megabytes, 2345.6}, "RSS 2346 MB"},
+		{metric{"RSS", megabytes, 2345.6}, "RSS 2,350 MB"},
 		{metric{"open", files, 7}, "open 7 files"},
 		{metric{"confirm p50", millis, 0.3}, "confirm p50 0.30 ms"},
 	} {
@@ -26,65 +28,86 @@ func TestMetricString(t *testing.T) {
 	}
 }
 
-func TestCombineTakesBestRateAndMedianOfTheRest(t *testing.T) {
-	runs := [][]metric{
-		{{"", perSecond, 10}, {"", micros, 3}, {"p50", millis, 1}},
-		{{"", perSecond, 30}, {"", micros, 1}, {"p50", millis, 9}},
-		{{"", perSecond, 20}, {"", micros, 2}, {"p50", millis, 5}},
+// scripted measures a row in which each product reports its values in turn, over and over. It also returns the
+// first letters of the products, in the order of their runs.
+func scripted(t *testing.T, w row, unit string, values map[string][]float64) (table string, passed bool, order string) {
+	r := &runner{progress: io.Discard, peers: []*product{rabbitMQ(""), natsProducts("")[0]},
+		builds: []*product{leveret("a", ""), leveret("b", "")}}
+	w.measureCluster = func(_ context.Context, _ *runner, p *product) ([]metric, error) {
+		run := strings.Count(order, p.name[:1])
+		order += p.name[:1]
+		if v := values[p.name]; v != nil {
+			return []metric{{"", unit, v[run%len(v)]}}, nil
+		}
+		return nil, nil
 	}
-	want := []metric{{"", perSecond, 30}, {"", micros, 2}, {"p50", millis, 5}}
-	if got := combine(runs); !reflect.DeepEqual(got, want) {
-		t.Errorf("combined %v, want %v", got, want)
-	}
-	if got := combine(runs[:1]); !reflect.DeepEqual(got, runs[0]) {
-		t.Errorf("one run combined is %v", got)
+	table, passed = r.table([]*outcome{r.measure(t.Context(), w)})
+	return table, passed, order
+}
+
+func TestProductsTakeTurns(t *testing.T) {
+	for want, w := range map[string]row{"RNabRNbaRNabbaab": {nats: true}, "Rab": {once: true},
+		"Rabbaabbaab": {onceOnRabbitMQ: true}, "abbaabbaab": {leveretOnly: true}} {
+		if _, _, order := scripted(t, w, micros, nil); order != want {
+			t.Errorf("the order is %s, want %s", order, want)
+		}
 	}
 }
 
-func TestEvaluate(t *testing.T) {
-	relayed := []metric{{"reads of 1024 KiB", micros, 20}, {"reads of 64 KiB", micros, 40}}
+func TestComparisonWithAnotherBuild(t *testing.T) {
 	for _, c := range []struct {
-		name       string
-		thresholds []threshold
-		metrics    []metric
-		baseline   []metric
-		limits     string
-		verdict    string
+		unit string
+		a, b []float64
+		want string
+		runs int
 	}{
-		{"no thresholds", nil, []metric{{"", micros, 1}}, nil, "", ""},
-		{"rate and CPU met", []threshold{{perSecond, 0, 1000}, {micros, 0, 2}}, []metric{{"", perSecond, 1000}, {"", micros, 2}}, nil, "≥ 1.0 k/s, ≤ 2.00 µs", "met"},
-		{"rate too low", []threshold{{perSecond, 0, 1000}, {micros, 0, 2}}, []metric{{"", perSecond, 999}, {"", micros, 2}}, nil, "≥ 1.0 k/s, ≤ 2.00 µs", "NOT MET: 999 /s"},
-		{"CPU too high", []threshold{{"fill " + micros, 0, 2}}, []metric{{"fill", micros, 2.1}}, nil, "fill ≤ 2.00 µs", "NOT MET: fill 2.10 µs"},
-		{"against a baseline", []threshold{{micros, 1.4, 0}}, []metric{{"", micros, 28}}, relayed, "≤ 28.0 µs", "met"},
-		{"baseline plus offset", []threshold{{micros, 1, 30}}, []metric{{"", micros, 51}}, relayed, "≤ 50.0 µs", "NOT MET: 51.0 µs"},
-		{"no baseline", []threshold{{micros, 1, 30}}, []metric{{"", micros, 51}}, nil, "≤ 0.00 µs", "NOT MET: not measured: µs"},
-		{"missing metric", []threshold{{"RSS " + megabytes, 0, 5}}, nil, nil, "RSS ≤ 5.00 MB", "NOT MET: not measured: RSS MB"},
+		{micros, []float64{102}, []float64{100}, "| 102 µs | 100 µs: 1.02 × (1.02 to 1.02) |  |", 5},
+		{micros, []float64{105, 210}, []float64{100, 200}, "1.05 × (1.05 to 1.05) | WORSE than b |", 10},
+		{micros, []float64{110, 90}, []float64{100}, "1.10 × (0.90 to 1.10) | too noisy |", 5},
+		{micros, []float64{110, 101}, []float64{100}, "| probably worse than b |", 10},
+		{millis, []float64{110, 110, 110, 110, 110, 110, 50}, []float64{100}, "(1.10 to 1.10) | WORSE", 10},
+		{millis, []float64{110, 110, 110, 110, 110, 90, 90, 90, 90, 90}, []float64{100}, "(0.90 to 1.10) |  |", 10},
+		{perSecond, []float64{95}, []float64{100}, "WORSE", 10},
+		{perSecond, []float64{200}, []float64{100}, ") |  |", 5},
+		{megabytes, []float64{109}, []float64{100}, ") |  |", 5},
+		{megabytes, []float64{111}, []float64{100}, "WORSE", 10},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			limits, verdict := evaluate(c.thresholds, c.metrics, c.baseline)
-			if limits != c.limits || verdict != c.verdict {
-				t.Errorf("got %q, %q; want %q, %q", limits, verdict, c.limits, c.verdict)
-			}
-		})
+		table, passed, order := scripted(t, row{leveretOnly: true}, c.unit, map[string][]float64{"a": c.a, "b": c.b})
+		if !strings.Contains(table, c.want) || passed == strings.Contains(c.want, "WORSE") || len(order) != 2*c.runs {
+			t.Errorf("%v: passed = %v after the runs %s:\n%s", c, passed, order, table)
+		}
 	}
 }
 
-func TestRatiosCompareAdjacentRuns(t *testing.T) {
-	ours := [][]metric{
-		{{"", perSecond, 10}, {"", micros, 1}, {"p50", millis, 2}},
-		{{"", perSecond, 10}, {"", micros, 9}, {"p50", millis, 2}},
-		{{"", perSecond, 10}, {"", micros, 3}},
+func TestLimitsApplyToPairedRatios(t *testing.T) {
+	values := map[string][]float64{rabbitName: {10, 100, 25}, "a": {40, 200, 30}}
+	for _, c := range []struct {
+		unit  string
+		limit limit
+		want  string
+	}{
+		{perSecond, limit{perSecond, 2, rabbitName}, "| 25.0/s: 2.00 × (1.20 to 4.00) | met: ≥ 2.00 × RabbitMQ |"},
+		{perSecond, limit{perSecond, 3, rabbitName}, "NOT MET: ≥ 3.00 × RabbitMQ"},
+		{micros, limit{micros, 3, rabbitName}, "| met: ≤ 3.00 × RabbitMQ"},
+		{micros, limit{micros, 1, rabbitName}, "NOT MET"},
+		{micros, limit{micros, 1, mosquittoName}, ") |  |"},
+		{times, limit{times, 40, itself}, "| met: ≤ 40.0 × |"},
+		{times, limit{times, 39, itself}, "NOT MET"},
+		{micros, limit{times, 1, itself}, "NOT MEASURED"},
+	} {
+		table, passed, _ := scripted(t, row{limits: []limit{c.limit}}, c.unit, values)
+		if !strings.Contains(table, c.want) || passed == strings.Contains(c.want, "NOT") {
+			t.Errorf("%v: passed = %v:\n%s", c, passed, table)
+		}
 	}
-	others := [][]metric{
-		{{"", micros, 2}, {"p50", millis, 1}},
-		{{"", micros, 10}, {"p50", millis, 0}},
-		{{"", micros, 10}, {"p50", millis, 1}},
-	}
-	want := []metric{{"", times, 0.5}, {"p50", times, 2}}
-	if got := ratios(ours, others); !reflect.DeepEqual(got, want) {
-		t.Errorf("ratios %v, want %v", got, want)
-	}
-	if got := ratios(nil, others); got != nil {
-		t.Errorf("ratios of no runs are %v", got)
+}
+
+func TestPageShowsMedians(t *testing.T) {
+	run := func(v float64) []metric { return []metric{{"", perSecond, 1000 * v}, {"", micros, v}} }
+	r := &runner{builds: []*product{leveret("a", "")}}
+	page := r.page([]*outcome{{row{key: "replicated"},
+		map[string][][]metric{"a": {run(9), run(1), run(2)}, natsName: {run(3)}}, map[string]bool{rabbitName: true}}})
+	if want := "| Full speed | failed | 3,000/s, 3.00 µs |  | 2,000/s, 2.00 µs |\n"; !strings.Contains(page, want) {
+		t.Errorf("%q is not in:%s", want, page)
 	}
 }

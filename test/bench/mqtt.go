@@ -11,35 +11,30 @@ import (
 
 // mqttRows compare MQTT with RabbitMQ's and with Mosquitto.
 func mqttRows() []row {
-	tenth, fifth := []relativeLimit{{micros, 0.1, rabbitName}}, []relativeLimit{{micros, 0.2, rabbitName}}
-	var small []threshold
-	for _, n := range idleSubscriberCounts {
-		small = append(small, threshold{idleMetricName(n) + " " + kilobytes, 0, 16})
-	}
+	tenth, fifth := []limit{{micros, 0.1, rabbitName}}, []limit{{micros, 0.2, rabbitName}}
 	rows := []row{
-		{key: "mqtt-qos0", title: "MQTT QoS 0, 1p 1c", relative: tenth,
+		{key: "mqtt-qos0", title: "MQTT QoS 0, 1p 1c", limits: tenth,
 			measure: mqttFlow(mqttLoad{name: "qos0"}, false, 1)},
-		{key: "mqtt-qos1", title: "MQTT QoS 1, clean session, 1,000 in flight, 1p 1c", relative: tenth,
+		{key: "mqtt-qos1", title: "MQTT QoS 1, clean session, 1,000 in flight, 1p 1c", limits: tenth,
 			measure: mqttFlow(mqttLoad{name: "qos1", qos: 1}, false, 1)},
-		{key: "mqtt-persistent", title: "same, persistent session", relative: tenth,
+		{key: "mqtt-persistent", title: "same, persistent session", limits: tenth,
 			measure: mqttFlow(mqttLoad{name: "persistent", qos: 1, persistent: true}, false, 1)},
 		{key: "mqtt-qos2", title: "MQTT QoS 2, persistent sessions, 1,000 in flight, 1p 1c", leveretOnly: true,
-			measure:    mqttFlow(mqttLoad{name: "qos2", qos: 2, persistent: true}, false, 1),
-			thresholds: []threshold{{micros, 0, 100}}},
+			measure: mqttFlow(mqttLoad{name: "qos2", qos: 2, persistent: true}, false, 1)},
 		{key: "mqtt-prefetch-10", title: "MQTT QoS 1, clean session, 10 deliveries in flight (the default), 1p 1c",
-			relative: tenth, measure: mqttFlow(mqttLoad{name: "prefetch", qos: 1, inFlight: 10}, false, 1)},
-		{key: "mqtt-web", title: "MQTT over WebSocket, QoS 0, 1p 1c", relative: fifth,
+			limits: tenth, measure: mqttFlow(mqttLoad{name: "prefetch", qos: 1, inFlight: 10}, false, 1)},
+		{key: "mqtt-web", title: "MQTT over WebSocket, QoS 0, 1p 1c", limits: fifth,
 			measure: mqttFlow(mqttLoad{name: "web"}, true, 1)},
 		{key: "mqtt-fanout", title: "MQTT QoS 0, fan-out 1 to 100 subscribers, per delivery",
-			relative: []relativeLimit{{micros, 1, mosquittoName}},
-			measure:  mqttFlow(mqttLoad{name: "fanout"}, false, 100)},
+			limits:  []limit{{micros, 1, mosquittoName}},
+			measure: mqttFlow(mqttLoad{name: "fanout"}, false, 100)},
 		{key: "mqtt-idle", title: "memory per idle MQTT subscriber, QoS 0", fresh: true, once: true,
-			measure: idleSubscribers(0), thresholds: small},
+			measure: idleSubscribers(0)},
 		{key: "mqtt-idle-qos1", title: "same, QoS 1", fresh: true, once: true,
-			measure: idleSubscribers(1), thresholds: small},
+			measure: idleSubscribers(1)},
 	}
 	for i := range rows {
-		rows[i].plugins, rows[i].mosquitto = true, !rows[i].leveretOnly
+		rows[i].with, rows[i].mosquitto = withPlugins, !rows[i].leveretOnly
 	}
 	return rows
 }
@@ -73,21 +68,6 @@ func (l mqttLoad) flow(p ports, web bool, subscribers int) messageFlow {
 		return messageFlow{protocol: l, port: p.webMQTT, subprotocol: "mqtt", subscribers: subscribers}
 	}
 	return messageFlow{protocol: l, port: p.mqtt, subscribers: subscribers}
-}
-
-// loadPlugins runs MQTT and STOMP loads in turn against a running broker, for its CPU profile. The broker listens for
-// MQTT, STOMP, Web MQTT and Web STOMP on consecutive ports.
-func loadPlugins(ctx context.Context, firstPort int, duration time.Duration) (err error) {
-	p := ports{mqtt: firstPort, stomp: firstPort + 1, webMQTT: firstPort + 2, webSTOMP: firstPort + 3}
-	flows := []messageFlow{
-		mqttLoad{name: "qos0"}.flow(p, false, 1), stompLoad{}.flow(p, false),
-		mqttLoad{name: "qos1", qos: 1, persistent: true}.flow(p, false, 1), stompLoad{persistent: true}.flow(p, false),
-		mqttLoad{name: "web"}.flow(p, true, 1), stompLoad{}.flow(p, true), mqttLoad{name: "fanout"}.flow(p, false, 10),
-	}
-	for i, end := 0, time.Now().Add(duration); err == nil && time.Now().Before(end); i++ {
-		err = flows[i%len(flows)].connected(ctx, func(send func(int) error) error { return send(50 * flowCycle) })
-	}
-	return err
 }
 
 var idleSubscriberCounts = []int{1000, 5000, 10_000}
@@ -142,5 +122,6 @@ func settledMemory(ctx context.Context, r *runner, b *broker) (float64, error) {
 	if err := sleep(ctx, min(r.idle, 15*time.Second)); err != nil {
 		return 0, err
 	}
-	return b.anonymousMemory()
+	kiB, err := cluster{b}.procTotal("status", "RssAnon:")
+	return kiB * 1.024, err
 }

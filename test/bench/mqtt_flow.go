@@ -45,6 +45,7 @@ type messageFlow struct {
 	port        int
 	subprotocol string // of WebSocket; empty for plain TCP
 	subscribers int
+	watch       *stopwatch // of the first subscriber
 }
 
 // flowBody returns the body of message number n. It is text, and starts with the position in the cycle.
@@ -53,6 +54,7 @@ func flowBody(n int) []byte { return fmt.Appendf(nil, "%-*d", flowBodyBytes, n) 
 // measure connects the clients, warms up, and then measures count messages. The metrics are per delivery.
 func (f messageFlow) measure(ctx context.Context, b *broker, count int) (fs []metric, err error) {
 	count = (count + flowCycle - 1) / flowCycle * flowCycle
+	f.watch = newStopwatch(count) // the measurement overwrites the samples of the warm-up
 	err = f.connected(ctx, func(send func(int) error) error {
 		if err := send(max(count/5/flowCycle, 1) * flowCycle); err != nil {
 			return err
@@ -60,7 +62,7 @@ func (f messageFlow) measure(ctx context.Context, b *broker, count int) (fs []me
 		fs, err = cluster{b}.timed("", count*f.subscribers, 0, func() error { return send(count) })
 		return err
 	})
-	return fs, err
+	return append(fs, f.watch.metrics()...), err
 }
 
 // connected calls use while the clients are connected. send publishes a multiple of flowCycle messages, and fails
@@ -141,6 +143,9 @@ func (f messageFlow) send(ctx context.Context, abort func(), conns []*rawConn, c
 		start("subscriber", func() error {
 			return errors.Join(progress.count(i+1, count, func(n int) error {
 				body, err := f.protocol.readDelivery(c)
+				if i == 0 {
+					f.watch.received(n)
+				}
 				if want := bodies[n%flowCycle]; err == nil && string(body) != want {
 					return fmt.Errorf("received message %.4q instead of %.4q", body, want)
 				}
@@ -178,6 +183,9 @@ func (f messageFlow) publish(ctx context.Context, c *rawConn, progress *flowProg
 			case <-ctx.Done():
 				return ctx.Err()
 			}
+		}
+		for i := range n {
+			f.watch.sent(sent + i)
 		}
 		if _, err := c.nc.Write(cycle[offsets[from]:offsets[from+n]]); err != nil {
 			return err

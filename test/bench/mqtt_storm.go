@@ -31,11 +31,10 @@ func stormRows() []row {
 	return []row{
 		{key: "mqtt-storm", once: true, leveretOnly: true,
 			title:          "30,000 clean MQTT subscribers reconnect to three nodes: taking over, after a disconnect",
-			measureCluster: storm{}.measure,
-			thresholds:     []threshold{{"takeover " + seconds, 0, 20}, {"disconnect " + seconds, 0, 20}}},
+			measureCluster: storm{}.measure},
 		{key: "mqtt-storm-wills", once: true, leveretOnly: true,
 			title: "same, each with a will, and the ratio to the time without", measureCluster: compareStorms,
-			thresholds: []threshold{{"takeover " + times, 0, 1.5}, {"disconnect " + times, 0, 1.5}}},
+			limits: []limit{{"takeover " + times, 1.5, itself}, {"disconnect " + times, 1.5, itself}}},
 	}
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -24,8 +26,8 @@ func natsProducts(server string) []*product {
 	if abs, err := filepath.Abs(server); err == nil && strings.ContainsRune(server, filepath.Separator) {
 		server = abs // a broker runs in its own directory
 	}
-	return []*product{{name: "NATS", isNATS: true, binary: server},
-		{name: "NATS, fsync", isNATS: true, binary: server, natsOptions: "sync_interval: always"}}
+	return []*product{{name: natsName, isNATS: true, binary: server},
+		{name: natsFsyncName, isNATS: true, binary: server, natsOptions: "sync_interval: always"}}
 }
 
 // natsCluster returns the products for the nodes of a NATS cluster. Each is named after its index.
@@ -35,24 +37,29 @@ func natsCluster(p *product, size int) (nodes []*product, _ error) {
 		command := func(dir string, on ports) (*exec.Cmd, func(), error) {
 			config := fmt.Sprintf("server_name: \"%d\"\nlisten: %q\njetstream {\nstore_dir: %q\n%s\n}\n",
 				i, address(on.amqp), dir, p.natsOptions)
-			config += fmt.Sprintf("cluster {\nname: bench\nlisten: %q\nroutes: [\"nats://%s\"]\n}\n",
-				addr, strings.Join(addresses, `", "nats://`))
+			if size > 1 {
+				config += fmt.Sprintf("cluster {\nname: bench\nlisten: %q\nroutes: [\"nats://%s\"]\n}\n",
+					addr, strings.Join(addresses, `", "nats://`))
+			}
 			file := filepath.Join(dir, "nats.conf")
 			return exec.Command(p.binary, "--config", file), nil, os.WriteFile(file, []byte(config), 0o600)
 		}
-		nodes = append(nodes, &product{name: "a NATS node", isNATS: true, command: command})
+		nodes = append(nodes, &product{name: "a NATS node", isNATS: true, natsOptions: p.natsOptions, command: command})
 	}
 	return nodes, err
 }
 
 const (
-	natsName    = "bench" // of the stream, its subject and its consumer
-	natsTimeout = time.Minute
+	natsName      = "NATS"
+	natsFsyncName = "NATS with fsync"
+	natsTimeout   = time.Minute
 )
 
 // A natsQueue is the closest match to a quorum queue: a replicated stream with work-queue retention
-// and a durable consumer with explicit acknowledgements.
+// and a durable consumer with explicit acknowledgements. With retention by limits, it matches a stream, and
+// its consumer does not acknowledge.
 type natsQueue struct {
+	name   string  // of the stream, its subject and its consumer
 	leader *broker // of the stream; all clients connect to it
 }
 
@@ -69,16 +76,17 @@ func dialNATS(b *broker, options ...jetstream.JetStreamOpt) (jetstream.JetStream
 }
 
 // newNATSQueue creates the queue. It retries until the cluster has elected its leaders.
-func newNATSQueue(ctx context.Context, n cluster) (*natsQueue, error) {
+func newNATSQueue(ctx context.Context, n cluster, name string, retention jetstream.RetentionPolicy) (*natsQueue, error) {
 	js, err := dialNATS(n[0])
 	if err != nil {
 		return nil, err
 	}
 	defer js.Conn().Close()
 	for began := time.Now(); ; {
-		leader, err := createNATSStream(ctx, js, len(n))
+		leader, err := createNATSStream(ctx, js, jetstream.StreamConfig{Name: name, Retention: retention,
+			Storage: jetstream.FileStorage, Replicas: len(n)})
 		if err == nil {
-			return &natsQueue{n[leader]}, nil
+			return &natsQueue{name, n[leader]}, nil
 		}
 		if time.Since(began) > natsTimeout || sleep(ctx, 100*time.Millisecond) != nil {
 			return nil, fmt.Errorf("create the NATS stream: %w", err)
@@ -86,36 +94,38 @@ func newNATSQueue(ctx context.Context, n cluster) (*natsQueue, error) {
 	}
 }
 
-func createNATSStream(ctx context.Context, js jetstream.JetStream, replicas int) (leader int, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // a cluster without a leader may not reply
+func createNATSStream(ctx context.Context, js jetstream.JetStream, c jetstream.StreamConfig) (leader int, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond) // a cluster without a leader may not reply
 	defer cancel()
-	s, err := js.CreateStream(ctx, jetstream.StreamConfig{Name: natsName, Storage: jetstream.FileStorage,
-		Retention: jetstream.WorkQueuePolicy, Replicas: replicas})
+	s, err := js.CreateStream(ctx, c)
 	if err != nil {
 		return 0, err
 	}
-	_, err = s.CreateOrUpdateConsumer(ctx, jetstream.ConsumerConfig{Durable: natsName,
-		AckPolicy: jetstream.AckExplicitPolicy, MaxAckPending: prefetch})
-	if err != nil {
+	consumer := jetstream.ConsumerConfig{Durable: c.Name, MaxAckPending: defaultPrefetch}
+	if c.Retention == jetstream.LimitsPolicy {
+		consumer = jetstream.ConsumerConfig{Durable: c.Name, AckPolicy: jetstream.AckNonePolicy, Replicas: 1,
+			MemoryStorage: true}
+	}
+	if _, err = s.CreateOrUpdateConsumer(ctx, consumer); err != nil || c.Replicas == 1 {
 		return 0, err
 	}
 	return strconv.Atoi(s.CachedInfo().Cluster.Leader)
 }
 
 // consume acknowledges messages on a new connection and calls delivered for each, until stop is called.
-func (q *natsQueue) consume(ctx context.Context, limit int, delivered func()) (stop func(), _ error) {
+func (q *natsQueue) consume(ctx context.Context, prefetch int, delivered func()) (stop func(), _ error) {
 	js, err := dialNATS(q.leader)
 	if err != nil {
 		return nil, err
 	}
 	var running jetstream.ConsumeContext
-	c, err := js.Consumer(ctx, natsName, natsName)
+	c, err := js.Consumer(ctx, q.name, q.name)
 	if err == nil {
 		running, err = c.Consume(func(m jetstream.Msg) {
-			if m.Ack() == nil {
+			if c.CachedInfo().Config.AckPolicy == jetstream.AckNonePolicy || m.Ack() == nil {
 				delivered()
 			}
-		}, jetstream.PullMaxMessages(limit))
+		}, jetstream.PullMaxMessages(prefetch))
 	}
 	if err != nil {
 		js.Conn().Close()
@@ -160,7 +170,7 @@ func (q *natsQueue) publish(ctx context.Context, w workload, confirmed func(time
 		}
 		body := make([]byte, w.size)
 		binary.BigEndian.PutUint64(body, uint64(time.Since(began)))
-		_, err := js.PublishAsync(natsName, body)
+		_, err := js.PublishAsync(q.name, body)
 		return err
 	})
 	for i := 0; i < w.window && err == nil; i++ {
@@ -169,70 +179,118 @@ func (q *natsQueue) publish(ctx context.Context, w workload, confirmed func(time
 	return err
 }
 
-// flow runs a workload with one queue, and reports it as the load generator would.
-func (q *natsQueue) flow(ctx context.Context, w workload, warmup, duration time.Duration) (phase, error) {
-	from := time.Now().Add(warmup)
-	measuring := func() bool { d := time.Since(from); return d >= 0 && d < duration }
-	var delivered atomic.Uint64
-	stop, err := q.consume(ctx, prefetch, func() {
-		if measuring() {
-			delivered.Add(1)
+// runOnNATS reports a workload as the load generator would.
+func (w workload) runOnNATS(ctx context.Context, r *runner, n cluster) (p phase, err error) {
+	queues := make([]*natsQueue, w.queues)
+	var errs [10]error // one for each queue that is created at a time
+	var creators sync.WaitGroup
+	for c := range errs {
+		creators.Go(func() {
+			for i := c; i < len(queues) && errs[c] == nil; i += len(errs) {
+				queues[i], errs[c] = newNATSQueue(ctx, n, fmt.Sprint("bench-", i), jetstream.WorkQueuePolicy)
+			}
+		})
+	}
+	creators.Wait()
+	if err := errors.Join(errs[:]...); err != nil {
+		return p, err
+	}
+	var from, delivered atomic.Int64
+	measuring := func() bool { d := time.Since(time.Unix(0, from.Load())); return d >= 0 && d < r.duration }
+	for i := range w.consumers {
+		stop, err := queues[i%w.queues].consume(ctx, cmp.Or(w.prefetch, defaultPrefetch), func() {
+			if measuring() {
+				delivered.Add(1)
+			}
+		})
+		if err != nil {
+			return p, err
 		}
-	})
-	if err != nil {
-		return phase{}, err
+		defer stop()
 	}
-	defer stop()
-	var mu sync.Mutex
-	var latencies []float64 // guarded by mu
-	err = q.publish(ctx, w, func(d time.Duration) {
-		mu.Lock()
-		defer mu.Unlock()
-		if measuring() {
-			latencies = append(latencies, milliseconds(d))
+	latencies, publishers := make([][]time.Duration, w.publishers), make([]func() error, w.publishers)
+	for i := range publishers {
+		publishers[i] = func() error {
+			return queues[i%w.queues].publish(ctx, w, func(d time.Duration) {
+				if measuring() {
+					latencies[i] = append(latencies[i], d)
+				}
+			}, func(send func() error) error { return pace(ctx, w.rate, r.warmup()+r.duration, send) })
 		}
-	}, func(send func() error) error { return pace(ctx, w.rate, warmup+duration, send) })
-	mu.Lock()
-	defer mu.Unlock()
+	}
+	from.Store(time.Now().Add(r.warmup()).UnixNano())
+	cores, err := n.coresDuring(ctx, r, publishers...)
 	if err != nil {
-		return phase{}, err
+		return p, err
 	}
-	if latencies == nil || delivered.Load() == 0 {
-		return phase{}, errNoFlow
+	all, rate := slices.Concat(latencies...), float64(delivered.Load())/r.duration.Seconds()
+	if len(all) == 0 || rate == 0 {
+		return p, errNoFlow
 	}
-	return phase{Rate: float64(delivered.Load()) / duration.Seconds(), Flow: &flowStats{
-		PublishedRate: float64(len(latencies)) / duration.Seconds(),
-		Confirm:       &latency{quantile(latencies, 0.5), quantile(latencies, 0.99)}}}, nil
+	return phase{Rate: rate, Broker: &process{Micros: 1e6 * sum(cores) / rate},
+		Flow: &flowStats{PublishedRate: float64(len(all)) / r.duration.Seconds(), Confirm: latencyOf(all)}}, nil
+}
+
+// fill publishes count messages with the client's default window, and returns their latencies.
+func (q *natsQueue) fill(ctx context.Context, size, count int) ([]time.Duration, error) {
+	var latencies []time.Duration
+	err := q.publish(ctx, workload{size: size, window: 4000}, func(d time.Duration) { latencies = append(latencies, d) },
+		func(send func() error) (err error) {
+			for i := 0; i < count && err == nil; i++ {
+				err = send()
+			}
+			return err
+		})
+	if err != nil {
+		return nil, err
+	}
+	return latencies, nil
+}
+
+// natsWriteAndRead is writeAndRead for NATS, which gets each message on its own.
+func natsWriteAndRead(ctx context.Context, r *runner, n cluster, size int) ([]metric, error) {
+	count := r.scaled(60_000)
+	if n[0].product.natsOptions != "" { // a standalone node syncs each message on its own
+		count = r.scaled(8000 * len(n))
+	}
+	q, err := newNATSQueue(ctx, n, benchQueue, jetstream.LimitsPolicy)
+	if err != nil {
+		return nil, err
+	}
+	write, err := n.timedWrite("write", count, func() ([]time.Duration, error) { return q.fill(ctx, size, count) })
+	if err != nil {
+		return nil, err
+	}
+	read, err := q.drain(ctx, n, "read", count, 1, defaultPrefetch)
+	return append(write, read...), err
 }
 
 // natsWorkers measures how fast consumers that pull one message at a time drain count messages.
 func natsWorkers(ctx context.Context, n cluster, count int) ([]metric, error) {
-	q, err := newNATSQueue(ctx, n)
+	q, err := newNATSQueue(ctx, n, benchQueue, jetstream.WorkQueuePolicy)
+	if err == nil {
+		_, err = q.fill(ctx, 128, count)
+	}
 	if err != nil {
 		return nil, err
 	}
-	err = q.publish(ctx, workload{size: 128, window: 1000}, func(time.Duration) {}, func(send func() error) error {
-		for range count {
-			if err := send(); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, err
-	}
+	return q.drain(ctx, n, "", count, workerCount, 1)
+}
+
+// drain measures the delivery of count messages.
+func (q *natsQueue) drain(ctx context.Context, n cluster, name string, count, consumers, prefetch int) ([]metric,
+	error) {
 	var stops []func()
 	defer func() {
 		for _, stop := range stops {
 			stop()
 		}
 	}()
-	return n.timed("", count, 0, func() error {
+	return n.timed(name, count, 0, func() error {
 		var delivered atomic.Int64
 		drained := make(chan struct{})
-		for range workerCount {
-			stop, err := q.consume(ctx, 1, func() {
+		for range consumers {
+			stop, err := q.consume(ctx, prefetch, func() {
 				if delivered.Add(1) == int64(count) {
 					close(drained)
 				}

@@ -9,7 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 )
 
@@ -19,12 +19,16 @@ type runner struct {
 	scratch   string        // directory for the brokers' data
 	duration  time.Duration // of one run
 	idle      time.Duration // before an idle cluster is measured
-	runs      int           // per row
+	runs      int           // per row; 0 means the row's default
 	scale     float64       // shrinks the rows with a fixed number of messages
-	products  []*product
-	against   *product // the product of -against, which is also last in products; or nil
+	profiles  string        // directory for CPU profiles; empty means none
+	peers     []*product
+	builds    []*product // of Leveret; the first is compared with every other product
 	progress  io.Writer
-	brokers   map[*product]*broker // brokers that are running or suspended
+	// rabbit is kept for consecutive rows with the same nodes, because RabbitMQ takes long to start. All other
+	// products start anew for each run, so that runs are independent and each has its own peak memory.
+	rabbit cluster
+	peak   float64 // see notePeak
 }
 
 // newRunner creates the scratch directory and finds the products. It does not start them.
@@ -44,238 +48,192 @@ func newRunner(s *settings, progress io.Writer) (*runner, error) {
 		return nil, err
 	}
 	r := &runner{generator: generator, scratch: scratch, duration: s.duration, runs: s.runs, scale: s.scale,
-		idle: s.idle, progress: progress, brokers: map[*product]*broker{}}
+		idle: s.idle, progress: progress, profiles: s.profiles, builds: s.targets}
 	switch _, err := exec.LookPath(s.rabbit); {
 	case s.noRabbit:
 	case err != nil:
 		fmt.Fprintf(progress, "skipping RabbitMQ: %v (test/rabbitmq4.sh fetches one)\n", err)
 	default:
-		r.products = append(r.products, rabbitMQ(s.rabbit))
+		r.peers = append(r.peers, rabbitMQ(s.rabbit))
 	}
 	if s.nats != "" {
-		r.products = append(r.products, natsProducts(s.nats)...)
+		r.peers = append(r.peers, natsProducts(s.nats)...)
 	}
 	if s.mosquitto != "" {
-		r.products = append(r.products, mosquitto(s.mosquitto))
+		r.peers = append(r.peers, mosquitto(s.mosquitto))
 	}
-	r.products = append(r.products, s.targets...)
 	return r, nil
 }
 
-// runAll measures the rows and prints the table. After an interrupt it prints the completed rows.
-func (r *runner) runAll(ctx context.Context, chosen []row, strict bool, out io.Writer) error {
-	var outcomes []*outcome
-	var failed error
-	for _, w := range chosen {
-		o, err := r.measure(ctx, w)
-		if err != nil {
-			failed = err
-			break
-		}
-		outcomes = append(outcomes, o)
-	}
-	markdown, met := r.table(outcomes)
-	if _, err := io.WriteString(out, markdown); err != nil {
-		return err
-	}
-	if failed == nil && strict && !met {
-		return errors.New("a limit is not met")
-	}
-	return failed
+// close stops RabbitMQ and removes the scratch directory.
+func (r *runner) close() error { return errors.Join(r.dropRabbit(), os.RemoveAll(r.scratch)) }
+
+func (r *runner) dropRabbit() error {
+	n := r.rabbit
+	r.rabbit = nil
+	return n.close()
 }
+
+// primary returns the build of Leveret that is judged.
+func (r *runner) primary() *product { return r.builds[0] }
 
 // scaled applies -scale to a message count.
 func (r *runner) scaled(n int) int { return max(int(float64(n)*r.scale), 1) }
 
-// An outcome holds the results of one row.
+// An outcome holds the results of one row, by the name of the product or by baselineName.
 type outcome struct {
-	row      row
-	baseline []metric
-	metrics  map[*product][]metric
-	failed   map[*product]error
-	runs     map[string][][]metric // by product name
-	ratios   []metric              // of the primary build to runner.against
+	row    row
+	runs   map[string][][]metric // one for each round
+	failed map[string]bool
 }
 
-// measure performs all runs of a row. The products alternate, so that noise on the machine does not
-// affect only one of them.
-func (r *runner) measure(ctx context.Context, w row) (*outcome, error) {
-	o := &outcome{row: w, metrics: map[*product][]metric{}, failed: map[*product]error{},
-		runs: map[string][][]metric{}}
-	var baselines [][]metric
-	all := map[*product][][]metric{}
-	runs := r.runs
-	if w.once {
-		runs = 1
-	}
-	for i := range runs {
-		fmt.Fprintf(r.progress, "%s: run %d of %d\n", w.key, i+1, runs)
-		if w.baseline != nil {
-			b, err := w.baseline(ctx, r)
-			if err != nil {
-				return nil, fmt.Errorf("%s: baseline: %w", w.key, err)
+// measureAll measures the rows. After an interrupt it also returns the completed ones.
+func (r *runner) measureAll(ctx context.Context, chosen []row) (outcomes []*outcome, _ error) {
+	for i, w := range chosen {
+		if i > 0 && (w.fresh || w.measureCluster != nil || w.nodes != chosen[i-1].nodes || w.with != chosen[i-1].with) {
+			if err := r.dropRabbit(); err != nil {
+				return outcomes, err
 			}
-			baselines = append(baselines, b)
 		}
-		for _, p := range r.products {
-			if o.failed[p] != nil || p.isNATS && !w.nats || p.isMosquitto && !w.mosquitto ||
-				p.isRabbitMQ && (w.leveretOnly || w.onceOnRabbitMQ && i > 0) {
-				continue
-			}
-			metrics, err := r.runOnce(ctx, w, p)
-			if ctx.Err() != nil {
-				return nil, ctx.Err()
-			}
-			if err != nil {
-				o.failed[p] = err
-				fmt.Fprintf(r.progress, "  %-12s failed: %v\n", p.name, err)
-				continue
-			}
-			fmt.Fprintf(r.progress, "  %-12s %s\n", p.name, formatMetrics(metrics))
-			all[p] = append(all[p], metrics)
+		o := r.measure(ctx, w)
+		if ctx.Err() != nil {
+			return outcomes, ctx.Err()
 		}
+		outcomes = append(outcomes, o)
 	}
-	merge := combine
-	if w.measureCluster != nil {
-		merge = medians
-	}
-	if baselines != nil {
-		o.baseline = merge(baselines)
-	}
-	for p, f := range all {
-		o.metrics[p], o.runs[p.name] = merge(f), f
-	}
-	if r.against != nil {
-		o.ratios = ratios(all[r.primary()], all[r.against])
-	}
-	return o, nil
+	return outcomes, nil
 }
 
-// primary returns the first build of Leveret, to which the thresholds apply.
-func (r *runner) primary() *product {
-	return r.products[slices.IndexFunc(r.products, (*product).isLeveret)]
-}
+// peerRounds is the number of rounds in which peers and baselines take part. They differ from Leveret by far more than
+// two builds do.
+const peerRounds = 3
 
-// runOnce performs one run of a row on one product. It stops the broker if the run fails.
-func (r *runner) runOnce(ctx context.Context, w row, p *product) ([]metric, error) {
-	if w.measureCluster != nil {
-		return w.measureCluster(ctx, r, p)
-	}
-	b, err := r.broker(ctx, w, p)
-	if err != nil {
-		return nil, err
-	}
-	metrics, err := w.measure(ctx, r, b)
-	if err != nil || w.fresh {
-		return metrics, errors.Join(err, r.drop(p))
-	}
-	return metrics, b.suspend()
-}
-
-// broker returns a running broker of the product. It starts a new one if the row requires that or
-// none exists.
-func (r *runner) broker(ctx context.Context, w row, p *product) (*broker, error) {
-	if b := r.brokers[p]; b != nil && !w.fresh && w.plugins == (b.mqtt != 0) {
-		return b, b.resume()
-	}
-	if err := r.drop(p); err != nil {
-		return nil, err
-	}
-	with := amqpOnly
-	if w.web {
-		with = withWeb
-	} else if w.plugins {
-		with = withPlugins
-	}
-	b, err := newBroker(ctx, p, r.scratch, with)
-	if err != nil {
-		return nil, err
-	}
-	r.brokers[p] = b
-	return b, nil
-}
-
-// drop stops a product's broker and deletes its directory.
-func (r *runner) drop(p *product) error {
-	b := r.brokers[p]
-	if b == nil {
-		return nil
-	}
-	delete(r.brokers, p)
-	return errors.Join(b.stop(), b.remove())
-}
-
-// close stops every broker and removes the scratch directory.
-func (r *runner) close() error {
-	var errs []error
-	for _, p := range r.products {
-		errs = append(errs, r.drop(p))
-	}
-	return errors.Join(append(errs, os.RemoveAll(r.scratch))...)
-}
-
-// table returns the outcomes as a Markdown table, and reports whether the primary build meets all
-// thresholds.
-func (r *runner) table(outcomes []*outcome) (markdown string, met bool) {
-	met = true
-	primary := r.primary()
-	line := "| case |"
-	rule := "|---|"
-	for _, p := range r.products {
-		line += " " + p.name + " |"
-		rule += "---|"
-	}
-	if r.against != nil {
-		line += " ratio |"
-		rule += "---|"
-	}
-	markdown = line + " limit | |\n" + rule + "---|---|\n"
-	for _, o := range outcomes {
-		limits, verdict := o.evaluate(primary)
-		if o.failed[primary] != nil {
-			verdict = "FAILED"
-		}
-		if o.baseline != nil {
-			limits += " (baseline: " + formatMetrics(o.baseline) + ")"
-		}
-		met = met && (verdict == "met" || verdict == "")
-		line := "| " + o.row.title + " |"
-		for _, p := range r.products {
-			line += " " + o.cell(p) + " |"
-		}
-		if r.against != nil {
-			line += " " + formatMetrics(o.ratios) + " |"
-		}
-		markdown += line + " " + limits + " | " + verdict + " |\n"
-	}
-	return markdown, met
-}
-
-// evaluate checks a product's results against all limits of the row. The verdict is empty if no limit
-// could be checked.
-func (o *outcome) evaluate(p *product) (limits, verdict string) {
-	limits, verdict = evaluate(o.row.thresholds, o.metrics[p], o.baseline)
-	for _, l := range o.row.relative {
-		text, compared, missed := l.check(o.runs[p.name], o.runs[l.other])
-		limits = strings.TrimPrefix(limits+", "+text, ", ")
-		switch {
-		case missed && strings.HasPrefix(verdict, "NOT MET"):
-			verdict += ", " + text
-		case missed:
-			verdict = "NOT MET: " + text
-		case compared && verdict == "":
-			verdict = "met"
-		}
-	}
-	return limits, verdict
-}
-
-func (o *outcome) cell(p *product) string {
+// measure performs all rounds of a row. It doubles them if a regression is likely, because among hundreds of metrics
+// some look worse by chance.
+func (r *runner) measure(ctx context.Context, w row) *outcome {
+	o := &outcome{w, map[string][][]metric{}, map[string]bool{}}
+	rounds := r.runs
 	switch {
-	case o.failed[p] != nil:
-		return "failed"
-	case o.metrics[p] == nil:
-		return "-"
+	case rounds > 0:
+	case w.once:
+		rounds = 1
+	case len(r.builds) > 1:
+		rounds = minPairs
+	default:
+		rounds = peerRounds
 	}
-	return formatMetrics(o.metrics[p])
+	for i := 0; i < 2*rounds && ctx.Err() == nil && (i != rounds || r.suspects(o)); i++ {
+		fmt.Fprintf(r.progress, "%s: run %d\n", w.key, i+1)
+		r.round(ctx, o, i)
+	}
+	return o
+}
+
+func (r *runner) suspects(o *outcome) bool {
+	ours := o.runs[r.primary().name]
+	for _, m := range medians(ours) {
+		for _, p := range r.builds[1:] {
+			if pairedRatio(ours, o.runs[p.name], m.key()).change(m) >= suspected {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// round runs each product once. The builds swap places, so that none always follows a peer.
+func (r *runner) round(ctx context.Context, o *outcome, i int) {
+	record := func(name string, run func() ([]metric, error)) {
+		if o.failed[name] || ctx.Err() != nil {
+			return
+		}
+		began := time.Now()
+		metrics, err := run()
+		if o.failed[name] = err != nil; err != nil {
+			fmt.Fprintf(r.progress, "  %-15s failed: %v\n", name, err)
+			return
+		}
+		fmt.Fprintf(r.progress, "  %-15s %s (took %.1f s)\n", name, formatMetrics(metrics), time.Since(began).Seconds())
+		o.runs[name] = append(o.runs[name], metrics)
+	}
+	w, builds := o.row, slices.Clone(r.builds)
+	if i%2 == 1 {
+		slices.Reverse(builds)
+	}
+	peers := slices.DeleteFunc(slices.Clone(r.peers), func(p *product) bool {
+		return i >= peerRounds || i > 0 && w.once || p.isNATS && !w.nats || p.isMosquitto && !w.mosquitto ||
+			p.isRabbitMQ && (w.leveretOnly || i > 0 && w.onceOnRabbitMQ)
+	})
+	for _, p := range append(peers, builds...) {
+		record(p.name, func() ([]metric, error) {
+			r.peak = 0
+			metrics, err := r.runOnce(ctx, w, p)
+			if p.isLeveret() && r.peak > 0 {
+				metrics = append(metrics, metric{"peak RSS", megabytes, r.peak})
+			}
+			return metrics, err
+		})
+	}
+	if w.baseline != nil && i < peerRounds {
+		record(baselineName, func() ([]metric, error) { return w.baseline(ctx, r) })
+	}
+}
+
+// notePeak records the highest resident memory of any one node in this run, in MB. Call it before the nodes stop.
+func (r *runner) notePeak(n cluster) {
+	for _, b := range n {
+		kiB, _ := b.procValue("status", "VmHWM:") // 0 for a node that the row has killed
+		r.peak = max(r.peak, kiB*1024/1e6)
+	}
+}
+
+// runOnce performs one run of a row on one product.
+func (r *runner) runOnce(ctx context.Context, w row, p *product) (metrics []metric, err error) {
+	switch {
+	case w.measureCluster != nil:
+		return w.measureCluster(ctx, r, p)
+	case r.profiles != "" && p == r.primary():
+		return onCluster(w.nodes, w.with, w.profile)(ctx, r, p)
+	case !p.isRabbitMQ || w.fresh:
+		return onCluster(w.nodes, w.with, w.run)(ctx, r, p)
+	case r.rabbit == nil:
+		r.rabbit, err = startCluster(ctx, p, w.nodes, r.scratch, w.with)
+	default:
+		err = r.rabbit[0].resume()
+	}
+	if err == nil {
+		metrics, err = w.run(ctx, r, r.rabbit)
+	}
+	if err == nil {
+		err = r.rabbit.quiesce(ctx)
+	}
+	if err != nil {
+		return nil, errors.Join(err, r.dropRabbit())
+	}
+	return metrics, nil
+}
+
+func (w row) run(ctx context.Context, r *runner, n cluster) ([]metric, error) {
+	if w.measure != nil {
+		return w.measure(ctx, r, n[0])
+	}
+	return w.measureNodes(ctx, r, n)
+}
+
+// profile repeats the row for as long as it takes CPU profiles of the first two nodes: the leader and a follower.
+func (w row) profile(ctx context.Context, r *runner, n cluster) (metrics []metric, err error) {
+	span := max(r.duration.Truncate(time.Second), time.Second)
+	errs := make([]error, min(len(n), 2))
+	var profilers sync.WaitGroup
+	for i := range errs {
+		profilers.Go(func() {
+			file := filepath.Join(r.profiles, fmt.Sprintf("%s.%d.prof", w.key, i))
+			_, errs[i] = n[i].tool(ctx, "diagnostics", "cpu_profile", file, "--seconds", fmt.Sprint(span.Seconds()))
+		})
+	}
+	for began := time.Now(); err == nil && time.Since(began) < span; {
+		metrics, err = w.run(ctx, r, n)
+	}
+	profilers.Wait()
+	return metrics, errors.Join(append(errs, err)...)
 }

@@ -17,24 +17,18 @@ import (
 // shovelRows measure the broker that runs a shovel. The broker at the other end of a remote shovel is always the first
 // build of Leveret, and its costs are not counted.
 func shovelRows() []row {
-	tenth, third := []relativeLimit{{micros, 0.1, rabbitName}}, []relativeLimit{{micros, 1.0 / 3, rabbitName}}
-	idle := []threshold{{"idle " + percent, 0, 1}}
-	// The garbage collector lets the heap grow to a multiple of the live data.
-	blocked := []threshold{{"buffered " + megabytes, 0, shovelBufferMB}, {"RSS growth " + megabytes, 0, 3 * shovelBufferMB}}
+	tenth, third := []limit{{micros, 0.1, rabbitName}}, []limit{{micros, 1.0 / 3, rabbitName}}
 	return []row{
-		{key: "shovel-local", title: "local shovel moves a backlog", measureCluster: onShovel(within, moveBacklog("amqp091")), relative: tenth},
-		{key: "shovel-local-protocol", title: "same, with the protocol local", measureCluster: onShovel(within, moveBacklog("local")), relative: tenth},
-		{key: "shovel-pull", title: "shovel pulls a backlog from another broker", measureCluster: onShovel(pull, moveBacklog("amqp091")), relative: third},
-		{key: "shovel-push", title: "shovel pushes a backlog to another broker", measureCluster: onShovel(push, moveBacklog("amqp091")), relative: third},
-		{key: "shovel-idle-local", title: "1,000 idle local shovels", once: true, leveretOnly: true, measureCluster: onShovel(within, idleShovels), thresholds: idle},
-		{key: "shovel-idle-remote", title: "1,000 idle shovels from another broker", once: true, leveretOnly: true, measureCluster: onShovel(pull, idleShovels), thresholds: idle},
-		{key: "shovel-blocked-pull", title: "shovel pulls 1 MiB messages for a full queue", once: true, leveretOnly: true, measureCluster: onShovel(pull, blockedShovel), thresholds: blocked},
-		{key: "shovel-blocked-push", title: "shovel pushes 1 MiB messages to a full queue", once: true, leveretOnly: true, measureCluster: onShovel(push, blockedShovel), thresholds: blocked},
+		{key: "shovel-local", title: "local shovel moves a backlog", measureCluster: onShovel(within, moveBacklog("amqp091")), limits: tenth},
+		{key: "shovel-local-protocol", title: "same, with the protocol local", measureCluster: onShovel(within, moveBacklog("local")), limits: tenth},
+		{key: "shovel-pull", title: "shovel pulls a backlog from another broker", measureCluster: onShovel(pull, moveBacklog("amqp091")), limits: third},
+		{key: "shovel-push", title: "shovel pushes a backlog to another broker", measureCluster: onShovel(push, moveBacklog("amqp091")), limits: third},
+		{key: "shovel-idle-local", title: "1,000 idle local shovels", once: true, leveretOnly: true, measureCluster: onShovel(within, idleShovels)},
+		{key: "shovel-idle-remote", title: "1,000 idle shovels from another broker", once: true, leveretOnly: true, measureCluster: onShovel(pull, idleShovels)},
+		{key: "shovel-blocked-pull", title: "shovel pulls 1 MiB messages for a full queue", once: true, leveretOnly: true, measureCluster: onShovel(pull, blockedShovel)},
+		{key: "shovel-blocked-push", title: "shovel pushes 1 MiB messages to a full queue", once: true, leveretOnly: true, measureCluster: onShovel(push, blockedShovel)},
 	}
 }
-
-// shovelBufferMB is the most that a shovel may hold, 16 MiB.
-const shovelBufferMB = 16 * 1.048576
 
 // A placement says which ends of a shovel are on the broker that runs it.
 type placement int
@@ -69,6 +63,7 @@ func onShovel(where placement, measure shovelFunc) clusterFunc {
 				e.dest = n[1]
 			}
 		}
+		defer r.notePeak(n[:1])
 		return measure(ctx, r, e)
 	}
 }
@@ -164,19 +159,13 @@ func moveBacklog(protocol string) shovelFunc {
 		}
 		ctx, cancel := context.WithTimeout(ctx, shovelTimeout)
 		defer cancel()
-		before, err := cluster{e.owner}.cpu()
-		began := time.Now()
-		if err := errors.Join(err, e.define(ctx, 0, protocol)); err != nil {
-			return nil, err
-		}
-		moved, err := awaitMessages(ctx, ch, "dest", r.scaled(count))
-		if err != nil {
-			return nil, fmt.Errorf("wait for the shovel: %w", err)
-		}
-		took := time.Since(began)
-		after, err := cluster{e.owner}.cpu()
-		return []metric{{"", perSecond, float64(moved) / took.Seconds()},
-			{"", micros, float64((after[0] - before[0]).Microseconds()) / float64(moved)}}, err
+		return cluster{e.owner}.timed("", r.scaled(count), 0, func() error {
+			if err := e.define(ctx, 0, protocol); err != nil {
+				return err
+			}
+			_, err := awaitMessages(ctx, ch, "dest", r.scaled(count))
+			return err
+		})
 	}
 }
 

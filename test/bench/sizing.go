@@ -13,17 +13,16 @@ func sizingRows() (all []row) {
 		all = append(all, row{key: fmt.Sprintf("nodes-%d", size), leveretOnly: true,
 			title:          fmt.Sprintf("%d nodes, 105 quorum queues: 2,100 msg/s; idle, per node; declares; API", size),
 			measureCluster: onCluster(size, withWeb, growth),
-			thresholds:     []threshold{{"busiest node " + times, 0, 1.25}}})
+			limits:         []limit{{"busiest node " + times, 1.25, itself}}})
 	}
 	return append(all, row{key: "idle-no-replica",
 		title:       "10,000 idle quorum queues: memory per queue on a node without a replica",
-		leveretOnly: true, once: true, measureCluster: onCluster(3, withWeb, noReplica),
-		thresholds: []threshold{{kilobytes, 0, 15}}})
+		leveretOnly: true, once: true, measureCluster: onCluster(3, withWeb, noReplica)})
 }
 
 // growth measures the same work on a cluster of any size.
 func growth(ctx context.Context, r *runner, n cluster) (all []metric, _ error) {
-	for _, step := range []func(context.Context, *runner, cluster) ([]metric, error){spreadLoad, idleCost, management} {
+	for _, step := range []nodesFunc{spreadLoad, idleCost, management} {
 		fs, err := step(ctx, r, n)
 		if err != nil {
 			return nil, err

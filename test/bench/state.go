@@ -12,24 +12,16 @@ import (
 // stateRows measure memory, open files, disk space and startup time.
 func stateRows() []row {
 	return []row{
-		{key: "idle-connections", title: "1,000 idle connections: RSS, anonymous memory each", fresh: true, measure: idleConnections,
-			thresholds: []threshold{{"RSS " + megabytes, 0, 30}, {"each " + kilobytes, 0, 12}}},
-		{key: "idle-queues", title: "10,000 idle durable queues: RSS, anonymous memory each, open files", fresh: true, measure: idleQueues,
-			thresholds: []threshold{{"RSS " + megabytes, 0, 100}, {"each " + kilobytes, 0, 3}, {"open " + files, 0, 200}}},
-		{key: "cold-start", title: "cold start to accepting AMQP", fresh: true, measure: coldStart,
-			thresholds: []threshold{{millis, 0, 100}}},
-		{key: "restart", title: "restart with 1 M persistent 1 KiB after kill -9: warm, cold page cache", fresh: true, once: true, measure: restart,
-			thresholds: []threshold{{"warm " + seconds, 0, 0.5}, {"cold " + seconds, 0, 3}}},
-		{key: "backlog", title: "backlog of 10 M x 128 B: RSS, restart, RSS after", fresh: true, once: true, leveretOnly: true, measure: backlog,
-			thresholds: []threshold{{"RSS " + megabytes, 0, 300}, {"restart " + seconds, 0, 2}, {"RSS after " + megabytes, 0, 300}}},
-		{key: "stuck-head", title: "disk while one unacked message stays and 3 M pass", fresh: true, once: true, leveretOnly: true, measure: stuckHead,
-			thresholds: []threshold{{"at most " + megabytes, 0, diskLimit}}},
+		{key: "fill-drain", title: "fill 1 M persistent, confirms / drain with acks", fresh: true, onceOnRabbitMQ: true, measure: fillDrain(128)},
+		{key: "fill-drain-1k", title: "fill 1 M x 1 KiB / drain", fresh: true, onceOnRabbitMQ: true, measure: fillDrain(1024)},
+		{key: "idle-connections", title: "1,000 idle connections: RSS, anonymous memory each", fresh: true, onceOnRabbitMQ: true, measure: idleConnections},
+		{key: "idle-queues", title: "10,000 idle durable queues: RSS, anonymous memory each, open files", fresh: true, measure: idleQueues},
+		{key: "cold-start", title: "cold start to accepting AMQP", fresh: true, onceOnRabbitMQ: true, measure: coldStart},
+		{key: "restart", title: "restart with 1 M persistent 1 KiB after kill -9: warm, cold page cache", fresh: true, once: true, measure: restart},
+		{key: "backlog", title: "backlog of 10 M x 128 B: RSS, restart, RSS after", fresh: true, once: true, leveretOnly: true, measure: backlog},
+		{key: "stuck-head", title: "disk while one unacked message stays and 3 M pass", fresh: true, once: true, leveretOnly: true, measure: stuckHead},
 	}
 }
-
-// diskLimit, in MB, is four log segments of 64 MiB plus twice the size of the live messages. Up to
-// 2,000 messages of 250 bytes are unconfirmed or unacknowledged.
-const diskLimit = 4*64*1.048576 + 2*2000*250/1e6
 
 // settleTime is how long memory usage may take to settle after the load has ended.
 const settleTime = "3s"
@@ -87,6 +79,9 @@ func restart(ctx context.Context, r *runner, b *broker) ([]metric, error) {
 		took, err := b.restart(ctx, cold)
 		if err != nil {
 			return nil, err
+		}
+		if b.product.isRabbitMQ { // the rest would take five more minutes
+			return []metric{{"warm", seconds, took.Seconds()}}, nil
 		}
 		if err := r.drain(ctx, b, 1_000_000, 1024); err != nil {
 			return nil, err

@@ -4,13 +4,13 @@ import "context"
 
 // stompRows compare STOMP with RabbitMQ's.
 func stompRows() []row {
-	tenth, fifth := []relativeLimit{{micros, 0.1, rabbitName}}, []relativeLimit{{micros, 0.2, rabbitName}}
+	tenth, fifth := []limit{{micros, 0.1, rabbitName}}, []limit{{micros, 0.2, rabbitName}}
 	return []row{
-		{key: "stomp-transient", title: "STOMP, transient, auto-ack, 1p 1c", plugins: true, relative: tenth,
+		{key: "stomp-transient", title: "STOMP, transient, auto-ack, 1p 1c", with: withPlugins, limits: tenth,
 			measure: stompFlow(stompLoad{}, false)},
-		{key: "stomp-persistent", title: "STOMP, persistent, receipts, ack each, 1p 1c", plugins: true, relative: tenth,
+		{key: "stomp-persistent", title: "STOMP, persistent, receipts, ack each, 1p 1c", with: withPlugins, limits: tenth,
 			measure: stompFlow(stompLoad{persistent: true}, false)},
-		{key: "stomp-web", title: "STOMP over WebSocket, transient, auto-ack, 1p 1c", plugins: true, relative: fifth,
+		{key: "stomp-web", title: "STOMP over WebSocket, transient, auto-ack, 1p 1c", with: withPlugins, limits: fifth,
 			measure: stompFlow(stompLoad{}, true)},
 	}
 }

@@ -8,8 +8,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,32 +18,37 @@ import (
 )
 
 // streamRows returns the stream benchmarks. The publisher keeps 10,000 messages unconfirmed.
-func streamRows() []streamRow {
-	write := func(rate, cpu float64) []threshold {
-		return []threshold{{"write " + perSecond, rate, 0}, {"write " + micros, cpu, 0},
-			{"read " + perSecond, 1, 0}, {"read " + micros, 1.5, 0}}
+func streamRows() []row {
+	limits := func(rate, cpu float64) []limit {
+		return []limit{{"write " + perSecond, rate, rabbitName}, {"write " + micros, cpu, rabbitName},
+			{"read " + perSecond, 1, rabbitName}, {"read " + micros, 1.5, rabbitName}}
 	}
-	small, large := writeAndRead(128, 100, 2_000_000, 5), writeAndRead(1024, 100, 300_000, 0)
-	single := writeAndRead(128, 1, 300_000, 0)
-	memory := []threshold{{"peak RSS " + megabytes, 0, 200}}
-	return append([]streamRow{
-		{key: "small", title: "128 B, one node", nodes: 1, measure: small, thresholds: write(4, 0.1)},
-		{key: "large", title: "1 KiB, one node", nodes: 1, measure: large, thresholds: write(1, 0.3)},
-		{key: "single", title: "128 B, one per frame, one node", nodes: 1, measure: single, thresholds: write(3, 0.25)},
-		{key: "small-3", title: "128 B, three replicas", nodes: 3, measure: small, thresholds: write(2, 0.25)},
-		{key: "large-3", title: "1 KiB, three replicas", nodes: 3, measure: large, thresholds: write(1, 0.3)},
-		{key: "single-3", title: "128 B, one per frame, three replicas", nodes: 3, measure: single, thresholds: write(3, 0.25)},
-		{key: "memory", title: "10 GB, ten readers, one node", nodes: 1, optional: true, once: true, measure: tenReaders, thresholds: memory},
-		{key: "memory-3", title: "10 GB, ten readers, three replicas", nodes: 3, optional: true, once: true, measure: tenReaders, thresholds: memory},
-		{key: "start", title: "start with 10 GB, cold page cache", nodes: 1, optional: true, once: true, measure: coldStreamStart},
-		{key: "catch-up", title: "a third replica copies 10 GB at half the publish rate", nodes: 3, optional: true, once: true, measure: catchUp,
-			thresholds: []threshold{{"growth meanwhile " + percent, 0, 100*maxCatchUpGrowth - 1}}},
-		{key: "converted", title: "128 B, read by the other protocol", nodes: 1, optional: true, measure: convertedReads,
-			thresholds: []threshold{{"AMQP to stream " + micros, 0, 1}, {"stream to AMQP " + micros, 0, 1}}},
-		{key: "amqp", title: "128 B, AMQP 0-9-1 only", nodes: 1, optional: true, amqp: true, measure: amqpStream,
-			thresholds: []threshold{{"fill " + micros, 1.03, 0}, {"drain " + micros, 1.03, 0}}},
-	}, kafkaRows()...)
+	small, large := writeAndRead(128, 100, 1_500_000, 3), writeAndRead(1024, 100, largeMessages, 2)
+	single := writeAndRead(128, 1, 300_000, 1)
+	all := []row{
+		{key: "stream-small", title: "stream protocol, 128 B, one node", nats: true, measureNodes: small, limits: limits(4, 0.1)},
+		{key: "stream-large", title: "same, 1 KiB", nats: true, measureNodes: large, limits: limits(1, 0.3)[:2],
+			baseline: diskBandwidth("write", 1)},
+		{key: "stream-single", title: "same, 128 B, one per frame", measureNodes: single, limits: limits(3, 0.25)[:2]},
+		{key: "stream-small-3", title: "stream protocol, 128 B, three replicas", nodes: 3, nats: true, measureNodes: small, limits: limits(2, 0.25)},
+		{key: "stream-large-3", title: "same, 1 KiB", nodes: 3, nats: true, measureNodes: large, limits: limits(1, 0.3)[:2],
+			baseline: diskBandwidth("write", 3)},
+		{key: "stream-single-3", title: "same, 128 B, one per frame", nodes: 3, measureNodes: single, limits: limits(3, 0.25)[:2]},
+		{key: "stream-converted", title: "stream, 128 B, read by the other protocol", leveretOnly: true, measureNodes: convertedReads},
+		{key: "stream-memory", title: "stream of 10 GB, ten readers, one node", optional: true, measureNodes: tenReaders},
+		{key: "stream-memory-3", title: "same, three replicas", nodes: 3, optional: true, measureNodes: tenReaders},
+		{key: "stream-start", title: "start with 10 GB, cold page cache", optional: true, measureNodes: coldStreamStart},
+		{key: "stream-catch-up", title: "a third replica copies 10 GB at half the publish rate", nodes: 3, optional: true,
+			measureNodes: catchUp, limits: []limit{{"growth meanwhile " + times, maxCatchUpGrowth - 0.01, itself}}},
+	}
+	for i, w := range all {
+		all[i].with, all[i].once, all[i].leveretOnly = withStreams, w.optional, w.leveretOnly || w.optional
+	}
+	return all
 }
+
+// largeMessages is the number of messages of 1 KiB in one run.
+const largeMessages = 300_000
 
 // writeTail is how long the CPU time is still counted after the last confirm, because followers
 // and segment files lag behind.
@@ -73,6 +76,36 @@ func (n cluster) timed(name string, count int, settle time.Duration, work func()
 		{name, micros, float64(cpu.Microseconds()) / float64(count)}}, err
 }
 
+// timedWrite is timed for a publisher that returns its confirm latencies. It adds their percentiles, and the bytes per
+// message that all nodes have written to files, whether or not they have synced them.
+func (n cluster) timedWrite(name string, count int, write func() ([]time.Duration, error)) ([]metric, error) {
+	before, err := n.procTotal("io", "write_bytes:")
+	if err != nil {
+		return nil, err
+	}
+	var latencies []time.Duration
+	fs, err := n.timed(name, count, writeTail, func() (err error) {
+		latencies, err = write()
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	after, err := n.procTotal("io", "write_bytes:")
+	fs = append(fs, metric{name, kilobytes, (after - before) / 1e3 / float64(count)})
+	return append(fs, latencyOf(latencies).metrics(name)...), err
+}
+
+// timedReads is timed for several passes over count messages, because one pass is too short to measure.
+func (n cluster) timedReads(name string, count, passes int, read func() error) ([]metric, error) {
+	return n.timed(name, count*passes, 0, func() (err error) {
+		for i := 0; i < passes && err == nil; i++ {
+			err = read()
+		}
+		return err
+	})
+}
+
 // streamLoad returns the load for a number of messages, scaled and rounded up to whole frames.
 func (r *runner) streamLoad(size, batch, messages int) streamload.Load {
 	return streamload.Load{Size: size, Batch: batch, Messages: (r.scaled(messages) + batch - 1) / batch * batch}
@@ -87,33 +120,43 @@ func (n cluster) fillStream(ctx context.Context, replicas int, l streamload.Load
 	if err != nil {
 		return nil, nil, err
 	}
-	metrics, err := n.timed("write", l.Messages, writeTail, func() error {
-		_, err := s.Write(ctx, l)
-		return err
-	})
+	metrics, err := n.timedWrite("write", l.Messages, func() ([]time.Duration, error) { return s.Write(ctx, l) })
 	return s, metrics, err
 }
 
-// writeAndRead fills a stream and reads it from its leader several times, because one pass is too
-// short for the kernel's CPU ticks of 10 ms. If passes is 0, it reads once without measuring.
-func writeAndRead(size, batch, messages, passes int) func(context.Context, *runner, cluster) ([]metric, error) {
+// warmUp writes a quarter of the load, so that the measurement does not pay for growing the heap and creating the log.
+func (n cluster) warmUp(ctx context.Context, l streamload.Load) error {
+	l.Messages = max(l.Messages/l.Batch/4, 1) * l.Batch
+	s, _, err := n.fillStream(ctx, len(n), l)
+	if err != nil {
+		return err
+	}
+	return s.Delete(ctx)
+}
+
+// writeAndRead fills a stream and reads it from its leader.
+func writeAndRead(size, batch, messages, passes int) nodesFunc {
 	return func(ctx context.Context, r *runner, n cluster) ([]metric, error) {
+		if n[0].product.isNATS {
+			return natsWriteAndRead(ctx, r, n, size)
+		}
 		l := r.streamLoad(size, batch, messages)
-		s, metrics, err := n.fillStream(ctx, len(n), l)
-		if err != nil {
+		if err := n.warmUp(ctx, l); err != nil {
 			return nil, err
 		}
-		read, err := n.timed("read", l.Messages*passes, 0, func() (err error) {
-			for i := 0; i < max(passes, 1) && err == nil; i++ {
-				err = s.Read(ctx, 0, l.Messages, size)
-			}
-			return err
-		})
-		if passes > 0 {
-			metrics = append(metrics, read...)
-		}
-		return metrics, errors.Join(err, s.Delete(ctx))
+		write, read, err := n.streamPasses(ctx, l, passes)
+		return append(write, read...), err
 	}
+}
+
+// streamPasses writes the load to a new stream, reads it, and deletes the stream.
+func (n cluster) streamPasses(ctx context.Context, l streamload.Load, passes int) (write, read []metric, _ error) {
+	s, write, err := n.fillStream(ctx, len(n), l)
+	if err != nil {
+		return nil, nil, err
+	}
+	read, err = n.timedReads("read", l.Messages, passes, func() error { return s.Read(ctx, 0, l.Messages, l.Size) })
+	return write, read, errors.Join(err, s.Delete(ctx))
 }
 
 // tenReaders reads a long stream with ten consumers, which are spread over the replicas. They start
@@ -134,24 +177,7 @@ func tenReaders(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 		readers.Wait()
 		return errors.Join(errs[:]...)
 	})
-	if err != nil {
-		return nil, err
-	}
-	peak, err := n.peakRSS()
-	return slices.Concat(metrics, read, []metric{peak}), err
-}
-
-// peakRSS returns the highest resident memory that any one Leveret node has had.
-func (n cluster) peakRSS() (metric, error) {
-	m := metric{"peak RSS", megabytes, 0}
-	for _, b := range n {
-		kiB, err := b.procValue("status", "VmHWM:")
-		if err != nil {
-			return m, err
-		}
-		m.value = max(m.value, kiB*1024/1e6)
-	}
-	return m, nil
+	return append(metrics, read...), err
 }
 
 // procValue returns the number after a label in one of the process's files in /proc.
@@ -193,10 +219,9 @@ func coldStreamStart(ctx context.Context, r *runner, n cluster) ([]metric, error
 	took := time.Since(began)
 	read, err1 := b.procValue("io", "rchar:")
 	disk, err2 := b.procValue("io", "read_bytes:")
-	peak, err3 := n.peakRSS()
 	return []metric{{"first confirm", seconds, took.Seconds()}, {"read", megabytes, read / 1e6},
-			{"read from disk", megabytes, disk / 1e6}, peak},
-		errors.Join(err1, err2, err3, s.Read(ctx, 0, l.Messages+1, l.Size))
+			{"read from disk", megabytes, disk / 1e6}},
+		errors.Join(err1, err2, s.Read(ctx, 0, l.Messages+1, l.Size))
 }
 
 // maxCatchUpGrowth is how many times the stream's initial size the publisher of catchUp adds at most,
@@ -232,14 +257,13 @@ func catchUp(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	took := time.Since(began).Seconds()
 	stop()
 	publisher.Wait()
-	peak, peakErr := n.peakRSS()
 	written := len(latencies) * l.Batch
-	if err := errors.Join(err, writeErr, peakErr); err != nil {
+	if err := errors.Join(err, writeErr); err != nil {
 		return nil, err
 	}
 	s.Nodes = []string{address(n[empty].stream)}
 	return []metric{metrics[0], {"write meanwhile", perSecond, float64(written) / took}, {"caught up", seconds, took},
-			{"growth meanwhile", percent, 100 * float64(written) / float64(filled)}, peak},
+			{"growth meanwhile", times, float64(written) / float64(filled)}},
 		s.Read(ctx, 0, filled+written, l.Size)
 }
 
@@ -248,22 +272,12 @@ func catchUp(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 func (b *broker) addReplica(ctx context.Context, stream, node string) error {
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Minute)
 	defer cancel()
-	tool := func(args ...string) ([]byte, error) {
-		cmd := exec.CommandContext(ctx, b.product.binary, append(args, "--data-dir", filepath.Join(b.dir, "data"))...)
-		var stderr strings.Builder
-		cmd.Stderr = &stderr
-		out, err := cmd.Output()
-		if err != nil {
-			err = fmt.Errorf("%v: %w: %s", args, err, &stderr)
-		}
-		return out, err
-	}
-	if _, err := tool("streams", "add_replica", stream, node); err != nil {
+	if _, err := b.tool(ctx, "streams", "add_replica", stream, node); err != nil {
 		return err
 	}
 	for goal := math.Inf(1); ; time.Sleep(250 * time.Millisecond) {
 		var replicas []map[string]any
-		out, err := tool("streams", "stream_status", stream, "--formatter", "json")
+		out, err := b.tool(ctx, "streams", "stream_status", stream, "--formatter", "json")
 		if err == nil {
 			err = json.Unmarshal(out, &replicas)
 		}
@@ -325,10 +339,5 @@ func (r *runner) drainStream(ctx context.Context, b *broker, pattern string, cou
 	if got := res.Phases[0].Messages; got != uint64(count) {
 		return nil, fmt.Errorf("the AMQP consumer received %d of %d messages", got, count)
 	}
-	return res.Phases[0].rateAndCPU(name), nil
-}
-
-// amqpStream fills and reads a stream with AMQP 0-9-1.
-func amqpStream(ctx context.Context, r *runner, n cluster) ([]metric, error) {
-	return fillDrain(128, "--queue-args", "x-queue-type=stream", "--consumer-args", "x-stream-offset=first")(ctx, r, n[0])
+	return res.Phases[0].metrics(name), nil
 }

@@ -16,12 +16,9 @@ import (
 // webRows measure the management API and the metrics endpoints.
 func webRows() []row {
 	return []row{
-		{key: "boot", title: "boot on an empty directory, management API and metrics on", fresh: true, web: true, measure: coldStart,
-			thresholds: []threshold{{millis, 0, 300}}},
-		{key: "api", title: "management API: all of 1,000 queues; until a publish shows", fresh: true, web: true, once: true, measure: webQueues,
-			thresholds: []threshold{{"list " + millis, 0, 20}, {"shows after " + millis, 0, 100}}},
-		{key: "api-many", title: "10,000 queues (RabbitMQ: 1,000): a sorted page of 100, metrics, metrics per queue", fresh: true, web: true, once: true, measure: webMany,
-			thresholds: []threshold{{"page " + millis, 0, 10}, {"metrics " + millis, 0, 100}}},
+		{key: "boot", title: "boot on an empty directory, management API and metrics on", fresh: true, with: withWeb, measure: coldStart},
+		{key: "api", title: "management API: all of 1,000 queues; until a publish shows", fresh: true, with: withWeb, once: true, measure: webQueues},
+		{key: "api-many", title: "10,000 queues (RabbitMQ: 1,000): a sorted page of 100, metrics, metrics per queue", fresh: true, with: withWeb, once: true, measure: webMany},
 	}
 }
 

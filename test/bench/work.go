@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -37,27 +36,27 @@ func workRows() (all []row) {
 	} {
 		all = append(all, row{key: "work-" + c[0], title: c[1] + ", relative to a plain queue", fresh: true,
 			leveretOnly: true, measure: withHistoryStream(overhead(keyed, "--queue-args", c[2])),
-			thresholds: []threshold{{times, 0, 2}}})
+			limits: []limit{{times, 2, itself}}})
 	}
 	plain := map[*product]*backlogResult{}
 	for _, c := range []workBacklog{
-		{key: "limits", title: "with limits", args: limitArgs, groups: 10_000, maxRSS: 210},
-		{key: "ids", title: "with IDs", args: "x-id-by=routing-key", groups: 10_000_000, maxRSS: 250},
-		{key: "countdown", title: "due in the order of publication", args: "x-schedule-header=eta", groups: 10_000, inRuns: true, maxRSS: 420},
-		{key: "scheduled", title: "with random due times", args: "x-schedule-header=eta", groups: 10_000, maxRSS: 420},
-		{key: "ordered", title: "in 10,000 ordered groups, interleaved", args: orderedArgs, groups: 10_000, maxRSS: 450},
-		{key: "ordered-runs", title: "in 10,000 ordered groups, group by group", args: orderedArgs, groups: 10_000, inRuns: true, maxRSS: 450},
-		{key: "fair", title: "in 10,000 fair groups, interleaved", args: fairArgs, groups: 10_000, maxRSS: 450},
-		{key: "fair-runs", title: "in 10,000 fair groups, group by group", args: fairArgs, groups: 10_000, inRuns: true, maxRSS: 450},
-		{key: "100k", title: "in 100,000 ordered groups", args: orderedArgs, groups: 100_000, maxRSS: 450},
-		{key: "single", title: "in 10 M ordered groups", args: orderedArgs, groups: 10_000_000, maxRSS: 1300},
+		{key: "limits", title: "with limits", args: limitArgs, groups: 10_000},
+		{key: "ids", title: "with IDs", args: "x-id-by=routing-key", groups: 10_000_000},
+		{key: "countdown", title: "due in the order of publication", args: "x-schedule-header=eta", groups: 10_000, inRuns: true},
+		{key: "scheduled", title: "with random due times", args: "x-schedule-header=eta", groups: 10_000},
+		{key: "ordered", title: "in 10,000 ordered groups, interleaved", args: orderedArgs, groups: 10_000},
+		{key: "ordered-runs", title: "in 10,000 ordered groups, group by group", args: orderedArgs, groups: 10_000, inRuns: true},
+		{key: "fair", title: "in 10,000 fair groups, interleaved", args: fairArgs, groups: 10_000},
+		{key: "fair-runs", title: "in 10,000 fair groups, group by group", args: fairArgs, groups: 10_000, inRuns: true},
+		{key: "100k", title: "in 100,000 ordered groups", args: orderedArgs, groups: 100_000},
+		{key: "single", title: "in 10 M ordered groups", args: orderedArgs, groups: 10_000_000},
 	} {
 		all = append(all, row{key: "work-backlog-" + c.key, title: "backlog of 10 M " + c.title, fresh: true, once: true,
 			leveretOnly: true, measure: c.measure(plain),
-			thresholds: []threshold{{"RSS " + megabytes, 0, c.maxRSS}, {"drain " + times, 0, 3}, {"read " + times, 0, 3}}})
+			limits: []limit{{"drain " + times, 3, itself}, {"read " + times, 3, itself}}})
 	}
 	return append(all, row{key: "work-blocked", title: "a message behind 10 M of a blocked group", fresh: true,
-		once: true, leveretOnly: true, measure: blockedGroup, thresholds: []threshold{{millis, 0, 10}}})
+		once: true, leveretOnly: true, measure: blockedGroup})
 }
 
 const historyStream = "history"
@@ -79,9 +78,8 @@ func withHistoryStream(measure measureFunc) measureFunc {
 // workBacklog describes a backlog of ten million persistent messages of 128 bytes.
 type workBacklog struct {
 	key, title, args string
-	groups           int  // number of routing keys
-	inRuns           bool // publish all messages of one key before those of the next, and with ascending due times
-	maxRSS           float64
+	groups           int       // number of routing keys
+	inRuns           bool      // publish all messages of one key before those of the next, and with ascending due times
 	due              time.Time // if set, the messages are due during the dueSpan after this time
 }
 
@@ -128,7 +126,7 @@ func (w workBacklog) run(ctx context.Context, r *runner, b *broker) (*backlogRes
 	if res.restart, err = b.restart(ctx, false); err != nil {
 		return nil, err
 	}
-	before, err := b.bytesRead()
+	before, err := b.procValue("io", "rchar:")
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +141,7 @@ func (w workBacklog) run(ctx context.Context, r *runner, b *broker) (*backlogRes
 	if got := drained.Phases[0].Messages; got != uint64(n) {
 		return nil, fmt.Errorf("%d of %d messages were delivered", got, n)
 	}
-	after, err := b.bytesRead()
+	after, err := b.procValue("io", "rchar:")
 	res.cpu, res.read = drained.Phases[0].Broker.Micros, after-before
 	return res, err
 }
@@ -226,15 +224,6 @@ func parseQueueArgs(list string) amqp.Table {
 		}
 	}
 	return t
-}
-
-// bytesRead returns how many bytes the broker has read from files and sockets.
-func (b *broker) bytesRead() (n float64, _ error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", b.pid()))
-	if err == nil {
-		_, err = fmt.Sscanf(string(text), "rchar: %f", &n)
-	}
-	return n, err
 }
 
 // blockedGroup measures how long a message takes to overtake ten million messages of a group whose

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strconv"
@@ -10,54 +11,65 @@ import (
 
 const quorumArgs = "x-queue-type=quorum"
 
-// A workload is a steady flow of persistent messages through replicated queues. Each queue has a
-// publisher and a consumer, which acknowledges each message. All clients use the leader's node.
+// A workload is a steady flow of persistent messages through replicated queues. Consumers acknowledge each message.
+// Each client has its own connection to the leader's node.
 type workload struct {
-	queues int
-	size   int // of a body, in bytes
-	window int // unconfirmed messages per publisher
-	rate   int // messages per second per publisher; 0 means no limit
+	queues                int
+	publishers, consumers int    // in total; 0 means one for each queue
+	size                  int    // of a body, in bytes
+	window                int    // unconfirmed messages per publisher
+	rate                  int    // messages per second per publisher; 0 means no limit
+	prefetch              int    // 0 means defaultPrefetch
+	queueArgs             string // empty means quorumArgs
 }
 
-// prefetch is the prefetch limit of a workload's consumers.
-const prefetch = 1000
+const defaultPrefetch = 1000
 
 // warmup returns how long a workload runs before it is measured.
-func (r *runner) warmup() time.Duration { return min(r.duration, time.Second) }
+func (r *runner) warmup() time.Duration { return min(r.duration/2, time.Second) }
 
-// run returns the result of the workload, and the CPU time of all nodes per delivery in µs. Both
-// exclude the warm-up.
-func (w workload) run(ctx context.Context, r *runner, n cluster) (p phase, cpu float64, err error) {
-	var load func() error
+// run returns the result of the workload after the warm-up, with the CPU time of all nodes.
+func (w workload) run(ctx context.Context, r *runner, n cluster) (p phase, err error) {
+	w.publishers, w.consumers = cmp.Or(w.publishers, w.queues), cmp.Or(w.consumers, w.queues)
 	if n[0].product.isNATS {
-		q, err := newNATSQueue(ctx, n)
-		if err != nil {
-			return p, 0, err
-		}
-		load = func() (err error) {
-			p, err = q.flow(ctx, w, r.warmup(), r.duration)
-			return err
-		}
-	} else {
-		count := strconv.Itoa(w.queues)
-		if err := r.declareQueues(ctx, n[0], w.queues, quorumArgs); err != nil {
-			return p, 0, err
-		}
-		load = func() (err error) {
-			p, err = r.steadyFlow(ctx, n[0], w, "--queues", count, "--producers", count, "--consumers", count)
-			return err
-		}
+		return w.runOnNATS(ctx, r, n)
 	}
-	cores, err := n.coresDuring(ctx, r, load)
+	if err := r.declareQueues(ctx, n[0], w.queues, cmp.Or(w.queueArgs, quorumArgs)); err != nil {
+		return p, err
+	}
+	cores, err := n.coresDuring(ctx, r, func() (err error) {
+		p, err = r.steadyFlow(ctx, n[0], w, "--queues", strconv.Itoa(w.queues),
+			"--producers", strconv.Itoa(w.publishers), "--consumers", strconv.Itoa(w.consumers))
+		return err
+	})
 	if err != nil {
-		return p, 0, err
+		return p, err
 	}
-	return p, 1e6 * sum(cores) / p.Rate, nil
+	if w.publishers == 1 {
+		p.Broker.Micros = 1e6 * sum(cores) / p.Rate
+	} else {
+		// Opening many connections delays the generator's period, so cores gives only the nodes' shares.
+		p.Broker.Micros *= sum(cores) / cores[0]
+	}
+	return p, n[0].deleteQueues(w.queues)
 }
 
-func (w workload) rateAndCPU(ctx context.Context, r *runner, n cluster) ([]metric, error) {
-	p, cpu, err := w.run(ctx, r, n)
-	return []metric{{"", perSecond, p.Rate}, {"", micros, cpu}}, err
+func (w workload) measure(ctx context.Context, r *runner, n cluster) ([]metric, error) {
+	p, err := w.run(ctx, r, n)
+	return p.metrics(""), err
+}
+
+// deleteQueues deletes the load generator's first queues, so that the broker can serve another run.
+func (b *broker) deleteQueues(count int) error {
+	c, ch, err := b.channel()
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	for i := 0; i < count && err == nil; i++ {
+		_, err = ch.QueueDelete("bench-"+strconv.Itoa(i), false, false, false)
+	}
+	return err
 }
 
 // coresDuring runs the loads concurrently, and returns the cores that each node uses after the warm-up.
@@ -74,7 +86,8 @@ func (n cluster) coresDuring(ctx context.Context, r *runner, loads ...func() err
 
 // steadyFlow runs the load generator on existing queues, which args select.
 func (r *runner) steadyFlow(ctx context.Context, b *broker, w workload, args ...string) (phase, error) {
-	res, err := r.generate(ctx, b, append(args, "--passive", "--persistent", "--qos", strconv.Itoa(prefetch),
+	res, err := r.generate(ctx, b, append(args, "--passive", "--persistent",
+		"--qos", strconv.Itoa(cmp.Or(w.prefetch, defaultPrefetch)),
 		"--size", strconv.Itoa(w.size), "--confirm", strconv.Itoa(w.window), "--rate", strconv.Itoa(w.rate),
 		"--warmup", r.warmup().String(), "--time", (r.warmup()+r.duration).String())...)
 	if err != nil {

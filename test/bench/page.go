@@ -1,0 +1,103 @@
+package main
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+)
+
+// A pageTable is a table of docs/operate/benchmarks.md.
+type pageTable struct {
+	heading string
+	head    []string // the first column's name, then peers, leveretColumn or diskColumn
+	lines   []pageLine
+}
+
+// A pageLine shows some metrics of a row. Their keys are separated by commas.
+type pageLine struct{ title, row, keys string }
+
+const leveretColumn, diskColumn = "Leveret", "Without a broker"
+
+func pageTables() []pageTable {
+	const cost, write, read = "/s,µs", "write /s,write µs,write kB", "read /s,read µs"
+	const confirm = "confirm p50 ms,confirm p99 ms"
+	all := []string{"Workload", rabbitName, natsName, natsFsyncName, leveretColumn}
+	return []pageTable{
+		{"Disk", []string{"Measurement", diskColumn}, []pageLine{
+			{"One small write and fsync after another", "window-1", cost},
+			{"Latency of that fsync, median and p99", "window-1", "p50 ms,p99 ms"},
+			{"Three fsyncs per message, at up to 2,000 messages per second", "replicated-latency", cost},
+			{"Appending to three files, with an fsync every 4 MiB", "stream-large-3", "disk MB/s"},
+			{"That bandwidth in messages of 1 KiB with three replicas", "stream-large-3", "write /s"},
+		}},
+		{"Throughput on one node", []string{"Workload", rabbitName, leveretColumn}, []pageLine{
+			{"Transient messages, auto-ack", "transient", cost},
+			{"Persistent messages, confirms and acks", "persistent", cost},
+			{"Persistent messages, 10 queues", "ten-queues", cost},
+			{"One publisher that waits for each confirm", "window-1", cost},
+			{"50 publishers that wait for each confirm", "window-1-50p", cost},
+			{"Transient messages of 64 KiB", "64k", cost},
+			{"Transient messages of 1 MiB", "1m", cost},
+			{"2,000 messages per second: confirm latency, median and p99", "latency", confirm},
+			{"2,000 messages per second: delivery latency, median and p99", "latency", "delivery p50 ms,delivery p99 ms"},
+		}},
+		{"Three nodes", all, []pageLine{
+			{"Full speed", "replicated", cost},
+			{"Messages of 4 KiB", "replicated-4k", cost},
+			{"One publisher that waits for each confirm", "replicated-window-1", cost},
+			{"50 publishers that wait for each confirm", "replicated-50p", cost},
+			{"100 waiting publishers, 100 consumers with prefetch 4, one queue", "tasks-one-queue", cost},
+			{"100 waiting publishers, 100 consumers with prefetch 4, 100 queues", "tasks", cost},
+			{"100 waiting publishers, 100 consumers with prefetch 4, 100 classic queues", "tasks-classic", cost},
+			{"20 workers with prefetch 1", "replicated-workers", cost},
+			{"2,000 messages per second", "replicated-latency", micros},
+			{"Confirm latency at that rate, median and p99", "replicated-latency", confirm},
+		}},
+		{"Streams", all, []pageLine{
+			{"Write, one node", "stream-small", write},
+			{"Write, three replicas", "stream-small-3", write},
+			{"Write 1 KiB, one node", "stream-large", write},
+			{"Write 1 KiB, three replicas", "stream-large-3", write},
+			{"Kafka produce, 1 KiB, five batches in flight, one node", "kafka-produce", "produce /s,produce µs,produce kB"},
+			{"Read, one node", "stream-small", read},
+			{"Read 1 KiB, one node", "stream-large", read},
+		}},
+		{"Memory and startup", []string{"Case", rabbitName, leveretColumn}, []pageLine{
+			{"Resident memory with 1,000 idle connections", "idle-connections", "RSS MB"},
+			{"Peak while a million messages of 1 KiB fill and drain a queue", "fill-drain-1k", "RSS MB"},
+			{"Startup until connections are accepted", "cold-start", millis},
+			{"Restart after `kill -9` with a million messages of 1 KiB", "restart", "warm s"},
+		}},
+	}
+}
+
+func pageRows() (keys []string) {
+	for _, t := range pageTables() {
+		for _, l := range t.lines {
+			if !slices.Contains(keys, l.row) {
+				keys = append(keys, l.row)
+			}
+		}
+	}
+	return keys
+}
+
+// page returns the page's tables, without the lines whose rows were not measured.
+func (r *runner) page(outcomes []*outcome) (markdown string) {
+	source := map[string]string{leveretColumn: r.primary().name, diskColumn: baselineName}
+	for _, t := range pageTables() {
+		markdown += "\n## " + t.heading + "\n\n" + tableHead(t.head...)
+		for _, l := range t.lines {
+			i := slices.IndexFunc(outcomes, func(o *outcome) bool { return o.row.key == l.row })
+			if i < 0 {
+				continue
+			}
+			cells := []string{l.title}
+			for _, column := range t.head[1:] {
+				cells = append(cells, outcomes[i].cell(cmp.Or(source[column], column), strings.Split(l.keys, ",")...))
+			}
+			markdown += tableLine(cells...)
+		}
+	}
+	return markdown
+}
