@@ -95,9 +95,9 @@ func (q ratio) change(m metric) change {
 		return tolerated
 	case strings.HasSuffix(m.name, "p99") || m.name == stealTime: // the host decides these
 		return tolerated
-	case q.pairs < minPairs || least <= 1:
+	case q.pairs < defaultRounds || least <= 1:
 		return noisy
-	case least <= tolerance:
+	case q.pairs < minPairs || least <= tolerance:
 		return suspected
 	}
 	return regressed

@@ -81,7 +81,7 @@ func parse(args []string, stderr io.Writer) (*settings, error) {
 	f.DurationVar(&s.idle, "idle", 30*time.Second, "idle time before the idle cost or a failover is measured")
 	f.StringVar(&s.scratch, "scratch", filepath.Join("data", "bench"), "directory for the brokers' data, on the disk to measure")
 	f.DurationVar(&s.duration, "duration", 2*time.Second, "duration of one run")
-	f.IntVar(&s.runs, "runs", 0, "runs per row and build; 0 means 3, or 5 with several builds, or 1 in slow rows")
+	f.IntVar(&s.runs, "runs", 0, "runs per row and build; 0 means 3, or 1 in slow rows")
 	f.StringVar(&s.profiles, "profiles", "", "directory for CPU profiles of the first target, except in rows that start their own nodes")
 	f.Float64Var(&s.scale, "scale", 1, "fraction of the messages or queues in rows with a fixed count")
 	f.BoolVar(&s.strict, "strict", false, "exit with code 1 if a limit is not met or a metric is worse than in another build")

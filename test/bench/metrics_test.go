@@ -46,8 +46,8 @@ func scripted(t *testing.T, w row, unit string, values map[string][]float64) (ta
 }
 
 func TestProductsTakeTurns(t *testing.T) {
-	for want, w := range map[string]row{"RNabRNbaRNabbaab": {nats: true}, "Rab": {once: true},
-		"Rabbaabbaab": {onceOnRabbitMQ: true}, "abbaabbaab": {leveretOnly: true}} {
+	for want, w := range map[string]row{"RNabRNbaRNab": {nats: true}, "Rab": {once: true},
+		"Rabbaab": {onceOnRabbitMQ: true}, "abbaab": {leveretOnly: true}} {
 		if _, _, order := scripted(t, w, micros, nil); order != want {
 			t.Errorf("the order is %s, want %s", order, want)
 		}
@@ -61,15 +61,15 @@ func TestComparisonWithAnotherBuild(t *testing.T) {
 		want string
 		runs int
 	}{
-		{micros, []float64{102}, []float64{100}, "| 102 µs | 100 µs: 1.02 × (1.02 to 1.02) |  |", 5},
+		{micros, []float64{102}, []float64{100}, "| 102 µs | 100 µs: 1.02 × (1.02 to 1.02) |  |", 3},
 		{micros, []float64{105, 210}, []float64{100, 200}, "1.05 × (1.05 to 1.05) | WORSE than b |", 10},
-		{micros, []float64{110, 90}, []float64{100}, "1.10 × (0.90 to 1.10) | too noisy |", 5},
+		{micros, []float64{110, 90}, []float64{100}, "1.10 × (0.90 to 1.10) | too noisy |", 3},
 		{micros, []float64{110, 101}, []float64{100}, "| probably worse than b |", 10},
-		{millis, []float64{110, 110, 110, 110, 110, 110, 50}, []float64{100}, "(1.10 to 1.10) | WORSE", 10},
-		{millis, []float64{110, 110, 110, 110, 110, 90, 90, 90, 90, 90}, []float64{100}, "(0.90 to 1.10) |  |", 10},
+		{millis, []float64{110, 110, 110, 110, 110, 110, 110, 110, 50}, []float64{100}, "(1.10 to 1.10) | WORSE", 10},
+		{millis, []float64{110, 110, 110, 110, 90}, []float64{100}, "(0.90 to 1.10) | too noisy |", 5},
 		{perSecond, []float64{95}, []float64{100}, "WORSE", 10},
-		{perSecond, []float64{200}, []float64{100}, ") |  |", 5},
-		{megabytes, []float64{109}, []float64{100}, ") |  |", 5},
+		{perSecond, []float64{200}, []float64{100}, ") |  |", 3},
+		{megabytes, []float64{109}, []float64{100}, ") |  |", 3},
 		{megabytes, []float64{111}, []float64{100}, "WORSE", 10},
 	} {
 		table, passed, order := scripted(t, row{leveretOnly: true}, c.unit, map[string][]float64{"a": c.a, "b": c.b})

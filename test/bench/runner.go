@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -104,25 +105,21 @@ func (r *runner) measureAll(ctx context.Context, chosen []row) (outcomes []*outc
 	return outcomes, nil
 }
 
-// peerRounds is the number of rounds in which peers and baselines take part. They differ from Leveret by far more than
-// two builds do.
-const peerRounds = 3
+const (
+	// defaultRounds is also the most for peers and baselines, which differ from Leveret far more than two builds do.
+	defaultRounds = 3
+	extraRounds   = 7
+)
 
-// measure performs all rounds of a row. It doubles them if a regression is likely, because among hundreds of metrics
+// measure performs all rounds of a row. It adds rounds while a regression is likely, because among hundreds of metrics
 // some look worse by chance.
 func (r *runner) measure(ctx context.Context, w row) *outcome {
 	o := &outcome{w, map[string][][]metric{}, map[string]bool{}}
-	rounds := r.runs
-	switch {
-	case rounds > 0:
-	case w.once:
-		rounds = 1
-	case len(r.builds) > 1:
-		rounds = minPairs
-	default:
-		rounds = peerRounds
+	rounds := cmp.Or(r.runs, defaultRounds)
+	if w.once {
+		rounds = cmp.Or(r.runs, 1)
 	}
-	for i := 0; i < 2*rounds && ctx.Err() == nil && (i != rounds || r.suspects(o)); i++ {
+	for i := 0; ctx.Err() == nil && (i < rounds || i < rounds+extraRounds && r.suspects(o)); i++ {
 		fmt.Fprintf(r.progress, "%s: run %d\n", w.key, i+1)
 		r.round(ctx, o, i)
 	}
@@ -161,7 +158,7 @@ func (r *runner) round(ctx context.Context, o *outcome, i int) {
 		slices.Reverse(builds)
 	}
 	peers := slices.DeleteFunc(slices.Clone(r.peers), func(p *product) bool {
-		return i >= peerRounds || i > 0 && w.once || p.isNATS && !w.nats || p.isMosquitto && !w.mosquitto ||
+		return i >= defaultRounds || i > 0 && w.once || p.isNATS && !w.nats || p.isMosquitto && !w.mosquitto ||
 			p.isRabbitMQ && (w.leveretOnly || i > 0 && w.onceOnRabbitMQ)
 	})
 	for _, p := range append(peers, builds...) {
@@ -174,7 +171,7 @@ func (r *runner) round(ctx context.Context, o *outcome, i int) {
 			return metrics, err
 		})
 	}
-	if w.baseline != nil && i < peerRounds {
+	if w.baseline != nil && i < defaultRounds {
 		record(baselineName, func() ([]metric, error) { return w.baseline(ctx, r) })
 	}
 }
