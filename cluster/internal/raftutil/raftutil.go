@@ -11,8 +11,6 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
-	pb "go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 )
 
 // CatchPanic runs f, which calls into Raft, and returns a panic as an error. Raft panics when it
@@ -26,14 +24,6 @@ func CatchPanic(f func()) (err error) {
 	}()
 	f()
 	return nil
-}
-
-// DecodeMessage decodes a message from another node. ok is false if the message is malformed, or has
-// a type that only the local node may create.
-func DecodeMessage(b []byte) (m *pb.Message, ok bool) {
-	m = &pb.Message{}
-	// Protobuf accepts any value for an enum, and Raft uses the type as an array index.
-	return m, proto.Unmarshal(b, m) == nil && m.GetType() >= 0 && !raft.IsLocalMsg(m.GetType())
 }
 
 // Logger adapts a slog.Logger for the Raft library.
