@@ -47,7 +47,7 @@
 //	consumer_proxy.go   a consumer on the client's node
 //	window.go           its flow control, for a replicated queue
 //	link_credit.go      the link credit of AMQP 1.0 consumers, on both nodes
-//	server.go           Server; server_batch.go applies batches
+//	server.go           Server; server_batch.go applies batches, and server_merge.go several as one
 //	server_wait.go      frames for queues that are not open yet
 //	remote_consumer.go  a consumer on the queue's node
 //	leader_client.go    LeaderClient; pending_batch.go and resume_state.go hold what it replays

@@ -100,6 +100,9 @@ func NeedsCommit(kind byte) bool { return kind == msgDeliver || kind == msgGetRe
 // IsReattachDone reports whether a frame ends a node's claims after a failover.
 func IsReattachDone(kind byte) bool { return kind == msgReattachDone }
 
+// IsBatch reports whether a frame is a batch of publishes and settlements.
+func IsBatch(kind byte) bool { return kind == msgBatch }
+
 // IsBatchAck reports whether a frame acknowledges a batch.
 func IsBatchAck(kind byte) bool { return kind == msgBatchAck }
 

@@ -41,6 +41,7 @@ type Server struct {
 	inbox      inbox // inbox.mu also guards the following fields
 	session    *session
 	targets    []*queue.Queue    // queues of the message that is being decoded
+	merging    *mergedBatch      // not nil while mergeBatches decodes and stores
 	redirects  map[uint64]func() // by queue ID; called when msgRedirectAck arrives
 	batchState queueState        // highest state among the queues of the batch that is being decoded
 

@@ -39,10 +39,7 @@ func (r batchAck) send(refused []uint32, ok bool) {
 func (s *Server) handleBatch(p *parser) error {
 	r := batchAck{sender: s.session, number: p.Uvarint()}
 	if s.leader != nil && !p.Failed() && !s.leader.IsNewBatch(r.number) {
-		if s.leader.HasNewerIncarnation() {
-			return s.rejectStaleBatch(r, p)
-		}
-		return s.handleDuplicateBatch(r, p)
+		return s.handleOldBatch(r, p)
 	}
 	b := getBatch()
 	detached, deferrable := s.decodeBatch(p, b, &r, s.addTarget)
@@ -66,6 +63,14 @@ func (s *Server) handleBatch(p *parser) error {
 	return nil
 }
 
+// handleOldBatch responds to a batch for which LeaderBackend.IsNewBatch has returned false.
+func (s *Server) handleOldBatch(r batchAck, p *parser) error {
+	if s.leader.HasNewerIncarnation() {
+		return s.rejectStaleBatch(r, p)
+	}
+	return s.handleDuplicateBatch(r, p)
+}
+
 // decodeBatch reads the operations of a batch into b, and calls target for each queue of each
 // message. It returns the cancelled consumers whose deliveries the batch settles, and whether the
 // batch is deferrable.
@@ -78,6 +83,9 @@ func (s *Server) decodeBatch(p *parser, b *queue.Batch, r *batchAck,
 		case opPublish:
 			s.targets = s.targets[:0]
 			m, sequence := p.publish(target)
+			if merged := s.merging; merged != nil {
+				merged.tags, m.Tag = append(merged.tags, m.Tag), uint32(len(merged.tags))
+			}
 			b.PublishOnce(m, sequence, s.targets)
 			if listTags {
 				r.tags = append(r.tags, m.Tag)
