@@ -49,6 +49,7 @@ func (n *Node) openGroup(b *broker.Broker) (err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.group = group
+	n.startedGroup.Store(group)
 	n.hasGroup.Store(true)
 	for _, f := range n.earlyLockRequests {
 		group.WithWriteLock(f)
@@ -71,7 +72,7 @@ func (n *Node) WithWriteLock(f func(error)) {
 	}
 }
 
-// failEarlyLockRequests fails the lock requests that are still waiting for openGroup.
+// failEarlyLockRequests fails the lock requests that are still waiting for startedGroup.
 func (n *Node) failEarlyLockRequests() {
 	n.mu.Lock()
 	early := n.earlyLockRequests

@@ -58,6 +58,8 @@ type Options struct {
 
 // Node is this node's membership in a cluster. It implements broker.Cluster and broker.MetadataLog.
 type Node struct {
+	startedGroup atomic.Pointer[metalog.Group] // group, for appliedIndex, which every entry of every queue calls
+
 	opt           Options
 	transport     *transport.Transport
 	discovery     *bootstrap.Discovery
@@ -151,7 +153,8 @@ func Open(o Options) (*Node, error) {
 	n.transport, err = transport.Open(transport.Options{Name: o.Name, Address: o.Address,
 		Incarnation: incarnation, StoreIncarnation: n.saveIncarnation,
 		Secret: o.Secret, Listener: o.Listener, Dial: o.Dial, TLS: o.TLS, Admit: n.admit, Classes: deliveryClasses(),
-		Handle: n.handleFrame, OnUp: n.onPeerUp, OnSuspect: n.onPeerSuspect, OnRecover: n.onPeerRecover,
+		Handle: n.handleFrame, OnReadEnd: n.onReadEnd,
+		OnUp: n.onPeerUp, OnSuspect: n.onPeerSuspect, OnRecover: n.onPeerRecover,
 		OnDown: n.onPeerDown, ServeCLI: o.ServeCLI, Logger: o.Logger,
 		DiskGeneration: n.disk.startGeneration.Load, StorageEpoch: n.disk.storageEpoch.Load, OnRefused: n.onRefused,
 		Claim: n.claim, OnClaimed: n.onClaimed})

@@ -30,6 +30,7 @@ type peer struct {
 	storageEpoch atomic.Uint64 // see transport.Hello.StorageEpoch
 	// protocol is the version of the latest session; see Protocol.
 	protocol atomic.Int32
+	inbox    quorum.Inbox // used only by the reader of conn
 
 	// Node.mu guards the fields below.
 	up      bool // a session with the node exists
@@ -202,8 +203,13 @@ func (n *Node) IsLocal(q *meta.Queue) bool { return n.Remote(q) == nil }
 // handleFrame dispatches an incoming frame by its kind.
 func (n *Node) handleFrame(from *transport.Peer, kind byte, body []byte) {
 	p := n.sessionPeer(from)
+	if kind != quorum.KindRaft {
+		p.inbox.Flush()
+	}
 	var err error
 	switch {
+	case kind == quorum.KindRaft:
+		err = p.inbox.Add(n.replicas, p.id, body)
 	case kind <= remote.MaxFrameKind:
 		err = p.queues.Handle(kind, body)
 	case kind == kindAlarms:
@@ -222,6 +228,13 @@ func (n *Node) handleFrame(from *transport.Peer, kind byte, body []byte) {
 	if err != nil {
 		n.opt.Logger.Error("cannot decode a frame from a cluster node; check that all nodes run compatible versions",
 			"node", p.name, "kind", kind, "err", err)
+	}
+}
+
+// onReadEnd processes the Raft messages that handleFrame has collected.
+func (n *Node) onReadEnd(conn *transport.Peer) {
+	if p := n.sessionPeer(conn); p != nil {
+		p.inbox.Flush()
 	}
 }
 
@@ -318,12 +331,19 @@ func (p *peer) SendUrgent(kind byte, encode func(dst []byte) []byte) error {
 	return transport.ErrNoSession
 }
 
-// SendLazy sends a frame that may wait for others to share its write. See framing.SendLazy.
-func (p *peer) SendLazy(kind byte, encode func(dst []byte) []byte) error {
+// SendBuffered implements framing.Buffered.
+func (p *peer) SendBuffered(kind byte, urgent bool, encode func(dst []byte) []byte) error {
 	if conn := p.conn.Load(); conn != nil {
-		return conn.SendLazy(kind, encode)
+		return conn.SendBuffered(kind, urgent, encode)
 	}
 	return transport.ErrNoSession
+}
+
+// Flush implements framing.Buffered.
+func (p *peer) Flush() {
+	if conn := p.conn.Load(); conn != nil {
+		conn.Flush()
+	}
 }
 
 // SendNow sends a frame that is unlikely to be followed by another. See framing.SendNow.

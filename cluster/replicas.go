@@ -206,13 +206,10 @@ func (n *Node) handleFetch(w http.ResponseWriter, r *http.Request) {
 // appliedIndex returns this node's applied index in the metadata Raft log, or 0 before the group is
 // open.
 func (n *Node) appliedIndex() uint64 {
-	n.mu.Lock()
-	c := n.group
-	n.mu.Unlock()
-	if c == nil {
-		return 0
+	if group := n.startedGroup.Load(); group != nil {
+		return group.Applied()
 	}
-	return c.Status().Applied
+	return 0
 }
 
 // fetchFromPeer sends a replica's fetch request to another node and returns the response.

@@ -98,6 +98,8 @@ type Group struct {
 // inbox holds the tasks that other goroutines have queued for the run goroutine, and the status
 // that the run goroutine publishes for them.
 type inbox struct {
+	applied atomic.Uint64 // status.Applied
+
 	wakeup chan struct{}
 
 	mu         sync.Mutex // guards the fields below

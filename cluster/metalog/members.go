@@ -26,11 +26,15 @@ func (g *Group) Status() Status {
 	return g.inbox.status
 }
 
+// Applied returns Status().Applied without taking a lock.
+func (g *Group) Applied() uint64 { return g.inbox.applied.Load() }
+
 func (g *Group) publishStatus() {
 	s := Status{g.leader, g.applied, g.conf.GetVoters(), g.conf.GetLearners()}
 	g.inbox.mu.Lock()
 	defer g.inbox.mu.Unlock()
 	g.inbox.status = s
+	g.inbox.applied.Store(s.Applied)
 }
 
 // ErrNotLeader is the result of a membership change on a node other than Status.Leader.

@@ -403,13 +403,17 @@ func (w *watermarks) hasBatch(id batchID) (accepted, stale bool) {
 
 // recordBatch makes a batch the last accepted one of its node. It ignores the zero ID.
 func (w *watermarks) recordBatch(id batchID) {
-	if id.incarnation == 0 {
-		return
+	if id.incarnation != 0 {
+		w.lastBatches = slices.Clone(w.lastBatches)
+		w.setBatch(id)
 	}
+}
+
+// setBatch is recordBatch for watermarks that share no memory.
+func (w *watermarks) setBatch(id batchID) {
 	i, found := slices.BinarySearchFunc(w.lastBatches, id.node, func(p batchID, node uint64) int {
 		return cmp.Compare(p.node, node)
 	})
-	w.lastBatches = slices.Clone(w.lastBatches)
 	if found {
 		w.lastBatches[i] = id
 	} else {

@@ -18,7 +18,7 @@ func (l *leadership) setUsed(used bool) {
 	next := batchID{node: usageNode, incarnation: 1, number: l.usageCounter() + 1}
 	before := next.number%2 == 0
 	if before != used {
-		l.accepted.recordBatch(next)
+		l.accepted.setBatch(next)
 	}
 	l.mu.Unlock()
 	if before != used {
@@ -67,8 +67,6 @@ func (l *leadership) checkAutoDelete() {
 // hasSeenLeader reports whether this node has been connected to a leader of the queue since the
 // node started.
 func (n *Node) hasSeenLeader(id uint64) bool {
-	n.mu.Lock()
-	t := n.trackers[id]
-	n.mu.Unlock()
+	t := n.tracker(id)
 	return t != nil && t.seenLeader.Load()
 }

@@ -247,19 +247,28 @@ func (tn *testNode) runClient(q *queue.Queue) {
 			continue
 		case <-time.After(time.Duration(1+tn.tc.random(maxPause)) * time.Millisecond):
 		}
-		var sent []uint64
-		for range tn.tc.random(5) {
-			n := tn.tc.history.publish(tn)
-			sent = append(sent, n)
-			b.Publish(newMessage(n, tn.tc.random(300)), []*queue.Queue{q})
+		tn.sendBatch(b, q, r, tn.tc.random(5))
+		if tn.tc.random(10) == 0 { // the leader gathers such a burst
+			for range 12 {
+				tn.sendBatch(b, q, r, tn.tc.random(2))
+			}
 		}
-		var acked []ack
-		if r.c != nil {
-			acked = r.settle(b)
-		}
-		if b.Empty() {
-			continue
-		}
+	}
+}
+
+// sendBatch publishes messages, and settles some of the consumer's deliveries.
+func (tn *testNode) sendBatch(b *queue.Batch, q *queue.Queue, r *consumer, messages int) {
+	var sent []uint64
+	for range messages {
+		n := tn.tc.history.publish(tn)
+		sent = append(sent, n)
+		b.Publish(newMessage(n, tn.tc.random(300)), []*queue.Queue{q})
+	}
+	var acked []ack
+	if r.c != nil {
+		acked = r.settle(b)
+	}
+	if !b.Empty() {
 		b.Commit(nil)
 		f := b.PendingWrite()
 		f.OnDone(func() { tn.tc.history.onWriteDone(tn, f, sent, acked) })

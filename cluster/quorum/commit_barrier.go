@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"github.com/leveretmq/leveret/cluster/remote"
 )
 
 // commitBarrier holds back the deliveries of the leader's queue until the entry that records them
@@ -13,7 +15,8 @@ import (
 //
 // The queue emits deliveries first and commits its append afterwards, both under its mutex. A
 // delivery therefore enters the barrier without an index and gets one from assignIndex. Other
-// frames for clients need no commit, but wait behind held frames to preserve the order.
+// frames for clients need no commit, but wait behind held frames to preserve the order. The acknowledgement of a
+// batch does not: the batch is committed, so the held deliveries belong to later entries.
 type commitBarrier struct {
 	mu            sync.Mutex  // guards the fields below; taken after the queue's mutex and replica.mu
 	frames        []heldFrame // in send order
@@ -59,7 +62,7 @@ func (b *commitBarrier) send(f heldFrame, needsCommit bool) (err error) {
 		b.hasUnassigned = true
 	default:
 		f.index = noCommitNeeded
-		if len(b.frames) == 0 {
+		if len(b.frames) == 0 || remote.IsBatchAck(f.frame.b[0]) {
 			return f.send()
 		}
 	}
@@ -72,16 +75,6 @@ func (b *commitBarrier) awaitsAppend() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.hasUnassigned
-}
-
-// heldBytes returns the size of the held frames.
-func (b *commitBarrier) heldBytes() (n int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for i := range b.frames {
-		n += len(b.frames[i].frame.b)
-	}
-	return n
 }
 
 // assignIndex makes the frames that have no index wait for the entry at index. An index of 0 means
@@ -117,9 +110,7 @@ func (b *commitBarrier) flushLocked() {
 		_ = b.frames[n].send() // fails only if the session has ended; the node later claims what it received
 		n++
 	}
-	if b.frames = b.frames[n:]; len(b.frames) == 0 {
-		b.frames = nil
-	}
+	b.frames = dropFront(b.frames, n)
 }
 
 // dropNode drops the frames for a node whose session has ended. In its next session the node would

@@ -45,11 +45,11 @@
 //
 //  1. The publisher's node puts the message into a batch. Its remote.LeaderClient keeps the batch
 //     until it is confirmed, and sends it to the node that the leaderTracker knows as the leader
-//     (leader_tracker.go). Clients on the leader's own node take the same path, through a loopback
+//     (leader_tracker.go). Clients on the leader's own node usually call step 2 directly
 //     (loopback.go).
 //  2. On the leader, Node.handleClientFrame (frames.go) checks the epoch and passes the frame to
 //     the sender's peerClients (leadership.go). IsNewBatch filters out duplicates, and StoreBatch
-//     applies the batch to the queue.Queue.
+//     applies the batch to the queue.Queue. A busy queue applies many batches as one (gather.go).
 //  3. The queue assigns a sequence number and writes the message to its log, a leaderLog
 //     (leader_log.go). leaderAppend.Commit calls replica.stage (propose.go), which gives the entry
 //     its index and writes it to the leader's message store, without an fsync. StoreBatch then
@@ -57,8 +57,8 @@
 //  4. replica.propose passes the staged entries to Raft, immediately or when the round in flight
 //     has completed (propose.go has the exceptions). replica.processReady (replica.go) sends them
 //     to the followers in a MsgApp, while replica.persist requests the leader's own fsync. Followers
-//     that the majority does not need get the MsgApp up to 5 ms later (thrifty.go).
-//  5. Each follower steps the MsgApp in Node.handleRaftMessage. Its replica.persist writes the
+//     that the majority does not need get the MsgApp up to 50 ms later (thrifty.go).
+//  5. Each follower steps the MsgApp in a pass over all queues of one read (pass.go). Its replica.persist writes the
 //     entries (replica.writeEntry, log_state.go), requests an fsync, and holds back the response.
 //  6. After the fsync, the message store calls replica.OnDurable (durable.go), and
 //     replica.sendDurableResponses releases the response. The leader acknowledges its own copy to
@@ -75,9 +75,10 @@
 //
 // Followers learn the new commit index with the next MsgApp or tick, and apply the entry then.
 //
-// Consumer acknowledgements take the same path. Deliveries are replicated too: the queue writes a
+// Consumer acknowledgements take the same path, but join the next entry (carry.go).
+// Deliveries are replicated too: the queue writes a
 // control record for each, and the commitBarrier (commit_barrier.go) holds the delivery back until
-// that entry is committed. Batch acknowledgements pass the same barrier, and wait behind it.
+// that entry is committed.
 //
 // # How a lagging follower catches up
 //
@@ -174,7 +175,8 @@
 //   - The applied state contains only committed changes. Replicas at the same applied index agree
 //     on it and on the members, except for local record positions and for a snapshot in progress.
 //   - Only the current leadership can append entries (leaderAppend.Commit).
-//   - Each batch is applied at most once. Sequence numbers of committed messages and replica IDs
+//   - Each batch is applied at most once, unless it only settles messages.
+//   - Sequence numbers of committed messages and replica IDs
 //     are never reused.
 //   - A message's record stays live until its settlement is applied or its entry is discarded. A
 //     trailer stays live until its entry is applied and a newer trailer exists.
@@ -186,10 +188,10 @@
 //
 // A replica has no goroutine. Whichever goroutine has input for it steps Raft under replica.mu
 // (replica.withRaft), and never waits there for an fsync or for another node. Besides the driver,
-// a Node runs one goroutine for the loopback, two that open and close queues, and two for snapshot
+// a Node runs one goroutine per core for local clients, two that open and close queues, and two for snapshot
 // transfers. Locks are taken in this order:
 //
-//  1. Node.convertMu or leadership.mu
+//  1. Node.convertMu, or gatheredBatches.mu and then leadership.mu
 //  2. the mutex of the leader's queue.Queue
 //  3. replica.lifecycleMu, then replica.mu
 //  4. Node.mu, commitBarrier.mu, the lock of the message store, or that of a stream.Store
@@ -216,6 +218,9 @@
 //
 //	replica.go          the Raft loop: persist, apply, send
 //	propose.go          batching of proposals
+//	gather.go           one entry for the batches of many clients
+//	carry.go            acknowledgements without an entry of their own
+//	pass.go             one write and one fsync for many queues
 //	thrifty.go          which followers get a round immediately
 //	durable.go          responding after an fsync
 //	applied_state.go    the state machine, with block.go and packed_attrs.go

@@ -3,6 +3,7 @@ package quorum
 import (
 	"encoding/binary"
 	"errors"
+	"sync"
 
 	"github.com/leveretmq/leveret/cluster/internal/codec"
 )
@@ -104,11 +105,17 @@ func (r *reader) batchID() (id batchID) {
 	return id
 }
 
+var opPool = sync.Pool{New: func() any { return new(op) }}
+
 // ops decodes the rest of the input as ops and calls f for each.
 func (r *reader) ops(f func(o *op)) {
-	var o op
+	o := opPool.Get().(*op)
+	defer func() {
+		*o = op{}
+		opPool.Put(o)
+	}()
 	for r.More() {
-		o = op{kind: r.Byte(), x: r.Uvarint()}
+		*o = op{kind: r.Byte(), x: r.Uvarint()}
 		if o.kind != opStore {
 			o.y = r.Uvarint()
 		} else {
@@ -121,6 +128,6 @@ func (r *reader) ops(f func(o *op)) {
 		if r.Failed() {
 			return
 		}
-		f(&o)
+		f(o)
 	}
 }

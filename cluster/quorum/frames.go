@@ -69,11 +69,11 @@ func (n *Node) sendRaftMessage(r *replica, m *pb.Message) {
 			}
 			return dst
 		}
-		switch {
+		switch buffered, ok := to.(framing.Buffered); {
+		case ok && r.pass != nil:
+			err = r.pass.send(buffered, kind, isUrgent(m), encode)
 		case isUrgent(m):
 			err = framing.SendUrgent(to, kind, encode)
-		case r.isLazy(m):
-			err = framing.SendLazy(to, kind, encode)
 		default:
 			err = framing.SendNow(to, kind, encode)
 		}
@@ -92,7 +92,7 @@ func (n *Node) announceLeader(l *leadership, nodes []uint64) { n.sendEpoch(KindL
 // sendEpoch sends a KindLeader or KindLeaderGone frame for l to each of nodes that is connected.
 func (n *Node) sendEpoch(kind byte, l *leadership, nodes []uint64) {
 	for _, node := range nodes {
-		if to := n.sender(node); to != nil {
+		if to := n.senderFor(node, l.r.id); to != nil {
 			_ = to.Send(kind, func(dst []byte) []byte { return l.epoch.append(l.r.id, dst) })
 		}
 	}
@@ -105,7 +105,9 @@ func (n *Node) Handle(from uint64, kind byte, body []byte) error {
 	id := r.Uvarint()
 	switch kind {
 	case KindRaft, KindSnapshot:
-		return n.handleRaftMessage(from, id, r)
+		var in Inbox
+		defer in.Flush()
+		return in.add(n, from, id, r)
 	case KindSnapshotResult:
 		ok, replica := r.Byte() != 0, r.Uvarint()
 		if local := n.replica(id); local != nil && r.err() == nil {
@@ -156,11 +158,10 @@ func (n *Node) Handle(from uint64, kind byte, body []byte) error {
 	return r.err()
 }
 
-// handleRaftMessage decodes a Raft message for queue id and steps the local replica with it. A
-// MsgSnap starts a catch-up instead, and a leader responds to a non-member with KindRemoved.
-func (n *Node) handleRaftMessage(from, id uint64, in *reader) error {
-	m, ok := raftutil.DecodeMessage(in.Rest())
-	if in.Failed() || !ok {
+// add decodes a Raft message for queue id, and keeps it for the local replica. A MsgSnap starts a catch-up instead.
+func (in *Inbox) add(n *Node, from, id uint64, body *reader) error {
+	m, ok := raftutil.DecodeMessage(body.Rest())
+	if body.Failed() || !ok {
 		return errMalformed
 	}
 	r := n.replica(id)
@@ -174,35 +175,31 @@ func (n *Node) handleRaftMessage(from, id uint64, in *reader) error {
 		r.handleSnapshot(from, m)
 		return nil
 	}
-	mustDrain := false
-	r.withRaft(func() {
-		// The response may release confirms and deliveries for this node's clients.
-		if mustDrain = m.GetType() == pb.MsgAppResp && r.lead != nil && r.stream == nil; mustDrain {
-			n.loopback.deferWakeup()
-		}
-		if r.isLeader && !r.isMember(m.GetFrom()) {
-			if r.membersDurable() { // otherwise the sender will ask again
-				n.sendRemoved(from, id, m.GetFrom())
-			}
-			return
-		}
-		if m.GetType() != pb.MsgTransferLeader { // its From is the transferee, not the sender
-			r.nodeOf[m.GetFrom()] = from
-		}
-		r.deferToLastVoter(m)
-		r.recordQuorumAck(from, m)
-		if r.contradicts(m) {
-			r.fail(errDiverged)
-		} else if m.GetType() == pb.MsgPreVote {
-			r.stepPreVote(m)
-		} else if !r.awaitsVoters(m) {
-			_ = r.raw.Step(m) // the sender retries a message that Raft rejects
-		}
-	})
-	if mustDrain {
-		n.loopback.drain()
-	}
+	in.messages = append(in.messages, receivedMessage{r, from, m})
 	return nil
+}
+
+// stepMessage steps Raft with a message from the node from. A leader responds to a non-member with KindRemoved. r.mu must
+// be held.
+func (r *replica) stepMessage(from uint64, m *pb.Message) {
+	if r.isLeader && !r.isMember(m.GetFrom()) {
+		if r.membersDurable() { // otherwise the sender will ask again
+			r.n.sendRemoved(from, r.id, m.GetFrom())
+		}
+		return
+	}
+	if m.GetType() != pb.MsgTransferLeader { // its From is the transferee, not the sender
+		r.nodeOf[m.GetFrom()] = from
+	}
+	r.deferToLastVoter(m)
+	r.recordQuorumAck(from, m)
+	if r.contradicts(m) {
+		r.fail(errDiverged)
+	} else if m.GetType() == pb.MsgPreVote {
+		r.stepPreVote(m)
+	} else if !r.awaitsVoters(m) {
+		_ = r.raw.Step(m) // the sender retries a message that Raft rejects
+	}
 }
 
 // sendRemoved tells a replica that the group has removed it. Raft itself does not, so the replica
@@ -261,26 +258,24 @@ func (n *Node) activeLeadership(id uint64) *leadership {
 // handleClientFrame passes a frame from the clients on node from to the leader's queue. If ep is
 // not the active epoch, it drops the frame and responds with KindLeaderGone.
 func (n *Node) handleClientFrame(from, id uint64, ep epoch, kind byte, body []byte) error {
-	n.mu.Lock()
-	p := n.peers[from]
-	n.mu.Unlock()
+	p := n.peer(from)
 	l := n.activeLeadership(id)
 	if p == nil {
 		return errMalformed
 	}
 	if l == nil || l.epoch != ep {
-		if p.sender != nil {
-			_ = p.sender.Send(KindLeaderGone, func(dst []byte) []byte { return ep.append(id, dst) })
+		if to := n.senderFor(from, id); to != nil {
+			_ = to.Send(KindLeaderGone, func(dst []byte) []byte { return ep.append(id, dst) })
 		}
 		return nil
 	}
 	// Every node sends the end of its claims, but a node without clients needs no session.
-	server := l.serverFor(from, p.incarnation, !remote.IsReattachDone(kind))
-	if server == nil {
+	s := l.sessionFor(from, p.incarnation, !remote.IsReattachDone(kind))
+	if s == nil {
 		l.claimsDone(from)
 		return nil
 	}
-	err := server.Handle(kind, body)
+	err := s.handle(kind, body)
 	l.noteUsage()
 	return err
 }

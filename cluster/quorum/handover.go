@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/cluster/remote"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 )
@@ -18,9 +17,8 @@ import (
 //
 //  1. The leader stops proposing. The queue keeps running, but its further entries stay staged.
 //  2. It waits until all proposed entries are applied, their deliveries have left the commit
-//     barrier, and the successor has stored the entries. It then sends the acknowledgements that
-//     wait behind staged deliveries. The next leader may not know the outcome of every batch; see
-//     refusals.go.
+//     barrier, and the successor has stored the entries. The acknowledgements of their batches must be
+//     sent too, because the next leader may not know the outcome of every batch; see refusals.go.
 //  3. It sends KindFlush to each node with clients. The frame follows the deliveries, so the
 //     response proves that the node can claim them.
 //  4. It transfers the leadership. The staged entries are discarded: no client has seen their
@@ -102,7 +100,7 @@ func (n *Node) HandOver(id, node uint64) error {
 	r.withRaft(func() {
 		l.handover = nil // from here on Raft refuses proposals, unless the transfer fails
 		if err == nil && r.lead == l {
-			r.raw.TransferLeader(h.successor)
+			r.transferTo(h.successor)
 		}
 	})
 	if err != nil {
@@ -130,6 +128,7 @@ func (l *leadership) beginHandover(node uint64) (*handover, error) {
 	if r.propose(true) {
 		r.processReady()
 	}
+	r.sendHeldEntries()
 	r.unquiesce()
 	l.handovers++
 	l.handover = &handover{number: l.handovers, successor: r.wanted[at], index: r.last.index - uint64(len(r.staged))}
@@ -158,12 +157,10 @@ func (l *leadership) drainClients(h *handover) error {
 	if deadLettering {
 		return errDeadLettering
 	}
-	l.barrier.sendBatchAcks()
 	l.flushClients(h)
 	if !await(func() bool { return len(h.unflushed) == 0 }) {
 		return errSlowHandover
 	}
-	l.barrier.sendBatchAcks() // a batch can commit before its handler has asked for the callback
 	return nil
 }
 
@@ -185,7 +182,7 @@ func (l *leadership) flushClients(h *handover) {
 
 // sendFlush sends KindFlush or KindFlushed. If the frame cannot be sent, the handover times out.
 func (n *Node) sendFlush(kind byte, node, id uint64, ep epoch, number uint64) {
-	if to := n.sender(node); to != nil {
+	if to := n.senderFor(node, id); to != nil {
 		_ = to.Send(kind, func(dst []byte) []byte { return binary.AppendUvarint(ep.append(id, dst), number) })
 	}
 }
@@ -211,9 +208,7 @@ func (n *Node) handleFlush(from uint64, kind byte, id uint64, ep epoch, in *read
 
 // expectHandover records that the leadership ep of queue id is about to hand over.
 func (n *Node) expectHandover(id uint64, ep epoch) {
-	n.mu.Lock()
-	t := n.trackers[id]
-	n.mu.Unlock()
+	t := n.tracker(id)
 	if t == nil {
 		return
 	}
@@ -271,18 +266,4 @@ func (b *commitBarrier) hasSent(index uint64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.frames) == 0 || b.frames[0].index > index
-}
-
-// sendBatchAcks sends the held acknowledgements of batches. Their batches are committed, and the
-// deliveries that they overtake belong to later entries.
-func (b *commitBarrier) sendBatchAcks() {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.frames = slices.DeleteFunc(b.frames, func(f heldFrame) bool {
-		isAck := remote.IsBatchAck(f.frame.b[0])
-		if isAck {
-			_ = f.send() // fails only if the session has ended; the node then resends the batch
-		}
-		return isAck
-	})
 }

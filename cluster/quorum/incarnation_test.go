@@ -17,7 +17,7 @@ func TestOutdatedIncarnationIsRaised(t *testing.T) {
 	o := &leadership{r: &replica{n: n}, sessions: map[uint64]*peerClients{},
 		accepted: watermarks{lastBatches: []batchID{{self, 9, 100, ""}, {peer, 8, 100, ""}}}}
 	for _, node := range []uint64{self, peer} {
-		o.serverFor(node, 5, true)
+		o.sessionFor(node, 5, true)
 		if s := o.sessions[node]; s.IsNewBatch(1) || !s.HasNewerIncarnation() {
 			t.Errorf("node %d: a batch of a stale incarnation was accepted or treated as a duplicate", node)
 		}
@@ -29,7 +29,7 @@ func TestOutdatedIncarnationIsRaised(t *testing.T) {
 		t.Errorf("OnStaleIncarnation reported %v, want %v", reported, want)
 	}
 	own = 10
-	o.serverFor(self, 5, true)
+	o.sessionFor(self, 5, true)
 	if s := o.sessions[self]; !s.IsNewBatch(2) || s.HasNewerIncarnation() {
 		t.Error("the leader's own batch is refused after its incarnation was raised")
 	}

@@ -13,10 +13,12 @@ import (
 type leaderLog struct {
 	lead *leadership
 	batchID
-	session    *peerClients // the session that received the batch, or nil if there is no batch
-	applying   *queue.Batch // that batch, or nil
-	deferrable bool         // no client is waiting for the batch to commit
-	sizeHint   int          // see queue.Batch.SizeHint
+	session     *peerClients // the session that received the batch, or nil if there is no batch
+	applying    *queue.Batch // that batch, or nil
+	deferrable  bool         // no client is waiting for the batch to commit
+	batches     int          // how many batches were merged into it
+	onlySettles bool         // it is deferrable and has no publishes
+	sizeHint    int          // see queue.Batch.SizeHint
 }
 
 // Begin implements queue.Log. If the node's metadata index has changed since the previous entry,
@@ -25,8 +27,8 @@ func (l leaderLog) Begin() queue.Append {
 	if l.session != nil {
 		l.session.lastLogged = l.number
 	}
-	a := &leaderAppend{lead: l.lead, batch: l.batchID, applying: l.applying, deferrable: l.deferrable,
-		data: l.batchID.append(make([]byte, 0, l.sizeHint)), local: l.lead.r.n.log.Begin(), entry: &unappliedEntry{}}
+	a := &leaderAppend{leaderLog: l}
+	a.settled = a.firstSettled[:0]
 	if index := l.lead.r.n.opts.MetadataIndex(); index != l.lead.loggedMetadataIndex.Load() {
 		l.lead.loggedMetadataIndex.Store(index)
 		a.add(&op{kind: opMetadataIndex, x: index})
@@ -61,16 +63,24 @@ func (l leaderLog) Notify(_ uint64, w interface{ OnDurable(pos uint64) }) bool {
 // records for the local message store side by side, so the leader never decodes its own entry to
 // store it.
 type leaderAppend struct {
-	lead       *leadership
-	batch      batchID
-	applying   *queue.Batch // see leaderLog
-	deferrable bool         // no client is waiting for the entry, and it has only settlements
-	data       []byte       // the data of the Raft entry
-	local      *persistence.Append
-	entry      *unappliedEntry
+	leaderLog // deferrable is cleared by anything other than a settlement
+	// settled has the settlements until open is called. If it never is, they need no entry; see carry.go.
+	settled      [][2]uint64
+	firstSettled [1][2]uint64
+	data         []byte // the data of the Raft entry
+	local        *persistence.Append
+	entry        *unappliedEntry
 	// Commit sets base, the position of the append in the message store, and index.
 	base  uint64
 	index uint64 // the Raft index, or 0 if the append was rejected
+}
+
+// open begins the entry, unless it has begun.
+func (a *leaderAppend) open() {
+	if a.entry == nil {
+		a.data, a.local, a.entry = a.batchID.append(make([]byte, 0, a.sizeHint)), a.lead.r.n.log.Begin(), &unappliedEntry{}
+		a.addSettlements(a.settled)
+	}
 }
 
 // Store implements queue.Append.
@@ -81,7 +91,9 @@ func (a *leaderAppend) Store(refs []uint64, flags uint8, attr, route, props, bod
 // Control implements queue.Append. It drops tombstones: Node.RemoveQueue writes the tombstone once
 // the deletion of the queue is committed in the metadata.
 func (a *leaderAppend) Control(kind uint8, _, x, y uint64) {
-	if kind != queue.ControlTombstone {
+	if kind == queue.ControlSettle && y < keyBase && a.onlySettles && a.entry == nil {
+		a.settled = append(a.settled, [2]uint64{x, y})
+	} else if kind != queue.ControlTombstone {
 		a.add(&op{kind: kind, x: x, y: y})
 	}
 }
@@ -89,6 +101,7 @@ func (a *leaderAppend) Control(kind uint8, _, x, y uint64) {
 // add adds an op to both the entry and the local append. For a message it returns the position of
 // the record relative to the append.
 func (a *leaderAppend) add(o *op) (rel uint64) {
+	a.open()
 	a.data, a.deferrable = o.append(a.data), a.deferrable && o.kind == queue.ControlSettle
 	return a.entry.put(a.local, a.lead.r.id, o, 0)
 }
@@ -108,12 +121,21 @@ func (a *leaderAppend) Release(uint64, uint32) {}
 // builds a new queue from the applied state.
 func (a *leaderAppend) Commit() uint64 {
 	if a.applying != nil && len(a.applying.Refused()) > 0 { // they were not known at Begin
-		ops := a.data[len(a.batch.append(nil)):]
-		a.batch.refusals = a.batch.refusals.add(a.batch.number, a.applying.Refused())
-		a.data = append(a.batch.append(nil), ops...)
+		a.open()
+		ops := a.data[len(a.batchID.append(nil)):]
+		a.refusals = a.session.refusalsAfter(a.applying)
+		a.data = append(a.batchID.append(nil), ops...)
 	}
+	a.deferrable = a.deferrable && !a.lead.barrier.awaitsAppend()
 	r := a.lead.r
 	r.mu.Lock()
+	if a.deferrable && a.entry == nil && len(a.settled) > 0 {
+		defer r.mu.Unlock()
+		if r.lead == a.lead {
+			r.catchPanic(func() { r.carry(a.settled) })
+		}
+		return 0
+	}
 	r.withRaftLocked(func() {
 		if r.lead == a.lead && r.hard.term == a.lead.epoch.term {
 			a.base = r.stage(a)

@@ -20,6 +20,7 @@ type leaderTracker struct {
 	n  *Node
 	id uint64
 
+	loopback      loopback
 	client        *remote.LeaderClient
 	leaderPlusOne atomic.Uint64 // the leader's node ID plus 1, or 0 if disconnected
 	seenLeader    atomic.Bool   // the tracker has been connected at least once
@@ -61,6 +62,7 @@ func (n *Node) LeaderClient(id uint64, vhost, name string) *remote.LeaderClient 
 	t := n.trackers[id]
 	if t == nil {
 		t = &leaderTracker{n: n, id: id, client: remote.NewLeaderClient(id, vhost, name, &n.clients)}
+		t.loopback.n, t.loopback.closed = n, n.closed
 		n.trackers[id], n.tickingTrackers[t] = t, struct{}{}
 	}
 	isDefined := n.queues[id] != nil
@@ -80,7 +82,7 @@ func (t *leaderTracker) queryLeader() {
 
 // ask asks one node whether it leads the queue.
 func (t *leaderTracker) ask(node uint64) {
-	if to := t.n.sender(node); to != nil {
+	if to := t.n.senderFor(node, t.id); to != nil {
 		_ = to.Send(KindLeaderQuery, func(dst []byte) []byte { return binary.AppendUvarint(dst, t.id) })
 	}
 }
@@ -89,9 +91,7 @@ func (t *leaderTracker) ask(node uint64) {
 // Accepting a new leader makes the client claim its unacknowledged deliveries and resend its
 // unconfirmed batches.
 func (n *Node) handleLeaderFrame(from uint64, kind byte, id uint64, ep epoch, r *reader) error {
-	n.mu.Lock()
-	t := n.trackers[id]
-	n.mu.Unlock()
+	t := n.tracker(id)
 	if t == nil { // the definition has not arrived yet, so the queue has no clients here
 		return nil
 	}
@@ -108,7 +108,7 @@ func (n *Node) handleLeaderFrame(from uint64, kind byte, id uint64, ep epoch, r 
 			t.epoch, t.leaderNode, t.connected, t.ticks = ep, from, true, 0
 			t.leaderPlusOne.Store(from + 1)
 			t.seenLeader.Store(true)
-			t.client.Connect(leaderSender{t.n, from, id, ep})
+			t.client.Connect(leaderSender{t, from, ep})
 		}
 	// Drop the frame: it is from an earlier epoch, and the new leader relies on the claims that
 	// this node has already sent.
@@ -245,14 +245,14 @@ func (t *leaderTracker) leader() (node uint64, ok bool) {
 // leaderSender sends frames of package remote to one leadership of a queue, wrapped in
 // KindToLeader.
 type leaderSender struct {
-	n        *Node
-	node, id uint64
-	epoch    epoch
+	*leaderTracker
+	node  uint64
+	epoch epoch
 }
 
 // Send implements remote.Sender.
 func (s leaderSender) Send(kind byte, encode func(dst []byte) []byte) error {
-	to := s.n.sender(s.node)
+	to := s.n.senderFor(s.node, s.id)
 	if to == nil {
 		return errUndeliverable
 	}
@@ -266,7 +266,7 @@ func (s leaderSender) Protocol() int { return remote.ProtocolOf(s.n.sender(s.nod
 
 // TryHandle implements remote.LocalSender.
 func (s leaderSender) TryHandle(kind byte, body []byte) bool {
-	return s.node == s.n.opts.NodeID && s.n.loopback.ifIdle(func() {
+	return s.node == s.n.opts.NodeID && s.loopback.ifIdle(func() {
 		if err := s.n.handleClientFrame(s.node, s.id, s.epoch, kind, body); err != nil {
 			panic(err) // this node encoded the frame itself
 		}

@@ -26,6 +26,8 @@ type leadership struct {
 	awaitsFirstConsumer atomic.Bool
 	// hasAllClaims is set once no node's claims are outstanding.
 	hasAllClaims atomic.Bool
+	// recordsRefusals is set once Options.Upgraded has been true.
+	recordsRefusals atomic.Bool
 
 	// replica.mu guards the fields below. q does not change after restore, so code that runs after
 	// activate reads it without the lock.
@@ -33,7 +35,8 @@ type leadership struct {
 	lastIndex uint64         // index of the last entry that the queue has appended
 	waiters   []commitWaiter // in index order
 	handover  *handover      // not nil while HandOver holds back proposals
-	handovers uint64         // how many handovers have begun
+	gathering gatherPhase
+	handovers uint64 // how many handovers have begun
 	// requiredMetadataIndex is the metadata index that an entry must carry soon; see notePolicyChange.
 	requiredMetadataIndex uint64
 
@@ -83,6 +86,7 @@ func (r *replica) openQueue() {
 	r.leadershipCount++
 	l := &leadership{r: r, epoch: epoch{r.hard.term, r.leadershipCount}, lastIndex: r.applied,
 		accepted: r.state.watermarks, unclaimed: map[uint64]uint64{}, sessions: map[uint64]*peerClients{}}
+	l.accepted.lastBatches = slices.Clone(l.accepted.lastBatches) // for setBatch
 	r.lead = l
 	r.mu.Unlock()
 	q, err := r.n.broker.OpenLeaderQueue(r.id, leaderLog{lead: l})
@@ -180,12 +184,12 @@ func (l *leadership) claimsDone(node uint64) {
 	l.checkAutoDelete()
 }
 
-// serverFor returns the remote.Server for the clients on a node. Without a session, it creates one
+// sessionFor returns the session for the clients on a node. If there is none, it creates one
 // if create is set, and otherwise returns nil.
 //
 // If the queue has seen a higher incarnation of that node, as happens after a restore with an
-// earlier clock, serverFor makes the node raise its incarnation.
-func (l *leadership) serverFor(node, incarnation uint64, create bool) (server *remote.Server) {
+// earlier clock, sessionFor makes the node raise its incarnation.
+func (l *leadership) sessionFor(node, incarnation uint64, create bool) *peerClients {
 	options := &l.r.n.opts
 	if node == options.NodeID && options.CurrentIncarnation != nil {
 		incarnation = options.CurrentIncarnation()
@@ -198,7 +202,7 @@ func (l *leadership) serverFor(node, incarnation uint64, create bool) (server *r
 		l.sessions[node] = s
 	}
 	if s != nil {
-		s.incarnation, server = incarnation, s.server
+		s.incarnation = incarnation
 	}
 	known := l.accepted.lastBatch(node).incarnation
 	l.mu.Unlock()
@@ -209,7 +213,7 @@ func (l *leadership) serverFor(node, incarnation uint64, create bool) (server *r
 			options.OnStaleIncarnation(node, known)
 		}
 	}
-	return server
+	return s
 }
 
 // lastBatch returns the last batch that the queue has accepted from a node, or the zero ID.
@@ -241,6 +245,7 @@ func (l *leadership) closeSession(node uint64) {
 	delete(l.sessions, node)
 	l.mu.Unlock()
 	if s != nil {
+		s.applyGathered()
 		s.closed.Store(true)
 	}
 	l.barrier.dropNode(node)
@@ -265,6 +270,9 @@ func (r *replica) addCommitWaiter(l *leadership, deferrable bool, f func()) bool
 		return false
 	}
 	l.waiters = append(l.waiters, commitWaiter{l.lastIndex, f})
+	if !deferrable {
+		r.catchPanic(r.stageCarried)
+	}
 	if !deferrable && !r.urgent && len(r.staged) > 0 {
 		r.urgent = true
 		r.n.wake(r)
@@ -275,10 +283,12 @@ func (r *replica) addCommitWaiter(l *leadership, deferrable bool, f func()) bool
 // onApplied queues the callbacks and releases the deliveries that waited for entries up to index.
 // replica.mu must be held.
 func (l *leadership) onApplied(index uint64) {
-	for len(l.waiters) > 0 && l.waiters[0].index <= index {
-		l.r.callbacks = append(l.r.callbacks, l.waiters[0].f)
-		l.waiters = l.waiters[1:]
+	n := 0
+	for ; n < len(l.waiters) && l.waiters[n].index <= index; n++ {
+		l.r.callbacks = append(l.r.callbacks, l.waiters[n].f)
 	}
+	l.waiters = dropFront(l.waiters, n)
+	l.endGathering()
 	l.barrier.advance(index)
 }
 
@@ -288,7 +298,7 @@ func (r *replica) endLeadership(l *leadership) {
 	if l == nil || r.lead != l {
 		return
 	}
-	r.lead, l.waiters = nil, nil
+	r.lead, l.waiters, r.carried = nil, nil, nil
 	l.barrier.close()
 	r.n.scheduleClose(l)
 }
@@ -303,6 +313,8 @@ type peerClients struct {
 	// one goroutine at a time.
 	lastLogged uint64
 	current    batchID // the batch that IsNewBatch has accepted for StoreBatch
+	unstored   int     // the batches that it has accepted since the last StoreBatch
+	gathered   gatheredBatches
 	server     *remote.Server
 	// closed is set when the session with the node has ended. Its batches may still commit, but no
 	// response must be sent: the node may have restarted its batch numbers, and would mistake the
@@ -322,11 +334,15 @@ func (s *peerClients) IsNewBatch(batch uint64) bool {
 	switch {
 	case last.refusals != "" && last.incarnation == id.incarnation && last.number+1 == batch:
 		id.refusals = last.refusals.trim(batch)
-	case upgraded == nil || upgraded():
+	case s.lead.recordsRefusals.Load() || upgraded == nil || upgraded():
 		id.refusals = refusalsFrom(batch)
 	}
+	if id.refusals != "" && !s.lead.recordsRefusals.Load() {
+		s.lead.recordsRefusals.Store(true)
+	}
+	s.unstored++
 	s.current = id
-	s.lead.accepted.recordBatch(id)
+	s.lead.accepted.setBatch(id)
 	return true
 }
 
@@ -347,16 +363,18 @@ func (s *peerClients) HasNewerIncarnation() bool {
 // gets an entry with its ID, so that a later leader recognizes it if it is resent.
 func (s *peerClients) StoreBatch(batch uint64, b *queue.Batch, deferrable bool, stored func([]uint32, bool)) {
 	log := leaderLog{lead: s.lead, batchID: s.current, session: s, applying: b,
-		deferrable: deferrable, sizeHint: b.SizeHint()}
+		deferrable: deferrable, sizeHint: b.SizeHint(), batches: s.unstored,
+		onlySettles: deferrable && len(b.Targets()) == 0 && s.lead.r.stream == nil}
+	s.unstored = 0
 	b.Commit(log)
 	if s.lastLogged != batch {
 		s.lead.q.CommitEmpty(log)
 	}
 	refused := slices.Clone(b.Refused())
 	if len(refused) > 0 {
-		s.current.refusals = s.current.refusals.add(batch, refused)
+		s.current.refusals = s.refusalsAfter(b)
 		s.lead.mu.Lock()
-		s.lead.accepted.recordBatch(s.current)
+		s.lead.accepted.setBatch(s.current)
 		s.lead.mu.Unlock()
 	}
 	if !s.lead.r.addCommitWaiter(s.lead, deferrable, func() { s.respond(refused, stored) }) {
@@ -386,7 +404,7 @@ func (s *peerClients) ConfirmDuplicate(batch uint64, tags []uint32, stored func(
 		switch {
 		case len(tags) == 0:
 			stored(nil, true)
-		case covered || s.lead.r.storedMessages(id) == len(tags):
+		case covered || s.lead.r.storedMessages(id, tags) == len(tags):
 			s.respond(refused, stored)
 		default:
 			stored(nil, false)
@@ -474,15 +492,12 @@ func (s *peerClients) HasReplyConsumer(string) bool { return false }
 
 // Send implements remote.Sender. Every frame for the node's clients passes the commit barrier.
 func (s *peerClients) Send(kind byte, encode func(dst []byte) []byte) error {
-	to := s.lead.r.n.sender(s.node)
+	to := s.lead.r.n.senderFor(s.node, s.lead.r.id)
 	if to == nil {
 		return errUndeliverable
 	}
 	f := heldFrame{node: s.node, to: to, queue: s.lead.r.id, epoch: s.lead.epoch,
-		frame: new(buffer), sessionClosed: &s.closed}
-	if remote.NeedsCommit(kind) { // only deliveries can be large
-		f.frame = getBuffer()
-	}
+		frame: getBuffer(), sessionClosed: &s.closed}
 	f.frame.b = encode(append(f.frame.b, kind))
 	// A stream delivers only committed messages, and logs no deliveries.
 	return s.lead.barrier.send(f, remote.NeedsCommit(kind) && s.lead.r.stream == nil)

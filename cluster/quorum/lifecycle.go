@@ -16,7 +16,7 @@ import (
 func (n *Node) newReplica(q *Queue, own Replica, rec *recovery) *replica {
 	r := &replica{n: n, id: q.ID, self: own.ID, state: newAppliedState(),
 		logState:  logState{unappliedByIndex: map[uint64]*unappliedEntry{}},
-		raftState: raftState{nodeOf: map[uint64]uint64{}}, proposals: proposals{heldCommits: map[uint64]*pb.Message{}}}
+		raftState: raftState{nodeOf: map[uint64]uint64{}}}
 	if q.Stream != nil {
 		r.stream = &streamReplica{r: r, name: stream.Name{VHost: q.VHost, Stream: q.Name}}
 	}

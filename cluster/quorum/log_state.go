@@ -122,7 +122,7 @@ func (r *replica) newTrailer(kind trailerKind, w watermarks) trailer {
 // appendTrailer adds t to a, and returns its position relative to the append.
 func (r *replica) appendTrailer(a *persistence.Append, t *trailer) (rel uint64) {
 	refs := [2]uint64{r.id, 0}
-	return a.Store(refs[:], 0, t.append(nil), nil, nil, nil)
+	return a.Store(refs[:], 0, t.append(make([]byte, 0, 256)), nil, nil, nil)
 }
 
 // trackTrailer records a trailer that was written at base+rel, and releases those that it
@@ -170,7 +170,7 @@ func (r *replica) releaseTrailers() {
 	a := r.n.log.Begin()
 	for len(r.trailers) > 1 && r.trailers[0].index <= r.applied {
 		a.Release(r.trailers[0].pos, trailerSize)
-		r.trailers = r.trailers[1:]
+		r.trailers = dropFront(r.trailers, 1)
 	}
 	a.Commit()
 }

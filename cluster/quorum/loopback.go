@@ -5,26 +5,43 @@ import (
 	"sync"
 )
 
-// loopback is the Sender through which a node sends frames to itself, so that local clients take
-// the same path as remote ones. Frames are handled in order, by one goroutine at a time. That is
-// usually the goroutine of run. Waking it costs more than handling a small frame, so a goroutine that
-// holds no conflicting lock can take its place; see drain and ifIdle.
+// loopback is the Sender through which a node sends the frames of one queue to itself, so that local clients have the
+// same deduplication and failover as remote ones. Frames are handled in order, by one goroutine at a time. That is
+// usually the client's own (see ifIdle), or the one that has committed their entry (see drain), because waking a worker
+// of Node.clientWork costs more than handling a small frame.
 type loopback struct {
-	handle func(kind byte, body []byte) error
+	n        *Node
+	handlers sync.WaitGroup // the goroutines that handle frames
 
-	mu          sync.Mutex // guards the fields below
-	changed     sync.Cond  // wakes run
-	queued      *buffer    // frames, each with a length of 4 bytes and its kind; nil if there are none
-	draining    bool       // a goroutine is handling frames
-	deferrals   int        // goroutines between deferWakeup and drain
-	inlineCalls int        // calls of ifIdle in progress
-	closed      bool
+	mu        sync.Mutex // guards the fields below
+	queued    *buffer    // frames, each with a length of 4 bytes and its kind; nil if there are none
+	deferrals int        // goroutines between deferWakeup and drain
+	draining  bool       // a goroutine is handling queued frames
+	scheduled bool       // a call of run is queued
+	closed    bool
+}
+
+// localNode marks this node as connected in Node.peers. Frames to it need Node.senderFor.
+type localNode struct{}
+
+// Send implements Sender.
+func (localNode) Send(byte, func([]byte) []byte) error { return errUndeliverable }
+
+// senderFor is Node.sender for frames between the clients and the leader of a queue, which may be on the same node.
+func (n *Node) senderFor(node, id uint64) Sender {
+	if node != n.opts.NodeID {
+		return n.sender(node)
+	}
+	if t := n.tracker(id); t != nil {
+		return &t.loopback
+	}
+	return nil
 }
 
 // buffer is a byte slice from bufferPool.
 type buffer struct{ b []byte }
 
-var bufferPool = sync.Pool{New: func() any { return new(buffer) }}
+var bufferPool = sync.Pool{New: func() any { return &buffer{make([]byte, 0, minPooledBuffer)} }}
 
 // The capacities of the buffers that are reused.
 const (
@@ -40,12 +57,6 @@ func (b *buffer) recycle() {
 	}
 }
 
-func newLoopback(handle func(kind byte, body []byte) error) *loopback {
-	l := &loopback{handle: handle}
-	l.changed.L = &l.mu
-	return l
-}
-
 // Send implements Sender.
 func (l *loopback) Send(kind byte, encode func(dst []byte) []byte) error {
 	l.mu.Lock()
@@ -59,14 +70,20 @@ func (l *loopback) Send(kind byte, encode func(dst []byte) []byte) error {
 	start := len(l.queued.b)
 	b := encode(append(l.queued.b, 0, 0, 0, 0, kind))
 	binary.LittleEndian.PutUint32(b[start:], uint32(len(b)-start))
-	if l.queued.b = b; l.deferrals == 0 && !l.draining {
-		l.changed.Signal()
-	}
+	l.queued.b = b
+	l.scheduleLocked()
 	return nil
 }
 
-// deferWakeup announces a call of drain, so that Send need not wake run. The caller must not block
-// in between.
+// scheduleLocked ensures that some goroutine will handle the queued frames.
+func (l *loopback) scheduleLocked() {
+	if l.queued != nil && l.deferrals == 0 && !l.draining && !l.scheduled {
+		l.scheduled = true
+		l.n.clientWork.add(l.run)
+	}
+}
+
+// deferWakeup announces a call of drain, so that Send need not wake a worker.
 func (l *loopback) deferWakeup() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -74,21 +91,19 @@ func (l *loopback) deferWakeup() {
 }
 
 // maxInlineWorkBytes is the size of the frames or entries above which a goroutine that has other duties
-// leaves them to the loopback's goroutine or to the driver.
+// leaves them to a worker or to the driver.
 const maxInlineWorkBytes = 16 << 10
 
-// drain handles the frames that are queued now if they are small, and leaves all others to run. The
-// caller must hold no lock.
-func (l *loopback) drain() {
+// drain handles the frames that are queued now if they are small and mayBlock is set, and otherwise leaves them to
+// run. The caller must hold no lock.
+func (l *loopback) drain(mayBlock bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.deferrals--
-	if l.queued != nil && len(l.queued.b) <= maxInlineWorkBytes {
+	if mayBlock && l.queued != nil && len(l.queued.b) <= maxInlineWorkBytes {
 		l.drainLocked()
 	}
-	if l.queued != nil && !l.draining || l.closed {
-		l.changed.Signal()
-	}
+	l.scheduleLocked()
 }
 
 // ifIdle calls f and returns true if all frames have been handled. f can then handle a frame of its
@@ -99,53 +114,55 @@ func (l *loopback) ifIdle(f func()) bool {
 		l.mu.Unlock()
 		return false
 	}
-	l.inlineCalls++
+	l.handlers.Add(1)
+	defer l.handlers.Done()
 	l.mu.Unlock()
 	f()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.inlineCalls--; l.closed {
-		l.changed.Signal()
-	}
 	return true
 }
 
-// run handles frames until the loopback is closed and no goroutine handles a frame any more.
+// run handles the frames that are queued now. Later ones get another call, so that other queues have their turn.
 func (l *loopback) run() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for !l.closed || l.queued != nil || l.draining || l.inlineCalls > 0 {
-		if !l.drainLocked() {
-			l.changed.Wait()
-		}
-	}
+	l.scheduled = false
+	l.drainLocked()
+	l.scheduleLocked()
 }
 
-// drainLocked handles the queued frames, with l.mu released. It returns false if there are none, or
-// if another goroutine is handling frames.
-func (l *loopback) drainLocked() bool {
+// drainLocked handles the queued frames with l.mu released, unless another goroutine is handling frames.
+func (l *loopback) drainLocked() {
 	frames := l.queued
-	if frames == nil || l.draining {
-		return false
+	if frames == nil || l.draining || l.closed {
+		return
 	}
 	l.queued, l.draining = nil, true
+	l.handlers.Add(1)
+	defer l.handlers.Done()
 	l.mu.Unlock()
+	l.handle(frames)
+	l.mu.Lock()
+	l.draining = false
+}
+
+func (l *loopback) handle(frames *buffer) {
 	for b := frames.b; len(b) > 0; {
 		size := binary.LittleEndian.Uint32(b)
-		if err := l.handle(b[4], b[5:size:size]); err != nil {
+		if err := l.n.Handle(l.n.opts.NodeID, b[4], b[5:size:size]); err != nil {
 			panic(err) // this node encoded the frame itself
 		}
 		b = b[size:]
 	}
 	frames.recycle()
-	l.mu.Lock()
-	l.draining = false
-	return true
 }
 
+// close refuses further frames, and returns when the earlier ones are handled.
 func (l *loopback) close() {
 	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.closed = true
-	l.changed.Signal()
+	frames := l.queued
+	l.queued, l.closed = nil, true
+	l.mu.Unlock()
+	if l.handlers.Wait(); frames != nil {
+		l.handle(frames)
+	}
 }

@@ -264,7 +264,7 @@ func (r *replica) transferLeadership() bool {
 		if r.propose(true) { // the transferee must receive the staged entries before it takes over
 			r.processReady()
 		}
-		r.raw.TransferLeader(best)
+		r.transferTo(best)
 	}
 	return best != 0
 }
@@ -324,7 +324,7 @@ func (n *Node) TransferLeadership(id, node uint64) {
 	r.withRaft(func() {
 		for _, other := range r.conf.GetVoters() {
 			if r.isLeader && r.nodeOf[other] == node && slices.Contains(r.wanted, other) {
-				r.raw.TransferLeader(other)
+				r.transferTo(other)
 			}
 		}
 	})

@@ -3,6 +3,7 @@ package quorum
 import (
 	"log/slog"
 	"maps"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -117,13 +118,12 @@ const (
 // unreplicated records on to the Broker.
 type Node struct {
 	// These fields do not change after Start.
-	opts     Options
-	broker   Broker           // nil until SetBroker
-	log      *persistence.Log // the message store; nil until RestoreReplicas
-	loopback *loopback
-	running  sync.WaitGroup
-	stop     chan struct{}
-	wakeup   chan struct{}
+	opts    Options
+	broker  Broker           // nil until SetBroker
+	log     *persistence.Log // the message store; nil until RestoreReplicas
+	running sync.WaitGroup
+	stop    chan struct{}
+	wakeup  chan struct{}
 
 	// These fields have their own locks. tasks runs work that the driver must not wait for, or that
 	// needs locks which the caller cannot take, such as opening and closing queues. catchups runs
@@ -131,6 +131,10 @@ type Node struct {
 	tasks              workQueue
 	catchups           workQueue
 	streamCatchups     workQueue
+	clientWork         workQueue // frames between local clients and leaders; has a goroutine for each core
+	pending            pendingReplicas
+	rounds             roundWatch
+	quorumAcks         atomic.Uint64 // see recordQuorumAck
 	generation         diskGeneration
 	retaining          catchUpRetention
 	sendNextRoundToAll atomic.Bool      // the next round goes to all followers immediately; see thrifty.go
@@ -141,9 +145,9 @@ type Node struct {
 	// queue hands its records to a replica. It is taken before every other lock.
 	convertMu sync.RWMutex
 
-	// mu guards the fields below and replica.woken. It is taken after replica.mu and the other
+	// mu guards the fields below. Messages only read-lock it. It is taken after replica.mu and the other
 	// locks of this package. peers is keyed by node ID, and the other maps by queue ID.
-	mu         sync.Mutex
+	mu         sync.RWMutex
 	queues     map[uint64]*Queue
 	replicas   map[uint64]*replica
 	recoveries map[uint64]*recovery  // emptied by RestoreReplicas
@@ -151,16 +155,20 @@ type Node struct {
 	damaged    map[*replica]struct{} // see noteDamaged
 	trackers   map[uint64]*leaderTracker
 	peers      map[uint64]*peer
-	quorumAcks uint64 // see recordQuorumAck
 	started    bool
 	closed     bool
 	driverWork
 }
 
-// driverWork is the pending work of the driver (runDriver). Node.mu guards it.
+// pendingReplicas lists the replicas that wait for the driver.
+type pendingReplicas struct {
+	mu       sync.Mutex // guards the fields below and replica.woken; no lock is taken while it is held
+	woken    []*replica // replicas that were passed to wake
+	deferred []*replica // replicas whose flushDeferred the next beat calls
+}
+
+// driverWork is the other pending work of the driver (runDriver). Node.mu guards it.
 type driverWork struct {
-	woken        []*replica // replicas that were passed to wake
-	deferred     []*replica // replicas with deferrable entries to propose on the next beat
 	elections    elections
 	ticking      map[*replica]struct{} // replicas that are not quiesced
 	omittedTicks int                   // see tickReplicas
@@ -179,7 +187,7 @@ type peer struct {
 	suspect       bool // see SetPeerSuspect
 	maintenance   bool // see SetMaintenance
 	disk          diskReport
-	lastQuorumAck uint64 // Node.quorumAcks at this node's last response that a commit needed
+	lastQuorumAck atomic.Uint64 // Node.quorumAcks at this node's last response that a commit needed
 }
 
 // New returns a Node that is not running yet. The caller then calls SetBroker, RestoreReplicas and
@@ -199,8 +207,9 @@ func New(o Options) *Node {
 	n.tasks.init()
 	n.catchups.init()
 	n.streamCatchups.init()
-	n.loopback = newLoopback(func(kind byte, body []byte) error { return n.Handle(o.NodeID, kind, body) })
-	n.peers[o.NodeID] = &peer{sender: n.loopback, incarnation: o.Incarnation}
+	n.clientWork.init()
+	n.rounds.timer = time.NewTimer(slowRoundDelay)
+	n.peers[o.NodeID] = &peer{sender: localNode{}, incarnation: o.Incarnation}
 	return n
 }
 
@@ -234,7 +243,9 @@ func (n *Node) RestoreReplicas(log *persistence.Log, lost bool) {
 
 // Start starts the background goroutines and the replicas.
 func (n *Node) Start() {
-	n.running.Go(n.loopback.run)
+	for range max(runtime.GOMAXPROCS(0), workersPerPool) {
+		n.running.Go(n.clientWork.run)
+	}
 	n.running.Go(n.runDriver)
 	for range workersPerPool {
 		n.running.Go(n.tasks.run)
@@ -266,9 +277,20 @@ func (n *Node) Close() {
 	n.tasks.close()
 	n.catchups.close()
 	n.streamCatchups.close()
-	n.loopback.close()
+	n.clientWork.close()
+	for _, t := range n.allTrackers() {
+		t.loopback.close()
+	}
 	n.inline.close()
 	n.running.Wait()
+	for _, r := range n.allReplicas() { // a clean restart keeps the last acknowledgements
+		if l := n.activeLeadership(r.id); l != nil {
+			l.flushSessions()
+			r.mu.Lock()
+			r.catchPanic(r.stageCarried)
+			r.mu.Unlock()
+		}
+	}
 }
 
 // UpdateQueue adds or updates the definition of a replicated queue. On a running node it also
@@ -372,9 +394,7 @@ func (n *Node) RemoveQueue(id uint64) (pos uint64) {
 
 // Leader returns the ID of the node that leads a queue, as far as this node knows.
 func (n *Node) Leader(id uint64) (node uint64, ok bool) {
-	n.mu.Lock()
-	t := n.trackers[id]
-	n.mu.Unlock()
+	t := n.tracker(id)
 	if t == nil {
 		return 0, false
 	}
@@ -383,8 +403,8 @@ func (n *Node) Leader(id uint64) (node uint64, ok bool) {
 
 // sender returns the Sender for a node, or nil if the node is not connected.
 func (n *Node) sender(node uint64) Sender {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.mu.RLock()
+	defer n.mu.RUnlock()
 	if p := n.peers[node]; p != nil {
 		return p.sender
 	}
@@ -405,15 +425,29 @@ func (n *Node) connectedNodes() (nodes []uint64) {
 
 // replica returns the local replica of queue id, or nil.
 func (n *Node) replica(id uint64) *replica {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.mu.RLock()
+	defer n.mu.RUnlock()
 	return n.replicas[id]
+}
+
+// tracker returns the tracker of queue id, or nil.
+func (n *Node) tracker(id uint64) *leaderTracker {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.trackers[id]
+}
+
+// peer returns the state of a node that is or was connected, or nil.
+func (n *Node) peer(node uint64) *peer {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.peers[node]
 }
 
 // replicaCount returns the number of local replicas, but at least 1.
 func (n *Node) replicaCount() int {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.mu.RLock()
+	defer n.mu.RUnlock()
 	return max(len(n.replicas), 1)
 }
 
@@ -429,14 +463,14 @@ func (n *Node) allTrackers() []*leaderTracker {
 	return slices.Collect(maps.Values(n.trackers))
 }
 
-// wake asks the driver to process r. The caller may hold any lock except Node.mu.
+// wake asks the driver to process r. The caller may hold any lock.
 func (n *Node) wake(r *replica) {
-	n.mu.Lock()
+	n.pending.mu.Lock()
 	if !r.woken {
 		r.woken = true
-		n.woken = append(n.woken, r)
+		n.pending.woken = append(n.pending.woken, r)
 	}
-	n.mu.Unlock()
+	n.pending.mu.Unlock()
 	n.wakeDriver()
 }
 
@@ -450,20 +484,18 @@ func (n *Node) wakeDriver() {
 
 // deferProposal schedules r.flushDeferred for the next beat. r.mu must be held.
 func (n *Node) deferProposal(r *replica) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	n.deferred = append(n.deferred, r)
+	n.pending.mu.Lock()
+	defer n.pending.mu.Unlock()
+	n.pending.deferred = append(n.pending.deferred, r)
 }
 
 // flushDeferred proposes the deferrable entries that have been waiting for this beat.
 func (n *Node) flushDeferred() {
-	n.mu.Lock()
-	deferred := n.deferred
-	n.deferred = nil
-	n.mu.Unlock()
-	for _, r := range deferred {
-		r.withRaft(r.flushDeferred)
-	}
+	n.pending.mu.Lock()
+	deferred := n.pending.deferred
+	n.pending.deferred = nil
+	n.pending.mu.Unlock()
+	eachReplica(deferred, (*replica).flushDeferred)
 }
 
 // runDriver is the loop of the driver, the one goroutine that keeps time for all groups. On each
@@ -478,6 +510,11 @@ func (n *Node) runDriver() {
 		case <-n.stop:
 			return
 		case <-n.wakeup:
+			if n.rounds.isBusy() {
+				runtime.Gosched() // the clients that are ready to run join the pass
+			}
+		case <-n.rounds.timer.C:
+			eachReplica(n.rounds.takeSlow(), (*replica).sendHeldEntries)
 		case now := <-beats.C:
 			if count++; count%beatsPerTick == 0 {
 				n.tick(now)
@@ -488,16 +525,14 @@ func (n *Node) runDriver() {
 			n.reconfigureAll()
 		}
 		n.startQueuedElections()
-		n.mu.Lock()
-		woken := n.woken
-		n.woken = nil
+		n.pending.mu.Lock()
+		woken := n.pending.woken
+		n.pending.woken = nil
 		for _, r := range woken {
 			r.woken = false
 		}
-		n.mu.Unlock()
-		for _, r := range woken {
-			r.withRaft(func() {})
-		}
+		n.pending.mu.Unlock()
+		eachReplica(woken, nil)
 	}
 }
 

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 )
@@ -19,20 +20,18 @@ import (
 // proposals holds the entries that the queue has appended but Raft has not received yet. replica.mu
 // guards it.
 type proposals struct {
-	staged        []*pb.Entry            // written to the message store; they follow Raft's last entry
-	stagedBytes   int                    // total size of staged
-	urgent        bool                   // a client is waiting for a staged entry
-	hasPublish    bool                   // a staged entry has a message
-	deferred      bool                   // the next beat makes the staged entries urgent
-	roundEnd      uint64                 // last index of the latest round
-	prevRoundEnd  uint64                 // last index of the round before it
-	heldCommits   map[uint64]*pb.Message // by replica ID; see sendOrHold
-	lazyFollowers []uint64               // the replicas that get the latest round late; see thrifty.go
+	staged        []*pb.Entry // written to the message store; they follow Raft's last entry
+	stagedBytes   int         // total size of staged
+	urgent        bool        // a client is waiting for a staged entry
+	hasPublish    bool        // a staged entry has a message
+	deferred      bool        // the next beat calls flushDeferred
+	roundEnd      uint64      // last index of the latest round
+	prevRoundEnd  uint64      // last index of the round before it
+	stagedBatches int         // the appends and gathered batches in staged
+	roundBatches  int         // those of the latest round
+	carriedSettlements
+	heldAppends
 }
-
-// Consumer acknowledgements alone do not start a round. They join the next round, or wait for the
-// next beat. Otherwise a consumer that acknowledges each message would cost as much as its
-// publisher.
 
 // maxStagedBytes is the size at which staged entries are proposed even though a round is in flight.
 const maxStagedBytes = 256 << 10
@@ -40,33 +39,36 @@ const maxStagedBytes = 256 << 10
 // stage gives an append of the queue the next Raft index, writes it to the message store, and
 // queues it for propose. It returns the position of the append. r.mu must be held.
 func (r *replica) stage(a *leaderAppend) (base uint64) {
-	index, term := r.last.index+1, r.hard.term
-	e := &pb.Entry{Index: &index, Term: &term, Data: a.data}
+	a.open()
+	a.addSettlements(r.carried)
+	r.carried, r.foundEntry = r.carried[:0], r.foundEntry || len(r.carried) > 0
+	e := raftutil.NewEntry(r.last.index+1, r.hard.term, a.data)
+	r.stagedBatches += max(a.batches, 1)
 	r.staged = append(r.staged, e)
 	r.stagedBytes += len(a.data)
-	if !a.deferrable || a.lead.barrier.awaitsAppend() {
+	if !a.deferrable {
 		r.urgent, r.hasPublish = true, r.hasPublish || len(a.entry.stores) > 0
-	} else if !r.deferred && !r.urgent {
-		r.deferred = true
-		r.n.deferProposal(r)
+	} else if !r.urgent {
+		r.flushOnBeat()
 	}
-	return r.finishEntry(a.local, a.entry, e, a.batch)
-}
-
-// flushDeferred makes deferrable staged entries urgent. r.mu must be held.
-func (r *replica) flushDeferred() {
-	r.deferred = false
-	r.urgent = r.urgent || len(r.staged) > 0
+	return r.finishEntry(a.local, a.entry, e, a.batchID)
 }
 
 // propose passes all staged entries to Raft if now is set or a round is due, and reports whether it
 // did. During a leadership transfer Raft drops proposals; the entries then stay staged, and the
 // next tick retries. r.mu must be held.
 func (r *replica) propose(now bool) bool {
+	if now {
+		r.stageCarried()
+	}
 	if len(r.staged) == 0 || !now && r.stagedBytes < maxStagedBytes && (!r.urgent || r.mustWaitForRound()) {
 		return false
 	}
 	if r.lead != nil && r.lead.handover != nil {
+		return false
+	}
+	if !now && r.pass == nil && r.stream == nil && r.n.rounds.isBusy() {
+		r.n.wake(r)
 		return false
 	}
 	if st := r.raw.BasicStatus(); st.RaftState != raft.StateLeader || st.GetTerm() != r.staged[0].GetTerm() {
@@ -81,10 +83,11 @@ func (r *replica) propose(now bool) bool {
 		return false
 	}
 	r.prevRoundEnd, r.roundEnd, r.urgent, r.hasPublish = r.roundEnd, r.last.index, false, false
+	r.roundBatches, r.stagedBatches = r.stagedBatches, 0
 	return true
 }
 
-// maxSmallRound is the largest number of entries in a small round. Two small rounds may be in
+// maxSmallRound is the largest number of batches in a small round. Two small rounds may be in
 // flight together. Without that, half of the messages at 2,000 per second waited for more than a
 // millisecond. Overlapping large rounds would only increase their number, and so would overlapping
 // the deliveries to workers that have just acknowledged.
@@ -92,8 +95,8 @@ const maxSmallRound = 4
 
 // mustWaitForRound reports whether the staged entries must wait for a round that is in flight.
 func (r *replica) mustWaitForRound() bool {
-	small := r.hasPublish && r.roundEnd-r.prevRoundEnd <= maxSmallRound && len(r.staged) <= maxSmallRound
-	return r.prevRoundEnd > r.applied || r.roundEnd > r.applied && !small
+	small := r.hasPublish && max(r.roundBatches, r.stagedBatches) <= maxSmallRound
+	return r.prevRoundEnd > r.applied || r.roundEnd > r.applied && !small || r.lead != nil && r.lead.gathering != gatherOff
 }
 
 // unstage reports whether es, which Raft wants stored, are staged entries and therefore already in
@@ -123,37 +126,4 @@ func (r *replica) termAt(index uint64) uint64 {
 		panic(err)
 	}
 	return term
-}
-
-// sendOrHold sends a Raft message to another replica, but holds back a MsgApp that only advances
-// the commit index. That news is not urgent, and each message costs a response, so it travels with
-// the next entries or on the next tick.
-//
-// The commit of a membership change is sent immediately, because a follower applies the change only
-// when it learns of the commit. If the leader failed before that, the followers would still use the
-// old voters and could wait for the failed leader. So is every commit of a stream, whose followers
-// serve readers. r.mu must be held.
-func (r *replica) sendOrHold(m *pb.Message) {
-	if m.GetType() == pb.MsgApp {
-		delete(r.heldCommits, m.GetTo())
-		if len(m.GetEntries()) == 0 && m.GetCommit() != r.pendingConfIndex && r.stream == nil {
-			r.heldCommits[m.GetTo()] = m
-			return
-		}
-		if r.isLargeProbe(m) {
-			m.Entries = nil
-		}
-	}
-	r.n.sendRaftMessage(r, m)
-}
-
-// sendHeldCommits sends the messages that sendOrHold has held back. A follower that has the whole
-// log needs none, because the heartbeat of the same tick carries the commit index. r.mu must be held.
-func (r *replica) sendHeldCommits() {
-	for id, m := range r.heldCommits {
-		if !r.isCaughtUp(id) || !r.hasStored(id, r.last.index) {
-			r.n.sendRaftMessage(r, m)
-		}
-	}
-	clear(r.heldCommits)
 }

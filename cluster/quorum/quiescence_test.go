@@ -42,9 +42,8 @@ type tappedLink struct {
 	*pipe
 	protocol  int
 	bulkDelay time.Duration // of all frames that are not urgent
-	lazyDelay time.Duration // of the frames of SendLazy
 	// The counters of Raft messages.
-	all, immediate, lazy atomic.Int64
+	all, immediate atomic.Int64
 }
 
 func (l *tappedLink) Protocol() int { return l.protocol }
@@ -70,11 +69,6 @@ func (l *tappedLink) Send(kind byte, encode func([]byte) []byte) error {
 		l.immediate.Add(1)
 	}
 	return l.after(l.bulkDelay, kind, encode)
-}
-
-func (l *tappedLink) SendLazy(kind byte, encode func([]byte) []byte) error {
-	l.lazy.Add(1)
-	return l.after(l.bulkDelay+l.lazyDelay, kind, encode)
 }
 
 // startQuiesced starts three nodes without clients, waits until the group is idle, and taps the
@@ -249,7 +243,7 @@ func TestFailoverNeedsNoRetry(t *testing.T) {
 
 func TestFailoverSpreadsLeaders(t *testing.T) {
 	n := New(Options{NodeID: 1})
-	n.peers[2] = &peer{sender: n.loopback}
+	n.peers[2] = &peer{sender: localNode{}}
 	for _, stride := range []uint64{1, 2, 1024} {
 		first := 0
 		for i := range uint64(1000) {
@@ -272,23 +266,30 @@ func TestRoundsGoImmediatelyOnlyToTheFasterFollower(t *testing.T) {
 		tc.lag = 0
 		term := leader.hard.term
 		const rounds = 500
+		wait(time.Millisecond) // no round coincides with a beat
 		for _, slow := range []int{0, 1} {
 			for i, l := range links {
-				l.bulkDelay, l.lazyDelay = 100*time.Microsecond, 5*time.Millisecond
-				l.immediate.Store(0)
+				l.bulkDelay = 100 * time.Microsecond
 				if i == slow {
 					l.bulkDelay = 2 * time.Millisecond
 				}
 			}
+			var immediate [2]int64
 			for range rounds {
+				for _, l := range links {
+					l.immediate.Store(0)
+				}
 				leader.appendEmptyEntry()
+				for i, l := range links {
+					immediate[i] += l.immediate.Load()
+				}
 				wait(10 * time.Millisecond)
 				if leader.applied != leader.last.index {
 					t.Fatal("an entry was not committed within 10 ms")
 				}
 			}
 			// Every fifth round follows a beat.
-			if fast, other := links[1-slow].immediate.Load(), links[slow].immediate.Load(); fast < rounds-5 ||
+			if fast, other := immediate[1-slow], immediate[slow]; fast < rounds-5 ||
 				other > rounds/4 {
 				t.Errorf("of %d rounds, the fast follower got %d immediately, and the slow one %d", rounds, fast, other)
 			}

@@ -190,7 +190,7 @@ func TestRemovedReplicaVotesForTheLastVoter(t *testing.T) {
 			request, err := proto.Marshal(&pb.Message{Type: pb.MsgVote.Enum(),
 				From: new(uint64(12)), To: &r.self, Term: new(uint64(50))})
 			if err == nil {
-				err = tc.at(1).node.handleRaftMessage(2, testQueueID, newReader(request))
+				err = tc.at(1).node.Handle(2, KindRaft, append(appendNumbers(nil, testQueueID), request...))
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -84,9 +84,18 @@ func (rs refusals) of(batch uint64, tags []uint32) (refused []uint32, covered bo
 	return refused, !r.Failed()
 }
 
-// storedMessages returns how many messages the applied entry of a batch has stored, or 0 if that entry is
-// no longer in memory. It is the only evidence about a batch that no refusals cover.
-func (r *replica) storedMessages(id batchID) (n int) {
+// refusalsAfter returns the refusals of the session's current batch, after the queue has applied it as b.
+func (s *peerClients) refusalsAfter(b *queue.Batch) refusals {
+	rs := s.current.refusals
+	for number, tags := range s.server.Outcomes(s.current.number, b) {
+		rs = rs.add(number, tags)
+	}
+	return rs
+}
+
+// storedMessages returns how many of the messages with these tags the applied entry of a batch has stored, or 0 if that
+// entry is no longer in memory. It is the only evidence about a batch that the latest refusals do not cover.
+func (r *replica) storedMessages(id batchID, tags []uint32) (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.lead == nil {
@@ -100,8 +109,14 @@ func (r *replica) storedMessages(id batchID) (n int) {
 	for _, e := range slices.Backward(es) {
 		in := newReader(e.GetData())
 		from := in.batchID()
-		if from.refusals = id.refusals; e.GetType() != pb.EntryNormal || from != id {
+		if id.refusals = from.refusals; e.GetType() != pb.EntryNormal || from != id {
 			continue
+		}
+		if from.refusals != "" { // the entry may also have the messages of earlier batches
+			if refused, covered := from.refusals.of(id.number, tags); covered {
+				n = len(tags) - len(refused)
+			}
+			break
 		}
 		in.ops(func(o *op) { // a refused message that is being dead-lettered is volatile
 			if o.kind == opStore && o.x < keyBase && o.flags&queue.FlagVolatile == 0 {

@@ -176,8 +176,8 @@ func TestGetOfUnknownGetterPassesTheBarrier(t *testing.T) {
 		s := protocol1Clients{&peerClients{lead: tc.at(1).node.activeLeadership(testQueueID), node: 2}}
 		const msgGet = 6
 		err := remote.NewLeaderServer(s, s).Handle(msgGet, []byte{99})
-		if wait(time.Second); err != nil || s.lead.barrier.heldBytes() > 0 {
-			t.Errorf("the barrier holds %d bytes (%v)", s.lead.barrier.heldBytes(), err)
+		if wait(time.Second); err != nil || len(s.lead.barrier.frames) > 0 {
+			t.Errorf("the barrier holds %d frames (%v)", len(s.lead.barrier.frames), err)
 		}
 	})
 }

@@ -23,7 +23,7 @@ type replica struct {
 	// stream is nil unless the queue is a stream.
 	stream *streamReplica
 
-	woken bool // the replica is in driverWork.woken; guarded by Node.mu
+	woken bool // the replica is in pendingReplicas.woken, whose mu guards this field
 
 	// lifecycleMu is held during start and remove, because start releases mu while it opens a stream's files. Both
 	// can wait for the disk, so their callers must not hold the broker's lock.
@@ -41,6 +41,7 @@ type replica struct {
 	openScheduled   bool        // a call of openQueue is queued
 	callbacks       []func()    // commit callbacks that are ready; see runCallbacks
 	inCallbacks     bool
+	pass            *pass // the pass that holds mu, or nil
 	quiescence
 	stopErr          error // why the replica has stopped, or nil
 	corruptErr       error // why the replica should be replaced; see markCorrupt
@@ -68,6 +69,7 @@ type raftState struct {
 	moving             bool              // see Queue.Moving
 	pendingConfIndex   uint64            // index of the last membership change that this replica proposed
 	isLeader           bool              // it is the Raft leader and has applied an entry of its own term
+	wonElection        bool              // it is the Raft leader, as of the last Ready
 	announced          announcement
 	ignoredPreVote     *pb.Message // received since the last tick; see stepPreVote
 	restored           restoration
@@ -203,7 +205,9 @@ func (r *replica) runCallbacks() {
 			f()
 		}
 		r.mu.Lock()
-		r.inCallbacks = false
+		if r.inCallbacks = false; r.callbacks == nil {
+			r.callbacks = dropFront(callbacks, len(callbacks))
+		}
 	}
 }
 
@@ -220,12 +224,15 @@ func (r *replica) processReady() {
 			return
 		}
 		rd := r.raw.Ready()
+		if rd.SoftState != nil {
+			r.wonElection = rd.RaftState == raft.StateLeader
+		}
 		if rd.SoftState != nil && rd.RaftState != raft.StateLeader {
 			if r.isLeader && r.corruptErr != nil {
 				r.corruptStepDowns++
 			}
 			r.isLeader = false
-			clear(r.heldCommits)
+			r.held = nil
 			r.roundEnd, r.prevRoundEnd = 0, 0 // these rounds may never commit, and the replica may lead again
 			r.endLeadership(r.lead)
 		}
@@ -260,7 +267,7 @@ func (r *replica) sendDurableResponses() {
 		} else {
 			messages = append(messages, r.responses[0].messages...)
 		}
-		r.responses[0], r.responses = pendingResponse{}, r.responses[1:]
+		r.responses = dropFront(r.responses, 1)
 	}
 	r.deliverResponses(dropSupersededAcks(messages))
 }
@@ -302,6 +309,7 @@ func (r *replica) deliverResponses(messages []*pb.Message) {
 func (r *replica) persist(m *pb.Message) {
 	if m.Term != nil { // every later trailer must carry the new hard state
 		r.hard = hardStateOf(m)
+		r.committed.Store(r.hard.commit)
 	}
 	if s := m.GetSnapshot(); !raft.IsEmptySnap(s) {
 		r.installSnapshot(s)
@@ -318,7 +326,7 @@ func (r *replica) persist(m *pb.Message) {
 	isRequested := len(r.responses) > 0 && r.responses[len(r.responses)-1].pos == r.last.pos
 	r.responses = append(r.responses, pendingResponse{r.last.pos, m.GetResponses()})
 	if r.last.pos > 0 && !isRequested {
-		r.n.log.Notify(r.last.pos, r) // if it is already durable, processReady notices
+		r.requestSync()
 	}
 }
 
@@ -355,7 +363,7 @@ func (r *replica) apply(es []*pb.Entry) {
 		r.dropUnapplied(e.GetIndex())
 		r.applied = e.GetIndex()
 		r.retained.add(e)
-		if st := r.raw.BasicStatus(); !r.isLeader && st.RaftState == raft.StateLeader && e.GetTerm() == st.GetTerm() {
+		if !r.isLeader && r.wonElection && e.GetTerm() == r.hard.term {
 			r.isLeader, r.pendingConfIndex = true, 0 // its earlier proposals are applied or discarded
 		}
 	}
@@ -367,6 +375,9 @@ func (r *replica) apply(es []*pb.Entry) {
 		r.stream.onApplied()
 	}
 	if r.lead != nil {
+		if r.pass != nil {
+			r.pass.expectLocalFrames(r)
+		}
 		r.lead.onApplied(r.applied)
 	}
 }
@@ -375,7 +386,7 @@ func (r *replica) apply(es []*pb.Entry) {
 // It returns the control records to restate. r.mu must be held.
 func (r *replica) applyEntry(e *pb.Entry, onRemove func(old record)) (toRestate []op) {
 	u, i := r.unappliedByIndex[e.GetIndex()], 0
-	from, err := eachOp(e.GetData(), func(o *op) {
+	_, err := eachOp(e.GetData(), func(o *op) {
 		r.state.advance(o)
 		if o.kind != opStore {
 			toRestate = append(toRestate, r.state.applyControl(o, e.GetIndex(), u.trailerPos, onRemove)...)
@@ -393,7 +404,7 @@ func (r *replica) applyEntry(e *pb.Entry, onRemove func(old record)) (toRestate 
 	if err != nil {
 		panic(err)
 	}
-	r.state.recordBatch(from)
+	r.state.lastBatches = u.lastBatches
 	return toRestate
 }
 

@@ -125,6 +125,6 @@ func (r *replica) leaveStalledDisk(disk persistence.Latency) bool {
 	if best == 0 || healthy <= len(r.conf.GetVoters())/2 {
 		return false
 	}
-	r.raw.TransferLeader(best) // staged entries are discarded, and clients resend their batches
+	r.transferTo(best) // staged entries are discarded, and clients resend their batches
 	return true
 }

@@ -1,6 +1,9 @@
 package quorum
 
-import "sync"
+import (
+	"slices"
+	"sync"
+)
 
 // workQueue is an unbounded FIFO queue of functions. Several goroutines may call run, so functions
 // start in order but may run concurrently.
@@ -35,7 +38,7 @@ func (j *workQueue) run() {
 			return
 		}
 		f := j.pending[0]
-		j.pending = j.pending[1:]
+		j.pending = dropFront(j.pending, 1)
 		j.mu.Unlock()
 		f()
 		j.mu.Lock()
@@ -47,4 +50,17 @@ func (j *workQueue) close() {
 	defer j.mu.Unlock()
 	j.closed = true
 	j.changed.Broadcast()
+}
+
+// dropFront removes the first n elements of a FIFO queue. A short queue reuses its array, and a long one releases it.
+func dropFront[T any](s []T, n int) []T {
+	const short = 4
+	switch {
+	case cap(s) <= short:
+		return slices.Delete(s, 0, n)
+	case n == len(s):
+		return nil
+	}
+	clear(s[:n])
+	return s[n:]
 }

@@ -137,22 +137,24 @@ func (p *Peer) SendUrgent(kind byte, encode func(dst []byte) []byte) error {
 // accepts it without blocking. That saves waking writeLoop. It suits a frame that is unlikely to be
 // followed by another.
 func (p *Peer) SendNow(kind byte, encode func(dst []byte) []byte) error {
-	wake, err := p.enqueue(p.transport.classes[kind], kind, encode, 0)
-	if wake && !p.writer.tryWrite() {
-		signal(p.wakeWriter)
-	}
+	err := p.SendBuffered(kind, false, encode)
+	p.Flush()
 	return err
 }
 
-// SendLazy is like Send, but the frame may wait up to lazyDelay for the next write.
-func (p *Peer) SendLazy(kind byte, encode func(dst []byte) []byte) error {
-	wake, err := p.enqueue(p.transport.classes[kind], kind, encode, maxLazyBytes)
-	if wake {
-		signal(p.wakeWriter)
-	} else if err == nil {
-		p.writeSoon()
+// SendBuffered is like Send, or like SendUrgent if urgent is set, but the frame may wait for Flush.
+func (p *Peer) SendBuffered(kind byte, urgent bool, encode func(dst []byte) []byte) error {
+	if urgent {
+		return p.enqueue(Urgent, kind, encode)
 	}
-	return err
+	return p.enqueue(p.transport.classes[kind], kind, encode)
+}
+
+// Flush writes the queued frames as SendNow does.
+func (p *Peer) Flush() {
+	if p.mustWakeWriter() && !p.writer.tryWrite() {
+		signal(p.wakeWriter)
+	}
 }
 
 // writeSoon makes writeLoop write within lazyDelay.
@@ -163,31 +165,34 @@ func (p *Peer) writeSoon() {
 }
 
 func (p *Peer) send(class DeliveryClass, kind byte, encode func([]byte) []byte) error {
-	wake, err := p.enqueue(class, kind, encode, 0)
-	if wake {
+	err := p.enqueue(class, kind, encode)
+	if err == nil && p.mustWakeWriter() {
 		signal(p.wakeWriter)
 	}
 	return err
 }
 
-// enqueue adds a frame to its lane. It asks the caller to wake writeLoop if at least wakeAt bytes of
-// that lane are then unsent.
-func (p *Peer) enqueue(class DeliveryClass, kind byte, encode func([]byte) []byte, wakeAt int) (wake bool, err error) {
+// mustWakeWriter reports whether it is the caller's duty to have the queued frames written.
+func (p *Peer) mustWakeWriter() (wake bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	wake, p.writerAwake = !p.writerAwake, true
+	return wake
+}
+
+// enqueue adds a frame to its lane.
+func (p *Peer) enqueue(class DeliveryClass, kind byte, encode func([]byte) []byte) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.active
 	if s == nil {
-		return false, ErrNoSession
+		return ErrNoSession
 	}
 	l := &s.lanes[class.lane()]
 	if l.queuedBytes() >= p.transport.opts.MaxQueuedBytes && class != Reliable {
-		return false, ErrFull
+		return ErrFull
 	}
-	if err = l.add(kind, encode); err != nil || l.unsentBytes() < wakeAt {
-		return false, err
-	}
-	wake, p.writerAwake = !p.writerAwake, true
-	return wake, nil
+	return l.add(kind, encode)
 }
 
 // Drop removes the peer: it ends the session, if any, and stops redialing. OnDown follows. The node

@@ -160,6 +160,7 @@ func (p *Peer) readFrames(c *sessionConn) error {
 // handleBuffered handles the complete frames in the read buffer.
 func (p *Peer) handleBuffered(c *sessionConn, in *frameReader, lossy *[laneSequenced]reassembler) error {
 	defer p.handlingTicks.Store(0)
+	defer p.transport.opts.OnReadEnd(p)
 	for {
 		f, ok, err := in.next()
 		if !ok {

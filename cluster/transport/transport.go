@@ -54,6 +54,7 @@ type Options struct {
 	MaxQueuedBytes int                    // per peer and lane; the default is 64 MiB
 
 	Handle    func(from *Peer, kind byte, body []byte) // body is valid only during the call
+	OnReadEnd func(p *Peer)                            // after the frames of one read, and before the next OnSuspect or OnDown
 	OnUp      func(p *Peer)                            // a session has started; Send works
 	OnSuspect func(p *Peer)                            // no data for 2 s, or reconnecting failed
 	OnRecover func(p *Peer)                            // after OnSuspect; the session continues
@@ -91,7 +92,7 @@ func (o *Options) validateAndSetDefaults() error {
 	if o.Handle == nil {
 		o.Handle = func(*Peer, byte, []byte) {}
 	}
-	for _, f := range []*func(*Peer){&o.OnUp, &o.OnSuspect, &o.OnRecover, &o.OnDown} {
+	for _, f := range []*func(*Peer){&o.OnReadEnd, &o.OnUp, &o.OnSuspect, &o.OnRecover, &o.OnDown} {
 		if *f == nil {
 			*f = func(*Peer) {}
 		}

@@ -8,10 +8,8 @@ import (
 
 const (
 	pingInterval = 500 * time.Millisecond
-	// Acknowledgments and the frames of SendLazy wait at most lazyDelay for another write, and only
-	// while fewer than maxLazyBytes are waiting.
-	lazyDelay    = 5 * time.Millisecond
-	maxLazyBytes = 64 << 10
+	// lazyDelay is how long an acknowledgment waits for another write.
+	lazyDelay = 5 * time.Millisecond
 	// maxLaneWriteBytes is roughly how many bytes of each lane go into one write. Pings and urgent
 	// frames wait for the write in progress, so it must be short even on a slow link.
 	maxLaneWriteBytes = 128 << 10

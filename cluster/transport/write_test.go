@@ -8,35 +8,6 @@ import (
 	"time"
 )
 
-func TestLazyFrameWaitsBriefly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var arrivals []time.Duration
-		var began time.Time
-		p := newPair(t, nil, Options{}, Options{Handle: func(*Peer, byte, []byte) {
-			arrivals = append(arrivals, time.Since(began))
-		}})
-		defer p.close()
-		expect := func(what string, want time.Duration, sends ...func(byte, func([]byte) []byte) error) {
-			t.Helper()
-			time.Sleep(pingInterval / 7)
-			synctest.Wait()
-			began, arrivals = time.Now(), nil
-			for _, send := range sends {
-				if err := send(0, appending(make([]byte, maxLazyBytes/2))); err != nil {
-					t.Fatal(err)
-				}
-			}
-			time.Sleep(2 * lazyDelay)
-			if synctest.Wait(); len(arrivals) != len(sends) || arrivals[0] != want {
-				t.Errorf("%s: the frames arrived after %v, want %v", what, arrivals, want)
-			}
-		}
-		expect("alone", lazyDelay, p.toB.SendLazy)
-		expect("before another frame", 0, p.toB.SendLazy, p.toB.Send)
-		expect("above the size limit", 0, p.toB.SendLazy, p.toB.SendLazy)
-	})
-}
-
 // The receiver reads nothing until the socket is full, so one inline write is partial.
 func TestInlineWritesKeepTheOrderWhenTheSocketIsFull(t *testing.T) {
 	const size, maxFrames = maxInlineBytes - 1000, 5000

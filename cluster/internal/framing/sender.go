@@ -22,17 +22,6 @@ func SendUrgent(to Sender, kind byte, encode func(dst []byte) []byte) error {
 	return to.Send(kind, encode)
 }
 
-// SendLazy sends a frame that may wait a few milliseconds for other frames to share its write, if
-// the Sender supports that. Its order and delivery guarantee are those of Send.
-func SendLazy(to Sender, kind byte, encode func(dst []byte) []byte) error {
-	if lazy, ok := to.(interface {
-		SendLazy(kind byte, encode func(dst []byte) []byte) error
-	}); ok {
-		return lazy.SendLazy(kind, encode)
-	}
-	return to.Send(kind, encode)
-}
-
 // SendNow sends a frame that is unlikely to be followed by another. If the Sender supports that, the
 // caller's goroutine writes the frame, without blocking. Its order and delivery guarantee are those
 // of Send.
@@ -43,4 +32,12 @@ func SendNow(to Sender, kind byte, encode func(dst []byte) []byte) error {
 		return now.SendNow(kind, encode)
 	}
 	return to.Send(kind, encode)
+}
+
+// Buffered is a Sender that can combine frames in one write.
+type Buffered interface {
+	// SendBuffered is like Send, or like SendUrgent if urgent is set, but the frame may wait for Flush.
+	SendBuffered(kind byte, urgent bool, encode func(dst []byte) []byte) error
+	// Flush writes the waiting frames as SendNow does.
+	Flush()
 }
