@@ -152,12 +152,14 @@ fuzz: ## run every fuzz target for FUZZTIME
 	@grep -rno --include=*_test.go '^func Fuzz[A-Za-z0-9_]*' . | sed -E 's|/[^/]*:[0-9]+:func | |' | while read -r dir target; do \
 		$(TEST) -C "$$dir" -run '^$$' -fuzz "^$$target\$$" -fuzztime $(FUZZTIME) </dev/null || exit 1; done
 
-# The peers run in a network namespace, because RabbitMQ's stream replicas listen on all interfaces.
+# The peers run in a network namespace, because RabbitMQ's stream replicas listen on all interfaces. AGAINST is
+# built before, because it may have to download modules.
 BENCH_WITH_PEERS = test/loopback-only.sh bin/bench -nats "$$(test/nats.sh)" -mosquitto "$$(command -v mosquitto)" \
 	$(if $(filter no,$(RABBITMQ)),-no-rabbitmq,-rabbitmq "$$(test/rabbitmq4.sh)")
 
 bench: build ## compare with the commit AGAINST, and as root with RabbitMQ, NATS and Mosquitto (ROWS, ROUNDS, SCALE, PEERS=no)
 	$(GO) build -C test -o ../bin/bench ./bench
+	$(if $(AGAINST),test/build-commit.sh '$(AGAINST)')
 	$(if $(filter no,$(PEERS)),bin/bench -no-rabbitmq,$(BENCH_WITH_PEERS)) \
 		-against '$(AGAINST)' -rows '$(ROWS)' -runs $(ROUNDS) -scale $(SCALE)
 

@@ -3,28 +3,22 @@ package main
 import (
 	"context"
 	"fmt"
+	"io"
 	"math"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 )
 
-// buildCommit builds a commit of this repository in dir, as `make build` does, and returns
-// the path of the binary.
-func buildCommit(ctx context.Context, commit, dir string) (binary string, err error) {
-	source := filepath.Join(dir, "source")
-	binary = filepath.Join(dir, "leveret-against")
-	for _, args := range [][]string{
-		{"git", "clone", "--quiet", "--shared", "--no-checkout", ".", source},
-		{"git", "-C", source, "checkout", "--quiet", commit},
-		{"env", "CGO_ENABLED=0", "go", "-C", source, "build", "-trimpath", "-o", binary, "./cmd/leveret"},
-	} {
-		if out, err := exec.CommandContext(ctx, args[0], args[1:]...).CombinedOutput(); err != nil {
-			return "", fmt.Errorf("building commit %s: %w: %s", commit, err, out)
-		}
+// buildCommit returns the path of a build of a commit of this repository.
+func buildCommit(ctx context.Context, commit string, progress io.Writer) (binary string, _ error) {
+	cmd := exec.CommandContext(ctx, "test/build-commit.sh", commit)
+	cmd.Stderr = progress
+	out, err := cmd.Output()
+	if err != nil {
+		return "", fmt.Errorf("building commit %s: %w", commit, err)
 	}
-	return binary, nil
+	return strings.TrimSpace(string(out)), nil
 }
 
 // A ratio compares one metric of two products round by round, because adjacent runs see similar noise.

@@ -176,7 +176,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 		return err
 	}
 	if s.against != "" {
-		binary, err := buildCommit(ctx, s.against, r.scratch)
+		binary, err := buildCommit(ctx, s.against, progress)
 		if err != nil {
 			return errors.Join(err, r.close())
 		}

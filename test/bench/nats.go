@@ -76,7 +76,8 @@ func dialNATS(b *broker, options ...jetstream.JetStreamOpt) (jetstream.JetStream
 }
 
 // newNATSQueue creates the queue. It retries until the cluster has elected its leaders.
-func newNATSQueue(ctx context.Context, n cluster, name string, retention jetstream.RetentionPolicy) (*natsQueue, error) {
+func newNATSQueue(ctx context.Context, n cluster, name string,
+	retention jetstream.RetentionPolicy) (*natsQueue, error) {
 	js, err := dialNATS(n[0])
 	if err != nil {
 		return nil, err
@@ -234,7 +235,8 @@ func (w workload) runOnNATS(ctx context.Context, r *runner, n cluster) (p phase,
 // fill publishes count messages with the client's default window, and returns their latencies.
 func (q *natsQueue) fill(ctx context.Context, size, count int) ([]time.Duration, error) {
 	var latencies []time.Duration
-	err := q.publish(ctx, workload{size: size, window: 4000}, func(d time.Duration) { latencies = append(latencies, d) },
+	err := q.publish(ctx, workload{size: size, window: 4000},
+		func(d time.Duration) { latencies = append(latencies, d) },
 		func(send func() error) (err error) {
 			for i := 0; i < count && err == nil; i++ {
 				err = send()

@@ -24,7 +24,8 @@ func (r *runner) table(outcomes []*outcome) (markdown string, passed bool) {
 	markdown = tableHead(slices.Concat([]string{"row", "metric", ours}, others, []string{"verdict"})...)
 	for _, o := range outcomes {
 		fail := func(key, verdict string) {
-			markdown += tableLine(slices.Concat([]string{o.row.key, key, ""}, make([]string, len(others)), []string{verdict})...)
+			empty := make([]string, 1+len(others))
+			markdown += tableLine(slices.Concat([]string{o.row.key, key}, empty, []string{verdict})...)
 			passed = false
 		}
 		if o.failed[ours] {
