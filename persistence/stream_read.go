@@ -14,26 +14,51 @@ import (
 func (s *Stream) Read(offset uint64, buf *[]byte) (stream.Page, error) {
 	s.renameMu.RLock()
 	defer s.renameMu.RUnlock()
-	return s.read(offset, buf)
+	return s.read(offset, buf, readCached)
 }
 
-func (s *Stream) read(offset uint64, buf *[]byte) (stream.Page, error) {
-	seq := offset + 1
+// ReadUncached implements stream.DirectFiles.
+func (s *Stream) ReadUncached(offset uint64, buf *[]byte) (stream.Page, error) {
+	s.renameMu.RLock()
+	defer s.renameMu.RUnlock()
+	return s.read(offset, buf, readUncached)
+}
+
+// rangeReader reads a part of a file into *buf, which it grows as needed. It returns less if the file is shorter.
+type rangeReader func(file File, from, to int64, buf *[]byte) ([]byte, error)
+
+func readCached(file File, from, to int64, buf *[]byte) ([]byte, error) {
+	*buf = slices.Grow((*buf)[:0], int(to-from))[:to-from]
+	n, err := readSome(file, *buf, from)
+	return (*buf)[:n], err
+}
+
+// findChunk returns the chunk that holds message seq. The file is nil if all files end before it.
+func (s *Stream) findChunk(seq uint64) (*streamFile, chunkSpan, error) {
 	s.mu.Lock()
 	f := s.findLocked(seq)
 	s.mu.Unlock()
 	if f == nil {
-		return stream.Page{}, nil
+		return nil, chunkSpan{}, nil
 	}
 	c, err := s.locate(f, func(refs []chunkRef) int {
 		return sort.Search(len(refs), func(i int) bool { return refs[i].first > seq }) - 1
 	})
+	return f, c, err
+}
+
+func (s *Stream) read(offset uint64, buf *[]byte, readRange rangeReader) (stream.Page, error) {
+	seq := offset + 1
+	f, c, err := s.findChunk(seq)
+	if f == nil {
+		return stream.Page{}, nil
+	}
 	if err != nil {
 		return stream.Page{Offset: offset, End: c.next - 1}, err
 	}
-	p, err := s.readChunk(f, c, buf)
+	p, err := s.readChunkWith(f, c, buf, readRange)
 	if err == nil && p.End <= offset && c.next > seq { // data format 2 allowed a gap between the chunks of a file
-		return s.read(c.next-1, buf)
+		return s.read(c.next-1, buf, readRange)
 	}
 	if err != nil {
 		p = stream.Page{Offset: offset, End: c.next - 1}
@@ -154,20 +179,57 @@ func (f *streamFile) readTable(file File, size int64) []chunkRef {
 
 // readChunk reads one chunk into *buf and verifies it.
 func (s *Stream) readChunk(f *streamFile, span chunkSpan, buf *[]byte) (stream.Page, error) {
+	return s.readChunkWith(f, span, buf, readCached)
+}
+
+func (s *Stream) readChunkWith(f *streamFile, span chunkSpan, buf *[]byte, readRange rangeReader) (stream.Page, error) {
 	file, err := s.openForRead(f)
 	if err != nil {
 		return stream.Page{}, err
 	}
 	defer file.Close()
-	b := slices.Grow((*buf)[:0], int(span.end-span.at))[:span.end-span.at]
-	*buf = b
-	n, err := readSome(file, b, span.at)
+	b, err := readRange(file, span.at, span.end, buf)
 	if err != nil {
 		return stream.Page{}, fmt.Errorf("read %s: %w", streamName(s.id, f.first), err)
 	}
 	var c streamChunk
-	if !c.parse(b[:n], int64(n)-chunkHeaderSize) || checksum(b[chunkHeaderSize:][:c.length]) != c.sum {
+	if !c.parse(b, int64(len(b))-chunkHeaderSize) || checksum(b[chunkHeaderSize:][:c.length]) != c.sum {
 		return stream.Page{}, s.corruptionError(f, span.at, "a chunk of messages is corrupt")
 	}
 	return stream.Page{Offset: c.first - 1, End: c.next() - 1, Data: b[chunkHeaderSize:][:c.length]}, nil
+}
+
+// Finder implements stream.DirectFiles.
+func (s *Stream) Finder() stream.ChunkFinder { return &chunkFinder{s: s} }
+
+// chunkFinder implements stream.ChunkFinder.
+type chunkFinder struct {
+	s    *Stream
+	f    *streamFile // describes file; a compacted file of the same name has another
+	file File
+}
+
+func (r *chunkFinder) Find(offset uint64, sameFile bool) (stream.ChunkExtent, bool) {
+	r.s.renameMu.RLock()
+	defer r.s.renameMu.RUnlock()
+	f, c, err := r.s.findChunk(offset + 1)
+	if f == nil || err != nil || sameFile && f != r.f {
+		return stream.ChunkExtent{}, false
+	}
+	if f != r.f {
+		r.Close()
+		if r.file, err = r.s.openForRead(f); err != nil {
+			return stream.ChunkExtent{}, false
+		}
+		r.f = f
+	}
+	return stream.ChunkExtent{File: r.file, Offset: c.first - 1, End: c.next - 1,
+		From: c.at + chunkHeaderSize, To: c.end}, true
+}
+
+func (r *chunkFinder) Close() {
+	if r.f != nil {
+		_ = r.file.Close() // nothing was written
+	}
+	r.f, r.file = nil, nil
 }

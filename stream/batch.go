@@ -32,6 +32,8 @@ type Batch struct {
 	Count   uint32 // number of messages, at least 1
 	Entries uint16 // number of entries in Data; a sub-batch is one entry with many messages
 	Format  Format
+	decoded bool   // it was read from a page
+	stamp   *stamp // set only if decoded
 	// Filters holds the FilterHash of each entry, in 8 little-endian bytes. It is empty if no entry
 	// has a filter value.
 	Filters []byte
@@ -83,6 +85,9 @@ func (r *Record) Size() int { return len(r.Route) + 4 + len(r.Props) + len(r.Bod
 // emptyRoute is the route of a record that holds no AMQP message: two empty short strings.
 var emptyRoute = []byte{0, 0}
 
+// IsBatchRoute reports whether a record with this route can be a batch. A large batch has a stamp as its route.
+func IsBatchRoute(route []byte) bool { return len(route) == len(emptyRoute) || len(route) == stampSize }
+
 // batchHeaderSize is the size of a batch header without its filter hashes: the format, the message
 // count and the entry count.
 const batchHeaderSize = 1 + 4 + 2
@@ -96,7 +101,8 @@ func (b *Batch) Record(scratch []byte) Record {
 	}
 	header := binary.LittleEndian.AppendUint32(append(scratch[:0], byte(b.Format)), b.Count)
 	header = append(binary.LittleEndian.AppendUint16(header, b.Entries), b.Filters...)
-	r.IsBatch, r.Route, r.Props, r.Body = true, emptyRoute, header, b.Data
+	r.IsBatch, r.Body = true, b.Data
+	r.Route, r.Props = b.withRoute(header)
 	return r
 }
 
@@ -150,9 +156,12 @@ func (b *Batch) decode(data []byte) (n int) {
 	if size&batchBit == 0 {
 		return n
 	}
-	_, header, body, ok := splitPayload(b.Data)
+	route, header, body, ok := splitPayload(b.Data)
 	if !ok || len(header) < batchHeaderSize || Format(header[0]) == FormatMessage {
 		return 0
+	}
+	if b.decoded = true; len(route) == stampSize {
+		b.stamp = (*stamp)(route)
 	}
 	b.Format, b.Filters, b.Data = Format(header[0]), header[batchHeaderSize:], body
 	b.Count, b.Entries = binary.LittleEndian.Uint32(header[1:]), binary.LittleEndian.Uint16(header[5:])

@@ -37,6 +37,8 @@
 //	groups.go     single active consumer groups
 //	store.go      Store: appending and committing
 //	read.go       reading from memory and from files
+//	extents.go    finding batches in files without reading them, with stamp.go
+//	scan.go       verifying all files in the background
 //	retention.go  segments and their removal
 //	archive.go    messages that are retained in an object store
 //	transactions.go  open and aborted Kafka transactions

@@ -13,6 +13,7 @@ type readers struct {
 	leader      func()        // see Watch
 	leaderWaits bool          // see AwaitCommit
 	suspended   bool          // see Suspend
+	suspect     bool          // a file has failed verification, so no data leaves unverified
 }
 
 // Watch sets the function through which the Store asks the stream's leader to act: when a segment
@@ -86,6 +87,7 @@ func (s *Store) readLocal(offset uint64, buf *[]byte, skip bool) (Page, error) {
 		}
 		s.mu.Lock()
 		removed, owner := s.deleted || offset < s.start, s.owner
+		s.suspect = s.suspect || !removed && IsCorrupt(err)
 		s.mu.Unlock()
 		switch {
 		case removed: // the file was deleted during the read

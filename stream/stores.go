@@ -43,6 +43,7 @@ const (
 type Stores struct {
 	opt     Options
 	workers sync.WaitGroup
+	readState
 	// backlogged is written under mu. Publishers read it without the lock.
 	backlogged atomic.Bool
 	alarmMu    sync.Mutex // held while Options.OnBlocked runs; taken before mu
@@ -329,6 +330,7 @@ func (s *Store) Stores() *Stores { return s.stores }
 type Stats struct {
 	Buffered int    // memory for messages that are not flushed, in bytes
 	Errors   uint64 // failed attempts to write or delete files
+	Scan     ScanStats
 }
 
 // Stats returns the current statistics. n may be nil.
@@ -338,7 +340,7 @@ func (n *Stores) Stats() Stats {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return Stats{Buffered: n.buffered, Errors: n.errors}
+	return Stats{Buffered: n.buffered, Errors: n.errors, Scan: n.scanStats()}
 }
 
 // Close finishes the queued work and stops the workers. Messages that are not flushed remain in the

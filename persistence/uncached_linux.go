@@ -1,0 +1,33 @@
+package persistence
+
+import (
+	"slices"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// readUncached is readCached with O_DIRECT, where the file system supports it. It sees what is on the disk, and
+// neither fills nor empties the page cache. The caller must be the only user of file.
+func readUncached(file File, from, to int64, buf *[]byte) ([]byte, error) {
+	const block = 4096 // the alignment of the position, the size and the memory
+	f, ok := file.(osFile)
+	if !ok {
+		return readCached(file, from, to, buf)
+	}
+	skip, size := int(from%block), int(to-from)
+	padded := (skip + size + block - 1) / block * block
+	*buf = slices.Grow((*buf)[:0], padded+block)[:padded+block]
+	b := (*buf)[-uintptr(unsafe.Pointer(&(*buf)[0]))%block:][:padded]
+	if _, err := unix.FcntlInt(f.Fd(), unix.F_SETFL, unix.O_DIRECT); err == nil {
+		if n, err := unix.Pread(int(f.Fd()), b, from-int64(skip)); n >= skip+size {
+			return b[skip:][:size], nil
+		} else if err == unix.EIO {
+			return nil, err
+		}
+		if _, err := unix.FcntlInt(f.Fd(), unix.F_SETFL, 0); err != nil {
+			return nil, err
+		}
+	}
+	return readCached(file, from, to, buf)
+}
