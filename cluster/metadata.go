@@ -72,7 +72,7 @@ func (n *Node) WithWriteLock(f func(error)) {
 	}
 }
 
-// failEarlyLockRequests fails the lock requests that are still waiting for startedGroup.
+// failEarlyLockRequests fails the lock requests that are still waiting for openGroup.
 func (n *Node) failEarlyLockRequests() {
 	n.mu.Lock()
 	early := n.earlyLockRequests

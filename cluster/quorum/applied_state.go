@@ -386,7 +386,7 @@ type watermarks struct {
 	nextSeq       uint64 // the sequence number of the next message
 	metadataIndex uint64 // the highest Options.MetadataIndex of any leader; see canOpenQueue
 	// lastBatches is the deduplication table: the last accepted batch of each node, sorted by node.
-	// Copies of the watermarks share the slice, so it is never modified in place.
+	// Copies of the watermarks share the slice, so recordBatch replaces it.
 	lastBatches []batchID
 }
 

@@ -63,14 +63,15 @@ func (l *leadership) mayGather() bool {
 	defer r.mu.Unlock()
 	if r.lead == l && l.gathering == gatherOff && r.roundEnd > r.applied &&
 		max(r.roundBatches, r.stagedBatches) > maxSmallRound {
-		l.gathering = gatherOn
+		l.gathering, l.gatherUntil = gatherOn, r.roundEnd
 	}
 	return l.gathering == gatherOn
 }
 
-// endGathering schedules applyGathered if no round is in flight any more. replica.mu must be held.
+// endGathering schedules applyGathered when the awaited round has ended. Large rounds may have started since.
+// replica.mu must be held.
 func (l *leadership) endGathering() {
-	if l.gathering == gatherOn && l.r.roundEnd <= l.r.applied {
+	if l.gathering == gatherOn && l.gatherUntil <= l.r.applied {
 		l.gathering = gatherReleasing
 		l.r.n.clientWork.add(l.applyGathered)
 	}

@@ -111,7 +111,7 @@ func (a *leaderAppend) add(o *op) (rel uint64) {
 func (a *leaderAppend) Release(uint64, uint32) {}
 
 // Commit implements queue.Append. It writes the entry to the local message store, stages it, and may
-// propose it. It waits for neither the fsync nor the Raft commit.
+// propose it. It waits for neither the fsync nor the Raft commit. Settlements alone are carried instead.
 //
 // Deliveries that the queue made since its previous append are held until this entry is committed.
 // The caller must therefore hold the queue's mutex, and Commit leaves commit callbacks to the driver.

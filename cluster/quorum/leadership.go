@@ -31,12 +31,13 @@ type leadership struct {
 
 	// replica.mu guards the fields below. q does not change after restore, so code that runs after
 	// activate reads it without the lock.
-	q         *queue.Queue   // nil until restore
-	lastIndex uint64         // index of the last entry that the queue has appended
-	waiters   []commitWaiter // in index order
-	handover  *handover      // not nil while HandOver holds back proposals
-	gathering gatherPhase
-	handovers uint64 // how many handovers have begun
+	q           *queue.Queue   // nil until restore
+	lastIndex   uint64         // index of the last entry that the queue has appended; see also carriedSettlements
+	waiters     []commitWaiter // in index order
+	handover    *handover      // not nil while HandOver holds back proposals
+	gathering   gatherPhase
+	gatherUntil uint64 // the last index of the round that gathered batches wait for
+	handovers   uint64 // how many handovers have begun
 	// requiredMetadataIndex is the metadata index that an entry must carry soon; see notePolicyChange.
 	requiredMetadataIndex uint64
 
@@ -268,6 +269,10 @@ func (r *replica) addCommitWaiter(l *leadership, deferrable bool, f func()) bool
 	// While earlier callbacks are queued or running, f must not overtake them.
 	if l.lastIndex <= r.applied && len(r.callbacks) == 0 && !r.inCallbacks {
 		return false
+	}
+	if l.lastIndex <= r.applied { // whoever runs those also runs f
+		r.callbacks = append(r.callbacks, f)
+		return true
 	}
 	l.waiters = append(l.waiters, commitWaiter{l.lastIndex, f})
 	if !deferrable {

@@ -520,6 +520,9 @@ func (n *Node) runDriver() {
 				n.tick(now)
 			}
 			n.sendNextRoundToAll.Store(true)
+			if n.clientWork.isStalled() { // all workers wait for queues that are locked for long
+				n.running.Go(n.clientWork.help)
+			}
 			n.retryElections()
 			n.flushDeferred()
 			n.reconfigureAll()

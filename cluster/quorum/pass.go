@@ -18,6 +18,7 @@ import (
 type pass struct {
 	syncs     []syncRequest
 	peers     []framing.Buffered // have unflushed Raft messages
+	committed []*replica         // have commit callbacks
 	loopbacks []*loopback        // may have confirms and deliveries; see loopback.deferWakeup
 }
 
@@ -73,17 +74,19 @@ func eachReplica(replicas []*replica, step func(*replica)) {
 // step is replica.withRaft within a pass.
 func (p *pass) step(r *replica, f func()) {
 	if r.stream != nil { // it may write files, for which the other replicas must not wait
-		p.flush()
+		p.flush(false)
 		r.withRaft(f)
 		return
 	}
 	if !r.mu.TryLock() {
-		p.flush()
+		p.flush(false)
 		r.mu.Lock()
 	}
 	p.stepLocked(r, f)
+	if len(r.callbacks) > 0 {
+		p.committed = append(p.committed, r)
+	}
 	r.mu.Unlock()
-	r.runCallbacks()
 }
 
 func (p *pass) stepLocked(r *replica, f func()) {
@@ -108,8 +111,8 @@ func (p *pass) send(to framing.Buffered, kind byte, urgent bool, encode func([]b
 	return to.SendBuffered(kind, urgent, encode)
 }
 
-// flush writes the Raft messages and requests the fsync.
-func (p *pass) flush() {
+// flush passes on the output so far. Clients come last, so that other nodes and the disk work in the meantime.
+func (p *pass) flush(mayBlock bool) {
 	for _, to := range p.peers {
 		to.Flush()
 	}
@@ -118,19 +121,20 @@ func (p *pass) flush() {
 			s.r.n.wake(s.r)
 		}
 	}
-	clear(p.peers)
-	clear(p.syncs)
-	p.peers, p.syncs = p.peers[:0], p.syncs[:0]
-}
-
-// finish ends the pass. Clients come last, so that other nodes and the disk work in the meantime.
-func (p *pass) finish(mayBlock bool) {
-	p.flush()
+	for _, r := range p.committed {
+		r.runCallbacks()
+	}
 	for _, l := range p.loopbacks {
 		l.drain(mayBlock)
 	}
-	clear(p.loopbacks)
-	p.loopbacks = p.loopbacks[:0]
+	*p = pass{emptied(p.syncs), emptied(p.peers), emptied(p.committed), emptied(p.loopbacks)}
+}
+
+func emptied[T any](s []T) []T { return slices.Delete(s, 0, len(s)) }
+
+// finish ends the pass.
+func (p *pass) finish(mayBlock bool) {
+	p.flush(mayBlock)
 	passPool.Put(p)
 }
 
@@ -165,7 +169,6 @@ func (in *Inbox) Flush() {
 	if len(in.messages) > 0 {
 		runPass(in.messages, func(m receivedMessage) *replica { return m.r },
 			func(m receivedMessage) { m.r.stepMessage(m.from, m.m) }, true)
-		clear(in.messages)
-		in.messages = in.messages[:0]
+		in.messages = emptied(in.messages)
 	}
 }

@@ -78,12 +78,12 @@ func (r *replica) propose(now bool) bool {
 	for i, e := range r.staged {
 		es[i] = &pb.Entry{Data: e.GetData()}
 	}
-	r.chooseLazyFollowers()
 	if r.raw.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: &r.self, Entries: es}) != nil {
 		return false
 	}
 	r.prevRoundEnd, r.roundEnd, r.urgent, r.hasPublish = r.roundEnd, r.last.index, false, false
 	r.roundBatches, r.stagedBatches = r.stagedBatches, 0
+	r.chooseLazyFollowers()
 	return true
 }
 

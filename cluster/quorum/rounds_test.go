@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"runtime"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -194,6 +195,50 @@ func TestLargePassKeepsTheOrderOfEachReplica(t *testing.T) {
 			func(i int) { got[i%3] = append(got[i%3], i) }, true)
 		if len(slices.Concat(got...)) != len(inputs) || slices.ContainsFunc(got, func(s []int) bool { return !slices.IsSorted(s) }) {
 			t.Errorf("the replicas got %v", got)
+		}
+	})
+}
+
+func TestBlockedWorkersStopNoOtherQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, r, q := startSlowRounds(nil)
+		defer tc.crashAll()
+		for range max(runtime.GOMAXPROCS(0), workersPerPool) {
+			r.n.clientWork.add(func() { <-r.n.stop })
+		}
+		writes := publishSingly(q, 50)
+		if wait(time.Second); countDone(writes...) != 50 {
+			t.Errorf("%d of 50 messages are confirmed", countDone(writes...))
+		}
+	})
+}
+
+func TestOverlappingLargeRoundsDoNotStarveGatheredBatches(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, r, q := startSlowRounds(nil)
+		defer tc.crashAll()
+		writes := publishSingly(q, 20)
+		for range 6 {
+			b := queue.NewBatch()
+			b.Publish(newMessage(1, maxStagedBytes), []*queue.Queue{r.lead.q})
+			b.Commit(nil)
+			wait(1500 * time.Microsecond)
+		}
+		if countDone(writes...) != 20 {
+			t.Errorf("%d of 20 messages are confirmed", countDone(writes...))
+		}
+	})
+}
+
+func TestWaiterDuringCallbacksNeedsNoFurtherEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, r, _ := startSlowRounds(nil)
+		defer tc.crashAll()
+		s, ran := &peerClients{lead: r.lead}, false
+		r.appendEmptyEntry()
+		s.afterCommit(func() { s.afterCommit(func() { ran = true }) })
+		if wait(10 * time.Millisecond); !ran {
+			t.Error("the second callback did not run")
 		}
 	})
 }

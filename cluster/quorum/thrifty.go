@@ -41,7 +41,7 @@ type heldAppend struct {
 	bytes int // the footprint of its entries
 }
 
-// chooseLazyFollowers sets the followers that get the next round late. A stream has none, because
+// chooseLazyFollowers sets the followers that get the new round late. A stream has none, because
 // its followers serve readers. r.mu must be held.
 func (r *replica) chooseLazyFollowers() {
 	r.lazyFollowers = r.lazyFollowers[:0]

@@ -11,6 +11,7 @@ type workQueue struct {
 	mu      sync.Mutex // guards the fields below
 	changed sync.Cond
 	pending []func()
+	waited  bool // the first of pending was already there at the last call of isStalled
 	closed  bool
 }
 
@@ -27,18 +28,31 @@ func (j *workQueue) add(f func()) {
 }
 
 // run calls queued functions until close, which discards those that have not started.
-func (j *workQueue) run() {
+func (j *workQueue) run() { j.work(true) }
+
+// help is like run, but also returns when the queue is empty.
+func (j *workQueue) help() { j.work(false) }
+
+// isStalled reports whether a function has been first in the queue since the last call.
+func (j *workQueue) isStalled() (stalled bool) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	stalled, j.waited = j.waited, len(j.pending) > 0
+	return stalled
+}
+
+func (j *workQueue) work(wait bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for {
-		for len(j.pending) == 0 && !j.closed {
+		for wait && len(j.pending) == 0 && !j.closed {
 			j.changed.Wait()
 		}
-		if j.closed {
+		if j.closed || len(j.pending) == 0 {
 			return
 		}
 		f := j.pending[0]
-		j.pending = dropFront(j.pending, 1)
+		j.pending, j.waited = dropFront(j.pending, 1), false
 		j.mu.Unlock()
 		f()
 		j.mu.Lock()

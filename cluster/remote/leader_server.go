@@ -12,7 +12,7 @@ type LeaderBackend interface {
 	// the client's node. The queue then cannot tell a new batch from a duplicate.
 	HasNewerIncarnation() bool
 	// StoreBatch is like Store, but stores the batch number atomically with the batch's effects. If
-	// the batch is deferrable, its settlements may become durable slightly later.
+	// the batch is deferrable, its settlements may become durable slightly later, and without its number.
 	StoreBatch(number uint64, b *queue.Batch, deferrable bool, stored func(refused []uint32, ok bool))
 	// ConfirmDuplicate handles a batch that the queue has already seen, given the tags of its messages.
 	// When all operations so far are durable, it calls stored with the original outcome. ok is false

@@ -1,6 +1,7 @@
 package remote
 
 import (
+	"cmp"
 	"iter"
 	"slices"
 
@@ -46,15 +47,13 @@ func (s *Server) Outcomes(number uint64, b *queue.Batch) iter.Seq2[uint64, []uin
 
 // HandleBatches is Handle for consecutive msgBatch frames to a leader, whose bodies are each prefixed with their
 // length. The new ones are stored together under the last one's number, and each gets its own acknowledgement.
-func (s *Server) HandleBatches(bodies []byte) error {
+func (s *Server) HandleBatches(bodies []byte) (err error) {
 	s.inbox.mu.Lock()
 	defer s.inbox.mu.Unlock()
 	for in := codec.NewReader(bodies); in.More(); {
-		if err := s.mergeBatches(&in); err != nil {
-			return err
-		}
+		err = cmp.Or(s.mergeBatches(&in), err)
 	}
-	return nil
+	return err
 }
 
 // mergeBatches handles the batches of in, up to and including the first that is not new.
@@ -74,7 +73,7 @@ func (s *Server) mergeBatches(in *codec.Reader) (err error) {
 			complete = complete && s.batchState != queueUnavailable
 			m.parts = append(m.parts, mergedPart{ack.number, len(m.tags)})
 		}
-		if p.Failed() { // the earlier batches are recorded as accepted, so they must be stored
+		if p.Failed() { // the earlier batches are recorded as accepted, so they are stored, but not confirmed
 			complete, err = false, errMalformed
 			break
 		}
