@@ -193,18 +193,6 @@ func isFederated(a *appliedPolicies, args message.Table) bool {
 func (s *LinkStore) AccessDigest(user string) string {
 	m := s.meta
 	s.mu.RLock()
-	parts := []string{fmt.Sprint(m.Users[user])}
-	for _, p := range m.Permissions {
-		if p.User == user {
-			parts = append(parts, fmt.Sprintf("%q", *p))
-		}
-	}
-	for _, p := range m.TopicPermissions {
-		if p.User == user {
-			parts = append(parts, fmt.Sprintf("%q", *p))
-		}
-	}
-	s.mu.RUnlock()
-	slices.Sort(parts)
-	return linkDigest(fmt.Append(nil, parts))
+	defer s.mu.RUnlock()
+	return linkDigest(fmt.Appendf(nil, "%v %q %q", m.Users[user], m.PermissionsOf(user), m.TopicPermissionsOf(user)))
 }

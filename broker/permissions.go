@@ -105,8 +105,8 @@ func (us *Users) compilePermissions(vhost, user string) *permissions {
 	r := &permissions{patterns: [3]*pcre.Pattern{Configure: compilePermissionPattern(p.Configure),
 		Write: compilePermissionPattern(p.Write), Read: compilePermissionPattern(p.Read)}}
 	names := topicVariables(user, vhost, "")
-	for k, t := range us.meta.TopicPermissions {
-		if k[0] != user || k[1] != vhost {
+	for _, t := range us.meta.TopicPermissionsOf(user) {
+		if t.VHost != vhost {
 			continue
 		}
 		if r.topics == nil {
@@ -115,7 +115,7 @@ func (us *Users) compilePermissions(vhost, user string) *permissions {
 		r.topics[t.Exchange] = topicPatterns{Write: compilePermissionPattern(names.Replace(t.Write)),
 			Read: compilePermissionPattern(names.Replace(t.Read))}
 		if strings.Contains(t.Write, clientIDVariable) || strings.Contains(t.Read, clientIDVariable) {
-			r.perClient = append(r.perClient, *t)
+			r.perClient = append(r.perClient, t)
 		}
 	}
 	return r
@@ -252,6 +252,13 @@ func (us *Users) Permissions() []meta.Permission {
 	})
 }
 
+// PermissionsOf is Permissions for one user.
+func (us *Users) PermissionsOf(user string) []meta.Permission {
+	us.mu.RLock()
+	defer us.mu.RUnlock()
+	return us.meta.PermissionsOf(user)
+}
+
 // Permission returns a user's permission in a virtual host, or a NotFound *Error.
 func (us *Users) Permission(vhost, user string) (meta.Permission, error) {
 	us.mu.RLock()
@@ -325,6 +332,13 @@ func (us *Users) TopicPermissions() []meta.TopicPermission {
 	})
 }
 
+// TopicPermissionsOf is TopicPermissions for one user.
+func (us *Users) TopicPermissionsOf(user string) []meta.TopicPermission {
+	us.mu.RLock()
+	defer us.mu.RUnlock()
+	return us.meta.TopicPermissionsOf(user)
+}
+
 // PutTopicPermission creates or updates a topic permission. As in RabbitMQ, the exchange need not
 // exist.
 func (us *Users) PutTopicPermission(ctx context.Context, p meta.TopicPermission) (created bool, err error) {
@@ -348,9 +362,9 @@ func (us *Users) putTopicPermission(p *meta.TopicPermission) []meta.Change {
 // all of them if exchange is nil. It returns a NotFound *Error if there is none.
 func (us *Users) DeleteTopicPermissions(ctx context.Context, vhost, user string, exchange *string) error {
 	return us.updates.administer(ctx, func() (cs []meta.Change, err error) {
-		for k := range us.meta.TopicPermissions {
-			if k[0] == user && k[1] == vhost && (exchange == nil || *exchange == k[2]) {
-				cs = append(cs, us.meta.DeleteTopicPermission(user, vhost, k[2])...)
+		for _, p := range us.meta.TopicPermissionsOf(user) {
+			if p.VHost == vhost && (exchange == nil || *exchange == p.Exchange) {
+				cs = append(cs, us.meta.DeleteTopicPermission(user, vhost, p.Exchange)...)
 			}
 		}
 		if len(cs) == 0 {

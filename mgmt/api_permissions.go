@@ -22,29 +22,25 @@ var topicPermissionColumns = []column[meta.TopicPermission]{
 	{"read", func(p meta.TopicPermission) any { return p.Read }},
 }
 
-// filterByPath keeps the entries of the virtual host and the user in the path, if the path names
+// filterByPath returns the entries of the virtual host and the user in the path, if the path names
 // them. It fails if either does not exist.
-func filterByPath[T any](c *request, all []T, owner func(T) (vhost, user string)) ([]T, error) {
+func filterByPath[T any](c *request, all func() []T, ofUser func(string) []T, vhostOf func(T) string) ([]T, error) {
 	if err := c.checkVHost(); err != nil {
 		return nil, err
 	}
 	in := c.listScope()
-	user, byUser := c.vars["user"]
-	if byUser {
+	if user, byUser := c.vars["user"]; byUser {
 		if _, err := c.broker().Users.Get(user); err != nil {
 			return nil, err
 		}
+		all = func() []T { return ofUser(user) }
 	}
-	return slices.DeleteFunc(all, func(p T) bool {
-		v, u := owner(p)
-		return !in(v) || byUser && u != user
-	}), nil
+	return slices.DeleteFunc(all(), func(p T) bool { return !in(vhostOf(p)) }), nil
 }
 
 func (c *request) permissions() error {
-	matching, err := filterByPath(c, c.broker().Users.Permissions(), func(p meta.Permission) (string, string) {
-		return p.VHost, p.User
-	})
+	matching, err := filterByPath(c, c.broker().Users.Permissions, c.broker().Users.PermissionsOf,
+		func(p meta.Permission) string { return p.VHost })
 	if err != nil {
 		return err
 	}
@@ -85,10 +81,8 @@ func (c *request) deletePermission() error {
 }
 
 func (c *request) topicPermissions() error {
-	matching, err := filterByPath(c, c.broker().Users.TopicPermissions(),
-		func(p meta.TopicPermission) (string, string) {
-			return p.VHost, p.User
-		})
+	matching, err := filterByPath(c, c.broker().Users.TopicPermissions, c.broker().Users.TopicPermissionsOf,
+		func(p meta.TopicPermission) string { return p.VHost })
 	if err != nil {
 		return err
 	}
@@ -108,8 +102,8 @@ func (c *request) putTopicPermission() error {
 	if err := b.getStrings(fields); err != nil {
 		return err
 	}
-	others := slices.ContainsFunc(c.broker().Users.TopicPermissions(), func(o meta.TopicPermission) bool {
-		return o.User == p.User && o.VHost == p.VHost
+	others := slices.ContainsFunc(c.broker().Users.TopicPermissionsOf(p.User), func(o meta.TopicPermission) bool {
+		return o.VHost == p.VHost
 	})
 	created, err := c.broker().Users.PutTopicPermission(c.r.Context(), p)
 	// RabbitMQ responds with 201 only for the user's first topic permission in the virtual host.

@@ -147,8 +147,8 @@ func (c *request) getSession() error {
 		csrf = c.web.csrf
 	}
 	permissions := []object{}
-	for _, p := range c.broker().Users.Permissions() {
-		if p.User == c.user.Name() && !c.user.IsOperator() && !c.user.IsExternal() {
+	for _, p := range c.broker().Users.PermissionsOf(c.user.Name()) {
+		if !c.user.IsOperator() && !c.user.IsExternal() {
 			permissions = append(permissions,
 				object{{"vhost", p.VHost}, {"configure", p.Configure}, {"write", p.Write}, {"read", p.Read}})
 		}

@@ -97,9 +97,17 @@ func (s *State) PutVHost(v *VHost) []Change {
 }
 
 // DeleteVHost removes a virtual host with everything in it.
-func (s *State) DeleteVHost(name string) []Change {
-	cs := deleteMatching(s.Permissions, func(p *Permission) bool { return p.VHost == name })
-	cs = append(cs, deleteMatching(s.TopicPermissions, func(p *TopicPermission) bool { return p.VHost == name })...)
+func (s *State) DeleteVHost(name string) (cs []Change) {
+	for _, p := range s.Permissions {
+		if p.VHost == name {
+			cs = append(cs, s.dropPermission(p))
+		}
+	}
+	for _, p := range s.TopicPermissions {
+		if p.VHost == name {
+			cs = append(cs, s.dropTopicPermission(p))
+		}
+	}
 	cs = append(cs, deleteMatching(s.Policies, func(p *Policy) bool { return p.VHost == name })...)
 	cs = append(cs, deleteMatching(s.Parameters, func(p *Parameter) bool { return p.VHost == name })...)
 	for n := range s.Queues {
@@ -125,9 +133,13 @@ func (s *State) PutUser(u *User) []Change {
 }
 
 // DeleteUser removes a user and all permissions of the user.
-func (s *State) DeleteUser(name string) []Change {
-	cs := deleteMatching(s.Permissions, func(p *Permission) bool { return p.User == name })
-	cs = append(cs, deleteMatching(s.TopicPermissions, func(p *TopicPermission) bool { return p.User == name })...)
+func (s *State) DeleteUser(name string) (cs []Change) {
+	for _, p := range s.PermissionsOf(name) {
+		cs = append(cs, s.dropPermission(&p))
+	}
+	for _, p := range s.TopicPermissionsOf(name) {
+		cs = append(cs, s.dropTopicPermission(&p))
+	}
 	return append(cs, deleteOne(s, s.Users, name)...)
 }
 
@@ -135,30 +147,39 @@ func (s *State) DeleteUser(name string) []Change {
 func (s *State) PutPermission(p *Permission) []Change {
 	notifyChange(s, s.Permissions[[2]string{p.User, p.VHost}], p)
 	s.Permissions[[2]string{p.User, p.VHost}] = p
+	s.permissionKeys.add(p.User, p.VHost, "")
 	return putChanges(p)
 }
 
 // DeletePermission removes a user's permission in a virtual host. As in RabbitMQ, the topic
 // permissions stay.
 func (s *State) DeletePermission(user, vhost string) []Change {
+	s.permissionKeys.remove(user, vhost, "")
 	return deleteOne(s, s.Permissions, [2]string{user, vhost})
 }
 
 // DeleteOrphanedPermissions removes the permissions for virtual hosts that do not exist. Version
 // 0.1.0 could store one for the user guest if the imported definitions had no virtual host /.
-func (s *State) DeleteOrphanedPermissions() []Change {
-	return deleteMatching(s.Permissions, func(p *Permission) bool { return s.VHosts[p.VHost] == nil })
+func (s *State) DeleteOrphanedPermissions() (cs []Change) {
+	for _, p := range s.Permissions {
+		if s.VHosts[p.VHost] == nil {
+			cs = append(cs, s.dropPermission(p))
+		}
+	}
+	return cs
 }
 
 // PutTopicPermission adds or replaces p.
 func (s *State) PutTopicPermission(p *TopicPermission) []Change {
 	notifyChange(s, s.TopicPermissions[[3]string{p.User, p.VHost, p.Exchange}], p)
 	s.TopicPermissions[[3]string{p.User, p.VHost, p.Exchange}] = p
+	s.topicKeys.add(p.User, p.VHost, p.Exchange)
 	return putChanges(p)
 }
 
 // DeleteTopicPermission removes a user's permission for a topic exchange.
 func (s *State) DeleteTopicPermission(user, vhost, exchange string) []Change {
+	s.topicKeys.remove(user, vhost, exchange)
 	return deleteOne(s, s.TopicPermissions, [3]string{user, vhost, exchange})
 }
 

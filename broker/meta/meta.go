@@ -126,6 +126,8 @@ type State struct {
 	Exchanges        map[Name]*Exchange
 	Queues           map[Name]*Queue
 	index            queueIndex
+	permissionKeys   userIndex
+	topicKeys        userIndex
 	bySource         map[bindingEnd]bindings
 	byDest           map[bindingEnd]bindings
 	nextID, blockEnd uint64 // the next id to assign, and the end of its block
@@ -149,7 +151,7 @@ func New() *State {
 		TopicPermissions: map[[3]string]*TopicPermission{}, Policies: map[PolicyName]*Policy{},
 		Parameters: map[ParameterName]*Parameter{}, GlobalParameters: map[string]*GlobalParameter{},
 		Exchanges: map[Name]*Exchange{}, Queues: map[Name]*Queue{},
-		Nodes: map[uint64]*Node{}, index: newQueueIndex(),
+		Nodes: map[uint64]*Node{}, index: newQueueIndex(), permissionKeys: userIndex{}, topicKeys: userIndex{},
 		bySource: map[bindingEnd]bindings{}, byDest: map[bindingEnd]bindings{}, nextID: 1, blockEnd: 1,
 	}
 }
