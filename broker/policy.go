@@ -2,7 +2,6 @@ package broker
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -16,23 +15,63 @@ import (
 type policy struct {
 	def       *meta.Policy
 	pattern   *pcre.Pattern
+	prefix    string // of every name that pattern matches
 	values    map[string]any
 	types     int                  // bit set of the queue types that accept all of its keys
 	onTimeout func(t policyTarget) // called when the pattern times out on a name
+	retired   bool                 // it was replaced or deleted; guarded by appliedCache.mu
 }
 
 // policySet holds the policies of a virtual host. Both lists are sorted in matching order: by
 // descending priority, then by name. The lists are immutable, so a change creates a new set.
 type policySet struct {
 	ordinary, operator []*policy
+	applied            *appliedCache // shared with the set's predecessors and successors
 
-	mu         sync.Mutex                        // guards the following fields
-	applied    map[[2]*policy]*appliedPolicies   // keyed by policy and operator policy
+	mu         sync.Mutex                        // guards prematched
 	prematched map[policyTarget]*appliedPolicies // results of prematch, for the next find
 }
 
 func newPolicySet() *policySet {
-	return &policySet{applied: map[[2]*policy]*appliedPolicies{}, prematched: map[policyTarget]*appliedPolicies{}}
+	return &policySet{applied: &appliedCache{byPolicy: map[*policy]map[*policy]*appliedPolicies{}},
+		prematched: map[policyTarget]*appliedPolicies{}}
+}
+
+// appliedCache holds the appliedPolicies of a virtual host.
+type appliedCache struct {
+	mu sync.Mutex // guards byPolicy
+	// byPolicy has each value under both orders of its pair, so that either policy finds it. One key may be nil.
+	byPolicy map[*policy]map[*policy]*appliedPolicies
+}
+
+func (c *appliedCache) get(pair [2]*policy) *appliedPolicies {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if a := c.byPolicy[pair[0]][pair[1]]; a != nil {
+		return a
+	}
+	a := &appliedPolicies{pair[0], pair[1], mergePolicies(pair)}
+	if slices.ContainsFunc(pair[:], func(p *policy) bool { return p != nil && p.retired }) {
+		return a // for a prematch that a change has overtaken; nothing would remove the entry
+	}
+	for i, p := range pair {
+		if c.byPolicy[p] == nil {
+			c.byPolicy[p] = map[*policy]*appliedPolicies{}
+		}
+		c.byPolicy[p][pair[1-i]] = a
+	}
+	return a
+}
+
+// retire removes the values of a policy that was replaced or deleted.
+func (c *appliedCache) retire(p *policy) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for other := range c.byPolicy[p] {
+		delete(c.byPolicy[other], p)
+	}
+	delete(c.byPolicy, p)
+	p.retired = true
 }
 
 // appliedPolicies is the merged policy and operator policy of a queue or exchange. All queues and
@@ -64,36 +103,34 @@ func (pc *Policies) compilePolicy(def *meta.Policy) *policy {
 		pc.opt.Logger.Error("policy pattern is invalid and matches nothing",
 			"vhost", def.VHost, "policy", def.Name, "err", err)
 	}
+	p.prefix = p.pattern.Prefix()
 	return p
 }
 
 // withPolicy returns a copy of ps in which the policy n is replaced by p, or removed if p is nil.
 // old is the previous policy of that name.
 func (ps *policySet) withPolicy(n meta.PolicyName, p *policy) (next *policySet, old *policy) {
-	next = newPolicySet()
-	next.ordinary, next.operator = slices.Clone(ps.ordinary), slices.Clone(ps.operator)
+	next = &policySet{ordinary: ps.ordinary, operator: ps.operator, applied: ps.applied,
+		prematched: map[policyTarget]*appliedPolicies{}}
 	list := &next.ordinary
 	if n.Operator {
 		list = &next.operator
 	}
+	*list = append(make([]*policy, 0, len(*list)+1), *list...)
 	if i := slices.IndexFunc(*list, func(have *policy) bool { return have.def.Name == n.Name }); i >= 0 {
 		old = (*list)[i]
 		*list = slices.Delete(*list, i, i+1)
 	}
 	if p != nil {
-		*list = append(*list, p)
-		slices.SortFunc(*list, func(x, y *policy) int {
-			return cmp.Or(cmp.Compare(y.def.Priority, x.def.Priority), strings.Compare(x.def.Name, y.def.Name))
-		})
-	}
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	for pair, a := range ps.applied {
-		if old == nil || pair[0] != old && pair[1] != old {
-			next.applied[pair] = a
-		}
+		at, _ := slices.BinarySearchFunc(*list, p, comparePolicies)
+		*list = slices.Insert(*list, at, p)
 	}
 	return next, old
+}
+
+// comparePolicies defines the matching order.
+func comparePolicies(x, y *policy) int {
+	return cmp.Or(cmp.Compare(y.def.Priority, x.def.Priority), strings.Compare(x.def.Name, y.def.Name))
 }
 
 // policyTarget is a queue or exchange that policies may apply to.
@@ -118,7 +155,7 @@ func (t policyTarget) types() int {
 // matches reports whether the policy applies to t, given its apply-to, its pattern and the keys
 // that it sets.
 func (p *policy) matches(t policyTarget) bool {
-	if !t.isCoveredBy(p.def.ApplyTo) || p.types&t.types() != t.types() {
+	if !strings.HasPrefix(t.name, p.prefix) || !t.isCoveredBy(p.def.ApplyTo) || p.types&t.types() != t.types() {
 		return false
 	}
 	found, timedOut := p.pattern.Try(t.name)
@@ -146,13 +183,7 @@ func (ps *policySet) find(t policyTarget) *appliedPolicies {
 	if pair == [2]*policy{} {
 		return nil
 	}
-	ps.mu.Lock()
-	defer ps.mu.Unlock()
-	if a = ps.applied[pair]; a == nil {
-		a = &appliedPolicies{pair[0], pair[1], mergePolicies(pair)}
-		ps.applied[pair] = a
-	}
-	return a
+	return ps.applied.get(pair)
 }
 
 // maxPrematched limits the cached results of prematch, because some of them are never used.
@@ -293,6 +324,9 @@ func (pc *Policies) setPolicy(v *vhost, n meta.PolicyName, p *policy) {
 		}
 		next, old := v.policies.withPolicy(n, p)
 		v.policies = next
+		if old != nil {
+			next.applied.retire(old)
+		}
 		if len(v.changedPolicies) == 0 {
 			pc.updates.afterUnlock = append(pc.updates.afterUnlock, func() { pc.applyChangedPolicies(v) })
 		}
@@ -306,7 +340,8 @@ func (pc *Policies) applyChangedPolicies(v *vhost) {
 	pc.mu.Lock()
 	changed := v.changedPolicies
 	v.changedPolicies = nil
-	queues, exchanges := slices.Collect(maps.Values(v.queues)), slices.Collect(maps.Values(v.exchanges))
+	prefix := commonPrefix(changed)
+	queues, exchanges := withPrefix(v.queues, prefix), withPrefix(v.exchanges, prefix)
 	pc.mu.Unlock()
 	concerns := func(a *appliedPolicies, t policyTarget) bool {
 		return slices.ContainsFunc(changed, func(c [2]*policy) bool {
@@ -322,6 +357,31 @@ func (pc *Policies) applyChangedPolicies(v *vhost) {
 		pc.applyToExchanges(v, chunk)
 	}
 	pc.links.topologyChanged() // the policies that apply decide what is federated
+}
+
+// commonPrefix returns a text with which every name begins that one of the changed policies matches.
+func commonPrefix(changed [][2]*policy) (prefix string) {
+	first := true
+	for _, pair := range changed {
+		for _, p := range pair {
+			if p != nil && first {
+				prefix, first = p.prefix, false
+			}
+			for p != nil && !strings.HasPrefix(p.prefix, prefix) {
+				prefix = prefix[:len(prefix)-1]
+			}
+		}
+	}
+	return prefix
+}
+
+func withPrefix[T any](byName map[string]T, prefix string) (found []T) {
+	for name, x := range byName {
+		if strings.HasPrefix(name, prefix) {
+			found = append(found, x)
+		}
+	}
+	return found
 }
 
 // prematchAll calls policySet.prematch for existing queues or exchanges.

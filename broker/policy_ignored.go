@@ -37,8 +37,11 @@ func (pc *Policies) UnprotectedQueues() []UnprotectedQueues {
 	skipped := map[*policy][]string{}
 	pc.mu.RLock()
 	for _, v := range pc.vhosts {
+		atLeastOnce := slices.DeleteFunc(slices.Clone(v.policies.ordinary), func(p *policy) bool {
+			return p.values[classicStrategy.Key] != "at-least-once"
+		})
 		for name, q := range v.queues {
-			all, policies := pc.missingProtections(q), q.skippedStrategies()
+			all, policies := pc.missingProtections(q), q.skippedStrategies(atLeastOnce)
 			if len(all)+len(policies) == 0 || !pc.hostsQueue(exchange.Dest{ID: q.def.ID}) {
 				continue
 			}
@@ -74,14 +77,14 @@ var classicStrategy = queue.MissingProtection{Key: "dead-letter-strategy",
 	Fix:     "replace the key by " + queue.KeepDeadLettersKey + ": true, or apply the policy only to quorum_queues"}
 
 // skippedStrategies returns the policies with at-least-once that a classic queue ignores although they rank above its
-// own. It does not check their patterns. Broker.mu must be held.
-func (q *queueRef) skippedStrategies() (all []*policy) {
-	for _, p := range q.vhost.policies.ordinary {
-		if q.def.Exclusive || q.applied != nil && q.applied.policy == p {
-			break
-		}
-		if p.values[classicStrategy.Key] != "at-least-once" {
+// own. It checks only the prefixes of their patterns. Broker.mu must be held.
+func (q *queueRef) skippedStrategies(atLeastOnce []*policy) (all []*policy) {
+	for _, p := range atLeastOnce {
+		if !strings.HasPrefix(q.def.Name, p.prefix) {
 			continue
+		}
+		if a := q.applied; q.def.Exclusive || a != nil && a.policy != nil && comparePolicies(a.policy, p) <= 0 {
+			break
 		}
 		if t := q.target(); t.types() == queue.Classic && t.isCoveredBy(p.def.ApplyTo) {
 			all = append(all, p)

@@ -307,7 +307,8 @@ func TestPolicyChangeLeavesOtherQueues(t *testing.T) {
 		t.Fatal("the wrong queue changed")
 	}
 	n.policy("p", "", "queues", 0, `{"message-ttl":7}`)
-	if v.queues["q"].applied == before || len(v.policies.applied) != 2 {
+	if v.queues["q"].applied == before || len(v.policies.applied.byPolicy[nil]) != 2 ||
+		v.policies.applied.byPolicy[before.policy] != nil {
 		t.Fatal("a changed policy was not applied, or the old one is kept", v.policies.applied)
 	}
 }
@@ -424,5 +425,26 @@ func TestMirroringKeysByCompatibilityLevel(t *testing.T) {
 	}
 	if len(r.Warnings) != 2 {
 		t.Errorf("warnings %+v", r.Warnings)
+	}
+}
+
+// A change visits only the names with the prefix that its old and new patterns share.
+func TestChangedPatternReachesOldAndNewMatches(t *testing.T) {
+	n := newNode(t)
+	c, names := n.client("guest", "/"), []string{"ab", "ac", "b"}
+	for _, name := range names {
+		n.must(c.declare(QueueDeclare{Queue: name}))
+	}
+	for _, step := range [][2]string{{"^ab", "ab "}, {"^ac", "ac "}, {"^b", "b "}, {"b$", "ab b "}, {"^a", "ab ac "}} {
+		n.policy("p", step[0], "queues", 0, `{"message-ttl":5}`)
+		got := ""
+		for _, name := range names {
+			if n.vhosts["/"].queues[name].applied != nil {
+				got += name + " "
+			}
+		}
+		if got != step[1] {
+			t.Errorf("%s applies to %q, want %q", step[0], got, step[1])
+		}
 	}
 }

@@ -14,7 +14,9 @@ import (
 	"fmt"
 	"regexp"
 	"regexp/syntax"
+	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/dlclark/regexp2"
 )
@@ -72,3 +74,18 @@ func (p *Pattern) Try(s string) (found, timedOut bool) {
 
 // Backtracks reports whether the pattern needs the backtracking engine, and so can time out.
 func (p *Pattern) Backtracks() bool { return p.backtracking != nil }
+
+// Prefix returns a text with which every matching string begins. It is empty unless the pattern begins with ^ and a
+// literal.
+func (p *Pattern) Prefix() string {
+	if p == nil || p.linear == nil {
+		return ""
+	}
+	re, err := syntax.Parse(p.linear.String(), syntax.Perl)
+	if err != nil || re.Op != syntax.OpConcat || len(re.Sub) < 2 || re.Sub[0].Op != syntax.OpBeginText ||
+		re.Sub[1].Op != syntax.OpLiteral || re.Sub[1].Flags&syntax.FoldCase != 0 {
+		return ""
+	}
+	prefix, _, _ := strings.Cut(string(re.Sub[1].Rune), string(utf8.RuneError)) // which matches any invalid byte
+	return prefix
+}

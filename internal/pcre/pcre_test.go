@@ -85,3 +85,14 @@ func FuzzPattern(f *testing.F) {
 		_, _ = translate(expr)
 	})
 }
+
+func TestPrefix(t *testing.T) {
+	for expr, want := range map[string]string{
+		`^orders\.eu$`: "orders.eu", `\Aä.*`: "ä", `^ab?`: "a", `^ab{0,2}`: "a", `^a\x{FFFD}`: "a", `^a(?i)b`: "a",
+		``: "", `^`: "", `ab`: "", `^a|b`: "", `^a|^b`: "", `(?i)^ab`: "", `^[aA]`: "", `(?m)^a`: "", `^a(?!b)|c`: "",
+	} {
+		if p, err := Compile(expr); err != nil || p.Prefix() != want {
+			t.Errorf("%s: prefix %q, error %v; want %q", expr, p.Prefix(), err, want)
+		}
+	}
+}
