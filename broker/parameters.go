@@ -87,8 +87,17 @@ func policyParameter(p meta.Policy) meta.Parameter {
 
 // Get returns one runtime parameter, or a NotFound *Error.
 func (ps *Parameters) Get(n meta.ParameterName) (meta.Parameter, error) {
-	for _, p := range ps.List(n.Component) {
-		if p.ParameterName == n {
+	ps.mu.RLock()
+	defer ps.mu.RUnlock()
+	if p := ps.meta.Parameters[n]; p != nil && !isHidden(p) && n.Component != componentPolicy {
+		return *p, nil
+	}
+	name := meta.PolicyName{Operator: n.Component == componentOperatorPolicy, VHost: n.VHost, Name: n.Name}
+	if p := ps.meta.Policies[name]; p != nil && n.Component == componentOf(name) {
+		return policyParameter(*p), nil
+	}
+	if v := ps.meta.VHosts[n.VHost]; v != nil && len(v.Limits) > 0 {
+		if p := limitsParameter(*v); p.ParameterName == n {
 			return p, nil
 		}
 	}

@@ -50,7 +50,7 @@ func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) 
 		owner = ""
 	}
 	if created, err = m.store.Put(ctx, p, owner); err == nil {
-		m.Refresh(ctx)
+		m.Invalidate()
 	}
 	return created, err
 }
@@ -60,6 +60,17 @@ func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) 
 func (m *Manager) Refresh(ctx context.Context) {
 	m.load(ctx)
 	m.wake.notify()
+}
+
+// Invalidate is Refresh, but leaves the work to the next call that needs it. Loading visits all links, so a script that
+// sets or deletes thousands must not pay for it each time.
+func (m *Manager) Invalidate() { m.invalidations.Add(1) }
+
+// refreshIfInvalid does the work that Invalidate has left. m.mu must not be held.
+func (m *Manager) refreshIfInvalid() {
+	if m.loadedAt.Load() != m.invalidations.Load() {
+		m.Refresh(m.abort)
+	}
 }
 
 func (m *Manager) authorize(ctx context.Context, user *broker.User, p *parsedParameter) error {
@@ -114,6 +125,7 @@ func (m *Manager) checkLocalAccess(
 
 // Restart restarts a link if this node runs it, and reports whether it does.
 func (m *Manager) Restart(key Key) bool {
+	m.refreshIfInvalid()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	r := m.runners[key]
@@ -127,6 +139,7 @@ func (m *Manager) Restart(key Key) bool {
 // Activate sets the parameter of a dormant link again, on behalf of a user as in Set. For a federation link, that
 // starts all links of its upstream. It does nothing if the link is not dormant.
 func (m *Manager) Activate(ctx context.Context, user *broker.User, key Key) error {
+	m.refreshIfInvalid()
 	d := m.definition(key)
 	if d == nil || !d.dormant {
 		return nil

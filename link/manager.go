@@ -75,6 +75,9 @@ type Manager struct {
 	behind   atomic.Bool            // see catchUp
 	wake     signal
 
+	invalidations atomic.Uint64 // counts the calls of Invalidate
+	loadedAt      atomic.Uint64 // its value at the start of the last finished load
+
 	wg       sync.WaitGroup  // tracks the manager's goroutine and all runners
 	stop     func()          // ends the manager's goroutine, which stops the runners
 	abort    context.Context // parent of each runner's abort
@@ -198,6 +201,7 @@ func (m *Manager) catchUp(ctx context.Context) {
 func (m *Manager) load(ctx context.Context) bool {
 	m.planMu.Lock()
 	defer m.planMu.Unlock()
+	defer m.loadedAt.Store(m.invalidations.Load()) // also after a failure, which the manager's goroutine retries
 	ctx, cancel := context.WithTimeout(ctx, clusterInterval)
 	defer cancel()
 	d, err := m.store.Definitions(ctx)
@@ -322,6 +326,7 @@ func (r *runner) hasExited() bool {
 
 // Local returns the status of the links that this node runs, in no particular order.
 func (m *Manager) Local() []Status {
+	m.refreshIfInvalid()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	all := make([]Status, 0, len(m.runners))
@@ -336,6 +341,7 @@ func (m *Manager) Local() []Status {
 // Complete takes the results of Local from the nodes that responded. It drops the links that no longer exist, adds
 // those that no node has reported, and sorts the result.
 func (m *Manager) Complete(reported []Status) []Status {
+	m.refreshIfInvalid()
 	v, _ := m.view()
 	m.mu.Lock()
 	links := m.links

@@ -19,6 +19,7 @@ type Use struct {
 
 // Uses returns the local ends of all valid links in a virtual host, whether or not a node runs them.
 func (m *Manager) Uses(vhost string) (all []Use) {
+	m.refreshIfInvalid()
 	m.mu.Lock()
 	links := m.links
 	m.mu.Unlock()

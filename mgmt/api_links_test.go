@@ -219,3 +219,12 @@ func TestFederationPolicyFindings(t *testing.T) {
 		}
 	}
 }
+
+// The manager is not started, so only the list itself can load the change.
+func TestLinkListFollowsEachChange(t *testing.T) {
+	s := newLinkServer(t, new(earlierMeta), link.Plugins{Shovel: true})
+	s.expect(t, "PUT", "/api/parameters/shovel/%2F/s", `{"value":`+localShovel+`}`, 201, "")
+	s.expect(t, "GET", "/api/shovels?columns=name", "", 200, `[{"name":"s"}]`)
+	s.expect(t, "DELETE", "/api/parameters/shovel/%2F/s", "", 204, "")
+	s.expect(t, "GET", "/api/shovels?columns=name", "", 200, `[]`)
+}

@@ -59,8 +59,8 @@ func (c *request) putParameter() error {
 
 func (c *request) deleteParameter() error {
 	err := c.broker().Parameters.Delete(c.r.Context(), c.parameterName())
-	if broker.IsLinkComponent(c.vars["component"]) {
-		c.refreshLinks()
+	if links := c.srv.opt.Links; links != nil && broker.IsLinkComponent(c.vars["component"]) {
+		links.Invalidate()
 	}
 	return c.respondChange(err)
 }

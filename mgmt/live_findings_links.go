@@ -141,14 +141,14 @@ type federationPolicy struct {
 // the same cause.
 func (d *diagnosis) federationPolicyFindings(links []link.Status) (all []finding) {
 	plugin := broker.LinkPlugin(broker.ComponentUpstream)
+	upstreams := d.broker.Parameters.List(broker.ComponentUpstream)
 	for _, p := range d.broker.Policies.List(false) {
 		var keys federationPolicy
 		if json.Unmarshal(p.Definition, &keys) != nil || keys == (federationPolicy{}) {
 			continue
 		}
 		var cause, fix string
-		hasUpstream := slices.ContainsFunc(d.broker.Parameters.List(broker.ComponentUpstream),
-			d.upstreamFilter(p, keys))
+		hasUpstream := slices.ContainsFunc(upstreams, d.upstreamFilter(p, keys))
 		switch {
 		case hasUpstream && slices.ContainsFunc(links, func(s link.Status) bool {
 			return !s.Kind.IsShovel() && s.VHost == p.VHost
