@@ -16,7 +16,7 @@ func (b *Broker) addRoute(bd *meta.Binding) {
 	if x == nil || !ok {
 		return
 	}
-	x.routes.Store(&routes{x.routes.Load().Bind(exchange.Binding{Dest: d, Key: bd.Key, Args: bd.Arguments})})
+	x.routes.Store(&routes{Router: x.routes.Load().Bind(exchange.Binding{Dest: d, Key: bd.Key, Args: bd.Arguments})})
 	for _, s := range x.stateful() {
 		s.onBind(b, d)
 	}
@@ -60,7 +60,7 @@ func (b *Broker) removeRoute(bd *meta.Binding, d exchange.Dest) *exchangeRef {
 	if dest, ok := v.dest(bd); ok {
 		d = dest
 	}
-	x.routes.Store(&routes{x.routes.Load().Unbind(exchange.Binding{Dest: d, Key: bd.Key, Args: bd.Arguments})})
+	x.routes.Store(&routes{Router: x.routes.Load().Unbind(exchange.Binding{Dest: d, Key: bd.Key, Args: bd.Arguments})})
 	return x
 }
 

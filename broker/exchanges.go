@@ -29,7 +29,10 @@ type exchangeRef struct {
 
 // routes is an immutable snapshot of an exchange's bindings. Every change stores a new one, so a
 // cached route is valid as long as the exchange has the same pointer.
-type routes struct{ exchange.Router }
+type routes struct {
+	exchange.Router
+	partitions atomic.Pointer[[]*meta.Binding] // caches topology.partitionBindings
+}
 
 // addExchange creates the exchange that def describes, and adds it to its virtual host. mu must be
 // held.
@@ -48,7 +51,7 @@ func (b *Broker) addExchange(def *meta.Exchange) {
 	} else {
 		x.setStateful(all)
 	}
-	x.routes.Store(&routes{r})
+	x.routes.Store(&routes{Router: r})
 	b.delayByPolicy(x)
 	x.vhost.exchanges[def.Name] = x
 	x.vhost.noteTopic(x)

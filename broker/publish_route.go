@@ -118,7 +118,8 @@ type router struct {
 	top          *topology
 	visited      []*exchangeRef        // exchanges that the message passes through
 	queues       []*queue.Queue        // the result
-	queueSet     map[*queue.Queue]bool // the same queues as a set; nil below queueSetThreshold
+	visitedSet   map[*exchangeRef]bool // see appendUnique
+	queueSet     map[*queue.Queue]bool // see appendUnique
 	dests        []exchange.Dest       // destinations of the current exchange
 	effects      *sideEffects          // nil until a stateful exchange intercepts a message
 	sequence     queue.Sequence        // of the current message; see Publisher.PublishOnce
@@ -140,7 +141,7 @@ func (rt *router) queue(id uint64) *queue.Queue {
 
 // reset prepares for the next message.
 func (rt *router) reset(top *topology) {
-	rt.top, rt.visited, rt.queues, rt.queueSet = top, rt.visited[:0], rt.queues[:0], nil
+	rt.top, rt.visited, rt.queues, rt.visitedSet, rt.queueSet = top, rt.visited[:0], rt.queues[:0], nil, nil
 }
 
 // reachesQueue reports whether x would currently route a message to any queue. mu must be held.
@@ -212,43 +213,50 @@ func (rt *router) remainingTargets(targets []*queue.Queue, done []uint64) []*que
 	if len(done) == 0 {
 		return targets
 	}
-	if s := rt.effects; s != nil {
-		s.records = slices.DeleteFunc(s.records, func(x stateRecord) bool {
-			return slices.Contains(done, x.queue.ID())
-		})
+	isDone := make(map[uint64]bool, len(done))
+	for _, id := range done {
+		isDone[id] = true
 	}
-	return slices.DeleteFunc(targets, func(q *queue.Queue) bool { return slices.Contains(done, q.ID()) })
+	if s := rt.effects; s != nil {
+		s.records = slices.DeleteFunc(s.records, func(x stateRecord) bool { return isDone[x.queue.ID()] })
+	}
+	return slices.DeleteFunc(targets, func(q *queue.Queue) bool { return isDone[q.ID()] })
 }
 
 // visit adds an exchange to visited unless it is already there, because bindings may form a cycle.
 func (rt *router) visit(x *exchangeRef) {
-	if x != nil && !slices.Contains(rt.visited, x) {
-		rt.visited = append(rt.visited, x)
+	if x != nil {
+		rt.visited = appendUnique(rt.visited, &rt.visitedSet, x)
 	}
 }
 
-// queueSetThreshold is the number of queues from which a map is faster than a linear search.
-const queueSetThreshold = 32
-
 // add adds a queue to the result unless it is nil or already there.
 func (rt *router) add(q *queue.Queue) {
-	if q == nil {
-		return
+	if q != nil {
+		rt.queues = appendUnique(rt.queues, &rt.queueSet, q)
 	}
-	if len(rt.queues) < queueSetThreshold {
-		if !slices.Contains(rt.queues, q) {
-			rt.queues = append(rt.queues, q)
+}
+
+// setThreshold is the length from which a map is faster than a linear search.
+const setThreshold = 32
+
+// appendUnique appends v unless list has it. *set holds the same elements as list, or is nil below setThreshold.
+func appendUnique[T any](list []*T, set *map[*T]bool, v *T) []*T {
+	if len(list) < setThreshold {
+		if slices.Contains(list, v) {
+			return list
 		}
-		return
+		return append(list, v)
 	}
-	if rt.queueSet == nil {
-		rt.queueSet = make(map[*queue.Queue]bool, 2*queueSetThreshold)
-		for _, have := range rt.queues {
-			rt.queueSet[have] = true
+	if *set == nil {
+		*set = make(map[*T]bool, 2*setThreshold)
+		for _, have := range list {
+			(*set)[have] = true
 		}
 	}
-	if !rt.queueSet[q] {
-		rt.queueSet[q] = true
-		rt.queues = append(rt.queues, q)
+	if (*set)[v] {
+		return list
 	}
+	(*set)[v] = true
+	return append(list, v)
 }

@@ -207,11 +207,12 @@ func TestCachedRoutesAreBounded(t *testing.T) {
 // Exchange bindings may form cycles. Each exchange is visited once, and each queue gets one copy,
 // however many paths lead to it.
 func TestRoutingCyclesAndDuplicatePaths(t *testing.T) {
-	var many strings.Builder
+	var many, ring strings.Builder
 	var all []string
-	for i := range 2 * queueSetThreshold {
+	for i := range 2 * setThreshold {
 		name := fmt.Sprintf("q%02d", i)
 		fmt.Fprintf(&many, " %s x>%s: y>%s:", name, name, name)
+		fmt.Fprintf(&ring, " %[1]s e%[1]s=fanout x>>e%[1]s: e%[1]s>>x: e%[1]s>>e%[1]s: e%[1]s>%[1]s:", name)
 		all = append(all, name)
 	}
 	for _, k := range []struct{ name, setup, want string }{
@@ -223,6 +224,7 @@ func TestRoutingCyclesAndDuplicatePaths(t *testing.T) {
 		{"alternates of each other", "a x=direct/y y=direct/x y>a:other", ""},
 		{"alternate to itself", "x=direct/x", ""},
 		{"an alternate that leads back", "a x=direct/y y=fanout y>>x: y>a:", "a"},
+		{"many exchanges with cycles", "x=fanout" + ring.String(), strings.Join(all, " ")},
 		{"many queues, two paths", "x=fanout y=fanout x>>y:" + many.String(), strings.Join(all, " ")},
 	} {
 		t.Run(k.name, func(t *testing.T) {

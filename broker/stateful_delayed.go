@@ -402,7 +402,7 @@ func (b *Broker) addDelayed(x *exchangeRef) *delayed {
 	}
 	x.setStateful(append([]statefulExchange{d}, x.stateful()...))
 	b.StateQueues.wanted.Store(b.opt.Cluster != nil)
-	x.routes.Store(&routes{x.routes.Load().Router}) // a new pointer invalidates cached routes
+	x.routes.Store(&routes{Router: x.routes.Load().Router}) // a new pointer invalidates cached routes
 	return d
 }
 

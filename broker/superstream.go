@@ -429,8 +429,13 @@ func (top *topology) partitionQueues(x *exchangeRef) (streams []*queueRef) {
 }
 
 // partitionBindings returns the bindings from an exchange to streams, in partition order. Clients
-// hash keys over this list, so names break ties to give every node the same order. mu must be held.
+// hash keys over this list, so names break ties to give every node the same order. The result is
+// read-only: it is cached, because the consumer of each partition asks for it. mu must be held.
 func (top *topology) partitionBindings(x *exchangeRef) []*meta.Binding {
+	cache := &x.routes.Load().partitions
+	if known := cache.Load(); known != nil && !x.deleted.Load() {
+		return *known
+	}
 	bindings := slices.DeleteFunc(top.meta.BindingsFrom(x.name()), func(bd *meta.Binding) bool {
 		q := x.vhost.queues[bd.Dest]
 		return bd.ToExchange || q == nil || q.Options().Arguments.Type != "stream"
@@ -439,6 +444,7 @@ func (top *topology) partitionBindings(x *exchangeRef) []*meta.Binding {
 		return cmp.Or(cmp.Compare(partitionOrder(x), partitionOrder(y)), cmp.Compare(x.Dest, y.Dest),
 			cmp.Compare(x.Key, y.Key))
 	})
+	cache.Store(&bindings)
 	return bindings
 }
 

@@ -157,3 +157,21 @@ func TestSuperStreamSurvivesExportAndImport(t *testing.T) {
 		t.Errorf("imported %+v, exported %+v", got, from.Views.SuperStreams("/"))
 	}
 }
+
+func TestCachedPartitionsFollowTheTopology(t *testing.T) {
+	c := newScript(t)
+	expect := func(err error, want ...string) {
+		t.Helper()
+		if got := c.KnownPartitions("amq.direct"); err != nil || !slices.Equal(got, want) {
+			t.Fatalf("partitions %v, error %v; want %v", got, err, want)
+		}
+	}
+	for _, name := range []string{"a", "b"} {
+		expect(c.declare(QueueDeclare{Queue: name, Durable: true,
+			Arguments: message.Table{{Name: "x-queue-type", Value: "stream"}}}))
+	}
+	expect(c.bind("b", "amq.direct", ""), "b")
+	expect(c.bind("a", "amq.direct", ""), "a", "b")
+	expect(c.unbind("b", "amq.direct", ""), "a")
+	expect(c.deleteQueue("a"))
+}
