@@ -54,6 +54,7 @@ func (b *Broker) addExchange(def *meta.Exchange) {
 	x.routes.Store(&routes{Router: r})
 	b.delayByPolicy(x)
 	x.vhost.exchanges[def.Name] = x
+	x.vhost.exchangeNames.add(def.Name)
 	x.vhost.noteTopic(x)
 	b.exchangesByID[def.ID] = x
 }
@@ -277,6 +278,7 @@ func (b *Broker) dropExchange(x *exchangeRef) []meta.Change {
 func (b *Broker) removeExchange(x *exchangeRef) (removed []*meta.Binding, cs []meta.Change) {
 	x.deleted.Store(true)
 	delete(x.vhost.exchanges, x.def.Name)
+	x.vhost.exchangeNames.remove(x.def.Name)
 	x.vhost.sizedTopics.Delete(x.def.Name)
 	b.dropStateful(x)
 	return b.meta.DeleteExchange(x.name())

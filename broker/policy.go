@@ -341,7 +341,7 @@ func (pc *Policies) applyChangedPolicies(v *vhost) {
 	changed := v.changedPolicies
 	v.changedPolicies = nil
 	prefix := commonPrefix(changed)
-	queues, exchanges := withPrefix(v.queues, prefix), withPrefix(v.exchanges, prefix)
+	queues, exchanges := withPrefix(v.queues, &v.queueNames, prefix), withPrefix(v.exchanges, &v.exchangeNames, prefix)
 	pc.mu.Unlock()
 	concerns := func(a *appliedPolicies, t policyTarget) bool {
 		return slices.ContainsFunc(changed, func(c [2]*policy) bool {
@@ -373,15 +373,6 @@ func commonPrefix(changed [][2]*policy) (prefix string) {
 		}
 	}
 	return prefix
-}
-
-func withPrefix[T any](byName map[string]T, prefix string) (found []T) {
-	for name, x := range byName {
-		if strings.HasPrefix(name, prefix) {
-			found = append(found, x)
-		}
-	}
-	return found
 }
 
 // prematchAll calls policySet.prematch for existing queues or exchanges.

@@ -448,3 +448,21 @@ func TestChangedPatternReachesOldAndNewMatches(t *testing.T) {
 		}
 	}
 }
+
+func TestPolicyReachesNamesThatChangedSinceTheLastPolicy(t *testing.T) {
+	n := newNode(t)
+	c := &script{n.client("guest", "/"), n}
+	c.run("a1 a2=fanout")
+	n.policy("first", "^z", "all", 0, `{"message-ttl":5}`)
+	c.run("!a1 !a2=fanout a3 a4=fanout")
+	n.policy("second", "^a", "all", 0, `{"message-ttl":5}`)
+	if v := n.vhosts["/"]; v.queues["a3"].applied == nil || v.exchanges["a4"].applied == nil {
+		t.Error("the policy has missed a new queue or exchange")
+	}
+	// Other nodes apply the deletion of a virtual host's policies after they have emptied it.
+	v := n.vhosts["/"]
+	n.must(n.VHosts.Delete(t.Context(), "/"))
+	if len(withPrefix(v.exchanges, &v.exchangeNames, "a"))+len(withPrefix(v.queues, &v.queueNames, "a")) > 0 {
+		t.Error("the index has names of a deleted virtual host")
+	}
+}

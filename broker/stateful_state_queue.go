@@ -99,6 +99,7 @@ func (v *vhost) putQueue(q *queueRef) {
 	key, ok := stateKeyOf(q.def)
 	if !ok {
 		v.queues[q.def.Name] = q
+		v.queueNames.add(q.def.Name)
 		v.sorted.Store(nil)
 		return
 	}
@@ -115,6 +116,7 @@ func (v *vhost) deleteQueue(q *queueRef) {
 		return
 	}
 	delete(v.queues, q.def.Name)
+	v.queueNames.remove(q.def.Name)
 	v.sorted.Store(nil)
 }
 

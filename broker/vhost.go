@@ -51,6 +51,8 @@ type vhost struct {
 	sessions  map[*Session]bool
 	access    map[string]*sharedPermissions // by user
 	policies  *policySet
+	// queueNames and exchangeNames index queues and exchanges.
+	queueNames, exchangeNames nameIndex
 	// linkBindings holds the bindings that links had to deleted exchanges.
 	linkBindings []linkBinding
 	// loggedProtections lists the keys that logMissingProtections has reported.
@@ -325,6 +327,7 @@ func (vs *VHosts) dropVHost(v *vhost) (cs []meta.Change) {
 		vs.contents.dropStateful(x)
 	}
 	clear(v.exchanges)
+	v.exchangeNames = nameIndex{}
 	traffic := v.trafficWithoutQueues()
 	vs.totals.retired.add(&traffic)
 	v.deletedQueues.Add(1)

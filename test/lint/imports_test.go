@@ -42,7 +42,7 @@ var libraries = map[string][]string{
 	"github.com/go-jose/go-jose":          {"login"},
 	"github.com/go-ldap/ldap":             {"login"},
 	"github.com/gobwas/ws":                {"frontend", "internal/testkit"},
-	"github.com/google/btree":             {"protocol/mqtt/state"},
+	"github.com/google/btree":             {"broker", "protocol/mqtt/state"},
 	"github.com/gorilla/mux":              {"mgmt"},
 	"github.com/hashicorp/memberlist":     {"cluster/gossip"},
 	"github.com/klauspost/compress":       {"archive/export", "stream/entries"},
