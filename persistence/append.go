@@ -13,6 +13,9 @@ type Append struct {
 	weight      int64     // added to segment.weight
 	needsSync   bool      // some record must survive a restart
 	released    []release // refs that are no longer live
+
+	candidates []candidate // their positions are relative to the Append
+	attr       []byte      // scratch buffer of noteCandidate
 }
 
 // release is an amount to subtract from the live counter of the segment with that number.
@@ -36,8 +39,8 @@ func (l *Log) Begin() *Append {
 
 // Store adds a store record for the (group, index) pairs in refs. The payload consists of route,
 // the length of props in 4 bytes, props and body. The log does not interpret attr, or any flag
-// other than FlagVolatile; recovery passes both to Owner.ReplayRecord. The position of the record
-// is rel plus the base that Commit returns.
+// other than FlagVolatile; recovery passes both to Owner.ReplayRecord. The flag 64 is reserved.
+// The position of the record is rel plus the base that Commit returns.
 func (a *Append) Store(refs []uint64, flags uint8, attr, route, props, body []byte) (rel uint64) {
 	r := record{refs: refs, flags: flags, attr: attr, route: route, props: props, body: body}
 	if flags&FlagVolatile != 0 {
@@ -45,9 +48,16 @@ func (a *Append) Store(refs []uint64, flags uint8, attr, route, props, body []by
 	} else {
 		a.needsSync = true
 	}
+	var c *candidate
+	if len(attr) > 0 {
+		c = a.noteCandidate(&r)
+	}
 	at := len(a.buf)
 	var headerLen int
 	a.buf, headerLen = appendStore(a.buf, &r)
+	if c != nil {
+		c.pos, c.headerLen, c.size = uint64(at), uint32(headerLen), uint32(len(a.buf)-at-headerLen)
+	}
 	a.account(len(a.buf)-at, headerLen, len(refs)/2)
 	return uint64(at)
 }
@@ -106,7 +116,7 @@ func (a *Append) recycle() {
 	if cap(a.buf) > maxPooledBytes {
 		a.buf = nil
 	}
-	*a = Append{log: a.log, buf: a.buf[:0], released: a.released[:0]}
+	*a = Append{log: a.log, buf: a.buf[:0], released: a.released[:0], candidates: a.candidates[:0], attr: a.attr}
 	a.log.pool.Put(a)
 }
 
@@ -143,6 +153,9 @@ func (l *Log) append(a *Append) (base uint64) {
 	active.weight += a.weight
 	active.live += a.weight
 	active.largestAppend = max(active.largestAppend, int64(n))
+	for _, c := range a.candidates {
+		l.addCandidateLocked(c, base)
+	}
 	if a.needsSync {
 		l.scheduleSyncLocked()
 	}
@@ -217,8 +230,9 @@ func (l *Log) closeBatchLocked() {
 	c := l.tail.chunkFor(commitSize, l.end)
 	c.used.Add(commitSize)
 	l.end += commitSize
-	l.batches = append(l.batches, batch{seg: l.segs.active(), start: l.batchStart, end: l.end})
-	l.batchStart = l.end
+	l.batches = append(l.batches, batch{seg: l.segs.active(), start: l.batchStart, end: l.end,
+		candidates: l.candidates})
+	l.batchStart, l.candidates = l.end, nil
 	l.unwritten += commitSize
 	l.backlog.Add(commitSize)
 }

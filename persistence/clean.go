@@ -45,9 +45,19 @@ func (l *Log) cleanLoop() {
 			return
 		}
 		l.preallocate()
-		for l.ownerReady.Load() && !l.frozen.Load() && l.reclaim() {
+		for l.ownerReady.Load() && !l.frozen.Load() && l.cleanerHolds.Load() == 0 && l.reclaim() {
 			l.preallocate()
 		}
+	}
+}
+
+// HoldCleaner keeps all segments until release is called. It must be called before the first append, by an owner that
+// has live records which it cannot relocate.
+func (l *Log) HoldCleaner() (release func()) {
+	l.cleanerHolds.Add(1)
+	return func() {
+		l.cleanerHolds.Add(-1)
+		l.wakeCleaner()
 	}
 }
 
@@ -182,6 +192,8 @@ func (l *Log) waitSynced() bool {
 // freeSegment removes the oldest segment from the log and turns its file into a spare. It reports
 // whether it succeeded.
 func (l *Log) freeSegment(s *segment) bool {
+	l.holes.fillMu.Lock()
+	defer l.holes.fillMu.Unlock()
 	l.mu.Lock()
 	if l.pinnedLocked(s) { // a backup started meanwhile; unpin will wake the cleaner
 		l.mu.Unlock()
@@ -195,6 +207,9 @@ func (l *Log) freeSegment(s *segment) bool {
 		l.failLocked(err)
 		l.mu.Unlock()
 		return false
+	}
+	for _, file := range l.holes.files() {
+		l.holes.forget(file, 0, position(s.number+1, 0))
 	}
 	return true
 }
@@ -347,6 +362,11 @@ func (e *evacuation) copyPending() error {
 		b := e.buf[c.off-first.off:][:c.length+c.size]
 		if !e.log.hasSpaceForCopy(int64(len(b))) {
 			return errNoSpaceForCopy
+		}
+		if h, ok := c.cutLocator(position(e.s.number, c.off)); ok { // a copy has no hole
+			if _, err := e.log.readHole(e.file, h.pos, b); err != nil {
+				return err
+			}
 		}
 		e.relocate(c, refs[:c.refs:c.refs], b[c.length:], payloadSumForCopy(b, c))
 		refs = refs[c.refs:]

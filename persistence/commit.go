@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"time"
@@ -15,6 +16,7 @@ type batch struct {
 	seg         *segment
 	start, end  uint64
 	endsSegment bool
+	candidates  []candidate // see sideload.go
 }
 
 // committer implements group commit. In each round it takes all batches appended since the previous
@@ -30,6 +32,8 @@ type committer struct {
 	prevSegEnd uint64   // end of the last batch before seg
 	prevEnd    uint64   // end of the last batch written
 	unsynced   int64    // bytes written since the last fsync
+
+	fastestSync time.Duration // of all fsyncs so far
 
 	canSyncInline bool // the last fsync was fast and had at most one waiter
 	reported      bool // OnError has been called
@@ -242,17 +246,22 @@ func (c *committer) beginSegment(s *segment) error {
 func (c *committer) writeBatch(b batch) error {
 	l := c.log
 	c.chunks = l.tail.span(b.start, b.end, c.chunks[:0])
+	var holes []hole // a second attempt writes the payloads too
 	if !c.finalized {
+		if len(b.candidates) > 0 {
+			holes = c.sideload(b)
+		}
 		c.finalized = true
 		c.finalizeBatch(b)
 	}
-	if err := c.writeRange(b.start, b.end); err != nil {
+	skipped, err := c.writeAround(b, holes)
+	if err != nil {
 		return err
 	}
 	if err := c.zeroFillAhead(b); err != nil && !IsNoSpace(err) { // only an optimization
 		return fmt.Errorf("write segment %016x: %w", b.seg.number, err)
 	}
-	l.counters.written.Add(int64(b.end - b.start))
+	l.counters.written.Add(int64(b.end - b.start - skipped))
 	c.finalized = false
 	c.prevEnd = b.end
 	c.unsynced += int64(b.end - b.start)
@@ -281,12 +290,15 @@ func (c *committer) finalizeBatch(b batch) {
 func (c *committer) writeRange(from, to uint64) error {
 	for _, ch := range c.chunks {
 		p, at := ch.clip(from, to)
+		if len(p) == 0 {
+			continue
+		}
+		c.log.counters.writes.Add(1)
 		if err := c.seg.file.writeAt(p, offsetOf(at)); err != nil {
 			c.noteNoSpace(err)
 			return fmt.Errorf("write segment %016x: %w", c.seg.number, err)
 		}
 	}
-	c.log.counters.writes.Add(int64(len(c.chunks)))
 	return nil
 }
 
@@ -408,6 +420,7 @@ func (c *committer) sync(end uint64) error {
 		return fmt.Errorf("sync segment %016x: %w", c.seg.number, err)
 	}
 	took := time.Since(began)
+	c.fastestSync = min(cmp.Or(c.fastestSync, took), took)
 	quick := took < maxInlineSyncTime
 	l.counters.syncs.Add(1)
 	l.counters.syncTime.Add(int64(took))

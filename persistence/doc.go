@@ -37,6 +37,11 @@
 // into a spare, which a later segment reuses. The user of the log, its Owner, knows which records
 // are live and where they are. The log itself only counts the live bytes of each segment.
 //
+// # Sideloading
+//
+// The committer writes the large batches of a busy stream straight to the stream's file, and leaves
+// holes for them in the log. sideload.go and stream_tail.go state the invariants.
+//
 // # A full disk
 //
 // An append cannot be rolled back, and freeing space requires appending acknowledgements. The log
@@ -62,6 +67,7 @@
 // Log.Notify) and Options.OnFull run with roundMu or preallocMu held and must not block. The log
 // calls no method of another package while it holds any of its other locks. fileManager.mu is
 // taken last, but never under Log.mu, because files are opened while it is held.
+// Streams.appendMu and then holeTable.fillMu precede roundMu, and streamTail.writeMu follows it.
 //
 // # Files
 //
@@ -69,6 +75,7 @@
 //	append.go        appending; record.go encodes the records
 //	tail.go          the newest part of the log, in memory
 //	commit.go        the committer; notify.go registers its waiters
+//	sideload.go      records whose payloads are in stream files
 //	segment.go       one file of the log; footer.go encodes its footer
 //	files.go         open files; spares.go and prepare.go preallocate files
 //	backpressure.go  blocking publishers; reserve.go reserves space for large messages

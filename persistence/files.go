@@ -12,13 +12,14 @@ import (
 // maxOpenFiles limits how many files of sealed segments stay open for readers.
 const maxOpenFiles = 64
 
-// segmentFile is the file of a segment. fileManager.mu guards all fields except written, which only
-// the committer uses.
+// segmentFile is the file of a segment. fileManager.mu guards all fields except written and sparse, which
+// only the committer and recovery set.
 type segmentFile struct {
 	file    File  // nil while closed
 	users   int   // current readers, plus the committer until it seals the segment
 	dropped bool  // the segment was reclaimed; new readers are refused
 	written int64 // all bytes before this offset have been written, possibly before recycling
+	sparse  bool  // the committer has left holes, which are an exception to that
 }
 
 func (h *segmentFile) writeAt(b []byte, off uint32) error {

@@ -76,6 +76,9 @@ func (l *Log) start(end uint64, hasMarker bool) error {
 	if err := removeShutdownMarker(l.opts.FS); err != nil {
 		return err
 	}
+	if streams := l.opts.Sideload.Streams; streams != nil {
+		streams.log.Store(l)
+	}
 	l.work.wg.Go(l.work.committer.run) // exits when Close closes work.stop
 	l.work.wg.Go(l.cleanLoop)          // exits when Close closes work.stop
 	l.wakeCleaner()

@@ -41,6 +41,12 @@ func (l *Log) Read(pos uint64, size uint32, dst []byte) ([]byte, error) {
 			continue
 		}
 		payload, err := payloadOf(b, size)
+		if errors.Is(err, errPayloadChecksum) {
+			if _, err := l.readHole(file, pos, b); err != nil {
+				return dst[:at], err
+			}
+			payload, err = payloadOf(b, size)
+		}
 		if err != nil {
 			return dst[:at], l.corruptionError(s, pos, err)
 		}

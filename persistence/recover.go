@@ -217,6 +217,10 @@ func (r *recovery) replayStore(s *segment, off uint32, h *recordHeader) {
 	s.largestAppend = max(s.largestAppend, int64(h.length+h.size))
 	s.weight += int64(h.refCount) * refWeight(h.size)
 	pos := position(s.number, off)
+	if hole, ok := h.cutLocator(pos); ok {
+		l.holes.add(hole)
+		s.file.sparse = true
+	}
 	h.eachRef(func(group, index uint64) {
 		r.noteLastRecord(group, false)
 		if !l.opts.Owner.ReplayRecord(pos, h.size, h.flags, group, index, h.attr) {

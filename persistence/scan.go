@@ -118,7 +118,7 @@ func (s *segmentScanner) readBatch(start uint32) (c commitRecord, after uint32, 
 		s.headers = append(s.headers, b...)
 		s.offsets = append(s.offsets, off)
 		s.sums = binary.LittleEndian.AppendUint32(s.sums, h.sum)
-		if h.size > 0 {
+		if _, hasHole := h.cutLocator(0); h.size > 0 && !hasHole { // the payload of a hole was fsynced first
 			sum, err := s.checksumRange(int64(off)+int64(h.length), int64(h.size))
 			if err != nil || sum != h.payloadSum {
 				return c, 0, err

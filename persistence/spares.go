@@ -139,6 +139,9 @@ func (f *fileManager) recycle(s *segment, file File, want int64) error {
 	defer f.unlockPrep()
 	f.pool.serial++
 	sp := spare{name: spareName(f.pool.serial), size: s.size, file: file, written: s.size}
+	if s.file.sparse {
+		sp.written = 0
+	}
 	err := f.fs.Rename(segmentName(s.number), sp.name)
 	full := IsNoSpace(err) // a rename can need space on XFS
 	if full {

@@ -23,6 +23,7 @@ import (
 //     progress. As after a crash, the files may duplicate messages in the copy of the log. None is
 //     missing, because a message reaches a stream file before it is released from the log, and none
 //     is newer than the log, which would contradict the other replicas of a restored cluster.
+//   - The holes in that part of the log are filled first, so the tails of stream files are left out.
 
 // Store combines the three stores of a node.
 type Store struct {
@@ -55,6 +56,12 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 	}
 	if listErr != nil {
 		return listErr
+	}
+	durable := s.Log.Durable()
+	for _, file := range s.Log.holes.files() {
+		if err := s.Log.fillHoles(file, 0, durable); err != nil {
+			return err
+		}
 	}
 	b := newBackupWriter(ctx, w)
 	if err := b.begin(); err != nil {
@@ -160,8 +167,10 @@ func (s *Streams) list() (files []listedFile, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("list %s: %w", streamDir, err)
 	}
+	markers := parseTailMarkers(names)
 	for _, name := range names {
-		if _, _, ok := parseStreamName(name); !ok {
+		id, first, ok := parseStreamName(name)
+		if !ok {
 			continue
 		}
 		f := listedFile{name: streamDir + "/" + name}
@@ -175,6 +184,9 @@ func (s *Streams) list() (files []listedFile, err error) {
 		}
 		if err != nil {
 			return nil, fmt.Errorf("open %s: %w", f.name, err)
+		}
+		if m := markers[id]; len(m) > 0 && m[len(m)-1].first == first {
+			f.size = min(f.size, m[len(m)-1].size)
 		}
 		files = append(files, f)
 	}

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/stream"
@@ -25,16 +26,19 @@ type Streams struct {
 	fs      FS
 	salvage bool
 	logger  *slog.Logger
+	log     atomic.Pointer[Log] // set when a Log opens with these Streams
 
 	// appendMu is held for reading during an append, and for writing while a backup records the
 	// sizes of the files. It is taken before mu.
 	appendMu iolock.RWMutex
 
-	mu               sync.Mutex          // guards the fields below
-	unopened         map[uint64][]uint64 // for each unopened stream, the first message number of each file
-	pinned           bool                // a backup is copying the files
-	backups          int                 // the backups that are copying, or deleting their deferredRemovals
-	deferredRemovals []string            // files to delete after the backup
+	mu               sync.Mutex              // guards the fields below
+	unopened         map[uint64][]uint64     // for each unopened stream, the first message number of each file
+	markers          map[uint64][]tailMarker // of the unopened streams
+	opened           map[uint64]*Stream
+	pinned           bool     // a backup is copying the files
+	backups          int      // the backups that are copying, or deleting their deferredRemovals
+	deferredRemovals []string // files to delete after the backup
 }
 
 // OpenStreams lists the existing stream files. If salvage is set, Streams.Open skips and logs
@@ -49,7 +53,8 @@ func OpenStreams(fsys FS, salvage bool, logger *slog.Logger) (*Streams, error) {
 			return nil, fmt.Errorf("sync %s: %w", streamDir, err)
 		}
 	}
-	s := &Streams{fs: fsys, salvage: salvage, logger: logger, unopened: map[uint64][]uint64{}}
+	s := &Streams{fs: fsys, salvage: salvage, logger: logger, unopened: map[uint64][]uint64{},
+		markers: parseTailMarkers(names), opened: map[uint64]*Stream{}}
 	for _, name := range names { // sorted, so each stream's files are in order
 		if id, first, ok := parseStreamName(name); ok {
 			s.unopened[id] = append(s.unopened[id], first)
@@ -85,8 +90,19 @@ func (s *Streams) Remove(id uint64) error {
 		}
 	}
 	s.mu.Lock()
+	opened := s.opened[id]
+	delete(s.opened, id)
+	delete(s.markers, id)
 	delete(s.unopened, id)
 	s.mu.Unlock()
+	if opened != nil {
+		opened.stopTail()
+	}
+	for _, m := range parseTailMarkers(all)[id] {
+		if err := s.removeTail(m); err != nil {
+			return err
+		}
+	}
 	return s.remove(names)
 }
 
@@ -164,6 +180,7 @@ type Stream struct {
 	// replacement.Install use them.
 	renamed  bool
 	replaced []string
+	tail     streamTail
 
 	// renameMu is held for reading while a file is read by its name, and for writing while a replacement takes over
 	// a name. It is taken after Streams.appendMu, and before mu.
@@ -209,17 +226,21 @@ func (s *Stream) Trim(start uint64) error {
 	if err := s.finishReplacement(); err != nil {
 		return err
 	}
-	s.mu.Lock()
-	for len(s.files) > 0 && s.files[0].next-1 <= start { // oldest first, so that a crash leaves no gap
-		s.trimmed = append(s.trimmed, streamName(s.id, s.files[0].first))
-		s.lastTrimmed, s.files = s.files[0], s.files[1:]
+	var detachErr error
+	for _, f := range s.filesBelow(start) { // oldest first, so that a crash leaves no gap
+		if detachErr = s.detach(f); detachErr != nil {
+			break // deleting the earlier files may free the disk
+		}
+		s.trimmed = append(s.trimmed, streamName(s.id, f.first))
+		s.mu.Lock()
+		s.lastTrimmed, s.files = f, s.files[1:]
+		s.mu.Unlock()
 	}
-	s.mu.Unlock()
 	if err := s.streams.remove(s.trimmed); err != nil {
 		return err
 	}
 	s.trimmed = nil
-	return nil
+	return detachErr
 }
 
 // findLocked returns the file that holds message seq, or else the first file after it, or nil if

@@ -10,12 +10,29 @@ import (
 
 // Append implements stream.Files. After an error, it may be called again with the same or later
 // chunks.
-func (s *Stream) Append(chunks []stream.Chunk, begin bool) error {
-	if len(chunks) == 0 {
+func (s *Stream) Append(chunks []stream.Chunk, begin bool) (err error) {
+	if chunks = chunksFrom(chunks, s.tail.adopted); len(chunks) == 0 {
 		return nil
 	}
 	s.streams.appendMu.RLock()
 	defer s.streams.appendMu.RUnlock()
+	if s.tail.marker.size > 0 && !begin {
+		if chunks, err = s.adopt(chunks); len(chunks) == 0 {
+			return err
+		}
+	}
+	if err := s.dropTail(); err != nil {
+		return err
+	}
+	if err := s.appendChunks(chunks, begin); err != nil {
+		return err
+	}
+	s.beginTail(s.last(), chunks)
+	return nil
+}
+
+// appendChunks is the ordinary append, which writes the chunks.
+func (s *Stream) appendChunks(chunks []stream.Chunk, begin bool) error {
 	first := chunks[0].Offset + 1
 	if err := s.rollBackFailedAppend(); err != nil {
 		return err

@@ -18,10 +18,14 @@ func (s *Streams) Open(id uint64, salvage bool) (stream.Files, error) {
 		return nil, err
 	}
 	s.mu.Lock()
-	firsts := s.unopened[id]
+	firsts, markers := s.unopened[id], s.markers[id]
+	delete(s.markers, id)
 	delete(s.unopened, id)
 	s.mu.Unlock()
 	t := &Stream{streams: s, id: id}
+	if len(markers) > 0 {
+		t.tail.marker = markers[len(markers)-1]
+	}
 	for i, first := range firsts {
 		if f := t.last(); f != nil && f.cleaned > 0 && first < f.next { // a crash has interrupted its replacement
 			if err := s.removeNow([]string{streamName(id, first)}); err != nil {
@@ -45,6 +49,12 @@ func (s *Streams) Open(id uint64, salvage bool) (stream.Files, error) {
 			t.files = append(t.files, f)
 		}
 	}
+	if err := t.removeStaleMarkers(markers); err != nil {
+		return nil, err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.opened[id] = t
 	return t, nil
 }
 
@@ -66,6 +76,9 @@ func (s *Stream) load(first, next uint64) (*streamFile, error) {
 	header, err := readPadded(file, 0, streamHeaderSize)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", name, err)
+	}
+	if next == 0 && first == s.tail.marker.first {
+		return f, s.loadBeforeTail(f, file, size, header)
 	}
 	lastAppend := int64(0)
 	if !f.loadSeal(file, size) {

@@ -85,6 +85,14 @@ func (r *replacement) Install() error {
 	if err := s.rollBackFailedAppend(); err != nil { // afterwards it would truncate the new file
 		return err
 	}
+	for _, old := range s.filesBelow(f.next - 1) {
+		if old.first < f.first {
+			continue
+		}
+		if err := s.detach(old); err != nil {
+			return err
+		}
+	}
 	s.renameMu.Lock()
 	defer s.renameMu.Unlock()
 	if err := s.streams.fs.Rename(r.name, streamName(s.id, f.first)); err != nil {

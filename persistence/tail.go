@@ -14,7 +14,7 @@ const (
 )
 
 // chunk is a contiguous piece of the log in memory. An append never spans chunks. Bytes below used
-// are immutable, except those of COMMIT records, which only the committer accesses.
+// are immutable, except for COMMIT records, locators and header CRCs, which only the committer accesses.
 type chunk struct {
 	base uint64 // position of buf[0]
 	buf  []byte
@@ -43,6 +43,7 @@ type tail struct {
 	size          int64 // total size of the chunks in the list
 	limit         int64 // size is allowed above this only for unsynced data
 	nextChunkSize int
+	synced        uint64 // the last argument of evict
 }
 
 // chunkFor returns a chunk with space for n bytes at position pos. Log.mu must be held.
@@ -53,6 +54,7 @@ func (t *tail) chunkFor(n int, pos uint64) *chunk {
 			return c
 		}
 	}
+	t.evict(t.synced) // a large round reuses old chunks one by one, instead of allocating new ones
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c := t.allocChunk(n)
@@ -81,6 +83,7 @@ func (t *tail) allocChunk(n int) *chunk {
 func (t *tail) evict(written uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	t.synced = written
 	n := 0
 	for n < len(t.chunks) && t.size > t.limit && t.chunks[n].end() <= written {
 		c := t.chunks[n]

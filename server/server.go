@@ -395,6 +395,7 @@ func (s *Server) openStreams() (err error) {
 		return err
 	}
 	s.stores = stream.NewStores(stream.Options{Directory: s.streams, Logger: s.opt.Logger,
+		FlushBytes: s.opt.Trial.StreamFlushBytes, BudgetUnit: stream.DefaultFlushBytes,
 		OnBlocked: func(blocked bool) { s.broker.Alarms.SetStreamsBlocked(blocked) },
 		OnChange:  func(id uint64, flushed stream.Page) { s.idIndex.StreamChanged(id, flushed) }})
 	s.idIndex = history.NewIndex(persistence.IndexFiles{FS: s.opt.Trial.FS}, s.stores, s.opt.Logger)
@@ -414,7 +415,8 @@ func (s *Server) openLog(state *startupState) (err error) {
 	s.log, err = persistence.Open(persistence.Options{FS: s.opt.Trial.FS, Owner: owner, Locked: true,
 		Incarnation: state.incarnation, MustExist: state.logCreated, Salvage: s.opt.Salvage, OnError: s.logFailed,
 		OnFull: func(full bool) { s.broker.Alarms.Set(broker.DiskAlarm, full) }, Logger: s.opt.Logger,
-		Tombstoned: deleted})
+		Tombstoned: deleted, Sideload: persistence.SideloadOptions{Streams: s.streams,
+			Describe: queue.StreamAttribute, Eager: s.opt.Trial.StreamFlushBytes > 0}})
 	if err != nil {
 		return fmt.Errorf("open message store in %s: %w", s.opt.DataDir, err)
 	}

@@ -86,7 +86,9 @@ func (r *Record) Size() int { return len(r.Route) + 4 + len(r.Props) + len(r.Bod
 var emptyRoute = []byte{0, 0}
 
 // IsBatchRoute reports whether a record with this route can be a batch. A large batch has a stamp as its route.
-func IsBatchRoute(route []byte) bool { return len(route) == len(emptyRoute) || len(route) == stampSize }
+func IsBatchRoute(route []byte) bool {
+	return len(route) == len(emptyRoute) || len(route) == stampSize && route[0] == stampSize-2
+}
 
 // batchHeaderSize is the size of a batch header without its filter hashes: the format, the message
 // count and the entry count.
@@ -135,6 +137,11 @@ func appendRecord(dst []byte, r *Record) []byte {
 	dst = binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(dst, size), uint64(r.Time))
 	dst = binary.LittleEndian.AppendUint32(append(dst, r.Route...), uint32(len(r.Props)))
 	return append(append(dst, r.Props...), r.Body...)
+}
+
+// AppendBatchPrefix appends what precedes the payload of a batch's record in a chunk.
+func AppendBatchPrefix(dst []byte, size uint32, ms int64) []byte {
+	return binary.LittleEndian.AppendUint64(binary.LittleEndian.AppendUint32(dst, size|batchBit), uint64(ms))
 }
 
 // decode reads the first record of data into b, except for its offset. It returns the encoded size

@@ -17,6 +17,9 @@
 // After a restart the owner appends the records that it has not released again, and the Store skips
 // those that its files already have. A Store therefore never reads the message store.
 //
+// Package persistence may have written large batches to the end of the file already, and then skips
+// their write in step 3. That tail is not part of the file as this package sees it.
+//
 // # Invariants
 //
 //   - Readers and segment files get committed messages only, so a file is never truncated and an

@@ -17,7 +17,7 @@ type Files interface {
 	// Segments lists the files, oldest first.
 	Segments() []Segment
 	// Append adds consecutive chunks and returns once they are durable. They start a new file if
-	// begin is set or if they leave a gap. After an error none of them is stored.
+	// begin is set or if they leave a gap. After an error the caller repeats all that it still retains.
 	Append(chunks []Chunk, begin bool) error
 	// Read returns the chunk that contains offset, or else the next one, or else an empty page. It
 	// grows *buf as needed. If the error is a corruption, the page has the offsets of the messages
@@ -59,6 +59,16 @@ type Segment struct {
 type Chunk struct {
 	Page
 	Oldest, Newest int64
+	Room           int64 // the payload bytes after the chunk that complete its segment
+}
+
+// From returns the batches of c that end after offset.
+func (c Chunk) From(offset uint64) Chunk {
+	c.Page = c.cut(offset, c.End)
+	if b := (Batch{}); b.decode(c.Data) > 0 {
+		c.Oldest = b.Time
+	}
+	return c
 }
 
 // IsCorrupt reports whether err means that messages are permanently unreadable on this node.

@@ -162,6 +162,7 @@ func (s *Store) appendLocked(r Record) {
 	c.Data = appendRecord(c.Data, &r)
 	s.end, s.newest = r.Offset+uint64(r.Count), r.Time
 	c.End, c.Newest, c.closed = s.end, r.Time, len(c.Data) >= maxChunkBytes
+	c.Room = s.limits.SegmentBytes - s.segments[len(s.segments)-1].Bytes
 	if cap(c.Data) != before {
 		s.addBuffered(cap(c.Data) - before)
 	}

@@ -13,9 +13,10 @@ import (
 // Options configures Stores.
 type Options struct {
 	Directory Directory
-	// FlushBytes is how much a stream collects before it is flushed. 0 means 4 MiB. The other
-	// memory limits are multiples of it.
+	// FlushBytes is how much a stream collects before it is flushed. 0 means 4 MiB.
 	FlushBytes int
+	// The memory limits are multiples of BudgetUnit, which is raised to FlushBytes if it is lower.
+	BudgetUnit int
 	// OnBlocked is called with true when flushing fails and too much is waiting for it, and with
 	// false when that is over. The node must block publishers meanwhile. It may be nil.
 	OnBlocked func(blocked bool)
@@ -27,8 +28,9 @@ type Options struct {
 }
 
 const (
-	defaultFlushBytes = 4 << 20
-	// The following limits are multiples of Options.FlushBytes. Beyond nodeBudget (64 MiB), the
+	// DefaultFlushBytes is the default of Options.FlushBytes.
+	DefaultFlushBytes = 4 << 20
+	// The following limits are multiples of Options.BudgetUnit. Beyond nodeBudget (64 MiB), the
 	// largest streams are flushed early. Beyond streamBacklog (24 MiB) in one stream or nodeBacklog
 	// (96 MiB) in all, publishers wait.
 	streamBacklog = 6
@@ -66,7 +68,8 @@ type Stores struct {
 
 // NewStores starts the workers, which run until Close.
 func NewStores(o Options) *Stores {
-	o.FlushBytes = cmp.Or(o.FlushBytes, defaultFlushBytes)
+	o.FlushBytes = cmp.Or(o.FlushBytes, DefaultFlushBytes)
+	o.BudgetUnit = max(o.BudgetUnit, o.FlushBytes)
 	n := &Stores{opt: o, open: map[uint64]*Store{}, sizes: map[*Store]int{}, failing: map[*Store]bool{}}
 	n.wakeup.L = &n.mu
 	for range flushWorkers {
@@ -173,14 +176,14 @@ func (n *Stores) account(s *Store, size, delta int) {
 	if n.sizes[s] = size; size == 0 {
 		delete(n.sizes, s)
 	}
-	limit := streamBacklog * n.opt.FlushBytes
+	limit := streamBacklog * n.opt.BudgetUnit
 	switch before := size - delta; {
 	case before <= limit && size > limit:
 		n.oversized++
 	case before > limit && size <= limit:
 		n.oversized--
 	}
-	if n.buffered += delta; n.buffered > nodeBudget*n.opt.FlushBytes && !n.overspent {
+	if n.buffered += delta; n.buffered > nodeBudget*n.opt.BudgetUnit && !n.overspent {
 		n.overspent = true
 		n.wakeup.Signal()
 	}
@@ -190,7 +193,7 @@ func (n *Stores) account(s *Store, size, delta int) {
 }
 
 // isBehind reports whether too much is waiting to be flushed. n.mu must be held.
-func (n *Stores) isBehind() bool { return n.oversized > 0 || n.buffered > nodeBacklog*n.opt.FlushBytes }
+func (n *Stores) isBehind() bool { return n.oversized > 0 || n.buffered > nodeBacklog*n.opt.BudgetUnit }
 
 // runWorker processes the queue until it is empty after Close.
 func (n *Stores) runWorker() {
@@ -222,7 +225,7 @@ func (n *Stores) runWorker() {
 
 // largestLocked returns the Stores to flush so that a quarter of the node's budget is free.
 func (n *Stores) largestLocked() (largest []*Store) {
-	excess := n.buffered - nodeBudget*n.opt.FlushBytes*3/4
+	excess := n.buffered - nodeBudget*n.opt.BudgetUnit*3/4
 	for _, s := range slices.SortedFunc(maps.Keys(n.sizes), func(a, b *Store) int {
 		return cmp.Or(cmp.Compare(n.sizes[b], n.sizes[a]), cmp.Compare(a.id, b.id))
 	}) {

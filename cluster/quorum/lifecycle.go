@@ -38,6 +38,12 @@ func (n *Node) newReplica(q *Queue, own Replica, rec *recovery) *replica {
 	}
 	if err != nil {
 		r.fail(err)
+		// The cleaner cannot rewrite entries that were not loaded, and recovery would take reclaimed ones for applied.
+		if slices.ContainsFunc(r.trailers, func(t trailerRef) bool { return t.index > r.applied }) {
+			r.releaseCleaner = n.log.HoldCleaner()
+			n.opts.Logger.Warn("the message store frees no disk space until a stopped replica is replaced or its queue is deleted",
+				"vhost", q.VHost, "queue", q.Name)
+		}
 	}
 	return r
 }
@@ -87,7 +93,13 @@ func (r *replica) resume(rec *recovery) error {
 	if err != nil {
 		return err
 	}
-	es, unapplied, err := rec.uncommittedEntries(r.n.readContent)
+	es, unapplied, err := rec.uncommittedEntries(func(at record, attr []byte) (content, error) {
+		c, err := r.n.readContent(at.pos, at.size)
+		if r.stream != nil && stream.IsCorrupt(err) && slices.Equal(conf.GetVoters(), []uint64{r.self}) {
+			return r.stream.lostBatch(attr, err)
+		}
+		return c, err
+	})
 	r.unappliedByIndex, r.applied, r.membersReplayed = unapplied, rec.commit, replayed
 	r.setConf(conf)
 	r.last = lastEntry{index: rec.lastIndex, term: rec.termOf(rec.lastIndex)}
@@ -145,6 +157,10 @@ func (r *replica) writeTombstone() (pos uint64) {
 		r.dropUnapplied(index)
 	}
 	r.state, r.trailers = newAppliedState(), nil
+	if r.releaseCleaner != nil {
+		r.releaseCleaner()
+		r.releaseCleaner = nil
+	}
 	return pos
 }
 

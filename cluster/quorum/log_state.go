@@ -19,6 +19,8 @@ type logState struct {
 
 	membersPos uint64 // position of the trailer with the last membership change; see membersDurable
 
+	releaseCleaner func() // nil unless the replica has entries that it could not load; see newReplica
+
 	awaitsDefinition bool // the node has not stored the replica's definition yet; see definition.go
 	membersReplayed  bool // for start: the newest trailer lacks committed membership changes
 }

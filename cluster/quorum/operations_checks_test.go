@@ -8,6 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/quorum"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // healTimeout is how much virtual time a cluster without faults may need to recover. Dead letters
@@ -40,7 +41,8 @@ func (s state) String() string {
 // observe compares the replicas of a node with all earlier observations.
 func (st *states) observe(p *process) {
 	for _, r := range p.replicas.Inspect() {
-		if r.Fault != nil && !p.crashed.Load() {
+		// A damaged segment file may have held the payload of an unapplied entry. awaitRepair requires a replacement.
+		if r.Fault != nil && !p.crashed.Load() && !(p.damaged.Load() && stream.IsCorrupt(r.Fault)) {
 			st.sim.violation("the replica of queue %d on %s has stopped: %v", r.Queue, p.name, r.Fault)
 		}
 		// A crash can undo the origin of a converted queue before any other replica has it.

@@ -251,6 +251,7 @@ func (p *process) open() (err error) {
 	p.replicas.KeepEntries(40)
 	p.log, err = persistence.Open(persistence.Options{FS: p.disk.files, Owner: p.replicas,
 		Locked: true, SegmentSize: 64 << 10, CacheBytes: 64 << 10,
+		Sideload:    persistence.SideloadOptions{Streams: segments, Describe: queue.StreamAttribute, Eager: true},
 		Incarnation: p.sim.starts.Add(1), Logger: logger,
 		OnFull:  func(full bool) { p.broker.Alarms.Set(broker.DiskAlarm, full) },
 		OnError: func(err error) { p.failed(err); p.broker.Fail() }})
@@ -287,6 +288,7 @@ func (p *process) release() {
 	}
 	if p.log != nil {
 		_ = p.log.Close() // fails after a crash
+		sideloaded.Add(p.log.Stats().Sideloaded)
 	}
 }
 

@@ -290,7 +290,7 @@ func (rec *recovery) applyDetachedOps() {
 // with read, and returns them with their locations. The locations are complete even if it returns a
 // read error.
 func (rec *recovery) uncommittedEntries(
-	read func(pos uint64, size uint32) (content, error),
+	read func(at record, attr []byte) (content, error),
 ) (es []*pb.Entry, unapplied map[uint64]*unappliedEntry, err error) {
 	unapplied = map[uint64]*unappliedEntry{}
 	before := rec.state.watermarks
@@ -307,7 +307,7 @@ func (rec *recovery) uncommittedEntries(
 			o := e.ops[k]
 			u.advance(&o)
 			if o.kind == opStore {
-				c, readErr := read(e.locations[next].pos, e.locations[next].size)
+				c, readErr := read(e.locations[next].record, o.attr)
 				if readErr != nil { // continue: the message store needs the locations of all live records
 					err = readErr
 				}

@@ -182,6 +182,19 @@ func (s *streamReplica) refill() {
 	})
 }
 
+// lostBatch stands in for a corrupt batch in an unapplied entry of the only voter. The batch may have been sideloaded,
+// and a damaged segment file must not stop a replica that nothing can replace. Any other record keeps its error.
+func (s *streamReplica) lostBatch(attr []byte, err error) (content, error) {
+	_, count := queue.StreamAttribute(attr)
+	if count == 0 {
+		return content{}, err
+	}
+	s.r.n.opts.Logger.Error("a batch of a stream is corrupt, and no other replica has it; readers skip its messages",
+		"vhost", s.name.VHost, "stream", s.name.Stream, "messages", count, "err", err)
+	lost := (&stream.Batch{Count: count, Format: stream.FormatLost}).Record(nil)
+	return content{route: lost.Route, props: lost.Props}, nil
+}
+
 // apply passes a stored message or state record of a committed entry to the Store. r.mu must be held.
 func (s *streamReplica) apply(o *op) {
 	if o.x >= keyBase {

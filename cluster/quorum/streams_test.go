@@ -22,7 +22,17 @@ import (
 // TestStreams is TestOperations for streams. Their segments and flushes are so small that rolling,
 // retention, log cleaning and catch-ups happen in every seed. streams_clients_test.go has the
 // workload, and streams_checks_test.go the checks.
-func TestStreams(t *testing.T) { runSeeds(t, newStreamSimulation) }
+func TestStreams(t *testing.T) {
+	t.Cleanup(func() {
+		if t.Logf("%d batches were sideloaded", sideloaded.Load()); sideloaded.Load() == 0 {
+			t.Error("the simulation does not reach sideloading")
+		}
+	})
+	runSeeds(t, newStreamSimulation)
+}
+
+// sideloaded counts the records with holes of all simulated processes that have ended.
+var sideloaded atomic.Int64
 
 // The streams of the simulation.
 const (

@@ -26,7 +26,13 @@ type Options struct {
 	// Network carries the node's listeners, inter-node connections and links; nil means the operating
 	// system's network.
 	Network hostnet.Network
+	// StreamFlushBytes, unless 0, replaces stream.Options.FlushBytes and sets persistence.SideloadOptions.Eager,
+	// so that a light load takes the paths of a heavy one.
+	StreamFlushBytes int
 }
+
+// StreamFlushVariable, followed by a number, is the environment entry that sets Options.StreamFlushBytes.
+const StreamFlushVariable = "LEVERET_TRIAL_STREAM_FLUSH="
 
 // Disk is one process's access to a simulated disk.
 type Disk interface {

@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/streams"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -112,7 +113,8 @@ func runFaults(t *testing.T, kinds []fault, share float64) {
 	// With the shortest delay, automatic rebalancing runs between the steps and during the operations.
 	plugins := "," + linkPlugins + "," + messagingPlugins + "\n"
 	nodes := prepareCluster(t, *faultsNodes, strings.Replace(kafkaConfig, "\n", plugins, 1)+messagingConfig+
-		"disk_free_limit.absolute = 10MB\nqueue_leader_rebalancing_delay = 2000\n")
+		"disk_free_limit.absolute = 10MB\nqueue_leader_rebalancing_delay = 2000\n",
+		trial.StreamFlushVariable+"32768") // the load is too light to be sideloaded otherwise
 	seeds := listenForKafka(nodes...)
 	f := newFaultRun(t, nodes)
 	for _, n := range nodes {

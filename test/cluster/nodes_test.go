@@ -44,11 +44,11 @@ func startClusterWith(t *testing.T, count int, extraConfig string) []*node {
 }
 
 // prepareCluster configures the nodes of a cluster without starting them.
-func prepareCluster(t *testing.T, count int, extraConfig string) []*node {
+func prepareCluster(t *testing.T, count int, extraConfig string, environ ...string) []*node {
 	t.Helper()
 	nodes, first := make([]*node, count), testcluster.Reserve(t, count)
 	for i := range nodes {
-		nodes[i] = prepareNode(t, first, i, count, "secret", extraConfig)
+		nodes[i] = prepareNode(t, first, i, count, "secret", extraConfig, environ...)
 	}
 	return nodes
 }
@@ -72,17 +72,17 @@ func launchCluster(t *testing.T, nodes []*node) {
 
 // prepareNode configures node i of a cluster without starting it. first comes from testcluster.Reserve.
 // It appends extraConfig to the configuration.
-func prepareNode(t testing.TB, first, i, count int, secret, extraConfig string) *node {
+func prepareNode(t testing.TB, first, i, count int, secret, extraConfig string, environ ...string) *node {
 	t.Helper()
-	n := prepareStandalone(t, first+i, i)
+	n := prepareStandalone(t, first+i, i, environ...)
 	n.Configure(clusterConfig(first, i, count, secret) + extraConfig)
 	return n
 }
 
 // prepareStandalone configures a standalone node without starting it.
-func prepareStandalone(t testing.TB, number, i int) *node {
+func prepareStandalone(t testing.TB, number, i int, environ ...string) *node {
 	t.Helper()
-	n := &node{testcluster.NewNode(t, number), t}
+	n := &node{testcluster.NewNode(t, number, environ...), t}
 	n.Configure("node_name = " + n.name(i) + "\n")
 	return n
 }

@@ -36,6 +36,7 @@ type oneOf []any
 
 // plan is everything that a run does.
 type plan struct {
+	seed uint64
 	combination
 	random  *rand.Rand // of the feature that is being applied
 	config  string
@@ -107,7 +108,7 @@ const (
 )
 
 func newPlan(seed uint64, c combination) *plan {
-	p := &plan{combination: c, random: newRandom(seed, "rounds"), queue: workQueue, key: workQueue,
+	p := &plan{seed: seed, combination: c, random: newRandom(seed, "rounds"), queue: workQueue, key: workQueue,
 		settings: object{}, exchangePolicy: object{}, shovelKeys: object{}, bodySize: 100, workers: 1, prefetch: 500}
 	for i := range p.rounds {
 		r := &p.rounds[i]

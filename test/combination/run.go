@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -116,9 +117,13 @@ func (r *run) startNodes() {
 		plugins = append(plugins, r.plugins...)
 	}
 	config += "enabled_plugins = " + strings.Join(plugins, ",") + "\n"
+	var environ []string
+	if r.has("stream") && r.seed%2 == 1 { // the load is too light to be sideloaded otherwise
+		environ = []string{trial.StreamFlushVariable + "512"}
+	}
 	first := testcluster.Reserve(r.t, count)
 	for i := range count {
-		n := &node{testcluster.NewNode(r.t, first+i), fmt.Sprintf("n%d@%s", i, testcluster.NodeIP(first+i))}
+		n := &node{testcluster.NewNode(r.t, first+i, environ...), fmt.Sprintf("n%d@%s", i, testcluster.NodeIP(first+i))}
 		identity := "node_name = " + n.name + "\n"
 		if count > 1 {
 			identity = testcluster.ClusterConfig(first, i, count, "secret")

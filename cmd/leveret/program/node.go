@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -19,6 +20,7 @@ import (
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
 	"github.com/leveretmq/leveret/cmd/leveret/logs"
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -190,6 +192,12 @@ func (n *node) serverOptions(o config.Options) server.Options {
 	if o.Cluster.NoStandby {
 		n.port.Release()
 		so.Cluster.Port = nil
+	}
+	for _, entry := range n.process.Environ {
+		if value, ok := strings.CutPrefix(entry, trial.StreamFlushVariable); ok {
+			size, _ := strconv.ParseUint(value, 10, 24) // anything but a number leaves the default
+			so.Trial.StreamFlushBytes = int(size)
+		}
 	}
 	if n.process.Simulate != nil {
 		so.Trial.Network = n.network
