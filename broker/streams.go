@@ -347,6 +347,17 @@ func (st *Stream) LocalBounds() (start, end uint64, ok bool) {
 	return status.Start, max(status.Committed, status.Start), true
 }
 
+// IsReplicated reports whether the stream is a Raft group.
+func (st *Stream) IsReplicated() bool { return st.ref.Load().replicated != nil }
+
+// LocalStore returns this node's replica, or nil.
+func (st *Stream) LocalStore() *stream.Store {
+	if f, ok := st.follower(); ok {
+		return f.Store
+	}
+	return st.b.localStore(st.id)
+}
+
 // CheckStreamPublish checks that the disk has space for an append of the given size. The caller must
 // append right afterwards. If ok is false, the disk alarm stays raised until there is space. An error
 // means that the append can never fit.

@@ -92,6 +92,8 @@ var StreamErrorNames = [...]string{
 // StreamCounters holds the node's totals for the stream protocol since startup, including closed
 // connections.
 type StreamCounters struct {
+	SendfileBytes atomic.Uint64 // delivered from segment files without verification
+
 	Enabled atomic.Bool                          // the node has a stream protocol server
 	Errors  [len(StreamErrorNames)]atomic.Uint64 // by code
 }

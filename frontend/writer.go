@@ -43,7 +43,8 @@ type Writer struct {
 	isRefused  map[Resumer]bool
 	end        *segmentEnd // if not nil, output beyond this point of cur is dropped; see seal
 
-	lastInlineFlush time.Time // see FlushRemoteDeliveries
+	lastInlineFlush time.Time     // see FlushRemoteDeliveries
+	turn            chan struct{} // see BusyLocked; nil if nobody waits
 }
 
 func newWriter(nc net.Conn, pool *sync.Pool, budget *broker.Budget, tryWrite func([]byte) int) *Writer {
@@ -153,17 +154,31 @@ func (w *Writer) Flush() {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.endInlineWriteLocked(s)
+}
+
+// endInlineWriteLocked leaves the unwritten bytes in s, and all later output, to the writer goroutine.
+func (w *Writer) endInlineWriteLocked(s *Segment) {
 	if w.writing = false; len(s.b) == 0 {
 		w.recycle(s)
 		w.usage.writing = 0
 	} else {
 		w.partial = s
 	}
+	w.signalTurnLocked()
+	w.startLocked()
+}
+
+// signalTurnLocked wakes the goroutines that wait for output to be written.
+func (w *Writer) signalTurnLocked() {
 	if w.waiting {
 		w.waiting = false
 		Signal(w.drained)
 	}
-	w.startLocked()
+	if w.turn != nil {
+		close(w.turn)
+		w.turn = nil
+	}
 }
 
 // minInlineFlushBytes is the buffer size from which a delivering goroutine writes the buffer itself,
@@ -272,10 +287,7 @@ func (w *Writer) swap(done *Segment) *Segment {
 		clear(w.confirmers)
 		w.confirmers = w.confirmers[:0]
 	}
-	if w.waiting {
-		w.waiting = false
-		Signal(w.drained)
-	}
+	w.signalTurnLocked()
 	full := w.cur
 	if w.end != nil && full != nil && !w.discarding {
 		full.truncate(*w.end)

@@ -24,7 +24,7 @@ func Reset(dir string) error {
 	var errs []error
 	// The metadata is removed last, because a node refuses to start on a log without metadata.
 	for _, name := range []string{persistence.IndexDir, "log", "stream", "cluster", persistence.RestoredFile,
-		"meta.db"} {
+		persistence.ScanFile, "meta.db"} {
 		errs = append(errs, os.RemoveAll(filepath.Join(dir, name)))
 	}
 	if err = errors.Join(errs...); err == nil && statErr == nil { // the node was in a cluster

@@ -228,6 +228,7 @@ type Server struct {
 	log          *persistence.Log
 	streams      *persistence.Streams // nil on an in-memory node
 	stores       *stream.Stores       // nil on an in-memory node
+	stopScan     func()               // nil unless the segment files are being scanned
 	idIndex      *history.Index       // nil without a data directory
 	backup       backupGuard
 	broker       *broker.Broker
@@ -385,6 +386,9 @@ func (s *Server) open(ctx context.Context) error {
 		s.clusterNode.Start()
 	}
 	s.idIndex.Start()
+	if rate := cmp.Or(s.opt.Stream.ScanRate, stream.DefaultScanRate); rate > 0 {
+		s.stopScan = s.stores.StartScan(rate, persistence.ScanBookmark{FS: s.opt.Trial.FS})
+	}
 	s.warnAboutOrphans()
 	return nil
 }
@@ -667,6 +671,9 @@ func (s *Server) release(ctx context.Context) error {
 	s.backup.stop()
 	if s.broker != nil { // before the cluster, on which its changes wait
 		s.broker.Archives.Node().Close()
+	}
+	if s.stopScan != nil {
+		s.stopScan()
 	}
 	if s.idIndex != nil { // before the streams that it reads
 		s.idIndex.Close()

@@ -41,6 +41,12 @@ type Stream struct {
 	// MaxConnections limits the concurrent stream connections of all listeners together. The node
 	// closes further connections immediately. 0 means no limit.
 	MaxConnections int
+	// Sendfile selects the consumers that get large batches straight from the segment files, and must detect corrupt
+	// data themselves: "always" or "never". Any other value means "auto", as the key stream.sendfile describes it.
+	Sendfile string
+	// ScanRate is how many bytes of segment files per second the node verifies in the background, also without
+	// listeners. 0 means 4 MiB, and a negative value turns the scan off.
+	ScanRate int64
 }
 
 // streamOptions returns the part of Options.Stream that pluginListeners handles.
@@ -68,7 +74,7 @@ func (s *Server) bindStream(ctx context.Context) error {
 		AnonymousUser: p.Anonymous.User, AnonymousPassword: p.Anonymous.Password,
 		Advertised: t.advertised.Plain, AdvertisedTLS: t.advertised.TLS, NodeAddress: t.directory.lookUp,
 		FrameMax: o.FrameMax, Heartbeat: o.Heartbeat, Timeouts: amqp.SharedTimeouts(p, p.HandshakeTimeout),
-		ReverseDNS:      p.ReverseDNS,
+		ReverseDNS: p.ReverseDNS, Sendfile: o.Sendfile,
 		InitialFrameMax: p.InitialFrameMax}).Acceptor
 	s.frontends.Add(t.acceptor)
 	// The metrics of the protocol stay visible after DisableStream.

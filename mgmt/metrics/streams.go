@@ -21,13 +21,21 @@ func (x *scrape) streamErrors() {
 	}
 }
 
-// segmentWriter writes the metrics of the writer of segment files. They are Leveret extensions.
+// segmentWriter writes the metrics of segment files. They are Leveret extensions.
 func (x *scrape) segmentWriter() {
 	stats := x.src.Broker.StreamStats()
 	x.family("stream_unflushed_bytes", gauge, "Memory used by stream messages that are not in segment files yet")
 	x.sample("stream_unflushed_bytes", "", float64(stats.Buffered))
 	x.family("stream_flush_errors_total", counter, "Failed attempts to write or delete segment files")
 	x.sample("stream_flush_errors_total", "", float64(stats.Errors))
+	x.family("stream_scan_bytes_total", counter, "Bytes of segment files that the background scan has verified")
+	x.sample("stream_scan_bytes_total", "", float64(stats.Scan.Bytes))
+	x.family("stream_scan_errors_total", counter, "Corrupt or unreadable chunks that the background scan has found")
+	x.sample("stream_scan_errors_total", "", float64(stats.Scan.Errors))
+	x.family("stream_scan_passes_total", counter, "Completed background scans of all segment files")
+	x.sample("stream_scan_passes_total", "", float64(stats.Scan.Passes))
+	x.family("stream_sendfile_bytes_total", counter, "Bytes delivered straight from segment files, which only the consumer verifies")
+	x.sample("stream_sendfile_bytes_total", "", float64(x.src.Clients.Counters().Stream.SendfileBytes.Load()))
 }
 
 // streamKey identifies a stream.

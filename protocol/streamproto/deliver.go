@@ -52,6 +52,7 @@ type delivery struct {
 
 	offset      uint64 // of the next message that is neither sent nor skipped
 	refreshedAt time.Time
+	unverified  unverifiedTail
 	deliveryBuffers
 }
 
@@ -64,6 +65,10 @@ type deliveryBuffers struct {
 	converted []byte     // holds the entries that were converted from AMQP 0-9-1 messages
 	kafka     []byte     // holds the entries that were converted from Kafka records
 	deltas    []int      // the offset deltas of the records that convertRecords has returned last
+
+	header       []byte               // of a chunk that is sent from a file
+	ranges       []frontend.FileRange // of its data
+	averageBytes int                  // of the last batches; it starts at 0, so the first page is always verified
 }
 
 // startDelivery starts the goroutine. offset is the result of startOffset for spec.
@@ -103,6 +108,7 @@ func (d *delivery) run(spec wire.OffsetSpec) {
 			d.deliveryBuffers, err = deliveryBuffers{}, nil
 		}
 	}
+	d.verifyTail()
 	if d.ctx.Err() == nil { // the stream was deleted, or the user has lost the permission
 		d.c.post(func() {
 			if h := d.s.handle; d.s.delivery == d {
@@ -112,9 +118,12 @@ func (d *delivery) run(spec wire.OffsetSpec) {
 	}
 }
 
-// sendPage waits for credit and for messages, and sends one page.
+// sendPage waits for credit and for messages, and sends one page, after the batches that need none.
 func (d *delivery) sendPage() error {
 	d.refreshEnd()
+	if err := d.sendFromFiles(); err != nil {
+		return err
+	}
 	if err := d.awaitWindow(); err != nil {
 		return err
 	}
@@ -312,8 +321,7 @@ func (d *delivery) convertRecords(batch records.Batch, first int) []byte {
 func (d *delivery) add(b *stream.Batch) error {
 	data, wanted := d.entriesOf(b)
 	c := &d.chunk
-	if !wanted || d.size+len(data) > d.maxBytes || int(c.Entries)+int(b.Entries) > math.MaxUint16 ||
-		b.Time-c.Time >= maxChunkMillis || b.Offset != c.Offset+uint64(c.Records) {
+	if !wanted || d.size+len(data) > d.maxBytes || !continues(c, b) {
 		if err := d.sendChunk(); err != nil {
 			return err
 		}
@@ -322,8 +330,14 @@ func (d *delivery) add(b *stream.Batch) error {
 		d.advance(b.End())
 		return nil
 	}
-	if c.Entries == 0 {
-		c.Offset, c.Time = b.Offset, b.Time
+	crc, stored := b.CRC()
+	if stored {
+		d.noteBatch(len(data))
+	} else {
+		d.noteBatch(0)
+	}
+	if c.CRC = 0; c.Entries == 0 {
+		c.Offset, c.Time, c.CRC = b.Offset, b.Time, crc
 		d.converted = d.converted[:0] // the earlier conversions have been sent
 		if b.Format == stream.FormatMessage {
 			d.converted = append(d.converted, data...)
@@ -333,6 +347,12 @@ func (d *delivery) add(b *stream.Batch) error {
 	c.Entries, c.Records, c.Data = c.Entries+b.Entries, c.Records+b.Count, append(c.Data, data)
 	d.size += len(data)
 	return nil
+}
+
+// continues reports whether the header of c can also describe b.
+func continues(c *wire.Chunk, b *stream.Batch) bool {
+	return int(c.Entries)+int(b.Entries) <= math.MaxUint16 && b.Time-c.Time < maxChunkMillis &&
+		b.Offset == c.Offset+uint64(c.Records)
 }
 
 // entriesOf returns a batch in the protocol's encoding, unless the consumer does not receive it.
@@ -383,6 +403,14 @@ func (d *delivery) advance(end uint64) {
 	}
 }
 
+// countLocked accounts for a chunk that is being sent. The output must be locked.
+func (d *delivery) countLocked(c *wire.Chunk, size int) {
+	d.unverified.advance(c.Offset, size, d.s.credit.Add(-1)+1)
+	d.s.consumed.Add(uint64(c.Records))
+	d.s.handle.stream.CountRead(broker.ProtocolStream, uint64(c.Records))
+	d.advance(c.Offset + uint64(c.Records))
+}
+
 // sendChunk appends the collected chunk, if there is one, to the output.
 func (d *delivery) sendChunk() error {
 	c, out := &d.chunk, d.c.out
@@ -401,10 +429,7 @@ func (d *delivery) sendChunk() error {
 	s.Extend(wire.AppendDeliver(s.Bytes(), uint16(d.c.deliverVersion.Load()), d.s.id, d.end-1, c))
 	pending := s.Size()
 	out.CountDeliveriesLocked(pending - before)
-	d.s.credit.Add(-1)
-	d.s.consumed.Add(uint64(c.Records))
-	d.s.handle.stream.CountRead(broker.ProtocolStream, uint64(c.Records))
-	d.advance(c.Offset + uint64(c.Records))
+	d.countLocked(c, d.size)
 	out.UnlockBuffered()
 
 	clear(c.Data)

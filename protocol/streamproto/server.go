@@ -50,6 +50,8 @@ type Options struct {
 	RequestTimeout time.Duration
 	// ReverseDNS looks up the host name of each client, for the management API and the CLI tools.
 	ReverseDNS bool
+	// Sendfile is "always" or "never". Any other value lets the server decide for each client.
+	Sendfile string
 }
 
 // defaults replaces zero values.

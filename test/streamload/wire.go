@@ -99,7 +99,8 @@ func dial(addr string) (*conn, error) {
 }
 
 func (c *conn) login() error {
-	if err := c.call(keyPeerProperties, frame{}.u32(1).text("product").text("streamload")); err != nil {
+	properties := frame{}.u32(2).text("product").text("streamload").text("verifies_crc").text("true")
+	if err := c.call(keyPeerProperties, properties); err != nil {
 		return err
 	}
 	if err := c.call(keySASLHandshake, nil); err != nil {

@@ -43,6 +43,8 @@ func streamKeys(t *Stream) []key {
 		key{name: "stream.advertised_tls_port", set: integer(&s.AdvertisedTLSPort, 1, math.MaxUint16)},
 		key{name: "stream.frame_max", set: t.frameMax},
 		key{name: "stream.heartbeat", set: t.heartbeat},
+		key{name: "stream.sendfile", set: oneOf(&s.Sendfile, "auto", "always", "never")},
+		key{name: "stream.scan_rate", set: t.scanRate},
 	)...), ignoredStreamKeys(t)...)
 }
 
@@ -81,6 +83,18 @@ func (t *Stream) heartbeat(s Setting) error {
 		t.server.Heartbeat = time.Duration(n) * time.Second
 	}
 	return err
+}
+
+// minScanRate catches a forgotten unit, with which a scan would never end.
+const minScanRate = 64 << 10
+
+func (t *Stream) scanRate(s Setting) error {
+	var n uint64
+	if size(&n)(s) != nil || n != 0 && n < minScanRate {
+		return s.errorf("must be 0, or a size per second of at least 64KiB, such as 4MiB")
+	}
+	t.server.ScanRate = cmp.Or(int64(n), -1)
+	return nil
 }
 
 // finishStream decides which stream listeners open. It must run after ssl_options is complete.

@@ -18,7 +18,8 @@ func TestStreamSettingsFromEverySource(t *testing.T) {
 	want := Stream{Listeners: Listeners{TCP: []string{"[::]:5553", "127.0.0.1:5554"}, TLS: []string{}, linger: true,
 		sockets: server.Sockets{Proxy: true, Delay: true, Linger: 3, SendBuffer: 4096}},
 		server: server.Stream{FrameMax: 65536, Heartbeat: 7 * time.Second, AdvertisedHost: "lb.example.com",
-			AdvertisedPort: 1, AdvertisedTLSHost: "::1", AdvertisedTLSPort: 2, MaxConnections: 9}}
+			AdvertisedPort: 1, AdvertisedTLSHost: "::1", AdvertisedTLSPort: 2, MaxConnections: 9,
+			Sendfile: "never", ScanRate: -1}}
 	for name, text := range map[string]string{
 		"rabbitmq.conf": `stream.listeners.tcp.1 = 5553
 stream.listeners.tcp.2 = 127.0.0.1:5554
@@ -29,6 +30,8 @@ stream.advertised_tls_host = [::1]
 stream.advertised_tls_port = 2
 stream.frame_max = 65536
 stream.heartbeat = 7
+stream.sendfile = never
+stream.scan_rate = 0
 stream.max_connections = 9
 stream.proxy_protocol = true
 stream.tcp_listen_options.nodelay = false
@@ -41,6 +44,7 @@ stream.initial_credits = 100
 stream.replication.port_range.min = 6000`,
 		"advanced.config": `[{rabbitmq_stream, [{tcp_listeners, [5553, {"127.0.0.1", 5554}]}, {ssl_listeners, []},
 	{advertised_host, <<"lb.example.com">>}, {advertised_port, 1}, {advertised_tls_host, "::1"}, {advertised_tls_port, 2},
+	{sendfile, never}, {scan_rate, 0},
 	{frame_max, 65536}, {heartbeat, 7}, {max_connections, 9}, {proxy_protocol, true}, {num_tcp_acceptors, 10},
 	{tcp_listen_options, [{backlog, 128}, {nodelay, false}, {linger, {true, 3}}, {sndbuf, 4096}]}]}].`,
 	} {
@@ -78,6 +82,8 @@ func TestInvalidStreamSettingsDoNotPreventStartup(t *testing.T) {
 		{"stream.listeners.ssl.1 = 5551", "stream.listeners.ssl is ignored: ssl_options.certfile is missing", usual},
 		{"stream.listeners.ssl.1 = 5551\nssl_options.certfile = missing.pem", "missing.pem", usual},
 		{"stream.frame_max = 12", "stream.frame_max is invalid, so the default applies", usual},
+		{"stream.sendfile = yes", "stream.sendfile is invalid", usual},
+		{"stream.scan_rate = 4", "at least 64KiB", usual},
 		{"stream.heartbeat = -1", "stream.heartbeat is invalid", usual},
 		{"stream.advertised_host = lb:5552", "without a port", usual},
 		{"stream.advertised_port = 0", "stream.advertised_port is invalid", usual},

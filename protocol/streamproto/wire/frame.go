@@ -98,6 +98,7 @@ type Chunk struct {
 	Entries uint16
 	Records uint32   // the number of messages; a sub-batch is one entry with many messages
 	Data    [][]byte // the entries, in pieces that are concatenated
+	CRC     uint32   // of the entries; AppendDeliver computes it if it is 0
 }
 
 // The fixed parts of a chunk's header, as RabbitMQ's storage engine Osiris defines it.
@@ -112,22 +113,33 @@ const (
 // DeliverOverhead is the most bytes that a Deliver frame has in addition to its entries.
 const DeliverOverhead = HeaderSize + 1 + 8 + chunkHeaderSize
 
-// AppendDeliver appends a Deliver frame. Only version 2 includes committed, which tells the client
-// where the stream ends.
-func AppendDeliver(dst []byte, version uint16, subscription uint8, committed uint64, c *Chunk) []byte {
+// AppendDeliverHeader appends the start of a Deliver frame, which size bytes of entries must follow. It ignores c.Data.
+func AppendDeliverHeader(dst []byte, version uint16, subscription uint8, committed uint64, c *Chunk, size int) []byte {
 	f := Begin(dst, Deliver, version).Uint8(subscription)
 	if version >= 2 {
 		f = f.Uint64(committed)
 	}
-	header := len(f.b)
 	f = f.Uint8(chunkMagic).Uint8(chunkTypeUser).Uint16(c.Entries).Uint32(c.Records)
 	f = f.Uint64(uint64(c.Time)).Uint64(chunkEpoch).Uint64(c.Offset)
-	f = f.Uint64(0).Uint64(0) // the CRC and the length; then no trailer and no Bloom filter
+	f = f.Uint32(c.CRC).Uint32(uint32(size)).Uint64(0) // no trailer and no Bloom filter
+	binary.BigEndian.PutUint32(f.b[len(dst):], uint32(len(f.b)-len(dst)-4+size))
+	return f.b
+}
+
+// AppendDeliver appends a Deliver frame. Only version 2 includes committed, which tells the client
+// where the stream ends.
+func AppendDeliver(dst []byte, version uint16, subscription uint8, committed uint64, c *Chunk) []byte {
+	size := 0
 	for _, piece := range c.Data {
-		f.b = append(f.b, piece...)
+		size += len(piece)
 	}
-	data := f.b[header+chunkHeaderSize:]
-	binary.BigEndian.PutUint32(f.b[header+chunkCRCAt:], crc32.ChecksumIEEE(data))
-	binary.BigEndian.PutUint32(f.b[header+chunkCRCAt+4:], uint32(len(data)))
-	return f.End()
+	dst = AppendDeliverHeader(dst, version, subscription, committed, c, size)
+	data := len(dst)
+	for _, piece := range c.Data {
+		dst = append(dst, piece...)
+	}
+	if c.CRC == 0 {
+		binary.BigEndian.PutUint32(dst[data-chunkHeaderSize+chunkCRCAt:], crc32.ChecksumIEEE(dst[data:]))
+	}
+	return dst
 }

@@ -1,0 +1,231 @@
+package streamproto_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/protocol/streamproto/wire"
+	"github.com/leveretmq/leveret/server"
+)
+
+// The tests of sendfile run in real time, because it needs real files and sockets.
+
+const (
+	storedBatches = 26 // enough for a flush
+	corruptOffset = 10
+)
+
+var (
+	verifyingClient = []string{"verifies_crc", "true"}
+	javaClient      = []string{"product", "RabbitMQ Stream", "platform", "Java"}
+)
+
+func largeBody(offset uint64) string { return strings.Repeat(fmt.Sprintf("<%08d>", offset), 20_000) }
+
+func loginWith(t *testing.T, s *server.Server, pairs ...string) *client {
+	c := dial(t, s.StreamAddr())
+	c.call(c.request(wire.PeerProperties).Properties(properties(pairs...))).is(wire.OK)
+	c.authenticate("PLAIN", plain("guest", "guest")).is(wire.OK)
+	c.open("/", 0).is(wire.OK)
+	return c
+}
+
+func (c *client) publishLarge() {
+	c.declare(0, "", "s").is(wire.OK)
+	for offset := range uint64(storedBatches) {
+		c.publish(0, offset, largeBody(offset))
+	}
+	c.close()
+}
+
+// startWithSegment starts a node whose stream "s" has a segment file.
+func startWithSegment(t *testing.T, o server.Stream) (s *server.Server, dir string) {
+	dir, o.Listeners = t.TempDir(), []server.Listener{{Addr: "127.0.0.1:0"}}
+	start := func() *server.Server {
+		s, err := server.Start(t.Context(), server.Options{DataDir: dir, Logger: quiet, Stream: o})
+		check(t, err)
+		return s
+	}
+	s = start()
+	t.Cleanup(func() { check(t, s.Shutdown(context.Background())) })
+	c := loginWith(t, s)
+	c.create("s").is(wire.OK)
+	c.publishLarge()
+	check(t, s.Shutdown(t.Context())) // waits for the flush
+	return start(), dir
+}
+
+func firstSegment(t *testing.T, dir string) (string, []byte) {
+	names, err := filepath.Glob(filepath.Join(dir, "stream", "*.seg"))
+	check(t, err)
+	data, err := os.ReadFile(names[0])
+	check(t, err)
+	return names[0], data
+}
+
+// damageSegment changes the message at corruptOffset, or truncates its file there.
+func damageSegment(t *testing.T, dir string, truncate bool) {
+	name, data := firstSegment(t, dir)
+	at := bytes.Index(data, []byte(largeBody(corruptOffset)))
+	if data[at]++; truncate {
+		data = data[:at+100]
+	}
+	check(t, os.WriteFile(name, data, 0o600))
+}
+
+// checkLarge checks the messages of a chunk, and returns the offset after them.
+func (c *client) checkLarge(chunk wire.Chunk) uint64 {
+	var want []byte
+	for i := range uint64(chunk.Entries) {
+		want = append(want, simpleEntry(largeBody(chunk.Offset+i))...)
+	}
+	equal(c.t, "the chunk is intact", bytes.Equal(chunk.Data[0], want), true)
+	return chunk.Offset + uint64(chunk.Records)
+}
+
+// getsCorruptChunk reads the stream from its start, and disconnects at its end or at a wrong CRC.
+func (c *client) getsCorruptChunk(pairs ...string) bool {
+	defer c.nc.Close()
+	c.subscribe(0, "s", first, 2, pairs...).is(wire.OK)
+	for {
+		f := c.next(wire.Deliver)
+		c.send(credit(0, 1))
+		f.Uint8()
+		chunk := f.Chunk()
+		if errors.Is(f.Finish(), wire.ErrChecksum) {
+			return true
+		}
+		if c.checkLarge(chunk) == storedBatches {
+			return false
+		}
+	}
+}
+
+func TestWhoGetsUnverifiedBatches(t *testing.T) {
+	for _, c := range []struct {
+		mode                 string
+		client, subscription []string
+		unverified           bool
+	}{
+		{"", nil, nil, false},
+		{"", verifyingClient, nil, true},
+		{"", javaClient, nil, true},
+		{"never", verifyingClient, nil, false},
+		{"always", nil, nil, true},
+		{"always", []string{"verifies_crc", "false"}, nil, false},
+		{"always", nil, []string{"filter.0", "a", "match-unfiltered", "true"}, false},
+	} {
+		t.Run(fmt.Sprint(c), func(t *testing.T) {
+			s, dir := startWithSegment(t, server.Stream{Sendfile: c.mode, ScanRate: -1})
+			damageSegment(t, dir, false)
+			fails := func() bool { return loginWith(t, s, c.client...).getsCorruptChunk(c.subscription...) }
+			equal(t, "the client gets the corrupt chunk", fails(), c.unverified)
+			testwait.Eventually(t, "the node has found the corruption", func() bool { return !fails() })
+		})
+	}
+}
+
+func TestTruncatedSegmentClosesTheConnection(t *testing.T) {
+	s, dir := startWithSegment(t, server.Stream{ScanRate: -1})
+	damageSegment(t, dir, true)
+	completes := func() bool {
+		c := loginWith(t, s, verifyingClient...)
+		defer c.nc.Close()
+		c.subscribe(0, "s", first, 1).is(wire.OK)
+		for range corruptOffset + 1 {
+			if _, err := c.read(); err != nil {
+				return false
+			}
+			c.send(credit(0, 1))
+		}
+		return true
+	}
+	equal(t, "the frame is complete", completes(), false)
+	testwait.Eventually(t, "the node has found the corruption", completes)
+}
+
+// TestSubscriptionsShareASmallSocket makes every sendfile incomplete.
+func TestSubscriptionsShareASmallSocket(t *testing.T) {
+	s, _ := startWithSegment(t, server.Stream{Sockets: server.Sockets{SendBuffer: 64 << 10}})
+	c := loginWith(t, s, verifyingClient...)
+	var offsets [3]uint64
+	for id := range uint8(len(offsets)) {
+		c.subscribe(id, "s", first, 0).is(wire.OK)
+	}
+	c.send(credit(0, 100), credit(1, 100), credit(2, 100))
+	for min(offsets[0], offsets[1], offsets[2]) < storedBatches {
+		f := c.next(wire.Deliver)
+		id, chunk := f.Uint8(), f.Chunk()
+		check(t, f.Finish())
+		equal(t, "offset", chunk.Offset, offsets[id])
+		offsets[id] = c.checkLarge(chunk)
+	}
+	c.close()
+}
+
+func TestStalledConsumerKeepsNoFile(t *testing.T) {
+	t.Parallel()
+	s, dir := startWithSegment(t, server.Stream{Sockets: server.Sockets{SendBuffer: 64 << 10}})
+	for _, chunks := range []uint16{3, 100} { // one lacks credit, and one stops reading
+		c := loginWith(t, s, verifyingClient...)
+		defer c.nc.Close()
+		c.subscribe(0, "s", first, chunks).is(wire.OK)
+		c.chunk()
+		c.chunk()
+	}
+	testwait.Eventually(t, "no segment file is open", func() bool {
+		links, _ := filepath.Glob("/proc/self/fd/*")
+		for _, link := range links {
+			if name, _ := os.Readlink(link); strings.HasPrefix(name, dir) && strings.Contains(name, "/stream/") {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// TestScanReplacesCorruptReplica corrupts the leader's file of a stream that nobody reads.
+func TestScanReplacesCorruptReplica(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		host := transporttest.New(func() time.Duration { return time.Millisecond }).Host("127.0.0.1")
+		testnet.Use(t, host)
+		seeds := []string{"127.0.0.1:25672", "127.0.0.1:25673", "127.0.0.1:25674"}
+		dirs := []string{t.TempDir(), t.TempDir(), t.TempDir()}
+		nodes, errs := make([]*server.Server, len(seeds)), make([]error, len(seeds))
+		var starting sync.WaitGroup
+		for i := range nodes {
+			o := server.Options{DataDir: dirs[i], NodeName: fmt.Sprintf("n%d@127.0.0.1", i), Logger: quiet,
+				HTTP: "127.0.0.1:0", Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
+				Stream: server.Stream{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}}}
+			o.Trial.Network = host
+			starting.Go(func() { nodes[i], errs[i] = server.Start(t.Context(), o) })
+		}
+		starting.Wait()
+		check(t, errors.Join(errs...))
+		defer time.Sleep(time.Minute) // the last gossip probes outlive their nodes
+		for _, s := range nodes {
+			defer s.Shutdown(context.Background())
+		}
+		testwait.Eventually(t, "all nodes have joined", func() bool { return !isQuorumCritical(t, nodes[0]) })
+		c := loginWith(t, nodes[0])
+		c.create("s", "queue-leader-locator", "client-local").is(wire.OK)
+		c.publishLarge()
+		time.Sleep(time.Second)
+		damageSegment(t, dirs[0], false)
+		time.Sleep(2 * time.Minute)
+		_, data := firstSegment(t, dirs[0])
+		equal(t, "the replica has the message again", bytes.Contains(data, []byte(largeBody(corruptOffset))), true)
+	})
+}
