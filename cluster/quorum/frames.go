@@ -179,8 +179,8 @@ func (in *Inbox) add(n *Node, from, id uint64, body *reader) error {
 	return nil
 }
 
-// stepMessage steps Raft with a message from the node from. A leader responds to a non-member with KindRemoved. r.mu must
-// be held.
+// stepMessage steps Raft with a message from the node from. A leader responds to a non-member with KindRemoved.
+// r.mu must be held.
 func (r *replica) stepMessage(from uint64, m *pb.Message) {
 	if r.isLeader && !r.isMember(m.GetFrom()) {
 		if r.membersDurable() { // otherwise the sender will ask again

@@ -78,7 +78,8 @@ type leaderAppend struct {
 // open begins the entry, unless it has begun.
 func (a *leaderAppend) open() {
 	if a.entry == nil {
-		a.data, a.local, a.entry = a.batchID.append(make([]byte, 0, a.sizeHint)), a.lead.r.n.log.Begin(), &unappliedEntry{}
+		a.data = a.batchID.append(make([]byte, 0, a.sizeHint))
+		a.local, a.entry = a.lead.r.n.log.Begin(), &unappliedEntry{}
 		a.addSettlements(a.settled)
 	}
 }

@@ -270,7 +270,7 @@ func (r *replica) addCommitWaiter(l *leadership, deferrable bool, f func()) bool
 	if l.lastIndex <= r.applied && len(r.callbacks) == 0 && !r.inCallbacks {
 		return false
 	}
-	if l.lastIndex <= r.applied { // whoever runs those also runs f
+	if l.lastIndex <= r.applied { // f runs with those callbacks
 		r.callbacks = append(r.callbacks, f)
 		return true
 	}

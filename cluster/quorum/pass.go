@@ -122,6 +122,11 @@ func (p *pass) flush(mayBlock bool) {
 		}
 	}
 	for _, r := range p.committed {
+		if !r.mu.TryLock() {
+			r.n.clientWork.add(r.runCallbacks)
+			continue
+		}
+		r.mu.Unlock()
 		r.runCallbacks()
 	}
 	for _, l := range p.loopbacks {

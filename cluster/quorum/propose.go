@@ -96,7 +96,8 @@ const maxSmallRound = 4
 // mustWaitForRound reports whether the staged entries must wait for a round that is in flight.
 func (r *replica) mustWaitForRound() bool {
 	small := r.hasPublish && max(r.roundBatches, r.stagedBatches) <= maxSmallRound
-	return r.prevRoundEnd > r.applied || r.roundEnd > r.applied && !small || r.lead != nil && r.lead.gathering != gatherOff
+	return r.prevRoundEnd > r.applied || r.roundEnd > r.applied && !small ||
+		r.lead != nil && r.lead.gathering != gatherOff
 }
 
 // unstage reports whether es, which Raft wants stored, are staged entries and therefore already in

@@ -136,7 +136,8 @@ func TestAcknowledgementsJoinTheNextEntry(t *testing.T) {
 		}
 		w := acknowledge(c, 101)
 		wait(2*beatInterval + slowRoundDelay)
-		if entries, left := r.last.index-before, r.n.Messages(testQueueID); entries != 101 || left > 0 || countDone(w) == 0 {
+		entries, left := r.last.index-before, r.n.Messages(testQueueID)
+		if entries != 101 || left > 0 || countDone(w) == 0 {
 			t.Errorf("%d entries, %d messages left, %d done", entries, left, countDone(w))
 		}
 		var sent int64
@@ -193,7 +194,8 @@ func TestLargePassKeepsTheOrderOfEachReplica(t *testing.T) {
 		}
 		runPass(inputs, func(i int) *replica { return tc.at(uint64(i%3 + 1)).node.replica(testQueueID) },
 			func(i int) { got[i%3] = append(got[i%3], i) }, true)
-		if len(slices.Concat(got...)) != len(inputs) || slices.ContainsFunc(got, func(s []int) bool { return !slices.IsSorted(s) }) {
+		if len(slices.Concat(got...)) != len(inputs) ||
+			slices.ContainsFunc(got, func(s []int) bool { return !slices.IsSorted(s) }) {
 			t.Errorf("the replicas got %v", got)
 		}
 	})

@@ -54,7 +54,7 @@ type Options struct {
 	MaxQueuedBytes int                    // per peer and lane; the default is 64 MiB
 
 	Handle    func(from *Peer, kind byte, body []byte) // body is valid only during the call
-	OnReadEnd func(p *Peer)                            // after the frames of one read, and before the next OnSuspect or OnDown
+	OnReadEnd func(p *Peer)                            // after the frames of one read
 	OnUp      func(p *Peer)                            // a session has started; Send works
 	OnSuspect func(p *Peer)                            // no data for 2 s, or reconnecting failed
 	OnRecover func(p *Peer)                            // after OnSuspect; the session continues
