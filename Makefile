@@ -163,8 +163,8 @@ bench: build ## compare with the commit AGAINST, and as root with RabbitMQ, NATS
 	$(if $(filter no,$(PEERS)),bin/bench -no-rabbitmq,$(BENCH_WITH_PEERS)) \
 		-against '$(AGAINST)' -rows '$(ROWS)' -runs $(ROUNDS) -scale $(SCALE)
 
-bench-streams: ROWS ?= streams
-bench-streams: bench ## "make bench" for the stream protocol (also RABBITMQ=no)
+bench-streams: ## "make bench" for the stream protocol (also RABBITMQ=no)
+	@$(MAKE) bench ROWS='$(or $(ROWS),streams)'
 
 profile: build ## regenerate the profile for profile-guided optimization
 	$(GO) build -C test -o ../bin/bench ./bench

@@ -40,7 +40,25 @@
 // # Sideloading
 //
 // The committer writes the large batches of a busy stream straight to the stream's file, and leaves
-// holes for them in the log. sideload.go and stream_tail.go state the invariants.
+// holes for them in the log. sideload.go and stream_tail.go state the invariants. They have these consequences:
+//
+//   - Confirm, Raft acknowledgement: the payload is fsynced before its record is written, so a durable record
+//     has a durable payload.
+//   - Read, archive upload, catch-up: only the log reads a tail, so uncommitted batches stay invisible.
+//   - Raft truncation: a flush compares offsets and CRCs with the tail. At a difference, it fills and fsyncs
+//     the tail's holes, truncates the tail and appends as usual.
+//   - Crash, torn write: the marker is durable before the tail grows, and before a flush releases records. No
+//     record refers to a torn part.
+//   - Failed write to a tail, full disk: the record is written whole. Holes are preallocated, so filling them
+//     needs no space except on copy-on-write file systems.
+//   - Cleaner: a copied record has no hole.
+//   - Retention, compaction: a file's holes are filled before it is deleted or replaced. That includes
+//     released records, which a replica with a stale commit index replays.
+//   - Backup: all holes are filled first, and tails are left out.
+//   - Conversion, move: the records and the files keep their queue ID, so nothing changes.
+//   - Deletion: the tail goes with the files. Its holes are filled only for a running backup.
+//   - Corruption, salvage: a corrupt or missing payload is a corrupt record of that stream. In an unapplied
+//     entry, it stops the replica until it is replaced; an only replica skips the batch instead.
 //
 // # A full disk
 //

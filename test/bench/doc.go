@@ -12,6 +12,6 @@
 // The column "no broker" is what the disk or a bare TCP relay achieves in the same rounds. CPU time (µs) and bytes
 // written (kB) are those of all nodes per message, and peak RSS is that of the largest node.
 //
-// Only ratios are judged: by the limits of a row, and against every other build. docs/internals/testing.md explains
-// the verdicts.
+// Only ratios are judged: by the limits of a row, and against every other build. docs/reference/benchmark-results.md
+// explains the verdicts.
 package main

@@ -27,7 +27,7 @@ type runner struct {
 	builds    []*product // of Leveret; the first is compared with every other product
 	progress  io.Writer
 	// rabbit is kept for consecutive rows with the same nodes, because RabbitMQ takes long to start. All other
-	// products start anew for each run, so that runs are independent and each has its own peak memory.
+	// products restart for each run, so that runs are independent and each has its own peak memory.
 	rabbit cluster
 	peak   float64 // see notePeak
 }
