@@ -42,6 +42,8 @@ func (l *Log) shutdown() error {
 // stopWrites waits until no caller is writing to the log's files on its own goroutine, and prevents
 // further writes. It returns the error that the log failed with, if any.
 func (l *Log) stopWrites() error {
+	l.holes.fillMu.Lock()
+	defer l.holes.fillMu.Unlock()
 	l.work.committer.roundMu.Lock() // held by TrySyncInline
 	defer l.work.committer.roundMu.Unlock()
 	l.work.preallocMu.Lock() // held by Reserve

@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"cmp"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"syscall"
 
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/stream"
@@ -186,6 +188,9 @@ func (c *committer) writeAround(b batch, holes []hole) (skipped uint64, err erro
 	return skipped, c.writeRange(from, b.end)
 }
 
+// errUnreadablePayload tells an I/O error of a stream's file from one of the log.
+var errUnreadablePayload = errors.New("the disk cannot read a batch")
+
 // readHole completes the record in b, which was read from pos in file, and reports whether it has found the payload in
 // a stream's file. It does nothing unless the record was written with a hole.
 func (l *Log) readHole(file File, pos uint64, b []byte) (found bool, err error) {
@@ -206,6 +211,8 @@ func (l *Log) readHole(file File, pos uint64, b []byte) (found bool, err error) 
 	switch {
 	case err == nil && checksum(payload) == header.payloadSum:
 		return true, nil
+	case errors.Is(err, syscall.EIO):
+		return false, fmt.Errorf("%w in %s: %w", errUnreadablePayload, name, err)
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return false, fmt.Errorf("read %s: %w", name, err)
 	}
@@ -216,7 +223,8 @@ func (l *Log) readHole(file File, pos uint64, b []byte) (found bool, err error) 
 
 // holeTable lists the holes that may be unfilled, for as long as recovery can find their segments.
 type holeTable struct {
-	// fillMu is held while holes are filled, and while a segment is recycled. It is taken before committer.roundMu.
+	// fillMu is held while holes are filled, while a segment is recycled, and while Close stops the writes. It is taken
+	// before committer.roundMu.
 	fillMu iolock.Mutex
 
 	mu     sync.Mutex              // guards byFile; no other lock is taken under it
@@ -257,13 +265,21 @@ func (t *holeTable) forget(file streamFileID, from int64, end uint64) {
 
 // fillHoles makes the log before the position end independent of a stream's file from the offset from on.
 func (l *Log) fillHoles(file streamFileID, from int64, end uint64) error {
+	return l.fill(context.Background(), file, from, end, false)
+}
+
+// fill is fillHoles until ctx is done. If skipUnreadable is set, a payload that the disk cannot read counts as corrupt.
+func (l *Log) fill(ctx context.Context, file streamFileID, from int64, end uint64, skipUnreadable bool) error {
 	for holes := l.holes.find(file, from, end); len(holes) > 0; {
-		n := 1 // a step delays the committer, so it is small
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		n := 1 // a step may delay the committer, so it is small
 		for n < len(holes) && holes[n].pos-holes[0].pos < maxBacklog/2 &&
 			segmentOf(holes[n].pos) == segmentOf(holes[0].pos) {
 			n++
 		}
-		if err := l.fillStep(holes[:n]); err != nil {
+		if err := l.fillStep(holes[:n], skipUnreadable); err != nil {
 			return fmt.Errorf("copy messages from %s to the message log: %w", streamName(file.id, file.first), err)
 		}
 		l.holes.forget(file, from, holes[n-1].pos+1)
@@ -274,16 +290,19 @@ func (l *Log) fillHoles(file streamFileID, from int64, end uint64) error {
 
 // fillStep fills holes of one segment. It skips a payload that is corrupt or gone: either its hole was filled before a
 // restart, or Read will report it.
-func (l *Log) fillStep(holes []hole) error {
+func (l *Log) fillStep(holes []hole, skipUnreadable bool) error {
 	l.holes.fillMu.Lock()
 	defer l.holes.fillMu.Unlock()
 	c := l.work.committer
-	c.roundMu.Lock()
-	defer c.roundMu.Unlock()
+	sealed := segmentOf(holes[0].pos) < segmentOf(l.durable.Load()) // the committer has finished with the file
+	if !sealed {
+		c.roundMu.Lock()
+		defer c.roundMu.Unlock()
+	}
 	if err := l.Err(); err != nil {
 		return err
 	}
-	if c.noSpaceErr != nil && holes[len(holes)-1].pos >= l.durable.Load() { // the record may not be written yet
+	if !sealed && c.noSpaceErr != nil && holes[len(holes)-1].pos >= l.durable.Load() { // it may not be written yet
 		return c.noSpaceErr
 	}
 	s, file, err := l.acquire(holes[0].pos)
@@ -305,11 +324,14 @@ func (l *Log) fillStep(holes []hole) error {
 			_, err = file.WriteAt(b[h.headerLen:], at+int64(h.headerLen))
 			l.counters.written.Add(int64(h.size))
 		}
-		if err != nil {
+		if skipUnreadable && errors.Is(err, errUnreadablePayload) {
+			l.opts.Logger.Warn("skipping an unreadable batch in a stream file that is being deleted; check the disk",
+				"err", err)
+		} else if err != nil {
 			return err
 		}
 	}
-	if err = file.Datasync(); err != nil && s == c.seg {
+	if err = file.Datasync(); err != nil && !sealed && s == c.seg {
 		c.mustRewrite = c.unsynced > 0 // the committer's own fsync would not report the lost pages again
 	}
 	return err

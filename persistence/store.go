@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
+	"slices"
 )
 
 // A backup is crash-consistent: it holds the metadata at one point in time, the log as far as it
@@ -59,7 +61,7 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 	}
 	durable := s.Log.Durable()
 	for _, file := range s.Log.holes.files() {
-		if err := s.Log.fillHoles(file, 0, durable); err != nil {
+		if err := s.Log.fill(ctx, file, 0, durable, false); err != nil {
 			return err
 		}
 	}
@@ -145,10 +147,12 @@ func (s *Streams) pin() (release func(), err error) {
 	s.backups++
 	return func() {
 		s.mu.Lock()
-		names := s.deferredRemovals
-		s.pinned, s.deferredRemovals = false, nil
+		ids := slices.Sorted(maps.Keys(s.deferredRemovals))
+		s.pinned = false
 		s.mu.Unlock()
-		_ = s.removeNow(names) // retention removes a leftover file again after a restart
+		for _, id := range ids {
+			_ = s.remove(id, nil) // the stream's next removal tries again, as does retention after a restart
+		}
 		s.mu.Lock()
 		s.backups--
 		s.mu.Unlock()

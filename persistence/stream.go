@@ -31,14 +31,16 @@ type Streams struct {
 	// appendMu is held for reading during an append, and for writing while a backup records the
 	// sizes of the files. It is taken before mu.
 	appendMu iolock.RWMutex
+	// removeMu is held while files leave deferredRemovals, including their deletion. It is taken before mu.
+	removeMu iolock.Mutex
 
 	mu               sync.Mutex              // guards the fields below
 	unopened         map[uint64][]uint64     // for each unopened stream, the first message number of each file
 	markers          map[uint64][]tailMarker // of the unopened streams
 	opened           map[uint64]*Stream
-	pinned           bool     // a backup is copying the files
-	backups          int      // the backups that are copying, or deleting their deferredRemovals
-	deferredRemovals []string // files to delete after the backup
+	pinned           bool                // a backup is copying the files
+	backups          int                 // the backups that are copying, or deleting their deferredRemovals
+	deferredRemovals map[uint64][]string // for each stream, the files to delete after the backup, in order
 }
 
 // OpenStreams lists the existing stream files. If salvage is set, Streams.Open skips and logs
@@ -54,7 +56,7 @@ func OpenStreams(fsys FS, salvage bool, logger *slog.Logger) (*Streams, error) {
 		}
 	}
 	s := &Streams{fs: fsys, salvage: salvage, logger: logger, unopened: map[uint64][]uint64{},
-		markers: parseTailMarkers(names), opened: map[uint64]*Stream{}}
+		markers: parseTailMarkers(names), opened: map[uint64]*Stream{}, deferredRemovals: map[uint64][]string{}}
 	for _, name := range names { // sorted, so each stream's files are in order
 		if id, first, ok := parseStreamName(name); ok {
 			s.unopened[id] = append(s.unopened[id], first)
@@ -103,38 +105,64 @@ func (s *Streams) Remove(id uint64) error {
 			return err
 		}
 	}
-	return s.remove(names)
+	return s.remove(id, names)
 }
 
 // takeDeferredRemovals returns the files of a stream that were to be deleted after the running
 // backup, and makes them the caller's responsibility.
-func (s *Streams) takeDeferredRemovals(id uint64) (names []string) {
+func (s *Streams) takeDeferredRemovals(id uint64) []string {
+	s.removeMu.Lock()
+	defer s.removeMu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.deferredRemovals = slices.DeleteFunc(s.deferredRemovals, func(name string) bool {
-		owner, _, _ := parseStreamName(strings.TrimPrefix(name, streamDir+"/"))
-		if owner == id {
-			names = append(names, name)
-		}
-		return owner == id
-	})
+	names := s.deferredRemovals[id]
+	delete(s.deferredRemovals, id)
 	return names
 }
 
-// remove deletes files, or defers that until a running backup has finished.
-func (s *Streams) remove(names []string) error {
-	s.mu.Lock()
-	held := s.pinned
-	if held {
-		s.deferredRemovals = append(s.deferredRemovals, names...)
+// remove deletes files of a stream after those of earlier calls, or defers that until a running backup has finished.
+func (s *Streams) remove(id uint64, names []string) error {
+	for {
+		s.mu.Lock()
+		held, behind := s.pinned, len(s.deferredRemovals[id]) > 0
+		if held && len(names) > 0 {
+			s.deferredRemovals[id] = append(s.deferredRemovals[id], names...)
+		}
+		s.mu.Unlock()
+		if held {
+			return nil
+		}
+		if !behind {
+			return s.removeNow(names)
+		}
+		if err := s.removeNextDeferred(id); err != nil {
+			return err
+		}
 	}
-	s.mu.Unlock()
-	if held {
-		return nil
-	}
-	return s.removeNow(names)
 }
 
+// removeNextDeferred deletes the first deferred file of a stream, or all of them if the stream is deleted.
+func (s *Streams) removeNextDeferred(id uint64) error {
+	s.removeMu.Lock()
+	defer s.removeMu.Unlock()
+	s.mu.Lock()
+	names := s.deferredRemovals[id]
+	if s.opened[id] != nil {
+		names = names[:min(1, len(names))]
+	}
+	s.mu.Unlock()
+	if err := s.removeNow(names); err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.deferredRemovals[id] = s.deferredRemovals[id][len(names):]; len(s.deferredRemovals[id]) == 0 {
+		delete(s.deferredRemovals, id)
+	}
+	return nil
+}
+
+// removeNow durably deletes files. A crash during the call may keep any subset of them.
 func (s *Streams) removeNow(names []string) error {
 	if len(names) == 0 {
 		return nil
@@ -227,7 +255,7 @@ func (s *Stream) Trim(start uint64) error {
 		return err
 	}
 	var detachErr error
-	for _, f := range s.filesBelow(start) { // oldest first, so that a crash leaves no gap
+	for _, f := range s.filesBelow(start) {
 		if detachErr = s.detach(f); detachErr != nil {
 			break // deleting the earlier files may free the disk
 		}
@@ -236,10 +264,11 @@ func (s *Stream) Trim(start uint64) error {
 		s.lastTrimmed, s.files = f, s.files[1:]
 		s.mu.Unlock()
 	}
-	if err := s.streams.remove(s.trimmed); err != nil {
-		return err
+	for ; len(s.trimmed) > 0; s.trimmed = s.trimmed[1:] { // one by one and oldest first, so that a crash leaves no gap
+		if err := s.streams.remove(s.id, s.trimmed[:1]); err != nil {
+			return err
+		}
 	}
-	s.trimmed = nil
 	return detachErr
 }
 

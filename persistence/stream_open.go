@@ -40,7 +40,7 @@ func (s *Streams) Open(id uint64, salvage bool) (stream.Files, error) {
 		f, err := t.load(first, next)
 		var corruption *CorruptionError
 		if errors.As(err, &corruption) && (s.salvage || salvage) {
-			err = t.salvage(f, corruption)
+			err = t.salvage(f, corruption, next == 0 && first == t.tail.marker.first)
 		}
 		if err != nil {
 			return nil, err
@@ -103,11 +103,15 @@ func (s *Stream) load(first, next uint64) (*streamFile, error) {
 }
 
 // salvage truncates and seals a corrupt file, keeping the messages before the corruption, so that
-// the next recovery accepts it. A file without any readable message is quarantined.
-func (s *Stream) salvage(f *streamFile, corruption *CorruptionError) error {
+// the next recovery accepts it. A file without any readable message is quarantined. A file with a tail
+// is left to salvageBeforeTail.
+func (s *Stream) salvage(f *streamFile, corruption *CorruptionError, hasTail bool) error {
 	s.streams.logger.Error("skipping a corrupt part of a stream",
 		slog.String("file", corruption.File), slog.Int64("offset", corruption.Offset), slog.String("reason", corruption.Reason))
 	if f.next > f.first {
+		if hasTail {
+			return s.salvageBeforeTail(f)
+		}
 		return errors.Join(s.truncate(f), s.seal(f))
 	}
 	quarantined, err := quarantineName(s.streams.fs, corruption.File)

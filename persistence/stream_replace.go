@@ -128,7 +128,7 @@ func (s *Stream) finishReplacement() error {
 	if err := s.streams.fs.SyncDir(streamDir); err != nil {
 		return fmt.Errorf("sync %s: %w", streamDir, err)
 	}
-	if err := s.streams.remove(s.replaced); err != nil {
+	if err := s.streams.remove(s.id, s.replaced); err != nil {
 		return err
 	}
 	s.renamed, s.replaced = false, nil

@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -319,7 +320,8 @@ func (s *Stream) detach(f *streamFile) error {
 		}
 	}
 	if log := s.streams.log.Load(); log != nil {
-		return log.fillHoles(streamFileID{s.id, f.first}, 0, math.MaxUint64)
+		// The stream no longer needs these payloads, so a bad sector must not stop retention, and with it all flushes.
+		return log.fill(context.Background(), streamFileID{s.id, f.first}, 0, math.MaxUint64, true)
 	}
 	return nil
 }
@@ -351,10 +353,22 @@ func (s *Stream) loadBeforeTail(f *streamFile, file File, size int64, header []b
 	if !validStreamHeader(header, s.id, f.first) {
 		return s.corruptionError(f, 0, "invalid stream file header")
 	}
-	if _, err := s.scanChunks(f, file, min(size, s.tail.marker.size)); err != nil || len(f.chunks) > 0 {
+	end := min(size, s.tail.marker.size) // cutTail truncates the file before it removes the marker
+	if _, err := s.scanChunks(f, file, end); err != nil || len(f.chunks) > 0 && f.size == end {
 		return err
 	}
-	return s.corruptionError(f, f.size, "the first chunk is corrupt")
+	return s.corruptionError(f, f.size, "invalid chunk header")
+}
+
+// salvageBeforeTail moves the marker back to the corruption in f, so that the next recovery accepts the file. Only
+// dropTail may truncate it, because the log needs the payloads after the corruption.
+func (s *Stream) salvageBeforeTail(f *streamFile) error {
+	moved := tailMarker{s.tail.marker.streamFileID, f.size}
+	if err := s.streams.fs.Rename(s.tail.marker.name(), moved.name()); err != nil {
+		return err
+	}
+	s.tail.marker = moved
+	return s.streams.fs.SyncDir(streamDir)
 }
 
 // removeStaleMarkers ends Open. It removes the markers other than that of the newest file, which salvage or an operator

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 
@@ -39,7 +40,7 @@ func (n *Node) newReplica(q *Queue, own Replica, rec *recovery) *replica {
 	if err != nil {
 		r.fail(err)
 		// The cleaner cannot rewrite entries that were not loaded, and recovery would take reclaimed ones for applied.
-		if slices.ContainsFunc(r.trailers, func(t trailerRef) bool { return t.index > r.applied }) {
+		if r.storage == nil && slices.ContainsFunc(r.trailers, func(t trailerRef) bool { return t.index > r.applied }) {
 			r.releaseCleaner = n.log.HoldCleaner()
 			n.opts.Logger.Warn("the message store frees no disk space until a stopped replica is replaced or its queue is deleted",
 				"vhost", q.VHost, "queue", q.Name)
@@ -93,12 +94,24 @@ func (r *replica) resume(rec *recovery) error {
 	if err != nil {
 		return err
 	}
+	var lost error
 	es, unapplied, err := rec.uncommittedEntries(func(at record, attr []byte) (content, error) {
 		c, err := r.n.readContent(at.pos, at.size)
-		if r.stream != nil && stream.IsCorrupt(err) && slices.Equal(conf.GetVoters(), []uint64{r.self}) {
-			return r.stream.lostBatch(attr, err)
+		if r.stream == nil {
+			return c, err
 		}
-		return c, err
+		standIn, count, cause := lostBatch(attr, c, err)
+		switch {
+		case cause == nil:
+			return c, err
+		case r.isIrreplaceable(conf):
+			r.n.opts.Logger.Error(
+				"a batch of a stream is corrupt, and no other replica has it; readers skip its messages",
+				"vhost", r.stream.name.VHost, "stream", r.stream.name.Stream, "messages", count, "err", cause)
+		default: // other replicas may have the batch, so this one must neither apply nor send the stand-in
+			lost = cause
+		}
+		return standIn, nil
 	})
 	r.unappliedByIndex, r.applied, r.membersReplayed = unapplied, rec.commit, replayed
 	r.setConf(conf)
@@ -113,7 +126,14 @@ func (r *replica) resume(rec *recovery) error {
 	r.hard = rec.trailer.hardState
 	r.hard.commit, r.writtenHard = rec.commit, rec.trailer.hardState
 	r.storage, err = newStorage(rec.commit, rec.termOf(rec.commit), r.hard, conf, es)
-	return err
+	return cmp.Or(err, lost)
+}
+
+// isIrreplaceable reports whether no other replica can become the leader. After force_boot --alone, both conf and the
+// definition still list the replicas of the forgotten nodes.
+func (r *replica) isIrreplaceable(conf *pb.ConfState) bool {
+	return slices.Equal(conf.GetVoters(), []uint64{r.self}) ||
+		!slices.ContainsFunc(slices.Concat(r.wanted, r.leaving), r.mayReturn)
 }
 
 // termOf returns the term of a recovered entry, or of the entry just before the first.

@@ -182,18 +182,31 @@ func (s *streamReplica) refill() {
 	})
 }
 
-// lostBatch stands in for a corrupt batch in an unapplied entry of the only voter. The batch may have been sideloaded,
-// and a damaged segment file must not stop a replica that nothing can replace. Any other record keeps its error.
-func (s *streamReplica) lostBatch(attr []byte, err error) (content, error) {
-	_, count := queue.StreamAttribute(attr)
-	if count == 0 {
-		return content{}, err
+// lostBatch takes the result of reading a record of an unapplied entry. If the record is a batch whose messages are
+// lost, it returns the cause, and a stand-in with which the cleaner can rewrite the entry. The batch may have been
+// sideloaded, and a damaged segment file must stop neither the cleaner nor a replica that nothing can replace.
+func lostBatch(attr []byte, read content, readErr error) (standIn content, count uint32, cause error) {
+	if _, count = queue.StreamAttribute(attr); count == 0 {
+		return content{}, 0, nil
 	}
-	s.r.n.opts.Logger.Error("a batch of a stream is corrupt, and no other replica has it; readers skip its messages",
-		"vhost", s.name.VHost, "stream", s.name.Stream, "messages", count, "err", err)
 	lost := (&stream.Batch{Count: count, Format: stream.FormatLost}).Record(nil)
-	return content{route: lost.Route, props: lost.Props}, nil
+	if stream.IsCorrupt(readErr) {
+		cause = readErr
+	} else if string(read.props) == string(lost.Props) {
+		cause = standInError{}
+	}
+	return content{route: lost.Route, props: lost.Props}, count, cause
 }
+
+// standInError means that the message store has a stand-in of lostBatch.
+type standInError struct{}
+
+func (standInError) Error() string {
+	return "a batch of the stream was found corrupt at an earlier start"
+}
+
+// Corrupt is for stream.IsCorrupt.
+func (standInError) Corrupt() bool { return true }
 
 // apply passes a stored message or state record of a committed entry to the Store. r.mu must be held.
 func (s *streamReplica) apply(o *op) {
