@@ -347,9 +347,6 @@ func (st *Stream) LocalBounds() (start, end uint64, ok bool) {
 	return status.Start, max(status.Committed, status.Start), true
 }
 
-// IsReplicated reports whether the stream is a Raft group.
-func (st *Stream) IsReplicated() bool { return st.ref.Load().replicated != nil }
-
 // LocalStore returns this node's replica, or nil.
 func (st *Stream) LocalStore() *stream.Store {
 	if f, ok := st.follower(); ok {

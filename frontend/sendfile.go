@@ -30,10 +30,10 @@ func (w *Writer) BusyLocked() <-chan struct{} {
 	if !w.writing && !w.DiscardingLocked() && (w.cur == nil || w.cur.size == 0) {
 		return nil
 	}
-	if w.turn == nil {
-		w.turn = make(chan struct{})
+	if w.writeDone == nil {
+		w.writeDone = make(chan struct{})
 	}
-	return w.turn
+	return w.writeDone
 }
 
 // SendFileAndUnlock sends header and ranges of f. It requires CanSendFiles, and nil from BusyLocked. It may wait

@@ -44,7 +44,7 @@ type Writer struct {
 	end        *segmentEnd // if not nil, output beyond this point of cur is dropped; see seal
 
 	lastInlineFlush time.Time     // see FlushRemoteDeliveries
-	turn            chan struct{} // see BusyLocked; nil if nobody waits
+	writeDone       chan struct{} // see BusyLocked; nil if no goroutine waits
 }
 
 func newWriter(nc net.Conn, pool *sync.Pool, budget *broker.Budget, tryWrite func([]byte) int) *Writer {
@@ -175,9 +175,9 @@ func (w *Writer) signalTurnLocked() {
 		w.waiting = false
 		Signal(w.drained)
 	}
-	if w.turn != nil {
-		close(w.turn)
-		w.turn = nil
+	if w.writeDone != nil {
+		close(w.writeDone)
+		w.writeDone = nil
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"slices"
 	"sort"
+	"syscall"
 
 	"github.com/leveretmq/leveret/stream"
 )
@@ -21,7 +22,20 @@ func (s *Stream) Read(offset uint64, buf *[]byte) (stream.Page, error) {
 func (s *Stream) ReadUncached(offset uint64, buf *[]byte) (stream.Page, error) {
 	s.renameMu.RLock()
 	defer s.renameMu.RUnlock()
-	return s.read(offset, buf, readUncached)
+	return s.read(offset, buf, readUncachedWithRetry)
+}
+
+var errBadSector = errors.New("reading a chunk of messages failed twice with an input/output error; check the disk")
+
+// readUncachedWithRetry tells a bad sector from a transient EIO. Cached reads never count EIO as a corruption, because
+// their consumers would skip messages that the disk may return later.
+func readUncachedWithRetry(file File, from, to int64, buf *[]byte) ([]byte, error) {
+	for range 2 {
+		if b, err := readUncached(file, from, to, buf); !errors.Is(err, syscall.EIO) {
+			return b, err
+		}
+	}
+	return nil, errBadSector
 }
 
 // rangeReader reads a part of a file into *buf, which it grows as needed. It returns less if the file is shorter.
@@ -189,6 +203,9 @@ func (s *Stream) readChunkWith(f *streamFile, span chunkSpan, buf *[]byte, readR
 	}
 	defer file.Close()
 	b, err := readRange(file, span.at, span.end, buf)
+	if errors.Is(err, errBadSector) {
+		return stream.Page{}, s.corruptionError(f, span.at, err.Error())
+	}
 	if err != nil {
 		return stream.Page{}, fmt.Errorf("read %s: %w", streamName(s.id, f.first), err)
 	}

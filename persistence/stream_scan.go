@@ -1,6 +1,10 @@
 package persistence
 
-import "errors"
+import (
+	"errors"
+
+	"github.com/leveretmq/leveret/stream"
+)
 
 // ScanFile is the file of ScanBookmark.
 const ScanFile = "stream-scan"
@@ -15,7 +19,7 @@ func (b ScanBookmark) Load() []byte {
 		return nil
 	}
 	defer f.Close()
-	data := make([]byte, 128)
+	data := make([]byte, stream.MaxBookmarkBytes)
 	n, _ := f.ReadAt(data, 0)
 	return data[:n]
 }

@@ -11,7 +11,8 @@ const MaxExtentReaders = 16
 
 // DirectFiles is implemented by Files that can be read in other ways than through the page cache into memory.
 type DirectFiles interface {
-	// ReadUncached is Files.Read without the page cache, where the system allows that.
+	// ReadUncached is Files.Read without the page cache, where the system allows that. A chunk that fails twice
+	// with EIO is a corruption.
 	ReadUncached(offset uint64, buf *[]byte) (Page, error)
 	// Finder returns a ChunkFinder for one goroutine.
 	Finder() ChunkFinder
@@ -33,7 +34,7 @@ type ChunkExtent struct {
 }
 
 // Extent is a FormatEntries batch whose data is still in its file. The fields are verified, but the data is not:
-// whoever receives it must compare it with CRC.
+// the receiver must compare it with CRC.
 type Extent struct {
 	Batch             // without Filters and Data
 	File  io.ReaderAt // valid until ExtentReader.Next or Close
@@ -122,13 +123,14 @@ func (r *ExtentReader) readHead() (e Extent, ok bool) {
 	return e, size&batchBit != 0 && from < to && to <= c.To && s == e.stampFor(int(filters), e.Size, e.CRC)
 }
 
-// Verify checks the first chunk in the files that has a retained offset from offset on and below end, and reports a
-// corruption to the owner. With onDisk, it bypasses the page cache. It returns the offset at which to continue, which
-// is at least end if no such chunk is left, and the size of an intact chunk.
+// Verify checks the chunk of the first retained, flushed offset from offset on and below end, and reports to the owner
+// if it is corrupt or missing. With onDisk, it bypasses the page cache. It returns the offset at which to continue,
+// which is at least end if no such chunk is left, and the size of an intact chunk.
 func (s *Store) Verify(offset, end uint64, onDisk bool, buf *[]byte) (next uint64, size int, err error) {
 	s.mu.Lock()
 	offset = max(offset, s.start)
-	done := s.deleted || s.files == nil || offset >= min(end, s.flushed, s.committed)
+	limit := min(s.flushed, s.committed)
+	done := s.deleted || s.files == nil || offset >= min(end, limit)
 	s.mu.Unlock()
 	if done {
 		return end, 0, nil
@@ -138,16 +140,16 @@ func (s *Store) Verify(offset, end uint64, onDisk bool, buf *[]byte) (next uint6
 		read = files.ReadUncached
 	}
 	p, err := read(offset, buf)
+	if err == nil {
+		p, err = checkGap(p, offset, limit)
+	}
 	if next = p.End; next <= offset {
 		next = end
 	}
 	if err == nil {
 		return next, len(p.Data), nil
 	}
-	s.mu.Lock()
-	removed, owner := s.deleted || offset < s.start, s.owner
-	s.suspect = s.suspect || !removed
-	s.mu.Unlock()
+	removed, owner := s.noteReadError(offset, err)
 	if removed {
 		return offset + 1, 0, nil
 	}

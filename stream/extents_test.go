@@ -173,26 +173,27 @@ func TestScanContinuesAfterRestarts(t *testing.T) {
 		s := n.filled(2, 8)
 		s.SetOwner(owner)
 		n.flip(7*largeBatch, 1)
-		run := func(d time.Duration, chunks, passes uint64) {
+		run := func(d time.Duration, chunks, passes, reports uint64) {
 			t.Helper()
 			stop := n.StartScan(largeBatch, persistence.ScanBookmark{FS: n.fs})
 			time.Sleep(time.Minute + d)
 			stop()
 			if got := n.Stats().Scan; got.Bytes/(2*largeBatch) != chunks || got.Passes != passes ||
-				got.Errors != passes || owner.reports.Load() != int32(passes) {
-				t.Fatalf("%+v and %d reports, want %d chunks and %d passes", got, owner.reports.Load(), chunks, passes)
+				got.Errors != reports || owner.reports.Load() != int32(reports) {
+				t.Fatalf("%+v and %d reports, want %d chunks, %d passes and %d reports",
+					got, owner.reports.Load(), chunks, passes, reports)
 			}
 		}
 		for i := range uint64(3) {
-			run(3*time.Second, 2*i+2, 0)
+			run(3*time.Second, 2*i+2, 0, 0)
 			n.filled(1, 6)
 		}
-		run(3*time.Second, 7, 1)
+		run(3*time.Second, 7, 1, 1)
 		if s.Extents(0) != nil {
 			t.Error("a corrupt replica still allows unverified reads")
 		}
-		run(23*time.Hour, 7, 1)
-		run(2*time.Hour, 7+13+3, 2)
+		run(23*time.Hour, 7, 1, 2) // each restart reports the corruption again
+		run(2*time.Hour, 7+13+3, 2, 4)
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sort"
+	"syscall"
 )
 
 // readers holds what waits for committed messages. Store.mu guards it.
@@ -13,7 +14,7 @@ type readers struct {
 	leader      func()        // see Watch
 	leaderWaits bool          // see AwaitCommit
 	suspended   bool          // see Suspend
-	suspect     bool          // a file has failed verification, so no data leaves unverified
+	suspect     bool          // a file is corrupt or has returned EIO, so no data leaves unverified
 }
 
 // Watch sets the function through which the Store asks the stream's leader to act: when a segment
@@ -85,10 +86,7 @@ func (s *Store) readLocal(offset uint64, buf *[]byte, skip bool) (Page, error) {
 		if p, err = s.readFiles(offset, limit, buf); err == nil {
 			return p.clipGap(offset), nil
 		}
-		s.mu.Lock()
-		removed, owner := s.deleted || offset < s.start, s.owner
-		s.suspect = s.suspect || !removed && IsCorrupt(err)
-		s.mu.Unlock()
+		removed, owner := s.noteReadError(offset, err)
 		switch {
 		case removed: // the file was deleted during the read
 		case IsCorrupt(err) && (owner == nil || owner.Corrupt(offset, err)):
@@ -147,19 +145,36 @@ func (s *Store) readFiles(offset, limit uint64, buf *[]byte) (p Page, err error)
 			return p, err
 		}
 	}
-	switch {
-	case p.End <= offset:
-		return Page{End: limit}, missingError{offset, limit}
-	case p.Offset > offset:
-		return Page{End: p.Offset}, missingError{offset, min(p.Offset, limit)}
-	case p.Offset == offset && p.End <= limit:
-		return p, nil
+	if p, err = checkGap(p, offset, limit); err != nil || p.Offset == offset && p.End <= limit {
+		return p, err
 	}
 	cut := p.cut(offset, limit)
 	if cut.End <= offset {
 		return p, missingError{offset, p.End}
 	}
 	return cut, nil
+}
+
+// checkGap returns p, the result of Files.Read, if it contains offset. Otherwise it fails with a page that ends after
+// the missing offsets. Compaction causes no such error, because it stores a FormatGap batch for what it removes.
+func checkGap(p Page, offset, limit uint64) (Page, error) {
+	switch {
+	case p.End <= offset:
+		return Page{End: limit}, missingError{offset, limit}
+	case p.Offset > offset:
+		return Page{End: p.Offset}, missingError{offset, min(p.Offset, limit)}
+	}
+	return p, nil
+}
+
+// noteReadError records a failed read of the files. If removed is set, the error is harmless: retention, archiving or
+// the deletion of the stream has removed offset during the read.
+func (s *Store) noteReadError(offset uint64, err error) (removed bool, owner Owner) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	removed = s.deleted || offset < s.start
+	s.suspect = s.suspect || !removed && (IsCorrupt(err) || errors.Is(err, syscall.EIO))
+	return removed, s.owner
 }
 
 // missingError means that no file has the offsets from from to to, exclusive.

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"maps"
@@ -12,14 +13,18 @@ import (
 
 const (
 	// DefaultScanRate is in bytes per second. It covers a terabyte in three days.
-	DefaultScanRate = 4 << 20
-	scanInterval    = 24 * time.Hour // from the start of a pass to the start of the next, at least
-	scanDelay       = time.Minute    // leaves the disk to a starting node
-	scanSaveEvery   = 10 * time.Second
-	minScanCost     = 64 << 10 // what a small chunk counts as, so that the rate also limits the number of reads
+	DefaultScanRate  = 4 << 20
+	scanInterval     = 24 * time.Hour // from the start of a pass to the start of the next, at least
+	scanDelay        = time.Minute    // leaves the disk to a starting node
+	scanSaveInterval = 10 * time.Second
+	minScanCost      = 64 << 10 // what a small chunk counts as, so that the rate also limits the number of reads
+	// maxScanFindings limits the reads with which a restarted scan begins.
+	maxScanFindings = 64
+	// MaxBookmarkBytes has room for the position and for maxScanFindings.
+	MaxBookmarkBytes = 4096
 )
 
-// Bookmark keeps the position of the scan across restarts. Losing it only starts a new pass.
+// Bookmark keeps the position and the findings of the scan across restarts. Losing it only starts a new pass.
 type Bookmark interface {
 	Load() []byte
 	Save([]byte) error
@@ -38,15 +43,16 @@ func (r *readState) scanStats() ScanStats {
 	return ScanStats{r.scanBytes.Load(), r.scanErrors.Load(), r.scanPasses.Load()}
 }
 
-// scan finds the corruption in messages that nobody reads, or that are sent unverified. Its goroutine owns it.
+// scan finds the corruption in messages that are never read, or are sent unverified. Its goroutine owns it.
 type scan struct {
 	n        *Stores
 	rate     int64
 	bookmark Bookmark
 	scanPosition
-	owed    time.Duration // the pause that the reads since the last one call for
-	savedAt time.Time
-	hasRead bool // a node without segment files writes no bookmark
+	findings []scanFinding // oldest first; one for each stream
+	owed     time.Duration // the pause that the reads since the last one call for
+	savedAt  time.Time
+	hasRead  bool // a node without segment files writes no bookmark
 }
 
 // scanPosition is how far a pass has got. It visits the streams in the order of their IDs.
@@ -56,6 +62,9 @@ type scanPosition struct {
 	offset, end uint64 // end is fixed, so that a busy stream cannot keep the pass from the others
 	running     bool
 }
+
+// scanFinding is the last corrupt offset that the scan has found in a stream. Retention removes that offset last.
+type scanFinding struct{ id, offset uint64 }
 
 // StartScan verifies all segment files again and again, at rate bytes per second. stop waits for the goroutine, and
 // must be called before the owners of the Stores close.
@@ -81,10 +90,8 @@ func (c *scan) run(ctx context.Context) {
 	if !sleep(ctx, scanDelay) {
 		return
 	}
-	_, err := fmt.Sscan(string(c.bookmark.Load()), &c.began, &c.id, &c.offset, &c.end, &c.running)
-	if err != nil || c.began > time.Now().Unix() {
-		c.scanPosition = scanPosition{}
-	}
+	c.load()
+	c.recheck(ctx)
 	for ctx.Err() == nil {
 		if !c.running {
 			if !sleep(ctx, min(time.Until(time.Unix(c.began, 0).Add(scanInterval)), scanInterval)) {
@@ -95,6 +102,28 @@ func (c *scan) run(ctx context.Context) {
 		c.continuePass(ctx)
 		c.save()
 	}
+}
+
+// recheck verifies the findings from before a restart, which the Stores and their owners have forgotten. It leaves the
+// position alone, so that a corruption that cannot be repaired does not keep the scan from the other files.
+func (c *scan) recheck(ctx context.Context) {
+	var buf []byte
+	c.findings = slices.DeleteFunc(c.findings, func(f scanFinding) bool {
+		s := c.n.Find(f.id)
+		if s == nil || ctx.Err() != nil {
+			return s == nil
+		}
+		_, _, err := s.Verify(f.offset, f.offset+1, true, &buf)
+		if err != nil {
+			c.n.scanErrors.Add(1)
+		}
+		return err == nil
+	})
+}
+
+func (c *scan) remember(f scanFinding) {
+	all := append(slices.DeleteFunc(c.findings, func(old scanFinding) bool { return old.id == f.id }), f)
+	c.findings = all[max(len(all)-maxScanFindings, 0):]
 }
 
 func (c *scan) continuePass(ctx context.Context) {
@@ -127,14 +156,16 @@ func (c *scan) verify(ctx context.Context, s *Store, buf *[]byte) {
 		if c.n.scanBytes.Add(uint64(size)); err != nil {
 			c.n.scanErrors.Add(1)
 		}
-		if err != nil && !IsCorrupt(err) && !logged { // the owner logs a corruption
+		if IsCorrupt(err) { // the owner logs it
+			c.remember(scanFinding{c.id, next - 1})
+		} else if err != nil && !logged {
 			logged = true
 			c.n.opt.Logger.Error("the background scan cannot read a stream's segment file; check the disk",
 				"vhost", s.name.VHost, "stream", s.name.Stream, "err", err)
 		}
 		c.owed += time.Duration(max(size, minScanCost)) * time.Second / time.Duration(c.rate)
 		if c.owed >= time.Second/4 {
-			if time.Since(c.savedAt) >= scanSaveEvery {
+			if time.Since(c.savedAt) >= scanSaveInterval {
 				c.save()
 			}
 			sleep(ctx, c.owed)
@@ -143,8 +174,27 @@ func (c *scan) verify(ctx context.Context, s *Store, buf *[]byte) {
 	}
 }
 
+func (c *scan) load() {
+	r := bytes.NewReader(c.bookmark.Load())
+	_, err := fmt.Fscan(r, &c.began, &c.id, &c.offset, &c.end, &c.running)
+	if err != nil || c.began > time.Now().Unix() {
+		c.scanPosition = scanPosition{}
+	}
+	c.hasRead = err == nil // an existing bookmark must record the end of its pass
+	for err == nil {
+		var f scanFinding
+		if _, err = fmt.Fscan(r, &f.id, &f.offset); err == nil {
+			c.remember(f)
+		}
+	}
+}
+
 func (c *scan) save() {
 	if c.savedAt = time.Now(); c.hasRead { // after an error, a restart only repeats some work
-		_ = c.bookmark.Save(fmt.Appendln(nil, c.began, c.id, c.offset, c.end, c.running))
+		data := fmt.Appendln(nil, c.began, c.id, c.offset, c.end, c.running)
+		for _, f := range c.findings {
+			data = fmt.Appendln(data, f.id, f.offset)
+		}
+		_ = c.bookmark.Save(data)
 	}
 }

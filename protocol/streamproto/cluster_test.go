@@ -13,12 +13,13 @@ import (
 	"github.com/leveretmq/leveret/server"
 )
 
-func startCluster(t *testing.T) []*server.Server {
+func startCluster(t *testing.T) (nodes []*server.Server, dirs []string) {
 	seeds := testport.Addresses(t, 3)
-	nodes := make([]*server.Server, len(seeds))
+	nodes = make([]*server.Server, len(seeds))
 	var starting sync.WaitGroup
 	for i := range nodes {
-		o := server.Options{DataDir: t.TempDir(), NodeName: fmt.Sprintf("n%d@127.0.0.1", i), Logger: quiet,
+		dirs = append(dirs, t.TempDir())
+		o := server.Options{DataDir: dirs[i], NodeName: fmt.Sprintf("n%d@127.0.0.1", i), Logger: quiet,
 			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
 			Stream:  server.Stream{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}}}
 		starting.Go(func() {
@@ -41,13 +42,11 @@ func startCluster(t *testing.T) []*server.Server {
 	if t.Failed() {
 		t.FailNow()
 	}
-	return nodes
+	return nodes, dirs
 }
 
-// TestFailover stops the leader of a stream whose clients are connected to another node.
-func TestFailover(t *testing.T) {
-	t.Parallel()
-	nodes := startCluster(t)
+// createReplicated creates the stream "s" with three replicas, and returns the index of its leader.
+func createReplicated(t *testing.T, nodes []*server.Server) int {
 	admin := dial(t, nodes[0].StreamAddr()).login("guest")
 	var p placement
 	testwait.Eventually(t, "all nodes have joined, so that a new stream is replicated", func() bool {
@@ -60,9 +59,16 @@ func TestFailover(t *testing.T) {
 		p = admin.metadata("s")["s"]
 		return len(p.replicas) == 2 && p.replicas[0] != p.replicas[1] && !slices.Contains(p.replicas, p.leader)
 	})
-	leader := slices.IndexFunc(nodes, func(s *server.Server) bool {
+	return slices.IndexFunc(nodes, func(s *server.Server) bool {
 		return s.StreamAddr() == fmt.Sprintf("%s:%d", p.leader.Host, p.leader.Port)
 	})
+}
+
+// TestFailover stops the leader of a stream whose clients are connected to another node.
+func TestFailover(t *testing.T) {
+	t.Parallel()
+	nodes, _ := startCluster(t)
+	leader := createReplicated(t, nodes)
 	connect := func() *client { return dial(t, nodes[(leader+1)%3].StreamAddr()).login("guest") }
 	publisher, consumer, member := connect(), connect(), connect()
 	publisher.declare(0, "app", "s").is(wire.OK)

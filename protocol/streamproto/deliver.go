@@ -105,6 +105,9 @@ func (d *delivery) run(spec wire.OffsetSpec) {
 	}
 	for err == nil && d.ctx.Err() == nil {
 		if err = d.sendPage(); errors.Is(err, errIdle) {
+			if d.s.credit.Load() <= 0 { // the client may have stopped at a wrong CRC without disconnecting
+				d.verifyTail()
+			}
 			d.deliveryBuffers, err = deliveryBuffers{}, nil
 		}
 	}

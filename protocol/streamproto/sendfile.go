@@ -18,29 +18,17 @@ const (
 	// maxSendfileBytes limits a merged chunk. It is large because the credit and the wake-ups for a chunk cost more
 	// than sending 64 KiB.
 	maxSendfileBytes = 512 << 10
-	// maxSkippedBytes is how much the node skips when it finds a corruption.
-	maxSkippedBytes = 256 << 10
-	// maxWriterTurns is how many writes a batch waits for. That empties the output, unless other subscriptions of the
+	// maxWriterWaits is how many writes a batch waits for. That empties the output, unless other subscriptions of the
 	// connection keep filling it.
-	maxWriterTurns = 4
+	maxWriterWaits = 4
 	// maxUnreadBytes exceeds what the sockets between the node and a client hold.
 	maxUnreadBytes = 64 << 20
 )
 
-// unverifiedChunkBytes returns the size up to which unverified batches are merged into one chunk, or 0 if the client
-// may not be left to detect corrupt data.
-func (c *conn) unverifiedChunkBytes(replicated bool) int {
-	p := c.peer.properties
-	switch mode, declared := c.srv.opt.Sendfile, p.Get("verifies_crc"); {
-	case mode == "never" || !c.out.CanSendFiles() || declared != "" && declared != "true":
-		return 0
-	case mode == "always" || declared == "true":
-		return maxSendfileBytes
-	case !replicated && p.Get("product") == "RabbitMQ Stream" && p.Get("platform") == "Java":
-		// This client logs and skips a corrupt chunk. Without another replica, the node would do the same.
-		return maxSkippedBytes
-	}
-	return 0
+// allowsSendfile reports whether the node may leave it to the client to detect corrupt data.
+func (c *conn) allowsSendfile() bool {
+	mode, declared := c.srv.opt.Sendfile, c.peer.properties.Get("verifies_crc")
+	return mode != "never" && c.out.CanSendFiles() && (declared == "true" || declared == "" && mode == "always")
 }
 
 // noteBatch updates the average. size is 0 for a batch without a stored CRC.
@@ -48,13 +36,12 @@ func (d *delivery) noteBatch(size int) { d.averageBytes += (size - d.averageByte
 
 // sendFromFiles sends batches until one must be read as a part of a page.
 func (d *delivery) sendFromFiles() error {
-	if d.averageBytes < minSendfileBytes || d.s.filter != nil {
+	if d.averageBytes < minSendfileBytes || d.s.filter != nil || !d.c.allowsSendfile() {
 		return nil
 	}
 	st := d.s.handle.stream
-	store, replicated := st.LocalStore(), st.IsReplicated()
-	limit := min(d.c.unverifiedChunkBytes(replicated), d.frameBytes)
-	if store == nil || limit == 0 {
+	store, limit := st.LocalStore(), min(maxSendfileBytes, d.frameBytes)
+	if store == nil {
 		return nil
 	}
 	r := store.Extents(d.offset)
@@ -62,7 +49,7 @@ func (d *delivery) sendFromFiles() error {
 		return nil
 	}
 	defer r.Close() // every wait ends with errIdle after bufferIdleTimeout
-	for d.averageBytes >= minSendfileBytes && st.IsReplicated() == replicated {
+	for d.averageBytes >= minSendfileBytes {
 		if err := d.awaitWindow(); err != nil {
 			return err
 		}
@@ -107,7 +94,7 @@ func (d *delivery) mergeExtents(r *stream.ExtentReader, e stream.Extent, limit i
 // lockIdleWriter locks the output once all of it is written, if the delivery may still send then.
 func (d *delivery) lockIdleWriter() (locked bool, err error) {
 	out := d.c.out
-	for range maxWriterTurns {
+	for range maxWriterWaits {
 		if err := d.s.handle.stream.CheckAccess(broker.Read); err != nil {
 			return false, err
 		}
@@ -129,7 +116,7 @@ func (d *delivery) lockIdleWriter() (locked bool, err error) {
 }
 
 // unverifiedTail holds the last batches that a delivery has sent unverified. A client cannot report a wrong CRC. It
-// can only stop giving credit, or stop reading, and then leave. The corrupt batch is then in the tail.
+// can only stop giving credit, stop reading, or disconnect. The corrupt batch is then in the tail.
 type unverifiedTail struct {
 	store         *stream.Store
 	from, mark    uint64 // offsets; there are more chunks between them than can be in flight
@@ -144,12 +131,12 @@ func (t *unverifiedTail) advance(offset uint64, size int, credit int64) {
 		t.from, t.mark, t.chunks, t.bytes = offset, offset, 0, 0
 	}
 	if t.window = max(t.window, credit); t.chunks > t.window || t.bytes > maxUnreadBytes {
-		t.from, t.mark, t.chunks, t.bytes = t.mark, offset, 0, 0
+		t.from, t.mark, t.chunks, t.bytes = max(t.from, t.mark), offset, 0, 0
 	}
 	t.chunks, t.bytes = t.chunks+1, t.bytes+int64(size)
 }
 
-// verifyTail keeps a client that has left because of a corrupt batch from getting it again: after an error, the Store
+// verifyTail keeps a client that has stopped at a corrupt batch from getting it again: after a corruption, the Store
 // tells its owner and allows only verified reads.
 func (d *delivery) verifyTail() {
 	t := &d.unverified

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -79,10 +80,13 @@ func firstSegment(t *testing.T, dir string) (string, []byte) {
 func damageSegment(t *testing.T, dir string, truncate bool) {
 	name, data := firstSegment(t, dir)
 	at := bytes.Index(data, []byte(largeBody(corruptOffset)))
-	if data[at]++; truncate {
-		data = data[:at+100]
+	f, err := os.OpenFile(name, os.O_WRONLY, 0) // in place, because the node may be appending
+	check(t, err)
+	defer f.Close()
+	_, err = f.WriteAt([]byte{data[at] + 1}, int64(at))
+	if check(t, err); truncate {
+		check(t, f.Truncate(int64(at+100)))
 	}
-	check(t, os.WriteFile(name, data, 0o600))
 }
 
 // checkLarge checks the messages of a chunk, and returns the offset after them.
@@ -98,6 +102,12 @@ func (c *client) checkLarge(chunk wire.Chunk) uint64 {
 // getsCorruptChunk reads the stream from its start, and disconnects at its end or at a wrong CRC.
 func (c *client) getsCorruptChunk(pairs ...string) bool {
 	defer c.nc.Close()
+	_, corrupt := c.readUntilCorrupt(pairs...)
+	return corrupt
+}
+
+// readUntilCorrupt stays connected, and also returns the number of intact messages.
+func (c *client) readUntilCorrupt(pairs ...string) (intact uint32, corrupt bool) {
 	c.subscribe(0, "s", first, 2, pairs...).is(wire.OK)
 	for {
 		f := c.next(wire.Deliver)
@@ -105,10 +115,10 @@ func (c *client) getsCorruptChunk(pairs ...string) bool {
 		f.Uint8()
 		chunk := f.Chunk()
 		if errors.Is(f.Finish(), wire.ErrChecksum) {
-			return true
+			return intact, true
 		}
-		if c.checkLarge(chunk) == storedBatches {
-			return false
+		if intact += chunk.Records; c.checkLarge(chunk) == storedBatches {
+			return intact, false
 		}
 	}
 }
@@ -121,7 +131,7 @@ func TestWhoGetsUnverifiedBatches(t *testing.T) {
 	}{
 		{"", nil, nil, false},
 		{"", verifyingClient, nil, true},
-		{"", javaClient, nil, true},
+		{"", javaClient, nil, false},
 		{"never", verifyingClient, nil, false},
 		{"always", nil, nil, true},
 		{"always", []string{"verifies_crc", "false"}, nil, false},
@@ -135,6 +145,49 @@ func TestWhoGetsUnverifiedBatches(t *testing.T) {
 			testwait.Eventually(t, "the node has found the corruption", func() bool { return !fails() })
 		})
 	}
+}
+
+func TestTailIsVerifiedWhenCreditStops(t *testing.T) {
+	t.Parallel()
+	s, dir := startWithSegment(t, server.Stream{ScanRate: -1})
+	damageSegment(t, dir, false)
+	stalls := func() bool {
+		_, corrupt := loginWith(t, s, verifyingClient...).readUntilCorrupt()
+		return corrupt
+	}
+	equal(t, "the client gets the corrupt chunk", stalls(), true)
+	testwait.Eventually(t, "the node has found the corruption", func() bool {
+		time.Sleep(300 * time.Millisecond) // a client beyond stream.MaxExtentReaders would get verified reads anyway
+		return !stalls()
+	})
+}
+
+func TestSendfileFromACorruptFollower(t *testing.T) {
+	t.Parallel()
+	nodes, dirs := startCluster(t)
+	leader := createReplicated(t, nodes)
+	follower := (leader + 1) % len(nodes)
+	loginWith(t, nodes[leader]).publishLarge()
+	hasMessage := func() bool {
+		names, _ := filepath.Glob(filepath.Join(dirs[follower], "stream", "*.seg"))
+		return slices.ContainsFunc(names, func(name string) bool {
+			data, _ := os.ReadFile(name) // a rebuild deletes the file
+			return bytes.Contains(data, []byte(largeBody(corruptOffset)))
+		})
+	}
+	fails := func() bool {
+		c := loginWith(t, nodes[follower], verifyingClient...)
+		defer c.nc.Close()
+		intact, corrupt := c.readUntilCorrupt()
+		equal(t, "messages were skipped", !corrupt && intact != storedBatches, false)
+		return corrupt
+	}
+	testwait.Eventually(t, "the follower has written the message", hasMessage)
+	equal(t, "an intact file yields a wrong CRC", fails(), false)
+	damageSegment(t, dirs[follower], false)
+	testwait.Eventually(t, "the follower sends from its file", fails)
+	testwait.Eventually(t, "the client gets all messages", func() bool { return !fails() })
+	testwait.Eventually(t, "the replica is rebuilt", hasMessage)
 }
 
 func TestTruncatedSegmentClosesTheConnection(t *testing.T) {
@@ -196,7 +249,7 @@ func TestStalledConsumerKeepsNoFile(t *testing.T) {
 	})
 }
 
-// TestScanReplacesCorruptReplica corrupts the leader's file of a stream that nobody reads.
+// TestScanReplacesCorruptReplica corrupts the leader's file of a stream without consumers.
 func TestScanReplacesCorruptReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := transporttest.New(func() time.Duration { return time.Millisecond }).Host("127.0.0.1")
