@@ -3,6 +3,7 @@ package quorum
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/leveretmq/leveret/queue"
@@ -109,7 +110,8 @@ func (r *replica) resume(rec *recovery) error {
 				"a batch of a stream is corrupt, and no other replica has it; readers skip its messages",
 				"vhost", r.stream.name.VHost, "stream", r.stream.name.Stream, "messages", count, "err", cause)
 		default: // other replicas may have the batch, so this one must neither apply nor send the stand-in
-			lost = cause
+			lost = fmt.Errorf("%w; if the other replicas are permanently lost, run forget_cluster_node and restart this node",
+				cause)
 		}
 		return standIn, nil
 	})
@@ -130,10 +132,10 @@ func (r *replica) resume(rec *recovery) error {
 }
 
 // isIrreplaceable reports whether no other replica can become the leader. After force_boot --alone, both conf and the
-// definition still list the replicas of the forgotten nodes.
+// definition still list the replicas of the forgotten nodes. After a crash, the definition can lack new voters.
 func (r *replica) isIrreplaceable(conf *pb.ConfState) bool {
 	return slices.Equal(conf.GetVoters(), []uint64{r.self}) ||
-		!slices.ContainsFunc(slices.Concat(r.wanted, r.leaving), r.mayReturn)
+		!slices.ContainsFunc(slices.Concat(conf.GetVoters(), r.wanted, r.leaving), r.mayReturn)
 }
 
 // termOf returns the term of a recovered entry, or of the entry just before the first.

@@ -65,7 +65,11 @@ func TestCorruptUnappliedBatchWithoutLeader(t *testing.T) {
 				}
 			}
 			run(pair, true, continues) // force_boot --alone
-			run(pair[:1], false, continues)
+			run(pair[:1], false, func(r *replica, _ *standaloneBroker) {
+				if r.stopErr == nil {
+					t.Errorf("with an outdated definition, the replica could spread the %s", record)
+				}
+			})
 			run(pair, false, func(r *replica, own *standaloneBroker) {
 				if !stream.IsCorrupt(r.stopErr) {
 					t.Fatalf("with the %s, the replica has the error %v", record, r.stopErr)
