@@ -201,7 +201,7 @@ func (m *sideloadModel) step(rng *rand.Rand) {
 
 func TestSideloadingSurvivesCrashes(t *testing.T) {
 	var sideloaded, relocated int64
-	for seed := range testsize.Seeds(uint64(0), 1000, 60) {
+	for seed := range testsize.Pick[uint64](1000, 60, 60) {
 		synctest.Test(t, func(t *testing.T) {
 			defer func() {
 				if t.Failed() {

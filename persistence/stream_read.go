@@ -34,6 +34,9 @@ func readUncachedWithRetry(file File, from, to int64, buf *[]byte) ([]byte, erro
 		if b, err := readUncached(file, from, to, buf); !errors.Is(err, syscall.EIO) {
 			return b, err
 		}
+		if _, err := readUncached(file, 0, streamHeaderSize, buf); err != nil {
+			return nil, err // the whole disk may be unavailable, which is no reason to replace a replica
+		}
 	}
 	return nil, errBadSector
 }

@@ -109,7 +109,8 @@ func TestVerifyClassifiesReadErrors(t *testing.T) {
 	}{
 		{errs: []error{syscall.EMFILE}, onDisk: true, fails: true},
 		{errs: []error{syscall.EIO}, onDisk: true},
-		{errs: []error{syscall.EIO, syscall.EIO}, onDisk: true, fails: true, suspect: true, corrupt: true},
+		{errs: []error{syscall.EIO, nil, syscall.EIO}, onDisk: true, fails: true, suspect: true, corrupt: true},
+		{errs: []error{syscall.EIO, syscall.EIO}, onDisk: true, fails: true, suspect: true}, // an outage
 		{errs: []error{syscall.EIO, syscall.EIO}, fails: true, suspect: true},
 	} {
 		n, fs := newFaultyNode(t)
