@@ -6,23 +6,23 @@ import "time"
 // received. A nil stopwatch ignores both.
 type stopwatch struct{ sentAt, receivedAt []time.Time }
 
-// sampleEvery is a prime, so that the samples have all positions in a client's batches.
-const sampleEvery = 251
+// sampleStride is a prime, so that the samples have all positions in a client's batches.
+const sampleStride = 251
 
 func newStopwatch(messages int) *stopwatch {
-	samples := (messages + sampleEvery - 1) / sampleEvery
+	samples := (messages + sampleStride - 1) / sampleStride
 	return &stopwatch{make([]time.Time, samples), make([]time.Time, samples)}
 }
 
 func (s *stopwatch) sent(n int) {
-	if s != nil && n%sampleEvery == 0 {
-		s.sentAt[n/sampleEvery] = time.Now()
+	if s != nil && n%sampleStride == 0 {
+		s.sentAt[n/sampleStride] = time.Now()
 	}
 }
 
 func (s *stopwatch) received(n int) {
-	if s != nil && n%sampleEvery == 0 {
-		s.receivedAt[n/sampleEvery] = time.Now()
+	if s != nil && n%sampleStride == 0 {
+		s.receivedAt[n/sampleStride] = time.Now()
 	}
 }
 
