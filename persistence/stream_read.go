@@ -34,7 +34,15 @@ func readUncachedWithRetry(file File, from, to int64, buf *[]byte) ([]byte, erro
 		if b, err := readUncached(file, from, to, buf); !errors.Is(err, syscall.EIO) {
 			return b, err
 		}
-		if _, err := readUncached(file, 0, streamHeaderSize, buf); err != nil {
+		size, err := file.Size()
+		if err == nil {
+			probe := int64(0) // the end of the file that is farther from the chunk
+			if from < size/2 {
+				probe = size - 1
+			}
+			_, err = readUncached(file, probe, probe+1, buf)
+		}
+		if err != nil {
 			return nil, err // the whole disk may be unavailable, which is no reason to replace a replica
 		}
 	}

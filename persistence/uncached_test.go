@@ -2,7 +2,9 @@ package persistence
 
 import (
 	"bytes"
+	"errors"
 	"math/rand/v2"
+	"syscall"
 	"testing"
 )
 
@@ -23,6 +25,31 @@ func TestUncachedReadsOfUnalignedRanges(t *testing.T) {
 		got, err := readUncached(f, r[0], r[1], &buf)
 		if f.Close(); err != nil || !bytes.Equal(got, data[r[0]:min(int(r[1]), len(data))]) {
 			t.Errorf("range %v: %d bytes, %v", r, len(got), err)
+		}
+	}
+}
+
+// badSectors is a file whose bytes from..to cannot be read.
+type badSectors struct {
+	File
+	from, to int64
+}
+
+func (badSectors) Size() (int64, error) { return 30_000, nil }
+
+func (f badSectors) ReadAt(p []byte, at int64) (int, error) {
+	if at < f.to && at+int64(len(p)) > f.from {
+		return 0, syscall.EIO
+	}
+	return len(p), nil
+}
+
+func TestBadSectorAtEitherEndIsNoOutage(t *testing.T) {
+	for file, want := range map[badSectors]error{
+		{to: 4096}: errBadSector, {from: 28_672, to: 30_000}: errBadSector, {to: 30_000}: syscall.EIO,
+	} {
+		if _, err := readUncachedWithRetry(file, file.from+32, file.from+999, new([]byte)); !errors.Is(err, want) {
+			t.Errorf("%+v: %v, want %v", file, err, want)
 		}
 	}
 }
