@@ -110,8 +110,9 @@ func (r *replica) resume(rec *recovery) error {
 				"a batch of a stream is corrupt, and no other replica has it; readers skip its messages",
 				"vhost", r.stream.name.VHost, "stream", r.stream.name.Stream, "messages", count, "err", cause)
 		default: // other replicas may have the batch, so this one must neither apply nor send the stand-in
-			lost = fmt.Errorf("%w; if the other replicas are permanently lost, run forget_cluster_node and restart this node",
-				cause)
+			lost = fmt.Errorf("%w; a majority of the other replicas replaces this one. Without one, run forget_cluster_node, "+
+				"which deletes a node's unreplicated queues: for this node if another replica is intact, "+
+				"or else for the lost nodes, and then restart this node", cause)
 		}
 		return standIn, nil
 	})
