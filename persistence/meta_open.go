@@ -121,12 +121,20 @@ func quarantineFile(file string) (quarantined string, err error) {
 // quarantineName returns an unused name for a corrupt file.
 func quarantineName(fsys FS, name string) (string, error) {
 	names, err := fsys.ReadDir(path.Dir(name))
-	stem := strings.TrimSuffix(name, ".seg")
-	quarantined := stem + ".bad"
-	for n := 2; slices.Contains(names, path.Base(quarantined)); n++ {
-		quarantined = fmt.Sprintf("%s.%d.bad", stem, n)
+	n := 1
+	for slices.Contains(names, path.Base(quarantinedName(name, n))) {
+		n++
 	}
-	return quarantined, err
+	return quarantinedName(name, n), err
+}
+
+// quarantinedName returns the name of the nth corrupt file that has had the given name.
+func quarantinedName(name string, n int) string {
+	stem := strings.TrimSuffix(name, ".seg")
+	if n == 1 {
+		return stem + ".bad"
+	}
+	return fmt.Sprintf("%s.%d.bad", stem, n)
 }
 
 // replaceMeta atomically creates the file with the given contents, and opens it. A crash never

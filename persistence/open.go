@@ -2,6 +2,8 @@ package persistence
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -27,6 +29,11 @@ func Open(o Options) (*Log, error) {
 			l.lock.Close()
 		}
 		return nil, err
+	}
+	if o.Salvage { // the operator may delete the stream files that were quarantined
+		if err := l.fillAll(context.Background(), true); err != nil {
+			return nil, errors.Join(err, l.Close())
+		}
 	}
 	return l, nil
 }

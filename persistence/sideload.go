@@ -192,7 +192,7 @@ func (c *committer) writeAround(b batch, holes []hole) (skipped uint64, err erro
 var errUnreadablePayload = errors.New("the disk cannot read a batch")
 
 // readHole completes the record in b, which was read from pos in file, and reports whether it has found the payload in
-// a stream's file. It does nothing unless the record was written with a hole.
+// a stream's file, which salvage may have quarantined. It does nothing unless the record was written with a hole.
 func (l *Log) readHole(file File, pos uint64, b []byte) (found bool, err error) {
 	var header recordHeader
 	if parseRecordHeader(b, &header) != nil {
@@ -202,19 +202,21 @@ func (l *Log) readHole(file File, pos uint64, b []byte) (found bool, err error) 
 	if !ok || uint64(len(b)) < uint64(h.headerLen)+uint64(h.size) {
 		return false, nil
 	}
-	name, payload := streamName(h.file.id, h.file.first), b[h.headerLen:][:h.size]
-	source, err := l.opts.FS.OpenFile(name, false)
-	if err == nil {
-		_, err = readSome(source, payload, h.at)
-		source.Close() // it was only read
-	}
-	switch {
-	case err == nil && checksum(payload) == header.payloadSum:
-		return true, nil
-	case errors.Is(err, syscall.EIO):
-		return false, fmt.Errorf("%w in %s: %w", errUnreadablePayload, name, err)
-	case err != nil && !errors.Is(err, fs.ErrNotExist):
-		return false, fmt.Errorf("read %s: %w", name, err)
+	original, payload := streamName(h.file.id, h.file.first), b[h.headerLen:][:h.size]
+	for n, name := 0, original; n <= 1 || err == nil; n, name = n+1, quarantinedName(original, n+1) {
+		var source File
+		if source, err = l.opts.FS.OpenFile(name, false); err == nil {
+			_, err = readSome(source, payload, h.at)
+			source.Close() // it was only read
+		}
+		switch {
+		case err == nil && checksum(payload) == header.payloadSum:
+			return true, nil
+		case errors.Is(err, syscall.EIO):
+			return false, fmt.Errorf("%w in %s: %w", errUnreadablePayload, name, err)
+		case err != nil && !errors.Is(err, fs.ErrNotExist):
+			return false, fmt.Errorf("read %s: %w", name, err)
+		}
 	}
 	// The hole may have been filled since b was read.
 	_, err = readSome(file, payload, int64(offsetOf(pos))+int64(h.headerLen))
@@ -266,6 +268,17 @@ func (t *holeTable) forget(file streamFileID, from int64, end uint64) {
 // fillHoles makes the log before the position end independent of a stream's file from the offset from on.
 func (l *Log) fillHoles(file streamFileID, from int64, end uint64) error {
 	return l.fill(context.Background(), file, from, end, false)
+}
+
+// fillAll makes the durable log independent of all streams' files.
+func (l *Log) fillAll(ctx context.Context, skipUnreadable bool) error {
+	durable := l.Durable()
+	for _, file := range l.holes.files() {
+		if err := l.fill(ctx, file, 0, durable, skipUnreadable); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // fill is fillHoles until ctx is done. If skipUnreadable is set, a payload that the disk cannot read counts as corrupt.
@@ -325,8 +338,7 @@ func (l *Log) fillStep(holes []hole, skipUnreadable bool) error {
 			l.counters.written.Add(int64(h.size))
 		}
 		if skipUnreadable && errors.Is(err, errUnreadablePayload) {
-			l.opts.Logger.Warn("skipping an unreadable batch in a stream file that is being deleted; check the disk",
-				"err", err)
+			l.opts.Logger.Warn("skipping an unreadable batch in a stream file; check the disk", "err", err)
 		} else if err != nil {
 			return err
 		}

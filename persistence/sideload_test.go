@@ -340,5 +340,13 @@ func TestCorruptTail(t *testing.T) {
 				t.Errorf("salvage %v: %v, and the files are %v", salvage, err, names)
 			}
 		}
+		// The intact batch in the quarantined tail survives, also when the operator then deletes that file.
+		m.options.Salvage = true
+		m.open(OS(dir))
+		m.must(OS(dir).Remove(quarantinedName(streamName(1, 1), 1)))
+		last := m.live[pair{1, 6}]
+		if got, err := m.log.Read(last.pos, last.size, nil); err != nil || !bytes.Equal(got, m.payloads[5]) {
+			t.Errorf("the last batch has %d bytes: %v", len(got), err)
+		}
 	})
 }

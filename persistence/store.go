@@ -59,11 +59,8 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 	if listErr != nil {
 		return listErr
 	}
-	durable := s.Log.Durable()
-	for _, file := range s.Log.holes.files() {
-		if err := s.Log.fill(ctx, file, 0, durable, false); err != nil {
-			return err
-		}
+	if err := s.Log.fillAll(ctx, false); err != nil {
+		return err
 	}
 	b := newBackupWriter(ctx, w)
 	if err := b.begin(); err != nil {
