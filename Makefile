@@ -154,8 +154,9 @@ fuzz: ## run every fuzz target for FUZZTIME
 
 # The peers run in a network namespace, because RabbitMQ's stream replicas listen on all interfaces. AGAINST is
 # built before, because it may have to download modules.
-BENCH_WITH_PEERS = test/loopback-only.sh bin/bench -nats "$$(test/nats.sh)" -mosquitto "$$(command -v mosquitto)" \
-	$(if $(filter no,$(RABBITMQ)),-no-rabbitmq,-rabbitmq "$$(test/rabbitmq4.sh)")
+BENCH_WITH_PEERS = nats=$$(test/nats.sh) && $(if $(filter no,$(RABBITMQ)),,rabbitmq=$$(test/rabbitmq4.sh) &&) \
+	test/loopback-only.sh bin/bench -nats "$$nats" -mosquitto "$$(command -v mosquitto)" \
+	$(if $(filter no,$(RABBITMQ)),-no-rabbitmq,-rabbitmq "$$rabbitmq")
 
 bench: build ## compare with the commit AGAINST, and as root with RabbitMQ, NATS and Mosquitto (ROWS, ROUNDS, SCALE, PEERS=no)
 	$(GO) build -C test -o ../bin/bench ./bench

@@ -73,6 +73,9 @@ const (
 	regressed        // the whole confidence interval is
 )
 
+// muchWorse is the ratio above which even a single pair of runs is reason to add rounds.
+const muchWorse = 1.25
+
 // change tolerates 3% more time, and 10% more space.
 func (q ratio) change(m metric) change {
 	tolerance, typical, least := 1.03, q.median, q.low
@@ -89,7 +92,7 @@ func (q ratio) change(m metric) change {
 		return tolerated
 	case strings.HasSuffix(m.name, "p99") || m.name == stealTime: // the host decides these
 		return tolerated
-	case q.pairs < defaultRounds || least <= 1:
+	case q.pairs < defaultRounds && typical <= muchWorse || least <= 1:
 		return noisy
 	case q.pairs < minPairs || least <= tolerance:
 		return suspected

@@ -29,7 +29,7 @@ func clusterRows() []row {
 			nats: true, measureNodes: workload{queues: 1, size: 128, window: 1}.measure,
 			limits: []limit{{perSecond, 3, rabbitName}}},
 		{key: "replicated-50p", title: "one quorum queue, 50 publishers that wait for each confirm",
-			nats: true, measureNodes: workload{queues: 1, publishers: 50, size: 128, window: 1}.measure},
+			nats: true, measureNodes: waitingPublishers, limits: []limit{{"confirmed " + perSecond, 1, natsName}}},
 		{key: "replicated-workers", title: "one quorum queue, 20 workers with prefetch 1 drain a backlog",
 			nats: true, measureNodes: workers, limits: []limit{{perSecond, 6, rabbitName}}},
 		{key: "tasks-one-queue", title: "100 waiting publishers, 100 consumers with prefetch 4, one quorum queue",
@@ -61,6 +61,17 @@ func replicationOverhead(ctx context.Context, r *runner, n cluster) ([]metric, e
 		return nil, err
 	}
 	return append(fs, metric{"to standalone", times, fs[1].value / alone[1].value}), nil
+}
+
+// waitingPublishers counts confirms, because a broker's one consumer may fall behind the publishers.
+func waitingPublishers(ctx context.Context, r *runner, n cluster) ([]metric, error) {
+	p, err := workload{queues: 1, publishers: 50, size: 128, window: 1}.run(ctx, r, n)
+	if err != nil {
+		return nil, err
+	}
+	confirmed := p.Flow.PublishedRate // each publisher is at most one message ahead of its confirms
+	return append(p.metrics(""), metric{"confirmed", perSecond, confirmed},
+		metric{"confirmed", micros, p.Broker.Micros * p.Rate / confirmed}), nil
 }
 
 func largeBodies(ctx context.Context, r *runner, n cluster) ([]metric, error) {

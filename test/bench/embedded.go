@@ -14,7 +14,8 @@ import (
 // embeddedRows measure what matters to programs that embed the broker.
 func embeddedRows() []row {
 	return []row{
-		{key: "embedded-start", title: "servertest.Start of this source: in memory, on a directory (medians)", leveretOnly: true, measure: embeddedStart},
+		{key: "embedded-start", title: "servertest.Start of this source: in memory, on a directory (medians)",
+			leveretOnly: true, inProcess: true, measure: embeddedStart},
 		{key: "binary", title: "size of the binary", leveretOnly: true, once: true, measure: binarySize},
 	}
 }

@@ -2,9 +2,14 @@ package main
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
+	"hash/crc32"
+	"io"
 	"math/rand/v2"
+	"net"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"time"
@@ -61,13 +66,17 @@ func fsyncFloor(ctx context.Context, r *runner) ([]metric, error) {
 }
 
 // diskBandwidth measures how fast the disk takes appends with fsyncs, for the bodies of a load of 1 KiB messages.
-// The metric with the given name is the rate of a broker that writes nothing else, once for each replica.
-func diskBandwidth(name string, replicas int) func(context.Context, *runner) ([]metric, error) {
+// The metrics named "write" are those of a broker that writes nothing else, once for each replica.
+func diskBandwidth(replicas int) func(context.Context, *runner) ([]metric, error) {
 	return func(ctx context.Context, r *runner) ([]metric, error) {
 		var errs [3]error // of the writers, of which one can copy while another syncs
 		block := make([]byte, 4<<20)
 		_, _ = rand.NewChaCha8([32]byte{}).Read(block) // never fails; a virtual disk may skip zeros
 		blocks := max(r.scaled(largeMessages)*1024*replicas/len(errs)/len(block), 1)
+		before, err := processCPU(os.Getpid())
+		if err != nil {
+			return nil, err
+		}
 		dir, err := os.MkdirTemp(r.scratch, "disk-")
 		if err != nil {
 			return nil, err
@@ -78,9 +87,13 @@ func diskBandwidth(name string, replicas int) func(context.Context, *runner) ([]
 			writers.Go(func() { errs[i] = appendBlocks(ctx, dir, block, blocks) })
 		}
 		writers.Wait()
-		rate := float64(len(errs)*blocks*len(block)) / time.Since(began).Seconds()
-		return []metric{{name, perSecond, rate / 1024 / float64(replicas)}, {"disk", bandwidth, rate / 1e6}},
-			errors.Join(append(errs[:], os.RemoveAll(dir))...)
+		size, took := float64(len(errs)*blocks*len(block)), time.Since(began).Seconds()
+		after, err := processCPU(os.Getpid())
+		messages := size / 1024 / float64(replicas)
+		return []metric{{"write", perSecond, messages / took},
+				{"write", micros, float64((after - before).Microseconds()) / messages},
+				{"write", kilobytes, size / 1e3 / messages}, {"disk", bandwidth, size / 1e6 / took}},
+			errors.Join(append(errs[:], err, os.RemoveAll(dir))...)
 	}
 }
 
@@ -94,4 +107,97 @@ func appendBlocks(ctx context.Context, dir string, block []byte, count int) erro
 		err = errors.Join(err, datasync(f), ctx.Err())
 	}
 	return errors.Join(err, f.Close())
+}
+
+const (
+	floorBatch    = kafkaBatch * 1024 // bytes, of which the first four are the CRC of the rest
+	floorInFlight = idempotentWindow / kafkaBatch
+)
+
+func batchCRC(batch []byte) uint32 {
+	return crc32.Checksum(batch[4:], crc32.MakeTable(crc32.Castagnoli))
+}
+
+// produceFloor measures the steps that no durable broker can omit for idempotentProducer: receive, check the CRC,
+// append, fsync and reply. The CPU time is that of the receiving thread.
+func produceFloor(ctx context.Context, r *runner) ([]metric, error) {
+	f, err := os.CreateTemp(r.scratch, "floor-")
+	if err != nil {
+		return nil, err
+	}
+	defer os.Remove(f.Name())
+	defer f.Close()
+	client, server, err := loopbackPair()
+	if err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(ctx, func() { server.Close() })()
+	batches := max(r.scaled(largeMessages)/kafkaBatch, 1)
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	began, sent := time.Now(), make(chan error)
+	go func() { sent <- errors.Join(sendBatches(client, batches), client.Close()) }() // the return waits for it
+	before, err1 := threadCPU()
+	err = storeBatches(server, f, batches)
+	after, err2 := threadCPU()
+	messages := float64(batches * kafkaBatch)
+	return []metric{{"produce", perSecond, messages / time.Since(began).Seconds()},
+			{"produce", micros, float64((after - before).Microseconds()) / messages}},
+		errors.Join(err, err1, err2, server.Close(), <-sent)
+}
+
+func loopbackPair() (client, server net.Conn, _ error) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		return nil, nil, err
+	}
+	defer l.Close()
+	if client, err = net.Dial("tcp", l.Addr().String()); err != nil {
+		return nil, nil, err
+	}
+	if server, err = l.Accept(); err != nil {
+		client.Close()
+	}
+	return client, server, err
+}
+
+// sendBatches keeps floorInFlight batches in flight. The reply to a batch is one byte.
+func sendBatches(c net.Conn, count int) (err error) {
+	batch, reply := make([]byte, floorBatch), make([]byte, 1)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(batch) // never fails
+	binary.BigEndian.PutUint32(batch, batchCRC(batch))
+	for i := 0; i < count+floorInFlight && err == nil; i++ {
+		if i >= floorInFlight {
+			_, err = io.ReadFull(c, reply)
+		}
+		if i < count && err == nil {
+			_, err = c.Write(batch)
+		}
+	}
+	return err
+}
+
+// storeBatches syncs all batches in flight together, which takes the least CPU time.
+func storeBatches(c net.Conn, f *os.File, count int) error {
+	buffer, replies := make([]byte, floorInFlight*floorBatch), make([]byte, floorInFlight)
+	for ; count > 0; count -= floorInFlight {
+		n := min(count, floorInFlight)
+		group := buffer[:n*floorBatch]
+		if _, err := io.ReadFull(c, group); err != nil {
+			return err
+		}
+		for batch := range slices.Chunk(group, floorBatch) {
+			if binary.BigEndian.Uint32(batch) != batchCRC(batch) {
+				return errors.New("a batch has a wrong CRC")
+			}
+		}
+		_, err := f.Write(group)
+		if err = errors.Join(err, datasync(f)); err != nil {
+			return err
+		}
+		if _, err := c.Write(replies[:n]); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -22,7 +22,7 @@ func kafkaRows() []row {
 	keepsUp := []limit{{"time to idempotent " + times, 1.25, itself}} // 80% of the rate
 	rows := []row{
 		{key: "kafka-produce", title: "Kafka, 1 KiB, five batches in flight, one node", measureNodes: idempotentProducer,
-			baseline: diskBandwidth("produce", 1)},
+			baseline: produceFloor},
 		{key: "kafka-small", title: "Kafka, 128 B, one node", measureNodes: small, limits: versus},
 		{key: "kafka-large", title: "Kafka, 1 KiB, one node", measureNodes: large, limits: versus},
 		{key: "kafka-five", title: "Kafka, 128 B, five batches in flight, one node", measureNodes: five, limits: versus},
@@ -45,7 +45,6 @@ func kafkaRows() []row {
 const (
 	kafkaBatch       = 100            // records
 	idempotentWindow = 5 * kafkaBatch // an idempotent client has at most five requests in flight
-	kafkaPasses      = 3
 )
 
 func idempotentProducer(ctx context.Context, r *runner, n cluster) ([]metric, error) {
@@ -54,18 +53,18 @@ func idempotentProducer(ctx context.Context, r *runner, n cluster) ([]metric, er
 	if err := n.warmUp(ctx, l); err != nil {
 		return nil, err
 	}
-	produce, fetch, err := n.topicPasses(ctx, l)
+	produce, fetch, err := n.topicPasses(ctx, r, l)
 	return append(produce, fetch...), err
 }
 
 // topicPasses writes the load to a new topic, and reads it.
-func (n cluster) topicPasses(ctx context.Context, l streamload.Load) (produce, fetch []metric, _ error) {
+func (n cluster) topicPasses(ctx context.Context, r *runner, l streamload.Load) (produce, fetch []metric, _ error) {
 	t, err := n.createTopic(ctx, fmt.Sprint("bench", rand.Uint32()), 1)
 	if err == nil {
 		produce, err = n.timedWrite("produce", l.Messages, func() ([]time.Duration, error) { return t.write(ctx, l) })
 	}
 	if err == nil {
-		fetch, err = n.timedReads("fetch", l.Messages, kafkaPasses, func() error { return t.read(ctx, l.Messages) })
+		fetch, err = n.timedReads(r, "fetch", l.Messages, func() error { return t.read(ctx, l.Messages) })
 	}
 	return produce, fetch, err
 }
@@ -78,11 +77,11 @@ func bothProtocols(size, window, messages int) nodesFunc {
 		if err := n.warmUp(ctx, l); err != nil {
 			return nil, err
 		}
-		write, read, err := n.streamPasses(ctx, l, kafkaPasses)
+		write, read, err := n.streamPasses(ctx, r, l)
 		if err != nil {
 			return nil, err
 		}
-		produce, fetch, err := n.topicPasses(ctx, l)
+		produce, fetch, err := n.topicPasses(ctx, r, l)
 		if err != nil {
 			return nil, err
 		}

@@ -84,7 +84,7 @@ func parse(args []string, stderr io.Writer) (*settings, error) {
 	f.IntVar(&s.runs, "runs", 0, "runs per row and build; 0 means 3, or 1 in slow rows")
 	f.StringVar(&s.profiles, "profiles", "", "directory for CPU profiles of the first target, except in rows that start their own nodes")
 	f.Float64Var(&s.scale, "scale", 1, "fraction of the messages or queues in rows with a fixed count")
-	f.BoolVar(&s.strict, "strict", false, "exit with code 1 if a limit is not met or a metric is worse than in another build")
+	f.BoolVar(&s.strict, "strict", false, "exit with code 1 after WORSE, NOT MET, NOT MEASURED or NOT COMPARED")
 	if err := f.Parse(args); err != nil {
 		return nil, err
 	}
@@ -192,7 +192,7 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 	case slices.ContainsFunc(outcomes, func(o *outcome) bool { return o.failed[r.primary().name] }):
 		err = errors.Join(err, errors.New("a row has failed"))
 	case s.strict && !passed:
-		err = errors.Join(err, errors.New("a limit is not met, or a metric is worse than in another build"))
+		err = errors.Join(err, errors.New("a verdict is WORSE, NOT MET, NOT MEASURED or NOT COMPARED"))
 	}
 	return errors.Join(err, writeErr, r.close())
 }

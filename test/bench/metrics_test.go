@@ -47,7 +47,7 @@ func scripted(t *testing.T, w row, unit string, values map[string][]float64) (ta
 
 func TestProductsTakeTurns(t *testing.T) {
 	for want, w := range map[string]row{"RNabRNbaRNab": {nats: true}, "Rab": {once: true},
-		"Rabbaab": {onceOnRabbitMQ: true}, "abbaab": {leveretOnly: true}} {
+		"Rabbaab": {onceOnRabbitMQ: true}, "abbaab": {leveretOnly: true}, "RaRaRa": {inProcess: true}} {
 		if _, _, order := scripted(t, w, micros, nil); order != want {
 			t.Errorf("the order is %s, want %s", order, want)
 		}
@@ -75,6 +75,27 @@ func TestComparisonWithAnotherBuild(t *testing.T) {
 		table, passed, order := scripted(t, row{leveretOnly: true}, c.unit, map[string][]float64{"a": c.a, "b": c.b})
 		if !strings.Contains(table, c.want) || passed == strings.Contains(c.want, "WORSE") || len(order) != 2*c.runs {
 			t.Errorf("%v: passed = %v after the runs %s:\n%s", c, passed, order, table)
+		}
+	}
+}
+
+func TestSingleRunIsRepeatedOnlyIfMuchWorse(t *testing.T) {
+	for runs, a := range map[int][]float64{1: {120}, 2: {130, 100}, 8: {1000}} {
+		table, passed, order := scripted(t, row{leveretOnly: true, once: true}, seconds,
+			map[string][]float64{"a": a, "b": {100}})
+		if len(order) != 2*runs || passed != (runs < minPairs) {
+			t.Errorf("%v: passed = %v after the runs %s:\n%s", a, passed, order, table)
+		}
+	}
+}
+
+func TestFailedColumnDoesNotPass(t *testing.T) {
+	r := &runner{peers: []*product{rabbitMQ("")}, builds: []*product{leveret("a", ""), leveret("b", "")}}
+	runs := map[string][][]metric{"a": {{{"", micros, 1}}}}
+	for _, name := range []string{"b", rabbitName, baselineName} {
+		table, passed := r.table([]*outcome{{row{}, runs, map[string]bool{name: true}}})
+		if passed || !strings.Contains(table, "| NOT COMPARED: "+name+" failed |") {
+			t.Errorf("%s: passed = %v:\n%s", name, passed, table)
 		}
 	}
 }

@@ -18,6 +18,8 @@ import (
 
 	"github.com/nats-io/nats.go"
 	"github.com/nats-io/nats.go/jetstream"
+
+	"github.com/leveretmq/leveret/test/streamload"
 )
 
 // natsProducts returns NATS JetStream with its defaults, with which it acknowledges a message before it
@@ -60,7 +62,8 @@ const (
 // its consumer does not acknowledge.
 type natsQueue struct {
 	name   string  // of the stream, its subject and its consumer
-	leader *broker // of the stream; all clients connect to it
+	leader *broker // of the stream; publishers connect to it
+	sender *broker // the leader of the consumer, which NATS elects separately; consumers connect to it
 }
 
 func dialNATS(b *broker, options ...jetstream.JetStreamOpt) (jetstream.JetStream, error) {
@@ -84,10 +87,10 @@ func newNATSQueue(ctx context.Context, n cluster, name string,
 	}
 	defer js.Conn().Close()
 	for began := time.Now(); ; {
-		leader, err := createNATSStream(ctx, js, jetstream.StreamConfig{Name: name, Retention: retention,
+		q, err := createNATSQueue(ctx, n, js, jetstream.StreamConfig{Name: name, Retention: retention,
 			Storage: jetstream.FileStorage, Replicas: len(n)})
 		if err == nil {
-			return &natsQueue{name, n[leader]}, nil
+			return q, nil
 		}
 		if time.Since(began) > natsTimeout || sleep(ctx, 100*time.Millisecond) != nil {
 			return nil, fmt.Errorf("create the NATS stream: %w", err)
@@ -95,27 +98,34 @@ func newNATSQueue(ctx context.Context, n cluster, name string,
 	}
 }
 
-func createNATSStream(ctx context.Context, js jetstream.JetStream, c jetstream.StreamConfig) (leader int, _ error) {
+func createNATSQueue(ctx context.Context, n cluster, js jetstream.JetStream,
+	c jetstream.StreamConfig) (*natsQueue, error) {
 	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond) // a cluster without a leader may not reply
 	defer cancel()
 	s, err := js.CreateStream(ctx, c)
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	consumer := jetstream.ConsumerConfig{Durable: c.Name, MaxAckPending: defaultPrefetch}
 	if c.Retention == jetstream.LimitsPolicy {
 		consumer = jetstream.ConsumerConfig{Durable: c.Name, AckPolicy: jetstream.AckNonePolicy, Replicas: 1,
 			MemoryStorage: true}
 	}
-	if _, err = s.CreateOrUpdateConsumer(ctx, consumer); err != nil || c.Replicas == 1 {
-		return 0, err
+	created, err := s.CreateOrUpdateConsumer(ctx, consumer)
+	if err != nil {
+		return nil, err
 	}
-	return strconv.Atoi(s.CachedInfo().Cluster.Leader)
+	if len(n) == 1 {
+		return &natsQueue{c.Name, n[0], n[0]}, nil
+	}
+	leader, err1 := strconv.Atoi(s.CachedInfo().Cluster.Leader)
+	sender, err2 := strconv.Atoi(created.CachedInfo().Cluster.Leader)
+	return &natsQueue{c.Name, n[leader], n[sender]}, errors.Join(err1, err2)
 }
 
 // consume acknowledges messages on a new connection and calls delivered for each, until stop is called.
 func (q *natsQueue) consume(ctx context.Context, prefetch int, delivered func()) (stop func(), _ error) {
-	js, err := dialNATS(q.leader)
+	js, err := dialNATS(q.sender)
 	if err != nil {
 		return nil, err
 	}
@@ -148,6 +158,7 @@ func (q *natsQueue) publish(ctx context.Context, w workload, confirmed func(time
 	defer fail(nil)
 	began, window := time.Now(), make(chan struct{}, w.window)
 	js, err := dialNATS(q.leader, jetstream.WithPublishAsyncTimeout(natsTimeout),
+		jetstream.WithPublishAsyncMaxPending(2*w.window), // so that the client never stalls before window is full
 		jetstream.WithPublishAsyncErrHandler(func(_ jetstream.JetStream, _ *nats.Msg, err error) { fail(err) }),
 		jetstream.WithPublishAsyncAckHandler(func(_ jetstream.JetStream, m *nats.Msg, _ *jetstream.PubAck) {
 			confirmed(time.Since(began) - time.Duration(binary.BigEndian.Uint64(m.Data)))
@@ -232,10 +243,10 @@ func (w workload) runOnNATS(ctx context.Context, r *runner, n cluster) (p phase,
 		Flow: &flowStats{PublishedRate: float64(len(all)) / r.duration.Seconds(), Confirm: latencyOf(all)}}, nil
 }
 
-// fill publishes count messages with the client's default window, and returns their latencies.
+// fill publishes count messages with the stream client's window, and returns their latencies.
 func (q *natsQueue) fill(ctx context.Context, size, count int) ([]time.Duration, error) {
 	var latencies []time.Duration
-	err := q.publish(ctx, workload{size: size, window: 4000},
+	err := q.publish(ctx, workload{size: size, window: streamload.DefaultWindow},
 		func(d time.Duration) { latencies = append(latencies, d) },
 		func(send func() error) (err error) {
 			for i := 0; i < count && err == nil; i++ {
@@ -249,11 +260,31 @@ func (q *natsQueue) fill(ctx context.Context, size, count int) ([]time.Duration,
 	return latencies, nil
 }
 
+// warmUpNATS is warmUp for NATS.
+func warmUpNATS(ctx context.Context, n cluster, size, count int) error {
+	q, err := newNATSQueue(ctx, n, "warm-up", jetstream.LimitsPolicy)
+	if err == nil {
+		_, err = q.fill(ctx, size, count)
+	}
+	if err != nil {
+		return err
+	}
+	js, err := dialNATS(q.leader)
+	if err != nil {
+		return err
+	}
+	defer js.Conn().Close()
+	return errors.Join(sleep(ctx, writeTail), js.DeleteStream(ctx, q.name))
+}
+
 // natsWriteAndRead is writeAndRead for NATS, which gets each message on its own.
 func natsWriteAndRead(ctx context.Context, r *runner, n cluster, size int) ([]metric, error) {
 	count := r.scaled(60_000)
 	if n[0].product.natsOptions != "" { // a standalone node syncs each message on its own
 		count = r.scaled(8000 * len(n))
+	}
+	if err := warmUpNATS(ctx, n, size, count/4); err != nil {
+		return nil, err
 	}
 	q, err := newNATSQueue(ctx, n, benchQueue, jetstream.LimitsPolicy)
 	if err != nil {

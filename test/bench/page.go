@@ -21,6 +21,7 @@ const leveretColumn, diskColumn = "Leveret", "Without a broker"
 func pageTables() []pageTable {
 	const cost, write, read = "/s,µs", "write /s,write µs,write kB", "read /s,read µs"
 	const confirm = "confirm p50 ms,confirm p99 ms"
+	const sendfile = "sendfile read /s,sendfile read µs"
 	all := []string{"Workload", rabbitName, natsName, natsFsyncName, leveretColumn}
 	return []pageTable{
 		{"Disk", []string{"Measurement", diskColumn}, []pageLine{
@@ -28,7 +29,9 @@ func pageTables() []pageTable {
 			{"Latency of that fsync, median and p99", "window-1", "p50 ms,p99 ms"},
 			{"Three fsyncs per message, at up to 2,000 messages per second", "replicated-latency", cost},
 			{"Appending to three files, with an fsync every 4 MiB", "stream-large-3", "disk MB/s"},
-			{"That bandwidth in messages of 1 KiB with three replicas", "stream-large-3", "write /s"},
+			{"That bandwidth in messages of 1 KiB with three replicas", "stream-large-3", "write /s,write µs"},
+			{"Receiving, checking and syncing messages of 1 KiB, five batches in flight", "kafka-produce",
+				"produce /s,produce µs"},
 		}},
 		{"Throughput on one node", []string{"Workload", rabbitName, leveretColumn}, []pageLine{
 			{"Transient messages, auto-ack", "transient", cost},
@@ -45,7 +48,7 @@ func pageTables() []pageTable {
 			{"Full speed", "replicated", cost},
 			{"Messages of 4 KiB", "replicated-4k", cost},
 			{"One publisher that waits for each confirm", "replicated-window-1", cost},
-			{"50 publishers that wait for each confirm", "replicated-50p", cost},
+			{"50 publishers that wait for each confirm", "replicated-50p", "confirmed /s,confirmed µs"},
 			{"100 waiting publishers, 100 consumers with prefetch 4, one queue", "tasks-one-queue", cost},
 			{"100 waiting publishers, 100 consumers with prefetch 4, 100 queues", "tasks", cost},
 			{"100 waiting publishers, 100 consumers with prefetch 4, 100 classic queues", "tasks-classic", cost},
@@ -61,6 +64,8 @@ func pageTables() []pageTable {
 			{"Kafka produce, 1 KiB, five batches in flight, one node", "kafka-produce", "produce /s,produce µs,produce kB"},
 			{"Read, one node", "stream-small", read},
 			{"Read 1 KiB, one node", "stream-large", read},
+			{"Read with `verifies_crc` (sendfile), one node", "stream-small", sendfile},
+			{"Read 1 KiB with `verifies_crc` (sendfile), one node", "stream-large", sendfile},
 		}},
 		{"Memory and startup", []string{"Case", rabbitName, leveretColumn}, []pageLine{
 			{"Resident memory with 1,000 idle connections", "idle-connections", "RSS MB"},

@@ -154,6 +154,9 @@ func (r *runner) round(ctx context.Context, o *outcome, i int) {
 		o.runs[name] = append(o.runs[name], metrics)
 	}
 	w, builds := o.row, slices.Clone(r.builds)
+	if w.inProcess {
+		builds = builds[:1]
+	}
 	if i%2 == 1 {
 		slices.Reverse(builds)
 	}

@@ -19,21 +19,25 @@ import (
 
 // streamRows returns the stream benchmarks. The publisher keeps 10,000 messages unconfirmed.
 func streamRows() []row {
-	limits := func(rate, cpu float64) []limit {
-		return []limit{{"write " + perSecond, rate, rabbitName}, {"write " + micros, cpu, rabbitName},
-			{"read " + perSecond, 1, rabbitName}, {"read " + micros, 1.5, rabbitName}}
+	writes := func(rate, cpu float64, more ...limit) []limit {
+		return append(more, limit{"write " + perSecond, rate, rabbitName}, limit{"write " + micros, cpu, rabbitName})
 	}
-	small, large := writeAndRead(128, 100, 1_500_000, 3), writeAndRead(1024, 100, largeMessages, 2)
-	single := writeAndRead(128, 1, 300_000, 1)
+	readRate := limit{sendfileRead + " " + perSecond, 1, rabbitName}
+	readCPU := limit{sendfileRead + " " + micros, 1, rabbitName}
+	small, large := writeAndRead(128, 100, 1_500_000), writeAndRead(1024, 100, largeMessages)
+	single := writeAndRead(128, 1, 300_000)
 	all := []row{
-		{key: "stream-small", title: "stream protocol, 128 B, one node", nats: true, measureNodes: small, limits: limits(4, 0.1)},
-		{key: "stream-large", title: "same, 1 KiB", nats: true, measureNodes: large, limits: limits(1, 0.3)[:2],
-			baseline: diskBandwidth("write", 1)},
-		{key: "stream-single", title: "same, 128 B, one per frame", measureNodes: single, limits: limits(3, 0.25)[:2]},
-		{key: "stream-small-3", title: "stream protocol, 128 B, three replicas", nodes: 3, nats: true, measureNodes: small, limits: limits(2, 0.25)},
-		{key: "stream-large-3", title: "same, 1 KiB", nodes: 3, nats: true, measureNodes: large, limits: limits(1, 0.3)[:2],
-			baseline: diskBandwidth("write", 3)},
-		{key: "stream-single-3", title: "same, 128 B, one per frame", nodes: 3, measureNodes: single, limits: limits(3, 0.25)[:2]},
+		{key: "stream-small", title: "stream protocol, 128 B, one node", nats: true, measureNodes: small,
+			limits: writes(4, 0.1, readRate, readCPU)},
+		{key: "stream-large", title: "same, 1 KiB", nats: true, measureNodes: large,
+			baseline: diskBandwidth(1), limits: writes(1, 0.3, readCPU)},
+		{key: "stream-single", title: "same, 128 B, one per frame", measureNodes: single, limits: writes(3, 0.25)},
+		{key: "stream-small-3", title: "stream protocol, 128 B, three replicas", nodes: 3, nats: true,
+			measureNodes: small, limits: writes(2, 0.25, readRate, limit{readCPU.key, 1.5, rabbitName})},
+		{key: "stream-large-3", title: "same, 1 KiB", nodes: 3, nats: true, measureNodes: large,
+			baseline: diskBandwidth(3), limits: writes(1, 0.3, limit{"write " + kilobytes, 1.2, baselineName})},
+		{key: "stream-single-3", title: "same, 128 B, one per frame", nodes: 3, measureNodes: single,
+			limits: writes(3, 0.25)},
 		{key: "stream-converted", title: "stream, 128 B, read by the other protocol", leveretOnly: true, measureNodes: convertedReads},
 		{key: "stream-memory", title: "stream of 10 GB, ten readers, one node", optional: true, measureNodes: tenReaders},
 		{key: "stream-memory-3", title: "same, three replicas", nodes: 3, optional: true, measureNodes: tenReaders},
@@ -46,6 +50,9 @@ func streamRows() []row {
 	}
 	return all
 }
+
+// sendfileRead names the reads of a client that declares verifies_crc. RabbitMQ uses sendfile for every client.
+const sendfileRead = "sendfile read"
 
 // largeMessages is the number of messages of 1 KiB in one run.
 const largeMessages = 300_000
@@ -96,14 +103,20 @@ func (n cluster) timedWrite(name string, count int, write func() ([]time.Duratio
 	return append(fs, latencyOf(latencies).metrics(name)...), err
 }
 
-// timedReads is timed for several passes over count messages, because one pass is too short to measure.
-func (n cluster) timedReads(name string, count, passes int, read func() error) ([]metric, error) {
-	return n.timed(name, count*passes, 0, func() (err error) {
-		for i := 0; i < passes && err == nil; i++ {
+// timedReads is timed for as many passes over count messages as fill a quarter of a run, because one pass is too short
+// to measure.
+func (n cluster) timedReads(r *runner, name string, count int, read func() error) ([]metric, error) {
+	var passes float64
+	fs, err := n.timed(name, count, 0, func() (err error) {
+		for began := time.Now(); err == nil && (passes == 0 || time.Since(began) < r.duration/4); passes++ {
 			err = read()
 		}
 		return err
 	})
+	if err != nil {
+		return nil, err
+	}
+	return []metric{{name, perSecond, fs[0].value * passes}, {name, micros, fs[1].value / passes}}, nil
 }
 
 // streamLoad returns the load for a number of messages, scaled and rounded up to whole frames.
@@ -135,7 +148,7 @@ func (n cluster) warmUp(ctx context.Context, l streamload.Load) error {
 }
 
 // writeAndRead fills a stream and reads it from its leader.
-func writeAndRead(size, batch, messages, passes int) nodesFunc {
+func writeAndRead(size, batch, messages int) nodesFunc {
 	return func(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 		if n[0].product.isNATS {
 			return natsWriteAndRead(ctx, r, n, size)
@@ -144,19 +157,20 @@ func writeAndRead(size, batch, messages, passes int) nodesFunc {
 		if err := n.warmUp(ctx, l); err != nil {
 			return nil, err
 		}
-		write, read, err := n.streamPasses(ctx, l, passes)
+		write, read, err := n.streamPasses(ctx, r, l)
 		return append(write, read...), err
 	}
 }
 
-// streamPasses writes the load to a new stream, reads it, and deletes the stream.
-func (n cluster) streamPasses(ctx context.Context, l streamload.Load, passes int) (write, read []metric, _ error) {
+// streamPasses writes the load to a new stream, reads it as a default client and then with sendfile, and deletes it.
+func (n cluster) streamPasses(ctx context.Context, r *runner, l streamload.Load) (write, read []metric, _ error) {
 	s, write, err := n.fillStream(ctx, len(n), l)
 	if err != nil {
 		return nil, nil, err
 	}
-	read, err = n.timedReads("read", l.Messages, passes, func() error { return s.Read(ctx, 0, l.Messages, l.Size) })
-	return write, read, errors.Join(err, s.Delete(ctx))
+	read, err1 := n.timedReads(r, "read", l.Messages, func() error { return s.ReadCopied(ctx, 0, l.Messages, l.Size) })
+	sent, err2 := n.timedReads(r, sendfileRead, l.Messages, func() error { return s.Read(ctx, 0, l.Messages, l.Size) })
+	return write, append(read, sent...), errors.Join(err1, err2, s.Delete(ctx))
 }
 
 // tenReaders reads a long stream with ten consumers, which are spread over the replicas. They start
@@ -171,7 +185,7 @@ func tenReaders(ctx context.Context, r *runner, n cluster) ([]metric, error) {
 	read, err := n.timed("read", len(errs)*l.Messages, 0, func() error {
 		var readers sync.WaitGroup
 		for i := range errs {
-			readers.Go(func() { errs[i] = s.Read(ctx, i%len(n), l.Messages, l.Size) })
+			readers.Go(func() { errs[i] = s.ReadCopied(ctx, i%len(n), l.Messages, l.Size) })
 			time.Sleep(time.Duration(r.scale * float64(time.Second)))
 		}
 		readers.Wait()

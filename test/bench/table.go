@@ -12,7 +12,7 @@ func tableHead(cells ...string) string {
 }
 
 // table returns a Markdown table with a line for each metric, and reports whether the primary build meets all limits
-// and has no regression.
+// and has no regression. A failure in any column does not pass.
 func (r *runner) table(outcomes []*outcome) (markdown string, passed bool) {
 	var others []string
 	for _, p := range slices.Concat(r.builds[1:], r.peers, []*product{{name: baselineName}}) {
@@ -43,6 +43,11 @@ func (r *runner) table(outcomes []*outcome) (markdown string, passed bool) {
 			}
 			verdict, bad := r.judge(o, m)
 			markdown, passed = markdown+tableLine(append(cells, verdict)...), passed && !bad
+		}
+		for _, name := range others {
+			if o.failed[name] {
+				fail("", "NOT COMPARED: "+name+" failed")
+			}
 		}
 		for _, l := range o.row.limits {
 			if valuesOf(o.runs[ours], l.key) == nil {

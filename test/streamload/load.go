@@ -68,13 +68,20 @@ func (s *Stream) Write(ctx context.Context, l Load) (latencies []time.Duration, 
 
 // Read reads the first n messages from the replica with the given index in Nodes. size is their
 // Load.Size. If it is 0, the messages come from another publisher, and their content is not checked.
+// It declares verifies_crc, which lets Leveret use sendfile.
 func (s *Stream) Read(ctx context.Context, replica, n, size int) error {
+	return connected(ctx, s.Nodes[replica], func(c *conn) error { return read(c, s.Name, n, size) },
+		"verifies_crc", "true")
+}
+
+// ReadCopied is Read as a default client, for which Leveret copies and verifies each chunk.
+func (s *Stream) ReadCopied(ctx context.Context, replica, n, size int) error {
 	return connected(ctx, s.Nodes[replica], func(c *conn) error { return read(c, s.Name, n, size) })
 }
 
 // connected calls use with a new connection, which is closed when use returns or ctx is done.
-func connected(ctx context.Context, addr string, use func(*conn) error) error {
-	c, err := dial(addr)
+func connected(ctx context.Context, addr string, use func(*conn) error, properties ...string) error {
+	c, err := dial(addr, properties...)
 	if err != nil {
 		return err
 	}

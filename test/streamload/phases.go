@@ -9,9 +9,11 @@ import (
 	"time"
 )
 
+// DefaultWindow is the most messages that a publisher leaves unconfirmed.
+const DefaultWindow = 10_000
+
 const (
-	window = 10_000 // unconfirmed messages
-	credit = 10     // chunks in flight to a consumer
+	credit = 10 // chunks in flight to a consumer
 
 	sectionHeader = 8                 // bytes before the body of a message
 	sequenceAt    = sectionHeader + 8 // position of the sequence number in a message
@@ -33,7 +35,7 @@ func write(c *conn, stream string, l Load) ([]time.Duration, error) {
 		return nil, err
 	}
 	var latencies []time.Duration
-	inFlight := make(chan time.Time, max(1, cmp.Or(l.Window, window)/l.Batch))
+	inFlight := make(chan time.Time, max(1, cmp.Or(l.Window, DefaultWindow)/l.Batch))
 	done := make(chan error, 1)
 	go func() { // every return below waits for this goroutine
 		done <- confirms(c, l.Messages, l.Batch, func() { latencies = append(latencies, time.Since(<-inFlight)) })

@@ -78,7 +78,7 @@ type conn struct {
 }
 
 // dial connects and logs in. Only loopback is allowed, also for addresses the broker advertises.
-func dial(addr string) (*conn, error) {
+func dial(addr string, properties ...string) (*conn, error) {
 	host, port, err := net.SplitHostPort(addr)
 	if host == "localhost" {
 		host = "127.0.0.1"
@@ -91,16 +91,20 @@ func dial(addr string) (*conn, error) {
 		return nil, err
 	}
 	c := &conn{Conn: nc, in: bufio.NewReaderSize(nc, 256<<10)}
-	if err := c.login(); err != nil {
+	if err := c.login(properties); err != nil {
 		c.Close()
 		return nil, fmt.Errorf("log in at %s: %w", addr, err)
 	}
 	return c, nil
 }
 
-func (c *conn) login() error {
-	properties := frame{}.u32(2).text("product").text("streamload").text("verifies_crc").text("true")
-	if err := c.call(keyPeerProperties, properties); err != nil {
+// login sends the client properties, which are pairs of key and value, and opens the default virtual host.
+func (c *conn) login(properties []string) error {
+	table := frame{}.u32(1 + len(properties)/2).text("product").text("streamload")
+	for _, s := range properties {
+		table = table.text(s)
+	}
+	if err := c.call(keyPeerProperties, table); err != nil {
 		return err
 	}
 	if err := c.call(keySASLHandshake, nil); err != nil {
