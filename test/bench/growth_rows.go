@@ -31,6 +31,7 @@ func dimensions() []dimension {
 		{"partitions", "Kafka partitions", 100, partitionSteps()},
 		{"shovels", "shovels", 50, shovelSteps()},
 		{"federation", "federated exchanges", 50, federationSteps()},
+		{"federated-queues", "federated queues", 50, federatedQueueSteps()},
 		{"users", "users", 200, userSteps()},
 		{"policies", "policies with a queue each", 200, policySteps()},
 	}
@@ -50,10 +51,12 @@ func fanoutSteps(kind string) []growthStep {
 	if kind != "classic" {
 		steps = append(steps, growthStep{"failover", inOrder(killFirstNode, flow)})
 	}
-	return append(steps, growthStep{"delete", forEachObject(func(ch *amqp.Channel, name string) error {
-		_, err := ch.QueueDelete(name, false, false, false)
-		return err
-	})})
+	return append(steps, growthStep{"delete", forEachObject(deleteQueue)})
+}
+
+func deleteQueue(ch *amqp.Channel, name string) error {
+	_, err := ch.QueueDelete(name, false, false, false)
+	return err
 }
 
 // bindingSteps has a step for each exchange type, which binds all queues, routes 25 messages, lists and unbinds.
@@ -260,11 +263,15 @@ func fetchAllPartitions(t *trial) error {
 	return err
 }
 
+func consumedQueues() action {
+	return inOrder(declareQueues(ofQueueType("quorum")), startConsumers("", math.MaxInt, nil))
+}
+
 // linkSteps measures links that the API lists at path. Each moves a message of publish to the queue of its object.
 func linkSteps(path string, create, publish, remove action) []growthStep {
 	running := awaitListed(path, `"link_state":"running"`, 1)
 	return []growthStep{
-		{"", inOrder(declareQueues(ofQueueType("quorum")), startConsumers("", math.MaxInt, nil))},
+		{"", consumedQueues()},
 		{"create", inOrder(create, running)},
 		{"move", inOrder(publish, awaitDeliveries)},
 		listing(path, "parameters", "connections"),
@@ -282,18 +289,36 @@ func shovelSteps() []growthStep {
 		forEachObject(publish), requestEach("DELETE", path, ""))
 }
 
-func federationSteps() []growthStep {
+const upstreamMessage = `{"properties":{},"routing_key":"NAME","payload":"body","payload_encoding":"string"}`
+
+// defineUpstream makes a second virtual host the upstream.
+func defineUpstream() action {
 	const upstream = `{"value":{"uri":"amqp:///up","exchange":"amq.fanout","queue-type":"quorum","reconnect-delay":1}}`
-	const policy = `{"pattern":"^o","apply-to":"exchanges","definition":{"federation-upstream":"up"}}`
-	const message = `{"properties":{},"routing_key":"","payload":"body","payload_encoding":"string"}`
+	return withOneObject(inOrder(requestEach("PUT", "vhosts/up", "{}"),
+		requestEach("PUT", "parameters/federation-upstream/%2F/up", upstream)))
+}
+
+func federate(applyTo string) action {
+	return withOneObject(requestEach("PUT", "policies/%2F/federate",
+		`{"pattern":"^o","apply-to":"`+applyTo+`","definition":{"federation-upstream":"up"}}`))
+}
+
+func federationSteps() []growthStep {
 	bind := func(ch *amqp.Channel, name string) error { return ch.QueueBind(name, "", name, false, nil) }
 	return slices.Insert(linkSteps("federation-links",
 		inOrder(forEachObject(declareFanout), forEachObject(bind),
 			awaitListed("exchanges/up/amq.fanout/bindings/source", `"source"`, 1)),
-		withOneObject(requestEach("POST", "exchanges/up/amq.fanout/publish", message)), forEachObject(deleteExchange),
-	), 0, growthStep{"", withOneObject(inOrder(requestEach("PUT", "vhosts/up", "{}"),
-		requestEach("PUT", "parameters/federation-upstream/%2F/up", upstream),
-		requestEach("PUT", "policies/%2F/federate", policy)))})
+		withOneObject(requestEach("POST", "exchanges/up/amq.fanout/publish", upstreamMessage)),
+		forEachObject(deleteExchange),
+	), 0, growthStep{"", inOrder(defineUpstream(), federate("exchanges"))})
+}
+
+// federatedQueueSteps sets the policy first, so that each declaration and each deletion changes the set of links.
+func federatedQueueSteps() []growthStep {
+	steps := linkSteps("federation-links", consumedQueues(),
+		requestEach("POST", "exchanges/up/amq.default/publish", upstreamMessage), forEachObject(deleteQueue))
+	steps[0].run = inOrder(defineUpstream(), federate("queues"))
+	return steps
 }
 
 func userSteps() []growthStep {
