@@ -123,6 +123,16 @@ groups:
           summary: "Node {{ $labels.instance }} cannot write or delete the segment files of a stream"
           next_step: "Check the node's log, and the free space and permissions of its data directory."
 
+      # A pass starts at most once a day, so a shorter window would resolve the alert while the file is still corrupt.
+      - alert: LeveretStreamSegmentCorrupt
+        expr: increase(rabbitmq_stream_scan_errors_total[25h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "The background scan on {{ $labels.instance }} has found corrupt or unreadable stream messages"
+          next_step: >-
+            Find the stream in the node's log, and check the disk. A corrupt replica is rebuilt from the other replicas.
+            Restore an unreplicated stream from a backup.
+
       - alert: LeveretArchiveFailing
         expr: rabbitmq_archive_failures > 0
         for: 10m

@@ -74,6 +74,7 @@ func TestOperatorsSeeFailures(t *testing.T) {
 		}
 	}
 	alerts.expectOver("old transaction", func() map[string]string { return aged }, "KafkaTransactionOpenTooLong")
+	expectScanAlert(alerts)
 	checkAuditLog(t, nodes)
 	provokeLoadAlerts(first, alerts)
 
@@ -112,6 +113,17 @@ func TestOperatorsSeeFailures(t *testing.T) {
 	}
 	alerts.expect("recovered")
 	alerts.run()
+}
+
+// expectScanAlert requires that one finding keeps its alert firing. A real scan would begin only after a minute.
+func expectScanAlert(alerts *alertTests) {
+	series, minute := alerts.scrape(), 0
+	alerts.expectOver("corrupt segment", func() map[string]string {
+		if minute++; minute == 2 {
+			series[`rabbitmq_stream_scan_errors_total{instance="n0:15692",job="leveret",}`] = "1"
+		}
+		return series
+	}, "StreamSegmentCorrupt")
 }
 
 // checkAuditLog checks that a change is logged once in the cluster, with the acting user.
