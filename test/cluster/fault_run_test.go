@@ -129,6 +129,7 @@ func runFaults(t *testing.T, kinds []fault, share float64) {
 	f.begin(f.chosenWorkloads())
 	f.beginRetained()
 	f.beginStreams(f.chosenStreams())
+	f.beginSendfile()
 	f.beginKafka(seeds)
 	order, end := rand.New(rand.NewPCG(f.seed, 0)), time.Now().Add(*faultsFor)
 	for i := 0; i < len(kinds) && *faultsFor == 0 || time.Now().Before(end); i++ {

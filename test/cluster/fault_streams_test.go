@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"runtime"
 	"slices"
 
 	"github.com/leveretmq/leveret/test/harness/streams"
@@ -33,6 +34,29 @@ func (f *faultRun) chosenStreams() []streams.Options {
 		{Stream: "events.short", BodyBytes: 4000, SegmentBytes: 256 << 10, MaxBytes: 8 << 20, Rate: cmp.Or(f.rate, 2000)},
 	}, func(o streams.Options) bool {
 		return f.omits(o.Stream)
+	})
+}
+
+// beginSendfile adds a stream whose batches are large enough for sendfile, unless -omit leaves it out. It requires
+// that a replay, of which each step has one, is sent from the files.
+func (f *faultRun) beginSendfile() {
+	o := streams.Options{Stream: "events.large", BodyBytes: 64_000, SegmentBytes: 1 << 20, MaxBytes: 8 << 20,
+		Rate: 10, Sendfile: true}
+	if f.omits(o.Stream) {
+		return
+	}
+	f.beginStreams([]streams.Options{o})
+	l := f.streams[len(f.streams)-1]
+	f.await("a node uses sendfile", func() error {
+		l.AwaitMessages(o.Rate)
+		l.Verify()
+		for _, n := range f.nodes {
+			sent, err := n.Metric("rabbitmq_stream_sendfile_bytes_total")
+			if err != nil || sent > 0 || runtime.GOOS != "linux" {
+				return err
+			}
+		}
+		return fmt.Errorf("all %d messages were copied", l.End())
 	})
 }
 

@@ -532,6 +532,9 @@ func publishStream(ctx context.Context, b *burst, n *node) error {
 		return err
 	}
 	sent := b.send(len(b.unsent), func(m *message, _ object) error {
+		if b.has("compaction") {
+			return c.PublishWithKey(uint64(m.id), m.compactionKey(), []byte(b.body(m.id)))
+		}
 		return c.Publish(uint64(m.id), []byte(b.body(m.id)))
 	})
 	for range sent {

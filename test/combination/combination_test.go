@@ -83,6 +83,11 @@ func TestStreamProcessing(t *testing.T) {
 	check(t, 2, mustComplete(t, "cluster,kafka-group,topic-config,operator-abort,tombstones,kill,partition"))
 }
 
+func TestSegmentReaders(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,sendfile,scan,compaction,backup,kill,partition"))
+	check(t, 2, mustComplete(t, "sendfile,scan,stream-bytes,restore,restart"))
+}
+
 func mustComplete(t *testing.T, names string) combination {
 	t.Helper()
 	c := complete(names)

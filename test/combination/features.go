@@ -39,7 +39,7 @@ var features = combination{ // read-only
 	{name: "quorum", slot: "type", is: tags{"queue", "raft", "counts-deliveries"}, weight: 3,
 		set: object{"x-queue-type": "quorum"}},
 	{name: "stream", slot: "type", is: tags{"raft"}, set: object{"x-queue-type": "stream",
-		"stream-max-segment-size-bytes": segmentBytes, "stream-max-segment-age": "5s"}},
+		segmentKey: segmentBytes, "stream-max-segment-age": "5s"}},
 	{name: "mirrored", needs: tags{"cluster", "classic"}, excludes: tags{"level-4.3"}, weight: 3,
 		set: object{"ha-mode": "exactly", "ha-params": 3}},
 	{name: "quorum-size", needs: tags{"cluster", "quorum"}, weight: 2,
@@ -165,7 +165,7 @@ var features = combination{ // read-only
 	// Retention and the archive.
 	{name: "max-age", needs: tags{"stream"}, set: object{"max-age": maxAge.String()}, permits: &overAge},
 	{name: "stream-bytes", needs: tags{"stream"}, set: object{"max-length-bytes": 10 * segmentBytes}, permits: &overSize},
-	{name: "compaction", is: tags{gaps}, needs: tags{"stream"}, excludes: tags{"publish-stream"}, weight: 2,
+	{name: "compaction", is: tags{gaps}, needs: tags{"stream"}, weight: 2,
 		set: object{"stream-compaction": true, "stream-compaction-min-lag": oneOf{0, 3000}, "stream-compaction-max-lag": 10_000,
 			"stream-compaction-dirty-percent": oneOf{0, 50}, "stream-tombstone-retention": oneOf{0, 5000}},
 		permits: &superseded, apply: func(p *plan) { p.verify = append(p.verify, verifyCompaction) }},
@@ -261,6 +261,11 @@ var features = combination{ // read-only
 	// A forwarded message can arrive after its tombstone. A stream with an archive is not compacted.
 	{name: "tombstones", needs: tags{"compaction"}, excludes: tags{forwarded, "archive"}, apply: tombstones,
 		permits: &keyDeleted},
+
+	// Direct reads of segment files. The retention of topic-config would remove large messages.
+	{name: "sendfile", is: tags{"reads-files"}, needs: tags{"publish-stream"}, excludes: tags{"topic-config"},
+		apply: sendfile},
+	{name: "scan", is: tags{"reads-files"}, needs: tags{"stream"}, apply: scan},
 }
 
 // smallDisk lets a backlog of a few dozen messages raise the disk alarm.

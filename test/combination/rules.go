@@ -19,6 +19,7 @@ const (
 	cacheMillis  = 10_000
 	maxAge       = 20 * time.Second
 	segmentBytes = 2000
+	segmentKey   = "stream-max-segment-size-bytes"
 	sourceLimit  = 10 // the delivery limit of a link's source
 )
 
@@ -184,7 +185,7 @@ func (l *ledger) isOldest(e *entry) bool {
 
 func (l *ledger) mayExceedSize(e *entry) bool {
 	const overhead = 300 // bounds the stored headers and framing of a message
-	bytes := segmentBytes
+	bytes := l.number(segmentKey)
 	for _, o := range l.entries {
 		if o.outcome != unsent && (o.answered >= e.sent || l.has(forwarded) || l.disturbed(span{o.sent, e.sent})) {
 			bytes += l.bodySize + overhead

@@ -118,7 +118,7 @@ func (r *run) startNodes() {
 	}
 	config += "enabled_plugins = " + strings.Join(plugins, ",") + "\n"
 	var environ []string
-	if r.has("stream") && r.seed%2 == 1 { // the load is too light to be sideloaded otherwise
+	if r.has("stream") && r.seed%2 == 1 || r.has("reads-files") { // the load is too light to be sideloaded otherwise
 		environ = []string{trial.StreamFlushVariable + "512"}
 	}
 	first := testcluster.Reserve(r.t, count)

@@ -1,6 +1,7 @@
 package transporttest
 
 import (
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -141,6 +142,9 @@ func (c *conn) Read(b []byte) (int, error)  { return c.in.read(b) }
 func (c *conn) Write(b []byte) (int, error) { return c.out.write(b) }
 func (c *conn) LocalAddr() net.Addr         { return c.local }
 func (c *conn) RemoteAddr() net.Addr        { return c.remote }
+
+// SyscallConn lets a node choose sendfile. The error then makes it copy the file ranges, as it does for a full socket.
+func (c *conn) SyscallConn() (syscall.RawConn, error) { return nil, errors.ErrUnsupported }
 
 func (c *conn) Close() error {
 	c.out.mu.Lock()

@@ -82,6 +82,7 @@ type Client struct {
 	in          *bufio.Reader
 	pending     []frame
 	untimed     bool // the caller sets the deadlines
+	verifiesCRC bool // Open tells the server so
 	// handle, if set, gets the server's commands, so that await sees only responses.
 	handle func(key uint16, body *decoder) error
 }
@@ -223,7 +224,11 @@ func (c *Client) Authenticate(user, password string) error {
 
 // Open performs the handshake, and turns heartbeats off.
 func (c *Client) Open(user, password, vhost string) error {
-	err := c.Call(peerProperties, uint32(1), "product", "leveret-tests")
+	peer := []any{uint32(1), "product", "leveret-tests"}
+	if c.verifiesCRC {
+		peer = []any{uint32(2), "product", "leveret-tests", "verifies_crc", "true"}
+	}
+	err := c.Call(peerProperties, peer...)
 	if err == nil {
 		err = c.Call(saslHandshake)
 	}

@@ -32,12 +32,19 @@ type Conn struct {
 
 // Dial connects as the user guest to the default virtual host. The connection is dropped when ctx
 // ends, which also interrupts a call.
-func Dial(ctx context.Context, address string) (*Conn, error) {
+func Dial(ctx context.Context, address string) (*Conn, error) { return dial(ctx, address, false) }
+
+// DialVerifying is Dial with the client property verifies_crc, which allows the server to use sendfile.
+func DialVerifying(ctx context.Context, address string) (*Conn, error) {
+	return dial(ctx, address, true)
+}
+
+func dial(ctx context.Context, address string, verifiesCRC bool) (*Conn, error) {
 	socket, err := testnet.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{client: Client{Conn: socket, untimed: true}}
+	c := &Conn{client: Client{Conn: socket, untimed: true, verifiesCRC: verifiesCRC}}
 	c.detach = context.AfterFunc(ctx, func() { socket.Close() })
 	if err := c.client.Open("guest", "guest", "/"); err != nil {
 		c.Close()
@@ -70,6 +77,15 @@ func (c *Conn) Publish(firstID uint64, bodies ...[]byte) error {
 		fields = append(fields, firstID+uint64(i), appendFields([]byte{0x00, 0x53, dataSection, 0xb0}, body))
 	}
 	return c.client.Send(publish, fields...)
+}
+
+// PublishWithKey is Publish for one message with a compaction key.
+func (c *Conn) PublishWithKey(id uint64, key string, body []byte) error {
+	const annotations, map32, symbol32, string32 uint8 = 0x72, 0xd1, 0xb3, 0xb1
+	pairs := appendFields(nil, uint32(2), symbol32, []byte("x-kafka-key"), string32, []byte(key))
+	message := appendFields([]byte{0x00, 0x53, annotations, map32}, pairs)
+	message = appendFields(append(message, 0x00, 0x53, dataSection, 0xb0), body)
+	return c.client.Send(publish, uint8(0), uint32(1), id, message)
 }
 
 // Confirm waits for the next confirm and returns its publishing ID.

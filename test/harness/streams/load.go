@@ -35,7 +35,8 @@ type Options struct {
 	MaxBytes     int // the retention limit; 0 keeps everything
 	Replicas     int // 0 is the broker's default
 	BodyBytes    int
-	Rate         int // the most messages per second, of all publishers together
+	Rate         int  // the most messages per second, of all publishers together
+	Sendfile     bool // the readers accept batches that the node has not verified
 }
 
 // Declare declares the stream.

@@ -6,6 +6,8 @@ import (
 	"math"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 )
 
 const prefetch = 500
@@ -20,7 +22,11 @@ func (l *Load) readAMQP(ctx context.Context, k *task, n Node) error {
 
 // readChunks reads with the stream protocol from the reader's offset until it reaches end.
 func (l *Load) readChunks(ctx context.Context, k *task, n Node, end uint64) error {
-	c, err := Dial(ctx, n.Address)
+	dial := Dial
+	if l.Sendfile {
+		dial = streamtest.DialVerifying
+	}
+	c, err := dial(ctx, n.Address)
 	if err == nil {
 		err = c.Subscribe(0, l.Stream, k.progress)
 	}

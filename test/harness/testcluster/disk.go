@@ -237,6 +237,9 @@ type file struct {
 	*inode
 }
 
+// SyscallConn lets a node choose sendfile, but keeps all reads in ReadAt.
+func (f *file) SyscallConn() (syscall.RawConn, error) { return nil, errors.ErrUnsupported }
+
 // resize accounts for a new size.
 func (f *file) resize(size int64) error {
 	if size-f.size > f.m.free {
