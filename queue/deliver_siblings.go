@@ -51,7 +51,10 @@ func (q *Queue) linkSibling(c *Consumer) {
 	if k := q.findByChannel(c.opt.Channel); k != nil {
 		if k.nextSibling == nil {
 			k.nextSibling, k.prevSibling = k, k
+			k.sender = &sender{c: k, heap: new(senderHeap), at: -1}
+			q.rankSender(k.sender)
 		}
+		c.sender = &sender{c: c, heap: k.sender.heap, at: -1}
 		c.nextSibling, c.prevSibling = k.nextSibling, k
 		c.nextSibling.prevSibling, k.nextSibling = c, c
 	} else if q.byChannel != nil {
@@ -72,9 +75,10 @@ func (q *Queue) unlinkSibling(w *workspace, c *Consumer) {
 		return
 	}
 	next.prevSibling, c.prevSibling.nextSibling = c.prevSibling, next
-	c.nextSibling, c.prevSibling = nil, nil
+	c.sender.leaveHeap()
+	c.nextSibling, c.prevSibling, c.sender = nil, nil, nil
 	if next.nextSibling == next {
-		next.nextSibling, next.prevSibling = nil, nil
+		next.nextSibling, next.prevSibling, next.sender = nil, nil, nil
 	}
 	switch {
 	case !c.full:
@@ -104,6 +108,7 @@ func (q *Queue) pumpSiblings(w *workspace, c *Consumer) {
 		if k == nil || !k.canSend() || !q.send(w, k, last) {
 			return
 		}
+		q.rankSender(k.sender) // its next message can be an older one that was requeued
 		if k.full {
 			q.blockSiblings(w, k)
 			return
@@ -115,20 +120,7 @@ func (q *Queue) pumpSiblings(w *workspace, c *Consumer) {
 // order, or nil if none has an unsent message. Its deliveries up to ID last precede those of all
 // its siblings.
 func (q *Queue) nextSiblingToSend(c *Consumer) (first *Consumer, last uint64) {
-	head, bound := ^uint64(0), ^uint64(0)
-	for k := c; ; {
-		if cs := q.state.consumers[k.slot]; cs.sent < cs.last {
-			switch rank := q.state.rank(cs.seq(cs.sent + 1)); {
-			case rank < head:
-				first, head, bound = k, rank, head
-			case rank < bound:
-				bound = rank
-			}
-		}
-		if k = k.nextSibling; k == c {
-			break
-		}
-	}
+	first, bound := q.firstSender(c.sender.heap)
 	if first == nil {
 		return nil, 0
 	}

@@ -200,6 +200,14 @@ func (ch *fullChannel) check(t *testing.T, q *Queue) {
 		}
 	}
 	equal(t, len(ring), len(ch.live))
+	for c := range ring {
+		if cs := q.state.consumers[c.slot]; len(ring) > 1 && cs.sent < cs.last {
+			rank := q.state.rank(cs.seq(cs.sent + 1))
+			if s := c.sender; s.at < 0 || (*s.heap)[s.at] != s || s.rank != rank || (*s.heap)[0].rank > rank {
+				t.Fatal("the heap would overlook an unsent message")
+			}
+		}
+	}
 	if full && !blocked {
 		t.Fatal("a consumer is full, but the channel will not resume any")
 	}
@@ -242,7 +250,7 @@ func TestSiblingRingsStayConsistent(t *testing.T) {
 	}
 }
 
-// TestManySiblingsScaleLinearly attaches and releases enough consumers that the test would take
+// TestManySiblingsScaleLinearly attaches, serves and releases enough consumers that the test would take
 // about a minute if each operation scanned all the others.
 func TestManySiblingsScaleLinearly(t *testing.T) {
 	for _, channels := range []int{1, 40000} {
@@ -251,6 +259,7 @@ func TestManySiblingsScaleLinearly(t *testing.T) {
 		sinks, consumers := make([]channelSink, channels), make([]*Consumer, 40000)
 		for i := range consumers {
 			ch := &sinks[i%channels]
+			ch.capacity = -1
 			c, err := f.q.Attach(ConsumerOptions{Sink: &siblingSink{channelSink: ch}, Channel: ch})
 			if err != nil {
 				t.Fatal(err)
@@ -258,7 +267,11 @@ func TestManySiblingsScaleLinearly(t *testing.T) {
 			c.Start()
 			consumers[i] = c
 		}
+		for range consumers {
+			f.publish("m")
+		}
+		f.checkCounts(0, 3+len(consumers))
 		ReleaseAll(consumers...)
-		f.checkCounts(3, 0)
+		f.checkCounts(3+len(consumers), 0)
 	}
 }

@@ -190,7 +190,10 @@ func (q *Queue) applyEffects(w *workspace) {
 	}
 	q.counters.Settled += uint64(len(w.fx.Removed))
 	for _, slot := range w.fx.Touched {
-		w.touch(q.consumers[slot])
+		c := q.consumers[slot]
+		if w.touch(c); c.sender != nil {
+			q.rankSender(c.sender)
+		}
 	}
 	if w.fx.hasRare() {
 		q.applyRareEffects(w)
