@@ -16,7 +16,7 @@ import (
 // The queue emits deliveries first and commits its append afterwards, both under its mutex. A
 // delivery therefore enters the barrier without an index and gets one from assignIndex. Other
 // frames for clients need no commit, but wait behind held frames to preserve the order. The acknowledgement of a
-// batch does not: the batch is committed, so the held deliveries belong to later entries.
+// batch may overtake them: the batch is committed, so the held deliveries belong to later entries.
 type commitBarrier struct {
 	mu            sync.Mutex  // guards the fields below; taken after the queue's mutex and replica.mu
 	frames        []heldFrame // in send order
@@ -62,12 +62,43 @@ func (b *commitBarrier) send(f heldFrame, needsCommit bool) (err error) {
 		b.hasUnassigned = true
 	default:
 		f.index = noCommitNeeded
-		if len(b.frames) == 0 || remote.IsBatchAck(f.frame.b[0]) {
+		if len(b.frames) == 0 {
 			return f.send()
 		}
 	}
-	b.frames = append(b.frames, f)
+	if b.frames = append(b.frames, f); remote.IsBatchAck(f.frame.b[0]) && b.holdsLittleLocked() {
+		b.sendBatchAcksLocked()
+	}
 	return nil
+}
+
+// maxOvertakenBytes limits the held frames that a confirm overtakes. At light load, overtaking saves a round of
+// latency. At full speed, it would let publishers outrun consumers with the same window, and build a backlog.
+const maxOvertakenBytes = 4 << 10
+
+func (b *commitBarrier) holdsLittleLocked() bool {
+	size := 0
+	for i := 0; i < len(b.frames) && size <= maxOvertakenBytes; i++ {
+		size += len(b.frames[i].frame.b)
+	}
+	return size <= maxOvertakenBytes
+}
+
+// sendBatchAcks sends the held acknowledgements of batches, in order.
+func (b *commitBarrier) sendBatchAcks() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.sendBatchAcksLocked()
+}
+
+func (b *commitBarrier) sendBatchAcksLocked() {
+	b.frames = slices.DeleteFunc(b.frames, func(f heldFrame) bool {
+		isAck := remote.IsBatchAck(f.frame.b[0])
+		if isAck {
+			_ = f.send() // fails only if the session has ended; the node then resends the batch
+		}
+		return isAck
+	})
 }
 
 // awaitsAppend reports whether a frame is waiting for the queue's next append.

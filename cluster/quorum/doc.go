@@ -78,7 +78,7 @@
 // Consumer acknowledgements take the same path, but join the next entry (carry.go).
 // Deliveries are replicated too: the queue writes a
 // control record for each, and the commitBarrier (commit_barrier.go) holds the delivery back until
-// that entry is committed.
+// that entry is committed. Under load, batch acknowledgements wait behind it.
 //
 // # How a lagging follower catches up
 //

@@ -157,10 +157,12 @@ func (l *leadership) drainClients(h *handover) error {
 	if deadLettering {
 		return errDeadLettering
 	}
+	l.barrier.sendBatchAcks()
 	l.flushClients(h)
 	if !await(func() bool { return len(h.unflushed) == 0 }) {
 		return errSlowHandover
 	}
+	l.barrier.sendBatchAcks() // a batch can commit before its handler has asked for the callback
 	return nil
 }
 

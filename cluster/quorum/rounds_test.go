@@ -85,6 +85,28 @@ func TestConcurrentPublishesShareAnEntryAndWaitNoLonger(t *testing.T) {
 	})
 }
 
+func TestConfirmOvertakesOnlyFewDeliveries(t *testing.T) {
+	for size, want := range map[int]int{0: 1, maxOvertakenBytes: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			tc, _, q := startSlowRounds(nil)
+			defer tc.crashAll()
+			startConsumer(q)
+			synctest.Wait()
+			first := publishSingly(q, 1)
+			wait(time.Millisecond)
+			b := queue.NewBatch()
+			b.Publish(newMessage(1, size), []*queue.Queue{q})
+			b.Commit(nil)
+			if wait(time.Millisecond); countDone(first...) != want {
+				t.Errorf("%d confirms have overtaken a delivery of %d bytes", countDone(first...), size)
+			}
+			if wait(2 * time.Millisecond); countDone(first[0], b.PendingWrite()) != 2 {
+				t.Error("a confirm is still held after the delivery")
+			}
+		})
+	}
+}
+
 // With 300 batches, the refusals overflow, and some resent batches fail.
 func TestGatheredBatchesKeepTheirOwnOutcome(t *testing.T) {
 	for _, c := range []struct {
