@@ -3,7 +3,6 @@ package persistence
 import (
 	"cmp"
 	"context"
-	"errors"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -32,7 +31,8 @@ func Open(o Options) (*Log, error) {
 	}
 	if o.Salvage { // the operator may delete the stream files that were quarantined
 		if err := l.fillAll(context.Background(), true); err != nil {
-			return nil, errors.Join(err, l.Close())
+			o.Logger.Error("cannot copy messages from stream files to the message log; keep the files stream/*.bad",
+				"err", err)
 		}
 	}
 	return l, nil

@@ -152,9 +152,10 @@ func (b *commitBarrier) dropNode(node uint64) {
 	b.frames = slices.DeleteFunc(b.frames, func(f heldFrame) bool { return f.node == node })
 }
 
-// close drops all held frames and rejects further ones.
+// close sends the held acknowledgements, drops the other frames, and rejects further ones.
 func (b *commitBarrier) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.sendBatchAcksLocked()
 	b.frames, b.closed = nil, true
 }

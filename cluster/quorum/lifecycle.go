@@ -110,9 +110,9 @@ func (r *replica) resume(rec *recovery) error {
 				"a batch of a stream is corrupt, and no other replica has it; readers skip its messages",
 				"vhost", r.stream.name.VHost, "stream", r.stream.name.Stream, "messages", count, "err", cause)
 		default: // other replicas may have the batch, so this one must neither apply nor send the stand-in
-			lost = fmt.Errorf("%w; a majority of the other replicas replaces this one. Without one, run forget_cluster_node, "+
-				"which deletes a node's unreplicated queues: for this node if another replica is intact, "+
-				"or else for the lost nodes, and then restart this node", cause)
+			lost = fmt.Errorf("%w; start the nodes of the other replicas. For those that are permanently lost, "+
+				"run forget_cluster_node, which deletes their unreplicated queues. If no other replica remains, "+
+				"restart this node. If one remains but cannot become the leader, stop and forget this node too", cause)
 		}
 		return standIn, nil
 	})

@@ -88,7 +88,7 @@ func TestConcurrentPublishesShareAnEntryAndWaitNoLonger(t *testing.T) {
 func TestConfirmOvertakesOnlyFewDeliveries(t *testing.T) {
 	for size, want := range map[int]int{0: 1, maxOvertakenBytes: 0} {
 		synctest.Test(t, func(t *testing.T) {
-			tc, _, q := startSlowRounds(nil)
+			tc, r, q := startSlowRounds(nil)
 			defer tc.crashAll()
 			startConsumer(q)
 			synctest.Wait()
@@ -100,8 +100,9 @@ func TestConfirmOvertakesOnlyFewDeliveries(t *testing.T) {
 			if wait(time.Millisecond); countDone(first...) != want {
 				t.Errorf("%d confirms have overtaken a delivery of %d bytes", countDone(first...), size)
 			}
-			if wait(2 * time.Millisecond); countDone(first[0], b.PendingWrite()) != 2 {
-				t.Error("a confirm is still held after the delivery")
+			r.n.activeLeadership(testQueueID).barrier.close()
+			if synctest.Wait(); countDone(first...) != 1 {
+				t.Error("the end of the leadership has dropped the confirm of a committed batch")
 			}
 		})
 	}
