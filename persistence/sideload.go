@@ -43,6 +43,9 @@ const (
 	// To be worth an fsync of its own, a stream must save minSideloadRound bytes in one round, and bytesPerSyncMicro
 	// for each microsecond that an fsync takes at best. Otherwise a slow fsync would cost a small window its rate.
 	minSideloadRound, bytesPerSyncMicro = 768 << 10, 512
+	// minFirstRound is what one round must save for a tail to begin. A stream whose rounds hover around
+	// minSideloadRound would pay for a tail, and still write most batches twice.
+	minFirstRound = 2 * minSideloadRound
 	// maxSideloadSyncs limits those fsyncs in one round, because all queues wait for them.
 	maxSideloadSyncs = 4
 	// Each batch in a tail is a chunk, and small chunks are slow to read. A large batch therefore earns its stream the
@@ -150,7 +153,7 @@ func (c *committer) sideload(b batch) (holes []hole) {
 		busy := (o.Eager || saved >= worthwhile && len(b.candidates) > 1) &&
 			syncs < maxSideloadSyncs && !l.oldFormat && !l.space.isShortOfSpace()
 		if s := o.Streams.find(r.file.id); s != nil {
-			if added := s.offer(own, busy); len(added) > 0 {
+			if added := s.offer(own, busy, o.Eager || saved >= minFirstRound); len(added) > 0 {
 				holes, syncs = append(holes, added...), syncs+1
 			}
 		}

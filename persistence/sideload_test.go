@@ -247,12 +247,12 @@ func TestSideloadingSurvivesCrashes(t *testing.T) {
 // busyModel returns a stream with two ordinary batches, two adopted ones, and two in its tail.
 func busyModel(t *testing.T, fsys FS) *sideloadModel {
 	m := newSideloadModel(t, fsys, 16<<20, false)
-	for range 3 {
+	for _, size := range []int{800 << 10, 400 << 10, 400 << 10} {
 		m.flush(m.acknowledged, false)
-		m.add(400<<10, 400<<10)
+		m.add(size, size)
 		m.sync()
 	}
-	if s := m.log.Stats(); s.Sideloaded != 4 || s.Written > 840<<10 {
+	if s := m.log.Stats(); s.Sideloaded != 4 || s.Written > 1640<<10 {
 		t.Fatalf("%d batches were sideloaded, and the log has written %d bytes", s.Sideloaded, s.Written)
 	}
 	return m
@@ -273,6 +273,20 @@ func TestOnlyBusyStreamsAreSideloaded(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestModerateRoundsBeginNoTail(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newSideloadModel(t, NewMemoryFS(), 16<<20, false)
+		for range 3 {
+			m.flush(m.acknowledged, false)
+			m.add(700<<10, 700<<10)
+			m.sync()
+		}
+		if n := m.log.Stats().Sideloaded; n > 0 {
+			t.Errorf("%d batches were sideloaded", n)
+		}
+	})
 }
 
 func TestAdoptionWritesNothing(t *testing.T) {
@@ -324,7 +338,7 @@ func TestCorruptTail(t *testing.T) {
 			_, err = file.WriteAt([]byte("damage"), at)
 			m.must(errors.Join(err, file.Close()))
 		}
-		damage(1800 << 10)
+		damage(2600 << 10)
 		for _, p := range m.entries() {
 			if _, err := m.log.Read(m.live[p].pos, m.live[p].size, nil); stream.IsCorrupt(err) != (p.index == 5) {
 				t.Errorf("batch %d: %v", p.index, err)

@@ -72,6 +72,7 @@ type streamTail struct {
 	next      uint64        // number of the message after the tail
 	waiting   []candidate   // consecutive batches that are only in the log
 	busyUntil uint64        // number of the message after the last round that was worth sideloading
+	peakUntil uint64        // likewise, for the last round that was worth a new tail
 }
 
 const (
@@ -89,8 +90,8 @@ func (s *Streams) find(id uint64) *Stream {
 }
 
 // offer notes the stream's batches of one round. If busy is set, it tries to add them to the tail, and returns the
-// holes that their records get.
-func (s *Stream) offer(batches []candidate, busy bool) (holes []hole) {
+// holes that their records get. If peak is set too, the flush of these batches may begin a tail.
+func (s *Stream) offer(batches []candidate, busy, peak bool) (holes []hole) {
 	t := &s.tail
 	if busy {
 		t.writeMu.Lock() // until the holes are registered, or dropTail could miss them
@@ -104,6 +105,9 @@ func (s *Stream) offer(batches []candidate, busy bool) (holes []hole) {
 		if t.waiting = append(t.waiting, c); busy {
 			t.busyUntil = c.next()
 		}
+	}
+	if busy && peak {
+		t.peakUntil = t.busyUntil
 	}
 	s.mu.Unlock()
 	if !busy {
@@ -188,7 +192,7 @@ func (s *Stream) beginTail(f *streamFile, chunks []stream.Chunk) {
 	s.mu.Lock()
 	t.next = f.next
 	t.skipWaiting(f.next)
-	useful := t.busyUntil > chunks[0].Offset+1 && (len(t.waiting) == 0 || t.waiting[0].first == f.next)
+	useful := t.peakUntil > chunks[0].Offset+1 && (len(t.waiting) == 0 || t.waiting[0].first == f.next)
 	s.mu.Unlock()
 	if !useful || room <= 0 {
 		return
