@@ -44,7 +44,8 @@ const (
 	// for each microsecond that an fsync takes at best. Otherwise a slow fsync would cost a small window its rate.
 	minSideloadRound, bytesPerSyncMicro = 768 << 10, 512
 	// minFirstRound is what one round must save for a tail to begin. A stream whose rounds hover around
-	// minSideloadRound would pay for a tail, and still write most batches twice.
+	// minSideloadRound would pay for a tail, and still write most batches twice. On a slow disk, the higher
+	// threshold has no such margin.
 	minFirstRound = 2 * minSideloadRound
 	// maxSideloadSyncs limits those fsyncs in one round, because all queues wait for them.
 	maxSideloadSyncs = 4

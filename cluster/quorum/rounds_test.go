@@ -86,7 +86,10 @@ func TestConcurrentPublishesShareAnEntryAndWaitNoLonger(t *testing.T) {
 }
 
 func TestConfirmOvertakesOnlyFewDeliveries(t *testing.T) {
-	for size, want := range map[int]int{0: 1, maxOvertakenBytes: 0} {
+	for _, c := range []struct {
+		size, overtaking int
+		deposed          bool
+	}{{0, 1, false}, {0, 1, true}, {maxOvertakenBytes, 0, false}, {maxOvertakenBytes, 0, true}} {
 		synctest.Test(t, func(t *testing.T) {
 			tc, r, q := startSlowRounds(nil)
 			defer tc.crashAll()
@@ -95,14 +98,23 @@ func TestConfirmOvertakesOnlyFewDeliveries(t *testing.T) {
 			first := publishSingly(q, 1)
 			wait(time.Millisecond)
 			b := queue.NewBatch()
-			b.Publish(newMessage(1, size), []*queue.Queue{q})
+			b.Publish(newMessage(1, c.size), []*queue.Queue{q})
 			b.Commit(nil)
-			if wait(time.Millisecond); countDone(first...) != want {
-				t.Errorf("%d confirms have overtaken a delivery of %d bytes", countDone(first...), size)
+			if wait(time.Millisecond); countDone(first...) != c.overtaking {
+				t.Errorf("%d confirms have overtaken a delivery of %d bytes", countDone(first...), c.size)
+			}
+			if !c.deposed {
+				if wait(2 * time.Millisecond); countDone(first[0], b.PendingWrite()) != 2 {
+					t.Error("a confirm is still held after the delivery")
+				}
+				return
 			}
 			r.n.activeLeadership(testQueueID).barrier.close()
 			if synctest.Wait(); countDone(first...) != 1 {
 				t.Error("the end of the leadership has dropped the confirm of a committed batch")
+			}
+			if countDone(b.PendingWrite()) != 0 {
+				t.Error("the end of the leadership has completed an uncommitted batch")
 			}
 		})
 	}
