@@ -32,8 +32,9 @@ type Batch struct {
 	Count   uint32 // number of messages, at least 1
 	Entries uint16 // number of entries in Data; a sub-batch is one entry with many messages
 	Format  Format
-	decoded bool   // it was read from a page
-	stamp   *stamp // set only if decoded
+	// NoNewStamp keeps Record from computing a stamp. It is set in every batch that was read from a page.
+	NoNewStamp bool
+	stamp      *stamp // the stored one
 	// Filters holds the FilterHash of each entry, in 8 little-endian bytes. It is empty if no entry
 	// has a filter value.
 	Filters []byte
@@ -167,7 +168,7 @@ func (b *Batch) decode(data []byte) (n int) {
 	if !ok || len(header) < batchHeaderSize || Format(header[0]) == FormatMessage {
 		return 0
 	}
-	if b.decoded = true; len(route) == stampSize {
+	if b.NoNewStamp = true; len(route) == stampSize {
 		b.stamp = (*stamp)(route)
 	}
 	b.Format, b.Filters, b.Data = Format(header[0]), header[batchHeaderSize:], body

@@ -38,7 +38,7 @@ func (b *Batch) withRoute(header []byte) (route, sameHeader []byte) {
 	switch {
 	case b.stamp != nil:
 		s = *b.stamp
-	case !b.decoded && b.Format == FormatEntries && len(b.Data) >= minStampedBytes:
+	case !b.NoNewStamp && b.Format == FormatEntries && len(b.Data) >= minStampedBytes:
 		s = b.stampFor(len(b.Filters), len(b.Data), crc32.ChecksumIEEE(b.Data))
 	default:
 		return emptyRoute, header

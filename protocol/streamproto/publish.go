@@ -33,9 +33,10 @@ type publisher struct {
 	session   *leaderSession // a publisher never outlives its session
 	maxBytes  int            // of a batch
 
-	batch    *stagedBatch // collects the entries of the current read; nil if there are none
-	isStaged bool         // listed in conn.staged
-	logged   bool         // a refused entry has been logged
+	batch        *stagedBatch // collects the entries of the current read; nil if there are none
+	isStaged     bool         // listed in conn.staged
+	inLargeFrame bool         // the current frame has at least minStampedFrameBytes
+	logged       bool         // a refused entry has been logged
 
 	removed                       atomic.Bool
 	published, confirmed, errored atomic.Uint64
@@ -48,6 +49,8 @@ type stagedBatch struct {
 	count         uint32 // messages
 	inflated      int    // uncompressed bytes of the sub-batches
 	request       stream.Append
+
+	onlySmallFrames bool // see minStampedFrameBytes
 }
 
 var stagedBatches = sync.Pool{New: func() any { return new(stagedBatch) }}
@@ -159,6 +162,7 @@ func (c *conn) publish(f frame, granted bool) error {
 			last.appendBatch()
 		}
 	}
+	p.inLargeFrame = len(f.fields) >= minStampedFrameBytes
 	maxSize := c.srv.maxMessageSize()
 	for plain := min(maxSize, p.maxBytes); m.Next(); {
 		if m.Entry[0] < 0x80 && len(m.Entry) <= plain { // neither a sub-batch nor large
@@ -267,6 +271,7 @@ func (p *publisher) stage(m *wire.Messages, count, inflated int) {
 	}
 	b.add(m, count)
 	b.data, b.inflated = append(b.data, m.Entry...), b.inflated+inflated
+	b.onlySmallFrames = !p.inLargeFrame && (b.onlySmallFrames || len(b.ids) == 1)
 }
 
 // add records the current entry of m, except for its data.
@@ -321,6 +326,7 @@ func (p *publisher) append(b *stagedBatch, data []byte) {
 		}
 		b.request = stream.Append{Producer: p.reference, Batch: stream.Batch{
 			Count: b.count, Entries: uint16(len(b.ids)), Format: stream.FormatEntries, Filters: b.filters, Data: data,
+			NoNewStamp: b.onlySmallFrames,
 		}}
 		if p.reference != "" {
 			b.request.IDs = b.ids
