@@ -31,8 +31,9 @@ func Open(o Options) (*Log, error) {
 	}
 	if o.Salvage { // the operator may delete the stream files that were quarantined
 		if err := l.fillAll(context.Background(), true); err != nil {
-			o.Logger.Error("cannot copy messages from stream files to the message log; fix the cause, and "+
-				"restart with --salvage before you delete the files stream/*.bad", "err", err)
+			o.Logger.Error("cannot copy messages from stream files to the message log; keep the files stream/*.bad "+
+				"until you have fixed the cause, checked the compacted streams, and restarted with --salvage",
+				"err", err)
 		}
 	}
 	return l, nil
