@@ -33,6 +33,7 @@ type Batch struct {
 	Entries uint16 // number of entries in Data; a sub-batch is one entry with many messages
 	Format  Format
 	// NoNewStamp keeps Record from computing a stamp. It is set in every batch that was read from a page.
+	// A batch that is forwarded to its leader loses it.
 	NoNewStamp bool
 	stamp      *stamp // the stored one
 	// Filters holds the FilterHash of each entry, in 8 little-endian bytes. It is empty if no entry
@@ -86,7 +87,7 @@ func (r *Record) Size() int { return len(r.Route) + 4 + len(r.Props) + len(r.Bod
 // emptyRoute is the route of a record that holds no AMQP message: two empty short strings.
 var emptyRoute = []byte{0, 0}
 
-// IsBatchRoute reports whether a record with this route can be a batch. A large batch has a stamp as its route.
+// IsBatchRoute reports whether a record with this route can be a batch. A large batch can have a stamp as its route.
 func IsBatchRoute(route []byte) bool {
 	return len(route) == len(emptyRoute) || len(route) == stampSize && route[0] == stampSize-2
 }

@@ -48,6 +48,42 @@ func TestPublishersOfOneConnectionKeepTheirOrder(t *testing.T) {
 	reader.expectMessages(0, "a", "b", "c", "d")
 }
 
+func TestOnlyLargeFramesEarnAStoredCRC(t *testing.T) {
+	for everyTenth, want := range map[int]bool{500: false, 1024: true} {
+		synctest.Test(t, func(t *testing.T) {
+			n := startVirtualNode(t, broker.Options{}, streamproto.Options{})
+			c := n.connect()
+			c.declare(0, "", "s").is(wire.OK)
+			var frames []wire.Frame
+			var ids []uint64
+			for id := range uint64(200) {
+				size := 500
+				if id%10 == 5 {
+					size = everyTenth
+				}
+				frames, ids = append(frames, publishFrame(0, id, strings.Repeat("x", size))), append(ids, id)
+			}
+			c.send(frames...)
+			c.expectConfirms(0, ids...)
+
+			session, err := n.broker.OpenSession(broker.SessionOptions{User: broker.Operator(), VHost: "/"})
+			check(t, err)
+			defer session.Close()
+			st, err := session.Stream("s", broker.Read)
+			check(t, err)
+			page, err := st.LocalStore().Read(100, new([]byte))
+			check(t, err)
+			for b := range page.Batches() {
+				if _, stored := b.CRC(); len(b.Data) >= 8<<10 {
+					equal(t, "the merged batch has a CRC", stored, want)
+					return
+				}
+			}
+			t.Error("the frames were not merged")
+		})
+	}
+}
+
 func TestDeduplication(t *testing.T) {
 	c := startNode(t).connect()
 	c.declare(0, "app", "s").is(wire.OK)
