@@ -98,9 +98,11 @@ func TestFetchReportsUnreadableMessage(t *testing.T) {
 		tn := tc.at(1)
 		tn.stopClient()
 		r, some := tn.node.replica(testQueueID), uint64(0)
+		r.mu.Lock()
 		r.state.each(func(seq uint64, _ record) { some = seq })
 		request := binary.AppendUvarint(binary.AppendUvarint(binary.AppendUvarint([]byte{fetchContents},
 			testQueueID), r.applied), some)
+		r.mu.Unlock()
 		if response, err := tn.node.HandleFetch(request); err != nil || len(response) < 10 {
 			t.Errorf("message %d: %q, %v", some, response, err)
 		}
