@@ -33,7 +33,7 @@ type Batch struct {
 	Entries uint16 // number of entries in Data; a sub-batch is one entry with many messages
 	Format  Format
 	// NoNewStamp keeps Record from computing a stamp. It is set in every batch that was read from a page.
-	// A batch that is forwarded to its leader loses it.
+	// The flag is not sent to a leader on another node.
 	NoNewStamp bool
 	stamp      *stamp // the stored one
 	// Filters holds the FilterHash of each entry, in 8 little-endian bytes. It is empty if no entry

@@ -15,7 +15,7 @@ import (
 const (
 	// minSendfileBytes is the average batch size below which the system calls for each batch cost more than copying.
 	minSendfileBytes = 24 << 10
-	// minStampedFrameBytes is the size of a Publish frame that earns its batch a stored CRC. Smaller frames form large
+	// minStampedFrameBytes is the smallest Publish frame whose batch can get a stored CRC. Smaller frames form large
 	// batches only now and then, so their stream would pay for CRCs and still be copied.
 	minStampedFrameBytes = 1 << 10
 	// maxSendfileBytes limits a merged chunk. It is large because the credit and the wake-ups for a chunk cost more
