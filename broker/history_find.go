@@ -64,9 +64,27 @@ func (b *Broker) awaitHistory(ctx context.Context, q *queue.Queue) bool {
 
 // FindFinished searches a history stream that this node hosts or leads. It may block on disk I/O.
 func (b *Broker) FindFinished(ctx context.Context, q *queue.Queue, query history.Query) (history.Result, error) {
+	return readHistory(ctx, b, q, func(store *stream.Store) (history.Result, error) {
+		return b.opt.HistoryIndex.Find(ctx, q.ID(), store, query)
+	})
+}
+
+// ScanFinished runs history.Scan on a stream that this node hosts or leads.
+func ScanFinished(
+	ctx context.Context, b *Broker, q *queue.Queue, query history.ScanQuery, visit func(*history.Task) bool,
+) (history.Coverage, error) {
+	return readHistory(ctx, b, q, func(store *stream.Store) (history.Coverage, error) {
+		return history.Scan(ctx, store, query, visit)
+	})
+}
+
+// readHistory calls read with the store of a stream, and turns its error into one for the user.
+func readHistory[R any](
+	ctx context.Context, b *Broker, q *queue.Queue, read func(*stream.Store) (R, error),
+) (result R, err error) {
 	store := q.StreamStore()
 	if store == nil {
-		return history.Result{}, ErrLeaderChanged
+		return result, ErrLeaderChanged
 	}
 	// An unreplicated stream commits its messages only when a reader asks for them.
 	if status := store.Status(); status.Committed < status.End {
@@ -74,7 +92,7 @@ func (b *Broker) FindFinished(ctx context.Context, q *queue.Queue, query history
 		defer cancel()
 		_, _ = store.Next(limited, status.End-1, new([]byte)) // after a timeout, search what is committed
 	}
-	result, err := b.opt.HistoryIndex.Find(ctx, q.ID(), store, query)
+	result, err = read(store)
 	switch {
 	case errors.Is(err, stream.ErrUnavailable) || errors.Is(err, stream.ErrDeleted):
 		err = ErrLeaderChanged
@@ -105,13 +123,9 @@ func (b *Broker) CancelByID(ctx context.Context, q *queue.Queue, id string, mark
 // A replay is a redrive that copies finished messages from a history stream. Like every redrive, it
 // ends at the last message that the stream had at the start, so it never replays its own results.
 
-const (
-	// maxIndexedReplay is the most messages that a replay selects through the index. With more, it scans
-	// the stream.
-	maxIndexedReplay = 1000
-	// replayClockSkew is how far the clock of a queue's node may be ahead of that of the stream's node.
-	replayClockSkew = 10 * time.Minute
-)
+// maxIndexedReplay is the most messages that a replay selects through the index. With more, it scans
+// the stream.
+const maxIndexedReplay = 1000
 
 // prepareReplay turns Replay, if it is set, into the options that a job applies to each message.
 func (o *RedriveOptions) prepareReplay(q *queue.Queue) error {
@@ -125,7 +139,7 @@ func (o *RedriveOptions) prepareReplay(q *queue.Queue) error {
 	}
 	filter, others := o.Replay, o.Match
 	o.Copy, o.Match = true, func(c *queue.Content) bool {
-		_, ok := filter.Match(c.Props)
+		_, ok := filter.Match(c)
 		return ok && (others == nil || others(c))
 	}
 	return nil
@@ -139,7 +153,7 @@ func (r *redrive) narrowReplay() {
 		return
 	}
 	if f.Since > 0 {
-		if seq, err := r.q.SeqAtTime(time.UnixMilli(f.Since).Add(-replayClockSkew)); err == nil {
+		if seq, err := r.q.SeqAtTime(time.UnixMilli(f.EarliestStored())); err == nil {
 			r.after = seq - 1
 		}
 	}

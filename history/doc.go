@@ -1,5 +1,5 @@
 // Package history defines the copies of finished messages that a queue with x-history-stream leaves in
-// a stream, and finds them by ID.
+// a stream, finds them by ID, and lists them with [Scan].
 //
 // A copy is the original message with the header x-outcome; see [Outcome]. The broker writes the copies,
 // and the stream stores, replicates and expires them like any other message.

@@ -170,14 +170,17 @@ func (s *search) verify(offset uint64) (err error) {
 }
 
 func (s *search) add(b *stream.Batch) {
-	outcome, ok := s.Match(propertiesOf(b))
+	if b.Format != stream.FormatMessage {
+		return
+	}
+	c := queue.MessageContent(b)
+	outcome, ok := s.Match(&c)
 	if !ok {
 		return
 	}
 	if s.Truncated = len(s.Matches) >= s.Limit || s.Bytes > 0 && s.bytes >= s.Bytes; s.Truncated {
 		return
 	}
-	c := queue.MessageContent(b)
 	m := queue.BrowsedMessage{Seq: b.Offset + 1, State: queue.StateFinished, BodyBytes: len(c.Body),
 		PublishedAt: time.UnixMilli(b.Time)}
 	if s.Truncate >= 0 {

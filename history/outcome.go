@@ -4,8 +4,11 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
+	"time"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/selector"
 )
 
 // Header is the name of the table header that holds an Outcome.
@@ -15,10 +18,10 @@ const Header = "x-outcome"
 // and repeating a longer one could make the properties exceed a consumer's frame size.
 const MaxIDBytes = 1024
 
+var results = [...]string{"acked", "rejected", "expired", "maxlen", "delivery_limit", "cancelled"}
+
 // Results returns the valid values of Outcome.Result.
-func Results() []string {
-	return []string{"acked", "rejected", "expired", "maxlen", "delivery_limit", "cancelled"}
-}
+func Results() []string { return slices.Clone(results[:]) }
 
 // Outcome says how a message left its queue. The header omits empty strings and zero times.
 type Outcome struct {
@@ -27,6 +30,16 @@ type Outcome struct {
 	Consumer          string // the consumer tag of the last delivery
 	// The times of the publication, the last delivery and the completion, in Unix milliseconds.
 	PublishedAt, DeliveredAt, FinishedAt int64
+}
+
+// Failed reports whether the message was neither processed nor withdrawn.
+func (o *Outcome) Failed() bool { return o.Result != "acked" && o.Result != "cancelled" }
+
+// Processing returns the milliseconds from the last delivery to the completion, or false if they are unknown. An
+// expired, dropped or cancelled message may have waited in its queue since that delivery.
+func (o *Outcome) Processing() (ms int64, ok bool) {
+	endsDelivery := o.Result == "acked" || o.Result == "rejected" || o.Result == "delivery_limit"
+	return o.FinishedAt - o.DeliveredAt, endsDelivery && o.DeliveredAt > 0 && o.FinishedAt >= o.DeliveredAt
 }
 
 // The fields of the header.
@@ -163,20 +176,33 @@ func ParseOutcome(props []byte) (o Outcome, ok bool) {
 		DeliveredAt: number(fieldDeliveredAt), FinishedAt: number(fieldFinishedAt)}, true
 }
 
+// Failed is the Filter.Result that selects every result for which Outcome.Failed is true.
+const Failed = "failed"
+
 // Filter selects finished messages. A zero field matches any outcome.
 type Filter struct {
 	ID, Queue, Result string
-	Since, Until      int64 // FinishedAt is at least Since and less than Until
+	Name              string
+	NameBy            selector.Selector // see the function Name
+	Since, Until      int64             // FinishedAt is at least Since and less than Until
 	SkipCancelled     bool
 }
 
-// Match returns the outcome in encoded properties, and reports whether there is one that passes f.
-func (f *Filter) Match(props []byte) (Outcome, bool) {
-	if f.ID != "" && string(idOf(props)) != f.ID {
+// Match returns the outcome of a message, and reports whether there is one and the message passes f.
+func (f *Filter) Match(c *queue.Content) (Outcome, bool) {
+	if f.ID != "" && string(idOf(c.Props)) != f.ID || f.Name != "" && Name(c, f.NameBy) != f.Name {
 		return Outcome{}, false
 	}
-	o, ok := ParseOutcome(props)
-	return o, ok && (f.Queue == "" || f.Queue == o.Queue) && (f.Result == "" || f.Result == o.Result) &&
+	o, ok := ParseOutcome(c.Props)
+	return o, ok && (f.Queue == "" || f.Queue == o.Queue) &&
+		(f.Result == "" || f.Result == o.Result || f.Result == Failed && o.Failed()) &&
 		(f.Since == 0 || o.FinishedAt >= f.Since) && (f.Until == 0 || o.FinishedAt < f.Until) &&
 		(!f.SkipCancelled || o.Result != "cancelled")
 }
+
+// clockSkew is how far the clock of a queue's node may be ahead of that of the stream's node.
+const clockSkew = 10 * time.Minute
+
+// EarliestStored returns the Unix milliseconds before which the stream has stored no match. Until gives no such
+// bound, because a copy can wait for its stream for any time.
+func (f *Filter) EarliestStored() int64 { return f.Since - clockSkew.Milliseconds() }

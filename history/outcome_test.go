@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 func TestOutcomeKeepsOtherProperties(t *testing.T) {
@@ -48,10 +49,10 @@ func TestFilter(t *testing.T) {
 		{}: true, {ID: "7", Queue: "q", Result: "acked", Since: 10, Until: 11}: true,
 		{ID: "77"}: false, {Queue: "r"}: false, {Result: "expired"}: false, {Since: 11}: false, {Until: 10}: false,
 	} {
-		if _, got := f.Match(props); got != want {
+		if _, got := f.Match(&queue.Content{Props: props}); got != want {
 			t.Errorf("%+v: got %t", f, got)
 		}
-		if _, got := f.Match([]byte{0, 0}); got {
+		if _, got := f.Match(&queue.Content{Props: []byte{0, 0}}); got {
 			t.Errorf("%+v matches a message without an outcome", f)
 		}
 	}

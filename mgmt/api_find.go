@@ -59,6 +59,11 @@ func (c *request) withQueueByID(handle func(*broker.Session, *queue.Queue, histo
 	if err == nil {
 		err = handle(s, q, query)
 	}
+	return fromSearchError(err)
+}
+
+// fromSearchError is fromAMQPError with 503 for the errors that a retry may not have.
+func fromSearchError(err error) error {
 	if errors.Is(err, broker.ErrLeaderChanged) || errors.Is(err, broker.ErrHistoryUnreadable) {
 		return unavailable(err.Error())
 	}
@@ -253,7 +258,8 @@ func (rc *rowCache) foundObject(q *queue.Queue, m *queue.BrowsedMessage, now tim
 		minAge = int64(1000 * seconds)
 	}
 	return slices.Concat(browsedMessageObject(m, now), rc.unackedFields(q, m, now),
-		object{{"min_age_ms", minAge}, {"checksum", messageChecksum(m)}})
+		object{{"min_age_ms", minAge}, {"checksum", messageChecksum(m)},
+			{"task_name", orNull(history.DeclaredName(&m.Content))}, {"task_id", orNull(history.TaskID(q, &m.Content))}})
 }
 
 // withFindFields extends the schema of a browse response to that of a search, which shares its endpoint.

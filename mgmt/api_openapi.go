@@ -255,6 +255,9 @@ func extensionSpecs() map[string]operationSpec {
 		"GET " + queue + "/redrive/{job}":    {response: job},
 		"DELETE " + queue + "/redrive/{job}": {},
 
+		"GET " + queue + "/tasks":        tasksSpec(),
+		"GET " + queue + "/tasks/totals": taskTotalsSpec(),
+
 		"GET " + queue + "/move":    {response: objectSchema("node:string? moving_to:string? phase:string? messages:integer? messages_copied:integer?")},
 		"POST " + queue + "/move":   {request: objectSchema("node:string"), status: "202"},
 		"DELETE " + queue + "/move": {},
@@ -270,7 +273,7 @@ func extensionSpecs() map[string]operationSpec {
 func browsedItemsSchema(moreFields ...string) object {
 	return arraySchema(objectSchema("seq:integer offset:integer? state:string age_ms:integer? min_age_ms:integer? checksum:string? exchange:string routing_key:string redelivered:boolean "+
 		"delivery_count:integer expires_at:integer? due_at:integer? payload_bytes:integer payload:string payload_encoding:string consumer:string? held_ms:integer? consumer_tag:string? client_name:string? "+
-		"protocol:string? native:string? "+strings.Join(moreFields, " "), field{"properties", anySchema()}))
+		"protocol:string? native:string? task_name:string? task_id:string? "+strings.Join(moreFields, " "), field{"properties", anySchema()}))
 }
 
 // streamSpecs describes the endpoints below /api/stream that RabbitMQ lacks or does not document.

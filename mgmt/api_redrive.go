@@ -51,7 +51,7 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 			return o, badRequest("filter must be an object")
 		}
 		err = checkMembers(f, "filter", "headers", "text", "seq", "state", "id", "queue", "result", "since", "until",
-			"skip_cancelled")
+			"skip_cancelled", "name", "name_by")
 		if err != nil {
 			return o, err
 		}

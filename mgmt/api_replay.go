@@ -1,17 +1,13 @@
 package mgmt
 
-import (
-	"slices"
-	"strings"
-
-	"github.com/leveretmq/leveret/history"
-)
+import "github.com/leveretmq/leveret/history"
 
 // parseReplayFilter parses the members of a redrive's filter that select finished messages. It returns
 // nil if there are none.
 func parseReplayFilter(b jsonBody) (*history.Filter, error) {
 	var f history.Filter
-	for name, to := range map[string]*string{"id": &f.ID, "queue": &f.Queue, "result": &f.Result} {
+	for name, to := range map[string]*string{"id": &f.ID, "queue": &f.Queue, "result": &f.Result, "name": &f.Name,
+		"name_by": (*string)(&f.NameBy)} {
 		if _, ok := b[name]; !ok {
 			continue
 		}
@@ -20,8 +16,11 @@ func parseReplayFilter(b jsonBody) (*history.Filter, error) {
 			return nil, badField("filter."+name, "must be a non-empty string")
 		}
 	}
-	if f.Result != "" && !slices.Contains(history.Results(), f.Result) {
-		return nil, badField("filter.result", "must be one of "+strings.Join(history.Results(), ", "))
+	if err := checkTaskFilter(&f, "filter."); err != nil {
+		return nil, err
+	}
+	if f.NameBy != "" && f.Name == "" { // alone, it would select every message
+		return nil, badField("filter.name_by", "requires filter.name")
 	}
 	for name, to := range map[string]*int64{"since": &f.Since, "until": &f.Until} {
 		if _, ok := b[name]; !ok {

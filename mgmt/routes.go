@@ -210,6 +210,8 @@ var routes = []route{
 	{"DELETE", "/api/leveret/queues/{vhost}/{queue}/messages", (*request).cancelByID, accessVHost, (*route).forwardToLeader},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/scheduled", (*request).listScheduled, accessVHost, (*route).forwardToLeader},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/groups", (*request).listGroups, accessVHost, (*route).forwardToLeader},
+	{"GET", "/api/leveret/queues/{vhost}/{queue}/tasks", (*request).listTasks, accessVHost, (*route).forwardToLeader},
+	{"GET", "/api/leveret/queues/{vhost}/{queue}/tasks/totals", (*request).taskTotals, accessVHost, (*route).forwardToLeader},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/explain", (*request).explain, accessVHost, (*route).forwardToLeader},
 	{"PUT", "/api/leveret/queues/{vhost}/{queue}/pause", (*request).pauseQueue, accessVHost, nil},
 	{"PUT", "/api/leveret/queues/{vhost}/{queue}/resume", (*request).resumeQueue, accessVHost, nil},

@@ -34,6 +34,7 @@ type Server struct {
 	lags                   lagHistory
 	compressors            sync.Pool          // of *flate.Writer
 	limiter                *renderLimiter     // limits concurrent rendering of long responses
+	taskScans              chan struct{}      // has an element for each running scan of a history stream
 	messageReads           diskwait.Group     // for lists and findings, which hold a render slot or the feed's lock
 	shutdownCtx            context.Context    // cancelled by Shutdown
 	stop                   context.CancelFunc // cancels shutdownCtx
@@ -64,6 +65,7 @@ func New(opt Options) *Server {
 		opt.Log = new(LogTail)
 	}
 	s := &Server{opt: opt, endpoints: groupByPath(routes), limiter: newRenderLimiter(runtime.GOMAXPROCS(0))}
+	s.taskScans = make(chan struct{}, maxTaskScans)
 	s.externalSessions.log = s.opt.Logger
 	s.samples = newSampler(&s.opt.API)
 	s.samples.broker, s.samples.conns, s.samples.usage, s.samples.afterSample = opt.Broker, opt.Clients,

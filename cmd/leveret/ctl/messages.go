@@ -41,6 +41,7 @@ func messageCommands() []command {
 			example: "replay tasks.history --result rejected --since 2026-05-01T08:00:00Z",
 			minArgs: 1, maxArgs: 1, do: replay, flags: replayFlags,
 		},
+		listTasksCommand,
 	}
 }
 
@@ -164,10 +165,7 @@ func cancelMessage(r *run) error {
 
 func replayFlags(f *pflag.FlagSet) {
 	f.String("id", "", "only messages with this `ID`")
-	f.String("queue", "", "only messages from this `QUEUE`")
-	f.String("result", "", "only messages with this `RESULT`: acked, rejected, expired, maxlen, delivery_limit or cancelled")
-	f.String("since", "", "only messages that finished at or after this `TIME`, such as 2026-05-01T08:00:00Z")
-	f.String("until", "", "only messages that finished before this `TIME`")
+	taskFilterFlags(f)
 	f.Bool("skip-cancelled", false, "do not replay cancelled messages")
 	f.Bool("all", false, "replay the whole stream; required if there is no filter")
 	f.Int("limit", 0, "replay at most this `NUMBER` of messages")
@@ -177,25 +175,14 @@ func replayFlags(f *pflag.FlagSet) {
 
 // replayRequest returns the body of the request that starts a replay.
 func (r *run) replayRequest() (Table, error) {
-	f, filter := r.cmd.Flags(), Table{}
-	for _, name := range []string{"id", "queue", "result"} {
-		if text, _ := f.GetString(name); f.Changed(name) {
-			filter = append(filter, Pair{name, text})
-		}
+	filter, err := r.taskFilter()
+	if err != nil {
+		return nil, err
 	}
-	for _, name := range []string{"since", "until"} {
-		if text, _ := f.GetString(name); f.Changed(name) {
-			t, err := time.Parse(time.RFC3339, text)
-			if err != nil {
-				return nil, r.command.argumentError(r.tool, r.args,
-					"Invalid value for --"+name+", expected a time with a zone, such as 2026-05-01T08:00:00Z.")
-			}
-			filter = append(filter, Pair{name, t.UnixMilli()})
-		}
-	}
+	f := r.cmd.Flags()
 	if all, _ := f.GetBool("all"); all != (len(filter) == 0) {
 		return nil, r.command.argumentError(r.tool, r.args,
-			"Specify either --all, or at least one of --id, --queue, --result, --since, --until.")
+			"Specify either --all, or at least one of --id, --name, --queue, --result, --since, --until.")
 	}
 	if skip, _ := f.GetBool("skip-cancelled"); skip {
 		filter = append(filter, Pair{"skip_cancelled", true})

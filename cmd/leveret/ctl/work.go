@@ -54,12 +54,17 @@ func (r *run) fetchQueueView(endpoint, query string) (Table, error) {
 	limit, _ := r.cmd.Flags().GetInt("limit")
 	v, err := r.object(http.MethodGet,
 		fmt.Sprintf("leveret/%s?limit=%d%s", path("queues", r.vhost, r.args[0], endpoint), limit, query), nil)
+	return v, r.explainMissingView(err)
+}
+
+// explainMissingView converts the 404 of an endpoint below the queue in the first argument.
+func (r *run) explainMissingView(err error) error {
 	if hasStatus(err, http.StatusNotFound) {
-		return nil, failed(exitUnavailable, fmt.Sprintf("queue %q in vhost %q was not found, or the node runs a release "+
+		return failed(exitUnavailable, fmt.Sprintf("queue %q in vhost %q was not found, or the node runs a release "+
 			"without %s; check the name with `leveret ctl list_queues`, and set the virtual host with --vhost",
 			r.args[0], r.vhost, r.command.name()))
 	}
-	return v, err
+	return err
 }
 
 func listScheduled(r *run) error {
@@ -115,7 +120,7 @@ func formatForTerminal(row Table) {
 				row[i].Value = strconv.Quote(v)
 			}
 		default:
-			if p.Name == "due_at" || p.Name == "blocked_since" {
+			if p.Name == "due_at" || p.Name == "blocked_since" || p.Name == "finished_at" {
 				row[i].Value = time.UnixMilli(row.integer(p.Name)).UTC().Format("2006-01-02T15:04:05.000Z")
 			}
 		}

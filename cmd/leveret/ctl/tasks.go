@@ -1,0 +1,149 @@
+package ctl
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/queue/selector"
+)
+
+const maxTasksPerRequest = 1000 // the limit of the API
+
+var listTasksCommand = command{
+	use:   "list_tasks STREAM",
+	short: "List the finished tasks in a history stream, newest first, or their totals by name",
+	long: "A task's name is its header task, or else its property type, or else its routing key. Times are in UTC. " +
+		"The command reads the stream backwards until it has enough tasks, or with --totals to its start. " +
+		"Use --since to shorten that.",
+	example: "list_tasks celery.history --result failed",
+	minArgs: 1, maxArgs: 1, do: listTasks,
+	flags: func(f *pflag.FlagSet) {
+		taskFilterFlags(f)
+		f.Int("limit", 100, "list at most `N` tasks; does not apply to --totals")
+		f.Bool("totals", false, "show the counts and processing times of each name")
+		f.Bool("archive", false, "also read the tasks that are only in the archive")
+	},
+}
+
+// taskFilterFlags adds the filters that list_tasks and replay share.
+func taskFilterFlags(f *pflag.FlagSet) {
+	f.String("name", "", "only tasks with this `NAME`")
+	f.String("name-by", "", "take the name from this `SELECTOR`: "+selector.Syntax)
+	f.String("queue", "", "only messages from this `QUEUE`")
+	f.String("result", "", "only messages with this `RESULT`: acked, rejected, expired, maxlen, delivery_limit, cancelled, "+
+		"or failed for any but acked and cancelled")
+	f.String("since", "", "only messages that finished at or after this `TIME`, such as 2026-05-01T08:00:00Z")
+	f.String("until", "", "only messages that finished before this `TIME`")
+}
+
+// taskFilter returns the filter flags that are set, under their names in the API.
+func (r *run) taskFilter() (Table, error) {
+	f, filter := r.cmd.Flags(), Table{}
+	for _, name := range []string{"id", "name", "name-by", "queue", "result"} {
+		if text, _ := f.GetString(name); f.Changed(name) {
+			filter = append(filter, Pair{strings.ReplaceAll(name, "-", "_"), text})
+		}
+	}
+	for _, name := range []string{"since", "until"} {
+		if text, _ := f.GetString(name); f.Changed(name) {
+			t, err := time.Parse(time.RFC3339, text)
+			if err != nil {
+				return nil, r.command.argumentError(r.tool, r.args,
+					"Invalid value for --"+name+", expected a time with a zone, such as 2026-05-01T08:00:00Z.")
+			}
+			filter = append(filter, Pair{name, t.UnixMilli()})
+		}
+	}
+	return filter, nil
+}
+
+func listTasks(r *run) error {
+	limit, _ := r.cmd.Flags().GetInt("limit")
+	if limit < 1 {
+		return r.command.argumentError(r.tool, r.args, "Invalid value for --limit, expected a positive integer.")
+	}
+	r.banner("Listing finished tasks in stream %q in vhost %q ...", r.args[0], r.vhost)
+	if totals, _ := r.cmd.Flags().GetBool("totals"); totals {
+		return listTaskTotals(r)
+	}
+	var rows []Table
+	err := r.scanTasks("tasks", limit, func(page Table) bool {
+		rows = append(rows, tables(page.get("items"))...)
+		return len(rows) < limit
+	})
+	if err == nil {
+		r.printMessageRows(rows[:min(len(rows), limit)],
+			plainColumns("finished_at name id queue result attempts processing_ms seq"))
+	}
+	return err
+}
+
+// scanTasks calls use with each page of an endpoint, until it returns false.
+func (r *run) scanTasks(endpoint string, limit int, use func(page Table) bool) error {
+	filter, err := r.taskFilter()
+	if err != nil {
+		return err
+	}
+	archive, _ := r.cmd.Flags().GetBool("archive")
+	query := url.Values{}
+	for _, p := range append(filter, Pair{"archive", archive}, Pair{"limit", min(limit, maxTasksPerRequest)}) {
+		query.Set(p.Name, fmt.Sprint(p.Value))
+	}
+	for where := "leveret/" + path("queues", r.vhost, r.args[0]) + "/" + endpoint + "?"; ; {
+		page, err := r.object(http.MethodGet, where+query.Encode(), nil)
+		if err != nil || !use(page) {
+			return explainMessageError(r.explainMissingView(err))
+		}
+		if n := page.integer("archived"); n > 0 {
+			fmt.Fprintf(r.errOut, "Warning: %d older entries are only in the archive; to read them, add --archive\n", n)
+		}
+		if page.get("next_before") == nil {
+			return nil
+		}
+		query.Set("before", fmt.Sprint(page.integer("next_before")))
+	}
+}
+
+func listTaskTotals(r *run) error {
+	type total struct{ count, acked, failed, cancelled, timed, sum, longest int64 }
+	totals, other := map[string]total{}, int64(0)
+	err := r.scanTasks("tasks/totals", maxTasksPerRequest, func(page Table) bool {
+		for _, item := range tables(page.get("items")) {
+			t, n := totals[item.text("name")], item.integer
+			totals[item.text("name")] = total{t.count + n("count"), t.acked + n("results.acked"), t.failed + n("failed"),
+				t.cancelled + n("results.cancelled"), t.timed + n("processing_ms.count"),
+				t.sum + n("processing_ms.sum"), max(t.longest, n("processing_ms.max"))}
+		}
+		other += page.integer("other.count")
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	var rows []Table
+	for _, name := range slices.SortedFunc(maps.Keys(totals), func(a, b string) int {
+		return cmp.Or(cmp.Compare(totals[b].count, totals[a].count), cmp.Compare(a, b))
+	}) {
+		t := totals[name]
+		var mean, longest any
+		if t.timed > 0 {
+			mean, longest = t.sum/t.timed, t.longest
+		}
+		rows = append(rows, Table{{"name", name}, {"count", t.count}, {"acked", t.acked}, {"failed", t.failed},
+			{"cancelled", t.cancelled}, {"mean_ms", mean}, {"max_ms", longest}})
+	}
+	r.printMessageRows(rows, plainColumns("name count acked failed cancelled mean_ms max_ms"))
+	if other > 0 {
+		fmt.Fprintf(r.errOut, "Warning: the totals omit %d tasks, because there are too many names; "+
+			"narrow them with --name or --name-by\n", other)
+	}
+	return nil
+}

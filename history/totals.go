@@ -1,0 +1,59 @@
+package history
+
+import (
+	"cmp"
+	"maps"
+	"math"
+	"slices"
+)
+
+// MaxNames is the number of names that Totals keeps apart.
+const MaxNames = 1000
+
+// Total sums up tasks.
+type Total struct {
+	Name          string
+	Count, Failed int
+	Results       [len(results)]int // in the order of Results
+	// Timed counts the tasks whose processing time is known. The sum and the maximum are in milliseconds.
+	Timed                        int
+	ProcessingSum, ProcessingMax int64
+}
+
+// Totals sums up tasks by name. The zero value is ready for use.
+type Totals struct {
+	byName map[string]*Total
+	Other  Total // the tasks whose names came after the first MaxNames
+}
+
+// Add counts a task.
+func (ts *Totals) Add(task *Task) {
+	if ts.byName == nil {
+		ts.byName = map[string]*Total{}
+	}
+	t := ts.byName[task.Name]
+	if t == nil && len(ts.byName) < MaxNames {
+		t = &Total{Name: task.Name}
+		ts.byName[task.Name] = t
+	}
+	t = cmp.Or(t, &ts.Other)
+	t.Count++
+	if task.Failed() {
+		t.Failed++
+	}
+	if i := slices.Index(results[:], task.Result); i >= 0 { // a client can publish any result to the stream
+		t.Results[i]++
+	}
+	if ms, ok := task.Processing(); ok {
+		t.Timed++
+		t.ProcessingSum += min(ms, math.MaxInt64-t.ProcessingSum)
+		t.ProcessingMax = max(t.ProcessingMax, ms)
+	}
+}
+
+// ByName returns the total of each name, the highest count first.
+func (ts *Totals) ByName() []*Total {
+	return slices.SortedFunc(maps.Values(ts.byName), func(a, b *Total) int {
+		return cmp.Or(cmp.Compare(b.Count, a.Count), cmp.Compare(a.Name, b.Name))
+	})
+}
