@@ -43,6 +43,7 @@ type featureUses []featureUse
 // such a release. The feature may be recorded or gated. The work settings have their own rules; see below.
 var gatedSettings = []featureUse{ // read-only
 	{queue.KeepDeadLettersKey, feature.KeptDeadLetters},
+	{queue.TimeHistogramsKey, feature.TimeHistograms},
 	{queue.CompactionKey, feature.Compaction},
 	{queue.CompactionDirtyPercentKey, feature.Compaction},
 	{queue.CompactionMaxLagKey, feature.Compaction},
@@ -275,7 +276,7 @@ func (i *importer) refusePolicy(n meta.PolicyName, body json.RawMessage, err err
 	priority, _ := wholeNumber(fields["priority"])
 	i.checks = append(i.checks, func() error {
 		old := i.b.meta.Policies[n]
-		if old != nil && !old.Work && bytes.Equal(old.Definition, mustJSON(definition)) && old.Priority == priority &&
+		if old != nil && bytes.Equal(old.Definition, mustJSON(definition)) && old.Priority == priority &&
 			fields["pattern"] == old.Pattern && cmp.Or(fields["apply-to"], "all") == old.ApplyTo {
 			return nil
 		}

@@ -307,6 +307,7 @@ var queueDetailsColumns = slices.Concat(queueColumns, []column[*queueRow]{
 	{"garbage_collection", func(q *queueRow) any { return q.forTypes(placeholderGC, stream) }},
 	{"deliveries", func(q *queueRow) any { return q.deliveries() }},
 	{"incoming", func(*queueRow) any { return list{} }},
+	{"time_histograms", func(q *queueRow) any { return q.timeHistograms() }}, // Leveret extension
 })
 
 func (q *queueRow) arguments() any {

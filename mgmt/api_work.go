@@ -54,6 +54,24 @@ func (q *queueRow) work() any {
 		{"limits", limits}, {"groups", groups}, {"ids", ids}, {"history", history}}
 }
 
+// timeHistograms returns a queue's field "time_histograms".
+func (q *queueRow) timeHistograms() any {
+	if !q.MeasuresTimes() {
+		return absent{}
+	}
+	t := q.Times()
+	return object{{"bounds", numberList(queue.TimeBounds[:])},
+		{"wait", object{{"counts", numberList(t.Wait.Counts[:])}, {"sum", t.Wait.Sum}}},
+		{"processing", object{{"counts", numberList(t.Processing.Counts[:])}, {"sum", t.Processing.Sum}}}}
+}
+
+func numberList[T uint64 | float64](numbers []T) (all list) {
+	for _, n := range numbers {
+		all = append(all, n)
+	}
+	return all
+}
+
 // throttleNames and blockedNames give the values of the fields throttled_by and blocked_by, which are
 // null if there is no cause.
 var (

@@ -149,6 +149,7 @@ func TestAllocationsOfFeatures(t *testing.T) {
 			append(table("x-delivery-limit", int32(5)), append(limits, quorumArg)...)},
 		{"quorum with at-least-once dead-lettering", append(table("x-dead-letter-strategy", "at-least-once",
 			"x-overflow", "reject-publish"), append(limits, quorumArg)...)},
+		{"time histograms", table("x-time-histograms", true)},
 		{"deduplicating, messages without keys", table("x-message-deduplication", true)},
 	} {
 		for name, log := range map[string]Log{"memory": nil, "log": &nullLog{}} {

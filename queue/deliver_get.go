@@ -4,11 +4,12 @@ import "github.com/leveretmq/leveret/message"
 
 // getRequest is a basic.get that has not been answered yet.
 type getRequest struct {
-	c     *Consumer
-	noAck bool
-	done  func(d Delivery, remaining int, ok bool)
-	id    uint64 // delivery ID of the assigned message; 0 if none is assigned yet
-	seq   uint64 // sequence number of that message
+	c           *Consumer
+	noAck       bool
+	autoSettled bool
+	done        func(d Delivery, remaining int, ok bool)
+	id          uint64 // delivery ID of the assigned message; 0 if none is assigned yet
+	seq         uint64 // sequence number of that message
 }
 
 // CheckGet returns an error if the queue does not support basic.get. As in RabbitMQ, the code is
@@ -32,12 +33,21 @@ func (q *Queue) CheckGet() error {
 // Like Sink.Deliver, done runs with the queue's mutex held and must not call the queue. It is not
 // called if the getter is released first.
 func (q *Queue) Get(c *Consumer, noAck bool, done func(d Delivery, remaining int, ok bool)) {
+	(&getRequest{c: c, noAck: noAck, done: done}).start(q)
+}
+
+// GetForProxy is Queue.Get for a proxy, which settles every message itself; see ConsumerOptions.AutoSettled.
+func (c *Consumer) GetForProxy(autoSettled bool, done func(d Delivery, remaining int, ok bool)) {
+	(&getRequest{c: c, autoSettled: autoSettled, done: done}).start(c.q)
+}
+
+func (g *getRequest) start(q *Queue) {
 	defer q.leave()
-	if remote := q.enter(); remote != nil {
-		remote.Get(c, noAck, done, func(error) { done(Delivery{}, 0, false) })
+	if remote, done := q.enter(), g.done; remote != nil {
+		remote.Get(g.c, g.noAck, done, func(error) { done(Delivery{}, 0, false) })
 		return
 	}
-	q.runPass(func(w *workspace) { q.serveGet(w, &getRequest{c: c, noAck: noAck, done: done}) })
+	q.runPass(func(w *workspace) { q.serveGet(w, g) })
 }
 
 func (q *Queue) serveGet(w *workspace, g *getRequest) {
@@ -70,7 +80,7 @@ func (q *Queue) serveGet(w *workspace, g *getRequest) {
 	q.countGet(g.noAck, d.Redelivered)
 	q.apply(w, &command{Kind: doTick}) // as in RabbitMQ, remaining excludes expired messages
 	g.done(d, q.state.ready, true)
-	q.apply(w, &command{Kind: doSent, Slot: g.c.slot, To: 1, NoAck: g.noAck})
+	q.apply(w, &command{Kind: doSent, Slot: g.c.slot, To: 1, NoAck: g.noAck, AutoSettled: g.autoSettled})
 }
 
 // checkout assigns the head of the queue to g. It returns false if the queue is empty, paused or

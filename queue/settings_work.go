@@ -29,6 +29,7 @@ type WorkSettings struct {
 	IDBy             selector.Selector // id-by
 	CancelByPublish  bool              // cancel-by-publish
 	HistoryStream    string            // history-stream
+	TimeHistograms   bool              // time-histograms
 }
 
 // Rate is a limit of Count deliveries per Period. A Count of 0 means no limit.
@@ -135,6 +136,8 @@ var workKeys = []workKey{
 	{"cancel-by-publish", "id-by", workValue(valueSpec{kind: "flag"}, "true or false", is[bool]),
 		"Lets a message with the header x-cancel-id cancel the earlier messages with that ID."},
 	{"history-stream", "", nameValue("the name of a stream"), "Stream that receives a copy of every finished message."},
+	{TimeHistogramsKey, "", workValue(valueSpec{kind: "flag"}, "true or false", is[bool]),
+		"Measures how long messages wait and how long consumers process them. A history stream also turns this on."},
 }
 
 var (
@@ -262,6 +265,7 @@ func mergeWork(args, policy workValues) *WorkSettings {
 		GroupRate: args.rate("group").stricter(policy.rate("group")),
 		IDBy:      selector.Selector(text("id-by")), HistoryStream: text("history-stream"),
 		CancelByPublish: cmp.Or(args["cancel-by-publish"], policy["cancel-by-publish"]) == true,
+		TimeHistograms:  cmp.Or(args[TimeHistogramsKey], policy[TimeHistogramsKey]) == true,
 	}
 }
 
@@ -319,7 +323,7 @@ func (s *WorkSettings) config() *workConfig {
 		return nil
 	}
 	c := workConfig{Schedule: s.ScheduleHeader != "", MaxInFlight: int(s.MaxInFlight), Rate: s.Rate.bucketConfig(),
-		History: s.HistoryStream != ""}
+		History: s.HistoryStream != "", Times: s.measuresTimes()}
 	if s.IDBy != "" {
 		c.IDs = fingerprint(string(s.IDBy))
 	}

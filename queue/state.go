@@ -119,6 +119,9 @@ func (s *state) Apply(c *command, fx *effects) {
 	s.now = c.Now
 	if s.work != nil {
 		s.work.wallOffset = c.Wall - c.Now
+		if t := s.work.stopwatch; t != nil {
+			t.observe(s, c)
+		}
 	}
 	if s.config.Stream && s.applyStream(c, fx) {
 		return

@@ -79,22 +79,23 @@ const (
 
 // command is the input to state.Apply. The meaning of each field depends on Kind.
 type command struct {
-	Kind  Kind
-	NoAck bool
-	Pause bool
-	More  bool   // a related command follows, so do not dispatch yet
-	Kept  bool   // doEnqueue: see Message.Kept
-	Meta  uint32 // for the new entry: metaPersistent, the priority and headMeta
-	Slot  uint32
-	Size  uint32
-	Now   int64 // nanoseconds since the queue's epoch
-	Wall  int64 // the same instant in Unix nanoseconds; needed only with a work state
-	From  uint64
-	To    uint64
-	Loc   uint64
-	TTL   int64       // message TTL in nanoseconds; negative means none
-	Key   *dedupKey   // nil if the message has no key or the queue does not deduplicate
-	Work  *workKeySet // nil if the queue has no work queue settings
+	Kind        Kind
+	NoAck       bool
+	AutoSettled bool // for doSent; see ConsumerOptions.AutoSettled
+	Pause       bool
+	More        bool   // a related command follows, so do not dispatch yet
+	Kept        bool   // doEnqueue: see Message.Kept
+	Meta        uint32 // for the new entry: metaPersistent, the priority and headMeta
+	Slot        uint32
+	Size        uint32
+	Now         int64 // nanoseconds since the queue's epoch
+	Wall        int64 // the same instant in Unix nanoseconds; needed only with a work state
+	From        uint64
+	To          uint64
+	Loc         uint64
+	TTL         int64       // message TTL in nanoseconds; negative means none
+	Key         *dedupKey   // nil if the message has no key or the queue does not deduplicate
+	Work        *workKeySet // nil if the queue has no work queue settings
 	// Consumer describes the consumer that doAttach adds. If it is nil, doAttach adds a getter.
 	Consumer *consumerSpec
 	Config   *config

@@ -231,12 +231,14 @@ type RemovalCounters struct {
 	DeadLettered         DeadLetterCounts // counted when dead-lettering starts, as in RabbitMQ
 	DeadLettersConfirmed uint64           // at-least-once dead letters that their targets accepted
 	removed              [removalEnd]uint64
+	times                *TimeHistograms // nil if they were never on; immutable outside the state machine
 }
 
 // Removed returns the number of messages that have left in one way.
 func (c *RemovalCounters) Removed(how Removal) uint64 { return c.removed[how] }
 
 func (c *RemovalCounters) add(o *RemovalCounters) {
+	c.addTimes(o.times)
 	c.DeadLettered.add(&o.DeadLettered)
 	c.DeadLettersConfirmed += o.DeadLettersConfirmed
 	for i, n := range o.removed {

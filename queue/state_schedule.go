@@ -76,6 +76,7 @@ func (s *state) releaseScheduled(fx *effects) {
 // releaseMessage makes a message that has left the schedule ready, or expires it.
 func (s *state) releaseMessage(seq uint64, wallTime int64, fx *effects) {
 	e := s.index.entry(seq)
+	s.work.noteDue(seq, e, wallTime)
 	if s.work.schedule.bytes -= e.bodySize(); s.staysReserved(seq) {
 		return
 	}
@@ -115,6 +116,7 @@ func (s *state) recoverSchedule() {
 		if at <= s.now+s.work.wallOffset && at&expiresFirst == 0 || wasDelivered || s.deadLetters.reasons[seq] != 0 {
 			s.unschedule(seq, e)
 			if at != 0 {
+				s.work.noteDue(seq, e, at)
 				s.fellDue++
 			}
 			continue

@@ -13,6 +13,7 @@ type workConfig struct {
 	Groups      groupConfig
 	IDs         uint32 // fingerprint of x-id-by; 0 if it is not set
 	History     bool
+	Times       bool // see state_times.go; History implies it
 }
 
 // workKeySet holds what the work queue features need to know about one message.
@@ -34,6 +35,7 @@ type workState struct {
 	groups     *groupSet // nil without x-group-by
 	ids        idIndex
 	history    history
+	stopwatch  *stopwatch // nil without Times
 	// A message's record keeps its keys whatever the settings become, and recovery uses them if the settings match
 	// again. To agree with that, the running queue keeps the keys that are not in use here.
 	dormantGroups, dormantIDs keyColumn
@@ -78,6 +80,7 @@ func (s *state) configureWork(fx *effects) {
 		}
 	}
 	s.configureGroups()
+	s.configureStopwatch()
 }
 
 // switchIDs replaces the ID hashes of the selector old by those of the present one.
@@ -325,6 +328,9 @@ func (s *state) dropWorkMetadata(seq uint64, e *entry) {
 	}
 	if w.History {
 		w.history.forget(seq)
+	}
+	if w.stopwatch != nil {
+		w.stopwatch.starts.remove(seq)
 	}
 }
 

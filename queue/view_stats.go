@@ -180,7 +180,9 @@ func (q *Queue) allCounters() Counters {
 	}
 	c := Counters{TrafficCounters: q.counters}
 	if r := q.state.removals; r != nil {
-		c.RemovalCounters = *r
+		if c.RemovalCounters = *r; r.times != nil {
+			c.times = new(*r.times)
+		}
 	}
 	return c
 }

@@ -33,6 +33,8 @@ var (
 	Compaction = recorded(7, "stream compaction", "internal_stream_compaction")
 	// PausedLinks covers LinkRecord.Paused in package broker. An older node would run the link.
 	PausedLinks = recorded(7, "paused links", "internal_paused_links")
+	// TimeHistograms covers queue.TimeHistogramsKey. An older leader would measure nothing.
+	TimeHistograms = recorded(7, "time histograms", "internal_time_histograms")
 	// MQTT covers its envelopes, the x-expires of session queues, takeover requests and tables.
 	MQTT = recorded(6, "MQTT", "internal_mqtt", NativeMessages)
 	// NativeMessages covers envelopes, link credit, annotations, filter expressions and the selector group-id.

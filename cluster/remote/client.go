@@ -383,7 +383,7 @@ func (rq *remoteQueue) Get(c *queue.Consumer, noAck bool, done func(d queue.Deli
 		if rq.leaderClient != nil {
 			cp.gets[len(cp.gets)-1].since = rq.leaderClient.node.Clock.now()
 		}
-		_ = rq.sender.Send(msgGet, cp.appendID)
+		cp.sendGet(rq.sender, noAck)
 	}
 	rq.mu.Unlock()
 	if cp == nil { // the node is down, or the getter belongs to an earlier session

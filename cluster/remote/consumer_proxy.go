@@ -317,6 +317,14 @@ func (cp *consumerProxy) sendReceived(to Sender) {
 	}
 }
 
+func (cp *consumerProxy) sendGet(to Sender, noAck bool) {
+	if noAck && ProtocolOf(to) >= Protocol7 {
+		_ = to.Send(msgGet, func(dst []byte) []byte { return append(cp.appendID(dst), 1) })
+	} else {
+		_ = to.Send(msgGet, cp.appendID)
+	}
+}
+
 func (cp *consumerProxy) isForwarding() bool {
 	v, _ := cp.consumer.Options().Arguments.Get(queue.ForwardingArgument)
 	return v == true

@@ -27,7 +27,7 @@ import (
 //   - msgWindowUpdate (4): consumer, bytes as a signed 64-bit number (for a replicated queue, also the growth or
 //     shrinkage of the window), last delivery ID.
 //   - msgCredit (5): consumer.
-//   - msgGet (6): consumer.
+//   - msgGet (6): consumer. From protocol 7, the byte 1 follows if the client will not acknowledge.
 //   - msgRequest (7): request number, queue, operation, flags.
 //   - msgDirectReply (8): number, channel name, content.
 //   - msgReplyLookup (9): request number, channel name.

@@ -122,8 +122,8 @@ func (l *LeaderClient) resumeLocked(all []*consumerProxy) {
 		_ = rq.sender.Send(msgRequest, rq.requests[n].append)
 	}
 	for _, cp := range all {
-		for range cp.gets {
-			_ = rq.sender.Send(msgGet, cp.appendID)
+		for _, get := range cp.gets {
+			cp.sendGet(rq.sender, get.noAck)
 		}
 	}
 }

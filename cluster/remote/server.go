@@ -262,7 +262,7 @@ func (s *Server) consumerOptions(rc *remoteConsumer, a *attachRequest) queue.Con
 	o := a.opt
 	o.Sink, o.Channel = rc, ch
 	if rc.noAck {
-		o.NoAck, o.Prefetch = false, 0
+		o.NoAck, o.Prefetch, o.AutoSettled = false, 0, true
 	}
 	return o
 }
@@ -332,6 +332,7 @@ func (s *Server) handleWindowUpdate(p *parser) {
 // handleGet responds to every basic.get, including that of a getter that found no queue.
 func (s *Server) handleGet(p *parser) {
 	number := p.Uvarint()
+	noAck := p.More() && p.Byte() == 1
 	if p.err() != nil {
 		return
 	}
@@ -351,7 +352,7 @@ func (s *Server) handleGet(p *parser) {
 	if rc.frozen.Load() { // the client's LeaderClient repeats the get
 		return
 	}
-	rc.consumer.Queue().Get(rc.consumer, false, func(d queue.Delivery, remaining int, ok bool) {
+	rc.consumer.GetForProxy(noAck, func(d queue.Delivery, remaining int, ok bool) {
 		if rc.frozen.Load() { // redirected while the message was read from disk
 			return
 		}

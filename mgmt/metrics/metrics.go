@@ -154,6 +154,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	writeSingle(&x.textWriter, slices.Concat(queuePublishes, exchangeToQueue, queueDeliveries, workCounters),
 		&broker.QueueView{Stats: queue.Stats{Counters: queues}})
 	x.aggregatedRemovals(&queues)
+	x.timeHistograms([]queueTimes{{TimeHistograms: queues.Times()}})
 	x.totals(&node)
 }
 

@@ -2,6 +2,7 @@ package metrics
 
 import (
 	"slices"
+	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/queue"
@@ -89,10 +90,50 @@ func (x *scrape) eachWorkQueue() {
 	defer func() { x.queues = all }()
 	x.queues = nil
 	var view broker.QueueView
+	var times []queueTimes
 	for _, q := range all {
 		if q.View(&view); view.Stats.Work != nil {
 			x.queues = append(x.queues, q)
 		}
+		if view.MeasuresTimes() {
+			times = append(times, queueTimes{[]string{"vhost", view.VHost, "queue", view.Name}, view.Times()})
+		}
 	}
 	x.eachQueue(slices.Concat(x.workState(), workLimits, workCounters))
+	x.timeHistograms(times)
+}
+
+// queueTimes holds the histograms of one queue or, without labels, of the node.
+type queueTimes struct {
+	labels []string // pairs of names and values
+	queue.TimeHistograms
+}
+
+func (x *scrape) timeHistograms(all []queueTimes) {
+	const wait, processing = "queue_wait_seconds", "queue_processing_seconds"
+	x.family(wait, histogram, "Time from the publication or due time of a message to its first delivery")
+	for i := range all {
+		x.timeHistogram(wait, all[i].labels, &all[i].Wait)
+	}
+	x.family(processing, histogram, "Time from a delivery to its ack, nack or reject, including the time in the prefetch buffer")
+	for i := range all {
+		x.timeHistogram(processing, all[i].labels, &all[i].Processing)
+	}
+}
+
+func (x *scrape) timeHistogram(name string, pairs []string, h *queue.TimeHistogram) {
+	count, labels := uint64(0), ""
+	for i, n := range h.Counts {
+		count += n
+		bound := "+Inf"
+		if i < len(queue.TimeBounds) {
+			bound = strconv.FormatFloat(queue.TimeBounds[i], 'f', -1, 64)
+		}
+		x.sample(name+"_bucket", label(append(pairs, "le", bound)...), float64(count))
+	}
+	if pairs != nil {
+		labels = label(pairs...)
+	}
+	x.sample(name+"_count", labels, float64(count))
+	x.sample(name+"_sum", labels, h.Sum)
 }

@@ -144,6 +144,7 @@ var features = combination{ // read-only
 	{name: "cancel-by-publish", needs: tags{"queue"}, apply: command(cancelByPublish), permits: &cancelled,
 		set: object{"id-by": "header:" + idHeader, "cancel-by-publish": true}},
 	{name: "history", needs: tags{"queue"}, set: object{"history-stream": historyStream}, apply: keepHistory},
+	{name: "time-histograms", needs: tags{"queue"}, set: object{"time-histograms": true}},
 	{name: "replay", is: tags{forwarded}, needs: tags{"history"}, apply: command(replay)},
 
 	// Dead-letter routes.
