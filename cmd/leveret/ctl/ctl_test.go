@@ -24,9 +24,10 @@ func (n *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	n.requests = append(n.requests, strings.TrimSpace(r.Method+" "+r.URL.EscapedPath()+" "+string(body)))
 	answer, ok := n.responses[r.Method+" "+r.URL.EscapedPath()]
-	if special, has := n.responses[r.Method+" "+r.URL.EscapedPath()+"?all_nodes"]; has &&
-		r.URL.Query().Has("all_nodes") {
-		answer, ok = special, true
+	for _, name := range []string{"all_nodes", "before"} {
+		if special, has := n.responses[r.Method+" "+r.URL.EscapedPath()+"?"+name]; has && r.URL.Query().Has(name) {
+			answer, ok = special, true
+		}
 	}
 	if !ok && r.URL.Path == "/api/overview" {
 		answer, ok = `200 {"node":"n@h"}`, true

@@ -260,6 +260,46 @@ func (k queueKind) history() feature {
 		awaitResults(s)
 		s.api(http.MethodDelete, s.queuePath()+"/messages?id=m0", nil)
 		awaitResult(s, "m0", "cancelled")
-		s.expect(s.name, s.bodies("m")[1:]...)
+		failed := s.verifyTasks()
+		s.api(http.MethodPost, s.queuePath()+".log/redrive", object{"filter": object{"result": "failed", "name": s.name}})
+		s.await("the replay is done", func() bool {
+			var jobs []struct{ State string }
+			s.get(s.queuePath()+".log/redrive", &jobs)
+			return len(jobs) == 1 && jobs[0].State == "done"
+		})
+		s.expect(s.name, append(s.bodies("m")[1:], slices.Repeat([]string{"rejected"}, failed)...)...)
 	}}
+}
+
+// verifyTasks compares the pages and the totals of the history's tasks with its messages, which a crash may have
+// duplicated. It returns the number of failed tasks.
+func (s *session) verifyTasks() (failed int) {
+	var stored struct{ Items []listed }
+	s.get(s.queuePath()+".log/messages", &stored)
+	var want, got []string
+	for _, m := range slices.Backward(stored.Items) {
+		if want = append(want, m.Payload); m.Payload == "rejected" {
+			failed++
+		}
+	}
+	for query := ""; query != "&before=0"; {
+		var page struct {
+			Items      []struct{ ID string }
+			NextBefore int `json:"next_before"`
+		}
+		s.get(s.queuePath()+".log/tasks?limit=2"+query, &page)
+		for _, task := range page.Items {
+			got = append(got, task.ID)
+		}
+		query = fmt.Sprint("&before=", page.NextBefore)
+	}
+	s.equal("the listed tasks", got, want)
+	type total struct {
+		Name          string
+		Count, Failed int
+	}
+	var totals struct{ Items []total }
+	s.get(s.queuePath()+".log/tasks/totals", &totals)
+	s.equal("the totals", totals.Items, []total{{s.name, len(want), failed}})
+	return failed
 }
