@@ -114,6 +114,9 @@ type Options struct {
 	// LinkWarning returns why an imported shovel or federation parameter will not run, or "". It is
 	// nil if nothing runs links.
 	LinkWarning func(meta.Parameter) string
+	// CheckSchedule validates an imported schedule. timing changes whenever its planned times do. It is nil if nothing
+	// runs schedules.
+	CheckSchedule func(meta.Parameter) (timing string, err error)
 	// GroupMayRead, if not nil, reports whether a Kafka consumer group keeps a stream in use. It may block.
 	GroupMayRead func(vhost string, id uint64) bool
 	// OnError is called once, when the metadata can no longer be stored.
@@ -145,6 +148,7 @@ type Broker struct {
 	Archives    *Archives
 	Compaction  *compaction.Node
 	Links       *LinkStore
+	Schedules   *ScheduleStore
 	Policies    *Policies
 	VHosts      *VHosts
 	Parameters  *Parameters
@@ -266,16 +270,18 @@ func (b *Broker) assemble() {
 	b.Replicas = &Replicas{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes, placer: b.Placer,
 		closing: b.closing}
 	b.StateQueues = &StateQueues{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes,
-		placer: b.Placer, queues: b, tablesChanged: make(chan struct{}, 1)}
+		placer: b.Placer, queues: b, tableWatchers: map[stateKey]func(string){}}
 	b.Archives = &Archives{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes}
 	b.Links = &LinkStore{topology: top, opt: o, updates: up, limits: b.Limits, auth: b.Auth, nodes: b.Nodes,
 		features: b.Features, addRoute: b.addRoute, changed: make(chan struct{}, 1)}
+	b.Schedules = &ScheduleStore{topology: top, opt: o, updates: up, limits: b.Limits, nodes: b.Nodes,
+		features: b.Features}
 	b.Policies = &Policies{topology: top, opt: o, compat: &b.Compat, updates: up, features: b.Features,
 		limits: b.Limits, nodes: b.Nodes, replication: b.Replicas, links: b.Links, delayByPolicy: b.delayByPolicy}
 	b.VHosts = &VHosts{topology: top, opt: o, updates: up, features: b.Features, limits: b.Limits, faults: b.Faults,
 		users: b.Users, policies: b.Policies, states: b.StateQueues, totals: &b.totals, contents: b}
 	b.Parameters = &Parameters{topology: top, opt: o, updates: up, limits: b.Limits, faults: b.Faults, links: b.Links,
-		policies: b.Policies, hosts: b.VHosts}
+		schedules: b.Schedules, policies: b.Policies, hosts: b.VHosts}
 	b.Views = &Views{topology: top, opt: o, totals: &b.totals, nodes: b.Nodes, placer: b.Placer,
 		replication: b.Replicas, asStream: b.asStream}
 	up.changed, up.afterCommand = b.Links.topologyChanged, b.StateQueues.createWanted

@@ -131,6 +131,7 @@ type importer struct {
 	topics      []meta.TopicPermission
 	parameters  []meta.Parameter
 	pausedLinks []meta.ParameterName // see checkPause
+	schedules   []StoredSchedule     // those of parameters that can run
 	globals     []meta.GlobalParameter
 	policies    []meta.Policy
 	queues      []meta.Queue
@@ -339,7 +340,11 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 		cs = append(cs, putIfChanged(b.meta.TopicPermissions[[3]string{p.User, p.VHost, p.Exchange}],
 			&p, b.Users.putTopicPermission)...)
 	}
+	cs = append(cs, b.Schedules.importAll(i.schedules)...)
 	for _, p := range i.parameters {
+		if i.isSchedule(p.Component) {
+			continue
+		}
 		cs = append(cs, putIfChanged(b.meta.Parameters[p.ParameterName], &p, b.Parameters.importParameter)...)
 		if slices.Contains(i.pausedLinks, p.ParameterName) {
 			cs = append(cs, b.Links.storePause(&p)...)

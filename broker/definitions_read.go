@@ -127,10 +127,12 @@ func (i *importer) readParameter(item json.RawMessage) error {
 		if store, err := i.readFaultRule(p); !store || err != nil {
 			return err
 		}
-	case componentLinkRecord: // a node of an earlier build exports them
+	case componentLinkRecord, componentScheduleRecord: // a node of an earlier build exports them
 		return nil
 	default:
-		i.warnAboutParameter(p)
+		if !i.isSchedule(p.Component) {
+			i.warnAboutParameter(p)
+		}
 	}
 	value, _ := canonicalJSON(p.Value)
 	name := meta.ParameterName{Component: p.Component, VHost: p.VHost, Name: p.Name}
@@ -139,6 +141,9 @@ func (i *importer) readParameter(item json.RawMessage) error {
 	})
 	if p.Paused && (p.Component == ComponentShovel || p.Component == ComponentUpstream) {
 		i.checks = append(i.checks, func() error { return i.checkPause(name) })
+	}
+	if i.isSchedule(p.Component) {
+		i.checkSchedule(meta.Parameter{ParameterName: name, Value: value})
 	}
 	i.parameters = append(i.parameters, meta.Parameter{ParameterName: name, Value: value})
 	return nil

@@ -36,6 +36,11 @@ var parameterUnits = map[string]units.Unit{
 
 // NormalizeParameter converts the values in a shovel, a federation upstream or upstream set, or a fault rule.
 func NormalizeParameter(component string, value json.RawMessage) json.RawMessage {
+	if component == ComponentSchedule { // the limit on its size applies to the stored form
+		if stored, ok := canonicalJSON(value); ok {
+			return stored
+		}
+	}
 	if !IsLinkComponent(component) && component != fault.Component {
 		return value
 	}

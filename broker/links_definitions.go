@@ -117,21 +117,29 @@ var errUncommitted = errors.New("a metadata change was rolled back")
 
 // Definitions returns the link definitions. In a cluster, it waits until they are committed, because starting or
 // removing a link cannot be rolled back. After an error, the caller should try again.
-func (s *LinkStore) Definitions(ctx context.Context) (LinkDefinitions, error) {
-	aborted := s.updates.commits.lastAborted.Load()
-	d := s.linkDefinitions()
+func (s *LinkStore) Definitions(ctx context.Context) (d LinkDefinitions, err error) {
+	if err := s.updates.commits.readCommitted(ctx, func() { d = s.linkDefinitions() }); err != nil {
+		return LinkDefinitions{}, err
+	}
+	return d, nil
+}
+
+// readCommitted calls read, and waits until the cluster has committed the metadata that it has seen.
+func (c *committer) readCommitted(ctx context.Context, read func()) error {
+	aborted := c.lastAborted.Load()
+	read()
 	decided := make(chan error, 1)
-	if !s.updates.commits.awaitProposals(0, func(err error) { decided <- err }) {
+	if !c.awaitProposals(0, func(err error) { decided <- err }) {
 		decided <- nil
 	}
 	select {
 	case err := <-decided:
-		if err != nil || s.updates.commits.lastAborted.Load() != aborted {
-			return LinkDefinitions{}, errUncommitted
+		if err != nil || c.lastAborted.Load() != aborted {
+			return errUncommitted
 		}
-		return d, nil
+		return nil
 	case <-ctx.Done():
-		return LinkDefinitions{}, ctx.Err()
+		return ctx.Err()
 	}
 }
 

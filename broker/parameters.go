@@ -15,13 +15,14 @@ import (
 // Parameters keeps the runtime parameters and the global parameters.
 type Parameters struct {
 	*topology
-	opt      *Options
-	updates  *updater
-	limits   *Limits
-	faults   *Faults
-	links    *LinkStore
-	policies *Policies
-	hosts    *VHosts
+	opt       *Options
+	updates   *updater
+	limits    *Limits
+	faults    *Faults
+	links     *LinkStore
+	schedules *ScheduleStore
+	policies  *Policies
+	hosts     *VHosts
 }
 
 // Components whose runtime parameters are stored as virtual host limits or as policies instead.
@@ -111,7 +112,7 @@ func parameterNotFound(n meta.ParameterName) error {
 
 // Put sets a fault rule, or the limits of a virtual host, which are the component vhost-limits. It
 // refuses all other components, like a RabbitMQ node without plugins. Use Policies.Put for policies, and
-// package link for shovels and federation.
+// the packages link and schedule for their components.
 func (ps *Parameters) Put(ctx context.Context, p meta.Parameter) error {
 	if p.Component == componentLimits {
 		return ps.hosts.setVHostLimits(ctx, p.VHost, p.Value)
@@ -146,6 +147,9 @@ func (ps *Parameters) Delete(ctx context.Context, n meta.ParameterName) error {
 		if p := ps.meta.Parameters[n]; p == nil || isHidden(p) {
 			return nil, parameterNotFound(n)
 		}
+		if n.Component == ComponentSchedule {
+			return append(ps.removeParameter(n), ps.removeParameter(scheduleRecordName(n))...), nil
+		}
 		return append(ps.removeParameter(n), ps.links.deleteLinkRecord(n)...), nil
 	})
 }
@@ -155,7 +159,9 @@ func (ps *Parameters) storeParameter(p *meta.Parameter) []meta.Change {
 	if rules := ps.faults.rulesFor(p.ParameterName); rules != nil {
 		rules.Put(p.Name, p.Value)
 	}
-	ps.links.signal()
+	if !ps.schedules.noteChange(p.ParameterName) {
+		ps.links.signal()
+	}
 	return ps.meta.PutParameter(p)
 }
 
@@ -164,6 +170,7 @@ func (ps *Parameters) removeParameter(n meta.ParameterName) []meta.Change {
 	if rules := ps.faults.rulesFor(n); rules != nil {
 		rules.Delete(n.Name)
 	}
+	ps.schedules.noteChange(n)
 	return ps.meta.DeleteParameter(n)
 }
 
@@ -217,11 +224,11 @@ func isHiddenName(name string) bool {
 		strings.HasPrefix(name, archiveParameterPrefix) || strings.HasPrefix(name, linkNodePrefix)
 }
 
-// isHidden reports whether a definition is a link record, or a global parameter with a hidden name.
+// isHidden reports whether a definition is the record of a link or a schedule, or a hidden global parameter.
 func isHidden(definition any) bool {
 	switch p := definition.(type) {
 	case *meta.Parameter:
-		return p.Component == componentLinkRecord
+		return p.Component == componentLinkRecord || p.Component == componentScheduleRecord
 	case *meta.GlobalParameter:
 		return isHiddenName(p.Name)
 	}

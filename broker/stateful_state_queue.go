@@ -31,8 +31,8 @@ type StateQueues struct {
 	placer   *Placer
 	queues   queueOwner
 
-	wanted        atomic.Bool   // an exchange has started to delay messages, and may lack its state queue
-	tablesChanged chan struct{} // has capacity 1; see TablesChanged
+	wanted        atomic.Bool                     // an exchange has started to delay messages, and may lack its state queue
+	tableWatchers map[stateKey]func(vhost string) // guarded by mu; see OnTableChange
 }
 
 // queueOwner starts and stops the queues of definitions. Broker implements it.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -13,9 +14,9 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// A virtual host keeps MQTT's retained messages and session records in two tables; see queue.TableIndex. Like
-// the group stream, a table is a state queue that belongs to no exchange, is created on first use, and also
-// exists on a standalone node. The broker only stores the rows. Package protocol/mqtt/state knows their keys.
+// A virtual host keeps MQTT's retained messages and session records, and the progress of its schedules, in tables; see
+// queue.TableIndex. Like the group stream, a table is a state queue that belongs to no exchange, is created on first
+// use, and also exists on a standalone node. The broker only stores the rows; the package that uses them knows the keys.
 
 // TableKind identifies a table within its virtual host.
 type TableKind string
@@ -24,19 +25,28 @@ type TableKind string
 const (
 	RetainedTable TableKind = "retained"
 	WillTable     TableKind = "wills" // has the whole session records
+	ScheduleTable TableKind = "schedules"
 )
 
-var tableKinds = [...]TableKind{RetainedTable, WillTable}
+// tableKinds has the end of each table's queue name, which is a stored format, and the feature that it needs.
+var tableKinds = map[TableKind]struct {
+	suffix string
+	needs  *feature.Feature
+}{
+	RetainedTable: {".mqtt", feature.MQTT},
+	WillTable:     {".mqtt", feature.MQTT},
+	ScheduleTable: {".tasks", feature.Schedules},
+}
 
 // key returns the key of the table's state queue. No exchange has the id 0.
 func (k TableKind) key() stateKey { return stateKey{kind: stateKind(k)} }
 
 // QueueName returns the name of the table's state queue.
-func (k TableKind) QueueName() string { return statePrefix + string(k) + ".mqtt" }
+func (k TableKind) QueueName() string { return statePrefix + string(k) + tableKinds[k].suffix }
 
 func isTable(def *meta.Queue) bool {
 	key, ok := stateKeyOf(def)
-	return ok && key.exchange == 0 && slices.Contains(tableKinds[:], TableKind(key.kind))
+	return ok && key.exchange == 0 && tableKinds[TableKind(key.kind)].needs != nil
 }
 
 // ErrTableUnavailable means that the outcome of an operation on a table is unknown, because the table has
@@ -83,9 +93,9 @@ func (sq *StateQueues) tableLocked(v *vhost, kind TableKind) (Table, bool) {
 	return t, true
 }
 
-// LocalTables returns the tables that this node hosts or leads.
-func (sq *StateQueues) LocalTables() []Table {
-	return slices.DeleteFunc(sq.Tables(tableKinds[:]...), func(t Table) bool { return t.Local == nil })
+// LocalTables returns the tables of some kinds that this node hosts or leads.
+func (sq *StateQueues) LocalTables(kinds ...TableKind) []Table {
+	return slices.DeleteFunc(sq.Tables(kinds...), func(t Table) bool { return t.Local == nil })
 }
 
 // Tables returns the tables of some kinds in all virtual hosts.
@@ -102,17 +112,20 @@ func (sq *StateQueues) Tables(kinds ...TableKind) (all []Table) {
 	return all
 }
 
-// TablesChanged returns a channel, for one receiver, that signals a possible change of LocalTables.
-func (sq *StateQueues) TablesChanged() <-chan struct{} { return sq.tablesChanged }
+// OnTableChange sets the function that is told when a table of some kinds is created or deleted, or may have joined or
+// left LocalTables. It runs with mu held, and must neither block nor call the broker.
+func (sq *StateQueues) OnTableChange(notify func(vhost string), kinds ...TableKind) {
+	sq.mu.Lock()
+	defer sq.mu.Unlock()
+	for _, kind := range kinds {
+		sq.tableWatchers[kind.key()] = notify
+	}
+}
 
-// noteTableChange signals TablesChanged if def is a table. mu must be held, so that the receiver sees the
-// whole change.
+// noteTableChange tells the watcher if def is a table. mu must be held, so that the watcher sees the whole change.
 func (sq *StateQueues) noteTableChange(def *meta.Queue) {
-	if isTable(def) {
-		select {
-		case sq.tablesChanged <- struct{}{}:
-		default:
-		}
+	if key, ok := stateKeyOf(def); ok && sq.tableWatchers[key] != nil {
+		sq.tableWatchers[key](def.VHost)
 	}
 }
 
@@ -123,7 +136,7 @@ func (sq *StateQueues) CreateTable(ctx context.Context, vhost string, kind Table
 		if v == nil || v.deleted {
 			return nil, vhostNotFound(vhost)
 		}
-		cs, err := sq.features.UseLocked(feature.MQTT)
+		cs, err := sq.features.UseLocked(tableKinds[kind].needs)
 		if err != nil || v.states[kind.key()] != nil {
 			return cs, err
 		}
@@ -142,6 +155,33 @@ func (sq *StateQueues) CatchUpTables(ctx context.Context) error {
 		return nil
 	}
 	return sq.updates.applyChange(ctx, func() ([]meta.Change, error) { return nil, nil })
+}
+
+// Load is queue.Queue.LoadTable for t.Local. It repeats a read that fails, as while the node has no free file
+// descriptor: a skipped row is not replaced or deleted, and would return after the next failover.
+func (t Table) Load(ctx context.Context, index queue.TableIndex) (unreadable int, err error) {
+	retries := 10
+	return t.Local.LoadTable(ctx, index, func() bool {
+		if retries--; retries < 0 {
+			return false
+		}
+		select {
+		case <-time.After(time.Second):
+			return true
+		case <-ctx.Done():
+			return false
+		}
+	})
+}
+
+// Compact packs the rows that keep nearly empty blocks of t.Local's index in memory. ctx must end with the leadership.
+func (t Table) Compact(ctx context.Context) (err error) {
+	for from, until := uint64(1), t.Local.LastSeq(); from < until && err == nil; {
+		if from, err = t.Local.CompactTable(from, until); err == nil {
+			err = t.Confirm(ctx, true) // no faster than the disks
+		}
+	}
+	return err
 }
 
 // Write publishes rows to the table, and waits until they are fsynced, on a majority of the replicas in a

@@ -57,7 +57,7 @@ func (c *request) parsePublish(b jsonBody) (m publishRequest, err error) {
 			return m, err
 		}
 	}
-	p, err := parseProperties(given)
+	p, err := broker.ParseProperties(given)
 	if err != nil {
 		return m, err
 	}

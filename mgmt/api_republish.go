@@ -164,7 +164,7 @@ func editProperties(props []byte, b jsonBody) ([]byte, error) {
 		return nil, err
 	}
 	p, err := message.ParseProperties(withHeaders(props, nil))
-	edits, editErr := parseProperties(set)
+	edits, editErr := broker.ParseProperties(set)
 	if err := cmp.Or(editErr, fromAMQPErrorWithCode(err)); err != nil {
 		return nil, err
 	}

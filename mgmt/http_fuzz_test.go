@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -33,7 +34,7 @@ func FuzzBody(f *testing.F) {
 				t.Fatalf("%q is shown as %q", raw, appendJSON(nil, table))
 			}
 		}
-		if p, err := parseProperties(b); err == nil {
+		if p, err := broker.ParseProperties(b); err == nil {
 			if _, err := message.ParseProperties(p.Append(nil)); err != nil {
 				t.Fatalf("%q became properties that cannot be read: %v", raw, err)
 			}

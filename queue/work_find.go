@@ -54,6 +54,33 @@ func (q *Queue) Find(ctx context.Context, id string, limit, truncate int) (r Fin
 	return r, err
 }
 
+// Unfinished returns q's x-id-by, and those of the IDs for which a message is waiting or unacknowledged. It reads the
+// index once for all of them. by is empty if the queue has no x-id-by. See also Queue.Find.
+func Unfinished(ctx context.Context, q *Queue, ids []string) (by selector.Selector, found []string, err error) {
+	q.WithLock(func() {
+		if by, err = q.idSelector(); !q.closed {
+			err = nil
+		}
+	})
+	if by == "" {
+		return "", nil, err
+	}
+	wanted := map[string]uint64{}
+	for _, id := range ids {
+		wanted[id] = ^uint64(0)
+	}
+	_, err = q.search(ctx, wanted, func(matches []BrowsedMessage) bool {
+		for _, m := range matches {
+			if id := string(by.Key(m.Route, m.Props, m.Native)); m.State != StateFinished && wanted[id] != 0 {
+				delete(wanted, id)
+				found = append(found, id)
+			}
+		}
+		return len(wanted) > 0
+	})
+	return by, found, err
+}
+
 // CancelByID removes the ready, scheduled and retrying messages with the given ID that were
 // published before the call, without dead-lettering them. After an error, the result covers the
 // messages that were examined until then. With markHeld, an unacknowledged match is cancelled when its

@@ -27,6 +27,8 @@ import (
 // The table of features. Parameter names are a stored format. A parameter is never removed, because
 // messages outlive their connections and settings.
 var (
+	// Schedules covers their records and their table, which an older node would show and never run.
+	Schedules = recorded(7, "recurring schedules", "internal_schedules")
 	// Transactions covers the state records of Kafka transactions. An older node would show aborted records.
 	Transactions = recorded(7, "Kafka transactions", "internal_kafka_transactions")
 	// Compaction covers gaps and sparse batches, which an older node would misread.

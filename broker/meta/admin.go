@@ -109,7 +109,12 @@ func (s *State) DeleteVHost(name string) (cs []Change) {
 		}
 	}
 	cs = append(cs, deleteMatching(s.Policies, func(p *Policy) bool { return p.VHost == name })...)
-	cs = append(cs, deleteMatching(s.Parameters, func(p *Parameter) bool { return p.VHost == name })...)
+	cs = append(cs, deleteMatching(s.Parameters, func(p *Parameter) bool {
+		if p.VHost == name {
+			s.countParameter(p.Component, -1)
+		}
+		return p.VHost == name
+	})...)
 	for n := range s.Queues {
 		if n.VHost == name {
 			_, more := s.DeleteQueue(n)
@@ -196,12 +201,28 @@ func (s *State) DeletePolicy(n PolicyName) []Change { return deleteOne(s, s.Poli
 // PutParameter adds or replaces p.
 func (s *State) PutParameter(p *Parameter) []Change {
 	notifyChange(s, s.Parameters[p.ParameterName], p)
+	if s.Parameters[p.ParameterName] == nil {
+		s.countParameter(p.Component, 1)
+	}
 	s.Parameters[p.ParameterName] = p
 	return putChanges(p)
 }
 
 // DeleteParameter removes a runtime parameter.
-func (s *State) DeleteParameter(n ParameterName) []Change { return deleteOne(s, s.Parameters, n) }
+func (s *State) DeleteParameter(n ParameterName) []Change {
+	cs := deleteOne(s, s.Parameters, n)
+	s.countParameter(n.Component, -len(cs))
+	return cs
+}
+
+// CountParameters returns the number of runtime parameters of a component.
+func (s *State) CountParameters(component string) int { return s.parameterCounts[component] }
+
+func (s *State) countParameter(component string, delta int) {
+	if s.parameterCounts[component] += delta; s.parameterCounts[component] == 0 {
+		delete(s.parameterCounts, component)
+	}
+}
 
 // PutGlobalParameter adds or replaces p.
 func (s *State) PutGlobalParameter(p *GlobalParameter) []Change {

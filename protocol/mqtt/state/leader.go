@@ -62,7 +62,7 @@ func (l *leader) now() int64 { return l.st.b.Now().UnixMilli() }
 func (l *leader) run() {
 	defer l.flightsDone.Wait()
 	defer l.q.WithLock(l.cancel) // no flight starts from here on
-	// The caller's snapshot may be older than the last signal of StateQueues.TablesChanged.
+	// The caller's snapshot may be older than the last call from StateQueues.OnTableChange.
 	if now, _ := l.st.b.StateQueues.Table(l.table.VHost, l.table.Kind); now.Local != l.q || l.load() != nil {
 		return
 	}
@@ -99,13 +99,7 @@ func (l *leader) wakeAt(at int64) (stop func() bool) {
 }
 
 func (l *leader) load() error {
-	// A read can fail temporarily, for example while the node has no free file descriptor. A skipped row is not
-	// replaced or deleted, and would return after the next failover.
-	retries := 10
-	unreadable, err := l.q.LoadTable(l.ctx, l.index, func() bool {
-		retries--
-		return retries >= 0 && sleep(l.ctx, time.Second)
-	})
+	unreadable, err := l.table.Load(l.ctx, l.index)
 	if unreadable > 0 {
 		l.st.opt.Logger.Error("cannot read MQTT retained messages or session records from disk; they are skipped",
 			"vhost", l.table.VHost, "queue", l.table.Kind.QueueName(), "count", unreadable)
@@ -138,7 +132,7 @@ func (l *leader) step() (next int64, err error) {
 		err = l.records.expire(expiring)
 	}
 	if err == nil && compact {
-		err = l.compact()
+		err = l.table.Compact(l.ctx)
 	}
 	return next, err
 }
@@ -177,16 +171,6 @@ func (l *leader) remove(t *queue.Table, e *entry) {
 			l.index.setDeadline(head, 1)
 		}
 	}
-}
-
-// compact packs the rows that keep nearly empty blocks of the queue's index in memory.
-func (l *leader) compact() (err error) {
-	for from, until := uint64(1), l.q.LastSeq(); from < until && err == nil; {
-		if from, err = l.q.CompactTable(from, until); err == nil {
-			err = l.table.Confirm(l.ctx, true) // no faster than the disks
-		}
-	}
-	return err
 }
 
 func (l *leader) usage() (a answer, err error) {

@@ -117,12 +117,19 @@ func (st *Store) Close() {
 
 // watch runs a leader for each table that this node hosts or leads, until Close.
 func (st *Store) watch() {
+	changed := make(chan struct{}, 1)
+	st.b.StateQueues.OnTableChange(func(string) {
+		select {
+		case changed <- struct{}{}:
+		default:
+		}
+	}, broker.RetainedTable, broker.WillTable)
 	for {
 		// A leader that starts after this copy is not mistaken for one whose table has gone.
 		st.mu.Lock()
 		ended := maps.Clone(st.leaders)
 		st.mu.Unlock()
-		for _, t := range st.b.StateQueues.LocalTables() {
+		for _, t := range st.b.StateQueues.LocalTables(broker.RetainedTable, broker.WillTable) {
 			st.leaderOf(t)
 			delete(ended, t.Local)
 		}
@@ -130,7 +137,7 @@ func (st *Store) watch() {
 			l.cancel()
 		}
 		select {
-		case <-st.b.StateQueues.TablesChanged():
+		case <-changed:
 		case <-st.ctx.Done():
 			return
 		}

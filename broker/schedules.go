@@ -1,0 +1,205 @@
+package broker
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"math/rand/v2"
+
+	"github.com/leveretmq/leveret/broker/feature"
+	"github.com/leveretmq/leveret/broker/meta"
+)
+
+// Package schedule runs recurring schedules. The broker only stores their parameters, each with a hidden
+// ScheduleRecord. Earlier builds import any parameter without checking it, and write no record.
+
+// ComponentSchedule is the component of the parameters that define recurring schedules.
+const ComponentSchedule = "schedule"
+
+const (
+	componentScheduleRecord = "internal-schedule"
+	defaultMaxSchedules     = 10_000
+)
+
+// ScheduleRecord approves the parameter of the same name. Its JSON keys are part of the data format.
+type ScheduleRecord struct {
+	// ID is random, so that a schedule never inherits the progress of another, even after a restore.
+	ID uint64 `json:"id"`
+	// User is the user whose permissions limit the schedule. It is empty for an administrator.
+	User   string `json:"user,omitempty"`
+	Timing string `json:"timing"` // see Options.CheckSchedule
+	Start  int64  `json:"start"`  // when Timing last changed, in Unix milliseconds
+}
+
+// StoredSchedule is a schedule's parameter and its record, which is zero if an earlier build has stored the value.
+type StoredSchedule struct {
+	meta.Parameter
+	ScheduleRecord
+}
+
+// ScheduleStore keeps the definitions of recurring schedules, for package schedule.
+type ScheduleStore struct {
+	*topology
+	opt      *Options
+	updates  *updater
+	limits   *Limits
+	nodes    *Nodes
+	features *feature.Set
+
+	notify func(vhost, name string) // guarded by mu; nil before OnChange
+}
+
+// OnChange sets the function that is told of each change of a schedule, except the deletion of its virtual host. It
+// runs with mu held, and must neither block nor call the broker.
+func (s *ScheduleStore) OnChange(notify func(vhost, name string)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.notify = notify
+}
+
+// noteChange reports whether a changed parameter belongs to a schedule. mu must be held.
+func (s *ScheduleStore) noteChange(n meta.ParameterName) bool {
+	isSchedule := n.Component == ComponentSchedule || n.Component == componentScheduleRecord
+	if isSchedule && s.notify != nil {
+		s.notify(n.VHost, n.Name)
+	}
+	return isSchedule
+}
+
+// Put stores a schedule that the caller has validated. See ScheduleRecord for timing and user. An identical value
+// changes nothing, unless takeOver is set.
+func (s *ScheduleStore) Put(
+	ctx context.Context, p meta.Parameter, timing, user string, takeOver bool,
+) (created bool, err error) {
+	if err := checkNames(p.Name); err != nil {
+		return false, err
+	}
+	p.Value, _ = canonicalJSON(p.Value)
+	return administerResult(ctx, s.updates, func() ([]meta.Change, bool, error) {
+		if v := s.vhosts[p.VHost]; v == nil || v.deleted {
+			return nil, false, vhostNotFound(p.VHost)
+		}
+		if err := s.checkSupported(); err != nil || s.isApproved(&p) && !takeOver {
+			return nil, false, err
+		}
+		created := s.meta.Parameters[p.ParameterName] == nil
+		if created {
+			if err := s.limits.checkNewParameter(p.Component, 0); err != nil {
+				return nil, false, err
+			}
+		}
+		return s.store(&p, timing, user), created, nil
+	})
+}
+
+// checkSupported needs mu to be held.
+func (s *ScheduleStore) checkSupported() error {
+	if nodes := s.features.OutdatedLocked(feature.Schedules); len(nodes) > 0 {
+		return invalidf("%s", feature.Refusal("a schedule", nodes))
+	}
+	return nil
+}
+
+// isApproved reports whether p is stored already, with a record. mu must be held.
+func (s *ScheduleStore) isApproved(p *meta.Parameter) bool {
+	old, _ := s.find(p.VHost, p.Name)
+	return old.ID != 0 && meta.Equal(&old.Parameter, p)
+}
+
+// store needs mu to be held.
+func (s *ScheduleStore) store(p *meta.Parameter, timing, user string) []meta.Change {
+	old, _ := s.find(p.VHost, p.Name)
+	r := ScheduleRecord{ID: cmp.Or(old.ID, rand.Uint64()|1), User: user, Timing: timing, Start: old.Start}
+	if old.ID == 0 || old.Timing != timing {
+		r.Start = s.opt.Clock.Now().UnixMilli()
+	}
+	s.noteChange(p.ParameterName)
+	record := &meta.Parameter{ParameterName: scheduleRecordName(p.ParameterName), Value: mustJSON(r)}
+	cs := append(s.features.RecordLocked(feature.Schedules), s.meta.PutParameter(p)...)
+	return append(cs, s.meta.PutParameter(record)...)
+}
+
+func scheduleRecordName(n meta.ParameterName) meta.ParameterName {
+	n.Component = componentScheduleRecord
+	return n
+}
+
+// find needs mu to be held.
+func (s *ScheduleStore) find(vhost, name string) (found StoredSchedule, ok bool) {
+	p := s.meta.Parameters[meta.ParameterName{Component: ComponentSchedule, VHost: vhost, Name: name}]
+	if p == nil {
+		return found, false
+	}
+	if r := s.meta.Parameters[scheduleRecordName(p.ParameterName)]; r == nil ||
+		json.Unmarshal(r.Value, &found.ScheduleRecord) != nil {
+		found.ScheduleRecord = ScheduleRecord{}
+	}
+	found.Parameter = *p
+	return found, true
+}
+
+// Get returns a schedule, or a NotFound *Error.
+func (s *ScheduleStore) Get(vhost, name string) (StoredSchedule, error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if found, ok := s.find(vhost, name); ok {
+		return found, nil
+	}
+	return StoredSchedule{}, parameterNotFound(meta.ParameterName{Component: ComponentSchedule, VHost: vhost, Name: name})
+}
+
+// Names returns the names of all schedules by virtual host, in no order.
+func (s *ScheduleStore) Names() map[string][]string {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if s.meta.CountParameters(ComponentSchedule) == 0 {
+		return nil
+	}
+	names := map[string][]string{}
+	for n := range s.meta.Parameters {
+		if n.Component == ComponentSchedule {
+			names[n.VHost] = append(names[n.VHost], n.Name)
+		}
+	}
+	return names
+}
+
+// ReadCommitted calls read, and fails unless the schedules that it has seen are committed: a run cannot be rolled
+// back. After an error, the caller should try again.
+func (s *ScheduleStore) ReadCommitted(ctx context.Context, read func()) error {
+	return s.updates.commits.readCommitted(ctx, read)
+}
+
+// MayBeStale reports whether the cluster may have changed a schedule or a permission without this node.
+func (s *ScheduleStore) MayBeStale() bool { return s.nodes.mayMissDefinitions() }
+
+func (i *importer) isSchedule(component string) bool {
+	return component == ComponentSchedule && i.b.opt.CheckSchedule != nil
+}
+
+// checkSchedule validates an imported schedule. It leaves one that an earlier build has stored as it is if it cannot
+// run, so that a node that imports it at startup can be upgraded.
+func (i *importer) checkSchedule(p meta.Parameter) {
+	timing, invalid := i.b.opt.CheckSchedule(p)
+	i.checks = append(i.checks, func() error {
+		err := cmp.Or(invalid, i.b.Schedules.checkSupported())
+		if err == nil {
+			i.schedules = append(i.schedules, StoredSchedule{p, ScheduleRecord{Timing: timing}})
+		} else if old := i.b.meta.Parameters[p.ParameterName]; old != nil && meta.Equal(old, &p) {
+			i.warn("parameters", p.VHost, p.Name, "the schedule does not run: %v", err)
+		} else {
+			return withLocation(err, p.VHost+"/"+p.Component+"/"+p.Name)
+		}
+		return nil
+	})
+}
+
+// importAll stores the schedules of an import, which only an administrator can run. mu must be held.
+func (s *ScheduleStore) importAll(all []StoredSchedule) (cs []meta.Change) {
+	for _, x := range all {
+		if !s.isApproved(&x.Parameter) {
+			cs = append(cs, s.store(new(x.Parameter), x.Timing, "")...)
+		}
+	}
+	return cs
+}
