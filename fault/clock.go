@@ -26,6 +26,7 @@ type Clock struct {
 	timers    timerHeap
 	created   uint64    // the number of timers so far
 	advancing bool      // only Advance may fire timers
+	end       time.Time // see AdvancingTo
 	firing    int       // functions that system timers have started and that have not returned
 	idle      sync.Cond // broadcast when firing becomes 0
 }
@@ -104,14 +105,26 @@ func (c *Clock) Advance(ctx context.Context, d time.Duration, settle func()) err
 	c.suspendTimers()
 	defer c.resumeTimers()
 	settle()
-	for end := c.Now().Add(d); ctx.Err() == nil; settle() {
+	end := c.Now().Add(d)
+	c.mu.Lock()
+	c.end = end
+	c.mu.Unlock()
+	for ; ctx.Err() == nil; settle() {
 		f := c.step(end, offset)
 		if f == nil {
+			settle() // for work that has waited for the end
 			return nil
 		}
 		f()
 	}
 	return ctx.Err()
+}
+
+// AdvancingTo returns the time at which the current Advance ends, or the zero time.
+func (c *Clock) AdvancingTo() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.end
 }
 
 // step moves the clock to the earliest timer, removes that timer and returns its function. If no timer is
@@ -143,7 +156,7 @@ func (c *Clock) suspendTimers() {
 func (c *Clock) resumeTimers() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.advancing = false
+	c.advancing, c.end = false, time.Time{}
 	now := c.Now()
 	for _, t := range c.timers {
 		t.system.Reset(t.at.Sub(now))

@@ -58,6 +58,7 @@ func (s *Server) metricsSources() metrics.Sources {
 		Utilisation: s.samples.utilisation,
 		MessageAge:  s.samples.ages.age,
 		Links:       s.metricLinks,
+		Schedules:   s.opt.Schedules,
 		MQTTState:   s.localMQTTState,
 		KafkaGroups: func(in func(string) bool) []group.View { return s.kafkaGroupViews(context.Background(), in) },
 	}

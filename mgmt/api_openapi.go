@@ -175,7 +175,7 @@ func extensionSpecs() map[string]operationSpec {
 		field{"tags", stringList}, field{"vhosts", stringList},
 		field{"permissions", arraySchema(objectSchema("vhost:string configure:string write:string read:string"))})
 	groups, detailed, group, moves := kafkaGroupSchemas()
-	return withLinkSpecs(withTopicSpecs(withTransactionSpecs(map[string]operationSpec{
+	return withScheduleSpecs(withLinkSpecs(withTopicSpecs(withTransactionSpecs(map[string]operationSpec{
 		"GET kafka/groups":                    {response: groups},
 		"GET kafka/groups/{vhost}":            {query: "details:boolean", response: detailed},
 		"GET kafka/groups/{vhost}/{group}":    {response: group},
@@ -266,7 +266,7 @@ func extensionSpecs() map[string]operationSpec {
 		"POST " + queue + "/replicas/restart": {request: objectSchema("node:string"), status: "200", response: objectSchema("leader:string")},
 		"POST " + queue + "/flush-export":     flushExportSpec(),
 		"POST " + queue + "/reset-offset":     {request: objectSchema("reference:string")},
-	})))
+	}))))
 }
 
 // browsedItemsSchema describes a list of browsed messages.

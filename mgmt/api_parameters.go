@@ -54,6 +54,9 @@ func (c *request) putParameter() error {
 	if links := c.srv.opt.Links; links != nil && broker.IsLinkComponent(p.Component) {
 		return c.respondPut(links.Set(c.r.Context(), c.user, p))
 	}
+	if schedules := c.srv.opt.Schedules; schedules != nil && p.Component == broker.ComponentSchedule {
+		return c.respondPut(schedules.Set(c.r.Context(), c.user, p))
+	}
 	return c.respondChange(c.broker().Parameters.Put(c.r.Context(), p))
 }
 

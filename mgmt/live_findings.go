@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
+	"github.com/leveretmq/leveret/schedule"
 )
 
 // findingSet holds the current findings of the node, and those that cleared a moment ago, so that
@@ -106,6 +107,7 @@ var severityByCode = map[string]string{
 	"nodes_away":                severityWarn,
 	"link_failed":               severityBad,
 	"link_stopped":              severityBad,
+	"schedule_blocked":          severityWarn,
 	"link_blocked":              severityWarn,
 	"link_waiting":              severityWarn,
 	"links_suspended":           severityWarn,
@@ -164,12 +166,13 @@ func compareFindings(x, y *finding) int {
 
 // diagnoser holds the data sources of a diagnosis.
 type diagnoser struct {
-	broker  *broker.Broker
-	samples *sampler
-	conns   Connections
-	node    *Node
-	links   *link.Manager // may be nil
-	reads   *diskwait.Group
+	broker    *broker.Broker
+	samples   *sampler
+	conns     Connections
+	node      *Node
+	links     *link.Manager     // may be nil
+	schedules *schedule.Manager // may be nil
+	reads     *diskwait.Group
 
 	missedCancellation atomic.Pointer[missedCancellation] // the latest, or nil
 }

@@ -27,6 +27,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.partitionFindings()...)
 	all = append(all, d.springFindings()...)
 	all = append(all, d.linkFindings()...)
+	all = append(all, d.scheduleFindings()...)
 	all = append(all,
 		archiveFindings(d.broker.NodeName(), d.broker.Archives.Node().Stats(), d.broker.Archives.Node().Streams())...)
 	all = append(all, compactedStreamFindings(d.broker.NodeName(), d.broker.Compaction.Streams())...)

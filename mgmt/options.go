@@ -16,6 +16,7 @@ import (
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
+	"github.com/leveretmq/leveret/schedule"
 )
 
 // Options configure a Server.
@@ -24,12 +25,14 @@ type Options struct {
 	Clients Connections
 	Groups  *group.Service // the Kafka consumer groups; nil means that there are none
 	Links   *link.Manager  // the shovels and federation links; nil means that there are none
-	Node    Node
-	API     Settings
-	Metrics MetricsSettings
-	SignOn  SingleSignOn // nil means that the UI accepts only passwords
-	Logger  *slog.Logger // nil means slog.Default
-	Log     *LogTail     // the source of the logs endpoint; nil means no lines
+	// Schedules runs the recurring schedules. It may be nil.
+	Schedules *schedule.Manager
+	Node      Node
+	API       Settings
+	Metrics   MetricsSettings
+	SignOn    SingleSignOn // nil means that the UI accepts only passwords
+	Logger    *slog.Logger // nil means slog.Default
+	Log       *LogTail     // the source of the logs endpoint; nil means no lines
 	// Transactions coordinates the Kafka transactions. nil means that there are none.
 	Transactions *txn.Service
 	// Peers sends requests to the PeerHandler of other cluster nodes. The request's Host is the

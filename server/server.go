@@ -62,6 +62,7 @@ import (
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/schedule"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -250,6 +251,7 @@ type Server struct {
 	stomp        pluginListeners
 	webSTOMP     pluginListeners
 	links        *link.Manager
+	schedules    *schedule.Manager
 	web          webServer
 	maintenance  maintenance
 	monitor      resourceMonitor
@@ -296,6 +298,7 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 		s.startMonitor()
 		s.startClientIDs()
 		s.startMQTTState()
+		s.startSchedules()
 	}
 	if err == nil && s.clusterNode != nil {
 		err = s.waitUnlessFailed(ctx, s.clusterNode.AwaitRedundancy)
@@ -315,6 +318,20 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 	return s, nil
 }
 
+// startSchedules runs the recurring schedules of the virtual hosts whose tables this node leads.
+func (s *Server) startSchedules() {
+	o := schedule.Options{Broker: s.broker, Logger: s.opt.Logger, Clock: s.opt.Clock}
+	if s.clock != nil {
+		o.Clock = s.clock
+	}
+	if s.clusterNode != nil {
+		o.Peers = s.clusterNode
+	}
+	if s.schedules = schedule.New(o); s.clusterNode != nil {
+		s.clusterNode.Handle(schedule.PeerPath, s.schedules)
+	}
+}
+
 // open opens the metadata store, the broker and the message store. The order matters: recovery of
 // the message store passes the stored messages to the queues that the broker has created from the
 // metadata.
@@ -331,7 +348,7 @@ func (s *Server) open(ctx context.Context) error {
 		FirstBoot: s.opt.FirstBoot, VHosts: s.opt.VHosts, LoopbackUsers: s.opt.LoopbackUsers,
 		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(), Restored: s.isRestored(),
 		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail, Testing: s.opt.Testing,
-		LinkWarning: s.linkImportWarning, GroupMayRead: s.groupMayRead}
+		LinkWarning: s.linkImportWarning, CheckSchedule: schedule.Check, GroupMayRead: s.groupMayRead}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err
 	}
@@ -480,7 +497,7 @@ func (s *Server) Settle() {
 	done := uint64(0)
 	for range maxSettleRounds {
 		before := done
-		done = s.frontends.Settle() + s.broker.Settle()
+		done = s.frontends.Settle() + s.schedules.Settle() + s.broker.Settle()
 		if s.loopback != nil {
 			done += s.loopback.Settle()
 		}
@@ -646,6 +663,9 @@ func (s *Server) release(ctx context.Context) error {
 	errs := []error{s.web.close(ctx)}
 	if s.links != nil { // before the front ends, to which links may be connected
 		s.links.Close(ctx)
+	}
+	if s.schedules != nil {
+		s.schedules.Close()
 	}
 	errs = append(errs, s.frontends.Shutdown(ctx))
 	for _, l := range s.listeners {

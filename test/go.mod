@@ -72,7 +72,10 @@ require (
 	github.com/twmb/franz-go/pkg/kmsg v1.15.1
 )
 
-require golang.org/x/term v0.48.0 // indirect
+require (
+	github.com/netresearch/go-cron v0.15.1 // indirect
+	golang.org/x/term v0.48.0 // indirect
+)
 
 require (
 	github.com/davecgh/go-spew v1.1.1 // indirect

@@ -283,3 +283,10 @@ groups:
         annotations:
           summary: "Shovel {{ $labels.name }} dropped messages that its destination could not route"
           next_step: "Bind a queue to the destination exchange, or set the shovel's dest-unroutable to hold."
+
+      - alert: LeveretScheduleOverdue
+        expr: max without (instance) (rabbitmq_schedule_overdue_seconds) > 300
+        labels: {severity: warning}
+        annotations:
+          summary: "Schedule {{ $labels.schedule }} in virtual host {{ $labels.vhost }} cannot publish"
+          next_step: "Run `leveret ctl list_schedules` for the cause."

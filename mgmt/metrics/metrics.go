@@ -32,6 +32,7 @@ import (
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/schedule"
 )
 
 // Sources are the data sources of an Exporter. All fields are required, and must be safe for
@@ -55,6 +56,8 @@ type Sources struct {
 	MQTTState func() map[string]state.Stats
 	// Links returns the shovels and federation links that the node reports, and its enabled plugins. It may be nil.
 	Links func() ([]link.Status, link.Plugins)
+	// Schedules runs the recurring schedules. It may be nil.
+	Schedules *schedule.Manager
 }
 
 // Clients gives access to the client connections of the node.
@@ -141,6 +144,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	x.aggregatedArchives()
 	writeSum(&x.textWriter, compactionStreamMetrics, x.compactedStreams())
 	x.aggregatedLinks()
+	x.schedules()
 	writeSum(&x.textWriter, channelGauges, x.eachChannel())
 	writeSum(&x.textWriter, connectionGauges, x.eachConnection())
 	node, _ := x.src.Broker.Views.Traffic()
@@ -177,6 +181,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.eachCompaction()
 	x.linkTotals()
 	x.eachLink()
+	x.schedules()
 	x.exchanges()
 	writeEach(&x.textWriter, channelGauges, x.eachChannel())
 	writeEach(&x.textWriter, channelPublishes, x.channelPublishes())

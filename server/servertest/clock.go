@@ -8,13 +8,14 @@ import (
 
 // Clock is a fake clock for a broker under test. Its time changes only when the test calls
 // [Clock.Advance]. The broker uses it for message and queue TTLs, delays, retries, deduplication,
-// consumer timeouts and message timestamps. Heartbeats, handshakes and disk I/O still use the
+// schedules, consumer timeouts and message timestamps. Heartbeats, handshakes and disk I/O still use the
 // system clock.
 //
 // Several brokers can share a Clock, either concurrently or across restarts on one data directory.
 type Clock struct {
 	mu      sync.Mutex // guards the fields below
 	now     time.Time
+	end     time.Time // see AdvancingTo
 	timers  []*timer
 	brokers []*settler
 }
@@ -68,6 +69,7 @@ func (c *Clock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 func (c *Clock) Advance(d time.Duration) {
 	c.mu.Lock()
 	end := c.now.Add(max(d, 0))
+	c.end = end
 	c.mu.Unlock()
 	for c.settle(); ; c.settle() {
 		f := c.popNextTimer(end)
@@ -76,6 +78,14 @@ func (c *Clock) Advance(d time.Duration) {
 		}
 		f()
 	}
+}
+
+// AdvancingTo returns the time at which the current Advance ends, or the zero time. The broker uses it to limit
+// the runs of a schedule in one Advance.
+func (c *Clock) AdvancingTo() time.Time {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.end
 }
 
 // popNextTimer moves the clock to the earliest timer, removes that timer and returns its function.
@@ -90,7 +100,7 @@ func (c *Clock) popNextTimer(end time.Time) (f func()) {
 		}
 	}
 	if first < 0 {
-		c.now = end
+		c.now, c.end = end, time.Time{}
 		return nil
 	}
 	t := c.timers[first]

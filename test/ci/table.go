@@ -21,7 +21,7 @@ const (
 	// isolated keeps other projects' programs away from the network.
 	isolated = " -exec=$PWD/test/loopback-only.sh"
 
-	inProcess = "./cluster ./login ./conformance ./amqp10 ./conversion ./management ./mqtt ./shovels ./stomp " +
+	inProcess = "./cluster ./login ./conformance ./amqp10 ./conversion ./management ./mqtt ./schedules ./shovels ./stomp " +
 		"./harness/testcluster"
 	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker ./fault ./frontend/... ./history " +
 		"./compaction ./link ./login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
@@ -72,7 +72,7 @@ var table = []row{ // read-only
 	{race, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -skip=" + slowUnits},
 	// With -race, test/go.sh uses one thread. Only tests in real time can have more.
 	{race, "", "go test ./amqp ./broker ./cluster/remote ./persistence ./queue -race -short -cpu=4 -run=Concurrent"},
-	{race, "", suite + "./cluster ./shovels -race -short -timeout=20m -skip=" + slowScenarios},
+	{race, "", suite + "./cluster ./schedules ./shovels -race -short -timeout=20m -skip=" + slowScenarios},
 
 	{sim, "", suite + "./cluster -run=TestFaults$"},
 	{sim, "", suite + "./cluster -run=TestFaults$ -kinds=kill,kill-all -share=1"},

@@ -97,6 +97,7 @@ func ctlCommands() []command {
 	all = append(all, settingCommands()...)
 	all = append(all, linkCommands()...)
 	all = append(all, faultCommands()...)
+	all = append(all, scheduleCommands()...)
 	all = append(all, contentCommands()...)
 	all = append(all, retainedCommands()...)
 	all = append(all, backupCommands()...)

@@ -1,0 +1,61 @@
+package ctl
+
+import (
+	"fmt"
+	"net/http"
+)
+
+func scheduleCommands() []command {
+	return []command{
+		{
+			use:   "list_schedules",
+			short: "List the recurring schedules of a virtual host with their state and next run",
+			long: "Set a schedule with `set_parameter schedule NAME JSON`, and delete it with `clear_parameter schedule " +
+				"NAME`. The state is running, paused, blocked or invalid. Times are in UTC.",
+			example: "list_schedules -p billing",
+			do:      listSchedules,
+		},
+		{
+			use:   "run_schedule NAME",
+			short: "Publish an extra run of a recurring schedule now",
+			long: "The command prints the run's ID once its message is stored. It also runs a schedule that is paused, " +
+				"or whose previous run is unfinished. The planned runs are not affected.",
+			example: "run_schedule nightly",
+			minArgs: 1, maxArgs: 1, do: runSchedule,
+		},
+	}
+}
+
+func listSchedules(r *run) error {
+	r.banner("Listing schedules for vhost %q ...", r.vhost)
+	all, err := r.list(path("leveret", "schedules", r.vhost))
+	if err != nil {
+		return r.settingError(err)
+	}
+	for i, s := range all {
+		var next any
+		if times, _ := s.get("next").([]any); len(times) > 0 && s.get("state") != "paused" {
+			next = times[0]
+		}
+		last, _ := s.get("last").(Table)
+		all[i] = append(s, Table{{"next_run", formatMillis(next)}, {"last_run", formatMillis(last.get("time"))}}...)
+	}
+	var columns []column
+	for _, name := range []string{"name", "state", "next_run", "last_run", "published", "missed", "skipped", "node", "error"} {
+		columns = append(columns, column{name: name, field: name})
+	}
+	r.printRows(columns, all)
+	return nil
+}
+
+func runSchedule(r *run) error {
+	r.banner("Running schedule %q in vhost %q ...", r.args[0], r.vhost)
+	result, err := r.object(http.MethodPost, path("leveret", "schedules", r.vhost, r.args[0], "run"), Table{})
+	if hasStatus(err, http.StatusNotFound) {
+		return failed(exitUsage, fmt.Sprintf("schedule %q does not exist in vhost %q; see list_schedules", r.args[0], r.vhost))
+	} else if err != nil {
+		return validationError(err)
+	}
+	r.printValue(result, fmt.Sprint(result.get("id")))
+	return nil
+}

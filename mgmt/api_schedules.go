@@ -1,0 +1,170 @@
+package mgmt
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"sync"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/schedule"
+)
+
+// scheduleColumns returns the fields of a schedule, with its next times after from.
+func scheduleColumns(from int64) []column[*schedule.Status] {
+	return []column[*schedule.Status]{
+		{"vhost", func(s *schedule.Status) any { return s.VHost }},
+		{"name", func(s *schedule.Status) any { return s.Name }},
+		{"node", func(s *schedule.Status) any { return orNull(s.Node) }},
+		{"state", func(s *schedule.Status) any { state, _ := s.State(); return state }},
+		{"error", func(s *schedule.Status) any { _, cause := s.State(); return cause }},
+		{"next", func(s *schedule.Status) any { return timeList(s.Next(from)) }},
+		{"last", func(s *schedule.Status) any {
+			if s.Last == 0 {
+				return nil
+			}
+			return object{{"time", s.Last}, {"id", s.LastID()}}
+		}},
+		{"published", func(s *schedule.Status) any { return s.Published }},
+		{"missed", func(s *schedule.Status) any { return s.Missed }},
+		{"skipped", func(s *schedule.Status) any { return s.Skipped }},
+		{"owner", func(s *schedule.Status) any { return orNull(s.User) }},
+		{"value", func(s *schedule.Status) any { return s.Value }},
+	}
+}
+
+func timeList(times []int64) list {
+	all := list{}
+	for _, t := range times {
+		all = append(all, t)
+	}
+	return all
+}
+
+// maxPreviewTime is the end of the year 9999, in Unix milliseconds.
+const maxPreviewTime = 253402300799999
+
+// checkSchedulePath checks a request about schedules, and returns the time after which it wants the next runs.
+func (c *request) checkSchedulePath() (from int64, err error) {
+	if c.srv.opt.Schedules == nil {
+		return 0, notFound()
+	}
+	if from = c.broker().Now().UnixMilli(); c.query.Has("from") {
+		if from, err = strconv.ParseInt(c.query.Get("from"), 10, 64); err != nil || from < 0 || from > maxPreviewTime {
+			return 0, badField("from", "must be a time in Unix milliseconds")
+		}
+	}
+	return from, c.checkVHost()
+}
+
+func fromScheduleError(err error) error {
+	if errors.Is(err, schedule.ErrUnavailable) {
+		return unavailable(err.Error())
+	}
+	return err
+}
+
+func (c *request) schedules() error {
+	from, err := c.checkSchedulePath()
+	if err != nil {
+		return err
+	}
+	return respondPage(c, scheduleColumns(from), c.srv.opt.Schedules.List(c.r.Context(), c.listScope()))
+}
+
+func (c *request) schedule() error {
+	from, err := c.checkSchedulePath()
+	if err != nil {
+		return err
+	}
+	s, err := c.srv.opt.Schedules.Get(c.r.Context(), c.vhost(), c.vars["name"])
+	if err != nil {
+		return fromScheduleError(err)
+	}
+	return respondRow(c, scheduleColumns(from), s)
+}
+
+func (c *request) previewSchedule() error {
+	from, err := c.checkSchedulePath()
+	if err != nil {
+		return err
+	}
+	b, err := c.readObject("value")
+	if err != nil {
+		return err
+	}
+	p := meta.Parameter{ParameterName: c.parameterName(), Value: b["value"]}
+	next, err := c.srv.opt.Schedules.Preview(c.r.Context(), c.user, p, from)
+	if err != nil {
+		return err
+	}
+	return c.respond(object{{"next", timeList(next)}})
+}
+
+func (c *request) runSchedule() error {
+	if _, err := c.checkSchedulePath(); err != nil {
+		return err
+	}
+	s, err := c.newSession(nil)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	id, err := c.srv.opt.Schedules.Run(c.r.Context(), s, c.vhost(), c.vars["name"])
+	if err != nil {
+		return fromScheduleError(err)
+	}
+	return c.respond(object{{"id", id}})
+}
+
+// scheduleFindings returns one finding for the blocked schedules of each virtual host that this node runs. Every node
+// reports the virtual hosts that none runs, in the same words, so that groupFindings lists each once.
+func (d *diagnosis) scheduleFindings() (all []finding) {
+	add := func(vhost, name, reason string, count int) *finding {
+		subject := fmt.Sprintf("schedule %q in virtual host %q is", name, vhost)
+		if count > 1 {
+			subject = fmt.Sprintf("schedule %q and %d more in virtual host %q are", name, count-1, vhost)
+		}
+		f := nodeFinding("schedule_blocked", subject+" blocked: "+reason,
+			"fix the cause, and the schedule continues by itself; `leveret ctl list_schedules` shows each cause",
+			object{{"name", name}, {"schedules", count}, {"reason", reason}})
+		f.key, f.queue.vhost, f.access = vhost, vhost, accessMonitor
+		all = append(all, f)
+		return &all[len(all)-1]
+	}
+	first, counts := map[string]schedule.Progress{}, map[string]int{}
+	d.schedules.VisitLocal(func(p schedule.Progress) {
+		if p.Error != "" {
+			if counts[p.VHost]++; counts[p.VHost] == 1 || p.Name < first[p.VHost].Name {
+				first[p.VHost] = p
+			}
+		}
+	})
+	for vhost, p := range first {
+		add(vhost, p.Name, p.Error, counts[vhost])
+	}
+	names := sync.OnceValue(d.broker.Schedules.Names)
+	for _, t := range d.broker.StateQueues.Tables(broker.ScheduleTable) {
+		if t.Leader == "" && len(names()[t.VHost]) > 0 { // as for a moment during each election
+			add(t.VHost, slices.Min(names()[t.VHost]), schedule.NoLeader, len(names()[t.VHost])).immediate = false
+		}
+	}
+	return all
+}
+
+// withScheduleSpecs adds the OpenAPI descriptions of the endpoints for schedules.
+func withScheduleSpecs(all map[string]operationSpec) map[string]operationSpec {
+	one := objectSchema("vhost:string name:string node:string? state:string error:string next:array last:object? " +
+		"published:integer missed:integer skipped:integer owner:string? value:object")
+	maps.Copy(all, map[string]operationSpec{
+		"GET schedules":                         {query: "from:integer", response: arraySchema(one)},
+		"GET schedules/{vhost}":                 {query: "from:integer", response: arraySchema(one)},
+		"GET schedules/{vhost}/{name}":          {query: "from:integer", response: one},
+		"POST schedules/{vhost}/{name}/run":     {status: "200", response: objectSchema("id:string")},
+		"POST schedules/{vhost}/{name}/preview": {status: "200", query: "from:integer", request: objectSchema("value:object"), response: objectSchema("next:array")},
+	})
+	return all
+}

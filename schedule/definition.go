@@ -1,0 +1,318 @@
+package schedule
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/message"
+)
+
+const (
+	maxValueBytes = 64 << 10
+	maxNameBytes  = 255
+	// maxCatchUp is how many of the due runs "missed": "all" publishes.
+	maxCatchUp    = 1000
+	defaultWindow = 24 * time.Hour
+	minWindow     = 10 * time.Second
+
+	nameHeader = "x-schedule"
+	timeHeader = "x-schedule-time"
+)
+
+// definition is a valid value of a schedule's parameter. It is immutable.
+type definition struct {
+	vhost, name string
+	timing
+	timingKey string // see Check; a stored format
+	keep      int64  // how many of the due runs are published
+	window    int64
+	skips     bool // overlap is skip
+	paused    bool
+
+	exchange, key string   // a queue is a key of the default exchange
+	extraKeys     []string // in the headers CC and BCC
+	properties    message.Properties
+	body          []byte
+	task          string // of the Celery preset, or ""
+}
+
+// Check validates a schedule; it implements broker.Options.CheckSchedule.
+func Check(p meta.Parameter) (timing string, err error) {
+	d, err := parse(p)
+	if err != nil {
+		return "", err
+	}
+	return d.timingKey, nil
+}
+
+func invalidf(format string, args ...any) error {
+	return &broker.Error{Kind: broker.Invalid, Text: "invalid schedule: " + fmt.Sprintf(format, args...)}
+}
+
+// object reads the members of a JSON object, and keeps the first error of all objects of a value.
+type object struct {
+	members map[string]json.RawMessage
+	prefix  string // of its keys in errors
+	err     *error
+}
+
+func (o object) fail(key, format string, args ...any) {
+	*o.err = cmp.Or(*o.err, invalidf("%s%s: %s", o.prefix, key, fmt.Sprintf(format, args...)))
+}
+
+func (o object) has(key string) bool { return o.members[key] != nil }
+
+// read decodes a member, unless it is absent.
+func (o object) read(key, expected string, into any) {
+	if raw := o.members[key]; raw != nil && (string(raw) == "null" || json.Unmarshal(raw, into) != nil) {
+		o.fail(key, "expected %s", expected)
+	}
+}
+
+func (o object) text(key string) (s string) {
+	o.read(key, "a string", &s)
+	return s
+}
+
+func (o object) name(key string) string {
+	s := o.text(key)
+	if len(s) > maxNameBytes {
+		o.fail(key, "expected at most %d bytes", maxNameBytes)
+	}
+	return s
+}
+
+// chooses reports whether a member has the second of its two values.
+func (o object) chooses(key, standard, other string) bool {
+	s := o.text(key)
+	if o.has(key) && s != standard && s != other {
+		o.fail(key, "expected %s or %s", standard, other)
+	}
+	return s == other
+}
+
+func (o object) duration(key string, least time.Duration) time.Duration {
+	d, err := units.ParseDuration(o.text(key))
+	if err != nil || d < least || d%time.Second != 0 {
+		o.fail(key, "expected a duration of whole seconds from %v, such as 90s, 15m or 1h30m", least)
+		return least
+	}
+	return d
+}
+
+func (o object) object(key string) object {
+	inner := object{prefix: key + ".", err: o.err}
+	o.read(key, "an object", &inner.members)
+	return inner
+}
+
+func (o object) allow(keys ...string) {
+	for _, key := range slices.Sorted(maps.Keys(o.members)) {
+		if !slices.Contains(keys, key) {
+			o.fail(fmt.Sprintf("%.64q", key), "unknown key; the keys are %s", strings.Join(keys, ", "))
+			return
+		}
+	}
+}
+
+func (o object) refuse(why string, keys ...string) {
+	if i := slices.IndexFunc(keys, o.has); i >= 0 {
+		o.fail(keys[i], "%s", why)
+	}
+}
+
+// parse validates a schedule. The error is a *broker.Error that names the key.
+func parse(p meta.Parameter) (_ *definition, err error) {
+	o := object{err: &err}
+	if len(p.Value) > maxValueBytes {
+		return nil, invalidf("value: it has %d bytes, and the limit is %d; shorten the payload or the arguments",
+			len(p.Value), maxValueBytes)
+	}
+	if json.Unmarshal(p.Value, &o.members) != nil {
+		return nil, invalidf(`value: expected an object, such as {"every": "1h", "queue": "tasks", "payload": "text"}`)
+	}
+	o.allow("cron", "every", "timezone", "days", "queue", "exchange", "routing-key", "payload", "payload-encoding",
+		"properties", "celery", "missed", "catch-up-window", "overlap", "paused")
+	d := &definition{vhost: p.VHost, name: p.Name, keep: 1, window: defaultWindow.Milliseconds()}
+	d.readTiming(o)
+	d.readTarget(o)
+	d.readBody(o)
+	d.readProperties(o)
+	if o.chooses("missed", "latest", "all") {
+		d.keep = maxCatchUp
+	}
+	if o.has("catch-up-window") {
+		d.window = o.duration("catch-up-window", minWindow).Milliseconds()
+	}
+	if d.skips = o.chooses("overlap", "allow", "skip"); d.skips && !o.has("queue") {
+		o.fail("overlap", "skip needs the key queue, because the broker looks for the previous run there")
+	}
+	if o.read("paused", "true or false", &d.paused); d.paused {
+		d.timingKey = "paused"
+	}
+	if err != nil {
+		return nil, err
+	}
+	return d, nil
+}
+
+func (d *definition) readTiming(o object) {
+	if o.has("cron") == o.has("every") {
+		o.fail("cron", "set either cron or every")
+		return
+	}
+	if o.has("every") {
+		o.refuse("applies only to cron, because every counts elapsed time", "timezone", "days")
+		d.every = int64(o.duration("every", time.Second) / time.Second)
+		d.timingKey = fmt.Sprint(d.every)
+		return
+	}
+	var err error
+	if d.spec, err = parseCron(o.text("cron")); err != nil {
+		o.fail("cron", "%v", err)
+		return
+	}
+	zone, known := "UTC", false
+	o.read("timezone", "a string", &zone)
+	if d.zone, known = loadZone(zone); !known {
+		o.fail("timezone", "unknown zone %.64q; expected an IANA name such as Europe/Berlin or UTC", zone)
+	}
+	bothRestricted := (d.spec.Dom|d.spec.Dow)&starBit == 0
+	if d.spec.DowOrDom = o.chooses("days", "both", "either") && bothRestricted; bothRestricted && !o.has("days") {
+		o.fail("days", "the expression restricts the day of the month and the day of the week; "+
+			"set days to either (as in cron) or both (as in Celery)")
+	}
+	if d.firstMatch(0) == never { // an expression has no year, so any start will do
+		o.fail("cron", "no date matches the expression; check the day and the month")
+	}
+	d.timingKey = fmt.Sprintf("%s %s %t", strings.Join(strings.Fields(o.text("cron")), " "), zone, d.spec.DowOrDom)
+}
+
+func (d *definition) readTarget(o object) {
+	switch {
+	case o.has("queue") == o.has("exchange"):
+		o.fail("queue", "set either queue or exchange")
+	case o.has("queue"):
+		o.refuse("applies only to exchange", "routing-key")
+		if d.key = o.name("queue"); d.key == "" {
+			o.fail("queue", "expected the name of a queue")
+		}
+	default:
+		if d.exchange, d.key = o.name("exchange"), o.name("routing-key"); d.exchange == "amq.default" {
+			d.exchange = "" // its name in the HTTP API
+		}
+		if d.exchange == "" && d.key == "" {
+			o.fail("routing-key", "the default exchange needs the name of a queue")
+		}
+	}
+}
+
+func (d *definition) readBody(o object) {
+	if !o.has("celery") {
+		var err error
+		if text := o.text("payload"); !o.chooses("payload-encoding", "string", "base64") {
+			d.body = []byte(text)
+		} else if d.body, err = base64.StdEncoding.DecodeString(text); err != nil {
+			o.fail("payload", "%v", err)
+		}
+		return
+	}
+	o.refuse("cannot be combined with celery, which sets the body", "payload", "payload-encoding")
+	c := o.object("celery")
+	c.allow("task", "args", "kwargs")
+	if d.task = c.name("task"); d.task == "" {
+		c.fail("task", "expected the name of a task, such as app.report")
+	}
+	c.read("args", "an array", new([]json.RawMessage))
+	c.object("kwargs")
+	d.body = fmt.Appendf(nil, "[%s,%s,{}]", cmp.Or(string(c.members["args"]), "[]"),
+		cmp.Or(string(c.members["kwargs"]), "{}"))
+}
+
+func (d *definition) readProperties(o object) {
+	given := o.object("properties")
+	given.refuse("the schedule sets it for each run; remove it", "message_id", "timestamp")
+	given.refuse("a schedule has no authenticated user; remove it", "user_id")
+	given.allow("headers", "content_type", "content_encoding", "delivery_mode", "priority", "correlation_id",
+		"reply_to", "expiration", "type", "app_id", "cluster_id")
+	var err error
+	p, reserved := &d.properties, []string{nameHeader, timeHeader}
+	if *p, err = broker.ParseProperties(given.members); err == nil {
+		d.extraKeys, err = broker.CheckProperties(p)
+	}
+	if err != nil {
+		o.fail("properties", "%v", err)
+	}
+	if d.task != "" {
+		given.refuse("the Celery preset sets it; remove it", "content_type", "content_encoding")
+		p.ContentType, p.ContentEncoding = "application/json", "utf-8"
+		p.Flags |= message.FlagContentType | message.FlagContentEncoding
+		reserved = append(reserved, "task", "id")
+	}
+	for _, name := range reserved {
+		if _, has := p.Headers.Get(name); has {
+			given.fail("headers."+name, "the schedule sets it for each run; remove it")
+		}
+	}
+}
+
+// runID returns the ID of the run at a planned time. Users compute it too, so it must never change.
+func runID(vhost, name string, planned int64) string {
+	return uuid.NewSHA1(uuid.NameSpaceURL, fmt.Appendf(nil, "%s\n%s\n%d", vhost, name, planned)).String()
+}
+
+// encodeProperties returns the properties of one run's message.
+func (d *definition) encodeProperties(id string, planned int64) []byte {
+	p := d.properties
+	p.Headers = append(append(make(message.Table, 0, len(p.Headers)+4), p.Headers...),
+		message.Field{Name: nameHeader, Value: d.name}, message.Field{Name: timeHeader, Value: planned})
+	if d.task != "" {
+		p.Headers = append(p.Headers, message.Field{Name: "task", Value: d.task}, message.Field{Name: "id", Value: id})
+	}
+	if !p.Has(message.FlagCorrelationID) {
+		p.CorrelationID = id
+	}
+	p.MessageID, p.DeliveryMode, p.Timestamp = id, 2, message.Timestamp(planned/1000)
+	p.Flags |= message.FlagHeaders | message.FlagCorrelationID | message.FlagMessageID | message.FlagDeliveryMode |
+		message.FlagTimestamp
+	return p.Append(make([]byte, 0, 256))
+}
+
+// dropMissed moves a row past the due runs that the schedule does not publish. It returns the planned time of the run
+// to publish now, or 0.
+func (d *definition) dropMissed(r *row, now int64) (planned int64) {
+	stale, cursor := d.skip(r.Cursor, now-d.window-1, never)
+	due, _ := d.skip(cursor, now, never)
+	superseded, cursor := d.skip(cursor, now, due-d.keep)
+	if r.Cursor, r.Missed = cursor, r.Missed+stale+superseded; due == 0 {
+		return 0
+	}
+	return d.next(cursor)
+}
+
+// upcoming returns the next five planned times.
+func (d *definition) upcoming(after int64) (times []int64) {
+	for t := d.next(after); t < never && len(times) < 5; t = d.next(t) {
+		times = append(times, t)
+	}
+	return times
+}
+
+// target names the target in an error.
+func (d *definition) target() string {
+	if d.exchange == "" {
+		return fmt.Sprintf("queue %q", d.key)
+	}
+	return fmt.Sprintf("exchange %q with routing key %q", d.exchange, d.key)
+}
