@@ -108,16 +108,30 @@ func readHistory[R any](
 // that is durable. After an error, they may or may not be cancelled.
 func (b *Broker) CancelByID(ctx context.Context, q *queue.Queue, id string, markHeld bool) (queue.CancelResult, error) {
 	result, err := q.CancelByID(ctx, id, markHeld)
-	ls := leaderSchedulerOf(q)
-	switch {
-	case isRemote(q): // the queue has just been converted, perhaps before the cancellation
-		return result, ErrLeaderChanged
-	case ls != nil && !ls.waitReplicated(q): // even without a match, because a new leader may have one
-		return result, ErrLeaderChanged
-	case err != nil || ls != nil || result.Pos == 0:
-		return result, err
+	return result, awaitChange(b, q, result.Pos, err)
+}
+
+// Reschedule is queue.Reschedule for a result of LocalQueue, and waits until the change is durable. It needs the write
+// permission. After an error, each message has either its old or its new due time.
+func (s *Session) Reschedule(ctx context.Context, q *queue.Queue, id string, at int64) (queue.RescheduleResult, error) {
+	if err := s.CheckQueueAccess(q.Options().Name, Write); err != nil {
+		return queue.RescheduleResult{}, err
 	}
-	return result, b.commits.waitDurable(result.Pos)
+	result, err := queue.Reschedule(ctx, q, id, at, func(pos uint64) error { return awaitChange(s.b, q, pos, nil) })
+	return result, awaitChange(s.b, q, result.Pos, err)
+}
+
+// awaitChange waits until a change to q, which was logged at pos and ended with err, is durable.
+func awaitChange(b *Broker, q *queue.Queue, pos uint64, err error) error {
+	switch ls := leaderSchedulerOf(q); {
+	case isRemote(q): // the queue has just been converted, perhaps before the change
+		return ErrLeaderChanged
+	case ls != nil && !ls.waitReplicated(q): // even without a match, because a new leader may have one
+		return ErrLeaderChanged
+	case err != nil || ls != nil || pos == 0:
+		return err
+	}
+	return b.commits.waitDurable(pos)
 }
 
 // A replay is a redrive that copies finished messages from a history stream. Like every redrive, it

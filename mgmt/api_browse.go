@@ -211,6 +211,7 @@ func browsedMessageObject(m *queue.BrowsedMessage, now time.Time) object {
 		{"expires_at", unixMillisOrNull(m.Expires)}, {"due_at", unixMillisOrNull(m.Due)},
 		{"properties", propertiesObject(&p)}, {"payload_bytes", m.BodyBytes}, {"payload", text},
 		{"payload_encoding", encoding}, {"consumer", consumer}, {"protocol", protocol}, {"native", native},
+		{"marked", m.Marked},
 	}
 }
 

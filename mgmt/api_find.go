@@ -242,11 +242,11 @@ func (c *request) hasCeleryDelays(q *queue.Queue) bool {
 	return slices.ContainsFunc(bindings, func(b meta.Binding) bool { return feeds[b.Source] })
 }
 
-// respondByID sends the response of a search or a cancellation, with a warning if tasks for q may wait elsewhere.
+// respondByID sends the response of a request that names an ID, with a warning if tasks for q may wait elsewhere.
 func (c *request) respondByID(q *queue.Queue, response object) error {
 	if c.hasCeleryDelays(q) {
 		response = append(response, field{"warning", "Celery tasks with a countdown, an ETA or a retry delay wait in the " +
-			"queues celery_delayed_*, where they are neither found nor cancelled; revoke such a task in Celery"})
+			"queues celery_delayed_*, where they are not found, rescheduled or cancelled; revoke such a task in Celery"})
 	}
 	return c.respond(response)
 }

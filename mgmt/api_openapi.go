@@ -169,11 +169,7 @@ func specFor(method, path string) (d operationSpec, ok bool) {
 func extensionSpecs() map[string]operationSpec {
 	const queue, exchange = "queues/{vhost}/{queue}", "exchanges/{vhost}/{exchange}"
 	stringList := arraySchema(typeSchema("string"))
-	job := objectSchema("id:integer vhost:string queue:string state:string reason:string dry_run:boolean scanned:integer moved:integer unroutable:integer "+
-		"refused:integer missed:integer started_at:integer ended_at:integer? others:integer", field{"targets", arraySchema(objectSchema("vhost:string queue:string messages:integer"))})
-	session := objectSchema("name:string csrf:string node:string nodes:integer version:string",
-		field{"tags", stringList}, field{"vhosts", stringList},
-		field{"permissions", arraySchema(objectSchema("vhost:string configure:string write:string read:string"))})
+	job, session := redriveJobSchema(), loginSessionSchema()
 	groups, detailed, group, moves := kafkaGroupSchemas()
 	return withScheduleSpecs(withLinkSpecs(withTopicSpecs(withTransactionSpecs(map[string]operationSpec{
 		"GET kafka/groups":                    {response: groups},
@@ -255,8 +251,9 @@ func extensionSpecs() map[string]operationSpec {
 		"GET " + queue + "/redrive/{job}":    {response: job},
 		"DELETE " + queue + "/redrive/{job}": {},
 
-		"GET " + queue + "/tasks":        tasksSpec(),
-		"GET " + queue + "/tasks/totals": taskTotalsSpec(),
+		"GET " + queue + "/tasks":                tasksSpec(),
+		"GET " + queue + "/tasks/totals":         taskTotalsSpec(),
+		"POST " + queue + "/messages/reschedule": rescheduleSpec(),
 
 		"GET " + queue + "/move":    {response: objectSchema("node:string? moving_to:string? phase:string? messages:integer? messages_copied:integer?")},
 		"POST " + queue + "/move":   {request: objectSchema("node:string"), status: "202"},
@@ -269,11 +266,23 @@ func extensionSpecs() map[string]operationSpec {
 	}))))
 }
 
+func redriveJobSchema() object {
+	return objectSchema("id:integer vhost:string queue:string state:string reason:string dry_run:boolean scanned:integer moved:integer unroutable:integer "+
+		"refused:integer missed:integer started_at:integer ended_at:integer? others:integer", field{"targets", arraySchema(objectSchema("vhost:string queue:string messages:integer"))})
+}
+
+func loginSessionSchema() object {
+	stringList := arraySchema(typeSchema("string"))
+	return objectSchema("name:string csrf:string node:string nodes:integer version:string",
+		field{"tags", stringList}, field{"vhosts", stringList},
+		field{"permissions", arraySchema(objectSchema("vhost:string configure:string write:string read:string"))})
+}
+
 // browsedItemsSchema describes a list of browsed messages.
 func browsedItemsSchema(moreFields ...string) object {
 	return arraySchema(objectSchema("seq:integer offset:integer? state:string age_ms:integer? min_age_ms:integer? checksum:string? exchange:string routing_key:string redelivered:boolean "+
 		"delivery_count:integer expires_at:integer? due_at:integer? payload_bytes:integer payload:string payload_encoding:string consumer:string? held_ms:integer? consumer_tag:string? client_name:string? "+
-		"protocol:string? native:string? task_name:string? task_id:string? "+strings.Join(moreFields, " "), field{"properties", anySchema()}))
+		"protocol:string? native:string? marked:boolean task_name:string? task_id:string? "+strings.Join(moreFields, " "), field{"properties", anySchema()}))
 }
 
 // streamSpecs describes the endpoints below /api/stream that RabbitMQ lacks or does not document.

@@ -208,6 +208,7 @@ var routes = []route{
 	{"POST", "/api/leveret/exchanges/{vhost}/{exchange}/delayed/{id}", (*request).fireDelayed, accessVHost, (*route).forwardToDelayedOwner},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/messages", (*request).browse, accessVHost, (*route).forwardToLeader},
 	{"DELETE", "/api/leveret/queues/{vhost}/{queue}/messages", (*request).cancelByID, accessVHost, (*route).forwardToLeader},
+	{"POST", "/api/leveret/queues/{vhost}/{queue}/messages/reschedule", (*request).reschedule, accessVHost, (*route).forwardReschedule},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/scheduled", (*request).listScheduled, accessVHost, (*route).forwardToLeader},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/groups", (*request).listGroups, accessVHost, (*route).forwardToLeader},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/tasks", (*request).listTasks, accessVHost, (*route).forwardToLeader},

@@ -26,6 +26,8 @@ type workspace struct {
 	key           dedupKey    // key of the message being enqueued
 	workKeys      workKeySet  // work queue keys of that message
 	keys          pendingKeys // key records in app
+
+	replacing *replacement // set only in the batch of Reschedule
 }
 
 // runPass locks q, runs f, and then sends the deliveries and commits the log writes that f caused.

@@ -152,7 +152,7 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.withhold(c, fx)
 	case doMove, doReserve, doReserveDelayed, doUnreserve:
 		s.applyMove(c, fx)
-	case doCancel, doMarkCancelled, doCancelled, doCopied, doNotCopied:
+	case doCancel, doCancelUnsent, doMarkCancelled, doCancelled, doReplace, doRetryNow, doCopied, doNotCopied:
 		s.applyWork(c, fx)
 	case doRequestDelay:
 		s.requestDelay(c.From, c.Now+c.TTL)

@@ -48,8 +48,11 @@ const (
 	doKeepDeadLetter // From, To (the reason): schedules a retry of a dead letter; sets N
 	doWithhold       // From: sets aside an unsent message that cannot be read from disk
 	doCancel         // From, More: removes a message that is ready, scheduled or waits for a retry; sets N
+	doCancelUnsent   // From, More: like doCancel for a message that its consumer's sink has not accepted yet
 	doMarkCancelled  // From, More: cancels an unacknowledged message unless it gets acknowledged; sets N
 	doCancelled      // To: removes the cancellation requests up to this sequence number
+	doReplace        // From, More: removes a scheduled message without a trace; a doEnqueue of its copy follows
+	doRetryNow       // From: ends the delay of a message that waits for a retry
 	doCopied         // To: removes finished messages up to the one with this sequence number
 	doNotCopied      // To: like doCopied for messages that get no copy
 
@@ -75,6 +78,7 @@ const (
 const (
 	fromThisQueue = 1 << iota // the queue has dead-lettered the message before
 	fromLastCopy              // the source keeps no copy, so a refusal loses the message
+	fromReplaced              // it takes the room of a message that doReplace has removed, so no limit refuses it
 )
 
 // command is the input to state.Apply. The meaning of each field depends on Kind.

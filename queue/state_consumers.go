@@ -66,6 +66,26 @@ func (cs *consumerState) assign(seq uint64) {
 	cs.unacked.set(cs.last, seq)
 }
 
+// unassign undoes assign if message seq is unsent, and reports whether it is. The later messages move up, because
+// delivery IDs have no gaps.
+func (cs *consumerState) unassign(seq uint64) bool {
+	id := cs.sent + 1
+	for id <= cs.last && cs.seq(id) != seq {
+		id++
+	}
+	if id > cs.last {
+		return false
+	}
+	for ; id < cs.last; id++ {
+		*cs.unacked.at(id) = cs.seq(id + 1)
+	}
+	cs.remove(cs.last)
+	if cs.last--; cs.shared.enabled && !cs.noAck {
+		cs.shared.spareCredits++
+	}
+	return true
+}
+
 // seq returns the sequence number of the unacked message with the given delivery ID, or 0.
 func (cs *consumerState) seq(id uint64) uint64 {
 	if p := cs.unacked.at(id); p != nil {

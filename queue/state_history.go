@@ -46,7 +46,7 @@ func (s *state) loggedReason(seq uint64) deadLetterReason {
 		return finishedReason + deadLetterReason(r)
 	}
 	if s.isMarked(seq) {
-		return finishedReason + deadLetterReason(resultCancelled)
+		return markReason
 	}
 	return s.deadLetters.reasons[seq]
 }

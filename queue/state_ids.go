@@ -144,18 +144,42 @@ func (s *state) cancel(seq uint64, fx *effects) bool {
 	return true
 }
 
+// cancelUnsent removes a message that is assigned to a consumer whose sink has not accepted it, and reports whether it
+// did. A mark would not keep it from being sent.
+func (s *state) cancelUnsent(seq uint64, fx *effects) bool {
+	for _, cs := range s.consumers {
+		if cs != nil && cs.level != nil && cs.unassign(seq) {
+			s.unacked--
+			s.work.counts.cancelled++
+			s.work.history.forget(seq)
+			s.finish(seq, s.index.entry(seq), resultCancelled, fx)
+			s.refreshConsumer(cs)
+			fx.touch(cs.slot)
+			return true
+		}
+	}
+	return false
+}
+
 // markCancelled marks a message if it is unacknowledged, and reports whether it is. The mark is logged as the message's
-// result, so recovery finishes the message.
+// result, so recovery finishes the message, unless its consumer may still claim it; see holdUnclaimed.
 func (s *state) markCancelled(seq uint64, fx *effects) bool {
 	if e := s.index.entry(seq); e == nil || e.meta&statusMask != statusUnacked {
 		return false
 	}
-	s.work.ids.marked.set(seq, 1)
+	s.mark(seq)
 	fx.Finished = append(fx.Finished, seq)
+	return true
+}
+
+// markReason is the reason of the ControlDeadLettered record that stores a mark.
+const markReason = finishedReason + deadLetterReason(resultCancelled)
+
+func (s *state) mark(seq uint64) {
+	s.needWork().ids.marked.set(seq, 1)
 	if s.dedup != nil { // a replacement is no duplicate
 		s.dedup.forget(seq)
 	}
-	return true
 }
 
 func (s *state) isMarked(seq uint64) bool { return s.work != nil && s.work.ids.marked.get(seq) != 0 }

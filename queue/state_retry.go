@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/queue/due"
@@ -117,6 +118,20 @@ func (s *state) delayUntil(seq uint64, e *entry, at int64) {
 	s.regroup(seq, memberRetrying)
 	s.retries.Push(due.Entry{At: at, Seq: seq})
 	s.retries.Compact(s.delayed, func(seq uint64) bool { return s.index.entry(seq) != nil })
+}
+
+// retryNow ends the delay of a message that waits for a retry, and logs that. Its counts stay as they are.
+func (s *state) retryNow(seq uint64, fx *effects) {
+	// The old entry would cut a later delay of the message short.
+	if i := slices.IndexFunc(s.retries, func(r due.Entry) bool { return r.Seq == seq }); i >= 0 {
+		s.retries.Remove(i)
+	}
+	s.retries.Push(due.Entry{At: s.now, Seq: seq})
+	st, e := s.redeliveries[seq], s.index.entry(seq)
+	st.at = s.now - clockJitter // the log rounds it
+	s.setRedelivery(seq, e, st)
+	s.noteRequeue(seq, e, fx)
+	s.resumeDelayed(fx)
 }
 
 // restoreDelay delays a restored message again if its retry is not yet due, and reports whether it

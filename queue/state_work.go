@@ -121,7 +121,8 @@ func (s *state) enqueueWork(c *command, fx *effects) {
 		s.enqueueCancellation(c, keys.ID, fx)
 		return
 	}
-	if w.groups != nil && w.groups.isFull(keys.Group) {
+	needsRoom := c.From&fromReplaced == 0
+	if needsRoom && w.groups != nil && w.groups.isFull(keys.Group) {
 		w.counts.groupRefused++
 		fx.Refused = true
 		return
@@ -137,7 +138,7 @@ func (s *state) enqueueWork(c *command, fx *effects) {
 	if c.TTL >= 0 {
 		deadline = min(deadline, c.Now+c.TTL)
 	}
-	if s.config.Limit != nil && s.refuseIfFull(c, deadline, fx) {
+	if needsRoom && s.config.Limit != nil && s.refuseIfFull(c, deadline, fx) {
 		return
 	}
 	seq, e := s.index.push(entry{c.Loc, c.Size, c.Meta | statusReady}, deadline)
@@ -161,6 +162,9 @@ func (s *state) enqueueWork(c *command, fx *effects) {
 	if due > c.Now {
 		s.scheduleMessage(seq, e, due, deadline)
 		return
+	}
+	if keys.Due != 0 {
+		w.noteDue(seq, e, keys.Due)
 	}
 	s.ready++
 	s.readyBytes += e.bodySize()
@@ -260,7 +264,7 @@ func (s *state) assignWork(cs *consumerState, seq uint64, fx *effects) {
 	}
 }
 
-// applyWork implements Apply for the commands that cancel messages and finish history copies.
+// applyWork implements Apply for the commands that cancel or reschedule messages and finish history copies.
 func (s *state) applyWork(c *command, fx *effects) {
 	if s.work == nil {
 		return
@@ -270,12 +274,23 @@ func (s *state) applyWork(c *command, fx *effects) {
 		if s.cancel(c.From, fx) {
 			fx.N = 1
 		}
+	case doCancelUnsent:
+		if s.cancelUnsent(c.From, fx) {
+			fx.N = 1
+		}
 	case doMarkCancelled:
 		if s.markCancelled(c.From, fx) {
 			fx.N = 1
 		}
 	case doCancelled:
 		s.finishCancellations(c.To, fx)
+	case doReplace:
+		e := s.index.entry(c.From)
+		s.clearReservation(c.From, e) // also right for a scheduled message
+		s.noteStale()
+		s.remove(c.From, e, fx)
+	case doRetryNow:
+		s.retryNow(c.From, fx)
 	case doCopied:
 		counts.historyCopied += s.removeFinished(c.To, fx)
 	case doNotCopied:

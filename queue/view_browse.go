@@ -52,6 +52,7 @@ type BrowsedMessage struct {
 	// Redelivered reports whether the message was delivered before. For an unacked message, the
 	// current delivery does not count.
 	Redelivered  bool
+	Marked       bool      // it is unacked and cancelled, and will not be delivered again
 	RequeueCount uint32    // how often it was requeued, if the queue counts requeues
 	Attempts     uint32    // its deliveries, including the current one, if the queue counts requeues
 	Expires      time.Time // zero if it never expires
@@ -223,6 +224,7 @@ func (q *Queue) newBrowsedMessage(seq uint64, e *entry, state string) BrowsedMes
 	switch state {
 	case StateUnacked:
 		m.Attempts++
+		m.Marked = q.state.isMarked(seq)
 	case StateFinished:
 		if q.state.resultOf(seq).endsDelivery() {
 			m.Attempts++

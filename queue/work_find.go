@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue/selector"
 )
@@ -33,10 +34,24 @@ const (
 	maxFindBytes    = 64 << 20 // Find stops once the bodies that it returns total this many bytes
 )
 
+// searchLock returns the lock that Reschedule holds exclusively, because a search could otherwise miss both a message
+// and its copy. It comes before q.mu.
+func searchLock(q *Queue) *iolock.RWMutex {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.state.work == nil { // the search is going to fail
+		return new(iolock.RWMutex)
+	}
+	return &q.needRuntime().searches
+}
+
 // Find returns up to limit messages with the given ID, in any state. Bodies are truncated as with
 // BrowseOptions.Truncate. Find may block on disk I/O, but not while holding the queue's mutex. The
 // error is 406 if the queue has no x-id-by.
 func (q *Queue) Find(ctx context.Context, id string, limit, truncate int) (r FindResult, err error) {
+	lock := searchLock(q)
+	lock.RLock()
+	defer lock.RUnlock()
 	bytes := 0
 	r.Unindexed, err = q.search(ctx, map[string]uint64{id: ^uint64(0)}, func(matches []BrowsedMessage) bool {
 		for i := range matches {
@@ -86,6 +101,9 @@ func Unfinished(ctx context.Context, q *Queue, ids []string) (by selector.Select
 // messages that were examined until then. With markHeld, an unacknowledged match is cancelled when its
 // delivery ends without an acknowledgement. See also Find.
 func (q *Queue) CancelByID(ctx context.Context, id string, markHeld bool) (r CancelResult, err error) {
+	lock := searchLock(q)
+	lock.RLock()
+	defer lock.RUnlock()
 	r.Unindexed, err = q.search(ctx, map[string]uint64{id: q.LastSeq() + 1}, func(matches []BrowsedMessage) bool {
 		q.cancelMatches(matches, markHeld, &r)
 		return true
@@ -107,6 +125,10 @@ func (q *Queue) cancelMatches(matches []BrowsedMessage, markHeld bool, r *Cancel
 				continue
 			}
 			if markHeld {
+				if q.apply(w, &command{Kind: doCancelUnsent, From: m.Seq, More: true}); w.fx.N == 1 {
+					r.Cancelled++
+					continue
+				}
 				q.apply(w, &command{Kind: doMarkCancelled, From: m.Seq, More: true})
 				r.Marked += w.fx.N
 			}
@@ -217,7 +239,7 @@ func releaseBodies(messages []BrowsedMessage) {
 	}
 }
 
-// runCancellations carries out the pending cancellation requests with one shared scan.
+// runCancellations carries out the pending cancellation requests. Those of one kind share a scan.
 func (q *Queue) runCancellations() {
 	var seqs []uint64
 	q.mu.Lock()
@@ -232,25 +254,34 @@ func (q *Queue) runCancellations() {
 	if len(seqs) == 0 {
 		return
 	}
-	ids, last := map[string]uint64{}, seqs[len(seqs)-1]
+	ids, heldIDs, last := map[string]uint64{}, map[string]uint64{}, seqs[len(seqs)-1]
 	for len(seqs) > 0 {
 		var requests []BrowsedMessage
 		requests, seqs = q.readMessages(seqs)
 		for i := range requests {
 			if m := &requests[i]; m.Route != nil {
-				ids[string(cancelHeader.Key(m.Route, m.Props, m.Native))] = m.Seq
+				wanted := ids
+				if selector.IsTrue(m.Props, cancelHeldHeader) {
+					wanted = heldIDs
+				}
+				wanted[string(cancelHeader.Key(m.Route, m.Props, m.Native))] = m.Seq
 			} else {
 				q.reportUnreadable(m.Seq)
 			}
 		}
 		releaseBodies(requests)
 	}
-	var r CancelResult
-	// The search fails only if the queue was deleted or has lost x-id-by, and then nothing matches.
-	_, _ = q.search(context.Background(), ids, func(matches []BrowsedMessage) bool {
-		q.cancelMatches(matches, false, &r)
-		return true
-	})
+	cancel := func(ids map[string]uint64, markHeld bool) {
+		if len(ids) > 0 {
+			// The search fails only if the queue was deleted or has lost x-id-by, and then nothing matches.
+			_, _ = q.search(context.Background(), ids, func(matches []BrowsedMessage) bool {
+				q.cancelMatches(matches, markHeld, new(CancelResult))
+				return true
+			})
+		}
+	}
+	cancel(heldIDs, true)
+	cancel(ids, false)
 	q.runPass(func(w *workspace) {
 		if !q.closed {
 			q.work.cancelling = false

@@ -238,13 +238,18 @@ func TestMarkedMessageIsNotDeliveredAgain(t *testing.T) {
 	for name, end := range map[string]func(f *fixture, c *Consumer){
 		"acked":      func(f *fixture, c *Consumer) { f.settle(func(b *Batch) { b.Settle(c, 1, 1) }) },
 		"rejected":   func(f *fixture, c *Consumer) { f.settle(func(b *Batch) { b.Discard(c, 1, 1) }) },
+		"requeued":   func(f *fixture, c *Consumer) { f.settle(func(b *Batch) { b.Reject(c, 1, 1) }) },
+		"released":   func(f *fixture, c *Consumer) { f.settle(func(b *Batch) { b.Return(c, 1, 1) }) },
+		"recovered":  func(f *fixture, c *Consumer) { f.settle(func(b *Batch) { b.Requeue(c, 1, 1) }) },
+		"timeout":    func(f *fixture, c *Consumer) { f.advanceInSteps(2*time.Minute, time.Second) },
 		"disconnect": func(f *fixture, c *Consumer) { c.Release() },
 		"crash":      func(f *fixture, c *Consumer) { f.relocateAll(); f.recoverWith(nil, true) },
 		"move":       func(f *fixture, c *Consumer) { f.moveWith(nil) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, true, table("x-id-by", "header:id", "x-history-stream", "h", "x-group-by", "header:id",
-				"x-dead-letter-exchange", "dlx", "x-message-deduplication", true))
+				"x-dead-letter-exchange", "dlx", "x-message-deduplication", true, "x-delayed-retry-min", 1000,
+				"x-delivery-limit", 0, "x-consumer-timeout", 60_000, "x-consumer-timeout-action", "return"))
 			f.send("old", "id", "task", dedupHeader, "task")
 			c := f.q.NewGetter()
 			f.get(c, false)

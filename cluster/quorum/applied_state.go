@@ -315,6 +315,15 @@ func (d deliveryState) after(o *op, index uint64) deliveryState {
 	return d
 }
 
+// isClaimable reports whether a consumer may keep the message under the next leader.
+func (d deliveryState) isClaimable() bool { return d.unacked && queue.IsClaimable(d.deadLettered) }
+
+// acceptsClaim reports whether the delivery that the entry at index has recorded may be the latest one. A mark has
+// replaced that index by its own, so any earlier delivery qualifies. The message stays marked whoever claims it.
+func (d deliveryState) acceptsClaim(index uint64) bool {
+	return index != 0 && (index == d.index || d.deadLettered != 0 && index < d.index)
+}
+
 // setRequeue stores the y argument of a queue.ControlRequeue in the field for its type.
 func (d *deliveryState) setRequeue(y uint64) {
 	if queue.IsUncountedRequeue(y) {

@@ -255,7 +255,7 @@ func (r *replica) hasStored(id, index uint64) (yes bool) {
 // would publish it again.
 func (s *appliedState) hasDeadLetters() bool {
 	for _, d := range s.otherDeliveries {
-		if d.deadLettered != 0 {
+		if d.deadLettered != 0 && !d.isClaimable() { // a marked message stays for as long as its consumer takes
 			return true
 		}
 	}

@@ -49,9 +49,8 @@ type leadership struct {
 	// unclaimedHolder is a placeholder consumer that holds the messages that were unacknowledged
 	// when the leadership began. It is nil until activate.
 	unclaimedHolder *queue.Consumer
-	// unclaimed maps the messages of unclaimedHolder to the index of the entry that recorded their
-	// delivery.
-	unclaimed map[uint64]uint64
+	// unclaimed maps the messages of unclaimedHolder to their delivery states.
+	unclaimed map[uint64]deliveryState
 	// awaitedNodes has the nodes whose claims are outstanding. It is nil when none is left.
 	awaitedNodes map[uint64]bool
 	afterClaims  []func() // retries of requests that wait for all claims
@@ -86,7 +85,7 @@ func (r *replica) openQueue() {
 	}
 	r.leadershipCount++
 	l := &leadership{r: r, epoch: epoch{r.hard.term, r.leadershipCount}, lastIndex: r.applied,
-		accepted: r.state.watermarks, unclaimed: map[uint64]uint64{}, sessions: map[uint64]*peerClients{}}
+		accepted: r.state.watermarks, unclaimed: map[uint64]deliveryState{}, sessions: map[uint64]*peerClients{}}
 	l.accepted.lastBatches = slices.Clone(l.accepted.lastBatches) // for setBatch
 	r.lead = l
 	r.mu.Unlock()
@@ -138,8 +137,8 @@ func (l *leadership) restore(q *queue.Queue) {
 		if d.deadLettered != 0 {
 			q.RestoreControl(queue.ControlDeadLettered, seq, d.deadLettered)
 		}
-		if d.unacked && d.deadLettered == 0 {
-			l.unclaimed[seq] = d.index
+		if d.isClaimable() {
+			l.unclaimed[seq] = d
 		}
 	}
 }
@@ -457,7 +456,7 @@ func (s *peerClients) Claim(c *queue.Consumer, id, seq, index uint64) bool {
 	if s.lead.r.stream != nil { // no other consumer competes for the message
 		return s.lead.q.Claim(c, id, seq, s.lead.unclaimedHolder)
 	}
-	if s.lead.unclaimed[seq] != index || index == 0 || !s.lead.q.Claim(c, id, seq, s.lead.unclaimedHolder) {
+	if !s.lead.unclaimed[seq].acceptsClaim(index) || !s.lead.q.Claim(c, id, seq, s.lead.unclaimedHolder) {
 		return false
 	}
 	delete(s.lead.unclaimed, seq)

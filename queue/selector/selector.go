@@ -1,5 +1,5 @@
 // Package selector extracts keys and due times from encoded messages, without decoding the rest of
-// the message and without allocating.
+// the message and without allocating. It also rewrites due times.
 //
 // This package is not part of Leveret's Go API; see package server.
 package selector
@@ -147,6 +147,12 @@ func header(props []byte, name string) (typ byte, value []byte) {
 		return typ == 0
 	})
 	return typ, value
+}
+
+// IsTrue reports whether a header is the boolean true, or the text "true", which is all that STOMP and MQTT can send.
+func IsTrue(props []byte, name string) bool {
+	typ, value := header(props, name)
+	return typ == 't' && value[0] != 0 || string(text(typ, value)) == "true"
 }
 
 // text returns the contents of a string or byte array, and nil for other types.

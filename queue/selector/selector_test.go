@@ -114,9 +114,28 @@ func FuzzSelect(f *testing.F) {
 		}
 		DueTime(props, "h")
 		want, err := time.Parse(time.RFC3339Nano, text)
-		got, ok := parseTime([]byte(text))
+		got, ok := ParseTime([]byte(text))
 		if err == nil && ok && (got < want.UnixMilli() || got > want.UnixMilli()+1) {
 			t.Errorf("%q: got %d, want %d", text, got, want.UnixMilli())
 		}
 	})
+}
+
+func TestWithDueTimeKeepsTheFormat(t *testing.T) {
+	const at = 1903852800250
+	for _, c := range []struct {
+		old, want any
+		now       int64
+	}{
+		{int64(1), int64(at), 0}, {int64(1), int64(at + 1), at + 1}, {1.0, float64(at), 0},
+		{message.Timestamp(1), message.Timestamp(1903852801), 0}, {message.Timestamp(1), message.Timestamp(1903852800), at},
+		{"1", "1903852800250", 0}, {[]byte("1"), []byte("1903852800250"), 0},
+		{"2031-01-01T00:00:00+01:00[Europe/Zurich]", "2030-05-01T08:00:00.250+00:00", 0},
+		{"2031-01-01T00:00:00Z", "2030-05-01T08:00:00.250Z", 0}, {"2031-01-01", "2030-05-01T08:00:00.250", 0},
+		{nil, "2030-05-01T08:00:00.250+00:00", 0},
+	} {
+		if got, _ := WithDueTime(withHeader(c.old), nil, "h", at, c.now); string(got) != string(withHeader(c.want)) {
+			t.Errorf("%v became %q, want %v", c.old, got, c.want)
+		}
+	}
 }

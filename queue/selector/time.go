@@ -1,9 +1,13 @@
 package selector
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math"
+	"strconv"
 	"time"
+
+	"github.com/leveretmq/leveret/message/convert"
 )
 
 // maxMillis is the end of the year 9999 in Unix milliseconds.
@@ -23,10 +27,52 @@ func DueTime(props []byte, name string) (ms int64, ok bool) {
 		f := math.Ceil(math.Float64frombits(binary.BigEndian.Uint64(value)))
 		return int64(f), f >= 0 && f <= maxMillis
 	case 'S', 'x':
-		return parseTime(text(typ, value))
+		return ParseTime(text(typ, value))
 	default:
 		return integer(typ, value)
 	}
+}
+
+// WithDueTime returns the properties and the envelope of a message with another time in the header name: at, or now if
+// that is later. Both are in Unix milliseconds. The header keeps its type, and is text if it held no time.
+func WithDueTime(props, native []byte, name string, at, now int64) (newProps, newNative []byte) {
+	typ, old := header(props, name)
+	at = max(at, now)
+	var value []byte
+	switch be := binary.BigEndian; typ {
+	case 'T':
+		if at > now { // never early
+			at += 999
+		}
+		value = be.AppendUint64([]byte{typ}, uint64(at/1000))
+	case 'd':
+		value = be.AppendUint64([]byte{typ}, math.Float64bits(float64(at)))
+	case 'l', 'L':
+		value = be.AppendUint64([]byte{typ}, uint64(at))
+	default:
+		formatted := formatLike(text(typ, old), at)
+		if typ != 'x' {
+			typ = 'S'
+		}
+		value = append(be.AppendUint32([]byte{typ}, uint32(len(formatted))), formatted...)
+	}
+	return convert.ReplaceHeader(props, native, name, value)
+}
+
+// formatLike formats a time in UTC, and marks the zone as old does, because many parsers accept only one of the ways.
+func formatLike(old []byte, ms int64) string {
+	zone, clock := "+00:00", old[min(len(old), len(time.DateOnly)):]
+	switch {
+	case len(old) == 0:
+	case !bytes.Contains(old, []byte("-")):
+		return strconv.FormatInt(ms, 10)
+	case bytes.ContainsAny(clock, "+-"):
+	case bytes.ContainsAny(clock, "Zz"):
+		zone = "Z"
+	default:
+		zone = ""
+	}
+	return time.UnixMilli(ms).UTC().Format("2006-01-02T15:04:05.000") + zone
 }
 
 // timeScanner reads the fields of a time from text. It records a mismatch in failed.
@@ -95,9 +141,9 @@ func (s *timeScanner) offset() (seconds int) {
 	return sign * seconds
 }
 
-// parseTime parses decimal milliseconds, or a date with an optional time and offset. Package time
+// ParseTime parses decimal milliseconds, or a date with an optional time and offset. Package time
 // would need one attempt for each of the many layouts that clients write.
-func parseTime(b []byte) (ms int64, ok bool) {
+func ParseTime(b []byte) (ms int64, ok bool) {
 	s := timeScanner{rest: b}
 	if len(b) < 5 || b[4] != '-' {
 		for s.atDigit() && ms <= maxMillis {

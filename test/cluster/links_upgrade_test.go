@@ -98,6 +98,8 @@ func TestLinksDuringRollingUpgrade(t *testing.T) {
 	expectText(t, refusal, "pausing a link needs all cluster nodes", oldName)
 	refusal, _ = first.ctl(`edit_shovel --force moving {"reconnect-delay":2}`)
 	expectText(t, refusal, "editing a link needs all cluster nodes", oldName)
+	refusal, _ = first.tool("queues", "run_message out10 1")
+	expectText(t, refusal, "rescheduling a message needs all cluster nodes", oldName)
 	upgrade(old)
 	awaitLinkPlugins(t, nodes)
 	first.awaitLinks("running", "amqp10")

@@ -78,6 +78,10 @@ func TestMQTTSessions(t *testing.T) {
 		"wills,takeovers,shared-subscription,qos2-sessions"))
 }
 
+func TestTaskControl(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,quorum,reschedule,retry,cancel-held-by-publish,history,kill"))
+}
+
 func TestStreamProcessing(t *testing.T) {
 	check(t, 1, mustComplete(t, "cluster,transactions,compaction,consume-stream,export,replace-replica,kill,partition"))
 	check(t, 2, mustComplete(t, "cluster,kafka-group,topic-config,operator-abort,tombstones,kill,partition"))

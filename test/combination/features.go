@@ -143,6 +143,8 @@ var features = combination{ // read-only
 		apply: cancelHeld, permits: &cancelled},
 	{name: "cancel-by-publish", needs: tags{"queue"}, apply: command(cancelByPublish), permits: &cancelled,
 		set: object{"id-by": "header:" + idHeader, "cancel-by-publish": true}},
+	{name: "cancel-held-by-publish", needs: tags{"cancel-held", "cancel-by-publish"}, weight: 2},
+	{name: "reschedule", needs: tags{"schedule"}, set: object{"id-by": "header:" + idHeader}, weight: 2, apply: reschedule},
 	{name: "history", needs: tags{"queue"}, set: object{"history-stream": historyStream}, apply: keepHistory},
 	{name: "time-histograms", needs: tags{"queue"}, set: object{"time-histograms": true}},
 	{name: "replay", is: tags{forwarded}, needs: tags{"history"}, apply: command(replay)},

@@ -51,7 +51,9 @@ type entry struct {
 	*message
 	outcome        outcome
 	sent, answered time.Duration
-	due            time.Duration // 0 unless it is scheduled
+	due            time.Duration // 0 unless it is scheduled; after a reschedule, the earlier of both times
+	postponed      time.Duration // after a reschedule, the latest time at which it can be due
+	rescheduled    time.Duration // the time that a successful reschedule has set, or 0
 	resends        int           // with QoS 2; the queue counts each one that it drops as a duplicate
 	deliveries     []delivery    // from the work queue
 	cancelled      bool          // a client has requested its cancellation, or sent a tombstone for its key
@@ -286,6 +288,8 @@ func (l *ledger) judge() {
 			l.violate("refused", "#%d was refused and yet delivered", e.id)
 		case l.outlivedCancellation(e):
 			l.violate("cancelled", "#%d was delivered after its cancellation", e.id)
+		case l.ignoredReschedule(e):
+			l.violate("rescheduled", "#%d was delivered before its new due time, or twice", e.id)
 		case e.outcome == confirmed && e.answered < l.audited && !e.browsed && !l.mayBeOutsideQueues(e) &&
 			(l.deliveredAfterAudit(e) || e.death != ""):
 			l.violate("hidden", "#%d was stored, but browsing did not show it", e.id)

@@ -77,7 +77,7 @@ func (l *ledger) stay(e *entry) (s span, waited bool) {
 	if l.has(throttled) || l.has(forwarded) || len(e.deliveries) > 0 || l.has(keepsDead) {
 		return s, true
 	}
-	ready := span{max(e.sent, e.due), max(e.answered, e.due)}
+	ready := span{max(e.sent, e.due), max(e.answered, e.due, e.postponed)}
 	for _, worker := range l.events[subscribed] {
 		idle := span{max(worker.from, ready.from), max(worker.from, ready.to) + slack}
 		if idle.to < worker.to && !l.disturbed(idle) && l.count(workerLost, span{idle.from - slack, idle.to}) == 0 {
@@ -172,7 +172,7 @@ func (l *ledger) maySuppress(original, e *entry) bool {
 	}
 	// A message does not expire while a worker has it.
 	expired := l.deadline(original, original.answered)+slack < e.sent && l.mostFailures(original) == 0 &&
-		len(original.deliveries) == 0
+		len(original.deliveries) == 0 && original.postponed == 0
 	return !expired && !l.settledBefore(original, e.sent)
 }
 

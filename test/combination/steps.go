@@ -74,14 +74,34 @@ func cancelHeld(p *plan) {
 			time.Sleep(slack)
 			e, stored := r.entries[m.id], false
 			r.locked(func() { e.cancelled, stored = true, e.outcome == confirmed })
-			path := fmt.Sprintf("leveret/queues/%%2F/%s/messages?held=cancel&id=%d", r.queue, m.id)
-			err := r.request(n, "DELETE", path, nil)
-			if err == nil && stored {
+			done, err := r.revoke(n, m.id)
+			if done && stored {
 				r.locked(func() { e.revoked = r.now() })
 			}
 			return err
 		})
 	}
+}
+
+// revoke cancels a message even if it is unacknowledged, and reports whether the broker has confirmed that.
+func (r *run) revoke(n *node, id int) (done bool, err error) {
+	if !r.has("cancel-held-by-publish") {
+		err = r.request(n, "DELETE", fmt.Sprintf("leveret/queues/%%2F/%s/messages?held=cancel&id=%d", r.queue, id), nil)
+		return err == nil, err
+	}
+	ctx, drop := context.WithTimeout(r.t.Context(), time.Second) // an alarm blocks the publish
+	defer drop()
+	ch, err := openChannel(ctx, n)
+	if err == nil {
+		err = ch.Confirm(false)
+	}
+	if err != nil {
+		return false, err
+	}
+	r.note("#%d is revoked by a publish", id)
+	confirm, err := ch.PublishWithDeferredConfirm("", r.queue, false, false,
+		amqp.Publishing{Headers: amqp.Table{"x-cancel-id": id, "x-cancel-held": true}})
+	return err == nil && confirm.Wait(), err
 }
 
 func cancelByPublish(r *run, n *node) error {

@@ -260,7 +260,7 @@ func TestTaskRequestsAreChecked(t *testing.T) {
 	b.finish(ackTask)
 	b.awaitFound("1", "acked 1")
 	for user, permissions := range map[string]string{"worker": `"write":"","read":"^q$"`, "auditor": `"write":"","read":"^h$"`,
-		"writer": `"write":"^h$","read":""`, "reader": `"write":"","read":"."`} {
+		"writer": `"write":"^h$","read":""`, "reader": `"write":"","read":"."`, "sender": `"write":"^q$","read":""`} {
 		b.must(t, "PUT", "/api/users/"+user, `{"password":"`+user+`","tags":"management"}`)
 		b.must(t, "PUT", "/api/permissions/%2F/"+user, `{"configure":".",`+permissions+`}`)
 	}
@@ -298,6 +298,17 @@ func TestTaskRequestsAreChecked(t *testing.T) {
 		{"guest", "POST", queues + "h/redrive", `{"replay":true,"dry-run":true}`, 400, "only these members"},
 		{"guest", "POST", queues + "q/redrive", `{"to":"nowhere","dry-run":true}`, 400, "only these members"},
 		{"guest", "POST", queues + "q/redrive", `{"filter":{"header":{"a":"b"}}}`, 400, "only these members"},
+		{"worker", "POST", queues + "q/messages/reschedule?id=1", `{"at":"now"}`, 401, ""},
+		{"sender", "POST", queues + "q/messages/reschedule?id=1", `{"at":"now"}`, 401, ""},
+		{"guest", "POST", queues + "none/messages/reschedule?id=1", `{"at":"now"}`, 404, ""},
+		{"guest", "POST", queues + "plain/messages/reschedule?id=1", `{"at":"now"}`, 400, "x-id-by"},
+		{"guest", "POST", queues + "h/messages/reschedule?id=1", `{"at":"now"}`, 400, "stream"},
+		{"guest", "POST", queues + "q/messages/reschedule?id=1&limit=1", `{"at":"now"}`, 400, "only parameter"},
+		{"guest", "POST", queues + "q/messages/reschedule?id=1", `{"at":"now","dry_run":true}`, 400, "only member"},
+		{"guest", "POST", queues + "q/messages/reschedule?id=1", `{}`, 400, "at must"},
+		{"guest", "POST", queues + "q/messages/reschedule?id=1", `{"at":"soon"}`, 400, "at must"},
+		{"guest", "POST", queues + "q/messages/reschedule?id=1", `{"at":1903852800}`, 400, "milliseconds"},
+		{"guest", "POST", queues + "q/messages/reschedule?id=1", `{"at":"2999-01-01"}`, 400, "ten years"},
 		{"guest", "DELETE", queues + "plain/messages?id=1", "", 400, "x-id-by"},
 		{"guest", "DELETE", queues + "h/messages?id=1", "", 400, "stream"},
 		{"guest", "POST", queues + "q/redrive", `{"replay":true}`, 400, "not a stream"},

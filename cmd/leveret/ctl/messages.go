@@ -5,12 +5,13 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
 )
 
-// messageCommands returns the commands that find, cancel and replay messages, which are Leveret extensions.
+// messageCommands returns the commands that find, cancel, reschedule and replay messages (Leveret extensions).
 func messageCommands() []command {
 	return []command{
 		{
@@ -20,6 +21,22 @@ func messageCommands() []command {
 				"500 finished messages, and the first 64 bytes of each body.",
 			example: "find_message celery 7f3c9a2e --vhost shop",
 			minArgs: 2, maxArgs: 2, do: findMessage,
+		},
+		{
+			use:   "run_message QUEUE ID",
+			short: "Make the scheduled and retrying messages with an ID ready now",
+			long: "The queue needs x-id-by. A scheduled message gets the current time in its header, and moves to the " +
+				"end of the queue. A retrying message keeps its delivery count.",
+			example: "run_message celery 7f3c9a2e",
+			minArgs: 2, maxArgs: 2, do: func(r *run) error { return rescheduleMessage(r, "now") },
+		},
+		{
+			use:   "reschedule_message QUEUE ID TIME",
+			short: "Change the due time of the scheduled messages with an ID",
+			long: "The queue needs x-id-by. TIME is now, an ISO 8601 time, which is in UTC unless it has an offset, or " +
+				"Unix milliseconds. A message with an expiration still expires at its original time.",
+			example: "reschedule_message celery 7f3c9a2e 2030-05-01T10:00:00+02:00",
+			minArgs: 3, maxArgs: 3, do: func(r *run) error { return rescheduleMessage(r, r.args[2]) },
 		},
 		{
 			use:   "cancel_message QUEUE ID",
@@ -89,18 +106,24 @@ func findMessage(r *run) error {
 	if err != nil {
 		return err
 	}
-	rows := tables(found.get("items"))
+	rows, marked := tables(found.get("items")), 0
 	for i, m := range rows {
 		rows[i] = append(m, Pair{"due", formatMillis(m.get("due_at"))},
 			Pair{"finished", formatMillis(m.at("outcome.finished_at"))})
 		if r.formatter != "json" {
 			formatForTerminal(rows[i])
 		}
+		if m.get("marked") == true {
+			marked++
+		}
 	}
 	r.printBoxedList(slices.Concat(plainColumns("state"), []column{{name: "result", field: "outcome.result"}},
 		plainColumns("attempts consumer due finished payload")), rows)
 	if len(rows) == 0 {
 		fmt.Fprintln(r.errOut, "No message has this ID.")
+	}
+	if marked > 0 {
+		fmt.Fprintf(r.errOut, "Unacknowledged, but cancelled and never delivered again: %d.\n", marked)
 	}
 	r.warnIfIncomplete(found)
 	if found.get("truncated") == true {
@@ -122,6 +145,22 @@ func formatMillis(v any) any {
 		return nil
 	}
 	return time.UnixMilli(ms).UTC().Format(time.RFC3339)
+}
+
+func rescheduleMessage(r *run, at string) error {
+	r.banner("Rescheduling messages with ID %q in queue %q in vhost %q ...", r.args[1], r.args[0], r.vhost)
+	where := strings.Replace(r.messagesPath(), "?", "/reschedule?", 1)
+	result, err := r.object(http.MethodPost, where, Table{{"at", at}})
+	if err != nil {
+		return explainMessageError(err)
+	}
+	r.printValue(result, fmt.Sprintf("Rescheduled: %v. Unchanged: %v. Unacknowledged and not rescheduled: %v.",
+		result.get("rescheduled"), result.get("unchanged"), result.get("held")))
+	if isPositive(result.get("unchanged")) && at != "now" {
+		fmt.Fprintln(r.errOut, "Warning: ready and retrying messages cannot be postponed; cancel and publish them again")
+	}
+	r.warnIfIncomplete(result)
+	return nil
 }
 
 func cancelMessage(r *run) error {

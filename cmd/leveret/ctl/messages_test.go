@@ -17,6 +17,7 @@ func TestMessageCommands(t *testing.T) {
 		"GET /api/queues/%2F/full":                  `200 {"type":"stream"}`,
 		"GET /api/queues/%2F/q":                     `200 {"type":"classic"}`,
 		"DELETE " + queues + "q/messages":           `200 {"cancelled":1,"held":2,"marked":2,"warning":"see Celery"}`,
+		"POST " + queues + "q/messages/reschedule":  `200 {"rescheduled":1,"unchanged":2,"held":3}`,
 		"GET " + queues + "old/messages":            `200 {"items":[{"state":"ready"}]}`,
 		"GET " + queues + "none/messages":           `400 {"reason":"set x-id-by"}`,
 		"POST " + queues + "h/redrive":              `202 {"id":1800000000000}`,
@@ -30,6 +31,7 @@ func TestMessageCommands(t *testing.T) {
 		"cancel_message q a&b":            "Cancelled: 1. Unacknowledged and not cancelled: 2.",
 		"cancel_message q 1 --held":       "never delivered again: 2.",
 		"replay h --all --skip-cancelled": "Replayed: 3.",
+		"run_message q a?b":               "Rescheduled: 1. Unchanged: 2. Unacknowledged and not rescheduled: 3.",
 		"cancel_message old 1":            "cannot find messages by ID",
 		"cancel_message none 1":           "set x-id-by",
 		"replay h --result rejected --since 1970-01-01T00:00:01Z --rate 5": "Replayed: 3.",
@@ -53,9 +55,14 @@ func TestMessageCommands(t *testing.T) {
 		t.Errorf("cancel_message warns: %q", warning)
 	}
 	for words, want := range map[string]string{"cancel_message q 7": "--held\nWarning: see Celery",
-		"replay h --all": "--skip-cancelled"} {
+		"replay h --all": "--skip-cancelled", "reschedule_message q 7 2030-05-01": "cannot be postponed"} {
 		if got, _ := executeStderr(t, dir, strings.Fields("queues -q "+words)...); !strings.Contains(got, want) {
 			t.Errorf("%s warns %q, want %q", words, got, want)
+		}
+	}
+	for _, at := range []string{"now", "2030-05-01"} {
+		if !strings.Contains(strings.Join(node.requests, " "), `{"at":"`+at+`"}`) {
+			t.Errorf("no request has the time %s: %q", at, node.requests)
 		}
 	}
 	want := "POST " + queues + `h/redrive {"replay":true,"filter":{"result":"rejected","since":1000},"dry_run":false,"rate":5}`
