@@ -121,7 +121,8 @@ func (e *OutdatedNodesError) Unwrap() error { return invalidf("%s", e.Error()) }
 //     written. An upgrade therefore changes the behaviour of no queue.
 //   - Work is set only if all members support it, and the cluster admits no older node afterwards.
 //
-// The same holds for compaction and the field Compacts.
+// The same holds for compaction and the field Compacts, and for the deduplication keys of a policy and its field
+// Deduplicates. Those keys are no gatedSettings, because released nodes know their arguments.
 
 const compactionArgument = "x-" + queue.CompactionKey
 
@@ -172,10 +173,21 @@ func firstWorkKey(definition map[string]any) (first string) {
 	return first
 }
 
-// enableWork sets the fields Work and Compacts of a new policy, and returns the features that it needs.
+// firstDedupKey returns a key of a policy definition that needs the field Deduplicates, or "".
+func firstDedupKey(definition map[string]any) string {
+	for _, key := range [...]string{queue.DedupTTLKey, queue.DedupHeaderKey} {
+		if _, ok := definition[key]; ok {
+			return key
+		}
+	}
+	return ""
+}
+
+// enableWork sets the fields Work, Compacts and Deduplicates of a new policy, and returns the features that it needs.
 func enableWork(p *meta.Policy) featureUses {
 	definition, _ := decodeObject(p.Definition)
 	p.Work, p.Compacts = firstWorkKey(definition) != "", definition[queue.CompactionKey] == true
+	p.Deduplicates = !p.Operator && firstDedupKey(definition) != ""
 	return policyUses(*p)
 }
 
@@ -185,11 +197,17 @@ func policyUses(p meta.Policy) featureUses {
 	key := ""
 	if p.Work {
 		key = firstWorkKey(definition)
+	} else {
+		delete(definition, queue.TimeHistogramsKey)
 	}
 	if !p.Compacts {
 		delete(definition, queue.CompactionKey)
 	}
-	return usesOf(key, "", func(name string) any { return definition[name] })
+	uses := usesOf(key, "", func(name string) any { return definition[name] })
+	if p.Deduplicates {
+		uses = append(uses, featureUse{firstDedupKey(definition), feature.DedupPolicies})
+	}
+	return uses
 }
 
 // parseStoredArguments is parseArguments for a definition, whose work settings may not apply.
@@ -217,6 +235,10 @@ func (p *policy) dropIgnoredWorkKeys() {
 	if !p.def.Compacts && p.values[queue.CompactionKey] == true {
 		delete(p.values, queue.CompactionKey)
 	}
+	if !p.def.Deduplicates {
+		delete(p.values, queue.DedupHeaderKey)
+		delete(p.values, queue.DedupTTLKey)
+	}
 }
 
 // warnAboutIgnoredWorkSettings logs the queues and policies whose work settings do not apply.
@@ -240,6 +262,8 @@ func (b *Broker) warnAboutIgnoredWorkSettings() {
 		key := firstWorkKey(definition)
 		if definition[queue.CompactionKey] == true && !p.Compacts {
 			key = queue.CompactionKey
+		} else if dedup := firstDedupKey(definition); dedup != "" && !p.Deduplicates && !p.Operator {
+			key = dedup
 		} else if p.Work {
 			continue
 		}
@@ -252,25 +276,28 @@ func (b *Broker) warnAboutIgnoredWorkSettings() {
 
 // checkPolicyWork checks the features of the imported policy p. A policy that an earlier build has
 // stored already stays as it is, so that a node that imports it at startup can be upgraded, and
-// does not start to compact. mu must be held.
+// does not start to compact or deduplicate. mu must be held.
 func (i *importer) checkPolicyWork(p *meta.Policy) error {
 	err := enableWork(p).check(i.b.Features)
-	if old := i.b.meta.Policies[p.PolicyName]; old != nil && (err != nil || p.Compacts) {
-		stored := *p
-		if stored.Work, stored.Compacts = old.Work, old.Compacts; meta.Equal(old, &stored) {
-			*p = stored
+	if old := i.b.meta.Policies[p.PolicyName]; old != nil && (err != nil || p.Compacts || p.Deduplicates) {
+		renewed := *old
+		definition, _ := decodeObject(old.Definition)
+		normalizeDefinition(definition) // a build that does not know a key stores its "1h" as text
+		renewed.Definition = mustJSON(definition)
+		if enableWork(&renewed); meta.Equal(p, &renewed) {
+			*p = *old
 			return nil
 		}
 	}
 	return err
 }
 
-// refusePolicy returns err, the reason why an imported policy is invalid. If the policy has a work
-// setting, it defers that error, and skips the policy if an earlier build has stored it already.
+// refusePolicy returns err, the reason why an imported policy is invalid. If the policy has a work or
+// deduplication setting, it defers that error, and skips the policy if an earlier build has stored it already.
 func (i *importer) refusePolicy(n meta.PolicyName, body json.RawMessage, err error) error {
 	fields, _ := decodeObject(body)
 	definition, _ := objectOfPairs(fields["definition"]).(map[string]any)
-	if firstWorkKey(definition) == "" {
+	if firstWorkKey(definition) == "" && firstDedupKey(definition) == "" {
 		return err
 	}
 	priority, _ := wholeNumber(fields["priority"])

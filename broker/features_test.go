@@ -118,6 +118,51 @@ func TestInvalidWorkSettingsOfAnEarlierBuildCanBeImportedAgain(t *testing.T) {
 	}
 }
 
+func TestDedupPolicyOfAnEarlierBuildStaysIgnored(t *testing.T) {
+	for _, ttl := range []string{`1000`, `"1h"`, `"invalid"`} {
+		n, policy := newNode(t), inFlightPolicy("q")
+		n.Close()
+		const format = `{"cache-ttl":%s,"deduplication-header":"id","max-in-flight":1,"message-deduplication":true}`
+		policy.Definition, policy.Work = fmt.Appendf(nil, format, ttl), true
+		n.must(n.store.Commit(meta.New().PutPolicy(&policy)))
+		n.open()
+		n.must(n.client("guest", "/").declare(QueueDeclare{Queue: "q", Durable: true}))
+		_, err := n.Import(t.Context(), fmt.Appendf(nil,
+			`{"policies":[{"vhost":"/","name":"limit","pattern":"q","definition":%s}]}`, policy.Definition))
+		n.must(err)
+		dedup := func() queue.Deduplication { return n.vhosts["/"].queues["q"].Settings().Dedup }
+		if n.restart(); dedup() != (queue.Deduplication{Enabled: true}) || n.Features.InUse(feature.DedupPolicies) {
+			t.Errorf("cache-ttl %s: the upgrade has changed the settings to %+v", ttl, dedup())
+		}
+		policy.Definition = fmt.Appendf(nil, format, "1000")
+		_, err = n.Policies.Put(t.Context(), policy)
+		n.must(err)
+		if n.restart(); dedup().Header != "id" || dedup().TTL.Seconds() != 1 {
+			t.Errorf("cache-ttl %s: setting the policy again gives %+v", ttl, dedup())
+		}
+	}
+}
+
+func TestHistogramsAndDedupPoliciesNeedUpgradedNodes(t *testing.T) {
+	for key, value := range map[string]any{"cache-ttl": int64(1), "deduplication-header": "id", "time-histograms": true} {
+		cluster, policy := &versionedCluster{protocol: 6}, inFlightPolicy("q")
+		m := newMember(t, true, func(o *Options) { o.Cluster = cluster })
+		err := m.client("guest", "/").declare(QueueDeclare{Queue: "q", Arguments: evidence("x-"+key, value)})
+		if isReleased := key != "time-histograms"; isReleased != (err == nil) {
+			t.Errorf("argument x-%s: got %v", key, err)
+		}
+		policy.Definition = mustJSON(map[string]any{key: value})
+		if _, err := m.Policies.Put(t.Context(), policy); !strings.Contains(fmt.Sprint(err), key+"' needs all") {
+			t.Errorf("policy key %s: got %v", key, err)
+		}
+		cluster.protocol = 7
+		_, err = m.Policies.Put(t.Context(), policy)
+		if m.must(err); m.Features.Admit("old@host", 6) == nil {
+			t.Errorf("the cluster admits a node that ignores %s", key)
+		}
+	}
+}
+
 // mixedCluster is a Cluster with members that do not support work settings.
 type mixedCluster struct {
 	allLocalCluster

@@ -46,9 +46,7 @@ func (pc *Policies) readPolicy(n meta.PolicyName, body json.RawMessage) (p meta.
 	v := policyValues{applyTo: "all", definition: objectOfPairs(m["definition"]),
 		pattern: m["pattern"], priority: int64(0)}
 	definition, _ := v.definition.(map[string]any)
-	for key, value := range definition {
-		definition[key] = queue.NormalizeSetting(key, value)
-	}
+	normalizeDefinition(definition)
 	if to, ok := m["apply-to"]; ok {
 		v.applyTo = to
 	}
@@ -62,6 +60,13 @@ func (pc *Policies) readPolicy(n meta.PolicyName, body json.RawMessage) (p meta.
 	priority, _ := wholeNumber(v.priority)
 	return meta.Policy{PolicyName: n, Pattern: v.pattern.(string), ApplyTo: v.applyTo.(string), Priority: priority,
 		Definition: mustJSON(v.definition)}, unknown, nil
+}
+
+// normalizeDefinition converts the durations and sizes of a policy to their stored form, in place.
+func normalizeDefinition(definition map[string]any) {
+	for key, value := range definition {
+		definition[key] = queue.NormalizeSetting(key, value)
+	}
 }
 
 // objectOfPairs converts [["key",value],...] to an object. RabbitMQ's CLI tools write the

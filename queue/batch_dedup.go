@@ -3,6 +3,7 @@ package queue
 import (
 	"bytes"
 	"crypto/sha256"
+	"encoding/binary"
 	"slices"
 
 	"github.com/leveretmq/leveret/message"
@@ -24,10 +25,10 @@ func (d *Deduplication) key(props []byte) string {
 		return ""
 	}
 	if d.Header == dedupProperty {
-		if v.Flags&message.FlagMessageID == 0 {
+		if v.Flags&message.FlagMessageID == 0 || len(v.MessageID) == 0 {
 			return ""
 		}
-		return shortenKey(v.MessageID)
+		return d.storedKey(v.MessageID)
 	}
 	name := d.Header
 	if name == "" {
@@ -38,7 +39,7 @@ func (d *Deduplication) key(props []byte) string {
 	_ = message.ScanTable(v.Headers, func(header []byte, typ byte, value []byte) bool {
 		if string(header) == name && typ != 'V' {
 			var buf [maxKeyLen]byte
-			key = shortenKey(append(append(buf[:0], typ), value...))
+			key = d.storedKey(append(append(buf[:0], typ), value...))
 		}
 		return key == ""
 	})
@@ -78,6 +79,15 @@ func (q *Queue) hasDeadLettered(props []byte) bool {
 		name, _ := t.Get("queue")
 		return name == q.opt.Name
 	})
+}
+
+// storedKey returns the form in which a key is compared and logged.
+func (d *Deduplication) storedKey(key []byte) string {
+	if d.scope == 0 {
+		return shortenKey(key)
+	}
+	scoped := binary.LittleEndian.AppendUint32(append(make([]byte, 0, maxKeyLen), '@'), d.scope)
+	return shortenKey(append(scoped, key...))
 }
 
 func shortenKey(key []byte) string {

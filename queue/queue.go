@@ -224,6 +224,10 @@ func (q *Queue) configure(change func()) {
 		}
 		q.nextTick = noDeadline // the scheduled Tick may now be too late
 		config, now := q.deriveConfig(), q.now(w)
+		if d := q.state.dedup; d != nil { // also if deduplication is off now, so that a removed policy frees its keys
+			d.setLimits(&q.settings.Dedup)
+			d.evict(now)
+		}
 		q.apply(w, &command{Kind: doConfigure, Now: now, Wall: w.now.UnixNano(), Config: &config})
 		if config.Work != nil && config.Work.Groups.Ordered && q.logged && !q.opt.Replicated {
 			q.noteUnacked() // else, after a crash, a later message of a group could overtake them

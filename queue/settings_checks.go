@@ -136,7 +136,7 @@ var declareArguments = withWorkArguments([]argument{
 	{"x-cache-ttl", Classic | Quorum, durationValue(1),
 		"How long to remember a deduplication key after its message was published."},
 	{dedupHeader, Classic | Quorum, valueSpec{kind: "text", check: checkString},
-		"Header that contains the deduplication key. Default: x-deduplication-header."},
+		"Header that contains the deduplication key, or message-id for that property. Default: x-deduplication-header."},
 	{segmentAgeArgument, Stream, valueSpec{kind: "age", check: checkSegmentAge},
 		"Age at which a stream segment is closed even if it is not full, such as 1h. By default, only its size counts."},
 	{"x-" + CompactionKey, Stream, boolValue, "Compacts the stream: removes each message whose key has a later message."},

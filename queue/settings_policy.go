@@ -31,6 +31,8 @@ var policyKeys = withWorkPolicyKeys([]PolicyKey{
 	{"archive", Stream, false, isStoreName, "is not a valid archive; " + storeNameHint, mergeArchive},
 	{"archive-overflow", Stream, false, isOneOf("drop-head", "reject-publish"),
 		"is not a valid archive overflow value; expected drop-head or reject-publish", mergeArchiveOverflow},
+	{DedupTTLKey, Classic | Quorum, false, isPositive,
+		"is not a valid cache-ttl; expected a positive number of milliseconds", mergeDedupTTL},
 	{"consumer-disconnected-timeout", Quorum, false, isNonNegative,
 		"is not a valid consumer disconnected timeout", nil},
 	{"consumer-timeout", Classic | Quorum, false, isNonNegative, "is not a valid consumer timeout",
@@ -45,6 +47,8 @@ var policyKeys = withWorkPolicyKeys([]PolicyKey{
 		mergeString(deadLetterKey)},
 	{"dead-letter-strategy", Quorum, false, isOneOf("at-most-once", "at-least-once"),
 		"is not a valid dead letter strategy", mergeDeadLetterStrategy},
+	{DedupHeaderKey, Classic | Quorum, false, isHeaderName,
+		"is not a valid deduplication-header; expected message-id or a header name of 1 to 255 bytes", mergeDedupHeader},
 	{"delayed", AllTypes, false, is[bool], "is not a valid delayed value", nil},
 	{"delayed-retry-jitter", Classic | Quorum, false, isPercent, "is not a valid delayed retry jitter",
 		mergeRetry(retryJitter)},
@@ -325,6 +329,20 @@ func mergeRetryTime(field func(*DelayedRetry) *time.Duration) func(*Settings, an
 func mergeRetryType(s *Settings, v any) {
 	if s.Retry.Type == "" {
 		s.Retry.Type = v.(string)
+	}
+}
+
+func isHeaderName(v any) bool { return nameValue("").check(v, nil) == "" }
+
+func mergeDedupHeader(s *Settings, v any) {
+	if name := v.(string); s.Dedup.Header == "" && name != dedupHeader {
+		s.Dedup.Header, s.Dedup.scope = name, fingerprint(name)
+	}
+}
+
+func mergeDedupTTL(s *Settings, v any) {
+	if s.Dedup.TTL == 0 {
+		s.Dedup.TTL = Milliseconds(v.(int64))
 	}
 }
 

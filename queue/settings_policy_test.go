@@ -20,6 +20,9 @@ func TestExtensionPolicyKeysRejectBadValues(t *testing.T) {
 		"delayed-retry-type":    {"some", int64(1)},
 		"expire-anywhere":       {int64(1), "true", nil},
 		"message-deduplication": {int64(0)},
+		"cache-ttl":             {int64(0), "soon"},
+		"deduplication-header":  {"", true, strings.Repeat("h", 256)},
+		"time-histograms":       {"true", int64(1)},
 	} {
 		for _, v := range values {
 			if k := FindPolicyKey(key); k.Valid(v) {

@@ -15,9 +15,26 @@ import (
 // remembered only while its message is in the queue.
 type Deduplication struct {
 	Enabled bool
-	Header  string        // key header; "" means x-deduplication-header, "message-id" that property
-	Size    int64         // x-cache-size, the number of keys to remember; 0 means no limit
-	TTL     time.Duration // x-cache-ttl, how long to remember a key; 0 means no limit
+	// scope is the fingerprint of Header if a policy has chosen it, and is then part of each key. The policy can change
+	// while keys are remembered, and an equal value in another header is no duplicate.
+	scope  uint32
+	Header string        // key header; "" means x-deduplication-header, "message-id" that property
+	Size   int64         // x-cache-size, the number of keys to remember; 0 means no limit
+	TTL    time.Duration // x-cache-ttl, how long to remember a key; 0 means no limit
+}
+
+// The policy keys for Header and TTL. Released nodes know them only as arguments.
+const (
+	DedupHeaderKey = "deduplication-header"
+	DedupTTLKey    = "cache-ttl"
+)
+
+// mayDropMore reports whether d can drop a message that old accepts.
+func (d Deduplication) mayDropMore(old Deduplication) bool {
+	if d.TTL > 0 && d.TTL < old.TTL {
+		d.TTL = old.TTL
+	}
+	return d.Enabled && d != old
 }
 
 // dedupCache holds the deduplication keys of a queue. If size or ttl is set, keys stay in a window
@@ -57,7 +74,29 @@ func (s *state) configureDedup(d *Deduplication) {
 		s.dedup = &dedupCache{seen: map[string]keyInfo{}, keys: map[uint64]string{},
 			shared: map[string]map[uint64]bool{}}
 	}
-	s.dedup.size, s.dedup.ttl = d.Size, int64(d.TTL)
+	s.dedup.setLimits(d)
+}
+
+// setLimits applies the size and the TTL. A policy can thereby open or close the window, and the keys of the queued
+// messages are kept in both cases. Keys that enter a window here get no key records until recovery finds them.
+func (d *dedupCache) setLimits(to *Deduplication) {
+	hadWindow, seen := d.hasWindow(), d.seen
+	if d.size, d.ttl = to.Size, int64(to.TTL); d.hasWindow() == hadWindow {
+		return
+	}
+	d.window, d.seen, d.shared = deque[windowKey]{}, map[string]keyInfo{}, map[string]map[uint64]bool{}
+	queued := make([]uint64, 0, len(d.keys))
+	for seq := range d.keys {
+		queued = append(queued, seq)
+	}
+	slices.Sort(queued)
+	for _, seq := range queued {
+		newest, known := seen[d.keys[seq]]
+		if !known { // it has left the window, and must not enter a later one
+			newest.at = -int64(maxTTL * time.Millisecond)
+		}
+		d.add(seq, d.keys[seq], newest.at)
+	}
 }
 
 // recoverKeys rebuilds the window after all messages have been restored.

@@ -386,3 +386,74 @@ func TestReturningDeadLetterIsNoDuplicate(t *testing.T) {
 	}
 	equal(t, f.drain(), "[original own]")
 }
+
+func dedupPolicy(header string, ttl time.Duration) map[string]any {
+	policy := map[string]any{"message-deduplication": true, DedupHeaderKey: header}
+	if ttl > 0 {
+		policy[DedupTTLKey] = ttl.Milliseconds()
+	}
+	return policy
+}
+
+func TestDedupPolicyChanges(t *testing.T) {
+	for name, meanwhile := range map[string]func(*fixture, map[string]any){
+		"running": func(*fixture, map[string]any) {},
+		"restart": func(f *fixture, policy map[string]any) { f.recoverWith(policy, true) },
+		"move":    (*fixture).moveWith,
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, true, nil)
+			set := func(policy map[string]any) {
+				f.setPolicy(policy)
+				meanwhile(f, policy)
+			}
+			set(dedupPolicy("a", 0))
+			f.send("old", "a", 1)
+			f.sched.advance(2 * time.Hour)
+			f.send("recent", "a", 2)
+			set(dedupPolicy("a", time.Hour))
+			equal(t, f.drain(), "[old recent]")
+			f.send("after the TTL", "a", 1)
+			f.send("duplicate", "a", 2)
+			equal(t, f.drain(), "[after the TTL]")
+
+			set(dedupPolicy("b", time.Hour))
+			f.send("other header", "a", 1, "b", 1)
+			equal(t, f.drain(), "[other header]")
+			set(dedupPolicy("b", 3*time.Hour))
+			f.sched.advance(2 * time.Hour)
+			f.send("duplicate", "b", 1)
+			set(dedupPolicy("b", time.Minute))
+			equal(t, f.log.liveRefs(), 0)
+			f.send("lower TTL", "b", 1)
+			equal(t, f.drain(), "[lower TTL]")
+
+			f.send("queued", "b", 2)
+			set(dedupPolicy("b", 0))
+			f.send("no TTL", "b", 1)
+			f.send("duplicate", "b", 2)
+			equal(t, f.drain(), "[queued no TTL]")
+			equal(t, len(f.q.state.dedup.seen)+f.log.liveRefs(), 0)
+
+			set(dedupPolicy("b", time.Hour))
+			f.send("last", "b", 3)
+			equal(t, f.drain(), "[last]")
+			set(nil)
+			equal(t, []any{f.q.state.dedup == nil, f.log.liveRefs()}, "[true 0]")
+			f.send("no policy", "b", 3)
+			equal(t, f.drain(), "[no policy]")
+		})
+	}
+}
+
+func TestDedupPolicySettings(t *testing.T) {
+	a, _ := ParseArguments("/", "q", table(dedupHeader, "own", "x-cache-ttl", 5000))
+	equal(t, a.WithPolicy(dedupPolicy("a", time.Second)).Dedup, Deduplication{Enabled: true, Header: "own", TTL: 5e9})
+
+	var none Arguments
+	old := none.WithPolicy(dedupPolicy(dedupProperty, time.Minute))
+	equal(t, old.Dedup.key((&message.Properties{Flags: message.FlagMessageID}).Append(nil)), "")
+	stricter := func(policy map[string]any) int { return len(new(none.WithPolicy(policy)).StricterKeys(&old)) }
+	equal(t, []int{stricter(nil), stricter(dedupPolicy(dedupProperty, time.Second)),
+		stricter(dedupPolicy(dedupProperty, time.Hour)), stricter(dedupPolicy("a", time.Minute))}, "[0 0 1 1]")
+}

@@ -79,7 +79,7 @@ func (s *Settings) StricterKeys(old *Settings) (keys []string) {
 		{"delivery-limit", isLowerLimit(s.DeliveryLimit, old.DeliveryLimit) ||
 			s.DeliveryLimit == nil && (old.DeliveryLimit != nil && *old.DeliveryLimit < 0 ||
 				s.Retry.active() != nil && !retried)},
-		{"message-deduplication", s.Dedup.Enabled && !old.Dedup.Enabled},
+		{"message-deduplication", s.Dedup.mayDropMore(old.Dedup)},
 		{"cancel-by-publish", s.Work != nil && s.Work.CancelByPublish && (old.Work == nil || !old.Work.CancelByPublish)},
 		{"dead-letter-exchange", s.DeadLetterExchange == nil && old.DeadLetterExchange != nil},
 		{"dead-letter-strategy", !s.asksForAtLeastOnce() && old.asksForAtLeastOnce()},

@@ -37,6 +37,8 @@ var (
 	PausedLinks = recorded(7, "paused links", "internal_paused_links")
 	// TimeHistograms covers queue.TimeHistogramsKey. An older leader would measure nothing.
 	TimeHistograms = recorded(7, "time histograms", "internal_time_histograms")
+	// DedupPolicies covers meta.Policy.Deduplicates. An older leader would store the duplicates.
+	DedupPolicies = recorded(7, "deduplication policies", "internal_deduplication_policies")
 	// MQTT covers its envelopes, the x-expires of session queues, takeover requests and tables.
 	MQTT = recorded(6, "MQTT", "internal_mqtt", NativeMessages)
 	// NativeMessages covers envelopes, link credit, annotations, filter expressions and the selector group-id.

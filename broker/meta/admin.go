@@ -72,6 +72,8 @@ type Policy struct {
 	Work bool `json:"-"`
 	// Compacts is the same for stream-compaction.
 	Compacts bool `json:"-"`
+	// Deduplicates is the same for deduplication-header and cache-ttl.
+	Deduplicates bool `json:"-"`
 }
 
 // ParameterName names a runtime parameter of a virtual host.

@@ -50,7 +50,7 @@ func (p *Policy) key() []byte {
 }
 
 func (p *Policy) code(c *coder) {
-	c.flags(&p.Operator, &p.Compacts)
+	c.flags(&p.Operator, &p.Compacts, &p.Deduplicates)
 	c.strings(&p.VHost, &p.Name, &p.Pattern, &p.ApplyTo)
 	c.varint(&p.Priority)
 	c.json(&p.Definition)

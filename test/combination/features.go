@@ -136,7 +136,7 @@ var features = combination{ // read-only
 	{name: "dedup", needs: tags{"queue"}, set: object{"message-deduplication": true}, apply: some(1, assignKey),
 		permits: &duplicate},
 	{name: "dedup-cache", is: tags{"argument", keyCache}, needs: tags{"dedup"},
-		set: object{"x-deduplication-header": dedupHeader, "x-cache-size": oneOf{10, 1000}, "x-cache-ttl": cacheMillis}},
+		set: object{"deduplication-header": dedupHeader, "x-cache-size": oneOf{10, 1000}, "cache-ttl": cacheMillis}},
 	{name: "cancel", needs: tags{"queue"}, set: object{"id-by": "header:" + idHeader}, apply: command(cancelByAPI),
 		permits: &cancelled},
 	{name: "cancel-held", needs: tags{"queue", "settles"}, set: object{"id-by": "header:" + idHeader},
