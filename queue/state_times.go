@@ -8,9 +8,6 @@ import (
 // With x-time-histograms or x-history-stream, a queue measures how long messages wait for their first delivery, and
 // how long consumers take to settle each delivery. A time whose start is unknown is omitted, never guessed.
 
-// TimeHistogramsKey is the policy key that turns on the histograms of a queue without a history stream.
-const TimeHistogramsKey = "time-histograms"
-
 // TimeBounds has the inclusive upper bounds of the buckets of a TimeHistogram, in seconds. It is read-only.
 var TimeBounds = [...]float64{0.025, 0.1, 0.25, 1, 2.5, 10, 30, 60, 300, 1800, 7200}
 
@@ -54,11 +51,6 @@ func (c *RemovalCounters) addTimes(o *TimeHistograms) {
 		c.times = &TimeHistograms{t.Wait.plus(o.Wait), t.Processing.plus(o.Processing)}
 	}
 }
-
-// MeasuresTimes reports whether the histograms of the queue are on.
-func (s *Stats) MeasuresTimes() bool { return s.Work != nil && s.Work.Settings.measuresTimes() }
-
-func (s *WorkSettings) measuresTimes() bool { return s.TimeHistograms || s.HistoryStream != "" }
 
 // stopwatch takes the times of a queue while its histograms are on.
 type stopwatch struct {
@@ -118,23 +110,6 @@ func (t *stopwatch) endWait(s *state, seq uint64) {
 		t.totals.Wait.observe(time.Duration(s.now - due))
 	} else if seq >= t.firstSeq {
 		t.delivered = append(t.delivered, seq)
-	}
-}
-
-// finishPass takes the waiting times that need the times of publication, which the state machine does not have. All
-// commands of a pass have the same time.
-func (t *stopwatch) finishPass(s *state, published *publishTimes) {
-	now := (s.now + s.work.wallOffset) / int64(time.Millisecond)
-	for _, seq := range t.delivered {
-		if ms := published.at(seq); ms != 0 {
-			t.totals.Wait.observe(time.Duration(now-ms) * time.Millisecond)
-		}
-	}
-	t.delivered = t.delivered[:0]
-	if s.now-t.trimmedAt >= int64(time.Second) { // trimming in each pass would cost an allocation per message
-		oldest, _ := s.index.nextLive(1)
-		published.trim(oldest)
-		t.trimmedAt = s.now
 	}
 }
 
