@@ -68,6 +68,7 @@ func TestTimesOfEachAttempt(t *testing.T) {
 func TestTimesOfNoAckConsumerNeedNoMemory(t *testing.T) {
 	f := newFixture(t, true, table("x-time-histograms", true, "x-schedule-header", "eta"))
 	f.consume(ConsumerOptions{NoAck: true})
+	f.sched.advance(time.Duration(1e6 - f.sched.now.UnixNano()%1e6)) // due times are whole milliseconds
 	for range 100 {
 		f.send("now")
 		f.send("later", "eta", f.in(999*time.Millisecond))
