@@ -284,6 +284,8 @@ groups:
           summary: "Shovel {{ $labels.name }} dropped messages that its destination could not route"
           next_step: "Bind a queue to the destination exchange, or set the shovel's dest-unroutable to hold."
 
+  - name: leveret-schedules
+    rules:
       - alert: LeveretScheduleOverdue
         expr: max without (instance) (rabbitmq_schedule_overdue_seconds) > 300
         labels: {severity: warning}

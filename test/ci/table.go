@@ -39,7 +39,8 @@ const (
 		"TestCrashDuringPromotion|TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$|" +
 		"TestToolsAndOlderNode|TestSuperStreamsDuringUpgrade|TestMoveRefusedDuringUpgrade|TestMQTTNeedsAllNodesUpgraded|" +
 		"TestKillAfterDeleteMemberMixed|TestForgetNamesUnreplicated|TestExchangeStateMigrates|TestDowngradedNode|" +
-		"TestWorkSettingsNeedAllNodesUpgraded|TestKafkaWaitsForRollingUpgrade|TestKafkaTopicIDsWaitForRollingUpgrade"
+		"TestWorkSettingsNeedAllNodesUpgraded|TestKafkaWaitsForRollingUpgrade|TestKafkaTopicIDsWaitForRollingUpgrade|" +
+		"TestSchedulesAfterRollingUpgrade"
 
 	// Models and tests with much data run in "make test", but with the race detector only in ci-full.
 	slowUnits = "Model|^Fuzz|^TestRandom|OnSmallDisk|TestCanFit|TestStreamPowerCut|TestRestartMatches|TestHostileBodies|" +

@@ -10,8 +10,8 @@
 // messages, commands and faults, and the rules by which a message may disappear (plan.go, rules.go). Up to
 // here, everything is a pure function of the seed. A run carries out the plan in virtual time (run.go,
 // steps.go, audit.go), and its clients (clients.go) record what they see in a ledger, which judges the
-// result (ledger.go). MQTT clients beside that topology meet the same faults, and have checks of their own
-// (sessions.go, wills.go).
+// result (ledger.go). MQTT clients and a schedule beside that topology meet the same faults, and have checks of
+// their own (sessions.go, wills.go, schedules.go).
 //
 // This package is not part of Leveret's Go API; see package server.
 package combination

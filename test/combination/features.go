@@ -269,6 +269,8 @@ var features = combination{ // read-only
 	{name: "sendfile", is: tags{"reads-files"}, needs: tags{"publish-stream"}, excludes: tags{"topic-config"},
 		apply: sendfile},
 	{name: "scan", is: tags{"reads-files"}, needs: tags{"stream"}, apply: scan},
+
+	{name: "recurring", apply: recurring},
 }
 
 // smallDisk lets a backlog of a few dozen messages raise the disk alarm.
