@@ -21,6 +21,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/schedule"
 )
 
 // nopMeta is a metadata store that starts empty and discards all changes.
@@ -98,12 +99,14 @@ func newServerWithClock(t *testing.T, m broker.Meta, clock wallClock,
 	if err != nil {
 		t.Fatal(err)
 	}
-	s = New(Options{Broker: k, Clients: new(frontend.Registry), Logger: slog.New(slog.DiscardHandler), Node: Node{
+	schedules := schedule.New(schedule.Options{Broker: k, Logger: o.Logger, Clock: o.Clock})
+	s = New(Options{Broker: k, Clients: new(frontend.Registry), Logger: o.Logger, Schedules: schedules, Node: Node{
 		Listeners: func() []Listener { return nil }, Resources: func() Resources { return Resources{} }}})
 	return s, func() {
 		stopping, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		defer k.Close()
+		defer schedules.Close()
 		if err := s.Shutdown(stopping); err != nil {
 			t.Error(err)
 		}

@@ -73,6 +73,7 @@ func (s *Server) asOperator(t *testing.T, method, target string, body []byte) *h
 // validBodies maps path suffixes to valid request bodies.
 var validBodies = map[string]string{
 	"/{group}/reset":        `{"to":"earliest"}`,
+	"/{name}/preview":       `{"value":{"cron":"0 2 * * *","timezone":"UTC","queue":"n","celery":{"task":"t"}}}`,
 	"/{name}/edit":          `{"changes":{"ack-mode":null},"revision":1}`,
 	"/users/{user}":         `{"password":"p","tags":"administrator,x","limits":{"max-channels":1}}`,
 	"preview":               `{"name":"p","pattern":"^n","priority":3,"apply-to":"queues","definition":{"max-length":5}}`,
@@ -175,6 +176,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 		case strings.HasSuffix(r.path, "/clock/advance") && strings.Contains(w.Body.String(), "testing mode is off"):
 		case strings.Contains(r.path, "/leveret/streams/") && strings.Contains(w.Body.String(), "no topic"):
 		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group
+		case strings.HasSuffix(r.path, "/{name}/run") && w.Code == 404: // or schedule
 		case strings.Contains(r.path, linkPath) && strings.Contains(w.Body.String(), "rabbitmq_shovel is not enabled"):
 		case !ok:
 			t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)

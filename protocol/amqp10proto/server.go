@@ -16,6 +16,18 @@
 // the lock of the connection's frontend.Writer guards it. This package calls it "the lock". Methods whose names end
 // in Locked need it, and code that holds it must not call a queue.
 //
+// # Decisions
+//
+//   - One lock guards a connection, because deliveries, confirms, windows and credit all decide what is written next.
+//   - A publisher gets 1,024 credits instead of RabbitMQ's 170, so that enough messages share an fsync.
+//   - A large message that the disk cannot hold is rejected instead of parked, because the reader must keep handling
+//     outcomes.
+//   - An alarm closes the session window instead of revoking credit, which underflows in some clients.
+//   - Transfers that arrive during an alarm have an allowance in bytes, because a window small enough to bound large
+//     frames would slow down small ones.
+//   - An attach that asks for more durability than exists gets a truthful reply instead of a refusal, because clients
+//     ask by default.
+//
 // This package is not part of Leveret's Go API; see package server.
 package amqp10proto
 

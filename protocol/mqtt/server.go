@@ -16,6 +16,17 @@
 // the lock of the connection's frontend.Writer guards it. This package calls it "the lock". Methods whose names end
 // in Locked need it, and code that holds it must not call a queue.
 //
+// # Decisions
+//
+//   - While retained messages wait for PUBACKs, only QoS 0 messages of other topics overtake them. QoS 1 would take
+//     their window.
+//   - A timer drops a slow client's QoS 0 messages, because a full buffer or x-max-length would also drop during
+//     bursts.
+//   - A 3.x client is disconnected 5 s after a refusal. Acknowledging would lose the message, silence would fill its
+//     window, and closing immediately would stop its other messages.
+//   - Receive Maximum is not enforced, because applications that ignore it work with RabbitMQ.
+//   - Subscription options apply at delivery, which also covers messages of other protocols.
+//
 // This package is not part of Leveret's Go API; see package server.
 package mqtt
 
