@@ -34,6 +34,7 @@ func dimensions() []dimension {
 		{"federated-queues", "federated queues", 50, federatedQueueSteps()},
 		{"users", "users", 200, userSteps()},
 		{"policies", "policies with a queue each", 200, policySteps()},
+		{"schedules", "schedules", 1000, scheduleSteps()},
 	}
 }
 
@@ -349,6 +350,18 @@ func policySteps() []growthStep {
 		{"declare", declareQueues(nil)},
 		{"change", requestEach("PUT", path, `{"pattern":"^NAME$","definition":{"max-length":2}}`)},
 		listing("policies", "queues"),
+		{"delete", requestEach("DELETE", path, "")},
+	}
+}
+
+func scheduleSteps() []growthStep {
+	const path = "parameters/schedule/%2F/NAME"
+	const schedule = `{"value":{"cron":"@yearly","timezone":"America/New_York","queue":"o0","celery":{"task":"NAME"}}}`
+	return []growthStep{
+		{"", withOneObject(declareQueues(ofQueueType("quorum")))},
+		{"create", requestEach("PUT", path, schedule)},
+		listing("leveret/schedules?page=1&page_size=100"),
+		{"run", requestEach("POST", "leveret/schedules/%2F/NAME/run", "")},
 		{"delete", requestEach("DELETE", path, "")},
 	}
 }
