@@ -130,3 +130,15 @@ func TestTimesLeaveAPlainQueueBehind(t *testing.T) {
 	f.drain()
 	equal(t, f.q.plain && f.q.work == nil && f.q.state.work == nil, true)
 }
+
+func TestTimesOfATaskThatRunsEarly(t *testing.T) {
+	acrossRecoveries(t, []any{"x-time-histograms", true}, func(t *testing.T, f *fixture, rebuild func()) {
+		f.send("task", "id", "a", "eta", f.in(2*time.Hour))
+		f.sched.advance(time.Hour)
+		equal(t, f.reschedule("a", 0), "[1 0 0]")
+		rebuild()
+		f.sched.advance(3 * time.Second)
+		f.drain()
+		equal(t, f.times(), "waited 1 in 3.0s, processed 0 in 0.0s")
+	})
+}
