@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"cmp"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -43,6 +44,7 @@ type worker struct {
 	url      string
 	app      string // the module in the directory celery
 	name     string
+	python   string // the interpreter; by default, Debian's
 	extraEnv []string
 	cmd      *exec.Cmd
 	log      *os.File
@@ -58,8 +60,8 @@ func (w *worker) start() {
 		w.t.Fatal(err)
 	}
 	w.log = log
-	w.cmd = exec.Command(python, "-m", "celery", "-A", w.app, "worker", "--pool", "solo", "--loglevel", "INFO",
-		"--without-gossip", "--without-mingle", "--hostname", w.name+"@localhost")
+	w.cmd = exec.Command(cmp.Or(w.python, python), "-m", "celery", "-A", w.app, "worker", "--pool", "solo",
+		"--loglevel", "INFO", "--without-gossip", "--without-mingle", "--hostname", w.name+"@localhost")
 	w.cmd.Dir = "celery"
 	w.cmd.Env = append(os.Environ(), w.env()...)
 	w.cmd.Env = append(w.cmd.Env, "C_FORCE_ROOT=1")

@@ -3,8 +3,10 @@ package clients
 import (
 	"flag"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 )
@@ -31,6 +33,30 @@ func TestCeleryCountdown(t *testing.T) {
 func TestCeleryRateLimit(t *testing.T) {
 	t.Parallel()
 	runCeleryDriver(t, 2, "rate-limit")
+}
+
+// TestCeleryTaskControl checks schedules, task control and replays with an old and a recent Celery.
+func TestCeleryTaskControl(t *testing.T) {
+	t.Parallel()
+	requireInstalled(t, "python3-celery", python, "/usr/lib/python3/dist-packages/celery")
+	conda, err := exec.Command("../conda.sh", "celery").Output()
+	if err != nil {
+		t.Fatalf("test/conda.sh: %v; run test/setup.sh first", err)
+	}
+	interpreters := map[string]string{"debian": python, "conda-forge": strings.TrimSpace(string(conda)) + "/python"}
+	for name, python := range interpreters {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			broker, api := startWithAPI(t)
+			w := &worker{t: t, url: broker.URL(), app: "work_tasks", name: "worker", python: python,
+				extraEnv: []string{"API_URL=" + api, "EVENTS=" + filepath.Join(t.TempDir(), "events")}}
+			t.Cleanup(w.kill)
+			w.start()
+			script{command: []string{python, "-u", "celery/control_driver.py"}, env: w.env(),
+				steps:    []string{"preset", "run-now", "overlap", "cancel-held", "replay"},
+				handlers: map[string]func(){"kill-worker": func() { w.kill(); w.start() }}}.run(t)
+		})
+	}
 }
 
 // runCeleryDriver starts a broker and workers, and runs one step of celery/work_driver.py. It

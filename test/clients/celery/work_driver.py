@@ -99,5 +99,6 @@ def rate_limit():
     assert [(g["name"], g["ready"], g["blocked_by"]) for g in blocked] == [("work_tasks.email", 2, "rate")], blocked
 
 
-{"countdown": countdown, "rate-limit": rate_limit}[sys.argv[1]](*map(int, sys.argv[2:]))
-print("ok", sys.argv[1])
+if __name__ == "__main__":
+    {"countdown": countdown, "rate-limit": rate_limit}[sys.argv[1]](*map(int, sys.argv[2:]))
+    print("ok", sys.argv[1])

@@ -28,3 +28,24 @@ def email(key):
 @app.task
 def report(key):
     record("report", key, os.getpid(), time.time())
+
+
+@app.task(bind=True)
+def flaky(self, first, second):
+    if self.request.retries == 0:
+        raise self.retry(countdown=0.1)
+    record("flaky", f"{first},{second},{self.request.id}", os.getpid(), time.time())
+
+
+@app.task(acks_late=True, acks_on_failure_or_timeout=False)
+def broken(key):
+    if not os.path.exists(os.environ["EVENTS"] + ".fixed"):
+        raise ValueError(key)
+    record("fixed", key, os.getpid(), time.time())
+
+
+@app.task(acks_late=True)
+def slow():
+    record("slow", "started", os.getpid(), time.time())
+    while not os.path.exists(os.environ["EVENTS"] + ".finish"):
+        time.sleep(0.05)
