@@ -64,7 +64,8 @@ func TestScanPeriod(t *testing.T) {
 	store := stream.NewMemoryStore()
 	// One entry is stored every hour. The third is from a fast clock, the fifth is late, and the last is no copy.
 	for i, finished := range []int64{hour, 2 * hour, 3*hour + 9, 4 * hour, 2 * hour, 0} {
-		r := stream.Record{Offset: uint64(i), Count: 1, Time: int64(i+1) * hour, Route: []byte{0, 0}, Props: []byte{0, 0}}
+		r := stream.Record{Offset: uint64(i), Count: 1, Time: int64(i+1) * hour,
+			Route: []byte{0, 0}, Props: []byte{0, 0}}
 		if finished > 0 {
 			r.Props = (&Outcome{FinishedAt: finished}).AppendProperties(nil, r.Props)
 		}
@@ -130,7 +131,8 @@ func BenchmarkScan(b *testing.B) {
 		for _, limit := range []uint64{100, maxScanEntries} {
 			b.Run(fmt.Sprintf("%d-of-%d", limit, entries), func(b *testing.B) {
 				for b.Loop() {
-					c, err := Scan(b.Context(), n.store, ScanQuery{}, func(t *Task) bool { return t.Seq-1 > entries-limit })
+					c, err := Scan(b.Context(), n.store, ScanQuery{},
+						func(t *Task) bool { return t.Seq-1 > entries-limit })
 					if err != nil || c.Scanned != limit {
 						b.Fatal(c, err)
 					}

@@ -29,7 +29,8 @@ func TestFinishedTasks(t *testing.T) {
 	b.declareTasks(amqp.Table{})
 	checkText(t, "empty stream", b.itemFields("h/tasks")+b.itemFields("h/tasks/totals"), "")
 	celery := amqp.Table{"task": "mail", "id": "c"}
-	for i, m := range []amqp.Publishing{{Headers: celery, Type: "t"}, {Headers: celery}, {Type: "t"}, {}, {Headers: celery}} {
+	for i, m := range []amqp.Publishing{{Headers: celery, Type: "t"}, {Headers: celery}, {Type: "t"}, {},
+		{Headers: celery}} {
 		m.MessageId = fmt.Sprint(i + 1)
 		b.submit(m)
 	}
