@@ -96,6 +96,7 @@ var validBodies = map[string]string{
 	"impact":       `{"changes":[{"name":"p","pattern":"","definition":{"max-length":1}}]}`,
 	"partitions":   `{"partitions":3}`,
 	"}/config":     `{"config":{"retention.ms":"1"}}`,
+	"reschedule":   `{"at":"now"}`,
 	"reset-offset": `{"reference":"n"}`,
 	"replicas/add": `{"node":"n"}`, "grow": `{"vhost_pattern":".*","queue_pattern":".*","strategy":"all"}`,
 	"route": `{"routing_key":"n","headers":{"a":1}}`, "redrive": `{"to":"exchange","filter":{"headers":{"a":1},"text":"x"},"limit":3,"rate":1,"dry_run":true}`,
@@ -116,12 +117,19 @@ func validBodyFor(path string) string {
 	return body
 }
 
+func validQueryFor(path string) string {
+	if strings.HasSuffix(path, "/reschedule") {
+		return "id=n"
+	}
+	return ""
+}
+
 // FuzzRoutes checks that any request with a body gets a well-formed response, and that the
 // definitions can still be exported and imported afterwards.
 func FuzzRoutes(f *testing.F) {
 	all := routesWithBody()
 	for n, r := range all {
-		f.Add(uint8(n), "n", "", []byte(validBodyFor(r.path)))
+		f.Add(uint8(n), "n", validQueryFor(r.path), []byte(validBodyFor(r.path)))
 	}
 	f.Add(uint8(0), "\xff\x00/..", "columns=a&sort=.&page=1", []byte(`{"a":`))
 	f.Fuzz(func(t *testing.T, n uint8, name, query string, body []byte) {
@@ -163,7 +171,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 		case strings.Contains(r.path, "user-limits"):
 			continue // the path needs two different names
 		}
-		w := s.asOperator(t, r.method, fillPath(r.path, name), []byte(validBodyFor(r.path)))
+		w := s.asOperator(t, r.method, fillPath(r.path, name)+"?"+validQueryFor(r.path), []byte(validBodyFor(r.path)))
 		switch ok := w.Code < 300; {
 		case strings.HasSuffix(r.path, "/enable"), strings.HasSuffix(r.path, "/{id}"),
 			strings.HasSuffix(r.path, "/start/{node}"), strings.HasSuffix(r.path, "login"),
@@ -173,6 +181,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 			if strings.Contains(w.Body.String(), "key_missing") { // there is no other node, and no message
 				t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 			}
+		case strings.HasSuffix(r.path, "/reschedule") && strings.Contains(w.Body.String(), "x-id-by"):
 		case strings.HasSuffix(r.path, "/clock/advance") && strings.Contains(w.Body.String(), "testing mode is off"):
 		case strings.Contains(r.path, "/leveret/streams/") && strings.Contains(w.Body.String(), "no topic"):
 		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group
