@@ -275,7 +275,7 @@ func (b *Broker) assemble() {
 	b.Links = &LinkStore{topology: top, opt: o, updates: up, limits: b.Limits, auth: b.Auth, nodes: b.Nodes,
 		features: b.Features, addRoute: b.addRoute, changed: make(chan struct{}, 1)}
 	b.Schedules = &ScheduleStore{topology: top, opt: o, updates: up, limits: b.Limits, nodes: b.Nodes,
-		features: b.Features}
+		features: b.Features, states: b.StateQueues}
 	b.Policies = &Policies{topology: top, opt: o, compat: &b.Compat, updates: up, features: b.Features,
 		limits: b.Limits, nodes: b.Nodes, replication: b.Replicas, links: b.Links, delayByPolicy: b.delayByPolicy}
 	b.VHosts = &VHosts{topology: top, opt: o, updates: up, features: b.Features, limits: b.Limits, faults: b.Faults,

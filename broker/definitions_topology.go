@@ -147,7 +147,7 @@ func (i *importer) shouldCreateQueue(v *vhost, q *meta.Queue) bool {
 		return false
 	}
 	if strings.HasPrefix(q.Name, statePrefix) {
-		i.warn("queues", q.VHost, q.Name, "skipped: the prefix '%s' is reserved for the state of exchanges",
+		i.warn("queues", q.VHost, q.Name, "skipped: the prefix '%s' is reserved for the broker's state queues",
 			statePrefix)
 		return false
 	}

@@ -8,6 +8,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 	"unicode"
@@ -239,11 +240,13 @@ func (s *Session) logPatternTimeout(name string) {
 // fullAccess returns the permissions of the operator. They are not kept in vhost.access, where a
 // stored user with the same name may have an entry.
 func fullAccess() *sharedPermissions {
-	a := &sharedPermissions{}
-	a.Store(&permissions{patterns: [3]*pcre.Pattern{Configure: compilePermissionPattern(".*"),
-		Write: compilePermissionPattern(".*"), Read: compilePermissionPattern(".*")}})
+	a, all := &sharedPermissions{}, anyName()
+	a.Store(&permissions{patterns: [3]*pcre.Pattern{Configure: all, Write: all, Read: all}})
 	return a
 }
+
+// anyName is compiled once, because schedules open a session for each target that is due.
+var anyName = sync.OnceValue(func() *pcre.Pattern { return compilePermissionPattern(".*") })
 
 // Permissions returns all permissions, sorted by virtual host and user.
 func (us *Users) Permissions() []meta.Permission {

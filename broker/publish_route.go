@@ -95,7 +95,7 @@ func (p *Publisher) lookup(m routingInput, msg *queue.Message) []*queue.Queue {
 	p.s.b.mu.RUnlock()
 	// A route through several exchanges is not cached, because the bindings of each could change.
 	// Neither is a route without a queue, because any declare may add one.
-	if len(m.extraKeys) > 0 || !routes.KeyOnly() || len(rt.visited) > 1 || len(rt.queues) == 0 || p.x.isStateful() {
+	if len(m.extraKeys) > 0 || !rt.usedKeyOnly(routes) || len(rt.queues) == 0 {
 		return rt.queues
 	}
 	if len(p.cache) >= maxCachedRoutes && p.cache[string(msg.Route)] == nil {
@@ -142,6 +142,26 @@ func (rt *router) queue(id uint64) *queue.Queue {
 // reset prepares for the next message.
 func (rt *router) reset(top *topology) {
 	rt.top, rt.visited, rt.queues, rt.visitedSet, rt.queueSet = top, rt.visited[:0], rt.queues[:0], nil, nil
+}
+
+// usedKeyOnly reports whether all messages with the last one's exchange and routing key have its targets. r is the
+// routes of that exchange.
+func (rt *router) usedKeyOnly(r *routes) bool {
+	return r.KeyOnly() && len(rt.visited) == 1 && !rt.visited[0].isStateful()
+}
+
+// RoutesByKeyOnly reports whether all messages with an exchange and a routing key have the same targets now, unless
+// they have a CC or BCC header.
+func (vw *Views) RoutesByKeyOnly(vhost, name, key string) bool {
+	vw.mu.RLock()
+	defer vw.mu.RUnlock()
+	v := vw.vhosts[vhost]
+	if name == "" || v == nil || v.exchanges[name] == nil {
+		return true
+	}
+	x, rt := v.exchanges[name], router{top: vw.topology, skipStateful: true}
+	rt.route(x, routingInput{Message: exchange.Message{Key: []byte(key)}}, nil)
+	return rt.usedKeyOnly(x.routes.Load())
 }
 
 // reachesQueue reports whether x would currently route a message to any queue. mu must be held.

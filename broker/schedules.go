@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -45,6 +46,7 @@ type ScheduleStore struct {
 	limits   *Limits
 	nodes    *Nodes
 	features *feature.Set
+	states   *StateQueues
 
 	notify func(vhost, name string) // guarded by mu; nil before OnChange
 }
@@ -66,15 +68,15 @@ func (s *ScheduleStore) noteChange(n meta.ParameterName) bool {
 	return isSchedule
 }
 
-// Put stores a schedule that the caller has validated. See ScheduleRecord for timing and user. An identical value
-// changes nothing, unless takeOver is set.
+// Put stores a schedule that the caller has normalized and validated. See ScheduleRecord for timing and user. An
+// identical value changes nothing, unless takeOver is set.
 func (s *ScheduleStore) Put(
 	ctx context.Context, p meta.Parameter, timing, user string, takeOver bool,
 ) (created bool, err error) {
 	if err := checkNames(p.Name); err != nil {
 		return false, err
 	}
-	p.Value, _ = canonicalJSON(p.Value)
+
 	return administerResult(ctx, s.updates, func() ([]meta.Change, bool, error) {
 		if v := s.vhosts[p.VHost]; v == nil || v.deleted {
 			return nil, false, vhostNotFound(p.VHost)
@@ -116,7 +118,8 @@ func (s *ScheduleStore) store(p *meta.Parameter, timing, user string) []meta.Cha
 	s.noteChange(p.ParameterName)
 	record := &meta.Parameter{ParameterName: scheduleRecordName(p.ParameterName), Value: mustJSON(r)}
 	cs := append(s.features.RecordLocked(feature.Schedules), s.meta.PutParameter(p)...)
-	return append(cs, s.meta.PutParameter(record)...)
+	table, _ := s.states.createTable(p.VHost, ScheduleTable) // package schedule tries again, and logs the error
+	return slices.Concat(cs, s.meta.PutParameter(record), table)
 }
 
 func scheduleRecordName(n meta.ParameterName) meta.ParameterName {
@@ -145,7 +148,8 @@ func (s *ScheduleStore) Get(vhost, name string) (StoredSchedule, error) {
 	if found, ok := s.find(vhost, name); ok {
 		return found, nil
 	}
-	return StoredSchedule{}, parameterNotFound(meta.ParameterName{Component: ComponentSchedule, VHost: vhost, Name: name})
+	n := meta.ParameterName{Component: ComponentSchedule, VHost: vhost, Name: name}
+	return StoredSchedule{}, parameterNotFound(n)
 }
 
 // Names returns the names of all schedules by virtual host, in no order.
@@ -197,7 +201,8 @@ func (i *importer) checkSchedule(p meta.Parameter) {
 // importAll stores the schedules of an import, which only an administrator can run. mu must be held.
 func (s *ScheduleStore) importAll(all []StoredSchedule) (cs []meta.Change) {
 	for _, x := range all {
-		if !s.isApproved(&x.Parameter) {
+		old, _ := s.find(x.VHost, x.Name)
+		if isOrphan := old.User != "" && s.meta.Users[old.User] == nil; isOrphan || !s.isApproved(&x.Parameter) {
 			cs = append(cs, s.store(new(x.Parameter), x.Timing, "")...)
 		}
 	}

@@ -31,7 +31,7 @@ type StateQueues struct {
 	placer   *Placer
 	queues   queueOwner
 
-	wanted        atomic.Bool                     // an exchange has started to delay messages, and may lack its state queue
+	wanted        atomic.Bool                     // an exchange now delays messages, and may lack its state queue
 	tableWatchers map[stateKey]func(vhost string) // guarded by mu; see OnTableChange
 }
 

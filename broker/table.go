@@ -16,7 +16,7 @@ import (
 
 // A virtual host keeps MQTT's retained messages and session records, and the progress of its schedules, in tables; see
 // queue.TableIndex. Like the group stream, a table is a state queue that belongs to no exchange, is created on first
-// use, and also exists on a standalone node. The broker only stores the rows; the package that uses them knows the keys.
+// use, and also exists on a standalone node. The broker only stores the rows; their users know the keys.
 
 // TableKind identifies a table within its virtual host.
 type TableKind string
@@ -131,22 +131,25 @@ func (sq *StateQueues) noteTableChange(def *meta.Queue) {
 
 // CreateTable creates a table unless it exists. It is refused while a member may not support tables.
 func (sq *StateQueues) CreateTable(ctx context.Context, vhost string, kind TableKind) error {
-	return sq.updates.applyChange(ctx, func() ([]meta.Change, error) {
-		v := sq.vhosts[vhost]
-		if v == nil || v.deleted {
-			return nil, vhostNotFound(vhost)
-		}
-		cs, err := sq.features.UseLocked(tableKinds[kind].needs)
-		if err != nil || v.states[kind.key()] != nil {
-			return cs, err
-		}
-		def, reserved := sq.define(meta.Name{VHost: vhost, Name: kind.QueueName()}, "quorum", 0)
-		cs = append(cs, reserved...)
-		if _, err := sq.queues.addQueue(def, nil); err != nil {
-			return cs, err
-		}
-		return append(cs, sq.meta.PutQueue(def)...), nil
-	})
+	return sq.updates.applyChange(ctx, func() ([]meta.Change, error) { return sq.createTable(vhost, kind) })
+}
+
+// createTable must be called within a topology change, with mu held.
+func (sq *StateQueues) createTable(vhost string, kind TableKind) ([]meta.Change, error) {
+	v := sq.vhosts[vhost]
+	if v == nil || v.deleted {
+		return nil, vhostNotFound(vhost)
+	}
+	cs, err := sq.features.UseLocked(tableKinds[kind].needs)
+	if err != nil || v.states[kind.key()] != nil {
+		return cs, err
+	}
+	def, reserved := sq.define(meta.Name{VHost: vhost, Name: kind.QueueName()}, "quorum", 0)
+	cs = append(cs, reserved...)
+	if _, err := sq.queues.addQueue(def, nil); err != nil {
+		return cs, err
+	}
+	return append(cs, sq.meta.PutQueue(def)...), nil
 }
 
 // CatchUpTables waits until this node knows of every table that another node has created.

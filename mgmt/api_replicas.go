@@ -66,7 +66,7 @@ func (c *request) findStreamQueue() (broker.QueueView, error) {
 	return q, nil
 }
 
-// stateQueues lists the hidden queues that store the state of exchanges and of Kafka consumer groups.
+// stateQueues lists the hidden queues that store the state of exchanges, schedules, MQTT and Kafka consumer groups.
 func (c *request) stateQueues() error {
 	rows := list{}
 	for _, q := range c.broker().StateQueues.List() {

@@ -105,7 +105,7 @@ func groupFindings(all list) list {
 		grouped := stringMember(f, "queue") != "" && queues[code] >= minGroupedFindings
 		switch {
 		case strings.HasPrefix(code, "kafka_"), strings.HasPrefix(code, "link_"), strings.HasPrefix(code, "partition_"),
-			code == "federation_policy":
+			code == "federation_policy", code == "schedule_blocked":
 			// Several nodes report the same problem.
 			code += stringMember(f, "text")
 		case !grouped && code != "guest": // every node reports the same guest user

@@ -196,7 +196,9 @@ func (d *definition) readTiming(o object) {
 	if d.firstMatch(0) == never { // an expression has no year, so any start will do
 		o.fail("cron", "no date matches the expression; check the day and the month")
 	}
-	d.timingKey = fmt.Sprintf("%s %s %t", strings.Join(strings.Fields(o.text("cron")), " "), zone, d.spec.DowOrDom)
+	s := d.spec
+	d.timingKey = fmt.Sprintf("%x %d %d %t %s", []uint64{s.Second, s.Minute, s.Hour, s.Dom, s.Month, s.Dow},
+		s.DomConstraints, s.DowConstraints, s.DowOrDom, zone)
 }
 
 func (d *definition) readTarget(o object) {
@@ -253,6 +255,9 @@ func (d *definition) readProperties(o object) {
 	}
 	if err != nil {
 		o.fail("properties", "%v", err)
+	}
+	if len(p.Append(nil)) > maxValueBytes { // numbers take more bytes than in JSON, and consumers limit a frame's size
+		o.fail("properties", "they exceed %d bytes in AMQP's encoding; move data from the headers to the payload", maxValueBytes)
 	}
 	if d.task != "" {
 		given.refuse("the Celery preset sets it; remove it", "content_type", "content_encoding")

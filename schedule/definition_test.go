@@ -12,7 +12,7 @@ import (
 var invalidValues = map[string][]string{
 	"cron": {`"payload":""`, `,"cron":"@daily"`, `"cron":5`, `"cron":"* * * *"`, `"cron":"61 * * * *"`, `"cron":"0 0 30 2 *"`,
 		`"cron":"TZ=UTC * * * * *"`, `"cron":"CRON_TZ=UTC * * * * *"`, `"cron":"@every 1s"`, `"cron":", * * * * *"`,
-		`"cron":"*/0 * * * *"`, `"cron":"0 0 0 1 1 * 2030"`, `"cron":"1/9223372036854775807 * * * *"`},
+		`"cron":"*/0 * * * *"`, `"cron":"0 0 * * FRI-TUE/2"`, `"cron":"0 0 0 1 1 * 2030"`, `"cron":"1/9223372036854775807 * * * *"`},
 	"every":            {`"every":"0s"`, `"every":"1500ms"`, `"every":60`, `"every":"-1s"`, `"every":"999y"`, `"every":null`},
 	"timezone":         {`,"timezone":"UTC"`, `"cron":"@daily","timezone":"Local"`, `"cron":"@daily","timezone":""`, `"cron":"@daily","timezone":"localtime"`, `"cron":"@daily","timezone":"Mars/Base"`},
 	"days":             {`"cron":"0 0 1 * 1"`, `"cron":"0 0 L * 1"`, `"cron":"@daily","days":"any"`},
@@ -21,6 +21,7 @@ var invalidValues = map[string][]string{
 	"payload":          {`,"payload":{}`, `,"payload":"%","payload-encoding":"base64"`, `,"payload":"","celery":{"task":"t"}`},
 	"payload-encoding": {`,"payload-encoding":"hex"`},
 	"properties": {`,"properties":1`, `,"properties":{"priority":256}`, `,"properties":{"expiration":"soon"}`,
+		`,"properties":{"headers":{"a":[1` + strings.Repeat(",1", 20_000) + `]}}`,
 		`,"properties":{"headers":{"CC":"q"}}`, `,"properties":{"reply_to":"amq.rabbitmq.reply-to"}`},
 	"properties.message_id":         {`,"properties":{"message_id":"m"}`},
 	"properties.timestamp":          {`,"properties":{"timestamp":1}`},

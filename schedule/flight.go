@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// A node works on maxFlights flights at a time. A flight that waits for longer than slotTime stops counting, so that
+	// A node works on maxFlights flights at a time. A flight that takes longer than slotTime stops counting, so that
 	// unavailable targets cannot take all slots. Such flights are limited too, because a schedule is in at most one.
 	maxFlights = 256
 	slotTime   = 100 * time.Millisecond
@@ -43,13 +43,15 @@ type flight struct {
 	stalled bool // guarded by leader.mu
 }
 
-// groupRuns forms flights. Only runs for a queue share one, because an exchange may route by any part of a message.
-func groupRuns(runs []*run) (all []*flight) {
-	type target struct{ owner, queue string }
+// groupRuns forms flights. Runs share one only if they reach the same queues.
+func (l *leader) groupRuns(runs []*run) (all []*flight) {
+	type target struct{ owner, exchange, key string }
 	open := map[target]*flight{}
 	for _, r := range runs {
-		t, canShare := target{r.owner, r.def.key}, r.def.exchange == "" && r.def.extraKeys == nil
+		t := target{r.owner, r.def.exchange, r.def.key}
 		f := open[t]
+		canShare := r.def.extraKeys == nil &&
+			(f != nil || l.m.b.Views.RoutesByKeyOnly(l.table.VHost, t.exchange, t.key))
 		if !canShare || f == nil || len(f.runs) == maxFlightRuns || f.bytes >= maxFlightBytes {
 			f = &flight{}
 			if all = append(all, f); canShare {
@@ -113,6 +115,11 @@ func (l *leader) fly(ctx context.Context, f *flight) {
 		rows = append(rows, r.row.content())
 	}
 	// No further run of these schedules begins before their rows are stored, so a crash repeats at most one.
+	l.write(rows)
+}
+
+// write stores rows, unless the leadership ends first.
+func (l *leader) write(rows []queue.Content) {
 	for len(rows) > 0 {
 		if refused, err := l.table.Write(l.ctx, rows); err == nil && len(refused) == 0 || !sleep(l.ctx, minRetry) {
 			return
@@ -169,7 +176,7 @@ func (l *leader) skipOverlapping(ctx context.Context, runs []*run) {
 			r.err = fmt.Errorf("cannot look for the previous run in queue %q: %w", q.Queue, err)
 		} else if found.By == "" || string(found.By.Key(route, r.def.encodeProperties(r.id, r.planned), nil)) != r.id {
 			r.err = fmt.Errorf("overlap is skip, but queue %q does not index the run ID; set its policy key id-by to "+
-				"message-id, or to header:id for Celery", q.Queue)
+				"message-id, or to header:id for Celery, unless it is a stream, which cannot skip", q.Queue)
 		}
 	}
 	for _, id := range found.Unfinished {

@@ -26,10 +26,11 @@ const (
 
 // entry is a schedule on its leader. leader.mu guards it.
 type entry struct {
-	name   string
-	record broker.ScheduleRecord
-	def    *definition // nil if this node cannot parse it
-	row    row
+	name    string
+	record  broker.ScheduleRecord
+	def     *definition // nil if this node cannot parse it
+	row     row
+	counted *definition // the one whose times row counts; differs from def until plan has seen a change
 
 	inFlight bool
 	dueSince int64 // the first planned time after the last success; never if the schedule does not run
@@ -56,6 +57,7 @@ type leader struct {
 	entries map[string]*entry // by name
 	changed map[string]bool   // the names whose entries are out of date
 	deleted []uint64          // the IDs whose rows are to be removed
+	unsaved []queue.Content   // rows that have changed outside of a flight
 	waiting entryHeap         // the entries that run and are not in flight
 	flights map[*flight]bool
 	idlers  []chan struct{} // see awaitIdle
@@ -225,7 +227,16 @@ func (l *leader) plan(e *entry, now int64) {
 	if e.inFlight {
 		return
 	}
-	if e.row.restart(e.record.Start, now); e.def == nil || e.def.paused {
+	dropped := int64(0)
+	if d := e.counted; e.row.Start != e.record.Start && d != nil && !d.paused && e.def != nil {
+		dropped, _ = d.skip(e.row.Cursor, e.record.Start, never)
+	}
+	if e.row.restart(e.record.Start, now); dropped > 0 {
+		e.row.Version, e.row.Missed = e.row.Version+1, e.row.Missed+dropped
+		l.unsaved = append(l.unsaved, e.row.content())
+		l.wake.notify()
+	}
+	if e.counted = e.def; e.def == nil || e.def.paused {
 		e.dueSince = never
 		return
 	}
@@ -257,7 +268,7 @@ func (l *leader) step() error {
 	if l.table.Confirm(l.ctx, false) != nil || l.reload() != nil {
 		return errNoMajority
 	}
-	for _, f := range groupRuns(l.takeDue()) {
+	for _, f := range l.groupRuns(l.takeDue()) {
 		l.launch(f)
 	}
 	return nil
@@ -273,9 +284,14 @@ func (l *leader) endStep(err error) (next int64) {
 	return l.waiting[0].wakeAt
 }
 
-// tidy removes the rows of deleted schedules, and compacts the table once most rows have been replaced several times.
+// tidy stores the unsaved rows, and removes those of deleted schedules. It compacts the table once most rows have been
+// replaced several times.
 func (l *leader) tidy() error {
-	compact := false
+	l.mu.Lock()
+	unsaved, compact := l.unsaved, false
+	l.unsaved = nil
+	l.mu.Unlock()
+	l.write(unsaved)
 	err := l.withRows(func(t *queue.Table) {
 		for _, id := range l.deleted {
 			l.index.remove(t, id)
@@ -357,9 +373,13 @@ func (l *leader) land(f *flight) {
 		} else if r.err == nil && r.row.Missed > e.row.Missed {
 			missing = append(missing, r)
 		}
-		if r.err != nil && e.def == r.def {
+		switch {
+		case e.def == nil:
+		case r.err != nil && e.def == r.def:
 			e.err, e.retry = r.err.Error(), min(max(2*e.retry, minRetry), maxRetry)
-		} else if e.def != nil {
+		case r.planned == 0 && e.retry > 0: // the run has left the window, and only the next one can show a recovery
+			e.err, e.retry = "it has missed its last run: "+e.err, 0
+		default:
 			e.err, e.retry = "", 0
 		}
 		if l.entries[e.name] != e {

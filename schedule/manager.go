@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -43,9 +42,7 @@ type Manager struct {
 	landed                     atomic.Uint64 // flights
 	closing                    atomic.Bool   // no further run begins
 
-	// These two are taken before the broker's mutex.
-	assignMu sync.Mutex   // serializes assignLeaders and the end of ctx
-	createMu iolock.Mutex // serializes createSuspectTables
+	assignMu sync.Mutex // serializes assignLeaders and the end of ctx; taken before the broker's mutex
 
 	mu      sync.Mutex         // guards the fields below
 	leaders map[string]*leader // by virtual host
@@ -90,9 +87,6 @@ func (m *Manager) Close() {
 
 // Settle waits for the runs that are due, for server.Server.Settle. The result grows with the work that is done.
 func (m *Manager) Settle() (done uint64) {
-	if m.peers == nil { // in a cluster, it could wait for a majority
-		m.createSuspectTables()
-	}
 	m.assignLeaders()
 	m.awaitIdle(time.Minute)
 	return m.landed.Load()
@@ -175,8 +169,6 @@ func (m *Manager) suspectTable(vhost string) {
 
 // createSuspectTables creates the tables that are missing. Every node does so, because any one may crash first.
 func (m *Manager) createSuspectTables() {
-	m.createMu.Lock()
-	defer m.createMu.Unlock()
 	m.mu.Lock()
 	suspect := m.suspect
 	m.suspect = map[string]bool{}
@@ -190,7 +182,8 @@ func (m *Manager) createSuspectTables() {
 		if m.b.StateQueues.HasTable(vhost, broker.ScheduleTable) || !slices.ContainsFunc(names()[vhost], isApproved) {
 			continue
 		}
-		if err := m.b.StateQueues.CreateTable(m.ctx, vhost, broker.ScheduleTable); err != nil && sleep(m.ctx, minRetry) {
+		if err := m.b.StateQueues.CreateTable(m.ctx, vhost, broker.ScheduleTable); err != nil &&
+			sleep(m.ctx, minRetry) {
 			m.log.Warn("cannot create the state queue of schedules; retrying", "vhost", vhost, "err", err)
 			m.suspectTable(vhost)
 		}

@@ -6,6 +6,7 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -31,7 +32,7 @@ const (
 // timing computes the planned times of a schedule. Only next and skip use milliseconds; the rest uses Unix seconds.
 type timing struct {
 	every int64 // 0 for a cron expression
-	// spec sees the zone's wall clock as UTC, because the library's Next repeats and skips times when the offset changes.
+	// spec sees the zone's wall clock as UTC, because the library's Next repeats and skips times at a change.
 	spec *cron.SpecSchedule
 	zone *time.Location
 }
@@ -46,10 +47,15 @@ func parseCron(text string) (*cron.SpecSchedule, error) {
 	if strings.HasPrefix(text, "@") && !slices.Contains(descriptors, text) {
 		return nil, fmt.Errorf("expected five or six fields, or one of %s", strings.Join(descriptors, ", "))
 	}
+	text, err := rewriteSteps(text)
+	if err != nil {
+		return nil, err
+	}
 	const fields = cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow
 	parsed, err := cron.NewParser(fields | cron.Descriptor | cron.Extended).WithMaxSearchYears(searchYears).Parse(text)
 	if err != nil {
-		return nil, err
+		cause, _, _ := strings.Cut(err.Error(), ": strconv.")
+		return nil, fmt.Errorf("%s; the fields are minute, hour, day, month and weekday, as in 30 2 * * MON-FRI", cause)
 	}
 	spec, ok := parsed.(*cron.SpecSchedule)
 	if !ok || countBits(spec.Second)*countBits(spec.Minute)*countBits(spec.Hour) == 0 { // Next would try every second
@@ -57,6 +63,32 @@ func parseCron(text string) (*cron.SpecSchedule, error) {
 	}
 	spec.Location = time.UTC
 	return spec, nil
+}
+
+// rewriteSteps handles two steps that the library does not. It would refuse one that spans a whole field, such as */60,
+// which cron and Celery accept. In a range of weekdays that passes Sunday, it would count that day twice.
+func rewriteSteps(text string) (string, error) {
+	fields := strings.Fields(text)
+	if len(fields) != 5 && len(fields) != 6 {
+		return text, nil
+	}
+	for i, f := range []struct{ first, count int }{{0, 60}, {0, 60}, {0, 24}, {1, 31}, {1, 12}, {0, 7}}[6-len(fields):] {
+		step, isStep := strings.CutPrefix(fields[i], "*/")
+		if n, _ := strconv.Atoi(step); isStep && n == f.count {
+			fields[i] = strconv.Itoa(f.first)
+		}
+	}
+	numbers := strings.NewReplacer("sun", "0", "mon", "1", "tue", "2", "wed", "3", "thu", "4", "fri", "5", "sat", "6")
+	for part := range strings.SplitSeq(fields[len(fields)-1], ",") {
+		var from, to, step int
+		if !strings.Contains(part, "/") {
+			continue
+		}
+		if n, _ := fmt.Sscanf(numbers.Replace(strings.ToLower(part)), "%d-%d/%d", &from, &to, &step); n == 3 && from > to {
+			return "", errors.New("a range of weekdays with a step cannot pass Sunday; list the days instead")
+		}
+	}
+	return strings.Join(fields, " "), nil
 }
 
 func countBits(field uint64) int64 { return int64(bits.OnesCount64(field &^ starBit)) }
@@ -152,7 +184,9 @@ func (tm *timing) skip(after, until, limit int64) (n, cursor int64) {
 	}
 	perMinute := countBits(tm.spec.Second)
 	perHour := perMinute * countBits(tm.spec.Minute)
-	units := [...]struct{ length, runs int64 }{{day, perHour * countBits(tm.spec.Hour)}, {hour, perHour}, {minute, perMinute}}
+	units := [...]struct{ length, runs int64 }{
+		{day, perHour * countBits(tm.spec.Hour)}, {hour, perHour}, {minute, perMinute},
+	}
 	for n < limit {
 		run := tm.firstRun(t + 1)
 		if run > end {

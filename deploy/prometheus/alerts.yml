@@ -292,3 +292,12 @@ groups:
         annotations:
           summary: "Schedule {{ $labels.schedule }} in virtual host {{ $labels.vhost }} cannot publish"
           next_step: "Run `leveret ctl list_schedules` for the cause."
+
+      - alert: LeveretScheduleRunsMissed
+        expr: >-
+          sum without (instance, result) (increase(rabbitmq_schedule_runs_total{result="missed"}[15m])) > 0
+          unless sum without (instance, result) (increase(rabbitmq_schedule_runs_total{result="published"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "Schedule {{ $labels.schedule }} in virtual host {{ $labels.vhost }} has missed a run"
+          next_step: "Run `leveret ctl list_schedules` for the cause, and `run_schedule` to make up for the run."

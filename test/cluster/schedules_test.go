@@ -3,7 +3,10 @@ package cluster
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -110,7 +113,8 @@ func TestSchedulesSurviveFaultsOfTheirLeader(t *testing.T) {
 		expectText(t, nodes[2].mustRun("ctl", "list_schedules"), "full\tblocked\t2", "quorum\trunning\t2")
 		nodes[2].setSchedule("classic", everySecond("classic", `,"paused":true`))
 		output := nodes[2].mustRun("ctl", "run_schedule classic")
-		extra := slices.DeleteFunc(nodes[0].open().Drain("classic"), func(d amqp.Delivery) bool { return d.MessageId[14] != '4' })
+		extra := slices.DeleteFunc(nodes[0].open().Drain("classic"),
+			func(d amqp.Delivery) bool { return d.MessageId[14] != '4' })
 		expectText(t, output, extra[0].MessageId) // its UUID has version 4
 	})
 }
@@ -181,10 +185,17 @@ func TestScheduleLeavesAnUnavailableTarget(t *testing.T) {
 		nodes[0].open().Declare("s", true, quorumType)
 		nodes[2].open().Declare("pair", true, amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 2})
 		nodes[0].awaitVoterCount("pair", 2)
-		nodes[0].setSchedule("q", everySecond("q", ""))
+		viaHeaders := func(queue string) string { // the same exchange and routing key for both schedules
+			if err := nodes[0].open().QueueBind(queue, "", "amq.headers", false, amqp.Table{"to": queue}); err != nil {
+				t.Fatal(err)
+			}
+			return `{"every":"1s","missed":"all","exchange":"amq.headers","properties":{"headers":{"to":"` + queue + `"}}}`
+		}
+		toPair := viaHeaders("pair")
+		nodes[0].setSchedule("q", viaHeaders("q"))
 		nodes[0].awaitVoterCount(scheduleQueue, 3)
 		nodes[2].Kill()
-		nodes[0].setSchedule("s", everySecond("pair", ""))
+		nodes[0].setSchedule("s", toPair)
 		nodes[0].awaitSchedule("s", func(s scheduleStatus) bool { return s.State == "blocked" })
 		nodes[0].expectEverySecond("q")
 		nodes[0].setSchedule("s", everySecond("s", ""))
@@ -218,6 +229,44 @@ func TestScheduleOfAStandaloneNode(t *testing.T) {
 		nodes[1].awaitVoterCount("q", 3)
 		n.Kill()
 		nodes[1].expectEverySecond("q")
+	})
+}
+
+func TestScheduleLoadedAtBootAllowsAJoin(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "definitions.json")
+		if err := os.WriteFile(file, []byte(`{"vhosts":[{"name":"/"}],"parameters":[{"component":"schedule","vhost":"/",`+
+			`"name":"s","value":{"cron":"@yearly","queue":"q"}}]}`), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		all := prepareContainers(t, 2, "load_definitions = "+file+"\n")
+		startContainers(all...)
+		time.Sleep(time.Second)
+		all[1].run("stop_app", "join_cluster rabbit@mq-0", "start_app")
+	})
+}
+
+func TestScheduleSurvivesTheLossOfItsTable(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startClusterWith(t, 3, fixedLeaders+stampPublishes)
+		awaitVoters(t, nodes)
+		nodes[0].open().Declare("q", true, nil)
+		nodes[2].setSchedule("q", everySecond("q", ""))
+		for i, n := range nodes[:2] {
+			n.awaitVoterCount(scheduleQueue, 3-i)
+			nodes[2].mustRun("queues", "delete_member "+scheduleQueue+" "+n.name(i))
+		}
+		nodes[2].awaitVoterCount(scheduleQueue, 1)
+		nodes[2].awaitRun("q")
+		nodes[2].Kill()
+		for _, n := range nodes[:2] {
+			n.awaitResponse(":15672/api/leveret/attention", "schedule_blocked")
+		}
+		if findings := string(nodes[0].get(":15672/api/leveret/attention")); strings.Count(findings, `"schedule_blocked"`) != 1 {
+			t.Errorf("want the finding once: %s", findings)
+		}
+		nodes[2].forgetThrough(nodes[0])
+		nodes[0].expectEverySecond("q")
 	})
 }
 

@@ -188,6 +188,27 @@ func TestBlockedScheduleDelaysNoOther(t *testing.T) {
 	})
 }
 
+func TestDroppedRunsAreVisible(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		o := servertest.Options{Dir: t.TempDir(), Clock: servertest.NewClock(newYear)}
+		n := start(t, o)
+		n.set("expired", `"every":"1h","queue":"missing","catch-up-window":"2m"`)
+		for _, name := range []string{"paused", "respelled"} {
+			n.set(name, `"cron":"0 * * * *","queue":"missing","missed":"all"`)
+		}
+		n.Advance(150 * time.Minute)
+		n.expectStatus("expired", `blocked 0/2/0 it has missed its last run: queue "missing" does not exist`)
+		n.set("respelled", `"cron":"@hourly","queue":"q","missed":"all"`)
+		n.expectStatus("respelled", "running 2/0/0")
+		n.set("paused", `"cron":"0 * * * *","queue":"q","paused":true`)
+		n.ch.Declare("missing", true, nil)
+		n.Advance(time.Hour)
+		n.expectStatus("expired", "running 1/2/0")
+		n.stop()
+		start(t, o).expectStatus("paused", "paused 0/2/0")
+	})
+}
+
 func TestOverlap(t *testing.T) {
 	onNode(t, func(n *node) {
 		n.expectAs("guest", put+"s", value(`"every":"1m","exchange":"x","overlap":"skip"`), "400", "overlap")
@@ -244,6 +265,12 @@ func TestPermissions(t *testing.T) {
 		n.expectRuns("q", "00:01 00:02 00:03 00:04")
 		n.set("s", allowed) // takes it over
 		n.expectStatus("s", "running 5/0/0")
+
+		grant()
+		n.expectAs("ann", put+"s0", value(allowed), "201")
+		n.call("DELETE users/ann", "")
+		n.call("POST definitions", definitions(1, allowed))
+		n.call("GET leveret/schedules/%2F/s0", "", `"owner":null`)
 
 		grant()
 		n.call("DELETE permissions/%2F/ann", "")

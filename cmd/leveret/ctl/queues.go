@@ -182,7 +182,7 @@ type replicaChange struct {
 	method, action, node string
 }
 
-// queuesWithMembers lists all queues, including the hidden quorum queues that store the state of exchanges.
+// queuesWithMembers lists all queues, including the hidden state queues.
 func (r *run) queuesWithMembers() ([]Table, error) {
 	queues, err := r.list("queues?columns=vhost,name,type,members")
 	if err != nil {
