@@ -242,7 +242,7 @@ var features = combination{ // read-only
 
 	// This command looks for a round with a fault. Its publisher must see returns while the queue is missing.
 	{name: "delete-if-empty", is: tags{"deletes"}, needs: tags{"classic", "publish-amqp"},
-		excludes: tags{forwarded, "expires"}, weight: 2, apply: deleteIfEmpty, permits: &racedDeletion},
+		excludes: tags{forwarded, "expires"}, weight: 3, apply: deleteIfEmpty, permits: &racedDeletion},
 
 	// MQTT clients beside the work queue. They look for the rounds with faults and commands.
 	{name: "wills", apply: wills},
@@ -260,7 +260,7 @@ var features = combination{ // read-only
 	// Kafka's clients and commands on the work stream.
 	{name: "kafka-group", needs: tags{"stream"}, apply: kafkaGroup},
 	{name: "topic-config", needs: tags{"stream"}, apply: configureTopic},
-	{name: "operator-abort", needs: tags{"transactions"}, apply: operatorAborts},
+	{name: "operator-abort", needs: tags{"transactions"}, weight: 2, apply: operatorAborts},
 	// A forwarded message can arrive after its tombstone. A stream with an archive is not compacted.
 	{name: "tombstones", needs: tags{"compaction"}, excludes: tags{forwarded, "archive"}, apply: tombstones,
 		permits: &keyDeleted},
