@@ -127,7 +127,8 @@ func TestEveryPageIsAccessible(t *testing.T) {
 	p := n.openUI("")
 	p.seeShopFindings()
 	p.do(chromedp.Evaluate[chromedp.Void](string(axe) + "; 0"))
-	for _, v := range shopViews() {
+	n.addTasks("mail")
+	for _, v := range append(shopViews(), taskViews("mail")...) {
 		p.emulate(1280, "light")
 		p.showView(v)
 		p.checkPage(v.name + " at 1280 px, light")
@@ -199,7 +200,8 @@ func longNameViews(t *testing.T) (*page, []view) {
 	n.Publish(name, 2, `{"a":[1,{"b":null}],"c":"`+strings.Repeat("x", 3000)+`"}`, "\x00\xff")
 	n.consume(name, name, 1)
 	n.callAPI("PUT", "stream/super-streams/%2F/"+at[:250], `{"partitions":1}`)
-	var all []view
+	n.addTasks(name)
+	all := taskViews(name)
 	for _, hash := range []string{"", "queues", "queues/%2F/" + at, "queues/%2F/" + at + "/unacked",
 		"queues/%2F/" + at + "/settings", "exchanges", "exchanges/%2F/" + at, "map", "connections", "channels", "users",
 		"users/" + at, "vhosts", "vhosts/" + at, "policies", "limits", "definitions"} {

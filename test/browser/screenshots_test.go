@@ -28,7 +28,7 @@ func TestScreenshots(t *testing.T) {
 		login.login("guest", "guest")
 		var all []view
 		for _, hash := range []string{"", "queues", "exchanges", "map", "connections", "users", "vhosts", "policies",
-			"streams", "limits", "definitions", "logs"} {
+			"streams", "tasks", "limits", "definitions", "logs"} {
 			all = append(all, view{name: "empty-" + cmp.Or(hash, "overview"), hash: "#/" + hash})
 		}
 		login.screenshotViews(dir, all)
@@ -40,6 +40,11 @@ func TestScreenshots(t *testing.T) {
 	})
 	t.Run("work", func(t *testing.T) {
 		startWorkQueue(t).openUI("").screenshotViews(dir, workViews())
+	})
+	t.Run("tasks", func(t *testing.T) {
+		n := start(t)
+		n.addTasks("mail")
+		n.openUI("").screenshotViews(dir, taskViews("mail"))
 	})
 	t.Run("topics", func(t *testing.T) {
 		startWithTopic(t).openUI("").screenshotViews(dir, topicViews())

@@ -230,13 +230,15 @@ func findCancelAndReplay(n, viewer *node) {
 	p.fill("Task or message ID", "other") // the actions apply to the search result, not to the text in the field
 	p.click("Cancel messages…")
 	p.see("2 messages will be deleted from tasks without being dead-lettered.")
+	p.click("Also cancel unacknowledged messages")
 	p.see("1 unacknowledged message will be kept")
 	n.publishTask(id, "late arrival", nil)
 	p.click("Cancel 2 messages") // only shows the new count
 	p.click("Cancel 3 messages")
 	p.see("Cancelled 3 messages. Kept 1 message that is being processed.")
 	p.seeRow("Matches", "Finished: cancelled|0|", "|later|View|Replay…")
-	p.seeNo("Cancel messages…")
+	p.seeRow("Matches", "Unacknowledged|1|worker|")
+	p.seeNo("Run now…")
 
 	p.clickNear("done", "Replay…")
 	p.click("Replay 1 message")
@@ -378,7 +380,7 @@ func workViews() []view {
 		{"work-groups", tasksPage + "/groups", func(p *page) { p.seeRow("Longest-blocked groups", "acme|") }},
 		{"work-find", find, func(p *page) { p.see("Found 4 messages.") }},
 		{"work-message", find, openDialog("View")},
-		{"work-cancel", find, func(p *page) { p.click("Cancel messages…"); p.see("Cancel 2 messages") }},
+		{"work-cancel", find, func(p *page) { p.click("Cancel messages…"); p.see("Cancel 3 messages") }},
 		{"work-replay", find, openDialog("Replay…")},
 	}
 }

@@ -22,16 +22,17 @@ export const copyLinkItem = {
 	disabled: copyDisabledReason,
 }
 
+export const shellQuote = (/** @type {string} */ s) => `'${s.replaceAll("'", `'\\''`)}'`
+
 /**
  * Copies a PUT request as a curl command.
  * @param {string} path
  * @param {any} body
  */
 export function copyAsCurl(path, body) {
-	const quote = (/** @type {string} */ s) => `'${s.replaceAll("'", `'\\''`)}'`
 	return copy(
-		`curl -u ${quote(session.name)} -X PUT ${quote(new URL('api/' + path, document.baseURI).href)} -H ` +
-			`content-type:application/json -d ${quote(stringifyJson(body))}`,
+		`curl -u ${shellQuote(session.name)} -X PUT ${shellQuote(new URL('api/' + path, document.baseURI).href)} -H ` +
+			`content-type:application/json -d ${shellQuote(stringifyJson(body))}`,
 		'Copied. curl will prompt for the password.',
 	)
 }

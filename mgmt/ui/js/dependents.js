@@ -4,6 +4,7 @@ import { formatList } from './format.js'
 import { groupPositions, groupsNote } from './kafka-offsets.js'
 import { linksNote } from './links/uses.js'
 import { mqttSession } from './queue-name.js'
+import { isPolicymaker } from './session.js'
 
 /** @typedef {import('./dialogs/bind.js').Binding} Binding */
 
@@ -14,6 +15,21 @@ const mqttClients = (/** @type {string[]} */ queues) =>
 	formatList([...new Set(queues.flatMap(name => mqttSession(name)?.clientId ?? []))])
 
 /**
+ * Names the schedules that publish to a target, or returns "". Only policymakers may list schedules.
+ * @param {string} vhost
+ * @param {(value: Record<string, any>) => boolean} matches
+ */
+async function schedulesNote(vhost, matches) {
+	if (!isPolicymaker()) return ''
+	const path = apiPath`parameters/schedule/${vhost}?columns=name,value`
+	/** @type {{name: string, value: any}[] | null} */
+	const all = await get(path).catch(() => null)
+	if (!all) return 'The affected schedules are unknown.'
+	const names = formatList(all.filter(s => matches(s.value ?? {})).map(s => s.name))
+	return names && `Schedules that will be blocked: ${names}.`
+}
+
+/**
  * @param {string} vhost
  * @param {{name: string, type: string}[]} queues
  * @param {Binding[]} [bindings] those of the queues, if the caller has them
@@ -21,10 +37,11 @@ const mqttClients = (/** @type {string[]} */ queues) =>
 export async function queueDependents(vhost, queues, bindings) {
 	const names = new Set(queues.map(q => q.name))
 	const streams = queues.filter(q => q.type === 'stream').map(q => q.name)
-	const [all, groups, links] = await Promise.all([
+	const [all, groups, links, schedules] = await Promise.all([
 		bindings ?? (streams.length ? /** @type {Promise<Binding[]>} */ (get(apiPath`bindings/${vhost}`)) : []),
 		streams.length ? groupsNote(vhost, streams) : '',
 		linksNote(vhost, u => names.has(u.queue ?? '')),
+		schedulesNote(vhost, v => names.has(v.queue ?? (!v.exchange && v['routing-key']))),
 	])
 	const topics = Map.groupBy(
 		all.filter(b => isPartitionBinding(b) && streams.includes(b.destination)),
@@ -41,6 +58,7 @@ export async function queueDependents(vhost, queues, bindings) {
 		groups,
 		clients && `MQTT clients that lose subscriptions: ${clients}.`,
 		links,
+		schedules,
 	].filter(Boolean)
 }
 
@@ -60,6 +78,7 @@ export async function exchangeDependents(vhost, exchange, bindings) {
 		partitions.length ? groupsNote(vhost, partitions) : '',
 		clients && `MQTT clients that lose subscriptions: ${clients}.`,
 		linksNote(vhost, u => u.exchange === exchange),
+		schedulesNote(vhost, v => v.exchange === exchange),
 	])
 	return notes.filter(Boolean)
 }
@@ -82,6 +101,7 @@ export async function vhostDependents(vhost, queues) {
 		Streams: formatList(streams),
 		'Kafka consumer groups': positions ? formatList([...new Set(positions.map(p => p.group))]) : 'unknown',
 		'MQTT sessions': mqttClients(queues.map(q => q.name)),
+		Schedules: named('schedule'),
 		Shovels: named('shovel'),
 		'Federation upstreams': named('federation-upstream'),
 	}

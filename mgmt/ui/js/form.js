@@ -11,7 +11,7 @@ import { parseJson } from './json.js'
  *   name: string,
  *   label: string,
  *   key?: string,
- *   kind?: 'text' | 'number' | 'password' | 'select' | 'choice' | 'check' | 'area',
+ *   kind?: 'text' | 'number' | 'password' | 'select' | 'choice' | 'check' | 'area' | 'time',
  *   value?: any,
  *   help?: string,
  *   placeholder?: string,
@@ -152,7 +152,8 @@ export function createField(spec) {
 		default:
 			input = h('input', {
 				...commonProps,
-				type: spec.kind === 'password' ? 'password' : 'text',
+				type: spec.kind === 'password' ? 'password' : spec.kind === 'time' ? 'datetime-local' : 'text',
+				step: spec.kind === 'time' && 1,
 				// The numeric keyboard of a phone has neither a minus sign nor letters.
 				inputmode:
 					spec.kind === 'number' && (spec.min ?? 0) >= 0 && !unitExamples[spec.unit ?? ''] ? 'numeric' : null,

@@ -52,6 +52,18 @@ export function formatDuration(ms) {
 	return days < 3 && hours % 24 ? `${pluralize(days, 'day')} ${hours % 24} h` : pluralize(days, 'day')
 }
 
+/**
+ * Formats a measured time, which may be short: "25 ms", "2.5 s", "1 min 30 s".
+ * @param {number} ms
+ */
+export function formatElapsed(ms) {
+	if (!Number.isFinite(ms)) return unknown
+	if (ms < 999.5) return `${Math.round(ms)} ms`
+	if (ms < 59_950) return `${+(ms / 1000).toFixed(1)} s`
+	const s = Math.round(ms / 1000)
+	return formatDuration(ms) + (s < 600 && s % 60 ? ` ${s % 60} s` : '')
+}
+
 /** The periods that a rate limit names by their unit. */
 const periodNames = /** @type {Record<number, string>} */ ({ 1e3: 'second', 6e4: 'minute', 36e5: 'hour', 864e5: 'day' })
 
@@ -70,8 +82,13 @@ export const formatTime = ms => new Date(ms).toLocaleTimeString('en-GB')
 /**
  * Formats a date and time.
  * @param {number} ms since the Unix epoch
+ * @param {string} [timeZone] the default is localZone
  */
-export const formatDateTime = ms => new Date(ms).toLocaleString('sv-SE')
+export const formatDateTime = (ms, timeZone) =>
+	new Date(ms).toLocaleString('sv-SE', timeZone ? { timeZone } : undefined)
+
+/** The name of the browser's time zone. */
+export const localZone = new Intl.DateTimeFormat().resolvedOptions().timeZone
 
 /**
  * Lists the first few names and counts the rest: "a, b, c and 2 more".

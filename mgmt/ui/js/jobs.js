@@ -28,8 +28,10 @@ import { runAction } from './notifications.js'
  * @param {any} params
  * @returns {[string, string]}
  */
-export const verbsFor = params =>
-	params.to === 'nowhere' ? ['Delete', 'Deleted'] : params.copy ? ['Copy', 'Copied'] : ['Move', 'Moved']
+export function verbsFor(params) {
+	if (params.replay) return ['Replay', 'Replayed']
+	return params.to === 'nowhere' ? ['Delete', 'Deleted'] : params.copy ? ['Copy', 'Copied'] : ['Move', 'Moved']
+}
 
 /** @param {Job} j */
 export const describeSkipped = j =>

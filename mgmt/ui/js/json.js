@@ -30,8 +30,25 @@ const isLarge = (/** @type {string} */ token) => /^-?[1-9]\d{15,}$/.test(token) 
 export function parseJson(text) {
 	const rounded = JSON.parse(text)
 	if (!/(?:^|[\s:,[-])\d{16}/.test(text)) return rounded
+	return parseKeeping(text, isLarge)
+}
+
+/**
+ * Like parseJson, but also keeps numbers such as 1.0 as they are written, for data that is passed on to an application.
+ * @param {string} text
+ */
+export function parseExactJson(text) {
+	JSON.parse(text) // refuses malformed numbers
+	return parseKeeping(text, token => token[0] !== '"' && String(+token) !== token)
+}
+
+/**
+ * @param {string} text valid JSON
+ * @param {(token: string) => boolean} isKept
+ */
+function parseKeeping(text, isKept) {
 	return JSON.parse(
-		text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, t => (isLarge(t) ? `"${marker}${t}"` : t)),
+		text.replace(/"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g, t => (isKept(t) ? `"${marker}${t}"` : t)),
 		(_, v) => (typeof v === 'string' && v.startsWith(marker) ? new LargeInteger(v.slice(marker.length)) : v),
 	)
 }
@@ -42,7 +59,7 @@ export function parseJson(text) {
  * @param {number} [indent]
  */
 export const stringifyJson = (value, indent) =>
-	(JSON.stringify(value, null, indent) ?? '').replace(new RegExp(`"${marker}(-?\\d+)"`, 'g'), '$1')
+	(JSON.stringify(value, null, indent) ?? '').replace(new RegExp(`"${marker}([\\d.eE+-]+)"`, 'g'), '$1')
 
 /**
  * Reports whether two values have the same JSON.

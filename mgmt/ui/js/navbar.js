@@ -38,6 +38,8 @@ const manualUrl = 'https://github.com/leveretmq/leveret/blob/main/docs/'
 const manualPages = /** @type {Record<string, [`${string}.md`, string]>} */ ({
 	'': ['operate/troubleshooting.md', 'Troubleshooting'],
 	queues: ['guides/queues.md', 'Queues'],
+	tasks: ['guides/task-history.md', 'Task history'],
+	'tasks/schedules': ['guides/schedules.md', 'Schedules'],
 	streams: ['guides/streams.md', 'Streams'],
 	kafka: ['guides/kafka.md', 'Kafka'],
 	mqtt: ['guides/mqtt.md', 'MQTT'],
@@ -62,7 +64,8 @@ const manualPages = /** @type {Record<string, [`${string}.md`, string]>} */ ({
 
 const helpMenu = () =>
 	menu({ label: 'Help', plain: true }, () => {
-		const topic = manualPages[location.hash.slice(2).split(/[/?]/)[0]]
+		const [path] = location.hash.slice(2).split('?')
+		const topic = manualPages[path] ?? manualPages[path.split('/')[0]]
 		return [
 			'Documentation',
 			Array.isArray(topic) && { text: topic[1], href: manualUrl + topic[0] },

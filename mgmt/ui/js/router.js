@@ -7,6 +7,7 @@ import { scope, updateQuery } from './location.js'
 export const navTabs = [
 	{ name: 'Overview', path: '', key: 'o' },
 	{ name: 'Queues', path: 'queues', key: 'q' },
+	{ name: 'Tasks', path: 'tasks', key: 't' },
 	{ name: 'Streams', path: 'streams', key: 's' },
 	{ name: 'Exchanges', path: 'exchanges', key: 'e' },
 	{ name: 'Connections', path: 'connections', key: 'c' },
@@ -17,6 +18,7 @@ const routes = [
 	{ path: /^$/, tab: 'Overview', load: () => import('./pages/overview.js') },
 	{ path: /^queues$/, tab: 'Queues', load: () => import('./pages/queues.js') },
 	{ path: /^queues\/[^/]+\/[^/]+(\/[a-z-]+)?$/, tab: 'Queues', load: () => import('./pages/queue.js') },
+	{ path: /^tasks(\/(failed|names|schedules|find))?$/, tab: 'Tasks', load: () => import('./pages/tasks.js') },
 	{ path: /^(streams|stream\/super-streams)$/, tab: 'Streams', load: () => import('./pages/streams.js') },
 	{
 		path: /^stream\/super-streams\/[^/]+\/[^/]+(\/(messages|partitions|consumer-groups|settings))?$/,

@@ -1,4 +1,4 @@
-// Global search for queues, topics, groups, exchanges, links, users and connections by a part of their name.
+// Global search for queues, topics, groups, exchanges, schedules, links, users and connections by part of a name.
 import { get } from './api.js'
 import { h, setChildren, svg } from './dom.js'
 import { clientId } from './format.js'
@@ -43,6 +43,13 @@ const searchTargets = [
 		toResult: q => ({ ...q, kind: q.type === 'stream' ? 'Stream' : 'Queue', href: link('queues', q.vhost, q.name) }),
 	},
 	namedTarget('Kafka group', 'leveret/kafka/groups', 'kafka', 'groups'),
+	{
+		kind: 'Schedule',
+		path: 'parameters/schedule',
+		columns: 'name,vhost',
+		toResult: s => ({ ...s, href: `${link('tasks', 'schedules')}?name=${encodeURIComponent(s.name)}` }),
+		isAllowed: isPolicymaker,
+	},
 	{ ...namedTarget('Shovel', 'parameters/shovel', 'dynamic-shovels'), isAllowed: isPolicymaker },
 	{ ...namedTarget('Upstream', 'parameters/federation-upstream', 'federation-upstreams'), isAllowed: isPolicymaker },
 	// The status lists serve monitoring users, who cannot read parameters, and include static shovels.

@@ -55,6 +55,8 @@ export const settingLabels = /** @type {Record<string, string>} */ ({
 	'id-by': 'Message ID',
 	'cancel-by-publish': 'Cancel by publish',
 	'history-stream': 'History stream',
+	'time-histograms': 'Time histograms',
+	'deduplication-header': 'Deduplication header',
 })
 
 /** Keys whose values are in milliseconds. */

@@ -18,7 +18,7 @@ import { isPolicymaker, session } from '../session.js'
  * @param {string} vhost
  * @param {string} pastTense the past participle of the action, such as "Moved"
  */
-function describeDryRun(job, vhost, pastTense) {
+export function describeDryRun(job, vhost, pastTense) {
 	const skipped = describeSkipped(job)
 	const { targets = [], others = 0 } = job
 	if (!job.moved && !skipped) return ['No messages match.']
@@ -59,7 +59,7 @@ function shovelDestinations() {
 	return session.vhosts.length > 1 ? all : all.slice(1)
 }
 
-const alarmNote = () =>
+export const alarmNote = () =>
 	!!live.last?.findings.some(f => f.code === 'alarm') &&
 	h('p', h('b', 'An alarm is in effect, which can hold the move until it clears.'))
 

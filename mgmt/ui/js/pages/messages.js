@@ -18,6 +18,7 @@ import {
 import { menu } from '../menu.js'
 import { confirmDeleteMessage, showMoveDialog } from '../dialogs/move-messages.js'
 import { payloadBytes, payloadView } from '../payload.js'
+import { tasksUrl } from '../tasks/common.js'
 
 /**
  * @typedef {{
@@ -45,6 +46,9 @@ import { payloadBytes, payloadView } from '../payload.js'
  *   partition?: number,
  *   stream?: string,
  *   stored_at?: number,
+ *   task_name?: string | null,
+ *   task_id?: string | null,
+ *   marked?: boolean,
  * }} Message
  */
 
@@ -94,8 +98,17 @@ export function messageDetails(m, ...controls) {
 	const death = lastDeath(m)
 	const p = m.properties
 	const { headers = {}, ...rest } = p
+	const outcome = headers['x-outcome']
 	const details = /** @type {[string, string][]} */ (
 		[
+			m.task_name && ['task', m.task_name],
+			m.task_id && ['task ID', m.task_id],
+			m.marked && ['cancelled', 'yes, it will not be delivered again'],
+			outcome?.result && ['outcome', formatValue(outcome.result)],
+			outcome?.consumer && ['consumer tag', formatValue(outcome.consumer)],
+			...['published', 'delivered', 'finished'].map(
+				event => outcome?.[event + '-at'] > 0 && [event, formatDateTime(outcome[event + '-at'])],
+			),
 			m.stream && ['partition', `${m.partition} (${m.stream}), offset ${formatCount(positionOf(m))}`],
 			m.stored_at && ['stored', formatDateTime(m.stored_at)],
 			['exchange', m.exchange || '(default)'],
@@ -324,6 +337,11 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 	function render(append) {
 		const hasDeadLetters = all.some(lastDeath)
 		const hasKeys = !!topic || (!!start && all.some(kafkaKey))
+		const hasNames = !topic && all.some(m => m.task_name)
+		const hasIds = !topic && all.some(m => m.task_id)
+		// Beside the columns of a task, a routing key that only repeats the queue's name is not worth its space.
+		const hasRoutes = all.some(m => m.routing_key && !(hasNames && m.routing_key === queue))
+		list.classList.toggle('with-tasks', hasNames || hasIds)
 		const isUnacked = state === 'unacked'
 		/** @type {([string, (m: Message) => string, string?] | false)[]} */
 		const candidates = [
@@ -338,6 +356,8 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 						? ['Due', m => (m.due_at ? formatDateTime(m.due_at) : ''), 'date']
 						: !topic && all.some(m => m.age_ms !== null || m.min_age_ms) && ['Age', formatAge],
 			isUnacked && ['Duration', m => (m.held_ms === undefined ? '' : formatDuration(m.held_ms))],
+			hasNames && ['Task', m => m.task_name ?? '', 'key'],
+			hasIds && ['ID', m => m.task_id ?? '', 'key'],
 			hasKeys && ['Key', kafkaKey, 'key'],
 			hasDeadLetters
 				? [
@@ -345,7 +365,7 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 						m => (lastDeath(m) ? `${lastDeath(m).reason}, ${lastDeath(m)['routing-keys']?.[0] ?? ''}` : ''),
 						'key',
 					]
-				: !hasKeys && all.some(m => m.routing_key) && ['Routing key', m => m.routing_key, 'key'],
+				: !hasKeys && hasRoutes && ['Routing key', m => m.routing_key, 'key'],
 			all.some(m => m.properties.priority) && ['Priority', m => String(m.properties.priority ?? 0)],
 			['Body', bodyPreview, 'body'],
 			['Size', m => formatSize(m.payload_bytes), 'num'],
@@ -438,6 +458,9 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 			detail,
 			messageDetails(
 				m,
+				!!m.task_id &&
+					state !== 'stream' &&
+					h('a.button.small', { href: tasksUrl('find', { id: m.task_id, in: queue }) }, 'Manage task'),
 				h('button.small', { onclick: () => showRepublishDialog(vhost, m.stream ?? queue, m) }, 'Republish'),
 				state === 'ready' &&
 					menu({ label: '⋯', name: 'Message actions', plain: true }, () => messageMenuItems(m)).element,

@@ -1,17 +1,26 @@
-// The "Find by ID" tab of a queue. It finds the messages with an ID in the queue and in its history stream, cancels
-// those that wait, and replays finished ones.
+// The "Find by ID" tab of a queue, and a result of the Tasks page's search. It finds the messages with an ID in the
+// queue and in its history stream, reschedules or cancels unfinished ones, and replays finished ones.
 import { ApiError, apiPath, get, request } from '../api.js'
 import { showDialog } from '../dialog.js'
 import { h, setText } from '../dom.js'
-import { formatCount, formatDateTime, formatSize, formatTime, pluralize } from '../format.js'
+import {
+	formatCount,
+	formatDateTime,
+	formatDuration,
+	formatList,
+	formatSize,
+	formatTime,
+	localZone,
+	pluralize,
+} from '../format.js'
 import { runRedrive } from '../jobs.js'
 import { poll } from '../live.js'
 import { liveTable } from '../live-table.js'
-import { updateQuery } from '../location.js'
+import { link, updateQuery } from '../location.js'
 import { notify } from '../notifications.js'
 import { bodyPreview, messageDetails } from './messages.js'
 import { payloadBytes } from '../payload.js'
-import { hasPermission } from '../session.js'
+import { hasPermission, session } from '../session.js'
 
 /**
  * outcome is null while the message is in the queue. Otherwise seq is its position in the history stream.
@@ -33,25 +42,46 @@ import { hasPermission } from '../session.js'
 
 const maxMatches = 50 // in the queue, and again in the history stream
 const maxCountedMatches = 500 // the highest limit of the API
-const maxBodyBytes = 16_000
+export const maxBodyBytes = 16_000
 
-/** The badge of each state in the queue, and of each result in the history stream. */
+/** The badge of each state in the queue. */
 const badges = /** @type {Record<string, [string, string]>} */ ({
 	scheduled: ['note', 'Scheduled'],
 	ready: ['idle', 'Ready'],
 	retrying: ['note', 'Waiting for retry'],
 	unacknowledged: ['idle', 'Unacknowledged'],
 	finished: ['idle', 'Finishing'],
-	acked: ['ok', 'Finished: acknowledged'],
-	rejected: ['warn', 'Finished: rejected'],
-	expired: ['warn', 'Finished: expired'],
-	maxlen: ['warn', 'Finished: length limit'],
-	delivery_limit: ['warn', 'Finished: delivery limit'],
-	cancelled: ['idle', 'Finished: cancelled'],
 })
 
+/** The badge of each result in the history stream. Failures are warnings. */
+export const resultBadges = /** @type {Record<string, [string, string]>} */ ({
+	acked: ['ok', 'Acknowledged'],
+	rejected: ['warn', 'Rejected'],
+	expired: ['warn', 'Expired'],
+	maxlen: ['warn', 'Length limit'],
+	delivery_limit: ['warn', 'Delivery limit'],
+	cancelled: ['idle', 'Cancelled'],
+})
+
+/**
+ * @param {Match} m
+ * @returns {[string, string]}
+ */
+function badgeOf(m) {
+	if (m.marked && m.state === 'unacknowledged') return ['note', 'Unacknowledged, cancelled']
+	if (!m.outcome) return badges[m.state] ?? ['idle', m.state]
+	const [severity, label] = resultBadges[m.outcome.result] ?? ['idle', m.outcome.result]
+	return [severity, `Finished: ${label.toLowerCase()}`]
+}
+
 /** @param {Match} m */
-const isCancellable = m => ['scheduled', 'ready', 'retrying'].includes(m.state)
+const isDelayed = m => m.state === 'scheduled' || m.state === 'retrying'
+
+/** @param {Match} m */
+const isWaiting = m => m.state === 'ready' || isDelayed(m)
+
+/** @param {Match} m */
+const isMarkable = m => m.state === 'unacknowledged' && !m.marked
 
 /** @param {Match} m */
 const describeTime = m =>
@@ -79,11 +109,11 @@ const messagesPath = ({ vhost, queue, id }, params) =>
  * @param {AbortSignal} signal
  * @returns {Promise<Found>}
  */
-const find = (s, limit, bodyBytes, signal) =>
+export const find = (s, limit, bodyBytes, signal) =>
 	get(messagesPath(s, { limit: String(limit), truncate: String(bodyBytes) }), { signal })
 
 /**
- * Cancels the waiting messages with an ID after a confirmation, which shows how many there are now.
+ * Cancels the unfinished messages with an ID after a confirmation, which shows how many there are now.
  * @param {Search} s
  */
 const confirmCancel = s =>
@@ -93,28 +123,97 @@ const confirmCancel = s =>
 		confirm: 'Cancel messages',
 		cancelLabel: 'Keep messages',
 		body: h('p.code.preview', s.id),
-		async review(_, signal) {
+		fields: [{ name: 'held', label: 'Also cancel unacknowledged messages', kind: 'check', value: true }],
+		async review(v, signal) {
 			const found = await find(s, maxCountedMatches, 0, signal)
 			const queued = found.items.filter(m => !m.outcome)
-			const waiting = queued.filter(isCancellable).length
-			const held = queued.filter(m => m.state === 'unacknowledged').length
-			const isPartial = found.truncated && queued.length >= maxCountedMatches
-			if (!waiting && !isPartial) return { content: 'No message with this ID is waiting.', blocked: true }
-			const count = pluralize(waiting, 'message') + (isPartial ? ' or more' : '')
+			const waiting = queued.filter(isWaiting).length
+			const held = queued.filter(isMarkable).length
+			const total = waiting + (v.held ? held : 0)
+			const more = found.truncated && queued.length >= maxCountedMatches ? ' or more' : ''
+			if (!total && !more) return { content: 'No message with this ID is waiting.', blocked: true }
+			const deleted = `${pluralize(waiting, 'message')}${more} will be deleted from ${s.queue}`
+			const fate = v.held
+				? [
+						'will not be delivered again. ',
+						h('b', 'A running worker still processes a task that it has received.'),
+						' In Celery, only revoke prevents that.',
+					]
+				: 'will be kept.'
 			return {
 				content: [
-					h('p', `${count} will be deleted from ${s.queue} without being dead-lettered.`),
-					held > 0 && h('p', `${pluralize(held, 'unacknowledged message')} will be kept.`),
+					(waiting > 0 || more) && h('p', `${deleted} without being dead-lettered.`),
+					held > 0 && h('p', `${pluralize(held, 'unacknowledged message')} `, fate),
 				],
-				confirm: `Cancel ${count}`,
-				key: isPartial ? 'many' : count,
+				confirm: `Cancel ${pluralize(total, 'message')}${more}`,
+				key: more || String(total),
 			}
 		},
-		async onSubmit() {
-			const { cancelled, held } = await request('DELETE', messagesPath(s))
-			const kept = ` Kept ${pluralize(held, 'message')} that ${held === 1 ? 'is' : 'are'} being processed.`
-			notify(`Cancelled ${pluralize(cancelled, 'message')}.${held ? kept : ''}`)
+		async onSubmit(v) {
+			const path = messagesPath(s, v.held ? { held: 'cancel' } : {})
+			const { cancelled, held, marked = 0 } = await request('DELETE', path)
+			const kept = held - marked
+			const sentences = [
+				(cancelled || !marked) && `Cancelled ${pluralize(cancelled, 'message')}.`,
+				marked && `${pluralize(marked, 'unacknowledged message')} will not be delivered again.`,
+				kept && `Kept ${pluralize(kept, 'message')} that ${kept === 1 ? 'is' : 'are'} being processed.`,
+			]
+			notify(sentences.filter(Boolean).join(' '))
 		},
+	})
+
+/**
+ * @param {Search} s
+ * @param {number | 'now'} at
+ */
+async function reschedule({ vhost, queue, id }, at) {
+	const path = apiPath`leveret/queues/${vhost}/${queue}/messages/reschedule?id=${id}`
+	const { rescheduled, unchanged, held } = await request('POST', path, { at })
+	const count = pluralize(rescheduled, 'message')
+	const rest = unchanged + held ? ` ${pluralize(unchanged + held, 'other message')} did not change.` : ''
+	if (!rescheduled) notify('Nothing was changed, because no message with this ID is scheduled.', { error: true })
+	else if (at === 'now') notify(`Released ${count} for delivery.${rest}`)
+	else notify(`Rescheduled ${count} to ${formatDateTime(at)}.${rest}`)
+}
+
+/** @param {Search} s */
+const confirmRunNow = s =>
+	showDialog({
+		title: 'Run the messages with this ID now?',
+		confirm: 'Run now',
+		body: [
+			h('p.code.preview', s.id),
+			h('p', `Scheduled messages will join the end of ${s.queue}. Messages that wait for a retry will be ready.`),
+		],
+		onSubmit: () => reschedule(s, 'now'),
+	})
+
+/**
+ * @param {Search} s
+ * @param {number} dueAt the current due time
+ */
+const showRescheduleDialog = (s, dueAt) =>
+	showDialog({
+		title: 'Reschedule the messages with this ID',
+		confirm: 'Reschedule',
+		body: h('p.code.preview', s.id),
+		fields: [
+			{
+				name: 'at',
+				label: 'Due time',
+				kind: 'time',
+				required: true,
+				value: formatDateTime(dueAt),
+				help: `In ${localZone}. Only scheduled messages change, and they keep their expiration time.`,
+			},
+		],
+		async review({ at }) {
+			if (!at) return {}
+			const wait = Date.parse(at) - Date.now()
+			if (wait > 0) return { content: `Due in ${formatDuration(wait)}.` }
+			return { content: 'This time has passed, so the messages will be delivered immediately.', key: 'past' }
+		},
+		onSubmit: ({ at }) => reschedule(s, Date.parse(at)),
 	})
 
 /**
@@ -145,10 +244,14 @@ const confirmReplay = ({ vhost, queue, id }, stream, m) =>
 		},
 	})
 
-/** @param {Match} m */
-const showMessage = m =>
+/**
+ * @param {import('./messages.js').Message} m
+ * @param {import('../dom.js').Child} [footer]
+ */
+export const showMessage = (m, footer) =>
 	showDialog({
-		title: 'Message',
+		title: m.task_name ?? 'Message',
+		footer,
 		confirm: 'Close',
 		wide: true,
 		body: h(
@@ -162,31 +265,43 @@ const showMessage = m =>
 	})
 
 /**
- * Returns what a search has left out, and why an action is missing.
+ * Returns what a search could not examine.
  * @param {Found} found
- * @param {boolean} mayReplay
  */
-const notesOn = ({ items, truncated, unindexed, history, warning }, mayReplay) =>
+export const searchGaps = ({ unindexed, history, warning }) =>
 	[
 		warning && `${warning}.`,
-		truncated && `More messages match. Up to ${maxMatches} queued and ${maxMatches} finished messages are shown.`,
 		unindexed > 0 && `${pluralize(unindexed, 'message')} from before the setting id-by cannot be found by ID.`,
 		!history && 'Finished messages are not recorded, because the queue has no history-stream.',
 		history?.error && `Finished messages were not searched: ${history.error}.`,
 		!!history?.unindexed &&
 			`${pluralize(history.unindexed, 'message')} in ${history.stream} could not be searched yet. Search again.`,
-		!mayReplay && items.some(m => m.outcome) && 'Replay requires the write permission on this queue.',
+	].filter(Boolean)
+
+/**
+ * Returns what a search has left out, and why an action is missing.
+ * @param {Found} found
+ * @param {boolean} mayWrite
+ */
+const notesOn = (found, mayWrite) =>
+	[
+		found.truncated &&
+			`More messages match. Up to ${maxMatches} queued and ${maxMatches} finished messages are shown.`,
+		...searchGaps(found),
+		!mayWrite && found.items.some(m => m.outcome) && 'Replay requires the write permission on this queue.',
+		!mayWrite && found.items.some(isDelayed) && 'Rescheduling requires the write permission on this queue.',
 	].filter(Boolean)
 
 /**
  * Renders the tab. It repeats the search while a match is in the queue, so that the user can follow a task.
  * @param {string} vhost
  * @param {string} queue
- * @param {() => void} onChange is called after a cancellation or a replay
+ * @param {() => void} onChange is called after each action
  * @param {AbortSignal} signal
+ * @param {string} [fixedId] replaces the search field with the name of the queue
  */
-export function messageFinder(vhost, queue, onChange, signal) {
-	const mayReplay = hasPermission('write', vhost, queue)
+export function messageFinder(vhost, queue, onChange, signal, fixedId) {
+	const mayWrite = hasPermission('write', vhost, queue)
 	let current = /** @type {Search} */ ({ vhost, queue, id: '' })
 	let found = /** @type {Found | null} */ (null) // the result for current
 	let isFollowing = false
@@ -209,24 +324,26 @@ export function messageFinder(vhost, queue, onChange, signal) {
 	const status = h('p.caption', { role: 'status' })
 	const searchedAt = h('p.caption')
 	const notes = h('p.footnote')
-	const cancelButton = h(
-		'button.danger',
-		{ type: 'button', onclick: () => confirmCancel(current).then(refreshIf) },
-		'Cancel messages…',
-	)
+	/** @type {(label: string, open: (s: Search) => Promise<boolean>) => HTMLElement} */
+	const action = (label, open) => h('button', { type: 'button', onclick: () => open(current).then(refreshIf) }, label)
+	const firstScheduled = () => found?.items.find(m => m.state === 'scheduled')
+	const runButton = action('Run now…', confirmRunNow)
+	const rescheduleButton = action('Reschedule…', s => showRescheduleDialog(s, firstScheduled()?.due_at ?? Date.now()))
+	const cancelButton = action('Cancel messages…', confirmCancel)
+	cancelButton.classList.add('danger')
 	const table = liveTable({
 		title: 'Matches',
 		empty: '',
 		key: (/** @type {Match} */ m) => `${m.outcome ? 'history' : 'queue'} ${m.seq}`,
 		columns: [
-			['State', m => badges[m.outcome?.result ?? m.state] ?? ['idle', 'Finished']],
+			['State', badgeOf],
 			// The node does not report the attempts of a message on its way to the history stream.
 			['Attempts#', m => (m.state === 'finished' && !m.outcome ? '–' : formatCount(m.attempts))],
 			['Consumer', describeConsumer],
 			['Time', describeTime],
 			['Body', m => bodyPreview(m).slice(0, 80)],
 			['', m => ({ text: 'View', onClick: () => showMessage(m) })],
-			mayReplay && [
+			mayWrite && [
 				'',
 				m => {
 					const stream = m.outcome && found?.history?.stream
@@ -246,10 +363,14 @@ export function messageFinder(vhost, queue, onChange, signal) {
 		const items = result?.items ?? []
 		setText(status, text)
 		setText(searchedAt, result ? `As of ${formatTime(Date.now())}.` : '')
-		setText(notes, result ? notesOn(result, mayReplay).join(' ') : '')
+		setText(notes, result ? notesOn(result, mayWrite).join(' ') : '')
 		table.show(items)
 		table.element.hidden = !items.length
-		cancelButton.hidden = !items.some(isCancellable)
+		const names = formatList([...new Set(items.flatMap(m => m.task_name ?? []))])
+		setText(/** @type {Element} */ (table.element.querySelector('h2')), names || 'Matches')
+		runButton.hidden = !mayWrite || !items.some(isDelayed)
+		rescheduleButton.hidden = !mayWrite || !firstScheduled()
+		cancelButton.hidden = !items.some(m => isWaiting(m) || isMarkable(m))
 	}
 
 	async function search() {
@@ -268,12 +389,14 @@ export function messageFinder(vhost, queue, onChange, signal) {
 	}
 
 	function startSearch() {
-		current = { vhost, queue, id: input.value }
+		current = { vhost, queue, id: fixedId ?? input.value }
 		isFollowing = false
 		show(null, 'Searching…')
 		search()
 	}
 
+	const queueLink = h('a', { href: link('queues', vhost, queue) }, queue)
+	const queueName = h('p', 'Queue ', queueLink, session.vhosts.length > 1 && ` in ${vhost}`)
 	const form = h(
 		'form.tools',
 		{
@@ -283,11 +406,12 @@ export function messageFinder(vhost, queue, onChange, signal) {
 				startSearch()
 			},
 		},
-		input,
-		h('button', { type: 'submit' }, 'Find'),
+		fixedId ? queueName : [input, h('button', { type: 'submit' }, 'Find')],
 		status,
 		searchedAt,
 		h('span.gap'),
+		runButton,
+		rescheduleButton,
 		cancelButton,
 	)
 	startSearch()

@@ -30,6 +30,7 @@ import { createTabs } from '../tabs.js'
 import { trafficCharts } from '../traffic.js'
 import { messageFinder } from './queue-find.js'
 import { groupTables } from './queue-groups.js'
+import { timeCharts } from './queue-times.js'
 import { workSummary } from './queue-work.js'
 import { streamClients } from './stream-clients.js'
 
@@ -217,7 +218,10 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		summary.element,
 	)
 
-	const renderCharts = (/** @type {AbortSignal} */ s) => trafficCharts(s, apiPath`queues/${vhost}/${name}`)
+	const times = timeCharts()
+	times.show(q.time_histograms)
+	const renderCharts = (/** @type {AbortSignal} */ s) =>
+		h('div', trafficCharts(s, apiPath`queues/${vhost}/${name}`), !isStream && times.element)
 	/** Returns the number of messages that wait for a delayed retry. */
 	const retryCount = () => (q.messages_delayed ?? 0) - (q.messages_scheduled ?? 0)
 	const deadLetterCount = () => Math.max(q.messages - q.messages_ready - q.messages_unacknowledged - retryCount(), 0)
@@ -295,6 +299,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		q = current
 		superStream = bindings.find((/** @type {any} */ b) => 'x-stream-partition-order' in b.arguments)?.source
 		summary.show(q)
+		times.show(q.time_histograms)
 		tabs.update()
 		if (!isDown(q)) {
 			tabs.setCount('scheduled', q.messages_scheduled)
