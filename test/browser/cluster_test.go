@@ -85,7 +85,7 @@ func TestCluster(t *testing.T) {
 	p.navigate("#/")
 	p.see("n1@127.0.0.1 is down; 1 queue unavailable.")
 	p.navigate("#/queues")
-	p.see("Node down")
+	p.seeRow("Queues", "|there|", "Node down") // the overview has this text too
 	p.click("Select visible rows")
 	p.click("Delete…")
 	p.see("1 message will be deleted. The message count of 1 unavailable queue is unknown.")
