@@ -187,6 +187,24 @@ func (d *dedupCache) evict(now int64) {
 	}
 }
 
+// sweepDelay is how long an expired key may wait for a publish to evict it. It lets one tick evict many keys.
+const sweepDelay = int64(10 * time.Second)
+
+// deadline returns when sweep is due, or noDeadline. d may be nil.
+func (d *dedupCache) deadline() int64 {
+	if d == nil || d.ttl == 0 || d.window.n == 0 {
+		return noDeadline
+	}
+	return d.window.front().at + d.ttl + sweepDelay
+}
+
+// sweep frees expired keys while nothing is published, as during an alarm that the keys themselves have caused.
+func (d *dedupCache) sweep(now int64) {
+	if d.evict(now); d.window.n == 0 {
+		d.seen = map[string]keyInfo{} // a map never shrinks
+	}
+}
+
 // restore is add for recovery. Messages may arrive in any order, because the log moves old records
 // to its end, so the window is unsorted until sortWindow is called.
 func (d *dedupCache) restore(seq uint64, key string, at int64) {

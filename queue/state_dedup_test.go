@@ -457,3 +457,21 @@ func TestDedupPolicySettings(t *testing.T) {
 	equal(t, []int{stricter(nil), stricter(dedupPolicy(dedupProperty, time.Second)),
 		stricter(dedupPolicy(dedupProperty, time.Hour)), stricter(dedupPolicy("a", time.Minute))}, "[0 0 1 1]")
 }
+
+// A memory alarm blocks publishers, so it would never clear if only a publish evicted keys.
+func TestIdleQueueFreesExpiredKeys(t *testing.T) {
+	for _, staysOn := range []bool{true, false} {
+		f, policy := newFixture(t, true, nil), dedupPolicy("a", time.Hour)
+		f.setPolicy(policy)
+		f.send("first", "a", 1)
+		f.sched.advance(30 * time.Minute)
+		f.send("second", "a", 2)
+		f.drain()
+		policy["message-deduplication"] = staysOn
+		f.setPolicy(policy)
+		for _, want := range []string{"[1 1]", "[0 0]"} {
+			f.sched.advance(31 * time.Minute)
+			equal(t, []int{len(f.q.state.dedup.seen), f.log.liveRefs()}, want)
+		}
+	}
+}

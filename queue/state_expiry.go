@@ -55,6 +55,9 @@ func (s *state) tick(now int64, fx *effects) {
 	if s.work != nil {
 		s.tickWork(fx)
 	}
+	if s.dedup.deadline() <= now {
+		s.dedup.sweep(now)
+	}
 	s.deadLetters.retry(now, fx)
 	s.trimToLimit(now, fx)
 	if s.timed > 0 {
@@ -85,7 +88,7 @@ func (s *state) queueDeadline() int64 {
 // Deadline returns when the next doTick is due, in nanoseconds since the queue's epoch, or
 // noDeadline if nothing is scheduled.
 func (s *state) Deadline() int64 {
-	at := s.queueDeadline()
+	at := min(s.queueDeadline(), s.dedup.deadline())
 	if s.work != nil {
 		at = min(at, s.workDeadline())
 	}
@@ -119,7 +122,7 @@ func (s *state) Deadline() int64 {
 func (s *state) needsClock() bool {
 	c := &s.config
 	return s.timed > 0 || c.TTL >= 0 || c.Expires > 0 || c.Retry != nil || s.delayed > 0 || s.hasRequests ||
-		s.deadLetters.nextRetry != 0 || c.Dedup != nil && c.Dedup.TTL > 0 || s.work != nil
+		s.deadLetters.nextRetry != 0 || s.dedup != nil && s.dedup.ttl > 0 || s.work != nil
 }
 
 // expireAnywhere implements expire for a queue with x-expire-anywhere. It expires ready messages in
