@@ -64,7 +64,7 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 		if o.Seqs, err = parseSeqs(f["seq"]); err != nil {
 			return o, err
 		}
-		if o.Replay, err = parseReplayFilter(f); err != nil {
+		if o.Replay, err = parseReplayFilter(f, raw); err != nil {
 			return o, err
 		}
 		table, err := f.getTable("headers")

@@ -1,10 +1,19 @@
 package mgmt
 
-import "github.com/leveretmq/leveret/history"
+import (
+	"encoding/json"
+
+	"github.com/leveretmq/leveret/history"
+)
 
 // parseReplayFilter parses the members of a redrive's filter that select finished messages. It returns
-// nil if there are none.
-func parseReplayFilter(b jsonBody) (*history.Filter, error) {
+// nil if there are none. raw is the source of b, and still has the members that are null.
+func parseReplayFilter(b jsonBody, raw json.RawMessage) (*history.Filter, error) {
+	// Lists and totals show null for a task without a name. As an absent filter, that would select every message.
+	var given jsonBody
+	if json.Unmarshal(raw, &given) == nil && string(given["name"]) == "null" {
+		return nil, badField("filter.name", "must not be null; select tasks without a name by filter.seq")
+	}
 	var f history.Filter
 	for name, to := range map[string]*string{"id": &f.ID, "queue": &f.Queue, "result": &f.Result, "name": &f.Name,
 		"name_by": (*string)(&f.NameBy)} {

@@ -316,6 +316,7 @@ func TestTaskRequestsAreChecked(t *testing.T) {
 		{"guest", "POST", queues + "h/redrive", `{"replay":true,"filter":{"id":""}}`, 400, "filter.id"},
 		{"guest", "POST", queues + "h/redrive", `{"filter":{"result":"lost"}}`, 400, "delivery_limit"},
 		{"guest", "POST", queues + "h/redrive", `{"filter":{"name":""}}`, 400, "filter.name"},
+		{"guest", "POST", queues + "h/redrive", `{"replay":true,"filter":{"name": null}}`, 400, "filter.name"},
 		{"guest", "POST", queues + "h/redrive", `{"filter":{"name_by":"type"}}`, 400, "requires filter.name"},
 		{"worker", "GET", queues + "h/tasks", "", 401, ""},
 		{"worker", "GET", queues + "h/tasks/totals", "", 401, ""},
