@@ -62,3 +62,18 @@ func TestFinishedTasks(t *testing.T) {
 		}
 	}
 }
+
+func TestReplayIsNoDuplicate(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{})
+	b.declareTasks(amqp.Table{})
+	b.must(t, "PUT", "/api/policies/%2F/once", `{"pattern":"","definition":
+		{"message-deduplication":true,"deduplication-header":"message-id","cache-ttl":"1h"}}`)
+	task := amqp.Publishing{MessageId: "1", DeliveryMode: amqp.Persistent}
+	b.submit(task)
+	b.finish(rejectTask)
+	b.awaitFound("1", "rejected 1")
+	b.submit(task)
+	checkText(t, "published again", fmt.Sprint(b.Ready("q")), "0 true")
+	b.replay(`{"filter":{"result":"failed"}}`)
+	checkText(t, "replayed", b.itemFields("q/messages", "task_id"), "1")
+}
