@@ -172,6 +172,15 @@ func (r QueueRef) Length() int { return new(r.q.localOrProxy().Stats()).Length()
 // Settings returns the queue's current settings.
 func (r QueueRef) Settings() queue.Settings { return r.q.localOrProxy().Settings() }
 
+// DefinedSettings returns the result of the queue's arguments and policies. Unlike Settings, it includes the policies
+// if another node hosts the queue.
+func (r QueueRef) DefinedSettings() queue.Settings {
+	r.vw.mu.RLock()
+	defer r.vw.mu.RUnlock()
+	args := r.q.Arguments()
+	return args.WithPolicy(r.q.applied.settings())
+}
+
 // RunsHere reports whether this node hosts or leads the queue.
 func (r QueueRef) RunsHere() bool { return r.q.localQueue() != nil }
 

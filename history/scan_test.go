@@ -102,6 +102,15 @@ func TestListedNameWorksAsFilter(t *testing.T) {
 	}
 }
 
+func TestTypeOfAConvertedBodyIsNoName(t *testing.T) {
+	for typ, want := range map[string]string{"resize": "resize", "amqp-1.0": "key"} {
+		p := message.Properties{Flags: message.FlagType, Type: typ}
+		if got := Name(&queue.Content{Route: []byte("\x00\x03key"), Props: p.Append(nil)}, ""); got != want {
+			t.Errorf("the name is %q, want %q", got, want)
+		}
+	}
+}
+
 func TestTotals(t *testing.T) {
 	var totals Totals
 	for i := range MaxNames + 2 {

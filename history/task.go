@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/selector"
 )
@@ -22,7 +23,10 @@ func DeclaredName(c *queue.Content) string {
 	if name := selectName(c, celeryTask); name != "" {
 		return name
 	}
-	return selectName(c, "type")
+	if name := selectName(c, "type"); name != convert.EncodedType { // which the broker sets
+		return name
+	}
+	return ""
 }
 
 // Name returns the name under which a finished message is listed and replayed, or "". If by is empty, that is the

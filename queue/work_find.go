@@ -69,16 +69,12 @@ func (q *Queue) Find(ctx context.Context, id string, limit, truncate int) (r Fin
 	return r, err
 }
 
-// Unfinished returns q's x-id-by, and those of the IDs for which a message is waiting or unacknowledged. It reads the
-// index once for all of them. by is empty if the queue has no x-id-by. See also Queue.Find.
-func Unfinished(ctx context.Context, q *Queue, ids []string) (by selector.Selector, found []string, err error) {
-	q.WithLock(func() {
-		if by, err = q.idSelector(); !q.closed {
-			err = nil
-		}
-	})
-	if by == "" {
-		return "", nil, err
+// Unfinished returns those of the IDs for which a message is waiting or unacknowledged. It reads the index once for all
+// of them. See also Queue.Find.
+func Unfinished(ctx context.Context, q *Queue, ids []string) (found []string, err error) {
+	var by selector.Selector
+	if q.WithLock(func() { by, err = q.idSelector() }); err != nil {
+		return nil, err
 	}
 	wanted := map[string]uint64{}
 	for _, id := range ids {
@@ -93,7 +89,7 @@ func Unfinished(ctx context.Context, q *Queue, ids []string) (by selector.Select
 		}
 		return len(wanted) > 0
 	})
-	return by, found, err
+	return found, err
 }
 
 // CancelByID removes the ready, scheduled and retrying messages with the given ID that were

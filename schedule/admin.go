@@ -132,6 +132,7 @@ type Status struct {
 	broker.StoredSchedule
 	Counts
 	Node    string // that runs it; "" if none has responded, and Counts is unknown
+	m       *Manager
 	blocked string
 	parse   func() (*definition, error)
 }
@@ -142,7 +143,8 @@ const NoLeader = "no node runs the schedules of this virtual host, because their
 
 // State returns running, paused, blocked or invalid, and the cause of the last two.
 func (s *Status) State() (state, cause string) {
-	switch d, err := s.parse(); {
+	d, err := s.parse()
+	switch {
 	case err != nil:
 		return "invalid", err.Error()
 	case d.paused:
@@ -151,6 +153,9 @@ func (s *Status) State() (state, cause string) {
 		return "blocked", NoLeader
 	case s.blocked != "":
 		return "blocked", s.blocked
+	}
+	if err := s.m.checkIndex(d); err != nil { // the first run, which would reveal this, may be days away
+		return "blocked", err.Error()
 	}
 	return "running", ""
 }
@@ -196,7 +201,7 @@ func (m *Manager) describe(ctx context.Context, names map[string][]string, only 
 		byID := map[uint64]*Status{}
 		for _, name := range slices.Sorted(slices.Values(names[vhost])) {
 			if stored, err := m.b.Schedules.Get(vhost, name); err == nil {
-				s := &Status{StoredSchedule: stored}
+				s := &Status{StoredSchedule: stored, m: m}
 				s.parse = sync.OnceValues(func() (*definition, error) { return parseStored(s.StoredSchedule) })
 				if all = append(all, s); s.ID != 0 {
 					byID[s.ID], pending[vhost] = s, byID

@@ -103,7 +103,9 @@ func (o object) chooses(key, standard, other string) bool {
 }
 
 func (o object) duration(key string, least time.Duration) time.Duration {
-	d, err := units.ParseDuration(o.text(key))
+	var text string
+	o.read(key, `a string with a unit, such as "300s"`, &text)
+	d, err := units.ParseDuration(text)
 	if err != nil || d < least || d%time.Second != 0 {
 		o.fail(key, "expected a duration of whole seconds from %v, such as 90s, 15m or 1h30m", least)
 		return least
@@ -147,8 +149,7 @@ func parse(p meta.Parameter) (_ *definition, err error) {
 	d := &definition{vhost: p.VHost, name: p.Name, keep: 1, window: defaultWindow.Milliseconds()}
 	d.readTiming(o)
 	d.readTarget(o)
-	d.readBody(o)
-	d.readProperties(o)
+	d.readProperties(o, d.readBody(o))
 	if o.chooses("missed", "latest", "all") {
 		d.keep = maxCatchUp
 	}
@@ -220,7 +221,8 @@ func (d *definition) readTarget(o object) {
 	}
 }
 
-func (d *definition) readBody(o object) {
+// readBody returns the headers from which Celery takes the arguments for its logs and events.
+func (d *definition) readBody(o object) (defaults message.Table) {
 	if !o.has("celery") {
 		var err error
 		if text := o.text("payload"); !o.chooses("payload-encoding", "string", "base64") {
@@ -228,7 +230,7 @@ func (d *definition) readBody(o object) {
 		} else if d.body, err = base64.StdEncoding.DecodeString(text); err != nil {
 			o.fail("payload", "%v", err)
 		}
-		return
+		return nil
 	}
 	o.refuse("cannot be combined with celery, which sets the body", "payload", "payload-encoding")
 	c := o.object("celery")
@@ -238,11 +240,13 @@ func (d *definition) readBody(o object) {
 	}
 	c.read("args", "an array", new([]json.RawMessage))
 	c.object("kwargs")
-	d.body = fmt.Appendf(nil, "[%s,%s,{}]", cmp.Or(string(c.members["args"]), "[]"),
-		cmp.Or(string(c.members["kwargs"]), "{}"))
+	args, kwargs := cmp.Or(string(c.members["args"]), "[]"), cmp.Or(string(c.members["kwargs"]), "{}")
+	d.body = fmt.Appendf(nil, "[%s,%s,{}]", args, kwargs)
+	return message.Table{{Name: "argsrepr", Value: fmt.Sprintf("%.1024s", args)},
+		{Name: "kwargsrepr", Value: fmt.Sprintf("%.1024s", kwargs)}}
 }
 
-func (d *definition) readProperties(o object) {
+func (d *definition) readProperties(o object, defaults message.Table) {
 	given := o.object("properties")
 	given.refuse("the schedule sets it for each run; remove it", "message_id", "timestamp")
 	given.refuse("a schedule has no authenticated user; remove it", "user_id")
@@ -264,6 +268,11 @@ func (d *definition) readProperties(o object) {
 		p.ContentType, p.ContentEncoding = "application/json", "utf-8"
 		p.Flags |= message.FlagContentType | message.FlagContentEncoding
 		reserved = append(reserved, "task", "id")
+	}
+	for _, h := range defaults {
+		if _, has := p.Headers.Get(h.Name); !has {
+			p.Headers = append(p.Headers, h)
+		}
 	}
 	for _, name := range reserved {
 		if _, has := p.Headers.Get(name); has {

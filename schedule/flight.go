@@ -171,12 +171,8 @@ func (l *leader) skipOverlapping(ctx context.Context, runs []*run) {
 	}
 	found, err := l.m.find(ctx, q)
 	for _, r := range runs {
-		route := message.AppendRoute(nil, "", q.Queue)
-		if err != nil {
+		if r.err = l.m.checkIndex(r.def); r.err == nil && err != nil {
 			r.err = fmt.Errorf("cannot look for the previous run in queue %q: %w", q.Queue, err)
-		} else if found.By == "" || string(found.By.Key(route, r.def.encodeProperties(r.id, r.planned), nil)) != r.id {
-			r.err = fmt.Errorf("overlap is skip, but queue %q does not index the run ID; set its policy key id-by to "+
-				"message-id, or to header:id for Celery, unless it is a stream, which cannot skip", q.Queue)
 		}
 	}
 	for _, id := range found.Unfinished {
@@ -184,6 +180,20 @@ func (l *leader) skipOverlapping(ctx context.Context, runs []*run) {
 			p.of.skipped, p.of.row.Last = true, max(p.of.row.Last, p.planned)
 		}
 	}
+}
+
+// checkIndex returns an error if a schedule skips overlapping runs, and its queue exists but cannot find them.
+func (m *Manager) checkIndex(d *definition) error {
+	q, exists := m.b.Views.QueueRef(d.vhost, d.key)
+	if !d.skips || !exists {
+		return nil
+	}
+	id, route := runID(d.vhost, d.name, 0), message.AppendRoute(nil, "", d.key)
+	if w := q.DefinedSettings().Work; w != nil && string(w.IDBy.Key(route, d.encodeProperties(id, 0), nil)) == id {
+		return nil
+	}
+	return fmt.Errorf("overlap is skip, but queue %q does not index the run ID; set its policy key id-by to "+
+		"message-id, or to correlation-id for Celery, unless it is a stream, which cannot skip", d.key)
 }
 
 // sleep waits on the system clock, and returns false if ctx ends first.

@@ -12,7 +12,6 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/queue/selector"
 )
 
 // PeerPath is the path at which a Manager serves the other nodes. The field names of the requests and responses in
@@ -36,7 +35,6 @@ type findRequest struct {
 
 type response struct {
 	Progress   map[string][]Progress `json:",omitempty"` // has only the virtual hosts that the node runs
-	By         selector.Selector     `json:",omitempty"` // the queue's id-by
 	Unfinished []string              `json:",omitempty"`
 }
 
@@ -137,6 +135,6 @@ func (m *Manager) findLocal(ctx context.Context, req findRequest) (res response,
 	if err != nil {
 		return res, err
 	}
-	res.By, res.Unfinished, err = queue.Unfinished(ctx, q, req.IDs)
+	res.Unfinished, err = queue.Unfinished(ctx, q, req.IDs)
 	return res, err
 }

@@ -39,6 +39,10 @@ type timing struct {
 
 var descriptors = []string{"@hourly", "@daily", "@weekly", "@monthly", "@yearly"}
 
+// fullName matches the names that Celery accepts, and of which the library knows only three letters.
+var fullName = lazyregexp.New(`(?i)(sun|mon|tues|wednes|thurs|fri|satur)day|` +
+	`january|february|march|april|june|july|august|september|october|november|december`)
+
 func parseCron(text string) (*cron.SpecSchedule, error) {
 	text = strings.TrimSpace(text)
 	if strings.Contains(text, "TZ=") {
@@ -47,7 +51,7 @@ func parseCron(text string) (*cron.SpecSchedule, error) {
 	if strings.HasPrefix(text, "@") && !slices.Contains(descriptors, text) {
 		return nil, fmt.Errorf("expected five or six fields, or one of %s", strings.Join(descriptors, ", "))
 	}
-	text, err := rewriteSteps(text)
+	text, err := rewriteSteps(fullName().ReplaceAllStringFunc(text, func(name string) string { return name[:3] }))
 	if err != nil {
 		return nil, err
 	}

@@ -30,6 +30,8 @@ app.conf.update(
     broker_transport_options={"confirm_publish": True},
     # Acknowledge a task after it has run, so that it is redelivered if the worker crashes.
     task_acks_late=True,
+    task_reject_on_worker_lost=True,
+    worker_cancel_long_running_tasks_on_connection_loss=True,
     # Reject a task that raises an exception, so that the broker knows that it has failed.
     task_acks_on_failure_or_timeout=False,
     worker_prefetch_multiplier=1,

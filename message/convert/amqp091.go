@@ -229,7 +229,7 @@ func appendProperties091(dst []byte, m *amqp10.Message, a *annotations) []byte {
 		expiration = strconv.AppendUint(buf[:0], ttl.Uint(), 10)
 	}
 	if isEncoded {
-		typ = []byte(encodedType)
+		typ = []byte(EncodedType)
 	}
 
 	var w propertyWriter

@@ -25,7 +25,7 @@ func AppendAMQP10(dst, route, props, body []byte) []byte {
 	dst = p.appendAnnotations(dst, route, nil)
 	dst = p.appendProperties(dst)
 	dst = p.appendApplicationProperties(dst)
-	if string(p.typ) == encodedType && isEncodedBody(body) {
+	if string(p.typ) == EncodedType && isEncodedBody(body) {
 		return append(dst, body...)
 	}
 	return amqp10.AppendBinary(amqp10.AppendDescriptor(dst, amqp10.SectionData), body)
@@ -42,7 +42,7 @@ func isEncodedBody(body []byte) bool {
 // in UTF-8. typ is the message's type property.
 func ValueText(typ string, body []byte) (text []byte, ok bool) {
 	var m amqp10.Message
-	if typ != encodedType || m.Parse(body) != nil || m.BodySections != 1 || m.DataSections != 0 || m.BodyStart != 0 {
+	if typ != EncodedType || m.Parse(body) != nil || m.BodySections != 1 || m.DataSections != 0 || m.BodyStart != 0 {
 		return nil, false
 	}
 	v, _, _ := amqp10.Cut(body) // Parse has validated it

@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// encodedType is the type property of a message whose body consists of AMQP 1.0 sections.
-	encodedType = "amqp-1.0"
+	// EncodedType is the type property of a message whose body consists of AMQP 1.0 sections.
+	EncodedType = "amqp-1.0"
 	// queuePrefix turns the name of a queue into an AMQP 1.0 address.
 	queuePrefix = "/queues/"
 	uuidPrefix  = "urn:uuid:"

@@ -116,7 +116,7 @@ func TestMalformedPropertiesAreLeftOut(t *testing.T) {
 }
 
 func TestEncodedBodyMustHaveOnlyBodySections(t *testing.T) {
-	p := message.Properties{Flags: message.FlagType, Type: encodedType}
+	p := message.Properties{Flags: message.FlagType, Type: EncodedType}
 	for _, body := range []string{"", plainHeader + plainBody, plainBody + plainHeader} {
 		if _, _, got := to091(t, to10(t, nil, p.Append(nil), []byte(body))); string(got) != body {
 			t.Errorf("got %q, want %q", got, body)
@@ -157,7 +157,7 @@ func FuzzAppendAMQP10(f *testing.F) {
 	f.Fuzz(func(t *testing.T, route, props, body []byte) {
 		_, _, got := to091(t, to10(t, route, props, body))
 		// The other cases are an encoded body, and properties that may have grown beyond a frame.
-		if !bytes.Contains(props, []byte(encodedType)) && len(props) < maxPropertiesSize/10 && !bytes.Equal(got, body) {
+		if !bytes.Contains(props, []byte(EncodedType)) && len(props) < maxPropertiesSize/10 && !bytes.Equal(got, body) {
 			t.Fatalf("the body came back as %q", got)
 		}
 	})

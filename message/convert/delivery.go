@@ -42,7 +42,7 @@ func AppendDelivery(dst []byte, s *Stored) (out []byte, at int, body []byte) {
 	owned.collect(p.headers)
 	out = p.appendAnnotations(appendDeliveryHeader(dst, &p, &owned, s.Redelivered), s.Route, &owned)
 	out = p.appendApplicationProperties(p.appendProperties(out))
-	if string(p.typ) != encodedType || !isEncodedBody(s.Body) {
+	if string(p.typ) != EncodedType || !isEncodedBody(s.Body) {
 		out = amqp10.AppendBinaryPrefix(amqp10.AppendDescriptor(out, amqp10.SectionData), len(s.Body))
 	}
 	return out, len(out), s.Body

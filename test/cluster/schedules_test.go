@@ -84,9 +84,10 @@ func TestSchedulesSurviveFaultsOfTheirLeader(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := startClusterWith(t, 3, fixedLeaders+stampPublishes)
 		awaitVoters(t, nodes)
+		nodes[0].put("policies/%2f/ids", `{"pattern":"^busy$","definition":{"id-by":"message-id"}}`)
 		for name, arguments := range map[string]amqp.Table{"quorum": quorumType, "classic": nil,
 			"full": {"x-max-length": 1, "x-overflow": "reject-publish"},
-			"busy": {"x-queue-type": "quorum", "x-id-by": "message-id"}} {
+			"busy": quorumType} {
 			nodes[1].open().Declare(name, true, arguments)
 			nodes[0].setSchedule(name, everySecond(name, map[string]string{"busy": `,"overlap":"skip"`}[name]))
 		}
@@ -108,6 +109,7 @@ func TestSchedulesSurviveFaultsOfTheirLeader(t *testing.T) {
 		}
 		nodes[2].awaitRun("busy")
 		for _, n := range nodes {
+			n.awaitResponse(schedulesPath+"busy", `"state":"running"`)
 			n.awaitResponse(":15672/api/leveret/attention", `schedule \"full\"`, "has refused")
 		}
 		expectText(t, nodes[2].mustRun("ctl", "list_schedules"), "full\tblocked\t2", "quorum\trunning\t2")

@@ -26,7 +26,7 @@ func TestMessageOfARun(t *testing.T) {
 		got := fmt.Sprintln(d.MessageId, d.CorrelationId, d.Timestamp.Unix(), d.DeliveryMode, d.Priority, d.ContentType,
 			d.ContentEncoding, d.Headers, string(d.Body))
 		if strings.ReplaceAll(got, id, "ID") != "ID ID 1798761660 2 3 application/json utf-8 "+
-			"map[id:ID task:app.add x-schedule:s x-schedule-time:1798761660000] [[9007199254740993],{},{}]\n" {
+			"map[argsrepr:[9007199254740993] id:ID kwargsrepr:{} task:app.add x-schedule:s x-schedule-time:1798761660000] [[9007199254740993],{},{}]\n" {
 			n.t.Error(got)
 		}
 		n.call("GET leveret/schedules", "", `"next":[1798761720000,`, `"last":{"time":1798761660000,"id":"`+id)
@@ -213,6 +213,7 @@ func TestOverlap(t *testing.T) {
 	onNode(t, func(n *node) {
 		n.expectAs("guest", put+"s", value(`"every":"1m","exchange":"x","overlap":"skip"`), "400", "overlap")
 		n.set("s", minutely+`,"overlap":"skip"`)
+		n.expectStatus("s", "blocked 0/0/0 overlap is skip")
 		for _, by := range []string{"header:id", "message-id"} {
 			n.Advance(time.Minute)
 			n.expectStatus("s", "blocked 0/")
