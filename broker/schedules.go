@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -115,11 +116,22 @@ func (s *ScheduleStore) store(p *meta.Parameter, timing, user string) []meta.Cha
 	if old.ID == 0 || old.Timing != timing {
 		r.Start = s.opt.Clock.Now().UnixMilli()
 	}
+	if old.ID != 0 && onlyPauseDiffers(old.Value, p.Value) { // an administrator's pause must not end the checks
+		r.User = old.User
+	}
 	s.noteChange(p.ParameterName)
 	record := &meta.Parameter{ParameterName: scheduleRecordName(p.ParameterName), Value: mustJSON(r)}
 	cs := append(s.features.RecordLocked(feature.Schedules), s.meta.PutParameter(p)...)
 	table, _ := s.states.createTable(p.VHost, ScheduleTable) // package schedule tries again, and logs the error
 	return slices.Concat(cs, s.meta.PutParameter(record), table)
+}
+
+func onlyPauseDiffers(old, now json.RawMessage) bool {
+	x, _ := decodeObject(old)
+	y, _ := decodeObject(now)
+	delete(x, "paused")
+	delete(y, "paused")
+	return !bytes.Equal(old, now) && bytes.Equal(mustJSON(x), mustJSON(y))
 }
 
 func scheduleRecordName(n meta.ParameterName) meta.ParameterName {

@@ -249,7 +249,9 @@ func TestPermissions(t *testing.T) {
 		n.expectAs("ann", "POST leveret/schedules/%2F/admin/run", "", "401", "refused")
 		n.expectAs("ann", put+"admin", value(minutely), "400", "refused")
 		n.expectAs("ann", put+"s", value(allowed), "201")
-		n.set("s", allowed) // changes nothing, so Ann remains the owner
+		for _, pause := range []string{"", `,"paused":true`, ""} { // Ann remains the owner
+			n.set("s", allowed+pause)
+		}
 		for i, revoke := range [][2]string{
 			{"PUT permissions/%2F/ann", `{"configure":"","read":"","write":""}`},
 			{"PUT topic-permissions/%2F/ann", `{"exchange":"amq.topic","read":"","write":""}`},
