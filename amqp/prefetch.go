@@ -80,7 +80,7 @@ func (k *consumer) useCredit() {
 }
 
 // ReturnCredit implements queue.CreditReturner. It takes back a credit that Admit granted, when
-// another node no longer has a message for it.
+// the queue no longer has a message for it.
 func (k *consumer) ReturnCredit() {
 	if k.noAck {
 		return

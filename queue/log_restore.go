@@ -40,7 +40,9 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 	e.meta |= headMeta(a.headSize) | uint32(min(a.priority, q.opt.Arguments.MaxPriority))<<priorityShift
 	q.state.restore(index, e, deadline)
 	q.live.add(1, size, e.meta)
-	if a.key != "" {
+	if a.key != "" && a.keyTime == 0 && q.needDedup().hasWindow() {
+		q.state.dedup.addOutsideWindow(index, a.key)
+	} else if a.key != "" {
 		q.needDedup().restore(index, a.key, q.fromUnixMilli(a.keyTime))
 	}
 	if a.work != (workAttribute{}) {

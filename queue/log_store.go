@@ -92,7 +92,7 @@ func (b *Batch) fillAttribute(q *Queue, m *Message, e *entry) {
 	if e.priority() > 0 {
 		b.recordAttr.priority = max(m.Priority, e.priority())
 	}
-	if b.recordAttr.key != "" {
+	if b.recordAttr.key != "" && (b.replacing == nil || !q.state.dedup.hasWindow()) { // see addOutsideWindow
 		q.now(&b.workspace)
 		b.recordAttr.keyTime = b.now.UnixMilli()
 	}

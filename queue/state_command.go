@@ -48,7 +48,7 @@ const (
 	doKeepDeadLetter // From, To (the reason): schedules a retry of a dead letter; sets N
 	doWithhold       // From: sets aside an unsent message that cannot be read from disk
 	doCancel         // From, More: removes a message that is ready, scheduled or waits for a retry; sets N
-	doCancelUnsent   // From, More: like doCancel for a message that its consumer's sink has not accepted yet
+	doCancelUnsent   // From, More: like doCancel for a message that is assigned but unsent; also sets Slot
 	doMarkCancelled  // From, More: cancels an unacknowledged message unless it gets acknowledged; sets N
 	doCancelled      // To: removes the cancellation requests up to this sequence number
 	doReplace        // From, More: removes a scheduled message without a trace; a doEnqueue of its copy follows

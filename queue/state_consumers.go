@@ -80,9 +80,7 @@ func (cs *consumerState) unassign(seq uint64) bool {
 		*cs.unacked.at(id) = cs.seq(id + 1)
 	}
 	cs.remove(cs.last)
-	if cs.last--; cs.shared.enabled && !cs.noAck {
-		cs.shared.spareCredits++
-	}
+	cs.last--
 	return true
 }
 

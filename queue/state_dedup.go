@@ -173,6 +173,9 @@ func (d *dedupCache) add(seq uint64, key string, at int64) {
 	d.evict(at)
 }
 
+// addOutsideWindow gives a message a key that counts only if a policy removes the window. Its logged time is 0.
+func (d *dedupCache) addOutsideWindow(seq uint64, key string) { d.keys[seq] = key }
+
 // evict removes the keys that exceed the window's size or age limit.
 func (d *dedupCache) evict(now int64) {
 	for d.window.n > 0 {

@@ -144,17 +144,18 @@ func (s *state) cancel(seq uint64, fx *effects) bool {
 	return true
 }
 
-// cancelUnsent removes a message that is assigned to a consumer whose sink has not accepted it, and reports whether it
-// did. A mark would not keep it from being sent.
+// cancelUnsent removes a message that is assigned to a consumer or getter but not sent yet, and reports whether it
+// did. A mark would not keep it from being sent. The caller must return the channel credit of fx.Slot.
 func (s *state) cancelUnsent(seq uint64, fx *effects) bool {
 	for _, cs := range s.consumers {
-		if cs != nil && cs.level != nil && cs.unassign(seq) {
+		if cs != nil && cs.unassign(seq) {
 			s.unacked--
 			s.work.counts.cancelled++
 			s.work.history.forget(seq)
 			s.finish(seq, s.index.entry(seq), resultCancelled, fx)
 			s.refreshConsumer(cs)
 			fx.touch(cs.slot)
+			fx.Slot = cs.slot
 			return true
 		}
 	}

@@ -76,6 +76,9 @@ func Unfinished(ctx context.Context, q *Queue, ids []string) (found []string, er
 	if q.WithLock(func() { by, err = q.idSelector() }); err != nil {
 		return nil, err
 	}
+	lock := searchLock(q)
+	lock.RLock()
+	defer lock.RUnlock()
 	wanted := map[string]uint64{}
 	for _, id := range ids {
 		wanted[id] = ^uint64(0)
@@ -122,6 +125,11 @@ func (q *Queue) cancelMatches(matches []BrowsedMessage, markHeld bool, r *Cancel
 			}
 			if markHeld {
 				if q.apply(w, &command{Kind: doCancelUnsent, From: m.Seq, More: true}); w.fx.N == 1 {
+					// The channel's other queues need the credit, and this one may get no further message.
+					sink, ok := q.consumers[w.fx.Slot].opt.Sink.(CreditReturner)
+					if ok && q.state.consumers[w.fx.Slot].shared.enabled {
+						sink.ReturnCredit()
+					}
 					r.Cancelled++
 					continue
 				}

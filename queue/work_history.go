@@ -142,7 +142,9 @@ const (
 func (p *publishTimes) add(seq uint64, ms int64) {
 	if n := len(p.checkpoints); n > 0 {
 		last := p.checkpoints[n-1]
-		if seq >= last.seq && ms >= last.ms && ms < last.ms+publishTimeResolution {
+		// After a relocated record, a gap can hold later messages, because a rescheduled copy keeps its old time.
+		follows := seq >= last.seq && (!p.unsorted || seq <= last.last+1)
+		if follows && ms >= last.ms && ms < last.ms+publishTimeResolution {
 			p.checkpoints[n-1].last = max(last.last, seq)
 			return
 		}

@@ -111,13 +111,16 @@ func (r *replacement) replace(w *workspace, old uint64, e *entry) (seq uint64) {
 	c := command{Kind: doEnqueue, Loc: locPending, Size: uint32(m.payloadSize()), From: fromReplaced,
 		Meta: headMeta(m.headSize()) | e.meta&metaPersistent, TTL: r.remainingTTL(w, old, e)}
 	q.applyFeatures(w, m, &c)
-	// A window has its own record of the key. A second one would prolong it, and could evict another key.
-	if c.Key = nil; q.state.key(old) != "" && !q.state.dedup.hasWindow() {
-		c.Key = &dedupKey{Value: q.state.key(old), Republished: true}
+	seq, c.Key = q.state.index.tail, nil
+	switch key := q.state.key(old); {
+	case key == "":
+	case q.state.dedup.hasWindow():
+		q.state.dedup.addOutsideWindow(seq, key) // a second entry would prolong the key, and could evict another
+	default:
+		c.Key = &dedupKey{Value: key, Republished: true}
 	}
 	q.apply(w, &command{Kind: doReplace, From: old, More: true})
 	q.counters.Settled--
-	seq = q.state.index.tail
 	q.live.add(1, c.Size, c.Meta)
 	q.apply(w, &c)
 	r.unstored += int(c.Size)

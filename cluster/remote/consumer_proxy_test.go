@@ -111,3 +111,12 @@ func TestNoAckDeliveriesAreSettledBeforeRelease(t *testing.T) {
 		}
 	}
 }
+
+// The credit for a cancelled message belongs to a channel on the consumer's node.
+func TestRemoteConsumerReturnsCredit(t *testing.T) {
+	var to frameRecorder
+	var sink queue.CreditReturner = &remoteConsumer{server: &Server{sender: &to}, id: 3}
+	if sink.ReturnCredit(); len(to) != 1 || !slices.Equal(to[0], []byte{msgNotify, eventCreditUnused, 3, 0}) {
+		t.Errorf("frames sent: %v", to)
+	}
+}

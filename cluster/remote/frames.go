@@ -112,7 +112,7 @@ const (
 	eventTimeout
 	eventFinished     // a cancelled consumer has no unacknowledged messages left
 	eventNeedCredit   // the queue has a message, and needs a credit of the shared prefetch
-	eventCreditUnused // another consumer got the message for which a credit was sent
+	eventCreditUnused // the message for which a credit was sent went to another consumer, or was cancelled
 	eventPosition     // protocol 2: the sequence number at which a replicated stream's consumer starts
 	eventActive       // protocol 5: 1 if a consumer with link credit is the single active consumer, otherwise 0
 )

@@ -91,11 +91,14 @@ func (rc *remoteConsumer) addCredit() {
 	rc.credits.Add(1)
 	rc.consumer.Resume()
 	if rc.credits.Add(-1) >= 0 {
-		rc.notify(eventCreditUnused, 0)
+		rc.ReturnCredit()
 	} else {
 		rc.credits.Add(1)
 	}
 }
+
+// ReturnCredit implements queue.CreditReturner.
+func (rc *remoteConsumer) ReturnCredit() { rc.notify(eventCreditUnused, 0) }
 
 func (rc *remoteConsumer) notifyTimeout(timeout time.Duration) {
 	rc.notify(eventTimeout, uint64(timeout))
