@@ -105,7 +105,7 @@ func (l *leader) fly(ctx context.Context, f *flight) {
 	for _, r := range f.runs {
 		switch {
 		case r.err != nil:
-			continue // what it has missed so far is stored with its next run, or counted again by the next leader
+			continue // its missed runs are stored with its next run, or counted again by the next leader
 		case r.skipped:
 			r.row.Cursor, r.row.Skipped = r.planned, r.row.Skipped+1
 		case r.planned != 0:

@@ -56,7 +56,8 @@ func parseCron(text string) (*cron.SpecSchedule, error) {
 		return nil, err
 	}
 	const fields = cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow
-	parsed, err := cron.NewParser(fields | cron.Descriptor | cron.Extended).WithMaxSearchYears(searchYears).Parse(text)
+	parser := cron.MustNewParser(fields | cron.Descriptor | cron.Extended).WithMaxSearchYears(searchYears)
+	parsed, err := parser.Parse(text)
 	if err != nil {
 		cause, _, _ := strings.Cut(err.Error(), ": strconv.")
 		return nil, fmt.Errorf("%s; the fields are minute, hour, day, month and weekday, as in 30 2 * * MON-FRI", cause)
@@ -76,7 +77,8 @@ func rewriteSteps(text string) (string, error) {
 	if len(fields) != 5 && len(fields) != 6 {
 		return text, nil
 	}
-	for i, f := range []struct{ first, count int }{{0, 60}, {0, 60}, {0, 24}, {1, 31}, {1, 12}, {0, 7}}[6-len(fields):] {
+	ranges := []struct{ first, count int }{{0, 60}, {0, 60}, {0, 24}, {1, 31}, {1, 12}, {0, 7}}
+	for i, f := range ranges[6-len(fields):] {
 		step, isStep := strings.CutPrefix(fields[i], "*/")
 		if n, _ := strconv.Atoi(step); isStep && n == f.count {
 			fields[i] = strconv.Itoa(f.first)

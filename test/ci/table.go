@@ -106,7 +106,7 @@ var table = []row{ // read-only
 	{full, "", suite + "./cluster -race -timeout=30m -run=TestFaults$"},
 	{full, "", suite + "./combination -timeout=30m"},
 	{full, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m"},
-	{full, "", suite + "./shovels -race"},
+	{full, "", suite + "./schedules ./shovels -race"},
 	{full, "", suite + "./bench ./streamload -race -cpu=2"},
 	{full, "logins", suite + "./login -race"},
 	{full, "", "go test ./cluster/quorum -timeout=20m -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=200"},
