@@ -21,7 +21,7 @@ const celeryHint = () =>
 		h('code', 'task_acks_late = True'),
 		' and ',
 		h('code', 'task_acks_on_failure_or_timeout = False'),
-		'.',
+		'. Also give the queue a delivery limit and a retry delay, because Celery can then requeue a task that times out.',
 	)
 
 /**
