@@ -2,6 +2,7 @@ package mgmt
 
 import (
 	"encoding/json"
+	"net/http"
 
 	"github.com/leveretmq/leveret/broker"
 	gated "github.com/leveretmq/leveret/broker/feature"
@@ -10,9 +11,10 @@ import (
 	keyselector "github.com/leveretmq/leveret/queue/selector"
 )
 
-// forwardReschedule checks the feature first, because an older leader would only say that the path does not exist.
-func (r *route) forwardReschedule(c *request) error {
-	if refusal := c.broker().Features.WhyNot(gated.TaskControl); refusal != "" {
+// forwardTaskControl checks the feature first, because an older leader would not name the cause.
+func (r *route) forwardTaskControl(c *request) error {
+	isPlainCancel := r.method == http.MethodDelete && !c.query.Has("held")
+	if refusal := c.broker().Features.WhyNot(gated.TaskControl); refusal != "" && !isPlainCancel {
 		return badRequest(refusal)
 	}
 	return r.forwardToLeader(c)

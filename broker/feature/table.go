@@ -68,7 +68,7 @@ var (
 	TopicConfig        = gated(7, "the configuration of Kafka topics")
 	TopicIDs           = gated(7, "Kafka topic IDs")
 	LateOffsets        = gated(7, "repeating a stored offset")
-	TaskControl        = gated(7, "rescheduling a message")
+	TaskControl        = gated(7, "rescheduling a message or cancelling an unacknowledged one")
 )
 
 func hasStateQueues(o *Options) bool       { return o.HasStateQueues() }
