@@ -58,8 +58,9 @@ function confirmReplay({ vhost, name }, filter, selection) {
 				d.setStatus(h('p.error', /** @type {Error} */ (err).message))
 			}
 		},
-		// The job continues in the background, and reports its result in a notification.
-		onSubmit: ({ rate }) => void startMove(vhost, name, { ...params, rate }, expected),
+		// The job continues in the background, and reports its result in a notification. The limit excludes
+		// entries that have arrived late, after the dry run.
+		onSubmit: ({ rate }) => void startMove(vhost, name, { ...params, rate, limit: expected }, expected),
 	})
 }
 
