@@ -116,8 +116,8 @@ func (s *ScheduleStore) store(p *meta.Parameter, timing, user string) []meta.Cha
 	if old.ID == 0 || old.Timing != timing {
 		r.Start = s.opt.Clock.Now().UnixMilli()
 	}
-	if old.ID != 0 && onlyPauseDiffers(old.Value, p.Value) { // an administrator's pause must not end the checks
-		r.User = old.User
+	if old.ID != 0 && !s.isOrphan(old) && onlyPauseDiffers(old.Value, p.Value) {
+		r.User = old.User // an administrator's pause must not end the checks
 	}
 	s.noteChange(p.ParameterName)
 	record := &meta.Parameter{ParameterName: scheduleRecordName(p.ParameterName), Value: mustJSON(r)}
@@ -126,9 +126,14 @@ func (s *ScheduleStore) store(p *meta.Parameter, timing, user string) []meta.Cha
 	return slices.Concat(cs, s.meta.PutParameter(record), table)
 }
 
+// isOrphan reports whether the owner was deleted. mu must be held.
+func (s *ScheduleStore) isOrphan(x StoredSchedule) bool {
+	return x.User != "" && s.meta.Users[x.User] == nil
+}
+
 func onlyPauseDiffers(old, now json.RawMessage) bool {
-	x, _ := decodeObject(old)
-	y, _ := decodeObject(now)
+	var x, y map[string]json.RawMessage                     // decoded numbers would be rounded
+	_, _ = json.Unmarshal(old, &x), json.Unmarshal(now, &y) // both are valid
 	delete(x, "paused")
 	delete(y, "paused")
 	return !bytes.Equal(old, now) && bytes.Equal(mustJSON(x), mustJSON(y))
@@ -214,7 +219,7 @@ func (i *importer) checkSchedule(p meta.Parameter) {
 func (s *ScheduleStore) importAll(all []StoredSchedule) (cs []meta.Change) {
 	for _, x := range all {
 		old, _ := s.find(x.VHost, x.Name)
-		if isOrphan := old.User != "" && s.meta.Users[old.User] == nil; isOrphan || !s.isApproved(&x.Parameter) {
+		if s.isOrphan(old) || !s.isApproved(&x.Parameter) {
 			cs = append(cs, s.store(new(x.Parameter), x.Timing, "")...)
 		}
 	}

@@ -65,9 +65,9 @@ func (m *Manager) Preview(ctx context.Context, user *broker.User, p meta.Paramet
 	return d.upcoming(after), nil
 }
 
-// Set stores a schedule on behalf of a user, who becomes its owner. A change of only "paused" keeps the owner, and so
-// does an identical value, unless that user can no longer run it.
-// An invalid value and missing permissions are a *broker.Error of kind Invalid.
+// Set stores a schedule on behalf of a user, who becomes its owner. An identical value keeps an owner who can run it,
+// and a change of only "paused" keeps one who exists. An invalid value and missing permissions are a *broker.Error of
+// kind Invalid.
 func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) (created bool, err error) {
 	d, err := m.validate(ctx, user, p)
 	if err != nil {

@@ -379,7 +379,7 @@ func (l *leader) land(f *flight) {
 			e.err, e.retry = r.err.Error(), min(max(2*e.retry, minRetry), maxRetry)
 		case r.planned == 0 && e.retry > 0: // the run has left the window, and only the next one can show a recovery
 			e.err, e.retry = "it has missed its last run: "+e.err, 0
-		default:
+		case r.planned != 0 || f.stalled:
 			e.err, e.retry = "", 0
 		}
 		if l.entries[e.name] != e {

@@ -270,12 +270,16 @@ func TestPermissions(t *testing.T) {
 		n.expectStatus("s", "running 5/0/0")
 
 		grant()
-		n.expectAs("ann", put+"s0", value(allowed), "201")
+		n.expectAs("ann", put+"s0", value(allowed+`,"paused":true`), "201")
 		n.call("DELETE users/ann", "")
 		n.call("POST definitions", definitions(1, allowed))
 		n.call("GET leveret/schedules/%2F/s0", "", `"owner":null`)
 
 		grant()
+		n.set("s0", allowed+`,"celery":{"task":"t","args":[1e999,99999999999999999998]}`)
+		n.expectAs("ann", put+"s0", value(allowed+`,"celery":{"task":"t","args":[1e999,99999999999999999999]}`), "204")
+		n.call("GET leveret/schedules/%2F/s0", "", `"owner":"ann"`)
+
 		n.call("DELETE permissions/%2F/ann", "")
 		n.expectAs("ann", "GET leveret/schedules", "", "200 []")
 		n.expectAs("ann", "GET leveret/schedules/%2F/s", "", "401")
