@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,7 +14,7 @@ import (
 )
 
 // decodeJSON decodes a JSON value as nil, bool, int64, float64, string, []any or map[string]any. It
-// returns false unless raw is exactly one JSON value. An integer that does not fit in 64 bits is
+// returns false unless raw is exactly one JSON value. A number that does not fit in 64 bits is
 // clamped.
 func decodeJSON(raw json.RawMessage) (any, bool) {
 	d := json.NewDecoder(bytes.NewReader(raw))
@@ -32,8 +33,8 @@ func plainNumbers(v any) any {
 		if n, err := v.Int64(); err == nil || !strings.ContainsAny(v.String(), ".eE") {
 			return n
 		}
-		f, _ := v.Float64() // a range error is ignored; f is the nearest value
-		return f
+		f, _ := v.Float64() // after a range error it is infinite, which mustJSON could not encode again
+		return min(max(f, -math.MaxFloat64), math.MaxFloat64)
 	case []any:
 		for i := range v {
 			v[i] = plainNumbers(v[i])

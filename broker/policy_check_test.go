@@ -141,3 +141,11 @@ func TestPermissionTimeoutIsLogged(t *testing.T) {
 		t.Errorf("unexpected log: %s", log.String())
 	}
 }
+
+// A policy is decoded and encoded again, with the values of its unknown keys.
+func TestHugeNumbersCanBeEncodedAgain(t *testing.T) {
+	v, _ := decodeJSON([]byte(`[1e999,-1e999]`))
+	if got := string(mustJSON(v)); got != "[1.7976931348623157e+308,-1.7976931348623157e+308]" {
+		t.Error(got)
+	}
+}
