@@ -221,7 +221,8 @@ func (ps *Parameters) importParameter(p *meta.Parameter) []meta.Change {
 // see nor change.
 func isHiddenName(name string) bool {
 	return name == shrunkNodesParameter || name == linksSuspendedParameter || feature.IsParameter(name) ||
-		strings.HasPrefix(name, archiveParameterPrefix) || strings.HasPrefix(name, linkNodePrefix)
+		strings.HasPrefix(name, archiveParameterPrefix) || strings.HasPrefix(name, linkNodePrefix) ||
+		name == linkOriginParameter
 }
 
 // isHidden reports whether a definition is the record of a link or a schedule, or a hidden global parameter.

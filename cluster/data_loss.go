@@ -102,7 +102,7 @@ func (n *Node) RestoreReplicas(ctx context.Context, log *persistence.Log) error 
 		err = n.removeForce()
 	}
 	if err == nil && n.disk.dataLost {
-		err = n.requestNewEpoch(ctx, loss)
+		err = n.requestNewEpoch(ctx, loss, index > 0)
 	}
 	if err == nil && (n.disk.dataLost || n.disk.startsLog) {
 		err = n.clearWAL()
@@ -163,14 +163,18 @@ func (n *Node) detectDataLoss(log *persistence.Log, walSynced, index uint64) str
 }
 
 // requestNewEpoch asks the other nodes to commit a new storage epoch for this node. It retries
-// until they do, the node turns out to be forgotten, or ctx ends.
-func (n *Node) requestNewEpoch(ctx context.Context, loss string) error {
+// until they do, the node turns out to be forgotten, or ctx ends. Unless its metadata is corrupt, the node names its
+// cluster, because a restored copy of a cluster has the same secret and may have the same node names.
+func (n *Node) requestNewEpoch(ctx context.Context, loss string, metadataIntact bool) error {
 	if err := n.opt.Store.Commit([]persistence.Change{{Key: dataLostKey(), Value: []byte{}}}); err != nil {
 		return err
 	}
 	n.opt.Logger.Error("local data is stale or corrupt; this node's replicas no longer vote and will be rebuilt from the other nodes",
 		"reason", loss)
 	path := newEpochPath + "?" + url.Values{"life": {strconv.FormatUint(n.incarnation, 10)}}.Encode()
+	if metadataIntact {
+		path += "&cluster=" + url.QueryEscape(n.self.clusterID)
+	}
 	for last := ""; ; {
 		err := errors.New("no address of another node is known: list the other nodes in cluster.seeds")
 		for _, address := range n.peerAddresses() {
@@ -250,6 +254,9 @@ func (n *Node) handleNewEpoch(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	epoch, err := strconv.ParseUint(r.URL.Query().Get("life"), 10, 64)
+	if err == nil {
+		err = n.checkSameCluster(r)
+	}
 	if err == nil {
 		err = n.forceSingleVoter(r.Context(), hello.Name)
 	}
@@ -344,7 +351,11 @@ func (n *Node) handleGenerationQuery(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, n.rejoinAdvice(hello.Name), http.StatusGone)
 		return
 	}
-	_, _ = fmt.Fprint(w, n.disk.generationOf(nodeID).generation) // after an error the caller retries
+	generation := n.disk.generationOf(nodeID).generation
+	if n.checkSameCluster(r) != nil { // the ID is that of another node
+		generation = 0
+	}
+	_, _ = fmt.Fprint(w, generation) // after an error the caller retries
 }
 
 func (d *diskState) generationOf(nodeID uint64) peerGeneration {

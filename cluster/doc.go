@@ -52,6 +52,7 @@
 //   - /management/stream-reports: a JSON list for the leader of streams: the VHost, Name and ID of each, the number
 //     of stream protocol Consumers on the sending node, and the messages Delivered since the last report.
 //   - /recovery (protocol 2): the state that a node found on its disk, after a restore or force_boot.
+//   - /meet (protocol 7): the members of a restored cluster exchange their addresses.
 //   - /losses (protocol 2): the queues that have their only copy on the calling node.
 //   - /in-sync (protocol 2): the voters that are in sync, for the checks before a node stops.
 //   - /stream-readers (protocol 7): whether a stream protocol or Kafka client of the node, or a group that it
@@ -83,6 +84,7 @@
 //	rename.go        starting under a new node name
 //	data_loss.go     detecting a stale or corrupt disk, and resynchronizing
 //	force_boot.go    force_boot; recovery.go handles a restore of all nodes from backups
+//	copy.go          the identity and addresses of a cluster that was restored from a cluster backup
 //	metadata.go      connects the broker to package metalog
 //	raft_members.go  keeps the metadata Raft group in line with the cluster's members
 //	replicas.go      connects the broker to package quorum

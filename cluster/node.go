@@ -101,9 +101,10 @@ type startupState struct {
 	joined          atomic.Bool    // Join has returned; see metadataStale
 	hasGroup        atomic.Bool    // Node.group is set, and can be read without mu
 
-	force      string                        // see readForce
-	formerName string                        // not empty if the node was renamed; see adoptName
-	members    []meta.Node                   // as found in the store at startup
+	force      string      // see readForce
+	formerName string      // not empty if the node was renamed; see adoptName
+	members    []meta.Node // as found in the store at startup
+	meeting    meeting
 	recovery   atomic.Pointer[recoveryState] // nil until RestoreReplicas has examined the disk
 }
 
@@ -142,6 +143,7 @@ func Open(o Options) (*Node, error) {
 	}
 	n.formerName, n.members = stored.formerName(o.Name), stored.members()
 	n.self, n.forgotten, n.protocols = stored.identity, stored.forgotten, stored.protocols
+	n.meeting.pending = stored.lacksAddresses()
 	n.disk.dataLost = stored.dataLost
 	n.disk.peerGenerations, n.disk.unsaved = stored.peerGenerations, map[uint64]peerGeneration{}
 	n.disk.storageEpoch.Store(stored.storageEpoch)
@@ -187,6 +189,8 @@ func (n *Node) Discover(ctx context.Context) error {
 		if err := n.findCluster(ctx); err != nil {
 			return err
 		}
+	} else if err := n.meetMembers(ctx); err != nil {
+		return err
 	}
 	n.replicas = quorum.New(quorum.Options{NodeID: n.self.nodeID, Incarnation: n.incarnation,
 		CurrentIncarnation: n.transport.Incarnation, OnStaleIncarnation: n.onStaleIncarnation,

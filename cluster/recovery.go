@@ -75,8 +75,7 @@ func (n *Node) agreeOnRecovery(ctx context.Context, forced bool, index uint64) e
 		}
 		if text := errors.Join(err, errs).Error(); text != last {
 			last = text
-			n.opt.Logger.Warn("this node was restored from a backup; waiting for the other nodes", "reason", text)
-			n.opt.OnWaiting("the other nodes, after a restore from a backup: " + text)
+			n.reportRestoreWait(text)
 		}
 		select {
 		case <-time.After(retryInterval):
@@ -84,6 +83,11 @@ func (n *Node) agreeOnRecovery(ctx context.Context, forced bool, index uint64) e
 			return fmt.Errorf("wait for the other restored nodes: %w", ctx.Err())
 		}
 	}
+}
+
+func (n *Node) reportRestoreWait(reason string) {
+	n.opt.Logger.Warn("this node was restored from a backup; waiting for the other nodes", "reason", reason)
+	n.opt.OnWaiting("the other nodes, after a restore from a backup: " + reason)
 }
 
 // queryRecoveryStates returns the states of the members that respond, by node ID, and the errors of

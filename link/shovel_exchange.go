@@ -19,9 +19,9 @@ func (m *Manager) exchangeQueue(d *definition) broker.ShovelQueue {
 		q.Bindings = append(q.Bindings, binding)
 	}
 	if q.Name == "" {
-		owner := m.broker.Nodes.ClusterID()
+		owner, node := m.store.Origin()
 		if d.Kind == StaticShovel {
-			owner += m.broker.NodeName()
+			owner += node
 		}
 		q.Name = "shovel: " + d.shortName() + " " + digest(owner, d.VHost, d.Name, source.exchange, source.key)[:16]
 	}

@@ -29,6 +29,9 @@ func LockDir(dir string) (io.Closer, error) { return LockFS(OS(dir)) }
 // LockFS is like LockDir, for any file system.
 func LockFS(fsys FS) (io.Closer, error) {
 	if dir, ok := fsys.(osFS); ok {
+		if err := checkRestoreComplete(string(dir)); err != nil {
+			return nil, err
+		}
 		for _, subdir := range []string{".", logDir, streamDir} { // older versions did not disable it
 			disableCOW(dir.path(subdir))
 		}

@@ -2,7 +2,7 @@ package persistence
 
 import (
 	"archive/tar"
-	"bytes"
+	"bufio"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -10,6 +10,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 )
@@ -29,51 +30,126 @@ func (e *BackupError) Error() string {
 }
 
 const (
-	stagingDir      = "restoring" // holds the files until they are verified
-	maxManifestSize = 64 << 20    // bytes; enough for about 800,000 files
+	// stagingDir holds the files until they are verified, and keeps nodes out of the data directory while it exists.
+	// Earlier versions used another name, beside which a node may have stored data.
+	stagingDir      = "restore-incomplete"
+	maxManifestSize = 64 << 20 // bytes
+	maxBackupFiles  = 2 << 20  // more than such a manifest can list
 )
+
+// restoredNames returns what a restore moves into the data directory, in order. The metadata file is last, because
+// even a version that ignores stagingDir refuses to start on a log without metadata.
+func restoredNames() []string {
+	return []string{RestoredFile, "cluster", logDir, streamDir, formatName, metaName}
+}
 
 // RestoredFile marks a data directory that is a copy of another. It is empty unless Restore has written it. The node
 // removes it once it has taken note.
 const RestoredFile = "restored"
 
-// Restore creates a data directory from a backup. dir must be missing or empty. The files are
-// verified in a staging directory before they are moved to where a node would find them, and the
-// staging directory is removed after an error. Restore returns a *BackupError if the backup is
-// invalid. The directory gets a RestoredFile.
+// Restore creates a data directory from a backup. dir must be missing, be empty, or hold an interrupted restore.
+// Restore installs nothing until it has read from to its end and verified the files, and after an error it removes
+// what it has created. It returns a *BackupError if the backup is invalid. The directory gets a RestoredFile.
 func Restore(dir string, from io.Reader) error {
-	if err := prepareRestoreDir(dir); err != nil {
+	return RestoreEdited(dir, from, func(string) error { return nil })
+}
+
+// RestoreEdited is Restore with a function that changes the verified files before they are installed. edit gets a
+// locked data directory, may add the subdirectory "cluster", and must fsync what it writes.
+func RestoreEdited(dir string, from io.Reader, edit func(staging string) error) (err error) {
+	created, staging := missingDirs(dir), filepath.Join(dir, stagingDir)
+	defer func() {
+		for i := 0; err != nil && i < len(created); i++ {
+			_ = os.Remove(created[i]) // fails if another process has put something there
+		}
+	}()
+	lock, err := prepareRestoreDir(dir)
+	if err != nil {
 		return err
 	}
-	err := restoreTo(filepath.Join(dir, stagingDir), from)
+	if err = errors.Join(removeRestored(dir), removeRestored(staging)); err == nil {
+		err = readBackup(from, func(name string, r io.Reader) error { return extractFile(staging, name, r) })
+	}
+	if err == nil {
+		err = writeFile(OS(staging), formatName, append(formatText(), '\n'))
+	}
+	if err == nil {
+		err = edit(staging)
+	}
 	if err == nil {
 		err = installRestored(dir)
 	}
 	if err != nil {
-		return errors.Join(err, os.RemoveAll(filepath.Join(dir, stagingDir)))
+		if failed := removeRestored(dir); failed != nil { // stagingDir must stay, to keep nodes out
+			return errors.Join(err, failed, lock.Close())
+		}
 	}
-	return nil
+	return errors.Join(err, lock.Close(), os.RemoveAll(staging), OS(dir).SyncDir("."))
 }
 
-// prepareRestoreDir creates dir or checks that it is empty, and creates the staging directory.
-func prepareRestoreDir(dir string) error {
-	if err := os.MkdirAll(dir, 0o750); err != nil {
+// Verify checks a backup as Restore does, and writes nothing. It keeps only the name and checksum of each file in
+// memory.
+func Verify(backup io.Reader) error {
+	return readBackup(backup, func(_ string, r io.Reader) error {
+		_, err := io.Copy(io.Discard, r)
 		return err
+	})
+}
+
+// missingDirs returns dir and its ancestors, as far as they do not exist.
+func missingDirs(dir string) (missing []string) {
+	for dir = filepath.Clean(dir); dir != filepath.Dir(dir); dir = filepath.Dir(dir) {
+		if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
+			break
+		}
+		missing = append(missing, dir)
+	}
+	return missing
+}
+
+// checkRestoreComplete returns an error if a restore into dir has begun and not ended.
+func checkRestoreComplete(dir string) error {
+	if _, err := os.Lstat(filepath.Join(dir, stagingDir)); err != nil {
+		return nil
+	}
+	return fmt.Errorf("the restore of a backup into %s is still running or was interrupted; wait for it, or run it again", dir)
+}
+
+// prepareRestoreDir creates dir or checks that it holds no data, and creates and locks the staging directory.
+func prepareRestoreDir(dir string) (lock io.Closer, err error) {
+	if err := os.MkdirAll(dir, 0o750); err != nil {
+		return nil, err
 	}
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return err
+		return nil, err
+	}
+	allowed := []string{"lost+found", stagingDir} // the first exists if dir is the root of a file system
+	if checkRestoreComplete(dir) != nil {
+		allowed = append(allowed, restoredNames()...) // a node would also have left its lock file
 	}
 	for _, e := range entries {
-		if e.Name() != "lost+found" { // present if dir is the root of a file system
-			return fmt.Errorf("%s is not empty: it contains %q; restore the backup into an empty or new directory", dir, e.Name())
+		if !slices.Contains(allowed, e.Name()) {
+			return nil, fmt.Errorf("%s is not empty: it contains %q; restore the backup into an empty or new directory", dir, e.Name())
 		}
 	}
-	return os.Mkdir(filepath.Join(dir, stagingDir), 0o700)
+	if err := os.MkdirAll(filepath.Join(dir, stagingDir), 0o700); err != nil {
+		return nil, err
+	}
+	return OS(filepath.Join(dir, stagingDir)).Lock(lockName)
 }
 
-// installRestored moves the verified files into place. The metadata file moves last, because a node
-// refuses to start on a log without metadata.
+// removeRestored removes what an incomplete restore has put into dir.
+func removeRestored(dir string) error {
+	for _, name := range slices.Backward(restoredNames()) {
+		if err := os.RemoveAll(filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	return OS(dir).SyncDir(".")
+}
+
+// installRestored moves the verified files into place.
 func installRestored(dir string) error {
 	at := OS(filepath.Join(dir, stagingDir))
 	has, err := IsInitialized(at)
@@ -89,7 +165,7 @@ func installRestored(dir string) error {
 	if err != nil {
 		return err
 	}
-	for _, name := range []string{RestoredFile, logDir, streamDir, formatName, metaName} {
+	for _, name := range restoredNames() {
 		err := os.Rename(filepath.Join(dir, stagingDir, name), filepath.Join(dir, name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -98,7 +174,7 @@ func installRestored(dir string) error {
 			return err
 		}
 	}
-	return os.Remove(filepath.Join(dir, stagingDir))
+	return nil
 }
 
 func syncTree(dir string) error {
@@ -111,9 +187,34 @@ type restoredFile struct {
 	size int64
 }
 
-// restoreTo extracts the files of a backup into dir and verifies them.
-func restoreTo(dir string, from io.Reader) error {
-	r := tar.NewReader(from)
+// stickyReader keeps the first error of its source, which explains a failure better than the truncation that follows.
+type stickyReader struct {
+	from io.Reader
+	err  error
+}
+
+func (s *stickyReader) Read(p []byte) (n int, _ error) {
+	if s.err == nil {
+		n, s.err = s.from.Read(p)
+	}
+	return n, s.err
+}
+
+// readBackup passes each file of a backup to consume, which must read all of it, and verifies the files. It reads from
+// to its end, because a source that decrypts or checks the backup may fail only there.
+func readBackup(from io.Reader, consume func(name string, r io.Reader) error) error {
+	source := &stickyReader{from: from}
+	err := readEntries(tar.NewReader(source), consume)
+	if err == nil {
+		_, err = io.Copy(io.Discard, source)
+	}
+	if source.err != nil && source.err != io.EOF {
+		return source.err
+	}
+	return err
+}
+
+func readEntries(r *tar.Reader, consume func(name string, r io.Reader) error) error {
 	if err := readBackupHeader(r); err != nil {
 		return err
 	}
@@ -129,12 +230,9 @@ func restoreTo(dir string, from io.Reader) error {
 		case h.Typeflag != tar.TypeReg:
 			return &BackupError{h.Name, "not a regular file"}
 		case h.Name == manifestName:
-			if err := checkManifest(r, h.Size, found); err != nil {
-				return err
-			}
-			return writeFile(OS(dir), formatName, append(formatText(), '\n'))
+			return checkManifest(r, h.Size, found)
 		}
-		if err := restoreFile(dir, h, r, found); err != nil {
+		if err := readEntry(h, r, found, consume); err != nil {
 			return err
 		}
 		last = h.Name
@@ -186,15 +284,27 @@ func isAllowedEntry(name string) bool {
 	return false
 }
 
-func restoreFile(dir string, h *tar.Header, r io.Reader, found map[string]restoredFile) error {
+func readEntry(h *tar.Header, r io.Reader, found map[string]restoredFile, consume func(string, io.Reader) error) error {
 	_, twice := found[h.Name]
 	switch {
 	case !isAllowedEntry(h.Name):
 		return &BackupError{h.Name, "file does not belong in a data directory"}
 	case twice:
 		return &BackupError{h.Name, "duplicate entry"}
+	case len(found) == maxBackupFiles:
+		return &BackupError{"", fmt.Sprintf("more than %d files", maxBackupFiles)}
 	}
-	path := filepath.Join(dir, filepath.FromSlash(h.Name))
+	sum := crc32.New(castagnoli)
+	err := consume(h.Name, io.TeeReader(r, sum))
+	if errors.Is(err, io.ErrUnexpectedEOF) {
+		return &BackupError{h.Name, "file is truncated"}
+	}
+	found[h.Name] = restoredFile{sum.Sum32(), h.Size}
+	return err
+}
+
+func extractFile(dir, name string, r io.Reader) error {
+	path := filepath.Join(dir, filepath.FromSlash(name))
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
 	}
@@ -202,16 +312,10 @@ func restoreFile(dir string, h *tar.Header, r io.Reader, found map[string]restor
 	if err != nil {
 		return err
 	}
-	sum := crc32.New(castagnoli)
-	n, err := io.Copy(io.MultiWriter(file, sum), r)
-	if err == nil {
+	if _, err = io.Copy(file, r); err == nil {
 		err = file.Sync()
 	}
-	if err = errors.Join(err, file.Close()); errors.Is(err, io.ErrUnexpectedEOF) {
-		return &BackupError{h.Name, "file is truncated"}
-	}
-	found[h.Name] = restoredFile{sum.Sum32(), n}
-	return err
+	return errors.Join(err, file.Close())
 }
 
 // checkManifest compares the extracted files with the manifest.
@@ -219,11 +323,15 @@ func checkManifest(r io.Reader, size int64, found map[string]restoredFile) error
 	if size > maxManifestSize {
 		return &BackupError{manifestName, "file is too large"}
 	}
-	b, err := io.ReadAll(r)
-	if err != nil {
-		return &BackupError{manifestName, "file is truncated"}
-	}
-	for line := range bytes.Lines(b) {
+	_, hasMeta := found[metaName]
+	for lines := bufio.NewReader(r); ; {
+		line, err := lines.ReadSlice('\n')
+		if len(line) == 0 && err == io.EOF {
+			break
+		}
+		if errors.Is(err, io.ErrUnexpectedEOF) {
+			return &BackupError{manifestName, "file is truncated"}
+		}
 		var want restoredFile
 		var name string
 		if _, err := fmt.Sscanf(string(line), "%08x %d %s\n", &want.sum, &want.size, &name); err != nil {
@@ -240,6 +348,9 @@ func checkManifest(r io.Reader, size int64, found map[string]restoredFile) error
 	}
 	for name := range found {
 		return &BackupError{name, "file is not in the manifest"}
+	}
+	if !hasMeta {
+		return &BackupError{metaName, "file is missing"}
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ type Cluster struct {
 	// that other nodes can join.
 	Seeds []string
 	// Find performs peer discovery. If it is not nil, Seeds is empty and the node does not belong
-	// to a cluster yet, Start calls it and uses the result as Seeds.
+	// to a cluster yet or has just been restored by [RestoreMember], Start calls it and uses the result as Seeds.
 	Find func(context.Context) ([]string, error)
 	// Waiting, if not nil, reports startup progress. When Start has to wait for other nodes, it
 	// calls Waiting with a description of what it is waiting for. It calls Waiting with "" before
@@ -151,7 +151,7 @@ func (s *Server) openCluster(ctx context.Context, o *broker.Options, isMember bo
 	if err != nil {
 		return err
 	}
-	if !isMember && len(c.Seeds) == 0 && c.Find != nil {
+	if len(c.Seeds) == 0 && c.Find != nil && (!isMember || cluster.LacksAddresses(s.meta)) {
 		c.Waiting("the addresses of the other nodes")
 		nodeOpts.Seeds, err = c.Find(ctx)
 	}

@@ -1,0 +1,207 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/persistence"
+)
+
+// A cluster that is restored from a cluster backup is a copy, whose original may still run with the same secret and
+// the same node names. The copy has its own cluster ID, and no addresses. At their first start its members meet, and
+// store their addresses before they load the definitions.
+//
+// Invariant: an address is stored only after a member of the copy has responded there. Any other address gets nothing
+// but a request to meetPath, which changes nothing in another cluster.
+
+// MakeCopy rewrites the metadata of a stopped node for a copy with the given cluster ID; see broker.CopyDefinitions.
+// isMember is false for a standalone node.
+func MakeCopy(store persistence.Meta, id string, renames map[string]string) (isMember bool, _ []string, _ error) {
+	stored, err := loadState(store)
+	if err != nil {
+		return false, nil, err
+	}
+	definitions, warnings := broker.CopyDefinitions(stored.definitions, id, renames)
+	var cs []persistence.Change
+	for _, c := range definitions {
+		cs = append(cs, persistence.Change{Key: c.Key, Value: c.Value})
+	}
+	for nodeID := range stored.peerGenerations { // they describe the original's disks
+		cs = append(cs, persistence.Change{Key: peerGenerationKey(nodeID)})
+	}
+	if err = store.Commit(cs); err != nil || stored.clusterID == "" {
+		return false, warnings, err
+	}
+	return true, warnings, identity{id, stored.nodeID}.store(store, nil)
+}
+
+// LacksAddresses reports whether the node is a member of a copy, and has yet to meet the other members.
+func LacksAddresses(store persistence.Meta) bool {
+	stored, err := loadState(store)
+	return err == nil && stored.lacksAddresses() // Open reports the error
+}
+
+func (s *storedState) lacksAddresses() bool {
+	own := s.definitions.Nodes[s.nodeID]
+	return s.clusterID != "" && own != nil && own.Address == ""
+}
+
+// meetPath is the endpoint that returns a meetResponse.
+const meetPath = "/meet"
+
+type meetResponse struct {
+	NodeID  uint64
+	Address string     // as the node advertises it
+	Callers []string   // see meeting
+	Met     bool       // the node has stored the addresses of all members
+	Peers   []PeerInfo // valid if Met is set
+}
+
+// meeting is the state of meetMembers. Node.mu guards it.
+type meeting struct {
+	pending bool
+	callers []string // the addresses of the members that have asked this node, so that one common seed suffices
+}
+
+// checkSameCluster returns an error if a request names another cluster than this node's.
+func (n *Node) checkSameCluster(r *http.Request) error {
+	if theirs, own := r.URL.Query().Get("cluster"), n.clusterID(); theirs != "" && theirs != own {
+		return fmt.Errorf("%s belongs to cluster %q, not to %q; restored nodes form a cluster only if all come from "+
+			"the same backup, with the same --rename options", n.opt.Name, own, theirs)
+	}
+	return nil
+}
+
+func (n *Node) handleMeet(w http.ResponseWriter, r *http.Request) {
+	if err := n.checkSameCluster(r); err != nil {
+		http.Error(w, err.Error(), http.StatusConflict)
+		return
+	}
+	hello, _ := r.Context().Value(helloKey{}).(transport.Hello)
+	n.mu.Lock()
+	m := &n.meeting
+	if m.pending && !slices.Contains(m.callers, hello.Address) {
+		m.callers = append(m.callers, hello.Address)
+	}
+	resp := meetResponse{NodeID: n.self.nodeID, Address: n.opt.Address, Callers: m.callers, Met: !m.pending}
+	n.mu.Unlock()
+	resp.Peers = n.Peers()
+	_ = json.NewEncoder(w).Encode(resp) // after an error the caller retries
+}
+
+// meetMembers waits until a member of a copy has the addresses of all members, and stores them.
+func (n *Node) meetMembers(ctx context.Context) error {
+	if !n.meeting.pending { // only this goroutine writes it
+		return nil
+	}
+	found := map[uint64]string{}
+	for last := ""; n.force != ForceAlone && len(n.members) > 1; {
+		err := n.findMembers(ctx, found)
+		if err == nil {
+			break
+		}
+		if text := err.Error(); text != last && ctx.Err() == nil {
+			last = text
+			n.reportRestoreWait(text)
+		}
+		select {
+		case <-time.After(retryInterval):
+		case <-ctx.Done():
+			return fmt.Errorf("wait for the other restored nodes: %w", ctx.Err())
+		}
+	}
+	found[n.self.nodeID] = n.opt.Address
+	for i := range n.members {
+		n.members[i].Address = found[n.members[i].ID]
+	}
+	if err := n.self.store(n.opt.Store, n.members); err != nil {
+		return err
+	}
+	n.updatePeers(n.members)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.meeting = meeting{}
+	return nil
+}
+
+// findMembers asks the seeds, and the addresses that members name, and enters the members in found. The error
+// says which are missing, and why.
+func (n *Node) findMembers(ctx context.Context, found map[uint64]string) error {
+	clear(found)
+	var errs []error
+	asked := []string{n.opt.Address}
+	for next := n.meetingPoints(); len(next) > 0; {
+		round := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(next))),
+			func(address string) bool { return slices.Contains(asked, address) })
+		asked, next = append(asked, round...), nil
+		responses, err := n.askToMeet(ctx, round)
+		errs = append(errs, err)
+		for i, got := range responses {
+			if got == nil {
+				continue
+			}
+			next = append(append(next, got.Address), got.Callers...)
+			if got.Address != round[i] { // the host in the node's name may be that of the original
+				continue
+			}
+			if found[got.NodeID] = got.Address; got.Met {
+				for _, p := range got.Peers {
+					found[p.ID] = p.Address
+				}
+				return nil
+			}
+		}
+	}
+	at := slices.IndexFunc(n.members, func(m meta.Node) bool { return found[m.ID] == "" && m.ID != n.self.nodeID })
+	if at < 0 {
+		return nil
+	}
+	return errors.Join(fmt.Errorf("restore %s and start it, and check that cluster.seeds and the hosts in the node names "+
+		"lead to the restored nodes", n.members[at].Name), errors.Join(errs...))
+}
+
+// meetingPoints returns the addresses at which the search begins. A cluster that was formed with join_cluster has no
+// seeds, but its nodes normally use the same port.
+func (n *Node) meetingPoints() []string {
+	n.mu.Lock()
+	all := slices.Concat(n.opt.Seeds, n.meeting.callers)
+	n.mu.Unlock()
+	_, port, _ := net.SplitHostPort(n.opt.Address)
+	for _, m := range n.members {
+		if _, host, ok := strings.Cut(m.Name, "@"); ok && len(n.opt.Seeds) == 0 {
+			all = append(all, net.JoinHostPort(host, port))
+		}
+	}
+	return all
+}
+
+// askToMeet returns the response from each address, or nil if no other member of this cluster is there.
+func (n *Node) askToMeet(ctx context.Context, addresses []string) ([]*meetResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, peerQueryTimeout)
+	defer cancel()
+	responses, errs := make([]*meetResponse, len(addresses)), make([]error, len(addresses))
+	var wg sync.WaitGroup
+	for i, address := range addresses {
+		wg.Go(func() {
+			got, err := callMember[meetResponse](ctx, n.transport, address, meetPath+n.self.query())
+			if err == nil {
+				responses[i] = &got
+			} else if r, ok := errors.AsType[*transport.Refusal](err); !ok || r.Reason != transport.ReasonSelfDial {
+				errs[i] = fmt.Errorf("%s: %w", address, err)
+			}
+		})
+	}
+	wg.Wait()
+	return responses, errors.Join(errs...)
+}
