@@ -95,7 +95,8 @@ func (l *Log) TrySyncInline(pos uint64) (durable bool) {
 	}
 	defer c.roundMu.Unlock()
 	l.mu.Lock()
-	if l.stopped || !c.canSyncInline || c.noSpaceErr != nil || len(l.batches) > 0 || l.segs.active() != c.seg {
+	if l.stopped || !c.canSyncInline || c.noSpaceErr != nil || len(l.batches) > 0 || l.segs.active() != c.seg ||
+		l.hold != nil {
 		l.mu.Unlock()
 		return false
 	}
@@ -425,6 +426,7 @@ func (c *committer) sync(end uint64) error {
 	l.counters.syncs.Add(1)
 	l.counters.syncTime.Add(int64(took))
 	l.mu.Lock()
+	l.awaitHoldLocked()
 	l.durable.Store(end)
 	l.backlog.Add(-c.unsynced)
 	c.unsynced, c.mustRewrite = 0, false

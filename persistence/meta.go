@@ -117,6 +117,7 @@ func (m *boltMeta) Snapshot(atSnapshot func()) ([]byte, error) {
 		return nil, err
 	}
 	var out bytes.Buffer
+	out.Grow(int(reader.Size()))
 	_, failed := reader.WriteTo(&out)
 	return out.Bytes(), errors.Join(err, failed, reader.Rollback())
 }

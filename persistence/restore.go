@@ -250,6 +250,9 @@ func corruptAfter(name string, err error) error {
 // format.
 func readBackupHeader(r *tar.Reader) error {
 	h, err := r.Next()
+	if err == nil && strings.HasPrefix(h.Name, "members/") {
+		return &BackupError{"", "this is a cluster backup; use the command restore_cluster"}
+	}
 	if err != nil || h.Name != backupName || h.Size < 1 || h.Size > 20 {
 		return &BackupError{"", "not a Leveret backup"}
 	}

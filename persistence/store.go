@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"time"
 )
 
 // A backup is crash-consistent: it holds the metadata at one point in time, the log as far as it
@@ -39,26 +40,81 @@ type Store struct {
 // ErrBackupInProgress. Segments are not reclaimed until they have been copied, so the log grows
 // while w is slow. Cancelling ctx aborts the backup.
 func (s *Store) Backup(ctx context.Context, w io.Writer) error {
-	if !s.Log.waitSynced() {
-		return errors.Join(errors.New("the message log has stopped"), s.Log.Err())
+	if err := s.Sync(); err != nil {
+		return err
 	}
-	release, err := s.Streams.pin()
+	p, err := s.Pin(0)
 	if err != nil {
 		return err
 	}
-	defer release()
-	var parts []extent
+	defer p.Unpin()
+	return p.Copy(ctx, w)
+}
+
+// Sync waits until all earlier appends to the log are durable.
+func (s *Store) Sync() error {
+	if !s.Log.waitSynced() {
+		return errors.Join(errors.New("the message log has stopped"), s.Log.Err())
+	}
+	return nil
+}
+
+// Pinned is the durable data of a Store at one moment. It is not safe for concurrent use.
+type Pinned struct {
+	store        *Store
+	meta         []byte
+	parts        []extent
+	files        []listedFile
+	hold         *hold // nil without one
+	unpinStreams func()
+}
+
+// Pin keeps the data that is durable now on disk until Unpin. If maxHold is positive, the log also reports nothing
+// further as durable until Release, or for maxHold at most. Appends continue.
+func (s *Store) Pin(maxHold time.Duration) (_ *Pinned, err error) {
+	p := &Pinned{store: s}
+	if p.unpinStreams, err = s.Streams.pin(); err != nil {
+		return nil, err
+	}
 	s.Streams.appendMu.Lock()
-	files, listErr := s.Streams.list()
-	meta, err := s.Meta.Snapshot(func() { parts = s.Log.pin() })
+	if p.files, err = s.Streams.list(); err == nil {
+		if p.meta, err = s.Meta.Snapshot(func() { p.parts, p.hold = s.Log.pin(maxHold) }); err != nil {
+			err = fmt.Errorf("copy metadata: %w", err)
+		}
+	}
 	s.Streams.appendMu.Unlock()
-	defer s.Log.unpin(0) // in case of an error before the last segment
 	if err != nil {
-		return fmt.Errorf("copy metadata: %w", err)
+		p.Unpin()
+		return nil, err
 	}
-	if listErr != nil {
-		return listErr
+	return p, nil
+}
+
+// Release ends the hold, and reports whether it has lasted until this call.
+func (p *Pinned) Release() (held bool) { return p.hold != nil && p.store.Log.endHold(p.hold) }
+
+// Unpin ends the hold, and lets the stores reclaim the data. It must be called exactly once.
+func (p *Pinned) Unpin() {
+	p.Release()
+	p.store.Log.unpin(0)
+	p.unpinStreams()
+}
+
+// Size returns the total size of the files that Copy reads.
+func (p *Pinned) Size() int64 {
+	n := int64(len(p.meta))
+	for _, e := range p.parts {
+		n += e.end + e.footerSize
 	}
+	for _, f := range p.files {
+		n += f.size
+	}
+	return n
+}
+
+// Copy writes the data as a backup. It works only once, because it unpins each segment that it has copied.
+func (p *Pinned) Copy(ctx context.Context, w io.Writer) error {
+	s := p.store
 	if err := s.Log.fillAll(ctx, false); err != nil {
 		return err
 	}
@@ -66,21 +122,50 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 	if err := b.begin(); err != nil {
 		return err
 	}
-	if err := b.writeBytes(metaName, meta); err != nil {
+	if err := b.writeBytes(metaName, p.meta); err != nil {
 		return err
 	}
-	for _, e := range parts {
+	p.meta = nil
+	for _, e := range p.parts {
 		if err := s.Log.copyTo(b, e); err != nil {
 			return err
 		}
 		s.Log.unpin(e.seg.number + 1)
 	}
-	for _, f := range files {
+	for _, f := range p.files {
 		if err := s.Streams.copyFile(b, f); err != nil {
 			return err
 		}
 	}
 	return b.end()
+}
+
+// hold is a period in which Log.durable does not advance, so that the node confirms nothing beyond its pinned data.
+type hold struct {
+	timer *time.Timer // guarded by Log.mu
+	ended chan struct{}
+}
+
+// endHold ends h, and reports whether it was still in effect.
+func (l *Log) endHold(h *hold) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.hold != h {
+		return false
+	}
+	l.hold = nil
+	h.timer.Stop()
+	close(h.ended)
+	return true
+}
+
+// awaitHoldLocked waits until no hold is in effect. It releases Log.mu meanwhile.
+func (l *Log) awaitHoldLocked() {
+	for h := l.hold; h != nil; h = l.hold {
+		l.mu.Unlock()
+		<-h.ended
+		l.mu.Lock()
+	}
 }
 
 // extent is the part of a segment that a backup copies: the bytes before end, plus the footer if
@@ -92,10 +177,16 @@ type extent struct {
 	footerOffset int64
 }
 
-// pin returns the durable part of the log and keeps the cleaner from reclaiming it until unpin.
-func (l *Log) pin() (parts []extent) {
+// pin returns the durable part of the log and keeps the cleaner from reclaiming it until unpin. If maxHold is
+// positive, it also begins a hold.
+func (l *Log) pin(maxHold time.Duration) (parts []extent, h *hold) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if maxHold > 0 {
+		own := &hold{ended: make(chan struct{})}
+		own.timer = time.AfterFunc(maxHold, func() { l.endHold(own) })
+		h, l.hold = own, own
+	}
 	durable := l.durable.Load() // the end of a batch or of a segment header
 	l.pinnedFrom = l.segs.first
 	for _, s := range l.segs.all {
@@ -106,7 +197,7 @@ func (l *Log) pin() (parts []extent) {
 			parts = append(parts, extent{seg: s, end: int64(offsetOf(durable))})
 		}
 	}
-	return parts
+	return parts, h
 }
 
 // unpin lets the cleaner reclaim the segments numbered below before, or all segments if before is
