@@ -319,7 +319,7 @@ func (d deliveryState) after(o *op, index uint64) deliveryState {
 func (d deliveryState) isClaimable() bool { return d.unacked && queue.IsClaimable(d.deadLettered) }
 
 // acceptsClaim reports whether the delivery that the entry at index has recorded may be the latest one. A mark has
-// replaced that index by its own, so any earlier delivery qualifies. The message stays marked whoever claims it.
+// replaced that index by its own, so any earlier delivery qualifies.  A claim does not remove the mark.
 func (d deliveryState) acceptsClaim(index uint64) bool {
 	return index != 0 && (index == d.index || d.deadLettered != 0 && index < d.index)
 }
