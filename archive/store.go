@@ -26,6 +26,13 @@ type ObjectStore interface {
 	Delete(ctx context.Context, key string) error
 }
 
+// SizeLister is an optional interface of an ObjectStore. Without it, listing and attaching archives need about 30
+// requests to find the size of each object.
+type SizeLister interface {
+	// ListSizes is List, and also passes the size of each object in bytes.
+	ListSizes(ctx context.Context, prefix string, visit func(key string, size int64) error) error
+}
+
 // Cause classifies a failure, so that a diagnosis can name the next step. The values appear in the HTTP
 // API.
 type Cause string
@@ -71,11 +78,12 @@ type Operation string
 
 // Operations on a store.
 const (
-	OpUpload Operation = "upload"
-	OpExport Operation = "export"
-	OpCheck  Operation = "check" // of an object, before its messages leave the local disk
-	OpRead   Operation = "read"
-	OpSweep  Operation = "sweep"
+	OpUpload   Operation = "upload"
+	OpExport   Operation = "export"
+	OpCheck    Operation = "check" // of an object, before its messages leave the local disk
+	OpRead     Operation = "read"
+	OpSweep    Operation = "sweep"
+	OpManifest Operation = "manifest"
 )
 
 // Failure describes an operation whose last attempt has failed.

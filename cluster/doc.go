@@ -55,6 +55,7 @@
 //   - /meet (protocol 7): the members of a restored cluster exchange their addresses.
 //   - /losses (protocol 2): the queues that have their only copy on the calling node.
 //   - /in-sync (protocol 2): the voters that are in sync, for the checks before a node stops.
+//   - /backup (protocol 7): upgrades to the connection of a cluster backup; see package backup.
 //   - /stream-readers (protocol 7): whether a stream protocol or Kafka client of the node, or a group that it
 //     coordinates, may be reading the stream id, as a JSON boolean.
 //   - /rebalance (protocol 2): GET returns whether a node is ready for leader rebalancing, and POST has a queue's
@@ -85,7 +86,7 @@
 //	data_loss.go     detecting a stale or corrupt disk, and resynchronizing
 //	force_boot.go    force_boot; recovery.go handles a restore of all nodes from backups
 //	copy.go          the identity and addresses of a cluster that was restored from a cluster backup
-//	metadata.go      connects the broker to package metalog
+//	metadata.go      connects the broker to package metalog; metadata_pause.go pauses it for a backup
 //	raft_members.go  keeps the metadata Raft group in line with the cluster's members
 //	replicas.go      connects the broker to package quorum
 //	placement.go     chooses the nodes for a new queue; reconcile.go moves replicas later

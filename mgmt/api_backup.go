@@ -1,21 +1,32 @@
 package mgmt
 
 import (
+	"encoding/json"
+	"errors"
 	"net/http"
+	"strconv"
 	"time"
+
+	"github.com/leveretmq/leveret/backup"
+	"github.com/leveretmq/leveret/persistence"
 )
 
 // backupWriteTimeout is how long a client may take to read one chunk of a backup. A running backup
 // delays the cleaning of the message store.
 const backupWriteTimeout = time.Minute
 
+const (
+	tarType        = "application/x-tar"
+	noDataToBackUp = "cannot back up this node: it runs in memory and has no data directory"
+)
+
 // backup streams the node's data as a tar file. An error after the first byte aborts the response,
 // so that the client sees a truncated file.
 func (c *request) backup() error {
 	if c.srv.opt.Node.Backup == nil {
-		return badRequest("cannot back up this node: it runs in memory and has no data directory")
+		return badRequest(noDataToBackUp)
 	}
-	w := &backupWriter{w: c.w, ctrl: http.NewResponseController(c.w)}
+	w := &backupWriter{w: c.w, ctrl: http.NewResponseController(c.w), contentType: tarType}
 	err := c.srv.opt.Node.Backup(c.r.Context(), w)
 	switch {
 	case err == nil:
@@ -27,23 +38,97 @@ func (c *request) backup() error {
 	panic(http.ErrAbortHandler)
 }
 
+// backUpCluster responds with a backup file, or with the result of an upload. With progress=true, lines of progress
+// precede that result. An error after the first byte appends a line with the cause, and aborts the response.
+func (c *request) backUpCluster() error {
+	r, err := c.readBackupRequest()
+	if err != nil {
+		return err
+	}
+	if c.srv.opt.Backups == nil {
+		return badRequest(noDataToBackUp)
+	}
+	w := &backupWriter{w: c.w, ctrl: http.NewResponseController(c.w), contentType: tarType}
+	inLines := r.Store != "" && c.query.Get("progress") == "true"
+	if inLines {
+		w.contentType = "application/x-ndjson"
+	}
+	m, err := c.srv.opt.Backups.BackUpCluster(c.r.Context(), r, w, func(bytes, total int64) error {
+		if bytes == 0 {
+			c.w.Header().Set("Leveret-Backup-Bytes", strconv.FormatInt(total, 10))
+		}
+		if inLines {
+			return w.writeLine(object{{"bytes", bytes}, {"total_bytes", total}})
+		}
+		return nil
+	})
+	switch {
+	case err != nil && w.started:
+		_ = w.writeLine(object{{"error", "service_unavailable"}, {"reason", err.Error()}}) // the log has it too
+		panic(http.ErrAbortHandler)
+	case errors.As(err, new(backup.RequestError)):
+		return badRequest(err.Error())
+	case errors.Is(err, persistence.ErrBackupInProgress):
+		return &apiError{http.StatusConflict, "conflict", err.Error()}
+	case err != nil:
+		return unavailable(err.Error())
+	case inLines:
+		_ = w.writeLine(object{{"id", m.ID}, {"bytes", m.Size()}}) // the client has disconnected
+	case r.Store != "":
+		return c.respond(object{{"id", m.ID}, {"bytes", m.Size()}})
+	}
+	return nil
+}
+
+// readBackupRequest refuses unknown fields, because a misspelled one would leave the backup unencrypted.
+func (c *request) readBackupRequest() (r backup.Request, err error) {
+	body, err := c.readObject()
+	fields := map[string]any{"store": &r.Store, "recipients": &r.Recipients, "unencrypted": &r.Unencrypted}
+	for name, value := range body {
+		if fields[name] == nil || json.Unmarshal(value, fields[name]) != nil {
+			return r, badRequest("the body can have only store (a string), recipients (a list of strings) and " +
+				"unencrypted (a boolean)")
+		}
+	}
+	return r, err
+}
+
+func clusterBackupSpec() operationSpec {
+	body := objectSchema("store:string unencrypted:boolean", field{"recipients", arraySchema(typeSchema("string"))})
+	return operationSpec{query: "progress:boolean", request: withoutRequired(body),
+		status: "200", response: objectSchema("id:string bytes:integer")}
+}
+
 // backupWriter extends the write deadline for each chunk, so that a backup can take any time as
 // long as the client keeps reading.
 type backupWriter struct {
-	w       http.ResponseWriter
-	ctrl    *http.ResponseController
-	started bool
+	w           http.ResponseWriter
+	ctrl        *http.ResponseController
+	contentType string
+	started     bool
 }
 
 // Write sends a chunk, and the headers before the first one.
 func (w *backupWriter) Write(b []byte) (int, error) {
 	if !w.started {
 		w.started = true
-		w.w.Header().Set("Content-Type", "application/x-tar")
+		w.w.Header().Set("Content-Type", w.contentType)
 		w.w.Header().Set("Cache-Control", "no-store")
 	}
 	if err := w.ctrl.SetWriteDeadline(time.Now().Add(backupWriteTimeout)); err != nil {
 		return 0, err
 	}
 	return w.w.Write(b)
+}
+
+// writeLine sends v immediately, on a line of its own.
+func (w *backupWriter) writeLine(v object) error {
+	var line []byte
+	if w.contentType == tarType {
+		line = append(line, '\n')
+	}
+	if _, err := w.Write(append(appendJSON(line, v), '\n')); err != nil {
+		return err
+	}
+	return w.ctrl.Flush()
 }

@@ -59,6 +59,7 @@ func (s *Server) metricsSources() metrics.Sources {
 		MessageAge:  s.samples.ages.age,
 		Links:       s.metricLinks,
 		Schedules:   s.opt.Schedules,
+		Backups:     s.opt.Backups,
 		MQTTState:   s.localMQTTState,
 		KafkaGroups: func(in func(string) bool) []group.View { return s.kafkaGroupViews(context.Background(), in) },
 	}

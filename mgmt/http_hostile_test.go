@@ -72,6 +72,7 @@ func (s *Server) asOperator(t *testing.T, method, target string, body []byte) *h
 
 // validBodies maps path suffixes to valid request bodies.
 var validBodies = map[string]string{
+	"up/cluster":            `{"store":"n","recipients":["age1n"],"unencrypted":false}`,
 	"/{group}/reset":        `{"to":"earliest"}`,
 	"/{name}/preview":       `{"value":{"cron":"0 2 * * *","timezone":"UTC","queue":"n","celery":{"task":"t"}}}`,
 	"/{name}/edit":          `{"changes":{"ack-mode":null},"revision":1}`,
@@ -185,6 +186,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 		case strings.HasSuffix(r.path, "/clock/advance") && strings.Contains(w.Body.String(), "testing mode is off"):
 		case strings.Contains(r.path, "/leveret/streams/") && strings.Contains(w.Body.String(), "no topic"):
 		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group
+		case strings.HasSuffix(r.path, "/backup/cluster") && strings.Contains(w.Body.String(), "runs in memory"):
 		case strings.HasSuffix(r.path, "/{name}/run") && w.Code == 404: // or schedule
 		case strings.Contains(r.path, linkPath) && strings.Contains(w.Body.String(), "rabbitmq_shovel is not enabled"):
 		case !ok:

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/link"
@@ -27,6 +28,7 @@ type Options struct {
 	Links   *link.Manager  // the shovels and federation links; nil means that there are none
 	// Schedules runs the recurring schedules. It may be nil.
 	Schedules *schedule.Manager
+	Backups   *backup.Service // nil on an in-memory node
 	Node      Node
 	API       Settings
 	Metrics   MetricsSettings

@@ -272,6 +272,7 @@ var routes = []route{
 	{"GET", "/api/leveret/logs", (*request).logs, accessMonitor | streamed, nil},
 	{"GET", "/api/leveret/live", (*request).live, accessAnyTag | streamed, nil},
 	{"GET", "/api/leveret/backup", (*request).backup, accessAdmin | streamed, nil},
+	{"POST", "/api/leveret/backup/cluster", (*request).backUpCluster, accessAdmin | streamed, nil},
 	{"GET", "/api/leveret/archive", (*request).archiveNodes, accessMonitor, (*route).aggregate},
 	{"POST", "/api/leveret/archive/resume", (*request).resumeArchive, accessAdmin, nil},
 	{"POST", "/api/leveret/links/resume", (*request).resumeLinks, accessAdmin, nil},

@@ -5,22 +5,25 @@ import (
 	"errors"
 	"io"
 
+	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/persistence"
 )
 
-// backupGuard allows one backup at a time, and none after shutdown.
-type backupGuard struct {
-	running iolock.Mutex    // held during a backup, and permanently after stop
-	ctx     context.Context // cancelled at shutdown; other background work uses it too
-	cancel  context.CancelFunc
-}
-
-// stop cancels a running backup, waits for it to return and prevents further backups.
-func (b *backupGuard) stop() {
-	b.cancel()
-	b.running.Lock()
+// startBackups lets a node with a data directory take backups, and take part in those of its cluster.
+func (s *Server) startBackups() (err error) {
+	if s.opt.DataDir == "" {
+		return nil
+	}
+	o := backup.Options{Node: s.opt.NodeName, Broker: s.broker, Stores: s.opt.Archive, Logger: s.opt.Logger,
+		Data: persistence.Store{Meta: s.meta, Log: s.log, Streams: s.streams}, StepDelay: s.opt.Trial.BackupDelay}
+	if s.clusterNode != nil {
+		o.Cluster = s.clusterNode
+	}
+	if s.backups, err = backup.New(s.ctx, o); s.clusterNode != nil {
+		s.clusterNode.Handle(backup.PeerPath, s.backups)
+	}
+	return err
 }
 
 // Backup writes an online backup of the node's data to w, as a tar archive that [Restore] accepts.
@@ -34,15 +37,7 @@ func (s *Server) Backup(ctx context.Context, w io.Writer) error {
 	if s.opt.DataDir == "" {
 		return errors.New("cannot back up an in-memory node: it has no data directory")
 	}
-	if !s.backup.running.TryLock() { // also fails after shutdown
-		return persistence.ErrBackupInProgress
-	}
-	defer s.backup.running.Unlock()
-	ctx, cancel := context.WithCancel(ctx)
-	defer context.AfterFunc(s.backup.ctx, cancel)()
-	defer cancel()
-	store := persistence.Store{Meta: s.meta, Log: s.log, Streams: s.streams}
-	return store.Backup(ctx, w)
+	return s.backups.BackUpNode(ctx, w)
 }
 
 // Restore creates the data directory dir from an archive that [Server.Backup] wrote. The directory

@@ -45,7 +45,7 @@ func TestShutdownCancelsBackup(t *testing.T) {
 		t.Errorf("concurrent backup: %v, want ErrBackupInProgress", err)
 	}
 	go func() { stopped <- s.Shutdown(t.Context()) }()
-	<-s.backup.ctx.Done()
+	<-s.ctx.Done()
 	select {
 	case <-stopped:
 		t.Error("Shutdown did not wait for the backup")

@@ -43,7 +43,7 @@ func (s *Server) startBalancing() {
 	if s.clusterNode == nil {
 		return
 	}
-	o, ctx := s.opt.Cluster.Balancing, s.backup.ctx
+	o, ctx := s.opt.Cluster.Balancing, s.ctx
 	s.wg.Go(func() { // exits at shutdown
 		s.clusterNode.Rebalance(ctx, cluster.RebalanceOptions{Disabled: o.DisableLeaderRebalancing,
 			Delay: o.LeaderRebalancingDelay, DiskHeadroom: s.diskHeadroom,

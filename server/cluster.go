@@ -112,7 +112,7 @@ func (s *Server) applyDefinitions(ctx context.Context) error {
 		case <-s.stopped:
 			return
 		}
-		if err := apply(s.backup.ctx); err != nil {
+		if err := apply(s.ctx); err != nil {
 			s.opt.Logger.Error("cannot apply the configured definitions or cluster name", "err", err)
 		}
 	})

@@ -105,8 +105,8 @@ func (s *Server) serveHTTP(ctx context.Context) {
 	}
 	m := mgmt.Options{Broker: s.broker, Clients: &s.frontends, Node: s.mgmtNode(), API: o.Web.API,
 		Metrics: o.Web.Metrics, Groups: s.groups, Transactions: s.transactions, MQTTState: s.mqttState, Links: s.links,
-		Schedules: s.schedules,
-		Logger:    o.Logger, Log: &s.web.logTail}
+		Schedules: s.schedules, Backups: s.backups,
+		Logger: o.Logger, Log: &s.web.logTail}
 	m.SignOn = s.singleSignOn()
 	if s.clusterNode != nil { // other nodes query this one even if it has no HTTP listener
 		m.Peers = s.clusterNode

@@ -178,12 +178,12 @@ func (s *Server) openGroups() {
 
 // groupMayRead implements broker.Options.GroupMayRead, which is set before s.groups exists.
 func (s *Server) groupMayRead(vhost string, id uint64) bool {
-	return s.groups.MayRead(s.backup.ctx, vhost, id)
+	return s.groups.MayRead(s.ctx, vhost, id)
 }
 
 func (s *Server) startGroups() {
-	s.wg.Go(func() { s.transactions.Run(s.backup.ctx) }) // exits at shutdown
+	s.wg.Go(func() { s.transactions.Run(s.ctx) }) // exits at shutdown
 	if len(s.opt.Kafka.Listeners) > 0 {
-		s.wg.Go(func() { s.groups.Run(s.backup.ctx) }) // exits at shutdown
+		s.wg.Go(func() { s.groups.Run(s.ctx) }) // exits at shutdown
 	}
 }

@@ -236,7 +236,7 @@ func (p *pluginListeners) serve() {
 	if s, d := p.node, &p.directory; s.clusterNode != nil && p.opt.advertises {
 		d.cluster, d.name, d.own = s.clusterNode, s.opt.NodeName, p.reachableAddresses
 		s.clusterNode.Handle(d.path, d)
-		s.wg.Go(func() { d.run(s.backup.ctx) }) // exits at shutdown
+		s.wg.Go(func() { d.run(s.ctx) }) // exits at shutdown
 	}
 }
 

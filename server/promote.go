@@ -59,7 +59,7 @@ func (s *Server) Promote(ctx context.Context) error {
 // disconnectClients closes the connections of all protocols, and aborts those that do not finish in
 // time. A stalled client must not make the shutdown fail, because the node has to start again.
 func (s *Server) disconnectClients(ctx context.Context) {
-	s.backup.cancel() // first, because web.close waits for a running backup request
+	s.cancel() // first, because web.close waits for a running backup request
 	for _, shutdown := range []func(context.Context) error{s.web.close, s.frontends.Shutdown} {
 		grace, done := context.WithTimeout(ctx, promoteClientGrace)
 		_ = shutdown(grace) // an error means that connections were aborted

@@ -63,7 +63,7 @@ func (s *Server) pauseInMinority() {
 		}
 		if unreachable := s.pauseCause(); unreachable == "" {
 			failed = 0
-			s.unpause(s.backup.ctx)
+			s.unpause(s.ctx)
 		} else if failed++; failed >= pauseAfterChecks {
 			s.pause(unreachable)
 		}

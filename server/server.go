@@ -46,6 +46,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
@@ -231,7 +232,7 @@ type Server struct {
 	stores       *stream.Stores       // nil on an in-memory node
 	stopScan     func()               // nil unless the segment files are being scanned
 	idIndex      *history.Index       // nil without a data directory
-	backup       backupGuard
+	backups      *backup.Service      // nil on an in-memory node
 	broker       *broker.Broker
 	loopback     *loopbackCluster // nil except in tests; see trial.Options
 	clusterNode  *cluster.Node    // nil on a standalone node
@@ -256,18 +257,20 @@ type Server struct {
 	maintenance  maintenance
 	monitor      resourceMonitor
 	freeSpace    freeSpace
-	wg           sync.WaitGroup // tracks the node's background goroutines
-	clock        *fault.Clock   // nil unless the clock can be advanced
-	failed       chan error     // buffers the error that made the node unusable
-	stopped      chan struct{}  // closed when shutdown begins
-	stop         sync.Once      // makes Shutdown run once
-	stopErr      error          // the result of Shutdown
+	wg           sync.WaitGroup  // tracks the node's background goroutines
+	clock        *fault.Clock    // nil unless the clock can be advanced
+	failed       chan error      // buffers the error that made the node unusable
+	stopped      chan struct{}   // closed when shutdown begins
+	ctx          context.Context // of background work; cancelled at shutdown
+	cancel       context.CancelFunc
+	stop         sync.Once // makes Shutdown run once
+	stopErr      error     // the result of Shutdown
 }
 
 func newServer(o Options) *Server {
 	s := &Server{opt: o.withDefaults(), failed: make(chan error, 1), stopped: make(chan struct{})}
 	s.opt.Logger = slog.New(s.web.logTail.Handler(s.opt.Logger.Handler()))
-	s.backup.ctx, s.backup.cancel = context.WithCancel(context.Background())
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
 
@@ -299,6 +302,7 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 		s.startClientIDs()
 		s.startMQTTState()
 		s.startSchedules()
+		err = s.startBackups()
 	}
 	if err == nil && s.clusterNode != nil {
 		err = s.waitUnlessFailed(ctx, s.clusterNode.AwaitRedundancy)
@@ -659,7 +663,7 @@ func (s *Server) release(ctx context.Context) error {
 	if p := s.opt.Cluster.Port; p != nil {
 		p.port.SetStandalone(nil)
 	}
-	s.backup.cancel() // first, because web.close waits for a running backup request
+	s.cancel() // first, because web.close waits for a running backup request
 	errs := []error{s.web.close(ctx)}
 	if s.links != nil { // before the front ends, to which links may be connected
 		s.links.Close(ctx)
@@ -688,7 +692,9 @@ func (s *Server) release(ctx context.Context) error {
 	if s.clientIDs != nil {
 		s.clientIDs.Close()
 	}
-	s.backup.stop()
+	if s.backups != nil {
+		s.backups.Wait()
+	}
 	if s.broker != nil { // before the cluster, on which its changes wait
 		s.broker.Archives.Node().Close()
 	}

@@ -60,6 +60,7 @@ require (
 tool honnef.co/go/tools/cmd/staticcheck
 
 require (
+	filippo.io/age v1.3.2
 	github.com/Azure/go-amqp v1.7.0
 	github.com/IBM/sarama v1.62.0
 	github.com/leveretmq/leveret v0.0.0
@@ -73,6 +74,7 @@ require (
 )
 
 require (
+	filippo.io/hpke v0.4.0 // indirect
 	github.com/netresearch/go-cron v0.15.1 // indirect
 	golang.org/x/term v0.48.0 // indirect
 )

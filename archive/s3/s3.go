@@ -243,10 +243,15 @@ func (s *Store) get(ctx context.Context, w *watchdog, key string, offset int64, 
 
 // List implements archive.ObjectStore.
 func (s *Store) List(ctx context.Context, prefix string, visit func(key string) error) error {
+	return s.ListSizes(ctx, prefix, func(key string, _ int64) error { return visit(key) })
+}
+
+// ListSizes implements archive.SizeLister.
+func (s *Store) ListSizes(ctx context.Context, prefix string, visit func(key string, size int64) error) error {
 	return s.request(ctx, prefix, func(ctx context.Context, w *watchdog) error { return s.list(ctx, w, prefix, visit) })
 }
 
-func (s *Store) list(ctx context.Context, w *watchdog, prefix string, visit func(key string) error) error {
+func (s *Store) list(ctx context.Context, w *watchdog, prefix string, visit func(key string, size int64) error) error {
 	options := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}
 	for object := range s.client.ListObjectsIter(ctx, s.bucket, options) {
 		if object.Err != nil {
@@ -258,7 +263,7 @@ func (s *Store) list(ctx context.Context, w *watchdog, prefix string, visit func
 			continue
 		}
 		w.timer.Stop() // the time that visit takes is not the store's
-		if err := visit(object.Key[len(s.prefix):]); err != nil {
+		if err := visit(object.Key[len(s.prefix):], object.Size); err != nil {
 			return err
 		}
 		w.progress()

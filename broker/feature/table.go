@@ -56,6 +56,7 @@ var (
 	LiveConversion  = live(2, "replicating a running queue", nil)
 	LeavingReplicas = live(2, "removing a replica in two steps", nil)
 	ReplicaLayout   = live(2, "automatic placement of replicas", nil)
+	ClusterBackup   = live(7, "a cluster backup", nil)
 
 	QueueRecords       = gated(7, "data format 8")
 	KeptDeadLetters    = gated(7, "at-least-once dead-lettering")

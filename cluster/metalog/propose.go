@@ -28,6 +28,7 @@ type proposalState struct {
 	backlogMovedAt time.Time // when a proposal last committed while more than one grant's worth were waiting
 	pending        []proposal
 	lastProgress   time.Time // when pending was last sent, or one of its proposals committed
+	pausedUntil    time.Time // see Pause
 }
 
 type lockRequest struct {
@@ -65,6 +66,35 @@ func (g *Group) Propose(changes []byte, done func(index uint64, err error)) {
 	g.submit(g.pending[len(g.pending)-1:])
 }
 
+// Pause takes the write lock and keeps it without a change, until Resume or for maxContendedHold. It calls f with an
+// index that covers all earlier changes. The lock can be revoked, so only LastChange proves that none has followed.
+func (g *Group) Pause(f func(index uint64, err error)) {
+	g.WithWriteLock(func(err error) {
+		if err == nil {
+			g.pausedUntil = time.Now().Add(maxContendedHold)
+		}
+		if err != nil || len(g.pending) == 0 {
+			f(g.applied, err)
+			return
+		}
+		last := &g.pending[len(g.pending)-1]
+		done := last.done
+		last.done = func(index uint64, err error) {
+			done(index, err)
+			f(index, err)
+		}
+	})
+}
+
+func (g *Group) isPaused() bool { return time.Now().Before(g.pausedUntil) }
+
+// Resume ends Pause.
+func (g *Group) Resume() { g.enqueue(func() { g.pausedUntil = time.Time{} }) }
+
+// LastChange calls f with the index of the last change or snapshot that this node has applied since Open, unless the
+// group is closed.
+func (g *Group) LastChange(f func(index uint64)) { g.enqueue(func() { f(g.lastChangeIndex) }) }
+
 // holdsLock reports whether this node holds the write lock and has not released it.
 func (g *Group) holdsLock() bool {
 	return g.holder == g.opt.ID && g.grantIndex > g.releasedIndex && g.err == nil
@@ -77,6 +107,9 @@ func (g *Group) holdsLock() bool {
 // Without a lease, the majority may have granted the lock to another node. A request that changes nothing in
 // this node's stale definitions would then succeed, because it has no proposal that could be aborted.
 func (g *Group) serveLockRequests() {
+	if g.isPaused() {
+		return
+	}
 	if g.owedRequests > 0 && !g.HasLease() && time.Since(g.grantedAt) >= maxLeaseWait {
 		g.owedRequests = 0
 	}
@@ -86,6 +119,9 @@ func (g *Group) serveLockRequests() {
 		g.lockRequests = g.lockRequests[1:]
 		g.owedRequests--
 		f(nil)
+		if g.isPaused() {
+			return
+		}
 	}
 	if g.holdsLock() && len(g.pending) == 0 && (g.owedRequests <= 0 || len(g.lockRequests) == 0) &&
 		g.isLockContended() {

@@ -133,6 +133,13 @@ groups:
             Find the stream in the node's log, and check the disk. A corrupt replica is rebuilt from the other replicas.
             Restore an unreplicated stream from a backup.
 
+      - alert: LeveretBackupOverdue
+        expr: (rabbitmq_backup_age_seconds{scope="cluster"} or ignoring (scope) rabbitmq_backup_age_seconds) > 26 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of node {{ $labels.instance }} is more than 26 hours old"
+          next_step: "Check the job that runs `leveret ctl backup_cluster`, and search the logs for `backup failed`."
+
       - alert: LeveretArchiveFailing
         expr: rabbitmq_archive_failures > 0
         for: 10m

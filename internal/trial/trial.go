@@ -3,6 +3,8 @@
 package trial
 
 import (
+	"time"
+
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/persistence"
 )
@@ -29,10 +31,15 @@ type Options struct {
 	// StreamFlushBytes, unless 0, replaces stream.Options.FlushBytes and sets persistence.SideloadOptions.Eager,
 	// so that a light load takes the paths of a heavy one.
 	StreamFlushBytes int
+	// BackupDelay is logged and waited before each step of a cluster backup, so that a test can disturb that step.
+	BackupDelay time.Duration
 }
 
 // StreamFlushVariable, followed by a number, is the environment entry that sets Options.StreamFlushBytes.
 const StreamFlushVariable = "LEVERET_TRIAL_STREAM_FLUSH="
+
+// BackupDelayVariable, followed by a duration, is the environment entry that sets Options.BackupDelay.
+const BackupDelayVariable = "LEVERET_TRIAL_BACKUP_DELAY="
 
 // Disk is one process's access to a simulated disk.
 type Disk interface {

@@ -26,6 +26,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/link"
@@ -58,6 +59,7 @@ type Sources struct {
 	Links func() ([]link.Status, link.Plugins)
 	// Schedules runs the recurring schedules. It may be nil.
 	Schedules *schedule.Manager
+	Backups   *backup.Service // nil on an in-memory node
 }
 
 // Clients gives access to the client connections of the node.

@@ -74,6 +74,7 @@ func (x *scrape) node(endpoint string) {
 	x.logins()
 	x.peers()
 	x.clusterHealth()
+	x.backups()
 	x.identity(endpoint)
 }
 

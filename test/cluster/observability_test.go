@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -63,6 +64,7 @@ func TestOperatorsSeeFailures(t *testing.T) {
 	first.setLink("shovel", "s", object{"src-uri": "amqp://", "src-queue": "outbox", "dest-uri": "amqp://",
 		"dest-exchange": "amq.fanout"})
 	first.awaitLinks("running", "s")
+	first.backUp()
 	provokeGroupAlert(first, alerts)
 	provokeLinkAlerts(first, alerts)
 	provokeSessionAlert(first, alerts)
@@ -75,6 +77,7 @@ func TestOperatorsSeeFailures(t *testing.T) {
 	}
 	alerts.expectOver("old transaction", func() map[string]string { return aged }, "KafkaTransactionOpenTooLong")
 	expectScanAlert(alerts)
+	expectBackupAlert(alerts)
 	checkAuditLog(t, nodes)
 	provokeLoadAlerts(first, alerts)
 
@@ -113,6 +116,20 @@ func TestOperatorsSeeFailures(t *testing.T) {
 	}
 	alerts.expect("recovered")
 	alerts.run()
+}
+
+// expectBackupAlert requires that the backups of a node count only while it has no cluster backup.
+func expectBackupAlert(alerts *alertTests) {
+	const metric, old = `rabbitmq_backup_age_seconds{instance="n0:15692",job="leveret",scope=%q}`, "94000"
+	series := alerts.scrape()
+	set := func(scope, age string) func() map[string]string {
+		series[fmt.Sprintf(metric, scope)] = age
+		return func() map[string]string { return series }
+	}
+	alerts.expectOver("old node backup", set("node", old), "BackupOverdue")
+	alerts.expectOver("new cluster backup", set("cluster", "5"))
+	set("node", "5")
+	alerts.expectOver("old cluster backup", set("cluster", old), "BackupOverdue")
 }
 
 // expectScanAlert requires that one finding keeps its alert firing. A real scan would begin only after a minute.

@@ -39,7 +39,7 @@ func followInOrder(t *testing.T, page, heading, other string, all, first []*node
 			}
 		case strings.HasPrefix(line, "leveret "):
 			for _, n := range nodes {
-				placeholders := strings.NewReplacer("DIR", n.Dir(), "FILE", n.backupFile(), "NODE", other)
+				placeholders := strings.NewReplacer("DIR", n.Dir(), "FILE", n.backupFile(), "NODE", other, "CONFIG", n.ConfigFile)
 				printed, err := n.runCommand(placeholders.Replace(line))
 				if output += printed; err != nil {
 					t.Fatalf("%s: %v: %s", line, err, printed)

@@ -211,8 +211,9 @@ var features = combination{ // read-only
 	{name: "pause-link", needs: tags{"link"}, weight: 2, apply: command(pauseLink)},
 	{name: "edit-link", needs: tags{"link"}, apply: command(editLink)},
 	{name: "backup", apply: command(backUp)},
-	// The backups of several nodes are not one snapshot. A simulated disk does not count restored files.
-	{name: "restore", needs: tags{"standalone"}, excludes: tags{"small-disk"}, apply: afterRound(restore)},
+	{name: "backup-cluster", apply: command(backUpCluster)},
+	// A simulated disk does not count restored files.
+	{name: "restore", excludes: tags{"small-disk"}, apply: afterRound(restore)},
 	{name: "restore-paused", needs: tags{"restore", "link"}, weight: 2},
 	{name: "drain", needs: tags{"cluster"}, apply: command(drain)},
 	{name: "rebalance", needs: tags{"cluster"}, apply: command(rebalance)},

@@ -182,7 +182,21 @@ func backUp(r *run, n *node) error {
 	return r.cli(n, "ctl", "backup", filepath.Join(r.t.TempDir(), "backup"))
 }
 
-// restore replaces the data of a standalone node by a backup that has every confirmed message.
+func backUpCluster(r *run, n *node) error {
+	file := filepath.Join(r.t.TempDir(), "backup")
+	if err := r.cli(n, "ctl", "backup_cluster", file); err != nil {
+		if strings.Contains(err.Error(), "it has a disk alarm") {
+			return nil
+		}
+		return err
+	}
+	if err := r.cli(n, "ctl", "restore_cluster", file, "--verify"); err != nil {
+		r.violate("backup", "%v", err)
+	}
+	return nil
+}
+
+// restore replaces the data of all nodes by a backup that has every confirmed message. Workers and links keep running.
 func restore(r *run) {
 	n, file := r.nodes[0], filepath.Join(r.t.TempDir(), "backup")
 	ctl := func(arguments ...string) {
@@ -194,14 +208,25 @@ func restore(r *run) {
 	if paused {
 		r.await("command", func() error { return r.stopLink(n, "pause", nil) })
 	}
-	ctl("backup", file)
-	n.Kill()
-	if err := os.RemoveAll(n.Dir()); err != nil {
-		r.abort("setup", "%v", err)
+	suffix := ""
+	if r.has("cluster") || r.seed%2 == 1 {
+		suffix = "_cluster"
 	}
-	ctl("restore", file)
-	r.storePlugins(n, "--offline") // a backup has no configuration
-	n.Start()
+	ctl("backup"+suffix, file)
+	for _, n := range r.nodes {
+		n.Kill()
+	}
+	for _, n := range r.nodes {
+		arguments := []string{"restore" + suffix, file}
+		if r.has("cluster") {
+			arguments = append(arguments, "--member", n.name)
+		}
+		if err := errors.Join(os.RemoveAll(n.Dir()), r.cli(n, "ctl", arguments...)); err != nil {
+			r.abort("backup", "%v", err)
+		}
+		r.storePlugins(n, "--offline") // a backup has no configuration
+	}
+	start(r.nodes...)
 	if r.has("store") {
 		ctl("resume_archive")
 	}

@@ -16,7 +16,7 @@ var layers = [][]string{
 	{"cmd"},
 	{"server"},
 	{"mgmt", "cluster", "internal/trial"},
-	{"link", "schedule"},
+	{"backup", "link", "schedule"},
 	{"amqp", "protocol/amqp10proto", "protocol/kafka", "protocol/mqtt", "protocol/stomp", "protocol/streamproto"},
 	{"frontend"},
 	{"broker"},
@@ -37,6 +37,7 @@ var (
 
 // libraries lists the packages that may import each third-party module. A new entry is a design decision.
 var libraries = map[string][]string{
+	"filippo.io/age":                      {"backup"},
 	"github.com/dlclark/regexp2":          {"internal/pcre"},
 	"github.com/go-asn1-ber/asn1-ber":     {"login"},
 	"github.com/go-jose/go-jose":          {"login"},

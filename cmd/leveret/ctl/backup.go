@@ -19,7 +19,7 @@ func backupCommands() []command {
 				"of enabled plugins. The file is readable only by its " +
 				"owner, and appears under its name only when it is complete.",
 			example: "backup /backups/leveret.backup",
-			minArgs: 1, maxArgs: 1, do: backup,
+			minArgs: 1, maxArgs: 1, do: backUpNode,
 		},
 		{
 			use:   "restore FILE|-",
@@ -29,73 +29,95 @@ func backupCommands() []command {
 			example: "restore /backups/leveret.backup --data-dir /var/lib/leveret",
 			minArgs: 1, maxArgs: 1, do: restore,
 		},
+		backupClusterCommand, restoreClusterCommand, listBackupsCommand,
 		resumeArchiveCommand,
 	}
 }
 
-// backup streams a backup from the node to standard output or, atomically, to a file.
-func backup(r *run) error {
+func backUpNode(r *run) error {
 	name := r.args[0]
 	r.api.http.Timeout = 0 // the duration depends on the amount of data
-	if name == "-" {
-		return r.api.stream("leveret/backup", r.binaryOut())
+	if name != "-" {
+		r.banner("Writing a backup of node %s to %q ...", r.nodeName(), name)
 	}
-	r.banner("Writing a backup of node %s to %q ...", r.nodeName(), name)
-	var streamErr error
-	err := writeAtomically(name, func(w io.Writer) error {
-		streamErr = r.api.stream("leveret/backup", w)
-		return streamErr
-	})
-	if err != nil && streamErr == nil {
-		return failed(exitUnavailable, err.Error())
-	}
-	return streamErr
+	return r.saveBackup(name, func(w io.Writer) error { return r.api.stream("leveret/backup", w) })
 }
 
-// stream copies a response of any length to a writer.
-func (a *apiClient) stream(path string, to io.Writer) error {
-	req, err := a.request(http.MethodGet, path, nil, a.user)
+// saveBackup lets download write to standard output or, atomically, to a file.
+func (r *run) saveBackup(name string, download func(io.Writer) error) (downloadErr error) {
+	if name == "-" {
+		return download(r.binaryOut())
+	}
+	err := writeAtomically(name, func(w io.Writer) error {
+		downloadErr = download(w)
+		return downloadErr
+	})
+	if err != nil && downloadErr == nil {
+		return failed(exitUnavailable, err.Error())
+	}
+	return downloadErr
+}
+
+// open returns a successful response of any length, which the caller must close.
+func (a *apiClient) open(method, path string, body io.Reader) (*http.Response, error) {
+	req, err := a.request(method, path, body, a.user)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	res, err := a.http.Do(req)
 	if err != nil {
-		return &unreachableError{err}
+		return nil, &unreachableError{err}
+	}
+	if res.StatusCode != http.StatusOK {
+		defer res.Body.Close()
+		raw, _ := io.ReadAll(io.LimitReader(res.Body, maxErrorBytes)) // a partial reason is still useful
+		return nil, parseAPIError(res.StatusCode, raw)
+	}
+	return res, nil
+}
+
+// maxErrorBytes limits how much of an error response open reads.
+const maxErrorBytes = 64 << 10
+
+// stream copies a response of any length to a writer.
+func (a *apiClient) stream(path string, to io.Writer) error {
+	res, err := a.open(http.MethodGet, path, nil)
+	if err != nil {
+		return err
 	}
 	defer res.Body.Close()
-	if res.StatusCode != http.StatusOK {
-		raw, _ := io.ReadAll(io.LimitReader(res.Body, maxErrorBytes)) // a partial reason is still useful
-		return parseAPIError(res.StatusCode, raw)
-	}
 	if _, err := io.Copy(to, res.Body); err != nil {
-		return failed(exitUnavailable,
-			fmt.Sprintf("the transfer was interrupted: %v; check the node's log for the cause", err))
+		return interrupted(err)
 	}
 	return nil
 }
 
-// maxErrorBytes limits how much of an error response stream reads.
-const maxErrorBytes = 64 << 10
+func interrupted(err error) error {
+	return failed(exitUnavailable, fmt.Sprintf("the transfer was interrupted: %v; check the node's log for the cause", err))
+}
+
+// withBackupFile calls use with a file, or with standard input if name is "-".
+func (r *run) withBackupFile(name string, use func(io.Reader) error) error {
+	if name == "-" {
+		return use(r.in)
+	}
+	file, err := rootfile.Open(name, os.O_RDONLY, 0)
+	if err != nil {
+		return failed(exitUnavailable, err.Error())
+	}
+	defer file.Close()
+	return use(file)
+}
 
 func restore(r *run) error {
 	if r.dataDir == "" {
 		return r.command.argumentError(r.tool, r.args, "--data-dir is required and must name a new or empty directory.")
 	}
-	from := r.in
-	if r.args[0] != "-" {
-		file, err := rootfile.Open(r.args[0], os.O_RDONLY, 0)
-		if err != nil {
-			return failed(exitUnavailable, err.Error())
+	return r.withBackupFile(r.args[0], func(from io.Reader) error {
+		if err := rootfile.Renounce(); err != nil {
+			return err
 		}
-		defer file.Close()
-		from = file
-	}
-	if err := rootfile.Renounce(); err != nil {
-		return err
-	}
-	r.banner("Restoring a backup to %q ...", r.dataDir)
-	if err := server.Restore(r.dataDir, from); err != nil {
-		return failed(exitData, err.Error())
-	}
-	return nil
+		r.banner("Restoring a backup to %q ...", r.dataDir)
+		return restoreError(server.Restore(r.dataDir, from))
+	})
 }

@@ -22,6 +22,8 @@ type Config struct {
 	Err      error // nil if the configuration is valid
 	Warnings []string
 	Problems []config.Problem
+	Node     string
+	Stores   []config.ObjectStore
 }
 
 // finding is a problem that the doctor has found.

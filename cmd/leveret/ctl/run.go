@@ -178,6 +178,7 @@ var errOtherNode = errors.New("the node running here is named")
 
 func (r *run) needsNoNode() bool {
 	return slices.Contains([]string{"version", "help", "hash_password", "restore", "rename_cluster_node",
+		"restore_cluster", "list_backups",
 		"encode", "decode", "encrypt_conf_value", "decrypt_conf_value", "list_ciphers", "list_hashes"},
 		r.command.name())
 }

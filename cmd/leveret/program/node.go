@@ -198,6 +198,9 @@ func (n *node) serverOptions(o config.Options) server.Options {
 			size, _ := strconv.ParseUint(value, 10, 24) // anything but a number leaves the default
 			so.Trial.StreamFlushBytes = int(size)
 		}
+		if value, ok := strings.CutPrefix(entry, trial.BackupDelayVariable); ok {
+			so.Trial.BackupDelay, _ = time.ParseDuration(value)
+		}
 	}
 	if n.process.Simulate != nil {
 		so.Trial.Network = n.network

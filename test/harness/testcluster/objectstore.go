@@ -117,11 +117,15 @@ func (s *ObjectStore) get(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (s *ObjectStore) list(w http.ResponseWriter, r *http.Request) error {
-	type object struct{ Key string }
+	type object struct {
+		Key  string
+		Size int
+	}
 	type ListBucketResult struct{ Contents []object }
 	var result ListBucketResult
+	objects := s.Objects(r.FormValue("prefix"))
 	err := s.List(r.Context(), r.FormValue("prefix"), func(key string) error {
-		result.Contents = append(result.Contents, object{key})
+		result.Contents = append(result.Contents, object{key, len(objects[key])})
 		return nil
 	})
 	if err == nil {
