@@ -40,7 +40,8 @@ type row struct {
 func rows() []row {
 	return slices.Concat(flowRows(), largeRows(), diskRows(), featureRows(), workRows(), countRows(), stateRows(),
 		embeddedRows(), webRows(), amqp10Rows(), mqttRows(), stompRows(), streamRows(), kafkaRows(), archiveRows(),
-		shovelRows(), scheduleRows(), clusterRows(), stormRows(), failoverRows(), sizingRows(), growthRows())
+		shovelRows(), scheduleRows(), backupRows(), clusterRows(), stormRows(), failoverRows(), sizingRows(),
+		growthRows())
 }
 
 func flowRows() []row {

@@ -92,6 +92,11 @@ func TestSegmentReaders(t *testing.T) {
 	check(t, 2, mustComplete(t, "sendfile,scan,stream-bytes,restore,restart"))
 }
 
+func TestClusterRestore(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,restore,backup-cluster,transactions,compaction,kafka-group,kill"))
+	check(t, 2, mustComplete(t, "cluster,restore,quorum,consume-qos2,qos2-sessions,wills,recurring"))
+}
+
 func mustComplete(t *testing.T, names string) combination {
 	t.Helper()
 	c := complete(names)
