@@ -1,6 +1,7 @@
 package metalog
 
 import (
+	"bytes"
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
@@ -155,6 +156,12 @@ func (g *Group) completeProposal(index uint64, e entry) bool {
 		return false
 	}
 	p := g.pending[0]
+	// A node that was forced to start with an older log can receive a grant under which it has already acted.
+	if own, _ := decodeEntry(p.entry); !bytes.Equal(own.data, e.data) {
+		g.releasedIndex = g.grantIndex
+		g.failPending(ErrOutcomeUnknown)
+		return false
+	}
 	g.pending, g.lastProgress = g.pending[1:], time.Now()
 	if len(g.pending)+len(g.lockRequests) >= maxPendingProposals {
 		g.backlogMovedAt = g.lastProgress
