@@ -98,7 +98,11 @@ func (n *Node) RestoreReplicas(ctx context.Context, log *persistence.Log) error 
 		}
 		n.disk.dataLost = loss != "" && !n.disk.startsLog && !forced
 	}
-	if err = n.agreeOnRecovery(ctx, forced, index); err == nil && !n.hasAbandonedPeers() {
+	if err = n.agreeOnRecovery(ctx, forced, index); err == nil && n.disk.dataLost {
+		err = n.setMark("") // the replicas that it protects no longer count
+	}
+	// Otherwise forgetAbandoned or completeForcedStart removes the file.
+	if err == nil && !n.hasAbandonedPeers() && (n.force != forceBoot || n.mark == "") {
 		err = n.removeForce()
 	}
 	if err == nil && n.disk.dataLost {
@@ -111,11 +115,14 @@ func (n *Node) RestoreReplicas(ctx context.Context, log *persistence.Log) error 
 		return err
 	}
 	n.replicas.RestoreReplicas(log, n.disk.dataLost)
-	if forced {
-		n.replicas.MarkRestored()
+	if n.mark != "" {
+		n.replicas.MarkRestored(n.mark == allRestoredMark)
 	}
 	if n.disk.dataLost || forced {
 		n.disk.startGeneration.Store(n.replicas.WriteDiskGeneration(knownGeneration, n.wal.Synced()))
+	}
+	if n.mark == allRestoredMark {
+		return n.publishCopies()
 	}
 	return nil
 }
@@ -443,6 +450,9 @@ func (n *Node) onRefused(r *transport.Refusal) {
 // failWithDataLoss stops the node, and marks the store so that the next start resynchronizes from
 // the other nodes.
 func (n *Node) failWithDataLoss(cause error) {
+	if n.force == forceBoot { // or the next start would accept the same data, and fail again
+		cause = errors.Join(cause, n.removeForce())
+	}
 	if err := n.opt.Store.Commit([]persistence.Change{{Key: dataLostKey(), Value: []byte{}}}); err != nil {
 		cause = errors.Join(cause, err)
 	}

@@ -53,6 +53,7 @@
 //     of stream protocol Consumers on the sending node, and the messages Delivered since the last report.
 //   - /recovery (protocol 2): the state that a node found on its disk, after a restore or force_boot.
 //   - /meet (protocol 7): the members of a restored cluster exchange their addresses.
+//   - /copies (protocol 7): the queues that a restored node has found, as a JSON list of quorum.Copy.
 //   - /losses (protocol 2): the queues that have their only copy on the calling node.
 //   - /in-sync (protocol 2): the voters that are in sync, for the checks before a node stops.
 //   - /backup (protocol 7): upgrades to the connection of a cluster backup; see package backup.
@@ -85,8 +86,8 @@
 //	rename.go        starting under a new node name
 //	data_loss.go     detecting a stale or corrupt disk, and resynchronizing
 //	force_boot.go    force_boot; recovery.go handles a restore of all nodes from backups
-//	copy.go          the identity and addresses of a cluster that was restored from a cluster backup
 //	metadata.go      connects the broker to package metalog; metadata_pause.go pauses it for a backup
+//	restored_*.go    the identity of a restored cluster, and the copies from which its queues continue
 //	raft_members.go  keeps the metadata Raft group in line with the cluster's members
 //	replicas.go      connects the broker to package quorum
 //	placement.go     chooses the nodes for a new queue; reconcile.go moves replicas later

@@ -88,6 +88,83 @@ func (n *Node) removeForce() error {
 	return n.opt.FS.SyncDir(path.Dir(ForceFile))
 }
 
+// A forced start ends in two steps, so that a node can be killed at any moment. ForceFile stays until the node has a
+// metadata log and a new disk generation, without which its next start would detect a data loss. An empty file, the
+// mark, stays until each of its replicas has had a leader.
+const (
+	forcedMark      = "cluster/forced"
+	allRestoredMark = "cluster/forced-all" // all nodes come from backups; see restored_queues.go
+)
+
+// readMark returns the name of the mark, or "".
+func readMark(fsys persistence.FS) (string, error) {
+	for _, name := range []string{forcedMark, allRestoredMark} {
+		if f, err := fsys.OpenFile(name, false); err == nil {
+			return name, f.Close()
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return "", err
+		}
+	}
+	return "", nil
+}
+
+// setMark durably replaces the mark. "" removes it.
+func (n *Node) setMark(name string) (err error) {
+	switch {
+	case name == n.mark:
+		return nil
+	case name == "":
+		err = n.opt.FS.Remove(n.mark)
+	case n.mark != "":
+		err = n.opt.FS.Rename(n.mark, name)
+	default:
+		var f persistence.File
+		if f, err = n.opt.FS.OpenFile(name, true); err == nil {
+			err = f.Close()
+		}
+	}
+	if err != nil {
+		return err
+	}
+	n.mark = name
+	return n.opt.FS.SyncDir(path.Dir(forcedMark))
+}
+
+// completeForcedStart removes ForceFile and the mark when their time has come. It starts once the node has current
+// definitions, and ends at Close at the latest.
+func (n *Node) completeForcedStart() {
+	t := time.NewTicker(100 * time.Millisecond)
+	defer t.Stop()
+	await := func(done func() bool) bool {
+		for !done() {
+			if !n.awaitTick(t) {
+				return false
+			}
+		}
+		return true
+	}
+	n.copies.Store(nil)
+	if !await(func() bool { synced, _ := n.replicas.DiskGeneration(); return synced >= n.disk.startGeneration.Load() }) {
+		return
+	}
+	var err error
+	if n.force == forceBoot {
+		err = n.removeForce()
+	}
+	if !await(n.replicas.HaveHadLeaders) {
+		return
+	}
+	if err = errors.Join(err, n.setMark("")); err != nil {
+		n.opt.Logger.Warn("cannot record that force_boot is complete, so it also applies to the next start", "err", err)
+	}
+	// A member that connects has chosen its recoveryStep. If it is restored once more, it must resynchronize.
+	if await(func() bool { return !slices.ContainsFunc(n.Peers(), func(p PeerInfo) bool { return !p.Up }) }) {
+		state := *n.recovery.Load()
+		state.Forced = false
+		n.recovery.Store(&state)
+	}
+}
+
 // abandonPeers marks all other nodes as forgotten in memory, so that their connections are refused
 // if they are in fact running. forgetAbandoned later removes them from the metadata.
 func (n *Node) abandonPeers() {

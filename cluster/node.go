@@ -101,9 +101,11 @@ type startupState struct {
 	joined          atomic.Bool    // Join has returned; see metadataStale
 	hasGroup        atomic.Bool    // Node.group is set, and can be read without mu
 
-	force      string      // see readForce
-	formerName string      // not empty if the node was renamed; see adoptName
-	members    []meta.Node // as found in the store at startup
+	force      string                        // see readForce
+	mark       string                        // see readMark; after Join, only completeForcedStart changes it
+	copies     atomic.Pointer[[]quorum.Copy] // see publishCopies
+	formerName string                        // not empty if the node was renamed; see adoptName
+	members    []meta.Node                   // as found in the store at startup
 	meeting    meeting
 	recovery   atomic.Pointer[recoveryState] // nil until RestoreReplicas has examined the disk
 }
@@ -136,6 +138,9 @@ func Open(o Options) (*Node, error) {
 		return nil, err
 	}
 	if n.force, err = readForce(o.FS); err != nil {
+		return nil, err
+	}
+	if n.mark, err = readMark(o.FS); err != nil {
 		return nil, err
 	}
 	if err = stored.checkName(o.Name, n.force == ForceAlone); err != nil {
@@ -230,6 +235,11 @@ func (n *Node) Join(ctx context.Context, b *broker.Broker) error {
 		n.joined.Store(true)
 		n.replicas.WakeReplicas()
 	}()
+	if n.disk.startsLog && n.mark == allRestoredMark {
+		if err := n.adoptCopies(ctx, b); err != nil {
+			return err
+		}
+	}
 	if err := n.openGroup(b); err != nil {
 		return err
 	}
@@ -299,7 +309,7 @@ func (n *Node) bootstrapCluster(ctx context.Context, b *broker.Broker) error {
 			return err
 		}
 	}
-	close(n.writable)
+	n.becomeWritable()
 	id := b.Nodes.ClusterID()
 	if err := n.saveIdentity(identity{id, 0}); err != nil {
 		return err
@@ -330,7 +340,7 @@ func (n *Node) catchUp(ctx context.Context, b *broker.Broker) error {
 		}
 		if err == nil {
 			n.finishResync()
-			close(n.writable)
+			n.becomeWritable()
 			n.tasks.Go(n.forgetAbandoned) // ends at Close at the latest
 		}
 		return err
@@ -341,6 +351,15 @@ func (n *Node) catchUp(ctx context.Context, b *broker.Broker) error {
 		n.tasks.Go(func() { n.retryInit(initialize) }) // ends with a majority, or at Close
 	}
 	return ctx.Err()
+}
+
+// becomeWritable is called once, when the node has first held the metadata write lock.
+func (n *Node) becomeWritable() {
+	if n.mark != "" {
+		n.replicas.FinishRestore()
+		n.tasks.Go(n.completeForcedStart)
+	}
+	close(n.writable)
 }
 
 // retryInit calls initialize until it succeeds or the node stops.

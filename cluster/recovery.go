@@ -1,10 +1,12 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"net/http"
 	"slices"
@@ -28,10 +30,12 @@ const recoveryPath = "/recovery"
 // recoveryState is what a node found on its disk at startup. Nodes exchange it as JSON.
 type recoveryState struct {
 	NodeID  uint64      `json:"Number"`
-	Forced  bool        // the operator has run force_boot
+	Forced  bool        // the operator has run force_boot, and the recovery is not complete
 	Intact  bool        // the node has a metadata Raft log that it may use
 	Index   uint64      // the log index up to which its definitions are complete
 	Members []meta.Node // sorted by node ID
+	// ListsCopies is false for versions without copiesPath.
+	ListsCopies bool
 }
 
 // handleRecovery responds with this node's recoveryState.
@@ -57,25 +61,57 @@ func (n *Node) handleRecovery(w http.ResponseWriter, r *http.Request) {
 }
 
 // agreeOnRecovery publishes this node's recoveryState. A node that was forced to start without a
-// metadata Raft log waits here until it is clear where the log comes from.
+// metadata Raft log waits here until it is clear where the log comes from. A forced node then gets its mark.
 func (n *Node) agreeOnRecovery(ctx context.Context, forced bool, index uint64) error {
-	own := &recoveryState{NodeID: n.self.nodeID, Forced: forced,
+	own := &recoveryState{NodeID: n.self.nodeID, Forced: forced || n.mark != "" && !n.disk.dataLost, ListsCopies: true,
 		Intact: n.disk.startsLog || !n.disk.dataLost && n.wal.Synced() > 0, Index: index, Members: n.members}
 	n.recovery.Store(own)
-	if !forced || own.Intact || index == 0 {
+	if !forced {
 		return nil
 	}
+	mark := cmp.Or(n.mark, forcedMark)
+	if n.force == ForceAlone {
+		mark = forcedMark
+	}
+	if own.Intact || index == 0 {
+		return n.setMark(mark)
+	}
+	var step recoveryStep
+	var states map[uint64]recoveryState
+	err := n.awaitRestored(ctx, func() (err error) {
+		var errs error
+		states, errs = n.queryRecoveryStates(ctx)
+		if step, err = own.plan(states); err != nil {
+			return errors.Join(err, errs)
+		}
+		return nil
+	})
+	isOlder := func(s recoveryState) bool { return !s.ListsCopies }
+	switch {
+	case err != nil:
+		return err
+	case mark == allRestoredMark && step != startLog: // the new log may count on this node's copies
+		step = joinLog
+	case step == resynchronize:
+		mark = ""
+	case step != followLog && !slices.ContainsFunc(slices.Collect(maps.Values(states)), isOlder):
+		mark = allRestoredMark
+	}
+	n.disk.startsLog, n.disk.joinsLog, n.disk.dataLost = step == startLog, step == joinLog, step == resynchronize
+	return n.setMark(mark)
+}
+
+// awaitRestored calls ask until it succeeds, and reports its errors as the reason why the node waits.
+func (n *Node) awaitRestored(ctx context.Context, ask func() error) error {
 	for last := ""; ; {
-		states, errs := n.queryRecoveryStates(ctx)
-		step, err := own.plan(states)
+		err := ask()
 		if err == nil {
-			n.disk.startsLog, n.disk.joinsLog = step == startLog, step == joinLog
-			n.disk.dataLost = step == resynchronize
 			return nil
 		}
-		if text := errors.Join(err, errs).Error(); text != last {
+		if text := err.Error(); text != last && ctx.Err() == nil {
 			last = text
-			n.reportRestoreWait(text)
+			n.opt.Logger.Warn("this node was restored from a backup; waiting for the other nodes", "reason", text)
+			n.opt.OnWaiting("the other nodes, after a restore from a backup: " + text)
 		}
 		select {
 		case <-time.After(retryInterval):
@@ -83,11 +119,6 @@ func (n *Node) agreeOnRecovery(ctx context.Context, forced bool, index uint64) e
 			return fmt.Errorf("wait for the other restored nodes: %w", ctx.Err())
 		}
 	}
-}
-
-func (n *Node) reportRestoreWait(reason string) {
-	n.opt.Logger.Warn("this node was restored from a backup; waiting for the other nodes", "reason", reason)
-	n.opt.OnWaiting("the other nodes, after a restore from a backup: " + reason)
 }
 
 // queryRecoveryStates returns the states of the members that respond, by node ID, and the errors of

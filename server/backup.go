@@ -41,8 +41,8 @@ func (s *Server) Backup(ctx context.Context, w io.Writer) error {
 }
 
 // Restore creates the data directory dir from an archive that [Server.Backup] wrote. The directory
-// must be empty or missing. If Restore fails, for example because the archive is corrupt, it leaves
-// the directory empty.
+// must be empty or missing. If Restore fails, for example because the archive is corrupt, it changes
+// nothing.
 //
 // The node that the backup came from may still be running. The restored node therefore only reads the
 // object stores of Options.Archive, until an operator resumes the archive.

@@ -170,7 +170,7 @@ func (tc *testCluster) start(id uint64, fs *persistence.MemoryFS, lost bool) {
 	}
 	tn.node.RestoreReplicas(tn.log, lost)
 	if tc.forced {
-		tn.node.MarkRestored()
+		tn.node.MarkRestored(false)
 	}
 	own.finishRestore()
 	tc.mu.Lock()

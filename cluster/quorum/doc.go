@@ -258,6 +258,6 @@
 //	insync.go           which voters are in sync
 //	disk_generation.go  detecting stale disks
 //	lost.go             replacing lost and corrupt replicas
-//	restored.go         the only replica of a queue after a restore
+//	restored.go         the only or newest replica of a queue after a restore
 //	force_boot.go       the first election after all nodes were restored
 package quorum

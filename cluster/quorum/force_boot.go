@@ -38,16 +38,36 @@ type unanimity struct {
 	paused  int      // ticks for which the countdown has waited for a node that is down
 	term    uint64   // the term of granted; the leader of a later term changes the logs
 	granted []uint64 // voters that granted a pre-vote, so their logs are not newer
+	endPos  uint64   // once this position is durable, the replica keeps the leader's log across a restart
 }
 
-// MarkRestored tells the node that its data may come from a backup. It must be called between
-// RestoreReplicas and Start.
-func (n *Node) MarkRestored() {
+// restoreStage is a node's state from MarkRestored until FinishRestore.
+type restoreStage struct {
+	marked bool // the first rule applies to new replicas too, because their queues may be newer than this node's backup
+	held   bool // no replica starts
+}
+
+// MarkRestored tells the node that its data may come from a backup. With hold, its replicas wait for FinishRestore. It
+// must be called between RestoreReplicas and Start.
+func (n *Node) MarkRestored(hold bool) {
+	n.mu.Lock()
+	n.restore = restoreStage{marked: true, held: hold}
+	n.mu.Unlock()
 	for _, r := range n.allReplicas() {
 		r.mu.Lock()
 		r.restored.unanimity = unanimity{ticks: unanimityTicks}
 		r.mu.Unlock()
 	}
+}
+
+// HaveHadLeaders reports whether no replica needs MarkRestored after a restart.
+func (n *Node) HaveHadLeaders() bool {
+	return !slices.ContainsFunc(n.allReplicas(), func(r *replica) bool {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		u := &r.restored.unanimity
+		return r.stopErr == nil && (r.restored.pending || u.ticks > 0 || u.endPos != 0 && u.endPos >= n.log.Durable())
+	})
 }
 
 // tickUnanimity counts down the unanimity rule while the group has no leader, and turns the rule
@@ -70,7 +90,7 @@ func (r *replica) tickUnanimity() {
 	// The leader may fail before this replica has its log. An applied entry of the leader's term
 	// proves that the log has arrived.
 	if term, err := r.storage.Term(r.applied); err == nil && term == st.GetTerm() {
-		*u = unanimity{}
+		*u = unanimity{endPos: r.last.pos}
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/persistence"
+
+	pb "go.etcd.io/raft/v3/raftpb"
 )
 
 // staggeredBackups stops three nodes and returns their backups. That of node 3 is the newest, and
@@ -146,5 +148,25 @@ func TestFirstLeaderFailsAfterRestore(t *testing.T) {
 		if wait(20 * time.Second); tc.leader() != nil {
 			t.Error("the older replicas elected a leader that lacks committed entries")
 		}
+	})
+}
+
+// TestAdoptedReplicaOutlivesItsPendingRemoval restores a follower whose log ends with its own, uncommitted removal.
+func TestAdoptedReplicaOutlivesItsPendingRemoval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, r, _ := startOneOfThree()
+		r.mu.Lock()
+		r.receiveChange(2, pb.ConfChangeRemoveNode, 11)
+		r.mu.Unlock()
+		r = tc.restartOnlyNode()
+		r.n.MarkRestored(true)
+		r.n.UpdateQueue(Queue{ID: testQueueID, Replicas: []Replica{{Node: 1, ID: 11, Added: true}}})
+		r.n.FinishRestore()
+		wait(15 * time.Second)
+		if _, ok := r.n.Leader(testQueueID); !ok || r.isStopped() || !r.n.HaveHadLeaders() {
+			t.Error("the replica has not become the leader")
+		}
+		tc.restartOnlyNode().expectMembers(t, []uint64{11}, nil)
+		tc.crash(1)
 	})
 }

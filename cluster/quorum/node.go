@@ -155,6 +155,7 @@ type Node struct {
 	damaged    map[*replica]struct{} // see noteDamaged
 	trackers   map[uint64]*leaderTracker
 	peers      map[uint64]*peer
+	restore    restoreStage
 	started    bool
 	closed     bool
 	driverWork
@@ -349,6 +350,9 @@ func (n *Node) ensureReplica(q *Queue, lost bool) {
 	release := n.holdUntilDefined(next)
 	defer release()
 	n.mu.Lock()
+	if n.restore.marked {
+		next.restored.unanimity.ticks = unanimityTicks
+	}
 	if n.replicas[q.ID] == r { // otherwise a concurrent call has won
 		n.replicas[q.ID] = next
 	}
@@ -359,10 +363,10 @@ func (n *Node) ensureReplica(q *Queue, lost bool) {
 // is already running. The initial leader and an only replica campaign immediately.
 func (n *Node) startReplica(q *Queue) {
 	n.mu.Lock()
-	r := n.replicas[q.ID]
+	r, held := n.replicas[q.ID], n.restore.held
 	n.reconfiguring[q.ID] = 0
 	n.mu.Unlock()
-	if r == nil || !r.start() {
+	if r == nil || held || !r.start() {
 		return
 	}
 	if q.InitialLeader == n.opts.NodeID || len(q.Replicas) == 1 { // do not wait for the election timeout

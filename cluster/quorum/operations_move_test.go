@@ -185,7 +185,7 @@ func (m *scenarioMove) expectLogged(node *machine, parts ...string) {
 }
 
 // TestRestoreFromBeforeMove restores backups in which a queue is still unreplicated. Its message must
-// survive if the queue has stayed on its node. Otherwise the logs must report the loss.
+// survive if the queue has stayed on its node, or if all nodes are restored.
 func TestRestoreFromBeforeMove(t *testing.T) {
 	var formed sync.Map
 	for name, sourceIsDown := range map[string]bool{"cancelled": false, "cancelled without the source": true} {
@@ -219,10 +219,8 @@ func TestRestoreFromBeforeMove(t *testing.T) {
 		for node, d := range backups {
 			m.restoreNode(node, d)
 		}
-		m.expectOn(m.target, healTimeout)
-		m.expectLogged(m.source, "discarding the restored messages", "queue=idle", "messages=1")
-		m.expectLogged(m.target, "predates the move", "queue=idle", "messages=0")
-		s.clients.record(func() { s.clients.restoredAt[m.id] = len(s.clients.messages) })
+		m.expectOn(m.source, healTimeout)
+		m.expectLogged(m.third, "continues from its newest copy", "queue=idle")
 	})
 }
 

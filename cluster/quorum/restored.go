@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"maps"
 	"slices"
 
 	"go.etcd.io/raft/v3"
@@ -19,8 +20,73 @@ const restoredTimeoutTicks = 2 * electionTicks
 // restoration is the state of a restored replica until its group has a leader.
 type restoration struct {
 	pending    bool // it is the only replica; see MarkResynchronized
+	adopted    bool // no other replica runs, and none has newer data; see FinishRestore
 	leaderless int  // ticks without a reachable leader on another node
 	unanimity  unanimity
+}
+
+// Copy describes what a restored node has of a queue. Nodes exchange it as JSON.
+type Copy struct {
+	Queue, Node, Replica uint64
+	Term, Index          uint64   // of the last entry; 0 if the queue was not replicated yet
+	Voters               []uint64 // sorted
+	Mixed                bool     // a catch-up has left a stream's state incomplete
+	Damaged              bool     // the replica cannot start
+}
+
+// Copies lists the replicas, except for those that have yet to receive their first snapshot.
+func (n *Node) Copies() (all []Copy) {
+	for _, r := range n.allReplicas() {
+		r.mu.Lock()
+		c := Copy{Queue: r.id, Node: n.opts.NodeID, Replica: r.self, Damaged: r.stopErr != nil,
+			Voters: slices.Sorted(slices.Values(r.conf.GetVoters())),
+			Mixed:  r.stream != nil && r.stream.mixedUntil > r.applied}
+		if !r.needsOrigin {
+			c.Term, c.Index = r.last.term, r.last.index
+		}
+		if c.Damaged || r.last.index > 0 {
+			all = append(all, c)
+		}
+		r.mu.Unlock()
+	}
+	return all
+}
+
+// FinishRestore reports that the node has current definitions after MarkRestored, and starts the replicas if they were
+// held. The definitions then take all Copies into account: a replica that they give up never runs, and one that they
+// leave alone needs no votes.
+func (n *Node) FinishRestore() {
+	n.mu.Lock()
+	held := n.restore.held
+	n.restore.marked = false
+	n.mu.Unlock()
+	if !held {
+		return
+	}
+	for _, r := range n.allReplicas() {
+		listed := r.isListed()
+		r.mu.Lock()
+		switch {
+		case r.stopErr != nil:
+		case !listed || slices.Contains(r.lost, r.self):
+			r.fail(errLost)
+		case r.isOnlyReplica():
+			r.restored.pending, r.restored.adopted = true, true
+		}
+		r.mu.Unlock()
+	}
+	n.mu.Lock()
+	n.restore.held = false
+	queues := slices.Collect(maps.Values(n.queues))
+	n.mu.Unlock()
+	for _, q := range queues {
+		n.startReplica(q)
+	}
+}
+
+// isOnlyReplica reports whether all other replicas in the definition are lost and leaving. r.mu must be held.
+func (r *replica) isOnlyReplica() bool {
+	return slices.Equal(r.wanted, []uint64{r.self}) && sameIDs(r.leaving, r.lost)
 }
 
 // tickRestored makes a restored only replica the sole voter, without consensus, after
@@ -30,8 +96,8 @@ func (r *replica) tickRestored() {
 		return
 	}
 	alone := &pb.ConfState{Voters: []uint64{r.self}}
-	if len(r.leaving) > 0 || !slices.Equal(r.wanted, alone.Voters) || r.lead != nil && sameMembers(r.conf, alone) {
-		r.restored = restoration{}
+	if !r.isOnlyReplica() || r.lead != nil && sameMembers(r.conf, alone) && !r.hasUnappliedChange() {
+		r.restored = restoration{unanimity: r.restored.unanimity}
 		return
 	}
 	st := r.raw.BasicStatus()
@@ -39,14 +105,22 @@ func (r *replica) tickRestored() {
 		r.restored.leaderless = 0
 		return
 	}
-	if r.restored.leaderless++; r.restored.leaderless < restoredTimeoutTicks || sameMembers(r.conf, alone) {
+	r.restored.leaderless++
+	if r.restored.leaderless < restoredTimeoutTicks && !r.restored.adopted || sameMembers(r.conf, alone) {
 		return
 	}
-	r.logRestored()
+	if r.hasUnappliedChange() { // it would undo the changes below, or remove the last voter
+		r.commitAll()
+		return
+	}
+	if !r.restored.adopted || r.applied == 0 {
+		r.logRestored()
+	}
 	if r.applied == 0 {
 		r.bootstrap(alone)
 		return // Raft campaigns when the snapshot is durable and the election timeout has passed
 	}
+	r.writeState() // so that recovery replays no earlier change; see trackChanges
 	r.changeMember(pb.ConfChangeAddNode, r.self)
 	for _, id := range slices.Concat(r.conf.GetVoters(), r.conf.GetLearners()) {
 		if id != r.self {
@@ -54,6 +128,20 @@ func (r *replica) tickRestored() {
 		}
 	}
 	r.writeState()
+}
+
+// hasUnappliedChange reports whether the log has a membership change that is not applied. r.mu must be held.
+func (r *replica) hasUnappliedChange() bool {
+	return slices.ContainsFunc(r.unapplied(), func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal })
+}
+
+// commitAll commits the whole log, as the leader of a new term would. r.mu must be held.
+func (r *replica) commitAll() {
+	last := r.last
+	// Step cannot fail for this message.
+	_ = r.raw.Step(&pb.Message{Type: pb.MsgApp.Enum(), From: &r.self, To: &r.self, Term: new(r.hard.term + 1),
+		LogTerm: &last.term, Index: &last.index, Commit: &last.index})
+	r.processReady()
 }
 
 // logRestored tells the operator which queue lacks messages. r.mu must be held.

@@ -49,7 +49,8 @@ const (
 	slowScenarios = "TestFaults$/disk|TestFaults$/res|TestStream(FollowerCatchesUp|SegmentIs|Backups|sRebalance)|" +
 		"TestWork(PolicyChanges|Scheduled|RateLimit)|TestMoveSurvivesKill|TestLinksFailOver|TestKafkaState|TestKafkaCopies|" +
 		"TestStandaloneNodeGrows|TestDefinitionsAreVisible|TestMirrorRunningQueue|TestRetainedStateIsRestored|" +
-		"TestIdleQueuesFailOver|TestLongPartition|TestMQTTQoS2(FailsOver|Waits)|TestMQTTWillsOfALostNode"
+		"TestIdleQueuesFailOver|TestLongPartition|TestMQTTQoS2(FailsOver|Waits)|TestMQTTWillsOfALostNode|" +
+		"TestRestoreAround|TestOnlyEqualRestores|TestReplaceDisk|TestCopy(Runs|Leaves|With)|TestRestartsBeforeNewest"
 )
 
 var lastUpgrade = "^TestRollingUpgrade$/" + harness.Releases[len(harness.Releases)-1] // read-only

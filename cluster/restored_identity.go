@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -33,10 +32,7 @@ func MakeCopy(store persistence.Meta, id string, renames map[string]string) (isM
 		return false, nil, err
 	}
 	definitions, warnings := broker.CopyDefinitions(stored.definitions, id, renames)
-	var cs []persistence.Change
-	for _, c := range definitions {
-		cs = append(cs, persistence.Change{Key: c.Key, Value: c.Value})
-	}
+	cs := storeChanges(definitions)
 	for nodeID := range stored.peerGenerations { // they describe the original's disks
 		cs = append(cs, persistence.Change{Key: peerGenerationKey(nodeID)})
 	}
@@ -106,19 +102,9 @@ func (n *Node) meetMembers(ctx context.Context) error {
 		return nil
 	}
 	found := map[uint64]string{}
-	for last := ""; n.force != ForceAlone && len(n.members) > 1; {
-		err := n.findMembers(ctx, found)
-		if err == nil {
-			break
-		}
-		if text := err.Error(); text != last && ctx.Err() == nil {
-			last = text
-			n.reportRestoreWait(text)
-		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
-			return fmt.Errorf("wait for the other restored nodes: %w", ctx.Err())
+	if n.force != ForceAlone && len(n.members) > 1 {
+		if err := n.awaitRestored(ctx, func() error { return n.findMembers(ctx, found) }); err != nil {
+			return err
 		}
 	}
 	found[n.self.nodeID] = n.opt.Address
