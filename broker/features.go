@@ -49,6 +49,7 @@ var gatedSettings = []featureUse{ // read-only
 	{queue.CompactionMaxLagKey, feature.Compaction},
 	{queue.CompactionMinLagKey, feature.Compaction},
 	{queue.TombstoneRetentionKey, feature.Compaction},
+	{queue.PlacementTagKey, feature.Zones},
 }
 
 // usesOf returns the features that a queue or policy needs. workKey is its first work setting, or "". value

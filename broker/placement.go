@@ -32,6 +32,8 @@ type Placement struct {
 	Replicas int
 	// Nodes lists the names of the allowed nodes. Nil allows all nodes.
 	Nodes []string
+	// Zones has the zones across which the replicas are spread, or is nil.
+	Zones meta.Zones
 	// If Exact is set, surplus replicas and replicas outside Nodes are removed.
 	Exact bool
 	// TargetSize is the size that an argument or policy sets for the membership reconciliation of a
@@ -51,14 +53,17 @@ type PlacementDefaults struct {
 	LeaderLocator string // for all queue types; empty means client-local
 	MasterLocator string // for classic queues; takes precedence over LeaderLocator
 	Replicas      int    // for quorum queues; 0 means 3
+	// MemberPlacementTag names the node tag whose values are the zones; empty means no zones.
+	MemberPlacementTag string
 }
 
 // defaultQuorumReplicas is RabbitMQ's default number of replicas for a quorum queue.
 const defaultQuorumReplicas = 3
 
-// placement returns the placement of a queue under the policies a, which may be nil.
+// placement returns the placement of a queue under the policies a, which may be nil. mu must be held.
 func (pl *Placer) placement(def *meta.Queue, a *appliedPolicies) Placement {
 	o, policy := &pl.opt.Placement, a.settings()
+	zones := pl.meta.Zones(pl.placementTag(def, a))
 	argument := func(name string) string {
 		v, _ := def.Arguments.Get(name)
 		text, _ := v.(string)
@@ -70,7 +75,8 @@ func (pl *Placer) placement(def *meta.Queue, a *appliedPolicies) Placement {
 	}
 	if kind := queueTarget(def.Name, def.Arguments).kind; kind != "classic_queues" {
 		// The order of precedence is RabbitMQ's.
-		p := Placement{Locator: cmp.Or(byPolicy("queue-leader-locator"), argument(leaderLocatorArg), o.LeaderLocator)}
+		p := Placement{Locator: cmp.Or(byPolicy("queue-leader-locator"), argument(leaderLocatorArg), o.LeaderLocator),
+			Zones: zones}
 		if kind == "quorum_queues" {
 			p.Replicas, p.TargetSize = pl.groupSize(def.Arguments, policy)
 		} else {
@@ -82,7 +88,7 @@ func (pl *Placer) placement(def *meta.Queue, a *appliedPolicies) Placement {
 		return p
 	}
 	p := Placement{Locator: cmp.Or(argument("x-queue-master-locator"), argument(leaderLocatorArg),
-		byPolicy("queue-master-locator"), o.MasterLocator, o.LeaderLocator)}
+		byPolicy("queue-master-locator"), o.MasterLocator, o.LeaderLocator), Zones: zones}
 	if !def.Exclusive {
 		p.applyMirrorPolicy(policy)
 		if p.Replicas == 0 && isReplicatedByDefault(def) {
@@ -236,8 +242,8 @@ func (pl *Placer) ReplicaLoad() map[uint64]int {
 	return pl.replicaLoad()
 }
 
-// emptiedLoad ranks a node after all nodes that are in use.
-const emptiedLoad = 1 << 30
+// EmptiedLoad ranks a node after all nodes that are in use.
+const EmptiedLoad = 1 << 30
 
 // replicaLoad implements ReplicaLoad. The load of a node is the number of queues that it stores,
 // unless an operator has emptied it with shrink. mu must be held.
@@ -245,7 +251,7 @@ func (pl *Placer) replicaLoad() map[uint64]int {
 	load := pl.meta.CopiesByNode()
 	for node := range pl.shrunkNodes() {
 		if !pl.meta.HasRemovableReplicas(node) {
-			load[node] += emptiedLoad
+			load[node] += EmptiedLoad
 		}
 	}
 	return load

@@ -41,7 +41,7 @@ func TestPlacement(t *testing.T) {
 		if !ok {
 			t.Fatal(c.policy)
 		}
-		pl := &Placer{opt: &Options{Placement: c.defaults}}
+		pl := &Placer{topology: &topology{meta: meta.New()}, opt: &Options{Placement: c.defaults}}
 		def := &meta.Queue{Name: "q", Durable: true, Arguments: c.arguments}
 		got := pl.placement(def, &appliedPolicies{values: values})
 		if got.Stream = nil; fmt.Sprint(got) != fmt.Sprint(c.want) {

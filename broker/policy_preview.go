@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // PolicyPreview describes the effect that a policy would have if it were set now.
@@ -182,7 +183,8 @@ func (pc *Policies) queueImpact(q *queueRef, old, now map[string]any, hasTargets
 		}
 		impact.DeadLetters = hasTargets[*x]
 	}
-	impact.ReplicasChange = slices.ContainsFunc([]string{"ha-mode", "ha-params", "target-group-size"},
+	impact.ReplicasChange = slices.ContainsFunc(
+		[]string{"ha-mode", "ha-params", "target-group-size", queue.PlacementTagKey},
 		func(key string) bool { return !reflect.DeepEqual(old[key], now[key]) })
 	if local != nil {
 		s := local.Stats()

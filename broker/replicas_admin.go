@@ -250,7 +250,11 @@ func (rp *Replicas) leastLoaded(q *meta.Queue, count map[uint64]int) (best uint6
 // QueueLayout describes where the replicas of a queue are, and whether they may move.
 type QueueLayout struct {
 	ID    uint64
+	Name  meta.Name
 	Nodes []uint64 // the node of each replica
+	Zones meta.Zones
+	// Hidden is set for a state queue. Its leader must stay, because a change could duplicate a delayed message.
+	Hidden bool
 	// Pinned is set if an operator or ha-mode: nodes has chosen the nodes.
 	Pinned bool
 	// Reconfiguring is set while a replica is being removed, replaced or moved.
@@ -265,20 +269,20 @@ type QueueLayout struct {
 func LayoutOf(def *meta.Queue, p Placement) QueueLayout {
 	kind, _ := def.Arguments.Get("x-queue-type")
 	l := QueueLayout{ID: def.ID, Nodes: make([]uint64, len(def.Replicas)), Quorum: kind == "quorum",
-		Pinned: p.Nodes != nil || isSetByOperator(def.Replicas), TargetSize: p.TargetSize}
+		Pinned: p.Nodes != nil || isSetByOperator(def.Replicas), TargetSize: p.TargetSize,
+		Name: meta.Name{VHost: def.VHost, Name: def.Name}, Zones: p.Zones, Hidden: isStateQueue(def)}
 	for i, r := range def.Replicas {
 		l.Nodes[i], l.Reconfiguring = r.Node, l.Reconfiguring || r.Leaving || r.Lost || r.Moving
 	}
 	return l
 }
 
-// QueueLayouts returns the layouts of the clients' replicated queues, sorted by id. It omits the
-// state queues of exchanges, because a leader change could duplicate a delayed message, and classic
-// queues with a single copy, which count as unreplicated.
+// QueueLayouts returns the layouts of the replicated queues, sorted by id. It omits classic queues with a single copy,
+// which count as unreplicated.
 func (rp *Replicas) QueueLayouts() (all []QueueLayout) {
 	rp.mu.RLock()
 	for _, r := range rp.replicas {
-		if def := r.ref.def; rp.nodes.isReplicated(def) && !isStateQueue(def) && !isSingleClassic(def) {
+		if def := r.ref.def; rp.nodes.isReplicated(def) && !isSingleClassic(def) {
 			all = append(all, LayoutOf(def, rp.placer.placement(def, r.ref.applied)))
 		}
 	}

@@ -15,7 +15,8 @@ func TestConvertedStreamKeepsOneReplica(t *testing.T) {
 			t.Errorf("%s: %+v is no mark", kind, def.Replicas)
 		}
 		def.Replicas = def.FirstReplica()
-		if got := (&Placer{opt: &Options{}}).placement(def, nil).Replicas; got != want {
+		pl := &Placer{topology: &topology{meta: meta.New()}, opt: &Options{}}
+		if got := pl.placement(def, nil).Replicas; got != want {
 			t.Errorf("%s: the target is %d replicas, want %d", kind, got, want)
 		}
 	}

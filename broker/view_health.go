@@ -215,11 +215,9 @@ func (vw *Views) filterReplicated(f func(q *queueRef) bool) (refs []QueueRef) {
 
 // Survey is what the running nodes report about their Raft groups.
 type Survey struct {
-	Queues map[uint64]VoterStatus // by queue id; omits queues that have no leader, or one in Legacy
-	Legacy []uint64               // running nodes of protocol 1, which cannot report
-	// MetadataCritical is true if the metadata Raft group would lack an in-sync majority without
-	// this node.
-	MetadataCritical bool
+	Queues   map[uint64]VoterStatus // by queue id; omits queues that have no leader, or one in Legacy
+	Legacy   []uint64               // running nodes of protocol 1, which cannot report
+	Metadata VoterStatus            // of the metadata Raft group, without its term
 }
 
 // VoterStatus is a leader's view of the Raft configuration of its queue.
@@ -229,33 +227,37 @@ type VoterStatus struct {
 	InSync []uint64 `json:"InSync"` // the nodes of the voters that are reachable and in sync
 }
 
-// QuorumCritical returns the queues that would lose their quorum if this node stopped, and whether
-// the metadata Raft group would. It omits queues that are meant to be on this node only. It asks
+// lacksMajorityWithout reports whether too few voters on other nodes are in sync.
+func (v VoterStatus) lacksMajorityWithout(stops func(node uint64) bool) bool {
+	return len(v.Voters) > 0 && len(slices.DeleteFunc(slices.Clone(v.InSync), stops)) <= len(v.Voters)/2
+}
+
+// QuorumCritical returns the queues that would lose their quorum if the nodes stopped, and whether
+// the metadata Raft group would. It omits queues that are meant to be on one node only. It asks
 // the leaders, which takes a few seconds at most.
-func (vw *Views) QuorumCritical(ctx context.Context) (queues []QueueRef, metadata bool) {
+func (vw *Views) QuorumCritical(ctx context.Context, nodes []uint64) (queues []QueueRef, metadata bool) {
 	if vw.opt.Cluster == nil {
 		return nil, false
 	}
-	s, self := vw.opt.Cluster.Survey(ctx), vw.opt.Cluster.NodeID()
+	s, stops := vw.opt.Cluster.Survey(ctx), func(node uint64) bool { return slices.Contains(nodes, node) }
 	queues = vw.filterReplicated(func(q *queueRef) bool {
 		v := vw.replication.voterStatus(q.def, &s)
-		if !slices.Contains(v.Voters, self) || len(v.Voters) == 1 && len(q.def.Replicas) == 1 &&
+		if !slices.ContainsFunc(v.Voters, stops) || len(v.Voters) == 1 && len(q.def.Replicas) == 1 &&
 			!vw.placer.wantsMirrors(q) {
 			return false
 		}
-		others := slices.DeleteFunc(slices.Clone(v.InSync), func(node uint64) bool { return node == self })
-		return len(others) <= len(v.Voters)/2
+		return v.lacksMajorityWithout(stops)
 	})
 	vw.mu.RLock()
 	defer vw.mu.RUnlock()
 	for _, v := range vw.vhosts {
 		for _, q := range v.queues {
-			if q.def.Unreplicated() && q.def.Home == self && vw.placer.wantsMirrors(q) {
+			if q.def.Unreplicated() && stops(q.def.Home) && vw.placer.wantsMirrors(q) {
 				queues = append(queues, QueueRef{vw, q})
 			}
 		}
 	}
-	return queues, s.MetadataCritical
+	return queues, s.Metadata.lacksMajorityWithout(stops)
 }
 
 // voterStatus returns the leader's report on a queue. Without a report, this node's replica
@@ -265,7 +267,10 @@ func (rp *Replicas) voterStatus(q *meta.Queue, s *Survey) VoterStatus {
 	if ok {
 		return v
 	}
-	v.Voters = rp.opt.Cluster.Voters(q.ID)
+	if v.Voters = rp.opt.Cluster.Voters(q.ID); len(v.Voters) == 0 { // any replica on another node may vote
+		v.Voters = slices.DeleteFunc(replicaNodes(q.Replicas),
+			func(node uint64) bool { return node == rp.nodes.LocalID() })
+	}
 	if leader, led := rp.opt.Cluster.Leader(q); led && slices.Contains(s.Legacy, leader) {
 		v.InSync = slices.DeleteFunc(slices.Clone(v.Voters), func(node uint64) bool {
 			return rp.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})

@@ -99,6 +99,8 @@ func (n *Node) handleJoin(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
+	tags, placementTag := parseJoinQuery(r.URL.Query())
+	_ = b.Replicas.SetTags(r.Context(), nodeID, tags, placementTag) // after a failure, the node stores them itself
 	n.opt.Logger.Info("node joined the cluster", "node", hello.Name, "address", hello.Address)
 	_ = json.NewEncoder(w).Encode(joinResponse{n.clusterID(), nodeID, b.Nodes.List()})
 }
@@ -130,7 +132,7 @@ func (n *Node) joinCluster(ctx context.Context, clusterID, first string) error {
 }
 
 func (n *Node) requestJoin(ctx context.Context, address string) error {
-	got, err := callMember[joinResponse](ctx, n.transport, address, joinPath)
+	got, err := callMember[joinResponse](ctx, n.transport, address, joinPath+joinQuery(&n.opt))
 	if err != nil {
 		return err
 	}

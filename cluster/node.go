@@ -40,6 +40,9 @@ type Options struct {
 	FS     persistence.FS   // holds the metadata Raft log and ForceFile
 	Dir    string           // the data directory; used only in messages to operators
 	Logger *slog.Logger
+	// Tags and PlacementTag are those of meta.Node.
+	Tags         map[string]string
+	PlacementTag string
 	// Streams holds the segment files of the node's replicas.
 	Streams *stream.Stores
 	// ServeCLI is set by Port.Attach; see transport.Options.
@@ -76,7 +79,8 @@ type Node struct {
 	usage usageQueries
 	// definitionChanges counts the changes to replicated queues, after replicas has received them.
 	definitionChanges atomic.Uint64
-	minoritySeconds   atomic.Int64 // see trackIsolation
+	minoritySeconds   atomic.Int64               // see trackIsolation
+	rebalancer        atomic.Pointer[rebalancer] // nil until Rebalance is called
 
 	mu                sync.Mutex // guards the fields below; acquired after Broker.mu
 	self              identity   // the zero value until the node belongs to a cluster
@@ -130,6 +134,7 @@ func newPeerTable() peerTable {
 // Open loads the node's membership state and opens the inter-node port. From then on the node
 // responds to discovery requests.
 func Open(o Options) (*Node, error) {
+	o.Tags = sharedTags(&o)
 	n := &Node{opt: o, stop: make(chan struct{}), mux: http.NewServeMux(),
 		startupState: startupState{snapshotApplied: make(chan struct{}, 1), writable: make(chan struct{})},
 		peerTable:    newPeerTable()}
@@ -309,6 +314,9 @@ func (n *Node) bootstrapCluster(ctx context.Context, b *broker.Broker) error {
 			return err
 		}
 	}
+	if err := n.storeTags(ctx); err != nil {
+		return err
+	}
 	n.becomeWritable()
 	id := b.Nodes.ClusterID()
 	if err := n.saveIdentity(identity{id, 0}); err != nil {
@@ -337,6 +345,9 @@ func (n *Node) catchUp(ctx context.Context, b *broker.Broker) error {
 		err := n.adoptName(ctx)
 		if err == nil {
 			err = b.InitCluster(ctx, stale)
+		}
+		if err == nil {
+			err = n.storeTags(ctx)
 		}
 		if err == nil {
 			n.finishResync()

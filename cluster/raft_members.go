@@ -15,6 +15,7 @@ func (n *Node) membershipLoop() {
 	defer t.Stop()
 	busy := make(chan struct{}, 1)
 	for n.awaitTick(t) {
+		n.group.SetZones(raftZones(n.broker.Nodes)) // on every node, because any voter may become the leader
 		s := n.group.Status()
 		if s.Leader == 0 && len(s.Voters) == 2 {
 			// After a crash in forceSingleVoter, the definitions may be stored without the new Raft

@@ -20,7 +20,7 @@ import (
 	"github.com/leveretmq/leveret/cluster/remote"
 )
 
-// This file decides when the cluster moves a queue leader by itself, and carries the
+// This file decides when the cluster moves a queue leader or a replica by itself, and carries the
 // move out. One node coordinates: the member with the lowest ID. It needs no election, because
 // nothing moves unless all members are healthy. It takes one step at a time, and stores nothing.
 
@@ -52,17 +52,20 @@ const (
 	skipDelays = 2
 )
 
-// rebalancer is the state of Node.Rebalance. Only that goroutine uses it, except for stable.
+// rebalancer is the state of Node.Rebalance. Only that goroutine uses it, except for n, opt and stable.
 type rebalancer struct {
 	n            *Node
 	opt          RebalanceOptions
 	gate         balance.Gate
 	incarnations map[uint64]uint64    // of the members at the last check, by node ID
 	skipped      map[uint64]time.Time // until when a queue is left alone, by queue ID
-	nextPlan     time.Time
-	scans        scanGate    // decides when to read the layout
-	current      layout      // the zero value after the leaders were found balanced
-	stable       atomic.Bool // the gate was open at the last check
+	// unrepaired is like skipped for failed repairs. An entry expires only when nothing else is left to do, because
+	// repairs come first, and many that keep failing would starve all other steps.
+	unrepaired map[uint64]time.Time
+	nextPlan   time.Time
+	scans      scanGate    // decides when to read the layout
+	current    layout      // the zero value after the leaders were found balanced
+	stable     atomic.Bool // the gate was open at the last check
 }
 
 // layout is the input of the planner. It omits the queues that have no leader.
@@ -70,21 +73,23 @@ type layout struct {
 	nodes         []balance.Node
 	queues        []balance.Queue
 	reconfiguring bool // a replica is being replaced or removed
+	nodeNames     map[uint64]string
+	queueNames    map[uint64]meta.Name // only of the queues that have zones
 }
 
-// Rebalance spreads the leaders of replicated queues until ctx is cancelled. It may be called once,
+// Rebalance spreads the leaders and replicas of queues until ctx is cancelled. It may be called once,
 // after Join has returned.
 func (n *Node) Rebalance(ctx context.Context, o RebalanceOptions) {
-	if o.Disabled { // the coordinator finds no endpoint on this node, and therefore takes no step
-		return
-	}
 	if o.Delay <= 0 {
 		o.Delay = defaultRebalanceDelay
 	}
 	// With a delay below the tick, the gate would open between two checks of a lasting fault.
 	r := &rebalancer{n: n, opt: o, gate: balance.Gate{Delay: max(o.Delay, 2*rebalanceTick)},
-		skipped: map[uint64]time.Time{}}
+		skipped: map[uint64]time.Time{}, unrepaired: map[uint64]time.Time{}}
 	r.register()
+	if n.rebalancer.Store(r); o.Disabled { // this node never reports that it is stable, so nothing moves by itself
+		return
+	}
 	defer r.stable.Store(false) // the node is stopping, and must not get back the leaders that it hands over
 	for {
 		now := time.Now()
@@ -149,6 +154,7 @@ func (r *rebalancer) memberHealth() (healthy map[uint64]bool, incarnations map[u
 func (r *rebalancer) advance(ctx context.Context) (more bool) {
 	step, ok := r.plan(r.n.view(), r.readLayout)
 	if !ok {
+		maps.DeleteFunc(r.unrepaired, hasExpired)
 		return false
 	}
 	nodes, queues := r.current.nodes, r.current.queues
@@ -157,19 +163,17 @@ func (r *rebalancer) advance(ctx context.Context) (more bool) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	request := stepRequest{Queue: step.Queue, From: step.From, To: step.To, MoveReplica: step.MoveReplica}
-	for _, node := range nodes { // each node sees trouble that the others cannot, such as a stalled disk
-		status, err := r.statusOf(ctx, node.ID)
-		if err != nil || !status.Stable {
-			return false
-		}
-		if node.ID == step.To {
-			request.DiskHeadroom = status.DiskHeadroom
-		}
+	headroom, ok := r.askNodes(ctx, nodes, func(s rebalanceStatus) bool { return s.Stable })
+	if !ok {
+		return false
 	}
 	q := &queues[slices.IndexFunc(queues, func(q balance.Queue) bool { return q.ID == step.Queue })]
-	if err := r.requestStep(ctx, q.Leader, request); err != nil {
-		r.skipped[step.Queue], r.scans = time.Now().Add(skipDelays*r.gate.Delay), scanGate{}
+	if err := r.requestStep(ctx, q.Leader, newStepRequest(step, headroom)); err != nil {
+		failed := r.skipped
+		if step.Repair {
+			failed = r.unrepaired
+		}
+		failed[step.Queue], r.scans = time.Now().Add(skipDelays*r.gate.Delay), scanGate{}
 		return false
 	}
 	if step.MoveReplica {
@@ -194,19 +198,52 @@ func (r *rebalancer) plan(view clusterView, read func() layout) (step balance.St
 	return step, ok
 }
 
-func (r *rebalancer) readLayout() (all layout) {
-	b, now := r.n.broker, time.Now()
-	maps.DeleteFunc(r.skipped, func(_ uint64, until time.Time) bool { return now.After(until) })
-	shrunk := b.Placer.ShrunkNodes()
-	for _, node := range b.Nodes.List() {
-		all.nodes = append(all.nodes, balance.Node{ID: node.ID, Closed: shrunk[node.ID]})
+// askNodes returns the disk headroom of each node, or false unless all are ready. Each node sees trouble that the
+// others cannot, such as a stalled disk. It may be called from any goroutine.
+func (r *rebalancer) askNodes(
+	ctx context.Context, nodes []balance.Node, isReady func(rebalanceStatus) bool,
+) (headroom map[uint64]int64, ok bool) {
+	headroom = map[uint64]int64{}
+	for _, node := range nodes {
+		status, err := r.statusOf(ctx, node.ID)
+		if err != nil || !isReady(status) {
+			return nil, false
+		}
+		headroom[node.ID] = status.DiskHeadroom
 	}
-	for _, l := range b.Replicas.QueueLayouts() {
+	return headroom, true
+}
+
+func hasExpired(_ uint64, until time.Time) bool { return time.Now().After(until) }
+
+// readLayout returns the layout, in which the queues of failed steps are left alone.
+func (r *rebalancer) readLayout() layout {
+	maps.DeleteFunc(r.skipped, hasExpired)
+	all := readLayout(r.n)
+	for i := range all.queues {
+		q := &all.queues[i]
+		q.Frozen, q.Pinned = q.Frozen || !r.skipped[q.ID].IsZero(), q.Pinned || !r.unrepaired[q.ID].IsZero()
+	}
+	return all
+}
+
+func readLayout(n *Node) layout {
+	all := layout{nodeNames: map[uint64]string{}, queueNames: map[uint64]meta.Name{}}
+	shrunk := n.broker.Placer.ShrunkNodes()
+	for _, node := range n.broker.Nodes.List() {
+		all.nodes = append(all.nodes, balance.Node{ID: node.ID, Closed: shrunk[node.ID]})
+		all.nodeNames[node.ID] = node.Name
+	}
+	for _, l := range n.broker.Replicas.QueueLayouts() {
+		if l.Zones != nil {
+			all.queueNames[l.ID] = l.Name
+		} else if l.Hidden {
+			continue
+		}
 		all.reconfiguring = all.reconfiguring || l.Reconfiguring
-		if leader, ok := r.n.replicas.Leader(l.ID); ok {
-			_, skipped := r.skipped[l.ID]
+		if leader, ok := n.replicas.Leader(l.ID); ok {
 			all.queues = append(all.queues, balance.Queue{ID: l.ID, Leader: leader, Replicas: l.Nodes,
-				Pinned: l.Pinned, Frozen: skipped || l.Reconfiguring})
+				Pinned: l.Pinned, Frozen: l.Reconfiguring, Hidden: l.Hidden, Zones: l.Zones})
 		}
 	}
 	return all
@@ -214,7 +251,7 @@ func (r *rebalancer) readLayout() (all layout) {
 
 // rebalancePath is the endpoint for the coordinator of automatic rebalancing. GET returns a
 // rebalanceStatus, and POST carries out a stepRequest. Nodes of protocol 1 do not have it, and
-// neither do nodes on which rebalancing is turned off.
+// neither do nodes before protocol 7 on which rebalancing is turned off.
 const rebalancePath = "/rebalance"
 
 const (
@@ -227,7 +264,8 @@ const (
 
 // rebalanceStatus tells the coordinator whether a node is ready for a step.
 type rebalanceStatus struct {
-	Stable       bool  `json:"stable"` // the node has seen no trouble for the configured delay
+	Stable       bool  `json:"stable"`  // the node has seen no trouble for the configured delay
+	Healthy      bool  `json:"healthy"` // it sees none now; since protocol 7
 	DiskHeadroom int64 `json:"disk_headroom"`
 }
 
@@ -238,6 +276,11 @@ type stepRequest struct {
 	To           uint64 `json:"to"`
 	MoveReplica  bool   `json:"move_replica"`
 	DiskHeadroom int64  `json:"disk_headroom"` // of the node To
+	Repair       bool   `json:"repair"`
+}
+
+func newStepRequest(s balance.Step, headroom map[uint64]int64) stepRequest {
+	return stepRequest{s.Queue, s.From, s.To, s.MoveReplica, headroom[s.To], s.Repair}
 }
 
 // isUpgraded reports whether the latest session with the node uses protocol 2 or later.
@@ -264,10 +307,10 @@ func (r *rebalancer) register() {
 // status returns this node's status. It checks the members again, because the last check may be a
 // second old. It may be called from any goroutine.
 func (r *rebalancer) status() rebalanceStatus {
-	s := rebalanceStatus{Stable: r.stable.Load(), DiskHeadroom: r.opt.DiskHeadroom()}
+	s := rebalanceStatus{Stable: r.stable.Load(), Healthy: true, DiskHeadroom: r.opt.DiskHeadroom()}
 	healthy, _ := r.memberHealth()
 	for _, ok := range healthy {
-		s.Stable = s.Stable && ok
+		s.Stable, s.Healthy = s.Stable && ok, s.Healthy && ok
 	}
 	return s
 }
@@ -308,10 +351,11 @@ func (r *rebalancer) call(ctx context.Context, node uint64, method string, body 
 		return nil, err
 	}
 	defer response.Body.Close()
+	body, err = io.ReadAll(io.LimitReader(response.Body, maxRebalanceDoc))
 	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("node %s responded with %s", request.Host, response.Status)
+		return nil, fmt.Errorf("node %s: %s", request.Host, bytes.TrimSpace(body))
 	}
-	return io.ReadAll(io.LimitReader(response.Body, maxRebalanceDoc))
+	return body, err
 }
 
 // takeStep carries out a step for a queue that this node leads, and logs the result.
@@ -326,8 +370,11 @@ func (n *Node) takeStep(ctx context.Context, step stepRequest) (err error) {
 		err = errors.New("a redrive from the queue is running")
 	case step.MoveReplica:
 		if err = n.moveFollower(ctx, step, q.Bytes); err == nil {
-			log.Info("rebalancing: moving a queue replica to a node that leads too few queues",
-				"from", n.nodeName(step.From), "bytes", q.Bytes)
+			event := "rebalancing: moving a queue replica to a node that leads too few queues"
+			if step.Repair {
+				event = "rebalancing: moving a queue replica to a zone that has too few"
+			}
+			log.Info(event, "from", n.nodeName(step.From), "bytes", q.Bytes)
 		}
 	default:
 		if err = n.replicas.HandOver(step.Queue, step.To); err == nil {

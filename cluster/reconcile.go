@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cluster/balance"
 	"github.com/leveretmq/leveret/cluster/quorum"
 )
 
@@ -30,7 +30,7 @@ func (n *Node) reconcile() (settled bool) {
 	var load map[uint64]int // nil until a queue has to change
 	for _, q := range n.replicas.NeedsPlacement(n.isForgotten) {
 		leader, hasLeader := n.replicas.Leader(q.ID)
-		if n.desiredNodes(&q, leader, nil) == nil { // the result is nil for any leader, or for none
+		if n.desiredNodes(&q, leader, nil, nil) == nil { // the last three arguments do not decide that
 			continue
 		}
 		settled = false
@@ -44,7 +44,7 @@ func (n *Node) reconcile() (settled bool) {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
 		err := n.broker.Replicas.PlaceReplicas(ctx, q.ID, func(def *meta.Queue, placement broker.Placement) []uint64 {
-			nodes := n.desiredNodes(new(quorumQueue(def, placement)), leader, load)
+			nodes := n.desiredNodes(new(quorumQueue(def, placement)), leader, load, placement.Zones)
 			for _, node := range nodes {
 				if !slices.ContainsFunc(def.Replicas, func(r meta.Replica) bool { return r.Node == node }) {
 					load[node]++
@@ -78,8 +78,8 @@ func (n *Node) shouldReconcile(q *quorum.Queue, leader uint64) bool {
 }
 
 // desiredNodes returns the nodes on which a queue should have replicas, or nil if nothing has to
-// change. New replicas go to the nodes with the lowest load; see broker.Placer.ReplicaLoad.
-func (n *Node) desiredNodes(q *quorum.Queue, leader uint64, load map[uint64]int) []uint64 {
+// change. load is from broker.Placer.ReplicaLoad.
+func (n *Node) desiredNodes(q *quorum.Queue, leader uint64, load map[uint64]int, zones meta.Zones) []uint64 {
 	var nodes, leaving []uint64
 	forgotten := false
 	for _, r := range q.Replicas {
@@ -98,23 +98,17 @@ func (n *Node) desiredNodes(q *quorum.Queue, leader uint64, load map[uint64]int)
 	allowed, running := &broker.Placement{Nodes: q.AllowedNodes}, n.upNodesExcept(math.MaxUint64)
 	if q.Exact && n.broker.Features.Supports(feature.ReplicaLayout) {
 		nodes = n.allowedNodes(nodes, allowed)
-		slices.SortStableFunc(nodes, func(x, y uint64) int { // keep the leader, then the running nodes
-			return cmp.Or(trueFirst(x == leader, y == leader),
-				trueFirst(slices.Contains(running, x), slices.Contains(running, y)))
-		})
-		nodes = nodes[:min(len(nodes), q.TargetReplicas)]
+		// Keep the leader, then the running nodes.
+		slices.SortStableFunc(nodes, func(x, y uint64) int { return trueFirst(x == leader, y == leader) })
+		up := slices.DeleteFunc(slices.Clone(nodes),
+			func(x uint64) bool { return x != leader && !slices.Contains(running, x) })
+		nodes = balance.Spread(zones, up, nodes, q.TargetReplicas)
 	}
 	candidates := n.allowedNodes(running, allowed)
-	slices.SortStableFunc(candidates, func(x, y uint64) int { // cancel a removal only as a last resort
-		return cmp.Or(trueFirst(!slices.Contains(leaving, x), !slices.Contains(leaving, y)),
-			cmp.Compare(load[x], load[y]))
-	})
-	for _, node := range candidates {
-		if len(nodes) < q.TargetReplicas && !slices.Contains(nodes, node) {
-			nodes = append(nodes, node)
-		}
-	}
-	if len(nodes) == 0 { // no node that the policy names is running
+	fresh := slices.DeleteFunc(slices.Clone(candidates), func(x uint64) bool { return slices.Contains(leaving, x) })
+	nodes = addReplicas(zones, nodes, fresh, q.TargetReplicas, load)
+	nodes = addReplicas(zones, nodes, candidates, q.TargetReplicas, load) // cancel a removal only as a last resort
+	if len(nodes) == 0 {                                                  // no node that the policy names is running
 		nodes = slices.Concat(before, leaving)
 	}
 	if !forgotten && slices.Equal(slices.Sorted(slices.Values(nodes)), slices.Sorted(slices.Values(before))) {

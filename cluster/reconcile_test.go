@@ -42,7 +42,7 @@ func TestDesiredNodes(t *testing.T) {
 		"leaving":                    {quorum.Queue{Replicas: append(on(1), quorum.Replica{Leaving: true}), TargetReplicas: 1}, nil},
 		"its successor is forgotten": {quorum.Queue{Replicas: append(on(4), quorum.Replica{Node: 1, Leaving: true}), TargetReplicas: 1, Exact: true, AllowedNodes: []string{"n@4"}}, []uint64{1}},
 	} {
-		if got := slices.Sorted(slices.Values(n.desiredNodes(&c.queue, 1, load))); !slices.Equal(got, c.want) {
+		if got := slices.Sorted(slices.Values(n.desiredNodes(&c.queue, 1, load, nil))); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

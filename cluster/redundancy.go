@@ -195,7 +195,7 @@ func (n *Node) missingLocally() string {
 				available++
 			}
 		}
-		if available >= raftutil.MinRedundant || len(n.desiredNodes(&q, 0, nil)) >= raftutil.MinRedundant {
+		if available >= raftutil.MinRedundant || len(n.desiredNodes(&q, 0, nil, nil)) >= raftutil.MinRedundant {
 			return fmt.Sprintf("queue '%s' in vhost '%s' to have three replicas", q.Name, q.VHost)
 		}
 	}

@@ -1,12 +1,10 @@
 package cluster
 
 import (
-	"cmp"
 	"context"
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -74,7 +72,7 @@ func (n *Node) Replicas(id uint64) (all []broker.ReplicaState) {
 func (n *Node) Voters(id uint64) []uint64 { return n.replicas.Voters(id) }
 
 // placeReplicas assigns the replicas of a new queue: one on its home node, and the others on the
-// allowed nodes that are up and store the fewest queues.
+// allowed nodes that are up.
 func (n *Node) placeReplicas(q *meta.Queue, p *broker.Placement) {
 	if p.Replicas == 0 {
 		return
@@ -85,9 +83,7 @@ func (n *Node) placeReplicas(q *meta.Queue, p *broker.Placement) {
 		// Break ties at random. Otherwise the same nodes would share all their queues, and one of them
 		// would take over all leaders of a failed node.
 		rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-		load := p.ReplicaLoad()
-		slices.SortStableFunc(others, func(x, y uint64) int { return cmp.Compare(load[x], load[y]) })
-		others = others[:p.Replicas-1]
+		others = addReplicas(p.Zones, []uint64{q.Home}, others, p.Replicas, p.ReplicaLoad())[1:]
 	}
 	for _, nodeID := range others {
 		q.Replicas = append(q.Replicas, meta.Replica{Node: nodeID})
@@ -134,6 +130,11 @@ func (n *Node) replicaLoop() {
 			n.replicas.ReleaseMemory()
 		}
 		n.replaceLostReplicas()
+		if n.joined.Load() && n.HasMajority() { // after a rolling upgrade, the tags could not be stored at startup
+			if err := n.storeTags(context.Background()); err != nil {
+				n.opt.Logger.Info("cannot store the tags of this node yet; retrying", "err", err)
+			}
+		}
 		if n.InMaintenance(n.NodeID()) { // a local replica may have won an election since
 			n.replicas.TransferAll()
 		}

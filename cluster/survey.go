@@ -57,7 +57,10 @@ func (n *Node) Survey(ctx context.Context) broker.Survey {
 			}
 		}
 	}
-	inSync := 0
+	s.Metadata.Voters = nodesOf(status.Voters, n.broker.Nodes.List())
+	if slices.Contains(status.Voters, n.ownRaftID()) {
+		s.Metadata.InSync = []uint64{n.NodeID()}
+	}
 	for i, p := range others {
 		if responses[i] == nil {
 			continue
@@ -66,10 +69,9 @@ func (n *Node) Survey(ctx context.Context) broker.Survey {
 			s.Legacy = append(s.Legacy, p.id)
 		}
 		if responses[i].Applied >= status.Applied && slices.Contains(status.Voters, p.raftID()) {
-			inSync++
+			s.Metadata.InSync = append(s.Metadata.InSync, p.id)
 		}
 	}
-	s.MetadataCritical = inSync <= len(status.Voters)/2
 	return s
 }
 

@@ -66,7 +66,7 @@ func (n *Node) ReconcileMembership(ctx context.Context, o MembershipOptions) {
 		if now := time.Now(); scans.isDue(n.view()) || !now.Before(schedule.due) {
 			layouts, targets := n.broker.Replicas.QueueLayouts(), map[uint64]int{}
 			for _, l := range layouts {
-				if l.Quorum {
+				if l.Quorum && !l.Hidden {
 					targets[l.ID] = max(l.TargetSize, o.TargetGroupSize)
 				}
 			}
@@ -91,7 +91,7 @@ func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, tar
 	load, running := n.broker.Placer.ReplicaLoad(), n.upNodesExcept(math.MaxUint64)
 	available := slices.DeleteFunc(slices.Clone(running), n.InMaintenance)
 	for _, l := range layouts {
-		added := nodesToAdd(l.Nodes, targets[l.ID], running, available, load)
+		added := nodesToAdd(l.Zones, l.Nodes, targets[l.ID], running, available, load)
 		if len(added) == 0 {
 			continue
 		}
@@ -129,15 +129,16 @@ func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, tar
 // nodesToAdd returns the available nodes on which a queue with replicas on members gets further
 // replicas. As in RabbitMQ, all members must be running, and the last available node is not used to
 // make an odd size even, because that would tolerate no further failure.
-func nodesToAdd(members []uint64, target int, running, available []uint64, load map[uint64]int) (added []uint64) {
+func nodesToAdd(z meta.Zones, members []uint64, target int, running, available []uint64, load map[uint64]int) []uint64 {
 	isDown := func(node uint64) bool { return !slices.Contains(running, node) }
 	if len(members) >= target || slices.ContainsFunc(members, isDown) {
 		return nil
 	}
 	free := slices.DeleteFunc(slices.Clone(available), func(node uint64) bool { return slices.Contains(members, node) })
-	free = sortByQueueCount(free, func() map[uint64]int { return load })
-	for size := len(members); size < target && len(free) > size%2; size++ {
-		added, free = append(added, free[0]), free[1:]
+	slices.Sort(free)
+	size := min(target, len(members)+len(free))
+	if len(free) > 0 && size == len(members)+len(free) && size%2 == 0 {
+		size--
 	}
-	return added
+	return addReplicas(z, members, free, size, load)[len(members):]
 }

@@ -21,7 +21,7 @@ func TestNodesToAdd(t *testing.T) {
 		"not odd to even":         {ids{0, 1, 2}, ids{0, 1, 2, 3}, 5, nil},
 		"a member is not running": {ids{0, 7}, running, 3, nil},
 	} {
-		if got := nodesToAdd(c.members, c.target, running, c.available, load); !slices.Equal(got, c.want) {
+		if got := nodesToAdd(nil, c.members, c.target, running, c.available, load); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

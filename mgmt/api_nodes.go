@@ -112,7 +112,9 @@ var nodeColumns = append([]column[*nodeRow]{
 	{"io_sync_count_details", func(n *nodeRow) any { return n.details(statLogSyncs) }},
 	{"raft_state", func(n *nodeRow) any { return n.raftRole().state }}, // Leveret extension, like the next field
 	{"raft_membership", func(n *nodeRow) any { return n.raftRole().membership }},
-	{"message_sizes", func(n *nodeRow) any { return n.messageSizes() }}, // Leveret extension
+	{"message_sizes", func(n *nodeRow) any { return n.messageSizes() }}, // Leveret extension, like the next two
+	{"node_tags", func(n *nodeRow) any { return tagsObject(n.s.opt.API.NodeTags) }},
+	{"zone", func(n *nodeRow) any { return n.s.zoneOf(n.s.nodeName()) }},
 	{"enabled_plugins", func(n *nodeRow) any { return n.s.opt.Node.plugins() }},
 	{"exchange_types", func(*nodeRow) any { return exchangeTypes() }},
 	{"auth_mechanisms", func(n *nodeRow) any { return n.mechanisms() }},
@@ -183,18 +185,22 @@ func (n *nodeRow) applications() []object {
 
 func (c *request) nodes() error {
 	if c.clusterList != nil && c.clusterList.coordinator {
-		addExtraRows(c, downNodeColumns, slices.DeleteFunc(c.srv.peerNames(), c.clusterList.hasPartFrom))
+		addExtraRows(c, c.srv.downNodeColumns(), slices.DeleteFunc(c.srv.peerNames(), c.clusterList.hasPartFrom))
 	}
 	return respondRows(c, nodeColumns, []*nodeRow{c.nodeRow()})
 }
 
-// downNodeColumns are the fields of an unreachable node.
-var downNodeColumns = []column[string]{
-	{"name", func(name string) any { return name }},
-	{"type", func(string) any { return "disc" }},
-	{"running", func(string) any { return false }},
-	{"being_drained", func(string) any { return false }},
-	{"cluster_links", func(string) any { return list{} }},
+// downNodeColumns returns the fields of an unreachable node.
+func (s *Server) downNodeColumns() []column[string] {
+	return []column[string]{
+		{"name", func(name string) any { return name }},
+		{"type", func(string) any { return "disc" }},
+		{"running", func(string) any { return false }},
+		{"being_drained", func(string) any { return false }},
+		{"cluster_links", func(string) any { return list{} }},
+		{"node_tags", func(name string) any { return tagsObject(s.storedTags(name)) }},
+		{"zone", s.zoneOf},
+	}
 }
 
 func (c *request) getNode() error {

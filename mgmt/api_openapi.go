@@ -171,7 +171,7 @@ func extensionSpecs() map[string]operationSpec {
 	stringList := arraySchema(typeSchema("string"))
 	job, session := redriveJobSchema(), loginSessionSchema()
 	groups, detailed, group, moves := kafkaGroupSchemas()
-	return withScheduleSpecs(withLinkSpecs(withTopicSpecs(withTransactionSpecs(map[string]operationSpec{
+	return withScheduleSpecs(withLinkSpecs(withTopicSpecs(withTransactionSpecs(withZoneSpecs(map[string]operationSpec{
 		"GET kafka/groups":                    {response: groups},
 		"GET kafka/groups/{vhost}":            {query: "details:boolean", response: detailed},
 		"GET kafka/groups/{vhost}/{group}":    {response: group},
@@ -265,7 +265,7 @@ func extensionSpecs() map[string]operationSpec {
 		"POST " + queue + "/replicas/restart": {request: objectSchema("node:string"), status: "200", response: objectSchema("leader:string")},
 		"POST " + queue + "/flush-export":     flushExportSpec(),
 		"POST " + queue + "/reset-offset":     {request: objectSchema("reference:string")},
-	}))))
+	})))))
 }
 
 func redriveJobSchema() object {

@@ -3,9 +3,7 @@ package mgmt
 import (
 	"bytes"
 	"cmp"
-	"maps"
 	"runtime"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -82,7 +80,7 @@ func (c *request) identity() object {
 		{"compatibility", c.broker().Compat.Level()},
 		{"cluster_name", c.srv.clusterName()},
 		{"cluster_tags", c.clusterTags()},
-		{"node_tags", c.nodeTags()},
+		{"node_tags", tagsObject(c.srv.opt.API.NodeTags)},
 		{"default_queue_type", c.broker().VHosts.DefaultQueueType("")},
 		{"is_op_policy_updating_enabled", !c.srv.opt.API.Restrictions.OperatorPolicies},
 		{"erlang_version", runtimeVersion()},
@@ -100,14 +98,6 @@ func (c *request) clusterTags() any {
 		return p.Value
 	}
 	return object{}
-}
-
-func (c *request) nodeTags() object {
-	all, tags := object{}, c.srv.opt.API.NodeTags
-	for _, name := range slices.Sorted(maps.Keys(tags)) {
-		all = append(all, field{name, tags[name]})
-	}
-	return all
 }
 
 // These strings stand in for RabbitMQ's Erlang and OpenSSL versions.

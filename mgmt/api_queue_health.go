@@ -12,6 +12,7 @@ var queueHealthColumns = []column[*queueRow]{
 	{"availability", func(q *queueRow) any { return string(q.health().Availability) }},
 	{"replicas", func(q *queueRow) any { return q.ifReplicated(q.health().Replicas) }},
 	{"replicas_online", func(q *queueRow) any { return q.ifReplicated(q.health().Online) }},
+	{"member_zones", (*queueRow).memberZones},
 }
 
 // health returns the health of the loaded row. It is determined once, so that the fields agree.

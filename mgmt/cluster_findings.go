@@ -71,17 +71,18 @@ func (c *request) unreachableNodesFinding(unreachable []string, vhost string) li
 			queues++
 		}
 	}
+	hasMajority := c.srv.hasMajorityWithout(unreachable)
 	f := nodeFinding("nodes_away",
 		fmt.Sprintf("%d of %d cluster nodes are unreachable: %s", len(unreachable), all, strings.Join(unreachable, ", ")),
 		"start each unreachable node. If it is running, check both nodes' logs for connection errors. "+
 			diagnose.ForgetNodeAdvice,
-		object{{"nodes", unreachable}, {"of", all}, {"queues", queues}})
+		object{{"nodes", unreachable}, {"of", all}, {"queues", queues}, {"has_majority", hasMajority}})
 	f.since = since
 	if queues > 0 {
 		f.severity = severityBad
 		f.text += fmt.Sprintf("; unavailable queues: %d", queues)
 	}
-	if 2*len(unreachable) >= all {
+	if !hasMajority {
 		f.severity = severityBad
 		f.text += ". Without a majority of nodes, declarations fail and quorum queues are unavailable" +
 			". This node routes by its last known bindings, unless cluster_partition_handling is pause_minority"
@@ -108,6 +109,9 @@ func groupFindings(all list) list {
 			code == "federation_policy", code == "schedule_blocked":
 			// Several nodes report the same problem.
 			code += stringMember(f, "text")
+		case strings.HasPrefix(code, "zone_"), code == "too_few_zones": // the counts of two nodes can differ for a moment
+			evidence := member(f, "evidence")
+			code += stringMember(evidence, "tag") + "\x00" + stringMember(evidence, "zone")
 		case !grouped && code != "guest": // every node reports the same guest user
 			return false
 		}

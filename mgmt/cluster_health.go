@@ -3,7 +3,7 @@ package mgmt
 // checkQuorumCritical fails if stopping this node would leave the metadata store or a replicated
 // queue without a quorum.
 func (r *route) checkQuorumCritical(c *request) error {
-	queues, metadata := c.broker().Views.QuorumCritical(c.r.Context())
+	queues, metadata := c.broker().Views.QuorumCritical(c.r.Context(), []uint64{c.broker().Nodes.LocalID()})
 	var found list
 	if metadata {
 		found = list{object{{"name", "rabbitmq_metadata"}, {"readable_name", "rabbitmq_metadata"}, {"type", "process"},
@@ -23,7 +23,7 @@ func (r *route) checkQuorumCritical(c *request) error {
 // a quorum.
 func (r *route) checkMirrorSyncCritical(c *request) error {
 	var found list
-	queues, _ := c.broker().Views.QuorumCritical(c.r.Context())
+	queues, _ := c.broker().Views.QuorumCritical(c.r.Context(), []uint64{c.broker().Nodes.LocalID()})
 	for _, ref := range queues {
 		if _, _, kind := ref.Identity(); kind == classic {
 			found = append(found, healthQueueObject(ref))
@@ -55,7 +55,7 @@ func (c *request) syncHealth() error {
 func (r *route) respondForDownNode(c *request, node string, err error) error {
 	switch r.path {
 	case "/api/nodes/{node}":
-		return respondRow(c, downNodeColumns, node)
+		return respondRow(c, c.srv.downNodeColumns(), node)
 	case "/api/nodes/{node}/memory", "/api/nodes/{node}/memory/relative":
 		return c.respond(object{{"memory", "not_available"}})
 	case "/api/healthchecks/node/{node}":

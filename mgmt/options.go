@@ -41,6 +41,8 @@ type Options struct {
 	// node's name. It fails immediately for a node that is known to be down. Peers is nil on a
 	// standalone node.
 	Peers http.RoundTripper
+	// Spreader is nil on a standalone node.
+	Spreader Spreader
 	// MQTTState holds the retained messages. If it is nil, their endpoints respond with 404.
 	MQTTState *state.Store
 }

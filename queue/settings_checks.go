@@ -147,6 +147,8 @@ var declareArguments = withWorkArguments([]argument{
 		"How long a compacted stream keeps a tombstone, which is a message that deletes its key. Default: 1 day."},
 	{"x-" + CompactionDirtyPercentKey, Stream, intValue("count", 0, 100, "max_value_exceeded"),
 		"Percentage of uncompacted bytes at which compaction starts. Default: 50."},
+	{"x-" + PlacementTagKey, AllTypes, valueSpec{kind: "text", check: checkTagName},
+		"Node tag, such as az, whose values are the zones across which the replicas are spread."},
 })
 
 var (
@@ -263,4 +265,11 @@ func choiceSpec(choices []string, refuse func(string) string) valueSpec {
 		}
 		return ""
 	}}
+}
+
+func checkTagName(v any, t message.Table) string {
+	if v == "" {
+		return "empty_member_placement_tag"
+	}
+	return checkString(v, t)
 }

@@ -25,6 +25,11 @@ type PolicyKey struct {
 	merge func(s *Settings, v any)
 }
 
+// PlacementTagKey names the node tag across whose values the replicas of a queue are spread.
+const PlacementTagKey = "member-placement-tag"
+
+func isTagName(v any) bool { return is[string](v) && v != "" }
+
 // policyKeys is sorted by name, because FindPolicyKey uses binary search.
 var policyKeys = withWorkPolicyKeys([]PolicyKey{
 	{"alternate-exchange", AllTypes, false, is[string], "is not a valid alternate exchange name", nil},
@@ -83,6 +88,7 @@ var policyKeys = withWorkPolicyKeys([]PolicyKey{
 	{"max-length", Classic | Quorum, true, isNonNegative, "is not a valid maximum length", mergeLimit(maxLength)},
 	{"max-length-bytes", AllTypes, true, isNonNegative, "is not a valid maximum length in bytes",
 		mergeLimit(maxLengthBytes)},
+	{PlacementTagKey, AllTypes, true, isTagName, "is not a valid member placement tag; expected the name of a node tag", nil},
 	{"message-deduplication", Classic | Quorum, false, is[bool], "is not a valid message deduplication value",
 		mergeDeduplication},
 	{"message-ttl", Classic | Quorum, true, isNonNegative, "is not a valid message TTL", mergeTTL},

@@ -49,7 +49,8 @@ type Cluster struct {
 	// TLS configures both incoming and outgoing inter-node connections. If it is nil, these
 	// connections are not encrypted.
 	TLS *tls.Config
-	// Placement holds the defaults for placing new queues and their replicas on nodes.
+	// Placement holds the defaults for placing new queues and their replicas on nodes. Its
+	// MemberPlacementTag names one of Web.API.NodeTags.
 	Placement broker.PlacementDefaults
 	// PauseMinority closes the AMQP listeners and connections while the node cannot reach a majority
 	// of the cluster, so that clients move to the majority.
@@ -157,6 +158,7 @@ func (s *Server) openCluster(ctx context.Context, o *broker.Options, isMember bo
 	}
 	if err == nil {
 		nodeOpts.Streams = s.stores
+		nodeOpts.Tags, nodeOpts.PlacementTag = s.opt.Web.API.NodeTags, c.Placement.MemberPlacementTag
 		s.clusterNode, err = cluster.Open(nodeOpts)
 	}
 	if err != nil {

@@ -109,7 +109,7 @@ func (s *Server) serveHTTP(ctx context.Context) {
 		Logger: o.Logger, Log: &s.web.logTail}
 	m.SignOn = s.singleSignOn()
 	if s.clusterNode != nil { // other nodes query this one even if it has no HTTP listener
-		m.Peers = s.clusterNode
+		m.Peers, m.Spreader = s.clusterNode, s.clusterNode
 	}
 	s.web.mgmt = mgmt.New(m)
 	if s.clusterNode != nil {

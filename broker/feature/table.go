@@ -68,6 +68,7 @@ var (
 	MQTTRecords        = gated(7, "MQTT session records")
 	TopicConfig        = gated(7, "the configuration of Kafka topics")
 	TopicIDs           = gated(7, "Kafka topic IDs")
+	Zones              = gated(7, "zone-aware placement")
 	LateOffsets        = gated(7, "repeating a stored offset")
 	TaskControl        = gated(7, "rescheduling a message or cancelling an unacknowledged one")
 )

@@ -164,9 +164,13 @@ func (n *Node) key() []byte { return key(kindNode, strconv.FormatUint(n.ID, 10))
 func (n *Node) code(c *coder) {
 	c.uvarint(&n.ID)
 	c.strings(&n.Name, &n.Address)
-	hasEpoch := n.StorageEpoch != 0
-	if c.flags(&n.Forgotten, &hasEpoch); hasEpoch {
+	hasEpoch, hasTags := n.StorageEpoch != 0, len(n.Tags) > 0 || n.PlacementTag != ""
+	if c.flags(&n.Forgotten, &hasEpoch, &hasTags); hasEpoch {
 		c.uvarint(&n.StorageEpoch)
+	}
+	if hasTags {
+		c.strings(&n.PlacementTag)
+		c.stringMap(&n.Tags)
 	}
 }
 

@@ -91,6 +91,10 @@ type Node struct {
 	// StorageEpoch changes each time the node resynchronizes after data loss. 0 means that it never
 	// has.
 	StorageEpoch uint64 `json:"Life"`
+	// Tags and PlacementTag are node_tags and quorum_queue.member_placement_tag at the node's last start. Nodes
+	// before protocol 7 cannot read them.
+	Tags         map[string]string `json:"Tags,omitempty"`
+	PlacementTag string            `json:"PlacementTag,omitempty"`
 }
 
 // Binding binds a source exchange to a queue, or to an exchange if ToExchange is set.
@@ -137,7 +141,9 @@ type State struct {
 	// Clustered is true in a cluster, where transient definitions also produce changes.
 	Clustered bool
 
-	parameterCounts map[string]int // by component
+	parameterCounts map[string]int   // by component
+	zones           map[string]Zones // by tag
+	placementTag    string
 
 	// OnChange, if not nil, is called before each change with pointers to the old and the new
 	// definition. old is nil for a creation, and now is nil for a deletion. It is not called for
@@ -152,8 +158,8 @@ func New() *State {
 		VHosts: map[string]*VHost{}, Users: map[string]*User{}, Permissions: map[[2]string]*Permission{},
 		TopicPermissions: map[[3]string]*TopicPermission{}, Policies: map[PolicyName]*Policy{},
 		Parameters: map[ParameterName]*Parameter{}, GlobalParameters: map[string]*GlobalParameter{},
-		parameterCounts: map[string]int{},
-		Exchanges:       map[Name]*Exchange{}, Queues: map[Name]*Queue{},
+		parameterCounts: map[string]int{}, zones: map[string]Zones{},
+		Exchanges: map[Name]*Exchange{}, Queues: map[Name]*Queue{},
 		Nodes: map[uint64]*Node{}, index: newQueueIndex(), permissionKeys: userIndex{}, topicKeys: userIndex{},
 		bySource: map[bindingEnd]bindings{}, byDest: map[bindingEnd]bindings{}, nextID: 1, blockEnd: 1,
 	}
@@ -214,11 +220,15 @@ func (s *State) ReserveIDs() []Change {
 }
 
 // DeleteNode removes a node.
-func (s *State) DeleteNode(id uint64) { delete(s.Nodes, id) }
+func (s *State) DeleteNode(id uint64) {
+	delete(s.Nodes, id)
+	s.indexZones()
+}
 
 // PutNode adds or replaces n.
 func (s *State) PutNode(n *Node) []Change {
 	s.Nodes[n.ID] = n
+	s.indexZones()
 	return putChanges(n)
 }
 

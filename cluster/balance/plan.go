@@ -1,5 +1,6 @@
 // Package balance decides how a cluster spreads the leaders of its replicated queues. [Next] chooses
 // the next step, and [Gate] decides when the cluster has been stable for long enough to take it.
+// [Spread] chooses replicas across zones, and [NextVoterChange] applies it to the metadata Raft group.
 // The package does no I/O and reads no clock; package cluster carries the steps out.
 //
 // This package is not part of Leveret's Go API; see package server.
@@ -8,6 +9,8 @@ package balance
 import (
 	"cmp"
 	"slices"
+
+	"github.com/leveretmq/leveret/broker/meta"
 )
 
 // Node is a member of the cluster.
@@ -27,6 +30,13 @@ type Queue struct {
 	Pinned bool
 	// Frozen is set if the queue must not change at all. It still counts for its leader's node.
 	Frozen bool
+	// Hidden is set if the queue takes part only in repairs. Its leader neither counts nor moves.
+	Hidden bool
+	Zones  meta.Zones // nil without a placement tag
+}
+
+func (q *Queue) mayMoveFollower() bool {
+	return !q.Pinned && len(q.Replicas) > 1 && slices.Contains(q.Replicas, q.Leader)
 }
 
 // Step is one change to one queue.
@@ -36,8 +46,10 @@ type Step struct {
 	From uint64
 	To   uint64
 	// MoveReplica is set if the step replaces the follower on From with one on To. That prepares a
-	// later transfer of the leadership.
+	// later transfer of the leadership, unless Repair is set.
 	MoveReplica bool
+	// Repair is set if the move spreads the replicas more evenly across zones.
+	Repair bool
 }
 
 // Limit returns how many of the queues one of the nodes may lead: 120% of an equal share, rounded
@@ -55,8 +67,14 @@ func Limit(queues, nodes int) int {
 // Next moves a replica only if transfers alone cannot relieve any node. No step takes a node over
 // the limit. Each one either relieves an overloaded node or shortens the shortest chain of steps
 // that does, so repeated calls end and cannot oscillate.
+//
+// The steps of Repairs come first. No other step makes the zones of a queue less even, so the two
+// kinds cannot undo each other.
 func Next(nodes []Node, queues []Queue) (Step, bool) {
 	p := newPlanner(nodes, queues)
+	for step := range p.repairs {
+		return step, true
+	}
 	var reached []uint64 // the overloaded nodes, and then the full nodes that could relieve them
 	for _, n := range slices.Backward(p.nodes) {
 		if p.leaders[n.ID] > p.limit {
@@ -91,36 +109,55 @@ type planner struct {
 	queues  []Queue
 	leaders map[uint64]int // by node
 	limit   int
+	copies  map[uint64]int // see replicas
 }
 
 func newPlanner(nodes []Node, queues []Queue) *planner {
 	p := &planner{queues: queues, leaders: map[uint64]int{}}
+	counted := 0
 	for _, q := range queues {
-		p.leaders[q.Leader]++
+		if !q.Hidden {
+			p.leaders[q.Leader]++
+			counted++
+		}
 	}
-	p.nodes = slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Closed && p.replicas(n.ID) == 0 })
+	p.nodes = slices.DeleteFunc(slices.Clone(nodes), func(n Node) bool { return n.Closed && p.replicas()[n.ID] == 0 })
 	slices.SortFunc(p.nodes, func(x, y Node) int {
 		return cmp.Or(cmp.Compare(p.leaders[x.ID], p.leaders[y.ID]), cmp.Compare(x.ID, y.ID))
 	})
-	p.limit = Limit(len(queues), len(p.nodes))
+	p.limit = Limit(counted, len(p.nodes))
 	return p
 }
 
-// replicas returns the number of replicas on a node. Most steps do not need it.
-func (p *planner) replicas(node uint64) (n int) {
-	for i := range p.queues {
-		if slices.Contains(p.queues[i].Replicas, node) {
-			n++
+// replicas returns the number of replicas on each node. Most steps do not need it.
+func (p *planner) replicas() map[uint64]int {
+	if p.copies == nil {
+		p.copies = map[uint64]int{}
+		for _, q := range p.queues {
+			for _, node := range q.Replicas {
+				p.copies[node]++
+			}
 		}
 	}
-	return n
+	return p.copies
+}
+
+func (p *planner) byReplicas(x, y uint64) int { return cmp.Compare(p.replicas()[x], p.replicas()[y]) }
+
+// followers returns the nodes of a queue's followers. The one to give up first comes last: that with the most replicas,
+// and among these the oldest.
+func (p *planner) followers(q *Queue) []uint64 {
+	nodes := without(q.Replicas, q.Leader)
+	slices.Reverse(nodes)
+	slices.SortStableFunc(nodes, p.byReplicas)
+	return nodes
 }
 
 // ledBy returns the first queue that a node leads, that may change, and that matches. It returns nil
 // if there is none.
 func (p *planner) ledBy(node uint64, matches func(*Queue) bool) *Queue {
 	for i := range p.queues {
-		if q := &p.queues[i]; q.Leader == node && !q.Frozen && matches(q) {
+		if q := &p.queues[i]; q.Leader == node && !q.Frozen && !q.Hidden && matches(q) {
 			return q
 		}
 	}
@@ -128,15 +165,17 @@ func (p *planner) ledBy(node uint64, matches func(*Queue) bool) *Queue {
 }
 
 // moveReplica returns a step that gives a queue of the node leader a follower on a node with room
-// for another leader. The follower comes from the node with the most replicas. The caller has
-// established that no node with room has a replica of such a queue.
+// for another leader. Spread chooses the follower that leaves. The caller has established that no
+// node with room has a replica of such a queue.
 func (p *planner) moveReplica(leader uint64) (Step, bool) {
-	q := p.ledBy(leader, func(q *Queue) bool { return !q.Pinned && len(q.Replicas) > 1 })
-	to := slices.IndexFunc(p.nodes, func(n Node) bool { return !n.Closed && p.leaders[n.ID] < p.limit })
-	if q == nil || to < 0 {
-		return Step{}, false
+	for _, to := range p.nodes {
+		if to.Closed || p.leaders[to.ID] >= p.limit {
+			continue
+		}
+		leaves := func(q *Queue) uint64 { return surplus(q.Zones, append([]uint64{leader, to.ID}, p.followers(q)...)) }
+		if q := p.ledBy(leader, func(q *Queue) bool { return q.mayMoveFollower() && leaves(q) != to.ID }); q != nil {
+			return Step{Queue: q.ID, From: leaves(q), To: to.ID, MoveReplica: true}, true
+		}
 	}
-	followers := slices.DeleteFunc(slices.Clone(q.Replicas), func(node uint64) bool { return node == leader })
-	from := slices.MaxFunc(followers, func(x, y uint64) int { return cmp.Compare(p.replicas(x), p.replicas(y)) })
-	return Step{Queue: q.ID, From: from, To: p.nodes[to].ID, MoveReplica: true}, true
+	return Step{}, false
 }

@@ -45,7 +45,7 @@ func apply(nodes []Node, queues []Queue, s Step) error {
 	p, q := newPlanner(nodes, queues), &queues[s.Queue]
 	from := slices.Index(q.Replicas, s.From)
 	switch {
-	case q.Frozen || from < 0 || p.leaders[s.To] >= p.limit:
+	case q.Frozen || from < 0 || !s.Repair && p.leaders[s.To] >= p.limit:
 		return fmt.Errorf("step %+v changes a frozen queue, or has a wrong source or a full target: %+v", s, *q)
 	case !s.MoveReplica && s.From == q.Leader && slices.Contains(q.Replicas, s.To):
 		q.Leader = s.To

@@ -3,7 +3,7 @@ package metalog
 import pb "go.etcd.io/raft/v3/raftpb"
 
 // Promote makes a learner a voter immediately, provided that it has caught up. Outside tests,
-// only maybePromoteLearner promotes.
+// only maybeChangeVoters promotes.
 func (g *Group) Promote(id uint64, done func(error)) {
 	g.requestConfChange(pb.ConfChangeAddNode, id, done)
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/internal/framing"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -62,6 +63,8 @@ type Options struct {
 	Logger          *slog.Logger
 	// LagsWithoutLease makes the node count as lagging while HasLease is false.
 	LagsWithoutLease bool
+	// Zones has the zones of the members by Raft ID, until SetZones replaces it. It may be nil.
+	Zones meta.Zones
 }
 
 // Group is this node's member of the metadata Raft group. Its methods are safe for concurrent use,
@@ -73,7 +76,8 @@ type Group struct {
 	wg    sync.WaitGroup
 
 	openedAt   time.Time
-	leaseUntil atomic.Int64 // by Group.clock; see lease.go
+	leaseUntil atomic.Int64               // by Group.clock; see lease.go
+	zones      atomic.Pointer[meta.Zones] // never nil
 
 	// The remaining fields are owned by the run goroutine.
 	replica
@@ -90,6 +94,7 @@ type Group struct {
 	fastTicks       int       // fast ticks since Open
 	campaignTick    int       // fast tick of the next early election; 0 means none
 	lastChangeIndex uint64    // index of the last applied change
+	confIndex       uint64    // index of the last applied membership change
 	appliedAtTick   uint64    // a peer that has applied this index has caught up
 	lagging         bool      // some other node reports that this node lags
 	failureReported bool      // StateMachine.Failed has been called
@@ -115,6 +120,7 @@ func Open(o Options) (*Group, error) {
 		o.SnapshotEntries = defaultSnapshotEntries
 	}
 	g := &Group{opt: o, stop: make(chan struct{}), peers: map[uint64]*peer{o.ID: {}}, leaderChangedAt: time.Now()}
+	g.SetZones(o.Zones)
 	g.inbox.wakeup = make(chan struct{}, 1)
 	g.storage, g.openedAt = o.Storage, time.Now()
 	if err := g.load(); err != nil {
@@ -267,7 +273,7 @@ func (g *Group) fastTick() {
 		g.guard(g.node.Tick)
 		g.broadcastStatus()
 	}
-	g.maybePromoteLearner()
+	g.maybeChangeVoters()
 	g.maybeCampaignEarly()
 	if g.leader == g.opt.ID && len(g.unsynced) > 0 && time.Since(g.syncWaitStart) >= maxContendedHold &&
 		g.isOvertaken() {

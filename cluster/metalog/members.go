@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cluster/balance"
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -46,11 +48,11 @@ type confChange struct {
 	id          uint64
 	requestedAt time.Time
 	done        func(error)
+	demotes     bool // the new learner is a voter
 }
 
-// maxVoters limits the voters. Promotion aims at 1, 2, 3 or 5 of them: a fourth voter would enlarge
-// the quorum without letting the group survive a second failure.
-const maxVoters = 5
+// SetZones sets the zones, by Raft ID, across which the leader spreads the voters. nil means that there are none.
+func (g *Group) SetZones(z meta.Zones) { g.zones.Store(&z) }
 
 // promotionDelay is how long a learner must keep up before it is promoted to voter.
 const promotionDelay = 10 * time.Second
@@ -72,7 +74,7 @@ func (g *Group) Remove(id uint64, done func(error)) {
 
 func (g *Group) requestConfChange(kind pb.ConfChangeType, id uint64, done func(error)) {
 	if !g.enqueue(func() {
-		if err := g.proposeConfChange(confChange{kind, id, time.Now(), done}); err != nil {
+		if err := g.proposeConfChange(confChange{kind: kind, id: id, requestedAt: time.Now(), done: done}); err != nil {
 			done(err)
 		}
 	}) {
@@ -82,7 +84,7 @@ func (g *Group) requestConfChange(kind pb.ConfChangeType, id uint64, done func(e
 
 // proposeConfChange validates a membership change and proposes it.
 func (g *Group) proposeConfChange(r confChange) error {
-	err := g.checkConfChange(r.kind, r.id)
+	err := g.checkConfChange(r)
 	if err != nil {
 		return err
 	}
@@ -93,44 +95,48 @@ func (g *Group) proposeConfChange(r confChange) error {
 	return err
 }
 
-// maybePromoteLearner promotes one learner that has kept up, if the group has too few voters.
-func (g *Group) maybePromoteLearner() {
-	voters, learners := len(g.conf.GetVoters()), g.conf.GetLearners()
-	want := min(voters+len(learners), maxVoters)
-	if want > 2 {
-		want -= 1 - want%2
-	}
-	if g.leader != g.opt.ID || voters >= want {
+// maybeChangeVoters promotes one learner that has kept up, or demotes one voter; see balance.NextVoterChange.
+func (g *Group) maybeChangeVoters() {
+	voters, learners, zones := g.conf.GetVoters(), g.conf.GetLearners(), *g.zones.Load()
+	if g.leader != g.opt.ID || len(learners) == 0 && zones == nil {
 		return
 	}
-	caughtUp := slices.DeleteFunc(slices.Clone(learners), func(id uint64) bool {
-		return !g.isReachable(id) || g.peers[id].lagging
+	isBehind := func(id uint64) bool { return id != g.opt.ID && (!g.isReachable(id) || g.peers[id].lagging) }
+	ready := slices.DeleteFunc(slices.Clone(learners), isBehind)
+	// If the group tolerates no failure, even unreliable voters help.
+	if len(voters) >= raftutil.MinRedundant || len(voters)+len(ready) < raftutil.MinRedundant {
+		ready = slices.DeleteFunc(ready,
+			func(id uint64) bool { return time.Since(g.peers[id].caughtUpAt) < promotionDelay })
+	}
+	// Every voter must have applied the last change. Two changes behind, the majority that supports its lease need not
+	// overlap with the leader's.
+	healthy := !slices.ContainsFunc(voters, func(id uint64) bool {
+		return isBehind(id) || id != g.opt.ID && g.peers[id].applied < g.confIndex
 	})
-	delay := promotionDelay
-	if voters < raftutil.MinRedundant && voters+len(caughtUp) >= raftutil.MinRedundant {
-		delay = 0 // the group tolerates no failure, so even unreliable voters help
+	id, ok := balance.NextVoterChange(balance.Group{Leader: g.leader, Voters: voters, Learners: learners,
+		Ready: ready, Healthy: healthy, Zones: zones})
+	if !ok {
+		return
 	}
-	for _, id := range caughtUp {
-		if time.Since(g.peers[id].caughtUpAt) >= delay {
-			// A failure is retried at the next tick.
-			_ = g.proposeConfChange(confChange{pb.ConfChangeAddNode, id, time.Now(), func(error) {}})
-			return
-		}
+	change := confChange{kind: pb.ConfChangeAddNode, id: id, requestedAt: time.Now(), done: func(error) {}}
+	if slices.Contains(voters, id) {
+		change.kind, change.demotes = pb.ConfChangeAddLearnerNode, true
 	}
+	_ = g.proposeConfChange(change) // A failure is retried at the next tick.
 }
 
 // checkConfChange returns an error if the membership change is not allowed now. Raft does not
 // report these cases itself: it silently replaces a second concurrent change with an empty entry,
 // and panics if no voter remains.
-func (g *Group) checkConfChange(kind pb.ConfChangeType, id uint64) error {
-	switch {
+func (g *Group) checkConfChange(r confChange) error {
+	switch kind, id := r.kind, r.id; {
 	case g.err != nil:
 		return g.err
 	case g.leader != g.opt.ID:
 		return ErrNotLeader
 	case g.pendingConf != nil || g.appliedTerm != g.hardState.GetTerm():
 		return errors.New("another membership change may be in progress; try again")
-	case kind == pb.ConfChangeAddLearnerNode && g.isMember(id):
+	case kind == pb.ConfChangeAddLearnerNode && g.isMember(id) && !r.demotes:
 		return fmt.Errorf("node %d is already a member", id)
 	case kind == pb.ConfChangeAddNode && !slices.Contains(g.conf.GetLearners(), id):
 		return fmt.Errorf("node %d is not a learner", id)
@@ -144,14 +150,15 @@ func (g *Group) checkConfChange(kind pb.ConfChangeType, id uint64) error {
 
 // applyConfChange applies a committed membership change.
 func (g *Group) applyConfChange(e *pb.Entry) {
-	change := &pb.ConfChange{}
+	change, voters := &pb.ConfChange{}, g.conf.GetVoters()
+	g.confIndex = e.GetIndex()
 	g.guard(func() {
 		if err := proto.Unmarshal(e.GetData(), change); err != nil {
 			panic(err)
 		}
 		g.conf = g.node.ApplyConfChange(change)
 	})
-	if change.GetType() == pb.ConfChangeAddLearnerNode {
+	if change.GetType() == pb.ConfChangeAddLearnerNode && !slices.Contains(voters, change.GetNodeId()) {
 		g.snapshotConfStale = true
 		if p := g.peers[change.GetNodeId()]; p != nil {
 			p.lagging = true // a new learner starts with an empty log

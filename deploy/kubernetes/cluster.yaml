@@ -85,6 +85,12 @@ spec:
                 topologyKey: kubernetes.io/hostname
                 labelSelector:
                   matchLabels: {app: leveret}
+      topologySpreadConstraints: # use DoNotSchedule to insist on an even spread across zones
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app: leveret}
       containers:
         - name: leveret
           image: leveret

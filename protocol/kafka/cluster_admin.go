@@ -30,7 +30,7 @@ func (c *conn) describeCluster(r *kmsg.DescribeClusterRequest) *kmsg.DescribeClu
 	resp.ClusterID, resp.ControllerID = c.srv.opt.Broker.Nodes.ClusterID(), nodes[0].id
 	for _, n := range nodes {
 		resp.Brokers = append(resp.Brokers,
-			kmsg.DescribeClusterResponseBroker{NodeID: n.id, Host: n.Host, Port: int32(n.Port)})
+			kmsg.DescribeClusterResponseBroker{NodeID: n.id, Host: n.Host, Port: int32(n.Port), Rack: c.rack(n)})
 	}
 	if r.IncludeClusterAuthorizedOperations {
 		resp.ClusterAuthorizedOperations = clusterOperations

@@ -19,7 +19,7 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	resp.ClusterID, resp.ControllerID = new(c.srv.opt.Broker.Nodes.ClusterID()), nodes[0].id
 	for _, n := range c.brokers(nodes) {
 		resp.Brokers = append(resp.Brokers,
-			kmsg.MetadataResponseBroker{NodeID: n.id, Host: n.Host, Port: int32(n.Port)})
+			kmsg.MetadataResponseBroker{NodeID: n.id, Host: n.Host, Port: int32(n.Port), Rack: c.rack(n)})
 	}
 	if r.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = clusterOperations
@@ -104,6 +104,14 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 		}
 	}
 	return resp
+}
+
+// rack returns the zone of a node, or nil.
+func (c *conn) rack(n node) *string {
+	if zone := c.srv.opt.Broker.Nodes.Zones()[uint64(n.id)]; zone != "" {
+		return &zone
+	}
+	return nil
 }
 
 // createAndFindTopic creates a topic for which findTopic has returned the error missing.

@@ -59,7 +59,7 @@ func newName(given string) (string, error) {
 // ignores unknown ones.
 func queueArguments(given wire.Properties) (message.Table, error) {
 	args := message.Table{{Name: "x-queue-type", Value: "stream"}}
-	for _, key := range []string{"max-age", "stream-max-segment-age", "queue-leader-locator"} {
+	for _, key := range []string{"max-age", "stream-max-segment-age", "queue-leader-locator", queue.PlacementTagKey} {
 		if value := given.Get(key); value != "" {
 			args = append(args, message.Field{Name: "x-" + key, Value: value})
 		}

@@ -57,6 +57,10 @@ func startCluster(t *testing.T, nodes []*node) {
 // nodes that are down.
 func TestCluster(t *testing.T) {
 	nodes := newCluster(t)
+	for i, n := range nodes {
+		n.options.Cluster.Placement.MemberPlacementTag = "az"
+		n.options.Web.API.NodeTags = map[string]string{"az": fmt.Sprint("<b>", i)}
+	}
 	startCluster(t, nodes)
 	nodes[0].Declare("here", true, nil)
 	nodes[0].Publish("here", amqp.Persistent, "one")
@@ -67,14 +71,14 @@ func TestCluster(t *testing.T) {
 	p.see("n1@127.0.0.1")
 	p.navigate("#/queues/%2F/copied")
 	p.see("3 of 3 replicas online")
-	p.see("Leader: n1@127.0.0.1")
+	p.see("Leader: n1@127.0.0.1 (zone <b>1)")
 	p.see("Followers: ")
 	p.navigate("#/queues/%2F/there")
 	p.see("No ready messages.")
 	p.see("Node: n1@127.0.0.1")
 	checkDeduplicationBacklog(nodes[0], p)
 	p.navigate("#/nodes")
-	p.see("n2@127.0.0.1")
+	p.see("n2@127.0.0.1 (zone <b>2)")
 	p.see("Uptime")
 	p.navigate("#/nodes/n9@127.0.0.1")
 	p.see("This node is not a member of the cluster.")

@@ -50,6 +50,7 @@ const (
 		"TestWork(PolicyChanges|Scheduled|RateLimit)|TestMoveSurvivesKill|TestLinksFailOver|TestKafkaState|TestKafkaCopies|" +
 		"TestStandaloneNodeGrows|TestDefinitionsAreVisible|TestMirrorRunningQueue|TestRetainedStateIsRestored|" +
 		"TestIdleQueuesFailOver|TestLongPartition|TestMQTTQoS2(FailsOver|Waits)|TestMQTTWillsOfALostNode|" +
+		"TestZone|TestRecoverFromZoneLoss|" +
 		"TestRestoreAround|TestOnlyEqualRestores|TestReplaceDisk|TestCopy(Runs|Leaves|With)|TestRestartsBeforeNewest"
 )
 

@@ -46,6 +46,7 @@ var features = combination{ // read-only
 		set: object{"x-quorum-initial-group-size": oneOf{1, 2}, "target-group-size": oneOf{2, 3}}},
 	{name: "stream-size", needs: tags{"cluster", "stream"}, set: object{"initial-cluster-size": oneOf{1, 2}}},
 	{name: "leader-locator", needs: tags{"cluster", "raft"}, set: object{"queue-leader-locator": "balanced"}},
+	{name: "placement-tag", needs: tags{"cluster"}, set: object{"member-placement-tag": "az"}},
 	{name: "master-locator", needs: tags{"cluster", "classic"}, weight: 2,
 		set: object{"queue-master-locator": "min-masters"}},
 	{name: "policy", weight: 2},

@@ -89,6 +89,7 @@ func clusterKeys(c *Cluster) []key {
 			set: oneOf(&c.Placement.LeaderLocator, "client-local", "balanced", "random", "least-leaders")},
 		{name: "queue_master_locator", set: oneOf(&c.Placement.MasterLocator, "min-masters", "client-local", "random")},
 		{name: "quorum_queue.initial_cluster_size", set: integer(&c.Placement.Replicas, 1, math.MaxInt32)},
+		{name: "quorum_queue.member_placement_tag", set: nonEmptyString(&c.Placement.MemberPlacementTag)},
 	})
 }
 

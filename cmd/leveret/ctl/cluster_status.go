@@ -108,6 +108,9 @@ func clusterStatus(r *run) error {
 		tags, cores = statusSection("Cluster Tags", lines...), statusSection("CPU Cores", v.cores...)
 		object = append(object, Pair{"cluster_tags", tagsJSON}, Pair{"cpu_cores", v.coresJSON})
 	}
+	if section, byNode := nodeTags(nodes); byNode != nil {
+		tags, object = tags+section, append(object, Pair{"node_tags", byNode})
+	}
 	r.printValue(object, statusSection("Basics", basics...)+tags+statusSection("Disk Nodes",
 		all...)+statusSection("Running Nodes", v.running...)+
 		statusSection("Versions", v.versions...)+cores+statusSection("Maintenance status",

@@ -15,7 +15,7 @@ import (
 func queueCommands() []command {
 	return append(slices.Concat(criticalityCommands(), messageCommands()),
 		quorumStatusCommand, streamStatusCommand, initialSyncCommand, moveCommand, cancelMoveCommand,
-		listScheduledCommand, listGroupsCommand,
+		listScheduledCommand, listGroupsCommand, zoneCheckCommand, spreadCommand,
 		command{
 			use:   "peek QUEUE POSITION",
 			short: "Show a ready message without consuming it",

@@ -17,13 +17,16 @@ import { findingTexts } from './status.js'
  */
 const exchangeOf = f => f.exchange || (f.code === 'unroutable' ? 'amq.default' : '')
 
+/** @param {Finding} f */
+const isAboutZones = f => f.code.startsWith('zone_') || f.code === 'too_few_zones'
+
 /**
  * Returns the node that a finding is about, or "" if the node is standalone or the finding is not about exactly one
  * node.
  * @param {Finding} f
  */
 const nodeOf = f =>
-	session.nodes < 2 || f.queue || exchangeOf(f) || f.code === 'guest'
+	session.nodes < 2 || f.queue || exchangeOf(f) || f.code === 'guest' || isAboutZones(f)
 		? ''
 		: f.code !== 'nodes_away'
 			? (f.node ?? '')
@@ -67,6 +70,7 @@ const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getI
  */
 function actionUrl(f) {
 	if (['missing_protection', 'federation_policy', 'spring_user_queues'].includes(f.code)) return link('policies')
+	if (isAboutZones(f)) return link('nodes')
 	if (f.code === 'schedule_blocked') return link('tasks', 'schedules') + '?sort=state'
 	if (f.code === 'links_suspended') return link('shovels')
 	if (f.code.startsWith('link_') && f.vhost && (f.evidence.upstream || !(f.evidence.links > 1)))

@@ -36,9 +36,11 @@ export function describeReplicas(q) {
 	const { all, down } = replicasOf(q)
 	const followers = all.filter(n => n !== q.node)
 	const inSync = q.synchronised_slave_nodes
+	const zones = /** @type {Record<string, string> | undefined} */ (q.member_zones)
 	/** @param {string} n */
 	const node = n => [
 		isMonitor() ? h('a', { href: link('nodes', n) }, n) : n,
+		!!zones && (zones[n] ? ` (zone ${zones[n]})` : ' (no zone)'),
 		down.includes(n)
 			? [' ', statusBadge('bad', 'down')]
 			: n !== q.node && !!inSync && !inSync.includes(n) && [' ', statusBadge('note', 'not in sync')],

@@ -38,6 +38,7 @@ export const settingLabels = /** @type {Record<string, string>} */ ({
 	'queue-master-locator': 'Node locator',
 	'quorum-initial-group-size': 'Initial group size',
 	'target-group-size': 'Target group size',
+	'member-placement-tag': 'Placement tag',
 	'ha-mode': 'Mirroring mode',
 	'ha-params': 'Mirroring parameters',
 	'schedule-header': 'Schedule header',

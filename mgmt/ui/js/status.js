@@ -425,7 +425,35 @@ export const findingTexts = {
 			`${formatList(e.nodes)} ${e.nodes.length === 1 ? 'is' : 'are'} down` +
 			(e.queues ? `; ${pluralize(e.queues, 'queue')} unavailable` : '') +
 			'.' +
-			(2 * e.nodes.length >= e.of ? ' Without a majority of nodes, nothing can be declared or changed.' : ''),
+			(e.has_majority ? '' : ' Without a majority of nodes, nothing can be declared or changed.'),
+	},
+	zone_has_majority: {
+		title: 'Critical zone',
+		headline: 'The loss of one zone would cost a quorum.',
+		advice: 'Wait for the automatic repair, or run leveret queues spread_replicas.',
+		action: 'View nodes',
+		describe: () => null,
+	},
+	zone_tag_missing: {
+		title: 'Zone not set',
+		headline: 'Some nodes have no zone.',
+		advice: 'Set node_tags on these nodes, and restart them.',
+		action: 'View nodes',
+		describe: e => `The tag ${e.tag} is missing on ${formatList(e.nodes)}.`,
+	},
+	zone_tag_mismatch: {
+		title: 'Placement tags differ',
+		headline: 'The nodes disagree about the placement tag.',
+		advice: 'Set the same quorum_queue.member_placement_tag on all nodes.',
+		action: 'View nodes',
+		describe: e => `The cluster uses ${e.tag}, which is not the setting of ${formatList(e.nodes)}.`,
+	},
+	too_few_zones: {
+		title: 'Too few zones',
+		headline: 'A quorum needs three zones to survive the loss of any one.',
+		advice: 'Add nodes in further zones.',
+		action: 'View nodes',
+		describe: e => `The tag ${e.tag} has ${pluralize(e.zones, 'zone')}.`,
 	},
 	paused: {
 		title: 'Paused',

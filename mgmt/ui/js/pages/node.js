@@ -38,11 +38,8 @@ export default async function page(main, { args: [name = session.node], signal }
 	)
 
 	async function reload() {
-		const all = /** @type {any[]} */ (
-			await get('nodes?columns=name,running,being_drained,mem_alarm,disk_free_alarm,mem_used,disk_free,uptime', {
-				signal,
-			})
-		)
+		const columns = 'name,running,being_drained,mem_alarm,disk_free_alarm,mem_used,disk_free,uptime,zone'
+		const all = /** @type {any[]} */ (await get(`nodes?columns=${columns}`, { signal }))
 		const current = all.find(n => n.name === name)
 		syncChildren(
 			rows,
@@ -58,6 +55,7 @@ export default async function page(main, { args: [name = session.node], signal }
 							{ href: link('nodes', n.name), 'aria-current': n.name === name ? 'page' : null },
 							n.name,
 						),
+						h('span'),
 					),
 					h('td', statusBadge('idle', '')),
 					h('td.num'),
@@ -65,6 +63,7 @@ export default async function page(main, { args: [name = session.node], signal }
 					h('td.num'),
 				),
 			(tr, n) => {
+				setText(tr.cells[0].lastChild, n.zone ? ` (zone ${n.zone})` : '')
 				updateBadge(tr.cells[1].firstChild, ...nodeStatus(n))
 				;(n.running
 					? [formatSize(n.mem_used), formatSize(n.disk_free), formatDuration(n.uptime)]
@@ -92,6 +91,7 @@ export default async function page(main, { args: [name = session.node], signal }
 		if (!n.running) return // the node has just stopped
 		const version = Object.fromEntries(n.applications.map((/** @type {any} */ a) => [a.name, a.version]))
 		const m = n.memory
+		const tags = Object.entries(n.node_tags ?? {}).map(([tag, value]) => `${tag}: ${value}`)
 		const alarm = (/** @type {boolean} */ on) => on && h('b.error', ' Publishers are blocked.')
 		setText(
 			subtitle,
@@ -124,6 +124,7 @@ export default async function page(main, { args: [name = session.node], signal }
 				],
 				['File descriptors', `${formatCount(n.fd_used)} of ${formatCount(n.fd_total)}`],
 				['Processors', n.processors],
+				['Tags', tags.join(', ') || 'none'],
 				['Data directory', n.db_dir || 'in memory only'],
 				['Config files', n.config_files.join(', ') || 'none'],
 				['Log files', n.log_files.join(', ') || 'none'],
