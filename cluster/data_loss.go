@@ -122,7 +122,7 @@ func (n *Node) RestoreReplicas(ctx context.Context, log *persistence.Log) error 
 		n.disk.startGeneration.Store(n.replicas.WriteDiskGeneration(knownGeneration, n.wal.Synced()))
 	}
 	if n.mark == allRestoredMark {
-		return n.publishCopies()
+		return n.restored.publishCopies()
 	}
 	return nil
 }

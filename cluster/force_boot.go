@@ -143,8 +143,11 @@ func (n *Node) completeForcedStart() {
 		}
 		return true
 	}
-	n.copies.Store(nil)
-	if !await(func() bool { synced, _ := n.replicas.DiskGeneration(); return synced >= n.disk.startGeneration.Load() }) {
+	n.restored.own.Store(nil)
+	if !await(func() bool {
+		synced, _ := n.replicas.DiskGeneration()
+		return synced >= n.disk.startGeneration.Load()
+	}) {
 		return
 	}
 	var err error

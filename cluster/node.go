@@ -105,11 +105,11 @@ type startupState struct {
 	joined          atomic.Bool    // Join has returned; see metadataStale
 	hasGroup        atomic.Bool    // Node.group is set, and can be read without mu
 
-	force      string                        // see readForce
-	mark       string                        // see readMark; after Join, only completeForcedStart changes it
-	copies     atomic.Pointer[[]quorum.Copy] // see publishCopies
-	formerName string                        // not empty if the node was renamed; see adoptName
-	members    []meta.Node                   // as found in the store at startup
+	force      string // see readForce
+	mark       string // see readMark; after Join, only completeForcedStart changes it
+	restored   restoredQueues
+	formerName string      // not empty if the node was renamed; see adoptName
+	members    []meta.Node // as found in the store at startup
 	meeting    meeting
 	recovery   atomic.Pointer[recoveryState] // nil until RestoreReplicas has examined the disk
 }
@@ -153,7 +153,7 @@ func Open(o Options) (*Node, error) {
 	}
 	n.formerName, n.members = stored.formerName(o.Name), stored.members()
 	n.self, n.forgotten, n.protocols = stored.identity, stored.forgotten, stored.protocols
-	n.meeting.pending = stored.lacksAddresses()
+	n.meeting, n.restored.node = meeting{node: n, pending: stored.lacksAddresses()}, n
 	n.disk.dataLost = stored.dataLost
 	n.disk.peerGenerations, n.disk.unsaved = stored.peerGenerations, map[uint64]peerGeneration{}
 	n.disk.storageEpoch.Store(stored.storageEpoch)
@@ -199,7 +199,7 @@ func (n *Node) Discover(ctx context.Context) error {
 		if err := n.findCluster(ctx); err != nil {
 			return err
 		}
-	} else if err := n.meetMembers(ctx); err != nil {
+	} else if err := n.meeting.meetMembers(ctx); err != nil {
 		return err
 	}
 	n.replicas = quorum.New(quorum.Options{NodeID: n.self.nodeID, Incarnation: n.incarnation,
@@ -241,7 +241,7 @@ func (n *Node) Join(ctx context.Context, b *broker.Broker) error {
 		n.replicas.WakeReplicas()
 	}()
 	if n.disk.startsLog && n.mark == allRestoredMark {
-		if err := n.adoptCopies(ctx, b); err != nil {
+		if err := n.restored.adoptCopies(ctx, b); err != nil {
 			return err
 		}
 	}

@@ -64,8 +64,9 @@ type meetResponse struct {
 	Peers   []PeerInfo // valid if Met is set
 }
 
-// meeting is the state of meetMembers. Node.mu guards it.
+// meeting finds the other members of a copy.
 type meeting struct {
+	node    *Node // its mu guards the fields below
 	pending bool
 	callers []string // the addresses of the members that have asked this node, so that one common seed suffices
 }
@@ -79,31 +80,32 @@ func (n *Node) checkSameCluster(r *http.Request) error {
 	return nil
 }
 
-func (n *Node) handleMeet(w http.ResponseWriter, r *http.Request) {
+func (mt *meeting) handleMeet(w http.ResponseWriter, r *http.Request) {
+	n := mt.node
 	if err := n.checkSameCluster(r); err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
 	}
 	hello, _ := r.Context().Value(helloKey{}).(transport.Hello)
 	n.mu.Lock()
-	m := &n.meeting
-	if m.pending && !slices.Contains(m.callers, hello.Address) {
-		m.callers = append(m.callers, hello.Address)
+	if mt.pending && !slices.Contains(mt.callers, hello.Address) {
+		mt.callers = append(mt.callers, hello.Address)
 	}
-	resp := meetResponse{NodeID: n.self.nodeID, Address: n.opt.Address, Callers: m.callers, Met: !m.pending}
+	resp := meetResponse{NodeID: n.self.nodeID, Address: n.opt.Address, Callers: mt.callers, Met: !mt.pending}
 	n.mu.Unlock()
 	resp.Peers = n.Peers()
 	_ = json.NewEncoder(w).Encode(resp) // after an error the caller retries
 }
 
 // meetMembers waits until a member of a copy has the addresses of all members, and stores them.
-func (n *Node) meetMembers(ctx context.Context) error {
-	if !n.meeting.pending { // only this goroutine writes it
+func (mt *meeting) meetMembers(ctx context.Context) error {
+	n := mt.node
+	if !mt.pending { // only this goroutine writes it
 		return nil
 	}
 	found := map[uint64]string{}
 	if n.force != ForceAlone && len(n.members) > 1 {
-		if err := n.awaitRestored(ctx, func() error { return n.findMembers(ctx, found) }); err != nil {
+		if err := n.awaitRestored(ctx, func() error { return mt.findMembers(ctx, found) }); err != nil {
 			return err
 		}
 	}
@@ -117,21 +119,22 @@ func (n *Node) meetMembers(ctx context.Context) error {
 	n.updatePeers(n.members)
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.meeting = meeting{}
+	mt.pending, mt.callers = false, nil
 	return nil
 }
 
 // findMembers asks the seeds, and the addresses that members name, and enters the members in found. The error
 // says which are missing, and why.
-func (n *Node) findMembers(ctx context.Context, found map[uint64]string) error {
+func (mt *meeting) findMembers(ctx context.Context, found map[uint64]string) error {
+	n := mt.node
 	clear(found)
 	var errs []error
 	asked := []string{n.opt.Address}
-	for next := n.meetingPoints(); len(next) > 0; {
+	for next := mt.meetingPoints(); len(next) > 0; {
 		round := slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(next))),
 			func(address string) bool { return slices.Contains(asked, address) })
 		asked, next = append(asked, round...), nil
-		responses, err := n.askToMeet(ctx, round)
+		responses, err := mt.askToMeet(ctx, round)
 		errs = append(errs, err)
 		for i, got := range responses {
 			if got == nil {
@@ -159,9 +162,10 @@ func (n *Node) findMembers(ctx context.Context, found map[uint64]string) error {
 
 // meetingPoints returns the addresses at which the search begins. A cluster that was formed with join_cluster has no
 // seeds, but its nodes normally use the same port.
-func (n *Node) meetingPoints() []string {
+func (mt *meeting) meetingPoints() []string {
+	n := mt.node
 	n.mu.Lock()
-	all := slices.Concat(n.opt.Seeds, n.meeting.callers)
+	all := slices.Concat(n.opt.Seeds, mt.callers)
 	n.mu.Unlock()
 	_, port, _ := net.SplitHostPort(n.opt.Address)
 	for _, m := range n.members {
@@ -173,7 +177,8 @@ func (n *Node) meetingPoints() []string {
 }
 
 // askToMeet returns the response from each address, or nil if no other member of this cluster is there.
-func (n *Node) askToMeet(ctx context.Context, addresses []string) ([]*meetResponse, error) {
+func (mt *meeting) askToMeet(ctx context.Context, addresses []string) ([]*meetResponse, error) {
+	n := mt.node
 	ctx, cancel := context.WithTimeout(ctx, peerQueryTimeout)
 	defer cancel()
 	responses, errs := make([]*meetResponse, len(addresses)), make([]error, len(addresses))

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
+	"sync/atomic"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -29,8 +30,15 @@ const (
 	copiesPerPage = 1000
 )
 
+// restoredQueues compares the copies of all members.
+type restoredQueues struct {
+	node *Node
+	own  atomic.Pointer[[]quorum.Copy] // from publishCopies until the node has the new definitions
+}
+
 // publishCopies records this node's copies for handleCopies. The replicas must be restored, and not started.
-func (n *Node) publishCopies() error {
+func (rq *restoredQueues) publishCopies() error {
+	n := rq.node
 	stored, err := loadState(n.opt.Store)
 	if err != nil {
 		return err
@@ -42,12 +50,13 @@ func (n *Node) publishCopies() error {
 		}
 	}
 	slices.SortFunc(all, func(x, y quorum.Copy) int { return cmp.Compare(x.Queue, y.Queue) })
-	n.copies.Store(&all)
+	rq.own.Store(&all)
 	return nil
 }
 
-func (n *Node) handleCopies(w http.ResponseWriter, r *http.Request) {
-	all := n.copies.Load()
+func (rq *restoredQueues) handleCopies(w http.ResponseWriter, r *http.Request) {
+	n := rq.node
+	all := rq.own.Load()
 	from, err := strconv.Atoi(r.URL.Query().Get("from"))
 	if all == nil || err != nil || from < 0 || from > len(*all) || n.checkSameCluster(r) != nil {
 		http.Error(w, "the node is still starting, or was not restored", http.StatusServiceUnavailable)
@@ -57,8 +66,9 @@ func (n *Node) handleCopies(w http.ResponseWriter, r *http.Request) {
 }
 
 // queryCopies returns the copies of all members, by queue ID.
-func (n *Node) queryCopies(ctx context.Context) (map[uint64][]quorum.Copy, error) {
-	all := slices.Clone(*n.copies.Load())
+func (rq *restoredQueues) queryCopies(ctx context.Context) (map[uint64][]quorum.Copy, error) {
+	n := rq.node
+	all := slices.Clone(*rq.own.Load())
 	for _, p := range n.Peers() {
 		for from, more := 0, true; more; from += copiesPerPage {
 			queryCtx, cancel := context.WithTimeout(ctx, peerQueryTimeout)
@@ -79,9 +89,10 @@ func (n *Node) queryCopies(ctx context.Context) (map[uint64][]quorum.Copy, error
 
 // adoptCopies corrects the definitions from which this node is about to start the metadata log. After a crash it
 // chooses the same copies again.
-func (n *Node) adoptCopies(ctx context.Context, b *broker.Broker) error {
+func (rq *restoredQueues) adoptCopies(ctx context.Context, b *broker.Broker) error {
+	n := rq.node
 	var copies map[uint64][]quorum.Copy
-	if err := n.awaitRestored(ctx, func() (err error) { copies, err = n.queryCopies(ctx); return err }); err != nil {
+	if err := n.awaitRestored(ctx, func() (err error) { copies, err = rq.queryCopies(ctx); return err }); err != nil {
 		return err
 	}
 	stored, err := loadState(n.opt.Store)

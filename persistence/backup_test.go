@@ -298,7 +298,8 @@ func TestRestoreRejectsCorruptBackup(t *testing.T) {
 		if !errors.As(err, &refused) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}
-		if err := Verify(bytes.NewReader(c.backup)); !errors.As(err, &refused) || !strings.Contains(err.Error(), c.want) {
+		err = Verify(bytes.NewReader(c.backup))
+		if !errors.As(err, &refused) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: Verify: %v, want %q", name, err, c.want)
 		}
 		if left, _ := os.ReadDir(dir); len(left) != 0 {

@@ -51,7 +51,8 @@ func TestKilledRestoreIsRepeatable(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, name := range restoredNames()[:moved] {
-			if err := os.Rename(filepath.Join(running, name), filepath.Join(killed, name)); err != nil && !os.IsNotExist(err) {
+			err := os.Rename(filepath.Join(running, name), filepath.Join(killed, name))
+			if err != nil && !os.IsNotExist(err) {
 				t.Fatal(err)
 			}
 		}

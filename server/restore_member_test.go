@@ -28,7 +28,8 @@ func TestRestoreMemberKeepsLinkOrigin(t *testing.T) {
 		}
 		seen[id], dir = true, t.TempDir()
 		var backup bytes.Buffer
-		err = errors.Join(s.broker.Auth.EnsureLoginKey(t.Context()), s.Backup(t.Context(), &backup), s.Shutdown(t.Context()))
+		err = errors.Join(s.broker.Auth.EnsureLoginKey(t.Context()), s.Backup(t.Context(), &backup),
+			s.Shutdown(t.Context()))
 		if err == nil {
 			_, err = RestoreMember(dir, &backup, RestoreMemberOptions{"id", map[string]string{name: names[i+1]}})
 		}

@@ -145,7 +145,8 @@ func testRestoreDuringReplicaChanges(t *testing.T) {
 		commands.Go(func() {
 			time.Sleep(delay)
 			command := []string{"move", "move", "add_member", "delete_member"}[i%4]
-			if out, err := nodes[0].CLI("queues", command, fmt.Sprint("q", i), nodes[1].name(1), "--data-dir", nodes[0].Dir()); err != nil {
+			out, err := nodes[0].CLI("queues", command, fmt.Sprint("q", i), nodes[1].name(1), "--data-dir", nodes[0].Dir())
+			if err != nil {
 				t.Error(err, out)
 			}
 		})
@@ -168,8 +169,8 @@ func testRestoreDuringReplicaChanges(t *testing.T) {
 	}
 }
 
-// TestRestartsBeforeNewestNodeStarts restarts the nodes with older snapshots, as a supervisor may. One of them learns of
-// the queue only from the other.
+// TestRestartsBeforeNewestNodeStarts restarts the nodes with older snapshots, as a supervisor may. One of them learns
+// of the queue only from the other.
 func TestRestartsBeforeNewestNodeStarts(t *testing.T) {
 	testcluster.Run(t, testRestartsBeforeNewestNodeStarts)
 }
