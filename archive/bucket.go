@@ -15,6 +15,8 @@ const (
 	writersPerStore = 4
 	// sweepersPerStore limits the listings, checks and deletions that run at the same time.
 	sweepersPerStore = 4
+	// attachersPerStore limits the jobs that attach archives at the same time. Each holds two objects.
+	attachersPerStore = 4
 	// A request times out after requestTimeout plus the time that its bytes take at minBytesPerSecond.
 	requestTimeout    = 30 * time.Second
 	minBytesPerSecond = 128 << 10
@@ -23,9 +25,9 @@ const (
 
 // bucket is a configured store. Each has its own limits, so an unreachable store delays no other.
 type bucket struct {
-	name              string
-	store             ObjectStore
-	writers, sweepers chan struct{} // semaphores
+	name                         string
+	store                        ObjectStore
+	writers, sweepers, attachers chan struct{} // semaphores
 
 	downloads int // in progress; guarded by cache.mu
 
@@ -35,7 +37,8 @@ type bucket struct {
 
 func newBucket(name string, store ObjectStore) *bucket {
 	return &bucket{name: name, store: store, stats: StoreStats{Name: name},
-		writers: make(chan struct{}, writersPerStore), sweepers: make(chan struct{}, sweepersPerStore)}
+		writers: make(chan struct{}, writersPerStore), sweepers: make(chan struct{}, sweepersPerStore),
+		attachers: make(chan struct{}, attachersPerStore)}
 }
 
 // storeError adds the name of the store to an error.

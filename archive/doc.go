@@ -22,6 +22,8 @@
 //     same offsets under its key.
 //  6. A read returns the requested offset or an error. It never skips.
 //  7. The export passes an offset only in the commit that records its file or counts it as missed.
+//  8. A stream never writes or deletes below the prefix of an archive that it has attached. Retention only forgets
+//     those descriptors.
 //
 // # Goroutines and locks
 //
@@ -43,7 +45,10 @@
 //	export.go         exports, and the interface to package archive/export
 //	sweep.go          the deletion of objects; tombstone.go deletes those of deleted streams
 //	resume.go         the end of the read-only mode
+//	manifest.go       the names of a stream, beside its objects
+//	list.go           the archives in a store; source.go reads objects without descriptors
+//	attach.go         the job that gives an empty stream an archive; verify.go rebuilds the descriptors
 //	status.go         statistics
 //
-// This package is not part of Leveret's Go API, except for ObjectStore; see package server.
+// This package is not part of Leveret's Go API, except for ObjectStore and SizeLister; see package server.
 package archive

@@ -136,6 +136,7 @@ func (a *streamArchive) editExport(missed gap, edit func(*exportState)) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.export, a.hasExport = s.export, true
+	a.skipAttachedInExport() // an attachment may have overtaken the commit
 	a.Wake()
 	return nil
 }

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"slices"
@@ -11,7 +12,7 @@ import (
 const maxRecordedEpochs = 32
 
 // header identifies the archive of a stream, its latest leadership, and the uploads that it has begun.
-// Its slices are never overwritten, so a copy is a snapshot.
+// Its slices and maps are never overwritten, so a copy is a snapshot.
 type header struct {
 	// ID is random, because queue IDs repeat after a reset, and cluster IDs are copied with definitions.
 	// It changes when the stream leaves its prefix to a copy; see takeOver.
@@ -26,6 +27,8 @@ type header struct {
 	PolicyRemoved int64 `json:"policy_removed,omitempty"`
 	// ExportRemoved is since when the stream has an export but no policy key export, in Unix milliseconds, or 0.
 	ExportRemoved int64 `json:"export_removed,omitempty"`
+	// Manifests has, for each store, a digest of the last manifest there.
+	Manifests map[string]string `json:"manifests,omitempty"`
 }
 
 // hasLeft reports whether an object is below a former prefix of the stream, which no sweep lists.
@@ -37,6 +40,10 @@ func (h *header) hasLeft(d *descriptor) bool {
 type uploadID struct {
 	Epoch  uint64 `json:"epoch"`
 	Number uint64 `json:"number"` // counts from 1 in each epoch
+}
+
+func (u uploadID) compare(v uploadID) int {
+	return cmp.Or(cmp.Compare(u.Epoch, v.Epoch), cmp.Compare(u.Number, v.Number))
 }
 
 // beginEpoch makes h the header of a new leadership. The epoch is at least the time, so two copies of a

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/leveretmq/leveret/stream"
 )
 
 // Options configures a Node.
@@ -32,8 +34,10 @@ type Location struct {
 	ID    string `json:"id"` // the stream's archive ID
 }
 
+const streamsPrefix = "streams/"
+
 // Prefix returns what the keys of all objects at l start with.
-func (l Location) Prefix() string { return "streams/" + l.ID + "/" }
+func (l Location) Prefix() string { return streamsPrefix + l.ID + "/" }
 
 // Metadata is the cluster's metadata. Its methods may take the broker's lock, and those with a context
 // return once their change is committed.
@@ -52,6 +56,8 @@ type Metadata interface {
 	Exists(id uint64) bool
 	// OperatorLimit returns the max-length-bytes of that stream's operator policy, or nil.
 	OperatorLimit(id uint64) *int64
+	// Describe returns the manifest of that stream, or false if it is deleted or a node would not delete manifests.
+	Describe(id uint64) (Manifest, bool)
 	// Register records a location of the stream with this queue ID. It fails if the stream is deleted.
 	Register(ctx context.Context, id uint64, l Location) error
 	// Tombstones returns the IDs of the deleted streams that have locations, and whether this node is
@@ -78,6 +84,9 @@ type Node struct {
 	exportMissed atomic.Uint64
 	deletedGap   atomic.Pointer[ExportGap]
 
+	attachMu sync.Mutex                 // guards dryRuns and streamArchive.job; taken before the other mutexes
+	dryRuns  map[stream.Name]*attachJob // for streams that do not exist
+
 	mu      sync.Mutex // guards streams, and orders running.Go before the end of ctx
 	streams map[*streamArchive]bool
 }
@@ -85,7 +94,7 @@ type Node struct {
 // New returns a Node. It starts no goroutine before Start or Open.
 func New(o Options, meta Metadata, clock Clock) *Node {
 	n := &Node{opt: o, meta: meta, clock: clock, buckets: map[string]*bucket{}, changed: make(chan struct{}, 1),
-		streams: map[*streamArchive]bool{}}
+		streams: map[*streamArchive]bool{}, dryRuns: map[stream.Name]*attachJob{}}
 	if o.Logger == nil {
 		n.opt.Logger = slog.New(slog.DiscardHandler)
 	}

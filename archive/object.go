@@ -55,8 +55,12 @@ func (d *descriptor) addChunk(buf *bytes.Buffer, p stream.Page) {
 	binary.LittleEndian.PutUint32(h[:], crc32.Update(crc32.Checksum(h[4:], castagnoli), castagnoli, p.Data))
 	buf.Write(h[:])
 	buf.Write(p.Data)
+	d.indexChunk(p, int64(buf.Len()))
+}
 
-	b, n := block{End: p.End, Limit: int64(buf.Len())}, len(d.Blocks)
+// indexChunk adds the chunk that ends at the position limit to the index.
+func (d *descriptor) indexChunk(p stream.Page, limit int64) {
+	b, n := block{End: p.End, Limit: limit}, len(d.Blocks)
 	if n == 0 {
 		d.First = p.Offset
 	} else if b.Newest = d.last().Newest; b.Limit-d.before(n-1).Limit <= blockBytes {
@@ -72,21 +76,32 @@ func (d *descriptor) addChunk(buf *bytes.Buffer, p stream.Page) {
 // beyond the end of a truncated descriptor.
 func (d *descriptor) parseBlock(i int, data []byte) (chunks []stream.Page, err error) {
 	next := d.before(i).End
-	for len(data) >= chunkHeaderSize {
-		size := chunkHeaderSize + int64(binary.LittleEndian.Uint32(data[4:]))
-		if size > int64(len(data)) || crc32.Checksum(data[4:size], castagnoli) != binary.LittleEndian.Uint32(data) {
-			break
-		}
-		p := stream.Page{Offset: binary.LittleEndian.Uint64(data[8:]), End: binary.LittleEndian.Uint64(data[16:]),
-			Data: data[chunkHeaderSize:size]}
-		if p.Offset != next || p.Empty() {
-			break
-		}
-		chunks, next, data = append(chunks, p), p.End, data[size:]
+	for p, ok := cutChunk(data); ok && p.Offset == next; p, ok = cutChunk(data) {
+		chunks, next, data = append(chunks, p), p.End, data[chunkHeaderSize+len(p.Data):]
 	}
 	if len(data) > 0 || next < d.Blocks[i].End {
-		return nil, &Error{Corrupt, fmt.Errorf("the object %s has a wrong checksum or wrong offsets at stream offset %d",
-			d.Key, next)}
+		return nil, errCorrupt(d.Key, next)
 	}
 	return chunks, nil
+}
+
+// chunkSize returns the size of the chunk with this header, including the header.
+func chunkSize(header []byte) int64 {
+	return chunkHeaderSize + int64(binary.LittleEndian.Uint32(header[4:]))
+}
+
+// cutChunk returns the chunk at the start of data, or false if that is incomplete or corrupt.
+func cutChunk(data []byte) (stream.Page, bool) {
+	if len(data) < chunkHeaderSize || chunkSize(data) > int64(len(data)) {
+		return stream.Page{}, false
+	}
+	data = data[:chunkSize(data)]
+	p := stream.Page{Offset: binary.LittleEndian.Uint64(data[8:]), End: binary.LittleEndian.Uint64(data[16:]),
+		Data: data[chunkHeaderSize:]}
+	return p, !p.Empty() && crc32.Checksum(data[4:], castagnoli) == binary.LittleEndian.Uint32(data)
+}
+
+func errCorrupt(key string, offset uint64) error {
+	return &Error{Corrupt, fmt.Errorf("the object %s has a wrong checksum or wrong offsets at stream offset %d", key,
+		offset)}
 }

@@ -87,6 +87,9 @@ func (a *streamArchive) Read(ctx context.Context, offset uint64, buf *[]byte) (s
 		a.n.finish(b)
 	}
 	p := b.chunks[i].From(offset)
+	if offset < s.attachment.End { // the object may continue with other messages than the stream
+		p = p.Before(s.attachment.End)
+	}
 	*buf = append((*buf)[:0], p.Data...)
 	p.Data = *buf
 	return p, nil

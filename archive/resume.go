@@ -8,6 +8,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"hash/crc32"
 	"path"
 	"strings"
@@ -64,11 +65,14 @@ func (a *streamArchive) takeOver(resumed Resumption) error {
 		return err
 	}
 	if a.failedTakeovers = 0; id != h.ID && len(h.Stores) > 0 {
+		_, s := a.snapshot()
 		a.n.opt.Logger.Warn("a resumed stream continues under a new prefix, because the old one has unknown objects "+
 			"or cannot be listed. Unknown objects stay, and may be the only copy of their messages; the stream also "+
 			"needs the old prefix until retention has removed its own objects there", "vhost", a.name.VHost,
 			"stream", a.name.Stream, "stores", h.Stores, "old_prefix", Location{ID: h.ID}.Prefix(),
-			"new_prefix", Location{ID: id}.Prefix())
+			"new_prefix", Location{ID: id}.Prefix(), "read_unknown_objects_with",
+			fmt.Sprintf("leveret streams attach_archive %s %s NEW_STREAM --from-offset %d",
+				h.Stores[len(h.Stores)-1], h.ID, s.objects.end()))
 	}
 	return nil
 }

@@ -50,7 +50,8 @@ func (a *streamArchive) retain() (time.Duration, error) {
 	}
 	policy, s := a.snapshot()
 	start, now := a.store.Status().Start, a.n.clock.Now()
-	if removed := policy.Archive == "" && s.objects.end() > start; removed != (s.header.PolicyRemoved != 0) {
+	hasUploads := s.objects.end() > max(start, s.attachment.End) // attached objects need no policy
+	if removed := policy.Archive == "" && hasUploads; removed != (s.header.PolicyRemoved != 0) {
 		return again, a.recordPolicy("archive", removed, func(h *header) *int64 { return &h.PolicyRemoved })
 	}
 	// An export that retention has long passed has lost its key under an earlier version, and needs no pause.
@@ -162,9 +163,8 @@ func (a *streamArchive) Expired(c stream.Cutoff) (first uint64, oldest int64) {
 	status := a.store.Status()
 	oldestSegment, _ := a.store.EndSegments()
 	_, s := a.snapshot()
-	objects, bytes := s.objects.from(status.Start), status.Bytes
-	latest := func(d *descriptor) int64 { return c.Latest(d.First, d.last().End, d.last().Newest) }
-	isYoung := func(d *descriptor) bool { return d.First < status.LocalStart && latest(d) >= c.Before }
+	objects := s.objects.from(status.Start)
+	isYoung := func(d *descriptor) bool { return d.First < status.LocalStart && d.latest(c) >= c.Before }
 	expired, oldest := a.store.Expired(c)
 	// Unlike times of arrival, the timestamps in the archive can be later than the local ones.
 	if c.ByTimestamp && status.Start < status.LocalStart && slices.ContainsFunc(objects, isYoung) {
@@ -175,24 +175,35 @@ func (a *streamArchive) Expired(c stream.Cutoff) (first uint64, oldest int64) {
 	if expired > a.store.Status().LocalStart { // the local messages alone exceed a limit
 		return expired, oldest
 	}
-	remoteOnly := min(oldestSegment.Start, status.LocalStart)
-	for _, d := range objects {
+	first, at := objects.expired(c, status, min(oldestSegment.Start, status.LocalStart))
+	return first, min(cmp.Or(at, oldest), cmp.Or(oldest, at))
+}
+
+func (d *descriptor) latest(c stream.Cutoff) int64 {
+	return c.Latest(d.First, d.last().End, d.last().Newest)
+}
+
+// expired returns the first offset that cutoff retains of the objects below the local start, and the time of the
+// object there, or 0. No local segment has the offsets below remoteOnly.
+func (c catalog) expired(cutoff stream.Cutoff, status stream.Status, remoteOnly uint64) (first uint64, oldest int64) {
+	bytes := status.Bytes
+	for _, d := range c {
 		if d.last().End <= remoteOnly {
 			bytes += d.last().Limit
 		}
 	}
 	first = status.Start
-	for _, d := range objects {
+	for _, d := range c {
 		last := d.last()
 		if first >= status.LocalStart {
 			break
 		}
-		if at := latest(d); at >= c.Before && (c.Keeps(bytes, last.Limit) || last.End > remoteOnly) {
-			return first, min(at, cmp.Or(oldest, at))
+		if at := d.latest(cutoff); at >= cutoff.Before && (cutoff.Keeps(bytes, last.Limit) || last.End > remoteOnly) {
+			return first, at
 		}
 		first, bytes = min(last.End, status.LocalStart), bytes-last.Limit
 	}
-	return first, oldest
+	return first, 0
 }
 
 // maxCheckedPerStep bounds the requests that precede one move of the local start.

@@ -1,10 +1,12 @@
 package archive
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
+	"path"
 	"slices"
 	"sort"
 	"strings"
@@ -17,6 +19,8 @@ const (
 	headerKey        = "header"
 	exportKey        = "export"
 	descriptorPrefix = "object/"
+	attachmentKey    = "attachment"
+	attachedPrefix   = "attached/"
 )
 
 // exportState is the progress of a stream's export.
@@ -54,6 +58,8 @@ type descriptor struct {
 	Key    string  `json:"key"`
 	First  uint64  `json:"first"`
 	Blocks []block `json:"blocks"` // at least one
+	// Attached is set if the object belongs to another stream; see invariant 8.
+	Attached *attached `json:"attached,omitempty"`
 }
 
 // block is a range of whole chunks of an object, which one request downloads.
@@ -82,8 +88,12 @@ func (d *descriptor) truncated(end uint64) *descriptor {
 	return &shorter
 }
 
-// valueKey sorts by offset.
-func (d *descriptor) valueKey() string { return fmt.Sprintf("%s%020d", descriptorPrefix, d.last().End) }
+func (d *descriptor) valueKey() string {
+	if d.Attached != nil { // staged objects can have the same end
+		return attachedPrefix + path.Base(d.Key)
+	}
+	return fmt.Sprintf("%s%020d", descriptorPrefix, d.last().End)
+}
 
 func (d *descriptor) valid() bool {
 	for i, b := range d.Blocks {
@@ -134,10 +144,13 @@ func (c catalog) with(d *descriptor) catalog {
 
 // state holds the committed values of a stream.
 type state struct {
-	header    header
-	export    exportState
-	hasExport bool // the export has begun
-	objects   catalog
+	header     header
+	export     exportState
+	hasExport  bool // the export has begun
+	objects    catalog
+	attachment attachment
+	// staged has the descriptors that await an attachment, by valueKey. A running attachJob owns its contents.
+	staged map[string]*descriptor
 }
 
 // decodeState returns all values that are valid, and an error if there are others.
@@ -149,7 +162,9 @@ func decodeState(values []stream.Value) (s state, invalid error) {
 			err = json.Unmarshal(v.Data, &s.header)
 		case v.Key == exportKey:
 			s.hasExport, err = true, json.Unmarshal(v.Data, &s.export)
-		case strings.HasPrefix(v.Key, descriptorPrefix):
+		case v.Key == attachmentKey:
+			err = json.Unmarshal(v.Data, &s.attachment)
+		case strings.HasPrefix(v.Key, descriptorPrefix), strings.HasPrefix(v.Key, attachedPrefix):
 			d := new(descriptor)
 			if err = json.Unmarshal(v.Data, d); err == nil && !d.valid() {
 				err = errors.New("its index is inconsistent")
@@ -164,6 +179,15 @@ func decodeState(values []stream.Value) (s state, invalid error) {
 			invalid = fmt.Errorf("the stream's archive record %q is invalid, so its archive is not changed: %w", v.Key, err)
 		}
 	}
+	s.staged = map[string]*descriptor{}
+	s.objects = slices.DeleteFunc(s.objects, func(d *descriptor) (isStaged bool) {
+		if isStaged = d.Attached != nil && s.attachment.End == 0; isStaged {
+			s.staged[d.valueKey()] = d
+		}
+		return isStaged
+	})
+	slices.SortFunc(s.objects, func(x, y *descriptor) int { return cmp.Compare(x.last().End, y.last().End) })
+	s.skipAttachedInExport()
 	return s, invalid
 }
 

@@ -24,6 +24,12 @@ type StreamStatus struct {
 	ReadOnly                      bool      // see Stats.ReadOnly
 	Failures                      []Failure // at most one for each Operation
 
+	// Attached is zero unless the stream retains attached objects. AttachedObjects and AttachedBytes are their part of
+	// Objects and Bytes.
+	Attached        Range
+	AttachedObjects int
+	AttachedBytes   int64
+
 	ExportMissed uint64     // the messages that the export will always lack
 	ExportGap    *ExportGap // nil unless ExportMissed has risen within gapReportPeriod
 	Full         bool       // see stream.Archive

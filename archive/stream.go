@@ -72,7 +72,9 @@ type streamArchive struct {
 	full         atomic.Bool
 	overdue      atomic.Uint64 // the offsets below it have expired, perhaps before their segment was complete
 
-	rereadAt time.Time // only the job reread uses it
+	rereadAt  time.Time  // only the job reread uses it
+	manifests int        // the attempts of this leadership; only the manifest job uses it
+	job       *attachJob // the latest, or nil; guarded by Node.attachMu
 
 	mu     sync.Mutex // guards the fields below; taken after the queue's mutex
 	policy stream.ArchivePolicy
@@ -97,7 +99,8 @@ func (n *Node) Open(id uint64, name stream.Name, leader stream.ArchiveLeader, va
 	}
 	a.ctx, a.cancel = context.WithCancel(n.ctx)
 	a.jobs = []job{{op: OpUpload, step: a.upload}, {op: OpExport, step: a.exportFile}, {op: OpSweep, step: a.sweep},
-		{op: opInternal, step: a.retain}, {op: OpCheck, step: a.retainLocally}, {op: opInternal, step: a.reread}}
+		{op: opInternal, step: a.retain}, {op: OpCheck, step: a.retainLocally}, {op: opInternal, step: a.reread},
+		{op: OpManifest, step: a.writeManifests}}
 	for i := range a.jobs {
 		a.jobs[i].woken, a.jobs[i].reconfigured = make(chan struct{}, 1), make(chan struct{}, 1)
 	}
@@ -211,11 +214,12 @@ func (a *streamArchive) mayWrite() (wait time.Duration, ok bool) {
 
 // consequences says for the log what a failure means.
 var consequences = map[Operation]string{
-	OpUpload: "cannot archive a stream; its messages stay on the local disk, and the node retries",
-	OpExport: "cannot export a stream; its messages stay on the local disk, and the node retries",
-	OpCheck:  "cannot find a stream's archived object; its messages stay on the local disk, and the node retries",
-	OpRead:   "cannot read a stream's archive; its readers wait and retry",
-	OpSweep:  "cannot delete a stream's expired objects; the node retries",
+	OpUpload:   "cannot archive a stream; its messages stay on the local disk, and the node retries",
+	OpExport:   "cannot export a stream; its messages stay on the local disk, and the node retries",
+	OpCheck:    "cannot find a stream's archived object; its messages stay on the local disk, and the node retries",
+	OpRead:     "cannot read a stream's archive; its readers wait and retry",
+	OpSweep:    "cannot delete a stream's expired objects; the node retries",
+	OpManifest: "cannot store the names of a stream beside its archive; uploads continue, and the node retries",
 }
 
 // report records the result of an operation. The end of the leadership is not a failure.
@@ -336,6 +340,10 @@ func (a *streamArchive) status() (StreamStatus, bool) {
 	}
 	for _, d := range s.objects.from(local.Start) {
 		status.Objects, status.Bytes = status.Objects+1, status.Bytes+d.last().Limit
+		if d.Attached != nil {
+			status.Attached = s.attachment.Range
+			status.AttachedObjects, status.AttachedBytes = status.Objects, status.Bytes // they come first
+		}
 	}
 	if policy.Archive != "" {
 		archived, _ := s.objects.gap(local.LocalStart)
@@ -346,7 +354,7 @@ func (a *streamArchive) status() (StreamStatus, bool) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for _, op := range []Operation{OpUpload, OpExport, OpCheck, OpRead, OpSweep} {
+	for _, op := range []Operation{OpUpload, OpExport, OpCheck, OpRead, OpSweep, OpManifest} {
 		if f := a.failures[op]; f != nil {
 			status.Failures = append(status.Failures, *f)
 		}

@@ -20,8 +20,9 @@ import (
 
 // memoryStore implements ObjectStore.
 type memoryStore struct {
-	mu      sync.Mutex // guards objects
+	mu      sync.Mutex // guards the fields below
 	objects map[string][]byte
+	gets    int
 }
 
 func (s *memoryStore) Put(_ context.Context, key string, data []byte, _ [md5.Size]byte) error {
@@ -34,6 +35,7 @@ func (s *memoryStore) Put(_ context.Context, key string, data []byte, _ [md5.Siz
 func (s *memoryStore) Get(_ context.Context, key string, offset int64, dst []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.gets++
 	copy(dst, s.objects[key][offset:])
 	return nil
 }
@@ -53,6 +55,14 @@ func (s *memoryStore) List(_ context.Context, prefix string, visit func(string) 
 		}
 	}
 	return nil
+}
+
+func (s *memoryStore) ListSizes(ctx context.Context, prefix string, visit func(string, int64) error) error {
+	return s.List(ctx, prefix, func(key string) error {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return visit(key, int64(len(s.objects[key])))
+	})
 }
 
 func (s *memoryStore) Delete(_ context.Context, key string) error {
@@ -79,6 +89,7 @@ func (*testStream) ReadOnly() bool                                   { return fa
 func (*testStream) Resumed() Resumption                              { return "" }
 func (*testStream) Exists(uint64) bool                               { return true }
 func (*testStream) ReplicatesRefusals() bool                         { return false }
+func (*testStream) Describe(uint64) (Manifest, bool)                 { return Manifest{}, false }
 func (*testStream) Upgraded() bool                                   { return true }
 func (*testStream) Register(context.Context, uint64, Location) error { return nil }
 func (*testStream) Now() time.Time                                   { return time.Now() }
@@ -104,6 +115,11 @@ func (s *testStream) Retain(first, localStart uint64, done func(error)) {
 	s.store.SetFirst(max(first, s.store.Status().Start))
 	s.store.Trim(localStart)
 	done(nil)
+}
+
+func (s *testStream) Attach(r stream.AttachedRange, v stream.Value, accepted func(), done func(error)) {
+	accepted()
+	s.SetValues(stream.SpaceArchive, []stream.Value{v}, func(error) { s.Retain(r.First, r.End, done) })
 }
 
 func runStream(t *testing.T, f func(t *testing.T, s *testStream)) {

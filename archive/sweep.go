@@ -20,8 +20,14 @@ const (
 // sweep is the step that deletes the objects that a stream no longer needs. It lists a store before it
 // deletes anything there. A store that fails does not stop the deletions in the others.
 func (a *streamArchive) sweep() (time.Duration, error) {
+	if err := a.dropStaged(); err != nil {
+		return 0, err
+	}
 	_, s := a.snapshot()
 	expired := s.objects[:len(s.objects)-len(s.objects.from(a.store.Status().Start))]
+	if attached := expired[:len(expired)-len(expired.from(s.attachment.End))]; len(attached) > 0 && a.invalid == nil {
+		return again, a.forget(attached) // see invariant 8
+	}
 	due, wait := a.dueStores(s.header.Stores)
 	switch resumed := a.n.meta.Resumed(); {
 	case s.header.mustTakeOver(resumed) && !a.n.writable():

@@ -91,9 +91,14 @@ func (n *Node) deleteAll(l Location) error {
 	if err != nil {
 		return err
 	}
-	var keys []string
-	if err := b.list(n.ctx, OpSweep, l.Prefix(), func(key string) { keys = append(keys, key) }); err != nil {
-		return err
+	for _, prefix := range []string{l.Prefix(), l.manifestPrefix()} {
+		var keys []string
+		if err := b.list(n.ctx, OpSweep, prefix, func(key string) { keys = append(keys, key) }); err != nil {
+			return err
+		}
+		if err := b.delete(n.ctx, keys...); err != nil {
+			return err
+		}
 	}
-	return b.delete(n.ctx, keys...)
+	return nil
 }

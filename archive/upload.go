@@ -20,8 +20,8 @@ func (a *streamArchive) upload() (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
+	to, wait := a.decided(a.due(policy.SegmentAge)) // first, so that an attachment cannot come between from and to
 	from, nextObject := s.objects.gap(a.store.Status().LocalStart)
-	to, wait := a.decided(a.due(policy.SegmentAge))
 	if from >= to {
 		return wait, nil
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -148,6 +149,22 @@ func (ar *Archives) Resume(ctx context.Context, deleteUnknown bool) (resumed boo
 	return resumed, err
 }
 
+// AttachArchive starts to attach an archive, if this node hosts or leads the stream; see archive.Node.Attach.
+func (st *Stream) AttachArchive(ctx context.Context, r archive.AttachRequest) (status archive.AttachStatus, _ error) {
+	session, err := st.ConnectLocal(ctx, noEvents{})
+	if err != nil {
+		return status, err
+	}
+	defer session.Close()
+	if err = session.OpenArchive(); err == nil && !r.DryRun {
+		err = st.b.Features.Require(ctx, feature.AttachedArchives)
+	}
+	if err != nil {
+		return status, err
+	}
+	return st.b.Archives.node.Attach(st.id, stream.Name{VHost: st.session.vhost.name, Stream: st.name}, r)
+}
+
 // archiveMetadata implements archive.Metadata.
 type archiveMetadata struct{ ar *Archives }
 
@@ -206,6 +223,24 @@ func (m archiveMetadata) OperatorLimit(id uint64) *int64 {
 		}
 	}
 	return nil
+}
+
+func (m archiveMetadata) Describe(id uint64) (archive.Manifest, bool) {
+	d := archive.Manifest{Cluster: m.ar.nodes.ClusterName()}
+	m.ar.mu.RLock()
+	defer m.ar.mu.RUnlock()
+	if !m.exists(id) || !m.ar.features.Supports(feature.ArchiveManifests) {
+		return d, false
+	}
+	q := m.ar.streams[id].ref.Load()
+	d.VHost, d.Stream, d.Arguments = q.def.VHost, q.def.Name, message.AppendJSON(nil, q.def.Arguments)
+	for _, bd := range m.ar.meta.BindingsTo(meta.Name{VHost: d.VHost, Name: d.Stream}, false) {
+		x, n := q.vhost.exchanges[bd.Source], partitionOrder(bd)
+		if x != nil && isSuperStream(x) && n < MaxPartitions && (d.Partition == nil || bd.Source < d.SuperStream) {
+			d.SuperStream, d.Partition = bd.Source, &n
+		}
+	}
+	return d, true
 }
 
 func (m archiveMetadata) ReadOnly() bool {

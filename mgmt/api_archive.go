@@ -23,10 +23,14 @@ func (q *queueRow) archiveStatus() any {
 	for i := range s.Failures {
 		failures = append(failures, failureObject(&s.Failures[i]))
 	}
+	var attached any
+	if s.AttachedObjects > 0 {
+		attached = append(rangeObject(s.Attached), field{"objects", s.AttachedObjects}, field{"bytes", s.AttachedBytes})
+	}
 	return object{{"archive_store", orNull(s.Archive)}, {"export_store", orNull(s.Export)},
 		{"first_offset", s.Start}, {"local_first_offset", s.LocalStart},
 		{"archived_end_offset", s.ArchivedEnd}, {"exported_end_offset", s.ExportedEnd},
-		{"objects", s.Objects}, {"bytes", s.Bytes},
+		{"objects", s.Objects}, {"bytes", s.Bytes}, {"attached", attached},
 		{"archive_backlog", s.ArchiveBacklog}, {"export_backlog", s.ExportBacklog},
 		{"export_missed", s.ExportMissed}, {"full", s.Full}, {"read_only", s.ReadOnly}, {"failures", failures}}
 }

@@ -161,7 +161,7 @@ func specFor(method, path string) (d operationSpec, ok bool) {
 		}
 		return d, false
 	}
-	d, ok = extensionSpecs()[method+" "+rest]
+	d, ok = withAttachSpecs(extensionSpecs())[method+" "+rest]
 	return d, ok
 }
 

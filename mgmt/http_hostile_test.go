@@ -98,6 +98,7 @@ var validBodies = map[string]string{
 	"partitions":   `{"partitions":3}`,
 	"}/config":     `{"config":{"retention.ms":"1"}}`,
 	"reschedule":   `{"at":"now"}`,
+	"/attach":      `{"store":"n","id":"5f0c1e6a9b2d4c7e8a3f1b6d0e9c2a47","from_offset":1,"to_offset":2,"dry_run":true}`,
 	"reset-offset": `{"reference":"n"}`,
 	"replicas/add": `{"node":"n"}`, "grow": `{"vhost_pattern":".*","queue_pattern":".*","strategy":"all"}`,
 	"route": `{"routing_key":"n","headers":{"a":1}}`, "redrive": `{"to":"exchange","filter":{"headers":{"a":1},"text":"x"},"limit":3,"rate":1,"dry_run":true}`,
@@ -183,6 +184,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 				t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 			}
 		case strings.HasSuffix(r.path, "/reschedule") && strings.Contains(w.Body.String(), "x-id-by"):
+		case strings.HasSuffix(r.path, "/attach") && strings.Contains(w.Body.String(), "no store named"):
 		case strings.HasSuffix(r.path, "/clock/advance") && strings.Contains(w.Body.String(), "testing mode is off"):
 		case strings.Contains(r.path, "/leveret/streams/") && strings.Contains(w.Body.String(), "no topic"):
 		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group

@@ -78,7 +78,7 @@ func TestRoutesAreUnique(t *testing.T) {
 // TestExtensionRoutesHaveSpecs checks that extensionSpecs and the routes below /api/leveret match
 // each other.
 func TestExtensionRoutesHaveSpecs(t *testing.T) {
-	left := extensionSpecs()
+	left := withAttachSpecs(extensionSpecs())
 	for _, r := range routes {
 		rest, isExtension := strings.CutPrefix(r.path, "/api/leveret/")
 		if !isExtension {

@@ -159,6 +159,56 @@ func (c *streamSession) Retain(first, localStart uint64, done func(error)) {
 	})
 }
 
+// OpenArchive implements stream.LocalLeader.
+func (c *streamSession) OpenArchive() error {
+	c.q.mu.Lock()
+	defer c.q.mu.Unlock()
+	switch s := c.q.stream; {
+	case c.err != nil || s.archive != nil:
+	case s.end > 0:
+		return stream.ErrNotEmpty
+	default:
+		s.wasArchived = true
+		c.q.openArchive()
+	}
+	return c.err
+}
+
+// Attach implements stream.ArchiveLeader. It leaves the state of a stream whose local retention has removed everything.
+func (c *streamSession) Attach(r stream.AttachedRange, v stream.Value, accepted func(), done func(error)) {
+	var refusal error
+	var apply func()
+	c.run(func(w *workspace) bool {
+		s := c.q.stream
+		if c.confirmLeadership(w); s.end > 0 {
+			refusal = stream.ErrNotEmpty
+		} else if s.suspensions.Load() > 0 {
+			refusal = stream.ErrUnavailable
+		}
+		if refusal != nil {
+			return true
+		}
+		accepted()
+		apply = c.logRetention(r.First, r.End)
+		s.end, s.lastTime, s.countedStart, s.active = r.End, r.Newest, r.First, true
+		s.table.raise(stateKey{kind: stateFloor}, r.End)
+		s.table.raise(stateKey{kind: stateLead}, r.Lead)
+		s.table.setTimeSpans(r.TimeSpans)
+		s.table.setData(stateKey{stateSpace + stateKind(stream.SpaceArchive), v.Key}, string(v.Data))
+		if c.q.opt.Replicated {
+			w.append().Control(ControlSettle, c.q.opt.ID, r.End, r.End) // tells the replicas the next offset
+		} else {
+			c.store.SetFirst(r.First) // a publish can move the local start before apply
+		}
+		return true
+	}, func(err error) {
+		if err = cmp.Or(err, refusal); err == nil {
+			apply()
+		}
+		done(err)
+	})
+}
+
 // logRetention logs the start offsets of an archived stream, and returns the function that changes the
 // Store once they are committed. The first offset precedes the local start in the entry, so a replica
 // never takes archived messages for removed ones.

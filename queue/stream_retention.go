@@ -37,7 +37,7 @@ type streamRetention struct {
 	expiresAt int64 // when the oldest segment exceeds the age limit, in state machine time; 0 if never
 	// archive is nil unless it decides on retention instead; see stream_archive.go. It is set only once.
 	archive     stream.Archive
-	wasArchived bool              // recovery has found the state of an archive
+	wasArchived bool              // recovery has found the state of an archive, or OpenArchive was called
 	compacting  bool              // a compactionSession is open
 	spans       []stream.TimeSpan // see streamState.Spans
 }

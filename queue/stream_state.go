@@ -28,7 +28,7 @@ const (
 	stateTag                            // where the AMQP consumer with that tag resumes
 	stateOffset                         // an offset that a stream protocol client has stored
 	stateProducer                       // the last publishing ID of a producer
-	stateFloor                          // the offset of the last DeleteBefore; it has no name
+	stateFloor                          // the offset of the last DeleteBefore, or the end of Attach; it has no name
 	stateLead                           // see stream.QueryTimestampLead; it has no name
 	stateKafkaProducer                  // the data is a kafkaProducer
 	stateMarker                         // takes the highest index when another record is removed

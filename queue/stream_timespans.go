@@ -58,7 +58,7 @@ func timeSpanKey(number uint64) stateKey {
 // addToTimeSpan records the latest timestamp of a Kafka batch that the current pass has stored. If retention uses
 // the spans, they also end with the segments, so that a segment does not wait for the records of later ones.
 func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64, perSegment bool) {
-	if maxTimestamp >= b.Time-stream.MaxTimelyLag && maxTimestamp <= b.Time+stream.MaxTimelyLead {
+	if stream.IsTimely(maxTimestamp, b.Time) {
 		return
 	}
 	t, key := &s.table, stateKey{kind: stateTimeSpan}
@@ -85,6 +85,18 @@ func (s *streamState) addToTimeSpan(b *stream.Batch, maxTimestamp int64, perSegm
 	open.End, open.MaxTimestamp = b.End(), max(open.MaxTimestamp, maxTimestamp)
 	open.bytes += uint64(len(b.Data))
 	t.setData(key, open.encode())
+}
+
+// setTimeSpans stores the spans of a stream that has none. The last one counts as full, so no later batch extends it.
+func (t *stateTable) setTimeSpans(spans []stream.TimeSpan) {
+	for i, span := range spans {
+		number := uint64(i)
+		key := timeSpanKey(number)
+		if i == len(spans)-1 {
+			key.name = ""
+		}
+		t.setData(key, (&timeSpan{TimeSpan: span, bytes: minSpanBytes + number*spanGrowth, number: number}).encode())
+	}
 }
 
 // TimeSpans implements stream.LocalLeader.

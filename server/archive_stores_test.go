@@ -41,12 +41,12 @@ func TestFailingStoreDoesNotStopDeletionsInAnother(t *testing.T) {
 			n.wait(5 * time.Hour)
 			s := n.status()
 			n.expect("expired and unreferenced objects are deleted", s.Start > 100 &&
-				len(n.store.Objects("")) == s.Objects)
+				len(n.store.Objects("streams/")) == s.Objects)
 			n.expect("the status names the failing store", len(s.Failures) == 1 && s.Failures[0].Store == "old")
 			old.SetFault(archivetest.None)
 			n.wait(time.Minute)
 			s = n.status()
-			n.expect("the old store is swept once it works", len(old.Objects("")) == 0 && len(s.Failures) == 0 &&
+			n.expect("the old store is swept once it works", len(old.Objects("streams/")) == 0 && len(s.Failures) == 0 &&
 				!s.ReadOnly)
 		})
 	}
@@ -60,7 +60,8 @@ func TestTwoNamesForOneBucket(t *testing.T) {
 		n.expectReadable(100)
 		n.wait(3 * time.Hour)
 		s := n.status()
-		n.expect("only expired objects are deleted", !s.ReadOnly && s.Start > 0 && len(n.store.Objects("")) == s.Objects)
+		n.expect("only expired objects are deleted", !s.ReadOnly && s.Start > 0 &&
+			len(n.store.Objects("streams/")) == s.Objects)
 	})
 }
 

@@ -125,7 +125,24 @@ type ArchiveLeader interface {
 	// Retain raises the first retained offset and the local start. The Store changes only once that is
 	// committed. The archive must hold the offsets from first to localStart.
 	Retain(first, localStart uint64, done func(error))
+	// Attach makes an empty stream retain r in its archive and continue after it, and stores v in the same entry.
+	// Unless it refuses, as with ErrNotEmpty, it calls accepted, with locks held, before any reader can ask for r.
+	Attach(r AttachedRange, v Value, accepted func(), done func(error))
 }
+
+// ErrNotEmpty refuses to attach an archive to a stream that has used offsets.
+var ErrNotEmpty = errors.New("the stream has had messages; attach the archive to a new stream, before publishers start")
+
+// AttachedRange is what a stream would know about archived messages if it had appended them.
+type AttachedRange struct {
+	First, End uint64
+	Newest     int64  // the time of the last message
+	Lead       uint64 // see QueryTimestampLead
+	TimeSpans  []TimeSpan
+}
+
+// Spans implements SpanSource.
+func (r AttachedRange) Spans() []TimeSpan { return r.TimeSpans }
 
 // Archiver creates the Archive of each leadership on a node.
 type Archiver interface {

@@ -28,6 +28,9 @@ type LocalLeader interface {
 	// TimeSpans returns ascending, disjoint spans that contain all retained Kafka batches that are not
 	// timely, even before their commit. It does not block, and fails once the session has ended.
 	TimeSpans() ([]TimeSpan, error)
+	// OpenArchive gives an empty stream an Archive for the rest of the leadership, even without a policy. It fails with
+	// ErrNotEmpty if the stream has had a message and has no Archive.
+	OpenArchive() error
 }
 
 // Errors of a LocalLeader.
@@ -102,6 +105,11 @@ const (
 	MaxTimelyLead = 1000
 	MaxTimelyLag  = 10_000
 )
+
+// IsTimely reports whether a Kafka batch is timely.
+func IsTimely(maxTimestamp, arrival int64) bool {
+	return maxTimestamp >= arrival-MaxTimelyLag && maxTimestamp <= arrival+MaxTimelyLead
+}
 
 // TimeSpan is a range of offsets whose records, as Kafka clients see them, are not later than MaxTimestamp.
 type TimeSpan struct {

@@ -114,6 +114,7 @@ func (s *Store) trimLocked(start uint64) {
 	}
 	if s.start = start; start > s.end {
 		s.end, s.committed = start, start
+		s.wakeReaders() // an attached archive has the offsets below start
 	}
 	s.forgetAborts(start)
 	for len(s.segments) > 0 && s.segments[0].End <= start {

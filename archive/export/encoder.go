@@ -25,6 +25,8 @@ type encoder struct {
 	out    io.WriteCloser
 	err    error // the first error of out
 	stream string
+	// inspect, unless nil, gets each message instead of out.
+	inspect func(route, body []byte)
 
 	timestamp []byte // of the current batch
 	text      []byte // not yet written to out
@@ -96,6 +98,10 @@ func notNull(b []byte) []byte {
 
 // appendLine adds one message. If key is nil, the header x-kafka-key provides it. A nil body is null.
 func (e *encoder) appendLine(offset uint64, key, route, props, body []byte) {
+	if e.inspect != nil {
+		e.inspect(route, body)
+		return
+	}
 	p, _ := message.ParseProperties(props) // validated on arrival; without them the line still has its body
 	headers := slices.DeleteFunc(p.Headers, func(f message.Field) bool {
 		value, isText := bytesOf(f.Value)

@@ -33,6 +33,8 @@ var (
 	Transactions = recorded(7, "Kafka transactions", "internal_kafka_transactions")
 	// Compaction covers gaps and sparse batches, which an older node would misread.
 	Compaction = recorded(7, "stream compaction", "internal_stream_compaction")
+	// AttachedArchives covers the descriptors of attached objects, which an older leader could not read.
+	AttachedArchives = recorded(7, "attaching an archive", "internal_attached_archives")
 	// PausedLinks covers LinkRecord.Paused in package broker. An older node would run the link.
 	PausedLinks = recorded(7, "paused links", "internal_paused_links")
 	// TimeHistograms covers queue.TimeHistogramsKey. An older leader would measure nothing.
@@ -63,6 +65,7 @@ var (
 	ReplicatedRefusals = gated(7, "replicating refused publishes")
 	DeletionMarks      = gated(7, "marking queues for deletion")
 	UnknownObjects     = gated(7, "keeping unknown archive objects")
+	ArchiveManifests   = gated(7, "the manifests of archives")
 	ShovelQueues       = gated(7, "replacing the expiring queue of a shovel")
 	StreamReaders      = gated(7, "asking nodes for the readers of a stream")
 	MQTTRecords        = gated(7, "MQTT session records")

@@ -74,7 +74,7 @@ func inConfig(old, new string) fault {
 func inObject(change func([]byte) []byte) fault {
 	return func(a *archived) func() {
 		t, c := a.t, a.store.Client
-		key := slices.Min(slices.Collect(maps.Keys(objects(t, a.store, a.prefix+"/cold/"))))
+		key := slices.Min(slices.Collect(maps.Keys(objects(t, a.store, a.prefix+"/cold/streams/"))))
 		object, err := c.GetObject(t.Context(), seaweed.Bucket, key, minio.GetObjectOptions{})
 		must(t, err)
 		defer object.Close()

@@ -60,7 +60,10 @@ func startNode(t *testing.T, config string) *node {
 	return n
 }
 
-func startCluster(t *testing.T, config string) (nodes []*node) {
+func startCluster(t *testing.T, config string) []*node { return startClusterOf(t, "", config) }
+
+// startClusterOf runs another binary, unless that is empty.
+func startClusterOf(t *testing.T, binary, config string) (nodes []*node) {
 	seeds := testport.Addresses(t, 3)
 	config += "cluster.secret = tests\nqueue_leader_rebalancing = false\n"
 	for i, seed := range seeds {
@@ -68,6 +71,7 @@ func startCluster(t *testing.T, config string) (nodes []*node) {
 	}
 	for i, seed := range seeds {
 		nodes = append(nodes, prepareNode(t, fmt.Sprint("n", i), "", config+"cluster.listen = "+seed+"\n"))
+		nodes[i].UseBinary(binary)
 		nodes[i].Launch()
 	}
 	for _, n := range nodes {
@@ -234,7 +238,7 @@ func (n *node) awaitNoOrphans(store *seaweed.Server, prefix string) {
 	n.t.Helper()
 	eventually(n.t, "the sweep has deleted all orphans", func() error {
 		s := n.await(events, "the stream has objects", func(s status) bool { return s.Archive.Objects > 0 })
-		sizes, total := objects(n.t, store, prefix), int64(0)
+		sizes, total := objects(n.t, store, prefix+"streams/"), int64(0)
 		for _, size := range sizes {
 			total += size
 		}

@@ -14,8 +14,8 @@ var resumeArchiveCommand = command{
 	short: "Let a read-only archive upload, export and delete again",
 	long: "The archive becomes read-only after a restore, after force_boot, and when it finds objects that a copy of " +
 		"the node or cluster has uploaded, such as a cloned VM. Run this command only if no other copy ever runs " +
-		"again. The objects that only the other copies know stay in the bucket, and the log names their prefix. On a " +
-		"terminal the command asks for confirmation, unless you pass --yes.",
+		"again. The objects that only the other copies know stay in the bucket, and the log has the attach_archive " +
+		"command that reads them. On a terminal the command asks for confirmation, unless you pass --yes.",
 	example: "resume_archive --yes",
 	do:      resumeArchive,
 	flags: func(f *pflag.FlagSet) {
@@ -98,9 +98,11 @@ func flushExport(r *run) error {
 // the API returns it.
 func (r *run) warnIfArchived(name string, q Table) {
 	archive, _ := q.get("archive").(Table)
-	if objects := archive.get("objects"); objects != nil && fmt.Sprint(objects) != "0" {
+	attached, _ := archive.get("attached").(Table) // its objects stay
+	own := func(field string) int64 { return archive.integer(field) - attached.integer(field) }
+	if own("objects") > 0 {
 		fmt.Fprintf(r.errOut, "Warning: deleting stream %q also deletes its archived messages from the object store "+
-			"(objects: %v, bytes: %v). Exported files stay.\n", name, objects, archive.get("bytes"))
+			"(objects: %v, bytes: %v). Exported files stay.\n", name, own("objects"), own("bytes"))
 	}
 	if backlog := archive.get("export_backlog"); backlog != nil && fmt.Sprint(backlog) != "0" {
 		fmt.Fprintf(r.errOut, "Warning: deleting stream %q also deletes %v messages that are not exported yet.\n",

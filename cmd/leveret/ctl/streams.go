@@ -12,7 +12,8 @@ import (
 func streamCommands() []command {
 	return slices.Concat(streamReplicaCommands(), superStreamCommands(), streamClientCommands(),
 		trackingCommands(), topicConfigCommands(), kafkaGroupCommands(), kafkaTransactionCommands(),
-		[]command{streamStatusCommand, flushExportCommand, compactionStatusCommand, helpCommand, versionCommand})
+		[]command{streamStatusCommand, flushExportCommand, listArchivesCommand, attachArchiveCommand,
+			compactionStatusCommand, helpCommand, versionCommand})
 }
 
 func streamReplicaCommands() []command {

@@ -26,6 +26,7 @@ const (
 	LoseAnswer       // Put stores the object and then fails
 	FlipBit          // Get returns a wrong byte
 	WriteOnce        // Put refuses to replace an object
+	NoReads          // Get fails
 )
 
 var errDown = &archive.Error{Cause: archive.Unreachable, Err: errors.New("the store is down")}
@@ -112,6 +113,8 @@ func (s *Store) Get(ctx context.Context, key string, offset int64, dst []byte) e
 	return s.request(ctx, func() error {
 		data, ok := s.objects[key]
 		switch {
+		case s.fault == NoReads:
+			return errDown
 		case !ok:
 			return &archive.Error{Cause: archive.NotFound, Err: errors.New("no such object")}
 		case offset+int64(len(dst)) > int64(len(data)):

@@ -52,7 +52,7 @@ export function scheduledNote(queues) {
  * @param {Record<string, any>[]} queues
  */
 export function archiveNote(queues) {
-	const bytes = queues.reduce((sum, q) => sum + (q.archive?.bytes ?? 0), 0)
+	const bytes = queues.reduce((sum, q) => sum + (q.archive?.bytes ?? 0) - (q.archive?.attached?.bytes ?? 0), 0)
 	const backlog = queues.reduce((sum, q) => sum + (q.archive?.export_backlog ?? 0), 0)
 	const gap = backlog ? ` ${pluralize(backlog, 'message')} will be missing from the export.` : ''
 	if (!bytes) return gap

@@ -26,12 +26,22 @@ function locations({ archive: a, committed_offset: last }) {
 	const rows = [
 		{ place: 'Local disk', store: '–', offsets: formatRange(a.local_first_offset, last + 1), size: '–', backlog: NaN },
 	]
-	if (a.archive_store || a.objects)
+	const attached = a.attached ?? { objects: 0, bytes: 0, end_offset: a.first_offset }
+	const objects = a.objects - attached.objects
+	if (attached.objects)
+		rows.push({
+			place: `Attached archive ${attached.id}`,
+			store: attached.store,
+			offsets: formatRange(a.first_offset, attached.end_offset),
+			size: `${formatSize(attached.bytes)} in ${pluralize(attached.objects, 'object')}`,
+			backlog: NaN,
+		})
+	if (a.archive_store || objects)
 		rows.push({
 			place: 'Archive',
 			store: a.archive_store ?? 'no policy',
-			offsets: a.objects ? formatRange(a.first_offset, a.archived_end_offset) : 'none',
-			size: `${formatSize(a.bytes)} in ${pluralize(a.objects, 'object')}`,
+			offsets: objects ? formatRange(attached.end_offset, a.archived_end_offset) : 'none',
+			size: `${formatSize(a.bytes - attached.bytes)} in ${pluralize(objects, 'object')}`,
 			backlog: a.archive_backlog,
 		})
 	if (a.export_store)
