@@ -23,7 +23,8 @@ func retry(ctx context.Context, request func() error) error {
 	temporary := []archive.Cause{archive.Throttled, archive.Unreachable, archive.Other}
 	for delay := time.Second / 4; ; delay *= 2 {
 		err := request()
-		if err == nil || !slices.Contains(temporary, archive.CauseOf(err)) || delay > maxRetryDelay || !sleep(ctx, delay) {
+		if err == nil || !slices.Contains(temporary, archive.CauseOf(err)) || delay > maxRetryDelay ||
+			!sleep(ctx, delay) {
 			return err
 		}
 	}
@@ -162,7 +163,7 @@ func List(ctx context.Context, s Store) (all []Listed, err error) {
 		l := Listed{ID: id, Bytes: sizes[id]}
 		l.Manifest, l.Fault, err = fetchManifest(ctx, s, id, objects)
 		switch {
-		case err != nil && slices.Contains([]archive.Cause{archive.ColdStorage, archive.NotFound}, archive.CauseOf(err)):
+		case err != nil && (archive.CauseOf(err) == archive.ColdStorage || archive.CauseOf(err) == archive.NotFound):
 			l.Fault = err // a lifecycle rule has moved or deleted it
 		case err != nil:
 			return nil, err

@@ -254,8 +254,7 @@ func extensionSpecs() map[string]operationSpec {
 		"GET " + queue + "/tasks":                tasksSpec(),
 		"GET " + queue + "/tasks/totals":         taskTotalsSpec(),
 		"POST " + queue + "/messages/reschedule": rescheduleSpec(),
-
-		"POST backup/cluster": clusterBackupSpec(),
+		"POST backup/cluster":                    clusterBackupSpec(),
 
 		"GET " + queue + "/move":    {response: objectSchema("node:string? moving_to:string? phase:string? messages:integer? messages_copied:integer?")},
 		"POST " + queue + "/move":   {request: objectSchema("node:string"), status: "202"},

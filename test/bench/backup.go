@@ -70,7 +70,8 @@ func (n cluster) measureBackup(ctx context.Context, size int) ([]metric, error) 
 		err = errors.Join(err, rssErr)
 	}
 	took := time.Since(began)
-	return []metric{{"", bandwidth, float64(size*len(n)) / took.Seconds()}, {"time", times, float64(took) / float64(copied)},
+	return []metric{{"", bandwidth, float64(size*len(n)) / took.Seconds()},
+		{"time", times, float64(took) / float64(copied)},
 		{"more RSS", megabytes, growth * 1024 / 1e6}, {"slowest confirm", millis, milliseconds(slowest)},
 	}, errors.Join(err, <-done)
 }

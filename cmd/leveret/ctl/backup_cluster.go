@@ -134,10 +134,11 @@ func (r *run) downloadBackup(request backup.Request, to io.Writer) (size int64, 
 	_, err = io.CopyBuffer(d, res.Body, make([]byte, 256<<10))
 	// A proxy can turn an aborted response into a complete one, so the end of the file decides.
 	var last backupLine
+	lastLine := d.tail[bytes.LastIndexByte(bytes.TrimRight(d.tail, "\n"), '\n')+1:]
 	switch {
 	case d.err != nil:
 		return 0, failed(exitUnavailable, d.err.Error())
-	case json.Unmarshal(d.tail[bytes.LastIndexByte(bytes.TrimRight(d.tail, "\n"), '\n')+1:], &last) == nil && last.Reason != "":
+	case json.Unmarshal(lastLine, &last) == nil && last.Reason != "":
 		return 0, failed(exitUnavailable, last.Reason)
 	case err != nil:
 		return 0, interrupted(err)

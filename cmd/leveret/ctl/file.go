@@ -38,11 +38,28 @@ func writeAndReplace(name string, write func(io.Writer) error) error {
 		return err
 	}
 	defer os.Remove(file.Name()) // after a successful rename there is nothing to remove
-	if err := write(file); err != nil {
+	if err := write(&syncingWriter{file: file}); err != nil {
 		_ = file.Close() // the file is discarded
 		return err
 	}
 	return replace(name, file)
+}
+
+// syncingWriter syncs a large file while it is written. One large fsync at the end would take longer, and would delay
+// the confirms of a node on the same disk.
+type syncingWriter struct {
+	file     tempFile
+	unsynced int
+}
+
+// Write implements io.Writer.
+func (w *syncingWriter) Write(p []byte) (int, error) {
+	const syncBytes = 16 << 20
+	n, err := w.file.Write(p)
+	if w.unsynced += n; err == nil && w.unsynced >= syncBytes {
+		w.unsynced, err = 0, w.file.Sync()
+	}
+	return n, err
 }
 
 func writeInPlace(name string, write func(io.Writer) error) error {
