@@ -15,9 +15,9 @@ func (c *request) openAPI() error {
 			return err
 		}
 	}
-	paths := object{}
+	paths, extensions := object{}, withAttachSpecs(extensionSpecs())
 	for _, e := range c.srv.endpoints {
-		paths = append(paths, field{e.path, e.pathItem()})
+		paths = append(paths, field{e.path, e.pathItem(extensions)})
 	}
 	return c.respond(object{
 		{"openapi", "3.1.0"},
@@ -37,7 +37,7 @@ func (c *request) openAPI() error {
 var pathVariable = lazyregexp.New(`\{(\w+)\}`)
 
 // pathItem returns the OpenAPI path item of an endpoint.
-func (e *endpoint) pathItem() object {
+func (e *endpoint) pathItem(extensions map[string]operationSpec) object {
 	o := object{}
 	var parameters list
 	for _, name := range pathVariable().FindAllStringSubmatch(e.path, -1) {
@@ -49,7 +49,7 @@ func (e *endpoint) pathItem() object {
 	}
 	for _, method := range []string{http.MethodGet, http.MethodPut, http.MethodPost, http.MethodDelete} {
 		if r, ok := e.methods[method]; ok {
-			o = append(o, field{strings.ToLower(method), r.operation()})
+			o = append(o, field{strings.ToLower(method), r.operation(extensions)})
 		}
 	}
 	return o
@@ -73,13 +73,13 @@ func (r *route) successStatuses() []string {
 }
 
 // operation returns the OpenAPI operation of a route.
-func (r *route) operation() object {
+func (r *route) operation(extensions map[string]operationSpec) object {
 	toID := strings.NewReplacer("/", "_", "{", "", "}", "", "-", "_", ".", "_")
 	o := object{{"operationId", strings.ToLower(r.method) + toID.Replace(strings.TrimPrefix(r.path, "/api"))}}
 	if r.access == accessPublic {
 		o = append(o, field{"security", list{}})
 	}
-	d, isExtension := specFor(r.method, r.path)
+	d, isExtension := specFor(extensions, r.method, r.path)
 	if p := d.parameters(); p != nil {
 		o = append(o, field{"parameters", p})
 	}
@@ -147,7 +147,7 @@ func withoutRequired(o object) object {
 func anySchema() object { return object{} }
 
 // specFor returns the details of a route. ok reports whether the route is a Leveret extension.
-func specFor(method, path string) (d operationSpec, ok bool) {
+func specFor(extensions map[string]operationSpec, method, path string) (d operationSpec, ok bool) {
 	rest, ok := strings.CutPrefix(path, "/api/leveret/")
 	if !ok {
 		if rest, ok := strings.CutPrefix(path, "/api/stream/"); ok {
@@ -161,7 +161,7 @@ func specFor(method, path string) (d operationSpec, ok bool) {
 		}
 		return d, false
 	}
-	d, ok = withAttachSpecs(extensionSpecs())[method+" "+rest]
+	d, ok = extensions[method+" "+rest]
 	return d, ok
 }
 
