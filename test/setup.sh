@@ -38,7 +38,7 @@ javac                                       default-jdk-headless
 /usr/sbin/haproxy                           haproxy
 node                                        nodejs
 npm                                         npm
-chromium                                    chromium
+chromium-headless-shell                     chromium-headless-shell
 strace                                      strace
 /lib/systemd/systemd                        systemd
 /usr/sbin/tc                                iproute2

@@ -30,9 +30,10 @@ var chromium context.Context // the browser that all tests share; set by TestMai
 func TestMain(m *testing.M) { os.Exit(run(m)) }
 
 func run(m *testing.M) int {
-	path, err := exec.LookPath("chromium")
+	// The headless shell is Chromium without the browser's own windows, which would double the CPU time.
+	path, err := exec.LookPath("chromium-headless-shell")
 	if err != nil {
-		fmt.Fprintln(os.Stderr, "test/browser needs chromium: run test/setup.sh")
+		fmt.Fprintln(os.Stderr, "test/browser needs chromium-headless-shell: run test/setup.sh")
 		return 1
 	}
 	profile, err := os.MkdirTemp("", "leveret-browser")
