@@ -44,6 +44,7 @@ func TestAMQP10BareMessage(t *testing.T) {
 	if harness.External() {
 		t.Skip("this test does not apply to an external broker")
 	}
+	t.Parallel()
 	broker := harness.Start(t)
 	c := client.Open(t, broker.URL())
 	must(t, c.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))

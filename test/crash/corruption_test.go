@@ -104,6 +104,7 @@ func TestCorruption(t *testing.T) {
 	if harness.External() {
 		t.Skip("this test depends on Leveret's storage format")
 	}
+	t.Parallel()
 	intact := populatedDataDir(t)
 	for _, c := range []struct {
 		name       string

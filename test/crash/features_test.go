@@ -99,6 +99,7 @@ func TestFeaturesKill(t *testing.T) {
 	if harness.External() {
 		t.Skip("an external broker gives weaker guarantees")
 	}
+	t.Parallel()
 	api := "127.0.0.1:" + testport.Reserve(t)
 	broker := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api}})
 	c := client.Open(t, broker.URL())

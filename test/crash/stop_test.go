@@ -64,6 +64,7 @@ func publishUntilClosed(channel *client.Channel, queue string) <-chan struct{} {
 // TestTerminateWithUnresponsiveClient checks that the broker shuts down even if a client never
 // replies to connection.close.
 func TestTerminateWithUnresponsiveClient(t *testing.T) {
+	t.Parallel()
 	broker := harness.Start(t)
 	var conn *freezableConn
 	connection, err := amqp.DialConfig(broker.URL(), amqp.Config{Dial: func(network, address string) (net.Conn, error) {

@@ -27,6 +27,7 @@ func TestUpgrade(t *testing.T) {
 	if harness.External() {
 		t.Skip("this test does not apply to an external broker")
 	}
+	t.Parallel()
 	seed, _ := strconv.ParseUint(os.Getenv("LEVERET_UPGRADE_SEED"), 10, 64) // 0 if unset
 	for r, release := range harness.Releases {
 		for h, handover := range handovers {

@@ -190,6 +190,7 @@ func TestConsumerTimeout(t *testing.T) {
 // TestStopBeforeStart checks that stop_app and stop work on a node that is still waiting for the
 // other nodes of its cluster.
 func TestStopBeforeStart(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "node.conf")
 	text := fmt.Sprintf("node_name = rabbit@host\ncluster.listen = 127.0.0.1:0\ncluster.secret = s\ncluster.seeds.1 = 127.0.0.1:%s\n", testport.Reserve(t))
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {

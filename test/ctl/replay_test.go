@@ -82,6 +82,7 @@ func (cli *toolRunner) run(t *testing.T, argv ...string) *toolRun {
 // testdata/differences.txt lists, with a reason, must differ from the recording; all others must
 // match.
 func TestReplay(t *testing.T) {
+	t.Parallel()
 	cli := startNode(t)
 	ch := client.Open(t, cli.node.URL())
 	ch.Deliveries("orders.us", false)

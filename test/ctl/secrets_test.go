@@ -394,7 +394,8 @@ func (k *secretsNode) readAllEndpoints(t *testing.T) {
 		t.Fatal(text, err)
 	}
 	names := strings.NewReplacer("{vhost}", "%2F", "{user}", "put", "{exchange}", "amq.topic", "{component}", "shovel", "{queue}", "n", "{name}", "n", "{node}", "c",
-		"{connection}", url.PathEscape(connections[0].Name), "{channel}", url.PathEscape(connections[0].Name+" (1)"), "{kind}", "q", "{destination}", "n", "{props}", "~")
+		"{connection}", url.PathEscape(connections[0].Name), "{channel}", url.PathEscape(connections[0].Name+" (1)"), "{kind}", "q", "{destination}", "n", "{props}", "~",
+		"/profile", "/profile?seconds=1")
 	if _, text := k.call(t, "GET", "/api/parameters", "", nil); !strings.Contains(text, k.uriSecrets[0]) {
 		t.Errorf("the API does not return the shovel's URI: %s", text)
 	}

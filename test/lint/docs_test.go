@@ -45,10 +45,12 @@ func TestLinksResolve(t *testing.T) {
 	}
 }
 
+var headingLine, notInAnchor = regexp.MustCompile(`(?m)^#+ (.+)$`), regexp.MustCompile(`[^a-z0-9 _-]`)
+
 // anchors returns the fragment names that GitHub derives from the headings of a page.
 func anchors(text string) (names []string) {
-	for _, m := range regexp.MustCompile(`(?m)^#+ (.+)$`).FindAllStringSubmatch(text, -1) {
-		name := regexp.MustCompile(`[^a-z0-9 _-]`).ReplaceAllString(strings.ToLower(m[1]), "")
+	for _, m := range headingLine.FindAllStringSubmatch(text, -1) {
+		name := notInAnchor.ReplaceAllString(strings.ToLower(m[1]), "")
 		names = append(names, strings.ReplaceAll(name, " ", "-"))
 	}
 	return names

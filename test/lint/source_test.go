@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -35,9 +36,7 @@ type file struct {
 	generated bool
 }
 
-// load parses every Go file of the repository.
-func load(t *testing.T) *repository {
-	t.Helper()
+var parseRepository = sync.OnceValues(func() (*repository, error) {
 	r := &repository{root: filepath.Join("..", ".."), fset: token.NewFileSet()}
 	err := filepath.WalkDir(r.root, func(name string, d fs.DirEntry, err error) error {
 		switch {
@@ -50,6 +49,13 @@ func load(t *testing.T) *repository {
 		}
 		return nil
 	})
+	return r, err
+})
+
+// load returns every Go file of the repository. All tests share the result, and must not change it.
+func load(t *testing.T) *repository {
+	t.Helper()
+	r, err := parseRepository()
 	if err != nil {
 		t.Fatal(err)
 	}
