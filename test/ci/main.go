@@ -65,13 +65,19 @@ func rowsOf(name string) (rows []row) {
 
 // run runs the rows and saves their results under name.
 func (r *runner) run(name string, rows []row) error {
+	defer r.wait()
 	for i, row := range rows {
 		r.stage = row.stage
-		if g, ok := row.goTest(); ok {
+		if g, ok := row.goTest(); ok && row.inBackground() {
+			r.start(g)
+		} else if ok {
 			r.buildBinaries(g, "bin/quick/leveret", "")
 			r.test(g)
 		} else {
 			r.shell(row.command)
+		}
+		if i == len(rows)-1 || rows[i+1].stage != row.stage {
+			r.wait()
 		}
 		// An interrupted run keeps its times, but must not count as a pass.
 		results := slices.Clip(r.results)

@@ -13,9 +13,12 @@ type row struct {
 	stage  string
 	target string // another make target that runs the row, or ""
 	// command is a shell command, unless it contains "go test ". In that case it is a list of unquoted words, in which
-	// packages start with "./" and flags have the form -name or -name=value.
+	// packages start with "./" and flags have the form -name or -name=value. If it ends with " &", the
+	// following rows of the stage run beside it.
 	command string
 }
+
+func (r row) inBackground() bool { return strings.HasSuffix(r.command, " &") }
 
 // goTest is a parsed "go test" command.
 type goTest struct {
@@ -26,7 +29,7 @@ type goTest struct {
 }
 
 func (r row) goTest() (goTest, bool) {
-	env, arguments, ok := strings.Cut(r.command, "go test ")
+	env, arguments, ok := strings.Cut(strings.TrimSuffix(r.command, " &"), "go test ")
 	g := goTest{env: strings.Fields(env), module: "."}
 	for word := range strings.FieldsSeq(arguments) {
 		if dir, ok := strings.CutPrefix(word, "-C="); ok {
@@ -118,6 +121,9 @@ func (g goTest) runs(t testFunc) bool {
 func matches(alternative, name string) bool {
 	patterns, names := split(alternative, '/'), strings.Split(name, "/")
 	return len(patterns) <= len(names) && slices.EqualFunc(patterns, names[:len(patterns)], func(p, n string) bool {
+		if regexp.QuoteMeta(p) == p { // compiling each name of the table for each test takes seconds
+			return strings.Contains(n, p)
+		}
 		ok, err := regexp.MatchString(p, n)
 		return ok && err == nil
 	})

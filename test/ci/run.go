@@ -10,6 +10,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -18,6 +19,31 @@ type runner struct {
 	out     io.Writer
 	stage   string
 	results []result
+	pending []func() // each waits for a command in the background, and collects its output and results
+}
+
+// start is like test, but returns immediately. The caller must call wait.
+func (r *runner) start(g goTest) {
+	var output strings.Builder
+	var running sync.WaitGroup
+	background := &runner{out: &output, stage: r.stage}
+	running.Go(func() { background.test(g) })
+	r.pending = append(r.pending, func() {
+		began := time.Now()
+		running.Wait()
+		fmt.Fprint(r.out, &output)
+		r.results = append(r.results, background.results...)
+		// The last result is the command's. It counts only the wait, so that a stage's commands add up to its time.
+		r.results[len(r.results)-1].seconds = time.Since(began).Seconds()
+	})
+}
+
+// wait waits for the commands in the background.
+func (r *runner) wait() {
+	for _, collect := range r.pending {
+		collect()
+	}
+	r.pending = nil
 }
 
 // shell runs a shell command that is not a Go test.

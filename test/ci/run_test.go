@@ -48,7 +48,7 @@ func TestFailuresAreReported(t *testing.T) {
 	r := &runner{out: &out}
 	if err := r.run(unit, []row{
 		{unit, "", "false"},
-		{unit, "", "go test ./p ./broken -short"},
+		{unit, "", "go test ./p ./broken -short &"},
 		{unit, "", "go test ./p -run=TestPass|TestVirtual/renamed"},
 		{unit, "", "go test ./p -no-such-flag"},
 	}); err != nil {

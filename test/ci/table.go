@@ -21,7 +21,7 @@ const (
 	// isolated keeps other projects' programs away from the network.
 	isolated = " -exec=$PWD/test/loopback-only.sh"
 
-	inProcess = "./cluster ./login ./conformance ./amqp10 ./conversion ./management ./mqtt ./schedules ./shovels ./stomp " +
+	inProcess = "./conformance ./login ./management ./amqp10 ./conversion ./mqtt ./schedules ./shovels ./stomp " +
 		"./harness/testcluster"
 	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker ./fault ./frontend/... ./history " +
 		"./compaction ./link ./login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
@@ -31,35 +31,57 @@ const (
 
 	// These tests divide a suite between the tiers.
 	clientSuites = "TestGoClientSuite|TestGoClientRecovery|TestWatermillSuite"
+	kafkaSuites  = "TestFranzGoSuite|TestKafkaGoSuite|TestLargestTopicInCluster"
 	packaging    = "TestInstallPage|TestRelease|TestDistOnOtherHosts|Cluster|TestKubernetes|TestJavaTLS"
 	slowPages    = "TestEveryPageIsAccessible|TestLinkPagesAreAccessible|TestWorkQueueIsAccessible|" +
 		"TestTopicPagesAreAccessible|" +
-		"TestLongNamesDoNotOverflow|TestTenThousandQueues|TestKafkaGroupErrors|TestPollsWhenStreamIsBlocked"
-	realClusters = "TestLeaderFailoverIsTransparent|TestFrozenStreamLeader|" +
-		"TestCrashDuringPromotion|TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$|" +
-		"TestToolsAndOlderNode|TestSuperStreamsDuringUpgrade|TestMoveRefusedDuringUpgrade|TestMQTTNeedsAllNodesUpgraded|" +
+		"TestLongNamesDoNotOverflow|TestTenThousandQueues|TestKafkaGroupErrors|TestPollsWhenStreamIsBlocked|" + pageVariants
+	// Another test of each of these pages runs in .ci/run.
+	pageVariants = "TestDeleteDialogsNameDependents|TestDeleteTopicNamesLinks|TestFormsAcrossNodes|TestKeyboardOnly|" +
+		"TestMoveToAnotherBrokerStops|TestMoveKeepsTheKeys|TestMovePreviewNames|TestSkipMovePreview|" +
+		"TestShovel(IsPaused|FromExchange|ToAMQP10)|TestDormantShovel|TestLinksWith|TestMonitorSeesAPaused|" +
+		"TestPolicymakerPauses|TestStreamPagesShowKafka|TestReplacingAndUndoing|TestIndirectLosses|" +
+		"TestWorkQueuePermissions|TestTabsShareSession|TestAddRefusesExisting|TestSimilarFindings"
+	realClusters = "TestLeaderFailoverIsTransparent|TestFrozenStreamLeader|TestCrashDuringPromotion|" +
+		"TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$|TestToolsAndOlderNode|" +
+		"TestSuperStreamsDuringUpgrade|TestMoveRefusedDuringUpgrade|TestMQTTNeedsAllNodesUpgraded|" +
 		"TestKillAfterDeleteMemberMixed|TestForgetNamesUnreplicated|TestExchangeStateMigrates|TestDowngradedNode|" +
-		"TestWorkSettingsNeedAllNodesUpgraded|TestKafkaWaitsForRollingUpgrade|TestKafkaTopicIDsWaitForRollingUpgrade|" +
-		"TestSchedulesAfterRollingUpgrade"
+		"TestKafkaTopicIDsWaitForRollingUpgrade|TestSchedulesAfterRollingUpgrade"
 
 	// Models and tests with much data run in "make test", but with the race detector only in ci-full.
-	slowUnits = "Model|^Fuzz|^TestRandom|OnSmallDisk|TestCanFit|TestStreamPowerCut|TestRestartMatches|TestHostileBodies|" +
-		"TestScale|TestArchiveOutlives|TestFailedUploads|TestSearchByTimestamp|TestLeastRecentProducer|" +
-		"TestLargeSubBatch|TestBacklogOnAllNodes|TestSurvivorOfTwo|TestLeadersSpread|TestLimitsOfIDs"
-	slowScenarios = "TestFaults$/disk|TestFaults$/res|TestStream(FollowerCatchesUp|SegmentIs|Backups|sRebalance)|" +
-		"TestWork(PolicyChanges|Scheduled|RateLimit)|TestMoveSurvivesKill|TestLinksFailOver|TestKafkaState|TestKafkaCopies|" +
-		"TestStandaloneNodeGrows|TestDefinitionsAreVisible|TestMirrorRunningQueue|TestRetainedStateIsRestored|" +
-		"TestIdleQueuesFailOver|TestLongPartition|TestMQTTQoS2(FailsOver|Waits)|TestMQTTWillsOfALostNode|" +
-		"TestZone|TestRecoverFromZoneLoss|" +
-		"TestRestoreAround|TestOnlyEqualRestores|TestReplaceDisk|TestCopy(Runs|Leaves|With)|TestRestartsBeforeNewest"
+	slowUnits = "Model|^Fuzz|^TestRandom|OnSmallDisk|TestArchiveOutlives|TestBacklogOnAllNodes|TestCanFit|" +
+		"TestCatchUpFreesSpace|TestCongestedLink|TestCorruptReplicasStop|TestCrashAtEveryCall|" +
+		"TestDrainOfRemoteBacklog|TestEveryExportGap|TestExtentsVerifyEveryBit|TestFailedHandover|TestFailedUploads|" +
+		"TestFailureAtEveryFile|TestFullStreamWaits|TestHostileBodies|TestIdleQueuesCostNothing|TestLargeSubBatch|" +
+		"TestLeadersSpread|TestLeastRecentProducer|TestLimitsOfIDs|TestLostFilesAre|" +
+		"TestMany(Scopes|Subscriptions|Siblings)|TestMoveLosesTarget|TestOldStreamIsReplicated|TestOutageStopsLocal|" +
+		"TestPollerWithNothing|TestRestartMatches|TestResume(KeepsUnknown|TakesOver)|TestScale|TestScanBudgets|" +
+		"TestScanReplaces|TestSearchByTimestamp|TestSendfileFromACorrupt|TestSetLowDiskReleases|" +
+		"TestSideloadingSurvives|TestSimulation$|TestSizeFollows|TestSlowPoller|TestSlowReaders|TestStaleFilesAre|" +
+		"TestStaleMembersAre|TestStaleReplicaDoesNotVote|TestStalledConsumerKeeps|TestStreamPowerCut|" +
+		"TestStreamSurvivesBlackouts|TestSurvivorOfTwo|TestWhoGetsUnverified"
+	slowLinks = "TestPrefetchShrinks|TestMessageArrivesUnchanged|TestBlockedLinkBuffers"
+	// "make test" runs every cluster scenario. The race detector repeats these: a failover or a race for each feature.
+	raceScenarios = "TestFaults$/^kill$|TestLeaderFailoverIsTransparent|TestShortPartition|" +
+		"TestFaultsDuringMetadata|TestJoinVariants|TestCrashDuringPromotion|TestStaleNodeResync|" +
+		"TestRemoveRunningNode|TestRestoreAllNodes$|TestRollingUpgradeProcedure|TestZoneOutage|" +
+		"TestCluster(API|Watch)|TestMessageCrossesTLS|TestQueueFeaturesSurvive|TestPolicyMirrors|" +
+		"TestDrainMovesQueues|TestWaitingConsumersFollow|TestExchangeStateSurvives|TestWorkCancelRaces|" +
+		"TestTaskHistorySurvives|TestSchedulesSurviveFaults|TestPausedShovelFailsOver|TestAMQP10CreditAcross|" +
+		"TestStreamSurvivesLeaderKills|TestChangeStreamReplicas|TestSingleActiveConsumersOf|TestArchiveSurvives|" +
+		"TestCompactedStreamGains|TestKafkaMembersOutlive|TestKafkaListsOnlyInSync|TestOperatorAbortsKafka|" +
+		"TestMQTT(SessionMoves|QuorumSession|SharedSub|QoS2Survives)|TestRetainedTopicsSurvive|" +
+		"TestDelayedWillsSurvive|TestClusterBackupBeside|TestAttachThroughFailover"
 )
 
 var lastUpgrade = "^TestRollingUpgrade$/" + harness.Releases[len(harness.Releases)-1] // read-only
 
-// table lists everything that the two tiers run. Rows run one at a time, and those with real processes have one
-// package or -p=1, so that no test binary is compiled beside a test with real deadlines.
+// table lists everything that the two tiers run. A row in virtual time keeps only one core busy, so the long ones
+// run in the background. Rows with real processes run alone, and have one package or -p=1, so that no test binary is
+// compiled beside their deadlines.
 var table = []row{ // read-only
-	{unit, "", "go test ./... -short"},
+	{unit, "", suite + "./cluster -short -timeout=20m &"},
+	{unit, "", "go test ./server ./... -short"}, // the slowest package starts first
 	{unit, "", suite + inProcess + " -short"},
 
 	{setup, "", "test/setup.sh"},
@@ -68,17 +90,18 @@ var table = []row{ // read-only
 	{lint, "", "test/go.sh vet -tags=integration ./..."},
 	{lint, "", "test/go.sh vet -C=test -tags=screenshots ./..."},
 	{lint, "", "test/go.sh build -C=test -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck"},
-	{lint, "", "bin/staticcheck -tags=integration ./..."},
-	{lint, "", "(cd test && ../bin/staticcheck ./...)"},
+	{lint, "", "GOGC=200 bin/staticcheck -tags=integration ./..."},
+	{lint, "", "(cd test && GOGC=200 ../bin/staticcheck ./...)"},
 	{lint, "", suite + "./lint ./systems ./ci ./mutants -skip=TestMutants$"},
 
 	{race, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -skip=" + slowUnits},
+	{race, "", suite + "./cluster -race -short -run=" + raceScenarios + " &"},
 	// With -race, test/go.sh uses one thread. Only tests in real time can have more.
 	{race, "", "go test ./amqp ./broker ./cluster/remote ./persistence ./queue -race -short -cpu=4 -run=Concurrent"},
-	{race, "", suite + "./cluster ./schedules ./shovels -race -short -timeout=20m -skip=" + slowScenarios},
+	{race, "", suite + "./schedules ./shovels -race -short -skip=" + slowLinks},
 
-	{sim, "", suite + "./cluster -run=TestFaults$"},
-	{sim, "", suite + "./cluster -run=TestFaults$ -kinds=kill,kill-all -share=1"},
+	{sim, "", suite + "./cluster -run=TestFaults$ &"},
+	{sim, "", suite + "./cluster -run=TestFaults$ -kinds=kill -share=1"},
 	{sim, "", suite + "./combination -short"},
 	{sim, "", "go test ./cluster/quorum -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=20"},
 	{sim, "", "go test ./cluster/quorum -run=TestStreams|TestArchivedStreams -seeds=10"},
@@ -89,22 +112,19 @@ var table = []row{ // read-only
 	{e2e, "disks", "go test ./persistence ./server -p=1 -count=1 -tags=integration -run=RealFilesystems|TestUnshare|FullBtrfs"},
 	{e2e, "", suite + "./login -run=LDAP|ActiveDirectory|TestBackendsInOrder|TestNoSecretIsLogged"},
 	{e2e, "", suite + "./management -run=TestRabbitMQAdmin"},
-	{e2e, "clients", suite + "./clients -parallel=4 -skip=" + clientSuites + "|TestStreamClients/-suite|TestAMQP10Clients/-suite|TestQuorumQueues/_suite" + isolated},
+	{e2e, "clients", suite + "./clients -parallel=4 -skip=" + clientSuites + "|TestStreamClients/-suite|TestAMQP10Clients/-suite|TestQuorumQueues/(_suite|amqplib|bunny|java|kombu)" + isolated},
 	{e2e, "clients", suite + "./ctl"},
 	{e2e, "clients", suite + "./deploy -parallel=2 -skip=" + packaging},
-	{e2e, "kafka", suite + "./kafka -parallel=4 -skip=TestFranzGoSuite|TestKafkaGoSuite|TestLargestTopicInCluster" + isolated},
+	{e2e, "kafka", suite + "./kafka -parallel=4 -skip=" + kafkaSuites + "|TestClients/./SASL_PLAINTEXT" + isolated},
 	{e2e, "", suite + "./cluster -short -parallel=2 -run=" + lastUpgrade + "|" + realClusters + " -processes"},
 	{e2e, "kill", "LEVERET_KILL_ROUNDS=5 " + suite + "./crash"},
 	{e2e, "ui", suite + "./browser -parallel=4 -skip=" + slowPages},
-	// These cover the parts of "leveret migrate" and of the S3 client that need a real server.
-	{e2e, "migration", suite + "./migration -run=TestMigrationUnderLoad"},
-	{e2e, "archive", suite + "./archive -run=TestOperation" + isolated},
 
 	{full, "", "go test ./... -timeout=30m"},
 	{full, "", "go test ./... -race -timeout=40m"},
 	{full, "", suite + "./cluster -timeout=1h -share=1"},
 	{full, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m"},
-	{full, "", suite + "./cluster -race -short -timeout=30m -run=" + slowScenarios},
+	{full, "", suite + "./cluster -race -short -timeout=40m"},
 	{full, "", suite + "./cluster -race -timeout=30m -run=TestFaults$"},
 	{full, "", suite + "./combination -timeout=30m"},
 	{full, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m"},
@@ -118,14 +138,16 @@ var table = []row{ // read-only
 	{full, "mutants", suite + "./mutants -timeout=2h -run=TestMutants$"},
 	{full, "clients", suite + "./clients -timeout=15m -run=" + clientSuites + "|TestStreamClients|TestAMQP10Clients|TestQuorumQueues" + isolated},
 	{full, "clients", suite + "./deploy -timeout=30m -parallel=2 -run=" + packaging},
-	{full, "kafka", suite + "./kafka -timeout=15m -run=TestFranzGoSuite|TestKafkaGoSuite|TestLargestTopicInCluster" + isolated},
+	{full, "kafka", suite + "./kafka -timeout=15m -run=" + kafkaSuites + "|TestClients" + isolated},
 	{full, "", suite + "./cluster -timeout=2h -parallel=2 -processes"},
 	{full, "kill", suite + "./crash -run=TestKill$"},
 	{full, "kill", suite + "./soak ./harness/... -p=1"},
 	{full, "ui", suite + "./browser -parallel=4 -run=" + slowPages},
 	{full, "", "LEVERET_SCREENSHOTS=$PWD/bin/screenshots " + suite + "./browser -timeout=30m -tags=screenshots -run=TestScreenshots"},
+	{full, "migration", suite + "./migration -run=TestMigrationUnderLoad"},
 	{full, "migration", suite + "./migration -skip=TestMigrationUnderLoad"},
 	{full, "links", suite + "./links -parallel=8" + isolated},
+	{full, "archive", suite + "./archive -run=TestOperation" + isolated},
 	{full, "archive", suite + "./archive -timeout=15m -parallel=16 -skip=TestOperation" + isolated},
 	{full, "containers", "GOWORK=off go test -C=test/containers ./... -count=1 -timeout=30m -vet=all -exec=$PWD/test/containers/run.sh"},
 	{full, "systems", "test/systems/run.sh"},

@@ -5,13 +5,16 @@ import (
 	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 )
+
+var findTestsOnce = sync.OnceValues(findTests)
 
 func repositoryTests(t *testing.T) []testFunc {
 	t.Helper()
 	t.Chdir("../..")
-	tests, err := findTests()
+	tests, err := findTestsOnce()
 	if err != nil || len(tests) < 1000 {
 		t.Fatalf("found %d tests (error: %v)", len(tests), err)
 	}
@@ -68,6 +71,15 @@ func TestMakefileHasEveryTarget(t *testing.T) {
 	}
 }
 
+// A background row would compile beside the real deadlines of these stages.
+func TestRealProcessesRunAlone(t *testing.T) {
+	for _, r := range slices.Concat(rowsOf(e2e), rowsOf(full)) {
+		if r.inBackground() {
+			t.Errorf("stage %s has a background row: %s", r.stage, r.command)
+		}
+	}
+}
+
 // See test/go.sh.
 func TestRaceDetectorHasOneThreadInVirtualTime(t *testing.T) {
 	tests := repositoryTests(t)
@@ -75,6 +87,7 @@ func TestRaceDetectorHasOneThreadInVirtualTime(t *testing.T) {
 	if !slices.Contains(strings.Fields(string(flags)), "-cpu=1") {
 		t.Errorf("with -race, GOFLAGS is %s (error: %v)", flags, err)
 	}
+	packages := map[string]map[string]string{}
 	for _, r := range table {
 		g, ok := r.goTest()
 		if !ok || !g.has("-race") || g.value("-cpu") == "" {
@@ -84,9 +97,12 @@ func TestRaceDetectorHasOneThreadInVirtualTime(t *testing.T) {
 			if !g.runs(test) {
 				continue
 			}
-			if texts, err := readPackage(test.dir); err != nil {
-				t.Fatal(err)
-			} else if test.isVirtual(texts) {
+			if packages[test.dir] == nil {
+				if packages[test.dir], err = readPackage(test.dir); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if test.isVirtual(packages[test.dir]) {
 				t.Errorf("%s uses virtual time in: %s", test.name, r.command)
 			}
 		}
