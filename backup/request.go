@@ -38,7 +38,7 @@ func (s *Service) resolve(r Request) (store archive.ObjectStore, recipients []ag
 		return invalid("the configuration has no store %.64q; define it with the keys archive.NAME.* on all nodes", r.Store)
 	case r.Store != "" && len(r.Recipients) == 0 && !r.Unencrypted:
 		return invalid("a backup contains password hashes, link URIs and messages, so a store needs a recipient; " +
-			"create one with age-keygen, or choose unencrypted")
+			"pass --recipient with a key from age-keygen, or --unencrypted")
 	case len(r.Recipients) > 0 && r.Unencrypted:
 		return invalid("a backup with recipients is encrypted; omit the recipients or unencrypted")
 	case len(r.Recipients) > maxRecipients:

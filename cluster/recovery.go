@@ -178,7 +178,7 @@ func (own *recoveryState) plan(others map[uint64]recoveryState) (recoveryStep, e
 		switch s, answered := others[n.ID]; {
 		case n.ID == own.NodeID:
 		case !answered || !s.Forced:
-			return 0, fmt.Errorf("restore %s, run force_boot on it, and start it; to continue without the other nodes, run force_boot --alone on this one", n.Name)
+			return 0, fmt.Errorf("restore %s and start it; run force_boot on it first, unless you use restore_cluster; if it is permanently lost, force_boot --alone on this node deletes the queues that only the other nodes have", n.Name)
 		case !slices.EqualFunc(s.Members, own.Members,
 			func(x, y meta.Node) bool { return x.ID == y.ID && x.StorageEpoch == y.StorageEpoch }):
 			return 0, fmt.Errorf("the cluster's members changed between the backups of %s and this node; run force_boot --alone on the node with the newest backup, and reset the others", n.Name)

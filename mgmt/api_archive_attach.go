@@ -148,8 +148,12 @@ func (c *request) attachArchive() error {
 	if err := node.CheckExists(c.r.Context(), r.Location); err != nil {
 		return fromStoreError(err)
 	}
+	_, isTopic := c.broker().Views.SuperStream(c.vhost(), name)
 	switch _, exists := c.broker().Views.QueueRef(c.vhost(), name); {
 	case exists:
+	case isTopic: // its consumers would never see a new stream of that name
+		return badRequest(fmt.Sprintf("%q is a topic or super stream; attach the archive to one of its partitions, "+
+			"such as %q", name, name+"-0"))
 	case r.DryRun:
 		return c.respondAttaching(node.Attach(0, streams.Name{VHost: c.vhost(), Stream: name}, r))
 	default:

@@ -161,6 +161,7 @@ func testAttachKafkaTransactions(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	n.expectStreamsOutput("attach_archive cold "+n.awaitArchiveID(4)+" new", false, "one of its partitions")
 	n.expectStreamsOutput("attach_archive cold "+n.awaitArchiveID(4)+" new-0", true, "offsets 0 to 3")
 	n.awaitResponse(":15672"+archiveList, `"super_stream":"old","partition":0`)
 	n.open().Publish("new-0", 2, "c")

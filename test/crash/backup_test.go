@@ -6,9 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -109,5 +112,22 @@ func TestRestoreRefused(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
 	if code, text := runCtl(t, "restore", file, "--data-dir", dir); code == 0 || !strings.Contains(text, "meta.db: file is corrupt") {
 		t.Errorf("restore of a corrupt backup: %d, %s", code, text)
+	}
+}
+
+func TestInterruptedBackupLeavesNoFile(t *testing.T) {
+	t.Parallel()
+	broker := harness.StartWith(t, harness.Options{Environ: []string{trial.BackupDelayVariable + "1h"}})
+	dir := t.TempDir()
+	cmd := harness.Command(t, "ctl", "backup_cluster", filepath.Join(dir, "backup"), "--data-dir", broker.Dir())
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	testwait.Eventually(t, "the backup begins", func() bool { return strings.Contains(broker.Output(), "step=prepare") })
+	if cmd.Process.Signal(syscall.SIGTERM) != nil || cmd.Wait() == nil {
+		t.Fatal("the command was not interrupted")
+	}
+	if left, _ := os.ReadDir(dir); len(left) > 0 {
+		t.Errorf("the command has left %v", left)
 	}
 }

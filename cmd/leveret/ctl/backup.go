@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -49,6 +50,9 @@ func (r *run) saveBackup(name string, download func(io.Writer) error) (downloadE
 		return download(r.binaryOut())
 	}
 	err := writeAtomically(name, func(w io.Writer) error {
+		if part, ok := w.(*syncingWriter); ok && !hostnet.IsSimulated(r.cmd.Context()) {
+			defer removeAtSignal(part.file.Name())()
+		}
 		downloadErr = download(w)
 		return downloadErr
 	})
@@ -118,6 +122,9 @@ func restore(r *run) error {
 			return err
 		}
 		r.banner("Restoring a backup to %q ...", r.dataDir)
-		return restoreError(server.Restore(r.dataDir, from))
+		if err := server.Restore(r.dataDir, from); err != nil {
+			return failed(exitData, err.Error())
+		}
+		return nil
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"os/signal"
 	"path/filepath"
 	"syscall"
 
@@ -43,6 +44,28 @@ func writeAndReplace(name string, write func(io.Writer) error) error {
 		return err
 	}
 	return replace(name, file)
+}
+
+// removeAtSignal removes a file and exits if a signal arrives before stop.
+func removeAtSignal(name string) (stop func()) {
+	caught, done := make(chan os.Signal, 1), make(chan struct{})
+	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
+		if !signal.Ignored(s) { // as under nohup
+			signal.Notify(caught, s)
+		}
+	}
+	go func() {
+		defer close(done)
+		if s, ok := <-caught; ok {
+			_ = os.Remove(name)                    // its suffix marks it as incomplete anyway
+			os.Exit(128 + int(s.(syscall.Signal))) // as a shell reports a signal
+		}
+	}()
+	return func() {
+		signal.Stop(caught)
+		close(caught)
+		<-done
+	}
 }
 
 // syncingWriter syncs a large file while it is written. One large fsync at the end would take longer, and would delay

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"slices"
 	"strings"
 	"time"
@@ -142,12 +143,12 @@ func restoreCluster(r *run) error {
 	return use(backup.OpenStore(r.cmd.Context(), store, id))
 }
 
-// restoreError tells a store that has failed from an invalid backup.
+// restoreError tells a store or disk that has failed from an invalid backup.
 func restoreError(err error) error {
 	switch {
 	case err == nil || errors.As(err, new(*Exit)):
 		return err
-	case errors.As(err, new(*archive.Error)):
+	case errors.As(err, new(*archive.Error)) || errors.As(err, new(*fs.PathError)):
 		return failed(exitUnavailable, err.Error())
 	}
 	return failed(exitData, err.Error())
