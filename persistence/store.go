@@ -231,7 +231,7 @@ func (s *Streams) pin() (release func(), err error) {
 	if s.pinned {
 		return nil, ErrBackupInProgress
 	}
-	s.pinned = true
+	s.pinned, s.unpinned = true, nil
 	s.backups++
 	return func() {
 		s.mu.Lock()
@@ -287,9 +287,16 @@ func (s *Streams) list() (files []listedFile, err error) {
 
 func (s *Streams) copyFile(b *backupWriter, f listedFile) error {
 	file, err := s.fs.OpenFile(f.name, false)
+	if err == nil {
+		defer file.Close()
+	}
+	s.mu.Lock()
+	if slices.Contains(s.unpinned, f.name) { // another file may have its name by now
+		err = errors.New("this node's replica of the stream was rebuilt during the backup; try again")
+	}
+	s.mu.Unlock()
 	if err != nil {
 		return fmt.Errorf("open %s: %w", f.name, err)
 	}
-	defer file.Close()
 	return b.writeFile(f.name, f.size, io.NewSectionReader(file, 0, f.size))
 }

@@ -41,6 +41,7 @@ type Streams struct {
 	pinned           bool                // a backup is copying the files
 	backups          int                 // the backups that are copying, or deleting their deferredRemovals
 	deferredRemovals map[uint64][]string // for each stream, the files to delete after the backup, in order
+	unpinned         []string            // the files that could not wait for the end of the running backup
 }
 
 // OpenStreams lists the existing stream files. If salvage is set, Streams.Open skips and logs
@@ -117,6 +118,7 @@ func (s *Streams) takeDeferredRemovals(id uint64) []string {
 	defer s.mu.Unlock()
 	names := s.deferredRemovals[id]
 	delete(s.deferredRemovals, id)
+	s.unpinned = append(s.unpinned, names...)
 	return names
 }
 

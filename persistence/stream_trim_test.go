@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -91,4 +92,28 @@ func TestStreamCrashAfterTrimDuringBackup(t *testing.T) {
 	x.next = 21
 	x.mustAppend(10, 10, true)
 	x.check(x.open(), 21)
+}
+
+// A stream leaves the node and returns while a backup copies. Its new file has the old name, and other chunks.
+func TestBackupRefusesRecreatedStreamFile(t *testing.T) {
+	x := newStreamTest(t)
+	x.mustAppend(10, 10, true)
+	all := x.s.streams
+	for _, recreate := range []bool{true, false} {
+		release, _ := all.pin()
+		listed, _ := all.list()
+		if recreate {
+			removeErr := all.Remove(7)
+			files, err := all.Open(7, false)
+			if removeErr != nil || err != nil {
+				t.Fatal(removeErr, err)
+			}
+			x.s, x.next = files.(*Stream), 1
+			x.mustAppend(50, 10, true)
+		}
+		if err := all.copyFile(newBackupWriter(t.Context(), io.Discard), listed[0]); (err != nil) != recreate {
+			t.Errorf("recreated %v: the copy returned %v", recreate, err)
+		}
+		release()
+	}
 }
