@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -154,7 +155,9 @@ func (n *Node) completeForcedStart() {
 	if n.force == forceBoot {
 		err = n.removeForce()
 	}
-	if !await(n.replicas.HaveHadLeaders) {
+	var stored atomic.Bool // without the mark, only the definitions keep a lost replica from starting
+	n.afterStored(func() { stored.Store(true) })
+	if !await(stored.Load) || !await(n.replicas.HaveHadLeaders) {
 		return
 	}
 	if err = errors.Join(err, n.setMark("")); err != nil {

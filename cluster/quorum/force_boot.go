@@ -45,6 +45,8 @@ type unanimity struct {
 type restoreStage struct {
 	marked bool // the first rule applies to new replicas too, because their queues may be newer than this node's backup
 	held   bool // no replica starts
+	// discardedPos is that of the last tombstone of FinishRestore. Until it is durable, a crash brings a copy back.
+	discardedPos uint64
 }
 
 // MarkRestored tells the node that its data may come from a backup. With hold, its replicas wait for FinishRestore. It
@@ -62,7 +64,10 @@ func (n *Node) MarkRestored(hold bool) {
 
 // HaveHadLeaders reports whether no replica needs MarkRestored after a restart.
 func (n *Node) HaveHadLeaders() bool {
-	return !slices.ContainsFunc(n.allReplicas(), func(r *replica) bool {
+	n.mu.Lock()
+	discarded := n.restore.discardedPos < n.log.Durable()
+	n.mu.Unlock()
+	return discarded && !slices.ContainsFunc(n.allReplicas(), func(r *replica) bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		u := &r.restored.unanimity

@@ -170,3 +170,29 @@ func TestAdoptedReplicaOutlivesItsPendingRemoval(t *testing.T) {
 		tc.crash(1)
 	})
 }
+
+// TestDiscardedCopyStaysDiscarded cuts the power as soon as the node would remove its mark. The copy was the only voter
+// before its queue moved, so it would become a second leader.
+func TestDiscardedCopyStaysDiscarded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc := newTestCluster(1)
+		tc.replicate(Replica{Node: 1, ID: 11})
+		tc.boot(1, persistence.NewMemoryFS())
+		wait(5 * time.Second)
+		n := tc.at(1).node
+		tc.replicate(Replica{Node: 2, ID: 12, Added: true})
+		n.MarkRestored(true)
+		n.FinishRestore()
+		for i := 0; !n.HaveHadLeaders(); i++ {
+			if time.Sleep(time.Millisecond); i == 5000 {
+				t.Fatal("the restore does not end")
+			}
+		}
+		tc.boot(1, tc.crash(1))
+		wait(10 * time.Second)
+		if _, leads := tc.at(1).node.Leader(testQueueID); leads || tc.at(1).node.replica(testQueueID) != nil {
+			t.Errorf("the copy is back; it leads: %v", leads)
+		}
+		tc.crash(1)
+	})
+}

@@ -63,20 +63,24 @@ func (n *Node) FinishRestore() {
 	if !held {
 		return
 	}
+	var discardedPos uint64
 	for _, r := range n.allReplicas() {
-		listed := r.isListed()
+		if !r.isListed() {
+			discardedPos = max(discardedPos, r.remove())
+		}
 		r.mu.Lock()
 		switch {
 		case r.stopErr != nil:
-		case !listed || slices.Contains(r.lost, r.self):
+		case slices.Contains(r.lost, r.self):
 			r.fail(errLost)
 		case r.isOnlyReplica():
 			r.restored.pending, r.restored.adopted = true, true
 		}
 		r.mu.Unlock()
 	}
+	n.log.Notify(discardedPos, make(durableSignal)) // requests the fsync
 	n.mu.Lock()
-	n.restore.held = false
+	n.restore = restoreStage{discardedPos: discardedPos}
 	queues := slices.Collect(maps.Values(n.queues))
 	n.mu.Unlock()
 	for _, q := range queues {
