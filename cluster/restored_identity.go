@@ -43,9 +43,14 @@ func MakeCopy(store persistence.Meta, id string, renames map[string]string) (isM
 }
 
 // LacksAddresses reports whether the node is a member of a copy, and has yet to meet the other members.
-func LacksAddresses(store persistence.Meta) bool {
-	stored, err := loadState(store)
-	return err == nil && stored.lacksAddresses() // Open reports the error
+func LacksAddresses(o Options) bool {
+	force, _ := readForce(o.FS) // Open reports both errors
+	stored, err := loadState(o.Store)
+	return err == nil && stored.lacksAddresses() && needsOthers(force, stored.members())
+}
+
+func needsOthers(force string, members []meta.Node) bool {
+	return force != ForceAlone && len(members) > 1
 }
 
 func (s *storedState) lacksAddresses() bool {
@@ -104,7 +109,7 @@ func (mt *meeting) meetMembers(ctx context.Context) error {
 		return nil
 	}
 	found := map[uint64]string{}
-	if n.force != ForceAlone && len(n.members) > 1 {
+	if needsOthers(n.force, n.members) {
 		if err := n.awaitRestored(ctx, func() error { return mt.findMembers(ctx, found) }); err != nil {
 			return err
 		}

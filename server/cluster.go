@@ -152,7 +152,7 @@ func (s *Server) openCluster(ctx context.Context, o *broker.Options, isMember bo
 	if err != nil {
 		return err
 	}
-	if len(c.Seeds) == 0 && c.Find != nil && (!isMember || cluster.LacksAddresses(s.meta)) {
+	if len(c.Seeds) == 0 && c.Find != nil && (!isMember || cluster.LacksAddresses(nodeOpts)) {
 		c.Waiting("the addresses of the other nodes")
 		nodeOpts.Seeds, err = c.Find(ctx)
 	}

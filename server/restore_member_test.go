@@ -2,6 +2,7 @@ package server
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"testing"
 )
@@ -36,5 +37,29 @@ func TestRestoreMemberKeepsLinkOrigin(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+	}
+}
+
+// TestRestoredOnlyMemberSkipsDiscovery restores a member that meets nobody. Discovery would wait for a full cluster.
+func TestRestoredOnlyMemberSkipsDiscovery(t *testing.T) {
+	o := Options{DataDir: t.TempDir(), Cluster: Cluster{Listen: "127.0.0.1:0", Secret: []byte("s")}}
+	s, err := Start(t.Context(), o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var backup bytes.Buffer
+	err = errors.Join(s.Backup(t.Context(), &backup), s.Shutdown(t.Context()))
+	if o.DataDir = t.TempDir(); err == nil {
+		_, err = RestoreMember(o.DataDir, &backup, RestoreMemberOptions{BackupID: "id"})
+	}
+	o.Cluster.Find = func(context.Context) ([]string, error) { return nil, errors.New("discovery has run") }
+	if err == nil {
+		s, err = Start(t.Context(), o)
+	}
+	if err == nil {
+		err = s.Shutdown(t.Context())
+	}
+	if err != nil {
+		t.Fatal(err)
 	}
 }
