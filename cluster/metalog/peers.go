@@ -121,7 +121,12 @@ func (g *Group) Handle(from uint64, kind byte, body []byte) error {
 		if !ok || m.GetFrom() != from || m.GetTo() != g.opt.ID {
 			return errMalformed
 		}
-		f = func() { g.step(m) }
+		f = func() {
+			if g.err == nil && g.contradicts(m) {
+				g.err = errDiverged
+			}
+			g.step(m)
+		}
 	case KindStatus:
 		s, err := parsePeerStatus(body)
 		if err != nil {

@@ -1,9 +1,11 @@
 package metalog
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
@@ -47,6 +49,31 @@ type replica struct {
 // ErrStopped means that Raft panicked on its input, as it does when the storage has lost data. The
 // replica must be replaced.
 var ErrStopped = errors.New("the local replica of the metadata Raft group has stopped")
+
+// errDiverged is not ErrStopped, after which the node would discard what may be the newest data of its cluster.
+var errDiverged = errors.New("the cluster has continued without metadata changes that this node has committed; " +
+	"restore all snapshots again and start the newest first, or give up this node's data with forget_cluster_node " +
+	"and reset")
+
+// contradicts reports whether a leader's message differs from the committed entries, as it can after force_boot. Raft
+// never compares these: it would acknowledge entries that the leader lacks, and the two would never agree again.
+func (r *replica) contradicts(m *pb.Message) bool {
+	if m.GetType() != pb.MsgApp || m.GetTerm() < r.hardState.GetTerm() {
+		return false
+	}
+	last, _ := r.log.LastIndex()
+	commit := min(r.hardState.GetCommit(), last)
+	return slices.ContainsFunc(m.GetEntries(), func(e *pb.Entry) bool {
+		if e.GetIndex() > commit {
+			return false
+		}
+		if own, err := r.log.Entries(e.GetIndex(), e.GetIndex()+1, 0); err == nil {
+			return own[0].GetTerm() != e.GetTerm() || !bytes.Equal(own[0].GetData(), e.GetData())
+		}
+		term, err := r.log.Term(commit) // the entry is compacted, but terms never decrease along a log
+		return err == nil && e.GetTerm() > term
+	})
+}
 
 // fail stops the replica if err, the result of a write, is not nil.
 func (r *replica) fail(err error) {

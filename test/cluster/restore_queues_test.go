@@ -279,3 +279,44 @@ func testReplaceDisk(t *testing.T) {
 	rejoined()
 	consumeRange(n, "work", 50)
 }
+
+// TestRestartsBeforeNewestMetadata starts the older snapshots first, against the procedure. The newest node must stop
+// and keep its data.
+func TestRestartsBeforeNewestMetadata(t *testing.T) {
+	testcluster.Run(t, testRestartsBeforeNewestMetadata)
+}
+
+func testRestartsBeforeNewestMetadata(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	nodes[0].open().Declare("first", true, nil) // its fsync also stores the commit of the last promotion
+	time.Sleep(time.Second)
+	var snapshots []string
+	for _, n := range nodes[:2] {
+		n.Freeze()
+		snapshots = append(snapshots, n.snapshotDataDir())
+		n.Thaw()
+	}
+	for i := range 20 {
+		nodes[2].declareFilled(fmt.Sprint("q", i), nil, 1)
+	}
+	for _, n := range nodes {
+		n.Kill()
+	}
+	for i, n := range nodes {
+		if i < 2 {
+			n.restoreDataDir(snapshots[i])
+		}
+		n.runCtl("force_boot")
+	}
+	launchCluster(t, nodes[:2])
+	nodes[0].open().Declare("other", true, nil)
+	nodes[2].Launch()
+	nodes[2].awaitLogged("start the newest first")
+	nodes[2].AwaitEnd()
+	nodes[0].open().Declare("later", true, nil)
+	loseDisks(nodes[:2]...)
+	nodes[2].runCtl("force_boot --alone")
+	nodes[2].Start()
+	consumeRange(nodes[2], "q19", 1)
+}
