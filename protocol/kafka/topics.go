@@ -236,7 +236,8 @@ func (c *conn) nodes() (list []node) {
 // forget every broker that is not listed, so they would otherwise never find the majority.
 func (c *conn) brokers(reachable []node) []node {
 	members, list := c.srv.opt.Broker.Nodes.List(), slices.Clone(reachable)
-	if 2*len(reachable) > len(members) || c.srv.opt.LastNodeAddress == nil {
+	// A zone can have most of the nodes, but only one voter.
+	if 2*len(reachable) > len(members) && c.srv.opt.Broker.Nodes.HasMetadataQuorum() || c.srv.opt.LastNodeAddress == nil {
 		return list
 	}
 	for _, m := range members {

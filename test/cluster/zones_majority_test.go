@@ -1,0 +1,29 @@
+package cluster
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+// With aaabc, zone a has most of the nodes, but only one of the three voters.
+
+func TestZoneWithoutQuorumListsAllKafkaBrokers(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		c := prepareZones(t, "aaabc", byZone+"enabled_plugins = rabbitmq_management,leveret_kafka\n")
+		seeds := listenForKafka(c.nodes...)
+		launchCluster(t, c.nodes)
+		c.awaitVoterZones("abc")
+		time.Sleep(2 * time.Second) // the node saves the addresses twice a second
+		c.kill('b')
+		c.kill('c')
+		time.Sleep(5 * time.Second)
+		response, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), newKafkaClient(t, seeds[:1]).SeedBrokers()[0])
+		if err != nil || len(response.Brokers) != len(seeds) {
+			t.Fatalf("got %+v, %v", response, err)
+		}
+	})
+}
