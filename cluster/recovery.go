@@ -36,6 +36,8 @@ type recoveryState struct {
 	Members []meta.Node // sorted by node ID
 	// ListsCopies is false for versions without copiesPath.
 	ListsCopies bool
+	// Voters has the node of each metadata voter at Index. It is nil if unknown, and before protocol 7.
+	Voters []uint64
 }
 
 // handleRecovery responds with this node's recoveryState.
@@ -54,8 +56,8 @@ func (n *Node) handleRecovery(w http.ResponseWriter, r *http.Request) {
 		state.Intact = true
 	default:
 	}
-	if group != nil {
-		state.Index = max(state.Index, group.Status().Applied)
+	if group != nil && group.Applied() >= state.Index {
+		state.Index, state.Voters = group.Applied(), n.MetadataVoters()
 	}
 	_ = json.NewEncoder(w).Encode(state) // after an error the caller retries
 }
@@ -166,7 +168,7 @@ func (own *recoveryState) plan(others map[uint64]recoveryState) (recoveryStep, e
 		}
 	}
 	switch {
-	case 2*unforced > len(own.Members):
+	case 2*unforced > len(own.Members) && !lacksVoters(others):
 		return resynchronize, nil
 	case current:
 		return followLog, nil
@@ -187,4 +189,18 @@ func (own *recoveryState) plan(others map[uint64]recoveryState) (recoveryStep, e
 		}
 	}
 	return step, nil
+}
+
+// lacksVoters reports whether the intact nodes are known to be too few of the voters to commit a new storage epoch. They
+// can still be most of the members, as when one zone has three of five nodes.
+func lacksVoters(others map[uint64]recoveryState) bool {
+	var newest recoveryState
+	for _, s := range others {
+		if len(s.Voters) > 0 && s.Index >= newest.Index {
+			newest = s
+		}
+	}
+	intact := slices.DeleteFunc(slices.Clone(newest.Voters),
+		func(id uint64) bool { return !others[id].Intact || others[id].Forced })
+	return len(newest.Voters) > 0 && 2*len(intact) <= len(newest.Voters)
 }

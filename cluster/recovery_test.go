@@ -23,6 +23,8 @@ func TestRecoveryPlan(t *testing.T) {
 		"a minority is intact":     {others: map[uint64]recoveryState{2: {Intact: true, Index: 10}}, step: followLog},
 		"the intact node is older": {others: map[uint64]recoveryState{2: {Intact: true, Index: 9}}, waits: "older definitions"},
 		"a majority is intact":     {others: map[uint64]recoveryState{0: {Intact: true}, 2: {Intact: true}}, step: resynchronize},
+		"most voters are intact":   {others: map[uint64]recoveryState{0: {Intact: true, Voters: []uint64{0, 1, 2}}, 2: {Intact: true}}, step: resynchronize},
+		"too few voters":           {others: map[uint64]recoveryState{0: {Intact: true, Index: 10, Voters: []uint64{0, 1}}, 2: {Intact: true}}, step: followLog},
 		"one is down":              {others: map[uint64]recoveryState{0: restored(9)}, waits: "restore c"},
 		"one is not forced":        {others: map[uint64]recoveryState{0: {Index: 9, Members: members}, 2: restored(9)}, waits: "restore a"},
 		"the members have changed": {others: map[uint64]recoveryState{0: {Forced: true, Members: members[:2]}, 2: restored(9)}, waits: "members changed"},

@@ -27,3 +27,22 @@ func TestZoneWithoutQuorumListsAllKafkaBrokers(t *testing.T) {
 		}
 	})
 }
+
+func TestZonesRestoreMostVoters(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		c := prepareZones(t, "aaabc", byZone+fixedLeaders)
+		launchCluster(t, c.nodes)
+		c.awaitVoterZones("abc")
+		c.nodes[0].declareFilled("work", quorumType, 5)
+		lost := c.nodes[3:]
+		for _, n := range lost {
+			n.backUp()
+		}
+		publishRange(c.nodes[0], "work", 5, 10)
+		restoreForced(lost...)
+		time.Sleep(10 * time.Second)
+		launchCluster(t, lost)
+		consumeRange(lost[0], "work", 10)
+		lost[1].declareFilled("new", quorumType, 1)
+	})
+}
