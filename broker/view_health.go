@@ -227,9 +227,9 @@ type VoterStatus struct {
 	InSync []uint64 `json:"InSync"` // the nodes of the voters that are reachable and in sync
 }
 
-// lacksMajorityWithout reports whether too few voters on other nodes are in sync.
+// lacksMajorityWithout reports whether too few voters on other nodes are known to be in sync.
 func (v VoterStatus) lacksMajorityWithout(stops func(node uint64) bool) bool {
-	return len(v.Voters) > 0 && len(slices.DeleteFunc(slices.Clone(v.InSync), stops)) <= len(v.Voters)/2
+	return len(slices.DeleteFunc(slices.Clone(v.InSync), stops)) <= len(v.Voters)/2
 }
 
 // QuorumCritical returns the queues that would lose their quorum if the nodes stopped, and whether
@@ -257,7 +257,7 @@ func (vw *Views) QuorumCritical(ctx context.Context, nodes []uint64) (queues []Q
 			}
 		}
 	}
-	return queues, s.Metadata.lacksMajorityWithout(stops)
+	return queues, vw.opt.MetadataLog != nil && s.Metadata.lacksMajorityWithout(stops)
 }
 
 // voterStatus returns the leader's report on a queue. Without a report, this node's replica

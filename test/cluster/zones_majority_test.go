@@ -46,3 +46,21 @@ func TestZonesRestoreMostVoters(t *testing.T) {
 		lost[1].declareFilled("new", quorumType, 1)
 	})
 }
+
+// A forced node does not know the voters until the metadata has a leader.
+func TestZoneCheckWithUnknownVoters(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		c := prepareZones(t, "aabbc", byZone)
+		launchCluster(t, c.nodes)
+		c.awaitVoterZones("aabbc")
+		n := c.nodes[0]
+		n.backUp()
+		c.kill('b')
+		c.kill('c')
+		restoreForced(n)
+		time.Sleep(10 * time.Second)
+		n.Start()
+		n.expectQueuesCommand(zoneCheck+"a", 69, "the metadata store would")
+		n.expectQueuesCommand("check_if_node_is_quorum_critical", 69)
+	})
+}
