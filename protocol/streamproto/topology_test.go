@@ -12,11 +12,12 @@ func TestCreate(t *testing.T) {
 	n := startNode(t)
 	c := n.connect()
 	args := []string{"max-length-bytes", "1000000", "max-age", "7D", "stream-max-segment-size-bytes", "5000",
+		"member-placement-tag", "az",
 		"queue-leader-locator", "least-leaders", "initial-cluster-size", "1", "stream-filter-size-bytes", "32", "unknown", "x"}
 	c.create("new\n", args...).is(wire.OK)
 	q, _ := n.broker.Views.Queue("/", "new")
 	size, _ := q.Arguments.Get("x-max-length-bytes")
-	if !q.Durable || size != int64(1000000) || len(q.Arguments) != 7 {
+	if !q.Durable || size != int64(1000000) || len(q.Arguments) != 8 {
 		t.Errorf("the queue has the arguments %v", q.Arguments)
 	}
 	c.create("new", args...).is(wire.StreamAlreadyExists)

@@ -377,3 +377,38 @@ func TestZonesAfterRollingUpgrade(t *testing.T) {
 	c.kill('a')
 	consumeRange(c.nodes[3], "work", 5)
 }
+
+// TestZonesOfARestoredCopy restores a cluster on nodes whose zones differ from those in the backup.
+func TestZonesOfARestoredCopy(t *testing.T) { testcluster.Run(t, testZonesOfARestoredCopy) }
+
+func testZonesOfARestoredCopy(t *testing.T) {
+	const reconcile = "quorum_queue.continuous_membership_reconciliation."
+	c := prepareZones(t, "aabc", byZone+fixedLeaders+reconcile+"enabled = true\n"+reconcile+"target_group_size = 3\n")
+	copied := prepareZones(t, "abcc", byZone+quickRepair+"node_tags.long = "+strings.Repeat("x", 256)+"\n")
+	launchCluster(t, c.nodes)
+	n := c.nodes[0]
+	n.declareEachType("")
+	n.declareFilled("grown", amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}, 5)
+	declareStateful(t, n.open())
+	c.awaitLayout("reconciliation has grown the queue across the zones", isSpread)
+	n.mustRun("ctl", "backup_cluster "+n.backupFile())
+	loseDisks(c.nodes...)
+	restore := "restore_cluster " + n.backupFile()
+	for i, n := range c.nodes {
+		restore += fmt.Sprintf(" --rename %s=%s", n.name(i), copied.nodes[i].name(i))
+	}
+	for _, n := range copied.nodes {
+		n.mustRun("ctl", restore+" --config "+n.ConfigFile)
+	}
+	launchCluster(t, copied.nodes)
+	copied.awaitVoterZones("abc")
+	copied.awaitLayout("the copy is spread", isSpread)
+	n = copied.nodes[1]
+	expectText(t, n.Output(), "node tag cannot name a zone")
+	n.expectQueuesCommand(zoneCheck+"c", 0)
+	copied.kill('c')
+	for _, queue := range []string{"quorum", "mirrored", "grown"} {
+		consumeRange(n, queue, 5)
+	}
+	n.declareFilled("new", quorumType, 1)
+}
