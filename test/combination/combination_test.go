@@ -97,6 +97,10 @@ func TestClusterRestore(t *testing.T) {
 	check(t, 2, mustComplete(t, "cluster,restore,quorum,consume-qos2,qos2-sessions,wills,recurring"))
 }
 
+func TestZones(t *testing.T) {
+	check(t, 1, mustComplete(t, "zones,quorum,delayed-exchange,restore,kill"))
+}
+
 func mustComplete(t *testing.T, names string) combination {
 	t.Helper()
 	c := complete(names)

@@ -45,8 +45,7 @@ var features = combination{ // read-only
 	{name: "quorum-size", needs: tags{"cluster", "quorum"}, weight: 2,
 		set: object{"x-quorum-initial-group-size": oneOf{1, 2}, "target-group-size": oneOf{2, 3}}},
 	{name: "stream-size", needs: tags{"cluster", "stream"}, set: object{"initial-cluster-size": oneOf{1, 2}}},
-	{name: "leader-locator", needs: tags{"cluster", "raft"},
-		set: object{"queue-leader-locator": "balanced", "member-placement-tag": "az"}},
+	{name: "leader-locator", needs: tags{"cluster", "raft"}, set: object{"queue-leader-locator": "balanced"}},
 	{name: "master-locator", needs: tags{"cluster", "classic"}, weight: 2,
 		set: object{"queue-master-locator": "min-masters"}},
 	{name: "policy", weight: 2},
@@ -201,7 +200,7 @@ var features = combination{ // read-only
 	{name: "keep-route", needs: tags{"shovel"}, apply: keepRoute},
 	{name: "shovel-groups", needs: tags{"remote-shovel", "group-length"},
 		apply: func(p *plan) { p.shovelKeys["dest-group-by"] = p.settings["group-by"] }},
-	{name: "shovel-delayed", needs: tags{"shovel", "source", "schedule"}, weight: 0.7, apply: shovelDelayed},
+	{name: "shovel-delayed", needs: tags{"shovel", "source", "schedule"}, weight: 0.9, apply: shovelDelayed},
 
 	// Operator commands.
 	{name: "purge", needs: tags{"queue"}, apply: command(purge), permits: &purged},
@@ -273,6 +272,8 @@ var features = combination{ // read-only
 	{name: "scan", is: tags{"reads-files"}, needs: tags{"stream"}, apply: scan},
 
 	{name: "recurring", apply: recurring},
+
+	{name: "zones", needs: tags{"cluster"}, set: object{"member-placement-tag": "az"}, apply: zones},
 }
 
 // smallDisk lets a backlog of a few dozen messages raise the disk alarm.

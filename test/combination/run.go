@@ -33,7 +33,8 @@ queue_leader_rebalancing = false
 
 type node struct {
 	*testcluster.Node
-	name string
+	name   string
+	config string // without the zone
 }
 
 // run carries out a plan. Clients use only its ledger and its nodes' addresses.
@@ -102,6 +103,9 @@ func (r *run) startNodes() {
 	if r.has("cluster") {
 		count = 3
 	}
+	if r.has("zones") {
+		count = len(firstZones)
+	}
 	if r.has("store") {
 		r.store = testcluster.StartObjectStore(r.t)
 		config += r.store.Config(storeName)
@@ -123,17 +127,21 @@ func (r *run) startNodes() {
 	}
 	first := testcluster.Reserve(r.t, count)
 	for i := range count {
-		n := &node{testcluster.NewNode(r.t, first+i, environ...), fmt.Sprintf("n%d@%s", i, testcluster.NodeIP(first+i))}
+		n := &node{Node: testcluster.NewNode(r.t, first+i, environ...),
+			name: fmt.Sprintf("n%d@%s", i, testcluster.NodeIP(first+i))}
 		identity := "node_name = " + n.name + "\n"
 		if count > 1 {
 			identity = testcluster.ClusterConfig(first, i, count, "secret")
 		}
-		n.Configure(identity + config + "kafka.advertised_host = " + n.ClientIP() + "\n")
+		n.config = identity + config + "kafka.advertised_host = " + n.ClientIP() + "\n"
+		if n.Configure(n.config); r.has("zones") {
+			n.setZone(firstZones[i])
+		}
 		r.nodes = append(r.nodes, n)
 	}
 	start(r.nodes...)
 	if count > 1 {
-		r.awaitText("nodes", `"voter"`, count)
+		r.awaitText("nodes", `"voter"`, 3)
 	}
 	for _, n := range r.nodes {
 		r.storePlugins(n, "--online")
