@@ -191,7 +191,7 @@ func (own *recoveryState) plan(others map[uint64]recoveryState) (recoveryStep, e
 	return step, nil
 }
 
-// lacksVoters reports whether the intact nodes are known to be too few of the voters to commit a new storage epoch. They
+// lacksVoters reports whether the intact nodes are known to have too few votes to commit a new storage epoch. They
 // can still be most of the members, as when one zone has three of five nodes.
 func lacksVoters(others map[uint64]recoveryState) bool {
 	var newest recoveryState
