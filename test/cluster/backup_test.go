@@ -259,3 +259,29 @@ func testClusterBackupBesideDeclarations(t *testing.T) {
 		n.mustRun("ctl", "backup_cluster "+n.backupFile())
 	}
 }
+
+func TestRecoveryCommandsAfterRollingUpgrade(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
+	nodes := prepareCluster(t, 3, fixedLeaders)
+	old, file := nodes[0], nodes[0].backupFile()
+	old.UseBinary(harness.Released(t, harness.Release3))
+	launchCluster(t, nodes)
+	old.declareFilled("work", quorumType, 50)
+	old.declareFilled("own", nil, 5)
+	old.UseBinary("")
+	old.expectExit(69, "backup_cluster "+file, "a version without backup_cluster")
+	nodes[1].expectExit(69, "backup_cluster "+file, "upgrade and start "+old.name(0))
+	nodes[1].expectStreamsOutput("attach_archive cold "+strings.Repeat("0", 32)+" s", false, "upgrade and start "+old.name(0))
+	old.Restart()
+	eventuallySucceeds(t, func() error { // once the nodes have connected
+		_, err := old.ctl("backup_cluster " + file)
+		return err
+	})
+	loseDisks(nodes...)
+	for _, n := range nodes {
+		n.mustRun("ctl", "restore_cluster "+file+" --config "+n.ConfigFile)
+	}
+	launchCluster(t, nodes)
+	consumeRange(nodes[2], "work", 50)
+	consumeRange(nodes[2], "own", 5)
+}
