@@ -588,3 +588,19 @@ func TestPartialPartitionDelaysOneChange(t *testing.T) {
 		}
 	})
 }
+
+// A node that forgot the last promotion would wait for a majority of the former voters.
+func TestMembershipSurvivesPowerCut(t *testing.T) {
+	withReliableWorld(t, 3, func(t *testing.T, w *world) {
+		time.Sleep(time.Second)
+		for _, n := range w.nodes {
+			w.isolate(n.id)
+			p := n.process.Load()
+			n.boot(p.powerCut(), p)
+			time.Sleep(100 * time.Millisecond)
+			if voters := n.process.Load().group.Status().Voters; len(voters) != 3 {
+				t.Errorf("node %d has the voters %v", n.id, voters)
+			}
+		}
+	})
+}

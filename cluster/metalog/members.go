@@ -158,6 +158,8 @@ func (g *Group) applyConfChange(e *pb.Entry) {
 		}
 		g.conf = g.node.ApplyConfChange(change)
 	})
+	// This syncs the commit index, without which a restart would return to the former voters.
+	g.persist(&pb.Message{}, func(err error) { g.enqueue(func() { g.fail(err) }) })
 	if change.GetType() == pb.ConfChangeAddLearnerNode && !slices.Contains(voters, change.GetNodeId()) {
 		g.snapshotConfStale = true
 		if p := g.peers[change.GetNodeId()]; p != nil {
