@@ -25,7 +25,7 @@ const (
 		"./harness/testcluster"
 	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker ./fault ./frontend/... ./history " +
 		"./compaction ./link ./login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
-		"./protocol/kafka/isr ./protocol/kafka/txn " +
+		"./protocol/kafka/isr ./protocol/kafka/txn ./backup " +
 		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover ./protocol/stomp " +
 		"./protocol/streamproto ./queue ./stream"
 
