@@ -262,6 +262,9 @@ func (j *attachJob) commit(objects catalog, r stream.AttachedRange) error {
 	if err := errors.Join(a.unstage(unused), j.ctx.Err()); err != nil {
 		return err
 	}
+	if err := a.n.meta.Protect(j.ctx, a.id, j.request.ID); err != nil {
+		return err
+	}
 	at := attachment{Range{j.request.Location, r.First, r.End}, j.request}
 	return a.call(func(done func(error)) {
 		a.leader.Attach(r, encodeValue(attachmentKey, at), func() {

@@ -118,3 +118,34 @@ func TestAttachUnknownObjectsOfAReadOnlyArchive(t *testing.T) {
 		c.expect("the messages outlast the resumed stream's", c.readAll(c.session(), "t", "") == int(source.End-from))
 	})
 }
+
+func TestAttachedArchiveOutlastsItsStream(t *testing.T) {
+	for _, attachesFirst := range []bool{true, false} {
+		runArchivedNode(t, func(n *archivedNode) {
+			remove := func(name string) {
+				done := make(chan error, 1)
+				n.session().DeleteQueue(&broker.QueueDelete{Queue: name}, func(_ int, err error) { done <- err })
+				n.must(<-done)
+			}
+			n.write(20)
+			source := n.listArchives()[0]
+			n.declare(n.session(), "t", message.Field{Name: "x-queue-type", Value: "stream"})
+			_, err := n.b.Archives.Suspend(n.t.Context())
+			if n.must(err); !attachesFirst {
+				remove("s")
+				n.expect("the job fails", strings.Contains(n.attach("t", source.ID, 0)().Error, "was deleted"))
+				return
+			}
+			n.expect("the job succeeds", n.attach("t", source.ID, 0)().End == source.End)
+			_, err = n.b.Archives.Resume(n.t.Context(), false)
+			n.must(err)
+			n.wait(time.Minute)
+			remove("s")
+			n.wait(time.Hour)
+			n.expect("the objects stay", len(n.store.Objects("streams/")) == source.Objects)
+			remove("t")
+			n.wait(time.Hour)
+			n.expect("the objects go with their last stream", len(n.store.Objects("streams/")) == 0)
+		})
+	}
+}

@@ -102,7 +102,8 @@ var attachArchiveCommand = command{
 
 const attachCaveats = "Note: messages that were never uploaded, consumer offsets and producer sequences are not " +
 	"recovered, and new messages reuse the lost offsets. Deleted records in a surviving object return. The objects are " +
-	"not copied: if the original stream still exists, its retention or deletion removes them."
+	"not copied: if the original stream still exists, its retention removes them, as does its deletion in another " +
+	"cluster."
 
 func attachArchive(r *run) error {
 	flags := r.cmd.Flags()
