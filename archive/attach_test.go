@@ -162,3 +162,22 @@ func TestListSurvivesForeignAndCorruptKeys(t *testing.T) {
 		}
 	})
 }
+
+func TestRetentionOfOnlyAttachedMessages(t *testing.T) {
+	for name, limit := range map[string]stream.Retention{"age": {MaxAge: time.Hour}, "size": {MaxBytes: new(int64)}} {
+		for store, want := range map[string]uint64{"": 10, "cold": 0} {
+			runStream(t, func(t *testing.T, s *testStream) {
+				s.putObject(t, 0, 10, 1, "a")
+				s.lead(stream.ArchivePolicy{Archive: store})
+				s.expectAttach(t, 0, MaxOffset, MaxOffset, "done 0-10")
+				s.archive.Configure(stream.ArchivePolicy{Total: limit})
+				synctest.Wait()
+				start := s.store.Status().Start
+				if time.Sleep(2 * policyGrace); start != want || s.store.Status().Start != 10 {
+					t.Errorf("%s limit after the policy %q: the stream started at %d and then at %d, want %d and 10",
+						name, store, start, s.store.Status().Start, want)
+				}
+			})
+		}
+	}
+}

@@ -25,6 +25,8 @@ type header struct {
 	Resumed Resumption `json:"resumed,omitempty"`
 	// PolicyRemoved is since when the stream has objects but no policy key archive, in Unix milliseconds, or 0.
 	PolicyRemoved int64 `json:"policy_removed,omitempty"`
+	// HadPolicy is set once the key archive has applied to attached objects. Unlike uploads, they do not prove that.
+	HadPolicy bool `json:"had_policy,omitempty"`
 	// ExportRemoved is since when the stream has an export but no policy key export, in Unix milliseconds, or 0.
 	ExportRemoved int64 `json:"export_removed,omitempty"`
 	// Manifests has, for each store, a digest of the last manifest there.

@@ -50,8 +50,12 @@ func (a *streamArchive) retain() (time.Duration, error) {
 	}
 	policy, s := a.snapshot()
 	start, now := a.store.Status().Start, a.n.clock.Now()
-	hasUploads := s.objects.end() > max(start, s.attachment.End) // attached objects need no policy
-	if removed := policy.Archive == "" && hasUploads; removed != (s.header.PolicyRemoved != 0) {
+	if policy.Archive != "" && start < s.attachment.End && !s.header.HadPolicy && a.invalid == nil {
+		_, err := a.editHeader(func(h *header) { h.HadPolicy = true })
+		return again, err
+	}
+	hadPolicy := s.objects.end() > start && (s.header.HadPolicy || s.objects.end() > s.attachment.End)
+	if removed := policy.Archive == "" && hadPolicy; removed != (s.header.PolicyRemoved != 0) {
 		return again, a.recordPolicy("archive", removed, func(h *header) *int64 { return &h.PolicyRemoved })
 	}
 	// An export that retention has long passed has lost its key under an earlier version, and needs no pause.
@@ -174,6 +178,9 @@ func (a *streamArchive) Expired(c stream.Cutoff) (first uint64, oldest int64) {
 	}
 	if expired > a.store.Status().LocalStart { // the local messages alone exceed a limit
 		return expired, oldest
+	}
+	if status.Segments == 0 {
+		oldestSegment.Start = status.LocalStart
 	}
 	first, at := objects.expired(c, status, min(oldestSegment.Start, status.LocalStart))
 	return first, min(cmp.Or(at, oldest), cmp.Or(oldest, at))
