@@ -2,6 +2,7 @@ package archive
 
 import (
 	"bytes"
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -180,4 +181,17 @@ func TestRetentionOfOnlyAttachedMessages(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestAttachRefusesAKafkaBatchWithoutAHeader(t *testing.T) {
+	runStream(t, func(t *testing.T, s *testStream) {
+		r := (&stream.Batch{Count: 1, Entries: 1, Format: stream.FormatKafka}).Record(nil)
+		data := append(stream.AppendBatchPrefix(nil, uint32(r.Size()), 1), r.Route...)
+		data = append(binary.LittleEndian.AppendUint32(data, uint32(len(r.Props))), r.Props...)
+		var buf bytes.Buffer
+		new(descriptor).addChunk(&buf, stream.Page{End: 1, Data: data})
+		s.bucket.objects[objectKey(lostArchive, 0, uploadID{1, 1})] = buf.Bytes()
+		s.lead(stream.ArchivePolicy{})
+		s.expectAttach(t, 0, MaxOffset, MaxOffset, "at stream offset 0")
+	})
 }

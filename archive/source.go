@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/stream/records"
 )
 
 // maxObjectBytes exceeds objectBytes plus the largest message.
@@ -124,10 +125,20 @@ func (s source) read(ctx context.Context, o listedObject, end uint64) (chunks []
 	}
 	for next := o.first; next < end && (len(data) > 0 || len(chunks) == 0); {
 		p, ok := cutChunk(data)
-		if !ok || p.Offset != next || p.End > MaxOffset || !p.Valid() {
+		if !ok || p.Offset != next || p.End > MaxOffset || !isReadable(p) {
 			return chunks, errCorrupt(o.key, next)
 		}
 		chunks, next, data = append(chunks, p), p.End, data[chunkHeaderSize+len(p.Data):]
 	}
 	return chunks, nil
+}
+
+// isReadable checks what readers assume about stored batches, because no publisher's check has seen these.
+func isReadable(p stream.Page) bool {
+	for b := range p.Batches() {
+		if b.Format == stream.FormatKafka && len(b.Data) < records.HeaderSize {
+			return false
+		}
+	}
+	return p.Valid()
 }

@@ -29,7 +29,7 @@ type attached struct {
 
 func (at *attached) add(b *stream.Batch) {
 	latest := b.Time
-	if b.Format == stream.FormatKafka && len(b.Data) >= records.HeaderSize {
+	if b.Format == stream.FormatKafka {
 		ms := records.Batch(b.Data).MaxTimestamp()
 		if at.Untimely = at.Untimely || !stream.IsTimely(ms, b.Time); ms > 0 {
 			latest = ms
