@@ -195,3 +195,18 @@ func TestAttachRefusesAKafkaBatchWithoutAHeader(t *testing.T) {
 		s.expectAttach(t, 0, MaxOffset, MaxOffset, "at stream offset 0")
 	})
 }
+
+// A checksum for each header in a message would take hours for one of 16 MB.
+func TestListStopsAtAHeaderInAMessage(t *testing.T) {
+	runStream(t, func(t *testing.T, s *testStream) {
+		var inner bytes.Buffer
+		new(descriptor).addChunk(&inner, stream.Page{End: 9, Data: []byte{0}})
+		header := make([]byte, chunkHeaderSize)
+		header[4] = byte(inner.Len())
+		s.putObject(t, 0, 1, 1, strings.Repeat("a", tailBytes)+string(header)+inner.String())
+		all, err := s.node.List(t.Context(), "cold", func(stream.Page) *Sample { return nil })
+		if err != nil || all[0].End != 1 {
+			t.Errorf("got %+v (error: %v), want the end 1", all[0], err)
+		}
+	})
+}

@@ -3,7 +3,6 @@ package archive
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -128,7 +127,7 @@ func (sum *Summary) readStart(ctx context.Context, s source, sample func(stream.
 
 func (sum *Summary) readEnd(ctx context.Context, s source) error {
 	for _, o := range sum.newest {
-		p, err := s.lastChunk(ctx, o.listed)
+		p, err := s.lastChunk(ctx, o)
 		if err != nil {
 			return err
 		}
@@ -139,23 +138,27 @@ func (sum *Summary) readEnd(ctx context.Context, s source) error {
 	return nil
 }
 
-// lastChunk searches the end of an object for a chunk that reaches its last byte, because an object has no footer.
-func (s source) lastChunk(ctx context.Context, l listed) (stream.Page, error) {
-	size, err := s.sizeOf(ctx, l)
-	for length := int64(0); err == nil && length < size; {
-		var tail []byte
-		length = min(max(8*length, tailBytes), size)
-		tail, err = s.get(ctx, l.key, size-length, length)
-		for ; err == nil && len(tail) > chunkHeaderSize; tail = tail[1:] {
-			if chunkSize(tail) != int64(len(tail)) {
-				continue
-			}
-			if p, ok := cutChunk(tail); ok {
-				return p, nil
-			}
-		}
+// lastChunk searches the end of an object for a chunk that reaches its last byte, because an object has no footer. It
+// checks only one candidate, as a message can contain any number of them, and otherwise reads the whole object.
+func (s source) lastChunk(ctx context.Context, o listedObject) (_ stream.Page, err error) {
+	if o.size, err = s.sizeOf(ctx, o.listed); err != nil {
+		return stream.Page{}, err
 	}
-	return stream.Page{}, cmp.Or(err, fmt.Errorf("the end of the object %q is corrupt", l.key))
+	tail, err := s.get(ctx, o.key, max(o.size-tailBytes, 0), min(o.size, tailBytes))
+	if err != nil {
+		return stream.Page{}, err
+	}
+	for len(tail) > chunkHeaderSize && chunkSize(tail) != int64(len(tail)) {
+		tail = tail[1:]
+	}
+	if p, ok := cutChunk(tail); ok {
+		return p, nil
+	}
+	chunks, err := s.read(ctx, o, MaxOffset)
+	if err != nil || len(chunks) == 0 {
+		return stream.Page{}, err
+	}
+	return chunks[len(chunks)-1], nil
 }
 
 // Users returns, by archive ID, the streams on this node that upload under the ID or retain messages there. It ignores
