@@ -168,7 +168,7 @@ func archiveBacklogFinding(node string, streams []archive.StreamStatus) (f findi
 // overdueMessages returns the backlog of a stream, unless it is only waiting for its next upload.
 func overdueMessages(s *archive.StreamStatus) uint64 {
 	isBlocked := s.ReadOnly || slices.ContainsFunc(s.Failures, func(f archive.Failure) bool {
-		return f.Operation != archive.OpRead && f.Operation != archive.OpSweep
+		return f.Operation != archive.OpRead && f.Operation != archive.OpSweep && f.Operation != archive.OpManifest
 	})
 	if !isBlocked {
 		return 0

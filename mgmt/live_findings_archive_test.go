@@ -19,6 +19,7 @@ func TestArchiveFindings(t *testing.T) {
 		{VHost: "/", Name: "a", ArchiveBacklog: 5, Failures: failure(archive.OpUpload, "cold", archive.Throttled, 2)},
 		{VHost: "/", Name: "b", ExportBacklog: 7, Failures: failure(archive.OpExport, "cold", archive.Throttled, 1)},
 		{VHost: "/", Name: "c", ArchiveBacklog: 9, Failures: failure(archive.OpRead, "cold", archive.Corrupt, 3)},
+		{VHost: "/", Name: "d", ArchiveBacklog: 9, Failures: failure(archive.OpManifest, "cold", archive.Throttled, 3)},
 	}
 	stats := archive.Stats{ReadOnly: true, Stores: []archive.StoreStats{
 		{Name: "cold", Failure: &streams[1].Failures[0]}, {Name: "own", Failure: &failure(archive.OpSweep, "own", "new", 4)[0]}}}
