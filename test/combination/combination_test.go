@@ -101,6 +101,10 @@ func TestZones(t *testing.T) {
 	check(t, 1, mustComplete(t, "zones,quorum,delayed-exchange,restore,kill"))
 }
 
+func TestAttachArchive(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,attach,transactions,kill"))
+}
+
 func mustComplete(t *testing.T, names string) combination {
 	t.Helper()
 	c := complete(names)

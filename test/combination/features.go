@@ -274,6 +274,9 @@ var features = combination{ // read-only
 	{name: "recurring", apply: recurring},
 
 	{name: "zones", needs: tags{"cluster"}, set: object{"member-placement-tag": "az"}, apply: zones},
+	// The original's retention would delete attached objects, and a restore can divide its archive.
+	{name: "attach", needs: tags{"archive"}, apply: attach,
+		excludes: tags{"max-age", "stream-bytes", "topic-config", "restore", "store-outage"}},
 }
 
 // smallDisk lets a backlog of a few dozen messages raise the disk alarm.
