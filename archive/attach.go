@@ -199,6 +199,11 @@ func (n *Node) runJob(j *attachJob, name stream.Name) {
 }
 
 func (j *attachJob) run() error {
+	if !j.request.DryRun {
+		if err := j.target.n.meta.Protect(j.ctx, j.request.ID); err != nil {
+			return err
+		}
+	}
 	objects, err := j.verify()
 	if err != nil {
 		return err
@@ -260,9 +265,6 @@ func (j *attachJob) commit(objects catalog, r stream.AttachedRange) error {
 		delete(unused, d.valueKey())
 	}
 	if err := errors.Join(a.unstage(unused), j.ctx.Err()); err != nil {
-		return err
-	}
-	if err := a.n.meta.Protect(j.ctx, a.id, j.request.ID); err != nil {
 		return err
 	}
 	at := attachment{Range{j.request.Location, r.First, r.End}, j.request}

@@ -23,7 +23,7 @@
 //  6. A read returns the requested offset or an error. It never skips.
 //  7. The export passes an offset only in the commit that records its file or counts it as missed.
 //  8. A stream never writes or deletes below the prefix of an archive that it has attached. Retention only forgets
-//     those descriptors. If that archive's own stream is in the same cluster, its tombstone waits for both streams.
+//     those descriptors. If that archive's own stream is in the same cluster, its tombstone omits that prefix.
 //
 // # Goroutines and locks
 //

@@ -60,10 +60,10 @@ type Metadata interface {
 	Describe(id uint64) (Manifest, bool)
 	// Register records a location of the stream with this queue ID. It fails if the stream is deleted.
 	Register(ctx context.Context, id uint64, l Location) error
-	// Protect makes the tombstone of the archive ID source wait until the stream with this queue ID is deleted too. It
+	// Protect permanently keeps the archive ID source out of the tombstones of this cluster. It
 	// fails if the deletion of the source's objects may have begun.
-	Protect(ctx context.Context, id uint64, source string) error
-	// Tombstones returns the IDs of the deleted streams that have unprotected locations, and whether this node is
+	Protect(ctx context.Context, source string) error
+	// Tombstones returns the IDs of the deleted streams that have locations, and whether this node is
 	// the one to delete their objects.
 	Tombstones() (ids []uint64, responsible bool)
 	// ConfirmTombstone returns the locations of a deleted stream, once its deletion is certain.

@@ -92,7 +92,7 @@ func (*testStream) ReplicatesRefusals() bool                         { return fa
 func (*testStream) Describe(uint64) (Manifest, bool)                 { return Manifest{}, false }
 func (*testStream) Upgraded() bool                                   { return true }
 func (*testStream) Register(context.Context, uint64, Location) error { return nil }
-func (*testStream) Protect(context.Context, uint64, string) error    { return nil }
+func (*testStream) Protect(context.Context, string) error            { return nil }
 func (*testStream) OperatorLimit(uint64) *int64                      { return nil }
 func (*testStream) Now() time.Time                                   { return time.Now() }
 func (*testStream) AfterFunc(d time.Duration, f func()) func() bool  { return time.AfterFunc(d, f).Stop }

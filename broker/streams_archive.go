@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -24,7 +23,8 @@ const (
 	archiveParameterPrefix   = "internal_archive_"
 	archiveRecordPrefix      = archiveParameterPrefix + "stream_" // followed by the queue ID
 	archiveReadOnlyParameter = archiveParameterPrefix + "read_only"
-	archiveResumedParameter  = archiveParameterPrefix + "resumed" // an archive.Resumption
+	archiveResumedParameter  = archiveParameterPrefix + "resumed"   // an archive.Resumption
+	archiveAttachedPrefix    = archiveParameterPrefix + "attached_" // followed by an archive ID; see Protect
 )
 
 // Archives keeps the metadata of archived streams, and owns this node's archive.
@@ -43,7 +43,6 @@ type Archives struct {
 type archiveRecord struct {
 	Locations []archive.Location `json:"locations"`
 	Deleted   bool               `json:"deleted,omitempty"`
-	Attached  string             `json:"attached,omitempty"` // see archive.Metadata.Protect; empty in a tombstone
 }
 
 func archiveRecordName(id uint64) string { return archiveRecordPrefix + strconv.FormatUint(id, 10) }
@@ -65,13 +64,22 @@ func (ar *Archives) leaveTombstone(q *queueRef) []meta.Change {
 	if q.stream == nil {
 		return nil
 	}
-	switch r := ar.record(q.def.ID); {
-	case len(r.Locations) > 0:
-		return ar.putRecord(q.def.ID, archiveRecord{Locations: r.Locations, Deleted: true})
-	case r.Attached != "":
+	r := ar.record(q.def.ID)
+	if r.Deleted = true; len(r.Locations) == 0 {
+		return nil
+	}
+	r.Locations = slices.DeleteFunc(r.Locations, func(l archive.Location) bool {
+		attached := ar.meta.GlobalParameters[archiveAttachedPrefix+l.ID] != nil
+		if attached {
+			ar.opt.Logger.Warn("the objects of a deleted stream stay, because its archive was attached; delete them "+
+				"in the object store when no stream uses them", "store", l.Store, "prefix", l.Prefix())
+		}
+		return attached
+	})
+	if len(r.Locations) == 0 {
 		return ar.meta.DeleteGlobalParameter(archiveRecordName(q.def.ID))
 	}
-	return nil
+	return ar.putRecord(q.def.ID, r)
 }
 
 // abandon makes the objects of streams outlast their deletion. The disk of a removed node may
@@ -185,13 +193,10 @@ func (m archiveMetadata) recordIDs() (ids []uint64) {
 	return ids
 }
 
-// dropRecords deletes all locations and tombstones; see archive.NewResumption. mu must be held.
+// dropRecords deletes all records and tombstones; see archive.NewResumption. mu must be held.
 func (m archiveMetadata) dropRecords() (cs []meta.Change) {
 	for _, id := range m.recordIDs() {
-		if r := m.ar.record(id); r.Attached != "" {
-			cs = append(cs, m.ar.putRecord(id, archiveRecord{Attached: r.Attached})...)
-			continue
-		} else if r.Deleted {
+		if r := m.ar.record(id); r.Deleted {
 			for _, l := range r.Locations {
 				m.ar.opt.Logger.Warn("the objects of a deleted stream stay, because a copy may have added to them; "+
 					"delete them in the object store unless you need them", "store", l.Store, "prefix", l.Prefix())
@@ -294,48 +299,18 @@ func (m archiveMetadata) Register(ctx context.Context, id uint64, l archive.Loca
 	})
 }
 
-func (m archiveMetadata) Protect(ctx context.Context, id uint64, source string) error {
+// Protect ignores stores, because two names may refer to one bucket.
+func (m archiveMetadata) Protect(ctx context.Context, source string) error {
+	isSource := func(l archive.Location) bool { return l.ID == source }
 	return m.ar.updates.administer(ctx, func() ([]meta.Change, error) {
-		if !m.exists(id) {
-			return nil, stream.ErrDeleted
-		}
-		for _, deleted := range m.dueTombstones() {
-			if m.ar.record(deleted).hasAny(map[string]bool{source: true}) {
+		for _, id := range m.recordIDs() {
+			if r := m.ar.record(id); r.Deleted && slices.ContainsFunc(r.Locations, isSource) {
 				return nil, errors.New("the archive's stream was deleted, so this cluster is deleting its objects; " +
 					"to keep them, copy them below another ID, and attach that ID")
 			}
 		}
-		r := m.ar.record(id)
-		r.Attached = source
-		return m.ar.putRecord(id, r), nil
-	})
-}
-
-// hasAny ignores stores, because two names may refer to one bucket.
-func (r archiveRecord) hasAny(ids map[string]bool) bool {
-	return slices.ContainsFunc(r.Locations, func(l archive.Location) bool { return ids[l.ID] })
-}
-
-// attachedIDs returns the archive IDs that streams have attached. It runs once per tombstone, so it parses only the
-// records that can have one. mu must be held.
-func (m archiveMetadata) attachedIDs() map[string]bool {
-	ids := map[string]bool{}
-	for name, p := range m.ar.meta.GlobalParameters {
-		if strings.HasPrefix(name, archiveRecordPrefix) && bytes.Contains(p.Value, []byte(`"attached"`)) {
-			var r archiveRecord
-			_ = json.Unmarshal(p.Value, &r) // only putRecord writes it
-			ids[r.Attached] = true
-		}
-	}
-	return ids
-}
-
-// dueTombstones returns the deleted streams whose archives no stream has attached. mu must be held.
-func (m archiveMetadata) dueTombstones() []uint64 {
-	attached := m.attachedIDs()
-	return slices.DeleteFunc(m.recordIDs(), func(id uint64) bool {
-		r := m.ar.record(id)
-		return !r.Deleted || r.hasAny(attached)
+		mark := &meta.GlobalParameter{Name: archiveAttachedPrefix + source, Value: mustJSON(true)}
+		return m.ar.meta.PutGlobalParameter(mark), nil
 	})
 }
 
@@ -343,14 +318,14 @@ func (m archiveMetadata) Tombstones() (ids []uint64, responsible bool) {
 	responsible, _ = m.ar.nodes.MetadataRole()
 	m.ar.mu.RLock()
 	defer m.ar.mu.RUnlock()
-	return m.dueTombstones(), responsible
+	return slices.DeleteFunc(m.recordIDs(), func(id uint64) bool { return !m.ar.record(id).Deleted }), responsible
 }
 
 // ConfirmTombstone commits the tombstone again. Until then, the deletion could be rolled back.
 func (m archiveMetadata) ConfirmTombstone(ctx context.Context, id uint64) ([]archive.Location, error) {
 	return administerResult(ctx, m.ar.updates, func() ([]meta.Change, []archive.Location, error) {
 		r := m.ar.record(id)
-		if !r.Deleted || r.hasAny(m.attachedIDs()) {
+		if !r.Deleted {
 			return nil, nil, errors.New("the deletion of the stream was rolled back")
 		}
 		return m.ar.putRecord(id, r), r.Locations, nil

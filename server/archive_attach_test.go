@@ -145,7 +145,7 @@ func TestAttachedArchiveOutlastsItsStream(t *testing.T) {
 			n.expect("the objects stay", len(n.store.Objects("streams/")) == source.Objects)
 			remove("t")
 			n.wait(time.Hour)
-			n.expect("the objects go with their last stream", len(n.store.Objects("streams/")) == 0)
+			n.expect("only an operator deletes them", len(n.store.Objects("streams/")) == source.Objects)
 		})
 	}
 }
