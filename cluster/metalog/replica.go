@@ -52,8 +52,8 @@ var ErrStopped = errors.New("the local replica of the metadata Raft group has st
 
 // errDiverged is not ErrStopped, after which the node would discard what may be the newest data of its cluster.
 var errDiverged = errors.New("the cluster has continued without metadata changes that this node has committed; " +
-	"restore all snapshots again and start the newest first, or give up this node's data with forget_cluster_node " +
-	"and reset")
+	"do not restart this node; restore all snapshots again and start the newest first, or give up this node's data " +
+	"with forget_cluster_node and reset")
 
 // contradicts reports whether a leader's message differs from the committed entries, as it can after force_boot. Raft
 // never compares these: it would acknowledge entries that the leader lacks, and the two would never agree again.
