@@ -237,7 +237,8 @@ func (c *conn) nodes() (list []node) {
 func (c *conn) brokers(reachable []node) []node {
 	members, list := c.srv.opt.Broker.Nodes.List(), slices.Clone(reachable)
 	// A zone can have most of the nodes, but only one voter.
-	if 2*len(reachable) > len(members) && c.srv.opt.Broker.Nodes.HasMetadataQuorum() || c.srv.opt.LastNodeAddress == nil {
+	inMajority := 2*len(reachable) > len(members) && c.srv.opt.Broker.Nodes.HasMetadataQuorum()
+	if inMajority || c.srv.opt.LastNodeAddress == nil {
 		return list
 	}
 	for _, m := range members {

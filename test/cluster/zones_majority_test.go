@@ -21,7 +21,8 @@ func TestZoneWithoutQuorumListsAllKafkaBrokers(t *testing.T) {
 		c.kill('b')
 		c.kill('c')
 		time.Sleep(5 * time.Second)
-		response, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), newKafkaClient(t, seeds[:1]).SeedBrokers()[0])
+		first := newKafkaClient(t, seeds[:1]).SeedBrokers()[0]
+		response, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), first)
 		if err != nil || len(response.Brokers) != len(seeds) {
 			t.Fatalf("got %+v, %v", response, err)
 		}
