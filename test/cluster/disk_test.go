@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -23,10 +24,18 @@ import (
 func (n *node) snapshotDataDir() string {
 	n.t.Helper()
 	to := n.t.TempDir()
-	if err := os.CopyFS(to+"/copy", os.DirFS(n.Dir())); err != nil {
+	if err := os.CopyFS(to+"/copy", withoutSockets{os.DirFS(n.Dir())}); err != nil {
 		n.t.Fatal(err)
 	}
 	return to + "/copy"
+}
+
+// withoutSockets hides the control socket of a frozen node, which os.CopyFS would refuse.
+type withoutSockets struct{ fs.FS }
+
+func (w withoutSockets) ReadDir(name string) ([]fs.DirEntry, error) {
+	entries, err := fs.ReadDir(w.FS, name)
+	return slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Type() == fs.ModeSocket }), err
 }
 
 // restoreDataDir replaces the node's data directory with a copy from snapshotDataDir.

@@ -289,7 +289,7 @@ func TestRestartsBeforeNewestMetadata(t *testing.T) {
 func testRestartsBeforeNewestMetadata(t *testing.T) {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
-	nodes[0].open().Declare("first", true, nil) // its fsync also stores the commit of the last promotion
+	nodes[0].open().Declare("first", true, nil)
 	time.Sleep(time.Second)
 	var snapshots []string
 	for _, n := range nodes[:2] {
