@@ -163,7 +163,13 @@ func (n *Node) Attachment(ctx context.Context, id uint64, name stream.Name, canc
 }
 
 func (n *Node) runJob(j *attachJob, name stream.Name) {
-	err := hold(j.ctx, n.buckets[j.request.Store].attachers, j.run)
+	var err error
+	if !j.request.DryRun { // before the job waits for its turn
+		err = n.meta.Protect(j.ctx, j.request.ID)
+	}
+	if err == nil {
+		err = hold(j.ctx, n.buckets[j.request.Store].attachers, j.run)
+	}
 	status := j.report(func(s *AttachStatus) {
 		switch {
 		case err == nil:
@@ -199,11 +205,6 @@ func (n *Node) runJob(j *attachJob, name stream.Name) {
 }
 
 func (j *attachJob) run() error {
-	if !j.request.DryRun {
-		if err := j.target.n.meta.Protect(j.ctx, j.request.ID); err != nil {
-			return err
-		}
-	}
 	objects, err := j.verify()
 	if err != nil {
 		return err

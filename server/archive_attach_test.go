@@ -149,3 +149,25 @@ func TestAttachedArchiveOutlastsItsStream(t *testing.T) {
 		})
 	}
 }
+
+func TestWaitingJobProtectsItsArchive(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.write(20)
+		source := n.listArchives()[0]
+		n.store.SetFault(archivetest.Hang)
+		var result func() archive.AttachStatus
+		other := strings.Repeat("0", len(source.ID))
+		for i, id := range []string{other, other, other, other, source.ID} { // four jobs run at a time
+			name := strings.Repeat("t", i+1)
+			n.declare(n.session(), name, message.Field{Name: "x-queue-type", Value: "stream"})
+			result = n.attach(name, id, 0)
+			n.wait(time.Second)
+		}
+		deleted := make(chan error, 1)
+		n.session().DeleteQueue(&broker.QueueDelete{Queue: "s"}, func(_ int, err error) { deleted <- err })
+		n.must(<-deleted)
+		n.store.SetFault(archivetest.None)
+		n.expect("the job succeeds", result().End == source.End)
+		n.expect("the objects stay", len(n.store.Objects("streams/")) == source.Objects)
+	})
+}
