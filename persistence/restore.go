@@ -49,7 +49,7 @@ const RestoredFile = "restored"
 
 // Restore creates a data directory from a backup. dir must be missing, be empty, or hold an interrupted restore.
 // Restore installs nothing until it has read from to its end and verified the files, and after an error it removes
-// what it has created. It returns a *BackupError if the backup is invalid. The directory gets a RestoredFile.
+// its new files. It returns a *BackupError if the backup is invalid. The directory gets a RestoredFile.
 func Restore(dir string, from io.Reader) error {
 	return RestoreEdited(dir, from, func(string) error { return nil })
 }
