@@ -61,6 +61,8 @@ type Options struct {
 	Applied         uint64 // index of the last change that StateMachine already contains
 	SnapshotEntries uint64 // applied entries between snapshots; 0 means 10,000
 	Logger          *slog.Logger
+	// Forced is set if Storage may lack entries that this node has acknowledged.
+	Forced bool
 	// LagsWithoutLease makes the node count as lagging while HasLease is false.
 	LagsWithoutLease bool
 	// Zones has the zones of the members by Raft ID, until SetZones replaces it. It may be nil.
@@ -141,6 +143,11 @@ func Open(o Options) (*Group, error) {
 	}
 	if err := g.restoreSnapshot(); err != nil {
 		return nil, err
+	}
+	if o.Forced {
+		if err := g.force(o.Applied); err != nil {
+			return nil, err
+		}
 	}
 	if err := g.start(o.ID, o.Logger); err != nil {
 		return nil, err
@@ -409,6 +416,7 @@ func (g *Group) deliverResponses(responses []*pb.Message) {
 func (g *Group) apply(raw *pb.Entry) {
 	index := raw.GetIndex()
 	g.applied, g.appliedTerm = index, raw.GetTerm()
+	g.noteCommitted(index, raw.GetTerm())
 	if raw.GetType() != pb.EntryNormal {
 		g.applyConfChange(raw)
 		return

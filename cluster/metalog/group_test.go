@@ -2,7 +2,9 @@ package metalog_test
 
 import (
 	"errors"
+	"fmt"
 	"log/slog"
+	"math/rand/v2"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -603,4 +605,74 @@ func TestMembershipSurvivesPowerCut(t *testing.T) {
 			}
 		}
 	})
+}
+
+// Nodes 1 and 2 continue from old disks. However far they get, node 3 stops if it has newer changes, and only then.
+func TestLateNodeAfterForcedStart(t *testing.T) {
+	for _, newer := range []int{0, 5} {
+		for _, later := range []int{1, 30} {
+			for _, snapshotEntries := range []uint64{4, 1000} {
+				t.Run(fmt.Sprint(newer, later, snapshotEntries), func(t *testing.T) {
+					withReliableWorld(t, 3, func(t *testing.T, w *world) {
+						w.snapshotEntries = snapshotEntries
+						testLateNode(t, w, newer, later)
+					})
+				})
+			}
+		}
+	}
+}
+
+func testLateNode(t *testing.T, w *world, newer, later int) {
+	commit := func(count int) {
+		time.Sleep(20 * time.Second)
+		for range count {
+			if _, err := w.leader().commitChange(); err != nil {
+				t.Error(err)
+			}
+		}
+		time.Sleep(time.Second)
+	}
+	// stop returns a function that starts the nodes from copies of their current disks.
+	stop := func(nodes ...*node) (start func()) {
+		var starts []func()
+		for _, n := range nodes {
+			disk := n.process.Load().powerCut()
+			starts = append(starts, func() { n.boot(disk.Crash(rand.New(rand.NewPCG(1, 1))), nil) })
+		}
+		return func() {
+			for _, f := range starts {
+				f()
+			}
+			w.heal()
+		}
+	}
+	commit(2)
+	startOld, startLate := stop(w.nodes[:2]...), stop(w.nodes[2])
+	if newer > 0 {
+		startOld()
+		startLate()
+		commit(newer)
+		stop(w.nodes[:2]...)
+		startLate = stop(w.nodes[2])
+	}
+	w.forced = true
+	startOld()
+	commit(later)
+	for _, w.forced = range []bool{true, false} {
+		stop(w.nodes[:2]...)()
+		commit(later)
+	}
+	for _, w.forced = range []bool{true, false} {
+		startLate()
+		commit(0)
+		p := w.processOf(3)
+		startLate = stop(w.nodes[2])
+		if got := len(p.committed); (p.failed != nil) != (newer > 0) || newer == 0 && got != 2+3*later {
+			t.Errorf("the late node has %d changes and the error %v", got, p.failed)
+		}
+	}
+	if newer > 0 && len(w.violations) == 2 { // the expected failures
+		w.violations = nil
+	}
 }

@@ -121,12 +121,7 @@ func (g *Group) Handle(from uint64, kind byte, body []byte) error {
 		if !ok || m.GetFrom() != from || m.GetTo() != g.opt.ID {
 			return errMalformed
 		}
-		f = func() {
-			if g.err == nil && g.contradicts(m) {
-				g.err = errDiverged
-			}
-			g.step(m)
-		}
+		f = func() { g.receive(m) }
 	case KindStatus:
 		s, err := parsePeerStatus(body)
 		if err != nil {
@@ -258,6 +253,7 @@ func (g *Group) send(m *pb.Message) {
 	send := framing.SendUrgent
 	if m.GetType() == pb.MsgSnap {
 		send = Sender.Send
+		g.addForks(m)
 	}
 	if p == nil || p.sender == nil || send(p.sender, KindRaft, func(dst []byte) []byte {
 		b, err := proto.MarshalOptions{}.MarshalAppend(dst, m)

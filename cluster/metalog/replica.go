@@ -1,11 +1,9 @@
 package metalog
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
@@ -42,6 +40,9 @@ type replica struct {
 	snapshotConfStale bool
 	err               error // why the replica has stopped; nil while it runs
 
+	forks        []entryID // oldest first; see diverged.go
+	forcedCommit uint64    // what the state machine had applied at a forced start
+
 	unsynced      [][]*pb.Message // responses that wait for an fsync, per append, oldest first
 	syncWaitStart time.Time       // since when the replica has waited without an fsync completing
 }
@@ -49,31 +50,6 @@ type replica struct {
 // ErrStopped means that Raft panicked on its input, as it does when the storage has lost data. The
 // replica must be replaced.
 var ErrStopped = errors.New("the local replica of the metadata Raft group has stopped")
-
-// errDiverged is not ErrStopped, after which the node would discard what may be the newest data of its cluster.
-var errDiverged = errors.New("the cluster has continued without metadata changes that this node has committed; " +
-	"do not restart this node; restore all snapshots again and start the newest first, or give up this node's data " +
-	"with forget_cluster_node and reset")
-
-// contradicts reports whether a leader's message differs from the committed entries, as it can after force_boot. Raft
-// never compares these: it would acknowledge entries that the leader lacks, and the two would never agree again.
-func (r *replica) contradicts(m *pb.Message) bool {
-	if m.GetType() != pb.MsgApp || m.GetTerm() < r.hardState.GetTerm() {
-		return false
-	}
-	last, _ := r.log.LastIndex()
-	commit := min(r.hardState.GetCommit(), last)
-	return slices.ContainsFunc(m.GetEntries(), func(e *pb.Entry) bool {
-		if e.GetIndex() > commit {
-			return false
-		}
-		if own, err := r.log.Entries(e.GetIndex(), e.GetIndex()+1, 0); err == nil {
-			return own[0].GetTerm() != e.GetTerm() || !bytes.Equal(own[0].GetData(), e.GetData())
-		}
-		term, err := r.log.Term(commit) // the entry is compacted, but terms never decrease along a log
-		return err == nil && e.GetTerm() > term
-	})
-}
 
 // fail stops the replica if err, the result of a write, is not nil.
 func (r *replica) fail(err error) {
@@ -134,6 +110,7 @@ func (r *replica) updateMemoryLog(m *pb.Message) error {
 		if err := r.log.ApplySnapshot(s); err != nil {
 			return err
 		}
+		r.noteForks(m)
 		r.snapshotIndex, r.snapshotBytes, r.logBytes = s.GetMetadata().GetIndex(), len(s.GetData()), 0
 	}
 	for _, e := range m.GetEntries() {
@@ -213,6 +190,7 @@ func (r *replica) mustSync(m *pb.Message) bool {
 // is not nil, it is called when all writes so far are durable, even if m is empty.
 func (r *replica) persist(m *pb.Message, synced func(error)) {
 	m = &pb.Message{Term: m.Term, Vote: m.Vote, Commit: m.Commit, Entries: m.Entries, Snapshot: m.Snapshot}
+	r.addForks(m)
 	var b []byte
 	r.guard(func() {
 		err := r.updateMemoryLog(m)
@@ -248,6 +226,7 @@ func (r *replica) compact(entries uint64, data func() []byte, synced func(error)
 		}
 		last, _ := r.log.LastIndex()
 		m := &pb.Message{Term: r.hardState.Term, Vote: r.hardState.Vote, Commit: r.hardState.Commit, Snapshot: s}
+		r.addForks(m)
 		r.snapshotIndex, r.logBytes, r.snapshotConfStale = r.applied, 0, false
 		if last > r.applied {
 			if m.Entries, err = r.log.Entries(r.applied+1, last+1, 1<<62); err != nil {

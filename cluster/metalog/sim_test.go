@@ -30,6 +30,7 @@ type world struct {
 	maxDiskDelay time.Duration // of a write, apart from rare stalls
 
 	snapshotEntries uint64 // see Options.SnapshotEntries
+	forced          bool   // see Options.Forced
 
 	mu         sync.Mutex // guards the fields below
 	rng        *rand.Rand
@@ -238,7 +239,7 @@ func (n *node) boot(fs *persistence.MemoryFS, before *process) {
 	p.disk = &slowDisk{p.wal, n.w, make(chan func(), 1<<16), make(chan struct{})}
 	go p.disk.run()
 	p.group, err = metalog.Open(metalog.Options{ID: n.id, Bootstrap: n.id == 1, Storage: p.disk,
-		StateMachine: p, Applied: applied, SnapshotEntries: n.w.snapshotEntries,
+		StateMachine: p, Applied: applied, SnapshotEntries: n.w.snapshotEntries, Forced: n.w.forced,
 		Logger: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		n.w.violationf("node %d: %v", n.id, err)
