@@ -43,6 +43,7 @@ func (n *Node) startHTTPServer() {
 	n.mux.HandleFunc("POST "+recoveryPath, n.handleRecovery)
 	n.mux.HandleFunc("POST "+meetPath, n.meeting.handleMeet)
 	n.mux.HandleFunc("POST "+copiesPath, n.restored.handleCopies)
+	n.mux.HandleFunc("POST "+verifyPath, n.restored.handleVerify)
 	n.mux.HandleFunc("POST "+lossesPath, n.handleLosses)
 	n.httpServer = newHTTPServer(n.mux)
 	n.tasks.Go(func() { _ = n.httpServer.Serve(n.transport.HTTP()) }) // ends at Close

@@ -26,8 +26,12 @@ import (
 const (
 	// copiesPath is the endpoint that lists the copies which a restored node has found.
 	copiesPath = "/copies"
+	// verifyPath is the endpoint that reads one copy, and returns its quorum.Condition.
+	verifyPath = "/copies/verify"
 	// copiesPerPage keeps a response below maxResponseBytes.
 	copiesPerPage = 1000
+
+	notRestored = "the node is still starting, or was not restored"
 )
 
 // restoredQueues compares the copies of all members.
@@ -59,10 +63,52 @@ func (rq *restoredQueues) handleCopies(w http.ResponseWriter, r *http.Request) {
 	all := rq.own.Load()
 	from, err := strconv.Atoi(r.URL.Query().Get("from"))
 	if all == nil || err != nil || from < 0 || from > len(*all) || n.checkSameCluster(r) != nil {
-		http.Error(w, "the node is still starting, or was not restored", http.StatusServiceUnavailable)
+		http.Error(w, notRestored, http.StatusServiceUnavailable)
 		return
 	}
 	_ = json.NewEncoder(w).Encode((*all)[from:min(from+copiesPerPage, len(*all))]) // after an error the caller retries
+}
+
+func (rq *restoredQueues) handleVerify(w http.ResponseWriter, r *http.Request) {
+	id, err := strconv.ParseUint(r.URL.Query().Get("queue"), 10, 64)
+	if rq.own.Load() == nil || err != nil || rq.node.checkSameCluster(r) != nil {
+		http.Error(w, notRestored, http.StatusServiceUnavailable)
+		return
+	}
+	if found := rq.node.replicas.VerifyCopy(r.Context(), id); r.Context().Err() == nil {
+		_ = json.NewEncoder(w).Encode(found) // after an error the caller retries
+	}
+}
+
+// healthiest returns the first copy in the best condition. The others are about to be discarded, so a later read could
+// not fall back on them.
+func (rq *restoredQueues) healthiest(ctx context.Context, copies []quorum.Copy) (quorum.Copy, error) {
+	n := rq.node
+	if len(copies) == 1 {
+		return copies[0], nil
+	}
+	best, condition := copies[0], quorum.Unusable
+	for _, c := range copies {
+		var found quorum.Condition
+		err := n.awaitRestored(ctx, func() (err error) {
+			for _, p := range n.Peers() {
+				if p.ID == c.Node { // without a timeout, because the copy may be large
+					found, err = callMember[quorum.Condition](ctx, n.transport, p.Address,
+						fmt.Sprint(verifyPath, n.self.query(), "&queue=", c.Queue))
+					return err
+				}
+			}
+			found = n.replicas.VerifyCopy(ctx, c.Queue)
+			return ctx.Err()
+		})
+		if found == quorum.Intact || err != nil {
+			return c, err
+		}
+		if found > condition {
+			best, condition = c, found
+		}
+	}
+	return best, nil
 }
 
 // queryCopies returns the copies of all members, by queue ID.
@@ -101,9 +147,13 @@ func (rq *restoredQueues) adoptCopies(ctx context.Context, b *broker.Broker) err
 	}
 	var cs []meta.Change
 	for _, q := range stored.definitions.Queues {
-		newest, ok := copyToAdopt(q, copies[q.ID])
-		if !ok {
+		candidates := copiesToAdopt(q, copies[q.ID])
+		if len(candidates) == 0 {
 			continue
+		}
+		newest, err := rq.healthiest(ctx, candidates)
+		if err != nil {
+			return err
 		}
 		cs = append(cs, stored.definitions.ReplicateQueue(q, replicasAround(q, newest))...)
 		n.opt.Logger.Warn("the backups disagree on the replicas of a queue; it continues from its newest copy, "+
@@ -123,11 +173,11 @@ func storeChanges(cs []meta.Change) (all []persistence.Change) {
 	return all
 }
 
-// copyToAdopt returns the copy from which q must be rebuilt. It returns false if an election finds the newest copy, or
-// if all copies are damaged.
-func copyToAdopt(q *meta.Queue, copies []quorum.Copy) (_ quorum.Copy, ok bool) {
+// copiesToAdopt returns the copies from which q can be rebuilt: the newest, in order of preference.
+// It returns none if an election finds the newest copy, or if all copies are damaged.
+func copiesToAdopt(q *meta.Queue, copies []quorum.Copy) []quorum.Copy {
 	if q.Unreplicated() {
-		return quorum.Copy{}, false
+		return nil
 	}
 	var ids []uint64
 	for _, r := range q.Replicas {
@@ -135,20 +185,24 @@ func copyToAdopt(q *meta.Queue, copies []quorum.Copy) (_ quorum.Copy, ok bool) {
 			ids = append(ids, r.ID)
 		}
 		if len(copies) == 0 && r.Added && !r.Lost { // all replicas would wait for a snapshot
-			return quorum.Copy{Node: r.Node, Replica: r.ID}, true
+			return []quorum.Copy{{Node: r.Node, Replica: r.ID}}
 		}
 	}
 	slices.Sort(ids)
 	copies = slices.DeleteFunc(slices.Clone(copies), func(c quorum.Copy) bool { return c.Damaged })
 	disagrees := func(c quorum.Copy) bool { return !slices.Contains(ids, c.Replica) || !slices.Equal(c.Voters, ids) }
 	if !slices.ContainsFunc(copies, disagrees) {
-		return quorum.Copy{}, false
+		return nil
 	}
-	return slices.MinFunc(copies, func(x, y quorum.Copy) int { // in Raft's order, the newest log has every commit
+	slices.SortFunc(copies, func(x, y quorum.Copy) int { // in Raft's order, the newest log has every commit
 		return cmp.Or(cmp.Compare(y.Term, x.Term), cmp.Compare(y.Index, x.Index), trueFirst(!x.Mixed, !y.Mixed),
 			trueFirst(slices.Contains(ids, x.Replica), slices.Contains(ids, y.Replica)),
 			trueFirst(x.Node == q.Host(), y.Node == q.Host()), cmp.Compare(x.Node, y.Node))
-	}), true
+	})
+	newest := copies[0]
+	return slices.DeleteFunc(copies, func(c quorum.Copy) bool {
+		return c.Term != newest.Term || c.Index != newest.Index || c.Mixed != newest.Mixed
+	})
 }
 
 // replicasAround returns the replica list in which only c is not lost. It keeps the number of replicas, unless c is

@@ -40,7 +40,7 @@ func TestRestoreMemberKeepsLinkOrigin(t *testing.T) {
 	}
 }
 
-// TestRestoredOnlyMemberSkipsDiscovery restores a member that meets nobody. Discovery would wait for a full cluster.
+// TestRestoredOnlyMemberSkipsDiscovery restores a member without peers. Discovery would wait for a full cluster.
 func TestRestoredOnlyMemberSkipsDiscovery(t *testing.T) {
 	o := Options{DataDir: t.TempDir(), Cluster: Cluster{Listen: "127.0.0.1:0", Secret: []byte("s")}}
 	s, err := Start(t.Context(), o)

@@ -1,9 +1,12 @@
 package quorum
 
 import (
+	"cmp"
+	"context"
 	"maps"
 	"slices"
 
+	"github.com/leveretmq/leveret/stream"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 )
@@ -50,6 +53,86 @@ func (n *Node) Copies() (all []Copy) {
 		r.mu.Unlock()
 	}
 	return all
+}
+
+// Condition is the result of VerifyCopy. A higher one is better.
+type Condition int
+
+// Conditions of a copy.
+const (
+	Unusable Condition = iota // the replica cannot start
+	Corrupt                   // some messages are unreadable
+	Intact
+)
+
+// VerifyCopy reads all messages of one of the Copies, unless ctx ends. It must precede FinishRestore.
+func (n *Node) VerifyCopy(ctx context.Context, id uint64) Condition {
+	r := n.replica(id)
+	if r == nil {
+		return Unusable
+	}
+	err := r.readAll(ctx)
+	if err == nil {
+		return Intact
+	}
+	n.opts.Logger.Warn("cannot read all messages of a restored queue replica", "queue", id, "err", err)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.stopErr != nil {
+		return Unusable
+	}
+	return Corrupt
+}
+
+func (r *replica) readAll(ctx context.Context) error {
+	r.lifecycleMu.Lock()
+	defer r.lifecycleMu.Unlock()
+	r.mu.Lock()
+	ranges, applied, err := r.state.ranges(), r.applied, r.stopErr
+	r.mu.Unlock()
+	if err != nil {
+		return err
+	}
+	var buf []byte
+	for _, s := range ranges {
+		for seq := s.from; seq <= s.to; seq++ {
+			if buf, err = r.appendMessage(seq, applied, buf[:0]); err != nil || ctx.Err() != nil {
+				return cmp.Or(err, ctx.Err())
+			}
+		}
+	}
+	if r.stream == nil {
+		return nil
+	}
+	return r.stream.verifyFiles(ctx, ranges)
+}
+
+// verifyFiles reads the segment files of a replica that has not started. They must reach the records that are still in
+// the message store. r.lifecycleMu must be held.
+func (s *streamReplica) verifyFiles(ctx context.Context, unflushed []seqRange) error {
+	r := s.r
+	r.mu.Lock()
+	end := r.state.nextSeq - 1
+	store, err := s.openFiles(max(1, len(r.conf.GetVoters())))
+	if err != nil { // as at the start, which must not open the files a second time
+		r.fail(err)
+		r.mu.Unlock()
+		return err
+	}
+	start, known := s.recoveredStart(store)
+	r.mu.Unlock()
+	if len(unflushed) > 0 {
+		end = min(end, unflushed[0].from-1)
+	}
+	files := store.Status()
+	if end > start && (files.Flushed < end || known && files.LocalStart > start) {
+		return stream.ErrGap
+	}
+	var buf []byte
+	for offset := start; offset < files.Flushed && err == nil && ctx.Err() == nil; {
+		offset, _, err = store.Verify(offset, files.Flushed, false, &buf)
+	}
+	return cmp.Or(err, ctx.Err())
 }
 
 // FinishRestore reports that the node has current definitions after MarkRestored, and starts the replicas if they were

@@ -59,7 +59,7 @@ func (s *streamReplica) open() {
 		panic(fmt.Errorf("open the segment files of stream %q: %w", s.name.Stream, err))
 	}
 	s.store.SetLimits(s.limits)
-	start, known := s.recoveredStart()
+	start, known := s.recoveredStart(s.store)
 	s.refill()
 	if r.needsOrigin { // the message store may have no trace of the messages in the files
 		r.state.nextSeq = s.store.Status().End + 1
@@ -105,7 +105,7 @@ func (s *streamReplica) deleteStore(pos uint64) {
 
 // recoveredStart trims the Store to the applied start offset. It returns the highest start offset in
 // the Raft log: the stored commit index may lag behind a start offset that was already applied.
-func (s *streamReplica) recoveredStart() (start uint64, known bool) {
+func (s *streamReplica) recoveredStart(store *stream.Store) (start uint64, known bool) {
 	start, known = s.copiedStart, s.copiedStart > 0
 	clean := uint64(0)
 	note := func(attr []byte) {
@@ -118,15 +118,15 @@ func (s *streamReplica) recoveredStart() (start uint64, known bool) {
 	for seq := range s.r.state.streamState {
 		note(s.r.state.attr(seq))
 	}
-	s.store.Trim(start)
+	store.Trim(start)
 	for _, e := range s.r.unapplied() {
 		if len(encodeChange(e)) == 0 {
 			_, _ = eachOp(e.GetData(), func(o *op) { note(o.attr) }) // resume has encoded the entry itself
 		}
 	}
 	// Only retention deletes the last compacted file, and with it the proof that applyClean needs.
-	if s.store.Status().Segments == 0 {
-		s.store.Trim(min(start, clean))
+	if store.Status().Segments == 0 {
+		store.Trim(min(start, clean))
 	}
 	return start, known
 }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"fmt"
 	"math/rand/v2"
 	"path/filepath"
@@ -124,6 +125,29 @@ func testRestoreAroundReplicaChanges(t *testing.T, late int) {
 		}
 	}
 	consumeRange(old, "declared", 5)
+}
+
+// TestRestoreAdoptsAnIntactCopy corrupts the first choice of two equally new copies.
+func TestRestoreAdoptsAnIntactCopy(t *testing.T) { testcluster.Run(t, testRestoreAdoptsAnIntactCopy) }
+
+func testRestoreAdoptsAnIntactCopy(t *testing.T) {
+	nodes := startCluster(t, 3)
+	n := nodes[1]
+	n.open().Declare("s", true, streamWithReplicas(3))
+	backUpIdle(t, nodes)
+	n.mustRun("streams", "delete_replica s "+nodes[2].name(2))
+	publishRange(n, "s", 0, 30)
+	for _, size := range []int{5 << 20, 1} { // after these, the first messages are only in the segment files
+		n.open().Publish("s", amqp.Persistent, strings.Repeat("x", size))
+		time.Sleep(2 * time.Second)
+	}
+	n.backUp()
+	nodes[0].backUp()
+	restoreForced(nodes...)
+	file := n.segmentFiles()[0]
+	n.writeAt(file, bytes.Index(n.readUsedBytes(file), []byte("m17")), []byte("bad"))
+	launchCluster(t, nodes)
+	n.readFromFirstOffset("s").readTo(30)
 }
 
 // TestRestoreDuringReplicaChanges backs up the nodes one after another while queues are in all phases of a change.
@@ -314,7 +338,14 @@ func testRestartsBeforeNewestMetadata(t *testing.T) {
 	nodes[2].Launch()
 	nodes[2].awaitLogged("start the newest first")
 	nodes[2].AwaitEnd()
-	nodes[0].open().Declare("later", true, nil)
+	nodes[0].Kill()
+	nodes[1].Kill()
+	launchCluster(t, nodes[:2])
+	for i := range 50 {
+		nodes[0].open().Declare(fmt.Sprint("later", i), true, nil)
+	}
+	nodes[2].Launch()
+	nodes[2].AwaitEnd()
 	loseDisks(nodes[:2]...)
 	nodes[2].runCtl("force_boot --alone")
 	nodes[2].Start()
