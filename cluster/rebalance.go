@@ -68,11 +68,12 @@ type rebalancer struct {
 	stable     atomic.Bool // the gate was open at the last check
 }
 
-// layout is the input of the planner. It omits the queues that have no leader.
+// layout is the input of the planner.
 type layout struct {
 	nodes         []balance.Node
 	queues        []balance.Queue
-	reconfiguring bool // a replica is being replaced or removed
+	leaderless    []balance.Queue // with any replica as Leader; they cannot change now
+	reconfiguring bool            // a replica is being replaced or removed
 	nodeNames     map[uint64]string
 	queueNames    map[uint64]meta.Name // only of the queues that have zones
 }
@@ -168,7 +169,7 @@ func (r *rebalancer) advance(ctx context.Context) (more bool) {
 		return false
 	}
 	q := &queues[slices.IndexFunc(queues, func(q balance.Queue) bool { return q.ID == step.Queue })]
-	if err := r.requestStep(ctx, q.Leader, newStepRequest(step, headroom)); err != nil {
+	if _, err := r.carryOut(ctx, step, q, nodes, headroom); err != nil {
 		failed := r.skipped
 		if step.Repair {
 			failed = r.unrepaired
@@ -182,6 +183,26 @@ func (r *rebalancer) advance(ctx context.Context) (more bool) {
 		q.Leader = step.To
 	}
 	return true
+}
+
+// carryOut requests a step, and returns the one that it has tried last. Only the leader knows the size of its queue, so
+// a repair that fails is tried again with a node that has more disk space. It may be called from any goroutine.
+func (r *rebalancer) carryOut(
+	ctx context.Context, step balance.Step, q *balance.Queue, nodes []balance.Node, headroom map[uint64]int64,
+) (balance.Step, error) {
+	err, failed := r.requestStep(ctx, q.Leader, newStepRequest(step, headroom)), step.To
+	if err == nil || !step.Repair {
+		return step, err
+	}
+	for _, n := range nodes {
+		if headroom[n.ID] > headroom[step.To] && q.IsRepairedBy(step.From, n) {
+			step.To = n.ID
+		}
+	}
+	if step.To == failed {
+		return step, err
+	}
+	return step, r.requestStep(ctx, q.Leader, newStepRequest(step, headroom))
 }
 
 // plan returns the next step. Reading the layout is far more expensive than planning, so a large cluster
@@ -241,9 +262,14 @@ func readLayout(n *Node) layout {
 			continue
 		}
 		all.reconfiguring = all.reconfiguring || l.Reconfiguring
-		if leader, ok := n.replicas.Leader(l.ID); ok {
-			all.queues = append(all.queues, balance.Queue{ID: l.ID, Leader: leader, Replicas: l.Nodes,
-				Pinned: l.Pinned, Frozen: l.Reconfiguring, Hidden: l.Hidden, Zones: l.Zones})
+		q := balance.Queue{ID: l.ID, Replicas: l.Nodes, Pinned: l.Pinned, Frozen: l.Reconfiguring, Hidden: l.Hidden,
+			Zones: l.Zones}
+		var ok bool
+		if q.Leader, ok = n.replicas.Leader(l.ID); ok {
+			all.queues = append(all.queues, q)
+		} else if len(l.Nodes) > 0 {
+			q.Leader = l.Nodes[0]
+			all.leaderless = append(all.leaderless, q)
 		}
 	}
 	return all

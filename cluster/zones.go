@@ -113,7 +113,7 @@ func addReplicas(z meta.Zones, members, candidates []uint64, size int, load map[
 // replaced or removed now. The plan omits the queue of such a replica.
 func (n *Node) PlanSpread() (moves []broker.ReplicaMove, moving bool) {
 	all := readLayout(n)
-	for step := range balance.Repairs(all.nodes, all.queues) {
+	for step := range balance.Repairs(all.nodes, append(all.queues, all.leaderless...)) {
 		moves = append(moves, all.describe(step))
 	}
 	return moves, all.reconfiguring
@@ -132,7 +132,10 @@ func (n *Node) SpreadQueue(ctx context.Context, name meta.Name) (*broker.Replica
 	if !ok {
 		return nil, fmt.Errorf("%w; run `leveret doctor`", broker.ErrUnhealthy)
 	}
-	var leader uint64
+	if slices.ContainsFunc(all.leaderless, func(q balance.Queue) bool { return all.queueNames[q.ID] == name }) {
+		return nil, errors.New("the queue has no leader; run `leveret doctor`")
+	}
+	var wanted *balance.Queue
 	for i := range all.queues {
 		switch q := &all.queues[i]; {
 		case all.queueNames[q.ID] != name:
@@ -140,11 +143,12 @@ func (n *Node) SpreadQueue(ctx context.Context, name meta.Name) (*broker.Replica
 		case q.Frozen:
 			return nil, errors.New("a replica of the queue is being replaced or removed; retry when that is complete")
 		default:
-			leader = q.Leader
+			wanted = q
 		}
 	}
 	for step := range balance.Repairs(all.nodes, all.queues) {
-		return new(all.describe(step)), r.requestStep(ctx, leader, newStepRequest(step, headroom))
+		step, err := r.carryOut(ctx, step, wanted, all.nodes, headroom)
+		return new(all.describe(step)), err
 	}
 	return nil, nil
 }

@@ -81,6 +81,13 @@ func (p *planner) repairs(yield func(Step) bool) {
 	}
 }
 
+// IsRepairedBy reports whether the replica on the node from may move to another node, and the zones are then more even.
+func (q *Queue) IsRepairedBy(from uint64, to Node) bool {
+	z := q.Zones
+	return !to.Closed && !slices.Contains(q.Replicas, to.ID) &&
+		z.Count(q.Replicas, z[to.ID])+1 < z.Count(q.Replicas, z[from])
+}
+
 // sharesZone reports whether two replicas are in one zone.
 func (q *Queue) sharesZone() bool {
 	return slices.ContainsFunc(q.Replicas,

@@ -130,6 +130,18 @@ func TestVotersSurviveAZone(t *testing.T) {
 	}
 }
 
+func TestFourthVoterLeavesWithoutAFifth(t *testing.T) {
+	g := Group{Healthy: true, Zones: zonesOf("abcaba"), Voters: []uint64{0, 1, 2, 3}, Learners: []uint64{4, 5},
+		Ready: []uint64{5}}
+	if id, ok := NextVoterChange(g); !ok || id != 3 {
+		t.Fatalf("got %d, %t; want the demotion of node 3", id, ok)
+	}
+	g.Voters, g.Learners, g.Ready = g.Voters[:3], []uint64{3, 4}, []uint64{3}
+	if id, ok := NextVoterChange(g); ok {
+		t.Errorf("node %d changes its role again", id)
+	}
+}
+
 func TestVotersStay(t *testing.T) {
 	three, four := []uint64{0, 1, 2}, []uint64{0, 1, 2, 3}
 	for name, g := range map[string]Group{

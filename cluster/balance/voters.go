@@ -24,11 +24,14 @@ type Group struct {
 func NextVoterChange(g Group) (id uint64, ok bool) {
 	size := g.size()
 	if len(g.Voters) < size {
-		goal := Spread(g.Zones, g.Voters, g.Ready, size)
-		if len(goal) == len(g.Voters) || g.isWeaker(goal, g.Voters) { // wait for the learners of other zones
+		goal, three := Spread(g.Zones, g.Voters, g.Ready, size), Spread(g.Zones, g.Voters, nil, 3)
+		if len(goal) > len(g.Voters) && !g.isWeaker(goal, three) {
+			return goal[len(g.Voters)], true
+		}
+		// Wait for the learners of other zones, with three voters if a fourth makes the group depend on one zone.
+		if size = 3; !g.isWeaker(g.Voters, three) {
 			return 0, false
 		}
-		return goal[len(g.Voters)], true
 	}
 	if g.Zones == nil || !g.Healthy || !slices.Contains(g.Voters, g.Leader) {
 		return 0, false

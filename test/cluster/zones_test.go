@@ -300,6 +300,38 @@ func testZonesByPolicy(t *testing.T) {
 	consumeRange(c.nodes[3], "argument", 5)
 }
 
+// TestZoneRepairNeedsDiskSpace has no room in the third zone at first, and then only on its second node.
+func TestZoneRepairNeedsDiskSpace(t *testing.T) { testcluster.Run(t, testZoneRepairNeedsDiskSpace) }
+
+func testZoneRepairNeedsDiskSpace(t *testing.T) {
+	c := prepareZones(t, "aabcc", quickRepair)
+	n := c.nodes[2]
+	for _, full := range c.in('c') {
+		full.UseSmallDisk()
+	}
+	launchCluster(t, c.nodes)
+	c.awaitVoterZones(c.letters)
+	for _, full := range c.in('c') {
+		full.Stop()
+	}
+	n.open().Declare("work", true, quorumType)
+	n.open().Publish("work", amqp.Persistent, strings.Repeat("x", 8<<20))
+	launchCluster(t, c.in('c'))
+	for i, full := range c.in('c') {
+		free := getJSON[map[string]int64](full, "/api/nodes/"+full.name(3+i)+"?columns=disk_free")["disk_free"]
+		full.runCtl(fmt.Sprint("set_disk_free_limit ", free-12<<20))
+	}
+	n.put("policies/%2f/p", `{"pattern":"work","definition":{"member-placement-tag":"az"}}`)
+	n.awaitLogged("too little free disk space")
+
+	c.kill('a')
+	time.Sleep(15 * time.Second) // until the queue has no leader
+	n.expectQueuesCommand("spread_replicas --dry-run", 0, "work")
+	launchCluster(t, c.in('a'))
+	c.nodes[4].runCtl("set_disk_free_limit 1MB")
+	c.awaitLayout("the queue is spread", isSpread)
+}
+
 // TestRecoverFromZoneLoss replaces the nodes of a zone that is permanently lost.
 func TestRecoverFromZoneLoss(t *testing.T) { testcluster.Run(t, testRecoverFromZoneLoss) }
 
