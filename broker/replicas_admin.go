@@ -199,7 +199,13 @@ func (rp *Replicas) Rebalance(include func(q *meta.Queue) bool) {
 	if rp.opt.Cluster == nil {
 		return
 	}
-	queues := rp.ReplicatedQueues()
+	for _, hidden := range []bool{false, true} { // separately, so that the queues that users see are even
+		rp.rebalance(slices.DeleteFunc(rp.ReplicatedQueues(),
+			func(q meta.Queue) bool { return isStateQueue(&q) != hidden }), include)
+	}
+}
+
+func (rp *Replicas) rebalance(queues []meta.Queue, include func(q *meta.Queue) bool) {
 	leaders, count := map[uint64]uint64{}, map[uint64]int{}
 	for i := range queues {
 		if leader, ok := rp.opt.Cluster.Leader(&queues[i]); ok {

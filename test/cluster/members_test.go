@@ -22,6 +22,9 @@ func testReplicaManagementAPI(t *testing.T) {
 	for i := range 6 {
 		ch.Declare(fmt.Sprint("q", i), true, amqp.Table{"x-queue-type": "quorum"})
 	}
+	for i := range 6 { // their hidden queues must not count
+		nodes[0].put(fmt.Sprint("exchanges/%2f/x", i), `{"type":"x-recent-history","durable":true}`)
+	}
 	publishRange(nodes[0], "q0", 0, 100)
 	replicas := func(method, queue, action string, node int, want string) {
 		t.Helper()
