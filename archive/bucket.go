@@ -80,7 +80,9 @@ func (b *bucket) request(ctx context.Context, op Operation, timeout time.Duratio
 	}
 	err = &storeError{b.name, err}
 	b.stats.Errors++
-	b.stats.Failure = failureOf(op, err, b.stats.Failure)
+	if op != OpManifest { // the credentials may allow only the messages, which need no manifest
+		b.stats.Failure = failureOf(op, err, b.stats.Failure)
+	}
 	return err
 }
 

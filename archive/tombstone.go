@@ -91,14 +91,18 @@ func (n *Node) deleteAll(l Location) error {
 	if err != nil {
 		return err
 	}
-	for _, prefix := range []string{l.Prefix(), l.manifestPrefix()} {
+	deleteBelow := func(op Operation, prefix string) error {
 		var keys []string
-		if err := b.list(n.ctx, OpSweep, prefix, func(key string) { keys = append(keys, key) }); err != nil {
+		if err := b.list(n.ctx, op, prefix, func(key string) { keys = append(keys, key) }); err != nil {
 			return err
 		}
-		if err := b.delete(n.ctx, keys...); err != nil {
-			return err
-		}
+		return b.delete(n.ctx, keys...)
 	}
-	return nil
+	if err = deleteBelow(OpSweep, l.Prefix()); err != nil {
+		return err
+	}
+	if err = deleteBelow(OpManifest, l.manifestPrefix()); err != nil && CauseOf(err) == Denied {
+		return nil // such credentials could not write a manifest either
+	}
+	return err
 }

@@ -86,6 +86,19 @@ func TestAttachedArchiveIsNeverChanged(t *testing.T) {
 	})
 }
 
+func TestArchiveWithoutAccessToManifests(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.store.SetFault(archivetest.OnlyStreams)
+		n.write(10)
+		n.wait(2 * time.Hour)
+		stats := n.b.Archives.Node().Stats
+		n.expect("the store works", len(n.store.Objects("streams/")) > 0 && stats().Stores[0].Failure == nil)
+		n.must(n.b.VHosts.Delete(n.t.Context(), "/"))
+		n.wait(time.Hour)
+		n.expect("the deletion completes", len(n.store.Objects("")) == 0 && stats().DeletedStreams == 0)
+	})
+}
+
 func TestPublishOvertakesAttach(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		c, id := n.successor()

@@ -47,11 +47,15 @@ func (x *scrape) archiveNode() {
 		}
 	}
 	for _, s := range x.src.Broker.Archives.Node().Streams() {
-		failures += len(s.Failures)
+		for _, f := range s.Failures {
+			if f.Operation != archive.OpManifest { // no message depends on it
+				failures++
+			}
+		}
 	}
 	writeEach(&x.textWriter, archiveStoreMetrics, stores)
 	writeSingle(&x.textWriter, archiveNodeMetrics, &stats)
-	x.family("archive_failures", gauge, "Object stores and operations on streams whose last attempt has failed")
+	x.family("archive_failures", gauge, "Object stores and operations on streams whose last attempt has failed, except for manifests")
 	x.sample("archive_failures", "", float64(failures))
 }
 

@@ -102,7 +102,8 @@ func (r *run) warnIfArchived(name string, q Table) {
 	own := func(field string) int64 { return archive.integer(field) - attached.integer(field) }
 	if own("objects") > 0 {
 		fmt.Fprintf(r.errOut, "Warning: deleting stream %q also deletes its archived messages from the object store "+
-			"(objects: %v, bytes: %v). Exported files stay.\n", name, own("objects"), own("bytes"))
+			"(objects: %v, bytes: %v). Exported files stay. So do objects that this cluster has attached.\n",
+			name, own("objects"), own("bytes"))
 	}
 	if backlog := archive.get("export_backlog"); backlog != nil && fmt.Sprint(backlog) != "0" {
 		fmt.Fprintf(r.errOut, "Warning: deleting stream %q also deletes %v messages that are not exported yet.\n",

@@ -20,13 +20,14 @@ type Fault int
 
 // Faults of a Store.
 const (
-	None       Fault = iota
-	Down             // requests fail
-	Hang             // requests wait until the fault ends
-	LoseAnswer       // Put stores the object and then fails
-	FlipBit          // Get returns a wrong byte
-	WriteOnce        // Put refuses to replace an object
-	NoReads          // Get fails
+	None        Fault = iota
+	Down              // requests fail
+	Hang              // requests wait until the fault ends
+	LoseAnswer        // Put stores the object and then fails
+	FlipBit           // Get returns a wrong byte
+	WriteOnce         // Put refuses to replace an object
+	NoReads           // Get fails
+	OnlyStreams       // the credentials allow only the prefix streams/
 )
 
 var errDown = &archive.Error{Cause: archive.Unreachable, Err: errors.New("the store is down")}
@@ -71,7 +72,7 @@ func (s *Store) Objects(prefix string) map[string][]byte {
 }
 
 // request calls f with s.mu held, unless a fault prevents it.
-func (s *Store) request(ctx context.Context, f func() error) error {
+func (s *Store) request(ctx context.Context, key string, f func() error) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for s.fault == Hang && ctx.Err() == nil {
@@ -86,6 +87,8 @@ func (s *Store) request(ctx context.Context, f func() error) error {
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
+	case s.fault == OnlyStreams && !strings.HasPrefix(key, "streams/"):
+		return &archive.Error{Cause: archive.Denied, Err: errors.New("access denied")}
 	case s.fault == Down:
 		return errDown
 	}
@@ -94,7 +97,7 @@ func (s *Store) request(ctx context.Context, f func() error) error {
 
 // Put implements archive.ObjectStore.
 func (s *Store) Put(ctx context.Context, key string, data []byte, sum [md5.Size]byte) error {
-	return s.request(ctx, func() error {
+	return s.request(ctx, key, func() error {
 		if md5.Sum(data) != sum {
 			return errors.New("wrong MD5 checksum")
 		}
@@ -110,7 +113,7 @@ func (s *Store) Put(ctx context.Context, key string, data []byte, sum [md5.Size]
 
 // Get implements archive.ObjectStore.
 func (s *Store) Get(ctx context.Context, key string, offset int64, dst []byte) error {
-	return s.request(ctx, func() error {
+	return s.request(ctx, key, func() error {
 		data, ok := s.objects[key]
 		switch {
 		case s.fault == NoReads:
@@ -129,7 +132,7 @@ func (s *Store) Get(ctx context.Context, key string, offset int64, dst []byte) e
 
 // List implements archive.ObjectStore.
 func (s *Store) List(ctx context.Context, prefix string, visit func(key string) error) error {
-	err := s.request(ctx, func() error { return nil })
+	err := s.request(ctx, prefix, func() error { return nil })
 	for key := range s.Objects(prefix) {
 		if err == nil {
 			err = visit(key)
@@ -140,7 +143,7 @@ func (s *Store) List(ctx context.Context, prefix string, visit func(key string) 
 
 // Delete implements archive.ObjectStore.
 func (s *Store) Delete(ctx context.Context, key string) error {
-	return s.request(ctx, func() error {
+	return s.request(ctx, key, func() error {
 		if data, ok := s.objects[key]; ok {
 			s.deleted[key] = data
 		}

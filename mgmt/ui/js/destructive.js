@@ -56,7 +56,8 @@ export function archiveNote(queues) {
 	const backlog = queues.reduce((sum, q) => sum + (q.archive?.export_backlog ?? 0), 0)
 	const gap = backlog ? ` ${pluralize(backlog, 'message')} will be missing from the export.` : ''
 	if (!bytes) return gap
-	return ` Archived messages (${formatSize(bytes)}) will be deleted from the object store. Exported files stay.${gap}`
+	const kept = 'Exported files stay. So do objects that this cluster has attached.'
+	return ` Archived messages (${formatSize(bytes)}) will be deleted from the object store. ${kept}${gap}`
 }
 
 /**
