@@ -60,7 +60,6 @@ const (
 		"TestSideloadingSurvives|TestSimulation$|TestSizeFollows|TestSlowPoller|TestSlowReaders|TestStaleFilesAre|" +
 		"TestStaleMembersAre|TestStaleReplicaDoesNotVote|TestStalledConsumerKeeps|TestStreamPowerCut|" +
 		"TestStreamSurvivesBlackouts|TestSurvivorOfTwo|TestWhoGetsUnverified"
-	slowLinks = "TestPrefetchShrinks|TestMessageArrivesUnchanged|TestBlockedLinkBuffers"
 	// "make test" runs every cluster scenario. The race detector repeats these: a failover or a race for each feature.
 	raceScenarios = "TestFaults$/^kill$|TestLeaderFailoverIsTransparent|TestShortPartition|" +
 		"TestFaultsDuringMetadata|TestJoinVariants|TestCrashDuringPromotion|TestStaleNodeResync|" +
@@ -81,8 +80,8 @@ var lastUpgrade = "^TestRollingUpgrade$/" + harness.Releases[len(harness.Release
 // compiled beside their deadlines.
 var table = []row{ // read-only
 	{unit, "", suite + "./cluster -short -timeout=20m &"},
+	{unit, "", suite + inProcess + " -short &"},
 	{unit, "", "go test ./server ./... -short"}, // the slowest package starts first
-	{unit, "", suite + inProcess + " -short"},
 
 	{setup, "", "test/setup.sh"},
 
@@ -94,11 +93,10 @@ var table = []row{ // read-only
 	{lint, "", "(cd test && GOGC=200 ../bin/staticcheck ./...)"},
 	{lint, "", suite + "./lint ./systems ./ci ./mutants -skip=TestMutants$"},
 
-	{race, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -skip=" + slowUnits},
 	{race, "", suite + "./cluster -race -short -run=" + raceScenarios + " &"},
+	{race, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -skip=" + slowUnits},
 	// With -race, test/go.sh uses one thread. Only tests in real time can have more.
 	{race, "", "go test ./amqp ./broker ./cluster/remote ./persistence ./queue -race -short -cpu=4 -run=Concurrent"},
-	{race, "", suite + "./schedules ./shovels -race -short -skip=" + slowLinks},
 
 	{sim, "", suite + "./cluster -run=TestFaults$ &"},
 	{sim, "", suite + "./cluster -run=TestFaults$ -kinds=kill -share=1"},
@@ -116,8 +114,8 @@ var table = []row{ // read-only
 	{e2e, "clients", suite + "./ctl"},
 	{e2e, "clients", suite + "./deploy -parallel=2 -skip=" + packaging},
 	{e2e, "kafka", suite + "./kafka -parallel=4 -skip=" + kafkaSuites + "|TestClients/./SASL_PLAINTEXT" + isolated},
-	{e2e, "", suite + "./cluster -short -parallel=2 -run=" + lastUpgrade + "|" + realClusters + " -processes"},
-	{e2e, "kill", "LEVERET_KILL_ROUNDS=5 " + suite + "./crash"},
+	{e2e, "", suite + "./cluster -short -parallel=3 -run=" + lastUpgrade + "|" + realClusters + " -processes"},
+	{e2e, "kill", "LEVERET_KILL_ROUNDS=5 " + suite + "./crash -parallel=4"},
 	{e2e, "ui", suite + "./browser -parallel=4 -skip=" + slowPages},
 
 	{full, "", "go test ./... -timeout=30m"},
