@@ -3,7 +3,9 @@ package quorum
 import (
 	"cmp"
 	"slices"
+	"time"
 
+	"github.com/leveretmq/leveret/persistence"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 )
@@ -184,7 +186,7 @@ func (r *replica) tryElection(attempt int) {
 		}
 		voters := r.campaignOrder()
 		myTurn := attempt < 0 || len(voters) > 0 && voters[attempt/attemptsPerVoter%len(voters)] == r.self
-		if myTurn && r.raw.BasicStatus().RaftState != raft.StateCandidate {
+		if myTurn && r.raw.BasicStatus().RaftState != raft.StateCandidate && !r.awaitsSlowVotes() {
 			_ = r.raw.Campaign()
 		}
 	})
@@ -193,6 +195,27 @@ func (r *replica) tryElection(attempt int) {
 	}
 	r.mu.Unlock()
 	r.runCallbacks()
+}
+
+// awaitsSlowVotes reports whether the current election needs more time, because every majority has a slow disk. A vote
+// waits for up to two rounds of fsyncs. If that exceeds the election timeout, each new term would discard the votes of
+// the previous one. r.mu must be held.
+func (r *replica) awaitsSlowVotes() bool {
+	if r.raw.BasicStatus().Lead != raft.None {
+		return false
+	}
+	var latencies []time.Duration
+	for _, id := range r.conf.GetVoters() {
+		if id == r.self {
+			latencies = append(latencies, r.n.log.Latency().Longest)
+		} else if r.n.isReachable(r.nodeOf[id]) {
+			latencies = append(latencies, r.n.diskLatency(r.nodeOf[id]))
+		}
+	}
+	slices.Sort(latencies)
+	last := len(r.conf.GetVoters()) / 2 // of the fastest majority
+	return last < len(latencies) && latencies[last] >= persistence.SlowRound &&
+		time.Since(r.termBegan) < 3*latencies[last]
 }
 
 // hasReachableLeader reports whether Raft knows a leader on a reachable node. r.mu must be held.

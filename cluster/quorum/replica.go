@@ -72,6 +72,7 @@ type raftState struct {
 	wonElection        bool              // it is the Raft leader, as of the last Ready
 	announced          announcement
 	ignoredPreVote     *pb.Message // received since the last tick; see stepPreVote
+	termBegan          time.Time   // see awaitsSlowVotes
 	restored           restoration
 	responses          []pendingResponse
 	catchingUp         bool      // a catchUp is queued or running
@@ -308,6 +309,9 @@ func (r *replica) deliverResponses(messages []*pb.Message) {
 // the next trailer. r.mu must be held.
 func (r *replica) persist(m *pb.Message) {
 	if m.Term != nil { // every later trailer must carry the new hard state
+		if m.GetTerm() != r.hard.term {
+			r.termBegan = time.Now()
+		}
 		r.hard = hardStateOf(m)
 		r.committed.Store(r.hard.commit)
 	}
@@ -438,7 +442,7 @@ func (r *replica) tick(budget *tickBudget) {
 	r.ignoredPreVote = nil
 	var skip, idle bool
 	r.withRaftLocked(func() {
-		if skip, idle = r.decideTick(budget.omit); skip {
+		if skip, idle = r.decideTick(budget.omit); skip || r.awaitsSlowVotes() {
 			r.pendingTicks = 0
 		}
 		for ; r.pendingTicks > 0; r.pendingTicks-- {

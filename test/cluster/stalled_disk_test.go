@@ -47,3 +47,18 @@ func monitorStalledDisk(t *testing.T, n *node) {
 	restore()
 	eventually(t, "the node is ready", n.isReady)
 }
+
+// TestElectionWaitsForASlowVoter needs the vote of a node whose fsyncs take longer than the election timeout.
+func TestElectionWaitsForASlowVoter(t *testing.T) { testcluster.Run(t, testElectionWaitsForASlowVoter) }
+
+func testElectionWaitsForASlowVoter(t *testing.T) {
+	nodes := startCluster(t, 3)
+	nodes[0].declareFilled("work", quorumType, 5)
+	awaitVoters(t, nodes)
+	awaitInSync(t, nodes, "work")
+	restore := nodes[2].DelaySyncs(nodes[2].Process(), 5500*time.Millisecond)
+	nodes[0].Kill()
+	nodes[1].awaitLogLine("queue=work", " leader=")
+	restore()
+	consumeRange(nodes[1], "work", 5)
+}
