@@ -88,6 +88,7 @@ func TestAttachedArchiveIsNeverChanged(t *testing.T) {
 
 func TestArchiveWithoutAccessToManifests(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
+		n.setPolicy(`{"archive":"cold"}`)
 		n.store.SetFault(archivetest.OnlyStreams)
 		n.write(10)
 		n.wait(2 * time.Hour)

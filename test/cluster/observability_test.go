@@ -64,6 +64,8 @@ func TestOperatorsSeeFailures(t *testing.T) {
 	first.setLink("shovel", "s", object{"src-uri": "amqp://", "src-queue": "outbox", "dest-uri": "amqp://",
 		"dest-exchange": "amq.fanout"})
 	first.awaitLinks("running", "s")
+	first.setSchedule("daily", `{"every":"24h","queue":"outbox"}`)
+	first.awaitResponse(":15692/metrics", "rabbitmq_schedule_overdue_seconds{")
 	first.backUp()
 	provokeGroupAlert(first, alerts)
 	provokeLinkAlerts(first, alerts)
