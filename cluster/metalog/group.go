@@ -18,6 +18,7 @@ import (
 const (
 	fastTickInterval     = 50 * time.Millisecond
 	fastTicksPerRaftTick = 5                // Raft ticks every 250 ms, so its election timeout is 2.5 to 5 s
+	maxSlowdown          = 7                // failed elections extend that timeout to at most 20 to 40 s
 	maxContendedHold     = 2 * time.Second  // how long a node may keep the lock after another node requested it
 	leaderlessTimeout    = 5 * time.Second  // pending proposals fail after this long without a leader
 	requestTimeout       = 10 * time.Second // bounds lock requests, proposals and membership changes
@@ -95,6 +96,7 @@ type Group struct {
 	leaderChangedAt time.Time // the start of the wait for a leader, if there is none
 	fastTicks       int       // fast ticks since Open
 	campaignTick    int       // fast tick of the next early election; 0 means none
+	slowdown        int       // Raft ticks that are skipped after each one, while elections keep failing
 	lastChangeIndex uint64    // index of the last applied change
 	confIndex       uint64    // index of the last applied membership change
 	appliedAtTick   uint64    // a peer that has applied this index has caught up
@@ -277,7 +279,12 @@ func (g *Group) failAll(err error) {
 // fastTick does the periodic work: Raft ticks, elections and timeouts.
 func (g *Group) fastTick() {
 	if g.fastTicks++; g.fastTicks%fastTicksPerRaftTick == 0 {
-		g.guard(g.node.Tick)
+		if g.leader != 0 {
+			g.slowdown = 0
+		}
+		if g.fastTicks/fastTicksPerRaftTick%(1+g.slowdown) == 0 {
+			g.guard(g.node.Tick)
+		}
 		g.broadcastStatus()
 	}
 	g.maybeChangeVoters()
@@ -340,6 +347,9 @@ func (g *Group) maybeSnapshot() {
 // A change therefore costs each node one fsync, not two.
 func (g *Group) handleStorageAppend(m *pb.Message) {
 	responses, mustSync := m.GetResponses(), g.mustSync(m)
+	if g.leader == 0 && m.GetTerm() > g.hardState.GetTerm() && time.Since(g.leaderChangedAt) > leaderlessTimeout {
+		g.slowdown = min(g.slowdown+1, maxSlowdown) // a voter may need longer than the timeout to store its vote
+	}
 	var synced func(error)
 	if mustSync {
 		if len(g.unsynced) == 0 {

@@ -201,7 +201,8 @@ func (r *replica) tryElection(attempt int) {
 // waits for up to two rounds of fsyncs. If that exceeds the election timeout, each new term would discard the votes of
 // the previous one. r.mu must be held.
 func (r *replica) awaitsSlowVotes() bool {
-	if r.raw.BasicStatus().Lead != raft.None {
+	if r.termBegan.IsZero() || r.raw.BasicStatus().Lead != raft.None {
+		r.termBegan = time.Time{} // the election is over
 		return false
 	}
 	var latencies []time.Duration

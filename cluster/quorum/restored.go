@@ -75,7 +75,8 @@ func (n *Node) VerifyCopy(ctx context.Context, id uint64) Condition {
 	if err == nil {
 		return Intact
 	}
-	n.opts.Logger.Warn("cannot read all messages of a restored queue replica", "queue", id, "err", err)
+	n.opts.Logger.Warn("cannot read all messages of a restored queue replica; an intact, equally new replica is "+
+		"used if one exists", "queue", id, "err", err)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.stopErr != nil {

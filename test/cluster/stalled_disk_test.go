@@ -59,6 +59,7 @@ func testElectionWaitsForASlowVoter(t *testing.T) {
 	restore := nodes[2].DelaySyncs(nodes[2].Process(), 5500*time.Millisecond)
 	nodes[0].Kill()
 	nodes[1].awaitLogLine("queue=work", " leader=")
+	nodes[1].awaitLogLine("metadata Raft group has a quorum and a leader again")
 	restore()
 	consumeRange(nodes[1], "work", 5)
 }
