@@ -91,7 +91,7 @@ func TestOperatorsSeeFailures(t *testing.T) {
 	first.awaitResponse(queues+"down", `[{"name":"unreplicated","state":"down"}]`)
 	first.awaitResponse(":15672/api/leveret/watch?once=true&show=degraded", `"found":1,`, `"code":"under_replicated"`)
 	first.awaitResponse(":15672/api/leveret/queues/%2F/unreplicated/explain", "node_down", "this deletes the queues")
-	second.awaitResponse(":15692/metrics", "rabbitmq_queues_under_replicated 1")
+	second.awaitResponse(":15692/metrics", "rabbitmq_queues_under_replicated 2") // with the hidden schedule queue
 	output, _ := first.runCommand("leveret doctor --data-dir " + first.Dir())
 	expectText(t, output, `under_replicated: queue "invoices"`, "2 of 3 replicas", "this deletes the queues")
 	alerts.expect("one node down", "NodeDown", "PeerUnreachable", "QueueNodeDown", "QueueUnderReplicated")
