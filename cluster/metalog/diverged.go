@@ -5,7 +5,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"slices"
+	"time"
 
+	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
@@ -14,8 +16,9 @@ import (
 // deletes its queues. It must stop instead, at each of its starts.
 //
 // A forced node therefore skips far beyond the terms of its log. The first entry after such a skip is a fork. A leader
-// sends either the fork, or a snapshot that lists all forks in Context, which Raft does not use there. Only two forced
-// starts from the same data can reach the same term, and then only the data of the entries can reveal a difference.
+// sends either the fork, or a snapshot that lists all forks in Context, which Raft does not use there. Before others
+// elect it, it skips again by the clock, so that two forced starts from the same data reach different terms. If a sole
+// voter or an unforced node wins both, only the data of the entries can reveal a difference.
 
 // forcedTerms is the unit of the skip, and far more than a group needs for its elections.
 const forcedTerms = 1 << 32
@@ -30,6 +33,7 @@ var errDiverged = errors.New("the cluster has continued without metadata changes
 
 // force must precede start. Raft stores the new term before it votes or follows a leader.
 func (r *replica) force(applied uint64) error {
+	r.skipsByClock = true
 	last, _ := r.log.LastIndex()
 	if applied <= last { // the commit index is stored without an fsync
 		r.forcedCommit = applied
@@ -81,7 +85,35 @@ func (r *replica) receive(m *pb.Message) {
 		r.err = errDiverged
 	}
 	r.noteForks(m)
-	r.step(m)
+	if !r.skipsByClock || !r.skipByClock(m) {
+		r.step(m)
+	}
+}
+
+// skipByClock restarts the election in a higher term, and returns true, if m grants a pre-vote. The sender then has no
+// leader; an earlier skip would let every late node depose one.
+func (r *replica) skipByClock(m *pb.Message) bool {
+	status := r.node.BasicStatus()
+	granted := status.RaftState == raft.StatePreCandidate && m.GetType() == pb.MsgPreVoteResp && !m.GetReject()
+	r.skipsByClock = !granted && status.Lead == raft.None
+	term := uint64(min(max(time.Now().Unix(), 0), 0xF000_0000)) * forcedTerms // a wrong clock must leave some terms
+	if !granted || term <= m.GetTerm() {
+		return false
+	}
+	reject := true // Raft adopts the term of a rejection
+	r.step(&pb.Message{Type: m.Type, From: m.From, To: m.To, Term: &term, Reject: &reject})
+	r.guard(func() { _ = r.node.Campaign() }) // or the election timeout starts it
+	return true
+}
+
+// bypasses reports whether a log with these forks has continued without the forced start that led to term.
+func bypasses(forks []entryID, term uint64) bool {
+	for _, f := range forks {
+		if f.term/forcedTerms >= term/forcedTerms {
+			return term >= forcedTerms && f.term/forcedTerms > term/forcedTerms
+		}
+	}
+	return false
 }
 
 // contradicts reports whether a leader's message differs from the committed entries.
@@ -93,8 +125,14 @@ func (r *replica) contradicts(m *pb.Message) bool {
 	commit := min(max(r.hardState.GetCommit(), r.forcedCommit), last)
 	commitTerm, err := r.log.Term(commit)
 	// Terms never decrease along a log, so this also works for compacted entries.
-	isTooNew := func(e entryID) bool { return err == nil && e.index <= commit && e.term > commitTerm }
-	if isTooNew(entryID{m.GetIndex(), m.GetLogTerm()}) || slices.ContainsFunc(forksOf(m), isTooNew) {
+	conflicts := func(e entryID) bool {
+		return err == nil && (e.index <= commit && e.term > commitTerm || e.index >= commit && e.term < commitTerm)
+	}
+	base, forks := entryID{m.GetIndex(), m.GetLogTerm()}, forksOf(m)
+	if s := m.GetSnapshot().GetMetadata(); s != nil {
+		base = entryID{s.GetIndex(), s.GetTerm()}
+	}
+	if conflicts(base) || slices.ContainsFunc(forks, conflicts) || bypasses(forks, commitTerm) {
 		return true
 	}
 	return slices.ContainsFunc(m.GetEntries(), func(e *pb.Entry) bool {
@@ -104,6 +142,6 @@ func (r *replica) contradicts(m *pb.Message) bool {
 		if own, err := r.log.Entries(e.GetIndex(), e.GetIndex()+1, 0); err == nil {
 			return own[0].GetTerm() != e.GetTerm() || !bytes.Equal(own[0].GetData(), e.GetData())
 		}
-		return isTooNew(entryID{e.GetIndex(), e.GetTerm()})
+		return conflicts(entryID{e.GetIndex(), e.GetTerm()})
 	})
 }

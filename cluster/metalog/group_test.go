@@ -623,56 +623,93 @@ func TestLateNodeAfterForcedStart(t *testing.T) {
 	}
 }
 
+func (w *world) commitSettled(t *testing.T, count int) {
+	time.Sleep(20 * time.Second)
+	for range count {
+		if _, err := w.leader().commitChange(); err != nil {
+			t.Error(err)
+		}
+	}
+	time.Sleep(time.Second)
+}
+
+// stopAll returns a function that starts the nodes from copies of their current disks.
+func (w *world) stopAll(nodes ...*node) (start func()) {
+	var starts []func()
+	for _, n := range nodes {
+		disk := n.process.Load().powerCut()
+		starts = append(starts, func() { n.boot(disk.Crash(rand.New(rand.NewPCG(1, 1))), nil) })
+	}
+	return func() {
+		for _, f := range starts {
+			f()
+		}
+		w.heal()
+	}
+}
+
 func testLateNode(t *testing.T, w *world, newer, later int) {
-	commit := func(count int) {
-		time.Sleep(20 * time.Second)
-		for range count {
-			if _, err := w.leader().commitChange(); err != nil {
-				t.Error(err)
-			}
-		}
-		time.Sleep(time.Second)
-	}
-	// stop returns a function that starts the nodes from copies of their current disks.
-	stop := func(nodes ...*node) (start func()) {
-		var starts []func()
-		for _, n := range nodes {
-			disk := n.process.Load().powerCut()
-			starts = append(starts, func() { n.boot(disk.Crash(rand.New(rand.NewPCG(1, 1))), nil) })
-		}
-		return func() {
-			for _, f := range starts {
-				f()
-			}
-			w.heal()
-		}
-	}
-	commit(2)
-	startOld, startLate := stop(w.nodes[:2]...), stop(w.nodes[2])
+	w.commitSettled(t, 2)
+	startOld, startLate := w.stopAll(w.nodes[:2]...), w.stopAll(w.nodes[2])
 	if newer > 0 {
 		startOld()
 		startLate()
-		commit(newer)
-		stop(w.nodes[:2]...)
-		startLate = stop(w.nodes[2])
+		w.commitSettled(t, newer)
+		w.stopAll(w.nodes[:2]...)
+		startLate = w.stopAll(w.nodes[2])
 	}
 	w.forced = true
 	startOld()
-	commit(later)
+	w.commitSettled(t, later)
 	for _, w.forced = range []bool{true, false} {
-		stop(w.nodes[:2]...)()
-		commit(later)
+		w.stopAll(w.nodes[:2]...)()
+		w.commitSettled(t, later)
 	}
 	for _, w.forced = range []bool{true, false} {
 		startLate()
-		commit(0)
+		w.commitSettled(t, 0)
 		p := w.processOf(3)
-		startLate = stop(w.nodes[2])
+		startLate = w.stopAll(w.nodes[2])
 		if got := len(p.committed); (p.failed != nil) != (newer > 0) || newer == 0 && got != 2+3*later {
 			t.Errorf("the late node has %d changes and the error %v", got, p.failed)
 		}
 	}
 	if newer > 0 && len(w.violations) == 2 { // the expected failures
 		w.violations = nil
+	}
+}
+
+// Node 3 has the changes that followed a forced start. The others continue from disks that predate it.
+func TestSecondForcedStart(t *testing.T) {
+	for _, abandoned := range []int{0, 30} { // changes that the first forced start went back on
+		for _, snapshotEntries := range []uint64{4, 1000} {
+			t.Run(fmt.Sprint(abandoned, snapshotEntries), func(t *testing.T) {
+				withReliableWorld(t, 3, func(t *testing.T, w *world) {
+					w.snapshotEntries = snapshotEntries
+					w.commitSettled(t, 2)
+					startOldest := w.stopAll(w.nodes...)
+					startOldest()
+					w.commitSettled(t, abandoned)
+					startOld := w.stopAll(w.nodes[:2]...)
+					w.stopAll(w.nodes[2])
+					w.forced = true
+					startOldest()
+					w.commitSettled(t, 5)
+					w.stopAll(w.nodes[:2]...)
+					startLate := w.stopAll(w.nodes[2])
+					startOld()
+					w.commitSettled(t, 30)
+					startLate()
+					w.commitSettled(t, 0)
+					p := w.processOf(3)
+					w.stopAll(w.nodes[2])
+					if !strings.Contains(fmt.Sprint(p.failed), "has continued without") || len(p.committed) > 7 {
+						t.Errorf("the late node has %d changes and the error %v", len(p.committed), p.failed)
+					} else if len(w.violations) == 1 { // the expected failure
+						w.violations = nil
+					}
+				})
+			})
+		}
 	}
 }

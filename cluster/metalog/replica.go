@@ -41,6 +41,7 @@ type replica struct {
 	err               error // why the replica has stopped; nil while it runs
 
 	forks        []entryID // oldest first; see diverged.go
+	skipsByClock bool      // the node was forced, and has had neither a leader nor a pre-vote since
 	forcedCommit uint64    // what the state machine had applied at a forced start
 
 	unsynced      [][]*pb.Message // responses that wait for an fsync, per append, oldest first
