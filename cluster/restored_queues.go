@@ -80,15 +80,19 @@ func (rq *restoredQueues) handleVerify(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// healthiest returns the first copy in the best condition. The others are about to be discarded, so a later read could
-// not fall back on them.
-func (rq *restoredQueues) healthiest(ctx context.Context, copies []quorum.Copy) (quorum.Copy, error) {
+// chooseCopy returns the first of copiesToAdopt that is in the best condition, or nil if there is none. All other
+// copies are about to be discarded, so a later read could not fall back on them.
+func (rq *restoredQueues) chooseCopy(ctx context.Context, q *meta.Queue, copies []quorum.Copy) (*quorum.Copy, error) {
 	n := rq.node
-	if len(copies) == 1 {
-		return copies[0], nil
+	newest := copiesToAdopt(q, copies)
+	if len(newest) == 0 {
+		return nil, nil
 	}
-	best, condition := copies[0], quorum.Unusable
-	for _, c := range copies {
+	best, condition := newest[0], quorum.Unusable
+	if len(copies) < 2 || best.Index == 0 {
+		return &best, nil
+	}
+	for _, c := range newest {
 		var found quorum.Condition
 		err := n.awaitRestored(ctx, func() (err error) {
 			for _, p := range n.Peers() {
@@ -102,13 +106,16 @@ func (rq *restoredQueues) healthiest(ctx context.Context, copies []quorum.Copy) 
 			return ctx.Err()
 		})
 		if found == quorum.Intact || err != nil {
-			return c, err
+			return &c, err
 		}
 		if found > condition {
 			best, condition = c, found
 		}
 	}
-	return best, nil
+	n.opt.Logger.Error("the newest copy of a queue is corrupt; to recover its unreadable messages, restore another "+
+		"node's backup as a new cluster, and republish them",
+		"vhost", q.VHost, "queue", q.Name, "node", cmp.Or(n.nodeName(best.Node), n.opt.Name))
+	return &best, nil // an older copy would hide the loss of the newest messages
 }
 
 // queryCopies returns the copies of all members, by queue ID.
@@ -147,15 +154,14 @@ func (rq *restoredQueues) adoptCopies(ctx context.Context, b *broker.Broker) err
 	}
 	var cs []meta.Change
 	for _, q := range stored.definitions.Queues {
-		candidates := copiesToAdopt(q, copies[q.ID])
-		if len(candidates) == 0 {
-			continue
-		}
-		newest, err := rq.healthiest(ctx, candidates)
+		newest, err := rq.chooseCopy(ctx, q, copies[q.ID])
 		if err != nil {
 			return err
 		}
-		cs = append(cs, stored.definitions.ReplicateQueue(q, replicasAround(q, newest))...)
+		if newest == nil {
+			continue
+		}
+		cs = append(cs, stored.definitions.ReplicateQueue(q, replicasAround(q, *newest))...)
 		n.opt.Logger.Warn("the backups disagree on the replicas of a queue; it continues from its newest copy, "+
 			"so check its nodes and repeat a move or add_replica if necessary",
 			"vhost", q.VHost, "queue", q.Name, "node", cmp.Or(n.nodeName(newest.Node), n.opt.Name))

@@ -128,9 +128,15 @@ func testRestoreAroundReplicaChanges(t *testing.T, late int) {
 }
 
 // TestRestoreAdoptsAnIntactCopy corrupts the first choice of two equally new copies.
-func TestRestoreAdoptsAnIntactCopy(t *testing.T) { testcluster.Run(t, testRestoreAdoptsAnIntactCopy) }
+func TestRestoreAdoptsAnIntactCopy(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) { testRestoreCorruptCopy(t, true) })
+}
 
-func testRestoreAdoptsAnIntactCopy(t *testing.T) {
+func TestRestoreReportsACorruptCopy(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) { testRestoreCorruptCopy(t, false) })
+}
+
+func testRestoreCorruptCopy(t *testing.T, hasEqual bool) {
 	nodes := startCluster(t, 3)
 	n := nodes[1]
 	n.open().Declare("s", true, streamWithReplicas(3))
@@ -142,12 +148,18 @@ func testRestoreAdoptsAnIntactCopy(t *testing.T) {
 		time.Sleep(2 * time.Second)
 	}
 	n.backUp()
-	nodes[0].backUp()
+	if hasEqual {
+		nodes[0].backUp()
+	}
 	restoreForced(nodes...)
 	file := n.segmentFiles()[0]
 	n.writeAt(file, bytes.Index(n.readUsedBytes(file), []byte("m17")), []byte("bad"))
 	launchCluster(t, nodes)
-	n.readFromFirstOffset("s").readTo(30)
+	if hasEqual {
+		n.readFromFirstOffset("s").readTo(30)
+	} else {
+		n.awaitLogLine("the newest copy of a queue is corrupt", "queue=s")
+	}
 }
 
 // TestRestoreDuringReplicaChanges backs up the nodes one after another while queues are in all phases of a change.
