@@ -3,6 +3,7 @@ package metalog
 import (
 	"errors"
 	"log/slog"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -94,7 +95,7 @@ type Group struct {
 	pendingConf     *confChange
 	leader          uint64    // 0 means no known leader
 	leaderChangedAt time.Time // the start of the wait for a leader, if there is none
-	fastTicks       int       // fast ticks since Open
+	fastTicks       int       // counts the fast ticks
 	campaignTick    int       // fast tick of the next early election; 0 means none
 	slowdown        int       // Raft ticks that are skipped after each one, while elections keep failing
 	lastChangeIndex uint64    // index of the last applied change
@@ -212,7 +213,10 @@ func (g *Group) enqueue(f func()) bool {
 
 // run is the group's event loop. It returns after Close.
 func (g *Group) run() {
-	t := time.NewTicker(fastTickInterval)
+	// Nodes that tick in step would split the vote in every tenth election, so the phase is random.
+	first := rand.IntN(fastTicksPerRaftTick)
+	g.fastTicks = first
+	t := time.NewTicker(1 + rand.N(fastTickInterval))
 	defer t.Stop()
 	for {
 		select {
@@ -222,6 +226,9 @@ func (g *Group) run() {
 			return
 		case <-g.inbox.wakeup:
 		case <-t.C:
+			if g.fastTicks == first {
+				t.Reset(fastTickInterval)
+			}
 			g.fastTick()
 		}
 		g.runTasks()

@@ -607,6 +607,28 @@ func TestMembershipSurvivesPowerCut(t *testing.T) {
 	})
 }
 
+// A split vote would make the election take longer than the longest election timeout, for which a node's start waits.
+func TestSimultaneousStartsRarelySplitTheVote(t *testing.T) {
+	withReliableWorld(t, 3, func(t *testing.T, w *world) {
+		w.commitSettled(t, 1)
+		w.stopAll(w.nodes[2])
+		start := w.stopAll(w.nodes[:2]...)
+		w.fixedLatency = time.Millisecond
+		late := 0
+		for range 300 {
+			start()
+			time.Sleep(5 * time.Second)
+			if w.processOf(1).group.Status().Leader == 0 {
+				late++
+			}
+			start = w.stopAll(w.nodes[:2]...)
+		}
+		if late > 9 { // 30 are expected if the nodes tick in step, and otherwise none
+			t.Errorf("%d of 300 elections took more than 5 s", late)
+		}
+	})
+}
+
 // Nodes 1 and 2 continue from old disks. However far they get, node 3 stops if it has newer changes, and only then.
 func TestLateNodeAfterForcedStart(t *testing.T) {
 	for _, newer := range []int{0, 5} {

@@ -26,6 +26,7 @@ type change struct {
 // world is a simulated cluster: its nodes, their network, and the results observed so far.
 type world struct {
 	maxLatency   time.Duration // of a frame, apart from rare long delays
+	fixedLatency time.Duration // replaces maxLatency
 	lossPerMille atomic.Int64  // frames lost per thousand
 	maxDiskDelay time.Duration // of a write, apart from rare stalls
 
@@ -144,6 +145,8 @@ func (s simSender) Send(kind byte, encode func([]byte) []byte) error {
 	}
 	switch {
 	case s.from.dead.Load(), int64(s.w.random(1000)) < s.w.lossPerMille.Load():
+	case s.w.fixedLatency > 0:
+		time.AfterFunc(s.w.fixedLatency, deliver)
 	case s.w.maxLatency == 0:
 		deliver()
 	default:
