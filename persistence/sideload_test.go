@@ -308,6 +308,44 @@ func TestAdoptionWritesNothing(t *testing.T) {
 	})
 }
 
+// The marker has moved although its directory's fsync has failed. The power then fails while the tail is truncated.
+func TestPowerCutAfterFailedAdoption(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fsys := NewMemoryFS()
+		m := newSideloadModel(t, fsys, 64<<10, true)
+		for range 2 {
+			m.flush(m.acknowledged, false)
+			m.add(900, 900)
+			m.sync()
+		}
+		fsys.SetFault(func(_ int, _, name string) error {
+			if name == streamDir {
+				return syscall.EIO
+			}
+			return nil
+		})
+		if m.flush(4, false); m.flushed != 2 {
+			t.Fatalf("%d batches are flushed, want 2", m.flushed)
+		}
+		var off atomic.Bool
+		fsys.SetFault(func(_ int, op, name string) error {
+			if off.Load() || op == "sync" && name == streamName(1, 1) {
+				off.Store(true)
+				return ErrPowerCut
+			}
+			return nil
+		})
+		if files, err := m.streams.list(); err != nil || files[0].size != m.streams.find(1).last().size {
+			t.Errorf("a backup would copy the tail: %v, error %v", files, err)
+		}
+		m.flush(4, true)
+		for seed := range uint64(50) {
+			m.flushed = 2
+			m.recover(fsys.Crash(rand.New(rand.NewPCG(seed, 1))))
+		}
+	})
+}
+
 func TestBackupHasSideloadedBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fsys := NewMemoryFS()

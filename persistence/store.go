@@ -279,6 +279,11 @@ func (s *Streams) list() (files []listedFile, err error) {
 		}
 		if m := markers[id]; len(m) > 0 && m[len(m)-1].first == first {
 			f.size = min(f.size, m[len(m)-1].size)
+			if t := s.find(id); t != nil { // a failed adoption leaves the marker behind bytes that may still change
+				if last := t.last(); last != nil && last.first == first {
+					f.size = min(f.size, last.size)
+				}
+			}
 		}
 		files = append(files, f)
 	}

@@ -296,24 +296,53 @@ func (s *Stream) dropTail() error {
 	if err := log.fillHoles(m.streamFileID, size, math.MaxUint64); err != nil {
 		return err
 	}
-	if err := s.streams.cutTail(m, size, s.tail.stray...); err != nil {
+	if err := s.moveMarkerBack(size); err != nil {
+		return fmt.Errorf("move the tail marker of %s: %w", streamName(m.id, m.first), err)
+	}
+	if err := s.streams.cutTail(s.tail.marker); err != nil {
 		return err
 	}
-	s.tail.marker, s.tail.stray = tailMarker{}, nil
+	s.tail.marker = tailMarker{}
 	return nil
 }
 
-// cutTail durably truncates the file of a marker to size, and then removes the marker.
-func (s *Streams) cutTail(m tailMarker, size int64, otherNames ...string) error {
+// moveMarkerBack durably puts the marker at size, beyond which a failed adoption may have left it. A power cut during
+// a truncation can zero bytes and keep the file's size, which recovery accepts only after the marker.
+func (s *Stream) moveMarkerBack(size int64) error {
+	t, moved := &s.tail, tailMarker{s.tail.marker.streamFileID, size}
+	if t.marker == moved && len(t.stray) == 0 {
+		return nil
+	}
+	if t.marker != moved {
+		t.marker, t.stray = moved, append(t.stray, t.marker.name())
+	}
+	for _, name := range t.stray {
+		file, err := s.streams.fs.OpenFile(name, false) // on a full disk, even a needless rename can fail
+		if err == nil {
+			err = errors.Join(file.Close(), s.streams.fs.Rename(name, moved.name()))
+		}
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	if err := s.streams.fs.SyncDir(streamDir); err != nil {
+		return err
+	}
+	t.stray = nil
+	return nil
+}
+
+// cutTail durably truncates a file at its marker, and then removes the marker.
+func (s *Streams) cutTail(m tailMarker) error {
 	name := streamName(m.id, m.first)
 	file, err := s.fs.OpenFile(name, false)
 	if err == nil {
-		err = errors.Join(file.Truncate(size), file.Datasync(), file.Close())
+		err = errors.Join(file.Truncate(m.size), file.Datasync(), file.Close())
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("truncate %s: %w", name, err)
 	}
-	return s.removeNow(append(otherNames, m.name()))
+	return s.removeNow([]string{m.name()})
 }
 
 // detach makes the log independent of f, which is about to be deleted or replaced.
@@ -348,7 +377,7 @@ func (s *Streams) removeTail(m tailMarker) error {
 			return err
 		}
 	}
-	return s.cutTail(m, m.size)
+	return s.cutTail(m)
 }
 
 // loadBeforeTail is load for a file with a marker. Everything before the marker was fsynced, and the log may need
