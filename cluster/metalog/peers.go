@@ -101,7 +101,6 @@ func (g *Group) SetSender(id uint64, to Sender) {
 		}
 		if to != nil && g.leader == 0 {
 			g.leaderChangedAt = time.Now() // a majority may be reachable now, so restart the wait for a leader
-			g.slowdown = 0
 		}
 		g.reportUndelivered(id, pb.MsgSnap) // any snapshot in flight is lost
 	})

@@ -196,11 +196,17 @@ type slowDisk struct {
 	*metalog.WAL
 	w     *world
 	tasks chan func()
+	delay atomic.Int64 // added to the fsync of every append, in nanoseconds
 	done  chan struct{}
 }
 
 func (d *slowDisk) Append(record []byte, synced func(error)) {
-	d.tasks <- func() { d.WAL.Append(record, synced) }
+	d.tasks <- func() {
+		if synced != nil {
+			time.Sleep(time.Duration(d.delay.Load()))
+		}
+		d.WAL.Append(record, synced)
+	}
 }
 
 func (d *slowDisk) Replace(records [][]byte, synced func(error)) {
@@ -239,7 +245,7 @@ func (n *node) boot(fs *persistence.MemoryFS, before *process) {
 		n.w.violationf("node %d: %v", n.id, err)
 		return
 	}
-	p.disk = &slowDisk{p.wal, n.w, make(chan func(), 1<<16), make(chan struct{})}
+	p.disk = &slowDisk{WAL: p.wal, w: n.w, tasks: make(chan func(), 1<<16), done: make(chan struct{})}
 	go p.disk.run()
 	p.group, err = metalog.Open(metalog.Options{ID: n.id, Bootstrap: n.id == 1, Storage: p.disk,
 		StateMachine: p, Applied: applied, SnapshotEntries: n.w.snapshotEntries, Forced: n.w.forced,
