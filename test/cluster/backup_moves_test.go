@@ -176,3 +176,43 @@ func testClusterBackupKeepsMovingMessages(t *testing.T) {
 	}
 	expectRings(t, nodes[0])
 }
+
+// TestClusterBackupKeepsHistory finishes tasks on the node that begins its hold late. Each must be in the restored
+// queue or in its history, which is on another node.
+func TestClusterBackupKeepsHistory(t *testing.T) { testcluster.Run(t, testClusterBackupKeepsHistory) }
+
+func testClusterBackupKeepsHistory(t *testing.T) {
+	const tasks = 60
+	nodes := startSlowBackups(t, "150ms", "")
+	nodes[0].open().Declare("history", true, streamWithReplicas(1))
+	ch, file := nodes[2].open(), nodes[0].backupFile()
+	ch.Declare("tasks", true, amqp.Table{"x-history-stream": "history", "x-id-by": "message-id"})
+	for i := range tasks {
+		submitTasks(t, ch, "tasks", fmt.Sprint(i))
+	}
+	wait := nodes[0].startBackup(nodes[2], "hold", file)
+	for range tasks {
+		if err := ch.Pull("tasks").Ack(false); err != nil {
+			t.Fatal(err)
+		}
+		submitTasks(t, ch, "tasks", "later") // its fsync also stores the acknowledgements
+		time.Sleep(5 * time.Millisecond)
+	}
+	if output, err := wait(); err != nil {
+		t.Fatal(err, output)
+	}
+	loseDisks(nodes...)
+	for _, n := range nodes {
+		n.mustRun("ctl", "restore_cluster "+file+" --config "+n.ConfigFile)
+	}
+	launchCluster(t, nodes)
+	eventuallySucceeds(t, func() error {
+		for i := range tasks {
+			state := nodes[2].findTask("tasks", fmt.Sprint(i))
+			if !strings.Contains(state, "ready") && !strings.Contains(state, "finished acked") {
+				return fmt.Errorf("task %d has the state %q", i, state)
+			}
+		}
+		return nil
+	})
+}
