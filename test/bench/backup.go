@@ -8,25 +8,39 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
+	"filippo.io/age"
 	amqp "github.com/rabbitmq/amqp091-go"
 )
 
 func backupRows() (all []row) {
-	for _, c := range []struct{ nodes, megabytes int }{{0, 500}, {0, 5000}, {3, 500}} {
-		all = append(all, row{key: fmt.Sprintf("backup-%d-%d", max(c.nodes, 1), c.megabytes), nodes: c.nodes,
-			title:       fmt.Sprintf("cluster backup of %d × %d MB, relative to cp and sync", max(c.nodes, 1), c.megabytes),
+	for _, c := range []struct {
+		nodes, megabytes int
+		suffix           string
+	}{{0, 500, ""}, {0, 5000, ""}, {3, 500, ""}, {0, 500, "-encrypted"}} {
+		all = append(all, row{key: fmt.Sprintf("backup-%d-%d", max(c.nodes, 1), c.megabytes) + c.suffix, nodes: c.nodes,
+			title: fmt.Sprintf("cluster backup of %d × %d MB%s, relative to cp and sync", max(c.nodes, 1), c.megabytes,
+				strings.Replace(c.suffix, "-", ", ", 1)),
 			leveretOnly: true, optional: c.megabytes > 500, limits: []limit{{"time " + times, 2, itself}},
 			measureNodes: func(ctx context.Context, r *runner, n cluster) ([]metric, error) {
-				return n.measureBackup(ctx, r.scaled(c.megabytes))
+				return n.measureBackup(ctx, r.scaled(c.megabytes), c.suffix != "")
 			}})
 	}
 	return all
 }
 
 // measureBackup compares a backup with a durable copy of the nodes' files to the same disk.
-func (n cluster) measureBackup(ctx context.Context, size int) ([]metric, error) {
+func (n cluster) measureBackup(ctx context.Context, size int, encrypted bool) ([]metric, error) {
+	command := []string{"ctl", "backup_cluster", filepath.Join(n[0].dir, "backup")}
+	if encrypted {
+		key, err := age.GenerateX25519Identity()
+		if err != nil {
+			return nil, err
+		}
+		command = append(command, "--recipient", key.Recipient().String())
+	}
 	var first *amqp.Channel
 	copying := []string{"-ec", `for d; do cp -r --reflink=never "$d/data/log" "$d/copy"; done; sync -f "$1"`, "sh"}
 	for i, b := range n {
@@ -54,7 +68,7 @@ func (n cluster) measureBackup(ctx context.Context, size int) ([]metric, error) 
 	}
 	began, done := time.Now(), make(chan error, 1)
 	go func() {
-		_, err := n[0].tool(ctx, "ctl", "backup_cluster", filepath.Join(n[0].dir, "backup"))
+		_, err := n[0].tool(ctx, command...)
 		done <- err
 	}()
 	var slowest time.Duration
