@@ -203,7 +203,7 @@ type slowDisk struct {
 func (d *slowDisk) Append(record []byte, synced func(error)) {
 	d.tasks <- func() {
 		if synced != nil {
-			time.Sleep(time.Duration(d.delay.Load()))
+			<-time.After(time.Duration(d.delay.Load()))
 		}
 		d.WAL.Append(record, synced)
 	}
