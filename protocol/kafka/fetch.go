@@ -30,6 +30,9 @@ const (
 	// scanTimeout is how long one pass over the partitions waits for the archive. A download continues
 	// afterwards, and a later pass gets its result.
 	scanTimeout = 20 * time.Millisecond
+	// maxScanTime ends a pass that has records. On a slow node, many small pages can take longer than the client waits,
+	// and it would repeat the request forever.
+	maxScanTime = 250 * time.Millisecond
 	// maxSparsePages limits how often a request reads on after a page with gaps. Aborted records take time to read,
 	// but do not fill the response.
 	maxSparsePages = 64
@@ -61,11 +64,12 @@ type fetcher struct {
 	c *conn
 	*fetchResponse
 	size, limit int
-	sparsePages int  // see maxSparsePages
-	gapBytes    int  // the size of a marker, once a partition has ended with a gap
-	ready       bool // a partition has an error or is full, so the response must not wait
-	slow        bool // the last pass has left a read unfinished
-	undecided   bool // the authorization backend has not responded in time
+	scanStart   time.Time // see maxScanTime
+	sparsePages int       // see maxSparsePages
+	gapBytes    int       // the size of a marker, once a partition has ended with a gap
+	ready       bool      // a partition has an error or is full, so the response must not wait
+	slow        bool      // the last pass has left a read unfinished
+	undecided   bool      // the authorization backend has not responded in time
 }
 
 // fetch waits until the partitions have enough messages.
@@ -191,7 +195,7 @@ func (f *fetcher) scan() {
 	if f.c.rotateFetch { // otherwise the last partitions might never get their turn
 		first = rand.IntN(len(f.partitions))
 	}
-	f.slow, f.c.rotateFetch = false, false
+	f.slow, f.c.rotateFetch, f.scanStart = false, false, time.Now()
 	for i := range f.partitions {
 		if p := &f.partitions[(first+i)%len(f.partitions)]; !p.full && !p.isWaiting() {
 			if err := f.read(ctx, p, buf); err != nil {
@@ -280,11 +284,12 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 			return err
 		}
 		if sparse {
-			if f.sparsePages++; f.sparsePages > maxSparsePages {
-				f.c.rotateFetch = true
-				f.markFull(p)
-				return nil
-			}
+			f.sparsePages++
+		}
+		if sparse && f.sparsePages > maxSparsePages || f.size > 0 && time.Since(f.scanStart) > maxScanTime {
+			f.c.rotateFetch = true
+			f.markFull(p)
+			return nil
 		}
 		// A page is read whole. If it is unlikely to fit, the next request would have to read it again.
 		limit := min(p.limit, f.limit-f.size)

@@ -4,10 +4,13 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/records"
 )
@@ -76,5 +79,53 @@ func TestFetchReadsALimitedPartOfALongGap(t *testing.T) {
 		equal(t, "first response", c.batchesFrom(0, readCommitted), "marker 64-65:1;")
 		equal(t, "old version", c.batchesWithVersion(10, 0, readCommitted), "0-65:0;")
 		equal(t, "second response", c.batchesFrom(65, readCommitted), "67-68:1;")
+	})
+}
+
+// slowFS delays each read of a file.
+type slowFS struct{ persistence.FS }
+
+type slowFile struct{ persistence.File }
+
+const readDelay = 10 * time.Millisecond
+
+func (s slowFS) OpenFile(name string, create bool) (persistence.File, error) {
+	f, err := s.FS.OpenFile(name, create)
+	if err != nil {
+		return nil, err
+	}
+	return slowFile{f}, nil
+}
+
+func (f slowFile) ReadAt(b []byte, offset int64) (int, error) {
+	time.Sleep(readDelay)
+	return f.File.ReadAt(b, offset)
+}
+
+// A client whose timeout is shorter than the reads of one request would repeat that request forever.
+func TestFetchFromASlowDiskRespondsInParts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const pages = 300
+		dir, err := persistence.OpenStreams(slowFS{persistence.NewMemoryFS()}, false, quiet)
+		check(t, err)
+		stores := stream.NewStores(stream.Options{Directory: dir, Logger: quiet})
+		t.Cleanup(func() { stores.Close() })
+		f := newFixture(t, broker.Options{Streams: stores}, Options{})
+		f.addTopic("t", 1)
+		c, store := f.connect(), f.leader().Store()
+		var got, want string
+		for i := range pages {
+			c.expectProduce("t", 0, batchOf("a"), fmt.Sprint(i))
+			check(t, store.Flush())
+			want += fmt.Sprintf("%d-%d:1;", i, i+1)
+		}
+		for len(got) < len(want) {
+			start := time.Now()
+			got += c.batchesFrom(int64(strings.Count(got, ";")), 0)
+			if took := time.Since(start); took > maxScanTime+2*readDelay {
+				t.Fatalf("a response took %v", took)
+			}
+		}
+		equal(t, "batches", got, want)
 	})
 }
