@@ -37,10 +37,10 @@ type conn struct {
 	catchUpErr error  // why that wait has failed
 	warned     bool   // see warnOnce
 
-	partitions  partitionCache
-	rotateFetch bool            // the last Fetch has had to leave out partitions
-	archive     *archive.Poller // nil before the first Fetch
-	pipeline    pipeline
+	partitions   partitionCache
+	shuffleFetch bool            // the last Fetch has had to leave out partitions
+	archive      *archive.Poller // nil before the first Fetch
+	pipeline     pipeline
 
 	readAccess, writeAccess, adminAccess pendingAccess // of Fetch, Produce and the admin requests
 

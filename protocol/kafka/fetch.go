@@ -191,13 +191,16 @@ func (f *fetcher) scan() {
 	defer cancel()
 	buf := pageBuffers.Get().(*[]byte)
 	defer pageBuffers.Put(buf)
-	first := 0
-	if f.c.rotateFetch { // otherwise the last partitions might never get their turn
-		first = rand.IntN(len(f.partitions))
+	var order []int
+	if f.c.shuffleFetch { // otherwise the last partitions might never get their turn
+		order = rand.Perm(len(f.partitions))
 	}
-	f.slow, f.c.rotateFetch, f.scanStart = false, false, time.Now()
+	f.slow, f.c.shuffleFetch, f.scanStart = false, false, time.Now()
 	for i := range f.partitions {
-		if p := &f.partitions[(first+i)%len(f.partitions)]; !p.full && !p.isWaiting() {
+		if order != nil {
+			i = order[i]
+		}
+		if p := &f.partitions[i]; !p.full && !p.isWaiting() {
 			if err := f.read(ctx, p, buf); err != nil {
 				f.fail(p, err)
 			}
@@ -287,7 +290,7 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 			f.sparsePages++
 		}
 		if sparse && f.sparsePages > maxSparsePages || f.size > 0 && time.Since(f.scanStart) > maxScanTime {
-			f.c.rotateFetch = true
+			f.c.shuffleFetch = true
 			f.markFull(p)
 			return nil
 		}
@@ -300,7 +303,7 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 		page, err := visible.Next(ctx, uint64(p.offset), buf)
 		switch {
 		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil:
-			f.slow, f.c.rotateFetch = true, true
+			f.slow, f.c.shuffleFetch = true, true
 			return nil
 		case err != nil:
 			return f.c.readError(p.partition, err)
@@ -318,7 +321,7 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 			f.c.archive.Consumed()
 		}
 		if !fits {
-			f.c.rotateFetch = true
+			f.c.shuffleFetch = true
 			f.markFull(p)
 			return nil
 		}
@@ -352,7 +355,7 @@ func (f *fetcher) addGaps() {
 // markFull records that a partition has messages that do not fit.
 func (f *fetcher) markFull(p *fetchedPartition) {
 	p.full, f.ready = true, true
-	f.c.rotateFetch = f.c.rotateFetch || f.limit-f.size < p.limit
+	f.c.shuffleFetch = f.c.shuffleFetch || f.limit-f.size < p.limit
 }
 
 // wait returns true when a partition may have changed, and false at the deadline.

@@ -129,3 +129,22 @@ func TestFetchFromASlowDiskRespondsInParts(t *testing.T) {
 		equal(t, "batches", got, want)
 	})
 }
+
+// Each response has room for one batch, and only two neighboring partitions have any.
+func TestFetchTakesTurnsAmongIdlePartitions(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		f.addTopic("wide", 50)
+		c, r, turns := f.connect(), fetchRequest("wide", make([]int64, 50)...), 0
+		c.expectProduce("wide", 0, batchOf("a"), "0")
+		c.expectProduce("wide", 1, batchOf("b"), "0")
+		r.MaxBytes = 1
+		for range 200 {
+			if len(call[*kmsg.FetchResponse](c, r).Topics[0].Partitions[1].RecordBatches) > 0 {
+				turns++
+			}
+		}
+		if turns < 50 || turns > 150 { // seven standard deviations
+			t.Errorf("the second partition got %d of 200 responses", turns)
+		}
+	})
+}
