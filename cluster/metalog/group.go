@@ -95,7 +95,6 @@ type Group struct {
 	pendingConf     *confChange
 	leader          uint64    // 0 means no known leader
 	leaderChangedAt time.Time // the start of the wait for a leader, if there is none
-	connectedAt     time.Time // when a node last became reachable
 	fastTicks       int       // counts the fast ticks
 	campaignTick    int       // fast tick of the next early election; 0 means none
 	slowdown        int       // Raft ticks that are skipped after each one, while elections keep failing

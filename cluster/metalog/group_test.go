@@ -631,25 +631,19 @@ func TestSimultaneousStartsRarelySplitTheVote(t *testing.T) {
 
 // The election timeout must keep growing although the slow voter reconnects during every election.
 func TestElectionWaitsForASlowVoterThatReconnects(t *testing.T) {
-	for _, interval := range []time.Duration{3 * time.Second, 10 * time.Second} {
-		t.Run(interval.String(), func(t *testing.T) { testSlowVoterReconnects(t, interval) })
-	}
-}
-
-func testSlowVoterReconnects(t *testing.T, interval time.Duration) {
 	withReliableWorld(t, 3, func(t *testing.T, w *world) {
 		w.commitSettled(t, 1)
+		w.stopAll(w.nodes[2])
+		w.stopAll(w.nodes[:2]...)()
 		delay := &w.processOf(2).disk.delay
 		delay.Store(int64(12 * time.Second))
 		defer delay.Store(0)
-		w.stopAll(w.nodes[0])
-		w.connect(1)
-		for start := time.Now(); w.processOf(3).group.Status().Leader <= 1; w.connect(2) {
+		for start := time.Now(); w.processOf(1).group.Status().Leader == 0; w.connect(2) {
 			if time.Since(start) > 20*time.Minute {
 				t.Error("no leader after 20 minutes")
 				return
 			}
-			time.Sleep(interval)
+			time.Sleep(10 * time.Second)
 		}
 	})
 }

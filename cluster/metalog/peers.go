@@ -98,8 +98,9 @@ func (g *Group) SetSender(id uint64, to Sender) {
 			for _, p := range g.peers { // they may be waiting for the node; see reachedPeers
 				g.sendStatus(p)
 			}
-		} else {
-			g.connectedAt = time.Now()
+		}
+		if to != nil && g.leader == 0 {
+			g.leaderChangedAt = time.Now() // a majority may be reachable now, so restart the wait for a leader
 		}
 		g.reportUndelivered(id, pb.MsgSnap) // any snapshot in flight is lost
 	})
