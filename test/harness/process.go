@@ -84,12 +84,17 @@ func (p *process) run(started chan<- error) {
 	close(p.done)
 }
 
-// Signal sends SIGKILL to the whole process group, so that it reaches both a start script and its children.
+// Signal sends SIGKILL to the whole process group, so that it reaches both a start script and its children. After
+// SIGSTOP, it returns when the process has stopped.
 func (p *process) Signal(s syscall.Signal) error {
 	if s == syscall.SIGKILL {
 		return syscall.Kill(-p.PID(), s)
 	}
-	return p.cmd.Process.Signal(s)
+	err := p.cmd.Process.Signal(s)
+	// The kernel gives the signal to one thread, and all others keep running until that thread gets a CPU.
+	for err == nil && s == syscall.SIGSTOP && isStopping(p.PID()) && !Wait(p, time.Millisecond) {
+	}
+	return err
 }
 
 func (p *process) Done() <-chan struct{} { return p.done }

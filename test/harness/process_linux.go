@@ -1,9 +1,30 @@
 package harness
 
-import "syscall"
+import (
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"syscall"
+)
 
 // attributes puts the process in its own group, and makes the kernel kill it if the test process
 // dies without stopping it.
 func attributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+}
+
+// isStopping reports whether the process still runs although it was sent SIGSTOP. A process that has stopped before
+// never takes the signal.
+func isStopping(pid int) bool {
+	mask, _ := strconv.ParseUint(statusField(pid, "ShdPnd"), 16, 64) // 0 if the process has exited
+	return mask&(1<<(syscall.SIGSTOP-1)) != 0 && statusField(pid, "State") != "T (stopped)"
+}
+
+// statusField returns a value of /proc/PID/status, or "" if the process does not exist.
+func statusField(pid int, name string) string {
+	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
+	_, rest, _ := strings.Cut(string(status), "\n"+name+":\t")
+	value, _, _ := strings.Cut(rest, "\n")
+	return value
 }
