@@ -84,15 +84,19 @@ func (p *process) run(started chan<- error) {
 	close(p.done)
 }
 
-// Signal sends SIGKILL to the whole process group, so that it reaches both a start script and its children. After
-// SIGSTOP, it returns when the process has stopped.
+// Signal sends SIGKILL to the whole process group, so that it reaches both a start script and its children. On
+// Linux, SIGSTOP returns only after the kernel has interrupted all threads, unless strace is attached.
 func (p *process) Signal(s syscall.Signal) error {
 	if s == syscall.SIGKILL {
 		return syscall.Kill(-p.PID(), s)
 	}
 	err := p.cmd.Process.Signal(s)
 	// The kernel gives the signal to one thread, and all others keep running until that thread gets a CPU.
+	deadline := time.Now().Add(processTimeout)
 	for err == nil && s == syscall.SIGSTOP && isStopping(p.PID()) && !Wait(p, time.Millisecond) {
+		if time.Now().After(deadline) {
+			return fmt.Errorf("process %d is still running %v after SIGSTOP", p.PID(), processTimeout)
+		}
 	}
 	return err
 }

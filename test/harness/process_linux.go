@@ -14,10 +14,10 @@ func attributes() *syscall.SysProcAttr {
 	return &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
 }
 
-// isStopping reports whether the process still runs although it was sent SIGSTOP. A process that has stopped before
-// never takes the signal.
+// isStopping reports whether SIGSTOP is pending for a running process. If the process is already stopped, the signal
+// stays pending until SIGCONT discards it.
 func isStopping(pid int) bool {
-	mask, _ := strconv.ParseUint(statusField(pid, "ShdPnd"), 16, 64) // 0 if the process has exited
+	mask, _ := strconv.ParseUint(statusField(pid, "ShdPnd"), 16, 64) // 0 if the process does not exist
 	return mask&(1<<(syscall.SIGSTOP-1)) != 0 && statusField(pid, "State") != "T (stopped)"
 }
 

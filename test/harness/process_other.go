@@ -6,5 +6,5 @@ import "syscall"
 
 func attributes() *syscall.SysProcAttr { return &syscall.SysProcAttr{Setpgid: true} }
 
-// isStopping cannot see the signals of another process on this system.
+// isStopping returns false because this system has no /proc/PID/status, so Signal does not wait.
 func isStopping(int) bool { return false }
