@@ -41,7 +41,9 @@ const (
 		"TestMoveToAnotherBrokerStops|TestMoveKeepsTheKeys|TestMovePreviewNames|TestSkipMovePreview|" +
 		"TestShovel(IsPaused|FromExchange|ToAMQP10)|TestDormantShovel|TestLinksWith|TestMonitorSeesAPaused|" +
 		"TestPolicymakerPauses|TestStreamPagesShowKafka|TestReplacingAndUndoing|TestIndirectLosses|" +
-		"TestWorkQueuePermissions|TestTabsShareSession|TestAddRefusesExisting|TestSimilarFindings"
+		"TestWorkQueuePermissions|TestTabsShareSession|TestAddRefusesExisting|TestSimilarFindings|" +
+		"TestWebSocketClients|TestKafkaGroups|TestFinishedTasks|TestScheduleLifecycle|TestRabbitMQLinksWork|" +
+		"TestSessionExpiry|TestRepublish"
 	realClusters = "TestLeaderFailoverIsTransparent|TestFrozenStreamLeader|TestCrashDuringPromotion|" +
 		"TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$|TestToolsAndOlderNode|" +
 		"TestSuperStreamsDuringUpgrade|TestMoveRefusedDuringUpgrade|TestMQTTNeedsAllNodesUpgraded|" +
@@ -59,7 +61,12 @@ const (
 		"TestScanReplaces|TestSearchByTimestamp|TestSendfileFromACorrupt|TestSetLowDiskReleases|" +
 		"TestSideloadingSurvives|TestSimulation$|TestSizeFollows|TestSlowPoller|TestSlowReaders|TestStaleFilesAre|" +
 		"TestStaleMembersAre|TestStaleReplicaDoesNotVote|TestStalledConsumerKeeps|TestStreamPowerCut|" +
-		"TestStreamSurvivesBlackouts|TestSurvivorOfTwo|TestWhoGetsUnverified"
+		"TestStreamSurvivesBlackouts|TestSurvivorOfTwo|TestWhoGetsUnverified|" + slowRaft
+	// Each of these takes the race detector several seconds, and shorter tests of its package run the same code.
+	slowRaft = "TestAdoptionSurvives|TestCorruptReplicaIsReplaced|TestFailoverSim$|TestHandoverIsInvisible|" +
+		"TestLateNodeAfterForced|TestLateReplicaWith|TestLeaderLeavesStalled|TestLeaderStaysWithout|" +
+		"TestLeadershipDoesNotCircle|TestLogIsCompactedAfter|TestLogMemoryIsBounded|TestNewestBackupWins|" +
+		"TestRestoredQueueWaits|TestSecondForcedStart|TestSimultaneousStarts|TestUndeliverableSnapshot"
 	// "make test" runs every cluster scenario. The race detector repeats these: a failover or a race for each feature.
 	raceScenarios = "TestFaults$/^kill$|TestLeaderFailoverIsTransparent|TestShortPartition|" +
 		"TestFaultsDuringMetadata|TestJoinVariants|TestCrashDuringPromotion|TestStaleNodeResync|" +
