@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // awaitsClaims reports whether the leader still keeps new consumers waiting.
@@ -89,6 +90,50 @@ func TestClaimsTimeOut(t *testing.T) {
 		wait(claimTimeoutTicks * beatsPerTick * beatInterval)
 		if r.n.activeLeadership(testQueueID).awaitsClaims() {
 			t.Error("the leader still waits for the node")
+		}
+		for _, tn := range tc.running() {
+			tc.crash(tn.id)
+		}
+	})
+}
+
+// TestOnlyLatestDeliveryCanBeClaimed checks that a consumer that missed a requeue cannot take the message from the
+// consumer that has received it since.
+func TestOnlyLatestDeliveryCanBeClaimed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, r := startThreeNodes()
+		tc.stopClients()
+		tn, seq := tc.at(r.n.opts.NodeID), r.state.nextSeq
+		attach := func() *queue.Consumer { // it has priority over the clients, and sends no claims itself
+			sink := &consumer{node: tn, unacked: map[uint64]ack{}}
+			c, err := r.lead.q.Attach(queue.ConsumerOptions{Sink: sink, Priority: 1})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return c
+		}
+		first := attach()
+		first.Start()
+		n, b := tc.history.publish(tn), queue.NewBatch()
+		b.Publish(newMessage(n, 10), []*queue.Queue{r.lead.q})
+		b.Commit(leaderLog{lead: r.lead})
+		wait(time.Second)
+		earlier := r.state.deliveries()[seq].index
+
+		attach().Start()
+		tc.history.messages[n].released = true
+		first.Release()
+		wait(time.Second)
+		latest := r.state.deliveries()[seq].index
+
+		r.n.OnPeerUp(9, 1, muteSender{})
+		r.withRaft(func() { r.endLeadership(r.lead) })
+		wait(time.Second)
+		node := &peerClients{lead: r.lead, node: 9}
+		if earlier == 0 || node.Claim(attach(), 1, seq, earlier) {
+			t.Errorf("the delivery at index %d was not recorded, or was claimed after the one at %d", earlier, latest)
+		} else if !node.Claim(attach(), 1, seq, latest) {
+			t.Error("the claim for the latest delivery was refused")
 		}
 		for _, tn := range tc.running() {
 			tc.crash(tn.id)

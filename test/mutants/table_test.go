@@ -186,7 +186,7 @@ var mutants = []mutant{
 		`const controlSize = 0`, rule("TestUnappliedControlRecordsCountAsLive")},
 	{"a claim is matched by sequence number without its delivery index", "cluster/quorum/leadership.go",
 		`!s.lead.unclaimed[seq].acceptsClaim(index) || `,
-		``, powerCuts},
+		``, rule("TestOnlyLatestDeliveryCanBeClaimed")},
 	{"deliveries from an earlier leadership are accepted", "cluster/quorum/leader_tracker.go",
 		`case ep != t.epoch || !t.connected:`,
 		`case !t.connected:`, powerCuts},
