@@ -97,11 +97,12 @@ func TestClaimsTimeOut(t *testing.T) {
 	})
 }
 
-// TestOnlyLatestDeliveryCanBeClaimed checks that a consumer that missed a requeue cannot take the message from the
-// consumer that has received it since.
+// TestOnlyLatestDeliveryCanBeClaimed checks that a new leadership refuses a claim for an earlier delivery of a message,
+// and accepts one for the latest.
 func TestOnlyLatestDeliveryCanBeClaimed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, r := startThreeNodes()
+		defer tc.crashAll()
 		tc.stopClients()
 		tn, seq := tc.at(r.n.opts.NodeID), r.state.nextSeq
 		attach := func() *queue.Consumer { // it has priority over the clients, and sends no claims itself
@@ -114,29 +115,28 @@ func TestOnlyLatestDeliveryCanBeClaimed(t *testing.T) {
 		}
 		first := attach()
 		first.Start()
-		n, b := tc.history.publish(tn), queue.NewBatch()
-		b.Publish(newMessage(n, 10), []*queue.Queue{r.lead.q})
+		b := queue.NewBatch()
+		b.Publish(newMessage(tc.history.publish(tn), 10), []*queue.Queue{r.lead.q})
 		b.Commit(leaderLog{lead: r.lead})
 		wait(time.Second)
 		earlier := r.state.deliveries()[seq].index
 
 		attach().Start()
-		tc.history.messages[n].released = true
 		first.Release()
 		wait(time.Second)
 		latest := r.state.deliveries()[seq].index
+		if earlier == 0 || latest <= earlier {
+			t.Fatalf("the deliveries were recorded at the indexes %d and %d", earlier, latest)
+		}
 
 		r.n.OnPeerUp(9, 1, muteSender{})
 		r.withRaft(func() { r.endLeadership(r.lead) })
 		wait(time.Second)
 		node := &peerClients{lead: r.lead, node: 9}
-		if earlier == 0 || node.Claim(attach(), 1, seq, earlier) {
-			t.Errorf("the delivery at index %d was not recorded, or was claimed after the one at %d", earlier, latest)
+		if node.Claim(attach(), 1, seq, earlier) {
+			t.Error("the claim for the earlier delivery was accepted")
 		} else if !node.Claim(attach(), 1, seq, latest) {
 			t.Error("the claim for the latest delivery was refused")
-		}
-		for _, tn := range tc.running() {
-			tc.crash(tn.id)
 		}
 	})
 }

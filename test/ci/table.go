@@ -34,7 +34,7 @@ const (
 	kafkaSuites  = "TestFranzGoSuite|TestKafkaGoSuite|TestLargestTopicInCluster"
 	packaging    = "TestInstallPage|TestRelease|TestDistOnOtherHosts|Cluster|TestKubernetes|TestJavaTLS"
 	slowPages    = "TestEveryPageIsAccessible|TestLinkPagesAreAccessible|TestWorkQueueIsAccessible|" +
-		"TestTopicPagesAreAccessible|" +
+		"TestTopicPagesAreAccessible|TestWebSocketClients|" +
 		"TestLongNamesDoNotOverflow|TestTenThousandQueues|TestKafkaGroupErrors|TestPollsWhenStreamIsBlocked|" + pageVariants
 	// Another test of each of these pages runs in .ci/run.
 	pageVariants = "TestDeleteDialogsNameDependents|TestDeleteTopicNamesLinks|TestFormsAcrossNodes|TestKeyboardOnly|" +
@@ -42,8 +42,7 @@ const (
 		"TestShovel(IsPaused|FromExchange|ToAMQP10)|TestDormantShovel|TestLinksWith|TestMonitorSeesAPaused|" +
 		"TestPolicymakerPauses|TestStreamPagesShowKafka|TestReplacingAndUndoing|TestIndirectLosses|" +
 		"TestWorkQueuePermissions|TestTabsShareSession|TestAddRefusesExisting|TestSimilarFindings|" +
-		"TestWebSocketClients|TestKafkaGroups|TestFinishedTasks|TestScheduleLifecycle|TestRabbitMQLinksWork|" +
-		"TestSessionExpiry|TestRepublish"
+		"TestKafkaGroups|TestScheduleLifecycle|TestRabbitMQLinksWork|TestRepublish"
 	realClusters = "TestLeaderFailoverIsTransparent|TestFrozenStreamLeader|TestCrashDuringPromotion|" +
 		"TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$|TestToolsAndOlderNode|" +
 		"TestSuperStreamsDuringUpgrade|TestMoveRefusedDuringUpgrade|TestMQTTNeedsAllNodesUpgraded|" +
@@ -62,9 +61,8 @@ const (
 		"TestSideloadingSurvives|TestSimulation$|TestSizeFollows|TestSlowPoller|TestSlowReaders|TestStaleFilesAre|" +
 		"TestStaleMembersAre|TestStaleReplicaDoesNotVote|TestStalledConsumerKeeps|TestStreamPowerCut|" +
 		"TestStreamSurvivesBlackouts|TestSurvivorOfTwo|TestWhoGetsUnverified|" + slowRaft
-	// Each of these takes the race detector several seconds, and shorter tests of its package run the same code.
 	slowRaft = "TestAdoptionSurvives|TestCorruptReplicaIsReplaced|TestFailoverSim$|TestHandoverIsInvisible|" +
-		"TestLateNodeAfterForced|TestLateReplicaWith|TestLeaderLeavesStalled|TestLeaderStaysWithout|" +
+		"TestLateNodeAfterForced|TestLateReplicaWith|TestLeaderStaysWithout|" +
 		"TestLeadershipDoesNotCircle|TestLogIsCompactedAfter|TestLogMemoryIsBounded|TestNewestBackupWins|" +
 		"TestRestoredQueueWaits|TestSecondForcedStart|TestSimultaneousStarts|TestUndeliverableSnapshot"
 	// "make test" runs every cluster scenario. The race detector repeats these: a failover or a race for each feature.

@@ -85,7 +85,8 @@ func (p *process) run(started chan<- error) {
 }
 
 // Signal sends SIGKILL to the whole process group, so that it reaches both a start script and its children. On
-// Linux, SIGSTOP returns only after the kernel has interrupted all threads, unless strace is attached.
+// Linux, SIGSTOP waits up to processTimeout until the kernel has interrupted all threads. Under strace, it may
+// return earlier.
 func (p *process) Signal(s syscall.Signal) error {
 	if s == syscall.SIGKILL {
 		return syscall.Kill(-p.PID(), s)

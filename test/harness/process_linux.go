@@ -18,7 +18,7 @@ func attributes() *syscall.SysProcAttr {
 // stays pending until SIGCONT discards it.
 func isStopping(pid int) bool {
 	mask, _ := strconv.ParseUint(statusField(pid, "ShdPnd"), 16, 64) // 0 if the process does not exist
-	return mask&(1<<(syscall.SIGSTOP-1)) != 0 && statusField(pid, "State") != "T (stopped)"
+	return mask&(1<<(syscall.SIGSTOP-1)) != 0 && !strings.Contains(statusField(pid, "State"), "stop")
 }
 
 // statusField returns a value of /proc/PID/status, or "" if the process does not exist.
