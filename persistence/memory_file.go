@@ -121,7 +121,7 @@ func (h *memHandle) Datasync() error {
 		return err
 	}
 	for p, b := range h.f.syncedPages {
-		if h.f.failedPages[p] {
+		if h.f.failedPages[p] && p*memPageSize < h.f.size { // a durable truncation frees the pages beyond the end
 			continue
 		}
 		delete(h.f.syncedPages, p)

@@ -308,6 +308,38 @@ func TestAdoptionWritesNothing(t *testing.T) {
 	})
 }
 
+// The fsync of a tail's truncation fails, so the disk keeps the uncommitted batches in the file's last page. The retry
+// succeeds, and the power fails during the next append.
+func TestDroppedTailDoesNotReturn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fsys := NewMemoryFS()
+		m := newSideloadModel(t, fsys, 64<<10, true)
+		for range 2 {
+			m.flush(m.acknowledged, false)
+			m.add(300, 300, 300)
+			m.sync()
+		}
+		m.truncate(3)
+		m.add(400, 400, 400, 400)
+		m.sync()
+		syncs := []error{syscall.EIO, nil, ErrPowerCut} // two truncations and the append
+		fsys.SetFault(func(_ int, op, name string) (err error) {
+			if op == "sync" && strings.HasPrefix(name, streamDir) && len(syncs) > 0 {
+				err, syncs = syncs[0], syncs[1:]
+			}
+			return err
+		})
+		m.flush(7, false)
+		if m.flush(7, false); len(syncs) > 0 || m.flushed != 3 {
+			t.Fatalf("%d fsyncs are left and %d batches flushed, want 0 and 3", len(syncs), m.flushed)
+		}
+		for seed := range uint64(100) {
+			m.flushed = 3
+			m.recover(fsys.Crash(rand.New(rand.NewPCG(seed, 1))))
+		}
+	})
+}
+
 // The marker has moved although its directory's fsync has failed. The power then fails while the tail is truncated.
 func TestPowerCutAfterFailedAdoption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -337,7 +337,12 @@ func (s *Streams) cutTail(m tailMarker) error {
 	name := streamName(m.id, m.first)
 	file, err := s.fs.OpenFile(name, false)
 	if err == nil {
-		err = errors.Join(file.Truncate(m.size), file.Datasync(), file.Close())
+		// If the fsync of an earlier attempt has failed, the disk still has the tail's start in the file's last page,
+		// where a torn append would expose it. Only a truncation that shrinks the file makes that page dirty again.
+		if err = file.Truncate(m.size + 1); IsNoSpace(err) {
+			err = nil // only copy-on-write needs space for this, and it exposes no old bytes
+		}
+		err = errors.Join(err, file.Truncate(m.size), file.Datasync(), file.Close())
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("truncate %s: %w", name, err)
