@@ -126,10 +126,12 @@ func (w *WAL) replay() error {
 	}
 	w.synced = w.end
 	w.durable.Store(w.base + uint64(w.end))
-	if w.end == size {
-		return nil
+	if w.end < size {
+		if err := w.file.Truncate(w.end); err != nil {
+			return err
+		}
 	}
-	return errors.Join(w.file.Truncate(w.end), w.file.Datasync())
+	return w.file.Datasync() // a process that was killed may have left records in the page cache
 }
 
 // Synced returns the position up to which the WAL is durable. The position never decreases, even

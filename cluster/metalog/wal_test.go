@@ -132,6 +132,33 @@ func TestWALKeepsSyncedRecordsAfterPowerCuts(t *testing.T) {
 
 // The loss of a synced record must be reported, because the node has acknowledged that record to
 // other nodes.
+// A killed process leaves a record in the page cache. The next one counts it as synced, so it must survive a power cut.
+func TestWALSyncsWhatItReplays(t *testing.T) {
+	fsys := persistence.NewMemoryFS()
+	killed, _ := openWAL(t, fsys)
+	defer killed.Close()
+	written, exit := make(chan struct{}), make(chan struct{})
+	defer close(exit)
+	first := fsys.Calls() + 1
+	fsys.SetFault(func(call int, _, _ string) error {
+		if call == first+1 { // before the preallocation, so that the file ends with the record
+			close(written)
+			<-exit
+		}
+		return nil
+	})
+	killed.Append([]byte("a"), func(error) {})
+	<-written
+	restarted, replayed := openWAL(t, fsys)
+	defer restarted.Close()
+	for seed := range uint64(20) {
+		j, found := openWAL(t, fsys.Crash(rand.New(rand.NewPCG(seed, 1))))
+		if err := j.Close(); err != nil || replayed != "a" || found != "a" {
+			t.Fatalf("seed %d: replayed %q, and found %q after the power cut; error %v", seed, replayed, found, err)
+		}
+	}
+}
+
 func TestWALReportsCorruption(t *testing.T) {
 	fsys := persistence.NewMemoryFS()
 	j, _ := openWAL(t, fsys)
