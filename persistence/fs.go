@@ -50,3 +50,31 @@ type File interface {
 	// Size returns the size of the file in bytes.
 	Size() (int64, error)
 }
+
+// Uncached returns f with reads that bypass the page cache, for the recovery of its last writes. After a failed fsync,
+// Linux keeps the unwritten pages as clean. A restarted process would read them, and no fsync would make them durable.
+// The caller must be the only user of f, and must still fsync it.
+func Uncached(f File) File { return &uncachedFile{File: f} }
+
+type uncachedFile struct {
+	File
+	buf []byte
+}
+
+func (f *uncachedFile) ReadAt(p []byte, off int64) (int, error) {
+	b, err := readUncached(f.File, off, off+int64(len(p)), &f.buf)
+	if err == nil && len(b) < len(p) {
+		err = io.EOF
+	}
+	return copy(p, b), err
+}
+
+// readUncached is a rangeReader that sees what is on the disk, where the system allows it. The caller must be the only
+// user of file.
+func readUncached(file File, from, to int64, buf *[]byte) ([]byte, error) {
+	b, err := readDirect(file, from, to, buf)
+	if simulated, ok := file.(*memHandle); ok {
+		simulated.f.hideFailedPages(b, from)
+	}
+	return b, err
+}

@@ -56,6 +56,20 @@ func (f *memFile) read(b []byte, off int64) {
 	}
 }
 
+// hideFailedPages takes the bytes b that were read at off, and replaces those whose sync has failed by the synced ones.
+func (f *memFile) hideFailedPages(b []byte, off int64) {
+	f.mu.RLock()
+	defer f.mu.RUnlock()
+	for p := range f.failedPages {
+		start := p * memPageSize
+		if from, to := max(start, off), min(start+memPageSize, off+int64(len(b))); from < to {
+			if clear(b[from-off : to-off]); f.syncedPages[p] != nil {
+				copy(b[from-off:to-off], f.syncedPages[p][from-start:])
+			}
+		}
+	}
+}
+
 func (h *memHandle) WriteAt(b []byte, off int64) (int, error) {
 	skip, err := h.m.injectFault("write", h.name)
 	if skip {
@@ -125,6 +139,7 @@ func (h *memHandle) Datasync() error {
 			continue
 		}
 		delete(h.f.syncedPages, p)
+		delete(h.f.failedPages, p)
 		if b != nil && len(h.f.freePages) < 256 {
 			h.f.freePages = append(h.f.freePages, b)
 		}

@@ -314,7 +314,7 @@ func (s *recoveredSegment) readFooter() (bool, error) {
 // normally a torn write, which was never confirmed and is dropped. But if a later COMMIT record
 // shows that this data had been synced, confirmed data is corrupt.
 func (r *recovery) scanSegment(s *recoveredSegment) error {
-	sc := segmentScanner{readWindow: readWindow{file: s.file, size: s.size}, number: s.number, salt: s.salt}
+	sc := segmentScanner{readWindow: readWindow{file: Uncached(s.file), size: s.size}, number: s.number, salt: s.salt}
 	if err := sc.run(); err != nil {
 		return err
 	}

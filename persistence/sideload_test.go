@@ -218,6 +218,8 @@ func TestSideloadingSurvivesCrashes(t *testing.T) {
 					case call >= cutAt:
 						off.Store(true)
 						return ErrPowerCut
+					case seed%3 == 0 && call%5 == 0 && op == "sync" && strings.HasPrefix(name, streamDir):
+						return syscall.EIO
 					case call%period != 0:
 					case strings.HasPrefix(name, streamDir):
 						return syscall.EIO
@@ -333,11 +335,74 @@ func TestDroppedTailDoesNotReturn(t *testing.T) {
 		if m.flush(7, false); len(syncs) > 0 || m.flushed != 3 {
 			t.Fatalf("%d fsyncs are left and %d batches flushed, want 0 and 3", len(syncs), m.flushed)
 		}
+		synctest.Wait()
 		for seed := range uint64(100) {
 			m.flushed = 3
 			m.recover(fsys.Crash(rand.New(rand.NewPCG(seed, 1))))
 		}
 	})
+}
+
+// An fsync fails and the process restarts, so some data is only in the page cache. Whatever recovery finds counts as
+// durable, and must survive a power cut.
+func TestRecoveryFindsOnlyDurableData(t *testing.T) {
+	for name, write := range map[string]func(m *sideloadModel, fail func()){
+		"log": func(m *sideloadModel, fail func()) {
+			fail()
+			m.add(9000, 9000)
+			m.sync()
+		},
+		"append": func(m *sideloadModel, fail func()) {
+			m.add(9000, 9000)
+			m.sync()
+			fail()
+			m.flush(3, false)
+		},
+		"seal": func(m *sideloadModel, fail func()) {
+			m.add(9000, 9000)
+			m.sync()
+			fail()
+			m.flush(3, true)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				fsys := NewMemoryFS()
+				m := newSideloadModel(t, fsys, 1<<20, false)
+				m.add(900)
+				m.sync()
+				m.flush(1, false)
+				var failed atomic.Bool
+				write(m, func() {
+					synctest.Wait()
+					fsys.SetFault(func(_ int, op, _ string) error {
+						if op == "sync" || op == "truncate" { // a rollback fails too
+							failed.Store(true)
+							return syscall.EIO
+						}
+						return nil
+					})
+				})
+				_ = m.log.Close() // fails
+				if fsys.SetFault(nil); !failed.Load() {
+					t.Fatal("no fsync has failed")
+				}
+				m.recover(fsys)
+				for _, p := range m.entries() {
+					m.acknowledged = max(m.acknowledged, p.index)
+				}
+				synctest.Wait()
+				flushed, sealed := m.flushed, m.streams.find(1).last().sealed
+				for seed := range uint64(20) {
+					m.flushed = flushed
+					m.recover(fsys.Crash(rand.New(rand.NewPCG(seed, 1))))
+					if m.streams.find(1).last().sealed != sealed {
+						t.Fatalf("seed %d: the seal is lost", seed)
+					}
+				}
+			})
+		})
+	}
 }
 
 // The marker has moved although its directory's fsync has failed. The power then fails while the tail is truncated.

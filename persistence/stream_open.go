@@ -80,8 +80,11 @@ func (s *Stream) load(first, next uint64) (*streamFile, error) {
 	if next == 0 && first == s.tail.marker.first {
 		return f, s.loadBeforeTail(f, file, size, header)
 	}
-	lastAppend := int64(0)
-	if !f.loadSeal(file, size) {
+	lastAppend, sealFile := int64(0), file
+	if next == 0 {
+		sealFile = Uncached(file)
+	}
+	if !f.loadSeal(sealFile, size) {
 		if lastAppend, err = s.scanChunks(f, file, size); err != nil {
 			return nil, err
 		}
@@ -96,7 +99,10 @@ func (s *Stream) load(first, next uint64) (*streamFile, error) {
 	if torn {
 		return f, s.truncateTornAppend(f, file, lastAppend)
 	}
-	if next != 0 && !f.sealed && f.next != next {
+	if next == 0 { // the next append relies on the seal, which a killed process may not have synced
+		return f, file.Datasync()
+	}
+	if !f.sealed && f.next != next {
 		return f, s.corruptionError(f, f.size, fmt.Sprintf("messages %d to %d cannot be read", f.next, next-1))
 	}
 	return f, nil
@@ -168,8 +174,8 @@ func (s *Stream) scanChunks(f *streamFile, file File, size int64) (lastAppend in
 	return lastAppend, nil
 }
 
-// truncateTornAppend verifies the chunks of the last append, any of which a crash may have torn,
-// and truncates the file at the first corrupt one. It deletes a file that has no chunks left, and
+// truncateTornAppend verifies the chunks of the last append on the disk (see Uncached), because a crash may have torn
+// any of them, and truncates the file at the first corrupt one. It deletes a file that has no chunks left, and
 // syncs any other: a process that was killed may have left that append in the page cache.
 func (s *Stream) truncateTornAppend(f *streamFile, file File, lastAppend int64) error {
 	var buf []byte
@@ -180,7 +186,7 @@ func (s *Stream) truncateTornAppend(f *streamFile, file File, lastAppend int64) 
 		if i+1 < n {
 			c.end = f.chunks[i+1].at
 		}
-		_, err := s.readChunk(f, c, &buf)
+		_, err := s.readChunkWith(f, c, &buf, readUncached)
 		if corruption := (*CorruptionError)(nil); errors.As(err, &corruption) {
 			f.drop(i)
 		} else if err != nil {

@@ -202,11 +202,7 @@ func (f *streamFile) readTable(file File, size int64) []chunkRef {
 	return seal.parseChunks(table[:len(table)-seal.extra], f.size)
 }
 
-// readChunk reads one chunk into *buf and verifies it.
-func (s *Stream) readChunk(f *streamFile, span chunkSpan, buf *[]byte) (stream.Page, error) {
-	return s.readChunkWith(f, span, buf, readCached)
-}
-
+// readChunkWith reads one chunk into *buf and verifies it.
 func (s *Stream) readChunkWith(f *streamFile, span chunkSpan, buf *[]byte, readRange rangeReader) (stream.Page, error) {
 	file, err := s.openForRead(f)
 	if err != nil {

@@ -338,9 +338,9 @@ func (s *Streams) cutTail(m tailMarker) error {
 	file, err := s.fs.OpenFile(name, false)
 	if err == nil {
 		// If the fsync of an earlier attempt has failed, the disk still has the tail's start in the file's last page,
-		// where a torn append would expose it. Only a truncation that shrinks the file makes that page dirty again.
+		// where a torn append would expose it. Growing and shrinking the file makes that page dirty again.
 		if err = file.Truncate(m.size + 1); IsNoSpace(err) {
-			err = nil // only copy-on-write needs space for this, and it exposes no old bytes
+			err = nil // the last page is full, or copy-on-write replaces it as a whole
 		}
 		err = errors.Join(err, file.Truncate(m.size), file.Datasync(), file.Close())
 	}

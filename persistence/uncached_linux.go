@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// readUncached is readCached with O_DIRECT, where the file system supports it. It sees what is on the disk, and
+// readDirect is readCached with O_DIRECT, where the file system supports it. It sees what is on the disk, and
 // neither fills nor empties the page cache. The caller must be the only user of file.
-func readUncached(file File, from, to int64, buf *[]byte) ([]byte, error) {
+func readDirect(file File, from, to int64, buf *[]byte) ([]byte, error) {
 	const block = 4096 // the alignment of the position, the size and the memory
 	f, ok := file.(osFile)
 	if !ok {
@@ -20,12 +20,13 @@ func readUncached(file File, from, to int64, buf *[]byte) ([]byte, error) {
 	*buf = slices.Grow((*buf)[:0], padded+block)[:padded+block]
 	b := (*buf)[-uintptr(unsafe.Pointer(&(*buf)[0]))%block:][:padded]
 	if _, err := unix.FcntlInt(f.Fd(), unix.F_SETFL, unix.O_DIRECT); err == nil {
-		if n, err := unix.Pread(int(f.Fd()), b, from-int64(skip)); n >= skip+size {
-			return b[skip:][:size], nil
-		} else if err == unix.EIO {
+		n, err := unix.Pread(int(f.Fd()), b, from-int64(skip))
+		if _, err := unix.FcntlInt(f.Fd(), unix.F_SETFL, 0); err != nil {
 			return nil, err
 		}
-		if _, err := unix.FcntlInt(f.Fd(), unix.F_SETFL, 0); err != nil {
+		if n >= skip+size {
+			return b[skip:][:size], nil
+		} else if err == unix.EIO {
 			return nil, err
 		}
 	}

@@ -100,7 +100,7 @@ func (w *WAL) replay() error {
 		return err
 	}
 	b := make([]byte, size)
-	if n, err := w.file.ReadAt(b, 0); err != nil && (err != io.EOF || n < len(b)) {
+	if n, err := persistence.Uncached(w.file).ReadAt(b, 0); err != nil && (err != io.EOF || n < len(b)) {
 		return err
 	}
 	for {

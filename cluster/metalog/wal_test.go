@@ -130,35 +130,44 @@ func TestWALKeepsSyncedRecordsAfterPowerCuts(t *testing.T) {
 	}
 }
 
-// The loss of a synced record must be reported, because the node has acknowledged that record to
-// other nodes.
-// A killed process leaves a record in the page cache. The next one counts it as synced, so it must survive a power cut.
-func TestWALSyncsWhatItReplays(t *testing.T) {
-	fsys := persistence.NewMemoryFS()
-	killed, _ := openWAL(t, fsys)
-	defer killed.Close()
-	written, exit := make(chan struct{}), make(chan struct{})
-	defer close(exit)
-	first := fsys.Calls() + 1
-	fsys.SetFault(func(call int, _, _ string) error {
-		if call == first+1 { // before the preallocation, so that the file ends with the record
-			close(written)
-			<-exit
+// A write or an fsync fails, and the process restarts with a record in the page cache. Whatever it replays counts as
+// synced, and must survive a power cut.
+func TestWALReplaysOnlyDurableRecords(t *testing.T) {
+	record := strings.Repeat("b", 10_000)
+	for failing, want := range map[string]string{"write": "a " + record, "sync": "a"} {
+		fsys := persistence.NewMemoryFS()
+		j, _ := openWAL(t, fsys)
+		appendAndSync(t, j, "a")
+		_ = j.Close()
+		j, _ = openWAL(t, fsys) // drops the preallocated zeros
+		before := fsys.Calls()
+		fsys.SetFault(func(call int, op, _ string) error {
+			if call > before+1 && (op == "write" || op == failing) { // the file ends with the record
+				return errors.New("input/output error")
+			}
+			return nil
+		})
+		if failing == "sync" {
+			j.Append([]byte(record), func(error) {})
+		} else {
+			j.Append([]byte(record), nil)
 		}
-		return nil
-	})
-	killed.Append([]byte("a"), func(error) {})
-	<-written
-	restarted, replayed := openWAL(t, fsys)
-	defer restarted.Close()
-	for seed := range uint64(20) {
-		j, found := openWAL(t, fsys.Crash(rand.New(rand.NewPCG(seed, 1))))
-		if err := j.Close(); err != nil || replayed != "a" || found != "a" {
-			t.Fatalf("seed %d: replayed %q, and found %q after the power cut; error %v", seed, replayed, found, err)
+		_ = j.Close()
+		fsys.SetFault(nil)
+		j, replayed := openWAL(t, fsys)
+		defer j.Close()
+		for seed := range uint64(20) {
+			j, found := openWAL(t, fsys.Crash(rand.New(rand.NewPCG(seed, 1))))
+			if err := j.Close(); err != nil || replayed != want || found != want {
+				t.Fatalf("%s, seed %d: replayed %d bytes, and found %d after the power cut, want %d; error %v",
+					failing, seed, len(replayed), len(found), len(want), err)
+			}
 		}
 	}
 }
 
+// The loss of a synced record must be reported, because the node has acknowledged that record to
+// other nodes.
 func TestWALReportsCorruption(t *testing.T) {
 	fsys := persistence.NewMemoryFS()
 	j, _ := openWAL(t, fsys)
