@@ -343,10 +343,18 @@ func TestDroppedTailDoesNotReturn(t *testing.T) {
 	})
 }
 
-// An fsync fails and the process restarts, so some data is only in the page cache. Whatever recovery finds counts as
-// durable, and must survive a power cut.
+// The process restarts after a failed or missing fsync, so some data is only in the page cache. Whatever recovery finds
+// counts as durable, and must survive a power cut.
 func TestRecoveryFindsOnlyDurableData(t *testing.T) {
 	for name, write := range map[string]func(m *sideloadModel, fail func()){
+		"kill before the seal's fsync": func(m *sideloadModel, fail func()) {
+			file, err := m.options.FS.OpenFile(streamName(1, 1), false)
+			m.must(err)
+			last := m.streams.find(1).last()
+			_, err = file.WriteAt(appendSeal(nil, last), last.size)
+			m.must(err)
+			fail()
+		},
 		"log": func(m *sideloadModel, fail func()) {
 			fail()
 			m.add(9000, 9000)

@@ -80,11 +80,17 @@ func (s *Stream) load(first, next uint64) (*streamFile, error) {
 	if next == 0 && first == s.tail.marker.first {
 		return f, s.loadBeforeTail(f, file, size, header)
 	}
-	lastAppend, sealFile := int64(0), file
-	if next == 0 {
-		sealFile = Uncached(file)
+	if f.loadSeal(file, size) && next == 0 {
+		trailer, err := readPadded(Uncached(file), size-sealTrailerSize, sealTrailerSize)
+		if err != nil {
+			return nil, fmt.Errorf("read %s: %w", name, err)
+		}
+		if _, onDisk := parseSeal(trailer, size); !onDisk {
+			*f = streamFile{first: first, next: first}
+		}
 	}
-	if !f.loadSeal(sealFile, size) {
+	lastAppend := int64(0)
+	if !f.sealed {
 		if lastAppend, err = s.scanChunks(f, file, size); err != nil {
 			return nil, err
 		}

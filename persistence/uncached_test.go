@@ -23,6 +23,9 @@ func TestUncachedReadsOfUnalignedRanges(t *testing.T) {
 			t.Fatal(err)
 		}
 		got, err := readUncached(f, r[0], r[1], &buf)
+		if _, err := f.WriteAt(data[1:2], 1); err != nil { // recovery goes on to repair the file
+			t.Errorf("an unaligned write after the range %v: %v", r, err)
+		}
 		if f.Close(); err != nil || !bytes.Equal(got, data[r[0]:min(int(r[1]), len(data))]) {
 			t.Errorf("range %v: %d bytes, %v", r, len(got), err)
 		}
