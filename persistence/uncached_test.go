@@ -56,3 +56,30 @@ func TestBadSectorAtEitherEndIsNoOutage(t *testing.T) {
 		}
 	}
 }
+
+// The last read in the recovery of a sealed file is the direct read of its trailer.
+func TestFailedDirectReadKeepsSeal(t *testing.T) {
+	x := newStreamTest(t)
+	x.mustAppend(3, 10, true)
+	if err := x.s.seal(x.s.last()); err != nil {
+		t.Fatal(err)
+	}
+	reads, failAt := 0, 0
+	fsys := &streamReadFS{FS: x.fs, onRead: func() error {
+		if reads++; reads == failAt {
+			return syscall.EIO
+		}
+		return nil
+	}}
+	if _, err := openStream(fsys, false); err != nil {
+		t.Fatal(err)
+	}
+	reads, failAt = 0, reads
+	if _, err := openStream(fsys, false); !errors.Is(err, syscall.EIO) {
+		t.Errorf("recovery returned %v, want %v", err, syscall.EIO)
+	}
+	s := x.open()
+	if x.check(s, 1); !s.last().sealed {
+		t.Error("the seal is lost")
+	}
+}
