@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"errors"
 	"syscall"
 	"testing"
 )
@@ -18,6 +19,18 @@ func TestAvailableBytes(t *testing.T) {
 	} {
 		if got := availableBytes(&tt.s); got != tt.want {
 			t.Errorf("%s: %d bytes, want %d", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestOnlyRefusedDirectReadsUseTheCache(t *testing.T) {
+	for got, want := range map[error]error{
+		nil: nil, syscall.EINVAL: nil, syscall.EOPNOTSUPP: nil,
+		syscall.EIO: syscall.EIO, syscall.ENODATA: syscall.EIO, syscall.EILSEQ: syscall.EIO,
+		syscall.ETIMEDOUT: syscall.ETIMEDOUT, syscall.ENOMEM: syscall.ENOMEM,
+	} {
+		if err := directReadError(got); !errors.Is(err, want) || errors.Is(err, syscall.EIO) != (want == syscall.EIO) {
+			t.Errorf("%v: got %v, want %v", got, err, want)
 		}
 	}
 }
