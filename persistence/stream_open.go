@@ -80,7 +80,10 @@ func (s *Stream) load(first, next uint64) (*streamFile, error) {
 	if next == 0 && first == s.tail.marker.first {
 		return f, s.loadBeforeTail(f, file, size, header)
 	}
-	if f.loadSeal(file, size) && next == 0 {
+	if err := f.loadSeal(file, size); err != nil {
+		return nil, fmt.Errorf("read %s: %w", name, err)
+	}
+	if f.sealed && next == 0 {
 		trailer, err := readPadded(Uncached(file), size-sealTrailerSize, sealTrailerSize)
 		if err != nil {
 			return nil, fmt.Errorf("read %s: %w", name, err)
@@ -136,29 +139,30 @@ func (s *Stream) salvage(f *streamFile, corruption *CorruptionError, hasTail boo
 	return s.streams.fs.SyncDir(streamDir)
 }
 
-// loadSeal reads the trailer of a sealed file, and reports whether it is present and valid.
-func (f *streamFile) loadSeal(file File, size int64) bool {
+// loadSeal marks f as sealed if it has a valid trailer. A failed read is an error, because recovery truncates a file
+// without a seal.
+func (f *streamFile) loadSeal(file File, size int64) error {
 	b := make([]byte, sealTrailerSize)
 	if size < streamHeaderSize+sealTrailerSize {
-		return false
+		return nil
 	}
 	if _, err := file.ReadAt(b, size-sealTrailerSize); err != nil {
-		return false
+		return err
 	}
 	seal, ok := parseSeal(b, size)
 	if !ok || seal.next <= f.first {
-		return false
+		return nil
 	}
 	size -= sealTrailerSize + int64(seal.extra)
 	if b = b[:seal.extra]; seal.extra > 0 {
 		if _, err := file.ReadAt(b, size); err != nil || checksum(b[:16]) != binary.LittleEndian.Uint32(b[16:]) {
-			return false
+			return err
 		}
 		f.cleaned, f.tombstoneEnd = binary.LittleEndian.Uint64(b), binary.LittleEndian.Uint64(b[8:])
 	}
 	f.size = size - int64(seal.count)*sealEntrySize
 	f.sealed, f.next, f.newest = true, seal.next, seal.newest
-	return true
+	return nil
 }
 
 // scanChunks reads the chunk headers of a file, but not the bodies, and records the chunks in f. It

@@ -57,10 +57,10 @@ func TestBadSectorAtEitherEndIsNoOutage(t *testing.T) {
 	}
 }
 
-// The last read in the recovery of a sealed file is the direct read of its trailer.
-func TestFailedDirectReadKeepsSeal(t *testing.T) {
+func TestFailedReadKeepsSeal(t *testing.T) {
 	x := newStreamTest(t)
 	x.mustAppend(3, 10, true)
+	x.s.last().cleaned = 2 // adds a part to the seal, which is read separately
 	if err := x.s.seal(x.s.last()); err != nil {
 		t.Fatal(err)
 	}
@@ -74,12 +74,14 @@ func TestFailedDirectReadKeepsSeal(t *testing.T) {
 	if _, err := openStream(fsys, false); err != nil {
 		t.Fatal(err)
 	}
-	reads, failAt = 0, reads
-	if _, err := openStream(fsys, false); !errors.Is(err, syscall.EIO) {
-		t.Errorf("recovery returned %v, want %v", err, syscall.EIO)
-	}
-	s := x.open()
-	if x.check(s, 1); !s.last().sealed {
-		t.Error("the seal is lost")
+	for i := range reads {
+		reads, failAt = 0, i+1
+		if _, err := openStream(fsys, false); !errors.Is(err, syscall.EIO) {
+			t.Errorf("read %d: recovery returned %v, want %v", failAt, err, syscall.EIO)
+		}
+		s := x.open()
+		if x.check(s, 1); s.last().cleaned != 2 {
+			t.Fatalf("read %d: the seal is lost", failAt)
+		}
 	}
 }
