@@ -32,3 +32,19 @@ func TestAdjustForSuspend(t *testing.T) {
 	f.sched.advance(time.Minute)
 	equal(t, len(f.q.TakeTasks(9)), 1)
 }
+
+// Each restart restores a due time, and the relocation of its record stores it again.
+func TestStoredTimeDoesNotDrift(t *testing.T) {
+	start := time.UnixMilli(1_700_000_000_000)
+	fractions := []time.Duration{0, 100 * time.Microsecond, 900 * time.Microsecond}
+	for _, stored := range []int64{start.UnixMilli() - 5000, start.UnixMilli() + 5000} {
+		for _, restarted := range fractions {
+			for _, relocated := range fractions {
+				clock := timing{epoch: start.Add(restarted)}
+				if got := clock.toUnixMilli(start.Add(time.Second+relocated), clock.fromUnixMilli(stored)); got != stored {
+					t.Errorf("restart at +%v, relocation at +%v: %d became %d", restarted, relocated, stored, got)
+				}
+			}
+		}
+	}
+}
