@@ -31,15 +31,18 @@ func (q *Queue) now(w *workspace) int64 {
 	return int64(w.now.Sub(q.epoch))
 }
 
-// toUnixMilli converts the state machine time at to Unix milliseconds for storage. It rounds at up
-// and the epoch down, so the result is off by less than a millisecond. fromUnixMilli rounds the epoch
-// in the same way, so a restored time does not drift when it is stored again.
+// toUnixMilli converts the state machine time at to Unix milliseconds for storage. It rounds the
+// remaining time up and now down, so the result is off by less than a millisecond, and queues with
+// equal TTLs store equal deadlines and can share a record.
 func (t *timing) toUnixMilli(now time.Time, at int64) int64 {
-	ms := now.Add(-now.Sub(t.epoch)).UnixMilli() + at/1e6
-	if at%1e6 > 0 { // the division already rounds a negative number up
-		ms++
+	remaining := at - int64(now.Sub(t.epoch))
+	if at%1e6 == 0 { // a result of fromUnixMilli, which would drift if it were rounded up again
+		return now.Add(time.Duration(remaining)).UnixMilli()
 	}
-	return ms
+	if remaining > 0 { // the division already rounds a negative number up
+		remaining += 1e6 - 1
+	}
+	return now.UnixMilli() + remaining/1e6
 }
 
 // fromUnixMilli converts a time that toUnixMilli stored before the restart to state machine time.

@@ -48,3 +48,14 @@ func TestStoredTimeDoesNotDrift(t *testing.T) {
 		}
 	}
 }
+
+// Queues share a message's record only if they store the same deadline.
+func TestStoredDeadlineIgnoresEpoch(t *testing.T) {
+	now := time.UnixMilli(1_700_000_000_000).Add(500 * time.Microsecond)
+	for age := time.Duration(0); age <= 2*time.Millisecond; age += 100 * time.Microsecond {
+		clock := timing{epoch: now.Add(-age)}
+		if got, want := clock.toUnixMilli(now, int64(age+time.Second)), now.UnixMilli()+1000; got != want {
+			t.Errorf("a queue that is %v old stores %d, want %d", age, got, want)
+		}
+	}
+}
