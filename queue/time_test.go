@@ -41,7 +41,8 @@ func TestStoredTimeDoesNotDrift(t *testing.T) {
 		for _, restarted := range fractions {
 			for _, relocated := range fractions {
 				clock := timing{epoch: start.Add(restarted)}
-				if got := clock.toUnixMilli(start.Add(time.Second+relocated), clock.fromUnixMilli(stored)); got != stored {
+				got := clock.toUnixMilli(start.Add(time.Second+relocated), clock.fromUnixMilli(stored))
+				if got != stored {
 					t.Errorf("restart at +%v, relocation at +%v: %d became %d", restarted, relocated, stored, got)
 				}
 			}
