@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/exec"
@@ -141,18 +140,22 @@ func (ns *namespace) LimitBandwidth(megabits int) (restore func()) {
 }
 
 func (ns *namespace) DelaySyncs(p harness.Process, delay time.Duration) (restore func()) {
-	tracer, err := harness.Under{}.Execute(harness.Program{Binary: "strace", Output: io.Discard,
-		Arguments: []string{"-qq", "-f", "-o", os.DevNull, "-e", "trace=fsync,fdatasync", "-e", "signal=none", "-e",
+	output, err := os.CreateTemp(ns.t.TempDir(), "strace")
+	ns.must(err)
+	tracer, err := harness.Under{}.Execute(harness.Program{Binary: "strace", Output: output,
+		Arguments: []string{"-f", "-o", os.DevNull, "-e", "trace=fsync,fdatasync", "-e", "signal=none", "-e",
 			fmt.Sprint("inject=fsync,fdatasync:delay_enter=", delay.Microseconds()), "-p", strconv.Itoa(p.PID())}})
 	ns.must(err)
 	restore = sync.OnceFunc(func() {
 		_ = tracer.Signal(syscall.SIGKILL) // it has already exited if the node has
 		<-tracer.Done()
+		output.Close()
 	})
 	ns.t.Cleanup(restore)
+	// strace attaches to one thread after another, and reports the process when it has them all.
 	testwait.Eventually(ns.t, "strace attaches", func() bool {
-		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID()))
-		return err == nil && !strings.Contains(string(status), "TracerPid:\t0\n")
+		text, err := os.ReadFile(output.Name())
+		return err == nil && strings.Contains(string(text), fmt.Sprintf("Process %d attached", p.PID()))
 	})
 	return restore
 }
