@@ -136,6 +136,7 @@ func TestConsumerThatNeverReadsIsClosed(t *testing.T) {
 		for i := range messages {
 			publisher.publish("q", strings.Repeat("x", size))
 			publisher.expect(fmt.Sprint("confirm ", i+1))
+			synctest.Wait() // a write that begins after the buffer has filled would grant the client another minute
 		}
 		n.expectAfter(59*time.Second, 2)
 		if pending := n.registry.Wire()["/"].Pending; pending > 1<<20 {
