@@ -63,6 +63,7 @@ func kafkaList[Resp kmsg.Response](c kafkaClient, r kmsg.Request, shows func(Res
 // fetch returns the record batches of the topic s.
 func (c kafkaClient) fetch(id [16]byte) (batches []byte, err error) {
 	r := kmsg.NewPtrFetchRequest()
+	r.MaxWaitMillis = 60_000 // if the backend takes longer, the response has neither records nor an error
 	r.Topics = []kmsg.FetchRequestTopic{{Topic: "s", TopicID: id,
 		Partitions: []kmsg.FetchRequestTopicPartition{{PartitionMaxBytes: 1 << 20}}}}
 	err = kafkaCall(c, r, func(r *kmsg.FetchResponse) int16 {
