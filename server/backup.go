@@ -62,5 +62,8 @@ func Inspect(dir string) (held bool, err error) {
 	if errors.Is(err, persistence.ErrLocked) {
 		return true, nil
 	}
+	if _, unfinished := findReset(dir); unfinished && Damaged(err) { // the next start deletes what is left
+		return false, nil
+	}
 	return false, err
 }

@@ -3,6 +3,7 @@ package server
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -12,25 +13,98 @@ import (
 	"github.com/leveretmq/leveret/persistence"
 )
 
+// A reset takes effect in one step that needs no free space: the metadata file gets one of these names. The file stays
+// until everything else is deleted, so that the next start can finish the reset.
+const (
+	resetMarker       = "reset-incomplete"
+	memberResetMarker = "reset-incomplete-member" // the node was in a cluster
+)
+
 // Reset deletes a node's messages and metadata from the data directory dir, so that its next start
 // is a first boot. Log files are kept. Reset returns an error if a running node uses the directory.
-// [ResetLosses] lists the queues that it deletes.
-func Reset(dir string) error {
+// [ResetLosses] lists the queues that it deletes. If Reset is interrupted, either it has deleted
+// nothing, or the next start finishes it.
+func Reset(dir string) error { return reset(dir, os.RemoveAll) }
+
+func reset(dir string, removeAll func(string) error) error {
 	lock, err := persistence.LockDir(dir)
 	if err != nil {
 		return err
 	}
-	_, statErr := os.Stat(filepath.Join(dir, "cluster"))
-	var errs []error
-	// The metadata is removed last, because a node refuses to start on a log without metadata.
-	for _, name := range []string{persistence.IndexDir, "log", "stream", "cluster", persistence.RestoredFile,
-		persistence.ScanFile, "meta.db"} {
-		errs = append(errs, os.RemoveAll(filepath.Join(dir, name)))
+	if _, err = finishReset(dir, removeAll); err == nil { // an earlier one
+		err = beginReset(dir)
 	}
-	if err = errors.Join(errs...); err == nil && statErr == nil { // the node was in a cluster
-		err = writeForceFile(dir, cluster.ForceFile, cluster.ForceReset)
+	if err == nil {
+		_, err = finishReset(dir, removeAll)
 	}
 	return errors.Join(err, lock.Close())
+}
+
+func beginReset(dir string) error {
+	marker := filepath.Join(dir, resetMarker)
+	if _, err := os.Stat(filepath.Join(dir, "cluster")); err == nil {
+		marker = filepath.Join(dir, memberResetMarker)
+	}
+	err := os.Rename(filepath.Join(dir, "meta.db"), marker)
+	if errors.Is(err, fs.ErrNotExist) {
+		err = os.WriteFile(marker, nil, 0o600)
+	}
+	return err
+}
+
+// findReset returns the name of the reset marker in dir, or "". unfinished is false for a marker beside a metadata
+// file: an older release has used the directory since, or someone has copied data into it, and that data must stay.
+func findReset(dir string) (marker string, unfinished bool) {
+	for _, name := range []string{memberResetMarker, resetMarker} {
+		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
+			_, err = os.Lstat(filepath.Join(dir, "meta.db"))
+			return name, errors.Is(err, fs.ErrNotExist)
+		}
+	}
+	return "", false
+}
+
+// finishReset completes a reset that has begun, and reports whether there was one. The caller holds the lock of dir.
+func finishReset(dir string, removeAll func(string) error) (found bool, err error) {
+	marker, unfinished := findReset(dir)
+	if marker == "" {
+		return false, nil
+	}
+	if unfinished {
+		err = deleteData(dir, removeAll)
+	}
+	if err == nil && unfinished && marker == memberResetMarker {
+		err = writeForceFile(dir, cluster.ForceFile, cluster.ForceReset)
+	}
+	if err == nil {
+		err = removeAll(filepath.Join(dir, marker))
+	}
+	if err == nil {
+		err = persistence.OS(dir).SyncDir(".")
+	}
+	if err != nil {
+		return false, fmt.Errorf("finish the reset of %s: %w; remove the cause, and start or reset the node again", dir, err)
+	}
+	return unfinished, nil
+}
+
+// deleteData durably deletes what a reset deletes besides the metadata.
+func deleteData(dir string, removeAll func(string) error) error {
+	disk := persistence.OS(dir)
+	if err := disk.SyncDir("."); err != nil { // no deletion may become durable before the marker
+		return err
+	}
+	for _, name := range []string{persistence.IndexDir, "log", "stream", "cluster", persistence.RestoredFile,
+		persistence.ScanFile} {
+		err := removeAll(filepath.Join(dir, name))
+		if left, readErr := os.ReadDir(filepath.Join(dir, name)); readErr == nil && len(left) == 0 {
+			err = disk.SyncDir(name) // a mount point can only be emptied
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return disk.SyncDir(".")
 }
 
 // ForceStart makes the next start of a stopped node use the data in its directory dir, even if
