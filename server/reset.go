@@ -21,9 +21,9 @@ const (
 )
 
 // Reset deletes a node's messages and metadata from the data directory dir, so that its next start
-// is a first boot. Log files are kept. Reset returns an error if a running node uses the directory.
-// [ResetLosses] lists the queues that it deletes. If Reset is interrupted, either it has deleted
-// nothing, or the next start finishes it.
+// is a first boot. Text logs are kept, except in the subdirectory "log". Reset returns an error if a
+// running node uses the directory. [ResetLosses] lists the queues that it deletes. If Reset is
+// interrupted, either it has deleted nothing, or the next start finishes it.
 func Reset(dir string) error { return reset(dir, os.RemoveAll) }
 
 func reset(dir string, removeAll func(string) error) error {
@@ -31,7 +31,7 @@ func reset(dir string, removeAll func(string) error) error {
 	if err != nil {
 		return err
 	}
-	if _, err = finishReset(dir, removeAll); err == nil { // an earlier one
+	if _, err = finishReset(dir, removeAll); err == nil { // finish an earlier reset first
 		err = beginReset(dir)
 	}
 	if err == nil {
@@ -53,7 +53,7 @@ func beginReset(dir string) error {
 }
 
 // findReset returns the name of the reset marker in dir, or "". unfinished is false for a marker beside a metadata
-// file: an older release has used the directory since, or someone has copied data into it, and that data must stay.
+// file: an older build has used the directory since, or someone has copied data into it, and that data must stay.
 func findReset(dir string) (marker string, unfinished bool) {
 	for _, name := range []string{memberResetMarker, resetMarker} {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
@@ -64,8 +64,8 @@ func findReset(dir string) (marker string, unfinished bool) {
 	return "", false
 }
 
-// finishReset completes a reset that has begun, and reports whether there was one. The caller holds the lock of dir.
-func finishReset(dir string, removeAll func(string) error) (found bool, err error) {
+// finishReset completes a reset that has begun, if there is one. The caller holds the lock of dir.
+func finishReset(dir string, removeAll func(string) error) (finished bool, err error) {
 	marker, unfinished := findReset(dir)
 	if marker == "" {
 		return false, nil
@@ -83,9 +83,23 @@ func finishReset(dir string, removeAll func(string) error) (found bool, err erro
 		err = persistence.OS(dir).SyncDir(".")
 	}
 	if err != nil {
-		return false, fmt.Errorf("finish the reset of %s: %w; remove the cause, and start or reset the node again", dir, err)
+		return false, fmt.Errorf("finish the reset of %s: %w; remove the cause, and start the node again", dir, err)
 	}
 	return unfinished, nil
+}
+
+// finishResetAtStart completes an interrupted reset, unless the start has promised to delete nothing.
+func (s *Server) finishResetAtStart() error {
+	dir := s.opt.DataDir
+	if marker, unfinished := findReset(dir); unfinished && s.opt.Salvage {
+		return fmt.Errorf("a reset of %s was interrupted; start without --salvage (Options.Salvage) to delete the "+
+			"remaining data, or rename %s to meta.db to salvage it", dir, marker)
+	}
+	finished, err := finishReset(dir, os.RemoveAll)
+	if finished {
+		s.opt.Logger.Warn("finished an interrupted reset; the node has no data", "dir", dir)
+	}
+	return err
 }
 
 // deleteData durably deletes what a reset deletes besides the metadata.

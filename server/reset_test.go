@@ -1,11 +1,14 @@
 package server_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
+	"time"
 
 	client "github.com/rabbitmq/amqp091-go"
 
@@ -18,6 +21,13 @@ var errKilled = errors.New("killed")
 // interruptReset runs a reset that ends in the middle of deleting name: only the first entry of a directory is gone.
 func interruptReset(t *testing.T, dir, name string) {
 	t.Helper()
+	// The stream is too small to have files. A node refuses to start if one of these outlives the metadata.
+	for first := range 2 {
+		file := filepath.Join(dir, "stream", fmt.Sprintf("%016x-%016x.seg", 999, first))
+		if err := errors.Join(os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+	}
 	err := server.ResetWith(dir, func(path string) error {
 		if match, _ := filepath.Match(name, filepath.Base(path)); !match {
 			return os.RemoveAll(path)
@@ -55,7 +65,13 @@ func expectFirstBoot(t *testing.T, o server.Options) {
 	if _, err := server.Inspect(o.DataDir); err != nil {
 		t.Error("Inspect claims that the node cannot start:", err)
 	}
-	n := start(t, o)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a node that its cluster claims would wait forever
+	defer cancel()
+	n, err := server.Start(ctx, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = n.Shutdown(context.Background()) }) // only after a failure is it still running
 	if got := members(t, o); len(got) != 1 {
 		t.Error("the node has rejoined:", got)
 	}
@@ -93,7 +109,7 @@ func TestInterruptedResetIsFinished(t *testing.T) {
 }
 
 // TestStaleResetMarker checks that a marker deletes nothing in a directory that got new data after the reset, as it
-// does from a release that ignores the marker.
+// does from a build that ignores the marker.
 func TestStaleResetMarker(t *testing.T) { testbubble.Run(t, testStaleResetMarker) }
 
 func testStaleResetMarker(t *testing.T) {
@@ -107,6 +123,27 @@ func testStaleResetMarker(t *testing.T) {
 	}
 	if _, err := os.Stat(marker); err == nil {
 		t.Error("the marker remains, and would delete the messages if the metadata were lost")
+	}
+}
+
+// TestSalvageDoesNotFinishReset checks that --salvage deletes nothing, and that the advice of its error works.
+func TestSalvageDoesNotFinishReset(t *testing.T) { testbubble.Run(t, testSalvageDoesNotFinishReset) }
+
+func testSalvageDoesNotFinishReset(t *testing.T) {
+	o := nodeWithData(t, false)
+	interruptReset(t, o.DataDir, "history-index")
+	o.Salvage = true
+	if n, err := server.Start(t.Context(), o); err == nil {
+		stop(t, n)
+		t.Fatal("the node has started")
+	} else if !strings.Contains(err.Error(), "rename reset-incomplete to meta.db") {
+		t.Fatal(err)
+	}
+	if err := os.Rename(filepath.Join(o.DataDir, "reset-incomplete"), filepath.Join(o.DataDir, "meta.db")); err != nil {
+		t.Fatal(err)
+	}
+	if got := messagesIn(t, start(t, o), "old"); got != 2 {
+		t.Errorf("the queue has %d of 2 messages", got)
 	}
 }
 

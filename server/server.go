@@ -527,10 +527,8 @@ func (s *Server) openStore() (state startupState, err error) {
 	if s.lock, err = persistence.LockFS(s.disk()); err != nil {
 		return state, err
 	}
-	if found, err := finishReset(dir, os.RemoveAll); err != nil {
+	if err := s.finishResetAtStart(); err != nil {
 		return state, err
-	} else if found {
-		s.opt.Logger.Warn("finished an interrupted reset; the node has no data", "dir", dir)
 	}
 	state, err = s.openMeta()
 	// The node must start on a full disk, or consumers could never free space.
