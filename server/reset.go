@@ -41,13 +41,13 @@ func reset(dir string, removeAll func(string) error) error {
 }
 
 func beginReset(dir string) error {
-	marker := filepath.Join(dir, resetMarker)
+	marker := resetMarker
 	if _, err := os.Stat(filepath.Join(dir, "cluster")); err == nil {
-		marker = filepath.Join(dir, memberResetMarker)
+		marker = memberResetMarker
 	}
-	err := os.Rename(filepath.Join(dir, "meta.db"), marker)
+	err := persistence.OS(dir).Rename("meta.db", marker)
 	if errors.Is(err, fs.ErrNotExist) {
-		err = os.WriteFile(marker, nil, 0o600)
+		err = os.WriteFile(filepath.Join(dir, marker), nil, 0o600)
 	}
 	return err
 }
@@ -158,9 +158,11 @@ func requestForcedStart(dir, mode string) error {
 	return writeForceFile(dir, cluster.ForceFile, mode)
 }
 
-// writeForceFile durably writes mode to cluster.ForceFile or cluster.LeftFile.
+// writeForceFile durably writes mode to cluster.ForceFile or cluster.LeftFile. The file appears complete or not at
+// all, because an empty one is an instruction too.
 func writeForceFile(dir, file, mode string) error {
-	name := filepath.Join(dir, file)
+	disk, temporary := persistence.OS(dir), file+".new"
+	name := filepath.Join(dir, temporary)
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err
 	}
@@ -169,8 +171,14 @@ func writeForceFile(dir, file, mode string) error {
 		return err
 	}
 	_, err = f.WriteString(mode)
-	return errors.Join(err, f.Sync(), f.Close(), persistence.OS(dir).SyncDir("cluster"),
-		persistence.OS(dir).SyncDir("."))
+	if err = errors.Join(err, f.Sync(), f.Close()); err == nil {
+		err = disk.Rename(temporary, file)
+	}
+	if err != nil {
+		_ = os.Remove(name) // nothing reads it
+		return err
+	}
+	return errors.Join(disk.SyncDir("cluster"), disk.SyncDir("."))
 }
 
 // readStoppedMeta calls read with the metadata of a stopped node. It returns the zero value if the

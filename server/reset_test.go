@@ -163,3 +163,23 @@ func testResetEmptiesMountPoint(t *testing.T) {
 	}
 	expectFirstBoot(t, o)
 }
+
+// TestFailedForceStartLeavesNoInstruction checks that the instruction gets its name only once it is complete. An empty
+// file would make the next start accept stale data.
+func TestFailedForceStartLeavesNoInstruction(t *testing.T) {
+	testbubble.Run(t, testFailedForceStartLeavesNoInstruction)
+}
+
+func testFailedForceStartLeavesNoInstruction(t *testing.T) {
+	dir := nodeWithData(t, true).DataDir
+	instruction := filepath.Join(dir, "cluster", "force")
+	if err := os.Mkdir(instruction+".new", 0o700); err != nil { // makes the write fail
+		t.Fatal(err)
+	}
+	if err := server.ForceStartAlone(dir); err == nil {
+		t.Error("the instruction was written in place")
+	}
+	if text, err := os.ReadFile(instruction); err == nil {
+		t.Errorf("the failed command has left the instruction %q", text)
+	}
+}
