@@ -92,8 +92,9 @@ func finishReset(dir string, removeAll func(string) error) (finished bool, err e
 func (s *Server) finishResetAtStart() error {
 	dir := s.opt.DataDir
 	if marker, unfinished := findReset(dir); unfinished && s.opt.Salvage {
-		return fmt.Errorf("a reset of %s was interrupted; start without --salvage (Options.Salvage) to delete the "+
-			"remaining data, or rename %s to meta.db to salvage it", dir, marker)
+		return fmt.Errorf("a reset of %s was interrupted and may have deleted messages; to recover the remaining data, "+
+			"rename %s to meta.db in that directory and start again; to finish the reset, start without --salvage "+
+			"(Options.Salvage)", dir, marker)
 	}
 	finished, err := finishReset(dir, os.RemoveAll)
 	if finished {
@@ -166,7 +167,8 @@ func writeForceFile(dir, file, mode string) error {
 	if err := os.MkdirAll(filepath.Dir(name), 0o700); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	_ = os.Remove(name) // a killed command may have left it, with another owner
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}

@@ -173,7 +173,7 @@ func TestFailedForceStartLeavesNoInstruction(t *testing.T) {
 func testFailedForceStartLeavesNoInstruction(t *testing.T) {
 	dir := nodeWithData(t, true).DataDir
 	instruction := filepath.Join(dir, "cluster", "force")
-	if err := os.Mkdir(instruction+".new", 0o700); err != nil { // makes the write fail
+	if err := os.MkdirAll(filepath.Join(instruction+".new", "obstacle"), 0o700); err != nil { // makes the write fail
 		t.Fatal(err)
 	}
 	if err := server.ForceStartAlone(dir); err == nil {
