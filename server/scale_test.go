@@ -194,7 +194,12 @@ func (c *simCluster) checkLoad() {
 	for _, n := range c.nodes {
 		traffic[n.name] = -int(n.host.traffic.Load())
 	}
-	one := c.measure(c.queues, func() { c.publishToAll(c.nodes) })
+	one := c.measure(c.queues, func() {
+		c.publishToAll(c.nodes)
+		// A follower that the majority does not need gets its copy up to 50 ms after the confirm, and the
+		// scheduler decides which follower that is. Only the traffic of all copies is even.
+		time.Sleep(200 * time.Millisecond)
+	})
 	for _, n := range c.nodes {
 		traffic[n.name] += int(n.host.traffic.Load())
 	}
