@@ -31,9 +31,8 @@ func TestEncryptedValues(t *testing.T) {
 			dir := writeFiles(t, map[string]string{"phrase": "open sesame\r\nmore\n",
 				"rabbitmq.conf": "anonymous_login_pass = encrypted:" + seal(c.method, "first") + "\nlog.syslog.host = encrypted:no\n"})
 			text := `[{rabbit, [{default_pass, {encrypted, <<"` + seal(c.method, "s€cret") +
-				`">>}}, {config_entry_decoder, [` + decoder + "]}]}]."
-			if err := os.WriteFile(dir+"/advanced.config", []byte(strings.ReplaceAll(text, "DIR", dir)),
-				0o600); err != nil {
+				`">>}}, {config_entry_decoder, [` + strings.ReplaceAll(decoder, "DIR", dir) + "]}]}]."
+			if err := os.WriteFile(dir+"/advanced.config", []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			return Load(Sources{Root: dir, Default: Default()})
