@@ -311,8 +311,9 @@ func testZoneRepairNeedsDiskSpace(t *testing.T) {
 	}
 	launchCluster(t, c.nodes)
 	c.awaitVoterZones(c.letters)
-	for _, full := range c.in('c') {
+	for i, full := range c.in('c') {
 		full.Stop()
+		n.awaitLogLine("cluster node down", full.name(3+i)) // until then, it could get a replica
 	}
 	n.open().Declare("work", true, quorumType)
 	n.open().Publish("work", amqp.Persistent, strings.Repeat("x", 8<<20))
