@@ -8,7 +8,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/iolock"
 )
+
+func TestMain(m *testing.M) {
+	iolock.Simulate()
+	m.Run()
+}
 
 func TestReopen(t *testing.T) {
 	for _, tt := range []struct {

@@ -50,17 +50,25 @@ func (l *Log) ensureFileOrShrink(s *segment) error {
 // three are durable when it returns.
 func (l *Log) ensureFile(s *segment) error {
 	f := &l.files
-	planned := func() int64 {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return s.size
-	}
-	if s.allocated.Load() == planned() { // fast path that does not wait for prepMu
+	l.mu.Lock()
+	ready := s.allocated.Load() == s.size && !s.shrinking
+	l.mu.Unlock()
+	if ready { // fast path that does not wait for prepMu
 		return nil
 	}
 	f.prepMu.Lock()
 	defer f.unlockPrep()
-	size := planned()
+	// An append can raise the planned size back to that of the file before the file is truncated. The
+	// committer must then wait, or the truncation would cut off its records.
+	l.mu.Lock()
+	size := s.size
+	s.shrinking = size < s.allocated.Load()
+	l.mu.Unlock()
+	defer func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		s.shrinking = false
+	}()
 	if have := s.allocated.Load(); have == size {
 		return nil
 	} else if have > 0 {

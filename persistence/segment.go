@@ -56,6 +56,7 @@ type segment struct {
 	sealed      bool   // the footer is written and the segment is immutable
 	unreadable  bool   // the cleaner could not read the segment
 	rolledEarly bool   // ended before it was full; see Log.rollEarlyLocked
+	shrinking   bool   // Log.ensureFile is truncating the file, so allocated is too high
 
 	// Counters for the cleaner, in bytes. See liveBytes.
 	used          int64 // size of all store records, including headers

@@ -206,6 +206,43 @@ func TestSetLowDiskReleasesSpace(t *testing.T) {
 	}
 }
 
+// A large message raises the planned size of the next segment to its old value, while the cleaner is about to
+// truncate the file.
+func TestSegmentGrowsWhileItIsShrunk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := NewMemoryFS()
+		l, w := open(t, Options{FS: disk})
+		defer func() { l.Close() }()
+		w.publish([]uint64{1, 1}, 0, "", 100)
+		synctest.Wait()
+		var stalled atomic.Bool
+		disk.SetFault(func(_ int, op, _ string) error {
+			if op == "allocate" && !stalled.Swap(true) {
+				time.Sleep(time.Second)
+			}
+			return nil
+		})
+		l.SetLowDisk(true)
+		synctest.Wait()
+		if !stalled.Load() {
+			t.Fatal("the cleaner does not shrink the next segment")
+		}
+		w.publish([]uint64{1, 2}, 0, "", 2*minSegmentSize-segHeaderSize*3/2)
+		if !l.waitSynced() {
+			t.Fatal("the log has stopped")
+		}
+		time.Sleep(2 * time.Second)
+		if err := l.Close(); err != nil {
+			t.Fatal(err)
+		}
+		l, w = open(t, Options{FS: disk})
+		if live := l.Stats().Live; live < minSegmentSize {
+			t.Errorf("only %d bytes are left", live)
+		}
+		w.check(t)
+	})
+}
+
 // Messages that grow when they move to another queue, as dead letters do, never fill the disk so
 // far that consumers cannot free space.
 func TestMovesOnSmallDisk(t *testing.T) {
