@@ -314,13 +314,21 @@ func (l *Log) minPreallocSizeLocked() int64 {
 	return minimum
 }
 
-// SetLowDisk tells the log whether free disk space is below its limit. While it is, the log shrinks
+// SetLowDisk tells the log whether free disk space is below or near its limit. While it is, the log shrinks
 // its preallocated files to the minimum, and the cleaner reclaims segments that would otherwise not
 // be worthwhile.
 func (l *Log) SetLowDisk(low bool) {
 	if l.space.low.Swap(low) != low {
 		l.wakeCleaner()
 	}
+}
+
+// PreallocationSize returns the most space that an idle log takes back after SetLowDisk(false): that of
+// the next segment and the reserve.
+func (l *Log) PreallocationSize() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return 2 * l.nextSegmentSize(l.segs.active().size)
 }
 
 // setFull records whether the disk is full and, on a change, logs it and calls OnFull. It wakes the

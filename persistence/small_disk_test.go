@@ -192,7 +192,11 @@ func TestSetLowDiskReleasesSpace(t *testing.T) {
 					t.Errorf("the log keeps %d bytes for %d live bytes: %+v", s.Bytes, s.Live, s)
 				}
 				w.check(t)
+				least := d.free() - l.PreallocationSize()
 				l.SetLowDisk(false)
+				if synctest.Wait(); d.free() < least {
+					t.Errorf("the log took back %d bytes more than it announced", least-d.free())
+				}
 				for d.free() > 50<<20 { // the log grows again
 					n += 2
 					w.publish([]uint64{1, n}, 0, "", tt.size)

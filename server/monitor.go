@@ -34,18 +34,20 @@ const monitorInterval = time.Second
 // resourceMonitor raises and clears the memory and disk alarms, and detects system suspends. Its
 // function fields let tests replace the machine.
 type resourceMonitor struct {
-	mu         iolock.Mutex // guards marks, memoryHigh and diskLow, and serializes checks
+	mu         iolock.Mutex // guards marks, memoryHigh, diskLow and saving, and serializes checks
 	marks      Watermarks
 	started    sync.Once
 	memoryUsed func() int64          // in bytes
 	diskFree   func() (int64, error) // in bytes
 	diskFull   func() bool           // reports whether the log has run out of space
 	setLowDisk func(low bool)        // makes the log release the space that it does not need
+	regrowth   func() int64          // the bytes that the log takes back after setLowDisk(false)
 	setAlarm   func(a broker.Alarm, raised bool)
 	log        *slog.Logger
 	dir        string // the data directory, for log lines
 	memoryHigh bool   // memory use was above its watermark at the last check
 	diskLow    bool   // free space was below its watermark at the last check
+	saving     bool   // the last argument of setLowDisk
 
 	lastSuspendTime time.Duration                          // suspendTime at the last check
 	suspendTime     func(last time.Duration) time.Duration // see totalSuspendTime
@@ -90,15 +92,18 @@ func (m *resourceMonitor) check() {
 			"used", used, "allowed", m.marks.Memory)
 	}
 	m.setAlarm(broker.MemoryAlarm, high)
-	low := false
+	low, saving := false, false
 	if m.marks.DiskFree > 0 {
 		if free, err := m.diskFree(); err == nil {
 			low = free < m.marks.DiskFree
+			// If the log took its space back too early, it would raise the alarm again every other second.
+			saving = low || m.saving && free-m.regrowth() < m.marks.DiskFree
 			m.logTransition(&m.diskLow, low, "Free disk space is "+either(low, "insufficient", "sufficient"),
 				"free", free, "limit", m.marks.DiskFree, "folder", m.dir)
 		}
 	}
-	m.setLowDisk(low) // otherwise the log's spare files could keep the alarm raised
+	m.saving = saving
+	m.setLowDisk(saving) // otherwise the log's spare files could keep the alarm raised
 	m.setAlarm(broker.DiskAlarm, low || m.diskFull())
 }
 
@@ -162,6 +167,12 @@ func (s *Server) startMonitor() {
 		if s.log != nil {
 			s.log.SetLowDisk(low)
 		}
+	}
+	s.monitor.regrowth = func() int64 {
+		if s.log == nil {
+			return 0
+		}
+		return s.log.PreallocationSize()
 	}
 	if s.opt.Watermarks != (Watermarks{}) {
 		s.SetWatermarks(s.opt.Watermarks)

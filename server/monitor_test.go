@@ -78,7 +78,7 @@ func TestMonitorSetsAlarms(t *testing.T) {
 		var log strings.Builder
 		m := &fakeMachine{alarms: map[broker.Alarm]bool{}}
 		w := &resourceMonitor{marks: Watermarks{Memory: 50, DiskFree: 60}, memoryUsed: m.memory, diskFree: m.free,
-			diskFull: m.isFull, setLowDisk: m.setLowDisk, setAlarm: m.setAlarm,
+			diskFull: m.isFull, setLowDisk: m.setLowDisk, regrowth: func() int64 { return 0 }, setAlarm: m.setAlarm,
 			log: slog.New(slog.NewTextHandler(&log, nil)), dir: "d", suspendTime: m.suspended, onResume: m.onResume}
 		stop := make(chan struct{})
 		go w.run(stop)
@@ -115,6 +115,29 @@ func TestMonitorSetsAlarms(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The log's preallocated files alone take the disk below its limit.
+func TestDiskAlarmDoesNotFlap(t *testing.T) {
+	const limit, preallocated = 60, 20
+	m := &fakeMachine{alarms: map[broker.Alarm]bool{}}
+	w := &resourceMonitor{marks: Watermarks{DiskFree: limit}, diskFree: m.free, diskFull: m.isFull,
+		setLowDisk: m.setLowDisk, regrowth: func() int64 { return preallocated }, setAlarm: m.setAlarm,
+		log: slog.New(slog.DiscardHandler)}
+	check := func(free int64) (alarm bool) {
+		if !m.lowDisk {
+			free -= preallocated
+		}
+		m.change(0, free, false, nil)
+		w.check()
+		return m.alarms[broker.DiskAlarm]
+	}
+	if got := fmt.Sprint(check(70), check(70), check(70), check(79)); got != "true false false false" || !m.lowDisk {
+		t.Errorf("near the limit, the alarm is %s, and low-disk mode is %v", got, m.lowDisk)
+	}
+	if check(80) || check(80) || m.lowDisk {
+		t.Errorf("with enough space, the alarms are %v, and low-disk mode is %v", m.alarms, m.lowDisk)
+	}
 }
 
 // TestMonitorDetectsSuspend checks that each system suspend is reported exactly once.
