@@ -135,8 +135,8 @@ func TestDiskAlarmDoesNotFlap(t *testing.T) {
 	if got := fmt.Sprint(check(70), check(70), check(70), check(79)); got != "true false false false" || !m.lowDisk {
 		t.Errorf("near the limit, the alarm is %s, and low-disk mode is %v", got, m.lowDisk)
 	}
-	if check(80) || check(80) || m.lowDisk {
-		t.Errorf("with enough space, the alarms are %v, and low-disk mode is %v", m.alarms, m.lowDisk)
+	if got := fmt.Sprint(check(80), check(80)); got != "false false" || m.lowDisk {
+		t.Errorf("with enough space, the alarm is %s, and low-disk mode is %v", got, m.lowDisk)
 	}
 }
 
