@@ -270,6 +270,8 @@ func (l *Log) planPreallocation() (unready []*segment, reserve, demanded int64) 
 // free space on the disk. It returns false if the segment cannot shrink. Settles and copies do not
 // wait for the file, so the segment may already hold records; shrink keeps enough space for them.
 func (l *Log) shrink(s *segment) bool {
+	l.files.prepMu.Lock() // a file that is being created already has its size
+	defer l.files.unlockPrep()
 	minimum := l.minPreallocSize()
 	l.mu.Lock()
 	defer l.mu.Unlock()

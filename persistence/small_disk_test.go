@@ -247,6 +247,32 @@ func TestSegmentGrowsWhileItIsShrunk(t *testing.T) {
 	})
 }
 
+// The cleaner has found the disk full and shrinks a segment, while the committer is creating its file. The
+// committer would put the trailer at the planned size, where recovery does not look for it.
+func TestSegmentKeepsItsSizeWhileItIsCreated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := NewMemoryFS()
+		l, _ := open(t, Options{FS: disk})
+		defer l.Close()
+		synctest.Wait()
+		disk.SetFault(func(int, string, string) error {
+			time.Sleep(time.Second)
+			return nil
+		})
+		s := &segment{number: 100, size: 4 * minSegmentSize, minSize: minSegmentSize}
+		created := make(chan error)
+		go func() { created <- l.ensureFile(s) }()
+		synctest.Wait()
+		shrunk := l.shrink(s)
+		if err := <-created; err != nil {
+			t.Fatal(err)
+		}
+		if shrunk || s.size != s.allocated.Load() {
+			t.Errorf("shrink returned %v, and %d bytes are planned for a file of %d", shrunk, s.size, s.allocated.Load())
+		}
+	})
+}
+
 // Messages that grow when they move to another queue, as dead letters do, never fill the disk so
 // far that consumers cannot free space.
 func TestMovesOnSmallDisk(t *testing.T) {
