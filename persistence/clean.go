@@ -202,7 +202,7 @@ func (l *Log) freeSegment(s *segment) bool {
 	want := l.nextSegmentSize(l.segs.active().size)
 	l.segs.dropOldest()
 	l.mu.Unlock()
-	if err := l.files.recycle(s, l.files.detach(s), want); err != nil {
+	if err := l.files.recycle(s, l.files.detach(s), s.size, want); err != nil {
 		l.mu.Lock()
 		l.failLocked(err)
 		l.mu.Unlock()

@@ -35,12 +35,18 @@ func (l *Log) nextSegmentSize(size int64) int64 {
 	return min(next, l.opts.SegmentSize)
 }
 
-// ensureFileOrShrink creates the file of a segment that the committer is about to write. On a full
-// disk it shrinks the segment as far as its contents allow.
+// ensureFileOrShrink creates the file of a segment. On a full disk it shrinks the segment as far as
+// its contents allow.
 func (l *Log) ensureFileOrShrink(s *segment) error {
 	for {
 		err := l.ensureFile(s)
-		if !IsNoSpace(err) || !l.shrink(s) {
+		switch {
+		case !IsNoSpace(err):
+			return err
+		case l.shrink(s):
+		case s.allocated.Load() > 0: // another goroutine may have created the file since the error
+			return l.ensureFile(s)
+		default:
 			return err
 		}
 	}
@@ -187,11 +193,7 @@ func (l *Log) preallocateFiles() error {
 	}
 	unready, reserve, demanded := l.planPreallocation()
 	for _, s := range unready {
-		err := l.ensureFile(s)
-		for IsNoSpace(err) && l.shrink(s) {
-			err = l.ensureFile(s)
-		}
-		if err != nil {
+		if err := l.ensureFileOrShrink(s); err != nil {
 			return err
 		}
 	}
@@ -270,7 +272,7 @@ func (l *Log) planPreallocation() (unready []*segment, reserve, demanded int64) 
 // free space on the disk. It returns false if the segment cannot shrink. Settles and copies do not
 // wait for the file, so the segment may already hold records; shrink keeps enough space for them.
 func (l *Log) shrink(s *segment) bool {
-	l.files.prepMu.Lock() // a file that is being created already has its size
+	l.files.prepMu.Lock() // wait for ensureFile, which may be creating the file at the current size
 	defer l.files.unlockPrep()
 	minimum := l.minPreallocSize()
 	l.mu.Lock()

@@ -383,7 +383,7 @@ func (r *recovery) repair() error {
 	for len(l.segs.all) > 0 && !l.segs.active().sealed && l.segs.active().end == segHeaderSize {
 		s := l.segs.pop()
 		l.files.release(s)
-		if err := l.files.recycle(s, l.files.detach(s), 0); err != nil {
+		if err := l.files.recycle(s, l.files.detach(s), s.size, 0); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -269,6 +270,53 @@ func TestSegmentKeepsItsSizeWhileItIsCreated(t *testing.T) {
 		}
 		if shrunk || s.size != s.allocated.Load() {
 			t.Errorf("shrink returned %v, and %d bytes are planned for a file of %d", shrunk, s.size, s.allocated.Load())
+		}
+	})
+}
+
+// The committer finds the disk full, but the cleaner then creates the file. The committer must not wait for space.
+func TestFileIsCreatedWhileShrinkWaits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := NewMemoryFS()
+		l, _ := open(t, Options{FS: disk})
+		defer l.Close()
+		synctest.Wait()
+		s := &segment{number: 100, size: 4 * minSegmentSize, minSize: minSegmentSize}
+		var failed atomic.Bool
+		disk.SetFault(func(_ int, op, _ string) error {
+			time.Sleep(time.Second)
+			if op == "create" && !failed.Swap(true) {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		errs := make(chan error)
+		for range 2 {
+			go func() { errs <- l.ensureFileOrShrink(s) }()
+			synctest.Wait()
+		}
+		if err := errors.Join(<-errs, <-errs); err != nil {
+			t.Errorf("the file has %d bytes, but the error is %v", s.allocated.Load(), err)
+		}
+	})
+}
+
+// A spare must not pass for a smaller file, or the trailer of its next segment would lie in its middle.
+func TestUnusedSegmentIsRecycledAtItsRealSize(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, _ := open(t, Options{FS: NewMemoryFS()})
+		defer l.Close()
+		synctest.Wait()
+		s := &segment{number: 100, size: 8 * minSegmentSize}
+		if err := l.ensureFile(s); err != nil {
+			t.Fatal(err)
+		}
+		s.size /= 2
+		if err := errors.Join(l.files.recycleUnused(s), l.ensureFile(s)); err != nil {
+			t.Fatal(err)
+		}
+		if size, err := s.file.file.Size(); err != nil || size != s.size {
+			t.Errorf("the file has %d bytes instead of %d (error %v)", size, s.size, err)
 		}
 	})
 }

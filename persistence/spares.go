@@ -132,13 +132,13 @@ func (f *fileManager) openSpare(i int, size int64) (spare, error) {
 }
 
 // recycle turns the file of a reclaimed segment into a spare. The rename is durable before the file
-// is reused; otherwise a crash could bring the segment back with the contents of another. want is
-// the size of the next segment that will be needed.
-func (f *fileManager) recycle(s *segment, file File, want int64) error {
+// is reused; otherwise a crash could bring the segment back with the contents of another. size is
+// that of the file, and want that of the next segment that will be needed.
+func (f *fileManager) recycle(s *segment, file File, size, want int64) error {
 	f.prepMu.Lock()
 	defer f.unlockPrep()
 	f.pool.serial++
-	sp := spare{name: spareName(f.pool.serial), size: s.size, file: file, written: s.size}
+	sp := spare{name: spareName(f.pool.serial), size: size, file: file, written: size}
 	if s.file.sparse {
 		sp.written = 0
 	}
@@ -220,11 +220,12 @@ func (f *fileManager) trimSpares(keep int, want int64) error {
 // recycleUnused turns the file of a segment that was never written to into a spare. It does nothing
 // if the segment has no file.
 func (f *fileManager) recycleUnused(s *segment) error {
-	if s.allocated.Load() == 0 {
+	size := s.allocated.Load() // the planned size may have changed since the file was created
+	if size == 0 {
 		return nil
 	}
 	f.release(s)
-	err := f.recycle(s, f.detach(s), s.size)
+	err := f.recycle(s, f.detach(s), size, size)
 	s.allocated.Store(0)
 	return err
 }
