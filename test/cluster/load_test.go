@@ -36,6 +36,7 @@ import (
 type load struct {
 	workload
 	t     testing.TB
+	nodes []*node // empty when another broker is tested
 	urls  []string
 	rate  int // messages per second through all nodes; 0 is unlimited
 	began time.Time
@@ -47,7 +48,8 @@ type load struct {
 	meter rateMeter // of a limited workload
 	order keyOrder  // of a grouped workload
 
-	consumerEnded atomic.Int32 // when a consumer last ended, in milliseconds since the load began; 0 if none has
+	consumerEnded atomic.Int32   // when a consumer last ended, in milliseconds since the load began; 0 if none has
+	consumerNodes []atomic.Int32 // by consumer: one more than the index of its node; 0 between connections
 
 	mu          sync.Mutex       // guards the following
 	messages    []messageHistory // by number
@@ -83,7 +85,7 @@ const timeFormat = "15:04:05.000"
 
 // newLoad starts the clients of a workload whose queues exist. They run until ctx ends; f.clients waits for them.
 func newLoad(ctx context.Context, f *faultRun, w workload) *load {
-	l := &load{workload: w, t: f.t, urls: f.urls, rate: f.rate, began: time.Now(), confirms: make([]int, len(f.urls))}
+	l := &load{workload: w, t: f.t, nodes: f.nodes, urls: f.urls, rate: f.rate, began: time.Now(), confirms: make([]int, len(f.urls))}
 	if l.limited { // each of the two consumers can have a full window on its way from the old and the new leader
 		l.rate, l.meter.perSecond, l.meter.allowance = limitedPublishRate, limitedRate, limitedBurst+4*limitedPrefetch
 	}
@@ -107,10 +109,13 @@ func newLoad(ctx context.Context, f *faultRun, w workload) *load {
 	if l.mqtt != nil {
 		consumers = len(l.mqtt.subscribers)
 	}
+	l.consumerNodes = make([]atomic.Int32, consumers)
 	for i := range consumers {
 		f.clients.Go(func() {
 			for pauseFor(ctx, 100*time.Millisecond) {
-				switch url := l.urls[rand.IntN(len(l.urls))]; {
+				node := rand.IntN(len(l.urls))
+				l.consumerNodes[i].Store(int32(node) + 1)
+				switch url := l.urls[node]; {
 				case l.backlog.Load():
 				case l.amqp10:
 					withSession(ctx, url, l.consumeAMQP10)
@@ -121,6 +126,7 @@ func newLoad(ctx context.Context, f *faultRun, w workload) *load {
 				default:
 					withChannel(ctx, url, l.consume)
 				}
+				l.consumerNodes[i].Store(0)
 			}
 		})
 	}
@@ -346,20 +352,36 @@ func (l *load) recordDelivery(d *amqp.Delivery, last map[int]int) (ackSpan, bool
 			// A large message can wait, unsent, behind the full window of one consumer while other
 			// consumers get later messages. If that consumer is lost, the message arrives late, and
 			// correctly lacks the flag.
-			l.t.Errorf("%s: %s was delivered after message %d of the same channel", l.queue, l.describe(number), last[channel])
+			l.t.Errorf("%s: %s was delivered after message %d of the same channel; the consumers are on nodes %v",
+				l.queue, l.describe(number), last[channel], l.nodesWithConsumers())
 		}
 		m.seenUnflagged, last[channel] = true, number
 	})
 	return ackSpan{number: int32(number), from: l.now()}, true
 }
 
-// mayHaveWaitedForLostConsumer reports whether a consumer ended after m was published, or just before.
-// Until the queue's node notices that a consumer's node is down, it assigns messages to that consumer
+// nodesWithConsumers returns the index of the node of each consumer that is connected or connecting.
+func (l *load) nodesWithConsumers() (nodes []int) {
+	for i := range l.consumerNodes {
+		if n := l.consumerNodes[i].Load(); n > 0 {
+			nodes = append(nodes, int(n)-1)
+		}
+	}
+	return nodes
+}
+
+// mayHaveWaitedForLostConsumer reports whether a consumer was lost after m was published, or just before.
+// Until the queue's node has released a consumer whose node is down, it assigns messages to that consumer
 // and cannot send them. They then reach another consumer late, and correctly lack the flag. This does not
 // apply to a single active consumer, whose successor starts only after those messages were requeued.
 func (l *load) mayHaveWaitedForLostConsumer(m *messageHistory) bool {
 	if l.arguments[singleActiveConsumer] == true {
 		return false
+	}
+	for _, node := range l.nodesWithConsumers() { // the queue's node can notice a kill before the client does
+		if len(l.nodes) > 0 && l.nodes[node].Killed() {
+			return true
+		}
 	}
 	const detectionMillis = 1000 // a killed node is down as soon as it refuses a connection
 	ended := l.consumerEnded.Load()

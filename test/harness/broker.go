@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -47,6 +48,8 @@ type Broker struct {
 	log       *output
 	process   Process // the most recently started process
 	from      int     // offset in log at which that process's output begins
+
+	killed atomic.Bool // that process has been sent SIGKILL
 }
 
 // Start starts a broker with an empty data directory on a free port. The broker is killed when the
@@ -134,6 +137,7 @@ func (b *Broker) Launch(more ...string) {
 		b.t.Fatalf("start the broker: %v", err)
 	}
 	b.process = p
+	b.killed.Store(false)
 }
 
 // Stop sends SIGTERM, and fails the test unless the broker exits with code 0.
@@ -169,10 +173,17 @@ func (b *Broker) Process() Process { return b.process }
 // Signal sends a signal to the broker.
 func (b *Broker) Signal(s syscall.Signal) {
 	b.t.Helper()
+	if s == syscall.SIGKILL {
+		b.killed.Store(true)
+	}
 	if err := b.process.Signal(s); err != nil {
 		b.t.Fatalf("send signal %d to the broker: %v", s, err)
 	}
 }
+
+// Killed reports whether the most recently started process has been sent SIGKILL. It is true before
+// anyone can observe the effect. Unlike the other methods, it may be called from any goroutine.
+func (b *Broker) Killed() bool { return b.killed.Load() }
 
 // UseBinary selects the binary for later starts; "" selects the current source.
 func (b *Broker) UseBinary(path string) { b.binary = path }
