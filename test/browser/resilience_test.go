@@ -256,7 +256,9 @@ func TestTenThousandQueues(t *testing.T) {
 	if cpuMillis > 50 || kilobytes > 50 {
 		t.Errorf("%.1f ms of CPU and %.1f kB per update, want at most 50 of each", cpuMillis, kilobytes)
 	}
+	eval[bool](p, `document.querySelector(".virtual.box").isOld = true`) // this list can show q00000 too
 	p.navigate("#/queues")
+	await[bool](p, "the new list", `[...document.querySelectorAll(".virtual.box")].some(box => !box.isOld)`)
 	p.see("q00000")
 	eval[float64](p, `document.querySelector(".virtual.box").scrollTop = 1e9`)
 	p.see("q09999")
