@@ -445,9 +445,11 @@ func (r *replica) tick(budget *tickBudget) {
 		if skip, idle = r.decideTick(budget.omit); skip || r.awaitsSlowVotes() {
 			r.pendingTicks = 0
 		}
+		successor := r.raw.BasicStatus().LeadTransferee
 		for ; r.pendingTicks > 0; r.pendingTicks-- {
 			r.raw.Tick()
 		}
+		r.renewSlowTransfer(successor)
 		if !skip {
 			r.sendHeldCommits()
 		}

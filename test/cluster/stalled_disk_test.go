@@ -1,12 +1,15 @@
 package cluster
 
 import (
+	"context"
+	"fmt"
 	"sync"
 	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -62,4 +65,57 @@ func testElectionWaitsForASlowVoter(t *testing.T) {
 	nodes[1].awaitLogLine("metadata Raft group has a quorum and a leader again")
 	restore()
 	consumeRange(nodes[1], "work", 5)
+}
+
+// TestLeaderIsRemovedForASlowSuccessor needs a leadership transfer to a node whose fsyncs take longer than Raft
+// waits for a transfer, while a publisher keeps adding entries.
+func TestLeaderIsRemovedForASlowSuccessor(t *testing.T) {
+	testcluster.Run(t, testLeaderIsRemovedForASlowSuccessor)
+}
+
+func testLeaderIsRemovedForASlowSuccessor(t *testing.T) {
+	nodes := startClusterWith(t, 3, fixedLeaders)
+	awaitVoters(t, nodes)
+	old, slow := nodes[0], nodes[1]
+	old.declareFilled("work", amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}, 0)
+	old.mustRun("queues", "add_member work "+slow.name(1))
+	awaitInSync(t, nodes[:2], "work")
+	restore := slow.DelaySyncs(slow.Process(), 2700*time.Millisecond)
+	ctx, stop := context.WithCancel(t.Context())
+	var publisher sync.WaitGroup
+	defer publisher.Wait()
+	defer stop()
+	ch := old.open()
+	if err := ch.Confirm(false); err != nil {
+		t.Fatal(err)
+	}
+	var confirms []*amqp.DeferredConfirmation
+	publisher.Go(func() {
+		for pauseFor(ctx, time.Second) {
+			// Small messages would be gathered instead of staged, and so not keep the successor behind.
+			c, err := ch.PublishWithDeferredConfirm("", "work", false, false,
+				amqp.Publishing{MessageId: fmt.Sprint(len(confirms)), Body: make([]byte, 20<<10)})
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			confirms = append(confirms, c)
+		}
+	})
+	time.Sleep(5 * time.Second) // the successor falls behind
+	old.mustRun("queues", "delete_member work "+old.name(0))
+	stop()
+	restore()
+	publisher.Wait()
+	for i, c := range confirms {
+		if !c.Wait() {
+			t.Fatalf("message %d was not confirmed", i)
+		}
+	}
+	old.Kill()
+	for i, d := range client.Take(t, slow.open().Deliveries("work", true), len(confirms)) {
+		if d.MessageId != fmt.Sprint(i) {
+			t.Fatalf("message %d has the ID %s", i, d.MessageId)
+		}
+	}
 }
