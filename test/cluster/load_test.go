@@ -48,8 +48,8 @@ type load struct {
 	meter rateMeter // of a limited workload
 	order keyOrder  // of a grouped workload
 
-	consumerEnded atomic.Int32   // when a consumer last ended, in milliseconds since the load began; 0 if none has
-	consumerNodes []atomic.Int32 // by consumer: one more than the index of its node; 0 between connections
+	consumerEnded atomic.Int32                   // when a consumer last ended, in milliseconds since the load began; 0 if none has
+	consumerNodes []atomic.Pointer[consumerNode] // by consumer; nil between connections
 
 	mu          sync.Mutex       // guards the following
 	messages    []messageHistory // by number
@@ -109,12 +109,12 @@ func newLoad(ctx context.Context, f *faultRun, w workload) *load {
 	if l.mqtt != nil {
 		consumers = len(l.mqtt.subscribers)
 	}
-	l.consumerNodes = make([]atomic.Int32, consumers)
+	l.consumerNodes = make([]atomic.Pointer[consumerNode], consumers)
 	for i := range consumers {
 		f.clients.Go(func() {
 			for pauseFor(ctx, 100*time.Millisecond) {
 				node := rand.IntN(len(l.urls))
-				l.consumerNodes[i].Store(int32(node) + 1)
+				l.consumerNodes[i].Store(&consumerNode{node, l.killsOf(node)})
 				switch url := l.urls[node]; {
 				case l.backlog.Load():
 				case l.amqp10:
@@ -126,7 +126,7 @@ func newLoad(ctx context.Context, f *faultRun, w workload) *load {
 				default:
 					withChannel(ctx, url, l.consume)
 				}
-				l.consumerNodes[i].Store(0)
+				l.consumerNodes[i].Store(nil)
 			}
 		})
 	}
@@ -352,22 +352,37 @@ func (l *load) recordDelivery(d *amqp.Delivery, last map[int]int) (ackSpan, bool
 			// A large message can wait, unsent, behind the full window of one consumer while other
 			// consumers get later messages. If that consumer is lost, the message arrives late, and
 			// correctly lacks the flag.
-			l.t.Errorf("%s: %s was delivered after message %d of the same channel; the consumers are on nodes %v",
-				l.queue, l.describe(number), last[channel], l.nodesWithConsumers())
+			nodes, _ := l.nodesWithConsumers()
+			l.t.Errorf("%s: %s was delivered after message %d of the same channel; the consumers are on %v",
+				l.queue, l.describe(number), last[channel], nodes)
 		}
 		m.seenUnflagged, last[channel] = true, number
 	})
 	return ackSpan{number: int32(number), from: l.now()}, true
 }
 
-// nodesWithConsumers returns the index of the node of each consumer that is connected or connecting.
-func (l *load) nodesWithConsumers() (nodes []int) {
+// consumerNode is the node of a consumer that is connected or connecting.
+type consumerNode struct {
+	index int
+	kills int32 // of that node, before the consumer connected
+}
+
+// killsOf returns how often a node has been killed, or 0 for a node of another broker.
+func (l *load) killsOf(node int) int32 {
+	if len(l.nodes) == 0 {
+		return 0
+	}
+	return l.nodes[node].Kills()
+}
+
+// nodesWithConsumers returns the names of the consumers' nodes, and whether one was killed under its consumer.
+func (l *load) nodesWithConsumers() (names []string, killed bool) {
 	for i := range l.consumerNodes {
-		if n := l.consumerNodes[i].Load(); n > 0 {
-			nodes = append(nodes, int(n)-1)
+		if n := l.consumerNodes[i].Load(); n != nil {
+			names, killed = append(names, fmt.Sprint("n", n.index)), killed || l.killsOf(n.index) > n.kills
 		}
 	}
-	return nodes
+	return names, killed
 }
 
 // mayHaveWaitedForLostConsumer reports whether a consumer was lost after m was published, or just before.
@@ -378,10 +393,8 @@ func (l *load) mayHaveWaitedForLostConsumer(m *messageHistory) bool {
 	if l.arguments[singleActiveConsumer] == true {
 		return false
 	}
-	for _, node := range l.nodesWithConsumers() { // the queue's node can notice a kill before the client does
-		if len(l.nodes) > 0 && l.nodes[node].Killed() {
-			return true
-		}
+	if _, killed := l.nodesWithConsumers(); killed { // the queue's node can notice a kill before the client does
+		return true
 	}
 	const detectionMillis = 1000 // a killed node is down as soon as it refuses a connection
 	ended := l.consumerEnded.Load()

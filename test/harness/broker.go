@@ -49,7 +49,7 @@ type Broker struct {
 	process   Process // the most recently started process
 	from      int     // offset in log at which that process's output begins
 
-	killed atomic.Bool // that process has been sent SIGKILL
+	kills atomic.Int32 // see Kills
 }
 
 // Start starts a broker with an empty data directory on a free port. The broker is killed when the
@@ -137,7 +137,6 @@ func (b *Broker) Launch(more ...string) {
 		b.t.Fatalf("start the broker: %v", err)
 	}
 	b.process = p
-	b.killed.Store(false)
 }
 
 // Stop sends SIGTERM, and fails the test unless the broker exits with code 0.
@@ -174,16 +173,16 @@ func (b *Broker) Process() Process { return b.process }
 func (b *Broker) Signal(s syscall.Signal) {
 	b.t.Helper()
 	if s == syscall.SIGKILL {
-		b.killed.Store(true)
+		b.kills.Add(1)
 	}
 	if err := b.process.Signal(s); err != nil {
 		b.t.Fatalf("send signal %d to the broker: %v", s, err)
 	}
 }
 
-// Killed reports whether the most recently started process has been sent SIGKILL. It is true before
-// anyone can observe the effect. Unlike the other methods, it may be called from any goroutine.
-func (b *Broker) Killed() bool { return b.killed.Load() }
+// Kills returns how often the broker has been sent SIGKILL. A kill counts before anyone can observe
+// its effect. Unlike the other methods, Kills may be called from any goroutine.
+func (b *Broker) Kills() int32 { return b.kills.Load() }
 
 // UseBinary selects the binary for later starts; "" selects the current source.
 func (b *Broker) UseBinary(path string) { b.binary = path }
