@@ -34,6 +34,8 @@ type recovery struct {
 	commit    uint64
 	trailers  []trailerRef
 	toRestate []op // see appliedState.applyControl
+	// deliveries is the result of detachedDeliveries.
+	deliveries map[uint64]deliveryState
 }
 
 func newRecovery() recovery {
@@ -203,7 +205,7 @@ func (rec *recovery) firstIndex() uint64 {
 }
 
 // finish builds the applied state once the replay is complete. It applies the detached messages,
-// then the committed entries in index order, then the detached control records. Entries after the
+// then the committed entries in index order, then the detached settlements. Entries after the
 // commit index are left to uncommittedEntries. Later calls do nothing.
 func (rec *recovery) finish() {
 	if rec.state != nil {
@@ -214,10 +216,12 @@ func (rec *recovery) finish() {
 	}
 	first := rec.firstIndex()
 	rec.state = newAppliedState()
+	rec.deliveries = rec.detachedDeliveries()
 	for seq, c := range rec.copies {
 		attr, d := parseCopiedAttr(c.attr)
 		rec.state.store(seq, c.record, attr)
 		rec.state.mergeDelivery(seq, d)
+		rec.state.mergeDelivery(seq, rec.deliveries[seq])
 	}
 	for _, e := range rec.beforeSnapshot {
 		rec.applyEntry(e)
@@ -242,7 +246,7 @@ func (rec *recovery) finish() {
 		rec.state.metadataIndex = max(rec.state.metadataIndex, e.newMetadataIndex)
 		rec.state.recordBatch(e.batchID)
 	}
-	rec.applyDetachedOps()
+	rec.applyDetachedSettlements()
 	for i := rec.commit + 1; i <= rec.lastIndex; i++ {
 		rec.trailers = append(rec.trailers, trailerRef{rec.entries[i].trailerPos, i})
 	}
@@ -259,6 +263,7 @@ func (rec *recovery) applyEntry(e *recoveredEntry) {
 	for i, next := 0, 0; i < len(e.ops); i++ {
 		if o := &e.ops[i]; o.kind == opStore {
 			rec.state.store(o.x, e.locations[next].record, o.attr)
+			rec.state.mergeDelivery(o.x, rec.deliveries[o.x])
 			next++
 		} else {
 			rec.toRestate = append(rec.toRestate, rec.state.applyControl(o, e.index, e.trailerPos, func(record) {})...)
@@ -266,22 +271,30 @@ func (rec *recovery) applyEntry(e *recoveredEntry) {
 	}
 }
 
-// applyDetachedOps applies the detached control records. Consecutive records that encode one
-// delivery state (see deliveryState.ops) take effect together.
-func (rec *recovery) applyDetachedOps() {
+// detachedDeliveries returns the newest delivery state of each message in the detached control
+// records; see deliveryState.ops. A message must get that state before later entries are applied,
+// because an entry changes only some of its fields.
+func (rec *recovery) detachedDeliveries() map[uint64]deliveryState {
+	newest := map[uint64]deliveryState{}
 	var d deliveryState
 	for i := range rec.detachedOps {
 		o := &rec.detachedOps[i]
-		if o.kind == queue.ControlSettle {
-			rec.state.settle(o.x, o.y, func(uint64, record) {})
-			continue
-		}
 		var done bool
 		if d, done = d.decodeOp(o); done {
-			if rec.state.find(o.x).pos != 0 {
-				rec.state.mergeDelivery(o.x, d)
+			if d.index >= newest[o.x].index {
+				newest[o.x] = d
 			}
 			d = deliveryState{}
+		}
+	}
+	return newest
+}
+
+// applyDetachedSettlements removes the messages that the detached control records settle.
+func (rec *recovery) applyDetachedSettlements() {
+	for i := range rec.detachedOps {
+		if o := &rec.detachedOps[i]; o.kind == queue.ControlSettle {
+			rec.state.settle(o.x, o.y, func(uint64, record) {})
 		}
 	}
 }

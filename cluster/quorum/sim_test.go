@@ -183,9 +183,15 @@ func (tc *testCluster) compareReplicas() {
 		if !maps.Equal(alive, here) {
 			tc.fail("node %d has %d messages, node 1 has %d", tn.id, len(here), len(alive))
 		}
-		if !maps.Equal(states[i].deliveries(), states[0].deliveries()) ||
-			states[i].nextSeq != states[0].nextSeq || !slices.Equal(states[i].lastBatches, states[0].lastBatches) {
-			tc.fail("node %d and node 1 differ in delivery states or watermarks", tn.id)
+		delivered := states[i].deliveries()
+		maps.Copy(delivered, states[0].deliveries())
+		for seq := range delivered {
+			if got, want := states[i].delivery(seq), states[0].delivery(seq); got != want {
+				tc.fail("message %d has the delivery state %+v on node %d, and %+v on node 1", seq, got, tn.id, want)
+			}
+		}
+		if states[i].nextSeq != states[0].nextSeq || !slices.Equal(states[i].lastBatches, states[0].lastBatches) {
+			tc.fail("node %d has the watermarks %+v, node 1 has %+v", tn.id, states[i].watermarks, states[0].watermarks)
 		}
 		if err := tn.log.Audit(); err != nil {
 			tc.fail("node %d: %v", tn.id, err)
