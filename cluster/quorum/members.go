@@ -269,17 +269,20 @@ func (r *replica) transferLeadership() bool {
 	return best != 0
 }
 
-// renewSlowTransfer restarts a transfer that Raft has just aborted, if the successor lacks only entries that no majority
-// has stored either. Otherwise the leader would propose its staged entries, and under load a slow successor would never
-// have the whole log. The staged entries could not be committed before those entries anyway. successor is the
-// transferee before the tick, or 0. r.mu must be held.
+// renewSlowTransfer restarts a transfer that Raft has just aborted, if the successor is still the best one and has
+// every committed entry, but not the whole log. Otherwise the leader would propose its staged entries, and under load a
+// slow successor would never catch up. There is no time limit, because the queue commits nothing meanwhile anyway.
+// successor is the transferee before the tick, or 0. r.mu must be held.
 func (r *replica) renewSlowTransfer(successor uint64) {
 	if successor == 0 {
 		return
 	}
 	st := r.raw.BasicStatus()
-	if st.RaftState == raft.StateLeader && st.LeadTransferee == 0 && r.n.isReachable(r.nodeOf[successor]) &&
-		r.hasStored(successor, st.GetCommit()) && !r.hasStored(successor, r.last.index-uint64(len(r.staged))) {
+	if st.RaftState != raft.StateLeader || st.LeadTransferee != 0 {
+		return
+	}
+	proposed := r.last.index - uint64(len(r.staged))
+	if best, _ := r.transferee(); best == successor && r.hasStored(best, st.GetCommit()) && !r.hasStored(best, proposed) {
 		r.transferTo(successor)
 	}
 }
