@@ -282,7 +282,8 @@ func (r *replica) renewSlowTransfer(successor uint64) {
 		return
 	}
 	proposed := r.last.index - uint64(len(r.staged))
-	if best, _ := r.transferee(); best == successor && r.hasStored(best, st.GetCommit()) && !r.hasStored(best, proposed) {
+	best, _ := r.transferee()
+	if best == successor && r.hasStored(best, st.GetCommit()) && !r.hasStored(best, proposed) {
 		r.transferTo(successor)
 	}
 }

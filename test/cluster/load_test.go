@@ -48,7 +48,8 @@ type load struct {
 	meter rateMeter // of a limited workload
 	order keyOrder  // of a grouped workload
 
-	consumerEnded atomic.Int32                   // when a consumer last ended, in milliseconds since the load began; 0 if none has
+	consumerEnded atomic.Int32 // when a consumer last ended, in milliseconds since the load began; 0 if none has
+
 	consumerNodes []atomic.Pointer[consumerNode] // by consumer; nil between connections
 
 	mu          sync.Mutex       // guards the following
@@ -85,7 +86,8 @@ const timeFormat = "15:04:05.000"
 
 // newLoad starts the clients of a workload whose queues exist. They run until ctx ends; f.clients waits for them.
 func newLoad(ctx context.Context, f *faultRun, w workload) *load {
-	l := &load{workload: w, t: f.t, nodes: f.nodes, urls: f.urls, rate: f.rate, began: time.Now(), confirms: make([]int, len(f.urls))}
+	l := &load{workload: w, t: f.t, nodes: f.nodes, urls: f.urls, rate: f.rate, began: time.Now(),
+		confirms: make([]int, len(f.urls))}
 	if l.limited { // each of the two consumers can have a full window on its way from the old and the new leader
 		l.rate, l.meter.perSecond, l.meter.allowance = limitedPublishRate, limitedRate, limitedBurst+4*limitedPrefetch
 	}
