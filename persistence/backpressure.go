@@ -145,7 +145,9 @@ func (l *Log) ThrottleMove(n int) bool {
 	if l.waitForBacklog(); l.backlog.Load() > maxBacklog/2 {
 		return true
 	}
-	if n <= maxSmallAppend && !l.space.isFull() || l.tryGrant(int64(max(n, maxSmallAppend)), false) {
+	// Until preallocation has caught up, the disk may be full without the log knowing it.
+	hasSpace := n <= maxSmallAppend && !l.space.isFull() && !l.isSpaceUncertain()
+	if hasSpace || l.tryGrant(int64(max(n, maxSmallAppend)), false) {
 		return false
 	}
 	l.wakeCleaner() // to preallocate the demanded space

@@ -355,6 +355,34 @@ func TestMovesOnSmallDisk(t *testing.T) {
 	}
 }
 
+// Only preallocation finds out that the disk is full. Moves must not use up the space for settles while it is late.
+func TestMovesWaitForPreallocation(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := newSmallDisk(30 << 20)
+		l, w := open(t, Options{FS: disk})
+		defer l.Close()
+		const n = 130
+		for i := range uint64(n) {
+			w.publish([]uint64{1, i + 1}, 0, "", 50_000)
+			synctest.Wait()
+		}
+		disk.setExternalUse(disk.size)
+		l.work.preallocMu.Lock()
+		moved := uint64(0)
+		for ; moved < n && !l.Full() && !l.ThrottleMove(0); moved++ {
+			w.move(1, 2, moved+1, moved+1, 200_000)
+			synctest.Wait()
+		}
+		l.work.preallocMu.Unlock()
+		w.settle(2, 1, moved)
+		w.settle(1, moved+1, n)
+		time.Sleep(time.Minute)
+		if s := l.Stats(); moved == 0 || s.Full || s.Backlog > 0 {
+			t.Errorf("after %d moves, and with all messages consumed: %+v", moved, s)
+		}
+	})
+}
+
 // move moves messages to another group, in one append.
 func (o *owner) move(from, to, first, last uint64, size int) {
 	o.mu.Lock()
