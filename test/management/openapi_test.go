@@ -51,13 +51,14 @@ func TestOpenAPI(t *testing.T) {
 			if strings.HasSuffix(path, "/live") || strings.HasSuffix(path, "/watch") || strings.HasSuffix(path, "/logs") {
 				continue // an event stream never ends
 			}
-			anonymous, err := b.request(t.Context(), strings.ToUpper(method),
-				variable.ReplaceAllString(path, "nosuch"), "", nil, nil)
+			// A PUT may create what it names, so no two operations share a name.
+			target := variable.ReplaceAllString(path, "nosuch"+strconv.Itoa(len(ids)))
+			anonymous, err := b.request(t.Context(), strings.ToUpper(method), target, "", nil, nil)
 			if public := o.Security != nil && len(*o.Security) == 0; err != nil ||
 				public == (anonymous.status == http.StatusUnauthorized) && path != "/api/login" {
 				t.Errorf("%s %s: unauthenticated request: status %d, %v; documented as public: %t", method, path, anonymous.status, err, public)
 			}
-			a, err := b.request(t.Context(), strings.ToUpper(method), variable.ReplaceAllString(path, "nosuch"), "guest", nil, nil)
+			a, err := b.request(t.Context(), strings.ToUpper(method), target, "guest", nil, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
