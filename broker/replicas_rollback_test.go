@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/leveretmq/leveret/broker/meta"
 )
@@ -74,6 +75,38 @@ func TestUndecidedReplicasAreNotAnnounced(t *testing.T) {
 	updated, _ := s.notifications()
 	if slices.ContainsFunc(updated, func(rs []meta.Replica) bool { return len(rs) != 1 }) {
 		t.Errorf("the Raft group was given uncommitted replicas: %v", updated)
+	}
+}
+
+// A node changes the replicas of a queue whose deletion it has just proposed. The other nodes must not get the old
+// definition back, least of all in place of a new queue.
+func TestReplicaChangeDoesNotRestoreDeletedQueue(t *testing.T) {
+	for _, redeclare := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRollbackRig(t)
+			r.quorum("q")
+			id := r.lead("q").ID()
+			decide := r.metaLog.startUndecided(nil, func() error { return r.c.deleteQueue("q") })
+			if redeclare {
+				r.node.client("guest", "/").DeclareQueue(&QueueDeclare{Queue: "q", Durable: true}, func(QueueInfo, error) {})
+				synctest.Wait()
+			}
+			go r.Broker.Replicas.PlaceReplicas(t.Context(), id, onNodes(0, 1)) // exits when the deletion is decided
+			decide()
+			changes, err := meta.DecodeChanges(r.metaLog.since(0))
+			r.must(err)
+			exists := false
+			for d := range changes.Definitions() {
+				if q, ok := d.(*meta.Queue); ok && q.Name == "q" {
+					if exists = true; q.ID == id {
+						t.Errorf("redeclare=%t: the other nodes have the deleted queue: %+v", redeclare, q)
+					}
+				}
+			}
+			if exists != redeclare {
+				t.Errorf("redeclare=%t: a queue exists: %t", redeclare, exists)
+			}
+		})
 	}
 }
 

@@ -304,16 +304,16 @@ func (s *State) SetQueueArguments(q *Queue, args message.Table) []Change {
 	return s.changesToPut(q, q.isPersistent())
 }
 
-// ReplicateQueue replaces the replica list of q.
+// ReplicateQueue replaces the replica list of q. It does nothing if q has left the state: callers find a queue by its
+// id until its deletion is committed, and a put would restore it on the other nodes, in place of any newer queue of
+// that name.
 func (s *State) ReplicateQueue(q *Queue, replicas []Replica) []Change {
-	if slices.Equal(q.Replicas, replicas) {
+	if s.Queues[Name{q.VHost, q.Name}] != q || slices.Equal(q.Replicas, replicas) {
 		return nil
 	}
-	if s.Queues[Name{q.VHost, q.Name}] == q { // otherwise its deletion is about to be committed
-		s.index.count(q, -1)
-		defer s.index.count(q, 1)
-	}
+	s.index.count(q, -1)
 	q.Replicas = replicas
+	s.index.count(q, 1)
 	return s.changesToPut(q, q.isPersistent())
 }
 

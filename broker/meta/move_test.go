@@ -40,6 +40,7 @@ func TestMovePhases(t *testing.T) {
 		}
 	}
 	q := &Queue{ID: 7, Home: 1, Replicas: []Replica{pending}}
+	s.PutQueue(q)
 	if s.CompleteConversion(q); !slices.Equal(q.Replicas, []Replica{source}) {
 		t.Errorf("the conversion ended with %+v", q.Replicas)
 	}
