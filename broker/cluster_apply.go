@@ -224,6 +224,11 @@ func (a *changeApplier) put(d any) error {
 // x-expires and the Kafka configuration of an existing queue can change.
 func (a *changeApplier) putQueue(d *meta.Queue) error {
 	b, v := a.b, a.b.vhosts[d.VHost]
+	if d.ConversionPending() && b.replicas[d.ID] != nil {
+		// This node has created the first replica, which no rollback undoes, not even that of a deletion.
+		// Any further replicas were not committed.
+		d.Replicas = d.FirstReplica()
+	}
 	if q := v.queueOf(d); q != nil {
 		b.meta.SetDeletionMark(q.def, d.DeletionMark)
 		if q.stream != nil {
@@ -244,13 +249,7 @@ func (a *changeApplier) putQueue(d *meta.Queue) error {
 				return err
 			}
 		}
-		replicas := d.Replicas
-		if d.ConversionPending() && q.replicated != nil {
-			// This node has created the first replica, which cannot be undone. Any further replicas
-			// were not committed.
-			replicas = d.FirstReplica()
-		}
-		b.Replicas.set(q, replicas)
+		b.Replicas.set(q, d.Replicas)
 		return nil
 	}
 	var owner *Session

@@ -45,6 +45,34 @@ func TestRollbackDuringConversion(t *testing.T) {
 	check("after the retry", 3)
 }
 
+// The home node has created the first replica, but the store still has the mark when a deletion is rolled back. The
+// queue must come back with that replica, and not as a new, empty queue.
+func TestDeletionIsRolledBackDuringConversion(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRollbackRig(t)
+		r.must(r.c.declare(QueueDeclare{Queue: "q", Durable: true}))
+		q := r.vhosts["/"].queues["q"]
+		r.must(r.updates.administer(t.Context(), func() ([]meta.Change, error) {
+			return r.meta.MarkForConversion(q.def), nil
+		}))
+		r.must(r.storeMarks())
+		r.metaLog.failProposals(errNotCommitted)
+		if r.recordFirstReplica(q.Queue) {
+			t.Fatal("a change was committed without a majority")
+		}
+		r.lead("q")
+		if r.c.deleteQueue("q") == nil {
+			t.Fatal("the deletion was committed without a majority")
+		}
+		r.metaLog.failProposals(nil)
+		r.send("q", "m")
+		if !r.recordFirstReplica(q.Queue) {
+			t.Fatal("the first replica was not committed")
+		}
+		r.expect("q", "m")
+	})
+}
+
 // observedLog calls beforePropose while a change is applied locally but undecided.
 type observedLog struct {
 	*fakeMetadataLog
