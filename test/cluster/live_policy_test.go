@@ -188,14 +188,20 @@ func testConvertedQueueRestarts(t *testing.T) {
 	ch.Publish("work", amqp.Transient, "after")
 	n.Kill()
 	n.Start()
+	ch, want = n.open(), slices.Concat([]string{"urgent"}, want, []string{"last", "after"})
+	// The unacknowledged message is held until all nodes have sent their claims, and basic.get does not wait for that.
+	eventually(t, "all messages are ready", func() bool {
+		ready, _ := ch.Ready("work")
+		return ready >= len(want)
+	})
 	var got []string
-	for _, d := range n.open().Drain("work") {
+	for _, d := range ch.Drain("work") {
 		got = append(got, strings.TrimSuffix(string(d.Body), padding))
 		if d.Redelivered != (got[len(got)-1] == "0") {
 			t.Errorf("message %s is redelivered: %v", got[len(got)-1], d.Redelivered)
 		}
 	}
-	if want = slices.Concat([]string{"urgent"}, want, []string{"last", "after"}); !slices.Equal(got, want) {
+	if !slices.Equal(got, want) {
 		t.Errorf("got %.20q, want %q", got, want)
 	}
 }
