@@ -12,7 +12,7 @@ import (
 
 const (
 	// FormatVersion is the data directory format that this version writes.
-	FormatVersion = 8
+	FormatVersion = 9
 
 	lockName    = "lock"
 	formatName  = "format"

@@ -54,13 +54,14 @@ func TestFormat(t *testing.T) {
 	}{
 		{"before MQTT", "6\n", ""},
 		{"with MQTT", "7\n", ""},
-		{"current", "8\n", ""},
+		{"with sideloading", "8\n", ""},
+		{"current", "9\n", ""},
 		{"previous", "5\n", ""},
 		{"released", "2\n", ""},
 		{"older", "1\n", ""},
 		{"without newline", "1", ""},
 		{"empty: creation was interrupted", "", ""},
-		{"newer", "9\n", "format 9, written by a newer version"},
+		{"newer", "10\n", "format 10, written by a newer version"},
 		{"not a number", "hello", "does not contain a format number"},
 		{"zero", "0\n", "does not contain a format number"},
 		{"negative", "-1", "does not contain a format number"},
@@ -92,7 +93,7 @@ func TestFormat(t *testing.T) {
 			got, _ := os.ReadFile(filepath.Join(dir, formatName))
 			if tt.want != "" && string(got) != tt.content {
 				t.Error("a refused directory was changed")
-			} else if tt.want == "" && string(got) != "8\n" {
+			} else if tt.want == "" && string(got) != "9\n" {
 				t.Errorf("the format is %q now", got)
 			}
 		})

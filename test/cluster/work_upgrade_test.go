@@ -72,7 +72,7 @@ func TestWorkSettingsNeedAllNodesUpgraded(t *testing.T) {
 	nodes[2].UseBinary(release)
 	nodes[2].Launch()
 	nodes[2].AwaitEnd()
-	expectText(t, nodes[2].Output(), "format 8")
+	expectText(t, nodes[2].Output(), "format 9")
 	nodes[2].removeData("")
 	nodes[2].Launch()
 	eventually(t, "the release is told why it cannot join", func() bool {
