@@ -24,8 +24,8 @@ type Cluster interface {
 	// InMaintenance reports whether a node is in maintenance mode, and so should not be given more
 	// queues.
 	InMaintenance(node uint64) bool
-	// OutdatedNodes returns the names of the other members that were not last seen speaking the given
-	// inter-node protocol version, including those that have never connected.
+	// OutdatedNodes returns the names of the other members that may not speak the given inter-node
+	// protocol version.
 	OutdatedNodes(protocol int) []string
 	// Place sets the Home of a new queue and, if it is to be replicated, the nodes of its Replicas.
 	// queues returns how many queues each node currently hosts or leads.

@@ -34,8 +34,12 @@ func (n *Node) recordProtocol(p *peer, version int) {
 	}
 }
 
-// OutdatedNodes implements broker.Cluster.
+// OutdatedNodes implements broker.Cluster. A member that has never connected counts as speaking the lowest
+// version that a handshake admits.
 func (n *Node) OutdatedNodes(protocol int) (names []string) {
+	if protocol <= transport.MinProtocol {
+		return nil
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, p := range n.peersByName {

@@ -27,6 +27,18 @@ func (stoppedClock) AfterFunc(time.Duration, func()) (stop func() bool) {
 	return func() bool { return true }
 }
 
+// A new node has no session with a member that is down, which says nothing about the member's version.
+func TestMemberWithoutSessionSpeaksMinProtocol(t *testing.T) {
+	n := &Node{peerTable: newPeerTable()}
+	n.peersByName["n2@host"] = &peer{id: 2, name: "n2@host"}
+	if got := n.OutdatedNodes(transport.MinProtocol); got != nil {
+		t.Errorf("%v lack the lowest protocol version", got)
+	}
+	if got := n.OutdatedNodes(transport.MaxProtocol); len(got) != 1 {
+		t.Errorf("%v delay the cluster version, want n2@host", got)
+	}
+}
+
 func TestOlderNodeIsRefusedAfterUseOfAMQP10OrMQTT(t *testing.T) {
 	must := func(err error) {
 		if t.Helper(); err != nil {

@@ -2,18 +2,16 @@
 // anything that an older node would misread or ignore, and so needs a protocol version on all members.
 // Encodings that concern only two peers are not features; see remote.ProtocolOf.
 //
-// To add a feature, add a row to the table in this file, and ask the node's [Set] before each use. Raise
-// transport.MaxProtocol too if its comment says that it is released. There are three kinds of row:
+// Everything that the latest release lacks waits for the one cluster version, [Version8]: ask [Set.Supports] before
+// each use, and add no other row. For a queue argument or policy key, name it in gatedSettings in package broker.
+//
+// Every member speaks protocol 7, so the other rows only record what a cluster uses. There are three kinds:
 //
 //   - A recorded feature leaves data behind. Its first use, [Set.Require] or [Set.UseLocked], creates a hidden
 //     global parameter, and the cluster admits no older node afterwards.
 //   - A gated feature is used where nothing can wait for a metadata change, as on the message path. The cluster
 //     creates its parameter as soon as all members are upgraded, and callers ask [Set.Supports].
-//   - A live feature stores no parameter. [Set.Supports] becomes false again when an older node joins, and
-//     while a new member has not connected yet.
-//
-// For a queue argument or policy key, add a recorded feature, and name it in gatedSettings in package broker. A new
-// parameter also belongs in docs/internals/storage-format.md, and a new version in clustering-internals.md.
+//   - A live feature stores no parameter.
 //
 // This package is not part of Leveret's Go API; see package server.
 package feature
@@ -27,6 +25,9 @@ import (
 // The table of features. Parameter names are a stored format. A parameter is never removed, because
 // messages outlive their connections and settings.
 var (
+	// Version8 is the cluster version that the metadata leader commits once every member has spoken protocol 8.
+	Version8 = gated(8, "cluster version 8")
+
 	// Schedules covers their records and their table, which an older node would show and never run.
 	Schedules = recorded(7, "recurring schedules", "internal_schedules")
 	// Transactions covers the state records of Kafka transactions. An older node would show aborted records.

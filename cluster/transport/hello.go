@@ -13,10 +13,10 @@ import (
 )
 
 // The range of inter-node protocol versions that this node speaks. A version also covers the contents
-// of frames. No release speaks 7 yet.
+// of frames. MinProtocol is that of the latest release, and what needs MaxProtocol waits for feature.Version8.
 const (
-	MinProtocol = 1
-	MaxProtocol = 7
+	MinProtocol = 7
+	MaxProtocol = 8
 )
 
 // Purpose identifies what a connection carries.
@@ -162,7 +162,8 @@ func readHello(r io.Reader) (hello Hello, raw []byte, err error) {
 	}
 	if lowest, highest := raw[len(magic)], raw[len(magic)+1]; lowest > MaxProtocol || highest < MinProtocol {
 		return hello, raw, refuse(ReasonProtocol,
-			"incompatible inter-node protocol: the other node supports versions %d to %d, this node %d to %d",
+			"incompatible inter-node protocol: the other node supports versions %d to %d, this node %d to %d; "+
+				"this upgrade needs a full stop: stop all nodes, upgrade them, and start them again",
 			lowest, highest, MinProtocol, MaxProtocol)
 	}
 	hello, err = parseHello(raw[preambleLength:])
