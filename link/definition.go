@@ -124,7 +124,6 @@ func (d *definition) status(node string, state State, reason string) Status {
 	}
 	if s.ConsumerTag = d.consumerTag(); d.shovel != nil {
 		s.Source, s.Destination = d.shovel.source.status(), d.shovel.dest.status()
-		s.DropsByDefault = !d.shovel.holdUnroutable && !d.shovel.dropReleased && d.Kind == DynamicShovel
 		s.Remaining = int(min(max(d.shovel.deleteAfter, -1), unlimited))
 		return s
 	}

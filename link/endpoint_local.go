@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"sync/atomic"
 	"time"
 
@@ -275,7 +276,9 @@ func (t *localTransport) poll() {
 }
 
 // Return implements broker.Returner. It is called during the publish.
-func (t *localTransport) Return(message.Code, string, queue.Content) { t.mailbox.Returned(t.route) }
+func (t *localTransport) Return(_ message.Code, _ string, c queue.Content) {
+	t.mailbox.Returned(t.route, crc32.ChecksumIEEE(c.Body))
+}
 
 func (t *localTransport) close() error {
 	t.m.clients.RemoveDirect(t)

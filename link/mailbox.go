@@ -39,6 +39,7 @@ type item struct {
 	redelivered        bool
 	nearLimit          bool // see limitGuard
 	state              itemState
+	bodySum            uint32 // see window.markReturned; 0 until that needs it
 }
 
 const itemOverhead = int(unsafe.Sizeof(item{}))
@@ -47,7 +48,8 @@ const itemOverhead = int(unsafe.Sizeof(item{}))
 type outcome struct {
 	tag           uint64
 	multiple, ack bool
-	returned      string // the route of an unroutable message
+	bodySum       uint32 // of an unroutable message
+	returned      string // its route
 
 	// Only an AMQP 1.0 destination sets the following fields.
 	first      uint64 // the outcome covers the tags from first to tag
@@ -240,8 +242,8 @@ func (m *mailbox) addOutcomeLocked(o outcome, textBytes int) {
 }
 
 // Returned implements client.Handler.
-func (m *mailbox) Returned(route []byte) {
-	m.update(func() { m.addOutcomeLocked(outcome{returned: string(route)}, len(route)) })
+func (m *mailbox) Returned(route []byte, bodySum uint32) {
+	m.update(func() { m.addOutcomeLocked(outcome{returned: string(route), bodySum: bodySum}, len(route)) })
 }
 
 // Blocked implements client.Handler.

@@ -3,12 +3,14 @@ package link
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -241,7 +243,7 @@ func (p *pump) takeOutcomes() {
 	p.dest.take(&p.destMail)
 	for _, o := range p.destMail.outcomes {
 		if o.returned != "" {
-			p.handleReturn(o.returned)
+			p.handleReturn(o.returned, o.bodySum)
 			continue
 		}
 		if !o.ack {
@@ -282,19 +284,39 @@ func (p *pump) lookUpGroups() {
 	}
 }
 
-func (p *pump) handleReturn(route string) {
+func (p *pump) handleReturn(route string, bodySum uint32) {
 	exchange, key := message.SplitRoute([]byte(route))
 	switch {
 	case len(exchange) == 0:
 		p.fail(fmt.Errorf("%s: queue '%s' does not exist", atDestination, key))
-	case p.holdUnroutable:
-		p.fail(fmt.Errorf("%s: exchange '%s' cannot route a message with the routing key '%s'; add a binding",
-			atDestination, exchange, key))
+	case !p.holdUnroutable:
+	case p.confirms && p.destQueue == "":
+		p.byRoute = true
+	default: // reconnecting binds an inlet again; without confirms, only a pause spares the next messages
+		p.fail(inStep(atDestination, errors.New(noRoute([]byte(route)))))
 	}
 	if p.confirms && (len(exchange) == 0 || p.holdUnroutable) {
-		p.markReturned(route)
+		p.markReturned(route, bodySum)
 	} else {
 		p.r.status.countUnroutable(1)
+	}
+}
+
+func noRoute(route []byte) string {
+	exchange, key := message.SplitRoute(route)
+	return fmt.Sprintf("exchange '%s' cannot route a message with the routing key '%s'; add a binding", exchange, key)
+}
+
+// reportPausedGroups shows why the remaining items wait.
+func (p *pump) reportPausedGroups() {
+	p.unhealthy = true
+	if !p.byRoute {
+		p.r.status.block("the destination rejected a message (basic.nack), probably because its group is full")
+	} else if n, first := p.held(); n > 0 {
+		reason := "holding messages, because " + noRoute(first.route)
+		if p.r.status.hold(n, reason) {
+			p.r.logger.Warn("shovel is blocked", "reason", broker.EscapeForLog(reason))
+		}
 	}
 }
 
@@ -396,8 +418,7 @@ func (p *pump) publishOrRetry(ctx context.Context) error {
 		}
 		p.retryAt, p.polling = time.After(p.pollDelay), true
 	case groupsWait:
-		p.unhealthy = true
-		p.r.status.block("the destination rejected a message (basic.nack), probably because its group is full")
+		p.reportPausedGroups()
 	}
 	return nil
 }

@@ -36,9 +36,7 @@ type shovel struct {
 	inlet           string // see declareInlet; empty if the shovel needs none
 	scheduleHeader  string // empty unless the shovel moves delayed messages
 
-	// Only an AMQP 1.0 destination has the following settings.
-	sections     sectionEdits
-	dropReleased bool // dest-unroutable is drop, which is not its default here
+	sections sectionEdits // only an AMQP 1.0 destination has any
 }
 
 // shovelEnd is the source or the destination of a shovel.
@@ -83,10 +81,37 @@ func parseShovel(name string, value json.RawMessage, static bool) (*shovel, erro
 		s.readGroupBy(p)
 		var unroutable string
 		p.choice(&unroutable, "dest-unroutable", "drop", "hold")
-		s.holdUnroutable, s.dropReleased = unroutable == "hold", unroutable == "drop"
+		// Without confirms, a message is acknowledged before its return arrives.
+		s.holdUnroutable = unroutable == "hold" || unroutable == "" && s.confirms
 		s.readKeepRoute(p)
 		s.readDelayed(p)
+		if len(*p.problems) == 0 && s.feedsItself() {
+			p.problem("The source and the destination are the same, so the shovel would forward its messages " +
+				"endlessly; change one of them")
+		}
 		p.get("internal", "internal_owner") // RabbitMQ's own plugins set these
+	})
+}
+
+// feedsItself reports whether the definition of a valid shovel shows that it publishes to its own source queue or
+// address. It cannot tell that two host names, or a host name and a local URI, mean one cluster.
+func (s *shovel) feedsItself() bool {
+	from, to := &s.source, &s.dest
+	if from.amqp10 != nil || to.amqp10 != nil {
+		if from.amqp10 == nil || to.amqp10 == nil || from.amqp10.Address != to.amqp10.Address {
+			return false
+		}
+	} else if byKey := to.hasExchange && to.exchange == "" && to.key == from.queue; from.queue == "" ||
+		to.queue != from.queue && !byKey {
+		return false
+	}
+	return slices.ContainsFunc(from.uris, func(a client.URI) bool {
+		return slices.ContainsFunc(to.uris, func(b client.URI) bool {
+			if a.VHost != b.VHost || from.isLocal(a) != to.isLocal(b) {
+				return false
+			}
+			return from.isLocal(a) || a.Address() == b.Address() && a.Query("hostname") == b.Query("hostname")
+		})
 	})
 }
 

@@ -78,6 +78,7 @@ type Status struct {
 	Unroutable uint64  // those among them that the destination could not route
 	Failures   uint64  // failed attempts
 	Pending    int     // messages received and not yet acknowledged
+	Held       int     // those among them that wait for a binding at the destination; State is Blocked then
 	Remaining  int     // messages until a shovel deletes itself; -1 if there is no limit, or it is not known yet
 	Rate       float64 // forwarded messages per second, over the last few seconds
 
@@ -87,8 +88,6 @@ type Status struct {
 	StreamCopied, StreamSkipped int64
 	StreamNext                  int64 // the first offset that it has not copied; also needs CountsStream
 
-	// DropsByDefault is set for a dynamic shovel that has no dest-unroutable.
-	DropsByDefault bool
 	// ExclusiveQueue is set for a shovel from an exchange whose queue ends with its connection.
 	ExclusiveQueue bool
 }
@@ -158,6 +157,9 @@ func (t *statusTracker) change(f func(s *Status)) {
 	if f(&t.s); t.s.State != before {
 		t.s.Since = time.Now()
 	}
+	if t.s.State != Blocked {
+		t.s.Held = 0
+	}
 }
 
 func (t *statusTracker) set(state State, reason string) {
@@ -168,11 +170,17 @@ func (t *statusTracker) set(state State, reason string) {
 func (t *statusTracker) block(reason string) {
 	t.change(func(s *Status) {
 		if reason != "" {
-			s.State, s.Reason = Blocked, reason
+			s.State, s.Reason, s.Held = Blocked, reason, 0
 		} else if s.State == Blocked {
 			s.State, s.Reason = Running, ""
 		}
 	})
+}
+
+// hold is block for n messages without a route. It reports whether the link has held none before.
+func (t *statusTracker) hold(n int, reason string) (began bool) {
+	t.change(func(s *Status) { began, s.State, s.Reason, s.Held = s.Held == 0, Blocked, reason, n })
+	return began
 }
 
 func (t *statusTracker) fail(reason string) {

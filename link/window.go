@@ -2,6 +2,8 @@ package link
 
 import (
 	"bytes"
+	"hash/crc32"
+	"hash/maphash"
 	"maps"
 	"slices"
 
@@ -34,6 +36,8 @@ type window struct {
 	// credits holds how many items each such group may publish. Like pump.maxFlight, that doubles with each round of
 	// confirms.
 	groupBy selector.Selector
+	// byRoute is set once an exchange has returned a message. Each route is then a group, which a return pauses.
+	byRoute bool
 	credits map[uint64]int
 	// groupResumed is set when a confirm gives credit to a group that had none. The pump clears it.
 	groupResumed bool
@@ -87,8 +91,9 @@ func (w *window) confirmRange(first, last uint64, ack bool) (completed, failed i
 			w.addCredit(it, 2)
 			completed++
 		} else {
-			it.state, w.next = unsent, min(w.next, index)
-			if ack || !w.pauseGroup(it) {
+			pauses := w.byRoute && it.state == returned || !w.byRoute && !ack
+			if it.state, w.next = unsent, min(w.next, index); !pauses || !w.pauseGroup(it) {
+				w.addCredit(it, 1)
 				failed++
 			}
 		}
@@ -102,15 +107,30 @@ func (w *window) confirmRange(first, last uint64, ack bool) (completed, failed i
 	return completed, failed
 }
 
-// markReturned handles basic.return. It names no publish, so every unconfirmed item with that route is suspect.
-func (w *window) markReturned(route string) {
-	for _, position := range w.flights {
-		if position != resolved {
-			if it := &w.items[position-w.base]; string(it.route) == route {
-				it.state = returned
+// markReturned handles basic.return. It names no publish, so every unconfirmed item with that route and body is
+// suspect. The body spares the other messages of a headers exchange, which share their route, a second publish.
+func (w *window) markReturned(route string, bodySum uint32) {
+	for _, anyBody := range [...]bool{false, true} { // a broker may have converted the body
+		found := false
+		for _, position := range w.flights {
+			if position == resolved {
+				continue
+			}
+			if it := &w.items[position-w.base]; string(it.route) == route && (anyBody || it.sumBody() == bodySum) {
+				it.state, found = returned, true
 			}
 		}
+		if found {
+			return
+		}
 	}
+}
+
+func (it *item) sumBody() uint32 {
+	if it.bodySum == 0 {
+		it.bodySum = crc32.ChecksumIEEE(it.body)
+	}
+	return it.bodySum
 }
 
 // abandonFlights makes all unconfirmed items unsent, because their confirms will never arrive.
@@ -167,8 +187,13 @@ func (w *window) dropOvertakers(limit int, ack func(tag uint64)) (n, size int) {
 	return n, size
 }
 
+var routeSeed = maphash.MakeSeed() // read-only
+
 // group returns the hash of an item's group at the destination, or 0 if it has none.
 func (w *window) group(it *item) uint64 {
+	if w.byRoute {
+		return maphash.Bytes(routeSeed, it.route) | 1
+	}
 	if w.groupBy == "" {
 		return 0
 	}
@@ -218,6 +243,18 @@ func (w *window) hasPausedGroup() bool {
 		}
 	}
 	return false
+}
+
+// held returns the number of items that wait in paused groups, and the first of them.
+func (w *window) held() (n int, first *item) {
+	for i := range w.items {
+		if it := &w.items[i]; it.state == unsent && !w.hasCredit(it) {
+			if n++; first == nil {
+				first = it
+			}
+		}
+	}
+	return n, first
 }
 
 // retryGroups lets each paused group publish one item, and lifts the limit of the groups that have caught up.

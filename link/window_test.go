@@ -1,6 +1,7 @@
 package link
 
 import (
+	"hash/crc32"
 	"math/rand/v2"
 	"strconv"
 	"testing"
@@ -17,13 +18,13 @@ func TestWindowAcknowledgesOnlyStoredMessages(t *testing.T) {
 	}
 	for seed := range testsize.Seeds[uint64](0, 300, 60) {
 		r := rand.New(rand.NewPCG(seed, 0))
-		var w window
+		w := window{byRoute: seed%2 == 1}
 		var open []publish
 		var delivered, acked, published uint64
 		stored := map[uint64]bool{}
 		resolve := func(p publish) {
 			if r.IntN(8) == 0 {
-				w.markReturned(p.route)
+				w.markReturned(p.route, crc32.ChecksumIEEE([]byte{byte(p.message % 3)})+uint32(r.IntN(2)))
 			} else {
 				stored[p.message] = true
 			}
@@ -35,7 +36,8 @@ func TestWindowAcknowledgesOnlyStoredMessages(t *testing.T) {
 			switch op := r.IntN(100); {
 			case op < 25 && delivered < 200:
 				delivered++
-				w.items = append(w.items, item{tag: delivered, route: []byte(strconv.Itoa(r.IntN(5)))})
+				w.items = append(w.items, item{tag: delivered, route: []byte(strconv.Itoa(r.IntN(5))),
+					body: []byte{byte(delivered % 3)}})
 			case op < 60:
 				if it := w.nextUnsent(unlimited); it != nil {
 					published++
@@ -60,6 +62,8 @@ func TestWindowAcknowledgesOnlyStoredMessages(t *testing.T) {
 				open, published = nil, 0
 			case op == 81:
 				w.confirm(published+1, true, true) // a tag that was never used
+			case op == 82:
+				w.retryGroups()
 			default:
 				n := w.doneCount(unlimited)
 				for _, it := range w.items[:n] {

@@ -62,6 +62,7 @@ var shovelColumns = append([]column[*link.Status]{
 	{"dest_queue", func(s *link.Status) any { return valueOrAbsent(s.Destination.Queue) }},
 	{"dest_exchange", func(s *link.Status) any { return valueOrAbsent(s.Destination.Exchange) }},
 	{"dest_exchange_key", func(s *link.Status) any { return valueOrAbsent(s.Destination.RoutingKey) }},
+	{"held", func(s *link.Status) any { return s.Held }},
 	{"stream_copied", func(s *link.Status) any { return streamCount(s, s.StreamCopied) }},
 	{"stream_skipped", func(s *link.Status) any { return streamCount(s, s.StreamSkipped) }},
 	{"stream_next", func(s *link.Status) any { return streamCount(s, s.StreamNext) }},

@@ -115,7 +115,6 @@ var severityByCode = map[string]string{
 	"link_blocked":              severityWarn,
 	"link_waiting":              severityWarn,
 	"links_suspended":           severityWarn,
-	"link_unroutable":           severityWarn,
 	"link_dormant":              severityWarn,
 	"link_paused":               severityNote,
 	"federation_policy":         severityWarn,

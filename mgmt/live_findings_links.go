@@ -38,8 +38,7 @@ func (d *diagnosis) linkFindings() []finding {
 		return nil
 	}
 	all := d.links.Complete(d.links.Local())
-	return slices.Concat(linkStateFindings(all, time.Now()), suspendedLinkFindings(all), unroutableFindings(all),
-		d.federationPolicyFindings(all))
+	return slices.Concat(linkStateFindings(all, time.Now()), suspendedLinkFindings(all), d.federationPolicyFindings(all))
 }
 
 // suspendedLinkFindings returns one finding for all links that a restore has suspended.
@@ -54,20 +53,6 @@ func suspendedLinkFindings(links []link.Status) []finding {
 	return []finding{f}
 }
 
-// unroutableFindings reports the shovels that have dropped unroutable messages by default.
-func unroutableFindings(links []link.Status) (all []finding) {
-	for _, s := range pointers(links) {
-		if s.DropsByDefault && s.Unroutable > 0 {
-			f := nodeFinding("link_unroutable", describeLink(s)+" has dropped messages that its destination could not route",
-				"add a binding; set the shovel's dest-unroutable to hold to keep such messages, or to drop to accept their loss",
-				object{{"name", s.Name}, {"unroutable", s.Unroutable}})
-			f.key, f.queue.vhost, f.access = s.ID(), s.VHost, accessMonitor
-			all = append(all, f)
-		}
-	}
-	return all
-}
-
 // linkStateFindings returns the findings for the links that move no messages. One unreachable broker can affect many
 // links, so a finding covers all links of an upstream, or all shovels of a virtual host that have the same reason.
 func linkStateFindings(links []link.Status, now time.Time) (all []finding) {
@@ -78,7 +63,7 @@ func linkStateFindings(links []link.Status, now time.Time) (all []finding) {
 	groups := map[cause][]*link.Status{}
 	for _, s := range pointers(links) {
 		if _, isProblem := linkProblems[s.State]; !isProblem || s.IsFinished() || s.IsSuspended() ||
-			s.State == link.Blocked && now.Sub(s.Since) < linkBlockedThreshold {
+			s.State == link.Blocked && s.Held == 0 && now.Sub(s.Since) < linkBlockedThreshold {
 			continue
 		}
 		c := cause{state: s.State, vhost: s.VHost, upstream: s.Upstream}
@@ -111,6 +96,9 @@ func linkFinding(group []*link.Status) finding {
 	if rest, isDisabled := strings.CutPrefix(s.Reason, "plugin "); isDisabled && s.State == link.Waiting {
 		plugin, _, _ := strings.Cut(rest, " ")
 		f.fix = enablePluginAdvice(plugin) + ", or delete the link's definition"
+	} else if s.Held > 0 {
+		f.fix = "bind a queue to the exchange, or correct the shovel's destination; to discard such messages instead, " +
+			"set its dest-unroutable to drop"
 	} else if s.State == link.Waiting {
 		f.immediate = false // a link also waits for a moment during a leader election
 	}

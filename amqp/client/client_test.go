@@ -26,7 +26,7 @@ func TestParseURI(t *testing.T) {
 		"amqp://u%40:p^ @#?%2F@[::1]:9?a=b": "amqp://[::1]:9|u@|p^ @#?/|[::1]:9|default",
 	} {
 		u, err := ParseURI(uri, "default")
-		got := strings.Join([]string{u.String(), u.User, u.Password, u.address(), u.VHost}, "|")
+		got := strings.Join([]string{u.String(), u.User, u.Password, u.Address(), u.VHost}, "|")
 		if err != nil || got != want {
 			t.Errorf("%s: got %s, %v; want %s", uri, got, err, want)
 		}
@@ -51,7 +51,7 @@ func (r *recorder) Failed(err error)           { r.failed <- err }
 func (*recorder) WaitForSpace(int)             {}
 func (*recorder) ConsumerEnded(bool)           {}
 func (*recorder) Confirmed(uint64, bool, bool) {}
-func (*recorder) Returned([]byte)              {}
+func (*recorder) Returned([]byte, uint32)      {}
 func (*recorder) Blocked(string)               {}
 
 func handshake(heartbeat uint16) (frames []byte) {

@@ -53,7 +53,8 @@ type Handler interface {
 	ConsumerEnded(byServer bool)
 	Confirmed(tag uint64, multiple, ack bool)
 	// Returned reports an unroutable mandatory message, before its confirm. route is valid only during the call.
-	Returned(route []byte)
+	// bodySum is the IEEE CRC-32 of the body.
+	Returned(route []byte, bodySum uint32)
 	// Blocked reports connection.blocked, or connection.unblocked if reason is empty.
 	Blocked(reason string)
 	// Failed is called once, when the connection has ended.

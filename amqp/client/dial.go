@@ -54,7 +54,7 @@ func (u URI) Connect(
 	ctx, cancel := context.WithTimeoutCause(ctx, u.connectTimeout,
 		fmt.Errorf("no response within %v (connection_timeout)", u.connectTimeout))
 	defer cancel()
-	tcp, err := hostnet.Dial(ctx, "tcp", u.address())
+	tcp, err := hostnet.Dial(ctx, "tcp", u.Address())
 	if err != nil {
 		return err
 	}

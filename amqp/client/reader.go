@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io"
 	"os"
 	"slices"
@@ -212,11 +213,13 @@ func (r *reader) readDelivery(args []byte) error {
 // readReturn reads basic.return and discards the content. args holds the reply code, the reply text and the route.
 func (r *reader) readReturn(args []byte) error {
 	size, err := r.readHeader(skipShortString(args[min(2, len(args)):]))
+	var sum uint32
 	for part := []byte(nil); err == nil && size > 0; size -= len(part) {
 		part, err = r.readBodyFrame(size)
+		sum = crc32.Update(sum, crc32.IEEETable, part)
 	}
 	if err == nil {
-		r.c.handler.Returned(r.delivery.Route)
+		r.c.handler.Returned(r.delivery.Route, sum)
 	}
 	return err
 }

@@ -180,7 +180,8 @@ func (u URI) Heartbeat() time.Duration { return u.heartbeat }
 // ReadsFiles reports whether connecting reads files that the URI names.
 func (u URI) ReadsFiles() bool { return u.caFile != "" || u.certFile != "" || u.keyFile != "" }
 
-func (u URI) address() string {
+// Address returns the host and the port to connect to.
+func (u URI) Address() string {
 	if u.secure {
 		return net.JoinHostPort(u.Host, cmp.Or(u.port, "5671"))
 	}

@@ -279,17 +279,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The destination of link {{ $labels.name }} in virtual host {{ $labels.vhost }} accepts no messages"
-          next_step: "Clear the destination's alarm, or consume from its full queue."
-
-      - alert: LeveretShovelMessagesDropped
-        expr: >-
-          sum without (instance) (
-            increase(rabbitmq_detailed_link_messages_unroutable_total{type=~"dynamic|static"}[5m])) > 0
-        labels: {severity: warning}
-        annotations:
-          summary: "Shovel {{ $labels.name }} dropped messages that its destination could not route"
-          next_step: "Bind a queue to the destination exchange, or set the shovel's dest-unroutable to hold."
+          summary: "The destination of link {{ $labels.name }} in virtual host {{ $labels.vhost }} refuses messages"
+          next_step: "Run `leveret doctor` for the cause: an alarm, a full queue or a missing binding."
 
   - name: leveret-schedules
     rules:

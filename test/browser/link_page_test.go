@@ -104,6 +104,20 @@ func TestDeleteDialogsNameDependents(t *testing.T) {
 	}
 }
 
+func TestHoldingShovelIsNotShownAsRunning(t *testing.T) {
+	n, _ := startWithLinks(t)
+	n.Declare("outbox", true, nil)
+	n.Publish("outbox", amqp.Persistent, "a", "b")
+	n.callAPI("PUT", "parameters/shovel/%2F/typo",
+		`{"value":{"src-uri":"amqp://","src-queue":"outbox","dest-uri":"amqp://","dest-exchange":"amq.direct"}}`)
+	p := n.openUI("#/shovels")
+	p.see("Holding")
+	p.see("2 without a route")
+	p.see("cannot route a message with the routing key 'outbox'")
+	p.click("typo")
+	p.see("2 held")
+}
+
 func TestKeptMessagesHideNoBacklog(t *testing.T) {
 	n := start(t)
 	for name, args := range map[string]amqp.Table{"clicks": {"x-queue-type": "stream"}, "jobs": nil,

@@ -237,14 +237,13 @@ func provokeGroupAlert(n *node, alerts *alertTests) {
 // provokeLinkAlerts takes the shovel s, which reads the queue outbox, through its states, and deletes both.
 func provokeLinkAlerts(n *node, alerts *alertTests) {
 	ch := n.open()
-	alerts.expectOver("unroutable", func() map[string]string {
-		ch.Publish("outbox", amqp.Transient, "lost")
-		return alerts.scrape()
-	}, "ShovelMessagesDropped")
 	change := func(action, body, state string) {
 		n.put("leveret/links/shovel/%2F/s/"+action, body)
 		n.awaitLinks(state, "s")
 	}
+	ch.Publish("outbox", amqp.Transient, "unroutable")
+	n.awaitLinks("blocked", "s")
+	alerts.expect("holding shovel", "LinkBlocked")
 	change("edit", `{"changes":{"dest-exchange":"missing"}}`, "failed")
 	alerts.expect("failed link", "LinkDown")
 	change("pause", "", "paused")

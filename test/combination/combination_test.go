@@ -63,6 +63,7 @@ var onceFailed = []struct {
 	{"small history backlog keeps a disk alarm", 225,
 		"small-disk,ordered-groups,cancel-held,history,disk-alarm"},
 	{"will after a takeover that a partition has delayed", 2, "cluster,partition,takeovers"},
+	{"shovel drops unroutable messages", 1, "cluster,remote-shovel,source-limits,shovel-unbound,kill"},
 	{"session records that are full of exchanges stay full", 17, "freeze,session-limits"},
 }
 

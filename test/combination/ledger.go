@@ -34,6 +34,7 @@ const (
 	deletion     event = "the queue is deleted"
 	mayDelete    event = "a conditional deletion can take effect"
 	deadRefusal  event = "the dead-letter route takes no messages"
+	unbound      event = "the shovel's destination has no binding"
 )
 
 // outcome is the broker's answer to a publish.

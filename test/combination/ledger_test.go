@@ -102,6 +102,8 @@ func TestLedger(t *testing.T) {
 		{"dead-lettered", "reject,dead-letter", saw{delivered(101, reject), died("rejected")}, ""},
 		{"dead-lettered without cause", "reject,dead-letter", saw{died("rejected")}, "dead-lettered"},
 		{"missing dead letter", "reject,dead-letter", saw{delivered(101, reject)}, "lost"},
+		{"unroutable", "shovel-unbound", saw{during(unbound, 0, 190)}, "lost"},
+		{"dropped on request", "drop-unroutable", saw{during(unbound, 0, 190)}, ""},
 		{"at most once", "reject,dead-unbound", saw{delivered(101, reject), during(deadRefusal, 0, 190)}, ""},
 		{"at least once", "reject,at-least-once", saw{delivered(101, reject), during(deadRefusal, 0, 190)}, "lost"},
 		{"duplicate", "dedup", saw{repeats(delivered(110, ack))}, ""},

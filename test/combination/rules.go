@@ -62,6 +62,10 @@ var ( // read-only
 	overSourceLimit = rule{reason: "source", applies: func(l *ledger, e *entry) bool {
 		return l.count(faulty, span{e.sent, never}) > sourceLimit
 	}}
+	// Without dest-unroutable, a shovel holds the message instead.
+	droppedByShovel = rule{reason: "unroutable", applies: func(l *ledger, e *entry) bool {
+		return l.count(unbound, span{e.sent - slack, never}) > 0
+	}}
 	overAge = rule{reason: "retention", applies: func(l *ledger, e *entry) bool {
 		return l.now()-e.sent >= maxAge && l.isOldest(e)
 	}}

@@ -212,8 +212,24 @@ func shovel(ends func(urls []string) object) func(*plan) {
 }
 
 func (p *plan) withShovelKeys(ends object) object {
-	maps.Copy(ends, p.shovelKeys)
+	if maps.Copy(ends, p.shovelKeys); ends["dest-exchange"] != nil {
+		delete(ends, "dest-queue")
+	}
 	return ends
+}
+
+// shovelToUnboundExchange makes the shovel publish to an exchange that gets its binding only after some rounds.
+func shovelToUnboundExchange(p *plan) {
+	p.shovelKeys["dest-exchange"] = frontExchange
+	var end func()
+	p.prepare = append(p.prepare, func(r *run) {
+		r.declareExchange(frontExchange, "fanout", object{})
+		end = r.begin(unbound)
+	})
+	afterRound(func(r *run) {
+		r.bind(frontExchange, workQueue, "")
+		end()
+	})(p)
 }
 
 // keepRoute publishes with another key than the work queue's name, which a shovel would otherwise substitute.

@@ -52,14 +52,14 @@ func expectParts(t *testing.T, what, text string, parts ...string) {
 func TestShovelStatus(t *testing.T) {
 	b := startFaultNode(t, servertest.Options{NodeName: "n@h", Links: server.Links{Shovel: true}})
 	b.putLink(t, "shovel/%2F/s", `{"src-uri":"amqp://","src-queue":"a","dest-uri":"amqp://","dest-exchange":"amq.direct",
-		"dest-exchange-key":"k","src-delete-after":5}`)
+		"dest-exchange-key":"k","src-delete-after":5,"dest-unroutable":"drop"}`)
 	const shovel = "/api/shovels/vhost/%2F/s"
 	b.awaitBody(t, shovel, `"state":"running"`)
 	b.publish(t, "amq.default", "a", "{}", "x")
 	b.awaitBody(t, shovel, `"forwarded":1,"unroutable":1,"failures":0,"pending":0`)
 	expectParts(t, "the status", b.bodyFor(t, "guest", "/api/shovels/%2F"), `"node":"n@h"`,
 		`"name":"s","vhost":"/","type":"dynamic","remaining":4,"remaining_unacked":4`,
-		`"src_queue":"a","dest_exchange":"amq.direct","dest_exchange_key":"k","blocked_status":"running","link_state":"running"`)
+		`"src_queue":"a","dest_exchange":"amq.direct","dest_exchange_key":"k","held":0,"blocked_status":"running","link_state":"running"`)
 
 	const labels = `{vhost="/",type="dynamic",name="s"`
 	for path, want := range map[string][]string{

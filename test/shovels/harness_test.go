@@ -133,9 +133,9 @@ func shovelBody(source, dest, keys string) string {
 }
 
 type status struct {
-	State                                    string `json:"link_state"`
-	Reason                                   string
-	Forwarded, Unroutable, Failures, Pending int
+	State                                          string `json:"link_state"`
+	Reason                                         string
+	Forwarded, Unroutable, Failures, Pending, Held int
 }
 
 func (n *node) links() (all []status) {

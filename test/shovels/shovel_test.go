@@ -132,25 +132,6 @@ func testMissingQueueOfTheOriginalRouteHoldsMessages(t *testing.T) {
 	n.expect("a", 0, 10)
 }
 
-func TestUnroutableMessages(t *testing.T) {
-	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
-		n.declare("a", nil)
-		n.send("", "a", numbered(0, 3)...)
-		n.shovel(uri, uri, `"src-queue":"a","dest-exchange":"amq.direct"`)
-		n.eventually("3 dropped messages", func() bool { s := n.await("running", ""); return s.Unroutable == 3 && s.Pending == 0 })
-		n.eventually("a finding", func() bool { return strings.Contains(n.call("GET", "leveret/attention", ""), "link_unroutable") })
-
-		n.call("DELETE", "parameters/shovel/%2F/s", "")
-		n.shovel(uri, uri, `"src-queue":"a","dest-exchange":"amq.direct","dest-unroutable":"hold"`)
-		n.eventually("the new shovel", func() bool { return n.await("running", "").Unroutable == 0 })
-		n.send("", "a", numbered(3, 6)...)
-		n.await("failed", "cannot route a message with the routing key 'a'")
-		n.declare("b", nil)
-		n.check(n.ch.QueueBind("b", "a", "amq.direct", false, nil))
-		n.awaitReady("b", 3)
-	})
-}
-
 // A requeue for each retry would exceed the source's delivery limit, and the source would drop the messages.
 func TestFullDestinationDoesNotUseUpTheDeliveryLimit(t *testing.T) {
 	forEachEndpoint(t, func(t *testing.T, n *node, uri string) {

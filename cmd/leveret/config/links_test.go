@@ -95,6 +95,7 @@ func TestStaticShovels(t *testing.T) {
 		"local protocol": {shovelWith("", `, {protocol, local}, {dest_exchange, <<"x">>}, {dest_routing_key, <<"k">>}`, ""),
 			plain + `,"dest-protocol":"local","dest-exchange":"x","dest-exchange-key":"k"`},
 		"destination queue":       {shovelWith("", `, {queue, <<"in">>}, {publish_fields, []}`, ""), plain + `,"dest-queue":"in"`},
+		"unroutable":              {shovelWith("", `, {unroutable, drop}`, ""), plain + `,"dest-unroutable":"drop"`},
 		"empty destination queue": {shovelWith("", `, {queue, <<>>}`, ""), plain},
 		"publish_fields take precedence": {shovelWith("", `, {queue, <<"in">>}, {publish_fields, [{routing_key, <<"k">>}]}`, ""),
 			plain + `,"dest-exchange-key":"k"`},
@@ -154,8 +155,10 @@ func TestInvalidStaticShovelIsSkipped(t *testing.T) {
 		shovelWith(`, {protocol, amqp10}`, "", ""):                         "source.source_address is missing",
 		shovelWith("", `, {protocol, amqp10}, {target_address, "a"}`, ""):  "destination.uris is not a valid URI: AMQP 1.0",
 		shovelWith("", ", {publish_fields, [exchange]}", ""):               "destination.publish_fields.exchange should be binary",
-		shovelWith("", "", ", {ack_mode, never}"):                          "ack_mode must be one of on_confirm, on_publish, no_ack",
-		shovelWith("", "", ", {reconnect_delay, [1]}"):                     "reconnect_delay must be a single value",
+		`[{source, [{uris, ["amqp://"]}, {queue, <<"q">>}]},
+			{destination, [{uris, ["amqp://"]}, {queue, <<"q">>}]}]`: "The source and the destination are the same",
+		shovelWith("", "", ", {ack_mode, never}"):      "ack_mode must be one of on_confirm, on_publish, no_ack",
+		shovelWith("", "", ", {reconnect_delay, [1]}"): "reconnect_delay must be a single value",
 	} {
 		o := loadAdvanced(t, shovelsFile("{bad, "+settings+"}, {good, "+shovelWith("", "", "")+"}"))
 		if s := o.Links.StaticShovels; len(s) != 1 || s[0].Name != "good" || len(o.Problems) != 1 ||

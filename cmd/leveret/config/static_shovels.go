@@ -121,6 +121,7 @@ func (t *shovelTranslator) readCurrent(top *section) {
 	source, dest := t.child(top, "source"), t.child(top, "destination")
 	t.copy(source, "protocol", "src-protocol", t.protocol)
 	t.copy(dest, "protocol", "dest-protocol", t.protocol)
+	t.copy(dest, "unroutable", "dest-unroutable", t.scalar)
 	if t.definition["src-protocol"] == "amqp10" {
 		t.readAddress(source, "source_address", "src")
 		t.readLimits(source)
@@ -159,6 +160,7 @@ func (t *shovelTranslator) readLegacy(top *section) {
 	}
 	t.readConsumer(top)
 	t.readPublisher(top)
+	t.copy(top, "unroutable", "dest-unroutable", t.scalar)
 }
 
 func (t *shovelTranslator) readEnd(s *section, uriKey, prefix string, uris conversion) {

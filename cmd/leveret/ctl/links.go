@@ -89,7 +89,7 @@ var shovelDetailColumns = append([]column{
 	{name: "destination_exchange", field: "dest_exchange"},
 	{name: "destination_exchange_key", field: "dest_exchange_key"},
 	{name: "source_address", field: "src_address"}, {name: "destination_address", field: "dest_address"},
-}, plainColumns("remaining remaining_unacked")...)
+}, plainColumns("remaining remaining_unacked held")...)
 
 func shovelStatus(r *run) error {
 	r.banner("Shovel status on node %s", r.nodeName())

@@ -307,6 +307,6 @@ func (idleHandler) WaitForSpace(int)             {}
 func (idleHandler) Deliver(*client.Delivery)     {}
 func (idleHandler) ConsumerEnded(bool)           {}
 func (idleHandler) Confirmed(uint64, bool, bool) {}
-func (idleHandler) Returned([]byte)              {}
+func (idleHandler) Returned([]byte, uint32)      {}
 func (idleHandler) Blocked(string)               {}
 func (idleHandler) Failed(error)                 {}

@@ -375,7 +375,6 @@ export const findingTexts = {
 	link_blocked: linkText('Link blocked'),
 	link_stopped: linkText('Link stopped'),
 	link_waiting: linkText('Link not running'),
-	link_unroutable: linkText('Shovel drops messages'),
 	links_suspended: linkText('Links suspended'),
 	link_dormant: linkText('Link dormant'),
 	link_paused: linkText('Link paused'),

@@ -54,9 +54,8 @@ export const shovelSettings = [
 	}),
 	...transferSettings('src-prefetch-count'),
 	setting('dest-unroutable', 'Unroutable messages', {
-		kind: 'select',
-		options: [['', 'drop, or hold for AMQP 1.0 (default)'], 'drop', 'hold'],
-		help: 'With hold, the shovel retries a message that the destination exchange cannot route.',
+		...oneOf('hold', 'drop'),
+		help: 'With hold, a message that the destination exchange cannot route stays at the source. It needs on-confirm.',
 	}),
 	setting('dest-add-forward-headers', 'Add the x-shovelled header', { kind: 'check' }),
 	setting('dest-add-timestamp-header', 'Add the x-shovelled-timestamp header', { kind: 'check' }),

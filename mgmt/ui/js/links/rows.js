@@ -24,7 +24,9 @@ export const badgeOf = s =>
 		? ['idle', 'Finished']
 		: s.paused && s.link_state === 'starting'
 			? ['note', 'Pausing']
-			: stateBadge(s.link_state)
+			: s.held > 0
+				? ['warn', 'Holding']
+				: stateBadge(s.link_state)
 
 /** @returns {LinkRow['cells'][0]} */
 const stateCell = (/** @type {Status} */ s) => [
@@ -36,8 +38,13 @@ const stateCell = (/** @type {Status} */ s) => [
 /** @returns {LinkRow['cells']} */
 const countCells = (/** @type {Status} */ s) => [
 	[formatRate(s.rate)],
-	[formatCount(s.forwarded), s.unroutable > 0 && `${formatCount(s.unroutable)} unroutable`],
-	[formatCount(s.pending), s.remaining_unacked >= 0 && `${formatCount(s.remaining_unacked)} remaining`],
+	[formatCount(s.forwarded), s.unroutable > 0 && `${formatCount(s.unroutable)} dropped`],
+	[
+		formatCount(s.pending),
+		s.held > 0
+			? `${formatCount(s.held)} without a route`
+			: s.remaining_unacked >= 0 && `${formatCount(s.remaining_unacked)} remaining`,
+	],
 ]
 
 /**

@@ -59,12 +59,15 @@ function endFacts(s, end) {
  * @returns {Facts}
  */
 function messageFacts(statuses) {
-	const unroutable = sum(statuses, 'unroutable')
+	const [unroutable, held] = [sum(statuses, 'unroutable'), sum(statuses, 'held')]
 	const [{ remaining_unacked: remaining, stream_next: offset }] = statuses
 	return {
 		Forwarded: formatCount(sum(statuses, 'forwarded')),
 		Pending: formatCount(sum(statuses, 'pending')),
-		Unroutable: unroutable > 0 && ['warn', `${formatCount(unroutable)} dropped`],
+		Unroutable:
+			held > 0
+				? ['warn', `${formatCount(held)} held`]
+				: unroutable > 0 && ['warn', `${formatCount(unroutable)} dropped`],
 		Remaining: remaining >= 0 && formatCount(remaining),
 		'Next offset': offset >= 0 && formatCount(offset),
 	}
