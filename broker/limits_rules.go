@@ -33,8 +33,10 @@ type Rules struct {
 	GlobalNameLength, GlobalValueSize int
 	// TxMessages limits the publishes in one transaction. 0 means no limit.
 	TxMessages int
-	// TxRequeuesOnRefusal discards the acknowledgements of a transaction if a queue refuses one of its
-	// publishes, so that the acknowledged messages are requeued. RabbitMQ commits them.
+	// TxAcknowledgesOnRefusal commits the acknowledgements of a transaction even if a full queue refuses
+	// one of its publishes, as RabbitMQ does. By default, the acknowledged messages are requeued.
+	TxAcknowledgesOnRefusal bool
+	// Deprecated: TxRequeuesOnRefusal has no effect, because requeueing is the default.
 	TxRequeuesOnRefusal bool
 	// RelaxedRedeclare lets a client declare an existing quorum queue as a classic queue, so that
 	// applications keep working after their queues were migrated.

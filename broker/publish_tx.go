@@ -161,9 +161,9 @@ func (p *Publisher) resolve(m routingInput, msg *queue.Message) bool {
 
 // Commit handles tx.commit. The publishes and the acknowledgements that settle adds form one batch,
 // which is atomic across a crash. reply is called once the batch is durable. It receives RabbitMQ's
-// 406 if a full queue refused a message; the rest of the transaction is still committed, except for
-// the acknowledgements with Rules.TxRequeuesOnRefusal. Commit calls settle before it returns, unless
-// it refuses the whole transaction. After an error, the caller must release the consumers.
+// 406 if a full queue refused a message. The other publishes are then still committed, but the
+// acknowledgements are discarded, unless Rules.TxAcknowledgesOnRefusal is set. Commit calls settle
+// before it returns, or never. After an error, the caller must release the consumers.
 //
 // If one of the queues is on another node, the acknowledgements are committed only after the
 // publishes are durable on all nodes. A crash may therefore undo acknowledgements, but loses no
@@ -189,7 +189,7 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 	}
 	// Before deferredAcks, which then holds the acknowledgements back.
 	inDoubt := p.s.b.commits.deletions.inDoubt(p.batch.Targets(), p.tx.lastAborted)
-	acks, requeues := p.deferredAcks(settle), p.s.b.opt.Rules.TxRequeuesOnRefusal
+	acks, requeues := p.deferredAcks(settle), !p.s.b.opt.Rules.TxAcknowledgesOnRefusal
 	switch {
 	case acks != nil:
 	case !requeues:
@@ -201,9 +201,6 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 	p.x = nil // make the next publish check its exchange again
 	b, partial, write := p.s.b, p.tx.refused || len(p.takeRefused()) > 0, p.batch.PendingWrite()
 	publishes, lastAborted := len(p.tx.messages) > 0, p.tx.lastAborted
-	if partial && acks == nil && !requeues && !settlements(settle).Empty() {
-		b.totals.partialCommitAt.Store(b.opt.Clock.Now().UnixMilli())
-	}
 	p.Rollback()
 	respond := func(err error) {
 		if err == nil && partial {
@@ -222,9 +219,6 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 			if acks == nil || lost || err != nil || partial && requeues {
 				respond(err)
 				return
-			}
-			if partial {
-				b.totals.partialCommitAt.Store(b.opt.Clock.Now().UnixMilli())
 			}
 			pos := acks.Commit(b.log())
 			afterWrite(acks.PendingWrite(), func(_, lost bool) {
@@ -288,16 +282,11 @@ func (p *Publisher) deferredAcks(settle func(*queue.Batch)) *queue.Batch {
 	if p.s.b.opt.Cluster == nil && !undecided {
 		return nil
 	}
-	acks := settlements(settle)
+	acks := queue.NewBatch()
+	settle(acks)
 	if acks.Empty() || !undecided && !acks.HasRemoteQueues() && !p.batch.HasRemoteQueues() && !p.routesUndecided() {
 		return nil
 	}
-	return acks
-}
-
-func settlements(settle func(*queue.Batch)) *queue.Batch {
-	acks := queue.NewBatch()
-	settle(acks)
 	return acks
 }
 

@@ -26,18 +26,14 @@ const (
 // UsesOffsets reports whether the clients of p use a Stream, instead of a Publisher and queue.Consumers.
 func (p Protocol) UsesOffsets() bool { return p == ProtocolStream || p == ProtocolKafka }
 
-// Churn counts queue declarations, creations and deletions, and dates the last partial transaction.
+// Churn counts queue declarations, creations and deletions.
 type Churn struct {
 	QueuesDeclared, QueuesCreated, QueuesDeleted uint64
-	// PartialCommitAt is when a transaction last acknowledged messages although a publish was refused, in Unix
-	// milliseconds, or 0.
-	PartialCommitAt int64
 }
 
 // totals holds the node-wide counters, including those of deleted objects.
 type totals struct {
 	declared, created, deleted atomic.Uint64 // queues
-	partialCommitAt            atomic.Int64
 	sizes                      [Protocols]messageSizes
 	streamsInUse               atomic.Bool // TakeStreamReports may have something to report
 	retired                    Traffic     // traffic of deleted virtual hosts; guarded by Broker.mu
@@ -46,7 +42,7 @@ type totals struct {
 // Churn returns the counts since startup.
 func (vw *Views) Churn() Churn {
 	t := vw.totals
-	return Churn{t.declared.Load(), t.created.Load(), t.deleted.Load(), t.partialCommitAt.Load()}
+	return Churn{t.declared.Load(), t.created.Load(), t.deleted.Load()}
 }
 
 // QueueTypes lists the queue types in the order of Traffic.ByType.

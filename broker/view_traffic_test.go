@@ -78,7 +78,7 @@ func TestTraffic(t *testing.T) {
 		len(byVHost) != 1 {
 		t.Errorf("after deleting the virtual host: %+v, %v", node, byVHost)
 	}
-	if got := n.Views.Churn(); got != (Churn{2, 2, 2, 0}) {
+	if got := n.Views.Churn(); got != (Churn{2, 2, 2}) {
 		t.Errorf("churn %+v", got)
 	}
 }

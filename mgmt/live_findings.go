@@ -100,7 +100,6 @@ var severityByCode = map[string]string{
 	"no_ack_consumer":           severityWarn,
 	"history_stream_missing":    severityWarn,
 	"cancellation_missed":       severityWarn,
-	"partial_transaction":       severityWarn,
 	"unroutable":                severityWarn,
 	"guest":                     severityWarn,
 	"certificate":               severityWarn,

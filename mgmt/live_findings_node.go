@@ -35,13 +35,6 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	if f, open := d.guestLoginFinding(); open {
 		all = append(all, f)
 	}
-	if at := time.UnixMilli(d.broker.Views.Churn().PartialCommitAt); d.now.Sub(at) <= unroutableWindow {
-		f := nodeFinding("partial_transaction", "a transaction acknowledged messages although a full queue refused "+
-			"one of its publishes, most recently at "+at.UTC().Format(time.RFC3339),
-			"set channel_tx_requeue_on_refusal = true to requeue such messages", object{{"last_at", at.UnixMilli()}})
-		f.access = accessMonitor
-		all = append(all, f)
-	}
 	if m := d.missedCancellation.Load(); m != nil && d.now.Sub(m.at) <= unroutableWindow {
 		all = append(all, m.finding())
 	}

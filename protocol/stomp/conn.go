@@ -76,8 +76,8 @@ func (c *conn) handle(f *wire.Frame) error {
 	if e, ok := err.(*errorFrame); ok && !e.fatal {
 		c.logRefused(e)
 		c.sendError(e)
-		if id, ok := f.Get(wire.Transaction); ok && c.base.IsAbandoned() {
-			c.abort(string(id)) // its ACKs fail because the messages are requeued, so it must not commit the rest
+		if id, ok := f.Get(wire.Transaction); ok && c.tx.byID[string(id)] != nil {
+			c.tx.byID[string(id)].incomplete = true
 		}
 		return nil
 	}

@@ -154,6 +154,7 @@ func TestTransactionIsAtomic(t *testing.T) {
 		"missing exchange": {"SEND", "destination:/exchange/missing"},
 		"invalid property": {"SEND", "destination:/queue/out", "expiration:never"},
 		"repeated ACK":     {"ACK"},
+		"refused frame":    {"SEND", "destination:/nonsense/out"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withNode(t, Options{}, func(t *testing.T, n *node) {
@@ -165,6 +166,9 @@ func TestTransactionIsAtomic(t *testing.T) {
 				c.Send("SEND", "copy", "transaction:t", "destination:/queue/out", "receipt:never")
 				c.Send("ACK", "", "transaction:t", id)
 				c.Send(spoil[0], "", append(spoil[1:], "transaction:t", id)...)
+				if name == "refused frame" {
+					c.Expect("ERROR", "message:Unknown destination")
+				}
 				c.Send("COMMIT", "", "transaction:t", "receipt:never")
 				c.Expect("ERROR")
 				c.ExpectClosed()
@@ -173,4 +177,21 @@ func TestTransactionIsAtomic(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRefusedCommitRequeues(t *testing.T) {
+	withNode(t, Options{}, func(t *testing.T, n *node) {
+		if _, err := n.broker.Import(t.Context(), []byte(`{"policies": [{"vhost": "/", "name": "full", "pattern": "out",
+			"definition": {"max-length": 0, "overflow": "reject-publish"}}]}`)); err != nil {
+			t.Fatal(err)
+		}
+		c, id := consumeOne(n)
+		c.Do("BEGIN", "", "transaction:t")
+		c.Send("ACK", "", "transaction:t", id)
+		c.Send("SEND", "copy", "transaction:t", "destination:/queue/out")
+		c.Send("COMMIT", "", "transaction:t", "receipt:never")
+		c.Expect("ERROR", "message:precondition_failed")
+		c.ExpectClosed()
+		n.expectReady("in", 1)
+	})
 }

@@ -29,9 +29,10 @@ type transactions struct {
 }
 
 type transaction struct {
-	sends []txSend
-	acks  []ack
-	bytes int
+	sends      []txSend
+	acks       []ack
+	bytes      int
+	incomplete bool // one of its frames was refused, so it must not commit the rest
 }
 
 // txSend is a copy of a SEND frame.
@@ -157,6 +158,13 @@ func (c *conn) ackInTransaction(id []byte, a ack) error {
 // commit commits a transaction as one batch, and waits until that is durable. Every error closes the connection, which
 // requeues the messages that the transaction has acknowledged.
 func (c *conn) commit(id string, t *transaction) error {
+	if t.incomplete {
+		c.abort(id)
+		e := refuse("Transaction aborted", "Transaction %s was not committed, because one of its frames had an error\n",
+			quote(id))
+		e.fatal = !c.base.IsAbandoned() // the messages of a client that has left are requeued, and its SENDs still count
+		return e
+	}
 	c.flush()
 	if err := c.awaitCapacity(); err != nil {
 		return err

@@ -30,8 +30,7 @@ func declareFull(ch *client.Channel, name, kind string) {
 }
 
 func TestRefusedTransaction(t *testing.T) {
-	for _, requeue := range []bool{false, true} {
-		config := fmt.Sprintln("channel_tx_requeue_on_refusal =", requeue)
+	for requeue, config := range map[bool]string{true: "", false: "channel_tx_requeue_on_refusal = false\n"} {
 		standaloneAndClustered(t, fmt.Sprint(requeue), config, func(t *testing.T, n *node) {
 			ch := n.open()
 			declareFull(ch, "results", "quorum")
@@ -64,10 +63,6 @@ func TestRefusedTransaction(t *testing.T) {
 				expectDeliveries(t, ch, "tasks", "task")
 				return
 			}
-			eventually(t, "the doctor names the setting", func() bool {
-				out, _ := n.CLI("doctor", "--data-dir", n.Dir()) // the exit code depends on other findings
-				return strings.Contains(out, "channel_tx_requeue_on_refusal")
-			})
 			if left := ch.Drain("tasks"); len(left) > 0 {
 				t.Error("the acknowledgement was not committed")
 			}

@@ -172,7 +172,6 @@ func dedupExchange(p *plan) {
 
 // throughRelay makes publishers send to the source of relayInTransactions.
 func throughRelay(p *plan) {
-	configured("channel_tx_requeue_on_refusal = true")(p)
 	p.exchange = "amq.direct"
 	p.connect = append(p.connect, func(r *run) {
 		r.declareQueue(sourceQueue, r.asSafeAsWorkQueue())

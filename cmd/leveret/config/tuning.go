@@ -23,7 +23,7 @@ type Tuning struct {
 	StampTime, StampNode string
 
 	TxMessages                        int // per transaction; 0 means no limit
-	TxRequeuesOnRefusal               bool
+	TxAcknowledgesOnRefusal           bool
 	GlobalNameLength, GlobalValueSize int // of a global parameter, in bytes; 0 means no limit
 	InitialFrameMax                   uint64
 	ConsumerTimeoutResponse           string
@@ -48,7 +48,7 @@ func tuningKeys(t *Tuning) []key {
 		{name: incoming + "set_header_timestamp.overwrite", set: oneOf(&t.StampTime, "true", "false")},
 		{name: incoming + "set_header_routing_node.overwrite", set: oneOf(&t.StampNode, "true", "false")},
 		{name: "channel_tx_message_max", set: limitOrUnlimited(&t.TxMessages)},
-		{name: "channel_tx_requeue_on_refusal", set: boolean(&t.TxRequeuesOnRefusal)},
+		{name: "channel_tx_requeue_on_refusal", set: negated(&t.TxAcknowledgesOnRefusal)},
 		{name: "runtime_parameters.global.max_name_length", set: limitOrUnlimited(&t.GlobalNameLength)},
 		{name: "runtime_parameters.global.max_value_size",
 			set: withUnit(units.Bytes, limitOrUnlimited(&t.GlobalValueSize))},

@@ -286,7 +286,7 @@ func applyTuning(so *server.Options, t config.Tuning) {
 	}
 	r := &so.Rules
 	r.RelaxedRedeclare, r.TxMessages = t.RelaxedRedeclare, t.TxMessages
-	r.TxRequeuesOnRefusal = t.TxRequeuesOnRefusal
+	r.TxAcknowledgesOnRefusal = t.TxAcknowledgesOnRefusal
 	r.GlobalNameLength, r.GlobalValueSize = t.GlobalNameLength, t.GlobalValueSize
 	r.Interceptors = broker.Interceptors{Timestamp: interceptor(t.StampTime), RoutingNode: interceptor(t.StampNode)}
 

@@ -282,13 +282,6 @@ export const findingTexts = {
 		action: 'View queue',
 		describe: e => `A cancelled task in ${e.queue} may still run.`,
 	},
-	partial_transaction: {
-		title: 'Partial transaction',
-		headline: 'A transaction acknowledged messages although its publish was refused.',
-		advice: 'Set channel_tx_requeue_on_refusal = true to requeue such messages instead.',
-		action: 'View node',
-		describe: () => 'A commit failed with partial tx completion in the last hour.',
-	},
 	unroutable: {
 		title: 'Unroutable',
 		headline: 'Messages match no binding.',
