@@ -16,7 +16,7 @@ type transaction struct {
 	bytes          int64    // total size of the messages
 	memory         int      // bytes charged to MemoryBudgets.Transactions
 	mayBeMisrouted bool     // a message matched no binding while this node lacked a majority
-	refused        bool     // a fault rule has refused a message
+	refused        bool     // a fault rule has refused a message, or a required queue is missing
 	lastAborted    uint64   // committer.voided before the first message was routed
 }
 
@@ -182,7 +182,7 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 			p.x = m.x
 		}
 		if m.routeAtCommit && !m.x.deleted.Load() {
-			p.routeAndAdd(&m.Message, &m.pub, m.headers, m.cc)
+			_ = p.routeAndAdd(&m.Message, &m.pub, m.headers, m.cc) // fails only for the default exchange
 		} else {
 			p.publishTxMessage(m)
 		}
@@ -229,7 +229,7 @@ func (p *Publisher) Commit(settle func(*queue.Batch), reply func(error)) {
 	})
 }
 
-// checkCommit returns the reason why a cluster node refuses the whole transaction, or nil.
+// checkCommit returns the reason for refusing the whole transaction, or nil.
 func (p *Publisher) checkCommit() error {
 	switch {
 	case p.exceedsRemote(maxRemoteTransactionBytes):
@@ -246,6 +246,12 @@ func (p *Publisher) checkCommit() error {
 		return message.Errorf(message.PreconditionFailed,
 			"transaction rolled back: its messages may have been routed by a definition "+
 				"change that the cluster did not commit; repeat it")
+	case p.requiresQueue:
+		for _, m := range p.tx.messages {
+			if m.pub.Mandatory && p.mayBeUnroutable(m) {
+				return p.s.errNoQueue(string(m.pub.RoutingKey))
+			}
+		}
 	}
 	return nil
 }
@@ -320,6 +326,7 @@ func (p *Publisher) publishTxMessage(m *txMessage) {
 		return
 	}
 	if m.pub.Mandatory {
+		p.tx.refused = p.tx.refused || p.requiresQueue && !m.isReply // the queue was deleted after checkCommit
 		p.returner.Return(message.NoRoute, "NO_ROUTE", m.Content)
 	}
 	m.Shared.Release()

@@ -175,9 +175,13 @@ func (b *Broker) newLocalQueue(o queue.Options) (*queue.Queue, error) {
 func (s *Session) findQueue(name string) (*queueRef, error) {
 	q := s.vhost.queues[name]
 	if q == nil || s.b.Nodes.isAbandoned(q) {
-		return nil, message.Errorf(message.NotFound, "no queue '%s' in vhost '%s'", name, s.vhost.name)
+		return nil, s.errNoQueue(name)
 	}
 	return q, s.checkOwner(q)
+}
+
+func (s *Session) errNoQueue(name string) error {
+	return message.Errorf(message.NotFound, "no queue '%s' in vhost '%s'", name, s.vhost.name)
 }
 
 // checkOwner refuses another connection's exclusive queue with 405. The operator may use any queue,

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 )
 
 func TestLoginTimeout(t *testing.T) {
@@ -152,6 +154,7 @@ func TestCountLimits(t *testing.T) {
 func TestTransactionIsAtomic(t *testing.T) {
 	for name, spoil := range map[string][]string{
 		"missing exchange": {"SEND", "destination:/exchange/missing"},
+		"missing queue":    {"SEND", "destination:/amq/queue/missing"},
 		"invalid property": {"SEND", "destination:/queue/out", "expiration:never"},
 		"repeated ACK":     {"ACK"},
 		"refused frame":    {"SEND", "destination:/nonsense/out"},
@@ -177,6 +180,27 @@ func TestTransactionIsAtomic(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSendToMissingQueue(t *testing.T) {
+	withNode(t, Options{}, func(t *testing.T, n *node) {
+		c, id := consumeOne(n)
+		c.Do("SEND", "", "destination:/queue/out")
+		c.Do("SEND", "no subscriber", "destination:/topic/news")
+		c.Do("SEND", "the requester has left", "destination:/reply-queue/missing")
+		if err := c.WriteString(stomptest.NewFrame("SEND", "1", "destination:/amq/queue/out", "receipt:stored").Encode() +
+			stomptest.NewFrame("SEND", "2", "destination:/amq/queue/missing", "receipt:never").Encode() +
+			stomptest.NewFrame("ACK", "", id).Encode()); err != nil {
+			t.Fatal(err)
+		}
+		c.Expect("RECEIPT", "receipt-id:stored")
+		if f := c.Expect("ERROR", "message:not_found"); !strings.Contains(f.Body, "no queue 'missing'") {
+			t.Errorf("got %v", f)
+		}
+		c.ExpectClosed()
+		n.expectReady("in", 1)
+		n.expectReady("out", 2)
+	})
 }
 
 func TestRefusedCommitRequeues(t *testing.T) {

@@ -43,6 +43,10 @@ type destination struct {
 	key      []byte // the routing key, or the name of a queue
 }
 
+// needsQueue reports whether a SEND fails if no queue receives it. A reply does not: its requester may have left, and
+// the error would disconnect the responder at each redelivery of the request.
+func (d *destination) needsQueue() bool { return d.kind == toQueue || d.kind == toExisting }
+
 func hasPrefix(b []byte, prefix string) bool {
 	return len(b) >= len(prefix) && string(b[:len(prefix)]) == prefix
 }

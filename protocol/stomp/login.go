@@ -187,6 +187,7 @@ func (c *conn) open(session *broker.Session) {
 	}
 	// Every SEND is confirmed, because the client may later ask for a receipt for DISCONNECT.
 	c.publisher = session.NewProtocolPublisher(broker.ProtocolSTOMP, 1, c)
+	c.publisher.RequireQueues()
 	c.publisher.CountAsChannel()
 	c.confirmer = c.out.NewConfirmer(c.publisher, c.confirmLocked)
 	c.base.SetHeartbeats(c.peer.sendInterval, c.peer.receiveInterval, c.appendHeartbeat)

@@ -61,7 +61,7 @@ func (c *conn) publish(d *destination, f *wire.Frame) error {
 	if c.input.large != nil {
 		shared = c.input.large.Retain()
 	}
-	return publishEncoded(c.publisher, b[start:], f.Body, shared)
+	return publishEncoded(c.publisher, b[start:], f.Body, shared, d.needsQueue())
 }
 
 // awaitCapacity stops reading while another node cannot keep up with the connection's publishes.
@@ -87,8 +87,9 @@ func routeOf(head []byte) message.Publish {
 }
 
 // publishEncoded publishes a message whose route and properties follow each other in head.
-func publishEncoded(p *broker.Publisher, head, body []byte, shared *message.Body) error {
+func publishEncoded(p *broker.Publisher, head, body []byte, shared *message.Body, needsQueue bool) error {
 	pub := routeOf(head)
+	pub.Mandatory = needsQueue
 	props := head[len(pub.Route):len(head):len(head)]
 	var view message.PropertyView
 	if err := view.Scan(props); err != nil {
@@ -97,5 +98,6 @@ func publishEncoded(p *broker.Publisher, head, body []byte, shared *message.Body
 	return brokerError(p.Publish(&pub, props, &view, body, shared))
 }
 
-// Return implements broker.Returner. It is never called, because no publish is mandatory.
+// Return implements broker.Returner. It is called only for a direct reply that was delivered, and for a
+// transaction that fails; see broker.Publisher.RequireQueues.
 func (c *conn) Return(message.Code, string, queue.Content) {}

@@ -39,6 +39,7 @@ type transaction struct {
 type txSend struct {
 	head, body []byte // head is the route and the properties
 	receipt    []byte // nil if the client wants none
+	needsQueue bool
 }
 
 // transact handles BEGIN, COMMIT and ABORT.
@@ -134,7 +135,7 @@ func (c *conn) sendInTransaction(id []byte, d *destination, f *wire.Frame) error
 	if err := c.charge(t, cap(head)+len(f.Body)+len(receipt)); err != nil {
 		return err
 	}
-	m := txSend{head: head, body: bytes.Clone(f.Body)}
+	m := txSend{head: head, body: bytes.Clone(f.Body), needsQueue: d.needsQueue()}
 	if wanted {
 		m.receipt = append([]byte{}, receipt...)
 	}
@@ -173,6 +174,7 @@ func (c *conn) commit(id string, t *transaction) error {
 	if p == nil {
 		p = c.session.NewProtocolPublisher(broker.ProtocolSTOMP, 1, c)
 		p.SelectTx()
+		p.RequireQueues()
 		c.tx.publisher.Store(p)
 	}
 	p.SetReplyTo(c.replyTo)
@@ -184,7 +186,7 @@ func (c *conn) commit(id string, t *transaction) error {
 				return err
 			}
 		}
-		if err := publishEncoded(p, m.head, m.body, message.NewBody(m.body)); err != nil {
+		if err := publishEncoded(p, m.head, m.body, message.NewBody(m.body), m.needsQueue); err != nil {
 			return err
 		}
 	}
