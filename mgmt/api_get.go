@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/broker"
@@ -38,7 +39,7 @@ func (c *request) get() error {
 	if err != nil {
 		return err
 	}
-	defer s.Close()
+	c.onResponse(func(bool) { s.Close() })
 	q, err := s.Queue(c.vars["queue"], broker.Read)
 	if err == nil {
 		err = q.CheckGet()
@@ -46,7 +47,18 @@ func (c *request) get() error {
 	if err != nil {
 		return c.getError(err)
 	}
-	all, err := c.fetch(s, q, opts)
+	g := q.NewForwardingGetter()
+	all, last, err := c.fetch(g, opts)
+	if err != nil || last == 0 || strings.HasSuffix(opts.mode, "_requeue_true") {
+		s.Release(g)
+	} else {
+		c.onResponse(func(written bool) {
+			if written {
+				removeFetched(g, last, opts.mode == "reject_requeue_false")
+			}
+			s.Release(g)
+		})
+	}
 	if err != nil {
 		return err
 	}
@@ -98,35 +110,34 @@ func (c *request) readGetOptions() (opts getOptions, err error) {
 	return opts, nil
 }
 
-// fetch gets messages one by one, and then requeues or discards them as the ack mode requires.
-func (c *request) fetch(s *broker.Session, q *queue.Queue, opts getOptions) ([]object, error) {
-	g := q.NewGetter()
-	defer s.Release(g)
-	noAck := opts.mode == "ack_requeue_false"
-	all, last, size := []object{}, uint64(0), 0
+// fetch gets messages one by one, and returns them with the delivery ID of the last one. They stay unacknowledged.
+func (c *request) fetch(g *queue.Consumer, opts getOptions) (all []object, last uint64, err error) {
+	all = []object{}
 	if opts.count < 0 || opts.count > maxGetMessages { // in RabbitMQ a negative count means all
 		opts.count = maxGetMessages
 	}
-	for int64(len(all)) < opts.count && size < maxResponsePayloadBytes {
-		m, err := c.getOne(q, g, noAck, opts)
-		if err != nil && (!noAck || len(all) == 0) { // messages that are already removed must reach the client
-			return nil, err
+	for size := 0; int64(len(all)) < opts.count && size < maxResponsePayloadBytes; {
+		m, err := c.getOne(g, opts)
+		if err != nil {
+			return nil, 0, err
 		}
 		if m == nil {
 			break
 		}
 		all, last, size = append(all, m.object), m.id, size+m.size
 	}
-	if last > 0 && !noAck {
-		b := queue.NewBatch()
-		if opts.mode == "reject_requeue_false" {
-			b.Discard(g, 1, last)
-		} else {
-			b.Requeue(g, 1, last)
-		}
-		b.Commit(nil) // commits to the queue's own log
+	return all, last, c.r.Context().Err() // a write can succeed although the client has disconnected
+}
+
+// removeFetched acknowledges or rejects the deliveries of g up to the ID last.
+func removeFetched(g *queue.Consumer, last uint64, rejects bool) {
+	b := queue.NewBatch()
+	if rejects {
+		b.Discard(g, 1, last)
+	} else {
+		b.Settle(g, 1, last)
 	}
-	return all, nil
+	b.Commit(nil) // commits to the queue's own log
 }
 
 // fetchedMessage is a message that getOne took from a queue.
@@ -137,9 +148,9 @@ type fetchedMessage struct {
 }
 
 // getOne gets one message. It returns nil if the queue is empty.
-func (c *request) getOne(q *queue.Queue, g *queue.Consumer, noAck bool, opts getOptions) (*fetchedMessage, error) {
+func (c *request) getOne(g *queue.Consumer, opts getOptions) (*fetchedMessage, error) {
 	done, failed := make(chan *fetchedMessage, 1), make(chan error, 1)
-	q.GetAsync(g, noAck, func(d queue.Delivery, remaining int, ok bool) {
+	g.Queue().GetAsync(g, false, func(d queue.Delivery, remaining int, ok bool) {
 		if !ok {
 			done <- nil
 			return

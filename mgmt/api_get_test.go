@@ -1,50 +1,71 @@
 package mgmt
 
 import (
-	"net/http/httptest"
+	"bufio"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
 	"testing"
-
-	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/queue"
+	"testing/synctest"
 )
 
-// failingRemote is a queue on a node that goes down after it has delivered some messages.
-type failingRemote struct {
-	queue.Remote // unused
-	messages     int
-}
+func getBody(mode string) string { return `{"count":10,"encoding":"auto","ackmode":"` + mode + `"}` }
 
-func (r *failingRemote) Peer() any                                               { return r }
-func (r *failingRemote) Attach(*queue.Consumer, func(error))                     {}
-func (r *failingRemote) NotifyConsumers(queue.ConsumerEvent, ...*queue.Consumer) {}
-
-func (r *failingRemote) Get(_ *queue.Consumer, _ bool, done func(queue.Delivery, int, bool), lost func(error)) {
-	if r.messages--; r.messages < 0 {
-		lost(queue.ErrNodeDown)
-		return
+// expectCounts checks the messages of the only queue.
+func (ts *testServer) expectCounts(when string, wantReady, wantUnacked int) {
+	ts.t.Helper()
+	synctest.Wait()
+	ready, unacked, _ := ts.opt.Broker.Views.QueueRefs(func(string) bool { return true })[0].Counts()
+	if ready != wantReady || unacked != wantUnacked {
+		ts.t.Errorf("%s: %d ready and %d unacknowledged, want %d and %d", when, ready, unacked, wantReady, wantUnacked)
 	}
-	done(queue.Delivery{Content: queue.Content{Route: []byte{0, 0}, Props: []byte{0, 0}}}, 1, true)
 }
 
-func TestFailedGetReturnsRemovedMessages(t *testing.T) {
-	withTestServer(t, func(ts *testServer) {
-		ts.do("PUT", "/api/queues/%2F/q", `{"durable":true}`)
-		s, err := ts.opt.Broker.OpenSession(broker.SessionOptions{User: broker.Operator(), VHost: "/"})
-		if err != nil {
-			t.Fatal(err)
+func TestGetRemovesOnlyWhatItHasSent(t *testing.T) {
+	for _, mode := range []string{"ack_requeue_false", "reject_requeue_false"} {
+		for _, accept := range []string{"application/json", "application/bert"} {
+			withTestServer(t, func(ts *testServer) {
+				ts.do("PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-queue-type":"quorum","x-delivery-limit":0}}`)
+				ts.publish("q", 3)
+				body, name := getBody(mode), mode+" as "+accept
+				text := fmt.Sprintf("POST /api/queues/%%2F/q/get%sAccept: %s\r\nContent-Length: %d\r\n\r\n%s",
+					asGuest, accept, len(body), body)
+				c := ts.dial()
+				send(c, text)
+				if _, err := io.ReadFull(c, make([]byte, 20)); err != nil {
+					ts.t.Fatal(err)
+				}
+				ts.expectCounts(name+", during the response", 0, 3)
+				_ = c.Close()
+				ts.expectCounts(name+", after a disconnect", 3, 0)
+
+				c = ts.dial()
+				send(c, text)
+				resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+				if err != nil {
+					ts.t.Fatal(err)
+				}
+				if all, _ := io.ReadAll(resp.Body); strings.Count(string(all), "payload_encoding") != 3 {
+					ts.t.Errorf("%s: got %q", name, all)
+				}
+				_ = c.Close()
+				ts.expectCounts(name+", after the whole response", 0, 0)
+			})
 		}
-		defer s.Close()
-		local, _ := s.Queue("q", broker.Read)
-		for _, c := range []struct {
-			mode            string
-			delivered, want int
-		}{{"ack_requeue_false", 2, 2}, {"ack_requeue_false", 0, 0}, {"reject_requeue_false", 2, 0}} {
-			q := queue.NewProxy(local.Options(), &failingRemote{messages: c.delivered})
-			r := &request{r: httptest.NewRequest("POST", "/", nil)}
-			got, err := r.fetch(s, q, getOptions{mode: c.mode, count: 5})
-			if len(got) != c.want || (err == nil) != (c.want > 0) {
-				t.Errorf("%+v: got %d messages and the error %v", c, len(got), err)
+	}
+}
+
+func TestGetWithRequeueIsNoFailedDelivery(t *testing.T) {
+	for _, arguments := range []string{`"x-queue-type":"quorum","x-delivery-limit":1`, `"x-delayed-retry-min":1000`} {
+		withTestServer(t, func(ts *testServer) {
+			ts.do("PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{`+arguments+`}}`)
+			ts.publish("q", 1)
+			for range 25 {
+				ts.do("POST", "/api/queues/%2F/q/get", getBody("ack_requeue_true"))
+				ts.do("POST", "/api/queues/%2F/q/get", getBody("reject_requeue_true"))
 			}
-		}
-	})
+			ts.expectCounts(arguments, 1, 0)
+		})
+	}
 }

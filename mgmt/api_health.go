@@ -260,10 +260,13 @@ func (c *request) aliveness() error {
 	if err != nil {
 		return notAuthorised(err.Error())
 	}
-	all, err := c.fetch(s, q, getOptions{count: 1, mode: "ack_requeue_false", truncate: -1})
+	g := q.NewGetter()
+	defer s.Release(g)
+	all, last, err := c.fetch(g, getOptions{count: 1, truncate: -1})
 	if err != nil || len(all) != 1 {
 		return notAuthorised("aliveness test failed")
 	}
+	removeFetched(g, last, false)
 	return c.respondHealthy()
 }
 

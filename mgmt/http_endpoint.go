@@ -92,7 +92,10 @@ func (e *endpoint) serve(c *request) {
 		e.serveOtherMethod(c)
 		return
 	}
-	if err := r.serve(c); err != nil {
+	succeeded := false
+	defer func() { c.finish(succeeded) }()
+	err := r.serve(c)
+	if succeeded = err == nil; !succeeded {
 		c.fail(err)
 	}
 }

@@ -3,6 +3,7 @@ package mgmt
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
@@ -18,8 +19,9 @@ type request struct {
 	attempt     broker.LoginAttempt // the credentials that user logged in with
 	vars        map[string]string   // path variables, decoded
 	query       url.Values
-	historyOpts *historyOptions // access it through historyOptions
-	web         *webSession     // nil unless the login was by cookie
+	historyOpts *historyOptions      // access it through historyOptions
+	web         *webSession          // nil unless the login was by cookie
+	finishers   []func(written bool) // see onResponse
 
 	peer          *peerCaller    // nil unless another node sent the request
 	clusterList   *clusterList   // nil unless a list spans several nodes
@@ -30,6 +32,21 @@ type request struct {
 func (c *request) vhost() string { return c.vars["vhost"] }
 
 func (c *request) broker() *broker.Broker { return c.srv.opt.Broker }
+
+// onResponse calls f when the request ends, in the order of deferred calls. written is true if the handler has
+// succeeded, and the client's connection has accepted the whole response.
+func (c *request) onResponse(f func(written bool)) { c.finishers = append(c.finishers, f) }
+
+// finish runs the functions of onResponse.
+func (c *request) finish(succeeded bool) {
+	if len(c.finishers) == 0 {
+		return
+	}
+	written := succeeded && http.NewResponseController(c.w).Flush() == nil // also reports an earlier failed write
+	for _, f := range slices.Backward(c.finishers) {
+		f(written)
+	}
+}
 
 // minGzipBytes is the size from which a response is worth compressing.
 const minGzipBytes = 1400

@@ -325,10 +325,7 @@ func (cp *consumerProxy) sendGet(to Sender, noAck bool) {
 	}
 }
 
-func (cp *consumerProxy) isForwarding() bool {
-	v, _ := cp.consumer.Options().Arguments.Get(queue.ForwardingArgument)
-	return v == true
-}
+func (cp *consumerProxy) isForwarding() bool { return cp.consumer.Options().IsForwarding() }
 
 // settle settles a range of deliveries without waiting for an acknowledgement.
 func (cp *consumerProxy) settle(kind queue.Kind, from, to uint64) {

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 
@@ -150,4 +151,23 @@ func TestDeadLetterIsNoDuplicateOfItself(t *testing.T) {
 		ch.Send("once", "", amqp.Publishing{Headers: amqp.Table{"x-deduplication-header": "expires"}})
 		eventually(t, "the dead letter follows", func() bool { ready, _ := ch.Ready("jobs"); return ready == 2 })
 	})
+}
+
+// The leader's node reaches a replicated queue through a proxy too, which must report that no delivery has failed.
+func TestHTTPGetIsNoFailedDelivery(t *testing.T) { testcluster.Run(t, testHTTPGetIsNoFailedDelivery) }
+
+func testHTTPGetIsNoFailedDelivery(t *testing.T) {
+	nodes := startCluster(t, 3)
+	ch := nodes[0].open()
+	ch.Declare("tasks", true, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 0})
+	ch.Publish("tasks", amqp.Persistent, "first")
+	ch.Publish("tasks", amqp.Persistent, "second")
+	for i, mode := range []string{"ack_requeue_true", "reject_requeue_true", "ack_requeue_false"} {
+		body, err := nodes[i].Request(http.MethodPost, ":15672/api/queues/%2F/tasks/get",
+			fmt.Sprintf(`{"count":1,"encoding":"auto","ackmode":%q}`, mode))
+		if err != nil || !strings.Contains(string(body), `"payload":"first"`) {
+			t.Fatalf("%s: got %s: %v", mode, body, err)
+		}
+	}
+	expectDeliveries(t, ch, "tasks", "second")
 }
