@@ -197,11 +197,38 @@ func TestAutomaticCycle(t *testing.T) {
 		{"entries that are not tables", message.Table{{Name: "x-death", Value: message.Array{"q", nil}}}, false},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			if got := isAutomaticCycle(&message.Properties{Headers: k.headers}, "q"); got != k.cycle {
+			if got := isAutomaticCycle(&message.Properties{Headers: k.headers}, &hiddenData{}, "q"); got != k.cycle {
 				t.Fatalf("cycle %v, want %v", got, k.cycle)
 			}
 		})
 	}
+}
+
+// Celery copies x-death into a retry, and sends that through the same delay queues again.
+func TestPublishEndsCycle(t *testing.T) {
+	inBubble(t, func(t *testing.T, s *Session) {
+		declareQueue(t, s, "tasks")
+		for _, name := range []string{"first", "second"} {
+			declare(t, s, name+".dead", "fanout", nil)
+			declareAtLeastOnce(t, s, name, name+".dead", time.Second)
+		}
+		bind(t, s, "first.dead", "second", "")
+		bind(t, s, "second.dead", "tasks", "")
+		bind(t, s, "second.dead", "first", "") // a true cycle, which must still end
+		var headers message.Table
+		for attempt := int64(1); attempt <= 3; attempt++ {
+			p := s.NewPublisher(1, nil)
+			m, _ := newMessage("", "first", "task", headers)
+			publish(t, p, m)
+			p.Flush()
+			advanceTime(time.Minute)
+			headers = expectDrained(t, s, "tasks", "task")["task"]
+			deaths, _ := headers.Get("x-death")
+			if count, _ := deaths.(message.Array)[0].(message.Table).Get("count"); count != attempt {
+				t.Errorf("attempt %d has the deaths %v", attempt, deaths)
+			}
+		}
+	})
 }
 
 // declareAtLeastOnce declares a quorum queue with at-least-once dead-lettering.

@@ -135,6 +135,8 @@ func (cc *ccKeys) encodeHidden(r *deathRules, passed []uint64) *string {
 	h := hiddenData{keys: cc.bccKeys, passed: passed}
 	if cc.hasDeathHeaders && r.dropsPublisherHeaders {
 		h.flags = flagUntrustedDeaths
+	} else {
+		h.inheritsDeaths = cc.hasDeathHeaders
 	}
 	return h.encode()
 }
@@ -144,6 +146,10 @@ type hiddenData struct {
 	keys   []string // the BCC keys, which also route the dead letter, as in RabbitMQ
 	flags  byte
 	passed []uint64 // the IDs of the deduplication exchanges that have routed the message, and may have its key
+	// inheritsDeaths is set if the publisher has supplied x-death. Only the first ownDeaths entries of that header have
+	// then been added or repeated since the publish.
+	inheritsDeaths bool
+	ownDeaths      uint32
 }
 
 const (
@@ -157,15 +163,18 @@ const (
 
 // encode returns the stored form of h, or nil if h is empty.
 func (h *hiddenData) encode() *string {
-	if len(h.keys) == 0 && h.flags == 0 && len(h.passed) == 0 {
+	if len(h.keys) == 0 && h.flags == 0 && len(h.passed) == 0 && !h.inheritsDeaths {
 		return nil
 	}
 	b := appendKeys(nil, h.keys)
-	if h.flags != 0 || len(h.passed) > 0 {
+	if h.flags != 0 || len(h.passed) > 0 || h.inheritsDeaths {
 		b = append(b, h.flags)
 	}
 	for _, id := range h.passed {
 		b = binary.LittleEndian.AppendUint64(b, id)
+	}
+	if h.inheritsDeaths { // shorter than an ID, so that a node of data format 8 ignores it
+		b = binary.LittleEndian.AppendUint32(b, h.ownDeaths)
 	}
 	s := string(b)
 	return &s
@@ -181,6 +190,9 @@ func hiddenDataOf(c *queue.Content) (h hiddenData) {
 	}
 	for ; len(rest) >= 8; rest = rest[8:] {
 		h.passed = append(h.passed, binary.LittleEndian.Uint64(rest))
+	}
+	if h.inheritsDeaths = len(rest) >= 4; h.inheritsDeaths {
+		h.ownDeaths = binary.LittleEndian.Uint32(rest)
 	}
 	return h
 }
