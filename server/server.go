@@ -18,12 +18,14 @@
 //
 // # API stability
 //
-// Leveret's Go API consists of this package, the packages servertest and archive/s3, and the types of
-// other packages that their declarations name, such as amqp.Options and broker.FirstBoot. Everything
-// else in this module may change at any time.
+// Leveret's Go API, which later versions keep compatible, consists of:
 //
-// The type broker.Broker is reachable only as the field amqp.Options.Broker, which Start
-// overwrites. No function of the API returns a broker.Broker, so its methods are internal.
+//   - [Start], and the fields of [Options] and of this package's structs in it, except Trial
+//   - the methods Shutdown, Err, SetAlarm, Drain and Revive of [Server], and those whose names end in Addr or URL
+//   - the packages servertest and archive/s3, and the interface archive.ObjectStore
+//
+// Everything else in this module may change at any time. That includes the other functions of this package, and the
+// types of other packages that Options names, such as amqp.Options.
 package server
 
 import (

@@ -8,12 +8,12 @@ import (
 	"go/token"
 	"go/types"
 	"io"
-	"iter"
 	"maps"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"runtime"
 	"slices"
@@ -22,33 +22,26 @@ import (
 	"testing"
 	"testing/fstest"
 
-	"golang.org/x/exp/apidiff"
-
 	"github.com/leveretmq/leveret/test/harness"
 )
 
-// apiPackages are the Go API, together with the types of other packages that they name.
+// apiPackages hold the Go API. Of package server, only the documented names belong to it.
 var apiPackages = []string{"server", "server/servertest", "archive/s3"}
 
-// otherReleasedNames are needed to fill in server.Options, but no signature leads to them.
-var otherReleasedNames = map[string][]string{
-	"broker": {"DiskAlarm", "MemoryAlarm", "NewLogExchange"},
-	"login":  {"CompileQuery", "Atom", "List", "Tuple"},
-}
+// documentedNames matches the declarations of the API, and serverMethods the methods that package server adds to it.
+// The types of package server that these declarations name are part of the API too.
+var (
+	documentedNames = regexp.MustCompile(`^(server\.Start|archive\.ObjectStore|(server/servertest|archive/s3)\.\w+)$`)
+	serverMethods   = regexp.MustCompile(`^server\.Server\.(Shutdown|Err|SetAlarm|Drain|Revive|\w*Addr|\w*URL)$`)
+)
 
 // knownBreaks lists, by the release that they affect, the incompatible changes that a later release contains, and
 // that therefore cannot be undone. docs/operate/upgrading.md states each of them.
 var knownBreaks = map[string][]string{harness.Release1: changedInRelease3, harness.Release2: changedInRelease3}
 
-var changedInRelease3 = []string{
-	"server/servertest.Options: old is comparable, new is not",
-	// The old name is an alias of the moved type, so only reflection notices. apidiff reports every such move. The
-	// comparison with Release3 covers the fields.
-	"amqp.CertificateName: changed from CertificateName to " + module + "/frontend.CertificateName",
-	"amqp.Options.CertificateName: changed from CertificateName to " + module + "/frontend.CertificateName",
-}
+var changedInRelease3 = []string{"server/servertest.Options: no longer comparable"}
 
-// TestReleasedAPIIsUnchanged requires that a program written for any release still compiles. The API may grow.
+// TestReleasedAPIIsUnchanged requires that a program that uses the documented API of any release still compiles.
 func TestReleasedAPIIsUnchanged(t *testing.T) {
 	current := compileAPI(t, "../..")
 	for _, release := range harness.Releases {
@@ -62,25 +55,29 @@ func TestReleasedAPIIsUnchanged(t *testing.T) {
 // in the new one.
 func TestAPICheckFindsBreaks(t *testing.T) {
 	sources := map[string]string{
-		"server": `import ("MODULE/amqp"; "MODULE/internal/trial")
-			type Options struct { Protocol *amqp.Options; Trial trial.Options; hidden amqp.Internal; «|Added int» }
-			func Start(Options«|, ...int») {}
+		"server": `import ("MODULE/broker"; "MODULE/internal/trial"; «|"MODULE/mqtt"»)
+			type Options struct { Limits «broker.Limits|Limits»; MQTT MQTT; Listeners map[string][]*Listener
+				Timeout «int|uint»; «Gone, Promoted int|embedded; Added int»; «Trial|Hooks» trial.Options }
+			type embedded struct { Promoted int }
+			type Limits struct{}
+			type MQTT «struct { Port, Lost int }|= mqtt.Options»
+			type Listener struct { Accept func(«int|int, int») }
+			func (Listener) «Internal|Renamed»() {}
+			type Server struct{}
+			func Start(Options«|, ...int») *Server { return nil }
+			func (*Server) SetAlarm(broker.Alarm) {}
+			func (*Server) «KafkaAddr|Kafka»() {}
+			func (*Server) «Promote|Renamed»() {}
+			func «Undocumented|Added»() {}`,
+		"server/servertest": `type Options struct { Dir string; «|links []string» }
+			type Clock struct{}
+			func («Clock|*Clock») Now() {}`,
+		"archive/s3": `import "MODULE/archive"; func New() archive.ObjectStore { return nil }
+			const Timeout = «1|2»
 			func «Removed|Added»() {}`,
-		"server/servertest": `type Options struct { Dir string; «|links []string» }`,
-		"archive/s3":        `import "MODULE/archive"; func New() archive.Store { return nil }`,
-		"archive":           `type Store interface { Get(); «|Put()» }`,
-		"amqp": `import "MODULE/broker"
-			type Options struct { Broker *broker.Broker; Limits map[string][]func() broker.Limits; «Timeout int|» }
-			type Internal struct { Field «int|string» }`,
-		"broker": `type Limits struct { Max «int|string»; embedded }
-			type embedded struct{}
-			func (*embedded) «Promoted|Renamed»() {}
-			func (Limits) Mode() Mode { return 0 }
-			type Mode int
-			const Strict Mode = «1|2»
-			const DiskAlarm, Internal = «1, 1|2, 2»
-			type Broker struct{}
-			func (*Broker) «Open|Close»() {}`,
+		"archive":        `type ObjectStore interface { Get(«int|string»); «|Put()» }; type Internal «int|string»`,
+		"mqtt":           `type Options struct { Port int }`,
+		"broker":         `type Limits struct { Max «int|string» }; type Alarm «string|int»`,
 		"internal/trial": `type Options struct { Hook «int|string» }`,
 	}
 	compile := func(choice string) exportData {
@@ -99,38 +96,39 @@ func TestAPICheckFindsBreaks(t *testing.T) {
 	old := compile("$1")
 	expectBreaks(t, old, old, nil)
 	expectBreaks(t, old, compile("$2"), []string{
-		"amqp.Options.Timeout: removed",
-		"archive.Store.Put: added",
-		"broker.(*embedded).Promoted, method set of *Limits: removed",
-		"broker.DiskAlarm: value changed from 1 to 2",
-		"broker.Limits.Max: changed from int to string",
-		"broker.Strict: value changed from 1 to 2",
-		"server.Removed: removed",
-		"server.Start: changed from func(Options) to func(Options, ...int)",
-		"server/servertest.Options: old is comparable, new is not",
+		"archive.ObjectStore.Get: changed",
+		"archive.ObjectStore.Put: added",
+		"archive/s3.Removed: removed",
+		"archive/s3.Timeout: changed",
+		"server.Listener.Accept: changed",
+		"server.MQTT.Lost: removed",
+		"server.Options.Gone: removed",
+		"server.Options.Promoted: removed",
+		"server.Options.Timeout: changed",
+		"server.Server.KafkaAddr: removed",
+		"server.Server.SetAlarm: changed",
+		"server.Start: changed",
+		"server/servertest.Clock.Now: removed",
+		"server/servertest.Options: no longer comparable",
 	})
 	without := maps.Clone(old)
 	delete(without, "archive/s3")
-	expectBreaks(t, old, without, []string{"archive/s3: removed"})
+	expectBreaks(t, old, without,
+		[]string{"archive/s3.New: removed", "archive/s3.Removed: removed", "archive/s3.Timeout: removed"})
 }
 
-// expectBreaks requires that apidiff finds exactly the given incompatible changes.
+// expectBreaks requires exactly the given incompatible changes.
 func expectBreaks(t *testing.T, old, current exportData, want []string) {
 	t.Helper()
-	var got []string
-	packages := current.load(t)
-	for dir, pkg := range reduceToAPI(old.load(t)) {
-		if packages[dir] == nil {
-			got = append(got, dir+": removed")
-			continue
-		}
-		for _, change := range apidiff.Changes(pkg, packages[dir]).Changes {
-			if !change.Compatible {
-				got = append(got, dir+"."+change.Message)
+	c := apiComparison{current: current.load(t), seen: map[string]bool{}}
+	for _, pkg := range old.load(t) {
+		for _, name := range pkg.Scope().Names() {
+			if o := pkg.Scope().Lookup(name); o.Exported() && documentedNames.MatchString(apiName(o)) {
+				c.compareDeclaration(o)
 			}
 		}
 	}
-	if slices.Sort(got); !slices.Equal(got, slices.Sorted(slices.Values(want))) {
+	if got := slices.Compact(slices.Sorted(slices.Values(c.breaks))); !slices.Equal(got, want) {
 		t.Errorf("incompatible changes:\n%s\nwant exactly:\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
 	}
 }
@@ -219,100 +217,138 @@ func (data exportData) load(t *testing.T) map[string]*types.Package {
 	return packages
 }
 
-// reduceToAPI removes all declarations and packages that are not part of the API. apidiff compares a type of another
-// package only by its name, so each package that contributes a type needs its own comparison.
-func reduceToAPI(packages map[string]*types.Package) map[string]*types.Package {
-	api := apiObjects{}
-	for dir, pkg := range packages {
-		for _, name := range pkg.Scope().Names() {
-			if token.IsExported(name) && slices.Contains(apiPackages, dir) ||
-				slices.Contains(otherReleasedNames[dir], name) {
-				api.add(pkg.Scope().Lookup(name))
-			}
+// apiName returns the directory and the name of one of Leveret's declarations, or "" for another module's.
+func apiName(o types.Object) string {
+	if o.Pkg() != nil {
+		if dir, ours := strings.CutPrefix(o.Pkg().Path(), module+"/"); ours {
+			return dir + "." + o.Name()
 		}
 	}
-	for dir, pkg := range packages {
-		all := pkg.Scope()
-		// In place, because apidiff compares the objects' pointers to it.
-		*pkg = *types.NewPackage(pkg.Path(), pkg.Name())
-		for _, name := range all.Names() {
-			if o := all.Lookup(name); api[o] || api.isValueOfType(o) {
-				pkg.Scope().Insert(o)
-			}
-		}
-		if pkg.Scope().Len() == 0 {
-			delete(packages, dir)
-		}
-	}
-	return packages
+	return ""
 }
 
-// apiObjects is a set of package-level declarations.
-type apiObjects map[types.Object]bool
-
-// isValueOfType reports whether o is a constant of a type in the set, from the package of that type.
-func (api apiObjects) isValueOfType(o types.Object) bool {
-	_, constant := o.(*types.Const)
-	named, ok := o.Type().(*types.Named)
-	return constant && ok && api[named.Obj()] && named.Obj().Pkg() == o.Pkg()
+// apiComparison compares the declarations of a release with the current ones. It goes by names and not by the identity
+// of types, because a type may move to another package if its old name stays as an alias.
+type apiComparison struct {
+	current map[string]*types.Package
+	seen    map[string]bool
+	breaks  []string
 }
 
-// add adds one of Leveret's declarations, and the types that it names.
-func (api apiObjects) add(o types.Object) {
-	if o.Pkg() == nil || api[o] {
-		return
+func (c *apiComparison) require(ok bool, name, problem string) bool {
+	if !ok {
+		c.breaks = append(c.breaks, name+": "+problem)
 	}
-	// No released function returns a Broker, and other modules cannot import the hooks of package trial.
-	dir, ours := strings.CutPrefix(o.Pkg().Path(), module+"/")
-	if !ours || dir == "internal/trial" || dir == "broker" && o.Name() == "Broker" {
-		return
-	}
-	api[o] = true
-	api.visit(o.Type())
-	if named, ok := o.Type().(*types.Named); ok && named.Obj() == o {
-		api.visit(named.Underlying())
-		api.visitMethods(named.Methods())
-	}
+	return ok
 }
 
-func (api apiObjects) visitMethods(methods iter.Seq[*types.Func]) {
-	for method := range methods {
-		if method.Exported() {
-			api.visit(method.Type())
+// compareDeclaration returns the current declaration with the name of old, or nil.
+func (c *apiComparison) compareDeclaration(old types.Object) (now types.Object) {
+	name := apiName(old)
+	if pkg := c.current[strings.TrimSuffix(name, "."+old.Name())]; pkg != nil {
+		now = pkg.Scope().Lookup(old.Name())
+	}
+	if c.seen[name] || !c.require(now != nil, name, "removed") {
+		return now
+	}
+	c.seen[name] = true
+	switch old := old.(type) {
+	case *types.TypeName:
+		c.compareDefinition(name, old.Type(), now.Type())
+	case *types.Const:
+		constant, ok := now.(*types.Const)
+		c.require(ok && constant.Val().ExactString() == old.Val().ExactString() && c.matches(old.Type(), now.Type()),
+			name, "changed")
+	default:
+		c.require(c.matches(old.Type(), now.Type()), name, "changed")
+	}
+	return now
+}
+
+// compareDefinition compares the fields and methods of a named type.
+func (c *apiComparison) compareDefinition(name string, old, now types.Type) {
+	oldMembers, members, inServer := membersOf(old), membersOf(now), strings.HasPrefix(name, "server.")
+	for member, o := range oldMembers {
+		path := name + "." + member
+		if _, isMethod := o.(*types.Func); member == "Trial" || inServer && isMethod && !serverMethods.MatchString(path) {
+			continue
+		}
+		if c.require(members[member] != nil, path, "removed") {
+			c.require(c.matches(o.Type(), members[member].Type()), path, "changed")
 		}
 	}
-}
-
-// visit adds the types that another package can reach from t.
-func (api apiObjects) visit(t types.Type) {
-	switch t := t.(type) {
-	case *types.Alias:
-		api.add(t.Obj())
-		api.visit(t.Rhs())
-	case *types.Named:
-		api.add(t.Obj())
-		for argument := range t.TypeArgs().Types() {
-			api.visit(argument)
+	for method := range types.NewMethodSet(old).Methods() { // a value loses a method that gets a pointer receiver
+		if m := method.Obj(); m.Exported() && !inServer {
+			c.require(types.NewMethodSet(now).Lookup(nil, m.Name()) != nil, name+"."+m.Name(), "removed")
 		}
-	case *types.Map:
-		api.visit(t.Key())
-		api.visit(t.Elem())
-	case interface{ Elem() types.Type }: // a pointer, slice, array or channel
-		api.visit(t.Elem())
+	}
+	switch old.Underlying().(type) {
 	case *types.Struct:
-		for field := range t.Fields() {
-			if field.Exported() || field.Embedded() {
-				api.visit(field.Type())
-			}
+		c.require(inServer || !types.Comparable(old) || types.Comparable(now), name, "no longer comparable")
+	case *types.Interface: // programs implement it
+		for member := range members {
+			c.require(oldMembers[member] != nil, name+"."+member, "added")
 		}
-	case *types.Interface:
-		api.visitMethods(t.Methods())
-	case *types.Signature:
-		api.visit(t.Params())
-		api.visit(t.Results())
-	case *types.Tuple:
-		for v := range t.Variables() {
-			api.visit(v.Type())
+	default:
+		c.require(c.matches(old.Underlying(), now.Underlying()), name, "changed")
+	}
+}
+
+// membersOf returns the exported methods of a type, and the fields that a composite literal can set.
+func membersOf(t types.Type) map[string]types.Object {
+	members := map[string]types.Object{}
+	if s, ok := t.Underlying().(*types.Struct); ok {
+		for field := range s.Fields() {
+			members[field.Name()] = field
 		}
 	}
+	if !types.IsInterface(t) {
+		t = types.NewPointer(t)
+	}
+	for method := range types.NewMethodSet(t).Methods() {
+		members[method.Obj().Name()] = method.Obj()
+	}
+	maps.DeleteFunc(members, func(name string, _ types.Object) bool { return !token.IsExported(name) })
+	return members
+}
+
+// matches reports whether now can replace old in a declaration. It compares the API's types that old names.
+func (c *apiComparison) matches(old, now types.Type) bool {
+	if named, ok := old.(interface{ Obj() *types.TypeName }); ok {
+		switch name := apiName(named.Obj()); {
+		case strings.HasPrefix(name, "server.") || documentedNames.MatchString(name):
+			declared := c.compareDeclaration(named.Obj())
+			return declared != nil && types.Identical(declared.Type(), now)
+		case name != "": // an internal type may change, but a program can pass a constant for it
+			_, isBasic := old.Underlying().(*types.Basic)
+			return !isBasic || types.Identical(old.Underlying(), now.Underlying())
+		}
+	}
+	old, now = types.Unalias(old), types.Unalias(now)
+	if reflect.TypeOf(old) != reflect.TypeOf(now) {
+		return false
+	}
+	switch old := old.(type) {
+	case *types.Pointer:
+		return c.matches(old.Elem(), now.(*types.Pointer).Elem())
+	case *types.Slice:
+		return c.matches(old.Elem(), now.(*types.Slice).Elem())
+	case *types.Map:
+		now := now.(*types.Map)
+		return c.matches(old.Key(), now.Key()) && c.matches(old.Elem(), now.Elem())
+	case *types.Signature:
+		now := now.(*types.Signature)
+		params, results := c.matchesAll(old.Params(), now.Params()), c.matchesAll(old.Results(), now.Results())
+		return params && results && old.Variadic() == now.Variadic()
+	}
+	return old.String() == now.String()
+}
+
+// matchesAll does not stop at a difference, so that the types in the other positions are still compared.
+func (c *apiComparison) matchesAll(old, now *types.Tuple) bool {
+	all := old.Len() == now.Len()
+	for i := range min(old.Len(), now.Len()) {
+		all = c.matches(old.At(i).Type(), now.At(i).Type()) && all
+	}
+	return all
 }
