@@ -1,6 +1,10 @@
 package main
 
-import "github.com/leveretmq/leveret/test/harness"
+import (
+	"strings"
+
+	"github.com/leveretmq/leveret/test/harness"
+)
 
 // The stages. All but the last form the tier that .ci/run runs, and "make ci-full" adds the last.
 const (
@@ -45,9 +49,8 @@ const (
 		"TestKafkaGroups|TestScheduleLifecycle|TestRabbitMQLinksWork|TestRepublish"
 	realClusters = "TestLeaderFailoverIsTransparent|TestFrozenStreamLeader|TestCrashDuringPromotion|" +
 		"TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$|TestToolsAndOlderNode|" +
-		"TestSuperStreamsDuringUpgrade|TestMoveRefusedDuringUpgrade|TestMQTTNeedsAllNodesUpgraded|" +
-		"TestKillAfterDeleteMemberMixed|TestForgetNamesUnreplicated|TestExchangeStateMigrates|TestDowngradedNode|" +
-		"TestKafkaTopicIDsWaitForRollingUpgrade|TestSchedulesAfterRollingUpgrade"
+		"TestRollingUpgrade$|TestClusterVersionWaits|TestRestoreClusterBackupOfRelease/before-upgrade|" +
+		"TestExchangeStateMigrates|TestOlderNodesNeedFullStop/" + harness.Release3
 
 	// Models and tests with much data run in "make test", but with the race detector only in ci-full.
 	slowUnits = "Model|^Fuzz|^TestRandom|OnSmallDisk|TestArchiveOutlives|TestBacklogOnAllNodes|TestCanFit|" +
@@ -78,7 +81,10 @@ const (
 		"TestDelayedWillsSurvive|TestClusterBackupBeside|TestAttachThroughFailover"
 )
 
-var lastUpgrade = "^TestRollingUpgrade$/" + harness.Releases[len(harness.Releases)-1] // read-only
+// stoppedOlderReleases matches the takeovers after a clean shutdown, except from the latest release. .ci/run takes over
+// the older releases' data after a kill and from a backup.
+var stoppedOlderReleases = "Upgrade/(" + // read-only
+	strings.Join(harness.Releases[:len(harness.Releases)-1], "|") + ")/stopped"
 
 // table lists everything that the two tiers run. A row in virtual time keeps only one core busy, so the long ones
 // run in the background. Rows with real processes run alone, and have one package or -p=1, so that no test binary is
@@ -119,8 +125,8 @@ var table = []row{ // read-only
 	{e2e, "clients", suite + "./ctl"},
 	{e2e, "clients", suite + "./deploy -parallel=2 -skip=" + packaging},
 	{e2e, "kafka", suite + "./kafka -parallel=4 -skip=" + kafkaSuites + "|TestClients/./SASL_PLAINTEXT" + isolated},
-	{e2e, "", suite + "./cluster -short -parallel=3 -run=" + lastUpgrade + "|" + realClusters + " -processes"},
-	{e2e, "kill", "LEVERET_KILL_ROUNDS=5 " + suite + "./crash -parallel=4"},
+	{e2e, "", suite + "./cluster -short -parallel=3 -run=" + realClusters + " -processes"},
+	{e2e, "kill", "LEVERET_KILL_ROUNDS=5 " + suite + "./crash -parallel=4 -skip=" + stoppedOlderReleases},
 	{e2e, "ui", suite + "./browser -parallel=4 -skip=" + slowPages},
 
 	{full, "", "go test ./... -timeout=30m"},
@@ -143,7 +149,7 @@ var table = []row{ // read-only
 	{full, "clients", suite + "./deploy -timeout=30m -parallel=2 -run=" + packaging},
 	{full, "kafka", suite + "./kafka -timeout=15m -run=" + kafkaSuites + "|TestClients" + isolated},
 	{full, "", suite + "./cluster -timeout=2h -parallel=2 -processes"},
-	{full, "kill", suite + "./crash -run=TestKill$"},
+	{full, "kill", suite + "./crash -run=TestKill$|Upgrade"},
 	{full, "kill", suite + "./soak ./harness/... -p=1"},
 	{full, "ui", suite + "./browser -parallel=4 -run=" + slowPages},
 	{full, "", "LEVERET_SCREENSHOTS=$PWD/bin/screenshots " + suite + "./browser -timeout=30m -tags=screenshots -run=TestScreenshots"},

@@ -415,17 +415,6 @@ func testAMQP10DirectReplyTo(t *testing.T) {
 	}
 }
 
-// expectAMQP10Refused requires an error that names a node that has not been upgraded.
-func (n *node) expectAMQP10Refused(t *testing.T, outdated string) {
-	t.Helper()
-	c, err := amqp10test.Dial(n.Address(), amqp10test.Guest)
-	if err == nil {
-		c.Close()
-		t.Fatal("AMQP 1.0 is accepted in a mixed cluster")
-	}
-	expectText(t, err.Error(), wire.PreconditionFailed, "AMQP 1.0 needs all cluster nodes to run a version", outdated)
-}
-
 // peekOverAMQP10 receives the messages of a parked queue, and requeues them.
 func (n *node) peekOverAMQP10(queue string) {
 	n.t.Helper()

@@ -18,13 +18,24 @@ import (
 // still has. The current version must continue the topic, the group, the archive and the export at the same offsets.
 func TestArchivedTopicSurvivesUpgrade(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
+	t.Run(harness.Release3, func(t *testing.T) { upgradeArchivedTopic(t, harness.Release3, upgradeWithFullStop) })
+	t.Run(harness.LatestRelease, func(t *testing.T) {
+		upgradeArchivedTopic(t, harness.LatestRelease, func(nodes []*node) {
+			for _, n := range nodes {
+				n.UseBinary("")
+				n.Restart()
+			}
+		})
+	})
+}
+
+func upgradeArchivedTopic(t *testing.T, commit string, upgrade func([]*node)) {
+	t.Parallel()
 	const batch, committed, half, total = 100, 42, 600, 1200
 	store := testcluster.StartObjectStore(t)
 	nodes := prepareCluster(t, 3, kafkaConfig+store.Config("cold"))
 	seeds := listenForKafka(nodes...)
-	for _, n := range nodes {
-		n.UseBinary(harness.Released(t, harness.Release3))
-	}
+	useRelease(t, commit, nodes...)
 	launchCluster(t, nodes)
 	awaitVoters(t, nodes)
 	nodes[0].put("policies/%2F/p", `{"pattern":"^old-","apply-to":"queues","definition":{"archive":"cold",
@@ -53,11 +64,7 @@ func TestArchivedTopicSurvivesUpgrade(t *testing.T) {
 		offsets.AddOffset("old", 0, committed, -1)
 		return admin.CommitAllOffsets(ctx, "readers", offsets)
 	})
-	for _, n := range nodes {
-		n.Stop()
-		n.UseBinary("")
-		n.Start()
-	}
+	upgrade(nodes)
 	archive(half, total)
 
 	member := newKafkaClient(t, seeds, kgo.ConsumeTopics("old"), kgo.ConsumerGroup("readers"),

@@ -17,6 +17,7 @@ import (
 	"github.com/leveretmq/leveret/internal/testkit/archivetest"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/test/harness"
+	"github.com/leveretmq/leveret/test/harness/olddata"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -260,28 +261,44 @@ func testClusterBackupBesideDeclarations(t *testing.T) {
 	}
 }
 
-func TestRecoveryCommandsAfterRollingUpgrade(t *testing.T) {
+// TestRestoreClusterBackupOfRelease lets the latest release take a cluster backup, which the current version restores.
+// A backup that either version takes in the middle of a rolling upgrade must work too.
+func TestRestoreClusterBackupOfRelease(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
-	nodes := prepareCluster(t, 3, fixedLeaders)
-	old, file := nodes[0], nodes[0].backupFile()
-	old.UseBinary(harness.Released(t, harness.Release3))
-	launchCluster(t, nodes)
-	old.declareFilled("work", quorumType, 50)
-	old.declareFilled("own", nil, 5)
-	old.UseBinary("")
-	old.expectExit(69, "backup_cluster "+file, "a version without backup_cluster")
-	nodes[1].expectExit(69, "backup_cluster "+file, "upgrade and start "+old.name(0))
-	nodes[1].expectStreamsOutput("attach_archive cold "+strings.Repeat("0", 32)+" s", false, "upgrade and start "+old.name(0))
-	old.Restart()
-	eventuallySucceeds(t, func() error { // once the nodes have connected
-		_, err := old.ctl("backup_cluster " + file)
-		return err
-	})
-	loseDisks(nodes...)
-	for _, n := range nodes {
-		n.mustRun("ctl", "restore_cluster "+file+" --config "+n.ConfigFile)
+	for name, upgraded := range map[string][]int{"before-upgrade": nil, "mixed-through-new": {0}, "mixed-through-old": {1}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			nodes := prepareCluster(t, 3, fixedLeaders)
+			configureAllProtocols(nodes)
+			useRelease(t, harness.LatestRelease, nodes...)
+			launchCluster(t, nodes)
+			awaitVoters(t, nodes)
+			data := olddata.WriteSample(t, nodes[1].listeners(), "old")
+			tools := harness.Released(t, harness.LatestRelease)
+			for _, i := range upgraded {
+				nodes[i].UseBinary("")
+				if nodes[i].Restart(); i == 0 {
+					tools = ""
+				}
+			}
+			file := nodes[0].backupFile()
+			eventuallySucceeds(t, func() error { // once the nodes have connected
+				output, err := nodes[0].StartCLI(harness.Program{Binary: tools,
+					Arguments: []string{"ctl", "--data-dir", nodes[0].Dir(), "backup_cluster", file}})()
+				if err != nil {
+					return fmt.Errorf("%w: %s", err, output)
+				}
+				return nil
+			})
+
+			loseDisks(nodes...)
+			for _, n := range nodes {
+				n.UseBinary("")
+				n.mustRun("ctl", "restore_cluster "+file+" --config "+n.ConfigFile)
+			}
+			launchCluster(t, nodes)
+			awaitClusterVersion(t, nodes)
+			data.Verify(t, nodes[2].listeners())
+		})
 	}
-	launchCluster(t, nodes)
-	consumeRange(nodes[2], "work", 50)
-	consumeRange(nodes[2], "own", 5)
 }

@@ -10,7 +10,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -151,29 +150,6 @@ func testExchangeStateSurvivesItsNode(t *testing.T) {
 	expectDeliveries(t, ch, "once", "m0 m4")
 	nodes[0].fireDelayed(5)
 	expectDeliveries(t, ch, "later", "m0 m1 m2 m3 m4")
-}
-
-// TestExchangeStateMigratesAfterUpgrade stores state on a released node, upgrades the nodes one by one, and then
-// kills that node.
-func TestExchangeStateMigratesAfterUpgrade(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
-	nodes := prepareCluster(t, 3, "")
-	released := harness.Released(t, harness.Release2)
-	nodes[2].UseBinary(released)
-	launchCluster(t, nodes)
-	declareStateful(t, nodes[0].open())
-	publishStateful(t, nodes[2].open(), "m0", "old")
-	publishStateful(t, nodes[0].open(), "m1", "mixed")
-	nodes[1].delayedIDs(2, func(id int64) bool { return !inStateQueue(id) })
-	nodes[2].UseBinary("")
-	nodes[2].Restart()
-	nodes[1].delayedIDs(2, inStateQueue)
-	nodes[2].Kill()
-	ch := nodes[1].open()
-	publishStateful(t, ch, "m2", "new")
-	nodes[0].fireDelayed(3)
-	expectDeliveries(t, ch, "later", "m0 m1 m2")
-	expectDeliveries(t, ch, "once", "m0 m1 m2")
 }
 
 // TestStateQueuesFollowOperatorCommands shrinks a state queue to one replica, and then forgets that replica's node.

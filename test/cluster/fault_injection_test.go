@@ -7,17 +7,15 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
-// TestFaultInjection runs two nodes in testing mode, and a third that is first an earlier release and then a
-// current node outside testing mode.
-func TestFaultInjection(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
+// TestFaultInjection runs two nodes in testing mode, and a third outside testing mode.
+func TestFaultInjection(t *testing.T) { testcluster.Run(t, testFaultInjection) }
+
+func testFaultInjection(t *testing.T) {
 	nodes := prepareCluster(t, 3, "")
-	nodes[2].UseBinary(harness.Released(t, harness.Release2))
 	nodes[0].Launch("--testing")
 	nodes[1].Launch("--testing")
 	nodes[2].Launch()
@@ -46,16 +44,7 @@ func TestFaultInjection(t *testing.T) {
 	output, _ = nodes[1].ctl("advance_clock 1h")
 	expectText(t, output, "use a standalone node")
 
-	// The earlier release stores a rule without checking it.
-	if _, err := nodes[2].Request("POST", ":15672/api/definitions",
-		`{"parameters":[{"component":"fault","vhost":"/","name":"bad","value":7}]}`); err != nil {
-		t.Fatal(err)
-	}
-	expectText(t, string(nodes[0].get(":15672/api/leveret/faults/%2f")), "must be a JSON object")
-
-	nodes[2].Stop()
-	nodes[2].UseBinary("")
-	nodes[2].Start()
+	nodes[2].Restart()
 	expectText(t, nodes[2].Output(), "stored fault rules have no effect")
 	output, _ = nodes[2].ctl("set_parameter " + rule)
 	expectText(t, output, "fault rules require testing mode")

@@ -342,14 +342,13 @@ func testToolsReachAnotherNode(t *testing.T) {
 	waiting.AwaitEnd()
 }
 
-// TestToolsAndOlderNode checks the error for a node that has no CLI connections.
+// TestToolsAndOlderNode uses the current tools with a node of the latest release, and joins a current node to it.
 func TestToolsAndOlderNode(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	all := prepareContainers(t, 2, "")
-	all[0].Configure("cluster.listen = " + all[0].ip + ":25672\n")
-	all[0].UseBinary(harness.Released(t, harness.Release2))
+	all[0].UseBinary(harness.Released(t, harness.LatestRelease))
 	all[0].Start()
-	all[1].expect("ctl -n rabbit@mq-0 status", 69, "it may run an older version")
+	all[1].expect("ctl -n rabbit@mq-0 status", 0, "rabbit@mq-0")
 	all[1].Start()
 	all[1].run("stop_app", "join_cluster rabbit@mq-0", "start_app")
 	awaitMembers(t, all...)

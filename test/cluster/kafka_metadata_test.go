@@ -11,8 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/leveretmq/leveret/test/harness"
-	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -107,43 +105,4 @@ func testKafkaListsAMoveAsAReassignment(t *testing.T) {
 	await(fmt.Sprintf("[%d] [%d]", from, to.NodeID))
 	restore()
 	await("[] []")
-}
-
-// TestKafkaTopicIDsWaitForRollingUpgrade keeps the same clients running while the nodes gain topic IDs.
-func TestKafkaTopicIDsWaitForRollingUpgrade(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
-	nodes := prepareCluster(t, 3, kafkaConfig)
-	seeds := listenForKafka(nodes...)
-	for _, n := range nodes {
-		n.UseBinary(harness.Released(t, harness.Release3))
-	}
-	launchCluster(t, nodes)
-	awaitVoters(t, nodes)
-	l := kafkaload.NewLoad(t, kafkaOrders, seeds...)
-	l.Start()
-	hasTransactions := func() bool { // an old node would show aborted records
-		r := &kmsg.InitProducerIDRequest{TransactionalID: new("tx"), TransactionTimeoutMillis: 1000, ProducerID: -1}
-		return slices.ContainsFunc(newKafkaClient(t, seeds).SeedBrokers(), func(b *kgo.Broker) bool {
-			response, err := r.RequestWith(t.Context(), b)
-			return err == nil && response.ErrorCode == 0
-		})
-	}
-	for _, n := range nodes {
-		if l.AwaitProgress(); hasTransactions() {
-			t.Error("a node allows transactions before all nodes can")
-		}
-		if topic := ordersThrough(t, seeds[0]); topic.TopicID != [16]byte{} {
-			t.Error("a node reports a topic ID before all nodes can")
-		}
-		eventually(t, "the replicas are in sync", func() bool {
-			return len(ordersThrough(t, seeds[0]).Partitions[0].ISR) == 3
-		})
-		n.Stop()
-		n.UseBinary("")
-		n.Start()
-	}
-	eventually(t, "transactions work", hasTransactions)
-	eventually(t, "the topic has an ID", func() bool { return ordersThrough(t, seeds[0]).TopicID != [16]byte{} })
-	l.AwaitProgress()
-	l.Verify()
 }

@@ -22,7 +22,6 @@ import (
 
 	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/internal/testsize"
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -250,68 +249,6 @@ func testKafkaStateSurvivesRestartAndRestore(t *testing.T) {
 		}
 		return nil
 	})
-}
-
-// TestKafkaWaitsForRollingUpgrade checks that a cluster refuses Kafka writes while it has a node that could
-// not read them, and accepts them without a restart once that node is upgraded.
-func TestKafkaWaitsForRollingUpgrade(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
-	nodes := prepareCluster(t, 3, "")
-	for _, n := range nodes {
-		n.UseBinary(harness.Released(t, harness.Release2))
-	}
-	launchCluster(t, nodes)
-	nodes[0].declareFilled("events", streamWithReplicas(1), 4)
-	awaitVoters(t, nodes)
-	var seeds []string
-	upgrade := func(n *node) {
-		n.Stop()
-		n.UseBinary("")
-		n.appendConfig(kafkaConfig)
-		seeds = append(seeds, listenForKafka(n)...)
-		n.Start()
-	}
-	upgrade(nodes[0])
-	upgrade(nodes[1])
-
-	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
-	defer cancel()
-	// Producers retry this error until their timeout, so only a single request shows it.
-	request := kafkaload.ProduceRequest("events", 0, kafkaload.Batch(4711, 0, []byte("early")))
-	response, err := request.RequestWith(ctx, newKafkaClient(t, seeds).SeedBrokers()[0])
-	if err != nil {
-		t.Fatal(err)
-	}
-	refused := response.Topics[0].Partitions[0]
-	if refused.ErrorCode != kerr.NotEnoughReplicas.Code || refused.ErrorMessage == nil {
-		t.Fatalf("a producer got %+v, want NOT_ENOUGH_REPLICAS with a message", refused)
-	}
-	expectText(t, *refused.ErrorMessage, "upgrade")
-	created, err := kadm.NewClient(newKafkaClient(t, seeds)).CreateTopic(ctx, 1, -1, nil, "early")
-	if !errors.Is(err, kerr.NotEnoughReplicas) { // the topic would stay without replicas
-		t.Errorf("creating a topic returned %v, want NOT_ENOUGH_REPLICAS", err)
-	}
-	expectText(t, created.ErrMessage, "upgrade")
-	nodes[0].put("stream/super-streams/%2F/invoices", `{"partitions":2}`)
-	admin := kadm.NewClient(newKafkaClient(t, seeds))
-	grown, err := admin.UpdatePartitions(ctx, 3, "invoices")
-	if err != nil || !errors.Is(grown.Error(), kerr.NotEnoughReplicas) {
-		t.Errorf("adding a partition returned %+v and %v, want NOT_ENOUGH_REPLICAS", grown, err)
-	}
-	expectText(t, grown["invoices"].ErrMessage, "upgrade")
-
-	upgrade(nodes[2])
-	l := kafkaload.NewLoad(t, kafkaOrders, seeds...)
-	l.Start()
-	l.AwaitProgress()
-	l.Verify()
-	if grown, err = admin.UpdatePartitions(ctx, 3, "invoices"); cmp.Or(err, grown.Error()) != nil {
-		t.Errorf("after the upgrade, adding a partition returned %+v and %v", grown, err)
-	}
-	r, err := newKafkaClient(t, seeds).ProduceSync(ctx, &kgo.Record{Topic: "events", Value: []byte("new")}).First()
-	if err != nil || r.Offset != 4 {
-		t.Errorf("after the upgrade, a record got offset %d and the error %v, want offset 4", r.Offset, err)
-	}
 }
 
 // awaitGroupTerm waits until the Raft term of the group stream, which each failover of the coordinator raises,

@@ -1,21 +1,19 @@
 package cluster
 
 import (
-	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
-// TestConnectionLimitWithOldAndFrozenNodes checks that the upgraded nodes share a limit without
-// asking a node of the previous build, and that a frozen node does not block logins.
-func TestConnectionLimitWithOldAndFrozenNodes(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
-	nodes := prepareCluster(t, 3, "")
-	nodes[2].UseBinary(harness.Released(t, harness.Release2))
-	launchCluster(t, nodes)
+// TestConnectionLimitWithFrozenNode checks that the nodes share a limit, and that a frozen node does not block logins.
+func TestConnectionLimitWithFrozenNode(t *testing.T) {
+	testcluster.Run(t, testConnectionLimitWithFrozenNode)
+}
+
+func testConnectionLimitWithFrozenNode(t *testing.T) {
+	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
 	nodes[0].put("vhost-limits/%2f/max-connections", `{"value":1}`)
 	nodes[1].open()
@@ -30,7 +28,4 @@ func TestConnectionLimitWithOldAndFrozenNodes(t *testing.T) {
 	nodes[1].Freeze()
 	defer nodes[1].Thaw()
 	eventually(t, "the connection on the frozen node no longer counts", admits)
-	if output := nodes[2].Output(); strings.Contains(output, "a frame of another node cannot be read") {
-		t.Error("the old node has received a frame that it does not know:", output)
-	}
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
-// TestUpgradeOfQueuesWithMarkedIDs covers a bug of the previous build, which could move its id
+// TestUpgradeOfQueuesWithMarkedIDs covers a bug of an earlier build, which could move its id
 // counter above 2^55 and then lost the logs of newer replicated queues at each startup. This
 // version must read those logs, and its own queues must survive a restart too.
 func TestUpgradeOfQueuesWithMarkedIDs(t *testing.T) {

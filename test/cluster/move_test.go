@@ -13,7 +13,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -289,19 +288,6 @@ func testMoveRefusals(t *testing.T) {
 	}
 	target.Start()
 	consumeRange(target, "work", 10)
-}
-
-func TestMoveRefusedDuringUpgrade(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
-	nodes := prepareCluster(t, 2, "")
-	nodes[1].UseBinary(harness.Released(t, harness.Release2))
-	launchCluster(t, nodes)
-	for i, n := range nodes {
-		queue := fmt.Sprint("work", i)
-		n.declareFilled(queue, nil, 1)
-		output, _ := nodes[0].tool("queues", "move "+queue+" "+nodes[1-i].name(1-i))
-		expectText(t, output, "finish the rolling upgrade")
-	}
 }
 
 // TestDrainMovesQueues empties a node with drain, and then checks the moved queues across a crash

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -10,7 +9,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -209,38 +207,6 @@ func TestMQTTWillsWaitDuringAnAlarm(t *testing.T) {
 		}
 		nodes[0].expectWills(10*time.Second, "dropped", "gone")
 	})
-}
-
-// While a node of the release runs, wills stay in memory and persistent sessions are granted QoS 1.
-func TestMQTTWillsAreStoredAfterUpgrade(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
-	nodes := prepareCluster(t, 3, fixedLeaders+sessionConfig)
-	nodes[0].UseBinary(harness.Released(t, harness.Release3))
-	launchCluster(t, nodes)
-	awaitVoters(t, nodes)
-	watcher := nodes[1].connectMQTT5(persistentConnect("watcher", 600))
-	if qos := watcher.Subscribe("status/+", 2); qos != 1 {
-		t.Errorf("a mixed cluster has granted QoS %d", qos)
-	}
-	for i, n := range nodes[:2] { // each version takes over from the other
-		id := fmt.Sprint("moved", i)
-		old := n.connectMQTT5(withWill(cleanConnect(id), 0))
-		nodes[1-i].connectMQTT5(cleanConnect(id))
-		old.ExpectDisconnect(codeSessionTakenOver)
-		expectPayloads(t, watcher, id)
-	}
-	nodes[2].connectMQTT5(withWill(cleanConnect("early"), 0))
-
-	nodes[0].Stop()
-	nodes[0].UseBinary("")
-	nodes[0].Start()
-	nodes[1].awaitVoterCount(willQueue, 3)
-	time.Sleep(3 * time.Second) // no interface shows the will of a connected client
-	nodes[2].Kill()
-	expectPayloads(t, watcher, "early")
-	if qos := nodes[1].resumeSession("watcher", 600).Subscribe("status/+", 2); qos != 2 {
-		t.Errorf("the upgraded cluster has granted QoS %d", qos)
-	}
 }
 
 func TestMQTTWillWaitsForAQueueThatIsDown(t *testing.T) {

@@ -39,14 +39,14 @@ type production struct {
 	loads    []*load
 }
 
-// TestProductionProcedures sets up three nodes of the last release by the production checklist, and
+// TestProductionProcedures sets up three nodes of the latest release by the production checklist, and
 // upgrades them by the manual's rolling upgrade while clients publish and consume through HAProxy. It
 // then runs the checklist's checks and kills a node. No confirmed message may be lost.
 func TestProductionProcedures(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, "")
 	p := &production{t: t, nodes: nodes, dir: t.TempDir(), balancer: prepareStandalone(t, testcluster.Reserve(t, 1), 0),
-		release: harness.Released(t, harness.Release2)}
+		release: harness.Released(t, harness.LatestRelease)}
 	p.writeCertificate()
 	p.writeFile(filepath.Join(p.dir, "cluster.secret"), "a long random string\n")
 	for i, n := range nodes {

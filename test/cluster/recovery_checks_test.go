@@ -107,7 +107,7 @@ func (f *faultRun) awaitRecovery() {
 		for _, l := range f.loads {
 			f.await("the replicas of "+l.queue+" agree", func() error { return f.checkReplicas(l.queue, l.replicas) })
 		}
-		if len(f.binary) == 0 { // a released node has no state queues
+		if len(f.binary) == 0 { // the oldest release has no state queues
 			f.await("the state queues are replicated", f.checkStateQueues)
 		}
 	}

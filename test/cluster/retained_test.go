@@ -10,7 +10,6 @@ import (
 
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testsize"
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -315,42 +314,4 @@ func testDeposedLeaderServesNoStaleRetainedMessage(t *testing.T) {
 		return err == nil
 	})
 	expectText(t, string(body), `"payload":"new"`)
-}
-
-// TestMQTTNeedsAllNodesUpgraded upgrades a cluster of the release. Afterwards, the release cannot join.
-func TestMQTTNeedsAllNodesUpgraded(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
-	nodes := prepareCluster(t, 3, "")
-	release := harness.Released(t, harness.Release2)
-	for _, n := range nodes {
-		n.UseBinary(release)
-	}
-	launchCluster(t, nodes)
-	for i, n := range nodes {
-		if i > 0 {
-			if c := nodes[0].tryMQTT5(mqtttest.Packet{CleanStart: true}); c.Connack.Code == 0 {
-				t.Fatal("MQTT is accepted in a mixed cluster")
-			}
-			nodes[0].awaitLogLine("MQTT needs all cluster nodes to run a version", nodes[2].name(2))
-		}
-		n.Stop()
-		n.UseBinary("")
-		n.appendConfig(retainedConfig)
-		n.Start()
-	}
-	eventually(t, "MQTT is accepted", func() bool {
-		return nodes[0].tryMQTT5(mqtttest.Packet{CleanStart: true}).Connack.Code == 0
-	})
-	nodes[0].cleanMQTT5().Publish(retainedPublish("a", "1"))
-	nodes[2].expectRetained("a=1")
-
-	nodes[2].Stop()
-	nodes[2].UseBinary(release)
-	nodes[2].Configure(clusterConfig(nodes[0].Number, 2, 3, "secret"))
-	nodes[2].removeData("")
-	nodes[2].Launch()
-	eventually(t, "the release is told why it cannot join", func() bool {
-		return strings.Contains(nodes[2].Output(), "the cluster uses MQTT")
-	})
-	nodes[2].Kill()
 }

@@ -16,58 +16,58 @@ import (
 // parkedCount is how many messages stay in each parked queue from before the upgrade until the test ends.
 const parkedCount = 200
 
-// TestRollingUpgrade replaces the nodes of a released cluster one at a time under all workloads. In each mixed
-// state, old and new nodes change definitions and restart. After the upgrade all nodes restart, one node is restored
-// from a backup that the release took, and the messages that the release stored are read back.
+// TestRollingUpgrade replaces the nodes of the latest release one at a time under load. In each mixed state, old and
+// new nodes change definitions, restart, and extend data sets that were declared before and during the upgrade.
 func TestRollingUpgrade(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
-	t.Run(harness.Release2, upgradeRelease2)
-	for _, commit := range harness.Releases[slices.Index(harness.Releases, harness.Release3):] {
-		t.Run(commit, func(t *testing.T) { upgradeAllProtocols(t, commit) })
-	}
-}
-
-// upgradeRelease2 runs the AMQP 0-9-1 workloads. AMQP 1.0 must be refused until the last node is upgraded.
-func upgradeRelease2(t *testing.T) {
-	t.Parallel()
-	nodes := prepareCluster(t, 3, "")
-	f := launchRelease(t, nodes, harness.Release2)
-	// The release has known faults that this test must not provoke while old nodes run. It drops publishes to a
-	// queue that its host has not opened yet, and to exclusive queues of unreachable nodes. It drops direct replies
-	// when a link is busy.
-	f.locator, f.probes = "client-local", []probe{probeNewQueues}
-	f.begin(allWorkloads())
-	f.upgradeNodes([]probe{probeExclusive, probeReplies, probeNewQueues}, func(upgraded, _ *node) {
-		upgraded.expectAMQP10Refused(t, f.nameOf(nodes[len(nodes)-1]))
+	f, released := loadRelease(t, harness.LatestRelease)
+	nodes, sets := f.nodes, []*olddata.Set{released}
+	f.upgrade(func() {
+		f.upgradeNode(nodes[0], (*node).Stop)
+		sets = append(sets, olddata.WriteSample(t, nodes[0].listeners(), "through-new"),
+			olddata.WriteSample(t, nodes[1].listeners(), "through-old"))
+		f.useMixedCluster(nodes[0], nodes[1], sets)
+		f.upgradeNode(nodes[1], (*node).Kill)
+		f.useMixedCluster(nodes[1], nodes[2], sets)
+		f.upgradeNode(nodes[2], (*node).Stop)
 	})
+	for _, data := range sets {
+		data.Verify(t, nodes[2].listeners())
+	}
 }
 
-// upgradeAllProtocols runs the workloads of all protocols and features. The release also writes the data set of package
-// olddata, which both versions extend in each mixed state. With -short, only a sample of the workloads runs.
-func upgradeAllProtocols(t *testing.T, commit string) {
-	t.Parallel()
-	nodes := prepareCluster(t, 3, fixedLeaders+messagingConfig+"enabled_plugins = "+olddata.Plugins+
-		"\nstream.listeners.tcp.default = 0.0.0.0:5552\n")
-	seeds := listenForKafka(nodes...)
-	listeners := func(n *node) olddata.Node {
-		host := n.ClientIP()
-		return olddata.Node{AMQP: n.Address(), HTTP: n.API(), Stream: n.streamAddress(), Kafka: host + ":9092",
-			MQTT: host + ":1883", STOMP: host + ":61613", Clustered: true}
+// configureAllProtocols opens the listeners that package olddata needs from the next start on. It returns Kafka's.
+func configureAllProtocols(nodes []*node) (seeds []string) {
+	for _, n := range nodes {
+		n.appendConfig(messagingConfig + "enabled_plugins = " + olddata.Plugins +
+			"\nstream.listeners.tcp.default = 0.0.0.0:5552\n")
 	}
+	return listenForKafka(nodes...)
+}
+
+func (n *node) listeners() olddata.Node {
+	host := n.ClientIP()
+	return olddata.Node{AMQP: n.Address(), HTTP: n.API(), Stream: n.streamAddress(), Kafka: host + ":9092",
+		MQTT: host + ":1883", STOMP: host + ":61613", Clustered: true}
+}
+
+// loadRelease starts a cluster of a release, which writes the data set of package olddata and then runs the workloads
+// of all protocols and features. With -short, only a sample of the workloads runs.
+func loadRelease(t *testing.T, commit string) (*faultRun, *olddata.Set) {
+	nodes := prepareCluster(t, 3, fixedLeaders)
+	seeds := configureAllProtocols(nodes)
 	f := launchRelease(t, nodes, commit)
 	f.rate /= 3 // with this many workloads, the usual rate starves the nodes on a busy machine
 	f.await("all nodes vote", f.checkNodes)
-	data := olddata.Write(t, listeners(nodes[0])) // not on the node that is restored, which loses its later messages
-	f.sampleWorkloads(fault{needs: []string{redeclaredQueue}}, testsize.Pick(1, *faultsShare, *faultsShare))
+	// Not on the node that is restored, which may lose its later messages.
+	data := olddata.Write(t, nodes[0].listeners(), commit)
+	f.sampleWorkloads(fault{needs: []string{redeclaredQueue, "load.classic0"}},
+		testsize.Pick(1, *faultsShare, *faultsShare))
 	f.begin(f.chosenWorkloads())
 	f.beginRetained()
 	f.beginStreams(f.chosenStreams())
 	f.beginKafka(seeds)
-	f.upgradeNodes(f.probes, func(upgraded, old *node) {
-		data.Extend(t, listeners(upgraded))
-		data.Extend(t, listeners(old))
-	})
-	data.Verify(t, listeners(nodes[2]))
+	return f, data
 }
 
 // launchRelease starts prepared nodes with the binary of a release.
@@ -83,31 +83,17 @@ func launchRelease(t *testing.T, nodes []*node, commit string) *faultRun {
 	return f
 }
 
-// upgradeNodes runs the steps of TestRollingUpgrade, and calls mixed in each mixed state. allProbes replace f.probes
-// except in the steps that restart a node while the release is still in use.
-func (f *faultRun) upgradeNodes(allProbes []probe, mixed func(upgraded, old *node)) {
+// upgrade leaves a backlog in queues of each type, and calls replaceNodes. Afterwards all nodes restart, the last one
+// is restored from a backup that the release took, and the backlog is read back.
+func (f *faultRun) upgrade(replaceNodes func()) {
 	t, nodes := f.t, f.nodes
 	parked := f.park()
 	backup := f.backUp(nodes[2])
-	for i, end := range []func(*node){(*node).Stop, (*node).Kill, (*node).Stop} {
-		f.step(fault{name: fmt.Sprint("upgrade-n", i), do: func(f *faultRun) {
-			end(nodes[i])
-			f.awaitAvailable(nodes[i])
-			nodes[i].UseBinary("")
-			delete(f.binary, nodes[i])
-			nodes[i].Start()
-		}})
-		if i < len(nodes)-1 {
-			f.useMixedCluster(nodes[i], nodes[i+1], allProbes)
-			mixed(nodes[i], nodes[i+1])
-		}
-	}
-
+	replaceNodes()
+	awaitClusterVersion(t, nodes)
 	for i, queue := range parked[:3] { // one of each type
 		nodes[i].peekOverAMQP10(queue)
 	}
-
-	f.locator, f.probes = "random", allProbes
 	f.step(fault{name: "kill-all", do: func(f *faultRun) { f.killAndStart(nodes...) }})
 	f.step(fault{name: "restore-old-backup", do: func(f *faultRun) {
 		f.expectRestore(nodes[2], backup.began)
@@ -141,11 +127,21 @@ func (f *faultRun) park() (queues []string) {
 	return queues
 }
 
-// useMixedCluster changes definitions through an upgraded and an old node, and then restarts both. The restarts
-// make each version read back what the other version replicated to it.
-func (f *faultRun) useMixedCluster(upgraded, old *node, allProbes []probe) {
-	restartProbes := f.probes
-	f.probes = allProbes
+// upgradeNode ends a node of the release, and starts it with the current version.
+func (f *faultRun) upgradeNode(n *node, end func(*node)) {
+	f.step(fault{name: fmt.Sprint("upgrade-n", slices.Index(f.nodes, n)), do: func(f *faultRun) {
+		end(n)
+		f.awaitAvailable(n)
+		expectOldClusterVersion(f.t, "before the last node was upgraded", f.nodes)
+		n.UseBinary("")
+		delete(f.binary, n)
+		n.Start()
+	}})
+}
+
+// useMixedCluster changes definitions through an upgraded and an old node, restarts both, and extends the data sets
+// through both. The restarts make each version read back what the other version replicated to it.
+func (f *faultRun) useMixedCluster(upgraded, old *node, sets []*olddata.Set) {
 	f.step(fault{name: "mixed-definitions", do: func(f *faultRun) {
 		for _, n := range []*node{upgraded, old} {
 			limit := 1e6 + 10*f.steps + slices.Index(f.nodes, n)
@@ -156,7 +152,6 @@ func (f *faultRun) useMixedCluster(upgraded, old *node, allProbes []probe) {
 		f.deletionOutput = redeclaredQueue
 		awaitSameDefinitions(f.t, f.nodes)
 	}})
-	f.probes = restartProbes
 	f.step(fault{name: "mixed-restarts", do: func(f *faultRun) {
 		for _, n := range []*node{old, upgraded} {
 			n.Kill()
@@ -164,4 +159,8 @@ func (f *faultRun) useMixedCluster(upgraded, old *node, allProbes []probe) {
 			n.Start()
 		}
 	}})
+	for _, data := range sets {
+		data.Extend(f.t, upgraded.listeners())
+		data.Extend(f.t, old.listeners())
+	}
 }

@@ -12,7 +12,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -270,36 +269,4 @@ func TestScheduleSurvivesTheLossOfItsTable(t *testing.T) {
 		nodes[2].forgetThrough(nodes[0])
 		nodes[0].expectEverySecond("q")
 	})
-}
-
-func TestSchedulesAfterRollingUpgrade(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
-	nodes := prepareCluster(t, 3, fixedLeaders+stampPublishes)
-	nodes[0].UseBinary(harness.Released(t, harness.Release3))
-	launchCluster(t, nodes)
-	awaitVoters(t, nodes)
-	nodes[1].open().Declare("q", true, quorumType)
-	importThrough := func(n *node, name string) error {
-		_, err := n.Request("POST", ":15672/api/definitions",
-			fmt.Sprintf(`{"parameters":[{"component":"schedule","vhost":"/","name":%q,"value":%s}]}`, name, everySecond("q", "")))
-		return err
-	}
-	_, err := nodes[1].Request("PUT", ":15672/api/parameters/schedule/%2f/q", `{"value":`+everySecond("q", "")+`}`)
-	for _, err := range []error{err, importThrough(nodes[1], "q")} {
-		expectText(t, fmt.Sprint(err), "400", "upgrade and start "+nodes[0].name(0))
-	}
-	for _, n := range nodes[:2] { // the release stores any parameter, and a newer node must then accept the same file
-		if err := importThrough(n, "q"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	nodes[0].Stop()
-	nodes[0].UseBinary("")
-	nodes[0].Start()
-	nodes[0].awaitResponse(schedulesPath+"q", `"state":"invalid"`, "set it again")
-	eventuallySucceeds(t, func() error { // node 0 must have connected to both others
-		_, err := nodes[0].Request("PUT", ":15672/api/parameters/schedule/%2f/q", `{"value":`+everySecond("q", "")+`}`)
-		return err
-	})
-	nodes[2].expectEverySecond("q")
 }

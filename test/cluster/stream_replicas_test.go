@@ -10,7 +10,6 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -259,44 +258,6 @@ func testStreamsThroughMaintenance(t *testing.T) {
 		nodes[1].readFromFirstOffset(stream).readTo(110)
 	}
 	nodes[1].readFromFirstOffset("single").readTo(100)
-}
-
-// TestStreamReplicasNeedUpgradedNodes checks that add_replica waits for the end of a rolling upgrade,
-// and that the previous build cannot return afterwards.
-func TestStreamReplicasNeedUpgradedNodes(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
-	released, nodes := harness.Released(t, harness.Release2), prepareCluster(t, 3, "")
-	old, names := nodes[2], allNames(nodes)
-	old.UseBinary(released)
-	launchCluster(t, nodes)
-	awaitVoters(t, nodes)
-	old.declareFilled("events", streamWithReplicas(3), 200)
-	if output, err := nodes[0].tool("streams", "add_replica events "+names[0]); err == nil ||
-		!strings.Contains(output, "finish the rolling upgrade first") {
-		t.Fatalf("add_replica in a mixed cluster: %v: %s", err, output)
-	}
-
-	old.Stop()
-	old.UseBinary(harness.Command(t).Path)
-	old.Start()
-	for _, name := range names[:2] {
-		eventually(t, "add_replica succeeds", func() bool {
-			_, err := nodes[0].tool("streams", "add_replica events "+name)
-			return err == nil
-		})
-	}
-	nodes[0].awaitStreamReplicas("events", 200, names...)
-	old.Kill()
-	nodes[1].readFromFirstOffset("events").readTo(200)
-
-	old.forgetThrough(nodes[0])
-	old.removeData("")
-	old.UseBinary(released)
-	old.Launch()
-	eventually(t, "the old node is told why it is refused", func() bool {
-		return strings.Contains(old.Output(), "the cluster replicates streams")
-	})
-	old.Kill()
 }
 
 // TestStreamsRebalanceAutomatically checks that the cluster hands over the leaders of streams in use.

@@ -3,12 +3,10 @@ package cluster
 import (
 	"encoding/json"
 	"fmt"
-	"slices"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -89,35 +87,4 @@ func (n *node) readStream(name string, prefetch int) <-chan amqp.Delivery {
 		n.t.Fatal(err)
 	}
 	return deliveries
-}
-
-// TestSuperStreamsDuringUpgrade checks that a node of the previous build can host a partition, and
-// that the stream routes respond although that node does not have them.
-func TestSuperStreamsDuringUpgrade(t *testing.T) {
-	testcluster.NeedProcesses(t, "a released binary")
-	nodes := prepareCluster(t, 2, "")
-	nodes[1].UseBinary(harness.Released(t, harness.Release2))
-	launchCluster(t, nodes)
-	nodes[0].put("stream/super-streams/%2F/orders", `{"partitions":2}`)
-	if leaders := nodes[0].awaitPartitions("orders", 1); len(leaders) != 2 {
-		t.Errorf("the partitions are not spread: %v", leaders)
-	}
-	for _, partition := range []string{"orders-0", "orders-1"} {
-		nodes[0].open().Publish(partition, amqp.Persistent, slices.Repeat([]string{"order"}, 3)...)
-		for _, n := range nodes {
-			client.Take(t, n.readStream(partition, 1), 1)
-		}
-	}
-	for _, n := range nodes {
-		n.awaitResponse(":15672/api/queues?columns=name,messages,consumers",
-			`[{"name":"orders-0","messages":3,"consumers":2},{"name":"orders-1","messages":3,"consumers":2}]`)
-		n.awaitResponse(":15672/api/overview?columns=object_totals.consumers", `"consumers":4`)
-	}
-	for _, list := range []string{"connections", "publishers", "consumers/%2F/orders-0"} {
-		nodes[0].awaitResponse(":15672/api/stream/"+list, "[]")
-	}
-	if _, err := nodes[0].Request("DELETE", superStreams+"/orders", ""); err != nil {
-		t.Fatal(err)
-	}
-	nodes[1].awaitResponse(":15672/api/queues", "[]")
 }

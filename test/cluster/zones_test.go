@@ -381,30 +381,20 @@ func testRecoverFromZoneLoss(t *testing.T) {
 	lost[0].declareFilled("new", quorumType, 1)
 }
 
-// TestZonesAfterRollingUpgrade gives each node its zone with its upgrade. A release could not read the stored tags.
-func TestZonesAfterRollingUpgrade(t *testing.T) {
+// TestZonesAfterUpgrade gives each node its zone with the upgrade from a release that has no zones.
+func TestZonesAfterUpgrade(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	c := zonedCluster{t, prepareCluster(t, 4, ""), "aabc"}
-	for _, n := range c.nodes {
-		n.UseBinary(harness.Released(t, harness.Release3))
-	}
+	useRelease(t, harness.Release3, c.nodes...)
 	launchCluster(t, c.nodes[:3])
 	c.awaitVoterZones("aab")
 	first := c.nodes[0]
 	first.declareFilled("work", amqp.Table{"x-queue-type": "quorum", "x-member-placement-tag": 7}, 5)
 	c.nodes[3].Start()
 	for i, n := range c.nodes {
-		if i == 3 {
-			body, _ := first.Request(http.MethodPut, ":15672/api/policies/%2f/p",
-				`{"pattern":"p","definition":{"member-placement-tag":"az"}}`)
-			expectText(t, string(body), "needs all cluster nodes to run", n.name(i))
-			first.expectQueuesCommand(zoneCheck+"a --tag az", 64)
-		}
-		n.Stop()
-		n.UseBinary("")
 		n.appendConfig(byZone + quickRepair + "node_tags.az = " + c.letters[i:i+1] + "\n")
-		n.Start()
 	}
+	upgradeWithFullStop(c.nodes)
 	c.awaitLayout("the queue is spread", isSpread)
 	c.awaitVoterZones("abc")
 	c.kill('a')

@@ -69,7 +69,7 @@ func TestUpgradeAllFeatures(t *testing.T) {
 				o := harness.Options{Binary: harness.Released(t, release), Arguments: arguments}
 				b := harness.StartWith(t, o)
 				n.AMQP = b.Address()
-				data := olddata.Write(t, n)
+				data := olddata.Write(t, n, release)
 				b = handOver(t, b, handover, o)
 				n.AMQP = b.Address()
 				for _, end := range []func(){b.Kill, b.Stop} {

@@ -9,15 +9,19 @@ import (
 	"testing"
 )
 
-// The released commits, whose data, cluster protocol and Go API every later version must support.
+// The released commits, whose data and Go API every later version must support.
 const (
 	Release1 = "91e9dbe"  // data format 1; standalone nodes only
 	Release2 = "bb65c89"  // data format 2; inter-node protocol 1
 	Release3 = "9b2fe6a0" // data format 7; inter-node protocol 6
+	Release4 = "5a9d9d8b" // data format 8; inter-node protocol 7
+
+	// LatestRelease is the only one whose nodes can share a cluster with the current version.
+	LatestRelease = Release4
 )
 
 // Releases lists the released commits, oldest first.
-var Releases = []string{Release1, Release2, Release3}
+var Releases = []string{Release1, Release2, Release3, Release4}
 
 // Released is like BuildReleased, and fails the test on an error.
 func Released(t testing.TB, commit string) string {

@@ -19,6 +19,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
@@ -35,7 +36,8 @@ type Node struct {
 // Set remembers what has been written.
 type Set struct {
 	features []feature
-	rounds   int // completed calls of Extend
+	prefix   string // of the names of its queues, exchanges and topics
+	rounds   int    // completed calls of Extend
 }
 
 // feature is one part of the data set. What add writes must be durable when it returns.
@@ -44,13 +46,32 @@ type feature struct {
 	create, add, verify func(s *session)
 }
 
-// Write creates the data set with a first round of messages. Its unreplicated queues are on n.
-func Write(t *testing.T, n Node) *Set {
+// Write creates the data set with a first round of messages. n runs the release, and gets the unreplicated queues.
+func Write(t *testing.T, n Node, release string) *Set {
 	t.Helper()
-	d := &Set{features: slices.Concat(protocolFeatures(), exchangeFeatures(), queueFeatures())}
+	d := &Set{prefix: "old", features: slices.Concat(protocolFeatures(), exchangeFeatures(), queueFeatures())}
 	if n.Clustered { // a standalone node keeps recent history only in memory
 		d.features = append(d.features, recentHistoryExchange())
 	}
+	if release != harness.Release3 {
+		d.features = append(d.features, format8Features()...)
+	}
+	return d.create(t, n)
+}
+
+// WriteSample is like Write for a smaller set: plain classic queues, work settings as arguments and as policies, links,
+// compaction, Kafka transactions and a schedule. Sets with different prefixes can share a cluster.
+func WriteSample(t *testing.T, n Node, prefix string) *Set {
+	t.Helper()
+	classic, mirrored, quorum := queueKind("classic"), queueKind("mirrored"), queueKind("quorum")
+	d := &Set{prefix: prefix, features: append(format8Features(), shovel(), federatedQueue(), federatedExchange(),
+		classic.amqp091(), classic.orderedGroups(), mirrored.fairGroups(), mirrored.rateLimit(), quorum.retry(),
+		quorum.scheduled())}
+	return d.create(t, n)
+}
+
+func (d *Set) create(t *testing.T, n Node) *Set {
+	t.Helper()
 	d.each(t, n, "create", func(f feature, s *session) { f.create(s) })
 	d.Extend(t, n)
 	return d
@@ -75,10 +96,10 @@ func (d *Set) each(t *testing.T, n Node, phase string, run func(feature, *sessio
 	t.Helper()
 	for _, f := range d.features {
 		ran := false
-		t.Run(phase+"-"+f.name, func(t *testing.T) {
+		t.Run(phase+"-"+d.prefix+"."+f.name, func(t *testing.T) {
 			ran = true
 			c := client.Open(t, "amqp://guest:guest@"+n.AMQP)
-			run(f, &session{Channel: c, t: t, node: n, name: "old." + f.name, round: d.rounds})
+			run(f, &session{Channel: c, t: t, node: n, name: d.prefix + "." + f.name, round: d.rounds})
 		})
 		if !ran {
 			t.Fatalf("the phases depend on each other; select all of them with -run %s", t.Name())

@@ -134,9 +134,9 @@ func (s *session) kafka(options ...kgo.Opt) *kgo.Client {
 	return c
 }
 
-func (s *session) createTopic(partitions int32) {
+func (s *session) createTopic(partitions int32, configs map[string]*string) {
 	s.t.Helper()
-	_, err := kadm.NewClient(s.kafka()).CreateTopic(s.context(), partitions, -1, nil, s.name)
+	_, err := kadm.NewClient(s.kafka()).CreateTopic(s.context(), partitions, -1, configs, s.name)
 	s.must(err)
 }
 
@@ -182,7 +182,7 @@ func (s *session) produce(c *kgo.Client, batch []byte) (offset int64) {
 func kafkaProducer() feature {
 	var id int64
 	return feature{"kafka-producer", func(s *session) {
-		s.createTopic(1)
+		s.createTopic(1, nil)
 		response, err := kmsg.NewPtrInitProducerIDRequest().RequestWith(s.context(), s.kafka())
 		s.must(err)
 		s.must(kerr.ErrorForCode(response.ErrorCode))
@@ -202,7 +202,7 @@ func kafkaGroup() feature {
 		offsets.Add(kadm.Offset{Topic: s.name, Partition: 1, At: int64(offset), LeaderEpoch: -1, Metadata: "note"})
 		s.must(kadm.NewClient(c).CommitAllOffsets(s.context(), s.name, offsets))
 	}
-	return feature{"kafka-group", func(s *session) { s.createTopic(2) }, func(s *session) {
+	return feature{"kafka-group", func(s *session) { s.createTopic(2, nil) }, func(s *session) {
 		c := s.kafka()
 		if s.round > 0 {
 			offsets, err := kadm.NewClient(c).FetchOffsets(s.context(), s.name)
