@@ -44,9 +44,10 @@ func (l *Log) cleanLoop() {
 		case <-l.work.stop:
 			return
 		}
-		l.preallocate()
-		for l.ownerReady.Load() && !l.frozen.Load() && l.cleanerHolds.Load() == 0 && l.reclaim() {
+		for again := true; again; {
 			l.preallocate()
+			l.recordSuccessors()
+			again = l.ownerReady.Load() && !l.frozen.Load() && l.cleanerHolds.Load() == 0 && l.reclaim()
 		}
 	}
 }
@@ -194,6 +195,9 @@ func (l *Log) waitSynced() bool {
 func (l *Log) freeSegment(s *segment) bool {
 	l.holes.fillMu.Lock()
 	defer l.holes.fillMu.Unlock()
+	if err := l.recordReclaimed(s); err != nil {
+		return false
+	}
 	l.mu.Lock()
 	if l.pinnedLocked(s) { // a backup started meanwhile; unpin will wake the cleaner
 		l.mu.Unlock()

@@ -428,6 +428,10 @@ func (c *committer) sync(end uint64) error {
 	l.mu.Lock()
 	l.awaitHoldLocked()
 	l.durable.Store(end)
+	if n := segmentOf(c.prevEnd); n > l.newestSynced {
+		l.newestSynced = n
+		l.wakeCleaner() // see recordSuccessors
+	}
 	l.backlog.Add(-c.unsynced)
 	c.unsynced, c.mustRewrite = 0, false
 	c.notified = c.notified[:0]

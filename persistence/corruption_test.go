@@ -247,7 +247,7 @@ func TestCorruptSegments(t *testing.T) {
 		{"sealed segment missing", func(m *MemoryFS) { delete(m.names, names[2]) }, "missing", 450},
 		{"header of a sealed segment", func(m *MemoryFS) { flipBit(t, m, names[1], 3) }, "header", 450},
 		{"version of a segment", func(m *MemoryFS) {
-			b := newSegmentHeader(2, 9)
+			b := newSegmentHeader(2, 9, 1)
 			b[8] = 2
 			sum := checksum(b[:32])
 			b[32], b[33], b[34], b[35] = byte(sum), byte(sum>>8), byte(sum>>16), byte(sum>>24)

@@ -141,9 +141,9 @@ func readShutdownMarker(fsys FS) (end uint64, ok bool, err error) {
 	return binary.LittleEndian.Uint64(b[8:]), true, nil
 }
 
-// removeShutdownMarker durably removes the marker. It must be called before the first append.
-func removeShutdownMarker(fsys FS) error {
-	err := fsys.Remove(markerName)
+// removeMarker durably removes a file from the log directory, if it exists.
+func removeMarker(fsys FS, name string) error {
+	err := fsys.Remove(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -100,6 +100,7 @@
 //	read.go          reading messages from disk
 //	clean.go         the cleaner; orphans.go keeps the records of unknown groups
 //	open.go          Open; recover.go and scan.go recover the log
+//	bounds.go        detecting that the oldest or newest segments are missing
 //	close.go         Close
 //	dir.go           the data directory; inspect.go checks it offline
 //	stream*.go       Streams

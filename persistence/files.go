@@ -32,6 +32,7 @@ type fileManager struct {
 	fs     FS
 	prepMu iolock.Mutex  // held while a file is prepared or recycled, including I/O; taken before mu
 	pool   sparePool     // guarded by prepMu
+	oldest uint64        // the bound for new segments (see bounds.go); guarded by prepMu
 	freed  chan struct{} // signalled after a file is recycled
 
 	lastSpareBytes atomic.Int64 // the size of pool when prepMu was last released

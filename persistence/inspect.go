@@ -96,6 +96,10 @@ func inspectLog(fsys FS) error {
 		if !r.checkChain(s) {
 			return &CorruptionError{File: segmentName(n), Reason: "records are missing between the previous segment and this segment"}
 		}
+		r.bounds.add(s)
+	}
+	if err := r.checkBounds(); err != nil {
+		return err
 	}
 	if hasMarker && marker != r.end {
 		return &CorruptionError{File: markerName, Reason: "the log does not end at the position recorded at the last clean shutdown"}

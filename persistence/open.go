@@ -68,8 +68,10 @@ func (l *Log) start(end uint64, hasMarker bool) error {
 	if len(l.segs.all) > 0 {
 		last := l.segs.active()
 		s.number, s.size = last.number+1, l.nextSegmentSize(last.size/2)
+		l.newestSynced = last.number
 	}
 	l.segs.push(s)
+	l.files.oldest = l.segs.first
 	l.end = position(s.number, segHeaderSize)
 	l.batchStart = l.end
 	l.durable.Store(l.end)
@@ -81,7 +83,7 @@ func (l *Log) start(end uint64, hasMarker bool) error {
 	if hasMarker && s.number == 1 {
 		_ = l.ensureFile(s) // on error the committer tries again
 	}
-	if err := removeShutdownMarker(l.opts.FS); err != nil {
+	if err := removeMarker(l.opts.FS, markerName); err != nil {
 		return err
 	}
 	if streams := l.opts.Sideload.Streams; streams != nil {

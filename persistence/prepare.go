@@ -87,7 +87,7 @@ func (l *Log) ensureFile(s *segment) error {
 	if err != nil {
 		return err
 	}
-	if _, err = sp.file.WriteAt(newSegmentHeader(s.number, s.salt), 0); err == nil {
+	if _, err = sp.file.WriteAt(newSegmentHeader(s.number, s.salt, f.oldest), 0); err == nil {
 		err = sp.file.Datasync()
 	}
 	if err == nil {

@@ -19,6 +19,7 @@ type recovery struct {
 	// there is no earlier batch or because salvage accepted a gap.
 	skipChainCheck bool
 	scanned        []*recoveredSegment // segments that repair must seal
+	bounds         foundBounds
 }
 
 func (r *recovery) run() error {
@@ -42,6 +43,9 @@ func (r *recovery) run() error {
 		if err := r.recoverSegment(n); err != nil {
 			return err
 		}
+	}
+	if err := r.checkBounds(); err != nil {
+		return err
 	}
 	if hasMarker && marker != r.end {
 		err := r.salvage(&CorruptionError{File: markerName, Reason: fmt.Sprintf(
@@ -142,6 +146,7 @@ func (r *recovery) addSegment(s *recoveredSegment) error {
 		}
 	}
 	r.last = s
+	r.bounds.add(s)
 	if !s.sealed {
 		r.scanned = append(r.scanned, s)
 	}
@@ -243,6 +248,7 @@ type recoveredSegment struct {
 	footerBuf  []byte // the footer, as read or rebuilt
 	entryCount uint32 // number of entries in footerBuf
 	prevSegEnd uint64 // end of the last batch before this segment
+	oldest     uint64 // that bound of the header
 	flags      uint32 // trailer flags
 	hasBatches bool   // the segment holds at least one batch
 }
@@ -276,7 +282,7 @@ func (r *recovery) readSegment(s *recoveredSegment) error {
 	if reason != "" {
 		return &CorruptionError{File: segmentName(s.number), Reason: reason}
 	}
-	s.salt = salt
+	s.salt, s.oldest, s.hasSuccessor = salt, parseBound(b[oldestOffset:]), parseBound(b[successorOffset:]) != 0
 	if sealed, err := s.readFooter(); err != nil || sealed {
 		return err
 	}
@@ -444,7 +450,7 @@ func (r *recovery) createPlaceholder(n uint64) error {
 		return err
 	}
 	t := trailer{number: n, salt: n, end: segHeaderSize, flags: trailerSalvaged}
-	b := append(newSegmentHeader(n, n), t.seal(nil)...)
+	b := append(newSegmentHeader(n, n, 0), t.seal(nil)...)
 	if _, err = file.WriteAt(b, 0); err == nil {
 		err = file.Datasync()
 	}

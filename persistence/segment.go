@@ -44,8 +44,8 @@ func parseName(name string) (number uint64, spare, ok bool) {
 	return number, spare, err == nil
 }
 
-// segment is one file of the log. Log.mu guards all fields except file (see segmentFile) and
-// allocated. Once the segment is sealed, only unreadable and live change.
+// segment is one file of the log. Log.mu guards all fields except file (see segmentFile), hasSuccessor
+// and allocated. Once the segment is sealed, only unreadable and live change.
 type segment struct {
 	number      uint64
 	salt        uint64 // random; distinguishes this segment's batches from stale ones in a recycled file
@@ -57,6 +57,8 @@ type segment struct {
 	unreadable  bool   // the cleaner could not read the segment
 	rolledEarly bool   // ended before it was full; see Log.rollEarlyLocked
 	shrinking   bool   // Log.ensureFile is truncating the file, so allocated is too high
+
+	hasSuccessor bool // the header has that bound; after recovery, only the cleaner uses it
 
 	// Counters for the cleaner, in bytes. See liveBytes.
 	used          int64 // size of all store records, including headers
@@ -156,7 +158,7 @@ func (t *segmentTable) sizes() (n sizeTotals) {
 	return n
 }
 
-func newSegmentHeader(number, salt uint64) []byte {
+func newSegmentHeader(number, salt, oldest uint64) []byte {
 	b := make([]byte, segHeaderSize)
 	le := binary.LittleEndian
 	copy(b, headerMagic)
@@ -164,6 +166,7 @@ func newSegmentHeader(number, salt uint64) []byte {
 	le.PutUint64(b[16:], number)
 	le.PutUint64(b[24:], salt)
 	le.PutUint32(b[32:], checksum(b[:32]))
+	copy(b[oldestOffset:], appendBound(nil, oldest))
 	return b
 }
 

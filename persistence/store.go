@@ -1,6 +1,7 @@
 package persistence
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -126,8 +127,12 @@ func (p *Pinned) Copy(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	p.meta = nil
-	for _, e := range p.parts {
-		if err := s.Log.copyTo(b, e); err != nil {
+	for i, e := range p.parts {
+		successor := uint64(0)
+		if i+1 < len(p.parts) {
+			successor = e.seg.number + 1
+		}
+		if err := s.Log.copyTo(b, e, appendBound(appendBound(nil, p.parts[0].seg.number), successor)); err != nil {
 			return err
 		}
 		s.Log.unpin(e.seg.number + 1)
@@ -212,16 +217,17 @@ func (l *Log) unpin(before uint64) {
 // pinnedLocked reports whether a backup still needs s.
 func (l *Log) pinnedLocked(s *segment) bool { return l.pinnedFrom != 0 && s.number >= l.pinnedFrom }
 
-// copyTo copies an extent, which is immutable, to the backup. It places the footer directly after
-// the last batch, as a clean shutdown does.
-func (l *Log) copyTo(b *backupWriter, e extent) error {
+// copyTo copies an extent to the backup. It replaces the bounds, which follow the running log, and places the footer
+// directly after the last batch, as a clean shutdown does.
+func (l *Log) copyTo(b *backupWriter, e extent, bounds []byte) error {
 	file, err := l.files.acquire(e.seg)
 	if err != nil {
 		return fmt.Errorf("open %s: %w", segmentName(e.seg.number), err)
 	}
 	defer l.files.release(e.seg)
 	return b.writeFile(segmentName(e.seg.number), e.end+e.footerSize,
-		io.NewSectionReader(file, 0, e.end), io.NewSectionReader(file, e.footerOffset, e.footerSize))
+		io.NewSectionReader(file, 0, oldestOffset), bytes.NewReader(bounds),
+		io.NewSectionReader(file, boundsEnd, e.end-boundsEnd), io.NewSectionReader(file, e.footerOffset, e.footerSize))
 }
 
 // pin defers the deletion of stream files until release is called.

@@ -163,6 +163,7 @@ var corruptions = []struct { // read-only
 }{
 	{"bits flip in the message store", func(n *node) { n.flipBits("log", 20) }},
 	{"the message store is truncated", func(n *node) { n.truncateNewest("log") }},
+	{"the oldest log segment is deleted", func(n *node) { n.removeData("log/" + filepath.Base(n.dataFiles("log")[0])) }},
 	{"the message store is deleted", func(n *node) { n.removeData("log") }},
 	{"bits flip in the metadata Raft log", func(n *node) { n.flipBits("cluster", 5) }},
 	{"the metadata Raft log is truncated", func(n *node) { n.truncateNewest("cluster") }},
@@ -171,12 +172,12 @@ var corruptions = []struct { // read-only
 }
 
 // dataFiles returns the data files in a subdirectory of the node's data directory, the newest last.
-// It skips spare and quarantined files and the marker of a clean shutdown.
+// It skips spare and quarantined files and the markers of the log.
 func (n *node) dataFiles(subdir string) (names []string) {
 	n.t.Helper()
 	err := filepath.WalkDir(filepath.Join(n.Dir(), subdir), func(name string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() && !strings.Contains(name, "spare") &&
-			!strings.HasSuffix(name, ".bad") && !strings.HasSuffix(name, "clean") {
+			!strings.HasSuffix(name, ".bad") && !strings.HasSuffix(name, "clean") && !strings.HasSuffix(name, "in-use") {
 			names = append(names, name)
 		}
 		return err
@@ -247,7 +248,7 @@ func (n *node) truncateNewest(subdir string) {
 	n.t.Helper()
 	names := n.dataFiles(subdir)
 	name := names[len(names)-1]
-	for i := len(names) - 2; len(n.readUsedBytes(name)) < 100; i-- { // skip files that are only preallocated
+	for i := len(names) - 2; i >= 0 && len(n.readUsedBytes(name)) < 1000; i-- { // skip preallocated files
 		name = names[i]
 	}
 	size := len(n.readUsedBytes(name))

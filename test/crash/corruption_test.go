@@ -119,6 +119,7 @@ func TestCorruption(t *testing.T) {
 		{"segment header", func(t *testing.T, dir string) { flipBit(t, segmentsOf(t, dir)[1], 2) }, []string{".seg", "offset"}},
 		{"sealed segment truncated", truncateSegment, []string{".seg", "offset"}},
 		{"segment missing", func(t *testing.T, dir string) { must(t, os.Remove(segmentsOf(t, dir)[1])) }, []string{"segment"}},
+		{"oldest segment missing", func(t *testing.T, dir string) { must(t, os.Remove(segmentsOf(t, dir)[0])) }, []string{"segment is missing"}},
 		{"metadata missing", func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, "meta.db"))) }, []string{"meta.db"}},
 		{"metadata truncated", func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, "meta.db"), 100)) }, []string{"meta.db"}},
 		{"metadata overwritten", func(t *testing.T, dir string) {
