@@ -69,7 +69,7 @@ func (q *Queue) AttachStore(store *stream.Store) {
 	store.SetLimits(q.settings.StreamLimits())
 	store.Watch(func() { q.opt.Scheduler.SchedulePageIn(q) })
 	if !q.opt.Replicated {
-		store.SetOwner(storeOwner{q})
+		store.SetOwner(storeOwner{q, store})
 	}
 }
 

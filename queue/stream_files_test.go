@@ -3,6 +3,7 @@ package queue
 import (
 	"fmt"
 	"log/slog"
+	"slices"
 	"strconv"
 	"sync"
 	"testing"
@@ -81,10 +82,13 @@ func (f *fixture) corruptChunk(n int) {
 	}
 }
 
+// fileRecords is the number of log records in which a stream keeps the range of its files.
+const fileRecords = 2
+
 func TestStreamFiles(t *testing.T) {
 	f := newFilesFixture(t)
 	f.fill(105)
-	equal(t, f.log.liveRefs(), 5)
+	equal(t, f.log.liveRefs(), 5+fileRecords)
 	f.checkCounts(105, 0)
 	if stats := f.q.Stats(); stats.Ready != 105 || stats.Settled != 0 || stats.Bytes != 1570 {
 		t.Fatalf("%+v", stats)
@@ -112,7 +116,7 @@ func TestCrashBetweenFlushAndCut(t *testing.T) {
 		f.publish("x")
 	}
 	f.log.sync()
-	equal(t, []any{f.flush(), f.log.liveRefs()}, "[<nil> 0]")
+	equal(t, []any{f.flush(), f.log.liveRefs() - fileRecords}, "[<nil> 0]")
 	f.log.crash()
 	f.sched.pageIns = nil
 	f.restartWith(false, "x-queue-type", "stream")
@@ -153,6 +157,52 @@ func TestRetentionDeletesFiles(t *testing.T) {
 		t.Fatal(err)
 	}
 	equal(t, []any{f.flush(), f.fileNames()}, "[<nil> []]")
+}
+
+// TestMissingFileIsReported removes files of a stream whose log has nothing left but its live records.
+func TestMissingFileIsReported(t *testing.T) {
+	for name, pick := range map[string]func(all []string) []string{
+		"none":   func([]string) []string { return nil },
+		"oldest": func(all []string) []string { return all[:1] },
+		"middle": func(all []string) []string { return all[1:2] },
+		"newest": func(all []string) []string { return all[len(all)-1:] },
+		"all":    func(all []string) []string { return all },
+	} {
+		t.Run(name, func(t *testing.T) {
+			args := []any{"x-queue-type", "stream", segmentArgument, int32(400), "x-max-length-bytes", int32(2000)}
+			f := newFilesFixture(t, args[2:]...)
+			f.fill(500)
+			before := f.q.stream.store.Status()
+			for _, file := range pick(f.fileNames()) {
+				equal(t, f.files.Remove("stream/"+file), "<nil>")
+			}
+			f.log.order = slices.DeleteFunc(f.log.order, func(item any) bool {
+				r, isRecord := item.(*memoryRecord)
+				return !isRecord || r.live == 0
+			})
+			f.restartWith(false, args[:4]...)
+			after := f.q.stream.store.Status()
+			equal(t, []any{before.Start > 0, after.Start == before.Start, f.q.stream.end}, "[true true 500]")
+			equal(t, f.q.Stats().Corrupt > 0, name != "none")
+		})
+	}
+}
+
+// TestFilesOutliveUnsyncedStart checks that a crash cannot make a file that retention has deleted look lost.
+func TestFilesOutliveUnsyncedStart(t *testing.T) {
+	args := []any{"x-queue-type", "stream", segmentArgument, int32(400)}
+	f := newFilesFixture(t, args[2:]...)
+	f.fill(200)
+	files := len(f.fileNames())
+	f.log.sync()
+	f.log.manualSync = true
+	f.q.stream.store.Trim(100)
+	equal(t, []any{f.flush(), len(f.fileNames()) - files}, "[<nil> 0]")
+	f.log.sync()
+	equal(t, []any{f.flush(), len(f.fileNames()) < files}, "[<nil> true]")
+	f.log.crash()
+	f.restartWith(false, args...)
+	equal(t, []any{f.q.stream.store.Status().Start, f.q.Stats().Corrupt}, "[100 0]")
 }
 
 // TestSegmentsRollByAge checks that a quiet stream completes its segments, so that max-age can remove them.
@@ -197,7 +247,7 @@ func TestFlushFailureKeepsMessagesInLog(t *testing.T) {
 	equal(t, len(s.got), 50)
 	f.failFiles("")
 	f.fill(10)
-	equal(t, f.log.liveRefs(), 0)
+	equal(t, f.log.liveRefs(), fileRecords)
 	_, s = f.attachReader(offsetArgument, "first")
 	equal(t, len(s.got), 60)
 }

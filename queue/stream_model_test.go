@@ -253,7 +253,10 @@ func TestStreamAgainstModel(t *testing.T) {
 				t.Fatalf("%d bytes are retained", m.q.Stats().Bytes)
 			}
 			m.failFiles("")
-			if err := m.flush(); err != nil || m.log.liveRefs() > 0 || len(m.fileNames()) != m.q.Stats().Segments {
+			m.log.sync()
+			m.log.manualSync = false // files are deleted once the new start is durable
+			if err := m.flush(); err != nil || m.log.liveRefs() > fileRecords ||
+				len(m.fileNames()) != m.q.Stats().Segments {
 				t.Fatalf("%d records are live, and %d segments are in %v: %v", m.log.liveRefs(), m.q.Stats().Segments,
 					m.fileNames(), err)
 			}

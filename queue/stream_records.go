@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 
 	"github.com/leveretmq/leveret/stream"
 )
@@ -24,6 +25,8 @@ type streamRecords struct {
 	// staleFiles is set during recovery while the stream's last record is a tombstone. A message is
 	// durable in the log before it reaches a file, so all files then predate the deletion.
 	staleFiles bool
+	// durableStart is a value of filesStartKey that is known to be durable. It needs no lock.
+	durableStart atomic.Uint64
 }
 
 // loggedRecord is the record of a message or of a batch.
@@ -81,7 +84,10 @@ func (s *streamState) visitLive(visit func(pos uint64, size uint32)) {
 }
 
 // storeOwner is the stream.Owner of an unreplicated stream.
-type storeOwner struct{ q *Queue }
+type storeOwner struct {
+	q     *Queue
+	store *stream.Store
+}
 
 // Flushed implements stream.Owner.
 func (o storeOwner) Flushed(end uint64) { o.q.runPass(func(w *workspace) { o.q.cutRecords(w, end) }) }
@@ -100,8 +106,12 @@ func (q *Queue) reportCorrupt(offset uint64, err error) {
 // cutRecords removes the records below the offset end from the log.
 func (q *Queue) cutRecords(w *workspace, end uint64) {
 	s := q.stream
+	if q.closed {
+		return
+	}
+	s.logFlushed(end)
 	n, _ := s.search(end)
-	if n == 0 || q.closed {
+	if n == 0 {
 		return
 	}
 	for _, r := range s.records[:n] {
@@ -149,7 +159,7 @@ func (q *Queue) restoreStream(w *workspace) {
 	if !q.opt.Replicated {
 		s.end = max(s.end, floor) // DeleteBefore may have removed every other trace of the offsets
 		s.restoreOutcomes()
-		q.refillStore(w)
+		q.refillStore(w, floor)
 	}
 	q.stream.restoreArchive()
 	s.store.Trim(floor)
@@ -170,16 +180,21 @@ func (q *Queue) AwaitReplay(lastState uint64) {
 
 // refillStore passes the records in the log to the Store of an unreplicated stream. It is the one
 // place where the queue reads from disk with its mutex held; no client can use the queue yet.
-func (q *Queue) refillStore(w *workspace) {
+func (q *Queue) refillStore(w *workspace, floor uint64) {
 	s := q.stream
 	s.store.SetOwner(nil) // a flush must not wait for the queue's mutex
-	defer s.store.SetOwner(storeOwner{q})
+	defer s.store.SetOwner(storeOwner{q, s.store})
 	if s.staleFiles { // a crash has interrupted the deletion; like any queue, the stream is empty then
 		s.store.Trim(s.end)
 		_ = s.store.Flush() // after an error, a worker retries and logs it
 	}
+	start, known := s.table.get(filesStartKey)
+	flushed, _ := s.table.get(filesEndKey)
+	if start, s.end = max(start, floor), max(s.end, flushed); known {
+		s.store.Trim(start)
+	}
 	for _, r := range s.records {
-		if s.store.Status().Segments == 0 { // retention has removed the earlier messages
+		if !known && s.store.Status().Segments == 0 { // retention has removed the earlier messages
 			s.store.Trim(r.offset)
 		}
 		err := RefillStore(s.store, q.opt.Log.Read, r.loc, r.size, r.offset, r.time, r.count)
@@ -188,17 +203,20 @@ func (q *Queue) refillStore(w *workspace) {
 			s.failed = true
 			return
 		}
-		if err != nil {
+		if stream.IsCorrupt(err) { // Expect judges the gaps
 			q.reportCorrupt(r.offset, err)
 		}
 		s.store.Commit(s.end)
 		s.store.Stores().Wait(nil)
 	}
 	status := s.store.Status()
-	if status.Segments == 0 {
+	if !known {
+		start = status.LocalStart
+	}
+	if !known && status.Segments == 0 {
 		s.store.Trim(s.end)
-	} else {
-		s.store.Expect(status.LocalStart, s.end)
+	} else if !s.store.Expect(start, s.end) {
+		q.reportCorrupt(start, stream.ErrGap)
 	}
 	s.lastTime = status.Newest
 	q.cutRecords(w, status.Flushed)

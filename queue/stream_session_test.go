@@ -86,7 +86,7 @@ func TestSessionDeduplicates(t *testing.T) {
 		equal(t, r.got, "[1 5 7 1 3]")
 		equal(t, f.q.Producers(), "map[p:8 q:3]")
 		if i == 1 {
-			equal(t, []any{f.flush(), f.log.liveRefs()}, "[<nil> 2]")
+			equal(t, []any{f.flush(), f.log.liveRefs() - fileRecords}, "[<nil> 2]")
 		}
 		f.restartWith(false, "x-queue-type", "stream")
 		s = f.connect()

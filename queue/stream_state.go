@@ -41,6 +41,8 @@ const (
 
 	// stateSpace + n is the kind of the values of the stream.Space n.
 	stateSpace stateKind = 16
+
+	stateFiles stateKind = 32 // what is known about the segment files; see stream_files.go
 )
 
 // space returns the stream.Space of a kind, or false if it has none.

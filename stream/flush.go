@@ -82,8 +82,9 @@ func (s *Store) trimFiles() error {
 	s.mu.Lock()
 	start := s.start
 	due := s.trimPending && (s.committed > start || s.end == start)
+	keeper, _ := s.owner.(StartKeeper)
 	s.mu.Unlock()
-	if !due {
+	if !due || keeper != nil && !keeper.MayDelete(start, func() { s.stores.schedule(s) }) {
 		return nil
 	}
 	if err := s.files.Trim(start); err != nil {

@@ -18,6 +18,13 @@ type Owner interface {
 	Corrupt(offset uint64, err error) (skip bool)
 }
 
+// StartKeeper is an Owner that stores the start offset only when files are deleted.
+type StartKeeper interface {
+	// MayDelete reports whether a restart would know that the messages below start were removed. If not, it calls
+	// retry when that has changed. retry does not block.
+	MayDelete(start uint64, retry func()) bool
+}
+
 // Store holds one replica of a stream: its segment files, and in memory the messages that are not
 // flushed yet. It is safe for concurrent use. Only Read, Next, OffsetAtTime and Flush block.
 type Store struct {
