@@ -157,7 +157,7 @@ func TestRequesterThatNeverReadsIsClosed(t *testing.T) {
 	simulate(t, func(t *testing.T, n *node, p protocol, _ logLines) {
 		request := "\xc0\x00" // PINGREQ
 		if !p.topics {
-			request = "SEND\ndestination:/amq/queue/nowhere\nreceipt:" + strings.Repeat("r", 100) + "\n\n\x00"
+			request = "SEND\ndestination:/reply-queue/nowhere\nreceipt:" + strings.Repeat("r", 100) + "\n\n\x00"
 		}
 		n.broker.Budgets.SetWatermark(1 << 20) // so that less output is needed to reach the limit
 		c, requests := n.connectAndStopReading(p, func(*client) {}), strings.Repeat(request, 32<<10/len(request))

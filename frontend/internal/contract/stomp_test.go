@@ -36,7 +36,11 @@ func dialSTOMP(c *client, user, password string) {
 	s.Timeout = 24 * time.Hour // the tests have their own
 	c.publish = func(queue, body string) {
 		published++
-		_ = s.WriteFrame("SEND", body, "destination:/amq/queue/"+queue, fmt.Sprint("receipt:", published))
+		prefix := "destination:/amq/queue/"
+		if queue == "nowhere" { // only a reply may lack its queue
+			prefix = "destination:/reply-queue/"
+		}
+		_ = s.WriteFrame("SEND", body, prefix+queue, fmt.Sprint("receipt:", published))
 	}
 	c.consume = func(queue string) {
 		_ = s.WriteFrame("SUBSCRIBE", "", "destination:/amq/queue/"+queue, "id:"+queue, "ack:client-individual")
