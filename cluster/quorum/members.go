@@ -10,6 +10,8 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 )
 
 // The definition of a queue lists the replicas that it should have, and the leader moves the Raft
@@ -87,6 +89,9 @@ func (r *replica) nextChange() (kind pb.ConfChangeType, id uint64, ok bool) {
 			return pb.ConfChangeRemoveNode, id, true
 		}
 	}
+	if kind, id, ok, growing := r.nextChangeOfSingleVoter(); growing {
+		return kind, id, ok
+	}
 	for _, id := range r.wanted {
 		switch {
 		case slices.Contains(voters, id), !r.mayReturn(id):
@@ -112,6 +117,31 @@ func (r *replica) nextChange() (kind pb.ConfChangeType, id uint64, ok bool) {
 		return pb.ConfChangeRemoveNode, id, true
 	}
 	return 0, 0, false
+}
+
+// nextChangeOfSingleVoter is nextChange for a group that is growing from one voter to at least three. Two voters stop
+// when either fails, so the first promotion waits until a second learner can follow it immediately. r.mu must be held.
+func (r *replica) nextChangeOfSingleVoter() (kind pb.ConfChangeType, id uint64, ok, growing bool) {
+	if len(r.conf.GetVoters()) != 1 || len(r.wanted) < raftutil.MinRedundant {
+		return 0, 0, false, false
+	}
+	var candidates, ready []uint64
+	for _, id := range r.wanted {
+		switch {
+		case !r.mayReturn(id):
+			continue
+		case !r.n.isReachable(r.nodeOf[id]):
+		case !r.isMember(id):
+			return pb.ConfChangeAddLearnerNode, id, true, true
+		case r.isCaughtUp(id):
+			ready = append(ready, id)
+		}
+		candidates = append(candidates, id)
+	}
+	if len(ready) >= 2 {
+		return pb.ConfChangeAddNode, ready[0], true, true
+	}
+	return 0, 0, false, len(candidates) >= 2
 }
 
 // leavesFirst reports whether a member is removed before new ones are added, because the group
