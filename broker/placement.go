@@ -30,6 +30,9 @@ type Placement struct {
 	// Replicas is the target number of replicas. 0 means that the queue exists only on its home
 	// node and does not fail over.
 	Replicas int
+	// Awaited is the default number of replicas of a queue that still has a single copy. Replicas is 0 then, so that
+	// only Replicas.AddAwaited copies the queue.
+	Awaited int
 	// Nodes lists the names of the allowed nodes. Nil allows all nodes.
 	Nodes []string
 	// Zones has the zones across which the replicas are spread, or is nil.
@@ -53,12 +56,16 @@ type PlacementDefaults struct {
 	LeaderLocator string // for all queue types; empty means client-local
 	MasterLocator string // for classic queues; takes precedence over LeaderLocator
 	Replicas      int    // for quorum queues; 0 means 3
+	// ClassicReplicas is the number of replicas of a durable classic queue without an ha-mode policy, in a cluster of
+	// at least three nodes. 0 and 2 mean 3, and 1 turns the replication off.
+	ClassicReplicas int
 	// MemberPlacementTag names the node tag whose values are the zones; empty means no zones.
 	MemberPlacementTag string
 }
 
-// defaultQuorumReplicas is RabbitMQ's default number of replicas for a quorum queue.
-const defaultQuorumReplicas = 3
+// defaultReplicas is the number of replicas of every queue type, unless the user chooses another. It is the smallest
+// that tolerates a failure.
+const defaultReplicas = 3
 
 // placement returns the placement of a queue under the policies a, which may be nil. mu must be held.
 func (pl *Placer) placement(def *meta.Queue, a *appliedPolicies) Placement {
@@ -90,41 +97,54 @@ func (pl *Placer) placement(def *meta.Queue, a *appliedPolicies) Placement {
 	p := Placement{Locator: cmp.Or(argument("x-queue-master-locator"), argument(leaderLocatorArg),
 		byPolicy("queue-master-locator"), o.MasterLocator, o.LeaderLocator), Zones: zones}
 	if !def.Exclusive {
-		p.applyMirrorPolicy(policy)
-		if p.Replicas == 0 && isReplicatedByDefault(def) {
-			p.Replicas = defaultQuorumReplicas
-		}
-		p.Exact = p.Replicas > 0
+		p.placeClassic(def, policy, o.ClassicReplicas)
 	}
 	return p
 }
 
-// isReplicatedByDefault reports whether a classic queue gets replicas without a policy. Otherwise the failure of one
+// placeClassic completes the placement of a classic queue that is not exclusive. setting is
+// PlacementDefaults.ClassicReplicas.
+func (p *Placement) placeClassic(def *meta.Queue, policy map[string]any, setting int) {
+	if p.applyMirrorPolicy(policy); p.Replicas == 0 && isShared(def) {
+		p.Replicas = defaultReplicas
+	}
+	switch p.Exact = p.Replicas > 0; {
+	case p.Replicas == 1 && p.Nodes == nil && len(def.Replicas) == 0: // a Raft group would only cost time
+		p.Replicas = 0
+	case p.Exact, !def.Durable, def.AutoDelete:
+	case !def.SingleCopy(): // not Exact, so that nodes with different settings cannot undo each other's changes
+		p.Replicas = max(setting, defaultReplicas)
+	case setting != 1:
+		p.Awaited = max(setting, defaultReplicas)
+	}
+}
+
+// isShared reports whether a classic queue gets replicas in any cluster. Otherwise the failure of one
 // node would stop a link or all members of a shared subscription, and fail every publish that is routed to them.
-func isReplicatedByDefault(def *meta.Queue) bool {
+func isShared(def *meta.Queue) bool {
 	return def.Durable && belongsToLink(def.Arguments) || isMQTTClassicGroup(def)
 }
 
-// defaultStreamReplicas is the number of replicas of a new stream in a cluster that is large enough.
-const defaultStreamReplicas = 3
-
-// placeStream completes the placement of a stream. An unreplicated stream stays so until an operator
-// adds a replica, because copying it may take hours. A group stream is small, and is converted like a
-// quorum queue.
+// placeStream completes the placement of a stream. One that began without a Raft group awaits its replicas, because
+// copying it may take hours. A group stream is small, and is converted like a quorum queue.
 func (p *Placement) placeStream(def *meta.Queue, policy map[string]any) {
 	if args, err := argumentsOf(def); err == nil { // otherwise the queue is about to be refused
 		settings := args.WithPolicy(policy)
 		p.Stream = new(settings.StreamLimits())
 	}
-	if len(def.Replicas) > 0 || IsGroupStream(def) {
-		p.Replicas = streamReplicas(def.Arguments, policy)
+	n := streamReplicas(def.Arguments, policy)
+	switch rs := def.Replicas; {
+	case IsGroupStream(def), len(rs) > 1, len(rs) == 1 && (rs[0].ID != def.ID || rs[0].SetByOperator):
+		p.Replicas = n
+	case n > 1:
+		p.Awaited = n
 	}
 }
 
 // streamReplicas returns the number of replicas that a stream's policy or else its arguments ask for.
 func streamReplicas(args message.Table, policy map[string]any) int {
 	initial, _ := args.Get("x-initial-cluster-size")
-	return cmp.Or(replicaCount(policy["initial-cluster-size"]), replicaCount(initial), defaultStreamReplicas)
+	return cmp.Or(replicaCount(policy["initial-cluster-size"]), replicaCount(initial), defaultReplicas)
 }
 
 // replicaCount returns the value of an argument or policy key, or 0 if it is not a positive number.
@@ -138,7 +158,7 @@ func (pl *Placer) groupSize(args message.Table, policy map[string]any) (replicas
 	initial, _ := args.Get("x-quorum-initial-group-size")
 	target, _ := args.Get("x-quorum-target-group-size")
 	targetSize = max(replicaCount(target), replicaCount(policy["target-group-size"]))
-	return max(cmp.Or(replicaCount(initial), pl.opt.Placement.Replicas, defaultQuorumReplicas), targetSize),
+	return max(cmp.Or(replicaCount(initial), pl.opt.Placement.Replicas, defaultReplicas), targetSize),
 		targetSize
 }
 
@@ -151,17 +171,23 @@ func (pl *Placer) place(def *meta.Queue, a *appliedPolicies) {
 func (pl *Placer) placeByLoad(def *meta.Queue, a *appliedPolicies, leaders, replicas func() map[uint64]int) {
 	p := pl.placement(def, a)
 	p.ReplicaLoad = replicas
-	if p.Stream != nil {
-		n := streamReplicas(def.Arguments, a.settings())
-		if len(pl.features.OutdatedLocked(feature.ReplicatedStreams)) == 0 {
-			p.Replicas = n
-		} else if n > 1 {
-			pl.opt.Logger.Warn("new stream is not replicated, because a cluster node runs an older release or has never "+
-				"been connected to this node; when all nodes are upgraded and running, use `leveret streams add_replica`",
-				"vhost", def.VHost, "stream", def.Name)
-		}
+	switch {
+	case p.Stream != nil:
+		p.Replicas = streamReplicas(def.Arguments, a.settings())
+	case p.Awaited > 0 && pl.members() >= defaultReplicas && pl.features.Supports(feature.Version8):
+		p.Replicas = p.Awaited
 	}
 	pl.opt.Cluster.Place(def, p, leaders)
+}
+
+// members returns the number of nodes in the cluster, running or not. mu must be held.
+func (pl *Placer) members() (n int) {
+	for _, node := range pl.meta.Nodes {
+		if !node.Forgotten {
+			n++
+		}
+	}
+	return n
 }
 
 // applyMirrorPolicy converts the ha-* keys of a policy to a placement. RabbitMQ 3.10 mirrors such

@@ -6,6 +6,7 @@ import (
 	"math"
 	"testing"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 )
@@ -19,11 +20,11 @@ func TestPlacement(t *testing.T) {
 		defaults  PlacementDefaults
 		want      Placement
 	}{
-		{nil, `{}`, PlacementDefaults{}, Placement{}},
-		{nil, `{}`, set, Placement{Locator: "min-masters"}},
-		{nil, `{}`, PlacementDefaults{LeaderLocator: "random"}, Placement{Locator: "random"}},
-		{nil, `{"queue-master-locator":"client-local"}`, set, Placement{Locator: "client-local"}},
-		{evidence("x-queue-master-locator", "random"), `{"queue-master-locator":"client-local"}`, set, Placement{Locator: "random"}},
+		{nil, `{}`, PlacementDefaults{}, Placement{Awaited: 3}},
+		{nil, `{}`, set, Placement{Locator: "min-masters", Awaited: 3}},
+		{nil, `{}`, PlacementDefaults{LeaderLocator: "random"}, Placement{Locator: "random", Awaited: 3}},
+		{nil, `{"queue-master-locator":"client-local"}`, set, Placement{Locator: "client-local", Awaited: 3}},
+		{evidence("x-queue-master-locator", "random"), `{"queue-master-locator":"client-local"}`, set, Placement{Locator: "random", Awaited: 3}},
 		{evidence("x-queue-type", "quorum"), `{}`, PlacementDefaults{}, Placement{Replicas: 3}},
 		{evidence("x-queue-type", "quorum"), `{}`, set, Placement{Locator: "random", Replicas: 5}},
 		{evidence("x-queue-type", "quorum", "x-queue-leader-locator", "balanced"), `{"queue-leader-locator":"client-local"}`, set, Placement{Locator: "client-local", Replicas: 5}},
@@ -31,7 +32,12 @@ func TestPlacement(t *testing.T) {
 		{evidence("x-queue-type", "quorum", "x-quorum-initial-group-size", int32(1)), `{}`, set, Placement{Locator: "random", Replicas: 1}},
 		{evidence("x-queue-type", "quorum", "x-quorum-initial-group-size", int64(1), "x-quorum-target-group-size", int8(4)), `{"target-group-size":2}`, PlacementDefaults{}, Placement{Replicas: 4, TargetSize: 4}},
 		{evidence("x-queue-type", "quorum"), `{"target-group-size":7}`, PlacementDefaults{}, Placement{Replicas: 7, TargetSize: 7}},
-		{evidence("x-queue-type", "stream"), `{}`, set, Placement{Locator: "random"}},
+		{evidence("x-queue-type", "stream"), `{}`, set, Placement{Locator: "random", Awaited: 3}},
+		{nil, `{}`, PlacementDefaults{ClassicReplicas: 1}, Placement{}},
+		{nil, `{}`, PlacementDefaults{ClassicReplicas: 2}, Placement{Awaited: 3}},
+		{nil, `{}`, PlacementDefaults{ClassicReplicas: 5}, Placement{Awaited: 5}},
+		{evidence("x-queue-type", "stream"), `{"initial-cluster-size":1}`, PlacementDefaults{}, Placement{}},
+		{nil, `{"ha-mode":"exactly","ha-params":1}`, PlacementDefaults{}, Placement{Exact: true}},
 		{nil, `{"ha-mode":"all"}`, PlacementDefaults{}, Placement{Replicas: math.MaxInt32, Exact: true}},
 		{nil, `{"ha-mode":"exactly","ha-params":2}`, PlacementDefaults{}, Placement{Replicas: 3, Exact: true}},
 		{nil, `{"ha-mode":"exactly","ha-params":4}`, PlacementDefaults{}, Placement{Replicas: 4, Exact: true}},
@@ -48,8 +54,37 @@ func TestPlacement(t *testing.T) {
 			t.Errorf("%v with %s and %+v: %+v, want %+v", c.arguments, c.policy, c.defaults, got, c.want)
 		}
 		def.Exclusive = true
-		if got := pl.placement(def, &appliedPolicies{values: values}); c.arguments == nil && got.Replicas != 0 {
+		if got := pl.placement(def, &appliedPolicies{values: values}); c.arguments == nil && got.Replicas+got.Awaited != 0 {
 			t.Errorf("an exclusive queue with %s has %d replicas", c.policy, got.Replicas)
 		}
 	}
+}
+
+// placingCluster records the number of replicas that the broker asks for.
+type placingCluster struct {
+	upgradingCluster
+	replicas int
+}
+
+func (c *placingCluster) Place(_ *meta.Queue, p Placement, _ func() map[uint64]int) {
+	c.replicas = p.Replicas
+}
+
+func TestDefaultReplicasNeedThreeMembersAndTheClusterVersion(t *testing.T) {
+	c := &placingCluster{}
+	pl := &Placer{opt: &Options{Cluster: c}, topology: &topology{meta: meta.New()}}
+	pl.features = feature.NewSet(feature.Options{Meta: pl.meta, OnCommit: func(func()) {}})
+	expect := func(when string, want int) {
+		if pl.place(&meta.Queue{Name: "q", Durable: true}, nil); c.replicas != want {
+			t.Errorf("%d replicas %s, want %d", c.replicas, when, want)
+		}
+	}
+	for id := range uint64(3) {
+		pl.meta.PutNode(&meta.Node{ID: id})
+	}
+	expect("during a rolling upgrade", 0)
+	pl.features.NoteCommitted("internal_protocol_8")
+	expect("on three nodes", 3)
+	pl.meta.PutNode(&meta.Node{ID: 2, Forgotten: true})
+	expect("on two nodes", 0)
 }

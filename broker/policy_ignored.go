@@ -96,7 +96,7 @@ func (q *queueRef) skippedStrategies(atLeastOnce []*policy) (all []*policy) {
 // missingProtections returns the protections that a queue lacks. mu must be held.
 func (pc *Policies) missingProtections(q *queueRef) []queue.MissingProtection {
 	args := q.Arguments()
-	return args.MissingProtections(q.applied.settings(), len(pc.meta.Nodes) > 1, len(q.def.Replicas) > 0)
+	return args.MissingProtections(q.applied.settings(), len(pc.meta.Nodes) > 1)
 }
 
 // logMissingProtections logs each missing protection of a queue, unless it has logged the same

@@ -29,6 +29,8 @@ type Replicas struct {
 	convertedAtStartup []*meta.Queue
 	// mayNeedConversion is set when an unreplicated queue may have to get replicas; see MarkForConversion.
 	mayNeedConversion atomic.Bool
+	mayAwait          atomic.Bool // likewise, for Awaiting
+	progress          atomic.Pointer[ReplicationProgress]
 	rebalanced        rebalanceCounts
 }
 

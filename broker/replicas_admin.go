@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // This file has the operator commands that add, remove and rebalance the replicas of quorum queues
@@ -297,20 +298,41 @@ func (rp *Replicas) QueueLayouts() (all []QueueLayout) {
 	return all
 }
 
-// LedQueue describes a replicated queue that this node leads.
+// LedQueue describes a queue that this node hosts or leads.
 type LedQueue struct {
 	VHost, Name string
-	Bytes       int64 // the size of its messages
-	Redriving   bool  // a redrive from the queue is running, and would not survive a leader change
+	Size        CopySize
+	Redriving   bool // a redrive from the queue is running, and would not survive a leader change
 }
 
-// LedQueue returns the replicated queue with the given id, or false if this node does not lead it.
+// CopySize estimates what a further copy of a queue takes, in bytes.
+type CopySize struct {
+	Disk, Memory int64
+	Unstored     int64 // the part of Disk that is not on the disk of the queue's own node either
+}
+
+// SizeOfCopy returns the CopySize of a queue with the given statistics.
+func SizeOfCopy(isStream bool, s *queue.Stats) CopySize {
+	const (
+		recordOverhead = 256      // header, route and typical properties; the statistics count only bodies
+		indexEntry     = 32       // of a message in a replica
+		raftGroup      = 32 << 10 // the memory of an empty replica
+	)
+	if isStream {
+		return CopySize{Disk: s.Bytes, Memory: raftGroup}
+	}
+	n := int64(s.Stored())
+	return CopySize{Disk: s.Bytes + recordOverhead*n, Memory: raftGroup + indexEntry*n,
+		Unstored: s.Bytes - s.PersistentBytes + recordOverhead*max(n-int64(s.Persistent), 0)}
+}
+
+// LedQueue returns the queue with the given id, or false if this node does not host or lead it.
 func (b *Broker) LedQueue(id uint64) (LedQueue, bool) {
 	q := b.localQueue(id)
 	if q == nil {
 		return LedQueue{}, false
 	}
-	o, size := q.Options(), q.Stats().Bytes
+	o, size := q.Options(), SizeOfCopy(q.IsStream(), new(q.Stats()))
 	b.Redrives.mu.Lock()
 	defer b.Redrives.mu.Unlock()
 	return LedQueue{o.VHost, o.Name, size, slices.ContainsFunc(b.Redrives.jobs, func(job *redrive) bool {

@@ -13,9 +13,8 @@ import (
 )
 
 // The replicas of a stream are managed like those of a quorum queue (replicas_admin.go), with one
-// addition. A stream that was declared on a standalone node, or while the cluster had a node of
-// protocol 1, has no Raft group. It gets one only when an operator adds a replica or moves it,
-// because a stream can be far larger than the free disk space of the other nodes.
+// addition. A stream that was declared on a standalone node has no Raft group. It gets one when the
+// other nodes have room for it (replicas_default.go), or when an operator adds a replica or moves it.
 
 // Errors of AddStreamReplica and RestartStream.
 var (

@@ -44,11 +44,15 @@ func (rp *Replicas) convertAtStartup() error {
 	return rp.opt.Meta.Commit(cs)
 }
 
-// noteConversion makes the next MarkForConversion look at the queues if q should get replicas. It must
+// noteConversion makes the next MarkForConversion or Awaiting look at the queues if q should get replicas. It must
 // be called when a queue is added, and when its policies or replicas change. mu must be held.
 func (rp *Replicas) noteConversion(q *queueRef) {
-	if rp.opt.Cluster != nil && rp.placer.shouldReplicate(q.def, q.applied) {
+	switch {
+	case rp.opt.Cluster == nil || !q.def.SingleCopy():
+	case rp.placer.shouldReplicate(q.def, q.applied):
 		rp.mayNeedConversion.Store(true)
+	case rp.placer.placement(q.def, q.applied).Awaited > 0:
+		rp.mayAwait.Store(true)
 	}
 }
 

@@ -301,7 +301,7 @@ func TestOperatorReplicaCountIsKept(t *testing.T) {
 		nodes []uint64
 		want  int
 	}{
-		{[]uint64{0, 3}, 2}, {[]uint64{0, 4}, 2}, {[]uint64{0}, defaultQuorumReplicas}, {[]uint64{0, 5}, defaultQuorumReplicas},
+		{[]uint64{0, 3}, 2}, {[]uint64{0, 4}, 2}, {[]uint64{0}, defaultReplicas}, {[]uint64{0, 5}, defaultReplicas},
 	} {
 		s.must(s.Broker.Replicas.PlaceReplicas(t.Context(), q.ID(), onNodes(c.nodes...)))
 		if got := s.Placer.placement(&s.Broker.Replicas.ReplicatedQueues()[0], nil).Replicas; got != c.want {

@@ -19,7 +19,7 @@ import (
 // need the same stream, because the text after a stream's last hyphen is the partition's number.
 
 // DefaultStreamReplicas is the replication factor of a topic in a cluster that is large enough.
-const DefaultStreamReplicas = defaultStreamReplicas
+const DefaultStreamReplicas = defaultReplicas
 
 // Errors of CreateTopic and GrowTopic, which wrap them. They wrap ErrSuperStreamExists if another
 // exchange or queue has a name that the topic needs.

@@ -124,7 +124,7 @@ func (ns *Nodes) ZoneRisks() map[string]map[string]ZoneRisk {
 			all[tag] = map[string]ZoneRisk{}
 		}
 		nodes := replicaNodes(remainingReplicas(def.Replicas))
-		if zone, found := ns.meta.Zones(tag).Critical(nodes); found && len(nodes) >= defaultQuorumReplicas {
+		if zone, found := ns.meta.Zones(tag).Critical(nodes); found && len(nodes) >= defaultReplicas {
 			risk := all[tag][zone]
 			if risk.Queues++; risk.Queues == 1 ||
 				cmp.Or(cmp.Compare(def.VHost, risk.First.VHost), cmp.Compare(def.Name, risk.First.Name)) < 0 {

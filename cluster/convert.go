@@ -7,14 +7,17 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// conversionLoop gives replicas to the running queues of this node that a newer policy mirrors. It
-// has its own goroutine, because a queue may first have to write a large backlog of transient
+// conversionLoop gives replicas to the running queues of this node that a newer policy mirrors, or that await their
+// default replicas. It has its own goroutine, because a queue may first have to write a large backlog of transient
 // messages to the disk.
 func (n *Node) conversionLoop() {
 	t := time.NewTicker(replicaLoopInterval)
 	defer t.Stop()
 	for n.awaitTick(t) {
 		n.broker.ConvertQueues(n.stop, n.convert)
+		if r := n.replicator.Load(); r != nil {
+			t.Reset(r.step())
+		}
 	}
 }
 

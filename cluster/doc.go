@@ -61,6 +61,7 @@
 //     coordinates, may be reading the stream id, as a JSON boolean.
 //   - /rebalance (protocol 2): GET returns whether a node is ready for leader rebalancing, and POST has a queue's
 //     leader take one step. Both use JSON.
+//   - /room (protocol 8): a JSON object that says whether the node can take the replicas of existing queues.
 //   - /mqtt/takeover (protocol 6): asks a node to close its MQTT connections with certain client IDs. Each request
 //     has 33 bytes, and each response 9; protocol/mqtt/takeover/peers.go has their fields. Status 404 means that
 //     the node has no MQTT connections.
@@ -95,6 +96,7 @@
 //	rebalance.go     spreads queue leaders, with package balance
 //	usage.go         counts the clients of other nodes, for cluster-wide limits
 //	convert.go       turns a running queue into a replicated one
+//	replicator.go    gives existing queues their default replicas, a few at a time
 //	move.go          drives the moves of queues between nodes
 //	transfer.go      resumable downloads for replicas that catch up
 //	redundancy.go    delays startup until the cluster tolerates the loss of a node

@@ -81,6 +81,7 @@ type Node struct {
 	definitionChanges atomic.Uint64
 	minoritySeconds   atomic.Int64               // see trackIsolation
 	rebalancer        atomic.Pointer[rebalancer] // nil until Rebalance is called
+	replicator        atomic.Pointer[replicator] // nil until ReplicateByDefault is called
 
 	mu                sync.Mutex // guards the fields below; acquired after Broker.mu
 	self              identity   // the zero value until the node belongs to a cluster

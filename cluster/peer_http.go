@@ -2,7 +2,10 @@ package cluster
 
 import (
 	"cmp"
+	"context"
+	"encoding/json"
 	"fmt"
+	"io"
 	"net/http"
 	"slices"
 
@@ -56,4 +59,24 @@ func (n *Node) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.URL.Scheme, r.URL.Host, r.Host = "http", address, ""
 	return n.httpTransport.RoundTrip(r)
+}
+
+// getJSON decodes another node's response to a GET request into v. It waits for surveyTimeout at most.
+func (n *Node) getJSON(ctx context.Context, node, path string, v any) error {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://node"+path, nil)
+	if err != nil {
+		return err
+	}
+	r.Host = node
+	response, err := n.RoundTrip(r)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return fmt.Errorf("node %s responded with %s", node, response.Status)
+	}
+	return json.NewDecoder(io.LimitReader(response.Body, maxResponseBytes)).Decode(v)
 }

@@ -395,12 +395,12 @@ func (n *Node) takeStep(ctx context.Context, step stepRequest) (err error) {
 	case q.Redriving:
 		err = errors.New("a redrive from the queue is running")
 	case step.MoveReplica:
-		if err = n.moveFollower(ctx, step, q.Bytes); err == nil {
+		if err = n.moveFollower(ctx, step, q.Size.Disk); err == nil {
 			event := "rebalancing: moving a queue replica to a node that leads too few queues"
 			if step.Repair {
 				event = "rebalancing: moving a queue replica to a zone that has too few"
 			}
-			log.Info(event, "from", n.nodeName(step.From), "bytes", q.Bytes)
+			log.Info(event, "from", n.nodeName(step.From), "bytes", q.Size.Disk)
 		}
 	default:
 		if err = n.replicas.HandOver(step.Queue, step.To); err == nil {

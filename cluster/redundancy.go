@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"slices"
 	"time"
@@ -17,7 +16,7 @@ import (
 // takes longer than clients can wait, the node starts, and only its readiness check keeps waiting. A node that has
 // seen redundancy is not affected, and every wait has a limit, so nodes can start in any order.
 
-// redundancyPath is the endpoint that returns the result of missingLocally. Older nodes do not have it.
+// redundancyPath is the endpoint that returns the result of missingLocally.
 const redundancyPath = "/redundancy"
 
 const (
@@ -151,22 +150,8 @@ func (n *Node) missingOnAnyNode(ctx context.Context) string {
 
 // requestRedundancy returns the result of missingLocally on another node.
 func (n *Node) requestRedundancy(ctx context.Context, node string) (missing string) {
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
-	defer cancel()
-	noResponse := "a response from node " + node
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://node"+redundancyPath, nil)
-	if err != nil {
-		return noResponse
-	}
-	r.Host = node
-	response, err := n.RoundTrip(r)
-	if err != nil {
-		return noResponse
-	}
-	defer response.Body.Close()
-	if response.StatusCode != http.StatusNotFound &&
-		json.NewDecoder(io.LimitReader(response.Body, maxResponseBytes)).Decode(&missing) != nil {
-		return noResponse
+	if n.getJSON(ctx, node, redundancyPath, &missing) != nil {
+		return "a response from node " + node
 	}
 	return missing
 }
@@ -185,7 +170,11 @@ func (n *Node) missingLocally() string {
 	if !raftutil.IsRedundant(n.group.Status().Voters, n.wantedRaftIDs()) {
 		return "three nodes to vote in the metadata Raft group"
 	}
-	if q, ok := n.broker.Replicas.Unconverted(); ok {
+	q, unconverted := n.broker.Replicas.Unconverted()
+	if !unconverted && n.isNew { // an upgrade must not make the nodes of a working cluster unready
+		q, unconverted = n.nextAwaiting()
+	}
+	if unconverted {
 		return fmt.Sprintf("queue '%s' in vhost '%s' to be replicated", q.Name, q.VHost)
 	}
 	for _, q := range n.replicas.NotRedundant() {

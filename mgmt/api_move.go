@@ -105,14 +105,8 @@ func (r *nodeRoom) check(q *meta.Queue, node string, need int64) error {
 	return nil
 }
 
-// storedSize estimates the disk space that a copy of a queue takes. The statistics count only bodies,
-// except for a stream.
 func storedSize(q *broker.QueueView) int64 {
-	if q.Type() == stream {
-		return int64(q.Bytes)
-	}
-	const overhead = 256 // record header, route and typical properties
-	return int64(q.Bytes) + overhead*int64(q.Stats.Stored())
+	return broker.SizeOfCopy(q.Type() == stream, &q.Stats).Disk
 }
 
 // getFromPeer decodes another node's response to a GET request into v.

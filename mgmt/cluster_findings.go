@@ -106,7 +106,7 @@ func groupFindings(all list) list {
 		grouped := stringMember(f, "queue") != "" && queues[code] >= minGroupedFindings
 		switch {
 		case strings.HasPrefix(code, "kafka_"), strings.HasPrefix(code, "link_"), strings.HasPrefix(code, "partition_"),
-			code == "federation_policy", code == "schedule_blocked":
+			code == "federation_policy", code == "schedule_blocked", code == "upgrade_pending":
 			// Several nodes report the same problem.
 			code += stringMember(f, "text")
 		case strings.HasPrefix(code, "zone_"), code == "too_few_zones": // the counts of two nodes can differ for a moment

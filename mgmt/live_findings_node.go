@@ -26,6 +26,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.kafkaFindings()...)
 	all = append(all, d.partitionFindings()...)
 	all = append(all, zoneFindings(d.broker.Nodes.List(), d.broker.Nodes.PlacementTag(), d.broker.Nodes.ZoneRisks())...)
+	all = append(all, d.replicationFindings()...)
 	all = append(all, d.springFindings()...)
 	all = append(all, d.linkFindings()...)
 	all = append(all, d.scheduleFindings()...)

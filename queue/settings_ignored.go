@@ -41,7 +41,6 @@ func IgnoredKeys() []IgnoredKey {
 
 const (
 	disconnectedTimeoutKey = "consumer-disconnected-timeout"
-	clusterSizeKey         = "initial-cluster-size"
 
 	// disconnectedTimeout is how long a node may be unreachable before its consumers lose their
 	// messages. Package cluster/transport enforces it.
@@ -58,19 +57,14 @@ type MissingProtection struct {
 
 // MissingProtections returns the protections that a queue with arguments a and the given policy
 // definition lacks. clustered is true if the cluster has more than one node; otherwise RabbitMQ
-// could not replicate a queue or lose a node either. replicated is true if the queue has a Raft group.
-func (a *Arguments) MissingProtections(policy map[string]any, clustered, replicated bool) (all []MissingProtection) {
+// could not lose a node either.
+func (a *Arguments) MissingProtections(policy map[string]any, clustered bool) (all []MissingProtection) {
 	// The policy takes precedence, because an operator cannot change the arguments of a queue.
 	requested := func(key string) int64 {
 		if n, ok := policy[key].(int64); ok {
 			return n
 		}
 		return intOrZero(a.Table, "x-"+key)
-	}
-	if a.Type == "stream" && clustered && !replicated && requested(clusterSizeKey) > 1 {
-		all = append(all, MissingProtection{clusterSizeKey,
-			"the stream is not replicated, so it is unavailable while its node is down and is lost with that node's disk",
-			"add replicas with `rabbitmq-streams add_replica`, or set initial-cluster-size to 1 in a policy"})
 	}
 	if a.Type != "quorum" {
 		return all

@@ -66,3 +66,22 @@ func (s *Server) diskHeadroom() int64 {
 	}
 	return free - s.monitor.watermarks().DiskFree
 }
+
+// startReplication lets existing queues get their default replicas. It does nothing on a standalone node.
+// startMonitor must have been called.
+func (s *Server) startReplication() {
+	if s.clusterNode != nil {
+		s.clusterNode.ReplicateByDefault(s.room)
+	}
+}
+
+// room returns what the node can take before it is halfway to an alarm. For the disk, only the node's own messages
+// count as used, or a disk that other programs have half filled would never take a replica.
+func (s *Server) room() cluster.Room {
+	stored := s.log.Stats().Live + s.stores.Bytes()
+	r := cluster.Room{Disk: (s.diskHeadroom() - stored) / 2, Memory: math.MaxInt64, Stalled: s.diskStall() > 0}
+	if limit := s.monitor.watermarks().Memory; limit > 0 {
+		r.Memory = limit/2 - s.monitor.memoryUsed()
+	}
+	return r
+}

@@ -124,12 +124,14 @@ func declareQuorum(ch *client.Channel, name string) error {
 }
 
 // growTo declares quorum queues through the first node, and waits until they are idle.
-func (c *simCluster) growTo(queues int) {
+func (c *simCluster) growTo(queues int) { c.growWith(queues, declareQuorum) }
+
+func (c *simCluster) growWith(queues int, declare func(*client.Channel, string) error) {
 	const connections = 32
 	c.parallel(connections, func(first int) error {
 		return c.nodes[0].withChannel(func(ch *client.Channel) (err error) {
 			for i := c.queues + first; i < queues && err == nil; i += connections {
-				err = declareQuorum(ch, simQueue(i))
+				err = declare(ch, simQueue(i))
 			}
 			return err
 		})

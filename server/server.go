@@ -301,6 +301,7 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 	}
 	if err == nil { // before the waits below, during which the node copies queues and serves other nodes
 		s.startMonitor()
+		s.startReplication()
 		s.startClientIDs()
 		s.startMQTTState()
 		s.startSchedules()

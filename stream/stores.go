@@ -131,6 +131,17 @@ func (n *Stores) Delete(id uint64, name Name) {
 	s.Delete()
 }
 
+// Bytes returns the size of all local segments.
+func (n *Stores) Bytes() (sum int64) {
+	n.mu.Lock()
+	all := slices.Collect(maps.Values(n.open))
+	n.mu.Unlock()
+	for _, s := range all {
+		sum += s.Status().Bytes
+	}
+	return sum
+}
+
 // Find returns the Store of a stream if it is open, and otherwise nil. The Store may be deleted.
 func (n *Stores) Find(id uint64) *Store {
 	n.mu.Lock()

@@ -84,14 +84,19 @@ func (s *Set) OutdatedLocked(f *Feature) []string {
 	return s.opt.OutdatedNodes(f.protocol)
 }
 
+// Outdated is OutdatedLocked without the mutex.
+func (s *Set) Outdated(f *Feature) []string {
+	s.opt.ReadLock.Lock()
+	defer s.opt.ReadLock.Unlock()
+	return s.OutdatedLocked(f)
+}
+
 // WhyNot returns the text with which Require would refuse f, or "".
 func (s *Set) WhyNot(f *Feature) string {
 	if s.Supports(f) {
 		return ""
 	}
-	s.opt.ReadLock.Lock()
-	defer s.opt.ReadLock.Unlock()
-	if nodes := s.OutdatedLocked(f); len(nodes) > 0 {
+	if nodes := s.Outdated(f); len(nodes) > 0 {
 		return Refusal(f.name, nodes)
 	}
 	return ""

@@ -242,7 +242,8 @@ func (p *process) open() (err error) {
 	p.broker, err = broker.Open(broker.Options{Log: log, Meta: brokerMeta{store},
 		Streams: p.stores, StreamCluster: p.member, Archive: p.sim.archiveOptions(),
 		Cluster: placer{p.member}, MetadataLog: p.member, Bootstrap: p.member.Bootstraps(),
-		Clock: p.machine, Rand: rand.Reader, Logger: logger, NodeName: p.name,
+		Placement: broker.PlacementDefaults{ClassicReplicas: 1}, // so that the scenarios can move and convert queues
+		Clock:     p.machine, Rand: rand.Reader, Logger: logger, NodeName: p.name,
 		LoopbackUsers: []string{}, OnError: p.failed})
 	if err != nil {
 		return err

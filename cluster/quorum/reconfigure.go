@@ -43,6 +43,18 @@ func (n *Node) reconfigureAll() {
 	}
 }
 
+// Reconfiguring returns the queues whose local replica has other members than its definition.
+func (n *Node) Reconfiguring() (all []Queue) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for id := range n.reconfiguring {
+		if q := n.queues[id]; q != nil && n.replicas[id] != nil {
+			all = append(all, *q)
+		}
+	}
+	return all
+}
+
 // advanceMembership takes the next step toward the members in q, and reports whether nothing is
 // left to do. r.mu must not be held.
 func (r *replica) advanceMembership(q *Queue, onTick bool) (done bool) {

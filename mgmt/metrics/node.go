@@ -82,6 +82,8 @@ func (x *scrape) node(endpoint string) {
 func (x *scrape) peers() {
 	x.family("unreachable_cluster_peers_count", gauge, "Cluster nodes that this node cannot reach")
 	x.sample("unreachable_cluster_peers_count", "", float64(x.src.Broker.Nodes.Unreachable()))
+	x.family("queues_awaiting_replicas", gauge, "Durable queues and streams of this node that have one copy and wait for their default replicas")
+	x.sample("queues_awaiting_replicas", "", float64(x.src.Broker.Replicas.Progress().Left))
 	transfers, moves := x.src.Broker.Replicas.RebalanceSteps()
 	x.family("rebalancing_leader_transfers_total", counter, "Queue leaders that automatic rebalancing has transferred from this node")
 	x.sample("rebalancing_leader_transfers_total", "", float64(transfers))

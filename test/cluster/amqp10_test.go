@@ -112,7 +112,7 @@ func declareEachType(t *testing.T, nodes []*node) []string {
 func TestAMQP10CreditAcrossFailover(t *testing.T) { testcluster.Run(t, testAMQP10CreditAcrossFailover) }
 
 func testAMQP10CreditAcrossFailover(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	queues, m := declareEachType(t, nodes), numberedMessages(5, 10)
 	// expectOne also checks that the queue has not set aside more messages for the link than the one delivered.
 	expectOne := func(l amqp10Link, number, published int) amqp10test.Delivery {

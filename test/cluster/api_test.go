@@ -262,7 +262,7 @@ func testClusterDelayedMessages(t *testing.T) {
 func TestClusterWatch(t *testing.T) { testcluster.Run(t, testClusterWatch) }
 
 func testClusterWatch(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	names := allNames(nodes)
 	for i, n := range nodes {
 		ch := n.open()

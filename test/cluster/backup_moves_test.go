@@ -152,7 +152,7 @@ func TestClusterBackupKeepsMovingMessages(t *testing.T) {
 
 func testClusterBackupKeepsMovingMessages(t *testing.T) {
 	const config = "enabled_plugins = rabbitmq_management,rabbitmq_prometheus,rabbitmq_shovel,rabbitmq_delayed_message_exchange\n"
-	nodes, copies := startSlowBackups(t, "150ms", config), prepareCluster(t, 3, fixedLeaders+config)
+	nodes, copies := startSlowBackups(t, "150ms", config), prepareCluster(t, 3, singleCopies+fixedLeaders+config)
 	stop := circulate(t, nodes)
 	var files []string
 	for i := range testsize.Pick(20, 2, 1) {

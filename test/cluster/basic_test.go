@@ -70,7 +70,7 @@ func TestClassicQueueIsUnavailableWhileItsNodeIsDown(t *testing.T) {
 }
 
 func testClassicQueueIsUnavailableWhileItsNodeIsDown(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	home, here := nodes[1], nodes[0].open()
 	home.open().Declare("work", true, nil)
 	var bodies []string
@@ -201,7 +201,7 @@ func TestNodeServesLocalQueuesWithoutMajority(t *testing.T) {
 }
 
 func testNodeServesLocalQueuesWithoutMajority(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	nodes[1].open().Declare("work", true, nil)
 	nodes[1].open().Publish("work", amqp.Persistent, "kept")
 	time.Sleep(11 * time.Second) // after 10 s all nodes vote in the metadata Raft group

@@ -19,7 +19,7 @@ import (
 func TestDeleteUnavailableQueues(t *testing.T) { testcluster.Run(t, testDeleteUnavailableQueues) }
 
 func testDeleteUnavailableQueues(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	lost, survivor := nodes[2], nodes[0]
 	survivor.put("vhosts/other", "")
 	survivor.put("permissions/other/guest", `{"configure":".*","write":".*","read":".*"}`)
@@ -80,7 +80,7 @@ func TestQueueDoesNotExpireInAPartition(t *testing.T) {
 }
 
 func testQueueDoesNotExpireInAPartition(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	awaitVoters(t, nodes)
 	ch := nodes[2].open()
 	ch.Declare("work", true, amqp.Table{"x-expires": 10_000})

@@ -126,7 +126,9 @@ func runFaults(t *testing.T, kinds []fault, share float64) {
 	}
 	launchCluster(t, nodes)
 	f.sampleWorkloads(kinds[0], share)
-	f.begin(f.chosenWorkloads())
+	f.retryCommand(nodes[0], "ctl", "set_policy", "single", `^load\.(classic.|ordered\.classic|expiring0|moved)$`,
+		`{"ha-mode":"exactly","ha-params":1}`)
+	f.begin(append(f.chosenWorkloads(), workload{queue: "load.default", replicas: 3, available: true}))
 	f.beginRetained()
 	f.beginStreams(f.chosenStreams())
 	f.beginSendfile()

@@ -122,7 +122,7 @@ func (o *orderedTraffic) finish(n *node) {
 func TestMirrorRunningQueue(t *testing.T) { testcluster.Run(t, testMirrorRunningQueue) }
 
 func testMirrorRunningQueue(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	home := nodes[0]
 	home.open().Declare("held", false, nil)
 	home.open().Publish("held", amqp.Transient, "a", "b", "c", "d", "e", "f", "g", "h")
@@ -183,7 +183,7 @@ func testConvertedQueueRestarts(t *testing.T) {
 	ch.Pull("work")
 	ch.Send("", "work", amqp.Publishing{Priority: 5, Body: []byte("urgent")})
 	ch.Publish("work", amqp.Persistent, "last")
-	n.put("policies/%2f/ha", `{"pattern":".","definition":{"ha-mode":"exactly","ha-params":1}}`)
+	n.put("policies/%2f/ha", fmt.Sprintf(`{"pattern":".","definition":{"ha-mode":"nodes","ha-params":[%q]}}`, n.name(0)))
 	eventually(t, "the queue is converted", func() bool { return strings.Contains(n.Output(), "queue is now replicated") })
 	ch.Publish("work", amqp.Transient, "after")
 	n.Kill()

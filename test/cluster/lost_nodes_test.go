@@ -83,7 +83,7 @@ func testForgetOneOfTwoReplicasWhileBothAreDown(t *testing.T) {
 func TestRecoverFromLossOfMajority(t *testing.T) { testcluster.Run(t, testRecoverFromLossOfMajority) }
 
 func testRecoverFromLossOfMajority(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	first, third := nodes[0].open(), nodes[2].open()
 	first.Declare("work", true, amqp.Table{"x-queue-type": "quorum"})
 	first.Declare("lost", true, nil)

@@ -39,9 +39,11 @@ func TestMinorityIsNotReadyAndPauses(t *testing.T) {
 func testMinorityIsNotReadyAndPauses(t *testing.T) {
 	nodes := prepareCluster(t, 3, fixedLeaders)
 	pausing, other := nodes[2], nodes[1]
-	pausing.Configure(clusterConfig(nodes[0].Number, 2, 3, "secret") + "cluster_partition_handling = pause_minority\n")
+	pausing.Configure(clusterConfig(nodes[0].Number, 2, 3, "secret") + singleCopies +
+		"cluster_partition_handling = pause_minority\n")
 	for i := range 2 { // both list the node other, which therefore never pauses
-		nodes[i].Configure(clusterConfig(nodes[0].Number, i, 3, "secret") + "cluster_partition_handling = pause_if_all_down\n" +
+		nodes[i].Configure(clusterConfig(nodes[0].Number, i, 3, "secret") + singleCopies +
+			"cluster_partition_handling = pause_if_all_down\n" +
 			"cluster_partition_handling.pause_if_all_down.nodes.1 = " + other.name(1) + "\n")
 	}
 	launchCluster(t, nodes)
@@ -161,7 +163,7 @@ func TestNoConfirmByStaleBindings(t *testing.T) {
 func TestDeletionWithoutMajority(t *testing.T) { testcluster.Run(t, testDeletionWithoutMajority) }
 
 func testDeletionWithoutMajority(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	awaitVoters(t, nodes)
 	ch, consumer := nodes[2].open(), nodes[2].open()
 	if _, err := consumer.QueueDeclare("unused", true, true, false, false, nil); err != nil {

@@ -58,7 +58,7 @@ func TestMirroredQueuesSurviveFailover(t *testing.T) {
 }
 
 func testMirroredQueuesSurviveFailover(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	names := make([]string, 3)
 	for i, n := range nodes {
 		names[i] = n.name(i)

@@ -73,7 +73,7 @@ func (n *node) mustRun(name, words string) string {
 func TestMoveRunningQueue(t *testing.T) { testcluster.Run(t, testMoveRunningQueue) }
 
 func testMoveRunningQueue(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	home := nodes[0]
 	home.open().Declare("held", true, nil)
 	home.open().Publish("held", amqp.Transient, "a", "b", "c", "d")
@@ -126,7 +126,7 @@ func testMoveRunningQueue(t *testing.T) {
 func TestMoveSurvivesKill(t *testing.T) { testcluster.Run(t, testMoveSurvivesKill) }
 
 func testMoveSurvivesKill(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	observer, phases := nodes[2], []string{"preparing", "copying", "switching", ""}
 	for step, phase := range phases[:3] {
 		for victim := range 2 {
@@ -162,7 +162,7 @@ func TestWaitingConsumersFollowAMove(t *testing.T) {
 }
 
 func testWaitingConsumersFollowAMove(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	awaitVoters(t, nodes)
 	source, target := nodes[2], nodes[1]
 	source.open().Declare("q", true, nil)
@@ -197,7 +197,7 @@ func testWaitingConsumersFollowAMove(t *testing.T) {
 func TestMoveIsAborted(t *testing.T) { testcluster.Run(t, testMoveIsAborted) }
 
 func testMoveIsAborted(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	source, target, to := nodes[0], nodes[1], nodes[1].name(1)
 	awaitVoters(t, nodes)
 	source.declareFilled("work", nil, 100)
@@ -244,7 +244,7 @@ func testMoveIsAborted(t *testing.T) {
 func TestMoveRefusals(t *testing.T) { testcluster.Run(t, testMoveRefusals) }
 
 func testMoveRefusals(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	home, target, to := nodes[0], nodes[1], nodes[1].name(1)
 	awaitVoters(t, nodes)
 	home.declareFilled("work", nil, 10)
@@ -295,7 +295,7 @@ func testMoveRefusals(t *testing.T) {
 func TestDrainMovesQueues(t *testing.T) { testcluster.Run(t, testDrainMovesQueues) }
 
 func testDrainMovesQueues(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	awaitVoters(t, nodes)
 	nodes[0].declareFilled("classic", nil, 50)
 	nodes[0].declareFilled("single", quorumArguments(1), 50)

@@ -16,7 +16,7 @@ import (
 func TestMoveKeepsScheduleAndGroups(t *testing.T) { testcluster.Run(t, testMoveKeepsScheduleAndGroups) }
 
 func testMoveKeepsScheduleAndGroups(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	home, observer := nodes[0], nodes[1]
 	home.open().Declare("q", true, amqp.Table{"x-schedule-header": "at", "x-group-by": "header:k", "x-max-in-flight": 5})
 	ch, due := observer.open(), time.Now().Add(time.Hour).UnixMilli()

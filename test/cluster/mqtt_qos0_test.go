@@ -62,7 +62,7 @@ func TestMQTTQoS0QueueIsUnavailable(t *testing.T) {
 
 // The session is created on nodes[first], and its qos0 queue is on nodes[2] when that node fails.
 func testMQTTQoS0QueueIsUnavailable(t *testing.T, first int, outage func(*node) func()) {
-	nodes := startClusterWith(t, 3, quorumSessionConfig)
+	nodes := startClusterWith(t, 3, singleCopies+quorumSessionConfig)
 	awaitVoters(t, nodes)
 	nodes[first].leavePanel()
 	nodes[0].awaitVoterCount("mqtt-subscription-panelqos1", 3)
@@ -128,7 +128,7 @@ func testMQTTQoS0QueueIsUnavailable(t *testing.T, first int, outage func(*node) 
 
 func TestMQTTClientOfLostMovedQueueIsDisconnected(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := startClusterWith(t, 3, sessionConfig)
+		nodes := startClusterWith(t, 3, singleCopies+sessionConfig)
 		awaitVoters(t, nodes)
 		nodes[0].leavePanel()
 		nodes[0].startMove(panelQueue, nodes[2].name(2))
@@ -233,7 +233,7 @@ func testMQTTFullQoS0Queue(t *testing.T) {
 
 func TestMQTTSessionOutlastsAMoveAndItsForgottenNode(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := startClusterWith(t, 3, sessionConfig)
+		nodes := startClusterWith(t, 3, singleCopies+sessionConfig)
 		awaitVoters(t, nodes)
 		nodes[2].leavePanel()
 		panel := nodes[1].resumeSession("panel", 600)
@@ -257,7 +257,7 @@ func TestMQTTSessionOutlastsAMoveAndItsForgottenNode(t *testing.T) {
 
 func TestRedriveToFullQoS0QueuesNeedsAnotherTarget(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
-		nodes := startClusterWith(t, 3, sessionConfig)
+		nodes := startClusterWith(t, 3, singleCopies+sessionConfig)
 		nodes[0].put("policies/%2f/short",
 			`{"pattern":"qos0","definition":{"max-length":1,"overflow":"reject-publish"}}`)
 		nodes[0].bindToTopic(panelQueue, "plant", nil)

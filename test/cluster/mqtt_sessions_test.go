@@ -117,7 +117,7 @@ func TestMQTTSessionsOfANodeThatIsDown(t *testing.T) {
 }
 
 func testMQTTSessionsOfANodeThatIsDown(t *testing.T) {
-	nodes := startClusterWith(t, 3, sessionConfig)
+	nodes := startClusterWith(t, 3, singleCopies+sessionConfig)
 	awaitVoters(t, nodes)
 	for _, id := range []string{"kept", "discarded"} {
 		nodes[0].connectMQTT5(persistentConnect(id, 600)).Subscribe("stored", 1)

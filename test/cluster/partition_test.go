@@ -25,7 +25,7 @@ func TestShortPartitionOnlyPausesClients(t *testing.T) {
 }
 
 func testShortPartitionOnlyPausesClients(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	all := startTraffic(t, nodes)
 	time.Sleep(time.Second)
 	nodes[1].Partition()
@@ -48,7 +48,7 @@ func testLongPartitionLosesNothing(t *testing.T) {
 	if testing.Short() {
 		long = 12 * time.Second
 	}
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	all := startTraffic(t, nodes)
 	time.Sleep(time.Second)
 	nodes[1].Partition()

@@ -135,7 +135,7 @@ func testRestoreAllNodes(t *testing.T) {
 func TestRestoreAsNewCluster(t *testing.T) { testcluster.Run(t, testRestoreAsNewCluster) }
 
 func testRestoreAsNewCluster(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	nodes[0].declareFilled("lost", nil, 5)
 	nodes[1].declareFilled("work", quorumType, 50)
 	nodes[1].backUp()

@@ -22,7 +22,7 @@ import (
 func TestQueuesAreSharedAcrossNodes(t *testing.T) { testcluster.Run(t, testQueuesAreSharedAcrossNodes) }
 
 func testQueuesAreSharedAcrossNodes(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	channels := []*client.Channel{nodes[0].open(), nodes[1].open(), nodes[2].open()}
 	channels[0].Declare("q", true, nil)
 	channels[1].Publish("q", amqp.Transient, "hello")
@@ -177,7 +177,7 @@ func TestShutdownEndsTheWaitForAHomeNode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			testcluster.Run(t, func(t *testing.T) {
-				nodes := startClusterWith(t, 3, "enabled_plugins = rabbitmq_shovel\n")
+				nodes := startClusterWith(t, 3, singleCopies+"enabled_plugins = rabbitmq_shovel\n")
 				awaitVoters(t, nodes)
 				nodes[2].open().Declare("q", true, nil)
 				nodes[2].Stop()

@@ -21,7 +21,7 @@ func TestRemovedNodeRefusesClientsAndCanRejoin(t *testing.T) {
 }
 
 func testRemovedNodeRefusesClientsAndCanRejoin(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	removed := nodes[2]
 	ch := removed.open()
 	ch.Declare("alone", true, nil)

@@ -64,7 +64,7 @@ func TestRestoreAroundReplicaChanges(t *testing.T) {
 }
 
 func testRestoreAroundReplicaChanges(t *testing.T, late int) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	old, names := nodes[0], allNames(nodes)
 	single := amqp.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}
 	move := func(q string) { old.mustRun("queues", "move "+q+" "+names[1]) }
@@ -168,7 +168,7 @@ func TestRestoreDuringReplicaChanges(t *testing.T) {
 }
 
 func testRestoreDuringReplicaChanges(t *testing.T) {
-	nodes, count := startCluster(t, 3), testsize.Pick(24, 8, 4)
+	nodes, count := startClusterWith(t, 3, singleCopies), testsize.Pick(24, 8, 4)
 	random := rand.New(rand.NewPCG(testcluster.Seed(), 1))
 	kinds := []amqp.Table{nil, streamWithReplicas(1), {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}, quorumType}
 	for i := range count {
@@ -272,7 +272,7 @@ func TestReplaceDisk(t *testing.T) { testcluster.Run(t, testReplaceDisk) }
 func testReplaceDisk(t *testing.T) {
 	const page = "operate/backup-and-recovery.md"
 	expectText(t, docSection(t, page, "### Replace a disk"), "#restore-one-node-of-a-cluster", "#remove-a-lost-node")
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	n := nodes[2]
 	n.declareFilled("work", quorumType, 50)
 	rejoined := func() {

@@ -177,15 +177,13 @@ func TestReplicateStreamOfStandaloneNode(t *testing.T) {
 
 func testReplicateStreamOfStandaloneNode(t *testing.T) {
 	nodes := growStandalone(t, func(n *node) {
-		n.declareFilled("events", streamWithReplicas(3), 500)
-		n.declareFilled("moved", streamWithReplicas(3), 50)
+		n.declareFilled("events", streamWithReplicas(1), 500)
+		n.declareFilled("moved", streamWithReplicas(1), 50)
 		n.Stop()
 	})
 	names, home := allNames(nodes), nodes[0]
 	awaitVoters(t, nodes)
 	home.awaitStreamReplicas("events", 500, names[0])
-	output, _ := nodes[1].runCommand("leveret doctor --data-dir " + nodes[1].Dir())
-	expectText(t, output, `initial-cluster-size has no effect on queue "events"`, "add_replica")
 	home.backUp()
 
 	local, remote := home.readFromFirstOffset("events"), nodes[1].readFromFirstOffset("events")

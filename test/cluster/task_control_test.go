@@ -74,7 +74,7 @@ func testRescheduleLeavesOneMessage(t *testing.T) {
 func TestMarksFollowTheQueue(t *testing.T) { testcluster.Run(t, testMarksFollowTheQueue) }
 
 func testMarksFollowTheQueue(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	awaitVoters(t, nodes)
 	nodes[2].open().Declare("history", true, amqp.Table{"x-queue-type": "stream"})
 	for _, queue := range []string{"classic", "quorum"} {

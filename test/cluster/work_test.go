@@ -121,7 +121,7 @@ func testWorkRateLimitAcrossNodes(t *testing.T) {
 func TestWorkSlowRateSurvives(t *testing.T) { testcluster.Run(t, testWorkSlowRateSurvives) }
 
 func testWorkSlowRateSurvives(t *testing.T) {
-	nodes := startCluster(t, 3)
+	nodes := startClusterWith(t, 3, singleCopies)
 	awaitVoters(t, nodes)
 	queues := []string{"classic", "quorum"}
 	for _, kind := range queues {

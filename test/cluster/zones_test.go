@@ -167,7 +167,7 @@ func commitToKafka(t *testing.T, seeds []string, offset int64) {
 func TestZoneOutage(t *testing.T) { testcluster.Run(t, testZoneOutage) }
 
 func testZoneOutage(t *testing.T) {
-	c := prepareZones(t, "aabbcc", byZone+quickRepair+strings.Replace(retainedConfig, "_mqtt", "_mqtt,leveret_kafka", 1))
+	c := prepareZones(t, "aabbcc", singleCopies+byZone+quickRepair+strings.Replace(retainedConfig, "_mqtt", "_mqtt,leveret_kafka", 1))
 	seeds, lost, survivor := listenForKafka(c.nodes...), c.nodes[0], c.nodes[3]
 	launchCluster(t, c.nodes)
 	c.awaitVoterZones(fiveVoters...)
@@ -260,7 +260,7 @@ func TestZonesKeepTheMetadata(t *testing.T) {
 func TestZonesByPolicy(t *testing.T) { testcluster.Run(t, testZonesByPolicy) }
 
 func testZonesByPolicy(t *testing.T) {
-	c := prepareZones(t, "aabc", fixedLeaders+quickRepair)
+	c := prepareZones(t, "aabc", singleCopies+fixedLeaders+quickRepair)
 	n := c.nodes[1]
 	launchCluster(t, c.nodes[:3])
 	tagged := func(tag any) amqp.Table { return amqp.Table{"x-queue-type": "quorum", "x-member-placement-tag": tag} }
@@ -337,7 +337,7 @@ func testZoneRepairNeedsDiskSpace(t *testing.T) {
 func TestRecoverFromZoneLoss(t *testing.T) { testcluster.Run(t, testRecoverFromZoneLoss) }
 
 func testRecoverFromZoneLoss(t *testing.T) {
-	c := prepareZones(t, "aabbcc", byZone+fixedLeaders)
+	c := prepareZones(t, "aabbcc", singleCopies+byZone+fixedLeaders)
 	launchCluster(t, c.nodes)
 	c.awaitVoterZones(fiveVoters...)
 	lost, survivor := c.in('a'), c.nodes[2]

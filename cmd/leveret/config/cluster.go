@@ -84,6 +84,7 @@ func clusterKeys(c *Cluster) []key {
 		{name: "cluster_formation.k8s.ordinal_start", set: integer(&f.Ordinal, 0, math.MaxInt32)},
 		{name: "cluster_formation.k8s.seed_node", set: nodes(&f.SeedNode)},
 		{name: "cluster_formation.target_cluster_size_hint", set: integer(&f.Size, 0, maxSeeds)},
+		{name: "classic_queue.replicas", set: integer(&c.Placement.ClassicReplicas, 1, math.MaxInt32)},
 		{name: "cluster_partition_handling", lenient: true, set: c.partitionHandling},
 		{name: "queue_leader_locator",
 			set: oneOf(&c.Placement.LeaderLocator, "client-local", "balanced", "random", "least-leaders")},

@@ -18,7 +18,7 @@ import { findingTexts } from './status.js'
 const exchangeOf = f => f.exchange || (f.code === 'unroutable' ? 'amq.default' : '')
 
 /** @param {Finding} f */
-const isAboutZones = f => f.code.startsWith('zone_') || f.code === 'too_few_zones'
+const isAboutCluster = f => f.code.startsWith('zone_') || ['too_few_zones', 'upgrade_pending'].includes(f.code)
 
 /**
  * Returns the node that a finding is about, or "" if the node is standalone or the finding is not about exactly one
@@ -26,7 +26,7 @@ const isAboutZones = f => f.code.startsWith('zone_') || f.code === 'too_few_zone
  * @param {Finding} f
  */
 const nodeOf = f =>
-	session.nodes < 2 || f.queue || exchangeOf(f) || f.code === 'guest' || isAboutZones(f)
+	session.nodes < 2 || f.queue || exchangeOf(f) || f.code === 'guest' || isAboutCluster(f)
 		? ''
 		: f.code !== 'nodes_away'
 			? (f.node ?? '')
@@ -70,7 +70,7 @@ const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getI
  */
 function actionUrl(f) {
 	if (['missing_protection', 'federation_policy', 'spring_user_queues'].includes(f.code)) return link('policies')
-	if (isAboutZones(f)) return link('nodes')
+	if (isAboutCluster(f)) return link('nodes')
 	if (f.code === 'schedule_blocked') return link('tasks', 'schedules') + '?sort=state'
 	if (f.code === 'links_suspended') return link('shovels')
 	if (f.code.startsWith('link_') && f.vhost && (f.evidence.upstream || !(f.evidence.links > 1)))
@@ -79,7 +79,7 @@ function actionUrl(f) {
 			: link('dynamic-shovels', f.vhost, f.evidence.name)
 	if (f.code.startsWith('link_')) return link('shovels')
 	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
-	if (/^(archive|compaction)_/.test(f.code)) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
+	if (/^(archive|compaction|awaiting)_/.test(f.code)) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'cancellation_missed') return link('queues', f.vhost, f.evidence.queue)
 	if (['hanging_transaction', 'long_transaction'].includes(f.code)) return '#/kafka/transactions'
 	if (f.code === 'guest') return link('users', 'guest')

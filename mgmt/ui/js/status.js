@@ -419,6 +419,20 @@ export const findingTexts = {
 			'.' +
 			(e.has_majority ? '' : ' Without a majority of nodes, nothing can be declared or changed.'),
 	},
+	awaiting_replicas: {
+		title: 'Queues with one copy',
+		headline: 'Some durable queues do not have their replicas yet.',
+		advice: 'Run leveret doctor for the fix.',
+		action: 'View node',
+		describe: () => null,
+	},
+	upgrade_pending: {
+		title: 'Upgrade not finished',
+		headline: 'The cluster version waits for some nodes.',
+		advice: 'Upgrade and start them.',
+		action: 'View nodes',
+		describe: e => `The cluster version waits for ${formatList(e.nodes)} to be upgraded and started.`,
+	},
 	zone_has_majority: {
 		title: 'Critical zone',
 		headline: 'The loss of one zone would cost a quorum.',
