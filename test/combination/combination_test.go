@@ -98,6 +98,10 @@ func TestClusterRestore(t *testing.T) {
 	check(t, 2, mustComplete(t, "cluster,restore,quorum,consume-qos2,qos2-sessions,wills,recurring"))
 }
 
+func TestDefaultReplicas(t *testing.T) {
+	check(t, 1, mustComplete(t, "gain-replicas,transient,requeue,kill,partition"))
+}
+
 func TestZones(t *testing.T) {
 	check(t, 1, mustComplete(t, "zones,quorum,delayed-exchange,restore,kill"))
 }

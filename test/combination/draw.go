@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // feature is something that a user can choose, or that can happen to a node.
@@ -88,6 +89,22 @@ func split(names string) tags {
 	return strings.FieldsFunc(names, func(r rune) bool { return r == ',' })
 }
 
+// byDefault is what every third seed has: a user who sets nothing, and loses a disk.
+const byDefault = "cluster,classic,lose-disk"
+
+// withoutSettings returns the features that need no setting, whatever the seed.
+var withoutSettings = sync.OnceValue(func() combination {
+	return slices.DeleteFunc(slices.Clone(features), func(f *feature) bool {
+		c := complete(byDefault + "," + f.name)
+		for seed := range uint64(20) {
+			if c == nil || newPlan(seed, c).usesSettings() {
+				return true
+			}
+		}
+		return false
+	})
+})
+
 // draw returns the combination of a seed. It includes the forced features, which complete must accept.
 func draw(seed uint64, forced string) combination {
 	random := newRandom(seed, "draw")
@@ -96,6 +113,9 @@ func draw(seed uint64, forced string) combination {
 		rank[f] = random.ExpFloat64() / cmp.Or(f.weight, 1)
 	}
 	shuffled := slices.Clone(features)
+	if seed%3 == 0 && forced == "" {
+		shuffled, forced = slices.Clone(withoutSettings()), byDefault
+	}
 	slices.SortFunc(shuffled, func(f, g *feature) int { return cmp.Compare(rank[f], rank[g]) })
 	c := combination{}.satisfy(append(split(forced), "nodes", "type"), shuffled)
 	size := len(c) + 4 + random.IntN(14)

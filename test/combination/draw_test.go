@@ -59,7 +59,7 @@ func TestTableIsConsistent(t *testing.T) {
 // TestSeedsCoverEveryPair checks the seeds of "make combinations".
 func TestSeedsCoverEveryPair(t *testing.T) {
 	drawn := map[[2]*feature]bool{}
-	for seed := range uint64(10_000) {
+	for seed := range uint64(20_000) {
 		c := draw(seed+1, "")
 		if c == nil {
 			t.Fatalf("seed %d has no valid combination", seed+1)
@@ -78,6 +78,15 @@ func TestSeedsCoverEveryPair(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestEveryThirdSeedSetsNothing(t *testing.T) {
+	for seed := uint64(3); seed < 300; seed += 3 {
+		if c := draw(seed, ""); newPlan(seed, c).usesSettings() || !c.has("lose-disk") {
+			t.Errorf("seed %d draws %s", seed, c)
+		}
+	}
+	t.Log(withoutSettings())
 }
 
 func TestSeedFixesPlan(t *testing.T) {

@@ -48,6 +48,7 @@ type plan struct {
 	shovelKeys     object // of every shovel, besides its ends
 	exchange, key  string // where publishers send
 	bodySize       int
+	gainsReplicas  bool // the run has removed the ha-mode of gain-replicas
 
 	publish           publisher
 	consume           consumer
@@ -160,6 +161,8 @@ func (p *plan) divideSettings() (arguments, policy, operatorPolicy object) {
 	for key, value := range p.settings {
 		isArgument := slices.ContainsFunc(known, func(a queue.ArgumentInfo) bool { return a.Name == "x-"+key })
 		switch {
+		case key == "x-queue-type" && value == "classic" && p.has("lose-disk"): // the default
+		case strings.HasPrefix(key, "ha-") && p.gainsReplicas:
 		case strings.HasPrefix(key, "x-"):
 			arguments[key] = value
 		case isArgument && !p.has("policy"):
@@ -172,6 +175,12 @@ func (p *plan) divideSettings() (arguments, policy, operatorPolicy object) {
 		}
 	}
 	return arguments, policy, operatorPolicy
+}
+
+// usesSettings reports whether the plan configures the nodes, the work queue, an exchange or a link.
+func (p *plan) usesSettings() bool {
+	arguments, policy, _ := p.divideSettings()
+	return p.config != "" || len(arguments)+len(policy)+len(p.exchangePolicy)+len(p.shovelKeys) > 0
 }
 
 // body begins with the ID, so that every protocol and a truncated browse can identify the message.

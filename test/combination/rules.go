@@ -47,8 +47,8 @@ var ( // read-only
 		return len(e.deliveries) == 0 && l.count(mayDelete, span{e.sent, e.answered}) > 0
 	}}
 	lostInRestart = rule{reason: transientReason, applies: func(l *ledger, e *entry) bool {
-		classic := l.has("classic") && !l.has("mirrored") || l.has("exchange-shovel") && l.has("standalone")
-		if e.transient && l.has("dead-full-dlx") { // that target is always classic
+		classic := l.mayHaveOneCopy() || l.has("exchange-shovel") && l.has("standalone")
+		if e.transient && l.has("dead-full-dlx") && l.has("standalone") { // that target is always classic
 			classic = classic || slices.ContainsFunc(l.applicable(e, transientReason, duplicateReason),
 				func(r *rule) bool { return r.deadLetters })
 		}

@@ -181,8 +181,8 @@ func lacks(receiver string, got, want []string) error {
 // qos2Devices requires each message exactly once, both at a subscriber and in a bound queue.
 func qos2Devices(p *plan) {
 	const topic = device + "-orders"
-	if !p.has("consume-mqtt") {
-		configured("mqtt.durable_queue_type = " + pick(p, "classic", "quorum"))(p)
+	if !p.has("consume-mqtt") && pick(p, false, true) && p.has("quorum") {
+		configured("mqtt.durable_queue_type = quorum")(p)
 	}
 	read := p.recordTopic(topic, pick(p, "classic", "quorum"))
 	deviceTraffic(p, topic, topic, 1, func(r *run, accepted, received []string) {

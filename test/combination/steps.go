@@ -227,6 +227,9 @@ func restore(r *run) {
 		r.storePlugins(n, "--offline") // a backup has no configuration
 	}
 	start(r.nodes...)
+	if r.has("lose-disk") { // until a queue has compared its restored copies, it needs all of them
+		r.await("stuck", r.checkRestored)
+	}
 	if r.has("store") {
 		ctl("resume_archive")
 	}
@@ -238,6 +241,15 @@ func restore(r *run) {
 		r.await("command", func() error { return r.checkPaused(n) })
 		r.define("PUT", r.linkAction("resume"), nil)
 	}
+}
+
+func (r *run) checkRestored() error {
+	for _, n := range r.nodes {
+		if marks, _ := filepath.Glob(filepath.Join(n.Dir(), "cluster", "force*")); len(marks) > 0 {
+			return fmt.Errorf("the restore has not ended: %v", marks)
+		}
+	}
+	return nil
 }
 
 // flushExport requires that the export has all earlier messages of the stream as soon as the command succeeds.
@@ -397,6 +409,26 @@ func kill(r *run, n *node) (heal func()) {
 	r.undoLater(r.begin(nodeDown))
 	n.Kill()
 	return n.Start
+}
+
+// loseDisk lets a node rejoin with an empty disk. The next fault waits until the node has all its replicas again.
+func loseDisk(r *run, n *node) (heal func()) {
+	kill(r, n)
+	if err := os.RemoveAll(n.Dir()); err != nil {
+		r.abort("setup", "%v", err)
+	}
+	return func() {
+		r.storePlugins(n, "--offline")
+		n.Start()
+		r.undo = slices.Insert(r.undo, 0, r.awaitRedundancy)
+	}
+}
+
+// awaitRedundancy waits until the cluster tolerates the loss of any node.
+func (r *run) awaitRedundancy() {
+	for _, n := range r.nodes {
+		r.await("stuck", func() error { return r.cli(n, "queues", "check_if_node_is_quorum_critical") })
+	}
 }
 
 func killAll(r *run, _ *node) (heal func()) {

@@ -2,7 +2,6 @@ package combination
 
 import (
 	"context"
-	"fmt"
 	"maps"
 	"time"
 )
@@ -71,7 +70,9 @@ func (r *run) declareWorkQueue() {
 func mqttSession(p *plan) {
 	consuming(consumeMQTT, "rabbitmq_mqtt")(p)
 	p.queue, p.exchange = "mqtt-subscription-"+mqttWorker+"qos1", mqttExchange
-	p.config += fmt.Sprintln("mqtt.durable_queue_type =", p.settings["x-queue-type"])
+	if p.has("quorum") {
+		configured("mqtt.durable_queue_type = quorum")(p)
+	}
 }
 
 func keepHistory(p *plan) {
@@ -84,10 +85,37 @@ func keepHistory(p *plan) {
 	p.prepare = append(p.prepare, func(r *run) { r.declareQueue(historyStream, arguments) })
 }
 
+// mayHaveOneCopy reports whether the work queue is a classic queue without replicas, at least for a while.
+func (p *plan) mayHaveOneCopy() bool {
+	return p.has("classic") && (p.has("standalone") || p.has("single-copy") || p.has("gain-replicas"))
+}
+
+// gainReplicas ends the policy that keeps the work queue unreplicated, so that it awaits its default replicas.
+func gainReplicas(p *plan) {
+	release := func(r *run, n *node) error {
+		r.gainsReplicas = true
+		if _, policy, _ := r.divideSettings(); len(policy) > 0 {
+			return r.request(n, "PUT", "policies/%2F/work", policyFor(r.queue, "queues", policy))
+		}
+		if err := r.request(n, "DELETE", "policies/%2F/work", nil); !isNotFound(err) {
+			return err
+		}
+		return nil
+	}
+	p.addCommand(p.anyRound(), func(r *run, n *node) error {
+		r.begin(interference)
+		return release(r, n)
+	})
+	p.repair = append(p.repair, func(r *run) {
+		r.await("command", func() error { return release(r, r.nodes[0]) })
+		r.awaitText("queues/%2F/"+r.queue, `"replicas_online":3`, 1)
+	})
+}
+
 // asSafeAsWorkQueue returns the arguments of a queue with at least the fault tolerance of the work queue.
 func (p *plan) asSafeAsWorkQueue() object {
 	if p.has("classic") && !p.has("mirrored") {
-		return object{"x-queue-type": "classic"}
+		return object{}
 	}
 	return object{"x-queue-type": "quorum", "x-delivery-limit": 1_000_000}
 }
