@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,8 @@ func clusterRows() []row {
 			nats: true, measureNodes: fullSpeed.measure},
 		{key: "replicated-overhead", title: "same, relative to a standalone node", leveretOnly: true,
 			measureNodes: replicationOverhead, limits: []limit{{"to standalone " + times, 2.5, itself}}},
+		{key: "replicated-default", title: "same, a classic queue, and the ratio to a quorum queue",
+			leveretOnly: true, measureNodes: defaultQueue, limits: []limit{{"to quorum " + times, 1, itself}}},
 		{key: "replicated-ten", title: "10 quorum queues, 10p 10c",
 			measureNodes: workload{queues: 10, size: 128, window: 1000}.measure},
 		{key: "replicated-4k", title: "one quorum queue, 4 KiB bodies, and the ratio of published to delivered",
@@ -36,14 +39,14 @@ func clusterRows() []row {
 			nats: true, measureNodes: oneQueue.measure},
 		{key: "tasks", title: "same, 100 quorum queues", nats: true, measureNodes: tasks.measure},
 		{key: "tasks-classic", title: "same, 100 classic queues", measureNodes: classic.measure},
-		{key: "elsewhere", title: "classic queue with clients on another node, relative to local clients",
-			leveretOnly: true, measureNodes: remoteClients,
+		{key: "elsewhere", title: "two nodes: an unreplicated queue with remote clients, relative to local clients",
+			nodes: 2, leveretOnly: true, measureNodes: remoteClients,
 			limits: []limit{{"queue's node " + times, 1.5, itself}, {"both " + times, 3, itself}}},
 		{key: "declares-nodes", title: "declares per second through one of three nodes: one by one, pipelined",
 			leveretOnly: true, measureNodes: clusterDeclares},
 	}
 	for i := range all {
-		all[i].nodes = 3
+		all[i].nodes = cmp.Or(all[i].nodes, 3)
 	}
 	return all
 }
@@ -61,6 +64,21 @@ func replicationOverhead(ctx context.Context, r *runner, n cluster) ([]metric, e
 		return nil, err
 	}
 	return append(fs, metric{"to standalone", times, fs[1].value / alone[1].value}), nil
+}
+
+// defaultQueue compares the CPU time per message of a durable classic queue with that of a quorum queue.
+func defaultQueue(ctx context.Context, r *runner, n cluster) ([]metric, error) {
+	classic := fullSpeed
+	classic.queueArgs = "x-queue-type=classic"
+	fs, err := classic.measure(ctx, r, n)
+	if err != nil {
+		return nil, err
+	}
+	quorum, err := fullSpeed.measure(ctx, r, n)
+	if err != nil {
+		return nil, err
+	}
+	return append(fs, metric{"to quorum", times, fs[1].value / quorum[1].value}), nil
 }
 
 // waitingPublishers counts confirms, because a broker's one consumer may fall behind the publishers.

@@ -13,6 +13,7 @@ type mqttLoad struct {
 	qos        byte
 	persistent bool   // the subscribers' sessions outlast their connections, and with QoS 2 the publisher's
 	inFlight   uint16 // the subscribers' Receive Maximum; 0 leaves the limit to the broker
+	resume     bool   // connect without Clean Start
 	will       bool
 }
 
@@ -53,9 +54,12 @@ func readMQTT(c *rawConn, first byte, minSize int) ([]byte, error) {
 }
 
 func (l mqttLoad) login(c *rawConn, subscriber int) error {
-	const userPasswordCleanStart, willWithQoS1 = 0xc2, 0x0c
+	const userPassword, cleanStart, willWithQoS1 = 0xc0, 0x02, 0x0c
 	var properties, will []byte
-	flags := byte(userPasswordCleanStart)
+	flags := byte(userPassword | cleanStart)
+	if l.resume {
+		flags &^= cleanStart
+	}
 	if l.will {
 		flags |= willWithQoS1
 		will = slices.Concat([]byte{0}, mqttString("status/"+l.name), mqttString("offline"))

@@ -35,11 +35,14 @@ func stormRows() []row {
 		{key: "mqtt-storm-wills", once: true, leveretOnly: true,
 			title: "same, each with a will, and the ratio to the time without", measureCluster: compareStorms,
 			limits: []limit{{"takeover " + times, 1.5, itself}, {"disconnect " + times, 1.5, itself}}},
+		{key: "mqtt-storm-sessions", once: true, leveretOnly: true,
+			title:          "30,000 persistent QoS 1 sessions reconnect to three nodes: taking over, after a disconnect",
+			measureCluster: storm{persistent: true}.measure},
 	}
 }
 
 // A storm describes the subscribers that reconnect.
-type storm struct{ wills bool }
+type storm struct{ wills, persistent bool }
 
 func (s storm) measure(ctx context.Context, r *runner, p *product) ([]metric, error) {
 	return onCluster(3, withPlugins, s.reconnect)(ctx, r, p)
@@ -135,6 +138,9 @@ func (g *stormGroup) run(ctx context.Context, round stormRound) error {
 				c, err := dialRaw(ctx, g.ports[(i+round.number)%len(g.ports)], "", 256)
 				if err == nil {
 					load := mqttLoad{name: "device" + strconv.Itoa(g.index*g.size+i), will: round.wills}
+					if load.persistent = round.persistent; load.persistent {
+						load.qos, load.resume = 1, true
+					}
 					g.conns[i], err = c, load.login(c, 0)
 				}
 				if drop(i); err != nil {
@@ -169,7 +175,7 @@ func (g *stormGroup) startProcess(ctx context.Context, processes *sync.WaitGroup
 	processes.Go(func() { _ = cmd.Wait() }) // ctx kills it
 	results := bufio.NewReader(out)
 	return func(round stormRound) error {
-		if _, err := fmt.Fprintln(in, round.wills, round.number, round.dropFirst); err != nil {
+		if _, err := fmt.Fprintln(in, round.wills, round.persistent, round.number, round.dropFirst); err != nil {
 			return err
 		}
 		var failure string
@@ -188,7 +194,7 @@ func serveStormGroup(spec string, in io.Reader, out io.Writer) error {
 	}
 	for rounds := bufio.NewScanner(in); rounds.Scan(); {
 		var round stormRound
-		_, err := fmt.Sscan(rounds.Text(), &round.wills, &round.number, &round.dropFirst)
+		_, err := fmt.Sscan(rounds.Text(), &round.wills, &round.persistent, &round.number, &round.dropFirst)
 		if err == nil {
 			err = g.run(context.Background(), round)
 		}
