@@ -82,14 +82,14 @@ func (ch *channel) resolve(m wire.Method) (err error) {
 	return err
 }
 
-// parkForAuthorization parks the channel while fetch queries the backend; other channels continue.
+// parkDuring parks the channel while fetch waits, such as for a backend; other channels continue.
 // The frame is handled again once fetch has returned.
-func (ch *channel) parkForAuthorization(fetch func(context.Context), kind uint8, payload []byte) {
+func (ch *channel) parkDuring(fetch func(context.Context), kind uint8, payload []byte) {
 	a := &pendingReply{ch: ch, noWait: true}
 	ch.park.replies = append(ch.park.replies, a)
 	ch.park.parked = true
 	ch.deferFrame(kind, payload)
-	ch.conn.srv.Go(func() { // ends when the backend responds, or at shutdown
+	ch.conn.srv.Go(func() { // ends with the wait, or at shutdown
 		fetch(ch.conn.srv.Context())
 		a.complete(nil, nil)
 	})

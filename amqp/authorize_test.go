@@ -46,7 +46,7 @@ func (b *fakeBackend) Authorize(_ context.Context, q broker.AccessRequest) error
 	if q.Kind == "" {
 		return nil
 	}
-	if !b.nonBlocking && !bytes.Contains(debug.Stack(), []byte("parkForAuthorization")) {
+	if !b.nonBlocking && !bytes.Contains(debug.Stack(), []byte("parkDuring")) {
 		b.t.Errorf("the backend received %+v on the reader goroutine", q)
 	}
 	b.mu.Lock()

@@ -208,7 +208,7 @@ func (ch *channel) handleMethod(payload []byte) error {
 		return nil
 	}
 	if fetch := ch.preauthorize(m); fetch != nil {
-		ch.parkForAuthorization(fetch, wire.FrameMethod, payload)
+		ch.parkDuring(fetch, wire.FrameMethod, payload)
 		return nil
 	}
 	if !isSettle(m) {

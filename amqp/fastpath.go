@@ -24,7 +24,7 @@ func (ch *channel) acceptsMethod() bool {
 
 // tryFastPublish makes no checks of its own, because Publisher.Publish makes them all. It leaves a
 // message to the frame-by-frame path if the message is malformed or has to wait for an
-// authorization backend.
+// authorization backend or for its routes.
 func (c *conn) tryFastPublish() bool {
 	var m wire.Message
 	if !c.r.PeekMessage(&m) || len(m.Body) >= frontend.MinRefBytes || m.Immediate || c.srv.Alarm() != "" {
@@ -34,6 +34,9 @@ func (c *conn) tryFastPublish() bool {
 	var view message.PropertyView
 	if !ch.acceptsMethod() || len(ch.park.replies) > 0 || view.Scan(m.Props) != nil ||
 		c.faults != nil && c.faults.mayAffectPublish(view.Headers) {
+		return false
+	}
+	if ch.publisher.RoutesPending(m.Exchange, m.RoutingKey) != nil {
 		return false
 	}
 	var err error

@@ -170,6 +170,7 @@ type Broker struct {
 	replies            directReplies
 	random             random
 	droppedDeadLetters atomic.Uint64 // dead letters that no queue accepted
+	catchUpWait        catchUpWait
 	closing            chan struct{} // closed by Close
 }
 

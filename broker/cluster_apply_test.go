@@ -507,3 +507,6 @@ func (o *randomOperator) changeAndRollBack(want []string, known int) int {
 
 // HasLease implements MetadataLog.
 func (j *fakeMetadataLog) HasLease() bool { return j.HasMajority() }
+
+// HasAllChanges implements MetadataLog.
+func (j *fakeMetadataLog) HasAllChanges() bool { return j.HasMajority() }

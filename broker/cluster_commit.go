@@ -34,6 +34,9 @@ type MetadataLog interface {
 	// HasLease reports whether this node has every change that a client of the majority may rely on. In a
 	// network partition, it becomes false before the majority completes a change without this node.
 	HasLease() bool
+	// HasAllChanges is HasLease, but also true on a node without which no change can commit, such as the
+	// survivor of two.
+	HasAllChanges() bool
 }
 
 // AbortedError wraps an error of MetadataLog.Propose if the changes are certain never to commit.

@@ -131,13 +131,13 @@ type taggedTarget struct {
 
 // add routes a dead letter and adds it to the batch.
 func (db *deadLetterBatch) add(task *queue.Task) {
-	if isRoutingPaused(db.leader.b.opt.MetadataLog) {
+	if db.leader.b.holdsDeadLetters(db.q, db.leader.state.kind != "") {
 		task.Content.Shared.Release()
 		task.Content, task.AtLeastOnce = queue.Content{}, true
 		db.letters = append(db.letters, pendingDeadLetter{Task: *task})
 		return
 	}
-	stale := db.leader.b.Nodes.mayMissDefinitions()
+	stale := db.leader.b.Nodes.MayMissDefinitions()
 	m, targets := db.leader.b.buildDeadLetter(&db.router, db.q, task) // may set task.AtLeastOnce
 	l := pendingDeadLetter{Task: *task}
 	l.Content = queue.Content{}

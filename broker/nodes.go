@@ -236,10 +236,14 @@ func (ns *Nodes) isAbandoned(q *queueRef) bool {
 		ns.opt.Cluster.IsHomeDown(q.def)
 }
 
-// mayMissDefinitions reports whether this node is in a cluster and has no lease. The majority
-// may have declared queues and bindings since, so "no queue matches" is no evidence that a message
-// may be dropped.
-func (ns *Nodes) mayMissDefinitions() bool {
+// MayMissDefinitions reports whether this node is in a cluster whose majority may have declared
+// queues and bindings without it. The known routes of a message may then be incomplete.
+func (ns *Nodes) MayMissDefinitions() bool {
+	return ns.opt.MetadataLog != nil && !ns.opt.MetadataLog.HasAllChanges()
+}
+
+// lacksLease reports whether this node is in a cluster and has no lease, and so cannot change definitions.
+func (ns *Nodes) lacksLease() bool {
 	return ns.opt.MetadataLog != nil && !ns.opt.MetadataLog.HasLease()
 }
 

@@ -54,6 +54,7 @@ type remoteWrite struct {
 func (p *Publisher) SelectConfirms(ready func()) {
 	if p.confirms == nil {
 		p.confirms = &Confirms{b: p.s.b, vhost: p.s.vhost, protocol: p.protocol, ready: ready}
+		p.checksRoutes = p.s.b.opt.MetadataLog != nil
 	}
 }
 

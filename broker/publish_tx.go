@@ -15,7 +15,7 @@ type transaction struct {
 	names          []string // target queue names of all messages, concatenated
 	bytes          int64    // total size of the messages
 	memory         int      // bytes charged to MemoryBudgets.Transactions
-	mayBeMisrouted bool     // a message matched no binding while this node lacked a majority
+	mayBeMisrouted bool     // a message was published while this node may have lacked its bindings
 	refused        bool     // a fault rule has refused a message, or a required queue is missing
 	lastAborted    uint64   // committer.voided before the first message was routed
 }
@@ -65,7 +65,7 @@ type txMessage struct {
 // SelectTx handles tx.select.
 func (p *Publisher) SelectTx() {
 	if p.tx == nil {
-		p.tx = &transaction{}
+		p.tx, p.checksRoutes = &transaction{}, p.s.b.opt.MetadataLog != nil
 	}
 }
 
@@ -128,7 +128,6 @@ func (p *Publisher) addToTx(m queue.Message, pub message.Publish, headers []byte
 		x.headers, x.cc = bytes.Clone(headers), cc
 	}
 	x.to = len(t.names)
-	t.mayBeMisrouted = t.mayBeMisrouted || !x.routeAtCommit && x.to == x.from && p.s.b.Nodes.mayMissDefinitions()
 	t.messages = append(t.messages, x)
 	p.uncommitted.Add(1)
 	if !x.routeAtCommit && p.s.vhost.tracing.Load() {
@@ -236,8 +235,8 @@ func (p *Publisher) checkCommit() error {
 		return message.Errorf(message.PreconditionFailed,
 			"transaction has more than %d bytes for replicated queues or queues on other nodes; "+
 				"commit after fewer messages", maxRemoteTransactionBytes)
-	case p.tx.mayBeMisrouted || p.s.b.Nodes.mayMissDefinitions() &&
-		slices.ContainsFunc(p.tx.messages, p.mayBeUnroutable),
+	case p.tx.mayBeMisrouted || p.s.b.Nodes.MayMissDefinitions() &&
+		slices.ContainsFunc(p.tx.messages, p.mayBeUnroutable) && !p.s.awaitDefinitions(),
 		len(p.tx.messages) > 0 && isRoutingPaused(p.s.b.opt.MetadataLog):
 		return message.Errorf(message.PreconditionFailed,
 			"transaction rolled back: this node cannot route one of its messages without "+

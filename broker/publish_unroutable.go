@@ -113,14 +113,17 @@ func (p *Publisher) isBroadcast(m *queue.Message) bool {
 	return strings.HasSuffix(p.x.def.Name, ".pidbox") // broadcasts to Celery's workers, and late replies
 }
 
-// noteUnroutable records an unroutable message. A node that may lack definitions nacks the message.
+// noteUnroutable records an unroutable message.
 func (p *Publisher) noteUnroutable(m *queue.Message, pub *message.Publish, headers []byte) {
 	b := p.s.b
 	p.s.vhost.unroutables.note(p.x.def.Name, pub.RoutingKey, headers, pub.Mandatory, p.isBroadcast(m),
 		b.opt.Clock.Now())
-	if p.confirms != nil && b.Nodes.mayMissDefinitions() {
-		p.unroutableTags = append(p.unroutableTags, m.Tag)
-	}
+}
+
+// untag withdraws the nack of the latest message, which has failed and so leaves its tag to the next one.
+func (p *Publisher) untag(tag uint32) {
+	p.unroutableTags = slices.DeleteFunc(p.unroutableTags, func(t uint32) bool { return t == tag })
+	p.checksRoutes = p.confirms != nil && p.s.b.opt.MetadataLog != nil // no Flush may follow
 }
 
 // takeRefused returns the sorted tags of the last commit that get a nack.

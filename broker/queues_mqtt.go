@@ -131,7 +131,7 @@ func keepSubscriptions(ctx context.Context, b *Broker, lost []*queueRef) {
 		if err := s.recreateIf(context.WithoutCancel(ctx), def.Name, isSame); err != nil {
 			b.opt.Logger.Warn("cannot keep the subscriptions of an MQTT session; its client must subscribe again",
 				"vhost", def.VHost, "queue", EscapeForLog(def.Name), "error", err)
-			if b.Nodes.mayMissDefinitions() { // without a majority, each further queue would time out too
+			if b.Nodes.lacksLease() { // without a majority, each further queue would time out too
 				return
 			}
 		}

@@ -29,10 +29,16 @@ func (r *redrive) movesFromReplicated() bool { return !r.opt.Copy && leaderSched
 // source.
 func (r *redrive) isFirstPhase(q *queue.Queue) bool { return isRemote(q) || r.movesFromReplicated() }
 
+// usesBindings reports whether the job sends messages through an exchange.
+func (r *redrive) usesBindings() bool {
+	o := &r.opt
+	return !o.DryRun && !o.Discard && o.Queue == nil && (o.ToExchange || o.Exchange != nil && *o.Exchange != "")
+}
+
 // addMoves routes the messages of a batch, and waits until the definitions that routed them are
 // stored.
 func (r *redrive) addMoves(items []queue.BrowsedMessage, tally *RedriveJob) error {
-	if isRoutingPaused(r.s.b.opt.MetadataLog) {
+	if isRoutingPaused(r.s.b.opt.MetadataLog) || r.usesBindings() && !r.s.awaitDefinitions() {
 		return errors.New("this node cannot reach a majority of the cluster; " +
 			"the remaining messages stay in the queue, so start the redrive again after the network partition")
 	}

@@ -91,7 +91,7 @@ func (tr *taskRunner) step(maxDeadLetters int) bool {
 func (tr *taskRunner) runTask(task *queue.Task) {
 	switch task.Kind {
 	case queue.TaskDeadLetter:
-		if isRoutingPaused(tr.b.opt.MetadataLog) {
+		if tr.b.holdsDeadLetters(tr.q, tr.delayed != nil) {
 			tr.postpone(task)
 			return
 		}

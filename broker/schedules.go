@@ -192,7 +192,7 @@ func (s *ScheduleStore) ReadCommitted(ctx context.Context, read func()) error {
 }
 
 // MayBeStale reports whether the cluster may have changed a schedule or a permission without this node.
-func (s *ScheduleStore) MayBeStale() bool { return s.nodes.mayMissDefinitions() }
+func (s *ScheduleStore) MayBeStale() bool { return s.nodes.lacksLease() }
 
 func (i *importer) isSchedule(component string) bool {
 	return component == ComponentSchedule && i.b.opt.CheckSchedule != nil

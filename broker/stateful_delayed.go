@@ -240,7 +240,7 @@ func (d *delayed) rejectDue(batch *queue.Batch, all bool) {
 // publishDue adds the publish of a due message, and its removal from the backing queue, to the
 // batch. The message waits for a full queue, and is dropped if it matches no binding.
 func (b *Broker) publishDue(rt *router, batch *queue.Batch, x *exchangeRef, task *queue.Task) {
-	q, stale := x.delayed().backing.Queue, b.Nodes.mayMissDefinitions()
+	q := x.delayed().backing.Queue
 	m, ok := b.routeDelayed(rt, x, task, false)
 	if !ok {
 		batch.FinishDeadLetter(q, task.Seq)
@@ -249,9 +249,7 @@ func (b *Broker) publishDue(rt *router, batch *queue.Batch, x *exchangeRef, task
 	targets := rt.remainingTargets(rt.queues, task.AcceptedBy)
 	task.AtLeastOnce = len(targets) > 0
 	found := rt.send(batch, &m, targets) || len(task.AcceptedBy) > 0
-	if !found && stale { // the majority may have a binding
-		task.AtLeastOnce = true
-	} else if !found {
+	if !found {
 		b.droppedDeadLetters.Add(1)
 	}
 	batch.FinishDeadLetterIfAccepted(q, task, found)

@@ -255,7 +255,7 @@ func (t Table) Forward(ctx context.Context, c queue.Content, s queue.Sequence, s
 		sq.opt.Logger.Error("dropping a corrupt delayed will", "vhost", t.VHost, "err", err)
 		return served, nil
 	}
-	if sq.nodes.mayMissDefinitions() {
+	if sq.nodes.MayMissDefinitions() {
 		return served, ErrTableUnavailable
 	}
 	name, _ := message.SplitRoute(c.Route)

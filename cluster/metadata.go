@@ -104,6 +104,9 @@ func (n *Node) HasLease() bool {
 	return n.hasGroup.Load() && n.group.HasLease()
 }
 
+// HasAllChanges implements broker.MetadataLog. It takes no lock.
+func (n *Node) HasAllChanges() bool { return n.hasGroup.Load() && n.group.HasAllChanges() }
+
 // RoutingPaused implements broker.RoutingPauser.
 func (n *Node) RoutingPaused() bool { return n.opt.PauseMinority && !n.HasLease() }
 

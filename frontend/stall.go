@@ -2,6 +2,7 @@ package frontend
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -188,6 +189,16 @@ func (c *Conn) AwaitOperation(done <-chan struct{}) error {
 // not wait for it.
 func (c *Conn) AwaitEvent(done <-chan struct{}) error {
 	return c.Stall(done, func() bool { return !IsDone(done) })
+}
+
+// WaitFor returns a function for a helper goroutine, which waits until done is closed or its context ends.
+func WaitFor(done <-chan struct{}) func(context.Context) {
+	return func(ctx context.Context) {
+		select {
+		case <-done:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // IsDone reports whether done is closed.

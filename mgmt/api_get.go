@@ -47,7 +47,7 @@ func (c *request) get() error {
 	if err != nil {
 		return c.getError(err)
 	}
-	g := q.NewForwardingGetter()
+	g := queue.NewForwardingGetter(q)
 	all, last, err := c.fetch(g, opts)
 	if err != nil || last == 0 || strings.HasSuffix(opts.mode, "_requeue_true") {
 		s.Release(g)

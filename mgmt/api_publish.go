@@ -128,12 +128,16 @@ func (c *request) publishConfirmed(s *broker.Session, m publishRequest) (routed 
 	return !bool(wasReturned), nil
 }
 
-// rejectedError returns RabbitMQ's error for a message that a queue rejected. If a target queue is
-// on an unreachable node, the explanation names that node.
+// rejectedError returns RabbitMQ's error for a message that a queue rejected. The explanation names
+// a missing majority, or the unreachable node of a target queue.
 func (c *request) rejectedError(m publishRequest) error {
 	err := badRequest("rejected Unable to publish message. Check queue limits.").(*apiError)
 	p, _ := message.ParseProperties(slices.Clone(m.properties)) // already validated
 	r, _ := c.broker().TraceRoute(c.vhost(), m.exchange, m.key, p.Headers)
+	if c.broker().Nodes.MayMissDefinitions() && (m.exchange != "" || len(r.Queues) == 0) {
+		return &fieldError{apiError: err,
+			text: "this node cannot reach a majority of the cluster and may lack bindings; publish through another node"}
+	}
 	if c.srv.isStandalone() || len(r.Queues) == 0 {
 		return err
 	}

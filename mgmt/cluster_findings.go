@@ -84,8 +84,10 @@ func (c *request) unreachableNodesFinding(unreachable []string, vhost string) li
 	}
 	if !hasMajority {
 		f.severity = severityBad
-		f.text += ". Without a majority of nodes, declarations fail and quorum queues are unavailable" +
-			". This node routes by its last known bindings, unless cluster_partition_handling is pause_minority"
+		f.text += ". Without a majority of nodes, declarations fail and quorum queues are unavailable"
+		if c.broker().Nodes.MayMissDefinitions() {
+			f.text += ". This node refuses messages for exchanges, because it may lack bindings"
+		}
 	}
 	return list{materialize(append(f.object(0, f.evidence), field{"node", c.srv.nodeName()}))}
 }

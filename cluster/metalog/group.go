@@ -79,9 +79,10 @@ type Group struct {
 	stop  chan struct{}
 	wg    sync.WaitGroup
 
-	openedAt   time.Time
-	leaseUntil atomic.Int64               // by Group.clock; see lease.go
-	zones      atomic.Pointer[meta.Zones] // never nil
+	openedAt      time.Time
+	leaseUntil    atomic.Int64               // by Group.clock; see lease.go
+	indispensable atomic.Bool                // see isIndispensable
+	zones         atomic.Pointer[meta.Zones] // never nil
 
 	// The remaining fields are owned by the run goroutine.
 	replica
@@ -95,6 +96,7 @@ type Group struct {
 	pendingConf     *confChange
 	leader          uint64    // 0 means no known leader
 	leaderChangedAt time.Time // the start of the wait for a leader, if there is none
+	ledTerm         uint64    // the last term in which this node was the leader since Open, or 0
 	fastTicks       int       // counts the fast ticks
 	campaignTick    int       // fast tick of the next early election; 0 means none
 	slowdown        int       // Raft ticks that are skipped after each one, while elections keep failing
@@ -321,7 +323,8 @@ func (g *Group) processReady() bool {
 			g.handleStorageAppend(m)
 		case raft.LocalApplyThread:
 			if g.leader == g.opt.ID {
-				g.flushOutbox() // let the followers apply the entries in parallel
+				g.indispensable.Store(false) // until updateLease, because applying may take long
+				g.flushOutbox()              // let the followers apply the entries in parallel
 			}
 			for _, e := range m.GetEntries() {
 				g.apply(e)

@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	"github.com/leveretmq/leveret/cluster/metalog"
 )
 
@@ -589,6 +590,47 @@ func TestPartialPartitionDelaysOneChange(t *testing.T) {
 			}
 		}
 	})
+}
+
+// The follower acknowledges a change, and then hears nothing more. If the acknowledgement is lost too, the leader
+// knows that the change is not committed.
+func TestOneOfTwoVotersMayMissCommit(t *testing.T) {
+	for _, commits := range []bool{true, false} {
+		withReliableWorld(t, 2, func(t *testing.T, w *world) {
+			leader, p := w.leader(), w.follower()
+			var armed, cut atomic.Bool
+			toFollower := simSender{w, leader, p.id}
+			leader.group.SetSender(p.id, filteredSender{toFollower, func(kind byte, body []byte) []byte {
+				if cut.Load() {
+					return nil
+				}
+				if m, ok := raftutil.DecodeMessage(body); ok && kind == metalog.KindRaft && len(m.GetEntries()) > 0 {
+					cut.Store(armed.Load())
+				}
+				return body
+			}})
+			p.group.SetSender(leader.id, filteredSender{simSender{w, p, leader.id}, func(_ byte, body []byte) []byte {
+				if cut.Load() && !commits {
+					return nil
+				}
+				return body
+			}})
+			time.Sleep(time.Second)
+			if _, err := leader.commitChange(); err != nil { // it keeps the write lock
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+			armed.Store(true)
+			if _, err := leader.commitChange(); (err == nil) != commits {
+				t.Fatalf("the change ended with %v", err)
+			}
+			time.Sleep(10 * time.Second)
+			if !leader.group.HasAllChanges() || p.group.HasAllChanges() {
+				t.Errorf("committed: %t; the leader has all changes: %t; the follower: %t", commits,
+					leader.group.HasAllChanges(), p.group.HasAllChanges())
+			}
+		})
+	}
 }
 
 // A node that forgot the last promotion would wait for a majority of the former voters.

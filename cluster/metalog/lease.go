@@ -4,6 +4,8 @@ import (
 	"math"
 	"slices"
 	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
 )
 
 // A node that is partitioned does not learn of changes, and the others stop waiting for it. The read
@@ -30,6 +32,43 @@ func (g *Group) clock() time.Duration { return time.Since(g.openedAt) + 1 }
 // side of a network partition. It takes no lock.
 func (g *Group) HasLease() bool { return g.clock() < time.Duration(g.leaseUntil.Load()) }
 
+// HasAllChanges is HasLease, but needs no lease on one of two voters, without which nothing commits. It takes no lock.
+func (g *Group) HasAllChanges() bool { return g.indispensable.Load() || g.HasLease() }
+
+// isIndispensable reports whether every majority includes this node, and the node has applied every change that may be
+// committed. The result must be published before the node acknowledges an entry or announces a commit.
+func (g *Group) isIndispensable() bool {
+	if g.leader == g.opt.ID {
+		g.ledTerm = g.hardState.GetTerm()
+	}
+	if g.err != nil || len(g.conf.GetVoters()) > 2 || !g.isVoter() {
+		return false
+	}
+	// The other voter may have committed entries of the log's tail without telling this node.
+	applied := max(g.applied, g.opt.Applied)
+	last, err := g.log.LastIndex()
+	if err != nil || last <= applied {
+		return err == nil
+	}
+	tail, err := g.log.Entries(applied+1, last+1, math.MaxUint64)
+	if err != nil {
+		return false
+	}
+	if tail[len(tail)-1].GetTerm() == g.ledTerm { // a later leader would have added an entry before it committed any
+		return g.hardState.GetCommit() <= applied
+	}
+	return !slices.ContainsFunc(tail, isChange)
+}
+
+// isChange reports whether an entry may change the definitions or the voters.
+func isChange(raw *pb.Entry) bool {
+	if raw.GetType() != pb.EntryNormal {
+		return true
+	}
+	e, err := decodeEntry(raw.GetData())
+	return len(raw.GetData()) > 0 && (err != nil || e.kind != entryGrant)
+}
+
 // noteEcho starts a renewal with the status that p has just sent.
 func (g *Group) noteEcho(p *peer) {
 	from := p.echo
@@ -44,6 +83,7 @@ func (g *Group) noteEcho(p *peer) {
 
 // updateLease publishes the time until which a majority of the voters supports the lease.
 func (g *Group) updateLease() {
+	g.indispensable.Store(g.isIndispensable())
 	ends := make([]time.Duration, 0, 8)
 	for _, id := range g.conf.GetVoters() {
 		end := time.Duration(0)

@@ -186,20 +186,25 @@ func (l *publisherLink) renewAfterRead() {
 	}
 }
 
-// expectConfirm records the message that is about to be published. A link that has never had an unsettled message has
-// no confirms, so that it does not wait for the disk.
+// selectConfirms is called for each unsettled message. A link that has never had one has no confirms, so that it does
+// not wait for the disk.
+func (l *publisherLink) selectConfirms() {
+	if l.confirmer != nil {
+		return
+	}
+	l.commit() // the publisher would count the earlier messages
+	confirm := l.confirmLocked
+	if l.faults != nil {
+		confirm = l.confirmWithFaultsLocked
+	}
+	l.confirmer = l.s.conn.out.NewConfirmer(l.publisher, confirm)
+}
+
+// expectConfirm records the message that is about to be published.
 func (l *publisherLink) expectConfirm(id uint32, settled bool) {
 	w := l.s.conn.out
 	if l.confirmer == nil {
-		if settled {
-			return
-		}
-		l.commit() // the publisher would count the earlier messages
-		confirm := l.confirmLocked
-		if l.faults != nil {
-			confirm = l.confirmWithFaultsLocked
-		}
-		l.confirmer = w.NewConfirmer(l.publisher, confirm)
+		return
 	}
 	u := unconfirmed{id: id}
 	if !settled {

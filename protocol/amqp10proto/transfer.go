@@ -166,6 +166,12 @@ func (l *publisherLink) publish(m *incoming) error {
 	if l.asksBackend && fetch == nil {
 		fetch = l.preauthorize(&route, view.Headers)
 	}
+	if l.publisher.SetAtMostOnce(m.settled); fetch == nil && !m.settled {
+		l.selectConfirms()
+		if pending := l.publisher.RoutesPending(route.Exchange, route.RoutingKey); pending != nil {
+			fetch = frontend.WaitFor(pending)
+		}
+	}
 	if fetch != nil {
 		l.publishAfter(fetch, m)
 		return nil

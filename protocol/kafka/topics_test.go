@@ -119,6 +119,7 @@ func (l *lossyLog) WithWriteLock(f func(error)) {
 func (*lossyLog) Propose(_ []meta.Change, decided func(uint64, error)) { go decided(1, nil) }
 func (*lossyLog) WaitApplied(_ uint64, f func())                       { go f() }
 func (*lossyLog) Role() (leads, votes bool)                            { return true, true }
+func (l *lossyLog) HasAllChanges() bool                                { return l.HasMajority() }
 func (l *lossyLog) HasLease() bool                                     { return l.HasMajority() }
 func (l *lossyLog) HasMajority() bool                                  { return !l.lost.Load() }
 

@@ -140,15 +140,17 @@ func (in *inbound) publish(p *packet) error {
 			return err
 		}
 	}
+	if in.publisher.SetAtMostOnce(pub.QoS == 0); pub.QoS > 0 {
+		if err := in.prepareConfirm(); err != nil {
+			return err
+		}
+	}
 	if p.shared != nil {
 		if err := in.reserve(len(p.body)); err != nil {
 			return err
 		}
 	}
-	if in.published = true; pub.QoS > 0 && in.confirmer == nil {
-		in.flush() // the publisher would count the earlier messages
-		in.confirmer = c.out.NewConfirmer(in.publisher, in.confirmLocked)
-	}
+	in.published = true
 	if in.scratch == nil {
 		in.scratch = scratchPool.Get().(*[]byte)
 	}
@@ -176,6 +178,20 @@ func (in *inbound) publish(p *packet) error {
 	}
 	if err != nil {
 		return in.refuse(&pub, err)
+	}
+	return nil
+}
+
+// prepareConfirm selects confirms for a message with QoS 1 or 2, and waits if the node may lack its subscriptions.
+func (in *inbound) prepareConfirm() error {
+	c := in.conn
+	if in.confirmer == nil {
+		in.flush() // the publisher would count the earlier messages
+		in.confirmer = c.out.NewConfirmer(in.publisher, in.confirmLocked)
+	}
+	if pending := in.publisher.RoutesPending([]byte(c.srv.opt.Exchange), nil); pending != nil {
+		in.flush()
+		return c.base.AwaitEvent(pending)
 	}
 	return nil
 }

@@ -140,6 +140,7 @@ func (c *conn) publishWill(ctx context.Context, publisher *broker.Publisher, m *
 		default:
 		}
 	})
+	publisher.SetAtMostOnce(true) // not every will is stored for another attempt
 	if err := publisher.PublishOnce(state.WillSequence(m.Native), &m.route, &m.Content, &m.view); err != nil {
 		return err
 	}

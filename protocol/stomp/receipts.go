@@ -89,7 +89,7 @@ func (c *conn) confirmLocked(s *frontend.Segment, tag uint64, _, accepted bool) 
 
 // errRefused replaces the receipt with the given ID, if there is one. STOMP has no negative confirm.
 func errRefused(id []byte) error {
-	e := fatal("Message refused", "A queue did not accept a message, because it is full or unavailable.\n"+
+	e := fatal("Message refused", "A message was not accepted, because its queue is full or unavailable, or this node has no majority.\n"+
 		"Send the messages again for which you have no receipt.\n")
 	if id != nil {
 		e.header = [2]string{"receipt-id", string(id)}

@@ -38,6 +38,9 @@ func (c *conn) publish(d *destination, f *wire.Frame) error {
 			return err
 		}
 	}
+	if err := c.awaitRoutes(c.publisher, d.exchange, d.key); err != nil {
+		return err
+	}
 	if c.input.large != nil {
 		c.flush() // which would end the reservation
 		if err := c.reserve(func() (bool, error) { return c.publisher.Reserve(len(f.Body)) }); err != nil {
@@ -53,7 +56,8 @@ func (c *conn) publish(d *destination, f *wire.Frame) error {
 		return err
 	}
 	*c.cycle.scratch, c.cycle.published = b, true
-	if id, wanted := f.Get(wire.Receipt); wanted {
+	id, wanted := f.Get(wire.Receipt)
+	if c.publisher.SetAtMostOnce(!wanted); wanted {
 		c.cycle.receipted = true
 		c.queueReceipt(id, c.publisher.NextConfirmTag())
 	}
@@ -71,6 +75,17 @@ func (c *conn) awaitCapacity() error {
 	}
 	c.flush()
 	return c.base.Stall(nil, c.congested.Load)
+}
+
+// awaitRoutes stops reading while the node may lack the bindings or the queue for a message. That includes a SEND
+// without a receipt, which a later receipt confirms.
+func (c *conn) awaitRoutes(p *broker.Publisher, exchange, key []byte) error {
+	pending := p.RoutesPending(exchange, key)
+	if pending == nil {
+		return nil
+	}
+	c.flush()
+	return c.base.AwaitEvent(pending)
 }
 
 // appendRoute is message.AppendRoute for a destination.

@@ -163,7 +163,7 @@ func (c *conn) commit(id string, t *transaction) error {
 		c.abort(id)
 		e := refuse("Transaction aborted", "Transaction %s was not committed, because one of its frames had an error\n",
 			quote(id))
-		e.fatal = !c.base.IsAbandoned() // the messages of a client that has left are requeued, and its SENDs still count
+		e.fatal = !c.base.IsAbandoned() // the later SENDs of a client that has left still count
 		return e
 	}
 	c.flush()
@@ -180,11 +180,14 @@ func (c *conn) commit(id string, t *transaction) error {
 	p.SetReplyTo(c.replyTo)
 	c.abort(id) // the publisher counts the messages from here on
 	for _, m := range t.sends {
+		route := routeOf(m.head)
 		if c.deferred != nil {
-			route := routeOf(m.head)
 			if err := c.authorizePublish(p, route.Exchange, route.RoutingKey); err != nil {
 				return err
 			}
+		}
+		if err := c.awaitRoutes(p, route.Exchange, route.RoutingKey); err != nil {
+			return err
 		}
 		if err := publishEncoded(p, m.head, m.body, message.NewBody(m.body), m.needsQueue); err != nil {
 			return err

@@ -138,9 +138,7 @@ func TestNoConfirmByStaleBindings(t *testing.T) {
 			nodes := startClusterWith(t, 3, "cluster_partition_handling = "+handling+"\n")
 			awaitVoters(t, nodes)
 			majority, minority := nodes[0].open(), nodes[2].open()
-			if handling == "pause_minority" {
-				minority.Temporary("amq.fanout", "")
-			}
+			minority.Temporary("amq.fanout", "")
 			majority.Declare("new", true, nil)
 			if !confirms(t, minority, "amq.fanout", "") {
 				t.Error("no confirm before the partition")
@@ -255,9 +253,7 @@ func TestDeadLetterWaitsForBindings(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if handling == "pause_minority" {
-				bind(minority, "old")
-			}
+			bind(minority, "old")
 			for name, arguments := range map[string]amqp.Table{"classic": {}, "quorum": quorumArguments(1)} {
 				arguments["x-message-ttl"], arguments["x-dead-letter-exchange"] = 10_000, "amq.fanout"
 				minority.Declare(name, true, arguments)
