@@ -106,7 +106,8 @@ type LinkStore struct {
 	// watchTopology is true while link parameters exist. Other changes than theirs matter only then.
 	watchTopology atomic.Bool
 	federation    atomic.Bool // the federation plugin is enabled on this node
-	suspended     atomic.Bool // LinkStore.Suspend has not stored its change
+	// LinkStore.Suspend has not stored its change.
+	suspended, schedulesSuspended atomic.Bool
 
 	pausedSources atomic.Pointer[map[meta.Name]bool] // the map is never modified
 }
@@ -195,18 +196,39 @@ func (s *LinkStore) Record(p meta.Parameter) LinkRecord {
 	return r
 }
 
-// linksSuspendedParameter names the hidden global parameter that exists from Suspend until Resume.
-const linksSuspendedParameter = "internal_links_suspended"
+const (
+	// linksSuspendedParameter names the hidden global parameter that exists from Suspend until Resume.
+	linksSuspendedParameter = "internal_links_suspended"
+	// withSchedules is its value if schedules are suspended too. Otherwise the value is true.
+	withSchedules = `"schedules"`
+)
 
-// Suspend stops the cluster's links to other brokers until Resume. After an error it applies only to this node, until
-// the node restarts.
-func (s *LinkStore) Suspend(ctx context.Context) error {
+// Suspend stops the cluster's links to other brokers, and optionally its recurring schedules, until Resume. After an
+// error it applies only to this node, until the node restarts.
+func (s *LinkStore) Suspend(ctx context.Context, schedules bool) error {
 	err := s.updates.administer(ctx, func() ([]meta.Change, error) {
 		mark := &meta.GlobalParameter{Name: linksSuspendedParameter, Value: mustJSON(true)}
+		if schedules || s.suspendsSchedules() {
+			mark.Value = []byte(withSchedules)
+		}
 		return s.meta.PutGlobalParameter(mark), nil
 	})
 	s.suspended.Store(err != nil)
+	s.schedulesSuspended.Store(err != nil && schedules)
 	return err
+}
+
+// SchedulesSuspended reports whether Suspend has stopped the recurring schedules.
+func (s *LinkStore) SchedulesSuspended() bool {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.suspendsSchedules()
+}
+
+// suspendsSchedules needs mu to be held.
+func (s *LinkStore) suspendsSchedules() bool {
+	mark := s.meta.GlobalParameters[linksSuspendedParameter]
+	return s.schedulesSuspended.Load() || mark != nil && string(mark.Value) == withSchedules
 }
 
 // Resume undoes Suspend, and reports whether the links were suspended.
@@ -219,6 +241,7 @@ func (s *LinkStore) Resume(ctx context.Context) (resumed bool, err error) {
 	})
 	if err == nil {
 		s.suspended.Store(false)
+		s.schedulesSuspended.Store(false)
 	}
 	return resumed, err
 }

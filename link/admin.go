@@ -155,10 +155,12 @@ func (m *Manager) definition(key Key) *definition {
 	return m.links[key]
 }
 
-// Suspend stops the cluster's links to other brokers until broker.LinkStore.Resume, if it has any. A node that was
-// restored from a backup calls it before Start, because it may be a copy that would take the messages of its original.
-func (m *Manager) Suspend(ctx context.Context) error {
-	found := slices.ContainsFunc(slices.Collect(maps.Values(m.static)), (*definition).isRemote)
+// Suspend stops the cluster's links to other brokers, and optionally its recurring schedules, until
+// broker.LinkStore.Resume, if it has any. A node calls it before Start if it may be a copy that would take the messages
+// of its original.
+func (m *Manager) Suspend(ctx context.Context, schedules bool) error {
+	schedules = schedules && len(m.broker.Schedules.Names()) > 0
+	found := schedules || slices.ContainsFunc(slices.Collect(maps.Values(m.static)), (*definition).isRemote)
 	for _, component := range []string{broker.ComponentShovel, broker.ComponentUpstream} {
 		for _, p := range m.broker.Parameters.List(component) {
 			targets := parseParameter(broker.LinkParameter{Parameter: p}).targets()
@@ -168,6 +170,7 @@ func (m *Manager) Suspend(ctx context.Context) error {
 	if !found {
 		return nil
 	}
-	m.logger.Warn(suspendedReason + "; run `leveret ctl resume_links`, unless the original node or cluster still runs")
-	return m.store.Suspend(ctx)
+	m.logger.Warn(suspendedReason+"; run `leveret ctl resume_links`, unless the original node or cluster still runs",
+		"schedules_suspended", schedules)
+	return m.store.Suspend(ctx, schedules)
 }

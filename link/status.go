@@ -92,7 +92,7 @@ type Status struct {
 	ExclusiveQueue bool
 }
 
-const suspendedReason = "links to other brokers are suspended, because a backup was restored"
+const suspendedReason = "links to other brokers are suspended, because of a restore or force_boot --alone"
 
 // IsSuspended reports whether a link was stopped by Manager.Suspend.
 func (s *Status) IsSuspended() bool { return s.State == Stopped && s.Reason == suspendedReason }

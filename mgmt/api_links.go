@@ -264,7 +264,7 @@ func (c *request) restartLink(s *link.Status) error {
 	return c.respondNoContent()
 }
 
-// resumeLinks starts the links that a restore has suspended.
+// resumeLinks starts the links and schedules that a restore or force_boot --alone has suspended.
 func (c *request) resumeLinks() error {
 	resumed, err := c.broker().Links.Resume(c.r.Context())
 	if err != nil {

@@ -41,7 +41,7 @@ func (d *diagnosis) linkFindings() []finding {
 	return slices.Concat(linkStateFindings(all, time.Now()), suspendedLinkFindings(all), d.federationPolicyFindings(all))
 }
 
-// suspendedLinkFindings returns one finding for all links that a restore has suspended.
+// suspendedLinkFindings returns one finding for all suspended links.
 func suspendedLinkFindings(links []link.Status) []finding {
 	i := slices.IndexFunc(pointers(links), (*link.Status).IsSuspended)
 	if i < 0 {

@@ -43,7 +43,7 @@ func restoredNames() []string {
 	return []string{RestoredFile, "cluster", logDir, streamDir, formatName, metaName}
 }
 
-// RestoredFile marks a data directory that is a copy of another. It is empty unless Restore has written it. The node
+// RestoredFile marks a data directory that is a copy of another. It is empty after a plain force_boot. The node
 // removes it once it has taken note.
 const RestoredFile = "restored"
 

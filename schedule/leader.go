@@ -251,7 +251,11 @@ func (l *leader) plan(e *entry, now int64) {
 	heap.Push(&l.waiting, e)
 }
 
-var errNoMajority = errors.New("its node cannot reach a majority of the cluster; start the nodes that are down")
+var (
+	errNoMajority = errors.New("its node cannot reach a majority of the cluster; start the nodes that are down")
+	errSuspended  = errors.New("force_boot --alone has suspended all schedules; run `leveret ctl resume_links`, " +
+		"unless the original cluster still runs")
+)
 
 // step applies the changes, and starts the runs that are due.
 func (l *leader) step() error {
@@ -261,7 +265,13 @@ func (l *leader) step() error {
 	if l.m.b.Schedules.MayBeStale() {
 		return errNoMajority
 	}
-	if l.m.closing.Load() || !l.hasDue() {
+	if l.m.closing.Load() {
+		return nil
+	}
+	if l.m.b.Links.SchedulesSuspended() {
+		return errSuspended
+	}
+	if !l.hasDue() {
 		return nil
 	}
 	// Confirm can take long, and a schedule that was deleted meanwhile must not run.
@@ -445,7 +455,7 @@ func (l *leader) visit(name string, f func(Progress)) {
 	add := func(e *entry) {
 		p := Progress{VHost: l.table.VHost, Name: e.name, ID: e.record.ID, Counts: e.row.Counts, Error: e.err,
 			Overdue: max(now-e.dueSince, 0)}
-		if l.err != nil && p.Overdue > 0 {
+		if l.err != nil && p.Overdue > 0 || l.err == errSuspended && e.dueSince < never {
 			p.Error = l.err.Error()
 		} else if e.dueSince < never && e.row.Cursor > now+maxAhead.Milliseconds() {
 			p.Error = fmt.Sprintf("it continues after %s, which is ahead of the clock of node %s; correct the clock, "+

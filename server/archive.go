@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/archive/export"
@@ -17,13 +18,20 @@ func (s *Server) archiveOptions() archive.Options {
 	return archive.Options{Stores: s.opt.Archive, Export: export.JSONLines{}, Logger: s.opt.Logger}
 }
 
-// markRestored makes the next start of the node in dir turn on the read-only mode of the archive.
-func markRestored(dir string) error {
-	f, err := os.OpenFile(filepath.Join(dir, persistence.RestoredFile), os.O_WRONLY|os.O_CREATE, 0o600)
+// aloneMark is the line of persistence.RestoredFile that force_boot --alone adds.
+const aloneMark = "alone\n"
+
+// markRestored makes the next start of the node in dir turn on the read-only mode of the archive. If alone is set, that
+// start also suspends links and schedules.
+func markRestored(dir string, alone bool) error {
+	f, err := os.OpenFile(filepath.Join(dir, persistence.RestoredFile), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
 	if err != nil {
 		return err
 	}
-	return errors.Join(f.Sync(), f.Close(), persistence.OS(dir).SyncDir("."))
+	if alone {
+		_, err = f.WriteString(aloneMark)
+	}
+	return errors.Join(err, f.Sync(), f.Close(), persistence.OS(dir).SyncDir("."))
 }
 
 func (s *Server) isRestored() bool {
@@ -34,13 +42,15 @@ func (s *Server) isRestored() bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// suspendLinks suspends the links of a node that was restored from a backup. force_boot alone does not, because some
+// suspendLinks suspends the links of a node that was restored from a backup, or forced to start alone. The latter may
+// run beside its former cluster, so its schedules stop too. A plain force_boot suspends nothing, because some
 // deployments run it at every start.
 func (s *Server) suspendLinks(ctx context.Context) error {
-	if mark, err := os.Stat(filepath.Join(s.opt.DataDir, persistence.RestoredFile)); err == nil && mark.Size() == 0 {
+	mark, err := os.ReadFile(filepath.Join(s.opt.DataDir, persistence.RestoredFile))
+	if err == nil && len(mark) == 0 {
 		return nil
 	}
-	return s.links.Suspend(ctx)
+	return s.links.Suspend(ctx, err != nil || strings.Contains(string(mark), aloneMark))
 }
 
 // startArchive starts the archive once the node has the cluster's metadata. A restored node first suspends the archive

@@ -132,8 +132,9 @@ func ForceStart(dir string) error {
 
 // ForceStartAlone makes the next start of a stopped node continue as a single-node cluster. Use it
 // only if all other nodes are permanently lost: they must not come back with their data. That start
-// deletes the queues that [ForceStartAloneLosses] lists. A standalone node stays standalone, and is no
-// longer stopped by a cluster that lists its name; see [Forgotten].
+// deletes the queues that [ForceStartAloneLosses] lists, and suspends recurring schedules and links to
+// other brokers until `leveret ctl resume_links`. A standalone node stays standalone, and is no longer
+// stopped by a cluster that lists its name; see [Forgotten].
 func ForceStartAlone(dir string) error { return requestForcedStart(dir, cluster.ForceAlone) }
 
 // requestForcedStart writes the force file if dir belongs to a cluster node.
@@ -153,7 +154,7 @@ func requestForcedStart(dir, mode string) error {
 		}
 	}
 	// The data may be older than the archive, and a former cluster may still be using the archive.
-	if err := markRestored(dir); err != nil {
+	if err := markRestored(dir, mode == cluster.ForceAlone); err != nil {
 		return err
 	}
 	return writeForceFile(dir, cluster.ForceFile, mode)

@@ -80,6 +80,46 @@ func testLinkBindingReturnsOnAnotherNode(t *testing.T) {
 	eventually(t, "the message is shovelled", func() bool { ready, _ := ch.Ready("out"); return ready == 1 })
 }
 
+// TestForcedNodeSuspendsLinksAndSchedules recovers a removed node, which has its cluster's definitions.
+func TestForcedNodeSuspendsLinksAndSchedules(t *testing.T) {
+	testcluster.Run(t, testForcedNodeSuspendsLinksAndSchedules)
+}
+
+func testForcedNodeSuspendsLinksAndSchedules(t *testing.T) {
+	nodes, peer := startClusterWith(t, 3, linkConfig), prepareStandalone(t, testcluster.Reserve(t, 1), 0)
+	peer.Start()
+	first, removed := nodes[0], nodes[2]
+	first.declareFilled("out", quorumType, 0)
+	first.declareFilled("runs", quorumType, 0)
+	first.setLink("shovel", "s", object{"src-uri": peer.URL(), "src-queue": "in", "dest-uri": "amqp://", "dest-queue": "out"})
+	first.setSchedule("tick", `{"every":"1s","queue":"runs"}`)
+	first.awaitLinks("running", "s")
+	first.awaitRun("tick")
+	awaitSameDefinitions(t, nodes)
+	removed.killAndForget(first)
+	removed.Launch()
+	removed.awaitRemoved()
+	forced := time.Now().UnixMilli()
+	removed.runCtl("force_boot --alone")
+	removed.runCtl("start_app")
+	for range 2 {
+		removed.awaitLinks("stopped", "s")
+		publishRange(peer, "in", 0, 10)
+		consumeRange(first, "out", 10)
+		time.Sleep(5 * time.Second)
+		if s := removed.awaitSchedule("tick", func(s scheduleStatus) bool { return s.State == "blocked" }); s.Last.Time > forced {
+			t.Fatalf("the forced node has run the cluster's schedule: %+v", s)
+		}
+		removed.awaitResponse(":15672/api/leveret/attention", "links_suspended", "has suspended all schedules")
+		removed.Stop()
+		removed.Start()
+	}
+	removed.runCtl("resume_links")
+	removed.awaitLinks("running", "s")
+	removed.awaitRun("tick")
+	removed.rejoin()
+}
+
 // TestRestoredNodeSuspendsRemoteLinks restores a node whose shovel would take the messages of another broker.
 func TestRestoredNodeSuspendsRemoteLinks(t *testing.T) {
 	testcluster.Run(t, testRestoredNodeSuspendsRemoteLinks)

@@ -78,6 +78,7 @@ func clusterCommands() []command {
 				"backups or snapshots",
 			long: "Stop the node's process or its broker first. The command takes effect at the next start. " +
 				"With --alone, it lists the queues that will be deleted, and asks for confirmation on a terminal. " +
+				"Schedules and links to other brokers then wait for resume_links. " +
 				"A stream replica that was catching up can then show records of aborted Kafka transactions.",
 			example: "force_boot --data-dir /var/lib/leveret",
 			do:      forceBoot,

@@ -68,7 +68,7 @@ func (r *run) confirmLosses(heading string, losses []server.QueueLoss, listErr e
 	if strings.HasSuffix(r.command.name(), "reset") && slices.ContainsFunc(losses, isDeleted) {
 		fmt.Fprintln(r.errOut, "To keep a queue, run `leveret ctl start_app` and `leveret upgrade drain --move-queues` first.")
 		fmt.Fprintln(r.errOut, "On a node outside its cluster, run `leveret ctl force_boot --alone` and `start_app`, "+
-			"and use a shovel.")
+			"and pull its messages with a shovel on the cluster.")
 	}
 	r.printLosses("these queues lose a replica while their other replicas may be down or incomplete, so "+
 		"they may lose messages", losses, true)

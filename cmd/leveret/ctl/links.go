@@ -51,9 +51,10 @@ func linkCommands() []command {
 		},
 		{
 			use:   "resume_links",
-			short: "Start the shovels and federation links that a restore has suspended",
-			long: "After a restore, links with a remote URI stay stopped. Do not resume them on a copy whose original node " +
-				"or cluster still runs: the copy would take messages from the original's sources.",
+			short: "Start the links and schedules that a restore or force_boot --alone has suspended",
+			long: "Both stop the shovels and federation links with a remote URI, and force_boot --alone also stops " +
+				"recurring schedules. Do not resume them on a copy whose original node or cluster still runs: the copy " +
+				"would take messages from the original's sources, and repeat its schedules.",
 			example: "resume_links",
 			do:      resumeLinks,
 		},
