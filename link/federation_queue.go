@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
@@ -15,10 +14,7 @@ import (
 
 // queueJob runs the link of a federated queue. It consumes from the upstream queue only while the local queue has
 // demand; see queue.Queue.WatchDemand.
-type queueJob struct {
-	federation
-	warned bool // of an upstream queue that it cannot check
-}
+type queueJob struct{ federation }
 
 func newQueueJob(r *runner) job {
 	return &queueJob{federation: federation{upstream: r.def.upstream, r: r}}
@@ -81,17 +77,9 @@ func (j *queueJob) run(ctx context.Context) error {
 	}
 }
 
-// checkAutoDelete returns why the link must not be the only consumer of the upstream queue, or nil. If the upstream
-// refuses the check, the local queue decides, because applications usually declare both alike.
+// checkAutoDelete returns why the link must not be the only consumer of the upstream queue, or nil.
 func (j *queueJob) checkAutoDelete(ctx context.Context, up *endpoint) error {
 	switch autoDelete, err := j.isAutoDelete(ctx, up); {
-	case !j.r.def.queue.AutoDelete && (hasCode(err, message.AccessRefused) || hasCode(err, message.PreconditionFailed)):
-		if !j.warned {
-			j.r.logger.Warn("cannot tell whether the upstream queue is auto-delete, in which case a pause of the link "+
-				"deletes it with its messages; to enable the check, give the link's user the configure permission on it",
-				"err", broker.EscapeForLog(describe(err)))
-		}
-		j.warned = true
 	case err != nil:
 		return inStep(fmt.Sprintf("cannot tell whether queue '%s' is auto-delete, in which case the link's first pause "+
 			"would delete it with its messages; give the link's user the configure permission on it",

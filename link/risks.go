@@ -152,12 +152,6 @@ func (m *Manager) isUnreported(s *Status) bool {
 func (m *Manager) stopRisks(d *definition, s *Status, f sourceFacts) (all []string) {
 	switch {
 	case !s.mayConsume(), d.shovel == nil: // a federated queue is never the only consumer of an auto-delete queue
-	case s.ExclusiveQueue:
-		all = append(all, fmt.Sprintf("The shovel reads an exclusive queue, which is deleted with its messages when "+
-			"the shovel stops. Give its user all permissions on queue '%s'.", f.name))
-	case m.isUnreported(s) && d.shovel.source.hasExchange && d.source().userFor(d.user) != "":
-		all = append(all, fmt.Sprintf("Node %s has not reported whether the shovel reads an exclusive queue, which is "+
-			"deleted with its messages when the shovel stops. Try again.", s.Node))
 	case f.autoDelete:
 		all = append(all, fmt.Sprintf("The source queue '%s' is auto-delete, so it is deleted with its messages when "+
 			"its last consumer stops.", f.name))

@@ -32,7 +32,7 @@ func TestUnreportedLinkIsNotAssumedSafeToStop(t *testing.T) {
 	m, d := &Manager{broker: b, store: b.Links}, &definition{shovel: s}
 	for node, want := range map[string]bool{b.NodeName(): false, "other": true} {
 		got := strings.Join(m.stopRisks(d, new(d.status(node, Starting, "")), sourceFacts{}), "\n")
-		if strings.Contains(got, "exclusive queue") != want || strings.Contains(got, "delivery limit") != want {
+		if strings.Contains(got, "delivery limit") != want {
 			t.Errorf("the risks on node %s are %q", node, got)
 		}
 	}

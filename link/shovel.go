@@ -168,7 +168,6 @@ func (s *shovelEnd) prepare(ctx context.Context, e *endpoint, predeclaredByDefau
 func (j *shovelJob) prepareSource(ctx context.Context, e *endpoint) (queue string, err error) {
 	if queue, err = j.source.prepare(ctx, e, j.r.m.predeclared); err == nil && j.source.hasExchange {
 		queue, err = j.prepareExchangeQueue(ctx, e)
-		j.r.status.change(func(s *Status) { s.ExclusiveQueue = j.names.exclusive })
 	}
 	if j.stream != nil {
 		j.stream.forgetIfDeleted(ctx, err)

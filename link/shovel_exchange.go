@@ -2,6 +2,7 @@ package link
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/leveretmq/leveret/amqp/wire"
@@ -67,7 +68,6 @@ func (j *shovelJob) binding(queue string) *wire.QueueBind {
 type exchangeQueues struct {
 	bound     string
 	old       string // the queue that bound replaces, or ""
-	exclusive bool   // bound ends with the connection
 	postponed bool   // bound must be replaced once all nodes know the name of a replacement
 }
 
@@ -172,30 +172,20 @@ func (j *shovelJob) removeExpiry(ctx context.Context, e *endpoint) {
 	_ = t.session.EditTopology(ctx, func(edit *broker.TopologyEdit) error { return edit.SetExpires(q.Name, 0) })
 }
 
-// prepareExchangeQueue returns the queue to consume from. If the user may not declare the shovel's named queue, it
-// uses a server-named one, which is all that RabbitMQ's shovel needs.
+// prepareExchangeQueue returns the queue to consume from. RabbitMQ's shovel needs permissions only on a server-named
+// queue, but that would miss the messages that are published while the shovel is disconnected.
 func (j *shovelJob) prepareExchangeQueue(ctx context.Context, e *endpoint) (string, error) {
 	err := j.declareExchangeQueue(ctx, e)
-	name := j.names.bound
+	if hasCode(err, message.AccessRefused) || isMissing(err) { // the latter if even the lookup was refused
+		return "", inStep(fmt.Sprintf("the shovel's user needs the configure, write and read permissions on its "+
+			"internal queue '%s', and the read permission on exchange '%s'", j.names.bound, j.source.exchange), err)
+	}
 	if err == nil && j.names.old != "" {
 		if q, err := e.inspectQueue(ctx, j.names.old); err != nil || q.MessageCount > 0 {
 			return j.names.old, err
 		}
 	}
-	if !hasCode(err, message.AccessRefused) {
-		return name, err
-	}
-	if _, inspectErr := e.inspectQueue(ctx, name); inspectErr == nil {
-		return name, err // the queue is not the problem
-	}
-	q, err := e.declareQueue(ctx, wire.QueueDeclare{Exclusive: true})
-	if err != nil {
-		return "", err
-	}
-	j.r.logger.Warn("shovel uses an exclusive queue and misses messages while it is disconnected; "+
-		"give its user all permissions on the named queue", "queue", broker.EscapeForLog(name))
-	j.names = exchangeQueues{bound: q.Queue, exclusive: true}
-	return q.Queue, e.run(ctx, j.binding(q.Queue))
+	return j.names.bound, err
 }
 
 // keepExchangeQueue keeps the queue collecting messages while the destination is unavailable. The status shows the
@@ -260,7 +250,7 @@ func (j *shovelJob) keepBound(ctx context.Context, source *endpoint) error {
 }
 
 func (j *shovelJob) cleanUp(ctx context.Context) error {
-	if !j.source.hasExchange || j.names.exclusive {
+	if !j.source.hasExchange {
 		return nil
 	}
 	if next := j.r.m.definition(j.r.def.Key); next != nil && (next.shovel == nil || next.shovel.source.hasExchange &&

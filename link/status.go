@@ -87,9 +87,6 @@ type Status struct {
 	CountsStream                bool
 	StreamCopied, StreamSkipped int64
 	StreamNext                  int64 // the first offset that it has not copied; also needs CountsStream
-
-	// ExclusiveQueue is set for a shovel from an exchange whose queue ends with its connection.
-	ExclusiveQueue bool
 }
 
 const suspendedReason = "links to other brokers are suspended, because of a restore or force_boot --alone"

@@ -540,7 +540,7 @@ func TestUpstreamThatMayBeAutoDeleteIsKept(t *testing.T) {
 		n.addUser("app", "", "^$", ".*", ".*")
 		must(n.ch.QueueDeclare("up", true, true, false, false, nil))
 		n.send("", "up", numbered(0, 5)...)
-		must(n.ch.QueueDeclare("fq", true, uri != "amqp://", false, false, nil)) // a local upstream needs no such hint
+		must(n.ch.QueueDeclare("fq", true, false, false, false, nil))
 		host, reason := n.Addr(), "configure permission"
 		if uri == "amqp://" {
 			host, reason = "", "is auto-delete"
@@ -553,26 +553,20 @@ func TestUpstreamThatMayBeAutoDeleteIsKept(t *testing.T) {
 	})
 }
 
-func TestFederatedQueueNeedsNoConfigurePermission(t *testing.T) {
+func TestFederatedQueueRunsOnceItMayCheckItsUpstream(t *testing.T) {
 	testbubble.Run(t, func(t *testing.T) {
 		up, n := start(t), start(t)
 		up.addUser("app", "", "^$", "^$", ".*")
 		up.declare("fq", nil)
+		up.send("", "fq", numbered(0, 1)...)
 		n.declare("fq", nil)
 		n.addUpstream("u", "amqp://app:app@"+up.Addr()+"/%2F", "")
 		n.call("PUT", "policies/%2F/p", `{"pattern":"^fq","definition":{"federation-upstream":"u"}}`)
 		deliveries := must(n.ch.Consume("fq", "", true, false, false, false, nil))
-		for i := range 2 {
-			up.send("", "fq", numbered(i, i+1)...)
-			up.awaitReady("fq", 0)
-			<-deliveries
-			time.Sleep(time.Second)
-			up.call("DELETE", "connections/username/app", "")
-			time.Sleep(time.Second)
-		}
-		if got := strings.Count(n.log.String(), "configure permission"); got != 1 {
-			t.Errorf("got %d warnings, want 1", got)
-		}
+		n.await("failed", "configure permission")
+		up.addUser("app", "", "^fq$", "^$", ".*")
+		up.awaitReady("fq", 0)
+		<-deliveries
 	})
 }
 

@@ -141,9 +141,7 @@ func TestRiskyPausesAndEditsAreRefused(t *testing.T) {
 		must(n.ch.QueueDeclare("a", true, true, false, false, nil))
 		run(uri, aToB)
 		refused("'a' is auto-delete, so")
-		n.addUser("app", "", `^amq\.gen`, `^amq\.gen`, `^amq\.`)
-		run("amqp://app:app@"+n.Addr(), `"src-exchange":"amq.fanout","dest-queue":"b"`)
-		refused("exclusive queue")
+		run(uri, `"src-queue":"other","dest-queue":"b"`) // which deletes a
 		n.declare("a", nil)
 		run(n.uri(), pull10)
 		refused("AMQP 1.0 does not reveal")

@@ -285,17 +285,22 @@ func testExchangeSourceCollectsMessagesWhileTheShovelIsDown(t *testing.T) {
 	n.eventually("the shovel's queue to be deleted", func() bool { return from.call("GET", "queues", "") == "[]" })
 }
 
-func TestExchangeSourceFallsBackToAServerNamedQueue(t *testing.T) {
-	testbubble.Run(t, testExchangeSourceFallsBackToAServerNamedQueue)
-}
-
-func testExchangeSourceFallsBackToAServerNamedQueue(t *testing.T) {
-	n := start(t)
-	n.addUser("app", "", `^amq\.gen`, `^amq\.gen`, ".*")
-	n.shovel("amqp://app:app@"+n.Addr(), "amqp://", `"src-exchange":"amq.fanout","dest-queue":"b"`)
-	n.await("running", "")
-	n.send("amq.fanout", "", numbered(0, 1)...)
-	n.expect("b", 0, 1)
+func TestExchangeSourceNeedsPermissionsOnItsQueue(t *testing.T) {
+	const serverNamed = `^amq\.`
+	for _, p := range [][3]string{{serverNamed, serverNamed, serverNamed}, {serverNamed, ".*", ".*"}} {
+		forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+			n.addUser("app", "", p[0], p[1], p[2])
+			if uri = strings.Replace(uri, "guest:guest", "app:app", 1); uri == "amqp://" {
+				uri = "amqp://app:app@"
+			}
+			n.shovel(uri, "amqp://", `"src-exchange":"amq.fanout","dest-queue":"b"`)
+			n.await("failed", "configure, write and read permissions on its internal queue 'shovel: s ")
+			n.addUser("app", "", "^shovel: ", "^shovel: ", ".*")
+			n.await("running", "")
+			n.send("amq.fanout", "", numbered(0, 1)...)
+			n.expect("b", 0, 1)
+		})
+	}
 }
 
 func TestStreamSourceResumesAfterRestart(t *testing.T) {
