@@ -114,7 +114,7 @@ func (a *streamArchive) awaitStores(policy stream.ArchivePolicy, s state, start,
 	if policy.Export != "" {
 		first = min(first, max(s.export.End, start))
 	}
-	if policy.Archive != "" && policy.RejectPublish {
+	if policy.Archive != "" && policy.AwaitsArchive {
 		archived, _ := s.objects.gap(a.store.Status().LocalStart)
 		first = min(first, archived)
 	}
@@ -131,14 +131,14 @@ func (a *streamArchive) awaitStores(policy stream.ArchivePolicy, s state, start,
 		}
 	}
 	if wait = a.awaitedUntil.Sub(now); wait <= 0 {
-		if wait = untilWoken; !policy.RejectPublish {
+		if wait = untilWoken; !policy.AwaitsExport {
 			first = min(expired, a.awaited)
 		}
 	}
 	bySize := policy.Total.At(now)
 	bySize.Before = math.MinInt64 // refusing publishes makes no message younger
 	needed, _ := a.Expired(bySize)
-	a.setFull(policy.RejectPublish && needed > first && (wait == untilWoken || a.cannotWrite()))
+	a.setFull(policy.AwaitsExport && needed > first && (wait == untilWoken || a.cannotWrite()))
 	return first, wait
 }
 

@@ -299,7 +299,7 @@ func TestMinimumSizeIncludesTheArchive(t *testing.T) {
 
 func TestStreamGrowsUntilRefusalsAreReplicated(t *testing.T) {
 	runStream(t, func(t *testing.T, s *testStream) {
-		s.lead(stream.ArchivePolicy{Export: "none", RejectPublish: true, Total: archiveEverything.Local})
+		s.lead(stream.ArchivePolicy{Export: "none", AwaitsExport: true, Total: archiveEverything.Local})
 		s.write(t, 3)
 		<-time.After(3 * storeGrace)
 		if status, _ := s.node.Stream(1); status.Full || status.Start > 0 {

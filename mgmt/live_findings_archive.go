@@ -108,7 +108,7 @@ func archiveRetentionFindings(node string, stats archive.Stats, streams []archiv
 		}
 	}
 	for _, s := range streams {
-		addGap(s.ExportGap, "raise the stream's retention, or set archive-overflow to reject-publish in its policy")
+		addGap(s.ExportGap, "raise the stream's retention, or remove archive-overflow: drop-head from its policy")
 		if s.Full {
 			add("archive_stream_full", severityBad, s.VHost, s.Name,
 				"refuses publishes, because it has reached its size limit and a store lacks its oldest messages",
@@ -158,8 +158,7 @@ func archiveBacklogFinding(node string, streams []archive.StreamStatus) (f findi
 		text += fmt.Sprintf(", and %d of other streams,", total-most)
 	}
 	f = nodeFinding("archive_backlog", text+" are waiting for the archive or the export, so local retention cannot delete them",
-		"fix the other findings about the archive, or give the store more bandwidth; watch the free disk space. "+
-			"Total retention deletes such messages unless the policy sets archive-overflow to reject-publish",
+		"fix the other findings about the archive, or give the store more bandwidth; watch the free disk space",
 		object{{"streams", count}, {"count", total}})
 	f.severity = severityWarn
 	return f, true

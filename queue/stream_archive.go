@@ -14,12 +14,12 @@ import (
 // ArchiveSettings holds the settings of a stream's archive and export. Only policies set them, because
 // any client can choose a queue's arguments.
 type ArchiveSettings struct {
-	Store         string        // archive; "" means none
-	Export        string        // export; "" means none
-	LocalMaxAge   time.Duration // local-max-age; 0 means one day
-	LocalBytes    *int64        // local-max-length-bytes; nil means no limit
-	RejectPublish bool          // archive-overflow
-	argument      stream.ArgumentLimit
+	Store       string        // archive; "" means none
+	Export      string        // export; "" means none
+	LocalMaxAge time.Duration // local-max-age; 0 means one day
+	LocalBytes  *int64        // local-max-length-bytes; nil means no limit
+	Overflow    string        // archive-overflow; "" means that retention waits only for the export
+	argument    stream.ArgumentLimit
 }
 
 const (
@@ -64,7 +64,7 @@ func mergeLocalMaxAge(s *Settings, v any) {
 }
 func localBytes(s *Settings) **int64 { return &s.editArchive().LocalBytes }
 
-func mergeArchiveOverflow(s *Settings, v any) { s.editArchive().RejectPublish = v == "reject-publish" }
+func mergeArchiveOverflow(s *Settings, v any) { s.editArchive().Overflow = v.(string) }
 
 // extendArchive lets the limits of a policy with an archive exceed the arguments, which then limit the local
 // disk. A declared argument cannot change, so its stream could otherwise never have a longer archive. s has the lower
@@ -114,7 +114,8 @@ func (a ArchiveSettings) adjust(l *stream.Limits, hasSegmentBytes bool) {
 func (q *Queue) archivePolicy() stream.ArchivePolicy {
 	s, a := &q.settings, q.settings.archive()
 	return stream.ArchivePolicy{Archive: a.Store, Export: a.Export, SegmentAge: s.StreamLimits().SegmentAge,
-		Total: q.retention(s), RejectPublish: a.RejectPublish, Argument: a.argument, Stale: q.opt.Retention.Stale,
+		Total: q.retention(s), Argument: a.argument, Stale: q.opt.Retention.Stale,
+		AwaitsExport: a.Overflow != "drop-head", AwaitsArchive: a.Overflow == "reject-publish",
 		Local: stream.Retention{MaxBytes: a.LocalBytes, MaxAge: cmp.Or(a.LocalMaxAge, defaultLocalMaxAge)}}
 }
 

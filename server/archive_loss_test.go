@@ -199,7 +199,7 @@ func TestEveryExportGapIsCounted(t *testing.T) {
 				n.setPolicy(`{"max-length-bytes":210000}`)
 				n.write(30)
 				n.store.SetFault(fault)
-				n.setPolicy(`{"export":"cold","max-length-bytes":` + limit + `}`)
+				n.setPolicy(`{"export":"cold","archive-overflow":"drop-head","max-length-bytes":` + limit + `}`)
 				n.wait(time.Second)
 				before := n.status().Start // what was removed before the export began is no gap
 				n.write(11)
@@ -219,9 +219,9 @@ func TestEveryExportGapIsCounted(t *testing.T) {
 }
 
 func TestFullStreamWaitsForItsStore(t *testing.T) {
-	for _, key := range []string{"archive", "export"} {
+	const rejects = `"archive-overflow":"reject-publish",`
+	for _, policy := range []string{`{"export":"cold",`, `{"export":"cold",` + rejects, `{"archive":"cold",` + rejects} {
 		runArchivedNode(t, func(n *archivedNode) {
-			policy := `{"` + key + `":"cold","archive-overflow":"reject-publish",`
 			n.setPolicy(policy + `"max-age":"1s"}`)
 			n.store.SetFault(archivetest.Down)
 			n.write(20)
@@ -239,6 +239,16 @@ func TestFullStreamWaitsForItsStore(t *testing.T) {
 			n.expect("publishes and retention continue", !s.Full && s.Start == 35 && s.ExportMissed == 0)
 		})
 	}
+}
+
+func TestExpiredMessagesDoNotWaitForTheArchive(t *testing.T) {
+	runArchivedNode(t, func(n *archivedNode) {
+		n.setPolicy(`{"archive":"cold","max-length-bytes":1}`)
+		n.store.SetFault(archivetest.Down)
+		n.write(20)
+		n.wait(time.Hour)
+		n.expect("retention continues", !n.status().Full && n.status().Start == 15)
+	})
 }
 
 func TestRemovedPolicyKeepsTheArchive(t *testing.T) {

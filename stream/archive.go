@@ -102,9 +102,10 @@ type ArchivePolicy struct {
 	Archive, Export string // the names of stores, or ""
 	Total, Local    Retention
 	SegmentAge      time.Duration // positive if a store is named
-	// RejectPublish makes total retention keep the messages that a store lacks; see Archive.Full.
-	RejectPublish bool
-	Argument      ArgumentLimit
+	// These make total retention keep the messages that a store lacks; see Archive.Full. AwaitsArchive implies
+	// AwaitsExport. It is not the default, because retention would delete those messages from the archive too.
+	AwaitsExport, AwaitsArchive bool
+	Argument                    ArgumentLimit
 	// Stale, unless nil, reports whether the node may have missed a change of Total. It must not block.
 	Stale func() bool
 }

@@ -286,7 +286,7 @@ func (r *run) exported() (map[*entry]bool, error) {
 
 // mayMissExport reports whether an outage may have exceeded retention's grace period for the export.
 func (r *run) mayMissExport() bool {
-	return r.has("hours") && !r.has("archive-overflow") && (r.has("store-outage") || r.disturbed(span{0, never}))
+	return r.has("hours") && r.has("export-drops") && (r.has("store-outage") || r.disturbed(span{0, never}))
 }
 
 // verifyExport requires each confirmed message in the export.

@@ -183,6 +183,8 @@ var features = combination{ // read-only
 		apply: func(p *plan) { p.verify = append(p.verify, verifyExport) }},
 	{name: "flush-export", needs: tags{"export"}, apply: command(flushExport)},
 	{name: "archive-overflow", needs: tags{"store", "stream-bytes"}, set: object{"archive-overflow": "reject-publish"}},
+	{name: "export-drops", needs: tags{"export"}, excludes: tags{"archive-overflow"}, weight: 2,
+		set: object{"archive-overflow": "drop-head"}},
 
 	// Routes from the publisher to the work queue. Without one, it is the default exchange.
 	{name: "exchange", slot: "route", apply: plainExchange},
@@ -279,7 +281,7 @@ var features = combination{ // read-only
 
 	// Direct reads of segment files. The retention of topic-config would remove large messages.
 	{name: "sendfile", is: tags{"reads-files"}, needs: tags{"publish-stream"}, excludes: tags{"topic-config"},
-		apply: sendfile},
+		weight: 2, apply: sendfile},
 	{name: "scan", is: tags{"reads-files"}, needs: tags{"stream"}, apply: scan},
 
 	{name: "recurring", apply: recurring},

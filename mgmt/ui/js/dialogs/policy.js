@@ -83,7 +83,7 @@ const archiveKeys = /** @type {PolicyKey[]} */ (
 			policy: 'archive-overflow',
 			kind: 'choice',
 			choices: ['drop-head', 'reject-publish'],
-			text: 'What a full stream does while a store lacks its oldest messages. Default: drop-head.',
+			text: 'What a full stream does while a store lacks its oldest messages. Default: reject-publish for the export, drop-head for the archive.',
 		},
 	].map(k => ({ ...k, name: k.policy, for: 'queue', types: ['stream'] }))
 )
