@@ -29,6 +29,7 @@ type bucket struct {
 	store                        ObjectStore
 	writers, sweepers, attachers chan struct{} // semaphores
 
+	owner     ownership
 	downloads int // in progress; guarded by cache.mu
 
 	mu    sync.Mutex // guards stats
@@ -38,7 +39,7 @@ type bucket struct {
 func newBucket(name string, store ObjectStore) *bucket {
 	return &bucket{name: name, store: store, stats: StoreStats{Name: name},
 		writers: make(chan struct{}, writersPerStore), sweepers: make(chan struct{}, sweepersPerStore),
-		attachers: make(chan struct{}, attachersPerStore)}
+		attachers: make(chan struct{}, attachersPerStore), owner: ownership{turn: make(chan struct{}, 1)}}
 }
 
 // storeError adds the name of the store to an error.
@@ -125,19 +126,6 @@ func (b *bucket) check(ctx context.Context, d *descriptor) error {
 // smallRequest runs a request for a few bytes, which no statistic counts.
 func (b *bucket) smallRequest(ctx context.Context, op Operation, f func(context.Context) error) error {
 	return hold(ctx, b.sweepers, func() error { return b.request(ctx, op, requestTimeout, f, func(*StoreStats) {}) })
-}
-
-func (b *bucket) delete(ctx context.Context, keys ...string) error {
-	for _, key := range keys {
-		if err := hold(ctx, b.sweepers, func() error {
-			return b.request(ctx, OpSweep, requestTimeout, func(ctx context.Context) error {
-				return b.store.Delete(ctx, key)
-			}, func(s *StoreStats) { s.DeletedObjects++ })
-		}); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // buffers holds the buffers of finished uploads and exports.

@@ -24,6 +24,7 @@
 //  7. The export passes an offset only in the commit that records its file or counts it as missed.
 //  8. A stream never writes or deletes below the prefix of an archive that it has attached. Retention only forgets
 //     those descriptors. If that archive's own stream is in the same cluster, its tombstone omits that prefix.
+//  9. A node deletes an object only if the store has just shown that no other copy of the node is running.
 //
 // # Goroutines and locks
 //
@@ -44,6 +45,7 @@
 //	read.go, cache.go reads
 //	export.go         exports, and the interface to package archive/export
 //	sweep.go          the deletion of objects; tombstone.go deletes those of deleted streams
+//	owner.go          the marker that reveals a running copy of the node
 //	resume.go         the end of the read-only mode
 //	manifest.go       the names of a stream, beside its objects
 //	list.go           the archives in a store; source.go reads objects without descriptors

@@ -3,6 +3,7 @@ package archive
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -48,6 +49,10 @@ type Metadata interface {
 	Suspend(ctx context.Context, resumed Resumption) error
 	// Resumed returns a value that changes each time an operator ends the read-only mode.
 	Resumed() Resumption
+	// Identity returns what this node shares with all copies of its data, and with no other node.
+	Identity() string
+	// UsesStore reports whether a stream, or a tombstone, has a location in a store.
+	UsesStore(name string) bool
 	// Upgraded reports whether all nodes know the archive.
 	Upgraded() bool
 	// ReplicatesRefusals reports whether a new leader knows which publishes its predecessor has refused.
@@ -80,7 +85,8 @@ type Node struct {
 	buckets map[string]*bucket
 	ctx     context.Context // ends at Close
 	cancel  context.CancelFunc
-	changed chan struct{} // see MetadataChanged
+	changed chan struct{}      // see MetadataChanged
+	process [processBytes]byte // random; see ownerMarker
 
 	cache        cache
 	running      sync.WaitGroup
@@ -101,6 +107,7 @@ func New(o Options, meta Metadata, clock Clock) *Node {
 	if o.Logger == nil {
 		n.opt.Logger = slog.New(slog.DiscardHandler)
 	}
+	_, _ = rand.Read(n.process[:]) // it never fails
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	for name, store := range o.Stores {
 		n.buckets[name] = newBucket(name, store)
@@ -108,10 +115,14 @@ func New(o Options, meta Metadata, clock Clock) *Node {
 	return n
 }
 
-// Start begins to delete the objects of deleted streams, and to tell streams when the archive is resumed.
+// Start begins to mark the stores as this node's, to delete the objects of deleted streams, and to tell streams when
+// the archive is resumed.
 func (n *Node) Start() {
 	if len(n.buckets) > 0 {
 		n.spawn(n.watchMetadata)
+	}
+	for _, b := range n.buckets {
+		n.spawn(func() { n.keepOwnership(b) })
 	}
 }
 

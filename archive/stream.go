@@ -222,9 +222,10 @@ var consequences = map[Operation]string{
 	OpManifest: "cannot store the names of a stream beside its archive; uploads continue, and the node retries",
 }
 
-// report records the result of an operation. The end of the leadership is not a failure.
+// report records the result of an operation. The end of the leadership and the read-only mode are no failures.
 func (a *streamArchive) report(op Operation, err error) {
-	if a.ctx.Err() != nil || errors.Is(err, stream.ErrUnavailable) || errors.Is(err, stream.ErrDeleted) {
+	if a.ctx.Err() != nil || errors.Is(err, stream.ErrUnavailable) || errors.Is(err, stream.ErrDeleted) ||
+		errors.Is(err, errReadOnly) {
 		return
 	}
 	a.mu.Lock()

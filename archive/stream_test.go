@@ -35,6 +35,9 @@ func (s *memoryStore) Put(_ context.Context, key string, data []byte, _ [md5.Siz
 func (s *memoryStore) Get(_ context.Context, key string, offset int64, dst []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if strings.HasPrefix(key, OwnersPrefix) { // only Node.Start writes a marker
+		return &Error{NotFound, io.EOF}
+	}
 	s.gets++
 	copy(dst, s.objects[key][offset:])
 	return nil
@@ -90,6 +93,7 @@ func (*testStream) Resumed() Resumption                              { return ""
 func (*testStream) Exists(uint64) bool                               { return true }
 func (*testStream) ReplicatesRefusals() bool                         { return false }
 func (*testStream) Describe(uint64) (Manifest, bool)                 { return Manifest{}, false }
+func (*testStream) Identity() string                                 { return "" }
 func (*testStream) Upgraded() bool                                   { return true }
 func (*testStream) Register(context.Context, uint64, Location) error { return nil }
 func (*testStream) Protect(context.Context, string) error            { return nil }

@@ -162,7 +162,7 @@ func (a *streamArchive) deleteUnreferenced(unreferenced map[*bucket][]string) (k
 			a.n.opt.Logger.Warn("the list of a stream's archived objects is incomplete, so unlisted objects are not "+
 				"deleted; start consumers after the missing offsets", "vhost", a.name.VHost, "stream", a.name.Stream)
 			kept = true
-		} else if deleteErr := b.delete(a.ctx, keys...); deleteErr != nil {
+		} else if deleteErr := a.n.delete(a.ctx, b, keys...); deleteErr != nil {
 			err = errors.Join(err, deleteErr)
 			continue
 		}
@@ -204,7 +204,7 @@ func (a *streamArchive) deleteExpired(h header, expired catalog) (err error) {
 			return false
 		}
 		if failed[b] == nil {
-			failed[b] = b.delete(a.ctx, d.Key)
+			failed[b] = a.n.delete(a.ctx, b, d.Key)
 			err = errors.Join(err, failed[b])
 		}
 		return failed[b] != nil
@@ -214,7 +214,7 @@ func (a *streamArchive) deleteExpired(h header, expired catalog) (err error) {
 	}
 	for _, d := range expired {
 		if b := a.n.buckets[d.Store]; b != nil && !h.hasLeft(d) && !a.listAt[d.Store].IsZero() {
-			if deleteErr := b.delete(a.ctx, d.Key); deleteErr != nil {
+			if deleteErr := a.n.delete(a.ctx, b, d.Key); deleteErr != nil {
 				delete(a.listAt, d.Store)
 				err = errors.Join(err, deleteErr)
 			}

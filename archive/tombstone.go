@@ -46,7 +46,7 @@ func (n *Node) watchMetadata() {
 		for _, id := range ids {
 			t := cmp.Or(previous[id], &tombstone{since: time.Now()})
 			err := n.sweepTombstone(id, t)
-			if err != nil && !t.failing && n.ctx.Err() == nil {
+			if err != nil && !t.failing && !errors.Is(err, errReadOnly) && n.ctx.Err() == nil {
 				n.opt.Logger.Warn("cannot delete the archived objects of a deleted stream; the node retries every minute",
 					"locations", t.locations, "cause", CauseOf(err), "err", err)
 			}
@@ -96,7 +96,7 @@ func (n *Node) deleteAll(l Location) error {
 		if err := b.list(n.ctx, op, prefix, func(key string) { keys = append(keys, key) }); err != nil {
 			return err
 		}
-		return b.delete(n.ctx, keys...)
+		return n.delete(n.ctx, b, keys...)
 	}
 	if err = deleteBelow(OpSweep, l.Prefix()); err != nil {
 		return err

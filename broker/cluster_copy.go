@@ -34,8 +34,11 @@ func originOf(s *meta.State) (o linkOrigin) {
 func (s *LinkStore) Origin() (cluster, node string) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	o := originOf(s.meta)
-	return o.Cluster, cmp.Or(o.Nodes[s.opt.NodeName], s.opt.NodeName)
+	return originOf(s.meta).names(s.opt.NodeName)
+}
+
+func (o linkOrigin) names(current string) (cluster, node string) {
+	return o.Cluster, cmp.Or(o.Nodes[current], current)
 }
 
 // CopyDefinitions turns s into the definitions of another cluster, whose nodes are renamed and have no addresses. The

@@ -279,6 +279,21 @@ func (m archiveMetadata) Resumed() archive.Resumption {
 	return m.ar.resumed()
 }
 
+func (m archiveMetadata) Identity() string {
+	m.ar.mu.RLock()
+	defer m.ar.mu.RUnlock()
+	cluster, node := originOf(m.ar.meta).names(m.ar.opt.NodeName)
+	return cluster + "\x00" + node
+}
+
+func (m archiveMetadata) UsesStore(name string) bool {
+	m.ar.mu.RLock()
+	defer m.ar.mu.RUnlock()
+	return slices.ContainsFunc(m.recordIDs(), func(id uint64) bool {
+		return slices.ContainsFunc(m.ar.record(id).Locations, func(l archive.Location) bool { return l.Store == name })
+	})
+}
+
 func (m archiveMetadata) Upgraded() bool { return m.ar.features.Supports(feature.Archive) }
 
 func (m archiveMetadata) ReplicatesRefusals() bool {

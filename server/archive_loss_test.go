@@ -70,6 +70,35 @@ func TestOutdatedCopyLeavesTheArchiveAlone(t *testing.T) {
 	}
 }
 
+// The original uploads nothing after the snapshot, so only its owner marker reveals it.
+func TestCloneOfAnIdleNodeDeletesNothing(t *testing.T) {
+	for name, remove := range map[string]func(c *archivedNode){
+		"deletion":  func(c *archivedNode) { c.must(c.b.VHosts.Delete(c.t.Context(), "/")) },
+		"retention": func(c *archivedNode) { c.setPolicy(`{"archive":"cold","max-length-bytes":1}`) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			runArchivedNode(t, func(n *archivedNode) {
+				n.write(52)
+				n.wait(2 * time.Hour)
+				c, before := n.clone(), n.store.Objects("")
+				c.start()
+				c.b.Archives.Node().Start()
+				remove(c)
+				n.wait(2 * time.Hour)
+				n.expectObjects("nothing is deleted", before)
+				n.expect("only the clone is read-only", c.b.Archives.Node().Stats().ReadOnly && !n.status().ReadOnly)
+				n.expectReadable(52)
+
+				n.must(n.stop())
+				c.resume()
+				c.wait(time.Hour)
+				c.expect("the clone takes over from a stopped original", !c.b.Archives.Node().Stats().ReadOnly &&
+					c.b.Archives.Node().Stats().Stores[0].DeletedObjects > 0)
+			})
+		})
+	}
+}
+
 // Neither of two copies that start together is outdated, so they notice each other only after uploads.
 func TestConcurrentCopiesKeepEachOthersObjects(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {

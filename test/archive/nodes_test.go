@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"os"
@@ -16,6 +17,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
@@ -226,10 +228,12 @@ func (n *node) await(stream, what string, condition func(status) bool) (s status
 	return s
 }
 
+// objects omits the owner markers, which outlast all streams.
 func objects(t *testing.T, store *seaweed.Server, prefix string) map[string]int64 {
 	t.Helper()
 	sizes, err := store.Objects(t.Context(), prefix)
 	must(t, err)
+	maps.DeleteFunc(sizes, func(key string, _ int64) bool { return strings.Contains(key, archive.OwnersPrefix) })
 	return sizes
 }
 

@@ -62,12 +62,14 @@ func (s *Store) SetFault(f Fault) {
 	s.fault, s.changed = f, make(chan struct{})
 }
 
-// Objects returns the objects whose keys start with prefix.
+// Objects returns the objects whose keys start with prefix. It omits the owner markers, which always change.
 func (s *Store) Objects(prefix string) map[string][]byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := maps.Clone(s.objects)
-	maps.DeleteFunc(all, func(key string, _ []byte) bool { return !strings.HasPrefix(key, prefix) })
+	maps.DeleteFunc(all, func(key string, _ []byte) bool {
+		return !strings.HasPrefix(key, prefix) || strings.HasPrefix(key, archive.OwnersPrefix)
+	})
 	return all
 }
 
