@@ -108,7 +108,8 @@ func (r *runner) countUnsettled(items []item) {
 }
 
 // awaitDestination publishes the unsettled messages. It then waits while the destination is known to be blocked,
-// because a node that has restarted or taken over the link does not have those messages.
+// because a node that has restarted or taken over the link does not have those messages. No other routing key passes an
+// unroutable message here, because consuming again could use up a delivery limit that AMQP does not reveal.
 func (p *pump) awaitDestination(ctx context.Context, sourceQueue string) error {
 	if p.consumed || !p.risksDeliveryLimit() {
 		return nil

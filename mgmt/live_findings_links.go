@@ -38,7 +38,8 @@ func (d *diagnosis) linkFindings() []finding {
 		return nil
 	}
 	all := d.links.Complete(d.links.Local())
-	return slices.Concat(linkStateFindings(all, time.Now()), suspendedLinkFindings(all), d.federationPolicyFindings(all))
+	return slices.Concat(linkStateFindings(all, time.Now()), suspendedLinkFindings(all),
+		d.federationPolicyFindings(all))
 }
 
 // suspendedLinkFindings returns one finding for all suspended links.
