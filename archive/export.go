@@ -205,7 +205,7 @@ func intact(p stream.Page) (count uint64) {
 // encodeNew encodes the messages from the offset from on, and sets e.plan to their range. The file ends
 // at to, when it is full, or before the first message of another day.
 func (e *export) encodeNew(buf *bytes.Buffer, from, to uint64) error {
-	p, err := e.a.store.Next(e.a.ctx, from, &e.scratch)
+	p, err := e.a.store.NextWithLost(e.a.ctx, from, &e.scratch)
 	if err != nil {
 		return err
 	}
@@ -226,7 +226,7 @@ func (e *export) encodeNew(buf *bytes.Buffer, from, to uint64) error {
 		if sameDay.End < p.End || !e.a.retains(p.End, to) || input >= maxExportInput || buf.Len() >= objectBytes {
 			break
 		}
-		if p, err = e.a.store.Next(e.a.ctx, p.End, &e.scratch); err != nil {
+		if p, err = e.a.store.NextWithLost(e.a.ctx, p.End, &e.scratch); err != nil {
 			return err
 		}
 	}
@@ -249,7 +249,7 @@ func (e *export) repeat(buf *bytes.Buffer) error {
 	encoder := e.a.n.opt.Export.NewEncoder(buf, e.file())
 	next, written := e.plan.First, uint64(0)
 	for next < e.plan.End && e.a.store.Status().Start < e.plan.End {
-		p, err := e.a.store.Next(e.a.ctx, next, &e.scratch)
+		p, err := e.a.store.NextWithLost(e.a.ctx, next, &e.scratch)
 		if err != nil {
 			return err
 		}

@@ -263,7 +263,7 @@ func TestStartWithinABatch(t *testing.T) {
 		s.lead(archiveEverything)
 		s.resign()
 		s.lead(archiveEverything)
-		p, err := s.store.Read(3, new([]byte))
+		p, err := s.store.NextWithLost(t.Context(), 3, new([]byte))
 		if status := s.store.Status(); err != nil || p.Offset > 3 || p.End < 5 || status.Start != 3 ||
 			status.LocalStart != 6 {
 			t.Errorf("read the offsets %d to %d (%v), and the status is %+v", p.Offset, p.End, err, status)

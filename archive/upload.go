@@ -75,7 +75,7 @@ func (a *streamArchive) retains(from, to uint64) bool { return max(from, a.store
 func (a *streamArchive) buildObject(d *descriptor, buf *bytes.Buffer, from, to, nextObject uint64) error {
 	var scratch []byte
 	for a.retains(from, min(to, nextObject)) && buf.Len() < objectBytes {
-		p, err := a.store.Next(a.ctx, from, &scratch)
+		p, err := a.store.NextWithLost(a.ctx, from, &scratch)
 		if err != nil {
 			return err
 		}

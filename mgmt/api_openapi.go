@@ -184,6 +184,9 @@ func extensionSpecs() map[string]operationSpec {
 		"DELETE mqtt/retained/{vhost}": {query: "filter:string dry_run:boolean", status: "200",
 			response: objectSchema("deleted:integer refused:integer dry_run:boolean")},
 
+		"GET queues/{vhost}/{queue}/lost-messages":    {response: arraySchema(objectSchema("first_offset:integer end_offset:integer"))},
+		"DELETE queues/{vhost}/{queue}/lost-messages": {query: "first_offset:integer end_offset:integer"},
+
 		"GET faults/{vhost}": faultsSpec(),
 		"POST clock/advance": {request: objectSchema("ms:integer"), status: "200", response: objectSchema("now:integer offset_ms:integer")},
 

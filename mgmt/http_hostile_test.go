@@ -179,7 +179,8 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 			strings.HasSuffix(r.path, "/start/{node}"), strings.HasSuffix(r.path, "login"),
 			strings.Contains(r.path, "/replicas/"):
 		case strings.HasSuffix(r.path, "/move") || strings.HasSuffix(r.path, "/republish") ||
-			strings.HasSuffix(r.path, "/reset-offset") || strings.HasSuffix(r.path, "/flush-export"):
+			strings.HasSuffix(r.path, "/reset-offset") || strings.HasSuffix(r.path, "/flush-export") ||
+			strings.HasSuffix(r.path, "/lost-messages"):
 			if strings.Contains(w.Body.String(), "key_missing") { // there is no other node, and no message
 				t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 			}

@@ -79,6 +79,7 @@ var severityByCode = map[string]string{
 	"partition_lost":            severityBad,
 	"partition_unbound":         severityBad,
 	"partition_misnumbered":     severityBad,
+	"stream_messages_lost":      severityBad,
 	"hanging_transaction":       severityBad,
 	"long_transaction":          severityWarn,
 	"aborted_transactions":      severityWarn,

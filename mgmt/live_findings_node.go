@@ -33,6 +33,7 @@ func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all,
 		archiveFindings(d.broker.NodeName(), d.broker.Archives.Node().Stats(), d.broker.Archives.Node().Streams())...)
 	all = append(all, compactedStreamFindings(d.broker.NodeName(), d.broker.Compaction.Streams())...)
+	all = append(all, damageFindings(d.broker.DamagedStreams())...)
 	if f, open := d.guestLoginFinding(); open {
 		all = append(all, f)
 	}

@@ -230,6 +230,8 @@ var routes = []route{
 	{"DELETE", "/api/leveret/queues/{vhost}/{queue}/attach", (*request).attachJob, accessAdmin, (*route).forwardToLeader},
 	{"POST", "/api/leveret/queues/{vhost}/{queue}/flush-export", (*request).flushExport, accessAdmin,
 		(*route).forwardToLeader},
+	{"GET", "/api/leveret/queues/{vhost}/{queue}/lost-messages", (*request).lostMessages, accessAdmin, (*route).forwardToLeader},
+	{"DELETE", "/api/leveret/queues/{vhost}/{queue}/lost-messages", (*request).skipLostMessages, accessAdmin, (*route).forwardToLeader},
 	{"POST", "/api/leveret/queues/{vhost}/{queue}/reset-offset", (*request).resetOffset, accessVHost, nil},
 	{"GET", "/api/leveret/kafka/groups", (*request).kafkaGroups, accessAnyTag, (*route).mergeLists},
 	{"GET", "/api/leveret/kafka/groups/{vhost}", (*request).kafkaGroups, accessVHost, (*route).mergeLists},

@@ -58,7 +58,7 @@
 //   - Conversion, move: the records and the files keep their queue ID, so nothing changes.
 //   - Deletion: the tail goes with the files. Its holes are filled only for a running backup.
 //   - Corruption, salvage: a corrupt or missing payload is a corrupt record of that stream. In an unapplied
-//     entry, it stops the replica until it is replaced; an only replica skips the batch instead.
+//     entry, it stops the replica until it is replaced; an only replica marks the batch lost.
 //
 // # A full disk
 //

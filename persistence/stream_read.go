@@ -28,7 +28,7 @@ func (s *Stream) ReadUncached(offset uint64, buf *[]byte) (stream.Page, error) {
 var errBadSector = errors.New("reading a chunk of messages failed twice with an input/output error; check the disk")
 
 // readUncachedWithRetry tells a bad sector from a transient EIO. Cached reads never count EIO as a corruption, because
-// their consumers would skip messages that the disk may return later.
+// the disk may return the messages later.
 func readUncachedWithRetry(file File, from, to int64, buf *[]byte) ([]byte, error) {
 	for range 2 {
 		if b, err := readUncached(file, from, to, buf); !errors.Is(err, syscall.EIO) {

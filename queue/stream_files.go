@@ -1,6 +1,12 @@
 package queue
 
-import "sync/atomic"
+import (
+	"encoding/binary"
+	"strings"
+	"sync/atomic"
+
+	"github.com/leveretmq/leveret/stream"
+)
 
 // An unreplicated stream logs which offsets its segment files have. Recovery could otherwise take a missing oldest
 // file for retention, and reuse the offsets of a missing newest file. The logged range is never wider than the files:
@@ -54,4 +60,46 @@ type startCommit struct {
 func (c *startCommit) OnDurable(uint64) {
 	c.durable.Store(c.start)
 	c.retry()
+}
+
+// acceptedPrefix and an offset name the record of damage that an operator has accepted. Its value is the end.
+const acceptedPrefix = "lost"
+
+func (v *stateValue) acceptedDamage() (d stream.Damage, ok bool) {
+	first, ok := strings.CutPrefix(v.name, acceptedPrefix)
+	if v.kind != stateFiles || !ok || len(first) != 8 {
+		return d, false
+	}
+	return stream.Damage{First: binary.LittleEndian.Uint64([]byte(first)), End: v.value}, true
+}
+
+// restoreAccepted passes the accepted damage to the Store.
+func (s *streamState) restoreAccepted() {
+	for _, r := range s.table.byKey {
+		if d, ok := r.acceptedDamage(); ok {
+			s.store.AcceptDamage(d)
+		}
+	}
+}
+
+// AcceptDamage implements stream.LocalLeader. It also drops the decisions on messages that are no longer retained.
+func (c *streamSession) AcceptDamage(d stream.Damage, done func(error)) {
+	c.run(func(w *workspace) bool {
+		t, start := &c.q.stream.table, c.store.Status().Start
+		c.confirmLeadership(w)
+		for _, r := range t.byKey {
+			if old, ok := r.acceptedDamage(); ok && old.End <= start {
+				t.remove(r)
+			}
+		}
+		key := stateKey{stateFiles, string(binary.LittleEndian.AppendUint64([]byte(acceptedPrefix), d.First))}
+		end, _ := t.get(key)
+		t.set(key, max(end, d.End))
+		return true
+	}, func(err error) {
+		if err == nil {
+			c.store.AcceptDamage(d)
+		}
+		done(err)
+	})
 }

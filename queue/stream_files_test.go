@@ -214,16 +214,36 @@ func TestSegmentsRollByAge(t *testing.T) {
 	}
 }
 
-// TestCorruptChunkIsSkipped checks that corrupt messages are reported and that the others are still
-// delivered.
-func TestCorruptChunkIsSkipped(t *testing.T) {
+// acceptDamage is an operator's decision on all known damage.
+func (f *fixture) acceptDamage() {
+	session, err := f.q.ConnectStream(nil)
+	equal(f.t, err, "<nil>")
+	defer session.Close()
+	for _, d := range f.q.stream.store.Damage() {
+		session.(stream.LocalLeader).AcceptDamage(d, func(err error) { equal(f.t, err, "<nil>") })
+	}
+	f.sched.advance(time.Second)
+	f.sched.runPageIns()
+}
+
+// TestCorruptChunkStopsConsumers checks that consumers pass corrupt messages only after a decision, which outlasts a
+// restart and covers no other chunk.
+func TestCorruptChunkStopsConsumers(t *testing.T) {
 	f := newFilesFixture(t)
 	f.fill(60)
 	f.corruptChunk(2)
 	_, s := f.attachReader(offsetArgument, "first")
-	equal(t, []any{len(s.got), s.offsets[19], s.offsets[20]}, "[50 19 30]")
 	tasks := f.q.TakeTasks(10)
-	equal(t, []any{len(tasks), tasks[0].Kind, tasks[0].Seq}, fmt.Sprint([]any{1, TaskReportCorrupt, 21}))
+	equal(t, []any{tasks[0].Kind, tasks[0].Seq}, fmt.Sprint([]any{TaskReportCorrupt, 21}))
+	f.sched.advance(time.Second)
+	f.sched.runPageIns()
+	equal(t, []any{len(s.got), len(f.q.TakeTasks(10)), f.q.stream.store.Damage()}, "[20 0 [{20 30}]]")
+	f.acceptDamage()
+	equal(t, []any{len(s.got), s.offsets[19], s.offsets[20]}, "[50 19 30]")
+	f.corruptChunk(3)
+	f.restartWith(false, "x-queue-type", "stream")
+	_, s = f.attachReader(offsetArgument, "first")
+	equal(t, []any{len(s.got), f.q.stream.store.Damage()}, "[20 [{30 40}]]")
 }
 
 // failFiles makes an operation on the files fail, or none if op is empty.
@@ -295,6 +315,8 @@ func TestCorruptRecordBecomesGap(t *testing.T) {
 	equal(t, []any{len(f.sched.tasks), f.q.Stats().Corrupt}, "[1 1]")
 	f.fill(50)
 	_, s := f.attachReader(offsetArgument, "first")
+	equal(t, s.offsets, "[0]")
+	f.acceptDamage()
 	equal(t, []any{s.offsets[:3], len(s.got)}, "[[0 2 3] 53]")
 }
 
@@ -332,6 +354,8 @@ func TestMissingStreamMessagesAreReported(t *testing.T) {
 		f.fill(120 - count)
 		f.checkCounts(120, 0)
 		_, s := f.attachReader(offsetArgument, "first")
+		equal(t, len(s.got), 10)
+		f.acceptDamage()
 		equal(t, []any{len(s.got), s.offsets[9], s.offsets[10]}, "[70 9 60]")
 		tasks := f.q.TakeTasks(10)
 		equal(t, []any{tasks[len(tasks)-1].Kind, tasks[len(tasks)-1].Seq}, fmt.Sprint([]any{TaskReportCorrupt, 11}))

@@ -92,9 +92,11 @@ type storeOwner struct {
 // Flushed implements stream.Owner.
 func (o storeOwner) Flushed(end uint64) { o.q.runPass(func(w *workspace) { o.q.cutRecords(w, end) }) }
 
-// Corrupt implements stream.Owner. No other copy exists, so readers skip the messages.
-func (o storeOwner) Corrupt(offset uint64, err error) (skip bool) {
-	o.q.runPass(func(*workspace) { o.q.reportCorrupt(offset, err) })
+// Corrupt implements stream.Owner. No other copy exists, so the messages are lost.
+func (o storeOwner) Corrupt(offset uint64, err error) (lost bool) {
+	if !o.store.KnowsDamage(offset) { // waiting readers retry
+		o.q.runPass(func(*workspace) { o.q.reportCorrupt(offset, err) })
+	}
 	return true
 }
 
@@ -155,6 +157,7 @@ func (s *streamState) restoreSettled(from, to uint64) {
 func (q *Queue) restoreStream(w *workspace) {
 	s := q.stream
 	s.table.finishRestore()
+	s.restoreAccepted()
 	floor, _ := s.table.get(stateKey{kind: stateFloor})
 	if !q.opt.Replicated {
 		s.end = max(s.end, floor) // DeleteBefore may have removed every other trace of the offsets
@@ -216,7 +219,9 @@ func (q *Queue) refillStore(w *workspace, floor uint64) {
 	if !known && status.Segments == 0 {
 		s.store.Trim(s.end)
 	} else if !s.store.Expect(start, s.end) {
-		q.reportCorrupt(start, stream.ErrGap)
+		for _, d := range s.store.Damage() {
+			q.reportCorrupt(d.First, stream.DamageError{Damage: d})
+		}
 	}
 	s.lastTime = status.Newest
 	q.cutRecords(w, status.Flushed)

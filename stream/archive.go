@@ -270,10 +270,11 @@ const (
 	readAsFollower
 	readBriefly     // as the leader, for at most archiveWait
 	readUncommitted // as the leader; see Uncommitted
+	readWithLost    // as the leader; see NextWithLost
 )
 
-// read returns the page at offset, from the archive or from the local messages.
-func (s *Store) read(ctx context.Context, offset uint64, buf *[]byte, mode readMode) (Page, error) {
+// readRetained returns the page at offset, from the archive or from the local messages.
+func (s *Store) readRetained(ctx context.Context, offset uint64, buf *[]byte, mode readMode) (Page, error) {
 	for {
 		s.mu.Lock()
 		first, start := s.firstLocked(), s.start
@@ -339,7 +340,7 @@ func (s *Store) OffsetAtTime(ctx context.Context, ms int64) (uint64, error) {
 		offset, err := s.localOffsetAtTime(ms)
 		// The search has missed the messages that have left the local disk meanwhile.
 		if now := s.Status(); err != nil || now.LocalStart == max(start, now.Start) {
-			return offset, err
+			return s.beforeDamage(offset), err
 		}
 	}
 }

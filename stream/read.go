@@ -60,7 +60,7 @@ func (s *Store) Read(offset uint64, buf *[]byte) (Page, error) {
 }
 
 // ReadLocal is Read as if retention had removed the messages below the local start. It includes open and aborted
-// transactions.
+// transactions, and does not stop at lost messages.
 func (s *Store) ReadLocal(offset uint64, buf *[]byte) (Page, error) {
 	return s.readLocal(offset, buf, true)
 }
@@ -90,7 +90,9 @@ func (s *Store) readLocal(offset uint64, buf *[]byte, skip bool) (Page, error) {
 		switch {
 		case removed: // the file was deleted during the read
 		case IsCorrupt(err) && (owner == nil || owner.Corrupt(offset, err)):
-			return lostPage(offset, min(max(p.End, offset+1), limit)), nil
+			end := min(max(p.End, offset+1), limit)
+			s.noteUnreadable(Damage{offset, end}, limit)
+			return lostPage(offset, end), nil
 		default:
 			return Page{}, err
 		}

@@ -1,6 +1,9 @@
 package stream
 
-import "time"
+import (
+	"slices"
+	"time"
+)
 
 // A stream's messages are divided into segments, each of which becomes one file. Retention removes
 // whole segments, oldest first. As in RabbitMQ, it never removes the newest, unless Kafka's retention.ms applies.
@@ -154,11 +157,15 @@ func (s *Store) Expect(start, end uint64) (complete bool) {
 	s.start = min(s.start, start)
 	have := s.start
 	complete = true
-	for _, g := range s.segments {
-		complete, have = complete && g.Start <= have, g.End
+	for _, g := range append(slices.Clip(s.segments), Segment{Start: end}) {
+		if have < g.Start {
+			complete = false
+			s.setFound(s.found.With(Damage{have, g.Start}))
+		}
+		have = g.End
 	}
 	if s.end < end {
 		s.end, s.committed = end, end
 	}
-	return complete && have >= end
+	return complete
 }

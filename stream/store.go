@@ -13,9 +13,9 @@ import (
 type Owner interface {
 	// Flushed reports that the Store no longer needs the records below the offset end.
 	Flushed(end uint64)
-	// Corrupt reports that the messages from offset on are unreadable. It returns true if readers
-	// should skip them, and false if another replica may have them.
-	Corrupt(offset uint64, err error) (skip bool)
+	// Corrupt reports that the messages from offset on are unreadable. It returns true if they are
+	// lost (see damage.go), and false if another replica may have them.
+	Corrupt(offset uint64, err error) (lost bool)
 }
 
 // StartKeeper is an Owner that stores the start offset only when files are deleted.
@@ -50,6 +50,7 @@ type Store struct {
 	buffer
 	readers
 	archiveState
+	damageState
 	transactions
 	progress  Progress
 	deleted   bool

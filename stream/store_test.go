@@ -71,12 +71,16 @@ func add(t *testing.T, s *stream.Store, n, size int) {
 	}
 }
 
-// offsetsFrom reads and checks all committed batches from offset on, and returns their offsets.
+// offsetsFrom reads and checks all intact, committed batches from offset on, and returns their offsets.
 func offsetsFrom(t *testing.T, s *stream.Store, offset uint64) (offsets []uint64) {
 	t.Helper()
 	var buf []byte
 	for {
 		p, err := s.Read(offset, &buf)
+		if damage, ok := errors.AsType[stream.DamageError](err); ok {
+			offset = damage.End
+			continue
+		}
 		if err != nil || !p.Valid() {
 			t.Fatalf("offset %d: %+v, %v", offset, p, err)
 		}
@@ -84,9 +88,6 @@ func offsetsFrom(t *testing.T, s *stream.Store, offset uint64) (offsets []uint64
 			return offsets
 		}
 		for b := range p.Batches() {
-			if b.Format == stream.FormatLost {
-				continue
-			}
 			want := batchAt(b.Offset, b.Count, len(b.Data))
 			if string(b.Data) != string(want.Body) || b.Time != want.Time {
 				t.Fatalf("offset %d has other data", b.Offset)
@@ -196,7 +197,7 @@ type keepingOwner struct{}
 func (keepingOwner) Flushed(uint64)             {}
 func (keepingOwner) Corrupt(uint64, error) bool { return false }
 
-// TestMissingFile deletes each file in turn. Recovery must notice, and a reader must skip the messages
+// TestMissingFile deletes each file in turn. Recovery must notice, and the messages count as lost
 // only if the owner agrees.
 func TestMissingFile(t *testing.T) {
 	for missing := range 3 {
@@ -220,6 +221,55 @@ func TestMissingFile(t *testing.T) {
 			if _, err := s.Read(uint64(10*missing), new([]byte)); !stream.IsCorrupt(err) {
 				t.Error(err)
 			}
+		}
+	}
+}
+
+// TestReadersStopAtDamage covers a missing file, and messages that were stored as lost.
+func TestReadersStopAtDamage(t *testing.T) {
+	for _, stored := range []bool{false, true} {
+		n := newNode(t, persistence.NewMemoryFS(), 0)
+		s, lost := n.open(1), stream.Damage{First: 10, End: 20}
+		if !stored {
+			s.SetLimits(stream.Limits{SegmentBytes: 1})
+		}
+		middle := batchAt(10, 10, 8)
+		if add(t, s, 1, 8); stored {
+			middle = new((&stream.Batch{Offset: 10, Count: 10, Time: middle.Time, Format: stream.FormatLost}).Record(nil))
+		}
+		err := s.Append(middle)
+		add(t, s, 1, 8)
+		if err = errors.Join(err, s.Flush()); err == nil && !stored {
+			err = n.fs.Remove("stream/" + n.files()[1])
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		expect := func(offset, end uint64, want error) {
+			t.Helper()
+			for _, next := range []func(context.Context, uint64, *[]byte) (stream.Page, error){
+				s.Next, stream.Follower{Store: s}.Next, stream.Uncommitted{Store: s}.Next} {
+				if p, err := next(t.Context(), offset, new([]byte)); p.End != end || err != want {
+					t.Errorf("stored=%t: offset %d has a page up to %d and the error %v", stored, offset, p.End, err)
+				}
+			}
+		}
+		expect(0, 10, nil)
+		expect(10, 0, stream.DamageError{Damage: lost})
+		if at, err := s.OffsetAtTime(t.Context(), batchAt(10, 10, 8).Time); at != 10 || err != nil {
+			t.Errorf("stored=%t: a search by time returns %d, %v", stored, at, err)
+		}
+		if p, err := s.NextWithLost(t.Context(), 10, new([]byte)); p.End < 20 || err != nil {
+			t.Errorf("stored=%t: the archive gets %+v, %v", stored, p, err)
+		}
+		s.AcceptDamage(stream.Damage{First: 10, End: 15})
+		expect(10, 15, nil)
+		expect(15, 0, stream.DamageError{Damage: stream.Damage{First: 15, End: 20}})
+		if s.AcceptDamage(lost); len(n.Damaged()) > 0 {
+			t.Errorf("stored=%t: %v is still reported", stored, s.Damage())
+		}
+		if p, err := s.Read(15, new([]byte)); p.End < 20 || err != nil {
+			t.Errorf("stored=%t: %+v, %v after the decision", stored, p, err)
 		}
 	}
 }

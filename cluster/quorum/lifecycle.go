@@ -107,7 +107,7 @@ func (r *replica) resume(rec *recovery) error {
 			return c, err
 		case r.isIrreplaceable(conf):
 			r.n.opts.Logger.Error(
-				"a batch of a stream is corrupt, and no other replica has it; readers skip its messages",
+				"a batch of a stream is corrupt, and no other replica has it; consumers wait at its messages",
 				"vhost", r.stream.name.VHost, "stream", r.stream.name.Stream, "messages", count, "err", cause)
 		default: // other replicas may have the batch, so this one must neither apply nor send the stand-in
 			lost = fmt.Errorf("%w; start the nodes of the other replicas. For those that are permanently lost, "+

@@ -288,16 +288,16 @@ func (s *streamReplica) release(end uint64) {
 	a.Commit()
 }
 
-// Corrupt implements stream.Owner. Readers skip the messages only on a leader that no other replica
+// Corrupt implements stream.Owner. The messages count as lost only on a leader that no other replica
 // can relieve.
-func (s *streamReplica) Corrupt(_ uint64, err error) (skip bool) {
+func (s *streamReplica) Corrupt(_ uint64, err error) (lost bool) {
 	r := s.r
 	r.withRaft(func() {
 		s.markCorrupt(err)
 		r.stepDownIfCorrupt()
-		skip = r.isLeader && (len(r.conf.GetVoters()) == 1 || r.corruptStepDowns >= maxCorruptStepDowns)
+		lost = r.isLeader && (len(r.conf.GetVoters()) == 1 || r.corruptStepDowns >= maxCorruptStepDowns)
 	})
-	return skip
+	return lost
 }
 
 // mustThrottle reports whether the replica must hold back its responses because the node cannot flush

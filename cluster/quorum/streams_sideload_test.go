@@ -42,10 +42,8 @@ func TestOnlyStreamReplicaSkipsLostSideloadedEntry(t *testing.T) {
 		c.expect("the stream does not end with a lost batch", func() (lost bool) {
 			if p := c.leader.running(); p != nil && p.replicas.LeaderQueue(c.id) != nil {
 				store := p.stores.Find(c.id)
-				page, _ := store.Read(store.Status().End-1, new([]byte)) // after an error, it is empty
-				for b := range page.Batches() {
-					lost = b.Format == stream.FormatLost
-				}
+				_, err := store.Read(store.Status().End-1, new([]byte))
+				_, lost = err.(stream.DamageError)
 			}
 			return lost
 		})

@@ -305,6 +305,9 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 		case errors.Is(err, context.DeadlineExceeded) && ctx.Err() != nil:
 			f.slow, f.c.shuffleFetch = true, true
 			return nil
+		case err != nil && p.size > 0 && errors.As(err, new(stream.DamageError)):
+			f.markFull(p) // an error would discard the records before the damage
+			return nil
 		case err != nil:
 			return f.c.readError(p.partition, err)
 		case int64(page.Offset) > p.offset && int64(store.Status().Start) > p.offset:

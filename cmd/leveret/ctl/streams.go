@@ -13,7 +13,7 @@ func streamCommands() []command {
 	return slices.Concat(streamReplicaCommands(), superStreamCommands(), streamClientCommands(),
 		trackingCommands(), topicConfigCommands(), kafkaGroupCommands(), kafkaTransactionCommands(),
 		[]command{streamStatusCommand, flushExportCommand, listArchivesCommand, attachArchiveCommand,
-			compactionStatusCommand, helpCommand, versionCommand})
+			compactionStatusCommand, skipLostMessagesCommand, helpCommand, versionCommand})
 }
 
 func streamReplicaCommands() []command {

@@ -391,6 +391,7 @@ export const findingTexts = {
 	archive_limited_by_argument: archiveText('Archive limited by an argument'),
 	archive_backlog: archiveText('Archive backlog'),
 	archive_read_only: archiveText('Archive read-only'),
+	stream_messages_lost: { ...archiveText('Stream messages lost'), headline: 'Consumers wait at lost messages.' },
 	compaction_stuck: archiveText('Compaction stuck'),
 	compaction_archived: archiveText('Archived stream not compacted'),
 	compaction_inactive: archiveText('Compaction inactive'),

@@ -1,0 +1,53 @@
+package ctl
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/spf13/pflag"
+)
+
+var skipLostMessagesCommand = command{
+	use:   "skip_lost_messages STREAM",
+	short: "Let the consumers of a stream continue after its corrupt or missing messages",
+	long: "Consumers wait at messages that no replica can read. The command lists the offsets that the leader has found " +
+		"so far, and applies only to those. It deletes nothing. For a Kafka topic, name the partition, as doctor does. " +
+		"On a terminal the command asks for confirmation, unless you pass --yes.",
+	example: "skip_lost_messages events --yes",
+	minArgs: 1, maxArgs: 1, do: skipLostMessages,
+	flags: func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "do not ask for confirmation") },
+}
+
+func skipLostMessages(r *run) error {
+	r.banner("Skipping the lost messages of stream %s ...", r.args[0])
+	if err := r.checkStream("Cannot skip messages of a %s queue"); err != nil {
+		return err
+	}
+	where := "leveret/" + path("queues", r.vhost, r.args[0], "lost-messages")
+	lost, err := r.list(where)
+	if hasStatus(err, http.StatusNotFound) {
+		return failed(exitUnavailable, "the stream's leader runs a version without skip_lost_messages; "+
+			"finish the rolling upgrade first")
+	} else if err != nil {
+		return err
+	}
+	if len(lost) == 0 {
+		r.printResult("The stream has no known lost messages; nothing was changed")
+		return nil
+	}
+	for _, d := range lost {
+		fmt.Fprintf(r.errOut, "Warning: consumers will permanently skip the messages from offset %v, and continue at "+
+			"offset %v.\n", d.get("first_offset"), d.get("end_offset"))
+	}
+	if err := r.askToContinue(); err != nil {
+		return err
+	}
+	for _, d := range lost {
+		query := fmt.Sprintf("?first_offset=%v&end_offset=%v", d.get("first_offset"), d.get("end_offset"))
+		if _, err := r.api.call(http.MethodDelete, where+query, nil); err != nil {
+			return err
+		}
+	}
+	r.printResult("Consumers continue after the lost messages")
+	return nil
+}

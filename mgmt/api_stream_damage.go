@@ -1,0 +1,77 @@
+package mgmt
+
+import (
+	"fmt"
+	"net/http"
+	"strconv"
+
+	"github.com/leveretmq/leveret/broker"
+	streams "github.com/leveretmq/leveret/stream"
+)
+
+// withDamage calls use with the stream of the request, and the offsets at which its consumers wait.
+func (c *request) withDamage(use func(*broker.Stream, streams.DamageSet) error) error {
+	s, err := c.openSession()
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	st, err := s.Stream(c.vars["queue"], broker.Read)
+	if err != nil {
+		return fromAMQPError(err)
+	}
+	damage, err := st.Damage()
+	if err != nil {
+		return unavailable("no_leader")
+	}
+	return use(st, damage)
+}
+
+func damageList(damage streams.DamageSet) list {
+	rows := list{}
+	for _, d := range damage {
+		rows = append(rows, object{{"first_offset", d.First}, {"end_offset", d.End}})
+	}
+	return rows
+}
+
+func (c *request) lostMessages() error {
+	return c.withDamage(func(_ *broker.Stream, damage streams.DamageSet) error { return c.respond(damageList(damage)) })
+}
+
+// skipLostMessages refuses offsets that are not known to be lost, so that no decision covers later damage.
+func (c *request) skipLostMessages() error {
+	first, err1 := strconv.ParseUint(c.query.Get("first_offset"), 10, 64)
+	end, err2 := strconv.ParseUint(c.query.Get("end_offset"), 10, 64)
+	if err1 != nil || err2 != nil || end <= first {
+		return badRequest("first_offset and end_offset must be offsets, and first_offset must be the lower one")
+	}
+	return c.withDamage(func(st *broker.Stream, damage streams.DamageSet) error {
+		d := streams.Damage{First: first, End: end}
+		if other := (streams.DamageSet{d}).Without(damage...); len(other) > 0 {
+			return &apiError{http.StatusConflict, "conflict", fmt.Sprintf("no consumer has to wait at offset %d; "+
+				"list the lost messages again", other[0].First)}
+		}
+		if err := st.AcceptDamage(c.r.Context(), d); err != nil {
+			return unavailable(err.Error())
+		}
+		c.srv.opt.Logger.Warn("an operator lets consumers skip lost messages of a stream",
+			"vhost", c.vhost(), "stream", c.vars["queue"], "first_offset", first, "end_offset", end)
+		return c.respondNoContent()
+	})
+}
+
+// damageFindings name streams of all virtual hosts, so only users with the tag monitoring see them.
+func damageFindings(all []broker.DamagedStream) (found []finding) {
+	for _, s := range all {
+		d := s.Damage[0]
+		f := nodeFinding("stream_messages_lost", fmt.Sprintf("consumers of stream %q in virtual host %q wait at the "+
+			"offsets %d to %d, whose messages are corrupt or missing", s.Stream, s.VHost, d.First, d.End-1),
+			fmt.Sprintf("check the disk, and restore a backup; to continue without these messages, run "+
+				"`leveret streams skip_lost_messages --vhost %q %q`", s.VHost, s.Stream),
+			object{{"ranges", damageList(s.Damage)}})
+		f.key, f.access = s.VHost+"\x00"+s.Stream, accessMonitor
+		found = append(found, f)
+	}
+	return found
+}

@@ -1,0 +1,70 @@
+package cluster
+
+import (
+	"bytes"
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+// corruptStream declares the stream s with one replica, on this node. Its 30 first messages are corrupt, and two
+// others follow.
+func (n *node) corruptStream() {
+	n.open().Declare("s", true, streamWithReplicas(1))
+	publishRange(n, "s", 0, 30)
+	for _, size := range []int{5 << 20, 1} { // after these, the first messages are only in the segment files
+		n.open().Publish("s", amqp.Persistent, strings.Repeat("x", size))
+		time.Sleep(2 * time.Second)
+	}
+	file := n.segmentFiles()[0]
+	n.writeAt(file, bytes.Index(n.readUsedBytes(file), []byte("m17")), []byte("bad"))
+}
+
+func TestConsumersWaitAtLostMessages(t *testing.T) {
+	testcluster.Run(t, testConsumersWaitAtLostMessages)
+}
+
+func testConsumersWaitAtLostMessages(t *testing.T) {
+	nodes, seeds := startKafkaCluster(t)
+	host, other := nodes[0], nodes[1]
+	host.corruptStream()
+	poll := func(client *kgo.Client) int {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		return client.PollFetches(ctx).NumRecords()
+	}
+	kafka, deliveries := newKafkaClient(t, seeds, kgo.ConsumeTopics("s")), other.readStream("s", 10)
+	if records := poll(kafka); records > 0 {
+		t.Fatalf("the Kafka consumer got %d records after the lost ones", records)
+	}
+	select {
+	case <-deliveries:
+		t.Fatal("the AMQP consumer has passed the lost messages")
+	default:
+	}
+	other.expectDoctor(t, "stream_messages_lost", "offsets 0 to 29", "skip_lost_messages")
+	expectText(t, other.mustRun("streams", "skip_lost_messages s --yes"), "continue at offset 30")
+	expectOffset30 := func(deliveries <-chan amqp.Delivery) {
+		select {
+		case d := <-deliveries:
+			if offset := d.Headers["x-stream-offset"]; offset != int64(30) {
+				t.Fatalf("the consumer continues at offset %v", offset)
+			}
+		case <-time.After(time.Minute):
+			t.Fatal("the consumer still waits")
+		}
+	}
+	if expectOffset30(deliveries); poll(kafka) == 0 {
+		t.Fatal("the Kafka consumer still waits")
+	}
+	host.Kill()
+	host.Start()
+	expectOffset30(host.readStream("s", 10))
+	expectText(t, other.mustRun("streams", "skip_lost_messages s"), "nothing was changed")
+}
