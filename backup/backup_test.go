@@ -158,7 +158,7 @@ func TestPartsAreReportedInOrder(t *testing.T) {
 
 func TestUploadToAnotherBucketIsNotComplete(t *testing.T) {
 	store := archivetest.New()
-	err := completeInStore(t.Context(), store, &Manifest{ID: "id", Members: []Member{{"a@b", []Part{{}}}}}, nil)
+	err := completeInStore(t.Context(), store, &Manifest{ID: "id", Members: []Member{{Name: "a@b", Parts: []Part{{}}}}}, nil)
 	if err == nil || len(store.Objects("")) > 0 {
 		t.Errorf("error %v, objects %v", err, store.Objects(""))
 	}

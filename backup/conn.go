@@ -41,15 +41,19 @@ type command struct {
 	Step  string
 	ID    string `json:",omitempty"` // for stepPrepare, as is the Request
 	Index uint64 `json:",omitempty"` // for stepAwait
+	// KeepCorrupt, for stepCopy, tells that the coordinator knows reply.Corrupt. Otherwise corruption is an Error.
+	KeepCorrupt bool `json:",omitempty"`
+	Corrupt     bool `json:",omitempty"` // for stepFinish: the backup does not count as the last one
 	Request
 }
 
 type reply struct {
-	Error   string `json:",omitempty"` // ends the backup
-	Busy    bool   `json:",omitempty"` // the error is persistence.ErrBackupInProgress
-	Invalid string `json:",omitempty"` // for stepRelease: why the cut is invalid
-	Size    int64  `json:",omitempty"` // for stepRelease
-	Part    *Part  `json:",omitempty"`
+	Error   string   `json:",omitempty"` // ends the backup
+	Busy    bool     `json:",omitempty"` // the error is persistence.ErrBackupInProgress
+	Invalid string   `json:",omitempty"` // for stepRelease: why the cut is invalid
+	Size    int64    `json:",omitempty"` // for stepRelease
+	Corrupt []string `json:",omitempty"` // for stepCopy: the first findings of a CorruptError
+	Part    *Part    `json:",omitempty"`
 }
 
 var (

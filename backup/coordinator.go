@@ -34,6 +34,7 @@ type Progress func(bytes, total int64) error
 
 // BackUpCluster writes a backup of all members to the request's store, or else to file. It first calls progress when
 // the cut is valid, before it writes anything. The error can be a RequestError or persistence.ErrBackupInProgress.
+// After a *CorruptError the backup is complete, but does not count.
 func (s *Service) BackUpCluster(ctx context.Context, r Request, file io.Writer, progress Progress) (*Manifest, error) {
 	store, _, err := s.resolve(r)
 	if err != nil {
@@ -113,17 +114,27 @@ func (c *coordinator) run(r Request) error {
 	if err := c.progress(0, c.total); err != nil {
 		return err
 	}
-	if err := c.askAll(command{Step: stepCopy}); err != nil {
+	if err := c.askAll(command{Step: stepCopy, KeepCorrupt: true}); err != nil {
 		return err
+	}
+	var findings []string
+	for _, p := range c.peers {
+		for _, text := range p.last.Corrupt {
+			p.Corrupt, findings = true, append(findings, "on node "+p.Name+", "+text)
+		}
 	}
 	if err := c.complete(); err != nil {
 		return err
 	}
 	var finishing sync.WaitGroup
 	for _, p := range c.peers {
-		finishing.Go(func() { _ = c.ask(p, command{Step: stepFinish}) }) // only that member's metric depends on it
+		finishing.Go(func() { // only that member's metric depends on it
+			_ = c.ask(p, command{Step: stepFinish, Corrupt: findings != nil})
+		})
 	}
-	finishing.Wait()
+	if finishing.Wait(); findings != nil {
+		return &CorruptError{findings}
+	}
 	return nil
 }
 

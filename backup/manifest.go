@@ -38,8 +38,10 @@ type Manifest struct {
 
 // Member lists the parts of one node's backup.
 type Member struct {
-	Name  string `json:"name"`
-	Parts []Part `json:"parts"`
+	Name string `json:"name"`
+	// Corrupt is set if the node has copied corrupt data. The manifest is not encrypted, so it names no queue.
+	Corrupt bool   `json:"corrupt,omitempty"`
+	Parts   []Part `json:"parts"` // last; see fileEnd
 }
 
 // Part describes the stored bytes of a part.
@@ -54,6 +56,20 @@ func (m *Manifest) Names() (names []string) {
 		names = append(names, member.Name)
 	}
 	return names
+}
+
+// Corruption returns a *CorruptError if a member has copied corrupt data, and otherwise nil.
+func (m *Manifest) Corruption() error {
+	var findings []string
+	for _, member := range m.Members {
+		if member.Corrupt {
+			findings = append(findings, "node "+member.Name+" has reported it during the backup")
+		}
+	}
+	if findings == nil {
+		return nil
+	}
+	return &CorruptError{findings}
 }
 
 // Size returns the total size of the parts.

@@ -139,7 +139,11 @@ func (m *member) run(ctx context.Context, c command) (r reply, err error) {
 	case c.Step == stepRelease && m.pinned != nil:
 		return m.release(ctx)
 	case c.Step == stepCopy && m.pinned != nil:
-		return r, m.copy(ctx)
+		err = m.copy(ctx)
+		if corrupt, ok := errors.AsType[*CorruptError](err); ok && c.KeepCorrupt {
+			return reply{Corrupt: corrupt.Findings[:min(len(corrupt.Findings), 100)]}, nil
+		}
+	case c.Step == stepFinish && c.Corrupt:
 	case c.Step == stepFinish && !m.pinnedAt.IsZero():
 		m.record(ScopeCluster, m.pinnedAt)
 	default:
@@ -189,18 +193,22 @@ func (m *member) unpin() {
 
 func (m *member) copy(ctx context.Context) error {
 	parts := newPartWriter(ctx, m.pinned.Size(), m.upload, m.report)
-	err := m.encryptTo(parts.ctx, parts)
+	c := newCheck()
+	err := m.encryptTo(parts.ctx, parts, &c.Checker)
 	m.unpin()
-	return parts.finish(err)
+	if err = parts.finish(err); err != nil {
+		return err
+	}
+	return c.result(m.opt.Streams)
 }
 
-func (m *member) encryptTo(ctx context.Context, w io.Writer) error {
+func (m *member) encryptTo(ctx context.Context, w io.Writer, check *persistence.Checker) error {
 	if len(m.recipients) == 0 {
-		return m.pinned.Copy(ctx, w)
+		return m.pinned.Copy(ctx, w, check)
 	}
 	plain, err := age.Encrypt(w, m.recipients...)
 	if err == nil {
-		err = m.pinned.Copy(ctx, plain)
+		err = m.pinned.Copy(ctx, plain, check)
 	}
 	if err != nil {
 		return err

@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // Cluster connects a Service to the other members and to the metadata log.
@@ -35,6 +36,7 @@ type Options struct {
 	Node    string
 	Broker  *broker.Broker
 	Data    persistence.Store
+	Streams *stream.Stores
 	Stores  map[string]archive.ObjectStore
 	Cluster Cluster // nil on a standalone node
 	Logger  *slog.Logger
@@ -111,7 +113,7 @@ func (s *Service) setBusy(busy bool) bool {
 	return s.busy != busy
 }
 
-// BackUpNode writes a backup of this node alone.
+// BackUpNode writes a backup of this node alone. After a *CorruptError, the backup is complete, but does not count.
 func (s *Service) BackUpNode(ctx context.Context, w io.Writer) error {
 	ctx, leave, ok := s.enter(ctx)
 	if ok {
@@ -121,8 +123,11 @@ func (s *Service) BackUpNode(ctx context.Context, w io.Writer) error {
 		return persistence.ErrBackupInProgress
 	}
 	defer s.setBusy(false)
-	began := time.Now()
-	err := s.opt.Data.Backup(ctx, w)
+	began, c := time.Now(), newCheck()
+	err := s.opt.Data.Backup(ctx, w, &c.Checker)
+	if err == nil {
+		err = c.result(s.opt.Streams)
+	}
 	if err == nil {
 		s.record(ScopeNode, began)
 	}

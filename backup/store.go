@@ -144,7 +144,7 @@ type Listed struct {
 	ID       string
 	Bytes    int64     // of its objects
 	Manifest *Manifest // nil if it is missing or unreadable
-	Fault    error     // why the backup is incomplete, or nil
+	Fault    error     // why the backup is incomplete, a *CorruptError, or nil
 }
 
 // List returns the backups in a store, oldest first. It checks that their parts exist, but does not read them.
@@ -168,6 +168,7 @@ func List(ctx context.Context, s Store) (all []Listed, err error) {
 		case err != nil:
 			return nil, err
 		case l.Manifest != nil:
+			l.Fault = l.Manifest.Corruption()
 			if member, index := l.Manifest.missingPart(objects); member != "" {
 				l.Fault = invalidPart(member, index, "is missing")
 			}

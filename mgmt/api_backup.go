@@ -33,6 +33,9 @@ func (c *request) backup() error {
 		return nil
 	case !w.started:
 		return badRequest(err.Error())
+	case errors.As(err, new(*backup.CorruptError)):
+		c.srv.opt.Logger.Error("backup failed", "err", err)
+		w.abort(err)
 	}
 	c.srv.opt.Logger.Error("backup failed; the client received a truncated file", "err", err)
 	panic(http.ErrAbortHandler)
@@ -64,8 +67,9 @@ func (c *request) backUpCluster() error {
 	})
 	switch {
 	case err != nil && w.started:
-		_ = w.writeLine(object{{"error", "service_unavailable"}, {"reason", err.Error()}}) // the log has it too
-		panic(http.ErrAbortHandler)
+		w.abort(err)
+	case errors.As(err, new(*backup.CorruptError)):
+		return &apiError{http.StatusInternalServerError, "corrupt_data", err.Error()}
 	case errors.As(err, new(backup.RequestError)):
 		return badRequest(err.Error())
 	case errors.Is(err, persistence.ErrBackupInProgress):
@@ -119,6 +123,16 @@ func (w *backupWriter) Write(b []byte) (int, error) {
 		return 0, err
 	}
 	return w.w.Write(b)
+}
+
+// abort ends the response with a line that has the cause.
+func (w *backupWriter) abort(cause error) {
+	code := "service_unavailable"
+	if errors.As(cause, new(*backup.CorruptError)) {
+		code = "corrupt_data"
+	}
+	_ = w.writeLine(object{{"error", code}, {"reason", cause.Error()}}) // the log has it too
+	panic(http.ErrAbortHandler)
 }
 
 // writeLine sends v immediately, on a line of its own.

@@ -8,6 +8,7 @@ import (
 	"hash/crc32"
 	"io"
 	"strconv"
+	"strings"
 )
 
 // A backup is a tar archive. Its first entry holds the format version. Its last entry, the
@@ -22,12 +23,13 @@ const (
 type backupWriter struct {
 	ctx      context.Context
 	tar      *tar.Writer
+	check    *Checker
 	manifest []byte
 	buf      []byte
 }
 
-func newBackupWriter(ctx context.Context, w io.Writer) *backupWriter {
-	return &backupWriter{ctx: ctx, tar: tar.NewWriter(w), buf: make([]byte, 256<<10)}
+func newBackupWriter(ctx context.Context, w io.Writer, check *Checker) *backupWriter {
+	return &backupWriter{ctx: ctx, check: check, tar: tar.NewWriter(w), buf: make([]byte, 256<<10)}
 }
 
 func (b *backupWriter) begin() error { return b.writeUnlisted(backupName, formatText()) }
@@ -58,9 +60,17 @@ func (b *backupWriter) writeFile(name string, size int64, parts ...io.Reader) er
 		return err
 	}
 	sum := crc32.New(castagnoli)
-	from := contextReader{b.ctx, io.MultiReader(parts...)}
-	n, err := io.CopyBuffer(plainWriter{io.MultiWriter(b.tar, sum)}, from, b.buf)
-	if err == nil && n != size {
+	from := &io.LimitedReader{R: contextReader{b.ctx, io.MultiReader(parts...)}, N: size}
+	var err error
+	if to := io.MultiWriter(b.tar, sum); strings.HasPrefix(name, streamDir) { // the caller has checked the others
+		copied := &stickyReader{from: io.TeeReader(from, to)}
+		if err = b.check.file(name, size, copied); copied.err != nil && copied.err != io.EOF {
+			err = copied.err
+		}
+	} else {
+		_, err = io.CopyBuffer(plainWriter{to}, from, b.buf)
+	}
+	if err == nil && from.N > 0 {
 		err = io.ErrUnexpectedEOF
 	}
 	if err != nil {

@@ -85,7 +85,7 @@ func TestBackupDuringAppends(t *testing.T) {
 		before, oldestThen := maps.Clone(w.live), oldestSegment(l)
 		w.mu.Unlock()
 		out := &hookWriter{f: step}
-		if err := newTestStore(t, fs, l).Backup(t.Context(), out); err != nil {
+		if err := newTestStore(t, fs, l).Backup(t.Context(), out, new(Checker)); err != nil {
 			t.Fatal(err)
 		}
 		_, r, _ := restoredLog(t, out.Bytes())
@@ -132,7 +132,7 @@ func TestBackupPinsSegments(t *testing.T) {
 		}
 	}}
 	s := newTestStore(t, fs, l)
-	if err := s.Backup(t.Context(), out); err != nil {
+	if err := s.Backup(t.Context(), out, new(Checker)); err != nil {
 		t.Fatal(err)
 	}
 	testwait.Eventually(t, "a segment is reclaimed", func() bool { return oldestSegment(l) > first })
@@ -163,7 +163,7 @@ func TestBackupPinsStreamFiles(t *testing.T) {
 			return
 		}
 		tried = true
-		if err := s.Backup(t.Context(), io.Discard); !errors.Is(err, ErrBackupInProgress) {
+		if err := s.Backup(t.Context(), io.Discard, new(Checker)); !errors.Is(err, ErrBackupInProgress) {
 			t.Errorf("a second backup at the same time: %v", err)
 		}
 		if err := stream.Trim(4); err != nil {
@@ -174,7 +174,7 @@ func TestBackupPinsStreamFiles(t *testing.T) {
 			t.Error(err)
 		}
 	}}
-	if err := s.Backup(t.Context(), out); err != nil {
+	if err := s.Backup(t.Context(), out, new(Checker)); err != nil {
 		t.Fatal(err)
 	}
 	if names, _ := fs.ReadDir(streamDir); len(names) != 1 {
@@ -245,14 +245,14 @@ func TestBackupStopsOnCancelOrClose(t *testing.T) {
 	}
 	s := newTestStore(t, fs, l)
 	ctx, cancel := context.WithCancel(t.Context())
-	if err := s.Backup(ctx, &hookWriter{f: cancel}); !errors.Is(err, context.Canceled) {
+	if err := s.Backup(ctx, &hookWriter{f: cancel}, new(Checker)); !errors.Is(err, context.Canceled) {
 		t.Errorf("with a cancelled context: %v", err)
 	}
-	if err := s.Backup(t.Context(), io.Discard); err != nil {
+	if err := s.Backup(t.Context(), io.Discard, new(Checker)); err != nil {
 		t.Errorf("the next backup: %v", err)
 	}
 	l.Close()
-	if err := s.Backup(t.Context(), io.Discard); err == nil {
+	if err := s.Backup(t.Context(), io.Discard, new(Checker)); err == nil {
 		t.Error("a closed log was backed up")
 	}
 }
@@ -266,7 +266,7 @@ func TestRestoreRejectsCorruptBackup(t *testing.T) {
 		w.publish([]uint64{1, i}, 0, "", 300)
 	}
 	var out bytes.Buffer
-	if err := newTestStore(t, fs, l).Backup(t.Context(), &out); err != nil {
+	if err := newTestStore(t, fs, l).Backup(t.Context(), &out, new(Checker)); err != nil {
 		t.Fatal(err)
 	}
 	valid := out.Bytes()
@@ -298,7 +298,7 @@ func TestRestoreRejectsCorruptBackup(t *testing.T) {
 		if !errors.As(err, &refused) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, want %q", name, err, c.want)
 		}
-		err = Verify(bytes.NewReader(c.backup))
+		err = Verify(bytes.NewReader(c.backup), new(Checker))
 		if !errors.As(err, &refused) || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: Verify: %v, want %q", name, err, c.want)
 		}

@@ -151,7 +151,7 @@ func TestBackupHasItsOwnBounds(t *testing.T) {
 			await(t, l, w.publish([]uint64{1, 1000}, 0, "", 8000))
 			synctest.Wait()
 		}}
-		if err := newTestStore(t, fs, l).Backup(t.Context(), out); err != nil {
+		if err := newTestStore(t, fs, l).Backup(t.Context(), out, new(Checker)); err != nil {
 			t.Fatal(err)
 		}
 		if _, restored, _ := restoredLog(t, out.Bytes()); len(restored.live) != live {

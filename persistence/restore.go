@@ -68,7 +68,9 @@ func RestoreEdited(dir string, from io.Reader, edit func(staging string) error) 
 		return err
 	}
 	if err = errors.Join(removeRestored(dir), removeRestored(staging)); err == nil {
-		err = readBackup(from, func(name string, r io.Reader) error { return extractFile(staging, name, r) })
+		err = readBackup(from, func(name string, _ int64, r io.Reader) error {
+			return extractFile(staging, name, r)
+		})
 	}
 	if err == nil {
 		err = writeFile(OS(staging), formatName, append(formatText(), '\n'))
@@ -87,14 +89,9 @@ func RestoreEdited(dir string, from io.Reader, edit func(staging string) error) 
 	return errors.Join(err, lock.Close(), os.RemoveAll(staging), OS(dir).SyncDir("."))
 }
 
-// Verify checks a backup as Restore does, and writes nothing. It keeps only the name and checksum of each file in
-// memory.
-func Verify(backup io.Reader) error {
-	return readBackup(backup, func(_ string, r io.Reader) error {
-		_, err := io.Copy(io.Discard, r)
-		return err
-	})
-}
+// Verify checks a backup as Restore does, passes its files to check, and writes nothing. It has the metadata and one
+// log segment in memory.
+func Verify(backup io.Reader, check *Checker) error { return readBackup(backup, check.file) }
 
 // missingDirs returns dir and its ancestors, as far as they do not exist.
 func missingDirs(dir string) (missing []string) {
@@ -200,9 +197,11 @@ func (s *stickyReader) Read(p []byte) (n int, _ error) {
 	return n, s.err
 }
 
+type fileConsumer func(name string, size int64, r io.Reader) error
+
 // readBackup passes each file of a backup to consume, which must read all of it, and verifies the files. It reads from
 // to its end, because a source that decrypts or checks the backup may fail only there.
-func readBackup(from io.Reader, consume func(name string, r io.Reader) error) error {
+func readBackup(from io.Reader, consume fileConsumer) error {
 	source := &stickyReader{from: from}
 	err := readEntries(tar.NewReader(source), consume)
 	if err == nil {
@@ -214,7 +213,7 @@ func readBackup(from io.Reader, consume func(name string, r io.Reader) error) er
 	return err
 }
 
-func readEntries(r *tar.Reader, consume func(name string, r io.Reader) error) error {
+func readEntries(r *tar.Reader, consume fileConsumer) error {
 	if err := readBackupHeader(r); err != nil {
 		return err
 	}
@@ -287,7 +286,7 @@ func isAllowedEntry(name string) bool {
 	return false
 }
 
-func readEntry(h *tar.Header, r io.Reader, found map[string]restoredFile, consume func(string, io.Reader) error) error {
+func readEntry(h *tar.Header, r io.Reader, found map[string]restoredFile, consume fileConsumer) error {
 	_, twice := found[h.Name]
 	switch {
 	case !isAllowedEntry(h.Name):
@@ -298,7 +297,7 @@ func readEntry(h *tar.Header, r io.Reader, found map[string]restoredFile, consum
 		return &BackupError{"", fmt.Sprintf("more than %d files", maxBackupFiles)}
 	}
 	sum := crc32.New(castagnoli)
-	err := consume(h.Name, io.TeeReader(r, sum))
+	err := consume(h.Name, h.Size, io.TeeReader(r, sum))
 	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return &BackupError{h.Name, "file is truncated"}
 	}

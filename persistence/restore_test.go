@@ -21,7 +21,7 @@ func TestFailedRestoreChangesNothing(t *testing.T) {
 	for name, restore := range map[string]func(dir string) error{
 		"first read": func(dir string) error { return Restore(dir, iotest.ErrReader(cause)) },
 		"last read":  func(dir string) error { return Restore(dir, lateError()) },
-		"verify":     func(string) error { return Verify(lateError()) },
+		"verify":     func(string) error { return Verify(lateError(), new(Checker)) },
 		"edit": func(dir string) error {
 			return RestoreEdited(dir, smallestBackup(t), func(string) error { return cause })
 		},

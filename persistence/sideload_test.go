@@ -458,7 +458,7 @@ func TestBackupHasSideloadedBatches(t *testing.T) {
 		store, dir := newTestStore(t, fsys, m.log), filepath.Join(t.TempDir(), "data")
 		store.Streams = m.streams
 		backup := &hookWriter{f: func() { m.must(m.streams.Remove(1)) }}
-		m.must(store.Backup(t.Context(), backup))
+		m.must(store.Backup(t.Context(), backup, new(Checker)))
 		if names, _ := fsys.ReadDir(streamDir); len(names) > 0 {
 			t.Errorf("the deleted stream has left %v", names)
 		}

@@ -39,8 +39,8 @@ type Store struct {
 // Backup writes an online backup to w, for Restore to read. The backup contains everything that was
 // synced when Backup was called. Only one backup can run at a time; a second call returns
 // ErrBackupInProgress. Segments are not reclaimed until they have been copied, so the log grows
-// while w is slow. Cancelling ctx aborts the backup.
-func (s *Store) Backup(ctx context.Context, w io.Writer) error {
+// while w is slow. Cancelling ctx aborts the backup. Corrupt data is copied too, and reported to check.
+func (s *Store) Backup(ctx context.Context, w io.Writer, check *Checker) error {
 	if err := s.Sync(); err != nil {
 		return err
 	}
@@ -49,7 +49,7 @@ func (s *Store) Backup(ctx context.Context, w io.Writer) error {
 		return err
 	}
 	defer p.Unpin()
-	return p.Copy(ctx, w)
+	return p.Copy(ctx, w, check)
 }
 
 // Sync waits until all earlier appends to the log are durable.
@@ -114,18 +114,19 @@ func (p *Pinned) Size() int64 {
 }
 
 // Copy writes the data as a backup. It works only once, because it unpins each segment that it has copied.
-func (p *Pinned) Copy(ctx context.Context, w io.Writer) error {
+func (p *Pinned) Copy(ctx context.Context, w io.Writer, check *Checker) error {
 	s := p.store
 	if err := s.Log.fillAll(ctx, false); err != nil {
 		return err
 	}
-	b := newBackupWriter(ctx, w)
+	b := newBackupWriter(ctx, w, check)
 	if err := b.begin(); err != nil {
 		return err
 	}
 	if err := b.writeBytes(metaName, p.meta); err != nil {
 		return err
 	}
+	check.meta(p.meta)
 	p.meta = nil
 	for i, e := range p.parts {
 		successor := uint64(0)
@@ -225,6 +226,9 @@ func (l *Log) copyTo(b *backupWriter, e extent, bounds []byte) error {
 		return fmt.Errorf("open %s: %w", segmentName(e.seg.number), err)
 	}
 	defer l.files.release(e.seg)
+	if err := b.check.segment(e.seg.number, file, max(e.end, e.footerOffset+e.footerSize)); err != nil {
+		return fmt.Errorf("read %s: %w", segmentName(e.seg.number), err)
+	}
 	return b.writeFile(segmentName(e.seg.number), e.end+e.footerSize,
 		io.NewSectionReader(file, 0, oldestOffset), bytes.NewReader(bounds),
 		io.NewSectionReader(file, boundsEnd, e.end-boundsEnd), io.NewSectionReader(file, e.footerOffset, e.footerSize))

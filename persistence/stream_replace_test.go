@@ -34,7 +34,7 @@ func TestReplacementWaitsForBackup(t *testing.T) {
 			t.Errorf("during a backup, Install returns %v", err)
 		}
 	}}
-	must(s.Backup(t.Context(), out))
+	must(s.Backup(t.Context(), out, new(Checker)))
 	restoredLog(t, out.Bytes())
 	must(errors.Join(r.Install(), files.Trim(0)))
 

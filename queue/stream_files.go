@@ -103,3 +103,33 @@ func (c *streamSession) AcceptDamage(d stream.Damage, done func(error)) {
 		done(err)
 	})
 }
+
+// StreamFiles is what the state records of a stream say about its files.
+type StreamFiles struct {
+	Start    uint64 // no file is needed below this offset
+	End      uint64 // the files of an unreplicated stream reach this offset
+	Accepted stream.DamageSet
+}
+
+// Add takes the attribute of any record, and reports whether it concerns the files. A settled record does no harm,
+// because these values only grow.
+func (f *StreamFiles) Add(attr []byte) bool {
+	if len(attr) == 0 || attr[0] != attrState {
+		return false
+	}
+	v := parseAttribute(attr).state
+	if v == nil {
+		return false
+	}
+	switch d, accepted := v.acceptedDamage(); {
+	case accepted:
+		f.Accepted = f.Accepted.With(d)
+	case v.stateKey == filesEndKey:
+		f.End = max(f.End, v.value)
+	case v.stateKey == filesStartKey || v.kind == stateStart || v.kind == stateFloor:
+		f.Start = max(f.Start, v.value)
+	default:
+		return false
+	}
+	return true
+}

@@ -16,7 +16,8 @@ func (s *Server) startBackups() (err error) {
 		return nil
 	}
 	o := backup.Options{Node: s.opt.NodeName, Broker: s.broker, Stores: s.opt.Archive, Logger: s.opt.Logger,
-		Data: persistence.Store{Meta: s.meta, Log: s.log, Streams: s.streams}, StepDelay: s.opt.Trial.BackupDelay}
+		Streams: s.stores,
+		Data:    persistence.Store{Meta: s.meta, Log: s.log, Streams: s.streams}, StepDelay: s.opt.Trial.BackupDelay}
 	if s.clusterNode != nil {
 		o.Cluster = s.clusterNode
 	}
@@ -29,6 +30,8 @@ func (s *Server) startBackups() (err error) {
 // Backup writes an online backup of the node's data to w, as a tar archive that [Restore] accepts.
 // The backup contains every message that was confirmed before the call, and no message whose
 // acknowledgement had been synced to disk before the call.
+//
+// If the node's data is corrupt, Backup still writes all of it, and then returns an error that names the queues.
 //
 // Only one backup can run at a time; a concurrent call returns persistence.ErrBackupInProgress. The
 // message store cannot reclaim disk space while a backup runs. An in-memory node cannot be backed

@@ -262,7 +262,7 @@ func backupOf(t *testing.T, fs *persistence.MemoryFS, log *persistence.Log) *byt
 		t.Fatal(err)
 	}
 	store, backup := persistence.Store{Meta: meta, Log: log, Streams: streams}, new(bytes.Buffer)
-	if err := store.Backup(t.Context(), backup); err != nil {
+	if err := store.Backup(t.Context(), backup, new(persistence.Checker)); err != nil {
 		t.Fatal(err)
 	}
 	return backup

@@ -3,6 +3,7 @@ package cluster
 import (
 	"bytes"
 	"context"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -67,4 +68,22 @@ func testConsumersWaitAtLostMessages(t *testing.T) {
 	host.Start()
 	expectOffset30(host.readStream("s", 10))
 	expectText(t, other.mustRun("streams", "skip_lost_messages s"), "nothing was changed")
+}
+
+func TestBackupReportsCorruptData(t *testing.T) { testcluster.Run(t, testBackupReportsCorruptData) }
+
+func testBackupReportsCorruptData(t *testing.T) {
+	nodes := startCluster(t, 3)
+	host, other, file := nodes[0], nodes[1], filepath.Join(t.TempDir(), "backup")
+	awaitVoters(t, nodes)
+	host.corruptStream()
+	const finding = `queue "s" in virtual host "/" (the stream's files lack the offsets 0 to 29)`
+	other.expectExit(65, "backup_cluster "+file, "on node "+host.name(0), finding, "kept as")
+	other.expectExit(65, "restore_cluster --verify "+file, finding)
+	host.expectExit(65, "backup "+file, finding, file+".corrupt")
+	other.mustRun("ctl", "restore "+file+".corrupt --data-dir "+t.TempDir())
+
+	other.mustRun("streams", "skip_lost_messages s --yes")
+	other.mustRun("ctl", "backup_cluster "+file)
+	other.mustRun("ctl", "restore_cluster --verify "+file)
 }

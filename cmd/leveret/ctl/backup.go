@@ -1,6 +1,8 @@
 package ctl
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -41,23 +43,38 @@ func backUpNode(r *run) error {
 	if name != "-" {
 		r.banner("Writing a backup of node %s to %q ...", r.nodeName(), name)
 	}
-	return r.saveBackup(name, func(w io.Writer) error { return r.api.stream("leveret/backup", w) })
+	return r.saveBackup(name, func(w io.Writer) error {
+		d := &download{to: w, progress: func(int64, int64) error { return nil }}
+		if err := r.api.stream("leveret/backup", d); err != nil {
+			return cmp.Or(d.lastLine().failure(), err)
+		}
+		return d.lastLine().failure() // a proxy can turn an aborted response into a complete one
+	})
 }
 
-// saveBackup lets download write to standard output or, atomically, to a file.
+// saveBackup lets download write to standard output or, atomically, to a file. It keeps a backup with corrupt
+// data, which may be the only copy of the other messages.
 func (r *run) saveBackup(name string, download func(io.Writer) error) (downloadErr error) {
 	if name == "-" {
 		return download(r.binaryOut())
 	}
+	var kept *keepFile
 	err := writeAtomically(name, func(w io.Writer) error {
 		if part, ok := w.(*syncingWriter); ok && !hostnet.IsSimulated(r.cmd.Context()) {
 			defer removeAtSignal(part.file.Name())()
 		}
 		downloadErr = download(w)
+		if exit, ok := errors.AsType[*Exit](downloadErr); ok && exit.Code == exitData {
+			kept = &keepFile{suffix: ".corrupt"}
+			return kept
+		}
 		return downloadErr
 	})
 	if err != nil && downloadErr == nil {
 		return failed(exitUnavailable, err.Error())
+	}
+	if err == nil && kept != nil {
+		return &Exit{exitData, fmt.Sprintf("%v. The backup was kept as %q", downloadErr, name+kept.suffix)}
 	}
 	return downloadErr
 }

@@ -92,9 +92,20 @@ func (r *run) requestBackup(request backup.Request) (*http.Response, error) {
 
 // backupLine is a line of progress, the result, or the cause of a failure.
 type backupLine struct {
-	ID, Reason string
-	Bytes      int64
-	Total      int64 `json:"total_bytes"`
+	ID, Error, Reason string
+	Bytes             int64
+	Total             int64 `json:"total_bytes"`
+}
+
+// failure returns nil unless the line has the cause of a failure.
+func (l backupLine) failure() error {
+	switch {
+	case l.Reason == "":
+		return nil
+	case l.Error == "corrupt_data":
+		return failed(exitData, l.Reason)
+	}
+	return failed(exitUnavailable, l.Reason)
 }
 
 func (r *run) uploadBackup(request backup.Request) error {
@@ -110,7 +121,7 @@ func (r *run) uploadBackup(request backup.Request) error {
 		case err != nil:
 			return interrupted(err)
 		case line.Reason != "":
-			return failed(exitUnavailable, line.Reason)
+			return line.failure()
 		case line.ID != "":
 			text := fmt.Sprintf("The backup %s is complete (%s)", line.ID, megabytes(line.Bytes))
 			if r.quiet || r.silent {
@@ -133,13 +144,11 @@ func (r *run) downloadBackup(request backup.Request, to io.Writer) (size int64, 
 	d := &download{to: to, total: total, progress: r.showProgress("Copied")}
 	_, err = io.CopyBuffer(d, res.Body, make([]byte, 256<<10))
 	// A proxy can turn an aborted response into a complete one, so the end of the file decides.
-	var last backupLine
-	lastLine := d.tail[bytes.LastIndexByte(bytes.TrimRight(d.tail, "\n"), '\n')+1:]
-	switch {
+	switch last := d.lastLine(); {
 	case d.err != nil:
 		return 0, failed(exitUnavailable, d.err.Error())
-	case json.Unmarshal(lastLine, &last) == nil && last.Reason != "":
-		return 0, failed(exitUnavailable, last.Reason)
+	case last.Reason != "":
+		return 0, last.failure()
 	case err != nil:
 		return 0, interrupted(err)
 	case !backup.EndsFile(d.tail):
@@ -155,6 +164,14 @@ type download struct {
 	size, total int64
 	tail        []byte
 	err         error
+}
+
+// lastLine returns the line that follows an aborted download, if any.
+func (d *download) lastLine() (last backupLine) {
+	if json.Unmarshal(d.tail[bytes.LastIndexByte(bytes.TrimRight(d.tail, "\n"), '\n')+1:], &last) != nil {
+		return backupLine{}
+	}
+	return last
 }
 
 // Write implements io.Writer.

@@ -33,13 +33,25 @@ func writeAtomically(name string, write func(io.Writer) error) error {
 	return rootfile.Replace(name, func(name string) error { return writeAndReplace(name, write) })
 }
 
+// keepFile is the error of a write whose file is complete, but must replace no other. If the name is taken, the file
+// gets the suffix. Otherwise writeAndReplace clears the suffix.
+type keepFile struct{ suffix string }
+
+func (*keepFile) Error() string { return "the file is flawed" }
+
 func writeAndReplace(name string, write func(io.Writer) error) error {
 	file, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".part-*") // mode 0600
 	if err != nil {
 		return err
 	}
 	defer os.Remove(file.Name()) // after a successful rename there is nothing to remove
-	if err := write(&syncingWriter{file: file}); err != nil {
+	err = write(&syncingWriter{file: file})
+	if keep, ok := errors.AsType[*keepFile](err); ok {
+		if _, err := os.Lstat(name); errors.Is(err, os.ErrNotExist) {
+			keep.suffix = ""
+		}
+		name += keep.suffix
+	} else if err != nil {
 		_ = file.Close() // the file is discarded
 		return err
 	}

@@ -17,7 +17,6 @@ import (
 	"github.com/leveretmq/leveret/archive/s3"
 	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
-	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -95,7 +94,9 @@ func listBackups(r *run) error {
 	for _, l := range all {
 		state, m, taken := "complete", cmp.Or(l.Manifest, &backup.Manifest{}), ""
 		if l.Fault != nil {
-			state = "incomplete"
+			if state = "incomplete"; errors.As(l.Fault, new(*backup.CorruptError)) {
+				state = "corrupt"
+			}
 			fmt.Fprintf(r.errOut, "Warning: %s: %v\n", l.ID, l.Fault)
 		}
 		var encrypted any
@@ -172,7 +173,7 @@ func (r *run) addIdentities(b *backup.Reader) error {
 }
 
 func (r *run) verifyBackup(b *backup.Reader) error {
-	m, check := b.Manifest, persistence.Verify
+	m, check := b.Manifest, backup.Verify
 	r.banner("Verifying the backup %s ...", m.ID)
 	if b.Locked() {
 		check = func(io.Reader) error { return nil }
@@ -180,6 +181,9 @@ func (r *run) verifyBackup(b *backup.Reader) error {
 			"pass --identity FILE to check that you can decrypt it.")
 	}
 	if err := b.Read(m.Names(), r.showProgress("Verified"), check); err != nil {
+		return err
+	}
+	if err := m.Corruption(); err != nil {
 		return err
 	}
 	r.printOutcome(Table{{"id", m.ID}, {"bytes", m.Size()}, {"checksums_only", b.Locked()}},
@@ -209,6 +213,9 @@ func (r *run) restoreMember(b *backup.Reader) error {
 		return err
 	}); err != nil {
 		return err
+	}
+	if err := b.Manifest.Corruption(); err != nil {
+		warnings = append(warnings, err.Error()+". That node may start only with --salvage")
 	}
 	for _, w := range warnings {
 		fmt.Fprintln(r.errOut, "Warning:", w)
