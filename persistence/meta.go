@@ -24,6 +24,9 @@ type Meta interface {
 	// Snapshot returns a copy of the committed state, as the contents of a file that OpenMeta can
 	// open. It calls atSnapshot once at the point in time of the copy, while commits are blocked.
 	Snapshot(atSnapshot func()) ([]byte, error)
+	// AddChecksums converts a store of an earlier data format, once Open has raised that of its directory. After an
+	// error the store is unchanged, and still works.
+	AddChecksums() error
 	// Close closes the file.
 	Close() error
 }
@@ -39,8 +42,6 @@ const metaHeadroom = 1 << 20
 
 // lockTimeout is how long to wait for another process to unlock the file.
 const lockTimeout = time.Second
-
-func metaBucket() []byte { return []byte("meta") }
 
 // boltMeta implements Meta with bbolt.
 type boltMeta struct {
@@ -67,15 +68,28 @@ func (m *boltMeta) reserve(tx *bolt.Tx) {
 
 func (m *boltMeta) Load(visit func(key, value []byte) error) error {
 	return m.db.View(func(tx *bolt.Tx) error {
-		return tx.Bucket(metaBucket()).ForEach(visit)
+		b, checked := entriesOf(tx)
+		if !checked {
+			return b.ForEach(visit)
+		}
+		return b.ForEach(func(key, stored []byte) error {
+			value, ok := cutChecksum(key, stored)
+			if !ok {
+				return &CorruptionError{File: metaName, Reason: fmt.Sprintf(wrongEntryChecksum, key)}
+			}
+			return visit(key, value)
+		})
 	})
 }
 
 func (m *boltMeta) Commit(changes []Change) error {
 	return wrapNoSpace(m.db.Update(func(tx *bolt.Tx) error {
 		m.reserve(tx)
-		b := tx.Bucket(metaBucket())
+		b, checked := entriesOf(tx)
 		for _, c := range changes {
+			if checked && c.Value != nil {
+				c.Value = withChecksum(c.Key, c.Value)
+			}
 			if err := applyChange(b, c); err != nil {
 				return fmt.Errorf("metadata key %q: %w", c.Key, err)
 			}
@@ -192,6 +206,9 @@ func (m *MemoryMeta) Commit(changes []Change) error {
 func (m *MemoryMeta) Snapshot(func()) ([]byte, error) {
 	return nil, errors.New("cannot snapshot in-memory metadata")
 }
+
+// AddChecksums implements Meta.
+func (m *MemoryMeta) AddChecksums() error { return nil }
 
 // Close implements Meta.
 func (m *MemoryMeta) Close() error { return nil }

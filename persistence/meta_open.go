@@ -184,7 +184,10 @@ func openBolt(file string, synced bool) (*boltMeta, error) {
 	m.db.NoSync = !synced
 	err = m.db.Update(func(tx *bolt.Tx) error {
 		m.reserve(tx)
-		_, err := tx.CreateBucketIfNotExists(metaBucket())
+		if b, _ := entriesOf(tx); b != nil {
+			return nil
+		}
+		_, err := tx.CreateBucket(checkedBucket())
 		return err
 	})
 	if err != nil {

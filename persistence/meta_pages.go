@@ -38,6 +38,7 @@ type pageReader struct {
 	boltHeader
 	b          []byte // contents of the file
 	used       map[uint64]bool
+	checked    bool // the values end with checksums
 	found      []Change
 	corruption string // first problem found; empty if none
 }
@@ -114,7 +115,8 @@ func (p *pageReader) read() {
 	}
 	ours := false
 	p.walkLeaf(p.root, p.claimPage(p.root), func(flags uint32, key, value []byte) {
-		if flags != bucketFlag || !bytes.Equal(key, metaBucket()) || len(value) < 16 {
+		p.checked = bytes.Equal(key, checkedBucket())
+		if flags != bucketFlag || !p.checked && !bytes.Equal(key, plainBucket()) || len(value) < 16 {
 			return
 		}
 		ours = true
@@ -227,6 +229,12 @@ func (p *pageReader) walkLeaf(id uint64, b []byte, visit func(flags uint32, key,
 
 // addEntry records one metadata entry.
 func (p *pageReader) addEntry(flags uint32, key, value []byte) {
+	if ok := true; p.checked {
+		if value, ok = cutChecksum(key, value); !ok {
+			p.corruptf(wrongEntryChecksum, key)
+			return
+		}
+	}
 	if n := len(p.found); flags != 0 || len(key) == 0 || n > 0 && bytes.Compare(p.found[n-1].Key, key) >= 0 {
 		p.corruptf("key %q is invalid or out of order", key)
 		return

@@ -68,8 +68,7 @@ func TestReadMetaMatchesBolt(t *testing.T) {
 	}
 }
 
-// A corrupted file is either refused or usable by bbolt. Salvaged entries were really stored,
-// unless the corruption changed their bytes: values have no checksum.
+// A corrupted file is either refused or usable by bbolt. Salvaged entries were really stored.
 func TestCorruptMeta(t *testing.T) {
 	random := rand.New(rand.NewPCG(2, 2))
 	valid, all, before := buildMetaFile(t, random, 1000)
@@ -96,7 +95,7 @@ func TestCorruptMeta(t *testing.T) {
 		}
 		found, corruption := readMeta(b)
 		for _, c := range found {
-			if n%4 < 2 && !strings.Contains(all+before, fmt.Sprintf("%s=%s", c.Key, c.Value)) {
+			if n%4 < 3 && !strings.Contains(all+before, fmt.Sprintf("%s=%s", c.Key, c.Value)) {
 				t.Fatalf("corruption %d: key %q was never stored", n, c.Key)
 			}
 		}

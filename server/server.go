@@ -452,6 +452,11 @@ func (s *Server) openLog(state *startupState) (err error) {
 		s.broker.Compaction.NoteSalvage()
 	}
 	s.removeDeletedStreams(deleted)
+	if err = s.meta.AddChecksums(); persistence.IsNoSpace(err) {
+		s.opt.Logger.Warn("the disk is too full to add checksums to meta.db; the next start tries again", "err", err)
+	} else if err != nil {
+		return fmt.Errorf("add checksums to meta.db in %s: %w", s.opt.DataDir, err)
+	}
 	return nil
 }
 

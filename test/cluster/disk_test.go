@@ -168,6 +168,7 @@ var corruptions = []struct { // read-only
 	{"bits flip in the metadata Raft log", func(n *node) { n.flipBits("cluster", 5) }},
 	{"the metadata Raft log is truncated", func(n *node) { n.truncateNewest("cluster") }},
 	{"the metadata Raft log is deleted", func(n *node) { n.removeData("cluster") }},
+	{"a bit flips in a metadata value", func(n *node) { n.flipKeys("administrator") }},
 	{"bits flip in the metadata keys", func(n *node) { n.flipKeys("\x00\x04work", "\x00\x05guest", "\x00\x0aamq.fanout") }},
 }
 
@@ -214,8 +215,7 @@ func (n *node) flipBits(subdir string, times int) {
 	}
 }
 
-// flipKeys flips a bit in the last byte of every occurrence of the texts in meta.db. The values there have no
-// checksums, so the node detects a flipped bit reliably only in a key.
+// flipKeys flips a bit in the last byte of every occurrence of the texts in meta.db.
 func (n *node) flipKeys(texts ...string) {
 	n.t.Helper()
 	name := filepath.Join(n.Dir(), "meta.db")
