@@ -250,10 +250,8 @@ func (st *Stream) Query(
 // MarkStream commits a marker on the leader of the stream with the given ID, wherever that is.
 func (pb PeerBackend) MarkStream(ctx context.Context, id uint64, m stream.Marker) (result error) {
 	b := pb.b
-	b.mu.RLock()
-	st := &Stream{streamIdentity: b.streams[id], b: b, id: id}
-	b.mu.RUnlock()
-	if st.streamIdentity == nil {
+	st := b.StreamByID(id)
+	if st == nil {
 		if deleted, err := b.DeletedStreams(ctx, []uint64{id}); err == nil && len(deleted) > 0 {
 			return stream.ErrDeleted
 		}

@@ -36,6 +36,16 @@ func (b *Broker) asStream(q *queueRef) *Stream {
 	return &Stream{streamIdentity: q.stream, b: b, id: q.ID(), name: q.Options().Name}
 }
 
+// StreamByID returns a stream that checks no permission, or nil if this node knows of none with the ID.
+func (b *Broker) StreamByID(id uint64) *Stream {
+	b.mu.RLock()
+	defer b.mu.RUnlock()
+	if identity := b.streams[id]; identity != nil {
+		return &Stream{streamIdentity: identity, b: b, id: id}
+	}
+	return nil
+}
+
 // GroupStream returns the group stream of a virtual host, or nil if this node knows of none.
 func (sq *StateQueues) GroupStream(vhost string) *Stream {
 	sq.mu.RLock()

@@ -40,6 +40,24 @@ func TestPolicyAgeCountsFromArrival(t *testing.T) {
 	}
 }
 
+func TestGroupOffsetLastsAsLongAsItsRecord(t *testing.T) {
+	inBubble(t, func(t *testing.T, f *fixture) {
+		c := f.connect()
+		c.expectProduce("t", 0, batchAt(time.Now().UnixMilli(), "a"), "0")
+		equal(t, "coordinator", c.locateGroup("g").ErrorCode, codeNone)
+		equal(t, "commit", c.commitOffset(7, "t", 0, 0, ""), codeNone)
+		expectAfterSweep := func(what, want string) {
+			f.server.opt.Groups.Sweep(t.Context())
+			equal(t, what, f.connect().committedOffsets(5, "t", 0), want)
+		}
+		time.Sleep(8 * 24 * time.Hour)
+		expectAfterSweep("offset of a retained record", "t/0=0,,0")
+		f.setTopicPolicy(`{"max-age":"1h"}`)
+		f.expectStartAfter(2*time.Minute, 1)
+		expectAfterSweep("offset of a removed record", "t/0=-1,,0")
+	})
+}
+
 func TestMissingTimestampBesideAnOldOne(t *testing.T) {
 	for _, timestamps := range [][]int64{{1, records.NoTimestamp}, {records.NoTimestamp, 1}} {
 		inBubble(t, func(t *testing.T, f *fixture) {

@@ -93,7 +93,7 @@ func TestKafkaGroups(t *testing.T) {
 	checkPage("a group")
 
 	client.Close()
-	p.see("The group expires at")
+	p.see("The group expires after")
 	p.click("Reset offsets…")
 	p.see("The group will read 1 message again.")
 	p.clickElement("the choice Offset", `document.querySelector("input[value=offset]").parentElement`)

@@ -217,7 +217,7 @@ func (c *Coordinator) withGroup(name string, create bool, f func(g *group) error
 	}
 	g := c.groups[name]
 	if g == nil && create {
-		if len(c.groups) >= MaxGroups {
+		if !c.makeRoom(nil, func() bool { return len(c.groups) < MaxGroups }) {
 			return c.limitReached(name, "number of groups")
 		}
 		g = c.groupNamed(name)

@@ -25,7 +25,7 @@ type Description struct {
 	Protocol     string
 	Leader       string
 	Members      []Member
-	Expires      time.Time // when the group is deleted; zero unless it is Empty
+	Expires      time.Time // from when the group may be deleted; zero unless it is Empty
 }
 
 func (g *group) describeMembers() []Member {

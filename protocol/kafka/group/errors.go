@@ -52,8 +52,8 @@ const (
 
 	MinSessionTimeout = time.Second
 	MaxSessionTimeout = 30 * time.Minute
-	// Retention is how long a group keeps its offsets after its last member has left or, if that is
-	// later, after its last commit.
+	// Retention is how long a group keeps its offsets at least, after its last member has left or, if that
+	// is later, after its last commit. See expiry.go for what removes them afterwards.
 	Retention = 7 * 24 * time.Hour
 )
 

@@ -18,7 +18,7 @@ type Offset struct {
 	Offset    int64 // of the next message to read
 	Metadata  string
 	Time      time.Time // of the commit; set by the coordinator
-	// unreadSince is when the group was first seen to be stable without the topic, or zero; see expireUnread.
+	// unreadSince is when the group was first seen to be stable without the topic, or zero; see markUnread.
 	unreadSince time.Time
 }
 
@@ -94,7 +94,7 @@ func (c *Coordinator) commit(
 				growth -= g.offsetCost(old)
 			}
 		}
-		if c.offsetBytes+growth > MaxOffsetBytes {
+		if !c.makeRoom(g, func() bool { return c.offsetBytes+growth <= MaxOffsetBytes }) {
 			return c.limitReached(name, "size of offsets")
 		}
 		now, values := time.Now(), make([]stream.Value, 0, len(latest))

@@ -144,8 +144,13 @@ func TestOffsetsExpire(t *testing.T) {
 					expect(t, "heartbeat", r.heartbeat(a.id()), nil)
 				}
 				r.pass(Retention - idle(t, r, a) - time.Millisecond)
-				equal(t, "offset before it expires", r.offset(1), 5)
+				r.expire(map[uint64]int64{1: 6})
+				equal(t, "offset before it is overdue", r.offset(1), 5)
 				r.pass(time.Millisecond)
+				equal(t, "streams with overdue offsets", len(r.overdueStreams()), 1)
+				r.expire(map[uint64]int64{1: 5})
+				equal(t, "offset of a retained record", r.offset(1), 5)
+				r.expire(map[uint64]int64{1: 6})
 				r.expectState(Dead, 0)
 				equal(t, "stored values", r.stream.size(), 0)
 			})
@@ -153,12 +158,28 @@ func TestOffsetsExpire(t *testing.T) {
 	}
 }
 
-func TestOffsetsExpireDuringAnOutage(t *testing.T) {
+func TestOverdueGroupsMakeRoom(t *testing.T) {
 	withRig(t, 0, func(t *testing.T, r *rig) {
-		expect(t, "commit", r.commitAs(simple, 5), nil)
-		r.failOver(Retention)
-		equal(t, "offset", r.offset(1), -1)
-		equal(t, "stored values", r.stream.size(), 0)
+		commit := func(group string) error {
+			return r.Commit(t.Context(), Identity{Group: group, Generation: -1}, []Offset{{Stream: 1, Offset: 5}})
+		}
+		kept := func(group string) int {
+			offsets, _ := r.PeekOffsets(group)
+			return len(offsets)
+		}
+		for _, group := range []string{"oldest", "old"} {
+			expect(t, "commit", commit(group), nil)
+			r.failOver(Retention)
+		}
+		for i := range MaxGroups - 2 {
+			expect(t, "commit", commit(strconv.Itoa(i)), nil)
+		}
+		equal(t, "overdue offsets below the limit", kept("oldest")+kept("old"), 2)
+		expect(t, "commit", commit("one too many"), nil)
+		equal(t, "offsets of the oldest group", kept("oldest"), 0)
+		equal(t, "offsets of the other overdue group", kept("old"), 1)
+		expect(t, "commit", commit("two too many"), nil)
+		expect(t, "commit without an overdue group", commit("three too many"), ErrLimit)
 	})
 }
 

@@ -212,10 +212,7 @@ func (g *group) advance() {
 	if g.state == PreparingRebalance && g.endJoinPhase(now) {
 		g.nextGeneration(now)
 	}
-	if g.state == Empty && len(g.pending) == 0 && len(g.unstable) == 0 && !now.Before(g.expiry()) {
-		if len(g.offsets) > 0 {
-			g.c.opt.Logger.Info("deleting the offsets of a Kafka consumer group that was unused for 7 days", "group", g.name)
-		}
+	if len(g.offsets) == 0 && g.isOverdue(now) {
 		g.c.remove(g)
 		return
 	}
@@ -233,7 +230,7 @@ func (m *member) expiry() (time.Time, bool) {
 	return m.lastSeen.Add(m.sessionTimeout), m.joining == nil && m.syncing == nil
 }
 
-// expiry returns when an empty group is deleted.
+// expiry returns from when an empty group may be deleted.
 func (g *group) expiry() time.Time {
 	if len(g.offsets) == 0 {
 		return g.idleSince.Add(unusedRetention)

@@ -197,7 +197,7 @@ func (s *Service) Run(ctx context.Context) {
 }
 
 // Sweep frees the coordinators that have ended, and starts those that no client has asked for, so that their
-// offsets expire. It also deletes the offsets of deleted streams and unread topics, and looks for partitions
+// offsets expire. It also deletes the offsets of deleted streams, and looks for partitions
 // that the restart of a static member has left unassigned.
 func (s *Service) Sweep(ctx context.Context) {
 	var over []*slot
@@ -219,7 +219,7 @@ func (s *Service) Sweep(ctx context.Context) {
 		}
 		topics := s.topicsOf(vhost)
 		c.rebalanceUnassigned(func(topic string) int { return len(topics(topic)) })
-		c.expireUnread(func(topic string) (ids []uint64) {
+		c.markUnread(func(topic string) (ids []uint64) {
 			for _, st := range topics(topic) {
 				if st != nil {
 					ids = append(ids, st.ID())
@@ -233,5 +233,21 @@ func (s *Service) Sweep(ctx context.Context) {
 		if len(deleted) > 0 {
 			c.forgetStreams(deleted)
 		}
+		c.expire(s.startsOf(ctx, c.overdueStreams()))
 	}
+}
+
+// startsOf returns the oldest retained offset of each stream whose leader responds in time.
+func (s *Service) startsOf(ctx context.Context, ids []uint64) map[uint64]int64 {
+	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
+	defer cancel()
+	starts := map[uint64]int64{}
+	for _, id := range ids {
+		if st := s.b.StreamByID(id); st != nil && st.Nodes().HasLeader {
+			if a, err := st.Query(ctx, stream.Query{Kind: stream.QueryProgress}); err == nil {
+				starts[id] = int64(a.Start)
+			}
+		}
+	}
+	return starts
 }

@@ -69,14 +69,14 @@ func (c *Coordinator) Stage(id Identity, producer int64, offsets []Offset) (stor
 				return err
 			}
 		}
-		size := c.offsetBytes
+		size := 0
 		for _, o := range offsets {
 			if len(o.Metadata) > MaxMetadataBytes {
 				return ErrMetadataTooLarge
 			}
 			size += g.offsetCost(o)
 		}
-		if size > MaxOffsetBytes {
+		if !c.makeRoom(g, func() bool { return c.offsetBytes+size <= MaxOffsetBytes }) {
 			return c.limitReached(g.name, "size of offsets")
 		}
 		var values []stream.Value

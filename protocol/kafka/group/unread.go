@@ -52,11 +52,11 @@ func (c *Coordinator) DeleteOffsets(ctx context.Context, name string, partitions
 	return inUse, c.Barrier().Wait(ctx)
 }
 
-// expireUnread deletes the offsets in topics to which a stable group has not subscribed for Retention. Kafka counts
-// from the last commit instead, but then an upgrade, or a short absence of an idle topic's consumer, would delete
-// offsets immediately. A stream can belong to several topics, so streamsOf resolves each topic. It is called
+// markUnread notes since when a stable group has not subscribed to the topics of its offsets. Kafka counts
+// from the last commit instead, but then an upgrade, or a short absence of an idle topic's consumer, would make
+// offsets overdue immediately. A stream can belong to several topics, so streamsOf resolves each topic. It is called
 // without mu.
-func (c *Coordinator) expireUnread(streamsOf func(topic string) []uint64) {
+func (c *Coordinator) markUnread(streamsOf func(topic string) []uint64) {
 	topics, _ := c.subscriptions()
 	streams := map[string][]uint64{}
 	for topic := range topics {
@@ -66,14 +66,14 @@ func (c *Coordinator) expireUnread(streamsOf func(topic string) []uint64) {
 	defer c.mu.Unlock()
 	for _, g := range c.groups {
 		if g.state == Stable && !c.hasEnded() {
-			c.save(g.expireUnread(streams)...) // the next coordinator repeats whatever is lost
+			c.save(g.markUnread(streams)...) // the next coordinator repeats whatever is lost
 		}
 	}
 }
 
-func (g *group) expireUnread(streams map[string][]uint64) (values []stream.Value) {
+func (g *group) markUnread(streams map[string][]uint64) (values []stream.Value) {
 	topics, complete := g.subscriptions()
-	now, subscribed, expired := time.Now(), map[uint64]bool{}, map[string]bool{}
+	now, subscribed := time.Now(), map[uint64]bool{}
 	for topic := range topics {
 		for _, id := range streams[topic] {
 			subscribed[id] = true
@@ -87,13 +87,7 @@ func (g *group) expireUnread(streams map[string][]uint64) (values []stream.Value
 			}
 			g.setOffset(o)
 			values = append(values, o.value(g.name))
-		} else if !isRead && now.Sub(o.unreadSince) >= Retention {
-			values, expired[o.Topic] = append(values, g.deleteOffset(id)), true
 		}
-	}
-	for topic := range expired {
-		g.c.opt.Logger.Info("deleting the offsets of a Kafka consumer group in a topic that it has not read for 7 days",
-			"group", g.name, "topic", topic)
 	}
 	return values
 }

@@ -17,7 +17,11 @@ func TestUnreadOffsetsExpire(t *testing.T) {
 		sweepAfter := func(d time.Duration, want string) {
 			t.Helper()
 			r.failOver(d)
-			r.expireUnread(func(string) []uint64 { return []uint64{1} })
+			r.markUnread(func(string) []uint64 { return []uint64{1} })
+			before := len(r.streams())
+			r.expire(map[uint64]int64{0: 0, 1: 0, 2: 0, 3: 0, 4: 0, 5: 0})
+			equal(t, "offsets of retained records", len(r.streams()), before)
+			r.expire(map[uint64]int64{0: 1, 1: 1, 2: 1, 3: 1, 4: 1, 5: 1})
 			equal(t, "streams with offsets", fmt.Sprint(slices.Sorted(slices.Values(r.streams()))), want)
 		}
 		var offsets []Offset

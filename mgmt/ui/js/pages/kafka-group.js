@@ -163,7 +163,7 @@ const describeGroup = g =>
 	(session.nodes > 1 ? ` Coordinator: ${g.node}.` : '') +
 	(g.expires_at === null
 		? ' To reset or delete the group, stop its consumers.'
-		: ` The group expires at ${formatDateTime(g.expires_at)}.`)
+		: ` The group expires after ${formatDateTime(g.expires_at)}, once retention has passed its offsets.`)
 
 /**
  * Returns a line of the chart for each topic in which the group has an offset, highest lag first.
