@@ -296,12 +296,12 @@ func (s *Session) Release(cs ...*queue.Consumer) {
 	s.b.autoDelete(cs...)
 }
 
-// autoDelete deletes the auto-delete queues that have lost their last consumer with cs. A getter
-// for basic.get has no sink and is not a consumer, so it never triggers an auto-delete.
+// autoDelete deletes the auto-delete queues that have lost their last consumer with cs. That
+// excludes a getter for basic.get, and a consumer whose client has given up before it was attached.
 func (b *Broker) autoDelete(cs ...*queue.Consumer) {
 	var qs []*queue.Queue
 	for _, c := range cs {
-		if c.Queue().Options().AutoDelete && c.Options().Sink != nil {
+		if c.Queue().Options().AutoDelete && c.WasStarted() {
 			qs = append(qs, c.Queue())
 		}
 	}

@@ -185,6 +185,13 @@ func (q *Queue) MarkHadConsumer() {
 	q.runPass(func(*workspace) { q.tasks.requestAutoDelete(autoDeleteRequested) })
 }
 
+// HasStartedConsumer reports whether the queue has a consumer whose end would count for an auto-delete.
+func (q *Queue) HasStartedConsumer() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return slices.ContainsFunc(q.consumers, func(c *Consumer) bool { return c != nil && c.started && !c.cancelled })
+}
+
 // AutoDeleteRevoked reports whether a client has declared the queue while its auto-delete was deferred, and no consumer
 // has come since. The queue then counts as new.
 func (q *Queue) AutoDeleteRevoked() bool {

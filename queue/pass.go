@@ -232,7 +232,7 @@ func (q *Queue) applyRareEffects(w *workspace) {
 	if w.fx.QueueExpired {
 		q.tasks.expired, q.tasks.expiredAt = true, q.state.idleSince
 	}
-	if w.fx.AutoDelete {
+	if w.fx.AutoDelete && q.tasks.lostConsumer {
 		q.tasks.requestAutoDelete(autoDeleteRequested)
 	}
 }

@@ -298,7 +298,7 @@ func (q *Queue) Touch() (exists bool) {
 	q.runPass(func(w *workspace) {
 		if exists = !q.closed; exists {
 			if q.tasks.deletion >= autoDeleteDeferred {
-				q.tasks.deletion = autoDeleteRevoked
+				q.tasks.deletion, q.tasks.lostConsumer = autoDeleteRevoked, false
 			}
 			q.apply(w, &command{Kind: doTouch})
 		}

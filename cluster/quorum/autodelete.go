@@ -35,7 +35,7 @@ func (l *leadership) noteUsage() {
 	if !l.awaitsFirstConsumer.Load() {
 		return
 	}
-	if _, _, consumers := l.q.Counts(); consumers > 0 && l.awaitsFirstConsumer.CompareAndSwap(true, false) {
+	if l.q.HasStartedConsumer() && l.awaitsFirstConsumer.CompareAndSwap(true, false) {
 		l.setUsed(true)
 	}
 }

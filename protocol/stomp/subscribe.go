@@ -176,6 +176,10 @@ func (c *conn) subscribeToExchange(sub *subscription, d *destination, f *wire.Fr
 	}
 	e, refused := errors.AsType[*message.Error](err)
 	if !refused {
+		// If the connection has failed, its consumer never starts, and so does not delete the generated queue.
+		if _, named := f.Lookup("x-queue-name"); err != nil && request.AutoDelete && !named && !isDurable(f) {
+			c.session.DeleteQueue(&broker.QueueDelete{Queue: name}, func(int, error) {})
+		}
 		return err
 	}
 	// The queue of an earlier subscription keeps its messages. In a cluster, this node may not have known about it.

@@ -5,9 +5,11 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -170,4 +172,44 @@ func testHTTPGetIsNoFailedDelivery(t *testing.T) {
 		}
 	}
 	expectDeliveries(t, ch, "tasks", "second")
+}
+
+// The client gives up an attach while the queue has no leader. The next leader still attaches the consumer.
+func TestAbandonedAttachKeepsAutoDeleteQueue(t *testing.T) {
+	testcluster.Run(t, testAbandonedAttachKeepsAutoDeleteQueue)
+}
+
+func testAbandonedAttachKeepsAutoDeleteQueue(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	nodes[0].put("policies/%2f/all", `{"pattern":"^q$","definition":{"ha-mode":"all"}}`)
+	if _, err := nodes[0].open().QueueDeclare("q", true, true, false, false, nil); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "all replicas are in sync", func() bool { return len(nodes[0].queueInfo("q").InSync) == 2 })
+	ch, s := nodes[1].open(), nodes[1].dialAMQP10().Begin()
+	ch.Publish("q", amqp.Persistent, "m")
+	expectKept := func(when string) {
+		time.Sleep(30 * time.Second)
+		if count, exists := nodes[1].open().Ready("q"); count != 1 {
+			t.Fatalf("%s, the queue has %d messages; it exists: %t", when, count, exists)
+		}
+	}
+	nodes[0].Freeze()
+	source := wire.Terminus{Address: "/queues/q"}
+	late := s.BeginAttach(wire.Attach{Receiver: true, Source: source.Source()})
+	time.Sleep(500 * time.Millisecond)
+	late.Detach()
+	expectKept("after the detach")
+	nodes[0].Thaw()
+	eventually(t, "all replicas are in sync again", func() bool { return len(nodes[1].queueInfo("q").InSync) == 2 })
+	for _, n := range nodes[1:] { // one of them is the leader
+		n.Kill()
+		time.Sleep(15 * time.Second)
+		n.Start()
+	}
+	expectKept("after another failover")
+
+	nodes[1].receiver("q").Detach()
+	eventually(t, "a real consumer's end deletes the queue", func() bool { _, ok := nodes[1].open().Ready("q"); return !ok })
 }
