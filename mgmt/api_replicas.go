@@ -3,6 +3,7 @@ package mgmt
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
 
@@ -217,7 +218,7 @@ func (c *request) matchingReplicatedQueues(wanted, vhosts, names string) (all []
 }
 
 // growReplicas adds a replica on the node in the path to all matching queues, or to those with an
-// even number of replicas. Like RabbitMQ, it skips queues that cannot get one.
+// even number of replicas. It continues after a queue that cannot get one, and then fails.
 func (c *request) growReplicas() error {
 	if err := c.checkNode(); err != nil {
 		return err
@@ -236,31 +237,60 @@ func (c *request) growReplicas() error {
 	if err != nil {
 		return err
 	}
+	var skipped skippedQueues
 	for i := range queues {
 		if q := &queues[i]; texts[2] == "all" || len(q.Replicas)%2 == 0 {
-			err := c.broker().Replicas.Add(c.r.Context(), q, c.vars["node"])
-			if err != nil && !errors.Is(err, broker.ErrNoNode) && !errors.Is(err, broker.ErrNoLeader) &&
-				!errors.Is(err, broker.ErrMoving) {
+			switch err := c.broker().Replicas.Add(c.r.Context(), q, c.vars["node"]); {
+			case errors.Is(err, broker.ErrNoNode):
+				skipped.add(q, unavailable("node_not_running"))
+			case errors.Is(err, broker.ErrNoLeader), errors.Is(err, broker.ErrMoving):
+				skipped.add(q, err)
+			case err != nil:
 				return err
 			}
 		}
 	}
-	return c.respondNoContent()
+	return c.respondChange(skipped.err())
 }
 
-// shrinkReplicas removes the quorum queue replicas from a node, which may be down. It skips
-// replicas that their queues cannot lose.
+// skippedQueues counts the queues whose replicas a request could not change, and describes the first.
+type skippedQueues struct {
+	count int
+	first string
+}
+
+func (s *skippedQueues) add(q *meta.Queue, cause error) {
+	if s.count++; s.count == 1 {
+		s.first = fmt.Sprintf("queue '%s' in vhost '%s': %v", q.Name, q.VHost, cause)
+	}
+}
+
+func (s *skippedQueues) err() error {
+	if s.count == 0 {
+		return nil
+	}
+	return unavailable(fmt.Sprintf("the replicas of %d queue(s) could not be changed, starting with %s", s.count, s.first))
+}
+
+// shrinkReplicas removes the quorum queue replicas from a node, which may be down. It continues
+// after a replica that its queue cannot lose, and then fails.
 func (c *request) shrinkReplicas() error {
 	queues, err := c.matchingReplicatedQueues(quorum, "", "")
 	if err != nil {
 		return err
 	}
 	var ids []uint64
+	var skipped skippedQueues
 	for i := range queues {
-		if err := c.removeReplica(&queues[i], c.vars["node"]); err != nil && !errors.As(err, new(*apiError)) {
+		if err := c.removeReplica(&queues[i], c.vars["node"]); errors.As(err, new(*apiError)) {
+			skipped.add(&queues[i], err)
+		} else if err != nil {
 			return err
 		}
 		ids = append(ids, queues[i].ID)
+	}
+	if err := skipped.err(); err != nil {
+		return err
 	}
 	return c.awaitRemoval(c.vars["node"], ids...)
 }

@@ -234,8 +234,8 @@ func (f *faultRun) moveQueue() {
 	f.awaitReplicaNodes(queue, to)
 }
 
-// shrinkAndGrow removes all replicas from a node, restarts it, and gives it the replicas back. Both commands exit
-// with 0 even if they fail for some queues, so the test checks the result and repeats them.
+// shrinkAndGrow removes all replicas from a node, restarts it, and gives it the replicas back. A fault can make
+// either command fail for some queues, so the test checks the result and repeats them.
 func (f *faultRun) shrinkAndGrow() {
 	n := f.randomNode()
 	var queues []string

@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
@@ -212,4 +213,27 @@ func testAbandonedAttachKeepsAutoDeleteQueue(t *testing.T) {
 
 	nodes[1].receiver("q").Detach()
 	eventually(t, "a real consumer's end deletes the queue", func() bool { _, ok := nodes[1].open().Ready("q"); return !ok })
+}
+
+func TestGrowAndShrinkReportFailures(t *testing.T) {
+	testcluster.Run(t, testGrowAndShrinkReportFailures)
+}
+
+func testGrowAndShrinkReportFailures(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	n := nodes[0]
+	n.open().Declare("single", true, quorumArguments(1))
+	nodes[2].Kill()
+	time.Sleep(20 * time.Second)
+	n.expectQueuesCommand("shrink "+n.name(0), 69, "the last node cannot be removed")
+	n.expectQueuesCommand("grow "+nodes[2].name(2)+" all", 69, "node_not_running")
+	for method, path := range map[string]string{"DELETE": n.name(0) + "/shrink", "POST": nodes[2].name(2) + "/grow"} {
+		response := n.startRequest(method, "/api/queues/quorum/replicas/on/"+path,
+			`{"vhost_pattern":".*","queue_pattern":".*","strategy":"all"}`, nil)
+		body, _ := io.ReadAll(response.Body)
+		if response.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(body), "queue 'single'") {
+			t.Errorf("%s: %s %s", path, response.Status, body)
+		}
+	}
 }

@@ -195,7 +195,8 @@ func (r *run) queuesWithMembers() ([]Table, error) {
 	return append(queues, hidden...), err
 }
 
-// changeReplicas applies p and prints the result for each queue, as RabbitMQ does.
+// changeReplicas applies p and prints the result for each queue, as RabbitMQ does. Unlike RabbitMQ's
+// commands, it fails if a queue does.
 func (r *run) changeReplicas(p *replicaChange) error {
 	name, err := r.fetchName()
 	if err != nil {
@@ -214,6 +215,7 @@ func (r *run) changeReplicas(p *replicaChange) error {
 		return err
 	}
 	var rows []Table
+	failures := 0
 	for _, q := range queues {
 		members, _ := q.get("members").([]any)
 		if members == nil {
@@ -235,6 +237,9 @@ func (r *run) changeReplicas(p *replicaChange) error {
 		default:
 			size--
 		}
+		if err != nil {
+			failures++
+		}
 		if only, _ := r.cmd.Flags().GetBool("errors-only"); err != nil || !only {
 			rows = append(rows,
 				Table{{"vhost", q.text("vhost")}, {"name", q.text("name")}, {"size", size}, {"result", result}})
@@ -242,6 +247,10 @@ func (r *run) changeReplicas(p *replicaChange) error {
 	}
 	r.printRows([]column{{name: "vhost", field: "vhost"}, {name: "name", field: "name"},
 		{name: "size", field: "size"}, {name: "result", field: "result"}}, rows)
+	if failures > 0 {
+		return failed(exitUnavailable, fmt.Sprintf("Could not %s a replica on %s for %d of the %s; "+
+			"fix the errors in the column result, and repeat the command", p.action, p.node, failures, p.kind.plural))
+	}
 	return nil
 }
 
