@@ -75,6 +75,9 @@ type Options struct {
 	Archive archive.Options
 	// Restored is set if the node's data is a copy whose original may still use the archive.
 	Restored bool
+	// LossRecord is the last argument of SaveLossRecord, which stores it durably on this node; see Losses.
+	LossRecord     []byte
+	SaveLossRecord func([]byte) error
 	// StreamCluster is nil on a standalone node.
 	StreamCluster StreamCluster
 	Clock         queue.Clock
@@ -146,6 +149,7 @@ type Broker struct {
 	Replicas    *Replicas
 	StateQueues *StateQueues
 	Archives    *Archives
+	Losses      *Losses
 	Compaction  *compaction.Node
 	Links       *LinkStore
 	Schedules   *ScheduleStore
@@ -215,6 +219,7 @@ func Open(o Options) (*Broker, error) {
 		b.opt.ConsumerTimeout = defaultConsumerTimeout
 	}
 	b.Features.NoteLoaded()
+	b.Losses.load()
 	b.commits.start()
 	b.scheduler = newScheduler(b)
 	b.Archives.node = archive.New(o.Archive, archiveMetadata{b.Archives}, o.Clock)
@@ -273,6 +278,7 @@ func (b *Broker) assemble() {
 	b.StateQueues = &StateQueues{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes,
 		placer: b.Placer, queues: b, tableWatchers: map[stateKey]func(string){}}
 	b.Archives = &Archives{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes}
+	b.Losses = &Losses{topology: top, opt: o, features: b.Features}
 	b.Links = &LinkStore{topology: top, opt: o, updates: up, limits: b.Limits, auth: b.Auth, nodes: b.Nodes,
 		features: b.Features, addRoute: b.addRoute, changed: make(chan struct{}, 1)}
 	b.Schedules = &ScheduleStore{topology: top, opt: o, updates: up, limits: b.Limits, nodes: b.Nodes,

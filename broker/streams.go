@@ -248,7 +248,7 @@ func (st *Stream) Query(
 }
 
 // MarkStream commits a marker on the leader of the stream with the given ID, wherever that is.
-func (pb PeerBackend) MarkStream(ctx context.Context, id uint64, m stream.Marker) (result error) {
+func (pb PeerBackend) MarkStream(ctx context.Context, id uint64, m stream.Marker) error {
 	b := pb.b
 	st := b.StreamByID(id)
 	if st == nil {
@@ -257,6 +257,11 @@ func (pb PeerBackend) MarkStream(ctx context.Context, id uint64, m stream.Marker
 		}
 		return stream.ErrUnavailable
 	}
+	return st.Mark(ctx, m)
+}
+
+// Mark commits a marker on the leader.
+func (st *Stream) Mark(ctx context.Context, m stream.Marker) (result error) {
 	if err := st.call(ctx, func(session stream.Leader, done func(error)) {
 		session.Mark(m, func(err error) {
 			if result = err; errors.Is(err, stream.ErrTransactionLimit) {

@@ -52,11 +52,6 @@ func (l *leadership) check() bool {
 	if !ok || state.Archived || !l.n.opt.Enabled() {
 		return ok
 	}
-	if l.n.salvaged.Load() && l.store.Progress().Failure != stream.UnknownAborts {
-		l.store.StopCompaction(stream.UnknownAborts)
-		l.n.opt.Logger.Warn("stream is not compacted: "+stream.UnknownAborts,
-			"vhost", l.name.VHost, "stream", l.name.Stream)
-	}
 	if target := l.due(&state); target > 0 {
 		l.store.Compact(target)
 	}

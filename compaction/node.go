@@ -38,7 +38,6 @@ type Node struct {
 	cancel   context.CancelFunc
 	running  sync.WaitGroup
 
-	salvaged                    atomic.Bool
 	passes, failures, reclaimed atomic.Uint64
 	pausedAt                    time.Time // the end of the last pause; only the worker uses it
 
@@ -63,9 +62,6 @@ func (n *Node) Close() {
 	n.mu.Unlock()
 	n.running.Wait()
 }
-
-// NoteSalvage pauses the streams that this node leads, because their aborts may have been among the skipped records.
-func (n *Node) NoteSalvage() { n.salvaged.Store(true) }
 
 // Clean implements stream.Compactor.
 func (n *Node) Clean(s *stream.Store) {

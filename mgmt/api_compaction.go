@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/compaction"
-	streams "github.com/leveretmq/leveret/stream"
 )
 
 // compactionStatus returns the field "compaction", which only a compacted stream has.
@@ -40,12 +39,6 @@ func compactedStreamFindings(node string, led []compaction.Status) (all []findin
 			}
 		}
 		stuck := func(node, failure string) {
-			if failure == streams.UnknownAborts {
-				add("compaction_stuck", node, fmt.Sprintf("is not compacted on node %s: %s", node, failure),
-					"that node's log lists all such streams. Publish their right values again, or turn off their "+
-						"compaction, before you restart the node, add nodes or move a leader")
-				return
-			}
 			add("compaction_stuck", node,
 				fmt.Sprintf("cannot be compacted on node %s, so all replicas keep their tombstones: %s", node, failure),
 				"start that node or free disk space on it, and compaction continues; if the only replica "+

@@ -15,6 +15,7 @@ import (
 	gated "github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
+	streams "github.com/leveretmq/leveret/stream"
 )
 
 const (
@@ -26,7 +27,7 @@ const (
 
 // The states of a transaction that only a partition reports. The values are part of the HTTP API.
 const (
-	stateHanging = "Hanging" // the coordinator does not know it
+	stateHanging = "Hanging" // the coordinator does not know it, or the stream has lost its outcome
 	stateUnknown = "Unknown" // the coordinator has not responded
 )
 
@@ -42,6 +43,7 @@ type transactionHold struct {
 	VHost, Stream    string
 	StreamID, First  uint64
 	ProducerID, Time int64
+	Lost             bool // see streams.Lost
 }
 
 // transactionRow is an open transaction. One that no coordinator reports has a row for each stream, and no ID.
@@ -60,6 +62,7 @@ var transactionColumns = []column[*transactionRow]{
 	{"started_at", func(t *transactionRow) any { return t.Since }},
 	{"age_ms", func(t *transactionRow) any { return max(time.Now().UnixMilli()-t.Since, 0) }},
 	{"timeout_ms", func(t *transactionRow) any { return knownOrNull(t.TimeoutMillis, t.ID != "") }},
+	{"outcome_lost", func(t *transactionRow) any { return t.ID == "" && t.holds[0].Lost }},
 	{"streams", func(t *transactionRow) any {
 		names := []string{}
 		for _, h := range t.holds {
@@ -76,7 +79,7 @@ func (c *request) localTransactionPart() *transactionPart {
 		for _, o := range ref.OpenTransactions() {
 			vhost, name, _ := ref.Identity()
 			part.Holds = append(part.Holds, transactionHold{VHost: vhost, Stream: name, StreamID: ref.Stream().ID(),
-				First: o.First, ProducerID: o.ProducerID, Time: o.Time})
+				First: o.First, ProducerID: o.ProducerID, Time: o.Time, Lost: o.State == streams.Lost})
 		}
 	}
 	if c.srv.opt.Transactions == nil || !b.Features.InUse(gated.Transactions) {
@@ -131,10 +134,10 @@ func (c *request) surveyTransactions() (rows []*transactionRow, others map[trans
 	for node, part := range parts {
 		for _, h := range part.Holds {
 			switch row := owners[key{h.ProducerID, h.StreamID}]; {
-			case row != nil:
+			case row != nil && !h.Lost:
 				row.holds = append(row.holds, h)
 			case !c.isLeaderOf(node, h): // a deposed leader may have missed the end of the transaction
-			case responded[h.VHost] || c.broker().StateQueues.GroupStream(h.VHost) == nil:
+			case h.Lost || responded[h.VHost] || c.broker().StateQueues.GroupStream(h.VHost) == nil:
 				others[h] = stateHanging
 			default:
 				others[h] = stateUnknown
@@ -215,27 +218,73 @@ func (c *request) abortKafkaTransaction() error {
 	}, "transactional_id", id)
 }
 
-// abortHangingTransaction discards the records of another user, and so needs the permission of DeleteRecords.
-func (c *request) abortHangingTransaction() error {
+// hangingTransaction parses the path of a hanging transaction. Ending one discards or reveals the records of another
+// user, and so needs the permission of DeleteRecords. With allowAll, the producer can be streams.AnyProducer.
+func (c *request) hangingTransaction(allowAll bool) (st *broker.Stream, producer int64, err error) {
 	if err := c.checkVHost(); err != nil {
-		return err
+		return nil, 0, err
 	}
-	producer, err := strconv.ParseInt(c.vars["producer_id"], 10, 64)
-	if err != nil || producer < 0 {
-		return badField("producer_id", "must be a number that is not negative")
+	if allowAll && c.vars["producer_id"] == "all" {
+		producer = streams.AnyProducer
+	} else if producer, err = strconv.ParseInt(c.vars["producer_id"], 10, 64); err != nil || producer < 0 {
+		return nil, 0, badField("producer_id", "must be a number that is not negative")
 	}
 	s, err := c.openSession()
 	if err != nil {
-		return err
+		return nil, 0, err
 	}
 	defer s.Close()
-	st, err := s.Stream(c.vars["stream"], broker.Configure)
+	if st, err = s.Stream(c.vars["stream"], broker.Configure); err != nil {
+		return nil, 0, fromAMQPError(err)
+	}
+	return st, producer, nil
+}
+
+// hasLostOutcome reports whether a stream has lost the outcomes of a producer. It fails if the producer has no open
+// transaction either, because a stream accepts the marker of any producer.
+func (c *request) hasLostOutcome(st *broker.Stream, producer int64) (bool, error) {
+	leader, _ := st.Members()
+	part := gatherPartsAt(c, transactionsPath+"/"+url.PathEscape(c.vhost()), "", c.localTransactionPart())[leader]
+	if part == nil {
+		return false, errNoStreamLeader(st)
+	}
+	holds := slices.DeleteFunc(part.Holds, func(h transactionHold) bool {
+		return h.StreamID != st.ID() || h.ProducerID != producer && producer != streams.AnyProducer
+	})
+	if len(holds) == 0 {
+		return false, errNoOpenTransaction(c.vars["producer_id"], st)
+	}
+	return slices.ContainsFunc(holds, func(h transactionHold) bool { return h.Lost }), nil
+}
+
+func errNoStreamLeader(st *broker.Stream) error {
+	return unavailable(fmt.Sprintf("stream '%s' has no reachable leader; start a majority of its nodes", st.Name()))
+}
+
+func errNoOpenTransaction(producer string, st *broker.Stream) error {
+	if producer == "all" {
+		return notFoundBecause(fmt.Sprintf("stream '%s' has no open transaction", st.Name()))
+	}
+	return notFoundBecause(fmt.Sprintf("producer %s has no open transaction in stream '%s'", producer, st.Name()))
+}
+
+func (c *request) abortHangingTransaction() error {
+	st, producer, err := c.hangingTransaction(false)
 	if err != nil {
-		return fromAMQPError(err)
+		return err
 	}
 	if c.peer == nil {
-		if err := c.prepareHangingAbort(st, producer); err != nil {
+		switch lost, err := c.hasLostOutcome(st, producer); {
+		case err != nil:
 			return err
+		case lost:
+			return c.decideLost(st, streams.Marker{Kind: streams.MarkAbortLost, ProducerID: producer},
+				"aborted Kafka transactions whose outcome was lost, and discarded their records")
+		case c.srv.opt.Groups == nil:
+			return errNoOpenTransaction(c.vars["producer_id"], st)
+		}
+		if _, err := c.srv.opt.Groups.Locate(c.r.Context(), c.vhost()); err != nil { // replaces a lost group stream
+			return fromGroupError(err)
 		}
 	}
 	return c.abortOnCoordinator(func(ctx context.Context, coordinator *txn.Coordinator) error {
@@ -243,20 +292,33 @@ func (c *request) abortHangingTransaction() error {
 	}, "stream", st.Name(), "producer_id", producer)
 }
 
-// prepareHangingAbort checks that the transaction exists, because a stream accepts the abort of any producer. It then
-// replaces a lost group stream.
-func (c *request) prepareHangingAbort(st *broker.Stream, producer int64) error {
-	leader, _ := st.Members()
-	part := gatherPartsAt(c, transactionsPath+"/"+url.PathEscape(c.vhost()), "", c.localTransactionPart())[leader]
-	isMeant := func(h transactionHold) bool { return h.StreamID == st.ID() && h.ProducerID == producer }
-	switch {
-	case part == nil:
-		return unavailable(fmt.Sprintf("stream '%s' has no reachable leader; start a majority of its nodes", st.Name()))
-	case !slices.ContainsFunc(part.Holds, isMeant) || c.srv.opt.Groups == nil:
-		return notFoundBecause(fmt.Sprintf("producer %d has no open transaction in stream '%s'", producer, st.Name()))
+// commitHangingTransaction accepts only a lost outcome. Any other hanging transaction may lack some of its records.
+func (c *request) commitHangingTransaction() error {
+	st, producer, err := c.hangingTransaction(true)
+	if err != nil {
+		return err
 	}
-	_, err := c.srv.opt.Groups.Locate(c.r.Context(), c.vhost())
-	return fromGroupError(err)
+	switch lost, err := c.hasLostOutcome(st, producer); {
+	case err != nil:
+		return err
+	case !lost:
+		return &apiError{http.StatusConflict, "conflict", "only a transaction whose outcome a recovery has lost " +
+			"can be committed; let its producer end this one, or abort it"}
+	}
+	return c.decideLost(st, streams.Marker{Kind: streams.MarkCommitLost, ProducerID: producer},
+		"committed Kafka transactions whose outcome was lost, so consumers receive their records")
+}
+
+// decideLost needs no coordinator, which has long forgotten these transactions.
+func (c *request) decideLost(st *broker.Stream, m streams.Marker, event string) error {
+	ctx, cancel := context.WithTimeout(c.r.Context(), abortTimeout)
+	defer cancel()
+	if err := st.Mark(ctx, m); err != nil {
+		return errNoStreamLeader(st)
+	}
+	c.srv.opt.Logger.Warn(event, "stream", st.Name(), "producer_id", c.vars["producer_id"], "vhost", c.vhost(),
+		"user", c.user.Name())
+	return c.respondNoContent()
 }
 
 // abortOnCoordinator calls abort, or forwards the request to the coordinator. subject names the transaction in the log.
@@ -291,10 +353,12 @@ func (c *request) abortOnCoordinator(abort func(context.Context, *txn.Coordinato
 // withTransactionSpecs adds the OpenAPI descriptions of the endpoints for Kafka transactions.
 func withTransactionSpecs(specs map[string]operationSpec) map[string]operationSpec {
 	specs["GET kafka/transactions"] = operationSpec{response: arraySchema(objectSchema("transactional_id:string? "+
-		"vhost:string state:string producer_id:integer started_at:integer age_ms:integer timeout_ms:integer?",
+		"vhost:string state:string producer_id:integer started_at:integer age_ms:integer timeout_ms:integer? "+
+		"outcome_lost:boolean",
 		field{"streams", arraySchema(typeSchema("string"))}))}
 	specs["GET kafka/transactions/{vhost}"] = specs["GET kafka/transactions"]
 	specs["DELETE kafka/transactions/{vhost}/{transactional_id}"] = operationSpec{}
+	specs["POST kafka/hanging-transactions/{vhost}/{stream}/{producer_id}/commit"] = operationSpec{}
 	specs["DELETE kafka/hanging-transactions/{vhost}/{stream}/{producer_id}"] = operationSpec{}
 	return specs
 }

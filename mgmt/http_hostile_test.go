@@ -189,6 +189,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 		case strings.HasSuffix(r.path, "/clock/advance") && strings.Contains(w.Body.String(), "testing mode is off"):
 		case strings.Contains(r.path, "/leveret/streams/") && strings.Contains(w.Body.String(), "no topic"):
 		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group
+		case strings.HasSuffix(r.path, "/commit") && strings.Contains(w.Body.String(), "producer_id"): // or producer
 		case strings.HasSuffix(r.path, "/backup/cluster") && strings.Contains(w.Body.String(), "runs in memory"):
 		case strings.HasSuffix(r.path, "/{name}/run") && w.Code == 404: // or schedule
 		case strings.Contains(r.path, linkPath) && strings.Contains(w.Body.String(), "rabbitmq_shovel is not enabled"):

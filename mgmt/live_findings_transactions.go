@@ -2,6 +2,7 @@ package mgmt
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/message"
@@ -20,7 +21,16 @@ const (
 
 // transactionFindings checks the Kafka transactions of one stream. open starts with the oldest.
 func transactionFindings(open []streams.Outcome, aborts int, now time.Time) (all []diagnose.Finding) {
-	if len(open) > 0 && now.Sub(time.UnixMilli(open[0].Time)) > longAge {
+	if i := slices.IndexFunc(open, func(o streams.Outcome) bool { return o.State == streams.Lost }); i >= 0 {
+		all = append(all, diagnose.Finding{Code: "hanging_transaction",
+			Text: fmt.Sprintf("a recovery may have lost the aborts of Kafka transactions, so consumers and compaction "+
+				"wait at offset %d", open[i].First),
+			Fix: "run `leveret streams list_kafka_transactions` in the stream's virtual host. For each producer with " +
+				"outcome_lost, run `leveret streams commit_kafka_transaction --stream NAME --producer-id ID`, which " +
+				"can deliver aborted records, or abort_kafka_transaction, which can discard committed records",
+			Evidence: message.Table{{Name: "producer_id", Value: open[i].ProducerID},
+				{Name: "first_offset", Value: int64(open[i].First)}}})
+	} else if len(open) > 0 && now.Sub(time.UnixMilli(open[0].Time)) > longAge {
 		o, code, age := open[0], "long_transaction", fmt.Sprintf("%d minutes", longAge/time.Minute)
 		if now.Sub(time.UnixMilli(o.Time)) > hangingAge {
 			code, age = "hanging_transaction", "any timeout allows"

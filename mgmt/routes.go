@@ -243,6 +243,7 @@ var routes = []route{
 	{"GET", "/api/leveret/kafka/transactions/{vhost}", (*request).kafkaTransactions, accessVHost, nil},
 	{"DELETE", "/api/leveret/kafka/transactions/{vhost}/{transactional_id}", (*request).abortKafkaTransaction, accessVHost, nil},
 	{"DELETE", "/api/leveret/kafka/hanging-transactions/{vhost}/{stream}/{producer_id}", (*request).abortHangingTransaction, accessVHost, nil},
+	{"POST", "/api/leveret/kafka/hanging-transactions/{vhost}/{stream}/{producer_id}/commit", (*request).commitHangingTransaction, accessVHost, nil},
 	{"GET", "/api/leveret/streams", (*request).topics, accessAnyTag, nil},
 	{"GET", "/api/leveret/streams/{vhost}", (*request).topics, accessVHost, nil},
 	{"GET", "/api/leveret/streams/{vhost}/{name}", (*request).getTopic, accessVHost, nil},

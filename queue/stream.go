@@ -42,7 +42,8 @@ type streamState struct {
 	sessions map[*streamSession]bool
 	groups   stream.Groups
 
-	suspensions atomic.Int32 // see SuspendAppends
+	suspensions     atomic.Int32 // see SuspendAppends
+	unknownOutcomes stream.Range // see DistrustOutcomes
 }
 
 // initStream prepares a new queue if it is a stream.

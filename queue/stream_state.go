@@ -38,6 +38,8 @@ const (
 	stateTransaction                    // the data is a transaction
 	stateAbort                          // see stateValue.outcome
 	statePurge                          // every replica has compacted the offsets below it; it has no name
+	stateLost                           // see streamState.setLost
+	stateRepaired                       // when the stream has last repaired a stream.Loss
 
 	// stateSpace + n is the kind of the values of the stream.Space n.
 	stateSpace stateKind = 16

@@ -58,18 +58,31 @@ func (t *stateTable) transaction(producer string) transaction {
 func (v *stateValue) outcome() (o stream.Outcome, ok bool) {
 	var name [16]byte
 	copy(name[:], v.name)
-	o.ProducerID = int64(binary.LittleEndian.Uint64(name[:]))
-	if v.kind == stateAbort {
+	switch v.kind {
+	case stateAbort:
 		o.State, o.First, o.End = stream.Aborted, binary.LittleEndian.Uint64(name[8:]), v.value
-	} else if x := decodeTransaction(v.data); x.firstSeq > 0 {
-		o.State, o.First, o.Time = stream.Open, x.firstSeq-1, x.time
+	case stateLost:
+		o = decodeLost(v.data)
+	case stateTransaction:
+		if x := decodeTransaction(v.data); x.firstSeq > 0 {
+			o.State, o.First, o.Time = stream.Open, x.firstSeq-1, x.time
+		}
 	}
-	return o, v.kind == stateAbort || v.kind == stateTransaction
+	o.ProducerID = int64(binary.LittleEndian.Uint64(name[:]))
+	return o, v.kind.hasOutcome()
+}
+
+func (k stateKind) hasOutcome() bool {
+	return k == stateAbort || k == stateTransaction || k == stateLost
+}
+
+func abortKey(producer string, first uint64) stateKey {
+	return stateKey{stateAbort, string(binary.LittleEndian.AppendUint64([]byte(producer), first))}
 }
 
 // StreamOutcome is StreamStart for the records of transactions.
 func StreamOutcome(attr []byte) (o stream.Outcome, ok bool) {
-	if len(attr) < 2 || stateKind(attr[1]) != stateAbort && stateKind(attr[1]) != stateTransaction {
+	if len(attr) < 2 || !stateKind(attr[1]).hasOutcome() {
 		return o, false
 	}
 	if a := parseAttribute(attr); a.state != nil {
@@ -90,18 +103,19 @@ func (s *streamState) restoreOutcomes() {
 }
 
 // announce passes a changed record to the Store of an unreplicated stream. It need not wait for the fsync: the
-// coordinator has stored the decision, and repeats it after a crash.
-func (c *streamSession) announce(key stateKey) {
-	if !c.q.opt.Replicated {
-		o, _ := c.q.stream.table.byKey[key].outcome()
-		c.store.SetOutcome(o)
+// coordinator has stored the decision, and repeats it after a crash. A crash undoes that of an operator, who has no
+// response yet.
+func (q *Queue) announce(key stateKey) {
+	if !q.opt.Replicated {
+		o, _ := q.stream.table.byKey[key].outcome()
+		q.stream.store.SetOutcome(o)
 	}
 }
 
-func (c *streamSession) setTransaction(producer string, x transaction) {
+func (q *Queue) setTransaction(producer string, x transaction) {
 	key := stateKey{stateTransaction, producer}
-	c.q.stream.table.setData(key, x.encode())
-	c.announce(key)
+	q.stream.table.setData(key, x.encode())
+	q.announce(key)
 }
 
 // Mark implements stream.Leader.
@@ -116,7 +130,11 @@ func (c *streamSession) Mark(m stream.Marker, done func(error)) {
 }
 
 func (c *streamSession) mark(m stream.Marker, now int64) error {
-	t, producer := &c.q.stream.table, string(binary.LittleEndian.AppendUint64(nil, uint64(m.ProducerID)))
+	if m.Kind == stream.MarkCommitLost || m.Kind == stream.MarkAbortLost {
+		c.q.decideLost(m)
+		return nil
+	}
+	t, producer := &c.q.stream.table, producerName(m.ProducerID)
 	x, begins, lists := t.transaction(producer), m.Kind == stream.MarkBegin, t.transactionLists()
 	if m.Number < x.number || m.Number == x.number && (begins || !x.open) {
 		return nil
@@ -131,9 +149,9 @@ func (c *streamSession) mark(m stream.Marker, now int64) error {
 		x.abortedSeq = 0
 	default: // also if the stream has missed the outcome, which only a restored backup can cause
 		x.abortedSeq = cmp.Or(x.abortedSeq, x.firstSeq)
-		key := stateKey{stateAbort, string(binary.LittleEndian.AppendUint64([]byte(producer), x.abortedSeq-1))}
+		key := abortKey(producer, x.abortedSeq-1)
 		t.set(key, c.q.stream.end)
-		c.announce(key)
+		c.q.announce(key)
 	}
 	if x.open {
 		lists.open--
@@ -141,7 +159,7 @@ func (c *streamSession) mark(m stream.Marker, now int64) error {
 	if begins {
 		lists.open++
 	}
-	c.setTransaction(producer, transaction{number: m.Number, epoch: max(m.Epoch, x.epoch), open: begins, time: now,
+	c.q.setTransaction(producer, transaction{number: m.Number, epoch: max(m.Epoch, x.epoch), open: begins, time: now,
 		abortedSeq: x.abortedSeq})
 	for r := t.oldestIdle(&lists.transactions); r != nil; r = t.oldestIdle(&lists.transactions) {
 		if decodeTransaction(r.data).time >= now-producerLifetime.Milliseconds() {
@@ -195,5 +213,5 @@ func (c *streamSession) joinTransaction(w *workspace, producer string, x transac
 	default:
 		return
 	}
-	c.setTransaction(producer, x)
+	c.q.setTransaction(producer, x)
 }

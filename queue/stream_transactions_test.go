@@ -127,3 +127,38 @@ func TestStableOffsetEndsWithTheAppliedState(t *testing.T) {
 	<-changed
 	equal(t, s.visible(), "12")
 }
+
+// fixedLoss is a LossKeeper.
+type fixedLoss struct{ loss stream.Loss }
+
+func (k *fixedLoss) Loss() stream.Loss      { return k.loss }
+func (*fixedLoss) OutcomesLost(uint64, int) {}
+
+func TestLostOutcomesAreIndependentOfLaterTransactions(t *testing.T) {
+	f := newFilesFixture(t)
+	s := f.connect()
+	for number, end := range []stream.MarkerKind{stream.MarkAbort, stream.MarkCommit} {
+		s.mark(stream.MarkBegin, 1, 0, uint64(number+1))
+		s.send(1, 0, int32(number), true)
+		s.mark(end, 1, 0, uint64(number+1))
+	}
+	s.mark(stream.MarkBegin, 2, 0, 1)
+	s.send(2, 0, 0, true)
+	keeper := &fixedLoss{stream.Loss{Outcomes: 1}}
+	f.q.opt.Retention.Losses = keeper
+	f.q.RepairLoss()
+	equal(t, []any{s.visible(), len(s.local().Store().OpenTransactions())}, "[- 2]")
+
+	s.mark(stream.MarkAbort, 2, 0, 1) // its record may be older than the batch
+	s.mark(stream.MarkBegin, 1, 0, 3)
+	s.send(1, 0, 2, true)
+	s.mark(stream.MarkAbort, 1, 0, 3)
+	equal(t, []any{s.visible(), f.restartStream().visible()}, "[- -]")
+	s = f.connect()
+	s.mark(stream.MarkAbortLost, 1, 0, 0)
+	equal(t, s.visible(), "--")
+	s.mark(stream.MarkCommitLost, 2, 0, 0)
+	f.q.opt.Retention.Losses = keeper
+	f.q.RepairLoss()
+	equal(t, []any{s.visible(), f.restartStream().visible()}, "[--2- --2-]")
+}

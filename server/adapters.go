@@ -109,12 +109,16 @@ const incarnationKey = 0
 // log is detected as data loss. Its value is empty.
 func logCreatedKey() []byte { return []byte{incarnationKey, 'l'} }
 
+// lossKey returns the metadata key of broker.Options.LossRecord.
+func lossKey() []byte { return []byte{incarnationKey, 'L'} }
+
 // startupState is what a starting node learns about itself from its metadata.
 type startupState struct {
 	incarnation uint64                 // counts the node's starts, including this one
 	logCreated  bool                   // logCreatedKey was stored before this start
 	isMember    bool                   // the node belongs to a cluster
 	claimed     cluster.ForgottenError // see claimedKey
+	losses      []byte                 // see lossKey
 	deferred    []persistence.Change   // changes that the first metadata commit must include
 }
 
@@ -127,6 +131,9 @@ func nextIncarnation(m persistence.Meta, hasLog bool) (state startupState, err e
 	err = m.Load(func(key, value []byte) error {
 		state.logCreated = state.logCreated || bytes.Equal(key, logCreatedKey())
 		state.isMember = state.isMember || bytes.Equal(key, cluster.RecordKey())
+		if bytes.Equal(key, lossKey()) {
+			state.losses = bytes.Clone(value)
+		}
 		if bytes.Equal(key, claimedKey()) {
 			state.claimed = cluster.ForgottenError(value)
 		}

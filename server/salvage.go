@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -38,7 +40,7 @@ func (s *Server) repairMeta(found []persistence.Change) (keep []persistence.Chan
 			definitions = append(definitions, meta.Change{Key: c.Key, Value: c.Value})
 		case len(c.Key) == 1 && len(c.Value) == 8:
 			incarnation = c
-		case bytes.Equal(c.Key, logCreatedKey()), cluster.KeepOnSalvage(c.Key, c.Value):
+		case bytes.Equal(c.Key, logCreatedKey()), bytes.Equal(c.Key, lossKey()), cluster.KeepOnSalvage(c.Key, c.Value):
 			keep = append(keep, c)
 		case bytes.Equal(c.Key, meta.AppliedIndexKey()):
 		// Dropping the applied index makes the node fetch all definitions from its peers.
@@ -54,11 +56,22 @@ func (s *Server) repairMeta(found []persistence.Change) (keep []persistence.Chan
 	return keep, complete
 }
 
+// saveLossRecord implements broker.Options.SaveLossRecord.
+func (s *Server) saveLossRecord(data []byte) error {
+	return s.meta.Commit([]persistence.Change{{Key: lossKey(), Value: data}})
+}
+
+// noteDataLoss tells the broker what the data directory lacks. It is called once the message store is open.
+func (s *Server) noteDataLoss() {
+	_, err := os.Stat(filepath.Join(s.opt.DataDir, "meta.db.bad"))
+	s.broker.Losses.Note(broker.DataLoss{Records: s.log.Stats().Salvaged > 0, Definitions: err == nil})
+}
+
 // withSalvageHint adds the recovery options to a startup error that was caused by corrupt data.
 func withSalvageHint(err error) error {
 	if !Damaged(err) {
 		return err
 	}
 	return fmt.Errorf("%w; restore a backup into a new directory, or start with --salvage (Options.Salvage), "+
-		"which recovers the readable data and deletes nothing, but can reveal aborted Kafka transactions", err)
+		"which recovers the readable data and deletes nothing", err)
 }

@@ -296,6 +296,7 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 		err = s.waitUnlessFailed(ctx, func(ctx context.Context) error { return s.clusterNode.Join(ctx, s.broker) })
 	}
 	if err == nil {
+		s.broker.Losses.Assign()
 		s.startArchive(ctx)
 		err = s.applyDefinitions(ctx)
 	}
@@ -355,7 +356,8 @@ func (s *Server) open(ctx context.Context) error {
 		FirstBoot: s.opt.FirstBoot, VHosts: s.opt.VHosts, LoopbackUsers: s.opt.LoopbackUsers,
 		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(), Restored: s.isRestored(),
 		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail, Testing: s.opt.Testing,
-		LinkWarning: s.linkImportWarning, CheckSchedule: schedule.Check, GroupMayRead: s.groupMayRead}
+		LinkWarning: s.linkImportWarning, CheckSchedule: schedule.Check, GroupMayRead: s.groupMayRead,
+		LossRecord: state.losses, SaveLossRecord: s.saveLossRecord}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err
 	}
@@ -448,9 +450,7 @@ func (s *Server) openLog(state *startupState) (err error) {
 	if err != nil {
 		return fmt.Errorf("open message store in %s: %w", s.opt.DataDir, err)
 	}
-	if s.log.Stats().Salvaged > 0 {
-		s.broker.Compaction.NoteSalvage()
-	}
+	s.noteDataLoss()
 	s.removeDeletedStreams(deleted)
 	if err = s.meta.AddChecksums(); persistence.IsNoSpace(err) {
 		s.opt.Logger.Warn("the disk is too full to add checksums to meta.db; the next start tries again", "err", err)

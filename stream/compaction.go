@@ -126,10 +126,6 @@ func (s *Store) Compact(below uint64) {
 	}
 }
 
-// UnknownAborts is the reason for StopCompaction after a recovery that may have lost the outcomes of transactions.
-const UnknownAborts = "it is paused until that node restarts, because the recovery may have revealed records of " +
-	"aborted Kafka transactions, which would replace committed values; check the stream first"
-
 // StopCompaction interrupts a pass, and overrides Limits.Compacted for as long as the Store is open. The reason
 // becomes Progress.Failure.
 func (s *Store) StopCompaction(reason string) {

@@ -46,6 +46,7 @@
 //	retention.go  segments and their removal
 //	archive.go    messages that are retained in an object store
 //	transactions.go  open and aborted Kafka transactions
+//	loss.go       what a stream repairs after a data loss
 //	compaction.go what package compaction needs, with rewrite.go and sparse.go
 //	flush.go      writing to files
 //	stores.go     Stores: the workers and the memory budget of a node

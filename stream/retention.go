@@ -119,7 +119,10 @@ func (s *Store) trimLocked(start uint64) {
 		s.end, s.committed = start, start
 		s.wakeReaders() // an attached archive has the offsets below start
 	}
-	s.forgetAborts(start)
+	if s.forgetAborts(start); len(s.lost) > 0 {
+		s.trimLost()
+		s.wakeReaders()
+	}
 	for len(s.segments) > 0 && s.segments[0].End <= start {
 		s.bytes -= s.segments[0].Bytes
 		s.segments = s.segments[1:]

@@ -36,6 +36,10 @@ const (
 	MarkBegin MarkerKind = iota
 	MarkCommit
 	MarkAbort
+	// MarkCommitLost and MarkAbortLost are an operator's decision on a Lost outcome. They need only a ProducerID, and
+	// only MarkCommitLost accepts AnyProducer.
+	MarkCommitLost
+	MarkAbortLost
 )
 
 // Marker begins or ends a transaction on one stream. The stream ignores it if it has ended that transaction or seen a
@@ -51,8 +55,8 @@ type Marker struct {
 type Outcome struct {
 	ProducerID int64
 	State      OutcomeState
-	First, End uint64 // End is set only for Aborted
-	Time       int64  // of the first batch, in Unix milliseconds; set only for Open
+	First, End uint64 // End is set only for Aborted and Lost
+	Time       int64  // of the first batch, in Unix milliseconds; set only for Open and Lost
 }
 
 // OutcomeState is the state of an Outcome.
@@ -63,26 +67,24 @@ const (
 	Closed  OutcomeState = iota // the producer has no batch in an open transaction
 	Open                        // its batches from First on are undecided
 	Aborted                     // its batches from First to End are aborted; this must precede Closed
+	// Lost means that a recovery may have lost aborts of its batches from First to End, so readers stop at First. It
+	// is independent of the producer's later transactions. With the End 0, it reports an operator's decision.
+	Lost
 )
 
 // transactions is the part of a Store that concerns transactions. Store.mu guards it.
 type transactions struct {
 	open      map[int64]Outcome
-	firstOpen uint64                  // the lowest First in open
-	aborted   map[int64][]offsetRange // by producer; ascending and disjoint
-	aborts    int                     // the number of ranges in aborted
-	forgotten uint64                  // see ForgetAborts
+	firstOpen uint64            // the lowest First in open
+	aborted   map[int64][]Range // by producer; ascending and disjoint
+	aborts    int               // the number of ranges in aborted
+	forgotten uint64            // see ForgetAborts
+	lost      map[int64]Outcome
+	firstLost uint64 // the lowest First in lost
 	// A replica's files can be ahead of its state, after a restart or during a catch-up. It knows the outcomes only of
 	// the offsets below known, if hasKnown is set.
 	known    uint64
 	hasKnown bool
-}
-
-type offsetRange struct{ first, end uint64 }
-
-// endingAfter returns the ranges that end after offset.
-func endingAfter(all []offsetRange, offset uint64) []offsetRange {
-	return all[sort.Search(len(all), func(i int) bool { return all[i].end > offset }):]
 }
 
 // SetOutcome records an outcome. An Open must precede the Commit of its first batch.
@@ -95,15 +97,18 @@ func (s *Store) SetOutcome(o Outcome) {
 	}
 }
 
-func (t *transactions) addOutcome(o Outcome) {
+func (s *Store) addOutcome(o Outcome) {
+	t := &s.transactions
 	if t.open == nil {
-		t.open, t.aborted = map[int64]Outcome{}, map[int64][]offsetRange{}
+		t.open, t.aborted = map[int64]Outcome{}, map[int64][]Range{}
 	}
 	switch old, wasOpen := t.open[o.ProducerID]; {
 	case o.State == Aborted:
-		all := t.aborted[o.ProducerID] // the new range extends the last one, or follows it
-		t.aborted[o.ProducerID] = append(all[:len(all)-len(endingAfter(all, o.First))], offsetRange{o.First, o.End})
+		all := t.aborted[o.ProducerID]
+		t.aborted[o.ProducerID] = insert(all, Range{o.First, o.End})
 		t.aborts += len(t.aborted[o.ProducerID]) - len(all)
+	case o.State == Lost:
+		s.setLost(o)
 	case o.State == Open:
 		if len(t.open) == 0 || o.First < t.firstOpen {
 			t.firstOpen = o.First
@@ -169,11 +174,14 @@ func (s *Store) Aborts() int {
 	return s.aborts
 }
 
-// OpenTransactions returns the open transactions that have a batch, oldest first.
+// OpenTransactions returns the open transactions that have a batch, and the Lost outcomes, oldest first.
 func (s *Store) OpenTransactions() (all []Outcome) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, o := range s.open {
+		all = append(all, o)
+	}
+	for _, o := range s.lost {
 		all = append(all, o)
 	}
 	sort.Slice(all, func(i, j int) bool { return all[i].First < all[j].First })
@@ -194,6 +202,9 @@ func (s *Store) decidedLocked(end uint64) uint64 {
 	}
 	if len(s.open) > 0 {
 		end = min(end, max(s.firstOpen, s.start)) // retention does not wait for a transaction
+	}
+	if len(s.lost) > 0 {
+		end = min(end, max(s.firstLost, s.start))
 	}
 	return end
 }
@@ -250,7 +261,7 @@ func (t *transactions) isAborted(b *Batch) bool {
 		return false
 	}
 	next := endingAfter(t.aborted[records.Batch(b.Data).ProducerID()], b.Offset)
-	return len(next) > 0 && next[0].first <= b.Offset
+	return len(next) > 0 && next[0].First <= b.Offset
 }
 
 // Uncommitted is a Store as a Kafka consumer with isolation.level=read_uncommitted sees it: with open transactions, and

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // leadership is one period in which this node serves a queue as its leader. It begins when
@@ -95,7 +96,10 @@ func (r *replica) openQueue() {
 		r.endLeadership(l)
 	}
 	ended := r.lead != l
-	if !ended {
+	var unknown stream.Range
+	if !ended && r.stream != nil {
+		l.q, unknown = q, r.stream.restoreLeader(q)
+	} else if !ended {
 		l.restore(q)
 	}
 	r.mu.Unlock()
@@ -106,17 +110,18 @@ func (r *replica) openQueue() {
 		return
 	}
 	holder := q.HoldUnclaimed(slices.Sorted(maps.Keys(l.unclaimed)))
-	q.FinishRestore(true) // as after a clean shutdown: the barrier ensures that every delivery was recorded
+	if r.stream != nil {
+		r.stream.finishLeader(q, unknown)
+	} else {
+		q.FinishRestore(true) // as after a clean shutdown: the barrier ensures that every delivery was recorded
+	}
 	l.activate(holder)
 }
 
 // restore loads the applied state into the empty queue q, and collects the unacknowledged messages
 // in l.unclaimed. replica.mu must be held.
 func (l *leadership) restore(q *queue.Queue) {
-	if l.q = q; l.r.stream != nil {
-		l.r.stream.restoreLeader(q)
-		return
-	}
+	l.q = q
 	state := l.r.state
 	for first, b := range state.sortedBlocks() {
 		for k := range blockLen {

@@ -40,6 +40,9 @@ type streamReplica struct {
 	throttled bool
 	// copiedClean is how far the leader had compacted the files with which this replica began. Every trailer stores it.
 	copiedClean uint64
+	// unchecked is set while the state may lack aborts, until a leader has searched for their batches. The replica
+	// serves no reader meanwhile.
+	unchecked bool
 }
 
 // setLimits applies the segment limits of the definition. r.mu must be held.
@@ -54,7 +57,7 @@ func (s *streamReplica) setLimits(limits stream.Limits) {
 func (s *streamReplica) open() {
 	r, voters := s.r, len(s.r.conf.GetVoters())
 	var err error
-	s.behind = voters == 0
+	s.behind, s.unchecked = voters == 0, voters == 1 && r.n.log.Stats().Salvaged > 0
 	if s.store, err = s.openFiles(voters); err != nil {
 		panic(fmt.Errorf("open the segment files of stream %q: %w", s.name.Stream, err))
 	}
@@ -266,7 +269,7 @@ func (s *streamReplica) markCorrupt(err error) {
 // updateServing tells the Store whether this node's clients may read from it. r.mu must be held.
 func (s *streamReplica) updateServing() {
 	if s.store != nil {
-		s.store.Suspend(s.behind || s.mixedUntil > 0 || s.r.corruptErr != nil || s.r.stopErr != nil)
+		s.store.Suspend(s.behind || s.unchecked || s.mixedUntil > 0 || s.r.corruptErr != nil || s.r.stopErr != nil)
 	}
 }
 
@@ -312,16 +315,20 @@ func (s *streamReplica) mustThrottle() bool {
 	return s.throttled
 }
 
-// restoreLeader loads the applied state into the empty queue q. r.mu must be held.
-func (s *streamReplica) restoreLeader(q *queue.Queue) {
+// restoreLeader loads the applied state into the empty queue q, and returns the offsets whose outcomes that state
+// may lack. r.mu must be held.
+func (s *streamReplica) restoreLeader(q *queue.Queue) (unknown stream.Range) {
 	state, status := s.r.state, s.store.Status()
 	known := state.nextSeq - 1
 	if s.mixedUntil > 0 { // only a forced recovery elects such a replica
-		s.mixedUntil, known = 0, 0 // a missing abort can be of any age
+		s.mixedUntil, known, s.unchecked = 0, 0, true // a missing abort can be of any age
 		s.passState()
 	}
 	// After a forced recovery, the files may have messages that the Raft log lacks.
-	s.warnOfUnknownOutcomes(max(known, s.store.Progress().Cleaned), status.End)
+	if unknown = (stream.Range{First: known, End: status.End}); known < status.End {
+		s.unchecked = true
+		s.updateServing()
+	}
 	s.store.KnowOutcomes(status.End)
 	s.store.Commit(math.MaxUint64)
 	q.AttachStore(s.store)
@@ -329,6 +336,19 @@ func (s *streamReplica) restoreLeader(q *queue.Queue) {
 	for seq, at := range state.streamState {
 		q.Restore(at.pos, at.size, at.flags, seq, state.attr(seq))
 	}
+	return unknown
+}
+
+// finishLeader calls FinishRestore, which holds back the batches whose outcomes are unknown. r.mu must not be held.
+func (s *streamReplica) finishLeader(q *queue.Queue, unknown stream.Range) {
+	if uses := s.r.n.opts.UsesTransactions; unknown.First < unknown.End && uses != nil && uses() {
+		q.DistrustOutcomes(unknown)
+	}
+	q.FinishRestore(true)
+	s.r.mu.Lock()
+	defer s.r.mu.Unlock()
+	s.unchecked = false
+	s.updateServing()
 }
 
 // StreamFollower returns the local replica of a stream as a source for readers, or false if this node

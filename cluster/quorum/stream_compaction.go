@@ -137,19 +137,3 @@ func (s *streamReplica) applyClean(below uint64) {
 		s.markCorrupt(fmt.Errorf("%w: they are compacted up to offset %d, not %d", stream.ErrDiverged, have, below))
 	}
 }
-
-// warnOfUnknownOutcomes reports that a forced recovery takes the offsets from first to end for committed, and pauses
-// compaction, whose first pass starts only seconds after the election.
-func (s *streamReplica) warnOfUnknownOutcomes(first, end uint64) {
-	if o, store := &s.r.n.opts, s.store; first < end && o.UsesTransactions != nil {
-		s.r.n.tasks.add(func() {
-			if o.UsesTransactions() {
-				store.StopCompaction(stream.UnknownAborts)
-				o.Logger.Warn("stream was recovered from a replica that was catching up; records of aborted Kafka "+
-					"transactions may count as committed; check these offsets before a restart or a new leader "+
-					"resumes compaction, or restore another backup",
-					"vhost", s.name.VHost, "stream", s.name.Stream, "first", first, "last", end-1)
-			}
-		})
-	}
-}

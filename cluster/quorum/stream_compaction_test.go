@@ -1,14 +1,13 @@
 package quorum
 
 import (
-	"log/slog"
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/stream/records"
 )
 
 // startCompactedFollower returns a replica with five messages whose leader never appears.
@@ -54,24 +53,40 @@ type idleQueue struct {
 
 func (idleQueue) Now() time.Time { return time.Now() }
 
-func TestForcedLeaderWarnsOfUnknownOutcomes(t *testing.T) {
-	for want, prepare := range map[string]func(*streamReplica){
-		"":               func(*streamReplica) {},
-		"first=3 last=4": func(s *streamReplica) { s.r.state.nextSeq = 4 },
-		"first=0 last=4": func(s *streamReplica) { s.mixedUntil = 99 },
+// ScheduleTick ignores the timers of a queue that has finished its restore.
+func (idleQueue) ScheduleTick(*queue.Queue, time.Time) {}
+
+// noLoss is the queue.LossKeeper of a node that has lost nothing.
+type noLoss struct{ queue.LossKeeper }
+
+func (noLoss) Loss() stream.Loss        { return stream.Loss{} }
+func (noLoss) OutcomesLost(uint64, int) {}
+
+func TestForcedLeaderHoldsUnknownOutcomes(t *testing.T) {
+	for want, prepare := range map[uint64]func(*streamReplica){
+		7: func(*streamReplica) {},
+		6: func(s *streamReplica) { s.r.state.nextSeq = 7 },
+		5: func(s *streamReplica) { s.mixedUntil = 99 },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s, log := startCompactedFollower(t), new(strings.Builder)
-			s.r.n.opts.Logger = slog.New(slog.NewTextHandler(log, nil))
+			s := startCompactedFollower(t)
+			for offset := uint64(5); offset < 7; offset++ { // of the producer 0
+				b := stream.Batch{Offset: offset, Count: 1, Format: stream.FormatKafka,
+					Data: make([]byte, records.HeaderSize)}
+				if err := s.store.Append(new(b.Record(nil))); err != nil {
+					t.Fatal(err)
+				}
+			}
 			s.r.n.opts.UsesTransactions = func() bool { return true }
 			q := queue.New(queue.Options{Arguments: queue.Arguments{Type: "stream"}, Replicated: true,
-				Clock: idleQueue{}, Scheduler: idleQueue{}})
-			s.r.withRaft(func() { prepare(s); s.restoreLeader(q) })
-			if synctest.Wait(); !strings.Contains(log.String(), want) || want == "" && log.Len() > 0 {
-				t.Errorf("the log has %q, want %q", log, want)
+				Clock: idleQueue{}, Scheduler: idleQueue{}, Retention: &queue.RetentionOptions{Losses: noLoss{}}})
+			var unknown stream.Range
+			s.r.withRaft(func() { s.r.state.nextSeq = 8; prepare(s); unknown = s.restoreLeader(q) })
+			if s.unchecked != (want < 7) {
+				t.Errorf("with the unknown outcomes %v, the replica refuses readers: %t", unknown, s.unchecked)
 			}
-			if paused := s.store.Progress().Failure != ""; paused != (want != "") {
-				t.Errorf("compaction is paused: %t, with the log %q", paused, log)
+			if s.finishLeader(q, unknown); s.store.Status().Stable != want || s.unchecked {
+				t.Errorf("the stable offset is %d, want %d", s.store.Status().Stable, want)
 			}
 		})
 	}

@@ -130,6 +130,15 @@ func (b Batch) Epoch() int16 { return int16(binary.BigEndian.Uint16(b[epochAt:])
 // Sequence returns the producer's sequence number for the first record.
 func (b Batch) Sequence() int32 { return b.int32(sequenceAt) }
 
+// idempotentMark is the leader epoch of a stored batch that has a producer ID, but belongs to no transaction.
+const idempotentMark = 0x4964656d // "Idem"
+
+// MayBeTransactional reports whether a stored batch may belong to a transaction. Up to data format 8, that is true of
+// every batch with a producer ID.
+func (b Batch) MayBeTransactional() bool {
+	return b.ProducerID() >= 0 && b.int32(leaderEpochAt) != idempotentMark
+}
+
 func (b Batch) checksum() uint32 { return crc32.Checksum(b[attributesAt:], castagnoli) }
 
 // seal sets the maximum timestamp, and then the CRC.
@@ -162,6 +171,7 @@ type Info struct {
 // Some clients do not set the maximum timestamp in the header. Like Kafka, Validate then corrects it
 // and the CRC in place, so that a search by time can rely on the header of a stored batch. It also clears the
 // transactional bit, because the broker hides aborted batches, and consumers must not wait for control batches.
+// MayBeTransactional uses the leader epoch instead, which readers replace.
 func Validate(b Batch) (Info, error) {
 	_, rest, err := Cut(b)
 	switch {
@@ -186,6 +196,11 @@ func Validate(b Batch) (Info, error) {
 	if info.MaxTimestamp != b.MaxTimestamp() || info.Transactional {
 		b[attributesAt+1] &^= transactionalBit
 		b.seal(info.MaxTimestamp)
+	}
+	if info.Transactional {
+		binary.BigEndian.PutUint32(b[leaderEpochAt:], math.MaxUint32)
+	} else if info.ProducerID >= 0 {
+		binary.BigEndian.PutUint32(b[leaderEpochAt:], idempotentMark)
 	}
 	return info, nil
 }

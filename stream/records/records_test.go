@@ -124,7 +124,12 @@ func TestBatchesOfAnotherProgram(t *testing.T) {
 		}
 		want := Info{Count: 3, MaxTimestamp: 3000, MaxValueSize: 120, ProducerID: 77, Epoch: 3, Sequence: 9,
 			HasNullKey: true}
-		if info, err := Validate(b); err != nil || info != want || hex.EncodeToString(b) != text {
+		if !Batch(b).MayBeTransactional() {
+			t.Error("a batch of an earlier data format counts as not transactional")
+		}
+		sent := AppendStored(nil, b, 0)
+		if info, err := Validate(b); err != nil || info != want || !slices.Equal(AppendStored(nil, b, 0), sent) ||
+			Batch(b).MayBeTransactional() {
 			t.Errorf("got %+v, %v", info, err)
 		}
 		wantRecords(t, b, sample)

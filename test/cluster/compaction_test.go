@@ -283,25 +283,6 @@ func testCompactionWithExportAndArchive(t *testing.T) {
 	n.expectDoctor(t, "compaction_archived")
 }
 
-func TestSalvagePausesCompaction(t *testing.T) { testcluster.Run(t, testSalvagePausesCompaction) }
-
-func testSalvagePausesCompaction(t *testing.T) {
-	n := prepareStandalone(t, testcluster.Reserve(t, 1), 0)
-	n.Start()
-	n.open().Declare("s", true, streamWithReplicas(1))
-	n.update("k=1", "k=2", "flush="+strings.Repeat("x", 5<<20))
-	n.Stop()
-	n.removeData("log")
-	n.startOrSalvage()
-	n.setCompaction(true, "")
-	time.Sleep(5 * time.Second)
-	n.expectUpdates("0 k=1", "1 k=2")
-	n.expectDoctor(t, "compaction_stuck", "before you restart")
-	expectText(t, n.Output(), "stream is not compacted")
-	n.Restart()
-	n.awaitCompaction("idle", 3, 3)
-}
-
 func TestCompactionDuringADiskAlarm(t *testing.T) { testcluster.Run(t, testCompactionDuringADiskAlarm) }
 
 func testCompactionDuringADiskAlarm(t *testing.T) {

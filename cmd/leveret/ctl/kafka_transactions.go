@@ -18,7 +18,7 @@ func kafkaTransactionCommands() []command {
 		rows: func(r *run) ([]Table, error) {
 			return r.list("leveret/" + path("kafka", "transactions", r.vhost))
 		},
-		columns:  plainColumns("transactional_id state producer_id age_ms streams started_at timeout_ms"),
+		columns:  plainColumns("transactional_id state producer_id age_ms streams started_at timeout_ms outcome_lost"),
 		defaults: "transactional_id state producer_id age_ms streams",
 	}
 	return []command{
@@ -28,7 +28,8 @@ func kafkaTransactionCommands() []command {
 			short: "Delete the records and offsets of an open Kafka transaction, by aborting it",
 			long: "The producer can no longer commit the transaction, and consumers continue after its records. A " +
 				"transaction in the state Hanging has no transactional ID: abort it in each of its streams, with " +
-				"--stream and --producer-id.",
+				"--stream and --producer-id. If a recovery has lost its outcome, this discards all records that the " +
+				"producer wrote to the stream before the recovery, including committed ones.",
 			example: "abort_kafka_transaction billing-1",
 			maxArgs: 1, do: abortKafkaTransaction,
 			flags: func(f *pflag.FlagSet) {
@@ -37,7 +38,41 @@ func kafkaTransactionCommands() []command {
 				f.BoolP("yes", "y", false, "do not ask for confirmation")
 			},
 		},
+		{
+			use:   "commit_kafka_transaction",
+			short: "Deliver the records of Kafka transactions whose outcome a recovery has lost",
+			long: "After a salvage or a forced recovery, consumers wait at records that may have been aborted. This " +
+				"command treats them as committed. `list_kafka_transactions producer_id streams outcome_lost` lists " +
+				"their producers.",
+			example: "commit_kafka_transaction --stream orders-0 --producer-id 7",
+			do:      commitKafkaTransaction,
+			flags: func(f *pflag.FlagSet) {
+				f.String("stream", "", "the `STREAM` that has the records, such as orders-0")
+				f.String("producer-id", "", "the producer `ID`, or all")
+				f.BoolP("yes", "y", false, "do not ask for confirmation")
+			},
+		},
 	}
+}
+
+func commitKafkaTransaction(r *run) error {
+	stream, _ := r.cmd.Flags().GetString("stream")
+	producer, _ := r.cmd.Flags().GetString("producer-id")
+	if stream == "" || producer == "" {
+		return r.badArgument("specify both --stream and --producer-id")
+	}
+	fmt.Fprintf(r.errOut, "Warning: consumers of stream %q may receive aborted records, and compaction may replace "+
+		"committed values with them.\n", stream)
+	if err := r.askToContinue(); err != nil {
+		return err
+	}
+	r.banner("Committing the Kafka transactions in vhost %s ...", r.vhost)
+	target := path("kafka", "hanging-transactions", r.vhost, stream, producer, "commit")
+	_, err := r.api.call(http.MethodPost, "leveret/"+target, nil)
+	if e, ok := errors.AsType[*apiError](err); ok && hasStatus(err, http.StatusNotFound) {
+		return failed(exitUnavailable, fmt.Sprintf("Nothing was committed in vhost %q: %s", r.vhost, e.reason))
+	}
+	return err
 }
 
 func abortKafkaTransaction(r *run) error {
@@ -52,7 +87,8 @@ func abortKafkaTransaction(r *run) error {
 	case len(r.args) == 0 && stream != "" && f.Changed("producer-id"):
 		target = path("kafka", "hanging-transactions", r.vhost, stream, fmt.Sprint(producer))
 		loss = fmt.Sprintf("of the open transaction of producer %d in stream %q, even if other streams have "+
-			"committed it", producer, stream)
+			"committed it. If a recovery has lost its outcome, these are all of the producer's earlier records there",
+			producer, stream)
 	default:
 		return r.badArgument("specify either a transactional ID, or both --stream and --producer-id")
 	}

@@ -1,0 +1,127 @@
+package queue
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+// A stream repairs a stream.Loss before it serves a client, and stores the time of the repair in the same append.
+
+// LossKeeper connects a stream to its node's record of data losses. Its methods are called with the queue's mutex held.
+type LossKeeper interface {
+	Loss() stream.Loss
+	// OutcomesLost reports that consumers wait at an offset for a decision on the transactions of some producers.
+	OutcomesLost(offset uint64, producers int)
+}
+
+// outcomesRepairedKey is the state record with the time of the last repair of stream.Loss.Outcomes. It is read-only.
+var outcomesRepairedKey = stateKey{stateRepaired, "outcomes"}
+
+// RepairLoss repairs the stream.Loss of a running stream that this node hosts or leads. FinishRestore includes it.
+// It may read the whole stream from disk.
+func (q *Queue) RepairLoss() { q.runPass(q.repairLoss) }
+
+func (q *Queue) repairLoss(w *workspace) {
+	s, keeper := q.stream, q.opt.Retention.Losses
+	if keeper == nil || s.failed || q.closed || q.deposed {
+		return
+	}
+	loss, unknown := keeper.Loss(), s.unknownOutcomes
+	// The replicas must learn the next offset, or the next leader would distrust the same outcomes.
+	if unknown.First < unknown.End && q.logged {
+		w.append().Control(ControlSettle, q.opt.ID, unknown.End, unknown.End)
+	}
+	if q.beginRepair(w, outcomesRepairedKey, loss.Outcomes) {
+		unknown = stream.Range{End: s.end}
+	}
+	if s.unknownOutcomes = (stream.Range{}); unknown.First < unknown.End {
+		q.holdLost(unknown)
+	}
+}
+
+// beginRepair reports whether a loss of the given time is still to be repaired, and marks it as repaired. It stores the
+// present time, which also covers the other nodes of a restored cluster.
+func (q *Queue) beginRepair(w *workspace, key stateKey, lostAt uint64) bool {
+	if repairedAt, _ := q.stream.table.get(key); repairedAt >= lostAt {
+		return false
+	}
+	q.now(w)
+	q.stream.table.set(key, max(lostAt, uint64(w.now.UnixMicro())))
+	return true
+}
+
+// DistrustOutcomes tells a replicated stream before FinishRestore that its state may lack the aborts of some offsets.
+func (q *Queue) DistrustOutcomes(r stream.Range) { q.stream.unknownOutcomes = r }
+
+// holdLost makes readers stop at the batches in r that may have been aborted.
+func (q *Queue) holdLost(r stream.Range) {
+	s := q.stream
+	lost := s.store.FindLost(r)
+	for _, o := range lost {
+		producer := producerName(o.ProducerID)
+		x := s.table.transaction(producer)
+		if x.firstSeq > 0 {
+			o.First = min(o.First, x.firstSeq-1)
+		}
+		if old := decodeLost(s.table.getData(stateKey{stateLost, producer})); old.End > 0 {
+			o.First, o.End, o.Time = min(o.First, old.First), max(o.End, old.End), min(o.Time, old.Time)
+		}
+		s.setLost(o)
+		s.store.SetOutcome(o) // also on a replica, whose readers must stop before the commit
+		// The producer's record may predate later transactions, whose batches its next abort would then discard.
+		if x.firstSeq > 0 || x.abortedSeq > 0 {
+			x.firstSeq, x.abortedSeq = 0, 0
+			q.setTransaction(producer, x)
+		}
+	}
+	if len(lost) > 0 {
+		q.opt.Retention.Losses.OutcomesLost(lost[0].First, len(lost))
+	}
+}
+
+func producerName(id int64) string { return string(binary.LittleEndian.AppendUint64(nil, uint64(id))) }
+
+// setLost stores a stream.Lost outcome as a stateLost: its first offset, its end and its time.
+func (s *streamState) setLost(o stream.Outcome) {
+	le := binary.LittleEndian
+	data := le.AppendUint64(le.AppendUint64(le.AppendUint64(nil, o.First), o.End), uint64(o.Time))
+	s.table.setData(stateKey{stateLost, producerName(o.ProducerID)}, string(data))
+}
+
+// decodeLost decodes the data of a stateLost, which lacks the producer.
+func decodeLost(stored string) stream.Outcome {
+	var data [3 * 8]byte
+	copy(data[:], stored)
+	le := binary.LittleEndian
+	return stream.Outcome{State: stream.Lost, First: le.Uint64(data[:]), End: le.Uint64(data[8:]),
+		Time: int64(le.Uint64(data[16:]))}
+}
+
+// decideLost applies a stream.MarkCommitLost or stream.MarkAbortLost. The record stays with the end 0, because replicas
+// pass only stored records to their Stores.
+func (q *Queue) decideLost(m stream.Marker) {
+	s, all := q.stream, m.Kind == stream.MarkCommitLost && m.ProducerID == stream.AnyProducer
+	var decided []stream.Outcome
+	for _, r := range s.table.byKey {
+		if r.kind != stateLost {
+			continue
+		}
+		if o, _ := r.outcome(); o.End > 0 && (all || o.ProducerID == m.ProducerID && o.ProducerID >= 0) {
+			decided = append(decided, o)
+		}
+	}
+	// The oldest is last, so that a Store searches for the next one only once.
+	slices.SortFunc(decided, func(x, y stream.Outcome) int { return cmp.Compare(y.First, x.First) })
+	for _, o := range decided {
+		producer := producerName(o.ProducerID)
+		if m.Kind == stream.MarkAbortLost {
+			s.table.raise(abortKey(producer, o.First), o.End)
+			q.announce(abortKey(producer, o.First))
+		}
+		s.setLost(stream.Outcome{ProducerID: o.ProducerID})
+		q.announce(stateKey{stateLost, producer})
+	}
+}
