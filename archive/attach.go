@@ -231,6 +231,9 @@ func attachedRange(objects catalog, from uint64) stream.AttachedRange {
 		for _, d := range group {
 			span.MaxTimestamp, untimely = max(span.MaxTimestamp, d.Attached.Latest), untimely || d.Attached.Untimely
 			r.Newest, r.Lead = max(r.Newest, d.last().Newest), max(r.Lead, d.Attached.Lead)
+			for _, j := range d.Attached.Jumps {
+				r.Jumps = r.Jumps.With(j)
+			}
 		}
 		if r.End = span.End; untimely {
 			r.TimeSpans = append(r.TimeSpans, span)

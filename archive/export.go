@@ -84,7 +84,7 @@ func (n *Node) FlushExport(id, limit uint64) (end, waiting uint64, err error) {
 	if a == nil {
 		return 0, 0, ErrNoExport
 	}
-	local, writable := a.store.Status(), n.writable()
+	local, jumps, writable := a.store.Status(), a.store.Jumps(), n.writable()
 	end = min(limit, local.End)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -95,7 +95,7 @@ func (n *Node) FlushExport(id, limit uint64) (end, waiting uint64, err error) {
 		a.flushTo = end
 		a.Wake()
 	}
-	waiting = end - min(end, max(a.export.End, local.Start))
+	waiting = jumps.Messages(max(a.export.End, local.Start), end)
 	switch f := a.failures[OpExport]; {
 	case waiting == 0:
 	case !writable:
@@ -117,7 +117,7 @@ func (a *streamArchive) skipTo(offset uint64) error {
 		if from >= offset {
 			return nil
 		}
-		missed = gap{from, offset, offset - from}
+		missed = gap{from, offset, a.store.Jumps().Messages(from, offset)}
 	}
 	return a.editExport(missed, func(s *exportState) { s.Skipped = offset })
 }
@@ -157,9 +157,10 @@ func (a *streamArchive) reportDeletion(err error, start, end uint64) {
 	if s.hasExport {
 		start = s.export.next()
 	}
-	missed := gap{start, end, end - min(start, end)}
+	jumps := a.store.Jumps()
+	missed := gap{start, end, jumps.Messages(start, end)}
 	if p := s.export.Planned; p != nil {
-		missed.first, missed.count = p.First, missed.count+p.End-p.First
+		missed.first, missed.count = p.First, missed.count+jumps.Messages(p.First, p.End)
 	}
 	// A replica ends its leadership without saying why.
 	if policy.Export == "" || missed.count == 0 || !errors.Is(err, stream.ErrDeleted) && a.n.meta.Exists(a.id) {
@@ -192,11 +193,11 @@ func (e *export) commitPlan() error {
 	return e.a.editExport(gap{}, func(s *exportState) { s.Planned = e.plan })
 }
 
-// intact returns how many messages of p are not lost to corruption.
+// intact returns how many offsets of p are not lost to corruption.
 func intact(p stream.Page) (count uint64) {
 	for b := range p.Batches() {
 		if b.Format != stream.FormatLost {
-			count += uint64(b.Count)
+			count += b.End() - b.Offset
 		}
 	}
 	return count

@@ -348,10 +348,10 @@ func (a *streamArchive) status() (StreamStatus, bool) {
 	}
 	if policy.Archive != "" {
 		archived, _ := s.objects.gap(local.LocalStart)
-		status.ArchiveBacklog = local.End - min(local.End, archived)
+		status.ArchiveBacklog = a.store.Jumps().Messages(archived, local.End)
 	}
 	if policy.Export != "" {
-		status.ExportBacklog = local.End - min(local.End, max(status.ExportedEnd, local.Start))
+		status.ExportBacklog = a.store.Jumps().Messages(max(status.ExportedEnd, local.Start), local.End)
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()

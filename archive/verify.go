@@ -21,13 +21,17 @@ const (
 // attached is the part of a descriptor that only an attached object has. The timestamps restore the stream's index of
 // Kafka records; see stream.TimeSpan.
 type attached struct {
-	Latest   int64  `json:"latest"`
-	Lead     uint64 `json:"lead,omitempty"`
-	Untimely bool   `json:"untimely,omitempty"`
-	Partial  bool   `json:"partial,omitempty"` // the object may have more messages than the descriptor
+	Latest   int64        `json:"latest"`
+	Lead     uint64       `json:"lead,omitempty"`
+	Untimely bool         `json:"untimely,omitempty"`
+	Partial  bool         `json:"partial,omitempty"` // the object may have more messages than the descriptor
+	Jumps    stream.Jumps `json:"jumps,omitempty"`
 }
 
 func (at *attached) add(b *stream.Batch) {
+	if b.Format == stream.FormatJump {
+		at.Jumps = at.Jumps.With(stream.Range{First: b.Offset, End: b.End()})
+	}
 	latest := b.Time
 	if b.Format == stream.FormatKafka {
 		ms := records.Batch(b.Data).MaxTimestamp()
@@ -170,7 +174,7 @@ func (j *attachJob) compare(x, y *verified) error {
 	p, _ := nextX()
 	q, _ := nextY()
 	for p != nil && q != nil && from <= j.request.To {
-		hasData := p.Format != stream.FormatGap && p.Format != stream.FormatLost
+		hasData := p.Format != stream.FormatGap && p.Format != stream.FormatLost && p.Format != stream.FormatJump
 		if p.Format != q.Format ||
 			hasData && (p.Offset != q.Offset || p.Time != q.Time || !bytes.Equal(p.Data, q.Data)) {
 			return fmt.Errorf("two copies of the stream have written different messages at offset %d: epoch %d in %q, "+

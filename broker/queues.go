@@ -144,6 +144,9 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	if !isStateQueue(def) && q.findPolicies() {
 		q.configure(q.applied)
 	}
+	if local != nil && b.queuesByID[def.ID] == nil {
+		b.Losses.repairNew(local)
+	}
 	b.Policies.logMissingProtections(q)
 	b.Replicas.noteConversion(q)
 	q.vhost.putQueue(q)

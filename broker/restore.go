@@ -125,6 +125,7 @@ func (b *Broker) FinishRestore(clean bool) {
 			s.finishRestore()
 		}
 	}
+	b.Losses.replayed.Store(true)
 	b.warnAboutInvalidIDs()
 	b.warnAboutIgnoredWorkSettings()
 	b.scheduler.start()

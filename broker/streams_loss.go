@@ -1,8 +1,11 @@
 package broker
 
 import (
+	"context"
 	"encoding/json"
+	"strconv"
 	"sync"
+	"sync/atomic"
 
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -15,6 +18,9 @@ type DataLoss struct {
 	// Records is set if a salvage has skipped parts of the message store, and Definitions if one has rebuilt the
 	// metadata.
 	Records, Definitions bool
+	// Stale is set if the node's data is an older copy, and Replicas if the other replicas may be lost or as old.
+	Stale, Replicas bool
+	Truncated       []uint64 // the streams whose newest files a salvage has cut
 }
 
 // Losses remembers which streams must repair a stream.Loss. The evidence of a loss is gone after one start, but a
@@ -27,18 +33,22 @@ type Losses struct {
 	opt      *Options
 	features *feature.Set
 
+	replayed atomic.Bool // FinishRestore has been called
+
 	recordMu sync.Mutex // guards record; no other lock is taken under it
 	record   lossRecord
 }
 
 // lossRecord is the JSON of Options.LossRecord.
 type lossRecord struct {
-	Own     stream.Loss            `json:"own"` // pending for the streams whose only copy is on this node
+	Own     stream.Loss            `json:"own"`    // pending for the streams whose only copy is on this node
+	Shared  stream.Loss            `json:"shared"` // pending for all replicated streams
 	Streams map[uint64]stream.Loss `json:"streams"`
+	Uniform bool                   `json:"uniform"` // see mayJumpLocked
 }
 
 func later(x, y stream.Loss) stream.Loss {
-	return stream.Loss{Outcomes: max(x.Outcomes, y.Outcomes)}
+	return stream.Loss{Offsets: max(x.Offsets, y.Offsets), Outcomes: max(x.Outcomes, y.Outcomes)}
 }
 
 // load reads the stored record. If that is corrupt, the losses that it listed may not be repaired yet.
@@ -52,13 +62,28 @@ func (ls *Losses) load() {
 // Note records a loss. It must precede FinishRestore.
 func (ls *Losses) Note(d DataLoss) {
 	now := uint64(ls.opt.Clock.Now().UnixMicro())
-	var own stream.Loss
+	var own, shared stream.Loss
+	if d.Records || d.Stale {
+		own.Offsets = now
+	}
 	if d.Records && (d.Definitions || ls.features.InUse(feature.Transactions)) {
 		own.Outcomes = now
 	}
-	if own != (stream.Loss{}) {
-		ls.edit(func(r *lossRecord) { r.Own = later(r.Own, own) })
+	if d.Replicas {
+		shared.Offsets = now
 	}
+	if own.Offsets == 0 && shared.Offsets == 0 && len(d.Truncated) == 0 {
+		return
+	}
+	ls.edit(func(r *lossRecord) {
+		if r.Own, r.Shared = later(r.Own, own), later(r.Shared, shared); r.Streams == nil {
+			r.Streams = map[uint64]stream.Loss{}
+		}
+		r.Uniform = r.Uniform || d.Replicas
+		for _, id := range d.Truncated {
+			r.Streams[id] = later(r.Streams[id], stream.Loss{Offsets: now})
+		}
+	})
 }
 
 // edit changes and stores the record. Only the goroutine that starts the node calls it.
@@ -81,7 +106,19 @@ func (ls *Losses) of(def *meta.Queue, isOwn bool) stream.Loss {
 	if isOwn {
 		loss = later(loss, ls.record.Own)
 	}
+	if !ls.mayJumpLocked() {
+		loss.Offsets = 0
+	}
+	if !def.Unreplicated() {
+		loss = later(loss, ls.record.Shared)
+	}
 	return loss
+}
+
+// mayJumpLocked reports whether every node can read a jump. A cluster whose nodes were all restored or removed has one
+// version, but may not have committed it yet. recordMu must be held.
+func (ls *Losses) mayJumpLocked() bool {
+	return ls.record.Uniform || ls.features.Supports(feature.Version8)
 }
 
 // hasOnlyCopy reports whether no other node has the messages of a queue. mu must be held.
@@ -91,8 +128,12 @@ func (ls *Losses) hasOnlyCopy(def *meta.Queue) bool {
 
 // Assign ends a pending loss. The node calls it once it has the cluster's definitions.
 func (ls *Losses) Assign() {
-	if ls.record.Own == (stream.Loss{}) { // only this goroutine writes the record
+	if later(ls.record.Own, ls.record.Shared) == (stream.Loss{}) { // only this goroutine writes the record
 		return
+	}
+	if !ls.record.Uniform && !ls.features.Supports(feature.Version8) {
+		ls.opt.Logger.Warn("this node has lost data before all nodes were upgraded, so its unreplicated streams reuse " +
+			"offsets; reset the positions that their consumers store outside the broker")
 	}
 	streams, running := map[uint64]stream.Loss{}, []*queue.Queue(nil)
 	ls.mu.RLock()
@@ -105,9 +146,19 @@ func (ls *Losses) Assign() {
 		}
 	}
 	ls.mu.RUnlock()
-	ls.edit(func(r *lossRecord) { *r = lossRecord{Streams: streams} })
+	ls.edit(func(r *lossRecord) { *r = lossRecord{Streams: streams, Uniform: r.Uniform} })
 	for _, q := range running { // they have started with definitions that may have been outdated
 		q.RepairLoss()
+	}
+}
+
+// repairNew repairs an unreplicated stream whose definition has arrived after the replay. It may have had messages
+// that are newer than the node's data.
+func (ls *Losses) repairNew(q *queue.Queue) {
+	if q.IsStream() && ls.replayed.Load() {
+		if keeper := q.Options().Retention.Losses; keeper != nil && keeper.Loss() != (stream.Loss{}) {
+			q.RepairLoss()
+		}
 	}
 }
 
@@ -127,8 +178,41 @@ type lossKeeper struct {
 
 func (k *lossKeeper) Loss() stream.Loss { return k.ls.of(k.def, k.isOwn) }
 
+func (k *lossKeeper) MayJump() bool { return k.ls.features.Supports(feature.Version8) }
+
+func (k *lossKeeper) Jumped(j stream.Range) {
+	k.ls.opt.Logger.Info("stream may have lost its newest messages, and continues after a gap so that no offset is "+
+		"used twice", "vhost", k.def.VHost, "stream", k.def.Name, "old_end_offset", j.First, "next_offset", j.End)
+}
+
 func (k *lossKeeper) OutcomesLost(offset uint64, producers int) {
 	k.ls.opt.Logger.Error("consumers and compaction of a stream wait, because its recovery may have lost the aborts of "+
 		"Kafka transactions; run `leveret streams list_kafka_transactions`, and commit or abort each hanging one",
 		"vhost", k.def.VHost, "stream", k.def.Name, "offset", offset, "producers", producers)
+}
+
+// Jumps returns the jumps of a stream that ends at end. It asks the leader if there can be any, and this node has no
+// replica.
+func (st *Stream) Jumps(ctx context.Context, end uint64) (all stream.Jumps, _ error) {
+	if store := st.LocalStore(); store != nil {
+		return store.Jumps(), nil
+	}
+	for offset := uint64(0); offset < end && end >= stream.MinJump; {
+		a, err := st.Query(ctx, stream.Query{Kind: stream.QueryJump, Name: strconv.FormatUint(offset, 10)})
+		if err != nil || !a.Found {
+			return all, err
+		}
+		all, offset = append(all, stream.Range{First: a.Start, End: a.End}), a.End
+	}
+	return all, nil
+}
+
+// LocalLag returns how many retained messages follow offset, or false if this node has no replica.
+func (st *Stream) LocalLag(offset uint64) (uint64, bool) {
+	start, end, ok := st.LocalBounds()
+	store := st.LocalStore()
+	if !ok || store == nil {
+		return 0, false
+	}
+	return store.Jumps().Messages(max(offset, start), end), true
 }

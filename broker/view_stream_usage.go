@@ -220,8 +220,9 @@ func (vw *Views) usageOf(q *queue.Queue) *streamUsage {
 type StreamView struct {
 	// Start is the oldest retained offset, and End is the offset after the last committed message.
 	Start, End uint64
-	Stable     uint64 // where readers stop; below End while a Kafka transaction is open
-	Aborts     int    // see stream.MaxAborts
+	Stable     uint64       // where readers stop; below End while a Kafka transaction is open
+	Aborts     int          // see stream.MaxAborts
+	Jumps      stream.Jumps // that end after Start
 	// PeerReaders is the number of consumers that read by offset on each other node that has any.
 	PeerReaders map[string]int
 }
@@ -239,6 +240,7 @@ func (vw *Views) readStats(v *QueueView) {
 	status := store.Status()
 	v.Stream.Start, v.Stream.End = status.Start, max(status.Committed, status.Start)
 	v.Stream.Stable, v.Stream.Aborts = max(status.Stable, status.Start), store.Aborts()
+	v.Stream.Jumps = store.Jumps().After(status.Start)
 	u := v.usage
 	if u == nil {
 		return

@@ -34,6 +34,7 @@ import (
 // diskState is what this node knows about its own disk and the disks of its peers.
 type diskState struct {
 	dataLost        bool          // this node lost data, and must resynchronize
+	isStale         bool          // the data directory is an older copy, even if force_boot has accepted it
 	startsLog       bool          // this node starts a new metadata Raft log, as its only voter
 	joinsLog        bool          // after force_boot without a log: another node starts the log
 	storageEpoch    atomic.Uint64 // see transport.Hello.StorageEpoch
@@ -96,6 +97,7 @@ func (n *Node) RestoreReplicas(ctx context.Context, log *persistence.Log) error 
 		} else if knownGeneration > generation {
 			loss = cmp.Or(loss, "other nodes have seen newer data on this node, so its data directory is an older copy")
 		}
+		n.disk.isStale = n.disk.dataLost || knownGeneration > generation // an earlier start may have found that
 		n.disk.dataLost = loss != "" && !n.disk.startsLog && !forced
 	}
 	if err = n.agreeOnRecovery(ctx, forced, index); err == nil && n.disk.dataLost {
@@ -125,6 +127,12 @@ func (n *Node) RestoreReplicas(ctx context.Context, log *persistence.Log) error 
 		return n.restored.publishCopies()
 	}
 	return nil
+}
+
+// DataLoss returns what RestoreReplicas has learned about lost messages. force_boot as such proves no loss, because
+// some deployments run it at every start.
+func (n *Node) DataLoss() broker.DataLoss {
+	return broker.DataLoss{Stale: n.disk.isStale, Replicas: n.mark == allRestoredMark || n.hasAbandonedPeers()}
 }
 
 // openWAL opens the metadata Raft log. If the log is corrupt, openWAL renames it, starts an empty

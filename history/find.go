@@ -93,9 +93,11 @@ func (s *search) lookUp(x *Index, id uint64) error {
 	if c.store != s.store {
 		c = contents{}
 	}
-	s.Unindexed = retained.end - retained.start - retained.overlap(c.tail.span)
+	jumps := s.store.Jumps()
+	messagesIn := func(r span) uint64 { return jumps.Messages(max(r.start, retained.start), min(r.end, retained.end)) }
+	s.Unindexed = messagesIn(retained) - messagesIn(c.tail.span)
 	for _, r := range c.runs {
-		s.Unindexed -= retained.overlap(r)
+		s.Unindexed -= messagesIn(r)
 	}
 	hash := hashID(s.ID)
 	err := s.verifyEntries(c.tail.start, c.tail.entries, hash)
@@ -105,7 +107,7 @@ func (s *search) lookUp(x *Index, id uint64) error {
 		}
 		entries, readErr := readEntries(x.dir, fileName(id, r), hash)
 		if readErr != nil {
-			s.Unindexed, s.lostFile = s.Unindexed+retained.overlap(r), true
+			s.Unindexed, s.lostFile = s.Unindexed+messagesIn(r), true
 			x.mu.Lock()
 			index.unreadable = append(index.unreadable, r)
 			x.mu.Unlock()

@@ -36,12 +36,6 @@ func (e entry) bucket() int      { return int(e >> 56) }
 // span is the range of offsets from start to end, exclusive.
 type span struct{ start, end uint64 }
 
-// overlap returns the number of offsets in both spans.
-func (s span) overlap(other span) uint64 {
-	start := max(s.start, other.start)
-	return max(start, min(s.end, other.end)) - start
-}
-
 // openRun is a run under construction.
 type openRun struct {
 	span

@@ -85,11 +85,13 @@ func (s *scanner) run(ctx context.Context, visit func(*Task) bool) error {
 		if s.Archive {
 			first = status.Start
 		}
-		if s.end <= first {
-			s.Archived = s.end - min(s.end, status.Start)
+		jumps := s.store.Jumps()
+		run := jumps.RunBefore(s.end)
+		if s.end = run.End; s.end <= first {
+			s.Archived = jumps.Messages(status.Start, s.end)
 			return nil
 		}
-		if size = min(size, s.end-first, maxScanEntries-s.Scanned); !more || size == 0 {
+		if size = min(size, s.end-max(first, run.First), maxScanEntries-s.Scanned); !more || size == 0 {
 			s.NextBefore = s.end + 1
 			return nil
 		}

@@ -295,6 +295,7 @@ var queueColumns = slices.Concat(queueBasicColumns, queueTotalColumns, queueRepl
 	{"archive", func(q *queueRow) any { return q.archiveStatus() }},
 	{"compaction", func(q *queueRow) any { return q.compactionStatus() }},
 	{"stable_offset", func(q *queueRow) any { return q.forTypes(q.Stream.Stable, stream) }},
+	{"offset_gaps", func(q *queueRow) any { return q.offsetGaps() }},
 	{"committed_offset", func(q *queueRow) any { return q.forTypes(int64(q.Stream.End)-1, stream) }},
 	{"garbage_collection", func(q *queueRow) any { return q.forTypes(placeholderGC, classic, quorum) }},
 	{"reductions", func(*queueRow) any { return 0 }},

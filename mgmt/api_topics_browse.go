@@ -293,6 +293,9 @@ func (r *partitionReader) fill(ctx context.Context, q *topicQuery, bytes *int) e
 			return err
 		}
 	}
+	if r.end = store.Jumps().RunBefore(r.end).End; r.end <= r.start {
+		return nil
+	}
 	var matches []bool // the merge also needs the times of the messages that do not match
 	o := queue.BrowseOptions{After: r.end - min(r.size, r.end-r.start), Until: r.end, Limit: maxTopicWindow,
 		Bytes: q.Bytes, Truncate: q.Truncate, Match: func(c *queue.Content) bool {

@@ -106,7 +106,7 @@ func (l *lagSurvey) addStoredOffsets(t *broker.TopicView, mayRead func(vhost, st
 		}
 		add := func(protocol, name string, next uint64) {
 			next = min(max(next, q.Stream.Start), q.Stream.End)
-			l.add(l.group(groupKey{keyOfTopic(t), protocol, name}), p.ID, q.Stream.End-next)
+			l.add(l.group(groupKey{keyOfTopic(t), protocol, name}), p.ID, q.Stream.Jumps.Messages(next, q.Stream.End))
 		}
 		for name, processed := range stored.Offsets {
 			add(groupOfStream, name, min(processed, q.Stream.End)+1)
@@ -219,4 +219,16 @@ func mergeLagSamples(g *groupLag, all []lagSeries) []object {
 		}
 	}
 	return merged
+}
+
+// offsetGaps returns the field "offset_gaps", which only a stream with retained jumps has.
+func (q *queueRow) offsetGaps() any {
+	if !q.is(stream) || len(q.Stream.Jumps) == 0 {
+		return absent{}
+	}
+	var gaps list
+	for _, j := range q.Stream.Jumps {
+		gaps = append(gaps, object{{"first_offset", j.First}, {"end_offset", j.End}})
+	}
+	return gaps
 }

@@ -36,6 +36,7 @@ type Streams struct {
 
 	mu               sync.Mutex              // guards the fields below
 	unopened         map[uint64][]uint64     // for each unopened stream, the first message number of each file
+	truncated        []uint64                // see Truncated
 	markers          map[uint64][]tailMarker // of the unopened streams
 	opened           map[uint64]*Stream
 	pinned           bool                // a backup is copying the files

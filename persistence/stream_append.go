@@ -124,7 +124,7 @@ func (f *streamFile) writeChunks(write func([]byte) error, id uint64, chunks []s
 	begin, header := f.size, make([]byte, 0, chunkHeaderSize)
 	for i := range chunks {
 		in := &chunks[i]
-		c := streamChunk{first: in.Offset + 1, count: uint32(in.End - in.Offset), oldest: in.Oldest, newest: in.Newest,
+		c := streamChunk{first: in.Offset + 1, count: in.End - in.Offset, oldest: in.Oldest, newest: in.Newest,
 			length: uint32(len(in.Data)), sum: checksum(in.Data), back: uint32(f.size - begin)}
 		if err := write(c.append(header)); err != nil {
 			return err

@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 )
 
@@ -14,6 +15,7 @@ const (
 	streamVersion    = 1
 	streamHeaderSize = 32
 	chunkMagic       = 0x6b6e6843 // "Chnk"
+	wideChunkMagic   = 0x65646957 // "Wide": the count replaces the first timestamp, which equals the last
 	chunkHeaderSize  = 48
 	sealMagic        = "LvrtSeal"
 	sealEntrySize    = 24 // size of one entry of the chunk table
@@ -38,7 +40,7 @@ func validStreamHeader(b []byte, id, first uint64) bool {
 // streamChunk is the header of a chunk.
 type streamChunk struct {
 	first          uint64 // number of the first message
-	count          uint32 // number of messages, at least 1
+	count          uint64 // number of offsets, at least 1
 	length         uint32 // size of the chunk's body
 	oldest, newest int64  // timestamps of the first and last message
 	sum            uint32 // CRC of the body
@@ -47,10 +49,14 @@ type streamChunk struct {
 
 func (c *streamChunk) append(dst []byte) []byte {
 	at := len(dst)
-	dst = binary.LittleEndian.AppendUint32(dst, chunkMagic)
-	dst = binary.LittleEndian.AppendUint32(dst, c.count)
+	magic, count, oldest := uint32(chunkMagic), uint32(c.count), uint64(c.oldest)
+	if c.count > math.MaxUint32 {
+		magic, count, oldest = wideChunkMagic, 0, c.count
+	}
+	dst = binary.LittleEndian.AppendUint32(dst, magic)
+	dst = binary.LittleEndian.AppendUint32(dst, count)
 	dst = binary.LittleEndian.AppendUint64(dst, c.first)
-	dst = binary.LittleEndian.AppendUint64(dst, uint64(c.oldest))
+	dst = binary.LittleEndian.AppendUint64(dst, oldest)
 	dst = binary.LittleEndian.AppendUint64(dst, uint64(c.newest))
 	dst = binary.LittleEndian.AppendUint32(dst, c.length)
 	dst = binary.LittleEndian.AppendUint32(dst, c.sum)
@@ -61,22 +67,27 @@ func (c *streamChunk) append(dst []byte) []byte {
 // parse decodes a chunk header and reports whether it is valid. remaining is the number of bytes in
 // the file after the header.
 func (c *streamChunk) parse(b []byte, remaining int64) bool {
-	if len(b) < chunkHeaderSize || binary.LittleEndian.Uint32(b) != chunkMagic ||
+	if len(b) < chunkHeaderSize ||
 		checksum(b[:chunkHeaderSize-4]) != binary.LittleEndian.Uint32(b[chunkHeaderSize-4:]) {
 		return false
 	}
-	c.count = binary.LittleEndian.Uint32(b[4:])
+	c.count = uint64(binary.LittleEndian.Uint32(b[4:]))
 	c.first = binary.LittleEndian.Uint64(b[8:])
 	c.oldest = int64(binary.LittleEndian.Uint64(b[16:]))
 	c.newest = int64(binary.LittleEndian.Uint64(b[24:]))
 	c.length = binary.LittleEndian.Uint32(b[32:])
 	c.sum = binary.LittleEndian.Uint32(b[36:])
 	c.back = binary.LittleEndian.Uint32(b[40:])
+	if magic := binary.LittleEndian.Uint32(b); magic == wideChunkMagic {
+		c.count, c.oldest = uint64(c.oldest), c.newest
+	} else if magic != chunkMagic {
+		return false
+	}
 	return c.count > 0 && c.first > 0 && c.next() > c.first && c.length > 0 && int64(c.length) <= remaining
 }
 
 // next returns the number of the first message after the chunk.
-func (c *streamChunk) next() uint64 { return c.first + uint64(c.count) }
+func (c *streamChunk) next() uint64 { return c.first + c.count }
 
 // appendSeal appends the chunk table and the trailer that end a sealed file.
 func appendSeal(dst []byte, f *streamFile) []byte {

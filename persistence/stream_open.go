@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sort"
 
 	"github.com/leveretmq/leveret/stream"
@@ -41,6 +42,11 @@ func (s *Streams) Open(id uint64, salvage bool) (stream.Files, error) {
 		var corruption *CorruptionError
 		if errors.As(err, &corruption) && (s.salvage || salvage) {
 			err = t.salvage(f, corruption, next == 0 && first == t.tail.marker.first)
+			if next == 0 && s.salvage {
+				s.mu.Lock()
+				s.truncated = append(s.truncated, id)
+				s.mu.Unlock()
+			}
 		}
 		if err != nil {
 			return nil, err
@@ -56,6 +62,13 @@ func (s *Streams) Open(id uint64, salvage bool) (stream.Files, error) {
 	defer s.mu.Unlock()
 	s.opened[id] = t
 	return t, nil
+}
+
+// Truncated returns the IDs of the opened streams whose newest messages a salvage has discarded.
+func (s *Streams) Truncated() []uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.truncated)
 }
 
 // load reads one file, or its valid prefix. first is the number of the file's first message, and

@@ -173,7 +173,7 @@ func (s *Stream) writeTail(batches []candidate) (chunks []streamChunk, err error
 			return nil, err
 		}
 		body := buf[start+chunkHeaderSize:]
-		c := streamChunk{first: b.first, count: b.count, oldest: b.time, newest: b.time,
+		c := streamChunk{first: b.first, count: uint64(b.count), oldest: b.time, newest: b.time,
 			length: uint32(len(body)), sum: checksum(body)}
 		c.append(buf[:start])
 		if chunks = append(chunks, c); len(buf) >= tailWriteBytes || i == len(batches)-1 {

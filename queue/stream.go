@@ -11,8 +11,8 @@ import (
 // only writer: it assigns offsets, deduplicates, stores consumer offsets and decides on retention.
 // The messages themselves are in a stream.Store, and never enter the state machine's index.
 //
-// A record's sequence number in the log is the offset of its first message plus one, so offsets have
-// no gaps and survive a restart.
+// A record's sequence number in the log is the offset of its first message plus one, so offsets
+// survive a restart.
 //
 // Readers see a message only once it is committed. Otherwise a crash could lose a message that a
 // consumer has already read, and its offset would be reused for a different message. The Queue of an
@@ -44,6 +44,7 @@ type streamState struct {
 
 	suspensions     atomic.Int32 // see SuspendAppends
 	unknownOutcomes stream.Range // see DistrustOutcomes
+	jumps           stream.Jumps // including those that are not committed
 }
 
 // initStream prepares a new queue if it is a stream.
@@ -121,8 +122,7 @@ func (q *Queue) CheckMove() error {
 
 // length returns the number of messages in the stream.
 func (s *streamState) length() int {
-	start := s.store.Status().Start
-	return int(max(s.end, start) - start)
+	return int(s.jumps.Messages(s.store.Status().Start, s.end))
 }
 
 // publishToStream implements publish for a stream. It only assigns the sequence number;

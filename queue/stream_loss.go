@@ -13,12 +13,19 @@ import (
 // LossKeeper connects a stream to its node's record of data losses. Its methods are called with the queue's mutex held.
 type LossKeeper interface {
 	Loss() stream.Loss
+	// MayJump reports whether every node of the cluster can read a jump.
+	MayJump() bool
+	// Jumped reports a jump.
+	Jumped(stream.Range)
 	// OutcomesLost reports that consumers wait at an offset for a decision on the transactions of some producers.
 	OutcomesLost(offset uint64, producers int)
 }
 
-// outcomesRepairedKey is the state record with the time of the last repair of stream.Loss.Outcomes. It is read-only.
-var outcomesRepairedKey = stateKey{stateRepaired, "outcomes"}
+// The state records with the time of the last repair of each field of a stream.Loss. They are read-only.
+var (
+	offsetsRepairedKey  = stateKey{stateRepaired, "offsets"}
+	outcomesRepairedKey = stateKey{stateRepaired, "outcomes"}
+)
 
 // RepairLoss repairs the stream.Loss of a running stream that this node hosts or leads. FinishRestore includes it.
 // It may read the whole stream from disk.
@@ -39,6 +46,42 @@ func (q *Queue) repairLoss(w *workspace) {
 	}
 	if s.unknownOutcomes = (stream.Range{}); unknown.First < unknown.End {
 		q.holdLost(unknown)
+	}
+	if q.beginRepair(w, offsetsRepairedKey, loss.Offsets) {
+		for _, j := range s.store.FindJumps() { // a salvage may have lost their records
+			q.setJump(j)
+		}
+		q.jump(w)
+	}
+}
+
+// jump makes the stream continue at an offset that it has never used. The batch has the time of the last message, so
+// that it delays no retention.
+func (q *Queue) jump(w *workspace) {
+	s := q.stream
+	q.now(w)
+	j := stream.JumpFrom(s.end, w.now)
+	q.setJump(j)
+	q.storeBatch(w, new(stream.JumpBatch(j, cmp.Or(s.lastTime, w.now.UnixMilli()))))
+	q.opt.Retention.Losses.Jumped(j)
+}
+
+// setJump stores a stateJump, whose name is the first offset and whose value is the end. It outlives its offsets, which
+// the counters of removed messages need.
+func (q *Queue) setJump(j stream.Range) {
+	s, key := q.stream, stateKey{stateJump, string(binary.LittleEndian.AppendUint64(nil, j.First))}
+	s.table.raise(key, j.End)
+	s.jumps = s.jumps.With(j)
+	q.announce(key)
+}
+
+// restoreJumps sets s.jumps from the recovered records.
+func (s *streamState) restoreJumps() {
+	for key, r := range s.table.byKey {
+		if key.kind == stateJump {
+			o, _ := r.outcome()
+			s.jumps = s.jumps.With(stream.Range{First: o.First, End: o.End})
+		}
 	}
 }
 

@@ -69,7 +69,7 @@ func (q *Queue) resolveStart(w *workspace, at streamStart) (offset uint64, since
 	case at.keyword == "first":
 		return status.Start, 0
 	case at.keyword == "last":
-		return max(q.stream.store.Decided(end), status.Start+1) - 1, 0
+		return max(q.stream.jumps.RunBefore(q.stream.store.Decided(end)).End, status.Start+1) - 1, 0
 	case at.keyword == "next": // includes the open transactions, which no consumer has seen yet
 		return q.stream.store.Decided(end), 0
 	case at.age > 0:

@@ -158,6 +158,7 @@ func (q *Queue) restoreStream(w *workspace) {
 	s := q.stream
 	s.table.finishRestore()
 	s.restoreAccepted()
+	s.restoreJumps()
 	floor, _ := s.table.get(stateKey{kind: stateFloor})
 	if !q.opt.Replicated {
 		s.end = max(s.end, floor) // DeleteBefore may have removed every other trace of the offsets
@@ -199,7 +200,7 @@ func (q *Queue) refillStore(w *workspace, floor uint64) {
 	}
 	for _, r := range s.records {
 		if !known && s.store.Status().Segments == 0 { // retention has removed the earlier messages
-			s.store.Trim(r.offset)
+			s.store.Trim(s.jumps.FirstOf(r.offset))
 		}
 		err := RefillStore(s.store, q.opt.Log.Read, r.loc, r.size, r.offset, r.time, r.count)
 		if err != nil && !errors.Is(err, stream.ErrGap) && !stream.IsCorrupt(err) {

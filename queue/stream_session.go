@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 	"sort"
+	"strconv"
 	"sync"
 
 	"github.com/leveretmq/leveret/stream"
@@ -184,8 +185,14 @@ func (q *Queue) appendBatch(w *workspace, b *stream.Batch) {
 	s := q.stream
 	q.now(w)
 	b.Offset, b.Time = s.end, max(w.now.UnixMilli(), s.lastTime)
-	s.end = b.End()
 	q.counters.Published += uint64(b.Count)
+	q.storeBatch(w, b)
+}
+
+// storeBatch stores b, which has its offset and its time.
+func (q *Queue) storeBatch(w *workspace, b *stream.Batch) {
+	s := q.stream
+	s.end = b.End()
 	r := b.Record(s.scratch)
 	s.scratch = r.Props
 	q.addToStream(&r)
@@ -228,6 +235,12 @@ func (c *streamSession) Query(query stream.Query, done func(stream.Answer, error
 		a.Start, a.End = min(s.store.Status().Start, s.end), s.end
 		switch query.Kind {
 		case stream.QueryProgress:
+			return true
+		case stream.QueryJump:
+			offset, _ := strconv.ParseUint(query.Name, 10, 64)
+			if next := s.jumps.After(offset); len(next) > 0 {
+				a = stream.Answer{Start: next[0].First, End: next[0].End, Found: true}
+			}
 			return true
 		case stream.QueryOffset:
 			a.Value, a.Found = s.table.get(stateKey{stateOffset, query.Name})

@@ -53,14 +53,16 @@ func (t *stateTable) transaction(producer string) transaction {
 	return decodeTransaction(t.getData(stateKey{stateTransaction, producer}))
 }
 
-// outcome returns what a record tells a Store, or false if it does not concern transactions. The name of a stateAbort
-// is the producer's ID and the first offset, and its value is the end.
+// outcome returns what a record tells a Store, or false if it concerns neither transactions nor jumps. The name of a
+// stateAbort is the producer's ID and the first offset, and its value is the end.
 func (v *stateValue) outcome() (o stream.Outcome, ok bool) {
 	var name [16]byte
 	copy(name[:], v.name)
 	switch v.kind {
 	case stateAbort:
 		o.State, o.First, o.End = stream.Aborted, binary.LittleEndian.Uint64(name[8:]), v.value
+	case stateJump:
+		return stream.Outcome{State: stream.Jumped, First: binary.LittleEndian.Uint64(name[:]), End: v.value}, true
 	case stateLost:
 		o = decodeLost(v.data)
 	case stateTransaction:
@@ -73,7 +75,7 @@ func (v *stateValue) outcome() (o stream.Outcome, ok bool) {
 }
 
 func (k stateKind) hasOutcome() bool {
-	return k == stateAbort || k == stateTransaction || k == stateLost
+	return k == stateAbort || k == stateTransaction || k == stateLost || k == stateJump
 }
 
 func abortKey(producer string, first uint64) stateKey {

@@ -131,6 +131,8 @@ func TestStableOffsetEndsWithTheAppliedState(t *testing.T) {
 // fixedLoss is a LossKeeper.
 type fixedLoss struct{ loss stream.Loss }
 
+func (*fixedLoss) MayJump() bool            { return true }
+func (*fixedLoss) Jumped(stream.Range)      {}
 func (k *fixedLoss) Loss() stream.Loss      { return k.loss }
 func (*fixedLoss) OutcomesLost(uint64, int) {}
 

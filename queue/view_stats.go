@@ -174,7 +174,7 @@ func (q *Queue) allCounters() Counters {
 	// Retention, the archive and the replica all trim the Store, so only its start tells what a stream has lost.
 	if s := q.stream; s != nil && s.active && !q.closed {
 		if start := s.store.Status().Start; start > s.countedStart {
-			q.state.countRemoval(removedByRetention, start-s.countedStart)
+			q.state.countRemoval(removedByRetention, s.jumps.Messages(s.countedStart, start))
 			s.countedStart = start
 		}
 	}

@@ -67,7 +67,7 @@ func (s *streamState) position(r *streamReader) (offset, lag uint64) {
 		offset--
 	}
 	if next := max(r.next, status.Start); next < status.Committed && r.since == 0 {
-		lag = status.Committed - next
+		lag = s.jumps.Messages(next, status.Committed)
 	}
 	return offset, lag
 }

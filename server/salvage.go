@@ -64,7 +64,9 @@ func (s *Server) saveLossRecord(data []byte) error {
 // noteDataLoss tells the broker what the data directory lacks. It is called once the message store is open.
 func (s *Server) noteDataLoss() {
 	_, err := os.Stat(filepath.Join(s.opt.DataDir, "meta.db.bad"))
-	s.broker.Losses.Note(broker.DataLoss{Records: s.log.Stats().Salvaged > 0, Definitions: err == nil})
+	mark, markErr := os.Stat(filepath.Join(s.opt.DataDir, persistence.RestoredFile)) // force_boot leaves it empty
+	s.broker.Losses.Note(broker.DataLoss{Records: s.log.Stats().Salvaged > 0, Definitions: err == nil,
+		Stale: markErr == nil && mark.Size() > 0, Truncated: s.streams.Truncated()})
 }
 
 // withSalvageHint adds the recovery options to a startup error that was caused by corrupt data.

@@ -406,6 +406,7 @@ func (s *Server) open(ctx context.Context) error {
 		if err = s.clusterNode.RestoreReplicas(ctx, s.log); err != nil {
 			return err
 		}
+		s.broker.Losses.Note(s.clusterNode.DataLoss())
 	}
 	s.broker.FinishRestore(s.log.CleanShutdown())
 	if s.clusterNode != nil {

@@ -126,7 +126,7 @@ type ArchiveLeader interface {
 	// Retain raises the first retained offset and the local start. The Store changes only once that is
 	// committed. The archive must hold the offsets from first to localStart.
 	Retain(first, localStart uint64, done func(error))
-	// Attach makes an empty stream retain r in its archive and continue after it, and stores v in the same entry.
+	// Attach makes an empty stream retain r in its archive and jump after it, and stores v in the same entry.
 	// Unless it refuses, as with ErrNotEmpty, it calls accepted, with locks held, before any reader can ask for r.
 	Attach(r AttachedRange, v Value, accepted func(), done func(error))
 }
@@ -140,6 +140,7 @@ type AttachedRange struct {
 	Newest     int64  // the time of the last message
 	Lead       uint64 // see QueryTimestampLead
 	TimeSpans  []TimeSpan
+	Jumps      Jumps
 }
 
 // Spans implements SpanSource.

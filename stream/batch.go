@@ -15,6 +15,8 @@ const (
 	FormatEntries Format = 1
 	// FormatKafka is one Kafka record batch of version 2, still compressed; see package records.
 	FormatKafka Format = 2
+	// FormatJump stands for offsets that never had a message; see jump.go. Its Count is 1, so use Batch.End.
+	FormatJump Format = 253
 	// FormatGap stands for messages that were aborted or compacted. It has no data.
 	FormatGap Format = 254
 	// FormatLost stands for messages that no replica can read. It has no data.
@@ -43,7 +45,12 @@ type Batch struct {
 }
 
 // End returns the offset after the batch's last message.
-func (b *Batch) End() uint64 { return b.Offset + uint64(b.Count) }
+func (b *Batch) End() uint64 {
+	if b.Format == FormatJump {
+		return binary.LittleEndian.Uint64(b.Data[jumpSize-8:])
+	}
+	return b.Offset + uint64(b.Count)
+}
 
 // Message splits the data of a FormatMessage batch. props may start with broker metadata, which
 // package queue knows how to remove.
@@ -174,7 +181,7 @@ func (b *Batch) decode(data []byte) (n int) {
 	}
 	b.Format, b.Filters, b.Data = Format(header[0]), header[batchHeaderSize:], body
 	b.Count, b.Entries = binary.LittleEndian.Uint32(header[1:]), binary.LittleEndian.Uint16(header[5:])
-	if b.Count == 0 {
+	if b.Count == 0 || b.Format == FormatJump && len(body) != jumpSize {
 		return 0
 	}
 	return n

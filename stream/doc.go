@@ -25,7 +25,7 @@
 //   - Readers and segment files get committed messages only, so a file is never truncated and an
 //     offset never names two messages.
 //   - Owner.Flushed reports only offsets that are fsynced in a segment file or removed by retention.
-//   - One message takes one offset, and nothing else takes any. A gap keeps the offsets of removed messages.
+//   - One message takes one offset, and only a jump takes any others. A gap keeps the offsets of removed messages.
 //
 // # Locks
 //
@@ -47,6 +47,7 @@
 //	archive.go    messages that are retained in an object store
 //	transactions.go  open and aborted Kafka transactions
 //	loss.go       what a stream repairs after a data loss
+//	jump.go       offsets that a stream leaves out after a data loss
 //	compaction.go what package compaction needs, with rewrite.go and sparse.go
 //	flush.go      writing to files
 //	stores.go     Stores: the workers and the memory budget of a node

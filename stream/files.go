@@ -55,7 +55,7 @@ type Segment struct {
 }
 
 // Chunk is the unit in which files are written, checksummed and read. It has fewer than 2^32
-// messages.
+// offsets, unless its only batch is a jump.
 type Chunk struct {
 	Page
 	Oldest, Newest int64

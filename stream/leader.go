@@ -47,6 +47,9 @@ const (
 	// the time of its batch. The first record with a timestamp of at least T is therefore not before
 	// OffsetAtTime(T - lead).
 	QueryTimestampLead
+	// QueryJump asks for the first jump that ends after the decimal offset in Name. If it is found, it replaces the
+	// bounds. Like QueryProgress, it writes no Raft entry.
+	QueryJump
 )
 
 // Query is a question to the leader.

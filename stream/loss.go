@@ -14,6 +14,8 @@ import (
 // noticed that, in Unix microseconds. The stream stores the time of its repair, so a Loss may be passed to it again.
 // The JSON is a stored format.
 type Loss struct {
+	// Offsets is set if the newest messages may be lost, so that the stream must jump.
+	Offsets uint64 `json:"offsets,omitempty"`
 	// Outcomes is set if the aborts of Kafka transactions may be lost, while their batches are not.
 	Outcomes uint64 `json:"outcomes,omitempty"`
 }

@@ -56,7 +56,7 @@ func (s *Store) addToSegment(r *Record) (begins bool) {
 		s.notifyLeader() // retention may now remove a segment, or needs a timer for the first
 	}
 	last, size := &s.segments[len(s.segments)-1], int64(r.Size())
-	last.End, last.Newest = r.Offset+uint64(r.Count), r.Time
+	last.End, last.Newest = r.end(), r.Time
 	last.Bytes += size
 	s.bytes += size
 	return begins

@@ -89,10 +89,14 @@ func (s *Store) appendRest(r *Record) (ok bool) {
 	return err == nil && s.end == b.End()
 }
 
-// clipGap makes a page that starts with a gap start at offset, in place. Readers thus get consecutive pages even if
-// gaps are merged between two reads.
+// clipGap makes a page that starts with a gap or a jump start at offset, in place. Readers thus get consecutive pages
+// even if gaps are merged between two reads.
 func (p Page) clipGap(offset uint64) Page {
-	if b := (Batch{Offset: p.Offset}); p.Offset < offset && b.decode(p.Data) > 0 && b.Format == FormatGap {
+	switch b := (Batch{Offset: p.Offset}); {
+	case p.Offset >= offset || b.decode(p.Data) == 0:
+	case b.Format == FormatJump:
+		p.Offset = offset
+	case b.Format == FormatGap:
 		var header [batchHeaderSize]byte
 		p.Offset, b.Count = offset, uint32(b.End()-offset)
 		gap := b.Record(header[:])

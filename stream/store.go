@@ -138,8 +138,12 @@ var (
 func (s *Store) Append(r *Record) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if r.isJump() {
+		placed := s.placeJump(*r)
+		r = &placed
+	}
 	var err error
-	switch end := r.Offset + uint64(r.Count); {
+	switch end := r.end(); {
 	case s.deleted:
 		return ErrDeleted
 	case end <= s.start || end <= s.end && r.Time <= s.newest:
@@ -168,7 +172,7 @@ func (s *Store) appendLocked(r Record) {
 	}
 	before := cap(c.Data)
 	c.Data = appendRecord(c.Data, &r)
-	s.end, s.newest = r.Offset+uint64(r.Count), r.Time
+	s.end, s.newest = r.end(), r.Time
 	c.End, c.Newest, c.closed = s.end, r.Time, len(c.Data) >= maxChunkBytes
 	c.Room = s.limits.SegmentBytes - s.segments[len(s.segments)-1].Bytes
 	if cap(c.Data) != before {
@@ -182,7 +186,7 @@ func (s *Store) chunkFor(r *Record, begins bool) *bufferedChunk {
 	if n := len(s.chunks); n > 0 {
 		last := s.chunks[n-1]
 		if !last.closed && !begins && len(last.Data)+size <= maxChunkBytes &&
-			r.Offset+uint64(r.Count)-last.Offset < 1<<32 {
+			r.end()-last.Offset < 1<<32 {
 			return last
 		}
 		last.closed, busy = true, len(last.Data)+size > maxChunkBytes

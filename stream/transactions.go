@@ -55,7 +55,7 @@ type Marker struct {
 type Outcome struct {
 	ProducerID int64
 	State      OutcomeState
-	First, End uint64 // End is set only for Aborted and Lost
+	First, End uint64 // End is set only for Aborted, Lost and Jumped
 	Time       int64  // of the first batch, in Unix milliseconds; set only for Open and Lost
 }
 
@@ -70,6 +70,7 @@ const (
 	// Lost means that a recovery may have lost aborts of its batches from First to End, so readers stop at First. It
 	// is independent of the producer's later transactions. With the End 0, it reports an operator's decision.
 	Lost
+	Jumped // the offsets from First to End are a jump; there is no producer
 )
 
 // transactions is the part of a Store that concerns transactions. Store.mu guards it.
@@ -81,6 +82,7 @@ type transactions struct {
 	forgotten uint64            // see ForgetAborts
 	lost      map[int64]Outcome
 	firstLost uint64 // the lowest First in lost
+	jumps     Jumps
 	// A replica's files can be ahead of its state, after a restart or during a catch-up. It knows the outcomes only of
 	// the offsets below known, if hasKnown is set.
 	known    uint64
@@ -107,6 +109,8 @@ func (s *Store) addOutcome(o Outcome) {
 		all := t.aborted[o.ProducerID]
 		t.aborted[o.ProducerID] = insert(all, Range{o.First, o.End})
 		t.aborts += len(t.aborted[o.ProducerID]) - len(all)
+	case o.State == Jumped:
+		t.jumps = t.jumps.With(Range{o.First, o.End})
 	case o.State == Lost:
 		s.setLost(o)
 	case o.State == Open:

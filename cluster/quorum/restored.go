@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -121,9 +122,15 @@ func (s *streamReplica) verifyFiles(ctx context.Context, unflushed []seqRange) e
 		return err
 	}
 	start, known := s.recoveredStart(store)
+	var jumps stream.Jumps
+	for seq := range r.state.streamState {
+		if o, _ := queue.StreamOutcome(r.state.attr(seq)); o.State == stream.Jumped {
+			jumps = jumps.With(stream.Range{First: o.First, End: o.End})
+		}
+	}
 	r.mu.Unlock()
 	if len(unflushed) > 0 {
-		end = min(end, unflushed[0].from-1)
+		end = min(end, jumps.FirstOf(unflushed[0].from-1))
 	}
 	files := store.Status()
 	if end > start && (files.Flushed < end || known && files.LocalStart > start) {

@@ -281,7 +281,7 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 	store, visible := p.leader.Store(), p.visible(f.request.IsolationLevel)
 	for last, sparse := 0, false; ; {
 		if p.changed, err = visible.Changed(uint64(p.offset)); p.changed != nil || err != nil {
-			if p.sent < p.offset {
+			if f.needsGap(p) {
 				f.gapBytes = records.MarkerSize
 			}
 			return err
@@ -341,12 +341,17 @@ func (f *fetcher) read(ctx context.Context, p *fetchedPartition, buf *[]byte) (e
 	}
 }
 
+// needsGap reports whether the client must be moved past the offsets that no record follows.
+func (f *fetcher) needsGap(p *fetchedPartition) bool {
+	return p.sent < p.offset && recordset.CanPass(uint64(p.offset-p.sent), f.request.Version)
+}
+
 // addGaps moves the client past each gap that no record of the response follows.
 func (f *fetcher) addGaps() {
 	const size = records.MarkerSize
 	for i := range f.partitions {
 		p := &f.partitions[i]
-		if p.code == codeNone && p.sent < p.offset && (f.size == 0 || size <= min(p.limit, f.limit-f.size)) {
+		if p.code == codeNone && f.needsGap(p) && (f.size == 0 || size <= min(p.limit, f.limit-f.size)) {
 			space := f.reserve(&f.c.srv.buffers, size)
 			data := recordset.AppendGap(space, uint64(p.sent), uint64(p.offset), f.request.Version, p.size == 0)
 			p.pieces = append(p.pieces, f.keep(space, data))

@@ -91,8 +91,8 @@ func (c *conn) Channels(v *frontend.ConnectionView) []*frontend.ChannelView {
 		next := uint64(max(p.position.Load(), 0))
 		k := frontend.ConsumerView{Channel: ch, Queue: p.stream.Name(), Tag: "kafka", NoAck: true,
 			Active: !p.isPaused(now), Status: queue.ConsumerStatus{Stream: true, Offset: max(next, 1) - 1}}
-		if start, end, _ := p.stream.LocalBounds(); k.Active && end > next {
-			k.Status.Lag = end - max(start, next)
+		if k.Active {
+			k.Status.Lag, _ = p.stream.LocalLag(next)
 		}
 		ch.Consumers = append(ch.Consumers, k)
 	}

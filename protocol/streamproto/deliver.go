@@ -191,7 +191,10 @@ func (d *delivery) refreshEnd() {
 	defer cancel()
 	// After an error, the reported lag is too low for a while.
 	if a, err := st.Query(ctx, stream.Query{Kind: stream.QueryProgress}); err == nil {
-		d.s.knownEnd.Store(a.End)
+		if jumps, err := st.Jumps(ctx, a.End); err == nil {
+			d.s.knownJumps.Store(&jumps)
+			d.s.knownEnd.Store(a.End)
+		}
 	}
 	d.refreshedAt = time.Now()
 }

@@ -193,13 +193,17 @@ func (c *conn) querySequence(r *wire.Request) error {
 // streamStats reports offsets of messages where RabbitMQ reports those of chunks, because the chunks
 // that a consumer receives depend on where it starts.
 func (c *conn) streamStats(r *wire.Request) error {
-	a, code, err := c.queryStream(r, stream.QueryBounds)
+	var messages stream.Range
+	h, code, err := c.attach(r.Stream, broker.Read)
+	if h != nil {
+		messages, code, err = h.readable()
+	}
 	if err != nil {
 		return err
 	}
 	first, last := int64(-1), int64(-1)
-	if a.Stable() > a.Start {
-		first, last = int64(a.Start), int64(a.Stable()-1)
+	if messages.End > messages.First {
+		first, last = int64(messages.First), int64(messages.End-1)
 	}
 	c.respond(r, code, func(f wire.Frame) wire.Frame {
 		if code != wire.OK {
@@ -212,6 +216,19 @@ func (c *conn) streamStats(r *wire.Request) error {
 		return f
 	})
 	return nil
+}
+
+// readable returns the offsets that consumers can read, without a jump at their end.
+func (h *streamHandle) readable() (stream.Range, wire.Code, error) {
+	a, code, err := h.query(stream.Query{})
+	if code != wire.OK || err != nil {
+		return stream.Range{}, code, err
+	}
+	jumps, err := h.stream.Jumps(h.c.ctx, a.End)
+	if err != nil {
+		return stream.Range{}, wire.StreamNotAvailable, nil
+	}
+	return stream.Range{First: a.Start, End: max(a.Start, jumps.RunBefore(a.Stable()).End)}, code, nil
 }
 
 func isValidSpec(spec wire.OffsetSpec) bool {
@@ -230,6 +247,9 @@ func (h *streamHandle) startOffset(spec wire.OffsetSpec) (uint64, wire.Code, err
 		if isLocal && spec.Value <= end {
 			return max(spec.Value, start), wire.OK, nil
 		}
+	case wire.OffsetLast:
+		r, code, err := h.readable()
+		return max(r.End, r.First+1) - 1, code, err
 	}
 	a, code, err := h.query(stream.Query{})
 	switch {
@@ -237,8 +257,6 @@ func (h *streamHandle) startOffset(spec wire.OffsetSpec) (uint64, wire.Code, err
 		return min(max(spec.Value, a.Start), a.End), code, err
 	case spec.Type == wire.OffsetTimestamp:
 		return a.End, code, err
-	case spec.Type == wire.OffsetLast && a.Stable() > a.Start:
-		return a.Stable() - 1, code, err
 	}
 	return a.Stable(), code, err
 }
@@ -304,5 +322,10 @@ func firstDelivered(ctx context.Context, st *broker.Stream, offset uint64, bound
 		return bounds.End, nil
 	}
 	page, err := st.Next(ctx, offset, new([]byte))
-	return page.Offset, err
+	for b := range page.Batches() {
+		if b.Format != stream.FormatJump {
+			return b.Offset, err
+		}
+	}
+	return page.End, err
 }

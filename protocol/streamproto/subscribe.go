@@ -32,12 +32,13 @@ type subscription struct {
 
 	delivery *delivery // nil while the subscription receives nothing
 
-	active   atomic.Bool
-	credit   atomic.Int64 // chunks
-	consumed atomic.Uint64
-	next     atomic.Uint64 // the offset of the next message to read
-	started  atomic.Bool   // next has moved since the delivery began
-	knownEnd atomic.Uint64 // the end of the stream, if this node has no replica
+	active     atomic.Bool
+	credit     atomic.Int64 // chunks
+	consumed   atomic.Uint64
+	next       atomic.Uint64                // the offset of the next message to read
+	started    atomic.Bool                  // next has moved since the delivery began
+	knownEnd   atomic.Uint64                // the end of the stream, if this node has no replica
+	knownJumps atomic.Pointer[stream.Jumps] // below knownEnd
 }
 
 // consumerUpdate is a ConsumerUpdate request that awaits its response.

@@ -67,12 +67,12 @@ func (s *subscription) view() frontend.StreamConsumerView {
 	if started && next > 0 {
 		v.Offset--
 	}
-	start, end, isLocal := s.handle.stream.LocalBounds()
-	if !isLocal {
-		start, end = 0, s.knownEnd.Load()
+	lag, isLocal := s.handle.stream.LocalLag(next)
+	if jumps := s.knownJumps.Load(); !isLocal && jumps != nil {
+		lag = jumps.Messages(next, s.knownEnd.Load())
 	}
-	if next = max(next, start); v.Active && end > next {
-		v.Lag = end - next
+	if v.Active {
+		v.Lag = lag
 	}
 	if s.group != "" {
 		if v.ActivityStatus = "waiting"; v.Active {

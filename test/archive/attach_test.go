@@ -89,7 +89,9 @@ func TestAttachBucketOfARelease(t *testing.T) {
 	leader.Kill()
 	write(t, others, end, end+perMB, nil)
 	startReaders(t, others, end+perMB)()
-	others[0].await(events, "all is archived", func(s status) bool { return s.Archive.ArchivedEnd == end+perMB })
+	others[0].await(events, "all is archived", func(s status) bool {
+		return s.Messages == end+perMB && s.Archive.ArchivedEnd == s.Last+1
+	})
 	run(others[0], `routing key "events"`, "streams", "list_archives", "cold")
 	others[0].api(http.MethodDelete, "queues/%2F/"+events, "")
 	eventually(t, "exactly the source is left", func() error {

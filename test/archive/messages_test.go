@@ -106,14 +106,17 @@ func (n *node) writeKafka(from, end int) {
 
 // reader checks that one client receives every offset below end, in order.
 type reader struct {
-	next, end int
+	next, end int // numbers, which are offsets until an attachment or a restore makes the stream jump
+	numbering client.Numbering
 	wrong     error // set if a message is skipped, repeated or changed
 	progress  *time.Timer
 }
 
+func (r *reader) offset() int64 { return r.numbering.Offset(int64(r.next)) }
+
 // receive checks a message, and reports whether the reader needs more.
 func (r *reader) receive(offset int64, body []byte) bool {
-	if offset != int64(r.next) || !bytes.Equal(body, bodyAt(r.next)) {
+	if r.numbering.Learn(int64(r.next), offset); offset != r.offset() || !bytes.Equal(body, bodyAt(r.next)) {
 		r.wrong = fmt.Errorf("got offset %d with the body %.12s, want offset %d", offset, body, r.next)
 		return false
 	}
@@ -170,7 +173,7 @@ func (n *node) readAMQP(ctx context.Context, r *reader) error {
 	if err != nil {
 		return err
 	}
-	deliveries, err := ch.ConsumeWithContext(ctx, events, "", false, false, false, false, amqp.Table{"x-stream-offset": int64(r.next)})
+	deliveries, err := ch.ConsumeWithContext(ctx, events, "", false, false, false, false, amqp.Table{"x-stream-offset": r.offset()})
 	if err != nil {
 		return err
 	}
@@ -193,7 +196,7 @@ func (n *node) readStream(ctx context.Context, r *reader) error {
 		return err
 	}
 	defer c.Close()
-	from := r.next
+	from := r.offset()
 	if err := c.Subscribe(0, events, uint64(from)); err != nil {
 		return err
 	}
@@ -204,7 +207,7 @@ func (n *node) readStream(ctx context.Context, r *reader) error {
 			return err
 		}
 		for i, body := range chunk.Bodies { // the first chunk can start before the requested offset
-			if offset := int64(chunk.Offset) + int64(i); offset >= int64(from) && !r.receive(offset, body) {
+			if offset := int64(chunk.Offset) + int64(i); offset >= from && !r.receive(offset, body) {
 				return nil
 			}
 		}
@@ -214,7 +217,7 @@ func (n *node) readStream(ctx context.Context, r *reader) error {
 func (n *node) readKafka(ctx context.Context, r *reader) error {
 	// After OFFSET_OUT_OF_RANGE the client continues at the start that the broker reports, so a broker that
 	// denied having the archived offsets would make it skip.
-	start := map[string]map[int32]kgo.Offset{events: {0: kgo.NewOffset().At(int64(r.next))}}
+	start := map[string]map[int32]kgo.Offset{events: {0: kgo.NewOffset().At(r.offset())}}
 	c, err := n.kafkaClient(kgo.ConsumePartitions(start),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }))
 	if err != nil {

@@ -191,6 +191,7 @@ func (n *node) declare(stream string) {
 type status struct {
 	Leader, Availability string
 	Messages             int
+	Last                 int `json:"committed_offset"`
 	Archive              struct {
 		First       int `json:"first_offset"`
 		LocalFirst  int `json:"local_first_offset"`

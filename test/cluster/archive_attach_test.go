@@ -79,14 +79,14 @@ func testAttachOnAnEmptyCluster(t *testing.T) {
 	nodes[0].Kill()
 	n.expectStreamsOutput(attach+" s", true, "Attached offsets 0 to 199")
 	publishRange(n, "grown", 200, 210)
-	n.readFromFirstOffset("grown").readTo(210)
+	n.readFromFirstOffset("grown").acrossJumps().readTo(210)
 	n.Kill()
 	nodes[2].Kill()
 	launchCluster(t, nodes)
 	publishRange(n, "s", 200, 210)
 	for _, name := range []string{"s", "grown"} {
 		n.awaitStreamReplicas(name, 210, allNames(nodes)...)
-		nodes[0].readFromFirstOffset(name).readTo(210)
+		nodes[0].readFromFirstOffset(name).acrossJumps().readTo(210)
 		if out := n.mustRun("ctl", "delete_queue "+name); strings.Contains(out, "object store") {
 			t.Errorf("delete_queue warns about attached objects: %s", out)
 		}
@@ -176,7 +176,8 @@ func testAttachKafkaTransactions(t *testing.T) {
 	for _, d := range client.Take(t, n.readFromFirstOffset("new-0").deliveries, 3) {
 		overAMQP += fmt.Sprintf("%d%s ", d.Headers["x-stream-offset"], d.Body)
 	}
-	if want := "1a 2b 4c "; overKafka != want || overAMQP != want {
+	last := getJSON[streamEnd](n, "/api/queues/%2F/new-0").Last
+	if want := fmt.Sprintf("1a 2b %dc ", last); overKafka != want || overAMQP != want {
 		t.Errorf("Kafka read %q and AMQP %q, want %q", overKafka, overAMQP, want)
 	}
 	found, err := kadm.NewClient(consumer).ListOffsetsAfterMilli(ctx, future.UnixMilli(), "new")
@@ -210,7 +211,7 @@ func testAttachCompactedStream(t *testing.T) {
 	n.mustRun("streams", "attach_archive cold "+id+" s --from-offset 2")
 	n.update("a") // without this tombstone, the attached value would count again
 	time.Sleep(5 * time.Second)
-	n.expectUpdates("3 a=3", "5 c=2", "6 a=")
+	n.expectUpdates("3 a=3", "5 c=2", fmt.Sprint(getJSON[streamEnd](n, "/api/queues/%2F/s").Last, " a="))
 	if state := n.compaction().State; state != "archived" {
 		t.Errorf("the compaction is %s, want archived", state)
 	}

@@ -235,7 +235,11 @@ func testKafkaStateSurvivesRestartAndRestore(t *testing.T) {
 		last := int32(2 * i)
 		expectBatchOffset(t, idle, seeds, last+3, 0, kerr.OutOfOrderSequenceNumber)
 		expectBatchOffset(t, idle, seeds, last, int64(last), nil)
-		expectBatchOffset(t, idle, seeds, last+2, int64(last+2), nil)
+		next := int64(last + 2)
+		if k.name == "restore-all" {
+			next = getJSON[streamEnd](nodes[0], "/api/queues/%2F/idle-0").Last + 1
+		}
+		expectBatchOffset(t, idle, seeds, last+2, next, nil)
 	}
 	idle.Administer("read the topic's settings", func(ctx context.Context, admin *kadm.Client) error {
 		topics, err1 := admin.ListTopics(ctx, idle.Topic)

@@ -119,7 +119,7 @@ func testRestoreAroundReplicaChanges(t *testing.T, late int) {
 	launchCluster(t, nodes)
 	for _, q := range queues {
 		if strings.HasSuffix(q.name, "stream") {
-			nodes[1].readFromFirstOffset(q.name).readTo(40)
+			nodes[1].readFromFirstOffset(q.name).acrossJumps().readTo(40)
 		} else {
 			consumeRange(nodes[1], q.name, 40)
 		}
@@ -198,7 +198,7 @@ func testRestoreDuringReplicaChanges(t *testing.T) {
 	for i := range count {
 		name := fmt.Sprint("q", i)
 		if publishRange(nodes[2], name, 10, 12); i%4 == 1 {
-			nodes[1].readFromFirstOffset(name).readTo(12)
+			nodes[1].readFromFirstOffset(name).acrossJumps().readTo(12)
 		} else {
 			consumeRange(nodes[1], name, 12)
 		}

@@ -24,6 +24,14 @@ type offsetReader struct {
 	t          testing.TB
 	deliveries <-chan amqp.Delivery
 	next       int
+	mayJump    bool
+	numbering  client.Numbering
+}
+
+// acrossJumps lets the offsets jump, as after a restore.
+func (r *offsetReader) acrossJumps() *offsetReader {
+	r.mayJump = true
+	return r
 }
 
 func (n *node) readFromFirstOffset(stream string) *offsetReader {
@@ -42,7 +50,11 @@ func (r *offsetReader) readTo(end int) {
 	r.t.Helper()
 	for ; r.next < end; r.next++ {
 		d := client.Take(r.t, r.deliveries, 1)[0]
-		if offset := d.Headers["x-stream-offset"]; offset != int64(r.next) || string(d.Body) != fmt.Sprint("m", r.next) {
+		offset, _ := d.Headers["x-stream-offset"].(int64)
+		if r.mayJump {
+			r.numbering.Learn(int64(r.next), offset)
+		}
+		if offset != r.numbering.Offset(int64(r.next)) || string(d.Body) != fmt.Sprint("m", r.next) {
 			r.t.Fatalf("got %q at offset %v, want m%d at offset %[3]d", d.Body, offset, r.next)
 		}
 		if err := d.Ack(false); err != nil {

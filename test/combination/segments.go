@@ -13,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/stream"
 )
 
 // This file has the rows that read segment files directly: sendfile and the background scan.
@@ -98,7 +99,8 @@ func (s *replayers) consume(ctx context.Context, w *worker, n *node) error {
 		chunk, err = c.Next()
 		for i, body := range chunk.Bodies {
 			offset, id := chunk.Offset+uint64(i), w.identify(string(body), w.bodySize).id
-			if offset < next || offset > next && !maySkip {
+			jumps := w.has("restore") && offset >= next+stream.MinJump
+			if offset < next || offset > next && !maySkip && !jumps {
 				w.violate("sendfile", "%s sends offset %d instead of %d", n.name, offset, next)
 			}
 			earlier, known := 0, false

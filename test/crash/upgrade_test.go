@@ -71,7 +71,7 @@ func TestUpgradeAllFeatures(t *testing.T) {
 				n.AMQP = b.Address()
 				data := olddata.Write(t, n, release)
 				b = handOver(t, b, handover, o)
-				n.AMQP = b.Address()
+				n.AMQP, n.Restored = b.Address(), handover == "backup"
 				for _, end := range []func(){b.Kill, b.Stop} {
 					b.Start()
 					data.Extend(t, n)

@@ -37,12 +37,14 @@ type Progress struct {
 	Committed   int64
 	CommittedAt time.Time
 	Start, End  int64 // the oldest retained offset, and the offset of the next message
+	jumps       stream.Jumps
 	source      *broker.Stream
 }
 
 // Lag returns how many retained messages follow the committed offset, or false if that is unknown.
 func (p *Progress) Lag() (int64, bool) {
-	return max(p.End-max(p.Committed, p.Start), 0), p.Committed >= 0 && p.End >= 0
+	return int64(p.jumps.Messages(uint64(max(p.Committed, p.Start, 0)), uint64(max(p.End, 0)))),
+		p.Committed >= 0 && p.End >= 0
 }
 
 // Lag returns the sum of the lags of the partitions that have a committed offset. It is incomplete if the
@@ -155,8 +157,9 @@ func fillBounds(ctx context.Context, views []View) {
 	for _, v := range views {
 		for i := range v.Partitions {
 			p := &v.Partitions[i]
-			if start, end, ok := p.source.LocalBounds(); ok {
-				p.Start, p.End = int64(start), int64(end)
+			store := p.source.LocalStore()
+			if start, end, ok := p.source.LocalBounds(); ok && store != nil {
+				p.Start, p.End, p.jumps = int64(start), int64(end), store.Jumps()
 			} else {
 				remote[p.source.ID()] = append(remote[p.source.ID()], p)
 			}
@@ -167,9 +170,13 @@ func fillBounds(ctx context.Context, views []View) {
 		if !source.Nodes().HasLeader { // waiting for an election would delay the other partitions
 			return
 		}
-		if a, err := source.Query(ctx, stream.Query{Kind: stream.QueryProgress}); err == nil {
+		a, err := source.Query(ctx, stream.Query{Kind: stream.QueryProgress})
+		if err != nil {
+			return
+		}
+		if jumps, err := source.Jumps(ctx, a.End); err == nil {
 			for _, p := range *users {
-				p.Start, p.End = int64(a.Start), int64(a.End)
+				p.Start, p.End, p.jumps = int64(a.Start), int64(a.End), jumps
 			}
 		}
 	})

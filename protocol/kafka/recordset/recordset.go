@@ -42,6 +42,12 @@ func Append(dst []byte, page stream.Page, offset uint64, limit int) ([]byte, Pro
 // firstFetchWithMarker is the Fetch version from which all known clients hide control records from the application.
 const firstFetchWithMarker = 11
 
+// CanPass reports whether AppendGap suits a gap of the given size. An old client would need a million requests for a
+// jump, so it waits before the jump until a record follows.
+func CanPass(size uint64, fetchVersion int16) bool {
+	return fetchVersion >= firstFetchWithMarker || size < stream.MinJump
+}
+
 // AppendGap appends one batch of at most records.MarkerSize bytes, which moves a consumer from offset towards end.
 // A consumer skips the gaps between records by itself, so it needs this only if no record follows. first says that
 // the response has no other batch of the partition.

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 const (
@@ -34,7 +35,7 @@ type Options struct {
 
 // Load runs an idempotent producer, a consumer group that commits after each poll, and a client that watches
 // the group's offsets. The producer numbers the records of each partition from 0, so a record's number equals
-// its offset exactly if every earlier record was stored once and in order.
+// its offset exactly if every earlier record was stored once and in order. Rewind accounts for a restore's jump.
 //
 // The clients rely on franz-go's own retries. The test fails when one of these rules is broken:
 //
@@ -50,12 +51,13 @@ type Load struct {
 	cancel  context.CancelFunc
 	clients sync.WaitGroup
 
-	mu       sync.Mutex // guards the following
-	state    []position // by partition
-	audits   int        // counts the successful checks of the group's offsets
-	paused   bool
-	lastErrs map[string]error // by client
-	failed   bool
+	mu        sync.Mutex         // guards the following
+	state     []position         // by partition
+	numbering []client.Numbering // by partition; the offsets in state are numbers
+	audits    int                // counts the successful checks of the group's offsets
+	paused    bool
+	lastErrs  map[string]error // by client
+	failed    bool
 }
 
 // position holds the offsets that a partition has reached. Each is the offset after the newest record.
@@ -65,7 +67,7 @@ type position struct{ sent, acknowledged, read, committed int64 }
 func NewLoad(t testing.TB, o Options, seeds ...string) *Load {
 	t.Helper()
 	l := &Load{Options: o, t: t, seeds: seeds, cancel: func() {}, state: make([]position, o.Partitions),
-		lastErrs: map[string]error{}}
+		numbering: make([]client.Numbering, o.Partitions), lastErrs: map[string]error{}}
 	configs := map[string]*string{"segment.bytes": new("1048576")}
 	if o.MaxBytes > 0 {
 		configs["retention.bytes"] = new(strconv.Itoa(o.MaxBytes))
@@ -190,7 +192,7 @@ func (l *Load) produce(ctx context.Context, c *kgo.Client) {
 				case ctx.Err() != nil: // Stop fails the buffered records
 				case err != nil:
 					l.failf("record %d of partition %d was refused: %v", number, partition, err)
-				case r.Offset != number:
+				case r.Offset != l.numbering[partition].Offset(number):
 					l.failf("record %d of partition %d was acknowledged with offset %d", number, partition, r.Offset)
 				default:
 					p.acknowledged = number + 1
@@ -216,7 +218,7 @@ func (l *Load) consume(ctx context.Context, c *kgo.Client) {
 		}
 		for partition, end := range ends {
 			if p := &l.state[partition]; err == nil {
-				p.committed = max(p.committed, end.Offset)
+				p.committed = max(p.committed, l.numbering[partition].Number(end.Offset))
 			}
 		}
 		l.mu.Unlock()
@@ -234,19 +236,20 @@ func (l *Load) checkFetched(fetches kgo.Fetches) {
 		}
 	})
 	fetches.EachRecord(func(r *kgo.Record) {
-		p := &l.state[r.Partition]
-		if l.checkRecord(r); r.Offset > p.read {
+		p, number := &l.state[r.Partition], l.checkRecord(r)
+		if number > p.read {
 			l.failf("the group has skipped from offset %d to %d in partition %d", p.read, r.Offset, r.Partition)
 		}
-		p.read = max(p.read, r.Offset+1)
+		p.read = max(p.read, number+1)
 	})
 }
 
-// checkRecord requires that a record's number is its offset. l.mu must be held.
-func (l *Load) checkRecord(r *kgo.Record) {
-	if !slices.Equal(r.Value, value(r.Partition, r.Offset)) {
+// checkRecord returns the number that a record's offset stands for, and requires that it has it. l.mu must be held.
+func (l *Load) checkRecord(r *kgo.Record) (number int64) {
+	if number = l.numbering[r.Partition].Number(r.Offset); !slices.Equal(r.Value, value(r.Partition, number)) {
 		l.failf("offset %d of partition %d holds %q", r.Offset, r.Partition, r.Value)
 	}
+	return number
 }
 
 // audit compares the group's offsets with the commits that were acknowledged before it asked.
@@ -264,7 +267,7 @@ func (l *Load) audit(ctx context.Context, c *kgo.Client) {
 			l.audits++
 			for i, p := range before {
 				stored, _ := offsets.Lookup(l.Topic, int32(i))
-				if at := max(stored.At, 0); at < p.committed || at > l.state[i].read {
+				if at := l.numbering[i].Number(max(stored.At, 0)); at < p.committed || at > l.state[i].read {
 					l.failf("the group has offset %d in partition %d, after committing %d and reading to %d",
 						at, i, p.committed, l.state[i].read)
 				}
@@ -343,7 +346,7 @@ func (l *Load) Verify() Checkpoint {
 	state, ends := l.positions(), l.ends()
 	unread := map[int32]kgo.Offset{}
 	for i, p := range state {
-		if ends[i] != p.sent {
+		if ends[i] = l.numbering[i].Number(ends[i]); ends[i] != p.sent {
 			l.t.Fatalf("topic %s: partition %d ends at offset %d after %d records", l.Topic, i, ends[i], p.sent)
 		} else if p.sent > 0 {
 			unread[int32(i)] = kgo.NewOffset().AtStart()
@@ -365,10 +368,11 @@ func (l *Load) readAgain(from map[int32]kgo.Offset, ends []int64) {
 		fetches := c.PollFetches(ctx)
 		l.mu.Lock()
 		fetches.EachRecord(func(r *kgo.Record) {
-			if l.checkRecord(r); r.Offset != next[r.Partition] && l.MaxBytes == 0 {
+			number := l.checkRecord(r)
+			if number != next[r.Partition] && l.MaxBytes == 0 {
 				l.failf("offset %d of partition %d is missing", next[r.Partition], r.Partition)
 			}
-			next[r.Partition] = r.Offset + 1
+			next[r.Partition] = number + 1
 		})
 		if ctx.Err() != nil {
 			l.failf("a new reader is stuck at the offsets %d of %d", next, ends)
@@ -408,27 +412,54 @@ func (l *Load) setPaused(paused bool) {
 func (l *Load) Rewind(c Checkpoint) {
 	l.t.Helper()
 	ends := l.ends()
-	// The backups are not simultaneous, so the restored group can be ahead of a restored partition.
-	l.Administer("move the group's offsets back to the end", func(ctx context.Context, admin *kadm.Client) error {
+	for i, end := range ends {
+		l.numbering[i].Forget(c[i].sent)
+		ends[i] = l.countRestored(int32(i), c[i].sent, end)
+		l.numbering[i].Learn(ends[i], end)
+	}
+	// The backups are not simultaneous, so the restored group can be ahead of a restored partition. Its offset is then
+	// within the jump.
+	l.Administer("fetch the group's offsets", func(ctx context.Context, admin *kadm.Client) error {
 		stored, err := admin.FetchOffsets(ctx, l.Topic)
 		if err = errors.Join(err, stored.Error()); err != nil {
 			return err
 		}
-		var offsets kadm.Offsets
 		for i, end := range ends {
 			restored, _ := stored.Lookup(l.Topic, int32(i))
-			if end < c[i].sent || restored.At < c[i].committed {
+			at := l.numbering[i].Number(restored.At)
+			if end < c[i].sent || at < c[i].committed {
 				l.t.Fatalf("topic %s: partition %d was restored to offset %d and its group to %d, but the backups had %+v",
-					l.Topic, i, end, restored.At, c[i])
+					l.Topic, i, end, at, c[i])
 			}
-			at := min(restored.At, end)
 			l.mu.Lock()
 			l.state[i] = position{sent: end, acknowledged: end, read: at, committed: at}
 			l.mu.Unlock()
-			offsets.AddOffset(l.Topic, int32(i), at, -1)
 		}
-		return admin.CommitAllOffsets(ctx, l.Topic, offsets)
+		return nil
 	})
+}
+
+// countRestored returns the number after the last record of a restored partition, which should have the records below
+// the number known. It requires a jump to the offset end, which a consumer sees as a control record.
+func (l *Load) countRestored(partition int32, known, end int64) (next int64) {
+	l.t.Helper()
+	from := kgo.NewOffset().At(l.numbering[partition].Offset(max(known-1, 0)))
+	c := l.newClient(kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{l.Topic: {partition: from}}))
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(l.t.Context(), timeout)
+	defer cancel()
+	for ctx.Err() == nil {
+		for _, r := range c.PollFetches(ctx).Records() {
+			if !r.Attrs.IsControl() {
+				next = l.numbering[partition].Number(r.Offset) + 1
+			} else if r.Offset+1 >= end {
+				return next
+			}
+		}
+	}
+	l.t.Fatalf("topic %s: the restored partition %d has no jump to offset %d", l.Topic, partition, end)
+	return 0
 }
 
 // Summary counts the records.

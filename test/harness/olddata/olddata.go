@@ -31,6 +31,7 @@ type Node struct {
 	AMQP, HTTP, Stream, Kafka, MQTT, STOMP string
 
 	Clustered bool
+	Restored  bool // from a backup of the first round
 }
 
 // Set remembers what has been written.

@@ -16,6 +16,7 @@ import (
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
+	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/streams"
@@ -116,7 +117,7 @@ func streamProtocol() feature {
 		for len(got) < s.round {
 			chunk, err := c.Next()
 			s.must(err)
-			s.equal("offset", chunk.Offset, uint64(len(got)))
+			s.expectOffset(int64(chunk.Offset), len(got))
 			for _, body := range chunk.Bodies {
 				got = append(got, string(body))
 			}
@@ -140,6 +141,16 @@ func (s *session) createTopic(partitions int32, configs map[string]*string) {
 	s.must(err)
 }
 
+// expectOffset checks the offset of the message of a round.
+func (s *session) expectOffset(offset int64, round int) {
+	s.t.Helper()
+	if s.node.Restored && round > 0 {
+		s.equal(fmt.Sprint("offset ", offset, " follows a jump"), offset >= stream.MinJump, true)
+	} else {
+		s.equal("offset", offset, int64(round))
+	}
+}
+
 // expectRecords requires the record of each round at its offset.
 func (s *session) expectRecords() (all []*kgo.Record) {
 	s.t.Helper()
@@ -150,7 +161,8 @@ func (s *session) expectRecords() (all []*kgo.Record) {
 	}
 	s.equal("records", len(all), s.round)
 	for i, r := range all {
-		s.equal("offset and value", []any{r.Offset, string(r.Value)}, []any{int64(i), s.bodies("m")[i]})
+		s.expectOffset(r.Offset, i)
+		s.equal("value", string(r.Value), s.bodies("m")[i])
 	}
 	return all
 }
@@ -189,7 +201,7 @@ func kafkaProducer() feature {
 		id = response.ProducerID
 	}, func(s *session) {
 		for c, i := s.kafka(), max(s.round-1, 0); i <= s.round; i++ {
-			s.equal("offset", s.produce(c, kafkaload.Batch(id, int32(i), fmt.Append(nil, "m", i))), int64(i))
+			s.expectOffset(s.produce(c, kafkaload.Batch(id, int32(i), fmt.Append(nil, "m", i))), i)
 		}
 	}, func(s *session) { s.expectRecords() }}
 }

@@ -5,6 +5,8 @@ import (
 	"encoding/binary"
 	"fmt"
 	"time"
+
+	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // messageID identifies a message. A publisher numbers its messages from 1, and the stream protocol
@@ -32,6 +34,9 @@ type ledger struct {
 	publishers []*publisher
 	offsets    []messageID // by offset: the message that the first reader of that offset got
 	unread     int         // counts the confirmed messages that are not in offsets
+	// The ledger counts messages. After Rewind, their offsets jump.
+	numbering client.Numbering
+	rewound   bool
 	// maxEnd is the end of the stream at the last Verify, plus the messages that were sent since.
 	maxEnd int
 }

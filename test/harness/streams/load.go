@@ -368,6 +368,8 @@ func (l *Load) Checkpoint() Checkpoint {
 // Rewind accepts the loss of everything that is newer than c. The clients must be stopped.
 func (l *Load) Rewind(c Checkpoint) {
 	l.truncate(c.end)
+	l.numbering.Forget(int64(c.end))
+	l.rewound = true
 	l.verified, l.limit, l.tracking.stored = c.end, math.MaxInt, c.offset
 }
 

@@ -28,7 +28,7 @@ func (l *Load) readChunks(ctx context.Context, k *task, n Node, end uint64) erro
 	}
 	c, err := dial(ctx, n.Address)
 	if err == nil {
-		err = c.Subscribe(0, l.Stream, k.progress)
+		err = c.Subscribe(0, l.Stream, uint64(l.offsetOf(k)))
 	}
 	if err != nil {
 		return err
@@ -39,7 +39,7 @@ func (l *Load) readChunks(ctx context.Context, k *task, n Node, end uint64) erro
 		if err != nil {
 			return err
 		}
-		offset, bodies := chunk.Offset, chunk.Bodies
+		offset, bodies := l.numberOf(k, int64(chunk.Offset)), chunk.Bodies
 		if isFirst && offset < k.progress { // the first chunk may start before the requested offset
 			skipped := min(k.progress-offset, uint64(len(bodies)))
 			offset, bodies = offset+skipped, bodies[skipped:]
@@ -60,7 +60,7 @@ func (l *Load) readDeliveries(ctx context.Context, k *task, n Node, end uint64) 
 	if err != nil {
 		return err
 	}
-	deliveries, err := ch.Consume(l.Stream, "", false, false, false, false, amqp.Table{"x-stream-offset": int64(k.progress)})
+	deliveries, err := ch.Consume(l.Stream, "", false, false, false, false, amqp.Table{"x-stream-offset": l.offsetOf(k)})
 	if err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func (l *Load) readDeliveries(ctx context.Context, k *task, n Node, end uint64) 
 		if !ok {
 			return violationf("a delivery has no offset in its headers %v", d.Headers)
 		}
-		if err := l.recordRead(k, uint64(offset), d.Body); err != nil {
+		if err := l.recordRead(k, l.numberOf(k, offset), d.Body); err != nil {
 			return err
 		}
 		if d.DeliveryTag%(prefetch/10) == 0 {
@@ -82,6 +82,23 @@ func (l *Load) readDeliveries(ctx context.Context, k *task, n Node, end uint64) 
 		}
 	}
 	return nil
+}
+
+// offsetOf returns the offset at which a reader continues.
+func (l *Load) offsetOf(k *task) int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.numbering.Offset(int64(k.progress))
+}
+
+// numberOf returns the ledger's number for the next offset that a reader has got.
+func (l *Load) numberOf(k *task, offset int64) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.rewound {
+		l.numbering.Learn(int64(k.progress), offset)
+	}
+	return uint64(l.numbering.Number(offset))
 }
 
 func (l *Load) countSession(k *task) {

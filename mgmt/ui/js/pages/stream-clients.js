@@ -49,6 +49,20 @@ const namedRows = (byName, protocol) =>
  */
 const nextOffset = ({ value, protocol }) => Number(value.digits ?? value) + (protocol === 'Stream' ? 1 : 0)
 
+/** @typedef {{first_offset: number, end_offset: number}} Gap */
+
+/**
+ * Counts the offsets from first to end, except for those that the stream has left out after a restore.
+ * @param {number} first
+ * @param {number} end
+ * @param {Gap[]} gaps
+ */
+const countMessages = (first, end, gaps) =>
+	gaps.reduce(
+		(n, g) => n - Math.max(0, Math.min(end, g.end_offset) - Math.max(first, g.first_offset)),
+		Math.max(0, end - first),
+	)
+
 /**
  * Renders the Clients tab of a stream, and updates it until the signal aborts.
  * @param {string} vhost
@@ -58,6 +72,7 @@ const nextOffset = ({ value, protocol }) => Number(value.digits ?? value) + (pro
 export function streamClients(vhost, name, signal) {
 	let start = NaN // the oldest retained offset
 	let end = NaN // the offset of the next message
+	let gaps = /** @type {Gap[]} */ ([])
 	const inCluster = session.nodes > 1
 	const consumers = liveTable({
 		title: 'Consumers',
@@ -90,7 +105,7 @@ export function streamClients(vhost, name, signal) {
 			['Name', o => o.name],
 			['Protocol', o => o.protocol],
 			['Offset#', o => formatCount(o.value)],
-			['Lag#', o => formatCount(Math.max(0, end - Math.max(start, nextOffset(o))))],
+			['Lag#', o => formatCount(countMessages(Math.max(start, nextOffset(o)), end, gaps))],
 		],
 	})
 	const sequences = liveTable({
@@ -104,7 +119,7 @@ export function streamClients(vhost, name, signal) {
 	})
 	const mayRead = hasPermission('read', vhost, name)
 	async function reload() {
-		const columns = 'state,consumer_details,first_offset,committed_offset'
+		const columns = 'state,consumer_details,first_offset,committed_offset,offset_gaps'
 		const [q, publisherRows] = await Promise.all([
 			get(apiPath`queues/${vhost}/${name}?columns=` + columns, { signal }),
 			get(apiPath`stream/publishers/${vhost}/${name}`, { signal }),
@@ -112,6 +127,7 @@ export function streamClients(vhost, name, signal) {
 		const unknown = isDown(q) ? 'Unknown while the stream is down.' : undefined
 		start = q.first_offset
 		end = q.committed_offset + 1
+		gaps = q.offset_gaps ?? []
 		consumers.show(q.consumer_details ?? [], unknown)
 		publishers.show(publisherRows)
 		if (!mayRead) return
