@@ -26,8 +26,9 @@ const (
 
 // Alarms holds the conditions that currently block publishers.
 type Alarms struct {
-	opt    *Options
-	events *events
+	onDiskAlarm func() // called when that alarm is raised; must not block
+	opt         *Options
+	events      *events
 
 	mu              sync.Mutex // guards the following fields; subscribers are called with it held
 	raised          map[Alarm]alarmSources
@@ -84,6 +85,9 @@ func (s *Alarms) set(a Alarm, source alarmSources, raised bool) {
 		s.since[s.index(a)] = s.opt.Clock.Now()
 		s.events.emit("alarm.set", stringHeader("source", string(a)), stringHeader("node", s.opt.NodeName))
 		s.opt.Logger.Warn("resource alarm set; publishers are blocked until it clears", "alarm", string(a))
+		if a == DiskAlarm && s.onDiskAlarm != nil {
+			s.onDiskAlarm()
+		}
 	} else {
 		s.events.emit("alarm.cleared", stringHeader("source", string(a)), stringHeader("node", s.opt.NodeName))
 		s.opt.Logger.Info("resource alarm cleared", "alarm", string(a))

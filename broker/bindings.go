@@ -6,6 +6,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // addRoute adds a binding to the routes of its source exchange. mu must be held.
@@ -17,6 +18,7 @@ func (b *Broker) addRoute(bd *meta.Binding) {
 		return
 	}
 	x.routes.Store(&routes{Router: x.routes.Load().Bind(exchange.Binding{Dest: d, Key: bd.Key, Args: bd.Arguments})})
+	b.parking.RouteAdded(queue.RouteOf(bd.VHost, bd.Source, ""))
 	for _, s := range x.stateful() {
 		s.onBind(b, d)
 	}

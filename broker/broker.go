@@ -185,7 +185,8 @@ func Open(o Options) (*Broker, error) {
 	b := &Broker{opt: o, closing: make(chan struct{})}
 	b.topology = topology{meta: meta.New(), vhosts: map[string]*vhost{}, usageByUser: map[string]*userUsage{},
 		queuesByID: map[uint64]*queue.Queue{}, exchangesByID: map[uint64]*exchangeRef{},
-		streams: map[uint64]*streamIdentity{}}
+		streams: map[uint64]*streamIdentity{}, parking: &b.memory.Parking}
+	b.parking.SetLimits(o.Limits.ParkedQueueBytes, o.Limits.ParkedNodeBytes)
 	b.assemble()
 	b.meta.Clustered, b.replies.cluster = o.MetadataLog != nil, o.Cluster
 	var err error
@@ -261,7 +262,7 @@ func (b *Broker) assemble() {
 	b.commits, b.Budgets, b.events, b.Redrives = newCommitter(*o), &MemoryBudgets{}, &events{}, &Redrives{}
 	b.events.init(top, o)
 	b.Redrives.idle.L = &b.Redrives.mu
-	b.Alarms = &Alarms{opt: o, events: b.events, raised: map[Alarm]alarmSources{}}
+	b.Alarms = &Alarms{opt: o, events: b.events, onDiskAlarm: b.logIdleBacklogs, raised: map[Alarm]alarmSources{}}
 	b.limitGate = &limitGate{opt: o}
 	b.Limits = &Limits{topology: top, opt: o}
 	b.Faults = &Faults{topology: top, opt: o}
@@ -366,7 +367,9 @@ const Version = "0.1.0"
 
 // DroppedDeadLetters returns the number of dead letters and due delayed messages that no queue
 // accepted. These messages are lost, as with RabbitMQ's at-most-once dead-lettering.
-func (b *Broker) DroppedDeadLetters() uint64 { return b.droppedDeadLetters.Load() }
+func (b *Broker) DroppedDeadLetters() uint64 {
+	return b.droppedDeadLetters.Load() + b.parking.Evicted()
+}
 
 // Fail tells the broker that the log has failed. Calls that are waiting for the log return an
 // error, and the broker stops storing metadata.

@@ -122,8 +122,8 @@ type pendingDeadLetter struct {
 	routed  bool
 }
 
-// taggedTarget is a target queue and the tag of the dead letter that was sent to it. With the
-// at-least-once strategy, each target gets its own tag, so that a refusal identifies the queue.
+// taggedTarget is a target queue and the tag of the dead letter that was sent to it. With
+// Task.Parks, each target gets its own tag, so that a refusal identifies the queue.
 type taggedTarget struct {
 	*queue.Queue
 	tag uint32
@@ -133,32 +133,30 @@ type taggedTarget struct {
 func (db *deadLetterBatch) add(task *queue.Task) {
 	if db.leader.b.holdsDeadLetters(db.q, db.leader.state.kind != "") {
 		task.Content.Shared.Release()
-		task.Content, task.AtLeastOnce = queue.Content{}, true
+		task.Content, task.Obstacle = queue.Content{}, queue.ParkedTargetDown
 		db.letters = append(db.letters, pendingDeadLetter{Task: *task})
 		return
 	}
 	stale := db.leader.b.Nodes.MayMissDefinitions()
-	m, targets := db.leader.b.buildDeadLetter(&db.router, db.q, task) // may set task.AtLeastOnce
+	m, targets := db.leader.b.buildDeadLetter(&db.router, db.q, task) // may set task.Parks
 	l := pendingDeadLetter{Task: *task}
 	l.Content = queue.Content{}
 	if m == nil {
-		l.AtLeastOnce = false
 		db.letters = append(db.letters, l)
 		return
 	}
 	together := len(targets)
-	if task.AtLeastOnce {
+	if task.Parks {
 		together = min(together, 1)
 	}
 	for i, q := range targets {
-		if i == 0 || task.AtLeastOnce {
+		if i == 0 || task.Parks {
 			db.lastTag++
 		}
 		l.targets = append(l.targets, taggedTarget{q, db.lastTag})
 	}
-	m.Kept = task.AtLeastOnce
 	copied, from := *m, len(db.batch.Targets())
-	if m.Tag = db.lastTag; !task.AtLeastOnce {
+	if m.Tag = db.lastTag; !task.Parks {
 		m.Tag |= atMostOnceTag
 	} else if len(l.targets) > 0 {
 		m.Tag = l.targets[0].tag
@@ -174,9 +172,8 @@ func (db *deadLetterBatch) add(task *queue.Task) {
 		}
 		db.batch.Publish(copied, []*queue.Queue{a.Queue})
 	}
-	l.AtLeastOnce = l.AtLeastOnce || !l.routed && stale // the majority may have a binding
-	if !l.routed && !l.AtLeastOnce {
-		db.leader.b.droppedDeadLetters.Add(1)
+	if !l.routed {
+		db.leader.b.noteNoTarget(&l.Task, stale)
 	}
 	db.letters = append(db.letters, l)
 	if db.router.hasMarks() { // other publishers may be waiting for this commit
@@ -186,31 +183,23 @@ func (db *deadLetterBatch) add(task *queue.Task) {
 
 func (db *deadLetterBatch) commit() { db.router.committed(db.batch, db.receipt.commit(db.batch)) }
 
-// finish removes the messages whose dead letters all targets have stored. A dead letter is retried
-// if a target was unreachable, if its routes were rolled back, or, with the at-least-once strategy,
-// if a target was full.
+// finish removes the messages whose dead letters all targets have stored, and parks the others.
 func (db *deadLetterBatch) finish() {
 	r := db.receipt
 	db.leader.b.countDrops(r.refused)
 	batch := queue.NewBatch()
 	for i := range db.letters {
 		l := &db.letters[i]
-		accepted, retry := l.routed && !r.rolledBack, l.AtLeastOnce || r.rolledBack
 		for _, a := range l.targets {
-			switch {
-			case r.FailedFor(a.Queue):
-				accepted, retry = false, true
-			case r.Refused(a.tag) && l.AtLeastOnce:
-				accepted = false
-			case !l.AtLeastOnce && r.Refused(a.tag|atMostOnceTag):
-				l.Loss = queue.DeadLetterRefused
-				fallthrough
-			default:
-				l.AcceptedBy = append(l.AcceptedBy, a.ID())
+			if !l.Parks {
+				a.tag |= atMostOnceTag
 			}
+			l.NoteAnswer(a.ID(), r.Refused(a.tag), r.FailedFor(a.Queue))
 		}
-		l.AtLeastOnce = retry
-		batch.FinishDeadLetterIfAccepted(db.q, &l.Task, accepted)
+		if r.rolledBack {
+			l.Obstacle = queue.ParkedTargetDown
+		}
+		batch.FinishDeadLetterIfAccepted(db.q, &l.Task, l.routed)
 	}
 	if !db.leader.hasEnded() {
 		batch.Commit(nil) // to the queue's own log

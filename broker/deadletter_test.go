@@ -274,11 +274,12 @@ func TestAtLeastOnceDeadLetterWaitsForTarget(t *testing.T) {
 	})
 }
 
-// Every dead letter that a full queue rejects is counted as dropped.
+// With at-most-once, every dead letter that a full queue rejects is counted as dropped.
 func TestRejectedDeadLettersAreCounted(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *Session) {
 		for name, args := range map[string]message.Table{
-			"q": {{Name: "x-message-ttl", Value: int32(0)}, {Name: "x-dead-letter-exchange", Value: ""}, {Name: "x-dead-letter-routing-key", Value: "d"}},
+			"q": {{Name: "x-message-ttl", Value: int32(0)}, {Name: "x-dead-letter-exchange", Value: ""}, {Name: "x-dead-letter-routing-key", Value: "d"},
+				{Name: "x-dead-letter-at-least-once", Value: false}},
 			"d": {{Name: "x-max-length", Value: int32(0)}, {Name: "x-overflow", Value: "reject-publish"}},
 		} {
 			m := &QueueDeclare{Queue: name, Arguments: args}

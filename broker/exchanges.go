@@ -57,6 +57,7 @@ func (b *Broker) addExchange(def *meta.Exchange) {
 	x.vhost.exchangeNames.add(def.Name)
 	x.vhost.noteTopic(x)
 	b.exchangesByID[def.ID] = x
+	b.parking.RouteAdded(queue.RouteOf(def.VHost, def.Name, ""))
 }
 
 // nullRouter is the router of an exchange with an unknown type, which only an import can create. It

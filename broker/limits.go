@@ -17,6 +17,9 @@ import (
 type NodeLimits struct {
 	Connections, Channels, ConsumersPerChannel int
 	VHosts, Queues, Exchanges                  int
+	// ParkedQueueBytes and ParkedNodeBytes limit the parked messages that a TTL or a length limit has removed, in each
+	// queue and in all queues of the node. For these two, 0 means 64 MiB and 256 MiB.
+	ParkedQueueBytes, ParkedNodeBytes int64
 }
 
 // Limits counts connections and channels, and enforces the limits of the node, of virtual hosts and of users.

@@ -407,6 +407,7 @@ func (pc *Policies) applyToExchanges(v *vhost, xs []*exchangeRef) {
 	for _, x := range xs {
 		if !x.deleted.Load() {
 			x.applyPolicies()
+			pc.parking.RouteAdded(queue.RouteOf(v.name, x.def.Name, "")) // it may have a new alternate exchange
 			pc.delayByPolicy(x)
 		}
 	}

@@ -150,6 +150,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	b.Policies.logMissingProtections(q)
 	b.Replicas.noteConversion(q)
 	q.vhost.putQueue(q)
+	b.parking.RouteAdded(queue.RouteOf(def.VHost, "", def.Name))
 	if local != nil {
 		b.queuesByID[def.ID] = local
 	}

@@ -15,7 +15,7 @@ import (
 
 // RedriveOptions selects the messages of a queue that a redrive moves, and their destination. If
 // no destination is set, each message returns to the queue that dead-lettered it,
-// which is named in the newest entry of its x-death header.
+// which is named in the newest entry of its x-death header. A parked message returns to its own queue.
 type RedriveOptions struct {
 	// ToExchange sends each message to the exchange to which it was published before it was
 	// dead-lettered, with the same routing keys. Both are taken from x-death.
@@ -28,7 +28,7 @@ type RedriveOptions struct {
 	// Discard drops the messages.
 	Discard bool
 	Copy    bool                        // leave the messages in the source queue too
-	State   string                      // queue.StateDelayed or queue.StateDeadLetter; by default, ready
+	State   string                      // queue.StateDelayed or queue.StateParked; by default, ready
 	Seqs    []uint64                    // ascending sequence numbers; nil means all
 	Match   func(c *queue.Content) bool // nil matches all messages
 	Limit   int                         // maximum number of messages; 0 means all that were in the queue
@@ -418,7 +418,7 @@ func (r *redrive) addMove(m *queue.BrowsedMessage, tally *RedriveJob) {
 		tally.Unroutable++
 		return
 	}
-	to := r.destination(&p, m.Route)
+	to := r.destination(&p, m)
 	if r.opt.Replay != nil {
 		to = r.prepareReplayed(m, &p, to)
 	}

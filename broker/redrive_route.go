@@ -17,8 +17,8 @@ type destination struct {
 
 // destination determines where a message goes, from the job's options and the message's x-death
 // header.
-func (r *redrive) destination(p *message.Properties, route []byte) (d destination) {
-	from, key := message.SplitRoute(route)
+func (r *redrive) destination(p *message.Properties, m *queue.BrowsedMessage) (d destination) {
+	from, key := message.SplitRoute(m.Route)
 	d.exchange, d.keys = string(from), []string{string(key)}
 	if d.queue = r.opt.Queue; d.queue != nil {
 		return d
@@ -27,6 +27,12 @@ func (r *redrive) destination(p *message.Properties, route []byte) (d destinatio
 		d.exchange = *r.opt.Exchange
 		if r.opt.RoutingKey != nil {
 			d.keys[0] = *r.opt.RoutingKey
+		}
+		return d
+	}
+	if m.Parked != nil { // x-death does not have its last death yet
+		if !r.opt.ToExchange {
+			d.queue = &r.Queue
 		}
 		return d
 	}

@@ -484,7 +484,7 @@ func TestFateOfDeadLettersIsCounted(t *testing.T) {
 		for _, kind := range []string{"classic", "quorum"} {
 			name := kind + " to " + target
 			args := []any{"x-dead-letter-exchange", "", "x-dead-letter-routing-key", cmp.Or(target, name),
-				"x-message-ttl", int32(0)}
+				"x-message-ttl", int32(0), "x-dead-letter-at-least-once", false}
 			if kind == "quorum" {
 				s.quorum(name, args...)
 				s.lead(name)

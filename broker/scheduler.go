@@ -78,6 +78,12 @@ func (s *scheduler) start() {
 	s.rearmLocked()
 }
 
+func (s *scheduler) hasStarted() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.started
+}
+
 // rearmLocked sets the clock timer to the earliest time of any queue, so that an idle broker does
 // not wake up.
 func (s *scheduler) rearmLocked() {

@@ -160,7 +160,7 @@ func (tr *taskRunner) commit() {
 // takes a second reference to the body, because routing releases the first one if an exchange drops
 // the message.
 func (tr *taskRunner) keepForReroute(task *queue.Task) {
-	if tr.b.opt.MetadataLog == nil && !task.AtLeastOnce { // without its new target, it would have been dropped
+	if tr.b.opt.MetadataLog == nil && !task.Parks { // without its new target, it would have been dropped
 		return
 	}
 	if len(tr.routed) == 0 {
@@ -199,7 +199,7 @@ func (tr *taskRunner) reroute() {
 // network partition, and all queues share this goroutine. The batch is its own, because tr.batch may be discarded.
 func (tr *taskRunner) postpone(task *queue.Task) {
 	task.Content.Shared.Release()
-	task.AtLeastOnce = true
+	task.Obstacle = queue.ParkedTargetDown
 	batch := queue.NewBatch()
 	batch.FinishDeadLetterIfAccepted(tr.q, task, false)
 	batch.Commit(tr.b.log())

@@ -54,7 +54,7 @@ func (b *Broker) routeUnique(rt *router, x *exchangeRef, task *queue.Task) (queu
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	rt.reset(&b.topology)
-	rt.isRetry = task.Retry
+	rt.isRetry = task.ParkedFor != 0
 	for _, id := range e.visited {
 		rt.visit(b.exchangesByID[id])
 	}

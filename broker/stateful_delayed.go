@@ -209,7 +209,7 @@ func (d *delayed) close() {
 }
 
 // count returns the number of waiting messages. After startup it includes those that are not read
-// from the log yet. It also includes due messages that are waiting for their targets.
+// from the log yet. It also includes due messages that are parked.
 func (d *delayed) count() int {
 	s := d.backing.Stats()
 	return s.Ready + s.Unacked + s.Leaving
@@ -238,30 +238,28 @@ func (d *delayed) rejectDue(batch *queue.Batch, all bool) {
 }
 
 // publishDue adds the publish of a due message, and its removal from the backing queue, to the
-// batch. The message waits for a full queue, and is dropped if it matches no binding.
+// batch. The message is parked if a queue is full or no binding matches.
 func (b *Broker) publishDue(rt *router, batch *queue.Batch, x *exchangeRef, task *queue.Task) {
 	q := x.delayed().backing.Queue
 	m, ok := b.routeDelayed(rt, x, task, false)
 	if !ok {
-		batch.FinishDeadLetter(q, task.Seq)
+		batch.FinishDeadLetterIfAccepted(q, task, false)
 		return
 	}
 	targets := rt.remainingTargets(rt.queues, task.AcceptedBy)
-	task.AtLeastOnce = len(targets) > 0
 	found := rt.send(batch, &m, targets) || len(task.AcceptedBy) > 0
-	if !found {
-		b.droppedDeadLetters.Add(1)
-	}
 	batch.FinishDeadLetterIfAccepted(q, task, found)
 }
 
 // routeDelayed routes a due message, and leaves its queues in rt. It returns false if the message
 // is corrupt. forwarded sets exchange.Message.Forwarded.
 func (b *Broker) routeDelayed(rt *router, x *exchangeRef, task *queue.Task, forwarded bool) (queue.Message, bool) {
+	task.Obstacle, task.WaitsFor = 0, nil // a reroute builds it again
 	t, props, err := parseDelayPrefix(task.Content.Props)
 	m, r, propsErr := restoreMessage(task.Content, props, t.extraKeys)
 	if err = errors.Join(err, propsErr); err != nil {
-		b.opt.Logger.Error("dropping a corrupt delayed message",
+		task.Obstacle = queue.ParkedUnreadable
+		b.opt.Logger.Error("cannot route a corrupt delayed message; it is parked until `leveret ctl purge_parked`",
 			"vhost", x.def.VHost, "exchange", x.def.Name, "seq", task.Seq, "err", err)
 		return m, false
 	}
@@ -269,8 +267,10 @@ func (b *Broker) routeDelayed(rt *router, x *exchangeRef, task *queue.Task, forw
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	rt.reset(&b.topology)
-	rt.isRetry = task.Retry
-	rt.route(x, r, &m)
+	rt.isRetry = task.ParkedFor != 0
+	if rt.route(x, r, &m); len(rt.queues) == 0 {
+		task.WaitsFor = rt.awaitedRoutes(r.Key, r.extraKeys)
+	}
 	return m, true
 }
 

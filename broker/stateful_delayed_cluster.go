@@ -64,6 +64,7 @@ func countDelayed(all []*delayed) (n int) {
 // queue; see moveDelayed.
 func (d *delayed) migrate(*Broker, *queue.Queue) {
 	if d.count() > 0 {
+		d.backing.RetryParked()
 		d.wake()
 	}
 }
@@ -72,7 +73,6 @@ func (d *delayed) migrate(*Broker, *queue.Queue) {
 // The local copy is removed only once a majority has synced the message.
 func moveDelayed(batch *queue.Batch, from, to *queue.Queue, task *queue.Task) {
 	batch.Publish(queue.Message{Content: task.Content, Persistent: true, TTL: -1}, []*queue.Queue{to})
-	task.AtLeastOnce = true
 	batch.FinishDeadLetterIfAccepted(from, task, true)
 }
 

@@ -107,8 +107,8 @@ func TestDelayedInOrder(t *testing.T) {
 		if v, _ := headers["c"].Get("x-delay"); v != int32(-30) {
 			t.Fatalf("x-delay is %v, want -30", v)
 		}
-		if got := delayedCount(s.b, "x"); got != 0 {
-			t.Fatalf("%d delayed, want none", got)
+		if got := delayedCount(s.b, "x"); got != 1 {
+			t.Fatalf("%d delayed, want only the parked one", got)
 		}
 	})
 }

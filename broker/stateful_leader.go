@@ -9,8 +9,8 @@ import (
 
 // The leader of a state queue is its only consumer, just as an exchange is the only consumer of its
 // backing queue. It receives every record, acknowledges the records that it no longer needs, and
-// rejects the messages that it wants forwarded. A rejected message takes the path of an
-// at-least-once dead letter (see deadletter_replicated.go), so it stays in the state queue until
+// rejects the messages that it wants forwarded. A rejected message takes the path of a
+// dead letter (see deadletter_replicated.go), so it stays in the state queue until
 // its targets have stored it. A new leader rebuilds its in-memory state from the records.
 
 // stateLeader is the logic of an exchange while this node leads the exchange's state queue. The
@@ -104,8 +104,8 @@ func (ls *leaderScheduler) stepLeader() {
 }
 
 // routeForwarded is Broker.buildDeadLetter for a message that the leader of a state queue has
-// rejected. It sets task.AtLeastOnce, so that the message waits for a full queue. A message that
-// matches no binding is dropped.
+// rejected. The message is parked while a queue is full. If it matches no binding, a delayed message is parked too,
+// whereas one from a deduplication exchange is dropped like any unroutable publish.
 func (b *Broker) routeForwarded(rt *router, key stateKey, task *queue.Task) (*queue.Message, []*queue.Queue) {
 	b.mu.RLock()
 	x := b.exchangesByID[key.exchange]
@@ -119,10 +119,11 @@ func (b *Broker) routeForwarded(rt *router, key stateKey, task *queue.Task) (*qu
 	case key.kind == dedupState:
 		m, ok = b.routeUnique(rt, x, task)
 	}
-	if !ok {
+	if task.Parks = key.kind == delayedState; !ok {
 		return nil, nil
 	}
 	targets := rt.remainingTargets(rt.queues, task.AcceptedBy)
-	task.AtLeastOnce = len(targets) > 0
+	task.Parks = task.Parks || len(targets) > 0
+	m.Kept = task.Parks
 	return &m, targets
 }

@@ -15,6 +15,8 @@ import (
 // topology holds the node's virtual hosts, exchanges, queues and sessions, but not the contents of
 // the queues.
 type topology struct {
+	parking *queue.Parking // learns of each new route; never changes
+
 	// mu guards the following fields. Every login, declare and uncached publish needs it, so its
 	// holder must do only short, bounded work and must not block.
 	//

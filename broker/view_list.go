@@ -275,8 +275,9 @@ type ExchangeView struct {
 	meta.Exchange
 	PublishCounts
 	PolicyView
-	Delayed      *int    // waiting messages; nil if there are none and the exchange does not delay messages
-	Deduplicated *uint64 // duplicates dropped since startup; nil without deduplication
+	Delayed      *int               // waiting messages; nil if there are none and the exchange does not delay messages
+	Parked       *queue.ParkedStats // part of Delayed; nil if the exchange does not delay messages
+	Deduplicated *uint64            // duplicates dropped since startup; nil without deduplication
 	stateful     []statefulExchange
 	delayed      []*delayed   // see exchangeRef.localDelayed
 	unique       *queue.Queue // the deduplication state queue, if this node leads it
@@ -292,6 +293,12 @@ func (x *exchangeRef) view() ExchangeView {
 func (v *ExchangeView) addStateful() {
 	for _, s := range v.stateful {
 		s.fillView(v)
+	}
+	if v.delayed != nil {
+		v.Parked = new(queue.ParkedStats)
+	}
+	for _, d := range v.delayed {
+		v.Parked.Add(new(d.backing.Stats().Parked))
 	}
 	waiting := countDelayed(v.delayed)
 	if v.unique != nil {

@@ -93,12 +93,12 @@ func (c *request) seekStream(q *queue.Queue, isStream bool, o *queue.BrowseOptio
 // browseOptions parses the query. header.NAME=VALUE is compared with the header's displayed value,
 // and "text" is searched for in the raw body.
 func browseOptions(query url.Values) (o queue.BrowseOptions, err error) {
-	o = queue.BrowseOptions{State: query.Get("state"), Limit: defaultBrowseLimit,
+	o = queue.BrowseOptions{State: parseState(query.Get("state")), Limit: defaultBrowseLimit,
 		Bytes: maxResponsePayloadBytes, Truncate: -1}
 	switch o.State {
-	case "", queue.StateReady, queue.StateUnacked, queue.StateDelayed, queue.StateScheduled, queue.StateDeadLetter:
+	case "", queue.StateReady, queue.StateUnacked, queue.StateDelayed, queue.StateScheduled, queue.StateParked:
 	default:
-		return o, badField("state", "must be ready, unacked, delayed, scheduled or dead_letter")
+		return o, badField("state", "must be ready, unacked, delayed, scheduled or parked")
 	}
 	limit, err := queryNumber(query, "limit", defaultBrowseLimit, maxBrowseLimit)
 	if err != nil {
@@ -211,7 +211,7 @@ func browsedMessageObject(m *queue.BrowsedMessage, now time.Time) object {
 		{"expires_at", unixMillisOrNull(m.Expires)}, {"due_at", unixMillisOrNull(m.Due)},
 		{"properties", propertiesObject(&p)}, {"payload_bytes", m.BodyBytes}, {"payload", text},
 		{"payload_encoding", encoding}, {"consumer", consumer}, {"protocol", protocol}, {"native", native},
-		{"marked", m.Marked},
+		{"marked", m.Marked}, {"parked", parkedObject(m.Parked)},
 	}
 }
 

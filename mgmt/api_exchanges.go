@@ -7,6 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // defaultExchange is the name of the default exchange in paths. Its real name is empty.
@@ -41,8 +42,21 @@ var exchangeColumns = []column[*exchangeRow]{
 	}},
 	{"message_stats", func(x *exchangeRow) any { return x.stats() }},
 	{"messages_delayed", func(x *exchangeRow) any { return valueOrAbsent(x.Delayed) }},
+	{"messages_parked", parkedColumn(func(s *queue.ParkedStats) any { return s.Messages })},
+	{"message_bytes_parked", parkedColumn(func(s *queue.ParkedStats) any { return s.Bytes })},
+	{"parked_reasons", parkedColumn(func(s *queue.ParkedStats) any { return parkedReasons(s) })},
 	{"deduplicated", func(x *exchangeRow) any { return valueOrAbsent(x.Deduplicated) }},
 	{"user_who_performed_action", func(x *exchangeRow) any { return x.declaredBy() }},
+}
+
+// parkedColumn returns a column that only an exchange with delayed messages has.
+func parkedColumn(value func(*queue.ParkedStats) any) func(*exchangeRow) any {
+	return func(x *exchangeRow) any {
+		if x.Parked == nil {
+			return absent{}
+		}
+		return value(x.Parked)
+	}
 }
 
 // exchangeDetailsColumns adds the fields that are shown only for a single exchange.

@@ -237,7 +237,10 @@ func extensionSpecs() map[string]operationSpec {
 		"POST " + exchange + "/route": {request: withoutRequired(objectSchema("routing_key:string headers:object")), status: "200",
 			response: objectSchema("", field{"queues", stringList}, field{"exchanges", stringList},
 				field{"via", arraySchema(objectSchema("queue:string exchange:string routing_key:string properties_key:string"))})},
-		"GET " + exchange + "/delayed":         {query: "limit:integer", response: objectSchema("total:integer", field{"items", arraySchema(objectSchema("id:integer due_at:integer"))})},
+		"GET " + exchange + "/delayed": {query: "limit:integer", response: objectSchema("total:integer", field{"items", arraySchema(objectSchema("id:integer due_at:integer"))})},
+		"GET " + exchange + "/parked": {query: "limit:integer", response: objectSchema("total:integer",
+			field{"items", arraySchema(objectSchema("due_at:integer routing_key:string payload_bytes:integer reason:string"))})},
+		"DELETE " + exchange + "/parked":       {},
 		"DELETE " + exchange + "/delayed/{id}": {},
 		"POST " + exchange + "/delayed/{id}":   {status: "204"},
 		"GET " + queue + "/messages": {query: "state:string after:integer from:string limit:integer truncate:integer text:string id:string queue:string", wildcard: true,
@@ -286,7 +289,7 @@ func loginSessionSchema() object {
 func browsedItemsSchema(moreFields ...string) object {
 	return arraySchema(objectSchema("seq:integer offset:integer? state:string age_ms:integer? min_age_ms:integer? checksum:string? exchange:string routing_key:string redelivered:boolean "+
 		"delivery_count:integer expires_at:integer? due_at:integer? payload_bytes:integer payload:string payload_encoding:string consumer:string? held_ms:integer? consumer_tag:string? client_name:string? "+
-		"protocol:string? native:string? marked:boolean task_name:string? task_id:string? "+strings.Join(moreFields, " "), field{"properties", anySchema()}))
+		"protocol:string? native:string? marked:boolean parked:object? task_name:string? task_id:string? "+strings.Join(moreFields, " "), field{"properties", anySchema()}))
 }
 
 // streamSpecs describes the endpoints below /api/stream that RabbitMQ lacks or does not document.

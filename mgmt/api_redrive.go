@@ -113,11 +113,12 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 }
 
 func parseRedriveState(filter jsonBody) (string, error) {
-	switch state, err := filter.getString("state"); state {
-	case "", queue.StateReady, queue.StateDelayed, queue.StateDeadLetter:
+	name, err := filter.getString("state")
+	switch state := parseState(name); state {
+	case "", queue.StateReady, queue.StateDelayed, queue.StateParked:
 		return state, err
 	}
-	return "", badField("filter.state", "must be ready, delayed or dead_letter")
+	return "", badField("filter.state", "must be ready, delayed or parked")
 }
 
 // checkMembers refuses unknown members. Ignoring a misspelt one would select more messages than the

@@ -219,7 +219,7 @@ func concatByNode(x, y any) any {
 // other fields are equal on every node.
 func isSummedField(name string) bool {
 	return strings.HasPrefix(name, "message") || strings.HasPrefix(name, "recv_") || strings.HasPrefix(name, "send_") ||
-		name == "deduplicated" || name == "cluster_state"
+		name == "deduplicated" || name == "parked_reasons" || name == "cluster_state"
 }
 
 // sumRows adds the peers' statistics to rows of virtual hosts or exchanges. It returns the sums as

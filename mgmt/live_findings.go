@@ -95,8 +95,8 @@ var severityByCode = map[string]string{
 	"no_link_credit":            severityWarn,
 	"sac_active_full":           severityWarn,
 	"overflow_dropping":         severityWarn,
-	"default_delivery_limit":    severityWarn,
-	"dead_letters_refused":      severityWarn,
+	"parked_messages":           severityWarn,
+	"idle_backlog":              severityWarn,
 	"rejects_all":               severityWarn,
 	"no_ack_consumer":           severityWarn,
 	"history_stream_missing":    severityWarn,
@@ -273,6 +273,9 @@ func (d *diagnosis) queueFinding(c *diagnose.Finding, q *feedRow, rates *diagnos
 	f := finding{findingKey: findingKey{code: c.Code, queue: q.resourceName}, messages: q.messages(),
 		severity: severityOf(c, q.kind, q.ready, rates), immediate: slices.Contains(immediateCodes, c.Code),
 		since: c.Since, text: c.Text, fix: c.Fix}
+	if n, ok := c.Evidence.Get("parked"); ok { // so that the largest backlog stands for a group
+		f.messages = int(n.(int64))
+	}
 	if x, ok := c.Evidence.Get("exchange"); ok {
 		f.text += fmt.Sprintf(" (%q)", x)
 	}

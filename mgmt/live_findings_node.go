@@ -19,6 +19,8 @@ const (
 // nodeFindings returns the findings that are not about a single queue.
 func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.alarmFindings()...)
+	all = append(all, d.idleBacklogFindings()...)
+	all = append(all, d.parkedExchangeFindings()...)
 	all = append(all, d.certificateFindings()...)
 	all = append(all, d.configFindings()...)
 	all = append(all, d.testingModeFindings()...)

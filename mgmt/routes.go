@@ -204,6 +204,8 @@ var routes = []route{
 
 	{"POST", "/api/leveret/exchanges/{vhost}/{exchange}/route", (*request).traceRoute, accessVHost, nil},
 	{"GET", "/api/leveret/exchanges/{vhost}/{exchange}/delayed", (*request).listDelayed, accessVHost, (*route).aggregate},
+	{"GET", "/api/leveret/exchanges/{vhost}/{exchange}/parked", (*request).listParkedDelayed, accessVHost, (*route).aggregate},
+	{"DELETE", "/api/leveret/exchanges/{vhost}/{exchange}/parked", (*request).purgeParkedDelayed, accessVHost, (*route).runOnAllNodes},
 	{"DELETE", "/api/leveret/exchanges/{vhost}/{exchange}/delayed/{id}", (*request).cancelDelayed, accessVHost, (*route).forwardToDelayedOwner},
 	{"POST", "/api/leveret/exchanges/{vhost}/{exchange}/delayed/{id}", (*request).fireDelayed, accessVHost, (*route).forwardToDelayedOwner},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/messages", (*request).browse, accessVHost, (*route).forwardToLeader},

@@ -5,20 +5,14 @@ import (
 	"slices"
 )
 
-// pendingDeadLetter tracks a message whose dead letter has been published, and which targets have
-// accepted it.
+// pendingDeadLetter is a message whose dead letter remote queues must store before it is finished.
 type pendingDeadLetter struct {
 	q             *Queue
-	seq           uint64
-	reason        deadLetterReason
-	fate          Removal        // as far as it is known
-	atLeastOnce   bool           // see Task.AtLeastOnce
-	acceptedBy    []uint64       // IDs of the queues that need no retry
-	allAccepted   bool           // no local queue needs a retry
-	remoteTargets []remoteTarget // remote queues that must store the dead letter before it is finished
+	task          Task // without contents; Obstacle and AcceptedBy are as far as they are known
+	remoteTargets []remoteTarget
 }
 
-// remoteTarget is a dead-letter target on another node. With at-least-once dead-lettering, each
+// remoteTarget is a dead-letter target on another node. With Task.Parks, each
 // target gets its own copy of the message with its own tag. Otherwise a refusal could not be
 // attributed to a queue.
 type remoteTarget struct {
@@ -29,26 +23,69 @@ type remoteTarget struct {
 // targetTag returns the message tag for Batch.targets[t].
 func targetTag(t int) uint32 { return uint32(t) + 1 }
 
-// deadLetterFate returns how to count the message of operation i if it leaves its queue now. A dead letter that only
-// some of its targets have accepted counts as refused.
-func (b *Batch) deadLetterFate(i int) Removal {
-	task := b.ops[i].task
-	switch {
-	case task == nil:
-		return DeadLetterUnreadable
-	case !b.ops[i].routed:
-		return cmp.Or(task.Loss, deadLetterUnroutable)
-	case task.Loss == DeadLetterRefused:
-		return DeadLetterRefused
+// finishDeadLetter executes operation i, a doDeadLettered. The publishes of its dead letter are the operations since
+// the previous one.
+func (b *Batch) finishDeadLetter(i int) {
+	o, how := &b.ops[i], DeadLetterUnreadable
+	if task := o.task; task != nil {
+		obstacle := b.deadLetterObstacle(i)
+		parks := obstacle == ParkedTargetDown || obstacle != 0 && task.Parks
+		if parks || b.hasRemote {
+			acceptedBy, remote := b.deadLetterTargets(i)
+			if len(remote) > 0 {
+				dl := pendingDeadLetter{o.q, *task, remote}
+				dl.task.Content, dl.task.Obstacle, dl.task.AcceptedBy = Content{}, obstacle, acceptedBy
+				b.pendingDeadLetters = append(b.pendingDeadLetters, dl)
+				return
+			}
+			if parks {
+				o.q.park(&b.workspace, task, obstacle, acceptedBy)
+				return
+			}
+		}
+		if how = Removal(task.cause); obstacle != 0 {
+			how = obstacle.removal()
+		}
+	}
+	o.q.apply(&b.workspace, &command{Kind: doDeadLettered, From: o.seq, To: uint64(how)})
+}
+
+// deadLetterObstacle returns what has kept the dead letter of operation i from a target, as far as this node knows, or
+// 0. A dead letter that only some of its targets have accepted counts as refused.
+func (b *Batch) deadLetterObstacle(i int) ParkReason {
+	if o := &b.ops[i]; !o.routed || o.task.Obstacle.isRetried() {
+		return cmp.Or(o.task.Obstacle, ParkedUnroutable)
 	}
 	for i--; i >= 0 && b.ops[i].kind != doDeadLettered; i-- {
 		for o, t := &b.ops[i], b.ops[i].to; o.kind == doEnqueue && t < uint64(o.end); t++ {
 			if q := b.targets[t]; b.seqs[t] == 0 && q.proxy.Load() == nil && q.opt.BestEffort == nil {
-				return DeadLetterRefused
+				return ParkedTargetFull
 			}
 		}
 	}
-	return Removal(task.cause)
+	return 0
+}
+
+// deadLetterTargets returns the IDs of the queues that need no further attempt for the dead letter of operation i, and
+// the targets that have yet to answer.
+func (b *Batch) deadLetterTargets(i int) (acceptedBy []uint64, remote []remoteTarget) {
+	task := b.ops[i].task
+	acceptedBy = task.AcceptedBy
+	for i--; i >= 0 && b.ops[i].kind != doDeadLettered; i-- {
+		for o, t := &b.ops[i], int(b.ops[i].to); o.kind == doEnqueue && t < int(o.end); t++ {
+			switch q := b.targets[t]; {
+			case q.opt.BestEffort == nil && q.proxy.Load() != nil:
+				tag := b.msgs[o.from].Tag
+				if o.perTarget = task.Parks; o.perTarget {
+					tag = targetTag(t)
+				}
+				remote = append(remote, remoteTarget{q, tag})
+			case q.opt.BestEffort != nil || b.seqs[t] != 0 || !task.Parks: // at-most-once does not retry a refusal
+				acceptedBy = append(acceptedBy, q.opt.ID)
+			}
+		}
+	}
+	return acceptedBy, remote
 }
 
 // deadLetterWrite is a pending write that carries dead letters.
@@ -57,26 +94,31 @@ type deadLetterWrite struct {
 	deadLetters []pendingDeadLetter
 }
 
-// finish removes the messages whose dead letters were accepted. The other messages stay in their
-// queues, and TakeTasks returns them again.
+// finish removes the messages whose dead letters were accepted, and parks the others.
 func (w deadLetterWrite) finish() {
 	refused, _, _ := w.Result()
 	b := NewBatch()
-	for _, dl := range w.deadLetters {
+	for i := range w.deadLetters {
+		dl := &w.deadLetters[i]
 		for _, t := range dl.remoteTargets {
 			_, full := slices.BinarySearch(refused, t.tag)
-			if full {
-				dl.fate = DeadLetterRefused
-			}
-			if full && dl.atLeastOnce || w.FailedFor(t.Queue) {
-				dl.allAccepted = false
-			} else {
-				dl.acceptedBy = append(dl.acceptedBy, t.opt.ID)
-			}
+			dl.task.NoteAnswer(t.opt.ID, full, w.FailedFor(t.Queue))
 		}
-		b.FinishDeadLetterIfAccepted(dl.q,
-			&Task{Seq: dl.seq, AtLeastOnce: true, AcceptedBy: dl.acceptedBy, Loss: dl.fate, cause: dl.reason},
-			dl.allAccepted)
+		b.FinishDeadLetterIfAccepted(dl.q, &dl.task, true)
 	}
 	b.Commit(nil)
+}
+
+// NoteAnswer records how a target has answered the dead letter, for a later Batch.FinishDeadLetterIfAccepted. failed
+// means that the answer is unknown.
+func (t *Task) NoteAnswer(queueID uint64, full, failed bool) {
+	switch {
+	case failed:
+		t.Obstacle = ParkedTargetDown
+	case full && t.Obstacle != ParkedTargetDown:
+		t.Obstacle = ParkedTargetFull
+	}
+	if !failed && !(full && t.Parks) {
+		t.AcceptedBy = append(t.AcceptedBy, queueID)
+	}
 }

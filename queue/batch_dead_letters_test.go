@@ -66,7 +66,8 @@ func newFakePeer() *fakePeer { return &fakePeer{tags: map[uint64]uint32{}} }
 
 // argsByStrategy holds the queue arguments for each dead-letter strategy.
 var argsByStrategy = map[string][]any{
-	"at-most-once":  {"x-dead-letter-exchange", "x"},
+	"at-most-once":  {"x-dead-letter-exchange", "x", "x-dead-letter-at-least-once", false},
+	"default":       {"x-dead-letter-exchange", "x"},
 	"at-least-once": atLeastOnceArgs(),
 }
 
@@ -154,7 +155,7 @@ func TestDeadLetterRefusedByRemoteQueue(t *testing.T) {
 			}
 			n.ack()
 			f.checkLeaving(0)
-			equal(t, f.q.Stats().Counters.DeadLettersConfirmed, 1)
+			equal(t, f.q.Stats().Counters.DeadLettersConfirmed == 1, strategy == "at-least-once")
 		})
 	}
 }

@@ -86,7 +86,7 @@ func (q *Queue) wouldAccept(w *workspace, m *Message) bool {
 
 // Reserve hides a ready message from consumers while it is being moved to another node. The caller
 // must then either remove it with Batch.Move or call Unreserve. Reserve returns false if the
-// message is neither ready nor a waiting dead letter.
+// message is neither ready nor parked.
 func (q *Queue) Reserve(seq uint64) bool { return q.reserve(doReserve, seq) }
 
 // ReserveDelayed is Reserve for a message that is scheduled or waits for a retry. It also returns false

@@ -240,12 +240,12 @@ func (q *Queue) exportDeliveries(w *workspace, to Successor) {
 		if e.meta&metaRequeued != 0 {
 			q.appendRequeue(controlForwarder{to: to}, w.now, seq)
 		}
-		if why := s.loggedReason(seq); why != 0 {
-			to.Control(ControlDeadLettered, seq, uint64(why))
+		if why := q.loggedCause(seq); why != 0 {
+			to.Control(ControlDeadLettered, seq, why)
 		}
 	}
 	for _, d := range q.tasks.deadLetters {
-		if s.index.entry(d.Seq) != nil { // otherwise it was purged or moved
+		if s.index.entry(d.Seq) != nil && !d.isRetry { // otherwise it was purged or moved, or is parked
 			to.Control(ControlDeadLettered, d.Seq, uint64(d.Reason))
 		}
 	}
@@ -363,8 +363,8 @@ func (q *Queue) persist(w *workspace, m *Task, e *entry) {
 		a.Release(e.loc, e.size)
 	}
 	q.live.add(-1, e.size, e.meta)
-	if why := q.state.loggedReason(m.Seq); why != 0 {
-		a.Control(ControlDeadLettered, q.opt.ID, m.Seq, uint64(why))
+	if why := q.loggedCause(m.Seq); why != 0 {
+		a.Control(ControlDeadLettered, q.opt.ID, m.Seq, why)
 	}
 	e.loc, e.meta = a.Commit()+rel, e.meta|metaPersistent
 	q.live.add(1, e.size, e.meta)

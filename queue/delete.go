@@ -8,12 +8,12 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// Purge removes all ready and waiting messages. As in RabbitMQ, they are not dead-lettered. It returns their
-// number and the log position that must be durable before the client gets a reply.
+// Purge removes all ready and waiting messages. As in RabbitMQ, they are not dead-lettered. It returns the number of
+// those that Stats.Length has counted or that were scheduled, and the log position that must be durable before the
+// client gets a reply.
 func (q *Queue) Purge() (n int, pos uint64) {
 	pos = q.runPass(func(w *workspace) {
 		n = q.removeAll(w, doPurge)
-		q.tasks.acceptedBy = nil
 		q.dropHistory(w, purgedHistoryAge)
 	})
 	return n, pos

@@ -41,6 +41,7 @@
 //	tasks              work that a queue delegates to the broker
 //	consumer, deliver  consumers, and delivery to their sinks
 //	batch              publishing, settling and moving
+//	parking            waking and limiting the parked messages of all queues; see state_parked.go
 //	producer           dropping the duplicates of idempotent producers
 //	log                log records, recovery, and reading from disk
 //	content, memory    message contents and the memory that holds them
@@ -60,7 +61,7 @@
 //
 //	ready    available for delivery
 //	unacked  assigned to a consumer or getter and not yet settled
-//	leaving  being dead-lettered, scheduled, waiting for a delayed retry, reserved,
+//	leaving  being dead-lettered, parked, scheduled, waiting for a delayed retry, reserved,
 //	         waiting for its history copy, or unreadable on disk
 //
 // An unacked message is "unsent" until the consumer's sink has accepted it. The status changes as
@@ -79,7 +80,8 @@
 //	leaving → ready    it is due, or its reservation was cancelled
 //
 // A queue without a dead-letter exchange immediately removes a message that would otherwise be
-// dead-lettered. A queue with a history stream keeps a finished message as leaving until it is copied.
+// dead-lettered. A queue with a history stream keeps a finished message as leaving until it is copied. A message
+// that cannot be handed on, and whose removal nobody has asked for, is parked.
 //
 // # Locking
 //

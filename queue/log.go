@@ -40,7 +40,7 @@ const (
 	ControlRequeue      = 3 // message x was delivered or requeued (y: see log_control.go); if y is 0, all up to x
 	ControlTombstone    = 4 // the queue is deleted
 	ControlDelivered    = 5 // messages x through x+y were sent to consumers; only if the queue counts requeues
-	ControlDeadLettered = 6 // message x awaits its dead letter or history copy, for reason y; see finishedReason
+	ControlDeadLettered = 6 // message x awaits its dead letter or history copy, or is parked; see loggedCause
 	ControlOffset       = 7 // only read: in data format 2, the tracked offset with index x points to message y
 )
 

@@ -82,13 +82,13 @@ func (q *Queue) rewriteControl(seq uint64, e *entry) {
 	if seq >= auxIndexBase {
 		return
 	}
-	why := q.state.loggedReason(seq)
+	why := q.loggedCause(seq)
 	if e.meta&(metaRequeued|metaSentLogged) == 0 && why == 0 {
 		return
 	}
 	a := q.opt.Log.Begin()
 	if why != 0 {
-		a.Control(ControlDeadLettered, q.opt.ID, seq, uint64(why))
+		a.Control(ControlDeadLettered, q.opt.ID, seq, why)
 	}
 	if e.meta&metaRequeued != 0 {
 		q.appendRequeue(a, q.opt.Clock.Now(), seq)

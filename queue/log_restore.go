@@ -92,7 +92,7 @@ func (q *Queue) RestoreControl(kind uint8, a, b uint64) {
 	case ControlDelivered:
 		q.restoreSent(a, a+b)
 	case ControlDeadLettered:
-		q.state.noteReason(a, deadLetterReason(b))
+		q.restoreCause(a, b)
 	case ControlOffset:
 		if q.stream != nil {
 			q.stream.table.restoreOffset(a, b)
@@ -149,8 +149,9 @@ func (q *Queue) FinishRestore(clean bool) {
 		q.finishBucketRestore(w, clean)
 		q.finishProducerRestore(w)
 		q.startMeasuring()
-		q.apply(w, &command{Kind: doRecover})
+		q.apply(w, &command{Kind: doRecover, Now: q.now(w)})
 		q.finishKeyRestore(w)
+		q.needSpot()
 	})
 }
 

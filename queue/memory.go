@@ -16,6 +16,8 @@ type MemoryPool struct {
 	limit      atomic.Int64 // limit on arenaBytes; 0 means no limit
 
 	producerBytes atomic.Int64 // total size of all producerTables
+
+	Parking Parking // shared by the same queues
 }
 
 // SetLimit limits the bytes of transient messages that all queues together keep in memory. Further

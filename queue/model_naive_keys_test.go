@@ -149,7 +149,7 @@ func (p *modelRunner) publishDeadLetter(b *Batch, o *Task, open [2]bool, early b
 	}
 	routed, refused := len(m.acceptedBy) > 0, false
 	for i, q := range p.targets {
-		// as if the queue were not bound at the moment
+		// as if the routes to the queue were in doubt at the moment
 		if slices.Contains(m.acceptedBy, q.opt.ID) || p.r.IntN(4) == 0 {
 			continue
 		}
@@ -159,6 +159,9 @@ func (p *modelRunner) publishDeadLetter(b *Batch, o *Task, open [2]bool, early b
 		} else {
 			refused = true
 		}
+	}
+	if !routed {
+		o.Obstacle = ParkedTargetDown
 	}
 	b.FinishDeadLetterIfAccepted(p.q, o, routed)
 	if m.deadLetterRefused, m.lastAttempt = true, p.model.now; routed && !refused {

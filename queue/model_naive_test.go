@@ -78,7 +78,7 @@ func newNaive(rules Rules, args message.Table) *naiveQueue {
 		n.maxPriority = 31
 	}
 	n.keys = newNaiveKeys(args)
-	n.atLeastOnce = n.atLeastOnce && n.quorum && n.hasDLX && n.overflow == "reject-publish"
+	n.atLeastOnce = n.atLeastOnce && n.quorum && n.hasDLX
 	if keep, _ := args.Get("x-dead-letter-at-least-once"); keep == true {
 		n.atLeastOnce = n.hasDLX
 	}

@@ -392,7 +392,7 @@ func (p *workRunner) findAndCancel() {
 	}
 	var got, want []string
 	for _, m := range found.Items {
-		if m.State != StateFinished {
+		if !hasLeft(m.State) {
 			got = append(got, fmt.Sprint(string(m.Body), m.State))
 		}
 	}
@@ -616,7 +616,7 @@ func (p *workRunner) finish() {
 	if w := p.q.state.work; w != nil {
 		p.expect("leftovers", []int{w.retained, int(w.retainedBytes), int(w.schedule.bytes), w.ids.hashes.n,
 			w.history.results.n, len(w.history.deliveries), len(w.history.deadLetters),
-			len(p.q.state.deadLetters.reasons)}, make([]int, 8))
+			p.q.Stats().Parked.Messages}, make([]int, 8))
 		p.expect("dormant keys", w.dormantGroups.isEmpty() && w.dormantIDs.isEmpty(), true)
 		if g := w.groups; g != nil {
 			p.expect("leftovers of groups", []int{g.keyed, g.messages.n, len(g.eligible), g.backlog, g.blocked,

@@ -206,6 +206,9 @@ func (q *Queue) applyEffects(w *workspace) {
 func (q *Queue) applyRareEffects(w *workspace) {
 	q.logRequeues(w, w.fx.Requeued)
 	q.reportTimeouts(w.fx.TimedOut)
+	if len(w.fx.Parked)+w.fx.Evicted > 0 {
+		q.noteParked(w)
+	}
 	if w.fx.Overflowed {
 		q.fullUntil = q.now(w) + int64(fullAfterOverflow)
 	}
@@ -278,6 +281,9 @@ func (q *Queue) finishPass(w *workspace) {
 	}
 	if q.demand != nil {
 		q.reportDemand()
+	}
+	if q.spot != nil {
+		q.updateSpot()
 	}
 	if q.tasks.deletion == autoDeleteDeferred && !q.state.hasDeadLetters() {
 		q.tasks.requestAutoDelete(autoDeleteResumed)

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -105,6 +106,7 @@ type Queue struct {
 	demand *demandWatch // nil unless the queue is federated
 	table  TableIndex   // nil unless the queue is a table whose index is loaded
 	aux    *auxState    // nil unless the queue has auxiliary records or producers
+	spot   *parkingSpot // nil unless the queue has parked messages
 	// annotations is nil until a consumer annotates a message.
 	annotations *annotationTable
 	queueStats
@@ -153,7 +155,8 @@ func (q *Queue) deriveConfig() config {
 		DeliveryLimit: -1, Rules43: rules43, Retry: s.Retry.active(),
 		ConsumerTimeout: int64(q.nodeTimeout), Replicated: q.opt.Replicated,
 	}
-	c.AtLeastOnce = c.DeadLetter && (c.Quorum || s.KeepDeadLetters) && s.asksForAtLeastOnce()
+	c.AtLeastOnce, c.AtMostOnce = c.DeadLetter && s.asksForAtLeastOnce(), s.asksForAtMostOnce()
+	c.DefaultLimit, c.ParkedBytes = s.DeliveryLimit == nil, cmp.Or(q.opt.Memory.Parking.queueBytes, DefaultParkedQueueBytes)
 	if s.Dedup.Enabled {
 		c.Dedup = new(s.Dedup)
 	}
@@ -193,10 +196,15 @@ func (q *Queue) deriveConfig() config {
 	return c
 }
 
-// asksForAtLeastOnce reports whether the settings select at-least-once dead-lettering. Without
-// reject-publish, RabbitMQ falls back to at-most-once.
+// asksForAtLeastOnce reports whether the settings select at-least-once dead-lettering. Unlike RabbitMQ, it does not
+// depend on the overflow mode.
 func (s *Settings) asksForAtLeastOnce() bool {
-	return s.KeepDeadLetters || s.DeadLetterStrategy == "at-least-once" && s.Overflow == "reject-publish"
+	return s.KeepDeadLetters || s.DeadLetterStrategy == "at-least-once"
+}
+
+// asksForAtMostOnce reports whether the user has chosen to lose the dead letters that no target accepts.
+func (s *Settings) asksForAtMostOnce() bool {
+	return (s.DropDeadLetters || s.DeadLetterStrategy == "at-most-once") && !s.asksForAtLeastOnce()
 }
 
 // isQuorum reports whether the queue has quorum queue semantics. Such a queue is stored like any
@@ -218,7 +226,7 @@ func (q *Queue) SetConsumerTimeout(d time.Duration) { q.configure(func() { q.nod
 
 func (q *Queue) configure(change func()) {
 	q.runPass(func(w *workspace) {
-		hadByteLimit := q.settings.MaxLengthBytes != nil
+		hadByteLimit, oldRoute := q.settings.MaxLengthBytes != nil, q.settings.deadLetterRoute()
 		if change(); hadByteLimit != (q.settings.MaxLengthBytes != nil) {
 			q.startMeasuring()
 		}
@@ -229,6 +237,10 @@ func (q *Queue) configure(change func()) {
 			d.evict(now)
 		}
 		q.apply(w, &command{Kind: doConfigure, Now: now, Wall: w.now.UnixNano(), Config: &config})
+		if q.settings.deadLetterRoute() != oldRoute {
+			q.tasks.revision++
+			q.apply(w, &command{Kind: doRetryParked, Now: now})
+		}
 		if config.Work != nil && config.Work.Groups.Ordered && q.logged && !q.opt.Replicated {
 			q.noteUnacked() // else, after a crash, a later message of a group could overtake them
 		}

@@ -24,14 +24,17 @@ func (q *Queue) CommitEmpty(log Log) uint64 {
 	return log.Begin().Commit()
 }
 
-// EndLeadership tells a replicated queue that its leadership is over. Its producers no longer count against the limit
-// of the node. A stream ends its sessions, and refuses new ones.
+// EndLeadership tells a replicated queue that its leadership is over. Its producers and parked messages no longer count
+// against the limits of the node. A stream ends its sessions, and refuses new ones.
 func (q *Queue) EndLeadership() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.aux.uncountProducers()
 	if q.deposed = true; q.stream != nil {
 		q.stream.endSessions(stream.ErrUnavailable)
+	}
+	if q.spot != nil {
+		q.updateSpot()
 	}
 }
 

@@ -17,11 +17,12 @@ type Settings struct {
 	TTL                  time.Duration // message-ttl if HasTTL is set; 0 is a valid TTL
 	HasTTL               bool
 	ExpireAnywhere       bool          // expire-anywhere
-	KeepDeadLetters      bool          // see KeepDeadLettersKey
+	KeepDeadLetters      bool          // KeepDeadLettersKey is true
+	DropDeadLetters      bool          // KeepDeadLettersKey is false
 	Expires              time.Duration // expires; 0 means never
 	DeadLetterExchange   *string       // "" is the default exchange
 	DeadLetterRoutingKey *string
-	DeadLetterStrategy   string // dead-letter-strategy; "" means at-most-once
+	DeadLetterStrategy   string // dead-letter-strategy; "" parks what no target accepts
 	MaxLength            *int64 // max-length, in ready messages; nil means no limit
 	MaxLengthBytes       *int64 // max-length-bytes, in body bytes; nil means no limit
 	Overflow             string // overflow; "" means drop-head
@@ -40,15 +41,20 @@ type Settings struct {
 	Topic      *topicconfig.Rules       // nil unless the stream has a Kafka configuration
 }
 
-// KeepDeadLettersKey is the policy key that selects at-least-once dead-lettering for any queue type and overflow mode.
-// RabbitMQ's dead-letter-strategy cannot serve, because applications may rely on the cases in which it has no effect.
+// KeepDeadLettersKey is the policy key that selects at-least-once or at-most-once dead-lettering for any queue type.
+// RabbitMQ's dead-letter-strategy cannot serve, because a classic queue ignores every policy that has it.
 const KeepDeadLettersKey = "dead-letter-at-least-once"
 
 const segmentAgeArgument = "x-stream-max-segment-age"
 
-// DropsRetriesByDefault reports whether failing messages are lost to the default delivery limit of delayed retry.
-func (s *Settings) DropsRetriesByDefault() bool {
-	return s.DeliveryLimit == nil && s.DeadLetterExchange == nil && s.Retry.active() != nil
+// deadLetterRoute returns the settings that decide where dead letters go, in a comparable form.
+func (s *Settings) deadLetterRoute() (route [2]any) {
+	for i, name := range [...]*string{s.DeadLetterExchange, s.DeadLetterRoutingKey} {
+		if name != nil {
+			route[i] = *name
+		}
+	}
+	return route
 }
 
 // readSettings extracts the settings from a validated argument table.
@@ -76,7 +82,7 @@ func readSettings(t message.Table) (s Settings) {
 	anywhere, _ := t.Get("x-expire-anywhere")
 	s.ExpireAnywhere = anywhere == true
 	keep, _ := t.Get("x-" + KeepDeadLettersKey)
-	s.KeepDeadLetters = keep == true
+	s.KeepDeadLetters, s.DropDeadLetters = keep == true, keep == false
 	if ms := consumerTimeoutArg(t); ms != nil {
 		d := time.Duration(*ms) * time.Millisecond
 		s.ConsumerTimeout = &d

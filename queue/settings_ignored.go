@@ -74,10 +74,5 @@ func (a *Arguments) MissingProtections(policy map[string]any, clustered bool) (a
 			"the messages of a consumer on an unreachable node are redelivered after 10 s, which is earlier than requested",
 			"make the consumers idempotent, and set consumer-disconnected-timeout to 10000 in a policy"})
 	}
-	if s := a.WithPolicy(policy); s.DeadLetterStrategy == "at-least-once" && !s.asksForAtLeastOnce() {
-		all = append(all, MissingProtection{"dead-letter-strategy",
-			"dead-lettering is at-most-once and can lose messages, because at-least-once requires overflow reject-publish",
-			"set overflow to reject-publish, or " + KeepDeadLettersKey + " to true"})
-	}
 	return all
 }

@@ -356,6 +356,8 @@ func retryMin(r *DelayedRetry) *time.Duration { return &r.Min }
 func retryMax(r *DelayedRetry) *time.Duration { return &r.Max }
 func retryMultiplier(r *DelayedRetry) *int64  { return &r.Multiplier }
 func retryJitter(r *DelayedRetry) *int64      { return &r.Jitter }
-func mergeKeepDeadLetters(s *Settings, v any) { s.KeepDeadLetters = v.(bool) }
-func mergeExpireAnywhere(s *Settings, v any)  { s.ExpireAnywhere = v.(bool) }
-func mergeDeduplication(s *Settings, v any)   { s.Dedup.Enabled = v.(bool) }
+func mergeKeepDeadLetters(s *Settings, v any) {
+	s.KeepDeadLetters, s.DropDeadLetters = v == true, v == false
+}
+func mergeExpireAnywhere(s *Settings, v any) { s.ExpireAnywhere = v.(bool) }
+func mergeDeduplication(s *Settings, v any)  { s.Dedup.Enabled = v.(bool) }

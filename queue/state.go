@@ -9,9 +9,10 @@ type config struct {
 	Expires    int64 // x-expires, after which an unused queue is deleted; 0 means never
 	AutoDelete bool  // the queue is deleted when its last consumer leaves
 	DeadLetter bool  // the queue has a dead-letter exchange
-	// AtLeastOnce keeps a dead letter in the queue until its targets have accepted it. Until then
-	// it counts towards a reject-publish limit.
-	AtLeastOnce bool
+	// With AtLeastOnce, a dead letter counts as a message of the queue, and towards a reject-publish limit, until its
+	// targets have accepted it. With AtMostOnce, it is dropped instead of parked. By default, neither is set.
+	AtLeastOnce, AtMostOnce bool
+	DefaultLimit            bool // no argument or policy has set DeliveryLimit
 	// ExpireAnywhere expires a message at its deadline regardless of its position. Otherwise a
 	// message expires only at the head of the queue, as in RabbitMQ.
 	ExpireAnywhere bool
@@ -30,6 +31,7 @@ type config struct {
 	RequeueOnTimeout bool
 	// DeliveryLimit is how often a message may be requeued. Negative means no limit.
 	DeliveryLimit int64
+	ParkedBytes   int64          // see Parking.SetLimits
 	Retry         *DelayedRetry  // if nil, a requeued message is ready immediately
 	Dedup         *Deduplication // nil if deduplication is off
 	// ConsumerTimeout is how long a delivery may stay unacknowledged. 0 means no timeout.
@@ -72,10 +74,12 @@ type state struct {
 
 	messageCounts
 	timers
-	dedup       *dedupCache       // nil if deduplication is off and has left no keys
-	deadLetters deadLetterTracker // dead letters that await a retry
-	removals    *RemovalCounters  // nil if all are 0
-	work        *workState        // nil if the queue uses no work queue feature
+	dedup    *dedupCache      // nil if deduplication is off and has left no keys
+	parked   *parkedSet       // nil if no message is parked
+	removals *RemovalCounters // nil if all are 0
+	work     *workState       // nil if the queue uses no work queue feature
+	// loggedCauses holds the ControlDeadLettered records of the messages until recovery ends.
+	loggedCauses map[uint64]parkedMessage
 }
 
 // messageCounts summarizes the messages in the index.
@@ -146,8 +150,14 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.purge(c, fx)
 	case doDeadLettered:
 		s.finishDeadLetter(c.From, Removal(c.To), fx)
-	case doKeepDeadLetter:
-		s.keepDeadLetter(c, fx)
+	case doPark:
+		s.park(c.From, deadLetterReason(c.To), ParkReason(c.Size), fx)
+	case doRetryParked:
+		s.requestSweep(fx)
+	case doSweepParked:
+		s.sweep(int(c.To), fx)
+	case doEvictParked:
+		s.evictParked(int64(c.To), fx)
 	case doWithhold:
 		s.withhold(c, fx)
 	case doMove, doReserve, doReserveDelayed, doUnreserve:
@@ -172,6 +182,8 @@ func (s *state) Apply(c *command, fx *effects) {
 		} else {
 			s.recover(fx)
 		}
+		s.loggedCauses = nil
+		s.recoverParked()
 		s.endRetryDelays()
 		s.tick(c.Now, fx)
 	case doConfigure:
@@ -468,26 +480,6 @@ func (s *state) uncount(status uint32, e *entry) {
 	}
 }
 
-// deadLetterOrDrop disposes of a message that will not be consumed. It marks the message for
-// dead-lettering if the queue has a dead-letter exchange, and removes it otherwise. The caller must
-// already have subtracted it from the counts.
-func (s *state) deadLetterOrDrop(seq uint64, e *entry, why deadLetterReason, fx *effects) {
-	s.needRemovals().DeadLettered[s.config.strategy()][why-1]++
-	if !s.config.DeadLetter {
-		delete(s.deadLetters.reasons, seq)
-		s.finish(seq, e, result(why), fx)
-		return
-	}
-	if s.work != nil && s.work.History {
-		s.work.history.noteDeadLetter(seq, why)
-	}
-	s.regroup(seq, memberGone)
-	e.meta = e.meta&^metaRedelivered | statusLeaving
-	s.leaving++
-	s.leavingBytes += e.bodySize()
-	fx.DeadLetters = append(fx.DeadLetters, deadLetter{Seq: seq, Reason: why})
-}
-
 // remove permanently removes a message and frees its entry. The caller must already have subtracted
 // it from the counts.
 func (s *state) remove(seq uint64, e *entry, fx *effects) {
@@ -512,7 +504,7 @@ func (s *state) dropMetadata(seq uint64, e *entry) {
 	if s.work != nil {
 		s.dropWorkMetadata(seq, e)
 	}
-	delete(s.deadLetters.reasons, seq)
+	delete(s.loggedCauses, seq)
 }
 
 // requeue requeues the messages that were sent to cs with delivery IDs in [from, to].

@@ -11,11 +11,11 @@ func (s *state) holdUnclaimed(seqs []uint64) uint32 {
 	s.consumers[cs.slot], s.awaitingClaims = cs, true
 	for _, seq := range seqs {
 		e := s.index.entry(seq)
-		if s.deadLetters.reasons[seq] == markReason { // its worker may be running it, and can still acknowledge it
-			delete(s.deadLetters.reasons, seq)
+		if s.loggedCauses[seq].cause == markReason { // its worker may be running it, and can still acknowledge it
+			delete(s.loggedCauses, seq)
 			s.mark(seq)
 		}
-		if e == nil || e.meta&statusMask != statusReady || s.deadLetters.reasons[seq] != 0 {
+		if e == nil || e.meta&statusMask != statusReady || s.loggedCauses[seq].cause != 0 {
 			continue // already removed or dead-lettered
 		}
 		s.uncount(statusReady, e)

@@ -45,7 +45,6 @@ const (
 	doReserveDelayed // From: like doReserve for a message that is scheduled or waits for a retry
 	doUnreserve      // From: ends a reservation
 	doDeadLettered   // From, To (a Removal): removes a message whose dead letter was accepted or dropped
-	doKeepDeadLetter // From, To (the reason): schedules a retry of a dead letter; sets N
 	doWithhold       // From: sets aside an unsent message that cannot be read from disk
 	doCancel         // From, More: removes a message that is ready, scheduled or waits for a retry; sets N
 	doCancelUnsent   // From, More: like doCancel for a message that is assigned but unsent; also sets Slot
@@ -55,6 +54,13 @@ const (
 	doRetryNow       // From: ends the delay of a message that waits for a retry
 	doCopied         // To: removes finished messages up to the one with this sequence number
 	doNotCopied      // To: like doCopied for messages that get no copy
+
+	// Parked messages; see state_parked.go.
+
+	doPark        // From, To (a deadLetterReason), Size (a ParkReason): parks a leaving message
+	doRetryParked // requests a sweep
+	doSweepParked // To: continues the running sweep with at most that many messages
+	doEvictParked // To: drops limited messages until they have at most that many bytes
 
 	// Annotations; see batch_annotate.go.
 
@@ -164,7 +170,8 @@ type effects struct {
 	Seq          uint64
 	ID           uint64
 	Slot         uint32
-	N            int  // doPurge: messages removed; doKeepDeadLetter: 1 on first failure; doClaim: 1 if claimed
+	N            int  // doPurge: messages removed; doClaim: 1 if claimed
+	Evicted      int  // parked messages that have given way to a limit in bytes
 	Duplicate    bool // doEnqueue: refused as a duplicate of Seq, which may already be removed
 	Refused      bool // doAttach: the queue is in exclusive use; doEnqueue: it is full, or see Duplicate
 	AutoDelete   bool // the last consumer of an auto-delete queue left
@@ -179,6 +186,7 @@ type effects struct {
 	DeadLetters []deadLetter     // messages that the broker must dead-letter
 	Requeued    []uint64         // messages whose requeue must be logged
 	Finished    []uint64         // messages whose result must be logged; see state_history.go
+	Parked      []uint64         // messages whose parking must be given the present time, and logged
 	TimedOut    []uint32         // slots of the consumers that exceeded their timeout
 }
 
@@ -187,12 +195,12 @@ func (fx *effects) reset() {
 	fx.Refused, fx.Duplicate, fx.AutoDelete, fx.QueueExpired, fx.More = false, false, false, false, false
 	fx.Touched, fx.Removed, fx.DeadLetters = fx.Touched[:0], fx.Removed[:0], fx.DeadLetters[:0]
 	fx.Requeued, fx.TimedOut, fx.Finished = fx.Requeued[:0], fx.TimedOut[:0], fx.Finished[:0]
-	fx.ActiveChanged, fx.Overflowed = false, false
+	fx.ActiveChanged, fx.Overflowed, fx.Parked, fx.Evicted = false, false, fx.Parked[:0], 0
 }
 
 // hasRare reports whether there are effects for the caller other than Removed and Touched.
 func (fx *effects) hasRare() bool {
-	return len(fx.DeadLetters)|len(fx.Requeued)|len(fx.TimedOut)|len(fx.Finished) != 0 ||
+	return len(fx.DeadLetters)|len(fx.Requeued)|len(fx.TimedOut)|len(fx.Finished)|len(fx.Parked)|fx.Evicted != 0 ||
 		fx.AutoDelete || fx.QueueExpired || fx.ActiveChanged || fx.Overflowed
 }
 

@@ -1,15 +1,11 @@
 package queue
 
-import "time"
-
-// With x-dead-letter-strategy set to at-least-once, a dead letter stays in its queue until every
-// target queue has confirmed it, as in RabbitMQ. RabbitMQ retries every three minutes, whereas here
-// the first retry comes after one second.
-//
-// With at-most-once, a queue keeps a dead letter only if a target's node is down.
+// A dead letter stays in its queue until every target has accepted it. If one does not, it is parked (see
+// state_parked.go), unless the user has chosen the at-most-once strategy and no target's node is down.
 
 // DeadLetterStrategies lists the values of x-dead-letter-strategy as they appear in metrics.
-// "disabled" denotes a queue without a dead-letter exchange. Callers must not modify it.
+// "disabled" denotes a queue without a dead-letter exchange. As in RabbitMQ, a queue without a strategy counts as
+// "at_most_once". Callers must not modify it.
 var DeadLetterStrategies = [...]string{"disabled", "at_most_once", "at_least_once"}
 
 // DeadLetterCounts counts the messages that were dead-lettered or dropped. The first index is the
@@ -24,9 +20,6 @@ func (c *DeadLetterCounts) Rejected() (n uint64) {
 	}
 	return n
 }
-
-// DroppedAtDeliveryLimit returns the number of messages that exceeded that limit without a dead-letter exchange.
-func (c *DeadLetterCounts) DroppedAtDeliveryLimit() uint64 { return c[0][reasonDeliveryLimit-1] }
 
 func (c *DeadLetterCounts) add(o *DeadLetterCounts) {
 	for i := range c {
@@ -47,47 +40,55 @@ func (c *config) strategy() int {
 	return 0
 }
 
-// deadLetterTracker retries the dead letters that not every target has accepted,
-// because a target is full, its node is down, or there is no target. It hands them to the broker
-// again, oldest first.
-type deadLetterTracker struct {
-	pending   []deadLetter // dead letters that await a retry
-	backoff   int64        // nanoseconds between retries; doubles while all attempts fail
-	nextRetry int64        // time of the next retry; 0 if none is scheduled
-	// reasons maps each dead letter that has failed at least once and is still in the queue to its
-	// reason. The reason is also logged, so that after a restart the message is dead-lettered again
-	// instead of being delivered.
-	reasons map[uint64]deadLetterReason
-}
-
-const (
-	minDeadLetterBackoff    = int64(time.Second)      // delay before the first retry
-	maxDeadLetterBackoff    = int64(30 * time.Second) // longest delay between retries
-	maxDeadLetterRetryBatch = 128                     // dead letters per retry
-)
-
-// hasDeadLetters reports whether dead letters are on their way to their targets, or wait for a retry.
-func (s *state) hasDeadLetters() bool {
-	return s.config.DeadLetter && s.leaving > 0 && (s.work == nil || s.leaving > s.work.retained)
-}
-
-// keepDeadLetter schedules a retry for a leaving message. It sets fx.N to 1 on the first failure,
-// which the caller must log.
-func (s *state) keepDeadLetter(c *command, fx *effects) {
-	e := s.index.entry(c.From)
-	if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving {
+// deadLetterOrDrop disposes of a message that will not be consumed. It marks the message for dead-lettering if the
+// queue has a dead-letter exchange. Otherwise it removes it, unless the cause is a delivery limit that nobody has set.
+// The caller must already have subtracted it from the counts.
+func (s *state) deadLetterOrDrop(seq uint64, e *entry, why deadLetterReason, fx *effects) {
+	if !s.config.DeadLetter && why == reasonDeliveryLimit && s.config.DefaultLimit {
+		s.markLeaving(seq, e, why)
+		s.park(seq, why, ParkedDeliveryLimit, fx)
 		return
 	}
-	t, why := &s.deadLetters, deadLetterReason(c.To)
-	if t.reasons[c.From] == 0 {
-		s.noteReason(c.From, why)
-		fx.N = 1
+	s.needRemovals().DeadLettered[s.config.strategy()][why-1]++
+	if !s.config.DeadLetter {
+		s.finish(seq, e, result(why), fx)
+		return
 	}
-	t.pending = append(t.pending, deadLetter{Seq: c.From, Reason: why, isRetry: true})
-	t.backoff = max(t.backoff, minDeadLetterBackoff)
-	if t.nextRetry == 0 || t.nextRetry > c.Now+t.backoff {
-		t.nextRetry = c.Now + t.backoff
+	s.markLeaving(seq, e, why)
+	fx.DeadLetters = append(fx.DeadLetters, deadLetter{Seq: seq, Reason: why})
+}
+
+// markLeaving counts a message as a dead letter. The caller must already have subtracted it from the counts.
+func (s *state) markLeaving(seq uint64, e *entry, why deadLetterReason) {
+	if s.work != nil && s.work.History {
+		s.work.history.noteDeadLetter(seq, why)
 	}
+	s.regroup(seq, memberGone)
+	e.meta = e.meta&^metaRedelivered | statusLeaving
+	s.leaving++
+	s.leavingBytes += e.bodySize()
+}
+
+// countedDeadLetters returns the dead letters that are on their first attempt or in countedParked, and the size of
+// their bodies.
+func (s *state) countedDeadLetters() (n int, bytes int64) {
+	n, bytes = s.hiddenParked()
+	n, bytes = s.leaving-n, s.leavingBytes-bytes
+	if w := s.work; w != nil {
+		n, bytes = n-w.retained, bytes-w.retainedBytes
+	}
+	return n, bytes
+}
+
+// awaitsTargetNode reports whether a message is parked only for an outage.
+func (s *state) awaitsTargetNode() bool {
+	return s.parked != nil && s.parked.ByReason[ParkedTargetDown] > 0
+}
+
+// hasDeadLetters reports whether there are dead letters for which an auto-delete must wait.
+func (s *state) hasDeadLetters() bool {
+	n, _ := s.countedDeadLetters()
+	return s.config.DeadLetter && (n > 0 || s.awaitsTargetNode())
 }
 
 // finishDeadLetter removes a leaving message whose dead letter has been accepted or dropped.
@@ -96,76 +97,54 @@ func (s *state) finishDeadLetter(seq uint64, how Removal, fx *effects) {
 	if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving || s.resultOf(seq) != 0 {
 		return
 	}
+	// By default, a stream of dead letters to other targets must not cause a stream of retries.
+	if s.parked != nil && (s.config.AtLeastOnce || s.isParked(seq)) {
+		s.parked.resetBackoff(s.now)
+	}
+	if s.leave(seq, e, how, fx); s.config.AtLeastOnce {
+		s.removals.DeadLettersConfirmed++
+	}
+}
+
+// leave finishes a dead letter, whether it is parked or not.
+func (s *state) leave(seq uint64, e *entry, how Removal, fx *effects) {
+	s.unpark(seq, e)
 	s.uncount(statusLeaving, e)
-	delete(s.deadLetters.reasons, seq)
 	var r result
 	if s.work != nil {
 		r = s.work.history.deadLetters[seq]
 	}
 	s.finish(seq, e, r, fx)
 	s.countRemoval(how, 1)
-	if s.config.AtLeastOnce {
-		s.removals.DeadLettersConfirmed++
-	}
-	s.deadLetters.resetBackoff(s.now)
 }
 
-// resetBackoff is called when a dead letter was accepted. The targets may now accept others too, so
-// the next retry becomes due immediately.
-func (t *deadLetterTracker) resetBackoff(now int64) {
-	if t.backoff = 0; len(t.pending) > 0 {
-		t.nextRetry = max(now, 1)
-	}
-}
-
-// retry hands the oldest pending dead letters to the broker if a retry is due.
-func (t *deadLetterTracker) retry(now int64, fx *effects) {
-	if t.nextRetry == 0 || t.nextRetry > now {
+// noteCause records, during recovery, why a message has left: the reason of its dead letter, or its result.
+func (s *state) noteCause(seq uint64, m parkedMessage) {
+	isResult := m.cause > finishedReason && result(m.cause-finishedReason) <= resultCancelled
+	if s.index.entry(seq) == nil || m.cause == 0 || m.cause > reasonDeliveryLimit && !isResult {
 		return
 	}
-	for len(t.pending) > 0 && t.reasons[t.pending[0].Seq] == 0 { // moved to another queue
-		t.pending = t.pending[1:]
+	if s.loggedCauses == nil {
+		s.loggedCauses = map[uint64]parkedMessage{}
 	}
-	n := min(len(t.pending), maxDeadLetterRetryBatch)
-	fx.DeadLetters = append(fx.DeadLetters, t.pending[:n]...)
-	t.pending, t.nextRetry, t.backoff = t.pending[n:], 0, min(2*t.backoff, maxDeadLetterBackoff)
-	if len(t.pending) > 0 {
-		t.nextRetry = now + maxDeadLetterBackoff // the outcome of this attempt brings it forward
-	}
+	s.loggedCauses[seq] = m
 }
 
-// noteReason records the reason of a dead letter that has not been accepted yet or, during recovery,
-// the result of a message that awaits its history copy.
-func (s *state) noteReason(seq uint64, why deadLetterReason) {
-	isResult := why > finishedReason && result(why-finishedReason) <= resultCancelled
-	if s.index.entry(seq) == nil || why == 0 || why > reasonDeliveryLimit && !isResult {
-		return
-	}
-	if s.deadLetters.reasons == nil {
-		s.deadLetters.reasons = map[uint64]deadLetterReason{}
-	}
-	s.deadLetters.reasons[seq] = why
-}
-
-// resumeDeadLetter dead-letters a restored message again if it was a pending dead letter before the
-// restart, and reports whether it was.
-func (s *state) resumeDeadLetter(seq uint64, e *entry, fx *effects) bool {
-	why := s.deadLetters.reasons[seq]
-	if why == 0 {
+// resumeLeaving takes a restored message out of the ready ones if it had left before, and reports whether it had.
+func (s *state) resumeLeaving(seq uint64, e *entry, fx *effects) bool {
+	m := s.loggedCauses[seq]
+	if m.cause == 0 {
 		return false
 	}
-	s.uncount(statusReady, e)
-	if why > finishedReason {
-		// A marked message is cancelled only now. Any other was counted before it began to wait for its copy.
-		if result(why-finishedReason) == resultCancelled && (e.meta&metaSentLogged != 0 || !s.needWork().History) {
-			s.needWork().counts.cancelled++
-		}
-		s.finish(seq, e, result(why-finishedReason), fx)
-		if s.index.entry(seq) == nil { // the queue no longer has a history stream
-			delete(s.deadLetters.reasons, seq)
-		}
-	} else {
-		s.deadLetterOrDrop(seq, e, why, fx)
+	if s.uncount(statusReady, e); m.cause <= reasonDeliveryLimit {
+		s.restoreParked(seq, e, m, fx)
+		return true
 	}
+	// A marked message is cancelled only now. Any other was counted before it began to wait for its copy.
+	r := result(m.cause - finishedReason)
+	if r == resultCancelled && (e.meta&metaSentLogged != 0 || !s.needWork().History) {
+		s.needWork().counts.cancelled++
+	}
+	s.finish(seq, e, r, fx)
 	return true
 }

@@ -15,6 +15,11 @@ func atLeastOnceArgs(more ...any) []any {
 		"x-dead-letter-strategy", "at-least-once"}, more...)
 }
 
+// fullQueue returns a queue that refuses every message.
+func (f *fixture) fullQueue() *Queue {
+	return f.queue(9, true, table("x-max-length", int32(0), "x-overflow", "reject-publish"))
+}
+
 // publishDeadLetters publishes all pending dead letters to targets. It returns each as "body reason
 // [ids]", where ids lists the queues that had already accepted it.
 func (f *fixture) publishDeadLetters(targets ...*Queue) (got []string) {
@@ -44,17 +49,17 @@ func (f *fixture) checkLeaving(n int) {
 	}
 }
 
-// TestUnroutableDeadLetterRetriesWithBackoff checks that a message whose dead letter has no target
+// TestRefusedDeadLetterRetriesWithBackoff checks that a message whose dead letter has a full target
 // stays in its queue, hidden from consumers, and is retried at growing intervals.
-func TestUnroutableDeadLetterRetriesWithBackoff(t *testing.T) {
+func TestRefusedDeadLetterRetriesWithBackoff(t *testing.T) {
 	f := newFixture(t, true, table(atLeastOnceArgs()...))
 	f.publishTTL("0", 0)
-	equal(t, f.publishDeadLetters(), "[0 expired []]")
+	equal(t, f.publishDeadLetters(f.fullQueue()), "[0 expired []]")
 	for _, wait := range []time.Duration{1, 2, 4, 8, 16, 30, 30} {
 		f.sched.advance(wait*time.Second - 1)
-		equal(t, f.publishDeadLetters(), "[]")
+		equal(t, f.publishDeadLetters(f.fullQueue()), "[]")
 		f.sched.advance(1)
-		equal(t, f.publishDeadLetters(), "[0 expired []]")
+		equal(t, f.publishDeadLetters(f.fullQueue()), "[0 expired []]")
 	}
 	f.checkCounts(0, 0)
 	f.checkLeaving(1)
@@ -64,7 +69,7 @@ func TestUnroutableDeadLetterRetriesWithBackoff(t *testing.T) {
 	equal(t, f.publishDeadLetters(to), "[0 expired []]")
 	f.checkLeaving(0)
 	equal(t, f.log.liveRefs(), 1) // the dead letter in the target queue
-	if f.q.state.needsClock() || len(f.q.state.deadLetters.reasons) > 0 {
+	if f.q.state.needsClock() || f.q.state.parked != nil {
 		t.Error("queue keeps state for a finished dead letter")
 	}
 }
@@ -73,17 +78,17 @@ func TestUnroutableDeadLetterRetriesWithBackoff(t *testing.T) {
 // retried immediately.
 func TestAcceptedDeadLetterResetsBackoff(t *testing.T) {
 	f := newFixture(t, true, table(atLeastOnceArgs()...))
-	for i := range 3 * maxDeadLetterRetryBatch {
+	for i := range 3 * maxRetryBatch {
 		f.publishTTL(fmt.Sprint(i), 0)
 	}
-	equal(t, len(f.publishDeadLetters()), 3*maxDeadLetterRetryBatch)
+	equal(t, len(f.publishDeadLetters(f.fullQueue())), 3*maxRetryBatch)
 	to := f.queue(2, true, nil)
 	f.sched.advance(time.Second)
-	equal(t, len(f.publishDeadLetters(to)), maxDeadLetterRetryBatch)
+	equal(t, len(f.publishDeadLetters(to)), maxRetryBatch)
 	f.sched.advance(0)
-	equal(t, len(f.publishDeadLetters(to)), maxDeadLetterRetryBatch)
+	equal(t, len(f.publishDeadLetters(to)), maxRetryBatch)
 	f.sched.advance(0)
-	equal(t, len(f.publishDeadLetters(to)), maxDeadLetterRetryBatch)
+	equal(t, len(f.publishDeadLetters(to)), maxRetryBatch)
 	f.checkLeaving(0)
 }
 
@@ -96,6 +101,7 @@ func TestAcceptedDeadLetterResetsBackoffAtTimeZero(t *testing.T) {
 	to := f.queue(2, true, nil)
 	tasks := f.q.TakeTasks(2)
 	f.settle(func(b *Batch) {
+		tasks[0].Obstacle = ParkedTargetDown
 		b.FinishDeadLetterIfAccepted(f.q, &tasks[0], false)
 		b.Publish(newMessage("1", true), []*Queue{to})
 		b.FinishDeadLetterIfAccepted(f.q, &tasks[1], true)
@@ -144,7 +150,7 @@ func TestPendingDeadLettersCountTowardsLimit(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			f := newFixture(t, true, table(atLeastOnceArgs(append(limit, "x-message-ttl", int32(0))...)...))
 			f.publish("0", "1")
-			equal(t, len(f.publishDeadLetters()), 2)
+			equal(t, len(f.publishDeadLetters(f.fullQueue())), 2)
 			equal(t, f.publishTagged("2"), "[1]")
 			f.sched.advance(time.Second)
 			f.publishDeadLetters(f.queue(2, true, nil))
@@ -172,17 +178,6 @@ func TestPendingDeadLetterSurvivesRestart(t *testing.T) {
 		f.restartWith(clean, atLeastOnceArgs()...)
 		f.checkCounts(1, 0)
 		f.checkLeaving(0)
-	}
-}
-
-// TestAtLeastOnceRequiresRejectPublish checks that at-least-once has no effect without
-// reject-publish, as in RabbitMQ.
-func TestAtLeastOnceRequiresRejectPublish(t *testing.T) {
-	f := newFixture(t, true, table("x-queue-type", "quorum", "x-dead-letter-exchange", "x",
-		"x-dead-letter-strategy", "at-least-once"))
-	f.publishTTL("0", 0)
-	if w := f.q.TakeTasks(1); len(w) != 1 || w[0].AtLeastOnce {
-		t.Fatalf("%+v", w)
 	}
 }
 
@@ -229,17 +224,6 @@ func TestDeadLetterCounts(t *testing.T) {
 	}
 }
 
-// TestPendingDeadLetterDroppedWithoutDLX checks that pending dead letters and their reasons are
-// dropped if the queue has no dead-letter exchange after a restart.
-func TestPendingDeadLetterDroppedWithoutDLX(t *testing.T) {
-	s := newState(config{TTL: -1, Quorum: true, CountRequeues: true, DeliveryLimit: -1}, new(blockPools), nil)
-	s.restore(1, entry{loc: 1, size: 1, meta: statusReady}, noDeadline)
-	s.noteReason(1, reasonExpired)
-	var fx effects
-	s.Apply(&command{Kind: doRecover}, &fx)
-	equal(t, []int{len(fx.Removed), s.ready, len(s.deadLetters.reasons)}, "[1 0 0]")
-}
-
 // The queues of a retry loop would wait for each other forever if their waiting dead letters kept returning ones out.
 func TestFullQueueTakesBackItsDeadLetters(t *testing.T) {
 	for _, limit := range []string{"x-max-length", "x-max-length-bytes"} {
@@ -277,14 +261,6 @@ func TestFullQueueTakesOverNothingDuringUpgrade(t *testing.T) {
 			t.Errorf("upgraded: %t, accepted: %t", upgraded, accepted)
 		}
 	}
-}
-
-func TestSurplusCountsDeadLettersThatLoseTheirExchange(t *testing.T) {
-	f := newFixture(t, true, table(atLeastOnceArgs()...))
-	f.publishTTL("0", 0)
-	f.publishDeadLetters()
-	unchanged := f.q.Settings()
-	equal(t, []int{f.q.Surplus(&unchanged, time.Time{}), f.q.Surplus(&Settings{}, time.Time{})}, "[0 1]")
 }
 
 // Requests for an auto-delete can arrive late: from the scheduler, or when the last consumer's channel closes.

@@ -58,7 +58,9 @@ func (s *state) tick(now int64, fx *effects) {
 	if s.dedup.deadline() <= now {
 		s.dedup.sweep(now)
 	}
-	s.deadLetters.retry(now, fx)
+	if s.parked != nil {
+		s.parked.tick(now, fx)
+	}
 	s.trimToLimit(now, fx)
 	if s.timed > 0 {
 		s.expire(now, fx)
@@ -77,9 +79,10 @@ func (s *state) tick(now int64, fx *effects) {
 }
 
 // queueDeadline returns when the queue expires under x-expires, or noDeadline if it has consumers
-// or messages that no client could have fetched, or does not expire.
+// or messages that are on their way to a client or a target, or does not expire.
 func (s *state) queueDeadline() int64 {
-	if s.config.Expires <= 0 || s.consumerCount > 0 || s.waiting() > 0 {
+	if s.config.Expires <= 0 || s.consumerCount > 0 || s.delayed > 0 || s.awaitsTargetNode() ||
+		s.config.AtLeastOnce && s.hasDeadLetters() {
 		return noDeadline
 	}
 	return s.idleSince + s.config.Expires
@@ -88,7 +91,7 @@ func (s *state) queueDeadline() int64 {
 // Deadline returns when the next doTick is due, in nanoseconds since the queue's epoch, or
 // noDeadline if nothing is scheduled.
 func (s *state) Deadline() int64 {
-	at := min(s.queueDeadline(), s.dedup.deadline())
+	at := min(s.queueDeadline(), s.dedup.deadline(), s.parked.deadline())
 	if s.work != nil {
 		at = min(at, s.workDeadline())
 	}
@@ -97,9 +100,6 @@ func (s *state) Deadline() int64 {
 	}
 	if len(s.retries) > 0 {
 		at = min(at, s.retries[0].At)
-	}
-	if s.deadLetters.nextRetry != 0 {
-		at = min(at, s.deadLetters.nextRetry)
 	}
 	if s.timed > 0 && len(s.expiries) > 0 { // otherwise all entries are stale, and no tick removes them
 		at = min(at, s.expiries[0].At)
@@ -122,7 +122,7 @@ func (s *state) Deadline() int64 {
 func (s *state) needsClock() bool {
 	c := &s.config
 	return s.timed > 0 || c.TTL >= 0 || c.Expires > 0 || c.Retry != nil || s.delayed > 0 || s.hasRequests ||
-		s.deadLetters.nextRetry != 0 || s.dedup != nil && s.dedup.ttl > 0 || s.work != nil
+		s.parked != nil || s.dedup != nil && s.dedup.ttl > 0 || s.work != nil
 }
 
 // expireAnywhere implements expire for a queue with x-expire-anywhere. It expires ready messages in

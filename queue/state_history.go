@@ -39,16 +39,16 @@ func (s *state) resultOf(seq uint64) result {
 	return result(s.work.history.results.get(seq))
 }
 
-// loggedReason returns the reason of the ControlDeadLettered record that recovery needs for a
-// message, or 0 if it needs none.
-func (s *state) loggedReason(seq uint64) deadLetterReason {
+// loggedResult returns the cause of the ControlDeadLettered record that recovery needs for a
+// message that is not parked, or 0 if it needs none.
+func (s *state) loggedResult(seq uint64) deadLetterReason {
 	if r := s.resultOf(seq); r != 0 {
 		return finishedReason + deadLetterReason(r)
 	}
 	if s.isMarked(seq) {
 		return markReason
 	}
-	return s.deadLetters.reasons[seq]
+	return 0
 }
 
 // Limits on the finished messages that a queue keeps for its history stream. Beyond them the oldest
@@ -115,8 +115,7 @@ func (s *state) finish(seq uint64, e *entry, r result, fx *effects) {
 		m.attempts++
 	}
 	h.forget(seq)
-	isLogged := s.deadLetters.reasons[seq] == finishedReason+deadLetterReason(r) // true during recovery
-	delete(s.deadLetters.reasons, seq)
+	isLogged := s.loggedCauses[seq].cause == finishedReason+deadLetterReason(r) // true during recovery
 	h.results.set(seq, uint32(r))
 	s.unschedule(seq, e)
 	s.regroup(seq, memberGone)

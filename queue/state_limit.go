@@ -41,10 +41,8 @@ func (s *state) overflows(body int64, from uint64) bool {
 		n, bytes = n+s.delayed, bytes+s.delayedBytes
 	}
 	if s.limitsDeadLetters() {
-		dead, deadBytes := int64(s.leaving), s.leavingBytes
-		if w := s.work; w != nil {
-			dead, deadBytes = dead-int64(w.retained), deadBytes-w.retainedBytes
-		}
+		counted, deadBytes := s.countedDeadLetters()
+		dead := int64(counted)
 		if l := s.config.Limit; from&fromThisQueue != 0 {
 			dead, deadBytes = max(dead-l.Length, 0), max(deadBytes-l.Bytes, 0)
 		}

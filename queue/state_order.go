@@ -438,7 +438,7 @@ func (s *state) priorityCounts() (out []PriorityCount) {
 // oldest returns the sequence numbers of the oldest message and of the oldest sent but
 // unacknowledged message. Each is 0 if there is no such message.
 func (s *state) oldest() (oldest, unacked uint64) {
-	if seq, e := s.index.nextLive(1); e != nil {
+	if seq, e := s.firstUnparked(); e != nil {
 		oldest = seq
 	}
 	for _, cs := range s.consumers {

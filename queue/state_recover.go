@@ -22,6 +22,10 @@ func (s *state) restoreNext(e entry) {
 
 // setHeadSize corrects the byte counts for a message that was restored without the size of its head.
 func (s *state) setHeadSize(seq uint64, e *entry, size int) {
+	if m := s.parked.get(seq); m.reason != 0 {
+		s.parked.count(-1, m, e)
+		defer s.parked.count(1, m, e)
+	}
 	e.meta |= headMeta(size)
 	head := int64(e.meta >> headShift)
 	switch {
@@ -47,12 +51,12 @@ func (s *state) setHeadSize(seq uint64, e *entry, size int) {
 func (s *state) recover(fx *effects) {
 	s.rebuildExpiries()
 	// Without priorities, a message that was never delivered or dead-lettered is in no list.
-	if (s.lists == nil || s.lists.priorities == nil) && len(s.redeliveries)+len(s.deadLetters.reasons) == 0 {
+	if (s.lists == nil || s.lists.priorities == nil) && len(s.redeliveries)+len(s.loggedCauses) == 0 {
 		return
 	}
 	var requeued []uint64 // quorum queues only
 	for seq, e := s.index.nextLive(1); e != nil; seq, e = s.index.nextLive(seq + 1) {
-		if s.resumeDeadLetter(seq, e, fx) {
+		if s.resumeLeaving(seq, e, fx) {
 			continue
 		}
 		if s.lists != nil {

@@ -5,34 +5,34 @@ import "cmp"
 // maxPurgeStep limits the number of entries that one doPurge, doDrop or doCut command examines.
 const maxPurgeStep = 4096
 
-// waiting returns the number of messages that are delayed, or whose dead letters wait for a target. With
-// at-least-once, that includes first attempts, which the deletion of the queue would lose too.
+// waiting returns the number of messages that are delayed or parked. With at-least-once, that includes first attempts,
+// which the deletion of the queue would lose too.
 func (s *state) waiting() int {
-	switch {
-	case !s.config.AtLeastOnce:
-		return s.delayed + len(s.deadLetters.reasons)
-	case s.work != nil:
-		return s.delayed + s.leaving - s.work.retained
+	n, _ := s.hiddenParked()
+	if s.config.AtLeastOnce {
+		counted, _ := s.countedDeadLetters()
+		n += counted
 	}
-	return s.delayed + s.leaving
+	return s.delayed + n
 }
 
-// isWaiting reports whether message seq is delayed, or a dead letter that has failed. On its first attempt, a dead
-// letter has left the queue as far as clients can tell, so a purge that follows a rejection does not take it back.
+// isWaiting reports whether message seq is delayed or parked. On its first attempt, a dead letter has left the queue as
+// far as clients can tell, so a purge that follows a rejection does not take it back.
 func (s *state) isWaiting(seq uint64, e *entry) bool {
-	return e.meta&statusMask == statusLeaving && (e.meta&metaDelayed != 0 || s.deadLetters.reasons[seq] != 0)
+	return e.meta&statusMask == statusLeaving && (e.meta&metaDelayed != 0 || s.isParked(seq))
 }
 
 // purge removes the ready and waiting messages, or for doDrop all messages, starting at c.From.
-// While fx.More is true, the caller must repeat the command from fx.Seq.
+// While fx.More is true, the caller must repeat the command from fx.Seq. fx.N leaves out hiddenParked.
 func (s *state) purge(c *command, fx *effects) {
+	hidden, _ := s.hiddenParked()
 	seq, e := s.index.nextLive(c.From)
 	for ; e != nil && seq-c.From < maxPurgeStep && len(fx.Removed) < maxPurgeStep; seq, e = s.index.nextLive(seq + 1) {
 		status := e.meta & statusMask
 		if status == statusReady || s.isWaiting(seq, e) && s.reserved[seq] != reservedForMove {
 			fx.N++
 			delete(s.reserved, seq)
-			delete(s.deadLetters.reasons, seq)
+			s.unpark(seq, e)
 		} else if c.Kind == doPurge {
 			continue
 		}
@@ -43,9 +43,10 @@ func (s *state) purge(c *command, fx *effects) {
 	if c.Kind == doPurge && fx.N > 0 {
 		s.countRemoval(removedByPurge, uint64(fx.N))
 	}
-	if !fx.More {
+	left, _ := s.hiddenParked()
+	if fx.N -= hidden - left; !fx.More {
 		s.readyOrder.reset(s.index.tail)
-		s.retries, s.deadLetters = nil, deadLetterTracker{}
+		s.retries = nil
 	}
 }
 
@@ -96,7 +97,7 @@ func (s *state) applyMove(c *command, fx *effects) {
 		if s.isReady(c.From) {
 			s.reserve(c.From)
 			fx.Seq = c.From
-		} else if s.deadLetters.reasons[c.From] != 0 { // consumers cannot see it anyway
+		} else if s.isParked(c.From) { // consumers cannot see it anyway
 			fx.Seq = c.From
 		}
 	case doReserveDelayed:
@@ -114,9 +115,9 @@ func (s *state) move(seq uint64, how Removal, fx *effects) {
 	case s.isReady(seq):
 		s.takeAnywhere(e)
 	case e != nil && s.isWaiting(seq, e) && s.reserved[seq] != reservedForCancel:
+		s.unpark(seq, e)
 		s.clearReservation(seq, e)
 		s.noteStale()
-		delete(s.deadLetters.reasons, seq)
 	default:
 		return
 	}

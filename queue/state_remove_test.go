@@ -42,7 +42,7 @@ func (l *ledger) unaccounted(q *Queue) int {
 }
 
 func TestRemovalsOfDeadLetters(t *testing.T) {
-	f := newFixture(t, true, table("x-dead-letter-exchange", "x", "x-message-ttl", 0))
+	f := newFixture(t, true, table("x-dead-letter-exchange", "x", "x-dead-letter-at-least-once", false, "x-message-ttl", 0))
 	open, full := f.queue(2, true, nil), f.queue(3, true, table("x-max-length", 0, "x-overflow", "reject-publish"))
 	for _, targets := range [][]*Queue{{open}, {full}, {open, full}, nil} {
 		f.publish("m")
@@ -165,7 +165,7 @@ func TestFirstAtLeastOnceAttemptKeepsQueue(t *testing.T) {
 
 func TestWaitingMessageIsAMessage(t *testing.T) {
 	for state, settle := range map[string]func(*Batch, *Consumer, uint64, uint64){
-		StateDelayed: (*Batch).Reject, StateDeadLetter: (*Batch).Discard,
+		StateDelayed: (*Batch).Reject, StateParked: (*Batch).Discard,
 	} {
 		t.Run(state, func(t *testing.T) {
 			args := atLeastOnceArgs("x-delayed-retry-min", 60_000, "x-max-length-bytes", 3, "x-expires", 1000)

@@ -113,7 +113,7 @@ func (s *state) recoverSchedule() {
 	for seq, e := s.index.nextLive(1); e != nil; seq, e = s.index.nextLive(seq + 1) {
 		// The clock of the node that delivered a message may have been ahead of this one.
 		at, wasDelivered := sc.Get(seq), e.meta&metaDelivered != 0
-		if at <= s.now+s.work.wallOffset && at&expiresFirst == 0 || wasDelivered || s.deadLetters.reasons[seq] != 0 {
+		if at <= s.now+s.work.wallOffset && at&expiresFirst == 0 || wasDelivered || s.loggedCauses[seq].cause != 0 {
 			s.unschedule(seq, e)
 			if at != 0 {
 				s.work.noteDue(seq, e, at)

@@ -74,9 +74,9 @@ func (s *state) configureWork(fx *effects) {
 	}
 	if !c.History {
 		s.stopHistory(fx)
-	} else if !old.History {
-		for seq, why := range s.deadLetters.reasons { // as recovery would
-			w.history.noteDeadLetter(seq, why)
+	} else if !old.History && s.parked != nil {
+		for seq, m := range s.parked.messages { // as recovery would
+			w.history.noteDeadLetter(seq, m.cause)
 		}
 	}
 	s.configureGroups()

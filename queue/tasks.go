@@ -50,26 +50,32 @@ type Task struct {
 	Seq     uint64
 	Reason  string  // "rejected", "expired", "maxlen" or "delivery_limit", as in x-death
 	Content Content // a copy; the caller also owns a reference to Content.Shared
-	// AtLeastOnce is set if the queue dead-letters at least once; see
-	// Batch.FinishDeadLetterIfAccepted.
-	AtLeastOnce bool
-	Retry       bool     // an earlier attempt failed
-	AcceptedBy  []uint64 // IDs of the queues that have already accepted the dead letter
-	// Loss is set by the broker if it knows why the dead letter has no target, or that one has refused it.
-	Loss        Removal
+	// Parks is set if the message must stay in its queue unless its targets accept it; see
+	// Batch.FinishDeadLetterIfAccepted. AtLeastOnce is set if the user has also chosen that strategy.
+	Parks, AtLeastOnce bool
+	ParkedFor          ParkReason // the outcome of the previous attempt; 0 on the first
+	AcceptedBy         []uint64   // IDs of the queues that have already accepted the dead letter
+	// The broker sets Obstacle if it knows more than Batch.Commit: why the dead letter has no target, or that one is
+	// full or down. It sets WaitsFor to the routes whose appearance could give it a target.
+	Obstacle    ParkReason
+	WaitsFor    []RouteID
 	Err         error
 	cause       deadLetterReason
 	annotations []byte // those that consumers have added; TakeTasks merges them into Content
+	// The values of pendingTasks.revision and Parking.version from before the message was routed.
+	revision     uint32
+	routeVersion uint64
 }
 
 // pendingTasks holds the tasks that the broker has not taken yet.
 type pendingTasks struct {
 	deadLetters []deadLetter
-	acceptedBy  map[uint64][]uint64 // by sequence number; see Task.AcceptedBy
 	corrupt     []readFailure
 	annotations *Task  // a TaskReportAnnotations, or nil
 	expiredAt   int64  // state.idleSince after the last expiry, or 0 if an auto-delete has followed
 	measureFrom uint64 // the message at which Queue.measure continues, or 0
+	revision    uint32 // counts the changes of the dead-letter exchange and routing key
+	sweeping    bool   // TakeTasks itself must continue a sweep of the parked messages
 	autoDelete  bool
 	expired     bool
 	history     bool
@@ -99,7 +105,7 @@ func (p *pendingTasks) requestAutoDelete(stage autoDeleteStage) {
 // markScheduled reports whether Scheduler.ScheduleTasks must be called. After returning true, it
 // returns false until TakeTasks has drained all tasks.
 func (p *pendingTasks) markScheduled() bool {
-	if p.scheduled || p.annotations == nil && p.measureFrom == 0 &&
+	if p.scheduled || p.annotations == nil && p.measureFrom == 0 && !p.sweeping &&
 		len(p.deadLetters) == 0 && len(p.corrupt) == 0 && !p.autoDelete && !p.expired && !p.history && !p.cancel {
 		return false
 	}
@@ -120,6 +126,7 @@ const maxTaskBytes = 512 << 10
 func (q *Queue) TakeTasks(max int) []Task {
 	q.runCancellations()
 	q.measure()
+	q.serveParking(max)
 	for {
 		q.mu.Lock()
 		tasks, reads := q.takeTasksLocked(max)
@@ -155,7 +162,7 @@ func (q *Queue) takeTasksLocked(max int) (tasks []Task, reads taskReads) {
 		*p = pendingTasks{}
 	}
 	tasks, reads = q.takeDeadLetters(p.takeReports(), max)
-	if p.scheduled = len(tasks) > 0; p.markScheduled() { // cancellation requests have arrived, or measure continues
+	if p.scheduled = len(tasks) > 0; p.markScheduled() { // new cancellation requests, or measure or a sweep goes on
 		q.opt.Scheduler.ScheduleTasks(q)
 	}
 	return tasks, reads
@@ -190,17 +197,13 @@ func (q *Queue) takeDeadLetters(tasks []Task, max int) ([]Task, taskReads) {
 	for ; n < len(p.deadLetters) && len(tasks) < max; n++ {
 		dead := &p.deadLetters[n]
 		e := q.state.index.entry(dead.Seq)
-		if e == nil { // removed in the meantime
-			delete(p.acceptedBy, dead.Seq)
+		if e == nil || q.state.resultOf(dead.Seq) != 0 { // removed in the meantime
 			continue
 		}
 		if bytes += int(e.size); bytes > maxTaskBytes && bytes > int(e.size) {
 			break
 		}
-		task := Task{Kind: TaskDeadLetter, Seq: dead.Seq, Reason: dead.Reason.String(), cause: dead.Reason,
-			AtLeastOnce: q.state.config.AtLeastOnce, Retry: q.state.deadLetters.reasons[dead.Seq] != 0,
-			AcceptedBy: p.acceptedBy[dead.Seq], annotations: q.annotations.of(dead.Seq)}
-		delete(p.acceptedBy, dead.Seq)
+		task := q.newDeadLetterTask(dead)
 		if !q.copyContent(e, &task) {
 			reads.indexes = append(reads.indexes, len(tasks))
 			reads.locs, reads.sizes = append(reads.locs, e.loc), append(reads.sizes, e.size)
@@ -212,6 +215,19 @@ func (q *Queue) takeDeadLetters(tasks []Task, max int) ([]Task, taskReads) {
 		p.deadLetters = nil
 	}
 	return tasks, reads
+}
+
+func (q *Queue) newDeadLetterTask(dead *deadLetter) Task {
+	s := q.state
+	task := Task{Kind: TaskDeadLetter, Seq: dead.Seq, Reason: dead.Reason.String(), cause: dead.Reason,
+		Parks: !s.config.AtMostOnce, AtLeastOnce: s.config.AtLeastOnce, annotations: q.annotations.of(dead.Seq),
+		revision: q.tasks.revision, routeVersion: q.opt.Memory.Parking.version.Load()}
+	if m := s.parked.get(dead.Seq); m.reason != 0 {
+		task.ParkedFor, task.AcceptedBy = m.reason, s.parked.acceptedBy[dead.Seq]
+		// A later change to at-most-once does not drop what another strategy has parked.
+		task.Parks = task.Parks || m.reason != ParkedTargetDown || m.flags&parkedAtLeastOnce != 0
+	}
+	return task
 }
 
 // NextDeadLetterSize returns the size in bytes of the next dead letter, or 0 if there is none.
@@ -292,20 +308,4 @@ func (q *Queue) locate(seq uint64) (loc uint64, size uint32) {
 		return e.loc, e.size
 	}
 	return 0, 0
-}
-
-// keepDeadLetter schedules a retry for a dead letter that not every target accepted. acceptedBy
-// holds the IDs of the queues that did, which later attempts skip.
-func (q *Queue) keepDeadLetter(w *workspace, task *Task, acceptedBy []uint64) {
-	q.apply(w, &command{Kind: doKeepDeadLetter, Now: q.now(w), From: task.Seq, To: uint64(task.cause)})
-	isNew := w.fx.N == 1
-	if e := q.state.index.entry(task.Seq); isNew && e.meta&metaPersistent != 0 && q.logged {
-		w.append().Control(ControlDeadLettered, q.opt.ID, task.Seq, uint64(task.cause))
-	}
-	if len(acceptedBy) > 0 && q.state.index.entry(task.Seq) != nil {
-		if q.tasks.acceptedBy == nil {
-			q.tasks.acceptedBy = map[uint64][]uint64{}
-		}
-		q.tasks.acceptedBy[task.Seq] = acceptedBy
-	}
 }

@@ -19,11 +19,11 @@ const (
 
 // Message states reported by Browse.
 const (
-	StateReady      = "ready"
-	StateUnacked    = "unacked"     // assigned to a consumer and not yet settled
-	StateDelayed    = "delayed"     // waiting for a delayed retry
-	StateScheduled  = "scheduled"   // waiting for its due time
-	StateDeadLetter = "dead_letter" // waiting for a dead-letter target to accept it
+	StateReady     = "ready"
+	StateUnacked   = "unacked"   // assigned to a consumer and not yet settled
+	StateDelayed   = "delayed"   // waiting for a delayed retry
+	StateScheduled = "scheduled" // waiting for its due time
+	StateParked    = "parked"    // see state_parked.go
 	// StateFinished is reported only by Find: the message is being dead-lettered or copied to the
 	// history stream, or is unreadable.
 	StateFinished = "finished"
@@ -63,10 +63,19 @@ type BrowsedMessage struct {
 	Consumer    string
 	Slot        uint32
 	DeliveredAt time.Time
-	PublishedAt time.Time // known only for streams
+	PublishedAt time.Time   // known only for streams
+	Parked      *ParkedInfo // nil unless the message is parked
 	loc         uint64
 	size        uint32
 	annotations []byte // those that consumers have added; readBrowsed does not merge them
+}
+
+// ParkedInfo says why and since when a message is parked.
+type ParkedInfo struct {
+	Reason       ParkReason
+	Cause        string // why the message has left the queue; see Task.Reason
+	Since        time.Time
+	NeedsRedrive bool // LimitedParkingTime has passed
 }
 
 // BrowsePage is the result of one call to Browse.
@@ -157,6 +166,10 @@ func (q *Queue) scan(
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	x, bytes := &q.state.index, 0
+	if q.state.parked != nil && o.State != "" && o.State != StateParked {
+		first, _ := q.state.firstUnparked()
+		after = max(after, first-1)
+	}
 	seq, e := x.nextLive(after + 1)
 	if o.Until > 0 && seq > o.Until {
 		e = nil
@@ -206,8 +219,8 @@ func (q *Queue) browseState(seq uint64, e *entry) string {
 		return StateScheduled
 	case e.meta&metaDelayed != 0:
 		return StateDelayed
-	case q.state.isWaiting(seq, e):
-		return StateDeadLetter
+	case q.state.isParked(seq):
+		return StateParked
 	}
 	return ""
 }
@@ -227,6 +240,13 @@ func (q *Queue) newBrowsedMessage(seq uint64, e *entry, state string) BrowsedMes
 		m.Marked = q.state.isMarked(seq)
 	case StateFinished:
 		if q.state.resultOf(seq).endsDelivery() {
+			m.Attempts++
+		}
+	case StateParked:
+		p := q.state.parked.get(seq)
+		m.Parked = &ParkedInfo{p.reason, p.cause.String(), q.wallTime(int64(p.since) * 1e9),
+			p.needsRedrive(int64(q.opt.Clock.Now().Sub(q.epoch)))}
+		if result(p.cause).endsDelivery() {
 			m.Attempts++
 		}
 	case StateScheduled:
@@ -319,7 +339,7 @@ func (q *Queue) HeadProperties() []byte {
 		return nil
 	}
 	q.mu.Lock()
-	seq, e := q.state.index.nextLive(1)
+	seq, e := q.state.firstUnparked()
 	if e == nil || e.size > maxHeadMessageSize {
 		q.mu.Unlock()
 		return nil

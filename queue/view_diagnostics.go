@@ -10,7 +10,6 @@ type Diagnostics struct {
 	NoConsumersSince time.Time        // zero if the queue has a consumer
 	Exclusive        bool             // the queue has an exclusive consumer
 	SingleActive     bool             // the queue has a single active consumer
-	AtLeastOnce      bool             // dead letters wait for their targets
 	Limit            *Limit           // length limit; nil means none
 	Full             bool             // any message would exceed the limit, or one has just exceeded it
 	ConsumerStatuses []ConsumerStatus // at most 1000 consumers
@@ -18,11 +17,10 @@ type Diagnostics struct {
 	// ExpiredBehindHead is the number of ready messages that are past their deadline but cannot
 	// expire until they reach the head. Only the first 4096 messages are examined. ExpiredSince is
 	// the earliest of their deadlines.
-	ExpiredBehindHead  int
-	ExpiredSince       time.Time
-	NextRetry          time.Time // when the next delayed message becomes ready; zero if there is none
-	MaxRequeueCount    uint32    // highest requeue count of any message examined
-	PendingDeadLetters int       // dead letters that await a retry
+	ExpiredBehindHead int
+	ExpiredSince      time.Time
+	NextRetry         time.Time // when the next delayed message becomes ready; zero if there is none
+	MaxRequeueCount   uint32    // highest requeue count of any message examined
 }
 
 // ConsumerStatus is a snapshot of a consumer. The JSON names are part of the cluster protocol.
@@ -82,7 +80,7 @@ func (q *Queue) diagnostics(scanMessages bool) Diagnostics {
 	defer q.mu.Unlock()
 	s := q.state
 	d := Diagnostics{Stats: stats, Now: q.opt.Clock.Now(), Exclusive: s.exclusive, SingleActive: s.config.SingleActive,
-		AtLeastOnce: s.config.AtLeastOnce, Limit: s.config.Limit, PendingDeadLetters: len(s.deadLetters.pending)}
+		Limit: s.config.Limit}
 	if s.consumerCount == 0 {
 		d.NoConsumersSince = q.wallTime(s.unusedSince)
 	}
@@ -102,8 +100,10 @@ func (q *Queue) diagnostics(scanMessages bool) Diagnostics {
 		q.countExpiredBehindHead(&d)
 	}
 	scanned := 0
-	for _, st := range s.redeliveries {
-		d.MaxRequeueCount = max(d.MaxRequeueCount, st.count)
+	for seq, st := range s.redeliveries {
+		if !s.isParked(seq) {
+			d.MaxRequeueCount = max(d.MaxRequeueCount, st.count)
+		}
 		if scanned++; scanned >= maxRedeliveryScan {
 			break
 		}

@@ -3,18 +3,13 @@ package queue
 import "time"
 
 // Surplus returns the number of messages that Configure(s) would remove at the time now, because
-// they exceed a length limit or the retention of a stream, or are waiting dead letters that lose
-// their exchange. It changes nothing. For a limit in bytes it assumes that messages leave oldest
-// first, so the result for a priority queue is an estimate.
+// they exceed a length limit or the retention of a stream. It changes nothing. For a limit in bytes it assumes that
+// messages leave oldest first, so the result for a priority queue is an estimate.
 func (q *Queue) Surplus(s *Settings, now time.Time) int {
 	if q.stream != nil {
 		return q.streamSurplus(s, now)
 	}
-	n := q.lengthSurplus(s.limit())
-	if s.DeadLetterExchange == nil {
-		n += q.Stats().WaitingDeadLetters
-	}
-	return n
+	return q.lengthSurplus(s.limit())
 }
 
 // lengthSurplus returns the number of ready messages that the limit l, which may be nil, would remove.
@@ -75,14 +70,15 @@ func (s *Settings) StricterKeys(old *Settings) (keys []string) {
 		{"expires", s.Expires > 0 && (old.Expires == 0 || s.Expires < old.Expires)},
 		{"max-age", s.MaxAge > 0 && (old.MaxAge == 0 || s.MaxAge < old.MaxAge)},
 		{CompactionKey, s.StreamLimits().Compacted && !old.StreamLimits().Compacted},
-		// Without a delivery limit, a default may apply: the node's, or that of delayed retry.
+		// Without a delivery limit, a default may apply: the node's, or that of delayed retry. It only dead-letters.
 		{"delivery-limit", isLowerLimit(s.DeliveryLimit, old.DeliveryLimit) ||
-			s.DeliveryLimit == nil && (old.DeliveryLimit != nil && *old.DeliveryLimit < 0 ||
+			s.DeliveryLimit == nil && s.DeadLetterExchange != nil && (old.DeliveryLimit != nil && *old.DeliveryLimit < 0 ||
 				s.Retry.active() != nil && !retried)},
 		{"message-deduplication", s.Dedup.mayDropMore(old.Dedup)},
 		{"cancel-by-publish", s.Work != nil && s.Work.CancelByPublish && (old.Work == nil || !old.Work.CancelByPublish)},
 		{"dead-letter-exchange", s.DeadLetterExchange == nil && old.DeadLetterExchange != nil},
-		{"dead-letter-strategy", !s.asksForAtLeastOnce() && old.asksForAtLeastOnce()},
+		{"dead-letter-strategy", !s.asksForAtLeastOnce() && old.asksForAtLeastOnce() ||
+			s.DeadLetterExchange != nil && s.asksForAtMostOnce() && !old.asksForAtMostOnce()},
 	} {
 		if k.isStricter {
 			keys = append(keys, k.name)

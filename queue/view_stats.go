@@ -100,7 +100,7 @@ type Stats struct {
 	Counters
 	Ready, Unacked, Leaving, Consumers int   // see the package comment for the statuses
 	Delayed                            int   // messages waiting for a delayed retry or their due time
-	WaitingDeadLetters                 int   // part of Leaving: dead letters that a target has not accepted
+	WaitingDeadLetters                 int   // part of Parked: the dead letters of the at-least-once strategy
 	Paused                             bool  // see Queue.Pause
 	Persistent                         int   // messages that survive a restart
 	Segments                           int   // number of segments of a stream
@@ -112,12 +112,15 @@ type Stats struct {
 	// oldest message and the oldest unacknowledged message, or 0 if there is none or the queue is a
 	// stream.
 	Next, Oldest, OldestUnacked uint64
-	DeliveryLimit               int64      // how often a message may be requeued; negative means no limit
-	Work                        *WorkStats `json:",omitempty"` // nil if the queue uses no work queue feature
+	DeliveryLimit               int64 // how often a message may be requeued; negative means no limit
+	// Parked is part of Leaving. Apart from WaitingDeadLetters, it is no part of Persistent, Bytes, PersistentBytes and
+	// Oldest, because those messages are gone as far as clients can tell.
+	Parked ParkedStats `json:",omitzero"`
+	Work   *WorkStats  `json:",omitempty"` // nil if the queue uses no work queue feature
 }
 
 // Length returns what RabbitMQ calls "messages": the messages that are ready or unacknowledged, or wait for a retry
-// or for a dead-letter target. Autoscalers read it, so it leaves out scheduled messages.
+// or for an at-least-once target. Autoscalers read it, so it leaves out scheduled messages.
 func (s *Stats) Length() int {
 	n := s.Ready + s.Unacked + s.Delayed + s.WaitingDeadLetters
 	if s.Work != nil {
@@ -126,8 +129,9 @@ func (s *Stats) Length() int {
 	return n
 }
 
-// Stored returns the number of messages in any state: ready, unacknowledged, scheduled, or waiting for a retry, to be
-// dead-lettered or to be copied to the history stream. Only if it is 0 does the deletion of the queue lose nothing.
+// Stored returns the number of messages in any state: ready, unacknowledged, scheduled, parked, or waiting for a
+// retry, to be dead-lettered or to be copied to the history stream. Only if it is 0 does the deletion of the queue lose
+// nothing.
 func (s *Stats) Stored() int {
 	n := s.Ready + s.Unacked + s.Delayed + s.Leaving
 	if s.Work != nil {
@@ -135,6 +139,10 @@ func (s *Stats) Stored() int {
 	}
 	return n
 }
+
+// DeadLettering returns what RabbitMQ calls "messages_dlx": the dead letters on their first attempt, and
+// WaitingDeadLetters.
+func (s *Stats) DeadLettering() int { return s.Leaving - s.Parked.Messages + s.WaitingDeadLetters }
 
 // Stats returns the queue's current statistics.
 func (q *Queue) Stats() Stats {
@@ -158,12 +166,18 @@ func (q *Queue) stats() Stats {
 		Ready: s.ready, Unacked: s.unacked, Leaving: s.leaving, Delayed: s.delayed, Persistent: q.live.persistent,
 		ReadyBytes: s.readyBytes, Bytes: q.live.bytes, PersistentBytes: q.live.persistentBytes,
 		ArenaBytes: q.arena.allocated, Next: s.index.tail, Oldest: oldest, OldestUnacked: unacked,
-		DeliveryLimit: s.config.DeliveryLimit, WaitingDeadLetters: len(s.deadLetters.reasons), Work: q.workStats(),
+		DeliveryLimit: s.config.DeliveryLimit, Work: q.workStats(),
+	}
+	hidden, hiddenBytes := s.hiddenParked()
+	if stats.Bytes -= hiddenBytes; s.parked != nil {
+		stats.Parked, stats.WaitingDeadLetters = s.parked.ParkedStats, s.parked.Messages-hidden
 	}
 	if s.work != nil { // finished messages and cancellation requests are no longer messages of the queue
 		stats.Leaving -= s.work.retained
 		stats.Bytes -= s.work.retainedBytes
-		stats.Persistent = min(stats.Persistent, stats.Ready+stats.Unacked+stats.Leaving+stats.Delayed)
+	}
+	if s.work != nil || hidden > 0 {
+		stats.Persistent = min(stats.Persistent, stats.Ready+stats.Unacked+stats.Leaving+stats.Delayed-hidden)
 		stats.PersistentBytes = min(stats.PersistentBytes, stats.Bytes)
 	}
 	return stats

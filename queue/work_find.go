@@ -85,7 +85,7 @@ func Unfinished(ctx context.Context, q *Queue, ids []string) (found []string, er
 	}
 	_, err = q.search(ctx, wanted, func(matches []BrowsedMessage) bool {
 		for _, m := range matches {
-			if id := string(by.Key(m.Route, m.Props, m.Native)); m.State != StateFinished && wanted[id] != 0 {
+			if id := string(by.Key(m.Route, m.Props, m.Native)); !hasLeft(m.State) && wanted[id] != 0 {
 				delete(wanted, id)
 				found = append(found, id)
 			}
@@ -136,7 +136,7 @@ func (q *Queue) cancelMatches(matches []BrowsedMessage, markHeld bool, r *Cancel
 				q.apply(w, &command{Kind: doMarkCancelled, From: m.Seq, More: true})
 				r.Marked += w.fx.N
 			}
-			if e := q.state.index.entry(m.Seq); e != nil && q.findState(m.Seq, e) != StateFinished {
+			if e := q.state.index.entry(m.Seq); e != nil && !hasLeft(q.findState(m.Seq, e)) {
 				if r.HeldCount++; len(r.Held) < maxHeldReported {
 					m.State = q.findState(m.Seq, e)
 					m.applyAnnotations(nil, m.annotations)
@@ -151,11 +151,14 @@ func (q *Queue) cancelMatches(matches []BrowsedMessage, markHeld bool, r *Cancel
 
 // findState is browseState for a search, which also reports messages that are leaving the queue.
 func (q *Queue) findState(seq uint64, e *entry) string {
-	if state := q.browseState(seq, e); state != "" && state != StateDeadLetter {
+	if state := q.browseState(seq, e); state != "" {
 		return state
 	}
 	return StateFinished
 }
+
+// hasLeft reports whether no consumer will receive a message in this state.
+func hasLeft(state string) bool { return state == StateFinished || state == StateParked }
 
 // search calls found with groups of matching messages until it returns false. ids maps each wanted
 // ID to a sequence number, below which messages match. The contents of the messages are valid only

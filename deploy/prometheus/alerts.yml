@@ -252,12 +252,13 @@ groups:
           summary: "Queues without a dead-letter exchange on {{ $labels.instance }} dropped messages: {{ $labels.reason }}"
           next_step: "Find them with `leveret ctl list_queues name messages_removed`, then set a dead-letter exchange."
 
-      - alert: LeveretDeadLettersDropped
-        expr: increase(rabbitmq_global_messages_dead_letters_dropped_total[5m]) > 0
+      - alert: LeveretMessagesParked
+        expr: rabbitmq_queue_messages_parked > 0
+        for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} dropped dead letters that no queue accepted"
-          next_step: "Run `leveret doctor` for the source queue, then bind a queue to its dead-letter exchange."
+          summary: "Node {{ $labels.instance }} has {{ $value }} parked messages: {{ $labels.reason }}"
+          next_step: "Run `leveret doctor` for the queue and the cause, fix it, then redrive or purge the messages that stay parked."
 
   # The label name is a shovel, or a federated exchange or queue. A paused link fires none of these rules.
   - name: leveret-links

@@ -30,6 +30,7 @@ var allChecks = []func(d *facts) Finding{
 	findDeadLetters,
 	findRequeueLoop,
 	findUndeliverableDeadLetters,
+	findParked,
 	findRejectingConsumer,
 	findPrefetchFull,
 	findNoLinkCredit,
@@ -43,8 +44,6 @@ var allChecks = []func(d *facts) Finding{
 	findExpiredBehindHead,
 	findDelayedInExchange,
 	findRetryWaiting,
-	findDefaultDeliveryLimit,
-	findRefusedDeadLetters,
 	findLongDelivery,
 }
 
@@ -65,7 +64,7 @@ func findNoConsumers(d *facts) (f Finding) {
 	case d.client.mayBeOffline:
 		return Finding{"subscriber_offline", d.NoConsumersSince, "messages are waiting for a subscriber that is offline",
 			d.evidenceWithRates(), "no action is needed if the client will reconnect; a policy with max-length or " +
-				"message-ttl limits the backlog", nil}
+				"message-ttl limits the backlog, and `" + broker.DeleteQueueCommand(d.vhost, d.name) + "` deletes it", nil}
 	case d.isDelayQueue:
 		return Finding{"delay_queue", time.Time{}, "messages are waiting for their TTL, and then move to another queue",
 			d.evidenceWithRates(), "no action is needed, unless this queue should have consumers", nil}
@@ -267,27 +266,6 @@ func findRetryWaiting(d *facts) (f Finding) {
 		"check why consumers requeue the messages, or lower x-delayed-retry-max", nil}
 }
 
-func findDefaultDeliveryLimit(d *facts) (f Finding) {
-	dropped := d.DeadLettered.DroppedAtDeliveryLimit()
-	if !d.dropsRetries || d.retrying() == 0 && dropped == 0 {
-		return f
-	}
-	return Finding{"default_delivery_limit", time.Time{},
-		fmt.Sprintf("the queue drops a message after %d retries, the default with delayed retry", d.DeliveryLimit),
-		evidence("limit", d.DeliveryLimit, "dropped", int64(dropped)),
-		"set a dead-letter exchange, or choose a delivery-limit; x-delivery-limit -1 retries forever", nil}
-}
-
-func findRefusedDeadLetters(d *facts) (f Finding) {
-	dropped := d.Removed(queue.DeadLetterRefused)
-	if dropped == 0 || d.deadLetterExchange == nil || d.AtLeastOnce {
-		return f
-	}
-	return Finding{"dead_letters_refused", time.Time{}, "dead letters were dropped because a target queue was full",
-		evidence("dropped", int64(dropped)),
-		"set " + queue.KeepDeadLettersKey + " to true in a policy, so that dead letters wait for their targets", nil}
-}
-
 func findRequeueLoop(d *facts) (f Finding) {
 	loops := d.Redelivered >= minLoopRedeliveries && d.Redelivered >= minLoopRatio*(d.Settled+1)
 	if d.MaxRequeueCount < minRequeueCount && !loops || d.Ready+d.Unacked+d.retrying() == 0 {
@@ -316,25 +294,24 @@ func findOverflow(d *facts) (f Finding) {
 	return f
 }
 
+// findUndeliverableDeadLetters warns before the first message is parked. Afterwards, findParked takes over.
 func findUndeliverableDeadLetters(d *facts) (f Finding) {
 	var text string
 	switch {
-	case d.deadLetterExchange == nil:
+	case d.deadLetterExchange == nil || d.Parked.Messages > 0:
 		return f
 	case d.deadLetterFault == broker.DeadLetterExchangeMissing:
 		text = "the dead-letter exchange does not exist"
 	case d.deadLetterFault == broker.DeadLetterKeyUnroutable:
 		text = "the dead-letter exchange routes the dead-letter routing key to no queue"
-	case d.PendingDeadLetters > 0:
-		text = "dead-lettered messages are waiting because no target queue accepts them"
 	case d.deadLetterFault == broker.DeadLetterExchangeUnbound:
 		text = "the dead-letter exchange has no bindings"
 	default:
 		return f
 	}
 	return Finding{"dead_letter_undeliverable", time.Time{}, text,
-		evidence("exchange", *d.deadLetterExchange, "waiting", d.PendingDeadLetters),
-		"declare the dead-letter exchange and bind a queue to it, or free space in its target queues", nil}
+		evidence("exchange", *d.deadLetterExchange),
+		"declare the dead-letter exchange and bind a queue to it", nil}
 }
 
 func findAlarm(d *facts) (f Finding) {

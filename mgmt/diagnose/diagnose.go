@@ -41,7 +41,7 @@ type facts struct {
 	queue.Diagnostics
 	QueueRates
 	isStream, hasReaders bool // the queue does not count the consumers of the stream protocol
-	dropsRetries         bool // see queue.Settings.DropsRetriesByDefault
+	vhost, name          string
 	historyMissing       bool // the history stream does not exist
 	isDelayQueue         bool // see broker.QueueRef.DelaysMessages
 	client               clientKind
@@ -62,7 +62,7 @@ func (d *facts) gather(b *broker.Broker, q broker.QueueRef, v *broker.QueueView,
 	d.isStream = v.Type() == "stream"
 	d.hasReaders = d.isStream && v.Consumers > 0
 	d.client, d.isDelayQueue = clientKindOf(v.Name), d.lacksConsumers() && q.DelaysMessages(set)
-	d.dropsRetries = set.DropsRetriesByDefault()
+	d.vhost, d.name = v.VHost, v.Name
 	d.deadLetterExchange, d.deadLetterFault = set.DeadLetterExchange, q.DeadLetterFault(set)
 	if b.Links.IsPausedSource(v.VHost, v.Name) { // the finding link_paused explains the backlog
 		d.hasReaders = true
@@ -106,7 +106,7 @@ func Explain(b *broker.Broker, q broker.QueueRef, v *broker.QueueView, rates Que
 func Warnings(b *broker.Broker, q broker.QueueRef, v *broker.QueueView, rates QueueRates) []Finding {
 	set := q.Settings()
 	if v.Stats.Stored() == 0 && !v.Stats.Paused && set.DeadLetterExchange == nil &&
-		v.DeadLettered.Rejected() < warnRejects && v.DeadLettered.DroppedAtDeliveryLimit() == 0 && v.Stats.Work == nil {
+		v.DeadLettered.Rejected() < warnRejects && v.Stats.Work == nil {
 		return nil
 	}
 	d := &facts{Diagnostics: q.Diagnostics(false), QueueRates: rates}

@@ -148,12 +148,6 @@ func (s *diagnosisRig) nack(k *queue.Consumer, n uint64) {
 	}
 }
 
-func (s *diagnosisRig) retry(args ...any) {
-	s.queue(append(args, "x-delayed-retry-min", 60000)...)
-	s.publish(1)
-	s.nack(s.consume(9, largePrefetch), 1)
-}
-
 func (s *diagnosisRig) deadLetterToFullQueue(atLeastOnce bool) {
 	s.declare(broker.QueueDeclare{Queue: "d", Arguments: evidence("x-max-length", 0, "x-overflow", "reject-publish")})
 	s.queue("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "d", "x-message-ttl", 0,
@@ -238,10 +232,8 @@ func TestDiagnoseQueue(t *testing.T) {
 			s.queue()
 			s.publishTo("", "q", "now", message.Table{{Name: "x-delay", Value: int32(60_000)}})
 		}},
-		{"default_delivery_limit", func(s *diagnosisRig) { s.retry() },
-			func(s *diagnosisRig) { s.retry("x-delivery-limit", 20) }},
-		{"dead_letters_refused", func(s *diagnosisRig) { s.deadLetterToFullQueue(false) },
-			func(s *diagnosisRig) { s.deadLetterToFullQueue(true) }},
+		{"parked_messages", func(s *diagnosisRig) { s.deadLetterToFullQueue(true) },
+			func(s *diagnosisRig) { s.deadLetterToFullQueue(false) }},
 		{"retry_waiting", func(s *diagnosisRig) {
 			s.queue("x-delayed-retry-min", 60000)
 			s.publish(1)

@@ -33,15 +33,14 @@ var (
 		findDeadLetters,
 		findRequeueLoop,
 		findUndeliverableDeadLetters,
+		findParked,
 		findRejectingConsumer,
 		findPrefetchFull,
 		findNoLinkCredit,
 		findSingleActiveFull,
 		findOverflow,
-		findDefaultDeliveryLimit,
-		findRefusedDeadLetters,
 	}
-	pausedWarningChecks = []func(d *facts) Finding{findUndeliverableDeadLetters, findOverflow, findPaused}
+	pausedWarningChecks = []func(d *facts) Finding{findUndeliverableDeadLetters, findParked, findOverflow, findPaused}
 )
 
 // findUnconsumedBacklog is findNoConsumers for a queue that appears to need a consumer. It ignores

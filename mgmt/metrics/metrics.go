@@ -160,6 +160,7 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 	writeSingle(&x.textWriter, slices.Concat(queuePublishes, exchangeToQueue, queueDeliveries, workCounters),
 		&broker.QueueView{Stats: queue.Stats{Counters: queues}})
 	x.aggregatedRemovals(&queues)
+	x.aggregatedParked()
 	x.timeHistograms([]queueTimes{{TimeHistograms: queues.Times()}})
 	x.totals(&node)
 }
@@ -175,6 +176,7 @@ func (e *Exporter) WritePerObject(w io.Writer) {
 	x.queueHealth()
 	x.eachWorkQueue()
 	x.eachRemoval()
+	x.eachParked()
 	x.eachLag()
 	x.eachKafkaGroup()
 	x.eachTransactionalStream()
@@ -203,7 +205,7 @@ var detailedFamilies = []struct {
 	{"queue_metrics", func(x *scrape) { x.eachQueue(slices.Concat(x.queueMetrics(), x.queueAges())) }},
 	{queueConsumerCount, func(x *scrape) { x.eachQueue(queueConsumers) }},
 	{"queue_replica_metrics", (*scrape).queueHealth},
-	{"queue_removal_metrics", (*scrape).eachRemoval},
+	{"queue_removal_metrics", func(x *scrape) { x.eachRemoval(); x.eachParked() }},
 	{"queue_work_metrics", (*scrape).eachWorkQueue},
 	{"stream_archive_metrics", (*scrape).eachArchive},
 	{"stream_compaction_metrics", (*scrape).eachCompaction},

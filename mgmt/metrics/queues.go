@@ -16,7 +16,7 @@ var queueCoarse = []queueMetric{
 		func(q *broker.QueueView) float64 { return float64(q.Ready) }},
 	{"queue_messages_unacked", gauge, "Messages delivered to consumers and not yet acknowledged",
 		func(q *broker.QueueView) float64 { return float64(q.Unacked) }},
-	{"queue_messages", gauge, "Messages that are ready, unacknowledged, or wait for a retry or a dead-letter target",
+	{"queue_messages", gauge, "Messages that are ready, unacknowledged, or wait for a retry or an at-least-once target",
 		func(q *broker.QueueView) float64 { return float64(q.Stats.Length()) }},
 }
 
@@ -26,7 +26,7 @@ var queueConsumers = []queueMetric{
 }
 
 var queueSizes = []queueMetric{
-	{"queue_messages_stored", gauge, "Messages in any state, including scheduled ones",
+	{"queue_messages_stored", gauge, "Messages in any state, including scheduled and parked ones",
 		func(q *broker.QueueView) float64 { return float64(q.Stats.Stored()) }},
 	{"queue_process_memory_bytes", gauge, "Estimated memory used by a queue in bytes",
 		func(q *broker.QueueView) float64 { return float64(QueueMemory(q)) }},
@@ -207,6 +207,39 @@ func (x *scrape) eachRemoval() {
 	for _, q := range x.queues {
 		q.View(&view)
 		x.removals(&view.Counters, 1, "vhost", view.VHost, "queue", view.Name)
+	}
+}
+
+const (
+	parkedName = "queue_messages_parked"
+	parkedHelp = "Messages that a queue or a delaying exchange has parked, by reason"
+)
+
+// aggregatedParked writes the parked messages of all queues and exchanges by reason.
+func (x *scrape) aggregatedParked() {
+	var sum queue.ParkedStats
+	for _, p := range x.src.Broker.Views.ParkedBacklogs() {
+		sum.Add(&p.ParkedStats)
+	}
+	x.family(parkedName, gauge, parkedHelp)
+	for reason := queue.ParkedUnroutable; int(reason) < len(sum.ByReason); reason++ {
+		x.sample(parkedName, label("reason", reason.String()), float64(sum.ByReason[reason]))
+	}
+}
+
+// eachParked omits the counts that are 0.
+func (x *scrape) eachParked() {
+	x.family(parkedName, gauge, parkedHelp)
+	for _, p := range x.src.Broker.Views.ParkedBacklogs() {
+		kind := "queue"
+		if p.IsExchange {
+			kind = "exchange"
+		}
+		for reason, n := range p.Reasons() {
+			if x.includesVHost(p.VHost) {
+				x.sample(parkedName, label("vhost", p.VHost, kind, p.Name, "reason", reason.String()), float64(n))
+			}
+		}
 	}
 }
 

@@ -109,14 +109,14 @@ func (x *scrape) deadLetters(node *broker.Traffic) {
 		for t, kind := range broker.QueueTypes[:2] {
 			for s, strategy := range queue.DeadLetterStrategies {
 				quorumOnly := strategy == "at_least_once" || m.name == "delivery_limit"
-				never := strategy == "at_least_once" && m.name == "maxlen" // at_least_once requires reject-publish
+				never := strategy == "at_least_once" && m.name == "maxlen" // RabbitMQ requires reject-publish for it
 				if n := node.ByType[t].DeadLettered[s][i]; n > 0 || !never && (kind == "quorum" || !quorumOnly) {
 					x.sample(name, deadLetterLabels(kind, strategy), float64(n))
 				}
 			}
 		}
 	}
-	x.family("global_messages_dead_letters_dropped_total", counter, "Dead-lettered messages and due delayed messages that no queue accepted")
+	x.family("global_messages_dead_letters_dropped_total", counter, "Dead letters that no queue accepted, and that were dropped: at most once, or beyond the limits for parking")
 	x.sample("global_messages_dead_letters_dropped_total", "", float64(x.src.Broker.DroppedDeadLetters()))
 	x.family("global_messages_dead_lettered_confirmed_total", counter,
 		"Messages dead-lettered with the at-least-once strategy and confirmed by all target queues")

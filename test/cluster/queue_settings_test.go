@@ -50,7 +50,7 @@ func testMissingProtections(t *testing.T) {
 	ch := nodes[0].open()
 	ch.Declare("events", true, amqp.Table{"x-queue-type": "stream", "x-initial-cluster-size": 3}) // misses nothing
 	ch.Declare("jobs", true, amqp.Table{"x-queue-type": "quorum", "x-consumer-disconnected-timeout": 60000})
-	ch.Declare("orders", true, quorumType)
+	ch.Declare("orders", true, nil)
 	nodes[1].put("policies/%2f/p", `{"pattern":"^orders","definition":{"dead-letter-strategy":"at-least-once"}}`)
 	eventually(t, "the doctor on the other node reports both queues once", func() bool {
 		output, err := nodes[1].runCommand("leveret doctor --data-dir " + nodes[1].Dir())
@@ -58,5 +58,5 @@ func testMissingProtections(t *testing.T) {
 			strings.Contains(output, `consumer-disconnected-timeout has no effect on queue "jobs"`) &&
 			strings.Contains(output, `dead-letter-strategy has no effect on queue "orders"`)
 	})
-	expectText(t, nodes[0].Output(), "[error]", "consumer-disconnected-timeout has no effect", "dead-letter-strategy has no effect")
+	expectText(t, nodes[0].Output(), "[error]", "consumer-disconnected-timeout has no effect")
 }

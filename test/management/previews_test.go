@@ -101,12 +101,12 @@ func TestRepublishChecksAccess(t *testing.T) {
 	}
 }
 
-// TestPolicyImpactShowsFallbackToAtMostOnce removes the overflow setting that at-least-once needs.
-func TestPolicyImpactShowsFallbackToAtMostOnce(t *testing.T) {
+// TestPolicyImpactShowsEndOfAtLeastOnce removes the policy that selects at-least-once.
+func TestPolicyImpactShowsEndOfAtLeastOnce(t *testing.T) {
 	b := startNode(t)
 	b.must(t, "PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-queue-type":"quorum",
-		"x-dead-letter-exchange":"amq.fanout","x-dead-letter-strategy":"at-least-once"}}`)
-	b.must(t, "PUT", "/api/policies/%2F/p", `{"pattern":"q","definition":{"overflow":"reject-publish"}}`)
+		"x-dead-letter-exchange":"amq.fanout"}}`)
+	b.must(t, "PUT", "/api/policies/%2F/p", `{"pattern":"q","definition":{"dead-letter-strategy":"at-least-once"}}`)
 	v := b.must(t, "POST", "/api/leveret/policies/%2F/impact", `{"changes":[{"name":"p","delete":true}]}`)
 	if got := fmt.Sprint(v["stricter"]); got != "[map[key:dead-letter-strategy messages:0 queues:1]]" {
 		t.Error(got)

@@ -178,6 +178,8 @@ func limitKeys(o *Options) []key {
 		{name: "ranch_connection_max", set: limitOrUnlimited(&l.ListenerConnections)},
 		{name: "max_message_size", set: size(&l.MaxMessageSize)},
 		{name: "consumer_timeout", set: milliseconds(&l.ConsumerTimeout)},
+		{name: "parked.max_bytes_per_queue", set: quantity(&l.ParkedQueueBytes, units.Bytes, 1, math.MaxInt64)},
+		{name: "parked.max_bytes_per_node", set: quantity(&l.ParkedNodeBytes, units.Bytes, 1, math.MaxInt64)},
 		{name: "channel_max_per_node", set: limitOrUnlimited(&l.NodeChannels)},
 		{name: "consumer_max_per_channel", set: limitOrUnlimited(&l.ChannelConsumers)},
 		{name: "vhost_max", set: limitOrUnlimited(&l.VHosts)},

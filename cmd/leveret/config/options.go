@@ -152,6 +152,8 @@ type Limits struct {
 	ChannelMax      uint16        // per connection; 0 means no limit
 	MaxMessageSize  uint64        // 0 means the compatibility level's default
 	ConsumerTimeout time.Duration // 0 means no timeout
+	// Limits for the parked messages that a TTL or a length limit has removed. 0 means the default.
+	ParkedQueueBytes, ParkedNodeBytes uint64
 	// Node-wide limits. 0 means no limit.
 	Connections, NodeChannels int
 	ListenerConnections       int // per AMQP listener; applies only if Connections is 0

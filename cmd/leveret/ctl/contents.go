@@ -62,7 +62,7 @@ func definitionsFlags(f *pflag.FlagSet) {
 	f.String("format", "json", "file format; only json is supported")
 }
 
-const countColumns = "?columns=messages,messages_ready,messages_unacknowledged,messages_scheduled"
+const countColumns = "?columns=messages,messages_ready,messages_unacknowledged,messages_scheduled,messages_parked"
 
 func purgeQueue(r *run) error {
 	r.banner("Purging queue '%s' in vhost '%s' ...", r.args[0], r.vhost)

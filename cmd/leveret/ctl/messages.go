@@ -168,7 +168,9 @@ func cancelMessage(r *run) error {
 	if err != nil {
 		return err
 	}
-	waiting := slices.DeleteFunc(tables(found.get("items")), func(m Table) bool { return m.text("state") == "finished" })
+	waiting := slices.DeleteFunc(tables(found.get("items")), func(m Table) bool {
+		return m.text("state") == "finished" || m.text("state") == "parked"
+	})
 	where, scope := r.messagesPath(), "unless they are unacknowledged"
 	held, _ := r.cmd.Flags().GetBool("held")
 	if held {
@@ -252,22 +254,40 @@ func replay(r *run) error {
 		return failed(exitUnavailable, fmt.Sprintf("queue %q is not a stream; name its history stream instead", r.args[0]))
 	}
 	r.banner("Replaying messages from stream %q in vhost %q ...", r.args[0], r.vhost)
+	job, err := r.awaitRedrive(body, "replay")
+	if err != nil {
+		return err
+	}
+	return r.reportReplay(job)
+}
+
+// awaitRedrive starts a job on the queue in the first argument, and returns it when it has ended. noun names the job.
+func (r *run) awaitRedrive(body Table, noun string) (Table, error) {
 	where, deadline := "leveret/"+path("queues", r.vhost, r.args[0], "redrive"), r.moveDeadline()
 	job, err := r.object(http.MethodPost, where, body)
 	if err != nil {
-		return explainMessageError(err)
+		return nil, explainMessageError(err)
 	}
 	for where += fmt.Sprint("/", job.get("id")); ; time.Sleep(movePollInterval) {
 		switch job, err = r.object(http.MethodGet, where, nil); {
-		case err != nil:
-			return explainMessageError(err)
-		case job.text("state") != "running":
-			return r.reportReplay(job)
+		case err != nil || job.text("state") != "running":
+			return job, explainMessageError(err)
 		case isPast(deadline):
-			return &Exit{exitTimeout, "Error: timed out waiting for the replay, which continues in the background; " +
-				"to stop it, send DELETE /api/" + where}
+			return nil, &Exit{exitTimeout, "Error: timed out waiting for the " + noun + ", which continues in the " +
+				"background; to stop it, send DELETE /api/" + where}
 		}
 	}
+}
+
+// redriveError returns the error for a job that has not run to its end, or nil.
+func redriveError(job Table, noun string) error {
+	switch job.text("state") {
+	case "done":
+		return nil
+	case "cancelled":
+		return failed(exitUnavailable, "the "+noun+" was cancelled before its end")
+	}
+	return failed(exitUnavailable, "the "+noun+" failed: "+EscapeLine(job.text("reason")))
 }
 
 // reportReplay prints the result of a finished job, and fails unless it has replayed every match.
@@ -277,11 +297,9 @@ func (r *run) reportReplay(job Table) error {
 		label = "Dry run, would replay"
 	}
 	r.printValue(job, fmt.Sprintf("%s: %v.", label, job.get("moved")))
-	switch {
-	case job.text("state") == "cancelled":
-		return failed(exitUnavailable, "the replay was cancelled before its end")
-	case job.text("state") != "done":
-		return failed(exitUnavailable, "the replay failed: "+EscapeLine(job.text("reason")))
+	switch err := redriveError(job, "replay"); {
+	case err != nil:
+		return err
 	case isPositive(job.get("unroutable")) || isPositive(job.get("refused")):
 		return failed(exitUnavailable, fmt.Sprintf("not replayed: %v messages whose queue no longer exists, and %v whose "+
 			"queue is full, down or not writable for this user; fix the queue and replay them with --queue",

@@ -99,6 +99,7 @@ func ctlCommands() []command {
 	all = append(all, faultCommands()...)
 	all = append(all, scheduleCommands()...)
 	all = append(all, contentCommands()...)
+	all = append(all, parkedCommands()...)
 	all = append(all, retainedCommands()...)
 	all = append(all, backupCommands()...)
 	return append(all, connectionCommands()...)

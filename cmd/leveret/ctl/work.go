@@ -15,7 +15,8 @@ import (
 
 // workColumns returns columns of list_queues.
 func workColumns() []column {
-	const counts = "messages_stored messages_removed messages_delayed messages_scheduled messages_deliverable"
+	const counts = "messages_stored messages_removed messages_delayed messages_scheduled messages_deliverable " +
+		"messages_parked message_bytes_parked"
 	return append(plainColumns(counts), []column{
 		{name: "max_in_flight", field: "work.limits.max_in_flight"},
 		{name: "delivery_rate", field: "work.limits.rate.count"},
@@ -142,5 +143,9 @@ func (r *run) warnIfWaiting(name string, q Table) {
 	if n > 0 && q.get("messages_ready") != nil {
 		fmt.Fprintf(r.errOut, "Warning: %s also deletes the messages of queue %q that wait for a retry or for a "+
 			"dead-letter target (messages: %d).\n", r.command.name(), name, n)
+	}
+	if n := q.integer("messages_parked"); n > 0 {
+		fmt.Fprintf(r.errOut, "Warning: %s also deletes the parked messages of queue %q (messages: %d).\n",
+			r.command.name(), name, n)
 	}
 }

@@ -213,7 +213,8 @@ func amqpOptions(o config.Options) amqp.Options {
 func nodeLimits(l config.Limits) broker.NodeLimits {
 	return broker.NodeLimits{Connections: l.Connections, Channels: l.NodeChannels,
 		ConsumersPerChannel: l.ChannelConsumers,
-		VHosts:              l.VHosts, Queues: l.Queues, Exchanges: l.Exchanges}
+		VHosts:              l.VHosts, Queues: l.Queues, Exchanges: l.Exchanges,
+		ParkedQueueBytes: int64(l.ParkedQueueBytes), ParkedNodeBytes: int64(l.ParkedNodeBytes)}
 }
 
 // maxFrameMax is the largest frame_max that clients can negotiate.

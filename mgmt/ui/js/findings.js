@@ -58,6 +58,7 @@ const findingKey = (/** @type {Finding} */ f) =>
 			? ['many']
 			: [f.vhost, f.queue || exchangeOf(f) || nodeOf(f), f.evidence.alarm ?? f.evidence.port ?? f.evidence.store]),
 		...(f.code.startsWith('link_') ? [f.evidence.upstream || f.evidence.name] : []),
+		...(f.code === 'idle_backlog' ? [f.evidence.backlog] : []),
 		...(f.code === 'federation_policy' ? [f.evidence.policy] : []),
 		...(f.code === 'compaction_stuck' ? [f.evidence.replica] : []),
 		...(f.code === 'spring_user_queues' ? [f.evidence.pattern] : []),
@@ -82,6 +83,9 @@ function actionUrl(f) {
 	if (/^(archive|compaction|awaiting)_/.test(f.code)) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'cancellation_missed') return link('queues', f.vhost, f.evidence.queue)
 	if (['hanging_transaction', 'long_transaction'].includes(f.code)) return '#/kafka/transactions'
+	if (f.code === 'idle_backlog') return link('queues')
+	if (f.code === 'parked_messages')
+		return link(f.queue ? 'queues' : 'exchanges', f.vhost, f.queue || exchangeOf(f)) + '/parked'
 	if (f.code === 'guest') return link('users', 'guest')
 	if (['alarm', 'disk_stalled', 'certificate', 'configuration_error', 'nodes_away', 'testing_mode'].includes(f.code))
 		return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'

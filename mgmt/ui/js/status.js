@@ -87,6 +87,16 @@ const summaryText = title => ({
 	describe: () => null,
 })
 
+/** Explains each reason for which a message is parked. */
+export const parkedReasons = /** @type {Record<string, string>} */ ({
+	unroutable: 'no exchange or binding matches',
+	target_full: 'a target queue is full',
+	cycle: 'dead-lettering would form a cycle',
+	unreadable: 'the properties are corrupt',
+	target_down: 'the node of a target queue is unreachable',
+	delivery_limit: 'the default delivery limit was exceeded',
+})
+
 /** @type {Record<string, FindingText>} */
 export const findingTexts = {
 	alarm: {
@@ -166,7 +176,7 @@ export const findingTexts = {
 	dead_letter_undeliverable: {
 		title: 'Dead-lettering fails',
 		headline: 'Dead letters from this queue do not reach any queue.',
-		advice: 'Bind a queue to the dead-letter exchange, or free space in its target queues.',
+		advice: 'Bind a queue to the dead-letter exchange.',
 		action: 'Bind queue',
 		describe: e =>
 			`No queue accepts messages from the dead-letter exchange${e.exchange ? ` “${e.exchange}”` : ''}.`,
@@ -213,19 +223,20 @@ export const findingTexts = {
 			`${readyMessages(e.ready)}${e.in ? `, ${formatRate(e.in)}/s incoming` : ''}; new messages displace ` +
 			'the oldest.',
 	},
-	default_delivery_limit: {
-		title: 'Default delivery limit',
-		headline: 'Messages that keep failing are dropped.',
-		advice: 'Set a dead-letter exchange, or choose a delivery-limit.',
-		action: 'View queue',
-		describe: e => `Delayed retry drops a message after ${e.limit} retries by default.`,
+	parked_messages: {
+		title: 'Parked messages',
+		headline: 'Messages are parked.',
+		advice: 'Fix the cause, then redrive or delete the messages that stay parked.',
+		action: 'View messages',
+		hasDetail: true,
+		describe: e => `${pluralize(e.parked, 'parked message')}: ${parkedReasons[e.reason] ?? e.reason}.`,
 	},
-	dead_letters_refused: {
-		title: 'Dead letters dropped',
-		headline: 'A full target queue has refused dead letters.',
-		advice: 'Set dead-letter-at-least-once to true in a policy, so that dead letters wait for their targets.',
-		action: 'View queue',
-		describe: e => `The queue has dropped ${pluralize(e.dropped, 'dead letter')}.`,
+	idle_backlog: {
+		title: 'Idle backlog',
+		headline: 'No consumer frees the disk space of these messages.',
+		advice: 'Delete the messages if you do not need them.',
+		action: 'View queues',
+		describe: e => `${pluralize(e.messages, 'message')} in ${e.backlog}. To delete them, run ${e.command}`,
 	},
 	rejects_all: {
 		title: 'Rejected messages',

@@ -122,13 +122,15 @@ const otherQueue = v => (v.keepRoute ? { queue: v.target } : { exchange: 'amq.de
 
 /**
  * Opens the dialog that moves messages. isDeadLetter marks a dead-letter queue, and from lists its source queues. only
- * restricts the job to these sequence numbers, and mode preselects moving or copying.
+ * restricts the job to these sequence numbers, and mode preselects moving or copying. parked selects the parked
+ * messages instead of the ready ones.
  * @param {string} vhost
  * @param {string} queue
- * @param {{isDeadLetter?: boolean, from?: string[], only?: number[], mode?: 'move' | 'copy'}} o
+ * @param {{isDeadLetter?: boolean, from?: string[], only?: number[], mode?: 'move' | 'copy', parked?: boolean}} o
  * @returns {Promise<boolean>} whether a job was started
  */
-export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from = [], only, mode }) {
+export async function showMoveDialog(vhost, queue, o) {
+	const { only, mode, parked = false, isDeadLetter = parked && !mode, from = parked ? [queue] : [] } = o
 	const needsKeys = deadLettersByOwnKey(vhost, queue)
 	const otherQueues = (
 		await get(apiPath`queues/${vhost}` + '?page=1&page_size=200&columns=name').catch(() => ({ items: [] }))
@@ -141,7 +143,9 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 	const buildRequest = v => ({
 		to: v.destination === 'to' ? otherQueue(v) : v.destination,
 		...(v.copy && v.destination !== 'nowhere' ? { copy: true } : {}),
-		...(v.text || only ? { filter: { ...(v.text ? { text: v.text } : {}), ...(only ? { seq: only } : {}) } } : {}),
+		...(v.text || only || parked
+			? { filter: { ...(v.text && { text: v.text }), ...(only && { seq: only }), ...(parked && { state: 'parked' }) } }
+			: {}),
 		...(v.rate ? { rate: v.rate } : {}),
 		...(v.limit ? { limit: v.limit } : {}),
 	})
@@ -150,7 +154,7 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 		title: only
 			? `${mode === 'copy' ? 'Copy' : 'Move'} ${subject}`
 			: isDeadLetter
-				? 'Redrive dead letters'
+				? `Redrive ${parked ? 'parked messages' : 'dead letters'}`
 				: `Move messages from ${queue}`,
 		confirm: 'Move messages',
 		wide: !only,
@@ -164,7 +168,7 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
 					['queue', `Source queue${from.length ? `: ${formatList(from, 2)}` : ' (redrive dead letters)'}`],
 					['exchange', 'Original exchange'],
 					['to', 'Another queue'],
-					...(only ? [] : shovelDestinations()),
+					...(only || parked ? [] : shovelDestinations()),
 					...(only ? [] : [/** @type {[string, string]} */ (['nowhere', 'None (delete the messages)'])]),
 				],
 			},
@@ -275,12 +279,16 @@ export async function showMoveDialog(vhost, queue, { isDeadLetter = false, from 
  * @param {string} queue
  * @param {number} seq
  * @param {string} bodyPreview the start of the message body
+ * @param {boolean} parked
  */
-export const confirmDeleteMessage = (vhost, queue, seq, bodyPreview) =>
+export const confirmDeleteMessage = (vhost, queue, seq, bodyPreview, parked) =>
 	showDialog({
 		title: 'Delete this message?',
 		danger: true,
 		confirm: 'Delete 1 message',
 		body: [h('p', 'The message will be deleted without being dead-lettered.'), h('p.code.preview', bodyPreview)],
-		onSubmit: () => startMove(vhost, queue, { to: 'nowhere', filter: { seq: [seq] } }, 1).then(() => true),
+		onSubmit() {
+			const filter = { seq: [seq], ...(parked && { state: 'parked' }) }
+			return startMove(vhost, queue, { to: 'nowhere', filter }, 1).then(() => true)
+		},
 	})

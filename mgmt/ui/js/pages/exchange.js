@@ -15,6 +15,7 @@ import { showPublishDialog } from '../dialogs/publish.js'
 import { routeTest } from '../routing-test.js'
 import { hasPermission } from '../session.js'
 import { settingsTable } from '../settings.js'
+import { parkedReasons } from '../status.js'
 import { createTabs } from '../tabs.js'
 import { exchangeChart } from '../traffic.js'
 import { typeDescriptions } from './exchanges.js'
@@ -295,6 +296,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 					label: 'Delayed',
 					render: s => delayedMessages(vhost, name, s),
 				},
+				x.messages_parked > 0 && { name: 'parked', label: 'Parked', render: s => parkedMessages(vhost, name, s) },
 				{ name: 'charts', label: 'Charts', render: s => exchangeChart(s, path) },
 				{ name: 'settings', label: 'Settings', render: () => settingsTable(x) },
 			]).element,
@@ -392,6 +394,61 @@ function delayedMessages(vhost, exchange, signal) {
 	const tryReload = () =>
 		reload().catch(err => {
 			if (!signal.aborted) setChildren(status, err.message)
+		})
+	tryReload()
+	poll(signal, tryReload)
+	return box
+}
+
+/**
+ * Renders the due messages of an exchange that no queue has accepted.
+ * @param {string} vhost
+ * @param {string} exchange
+ * @param {AbortSignal} signal
+ */
+function parkedMessages(vhost, exchange, signal) {
+	const path = apiPath`leveret/exchanges/${vhost}/${exchange}/parked`
+	const box = h('section.box.settings')
+	const confirmPurge = (/** @type {number} */ total) =>
+		question({
+			title: 'Delete the parked messages?',
+			danger: true,
+			confirm: `Delete ${pluralize(total, 'message')}`,
+			body: h('p', 'The messages will be deleted without being routed.'),
+			async onSubmit() {
+				await request('DELETE', path)
+				notify('Deleted the parked messages.')
+				reload()
+			},
+		})
+	let shown = ''
+	async function reload() {
+		const { items, total } = await get(`${path}?limit=100`, { signal })
+		if (shown === (shown = JSON.stringify([items, total]))) return // rendering again would move the focus
+		setChildren(
+			box,
+			h(
+				'p.caption',
+				total ? `${pluralize(total, 'parked message')} will be routed once a queue accepts them. ` : 'No parked messages.',
+				total > 0 &&
+					hasPermission('write', vhost, exchange) &&
+					h('button.small.danger', { onclick: () => confirmPurge(total) }, 'Delete all…'),
+			),
+			total > 0 &&
+				staticTable(
+					['Due', 'Routing key', 'Reason'],
+					items.map((/** @type {{due_at: number, routing_key: string, reason: string}} */ m) => [
+						formatDateTime(m.due_at),
+						h('span.code', m.routing_key),
+						parkedReasons[m.reason] ?? m.reason,
+					]),
+				),
+		)
+	}
+	const tryReload = () =>
+		reload().catch(err => {
+			shown = ''
+			if (!signal.aborted) setChildren(box, h('p.caption', err.message))
 		})
 	tryReload()
 	poll(signal, tryReload)

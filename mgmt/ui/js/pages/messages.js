@@ -18,6 +18,7 @@ import {
 import { menu } from '../menu.js'
 import { confirmDeleteMessage, showMoveDialog } from '../dialogs/move-messages.js'
 import { payloadBytes, payloadView } from '../payload.js'
+import { parkedReasons } from '../status.js'
 import { tasksUrl } from '../tasks/common.js'
 
 /**
@@ -35,6 +36,7 @@ import { tasksUrl } from '../tasks/common.js'
  *   delivery_count: number,
  *   expires_at: number | null,
  *   due_at: number | null,
+ *   parked?: {reason: string, cause: string, since: number, needs_redrive: boolean} | null,
  *   properties: Record<string, any>,
  *   payload_bytes: number,
  *   payload: string,
@@ -241,10 +243,14 @@ function describeOmitted(unavailable, refused = []) {
 	return note(unavailable, 'missing or unavailable') + note(refused, 'you lack the read permission')
 }
 
+/** @param {Message} m */
+const describeParking = ({ parked: p }) =>
+	p ? `${p.cause}, ${parkedReasons[p.reason] ?? p.reason}${p.needs_redrive ? '; needs a redrive' : ''}` : ''
+
 /**
  * @param {string} vhost
  * @param {string} queue
- * @param {'ready' | 'unacked' | 'delayed' | 'scheduled' | 'dead_letter' | 'stream'} state the messages to show;
+ * @param {'ready' | 'unacked' | 'delayed' | 'scheduled' | 'parked' | 'stream'} state the messages to show;
  *   "stream" reads a stream
  * @param {AbortSignal} signal
  * @param {number} [partitions] is set if queue names a topic, whose messages are listed newest first
@@ -335,7 +341,7 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 
 	/** @param {boolean} append */
 	function render(append) {
-		const hasDeadLetters = all.some(lastDeath)
+		const hasDeadLetters = state !== 'parked' && all.some(lastDeath)
 		const hasKeys = !!topic || (!!start && all.some(kafkaKey))
 		const hasNames = !topic && all.some(m => m.task_name)
 		const hasIds = !topic && all.some(m => m.task_id)
@@ -355,6 +361,8 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 					: state === 'scheduled'
 						? ['Due', m => (m.due_at ? formatDateTime(m.due_at) : ''), 'date']
 						: !topic && all.some(m => m.age_ms !== null || m.min_age_ms) && ['Age', formatAge],
+			state === 'parked' && ['Parked', m => formatDateTime(m.parked?.since ?? 0), 'date'],
+			state === 'parked' && ['Reason', describeParking, 'key'],
 			isUnacked && ['Duration', m => (m.held_ms === undefined ? '' : formatDuration(m.held_ms))],
 			hasNames && ['Task', m => m.task_name ?? '', 'key'],
 			hasIds && ['ID', m => m.task_id ?? '', 'key'],
@@ -405,7 +413,7 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 						unacked: 'No unacknowledged messages.',
 						delayed: 'No delayed messages.',
 						scheduled: 'No scheduled messages.',
-						dead_letter: 'No dead letters wait for a target.',
+						parked: 'No parked messages.',
 						stream: topic ? 'No messages.' : 'No messages at or after this position.',
 					}[state],
 		)
@@ -462,23 +470,24 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 					state !== 'stream' &&
 					h('a.button.small', { href: tasksUrl('find', { id: m.task_id, in: queue }) }, 'Manage task'),
 				h('button.small', { onclick: () => showRepublishDialog(vhost, m.stream ?? queue, m) }, 'Republish'),
-				state === 'ready' &&
+				['ready', 'parked'].includes(state) &&
 					menu({ label: '⋯', name: 'Message actions', plain: true }, () => messageMenuItems(m)).element,
 			),
 		)
 	}
 
 	/**
-	 * Returns the menu items for a ready message.
+	 * Returns the menu items for a ready or parked message.
 	 * @param {Message} m
 	 */
 	function messageMenuItems(m) {
-		const death = lastDeath(m)
+		const parked = !!m.parked
+		const death = parked ? { queue } : lastDeath(m)
 		const reloadIfDone = (/** @type {boolean} */ done) => {
 			if (done) load()
 		}
 		const openMove = (/** @type {any} */ o) =>
-			showMoveDialog(vhost, queue, { only: [m.seq], ...o }).then(reloadIfDone)
+			showMoveDialog(vhost, queue, { only: [m.seq], parked, ...o }).then(reloadIfDone)
 		return [
 			death && {
 				text: `Redrive to ${death.queue}…`,
@@ -495,6 +504,7 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 						queue,
 						m.seq,
 						m.payload_encoding === 'base64' ? formatSize(m.payload_bytes) : m.payload.slice(0, 200),
+						parked,
 					).then(reloadIfDone),
 			},
 		]

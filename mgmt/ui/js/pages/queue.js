@@ -151,6 +151,8 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 	 * @param {string} code
 	 */
 	const remedyButton = code => {
+		if (code === 'parked_messages')
+			return h('button.small', { onclick: () => showMoveDialog(vhost, name, { parked: true }) }, 'Redrive or delete…')
 		if (code !== 'slow_consumer' && code !== 'consumer_socket_stalled') return null
 		const c = slowestConsumer()
 		if (c && isDirect(c)) return null
@@ -224,7 +226,6 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		h('div', trafficCharts(s, apiPath`queues/${vhost}/${name}`), !isStream && times.element)
 	/** Returns the number of messages that wait for a delayed retry. */
 	const retryCount = () => (q.messages_delayed ?? 0) - (q.messages_scheduled ?? 0)
-	const deadLetterCount = () => Math.max(q.messages - q.messages_ready - q.messages_unacknowledged - retryCount(), 0)
 	let hadRetries = false
 	const tabs = createTabs(link('queues', vhost, name), tab, signal, [
 		mayRead && {
@@ -261,10 +262,10 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			isRelevant: () => !!q.work?.schedule,
 		},
 		mayRead && {
-			name: 'dead-letters',
-			label: 'Waiting dead letters',
-			render: s => messageBrowser(vhost, name, 'dead_letter', s),
-			isRelevant: () => deadLetterCount() > 0,
+			name: 'parked',
+			label: 'Parked',
+			render: s => messageBrowser(vhost, name, 'parked', s),
+			isRelevant: () => q.messages_parked > 0,
 		},
 		mayRead && {
 			name: 'groups',
@@ -303,7 +304,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		tabs.update()
 		if (!isDown(q)) {
 			tabs.setCount('scheduled', q.messages_scheduled)
-			tabs.setCount('dead-letters', deadLetterCount())
+			tabs.setCount('parked', q.messages_parked)
 			tabs.setCount('groups', q.work?.groups?.count)
 			if (q.work?.schedule) tabs.setCount('delayed', retryCount())
 		}

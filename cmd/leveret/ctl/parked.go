@@ -1,0 +1,170 @@
+package ctl
+
+import (
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/spf13/pflag"
+)
+
+// parkedCommands returns the commands for parked messages (Leveret extensions).
+func parkedCommands() []command {
+	exchangeFlag := func(f *pflag.FlagSet) { f.Bool("exchange", false, "NAME is an exchange that delays messages") }
+	return []command{
+		{
+			use:   "list_parked [NAME]",
+			short: "List the queues and exchanges with parked messages, or the parked messages of one",
+			long: "The broker parks a message that it cannot dead-letter, route or deliver, instead of dropping it. " +
+				"Times are in UTC. The body is truncated to 64 bytes.",
+			example: "list_parked orders --limit 10",
+			maxArgs: 1, do: listParked,
+			flags: func(f *pflag.FlagSet) {
+				exchangeFlag(f)
+				f.Int("limit", 20, "list at most `N` messages, up to 500")
+			},
+		},
+		{
+			use:   "redrive_parked QUEUE",
+			short: "Move the parked messages of a queue to its end, or to another queue",
+			long: "The messages start again with a new TTL and delivery count. The command waits until the redrive " +
+				"ends, with no limit unless you set --timeout.",
+			example: "redrive_parked orders --to orders.failed",
+			minArgs: 1, maxArgs: 1, do: redriveParked,
+			flags: func(f *pflag.FlagSet) {
+				f.String("to", "", "move the messages to this `QUEUE`")
+				f.Int("limit", 0, "move at most this `NUMBER` of messages")
+				f.Int("rate", 0, "move at most this `NUMBER` of messages per second")
+			},
+		},
+		{
+			use:     "purge_parked NAME",
+			short:   "Delete the parked messages of a queue or exchange, and keep its other messages",
+			long:    "The command shows the number of messages first, and asks for confirmation on a terminal.",
+			example: "purge_parked orders",
+			minArgs: 1, maxArgs: 1, do: purgeParked,
+			flags: func(f *pflag.FlagSet) {
+				exchangeFlag(f)
+				f.BoolP("yes", "y", false, "do not ask for confirmation")
+			},
+		},
+	}
+}
+
+// parkedOwner returns "queue" or "exchange", for the object in the first argument.
+func (r *run) parkedOwner() string {
+	if isExchange, _ := r.cmd.Flags().GetBool("exchange"); isExchange {
+		return "exchange"
+	}
+	return "queue"
+}
+
+func (r *run) parkedExchangePath() string {
+	return "leveret/" + path("exchanges", r.vhost, r.args[0], "parked")
+}
+
+func listParked(r *run) error {
+	if len(r.args) == 0 {
+		return listParkedBacklogs(r)
+	}
+	r.banner("Listing parked messages of %s %q in vhost %q ...", r.parkedOwner(), r.args[0], r.vhost)
+	limit, _ := r.cmd.Flags().GetInt("limit")
+	if r.parkedOwner() == "exchange" {
+		v, err := r.object(http.MethodGet, fmt.Sprint(r.parkedExchangePath(), "?limit=", limit), nil)
+		if err == nil {
+			r.printMessageRows(tables(v.get("items")), plainColumns("due_at reason routing_key payload_bytes"))
+		}
+		return explainMessageError(err)
+	}
+	var rows []Table
+	// A page ends after a number of examined messages, so it can be empty although more are parked.
+	for after := any(0); after != nil && len(rows) < limit; {
+		v, err := r.object(http.MethodGet, fmt.Sprintf("leveret/%s?state=parked&truncate=%d&limit=%d&after=%v",
+			path("queues", r.vhost, r.args[0], "messages"), peekBodyBytes, limit-len(rows), after), nil)
+		if err != nil {
+			return explainMessageError(err)
+		}
+		for _, m := range tables(v.get("items")) {
+			rows = append(rows, append(m, Pair{"since", formatMillis(m.at("parked.since"))}))
+		}
+		after = v.get("next")
+	}
+	r.printMessageRows(rows, slices.Concat(plainColumns("seq since"), []column{{name: "reason", field: "parked.reason"},
+		{name: "cause", field: "parked.cause"}, {name: "needs_redrive", field: "parked.needs_redrive"}},
+		plainColumns("routing_key payload")))
+	return nil
+}
+
+func listParkedBacklogs(r *run) error {
+	r.banner("Listing parked messages in vhost %q ...", r.vhost)
+	var rows []Table
+	for _, kind := range []string{"queue", "exchange"} {
+		all, err := r.list(path(kind+"s", r.vhost) + "?columns=name,messages_parked,message_bytes_parked,parked_reasons")
+		if err != nil {
+			return err
+		}
+		for _, row := range all {
+			if row.integer("messages_parked") > 0 {
+				rows = append(rows, append(row, Pair{"kind", kind}))
+			}
+		}
+	}
+	r.printMessageRows(rows, append(plainColumns("kind name messages_parked message_bytes_parked"),
+		column{name: "parked_reasons", field: "parked_reasons", shape: shapeJSON}))
+	return nil
+}
+
+func redriveParked(r *run) error {
+	body, f := Table{{"filter", Table{{"state", "parked"}}}}, r.cmd.Flags()
+	if to, _ := f.GetString("to"); f.Changed("to") {
+		body = append(body, Pair{"to", Table{{"queue", to}}})
+	}
+	for _, name := range []string{"limit", "rate"} {
+		if n, _ := f.GetInt(name); f.Changed(name) {
+			body = append(body, Pair{name, n})
+		}
+	}
+	r.banner("Redriving parked messages of queue %q in vhost %q ...", r.args[0], r.vhost)
+	return r.moveParked(body, "redrive", "Redriven")
+}
+
+func purgeParked(r *run) error {
+	kind := r.parkedOwner()
+	owner, err := r.object(http.MethodGet, path(kind+"s", r.vhost, r.args[0])+"?columns=messages_parked", nil)
+	if err != nil {
+		return explainMessageError(err)
+	}
+	if owner.get("messages_parked") == nil {
+		return failed(exitUnavailable, fmt.Sprintf("%s %q in vhost %q is unavailable, or cannot park messages; "+
+			"check the name with `leveret ctl list_parked`", kind, r.args[0], r.vhost))
+	}
+	n := owner.integer("messages_parked")
+	if n == 0 {
+		r.printValue(Table{{"moved", 0}}, "No messages are parked.")
+		return nil
+	}
+	fmt.Fprintf(r.errOut, "Warning: purge_parked deletes the parked messages of %s %q in vhost %q (messages: %d).\n",
+		kind, r.args[0], r.vhost, n)
+	if err := r.askToContinue(); err != nil {
+		return err
+	}
+	if kind == "exchange" {
+		return explainMessageError(r.remove(r.parkedExchangePath()))
+	}
+	return r.moveParked(Table{{"to", "nowhere"}, {"filter", Table{{"state", "parked"}}}, {"limit", n}}, "purge", "Deleted")
+}
+
+// moveParked runs a redrive job, and fails unless the job has moved every message that it selected.
+func (r *run) moveParked(body Table, noun, label string) error {
+	job, err := r.awaitRedrive(body, noun)
+	if err != nil {
+		return err
+	}
+	r.printValue(job, fmt.Sprintf("%s: %v.", label, job.get("moved")))
+	if err := redriveError(job, noun); err != nil || !isPositive(job.get("unroutable")) && !isPositive(job.get("refused")) {
+		return err
+	}
+	return failed(exitUnavailable, fmt.Sprintf("still parked: %v messages whose target queue does not exist, and %v "+
+		"whose target is full, down or not writable for this user; fix the target, or choose another with --to",
+		job.get("unroutable"), job.get("refused")))
+}

@@ -1,0 +1,182 @@
+package cluster
+
+import (
+	"fmt"
+	"testing"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/test/harness/testcluster"
+)
+
+// rejectAll publishes messages to an empty queue, and rejects them.
+func rejectAll(t *testing.T, ch *client.Channel, queue string, bodies ...string) {
+	t.Helper()
+	ch.Publish(queue, amqp.Persistent, bodies...)
+	for range bodies {
+		if err := ch.Pull(queue).Reject(false); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// awaitParked waits until a queue has parked messages for only one reason, which clients do not count.
+func (n *node) awaitParked(queue, reason string, count int) {
+	n.t.Helper()
+	n.awaitResponse(":15672/api/queues/%2f/"+queue+"?columns=messages,messages_stored,parked_reasons", `"messages":0`,
+		fmt.Sprintf(`"messages_stored":%d`, count), fmt.Sprintf(`"parked_reasons":{%q:%d}`, reason, count))
+}
+
+// Each kind of route must wake the parked messages, whichever node creates it.
+func TestParkedMessagesMoveOnWithTheirRoute(t *testing.T) {
+	testcluster.Run(t, testParkedMessagesMoveOnWithTheirRoute)
+}
+
+func testParkedMessagesMoveOnWithTheirRoute(t *testing.T) {
+	nodes := startCluster(t, 3)
+	ch, other := nodes[0].open(), nodes[1].open()
+	bind := func(queue, exchange string) {
+		other.Declare(queue, true, nil)
+		if err := other.QueueBind(queue, "", exchange, false, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, kind := range []string{"classic", "quorum"} {
+		for name, addRoute := range map[string]func(dlx, target string){
+			"exchange": func(dlx, target string) { other.Exchange(dlx, "fanout"); bind(target, dlx) },
+			"queue":    func(_, target string) { other.Declare(target, true, nil) },
+			"policy": func(dlx, target string) {
+				other.Exchange(dlx, "fanout")
+				other.Exchange(dlx+".next", "fanout")
+				bind(target, dlx+".next")
+				nodes[2].put("policies/%2f/"+dlx, fmt.Sprintf(
+					`{"pattern":"^%s$","apply-to":"exchanges","definition":{"alternate-exchange":"%s.next"}}`, dlx, dlx))
+			},
+		} {
+			source := kind + "-" + name
+			dlx, target := source+"-dlx", source+"-dead"
+			if name == "queue" {
+				dlx = ""
+			}
+			ch.Declare(source, true, amqp.Table{"x-queue-type": kind, "x-dead-letter-exchange": dlx,
+				"x-dead-letter-routing-key": target})
+			rejectAll(t, ch, source, "a", "b")
+			nodes[2].awaitParked(source, "unroutable", 2)
+			addRoute(dlx, target)
+			nodes[2].awaitResponse(":15672/api/queues/%2f/"+source, `"messages_stored":0`)
+			expectBodies(t, ch, target, "a b")
+		}
+	}
+}
+
+func TestParkedMessagesSurviveFaults(t *testing.T) {
+	testcluster.Run(t, testParkedMessagesSurviveFaults)
+}
+
+func testParkedMessagesSurviveFaults(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	ch := nodes[0].open()
+	ch.Declare("full", true, amqp.Table{"x-queue-type": "quorum", "x-max-length": 0, "x-overflow": "reject-publish"})
+	ch.Declare("refused", true, amqp.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "",
+		"x-dead-letter-routing-key": "full"})
+	ch.Declare("cycle", true, amqp.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-message-ttl": 0})
+	ch.Declare("moved", false, amqp.Table{"x-dead-letter-exchange": "missing"})
+	ch.Declare("converted", true, amqp.Table{"x-dead-letter-exchange": "missing"})
+	ch.Publish("cycle", amqp.Persistent, "a", "b")
+	for _, queue := range []string{"refused", "moved", "converted"} {
+		rejectAll(t, ch, queue, "a", "b")
+	}
+	check := func(n *node) {
+		n.awaitParked("refused", "target_full", 2)
+		n.awaitParked("cycle", "cycle", 2)
+		n.awaitParked("converted", "unroutable", 2)
+	}
+	check(nodes[1])
+	nodes[1].put("policies/%2f/ha", `{"pattern":"^converted","definition":{"ha-mode":"all"}}`)
+	eventually(t, "both mirrors are in sync", func() bool { return len(nodes[1].queueInfo("converted").InSync) == 2 })
+	nodes[1].startMove("moved", nodes[1].name(1))
+	nodes[1].awaitMoveEnd("moved")
+	nodes[1].awaitParked("moved", "unroutable", 2)
+	nodes[0].Kill()
+	check(nodes[1])
+	nodes[0].Start()
+	for _, n := range nodes {
+		n.Kill()
+	}
+	for _, n := range nodes {
+		n.Start()
+	}
+	check(nodes[2])
+	nodes[2].mustRun("ctl", "redrive_parked converted")
+	expectBodies(t, nodes[2].open(), "converted", "a b")
+}
+
+func TestParkedCommands(t *testing.T) { testcluster.Run(t, testParkedCommands) }
+
+func testParkedCommands(t *testing.T) {
+	nodes := startCluster(t, 2)
+	ch, n := nodes[0].open(), nodes[1]
+	ch.Declare("work", true, amqp.Table{"x-dead-letter-exchange": "missing"})
+	ch.Declare("failed", true, nil)
+	rejectAll(t, ch, "work", "a", "b", "c")
+	n.awaitParked("work", "unroutable", 3)
+	ch.Publish("work", amqp.Persistent, "ready")
+	expectText(t, n.mustRun("ctl", "list_parked"), "queue\twork\t3\t3\t"+`{"unroutable":3}`)
+	expectText(t, n.mustRun("ctl", "list_parked work"), "unroutable\trejected\tfalse\twork\tc")
+	n.awaitResponse(":15672/api/leveret/queues/%2f/work/messages?state=dead_letter", `"state":"parked"`)
+	nodes[0].awaitResponse(":15692/metrics", `rabbitmq_queue_messages_parked{reason="unroutable"} 3`)
+	n.expectDoctor(t, "parked_messages", "3 messages: messages are parked", "leveret ctl purge_parked 'work'")
+	n.expectExit(69, "redrive_parked work --to typo", "still parked: 3")
+	expectText(t, n.mustRun("ctl", "redrive_parked work --to failed --limit 1"), "Redriven: 1.")
+	expectBodies(t, ch, "failed", "a")
+
+	ch.Declare("mqtt-subscription-tillqos1", true, nil)
+	ch.Publish("mqtt-subscription-tillqos1", amqp.Persistent, "price")
+	nodes[0].put("leveret/alarms/disk", "")
+	commands := []string{"purge_parked 'work'", "delete_queue 'mqtt-subscription-tillqos1'"}
+	for _, command := range commands {
+		nodes[0].awaitLogLine("disk alarm", command)
+		n.awaitResponse(":15672/api/leveret/attention", "idle_backlog", "delete them with `leveret ctl "+command)
+	}
+	expectText(t, n.mustRun("ctl", "purge_parked work"), "(messages: 2)", "Deleted: 2.")
+	expectBodies(t, ch, "work", "ready")
+}
+
+func TestDueMessagesWaitForABinding(t *testing.T) {
+	for _, size := range []int{1, 3} {
+		testcluster.RunCase(t, fmt.Sprint(size, " nodes"), func(t *testing.T) { testDueMessagesWaitForABinding(t, size) })
+	}
+}
+
+func testDueMessagesWaitForABinding(t *testing.T, size int) {
+	nodes := startCluster(t, size)
+	ch, n := nodes[0].open(), nodes[size-1]
+	err := ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "direct"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, key := range []string{"remind", "typo"} {
+		ch.Send("later", key, amqp.Publishing{Body: []byte(key), Headers: amqp.Table{"x-delay": 10}})
+	}
+	awaitParked := func(count int) {
+		n.awaitResponse(":15672/api/exchanges/%2f/later", fmt.Sprintf(`"messages_delayed":%d,"messages_parked":%d`, count, count))
+	}
+	awaitParked(2)
+	nodes[0].Stop()
+	nodes[0].Start()
+	awaitParked(2)
+	n.awaitResponse(":15672/api/exchanges/%2f/later", `"parked_reasons":{"unroutable":2}`)
+	n.awaitResponse(":15672/api/leveret/attention", "parked_messages", "purge_parked --exchange 'later'")
+	ch = n.open()
+	ch.Declare("reminders", true, nil)
+	if err := ch.QueueBind("reminders", "remind", "later", false, nil); err != nil {
+		t.Fatal(err)
+	}
+	awaitParked(1)
+	expectBodies(t, ch, "reminders", "remind")
+	expectText(t, n.mustRun("ctl", "list_parked --exchange later"), "unroutable\ttypo\t4")
+	n.mustRun("ctl", "purge_parked --exchange later")
+	awaitParked(0)
+}
