@@ -22,6 +22,7 @@ type queueInfo struct {
 	Name, Type, Node, State string
 	Messages, Consumers     int
 	Stored                  int                                         `json:"messages_stored"`
+	Parked                  int                                         `json:"messages_parked"`
 	Scheduled               int                                         `json:"messages_scheduled"`
 	Removed                 map[string]struct{ Dropped, Forwarded int } `json:"messages_removed"`
 	Bytes                   int                                         `json:"message_bytes"`
@@ -92,7 +93,8 @@ func (r *run) audit() {
 			if q.Type == "stream" && r.has(gaps) {
 				n = max(n, q.Stored)
 			}
-			if q.Stored != n+q.Work.History.Pending || q.Messages != n-q.Scheduled {
+			counted := q.Messages - (n - q.Scheduled - q.Parked) // the parked messages in Messages
+			if q.Stored != n+q.Work.History.Pending || counted < 0 || counted > q.Parked || counted > 0 && !r.has(keepsDead) {
 				mismatch = fmt.Errorf("browsing shows %d messages in %+v", n, q)
 			}
 			return err
@@ -193,7 +195,7 @@ func (r *run) checkEmpty() error {
 		}
 		if err := r.eachQueue(func(q queueInfo) error {
 			if q.Type != "stream" && q.Stored > 0 {
-				return fmt.Errorf("messages remain in %+v", q)
+				return errors.Join(fmt.Errorf("messages remain in %+v", q), r.purgeStranded(q))
 			}
 			return nil
 		}); err != nil {
@@ -201,6 +203,42 @@ func (r *run) checkEmpty() error {
 		}
 	}
 	return nil
+}
+
+// purgeStranded records and purges the parked messages that cannot move on by themselves, as an operator would.
+func (r *run) purgeStranded(q queueInfo) error {
+	if q.Parked == 0 {
+		return nil
+	}
+	var page struct {
+		Items []struct {
+			Seq     uint64
+			Payload string
+			Parked  struct {
+				Reason       string
+				NeedsRedrive bool `json:"needs_redrive"`
+			}
+		}
+	}
+	path := "leveret/queues/%2F/" + url.PathEscape(q.Name)
+	if err := r.get(fmt.Sprintf("%s/messages?state=parked&limit=500&truncate=%d", path, idLength), &page); err != nil {
+		return err
+	}
+	var seqs []uint64
+	for _, m := range page.Items {
+		if p := m.Parked; p.NeedsRedrive && r.has("hours") || p.Reason == "cycle" && r.has("dead-cycle") ||
+			p.Reason == overDefaultLimit.reason || p.Reason == "unroutable" && q.Name == deadQueue && r.has("dead-full-dlx") {
+			e := r.identify(m.Payload, idLength)
+			r.note("#%d is parked in %s: %s", e.id, q.Name, p.Reason)
+			r.locked(func() { e.parkedIn = q.Name })
+			seqs = append(seqs, m.Seq)
+		}
+	}
+	if seqs == nil {
+		return nil
+	}
+	return r.request(r.nodes[0], "POST", path+"/redrive",
+		object{"to": "nowhere", "filter": object{"state": "parked", "seq": seqs}})
 }
 
 func (r *run) checkExchangeEmpty() error {

@@ -2,6 +2,7 @@ package combination
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -21,7 +22,7 @@ const (
 	keyCache = "key-cache"
 	// gaps: some offsets of a stream have no message, so its counts are upper bounds.
 	gaps = "gaps"
-	// keepsDead: a dead letter waits in the work queue until its target takes it.
+	// keepsDead: a parked dead letter counts as a message of the work queue.
 	keepsDead = "keeps-dead"
 )
 
@@ -110,6 +111,10 @@ var features = combination{ // read-only
 	{name: "retry", is: tags{"counts-deliveries"}, needs: tags{"requeue"}, permits: &overDefaultLimit, set: object{
 		"delayed-retry-min": oneOf{300, 4000}, "delayed-retry-max": 8000, "delayed-retry-multiplier": oneOf{1, 2},
 		"delayed-retry-jitter": oneOf{0, 50}, "delayed-retry-type": oneOf{"all", "all", "failed", "returned"}}},
+	// Some messages exceed a default delivery limit.
+	{name: "poison", needs: tags{"requeue"}, weight: 0.5, apply: some(10, func(_ *plan, m *message) {
+		m.reactions = slices.Repeat([]reaction{requeue}, 22)
+	})},
 	{name: "delivery-limit", is: tags{"discards"}, needs: tags{"counts-deliveries"}, permits: &overDeliveryLimit,
 		set: object{"delivery-limit": oneOf{0, 2}}},
 
@@ -158,14 +163,16 @@ var features = combination{ // read-only
 	{name: "dead-letter", needs: tags{"queue", "discards"}, set: object{"dead-letter-exchange": deadQueue}, weight: 2,
 		apply: routeDeadLetters},
 	{name: "dead-letter-key", needs: tags{"dead-letter"}, set: object{"dead-letter-routing-key": deadQueue}},
-	{name: "at-least-once", is: tags{keepsDead}, needs: tags{"quorum", "dead-letter", "reject-publish"}, weight: 2,
+	{name: "at-least-once", is: tags{keepsDead}, needs: tags{"quorum", "dead-letter"},
 		set: object{"dead-letter-strategy": "at-least-once"}},
 	{name: "keep-dead-letters", is: tags{keepsDead}, needs: tags{"dead-letter"},
 		set: object{"dead-letter-at-least-once": true}},
+	{name: "at-most-once", needs: tags{"dead-letter"}, excludes: tags{keepsDead},
+		set: object{"dead-letter-at-least-once": false}},
 	{name: "dead-full", slot: "dead-target", needs: tags{"dead-letter"}},
 	{name: "dead-full-dlx", slot: "dead-target", needs: tags{"dead-letter"}},
 	{name: "dead-unbound", slot: "dead-target", needs: tags{"dead-letter"}},
-	// The way back is at most once, and at-least-once would keep a dead letter in a cycle forever.
+	// With at-least-once, the parked messages of a cycle would keep a limited queue full.
 	{name: "dead-cycle", slot: "dead-target", is: tags{forwarded}, needs: tags{"dead-letter", "reject"},
 		excludes: tags{"refuses", "dedup", keepsDead}},
 	{name: "redrive", is: tags{forwarded}, needs: tags{"dead-letter"}, apply: command(redrive)},

@@ -60,6 +60,7 @@ type entry struct {
 	cancelled      bool          // a client has requested its cancellation, or sent a tombstone for its key
 	revoked        time.Duration // when a cancellation with held=cancel followed its confirm, or 0
 	death          string        // the reason with which the dead-letter queue delivered it
+	parkedIn       string        // the queue from which the operator has purged it at the end, because it would stay parked
 	browsed        bool          // the audit saw it in some queue
 }
 
@@ -232,21 +233,22 @@ func (l *ledger) applicable(e *entry, except ...string) (all []*rule) {
 
 // accounted reports whether a message has reached a consumer, or was allowed to disappear.
 func (l *ledger) accounted(e *entry, except ...string) bool {
-	return l.consumed(e) || e.death != "" || slices.ContainsFunc(l.applicable(e, except...), func(r *rule) bool {
-		return !r.deadLetters || l.mayDropDeadLetter(e, r)
-	})
+	mayDrop := func(r *rule) bool { return !r.deadLetters || l.mayDropDeadLetter(e, r) }
+	return l.consumed(e) || e.death != "" || e.parkedIn != "" || slices.ContainsFunc(l.applicable(e, except...), mayDrop)
 }
 
 func (l *ledger) mayDropDeadLetter(e *entry, r *rule) bool {
 	switch {
 	case !l.has("dead-letter"):
-		return true
+		return r != &overDefaultLimit
 	case l.has(relayed) && r.reason == expired.reason && e.ttl > 0 && len(e.deliveries) == 0:
 		return true // the source has no dead-letter exchange
+	case !l.has("at-most-once"):
+		return false
 	case l.has("dead-cycle"): // only a rejection allows a dead letter to return
 		return r.reason != rejected.reason
 	}
-	return !l.has(keepsDead) && l.count(deadRefusal, l.sinceSeen(e)) > 0
+	return l.count(deadRefusal, l.sinceSeen(e)) > 0
 }
 
 // sinceSeen returns the time in which a message can have disappeared.
@@ -285,6 +287,8 @@ func (l *ledger) judge() {
 			l.violate("lost", "#%d was confirmed, no consumer has finished it, and no rule let it disappear", e.id)
 		case e.death != "" && !slices.ContainsFunc(l.applicable(e), func(r *rule) bool { return r.reason == e.death }):
 			l.violate("dead-lettered", "#%d has the reason %s, which did not apply to it", e.id, e.death)
+		case e.parkedIn != "" && !l.mayDie(e):
+			l.violate("parked", "#%d was parked in %s, although no rule took it from the workers", e.id, e.parkedIn)
 		case l.certainlyRefused(e) && len(e.deliveries) > 0 && !l.has(forwarded):
 			l.violate("refused", "#%d was refused and yet delivered", e.id)
 		case l.outlivedCancellation(e):
@@ -306,13 +310,16 @@ func (l *ledger) removalReasons(e *entry) map[string]bool {
 	if e.death != "" {
 		return map[string]bool{e.death: true}
 	}
+	if e.parkedIn == l.queue {
+		return map[string]bool{purged.reason: true}
+	}
 	reasons := map[string]bool{}
 	for _, r := range l.applicable(e) {
 		deadLettered := r.deadLetters && l.has("dead-letter")
-		if deadLettered {
+		if deadLettered && l.has("at-most-once") {
 			reasons[droppedDeadLetter] = true
 		}
-		if !deadLettered || l.has("dead-full-dlx") { // that target takes the dead letter, and counts the drop itself
+		if !deadLettered || l.has("dead-full-dlx") { // that target takes the dead letter, and parks it
 			reasons[r.reason] = true
 		}
 	}
@@ -334,7 +341,7 @@ func (l *ledger) judgeRemovals(counted map[string]int) {
 	}
 	ofResends := []string{total, duplicateReason}
 	if l.has("reject-publish-dlx") { // each refused attempt is dead-lettered
-		ofResends = append(ofResends, overLength.reason, droppedDeadLetter)
+		ofResends = append(ofResends, overLength.reason, droppedDeadLetter, purged.reason)
 	}
 	for _, e := range l.entries {
 		for _, reason := range ofResends {

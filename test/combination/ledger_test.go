@@ -1,6 +1,7 @@
 package combination
 
 import (
+	"slices"
 	"testing"
 	"time"
 )
@@ -60,6 +61,7 @@ func TestLedger(t *testing.T) {
 	shortLived := func(_ *ledger, e *entry) { e.ttl = time.Second }
 	alone := func(l *ledger, e *entry) { l.entries = []*entry{e} }
 	revoked := func(_ *ledger, e *entry) { e.cancelled, e.revoked = true, 105*time.Second }
+	parked := func(l *ledger, e *entry) { e.parkedIn, e.browsed = l.queue, true }
 	limitOne := func(l *ledger, _ *entry) { l.settings["delivery-limit"] = 1 }
 	for _, c := range []struct {
 		name, features string
@@ -104,7 +106,12 @@ func TestLedger(t *testing.T) {
 		{"missing dead letter", "reject,dead-letter", saw{delivered(101, reject)}, "lost"},
 		{"unroutable", "shovel-unbound", saw{during(unbound, 0, 190)}, "lost"},
 		{"dropped on request", "drop-unroutable", saw{during(unbound, 0, 190)}, ""},
-		{"at most once", "reject,dead-unbound", saw{delivered(101, reject), during(deadRefusal, 0, 190)}, ""},
+		{"at most once", "reject,dead-unbound,at-most-once", saw{delivered(101, reject), during(deadRefusal, 0, 190)}, ""},
+		{"dropped instead of parked", "reject,dead-unbound", saw{delivered(101, reject), during(deadRefusal, 0, 190)}, "lost"},
+		{"dropped in a cycle", "message-ttl,dead-cycle", nil, "lost"},
+		{"parked", "reject,dead-cycle", saw{delivered(101, reject), parked}, ""},
+		{"parked without cause", "reject,dead-cycle", saw{parked}, "parked"},
+		{"dropped at the default limit", "requeue,retry", slices.Repeat(saw{delivered(101, requeue)}, 21), "lost"},
 		{"at least once", "reject,at-least-once", saw{delivered(101, reject), during(deadRefusal, 0, 190)}, "lost"},
 		{"duplicate", "dedup", saw{repeats(delivered(110, ack))}, ""},
 		{"duplicate of a finished message", "dedup", saw{repeats(delivered(96, ack))}, "lost"},

@@ -30,9 +30,9 @@ var ( // read-only
 	overLength        = rule{reason: "maxlen", deadLetters: true, applies: (*ledger).mayOverflow}
 	overDeliveryLimit = rule{reason: "delivery_limit", deadLetters: true,
 		applies: func(l *ledger, e *entry) bool { return l.mostFailures(e) > l.number("delivery-limit") }}
-	// Delayed retry with a dead-letter exchange implies a limit, and so does a quorum queue at level 4.3.
+	// Delayed retry implies a limit, and so does a quorum queue at level 4.3. Nobody has asked for it, so it never drops.
 	overDefaultLimit = rule{reason: "delivery_limit", deadLetters: true, applies: func(l *ledger, e *entry) bool {
-		implied := l.has("retry") && l.has("dead-letter") || l.has("level-4.3") && l.has("quorum")
+		implied := l.has("retry") || l.has("level-4.3") && l.has("quorum")
 		return implied && l.mostFailures(e) > 20
 	}}
 	cancelled = rule{reason: "cancelled", applies: func(_ *ledger, e *entry) bool { return e.cancelled }}
@@ -93,10 +93,22 @@ func (l *ledger) stay(e *entry) (s span, waited bool) {
 
 func (l *ledger) storedDuring(what event, e *entry) bool {
 	s, _ := l.stay(e)
-	if what == nodeDown && l.has("dead-letter") { // which also strikes the dead-letter queue
+	// A node that is down also strikes the dead-letter queue, and a parked message stays beside an idle worker.
+	mayBeParked := !l.has("at-most-once") && l.count(deadRefusal, l.sinceSeen(e)) > 0
+	if l.has("dead-letter") && (what == nodeDown || mayBeParked && l.mayDie(e)) {
 		s.to = never
 	}
 	return l.count(what, s) > 0
+}
+
+// mayDie reports whether a rule may have taken a message from the workers, to be dead-lettered or parked.
+func (l *ledger) mayDie(e *entry) bool {
+	for _, f := range l.combination {
+		if r := f.permits; r != nil && r.deadLetters && r.applies(l, e) {
+			return true
+		}
+	}
+	return false
 }
 
 // deadline returns when a message expires if it has arrived at the given time.

@@ -137,7 +137,7 @@ func routeDeadLetters(p *plan) {
 	switch {
 	case p.has("dead-full"), p.has("dead-full-dlx"):
 		arguments["x-max-length"], arguments["x-overflow"] = deadLimit, "reject-publish"
-		if p.has("dead-full-dlx") { // its own dead letters match no binding, so a spilled message is not stored
+		if p.has("dead-full-dlx") { // its own dead letters match no binding, so it parks a spilled message
 			arguments = object{"x-queue-type": "classic", "x-max-length": deadLimit,
 				"x-overflow": "reject-publish-dlx", "x-dead-letter-exchange": "amq.match"}
 		}
