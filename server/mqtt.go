@@ -74,8 +74,8 @@ type MQTT struct {
 	// MaxSessionBytes limits the wills and the other stored state of the sessions of a virtual host, apart from their
 	// queues. 0 means 1 GiB. Like the limits above, it applies on the node that stores them.
 	MaxSessionBytes int64
-	// MaxSessionExpiry is the longest time, in seconds, that a session outlives its connection. Nil means 86,400, and
-	// math.MaxUint32 means forever.
+	// MaxSessionExpiry is the longest time, in seconds, that a session outlives its connection. Nil and
+	// math.MaxUint32 mean forever.
 	MaxSessionExpiry *uint32
 	// MaxConnectBytes and MaxPacketBytes limit the size of a packet before and after the login. 0 means 64 KiB and the
 	// maximum message size.

@@ -76,7 +76,7 @@ type Options struct {
 	MaxSubscriptions  int    // per session; 50,000
 	// MaxSubscriptionsPerVHost refuses new subscriptions while Exchange has this many bindings; 5,000,000.
 	MaxSubscriptionsPerVHost int
-	// MaxSessionExpiry is in seconds. Nil means 86,400, and 0xFFFFFFFF means that sessions may last forever.
+	// MaxSessionExpiry is in seconds. Nil and 0xFFFFFFFF mean that sessions may last forever.
 	MaxSessionExpiry *uint32
 	// MaxConnectBytes and MaxPacketBytes limit a packet before and after the login. The defaults are 64 KiB and the
 	// broker's maximum message size.
@@ -108,7 +108,7 @@ func New(opt Options) *Server {
 	opt.MaxSubscriptions = cmp.Or(opt.MaxSubscriptions, 50_000)
 	opt.MaxSubscriptionsPerVHost = cmp.Or(opt.MaxSubscriptionsPerVHost, 5_000_000)
 	opt.MaxConnectBytes = cmp.Or(opt.MaxConnectBytes, 64<<10)
-	opt.MaxSessionExpiry = cmp.Or(opt.MaxSessionExpiry, new(uint32(86400)))
+	opt.MaxSessionExpiry = cmp.Or(opt.MaxSessionExpiry, new(uint32(math.MaxUint32)))
 	// DISCONNECT has no response, so a client cannot wait for its blocked QoS 0 messages before it leaves.
 	opt.Timeouts.Abandoned = math.MaxInt64
 	opt.WebSocket.BinaryOnly = true

@@ -70,6 +70,21 @@ func TestSessionDoesNotExpireWhileConnected(t *testing.T) {
 	})
 }
 
+func TestPersistentSessionIsKept(t *testing.T) {
+	covers{v311: "3.1.2-5", v5: "3.1.2-23"}.run(t, func(t *testing.T, b *node) {
+		const week = 7 * 24 * time.Hour
+		c := b.resume("till")
+		c.Subscribe("prices", 1)
+		if c.Disconnect(); b.version == m.V5 {
+			c = b.dial().Connect(m.Packet{ClientID: "till", Properties: m.Properties{m.Int(m.SessionExpiry, 2*7*86400)}})
+			c.Disconnect()
+		}
+		b.publish(msg("prices", "new", 1))
+		b.clock.Advance(week)
+		b.expect(b.resume("till"), "new")
+	})
+}
+
 func TestSessionExpiry(t *testing.T) {
 	covers{v5: "3.1.2-23 4.1.0-2"}.run(t, func(t *testing.T, b *node) {
 		expiry := func(seconds uint32) m.Properties { return m.Properties{m.Int(m.SessionExpiry, seconds)} }

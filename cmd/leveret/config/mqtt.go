@@ -29,7 +29,7 @@ type MQTT struct {
 }
 
 func defaultMQTT() MQTT {
-	return MQTT{clientID: amqp.CertificateName{SANType: "dns"}, sessionExpiry: 86400,
+	return MQTT{clientID: amqp.CertificateName{SANType: "dns"}, sessionExpiry: mqttNeverExpires,
 		server: server.MQTT{LoginTimeout: 10 * time.Second, VHost: "/", Exchange: "amq.topic", Prefetch: 10,
 			MailboxLimit: 200, TopicAliasMaximum: 16, MaxSubscriptions: 50_000, MaxSubscriptionsPerVHost: 5_000_000,
 			MaxRetainedMessages: 1_000_000, MaxRetainedBytes: 1 << 30, MaxSessionBytes: 1 << 30,

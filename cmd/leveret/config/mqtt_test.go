@@ -113,7 +113,7 @@ web_stomp.allow_origins.2 = https://b.example`)
 
 func TestMQTTSessionExpiry(t *testing.T) {
 	for text, want := range map[string]uint32{
-		"":                                  86400,
+		"":                                  mqttNeverExpires,
 		"mqtt.subscription_ttl = 1500":      2,
 		"mqtt.subscription_ttl = undefined": mqttNeverExpires,
 		"mqtt.subscription_ttl = 1500\nmqtt.max_session_expiry_interval_seconds = 0": 0,
