@@ -120,7 +120,8 @@ func (c *historyCopier) relieveAlarm() {
 	c.hasDropped = true
 	o := c.q.Options()
 	c.b.opt.Logger.Warn("dropping finished messages without a copy in the history stream, so that the alarm can clear; "+
-		"free disk space or memory, and check the stream", "vhost", o.VHost, "queue", o.Name, "stream", HistoryStreamOf(c.q))
+		"failed ones are parked; free disk space or memory, and check the stream",
+		"vhost", o.VHost, "queue", o.Name, "stream", HistoryStreamOf(c.q))
 }
 
 func (c *historyCopier) mustStop() bool {

@@ -51,7 +51,10 @@ func (b *Broker) awaitHistory(ctx context.Context, q *queue.Queue) bool {
 		return false
 	}
 	until := stats.HistoryCopied + stats.HistoryDropped + uint64(stats.Work.PendingHistory)
-	for delay := time.Millisecond; stats.HistoryCopied+stats.HistoryDropped < until; delay += time.Millisecond {
+	waits := func() bool { // a copy can also be parked
+		return stats.HistoryCopied+stats.HistoryDropped < until && stats.Work != nil && stats.Work.PendingHistory > 0
+	}
+	for delay := time.Millisecond; waits(); delay += time.Millisecond {
 		select {
 		case <-time.After(delay):
 			stats = q.Stats()

@@ -20,8 +20,10 @@ type ParkedBacklog struct {
 func (vw *Views) ParkedBacklogs() (all []ParkedBacklog) {
 	for _, q := range vw.parking.Queues() {
 		o, owner := q.Options(), q.ID()
-		if ls := leaderSchedulerOf(q); ls != nil && ls.state.kind != "" {
+		if ls := leaderSchedulerOf(q); ls != nil && ls.state.kind == delayedState {
 			owner = ls.state.exchange
+		} else if ls != nil && ls.state.kind != "" { // publishes on their way through a deduplication exchange
+			continue
 		}
 		backlog := ParkedBacklog{VHost: o.VHost, Name: o.Name, ParkedStats: q.Stats().Parked}
 		vw.mu.RLock()

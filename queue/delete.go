@@ -14,7 +14,7 @@ import (
 func (q *Queue) Purge() (n int, pos uint64) {
 	pos = q.runPass(func(w *workspace) {
 		n = q.removeAll(w, doPurge)
-		q.dropHistory(w, purgedHistoryAge)
+		q.endHistoryWait(w, doNotCopied, purgedHistoryAge)
 	})
 	return n, pos
 }
@@ -124,7 +124,7 @@ func (q *Queue) hasMessages() bool {
 // RabbitMQ.
 func (q *Queue) delete(w *workspace) int {
 	s := q.stats()
-	if unfinished := s.Ready + s.Unacked + s.Delayed + s.Leaving; unfinished > 0 {
+	if unfinished := s.Ready + s.Unacked + s.Delayed + s.Leaving - q.state.uncopied(); unfinished > 0 {
 		q.state.countRemoval(removedWithQueue, uint64(unfinished))
 	}
 	n := q.removeAll(w, doDrop)

@@ -264,7 +264,7 @@ func (q *Queue) noteParked(w *workspace) {
 		}
 		m.since = int32(q.now(w) / 1e9)
 		q.state.parked.messages[seq] = m
-		if q.state.index.entry(seq).meta&metaPersistent != 0 && q.logged {
+		if e := q.state.index.entry(seq); e.meta&metaPersistent != 0 && inLog(e.loc) && q.logged {
 			w.append().Control(ControlDeadLettered, q.opt.ID, seq, q.loggedCause(seq))
 		}
 	}
@@ -310,6 +310,9 @@ func (q *Queue) loggedCause(seq uint64) uint64 {
 	if m.reason == 0 {
 		return uint64(q.state.loggedResult(seq))
 	}
+	if m.reason == ParkedUncopied { // so that it is not dead-lettered again
+		m.cause += finishedReason
+	}
 	since := q.wallTime(int64(m.since) * 1e9).Unix()
 	return uint64(m.cause) | uint64(m.reason)<<parkReasonShift | uint64(m.flags&loggedParkFlags)<<parkedFlagsShift |
 		uint64(max(since, 0))<<parkedSinceShift
@@ -321,6 +324,9 @@ func (q *Queue) restoreCause(seq, y uint64) {
 	if reason := ParkReason(y >> parkReasonShift & 0xf); reason != 0 && reason < parkReasonEnd {
 		m.reason, m.flags = reason, uint8(y>>parkedFlagsShift)&loggedParkFlags
 		m.since = int32(int64(y>>parkedSinceShift) - q.epoch.Unix())
+		if reason == ParkedUncopied {
+			m.cause -= finishedReason
+		}
 	}
 	q.state.noteCause(seq, m)
 }

@@ -139,7 +139,7 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.markSentDirect(c)
 	case Settle:
 		s.settle(c, fx)
-	case Discard:
+	case Discard, Park:
 		s.discard(c, fx)
 	case Requeue, Nack, Reject, Return:
 		s.requeue(s.consumers[c.Slot], c.From, c.To, causeRecover+requeueCause(c.Kind-Requeue), fx)
@@ -162,7 +162,8 @@ func (s *state) Apply(c *command, fx *effects) {
 		s.withhold(c, fx)
 	case doMove, doReserve, doReserveDelayed, doUnreserve:
 		s.applyMove(c, fx)
-	case doCancel, doCancelUnsent, doMarkCancelled, doCancelled, doReplace, doRetryNow, doCopied, doNotCopied:
+	case doCancel, doCancelUnsent, doMarkCancelled, doCancelled, doReplace, doRetryNow, doCopied, doNotCopied,
+		doGiveUpCopies, doResumeCopies:
 		s.applyWork(c, fx)
 	case doRequestDelay:
 		s.requestDelay(c.From, c.Now+c.TTL)
@@ -439,13 +440,18 @@ func (s *state) acknowledge(seq uint64, fx *effects) {
 	s.remove(seq, s.index.entry(seq), fx)
 }
 
-// discard dead-letters or drops messages that were rejected without requeue.
+// discard dead-letters, drops or parks messages that were rejected without requeue.
 func (s *state) discard(c *command, fx *effects) {
 	cs := s.consumers[c.Slot]
 	for id := cs.firstSent(c.From, c.To); id != 0; id = cs.firstSent(id+1, c.To) {
 		seq := cs.remove(id)
 		s.unacked--
-		if e := s.index.entry(seq); !s.finishIfMarked(seq, e, fx) {
+		switch e := s.index.entry(seq); {
+		case s.finishIfMarked(seq, e, fx):
+		case c.Kind == Park && !s.config.DeadLetter:
+			s.markLeaving(seq, e, reasonRejected)
+			s.park(seq, reasonRejected, ParkedUndeliverable, fx)
+		default:
 			s.deadLetterOrDrop(seq, e, reasonRejected, fx)
 		}
 	}

@@ -18,6 +18,7 @@ const (
 	Nack                            // Slot, IDs: requeues for basic.nack
 	Reject                          // Slot, IDs: requeues for basic.reject
 	Return                          // Slot, IDs: like Nack, but never counts towards the delivery limit
+	Park                            // Slot, IDs: like Discard, but parks what that would drop
 	doSettleRevoked                 // Slot, IDs: settles deliveries that a consumer timeout has revoked
 
 	// Consumers and getters.
@@ -54,6 +55,8 @@ const (
 	doRetryNow       // From: ends the delay of a message that waits for a retry
 	doCopied         // To: removes finished messages up to the one with this sequence number
 	doNotCopied      // To: like doCopied for messages that get no copy
+	doGiveUpCopies   // To: like doNotCopied, but parks the failed messages
+	doResumeCopies   // To: makes up to that many of those wait for their copies again
 
 	// Parked messages; see state_parked.go.
 

@@ -140,8 +140,13 @@ func (s *state) resumeLeaving(seq uint64, e *entry, fx *effects) bool {
 		s.restoreParked(seq, e, m, fx)
 		return true
 	}
-	// A marked message is cancelled only now. Any other was counted before it began to wait for its copy.
 	r := result(m.cause - finishedReason)
+	if r.isFailure() && (s.work == nil || !s.work.History) { // the history stream was removed in the meantime
+		s.markLeaving(seq, e, deadLetterReason(r))
+		s.park(seq, deadLetterReason(r), ParkedUncopied, fx)
+		return true
+	}
+	// A marked message is cancelled only now. Any other was counted before it began to wait for its copy.
 	if r == resultCancelled && (e.meta&metaSentLogged != 0 || !s.needWork().History) {
 		s.needWork().counts.cancelled++
 	}

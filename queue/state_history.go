@@ -52,7 +52,7 @@ func (s *state) loggedResult(seq uint64) deadLetterReason {
 }
 
 // Limits on the finished messages that a queue keeps for its history stream. Beyond them the oldest
-// are dropped, so that an unavailable stream never stops the work.
+// are given up, so that an unavailable stream never stops the work.
 const (
 	MaxPendingHistory      = 100_000
 	maxPendingHistoryBytes = 1 << 30 // more than the largest message
@@ -128,31 +128,84 @@ func (s *state) finish(seq uint64, e *entry, r result, fx *effects) {
 	}
 	h.pending.push(m)
 	h.bytes += int64(e.size)
-	for h.pending.n > MaxPendingHistory || h.bytes > maxPendingHistoryBytes {
-		s.work.counts.historyDropped += s.removeFinished(h.pending.front().seq, fx)
+	for h.exceedsLimits(0, 0) {
+		s.giveUpCopies(h.pending.front().seq, fx)
 	}
 }
+
+// exceedsLimits reports whether the pending copies exceed their limits with n more, which have the given size.
+func (h *history) exceedsLimits(n int, bytes int64) bool {
+	return h.pending.n+n > MaxPendingHistory || h.bytes+bytes > maxPendingHistoryBytes
+}
+
+// isFailure reports whether the task of a message with this result has not been done, although it was wanted.
+func (r result) isFailure() bool { return r <= result(reasonDeliveryLimit) }
+
+// popFinished takes the oldest message out of the pending copies. It stays retained.
+func (s *state) popFinished() (seq uint64, r result) {
+	h := &s.work.history
+	seq, r = h.pending.front().seq, h.pending.front().result
+	*h.pending.front() = finishedMessage{}
+	h.pending.pop()
+	h.results.remove(seq)
+	h.bytes -= int64(s.index.entry(seq).size)
+	return seq, r
+}
+
+// giveUpCopies ends the wait of the oldest finished messages, up to and including message last. It parks the failed
+// ones, because a replay may be the only way to get their tasks done, and drops the others.
+func (s *state) giveUpCopies(last uint64, fx *effects) {
+	for w := s.work; w.history.results.get(last) != 0; {
+		seq, r := s.popFinished()
+		if !r.isFailure() {
+			w.counts.historyDropped++
+			s.removeRetained(seq, fx)
+			continue
+		}
+		w.retained--
+		w.retainedBytes -= s.index.entry(seq).bodySize()
+		s.park(seq, deadLetterReason(r), ParkedUncopied, fx)
+	}
+}
+
+// hasCopiesToResume reports whether resumeCopies may find a message.
+func (s *state) hasCopiesToResume() bool {
+	return s.parked != nil && len(s.parked.uncopied) > 0 && s.work != nil && s.work.History
+}
+
+// resumeCopies makes up to limit of the messages that giveUpCopies has parked wait for their copies again.
+func (s *state) resumeCopies(limit int, fx *effects) {
+	for h := &s.work.history; h.pending.n < limit && h.bytes < maxResumedBytes && s.hasCopiesToResume(); {
+		seq := s.parked.uncopied[0]
+		s.parked.uncopied = s.parked.uncopied[1:]
+		if m := s.parked.get(seq); m.reason == ParkedUncopied && !m.needsRedrive(s.now) {
+			e := s.index.entry(seq)
+			s.unpark(seq, e)
+			s.uncount(statusLeaving, e)
+			s.finish(seq, e, result(m.cause), fx)
+		}
+	}
+}
+
+// maxResumedBytes is about what the broker copies at a time.
+const maxResumedBytes = 512 << 10
 
 // removeFinished removes the oldest finished messages up to and including message last, and
 // returns their number. If last has already been dropped, so have all before it.
 func (s *state) removeFinished(last uint64, fx *effects) (n uint64) {
-	for h := &s.work.history; h.results.get(last) != 0; {
-		seq := h.pending.front().seq
-		*h.pending.front() = finishedMessage{}
-		h.pending.pop()
-		h.results.remove(seq)
-		h.bytes -= int64(s.index.entry(seq).size)
+	for s.work.history.results.get(last) != 0 {
+		seq, _ := s.popFinished()
 		s.removeRetained(seq, fx)
 		n++
 	}
 	return n
 }
 
-// stopHistory drops the pending copies because the queue no longer has a history stream.
+// stopHistory gives up the pending copies because the queue no longer has a history stream.
 func (s *state) stopHistory(fx *effects) {
 	h := &s.work.history
 	if h.pending.n > 0 {
-		s.work.counts.historyDropped += s.removeFinished(h.pending.at(h.pending.n-1).seq, fx)
+		s.giveUpCopies(h.pending.at(h.pending.n-1).seq, fx)
 	}
 	h.deliveries, h.deadLetters = nil, nil
 }

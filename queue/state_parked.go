@@ -8,9 +8,10 @@ import (
 )
 
 // A message that has left the queue for its consumers, and that the broker cannot hand on, is parked instead of
-// dropped. It keeps its entry and its log record, and has statusLeaving. It moves on in one of two ways:
+// dropped. It keeps its entry and its log record, and has statusLeaving. It moves on in one of three ways:
 //
 //   - A target that is full or down gives no signal when that ends, so its messages are retried with a backoff.
+//   - A message that lacks only its history copy waits until no other copy is pending.
 //   - The other messages wait until a route may have appeared (see Parking). A sweep then offers each of them once.
 //
 // A TTL or a length limit is a request to get rid of messages, so those that they have removed are "limited": they move
@@ -27,13 +28,16 @@ const (
 	ParkedUnreadable                          // it cannot be decoded
 	ParkedTargetDown                          // a target's node is down, or the routes are in doubt
 	ParkedDeliveryLimit                       // it has exceeded a default limit, and there is no dead-letter exchange
+	ParkedUndeliverable                       // its consumer may not receive it, and there is no dead-letter exchange; see Batch.Park
+	ParkedUncopied                            // it has failed, and its history copy could not wait any longer; see state.giveUpCopies
 	parkReasonEnd
 )
 
 // String returns the name of the reason in the HTTP API and in metrics.
 func (r ParkReason) String() string {
 	return [parkReasonEnd]string{ParkedUnroutable: "unroutable", ParkedTargetFull: "target_full", ParkedCycle: "cycle",
-		ParkedUnreadable: "unreadable", ParkedTargetDown: "target_down", ParkedDeliveryLimit: "delivery_limit"}[r]
+		ParkedUnreadable: "unreadable", ParkedTargetDown: "target_down", ParkedDeliveryLimit: "delivery_limit",
+		ParkedUndeliverable: "undeliverable", ParkedUncopied: "history_unavailable"}[r]
 }
 
 // removal returns how to count a dead letter that is dropped for this reason, which must be one of the first four.
@@ -72,6 +76,8 @@ const (
 	sweepRest = int64(50 * time.Microsecond)
 )
 
+func (m parkedMessage) isDeadLetter() bool { return m.reason != 0 && m.reason != ParkedUncopied }
+
 func (m parkedMessage) needsRedrive(now int64) bool {
 	return m.flags&parkedLimited != 0 && now-int64(m.since)*1e9 >= int64(LimitedParkingTime)
 }
@@ -89,6 +95,8 @@ type parkedSet struct {
 
 	limited      []uint64 // oldest first
 	limitedBytes int64    // their stored size, with parkedOverhead
+
+	uncopied []uint64 // those with ParkedUncopied, oldest first
 
 	retries   []uint64 // oldest attempt first
 	backoff   int64    // nanoseconds between retries; doubles while all attempts fail
@@ -172,6 +180,9 @@ func (s *state) setParked(seq uint64, e *entry, m parkedMessage) {
 	if p.count(1, m, e); m.flags&^old.flags&parkedLimited != 0 {
 		p.limited = p.push(p.limited, seq)
 	}
+	if m.reason == ParkedUncopied {
+		p.uncopied = p.push(p.uncopied, seq)
+	}
 }
 
 // unpark must be called for a leaving message before it is removed or finished. It returns what setParked has stored.
@@ -196,7 +207,7 @@ func (s *state) park(seq uint64, cause deadLetterReason, reason ParkReason, fx *
 	}
 	old := s.parked.get(seq)
 	m := parkedMessage{since: old.since, cause: cause, reason: reason, flags: old.flags &^ parkedBusy}
-	if old.reason == 0 && s.config.AtLeastOnce {
+	if old.reason == 0 && s.config.AtLeastOnce && reason != ParkedUncopied {
 		m.flags |= parkedAtLeastOnce
 	}
 	switch isUnwanted := cause == reasonExpired || cause == reasonMaxLength; {
@@ -229,14 +240,26 @@ func (s *state) park(seq uint64, cause deadLetterReason, reason ParkReason, fx *
 func (s *state) evictParked(maxBytes int64, fx *effects) {
 	for n := 0; n < maxExpireStep && s.parked != nil && s.parked.limitedBytes > maxBytes; n++ {
 		seq := s.parked.oldestLimited()
-		s.leave(seq, s.index.entry(seq), s.parked.messages[seq].reason.removal(), fx)
+		e, reason := s.index.entry(seq), s.parked.messages[seq].reason
+		if reason == ParkedUncopied { // its removal has been counted
+			s.unpark(seq, e)
+			s.uncount(statusLeaving, e)
+			s.remove(seq, e, fx)
+			s.needWork().counts.historyDropped++
+			continue
+		}
+		if w := s.work; w != nil && w.History && w.history.exceedsLimits(1, int64(e.size)) {
+			w.history.forget(seq) // its copy would park another message, which would evict the next
+			w.counts.historyDropped++
+		}
+		s.leave(seq, e, reason.removal(), fx)
 		fx.Evicted++
 	}
 }
 
 // oldestLimited returns the oldest limited message. There must be one.
 func (p *parkedSet) oldestLimited() uint64 {
-	for p.messages[p.limited[0]].reason == 0 {
+	for p.messages[p.limited[0]].flags&parkedLimited == 0 {
 		p.limited = p.limited[1:]
 	}
 	return p.limited[0]
@@ -258,7 +281,7 @@ func (p *parkedSet) tick(now int64, fx *effects) {
 		return
 	}
 	for n := 0; len(p.retries) > 0 && n < maxRetryBatch; p.retries = p.retries[1:] {
-		if m := p.messages[p.retries[0]]; m.reason != 0 && !m.needsRedrive(now) {
+		if m := p.messages[p.retries[0]]; m.isDeadLetter() && !m.needsRedrive(now) {
 			fx.DeadLetters = append(fx.DeadLetters, deadLetter{Seq: p.retries[0], Reason: m.cause, isRetry: true})
 			n++
 		}
@@ -300,7 +323,7 @@ func (s *state) sweep(limit int, fx *effects) {
 			p.sweepFrom = seq
 			return
 		}
-		if m := p.messages[seq]; m.reason != 0 && m.flags&parkedBusy == 0 && !m.needsRedrive(s.now) {
+		if m := p.messages[seq]; m.isDeadLetter() && m.flags&parkedBusy == 0 && !m.needsRedrive(s.now) {
 			m.flags |= parkedBusy
 			p.messages[seq] = m
 			p.swept++
@@ -324,7 +347,7 @@ func (s *state) restoreParked(seq uint64, e *entry, m parkedMessage, fx *effects
 	if m.reason.isRetried() && !s.config.DeadLetter {
 		m.reason = ParkedUnroutable
 	}
-	if s.config.DeadLetter && !m.needsRedrive(s.now) {
+	if s.config.DeadLetter && m.isDeadLetter() && !m.needsRedrive(s.now) {
 		m.flags |= parkedBusy
 		fx.DeadLetters = append(fx.DeadLetters, deadLetter{Seq: seq, Reason: m.cause, isRetry: true})
 	}
@@ -339,6 +362,14 @@ func (s *state) recoverParked() {
 			return cmp.Compare(p.messages[a].since, p.messages[b].since)
 		})
 	}
+}
+
+// uncopied returns the number of messages with ParkedUncopied. They have finished, so their removal has been counted.
+func (s *state) uncopied() int {
+	if s.parked == nil {
+		return 0
+	}
+	return s.parked.ByReason[ParkedUncopied]
 }
 
 // countedParked returns the parked messages that clients count as messages of the queue, and the size of their bodies.

@@ -243,3 +243,32 @@ func TestParkedMessagesDoNotKeepTheirQueue(t *testing.T) {
 	n, _, err := f.q.Delete(true, false)
 	equal(t, []any{n, err, removals(f.q), f.log.liveRefs()}, "[0 <nil> [queue_deleted 1/0] 0]")
 }
+
+func TestFailedMessagesOutliveTheirWaitForHistory(t *testing.T) {
+	history := map[string]any{"history-stream": "h"}
+	for name, giveUp := range map[string]func(*fixture){
+		"alarm":              func(f *fixture) { f.q.DropHistory(0, 0) },
+		"alarm and crash":    func(f *fixture) { f.q.DropHistory(0, 0); f.recoverWith(history, false) },
+		"removed":            func(f *fixture) { f.setPolicy(nil) },
+		"removed and moved":  func(f *fixture) { f.setPolicy(nil); f.moveWith(nil) },
+		"removed while down": func(f *fixture) { f.recoverWith(nil, true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, true, nil)
+			f.setPolicy(history)
+			f.reject("failed")
+			f.publish("done")
+			f.drain()
+			giveUp(f)
+			equal(t, []any{f.parked(), new(f.q.Stats()).Stored()}, "[[failed history_unavailable/rejected] 1]")
+			f.setPolicy(map[string]any{"history-stream": "h", "dead-letter-exchange": "x"})
+			for _, task := range f.q.TakeTasks(10) {
+				equal(t, task.Kind, TaskHistory)
+			}
+			copies := f.q.PendingHistory(10)
+			equal(t, []any{len(copies), string(copies[0].Body), copies[0].Result}, "[1 failed rejected]")
+			f.q.FinishHistory(copies)
+			equal(t, []any{f.q.PendingHistory(10), f.log.liveRefs(), f.q.state.parked == nil}, "[[] 0 true]")
+		})
+	}
+}

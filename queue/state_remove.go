@@ -26,6 +26,7 @@ func (s *state) isWaiting(seq uint64, e *entry) bool {
 // While fx.More is true, the caller must repeat the command from fx.Seq. fx.N leaves out hiddenParked.
 func (s *state) purge(c *command, fx *effects) {
 	hidden, _ := s.hiddenParked()
+	uncopied := s.uncopied()
 	seq, e := s.index.nextLive(c.From)
 	for ; e != nil && seq-c.From < maxPurgeStep && len(fx.Removed) < maxPurgeStep; seq, e = s.index.nextLive(seq + 1) {
 		status := e.meta & statusMask
@@ -40,8 +41,8 @@ func (s *state) purge(c *command, fx *effects) {
 		s.remove(seq, e, fx)
 	}
 	fx.Seq, fx.More = seq, e != nil
-	if c.Kind == doPurge && fx.N > 0 {
-		s.countRemoval(removedByPurge, uint64(fx.N))
+	if n := fx.N - (uncopied - s.uncopied()); c.Kind == doPurge && n > 0 {
+		s.countRemoval(removedByPurge, uint64(n))
 	}
 	left, _ := s.hiddenParked()
 	if fx.N -= hidden - left; !fx.More {
@@ -110,7 +111,7 @@ func (s *state) applyMove(c *command, fx *effects) {
 
 // move removes a ready or waiting message from any position in the queue.
 func (s *state) move(seq uint64, how Removal, fx *effects) {
-	e := s.index.entry(seq)
+	e, isCounted := s.index.entry(seq), s.parked.get(seq).reason == ParkedUncopied
 	switch {
 	case s.isReady(seq):
 		s.takeAnywhere(e)
@@ -121,7 +122,9 @@ func (s *state) move(seq uint64, how Removal, fx *effects) {
 	default:
 		return
 	}
-	s.countRemoval(cmp.Or(how, removedByMove), 1)
+	if !isCounted {
+		s.countRemoval(cmp.Or(how, removedByMove), 1)
+	}
 	s.remove(seq, e, fx)
 	fx.Seq = seq
 }

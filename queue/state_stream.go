@@ -28,7 +28,7 @@ func (s *state) applyStream(c *command, fx *effects) bool {
 			s.unacked++
 			fx.N = 1
 		}
-	case Settle, Discard, Requeue, Nack, Reject, Return:
+	case Settle, Discard, Requeue, Nack, Reject, Return, Park:
 		cs := s.consumers[c.Slot]
 		s.settleStream(cs, c.From, c.To)
 		fx.touch(cs.slot)

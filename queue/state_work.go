@@ -295,6 +295,10 @@ func (s *state) applyWork(c *command, fx *effects) {
 		counts.historyCopied += s.removeFinished(c.To, fx)
 	case doNotCopied:
 		counts.historyDropped += s.removeFinished(c.To, fx)
+	case doGiveUpCopies:
+		s.giveUpCopies(c.To, fx)
+	case doResumeCopies:
+		s.resumeCopies(int(c.To), fx)
 	}
 	if !c.More {
 		s.trimAndDispatch(c.Now, fx)

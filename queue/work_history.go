@@ -26,7 +26,10 @@ type Finished struct {
 // FinishHistory until PendingHistory returns nothing; there is no further TaskHistory before that.
 func (q *Queue) PendingHistory(max int) []Finished {
 	for {
-		q.mu.Lock()
+		if q.mu.Lock(); q.state.hasCopiesToResume() && q.state.work.history.pending.n == 0 {
+			q.runPassAndUnlock(func(w *workspace) { q.apply(w, &command{Kind: doResumeCopies, To: uint64(max)}) })
+			q.mu.Lock()
+		}
 		all, contents := q.peekHistory(max)
 		settings := q.settings.Work
 		q.mu.Unlock()
@@ -92,12 +95,12 @@ func (q *Queue) FinishHistory(copied []Finished) {
 	}
 }
 
-// DropHistory gives up the copies that have been pending for at least age, and returns their number. It does nothing
-// unless more than maxBytes are pending.
+// DropHistory gives up the copies that have been pending for at least age, and returns their number. It parks the
+// failed messages among them. It does nothing unless more than maxBytes are pending.
 func (q *Queue) DropHistory(age time.Duration, maxBytes int64) (n int) {
 	q.runPass(func(w *workspace) {
 		if work := q.state.work; work != nil && work.history.bytes > maxBytes {
-			n = q.dropHistory(w, age)
+			n = q.endHistoryWait(w, doGiveUpCopies, age)
 		}
 	})
 	return n
@@ -107,14 +110,15 @@ func (q *Queue) DropHistory(age time.Duration, maxBytes int64) (n int) {
 // healthy stream.
 const purgedHistoryAge = time.Second
 
-func (q *Queue) dropHistory(w *workspace, age time.Duration) int {
+// endHistoryWait applies doNotCopied or doGiveUpCopies to the copies that have been pending for at least age.
+func (q *Queue) endHistoryWait(w *workspace, kind Kind, age time.Duration) int {
 	if q.closed || q.state.work == nil {
 		return 0
 	}
 	pending, latest := &q.state.work.history.pending, q.now(w)-int64(age)
 	n := sort.Search(pending.n, func(i int) bool { return pending.at(i).at > latest })
 	if n > 0 {
-		q.apply(w, &command{Kind: doNotCopied, To: pending.at(n - 1).seq})
+		q.apply(w, &command{Kind: kind, To: pending.at(n - 1).seq})
 	}
 	return n
 }

@@ -117,6 +117,8 @@ func (rc *remoteConsumer) settle(b *queue.Batch, s settlement) (known bool) {
 		b.Settle(rc.consumer, s.from, s.to)
 	case queue.Discard:
 		b.Discard(rc.consumer, s.from, s.to)
+	case queue.Park:
+		b.Park(rc.consumer, s.from, s.to)
 	case queue.Requeue:
 		b.Requeue(rc.consumer, s.from, s.to)
 	case queue.Nack:

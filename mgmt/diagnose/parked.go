@@ -17,6 +17,10 @@ var parkedTexts = map[queue.ParkReason]struct{ problem, fix string }{
 	queue.ParkedCycle:      {"dead-lettering them would form a cycle", "dead-letter them to a queue outside the cycle"},
 	queue.ParkedUnreadable: {"their properties cannot be decoded", "check the node's log"},
 	queue.ParkedTargetDown: {"the node of a target queue is unreachable", "start that node"},
+	queue.ParkedUndeliverable: {"MQTT forbids their delivery: they are too large, or their QoS 2 delivery was interrupted",
+		"raise the subscriber's Maximum Packet Size, or check whether it has processed them"},
+	queue.ParkedUncopied: {"they have failed, and the history stream has not stored their copies",
+		"check the history stream, or set history-stream again"},
 	queue.ParkedDeliveryLimit: {"they have exceeded the default delivery limit",
 		"fix the consumer, or set a dead-letter exchange"},
 }

@@ -40,7 +40,7 @@ type consumer struct {
 // settlement is a run of deliveries that are acknowledged, or dead-lettered if discard is set.
 type settlement struct {
 	from, to uint64
-	discard  bool
+	kind     queue.Kind // Settle, Discard or Park
 }
 
 // attach starts the consumer.
@@ -100,7 +100,7 @@ func (c *conn) releaseConsumers() {
 	}
 }
 
-// abandonSharedQoS2 dead-letters the deliveries of shared subscriptions that await PUBREC. The client may have
+// abandonSharedQoS2 parks the deliveries of shared subscriptions that await PUBREC. The client may have
 // processed them, so no other member of the group may receive them (5.0: MQTT-4.8.2-5).
 func (c *conn) abandonSharedQoS2() {
 	c.out.LockState()
@@ -108,7 +108,7 @@ func (c *conn) abandonSharedQoS2() {
 	flights := &c.outbound.flights
 	for _, f := range flights.all[flights.head:] {
 		if f.awaits == wire.TypePubrec && f.consumer != nil && f.consumer.queue.Shared {
-			f.consumer.settleLocked(f.delivery, true)
+			f.consumer.settleLocked(f.delivery, queue.Park)
 		}
 	}
 }
@@ -158,7 +158,11 @@ func (k *consumer) Deliver(ds []queue.Delivery) int {
 		}
 		if result != inFlight && !k.queue.NoAck {
 			wake = wake || len(k.settled) == 0
-			k.settleLocked(ds[n].ID, result == undeliverable)
+			kind := queue.Settle
+			if result == undeliverable {
+				kind = queue.Park
+			}
+			k.settleLocked(ds[n].ID, kind)
 		}
 	}
 	k.totals.Add(&counts)
@@ -189,12 +193,12 @@ func (k *consumer) Deliver(ds []queue.Delivery) int {
 }
 
 // settleLocked leaves the outcome of a delivery for the reader's next flush.
-func (k *consumer) settleLocked(id uint64, discard bool) {
+func (k *consumer) settleLocked(id uint64, kind queue.Kind) {
 	k.conn.outbound.dirty = true
-	if n := len(k.settled); n > 0 && k.settled[n-1].to+1 == id && k.settled[n-1].discard == discard {
+	if n := len(k.settled); n > 0 && k.settled[n-1].to+1 == id && k.settled[n-1].kind == kind {
 		k.settled[n-1].to = id
 	} else {
-		k.settled = append(k.settled, settlement{id, id, discard})
+		k.settled = append(k.settled, settlement{id, id, kind})
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -78,7 +79,11 @@ func (f *flight) settleLocked(discard bool) {
 	if k := f.consumer; k != nil {
 		k.inFlight--
 		k.newAcks++
-		k.settleLocked(f.delivery, discard)
+		kind := queue.Settle
+		if discard {
+			kind = queue.Discard
+		}
+		k.settleLocked(f.delivery, kind)
 		f.consumer = nil
 	}
 }
@@ -202,10 +207,13 @@ func (c *conn) flushAcks() {
 			k.newAcks = 0
 		}
 		for _, s := range k.settled {
-			if s.discard {
-				b.Discard(k.qc, s.from, s.to)
-			} else {
+			switch {
+			case s.kind == queue.Settle:
 				b.Settle(k.qc, s.from, s.to)
+			case s.kind == queue.Park && c.srv.opt.Broker.Features.Supports(feature.Version8):
+				b.Park(k.qc, s.from, s.to)
+			default:
+				b.Discard(k.qc, s.from, s.to)
 			}
 		}
 		switch k.settled = k.settled[:0]; {

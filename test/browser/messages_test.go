@@ -80,6 +80,32 @@ func TestRedrive(t *testing.T) {
 	n.wantMessages("orders.failed", "")
 }
 
+func TestParkedMessages(t *testing.T) {
+	n := start(t)
+	n.Declare("orders", true, amqp.Table{"x-dead-letter-exchange": "missing"})
+	n.Publish("orders", amqp.Persistent, "one", "two")
+	for range 2 {
+		n.must(n.Pull("orders").Reject(false))
+	}
+	n.must(n.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "direct"}))
+	n.Send("later", "typo", amqp.Publishing{Headers: amqp.Table{"x-delay": 1}})
+	n.awaitAPI("exchanges/%2F/later", `"messages_parked":1`)
+	p := n.openUI("#/")
+	p.see("2 parked messages: no exchange or binding matches.")
+	p.see("1 parked message: no exchange or binding matches.")
+	p.navigate("#/queues/%2F/orders/parked")
+	p.see("rejected, no exchange or binding matches")
+	p.click("Redrive or delete…")
+	p.click("Move 2 messages")
+	p.see("Moved 2 messages from orders.")
+	n.wantMessages("orders", "one two")
+	p.navigate("#/exchanges/%2F/later/parked")
+	p.see("typo")
+	p.click("Delete all…")
+	p.click("Delete 1 message")
+	p.see("No parked messages.")
+}
+
 // TestStuckConsumer checks that two clicks on the overview close a stuck consumer's connection, so
 // that another consumer receives its messages.
 func TestStuckConsumer(t *testing.T) {

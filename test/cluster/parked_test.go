@@ -2,10 +2,12 @@ package cluster
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -82,7 +84,8 @@ func testParkedMessagesSurviveFaults(t *testing.T) {
 	ch.Declare("refused", true, amqp.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "",
 		"x-dead-letter-routing-key": "full"})
 	ch.Declare("cycle", true, amqp.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "", "x-message-ttl": 0})
-	ch.Declare("moved", false, amqp.Table{"x-dead-letter-exchange": "missing"})
+	nodes[0].put("policies/%2f/one", `{"pattern":"^(moved|converted)","definition":{"ha-mode":"exactly","ha-params":1}}`)
+	ch.Declare("moved", true, amqp.Table{"x-dead-letter-exchange": "missing"})
 	ch.Declare("converted", true, amqp.Table{"x-dead-letter-exchange": "missing"})
 	ch.Publish("cycle", amqp.Persistent, "a", "b")
 	for _, queue := range []string{"refused", "moved", "converted"} {
@@ -94,7 +97,7 @@ func testParkedMessagesSurviveFaults(t *testing.T) {
 		n.awaitParked("converted", "unroutable", 2)
 	}
 	check(nodes[1])
-	nodes[1].put("policies/%2f/ha", `{"pattern":"^converted","definition":{"ha-mode":"all"}}`)
+	nodes[1].put("policies/%2f/ha", `{"pattern":"^converted","priority":1,"definition":{"ha-mode":"all"}}`)
 	eventually(t, "both mirrors are in sync", func() bool { return len(nodes[1].queueInfo("converted").InSync) == 2 })
 	nodes[1].startMove("moved", nodes[1].name(1))
 	nodes[1].awaitMoveEnd("moved")
@@ -142,6 +145,35 @@ func testParkedCommands(t *testing.T) {
 	}
 	expectText(t, n.mustRun("ctl", "purge_parked work"), "(messages: 2)", "Deleted: 2.")
 	expectBodies(t, ch, "work", "ready")
+}
+
+func TestUndeliverableMQTTMessagesAreParked(t *testing.T) {
+	testcluster.Run(t, testUndeliverableMQTTMessagesAreParked)
+}
+
+func testUndeliverableMQTTMessagesAreParked(t *testing.T) {
+	nodes := startClusterWith(t, 2, sessionConfig)
+	connect := persistentConnect("small", 600)
+	connect.Properties = append(connect.Properties, mqtttest.Int(mqtttest.MaxPacketSize, 100))
+	c := nodes[0].connectMQTT5(connect)
+	c.Subscribe("firmware", 1)
+	c.Close()
+	c = nodes[1].connectMQTT5(connect)
+	nodes[0].publishMQTT("firmware", strings.Repeat("x", 200), "small")
+	expectPayloads(t, c, "small")
+	nodes[0].awaitResponse(":15672/api/queues/%2f/mqtt-subscription-smallqos1", `"parked_reasons":{"undeliverable":1}`)
+
+	nodes[0].connectMQTT5(persistentConnect("keeper", 600)).Subscribe("$share/g/jobs", 1)
+	worker := nodes[1].connectMQTT5(mqtttest.Packet{ClientID: "worker", CleanStart: true})
+	worker.Subscribe("$share/g/jobs", 2)
+	sender := nodes[0].connectMQTT5(mqtttest.Packet{ClientID: "sender", CleanStart: true})
+	for id := range uint16(2) { // one for each member
+		sender.Send(mqtttest.Packet{Type: mqtttest.Publish, Topic: "jobs", QoS: 2, ID: id + 1})
+		sender.Expect(mqtttest.Pubrec)
+	}
+	worker.Expect(mqtttest.Publish)
+	worker.Close()
+	nodes[0].awaitResponse(":15672/api/queues?name=mqtt-share&page=1", `"parked_reasons":{"undeliverable":1}`)
 }
 
 func TestDueMessagesWaitForABinding(t *testing.T) {

@@ -95,6 +95,8 @@ export const parkedReasons = /** @type {Record<string, string>} */ ({
 	unreadable: 'the properties are corrupt',
 	target_down: 'the node of a target queue is unreachable',
 	delivery_limit: 'the default delivery limit was exceeded',
+	undeliverable: 'MQTT forbids the delivery',
+	history_unavailable: 'the history stream has no copy',
 })
 
 /** @type {Record<string, FindingText>} */

@@ -18,9 +18,10 @@ import (
 // delivery proves nothing, because the message may only be late.
 func Backlog(address, queue string) (int, error) {
 	var q struct {
-		Messages *int `json:"messages"`
-		Delayed  int  `json:"messages_delayed"`
-		Dead     int  `json:"messages_dlx"`
+		Messages *int           `json:"messages"`
+		Delayed  int            `json:"messages_delayed"`
+		Dead     int            `json:"messages_dlx"`
+		Parked   map[string]int `json:"parked_reasons"`
 	}
 	if err := getJSON(address, "queues/%2F/"+url.PathEscape(queue), &q); err != nil {
 		return 0, err
@@ -28,7 +29,7 @@ func Backlog(address, queue string) (int, error) {
 	if q.Messages == nil {
 		return 0, fmt.Errorf("queue %q reports no message count", queue)
 	}
-	return *q.Messages + q.Delayed + q.Dead, nil
+	return *q.Messages + q.Delayed + q.Dead + q.Parked["target_down"] + q.Parked["target_full"], nil
 }
 
 // Delayed asks the management API at address how many delayed messages wait in an exchange of the
