@@ -307,7 +307,7 @@ func (r *redrive) step() (more bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	if !r.opt.DryRun {
+	if !r.opt.DryRun && !r.opt.Discard { // a deletion needs no space, and may be what frees a full disk
 		if err := r.waitForLog(p.Items); err != nil {
 			return false, err
 		}
@@ -356,8 +356,8 @@ func (t *RedriveJob) count(o queue.MoveOutcome) {
 func (r *redrive) browse(n int, tally *RedriveJob) (all queue.BrowsePage, err error) {
 	o := queue.BrowseOptions{After: r.after, Until: r.until, State: cmp.Or(r.opt.State, queue.StateReady),
 		Limit: n, Bytes: redriveBatchBytes, Truncate: -1, Match: r.opt.Match}
-	if r.opt.DryRun {
-		o.Truncate = 0 // routing does not depend on the body
+	if r.opt.DryRun || r.opt.Discard {
+		o.Truncate = 0 // neither needs the body
 	}
 	if r.opt.Seqs == nil {
 		return r.q.Browse(r.ctx, o)

@@ -207,7 +207,8 @@ func TestDeadLettersWaitForTheLog(t *testing.T) {
 	})
 }
 
-// TestRedriveWaitsForTheLog checks that a redrive pauses while the log is throttled.
+// TestRedriveWaitsForTheLog checks that a redrive pauses while the log is throttled, unless it deletes the messages:
+// the disk alarm recommends that.
 func TestRedriveWaitsForTheLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t)
@@ -233,6 +234,14 @@ func TestRedriveWaitsForTheLog(t *testing.T) {
 		time.Sleep(time.Second)
 		if q, dead := n.ready(s, "q"), n.ready(s, "dead"); q != 1000 || dead != 0 {
 			t.Errorf("%d messages have moved, %d are left", q, dead)
+		}
+		n.throttled.Store(true)
+		if _, err := n.session().Redrive("q", broker.RedriveOptions{Discard: true}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		if q := n.ready(s, "q"); q != 0 {
+			t.Errorf("throttled: %d messages were not deleted", q)
 		}
 		if err := n.stop(); err != nil {
 			t.Fatal(err)
