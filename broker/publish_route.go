@@ -227,20 +227,24 @@ func (rt *router) byQueueName(x *exchangeRef, m routingInput) {
 	}
 }
 
-// remainingTargets removes the queues in done, which accepted the message in an earlier attempt,
+// remainingTargets removes the queues that accepted the message of task in an earlier attempt
 // from targets. It filters the pending state records in the same way.
-func (rt *router) remainingTargets(targets []*queue.Queue, done []uint64) []*queue.Queue {
-	if len(done) == 0 {
+func (rt *router) remainingTargets(targets []*queue.Queue, task *queue.Task) []*queue.Queue {
+	if len(task.AcceptedBy) == 0 && task.Awaits == 0 {
 		return targets
 	}
-	isDone := make(map[uint64]bool, len(done))
-	for _, id := range done {
-		isDone[id] = true
+	accepted := make(map[uint64]bool, len(task.AcceptedBy))
+	for _, id := range task.AcceptedBy {
+		accepted[id] = true
 	}
+	// If the awaited targets are gone, any other may be their replacement.
+	isAwaited := func(q *queue.Queue) bool { return !accepted[q.ID()] && task.Awaits.MayHave(q.ID()) }
+	onlyAwaited := slices.ContainsFunc(targets, isAwaited)
+	isDone := func(q *queue.Queue) bool { return accepted[q.ID()] || onlyAwaited && !isAwaited(q) }
 	if s := rt.effects; s != nil {
-		s.records = slices.DeleteFunc(s.records, func(x stateRecord) bool { return isDone[x.queue.ID()] })
+		s.records = slices.DeleteFunc(s.records, func(x stateRecord) bool { return isDone(x.queue) })
 	}
-	return slices.DeleteFunc(targets, func(q *queue.Queue) bool { return isDone[q.ID()] })
+	return slices.DeleteFunc(targets, isDone)
 }
 
 // visit adds an exchange to visited unless it is already there, because bindings may form a cycle.

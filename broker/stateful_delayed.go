@@ -246,7 +246,7 @@ func (b *Broker) publishDue(rt *router, batch *queue.Batch, x *exchangeRef, task
 		batch.FinishDeadLetterIfAccepted(q, task, false)
 		return
 	}
-	targets := rt.remainingTargets(rt.queues, task.AcceptedBy)
+	targets := rt.remainingTargets(rt.queues, task)
 	found := rt.send(batch, &m, targets) || len(task.AcceptedBy) > 0
 	batch.FinishDeadLetterIfAccepted(q, task, found)
 }

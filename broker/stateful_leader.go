@@ -122,7 +122,7 @@ func (b *Broker) routeForwarded(rt *router, key stateKey, task *queue.Task) (*qu
 	if task.Parks = key.kind == delayedState; !ok {
 		return nil, nil
 	}
-	targets := rt.remainingTargets(rt.queues, task.AcceptedBy)
+	targets := rt.remainingTargets(rt.queues, task)
 	task.Parks = task.Parks || len(targets) > 0
 	m.Kept = task.Parks
 	return &m, targets

@@ -265,7 +265,7 @@ func (t Table) Forward(ctx context.Context, c queue.Content, s queue.Sequence, s
 		rt.reset(sq.topology)
 		rt.isRetry, rt.sequence = len(served) > 0, s
 		rt.route(v.exchanges[string(name)], input, &m)
-		rt.send(batch, &m, rt.remainingTargets(rt.queues, served))
+		rt.send(batch, &m, rt.remainingTargets(rt.queues, &queue.Task{AcceptedBy: served}))
 	}
 	sq.mu.RUnlock()
 	targets := slices.Clone(batch.Targets())

@@ -5,10 +5,22 @@ import (
 	"slices"
 )
 
+// TargetSet is a Bloom filter of queue IDs: it has all that were added, and about one in a hundred others for each.
+// The log stores it, so the hash must not change.
+type TargetSet uint16
+
+func targetSetOf(queueID uint64) TargetSet {
+	h := queueID * 0x9e3779b97f4a7c15
+	return 1<<(h>>60) | 1<<(h>>56&15) | 1<<(h>>52&15)
+}
+
+// MayHave reports whether a queue may be in the set.
+func (s TargetSet) MayHave(queueID uint64) bool { return targetSetOf(queueID)&^s == 0 }
+
 // pendingDeadLetter is a message whose dead letter remote queues must store before it is finished.
 type pendingDeadLetter struct {
 	q             *Queue
-	task          Task // without contents; Obstacle and AcceptedBy are as far as they are known
+	task          Task // without contents, and with the answers that are known
 	remoteTargets []remoteTarget
 }
 
@@ -31,15 +43,13 @@ func (b *Batch) finishDeadLetter(i int) {
 		obstacle := b.deadLetterObstacle(i)
 		parks := obstacle == ParkedTargetDown || obstacle != 0 && task.Parks
 		if parks || b.hasRemote {
-			acceptedBy, remote := b.deadLetterTargets(i)
-			if len(remote) > 0 {
-				dl := pendingDeadLetter{o.q, *task, remote}
-				dl.task.Content, dl.task.Obstacle, dl.task.AcceptedBy = Content{}, obstacle, acceptedBy
+			dl := b.localAnswers(i)
+			if dl.task.Obstacle = obstacle; len(dl.remoteTargets) > 0 {
 				b.pendingDeadLetters = append(b.pendingDeadLetters, dl)
 				return
 			}
 			if parks {
-				o.q.park(&b.workspace, task, obstacle, acceptedBy)
+				o.q.park(&b.workspace, &dl.task)
 				return
 			}
 		}
@@ -66,26 +76,25 @@ func (b *Batch) deadLetterObstacle(i int) ParkReason {
 	return 0
 }
 
-// deadLetterTargets returns the IDs of the queues that need no further attempt for the dead letter of operation i, and
-// the targets that have yet to answer.
-func (b *Batch) deadLetterTargets(i int) (acceptedBy []uint64, remote []remoteTarget) {
-	task := b.ops[i].task
-	acceptedBy = task.AcceptedBy
+// localAnswers returns the dead letter of operation i with the answers of the targets on this node.
+func (b *Batch) localAnswers(i int) pendingDeadLetter {
+	dl := pendingDeadLetter{q: b.ops[i].q, task: *b.ops[i].task}
+	task := &dl.task
+	task.Content = Content{}
 	for i--; i >= 0 && b.ops[i].kind != doDeadLettered; i-- {
 		for o, t := &b.ops[i], int(b.ops[i].to); o.kind == doEnqueue && t < int(o.end); t++ {
-			switch q := b.targets[t]; {
-			case q.opt.BestEffort == nil && q.proxy.Load() != nil:
-				tag := b.msgs[o.from].Tag
-				if o.perTarget = task.Parks; o.perTarget {
-					tag = targetTag(t)
-				}
-				remote = append(remote, remoteTarget{q, tag})
-			case q.opt.BestEffort != nil || b.seqs[t] != 0 || !task.Parks: // at-most-once does not retry a refusal
-				acceptedBy = append(acceptedBy, q.opt.ID)
+			q, tag := b.targets[t], b.msgs[o.from].Tag
+			if q.opt.BestEffort != nil || q.proxy.Load() == nil {
+				task.NoteAnswer(q.opt.ID, q.opt.BestEffort == nil && b.seqs[t] == 0, false)
+				continue
 			}
+			if o.perTarget = task.Parks; o.perTarget {
+				tag = targetTag(t)
+			}
+			dl.remoteTargets = append(dl.remoteTargets, remoteTarget{q, tag})
 		}
 	}
-	return acceptedBy, remote
+	return dl
 }
 
 // deadLetterWrite is a pending write that carries dead letters.
@@ -118,7 +127,9 @@ func (t *Task) NoteAnswer(queueID uint64, full, failed bool) {
 	case full && t.Obstacle != ParkedTargetDown:
 		t.Obstacle = ParkedTargetFull
 	}
-	if !failed && !(full && t.Parks) {
+	if failed || full && t.Parks { // at-most-once does not retry a refusal
+		t.missed |= targetSetOf(queueID)
+	} else {
 		t.AcceptedBy = append(t.AcceptedBy, queueID)
 	}
 }

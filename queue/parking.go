@@ -230,10 +230,11 @@ func (q *Queue) PurgeParked() (pos uint64) {
 	return pos
 }
 
-// park keeps a message whose dead letter not every target has accepted. acceptedBy holds the IDs of the queues that
-// did, which later attempts skip.
-func (q *Queue) park(w *workspace, task *Task, reason ParkReason, acceptedBy []uint64) {
-	q.apply(w, &command{Kind: doPark, Now: q.now(w), From: task.Seq, To: uint64(task.cause), Size: uint32(reason)})
+// park keeps a message whose dead letter not every target has accepted. Later attempts skip those that did.
+func (q *Queue) park(w *workspace, task *Task) {
+	reason, acceptedBy := task.Obstacle, task.AcceptedBy
+	q.apply(w, &command{Kind: doPark, Now: q.now(w), From: task.Seq, To: uint64(task.cause), Size: uint32(reason),
+		Meta: uint32(task.missed), Kept: len(acceptedBy) > 0 || task.Awaits != 0})
 	p := q.state.parked
 	m := p.get(task.Seq)
 	if m.reason == 0 || q.spot == nil {
@@ -262,8 +263,10 @@ func (q *Queue) noteParked(w *workspace) {
 		if m.reason == 0 {
 			continue
 		}
-		m.since = int32(q.now(w) / 1e9)
-		q.state.parked.messages[seq] = m
+		if m.since == sinceNow {
+			m.since = int32(q.now(w) / 1e9)
+			q.state.parked.messages[seq] = m
+		}
 		if e := q.state.index.entry(seq); e.meta&metaPersistent != 0 && inLog(e.loc) && q.logged {
 			w.append().Control(ControlDeadLettered, q.opt.ID, seq, q.loggedCause(seq))
 		}
@@ -296,11 +299,13 @@ func (q *Queue) updateSpot() {
 }
 
 // From the low bits up, the y argument of a ControlDeadLettered has the cause and, if the message is parked, the
-// ParkReason, the flags, and since when in Unix seconds. Data format 8 reads only the cause, and so makes an attempt.
+// ParkReason, the flags, since when in Unix seconds, and Task.Awaits. Data format 8 reads only the cause, and so makes
+// an attempt.
 const (
 	parkReasonShift  = 8
 	parkedFlagsShift = 12
 	parkedSinceShift = 16
+	awaitsShift      = 48
 	loggedParkFlags  = parkedLimited | parkedAtLeastOnce
 )
 
@@ -315,7 +320,7 @@ func (q *Queue) loggedCause(seq uint64) uint64 {
 	}
 	since := q.wallTime(int64(m.since) * 1e9).Unix()
 	return uint64(m.cause) | uint64(m.reason)<<parkReasonShift | uint64(m.flags&loggedParkFlags)<<parkedFlagsShift |
-		uint64(max(since, 0))<<parkedSinceShift
+		uint64(uint32(max(since, 0)))<<parkedSinceShift | uint64(m.awaits)<<awaitsShift
 }
 
 // restoreCause decodes a result of loggedCause.
@@ -323,7 +328,7 @@ func (q *Queue) restoreCause(seq, y uint64) {
 	m := parkedMessage{cause: deadLetterReason(y)}
 	if reason := ParkReason(y >> parkReasonShift & 0xf); reason != 0 && reason < parkReasonEnd {
 		m.reason, m.flags = reason, uint8(y>>parkedFlagsShift)&loggedParkFlags
-		m.since = int32(int64(y>>parkedSinceShift) - q.epoch.Unix())
+		m.since, m.awaits = int32(int64(uint32(y>>parkedSinceShift))-q.epoch.Unix()), TargetSet(y>>awaitsShift)
 		if reason == ParkedUncopied {
 			m.cause -= finishedReason
 		}

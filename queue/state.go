@@ -151,7 +151,7 @@ func (s *state) Apply(c *command, fx *effects) {
 	case doDeadLettered:
 		s.finishDeadLetter(c.From, Removal(c.To), fx)
 	case doPark:
-		s.park(c.From, deadLetterReason(c.To), ParkReason(c.Size), fx)
+		s.parkAttempt(c, fx)
 	case doRetryParked:
 		s.requestSweep(fx)
 	case doSweepParked:

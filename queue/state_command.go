@@ -60,7 +60,7 @@ const (
 
 	// Parked messages; see state_parked.go.
 
-	doPark        // From, To (a deadLetterReason), Size (a ParkReason): parks a leaving message
+	doPark        // From, To (a deadLetterReason), Size (a ParkReason), Meta (Task.missed), Kept: parks a leaving message
 	doRetryParked // requests a sweep
 	doSweepParked // To: continues the running sweep with at most that many messages
 	doEvictParked // To: drops limited messages until they have at most that many bytes
@@ -97,7 +97,7 @@ type command struct {
 	AutoSettled bool // for doSent; see ConsumerOptions.AutoSettled
 	Pause       bool
 	More        bool   // a related command follows, so do not dispatch yet
-	Kept        bool   // doEnqueue: see Message.Kept
+	Kept        bool   // doEnqueue: see Message.Kept; doPark: some target has accepted the dead letter
 	Meta        uint32 // for the new entry: metaPersistent, the priority and headMeta
 	Slot        uint32
 	Size        uint32
@@ -189,7 +189,7 @@ type effects struct {
 	DeadLetters []deadLetter     // messages that the broker must dead-letter
 	Requeued    []uint64         // messages whose requeue must be logged
 	Finished    []uint64         // messages whose result must be logged; see state_history.go
-	Parked      []uint64         // messages whose parking must be given the present time, and logged
+	Parked      []uint64         // messages whose parking must be logged, with the present time if it has none
 	TimedOut    []uint32         // slots of the consumers that exceeded their timeout
 }
 

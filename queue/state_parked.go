@@ -3,6 +3,8 @@ package queue
 import (
 	"cmp"
 	"iter"
+	"maps"
+	"math"
 	"slices"
 	"time"
 )
@@ -47,11 +49,15 @@ func (r ParkReason) isRetried() bool { return r == ParkedTargetFull || r == Park
 
 // parkedMessage describes one parked message. During recovery, it can also have only a cause; see state.loggedCauses.
 type parkedMessage struct {
-	since  int32            // seconds of state machine time; the Queue sets it, see effects.Parked
+	since  int32            // seconds of state machine time, or sinceNow
 	cause  deadLetterReason // why the message has left
 	reason ParkReason
 	flags  uint8
+	awaits TargetSet // see Task.Awaits
 }
+
+// sinceNow makes the Queue fill in the time, which not every command has; see effects.Parked.
+const sinceNow = math.MaxInt32
 
 // Flags of a parkedMessage. The log stores the first two.
 const (
@@ -98,9 +104,11 @@ type parkedSet struct {
 
 	uncopied []uint64 // those with ParkedUncopied, oldest first
 
-	retries   []uint64 // oldest attempt first
-	backoff   int64    // nanoseconds between retries; doubles while all attempts fail
-	nextRetry int64    // 0 if no retry is scheduled
+	// retries has a list for each set of targets that an attempt has missed, oldest attempt first. In a single list, a
+	// target that stays full would hold up the messages of one that has recovered.
+	retries   map[TargetSet][]uint64
+	backoff   int64 // nanoseconds between retries; doubles while all attempts fail
+	nextRetry int64 // 0 if no retry is scheduled
 
 	sweepFrom   uint64 // where the running sweep continues; 0 if there is none
 	swept       int    // messages that it has offered
@@ -169,7 +177,7 @@ func (p *parkedSet) push(list []uint64, seq uint64) []uint64 {
 // setParked stores m for message seq, which must count as leaving.
 func (s *state) setParked(seq uint64, e *entry, m parkedMessage) {
 	if s.parked == nil {
-		s.parked = &parkedSet{messages: map[uint64]parkedMessage{}}
+		s.parked = &parkedSet{messages: map[uint64]parkedMessage{}, retries: map[TargetSet][]uint64{}}
 	}
 	p := s.parked
 	old := p.messages[seq]
@@ -199,14 +207,23 @@ func (s *state) unpark(seq uint64, e *entry) parkedMessage {
 	return m
 }
 
-// park parks a leaving message, or records the outcome of another attempt for one that is parked.
+// park parks a leaving message that no target has been offered.
 func (s *state) park(seq uint64, cause deadLetterReason, reason ParkReason, fx *effects) {
+	s.parkAttempt(&command{From: seq, To: uint64(cause), Size: uint32(reason)}, fx)
+}
+
+// parkAttempt applies a doPark. For a message that is parked already, it records the outcome of another attempt.
+func (s *state) parkAttempt(c *command, fx *effects) {
+	seq, cause, reason, missed := c.From, deadLetterReason(c.To), ParkReason(c.Size), TargetSet(c.Meta)
 	e := s.index.entry(seq)
 	if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving || s.resultOf(seq) != 0 {
 		return
 	}
 	old := s.parked.get(seq)
 	m := parkedMessage{since: old.since, cause: cause, reason: reason, flags: old.flags &^ parkedBusy}
+	if c.Kept {
+		m.awaits = cmp.Or(missed, old.awaits)
+	}
 	if old.reason == 0 && s.config.AtLeastOnce && reason != ParkedUncopied {
 		m.flags |= parkedAtLeastOnce
 	}
@@ -219,6 +236,9 @@ func (s *state) park(seq uint64, cause deadLetterReason, reason ParkReason, fx *
 		m.flags |= parkedLimited
 	}
 	if old.reason == 0 || m.flags&^old.flags != 0 {
+		m.since = sinceNow
+	}
+	if m.since == sinceNow || m.awaits != old.awaits {
 		fx.Parked = append(fx.Parked, seq)
 	}
 	if reason.isRetried() {
@@ -226,7 +246,7 @@ func (s *state) park(seq uint64, cause deadLetterReason, reason ParkReason, fx *
 	}
 	s.setParked(seq, e, m)
 	if p := s.parked; reason.isRetried() {
-		p.retries, p.backoff = p.push(p.retries, seq), max(p.backoff, minParkedBackoff)
+		p.retries[missed], p.backoff = p.push(p.retries[missed], seq), max(p.backoff, minParkedBackoff)
 		if p.nextRetry == 0 || p.nextRetry > s.now+p.backoff {
 			p.nextRetry = s.now + p.backoff
 		}
@@ -280,10 +300,17 @@ func (p *parkedSet) tick(now int64, fx *effects) {
 	if p.nextRetry == 0 || p.nextRetry > now {
 		return
 	}
-	for n := 0; len(p.retries) > 0 && n < maxRetryBatch; p.retries = p.retries[1:] {
-		if m := p.messages[p.retries[0]]; m.isDeadLetter() && !m.needsRedrive(now) {
-			fx.DeadLetters = append(fx.DeadLetters, deadLetter{Seq: p.retries[0], Reason: m.cause, isRetry: true})
-			n++
+	keys := slices.Sorted(maps.Keys(p.retries))
+	for _, missed := range keys {
+		list := p.retries[missed]
+		for n := 0; len(list) > 0 && n*len(keys) < maxRetryBatch; list = list[1:] {
+			if m := p.messages[list[0]]; m.isDeadLetter() && !m.needsRedrive(now) {
+				fx.DeadLetters = append(fx.DeadLetters, deadLetter{Seq: list[0], Reason: m.cause, isRetry: true})
+				n++
+			}
+		}
+		if p.retries[missed] = list; len(list) == 0 {
+			delete(p.retries, missed)
 		}
 	}
 	p.nextRetry, p.backoff = 0, min(2*p.backoff, maxParkedBackoff)
@@ -347,12 +374,17 @@ func (s *state) restoreParked(seq uint64, e *entry, m parkedMessage, fx *effects
 	if m.reason.isRetried() && !s.config.DeadLetter {
 		m.reason = ParkedUnroutable
 	}
-	if s.config.DeadLetter && m.isDeadLetter() && !m.needsRedrive(s.now) {
+	isOffered := s.config.DeadLetter && m.isDeadLetter() && !m.needsRedrive(s.now)
+	// A sweep lets new dead letters pass a large backlog, which they must not do if they were merely on their way.
+	isUrgent := m.reason == ParkedTargetDown || m.flags&parkedAtLeastOnce != 0
+	if isOffered && isUrgent {
 		m.flags |= parkedBusy
 		fx.DeadLetters = append(fx.DeadLetters, deadLetter{Seq: seq, Reason: m.cause, isRetry: true})
 	}
 	s.markLeaving(seq, e, m.cause)
-	s.setParked(seq, e, m)
+	if s.setParked(seq, e, m); isOffered && !isUrgent {
+		s.parked.wantsSweep = true
+	}
 }
 
 // recoverParked runs after all calls of restoreParked.

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -173,9 +174,29 @@ func TestOldestExpiredMessagesGiveWay(t *testing.T) {
 	}
 	equal(t, f.parked(), "[r target_full/rejected 8 target_full/expired 9 target_full/expired]")
 	equal(t, []any{removals(f.q), f.q.opt.Memory.Parking.Evicted()}, "[[dead_letter_refused 498/0] 498]")
-	if p := f.q.state.parked; len(p.retries) > 10 {
-		t.Errorf("%d retries are listed for 3 messages", len(p.retries))
+	if n := len(f.q.state.parked.retries[targetSetOf(f.fullQueue().ID())]); n == 0 || n > 10 {
+		t.Errorf("%d retries are listed for 3 messages", n)
 	}
+}
+
+func TestFullTargetDoesNotHoldUpAnother(t *testing.T) {
+	f := newFixture(t, true, table("x-dead-letter-exchange", "x", "x-message-ttl", 0))
+	f.publish(strings.Fields(strings.Repeat("stuck ", 10*maxRetryBatch))...)
+	f.offer(f.q, f.fullQueue())
+	f.publish("m")
+	f.offer(f.q, f.queue(2, true, table("x-max-length", 0, "x-overflow", "reject-publish")))
+	f.sched.advance(time.Second)
+	equal(t, slices.Contains(f.offer(f.q, f.fullQueue()), "m"), true)
+}
+
+func TestNewDeadLettersPassARecoveredBacklog(t *testing.T) {
+	f := newFixture(t, true, table("x-dead-letter-exchange", "x", "x-message-ttl", 0))
+	f.publish(strings.Fields(strings.Repeat("old ", 1000))...)
+	f.offer(f.q)
+	f.recoverWith(nil, true)
+	f.publish("new")
+	got := f.offer(f.q)
+	equal(t, []any{slices.Index(got, "new"), strings.Count(fmt.Sprint(got), "old")}, "[0 1000]")
 }
 
 func TestQueuesShareTheLimitOfTheNode(t *testing.T) {

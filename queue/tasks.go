@@ -54,14 +54,18 @@ type Task struct {
 	// Batch.FinishDeadLetterIfAccepted. AtLeastOnce is set if the user has also chosen that strategy.
 	Parks, AtLeastOnce bool
 	ParkedFor          ParkReason // the outcome of the previous attempt; 0 on the first
-	AcceptedBy         []uint64   // IDs of the queues that have already accepted the dead letter
+	AcceptedBy         []uint64   // IDs of the queues that have accepted the dead letter since the last recovery
+	// Awaits is set if only some targets have accepted the dead letter, and holds the others. Unlike AcceptedBy, it
+	// survives a restart and a failover.
+	Awaits TargetSet
 	// The broker sets Obstacle if it knows more than Batch.Commit: why the dead letter has no target, or that one is
 	// full or down. It sets WaitsFor to the routes whose appearance could give it a target.
 	Obstacle    ParkReason
 	WaitsFor    []RouteID
 	Err         error
 	cause       deadLetterReason
-	annotations []byte // those that consumers have added; TakeTasks merges them into Content
+	missed      TargetSet // the targets that have not accepted this attempt
+	annotations []byte    // those that consumers have added; TakeTasks merges them into Content
 	// The values of pendingTasks.revision and Parking.version from before the message was routed.
 	revision     uint32
 	routeVersion uint64
@@ -223,7 +227,7 @@ func (q *Queue) newDeadLetterTask(dead *deadLetter) Task {
 		Parks: !s.config.AtMostOnce, AtLeastOnce: s.config.AtLeastOnce, annotations: q.annotations.of(dead.Seq),
 		revision: q.tasks.revision, routeVersion: q.opt.Memory.Parking.version.Load()}
 	if m := s.parked.get(dead.Seq); m.reason != 0 {
-		task.ParkedFor, task.AcceptedBy = m.reason, s.parked.acceptedBy[dead.Seq]
+		task.ParkedFor, task.AcceptedBy, task.Awaits = m.reason, s.parked.acceptedBy[dead.Seq], m.awaits
 		// A later change to at-most-once does not drop what another strategy has parked.
 		task.Parks = task.Parks || m.reason != ParkedTargetDown || m.flags&parkedAtLeastOnce != 0
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
@@ -114,6 +115,47 @@ func testParkedMessagesSurviveFaults(t *testing.T) {
 	check(nodes[2])
 	nodes[2].mustRun("ctl", "redrive_parked converted")
 	expectBodies(t, nodes[2].open(), "converted", "a b")
+}
+
+// A target that stays full must not make each restart send the whole backlog to the other targets again.
+func TestParkedMessagesReachEachTargetOnce(t *testing.T) {
+	for _, size := range []int{1, 3} {
+		testcluster.RunCase(t, fmt.Sprint(size, " nodes"), func(t *testing.T) { testParkedMessagesReachEachTargetOnce(t, size) })
+	}
+}
+
+func testParkedMessagesReachEachTargetOnce(t *testing.T, size int) {
+	nodes := startCluster(t, size)
+	n, ch := nodes[0], nodes[0].open()
+	bind := func(queue string, args amqp.Table) {
+		ch.Declare(queue, true, args)
+		if err := ch.QueueBind(queue, "", "amq.fanout", false, nil); err != nil {
+			t.Fatal(err)
+		}
+	}
+	restart := func() {
+		n.Stop()
+		n.Start()
+		time.Sleep(time.Minute)
+		ch = n.open()
+	}
+	bind("retry", nil)
+	bind("full", amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
+	ch.Declare("work", true, amqp.Table{"x-dead-letter-exchange": "amq.fanout"})
+	rejectAll(t, ch, "work", "a", "b", "c")
+	n.awaitParked("work", "target_full", 2)
+	restart()
+	expectBodies(t, ch, "retry", "a b c")
+	if err := ch.Pull("full").Ack(false); err != nil {
+		t.Fatal(err)
+	}
+	n.awaitParked("work", "target_full", 1)
+	restart()
+	n.awaitResponse(":15672/api/queues/%2f/retry", `"messages_stored":0`)
+
+	bind("replacement", nil)
+	n.mustRun("ctl", "delete_queue full")
+	n.awaitResponse(":15672/api/queues/%2f/replacement", `"messages_stored":1`)
 }
 
 func TestParkedCommands(t *testing.T) { testcluster.Run(t, testParkedCommands) }
