@@ -105,11 +105,11 @@ func (c *check) result(running *stream.Stores) error {
 }
 
 // lost returns the retained offsets of a stream that its files should have, unless an operator has accepted their loss.
-func (c *check) lost(q *meta.Queue) stream.DamageSet {
+func (c *check) lost(q *meta.Queue) stream.Ranges {
 	found, logged := cmp.Or(c.Streams[q.ID], &persistence.CheckedStream{}), cmp.Or(c.files[q.ID], &queue.StreamFiles{})
 	expected := found.Claimed
 	if len(q.Replicas) == 0 && logged.End > logged.Start { // a replica that is catching up lacks files
-		expected = expected.With(stream.Damage{First: logged.Start, End: logged.End})
+		expected = expected.With(stream.Range{First: logged.Start, End: logged.End})
 	}
-	return expected.Without(found.Intact...).Without(logged.Accepted...).Without(stream.Damage{End: logged.Start})
+	return expected.Without(found.Intact...).Without(logged.Accepted...).Without(stream.Range{End: logged.Start})
 }

@@ -9,7 +9,7 @@ import (
 // DamagedStream is a stream whose consumers wait at corrupt or missing messages.
 type DamagedStream struct {
 	stream.Name
-	Damage stream.DamageSet // not empty
+	Damage stream.Ranges // not empty
 }
 
 // DamagedStreams returns those among the streams that this node hosts or leads.
@@ -26,7 +26,7 @@ func (b *Broker) DamagedStreams() (all []DamagedStream) {
 
 // Damage returns the offsets at which consumers wait. It fails with stream.ErrUnavailable unless this node hosts or
 // leads the stream.
-func (st *Stream) Damage() (stream.DamageSet, error) {
+func (st *Stream) Damage() (stream.Ranges, error) {
 	if store := st.b.localStore(st.id); store != nil {
 		return store.Damage(), nil
 	}
@@ -34,7 +34,7 @@ func (st *Stream) Damage() (stream.DamageSet, error) {
 }
 
 // AcceptDamage durably lets consumers skip the unreadable messages within d. It fails as Damage does.
-func (st *Stream) AcceptDamage(ctx context.Context, d stream.Damage) error {
+func (st *Stream) AcceptDamage(ctx context.Context, d stream.Range) error {
 	session, err := st.ConnectLocal(ctx, noEvents{})
 	if err != nil {
 		return err

@@ -10,7 +10,7 @@ import (
 )
 
 // withDamage calls use with the stream of the request, and the offsets at which its consumers wait.
-func (c *request) withDamage(use func(*broker.Stream, streams.DamageSet) error) error {
+func (c *request) withDamage(use func(*broker.Stream, streams.Ranges) error) error {
 	s, err := c.openSession()
 	if err != nil {
 		return err
@@ -27,16 +27,16 @@ func (c *request) withDamage(use func(*broker.Stream, streams.DamageSet) error) 
 	return use(st, damage)
 }
 
-func damageList(damage streams.DamageSet) list {
+func rangeList(ranges []streams.Range) list {
 	rows := list{}
-	for _, d := range damage {
+	for _, d := range ranges {
 		rows = append(rows, object{{"first_offset", d.First}, {"end_offset", d.End}})
 	}
 	return rows
 }
 
 func (c *request) lostMessages() error {
-	return c.withDamage(func(_ *broker.Stream, damage streams.DamageSet) error { return c.respond(damageList(damage)) })
+	return c.withDamage(func(_ *broker.Stream, damage streams.Ranges) error { return c.respond(rangeList(damage)) })
 }
 
 // skipLostMessages refuses offsets that are not known to be lost, so that no decision covers later damage.
@@ -46,9 +46,9 @@ func (c *request) skipLostMessages() error {
 	if err1 != nil || err2 != nil || end <= first {
 		return badRequest("first_offset and end_offset must be offsets, and first_offset must be the lower one")
 	}
-	return c.withDamage(func(st *broker.Stream, damage streams.DamageSet) error {
-		d := streams.Damage{First: first, End: end}
-		if other := (streams.DamageSet{d}).Without(damage...); len(other) > 0 {
+	return c.withDamage(func(st *broker.Stream, damage streams.Ranges) error {
+		d := streams.Range{First: first, End: end}
+		if other := (streams.Ranges{d}).Without(damage...); len(other) > 0 {
 			return &apiError{http.StatusConflict, "conflict", fmt.Sprintf("no consumer has to wait at offset %d; "+
 				"list the lost messages again", other[0].First)}
 		}
@@ -69,7 +69,7 @@ func damageFindings(all []broker.DamagedStream) (found []finding) {
 			"offsets %d to %d, whose messages are corrupt or missing", s.Stream, s.VHost, d.First, d.End-1),
 			fmt.Sprintf("check the disk, and restore a backup; to continue without these messages, run "+
 				"`leveret streams skip_lost_messages --vhost %q %q`", s.VHost, s.Stream),
-			object{{"ranges", damageList(s.Damage)}})
+			object{{"ranges", rangeList(s.Damage)}})
 		f.key, f.access = s.VHost+"\x00"+s.Stream, accessMonitor
 		found = append(found, f)
 	}

@@ -226,9 +226,5 @@ func (q *queueRow) offsetGaps() any {
 	if !q.is(stream) || len(q.Stream.Jumps) == 0 {
 		return absent{}
 	}
-	var gaps list
-	for _, j := range q.Stream.Jumps {
-		gaps = append(gaps, object{{"first_offset", j.First}, {"end_offset", j.End}})
-	}
-	return gaps
+	return rangeList(q.Stream.Jumps)
 }

@@ -35,7 +35,7 @@ type Corruption struct {
 }
 
 // CheckedStream has the offsets that a stream's files claim to hold, and those that are intact.
-type CheckedStream struct{ Claimed, Intact stream.DamageSet }
+type CheckedStream struct{ Claimed, Intact stream.Ranges }
 
 // Corruptions returns all findings except the corrupt chunks of streams, which only the caller can judge. It omits the
 // records of messages that have left their queues, and of those that a stream's file has.
@@ -44,7 +44,7 @@ func (c *Checker) Corruptions() []Corruption {
 	for _, group := range slices.Sorted(maps.Keys(c.records.groups)) {
 		records := c.records.groups[group]
 		for _, index := range slices.Sorted(maps.Keys(records)) {
-			own := stream.DamageSet{{First: index - 1, End: index}}
+			own := stream.Ranges{{First: index - 1, End: index}}
 			if s := c.Streams[group]; s == nil || index == 0 || len(own.Without(s.Intact...)) > 0 {
 				at := records[index].pos
 				all = append(all, Corruption{CorruptionError{segmentName(segmentOf(at)), int64(offsetOf(at)),
@@ -207,7 +207,7 @@ func (c *Checker) streamFile(id, first uint64, size int64, from io.Reader) error
 			} else if skipped > chunks*sealEntrySize+sealExtraSize && size > at { // more than a corrupt seal
 				next++
 			}
-			s.Claimed = s.Claimed.With(stream.Damage{First: first - 1, End: next - 1})
+			s.Claimed = s.Claimed.With(stream.Range{First: first - 1, End: next - 1})
 			_, rest := io.Copy(io.Discard, r)
 			return errors.Join(err, rest)
 		}
@@ -223,7 +223,7 @@ func (c *Checker) streamFile(id, first uint64, size int64, from io.Reader) error
 			return err
 		}
 		if checksum(c.buf[chunkHeaderSize:]) == chunk.sum {
-			s.Intact = s.Intact.With(stream.Damage{First: chunk.first - 1, End: chunk.next() - 1})
+			s.Intact = s.Intact.With(stream.Range{First: chunk.first - 1, End: chunk.next() - 1})
 		}
 		at, step, next, chunks, skipped = at+int64(length), 0, chunk.next(), chunks+1, 0
 	}

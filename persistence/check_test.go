@@ -91,9 +91,9 @@ func TestCheckOfStreamFile(t *testing.T) {
 			if err := c.file(streamName(1, 1), int64(len(whole)), from); err != nil {
 				t.Fatal(err)
 			}
-			var want stream.DamageSet
+			var want stream.Ranges
 			if i := uint64(at-streamHeaderSize) / chunkSize; at >= streamHeaderSize && i < chunks {
-				want = want.With(stream.Damage{First: i, End: i + 1})
+				want = want.With(stream.Range{First: i, End: i + 1})
 			}
 			lost := c.Streams[1].Claimed.Without(c.Streams[1].Intact...)
 			if fmt.Sprint(lost) != fmt.Sprint(want) || (len(c.found) > 0) != (at < streamHeaderSize) {

@@ -65,12 +65,12 @@ func (c *startCommit) OnDurable(uint64) {
 // acceptedPrefix and an offset name the record of damage that an operator has accepted. Its value is the end.
 const acceptedPrefix = "lost"
 
-func (v *stateValue) acceptedDamage() (d stream.Damage, ok bool) {
+func (v *stateValue) acceptedDamage() (d stream.Range, ok bool) {
 	first, ok := strings.CutPrefix(v.name, acceptedPrefix)
 	if v.kind != stateFiles || !ok || len(first) != 8 {
 		return d, false
 	}
-	return stream.Damage{First: binary.LittleEndian.Uint64([]byte(first)), End: v.value}, true
+	return stream.Range{First: binary.LittleEndian.Uint64([]byte(first)), End: v.value}, true
 }
 
 // restoreAccepted passes the accepted damage to the Store.
@@ -83,7 +83,7 @@ func (s *streamState) restoreAccepted() {
 }
 
 // AcceptDamage implements stream.LocalLeader. It also drops the decisions on messages that are no longer retained.
-func (c *streamSession) AcceptDamage(d stream.Damage, done func(error)) {
+func (c *streamSession) AcceptDamage(d stream.Range, done func(error)) {
 	c.run(func(w *workspace) bool {
 		t, start := &c.q.stream.table, c.store.Status().Start
 		c.confirmLeadership(w)
@@ -108,7 +108,7 @@ func (c *streamSession) AcceptDamage(d stream.Damage, done func(error)) {
 type StreamFiles struct {
 	Start    uint64 // no file is needed below this offset
 	End      uint64 // the files of an unreplicated stream reach this offset
-	Accepted stream.DamageSet
+	Accepted stream.Ranges
 }
 
 // Add takes the attribute of any record, and reports whether it concerns the files. A settled record does no harm,

@@ -222,7 +222,7 @@ func (q *Queue) refillStore(w *workspace, floor uint64) {
 		s.store.Trim(s.end)
 	} else if !s.store.Expect(start, s.end) {
 		for _, d := range s.store.Damage() {
-			q.reportCorrupt(d.First, stream.DamageError{Damage: d})
+			q.reportCorrupt(d.First, stream.DamageError{Range: d})
 		}
 	}
 	s.lastTime = status.Newest

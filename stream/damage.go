@@ -1,7 +1,6 @@
 package stream
 
 import (
-	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -14,11 +13,8 @@ import (
 // there, and they retry, until the file is repaired or an operator has accepted the damage. The leader's owner stores
 // that decision; a follower's readers turn to the leader.
 
-// Damage is a range of offsets whose messages cannot be read. End is the offset after it.
-type Damage struct{ First, End uint64 }
-
 // DamageError is the error of a read at damage that no operator has accepted.
-type DamageError struct{ Damage }
+type DamageError struct{ Range }
 
 // Error names the offsets and the next step.
 func (e DamageError) Error() string {
@@ -26,57 +22,19 @@ func (e DamageError) Error() string {
 		"backup, or run leveret streams skip_lost_messages", e.First, e.End-1)
 }
 
-// DamageSet is a set of offsets, as ascending ranges that do not touch. Its methods do not modify it.
-type DamageSet []Damage
-
-// With returns the union of s and d.
-func (s DamageSet) With(d Damage) (union DamageSet) {
-	for _, other := range s {
-		if other.End < d.First || d.End < other.First {
-			union = append(union, other)
-		} else {
-			d = Damage{min(d.First, other.First), max(d.End, other.End)}
-		}
-	}
-	union = append(union, d)
-	slices.SortFunc(union, func(x, y Damage) int { return cmp.Compare(x.First, y.First) })
-	return union
-}
-
-// Without returns the offsets of s that are in none of the given ranges.
-func (s DamageSet) Without(ranges ...Damage) DamageSet {
-	for _, d := range ranges {
-		var rest DamageSet
-		for _, other := range s {
-			if end := min(other.End, d.First); other.First < end {
-				rest = append(rest, Damage{other.First, end})
-			}
-			if first := max(other.First, d.End); first < other.End {
-				rest = append(rest, Damage{first, other.End})
-			}
-		}
-		s = rest
-	}
-	return s
-}
-
-func (s DamageSet) has(offset uint64) bool {
-	return slices.ContainsFunc(s, func(d Damage) bool { return d.First <= offset && offset < d.End })
-}
-
 // damageState is the part of a Store that concerns damage. Store.mu guards its sets.
 type damageState struct {
-	found, accepted DamageSet
+	found, accepted Ranges
 	hasFound        atomic.Bool // found is not empty
 }
 
-func (s *Store) setFound(found DamageSet) {
+func (s *Store) setFound(found Ranges) {
 	s.found = found
 	s.hasFound.Store(len(found) > 0)
 }
 
 // noteDamage records d, and reports whether its start is new.
-func (s *Store) noteDamage(d Damage) (isNew bool) {
+func (s *Store) noteDamage(d Range) (isNew bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	isNew = !s.found.has(d.First)
@@ -86,13 +44,13 @@ func (s *Store) noteDamage(d Damage) (isNew bool) {
 
 // noteUnreadable records a failed read of the files, and the damage that directly follows it below limit. An operator
 // then decides on a missing file at once, instead of on each of its chunks.
-func (s *Store) noteUnreadable(d Damage, limit uint64) {
+func (s *Store) noteUnreadable(d Range, limit uint64) {
 	for buf := new([]byte); s.noteDamage(d) && d.End < limit; {
 		p, err := s.readFiles(d.End, limit, buf)
 		if !IsCorrupt(err) {
 			return
 		}
-		d = Damage{d.End, min(max(p.End, d.End+1), limit)}
+		d = Range{d.End, min(max(p.End, d.End+1), limit)}
 	}
 }
 
@@ -104,17 +62,17 @@ func (s *Store) KnowsDamage(offset uint64) bool {
 }
 
 // Damage returns the retained offsets at which consumers wait, as far as reads, recovery and the scan have found them.
-func (s *Store) Damage() DamageSet {
+func (s *Store) Damage() Ranges {
 	if !s.hasFound.Load() {
 		return nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.found.Without(s.accepted...).Without(Damage{0, s.firstLocked()})
+	return s.found.Without(s.accepted...).Without(Range{0, s.firstLocked()})
 }
 
 // AcceptDamage lets readers skip the unreadable messages within d.
-func (s *Store) AcceptDamage(d Damage) {
+func (s *Store) AcceptDamage(d Range) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.accepted = s.accepted.With(d)
@@ -161,9 +119,9 @@ func (s *Store) read(ctx context.Context, offset uint64, buf *[]byte, mode readM
 		if b.Format != FormatLost || b.End() <= offset {
 			continue
 		}
-		lost := Damage{max(b.Offset, offset), b.End()}
-		s.setFound(s.found.Without(Damage{intact, lost.First}).With(lost))
-		switch waits := (DamageSet{lost}).Without(s.accepted...); {
+		lost := Range{max(b.Offset, offset), b.End()}
+		s.setFound(s.found.Without(Range{intact, lost.First}).With(lost))
+		switch waits := (Ranges{lost}).Without(s.accepted...); {
 		case len(waits) == 0:
 			intact = lost.End
 		case lost.First > offset:
@@ -175,7 +133,7 @@ func (s *Store) read(ctx context.Context, offset uint64, buf *[]byte, mode readM
 		}
 	}
 	if intact < p.End {
-		s.setFound(s.found.Without(Damage{intact, p.End})) // an operator may have restored a file
+		s.setFound(s.found.Without(Range{intact, p.End})) // an operator may have restored a file
 	}
 	return p, nil
 }

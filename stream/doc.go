@@ -42,6 +42,7 @@
 //	read.go       reading from memory and from files
 //	extents.go    finding batches in files without reading them, with stamp.go
 //	scan.go       verifying all files in the background
+//	ranges.go     sets of offsets
 //	damage.go     stopping readers at corrupt or missing messages
 //	retention.go  segments and their removal
 //	archive.go    messages that are retained in an object store

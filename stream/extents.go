@@ -154,7 +154,7 @@ func (s *Store) Verify(offset, end uint64, onDisk bool, buf *[]byte) (next uint6
 		return offset + 1, 0, nil
 	}
 	if IsCorrupt(err) && owner != nil && owner.Corrupt(offset, err) {
-		s.noteUnreadable(Damage{offset, min(next, limit)}, limit)
+		s.noteUnreadable(Range{offset, min(next, limit)}, limit)
 	}
 	return next, 0, err
 }

@@ -26,7 +26,7 @@ type LocalLeader interface {
 	// with ErrOutOfRange if offset is beyond the end of the committed messages.
 	DeleteBefore(offset uint64, done func(start uint64, err error))
 	// AcceptDamage commits an operator's decision, and then calls Store.AcceptDamage.
-	AcceptDamage(d Damage, done func(error))
+	AcceptDamage(d Range, done func(error))
 	// TimeSpans returns ascending, disjoint spans that contain all retained Kafka batches that are not
 	// timely, even before their commit. It does not block, and fails once the session has ended.
 	TimeSpans() ([]TimeSpan, error)

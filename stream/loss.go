@@ -5,7 +5,6 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"sort"
 
 	"github.com/leveretmq/leveret/stream/records"
 )
@@ -18,27 +17,6 @@ type Loss struct {
 	Offsets uint64 `json:"offsets,omitempty"`
 	// Outcomes is set if the aborts of Kafka transactions may be lost, while their batches are not.
 	Outcomes uint64 `json:"outcomes,omitempty"`
-}
-
-// Range is the offsets from First to End, exclusive. The JSON is a stored format.
-type Range struct {
-	First uint64 `json:"first"`
-	End   uint64 `json:"end"`
-}
-
-// endingAfter returns those of ascending ranges that end after offset.
-func endingAfter(all []Range, offset uint64) []Range {
-	return all[sort.Search(len(all), func(i int) bool { return all[i].End > offset }):]
-}
-
-// insert adds r to ascending, disjoint ranges in place, and merges it with those that it overlaps.
-func insert(all []Range, r Range) []Range {
-	from := len(all) - len(endingAfter(all, r.First))
-	to := from
-	for ; to < len(all) && all[to].First < r.End; to++ {
-		r = Range{min(r.First, all[to].First), max(r.End, all[to].End)}
-	}
-	return slices.Replace(all, from, to, r)
 }
 
 // AnyProducer is the producer of a Lost outcome whose batches could not be read. In a Marker, it stands for all

@@ -91,7 +91,7 @@ func (s *Store) readLocal(offset uint64, buf *[]byte, skip bool) (Page, error) {
 		case removed: // the file was deleted during the read
 		case IsCorrupt(err) && (owner == nil || owner.Corrupt(offset, err)):
 			end := min(max(p.End, offset+1), limit)
-			s.noteUnreadable(Damage{offset, end}, limit)
+			s.noteUnreadable(Range{offset, end}, limit)
 			return lostPage(offset, end), nil
 		default:
 			return Page{}, err

@@ -163,7 +163,7 @@ func (s *Store) Expect(start, end uint64) (complete bool) {
 	for _, g := range append(slices.Clip(s.segments), Segment{Start: end}) {
 		if have < g.Start {
 			complete = false
-			s.setFound(s.found.With(Damage{have, g.Start}))
+			s.setFound(s.found.With(Range{have, g.Start}))
 		}
 		have = g.End
 	}

@@ -229,7 +229,7 @@ func TestMissingFile(t *testing.T) {
 func TestReadersStopAtDamage(t *testing.T) {
 	for _, stored := range []bool{false, true} {
 		n := newNode(t, persistence.NewMemoryFS(), 0)
-		s, lost := n.open(1), stream.Damage{First: 10, End: 20}
+		s, lost := n.open(1), stream.Range{First: 10, End: 20}
 		if !stored {
 			s.SetLimits(stream.Limits{SegmentBytes: 1})
 		}
@@ -255,16 +255,16 @@ func TestReadersStopAtDamage(t *testing.T) {
 			}
 		}
 		expect(0, 10, nil)
-		expect(10, 0, stream.DamageError{Damage: lost})
+		expect(10, 0, stream.DamageError{Range: lost})
 		if at, err := s.OffsetAtTime(t.Context(), batchAt(10, 10, 8).Time); at != 10 || err != nil {
 			t.Errorf("stored=%t: a search by time returns %d, %v", stored, at, err)
 		}
 		if p, err := s.NextWithLost(t.Context(), 10, new([]byte)); p.End < 20 || err != nil {
 			t.Errorf("stored=%t: the archive gets %+v, %v", stored, p, err)
 		}
-		s.AcceptDamage(stream.Damage{First: 10, End: 15})
+		s.AcceptDamage(stream.Range{First: 10, End: 15})
 		expect(10, 15, nil)
-		expect(15, 0, stream.DamageError{Damage: stream.Damage{First: 15, End: 20}})
+		expect(15, 0, stream.DamageError{Range: stream.Range{First: 15, End: 20}})
 		if s.AcceptDamage(lost); len(n.Damaged()) > 0 {
 			t.Errorf("stored=%t: %v is still reported", stored, s.Damage())
 		}
