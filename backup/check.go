@@ -111,5 +111,5 @@ func (c *check) lost(q *meta.Queue) stream.Ranges {
 	if len(q.Replicas) == 0 && logged.End > logged.Start { // a replica that is catching up lacks files
 		expected = expected.With(stream.Range{First: logged.Start, End: logged.End})
 	}
-	return expected.Without(found.Intact...).Without(logged.Accepted...).Without(stream.Range{End: logged.Start})
+	return expected.Without(found.Intact...).Without(logged.Unneeded...).Without(stream.Range{End: logged.Start})
 }

@@ -324,3 +324,19 @@ func TestSparseBatchKeepsItsCodec(t *testing.T) {
 		}
 	}
 }
+
+func TestJumpBelowTheStartStaysSmall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := open(t, persistence.NewMemoryFS(), 1000)
+		j := stream.JumpFrom(r.add(set("a", "old")), time.Now())
+		r.SetOutcome(stream.Outcome{State: stream.Jumped, First: j.First, End: j.End})
+		r.add(stream.JumpBatch(j, 0), set("a", "new"), set("b", "new"))
+		r.Trim(j.End + 1)
+		check(t, r.Flush())
+		r.compact(j.End + 2)
+		r.expectOffsets(j.End + 1)
+		if p, size := r.Progress(), r.Status().Bytes; p.Cleaned != j.End+2 || size > 1000 {
+			t.Errorf("the stream has %d bytes after %+v", size, p)
+		}
+	})
+}

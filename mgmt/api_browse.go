@@ -74,8 +74,9 @@ func (c *request) seekStream(q *queue.Queue, isStream bool, o *queue.BrowseOptio
 	case c.query.Has("after"):
 		o.After++
 	case from == "last":
-		last := q.LastSeq()
-		o.After = last - min(last, uint64(o.Limit))
+		if store := q.StreamStore(); store != nil {
+			o.After = store.Jumps().Back(q.LastSeq(), uint64(o.Limit))
+		}
 	case from != "":
 		ms, err := strconv.ParseInt(from, 10, 64)
 		if err != nil || ms < 0 {

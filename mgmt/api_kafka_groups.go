@@ -255,7 +255,7 @@ func (c *request) resetKafkaGroup() error {
 	for i := range moves {
 		m := &moves[i]
 		rows = append(rows, append(partitionFields(&m.Progress), field{"old_offset", offsetOrNull(m.Committed)},
-			field{"new_offset", m.To}))
+			field{"new_offset", m.To}, field{"skipped", m.Skipped()}))
 	}
 	return c.respond(object{{"dry_run", r.DryRun}, {"partitions", rows}})
 }
@@ -316,5 +316,6 @@ func kafkaGroupSchemas() (all, detailed, one, moves object) {
 			"member_id:string? committed_offset:integer? committed_at:integer? lag:integer?"))})
 	return arraySchema(objectSchema(summary, topics)), arraySchema(withoutRequired(one)), one,
 		objectSchema("dry_run:boolean",
-			field{"partitions", arraySchema(objectSchema(partition + "old_offset:integer? new_offset:integer"))})
+			field{"partitions", arraySchema(objectSchema(partition +
+				"old_offset:integer? new_offset:integer skipped:integer"))})
 }

@@ -28,11 +28,11 @@ func (s *streamState) logFlushed(end uint64) {
 	s.table.set(filesEndKey, end)
 }
 
-// MayDelete implements stream.StartKeeper.
-func (o storeOwner) MayDelete(start uint64, retry func()) (now bool) {
+// KeepStart implements stream.StartKeeper.
+func (o storeOwner) KeepStart(start uint64, retry func()) (durable uint64) {
 	q, s := o.q, o.q.stream
 	if !q.logged || s.durableStart.Load() >= start {
-		return true
+		return start
 	}
 	isOwner := false
 	q.runPass(func(*workspace) {
@@ -41,12 +41,15 @@ func (o storeOwner) MayDelete(start uint64, retry func()) (now bool) {
 		}
 	})
 	if !isOwner {
-		return false
+		return 0
 	}
 	q.mu.Lock()
 	pos := s.lastPos
 	q.mu.Unlock()
-	return q.opt.Log.Notify(pos, &startCommit{&s.durableStart, start, retry})
+	if q.opt.Log.Notify(pos, &startCommit{&s.durableStart, start, retry}) {
+		s.durableStart.Store(start)
+	}
+	return s.durableStart.Load()
 }
 
 // startCommit resumes the deletion of files when the log has made their end durable.
@@ -73,15 +76,6 @@ func (v *stateValue) acceptedDamage() (d stream.Range, ok bool) {
 	return stream.Range{First: binary.LittleEndian.Uint64([]byte(first)), End: v.value}, true
 }
 
-// restoreAccepted passes the accepted damage to the Store.
-func (s *streamState) restoreAccepted() {
-	for _, r := range s.table.byKey {
-		if d, ok := r.acceptedDamage(); ok {
-			s.store.AcceptDamage(d)
-		}
-	}
-}
-
 // AcceptDamage implements stream.LocalLeader. It also drops the decisions on messages that are no longer retained.
 func (c *streamSession) AcceptDamage(d stream.Range, done func(error)) {
 	c.run(func(w *workspace) bool {
@@ -106,9 +100,10 @@ func (c *streamSession) AcceptDamage(d stream.Range, done func(error)) {
 
 // StreamFiles is what the state records of a stream say about its files.
 type StreamFiles struct {
-	Start    uint64 // no file is needed below this offset
-	End      uint64 // the files of an unreplicated stream reach this offset
-	Accepted stream.Ranges
+	Start uint64 // no file is needed below this offset
+	End   uint64 // the files of an unreplicated stream reach this offset
+	// Unneeded has the offsets whose loss an operator has accepted, and the jumps.
+	Unneeded stream.Ranges
 }
 
 // Add takes the attribute of any record, and reports whether it concerns the files. A settled record does no harm,
@@ -123,7 +118,9 @@ func (f *StreamFiles) Add(attr []byte) bool {
 	}
 	switch d, accepted := v.acceptedDamage(); {
 	case accepted:
-		f.Accepted = f.Accepted.With(d)
+		f.Unneeded = f.Unneeded.With(d)
+	case v.kind == stateJump:
+		f.Unneeded = f.Unneeded.With(v.jump())
 	case v.stateKey == filesEndKey:
 		f.End = max(f.End, v.value)
 	case v.stateKey == filesStartKey || v.kind == stateStart || v.kind == stateFloor:

@@ -441,3 +441,49 @@ func TestCrashDuringStreamDeletion(t *testing.T) {
 		}
 	}
 }
+
+// TestFilesAreDeletedWhileTheStartMoves checks that a stream frees its disk even if retention is faster than an fsync.
+func TestFilesAreDeletedWhileTheStartMoves(t *testing.T) {
+	f := newFilesFixture(t, segmentArgument, int32(400))
+	f.fill(200)
+	files := len(f.fileNames())
+	f.log.sync()
+	f.log.manualSync = true
+	for _, start := range []uint64{100, 150} {
+		f.log.sync()
+		f.q.stream.store.Trim(start)
+		equal(t, f.flush(), "<nil>")
+	}
+	equal(t, len(f.fileNames()) < files, true)
+	f.log.crash()
+	f.restartWith(false, "x-queue-type", "stream", segmentArgument, int32(400))
+	equal(t, []any{f.q.stream.store.Status().Start, f.q.Stats().Corrupt}, "[100 0]")
+}
+
+// TestUnreadableJumpLosesNoMessage damages a jump in the log, and removes it with the messages before it in its file.
+func TestUnreadableJumpLosesNoMessage(t *testing.T) {
+	for _, inLog := range []bool{true, false} {
+		f := newFilesFixture(t, segmentArgument, int32(400))
+		f.fill(10)
+		f.q.opt.Retention.Losses = &fixedLoss{stream.Loss{Offsets: 1}}
+		f.q.RepairLoss()
+		want := "[[] 50]"
+		if inLog {
+			f.log.corrupt[f.q.stream.records[0].loc] = true
+			f.restartWith(false, "x-queue-type", "stream")
+		}
+		f.fill(40)
+		if !inLog {
+			equal(t, []any{f.flush(), f.files.Remove("stream/" + f.fileNames()[0])}, "[<nil> <nil>]")
+			f.restartWith(false, "x-queue-type", "stream")
+			lost, jump := f.q.stream.store.Damage(), f.q.stream.jumps[0]
+			equal(t, []any{lost[0], lost[1].First == jump.End}, "[{0 10} true]")
+			f.acceptDamage()
+			want = fmt.Sprintf("[[] %d]", 40-(lost[1].End-lost[1].First))
+		}
+		page, err := f.q.stream.store.Read(10, new([]byte))
+		equal(t, []any{page.End-page.Offset > stream.MinJump, err}, "[true <nil>]")
+		_, s := f.attachReader(offsetArgument, "first")
+		equal(t, []any{f.q.stream.store.Damage(), len(s.got)}, want)
+	}
+}

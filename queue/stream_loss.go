@@ -75,12 +75,19 @@ func (q *Queue) setJump(j stream.Range) {
 	q.announce(key)
 }
 
-// restoreJumps sets s.jumps from the recovered records.
-func (s *streamState) restoreJumps() {
-	for key, r := range s.table.byKey {
-		if key.kind == stateJump {
-			o, _ := r.outcome()
-			s.jumps = s.jumps.With(stream.Range{First: o.First, End: o.End})
+// jump returns the offsets of a stateJump.
+func (v *stateValue) jump() stream.Range {
+	o, _ := v.outcome()
+	return stream.Range{First: o.First, End: o.End}
+}
+
+// restoreRanges takes the jumps and the accepted damage from the recovered records.
+func (s *streamState) restoreRanges() {
+	for _, r := range s.table.byKey {
+		if d, ok := r.acceptedDamage(); ok {
+			s.store.AcceptDamage(d)
+		} else if r.kind == stateJump {
+			s.jumps = s.jumps.With(r.jump())
 		}
 	}
 }

@@ -157,8 +157,7 @@ func (s *streamState) restoreSettled(from, to uint64) {
 func (q *Queue) restoreStream(w *workspace) {
 	s := q.stream
 	s.table.finishRestore()
-	s.restoreAccepted()
-	s.restoreJumps()
+	s.restoreRanges()
 	floor, _ := s.table.get(stateKey{kind: stateFloor})
 	if !q.opt.Replicated {
 		s.end = max(s.end, floor) // DeleteBefore may have removed every other trace of the offsets

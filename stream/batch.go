@@ -238,10 +238,8 @@ func (p Page) cut(from, to uint64) Page {
 	return Page{Offset: p.Offset, End: b.Offset, Data: p.Data[start:at]}
 }
 
-// lostPage returns a page with one FormatLost batch for the offsets from from to to, or for as many
-// of them as one batch can stand for.
-func lostPage(from, to uint64) Page {
-	b := Batch{Offset: from, Count: uint32(min(to-from, 1<<32-1)), Format: FormatLost}
-	r := b.Record(nil)
-	return Page{Offset: from, End: b.End(), Data: appendRecord(nil, &r)}
+// lostPage returns a page with one batch for the first of the unreadable offsets in r.
+func lostPage(r Range, jumps Jumps) Page {
+	b := jumps.standIn(r, FormatLost, 0)
+	return Page{Offset: r.First, End: b.End(), Data: appendRecord(nil, new(b.Record(nil)))}
 }

@@ -68,7 +68,12 @@ func (s *Store) Damage() Ranges {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.found.Without(s.accepted...).Without(Range{0, s.firstLocked()})
+	return s.blocking(s.found).Without(Range{0, s.firstLocked()})
+}
+
+// blocking returns the unreadable offsets at which readers wait. A jump had no message to lose. s.mu must be held.
+func (s *Store) blocking(unreadable Ranges) Ranges {
+	return unreadable.Without(s.accepted...).Without(s.jumps...)
 }
 
 // AcceptDamage lets readers skip the unreadable messages within d.
@@ -121,20 +126,19 @@ func (s *Store) read(ctx context.Context, offset uint64, buf *[]byte, mode readM
 		}
 		lost := Range{max(b.Offset, offset), b.End()}
 		s.setFound(s.found.Without(Range{intact, lost.First}).With(lost))
-		switch waits := (Ranges{lost}).Without(s.accepted...); {
+		switch waits := s.blocking(Ranges{lost}); {
 		case len(waits) == 0:
 			intact = lost.End
 		case lost.First > offset:
 			return p.Before(lost.First), nil
 		case waits[0].First > offset:
-			return lostPage(offset, waits[0].First), nil
+			return lostPage(Range{offset, waits[0].First}, s.jumps), nil
 		default:
 			return Page{}, DamageError{waits[0]}
 		}
 	}
-	if intact < p.End {
-		s.setFound(s.found.Without(Range{intact, p.End})) // an operator may have restored a file
-	}
+	// An operator may have restored a file. A jump proves nothing, because it can stand in for itself.
+	s.setFound(s.found.Without(Ranges{{intact, p.End}}.Without(s.jumps...)...))
 	return p, nil
 }
 

@@ -84,8 +84,11 @@ func (s *Store) trimFiles() error {
 	due := s.trimPending && (s.committed > start || s.end == start)
 	keeper, _ := s.owner.(StartKeeper)
 	s.mu.Unlock()
-	if !due || keeper != nil && !keeper.MayDelete(start, func() { s.stores.schedule(s) }) {
+	if !due {
 		return nil
+	}
+	if keeper != nil { // the start of a busy stream can move during every fsync
+		start = keeper.KeepStart(start, func() { s.stores.schedule(s) })
 	}
 	if err := s.files.Trim(start); err != nil {
 		return err

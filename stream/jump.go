@@ -2,6 +2,7 @@ package stream
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 	"time"
 )
@@ -89,6 +90,30 @@ func (all Jumps) RunBefore(end uint64) Range {
 		end = min(end, j.First)
 	}
 	return Range{End: end}
+}
+
+// Back returns the offset from which count messages precede end, or 0.
+func (all Jumps) Back(end, count uint64) uint64 {
+	for {
+		run := all.RunBefore(end)
+		if size := run.End - run.First; size >= count || run.First == 0 {
+			return run.End - min(size, count)
+		}
+		end, count = run.First, count-(run.End-run.First)
+	}
+}
+
+// standIn returns a batch without messages for the first offsets of r. It has the given format unless r starts in a
+// jump, for which that format would need a million batches.
+func (all Jumps) standIn(r Range, format Format, ms int64) Batch {
+	if next := all.After(r.First); len(next) > 0 && next[0].First <= r.First {
+		b := JumpBatch(Range{r.First, min(r.End, next[0].End)}, ms)
+		b.Offset = r.First
+		return b
+	} else if len(next) > 0 {
+		r.End = min(r.End, next[0].First)
+	}
+	return Batch{Offset: r.First, Time: ms, Count: uint32(min(r.End-r.First, math.MaxInt32)), Format: format}
 }
 
 // Jumps returns the jumps that the owner has reported, as outcomes.

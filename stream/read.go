@@ -90,9 +90,9 @@ func (s *Store) readLocal(offset uint64, buf *[]byte, skip bool) (Page, error) {
 		switch {
 		case removed: // the file was deleted during the read
 		case IsCorrupt(err) && (owner == nil || owner.Corrupt(offset, err)):
-			end := min(max(p.End, offset+1), limit)
-			s.noteUnreadable(Range{offset, end}, limit)
-			return lostPage(offset, end), nil
+			lost := Range{offset, min(max(p.End, offset+1), limit)}
+			s.noteUnreadable(lost, limit)
+			return lostPage(lost, s.Jumps()), nil
 		default:
 			return Page{}, err
 		}

@@ -2,7 +2,6 @@ package stream
 
 import (
 	"cmp"
-	"math"
 	"slices"
 )
 
@@ -42,8 +41,7 @@ func (w *Rewrite) Add(b *Batch) {
 
 func (w *Rewrite) addGap() {
 	for g := &w.segment; g.End < w.gapEnd; {
-		w.add(&Batch{Offset: g.End, Time: w.gapTime, Count: uint32(min(w.gapEnd-g.End, math.MaxInt32)),
-			Format: FormatGap})
+		w.add(new(w.s.Jumps().standIn(Range{g.End, w.gapEnd}, FormatGap, w.gapTime)))
 	}
 }
 

@@ -20,9 +20,9 @@ type Owner interface {
 
 // StartKeeper is an Owner that stores the start offset only when files are deleted.
 type StartKeeper interface {
-	// MayDelete reports whether a restart would know that the messages below start were removed. If not, it calls
-	// retry when that has changed. retry does not block.
-	MayDelete(start uint64, retry func()) bool
+	// KeepStart stores start, and returns the offset below which a restart would know now that the messages were
+	// removed. If that is lower, it calls retry once start is durable. retry does not block.
+	KeepStart(start uint64, retry func()) (durable uint64)
 }
 
 // Store holds one replica of a stream: its segment files, and in memory the messages that are not

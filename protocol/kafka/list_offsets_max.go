@@ -44,7 +44,7 @@ func (s *maxSearch) isBetter(offset uint64, timestamp int64) bool {
 // readBetween searches the offsets below end that are in no span.
 func (s *maxSearch) readBetween(ctx context.Context, spans []stream.TimeSpan, end uint64) error {
 	for step := uint64(1); end > s.store.Status().Start; {
-		from := end - min(step, end)
+		from := s.store.Jumps().Back(end, step)
 		if n := len(spans); n > 0 && spans[n-1].End >= end {
 			end, spans = min(end, spans[n-1].Offset), spans[:n-1]
 			continue
@@ -55,7 +55,7 @@ func (s *maxSearch) readBetween(ctx context.Context, spans []stream.TimeSpan, en
 		if err != nil || arrival > 0 && arrival+stream.MaxTimelyLead < s.timestamp {
 			return err
 		}
-		step, end = step+end-from, from
+		step, end = step+s.store.Jumps().Messages(from, end), from
 	}
 	return nil
 }

@@ -149,3 +149,29 @@ func TestSpecialTimestamps(t *testing.T) {
 		equal(t, "latest archived offset", c.offsetAt(latestArchivedTimestamp), -1)
 	})
 }
+
+// jumpedLeader is a stream.LocalLeader that has only a Store.
+type jumpedLeader struct {
+	stream.LocalLeader
+	store *stream.Store
+}
+
+func (l jumpedLeader) Store() *stream.Store                { return l.store }
+func (jumpedLeader) TimeSpans() ([]stream.TimeSpan, error) { return nil, nil }
+
+func TestMaxTimestampReadsLittleBeforeAJump(t *testing.T) {
+	store, now := stream.NewMemoryStore(), time.Unix(1<<30, 0)
+	for i := range 30 { // each batch is a page
+		now = now.Add(time.Minute)
+		b := stream.Batch{Offset: uint64(i), Time: now.UnixMilli(), Count: 1, Entries: 1, Format: stream.FormatKafka,
+			Data: batchAt(now.UnixMilli(), strings.Repeat("x", 1<<18))}
+		check(t, store.Append(new(b.Record(nil))))
+	}
+	j := stream.JumpFrom(30, now)
+	store.SetOutcome(stream.Outcome{State: stream.Jumped, First: j.First, End: j.End})
+	check(t, store.Append(new(new(stream.JumpBatch(j, now.UnixMilli())).Record(nil))))
+	store.Commit(j.End)
+	got, _, err := findMaxTime(&pageLimit{t.Context(), 12}, jumpedLeader{store: store}, j.End)
+	check(t, err)
+	equal(t, "maximum", got, int64(29))
+}

@@ -87,3 +87,23 @@ func testBackupReportsCorruptData(t *testing.T) {
 	other.mustRun("ctl", "backup_cluster "+file)
 	other.mustRun("ctl", "restore_cluster --verify "+file)
 }
+
+func TestCorruptJumpFailsNoBackup(t *testing.T) { testcluster.Run(t, testCorruptJumpFailsNoBackup) }
+
+func testCorruptJumpFailsNoBackup(t *testing.T) {
+	nodes, _ := startKafkaNodes(t, 1)
+	n := nodes[0]
+	n.open().Declare("s", true, amqp.Table{"x-queue-type": "stream"})
+	publishRange(n, "s", 0, 3)
+	n.runCtl("backup " + n.backupFile())
+	loseDisks(n)
+	n.runCtl("restore " + n.backupFile())
+	n.Start()
+	publishRange(n, "s", 3, 6)
+	n.update("flush=" + strings.Repeat("x", 5<<20))
+	time.Sleep(5 * time.Second)
+	file := n.segmentFiles()[0]
+	n.writeAt(file, bytes.Index(n.readUsedBytes(file), []byte("Wide")), []byte("bad"))
+	n.runCtl("backup " + n.backupFile())
+	n.readFromFirstOffset("s").acrossJumps().readTo(6)
+}

@@ -174,12 +174,16 @@ func testRestoreReusesNoOffset(t *testing.T, size, replicas int) {
 		if err != nil || string(client.Take(t, last, 1)[0].Body) != "m2" {
 			t.Fatalf("a consumer of the last message did not get m2 (error: %v)", err)
 		}
+		other.awaitResponse(":15672/api/leveret/queues/%2F/s/messages?from=last&limit=2", `"offset":1,`, `"offset":2,`)
 		publishRange(n, "s", 3, 10)
 		expectResumed(t, nodes, seeds, position, "m3")
 		for _, n := range nodes {
 			n.readFromFirstOffset("s").acrossJumps().readTo(10)
 		}
 		other.awaitResponse(":15672/api/leveret/kafka/groups/%2F/group", `"lag":9`)
+		moves, _ := other.Request("POST", ":15672/api/leveret/kafka/groups/%2F/group/reset",
+			`{"to":"latest","dry_run":true}`)
+		expectText(t, string(moves), `"skipped":9}`)
 		other.awaitResponse(":15672/api/queues/%2F/s", `"messages":10,`, `"offset_gaps":[{"first_offset":3,`)
 		position = getJSON[streamEnd](other, "/api/queues/%2F/s").Last + 1
 	}

@@ -228,6 +228,12 @@ type Move struct {
 	err      error
 }
 
+// Skipped returns how many retained messages the move skips. It is negative if the group reads messages again.
+func (m *Move) Skipped() int64 {
+	from, to := uint64(max(m.Committed, m.Start)), uint64(m.To)
+	return int64(m.jumps.Messages(from, to)) - int64(m.jumps.Messages(to, from))
+}
+
 // SelectionError means that a reset names a topic or a partition that does not exist.
 type SelectionError string
 
@@ -321,6 +327,9 @@ func (r *Reset) resolve(ctx context.Context, m *Move) error {
 	}
 	bounds, err := m.source.Query(ctx, stream.Query{Kind: stream.QueryBounds})
 	if err != nil {
+		return err
+	}
+	if m.jumps, err = m.source.Jumps(ctx, bounds.End); err != nil {
 		return err
 	}
 	switch m.Start, m.End = int64(bounds.Start), int64(bounds.End); r.To {

@@ -33,7 +33,7 @@ import { lagChart } from '../streams/groups.js'
  * }} Member
  */
 /** @typedef {import('./kafka-groups.js').Group & {members: Member[], partitions: Partition[]}} Details */
-/** @typedef {{start_offset: number, old_offset: number | null, new_offset: number}} Move */
+/** @typedef {{skipped: number}} Move */
 
 /**
  * Returns the request that the reset form describes, or a text that says what is missing.
@@ -65,7 +65,7 @@ function resetRequest(v) {
  * @param {Move[]} moves
  */
 function describeMoves(moves) {
-	const shifts = moves.map(m => m.new_offset - Math.max(m.old_offset ?? 0, m.start_offset))
+	const shifts = moves.map(m => m.skipped)
 	const skipped = shifts.reduce((sum, n) => sum + Math.max(n, 0), 0)
 	const repeated = shifts.reduce((sum, n) => sum + Math.max(-n, 0), 0)
 	const text =
