@@ -289,6 +289,7 @@ func (q *Queue) updateSpot() {
 		q.spot, q.tasks.sweeping = nil, false
 		return
 	}
+	p.thinOutBlocks(&q.state.index)
 	var oldest int64
 	if p.limitedBytes > 0 {
 		oldest = q.epoch.Unix() + int64(p.messages[p.oldestLimited()].since)

@@ -63,6 +63,9 @@ func IsUncountedRequeue(y uint64) bool {
 	return placement(y>>countBits&(1<<placementBits-1)) == placeBySeq && y>>valueShift > 1
 }
 
+// IsParked reports whether a ControlDeadLettered with the argument y parks its message.
+func IsParked(y uint64) bool { return y>>parkReasonShift != 0 }
+
 // IsClaimable reports whether a consumer may claim an unacknowledged message after a failover. y is the argument of
 // the message's latest ControlDeadLettered, or 0.
 func IsClaimable(y uint64) bool { return y == 0 || y == uint64(markReason) }

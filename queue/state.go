@@ -79,7 +79,8 @@ type state struct {
 	removals *RemovalCounters // nil if all are 0
 	work     *workState       // nil if the queue uses no work queue feature
 	// loggedCauses holds the ControlDeadLettered records of the messages until recovery ends.
-	loggedCauses map[uint64]parkedMessage
+	loggedCauses  map[uint64]parkedMessage
+	restoredBlock uint64 // the index block of the last message that restore has added
 }
 
 // messageCounts summarizes the messages in the index.

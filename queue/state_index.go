@@ -76,7 +76,7 @@ type (
 
 // indexBlock holds the entries of blockLen consecutive sequence numbers.
 type indexBlock struct {
-	block     *block
+	block     *block     // nil if the block is thin
 	deadlines *deadlines // nil until a message in the block has a deadline
 	live      int        // number of messages in the block
 }
@@ -113,6 +113,8 @@ type index struct {
 	blocks window[indexBlock]
 	tail   uint64 // the next sequence number
 	pools  *blockPools
+	// thin has the entries of the thin blocks, by block number; see state_index_thin.go.
+	thin map[uint64][]thinEntry
 }
 
 func (x *index) init(pools *blockPools) { x.tail, x.pools = 1, pools }
@@ -121,7 +123,10 @@ func (x *index) init(pools *blockPools) { x.tail, x.pools = 1, pools }
 func (x *index) entry(seq uint64) *entry {
 	s := x.blocks.at(seq >> blockShift)
 	if s == nil || s.block == nil {
-		return nil
+		if s == nil || s.live == 0 {
+			return nil
+		}
+		return x.thinEntry(seq)
 	}
 	e := &s.block[seq&blockMask]
 	if e.meta&statusMask == statusFree {
@@ -145,8 +150,7 @@ func (x *index) push(e entry, deadline int64) (seq uint64, at *entry) {
 func (x *index) put(seq uint64, e entry, deadline int64) *entry {
 	s := x.blocks.at(seq >> blockShift)
 	if s == nil || s.block == nil {
-		x.blocks.set(seq>>blockShift, indexBlock{block: x.pools.getBlock()})
-		s = x.blocks.at(seq >> blockShift)
+		s = x.addBlock(seq >> blockShift)
 	}
 	s.live++
 	if deadline != noDeadline {
@@ -166,6 +170,10 @@ func (x *index) put(seq uint64, e entry, deadline int64) *entry {
 func (x *index) free(seq uint64) {
 	n := seq >> blockShift
 	s := x.blocks.at(n)
+	if s.block == nil {
+		x.freeThin(seq, s)
+		return
+	}
 	s.block[seq&blockMask] = entry{}
 	s.live--
 	if s.live == 0 && n != x.tail>>blockShift {
@@ -203,13 +211,18 @@ func (x *index) deadline(seq uint64, e *entry) int64 {
 	if e.meta&metaHasDeadline == 0 {
 		return noDeadline
 	}
-	return x.blocks.at(seq >> blockShift).deadlines[seq&blockMask]
+	return *x.deadlineOf(seq)
+}
+
+func (x *index) deadlineOf(seq uint64) *int64 {
+	if d := x.blocks.at(seq >> blockShift).deadlines; d != nil {
+		return &d[seq&blockMask]
+	}
+	return &x.thinAt(seq).deadline
 }
 
 // setDeadline changes the deadline of a message that has one.
-func (x *index) setDeadline(seq uint64, deadline int64) {
-	x.blocks.at(seq >> blockShift).deadlines[seq&blockMask] = deadline
-}
+func (x *index) setDeadline(seq uint64, deadline int64) { *x.deadlineOf(seq) = deadline }
 
 // nextCandidate returns the lowest sequence number at or after seq that may have an entry, skipping
 // missing blocks. It returns false if there is none.
@@ -217,11 +230,14 @@ func (x *index) nextCandidate(seq uint64) (uint64, bool) {
 	if s := x.blocks.at(seq >> blockShift); s != nil && s.block != nil {
 		return seq, seq < x.tail
 	}
-	n, ok := x.blocks.next(seq >> blockShift)
+	if t := x.thinFrom(seq); t != nil {
+		return t.seq, true
+	}
+	n, ok := x.blocks.next(seq>>blockShift + 1)
 	if !ok {
 		return x.tail, false
 	}
-	return max(seq, n<<blockShift), true
+	return n << blockShift, true
 }
 
 // nextLive returns the first live entry at or after seq, or the tail and nil if there is none.

@@ -74,7 +74,8 @@ const (
 
 	minParkedBackoff = int64(time.Second)      // delay before the first retry
 	maxParkedBackoff = int64(30 * time.Second) // longest delay between retries
-	maxRetryBatch    = 128                     // messages per retry
+	maxRetryBatch    = 128                     // messages per retry and list
+	maxRetries       = 1024                    // and about as many in all lists together
 
 	// A sweep reads every message that it offers. After one with more than freeSweep messages, the next waits sweepRest
 	// for each, so that an exchange whose bindings change all the time cannot keep the disk busy.
@@ -98,6 +99,8 @@ type parkedSet struct {
 
 	last       uint64 // no parked message has a higher sequence number
 	firstOther uint64 // all messages below this sequence number are parked
+
+	blocks []uint64 // the index blocks in which messages were parked last; see thinOutBlocks
 
 	limited      []uint64 // oldest first
 	limitedBytes int64    // their stored size, with parkedOverhead
@@ -183,6 +186,8 @@ func (s *state) setParked(seq uint64, e *entry, m parkedMessage) {
 	old := p.messages[seq]
 	if old.reason != 0 {
 		p.count(-1, old, e)
+	} else if n := len(p.blocks); n == 0 || p.blocks[n-1] != seq>>blockShift {
+		p.blocks = append(p.blocks, seq>>blockShift)
 	}
 	p.messages[seq], p.last = m, max(p.last, seq)
 	if p.count(1, m, e); m.flags&^old.flags&parkedLimited != 0 {
@@ -190,6 +195,18 @@ func (s *state) setParked(seq uint64, e *entry, m parkedMessage) {
 	}
 	if m.reason == ParkedUncopied {
 		p.uncopied = p.push(p.uncopied, seq)
+	}
+}
+
+// thinOutBlocks frees the memory around parked messages. It spares the last few blocks, whose other messages may not have
+// been consumed yet.
+func (p *parkedSet) thinOutBlocks(x *index) {
+	const spared = 16
+	if n := len(p.blocks) - spared; n >= spared {
+		for _, block := range p.blocks[:n] {
+			x.thinOut(block)
+		}
+		p.blocks = slices.Clone(p.blocks[n:])
 	}
 }
 
@@ -303,7 +320,7 @@ func (p *parkedSet) tick(now int64, fx *effects) {
 	keys := slices.Sorted(maps.Keys(p.retries))
 	for _, missed := range keys {
 		list := p.retries[missed]
-		for n := 0; len(list) > 0 && n*len(keys) < maxRetryBatch; list = list[1:] {
+		for n := 0; len(list) > 0 && n < maxRetryBatch && n*len(keys) < maxRetries; list = list[1:] {
 			if m := p.messages[list[0]]; m.isDeadLetter() && !m.needsRedrive(now) {
 				fx.DeadLetters = append(fx.DeadLetters, deadLetter{Seq: list[0], Reason: m.cause, isRetry: true})
 				n++

@@ -9,6 +9,10 @@ import (
 func (s *state) restore(seq uint64, e entry, deadline int64) {
 	s.index.raiseTail(seq + 1)
 	s.index.put(seq, e, deadline)
+	if n := seq >> blockShift; n != s.restoredBlock { // or a restart would need more memory than the queue had before
+		s.index.thinOut(s.restoredBlock)
+		s.restoredBlock = n
+	}
 	s.ready++
 	s.readyBytes += e.bodySize()
 }

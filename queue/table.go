@@ -162,12 +162,12 @@ func (t *Table) selectSparse(from, until uint64) (next uint64) {
 		if from = (seq | blockMask) + 1; e == nil || from > until {
 			return until
 		}
-		b, bytes := x.blocks.at(seq>>blockShift), 0
-		if b.live > sparseBlockRows {
+		if x.blocks.at(seq>>blockShift).live > sparseBlockRows {
 			continue
 		}
-		for i := range b.block {
-			bytes += int(b.block[i].size)
+		bytes := 0
+		for seq, e := seq, e; e != nil && seq < from; seq, e = x.nextLive(seq + 1) {
+			bytes += int(e.size)
 		}
 		if bytes > sparseBlockBytes {
 			continue

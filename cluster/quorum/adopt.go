@@ -66,7 +66,7 @@ func (r *replica) writeOrigin() {
 func (s *appliedState) setDeliveredFlag(o *op) {
 	setFlag := func(b *block, k int) {
 		if b.has(k) {
-			b.flags.set(k, b.flags.get(k)|queue.FlagDelivered)
+			b.flags.set(b.place(k), uint64(b.get(k).flags|queue.FlagDelivered))
 		}
 	}
 	if o.y != 0 {

@@ -71,7 +71,7 @@ func (s *appliedState) blockOf(seq uint64) (b *block, k int) {
 // delivery returns the delivery state of a message. It is zero if the message was never delivered.
 func (s *appliedState) delivery(seq uint64) deliveryState {
 	if b, k := s.blockOf(seq); b != nil && b.isDelivered.has(k) {
-		return deliveryState{index: b.deliveredAt.get(k), unacked: true}
+		return deliveryState{index: b.deliveryIndex(k), unacked: true}
 	}
 	return s.otherDeliveries[seq]
 }
@@ -90,7 +90,9 @@ func (s *appliedState) setDelivery(seq uint64, d deliveryState) {
 	if s.otherDeliveries == nil {
 		s.otherDeliveries = map[uint64]deliveryState{}
 	}
-	s.otherDeliveries[seq] = d
+	if s.otherDeliveries[seq] = d; b != nil && queue.IsParked(d.deadLettered) {
+		s.thinOut(seq/blockLen, b)
+	}
 }
 
 // deliveries returns a new map with the delivery states of all messages that have one.
@@ -100,7 +102,7 @@ func (s *appliedState) deliveries() map[uint64]deliveryState {
 	for key, b := range s.blocks {
 		for k := 0; k < blockLen && b.isDelivered != (slotSet{}); k++ {
 			if b.isDelivered.has(k) {
-				all[key*blockLen+uint64(k)] = deliveryState{index: b.deliveredAt.get(k), unacked: true}
+				all[key*blockLen+uint64(k)] = deliveryState{index: b.deliveryIndex(k), unacked: true}
 			}
 		}
 	}
@@ -125,7 +127,7 @@ func (s *appliedState) attr(seq uint64) []byte {
 		return s.streamState[seq].attr
 	}
 	if b, k := s.blockOf(seq); b != nil && b.has(k) {
-		return b.attrs.get(k)
+		return b.attr(k)
 	}
 	return nil
 }
@@ -172,10 +174,10 @@ func (s *appliedState) store(seq uint64, r record, attr []byte) (other record) {
 	r.flags |= other.flags // the delivered flag may have been set between the two records
 	b.set(k, r)
 	if len(attr) > 0 || other.pos == 0 {
-		b.attrs.set(k, attr)
+		b.attrs.set(b.place(k), attr)
 	}
 	if other.pos == 0 && (k == blockLen-1 || b.live == blockLen) { // the block has stopped growing
-		b.attrs.compact(b.has)
+		b.compactAttrs()
 	}
 	return other
 }
@@ -199,7 +201,8 @@ func (s *appliedState) move(seq, to uint64) {
 		s.streamState[seq] = r
 		return
 	}
-	s.blocks[seq/blockLen].pos.set(int(seq%blockLen), to)
+	b := s.blocks[seq/blockLen]
+	b.pos.set(b.place(int(seq%blockLen)), to)
 }
 
 // settle removes the messages from from to to, inclusive, and calls onRemove for each. Its cost is
@@ -242,9 +245,22 @@ func (s *appliedState) settleInBlock(i, from, to uint64, onRemove func(seq uint6
 	if b.live == 0 {
 		delete(s.blocks, i)
 		s.recent = nil
-	} else if b.attrs.isMostlyGarbage() {
-		b.attrs.compact(b.has)
+	} else if s.thinOut(i, b); b.attrs.isMostlyGarbage() {
+		b.compactAttrs()
 	}
+}
+
+// thinOut makes the block with key i thin if it has stopped growing, and has only a few messages, which are all parked.
+func (s *appliedState) thinOut(i uint64, b *block) {
+	if len(s.otherDeliveries) < b.live || b.live > maxThinSlots || b.thin != nil || i >= s.nextSeq/blockLen {
+		return
+	}
+	for k := blockLen - 1; k >= 0; k-- { // the newest is the least likely to be parked
+		if b.has(k) && !queue.IsParked(s.otherDeliveries[i*blockLen+uint64(k)].deadLettered) {
+			return
+		}
+	}
+	b.thinOut()
 }
 
 // applyControl applies a control record of the entry at index, whose trailer is at trailerPos. It

@@ -1,6 +1,7 @@
 package quorum
 
 import (
+	"bytes"
 	"encoding/binary"
 	"math/bits"
 )
@@ -20,6 +21,55 @@ type block struct {
 	deliveredAt         packedColumn
 	isLive, isDelivered slotSet
 	live                int // the number of slots in isLive
+	// thin is nil, or the only slots for which the columns and attrs have a place; see thinOut.
+	thin *slotSet
+}
+
+// maxThinSlots is the most live messages with which a block becomes thin.
+const maxThinSlots = blockLen / 4
+
+// place returns the place of slot k in the columns and attrs.
+func (b *block) place(k int) int {
+	if b.thin == nil {
+		return k
+	}
+	return b.thin.rank(k)
+}
+
+// thinOut frees the places of the slots that are not live. A parked message would otherwise keep them for good.
+func (b *block) thinOut() {
+	b.repack(new(b.isLive))
+	for _, c := range [...]*packedColumn{&b.pos, &b.size, &b.flags, &b.deliveredAt} {
+		c.data = bytes.Clone(c.data[:min(len(c.data), b.live*c.width)])
+	}
+}
+
+// repack stores the live messages again with another value of thin.
+func (b *block) repack(thin *slotSet) {
+	old := *b
+	*b = block{thin: thin}
+	for k := range blockLen {
+		if !old.has(k) {
+			continue
+		}
+		b.set(k, old.get(k))
+		if b.attrs.set(b.place(k), old.attr(k)); old.isDelivered.has(k) {
+			b.setDelivered(k, old.deliveryIndex(k))
+		}
+	}
+}
+
+// attr returns the attribute of the live message in slot k; see packedAttrs.get.
+func (b *block) attr(k int) []byte { return b.attrs.get(b.place(k)) }
+
+// deliveryIndex returns what setDelivered has recorded for slot k.
+func (b *block) deliveryIndex(k int) uint64 { return b.deliveredAt.get(b.place(k)) }
+
+// compactAttrs drops the attributes of settled messages.
+func (b *block) compactAttrs() {
+	if b.thin == nil {
+		b.attrs.compact(b.has)
+	}
 }
 
 // slotSet is a set of the slots of a block.
@@ -29,6 +79,15 @@ func (s *slotSet) has(k int) bool { return s[k>>6]&(1<<(k&63)) != 0 }
 func (s *slotSet) add(k int)      { s[k>>6] |= 1 << (k & 63) }
 func (s *slotSet) clear(k int)    { s[k>>6] &^= 1 << (k & 63) }
 
+// rank returns the number of slots below k in the set.
+func (s *slotSet) rank(k int) int {
+	n := bits.OnesCount64(s[k>>6] & (1<<(k&63) - 1))
+	for _, word := range s[:k>>6] {
+		n += bits.OnesCount64(word)
+	}
+	return n
+}
+
 // has reports whether slot k holds a live message.
 func (b *block) has(k int) bool { return b.isLive.has(k) }
 
@@ -37,11 +96,15 @@ func (b *block) get(k int) record {
 	if !b.has(k) {
 		return record{}
 	}
+	k = b.place(k)
 	return record{b.pos.get(k), uint32(b.size.get(k)), uint8(b.flags.get(k))}
 }
 
 // set stores a live message in slot k.
 func (b *block) set(k int, r record) {
+	if b.thin != nil && !b.thin.has(k) {
+		b.repack(nil)
+	}
 	if b.live == 0 {
 		b.pos, b.size, b.flags = packedColumn{base: r.pos}, packedColumn{base: uint64(r.size)},
 			packedColumn{base: uint64(r.flags)}
@@ -50,6 +113,7 @@ func (b *block) set(k int, r record) {
 		b.isLive.add(k)
 		b.live++
 	}
+	k = b.place(k)
 	b.pos.set(k, r.pos)
 	b.size.set(k, uint64(r.size))
 	b.flags.set(k, uint64(r.flags))
@@ -60,7 +124,7 @@ func (b *block) setDelivered(k int, index uint64) {
 	if b.deliveredAt.base == 0 {
 		b.deliveredAt.base = index
 	}
-	b.deliveredAt.set(k, index)
+	b.deliveredAt.set(b.place(k), index)
 	b.isDelivered.add(k)
 }
 
@@ -69,7 +133,7 @@ func (b *block) remove(k int) {
 	b.isLive.clear(k)
 	b.isDelivered.clear(k)
 	b.live--
-	b.attrs.garbage += len(b.attrs.get(k))
+	b.attrs.garbage += len(b.attr(k))
 }
 
 // packedColumn stores one number for each slot of a block, as its signed difference from base. All

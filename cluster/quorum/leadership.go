@@ -126,7 +126,7 @@ func (l *leadership) restore(q *queue.Queue) {
 	for first, b := range state.sortedBlocks() {
 		for k := range blockLen {
 			if at := b.get(k); at.pos != 0 {
-				q.Restore(at.pos, at.size, at.flags, first+uint64(k), b.attrs.get(k))
+				q.Restore(at.pos, at.size, at.flags, first+uint64(k), b.attr(k))
 			}
 		}
 	}
