@@ -88,14 +88,16 @@ func (c *check) result(running *stream.Stores) error {
 		report(found.Group, fmt.Sprintf("%s at offset %d: %.200s", found.File, found.Offset, found.Reason))
 	}
 	for _, id := range slices.Sorted(maps.Keys(queues)) {
-		lost := c.lost(queues[id])
+		var store *stream.Store
+		if running != nil {
+			store = running.Find(id)
+		}
+		lost := c.lost(queues[id], store)
 		if len(lost) > 0 {
 			report(id, fmt.Sprintf("the stream's files lack the offsets %d to %d", lost[0].First, lost[0].End-1))
 		}
-		for i := 0; running != nil && i < len(lost); i++ {
-			if store := running.Find(id); store != nil {
-				_, _, _ = store.Verify(lost[i].First, lost[i].End, false, new([]byte)) // it reports to its owner
-			}
+		for i := 0; store != nil && i < len(lost); i++ {
+			_, _, _ = store.Verify(lost[i].First, lost[i].End, false, new([]byte)) // it reports to its owner
 		}
 	}
 	if len(findings) > 0 {
@@ -105,11 +107,17 @@ func (c *check) result(running *stream.Stores) error {
 }
 
 // lost returns the retained offsets of a stream that its files should have, unless an operator has accepted their loss.
-func (c *check) lost(q *meta.Queue) stream.Ranges {
+// running may be nil.
+func (c *check) lost(q *meta.Queue, running *stream.Store) stream.Ranges {
 	found, logged := cmp.Or(c.Streams[q.ID], &persistence.CheckedStream{}), cmp.Or(c.files[q.ID], &queue.StreamFiles{})
 	expected := found.Claimed
 	if len(q.Replicas) == 0 && logged.End > logged.Start { // a replica that is catching up lacks files
 		expected = expected.With(stream.Range{First: logged.Start, End: logged.End})
+	}
+	if running != nil { // only its Raft state tells which files a replica should have
+		for _, d := range running.Damage() {
+			expected = expected.With(d)
+		}
 	}
 	return expected.Without(found.Intact...).Without(logged.Unneeded...).Without(stream.Range{End: logged.Start})
 }

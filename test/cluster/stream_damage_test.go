@@ -107,3 +107,29 @@ func testCorruptJumpFailsNoBackup(t *testing.T) {
 	n.runCtl("backup " + n.backupFile())
 	n.readFromFirstOffset("s").acrossJumps().readTo(6)
 }
+
+func TestBackupReportsMissingFileOfOnlyReplica(t *testing.T) {
+	testcluster.Run(t, testBackupReportsMissingFileOfOnlyReplica)
+}
+
+func testBackupReportsMissingFileOfOnlyReplica(t *testing.T) {
+	nodes := startCluster(t, 3)
+	host, other, file := nodes[0], nodes[1], filepath.Join(t.TempDir(), "backup")
+	awaitVoters(t, nodes)
+	host.corruptStream()
+	host.open().Declare("q", true, nil)
+	for range 20 { // the message store drops the records of the stream's messages
+		ch := host.open()
+		ch.Publish("q", amqp.Persistent, strings.Repeat("x", 1<<20))
+		host.mustRun("ctl", "purge_queue q")
+	}
+	host.Stop()
+	host.removeData("stream")
+	host.Start()
+	awaitVoters(t, nodes)
+	other.expectExit(65, "backup_cluster "+file, `queue "s" in virtual host "/" (the stream's files lack the offsets 0`)
+	other.expectExit(65, "restore_cluster --verify "+file, host.name(0))
+
+	other.mustRun("streams", "skip_lost_messages s --yes")
+	other.mustRun("ctl", "backup_cluster "+file)
+}
