@@ -382,6 +382,7 @@ func TestAutoDeleteWaitsForDeadLetters(t *testing.T) {
 			c.publish("", "q", "m", nil)
 			q, _ := s.Queue("q", Read)
 			consumer, _ := q.Attach(queue.ConsumerOptions{Sink: blockedSink{}})
+			consumer.Start()
 			s.Release(consumer)
 			if advanceTime(time.Minute); isRedeclared {
 				q.Touch()

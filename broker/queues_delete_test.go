@@ -106,6 +106,7 @@ func TestReleaseDeletesAutoDeleteQueues(t *testing.T) {
 		n.must(c.declare(QueueDeclare{Queue: name, AutoDelete: true}))
 		k, err := c.Consume(name, queue.ConsumerOptions{Tag: name, Sink: blockedSink{}})
 		n.must(err)
+		k.Start()
 		mine = append(mine, k)
 	}
 	_, err := c.Consume("shared", queue.ConsumerOptions{Tag: "other", Sink: blockedSink{}})

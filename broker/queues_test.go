@@ -30,6 +30,7 @@ func TestAutoDeleteIsSynchronous(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
+				c.Start()
 				cs[i] = c
 			}
 			s.b.scheduler.tasks.close()

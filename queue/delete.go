@@ -179,17 +179,21 @@ func (q *Queue) ExpiryRevoked() bool {
 	return at != 0 && (at != q.state.idleSince || q.state.queueDeadline() == noDeadline)
 }
 
-// MarkHadConsumer tells an auto-delete queue that it lost its last consumer before this node
-// started hosting it. The queue then asks to be deleted if it is still unused.
+// MarkHadConsumer tells an auto-delete queue that it had a consumer before this node started
+// hosting it. The queue then asks to be deleted as soon as it has none.
 func (q *Queue) MarkHadConsumer() {
-	q.runPass(func(*workspace) { q.tasks.requestAutoDelete(autoDeleteRequested) })
+	q.runPass(func(*workspace) {
+		if q.tasks.wasUsed = true; q.state.consumerCount == 0 {
+			q.tasks.requestAutoDelete(autoDeleteRequested)
+		}
+	})
 }
 
-// HasStartedConsumer reports whether the queue has a consumer whose end would count for an auto-delete.
-func (q *Queue) HasStartedConsumer() bool {
+// WasUsed reports whether the queue has had a consumer that counts for an auto-delete.
+func (q *Queue) WasUsed() bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return slices.ContainsFunc(q.consumers, func(c *Consumer) bool { return c != nil && c.started && !c.cancelled })
+	return q.tasks.wasUsed
 }
 
 // AutoDeleteRevoked reports whether a client has declared the queue while its auto-delete was deferred, and no consumer

@@ -235,7 +235,7 @@ func (q *Queue) applyRareEffects(w *workspace) {
 	if w.fx.QueueExpired {
 		q.tasks.expired, q.tasks.expiredAt = true, q.state.idleSince
 	}
-	if w.fx.AutoDelete && q.tasks.lostConsumer {
+	if w.fx.AutoDelete && q.tasks.wasUsed {
 		q.tasks.requestAutoDelete(autoDeleteRequested)
 	}
 }

@@ -310,7 +310,7 @@ func (q *Queue) Touch() (exists bool) {
 	q.runPass(func(w *workspace) {
 		if exists = !q.closed; exists {
 			if q.tasks.deletion >= autoDeleteDeferred {
-				q.tasks.deletion, q.tasks.lostConsumer = autoDeleteRevoked, false
+				q.tasks.deletion, q.tasks.wasUsed = autoDeleteRevoked, false
 			}
 			q.apply(w, &command{Kind: doTouch})
 		}

@@ -87,9 +87,9 @@ type pendingTasks struct {
 	scheduled   bool // Scheduler.ScheduleTasks has been called
 
 	deletion autoDeleteStage
-	// lostConsumer is set once a started consumer has left. One that leaves before its start never existed for its
-	// client, and so causes no auto-delete.
-	lostConsumer bool
+	// wasUsed is set once a consumer has started. One that leaves before its start never existed for its client, and so
+	// causes no auto-delete.
+	wasUsed bool
 }
 
 // autoDeleteStage tracks an auto-delete, which waits for the queue's dead letters; see Queue.defersAutoDelete.

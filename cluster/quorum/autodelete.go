@@ -35,7 +35,7 @@ func (l *leadership) noteUsage() {
 	if !l.awaitsFirstConsumer.Load() {
 		return
 	}
-	if l.q.HasStartedConsumer() && l.awaitsFirstConsumer.CompareAndSwap(true, false) {
+	if l.q.WasUsed() && l.awaitsFirstConsumer.CompareAndSwap(true, false) {
 		l.setUsed(true)
 	}
 }
@@ -48,14 +48,14 @@ func (l *leadership) checkAutoDelete() {
 	if !l.q.Options().AutoDelete {
 		return
 	}
-	if _, _, consumers := l.q.Counts(); consumers > 0 {
+	if l.q.WasUsed() {
 		l.setUsed(true)
 		return
 	}
 	l.mu.Lock()
-	abandoned := l.failover && l.usageCounter()%2 == 1
+	wasUsed := l.failover && l.usageCounter()%2 == 1
 	l.mu.Unlock()
-	if abandoned {
+	if wasUsed {
 		l.q.MarkHadConsumer()
 		return
 	}
