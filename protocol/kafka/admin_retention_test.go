@@ -52,7 +52,7 @@ func TestGroupOffsetLastsAsLongAsItsRecord(t *testing.T) {
 		}
 		time.Sleep(8 * 24 * time.Hour)
 		expectAfterSweep("offset of a retained record", "t/0=0,,0")
-		f.setTopicPolicy(`{"max-age":"1h"}`)
+		alter(f.connect(), "retention.ms=3600000")
 		f.expectStartAfter(2*time.Minute, 1)
 		expectAfterSweep("offset of a removed record", "t/0=-1,,0")
 	})

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -55,7 +57,7 @@ func (c *client) publishLarge() {
 func startWithSegment(t *testing.T, o server.Stream) (s *server.Server, dir string) {
 	dir, o.Listeners = t.TempDir(), []server.Listener{{Addr: "127.0.0.1:0"}}
 	start := func() *server.Server {
-		s, err := server.Start(t.Context(), server.Options{DataDir: dir, Logger: quiet, Stream: o})
+		s, err := server.Start(t.Context(), server.Options{DataDir: dir, Logger: quiet, Stream: o, HTTP: "127.0.0.1:0"})
 		check(t, err)
 		return s
 	}
@@ -87,6 +89,22 @@ func damageSegment(t *testing.T, dir string, truncate bool) {
 	if check(t, err); truncate {
 		check(t, f.Truncate(int64(at+100)))
 	}
+}
+
+// skipWhenLost plays an operator who lets consumers pass the message at corruptOffset once the node has found it corrupt.
+func skipWhenLost(t *testing.T, s *server.Server) {
+	url := fmt.Sprintf("http://guest:guest@%s/api/leveret/queues/%%2f/s/lost-messages?first_offset=%d&end_offset=%d",
+		s.HTTPAddr(), corruptOffset, corruptOffset+1)
+	var operator sync.WaitGroup
+	t.Cleanup(operator.Wait)
+	operator.Go(func() {
+		for ; t.Context().Err() == nil; time.Sleep(10 * time.Millisecond) {
+			request, _ := http.NewRequestWithContext(t.Context(), "DELETE", url, nil)
+			if r, err := http.DefaultClient.Do(request); err == nil && r.Body.Close() == nil && r.StatusCode < 300 {
+				return
+			}
+		}
+	})
 }
 
 // checkLarge checks the messages of a chunk, and returns the offset after them.
@@ -140,6 +158,7 @@ func TestWhoGetsUnverifiedBatches(t *testing.T) {
 		t.Run(fmt.Sprint(c), func(t *testing.T) {
 			s, dir := startWithSegment(t, server.Stream{Sendfile: c.mode, ScanRate: -1})
 			damageSegment(t, dir, false)
+			skipWhenLost(t, s)
 			fails := func() bool { return loginWith(t, s, c.client...).getsCorruptChunk(c.subscription...) }
 			equal(t, "the client gets the corrupt chunk", fails(), c.unverified)
 			testwait.Eventually(t, "the node has found the corruption", func() bool { return !fails() })
@@ -151,6 +170,7 @@ func TestTailIsVerifiedWhenCreditStops(t *testing.T) {
 	t.Parallel()
 	s, dir := startWithSegment(t, server.Stream{ScanRate: -1})
 	damageSegment(t, dir, false)
+	skipWhenLost(t, s)
 	stalls := func() bool {
 		_, corrupt := loginWith(t, s, verifyingClient...).readUntilCorrupt()
 		return corrupt
@@ -193,20 +213,23 @@ func TestSendfileFromACorruptFollower(t *testing.T) {
 func TestTruncatedSegmentClosesTheConnection(t *testing.T) {
 	s, dir := startWithSegment(t, server.Stream{ScanRate: -1})
 	damageSegment(t, dir, true)
-	completes := func() bool {
-		c := loginWith(t, s, verifyingClient...)
-		defer c.nc.Close()
-		c.subscribe(0, "s", first, 1).is(wire.OK)
-		for range corruptOffset + 1 {
-			if _, err := c.read(); err != nil {
-				return false
-			}
+	c := loginWith(t, s, verifyingClient...)
+	defer c.nc.Close()
+	c.subscribe(0, "s", first, 1).is(wire.OK)
+	var err error
+	for i := 0; i <= corruptOffset && err == nil; i++ {
+		if _, err = c.read(); err == nil {
 			c.send(credit(0, 1))
 		}
-		return true
 	}
-	equal(t, "the frame is complete", completes(), false)
-	testwait.Eventually(t, "the node has found the corruption", completes)
+	equal(t, "the connection is closed", err != nil && !errors.Is(err, os.ErrDeadlineExceeded), true)
+	testwait.Eventually(t, "the node has found the corruption", func() bool {
+		r, err := http.Get("http://guest:guest@" + s.HTTPAddr() + "/api/leveret/queues/%2f/s/lost-messages")
+		check(t, err)
+		defer r.Body.Close()
+		body, err := io.ReadAll(r.Body)
+		return err == nil && bytes.Contains(body, fmt.Appendf(nil, `"first_offset":%d,`, corruptOffset))
+	})
 }
 
 // TestSubscriptionsShareASmallSocket makes every sendfile incomplete.

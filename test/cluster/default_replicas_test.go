@@ -227,12 +227,8 @@ func testReplicationWaitsForHealthyNodes(t *testing.T) {
 	n, third := nodes[0], nodes[2]
 	n.put("policies/%2f/one", `{"pattern":"^work","definition":{"ha-mode":"exactly","ha-params":1}}`)
 	n.declareFilled("work", nil, 1)
-	third.Kill()
-	n.deleteByAPI("policies/%2f/one", "")
-	n.awaitAwaiting("node " + third.name(2) + " is down")
-
-	third.Start()
 	third.mustRun("upgrade", "drain")
+	n.deleteByAPI("policies/%2f/one", "")
 	n.awaitAwaiting("node " + third.name(2) + " is in maintenance mode")
 
 	used := getJSON[struct {
@@ -241,9 +237,11 @@ func testReplicationWaitsForHealthyNodes(t *testing.T) {
 	third.mustRun("ctl", fmt.Sprint("set_vm_memory_high_watermark absolute ", used*3/2))
 	third.mustRun("upgrade", "revive")
 	n.awaitAwaiting("node " + third.name(2) + " would use more than half of its memory watermark")
+	third.Kill()
+	n.awaitAwaiting("node " + third.name(2) + " is down")
 	n.expectUnreplicated("work")
 
-	third.mustRun("ctl", "set_vm_memory_high_watermark absolute 64GiB")
+	third.Start() // with its configured watermark
 	n.awaitOnlineReplicas(3, "work")
 }
 

@@ -228,12 +228,14 @@ func testGrowAndShrinkReportFailures(t *testing.T) {
 	time.Sleep(20 * time.Second)
 	n.expectQueuesCommand("shrink "+n.name(0), 69, "the last node cannot be removed")
 	n.expectQueuesCommand("grow "+nodes[2].name(2)+" all", 69, "node_not_running")
-	for method, path := range map[string]string{"DELETE": n.name(0) + "/shrink", "POST": nodes[2].name(2) + "/grow"} {
-		response := n.startRequest(method, "/api/queues/quorum/replicas/on/"+path,
+	for _, c := range []struct{ method, path, want string }{
+		{"DELETE", n.name(0) + "/shrink", "queue 'single'"}, {"POST", nodes[2].name(2) + "/grow", "is unreachable"},
+	} {
+		response := n.startRequest(c.method, "/api/queues/quorum/replicas/on/"+c.path,
 			`{"vhost_pattern":".*","queue_pattern":".*","strategy":"all"}`, nil)
 		body, _ := io.ReadAll(response.Body)
-		if response.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(body), "queue 'single'") {
-			t.Errorf("%s: %s %s", path, response.Status, body)
+		if response.StatusCode != http.StatusServiceUnavailable || !strings.Contains(string(body), c.want) {
+			t.Errorf("%s: %s %s", c.path, response.Status, body)
 		}
 	}
 }

@@ -36,10 +36,12 @@ func startThreeNodes(t *testing.T) (nodes [3]*server.Server) {
 		})
 	})
 	if err := onAll(func(i int) (err error) {
-		nodes[i], err = server.Start(t.Context(), server.Options{NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
+		o := server.Options{NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
 			STOMP:   server.STOMP{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}},
 			Cluster: server.Cluster{Seeds: seeds, Listen: seeds[i], Secret: []byte("secret")},
-			DataDir: dirs[i], HTTP: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)})
+			DataDir: dirs[i], HTTP: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)}
+		o.Cluster.Placement.ClassicReplicas = 1 // so that a queue can be down
+		nodes[i], err = server.Start(t.Context(), o)
 		return err
 	}); err != nil {
 		t.Fatal(err)

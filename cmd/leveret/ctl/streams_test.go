@@ -52,7 +52,6 @@ func TestStreamCommandOutput(t *testing.T) {
 		"ctl -s list_connections protocol":                                           "stream\n",
 		"ctl list_connections protocol --formatter json":                             "[\n{\"protocol\":\"stream\"}\n]\n",
 		"streams restart_stream s":                                                   "Restarting stream s...\nm@h\n",
-		"streams -s shrink m@h":                                                      "/\ts\t2\terror: the last replica cannot be removed\n",
 		"streams -s grow m@h all":                                                    "\n",
 		"streams stream_status s" + plain:                                            "writer\tn@h\t2\t4\t4\t0\t1\t1\nreplica\tm@h\t\t\t\t\t\t\n",
 		"streams stream_status s --tracking" + plain:                                 "offset\tapp\t2\nsequence\tw\t7\n",
@@ -77,6 +76,10 @@ func TestStreamCommandOutput(t *testing.T) {
 		if got, exit := execute(t, dir, "", strings.Fields(words)...); exit != nil || got != want {
 			t.Errorf("%s:\ngot  %q %v\nwant %q", words, got, exit, want)
 		}
+	}
+	got, exit := execute(t, dir, "", "streams", "-s", "shrink", "m@h")
+	if got != "/\ts\t2\terror: the last replica cannot be removed\n" || exit == nil || exit.Code != exitUnavailable {
+		t.Errorf("shrink: %q %v", got, exit)
 	}
 }
 
