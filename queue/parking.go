@@ -43,11 +43,10 @@ type parkingSpot struct {
 // key of the default exchange. It is a hash, so a collision causes a needless sweep.
 type RouteID uint64
 
-const (
-	// anyRoute stands for all routes if a queue waits for more than maxAwaitedRoutes.
-	anyRoute         RouteID = 0
-	maxAwaitedRoutes         = 256
-)
+// anyRoute stands for all routes if a queue waits for more than maxAwaitedRoutes.
+const anyRoute RouteID = 0
+
+const maxAwaitedRoutes = 256
 
 var routeSeed = maphash.MakeSeed() // read-only
 
