@@ -10,6 +10,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
 	"github.com/leveretmq/leveret/message"
+	streams "github.com/leveretmq/leveret/stream"
 )
 
 // apiError is an error response in RabbitMQ's format, {"error":kind,"reason":reason}. If kind is
@@ -74,6 +75,9 @@ func statusOnly(status int) error { return &apiError{status: status} }
 // fromAMQPError converts an AMQP error as RabbitMQ's API does: the reason is the text without the
 // reply code, and a permission error becomes 401 with a generic reason.
 func fromAMQPError(err error) error {
+	if errors.As(err, new(streams.DamageError)) {
+		return &apiError{http.StatusConflict, "conflict", err.Error()}
+	}
 	var w *message.Error
 	if !errors.As(err, &w) {
 		return err

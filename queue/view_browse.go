@@ -2,7 +2,10 @@ package queue
 
 import (
 	"context"
+	"errors"
 	"time"
+
+	"github.com/leveretmq/leveret/stream"
 )
 
 // Browsing reads messages without consuming them. It does not affect their order, their redelivered
@@ -104,6 +107,9 @@ func (q *Queue) Browse(ctx context.Context, o BrowseOptions) (p BrowsePage, err 
 		}
 		var found []BrowsedMessage
 		if found, p.Next, more, err = scan(&o, p.Next, &p.Scanned); err != nil {
+			if more = len(p.Items) > 0 && errors.As(err, new(stream.DamageError)); more {
+				break // the next page fails instead
+			}
 			return p, err
 		}
 		q.readBrowsed(found)

@@ -15,7 +15,10 @@ func TestBrowseStream(t *testing.T) {
 	f.publish("new")
 	f.q.stream.store.Commit(61)
 	f.corruptChunk(2)
-	if _, err := f.q.Browse(t.Context(), BrowseOptions{Limit: 500}); !strings.Contains(fmt.Sprint(err), "offsets 20 to 29") {
+	before, err := f.q.Browse(t.Context(), BrowseOptions{Limit: 500})
+	equal(t, []any{len(before.Items), err}, "[20 <nil>]")
+	_, err = f.q.Browse(t.Context(), BrowseOptions{After: before.Next, Limit: 500})
+	if !strings.Contains(fmt.Sprint(err), "offsets 20 to 29") {
 		t.Errorf("browsing corrupt messages: %v", err)
 	}
 	now := f.sched.now

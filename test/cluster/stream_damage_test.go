@@ -49,6 +49,8 @@ func testConsumersWaitAtLostMessages(t *testing.T) {
 		t.Fatal("the AMQP consumer has passed the lost messages")
 	default:
 	}
+	browsed, _ := other.Request("GET", ":15672/api/leveret/queues/%2F/s/messages", "")
+	expectText(t, string(browsed), `"conflict"`, "offsets 0 to 29")
 	other.expectDoctor(t, "stream_messages_lost", "offsets 0 to 29", "skip_lost_messages")
 	expectText(t, other.mustRun("streams", "skip_lost_messages s --yes"), "continue at offset 30")
 	expectOffset30 := func(deliveries <-chan amqp.Delivery) {
