@@ -76,8 +76,8 @@ var declareArguments = withWorkArguments([]argument{
 	{"x-dead-letter-routing-key", Classic | Quorum, valueSpec{kind: "text", check: checkDeadLetterKey},
 		"Routing key for dead-lettered messages. Default: the original routing key."},
 	{"x-dead-letter-strategy", Quorum, oneOf("invalid_dlx_strategy", "at-most-once", "at-least-once"),
-		"Whether a dead letter that no queue accepts is dropped (at-most-once, the default) " +
-			"or retried (at-least-once, which requires overflow reject-publish)."},
+		"By default, a dead letter that no queue accepts is parked. With at-most-once, it is dropped. " +
+			"With at-least-once, it is parked without limits, and counts as a message of the queue."},
 	{"x-max-length", Classic | Quorum, countValue(0), "Maximum number of ready messages."},
 	{"x-max-length-bytes", AllTypes, bytesValue,
 		"Maximum total size of the ready messages' bodies, or of a stream, in bytes."},
@@ -116,7 +116,7 @@ var declareArguments = withWorkArguments([]argument{
 	{"x-expire-anywhere", Classic | Quorum, boolValue,
 		"Expires messages anywhere in the queue, not only when they reach the head."},
 	{"x-" + KeepDeadLettersKey, Classic | Quorum, boolValue,
-		"Keeps and retries a dead letter until its target queues accept it, with any overflow mode."},
+		"Parked dead letters have no time or size limit, and count as messages of the queue. With false, they are dropped."},
 	{"x-consumer-timeout-action", Classic | Quorum, oneOf("invalid_consumer_timeout_action", "return"),
 		"Requeues a delivery that exceeds the consumer timeout instead of closing the channel."},
 	{"x-delayed-retry-type", Classic | Quorum,

@@ -22,7 +22,7 @@ import { settingLabels } from './settings.js'
 /** The default values of choice arguments, by policy key. */
 const defaults = /** @type {Record<string, string>} */ ({
 	overflow: 'drop-head',
-	'dead-letter-strategy': 'at-most-once',
+	'dead-letter-strategy': 'park',
 	'delayed-retry-type': 'all',
 	'group-mode': 'ordered',
 })
