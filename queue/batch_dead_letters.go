@@ -5,18 +5,6 @@ import (
 	"slices"
 )
 
-// TargetSet is a Bloom filter of queue IDs: it has all that were added, and about one in a hundred others for each.
-// The log stores it, so the hash must not change.
-type TargetSet uint16
-
-func targetSetOf(queueID uint64) TargetSet {
-	h := queueID * 0x9e3779b97f4a7c15
-	return 1<<(h>>60) | 1<<(h>>56&15) | 1<<(h>>52&15)
-}
-
-// MayHave reports whether a queue may be in the set.
-func (s TargetSet) MayHave(queueID uint64) bool { return targetSetOf(queueID)&^s == 0 }
-
 // pendingDeadLetter is a message whose dead letter remote queues must store before it is finished.
 type pendingDeadLetter struct {
 	q             *Queue

@@ -232,8 +232,9 @@ func (q *Queue) PurgeParked() (pos uint64) {
 // park keeps a message whose dead letter not every target has accepted. Later attempts skip those that did.
 func (q *Queue) park(w *workspace, task *Task) {
 	reason, acceptedBy := task.Obstacle, task.AcceptedBy
-	q.apply(w, &command{Kind: doPark, Now: q.now(w), From: task.Seq, To: uint64(task.cause), Size: uint32(reason),
-		Meta: uint32(task.missed), Kept: len(acceptedBy) > 0 || task.Awaits != 0})
+	c := parkCommand(task.Seq, task.cause, reason)
+	c.Now, c.Meta, c.Kept = q.now(w), uint32(task.missed), len(acceptedBy) > 0 || task.Awaits != 0
+	q.apply(w, c)
 	p := q.state.parked
 	m := p.get(task.Seq)
 	if m.reason == 0 || q.spot == nil {

@@ -152,7 +152,7 @@ func (s *state) Apply(c *command, fx *effects) {
 	case doDeadLettered:
 		s.finishDeadLetter(c.From, Removal(c.To), fx)
 	case doPark:
-		s.parkAttempt(c, fx)
+		s.park(c, fx)
 	case doRetryParked:
 		s.requestSweep(fx)
 	case doSweepParked:
@@ -451,7 +451,7 @@ func (s *state) discard(c *command, fx *effects) {
 		case s.finishIfMarked(seq, e, fx):
 		case c.Kind == Park && !s.config.DeadLetter:
 			s.markLeaving(seq, e, reasonRejected)
-			s.park(seq, reasonRejected, ParkedUndeliverable, fx)
+			s.park(parkCommand(seq, reasonRejected, ParkedUndeliverable), fx)
 		default:
 			s.deadLetterOrDrop(seq, e, reasonRejected, fx)
 		}

@@ -60,7 +60,7 @@ const (
 
 	// Parked messages; see state_parked.go.
 
-	doPark        // From, To (a deadLetterReason), Size (a ParkReason), Meta (Task.missed), Kept: parks a leaving message
+	doPark        // From, To (a deadLetterReason), Size (a ParkReason), Meta (Task.missed), Kept: parks a message
 	doRetryParked // requests a sweep
 	doSweepParked // To: continues the running sweep with at most that many messages
 	doEvictParked // To: drops limited messages until they have at most that many bytes

@@ -40,13 +40,25 @@ func (c *config) strategy() int {
 	return 0
 }
 
+// TargetSet is a Bloom filter of queue IDs: it has all that were added, and about one in a hundred others for each.
+// The log stores it, so the hash must not change.
+type TargetSet uint16
+
+func targetSetOf(queueID uint64) TargetSet {
+	h := queueID * 0x9e3779b97f4a7c15
+	return 1<<(h>>60) | 1<<(h>>56&15) | 1<<(h>>52&15)
+}
+
+// MayHave reports whether a queue may be in the set.
+func (s TargetSet) MayHave(queueID uint64) bool { return targetSetOf(queueID)&^s == 0 }
+
 // deadLetterOrDrop disposes of a message that will not be consumed. It marks the message for dead-lettering if the
 // queue has a dead-letter exchange. Otherwise it removes it, unless the cause is a delivery limit that nobody has set.
 // The caller must already have subtracted it from the counts.
 func (s *state) deadLetterOrDrop(seq uint64, e *entry, why deadLetterReason, fx *effects) {
 	if !s.config.DeadLetter && why == reasonDeliveryLimit && s.config.DefaultLimit {
 		s.markLeaving(seq, e, why)
-		s.park(seq, why, ParkedDeliveryLimit, fx)
+		s.park(parkCommand(seq, why, ParkedDeliveryLimit), fx)
 		return
 	}
 	s.needRemovals().DeadLettered[s.config.strategy()][why-1]++
@@ -143,7 +155,7 @@ func (s *state) resumeLeaving(seq uint64, e *entry, fx *effects) bool {
 	r := result(m.cause - finishedReason)
 	if r.isFailure() && (s.work == nil || !s.work.History) { // the history stream was removed in the meantime
 		s.markLeaving(seq, e, deadLetterReason(r))
-		s.park(seq, deadLetterReason(r), ParkedUncopied, fx)
+		s.park(parkCommand(seq, deadLetterReason(r), ParkedUncopied), fx)
 		return true
 	}
 	// A marked message is cancelled only now. Any other was counted before it began to wait for its copy.

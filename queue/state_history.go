@@ -164,7 +164,7 @@ func (s *state) giveUpCopies(last uint64, fx *effects) {
 		}
 		w.retained--
 		w.retainedBytes -= s.index.entry(seq).bodySize()
-		s.park(seq, deadLetterReason(r), ParkedUncopied, fx)
+		s.park(parkCommand(seq, deadLetterReason(r), ParkedUncopied), fx)
 	}
 }
 

@@ -1,8 +1,8 @@
 package queue
 
-// Parked messages stay for good while their neighbours leave, so each could keep a block of 2 or 3 KiB to itself. Such a
-// block is made thin: it keeps its place in index.blocks, and has only its live entries, in index.thin. The tail block
-// is never thin.
+// Parked messages stay while their neighbours leave, so each could keep a block of 2 or 3 KiB to itself. Such a block
+// is made thin: it keeps its place in index.blocks, and has only its live entries, in index.thin. The tail block is
+// never thin.
 
 // maxThinEntries is the most live entries with which a block becomes thin.
 const maxThinEntries = blockLen / 4
@@ -54,8 +54,8 @@ func (x *index) addBlock(n uint64) *indexBlock {
 	return x.blocks.at(n)
 }
 
-// thinFrom returns the first live entry at or after seq in the block of seq, or nil if there is none or the block is not
-// thin.
+// thinFrom returns the first live entry at or after seq in the block of seq, or nil if there is none or the block is
+// not thin.
 func (x *index) thinFrom(seq uint64) *thinEntry {
 	all := x.thin[seq>>blockShift]
 	for i := range all {

@@ -3,7 +3,6 @@ package queue
 import (
 	"cmp"
 	"iter"
-	"maps"
 	"math"
 	"slices"
 	"time"
@@ -198,8 +197,8 @@ func (s *state) setParked(seq uint64, e *entry, m parkedMessage) {
 	}
 }
 
-// thinOutBlocks frees the memory around parked messages. It spares the last few blocks, whose other messages may not have
-// been consumed yet.
+// thinOutBlocks frees the memory around parked messages. It spares the last few blocks, whose other messages may not
+// have been consumed yet.
 func (p *parkedSet) thinOutBlocks(x *index) {
 	const spared = 16
 	if n := len(p.blocks) - spared; n >= spared {
@@ -224,13 +223,12 @@ func (s *state) unpark(seq uint64, e *entry) parkedMessage {
 	return m
 }
 
-// park parks a leaving message that no target has been offered.
-func (s *state) park(seq uint64, cause deadLetterReason, reason ParkReason, fx *effects) {
-	s.parkAttempt(&command{From: seq, To: uint64(cause), Size: uint32(reason)}, fx)
+func parkCommand(seq uint64, cause deadLetterReason, reason ParkReason) *command {
+	return &command{Kind: doPark, From: seq, To: uint64(cause), Size: uint32(reason)}
 }
 
-// parkAttempt applies a doPark. For a message that is parked already, it records the outcome of another attempt.
-func (s *state) parkAttempt(c *command, fx *effects) {
+// park applies a doPark. For a message that is parked already, it records the outcome of another attempt.
+func (s *state) park(c *command, fx *effects) {
 	seq, cause, reason, missed := c.From, deadLetterReason(c.To), ParkReason(c.Size), TargetSet(c.Meta)
 	e := s.index.entry(seq)
 	if e == nil || e.meta&(statusMask|metaDelayed) != statusLeaving || s.resultOf(seq) != 0 {
@@ -317,7 +315,11 @@ func (p *parkedSet) tick(now int64, fx *effects) {
 	if p.nextRetry == 0 || p.nextRetry > now {
 		return
 	}
-	keys := slices.Sorted(maps.Keys(p.retries))
+	var keys []TargetSet
+	for missed := range p.retries {
+		keys = append(keys, missed)
+	}
+	slices.Sort(keys)
 	for _, missed := range keys {
 		list := p.retries[missed]
 		for n := 0; len(list) > 0 && n < maxRetryBatch && n*len(keys) < maxRetries; list = list[1:] {

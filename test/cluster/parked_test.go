@@ -120,11 +120,11 @@ func testParkedMessagesSurviveFaults(t *testing.T) {
 // A target that stays full must not make each restart send the whole backlog to the other targets again.
 func TestParkedMessagesReachEachTargetOnce(t *testing.T) {
 	for _, size := range []int{1, 3} {
-		testcluster.RunCase(t, fmt.Sprint(size, " nodes"), func(t *testing.T) { testParkedMessagesReachEachTargetOnce(t, size) })
+		testcluster.RunCase(t, fmt.Sprint(size, " nodes"), func(t *testing.T) { testEachTargetOnce(t, size) })
 	}
 }
 
-func testParkedMessagesReachEachTargetOnce(t *testing.T, size int) {
+func testEachTargetOnce(t *testing.T, size int) {
 	nodes := startCluster(t, size)
 	n, ch := nodes[0], nodes[0].open()
 	bind := func(queue string, args amqp.Table) {
