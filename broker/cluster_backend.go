@@ -19,7 +19,7 @@ func (pb PeerBackend) LocalQueue(id uint64) *queue.Queue { return pb.b.localQueu
 
 // Purge removes the ready messages of a queue, and passes their number to reply.
 func (pb PeerBackend) Purge(q *queue.Queue, reply func(messages int, err error)) {
-	pb.b.purge(q, reply)
+	pb.b.purge(q, queue.Seen{}, reply)
 }
 
 // DeleteQueue deletes a queue, and passes the number of its ready messages to reply.
@@ -44,7 +44,7 @@ func (pb PeerBackend) DeleteQueue(id uint64, ifUnused, ifEmpty bool, reply func(
 	if r := ref.replicated; r != nil && ifUnused { // see deleteConditions.check
 		r.expiring.Store(q)
 	}
-	deleteHosted(pb.b, ref, internalUser, ifUnused, ifEmpty, reply)
+	deleteHosted(pb.b, ref, internalUser, queue.DeleteConditions{IfUnused: ifUnused, IfEmpty: ifEmpty}, reply)
 }
 
 func queueNotOnNode() error { return message.Errorf(message.NotFound, "no such queue on this node") }

@@ -44,7 +44,7 @@ type clusterDeletion struct {
 func (b *Broker) deleteInCluster(qs []*queueRef, by string, when deleteConditions, reply func(int, error)) {
 	d := &clusterDeletion{b: b, by: by, when: when, reply: reply, queues: qs, errs: make([]error, len(qs))}
 	prepares := false
-	if when.ifUnused || when.ifEmpty {
+	if when.Any() {
 		for i, q := range qs {
 			d.running = append(d.running, q.localQueue())
 			d.errs[i] = when.check(q, d.running[i])
@@ -259,8 +259,8 @@ func (b *Broker) DeleteTransientQueues(node uint64) (deleted []meta.Name, err er
 
 // deleteConditions are checked when a deletion is proposed, which may be long after it was requested.
 type deleteConditions struct {
-	ifUnused, ifEmpty bool
-	automatic         bool // the queue has expired, or lost its last consumer
+	queue.DeleteConditions
+	automatic bool // the queue has expired, or lost its last consumer
 }
 
 var errExpiryRevoked = errors.New("the queue has been used since it expired")
@@ -270,22 +270,22 @@ var errExpiryRevoked = errors.New("the queue has been used since it expired")
 // reported as not found, and the client's node retries with the current leader.
 func (when deleteConditions) check(q *queueRef, s *queue.Queue) error {
 	switch {
-	case (when.ifUnused || when.ifEmpty) && (s == nil || s != q.localQueue()),
-		when.ifUnused && q.replicated != nil && s != q.replicated.expiring.Load():
+	case when.Any() && (s == nil || s != q.localQueue()),
+		when.IfUnused && q.replicated != nil && s != q.replicated.expiring.Load():
 		return queueNotOnNode()
 	case s == nil:
 		return nil
 	case when.automatic && s.ExpiryRevoked():
 		return errExpiryRevoked
 	}
-	return s.CheckDelete(when.ifUnused, when.ifEmpty)
+	return s.CheckDelete(when.DeleteConditions)
 }
 
 // deleteQueueContents deletes the messages and consumers of queues that have left the topology. It
 // returns the position up to which the log must be durable before the deletion is stored. qs must
 // be sorted by id.
 func (b *Broker) deleteQueueContents(qs []*queueRef) (list []queue.Deletion, pos uint64) {
-	list, pos = b.Replicas.deleteAll(qs, false, false)
+	list, pos = b.Replicas.deleteAll(qs, queue.DeleteConditions{})
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i, q := range qs {
@@ -303,7 +303,7 @@ const retryInterval = time.Second
 // retrying in the background. Otherwise the name of an exclusive queue would stay locked
 // permanently.
 func (b *Broker) discardInCluster(qs []*queueRef, by string, ifUnused bool) {
-	when, deletions := deleteConditions{ifUnused: ifUnused, automatic: ifUnused}, &b.commits.deletions
+	when, deletions := deleteConditions{queue.DeleteConditions{IfUnused: ifUnused}, ifUnused}, &b.commits.deletions
 	decided := new(pendingDeletion)
 	try := func() (finished bool) {
 		if ifUnused {

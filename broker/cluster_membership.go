@@ -80,7 +80,7 @@ func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 			return err
 		}
 		done := make(chan error, 1)
-		b.deleteQueues(chunk, internalUser, false, false, func(_ int, err error) { done <- err })
+		b.deleteQueues(chunk, internalUser, queue.DeleteConditions{}, func(_ int, err error) { done <- err })
 		if err := <-done; err != nil && !isNotFound(err) {
 			return err
 		}

@@ -39,7 +39,7 @@ type ImportWarning struct {
 // parameters, policy keys and exchange types are stored, included in later exports, and reported as
 // warnings. Clients can use the node during the import.
 func (b *Broker) Import(ctx context.Context, definitions json.RawMessage) (ImportReport, error) {
-	return b.importAll(ctx, "", definitions)
+	return b.importAll(ctx, "", definitions, nil)
 }
 
 // ImportVHost imports into one virtual host. It ignores the cluster-wide sections, and the virtual
@@ -48,7 +48,18 @@ func (b *Broker) ImportVHost(ctx context.Context, vhost string, definitions json
 	if _, err := b.VHosts.Get(vhost); err != nil {
 		return ImportReport{}, err
 	}
-	return b.importAll(ctx, vhost, definitions)
+	return b.importAll(ctx, vhost, definitions, nil)
+}
+
+// ImportPausing is Import, or ImportVHost if vhost is not empty. Of the shovels and upstreams that it creates or
+// changes, it pauses those for which pauses returns true, before they can start.
+func (b *Broker) ImportPausing(
+	ctx context.Context, vhost string, definitions json.RawMessage, pauses func(meta.Parameter) bool,
+) (ImportReport, error) {
+	if _, err := b.VHosts.Get(vhost); vhost != "" && err != nil {
+		return ImportReport{}, err
+	}
+	return b.importAll(ctx, vhost, definitions, pauses)
 }
 
 // LastImport returns the report of the last import.
@@ -66,8 +77,11 @@ func (b *Broker) newImporter(only string) importer {
 		report: ImportReport{Imported: map[string]int{}, Warnings: []ImportWarning{}}}
 }
 
-func (b *Broker) importAll(ctx context.Context, only string, definitions json.RawMessage) (ImportReport, error) {
+func (b *Broker) importAll(
+	ctx context.Context, only string, definitions json.RawMessage, pauses func(meta.Parameter) bool,
+) (ImportReport, error) {
 	i := b.newImporter(only)
+	i.pauses = pauses
 	if err := i.read(ctx, definitions); err != nil {
 		return ImportReport{}, err
 	}
@@ -130,8 +144,9 @@ type importer struct {
 	permissions []meta.Permission
 	topics      []meta.TopicPermission
 	parameters  []meta.Parameter
-	pausedLinks []meta.ParameterName // see checkPause
-	schedules   []StoredSchedule     // those of parameters that can run
+	pausedLinks []meta.ParameterName      // see checkPause
+	pauses      func(meta.Parameter) bool // see ImportPausing; may be nil
+	schedules   []StoredSchedule          // those of parameters that can run
 	globals     []meta.GlobalParameter
 	policies    []meta.Policy
 	queues      []meta.Queue

@@ -20,7 +20,8 @@ type ImportPlan struct {
 	Unknown []PlannedItem `json:"unknown"` // skipped or stored without effect; Text gives the reason
 	More    int           `json:"more"`    // number of items that did not fit in the lists
 	// Policies holds all new and changed policies, for Policies.Impact.
-	Policies []meta.Policy `json:"-"`
+	Policies []meta.Policy    `json:"-"`
+	Links    []meta.Parameter `json:"-"` // all new and changed shovels and upstreams
 }
 
 // PlannedItem is one definition in a plan. Text is a detail that distinguishes it from others of
@@ -127,6 +128,9 @@ func (p *planner) planSettings() {
 	for _, x := range p.parameters {
 		planDefinition(p, PlannedItem{Kind: "parameter", VHost: x.VHost, Name: x.Name, Text: x.Component},
 			m.Parameters[x.ParameterName], &x)
+		if p.changesLink(&x) {
+			p.plan.Links = append(p.plan.Links, x)
+		}
 	}
 	for _, x := range p.globals {
 		planDefinition(p, PlannedItem{Kind: "global_parameter", Name: x.Name}, m.GlobalParameters[x.Name], &x)

@@ -89,20 +89,25 @@ type QueueImpact struct {
 	// Policy and OperatorPolicy are the names of the policies that would apply, or "".
 	Policy, OperatorPolicy string
 	StricterKeys           []string // see queue.Settings.StricterKeys
-	DeadLetters            bool     // the queue would have a dead-letter exchange that leads somewhere
 	ReplicasChange         bool     // a key that sets the replicas would change
-	// Counted reports whether the following fields are set. Only Node can count messages.
-	Counted  bool
-	Messages int // ready, unacknowledged, scheduled or waiting for a retry
-	Surplus  int // messages that the queue would remove immediately
+	Counted                bool     // ImpactCounts is set. Only Node can count messages
+	ImpactCounts
+}
+
+// ImpactCounts are the message counts of a QueueImpact.
+type ImpactCounts struct {
+	Messages              int // see queue.Stats.Stored
+	Surplus, AfterRequeue int // see queue.Queue.Surplus
+	DeadLettered, Parked  int // parts of Surplus; the rest is dropped
 }
 
 // Impact returns the queues of a virtual host whose effective policy would change if the
 // policies in set were set and those in remove were deleted. The result is sorted by name. It
 // changes nothing, and ignores invalid values in a definition. It stops when ctx ends, because the
-// work grows with the number of policies times the number of queues.
+// work grows with the number of policies times the number of queues. If route is nil, all of a surplus counts as
+// dropped.
 func (pc *Policies) Impact(
-	ctx context.Context, vhost string, set []meta.Policy, remove []meta.PolicyName,
+	ctx context.Context, vhost string, set []meta.Policy, remove []meta.PolicyName, route SurplusRouter,
 ) ([]QueueImpact, error) {
 	pc.mu.RLock()
 	v := pc.vhosts[vhost]
@@ -133,8 +138,7 @@ func (pc *Policies) Impact(
 		proposed, _ = proposed.withPolicy(n, nil)
 	}
 	var all []QueueImpact
-	hasTargets := map[string]bool{} // by dead-letter exchange, which many queues may share
-	for _, q := range queues {      // mu is not held, because patterns may be slow to match
+	for _, q := range queues { // mu is not held, because patterns may be slow to match
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
@@ -143,7 +147,10 @@ func (pc *Policies) Impact(
 			continue
 		}
 		if old, now := mergePolicies(before), mergePolicies(after); !reflect.DeepEqual(old, now) {
-			impact := pc.queueImpact(q, old, now, hasTargets)
+			impact, err := pc.queueImpact(ctx, q, old, now, route)
+			if err != nil {
+				return nil, err
+			}
 			impact.Policy, impact.OperatorPolicy = after[0].name(), after[1].name()
 			all = append(all, impact)
 		}
@@ -165,9 +172,10 @@ func (p *policy) name() string {
 	return p.def.Name
 }
 
-// queueImpact compares the settings of a queue under two effective policy definitions. hasTargets
-// caches the results of exchangeHasTargets.
-func (pc *Policies) queueImpact(q *queueRef, old, now map[string]any, hasTargets map[string]bool) QueueImpact {
+// queueImpact compares the settings of a queue under two effective policy definitions.
+func (pc *Policies) queueImpact(
+	ctx context.Context, q *queueRef, old, now map[string]any, route SurplusRouter,
+) (QueueImpact, error) {
 	args := q.Arguments()
 	before, after := args.WithPolicy(old), args.WithPolicy(now)
 	pc.mu.RLock()
@@ -177,31 +185,48 @@ func (pc *Policies) queueImpact(q *queueRef, old, now map[string]any, hasTargets
 	}
 	pc.mu.RUnlock()
 	impact.StricterKeys = after.StricterKeys(&before)
-	if x := after.DeadLetterExchange; x != nil && args.Type != "stream" {
-		if _, known := hasTargets[*x]; !known {
-			hasTargets[*x] = pc.exchangeHasTargets(meta.Name{VHost: q.def.VHost, Name: *x})
-		}
-		impact.DeadLetters = hasTargets[*x]
-	}
 	impact.ReplicasChange = slices.ContainsFunc(
 		[]string{"ha-mode", "ha-params", "target-group-size", queue.PlacementTagKey},
 		func(key string) bool { return !reflect.DeepEqual(old[key], now[key]) })
-	if local != nil {
-		s := local.Stats()
-		impact.Counted, impact.Messages = true, s.Stored()
-		impact.Surplus = local.Surplus(&after, pc.opt.Clock.Now())
+	if local == nil {
+		return impact, nil
 	}
-	return impact
+	impact.Counted, impact.Messages = true, new(local.Stats()).Stored()
+	impact.Surplus, impact.AfterRequeue = local.Surplus(&after, pc.opt.Clock.Now())
+	if route == nil || impact.Surplus == 0 || after.DeadLetterExchange == nil || args.Type == "stream" {
+		return impact, nil
+	}
+	var err error
+	if impact.DeadLettered, err = route(ctx, local, &after, impact.Surplus); after.ParksDeadLetters() {
+		impact.Parked = impact.Surplus - impact.DeadLettered
+	}
+	return impact, err
 }
 
-// exchangeHasTargets reports whether an exchange exists and can route any message. If it cannot, it
-// drops the dead letters that it receives.
-func (pc *Policies) exchangeHasTargets(n meta.Name) bool {
-	pc.mu.RLock()
-	defer pc.mu.RUnlock()
-	v := pc.vhosts[n.VHost]
-	if v == nil || v.exchanges[n.Name] == nil {
-		return false
+// SurplusRouter is Broker.RouteSurplus.
+type SurplusRouter func(ctx context.Context, q *queue.Queue, set *queue.Settings, surplus int) (routed int, err error)
+
+// maxRoutedSurplus limits how many messages of a queue a preview reads.
+const maxRoutedSurplus = 10_000
+
+// RouteSurplus returns how many of the oldest ready messages would reach a queue if a length limit dead-lettered them
+// under the given settings. Beyond maxRoutedSurplus it assumes the same share.
+func (b *Broker) RouteSurplus(ctx context.Context, q *queue.Queue, set *queue.Settings, surplus int) (int, error) {
+	rt, read, routed := router{skipStateful: true}, 0, 0
+	o := queue.BrowseOptions{State: queue.StateReady}
+	for more := true; more && read < min(surplus, maxRoutedSurplus); more = o.After != 0 {
+		o.Limit = min(dryRunBatchSize, surplus-read)
+		page, err := q.Browse(ctx, o)
+		if err != nil {
+			return 0, ctx.Err() // the queue was deleted or is unreadable, so no dead letter is promised
+		}
+		for _, m := range page.Items {
+			task := queue.Task{Reason: "maxlen", Content: m.Content, Parks: true} // Parks, so that no loss is counted
+			if _, targets := b.buildDeadLetterUnder(set, &rt, q, &task); len(targets) > 0 {
+				routed++
+			}
+		}
+		read, o.After = read+len(page.Items), page.Next
 	}
-	return n.Name == "" || v.exchanges[n.Name].alternate != "" || len(pc.meta.BindingsFrom(n)) > 0
+	return int(int64(surplus) * int64(routed) / int64(max(read, 1))), nil
 }

@@ -15,7 +15,7 @@ func TestPolicyImpactStopsWithRequest(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, set := range [][]meta.Policy{nil, {slowPolicy(false)}} {
-		if _, err := n.Policies.Impact(ctx, "/", set, nil); !errors.Is(err, context.Canceled) {
+		if _, err := n.Policies.Impact(ctx, "/", set, nil, nil); !errors.Is(err, context.Canceled) {
 			t.Errorf("%d policies: got %v, want the context's error", len(set), err)
 		}
 	}

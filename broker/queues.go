@@ -453,23 +453,18 @@ func (s *Session) queueName(m *QueueDeclare) (string, error) {
 // PurgeQueue handles queue.purge. reply receives the number of removed messages. Unacknowledged
 // messages stay in the queue.
 func (s *Session) PurgeQueue(m *QueuePurge, reply func(int, error)) {
-	q, err := s.Queue(m.Queue, Read)
-	if err == nil {
-		err = q.CheckPurge()
+	s.PurgeSeenQueue(m, queue.Seen{}, reply)
+}
+
+func (b *Broker) purge(q *queue.Queue, seen queue.Seen, reply func(int, error)) {
+	n, pos, err := seen.Purge(q)
+	if err == nil && seen.IsSet && q.Remote() != nil {
+		err = ErrNotCounted
 	}
 	if err != nil {
 		reply(0, err)
 		return
 	}
-	if remote := q.Remote(); remote != nil {
-		s.b.callQueue(q, queue.RequestPurge, false, false, func(n, _ int, err error) { reply(n, err) })
-		return
-	}
-	s.b.purge(q, reply)
-}
-
-func (b *Broker) purge(q *queue.Queue, reply func(int, error)) {
-	n, pos := q.Purge()
 	if q.Remote() != nil { // the queue has just been converted, perhaps before the purge
 		b.callQueue(q, queue.RequestPurge, false, false, func(more, _ int, err error) { reply(n+more, err) })
 		return

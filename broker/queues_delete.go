@@ -16,9 +16,11 @@ import (
 // the order; see deleteInCluster.
 
 // DeleteQueue handles queue.delete. As in RabbitMQ, it succeeds if the queue does not exist.
-func (s *Session) DeleteQueue(m *QueueDelete, reply func(int, error)) { s.deleteQueue(m, anyID, reply) }
+func (s *Session) DeleteQueue(m *QueueDelete, reply func(int, error)) {
+	s.deleteQueue(m, anyID, queue.Seen{}, reply)
+}
 
-func (s *Session) deleteQueue(m *QueueDelete, id uint64, reply func(int, error)) {
+func (s *Session) deleteQueue(m *QueueDelete, id uint64, seen queue.Seen, reply func(int, error)) {
 	m.Queue = stripLineBreaks(m.Queue)
 	if err := s.checkAccess(Configure, "queue", m.Queue); err != nil {
 		reply(0, err)
@@ -33,7 +35,7 @@ func (s *Session) deleteQueue(m *QueueDelete, id uint64, reply func(int, error))
 		return
 	}
 	if q == nil || abandoned {
-		s.deleteMissing(m, id, reply)
+		s.deleteMissing(m, id, seen, reply)
 		return
 	}
 	if err := cmp.Or(s.checkOwner(q), checkDeleteConditions(q, m)); err != nil {
@@ -47,23 +49,30 @@ func (s *Session) deleteQueue(m *QueueDelete, id uint64, reply func(int, error))
 	done := func(n int, err error) {
 		if isNotFound(err) { // another client deleted it first, or the response was lost with the queue
 			s.b.awaitDeletions()
-			s.deleteMissing(m, id, func(more int, err error) { reply(max(n, more), err) })
+			s.deleteMissing(m, id, seen, func(more int, err error) { reply(max(n, more), err) })
 			return
 		}
 		reply(n, err)
 	}
-	if q.clientQueue.Remote() != nil {
+	switch local := q.localQueue(); {
+	case seen.IsSet && local == nil:
+		reply(0, ErrNotCounted)
+	case !seen.IsSet && q.clientQueue.Remote() != nil:
 		s.b.deleteRemote(q, s.opt.User.Name(), m, done)
-		return
+	default:
+		if r := q.replicated; r != nil && m.IfUnused { // see deleteConditions.check
+			r.expiring.Store(local)
+		}
+		deleteHosted(s.b, q, s.opt.User.Name(),
+			queue.DeleteConditions{IfUnused: m.IfUnused, IfEmpty: m.IfEmpty, Seen: seen}, done)
 	}
-	deleteHosted(s.b, q, s.opt.User.Name(), m.IfUnused, m.IfEmpty, done)
 }
 
 // deleteHosted is deleteQueues for a client's request to delete a queue that this node hosts or leads. It
 // extends ifUnused to the readers of a stream that its Queue does not know.
-func deleteHosted(b *Broker, q *queueRef, by string, ifUnused, ifEmpty bool, reply func(int, error)) {
-	drop := func() { b.deleteQueues([]*queueRef{q}, by, ifUnused, ifEmpty, reply) }
-	if !ifUnused || !q.IsStream() {
+func deleteHosted(b *Broker, q *queueRef, by string, when queue.DeleteConditions, reply func(int, error)) {
+	drop := func() { b.deleteQueues([]*queueRef{q}, by, when, reply) }
+	if !when.IfUnused || !q.IsStream() {
 		drop()
 		return
 	}
@@ -85,7 +94,7 @@ func deleteHosted(b *Broker, q *queueRef, by string, ifUnused, ifEmpty bool, rep
 }
 
 // deleteMissing replies to the delete of a queue that does not exist, or no longer exists.
-func (s *Session) deleteMissing(m *QueueDelete, id uint64, reply func(int, error)) {
+func (s *Session) deleteMissing(m *QueueDelete, id uint64, seen queue.Seen, reply func(int, error)) {
 	if s.b.opt.MetadataLog == nil {
 		s.b.commits.await(0, func(err error) { reply(0, err) }) // its deletion may not be stored yet
 		return
@@ -93,7 +102,7 @@ func (s *Session) deleteMissing(m *QueueDelete, id uint64, reply func(int, error
 	// This node may have been frozen or partitioned, so catch up with the cluster's metadata first.
 	s.updateTopology(func(err error) {
 		if err == errRetry {
-			s.b.scheduler.spawn(func() { s.deleteQueue(m, id, reply) }) // deleteQueue may block
+			s.b.scheduler.spawn(func() { s.deleteQueue(m, id, seen, reply) }) // deleteQueue may block
 			return
 		}
 		reply(0, err)
@@ -136,14 +145,14 @@ func checkDeleteConditions(q *queueRef, m *QueueDelete) error {
 // have duplicates. reply is called once the deletion is stored, or immediately if there is nothing
 // to delete. It receives the number of ready messages in the first queue by id, or the reason why
 // that queue cannot be deleted.
-func (b *Broker) deleteQueues(qs []*queueRef, by string, ifUnused, ifEmpty bool, reply func(int, error)) {
+func (b *Broker) deleteQueues(qs []*queueRef, by string, when queue.DeleteConditions, reply func(int, error)) {
 	slices.SortFunc(qs, compareQueueIDs)
 	if b.opt.MetadataLog != nil {
-		b.deleteInCluster(qs, by, deleteConditions{ifUnused: ifUnused, ifEmpty: ifEmpty}, reply)
+		b.deleteInCluster(qs, by, deleteConditions{DeleteConditions: when}, reply)
 		return
 	}
 	b.deletionMu.RLock()
-	list, pos := b.Replicas.deleteAll(qs, ifUnused, ifEmpty)
+	list, pos := b.Replicas.deleteAll(qs, when)
 	if !slices.ContainsFunc(list, func(d queue.Deletion) bool { return d.Err == nil }) {
 		b.deletionMu.RUnlock()
 		reply(0, list[0].Err)
@@ -239,7 +248,7 @@ func (b *Broker) discard(qs []*queueRef, by string, ifUnused bool) {
 			b.discardInCluster(chunk, by, ifUnused)
 			continue
 		}
-		b.deleteQueues(chunk, by, ifUnused, false, func(int, error) {})
+		b.deleteQueues(chunk, by, queue.DeleteConditions{IfUnused: ifUnused}, func(int, error) {})
 	}
 }
 

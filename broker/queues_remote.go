@@ -199,7 +199,7 @@ func (b *Broker) deleteRemote(q *queueRef, by string, m *QueueDelete, reply func
 // why the number of ready messages is unknown, or nil.
 func (b *Broker) deleteByMetadata(q *queueRef, by string, ready int, countErr error, reply func(int, error)) {
 	b.scheduler.spawn(func() {
-		b.deleteQueues([]*queueRef{q}, by, false, false, func(_ int, err error) {
+		b.deleteQueues([]*queueRef{q}, by, queue.DeleteConditions{}, func(_ int, err error) {
 			if err == nil && countErr != nil {
 				b.opt.Logger.Warn("deleted an unavailable queue; its nodes discard its messages when they return",
 					"vhost", q.def.VHost, "queue", q.def.Name, "user", by)

@@ -27,6 +27,7 @@ type RedriveOptions struct {
 	Queue *string
 	// Discard drops the messages.
 	Discard bool
+	Seen    queue.Seen                  // must cover the selected messages when the job starts
 	Copy    bool                        // leave the messages in the source queue too
 	State   string                      // queue.StateDelayed or queue.StateParked; by default, ready
 	Seqs    []uint64                    // ascending sequence numbers; nil means all
@@ -107,8 +108,7 @@ type redrive struct {
 
 // Redrive starts a job that moves the ready messages of a queue in order, and returns the job's ID.
 // The user needs read permission on the queue and write permission on the destinations. On success,
-// the job owns the session and closes it. On error, which is a *message.Error, the caller still
-// owns the session.
+// the job owns the session and closes it. On error, the caller still owns the session.
 func (s *Session) Redrive(name string, o RedriveOptions) (id uint64, err error) {
 	q, err := s.LocalQueue(name, Read)
 	if err != nil {
@@ -130,7 +130,37 @@ func (s *Session) Redrive(name string, o RedriveOptions) (id uint64, err error) 
 	r.RedriveJob = RedriveJob{VHost: s.vhost.name, Queue: name, State: "running",
 		DryRun: o.DryRun, Started: s.b.opt.Clock.Now()}
 	r.nextBatchAt = r.Started
+	if err := r.checkSeen(); err != nil {
+		return 0, err
+	}
 	return r.manager.start(r)
+}
+
+// checkSeen compares opt.Seen with the number of messages that the job would select.
+func (r *redrive) checkSeen() error {
+	o, n := &r.opt, 0
+	switch stats := r.q.Stats(); {
+	case !o.Seen.IsSet || r.until == 0:
+	case o.Seqs != nil:
+		n = len(o.Seqs)
+	case o.Match != nil:
+		browse := queue.BrowseOptions{Until: r.until, State: cmp.Or(o.State, queue.StateReady), Limit: dryRunBatchSize,
+			Match: o.Match}
+		for more := true; more && (o.Limit == 0 || n < o.Limit); more = browse.After != 0 {
+			p, err := r.q.Browse(cmp.Or(r.s.opt.Context, context.Background()), browse)
+			if err != nil {
+				return err
+			}
+			n, browse.After = n+len(p.Items), p.Next
+		}
+	case o.State == queue.StateParked:
+		n = stats.Parked.Messages
+	case o.State == queue.StateDelayed:
+		n = stats.Delayed
+	default:
+		n = stats.Ready
+	}
+	return o.Seen.Check(min(n, cmp.Or(o.Limit, n)))
 }
 
 // checkRedriveExchange checks that the exchange exists and that the user may write to it.

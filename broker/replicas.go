@@ -277,15 +277,15 @@ func (rp *Replicas) moveReplicas(before []meta.Replica, nodes []uint64) []meta.R
 // deleteAll deletes the messages and consumers of queues, which must be sorted by id. list has the
 // results in the same order. The log must be durable up to pos before the queues are removed from
 // the metadata store.
-func (rp *Replicas) deleteAll(qs []*queueRef, ifUnused, ifEmpty bool) (list []queue.Deletion, pos uint64) {
+func (rp *Replicas) deleteAll(qs []*queueRef, when queue.DeleteConditions) (list []queue.Deletion, pos uint64) {
 	list = make([]queue.Deletion, len(qs))
 	for i, q := range qs {
 		list[i].Queue = q.Queue
 	}
-	pos = queue.DeleteAll(list, ifUnused, ifEmpty)
+	pos = queue.DeleteAll(list, when)
 	for i, q := range qs {
 		if q.replicated != nil {
-			pos = max(pos, rp.deleteReplicated(q, &list[i], ifUnused, ifEmpty))
+			pos = max(pos, rp.deleteReplicated(q, &list[i], when))
 		} else if q.def.ConversionPending() && rp.opt.Cluster != nil && !rp.hasReplicas(q.def.ID) {
 			// Its conversion may have started.
 			pos = max(pos, rp.opt.Cluster.RemoveReplicatedQueue(q.def.ID))
@@ -296,17 +296,17 @@ func (rp *Replicas) deleteAll(qs []*queueRef, ifUnused, ifEmpty bool) (list []qu
 
 // deleteReplicated is deleteAll for a replicated queue. It deletes this node's replica, whichever
 // node is the leader.
-func (rp *Replicas) deleteReplicated(q *queueRef, d *queue.Deletion, ifUnused, ifEmpty bool) (pos uint64) {
+func (rp *Replicas) deleteReplicated(q *queueRef, d *queue.Deletion, when queue.DeleteConditions) (pos uint64) {
 	r := q.replicated
 	led := r.leaderQueue.Load()
 	if led == nil {
-		if d.Err = nil; ifUnused { // the queue expired under a leadership that has ended since
+		if d.Err = nil; when.IfUnused { // the queue expired under a leadership that has ended since
 			d.Err = queueNotOnNode()
 			return 0
 		}
 	} else {
 		one := []queue.Deletion{{Queue: led}}
-		queue.DeleteAll(one, ifUnused, ifEmpty)
+		queue.DeleteAll(one, when)
 		if *d = one[0]; d.Err != nil {
 			return 0
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // A protocol whose clients do not manage queues themselves, such as MQTT, needs several declares and
@@ -269,7 +270,7 @@ func (s *Session) discardQueuesOnce(ctx context.Context, queues []QueueState) er
 		return nil
 	}
 	done := make(chan error, 1)
-	s.b.deleteQueues(found, s.opt.User.Name(), false, false, func(_ int, err error) { done <- err })
+	s.b.deleteQueues(found, s.opt.User.Name(), queue.DeleteConditions{}, func(_ int, err error) { done <- err })
 	select {
 	case err := <-done:
 		if isNotFound(err) { // another client is deleting it

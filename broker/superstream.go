@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // A super stream is a partitioned stream. As in RabbitMQ, it has no definition of its own: it is a
@@ -281,7 +282,7 @@ func (b *Broker) deleteSuperStream(x *exchangeRef, streams []*queueRef, by strin
 	reply := func(err error) { done <- err }
 	if b.opt.MetadataLog == nil {
 		b.deletionMu.RLock()
-		list, pos := b.Replicas.deleteAll(streams, false, false)
+		list, pos := b.Replicas.deleteAll(streams, queue.DeleteConditions{})
 		b.updates.updateTopology(by, reply, func() (_ uint64, cs []meta.Change, _ error) {
 			defer b.deletionMu.RUnlock()
 			if !x.deleted.Load() {

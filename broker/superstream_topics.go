@@ -139,7 +139,7 @@ func (s *Session) DeleteTopic(t Topic, reply func(int, error)) {
 	if t.Super {
 		reply(0, s.deleteSuperStream(t.Name, t.ID))
 	} else {
-		s.deleteQueue(&QueueDelete{Queue: t.Name}, t.ID, reply)
+		s.deleteQueue(&QueueDelete{Queue: t.Name}, t.ID, queue.Seen{}, reply)
 	}
 }
 

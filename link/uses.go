@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/amqp/client"
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -103,4 +104,36 @@ func (m *Manager) pausedSources(links map[Key]*definition) map[meta.Name]bool {
 func (k Key) compare(o Key) int {
 	return cmp.Or(cmp.Compare(k.VHost, o.VHost), cmp.Compare(k.Name, o.Name), cmp.Compare(k.Kind, o.Kind),
 		cmp.Compare(k.Upstream, o.Upstream), cmp.Compare(k.Override, o.Override))
+}
+
+// RemoteSource is what a link consumes from another broker. An upstream that names neither a queue nor an exchange
+// uses the name of each federated one.
+type RemoteSource struct {
+	Brokers         []string // URIs without their logins
+	Queue, Exchange string   // Queue may be an AMQP 1.0 address
+}
+
+// RemoteSourceOf returns nil unless p is a valid shovel or upstream whose source has a host.
+func RemoteSourceOf(p meta.Parameter) *RemoteSource {
+	var s RemoteSource
+	var from target
+	switch parsed := parseParameter(broker.LinkParameter{Parameter: p}); {
+	case parsed.err != nil:
+	case parsed.shovel != nil:
+		end := &parsed.shovel.source
+		if from, s.Queue, s.Exchange = end.target, end.queue, end.exchange; end.amqp10 != nil {
+			s.Queue = end.amqp10.Address
+		}
+	case parsed.upstream != nil:
+		from, s.Queue, s.Exchange = parsed.upstream.target, parsed.upstream.queue, parsed.upstream.exchange
+	}
+	for _, uri := range from.uris {
+		if !from.isLocal(uri) {
+			s.Brokers = append(s.Brokers, uri.String())
+		}
+	}
+	if s.Brokers == nil {
+		return nil
+	}
+	return &s
 }

@@ -16,6 +16,8 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/link"
 )
 
 func (c *request) definitions() error { return c.export(c.broker().Export()) }
@@ -103,32 +105,42 @@ func (c *request) importDefinitions() error {
 	if err := cmp.Or(c.checkVHost(), c.checkImport(c.vhost(), raw)); err != nil {
 		return err
 	}
-	dry, err := c.isDryRun()
-	switch {
-	case err != nil:
+	dry, dryErr := c.isDryRun()
+	pauses, pauseErr := c.queryBool("pause_remote_links")
+	if err := cmp.Or(dryErr, pauseErr); err != nil {
 		return err
-	case dry:
+	} else if dry {
 		return c.respondImportPlan(raw)
-	case c.vhost() == "":
-		_, err = c.broker().Import(c.importContext(), raw)
-	default:
-		_, err = c.broker().ImportVHost(c.importContext(), c.vhost(), raw)
 	}
+	if err := c.checkSeen(func() (int, string, error) {
+		p, err := c.broker().PlanImport(c.r.Context(), c.vhost(), raw)
+		if err != nil {
+			return 0, "", err
+		}
+		return c.countRemovals(changesByVHost(p.Policies))
+	}); err != nil {
+		return c.respondImport(err)
+	}
+	_, err = c.broker().ImportPausing(c.importContext(), c.vhost(), raw, func(p meta.Parameter) bool {
+		return pauses && link.RemoteSourceOf(p) != nil
+	})
 	c.refreshLinks()
 	return c.respondImport(err)
 }
 
 // isDryRun reports whether the client wants only a plan of the import. An invalid value is an
 // error, so that a typo does not start a real import.
-func (c *request) isDryRun() (bool, error) {
-	switch c.query.Get("dry_run") {
+func (c *request) isDryRun() (bool, error) { return c.queryBool("dry_run") }
+
+func (c *request) queryBool(name string) (bool, error) {
+	switch c.query.Get(name) {
 	case "true":
 		return true, nil
 	case "false":
 		return false, nil
 	}
-	if c.query.Has("dry_run") {
-		return false, badField("dry_run", "must be true or false")
+	if c.query.Has(name) {
+		return false, badField(name, "must be true or false")
 	}
 	return false, nil
 }
@@ -143,10 +155,18 @@ func (c *request) respondImportPlan(raw json.RawMessage) error {
 	if err != nil {
 		return err
 	}
+	sources := []object{}
+	for _, l := range p.Links {
+		if s := link.RemoteSourceOf(l); s != nil {
+			sources = append(sources, object{{"component", l.Component}, {"vhost", l.VHost}, {"name", l.Name},
+				{"brokers", s.Brokers}, {"queue", orNull(s.Queue)}, {"exchange", orNull(s.Exchange)}})
+		}
+	}
 	text, err := json.Marshal(struct {
 		broker.ImportPlan
-		Impact json.RawMessage `json:"impact"`
-	}{p, appendJSON(nil, impact)})
+		Impact      json.RawMessage `json:"impact"`
+		RemoteLinks json.RawMessage `json:"remote_links"`
+	}{p, appendJSON(nil, impact), appendJSON(nil, sources)})
 	if err != nil {
 		return err
 	}

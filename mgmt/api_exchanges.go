@@ -146,5 +146,8 @@ func (c *request) deleteExchange() error {
 	if _, ok := c.broker().Views.Exchange(c.vhost(), m.Exchange); !ok {
 		return notFound()
 	}
+	if err := c.checkSeen(c.countDelayed); err != nil {
+		return err
+	}
 	return c.respondChange(c.changeTopology(func(s *broker.Session, reply func(error)) { s.DeleteExchange(m, reply) }))
 }

@@ -135,18 +135,28 @@ func (c *request) deleteRetained() error {
 	if c.srv.opt.MQTTState == nil {
 		return notFound()
 	}
-	deleted, refused := 0, 0
-	if err := c.srv.opt.MQTTState.Delete(c.r.Context(), c.vhost(), filter, func(m *state.Message) bool {
-		if !mayAccessRetained(s, broker.Write, m) {
-			if mayAccessRetained(s, broker.Read, m) { // otherwise the count would reveal the topic
-				refused++
+	remove := func(dryRun bool) (deleted, refused int, err error) {
+		err = c.srv.opt.MQTTState.Delete(c.r.Context(), c.vhost(), filter, func(m *state.Message) bool {
+			if !mayAccessRetained(s, broker.Write, m) {
+				if mayAccessRetained(s, broker.Read, m) { // otherwise the count would reveal the topic
+					refused++
+				}
+				return false
 			}
-			return false
-		}
-		deleted++
-		return !dryRun
+			deleted++
+			return !dryRun
+		})
+		return deleted, refused, fromStateError(err)
+	}
+	if err := c.checkSeen(func() (int, string, error) {
+		n, _, err := remove(true)
+		return n, "", err
 	}); err != nil {
-		return fromStateError(err)
+		return err
+	}
+	deleted, refused, err := remove(dryRun)
+	if err != nil {
+		return err
 	}
 	return c.respond(object{{"deleted", deleted}, {"refused", refused}, {"dry_run", dryRun}})
 }

@@ -29,7 +29,8 @@ func (c *request) openAPI() error {
 			{"securitySchemes", object{{"basic", object{{"type", "http"}, {"scheme", "basic"}}}}},
 			{"schemas", object{{"problem", object{{"type", "object"}, {"required", list{"error", "reason"}},
 				{"properties", object{{"error", object{{"type", "string"}}}, {"reason", object{}},
-					{"field", object{{"type", "string"}}}, {"text", object{{"type", "string"}}}}}}}}},
+					{"field", object{{"type", "string"}}}, {"text", object{{"type", "string"}}},
+					{"messages", object{{"type", "integer"}}}}}}}}},
 		}},
 	})
 }
@@ -80,6 +81,9 @@ func (r *route) operation(extensions map[string]operationSpec) object {
 		o = append(o, field{"security", list{}})
 	}
 	d, isExtension := specFor(extensions, r.method, r.path)
+	if r.checksSeen() {
+		d.query += " " + seenParameter + ":integer"
+	}
 	if p := d.parameters(); p != nil {
 		o = append(o, field{"parameters", p})
 	}
@@ -98,6 +102,11 @@ func (r *route) operation(extensions map[string]operationSpec) object {
 	}
 	failure := object{{"description", "The request failed. The field reason gives the cause."},
 		{"content", object{{"application/json", object{{"schema", object{{"$ref", "#/components/schemas/problem"}}}}}}}}
+	if r.checksSeen() {
+		responses = append(responses, field{"409", object{{"description", "The error count_changed means that more " +
+			"messages would be removed than seen_messages allows, and the field messages has their number. " +
+			"count_unknown means that they could not be counted."}, failure[1]}})
+	}
 	return append(o, field{"responses", append(responses, field{"400", failure}, field{"401", failure},
 		field{"404", failure}, field{"default", failure})})
 }
@@ -154,7 +163,7 @@ func specFor(extensions map[string]operationSpec, method, path string) (d operat
 			d = streamSpecs()[method+" "+rest]
 		}
 		if method == http.MethodPost && strings.HasPrefix(path, "/api/definitions") {
-			d.query = "dry_run:boolean"
+			d.query = "dry_run:boolean pause_remote_links:boolean"
 		}
 		if path == "/api/connections/{connection}/sessions" {
 			d.response = sessionsSchema("")
@@ -203,19 +212,13 @@ func extensionSpecs() map[string]operationSpec {
 			response: typeSchema("string"), mediaType: "text/event-stream"},
 		"GET attention": {query: "all:boolean", response: arraySchema(objectSchema("severity:string code:string node:string vhost:string queue:string exchange:string queues:integer since:integer " +
 			"evidence:object text:string fix:string"))},
-		"GET archive":             archiveSpec(),
-		"POST archive/resume":     resumeArchiveSpec(),
-		"GET state-queues":        {response: arraySchema(objectSchema("vhost:string name:string type:string leader:string", field{"members", stringList}, field{"online", stringList}))},
-		"GET checks/initial-sync": {response: objectSchema("status:string")},
-		"POST policies/{vhost}/preview": {request: withoutRequired(objectSchema("name:string pattern:string apply-to:string priority:integer definition:object")), status: "200",
-			response: objectSchema("queues:integer exchanges:integer", field{"names", stringList},
-				field{"replaces", arraySchema(objectSchema("name:string priority:integer count:integer"))})},
-		"POST policies/{vhost}/impact": {request: objectSchema("changes:array"), status: "200",
-			response: objectSchema("vhost:string queues:integer dropped:integer dead_lettered:integer uncounted:integer replica_changes:integer",
-				field{"stricter", arraySchema(objectSchema("key:string queues:integer messages:integer"))},
-				field{"losing", arraySchema(objectSchema("name:string messages:integer removed:integer"))},
-				field{"policies", arraySchema(objectSchema("name:string queues:integer"))},
-				field{"operator_policies", arraySchema(objectSchema("name:string queues:integer"))})},
+		"GET archive":                   archiveSpec(),
+		"POST archive/resume":           resumeArchiveSpec(),
+		"GET state-queues":              {response: arraySchema(objectSchema("vhost:string name:string type:string leader:string", field{"members", stringList}, field{"online", stringList}))},
+		"GET checks/seen-messages":      {response: objectSchema("status:string")},
+		"GET checks/initial-sync":       {response: objectSchema("status:string")},
+		"POST policies/{vhost}/preview": policyPreviewSpec(),
+		"POST policies/{vhost}/impact":  policyImpactSpec(),
 		"POST permissions/{vhost}/preview": {request: objectSchema("pattern:string"), status: "200",
 			response: objectSchema("queues:integer exchanges:integer", field{"names", stringList})},
 		"GET vhosts/{vhost}/defaults": {response: objectSchema("queue_type:string")},
@@ -271,6 +274,21 @@ func extensionSpecs() map[string]operationSpec {
 		"POST " + queue + "/flush-export":     flushExportSpec(),
 		"POST " + queue + "/reset-offset":     {request: objectSchema("reference:string")},
 	})))))
+}
+
+func policyPreviewSpec() operationSpec {
+	return operationSpec{request: withoutRequired(objectSchema("name:string pattern:string apply-to:string priority:integer definition:object")), status: "200",
+		response: objectSchema("queues:integer exchanges:integer", field{"names", arraySchema(typeSchema("string"))},
+			field{"replaces", arraySchema(objectSchema("name:string priority:integer count:integer"))})}
+}
+
+func policyImpactSpec() operationSpec {
+	return operationSpec{request: objectSchema("changes:array"), status: "200",
+		response: objectSchema("vhost:string queues:integer dropped:integer dead_lettered:integer parked:integer after_requeue:integer uncounted:integer replica_changes:integer",
+			field{"stricter", arraySchema(objectSchema("key:string queues:integer messages:integer"))},
+			field{"losing", arraySchema(objectSchema("name:string messages:integer removed:integer"))},
+			field{"policies", arraySchema(objectSchema("name:string queues:integer"))},
+			field{"operator_policies", arraySchema(objectSchema("name:string queues:integer"))})}
 }
 
 func redriveJobSchema() object {

@@ -62,10 +62,17 @@ func (c *request) listParkedDelayed() error {
 
 // purgeParkedDelayed deletes those messages.
 func (c *request) purgeParkedDelayed() error {
-	if err := c.checkExchangeAccess(broker.Write); err != nil {
+	if err := c.checkParkedPurge(); err != nil {
 		return err
 	}
 	return c.respondChange(fromAMQPError(c.broker().PurgeParkedDelayed(c.vhost(), c.exchangeName())))
+}
+
+func (c *request) checkParkedPurge() error {
+	if err := c.checkExchangeAccess(broker.Write); err != nil {
+		return err
+	}
+	return c.checkSeen(c.countParkedDelayed)
 }
 
 // parkedExchangeFindings is the finding parked_messages for exchanges. Package diagnose has it for queues.

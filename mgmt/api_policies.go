@@ -73,6 +73,9 @@ func (c *request) putPolicy(operator bool) error {
 	if err != nil {
 		return err
 	}
+	if err := c.checkSeenPolicy(changeOf(&p)); err != nil {
+		return err
+	}
 	return c.respondPut(c.broker().Policies.Put(broker.WithPolicyUser(c.r.Context(), c.user), p))
 }
 
@@ -80,6 +83,9 @@ func (c *request) deleteUserPolicy() error     { return c.deletePolicy(false) }
 func (c *request) deleteOperatorPolicy() error { return c.deletePolicy(true) }
 
 func (c *request) deletePolicy(operator bool) error {
+	if err := c.checkSeenPolicy(policyChange{Name: c.vars["name"], Operator: operator, Delete: true}); err != nil {
+		return err
+	}
 	return c.respondChange(c.broker().Policies.Delete(c.r.Context(), c.policyName(operator)))
 }
 

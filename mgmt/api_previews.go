@@ -54,13 +54,13 @@ type policyChange struct {
 	Definition json.RawMessage `json:"definition"`
 }
 
-// impactCounts are the message counts that a node reports to the coordinator for one queue.
-type impactCounts struct{ Messages, Surplus int }
-
 const (
 	maxPolicyChanges = 1000 // in one request
 	maxImpactQueues  = 20   // listed in one response
 )
+
+// countOnly is the query with which a node asks another for an impact without routes.
+const countOnly = "count_only"
 
 // policyImpact shows what setting and deleting policies would do to the messages in the queues.
 func (c *request) policyImpact() error {
@@ -78,7 +78,7 @@ func (c *request) policyImpact() error {
 		}
 		changes[i].Definition = broker.NormalizePolicy(p.Definition)
 	}
-	queues, err := c.impactOf(c.vhost(), changes)
+	queues, err := c.impactOf(c.vhost(), changes, c.peer == nil || !c.query.Has(countOnly))
 	if err != nil {
 		return err
 	}
@@ -88,15 +88,16 @@ func (c *request) policyImpact() error {
 	counts := object{}
 	for _, q := range queues {
 		if q.Counted {
-			counts = append(counts, field{q.Name, object{{"messages", q.Messages}, {"surplus", q.Surplus}}})
+			counts = append(counts, field{q.Name, object{{"messages", q.Messages}, {"surplus", q.Surplus},
+				{"afterRequeue", q.AfterRequeue}, {"deadLettered", q.DeadLettered}, {"parked", q.Parked}}})
 		}
 	}
 	return c.respond(counts)
 }
 
 // impactOf returns the queues that the changes affect. Unless a peer sent the request, it asks the
-// other nodes for the counts of their queues.
-func (c *request) impactOf(vhost string, changes []policyChange) ([]broker.QueueImpact, error) {
+// other nodes for the counts of their queues. Without routes, it does not tell dropped messages from dead letters.
+func (c *request) impactOf(vhost string, changes []policyChange, routes bool) ([]broker.QueueImpact, error) {
 	var set []meta.Policy
 	var remove []meta.PolicyName
 	for _, p := range changes {
@@ -108,16 +109,20 @@ func (c *request) impactOf(vhost string, changes []policyChange) ([]broker.Queue
 		set = append(set, meta.Policy{PolicyName: name, Pattern: p.Pattern, ApplyTo: cmp.Or(p.ApplyTo, "all"),
 			Priority: p.Priority, Definition: p.Definition})
 	}
-	queues, err := c.broker().Policies.Impact(c.r.Context(), vhost, set, remove)
+	route, query := broker.SurplusRouter(c.broker().RouteSurplus), ""
+	if !routes {
+		route, query = nil, countOnly
+	}
+	queues, err := c.broker().Policies.Impact(c.r.Context(), vhost, set, remove, route)
 	if err == nil && c.peer == nil && !c.srv.isStandalone() {
-		c.countRemoteQueues(vhost, changes, queues)
+		c.countRemoteQueues(vhost, query, changes, queues)
 	}
 	return queues, err
 }
 
 // countRemoteQueues fills in the counts of the queues on other nodes. A queue stays uncounted if
 // its node is unreachable, or runs a release without this endpoint.
-func (c *request) countRemoteQueues(vhost string, changes []policyChange, queues []broker.QueueImpact) {
+func (c *request) countRemoteQueues(vhost, query string, changes []policyChange, queues []broker.QueueImpact) {
 	byNode := map[string][]*broker.QueueImpact{}
 	for i := range queues {
 		if q := &queues[i]; !q.Counted {
@@ -134,14 +139,14 @@ func (c *request) countRemoteQueues(vhost string, changes []policyChange, queues
 			continue
 		}
 		all.Go(func() {
-			var counts map[string]impactCounts
-			raw, err := c.fetchFromPeer(node, c.newPeerRequest(ctx, http.MethodPost, path, "", bytes.NewReader(body)))
+			var counts map[string]broker.ImpactCounts
+			r := c.newPeerRequest(ctx, http.MethodPost, path, query, bytes.NewReader(body))
+			raw, err := c.fetchFromPeer(node, r)
 			if err != nil || json.Unmarshal(raw, &counts) != nil {
 				return
 			}
 			for _, q := range byNode[node] {
-				n, ok := counts[q.Name]
-				q.Counted, q.Messages, q.Surplus = ok, n.Messages, n.Surplus
+				q.ImpactCounts, q.Counted = counts[q.Name]
 			}
 		})
 	}
@@ -150,15 +155,12 @@ func (c *request) countRemoteQueues(vhost string, changes []policyChange, queues
 
 // impactObject sums up the affected queues, and lists those that would lose the most messages.
 func impactObject(vhost string, queues []broker.QueueImpact) object {
-	var dropped, deadLettered, uncounted, replicas int
+	var dropped, deadLettered, parked, afterRequeue, uncounted, replicas int
 	type total struct{ queues, messages int }
 	byKey, byPolicy, byOperatorPolicy := map[string]total{}, map[string]int{}, map[string]int{}
 	for _, q := range queues {
-		if q.DeadLetters {
-			deadLettered += q.Surplus
-		} else {
-			dropped += q.Surplus
-		}
+		dropped += q.Surplus - q.DeadLettered - q.Parked
+		deadLettered, parked, afterRequeue = deadLettered+q.DeadLettered, parked+q.Parked, afterRequeue+q.AfterRequeue
 		if !q.Counted && len(q.StricterKeys) > 0 {
 			uncounted++
 		}
@@ -183,7 +185,8 @@ func impactObject(vhost string, queues []broker.QueueImpact) object {
 		}
 	}
 	return object{{"vhost", vhost}, {"queues", len(queues)}, {"dropped", dropped}, {"dead_lettered", deadLettered},
-		{"uncounted", uncounted}, {"replica_changes", replicas}, {"stricter", stricter}, {"losing", losing},
+		{"parked", parked}, {"after_requeue", afterRequeue}, {"uncounted", uncounted}, {"replica_changes", replicas},
+		{"stricter", stricter}, {"losing", losing},
 		{"policies", queueCountsByName(byPolicy)}, {"operator_policies", queueCountsByName(byOperatorPolicy)}}
 }
 
@@ -195,17 +198,25 @@ func queueCountsByName(counts map[string]int) []object {
 	return all
 }
 
+func changeOf(p *meta.Policy) policyChange {
+	return policyChange{Name: p.Name, Operator: p.Operator, Pattern: p.Pattern, ApplyTo: p.ApplyTo,
+		Priority: p.Priority, Definition: p.Definition}
+}
+
+func changesByVHost(policies []meta.Policy) map[string][]policyChange {
+	byVHost := map[string][]policyChange{}
+	for _, p := range policies {
+		byVHost[p.VHost] = append(byVHost[p.VHost], changeOf(&p))
+	}
+	return byVHost
+}
+
 // importImpact returns the impact of an import's policies, for each existing virtual host in which
 // they affect a queue.
 func (c *request) importImpact(policies []meta.Policy) ([]object, error) {
-	byVHost := map[string][]policyChange{}
-	for _, p := range policies {
-		byVHost[p.VHost] = append(byVHost[p.VHost], policyChange{Name: p.Name, Operator: p.Operator,
-			Pattern: p.Pattern, ApplyTo: p.ApplyTo, Priority: p.Priority, Definition: p.Definition})
-	}
-	all := []object{}
+	all, byVHost := []object{}, changesByVHost(policies)
 	for _, vhost := range slices.Sorted(maps.Keys(byVHost)) {
-		queues, err := c.impactOf(vhost, byVHost[vhost])
+		queues, err := c.impactOf(vhost, byVHost[vhost], true)
 		if err != nil && !isNotFound(err) {
 			return nil, err
 		}
@@ -214,4 +225,27 @@ func (c *request) importImpact(policies []meta.Policy) ([]object, error) {
 		}
 	}
 	return all, nil
+}
+
+// countRemovals counts, for checkSeen, the messages that changes of policies remove now or after a requeue.
+func (c *request) countRemovals(byVHost map[string][]policyChange) (n int, unknown string, _ error) {
+	for vhost, changes := range byVHost {
+		queues, err := c.impactOf(vhost, changes, false)
+		if err != nil && !isNotFound(err) {
+			return 0, "", err
+		}
+		for _, q := range queues {
+			if n += q.Surplus + q.AfterRequeue; !q.Counted && len(q.StricterKeys) > 0 {
+				unknown = "queue '" + q.Name + "'"
+			}
+		}
+	}
+	return n, unknown, nil
+}
+
+// checkSeenPolicy is checkSeen for one change in the virtual host of the request.
+func (c *request) checkSeenPolicy(change policyChange) error {
+	return c.checkSeen(func() (int, string, error) {
+		return c.countRemovals(map[string][]policyChange{c.vhost(): {change}})
+	})
 }

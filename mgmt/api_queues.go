@@ -153,7 +153,7 @@ func (c *request) deleteQueue() error {
 		return notFound()
 	}
 	return c.respondChange(c.changeTopology(func(s *broker.Session, reply func(error)) {
-		s.DeleteQueue(m, func(_ int, err error) { reply(err) })
+		s.DeleteSeenQueue(m, c.seen, func(_ int, err error) { reply(err) })
 	}))
 }
 
@@ -163,7 +163,7 @@ func (c *request) purgeQueue() error {
 		return notFound()
 	}
 	return c.respondChange(c.changeTopology(func(s *broker.Session, reply func(error)) {
-		s.PurgeQueue(m, func(_ int, err error) { reply(err) })
+		s.PurgeSeenQueue(m, c.seen, func(_ int, err error) { reply(err) })
 	}))
 }
 

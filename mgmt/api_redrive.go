@@ -27,6 +27,9 @@ func (c *request) redrive() error {
 	if err != nil {
 		return err
 	}
+	if o.Seen = c.seen; o.Seen.IsSet && !o.Discard {
+		return badField(seenParameter, `requires "to": "nowhere"`)
+	}
 	s, err := c.openSession()
 	if err != nil {
 		return err

@@ -167,6 +167,9 @@ func partitionArguments(given message.Table) (args message.Table, err error) {
 }
 
 func (c *request) deleteSuperStream() error {
+	if err := c.checkSeen(c.countSuperStream); err != nil {
+		return err
+	}
 	return c.respondChange(c.changeTopology(func(s *broker.Session, reply func(error)) {
 		reply(s.DeleteSuperStream(c.vars["name"]))
 	}))

@@ -129,6 +129,9 @@ func (c *request) unprotectVHost() error {
 }
 
 func (c *request) deleteVHost() error {
+	if err := c.checkSeen(c.countVHost); err != nil {
+		return err
+	}
 	return c.respondChange(c.broker().VHosts.Delete(c.r.Context(), c.vhost()))
 }
 

@@ -66,7 +66,7 @@ func (r *route) forwardToLeader(c *request) error {
 	}
 	err := c.forward(leader)
 	switch {
-	case err == nil:
+	case err == nil, r.method != http.MethodGet:
 	case r.path == "/api/queues/{vhost}/{queue}":
 		return respondRow(c, downQueueColumns, &queueRow{QueueView: &q, cache: c.newRowCache(), down: true})
 	case r.path == "/api/leveret/queues/{vhost}/{queue}/explain": // any node knows why the queue is down

@@ -73,6 +73,9 @@ func (s *Server) PeerHandler() http.Handler {
 		case linksPath:
 			s.serveLinks(w, r)
 			return
+		case storedPath:
+			writePeerResponse(w, s.localStored(r.URL.Query()))
+			return
 		case clientsPath:
 			s.serveConsumerClients(w, r)
 			return

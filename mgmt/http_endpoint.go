@@ -134,6 +134,9 @@ func (r *route) serve(c *request) error {
 			return err
 		}
 	}
+	if err := r.parseSeen(c); err != nil {
+		return err
+	}
 	switch {
 	case c.accepts("json") || isStream:
 	case c.accepts("bert"):

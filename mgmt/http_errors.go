@@ -10,6 +10,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue"
 	streams "github.com/leveretmq/leveret/stream"
 )
 
@@ -133,7 +134,7 @@ func (c *request) toAPIError(err error) *apiError {
 	case errors.As(err, &tooLarge):
 		return &apiError{http.StatusRequestEntityTooLarge, "payload_too_large",
 			"the request body exceeds the limit management.http.max_body_size"}
-	case errors.As(fromBrokerError(err), &p):
+	case errors.As(fromBrokerError(fromSeenError(err)), &p):
 		return p
 	case c.r.Context().Err() != nil: // the client has disconnected
 		return &apiError{status: http.StatusRequestTimeout}
@@ -159,6 +160,9 @@ func (c *request) fail(err error) {
 	if d, ok := errors.AsType[*broker.DefinitionError](err); ok {
 		o = append(o, field{"location", d.Location})
 		text = explainDefinitionError(d, name, text)
+	}
+	if grown, ok := errors.AsType[*queue.GrownError](err); ok {
+		o = append(o, field{"messages", grown.Now})
 	}
 	if name != "" {
 		o = append(o, field{"field", name})

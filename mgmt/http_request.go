@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // request is the state of one HTTP request. Handlers are its methods. A handler either writes a
@@ -19,6 +20,7 @@ type request struct {
 	attempt     broker.LoginAttempt // the credentials that user logged in with
 	vars        map[string]string   // path variables, decoded
 	query       url.Values
+	seen        queue.Seen           // see parseSeen
 	historyOpts *historyOptions      // access it through historyOptions
 	web         *webSession          // nil unless the login was by cookie
 	finishers   []func(written bool) // see onResponse

@@ -12,11 +12,23 @@ import (
 // those that Stats.Length has counted or that were scheduled, and the log position that must be durable before the
 // client gets a reply.
 func (q *Queue) Purge() (n int, pos uint64) {
+	n, pos, _ = Seen{}.Purge(q)
+	return n, pos
+}
+
+// Purge is Queue.Purge, unless seen does not cover the ready, delayed and parked messages.
+func (seen Seen) Purge(q *Queue) (n int, pos uint64, err error) {
 	pos = q.runPass(func(w *workspace) {
+		if seen.IsSet {
+			s := q.stats()
+			if err = seen.Check(s.Ready + s.Delayed + s.Parked.Messages); err != nil {
+				return
+			}
+		}
 		n = q.removeAll(w, doPurge)
 		q.endHistoryWait(w, doNotCopied, purgedHistoryAge)
 	})
-	return n, pos
+	return n, pos, err
 }
 
 // removeAll applies doPurge or doDrop to the whole queue in bounded steps. It returns the number of
@@ -41,9 +53,18 @@ func (q *Queue) removeAll(w *workspace, kind Kind) (n int) {
 // and 404 if the queue is already deleted.
 func (q *Queue) Delete(ifUnused, ifEmpty bool) (n int, pos uint64, err error) {
 	d := []Deletion{{Queue: q}}
-	pos = DeleteAll(d, ifUnused, ifEmpty)
+	pos = DeleteAll(d, DeleteConditions{IfUnused: ifUnused, IfEmpty: ifEmpty})
 	return d[0].Ready, pos, d[0].Err
 }
+
+// DeleteConditions must hold for a queue to be deleted. The zero value always holds.
+type DeleteConditions struct {
+	IfUnused, IfEmpty bool
+	Seen              Seen // must cover Stats.Stored
+}
+
+// Any reports whether there is a condition.
+func (when DeleteConditions) Any() bool { return when != DeleteConditions{} }
 
 // Deletion names a queue for DeleteAll and receives the result.
 type Deletion struct {
@@ -54,7 +75,7 @@ type Deletion struct {
 }
 
 // DeleteAll is Delete for many queues. It sorts list by queue ID and fills in the results.
-func DeleteAll(list []Deletion, ifUnused, ifEmpty bool) (pos uint64) {
+func DeleteAll(list []Deletion, when DeleteConditions) (pos uint64) {
 	slices.SortFunc(list, func(x, y Deletion) int { return cmp.Compare(x.opt.ID, y.opt.ID) })
 	qs := make([]*Queue, len(list))
 	for i := range list {
@@ -64,7 +85,7 @@ func DeleteAll(list []Deletion, ifUnused, ifEmpty bool) (pos uint64) {
 	pos = runPasses(qs, func(q *Queue, w *workspace) {
 		d := &list[next]
 		next++
-		if d.Err = q.checkDelete(ifUnused, ifEmpty); d.Err == nil {
+		if d.Err = q.checkDelete(when); d.Err == nil {
 			d.Ready = q.delete(w)
 			d.Counters = q.allCounters()
 		}
@@ -77,22 +98,24 @@ func DeleteAll(list []Deletion, ifUnused, ifEmpty bool) (pos uint64) {
 	return pos
 }
 
-// CheckDelete returns the error that Delete would return.
-func (q *Queue) CheckDelete(ifUnused, ifEmpty bool) error {
+// CheckDelete returns the error that DeleteAll would report.
+func (q *Queue) CheckDelete(when DeleteConditions) error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.checkDelete(ifUnused, ifEmpty)
+	return q.checkDelete(when)
 }
 
 // checkDelete is CheckDelete for callers that hold q.mu.
-func (q *Queue) checkDelete(ifUnused, ifEmpty bool) error {
+func (q *Queue) checkDelete(when DeleteConditions) error {
 	switch {
 	case q.closed:
 		return q.errNotFound()
-	case ifEmpty && q.hasMessages():
+	case when.IfEmpty && q.hasMessages():
 		return message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' not empty", q.opt.Name, q.opt.VHost)
-	case ifUnused && (q.state.consumerCount > 0 || q.defersAutoDelete()):
+	case when.IfUnused && (q.state.consumerCount > 0 || q.defersAutoDelete()):
 		return message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' in use", q.opt.Name, q.opt.VHost)
+	case when.Seen.IsSet:
+		return when.Seen.Check(new(q.stats()).Stored())
 	}
 	return nil
 }

@@ -277,7 +277,7 @@ func TestRedeclareRevokesDeferredAutoDelete(t *testing.T) {
 			case "forward":
 				f.settle(func(b *Batch) { b.FinishDeadLetter(f.q, task.Seq) })
 			case "delete":
-				if f.q.CheckDelete(true, false) == nil {
+				if f.q.CheckDelete(DeleteConditions{IfUnused: true}) == nil {
 					t.Errorf("%s: the queue can be deleted", steps)
 				}
 			}
@@ -288,6 +288,6 @@ func TestRedeclareRevokesDeferredAutoDelete(t *testing.T) {
 			f.q.Configure(Settings{Expires: time.Second})
 			f.sched.advance(time.Minute)
 		}
-		equal(t, f.q.CheckDelete(true, false), nil)
+		equal(t, f.q.CheckDelete(DeleteConditions{IfUnused: true}), nil)
 	}
 }

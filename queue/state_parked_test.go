@@ -54,7 +54,7 @@ func TestParkedMessagesAreStoredButNotCounted(t *testing.T) {
 	s := f.q.Stats()
 	equal(t, []any{s.Length(), s.DeadLettering(), s.Bytes, s.Persistent, s.Oldest}, "[0 0 0 0 0]")
 	equal(t, []any{s.Stored(), s.Parked.Bytes, f.parked()}, "[2 2 [a unroutable/rejected b unroutable/rejected]]")
-	if f.q.CheckDelete(false, true) == nil {
+	if f.q.CheckDelete(DeleteConditions{IfEmpty: true}) == nil {
 		t.Error("if-empty ignores parked messages")
 	}
 	equal(t, f.publishTagged("c", "d"), "[]")

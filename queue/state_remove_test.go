@@ -157,7 +157,7 @@ func TestFirstAtLeastOnceAttemptKeepsQueue(t *testing.T) {
 	f := newFixture(t, true, table(atLeastOnceArgs("x-message-ttl", 1000, "x-expires", 1000)...))
 	f.publish("m")
 	f.sched.advance(time.Second)
-	equal(t, []any{f.q.tasks.expired, f.q.CheckDelete(false, true) != nil}, "[false true]")
+	equal(t, []any{f.q.tasks.expired, f.q.CheckDelete(DeleteConditions{IfEmpty: true}) != nil}, "[false true]")
 	f.publishDeadLetters(f.queue(2, true, nil))
 	f.sched.advance(time.Second)
 	equal(t, f.q.tasks.expired, true)
@@ -179,7 +179,7 @@ func TestWaitingMessageIsAMessage(t *testing.T) {
 			f.sched.advance(5 * time.Second)
 			s := f.q.Stats()
 			equal(t, []any{s.Length(), s.Stored(), f.q.tasks.expired, f.send("d")}, "[3 3 false false]")
-			equal(t, f.q.CheckDelete(false, true) != nil, true)
+			equal(t, f.q.CheckDelete(DeleteConditions{IfEmpty: true}) != nil, true)
 			page, _ := f.q.Browse(t.Context(), BrowseOptions{Limit: 10, State: state})
 			equal(t, len(page.Items), 3)
 

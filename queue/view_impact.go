@@ -5,20 +5,37 @@ import "time"
 // Surplus returns the number of messages that Configure(s) would remove at the time now, because
 // they exceed a length limit or the retention of a stream. It changes nothing. For a limit in bytes it assumes that
 // messages leave oldest first, so the result for a priority queue is an estimate.
-func (q *Queue) Surplus(s *Settings, now time.Time) int {
+//
+// afterRequeue is how many more it would remove if all unacknowledged messages were requeued, beyond those that the
+// current limit would.
+func (q *Queue) Surplus(s *Settings, now time.Time) (n, afterRequeue int) {
 	if q.stream != nil {
-		return q.streamSurplus(s, now)
+		return q.streamSurplus(s, now), 0
 	}
-	return q.lengthSurplus(s.limit())
+	n = q.lengthSurplus(s.limit(), false)
+	if _, unacked, _ := q.Counts(); unacked > 0 && s.limit() != nil {
+		current := q.Settings()
+		afterRequeue = max(0, q.lengthSurplus(s.limit(), true)-q.lengthSurplus(current.limit(), true)-n)
+	}
+	return n, afterRequeue
 }
 
-// lengthSurplus returns the number of ready messages that the limit l, which may be nil, would remove.
-func (q *Queue) lengthSurplus(l *Limit) int {
+// ParksDeadLetters reports whether a dead letter that no queue accepts is parked, rather than dropped.
+func (s *Settings) ParksDeadLetters() bool {
+	return s.DeadLetterExchange != nil && !s.asksForAtMostOnce()
+}
+
+// lengthSurplus returns the number of ready messages that the limit l, which may be nil, would remove. With
+// requeued, the unacknowledged messages count as ready.
+func (q *Queue) lengthSurplus(l *Limit, requeued bool) int {
 	if l == nil || l.Overflow != DropHead {
 		return 0
 	}
 	q.mu.Lock()
 	ready, bytes := q.state.ready, q.state.readyBytes
+	if s := q.state; requeued {
+		ready, bytes = ready+s.unacked, q.live.bytes-s.delayedBytes-s.leavingBytes
+	}
 	q.mu.Unlock()
 	n := 0
 	for after, more := uint64(0), true; more && bytes > l.Bytes; {
@@ -28,7 +45,7 @@ func (q *Queue) lengthSurplus(l *Limit) int {
 			if more = e != nil; !more || bytes <= l.Bytes {
 				break
 			}
-			if after = seq; e.meta&statusMask == statusReady {
+			if after = seq; e.meta&statusMask == statusReady || requeued && e.meta&statusMask == statusUnacked {
 				n, bytes = n+1, bytes-e.bodySize()
 			}
 		}

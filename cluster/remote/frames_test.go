@@ -119,7 +119,7 @@ func FuzzFrames(f *testing.F) {
 		_ = l.Handle(1, kind, body)
 		g.Release()
 		l.QueueDeleted()
-		if publishTo(k.Queue, 1); k.Queue.CheckDelete(false, true) == nil {
+		if publishTo(k.Queue, 1); k.Queue.CheckDelete(queue.DeleteConditions{IfEmpty: true}) == nil {
 			t.Error("the queue no longer accepts messages")
 		}
 	})

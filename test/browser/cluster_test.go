@@ -93,6 +93,7 @@ func TestCluster(t *testing.T) {
 	p.click("Select visible rows")
 	p.click("Delete…")
 	p.see("1 message will be deleted. The message count of 1 unavailable queue is unknown.")
+	p.see("queues and at least 1 message")
 	p.click("Cancel")
 	p.navigate("#/queues/%2F/there")
 	p.see("The queue is unavailable until that node is back.")

@@ -24,18 +24,23 @@ func TestPolicyImpactPredictsRemovals(t *testing.T) {
 	for i, c := range []struct {
 		arguments, definition string
 		operator              bool
-		want                  string // dropped, dead-lettered, and the stricter keys
+		want                  string // dropped, dead-lettered, parked, and the stricter keys
 	}{
-		{``, `"max-length":3`, false, "7 0 [max-length]"},
-		{`"x-queue-type":"quorum"`, `"max-length":4`, true, "6 0 [max-length]"},
-		{``, `"max-length-bytes":25`, false, "8 0 [max-length-bytes]"},
-		{`"x-dead-letter-exchange":"amq.fanout"`, `"max-length":9`, false, "0 1 [max-length]"},
-		{`"x-dead-letter-exchange":"missing"`, `"max-length":9`, false, "1 0 [max-length]"},
-		{`"x-dead-letter-exchange":"amq.direct"`, `"max-length":9`, false, "1 0 [max-length]"},
-		{`"x-overflow":"reject-publish"`, `"max-length":3`, false, "0 0 []"},
-		{``, `"message-ttl":1,"expires":3600000`, false, "0 0 [expires message-ttl]"},
+		{``, `"max-length":3`, false, "7 0 0 [max-length]"},
+		{`"x-queue-type":"quorum"`, `"max-length":4`, true, "6 0 0 [max-length]"},
+		{``, `"max-length-bytes":25`, false, "8 0 0 [max-length-bytes]"},
+		{`"x-dead-letter-exchange":"amq.fanout"`, `"max-length":9`, false, "0 1 0 [max-length]"},
+		{`"x-dead-letter-exchange":"missing"`, `"max-length":9`, false, "0 0 1 [max-length]"},
+		{`"x-dead-letter-exchange":"amq.direct"`, `"max-length":9`, false, "0 0 1 [max-length]"},
+		{`"x-dead-letter-exchange":"","x-dead-letter-routing-key":"missing"`, `"max-length":9`, false, "0 0 1 [max-length]"},
+		{`"x-dead-letter-exchange":"","x-dead-letter-routing-key":"dead"`, `"max-length":9`, false, "0 1 0 [max-length]"},
+		{`"x-dead-letter-exchange":""`, `"max-length":9`, false, "0 0 1 [max-length]"}, // a cycle
+		{`"x-dead-letter-exchange":"amq.direct","x-dead-letter-strategy":"at-most-once","x-queue-type":"quorum"`,
+			`"max-length":9`, false, "1 0 0 [max-length]"},
+		{`"x-overflow":"reject-publish"`, `"max-length":3`, false, "0 0 0 []"},
+		{``, `"message-ttl":1,"expires":3600000`, false, "0 0 0 [expires message-ttl]"},
 		{`"x-queue-type":"stream","x-stream-max-segment-size-bytes":1`, `"max-length-bytes":1`, false,
-			"9 0 [max-length-bytes]"},
+			"9 0 0 [max-length-bytes]"},
 	} {
 		name := fmt.Sprint("q", i)
 		b.must(t, "PUT", "/api/queues/%2F/"+name, `{"durable":true,"arguments":{`+c.arguments+`}}`)
@@ -47,14 +52,17 @@ func TestPolicyImpactPredictsRemovals(t *testing.T) {
 		for _, s := range v["stricter"].([]any) {
 			keys = append(keys, s.(map[string]any)["key"])
 		}
-		if got := fmt.Sprint(v["dropped"], v["dead_lettered"], keys); got != c.want {
+		if got := fmt.Sprint(v["dropped"], v["dead_lettered"], v["parked"], keys); got != c.want {
 			t.Errorf("%s: the preview is %s, want %s", policy, got, c.want)
 		}
 		b.must(t, "PUT", map[bool]string{false: "/api/policies/%2F/", true: "/api/operator-policies/%2F/"}[c.operator]+name,
 			policy)
 		left := b.must(t, "GET", "/api/queues/%2F/"+name, "")["messages_ready"]
-		if want := 10 - v["dropped"].(float64) - v["dead_lettered"].(float64); left != want {
+		if want := 10 - v["dropped"].(float64) - v["dead_lettered"].(float64) - v["parked"].(float64); left != want {
 			t.Errorf("%s: %v messages are left, want %v", policy, left, want)
+		}
+		if v["parked"] != 0.0 {
+			b.await(t, "/api/queues/%2F/"+name, fmt.Sprint(`"messages_parked":`, v["parked"]))
 		}
 	}
 	for _, body := range []string{`{}`, `{"changes":1}`, `{"changes":[{"name":"p","pattern":"("}]}`,

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -77,7 +78,7 @@ func (r *run) confirmLosses(heading string, losses []server.QueueLoss, listErr e
 
 // askToContinue returns an error if the operator is at a terminal and does not confirm.
 func (r *run) askToContinue() error {
-	if yes, _ := r.cmd.Flags().GetBool("yes"); yes || !isTerminal(r.in) || !isTerminal(r.errOut) {
+	if !r.isInteractive() {
 		return nil
 	}
 	fmt.Fprint(r.errOut, "Continue? [y/N] ")
@@ -120,4 +121,40 @@ func isTerminal(stream any) bool {
 	}
 	f, ok := stream.(*os.File)
 	return ok && tty.IsTerminal(int(f.Fd()))
+}
+
+// isInteractive reports whether askToContinue asks.
+func (r *run) isInteractive() bool {
+	yes, _ := r.cmd.Flags().GetBool("yes")
+	return !yes && isTerminal(r.in) && isTerminal(r.errOut)
+}
+
+// removeSeen calls remove after an operator has confirmed the removal of a number of messages. remove must add query to
+// its request. If the node refuses the count, the operator can confirm without one. Scripts send none.
+func (r *run) removeSeen(messages int64, remove func(query url.Values) error) error {
+	if !r.isInteractive() {
+		return remove(url.Values{})
+	}
+	_, err := r.api.call(http.MethodGet, "leveret/checks/seen-messages", nil)
+	switch {
+	case err == nil:
+		if err = remove(url.Values{"seen_messages": {fmt.Sprint(messages)}}); !hasStatus(err, http.StatusConflict) {
+			return err
+		}
+	case hasStatus(err, http.StatusNotFound): // the node would ignore the count
+		err = errors.New("the number of messages cannot be checked, because the node is not upgraded")
+	case !hasStatus(err, http.StatusConflict):
+		return err
+	}
+	fmt.Fprintf(r.errOut, "Warning: %s.\nIf you continue, %s deletes the messages without checking their number.\n",
+		EscapeLine(err.Error()), r.command.name())
+	if err := r.askToContinue(); err != nil {
+		return err
+	}
+	return remove(url.Values{})
+}
+
+// withQuery appends a query, which may be empty, to a path.
+func withQuery(path string, query url.Values) string {
+	return strings.TrimSuffix(path+"?"+query.Encode(), "?")
 }

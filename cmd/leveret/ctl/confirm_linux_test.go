@@ -41,9 +41,12 @@ func TestConfirmLosses(t *testing.T) {
 func runWithInput(t *testing.T, dir, words, typed string) (string, error) {
 	t.Helper()
 	all := Commands(func(bool) NodeLocation { return NodeLocation{Socket: filepath.Join(dir, "ctl.sock")} })
-	c := all[0]
+	c, tool := all[0], "ctl"
+	if rest, ok := strings.CutPrefix(words, "streams "); ok {
+		tool, words = "streams", rest
+	}
 	for _, one := range all {
-		if one.Name() == "ctl" {
+		if one.Name() == tool {
 			c = one
 		}
 	}
@@ -66,4 +69,34 @@ func runWithInput(t *testing.T, dir, words, typed string) (string, error) {
 	program.Close()
 	_, _ = io.Copy(&stderr, master) // ends with an error once the other side is closed
 	return stderr.String(), err
+}
+
+// TestRefusedCountAsksAgain checks that only an operator's request has a count, and that a refusal asks again.
+func TestRefusedCountAsksAgain(t *testing.T) {
+	const check = "GET /api/leveret/checks/seen-messages"
+	for command, path := range map[string]string{
+		"purge_parked x --exchange":       "/api/leveret/exchanges/%2F/x/parked",
+		"delete_mqtt_retained_messages a": "/api/leveret/mqtt/retained/%2F",
+		"streams delete_super_stream s":   "/api/stream/super-streams/%2F/s",
+	} {
+		for _, c := range []struct {
+			typed, warning string
+			isOld, acts    bool
+		}{{"", "", false, true}, {"y\nn\n", "from 2 to 700", false, false}, {"y\ny\n", "from 2 to 700", false, true},
+			{"y\nn\n", "not upgraded", true, false}} {
+			n := &fakeNode{responses: map[string]string{check: `200 {}`,
+				"GET /api/exchanges/%2F/x":            `200 {"messages_parked":2}`,
+				"GET /api/stream/super-streams/%2F/s": `200 {"partitions":[{"name":"s-0"}]}`,
+				"GET /api/queues/%2F":                 `200 [{"name":"s-0","messages":2}]`,
+				"DELETE " + path:                      `200 {"deleted":2}`,
+				"DELETE " + path + "?seen_messages":   `409 {"error":"count_changed","reason":"grown from 2 to 700"}`}}
+			if c.isOld {
+				delete(n.responses, check)
+			}
+			stderr, err := runWithInput(t, n.serve(t), command, c.typed)
+			if (err == nil) != c.acts || !strings.Contains(stderr, c.warning) {
+				t.Errorf("%s %+v: %v, %q, after %q", command, c, err, stderr, n.requests)
+			}
+		}
+	}
 }

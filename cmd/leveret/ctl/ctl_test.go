@@ -24,7 +24,7 @@ func (n *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	body, _ := io.ReadAll(r.Body)
 	n.requests = append(n.requests, strings.TrimSpace(r.Method+" "+r.URL.EscapedPath()+" "+string(body)))
 	answer, ok := n.responses[r.Method+" "+r.URL.EscapedPath()]
-	for _, name := range []string{"all_nodes", "before"} {
+	for _, name := range []string{"all_nodes", "before", "seen_messages"} {
 		if special, has := n.responses[r.Method+" "+r.URL.EscapedPath()+"?"+name]; has && r.URL.Query().Has(name) {
 			answer, ok = special, true
 		}
@@ -37,7 +37,7 @@ func (n *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	status, text, _ := strings.Cut(answer, " ")
 	w.WriteHeader(map[string]int{"200": 200, "202": 202, "204": 204, "400": 400, "401": 401, "404": 404, "500": 500,
-		"503": 503}[status])
+		"409": 409, "503": 503}[status])
 	_, _ = io.WriteString(w, text)
 }
 

@@ -75,7 +75,11 @@ func deleteRetained(r *run) error {
 		if err := r.askToContinue(); err != nil {
 			return err
 		}
-		if result, err = r.callRetained(http.MethodDelete, url.Values{"filter": {r.args[0]}}); err != nil {
+		if err := r.removeSeen(n, func(query url.Values) (err error) {
+			query.Set("filter", r.args[0])
+			result, err = r.callRetained(http.MethodDelete, query)
+			return err
+		}); err != nil {
 			return err
 		}
 	}

@@ -3,6 +3,7 @@ package ctl
 import (
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 
 	"github.com/spf13/pflag"
@@ -149,8 +150,11 @@ func purgeParked(r *run) error {
 		return err
 	}
 	if kind == "exchange" {
-		return explainMessageError(r.remove(r.parkedExchangePath()))
+		return explainMessageError(r.removeSeen(n, func(query url.Values) error {
+			return r.remove(withQuery(r.parkedExchangePath(), query))
+		}))
 	}
+	// The limit spares the messages that were parked after the count, so no number of them is a reason to refuse.
 	return r.moveParked(Table{{"to", "nowhere"}, {"filter", Table{{"state", "parked"}}}, {"limit", n}}, "purge", "Deleted")
 }
 

@@ -3,6 +3,7 @@ package ctl
 import (
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -138,11 +139,12 @@ func deleteSuperStream(r *run) error {
 	r.banner("Deleting a super stream...")
 	at := path("stream", "super-streams", r.vhost, r.args[0])
 	superStream, err := r.object(http.MethodGet, at, nil)
+	var seen int64
 	if err == nil {
-		err = r.confirmPartitions(tables(superStream.get("partitions")))
+		seen, err = r.confirmPartitions(tables(superStream.get("partitions")))
 	}
 	if err == nil {
-		err = r.remove(at)
+		err = r.removeSeen(seen, func(query url.Values) error { return r.remove(withQuery(at, query)) })
 	}
 	if hasStatus(err, http.StatusNotFound) {
 		return failed(exitSoftware, "stream_not_found")
@@ -153,8 +155,9 @@ func deleteSuperStream(r *run) error {
 	return err
 }
 
-// confirmPartitions lists the streams that delete_super_stream deletes, and asks for confirmation.
-func (r *run) confirmPartitions(partitions []Table) error {
+// confirmPartitions lists the streams that delete_super_stream deletes, and asks for confirmation. It returns the
+// number of messages that it has shown.
+func (r *run) confirmPartitions(partitions []Table) (seen int64, _ error) {
 	queues, _ := r.list(path("queues", r.vhost) + "?columns=name,messages,archive") // after an error they are unknown
 	byName := map[string]Table{}
 	for _, q := range queues {
@@ -168,7 +171,8 @@ func (r *run) confirmPartitions(partitions []Table) error {
 		if err != nil {
 			messages = -1
 		}
+		seen += int64(max(messages, 0))
 		losses = append(losses, server.QueueLoss{VHost: r.vhost, Name: p.text("name"), Messages: messages})
 	}
-	return r.confirmLosses("delete_super_stream deletes these streams and their messages", losses, nil)
+	return seen, r.confirmLosses("delete_super_stream deletes these streams and their messages", losses, nil)
 }

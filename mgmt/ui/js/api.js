@@ -11,7 +11,7 @@ import { parseJson, stringifyJson } from './json.js'
 export class ApiError extends Error {
 	/**
 	 * @param {number} status 0 if there was no response
-	 * @param {{error?: string, reason?: any, text?: string, field?: string}} result
+	 * @param {{error?: string, reason?: any, text?: string, field?: string, messages?: number}} result
 	 */
 	constructor(status, result) {
 		const reason =
@@ -22,6 +22,7 @@ export class ApiError extends Error {
 		this.status = status
 		this.error = result.error ?? ''
 		this.field = result.field ?? ''
+		this.messages = result.messages
 	}
 }
 

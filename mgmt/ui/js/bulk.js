@@ -1,16 +1,52 @@
 // Bulk actions on the selected queues.
 import { apiPath, get, request } from './api.js'
 import { queueDependents } from './dependents.js'
-import { archiveNote, countMessages, countPurged, scheduledNote } from './destructive.js'
+import { archiveNote, countMessages, countPurged, describeCount, scheduledNote } from './destructive.js'
 import { showDialog } from './dialog.js'
 import { h, setChildren } from './dom.js'
 import { formatCount, pluralize } from './format.js'
 import { describeOverflow, forEachConcurrently, runBulkJob, runRedrive } from './jobs.js'
 import { fetchAllRows, live } from './live.js'
 import { runAction } from './notifications.js'
+import { describeRefusal, isRefusedCount, requestWithCount, withoutCountLabel, withoutCountNote } from './seen.js'
+import { isDown } from './status.js'
 
 /** @typedef {import('./live.js').Row} Row */
 /** @typedef {{vhost: string, name: string}} QueueRef */
+
+/**
+ * Purges or deletes queues, each with the count that the user saw. It then offers to continue with those whose count
+ * the node has refused.
+ * @param {'Purge' | 'Delete'} verb
+ * @param {any[]} queues
+ */
+async function removeFromQueues(verb, queues) {
+	const pathOf = (/** @type {QueueRef} */ q) =>
+		apiPath`queues/${q.vhost}/${q.name}` + (verb === 'Purge' ? '/contents' : '')
+	const refused = /** @type {(QueueRef & {reason: string})[]} */ ([])
+	await runBulkJob(`${verb}d`, queues, async q => {
+		if (isDown(q)) return request('DELETE', pathOf(q)) // the user has agreed to an unknown count
+		const seen = verb === 'Purge' ? countPurged([q]) : countMessages([q]).messages
+		return requestWithCount(seen, 'DELETE', pathOf(q)).catch(err => {
+			if (isRefusedCount(err)) refused.push({ vhost: q.vhost, name: q.name, reason: describeRefusal(err) })
+			throw err
+		})
+	})
+	if (!refused.length) return
+	await showDialog({
+		title: `${verb} ${pluralize(refused.length, 'queue')} without a count?`,
+		danger: true,
+		confirm: withoutCountLabel,
+		body: [
+			h(
+				'ul.failures',
+				refused.map(q => h('li', h('b', q.name), ' ', q.reason)),
+			),
+			h('p', withoutCountNote),
+		],
+		onSubmit: () => void runBulkJob(`${verb}d`, refused, q => request('DELETE', pathOf(q))),
+	})
+}
 
 /**
  * Creates the action bar below the queue list.
@@ -40,15 +76,15 @@ export function bulkActions(selected, filter, rows, redraw) {
 	/** @param {'Purge' | 'Delete'} verb */
 	async function confirmDestructive(verb) {
 		const columns =
-			'vhost,name,type,state,messages,messages_unacknowledged,messages_stored,messages_delayed,' +
-			'messages_scheduled,archive'
+			'vhost,name,type,state,messages,messages_ready,messages_stored,messages_delayed,' +
+			'messages_parked,messages_scheduled,archive'
 		const all = /** @type {any[]} */ (await get('queues?columns=' + columns))
 		const targets = all.filter(q => selected.has(JSON.stringify([q.vhost, q.name])))
 		const { messages, unknownNote } = countMessages(targets)
 		const n = verb === 'Purge' ? countPurged(targets) : messages
 		const emptyText = messages ? 'The queues have no ready messages.' : 'The queues are empty.'
 		const queues = pluralize(selected.size, 'queue')
-		const messageCount = pluralize(n, 'message')
+		const messageCount = describeCount(n, unknownNote)
 		const byVhost = verb === 'Delete' ? [...Map.groupBy(targets, q => q.vhost)] : []
 		const dependents = (await Promise.all(byVhost.map(([vhost, qs]) => queueDependents(vhost, qs)))).flat()
 		const isRisky = n || unknownNote || dependents.length || selected.size > 3
@@ -58,14 +94,15 @@ export function bulkActions(selected, filter, rows, redraw) {
 			confirm:
 				verb === 'Purge'
 					? `Purge ${messageCount}`
-					: n
+					: n || unknownNote
 						? `Delete ${queues} and ${messageCount}`
 						: `Delete ${queues}`,
 			confirmText: verb === 'Delete' && isRisky ? `delete ${selected.size}` : undefined,
 			body: [
 				h(
 					'p',
-					n ? `${messageCount} will be deleted.${scheduledNote(targets)}` : unknownNote ? '' : emptyText,
+					n > 0 && `${pluralize(n, 'message')} will be deleted.${scheduledNote(targets)}`,
+					!n && !unknownNote && emptyText,
 					unknownNote,
 					verb === 'Delete' && archiveNote(targets),
 				),
@@ -78,10 +115,12 @@ export function bulkActions(selected, filter, rows, redraw) {
 					selected.size > 8 && h('li', `and ${formatCount(selected.size - 8)} more`),
 				),
 			],
-			onSubmit: () =>
-				run(verb === 'Purge' ? 'Purged' : 'Deleted', q =>
-					request('DELETE', apiPath`queues/${q.vhost}/${q.name}` + (verb === 'Purge' ? '/contents' : '')),
-				),
+			onSubmit() {
+				const shown = new Map(targets.map(q => [JSON.stringify([q.vhost, q.name]), q]))
+				const all = selectedQueues().map(q => shown.get(JSON.stringify([q.vhost, q.name])) ?? q)
+				runAction(() => removeFromQueues(verb, all))
+				redraw()
+			},
 		})
 	}
 	/** @param {{destination: string, target: string}} v */

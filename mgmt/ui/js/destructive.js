@@ -5,6 +5,7 @@ import { showDialog } from './dialog.js'
 import { h } from './dom.js'
 import { formatList, formatProtocol, formatSize, pluralize } from './format.js'
 import { notify } from './notifications.js'
+import { requestSeen } from './seen.js'
 import { downReason, isDown } from './status.js'
 
 /**
@@ -29,22 +30,35 @@ export function countMessages(queues) {
 	}
 }
 
-/** @typedef {{messages?: number, messages_unacknowledged?: number, messages_scheduled?: number}} Purgeable */
+/**
+ * Formats the result of countMessages. It never reports an unknown count as 0.
+ * @param {number} n
+ * @param {string} unknownNote
+ */
+export const describeCount = (n, unknownNote) =>
+	!unknownNote ? pluralize(n, 'message') : n ? `at least ${pluralize(n, 'message')}` : 'an unknown number of messages'
+
+/**
+ * @typedef {{messages_ready?: number, messages_delayed?: number, messages_parked?: number, messages_scheduled?: number}}
+ *   Purgeable
+ */
 
 /**
  * Returns the number of messages that a purge deletes: all but the unacknowledged ones.
  * @param {Purgeable[]} queues
  */
 export const countPurged = queues =>
-	queues.reduce((sum, q) => sum + (q.messages ?? 0) - (q.messages_unacknowledged ?? 0) + (q.messages_scheduled ?? 0), 0)
+	queues.reduce((sum, q) => sum + (q.messages_ready ?? 0) + (q.messages_delayed ?? 0) + (q.messages_parked ?? 0), 0)
 
 /**
- * Returns a note on the scheduled messages that are deleted, or "". Queue lengths do not include them.
+ * Returns a note on the scheduled and parked messages that are deleted, or "". Queue lengths do not include them.
  * @param {Purgeable[]} queues
  */
 export function scheduledNote(queues) {
-	const n = queues.reduce((sum, q) => sum + (q.messages_scheduled ?? 0), 0)
-	return n ? ` This includes ${pluralize(n, 'scheduled message')}.` : ''
+	const scheduled = queues.reduce((sum, q) => sum + (q.messages_scheduled ?? 0), 0)
+	const parked = queues.reduce((sum, q) => sum + (q.messages_parked ?? 0), 0)
+	const parts = [scheduled && pluralize(scheduled, 'scheduled message'), parked && pluralize(parked, 'parked message')]
+	return scheduled || parked ? ` This includes ${parts.filter(Boolean).join(' and ')}.` : ''
 }
 
 /**
@@ -66,7 +80,8 @@ export function archiveNote(queues) {
  * @param {() => void} moveInstead opens the dialog that moves the messages
  */
 export async function confirmPurge(vhost, queue, moveInstead) {
-	const columns = 'name,node,state,messages,messages_ready,messages_scheduled,messages_unacknowledged'
+	const columns =
+		'name,node,state,messages_ready,messages_delayed,messages_parked,messages_scheduled,messages_unacknowledged'
 	const q = await get(apiPath`queues/${vhost}/${queue}?columns=` + columns)
 	throwIfDown(q)
 	const purged = countPurged([q])
@@ -95,7 +110,7 @@ export async function confirmPurge(vhost, queue, moveInstead) {
 				'Move messages instead',
 			),
 		async onSubmit() {
-			await request('DELETE', apiPath`queues/${vhost}/${queue}/contents`)
+			await requestSeen(purged, 'DELETE', apiPath`queues/${vhost}/${queue}/contents`)
 			notify(`Purged ${queue}.`)
 		},
 	})
@@ -130,7 +145,7 @@ export async function confirmDeleteQueue(vhost, queue) {
 		confirmText: n || consumerNames.length || dependents.length ? queue : undefined,
 		body: [facts.filter(Boolean).join(' '), ...dependents].map(text => h('p', text)),
 		async onSubmit() {
-			await request('DELETE', apiPath`queues/${vhost}/${queue}`)
+			await requestSeen(n, 'DELETE', apiPath`queues/${vhost}/${queue}`)
 			notify(`Deleted ${queue}.`)
 		},
 	})
@@ -166,13 +181,14 @@ export async function reviewDeletedQueues(vhost, isLeaving, signal) {
 	)
 	if (!deleted.length) return {}
 	const names = deleted.map(q => q.name)
+	const { messages, unknownNote } = countMessages(deleted)
 	return {
 		content: h(
 			'b.error',
 			`${pluralize(names.length, 'exclusive or auto-delete queue')} with ` +
-				`${pluralize(countMessages(deleted).messages, 'message')} will be deleted: ${formatList(names)}.`,
+				`${describeCount(messages, unknownNote)} will be deleted: ${formatList(names)}.`,
 		),
-		key: String(names.length),
+		key: String([names.length, messages > 0]),
 	}
 }
 

@@ -21,7 +21,8 @@ import { isReachable } from './live.js'
 /**
  * confirm labels the submit button, and cancelLabel the cancel button where "Cancel" would be ambiguous. confirmText is
  * a text that the user must type first. onSubmit may return false to keep the dialog open. A dangerous submit button
- * never has the initial focus. review runs when the dialog opens, after each edit, and again before onSubmit.
+ * never has the initial focus. review runs when the dialog opens, after each edit, and again before onSubmit, which
+ * gets that result and the review that was on screen.
  * @typedef {{
  *   title: string,
  *   body?: any,
@@ -34,7 +35,7 @@ import { isReachable } from './live.js'
  *   wide?: boolean,
  *   onOpen?: (f: Form, d: DialogHandle) => void,
  *   review?: (values: Record<string, any>, signal: AbortSignal, f: Form) => Promise<Review>,
- *   onSubmit: (values: Record<string, any>, d: DialogHandle, review: Review) => any,
+ *   onSubmit: (values: Record<string, any>, d: DialogHandle, review: Review, shown: Review) => any,
  * }} DialogOptions
  */
 /**
@@ -48,14 +49,14 @@ import { isReachable } from './live.js'
 
 /**
  * Keeps the review of a dialog up to date while the user edits. It returns the function to call before a submit, which
- * resolves to the current review, or to null if the user must see that review first.
+ * resolves to the current review and the one that it replaces, or to null if the user must see the current one first.
  * @param {DialogOptions} options
  * @param {Form} form
  * @param {DialogHandle} d
- * @returns {(values: Record<string, any>) => Promise<Review | null>}
+ * @returns {(values: Record<string, any>) => Promise<[Review, Review] | null>}
  */
 function startReviews({ review, confirm }, form, d) {
-	if (!review) return async () => ({})
+	if (!review) return async () => [{}, {}]
 	let pending = new AbortController()
 	let shown = /** @type {Review} */ ({})
 	const show = (/** @type {Review} */ r) => {
@@ -80,7 +81,7 @@ function startReviews({ review, confirm }, form, d) {
 	form.element.addEventListener('input', () => update(200))
 	update(0)
 	return async values => {
-		const seen = shown.key
+		const seen = shown
 		const signal = restart()
 		const r = await review(values, signal, form).catch(err => {
 			if (signal.aborted) return null // the user has edited the form, or closed it
@@ -89,7 +90,7 @@ function startReviews({ review, confirm }, form, d) {
 		})
 		if (!r || signal.aborted) return null
 		show(r)
-		return r.blocked || (r.key && r.key !== seen) ? null : r
+		return r.blocked || (r.key && r.key !== seen.key) ? null : [r, seen]
 	}
 }
 
@@ -116,8 +117,8 @@ export function showDialog(options) {
 		const errorText = h('p.error', { role: 'alert' })
 		const button = h('button.primary', { type: 'submit' }, options.confirm)
 		if (options.danger) button.classList.add('danger')
-		// The second half of a double click must not confirm a review that the first half has opened.
-		if (options.review) button.addEventListener('click', e => e.detail > 1 && e.preventDefault())
+		// The second half of a double click must not confirm a review or a dialog that the first half has opened.
+		if (options.review || options.danger) button.addEventListener('click', e => e.detail > 1 && e.preventDefault())
 		let enabled = true
 		let isSubmitting = false
 		const updateButton = () => {
@@ -182,8 +183,8 @@ export function showDialog(options) {
 				if (!(await isReachable())) setChildren(errorText, 'The node is unreachable. Nothing was changed.')
 				else {
 					const values = form.values()
-					const review = await reviewBeforeSubmit(values)
-					if (review && (await options.onSubmit(values, handle, review)) !== false) return close(true)
+					const reviews = await reviewBeforeSubmit(values)
+					if (reviews && (await options.onSubmit(values, handle, ...reviews)) !== false) return close(true)
 				}
 			} catch (err) {
 				if (!(err instanceof ApiError)) {

@@ -5,6 +5,7 @@ import { showDialog } from './dialog.js'
 import { h, setText } from './dom.js'
 import { formatCount, pluralize } from './format.js'
 import { runAction } from './notifications.js'
+import { requestSeen } from './seen.js'
 
 /**
  * targets is sorted by message count, descending; others counts the omitted targets.
@@ -248,6 +249,19 @@ export async function startMove(vhost, queue, params, expected) {
 	const path = apiPath`leveret/queues/${vhost}/${queue}/redrive`
 	const { id } = await request('POST', path, params)
 	return trackJob(queue, `${path}/${id}`, verbsFor(params)[1], expected)
+}
+
+/**
+ * Is startMove for a job that deletes messages. It resolves once the node has accepted the count that the user saw.
+ * @param {string} vhost
+ * @param {string} queue
+ * @param {any} params
+ * @param {number} seen
+ */
+export async function startDiscard(vhost, queue, params, seen) {
+	const path = apiPath`leveret/queues/${vhost}/${queue}/redrive`
+	const { id } = await requestSeen(seen, 'POST', path, params)
+	trackJob(queue, `${path}/${id}`, verbsFor(params)[1], seen)
 }
 
 /**

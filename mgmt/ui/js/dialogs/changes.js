@@ -10,7 +10,7 @@ import { notify } from '../notifications.js'
  * @typedef {{
  *   description: string,
  *   read: (signal?: AbortSignal) => Promise<any>,
- *   write: (value: any) => Promise<any>,
+ *   write: (value: any, seenMessages?: number) => Promise<any>,
  * }} Setting
  */
 

@@ -4,7 +4,7 @@ import { showDialog } from '../dialog.js'
 import { showRemoteBroker } from '../links/remote-broker.js'
 import { h, setText } from '../dom.js'
 import { formatCount, formatDuration, formatList, pluralize } from '../format.js'
-import { describeOverflow, describeSkipped, runRedrive, startMove, verbsFor } from '../jobs.js'
+import { describeOverflow, describeSkipped, runRedrive, startDiscard, startMove, verbsFor } from '../jobs.js'
 import { live } from '../live.js'
 import { link } from '../location.js'
 import { previewShovelMove, shovelMoveFields, startShovelMove } from '../links/move.js'
@@ -266,6 +266,7 @@ export async function showMoveDialog(vhost, queue, o) {
 		},
 		onSubmit(v) {
 			if (usesShovel(v)) return startShovelMove(vhost, queue, v)
+			if (v.destination === 'nowhere') return startDiscard(vhost, queue, buildRequest(v), expected)
 			const finished = startMove(vhost, queue, buildRequest(v), expected)
 			// Wait for single messages; larger jobs continue in the background.
 			if (only) return finished.then(() => true)

@@ -8,6 +8,8 @@ import { formatCount, formatList, pluralize } from '../format.js'
  *   queues: number,
  *   dropped: number,
  *   dead_lettered: number,
+ *   parked: number,
+ *   after_requeue: number,
  *   uncounted: number,
  *   replica_changes: number,
  *   stricter: {key: string, queues: number, messages: number}[],
@@ -34,16 +36,23 @@ const consequences = /** @type {Record<string, (queues: string, messages: string
 })
 
 /** Returns the number of messages that the change removes immediately. */
-export const removedBy = (/** @type {Impact} */ i) => i.dropped + i.dead_lettered
+export const removedBy = (/** @type {Impact} */ i) => i.dropped + i.dead_lettered + i.parked
+
+/** Returns the count that the request for the change must carry. */
+export const seenIn = (/** @type {Impact} */ i) => removedBy(i) + i.after_requeue
 
 /** Reports whether the change can have an effect that restoring the policy does not reverse. */
 export const isIrreversible = (/** @type {Impact} */ i) =>
-	removedBy(i) > 0 || i.stricter.length > 0 || i.replica_changes > 0
+	seenIn(i) > 0 || i.stricter.length > 0 || i.replica_changes > 0
 
-/** Identifies the kinds of consequences. It omits message counts, which keep changing in a busy queue. */
+/** Identifies the kinds of consequences. The node checks the message counts, which keep changing in a busy queue. */
 export const impactKey = (/** @type {Impact} */ i) =>
 	isIrreversible(i)
-		? JSON.stringify([i.dropped > 0, i.dead_lettered > 0, i.uncounted, i.stricter.map(s => [s.key, s.queues])])
+		? JSON.stringify([
+				[i.dropped, i.dead_lettered, i.parked].map(Boolean),
+				i.uncounted,
+				i.stricter.map(s => [s.key, s.queues]),
+			])
 		: ''
 
 /** @param {Impact} i */
@@ -51,6 +60,7 @@ export function describeImpact(i) {
 	const removals = [
 		i.dropped > 0 && `${pluralize(i.dropped, 'message')} will be dropped`,
 		i.dead_lettered > 0 && `${pluralize(i.dead_lettered, 'message')} will be dead-lettered`,
+		i.parked > 0 && `${pluralize(i.parked, 'message')} will be parked`,
 	].filter(Boolean)
 	const listed = i.losing.slice(0, 5)
 	const rest = removedBy(i) - listed.reduce((sum, q) => sum + q.removed, 0)
@@ -62,6 +72,18 @@ export function describeImpact(i) {
 				' ',
 				listed.map(q => `${formatCount(q.removed)} of ${formatCount(q.messages)} in ${q.name}`).join(', '),
 				rest > 0 ? `, and ${formatCount(rest)} in other queues.` : '.',
+			),
+		i.parked > 0 &&
+			h(
+				'p',
+				'The dead-letter exchange has no route for the parked messages, so they stay in their queue and are not',
+				' delivered. Beyond the size limit for parked messages, the oldest are dropped.',
+			),
+		i.after_requeue > 0 &&
+			h(
+				'p',
+				h('b.error', `Up to ${pluralize(i.after_requeue, 'more message')} will be removed`),
+				' if consumers requeue their unacknowledged messages or disconnect.',
 			),
 		i.uncounted > 0 &&
 			h(

@@ -6,11 +6,12 @@ import { h } from '../dom.js'
 import { formatCount, pluralize } from '../format.js'
 import { isSameJson, parseJson } from '../json.js'
 import { notify } from '../notifications.js'
+import { requestSeen } from '../seen.js'
 import { isAdmin, session } from '../session.js'
 import { defaultVhost } from './add-queue.js'
 import { changeList, checkUnchanged } from './changes.js'
 import { formatPairs, pairsHelp, withPairs } from './pairs.js'
-import { describeImpact, describeTakeover, impactKey, isIrreversible, removedBy } from './policy-impact.js'
+import { describeImpact, describeTakeover, impactKey, isIrreversible, removedBy, seenIn } from './policy-impact.js'
 
 /** @typedef {import('../arguments.js').Argument & {policy: string}} PolicyKey */
 /** @typedef {{vhost: string, name: string, operator?: boolean}} PolicyName */
@@ -143,7 +144,7 @@ function policySetting(p) {
 			const found = (await get(list, { signal })).find((/** @type {Policy} */ o) => o.name === p.name)
 			return found && bodyOf(found)
 		},
-		write: body => request(body ? 'PUT' : 'DELETE', list + apiPath`/${p.name}`, body),
+		write: (body, seen = 0) => requestSeen(seen, body ? 'PUT' : 'DELETE', list + apiPath`/${p.name}`, body),
 	}
 }
 
@@ -231,7 +232,7 @@ async function reviewPolicy(p, initial, body, signal) {
 			: matches && !replaces
 				? `Save for ${matches}`
 				: verb + (verb === 'Save' ? '' : ' policy'),
-		danger: !body || replaces || endsFederation || removed > 0 || impact.uncounted > 0,
+		danger: !body || replaces || endsFederation || seenIn(impact) > 0 || impact.uncounted > 0,
 		key: (replaces ? JSON.stringify(current) : '') + impactKey(impact) + (endsFederation ? 'federation' : ''),
 		data: { current, impact },
 	}
@@ -242,16 +243,17 @@ async function reviewPolicy(p, initial, body, signal) {
  * @param {PolicyName} p
  * @param {PolicyBody | undefined} body
  * @param {import('../dialog.js').Review} review
+ * @param {import('../dialog.js').Review} shown the review that the user agreed to
  * @param {() => void} onChange
  */
-async function applyPolicy(p, body, { data: { current, impact } }, onChange) {
+async function applyPolicy(p, body, { data: { current, impact } }, shown, onChange) {
 	const setting = policySetting(p)
-	await setting.write(body)
+	await setting.write(body, shown.data ? seenIn(shown.data.impact) : 0)
 	const undo = async () => {
 		await checkUnchanged(setting, body)
 		// Queues may have grown beyond the old limits in the meantime.
 		const reverse = await loadImpact(p, current)
-		if (removedBy(reverse) || reverse.uncounted)
+		if (seenIn(reverse) || reverse.uncounted)
 			return confirmChange(`Undo the change of ${p.name}?`, p, body, current, onChange)
 		await setting.write(current)
 		onChange()
@@ -276,7 +278,7 @@ const confirmChange = (title, p, initial, body, onChange) =>
 		confirm: body ? 'Save' : 'Delete policy',
 		body: changeList(initial?.definition ?? {}, body?.definition ?? {}),
 		review: (_, signal) => reviewPolicy(p, initial, body, signal),
-		onSubmit: (_, __, review) => applyPolicy(p, body, review, onChange),
+		onSubmit: (_, __, review, shown) => applyPolicy(p, body, review, shown, onChange),
 	})
 
 /**
@@ -422,6 +424,6 @@ export async function showPolicyDialog(old, onChange, preset = {}) {
 			const [p, body] = toPolicy(v)
 			return old || body.pattern ? reviewPolicy(p, old ? bodyOf(old) : undefined, body, signal) : {}
 		},
-		onSubmit: (v, _, review) => applyPolicy(...toPolicy(v), review, onChange),
+		onSubmit: (v, _, review, shown) => applyPolicy(...toPolicy(v), review, shown, onChange),
 	})
 }

@@ -1,11 +1,12 @@
 // The Definitions page: export, and import with a preview.
 import { adminLayout, pageHeader } from '../admin.js'
 import { apiPath, get, request } from '../api.js'
-import { describeImpact, impactKey, removedBy } from '../dialogs/policy-impact.js'
+import { describeImpact, impactKey, removedBy, seenIn } from '../dialogs/policy-impact.js'
 import { h, setChildren } from '../dom.js'
 import { formatCount, formatValue, pluralize } from '../format.js'
 import { downloadFile, notify, runAction } from '../notifications.js'
 import { formatJson } from '../payload.js'
+import { requestSeen } from '../seen.js'
 import { refreshSession, session } from '../session.js'
 
 /**
@@ -19,6 +20,11 @@ import { refreshSession, session } from '../session.js'
  * }} PlanItem
  */
 /**
+ * A shovel or upstream that consumes from another broker.
+ * @typedef {{component: string, vhost: string, name: string, brokers: string[], queue?: string, exchange?: string}}
+ *   RemoteLink
+ */
+/**
  * more counts the changes omitted from the lists.
  * @typedef {{
  *   new: PlanItem[],
@@ -27,6 +33,7 @@ import { refreshSession, session } from '../session.js'
  *   unknown: PlanItem[],
  *   more?: number,
  *   impact: import('../dialogs/policy-impact.js').Impact[],
+ *   remote_links: RemoteLink[],
  * }} ImportPlan
  */
 
@@ -66,7 +73,41 @@ const formatChange = v =>
 	v === null || v === undefined || v === '' ? 'none' : typeof v === 'number' ? formatCount(v) : formatValue(v)
 
 /** Identifies the consequences of an import, so that the import can stop if they differ from the preview. */
-const planKey = (/** @type {ImportPlan} */ plan) => JSON.stringify([plan.new, plan.changed, plan.impact.map(impactKey)])
+const planKey = (/** @type {ImportPlan} */ plan) =>
+	JSON.stringify([plan.new, plan.changed, plan.remote_links, plan.impact.map(impactKey)])
+
+/**
+ * Names what the imported links would take from other brokers.
+ * @param {RemoteLink[]} links
+ * @param {HTMLElement} startBox the checkbox that starts them
+ */
+function describeRemoteLinks(links, startBox) {
+	const sourceOf = (/** @type {RemoteLink} */ { component, queue, exchange }) =>
+		component === 'shovel'
+			? queue
+				? `removes messages from queue ${queue}`
+				: `copies messages from exchange ${exchange}`
+			: `removes messages from ${queue ? `queue ${queue}` : 'the namesake of each federated queue'}, and copies ` +
+				`those of ${exchange ? `exchange ${exchange}` : 'each federated exchange'},`
+	return h(
+		'div.impact',
+		h('p', h('b.error', `The file has ${pluralize(links.length, 'link')} to consume from another broker.`)),
+		h(
+			'ul',
+			links.map(l =>
+				h(
+					'li',
+					l.component === 'shovel' ? 'Shovel ' : 'Upstream ',
+					h('b', l.name),
+					` in ${l.vhost} ${sourceOf(l)} on `,
+					h('span.code', l.brokers.join(', ')),
+				),
+			),
+		),
+		h('p', 'These links are imported paused, unless you start them now. You can resume each link on its page.'),
+		h('p', h('label', startBox, ' Start these links')),
+	)
+}
 
 /** @type {import('../location.js').Page} */
 export default function page(main) {
@@ -138,6 +179,8 @@ export default function page(main) {
 				const removed = plan.impact.reduce((sum, i) => sum + removedBy(i), 0)
 				const omitted = plan.more ?? 0
 				const n = plan.new.length + plan.changed.length + omitted
+				const seen = plan.impact.reduce((sum, i) => sum + seenIn(i), 0)
+				const startBox = h('input', { type: 'checkbox' })
 				const errorText = h('p.error', { role: 'alert' }, notice)
 				const importButton = h(
 					removed ? 'button.primary.danger' : 'button.primary',
@@ -150,9 +193,12 @@ export default function page(main) {
 									return await preview(
 										'Nothing was imported, because the preview was out of date. Check it again.',
 									)
-								await request('POST', path, contents)
+								const pauses = !startBox.checked
+								await requestSeen(seen, 'POST', `${path}?pause_remote_links=${pauses}`, contents)
 								await refreshSession()
-								setChildren(result, h('p', h('b', `Imported ${pluralize(n, 'change')}.`)))
+								const paused = pauses ? plan.remote_links.length : 0
+								const note = paused > 0 && ` Paused ${pluralize(paused, 'link')}.`
+								setChildren(result, h('p', h('b', `Imported ${pluralize(n, 'change')}.`), note))
 								notify(`Imported ${pluralize(n, 'change')}.`)
 							} catch (err) {
 								importButton.disabled = false
@@ -192,6 +238,7 @@ export default function page(main) {
 							describeImpact(i),
 						),
 					),
+					plan.remote_links.length > 0 && describeRemoteLinks(plan.remote_links, startBox),
 					errorText,
 					importButton,
 				)

@@ -13,6 +13,7 @@ import { menu } from '../menu.js'
 import { notify, runAction } from '../notifications.js'
 import { showPublishDialog } from '../dialogs/publish.js'
 import { routeTest } from '../routing-test.js'
+import { requestSeen } from '../seen.js'
 import { hasPermission } from '../session.js'
 import { settingsTable } from '../settings.js'
 import { parkedReasons } from '../status.js'
@@ -66,7 +67,7 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 				dependents.map(text => h('p', text)),
 			],
 			async onSubmit() {
-				await request('DELETE', path)
+				await requestSeen(delayed, 'DELETE', path)
 				notify(`Deleted ${name}.`)
 				location.hash = '#/exchanges'
 			},
@@ -416,7 +417,7 @@ function parkedMessages(vhost, exchange, signal) {
 			confirm: `Delete ${pluralize(total, 'message')}`,
 			body: h('p', 'The messages will be deleted without being routed.'),
 			async onSubmit() {
-				await request('DELETE', path)
+				await requestSeen(total, 'DELETE', path)
 				notify('Deleted the parked messages.')
 				reload()
 			},

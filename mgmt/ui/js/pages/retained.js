@@ -8,6 +8,7 @@ import { liveTable } from '../live-table.js'
 import { poll, watch } from '../live.js'
 import { updateQuery } from '../location.js'
 import { notify } from '../notifications.js'
+import { requestSeen } from '../seen.js'
 
 /**
  * @typedef {{
@@ -49,10 +50,11 @@ function confirmDelete(path, filter) {
 				confirm: `Delete ${pluralize(deleted, 'message')}`,
 				blocked: !deleted,
 				key: String(deleted),
+				data: deleted,
 			}
 		},
-		async onSubmit(values) {
-			const { deleted } = await request('DELETE', url(values.filter))
+		async onSubmit(values, _, { data: seen }) {
+			const { deleted } = await requestSeen(seen, 'DELETE', url(values.filter))
 			notify(`Deleted ${pluralize(deleted, 'retained message')}.`)
 		},
 	})

@@ -2,13 +2,14 @@
 import { adminLayout, pageHeader, staticTable } from '../admin.js'
 import { apiPath, get, request } from '../api.js'
 import { vhostDependents } from '../dependents.js'
-import { archiveNote, countMessages } from '../destructive.js'
+import { archiveNote, countMessages, describeCount } from '../destructive.js'
 import { showDialog } from '../dialog.js'
 import { h } from '../dom.js'
 import { formatCount, pluralize } from '../format.js'
 import { link, pageReloader, scope } from '../location.js'
 import { notify } from '../notifications.js'
 import { permissionsSections } from '../dialogs/permissions.js'
+import { requestSeen } from '../seen.js'
 import { refreshSession } from '../session.js'
 import { limitsSection } from './limits.js'
 import { refuseExisting } from './users.js'
@@ -105,22 +106,26 @@ async function vhostPage(body, name, signal) {
 	const redraw = pageReloader()
 	const isProtected = v[protectionField] === true || v.metadata?.[protectionField] === true
 	const remove = async () => {
-		const [queues, connections] = await Promise.all([
+		const [queues, exchanges, connections] = await Promise.all([
 			get(apiPath`queues/${name}` + '?columns=name,type,state,messages,messages_delayed,messages_stored,archive'),
+			get(apiPath`exchanges/${name}` + '?columns=name,messages_delayed'),
 			get(apiPath`vhosts/${name}/connections` + '?columns=name'),
 		])
-		const { messages: n, unknownNote } = countMessages(queues)
+		const { messages: queued, unknownNote } = countMessages(queues)
+		const delayed = countMessages(exchanges).messages
+		const n = queued + delayed
 		const dependents = await vhostDependents(name, queues)
 		await showDialog({
 			title: `Delete ${name}?`,
 			danger: true,
 			confirmText: name,
-			confirm: n ? `Delete virtual host and ${pluralize(n, 'message')}` : 'Delete virtual host',
+			confirm: 'Delete virtual host' + (n || unknownNote ? ` and ${describeCount(n, unknownNote)}` : ''),
 			body: [
 				h(
 					'p',
-					`This deletes ${pluralize(queues.length, 'queue')} with ${pluralize(n, 'message')}, and all ` +
-						'exchanges, retained MQTT messages, policies and permissions in the virtual host.' +
+					`This deletes ${pluralize(queues.length, 'queue')} with ${describeCount(queued, unknownNote)}, ` +
+						'and all exchanges, retained MQTT messages, policies and permissions in the virtual host.' +
+						(delayed ? ` The exchanges have ${pluralize(delayed, 'delayed message')}.` : '') +
 						`${unknownNote}${archiveNote(queues)} ` +
 						(connections.length
 							? `${pluralize(connections.length, 'connection')} will be closed.`
@@ -129,7 +134,7 @@ async function vhostPage(body, name, signal) {
 				dependents.map(text => h('p', text)),
 			],
 			async onSubmit() {
-				await request('DELETE', path)
+				await requestSeen(n, 'DELETE', path)
 				if (scope.vhost === name) scope.vhost = ''
 				await refreshSession()
 				notify(`Deleted ${name}.`)

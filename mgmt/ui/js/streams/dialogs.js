@@ -2,7 +2,7 @@
 import { apiPath, get, request } from '../api.js'
 import { argumentField, filledValues, loadArguments } from '../arguments.js'
 import { isDirect } from '../consumers.js'
-import { archiveNote, countMessages } from '../destructive.js'
+import { archiveNote, countMessages, describeCount } from '../destructive.js'
 import { showDialog } from '../dialog.js'
 import { defaultVhost } from '../dialogs/add-queue.js'
 import { h } from '../dom.js'
@@ -10,6 +10,7 @@ import { formatList, pluralize } from '../format.js'
 import { linksNote } from '../links/uses.js'
 import { link } from '../location.js'
 import { notify } from '../notifications.js'
+import { requestSeen } from '../seen.js'
 import { session } from '../session.js'
 import { topicPath } from './common.js'
 
@@ -153,22 +154,23 @@ export async function confirmDeleteTopic({ vhost, name }, signal) {
 		naming('Stored offsets', groups.get(false)?.map(g => g.name) ?? []),
 		await linksNote(vhost, u => u.exchange === name || names.has(u.queue ?? '')),
 	]
+	const deleted = unknownNote ? 'All messages' : pluralize(messages, 'message')
 	const done = await showDialog({
 		title: `Delete ${name}?`,
 		danger: true,
-		confirm: messages ? `Delete topic and ${pluralize(messages, 'message')}` : 'Delete topic',
+		confirm: messages || unknownNote ? `Delete topic and ${describeCount(messages, unknownNote)}` : 'Delete topic',
 		confirmText: name,
 		body: [
 			h(
 				'p',
-				h('b', `${pluralize(messages, 'message')} and all stored offsets will be deleted permanently.`),
+				h('b', `${deleted} and all stored offsets will be deleted permanently.`),
 				unknownNote,
 				archiveNote(streams),
 			),
 			effects.map(text => text && h('p', text)),
 		],
 		async onSubmit() {
-			await request('DELETE', apiPath`stream/super-streams/${vhost}/${name}`)
+			await requestSeen(messages, 'DELETE', apiPath`stream/super-streams/${vhost}/${name}`)
 			notify(`Deleted ${name}.`)
 		},
 	})

@@ -1,0 +1,58 @@
+package broker
+
+import (
+	"errors"
+
+	"github.com/leveretmq/leveret/queue"
+)
+
+// Only the node that hosts or leads a queue can compare its messages with what a user has seen. The protocol for
+// remote queues carries no count, so the caller must send the request to that node.
+
+// ErrNotCounted refuses a removal with a queue.Seen on any other node, which includes a leader that was just deposed.
+var ErrNotCounted = errors.New("the queue is unavailable, or its leader has just changed")
+
+// DeleteSeenQueue is DeleteQueue, unless seen does not cover the stored messages.
+func (s *Session) DeleteSeenQueue(m *QueueDelete, seen queue.Seen, reply func(int, error)) {
+	s.deleteQueue(m, anyID, seen, reply)
+}
+
+// PurgeSeenQueue is PurgeQueue, unless seen does not cover the messages that it would remove.
+func (s *Session) PurgeSeenQueue(m *QueuePurge, seen queue.Seen, reply func(int, error)) {
+	q, err := s.Queue(m.Queue, Read)
+	if err == nil {
+		err = q.CheckPurge()
+	}
+	switch {
+	case err != nil:
+		reply(0, err)
+	case seen.IsSet:
+		s.b.purgeSeen(s.b.localQueue(q.ID()), seen, reply)
+	case q.Remote() != nil:
+		s.b.callQueue(q, queue.RequestPurge, false, false, func(n, _ int, err error) { reply(n, err) })
+	default:
+		s.b.purge(q, seen, reply)
+	}
+}
+
+// purgeSeen is purge for a queue that is nil unless this node hosts or leads it.
+func (b *Broker) purgeSeen(q *queue.Queue, seen queue.Seen, reply func(int, error)) {
+	if q == nil {
+		reply(0, ErrNotCounted)
+		return
+	}
+	b.purge(q, seen, func(n int, err error) {
+		if isNotFound(err) {
+			err = ErrNotCounted
+		}
+		reply(n, err)
+	})
+}
+
+// StoredMessages returns the result of queue.Stats.Stored, or false unless this node hosts or leads the queue.
+func (r QueueRef) StoredMessages() (int, bool) {
+	if q := r.q.localQueue(); q != nil {
+		return new(q.Stats()).Stored(), true
+	}
+	return 0, false
+}

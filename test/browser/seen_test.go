@@ -1,0 +1,115 @@
+package browser
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// The tests in this file check that a dialog removes no more than its user has agreed to.
+
+func (n *node) grow(queue string, count int) {
+	n.t.Helper()
+	n.Publish(queue, amqp.Persistent, slices.Repeat([]string{"m"}, count)...)
+	n.Ready(queue)
+}
+
+func TestStaleCountIsRefused(t *testing.T) {
+	n := start(t)
+	n.Declare("orders", true, nil)
+	p := n.openUI("#/queues/%2F/orders")
+	p.allowError("status of 409")
+	openDialog("More actions", "Delete…")(p)
+	p.see("The queue is empty.")
+	n.grow("orders", 7)
+	p.click("Delete queue")
+	p.see("has grown from 0 to 7.")
+	p.see("Remove 7 messages")
+	p.click("Cancel")
+	p.seeNo("Remove 7 messages")
+	p.click("Cancel")
+	n.wantQueue("orders", true)
+
+	openDialog("More actions", "Purge…")(p)
+	p.see("7 messages will be deleted.")
+	n.grow("orders", 101)
+	p.click("Purge 7 messages")
+	p.see("has grown from 7 to 108.")
+	n.grow("orders", 101)
+	p.click("Remove 108 messages")
+	p.see("has grown from 108 to 209.")
+	n.grow("orders", 101)
+	p.click("Continue without a count")
+	p.see("Purged orders.")
+	n.wantMessages("orders", "")
+}
+
+func TestBulkDeleteSparesQueuesThatHaveGrown(t *testing.T) {
+	n := start(t)
+	n.Declare("idle", true, nil)
+	n.Declare("busy", true, nil)
+	p := n.openUI("#/queues")
+	p.allowError("status of 409")
+	p.see("2 queues")
+	p.click("Select visible rows")
+	p.click("Delete…")
+	p.see("The queues are empty.")
+	n.grow("busy", 3)
+	p.click("Delete 2 queues")
+	p.see("has grown from 0 to 3.")
+	n.wantQueue("idle", false)
+	n.wantQueue("busy", true)
+	p.click("Continue without a count")
+	p.see("Deleted 1 queue.")
+	n.wantQueue("busy", false)
+}
+
+func TestPolicyCarriesItsPreview(t *testing.T) {
+	n := start(t)
+	n.Declare("orders", true, amqp.Table{"x-dead-letter-exchange": "amq.direct"})
+	n.callAPI("PUT", "policies/%2F/narrow", `{"pattern":"orders","definition":{"max-length":3}}`)
+	n.callAPI("PUT", "policies/%2F/wide", `{"pattern":"orders","priority":1,"definition":{"max-length":1000}}`)
+	n.grow("orders", 6)
+	n.Pull("orders")
+	n.Pull("orders")
+	p := n.openUI("#/policies")
+	p.allowError("status of 409")
+	p.chooseAction("wide", "Delete…")
+	p.see("1 message will be parked immediately")
+	p.see("Up to 2 more messages will be removed")
+	n.grow("orders", 200)
+	p.click("Delete and remove 1 message")
+	p.see("has grown from 3 to 203.")
+	n.wantAPI("policies/%2F/wide", "1000")
+	p.click("Remove 203 messages")
+	p.see("Deleted wide.")
+}
+
+func TestImportPausesLinksFromOtherBrokers(t *testing.T) {
+	n, other := startWithLinks(t)
+	other.Declare("orders", true, nil)
+	other.Publish("orders", amqp.Persistent, "a", "b")
+	p := n.openUI("#/definitions")
+	p.see("Choose a definitions file")
+	for _, name := range []string{"paused", "started"} {
+		file := filepath.Join(t.TempDir(), name+".json")
+		if err := os.WriteFile(file, fmt.Appendf(nil, `{"vhosts":[],"parameters":[{"component":"shovel","vhost":"/",
+			"name":%q,"value":{"src-uri":%q,"src-queue":"orders","dest-uri":"amqp://","dest-queue":"copy"}}]}`,
+			name, n.otherURI("guest", "guest")), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p.do(chromedp.SetUploadFiles("#definitions-file", []string{file}))
+		p.see("Shovel " + name + " in / removes messages from queue orders on amqp://127.")
+		if name == "started" {
+			p.click("Start these links")
+		}
+		p.click("Import 1 change")
+		p.seeNo("Start these links")
+		n.awaitAPI("leveret/links/shovel/%2F/"+name, fmt.Sprint(`"paused":`, name == "paused"))
+	}
+}
