@@ -30,7 +30,7 @@ const routes = [
 	{ path: /^kafka\/transactions$/, tab: 'Streams', load: () => import('./pages/kafka-transactions.js') },
 	{ path: /^exchanges$/, tab: 'Exchanges', load: () => import('./pages/exchanges.js') },
 	{
-		path: /^exchanges\/[^/]+\/[^/]+(\/(bindings|delayed|charts|settings))?$/,
+		path: /^exchanges\/[^/]+\/[^/]+(\/(bindings|delayed|parked|charts|settings))?$/,
 		tab: 'Exchanges',
 		load: () => import('./pages/exchange.js'),
 	},
