@@ -110,9 +110,9 @@ func (c *historyCopier) relieveAlarm() {
 	if !mayBeCause {
 		return
 	}
-	dropped := c.q.DropHistory(historyAlarmGrace, share)
+	dropped := c.q.History().Drop(historyAlarmGrace, share)
 	if slices.Contains(c.b.Alarms.Raised(), DiskAlarm) {
-		dropped += c.q.DropHistory(historyDiskGrace, 0)
+		dropped += c.q.History().Drop(historyDiskGrace, 0)
 	}
 	if dropped == 0 || c.hasDropped {
 		return
@@ -153,7 +153,7 @@ func (c *historyCopier) step() (more bool, err error) {
 	if err != nil {
 		limit = 1 // only to learn whether anything is still pending
 	}
-	finished, size := c.q.PendingHistory(limit), 0
+	finished, size := c.q.History().Pending(limit), 0
 	defer func() {
 		for i := range finished {
 			finished[i].Shared.Release()
@@ -177,7 +177,7 @@ func (c *historyCopier) step() (more bool, err error) {
 		err = c.store(finished, target)
 	}
 	if err == nil {
-		c.q.FinishHistory(finished)
+		c.q.History().Finish(finished)
 	}
 	return true, err
 }

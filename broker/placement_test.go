@@ -54,7 +54,8 @@ func TestPlacement(t *testing.T) {
 			t.Errorf("%v with %s and %+v: %+v, want %+v", c.arguments, c.policy, c.defaults, got, c.want)
 		}
 		def.Exclusive = true
-		if got := pl.placement(def, &appliedPolicies{values: values}); c.arguments == nil && got.Replicas+got.Awaited != 0 {
+		got = pl.placement(def, &appliedPolicies{values: values})
+		if c.arguments == nil && got.Replicas+got.Awaited != 0 {
 			t.Errorf("an exclusive queue with %s has %d replicas", c.policy, got.Replicas)
 		}
 	}

@@ -33,7 +33,8 @@ func (rp *Replicas) Awaiting(limit int) (all []AwaitingQueue) {
 		for _, q := range v.queues {
 			if p := rp.awaitedPlacement(q, self); p.Awaited > 0 {
 				name := meta.Name{VHost: q.def.VHost, Name: q.def.Name}
-				if all = append(all, AwaitingQueue{q.def.ID, name, min(p.Awaited, members), p.Zones}); len(all) == limit {
+				all = append(all, AwaitingQueue{q.def.ID, name, min(p.Awaited, members), p.Zones})
+				if len(all) == limit {
 					return all
 				}
 			}

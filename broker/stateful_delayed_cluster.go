@@ -64,7 +64,7 @@ func countDelayed(all []*delayed) (n int) {
 // queue; see moveDelayed.
 func (d *delayed) migrate(*Broker, *queue.Queue) {
 	if d.count() > 0 {
-		d.backing.RetryParked()
+		d.backing.Parked().Retry()
 		d.wake()
 	}
 }

@@ -36,7 +36,8 @@ func (b *Broker) ParkedDelayedMessages(
 			for _, m := range page.Items {
 				_, key := message.SplitRoute(m.Route)
 				prefix, _, _ := parseDelayPrefix(m.Props) // a corrupt one has the reason unreadable
-				list = append(list, ParkedDelayedMessage{*m.Parked, string(key), m.BodyBytes, time.UnixMilli(prefix.due)})
+				due := time.UnixMilli(prefix.due)
+				list = append(list, ParkedDelayedMessage{*m.Parked, string(key), m.BodyBytes, due})
 			}
 			o.After = page.Next
 		}
@@ -49,7 +50,7 @@ func (b *Broker) ParkedDelayedMessages(
 func (b *Broker) PurgeParkedDelayed(vhost, name string) error {
 	stores, err := b.delayedOf(vhost, name)
 	for _, d := range stores {
-		pos := d.backing.PurgeParked()
+		pos := d.backing.Parked().Purge()
 		if ls := leaderSchedulerOf(d.backing.Queue); ls == nil {
 			stored := make(chan error, 1)
 			b.commits.await(pos, func(err error) { stored <- err })

@@ -148,7 +148,7 @@ func (ls *Losses) Assign() {
 	ls.mu.RUnlock()
 	ls.edit(func(r *lossRecord) { *r = lossRecord{Streams: streams, Uniform: r.Uniform} })
 	for _, q := range running { // they have started with definitions that may have been outdated
-		q.RepairLoss()
+		q.Loss().Repair()
 	}
 }
 
@@ -157,7 +157,7 @@ func (ls *Losses) Assign() {
 func (ls *Losses) repairNew(q *queue.Queue) {
 	if q.IsStream() && ls.replayed.Load() {
 		if keeper := q.Options().Retention.Losses; keeper != nil && keeper.Loss() != (stream.Loss{}) {
-			q.RepairLoss()
+			q.Loss().Repair()
 		}
 	}
 }

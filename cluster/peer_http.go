@@ -62,7 +62,7 @@ func (n *Node) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // getJSON decodes another node's response to a GET request into v. It waits for surveyTimeout at most.
-func (n *Node) getJSON(ctx context.Context, node, path string, v any) error {
+func getJSON(ctx context.Context, n *Node, node, path string, v any) error {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://node"+path, nil)

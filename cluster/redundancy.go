@@ -150,7 +150,7 @@ func (n *Node) missingOnAnyNode(ctx context.Context) string {
 
 // requestRedundancy returns the result of missingLocally on another node.
 func (n *Node) requestRedundancy(ctx context.Context, node string) (missing string) {
-	if n.getJSON(ctx, node, redundancyPath, &missing) != nil {
+	if getJSON(ctx, n, node, redundancyPath, &missing) != nil {
 		return "a response from node " + node
 	}
 	return missing
@@ -172,7 +172,7 @@ func (n *Node) missingLocally() string {
 	}
 	q, unconverted := n.broker.Replicas.Unconverted()
 	if !unconverted && n.isNew { // an upgrade must not make the nodes of a working cluster unready
-		q, unconverted = n.nextAwaiting()
+		q, unconverted = nextAwaiting(n)
 	}
 	if unconverted {
 		return fmt.Sprintf("queue '%s' in vhost '%s' to be replicated", q.Name, q.VHost)

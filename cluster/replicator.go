@@ -77,22 +77,24 @@ func (n *Node) ReplicateByDefault(room func() Room) {
 	r := &replicator{n: n, room: room}
 	n.Handle(roomPath, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		// A round shows as a change of members before its claim ends, so the claim is read first.
-		busy := r.claimed.Load() || n.isCopying()
+		busy := r.claimed.Load() || r.isCopying()
 		_ = json.NewEncoder(w).Encode(roomReport{room(), busy}) // The caller notices a truncated response.
 	}))
 	n.replicator.Store(r)
 }
 
 // isCopying reports whether a Raft group of this node is changing its members, and no node that is down prevents that.
-func (n *Node) isCopying() bool {
+func (r *replicator) isCopying() bool {
+	n := r.n
 	running := n.responsiveNodes()
+	isDown := func(replica quorum.Replica) bool { return !slices.Contains(running, replica.Node) }
 	return slices.ContainsFunc(n.replicas.Reconfiguring(), func(q quorum.Queue) bool {
-		return !slices.ContainsFunc(q.Replicas, func(r quorum.Replica) bool { return !slices.Contains(running, r.Node) })
+		return !slices.ContainsFunc(q.Replicas, isDown)
 	})
 }
 
 // nextAwaiting returns a queue of this node that is about to get its default replicas, if there is one.
-func (n *Node) nextAwaiting() (_ meta.Name, found bool) {
+func nextAwaiting(n *Node) (_ meta.Name, found bool) {
 	if r := n.replicator.Load(); r != nil && r.blockedAt.Load() == n.view().peerChanges ||
 		!n.broker.Features.Supports(feature.Version8) {
 		return meta.Name{}, false
@@ -168,7 +170,7 @@ func (r *replicator) tryRound() obstacle {
 		}
 		return obstacle{}
 	}
-	if n.isCopying() {
+	if r.isCopying() {
 		return obstacle{}
 	}
 	r.claimed.Store(true)
@@ -199,7 +201,7 @@ func (r *replicator) askNodes() (*roundPlan, obstacle) {
 		case peer.ID == p.self:
 			report.Room = r.room()
 		case !peer.Up:
-		case n.getJSON(context.Background(), peer.Name, roomPath, &report) != nil:
+		case getJSON(context.Background(), n, peer.Name, roomPath, &report) != nil:
 			return nil, obstacle{text: "node " + peer.Name + " has not reported its free space yet"}
 		case report.Busy:
 			return nil, obstacle{text: "node " + peer.Name + " is copying other queues"}

@@ -104,7 +104,8 @@ func (l *Log) recordReclaimed(s *segment) error {
 	}
 	if err == nil && isLast {
 		l.inUse = false
-		if err = f.fs.Remove(inUseName); err == nil || errors.Is(err, fs.ErrNotExist) { // an earlier sync may have failed
+		err = f.fs.Remove(inUseName)
+		if err == nil || errors.Is(err, fs.ErrNotExist) { // an earlier sync may have failed
 			err = f.fs.SyncDir(logDir)
 		}
 	}

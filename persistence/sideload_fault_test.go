@@ -110,7 +110,8 @@ func TestCancelledBackupFillsNoHoles(t *testing.T) {
 		store.Streams = m.streams
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
-		if err := store.Backup(ctx, io.Discard, new(Checker)); !errors.Is(err, context.Canceled) || len(m.log.holes.files()) == 0 {
+		if err := store.Backup(ctx, io.Discard, new(Checker)); !errors.Is(err, context.Canceled) ||
+			len(m.log.holes.files()) == 0 {
 			t.Errorf("%v, and these files have holes: %v", err, m.log.holes.files())
 		}
 	})

@@ -111,7 +111,8 @@ func TestBackupRefusesRecreatedStreamFile(t *testing.T) {
 			x.s, x.next = files.(*Stream), 1
 			x.mustAppend(50, 10, true)
 		}
-		if err := all.copyFile(newBackupWriter(t.Context(), io.Discard, new(Checker)), listed[0]); (err != nil) != recreate {
+		w := newBackupWriter(t.Context(), io.Discard, new(Checker))
+		if err := all.copyFile(w, listed[0]); (err != nil) != recreate {
 			t.Errorf("recreated %v: the copy returned %v", recreate, err)
 		}
 		release()

@@ -37,7 +37,7 @@ func (b *Batch) finishDeadLetter(i int) {
 				return
 			}
 			if parks {
-				o.q.park(&b.workspace, &dl.task)
+				o.q.Parked().park(&b.workspace, &dl.task)
 				return
 			}
 		}

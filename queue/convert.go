@@ -147,23 +147,24 @@ func (q *Queue) Convert(remote Remote, to Successor) (converted bool) {
 			return
 		}
 		q.now(w)
+		x := export{q, w, to}
 		if q.stream != nil {
 			q.exportStream(to)
 		} else {
-			q.exportMessages(w, to)
-			q.exportKeys(w, to)
+			x.messages()
+			x.keys()
 			for r, v := range auxRecordsOf[auxValue](q) {
 				to.Record(r.index, r.loc, r.size, v.attribute(q, w))
 			}
 			for _, r := range q.annotations.logged() {
 				to.Record(r.index, r.loc, r.size, r.attribute())
 			}
-			q.exportDeliveries(w, to)
+			x.deliveries()
 		}
 		to.Begin(q.nextSeq())
 		for _, c := range q.consumers {
 			if c != nil {
-				q.exportConsumer(c, to)
+				x.consumer(c)
 			}
 		}
 		q.keys = nil // the successor now owns their records
@@ -174,8 +175,16 @@ func (q *Queue) Convert(remote Remote, to Successor) (converted bool) {
 	return converted
 }
 
-// exportMessages hands over the message records.
-func (q *Queue) exportMessages(w *workspace, to Successor) {
+// export hands the contents of a queue to its Successor, within one pass.
+type export struct {
+	q  *Queue
+	w  *workspace
+	to Successor
+}
+
+// messages hands over the message records.
+func (x export) messages() {
+	q, w, to := x.q, x.w, x.to
 	var attr []byte
 	for seq, e := q.state.index.nextLive(1); e != nil; seq, e = q.state.index.nextLive(seq + 1) {
 		if e.meta&metaPersistent != 0 {
@@ -207,8 +216,9 @@ func (q *Queue) attributeOf(w *workspace, seq uint64, e *entry) *attribute {
 	return &a
 }
 
-// exportKeys hands over the records of deduplication keys.
-func (q *Queue) exportKeys(w *workspace, to Successor) {
+// keys hands over the records of deduplication keys.
+func (x export) keys() {
+	q, w, to := x.q, x.w, x.to
 	window := map[uint64]*windowKey{}
 	if d := q.state.dedup; d != nil {
 		for i := range d.window.n {
@@ -226,9 +236,10 @@ func (q *Queue) exportKeys(w *workspace, to Successor) {
 	}
 }
 
-// exportDeliveries hands over, as control records, which messages were delivered, requeued or
+// deliveries hands over, as control records, which messages were delivered, requeued or
 // dead-lettered, and which are unacknowledged.
-func (q *Queue) exportDeliveries(w *workspace, to Successor) {
+func (x export) deliveries() {
+	q, w, to := x.q, x.w, x.to
 	s := q.state
 	if s.redeliveredBelow > 1 {
 		to.Control(ControlRequeue, s.redeliveredBelow-1, 0)
@@ -240,7 +251,7 @@ func (q *Queue) exportDeliveries(w *workspace, to Successor) {
 		if e.meta&metaRequeued != 0 {
 			q.appendRequeue(controlForwarder{to: to}, w.now, seq)
 		}
-		if why := q.loggedCause(seq); why != 0 {
+		if why := q.Parked().loggedCause(seq); why != 0 {
 			to.Control(ControlDeadLettered, seq, why)
 		}
 	}
@@ -268,9 +279,10 @@ type controlForwarder struct {
 // Control implements Append.
 func (f controlForwarder) Control(kind uint8, _, x, y uint64) { f.to.Control(kind, x, y) }
 
-// exportConsumer hands over a consumer. Its unsent messages become ready again, so exportConsumer
+// consumer hands over a consumer. Its unsent messages become ready again, so it
 // returns the prefetch credits taken for them to the channel.
-func (q *Queue) exportConsumer(c *Consumer, to Successor) {
+func (x export) consumer(c *Consumer) {
+	q, to := x.q, x.to
 	if c.parked {
 		c.cancelled, c.released = true, true
 		return
@@ -363,7 +375,7 @@ func (q *Queue) persist(w *workspace, m *Task, e *entry) {
 		a.Release(e.loc, e.size)
 	}
 	q.live.add(-1, e.size, e.meta)
-	if why := q.loggedCause(m.Seq); why != 0 {
+	if why := q.Parked().loggedCause(m.Seq); why != 0 {
 		a.Control(ControlDeadLettered, q.opt.ID, m.Seq, why)
 	}
 	e.loc, e.meta = a.Commit()+rel, e.meta|metaPersistent

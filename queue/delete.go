@@ -26,7 +26,7 @@ func (seen Seen) Purge(q *Queue) (n int, pos uint64, err error) {
 			}
 		}
 		n = q.removeAll(w, doPurge)
-		q.endHistoryWait(w, doNotCopied, purgedHistoryAge)
+		q.History().endWait(w, doNotCopied, purgedHistoryAge)
 	})
 	return n, pos, err
 }
@@ -147,7 +147,7 @@ func (q *Queue) hasMessages() bool {
 // RabbitMQ.
 func (q *Queue) delete(w *workspace) int {
 	s := q.stats()
-	if unfinished := s.Ready + s.Unacked + s.Delayed + s.Leaving - q.state.uncopied(); unfinished > 0 {
+	if unfinished := s.Ready + s.Unacked + s.Delayed + s.Leaving - q.state.parked.with(ParkedUncopied); unfinished > 0 {
 		q.state.countRemoval(removedWithQueue, uint64(unfinished))
 	}
 	n := q.removeAll(w, doDrop)

@@ -88,7 +88,7 @@
 // Queue.mu guards the queue's state machine, its in-memory contents and its consumers. While
 // holding it, the package calls only methods that copy their arguments and return without blocking:
 // those of Sink, Scheduler and Append, and Log.Begin, Log.Cached and Log.Notify. Bodies are read
-// from disk without the mutex, and only by PageIn, TakeTasks, Persist, PendingHistory, CancelByID,
+// from disk without the mutex, and only by PageIn, TakeTasks, Persist, History().Pending, CancelByID,
 // Reschedule and the methods that return messages for display. Only FinishRestore reads with the mutex held.
 //
 // This package is not part of Leveret's Go API; see package server.

@@ -82,7 +82,7 @@ func (q *Queue) rewriteControl(seq uint64, e *entry) {
 	if seq >= auxIndexBase {
 		return
 	}
-	why := q.loggedCause(seq)
+	why := q.Parked().loggedCause(seq)
 	if e.meta&(metaRequeued|metaSentLogged) == 0 && why == 0 {
 		return
 	}

@@ -92,7 +92,7 @@ func (q *Queue) RestoreControl(kind uint8, a, b uint64) {
 	case ControlDelivered:
 		q.restoreSent(a, a+b)
 	case ControlDeadLettered:
-		q.restoreCause(a, b)
+		q.Parked().restoreCause(a, b)
 	case ControlOffset:
 		if q.stream != nil {
 			q.stream.table.restoreOffset(a, b)
@@ -151,7 +151,7 @@ func (q *Queue) FinishRestore(clean bool) {
 		q.startMeasuring()
 		q.apply(w, &command{Kind: doRecover, Now: q.now(w)})
 		q.finishKeyRestore(w)
-		q.needSpot()
+		q.Parked().needSpot()
 	})
 }
 

@@ -131,7 +131,7 @@ func (p *modelRunner) loggedAsDelivered(all []claimant) []uint64 {
 	}
 	slices.Sort(unacked)
 	for seq, e := p.q.state.index.nextLive(1); e != nil; seq, e = p.q.state.index.nextLive(seq + 1) {
-		if e.meta&metaSentLogged != 0 && p.q.state.loggedCauses[seq].cause == 0 && !p.q.state.isParked(seq) {
+		if e.meta&metaSentLogged != 0 && p.q.state.loggedCauses[seq].cause == 0 && !p.q.state.parked.has(seq) {
 			sent = append(sent, seq)
 		}
 	}

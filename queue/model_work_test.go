@@ -453,12 +453,12 @@ func (p *workRunner) finishDeadLetters() {
 
 func (p *workRunner) copyHistory() {
 	got := map[string]string{}
-	for all := p.q.PendingHistory(3); len(all) > 0; all = p.q.PendingHistory(3) {
+	for all := p.q.History().Pending(3); len(all) > 0; all = p.q.History().Pending(3) {
 		for _, f := range all {
 			got[string(f.Body)] += f.Result
 			p.expect("has a publish time", f.PublishedAt.After(f.CompletedAt), false)
 		}
-		p.q.FinishHistory(all)
+		p.q.History().Finish(all)
 	}
 	p.expect("history", got, p.model.results)
 	clear(p.model.results)

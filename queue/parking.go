@@ -3,6 +3,7 @@ package queue
 import (
 	"cmp"
 	"hash/maphash"
+	"iter"
 	"sync"
 	"sync/atomic"
 )
@@ -182,8 +183,26 @@ func (p *Parking) takeRequests(spot *parkingSpot) (sweep, evict bool) {
 // them one by one would cost a search of all queues for each.
 const evictedShare = 32
 
-// serveParking carries out the requests of Parking, and takes up to limit messages from a running sweep.
-func (q *Queue) serveParking(limit int) {
+// Reasons yields the reasons that have messages, with their number.
+func (s *ParkedStats) Reasons() iter.Seq2[ParkReason, int] {
+	return func(yield func(ParkReason, int) bool) {
+		for reason, n := range s.ByReason {
+			if n > 0 && !yield(ParkReason(reason), n) {
+				return
+			}
+		}
+	}
+}
+
+// ParkedMessages is the part of a queue that connects its parked messages to Parking, the broker and the log.
+type ParkedMessages struct{ q *Queue }
+
+// Parked returns the ParkedMessages of the queue.
+func (q *Queue) Parked() ParkedMessages { return ParkedMessages{q} }
+
+// serve carries out the requests of Parking, and takes up to limit messages from a running sweep.
+func (pm ParkedMessages) serve(limit int) {
+	q := pm.q
 	if q.mu.Lock(); q.spot == nil {
 		q.mu.Unlock()
 		return
@@ -191,24 +210,27 @@ func (q *Queue) serveParking(limit int) {
 	q.runPassAndUnlock(func(w *workspace) {
 		sweep, evict := q.opt.Memory.Parking.takeRequests(q.spot)
 		if evict {
-			q.apply(w, &command{Kind: doEvictParked, Now: q.now(w), To: uint64(q.spot.bytes - 1 - q.spot.bytes/evictedShare)})
+			keep := q.spot.bytes - 1 - q.spot.bytes/evictedShare
+			q.apply(w, &command{Kind: doEvictParked, Now: q.now(w), To: uint64(keep)})
 		}
 		if sweep {
 			q.apply(w, &command{Kind: doRetryParked, Now: q.now(w)})
 		}
-		if room := limit - len(q.tasks.deadLetters); room > 0 && q.state.isSweeping() {
+		if room := limit - len(q.tasks.deadLetters); room > 0 && q.state.parked.isSweeping() {
 			q.apply(w, &command{Kind: doSweepParked, Now: q.now(w), To: uint64(room)})
 		}
 	})
 }
 
-// RetryParked offers the parked messages to the broker again, as if their routes had appeared.
-func (q *Queue) RetryParked() {
+// Retry offers the parked messages to the broker again, as if their routes had appeared.
+func (pm ParkedMessages) Retry() {
+	q := pm.q
 	q.runPass(func(w *workspace) { q.apply(w, &command{Kind: doRetryParked, Now: q.now(w)}) })
 }
 
-// PurgeParked removes the parked messages. It returns the log position that must be durable before that is reported.
-func (q *Queue) PurgeParked() (pos uint64) {
+// Purge removes the parked messages. It returns the log position that must be durable before that is reported.
+func (pm ParkedMessages) Purge() (pos uint64) {
+	q := pm.q
 	for from, more := uint64(1), true; more; {
 		pos = max(pos, q.runPass(func(w *workspace) {
 			s := q.state
@@ -220,7 +242,7 @@ func (q *Queue) PurgeParked() (pos uint64) {
 				if !more {
 					return
 				}
-				if from++; s.isParked(from - 1) {
+				if from++; s.parked.has(from - 1) {
 					q.apply(w, &command{Kind: doMove, From: from - 1, To: uint64(removedByPurge)})
 				}
 			}
@@ -230,7 +252,8 @@ func (q *Queue) PurgeParked() (pos uint64) {
 }
 
 // park keeps a message whose dead letter not every target has accepted. Later attempts skip those that did.
-func (q *Queue) park(w *workspace, task *Task) {
+func (pm ParkedMessages) park(w *workspace, task *Task) {
+	q := pm.q
 	reason, acceptedBy := task.Obstacle, task.AcceptedBy
 	c := parkCommand(task.Seq, task.cause, reason)
 	c.Now, c.Meta, c.Kept = q.now(w), uint32(task.missed), len(acceptedBy) > 0 || task.Awaits != 0
@@ -255,8 +278,9 @@ func (q *Queue) park(w *workspace, task *Task) {
 	}
 }
 
-// noteParked carries out effects.Parked and effects.Evicted.
-func (q *Queue) noteParked(w *workspace) {
+// note carries out effects.Parked and effects.Evicted.
+func (pm ParkedMessages) note(w *workspace) {
+	q := pm.q
 	q.opt.Memory.Parking.evicted.Add(uint64(w.fx.Evicted))
 	for _, seq := range w.fx.Parked {
 		m := q.state.parked.get(seq)
@@ -268,23 +292,25 @@ func (q *Queue) noteParked(w *workspace) {
 			q.state.parked.messages[seq] = m
 		}
 		if e := q.state.index.entry(seq); e.meta&metaPersistent != 0 && inLog(e.loc) && q.logged {
-			w.append().Control(ControlDeadLettered, q.opt.ID, seq, q.loggedCause(seq))
+			w.append().Control(ControlDeadLettered, q.opt.ID, seq, pm.loggedCause(seq))
 		}
 	}
-	q.needSpot()
+	pm.needSpot()
 }
 
 // needSpot enters the queue into Parking if it has parked messages.
-func (q *Queue) needSpot() {
+func (pm ParkedMessages) needSpot() {
+	q := pm.q
 	if q.spot == nil && q.state.parked != nil && !q.deposed {
 		q.spot = q.opt.Memory.Parking.add(q)
 	}
 }
 
 // updateSpot tells Parking what has changed. The queue must have a spot.
-func (q *Queue) updateSpot() {
+func (pm ParkedMessages) updateSpot() {
+	q := pm.q
 	p, parking := q.state.parked, &q.opt.Memory.Parking
-	if q.tasks.sweeping = q.state.isSweeping(); p == nil || q.closed || q.deposed {
+	if q.tasks.sweeping = q.state.parked.isSweeping(); p == nil || q.closed || q.deposed {
 		parking.remove(q.spot)
 		q.spot, q.tasks.sweeping = nil, false
 		return
@@ -311,7 +337,8 @@ const (
 )
 
 // loggedCause returns the y argument of the ControlDeadLettered that recovery needs for a message, or 0.
-func (q *Queue) loggedCause(seq uint64) uint64 {
+func (pm ParkedMessages) loggedCause(seq uint64) uint64 {
+	q := pm.q
 	m := q.state.parked.get(seq)
 	if m.reason == 0 {
 		return uint64(q.state.loggedResult(seq))
@@ -325,14 +352,14 @@ func (q *Queue) loggedCause(seq uint64) uint64 {
 }
 
 // restoreCause decodes a result of loggedCause.
-func (q *Queue) restoreCause(seq, y uint64) {
+func (pm ParkedMessages) restoreCause(seq, y uint64) {
 	m := parkedMessage{cause: deadLetterReason(y)}
 	if reason := ParkReason(y >> parkReasonShift & 0xf); reason != 0 && reason < parkReasonEnd {
 		m.reason, m.flags = reason, uint8(y>>parkedFlagsShift)&loggedParkFlags
-		m.since, m.awaits = int32(int64(uint32(y>>parkedSinceShift))-q.epoch.Unix()), TargetSet(y>>awaitsShift)
+		m.since, m.awaits = int32(int64(uint32(y>>parkedSinceShift))-pm.q.epoch.Unix()), TargetSet(y>>awaitsShift)
 		if reason == ParkedUncopied {
 			m.cause -= finishedReason
 		}
 	}
-	q.state.noteCause(seq, m)
+	pm.q.state.noteCause(seq, m)
 }

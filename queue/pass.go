@@ -207,7 +207,7 @@ func (q *Queue) applyRareEffects(w *workspace) {
 	q.logRequeues(w, w.fx.Requeued)
 	q.reportTimeouts(w.fx.TimedOut)
 	if len(w.fx.Parked)+w.fx.Evicted > 0 {
-		q.noteParked(w)
+		q.Parked().note(w)
 	}
 	if w.fx.Overflowed {
 		q.fullUntil = q.now(w) + int64(fullAfterOverflow)
@@ -283,7 +283,7 @@ func (q *Queue) finishPass(w *workspace) {
 		q.reportDemand()
 	}
 	if q.spot != nil {
-		q.updateSpot()
+		q.Parked().updateSpot()
 	}
 	if q.tasks.deletion == autoDeleteDeferred && !q.state.hasDeadLetters() {
 		q.tasks.requestAutoDelete(autoDeleteResumed)

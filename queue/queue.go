@@ -156,7 +156,8 @@ func (q *Queue) deriveConfig() config {
 		ConsumerTimeout: int64(q.nodeTimeout), Replicated: q.opt.Replicated,
 	}
 	c.AtLeastOnce, c.AtMostOnce = c.DeadLetter && s.asksForAtLeastOnce(), s.asksForAtMostOnce()
-	c.DefaultLimit, c.ParkedBytes = s.DeliveryLimit == nil, cmp.Or(q.opt.Memory.Parking.queueBytes, DefaultParkedQueueBytes)
+	c.DefaultLimit = s.DeliveryLimit == nil
+	c.ParkedBytes = cmp.Or(q.opt.Memory.Parking.queueBytes, DefaultParkedQueueBytes)
 	if s.Dedup.Enabled {
 		c.Dedup = new(s.Dedup)
 	}

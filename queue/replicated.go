@@ -34,7 +34,7 @@ func (q *Queue) EndLeadership() {
 		q.stream.endSessions(stream.ErrUnavailable)
 	}
 	if q.spot != nil {
-		q.updateSpot()
+		q.Parked().updateSpot()
 	}
 }
 

@@ -154,9 +154,9 @@ func (s *state) Apply(c *command, fx *effects) {
 	case doPark:
 		s.park(c, fx)
 	case doRetryParked:
-		s.requestSweep(fx)
+		s.parked.requestSweep(s, fx)
 	case doSweepParked:
-		s.sweep(int(c.To), fx)
+		s.parked.sweep(s, int(c.To), fx)
 	case doEvictParked:
 		s.evictParked(int64(c.To), fx)
 	case doWithhold:
@@ -185,7 +185,7 @@ func (s *state) Apply(c *command, fx *effects) {
 			s.recover(fx)
 		}
 		s.loggedCauses = nil
-		s.recoverParked()
+		s.parked.finishRestore()
 		s.endRetryDelays()
 		s.tick(c.Now, fx)
 	case doConfigure:

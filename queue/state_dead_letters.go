@@ -81,10 +81,10 @@ func (s *state) markLeaving(seq uint64, e *entry, why deadLetterReason) {
 	s.leavingBytes += e.bodySize()
 }
 
-// countedDeadLetters returns the dead letters that are on their first attempt or in countedParked, and the size of
+// countedDeadLetters returns the dead letters that are on their first attempt or in parkedSet.counted, and the size of
 // their bodies.
 func (s *state) countedDeadLetters() (n int, bytes int64) {
-	n, bytes = s.hiddenParked()
+	n, bytes = s.parked.hidden(&s.config)
 	n, bytes = s.leaving-n, s.leavingBytes-bytes
 	if w := s.work; w != nil {
 		n, bytes = n-w.retained, bytes-w.retainedBytes
@@ -92,15 +92,10 @@ func (s *state) countedDeadLetters() (n int, bytes int64) {
 	return n, bytes
 }
 
-// awaitsTargetNode reports whether a message is parked only for an outage.
-func (s *state) awaitsTargetNode() bool {
-	return s.parked != nil && s.parked.ByReason[ParkedTargetDown] > 0
-}
-
 // hasDeadLetters reports whether there are dead letters for which an auto-delete must wait.
 func (s *state) hasDeadLetters() bool {
 	n, _ := s.countedDeadLetters()
-	return s.config.DeadLetter && (n > 0 || s.awaitsTargetNode())
+	return s.config.DeadLetter && (n > 0 || s.parked.with(ParkedTargetDown) > 0)
 }
 
 // finishDeadLetter removes a leaving message whose dead letter has been accepted or dropped.
@@ -110,7 +105,7 @@ func (s *state) finishDeadLetter(seq uint64, how Removal, fx *effects) {
 		return
 	}
 	// By default, a stream of dead letters to other targets must not cause a stream of retries.
-	if s.parked != nil && (s.config.AtLeastOnce || s.isParked(seq)) {
+	if s.parked != nil && (s.config.AtLeastOnce || s.parked.has(seq)) {
 		s.parked.resetBackoff(s.now)
 	}
 	if s.leave(seq, e, how, fx); s.config.AtLeastOnce {

@@ -81,7 +81,7 @@ func (s *state) tick(now int64, fx *effects) {
 // queueDeadline returns when the queue expires under x-expires, or noDeadline if it has consumers
 // or messages that are on their way to a client or a target, or does not expire.
 func (s *state) queueDeadline() int64 {
-	if s.config.Expires <= 0 || s.consumerCount > 0 || s.delayed > 0 || s.awaitsTargetNode() ||
+	if s.config.Expires <= 0 || s.consumerCount > 0 || s.delayed > 0 || s.parked.with(ParkedTargetDown) > 0 ||
 		s.config.AtLeastOnce && s.hasDeadLetters() {
 		return noDeadline
 	}

@@ -2,7 +2,6 @@ package queue
 
 import (
 	"cmp"
-	"iter"
 	"math"
 	"slices"
 	"time"
@@ -29,8 +28,8 @@ const (
 	ParkedUnreadable                          // it cannot be decoded
 	ParkedTargetDown                          // a target's node is down, or the routes are in doubt
 	ParkedDeliveryLimit                       // it has exceeded a default limit, and there is no dead-letter exchange
-	ParkedUndeliverable                       // its consumer may not receive it, and there is no dead-letter exchange; see Batch.Park
-	ParkedUncopied                            // it has failed, and its history copy could not wait any longer; see state.giveUpCopies
+	ParkedUndeliverable                       // its consumer may not receive it; see Batch.Park
+	ParkedUncopied                            // it has failed and counts as removed; see state.giveUpCopies
 	parkReasonEnd
 )
 
@@ -133,17 +132,6 @@ func (s *ParkedStats) Add(o *ParkedStats) {
 	}
 }
 
-// Reasons yields the reasons that have messages, with their number.
-func (s *ParkedStats) Reasons() iter.Seq2[ParkReason, int] {
-	return func(yield func(ParkReason, int) bool) {
-		for reason, n := range s.ByReason {
-			if n > 0 && !yield(ParkReason(reason), n) {
-				return
-			}
-		}
-	}
-}
-
 // get returns the parked message seq. Its reason is 0 if there is none. p may be nil.
 func (p *parkedSet) get(seq uint64) parkedMessage {
 	if p == nil {
@@ -152,7 +140,7 @@ func (p *parkedSet) get(seq uint64) parkedMessage {
 	return p.messages[seq]
 }
 
-func (s *state) isParked(seq uint64) bool { return s.parked.get(seq).reason != 0 }
+func (p *parkedSet) has(seq uint64) bool { return p.get(seq).reason != 0 }
 
 // count adds a message to the totals if n is 1, and subtracts it if n is -1.
 func (p *parkedSet) count(n int, m parkedMessage, e *entry) {
@@ -351,18 +339,17 @@ func (p *parkedSet) deadline() int64 {
 }
 
 // requestSweep offers the parked messages to the dead-letter exchange again.
-func (s *state) requestSweep(fx *effects) {
-	if p := s.parked; p != nil && s.config.DeadLetter {
+func (p *parkedSet) requestSweep(s *state, fx *effects) {
+	if p != nil && s.config.DeadLetter {
 		p.wantsSweep = true
 		p.tick(s.now, fx)
 	}
 }
 
-func (s *state) isSweeping() bool { return s.parked != nil && s.parked.sweepFrom != 0 }
+func (p *parkedSet) isSweeping() bool { return p != nil && p.sweepFrom != 0 }
 
 // sweep hands the next messages of the running sweep to the broker, at most limit.
-func (s *state) sweep(limit int, fx *effects) {
-	p := s.parked
+func (p *parkedSet) sweep(s *state, limit int, fx *effects) {
 	seq, e := s.index.nextLive(p.sweepFrom)
 	for n := 0; e != nil && seq <= p.last; seq, e = s.index.nextLive(seq + 1) {
 		if n++; n > maxPurgeStep || len(fx.DeadLetters) >= limit {
@@ -406,39 +393,39 @@ func (s *state) restoreParked(seq uint64, e *entry, m parkedMessage, fx *effects
 	}
 }
 
-// recoverParked runs after all calls of restoreParked.
-func (s *state) recoverParked() {
-	if p := s.parked; p != nil {
+// finishRestore runs after all calls of restoreParked.
+func (p *parkedSet) finishRestore() {
+	if p != nil {
 		slices.SortStableFunc(p.limited, func(a, b uint64) int {
 			return cmp.Compare(p.messages[a].since, p.messages[b].since)
 		})
 	}
 }
 
-// uncopied returns the number of messages with ParkedUncopied. They have finished, so their removal has been counted.
-func (s *state) uncopied() int {
-	if s.parked == nil {
+// with returns the number of messages that are parked for a reason.
+func (p *parkedSet) with(reason ParkReason) int {
+	if p == nil {
 		return 0
 	}
-	return s.parked.ByReason[ParkedUncopied]
+	return p.ByReason[reason]
 }
 
-// countedParked returns the parked messages that clients count as messages of the queue, and the size of their bodies.
+// counted returns the parked messages that clients count as messages of the queue, and the size of their bodies.
 // Only the at-least-once strategy has any, because they are its backpressure.
-func (s *state) countedParked() (n int, bytes int64) {
-	if s.parked == nil || !s.config.AtLeastOnce {
+func (p *parkedSet) counted(c *config) (n int, bytes int64) {
+	if p == nil || !c.AtLeastOnce {
 		return 0, 0
 	}
-	return s.parked.atLeastOnce, s.parked.atLeastOnceBytes
+	return p.atLeastOnce, p.atLeastOnceBytes
 }
 
-// hiddenParked returns the other parked messages, and the size of their bodies.
-func (s *state) hiddenParked() (n int, bytes int64) {
-	if s.parked == nil {
+// hidden returns the other parked messages, and the size of their bodies.
+func (p *parkedSet) hidden(c *config) (n int, bytes int64) {
+	if p == nil {
 		return 0, 0
 	}
-	n, bytes = s.countedParked()
-	return s.parked.Messages - n, s.parked.Bytes - bytes
+	n, bytes = p.counted(c)
+	return p.Messages - n, p.Bytes - bytes
 }
 
 // firstUnparked returns the oldest message that is not parked, like index.nextLive. A parked message never becomes an
@@ -449,7 +436,7 @@ func (s *state) firstUnparked() (uint64, *entry) {
 		return s.index.nextLive(1)
 	}
 	seq, e := s.index.nextLive(max(p.firstOther, 1))
-	for e != nil && s.isParked(seq) {
+	for e != nil && s.parked.has(seq) {
 		seq, e = s.index.nextLive(seq + 1)
 	}
 	p.firstOther = seq

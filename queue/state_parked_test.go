@@ -106,7 +106,7 @@ func TestLargeSweepsRest(t *testing.T) {
 	equal(t, len(f.offer(f.q)), 0)
 	f.sched.advance(time.Duration(n * sweepRest))
 	equal(t, len(f.offer(f.q)), n)
-	f.q.PurgeParked()
+	f.q.Parked().Purge()
 	equal(t, f.log.liveRefs(), 0)
 }
 
@@ -151,7 +151,7 @@ func TestOutageAndAtLeastOnceHaveNoLimits(t *testing.T) {
 		f.settle(func(b *Batch) { b.FinishDeadLetterIfAccepted(f.q, &task, false) })
 		if f.setPolicy(map[string]any{KeepDeadLettersKey: false}); atLeastOnce { // turning it off drops nothing
 			f.addRoute()
-			f.q.RetryParked()
+			f.q.Parked().Retry()
 			equal(t, f.offer(f.q), "[m]")
 		}
 		f.sched.advance(100 * LimitedParkingTime)
@@ -268,8 +268,8 @@ func TestParkedMessagesDoNotKeepTheirQueue(t *testing.T) {
 func TestFailedMessagesOutliveTheirWaitForHistory(t *testing.T) {
 	history := map[string]any{"history-stream": "h"}
 	for name, giveUp := range map[string]func(*fixture){
-		"alarm":              func(f *fixture) { f.q.DropHistory(0, 0) },
-		"alarm and crash":    func(f *fixture) { f.q.DropHistory(0, 0); f.recoverWith(history, false) },
+		"alarm":              func(f *fixture) { f.q.History().Drop(0, 0) },
+		"alarm and crash":    func(f *fixture) { f.q.History().Drop(0, 0); f.recoverWith(history, false) },
 		"removed":            func(f *fixture) { f.setPolicy(nil) },
 		"removed and moved":  func(f *fixture) { f.setPolicy(nil); f.moveWith(nil) },
 		"removed while down": func(f *fixture) { f.recoverWith(nil, true) },
@@ -286,10 +286,10 @@ func TestFailedMessagesOutliveTheirWaitForHistory(t *testing.T) {
 			for _, task := range f.q.TakeTasks(10) {
 				equal(t, task.Kind, TaskHistory)
 			}
-			copies := f.q.PendingHistory(10)
+			copies := f.q.History().Pending(10)
 			equal(t, []any{len(copies), string(copies[0].Body), copies[0].Result}, "[1 failed rejected]")
-			f.q.FinishHistory(copies)
-			equal(t, []any{f.q.PendingHistory(10), f.log.liveRefs(), f.q.state.parked == nil}, "[[] 0 true]")
+			f.q.History().Finish(copies)
+			equal(t, []any{f.q.History().Pending(10), f.log.liveRefs(), f.q.state.parked == nil}, "[[] 0 true]")
 		})
 	}
 }

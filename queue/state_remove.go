@@ -8,7 +8,7 @@ const maxPurgeStep = 4096
 // waiting returns the number of messages that are delayed or parked. With at-least-once, that includes first attempts,
 // which the deletion of the queue would lose too.
 func (s *state) waiting() int {
-	n, _ := s.hiddenParked()
+	n, _ := s.parked.hidden(&s.config)
 	if s.config.AtLeastOnce {
 		counted, _ := s.countedDeadLetters()
 		n += counted
@@ -19,14 +19,14 @@ func (s *state) waiting() int {
 // isWaiting reports whether message seq is delayed or parked. On its first attempt, a dead letter has left the queue as
 // far as clients can tell, so a purge that follows a rejection does not take it back.
 func (s *state) isWaiting(seq uint64, e *entry) bool {
-	return e.meta&statusMask == statusLeaving && (e.meta&metaDelayed != 0 || s.isParked(seq))
+	return e.meta&statusMask == statusLeaving && (e.meta&metaDelayed != 0 || s.parked.has(seq))
 }
 
 // purge removes the ready and waiting messages, or for doDrop all messages, starting at c.From.
 // While fx.More is true, the caller must repeat the command from fx.Seq. fx.N leaves out hiddenParked.
 func (s *state) purge(c *command, fx *effects) {
-	hidden, _ := s.hiddenParked()
-	uncopied := s.uncopied()
+	hidden, _ := s.parked.hidden(&s.config)
+	uncopied := s.parked.with(ParkedUncopied)
 	seq, e := s.index.nextLive(c.From)
 	for ; e != nil && seq-c.From < maxPurgeStep && len(fx.Removed) < maxPurgeStep; seq, e = s.index.nextLive(seq + 1) {
 		status := e.meta & statusMask
@@ -41,10 +41,10 @@ func (s *state) purge(c *command, fx *effects) {
 		s.remove(seq, e, fx)
 	}
 	fx.Seq, fx.More = seq, e != nil
-	if n := fx.N - (uncopied - s.uncopied()); c.Kind == doPurge && n > 0 {
+	if n := fx.N - (uncopied - s.parked.with(ParkedUncopied)); c.Kind == doPurge && n > 0 {
 		s.countRemoval(removedByPurge, uint64(n))
 	}
-	left, _ := s.hiddenParked()
+	left, _ := s.parked.hidden(&s.config)
 	if fx.N -= hidden - left; !fx.More {
 		s.readyOrder.reset(s.index.tail)
 		s.retries = nil
@@ -98,7 +98,7 @@ func (s *state) applyMove(c *command, fx *effects) {
 		if s.isReady(c.From) {
 			s.reserve(c.From)
 			fx.Seq = c.From
-		} else if s.isParked(c.From) { // consumers cannot see it anyway
+		} else if s.parked.has(c.From) { // consumers cannot see it anyway
 			fx.Seq = c.From
 		}
 	case doReserveDelayed:

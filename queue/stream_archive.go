@@ -202,12 +202,12 @@ func (c *streamSession) Attach(r stream.AttachedRange, v stream.Value, accepted 
 			c.store.SetFirst(r.First) // a publish can move the local start before apply
 		}
 		for _, j := range r.Jumps {
-			c.q.setJump(j)
+			c.q.Loss().setJump(j)
 		}
 		// The original stream may have had messages that it has not uploaded.
 		if keeper := c.q.opt.Retention.Losses; keeper != nil && keeper.MayJump() {
 			c.q.storeState(w) // a replica must move its start before it gets the batch
-			c.q.jump(w)
+			c.q.Loss().jump(w)
 		}
 		return true
 	}, func(err error) {

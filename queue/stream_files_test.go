@@ -466,7 +466,7 @@ func TestUnreadableJumpLosesNoMessage(t *testing.T) {
 		f := newFilesFixture(t, segmentArgument, int32(400))
 		f.fill(10)
 		f.q.opt.Retention.Losses = &fixedLoss{stream.Loss{Offsets: 1}}
-		f.q.RepairLoss()
+		f.q.Loss().Repair()
 		want := "[[] 50]"
 		if inLog {
 			f.log.corrupt[f.q.stream.records[0].loc] = true

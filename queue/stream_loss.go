@@ -27,11 +27,18 @@ var (
 	outcomesRepairedKey = stateKey{stateRepaired, "outcomes"}
 )
 
-// RepairLoss repairs the stream.Loss of a running stream that this node hosts or leads. FinishRestore includes it.
-// It may read the whole stream from disk.
-func (q *Queue) RepairLoss() { q.runPass(q.repairLoss) }
+// LossRepair is the part of a stream that repairs a stream.Loss, and applies an operator's decisions on it.
+type LossRepair struct{ q *Queue }
 
-func (q *Queue) repairLoss(w *workspace) {
+// Loss returns the LossRepair of a stream.
+func (q *Queue) Loss() LossRepair { return LossRepair{q} }
+
+// Repair repairs the stream.Loss of a running stream that this node hosts or leads. FinishRestore includes it.
+// It may read the whole stream from disk.
+func (l LossRepair) Repair() { l.q.runPass(l.repair) }
+
+func (l LossRepair) repair(w *workspace) {
+	q := l.q
 	s, keeper := q.stream, q.opt.Retention.Losses
 	if keeper == nil || s.failed || q.closed || q.deposed {
 		return
@@ -41,38 +48,39 @@ func (q *Queue) repairLoss(w *workspace) {
 	if unknown.First < unknown.End && q.logged {
 		w.append().Control(ControlSettle, q.opt.ID, unknown.End, unknown.End)
 	}
-	if q.beginRepair(w, outcomesRepairedKey, loss.Outcomes) {
+	if l.begin(w, outcomesRepairedKey, loss.Outcomes) {
 		unknown = stream.Range{End: s.end}
 	}
 	if s.unknownOutcomes = (stream.Range{}); unknown.First < unknown.End {
-		q.holdLost(unknown)
+		l.hold(unknown)
 	}
-	if q.beginRepair(w, offsetsRepairedKey, loss.Offsets) {
+	if l.begin(w, offsetsRepairedKey, loss.Offsets) {
 		for _, j := range s.store.FindJumps() { // a salvage may have lost their records
-			q.setJump(j)
+			l.setJump(j)
 		}
-		q.jump(w)
+		l.jump(w)
 	}
 }
 
 // jump makes the stream continue at an offset that it has never used. The batch has the time of the last message, so
 // that it delays no retention.
-func (q *Queue) jump(w *workspace) {
+func (l LossRepair) jump(w *workspace) {
+	q := l.q
 	s := q.stream
 	q.now(w)
 	j := stream.JumpFrom(s.end, w.now)
-	q.setJump(j)
+	l.setJump(j)
 	q.storeBatch(w, new(stream.JumpBatch(j, cmp.Or(s.lastTime, w.now.UnixMilli()))))
 	q.opt.Retention.Losses.Jumped(j)
 }
 
 // setJump stores a stateJump, whose name is the first offset and whose value is the end. It outlives its offsets, which
 // the counters of removed messages need.
-func (q *Queue) setJump(j stream.Range) {
-	s, key := q.stream, stateKey{stateJump, string(binary.LittleEndian.AppendUint64(nil, j.First))}
+func (l LossRepair) setJump(j stream.Range) {
+	s, key := l.q.stream, stateKey{stateJump, string(binary.LittleEndian.AppendUint64(nil, j.First))}
 	s.table.raise(key, j.End)
 	s.jumps = s.jumps.With(j)
-	q.announce(key)
+	l.q.announce(key)
 }
 
 // jump returns the offsets of a stateJump.
@@ -92,9 +100,10 @@ func (s *streamState) restoreRanges() {
 	}
 }
 
-// beginRepair reports whether a loss of the given time is still to be repaired, and marks it as repaired. It stores the
+// begin reports whether a loss of the given time is still to be repaired, and marks it as repaired. It stores the
 // present time, which also covers the other nodes of a restored cluster.
-func (q *Queue) beginRepair(w *workspace, key stateKey, lostAt uint64) bool {
+func (l LossRepair) begin(w *workspace, key stateKey, lostAt uint64) bool {
+	q := l.q
 	if repairedAt, _ := q.stream.table.get(key); repairedAt >= lostAt {
 		return false
 	}
@@ -104,10 +113,11 @@ func (q *Queue) beginRepair(w *workspace, key stateKey, lostAt uint64) bool {
 }
 
 // DistrustOutcomes tells a replicated stream before FinishRestore that its state may lack the aborts of some offsets.
-func (q *Queue) DistrustOutcomes(r stream.Range) { q.stream.unknownOutcomes = r }
+func (l LossRepair) DistrustOutcomes(r stream.Range) { l.q.stream.unknownOutcomes = r }
 
-// holdLost makes readers stop at the batches in r that may have been aborted.
-func (q *Queue) holdLost(r stream.Range) {
+// hold makes readers stop at the batches in r that may have been aborted.
+func (l LossRepair) hold(r stream.Range) {
+	q := l.q
 	s := q.stream
 	lost := s.store.FindLost(r)
 	for _, o := range lost {
@@ -150,9 +160,10 @@ func decodeLost(stored string) stream.Outcome {
 		Time: int64(le.Uint64(data[16:]))}
 }
 
-// decideLost applies a stream.MarkCommitLost or stream.MarkAbortLost. The record stays with the end 0, because replicas
+// decide applies a stream.MarkCommitLost or stream.MarkAbortLost. The record stays with the end 0, because replicas
 // pass only stored records to their Stores.
-func (q *Queue) decideLost(m stream.Marker) {
+func (l LossRepair) decide(m stream.Marker) {
+	q := l.q
 	s, all := q.stream, m.Kind == stream.MarkCommitLost && m.ProducerID == stream.AnyProducer
 	var decided []stream.Outcome
 	for _, r := range s.table.byKey {

@@ -171,7 +171,7 @@ func (q *Queue) restoreStream(w *workspace) {
 		s.table.set(stateKey{kind: stateStart}, s.store.Status().LocalStart)
 	}
 	s.active, s.countedStart = true, s.store.Status().Start
-	q.repairLoss(w)
+	q.Loss().repair(w)
 	q.applyRetention(w)
 }
 

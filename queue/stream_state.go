@@ -45,7 +45,7 @@ const (
 	stateSpace stateKind = 16
 
 	stateFiles stateKind = 32 // what is known about the segment files; see stream_files.go
-	stateJump  stateKind = 48 // see Queue.setJump
+	stateJump  stateKind = 48 // see LossRepair.setJump
 )
 
 // space returns the stream.Space of a kind, or false if it has none.

@@ -133,7 +133,7 @@ func (c *streamSession) Mark(m stream.Marker, done func(error)) {
 
 func (c *streamSession) mark(m stream.Marker, now int64) error {
 	if m.Kind == stream.MarkCommitLost || m.Kind == stream.MarkAbortLost {
-		c.q.decideLost(m)
+		c.q.Loss().decide(m)
 		return nil
 	}
 	t, producer := &c.q.stream.table, producerName(m.ProducerID)

@@ -148,7 +148,7 @@ func TestLostOutcomesAreIndependentOfLaterTransactions(t *testing.T) {
 	s.send(2, 0, 0, true)
 	keeper := &fixedLoss{stream.Loss{Outcomes: 1}}
 	f.q.opt.Retention.Losses = keeper
-	f.q.RepairLoss()
+	f.q.Loss().Repair()
 	equal(t, []any{s.visible(), len(s.local().Store().OpenTransactions())}, "[- 2]")
 
 	s.mark(stream.MarkAbort, 2, 0, 1) // its record may be older than the batch
@@ -161,6 +161,6 @@ func TestLostOutcomesAreIndependentOfLaterTransactions(t *testing.T) {
 	equal(t, s.visible(), "--")
 	s.mark(stream.MarkCommitLost, 2, 0, 0)
 	f.q.opt.Retention.Losses = keeper
-	f.q.RepairLoss()
+	f.q.Loss().Repair()
 	equal(t, []any{s.visible(), f.restartStream().visible()}, "[--2- --2-]")
 }

@@ -36,7 +36,7 @@ const (
 	// TaskReportCorrupt asks the broker to report a message that is unreadable and has been
 	// withheld.
 	TaskReportCorrupt
-	// TaskHistory reports that finished messages await their copies; see Queue.PendingHistory.
+	// TaskHistory reports that finished messages await their copies; see HistoryCopies.Pending.
 	TaskHistory
 	// TaskReportAnnotations asks the broker to report that annotations of a message were dropped. A
 	// queue returns at most one a minute.
@@ -130,7 +130,7 @@ const maxTaskBytes = 512 << 10
 func (q *Queue) TakeTasks(max int) []Task {
 	q.runCancellations()
 	q.measure()
-	q.serveParking(max)
+	q.Parked().serve(max)
 	for {
 		q.mu.Lock()
 		tasks, reads := q.takeTasksLocked(max)

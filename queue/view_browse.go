@@ -225,7 +225,7 @@ func (q *Queue) browseState(seq uint64, e *entry) string {
 		return StateScheduled
 	case e.meta&metaDelayed != 0:
 		return StateDelayed
-	case q.state.isParked(seq):
+	case q.state.parked.has(seq):
 		return StateParked
 	}
 	return ""

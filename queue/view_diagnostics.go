@@ -101,7 +101,7 @@ func (q *Queue) diagnostics(scanMessages bool) Diagnostics {
 	}
 	scanned := 0
 	for seq, st := range s.redeliveries {
-		if !s.isParked(seq) {
+		if !s.parked.has(seq) {
 			d.MaxRequeueCount = max(d.MaxRequeueCount, st.count)
 		}
 		if scanned++; scanned >= maxRedeliveryScan {

@@ -89,8 +89,8 @@ func (s *Settings) StricterKeys(old *Settings) (keys []string) {
 		{CompactionKey, s.StreamLimits().Compacted && !old.StreamLimits().Compacted},
 		// Without a delivery limit, a default may apply: the node's, or that of delayed retry. It only dead-letters.
 		{"delivery-limit", isLowerLimit(s.DeliveryLimit, old.DeliveryLimit) ||
-			s.DeliveryLimit == nil && s.DeadLetterExchange != nil && (old.DeliveryLimit != nil && *old.DeliveryLimit < 0 ||
-				s.Retry.active() != nil && !retried)},
+			s.DeliveryLimit == nil && s.DeadLetterExchange != nil &&
+				(old.DeliveryLimit != nil && *old.DeliveryLimit < 0 || s.Retry.active() != nil && !retried)},
 		{"message-deduplication", s.Dedup.mayDropMore(old.Dedup)},
 		{"cancel-by-publish", s.Work != nil && s.Work.CancelByPublish && (old.Work == nil || !old.Work.CancelByPublish)},
 		{"dead-letter-exchange", s.DeadLetterExchange == nil && old.DeadLetterExchange != nil},

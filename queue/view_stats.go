@@ -168,7 +168,7 @@ func (q *Queue) stats() Stats {
 		ArenaBytes: q.arena.allocated, Next: s.index.tail, Oldest: oldest, OldestUnacked: unacked,
 		DeliveryLimit: s.config.DeliveryLimit, Work: q.workStats(),
 	}
-	hidden, hiddenBytes := s.hiddenParked()
+	hidden, hiddenBytes := s.parked.hidden(&s.config)
 	if stats.Bytes -= hiddenBytes; s.parked != nil {
 		stats.Parked, stats.WaitingDeadLetters = s.parked.ParkedStats, s.parked.Messages-hidden
 	}

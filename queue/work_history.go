@@ -21,16 +21,23 @@ type Finished struct {
 	PublishedAt, DeliveredAt, CompletedAt time.Time
 }
 
-// PendingHistory returns up to max of the oldest finished messages, without removing them. It may
-// block on disk I/O. After a TaskHistory, the broker must alternate between PendingHistory and
-// FinishHistory until PendingHistory returns nothing; there is no further TaskHistory before that.
-func (q *Queue) PendingHistory(max int) []Finished {
+// HistoryCopies is the part of a queue that hands its finished messages to the history stream.
+type HistoryCopies struct{ q *Queue }
+
+// History returns the HistoryCopies of the queue.
+func (q *Queue) History() HistoryCopies { return HistoryCopies{q} }
+
+// Pending returns up to max of the oldest finished messages, without removing them. It may
+// block on disk I/O. After a TaskHistory, the broker must alternate between Pending and
+// Finish until Pending returns nothing; there is no further TaskHistory before that.
+func (hc HistoryCopies) Pending(max int) []Finished {
+	q := hc.q
 	for {
 		if q.mu.Lock(); q.state.hasCopiesToResume() && q.state.work.history.pending.n == 0 {
 			q.runPassAndUnlock(func(w *workspace) { q.apply(w, &command{Kind: doResumeCopies, To: uint64(max)}) })
 			q.mu.Lock()
 		}
-		all, contents := q.peekHistory(max)
+		all, contents := hc.peek(max)
 		settings := q.settings.Work
 		q.mu.Unlock()
 		if len(all) == 0 {
@@ -50,8 +57,9 @@ func (q *Queue) PendingHistory(max int) []Finished {
 	}
 }
 
-// peekHistory returns the oldest finished messages, and where to read them. q.mu must be held.
-func (q *Queue) peekHistory(max int) (all []Finished, contents []BrowsedMessage) {
+// peek returns the oldest finished messages, and where to read them. q.mu must be held.
+func (hc HistoryCopies) peek(max int) (all []Finished, contents []BrowsedMessage) {
+	q := hc.q
 	if q.state.work == nil {
 		return nil, nil
 	}
@@ -85,22 +93,22 @@ func (q *Queue) peekHistory(max int) (all []Finished, contents []BrowsedMessage)
 	return all, contents
 }
 
-// FinishHistory removes finished messages from the queue because the stream has stored them. copied
-// must be a result of PendingHistory, or a prefix of one.
-func (q *Queue) FinishHistory(copied []Finished) {
+// Finish removes finished messages from the queue because the stream has stored them. copied
+// must be a result of Pending, or a prefix of one.
+func (hc HistoryCopies) Finish(copied []Finished) {
 	if len(copied) > 0 {
-		q.runPass(func(w *workspace) {
-			q.apply(w, &command{Kind: doCopied, To: copied[len(copied)-1].Seq})
+		hc.q.runPass(func(w *workspace) {
+			hc.q.apply(w, &command{Kind: doCopied, To: copied[len(copied)-1].Seq})
 		})
 	}
 }
 
-// DropHistory gives up the copies that have been pending for at least age, and returns their number. It parks the
+// Drop gives up the copies that have been pending for at least age, and returns their number. It parks the
 // failed messages among them. It does nothing unless more than maxBytes are pending.
-func (q *Queue) DropHistory(age time.Duration, maxBytes int64) (n int) {
-	q.runPass(func(w *workspace) {
-		if work := q.state.work; work != nil && work.history.bytes > maxBytes {
-			n = q.endHistoryWait(w, doGiveUpCopies, age)
+func (hc HistoryCopies) Drop(age time.Duration, maxBytes int64) (n int) {
+	hc.q.runPass(func(w *workspace) {
+		if work := hc.q.state.work; work != nil && work.history.bytes > maxBytes {
+			n = hc.endWait(w, doGiveUpCopies, age)
 		}
 	})
 	return n
@@ -110,8 +118,9 @@ func (q *Queue) DropHistory(age time.Duration, maxBytes int64) (n int) {
 // healthy stream.
 const purgedHistoryAge = time.Second
 
-// endHistoryWait applies doNotCopied or doGiveUpCopies to the copies that have been pending for at least age.
-func (q *Queue) endHistoryWait(w *workspace, kind Kind, age time.Duration) int {
+// endWait applies doNotCopied or doGiveUpCopies to the copies that have been pending for at least age.
+func (hc HistoryCopies) endWait(w *workspace, kind Kind, age time.Duration) int {
+	q := hc.q
 	if q.closed || q.state.work == nil {
 		return 0
 	}

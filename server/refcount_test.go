@@ -339,7 +339,8 @@ func (m *randomClient) drain() {
 	time.Sleep(time.Second)        // large dead letters wait for the log to preallocate space
 	m.audit("draining all queues") // until the last dead letter has arrived
 	for _, c := range all {
-		if s := c.Queue().Stats(); s.Ready+s.Unacked+s.Leaving > s.Parked.Messages || s.Parked.ByReason[queue.ParkedTargetDown] > 0 ||
+		if s := c.Queue().Stats(); s.Ready+s.Unacked+s.Leaving > s.Parked.Messages ||
+			s.Parked.ByReason[queue.ParkedTargetDown] > 0 ||
 			s.Corrupt > 0 {
 			m.t.Errorf("drained, %s has %+v", c.Queue().Options().Name, s)
 		}

@@ -8,8 +8,8 @@ import (
 )
 
 // A stream that has lost its newest messages must not use their offsets again, or a consumer that has read those would
-// skip the new messages. It cannot know how many they were, so it jumps to an offset that the clock chooses. The jump is
-// one batch of FormatJump, which readers pass like a gap. Its offsets never had a message, and count nowhere.
+// skip the new messages. It cannot know how many they were, so it jumps to an offset that the clock chooses. The jump
+// is one batch of FormatJump, which readers pass like a gap. Its offsets never had a message, and count nowhere.
 
 // MinJump is the least number of offsets in a jump.
 const MinJump = 1 << 32
@@ -123,8 +123,8 @@ func (s *Store) Jumps() Jumps {
 	return s.jumps
 }
 
-// FindJumps returns the readable jumps in the local files. It needs one read for every MinJump offsets outside them, and
-// does not call the owner.
+// FindJumps returns the readable jumps in the local files. It needs one read for every MinJump offsets outside them,
+// and does not call the owner.
 func (s *Store) FindJumps() (all Jumps) {
 	segments, _ := s.Layout()
 	var buf []byte

@@ -10,7 +10,8 @@ import (
 func TestJumpsCountNoMessages(t *testing.T) {
 	all := Jumps{}.With(Range{100, 200}).With(Range{10, 50}).With(Range{50, 90})
 	got := fmt.Sprint(all.Messages(0, 205), all.Messages(20, 95), all.Messages(7, 3), all.RunBefore(205),
-		all.RunBefore(200), all.RunBefore(90), all.FirstOf(199), all.FirstOf(95), all.Back(205, 5), all.Back(200, 12), all.Back(205, 99))
+		all.RunBefore(200), all.RunBefore(90), all.FirstOf(199), all.FirstOf(95),
+		all.Back(205, 5), all.Back(200, 12), all.Back(205, 99))
 	if want := "25 5 0 {200 205} {90 100} {0 10} 100 95 200 8 0"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

@@ -235,7 +235,8 @@ func TestReadersStopAtDamage(t *testing.T) {
 		}
 		middle := batchAt(10, 10, 8)
 		if add(t, s, 1, 8); stored {
-			middle = new((&stream.Batch{Offset: 10, Count: 10, Time: middle.Time, Format: stream.FormatLost}).Record(nil))
+			lost := stream.Batch{Offset: 10, Count: 10, Time: middle.Time, Format: stream.FormatLost}
+			middle = new(lost.Record(nil))
 		}
 		err := s.Append(middle)
 		add(t, s, 1, 8)

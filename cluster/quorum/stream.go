@@ -342,7 +342,7 @@ func (s *streamReplica) restoreLeader(q *queue.Queue) (unknown stream.Range) {
 // finishLeader calls FinishRestore, which holds back the batches whose outcomes are unknown. r.mu must not be held.
 func (s *streamReplica) finishLeader(q *queue.Queue, unknown stream.Range) {
 	if uses := s.r.n.opts.UsesTransactions; unknown.First < unknown.End && uses != nil && uses() {
-		q.DistrustOutcomes(unknown)
+		q.Loss().DistrustOutcomes(unknown)
 	}
 	q.FinishRestore(true)
 	s.r.mu.Lock()

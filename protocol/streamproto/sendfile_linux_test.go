@@ -91,7 +91,8 @@ func damageSegment(t *testing.T, dir string, truncate bool) {
 	}
 }
 
-// skipWhenLost plays an operator who lets consumers pass the message at corruptOffset once the node has found it corrupt.
+// skipWhenLost plays an operator who lets consumers pass the message at corruptOffset once the node has found it
+// corrupt.
 func skipWhenLost(t *testing.T, s *server.Server) {
 	url := fmt.Sprintf("http://guest:guest@%s/api/leveret/queues/%%2f/s/lost-messages?first_offset=%d&end_offset=%d",
 		s.HTTPAddr(), corruptOffset, corruptOffset+1)

@@ -94,7 +94,8 @@ func (r *run) audit() {
 				n = max(n, q.Stored)
 			}
 			counted := q.Messages - (n - q.Scheduled - q.Parked) // the parked messages in Messages
-			if q.Stored != n+q.Work.History.Pending || counted < 0 || counted > q.Parked || counted > 0 && !r.has(keepsDead) {
+			if q.Stored != n+q.Work.History.Pending || counted < 0 || counted > q.Parked ||
+				counted > 0 && !r.has(keepsDead) {
 				mismatch = fmt.Errorf("browsing shows %d messages in %+v", n, q)
 			}
 			return err

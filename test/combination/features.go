@@ -49,7 +49,7 @@ var features = combination{ // read-only
 		excludes: tags{"mirrored", "single-copy", "level-4.3"}, set: object{"ha-mode": "exactly", "ha-params": 1}},
 	{name: "quorum-size", needs: tags{"cluster", "quorum"}, weight: 2,
 		set: object{"x-quorum-initial-group-size": oneOf{1, 2}, "target-group-size": oneOf{2, 3}}},
-	{name: "stream-size", needs: tags{"cluster", "stream"}, set: object{"initial-cluster-size": oneOf{1, 2}}},
+	{name: "stream-size", needs: tags{"cluster", "stream"}, weight: 2, set: object{"initial-cluster-size": oneOf{1, 2}}},
 	{name: "leader-locator", needs: tags{"cluster", "raft"}, weight: 2,
 		set: object{"queue-leader-locator": "balanced"}},
 	{name: "master-locator", needs: tags{"cluster", "classic"}, weight: 2,

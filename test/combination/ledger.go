@@ -60,7 +60,7 @@ type entry struct {
 	cancelled      bool          // a client has requested its cancellation, or sent a tombstone for its key
 	revoked        time.Duration // when a cancellation with held=cancel followed its confirm, or 0
 	death          string        // the reason with which the dead-letter queue delivered it
-	parkedIn       string        // the queue from which the operator has purged it at the end, because it would stay parked
+	parkedIn       string        // the queue in which it stayed parked, until the operator's final purge
 	browsed        bool          // the audit saw it in some queue
 }
 
@@ -234,7 +234,8 @@ func (l *ledger) applicable(e *entry, except ...string) (all []*rule) {
 // accounted reports whether a message has reached a consumer, or was allowed to disappear.
 func (l *ledger) accounted(e *entry, except ...string) bool {
 	mayDrop := func(r *rule) bool { return !r.deadLetters || l.mayDropDeadLetter(e, r) }
-	return l.consumed(e) || e.death != "" || e.parkedIn != "" || slices.ContainsFunc(l.applicable(e, except...), mayDrop)
+	return l.consumed(e) || e.death != "" || e.parkedIn != "" ||
+		slices.ContainsFunc(l.applicable(e, except...), mayDrop)
 }
 
 func (l *ledger) mayDropDeadLetter(e *entry, r *rule) bool {

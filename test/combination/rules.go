@@ -30,7 +30,8 @@ var ( // read-only
 	overLength        = rule{reason: "maxlen", deadLetters: true, applies: (*ledger).mayOverflow}
 	overDeliveryLimit = rule{reason: "delivery_limit", deadLetters: true,
 		applies: func(l *ledger, e *entry) bool { return l.mostFailures(e) > l.number("delivery-limit") }}
-	// Delayed retry implies a limit, and so does a quorum queue at level 4.3. Nobody has asked for it, so it never drops.
+	// Delayed retry implies a limit, and so does a quorum queue at level 4.3. Nobody has asked for it, so it never
+	// drops.
 	overDefaultLimit = rule{reason: "delivery_limit", deadLetters: true, applies: func(l *ledger, e *entry) bool {
 		implied := l.has("retry") || l.has("level-4.3") && l.has("quorum")
 		return implied && l.mostFailures(e) > 20

@@ -343,7 +343,7 @@ var mutants = []mutant{
 	{"members outlive the generation of an earlier release", "protocol/kafka/group/membership.go",
 		`c.save(stale...)`,
 		``, test{pkg: "protocol/kafka/group", run: "TestFailoverFromAnEarlierReleaseFencesMembers"}},
-	{"an unread offset expires by the age of its commit", "protocol/kafka/group/unread.go",
+	{"an unread offset expires by the age of its commit", "protocol/kafka/group/expiry.go",
 		`now.Sub(o.unreadSince)`,
 		`now.Sub(o.Time)`, test{pkg: "protocol/kafka/group", run: "TestUnreadOffsetsExpire"}},
 	// The invariants of compaction.
