@@ -64,6 +64,7 @@ func TestCluster(t *testing.T) {
 	startCluster(t, nodes)
 	nodes[0].Declare("here", true, nil)
 	nodes[0].Publish("here", amqp.Persistent, "one")
+	nodes[1].callAPI("PUT", "policies/%2F/single", `{"pattern":"^there$","definition":{"ha-mode":"exactly","ha-params":1}}`)
 	nodes[1].Declare("there", true, nil)
 	nodes[1].Declare("copied", true, amqp.Table{"x-queue-type": "quorum"})
 	p := nodes[0].openUI("#/queues")

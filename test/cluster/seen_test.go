@@ -65,6 +65,35 @@ func testEveryNodeChecksSeenMessages(t *testing.T) {
 	nodes[0].deleteByAPI("queues/%2f/single", "")
 }
 
+func TestSeenMessagesAreCountedAcrossNodes(t *testing.T) {
+	testcluster.Run(t, testSeenMessagesAreCountedAcrossNodes)
+}
+
+func testSeenMessagesAreCountedAcrossNodes(t *testing.T) {
+	nodes := startCluster(t, 3)
+	nodes[0].put("stream/super-streams/%2f/topic", `{"partitions":3}`)
+	nodes[0].put("exchanges/%2f/later",
+		`{"type":"x-delayed-message","durable":true,"arguments":{"x-delayed-type":"direct"}}`)
+	awaitSameDefinitions(t, nodes)
+	for i, n := range nodes {
+		n.awaitResponse(":15672/api/leveret/checks/seen-messages", `"ok"`)
+		publishRange(n, fmt.Sprint("topic-", i), 0, 2)
+		for _, delay := range []int{1, 3_600_000} {
+			n.open().Send("later", "typo", amqp.Publishing{Headers: amqp.Table{"x-delay": delay}})
+		}
+	}
+	nodes[0].awaitResponse(":15672/api/exchanges/%2f/later", `"messages_parked":3`, `"messages_delayed":6`)
+	for i, c := range []struct {
+		path  string
+		count int
+	}{{"stream/super-streams/%2f/topic", 6}, {"leveret/exchanges/%2f/later/parked", 3}, {"exchanges/%2f/later", 3}} {
+		for _, n := range nodes {
+			n.expectSeenResponse("DELETE", c.path, "", 0, http.StatusConflict, fmt.Sprint(`"messages":`, c.count))
+		}
+		nodes[i].expectSeenResponse("DELETE", c.path, "", c.count, http.StatusNoContent, "")
+	}
+}
+
 // A node of the release would ignore the count.
 func TestSeenMessagesWaitForClusterVersion(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
