@@ -12,7 +12,8 @@ import (
 // because whatever loses a segment can lose a separate file too. Each bound is true whenever it is on disk:
 //
 //   - oldest: no earlier segment is needed. It is written with the header, and raised durably before the preceding
-//     segment is reclaimed. A log is incomplete if it begins after the highest such bound.
+//     segment is reclaimed. A log is incomplete if it begins after the highest such bound. If a full disk refuses
+//     even that write, the empty file staleBoundName suspends this check, because freeing space must not need any.
 //   - successor: that segment has a synced batch, so it outlives this one. The cleaner writes it soon after that sync.
 //     inUseName does the same for the oldest segment, which has no predecessor.
 //
@@ -24,7 +25,8 @@ const (
 	successorOffset = oldestOffset + boundSize
 	boundsEnd       = successorOffset + boundSize
 
-	inUseName = logDir + "/in-use"
+	inUseName      = logDir + "/in-use"
+	staleBoundName = logDir + "/stale-bound"
 )
 
 func appendBound(dst []byte, number uint64) []byte {
@@ -57,6 +59,14 @@ func writeBound(fsys FS, segment uint64, at int64, number uint64) error {
 	return nil
 }
 
+// createMarker durably creates an empty file in the log's directory.
+func createMarker(fsys FS, name string) error {
+	if err := writeFile(fsys, name, nil); err != nil {
+		return err
+	}
+	return fsys.SyncDir(logDir)
+}
+
 // recordSuccessors makes the loss of the newest segments detectable. Only the cleaner calls it.
 func (l *Log) recordSuccessors() {
 	l.mu.Lock()
@@ -69,7 +79,7 @@ func (l *Log) recordSuccessors() {
 	}
 	l.mu.Unlock()
 	if newest >= first && !l.inUse {
-		l.inUse = writeFile(l.opts.FS, inUseName, nil) == nil && l.opts.FS.SyncDir(logDir) == nil // or at the next call
+		l.inUse = createMarker(l.opts.FS, inUseName) == nil // or at the next call
 	}
 	for _, s := range unlinked {
 		l.holes.fillMu.Lock() // a failed fsync must not hide the failure of a fill
@@ -98,9 +108,9 @@ func (l *Log) recordReclaimed(s *segment) error {
 	err := writeBound(f.fs, s.number+1, oldestOffset, s.number+1)
 	if IsNoSpace(err) { // on a copy-on-write disk, even overwriting needs space
 		c.mustRewrite = c.unsynced > 0 // the committer's own fsync would not report the lost pages again
-		if f.trimSpares(0, 0) == nil {
-			err = writeBound(f.fs, s.number+1, oldestOffset, s.number+1)
-		}
+		err = createMarker(f.fs, staleBoundName)
+	} else if err == nil {
+		err = removeMarker(f.fs, staleBoundName)
 	}
 	if err == nil && isLast {
 		l.inUse = false
@@ -145,7 +155,11 @@ func (r *recovery) checkBounds() error {
 		}
 		return change()
 	}
-	if b.oldest != 0 && b.oldest < b.first {
+	stale, err := readFile(fsys, staleBoundName, 0)
+	if err != nil {
+		return err
+	}
+	if b.oldest != 0 && b.oldest < b.first && stale == nil {
 		if err := accept(&CorruptionError{File: segmentName(b.first - 1), Reason: "segment is missing"},
 			func() error { return writeBound(fsys, b.first, oldestOffset, b.first) }); err != nil {
 			return err

@@ -6,8 +6,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -113,30 +113,35 @@ func TestCrashWhileReclaimingLosesNoSegment(t *testing.T) {
 	})
 }
 
-// A copy-on-write disk needs space for the bound. The segment stays until the bound is durable.
-func TestSegmentWaitsForItsBound(t *testing.T) {
+// A full copy-on-write disk refuses the bound. Segments are reclaimed nevertheless, and the next bound that is written
+// protects the log again.
+func TestSegmentIsReclaimedWithoutItsBound(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs, _ := reclaimedLog(t)
 		l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 		defer l.Close()
 		synctest.Wait()
-		oldest, full := oldestSegment(l), atomic.Bool{}
-		full.Store(true)
+		oldest, sealed := oldestSegment(l), segmentsOf(t, fs)
+		sealed = sealed[:len(sealed)-2]
 		fs.SetFault(func(_ int, op, name string) error {
-			if op == "write" && name == segmentName(oldest+1) && full.Load() {
+			if op == "write" && slices.Contains(sealed, name) {
 				return syscall.ENOSPC
 			}
 			return nil
 		})
-		await(t, l, w.settle(1, 1, 900))
-		if synctest.Wait(); oldestSegment(l) != oldest || l.Err() != nil {
-			t.Fatalf("the oldest segment is %d, want %d: %v", oldestSegment(l), oldest, l.Err())
+		await(t, l, w.settle(1, 1, 600))
+		if synctest.Wait(); oldestSegment(l) == oldest || l.Err() != nil {
+			t.Fatalf("no segment was reclaimed: %v", l.Err())
 		}
-		full.Store(false)
-		l.SetLowDisk(true)
-		if synctest.Wait(); oldestSegment(l) == oldest {
-			t.Fatal("the segment was not reclaimed")
+		if err := inspectLog(cloneSynced(fs)); err != nil {
+			t.Fatal(err)
 		}
+		fs.SetFault(nil)
+		await(t, l, w.settle(1, 1, 800))
+		synctest.Wait()
+		damaged := cloneSynced(fs)
+		delete(damaged.names, segmentsOf(t, damaged)[0])
+		expectMissing(t, damaged)
 	})
 }
 
