@@ -496,7 +496,7 @@ func (p *workRunner) purge() {
 	p.note("purge")
 	all := p.model.withStatus(isReady, isRetrying, isScheduled, isCancelling)
 	purged, _ := p.q.Purge()
-	p.expect("purged", purged, len(all)+p.model.resumed)
+	p.expect("purged", purged, len(all)) // resumed dead letters are parked, and so go without being counted
 	for _, body := range p.model.dead[:p.model.resumed] {
 		delete(p.model.dying, body)
 	}
