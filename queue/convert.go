@@ -216,21 +216,25 @@ func (q *Queue) attributeOf(w *workspace, seq uint64, e *entry) *attribute {
 	return &a
 }
 
-// keys hands over the records of deduplication keys.
+// keys hands over the deduplication window. It first logs the keys that have no record: those of transient messages,
+// and those from before a policy opened the window.
 func (x export) keys() {
 	q, w, to := x.q, x.w, x.to
-	window := map[uint64]*windowKey{}
+	inWindow := map[uint64]bool{}
 	if d := q.state.dedup; d != nil {
 		for i := range d.window.n {
-			window[d.window.at(i).seq] = d.window.at(i)
+			s := d.window.at(i)
+			e := q.keys.find(s.seq)
+			if e == nil {
+				e = new(q.logWindowKey(w, s))
+			}
+			inWindow[s.seq] = true
+			to.Record(auxIndexBase+s.seq, e.loc, e.size,
+				(&attribute{key: s.key, keyTime: q.toUnixMilli(w.now, s.at)}).append(nil))
 		}
 	}
 	for i := range q.keys.count() {
-		k := q.keys.list.at(i)
-		if s := window[k.seq]; s != nil {
-			to.Record(auxIndexBase+k.seq, k.loc, k.size,
-				(&attribute{key: s.key, keyTime: q.toUnixMilli(w.now, s.at)}).append(nil))
-		} else {
+		if k := q.keys.list.at(i); !inWindow[k.seq] {
 			w.append().Release(k.loc, k.size)
 		}
 	}

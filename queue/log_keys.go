@@ -171,10 +171,7 @@ func (q *Queue) finishKeyRestore(w *workspace) {
 	if d := q.state.dedup; d != nil {
 		for i := range d.window.n {
 			if s := d.window.at(i); restored[s.seq] == nil {
-				q.now(w)
-				a := q.opt.Log.Begin()
-				rel := w.keys.store(a, q, s.seq, s.key, q.toUnixMilli(w.now, s.at))
-				all = append(all, keyRecord{s.seq, entry{loc: a.Commit() + rel, size: keyPayloadSize}})
+				all = append(all, keyRecord{s.seq, q.logWindowKey(w, s)})
 			}
 		}
 	}
@@ -182,6 +179,14 @@ func (q *Queue) finishKeyRestore(w *workspace) {
 	for _, k := range all {
 		q.keyRecords().list.push(k)
 	}
+}
+
+// logWindowKey writes the record of a key that has entered the window without one.
+func (q *Queue) logWindowKey(w *workspace, k *windowKey) entry {
+	q.now(w)
+	a := q.opt.Log.Begin()
+	rel := w.keys.store(a, q, k.seq, k.key, q.toUnixMilli(w.now, k.at))
+	return entry{loc: a.Commit() + rel, size: keyPayloadSize}
 }
 
 // keyPayloadSize is the payload size of a key record, which consists only of a properties length of

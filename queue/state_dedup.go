@@ -78,7 +78,7 @@ func (s *state) configureDedup(d *Deduplication) {
 }
 
 // setLimits applies the size and the TTL. A policy can thereby open or close the window, and the keys of the queued
-// messages are kept in both cases. Keys that enter a window here get no key records until recovery finds them.
+// messages are kept in both cases. Keys that enter a window here get no key records until recovery or Convert.
 func (d *dedupCache) setLimits(to *Deduplication) {
 	hadWindow, seen := d.hasWindow(), d.seen
 	if d.size, d.ttl = to.Size, int64(to.TTL); d.hasWindow() == hadWindow {

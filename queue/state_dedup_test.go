@@ -475,3 +475,24 @@ func TestIdleQueueFreesExpiredKeys(t *testing.T) {
 		}
 	}
 }
+
+func TestConvertKeepsKeysWithoutRecords(t *testing.T) {
+	f, policy := newFixture(t, true, nil), dedupPolicy(dedupHeader, time.Hour)
+	f.setPolicy(dedupPolicy(dedupHeader, 0))
+	f.publishKeyed("before the window", "a")
+	f.setPolicy(policy)
+	f.publishTransient("transient", "b")
+	f.publishKeyed("logged", "c")
+	equal(t, f.drain(), "[before the window transient logged]")
+	f.sched.advance(40 * time.Minute)
+	_, err := f.q.Persist(1)
+	equal(t, err, nil)
+	f.moveWith(policy)
+	for _, want := range []string{"[]", "[a b c]"} { // the keys keep their age
+		for _, key := range []string{"a", "b", "c"} {
+			f.publishTransient(key, key)
+		}
+		equal(t, f.drain(), want)
+		f.sched.advance(30 * time.Minute)
+	}
+}
