@@ -51,10 +51,10 @@ func (b *Broker) ImportVHost(ctx context.Context, vhost string, definitions json
 	return b.importAll(ctx, vhost, definitions, nil)
 }
 
-// ImportPausing is Import, or ImportVHost if vhost is not empty. Of the shovels and upstreams that it creates or
-// changes, it pauses those for which pauses returns true, before they can start.
+// ImportPausing is Import, or ImportVHost if vhost is not empty. It pauses the given shovels and upstreams before
+// they can start. They need not be part of the definitions.
 func (b *Broker) ImportPausing(
-	ctx context.Context, vhost string, definitions json.RawMessage, pauses func(meta.Parameter) bool,
+	ctx context.Context, vhost string, definitions json.RawMessage, pauses []meta.ParameterName,
 ) (ImportReport, error) {
 	if _, err := b.VHosts.Get(vhost); vhost != "" && err != nil {
 		return ImportReport{}, err
@@ -78,10 +78,12 @@ func (b *Broker) newImporter(only string) importer {
 }
 
 func (b *Broker) importAll(
-	ctx context.Context, only string, definitions json.RawMessage, pauses func(meta.Parameter) bool,
+	ctx context.Context, only string, definitions json.RawMessage, pauses []meta.ParameterName,
 ) (ImportReport, error) {
 	i := b.newImporter(only)
-	i.pauses = pauses
+	if i.pausedLinks = slices.Clone(pauses); len(pauses) > 0 {
+		i.checks = append(i.checks, b.Links.checkCanPause)
+	}
 	if err := i.read(ctx, definitions); err != nil {
 		return ImportReport{}, err
 	}
@@ -144,9 +146,8 @@ type importer struct {
 	permissions []meta.Permission
 	topics      []meta.TopicPermission
 	parameters  []meta.Parameter
-	pausedLinks []meta.ParameterName      // see checkPause
-	pauses      func(meta.Parameter) bool // see ImportPausing; may be nil
-	schedules   []StoredSchedule          // those of parameters that can run
+	pausedLinks []meta.ParameterName // see checkPause and ImportPausing
+	schedules   []StoredSchedule     // those of parameters that can run
 	globals     []meta.GlobalParameter
 	policies    []meta.Policy
 	queues      []meta.Queue
@@ -361,8 +362,10 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 			continue
 		}
 		cs = append(cs, putIfChanged(b.meta.Parameters[p.ParameterName], &p, b.Parameters.importParameter)...)
-		if slices.Contains(i.pausedLinks, p.ParameterName) {
-			cs = append(cs, b.Links.storePause(&p)...)
+	}
+	for _, name := range i.pausedLinks {
+		if p := b.meta.Parameters[name]; p != nil {
+			cs = append(cs, b.Links.storePause(p)...)
 		}
 	}
 	for _, p := range i.globals {

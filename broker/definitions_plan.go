@@ -20,8 +20,28 @@ type ImportPlan struct {
 	Unknown []PlannedItem `json:"unknown"` // skipped or stored without effect; Text gives the reason
 	More    int           `json:"more"`    // number of items that did not fit in the lists
 	// Policies holds all new and changed policies, for Policies.Impact.
-	Policies []meta.Policy    `json:"-"`
-	Links    []meta.Parameter `json:"-"` // all new and changed shovels and upstreams
+	Policies []meta.Policy `json:"-"`
+	// Links holds the shovels, upstreams and upstream sets that would exist afterwards, sorted by name.
+	Links []PlannedLink `json:"-"`
+	// Federated holds each distinct pair of policies of the queues that would be federated afterwards.
+	Federated []PlannedFederation `json:"-"`
+}
+
+// PlannedLink is a link parameter after an import. Old is nil if the import creates it.
+type PlannedLink struct {
+	meta.Parameter
+	Old      *meta.Parameter
+	IsPaused bool // before the import
+}
+
+// Changes reports whether the import creates or changes the parameter.
+func (l *PlannedLink) Changes() bool { return l.Old == nil || !meta.Equal(l.Old, &l.Parameter) }
+
+// PlannedFederation is the definition of a queue's policy before and after an import. Before is nil unless the queue
+// is already federated.
+type PlannedFederation struct {
+	VHost         string
+	Before, After map[string]any
 }
 
 // PlannedItem is one definition in a plan. Text is a detail that distinguishes it from others of
@@ -64,6 +84,10 @@ func (b *Broker) PlanImport(ctx context.Context, vhost string, definitions json.
 	p.planned = map[bindingEnd]bool{}
 	err := cmp.Or(planInChunks(ctx, &p, p.exchanges, p.planExchange),
 		planInChunks(ctx, &p, p.queues, p.planQueue), planInChunks(ctx, &p, p.bindings, p.planBinding))
+	if err == nil {
+		p.planLinks()
+		err = p.planFederation(ctx)
+	}
 	for _, w := range p.report.Warnings {
 		p.add(&p.plan.Unknown, PlannedItem{Kind: kindOfSection(w.Section), VHost: w.VHost, Name: w.Name, Text: w.Text})
 	}
@@ -128,9 +152,6 @@ func (p *planner) planSettings() {
 	for _, x := range p.parameters {
 		planDefinition(p, PlannedItem{Kind: "parameter", VHost: x.VHost, Name: x.Name, Text: x.Component},
 			m.Parameters[x.ParameterName], &x)
-		if p.changesLink(&x) {
-			p.plan.Links = append(p.plan.Links, x)
-		}
 	}
 	for _, x := range p.globals {
 		planDefinition(p, PlannedItem{Kind: "global_parameter", Name: x.Name}, m.GlobalParameters[x.Name], &x)

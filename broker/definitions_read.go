@@ -139,10 +139,8 @@ func (i *importer) readParameter(item json.RawMessage) error {
 	i.checks = append(i.checks, func() error {
 		return i.checkComponentLimit(i.b.meta.Parameters[name] == nil, p.Component, p.VHost+"/"+p.Component+"/"+p.Name)
 	})
-	if link := (meta.Parameter{ParameterName: name, Value: value}); canPause(p.Component) {
-		if forced := i.pauses != nil && i.pauses(link); forced || p.Paused {
-			i.checks = append(i.checks, func() error { return i.checkPause(&link, p.Paused, forced) })
-		}
+	if p.Paused && (p.Component == ComponentShovel || p.Component == ComponentUpstream) {
+		i.checks = append(i.checks, func() error { return i.checkPause(name) })
 	}
 	if i.isSchedule(p.Component) {
 		i.checkSchedule(meta.Parameter{ParameterName: name, Value: value})

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -80,28 +81,20 @@ func (s *LinkStore) IsPausedSource(vhost, queue string) bool {
 }
 
 // checkPause notes that an imported link is paused, if the import creates it. An existing link keeps its state: the
-// import cannot tell whether a pause would lose messages, and one at every boot would undo each resume. A forced
-// pause, which ImportPausing has asked for, also applies to a link that changes. mu must be held.
-func (i *importer) checkPause(p *meta.Parameter, inFile, forced bool) error {
-	n := p.ParameterName
+// import cannot tell whether a pause would lose messages, and one at every boot would undo each resume. mu must be
+// held.
+func (i *importer) checkPause(n meta.ParameterName) error {
 	old := i.b.meta.Parameters[n]
-	if old == nil || forced && i.changesLink(p) {
+	if slices.Contains(i.pausedLinks, n) {
+		return nil
+	}
+	if old == nil {
 		i.pausedLinks = append(i.pausedLinks, n)
 		return i.b.Links.checkCanPause()
 	}
-	if r, _ := i.b.Links.linkRecord(old); inFile && !r.Paused {
+	if r, _ := i.b.Links.linkRecord(old); !r.Paused {
 		i.warn("parameters", n.VHost, n.Name, "the link keeps running, because an import pauses only the links "+
 			"that it creates")
 	}
 	return nil
-}
-
-func canPause(component string) bool {
-	return component == ComponentShovel || component == ComponentUpstream
-}
-
-// changesLink reports whether importing p creates or changes a shovel or an upstream. mu must be held.
-func (i *importer) changesLink(p *meta.Parameter) bool {
-	old := i.b.meta.Parameters[p.ParameterName]
-	return canPause(p.Component) && (old == nil || !meta.Equal(old, p))
 }

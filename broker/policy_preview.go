@@ -91,7 +91,9 @@ type QueueImpact struct {
 	StricterKeys           []string // see queue.Settings.StricterKeys
 	ReplicasChange         bool     // a key that sets the replicas would change
 	Counted                bool     // ImpactCounts is set. Only Node can count messages
+	Displaced              int      // messages that its dead letters push out of other queues; see LimitDeadLetters
 	ImpactCounts
+	after *queue.Settings
 }
 
 // ImpactCounts are the message counts of a QueueImpact.
@@ -99,6 +101,8 @@ type ImpactCounts struct {
 	Messages              int // see queue.Stats.Stored
 	Surplus, AfterRequeue int // see queue.Queue.Surplus
 	DeadLettered, Parked  int // parts of Surplus; the rest is dropped
+	// Targets holds the dead letters by the name of each queue that they are routed to.
+	Targets map[string]queue.Load
 }
 
 // Impact returns the queues of a virtual host whose effective policy would change if the
@@ -184,7 +188,7 @@ func (pc *Policies) queueImpact(
 		impact.Node = pc.nodes.leaderNameLocked(q.def)
 	}
 	pc.mu.RUnlock()
-	impact.StricterKeys = after.StricterKeys(&before)
+	impact.StricterKeys, impact.after = after.StricterKeys(&before), &after
 	impact.ReplicasChange = slices.ContainsFunc(
 		[]string{"ha-mode", "ha-params", "target-group-size", queue.PlacementTagKey},
 		func(key string) bool { return !reflect.DeepEqual(old[key], now[key]) })
@@ -196,37 +200,83 @@ func (pc *Policies) queueImpact(
 	if route == nil || impact.Surplus == 0 || after.DeadLetterExchange == nil || args.Type == "stream" {
 		return impact, nil
 	}
-	var err error
-	if impact.DeadLettered, err = route(ctx, local, &after, impact.Surplus); after.ParksDeadLetters() {
-		impact.Parked = impact.Surplus - impact.DeadLettered
-	}
+	err := route(ctx, local, &after, &impact.ImpactCounts)
+	impact.refuse(0)
 	return impact, err
 }
 
+// refuse takes n from DeadLettered, and sets Parked.
+func (q *QueueImpact) refuse(n int) {
+	if q.DeadLettered -= min(n, q.DeadLettered); q.after.ParksDeadLetters() {
+		q.Parked = q.Surplus - q.DeadLettered
+	}
+}
+
+// LimitDeadLetters corrects the results of Impact, with the counts of all nodes, for dead-letter targets that are full
+// or unavailable. It updates ready, which holds the ready messages of each available queue.
+func (pc *Policies) LimitDeadLetters(vhost string, all []QueueImpact, ready map[string]queue.Load) {
+	settings := map[string]*queue.Settings{}
+	for i := range all { // the change may also limit a target
+		settings[all[i].Name] = all[i].after
+	}
+	pc.mu.RLock()
+	defer pc.mu.RUnlock()
+	v := pc.vhosts[vhost]
+	for i := 0; v != nil && i < len(all); i++ {
+		source, mostRefused := &all[i], 0
+		for name, letters := range source.Targets {
+			load, isAvailable := ready[name]
+			switch q := v.queues[name]; {
+			case q == nil || !isAvailable:
+				mostRefused = max(mostRefused, letters.Messages)
+			case !q.IsStream():
+				if args := q.Arguments(); settings[name] == nil {
+					settings[name] = new(args.WithPolicy(q.applied.settings()))
+				}
+				refused, displaced := settings[name].Receive(&load, letters, source.after)
+				ready[name], mostRefused = load, max(mostRefused, refused)
+				source.Displaced += displaced
+			}
+		}
+		if mostRefused > 0 {
+			source.refuse(mostRefused)
+		}
+	}
+}
+
 // SurplusRouter is Broker.RouteSurplus.
-type SurplusRouter func(ctx context.Context, q *queue.Queue, set *queue.Settings, surplus int) (routed int, err error)
+type SurplusRouter func(ctx context.Context, q *queue.Queue, set *queue.Settings, counts *ImpactCounts) error
 
 // maxRoutedSurplus limits how many messages of a queue a preview reads.
 const maxRoutedSurplus = 10_000
 
-// RouteSurplus returns how many of the oldest ready messages would reach a queue if a length limit dead-lettered them
-// under the given settings. Beyond maxRoutedSurplus it assumes the same share.
-func (b *Broker) RouteSurplus(ctx context.Context, q *queue.Queue, set *queue.Settings, surplus int) (int, error) {
-	rt, read, routed := router{skipStateful: true}, 0, 0
+// RouteSurplus sets DeadLettered and Targets in c, as if a length limit dead-lettered the c.Surplus oldest ready
+// messages under the given settings. Beyond maxRoutedSurplus it assumes the same shares.
+func (b *Broker) RouteSurplus(ctx context.Context, q *queue.Queue, set *queue.Settings, c *ImpactCounts) error {
+	rt, read, routed, byTarget := router{skipStateful: true}, 0, 0, map[string]int{}
 	o := queue.BrowseOptions{State: queue.StateReady}
-	for more := true; more && read < min(surplus, maxRoutedSurplus); more = o.After != 0 {
-		o.Limit = min(dryRunBatchSize, surplus-read)
+	for more := true; more && read < min(c.Surplus, maxRoutedSurplus); more = o.After != 0 {
+		o.Limit = min(dryRunBatchSize, c.Surplus-read)
 		page, err := q.Browse(ctx, o)
 		if err != nil {
-			return 0, ctx.Err() // the queue was deleted or is unreadable, so no dead letter is promised
+			return ctx.Err() // the queue was deleted or is unreadable, so no dead letter is promised
 		}
 		for _, m := range page.Items {
 			task := queue.Task{Reason: "maxlen", Content: m.Content, Parks: true} // Parks, so that no loss is counted
-			if _, targets := b.buildDeadLetterUnder(set, &rt, q, &task); len(targets) > 0 {
-				routed++
+			_, targets := b.buildDeadLetterUnder(set, &rt, q, &task)
+			routed += min(len(targets), 1)
+			for _, to := range targets {
+				byTarget[to.Options().Name]++
 			}
 		}
 		read, o.After = read+len(page.Items), page.Next
 	}
-	return int(int64(surplus) * int64(routed) / int64(max(read, 1))), nil
+	scale := func(n int) int { return int(int64(c.Surplus) * int64(n) / int64(max(read, 1))) }
+	stats := q.Stats()
+	size := stats.ReadyBytes / int64(max(stats.Ready, 1))
+	c.DeadLettered, c.Targets = scale(routed), map[string]queue.Load{}
+	for name, n := range byTarget {
+		c.Targets[name] = queue.Load{Messages: scale(n), Bytes: int64(scale(n)) * size}
+	}
+	return nil
 }

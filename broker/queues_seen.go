@@ -49,10 +49,10 @@ func (b *Broker) purgeSeen(q *queue.Queue, seen queue.Seen, reply func(int, erro
 	})
 }
 
-// StoredMessages returns the result of queue.Stats.Stored, or false unless this node hosts or leads the queue.
-func (r QueueRef) StoredMessages() (int, bool) {
+// HostedStats returns the statistics of a queue, or false unless this node hosts or leads it.
+func (r QueueRef) HostedStats() (queue.Stats, bool) {
 	if q := r.q.localQueue(); q != nil {
-		return new(q.Stats()).Stored(), true
+		return q.Stats(), true
 	}
-	return 0, false
+	return queue.Stats{}, false
 }

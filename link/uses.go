@@ -109,15 +109,56 @@ func (k Key) compare(o Key) int {
 // RemoteSource is what a link consumes from another broker. An upstream that names neither a queue nor an exchange
 // uses the name of each federated one.
 type RemoteSource struct {
+	meta.ParameterName
 	Brokers         []string // URIs without their logins
 	Queue, Exchange string   // Queue may be an AMQP 1.0 address
 }
 
-// RemoteSourceOf returns nil unless p is a valid shovel or upstream whose source has a host.
-func RemoteSourceOf(p meta.Parameter) *RemoteSource {
-	var s RemoteSource
+// RemoteSources returns the links from other brokers that an import creates or changes, and the running upstreams for
+// which it federates further queues.
+func RemoteSources(plan *broker.ImportPlan) (all []RemoteSource) {
+	before := planner{parameters: map[meta.ParameterName]*parsedParameter{}}
+	after := planner{parameters: map[meta.ParameterName]*parsedParameter{}}
+	upstreams := map[string][]string{}
+	for _, l := range plan.Links {
+		after.parameters[l.ParameterName] = parseParameter(broker.LinkParameter{Parameter: l.Parameter})
+		if l.Old != nil && l.Component == broker.ComponentUpstreamSet {
+			before.parameters[l.ParameterName] = parseParameter(broker.LinkParameter{Parameter: *l.Old})
+		} else if l.Component == broker.ComponentUpstream {
+			upstreams[l.VHost] = append(upstreams[l.VHost], l.Name)
+		}
+	}
+	gains, matchers := map[meta.ParameterName]bool{}, map[string]func(string) bool{}
+	for _, f := range plan.Federated {
+		var had []setMember
+		if f.Before != nil {
+			had, _ = before.members(broker.FederatedResource{VHost: f.VHost, Policy: f.Before}, upstreams[f.VHost], matchers)
+		}
+		has, _ := after.members(broker.FederatedResource{VHost: f.VHost, Policy: f.After}, upstreams[f.VHost], matchers)
+		for _, m := range has {
+			if !slices.ContainsFunc(had, m.hasSameQueue) {
+				gains[meta.ParameterName{Component: broker.ComponentUpstream, VHost: f.VHost, Name: m.upstream}] = true
+			}
+		}
+	}
+	for _, l := range plan.Links {
+		s := remoteSourceOf(after.parameters[l.ParameterName])
+		if s != nil && (l.Changes() || gains[l.ParameterName] && !l.IsPaused) {
+			all = append(all, *s)
+		}
+	}
+	return all
+}
+
+func (m setMember) hasSameQueue(o setMember) bool {
+	return m.upstream == o.upstream && textField(m.overrides, "queue") == textField(o.overrides, "queue")
+}
+
+// remoteSourceOf returns nil unless the parameter is a valid shovel or upstream whose source has a host.
+func remoteSourceOf(parsed *parsedParameter) *RemoteSource {
+	s := RemoteSource{ParameterName: parsed.ParameterName}
 	var from target
-	switch parsed := parseParameter(broker.LinkParameter{Parameter: p}); {
+	switch {
 	case parsed.err != nil:
 	case parsed.shovel != nil:
 		end := &parsed.shovel.source

@@ -112,18 +112,23 @@ func (c *request) importDefinitions() error {
 	} else if dry {
 		return c.respondImportPlan(raw)
 	}
-	if err := c.checkSeen(func() (int, string, error) {
-		p, err := c.broker().PlanImport(c.r.Context(), c.vhost(), raw)
-		if err != nil {
-			return 0, "", err
+	var plan broker.ImportPlan
+	if pauses || c.seen.IsSet {
+		if plan, err = c.broker().PlanImport(c.r.Context(), c.vhost(), raw); err != nil {
+			return c.respondImport(err)
 		}
-		return c.countRemovals(changesByVHost(p.Policies))
-	}); err != nil {
+	}
+	count := func() (int, string, error) { return c.countRemovals(changesByVHost(plan.Policies)) }
+	if err := c.checkSeen(count); err != nil {
 		return c.respondImport(err)
 	}
-	_, err = c.broker().ImportPausing(c.importContext(), c.vhost(), raw, func(p meta.Parameter) bool {
-		return pauses && link.RemoteSourceOf(p) != nil
-	})
+	var paused []meta.ParameterName
+	if pauses {
+		for _, s := range link.RemoteSources(&plan) {
+			paused = append(paused, s.ParameterName)
+		}
+	}
+	_, err = c.broker().ImportPausing(c.importContext(), c.vhost(), raw, paused)
 	c.refreshLinks()
 	return c.respondImport(err)
 }
@@ -156,11 +161,9 @@ func (c *request) respondImportPlan(raw json.RawMessage) error {
 		return err
 	}
 	sources := []object{}
-	for _, l := range p.Links {
-		if s := link.RemoteSourceOf(l); s != nil {
-			sources = append(sources, object{{"component", l.Component}, {"vhost", l.VHost}, {"name", l.Name},
-				{"brokers", s.Brokers}, {"queue", orNull(s.Queue)}, {"exchange", orNull(s.Exchange)}})
-		}
+	for _, s := range link.RemoteSources(&p) {
+		sources = append(sources, object{{"component", s.Component}, {"vhost", s.VHost}, {"name", s.Name},
+			{"brokers", s.Brokers}, {"queue", orNull(s.Queue)}, {"exchange", orNull(s.Exchange)}})
 	}
 	text, err := json.Marshal(struct {
 		broker.ImportPlan

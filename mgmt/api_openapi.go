@@ -284,7 +284,7 @@ func policyPreviewSpec() operationSpec {
 
 func policyImpactSpec() operationSpec {
 	return operationSpec{request: objectSchema("changes:array"), status: "200",
-		response: objectSchema("vhost:string queues:integer dropped:integer dead_lettered:integer parked:integer after_requeue:integer uncounted:integer replica_changes:integer",
+		response: objectSchema("vhost:string queues:integer dropped:integer dead_lettered:integer parked:integer after_requeue:integer displaced:integer uncounted:integer replica_changes:integer",
 			field{"stricter", arraySchema(objectSchema("key:string queues:integer messages:integer"))},
 			field{"losing", arraySchema(objectSchema("name:string messages:integer removed:integer"))},
 			field{"policies", arraySchema(objectSchema("name:string queues:integer"))},

@@ -88,8 +88,10 @@ func (c *request) policyImpact() error {
 	counts := object{}
 	for _, q := range queues {
 		if q.Counted {
+			targets, _ := json.Marshal(q.Targets) // cannot fail: it has only names and numbers
 			counts = append(counts, field{q.Name, object{{"messages", q.Messages}, {"surplus", q.Surplus},
-				{"afterRequeue", q.AfterRequeue}, {"deadLettered", q.DeadLettered}, {"parked", q.Parked}}})
+				{"afterRequeue", q.AfterRequeue}, {"deadLettered", q.DeadLettered}, {"parked", q.Parked},
+				{"targets", json.RawMessage(targets)}}})
 		}
 	}
 	return c.respond(counts)
@@ -116,6 +118,11 @@ func (c *request) impactOf(vhost string, changes []policyChange, routes bool) ([
 	queues, err := c.broker().Policies.Impact(c.r.Context(), vhost, set, remove, route)
 	if err == nil && c.peer == nil && !c.srv.isStandalone() {
 		c.countRemoteQueues(vhost, query, changes, queues)
+	}
+	hasTargets := func(q broker.QueueImpact) bool { return len(q.Targets) > 0 }
+	if c.peer == nil && slices.ContainsFunc(queues, hasTargets) && c.checkSeenIsSupported() == nil {
+		ready := c.clusterStored(url.Values{"vhost": {vhost}, "ready": {""}}).Ready
+		c.broker().Policies.LimitDeadLetters(vhost, queues, ready)
 	}
 	return queues, err
 }
@@ -155,13 +162,13 @@ func (c *request) countRemoteQueues(vhost, query string, changes []policyChange,
 
 // impactObject sums up the affected queues, and lists those that would lose the most messages.
 func impactObject(vhost string, queues []broker.QueueImpact) object {
-	var dropped, deadLettered, parked, afterRequeue, uncounted, replicas int
+	var dropped, deadLettered, parked, afterRequeue, displaced, uncounted, replicas int
 	type total struct{ queues, messages int }
 	byKey, byPolicy, byOperatorPolicy := map[string]total{}, map[string]int{}, map[string]int{}
 	for _, q := range queues {
 		dropped += q.Surplus - q.DeadLettered - q.Parked
 		deadLettered, parked, afterRequeue = deadLettered+q.DeadLettered, parked+q.Parked, afterRequeue+q.AfterRequeue
-		if !q.Counted && len(q.StricterKeys) > 0 {
+		if displaced += q.Displaced; !q.Counted && len(q.StricterKeys) > 0 {
 			uncounted++
 		}
 		if q.ReplicasChange {
@@ -185,8 +192,8 @@ func impactObject(vhost string, queues []broker.QueueImpact) object {
 		}
 	}
 	return object{{"vhost", vhost}, {"queues", len(queues)}, {"dropped", dropped}, {"dead_lettered", deadLettered},
-		{"parked", parked}, {"after_requeue", afterRequeue}, {"uncounted", uncounted}, {"replica_changes", replicas},
-		{"stricter", stricter}, {"losing", losing},
+		{"parked", parked}, {"after_requeue", afterRequeue}, {"displaced", displaced}, {"uncounted", uncounted},
+		{"replica_changes", replicas}, {"stricter", stricter}, {"losing", losing},
 		{"policies", queueCountsByName(byPolicy)}, {"operator_policies", queueCountsByName(byOperatorPolicy)}}
 }
 
@@ -227,7 +234,8 @@ func (c *request) importImpact(policies []meta.Policy) ([]object, error) {
 	return all, nil
 }
 
-// countRemovals counts, for checkSeen, the messages that changes of policies remove now or after a requeue.
+// countRemovals counts, for checkSeen, the messages that changes of policies remove now, after a requeue, or with a
+// queue that expires.
 func (c *request) countRemovals(byVHost map[string][]policyChange) (n int, unknown string, _ error) {
 	for vhost, changes := range byVHost {
 		queues, err := c.impactOf(vhost, changes, false)
@@ -235,6 +243,9 @@ func (c *request) countRemovals(byVHost map[string][]policyChange) (n int, unkno
 			return 0, "", err
 		}
 		for _, q := range queues {
+			if slices.Contains(q.StricterKeys, "expires") {
+				n += q.Messages
+			}
 			if n += q.Surplus + q.AfterRequeue; !q.Counted && len(q.StricterKeys) > 0 {
 				unknown = "queue '" + q.Name + "'"
 			}

@@ -28,7 +28,7 @@ var seenRoutes = []string{
 	"DELETE /api/vhosts/{vhost}", "DELETE /api/leveret/mqtt/retained/{vhost}",
 	"PUT /api/policies/{vhost}/{name}", "DELETE /api/policies/{vhost}/{name}",
 	"PUT /api/operator-policies/{vhost}/{name}", "DELETE /api/operator-policies/{vhost}/{name}",
-	"POST /api/definitions", "POST /api/definitions/{vhost}",
+	"POST /api/definitions", "POST /api/definitions/{vhost}", "PUT /api/leveret/streams/{vhost}/{name}/config",
 }
 
 func (r *route) checksSeen() bool { return slices.Contains(seenRoutes, r.method+" "+r.path) }
@@ -117,12 +117,15 @@ const storedPath = "stored"
 // storedCounts holds message counts of a virtual host, by the name of the queue or exchange.
 type storedCounts struct {
 	Queues, Delayed, Parked map[string]int
+	Ready                   map[string]queue.Load
 	silent                  []string // the nodes that have not reported
 }
 
-// localStored returns the counts of this node. A query with "exchanges" omits the queues.
+// localStored returns the counts of this node. A query with "exchanges" omits the queues, and one with
+// "ready" sets Ready instead of Queues.
 func (s *Server) localStored(query url.Values) storedCounts {
-	all := storedCounts{Queues: map[string]int{}, Delayed: map[string]int{}, Parked: map[string]int{}}
+	all := storedCounts{Queues: map[string]int{}, Delayed: map[string]int{}, Parked: map[string]int{},
+		Ready: map[string]queue.Load{}}
 	in := func(vhost string) bool { return vhost == query.Get("vhost") }
 	for _, x := range s.opt.Broker.Views.Exchanges(in) {
 		if x.Delayed != nil {
@@ -136,16 +139,20 @@ func (s *Server) localStored(query url.Values) storedCounts {
 		return all
 	}
 	for _, q := range s.opt.Broker.Views.QueueRefs(in) {
-		if n, ok := q.StoredMessages(); ok {
-			all.Queues[q.Name()] = n
+		if stats, ok := q.HostedStats(); ok && query.Has("ready") {
+			all.Ready[q.Name()] = queue.Load{Messages: stats.Ready, Bytes: stats.ReadyBytes}
+		} else if ok {
+			all.Queues[q.Name()] = stats.Stored()
 		}
 	}
 	return all
 }
 
-// clusterStored is localStored for all nodes, in the virtual host of the request.
+// clusterStored is localStored for all nodes, by default in the virtual host of the request.
 func (c *request) clusterStored(query url.Values) storedCounts {
-	query.Set("vhost", c.vhost())
+	if !query.Has("vhost") {
+		query.Set("vhost", c.vhost())
+	}
 	var parts []storedCounts
 	var silent []string
 	if !c.srv.isStandalone() {
@@ -162,6 +169,7 @@ func (c *request) clusterStored(query url.Values) storedCounts {
 		for name, n := range part.Queues { // a deposed leader may still report its queue
 			all.Queues[name] = max(all.Queues[name], n)
 		}
+		maps.Copy(all.Ready, part.Ready)
 		for name, n := range part.Delayed {
 			all.Delayed[name] += n
 		}
@@ -214,6 +222,21 @@ func (c *request) countSuperStream() (int, string, error) {
 	for _, p := range view.Partitions {
 		names = append(names, p.Stream)
 	}
+	return c.countQueues(names)
+}
+
+func (c *request) countTopic() (int, string, error) {
+	t, _ := c.findTopic() // the change reports a missing one
+	var names []string
+	for _, p := range t.Partitions {
+		if p.Stream != "" {
+			names = append(names, p.Stream)
+		}
+	}
+	return c.countQueues(names)
+}
+
+func (c *request) countQueues(names []string) (int, string, error) {
 	slices.Sort(names)
 	n, unknown := new(c.clusterStored(url.Values{})).sumQueues(slices.Compact(names))
 	return n, unknown, nil

@@ -31,7 +31,13 @@ func (c *request) getTopicConfig() error {
 	for _, key := range slices.Sorted(maps.Keys(t.Config)) {
 		config = append(config, field{key, t.Config[key]})
 	}
-	return c.respond(object{{"config", config}, {"legacy", t.Legacy}, {"awaits_compaction", t.AwaitsCompaction()}})
+	response := object{{"config", config}, {"legacy", t.Legacy}, {"awaits_compaction", t.AwaitsCompaction()}}
+	if c.query.Get("count") == "true" { // it waits for the other nodes
+		if n, unknown, _ := c.countTopic(); unknown == "" {
+			response = append(response, field{"messages", n})
+		}
+	}
+	return c.respond(response)
 }
 
 // putTopicConfig changes the keys in the request, and keeps the others.
@@ -46,6 +52,9 @@ func (c *request) putTopicConfig() error {
 	var values map[string]*string
 	if json.Unmarshal(b["config"], &values) != nil || len(values) == 0 {
 		return badField("config", "must be an object with at least one key; each value is a string, or null for the default")
+	}
+	if err := c.checkSeen(c.countTopic); err != nil {
+		return err
 	}
 	var change topicconfig.Change
 	for _, key := range slices.Sorted(maps.Keys(values)) {

@@ -25,6 +25,32 @@ func (s *Settings) ParksDeadLetters() bool {
 	return s.DeadLetterExchange != nil && !s.asksForAtMostOnce()
 }
 
+// Load is a number of messages and the size of their bodies.
+type Load struct {
+	Messages int
+	Bytes    int64
+}
+
+// Receive predicts how the length limit in s treats dead letters of equal size from a queue with the settings from. It
+// adds those that it accepts to ready. displaced is the number of messages that they push out of a drop-head queue.
+func (s *Settings) Receive(ready *Load, letters Load, from *Settings) (refused, displaced int) {
+	l := s.limit()
+	if l == nil || letters.Messages == 0 {
+		return 0, 0
+	}
+	size := letters.Bytes / int64(letters.Messages)
+	room := max(0, min(int64(letters.Messages), l.Length-int64(ready.Messages), (l.Bytes-ready.Bytes)/max(size, 1)))
+	ready.Messages, ready.Bytes = ready.Messages+int(room), ready.Bytes+room*size
+	switch excess := letters.Messages - int(room); {
+	case l.Overflow == DropHead:
+		return 0, excess
+	case l.Overflow == RejectPublishDLX && s.DeadLetterExchange != nil && !from.asksForAtLeastOnce():
+		return 0, 0 // the target dead-letters them again
+	default:
+		return excess, 0
+	}
+}
+
 // lengthSurplus returns the number of ready messages that the limit l, which may be nil, would remove. With
 // requeued, the unacknowledged messages count as ready.
 func (q *Queue) lengthSurplus(l *Limit, requeued bool) int {

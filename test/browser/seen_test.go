@@ -9,6 +9,8 @@ import (
 
 	"github.com/chromedp/chromedp"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
 // The tests in this file check that a dialog removes no more than its user has agreed to.
@@ -112,4 +114,40 @@ func TestImportPausesLinksFromOtherBrokers(t *testing.T) {
 		p.seeNo("Start these links")
 		n.awaitAPI("leveret/links/shovel/%2F/"+name, fmt.Sprint(`"paused":`, name == "paused"))
 	}
+}
+
+func TestChangingRetainedMessagesCanBeDeleted(t *testing.T) {
+	n, lamp := startWithMQTT(t)
+	retain := func(topic string, count int) {
+		lamp.Publish(mqtttest.Packet{Topic: topic, QoS: 1, Retain: true, Payload: "on"})
+		n.awaitAPI("leveret/mqtt/retained/%2F", fmt.Sprintf(`"count":%d,`, count))
+	}
+	retain("b/1", 1)
+	p := n.openUI("#/vhosts/%2F")
+	p.click("View retained messages")
+	p.fill("Topic filter", "b/+")
+	p.click("Delete matching…")
+	p.see("Delete 1 message")
+	retain("b/2", 2)
+	p.click("Delete 1 message")
+	p.see("Deleted 2 retained messages.")
+}
+
+func TestDialogsNameDisplacedMessages(t *testing.T) {
+	n := start(t)
+	n.Declare("dead", true, amqp.Table{"x-max-length": 1})
+	n.Declare("orders", true, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
+	n.callAPI("PUT", "policies/%2F/narrow", `{"pattern":"orders","definition":{"max-length":3}}`)
+	n.callAPI("PUT", "policies/%2F/wide", `{"pattern":"orders","priority":1,"definition":{"max-length":1000}}`)
+	n.grow("orders", 6)
+	p := n.openUI("#/policies")
+	p.chooseAction("wide", "Delete…")
+	p.see("Full dead-letter queues will remove 2 messages")
+	p.click("Cancel")
+
+	n.Declare("full", true, amqp.Table{"x-max-length": 3, "x-dead-letter-exchange": "missing"})
+	n.grow("full", 5)
+	p.navigate("#/queues/%2F/full")
+	p.click("Redrive or delete…")
+	p.see("full will exceed max-length and remove 2 messages.")
 }

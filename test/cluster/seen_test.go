@@ -109,3 +109,22 @@ func TestSeenMessagesWaitForClusterVersion(t *testing.T) {
 	}
 	nodes[1].awaitResponse(":15672/api/queues/%2f/work", `"messages":5`)
 }
+
+func TestPolicyImpactCountsTargetOnAnotherNode(t *testing.T) {
+	testcluster.Run(t, testPolicyImpactCountsTargetOnAnotherNode)
+}
+
+func testPolicyImpactCountsTargetOnAnotherNode(t *testing.T) {
+	nodes := startCluster(t, 3)
+	nodes[0].open().Declare("work", true, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
+	nodes[1].open().Declare("dead", true, amqp.Table{"x-max-length": 5, "x-overflow": "reject-publish"})
+	awaitSameDefinitions(t, nodes)
+	publishRange(nodes[0], "work", 0, 10)
+	publishRange(nodes[1], "dead", 0, 2)
+	for _, n := range nodes {
+		n.awaitResponse(":15672/api/leveret/checks/seen-messages", `"ok"`)
+		got, _ := io.ReadAll(n.startRequest("POST", "/api/leveret/policies/%2f/impact",
+			`{"changes":[{"name":"p","pattern":"^work$","definition":{"max-length":3}}]}`, nil).Body)
+		expectText(t, string(got), `"dropped":0,"dead_lettered":3,"parked":4`)
+	}
+}

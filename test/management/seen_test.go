@@ -60,6 +60,9 @@ func TestWiderRemovalsCheckSeenMessages(t *testing.T) {
 	b.must(t, "PUT", "/api/stream/super-streams/%2F/topic", `{"partitions":2}`)
 	b.fill(t, "topic-0", 1)
 	b.fill(t, "topic-1", 2)
+	const config = "/api/leveret/streams/%2F/topic/config"
+	b.expectBody(t, "GET", config+"?count=true", "", http.StatusOK, `"messages":3`)
+	b.expectCounted(t, "PUT", config, `{"config":{"retention.ms":"3600000"}}`, 3)
 	b.expectCounted(t, "DELETE", "/api/stream/super-streams/%2F/topic", "", 3)
 
 	delay := func(count int) { // the messages lose their route while they wait
@@ -90,6 +93,7 @@ func TestWiderRemovalsCheckSeenMessages(t *testing.T) {
 	b.fill(t, "q", 4)
 	b.expectCounted(t, "DELETE", "/api/policies/%2F/wide", "", 4)
 	b.expectCounted(t, "PUT", "/api/operator-policies/%2F/p", limit(0, 5), 2)
+	b.expectCounted(t, "PUT", "/api/policies/%2F/p", `{"pattern":"q","definition":{"expires":3600000}}`, 5)
 
 	delay(1)
 	b.expectCounted(t, "DELETE", "/api/vhosts/%2F", "", 6)
@@ -135,6 +139,69 @@ func TestPolicyImpactRoutesEachDeadLetter(t *testing.T) {
 	b.must(t, "PUT", "/api/policies/%2F/p", policy)
 	b.await(t, "/api/queues/%2F/q", `"messages_parked":2`)
 	b.await(t, "/api/queues/%2F/dead", `"messages":1,`)
+}
+
+func TestPolicyImpactKnowsFullDeadLetterQueues(t *testing.T) {
+	b := startNode(t)
+	for i, c := range []struct {
+		target, pattern string // the target has 2 messages, and gets 7 dead letters
+		want            string // dead-lettered, parked and displaced
+	}{
+		{`"x-max-length":5,"x-overflow":"reject-publish"`, "$", "3 4 0"},
+		{`"x-max-length-bytes":45,"x-overflow":"reject-publish"`, "$", "2 5 0"},
+		{`"x-max-length":5`, "$", "7 0 4"},
+		{``, "", "7 0 6"}, // the policy also limits the target
+		{``, "$", "7 0 0"},
+	} {
+		name := fmt.Sprint("q", i)
+		source, target := "/api/queues/%2F/"+name, "/api/queues/%2F/"+name+".dead"
+		b.must(t, "PUT", source, `{"arguments":{"x-dead-letter-exchange":"","x-dead-letter-routing-key":"`+name+`.dead"}}`)
+		b.must(t, "PUT", target, `{"arguments":{`+c.target+`}}`)
+		b.fill(t, name, 10)
+		b.fill(t, name+".dead", 2)
+		policy := fmt.Sprintf(`{"name":%q,"pattern":"^%[1]s%s","definition":{"max-length":3}}`, name, c.pattern)
+		v := b.must(t, "POST", "/api/leveret/policies/%2F/impact", `{"changes":[`+policy+`]}`)
+		if got := fmt.Sprint(v["dead_lettered"], v["parked"], v["displaced"]); got != c.want {
+			t.Errorf("%+v: the preview is %s", c, got)
+			continue
+		}
+		b.must(t, "PUT", "/api/policies/%2F/"+name, policy)
+		b.await(t, source, fmt.Sprintf(`"messages_parked":%v,`, v["parked"]))
+		b.await(t, target, fmt.Sprintf(`"messages":%v,`, 2+v["dead_lettered"].(float64)-v["displaced"].(float64)))
+	}
+}
+
+// A file can make an existing upstream consume without mentioning it.
+func TestImportPausesUpstreamThatGainsQueues(t *testing.T) {
+	b, other := startNodeWithLinks(t, bothLinkPlugins), startNode(t)
+	other.must(t, "PUT", "/api/queues/%2F/orders", `{"durable":true}`)
+	for _, queue := range []string{"orders", "old", "grouped"} {
+		b.must(t, "PUT", "/api/queues/%2F/"+queue, `{"durable":true}`)
+	}
+	b.must(t, "PUT", "/api/parameters/federation-upstream/%2F/up", fmt.Sprintf(`{"value":{"uri":%q}}`, other.URL()))
+	policy := func(name, applyTo, definition string) string {
+		return fmt.Sprintf(`{"policies":[{"vhost":"/","name":%q,"pattern":"^%[1]s","apply-to":%q,"definition":{%s}}]}`,
+			name, applyTo, definition)
+	}
+	const federates, link = `"federation-upstream":"up"`, "/api/leveret/links/federation-upstream/%2F/up"
+	b.must(t, "POST", "/api/definitions", policy("old", "queues", federates))
+	b.must(t, "POST", "/api/definitions", policy("grouped", "queues", `"federation-upstream-set":"set"`))
+	for file, want := range map[string]int{
+		policy("orders", "queues", federates):                                                                           1,
+		policy("orders", "all", `"federation-upstream-set":"all"`):                                                      1,
+		policy("orders", "exchanges", federates):                                                                        0,
+		policy("old", "queues", federates+`,"max-length":5`):                                                            0,
+		`{"queues":[{"vhost":"/","name":"old2","durable":true}]}`:                                                       1,
+		`{"queues":[{"vhost":"/","name":"plain","durable":true}]}`:                                                      0,
+		`{"parameters":[{"vhost":"/","name":"set","component":"federation-upstream-set","value":[{"upstream":"up"}]}]}`: 1,
+	} {
+		if links := b.must(t, "POST", "/api/definitions?dry_run=true", file)["remote_links"].([]any); len(links) != want {
+			t.Errorf("%s: the preview lists %v", file, links)
+		}
+	}
+	b.expectBody(t, "GET", link, "", http.StatusOK, `"paused":false`)
+	b.must(t, "POST", "/api/definitions?pause_remote_links=true", policy("orders", "queues", federates))
+	b.expectBody(t, "GET", link, "", http.StatusOK, `"paused":true`)
 }
 
 func TestImportPausesRemoteLinks(t *testing.T) {

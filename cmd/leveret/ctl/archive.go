@@ -111,12 +111,12 @@ func (r *run) warnIfArchived(name string, q Table) {
 	}
 }
 
-// warnAboutHiddenMessages calls warnIfArchived and warnIfScheduled for all queues of a virtual host.
+// warnAboutHiddenMessages calls warnIfArchived and warnIfWaiting for all queues of a virtual host.
 // It ignores errors, which the deletion reports.
 func (r *run) warnAboutHiddenMessages(vhost string) {
-	queues, _ := r.list(path("queues", vhost) + "?columns=name,archive,messages_scheduled")
+	queues, _ := r.list(path("queues", vhost) + countColumns + ",archive")
 	for _, q := range queues {
 		r.warnIfArchived(q.text("name"), q)
-		r.warnIfScheduled(q.text("name"), q)
+		r.warnIfWaiting(q.text("name"), q)
 	}
 }

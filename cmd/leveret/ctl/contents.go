@@ -20,8 +20,8 @@ func contentCommands() []command {
 	return []command{
 		{
 			use:     "purge_queue QUEUE",
-			short:   "Delete all ready and scheduled messages from a queue",
-			long:    "Messages that are unacknowledged or wait for a delayed retry are not affected.",
+			short:   "Delete all messages from a queue, except unacknowledged ones",
+			long:    "The command also deletes scheduled, retrying and parked messages. It does not ask for confirmation.",
 			example: "purge_queue orders --vhost shop",
 			minArgs: 1, maxArgs: 1, do: purgeQueue,
 		},
@@ -62,13 +62,13 @@ func definitionsFlags(f *pflag.FlagSet) {
 	f.String("format", "json", "file format; only json is supported")
 }
 
-const countColumns = "?columns=messages,messages_ready,messages_unacknowledged,messages_scheduled,messages_parked"
+const countColumns = "?columns=name,messages,messages_ready,messages_unacknowledged,messages_delayed," +
+	"messages_scheduled,messages_parked"
 
 func purgeQueue(r *run) error {
 	r.banner("Purging queue '%s' in vhost '%s' ...", r.args[0], r.vhost)
 	where := path("queues", r.vhost, r.args[0])
 	q, _ := r.object(http.MethodGet, where+countColumns, nil) // the purge reports any error
-	r.warnIfScheduled(r.args[0], q)
 	r.warnIfWaiting(r.args[0], q)
 	err := r.remove(where + "/contents")
 	if hasStatus(err, http.StatusNotFound) {
@@ -86,7 +86,6 @@ func deleteQueue(r *run) error {
 	if err == nil {
 		r.warnIfArchived(r.args[0], q)
 		if !empty {
-			r.warnIfScheduled(r.args[0], q)
 			r.warnIfWaiting(r.args[0], q)
 		}
 		err = r.remove(fmt.Sprintf("%s?if-empty=%t&if-unused=%t", where, empty, unused))

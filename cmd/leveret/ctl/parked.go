@@ -1,7 +1,9 @@
 package ctl
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"net/http"
 	"net/url"
 	"slices"
@@ -29,13 +31,15 @@ func parkedCommands() []command {
 			use:   "redrive_parked QUEUE",
 			short: "Move the parked messages of a queue to its end, or to another queue",
 			long: "The messages start again with a new TTL and delivery count. The command waits until the redrive " +
-				"ends, with no limit unless you set --timeout.",
+				"ends, with no limit unless you set --timeout. If the target's length limit could remove messages, the " +
+				"command warns, and asks for confirmation on a terminal.",
 			example: "redrive_parked orders --to orders.failed",
 			minArgs: 1, maxArgs: 1, do: redriveParked,
 			flags: func(f *pflag.FlagSet) {
 				f.String("to", "", "move the messages to this `QUEUE`")
 				f.Int("limit", 0, "move at most this `NUMBER` of messages")
 				f.Int("rate", 0, "move at most this `NUMBER` of messages per second")
+				f.BoolP("yes", "y", false, "do not ask for confirmation")
 			},
 		},
 		{
@@ -125,8 +129,46 @@ func redriveParked(r *run) error {
 			body = append(body, Pair{name, n})
 		}
 	}
+	if err := r.confirmOverflow(cmp.Or(body.text("to.queue"), r.args[0])); err != nil {
+		return err
+	}
 	r.banner("Redriving parked messages of queue %q in vhost %q ...", r.args[0], r.vhost)
 	return r.moveParked(body, "redrive", "Redriven")
+}
+
+// confirmOverflow warns and asks for confirmation if redrive_parked could push messages out of its target. It ignores
+// errors, which the redrive reports.
+func (r *run) confirmOverflow(target string) error {
+	source, _ := r.object(http.MethodGet, path("queues", r.vhost, r.args[0])+"?columns=messages_parked", nil)
+	q, _ := r.object(http.MethodGet,
+		path("queues", r.vhost, target)+"?columns=messages_ready,arguments,effective_policy_definition", nil)
+	n := source.integer("messages_parked")
+	if limit, _ := r.cmd.Flags().GetInt("limit"); limit > 0 {
+		n = min(n, int64(limit))
+	}
+	lowest := func(key string) int64 {
+		limit := int64(math.MaxInt64)
+		for _, at := range []string{"arguments.x-" + key, "effective_policy_definition." + key} {
+			if q.at(at) != nil {
+				limit = min(limit, q.integer(at))
+			}
+		}
+		return limit
+	}
+	overflow := cmp.Or(q.text("arguments.x-overflow"), q.text("effective_policy_definition.overflow"), "drop-head")
+	switch surplus := q.integer("messages_ready") + n - lowest("max-length"); {
+	case n == 0 || overflow != "drop-head":
+		return nil
+	case surplus > 0:
+		fmt.Fprintf(r.errOut, "Warning: queue %q will exceed max-length and remove its oldest messages (messages: %d).\n",
+			target, surplus)
+	case lowest("max-length-bytes") < math.MaxInt64:
+		fmt.Fprintf(r.errOut, "Warning: queue %q removes its oldest messages if it exceeds max-length-bytes.\n", target)
+	default:
+		return nil
+	}
+	fmt.Fprintln(r.errOut, "To keep them, move fewer messages with --limit, or choose another queue with --to.")
+	return r.askToContinue()
 }
 
 func purgeParked(r *run) error {

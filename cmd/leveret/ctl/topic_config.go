@@ -1,9 +1,11 @@
 package ctl
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -80,7 +82,9 @@ func setTopicConfig(r *run) error {
 			config = append(config, Pair{key, value})
 		}
 	}
-	fmt.Fprintf(r.errOut, "Warning: lower limits and compaction permanently delete messages of topic %q.\n", r.args[0])
+	topic, _ := r.object(http.MethodGet, topicConfigPath(r)+"?count=true", nil) // the change reports any error
+	fmt.Fprintf(r.errOut, "Warning: lower limits and compaction permanently delete messages of topic %q (messages: %v).\n",
+		r.args[0], cmp.Or(topic.get("messages"), any("unknown")))
 	if slices.ContainsFunc(config, func(p Pair) bool { return p.Name == "cleanup.policy" && p.Value != "compact" }) {
 		fmt.Fprintln(r.errOut, "Warning: this cleanup.policy applies any stored retention.ms and retention.bytes, "+
 			"which delete even the latest record of a key. topic_config shows them.")
@@ -89,5 +93,7 @@ func setTopicConfig(r *run) error {
 		return err
 	}
 	r.banner("Changing the configuration of topic %s ...", r.args[0])
-	return topicError(r, r.put(topicConfigPath(r), Table{{"config", config}}))
+	return topicError(r, r.removeSeen(topic.integer("messages"), func(query url.Values) error {
+		return r.put(withQuery(topicConfigPath(r), query), Table{{"config", config}})
+	}))
 }

@@ -128,24 +128,20 @@ func formatForTerminal(row Table) {
 	}
 }
 
-// warnIfScheduled warns that the command deletes the scheduled messages of a queue, which its
-// field "messages" does not count.
-func (r *run) warnIfScheduled(name string, q Table) {
-	if n := q.integer("messages_scheduled"); n > 0 {
-		fmt.Fprintf(r.errOut, "Warning: %s also deletes the scheduled messages of queue %q (messages: %d).\n",
-			r.command.name(), name, n)
-	}
-}
-
-// warnIfWaiting warns that the command deletes messages that are neither ready nor scheduled.
+// warnIfWaiting warns that the command deletes the messages of a queue that are neither ready nor unacknowledged. q
+// must have the countColumns.
 func (r *run) warnIfWaiting(name string, q Table) {
-	n := q.integer("messages") - q.integer("messages_ready") - q.integer("messages_unacknowledged")
-	if n > 0 && q.get("messages_ready") != nil {
-		fmt.Fprintf(r.errOut, "Warning: %s also deletes the messages of queue %q that wait for a retry or for a "+
-			"dead-letter target (messages: %d).\n", r.command.name(), name, n)
+	warn := func(state string, n int64) {
+		if n > 0 {
+			fmt.Fprintf(r.errOut, "Warning: %s also deletes the %s messages of queue %q (messages: %d).\n",
+				r.command.name(), state, name, n)
+		}
 	}
-	if n := q.integer("messages_parked"); n > 0 {
-		fmt.Fprintf(r.errOut, "Warning: %s also deletes the parked messages of queue %q (messages: %d).\n",
-			r.command.name(), name, n)
+	retrying, parked := max(0, q.integer("messages_delayed")-q.integer("messages_scheduled")), q.integer("messages_parked")
+	if q.get("messages_parked") == nil && q.get("messages_ready") != nil { // an older node has them only in its total
+		parked = q.integer("messages") - q.integer("messages_ready") - q.integer("messages_unacknowledged") - retrying
 	}
+	warn("scheduled", q.integer("messages_scheduled"))
+	warn("retrying", retrying)
+	warn("parked", parked)
 }

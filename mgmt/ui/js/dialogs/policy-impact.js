@@ -10,6 +10,7 @@ import { formatCount, formatList, pluralize } from '../format.js'
  *   dead_lettered: number,
  *   parked: number,
  *   after_requeue: number,
+ *   displaced: number,
  *   uncounted: number,
  *   replica_changes: number,
  *   stricter: {key: string, queues: number, messages: number}[],
@@ -39,7 +40,8 @@ const consequences = /** @type {Record<string, (queues: string, messages: string
 export const removedBy = (/** @type {Impact} */ i) => i.dropped + i.dead_lettered + i.parked
 
 /** Returns the count that the request for the change must carry. */
-export const seenIn = (/** @type {Impact} */ i) => removedBy(i) + i.after_requeue
+export const seenIn = (/** @type {Impact} */ i) =>
+	removedBy(i) + i.after_requeue + (i.stricter.find(s => s.key === 'expires')?.messages ?? 0)
 
 /** Reports whether the change can have an effect that restoring the policy does not reverse. */
 export const isIrreversible = (/** @type {Impact} */ i) =>
@@ -49,7 +51,7 @@ export const isIrreversible = (/** @type {Impact} */ i) =>
 export const impactKey = (/** @type {Impact} */ i) =>
 	isIrreversible(i)
 		? JSON.stringify([
-				[i.dropped, i.dead_lettered, i.parked].map(Boolean),
+				[i.dropped, i.dead_lettered, i.parked, i.displaced].map(Boolean),
 				i.uncounted,
 				i.stricter.map(s => [s.key, s.queues]),
 			])
@@ -76,8 +78,15 @@ export function describeImpact(i) {
 		i.parked > 0 &&
 			h(
 				'p',
-				'The dead-letter exchange has no route for the parked messages, so they stay in their queue and are not',
-				' delivered. Beyond the size limit for parked messages, the oldest are dropped.',
+				'The parked messages have no dead-letter route, or their dead-letter queue is full or unavailable. They',
+				' stay in their queue and are not delivered. Beyond the size limit for parked messages, the oldest are',
+				' dropped.',
+			),
+		i.displaced > 0 &&
+			h(
+				'p',
+				h('b.error', `Full dead-letter queues will remove ${pluralize(i.displaced, 'message')}`),
+				' to make space for the dead letters.',
 			),
 		i.after_requeue > 0 &&
 			h(

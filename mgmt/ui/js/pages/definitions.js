@@ -91,7 +91,7 @@ function describeRemoteLinks(links, startBox) {
 				`those of ${exchange ? `exchange ${exchange}` : 'each federated exchange'},`
 	return h(
 		'div.impact',
-		h('p', h('b.error', `The file has ${pluralize(links.length, 'link')} to consume from another broker.`)),
+		h('p', h('b.error', `The file makes ${pluralize(links.length, 'link')} consume from another broker.`)),
 		h(
 			'ul',
 			links.map(l =>
@@ -104,7 +104,11 @@ function describeRemoteLinks(links, startBox) {
 				),
 			),
 		),
-		h('p', 'These links are imported paused, unless you start them now. You can resume each link on its page.'),
+		h(
+			'p',
+			'The import pauses these links, including those that are running, unless you start them now.',
+			' You can resume each link on its page.',
+		),
 		h('p', h('label', startBox, ' Start these links')),
 	)
 }

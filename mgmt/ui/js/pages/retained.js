@@ -49,11 +49,11 @@ function confirmDelete(path, filter) {
 					refused > 0 && h('p', `You lack the permission to delete ${pluralize(refused, 'other message')}.`),
 				confirm: `Delete ${pluralize(deleted, 'message')}`,
 				blocked: !deleted,
-				key: String(deleted),
+				key: values.filter, // the node checks the count, which may keep changing
 				data: deleted,
 			}
 		},
-		async onSubmit(values, _, { data: seen }) {
+		async onSubmit(values, _, __, { data: seen = 0 }) {
 			const { deleted } = await requestSeen(seen, 'DELETE', url(values.filter))
 			notify(`Deleted ${pluralize(deleted, 'retained message')}.`)
 		},
