@@ -130,12 +130,15 @@ func RemoteSources(plan *broker.ImportPlan) (all []RemoteSource) {
 	}
 	gains, matchers := map[meta.ParameterName]bool{}, map[string]func(string) bool{}
 	for _, f := range plan.Federated {
+		members := func(pl *planner, policy map[string]any) []setMember {
+			ms, _ := pl.members(broker.FederatedResource{VHost: f.VHost, Policy: policy}, upstreams[f.VHost], matchers)
+			return ms
+		}
 		var had []setMember
 		if f.Before != nil {
-			had, _ = before.members(broker.FederatedResource{VHost: f.VHost, Policy: f.Before}, upstreams[f.VHost], matchers)
+			had = members(&before, f.Before)
 		}
-		has, _ := after.members(broker.FederatedResource{VHost: f.VHost, Policy: f.After}, upstreams[f.VHost], matchers)
-		for _, m := range has {
+		for _, m := range members(&after, f.After) {
 			if !slices.ContainsFunc(had, m.hasSameQueue) {
 				gains[meta.ParameterName{Component: broker.ComponentUpstream, VHost: f.VHost, Name: m.upstream}] = true
 			}
