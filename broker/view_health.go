@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
 )
@@ -46,6 +47,21 @@ func (r QueueRef) Health() QueueHealth {
 	def := *r.q.def
 	r.vw.mu.RUnlock()
 	return r.vw.replication.HealthOf(&def)
+}
+
+// maxElectionWait is how long AwaitLeader waits.
+const maxElectionWait = 3 * time.Second
+
+// AwaitLeader is Nodes.LeaderOf, but waits for an election that can succeed, such as the first one of a new queue.
+func (rp *Replicas) AwaitLeader(ctx context.Context, q *meta.Queue) string {
+	leader := rp.nodes.LeaderOf(q)
+	if leader == "" {
+		rp.poll(ctx, maxElectionWait, func() bool {
+			leader = rp.nodes.LeaderOf(q)
+			return leader != "" || rp.nodes.isMinority(q.ID, q.Replicas)
+		})
+	}
+	return leader
 }
 
 // HealthOf returns the health of a queue. q must be a copy of its definition, and is not used on a

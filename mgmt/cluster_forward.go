@@ -60,7 +60,7 @@ func (r *route) forwardToLeader(c *request) error {
 	if !ok {
 		return r.handle(c) // the handler reports the missing queue
 	}
-	leader := c.broker().Nodes.LeaderOf(&q.Queue)
+	leader := c.broker().Replicas.AwaitLeader(c.r.Context(), &q.Queue)
 	if leader == c.srv.nodeName() {
 		return r.handle(c)
 	}

@@ -118,7 +118,7 @@ func (r *request) describeQueue(status int, info broker.QueueInfo) (response, er
 	def, kind := meta.Queue{AutoDelete: true}, "rabbit_volatile_queue"
 	leader, replicas := b.NodeName(), []string{b.NodeName()}
 	if q, ok := b.Views.Queue(r.c.peer.vhost, info.Name); ok {
-		def, kind, leader = q.Queue, q.Type(), b.Nodes.LeaderOf(&q.Queue)
+		def, kind, leader = q.Queue, q.Type(), b.Replicas.AwaitLeader(r.c.srv.Context(), &q.Queue)
 		replicas, _ = b.Nodes.MembersOf(&q.Queue)
 		def.Arguments = b.Compat.ListedArguments(def.Arguments, kind)
 	} else if !strings.HasPrefix(info.Name, replyPrefix) {

@@ -218,6 +218,21 @@ func testBacklogThatDoesNotFitKeepsOneCopy(t *testing.T) {
 	nodes[1].awaitAwaiting()
 }
 
+// A script uses a queue as soon as it has declared it, as it could before queues had elections.
+func TestHTTPAPIAwaitsFirstLeader(t *testing.T) { testcluster.Run(t, testHTTPAPIAwaitsFirstLeader) }
+
+func testHTTPAPIAwaitsFirstLeader(t *testing.T) {
+	nodes := startCluster(t, 3)
+	for i, n := range nodes {
+		name := fmt.Sprint("new", i)
+		nodes[0].open().Declare(name, true, nil)
+		if _, err := n.Request("POST", ":15672/api/queues/%2F/"+name+"/get",
+			`{"count":1,"encoding":"auto","ackmode":"ack_requeue_true"}`); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
 func TestReplicationWaitsForHealthyNodes(t *testing.T) {
 	testcluster.Run(t, testReplicationWaitsForHealthyNodes)
 }
