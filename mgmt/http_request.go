@@ -61,7 +61,9 @@ func (c *request) writeJSON(status int, body []byte) {
 		h.Set("Content-Encoding", "gzip")
 		body = (&gzipStream{pool: &c.srv.compressors}).compress(body, true)
 	}
-	h.Set("Content-Length", strconv.Itoa(len(body)))
+	if len(c.finishers) == 0 { // otherwise the client must not see the end before they have run
+		h.Set("Content-Length", strconv.Itoa(len(body)))
+	}
 	c.w.WriteHeader(status)
 	_, _ = c.w.Write(body) // fails only if the client has disconnected
 }

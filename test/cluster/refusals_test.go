@@ -175,6 +175,25 @@ func testHTTPGetIsNoFailedDelivery(t *testing.T) {
 	expectDeliveries(t, ch, "tasks", "second")
 }
 
+// A client that saw the end of the response first could publish the key again while the queue still had it.
+func TestHTTPGetEndsAfterItsRemoval(t *testing.T) { testcluster.Run(t, testHTTPGetEndsAfterItsRemoval) }
+
+func testHTTPGetEndsAfterItsRemoval(t *testing.T) {
+	n := startCluster(t, 3)[0]
+	ch := n.open()
+	ch.Declare("once", true, amqp.Table{"x-message-deduplication": true})
+	for range 3 {
+		ch.Send("", "once", amqp.Publishing{Headers: amqp.Table{"x-deduplication-header": "k"}, Body: []byte("m")})
+		eventually(t, "the message is stored", func() bool { ready, _ := ch.Ready("once"); return ready == 1 })
+		response := n.startRequest(http.MethodPost, "/api/queues/%2F/once/get",
+			`{"count":1,"encoding":"auto","ackmode":"ack_requeue_false"}`, nil)
+		body, err := io.ReadAll(response.Body)
+		if err != nil || response.ContentLength >= 0 || !strings.Contains(string(body), `"payload":"m"`) {
+			t.Fatalf("got %s with the length %d: %v", body, response.ContentLength, err)
+		}
+	}
+}
+
 // The client gives up an attach while the queue has no leader. The next leader still attaches the consumer.
 func TestAbandonedAttachKeepsAutoDeleteQueue(t *testing.T) {
 	testcluster.Run(t, testAbandonedAttachKeepsAutoDeleteQueue)
