@@ -84,7 +84,7 @@ func (c *request) unreachableNodesFinding(unreachable []string, vhost string) li
 	}
 	if !hasMajority {
 		f.severity = severityBad
-		f.text += ". Without a majority of nodes, declarations fail and quorum queues are unavailable"
+		f.text += ". Without a majority of nodes, declarations fail and replicated queues are unavailable"
 		if c.broker().Nodes.MayMissDefinitions() {
 			f.text += ". This node refuses messages for exchanges, because it may lack bindings"
 		}

@@ -62,6 +62,8 @@ func TestClusterVersionWaitsForLastNode(t *testing.T) {
 	data := olddata.WriteSample(t, nodes[0].listeners(), "first-use")
 	data.Extend(t, last.listeners())
 	expectOldClusterVersion(t, "while a member ran the release", nodes)
+	output, _ := nodes[0].runCommand("leveret doctor --data-dir " + nodes[0].Dir())
+	expectText(t, output, "upgrade_pending")
 	last.Stop()
 	before := last.snapshotDataDir()
 	last.UseBinary("")

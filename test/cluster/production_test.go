@@ -173,9 +173,9 @@ func (p *production) startClients() {
 		}
 	})
 	for _, w := range []workload{
-		{queue: "shop.orders", available: true}, // a quorum queue by default
-		{queue: "shop.payments", transactional: true},
-		{queue: "shop.mail", arguments: amqp.Table{"x-queue-type": "classic"}},
+		{queue: "shop.orders", arguments: quorumType, available: true},
+		{queue: "shop.payments", arguments: quorumType, transactional: true},
+		{queue: "shop.mail", available: true}, // from the end of the upgrade on
 	} {
 		eventually(p.t, w.queue+" is declared through HAProxy", func() (declared bool) {
 			withChannel(ctx, url, func(ch *amqp.Channel) { declared = w.declare(ch) == nil })

@@ -254,8 +254,9 @@ func formatBytes(n int64) string {
 	return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
 }
 
-// printedNotes are the codes of the notes that only an operator can tell from lost or stuck messages.
-var printedNotes = []string{"link_paused", "unroutable", "dead_letters", "delay_queue"}
+// printedNotes are the codes of the notes that only an operator can tell from lost, stuck or unprotected messages.
+var printedNotes = []string{"link_paused", "unroutable", "dead_letters", "delay_queue", "upgrade_pending",
+	"awaiting_replicas"}
 
 // addNodeFindings adds the problems that the node itself reports. It skips alarms, which
 // checkResources reports in more detail.

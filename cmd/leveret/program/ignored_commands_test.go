@@ -30,7 +30,7 @@ func ignoredQueueKeysSection(t *testing.T) string {
 		}
 	}
 	return ignoredTable(t, all) + `
-If an unreplicated stream in a cluster has an ´initial-cluster-size´ above 1, or a queue in a cluster asks for a
+If a queue in a cluster asks for a
 ´consumer-disconnected-timeout´ above 10 s, its node logs an error and ´leveret doctor´ fails with
 ´missing_protection´. The doctor also reports a policy with ´dead-letter-strategy´ = ´at-least-once´ that matches a classic
 queue, which ignores the whole policy, as in RabbitMQ. A policy with a key that is not supported is logged as a warning. Keys
