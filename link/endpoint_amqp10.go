@@ -223,7 +223,7 @@ func (t *amqp10Transport) Settled(first, last uint64, state wire10.State) {
 		o.failure, textBytes = &rejection{text: text, byExchange: toExchange}, len(text)
 	case wire10.Released:
 		o.ack = toExchange && !t.shovel.holdUnroutable
-		o.unroutable, o.failure = o.ack, errReleased
+		o.unroutable, o.failure = toExchange, errReleased
 	default:
 		o.failure = errNotAccepted
 	}

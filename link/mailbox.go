@@ -53,7 +53,7 @@ type outcome struct {
 
 	// Only an AMQP 1.0 destination sets the following fields.
 	first      uint64 // the outcome covers the tags from first to tag
-	unroutable bool   // the messages are dropped on purpose
+	unroutable bool   // an exchange has no route for them; with ack, they are dropped on purpose
 	failure    error  // why ack is false
 }
 

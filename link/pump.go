@@ -249,6 +249,10 @@ func (p *pump) takeOutcomes() {
 		if !o.ack {
 			p.lookUpGroups()
 		}
+		if o.unroutable && !o.ack {
+			p.byRoute = true
+			p.markReleased(o.first, o.tag)
+		}
 		var completed, failed int
 		if o.first == 0 {
 			completed, failed = p.confirm(o.tag, o.multiple, o.ack)
@@ -258,7 +262,7 @@ func (p *pump) takeOutcomes() {
 		if failed > 0 {
 			p.fail(cmp.Or(o.failure, errNacked))
 		}
-		if o.unroutable {
+		if o.unroutable && o.ack {
 			p.r.status.countUnroutable(completed)
 		}
 		p.succeeded(completed)
@@ -307,13 +311,21 @@ func noRoute(route []byte) string {
 	return fmt.Sprintf("exchange '%s' cannot route a message with the routing key '%s'; add a binding", exchange, key)
 }
 
+// whyHeld explains an unroutable item. An AMQP 1.0 destination routes by its address, not by the item's route.
+func (p *pump) whyHeld(it *item) string {
+	if s := p.r.def.shovel; s != nil && s.dest.amqp10 != nil {
+		return fmt.Sprintf("the address '%s' cannot route a message; add a binding", s.dest.amqp10.Address)
+	}
+	return noRoute(it.route)
+}
+
 // reportPausedGroups shows why the remaining items wait.
 func (p *pump) reportPausedGroups() {
 	p.unhealthy = true
 	if !p.byRoute {
 		p.r.status.block("the destination rejected a message (basic.nack), probably because its group is full")
 	} else if n, first := p.held(); n > 0 {
-		reason := "holding messages, because " + noRoute(first.route)
+		reason := "holding messages, because " + p.whyHeld(first)
 		if p.r.status.hold(n, reason) {
 			p.r.logger.Warn("shovel is blocked", "reason", broker.EscapeForLog(reason))
 		}

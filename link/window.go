@@ -126,6 +126,15 @@ func (w *window) markReturned(route string, bodySum uint32) {
 	}
 }
 
+// markReleased is markReturned for AMQP 1.0, whose outcome names the tags from first to last.
+func (w *window) markReleased(first, last uint64) {
+	for tag := max(first, w.firstTag); tag <= last && tag-w.firstTag < uint64(len(w.flights)); tag++ {
+		if position := w.flights[tag-w.firstTag]; position != resolved {
+			w.items[position-w.base].state = returned
+		}
+	}
+}
+
 func (it *item) sumBody() uint32 {
 	if it.bodySum == 0 {
 		it.bodySum = crc32.ChecksumIEEE(it.body)

@@ -170,7 +170,8 @@ func testAMQP10ReleasedMessages(t *testing.T) {
 	keys := strings.Replace(push10, "/queues/b", "/exchanges/amq.direct/k", 1)
 	n.send("", "a", numbered(0, 3)...)
 	n.shovel("amqp://", n.uri(), keys)
-	n.await("failed", "released a message")
+	n.awaitHeld(3)
+	n.await("blocked", "the address '/exchanges/amq.direct/k' cannot route a message")
 	n.check(n.ch.QueueBind("b", "k", "amq.direct", false, nil))
 	n.awaitForwarded(3)
 	n.awaitReady("b", 3)
@@ -179,6 +180,26 @@ func testAMQP10ReleasedMessages(t *testing.T) {
 	n.awaitForwarded(0)
 	n.send("", "a", numbered(0, 2)...)
 	n.eventually("two dropped messages", func() bool { return n.await("running", "").Unroutable == 2 })
+}
+
+func TestAMQP10ShovelHoldsOnlyWhatIsUnroutable(t *testing.T) {
+	testbubble.Run(t, func(t *testing.T) {
+		n := startWithQueues(t)
+		wanted := amqp.Table{"kind": "wanted"}
+		n.check(n.ch.QueueBind("b", "", "amq.headers", false, wanted))
+		all := numbered(0, 5)
+		for i := range 4 {
+			all[i].Headers = wanted
+		}
+		n.send("", "a", all...)
+		n.shovel("amqp://", n.uri(), strings.Replace(push10, "/queues/b", "/exchanges/amq.headers", 1))
+		n.awaitHeld(1)
+		n.expectOnly("b", 0, 4)
+		n.check(n.ch.QueueBind("b", "", "amq.headers", false, nil))
+		n.awaitForwarded(5)
+		n.await("running", "")
+		n.awaitReady("b", 1)
+	})
 }
 
 func TestAMQP10SourceQueueIsDeleted(t *testing.T) { testbubble.Run(t, testAMQP10SourceQueueIsDeleted) }
