@@ -64,6 +64,19 @@ func TestParkedMessagesAreStoredButNotCounted(t *testing.T) {
 		"[2 [purged 4/0] 0 true []]")
 }
 
+// Only a queue with a byte limit stores where a body starts; see Queue.startMeasuring.
+func TestParkedAndReadyBytesAgreeAfterARestart(t *testing.T) {
+	for limit, isExact := range map[string]bool{"x-max-length": false, "x-max-length-bytes": true} {
+		f := newFixture(t, true, table("x-dead-letter-exchange", "x", limit, 100))
+		f.reject("a")
+		f.offer(f.q)
+		f.publish("b")
+		f.crashAndRecover()
+		s := f.q.Stats()
+		equal(t, []any{s.Parked.Bytes, s.Bytes == 1}, []any{s.Bytes, isExact})
+	}
+}
+
 func TestParkedMessagesWaitForTheirRouteWithoutPolling(t *testing.T) {
 	f := newFixture(t, true, table("x-dead-letter-exchange", "x"))
 	f.reject("a", "b")
