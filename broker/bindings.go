@@ -38,14 +38,14 @@ func (v *vhost) dest(bd *meta.Binding) (exchange.Dest, bool) {
 	return exchange.Dest{}, false
 }
 
-// removeRoutes removes deleted bindings from the routes of their source exchanges, and deletes each
-// auto-delete exchange that loses its last binding. d is the destination to use for a binding whose
-// queue or exchange is already deleted. mu must be held.
+// removeRoutes removes deleted bindings from the routes of their source exchanges, and calls
+// autoDeleteExchange for each auto-delete exchange that loses its last binding. d is the destination to use for a
+// binding whose queue or exchange is already deleted. mu must be held.
 func (b *Broker) removeRoutes(removed []*meta.Binding, d exchange.Dest) (cs []meta.Change) {
 	for _, bd := range removed {
 		x := b.removeRoute(bd, d)
 		if x != nil && x.def.AutoDelete && !b.meta.HasBindings(x.name()) {
-			cs = append(cs, b.dropExchange(x)...)
+			cs = append(cs, b.autoDeleteExchange(x)...)
 		}
 	}
 	return cs

@@ -25,6 +25,7 @@ type exchangeRef struct {
 	deleted     atomic.Bool
 	behaviors   atomic.Pointer[[]statefulExchange] // nil for a plain exchange; see stateful
 	unknownType bool                               // the type is not supported, so clients cannot publish to it
+	deferral    uint64                             // identifies the deferred auto-delete; guarded by Broker.mu
 }
 
 // routes is an immutable snapshot of an exchange's bindings. Every change stores a new one, so a
@@ -127,7 +128,11 @@ func (s *Session) declareExchange(m *ExchangeDeclare, alternateErr error) ([]met
 		return nil, err
 	}
 	if x := s.vhost.exchanges[m.Exchange]; x != nil {
-		return nil, x.checkEquivalent(m)
+		err := x.checkEquivalent(m)
+		if err == nil {
+			x.deferral++ // ends a deferred auto-delete, because the client is about to bind
+		}
+		return nil, err
 	}
 	if strings.HasPrefix(m.Exchange, "amq.") {
 		return nil, message.Errorf(message.AccessRefused, "exchange name '%s' contains reserved prefix 'amq.*'",
@@ -240,6 +245,19 @@ func erlangAtom(kind string) string {
 func (s *Session) DeleteExchange(m *ExchangeDelete, reply func(error)) {
 	m.Exchange = stripLineBreaks(m.Exchange)
 	accessErr := s.checkAccess(Configure, "exchange", m.Exchange)
+	s.b.mu.RLock()
+	x := s.vhost.exchanges[m.Exchange]
+	counts := m.IfUnused && accessErr == nil && x != nil && x.stateQueue(delayedState) != nil &&
+		!s.b.meta.HasBindings(x.name())
+	s.b.mu.RUnlock()
+	if !counts {
+		s.deleteExchange(m, accessErr, replicatedCount{}, reply)
+		return
+	}
+	s.b.scheduler.spawn(func() { s.deleteExchange(m, nil, s.b.countReplicated(x), reply) })
+}
+
+func (s *Session) deleteExchange(m *ExchangeDelete, accessErr error, count replicatedCount, reply func(error)) {
 	s.updateTopology(reply, func() ([]meta.Change, error) {
 		if err := checkNotDefault(m.Exchange); err != nil {
 			return nil, err
@@ -255,9 +273,10 @@ func (s *Session) DeleteExchange(m *ExchangeDelete, reply func(error)) {
 		if x == nil {
 			return nil, nil
 		}
-		if m.IfUnused && s.b.meta.HasBindings(x.name()) {
-			return nil, message.Errorf(message.PreconditionFailed, "exchange '%s' in vhost '%s' in use",
-				m.Exchange, s.vhost.name)
+		if m.IfUnused {
+			if err := s.b.checkUnused(x, count); err != nil {
+				return nil, err
+			}
 		}
 		return s.b.dropExchange(x), nil
 	})

@@ -62,6 +62,7 @@ const (
 	RequestTouch  Request = iota + 1 // the queue was redeclared
 	RequestPurge                     // remove the ready messages
 	RequestDelete                    // delete the queue if the conditions are met
+	RequestCount                     // report Stats.Stored; needs cluster version 8
 )
 
 // ErrNodeDown is the cause of the errors that a client receives when the node that hosts a queue is

@@ -391,6 +391,11 @@ func (s *Server) handleRequest(p *parser) error {
 	case req.request == queue.RequestTouch:
 		messages, consumers := q.DeclareOkCounts()
 		reply(messages, consumers, nil)
+	case req.request == queue.RequestCount && s.leader != nil: // the commit shows that the leader is not deposed
+		stored := new(q.Stats()).Stored()
+		s.leader.ConfirmDuplicate(0, nil, func([]uint32, bool) { reply(stored, 0, nil) })
+	case req.request == queue.RequestCount:
+		reply(new(q.Stats()).Stored(), 0, nil)
 	case req.request == queue.RequestPurge:
 		s.backend.Purge(q, func(n int, err error) { reply(n, 0, err) })
 	default:
