@@ -146,7 +146,7 @@ func (r *run) removeSeen(messages int64, remove func(query url.Values) error) er
 	case !hasStatus(err, http.StatusConflict):
 		return err
 	}
-	fmt.Fprintf(r.errOut, "Warning: %s.\nIf you continue, %s deletes the messages without checking their number.\n",
+	fmt.Fprintf(r.errOut, "Warning: %s.\nIf you continue, %s runs without checking the number of messages.\n",
 		EscapeLine(err.Error()), r.command.name())
 	if err := r.askToContinue(); err != nil {
 		return err
