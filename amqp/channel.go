@@ -150,6 +150,9 @@ func (c *conn) openChannel(h wire.FrameHead, payload []byte) error {
 	}
 	ch := &channel{conn: c, id: h.Channel, deliveryShared: deliveryShared{consumers: make(map[string]*consumer)}}
 	ch.publisher = c.session.NewPublisher(ch.id, ch)
+	if c.peer.can.historyIsRouted {
+		ch.publisher.CountHistoryAsRouted()
+	}
 	if c.faults != nil {
 		ch.faults = &channelFaults{}
 	}

@@ -30,6 +30,7 @@ type capabilities struct {
 	cancelNotify     bool // consumer_cancel_notify: understands basic.cancel from the server
 	blocked          bool // connection.blocked: understands blocked and unblocked
 	authFailureClose bool // authentication_failure_close: wants a reason for a refused login
+	historyIsRouted  bool // see wire.HistoryIsRouted
 }
 
 // setProperties stores the client properties of connection.start-ok.
@@ -44,7 +45,8 @@ func (p *peer) setProperties(t message.Table) {
 		is, _ := v.(bool)
 		return is
 	}
-	p.can = capabilities{has("consumer_cancel_notify"), has("connection.blocked"), has("authentication_failure_close")}
+	p.can = capabilities{has("consumer_cancel_notify"), has("connection.blocked"), has("authentication_failure_close"),
+		has(wire.HistoryIsRouted)}
 }
 
 // protocolHeader is the first thing a client sends (spec: 4.2.2).

@@ -126,6 +126,8 @@ type router struct {
 	skipStateful bool                  // stateful exchanges only route, and neither store nor drop the message
 	fromClient   bool                  // a client published the message; see queue
 	isRetry      bool                  // the message was routed before, but some targets did not accept it
+
+	historyIsRouted bool // see Publisher.CountHistoryAsRouted
 }
 
 // queue returns the target for a queue id, or nil if the queue does not exist. A message that the

@@ -111,7 +111,7 @@ func (d *delayed) kind() stateKind { return delayedState }
 // intercept holds back a message that has a delay. It adds a record for the backing queue or the
 // state queue to the side effects.
 func (d *delayed) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.Message) bool {
-	ms := min(delayOf(m.Headers), maxTTLMillis) // checkDelay refuses longer delays only on a direct publish.
+	ms := min(DelayOf(m.Headers), maxTTLMillis) // checkDelay refuses longer delays only on a direct publish.
 	if ms <= 0 || d.disabled.Load() {
 		return true
 	}
@@ -140,7 +140,7 @@ func (x *exchangeRef) checkDelay(headers []byte) error {
 	if d == nil || d.disabled.Load() {
 		return nil
 	}
-	if ms := delayOf(headers); ms > maxTTLMillis {
+	if ms := DelayOf(headers); ms > maxTTLMillis {
 		return message.Errorf(message.PreconditionFailed,
 			"invalid x-delay '%d' for exchange '%s' in vhost '%s': more than ten years",
 			ms, x.def.Name, x.def.VHost)

@@ -9,9 +9,9 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// delayOf returns a message's x-delay in milliseconds, or 0 if it has none. The header may be of
+// DelayOf returns a message's x-delay in milliseconds, or 0 if it has none. The header may be of
 // any numeric type, or a string of decimal digits.
-func delayOf(headers []byte) (ms int64) {
+func DelayOf(headers []byte) (ms int64) {
 	// The error is ignored, because the headers before a corrupt one still apply.
 	_ = message.ScanTable(headers, func(name []byte, typ byte, value []byte) bool {
 		if string(name) != delayHeader {

@@ -123,11 +123,11 @@ func TestDelayHeader(t *testing.T) {
 		{"1500", 1500}, {"-3", -3}, {"99999999999999999999", math.MaxInt64}, {"1.5", 0}, {"soon", 0}, {"", 0}, {nil, 0}, {true, 0}, {message.Table{}, 0},
 	} {
 		headers := message.AppendTable(nil, message.Table{{Name: "a", Value: "b"}, {Name: "x-delay", Value: c.value}})[4:]
-		if got := delayOf(headers); got != c.want {
+		if got := DelayOf(headers); got != c.want {
 			t.Errorf("%T %v: %d ms, want %d", c.value, c.value, got, c.want)
 		}
 	}
-	if got := delayOf(nil); got != 0 {
+	if got := DelayOf(nil); got != 0 {
 		t.Errorf("no header: %d ms", got)
 	}
 }

@@ -53,13 +53,17 @@ func (h *recentHistory) kind() stateKind { return recentHistoryState }
 // intercept adds a copy of a message to the history, unless its headers forbid that.
 func (h *recentHistory) intercept(rt *router, x *exchangeRef, m routingInput, msg queue.Message) bool {
 	switch state := x.stateQueue(recentHistoryState); {
-	case hasNoStoreHeader(m.Headers):
+	case HasNoStoreHeader(m.Headers):
+		return true
 	case state != nil:
 		e := recordPrefix{republished: msg.Republished, extraKeys: m.extraKeys}
 		rt.effects.records = append(rt.effects.records,
 			stateRecord{Message: e.wrap(msg.Content), queue: state.clientQueue, always: true})
 	default:
 		h.add(&msg, m.extraKeys, 0)
+	}
+	if rt.historyIsRouted {
+		rt.effects.accepted = true
 	}
 	return true
 }
@@ -81,9 +85,9 @@ func (h *recentHistory) add(msg *queue.Message, extraKeys []string, id uint64) (
 	return evicted
 }
 
-// hasNoStoreHeader reports whether the header x-recent-history-no-store is true. As in RabbitMQ,
+// HasNoStoreHeader reports whether the header x-recent-history-no-store is true. As in RabbitMQ,
 // values that are not booleans are ignored.
-func hasNoStoreHeader(headers []byte) (found bool) {
+func HasNoStoreHeader(headers []byte) (found bool) {
 	// The error is ignored, because the headers before a corrupt one still apply.
 	_ = message.ScanTable(headers, func(name []byte, typ byte, value []byte) bool {
 		if string(name) != historyNoStoreHeader {

@@ -86,7 +86,7 @@ func TestHistoryNoStore(t *testing.T) {
 			})
 			r := routingInput{}
 			r.Headers = headersOf(m)
-			if h.intercept(nil, &exchangeRef{
+			if h.intercept(new(router), &exchangeRef{
 				def: &meta.Exchange{}, vhost: newVHost("/"),
 			}, r, m); (bodies(h) == "m") != c.kept {
 				t.Fatalf("kept %q, want it kept: %t", bodies(h), c.kept)

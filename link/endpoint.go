@@ -49,6 +49,9 @@ type endpoint struct {
 	local       bool // it is a session in this broker
 	clusterName string
 	published   uint64 // number of the last publish, which is its confirm's tag
+
+	isRabbitMQ    bool              // it is an AMQP 0-9-1 connection to RabbitMQ
+	exchangeTypes map[string]string // see hasTaken
 }
 
 func (e *endpoint) close() error {
@@ -87,6 +90,9 @@ func (r *runner) open(ctx context.Context, t target, u client.URI, wake signal) 
 		e.transport, err = r.openLocal(ctx, u, e.mailbox)
 	default:
 		e.transport, e.clusterName, err = r.dial(ctx, u, e.mailbox)
+		if t, ok := e.transport.(*remoteTransport); ok && t.isRabbitMQ() {
+			e.isRabbitMQ, e.exchangeTypes = true, map[string]string{}
+		}
 	}
 	if err != nil {
 		return nil, err

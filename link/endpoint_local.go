@@ -33,9 +33,9 @@ type localTransport struct {
 	acks     *queue.Batch
 	acked    uint64 // the last delivery ID that was acknowledged
 
-	publisher *broker.Publisher // nil until the first publish or selectConfirms
-	congested queue.Remote      // a node for which the next publish must wait
-	route     []byte            // of the item that is being published
+	publisher    *broker.Publisher // nil until the first publish or selectConfirms
+	congested    queue.Remote      // a node for which the next publish must wait
+	route, props []byte            // of the item that is being published
 
 	// What Channel reads from other goroutines.
 	view            frontend.ConnectionView // constant
@@ -209,6 +209,7 @@ func (t *localTransport) openPublisher() *broker.Publisher {
 	if t.publisher == nil {
 		t.publisher = t.session.NewPublisher(localChannel, t)
 		t.publisher.IgnoreCCForQueues()
+		t.publisher.CountHistoryAsRouted()
 		t.listedPublisher.Store(t.publisher)
 	}
 	return t.publisher
@@ -240,7 +241,7 @@ func (t *localTransport) publish(it *item) (blocked string, err error) {
 	if len(it.body) >= sharedBodyBytes {
 		c.Shared = message.NewBody(it.body)
 	}
-	if t.route = it.route; it.keptRoute != nil {
+	if t.route, t.props = it.route, it.props; it.keptRoute != nil {
 		return "", p.PublishMoved(pub.RoutingKey, c, &view)
 	}
 	return "", p.Forward(&pub, c, &view)
@@ -277,7 +278,7 @@ func (t *localTransport) poll() {
 
 // Return implements broker.Returner. It is called during the publish.
 func (t *localTransport) Return(_ message.Code, _ string, c queue.Content) {
-	t.mailbox.Returned(t.route, crc32.ChecksumIEEE(c.Body))
+	t.mailbox.Returned(t.route, t.props, crc32.ChecksumIEEE(c.Body))
 }
 
 func (t *localTransport) close() error {

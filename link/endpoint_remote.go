@@ -43,7 +43,7 @@ func (r *runner) withTLSDefaults(u client.URI) client.URI {
 func (r *runner) dial(ctx context.Context, u client.URI, m *mailbox) (t transport, clusterName string, err error) {
 	u = r.withTLSDefaults(u)
 	conn, err := client.Dial(ctx, u, client.Options{Handler: m, Name: r.def.connectionName(), Version: broker.Version,
-		CheckSocket: func(c net.Conn) error { return r.checkLoopback(u, c) }})
+		HistoryIsRouted: true, CheckSocket: func(c net.Conn) error { return r.checkLoopback(u, c) }})
 	if err != nil {
 		return nil, "", err
 	}
@@ -58,8 +58,12 @@ func (r *runner) dial(ctx context.Context, u client.URI, m *mailbox) (t transpor
 func (t *remoteTransport) delaysNothing() bool {
 	var major, minor int
 	_, err := fmt.Sscanf(textField(t.conn.ServerProperties, "version"), "%d.%d", &major, &minor)
-	return err == nil && (major < 4 || major == 4 && minor < 3) &&
-		strings.HasPrefix(textField(t.conn.ServerProperties, "platform"), "Erlang")
+	return err == nil && (major < 4 || major == 4 && minor < 3) && t.isRabbitMQ()
+}
+
+// isRabbitMQ asks for the platform, because Leveret names RabbitMQ as its product too.
+func (t *remoteTransport) isRabbitMQ() bool {
+	return strings.HasPrefix(textField(t.conn.ServerProperties, "platform"), "Erlang")
 }
 
 func (t *remoteTransport) call(ctx context.Context, ms ...wire.Method) (wire.Method, error) {

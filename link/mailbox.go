@@ -39,17 +39,16 @@ type item struct {
 	redelivered        bool
 	nearLimit          bool // see limitGuard
 	state              itemState
-	bodySum            uint32 // see window.markReturned; 0 until that needs it
+	sum                contentSum // see window.markReturned; 0 until that needs it
 }
 
 const itemOverhead = int(unsafe.Sizeof(item{}))
 
-// outcome is a confirm, or a return if returned is not empty.
+// outcome is a confirm, or a return if returned is not nil.
 type outcome struct {
 	tag           uint64
 	multiple, ack bool
-	bodySum       uint32 // of an unroutable message
-	returned      string // its route
+	returned      *returnedMessage
 
 	// Only an AMQP 1.0 destination sets the following fields.
 	first      uint64 // the outcome covers the tags from first to tag
@@ -231,7 +230,7 @@ func (m *mailbox) Confirmed(tag uint64, multiple, ack bool) {
 	m.update(func() { m.addOutcomeLocked(outcome{tag: tag, multiple: multiple, ack: ack}, 0) })
 }
 
-// addOutcomeLocked stores an outcome whose route or failure takes textBytes of new memory. The limit leaves room for
+// addOutcomeLocked stores an outcome whose return or failure takes textBytes of new memory. The limit leaves room for
 // an outcome for each item, so only a broker that sends outcomes for nothing reaches it.
 func (m *mailbox) addOutcomeLocked(o outcome, textBytes int) {
 	if m.outcomeBytes += int(unsafe.Sizeof(o)) + textBytes; m.outcomeBytes <= 4*maxBufferBytes {
@@ -242,8 +241,9 @@ func (m *mailbox) addOutcomeLocked(o outcome, textBytes int) {
 }
 
 // Returned implements client.Handler.
-func (m *mailbox) Returned(route []byte, bodySum uint32) {
-	m.update(func() { m.addOutcomeLocked(outcome{returned: string(route), bodySum: bodySum}, len(route)) })
+func (m *mailbox) Returned(route, props []byte, bodySum uint32) {
+	r := newReturnedMessage(route, props, bodySum)
+	m.update(func() { m.addOutcomeLocked(outcome{returned: r}, int(unsafe.Sizeof(*r))+len(route)) })
 }
 
 // Blocked implements client.Handler.

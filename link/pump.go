@@ -242,8 +242,8 @@ func (p *pump) takeOutcomes() {
 	p.destMail.outcomes = p.destMail.outcomes[:0]
 	p.dest.take(&p.destMail)
 	for _, o := range p.destMail.outcomes {
-		if o.returned != "" {
-			p.handleReturn(o.returned, o.bodySum)
+		if o.returned != nil {
+			p.handleReturn(o.returned)
 			continue
 		}
 		if !o.ack {
@@ -288,8 +288,14 @@ func (p *pump) lookUpGroups() {
 	}
 }
 
-func (p *pump) handleReturn(route string, bodySum uint32) {
-	exchange, key := message.SplitRoute([]byte(route))
+func (p *pump) handleReturn(m *returnedMessage) {
+	if p.holdUnroutable && p.destQueue == "" {
+		taken, err := p.dest.hasTaken(p.r.abort, m)
+		if p.fail(inStep(atDestination, err)); taken && err == nil {
+			return
+		}
+	}
+	exchange, key := message.SplitRoute([]byte(m.route))
 	switch {
 	case len(exchange) == 0:
 		p.fail(fmt.Errorf("%s: queue '%s' does not exist", atDestination, key))
@@ -297,10 +303,10 @@ func (p *pump) handleReturn(route string, bodySum uint32) {
 	case p.confirms && p.destQueue == "":
 		p.byRoute = true
 	default: // reconnecting binds an inlet again; without confirms, only a pause spares the next messages
-		p.fail(inStep(atDestination, errors.New(noRoute([]byte(route)))))
+		p.fail(inStep(atDestination, errors.New(noRoute([]byte(m.route)))))
 	}
 	if p.confirms && (len(exchange) == 0 || p.holdUnroutable) {
-		p.markReturned(route, bodySum)
+		p.markReturned(m.route, m.sum)
 	} else {
 		p.r.status.countUnroutable(1)
 	}

@@ -2,7 +2,6 @@ package link
 
 import (
 	"bytes"
-	"hash/crc32"
 	"hash/maphash"
 	"maps"
 	"slices"
@@ -107,16 +106,21 @@ func (w *window) confirmRange(first, last uint64, ack bool) (completed, failed i
 	return completed, failed
 }
 
-// markReturned handles basic.return. It names no publish, so every unconfirmed item with that route and body is
-// suspect. The body spares the other messages of a headers exchange, which share their route, a second publish.
-func (w *window) markReturned(route string, bodySum uint32) {
-	for _, anyBody := range [...]bool{false, true} { // a broker may have converted the body
+// markReturned handles basic.return. It names no publish, so every unconfirmed item with that route and content is
+// suspect. The content spares the routable messages that share the route, as at a headers exchange, a second publish.
+// If no item has it, the broker has converted the properties, or the body too.
+func (w *window) markReturned(route string, sum contentSum) {
+	for _, matches := range [...]func(*item) bool{
+		func(it *item) bool { return it.contentSum() == sum },
+		func(it *item) bool { return it.contentSum().body == sum.body },
+		func(*item) bool { return true },
+	} {
 		found := false
 		for _, position := range w.flights {
 			if position == resolved {
 				continue
 			}
-			if it := &w.items[position-w.base]; string(it.route) == route && (anyBody || it.sumBody() == bodySum) {
+			if it := &w.items[position-w.base]; string(it.route) == route && matches(it) {
 				it.state, found = returned, true
 			}
 		}
@@ -133,13 +137,6 @@ func (w *window) markReleased(first, last uint64) {
 			w.items[position-w.base].state = returned
 		}
 	}
-}
-
-func (it *item) sumBody() uint32 {
-	if it.bodySum == 0 {
-		it.bodySum = crc32.ChecksumIEEE(it.body)
-	}
-	return it.bodySum
 }
 
 // abandonFlights makes all unconfirmed items unsent, because their confirms will never arrive.

@@ -1,7 +1,6 @@
 package link
 
 import (
-	"hash/crc32"
 	"math/rand/v2"
 	"strconv"
 	"testing"
@@ -24,7 +23,9 @@ func TestWindowAcknowledgesOnlyStoredMessages(t *testing.T) {
 		stored := map[uint64]bool{}
 		resolve := func(p publish) {
 			if r.IntN(8) == 0 {
-				w.markReturned(p.route, crc32.ChecksumIEEE([]byte{byte(p.message % 3)})+uint32(r.IntN(2)))
+				sum := (&item{body: []byte{byte(p.message % 3)}}).contentSum()
+				sum.body, sum.props = sum.body+uint32(r.IntN(2)), sum.props+uint64(r.IntN(2))
+				w.markReturned(p.route, sum)
 			} else {
 				stored[p.message] = true
 			}

@@ -46,13 +46,13 @@ type recorder struct {
 	failed chan error
 }
 
-func (r *recorder) Deliver(d *Delivery)        { r.bodies = append(r.bodies, bytes.Clone(d.Body)) }
-func (r *recorder) Failed(err error)           { r.failed <- err }
-func (*recorder) WaitForSpace(int)             {}
-func (*recorder) ConsumerEnded(bool)           {}
-func (*recorder) Confirmed(uint64, bool, bool) {}
-func (*recorder) Returned([]byte, uint32)      {}
-func (*recorder) Blocked(string)               {}
+func (r *recorder) Deliver(d *Delivery)          { r.bodies = append(r.bodies, bytes.Clone(d.Body)) }
+func (r *recorder) Failed(err error)             { r.failed <- err }
+func (*recorder) WaitForSpace(int)               {}
+func (*recorder) ConsumerEnded(bool)             {}
+func (*recorder) Confirmed(uint64, bool, bool)   {}
+func (*recorder) Returned(_, _ []byte, _ uint32) {}
+func (*recorder) Blocked(string)                 {}
 
 func handshake(heartbeat uint16) (frames []byte) {
 	frames = wire.AppendMethod(frames, 0, &wire.ConnectionStart{Mechanisms: "PLAIN"})

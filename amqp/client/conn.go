@@ -52,9 +52,9 @@ type Handler interface {
 	// ConsumerEnded follows the consumer's last delivery. byServer is false after the client's basic.cancel.
 	ConsumerEnded(byServer bool)
 	Confirmed(tag uint64, multiple, ack bool)
-	// Returned reports an unroutable mandatory message, before its confirm. route is valid only during the call.
-	// bodySum is the IEEE CRC-32 of the body.
-	Returned(route []byte, bodySum uint32)
+	// Returned reports an unroutable mandatory message, before its confirm. route and props are valid only during the
+	// call. bodySum is the IEEE CRC-32 of the body.
+	Returned(route, props []byte, bodySum uint32)
 	// Blocked reports connection.blocked, or connection.unblocked if reason is empty.
 	Blocked(reason string)
 	// Failed is called once, when the connection has ended.

@@ -25,6 +25,8 @@ type Options struct {
 	Handler Handler
 	Name    string // the connection_name that the server displays
 	Version string // the client's version
+	// HistoryIsRouted announces wire.HistoryIsRouted.
+	HistoryIsRouted bool
 	// CheckSocket, if not nil, may refuse the TCP connection before anything is sent.
 	CheckSocket func(net.Conn) error
 }
@@ -135,6 +137,7 @@ func login(u URI, o Options, offered []string) (*wire.ConnectionStartOk, error) 
 			{Name: "authentication_failure_close", Value: true}, {Name: "basic.nack", Value: true},
 			{Name: "connection.blocked", Value: true}, {Name: "consumer_cancel_notify", Value: true},
 			{Name: "exchange_exchange_bindings", Value: true}, {Name: "publisher_confirms", Value: true},
+			{Name: wire.HistoryIsRouted, Value: o.HistoryIsRouted},
 		}},
 	}}
 	switch m.Mechanism {

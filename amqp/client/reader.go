@@ -210,7 +210,7 @@ func (r *reader) readDelivery(args []byte) error {
 	return nil
 }
 
-// readReturn reads basic.return and discards the content. args holds the reply code, the reply text and the route.
+// readReturn reads basic.return and discards the body. args holds the reply code, the reply text and the route.
 func (r *reader) readReturn(args []byte) error {
 	size, err := r.readHeader(skipShortString(args[min(2, len(args)):]))
 	var sum uint32
@@ -219,7 +219,7 @@ func (r *reader) readReturn(args []byte) error {
 		sum = crc32.Update(sum, crc32.IEEETable, part)
 	}
 	if err == nil {
-		r.c.handler.Returned(r.delivery.Route, sum)
+		r.c.handler.Returned(r.delivery.Route, r.delivery.Props, sum)
 	}
 	return err
 }

@@ -150,3 +150,7 @@ func appendConfirm(dst []byte, ch uint16, method byte, tag uint64, multiple bool
 	dst = binary.BigEndian.AppendUint64(dst, tag)
 	return endFrame(message.AppendBits(dst, multiple), at)
 }
+
+// HistoryIsRouted is a client capability, and a Leveret extension. The server does not return a mandatory message of
+// such a client if an x-recent-history exchange has stored it.
+const HistoryIsRouted = "history_is_routed"

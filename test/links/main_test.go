@@ -25,8 +25,8 @@ func each(t *testing.T, pairs []pair, test func(t *testing.T, from, to *vhost)) 
 
 func TestWithPlugins(t *testing.T) {
 	t.Parallel()
-	b := brokers{startRabbitMQ(t, "rabbitmq_shovel_management,rabbitmq_federation_management"),
-		startLeveret(t, "leveret", linkPlugins)}
+	b := brokers{startRabbitMQ(t, "rabbitmq_shovel_management,rabbitmq_federation_management,"+
+		"rabbitmq_recent_history_exchange"), startLeveret(t, "leveret", linkPlugins)}
 	for name, test := range map[string]func(*testing.T, brokers){
 		"ExchangeLinkMatchesRabbitMQ":  testExchangeLinkMatchesRabbitMQ,
 		"TwoHopsMatchRabbitMQ":         testTwoHopsMatchRabbitMQ,
@@ -41,6 +41,7 @@ func TestWithPlugins(t *testing.T) {
 		"ShovelHeadersMatchRabbitMQ":   testShovelHeadersMatchRabbitMQ,
 		"ShovelKeepsPriorities":        testShovelKeepsPriorities,
 		"ShovelUserID":                 testShovelUserID,
+		"ReturnsCauseNoDuplicates":     testReturnsCauseNoDuplicates,
 		"DestinationQueueDeleted":      testDestinationQueueDeleted,
 		"DestinationDeletedWithCC":     testDestinationQueueDeletedWithCC,
 		"AMQP10KeepsTheBareMessage":    testAMQP10KeepsTheBareMessage,

@@ -109,9 +109,9 @@ func (c *conn) update(change func()) {
 	}
 }
 
-func (c *conn) WaitForSpace(int)        {}
-func (c *conn) Blocked(string)          {}
-func (c *conn) Returned([]byte, uint32) {}
+func (c *conn) WaitForSpace(int)               {}
+func (c *conn) Blocked(string)                 {}
+func (c *conn) Returned(_, _ []byte, _ uint32) {}
 
 func (c *conn) ConsumerEnded(bool) { c.Failed(errors.New("the consumer was cancelled")) }
 

@@ -167,3 +167,32 @@ func testShovelUserID(t *testing.T, b brokers) {
 		}
 	})
 }
+
+// testReturnsCauseNoDuplicates sends messages with equal bodies to RabbitMQ. A headers exchange returns one of them,
+// and an unbound x-recent-history exchange returns all, although it keeps them.
+func testReturnsCauseNoDuplicates(t *testing.T, b brokers) {
+	for _, kind := range []string{"headers", "x-recent-history"} {
+		from, to := b.leveret.newVHost(t), b.rabbit.newVHost(t)
+		from.ch.Declare("src", true, nil)
+		to.ch.Declare("dest", true, nil)
+		check(t, to.ch.ExchangeDeclare("x", kind, true, false, false, false, nil))
+		if kind == "headers" {
+			check(t, to.ch.QueueBind("dest", "", "x", false, amqp.Table{"routed": true}))
+		}
+		for i := range 5 {
+			check(t, from.ch.Channel.PublishWithContext(t.Context(), "", "src", false, false,
+				amqp.Publishing{Headers: amqp.Table{"routed": i > 0, "z": 1, "a": amqp.Table{"y": 1.5, "b": "c"}}}))
+		}
+		from.awaitReady("src", 5)
+		from.shovel(from, to, object{"dest-queue": nil, "dest-exchange": "x", "src-delete-after": 5})
+		if kind == "headers" {
+			from.awaitField("shovels", "link_state", "blocked")
+			check(t, to.ch.QueueBind("dest", "", "x", false, amqp.Table{"routed": false}))
+		}
+		await(t, "the number of shovels", 0, func() int { return len(from.list("parameters/shovel")) })
+		if kind != "headers" {
+			check(t, to.ch.QueueBind("dest", "", "x", false, nil))
+		}
+		to.awaitReady("dest", 5)
+	}
+}

@@ -3,6 +3,7 @@ package shovels
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -73,6 +74,48 @@ func TestUnroutableMessageDuplicatesNoOtherOfItsKey(t *testing.T) {
 		n.awaitHeld(1)
 		n.expectOnly("b", 0, 4)
 	})
+}
+
+func TestUnroutableMessageDuplicatesNoOtherWithItsBody(t *testing.T) {
+	for exchange, wanted := range map[string]amqp.Table{"amq.headers": {"kind": "b"}, "amq.direct": {"CC": []any{"b"}}} {
+		forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+			n.declare("a", nil)
+			n.declare("b", nil)
+			n.declare("late", nil)
+			n.bind("a", "amq.fanout", "")
+			n.check(n.ch.QueueBind("b", "b", exchange, false, amqp.Table{"kind": "b"}))
+			all := slices.Repeat([]amqp.Publishing{{Headers: wanted}}, 10)
+			all[0].Headers = nil
+			n.send("amq.fanout", "k", all...)
+			n.shovel(uri, uri, `"src-queue":"a","dest-exchange":"`+exchange+`"`)
+			time.Sleep(time.Minute)
+			n.awaitHeld(1)
+			n.bind("late", exchange, "k")
+			n.eventually("an idle shovel", func() bool { return n.await("running", "").Pending == 0 })
+			if b, late := n.ready("b"), n.ready("late"); b != 9 || late != 1 {
+				t.Errorf("%s: %d routable and %d held messages arrived, want 9 and 1", exchange, b, late)
+			}
+		})
+	}
+}
+
+func TestHistoryStoresEachMessageOnce(t *testing.T) {
+	for _, exchange := range []string{"history", "amq.fanout"} {
+		forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
+			n.declare("a", nil)
+			n.declare("b", nil)
+			n.check(n.ch.ExchangeDeclare("history", "x-recent-history", true, false, false, false, nil))
+			n.check(n.ch.ExchangeBind("history", "", "amq.fanout", false, nil))
+			all := numbered(0, 6)
+			all[5].Headers = amqp.Table{"x-recent-history-no-store": true}
+			n.send("", "a", all...)
+			n.shovel(uri, uri, `"src-queue":"a","dest-exchange":"`+exchange+`"`)
+			time.Sleep(time.Minute)
+			n.awaitHeld(1)
+			n.bind("b", "history", "")
+			n.expectOnly("b", 0, 6)
+		})
+	}
 }
 
 func TestUnroutableMessagesAreDroppedOnRequest(t *testing.T) {

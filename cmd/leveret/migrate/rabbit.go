@@ -303,10 +303,10 @@ func (h offsetHandler) Deliver(d *client.Delivery) {
 // idleHandler is the client.Handler of a connection that neither consumes nor publishes.
 type idleHandler struct{}
 
-func (idleHandler) WaitForSpace(int)             {}
-func (idleHandler) Deliver(*client.Delivery)     {}
-func (idleHandler) ConsumerEnded(bool)           {}
-func (idleHandler) Confirmed(uint64, bool, bool) {}
-func (idleHandler) Returned([]byte, uint32)      {}
-func (idleHandler) Blocked(string)               {}
-func (idleHandler) Failed(error)                 {}
+func (idleHandler) WaitForSpace(int)               {}
+func (idleHandler) Deliver(*client.Delivery)       {}
+func (idleHandler) ConsumerEnded(bool)             {}
+func (idleHandler) Confirmed(uint64, bool, bool)   {}
+func (idleHandler) Returned(_, _ []byte, _ uint32) {}
+func (idleHandler) Blocked(string)                 {}
+func (idleHandler) Failed(error)                   {}
