@@ -51,7 +51,6 @@ func pageTables() []pageTable {
 			{"50 publishers that wait for each confirm", "replicated-50p", "confirmed /s,confirmed µs"},
 			{"100 waiting publishers, 100 consumers with prefetch 4, one queue", "tasks-one-queue", cost},
 			{"100 waiting publishers, 100 consumers with prefetch 4, 100 queues", "tasks", cost},
-			{"100 waiting publishers, 100 consumers with prefetch 4, 100 classic queues", "tasks-classic", cost},
 			{"20 workers with prefetch 1", "replicated-workers", cost},
 			{"2,000 messages per second", "replicated-latency", micros},
 			{"Confirm latency at that rate, median and p99", "replicated-latency", confirm},
