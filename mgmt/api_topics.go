@@ -293,8 +293,9 @@ func withTopicSpecs(specs map[string]operationSpec) map[string]operationSpec {
 			field{"items", browsedItemsSchema("partition:integer stream:string stored_at:integer")})}
 	specs["PUT streams/{vhost}/{name}/partitions"] = operationSpec{status: "204", query: "super_stream:boolean",
 		request: objectSchema("partitions:integer")}
-	specs["GET streams/{vhost}/{name}/config"] = operationSpec{query: "super_stream:boolean count:boolean",
-		response: objectSchema("config:object legacy:boolean awaits_compaction:boolean messages:integer")}
+	config := objectSchema("config:object legacy:boolean awaits_compaction:boolean messages:integer")
+	setMember(config, "required", list{"config", "legacy", "awaits_compaction"})
+	specs["GET streams/{vhost}/{name}/config"] = operationSpec{query: "super_stream:boolean count:boolean", response: config}
 	specs["PUT streams/{vhost}/{name}/config"] = operationSpec{status: "204", query: "super_stream:boolean",
 		request: objectSchema("config:object")}
 	specs["GET kafka/groups/{vhost}/{group}/lag"] = operationSpec{
