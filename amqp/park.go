@@ -125,12 +125,17 @@ func (ch *channel) looksUpQueueEarly(m wire.Method) bool {
 	case *wire.QueuePurge, *wire.QueueDelete:
 		return true
 	case *wire.QueueDeclare:
-		class, method := (&wire.QueueDelete{}).ID()
-		return m.Passive || slices.ContainsFunc(ch.park.replies, func(a *pendingReply) bool {
-			return a.class == class && a.method == method
-		})
+		return m.Passive || ch.awaits(&wire.QueueDelete{})
 	}
 	return false
+}
+
+// awaits reports whether the reply to a method like m is pending.
+func (ch *channel) awaits(m wire.Method) bool {
+	class, method := m.ID()
+	return slices.ContainsFunc(ch.park.replies, func(a *pendingReply) bool {
+		return a.class == class && a.method == method
+	})
 }
 
 // mustWait reports whether m can run only after the pending replies. Methods of the classes
@@ -141,7 +146,8 @@ func (ch *channel) mustWait(m wire.Method) bool {
 	if len(ch.park.replies) == 0 {
 		return false
 	}
-	if ch.conn.session.Clustered() && ch.looksUpQueueEarly(m) {
+	// In a cluster, the deletion of an exchange can first wait for the count of its delayed messages.
+	if ch.conn.session.Clustered() && (ch.looksUpQueueEarly(m) || ch.awaits(&wire.ExchangeDelete{}) && !isSettle(m)) {
 		return true
 	}
 	switch m := m.(type) {

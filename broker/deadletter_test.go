@@ -392,6 +392,15 @@ func TestAutoDeleteWaitsForDeadLetters(t *testing.T) {
 			if expectDrained(t, s, "dead", "m"); q.Deleted() == isRedeclared {
 				t.Errorf("redeclared: %v, deleted: %v", isRedeclared, q.Deleted())
 			}
+			if isRedeclared { // another declaration must not forget the consumer
+				consumer, _ = q.Attach(queue.ConsumerOptions{Sink: blockedSink{}})
+				consumer.Start()
+				q.Touch()
+				s.Release(consumer)
+				if advanceTime(time.Minute); !q.Deleted() {
+					t.Error("the queue has outlived its next consumer")
+				}
+			}
 		})
 	}
 }

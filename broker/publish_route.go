@@ -239,9 +239,14 @@ func (rt *router) remainingTargets(targets []*queue.Queue, task *queue.Task) []*
 	for _, id := range task.AcceptedBy {
 		accepted[id] = true
 	}
-	// If the awaited targets are gone, any other may be their replacement.
 	isAwaited := func(q *queue.Queue) bool { return !accepted[q.ID()] && task.Awaits.MayHave(q.ID()) }
-	onlyAwaited := slices.ContainsFunc(targets, isAwaited)
+	var found queue.TargetSet
+	for _, q := range targets {
+		if isAwaited(q) {
+			found = found.With(q.ID())
+		}
+	}
+	onlyAwaited := found != 0 && found == task.Awaits // if an awaited target is gone, any other may be its replacement
 	isDone := func(q *queue.Queue) bool { return accepted[q.ID()] || onlyAwaited && !isAwaited(q) }
 	if s := rt.effects; s != nil {
 		s.records = slices.DeleteFunc(s.records, func(x stateRecord) bool { return isDone(x.queue) })

@@ -98,7 +98,7 @@ func (tr *taskRunner) runTask(task *queue.Task) {
 		tr.keepForReroute(task)
 		from := len(tr.batch.Targets())
 		switch {
-		case tr.delayed != nil && tr.state != nil && len(task.AcceptedBy) == 0:
+		case tr.delayed != nil && tr.state != nil && len(task.AcceptedBy) == 0 && task.Awaits == 0:
 			moveDelayed(tr.batch, tr.q, tr.state, task)
 		case tr.delayed != nil:
 			tr.b.publishDue(&tr.router, tr.batch, tr.x, task)

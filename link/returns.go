@@ -84,10 +84,13 @@ func (e *endpoint) hasTaken(ctx context.Context, m *returnedMessage) (bool, erro
 		return false, nil
 	}
 	kind, known := e.exchangeTypes[string(name)]
-	var err error
 	if !known {
-		kind, err = e.exchangeType(ctx, string(name))
-		e.exchangeTypes[string(name)] = kind // also after an error, so that the other returns do not wait again
+		var err error
+		if kind, err = e.exchangeType(ctx, string(name)); err != nil {
+			e.exchangeTypes[string(name)] = "fanout" // so that the other returns are held, and do not wait again
+			return false, err
+		}
+		e.exchangeTypes[string(name)] = kind
 	}
 	switch kind {
 	case exchange.RecentHistory:
@@ -95,7 +98,7 @@ func (e *endpoint) hasTaken(ctx context.Context, m *returnedMessage) (bool, erro
 	case exchange.Deduplication:
 		return m.keyed, nil
 	case exchange.DelayedMessage, "": // a message that has already been delayed has a negative x-delay
-		return m.delayed, err
+		return m.delayed, nil
 	}
 	return false, nil
 }

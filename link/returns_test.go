@@ -43,6 +43,17 @@ func (t *refusingTransport) call(context.Context, ...wire.Method) (wire.Method, 
 	return nil, t.err
 }
 
+func TestFailedLookupHoldsReturns(t *testing.T) {
+	e := &endpoint{transport: &refusingTransport{err: context.DeadlineExceeded}, isRabbitMQ: true,
+		exchangeTypes: map[string]string{}}
+	props := withHeaders(message.Field{Name: "x-delay", Value: int32(500)})
+	for range 2 {
+		if taken, _ := e.hasTaken(t.Context(), newReturnedMessage(message.AppendRoute(nil, "x", "k"), props, 0)); taken {
+			t.Error("the message counts as delivered")
+		}
+	}
+}
+
 func TestRabbitMQPluginsReturnWhatTheyTake(t *testing.T) {
 	ofType := func(kind string) error {
 		if strings.Contains(kind, "-") {

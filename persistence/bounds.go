@@ -109,7 +109,7 @@ func (l *Log) recordReclaimed(s *segment) error {
 	if IsNoSpace(err) { // on a copy-on-write disk, even overwriting needs space
 		c.mustRewrite = c.unsynced > 0 // the committer's own fsync would not report the lost pages again
 		err = createMarker(f.fs, staleBoundName)
-	} else if err == nil {
+	} else if err == nil && !isLast { // otherwise the next segment may have had no file for the bound
 		err = removeMarker(f.fs, staleBoundName)
 	}
 	if err == nil && isLast {

@@ -311,7 +311,8 @@ func (q *Queue) Touch() (exists bool) {
 	q.runPass(func(w *workspace) {
 		if exists = !q.closed; exists {
 			if q.tasks.deletion >= autoDeleteDeferred {
-				q.tasks.deletion, q.tasks.wasUsed = autoDeleteRevoked, false
+				q.tasks.deletion = autoDeleteRevoked
+				q.tasks.wasUsed = q.tasks.wasUsed && q.state.consumerCount > 0
 			}
 			q.apply(w, &command{Kind: doTouch})
 		}

@@ -49,6 +49,9 @@ func targetSetOf(queueID uint64) TargetSet {
 	return 1<<(h>>60) | 1<<(h>>56&15) | 1<<(h>>52&15)
 }
 
+// With returns the set with a queue added.
+func (s TargetSet) With(queueID uint64) TargetSet { return s | targetSetOf(queueID) }
+
 // MayHave reports whether a queue may be in the set.
 func (s TargetSet) MayHave(queueID uint64) bool { return targetSetOf(queueID)&^s == 0 }
 

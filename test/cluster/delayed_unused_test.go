@@ -52,6 +52,8 @@ func testDelayedMessagesKeepTheirExchange(t *testing.T) {
 			return nil
 		})
 		nodes[0].put("exchanges/%2f/"+name, definition)
-		must(ch.ExchangeDelete(name, true, false))
+		must(ch.ExchangeDelete(name, true, true)) // the declaration must not overtake it
+		must(ch.ExchangeDeclare(name, "fanout", true, false, false, false, nil))
+		must(ch.ExchangeDeclarePassive(name, "fanout", true, false, false, false, nil))
 	}
 }

@@ -156,6 +156,16 @@ func testEachTargetOnce(t *testing.T, size int) {
 	bind("replacement", nil)
 	n.mustRun("ctl", "delete_queue full")
 	n.awaitResponse(":15672/api/queues/%2f/replacement", `"messages_stored":1`)
+
+	// One of two full targets is replaced.
+	for _, name := range []string{"stays", "goes"} {
+		bind(name, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
+	}
+	rejectAll(t, ch, "work", "d")
+	n.awaitParked("work", "target_full", 1)
+	bind("successor", nil)
+	n.mustRun("ctl", "delete_queue goes")
+	n.awaitResponse(":15672/api/queues/%2f/successor", `"messages_stored":1`)
 }
 
 func TestParkedCommands(t *testing.T) { testcluster.Run(t, testParkedCommands) }
