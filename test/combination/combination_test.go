@@ -45,6 +45,8 @@ var onceFailed = []struct {
 }{
 	{"refused by a group, and confirmed after a failover", 20, "cluster,quorum,group-length,kill,partition"},
 	{"refused by a group, and confirmed after a freeze", 3247, "cluster,quorum,group-length,freeze"},
+	{"a refused copy is parked in the dead-letter queue", 1732,
+		"standalone,classic,max-length,reject-publish-dlx,dead-letter,dead-full-dlx,remote-shovel"},
 	{"history keeps a disk alarm", 418, "small-disk,history"},
 	{"blocked shovel uses up the delivery limit", 140, "reject-publish,remote-shovel,source-limits,hours"},
 	{"due messages dropped beside an idle worker", 273, "schedule,max-length,dead-unbound"},

@@ -49,7 +49,7 @@ var features = combination{ // read-only
 		excludes: tags{"mirrored", "single-copy", "level-4.3"}, set: object{"ha-mode": "exactly", "ha-params": 1}},
 	{name: "quorum-size", needs: tags{"cluster", "quorum"}, weight: 2,
 		set: object{"x-quorum-initial-group-size": oneOf{1, 2}, "target-group-size": oneOf{2, 3}}},
-	{name: "stream-size", needs: tags{"cluster", "stream"}, weight: 2, set: object{"initial-cluster-size": oneOf{1, 2}}},
+	{name: "stream-size", needs: tags{"cluster", "stream"}, set: object{"initial-cluster-size": oneOf{1, 2}}},
 	{name: "leader-locator", needs: tags{"cluster", "raft"}, weight: 2,
 		set: object{"queue-leader-locator": "balanced"}},
 	{name: "master-locator", needs: tags{"cluster", "classic"}, weight: 2,
@@ -195,7 +195,7 @@ var features = combination{ // read-only
 
 	// Routes from the publisher to the work queue. Without one, it is the default exchange.
 	{name: "exchange", slot: "route", apply: plainExchange},
-	{name: "alternate-exchange", slot: "route", apply: alternateExchange},
+	{name: "alternate-exchange", slot: "route", weight: 1.5, apply: alternateExchange},
 	{name: "delayed-exchange", slot: "route", is: tags{forwarded, inExchange}, apply: delayedExchange},
 	{name: "dedup-exchange", slot: "route", is: tags{forwarded, inExchange, keyCache}, apply: dedupExchange, permits: &duplicate},
 	{name: "local-shovel", slot: "route", is: tags{forwarded, relayed, "link", "source", "shovel"},

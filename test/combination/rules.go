@@ -128,7 +128,8 @@ func (l *ledger) mayOverflow(e *entry) bool {
 	case l.has("reject-publish"):
 		return false
 	case l.has("reject-publish-dlx"): // a refused attempt to forward or resend can leave a copy, but must not lose it
-		return e.outcome != confirmed || (l.has(forwarded) || e.resends > 0) && e.death != ""
+		return e.outcome != confirmed || (l.has(forwarded) || e.resends > 0) &&
+			(e.death != "" || e.parkedIn != "" && l.consumed(e))
 	case l.has(forwarded): // copies can fill the queue at any time
 		return true
 	}
