@@ -107,7 +107,7 @@ func testAMQP10RefusalsLoseNothing(t *testing.T, b brokers) {
 	from.awaitField("shovels", "link_state", "running")
 	sent := numbered("src", 0, 5)
 	from.publish(sent...)
-	from.awaitReason("released a message")
+	from.awaitReason("cannot route a message")
 	to.ch.Declare("full", true, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
 	check(t, to.ch.QueueBind("full", "k", "amq.direct", false, nil))
 	from.awaitReason("rejected a message")
