@@ -36,8 +36,6 @@ type Rules struct {
 	// TxAcknowledgesOnRefusal commits the acknowledgements of a transaction even if a full queue refuses
 	// one of its publishes, as RabbitMQ does. By default, the acknowledged messages are requeued.
 	TxAcknowledgesOnRefusal bool
-	// Deprecated: TxRequeuesOnRefusal has no effect, because requeueing is the default.
-	TxRequeuesOnRefusal bool
 	// RelaxedRedeclare lets a client declare an existing quorum queue as a classic queue, so that
 	// applications keep working after their queues were migrated.
 	RelaxedRedeclare bool

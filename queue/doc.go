@@ -81,7 +81,7 @@
 //
 // A queue without a dead-letter exchange immediately removes a message that would otherwise be
 // dead-lettered. A queue with a history stream keeps a finished message as leaving until it is copied. A message
-// that cannot be handed on, and whose removal nobody has asked for, is parked.
+// that cannot be handed on is parked, unless a setting asks for its removal.
 //
 // # Locking
 //

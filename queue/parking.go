@@ -269,7 +269,7 @@ func (pm ParkedMessages) park(w *workspace, task *Task) {
 		}
 		p.acceptedBy[task.Seq] = acceptedBy
 	}
-	// A change during the attempt has found nobody to wake, or its sweep has skipped this message.
+	// A change during the attempt has found no waiting queue, or its sweep has skipped this message.
 	if !reason.isRetried() && (task.revision != q.tasks.revision ||
 		!q.opt.Memory.Parking.await(q.spot, task.WaitsFor, task.routeVersion)) {
 		m.flags |= parkedBusy

@@ -56,7 +56,7 @@ func (s TargetSet) With(queueID uint64) TargetSet { return s | targetSetOf(queue
 func (s TargetSet) MayHave(queueID uint64) bool { return targetSetOf(queueID)&^s == 0 }
 
 // deadLetterOrDrop disposes of a message that will not be consumed. It marks the message for dead-lettering if the
-// queue has a dead-letter exchange. Otherwise it removes it, unless the cause is a delivery limit that nobody has set.
+// queue has a dead-letter exchange. Otherwise it removes it, unless the cause is the default delivery limit.
 // The caller must already have subtracted it from the counts.
 func (s *state) deadLetterOrDrop(seq uint64, e *entry, why deadLetterReason, fx *effects) {
 	if !s.config.DeadLetter && why == reasonDeliveryLimit && s.config.DefaultLimit {

@@ -166,7 +166,7 @@ func (q *Queue) takeTasksLocked(max int) (tasks []Task, reads taskReads) {
 		*p = pendingTasks{}
 	}
 	tasks, reads = q.takeDeadLetters(p.takeReports(), max)
-	if p.scheduled = len(tasks) > 0; p.markScheduled() { // new cancellation requests, or measure or a sweep goes on
+	if p.scheduled = len(tasks) > 0; p.markScheduled() { // new cancellations, or an unfinished scan or sweep
 		q.opt.Scheduler.ScheduleTasks(q)
 	}
 	return tasks, reads

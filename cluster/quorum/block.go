@@ -36,7 +36,7 @@ func (b *block) place(k int) int {
 	return b.thin.rank(k)
 }
 
-// thinOut frees the places of the slots that are not live. A parked message would otherwise keep them for good.
+// thinOut frees the places of the slots that are not live. A parked message would otherwise keep them allocated.
 func (b *block) thinOut() {
 	b.repack(new(b.isLive))
 	for _, c := range [...]*packedColumn{&b.pos, &b.size, &b.flags, &b.deliveredAt} {
