@@ -237,7 +237,12 @@ func (f *faultRun) moveQueue() {
 // shrinkAndGrow removes all replicas from a node, restarts it, and gives it the replicas back. A fault can make
 // either command fail for some queues, so the test checks the result and repeats them.
 func (f *faultRun) shrinkAndGrow() {
-	n := f.randomNode()
+	n, crashLater := f.randomNode(), f.postponeCrash()
+	if !f.omits(singleQueue) && f.replicaNodes(singleQueue)[0] == n { // shrink fails for a queue's only replica
+		to := f.randomNodeExcept(n)
+		f.retryOperation(f.randomNode(), "queues", "move", singleQueue, f.nameOf(to))
+		f.awaitReplicaNodes(singleQueue, to)
+	}
 	var queues []string
 	f.await("the queues are listed", func() (err error) {
 		queues, err = f.replicasOn(n)
@@ -253,7 +258,6 @@ func (f *faultRun) shrinkAndGrow() {
 			return err
 		})
 	}
-	crashLater := f.postponeCrash()
 	until(nil, "queues", "shrink", f.nameOf(n))
 	n.Await()
 	n.Restart()
