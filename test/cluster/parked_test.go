@@ -264,3 +264,36 @@ func testDueMessagesWaitForABinding(t *testing.T, size int) {
 	n.mustRun("ctl", "purge_parked --exchange later")
 	awaitParked(0)
 }
+
+// The state queue of a new cluster does not know which targets already have a standalone node's due message.
+func TestPartlyAcceptedDueMessageJoinsACluster(t *testing.T) {
+	testcluster.Run(t, testPartlyAcceptedDueMessageJoinsACluster)
+}
+
+func testPartlyAcceptedDueMessageJoinsACluster(t *testing.T) {
+	nodes := growStandalone(t, func(n *node) {
+		ch := n.open()
+		err := ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for queue, args := range map[string]amqp.Table{"open": nil, "full": {"x-max-length": 1, "x-overflow": "reject-publish"}} {
+			ch.Declare(queue, true, args)
+			if err := ch.QueueBind(queue, "", "later", false, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		ch.Publish("full", amqp.Persistent, "first")
+		ch.Send("later", "", amqp.Publishing{Body: []byte("due"), DeliveryMode: amqp.Persistent, Headers: amqp.Table{"x-delay": 10}})
+		n.awaitResponse(":15672/api/exchanges/%2f/later", `"parked_reasons":{"target_full":1}`)
+		n.Stop()
+	})
+	time.Sleep(time.Minute)
+	ch := nodes[1].open()
+	if err := ch.Pull("full").Ack(false); err != nil {
+		t.Fatal(err)
+	}
+	nodes[0].awaitResponse(":15672/api/exchanges/%2f/later", `"messages_delayed":0`)
+	expectBodies(t, ch, "full", "due")
+	expectBodies(t, ch, "open", "due")
+}
