@@ -48,7 +48,7 @@ func (n *node) runCtl(words string) {
 // API, the doctor and the shipped alert rules say about each.
 func TestOperatorsSeeFailures(t *testing.T) {
 	testcluster.NeedProcesses(t, "promtool")
-	nodes := startClusterWith(t, 3, linkConfig)
+	nodes := startClusterWith(t, 3, linkConfig+singleCopies)
 	first, second, third := nodes[0], nodes[1], nodes[2]
 	awaitVoters(t, nodes)
 	third.declareFilled("invoices", amqp.Table{"x-queue-type": "quorum"}, 0)
