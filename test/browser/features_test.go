@@ -118,6 +118,9 @@ func TestHeaderAndOverview(t *testing.T) {
 // TestFormsAcrossNodes uses one node's UI for queues that other nodes host.
 func TestFormsAcrossNodes(t *testing.T) {
 	nodes := newCluster(t)
+	for _, n := range nodes {
+		n.options.Cluster.Placement.ClassicReplicas = 1 // a replicated queue cannot be moved
+	}
 	startCluster(t, nodes)
 	m := richMessage()
 	nodes[0].Declare("copies", true, nil)

@@ -245,9 +245,10 @@ func provokeLinkAlerts(n *node, alerts *alertTests) {
 	n.awaitLinks("blocked", "s")
 	alerts.expect("holding shovel", "LinkBlocked")
 	change("edit", `{"changes":{"dest-exchange":"missing"}}`, "failed")
-	alerts.expect("failed link", "LinkDown")
+	const backlog = "QueueWithoutConsumers outbox" // the message that the shovel held is ready again
+	alerts.expect("failed link", "LinkDown", backlog)
 	change("pause", "", "paused")
-	alerts.expect("paused link")
+	alerts.expect("paused link", backlog)
 	ch.Declare("full", true, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
 	ch.Publish("outbox", amqp.Transient, "held")
 	change("edit", `{"changes":{"dest-exchange":null,"dest-queue":"full"}}`, "paused")
