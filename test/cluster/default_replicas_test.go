@@ -188,9 +188,7 @@ func testStandaloneQueuesGainReplicas(t *testing.T) {
 }
 
 func TestBacklogThatDoesNotFitKeepsOneCopy(t *testing.T) {
-	if !testcluster.Virtual() {
-		t.Skip("needs virtual time, because it depends on the size of the simulated disk")
-	}
+	testcluster.NeedVirtualTime(t, "it depends on the size of the simulated disk")
 	testcluster.RunVirtual(t, 1, testBacklogThatDoesNotFitKeepsOneCopy)
 }
 

@@ -230,9 +230,7 @@ func TestReadinessOutlastsPartition(t *testing.T) {
 
 // TestReadyAlthoughCopyNeverEnds stalls the disk that receives a copy, and then restarts the other nodes.
 func TestReadyAlthoughCopyNeverEnds(t *testing.T) {
-	if !testcluster.Virtual() {
-		t.Skip("needs virtual time, because it waits for 11 minutes")
-	}
+	testcluster.NeedVirtualTime(t, "it waits for 11 minutes")
 	testcluster.Run(t, func(t *testing.T) {
 		all := startSlowCopy(t, func(*node) {})
 		all[2].Await()

@@ -116,8 +116,7 @@ func TestNoUnfinishedWork(t *testing.T) {
 
 // expectedSkips lists the files whose tests may skip in CI, with the reason.
 var expectedSkips = map[string]string{
-	"test/harness/testcluster/testcluster.go": "the test runs with -processes instead",
-	"test/cluster/redundancy_test.go":         "one test waits for 11 minutes, so it runs only in virtual time",
+	"test/harness/testcluster/testcluster.go": "the test runs in the other mode: virtual time or -processes",
 
 	"test/deploy/install_linux_test.go": "two installation methods need other operating systems",
 	"persistence/disks_linux_test.go":   "the kernel may be unable to mount xfs or btrfs",

@@ -114,6 +114,14 @@ func NeedProcesses(t *testing.T, subject string) {
 	t.Parallel()
 }
 
+// NeedVirtualTime precedes Run in a test that cannot work with -processes.
+func NeedVirtualTime(t *testing.T, reason string) {
+	t.Helper()
+	if !Virtual() {
+		t.Skip("needs virtual time, because " + reason)
+	}
+}
+
 // Seed returns the value of -seed, or else a new seed. Within a virtual scenario, it is constant.
 func Seed() uint64 {
 	if current != nil {
