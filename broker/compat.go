@@ -133,6 +133,9 @@ func (c *Compat) checkQueueArguments(vhost, name string, t message.Table) error 
 			return err
 		}
 	}
+	if err := queue.CheckNames(vhost, name, t); err != nil {
+		return err
+	}
 	if c.rules == queue.Rules43 && kind == "quorum" {
 		return queue.CheckTimeout(vhost, name, t)
 	}

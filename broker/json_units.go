@@ -34,6 +34,14 @@ var parameterUnits = map[string]units.Unit{
 	"ms": units.Milliseconds,
 }
 
+// ExplainParameter returns why NormalizeParameter has not converted a value that begins like a duration.
+func ExplainParameter(key string, v any) error {
+	if u, ok := parameterUnits[key]; ok {
+		return u.Explain(v)
+	}
+	return nil
+}
+
 // NormalizeParameter converts the values in a shovel, a federation upstream or upstream set, or a fault rule.
 func NormalizeParameter(component string, value json.RawMessage) json.RawMessage {
 	if component == ComponentSchedule { // the limit on its size applies to the stored form

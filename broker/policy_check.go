@@ -184,7 +184,14 @@ func (pc *Policies) definitionProblem(n meta.PolicyName, v any) (problem, unknow
 			continue
 		}
 		if !pc.compat.isValidPolicyValue(k, m[name]) {
-			return erlangTerm(m[name]) + " " + k.ErrorText, ""
+			problem = erlangTerm(m[name]) + " " + k.ErrorText
+			if err := queue.ExplainSetting(name, m[name]); err != nil {
+				problem += fmt.Sprintf("; %s %v", name, err)
+			}
+			return problem, ""
+		}
+		if err := queue.CheckName(name, m[name]); err != nil {
+			return name + " " + err.Error(), ""
 		}
 	}
 	if err := checkMirrorKeys(m); err != nil && !pc.compat.noMirroring {

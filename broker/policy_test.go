@@ -43,6 +43,9 @@ func TestPolicyValidation(t *testing.T) {
 		{body(`{"overflow":2}`), "2 is not a valid overflow value\n"},
 		{body(`{"delivery-limit":-1}`), "-1 is not a valid delivery limit\n"},
 		{body(`{"max-age":"1Y"}`), ""},
+		{body(`{"message-ttl":"30 s","max-length-bytes":"1.5GB"}`), ""},
+		{body(`{"message-ttl":"30 secs"}`), "<<\"30 secs\">> is not a valid message TTL; message-ttl must be a number of " +
+			"milliseconds, or a duration such as 7d or 1h30m\n"},
 		{body(`{"max-age":"5"}`), "<<\"5\">> is not a valid max age\n"},
 		{body(`{"max-age":"0h"}`), "<<\"0h\">> is not a valid max age\n"},
 		{body(`{"stream-max-segment-size-bytes":3000000000}`), ""},

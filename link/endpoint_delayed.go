@@ -29,7 +29,8 @@ const (
 func (s *shovel) readDelayed(p *params) {
 	var messages string
 	p.choice(&messages, "src-messages", "ready", "delayed")
-	if p.text(&s.scheduleHeader, "dest-schedule-header"); (messages == "delayed") != (s.scheduleHeader != "") {
+	p.text(&s.scheduleHeader, "dest-schedule-header")
+	if s.scheduleHeader = selector.HeaderName(s.scheduleHeader); (messages == "delayed") != (s.scheduleHeader != "") {
 		p.problem("'src-messages' delayed and 'dest-schedule-header', which names the header for the due time, " +
 			"must be set together")
 	}

@@ -165,8 +165,10 @@ func (p *params) number(to *float64, keys ...string) bool {
 	if i, isInt := v.(int64); isInt {
 		n, isNumber = float64(i), true
 	}
-	switch {
+	switch invalid := broker.ExplainParameter(key, v); {
 	case !ok:
+	case invalid != nil:
+		p.problem("%s %v", key, invalid)
 	case !isNumber:
 		p.wrong(key, "a number", v)
 	case n < 0:

@@ -123,6 +123,7 @@ func (s *shovel) readGroupBy(p *params) {
 	case !s.dest.hasQueue:
 		p.problem("Cannot specify 'dest-group-by' without 'dest-queue'")
 	}
+	s.groupBy = s.groupBy.Trim()
 }
 
 func (s *shovel) readConsumer(p *params) {

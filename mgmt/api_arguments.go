@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/exchange"
-	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -48,18 +47,19 @@ func argumentObject(owner string, a *queue.ArgumentInfo) object {
 
 // normalizeQueueArguments converts the durations and sizes of a declaration in place. It keeps a text that is among
 // the stored arguments of an existing queue, so that the declaration stays equivalent.
-func normalizeQueueArguments(args, stored message.Table) (err error) {
+func normalizeQueueArguments(args, stored message.Table) error {
 	queue.NormalizeArguments(args)
 	for i, f := range args {
-		// A queue ignores an invalid value of this argument, so nothing else would report a wrong unit.
-		text, _ := f.Value.(string)
-		if f.Name == "x-consumer-timeout" && strings.IndexAny(text, "P0123456789") == 0 && !units.IsNumber(text) {
-			if old, _ := stored.Get(f.Name); old == text {
-				continue
-			}
-			if args[i].Value, err = units.Milliseconds.Parse(text); err != nil {
-				return badField(f.Name, err.Error())
-			}
+		key, isExtension := strings.CutPrefix(f.Name, "x-")
+		text, isText := f.Value.(string)
+		if old, _ := stored.Get(f.Name); !isExtension || !isText || old == text {
+			continue
+		}
+		if err := queue.ExplainSetting(key, text); err != nil {
+			return badField(f.Name, err.Error())
+		}
+		if key == "consumer-timeout" { // NormalizeArguments skips it
+			args[i].Value = queue.NormalizeSetting(key, text)
 		}
 	}
 	return nil

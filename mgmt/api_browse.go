@@ -78,9 +78,9 @@ func (c *request) seekStream(q *queue.Queue, isStream bool, o *queue.BrowseOptio
 			o.After = store.Jumps().Back(q.LastSeq(), uint64(o.Limit))
 		}
 	case from != "":
-		ms, err := strconv.ParseInt(from, 10, 64)
-		if err != nil || ms < 0 {
-			return badField("from", "must be first, last, or a Unix time in milliseconds")
+		ms, err := units.ParsePastTime(from, c.broker().Now())
+		if err != nil {
+			return badField("from", err.Error()+"; it can also be first or last")
 		}
 		seq, err := q.SeqAtTime(time.UnixMilli(ms))
 		if err != nil {
@@ -143,6 +143,8 @@ func queryNumber(query url.Values, name string, fallback, maxValue uint64) (uint
 func queryQuantity(query url.Values, name string, u units.Unit, fallback, maxValue uint64) (uint64, error) {
 	if n, err := u.Parse(query.Get(name)); err == nil && uint64(n) <= maxValue {
 		return uint64(n), nil
+	} else if u.Explain(query.Get(name)) != nil {
+		return 0, badField(name, err.Error())
 	}
 	return queryNumber(query, name, fallback, maxValue)
 }

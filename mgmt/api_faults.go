@@ -74,7 +74,7 @@ func (c *request) advanceClock() error {
 	}
 	ms, err := b.getQuantity("ms", units.Milliseconds)
 	if limit := fault.MaxAdvance.Milliseconds(); err != nil || ms > limit {
-		return badField("ms", fmt.Sprintf("must be an integer from 0 to %d", limit))
+		return badField("ms", fmt.Sprintf("must be an integer from 0 to %d, or a duration such as 1h30m", limit))
 	}
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()

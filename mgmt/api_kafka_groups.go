@@ -281,10 +281,11 @@ func (c *request) readGroupReset() (*group.Reset, error) {
 			return nil, badField(to, "must be a number that is not negative")
 		}
 	case group.ToTime:
-		ms, err := b.getInt(to)
-		if r.Time = time.UnixMilli(ms); err != nil || ms < 0 {
-			return nil, badField(to, "must be a number of milliseconds since 1970")
+		ms, err := parsePastTime(to, b.getText(to), c.broker().Now())
+		if err != nil {
+			return nil, err
 		}
+		r.Time = time.UnixMilli(ms)
 	default:
 		return nil, badField("to", "must be earliest, latest, offset or time")
 	}

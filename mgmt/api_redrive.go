@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/history"
@@ -23,7 +24,7 @@ func (c *request) redrive() error {
 	if err != nil {
 		return err
 	}
-	o, err := redriveOptions(b)
+	o, err := redriveOptions(b, c.broker().Now())
 	if err != nil {
 		return err
 	}
@@ -43,7 +44,7 @@ func (c *request) redrive() error {
 	return nil
 }
 
-func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
+func redriveOptions(b jsonBody, now time.Time) (o broker.RedriveOptions, err error) {
 	if err := parseRedriveTarget(b["to"], &o); err != nil {
 		return o, err
 	}
@@ -67,7 +68,7 @@ func redriveOptions(b jsonBody) (o broker.RedriveOptions, err error) {
 		if o.Seqs, err = parseSeqs(f["seq"]); err != nil {
 			return o, err
 		}
-		if o.Replay, err = parseReplayFilter(f, raw); err != nil {
+		if o.Replay, err = parseReplayFilter(f, raw, now); err != nil {
 			return o, err
 		}
 		table, err := f.getTable("headers")

@@ -2,13 +2,14 @@ package mgmt
 
 import (
 	"encoding/json"
+	"time"
 
 	"github.com/leveretmq/leveret/history"
 )
 
 // parseReplayFilter parses the members of a redrive's filter that select finished messages. It returns
 // nil if there are none. raw is the source of b, and still has the members that are null.
-func parseReplayFilter(b jsonBody, raw json.RawMessage) (*history.Filter, error) {
+func parseReplayFilter(b jsonBody, raw json.RawMessage, now time.Time) (*history.Filter, error) {
 	// Lists and totals show null for a task without a name. As an absent filter, that would select every message.
 	var given jsonBody
 	if json.Unmarshal(raw, &given) == nil && string(given["name"]) == "null" {
@@ -35,8 +36,9 @@ func parseReplayFilter(b jsonBody, raw json.RawMessage) (*history.Filter, error)
 		if _, ok := b[name]; !ok {
 			continue
 		}
-		if *to, _ = b.getInt(name); *to <= 0 {
-			return nil, badField("filter."+name, "must be a positive Unix time in milliseconds")
+		var err error
+		if *to, err = parseTaskTime("filter."+name, b.getText(name), now); err != nil {
+			return nil, err
 		}
 	}
 	if err := b.getBools(map[string]*bool{"skip_cancelled": &f.SkipCancelled}); err != nil {

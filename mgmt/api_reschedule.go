@@ -1,14 +1,14 @@
 package mgmt
 
 import (
-	"encoding/json"
 	"net/http"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	gated "github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/history"
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/queue"
-	keyselector "github.com/leveretmq/leveret/queue/selector"
 )
 
 // forwardTaskControl checks the feature first, because an older leader would not name the cause.
@@ -36,7 +36,7 @@ func (c *request) reschedule() error {
 		if len(body) > 1 {
 			return badField("at", "must be the only member of the body")
 		}
-		at, err := parseDueTime(body["at"])
+		at, err := parseDueTime(body.getText("at"), c.broker().Now())
 		if err != nil {
 			return err
 		}
@@ -49,19 +49,18 @@ func (c *request) reschedule() error {
 	})
 }
 
-// minDueTime is in 1973. A smaller number is probably in seconds, and would run the task immediately.
-const minDueTime = 1e11
-
-// parseDueTime returns the time in a JSON string or number in Unix milliseconds, and 0 for "now".
-func parseDueTime(raw json.RawMessage) (int64, error) {
-	text := string(raw)
-	if json.Unmarshal(raw, &text) == nil && text == "now" {
+// parseDueTime returns a time in Unix milliseconds, and 0 for "now".
+func parseDueTime(text string, now time.Time) (int64, error) {
+	switch ms, err := units.ParseFutureTime(text, now); {
+	case text == "now":
 		return 0, nil
-	}
-	if ms, ok := keyselector.ParseTime([]byte(text)); ok && ms >= minDueTime {
+	case err != nil:
+		return 0, badField("at", err.Error())
+	case ms == 0: // probably an unset variable
+		return 0, badField("at", "must not be 0; to run the messages immediately, use now")
+	default:
 		return ms, nil
 	}
-	return 0, badField("at", "must be now, an ISO 8601 time such as 2030-05-01T08:00:00Z, or a Unix time in milliseconds")
 }
 
 func rescheduleSpec() operationSpec {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"sync"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/schedule"
 )
 
@@ -44,17 +44,14 @@ func timeList(times []int64) list {
 	return all
 }
 
-// maxPreviewTime is the end of the year 9999, in Unix milliseconds.
-const maxPreviewTime = 253402300799999
-
 // checkSchedulePath checks a request about schedules, and returns the time after which it wants the next runs.
 func (c *request) checkSchedulePath() (from int64, err error) {
 	if c.srv.opt.Schedules == nil {
 		return 0, notFound()
 	}
 	if from = c.broker().Now().UnixMilli(); c.query.Has("from") {
-		if from, err = strconv.ParseInt(c.query.Get("from"), 10, 64); err != nil || from < 0 || from > maxPreviewTime {
-			return 0, badField("from", "must be a time in Unix milliseconds")
+		if from, err = units.ParseFutureTime(c.query.Get("from"), c.broker().Now()); err != nil {
+			return 0, badField("from", err.Error())
 		}
 	}
 	return from, c.checkVHost()

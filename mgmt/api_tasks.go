@@ -81,7 +81,7 @@ func taskTotalObject(t *history.Total) object {
 
 // scanTasks scans the stream in the path, and returns the members of the response that describe the coverage.
 func (c *request) scanTasks(visit func(*history.Task) bool) (object, error) {
-	query, err := taskQuery(c.query)
+	query, err := taskQuery(c.query, c.broker().Now())
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (c *request) scanTasks(visit func(*history.Task) bool) (object, error) {
 }
 
 // taskQuery refuses unknown and empty parameters, because their result would pass for a filtered one.
-func taskQuery(query url.Values) (q history.ScanQuery, err error) {
+func taskQuery(query url.Values, now time.Time) (q history.ScanQuery, err error) {
 	for _, name := range slices.Sorted(maps.Keys(query)) {
 		value := query.Get(name)
 		number, numberErr := strconv.ParseInt(value, 10, 64)
@@ -128,9 +128,9 @@ func taskQuery(query url.Values) (q history.ScanQuery, err error) {
 		case "result":
 			q.Result = value
 		case "since":
-			q.Since, err = number, numberErr
+			q.Since, err = parseTaskTime(name, value, now)
 		case "until":
-			q.Until, err = number, numberErr
+			q.Until, err = parseTaskTime(name, value, now)
 		case "before":
 			q.Before, err = uint64(number), numberErr
 		case "archive":
@@ -152,6 +152,15 @@ func taskQuery(query url.Values) (q history.ScanQuery, err error) {
 	return q, checkTaskFilter(&q.Filter, "")
 }
 
+// parseTaskTime parses a bound of a history.Filter, where 0 would mean no bound.
+func parseTaskTime(name, text string, now time.Time) (int64, error) {
+	ms, err := parsePastTime(name, text, now)
+	if err == nil && ms == 0 {
+		err = badField(name, "must not be 0; omit it to select tasks of any time")
+	}
+	return ms, err
+}
+
 // checkTaskFilter validates the filter of a list or a replay. prefix precedes the name of a field in an error.
 func checkTaskFilter(f *history.Filter, prefix string) error {
 	if valid := append(history.Results(), history.Failed); f.Result != "" && !slices.Contains(valid, f.Result) {
@@ -160,6 +169,7 @@ func checkTaskFilter(f *history.Filter, prefix string) error {
 	if f.NameBy != "" && !f.NameBy.Valid() {
 		return badField(prefix+"name_by", "must be "+keyselector.Syntax)
 	}
+	f.NameBy = f.NameBy.Trim()
 	return nil
 }
 

@@ -49,16 +49,24 @@ func (c *request) putTopicConfig() error {
 	if err := c.checkTopicKind(); err != nil {
 		return err
 	}
-	var values map[string]*string
+	var values jsonBody
 	if json.Unmarshal(b["config"], &values) != nil || len(values) == 0 {
-		return badField("config", "must be an object with at least one key; each value is a string, or null for the default")
-	}
-	if err := c.checkSeen(c.countTopic); err != nil {
-		return err
+		return badField("config", "must be an object with at least one key; each value is a string or a number, or null for the default")
 	}
 	var change topicconfig.Change
 	for _, key := range slices.Sorted(maps.Keys(values)) {
-		change.Edits = append(change.Edits, topicconfig.SetOrDelete(key, values[key]))
+		var value *string
+		if string(values[key]) != "null" {
+			text, err := topicconfig.Normalize(key, values.getText(key))
+			if err != nil {
+				return badRequest(err.Error())
+			}
+			value = &text
+		}
+		change.Edits = append(change.Edits, topicconfig.SetOrDelete(key, value))
+	}
+	if err := c.checkSeen(c.countTopic); err != nil {
+		return err
 	}
 	err = c.changeTopology(func(s *broker.Session, reply func(error)) {
 		reply(s.ConfigureTopic(c.vars["name"], change, false))

@@ -65,7 +65,10 @@ func (q *topicQuery) includes(partition int) bool { return q.partition < 0 || q.
 
 func (c *request) readTopicQuery(t *broker.TopicView) (*topicQuery, error) {
 	o, err := browseOptions(c.query)
-	until, untilErr := queryNumber(c.query, "until", maxTopicTime, maxTopicTime)
+	until, untilErr := int64(maxTopicTime), error(nil)
+	if c.query.Has("until") {
+		until, untilErr = parsePastTime("until", c.query.Get("until"), c.broker().Now())
+	}
 	partition, partitionErr := queryNumber(c.query, "partition", 0, uint64(max(len(t.Partitions)-1, 0)))
 	if err = cmp.Or(err, untilErr, partitionErr); err != nil {
 		return nil, err
@@ -76,7 +79,7 @@ func (c *request) readTopicQuery(t *broker.TopicView) (*topicQuery, error) {
 	if o.Truncate < 0 || o.Truncate > maxTopicBodyBytes {
 		o.Truncate = maxTopicBodyBytes
 	}
-	q := &topicQuery{o, topicPosition{Time: int64(until), Partition: math.MaxInt32}, -1}
+	q := &topicQuery{o, topicPosition{Time: until, Partition: math.MaxInt32}, -1}
 	if c.query.Has("partition") {
 		q.partition = int(partition)
 	}

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -135,6 +136,23 @@ func (b jsonBody) getQuantity(name string, u units.Unit) (int64, error) {
 		return u.Parse(text)
 	}
 	return u.Parse(string(b[name]))
+}
+
+// getText returns a member that is a string or a number, as text.
+func (b jsonBody) getText(name string) string {
+	if text, err := b.getString(name); err == nil {
+		return text
+	}
+	return string(b[name])
+}
+
+// parsePastTime returns a time in Unix milliseconds. name is its field in an error.
+func parsePastTime(name, text string, now time.Time) (int64, error) {
+	ms, err := units.ParsePastTime(text, now)
+	if err != nil {
+		return 0, badField(name, err.Error())
+	}
+	return ms, nil
 }
 
 // getTable converts a member that must be an object to a field table, such as the arguments of a

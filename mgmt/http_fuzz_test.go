@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
@@ -74,7 +75,7 @@ func FuzzRedrive(f *testing.F) {
 		if err != nil {
 			return
 		}
-		o, err := redriveOptions(b)
+		o, err := redriveOptions(b, time.Now())
 		if err != nil {
 			return
 		}

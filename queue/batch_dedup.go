@@ -5,8 +5,10 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
+	"strings"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue/selector"
 )
 
 const (
@@ -24,13 +26,13 @@ func (d *Deduplication) key(props []byte) string {
 	if err != nil {
 		return ""
 	}
-	if d.Header == dedupProperty {
+	if strings.TrimSpace(d.Header) == dedupProperty {
 		if v.Flags&message.FlagMessageID == 0 || len(v.MessageID) == 0 {
 			return ""
 		}
 		return d.storedKey(v.MessageID)
 	}
-	name := d.Header
+	name := selector.HeaderName(d.Header)
 	if name == "" {
 		name = dedupHeader
 	}

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/message"
 )
 
 func TestPolicyKeysAreSorted(t *testing.T) {
@@ -60,5 +62,32 @@ func TestSegmentAge(t *testing.T) {
 	}
 	if _, err := ParseArguments("v", "n", table(segmentAgeArgument, "1h")); err == nil {
 		t.Error("a classic queue accepts the argument")
+	}
+}
+
+func TestHeaderNamesMeanWhatTheirAuthorMeant(t *testing.T) {
+	slips := map[string]any{"schedule-header": "header: eta", "group-by": "header: customer", "id-by": "header:id "}
+	var args message.Table
+	for key, v := range slips {
+		args = append(args, message.Field{Name: "x-" + key, Value: v})
+	}
+	declared, err := ParseArguments("v", "n", args)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, s := range []Settings{declared.Settings, new(Arguments).WithPolicy(slips)} {
+		if want := (WorkSettings{ScheduleHeader: "eta", GroupBy: "header:customer", IDBy: "header:id"}); *s.Work != want {
+			t.Errorf("got %+v", *s.Work)
+		}
+	}
+	p := message.Properties{Flags: message.FlagHeaders, Headers: table("key", "1")}
+	props := p.Append(nil)
+	if d := (Deduplication{Header: "header: key"}); d.key(props) == "" {
+		t.Error("the message has no deduplication key")
+	}
+	for _, args := range []message.Table{table("x-group-by", "header: "), table("x-history-stream", "done ")} {
+		if CheckNames("v", "n", args) == nil {
+			t.Errorf("%v is accepted", args)
+		}
 	}
 }

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"errors"
 	"slices"
 	"strings"
 
@@ -22,11 +23,7 @@ func NormalizeSetting(key string, v any) any {
 	if !isText {
 		return v
 	}
-	kind := unlistedKinds[key]
-	if a := findDeclareArgument("x-" + key); a != nil {
-		kind = a.kind
-	}
-	switch kind {
+	switch settingKind(key) {
 	case "duration":
 		return units.Milliseconds.Normalize(v)
 	case "octets":
@@ -36,6 +33,30 @@ func NormalizeSetting(key string, v any) any {
 	}
 	return text
 }
+
+func settingKind(key string) string {
+	if a := findDeclareArgument("x-" + key); a != nil {
+		return a.kind
+	}
+	return unlistedKinds[key]
+}
+
+// ExplainSetting returns why NormalizeSetting has not converted a value that begins like a duration or a size.
+func ExplainSetting(key string, v any) error {
+	switch settingKind(key) {
+	case "duration":
+		return units.Milliseconds.Explain(v)
+	case "octets":
+		return units.Bytes.Explain(v)
+	case "age":
+		if text, _ := v.(string); units.Seconds.Explain(v) != nil && !isAge(text) {
+			return errAge
+		}
+	}
+	return nil
+}
+
+var errAge = errors.New("must be a duration of whole seconds, such as 7d or 1h30m")
 
 // NormalizeArgument is NormalizeSetting for an argument that a person wrote in JSON. It skips the arguments that
 // accept any value, because an existing queue may have the text itself.

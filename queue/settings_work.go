@@ -258,12 +258,12 @@ func mergeWork(args, policy workValues) *WorkSettings {
 	text := func(key string) string { return cmp.Or(args.text(key), policy.text(key)) }
 	limit := func(key string) int64 { return lowerPositive(args.number(key), policy.number(key)) }
 	return &WorkSettings{
-		ScheduleHeader: text("schedule-header"), MaxInFlight: limit("max-in-flight"),
+		ScheduleHeader: selector.HeaderName(text("schedule-header")), MaxInFlight: limit("max-in-flight"),
 		Rate:    args.rate("delivery").stricter(policy.rate("delivery")),
-		GroupBy: selector.Selector(text("group-by")), GroupMode: text("group-mode"),
+		GroupBy: selector.Selector(text("group-by")).Trim(), GroupMode: text("group-mode"),
 		GroupMaxInFlight: limit("group-max-in-flight"), GroupMaxLength: limit("group-max-length"),
 		GroupRate: args.rate("group").stricter(policy.rate("group")),
-		IDBy:      selector.Selector(text("id-by")), HistoryStream: text("history-stream"),
+		IDBy:      selector.Selector(text("id-by")).Trim(), HistoryStream: text("history-stream"),
 		CancelByPublish: cmp.Or(args["cancel-by-publish"], policy["cancel-by-publish"]) == true,
 		TimeHistograms:  cmp.Or(args[TimeHistogramsKey], policy[TimeHistogramsKey]) == true,
 	}
@@ -296,6 +296,35 @@ func (qn queueName) checkWorkArguments(t message.Table) error {
 	anywhere, _ := t.Get("x-expire-anywhere")
 	if key, why := values.conflict("x-", anywhere); key != "" {
 		return qn.errInvalidArg(key, why)
+	}
+	return nil
+}
+
+// CheckName returns an error for a name in a new policy or argument that cannot be what its author meant. key has no
+// prefix "x-". Stored values are not checked, because their queues must still open.
+func CheckName(key string, v any) error {
+	text, _ := v.(string)
+	switch key {
+	case "schedule-header", "group-by", "id-by", DedupHeaderKey:
+		if text != "" && selector.HeaderName(text) == "" {
+			return errors.New("has no header name")
+		}
+	case "history-stream", PlacementTagKey:
+		if text != strings.TrimSpace(text) {
+			return errors.New("must not begin or end with a space")
+		}
+	}
+	return nil
+}
+
+// CheckNames is CheckName for the arguments of a declaration. It returns error 406.
+func CheckNames(vhost, name string, t message.Table) error {
+	for _, f := range t {
+		if key, ok := strings.CutPrefix(f.Name, "x-"); ok {
+			if err := CheckName(key, f.Value); err != nil {
+				return queueName{vhost: vhost, name: name}.errInvalidArg(f.Name, err.Error())
+			}
+		}
 	}
 	return nil
 }

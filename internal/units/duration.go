@@ -2,7 +2,6 @@ package units
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"math/big"
 	"strconv"
@@ -29,9 +28,6 @@ var (
 	timeUnits = map[string]time.Duration{"H": time.Hour, "M": time.Minute, "S": time.Second}
 )
 
-// maxDurationBytes bounds the cost of the exact arithmetic.
-const maxDurationBytes = 100
-
 // ParseDuration parses a duration such as 7d, 1h30m, 1.5h or P5DT8H. Every number needs a unit.
 func ParseDuration(text string) (time.Duration, error) {
 	n, err := Unit{name: "nanoseconds", length: time.Nanosecond}.parseDuration(text)
@@ -42,7 +38,7 @@ func ParseDuration(text string) (time.Duration, error) {
 func (u Unit) parseDuration(text string) (_ int64, err error) {
 	sum := new(big.Rat)
 	switch iso, isISO := strings.CutPrefix(text, "P"); {
-	case iso == "" || iso == "T" || len(text) > maxDurationBytes:
+	case iso == "" || iso == "T" || len(text) > maxTextBytes:
 		err = errDuration
 	case isISO:
 		date, clock, _ := strings.Cut(iso, "T")
@@ -50,31 +46,27 @@ func (u Unit) parseDuration(text string) (_ int64, err error) {
 	default:
 		err = addTerms(sum, text, shortUnits, false)
 	}
-	switch sum.Quo(sum, big.NewRat(int64(u.length), 1)); {
-	case err != nil:
+	if err != nil {
 		return 0, err
-	case !sum.IsInt():
-		return 0, fmt.Errorf("must be a whole number of %s", u)
-	case !sum.Num().IsInt64():
-		return 0, errTooLarge
 	}
-	return sum.Num().Int64(), nil
+	return u.whole(sum.Quo(sum, big.NewRat(int64(u.length), 1)))
 }
 
 // addTerms adds a sequence of numbers with units to a sum of nanoseconds. In ISO 8601 the units must descend, which
 // reveals the missing T in P1D30M.
 func addTerms(sum *big.Rat, text string, units map[string]time.Duration, mustDescend bool) error {
-	const numeric = digits + "."
 	for previous := time.Duration(math.MaxInt64); text != ""; {
-		rest := strings.TrimLeft(text, numeric)
-		n, isNumber := new(big.Rat).SetString(strings.TrimSuffix(text, rest))
+		n, rest := cutNumber(text)
 		text = strings.TrimLeftFunc(rest, func(r rune) bool { return !strings.ContainsRune(numeric, r) })
 		name := strings.TrimSuffix(rest, text)
+		if text != "" { // as in "1h 30m"
+			name = strings.TrimSuffix(name, " ")
+		}
 		unit, known := units[name]
 		switch {
-		case isNumber && !known && name == "M":
+		case n != nil && !known && name == "M":
 			return errMonths
-		case !isNumber || !known || mustDescend && unit >= previous:
+		case n == nil || !known || mustDescend && unit >= previous:
 			return errDuration
 		}
 		sum.Add(sum, n.Mul(n, big.NewRat(int64(unit), 1)))

@@ -1,5 +1,5 @@
-// Package units parses the durations and sizes that users write, so that the configuration, the CLI tools and the HTTP
-// API accept the same spellings. docs/reference/units.md lists them.
+// Package units parses the times, durations and sizes that users write, so that the configuration, the CLI tools and
+// the HTTP API accept the same spellings. docs/reference/units.md lists them.
 //
 // Callers convert a value where it enters, and store only numbers and the format of [ParseAge]. Older nodes and
 // RabbitMQ understand nothing else.
@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"math/big"
 	"strconv"
 	"strings"
 	"time"
@@ -21,7 +22,6 @@ import (
 var (
 	errTooLarge = errors.New("is too large")
 	errSize     = errors.New("must be a size in bytes, with an optional unit (kB, MB, GB, KiB, MiB, GiB)")
-	errFraction = errors.New("must be a size without a fraction or a space, such as 1500MB")
 	errDuration = errors.New("must be a duration such as 7d or 1h30m")
 	errMonths   = errors.New("has the ambiguous unit M; write 5m for five minutes, or P5M for five months")
 )
@@ -62,6 +62,15 @@ func (u Unit) Parse(text string) (int64, error) {
 	return n, err
 }
 
+// Explain returns why a string that begins like a duration or a size is none, and nil for every other value. Callers add
+// it to RabbitMQ's error, which names no valid form.
+func (u Unit) Explain(v any) (err error) {
+	if text, _ := v.(string); strings.IndexAny(strings.TrimSpace(text), "P"+numeric) == 0 && !IsNumber(text) {
+		_, err = u.Parse(text)
+	}
+	return err
+}
+
 // Normalize returns the int64 for a string that has a unit. It returns every other value unchanged, so that the
 // caller's validation refuses it in RabbitMQ's words.
 func (u Unit) Normalize(v any) any {
@@ -73,19 +82,43 @@ func (u Unit) Normalize(v any) any {
 	return v
 }
 
-const digits = "0123456789"
+const (
+	digits  = "0123456789"
+	numeric = digits + "."
+	// maxTextBytes bounds the cost of the exact arithmetic.
+	maxTextBytes = 100
+)
 
 // IsNumber reports whether text consists of digits.
 func IsNumber(text string) bool { return text != "" && strings.Trim(text, digits) == "" }
 
+// cutNumber splits text into the decimal number at its start, which is nil if there is none, and the rest. A space may
+// follow the number, because the management UI and many other programs print one.
+func cutNumber(text string) (n *big.Rat, rest string) {
+	rest = strings.TrimLeft(text, numeric)
+	n, _ = new(big.Rat).SetString(strings.TrimSuffix(text, rest))
+	return n, strings.TrimPrefix(rest, " ")
+}
+
+// whole returns n, which counts u.
+func (u Unit) whole(n *big.Rat) (int64, error) {
+	switch {
+	case !n.IsInt():
+		return 0, fmt.Errorf("must be a whole number of %s", u)
+	case !n.Num().IsInt64():
+		return 0, errTooLarge
+	}
+	return n.Num().Int64(), nil
+}
+
 // parseSize parses a number with a unit. As in RabbitMQ, case does not matter, and k, M and G are powers of 1024.
 func (u Unit) parseSize(text string) (int64, error) {
-	suffix := strings.TrimLeft(text, digits)
-	if suffix == text {
+	if len(text) > maxTextBytes {
 		return 0, errSize
 	}
-	if strings.ContainsAny(suffix[:1], "., ") {
-		return 0, errFraction
+	n, suffix := cutNumber(text)
+	if n == nil || suffix == "" {
+		return 0, errSize
 	}
 	unit, base, factor := strings.ToLower(suffix), int64(1024), int64(1)
 	power := 1 + strings.IndexByte("kmgtp", unit[0])
@@ -100,7 +133,7 @@ func (u Unit) parseSize(text string) (int64, error) {
 	for range power {
 		factor *= base
 	}
-	return multiply(strings.TrimSuffix(text, suffix), factor)
+	return u.whole(n.Mul(n, big.NewRat(factor, 1)))
 }
 
 // multiply returns the product of a string of digits and a positive factor.

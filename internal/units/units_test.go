@@ -7,10 +7,37 @@ import (
 	"time"
 )
 
-func TestSizeErrorNamesTheRule(t *testing.T) {
-	for _, text := range []string{"1.5GB", "1,5Gi", "10 MB"} {
-		if _, err := Bytes.Parse(text); !strings.Contains(fmt.Sprint(err), "without a fraction or a space") {
-			t.Errorf("%s: %v", text, err)
+func TestSizesWithFractionsAndSpaces(t *testing.T) {
+	for text, want := range map[string]int64{"1.5GB": 1.5e9, "1.5 Gi": 3 << 29, "10 MB": 1e7, "0.1k": 0, "1,5GB": 0,
+		"1 000MB": 0, "1.5": 0, "1  MB": 0, "1 ": 0, "1.2.3MB": 0} {
+		if got, err := Bytes.Parse(text); got != want || (err == nil) != (want > 0) {
+			t.Errorf("%s: %d, %v; want %d", text, got, err, want)
+		}
+	}
+}
+
+func TestTimes(t *testing.T) {
+	now := time.Date(2027, 6, 1, 10, 0, 0, 0, time.UTC)
+	for text := range strings.SplitSeq("2027-06-01T09:00:00Z|2027-06-01 09:00|2027-06-01T11:00:00+0200|1811840400000|1h|-1h|PT1H", "|") {
+		if got, err := ParsePastTime(text, now); got != now.Add(-time.Hour).UnixMilli() || err != nil {
+			t.Errorf("%s: got %d, %v", text, got, err)
+		}
+	}
+	for text, want := range map[string]int64{"now": now.UnixMilli(), "+1s": now.UnixMilli() + 1000, "0": 0,
+		"2027-06-02": now.Add(14 * time.Hour).UnixMilli()} {
+		if got, err := ParseFutureTime(text, now); got != want || err != nil {
+			t.Errorf("%s: got %d, %v; want %d", text, got, err, want)
+		}
+	}
+	for want, texts := range map[error]string{
+		errTimeRange: "1|1811840400|1811840400000000|1811840400000000000|99999999999999999999999|20270601|0027-06-01|99y",
+		errTime:      "| |+1h|-1|1811840400.5|yesterday|2027-02-30|2027-06-01T11:00:00 02:00|2027-06-01 9:00|01.06.2027",
+		errMonths:    "5M",
+	} {
+		for text := range strings.SplitSeq(texts, "|") {
+			if got, err := ParsePastTime(text, now); err != want {
+				t.Errorf("%q: got %d, %v; want %v", text, got, err, want)
+			}
 		}
 	}
 }
@@ -25,7 +52,7 @@ func TestSizeUnits(t *testing.T) {
 			t.Errorf("%s: %d, %v; want %d", text, got, err, want)
 		}
 	}
-	for _, text := range []string{"", "k", "10 MB", "1.5GB", " 12", "12b", "-1", "1ib", "1i", "1XB", "1kbb",
+	for _, text := range []string{"", "k", " 12", "12b", "-1", "1ib", "1i", "1XB", "1kbb",
 		"99999999999999999999", "9999999999G", "1mk"} {
 		if n, err := Bytes.Parse(text); err == nil {
 			t.Errorf("%q is parsed as %d, want an error", text, n)
@@ -59,7 +86,7 @@ func TestDurations(t *testing.T) {
 		}
 	}
 	for want, texts := range map[string]string{
-		"or a duration": "|s|.s|-1s|1 s|1h30|1.5|1..5s|1,5h|1e3s|P|PT|P1H|PT1D|P1D30M|PT1S1H|P1D1D|1MS|1MB|" + strings.Repeat("1s", 60),
+		"or a duration": "|s|.s|-1s|1 0s|1s |1 m s|1h30|1.5|1..5s|1,5h|1e3s|P|PT|P1H|PT1D|P1D30M|PT1S1H|P1D1D|1MS|1MB|" + strings.Repeat("1s", 60),
 		"ambiguous":     "5M|1h30M",
 		"whole number":  "500ms|1.5s|0.1ns",
 		"too large":     "293000000000y|200000000000y200000000000y|P1DT9223372036854775807S|99999999999999999999|99999999999999999999s",
@@ -68,6 +95,14 @@ func TestDurations(t *testing.T) {
 			if got, err := Seconds.Parse(text); !strings.Contains(fmt.Sprint(err), want) {
 				t.Errorf("%q: got %d, %v; want an error with %q", text, got, err, want)
 			}
+		}
+	}
+}
+
+func TestDurationsWithSpaces(t *testing.T) {
+	for _, text := range []string{"90 m", "1h 30m", "1 h 30 m"} {
+		if d, err := ParseDuration(text); d != 90*time.Minute {
+			t.Errorf("%s: got %v, %v", text, d, err)
 		}
 	}
 }

@@ -39,6 +39,24 @@ func (s Selector) Valid() bool {
 	return s == routingKey || s.flag() != 0
 }
 
+// Trim returns s without the spaces around the name of a header, as in "header: customer".
+func (s Selector) Trim() Selector {
+	if strings.HasPrefix(string(s), headerPrefix) {
+		return Selector(headerPrefix + HeaderName(string(s)))
+	}
+	return s
+}
+
+// HeaderName returns the name in a setting that names a header. Such settings stand beside selectors, so it accepts
+// their prefix. Callers store the text as it was written, because a redeclaration compares it.
+func HeaderName(text string) string {
+	name := strings.TrimSpace(text)
+	if n := len(headerPrefix); len(name) >= n && strings.EqualFold(name[:n], headerPrefix) {
+		name = strings.TrimSpace(name[n:])
+	}
+	return name
+}
+
 // flag returns the flag of the property that s names, or 0.
 func (s Selector) flag() uint16 {
 	switch s {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/message/convert"
@@ -114,7 +115,7 @@ func FuzzSelect(f *testing.F) {
 		}
 		DueTime(props, "h")
 		want, err := time.Parse(time.RFC3339Nano, text)
-		got, ok := ParseTime([]byte(text))
+		got, ok := units.ScanTime([]byte(text))
 		if err == nil && ok && (got < want.UnixMilli() || got > want.UnixMilli()+1) {
 			t.Errorf("%q: got %d, want %d", text, got, want.UnixMilli())
 		}

@@ -17,6 +17,8 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // The keys that have an effect.
@@ -144,6 +146,22 @@ func find(name string) *Key {
 		return &Keys[i]
 	}
 	return nil
+}
+
+// Normalize converts a duration or a size such as 7d, which a person wrote, to the number that Kafka's clients expect.
+// It returns every other value unchanged.
+func Normalize(key, value string) (string, error) {
+	u, text := units.Milliseconds, strings.TrimSpace(value)
+	switch {
+	case strings.HasSuffix(key, ".bytes"):
+		u = units.Bytes
+	case !strings.HasSuffix(key, ".ms"):
+		return value, nil
+	}
+	if err := u.Explain(text); err != nil && find(key) != nil {
+		return "", invalid("%s %v", key, err)
+	}
+	return fmt.Sprint(u.Normalize(text)), nil
 }
 
 // ErrInvalid is wrapped by every error of this package.

@@ -49,7 +49,7 @@ func TestFinishedTasks(t *testing.T) {
 
 	for query, want := range map[string]string{
 		"": "5 mail, 4 q, 3 t, 2 mail, 1 mail", "limit=2&before=5": "4 q, 3 t", "result=failed": "3 t, 2 mail",
-		"name=mail&result=acked&queue=q": "1 mail", "name_by=type&before=4": "3 t, 2 <nil>, 1 t", "queue=r": "", "until=1": "",
+		"name=mail&result=acked&queue=q": "1 mail", "name_by=type&before=4": "3 t, 2 <nil>, 1 t", "queue=r": "", "until=1999-12-31": "",
 	} {
 		checkText(t, query, b.itemFields("h/tasks?"+query, "id", "name"), want)
 	}

@@ -31,7 +31,7 @@ func TestMessageOfARun(t *testing.T) {
 		}
 		n.call("GET leveret/schedules", "", `"next":[1798761720000,`, `"last":{"time":1798761660000,"id":"`+id)
 		n.call("GET leveret/schedules/%2F/s?from=0", "", `"next":[60000,120000,180000,240000,300000]`)
-		n.call("POST leveret/schedules/%2F/new/preview?from=1", value(`"cron":"@hourly","queue":"q"`), `{"next":[3600000,`)
+		n.call("POST leveret/schedules/%2F/new/preview?from=0", value(`"cron":"@hourly","queue":"q"`), `{"next":[3600000,`)
 		n.expectAs("guest", "GET leveret/schedules/%2F/new", "", "404")
 		n.expectAs("guest", "GET leveret/schedules/%2F/s?from=soon", "", "400", "from")
 		n.call("GET metrics", "", `rabbitmq_schedule_runs_total{vhost="/",schedule="s",result="published"} 1`)

@@ -3,7 +3,6 @@ package ctl
 import (
 	"fmt"
 	"net/http"
-	"time"
 
 	"github.com/spf13/pflag"
 )
@@ -76,7 +75,7 @@ func resetKafkaGroupFlags(f *pflag.FlagSet) {
 	f.Bool("to-earliest", false, "move to the oldest retained message")
 	f.Bool("to-latest", false, "move to the end, which skips all unread messages")
 	f.Int64("to-offset", 0, "move to this `OFFSET`, or to the nearest one that the partition has")
-	f.String("to-time", "", "move to the first message stored at or after this `TIME`, such as 2026-05-01T08:00:00Z")
+	f.String("to-time", "", "move to the first message stored at or after this `TIME`"+pastTimeExamples)
 	f.String("topic", "", "reset this `TOPIC`; by default, all partitions in which the group has an offset")
 	f.IntSlice("partitions", nil, "comma-separated partition `NUMBERS` of --topic; by default, all")
 	f.Bool("execute", false, "change the offsets; by default, only print them")
@@ -95,13 +94,12 @@ func (r *run) resetTarget() (Table, error) {
 	if offset, _ := f.GetInt64("to-offset"); f.Changed("to-offset") {
 		targets = append(targets, Table{{"to", "offset"}, {"offset", offset}})
 	}
-	if text, _ := f.GetString("to-time"); f.Changed("to-time") {
-		t, err := time.Parse(time.RFC3339, text)
+	if f.Changed("to-time") {
+		ms, err := r.pastTime("to-time")
 		if err != nil {
-			return nil, r.command.argumentError(r.tool, r.args,
-				"Invalid value for --to-time, expected a time with a zone, such as 2026-05-01T08:00:00Z.")
+			return nil, err
 		}
-		targets = append(targets, Table{{"to", "time"}, {"time", t.UnixMilli()}})
+		targets = append(targets, Table{{"to", "time"}, {"time", ms}})
 	}
 	if len(targets) != 1 {
 		return nil, r.command.argumentError(r.tool, r.args,

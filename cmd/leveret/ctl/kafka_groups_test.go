@@ -21,7 +21,7 @@ func TestKafkaGroupCommands(t *testing.T) {
 		"kafka_group_status g":                        "t\t0\t2\t5\t3\tm\n",
 		"kafka_group_status g --members":              "m\t\tc\th\ttrue\n",
 		"reset_kafka_group g --to-earliest --execute": "t\t0\t2\t0\t5\n",
-		"reset_kafka_group g --to-time 1970-01-01T01:00:01+01:00 --topic t --partitions 0,2": "t\t0",
+		"reset_kafka_group g --to-time 2001-09-09T02:46:40+0100 --topic t --partitions 0,2": "t\t0",
 		"reset_kafka_group g":                           "Specify one of",
 		"reset_kafka_group g --to-latest --to-offset 0": "Specify one of",
 		"reset_kafka_group g --to-time yesterday":       "Invalid value for --to-time",
@@ -37,7 +37,7 @@ func TestKafkaGroupCommands(t *testing.T) {
 		}
 	}
 	for _, body := range []string{`{"to":"earliest","topic":"","dry_run":false}`,
-		`{"to":"time","time":1000,"topic":"t","dry_run":true,"partitions":[0,2]}`} {
+		`{"to":"time","time":1000000000000,"topic":"t","dry_run":true,"partitions":[0,2]}`} {
 		if !slices.Contains(node.requests, "POST "+groups+"/g/reset "+body) {
 			t.Errorf("no request has the body %s: %q", body, node.requests)
 		}

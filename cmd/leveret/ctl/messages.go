@@ -33,8 +33,9 @@ func messageCommands() []command {
 		{
 			use:   "reschedule_message QUEUE ID TIME",
 			short: "Change the due time of the scheduled messages with an ID",
-			long: "The queue needs x-id-by. TIME is now, an ISO 8601 time, which is in UTC unless it has an offset, or " +
-				"Unix milliseconds. A message with an expiration still expires at its original time.",
+			long: "The queue needs x-id-by. TIME is now, an ISO 8601 time, which is in UTC unless it has an offset, " +
+				"Unix milliseconds, or a duration from now such as 1h. " +
+				"A message with an expiration still expires at its original time.",
 			example: "reschedule_message celery 7f3c9a2e 2030-05-01T10:00:00+02:00",
 			minArgs: 3, maxArgs: 3, do: func(r *run) error { return rescheduleMessage(r, r.args[2]) },
 		},

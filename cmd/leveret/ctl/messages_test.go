@@ -34,7 +34,7 @@ func TestMessageCommands(t *testing.T) {
 		"run_message q a?b":               "Rescheduled: 1. Unchanged: 2. Unacknowledged and not rescheduled: 3.",
 		"cancel_message old 1":            "cannot find messages by ID",
 		"cancel_message none 1":           "set x-id-by",
-		"replay h --result rejected --since 1970-01-01T00:00:01Z --rate 5": "Replayed: 3.",
+		"replay h --result rejected --since 2001-09-09T01:46:40Z --rate 5": "Replayed: 3.",
 		"find_message escape 1":      `x1b[2Jb"`,
 		"replay q --id 1":            "is not a stream",
 		"replay full --all":          "and 4 whose queue is full",
@@ -65,7 +65,7 @@ func TestMessageCommands(t *testing.T) {
 			t.Errorf("no request has the time %s: %q", at, node.requests)
 		}
 	}
-	want := "POST " + queues + `h/redrive {"replay":true,"filter":{"result":"rejected","since":1000},"dry_run":false,"rate":5}`
+	want := "POST " + queues + `h/redrive {"replay":true,"filter":{"result":"rejected","since":1000000000000},"dry_run":false,"rate":5}`
 	if !slices.Contains(node.requests, want) {
 		t.Errorf("no request is %s: %q", want, node.requests)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/queue/selector"
 )
 
@@ -40,7 +41,7 @@ func taskFilterFlags(f *pflag.FlagSet) {
 	f.String("queue", "", "only messages from this `QUEUE`")
 	f.String("result", "", "only messages with this `RESULT`: acked, rejected, expired, maxlen, delivery_limit, cancelled, "+
 		"or failed for any but acked and cancelled")
-	f.String("since", "", "only messages that finished at or after this `TIME`, such as 2026-05-01T08:00:00Z")
+	f.String("since", "", "only messages that finished at or after this `TIME`"+pastTimeExamples)
 	f.String("until", "", "only messages that finished before this `TIME`")
 }
 
@@ -53,17 +54,30 @@ func (r *run) taskFilter() (Table, error) {
 		}
 	}
 	for _, name := range []string{"since", "until"} {
-		if text, _ := f.GetString(name); f.Changed(name) {
-			t, err := time.Parse(time.RFC3339, text)
+		if f.Changed(name) {
+			ms, err := r.pastTime(name)
 			if err != nil {
-				return nil, r.command.argumentError(r.tool, r.args,
-					"Invalid value for --"+name+", expected a time with a zone, such as 2026-05-01T08:00:00Z.")
+				return nil, err
 			}
-			filter = append(filter, Pair{name, t.UnixMilli()})
+			filter = append(filter, Pair{name, ms})
 		}
 	}
 	return filter, nil
 }
+
+// pastTime returns the time in a flag, in Unix milliseconds. The tool converts it, so that an age such as 1h means the
+// same for every page of a list.
+func (r *run) pastTime(flag string) (int64, error) {
+	text, _ := r.cmd.Flags().GetString(flag)
+	ms, err := units.ParsePastTime(text, time.Now())
+	if err != nil {
+		return 0, r.command.argumentError(r.tool, r.args, fmt.Sprintf("Invalid value for --%s, it %v.", flag, err))
+	}
+	return ms, nil
+}
+
+// pastTimeExamples continues the help of a flag for pastTime.
+const pastTimeExamples = ", such as 2026-05-01T08:00:00Z, 2026-05-01 (UTC) or 1h (an hour ago)"
 
 func listTasks(r *run) error {
 	limit, _ := r.cmd.Flags().GetInt("limit")

@@ -26,7 +26,7 @@ func topicConfigCommands() []command {
 			short: "Change Kafka configuration keys of a topic; lower retention limits and compaction delete messages",
 			long: "The keys are Kafka's, such as retention.ms, retention.bytes and cleanup.policy. KEY= without a value " +
 				"restores the default. Other keys keep their values. On a terminal, the command asks for confirmation.",
-			example: "set_topic_config orders retention.ms=604800000",
+			example: "set_topic_config orders retention.ms=7d retention.bytes=10GB",
 			minArgs: 2, maxArgs: unlimitedArgs, do: setTopicConfig,
 			flags: func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "do not ask for confirmation") },
 		},

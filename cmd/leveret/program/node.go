@@ -21,6 +21,7 @@ import (
 	"github.com/leveretmq/leveret/cmd/leveret/logs"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/trial"
+	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -199,7 +200,7 @@ func (n *node) serverOptions(o config.Options) server.Options {
 			so.Trial.StreamFlushBytes = int(size)
 		}
 		if value, ok := strings.CutPrefix(entry, trial.BackupDelayVariable); ok {
-			so.Trial.BackupDelay, _ = time.ParseDuration(value)
+			so.Trial.BackupDelay, _ = units.ParseDuration(value)
 		}
 	}
 	if n.process.Simulate != nil {
