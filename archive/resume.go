@@ -12,6 +12,8 @@ import (
 	"hash/crc32"
 	"path"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/quote"
 )
 
 // After a restore, a stream's descriptors are older than its prefix: the original has uploaded objects that
@@ -72,7 +74,7 @@ func (a *streamArchive) takeOver(resumed Resumption) error {
 			"stream", a.name.Stream, "stores", h.Stores, "old_prefix", Location{ID: h.ID}.Prefix(),
 			"new_prefix", Location{ID: id}.Prefix(), "read_unknown_objects_with",
 			fmt.Sprintf("leveret streams attach_archive %s %s NEW_STREAM --from-offset %d",
-				h.Stores[len(h.Stores)-1], h.ID, s.objects.end()))
+				quote.Shell(h.Stores[len(h.Stores)-1]), quote.Shell(h.ID), s.objects.end()))
 	}
 	return nil
 }

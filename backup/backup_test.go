@@ -3,7 +3,9 @@ package backup
 import (
 	"archive/tar"
 	"bytes"
+	"compress/gzip"
 	"context"
+	"encoding/binary"
 	"errors"
 	"io"
 	"math/rand/v2"
@@ -110,6 +112,38 @@ func TestEncryptedMemberEndsAfterItsChecksums(t *testing.T) {
 	}
 	if err := unpack(t, file[:bytes.Index(file, []byte(manifestName))], true, key.String(), "plain"); err != errTruncated {
 		t.Error(err)
+	}
+}
+
+func TestIdentitiesAsEditorsSaveThem(t *testing.T) {
+	key, _ := age.GenerateX25519Identity()
+	text := "# created: today\r\n" + key.String() + "\r\n"
+	wide := func(order binary.AppendByteOrder, text string) (data []byte) {
+		for _, r := range text {
+			data = order.AppendUint16(data, uint16(r))
+		}
+		return data
+	}
+	for _, file := range [][]byte{
+		[]byte("\ufeff" + text), []byte(" " + key.String() + " \t\n \n"), wide(binary.LittleEndian, "\ufeff"+text),
+		wide(binary.BigEndian, "\ufeff"+text), wide(binary.LittleEndian, text),
+	} {
+		var r Reader
+		if err := r.AddIdentities(bytes.NewReader(file)); err != nil || len(r.identities) != 1 {
+			t.Errorf("%q: %v", file, err)
+		}
+	}
+}
+
+func TestCompressedFileNamesItsCause(t *testing.T) {
+	var file bytes.Buffer
+	w := gzip.NewWriter(&file)
+	_, _ = w.Write(pack(t, false, "x"))
+	_ = w.Close()
+	for _, piped := range []bool{false, true} {
+		if err := unpack(t, file.Bytes(), piped, "", "x"); err == nil || !strings.Contains(err.Error(), "gzip -d") {
+			t.Error(err)
+		}
 	}
 }
 

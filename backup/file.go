@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"github.com/leveretmq/leveret/persistence"
 )
 
 // previewKey names the PAX record of a file's first entry that has the manifest without parts. A reader of a pipe needs
@@ -74,7 +75,10 @@ func OpenFile(file io.Reader) (*Reader, error) {
 }
 
 func openTar(file io.Reader) (*tar.Reader, *tar.Header, error) {
-	t := tar.NewReader(file)
+	t, err := persistence.OpenBackupTar(file)
+	if err != nil {
+		return nil, nil, err
+	}
 	switch h, err := t.Next(); {
 	case err == io.EOF || isMalformed(err):
 		return nil, nil, fmt.Errorf("%w, or is truncated", errForeign)

@@ -3,12 +3,16 @@ package backup
 import (
 	"cmp"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"sync"
+	"unicode/utf16"
+	"unicode/utf8"
 
 	"filippo.io/age"
 )
@@ -24,12 +28,36 @@ type Reader struct {
 
 // AddIdentities reads a file with private keys of age.
 func (r *Reader) AddIdentities(file io.Reader) error {
-	more, err := age.ParseIdentities(file)
+	data, err := io.ReadAll(file)
+	if err != nil {
+		return err
+	}
+	more, err := age.ParseIdentities(strings.NewReader(keyLines(data)))
 	if err != nil { // it can quote the file
 		return errors.New("it is not a file with private keys, as age-keygen writes it")
 	}
 	r.identities = append(r.identities, more...)
 	return nil
+}
+
+// keyLines undoes what editors and PowerShell's > do to a file of keys: UTF-16, a byte order mark, and spaces around
+// a line.
+func keyLines(data []byte) string {
+	text := string(data)
+	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
+		if len(data) >= 2 && (order.Uint16(data) == 0xfeff || order.Uint16(data) < utf8.RuneSelf) {
+			units := make([]uint16, len(data)/2)
+			for i := range units {
+				units[i] = order.Uint16(data[2*i:])
+			}
+			text = string(utf16.Decode(units))
+		}
+	}
+	lines := strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n")
+	for i, line := range lines {
+		lines[i] = strings.TrimSpace(line)
+	}
+	return strings.Join(lines, "\n")
 }
 
 // Locked reports whether the backup is encrypted and r has no identity. Read then supplies the encrypted bytes.

@@ -47,7 +47,7 @@ func (s *Service) resolve(r Request) (store archive.ObjectStore, recipients []ag
 		return store, nil, nil
 	}
 	for i, text := range r.Recipients {
-		parsed, err := age.ParseRecipients(strings.NewReader(text))
+		parsed, err := age.ParseRecipients(strings.NewReader(keyLines([]byte(text))))
 		if err != nil || len(parsed) != 1 || len(text) > maxRecipientBytes {
 			return invalid("recipient %d is not a public key of age, which starts with age1; age-keygen creates one", i+1)
 		}

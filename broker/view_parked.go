@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -69,14 +70,11 @@ func DeleteQueueCommand(vhost, name string) string { return ctlCommand("delete_q
 
 // ctlCommand returns a command line that is safe to paste into a shell, whatever a client has named the object.
 func ctlCommand(command, vhost, name string) string {
-	quote := func(word string) string { return "'" + strings.ReplaceAll(EscapeErrorForLog(word), "'", `'\''`) + "'" }
-	if command = "leveret ctl " + command; vhost != "/" {
-		command += " --vhost " + quote(vhost)
+	words := []string{"leveret ctl", command}
+	if vhost != "/" {
+		words = append(words, "--vhost", quote.Shell(vhost))
 	}
-	if strings.HasPrefix(name, "-") {
-		command += " --"
-	}
-	return command + " " + quote(name)
+	return strings.Join(append(words, quote.Operand(name)), " ")
 }
 
 // IdleBacklog is a backlog that no consumer will shrink: parked messages, or those of an MQTT client that is offline.

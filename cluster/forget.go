@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -65,7 +66,8 @@ func (n *Node) Forget(ctx context.Context, name string) error {
 // it would refuse.
 func (n *Node) ForgetLosses(name string) ([]broker.QueueLoss, error) {
 	if n.Running(name) {
-		return nil, fmt.Errorf("RabbitMQ on node %s must be stopped with 'rabbitmqctl -n %[1]s stop_app' before it can be removed", name)
+		return nil, fmt.Errorf("RabbitMQ on node %s must be stopped with 'rabbitmqctl -n %s stop_app' before it can be removed",
+			name, quote.Shell(name))
 	}
 	n.mu.Lock()
 	b := n.broker
@@ -155,8 +157,8 @@ func (n *Node) replaceMember(ctx context.Context, name string) error {
 	case err != nil:
 		return err
 	case len(losses) > 0:
-		return fmt.Errorf("the cluster has a node %s with %d durable queues, such as '%s' in vhost '%s': mount or restore its data directory, or delete those queues with forget_cluster_node %[1]s",
-			name, len(losses), losses[0].Name, losses[0].VHost)
+		return fmt.Errorf("the cluster has a node %s with %d durable queues, such as '%s' in vhost '%s': mount or restore its data directory, or delete those queues with forget_cluster_node %s",
+			name, len(losses), losses[0].Name, losses[0].VHost, quote.Shell(name))
 	}
 	return n.Forget(ctx, name)
 }
@@ -235,7 +237,8 @@ func (n *Node) rejoinAdvice(name string) string {
 func rejoinCommands(name, address string) string {
 	own, _, _ := strings.Cut(name, "@")
 	member := own + "@" + strings.TrimSuffix(address, ":25672") // the default port of join_cluster
-	return fmt.Sprintf("%[1]sstop_app && %[1]sreset && %[1]sjoin_cluster %[2]s && %[1]sstart_app", ctlCommand, member)
+	return fmt.Sprintf("%[1]sstop_app && %[1]sreset && %[1]sjoin_cluster %[2]s && %[1]sstart_app",
+		ctlCommand, quote.Shell(member))
 }
 
 // checkForgotten is called when a peer refuses this node as forgotten. It asks all peers, and stops
@@ -252,6 +255,6 @@ func (n *Node) checkForgotten() {
 // peers, and returns it. It adds --data-dir to the commands in f, because the peers do not know
 // this node's data directory.
 func (n *Node) saveForgotten(f ForgottenError) error {
-	f = ForgottenError(strings.ReplaceAll(string(f), ctlCommand, ctlCommand+"--data-dir "+n.opt.Dir+" "))
+	f = ForgottenError(strings.ReplaceAll(string(f), ctlCommand, ctlCommand+"--data-dir "+quote.Shell(n.opt.Dir)+" "))
 	return errors.Join(f, n.opt.Store.Commit([]persistence.Change{{Key: forgottenKey(), Value: []byte(f)}}))
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -50,7 +51,7 @@ func (p *Port) LostMembership() string {
 		return ""
 	}
 	return "this node is standalone, but the cluster of " + p.dialedBy + " expects it to be a member; it may have lost " +
-		"its data directory. Run stop_app, join_cluster " + p.dialedBy + " and start_app on this node"
+		"its data directory. Run stop_app, join_cluster " + quote.Shell(p.dialedBy) + " and start_app on this node"
 }
 
 // claim implements transport.Options.Claim. Only a node that would know of the member's removal makes a claim: one
@@ -93,9 +94,9 @@ func claimedError(by transport.Hello) ForgottenError {
 		"data. Messages that it has confirmed since then exist only in its current data directory. To keep them, run "+
 		"force_boot --alone, start_app and suspend_listeners on it, and move them to %[2]s with shovels; see "+
 		"\"Rejoin an emptied node\" in docs/operate/backup-and-recovery.md. Then mount the original data directory. "+
-		"If that is permanently lost, run forget_cluster_node %[1]s on %[2]s, and join again, which deletes the messages "+
+		"If that is permanently lost, run forget_cluster_node %[4]s on %[2]s, and join again, which deletes the messages "+
 		"on this node: %[3]s",
-		by.Claim.Name, by.Name, rejoinCommands(by.Name, by.Address)))
+		by.Claim.Name, by.Name, rejoinCommands(by.Name, by.Address), quote.Shell(by.Claim.Name)))
 }
 
 // LeftOnPurpose reports whether an operator has taken the node with this data directory out of a cluster, with a

@@ -6,6 +6,7 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/quote"
 	streams "github.com/leveretmq/leveret/stream"
 )
 
@@ -68,7 +69,7 @@ func damageFindings(all []broker.DamagedStream) (found []finding) {
 		f := nodeFinding("stream_messages_lost", fmt.Sprintf("consumers of stream %q in virtual host %q wait at the "+
 			"offsets %d to %d, whose messages are corrupt or missing", s.Stream, s.VHost, d.First, d.End-1),
 			fmt.Sprintf("check the disk, and restore a backup; to continue without these messages, run "+
-				"`leveret streams skip_lost_messages --vhost %q %q`", s.VHost, s.Stream),
+				"`leveret streams skip_lost_messages --vhost %s %s`", quote.Shell(s.VHost), quote.Operand(s.Stream)),
 			object{{"ranges", rangeList(s.Damage)}})
 		f.key, f.access = s.VHost+"\x00"+s.Stream, accessMonitor
 		found = append(found, f)

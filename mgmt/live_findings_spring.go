@@ -7,6 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"github.com/leveretmq/leveret/internal/quote"
 )
 
 // Spring's STOMP relay turns the destination /user/queue/NAME into the queue NAME-userSESSION, one for each WebSocket
@@ -15,7 +16,7 @@ import (
 // springSession matches the end of such a name: a SockJS session ID or a UUID.
 const springSession = `-user([a-z0-9_]{8}|[0-9a-f-]{36})$`
 
-// springUserQueue captures NAME. It accepts only characters that are harmless in the suggested command.
+// springUserQueue captures NAME.
 var springUserQueue = lazyregexp.New(`^([\w./-]+)` + springSession)
 
 // minSpringUserQueues keeps names that match by chance, such as app-userprofiles, from being reported.
@@ -47,9 +48,10 @@ func (d *diagnosis) springFindings() (all []finding) {
 		f := nodeFinding("spring_user_queues",
 			fmt.Sprintf("%d queues named %s-user... in virtual host %q have no consumers and never expire; "+
 				"Spring leaves one behind for each WebSocket session", n, at.name, at.vhost),
-			fmt.Sprintf("delete them and their messages after 30 unused minutes: leveret ctl set_policy --vhost %q "+
-				"--apply-to queues 'expire-%s' '%s' '{\"expires\":1800000}'. If a policy already applies to them, "+
-				"add expires to that policy instead", at.vhost, at.name, pattern),
+			fmt.Sprintf("delete them and their messages after 30 unused minutes: leveret ctl set_policy --vhost %s "+
+				"--apply-to queues %s %s '{\"expires\":1800000}'. If a policy already applies to them, "+
+				"add expires to that policy instead", quote.Shell(at.vhost), quote.Shell("expire-"+at.name),
+				quote.Shell(pattern)),
 			object{{"queues", n}, {"pattern", pattern}})
 		f.queue.vhost, f.key = at.vhost, at.name
 		all = append(all, f)

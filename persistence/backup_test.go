@@ -281,6 +281,7 @@ func TestRestoreRejectsCorruptBackup(t *testing.T) {
 		"cut":       {valid[:segment+3000], segmentName(1) + ": file is truncated"},
 		"no end":    {valid[:segment-512], "truncated after " + metaName},
 		"not ours":  {bytes.Repeat([]byte("x"), 2000), "not a Leveret backup"},
+		"gzipped":   {[]byte("\x1f\x8b\x08\x00"), "compressed with gzip"},
 		"empty":     {nil, "not a Leveret backup"},
 		"newer":     {archive(t, backupName, "99"), "newer version"},
 		"odd":       {archive(t, backupName, "x"), "invalid format number"},

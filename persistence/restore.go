@@ -3,6 +3,7 @@ package persistence
 import (
 	"archive/tar"
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -203,7 +204,10 @@ type fileConsumer func(name string, size int64, r io.Reader) error
 // to its end, because a source that decrypts or checks the backup may fail only there.
 func readBackup(from io.Reader, consume fileConsumer) error {
 	source := &stickyReader{from: from}
-	err := readEntries(tar.NewReader(source), consume)
+	entries, err := OpenBackupTar(source)
+	if err == nil {
+		err = readEntries(entries, consume)
+	}
 	if err == nil {
 		_, err = io.Copy(io.Discard, source)
 	}
@@ -211,6 +215,31 @@ func readBackup(from io.Reader, consume fileConsumer) error {
 		return source.err
 	}
 	return err
+}
+
+// compressors lists programs with which users compress a backup, by the first bytes of their output.
+var compressors = map[string]string{
+	"\x1f\x8b": "gzip", "\x28\xb5\x2f\xfd": "zstd", "\xfd7zXZ\x00": "xz", "BZh": "bzip2", "\x04\x22\x4d\x18": "lz4",
+}
+
+// OpenBackupTar returns a reader for the entries of a node's or a cluster's backup. It refuses a compressed file.
+func OpenBackupTar(from io.Reader) (*tar.Reader, error) {
+	head, err := io.ReadAll(io.LimitReader(from, 6))
+	if err != nil {
+		return nil, err
+	}
+	for magic, program := range compressors {
+		if bytes.HasPrefix(head, []byte(magic)) {
+			return nil, &BackupError{"", fmt.Sprintf("the file is compressed with %s; decompress it with `%[1]s -d`, "+
+				"and restore the result", program)}
+		}
+	}
+	if s, ok := from.(io.Seeker); ok { // lets the reader skip entries without reading them
+		if _, err := s.Seek(-int64(len(head)), io.SeekCurrent); err == nil {
+			return tar.NewReader(from), nil
+		}
+	}
+	return tar.NewReader(io.MultiReader(bytes.NewReader(head), from)), nil
 }
 
 func readEntries(r *tar.Reader, consume fileConsumer) error {

@@ -195,8 +195,8 @@ func TestHostileQueueNames(t *testing.T) {
 			t.Errorf("the file has the name %q", r.Name)
 		}
 	}
-	if csv := string(p.download("Export as CSV")); !strings.Contains(csv, `"'=1+1"`) {
-		t.Errorf("the CSV does not escape a name that looks like a formula:\n%s", csv)
+	if csv := string(p.download("Export as CSV")); !strings.Contains(csv, `"'=1+1"`) || !strings.HasPrefix(csv, "\ufeff") {
+		t.Errorf("the CSV has no byte order mark, or does not escape a name that looks like a formula:\n%s", csv)
 	}
 	p.allowError("status of 404") // the UI may request the resource again after its deletion
 	for name, text := range hostileNames {

@@ -182,7 +182,7 @@ func testParkedCommands(t *testing.T) {
 	expectText(t, n.mustRun("ctl", "list_parked work"), "unroutable\trejected\tfalse\twork\tc")
 	n.awaitResponse(":15672/api/leveret/queues/%2f/work/messages?state=dead_letter", `"state":"parked"`)
 	nodes[0].awaitResponse(":15692/metrics", `rabbitmq_queue_messages_parked{reason="unroutable"} 3`)
-	n.expectDoctor(t, "parked_messages", "3 messages: messages are parked", "leveret ctl purge_parked 'work'")
+	n.expectDoctor(t, "parked_messages", "3 messages: messages are parked", "leveret ctl purge_parked work")
 	n.expectExit(69, "redrive_parked work --to typo", "still parked: 3")
 	expectText(t, n.mustRun("ctl", "redrive_parked work --to failed --limit 1"), "Redriven: 1.")
 	expectBodies(t, ch, "failed", "a")
@@ -190,7 +190,7 @@ func testParkedCommands(t *testing.T) {
 	ch.Declare("mqtt-subscription-tillqos1", true, nil)
 	ch.Publish("mqtt-subscription-tillqos1", amqp.Persistent, "price")
 	nodes[0].put("leveret/alarms/disk", "")
-	commands := []string{"purge_parked 'work'", "delete_queue 'mqtt-subscription-tillqos1'"}
+	commands := []string{"purge_parked work", "delete_queue mqtt-subscription-tillqos1"}
 	for _, command := range commands {
 		nodes[0].awaitLogLine("disk alarm", command)
 		n.awaitResponse(":15672/api/leveret/attention", "idle_backlog", "delete them with `leveret ctl "+command)
@@ -252,7 +252,7 @@ func testDueMessagesWaitForABinding(t *testing.T, size int) {
 	nodes[0].Start()
 	awaitParked(2)
 	n.awaitResponse(":15672/api/exchanges/%2f/later", `"parked_reasons":{"unroutable":2}`)
-	n.awaitResponse(":15672/api/leveret/attention", "parked_messages", "purge_parked --exchange 'later'")
+	n.awaitResponse(":15672/api/leveret/attention", "parked_messages", "purge_parked --exchange later")
 	ch = n.open()
 	ch.Declare("reminders", true, nil)
 	if err := ch.QueueBind("reminders", "remind", "later", false, nil); err != nil {

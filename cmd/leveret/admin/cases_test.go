@@ -4,7 +4,7 @@ import "strings"
 
 // listResponse contains every kind of value that a listing can have.
 const listResponse = `[{"name":"a","n":1,"f":0.0,"g":1e-7,"h":1e22,"i":-1E+2,"j":1.5e300,"k":0.0001,"big":123456789012345678901234567890,"t":true,
-"s":"é\nx\ty","l":["a","b c"],"l2":["a",1,null,{"k":"é","b":[]}],"e":[],"d":{"x":{"y":1},"z":"q","em":{}}},
+"s":"é x y","l":["a","b c"],"l2":["a",1,null,{"k":"é","b":[]}],"e":[],"d":{"x":{"y":1},"z":"q","em":{}}},
 {"name":"日本","extra":"E","esc":["\u0001\u007f\ud83d\ude00<&>",2,"\"\\/\b\f\n\r\t"]}]`
 
 // leadingColumnsResponse mixes the leading columns with others.
@@ -64,6 +64,8 @@ func recordedCases() []testCase {
 		add(`{"a":{"b":1},"name":"é","c":[{"x":1}],"n":1}`, "-f "+f.name+" show overview",
 			"-f "+f.name+" show overview a.b name c")
 	}
+	all = append(all, testCase{args: words("-f tsv list queues"), response: `[{"name":"a\nb\tc"}]`,
+		differs: "a name cannot add a line or a cell"})
 	for _, l := range listable {
 		add("[]", "list "+l.name, "-V a/b list "+l.name, "-R -f raw_json list "+l.name, "-d 1 -f tsv list "+l.name)
 	}

@@ -4,6 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/internal/quote"
 )
 
 // grid is a table of cells. Its print methods append to the embedded Builder.
@@ -53,11 +56,21 @@ func (s settings) format() (*format, error) {
 // tsv prints one line per row, with tabs between the cells.
 func (g *grid) tsv() {
 	if g.verbose {
-		g.WriteString(strings.Join(g.columns, "\t") + "\n")
+		g.tsvLine(g.columns)
 	}
 	for _, row := range g.rows {
-		g.WriteString(strings.Join(row, "\t") + "\n")
+		g.tsvLine(row)
 	}
+}
+
+func (g *grid) tsvLine(cells []string) {
+	for i, cell := range cells {
+		if i > 0 {
+			g.WriteByte('\t')
+		}
+		g.WriteString(quote.Cell(ctl.EscapeLine(cell)))
+	}
+	g.WriteByte('\n')
 }
 
 // long prints one line per cell.

@@ -180,11 +180,18 @@ func (s *layout) grid(items []any) (*grid, error) {
 	for _, item := range items {
 		row := make([]string, len(g.columns))
 		s.walk("", 1, item.(ctl.Table), func(name, cell string) {
-			if i, ok := positions[name]; ok {
-				row[i] = ctl.Escape(cell) // before the table measures it
+			switch i, ok := positions[name]; { // escapes before the table measures the cell
+			case ok && name == "payload": // keeps its lines
+				row[i] = ctl.Escape(cell)
+			case ok:
+				row[i] = ctl.EscapeLine(cell)
 			}
 		})
 		g.rows = append(g.rows, row)
+	}
+	g.columns = slices.Clone(g.columns)
+	for i, name := range g.columns { // clients choose the names of arguments and headers
+		g.columns[i] = ctl.EscapeLine(name)
 	}
 	return g, nil
 }

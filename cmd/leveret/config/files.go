@@ -9,6 +9,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/quote"
 )
 
 // readFiles reads rabbitmq.conf, the files in conf.d and advanced.config, in that order.
@@ -158,7 +160,8 @@ func (l *loader) archiveFile() string {
 	}
 	// In a directory such as /tmp, a user who cannot replace the binary can still put a file beside it.
 	if info, err := os.Stat(dir); err == nil && info.Mode()&fs.ModeSticky != 0 {
-		l.warn("%s is ignored: other users can create files in its directory; to use it, pass --config %[1]s", name)
+		l.warn("%s is ignored: other users can create files in its directory; to use it, pass --config %s",
+			name, quote.Shell(name))
 		return ""
 	}
 	return name

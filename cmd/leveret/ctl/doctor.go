@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -375,7 +376,7 @@ func (d *diagnosis) startCommand(dir string) string {
 	case dir == "data": // the default
 		return "`leveret server`"
 	}
-	return fmt.Sprintf("`leveret server --data-dir %s`", dir)
+	return fmt.Sprintf("`leveret server --data-dir %s`", quote.Shell(dir))
 }
 
 // recoveryAdvice returns the fix for a data directory on which the node cannot start. The option

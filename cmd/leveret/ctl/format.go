@@ -6,6 +6,8 @@ import (
 	"io"
 	"net"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/quote"
 )
 
 // shape selects how a column's value is converted from its API form for printing.
@@ -204,26 +206,26 @@ func writeJSONRows(out io.Writer, columns []column, rows []Table) {
 }
 
 // formatLines returns one line per row, with the cells quoted and separated by comma.
-func formatLines(columns []column, rows []Table, header bool, comma string, quote func(string) string) string {
+func formatLines(columns []column, rows []Table, header bool, comma string, encode func(string) string) string {
 	var b strings.Builder
 	line := make([]string, len(columns))
 	if header {
 		for i := range columns {
-			line[i] = quote(columns[i].name)
+			line[i] = encode(columns[i].name)
 		}
 		b.WriteString(strings.Join(line, comma) + "\n")
 	}
 	for _, row := range rows {
 		for i := range columns {
 			c := &columns[i]
-			line[i] = quote(c.cell(c.valueIn(row)))
+			line[i] = encode(c.cell(c.valueIn(row)))
 		}
 		b.WriteString(strings.Join(line, comma) + "\n")
 	}
 	return b.String()
 }
 
-func csvQuote(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
+func csvQuote(s string) string { return `"` + strings.ReplaceAll(quote.Cell(s), `"`, `""`) + `"` }
 
 // writePretty writes a table with borders.
 func writePretty(out io.Writer, columns []column, rows []Table) {

@@ -8,11 +8,11 @@ import (
 	"net"
 	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/quote"
 )
 
 // systemdDataDir is the data directory that deploy/leveret.service uses.
@@ -48,18 +48,10 @@ func (r *run) otherListener() (dir, advice string) {
 		return "", ""
 	case dir != "":
 		return dir, fmt.Sprintf("the node on port %d uses another data directory; add --data-dir %s, or run "+
-			"`export LEVERET_DATA_DIR=%[2]s` once", port, shellWord(dir))
+			"`export LEVERET_DATA_DIR=%[2]s` once", port, quote.Shell(dir))
 	}
 	return "", fmt.Sprintf("if the process on port %d is the node, run the command in the directory or container in "+
 		"which it was started, or add --data-dir DIR or --uri http://USER:PASSWORD@localhost:15672", port)
-}
-
-// shellWord quotes a path if a shell would interpret it.
-func shellWord(path string) string {
-	if !strings.ContainsAny(path, " \t\n'\"\\$`&|;<>()*?[]{}!#") {
-		return path
-	}
-	return "'" + strings.ReplaceAll(path, "'", `'\''`) + "'"
 }
 
 // mayExist reports whether a file exists, or might exist in a directory that this user cannot read.
@@ -99,7 +91,7 @@ func (r *run) connectionAdvice(reason *unreachableError) string {
 		return listenerAdvice
 	}
 	if dir, _ := r.otherDataDir(); dir != "" {
-		return "a node appears to use the data directory " + dir + "; add --data-dir " + dir
+		return "a node appears to use the data directory " + dir + "; add --data-dir " + quote.Shell(dir)
 	}
 	if errors.Is(reason, syscall.ECONNREFUSED) || r.dataDir != "" && mayExist(filepath.Join(r.dataDir, "format")) {
 		return "the node with this data directory is not running or is still starting; check its log, or " +

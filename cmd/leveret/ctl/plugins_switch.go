@@ -63,7 +63,10 @@ func (r *run) namedPlugins(doing string) ([]string, error) {
 	if len(names) == 0 {
 		return nil, r.command.argumentError(r.tool, r.args, "not enough arguments.")
 	}
-	r.banner("%s plugins on node %s:\n%s", doing, r.nodeName(), strings.Join(names, "\n"))
+	r.banner("%s plugins on node %s:", doing, r.nodeName())
+	for _, name := range names {
+		r.banner("%s", name)
+	}
 	return names, nil
 }
 

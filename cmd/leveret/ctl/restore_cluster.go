@@ -17,6 +17,7 @@ import (
 	"github.com/leveretmq/leveret/archive/s3"
 	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -269,8 +270,8 @@ func (r *run) chooseMember(members []string, names map[string]string) (string, e
 	if i := slices.IndexFunc(members, func(old string) bool { return names[old] == c.Node }); i >= 0 {
 		return members[i], err
 	}
-	return "", cmp.Or(err, fmt.Errorf("no member gets this node's name, %s; the backup has %s; pass --rename OLD=%[1]s, "+
-		"--member or --config", c.Node, strings.Join(members, ", ")))
+	return "", cmp.Or(err, fmt.Errorf("no member gets this node's name, %s; the backup has %s; pass --rename OLD=%s, "+
+		"--member or --config", c.Node, strings.Join(members, ", "), quote.Shell(c.Node)))
 }
 
 func unknownMember(name string, members []string) error {

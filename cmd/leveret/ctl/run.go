@@ -222,8 +222,14 @@ func (r *run) nodeName() string {
 	return r.name
 }
 
-// banner prints an informational line, unless the output is quiet or machine-readable.
+// banner prints an informational line, unless the output is quiet or machine-readable. A name among the values
+// cannot add a line.
 func (r *run) banner(format string, values ...any) {
+	for i, v := range values {
+		if s, ok := v.(string); ok {
+			values[i] = EscapeLine(s)
+		}
+	}
 	if !r.quiet && !r.silent && r.formatter != "json" && r.formatter != "csv" {
 		fmt.Fprintf(r.out, format+"\n", values...)
 	}

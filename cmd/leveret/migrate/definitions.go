@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/quote"
 )
 
 // section is a list in a definitions file.
@@ -214,7 +216,7 @@ func (m *migration) importDefinitions(ctx context.Context, source definitions) e
 	d := newDelta(source, target, m.record.identities(), m.reimport || m.record.Imported == nil, login)
 	if d.keptLogin {
 		m.out.warn("user %q keeps the password and tags that it has on Leveret, because --uri logs in with it; if "+
-			"clients use RabbitMQ's password, set it with: leveret ctl change_password %s", login, shellWord(login))
+			"clients use RabbitMQ's password, set it with: leveret ctl change_password %s", login, quote.Operand(login))
 	}
 	if len(d.definitions) > 0 {
 		if err := m.upload(ctx, d.definitions); err != nil {

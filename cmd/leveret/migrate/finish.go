@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/quote"
 )
 
 // finishShovels removes the shovels if all queues stay empty and unused for the quiet period, and nothing is left.
@@ -130,7 +132,7 @@ func (m *migration) checkLeftovers(ctx context.Context, earlier []leftover) (com
 		if l.kind == "" || m.mayLeave(l.kind) {
 			m.out.warn("%s", l.what)
 		} else {
-			refused = append(refused, fmt.Sprintf("%s; %s pass --leave-behind %s", l.what, l.remedy, l.kind))
+			refused = append(refused, fmt.Sprintf("%s; %s pass --leave-behind %s", l.what, l.remedy, quote.Shell(l.kind)))
 		}
 	}
 	if more := len(refused) - maxListedLeftovers; more > 0 {

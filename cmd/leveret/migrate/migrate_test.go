@@ -45,7 +45,7 @@ func TestMigrateAndFinish(t *testing.T) {
 	p.succeeds("--finish --dry-run", "would remove 4 shovels")
 	p.target.expectShovels(4)
 	p.fails("--finish --include .", "rpc failed", "no shovel was removed")
-	p.succeeds("--finish", "previous run: --exclude 'rpc'", "Removed 4 shovels", `skipped queue "rpc" in vhost "/" has 2 messages`)
+	p.succeeds("--finish", "previous run: --exclude rpc", "Removed 4 shovels", `skipped queue "rpc" in vhost "/" has 2 messages`)
 	p.target.expectShovels(0)
 	for i, name := range names {
 		p.source.expectLength(vhost, name, 0)
@@ -171,7 +171,7 @@ func TestVersionThatNeedsConfigurePermission(t *testing.T) {
 	web := httptest.NewServer(mux)
 	defer web.Close()
 	p.url = "http://mover:" + secret + "@" + web.Listener.Addr().String()
-	p.fails("--dry-run", `may not configure queue "q"`, `'mover' '.*' '^$' '.*'`)
+	p.fails("--dry-run", `may not configure queue "q"`, `mover '.*' '^$' '.*'`)
 	p.source.do("PUT", "permissions/%2F/mover", `{"configure": ".*", "write": "^$", "read": ".*"}`)
 	p.succeeds("--dry-run")
 }
@@ -244,7 +244,7 @@ func TestSelectVHost(t *testing.T) {
 	p.source.fill("closed", "q", nil, 1)
 	p.source.fill("/", "q", nil, 1)
 	p.source.do("PUT", "users/stranger", `{"password": "x", "tags": ""}`)
-	p.fails("", `rabbitmqctl set_permissions -p 'closed' 'mover'`)
+	p.fails("", `rabbitmqctl set_permissions -p closed mover '^$'`)
 	p.source.do("PUT", "permissions/closed/mover", `{"configure": "", "write": "", "read": "^other$"}`)
 	p.fails("--dry-run", `may not read queue "q" in vhost "closed"`, "Would import")
 	p.fails("--vhost missing", `no virtual host "missing"`)

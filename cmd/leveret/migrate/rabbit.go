@@ -21,6 +21,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -218,11 +219,9 @@ func (r *rabbit) grantAdvice(vhost string) string {
 	if slices.Contains(needed, "configure") {
 		configure = ".*"
 	}
-	return fmt.Sprintf("grant %s permission with: rabbitmqctl set_permissions -p %s %s '%s' '^$' '.*'",
-		strings.Join(needed, " and "), shellWord(vhost), shellWord(r.amqp.User.Username()), configure)
+	return fmt.Sprintf("grant %s permission with: rabbitmqctl set_permissions -p %s %s %s '^$' '.*'",
+		strings.Join(needed, " and "), quote.Shell(vhost), quote.Operand(r.amqp.User.Username()), quote.Shell(configure))
 }
-
-func shellWord(s string) string { return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'" }
 
 func hasCode(err error, code message.Code) bool {
 	e, ok := errors.AsType[*message.Error](err)

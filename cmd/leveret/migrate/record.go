@@ -7,6 +7,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/quote"
 )
 
 const recordPrefix = "leveret-migrate-"
@@ -94,7 +96,7 @@ func (s *selection) flags() string {
 	var words []string
 	for i, values := range [][]string{s.VHosts, s.Include, s.Exclude} {
 		for _, v := range values {
-			words = append(words, []string{"--vhost", "--include", "--exclude"}[i], shellWord(v))
+			words = append(words, []string{"--vhost", "--include", "--exclude"}[i], quote.Shell(v))
 		}
 	}
 	return strings.Join(words, " ")

@@ -5,6 +5,9 @@ import { downloadFile, runAction } from './notifications.js'
 /** Matches a value that a spreadsheet would evaluate as a formula. */
 const formulaPrefix = /^[=+\-@\t\r\n\uff1d\uff0b\uff0d\uff20]/
 
+/** Without this mark, Excel reads a CSV file in the system's code page instead of UTF-8. */
+const byteOrderMark = '\ufeff'
+
 /** @param {any} v */
 function csvCell(v) {
 	if (typeof v === 'number') return String(v)
@@ -31,7 +34,7 @@ export function toCsv(rows) {
 export const exportMenuItems = (name, rows) => [
 	{
 		text: 'Export as CSV',
-		onSelect: () => void runAction(async () => downloadFile(name + '.csv', toCsv(await rows()))),
+		onSelect: () => void runAction(async () => downloadFile(name + '.csv', byteOrderMark + toCsv(await rows()))),
 	},
 	{
 		text: 'Export as JSON',

@@ -1,6 +1,7 @@
 // The Nodes page: the cluster's nodes, and the resources and listeners of one node.
 import { adminLayout, pageHeader, tableFrame } from '../admin.js'
 import { apiPath, get } from '../api.js'
+import { shellQuote } from '../clipboard.js'
 import { h, setChildren, setText, statusBadge, syncChildren, updateBadge } from '../dom.js'
 import { formatCount, formatDuration, formatSize } from '../format.js'
 import { poll, watch } from '../live.js'
@@ -79,8 +80,8 @@ export default async function page(main, { args: [name = session.node], signal }
 			setText(
 				subtitle,
 				'This node is down or unreachable. Check its log, then start it or fix the network. If it is ' +
-					`permanently lost, run "leveret ctl forget_cluster_node ${name}"; this deletes the queues that ` +
-					'exist only on that node.',
+					`permanently lost, run "leveret ctl forget_cluster_node ${shellQuote(name)}"; this deletes the ` +
+					'queues that exist only on that node.',
 			)
 	}
 	async function renderDetails() {
