@@ -35,11 +35,13 @@ type Options struct {
 	Dial   func(ctx context.Context, address string) (net.Conn, error)
 	Seeds  []string // addresses for discovery, including this node's; empty means only this node
 	Secret []byte   // shared by all nodes of the cluster
-	TLS    *tls.Config
-	Store  persistence.Meta // holds the membership state and the definitions
-	FS     persistence.FS   // holds the metadata Raft log and ForceFile
-	Dir    string           // the data directory; used only in messages to operators
-	Logger *slog.Logger
+	// AcceptedSecret and TLS are those of transport.Options.
+	AcceptedSecret []byte
+	TLS            *tls.Config
+	Store          persistence.Meta // holds the membership state and the definitions
+	FS             persistence.FS   // holds the metadata Raft log and ForceFile
+	Dir            string           // the data directory; used only in messages to operators
+	Logger         *slog.Logger
 	// Tags and PlacementTag are those of meta.Node.
 	Tags         map[string]string
 	PlacementTag string
@@ -47,6 +49,8 @@ type Options struct {
 	Streams *stream.Stores
 	// ServeCLI is set by Port.Attach; see transport.Options.
 	ServeCLI func(*transport.Conn) error
+	// standby is set by Port.Attach. It takes over the port when the node stops.
+	standby *transport.Transport
 	// Promoted makes a node without seeds bootstrap a cluster without waiting for other nodes.
 	Promoted bool
 	// AvoidLocalPlacement places new queues on another node. It is for tests.
@@ -165,14 +169,17 @@ func Open(o Options) (*Node, error) {
 	n.incarnation = incarnation
 	n.transport, err = transport.Open(transport.Options{Name: o.Name, Address: o.Address,
 		Incarnation: incarnation, StoreIncarnation: n.saveIncarnation,
-		Secret: o.Secret, Listener: o.Listener, Dial: o.Dial, TLS: o.TLS, Admit: n.admit, Classes: deliveryClasses(),
-		Handle: n.handleFrame, OnReadEnd: n.onReadEnd,
+		Secret: o.Secret, AcceptedSecret: o.AcceptedSecret, TLS: o.TLS, Listener: o.Listener, Dial: o.Dial,
+		Admit: n.admit, Classes: deliveryClasses(), Handle: n.handleFrame, OnReadEnd: n.onReadEnd,
 		OnUp: n.onPeerUp, OnSuspect: n.onPeerSuspect, OnRecover: n.onPeerRecover,
 		OnDown: n.onPeerDown, ServeCLI: o.ServeCLI, Logger: o.Logger,
 		DiskGeneration: n.disk.startGeneration.Load, StorageEpoch: n.disk.storageEpoch.Load, OnRefused: n.onRefused,
 		Claim: n.claim, OnClaimed: n.onClaimed})
 	if err != nil {
 		return nil, err
+	}
+	if feature.Version8.IsStoredIn(stored.definitions) {
+		requireEncryption(n.transport, o.standby)
 	}
 	n.httpTransport = &http.Transport{DialContext: n.transport.DialHTTP, IdleConnTimeout: time.Minute}
 	seeds := o.Seeds

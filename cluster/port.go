@@ -58,7 +58,7 @@ func NewPort(o PortOptions) *Port {
 	return p
 }
 
-// Open listens on address, and authenticates connections with the name, secret and TLS
+// Open listens on address, and authenticates connections with the name, secrets and TLS
 // configuration of o. If the address is unchanged since the last call, the socket stays open.
 func (p *Port) Open(ctx context.Context, address string, o Options) error {
 	if p.listener != nil && address != p.address {
@@ -131,7 +131,7 @@ func (p *Port) Attach(o *Options, accept bool) {
 			p.toNode = l
 		})
 	}
-	o.Listener, o.ServeCLI = l, p.serveCLI
+	o.Listener, o.ServeCLI, o.standby = l, p.serveCLI, p.standby.transport
 }
 
 // acceptLoop hands the connections of l to their receivers until l is closed.

@@ -92,6 +92,15 @@ func (n *Node) gateLoop() {
 			cancel()
 		}
 	}
+	requireEncryption(n.transport, n.opt.standby)
+}
+
+// requireEncryption ends plain connections, which only a rolling upgrade needs.
+func requireEncryption(node, standby *transport.Transport) {
+	node.RequireEncryption()
+	if standby != nil {
+		standby.RequireEncryption()
+	}
 }
 
 // checkProtocol refuses a node that would misread the cluster's data.

@@ -21,6 +21,7 @@ type standby struct {
 	port      *Port
 	name      string
 	secret    []byte
+	accepted  []byte
 	hasTLS    bool
 	transport *transport.Transport
 	http      *http.Server
@@ -28,11 +29,11 @@ type standby struct {
 }
 
 func openStandby(p *Port, l net.Listener, o Options) (*standby, error) {
-	s := &standby{port: p, name: o.Name, secret: o.Secret, hasTLS: o.TLS != nil}
+	s := &standby{port: p, name: o.Name, secret: o.Secret, accepted: o.AcceptedSecret, hasTLS: o.TLS != nil}
 	var err error
-	s.transport, err = transport.Open(transport.Options{Name: o.Name, Secret: o.Secret, TLS: o.TLS, Listener: l,
-		Admit: admitHTTP, ServeCLI: p.serveCLI, OnDialingMember: p.noteDialingMember, OnClaimed: p.onClaimed,
-		Logger: p.opt.Logger})
+	s.transport, err = transport.Open(transport.Options{Name: o.Name, Secret: o.Secret,
+		AcceptedSecret: o.AcceptedSecret, TLS: o.TLS, Listener: l, Admit: admitHTTP, ServeCLI: p.serveCLI,
+		OnDialingMember: p.noteDialingMember, OnClaimed: p.onClaimed, Logger: p.opt.Logger})
 	if err != nil {
 		return nil, err
 	}
@@ -51,9 +52,10 @@ func admitHTTP(hello transport.Hello) error {
 }
 
 // matches reports whether s authenticates connections as o demands. TLS configurations cannot be
-// compared, so they never match.
+// compared, so they never match. The node may have been reset since it required encryption.
 func (s *standby) matches(o Options) bool {
-	return s.name == o.Name && bytes.Equal(s.secret, o.Secret) && !s.hasTLS && o.TLS == nil
+	return s.name == o.Name && bytes.Equal(s.secret, o.Secret) && bytes.Equal(s.accepted, o.AcceptedSecret) &&
+		!s.hasTLS && o.TLS == nil && !s.transport.RequiresEncryption()
 }
 
 // ServeHTTP reports a request to join to the Port's owner. It responds to everything else as a node

@@ -44,10 +44,12 @@ type Cluster struct {
 	// the node starts listening for clients.
 	Waiting func(why string)
 	// Secret is the shared secret with which nodes authenticate each other, like the Erlang cookie.
-	// It must be the same on all nodes.
+	// All nodes must accept it. It also authenticates the TLS that encrypts their traffic.
 	Secret []byte
-	// TLS configures both incoming and outgoing inter-node connections. If it is nil, these
-	// connections are not encrypted.
+	// AcceptedSecret is a second secret that other nodes may use, so that Secret can change without an outage.
+	AcceptedSecret []byte
+	// TLS configures both incoming and outgoing inter-node connections, so that nodes also need a
+	// certificate. If it is nil, they use TLS 1.3 without certificates to manage.
 	TLS *tls.Config
 	// Placement holds the defaults for placing new queues and their replicas on nodes. Its
 	// MemberPlacementTag names one of Web.API.NodeTags.
@@ -181,9 +183,9 @@ func (s *Server) listenForPeers(ctx context.Context, accept bool) (o cluster.Opt
 	if err != nil {
 		return o, err
 	}
-	o = cluster.Options{Name: s.opt.NodeName, Seeds: c.Seeds, Secret: c.Secret, TLS: c.TLS, Store: s.meta,
-		PauseMinority: c.PauseMinority,
-		FS:            s.opt.Trial.FS, Dir: dir, Logger: s.opt.Logger, OnWaiting: c.Waiting, OnFailure: s.fail,
+	o = cluster.Options{Name: s.opt.NodeName, Seeds: c.Seeds, Secret: c.Secret, AcceptedSecret: c.AcceptedSecret,
+		TLS: c.TLS, Store: s.meta, PauseMinority: c.PauseMinority,
+		FS: s.opt.Trial.FS, Dir: dir, Logger: s.opt.Logger, OnWaiting: c.Waiting, OnFailure: s.fail,
 		Promoted: s.promoted, AvoidLocalPlacement: s.opt.Trial.Shun}
 	if err = s.openPort(ctx, &o, accept); err != nil {
 		return o, err

@@ -55,7 +55,7 @@ func (s *Server) openStandby(ctx context.Context) {
 	case len(c.Secret) == 0 || s.opt.DataDir == "":
 		c.Port.port.Release()
 	default:
-		o := cluster.Options{Name: s.opt.NodeName, Secret: c.Secret, TLS: c.TLS}
+		o := cluster.Options{Name: s.opt.NodeName, Secret: c.Secret, AcceptedSecret: c.AcceptedSecret, TLS: c.TLS}
 		if err := c.Port.port.Open(hostnet.With(ctx, s.opt.Trial.Network), c.defaultListen(), o); err != nil {
 			s.opt.Logger.Warn("cannot open the inter-node port, so other nodes cannot join this node and remote CLI tools cannot reach it; "+
 				"free the port, or set RABBITMQ_DIST_PORT or distribution.listener.port_range.min", "err", err)

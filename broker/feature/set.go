@@ -72,7 +72,12 @@ func (s *Set) InUse(f *Feature) bool {
 }
 
 func (s *Set) inUseLocked(f *Feature) bool {
-	return f.parameter != "" && s.opt.Meta.GlobalParameters[f.parameter] != nil || f.inUse != nil && f.inUse(&s.opt)
+	return f.IsStoredIn(s.opt.Meta) || f.inUse != nil && f.inUse(&s.opt)
+}
+
+// IsStoredIn reports whether stored metadata has the parameter of f. It serves a node that has no Set yet.
+func (f *Feature) IsStoredIn(stored *meta.State) bool {
+	return f.parameter != "" && stored.GlobalParameters[f.parameter] != nil
 }
 
 // OutdatedLocked returns the members that may not support f. There are none while f is in use, because Admit

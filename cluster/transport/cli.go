@@ -16,12 +16,12 @@ const cliName = "leveret-cli"
 // ErrNoCLI means that a node has accepted the secret, but does not serve CLI tools.
 var ErrNoCLI = errors.New("the node does not accept CLI tools on its inter-node port; it may run an older version")
 
-// DialCLI connects a CLI tool to the node at address. config is nil for a node without inter-node
-// TLS. The node passes the connection to its Options.ServeCLI, and records nothing about the tool.
+// DialCLI connects a CLI tool to the node at address. config is nil for a node without
+// Options.TLS. The node passes the connection to its Options.ServeCLI, and records nothing about the tool.
 func DialCLI(ctx context.Context, address string, secret []byte, config *tls.Config) (*Conn, error) {
 	zero := func() uint64 { return 0 }
-	t := &Transport{opts: Options{Name: cliName, Secret: secret, TLS: config, DiskGeneration: zero, StorageEpoch: zero,
-		Dial: dialTCP}}
+	t := newTransport(Options{Name: cliName, Secret: secret, TLS: config, DiskGeneration: zero, StorageEpoch: zero,
+		Dial: dialTCP})
 	c, err := t.dial(ctx, address, ForCLI)
 	if r, ok := errors.AsType[*Refusal](err); ok && r.Reason == ReasonNotAllowed {
 		return nil, fmt.Errorf("handshake with the node at %s: %w", address, ErrNoCLI)

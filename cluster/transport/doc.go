@@ -1,5 +1,5 @@
 // Package transport carries all traffic between the nodes of a cluster: frames, HTTP requests and
-// gossip. It authenticates nodes, reconnects and detects failures, but does not interpret payloads.
+// gossip. It authenticates nodes, encrypts, reconnects and detects failures, but does not interpret payloads.
 //
 // # Usage
 //
@@ -54,7 +54,8 @@
 // A node that has not joined a cluster sends an empty cluster ID. Options.Admit decides for which
 // purposes such a node may connect.
 //
-// The secret authenticates nodes but does not encrypt traffic. Use Options.TLS for encryption.
+// The handshake starts TLS and binds it to the secret (encryption.go). Only a node or tool of protocol 7 gets a plain
+// connection, until Transport.RequireEncryption.
 //
 // # Goroutines and locks
 //
@@ -71,6 +72,7 @@
 //	transport.go       Transport, Options and the accept loop
 //	hello.go           wire format of the handshake
 //	handshake.go       both sides of the handshake; refusal.go has the reasons to refuse one
+//	encryption.go      TLS, automatic or configured; socket.go has the layer below it
 //	certificate.go     diagnostics for certificates that lack the node's host
 //	incarnation.go     choosing and raising incarnations
 //	peer.go            Peer and Send

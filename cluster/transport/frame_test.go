@@ -222,17 +222,18 @@ func FuzzFrames(f *testing.F) {
 // FuzzHello checks that any Hello that parses survives a round trip through encode.
 func FuzzHello(f *testing.F) {
 	f.Add((&Hello{Purpose: ForFrames, ClusterID: "c", Name: "n", Address: "a:1", NodeID: 3, Incarnation: 4,
-		DiskGeneration: 5}).encode())
+		DiskGeneration: 5}).encode(MaxProtocol))
 	longest := string(bytes.Repeat([]byte{'x'}, maxStringLength))
-	f.Add((&Hello{Purpose: ForFrames, ClusterID: longest, Name: longest, Address: longest}).encode())
+	f.Add((&Hello{Purpose: ForFrames, ClusterID: longest, Name: longest, Address: longest}).encode(MaxProtocol))
 	f.Add([]byte(magic + "\x01\x01\xff\xff"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		hello, _, err := readHello(bytes.NewReader(b))
+		hello, _, err := readHello(bytes.NewReader(b), MaxProtocol)
 		if err != nil {
 			return
 		}
 		hello.Protocol = MaxProtocol // encode always offers this node's own versions
-		if again, _, err := readHello(bytes.NewReader(hello.encode())); err != nil || again != hello {
+		again, _, err := readHello(bytes.NewReader(hello.encode(MaxProtocol)), MaxProtocol)
+		if err != nil || again != hello {
 			t.Errorf("%+v became %+v, %v", hello, again, err)
 		}
 	})

@@ -1,14 +1,15 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"crypto/hmac"
 	"crypto/sha256"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"time"
 )
 
@@ -21,28 +22,20 @@ const (
 
 // Conn is a connection on which the handshake has completed.
 type Conn struct {
-	net.Conn
+	net.Conn         // the TLS layer above socket, or socket itself for an older node
+	socket           *socket
 	Hello            Hello  // sent by the other node
 	localIncarnation uint64 // sent in this node's Hello
 	via              string // name of the relay, if this node dialed through one
 }
 
-// closeNow closes a connection without blocking. Closing a TLS connection would first send
-// close_notify, which can block.
-func closeNow(c net.Conn) {
-	unwrapTLS(c).Close() // the connection is abandoned, so an error does not matter
+func newConn(raw net.Conn) *Conn {
+	s := &socket{Conn: raw}
+	return &Conn{Conn: s, socket: s}
 }
 
-// unwrapTLS returns the connection below all TLS layers. A relayed connection has two of them.
-func unwrapTLS(c net.Conn) net.Conn {
-	for {
-		t, ok := c.(*tls.Conn)
-		if !ok {
-			return c
-		}
-		c = t.NetConn()
-	}
-}
+// Close implements net.Conn. It never blocks, so it sends no close_notify: what a connection carries marks its own end.
+func (c *Conn) Close() error { return c.socket.Close() }
 
 // withHandshakeTimeout runs f, which does I/O on raw. That I/O fails after handshakeTimeout or when
 // ctx is canceled.
@@ -76,53 +69,57 @@ func (t *Transport) dial(ctx context.Context, address string, purpose Purpose) (
 // handshake performs the dialer's handshake, including TLS, on a new connection to the node at
 // address. It closes the connection on failure.
 func (t *Transport) handshake(ctx context.Context, raw net.Conn, address string, purpose Purpose) (*Conn, error) {
-	var c *Conn
-	err := withHandshakeTimeout(ctx, raw, func() (err error) {
-		c, err = t.clientHandshake(t.tlsClient(raw, address), address, purpose)
-		return err
-	})
+	c := newConn(raw)
+	t.configuredClient(c, address)
+	err := withHandshakeTimeout(ctx, raw, func() error { return t.clientHandshake(c, address, purpose) })
 	if err != nil {
-		closeNow(raw)
+		closeNow(c)
 		return nil, fmt.Errorf("handshake with the node at %s: %w", address, err)
 	}
 	return c, nil
 }
 
-// clientHandshake is the dialer's side of the handshake. It exchanges Hellos, sends its proof, and
+// clientHandshake is the dialer's side of the handshake. It exchanges Hellos, starts encryption, sends its proof, and
 // then reads and verifies the acceptor's proof and result.
-func (t *Transport) clientHandshake(nc net.Conn, address string, purpose Purpose) (*Conn, error) {
+func (t *Transport) clientHandshake(c *Conn, address string, purpose Purpose) (err error) {
 	self := t.localHello(purpose)
 	if purpose == ForFrames && t.opts.Claim != nil {
 		if p := t.peerAt(address); p != nil {
 			self.Claim = t.opts.Claim(p.name)
 		}
 	}
-	localHello := self.encode()
-	if _, err := nc.Write(localHello); err != nil {
-		return nil, stripAddresses(err)
+	c.localIncarnation = self.Incarnation
+	sent := transcript{dialer: self.encode(t.maxProtocol)}
+	if _, err = c.Write(sent.dialer); err != nil {
+		return stripAddresses(err)
 	}
-	hello, remoteHello, err := readHello(nc)
+	if c.Hello, sent.acceptor, err = readHello(c, t.maxProtocol); err != nil {
+		return err
+	}
+	if sent.binding, err = c.encrypt(roleDialer); err != nil {
+		return err
+	}
+	if _, err = c.Write(sent.proof(t.opts.Secret, roleDialer, nil)); err != nil {
+		return stripAddresses(err)
+	}
+	proof, result, err := readResult(c)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if _, err = nc.Write(computeProof(t.opts.Secret, roleDialer, localHello, remoteHello, nil)); err != nil {
-		return nil, stripAddresses(err)
-	}
-	proof, result, err := readResult(nc)
-	if err != nil {
-		return nil, err
-	}
-	if !hmac.Equal(proof, computeProof(t.opts.Secret, roleAcceptor, localHello, remoteHello, result)) {
-		return nil, errSecret
+	if !hmac.Equal(proof, sent.proof(t.opts.Secret, roleAcceptor, result)) {
+		return errSecret
 	}
 	r, err := parseResult(result)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if r.Reason != ReasonNone {
-		return nil, r
+		return r
 	}
-	return &Conn{Conn: nc, Hello: hello, localIncarnation: self.Incarnation}, nil
+	if r = t.admitPlain(c); r != nil {
+		return r
+	}
+	return nil
 }
 
 // errSecret is returned on both sides when a proof is wrong. It is not authenticated: anything that
@@ -130,39 +127,43 @@ func (t *Transport) clientHandshake(nc net.Conn, address string, purpose Purpose
 var errSecret = errors.New("the other node does not have this cluster's secret")
 
 // serverHandshake is the acceptor's side of the handshake. It sends the reason for a refusal only
-// to a dialer that has proven that it knows the secret.
-func (t *Transport) serverHandshake(nc net.Conn) (*Conn, error) {
-	hello, remoteHello, err := readHello(nc)
-	if remoteHello == nil {
-		return nil, err // the dialer would not understand a reply
+// to a dialer that has proven that it knows a secret, and proves that it knows the same one.
+func (t *Transport) serverHandshake(c *Conn) (err error) {
+	var sent transcript
+	if c.Hello, sent.dialer, err = readHello(c, t.maxProtocol); sent.dialer == nil {
+		return err // the dialer would not understand a reply
 	}
-	self := t.localHello(hello.Purpose)
-	localHello := self.encode()
-	if _, writeErr := nc.Write(localHello); err == nil {
+	self := t.localHello(c.Hello.Purpose)
+	c.localIncarnation, sent.acceptor = self.Incarnation, self.encode(t.maxProtocol)
+	if _, writeErr := c.Write(sent.acceptor); err == nil {
 		err = writeErr
 	}
 	if err != nil {
-		return nil, err
+		return err
+	}
+	if sent.binding, err = c.encrypt(roleAcceptor); err != nil {
+		return err
 	}
 	proof := make([]byte, sha256.Size)
-	if _, err = io.ReadFull(nc, proof); err != nil {
-		return nil, fmt.Errorf("incomplete handshake: %w", err)
+	if _, err = io.ReadFull(c, proof); err != nil {
+		return fmt.Errorf("incomplete handshake: %w", err)
 	}
-	if !hmac.Equal(proof, computeProof(t.opts.Secret, roleDialer, remoteHello, localHello, nil)) {
+	secrets := [][]byte{t.opts.Secret, t.opts.AcceptedSecret}
+	known := slices.IndexFunc(secrets, func(secret []byte) bool {
+		return len(secret) > 0 && hmac.Equal(proof, sent.proof(secret, roleDialer, nil))
+	})
+	if known < 0 {
 		clear(proof)
-		writeResult(nc, proof, nil) // best effort; the connection is closed either way
-		return nil, errSecret
+		writeResult(c, proof, nil) // best effort; the connection is closed either way
+		return errSecret
 	}
-	refusal := t.checkHello(&self, &hello)
-	if refusal == nil {
-		refusal = &Refusal{}
-	}
+	refusal := cmp.Or(t.checkHello(&self, &c.Hello), t.admitPlain(c), &Refusal{})
 	result := appendResult(nil, refusal)
-	err = writeResult(nc, computeProof(t.opts.Secret, roleAcceptor, remoteHello, localHello, result), result)
+	err = writeResult(c, sent.proof(secrets[known], roleAcceptor, result), result)
 	if refusal.Reason != ReasonNone {
-		return nil, refusal
+		return refusal
 	}
-	return &Conn{Conn: nc, Hello: hello, localIncarnation: self.Incarnation}, err
+	return err
 }
 
 // checkHello decides whether an authenticated node may connect. It returns nil if so.
@@ -207,39 +208,12 @@ func (t *Transport) checkHello(self, hello *Hello) *Refusal {
 	return nil
 }
 
-// tlsClient wraps a dialed connection in TLS if Options.TLS is set. Both sides present a
-// certificate.
-func (t *Transport) tlsClient(raw net.Conn, address string) net.Conn {
-	if t.opts.TLS == nil {
-		return raw
-	}
-	config := t.opts.TLS.Clone()
-	if config.ServerName == "" {
-		config.ServerName = hostOf(address)
-	}
-	return tls.Client(raw, config)
-}
-
 // hostOf returns address without its port.
 func hostOf(address string) string {
 	if host, _, err := net.SplitHostPort(address); err == nil {
 		return host
 	}
 	return address
-}
-
-// tlsServer wraps an accepted connection in TLS if Options.TLS is set, and requires a client
-// certificate.
-func (t *Transport) tlsServer(raw net.Conn) net.Conn {
-	if t.opts.TLS == nil {
-		return raw
-	}
-	config := t.opts.TLS.Clone()
-	config.ClientAuth = tls.RequireAndVerifyClientCert
-	if config.ClientCAs == nil {
-		config.ClientCAs = config.RootCAs
-	}
-	return tls.Server(raw, config)
 }
 
 // LastDialingMember returns the Hello of the last cluster member that tried to open a session while

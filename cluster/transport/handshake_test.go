@@ -86,13 +86,13 @@ var refusals = []struct {
 	{"garbage", "not a Leveret inter-node handshake", sendRaw(bytes.Repeat([]byte("GET / HTTP/1.1\r\n"), 1000)),
 		ReasonNone},
 	{"truncated magic", "no handshake received", sendRaw([]byte(magic[:3])), ReasonNone},
-	{"truncated Hello", "incomplete handshake", sendRaw((&Hello{Purpose: ForFrames, Name: "x"}).encode()[:40]),
+	{"truncated Hello", "incomplete handshake", sendRaw((&Hello{Purpose: ForFrames, Name: "x"}).encode(MaxProtocol)[:40]),
 		ReasonNone},
 	{"oversized Hello", "malformed handshake", sendRaw([]byte(magic + "\x07\x07\xff\xff")), ReasonNone},
 	{"malformed Hello", "malformed handshake", sendRaw([]byte(magic + "\x07\x07\x00\x05abcde")), ReasonNone},
 	{"another version", "supports versions 97 to 99", sendRaw(alteredHello(len(magic), 97, 99)), ReasonNone},
 	{"an older version", "this upgrade needs a full stop", sendRaw(alteredHello(len(magic), 1, 6)), ReasonNone},
-	{"Hello without a proof", "incomplete handshake", sendRaw((&Hello{Purpose: ForFrames, Name: "x"}).encode()),
+	{"Hello without a proof", "incomplete handshake", sendRaw((&Hello{Purpose: ForFrames, Name: "x"}).encode(MaxProtocol)),
 		ReasonNone},
 	{"a wrong secret", "does not have this cluster's secret",
 		dialAs("one", Options{Name: "x", Secret: []byte("other")}, ForFrames), ReasonNone},
@@ -110,7 +110,7 @@ var refusals = []struct {
 
 // alteredHello returns an encoded Hello with data written at offset at.
 func alteredHello(at int, data ...byte) []byte {
-	b := (&Hello{Purpose: ForFrames, Name: "x"}).encode()
+	b := (&Hello{Purpose: ForFrames, Name: "x"}).encode(MaxProtocol)
 	copy(b[at:], data)
 	return b
 }

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 )
 
 // The range of inter-node protocol versions that this node speaks. A version also covers the contents
@@ -81,9 +82,9 @@ var (
 )
 
 // encode returns the Hello in wire format, with a new nonce.
-func (hello *Hello) encode() []byte {
+func (hello *Hello) encode(maxProtocol byte) []byte {
 	b := append(make([]byte, 0, 256), magic...)
-	b = append(b, MinProtocol, MaxProtocol, 0, 0, byte(hello.Purpose))
+	b = append(b, MinProtocol, maxProtocol, 0, 0, byte(hello.Purpose))
 	b = append(b, make([]byte, nonceLength)...)
 	rand.Read(b[len(b)-nonceLength:]) // never fails
 	b = binary.BigEndian.AppendUint32(b, hello.NodeID)
@@ -141,7 +142,7 @@ func stripAddresses(err error) error {
 }
 
 // readHello reads the other side's Hello. It also returns the raw bytes, which the proofs cover.
-func readHello(r io.Reader) (hello Hello, raw []byte, err error) {
+func readHello(r io.Reader, maxProtocol byte) (hello Hello, raw []byte, err error) {
 	raw = make([]byte, preambleLength, 256)
 	if _, err = io.ReadFull(r, raw[:len(magic)]); err != nil {
 		return hello, nil, fmt.Errorf("no handshake received: %w", stripAddresses(err))
@@ -160,14 +161,14 @@ func readHello(r io.Reader) (hello Hello, raw []byte, err error) {
 	if _, err = io.ReadFull(r, raw[preambleLength:]); err != nil {
 		return hello, nil, fmt.Errorf("incomplete handshake: %w", stripAddresses(err))
 	}
-	if lowest, highest := raw[len(magic)], raw[len(magic)+1]; lowest > MaxProtocol || highest < MinProtocol {
+	if lowest, highest := raw[len(magic)], raw[len(magic)+1]; lowest > maxProtocol || highest < MinProtocol {
 		return hello, raw, refuse(ReasonProtocol,
 			"incompatible inter-node protocol: the other node supports versions %d to %d, this node %d to %d; "+
 				"this upgrade needs a full stop: stop all nodes, upgrade them, and start them again",
-			lowest, highest, MinProtocol, MaxProtocol)
+			lowest, highest, MinProtocol, maxProtocol)
 	}
 	hello, err = parseHello(raw[preambleLength:])
-	hello.Protocol = int(min(raw[len(magic)+1], MaxProtocol))
+	hello.Protocol = int(min(raw[len(magic)+1], maxProtocol))
 	return hello, raw, err
 }
 
@@ -178,10 +179,16 @@ const (
 	roleAcceptor = "acceptor"
 )
 
-// computeProof returns an HMAC of the role, both Hellos and rest, keyed with the cluster secret.
-func computeProof(secret []byte, role string, dialer, acceptor, rest []byte) []byte {
+// transcript is what the proofs of a handshake cover.
+type transcript struct {
+	dialer, acceptor []byte // the Hellos
+	binding          []byte // see Conn.encrypt
+}
+
+// proof returns an HMAC of the role, the transcript and result, keyed with a cluster secret.
+func (t *transcript) proof(secret []byte, role string, result []byte) []byte {
 	h := hmac.New(sha256.New, secret)
-	for _, part := range [][]byte{[]byte(role), dialer, acceptor, rest} {
+	for _, part := range [][]byte{[]byte(role), t.dialer, t.acceptor, slices.Concat(t.binding, result)} {
 		h.Write(binary.BigEndian.AppendUint32(nil, uint32(len(part))))
 		h.Write(part)
 	}

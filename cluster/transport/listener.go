@@ -16,7 +16,7 @@ func (t *Transport) HTTP() net.Listener { return t.http.listen() }
 // Gossip is like HTTP, but for gossip streams.
 func (t *Transport) Gossip() net.Listener { return t.gossip.listen() }
 
-// DialHTTP implements http.Transport.DialContext and returns a *Conn. TLS, if configured, is
+// DialHTTP implements http.Transport.DialContext and returns a *Conn. TLS is
 // handled below HTTP, so URLs use the http scheme.
 func (t *Transport) DialHTTP(ctx context.Context, _, address string) (net.Conn, error) {
 	return t.dialFor(ctx, address, ForHTTP)

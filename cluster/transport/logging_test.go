@@ -54,13 +54,13 @@ func TestLongPartitionIsLoggedOnce(t *testing.T) {
 func TestHandshakeErrorOmitsAddresses(t *testing.T) {
 	timeoutText := func(port int) string {
 		_, _, err := readHello(iotest.ErrReader(&net.OpError{Op: "read", Net: "tcp",
-			Source: &net.TCPAddr{Port: port}, Err: os.ErrDeadlineExceeded}))
+			Source: &net.TCPAddr{Port: port}, Err: os.ErrDeadlineExceeded}), MaxProtocol)
 		return err.Error()
 	}
 	if first, second := timeoutText(1), timeoutText(2); first != second {
 		t.Errorf("%q, then %q", first, second)
 	}
-	if _, _, err := readHello(strings.NewReader("")); !strings.Contains(err.Error(), io.EOF.Error()) {
+	if _, _, err := readHello(strings.NewReader(""), MaxProtocol); !strings.Contains(err.Error(), io.EOF.Error()) {
 		t.Errorf("a connection that ended: %v", err)
 	}
 }

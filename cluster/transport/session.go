@@ -1,13 +1,12 @@
 package transport
 
 import (
+	"bufio"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
 	"sync/atomic"
-
-	"github.com/leveretmq/leveret/internal/nonblock"
 )
 
 // session is the frame stream between one incarnation of this node and one incarnation of a peer.
@@ -34,12 +33,12 @@ type sessionConn struct {
 	*Conn
 	remoteIncarnation uint64
 	session           *session
-	nonblock          *nonblock.Writer // guarded by writer.mu; nil with TLS
-	preamble          []byte           // the decider's negotiation reply; written before any frame
-	started           bool             // guarded by writer.mu; preamble and controlNextSeq were sent
-	ackSent           uint64           // guarded by writer.mu; last sequence number acknowledged
-	nextSeq           uint64           // owned by readLoop; of the next sequenced frame, 0 until announced
-	ackScheduled      uint64           // owned by readLoop; last sequence number with an ack scheduled
+	records           *bufio.Writer // guarded by writer.mu; joins small frames into one TLS record
+	preamble          []byte        // the decider's negotiation reply; written before any frame
+	started           bool          // guarded by writer.mu; preamble and controlNextSeq were sent
+	ackSent           uint64        // guarded by writer.mu; last sequence number acknowledged
+	nextSeq           uint64        // owned by readLoop; of the next sequenced frame, 0 until announced
+	ackScheduled      uint64        // owned by readLoop; last sequence number with an ack scheduled
 }
 
 // Both nodes may dial at the same time, so each new connection starts with a negotiation. The node
@@ -152,7 +151,8 @@ func (s *session) matches(c *Conn) bool {
 // install makes c the peer's connection and closes the previous one. received is the last sequence
 // number that the other side has received. p.mu must be held.
 func (p *Peer) install(c *sessionConn, received uint64) error {
-	c.remoteIncarnation, c.nonblock = c.Hello.Incarnation, nonblock.NewWriter(c.Conn.Conn)
+	c.remoteIncarnation, c.records = c.Hello.Incarnation, bufio.NewWriterSize(c.Conn.Conn, maxRecordSize)
+	c.socket.collect()
 	switch {
 	case p.ctx.Err() != nil:
 		return p.ctx.Err()

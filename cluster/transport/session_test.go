@@ -205,7 +205,8 @@ func TestFollowerRejectsStaleNegotiation(t *testing.T) {
 		follow := func(session, connSeq uint64, meanwhile func()) error {
 			ours, theirs := net.Pipe()
 			result := make(chan error)
-			c := &Conn{Conn: ours, Hello: Hello{Name: "a", Incarnation: 7}, localIncarnation: b.Incarnation()}
+			c := newConn(ours)
+			c.Hello, c.localIncarnation = Hello{Name: "a", Incarnation: 7}, b.Incarnation()
 			go func() { result <- peer.negotiateAsFollower(c) }() // exits after the reply below
 			if _, _, _, err := peer.readNegotiation(&Conn{Conn: theirs}); err != nil {
 				t.Error(err)

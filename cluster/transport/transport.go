@@ -28,12 +28,13 @@ type Options struct {
 	// DiskGeneration and StorageEpoch supply the Hello fields of the same names.
 	DiskGeneration func() uint64
 	StorageEpoch   func() uint64
-	Secret         []byte
+	Secret         []byte // with which this node dials, and which it accepts
+	AcceptedSecret []byte // which it accepts too, so that the cluster can change its secret; may be empty
 
 	Listener net.Listener // closed by Transport.Close
 	// Dial opens connections. The default is TCP.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	TLS  *tls.Config // for dialing and accepting; needs a certificate; RootCAs verify both
+	TLS  *tls.Config // replaces the automatic encryption; needs a certificate; RootCAs verify both sides
 	// Admit decides whether a node that knows the secret may connect for hello.Purpose. If Admit is
 	// nil, members of this cluster are admitted and all other nodes are refused. Non-members are
 	// never admitted for frames or relaying.
@@ -115,6 +116,10 @@ type Transport struct {
 	cancel  context.CancelFunc
 	tasks   sync.WaitGroup // all goroutines
 
+	maxProtocol  byte            // MaxProtocol, except in tests of older nodes
+	plainAllowed context.Context // canceled by RequireEncryption
+	endPlain     context.CancelFunc
+
 	incarnation atomic.Uint64
 	ids         atomic.Uint64 // source of session IDs, epochs and connection numbers
 	relayed     atomic.Int32  // connections that this node relays for others
@@ -133,12 +138,18 @@ type Transport struct {
 	packets    packetQueues
 }
 
+func newTransport(o Options) *Transport {
+	t := &Transport{opts: o, peers: map[string]*Peer{}, maxProtocol: MaxProtocol}
+	t.plainAllowed, t.endPlain = context.WithCancel(context.Background())
+	return t
+}
+
 // Open starts accepting connections. The node belongs to no cluster until Join is called.
 func Open(o Options) (*Transport, error) {
 	if err := o.validateAndSetDefaults(); err != nil {
 		return nil, err
 	}
-	t := &Transport{opts: o, peers: map[string]*Peer{}}
+	t := newTransport(o)
 	t.ctx, t.cancel = context.WithCancel(context.Background())
 	for kind, class := range o.Classes {
 		t.classes[kind] = class
@@ -284,17 +295,15 @@ func (t *Transport) acceptLoop() {
 // serveConn performs the handshake on an accepted connection and dispatches it.
 func (t *Transport) serveConn(raw net.Conn) {
 	t.handshakes.add(raw)
-	var c *Conn
-	err := withHandshakeTimeout(t.ctx, raw, func() (err error) {
-		c, err = t.serverHandshake(t.tlsServer(raw))
-		return err
-	})
+	c := newConn(raw)
+	t.configuredServer(c)
+	err := withHandshakeTimeout(t.ctx, raw, func() error { return t.serverHandshake(c) })
 	t.handshakes.remove(raw)
 	if err == nil {
 		err = t.dispatch(c)
 	}
 	if err != nil {
-		closeNow(raw)
+		closeNow(c)
 		// a node may dial itself as one of its seeds
 		if r, ok := errors.AsType[*Refusal](err); !ok || r.Reason != ReasonSelfDial {
 			t.logLimiter.logRefused(t.opts.Logger, raw.RemoteAddr(), t.explainTLSAlert(err))

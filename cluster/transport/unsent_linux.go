@@ -13,11 +13,11 @@ const (
 // limitUnsent bounds the bytes that wait in the kernel before they are sent. Urgent frames cannot
 // overtake those bytes, and by default there can be megabytes of them. Bytes in flight are not limited.
 func limitUnsent(c net.Conn) {
-	socket, ok := unwrapTLS(c).(syscall.Conn)
+	tcp, ok := networkConn(c).(syscall.Conn)
 	if !ok {
 		return
 	}
-	raw, err := socket.SyscallConn()
+	raw, err := tcp.SyscallConn()
 	if err != nil {
 		return
 	}

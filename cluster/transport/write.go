@@ -43,20 +43,16 @@ type writer struct {
 
 	mu         sync.Mutex  // held during a write; guards the fields below and is taken before Peer.mu
 	bufs       net.Buffers // empty between writes; only its capacity is kept
-	unwritten  net.Buffers // consumed by WriteTo
 	controlBuf []byte
 	lastWrite  time.Time
-	inlineBuf  []byte       // what tryWrite passes to the socket
-	rest       []byte       // the end of inlineBuf, which the socket did not accept
-	restConn   *sessionConn // the connection that must get rest before anything else
 }
 
 const (
 	// minInlineGap is how long a connection must have been idle for tryWrite to write. Frames that
 	// are more frequent are left to writeLoop, which combines them.
 	minInlineGap = 100 * time.Microsecond
-	// maxInlineBytes is the most that tryWrite copies and writes.
-	maxInlineBytes = 16 << 10
+	// maxRecordSize is the most that one TLS record holds, and that tryWrite encrypts and writes.
+	maxRecordSize = 16 << 10
 )
 
 // tryWrite writes the unsent frames without blocking. It returns false if writeLoop must write some
@@ -67,54 +63,58 @@ func (w *writer) tryWrite() bool {
 	}
 	defer w.mu.Unlock()
 	now := time.Now()
-	if len(w.rest) > 0 || now.Sub(w.lastWrite) < minInlineGap {
+	if now.Sub(w.lastWrite) < minInlineGap {
 		return false
 	}
 	p := w.peer
 	p.mu.Lock()
 	c := p.conn
-	if c == nil || c.nonblock == nil || c.session.unsentBytes() > maxInlineBytes {
+	if c == nil || c.socket.nonblock == nil || c.session.unsentBytes() > maxRecordSize || c.socket.hasUnsent() {
 		p.mu.Unlock()
 		return false
 	}
 	bufs := w.gatherLocked(c, false)
 	p.writerAwake = false // a later frame must wake writeLoop
 	p.mu.Unlock()
-	w.inlineBuf, w.lastWrite = w.inlineBuf[:0], now
-	for _, b := range bufs {
-		w.inlineBuf = append(w.inlineBuf, b...)
-	}
-	clear(bufs)
-	if len(w.inlineBuf) > 0 {
-		w.rest, w.restConn = w.inlineBuf[c.nonblock.Write(w.inlineBuf):], c
-	}
-	return len(w.rest) == 0
+	w.lastWrite = now
+	c.seal(bufs)
+	return c.socket.tryFlush()
 }
 
-// write writes one batch of frames. It returns false if there was nothing to write.
+// write writes one batch of frames, after what tryWrite has left. It returns false if there was nothing to write.
 func (w *writer) write(ping bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var c *sessionConn
-	if len(w.rest) > 0 {
-		c, w.unwritten, w.rest = w.restConn, net.Buffers{w.rest}, nil
-	} else if c, w.unwritten = w.gather(ping); c == nil {
+	c, bufs := w.gather(ping)
+	if c == nil {
 		return false
 	}
 	w.lastWrite = time.Now()
-	if _, err := w.unwritten.WriteTo(c.Conn.Conn); err != nil {
-		closeNow(c.Conn.Conn) // readLoop notices, and dialLoop reconnects
+	c.seal(bufs)
+	if c.socket.flush() != nil {
+		closeNow(c.Conn) // readLoop notices, and dialLoop reconnects
 	}
 	return true
 }
 
-// gather returns the current connection and the next batch to write to it, or nil if there is none.
+// seal encrypts a batch into the socket's buffer, and clears bufs. It never blocks.
+func (c *sessionConn) seal(bufs net.Buffers) {
+	for _, b := range bufs {
+		_, _ = c.records.Write(b) // Flush returns the error
+	}
+	clear(bufs)
+	if c.records.Flush() != nil {
+		closeNow(c.Conn)
+	}
+}
+
+// gather returns the current connection and the next batch to write to it, or nil if there is nothing to write.
 func (w *writer) gather(ping bool) (*sessionConn, net.Buffers) {
 	p := w.peer
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if c := p.conn; c != nil {
-		if bufs := w.gatherLocked(c, ping); len(bufs) > 0 {
+		if bufs := w.gatherLocked(c, ping); len(bufs) > 0 || c.socket.hasUnsent() {
 			return c, bufs
 		}
 	}

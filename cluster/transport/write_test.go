@@ -10,7 +10,7 @@ import (
 
 // The receiver reads nothing until the socket is full, so one inline write is partial.
 func TestInlineWritesKeepTheOrderWhenTheSocketIsFull(t *testing.T) {
-	const size, maxFrames = maxInlineBytes - 1000, 5000
+	const size, maxFrames = maxRecordSize - 1000, 5000
 	full, received, up := make(chan struct{}), make(chan []byte, maxFrames+100), make(chan *Peer, 1)
 	b := loopback(t, Options{Name: "b", Handle: func(_ *Peer, _ byte, body []byte) {
 		<-full

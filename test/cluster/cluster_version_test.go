@@ -64,6 +64,13 @@ func TestClusterVersionWaitsForLastNode(t *testing.T) {
 	expectOldClusterVersion(t, "while a member ran the release", nodes)
 	output, _ := nodes[0].runCommand("leveret doctor --data-dir " + nodes[0].Dir())
 	expectText(t, output, "upgrade_pending")
+	askWithRelease := func() (string, error) {
+		return last.StartCLI(harness.Program{Binary: harness.Released(t, harness.LatestRelease),
+			Arguments: []string{"ctl", "-n", nodes[0].name(0), "--erlang-cookie", "secret", "list_vhosts"}})()
+	}
+	if output, err := askWithRelease(); err != nil {
+		t.Errorf("a tool of the release got %v during the upgrade: %s", err, output)
+	}
 	last.Stop()
 	before := last.snapshotDataDir()
 	last.UseBinary("")
@@ -86,7 +93,17 @@ func TestClusterVersionWaitsForLastNode(t *testing.T) {
 	loseDisks(last)
 	expectRefusal("the cluster uses inter-node protocol 8")
 	last.Kill()
+	output, _ = askWithRelease()
+	expectText(t, output, "which is encrypted")
 	consumeRange(nodes[1], "work", 5)
+	if output, err := nodes[0].ctl("stop_app"); err != nil {
+		t.Fatal(err, output)
+	}
+	output, _ = askWithRelease()
+	expectText(t, output, "which is encrypted")
+	if output, err := nodes[0].ctl("start_app"); err != nil {
+		t.Fatal(err, output)
+	}
 }
 
 // TestNewNodeTrustsVersionOfAbsentMember adds a node while a member is down. The new node has never seen that member,

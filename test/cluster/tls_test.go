@@ -5,6 +5,8 @@ import (
 	"crypto/x509"
 	"fmt"
 	"net"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -56,5 +58,37 @@ func testMessageCrossesTLSCluster(t *testing.T) {
 	secure := tls.Client(socket, &tls.Config{RootCAs: ca.Pool(), ServerName: nodes[0].NodeIP()})
 	if err := secure.Handshake(); err != nil {
 		t.Error("the inter-node port does not use TLS:", err)
+	}
+}
+
+// TestSecretChangesWithoutOutage follows the manual's three rolling restarts.
+func TestSecretChangesWithoutOutage(t *testing.T) { testcluster.Run(t, testSecretChangesWithoutOutage) }
+
+func testSecretChangesWithoutOutage(t *testing.T) {
+	nodes := startCluster(t, 3)
+	awaitVoters(t, nodes)
+	file := filepath.Join(t.TempDir(), "next")
+	if err := os.WriteFile(file, []byte("next\r\n"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for step, c := range []struct{ secret, accepted, works string }{
+		{"secret", "cluster.accepted_secret_file = " + file, "secret next"},
+		{"next", "cluster.accepted_secret = secret", "secret next"},
+		{"next", "", "next"},
+	} {
+		for i, n := range nodes {
+			n.Stop()
+			n.Configure(clusterConfig(nodes[0].Number, i, 3, c.secret) + fixedLeaders + c.accepted + "\n")
+			n.Start()
+			queue := fmt.Sprint("q", step, i)
+			n.declareFilled(queue, quorumType, 5)
+			consumeRange(nodes[(i+1)%3], queue, 5)
+		}
+		for _, secret := range []string{"secret", "next"} {
+			output, err := nodes[0].CLI("ctl", "-n", nodes[1].name(1), "--erlang-cookie", secret, "list_queues")
+			if (err == nil) != strings.Contains(c.works, secret) {
+				t.Errorf("after step %d, a tool with the secret %q got %v: %s", step+1, secret, err, output)
+			}
+		}
 	}
 }

@@ -34,10 +34,12 @@ type Cluster struct {
 	Size       int // expected number of nodes; 0 means unknown
 	Secret     string
 	SecretFile string
-	TLS        ClusterTLS
-	Formation  Formation
-	Placement  broker.PlacementDefaults
-	Balancing  server.Balancing
+	// AcceptedSecret is a second secret that other nodes and CLI tools may use.
+	AcceptedSecret, AcceptedSecretFile string
+	TLS                                ClusterTLS
+	Formation                          Formation
+	Placement                          broker.PlacementDefaults
+	Balancing                          server.Balancing
 	// PauseMinority is set by cluster_partition_handling = pause_minority.
 	PauseMinority bool
 }
@@ -75,6 +77,8 @@ func clusterKeys(c *Cluster) []key {
 		{name: "cluster.seeds.$n", set: seeds(&c.Seeds)},
 		{name: "cluster.secret", set: nonEmptyString(&c.Secret)},
 		{name: "cluster.secret_file", set: nonEmptyString(&c.SecretFile)},
+		{name: "cluster.accepted_secret", set: nonEmptyString(&c.AcceptedSecret)},
+		{name: "cluster.accepted_secret_file", set: nonEmptyString(&c.AcceptedSecretFile)},
 		{name: "cluster.tls.certfile", set: nonEmptyString(&c.TLS.CertFile)},
 		{name: "cluster.tls.keyfile", set: nonEmptyString(&c.TLS.KeyFile)},
 		{name: "cluster.tls.cacertfile", set: nonEmptyString(&c.TLS.CAFile)},
@@ -296,24 +300,31 @@ func (l *loader) seedsFromPodName() {
 	}
 }
 
+// readSecretFile reads the secret from the file that the setting key_file names, if any.
+func (l *loader) readSecretFile(key, file string, secret *string) {
+	if file == "" {
+		return
+	}
+	if *secret != "" {
+		l.fail(fmt.Errorf("%[1]s and %[1]s_file are both set; remove one", key))
+	}
+	text, err := os.ReadFile(file)
+	*secret = strings.TrimRight(string(text), "\r\n")
+	if err == nil && *secret == "" {
+		err = fmt.Errorf("%s is empty", file)
+	}
+	if err != nil {
+		l.fail(fmt.Errorf("%s_file: %w", key, err))
+		*secret = "unknown" // suppress the follow-up error about a missing secret
+	}
+}
+
 // finishSecret determines the cluster secret. It uses cluster.secret or cluster.secret_file, then
 // RABBITMQ_ERLANG_COOKIE, then $HOME/.erlang.cookie, then the Erlang argument -setcookie.
 func (l *loader) finishSecret() {
 	c := &l.options.Cluster
-	if c.SecretFile != "" {
-		if c.Secret != "" {
-			l.fail(errors.New("cluster.secret and cluster.secret_file are both set; remove one"))
-		}
-		text, err := os.ReadFile(c.SecretFile)
-		c.Secret = strings.TrimRight(string(text), "\r\n")
-		if err == nil && c.Secret == "" {
-			err = fmt.Errorf("%s is empty", c.SecretFile)
-		}
-		if err != nil {
-			l.fail(fmt.Errorf("cluster.secret_file: %w", err))
-			c.Secret = "unknown" // suppress the follow-up error about a missing secret
-		}
-	}
+	l.readSecretFile("cluster.secret", c.SecretFile, &c.Secret)
+	l.readSecretFile("cluster.accepted_secret", c.AcceptedSecretFile, &c.AcceptedSecret)
 	c.Secret = cmp.Or(c.Secret, strings.TrimRight(l.environ["ERLANG_COOKIE"], "\r\n"))
 	if c.Secret != "" {
 		return

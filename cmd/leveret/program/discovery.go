@@ -17,7 +17,8 @@ import (
 // clusterOptions translates the cluster configuration.
 func clusterOptions(c config.Cluster, logger *slog.Logger) server.Cluster {
 	so := server.Cluster{Listen: c.Listen, DefaultListen: c.DefaultListen, Seeds: c.Seeds, Secret: []byte(c.Secret),
-		Placement: c.Placement, PauseMinority: c.PauseMinority, Balancing: c.Balancing}
+		AcceptedSecret: []byte(c.AcceptedSecret), Placement: c.Placement, PauseMinority: c.PauseMinority,
+		Balancing: c.Balancing}
 	so.Balancing.TargetClusterSize = c.Formation.Size
 	so.TLS, _ = c.TLS.Config() // config.Load has reported any error
 	if c.DNSName != "" {
