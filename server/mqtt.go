@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
@@ -177,7 +178,8 @@ func (s *Server) startClientIDs() {
 		s.clientIDs = takeover.New(takeover.Options{})
 		return
 	}
-	s.clientIDs = takeover.New(takeover.Options{Transport: s.clusterNode, Peers: func() (up []string) {
+	upgraded := func() bool { return s.broker.Features.Supports(feature.Version8) }
+	s.clientIDs = takeover.New(takeover.Options{Transport: s.clusterNode, Upgraded: upgraded, Peers: func() (up []string) {
 		for _, p := range s.clusterNode.Peers() {
 			if p.Up {
 				up = append(up, p.Name)

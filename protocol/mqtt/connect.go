@@ -17,7 +17,6 @@ import (
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
-	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 
@@ -91,24 +90,21 @@ func (c *conn) connect(m *wire.Connect) error {
 	if c.expiry = min(m.SessionExpiry, *opt.MaxSessionExpiry); m.Version < wire.V5 && !m.CleanStart {
 		c.expiry = *opt.MaxSessionExpiry
 	}
-	var err error
-	if c.claim, err = opt.ClientIDs.Claim(ctx, c.client.vhost, c.client.id, m.CleanStart, c); err != nil {
-		if errors.Is(err, takeover.ErrLost) {
-			return wire.Errorf(wire.ServerUnavailable, "another client is connecting with the same client ID")
-		}
+	wanted := session.Options{ClientID: c.client.id, Exchange: opt.Exchange, Mapping: opt.Mapping,
+		CleanStart: m.CleanStart, Expiry: c.expiry, Quorum: opt.Quorum, MaxSubscriptions: opt.MaxSubscriptions,
+		MaxBindings: opt.MaxSubscriptionsPerVHost, Bridge: m.Bridge, Version: m.Version}
+	err := c.claimClientID(ctx, wanted)
+	if err != nil {
 		return err
 	}
 	ack := wire.Connack{HasSessionExpiry: true, ReceiveMaximum: receiveMaximum,
 		TopicAliasMaximum: uint16(opt.TopicAliasMaximum), MaxPacketSize: uint32(c.maxPacketBytes())}
 	var stored record.Answer
-	attach := func(s *session.Session) (err error) {
+	wanted.Attach = func(s *session.Session) (err error) {
 		stored, err = c.attachSession(s, m.Will)
 		return err
 	}
-	c.session, ack.SessionPresent, err = session.Open(ctx, c.broker, session.Options{ClientID: c.client.id,
-		Exchange: opt.Exchange, Mapping: opt.Mapping, CleanStart: m.CleanStart, Expiry: c.expiry, Quorum: opt.Quorum,
-		MaxSubscriptions: opt.MaxSubscriptions, MaxBindings: opt.MaxSubscriptionsPerVHost, Bridge: m.Bridge,
-		Version: m.Version, Attach: attach})
+	c.session, ack.SessionPresent, err = session.Open(ctx, c.broker, wanted)
 	if err != nil { // c.session is nil, so Close does not end a stored session
 		if stored.Resumed {
 			c.expiry = *opt.MaxSessionExpiry
@@ -143,7 +139,7 @@ func (c *conn) attachSession(s *session.Session, will *wire.Will) (a record.Answ
 	if will != nil {
 		open.Will, open.WillDelay = c.willToStore(will), min(will.Delay, c.expiry)
 	}
-	c.record, a, err = c.srv.opt.State.Open(c.acceptor.Context(), c.client.vhost, c.claim, open, c.base)
+	a, err = c.openRecord(open)
 	c.willStored = open.Will != nil
 	c.outbound.init(c.expiry > 0 || a.Resumed)
 	if c.outbound.persistent {

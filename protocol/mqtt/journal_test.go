@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
+	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 )
 
 func (n *testNode) resume(id string) *m.Client { return n.dial(v311).Connect(m.Packet{ClientID: id}) }
@@ -25,7 +26,7 @@ func (n *testNode) openRecord() *state.Handle {
 
 func (n *testNode) takeRecord(id string) (*state.Handle, []record.Item) {
 	opt := &n.server.opt
-	claim, err := opt.ClientIDs.Claim(n.t.Context(), "/", id, true, nil)
+	claim, err := opt.ClientIDs.Claim(n.t.Context(), takeover.Client{VHost: "/", ID: id, CleanStart: true}, nil)
 	n.must(err)
 	defer claim.Release()
 	h, a, err := opt.State.Open(n.t.Context(), "/", claim, record.Call{ClientID: id, Expiry: 1, HasQueues: true}, nil)
@@ -183,7 +184,7 @@ func TestOnlyAnAcceptedConnectionCancelsTheWill(t *testing.T) {
 			n.dial(v5).Connect(m.Packet{ClientID: id, Properties: m.Properties{m.Int(m.SessionExpiry, 9)},
 				Will: &m.Packet{Topic: "will", Properties: m.Properties{m.Int(m.WillDelay, 9)}}}).Close()
 			pass(time.Second)
-			claim, err := n.server.opt.ClientIDs.Claim(n.t.Context(), "/", id, false, nil)
+			claim, err := n.server.opt.ClientIDs.Claim(n.t.Context(), takeover.Client{VHost: "/", ID: id}, nil)
 			if n.must(err); id == "accepted" {
 				claim.Accept()
 			}

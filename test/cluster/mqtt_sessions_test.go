@@ -381,3 +381,21 @@ func testMQTTHasNoDefaultDeliveryLimit(t *testing.T) {
 	}
 	expectPayloads(t, c, "open", "open")
 }
+
+func TestMQTTTakeoverNeedsPermissionsOnEveryNode(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startClusterWith(t, 3, sessionConfig)
+		awaitClusterVersion(t, nodes)
+		nodes[0].put("users/visitor", `{"password":"x","tags":""}`)
+		nodes[0].put("permissions/%2f/visitor", `{"configure":"","write":"","read":""}`)
+		device := nodes[0].connectMQTT5(persistentConnect("door", 0))
+		visitor := persistentConnect("door", 0)
+		visitor.UserName, visitor.Password = "visitor", "x"
+		for _, n := range nodes {
+			if ack := mqtttest.Dial(t, n.ClientIP()+":1883", mqtttest.V5).TryConnect(visitor); ack.Code != 0x87 {
+				t.Fatalf("got %v, want Not authorized", ack)
+			}
+		}
+		device.Subscribe("a", 1)
+	})
+}

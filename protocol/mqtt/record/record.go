@@ -44,6 +44,8 @@ type Head struct {
 	WillDue   int64  `json:",omitempty"`
 	// Will.User and Will.Principal, unless the connection has checked its will again when it ended.
 	WillUser, WillPrincipal string `json:",omitempty"`
+	// User is Call.User of the connection whose will the record has.
+	User string `json:",omitempty"`
 }
 
 // Expires returns when an offline session without queues ends, or math.MaxInt64.
@@ -98,6 +100,8 @@ type Call struct {
 
 	Owner       Owner  `json:",omitzero"`  // Open
 	CleanStart  bool   `json:",omitempty"` // Open
+	User        string `json:",omitempty"` // Open
+	OwnOnly     bool   `json:",omitempty"` // Open: it may not end the will of another User
 	Late        bool   `json:",omitempty"` // Open: the client has been accepted without the answer
 	HasQueues   bool   `json:",omitempty"` // Open, Update
 	Items       []Item `json:",omitempty"` // Update
@@ -124,8 +128,9 @@ type Outcome uint8
 const (
 	NoRecord Outcome = iota
 	Done
-	Fenced // the record has another owner, or none
-	Full   // a limit has refused the call
+	Fenced  // the record has another owner, or none
+	Full    // a limit has refused the call
+	Foreign // see Call.OwnOnly
 )
 
 // Answer is the response to a Call.

@@ -182,6 +182,8 @@ func (s *Set) remove(clientID string, r *record) {
 func (s *Set) Apply(c *Call, now int64) Answer {
 	r := s.records[c.ClientID]
 	switch {
+	case s.IsForeign(c):
+		return Answer{Outcome: Foreign}
 	case c.Verb == Open && (r == nil || r.Epoch.Before(c.Epoch)):
 		return s.open(c, r, now)
 	case r == nil:
@@ -198,6 +200,13 @@ func (s *Set) Apply(c *Call, now int64) Answer {
 		return r.opened()
 	}
 	return s.update(c, r, now)
+}
+
+// IsForeign reports whether Apply refuses a call because of Call.OwnOnly. Only a will makes a record its user's. A
+// record without one may never expire, and would then reserve the client ID permanently.
+func (s *Set) IsForeign(c *Call) bool {
+	r := s.records[c.ClientID]
+	return c.OwnOnly && r != nil && r.willBytes > 0 && r.User != "" && r.User != c.User
 }
 
 func (s *Set) open(c *Call, r *record, now int64) Answer {
@@ -220,7 +229,7 @@ func (s *Set) open(c *Call, r *record, now int64) Answer {
 	s.setHead(r, Head{Epoch: c.Epoch, Owner: c.Owner, Expiry: c.Expiry, Resumed: resumed, HasQueues: c.HasQueues,
 		WillDelay: c.WillDelay})
 	if s.putWill(c.ClientID, r, c.Will); c.Will != nil {
-		r.WillUser, r.WillPrincipal = c.Will.User, c.Will.Principal
+		r.User, r.WillUser, r.WillPrincipal = c.User, c.Will.User, c.Will.Principal
 	}
 	s.rows.PutHead(c.ClientID, &r.Head)
 	return r.opened()
@@ -295,7 +304,7 @@ func (s *Set) end(c *Call, r *record, now int64) {
 	}
 	h := Head{Epoch: r.Epoch, Expiry: c.Expiry, Ended: now, HasQueues: r.HasQueues}
 	if r.willBytes > 0 {
-		h.WillDelay, h.WillDue = c.WillDelay, now+1000*int64(c.WillDelay)
+		h.User, h.WillDelay, h.WillDue = r.User, c.WillDelay, now+1000*int64(c.WillDelay)
 		if c.CheckWill {
 			h.WillUser, h.WillPrincipal = r.WillUser, r.WillPrincipal
 		}

@@ -30,11 +30,10 @@ func Open(ctx context.Context, bs *broker.Session, o Options) (s *Session, prese
 		}
 	}
 	old := s.load()
-	ended := slices.ContainsFunc(old.all(), func(q broker.QueueState) bool { return q.Expires == connectionExpires })
 	switch {
 	case len(old.all()) == 0 && !o.CleanStart:
 		err = catchUpErr
-	case o.CleanStart || ended:
+	case o.CleanStart || old.hasEnded():
 		err = s.discardStored(ctx, old)
 	default:
 		present, err = true, s.resume(ctx, old)
@@ -46,6 +45,44 @@ func Open(ctx context.Context, bs *broker.Session, o Options) (s *Session, prese
 		return nil, false, translate(err)
 	}
 	return s, present, nil
+}
+
+// CheckAccess makes the permission checks of Open, and changes nothing. A connection calls it before it claims the
+// client ID, so that a client that Open would refuse disconnects no other.
+func CheckAccess(bs *broker.Session, o Options) error {
+	s := &Session{bs: bs, opt: o}
+	old := s.load()
+	if o.CleanStart || old.hasEnded() {
+		return s.checkDiscardAccess(old)
+	}
+	return s.checkResumeAccess(old)
+}
+
+// CheckTakeover checks that the user may take a client ID from another user. That needs read permission on the
+// session's queues, or configure permission if the session ends. A session without queues still has a connection and a
+// will, so the names of both queues stand for it.
+func CheckTakeover(bs *broker.Session, clientID string, cleanStart bool) error {
+	names, access := QueueNames(clientID), broker.Read
+	var existing []string
+	bs.ViewTopology(func(v broker.TopologyView) {
+		for _, name := range names {
+			if q, ok := v.Queue(name); ok {
+				existing, cleanStart = append(existing, name), cleanStart || q.Exclusive || q.Expires == connectionExpires
+			}
+		}
+	})
+	if existing != nil {
+		names = existing
+	}
+	if cleanStart {
+		access = broker.Configure
+	}
+	for _, name := range names {
+		if err := bs.CheckQueueAccess(name, access); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (s *Session) attach() error {
@@ -68,6 +105,11 @@ func (st *stored) all() (queues []broker.QueueState) {
 		}
 	}
 	return queues
+}
+
+// hasEnded reports whether the session should have ended with its connection.
+func (st *stored) hasEnded() bool {
+	return slices.ContainsFunc(st.all(), func(q broker.QueueState) bool { return q.Expires == connectionExpires })
 }
 
 // expiry returns the longest expiry of the queues, in seconds.
@@ -114,12 +156,19 @@ func (s *Session) discardStored(ctx context.Context, old stored) error {
 	if len(queues) == 0 {
 		return nil
 	}
-	for _, q := range queues {
+	if err := s.checkDiscardAccess(old); err != nil {
+		return err
+	}
+	return s.discard(ctx, queues, old.subs)
+}
+
+func (s *Session) checkDiscardAccess(old stored) error {
+	for _, q := range old.all() {
 		if err := s.bs.CheckQueueAccess(q.Name, broker.Configure); err != nil {
 			return err
 		}
 	}
-	return s.discard(ctx, queues, old.subs)
+	return nil
 }
 
 // resume continues a stored session. Another user may have created it, so this user needs the

@@ -108,6 +108,8 @@ func errorOf(a record.Answer) error {
 		return nil
 	case record.Full:
 		return ErrRecordLimit
+	case record.Foreign:
+		return takeover.ErrForeign
 	}
 	return ErrFenced
 }

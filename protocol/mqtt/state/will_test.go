@@ -151,7 +151,7 @@ func TestWillsOfARestartedNodeAreAuthorizedAgain(t *testing.T) {
 	f := newFixture(t, Options{})
 	received := f.subscribe()
 	for _, id := range []string{"permitted", "revoked"} {
-		claim, err := f.opt.ClientIDs.Claim(t.Context(), "/", id, true, nil)
+		claim, err := f.opt.ClientIDs.Claim(t.Context(), takeover.Client{VHost: "/", ID: id, CleanStart: true}, nil)
 		f.check(err)
 		c := f.content(id, id)
 		_, _, err = f.Open(t.Context(), "/", claim, record.Call{ClientID: id, Expiry: 1, Will: &record.Will{
@@ -190,7 +190,7 @@ func TestHangingBackendDelaysOnlyItsOwnWills(t *testing.T) {
 	received := f.subscribe()
 	for i := range maxFlights + 1 {
 		id := strconv.Itoa(i)
-		claim, err := f.opt.ClientIDs.Claim(t.Context(), "/", id, true, nil)
+		claim, err := f.opt.ClientIDs.Claim(t.Context(), takeover.Client{VHost: "/", ID: id, CleanStart: true}, nil)
 		f.check(err)
 		c := f.content(id, id)
 		h, _, err := f.Open(t.Context(), "/", claim, record.Call{ClientID: id, Expiry: 1, Will: &record.Will{

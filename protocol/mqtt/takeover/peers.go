@@ -24,6 +24,10 @@ const (
 
 	requestBytes  = 33 // key, time and origin of the stamp, reason
 	responseBytes = 9  // outcome, time
+
+	// hasUser is added to the reason of a request that request.only follows.
+	hasUser         = 0x80
+	maxRequestBytes = requestBytes + len(key{})
 )
 
 // request asks a node to evict its claim of a client ID. It may be repeated.
@@ -31,6 +35,7 @@ type request struct {
 	key    key
 	stamp  Stamp
 	reason Reason
+	only   key // unless it is zero, the request evicts only a claim of this user
 }
 
 // outcome is a node's response to a request.
@@ -43,6 +48,7 @@ const (
 	// outcomeStale means that the node has granted a later claim. If the requester is not evicted, that
 	// claim never reached the requester's node, whose clock is behind. The requester takes a new stamp.
 	outcomeStale
+	outcomeForeign // its claim is another user's; see request.only
 )
 
 type response struct {
@@ -59,7 +65,7 @@ type inquiry struct {
 
 // askPeers evicts the claims of the other nodes, and waits until they are released. It gives up on the
 // nodes that have not responded for responseTimeout, and on all nodes at the deadline.
-func (c *Claim) askPeers(ctx context.Context, peers []string, reason Reason, deadline time.Time) error {
+func (c *Claim) askPeers(ctx context.Context, peers []string, q request, deadline time.Time) error {
 	if len(peers) == 0 {
 		return nil
 	}
@@ -71,7 +77,8 @@ func (c *Claim) askPeers(ctx context.Context, peers []string, reason Reason, dea
 		if !c.evicted && after > c.stamp.Time {
 			c.stamp = r.nextStamp(after)
 		}
-		r.post(node, inquiry{request{c.key, c.stamp, reason}, responses})
+		q.stamp = c.stamp
+		r.post(node, inquiry{q, responses})
 	}
 	for _, node := range peers {
 		ask(node, 0)
@@ -84,6 +91,8 @@ func (c *Claim) askPeers(ctx context.Context, peers []string, reason Reason, dea
 			switch res.outcome {
 			case outcomeLost:
 				return ErrLost
+			case outcomeForeign:
+				return ErrForeign
 			case outcomeStale:
 				ask(res.node, res.time+1)
 			case outcomeClosing:
@@ -188,40 +197,60 @@ func (r *Registry) exchange(node string, batch []inquiry) ([]byte, error) {
 func (q request) appendTo(dst []byte) []byte {
 	dst = binary.BigEndian.AppendUint64(append(dst, q.key[:]...), q.stamp.Time)
 	dst = binary.BigEndian.AppendUint64(dst, q.stamp.Origin)
+	if q.only != (key{}) {
+		return append(append(dst, byte(q.reason)|hasUser), q.only[:]...)
+	}
 	return append(dst, byte(q.reason))
 }
 
-// parseRequest decodes requestBytes bytes.
-func parseRequest(b []byte) request {
-	return request{key(b), Stamp{binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint64(b[24:])}, Reason(b[32])}
+// parseRequests decodes a batch, and reports whether it is valid.
+func parseRequests(b []byte) (batch []request, ok bool) {
+	for len(b) >= requestBytes {
+		q := request{key: key(b), stamp: Stamp{binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint64(b[24:])},
+			reason: Reason(b[32] &^ hasUser)}
+		size := requestBytes
+		if b[32]&hasUser != 0 {
+			if size = maxRequestBytes; len(b) < size {
+				return nil, false
+			}
+			q.only = key(b[requestBytes:])
+		}
+		batch, b = append(batch, q), b[size:]
+	}
+	return batch, len(b) == 0 && len(batch) <= maxBatch
 }
 
 // ServeHTTP handles a batch of requests from another node.
 func (r *Registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
-	body, err := io.ReadAll(http.MaxBytesReader(w, req.Body, maxBatch*requestBytes))
-	if err != nil || len(body)%requestBytes != 0 {
+	body, err := io.ReadAll(http.MaxBytesReader(w, req.Body, int64(maxBatch*maxRequestBytes)))
+	batch, ok := parseRequests(body)
+	if err != nil || !ok {
 		http.Error(w, "invalid takeover request", http.StatusBadRequest)
 		return
 	}
 	var e evictions
-	out := r.respond(nil, body, &e)
+	out := r.respond(nil, batch, &e)
 	e.notify()
 	if len(e.releases) > 0 {
 		awaitReleases(e.releases)
 		e = evictions{}
-		out = r.respond(out[:0], body, &e)
+		out = r.respond(out[:0], batch, &e)
 		e.notify()
 	}
 	_, _ = w.Write(out) // the other node treats a failure as a node that is down
 }
 
 // respond executes a batch of requests, and appends their responses to dst.
-func (r *Registry) respond(dst, batch []byte, e *evictions) []byte {
+func (r *Registry) respond(dst []byte, batch []request, e *evictions) []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for b := range slices.Chunk(batch, requestBytes) {
+	for _, q := range batch {
+		if r.isForeign(q) {
+			dst = binary.BigEndian.AppendUint64(append(dst, byte(outcomeForeign)), r.clock)
+			continue
+		}
 		before, result := len(e.releases), outcomeFree
-		switch later := r.evict(parseRequest(b), e); {
+		switch later := r.evict(q, e); {
 		case later != nil && later.lost != nil:
 			result = outcomeLost
 		case later != nil:

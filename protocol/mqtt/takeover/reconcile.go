@@ -39,7 +39,7 @@ func (r *Registry) repeatClaims(node string) {
 			if c.lost != nil { // it may still take a new stamp, or be waiting for a will
 				c.missed = append(c.missed, node)
 			} else if !c.evicted {
-				r.post(node, inquiry{request: request{c.key, c.stamp, Superseded}})
+				r.post(node, inquiry{request: request{key: c.key, stamp: c.stamp, reason: Superseded}})
 			}
 		}
 	}
@@ -72,13 +72,13 @@ func (c *Claim) IsOvertaken(ctx context.Context) bool {
 	r.mu.Lock()
 	late := c.evicted && r.now().Sub(time.Unix(0, int64(c.evictor))).Abs() > r.responseTimeout/2
 	r.mu.Unlock()
-	return late && r.hasSuccessor(ctx, request{c.key, c.Stamp(), Superseded})
+	return late && r.hasSuccessor(ctx, request{key: c.key, stamp: c.Stamp(), reason: Superseded})
 }
 
 // HasSuccessor reports whether a reachable node has an accepted connection that is later than the one with a stamp.
 // It waits at most 1 s.
 func (r *Registry) HasSuccessor(ctx context.Context, vhost, clientID string, ended Stamp) bool {
-	return r.hasSuccessor(ctx, request{keyOf(vhost, clientID), ended, probe})
+	return r.hasSuccessor(ctx, request{key: keyOf(vhost, clientID), stamp: ended, reason: probe})
 }
 
 func (r *Registry) hasSuccessor(ctx context.Context, q request) bool {

@@ -10,6 +10,9 @@
 // the highest stamp therefore survives, however long their requests are delayed. Stamps come from a
 // logical clock that follows the wall clock, so correctness does not depend on synchronized clocks.
 //
+// A claim with [Client.OwnOnly] evicts only the claims of its own user. Each node decides that for itself, under the lock
+// that guards the eviction, so a refused claim closes nothing.
+//
 // This package is not part of Leveret's Go API; see package server.
 package takeover
 
@@ -35,6 +38,9 @@ const (
 // ErrLost is the error of a claim that a concurrent claim of the same client ID has beaten.
 var ErrLost = errors.New("another connection with this client ID has taken over")
 
+// ErrForeign is the error of a claim with Client.OwnOnly if another user has the client ID.
+var ErrForeign = errors.New("another user is connected with this client ID")
+
 // Options connects a Registry to the other nodes. The zero value is for a standalone node.
 type Options struct {
 	// Peers returns the names of the other nodes that are up.
@@ -42,6 +48,9 @@ type Options struct {
 	// Transport sends a request to the node whose name is the request's Host. That node serves Path
 	// with its Registry.
 	Transport http.RoundTripper
+	// Upgraded reports whether all nodes understand Client.OwnOnly. Until then, it protects only this node's
+	// connections. nil means that they do.
+	Upgraded func() bool
 }
 
 // Reason is why a connection loses its client ID. The values are part of the inter-node protocol.
@@ -60,6 +69,13 @@ type Holder interface {
 	// TakeOver starts closing the connection, which must then call Claim.Release. It is called at most once,
 	// possibly before Claim has returned, and must not block.
 	TakeOver(Reason)
+}
+
+// Client describes the connection that makes a claim.
+type Client struct {
+	VHost, ID, User string
+	CleanStart      bool
+	OwnOnly         bool // it may take over only from the same User
 }
 
 // key identifies a client ID in a virtual host. It is a hash, so that claims and requests have a fixed
@@ -136,6 +152,7 @@ func (r *Registry) Close() {
 type Claim struct {
 	r      *Registry
 	key    key
+	user   key
 	holder Holder
 
 	stamp    Stamp
@@ -149,28 +166,37 @@ type Claim struct {
 
 // Claim closes every other connection with a client ID in the cluster, and waits until they have called
 // Release. It waits at most 1 s for a node that does not respond, and at most 5 s in all. It returns
-// ErrLost if a concurrent claim wins, or the error of ctx.
-func (r *Registry) Claim(ctx context.Context, vhost, clientID string, cleanStart bool, h Holder) (*Claim, error) {
-	c := &Claim{r: r, key: keyOf(vhost, clientID), holder: h, lost: make(chan struct{})}
-	reason := Resumed
-	if cleanStart {
-		reason = CleanStart
+// ErrLost if a concurrent claim wins, ErrForeign, or the error of ctx.
+func (r *Registry) Claim(ctx context.Context, client Client, h Holder) (*Claim, error) {
+	c := &Claim{r: r, key: keyOf(client.VHost, client.ID), user: keyOf("", client.User), holder: h,
+		lost: make(chan struct{})}
+	q := request{key: c.key, reason: Resumed}
+	if client.CleanStart {
+		q.reason = CleanStart
+	}
+	if client.OwnOnly {
+		q.only = c.user
 	}
 	r.mu.Lock()
+	if r.isForeign(q) {
+		r.mu.Unlock()
+		return nil, ErrForeign
+	}
 	c.stamp = r.nextStamp(0)
+	q.stamp = c.stamp
 	var evictions evictions
-	r.evict(request{c.key, c.stamp, reason}, &evictions)
+	r.evict(q, &evictions)
 	r.claims[c.key] = append(r.claims[c.key], c)
 	r.mu.Unlock()
 	evictions.notify()
 
-	err := c.wait(ctx, reason, evictions.releases)
+	err := c.wait(ctx, q, evictions.releases)
 	r.mu.Lock()
 	if err == nil && c.evicted {
 		err = ErrLost
 	} else if err == nil {
 		for _, node := range c.missed {
-			r.post(node, inquiry{request: request{c.key, c.stamp, Superseded}})
+			r.post(node, inquiry{request: request{key: c.key, stamp: c.stamp, reason: Superseded}})
 		}
 		c.lost, c.missed = nil, nil
 	}
@@ -216,13 +242,16 @@ func (r *Registry) nextStamp(after uint64) Stamp {
 }
 
 // wait evicts the claims of the other nodes, and waits for those and for the local releases.
-func (c *Claim) wait(ctx context.Context, reason Reason, releases []chan struct{}) error {
+func (c *Claim) wait(ctx context.Context, q request, releases []chan struct{}) error {
 	peers := c.r.peersToAsk()
 	if len(peers) == 0 && len(releases) == 0 {
 		return nil
 	}
 	deadline := time.Now().Add(c.r.releaseTimeout)
-	if err := c.askPeers(ctx, peers, reason, deadline); err != nil {
+	if upgraded := c.r.opt.Upgraded; upgraded != nil && !upgraded() {
+		q.only = key{}
+	}
+	if err := c.askPeers(ctx, peers, q, deadline); err != nil {
 		return err
 	}
 	timeout := time.NewTimer(time.Until(deadline))
@@ -251,6 +280,12 @@ func (e *evictions) notify() {
 	for _, f := range e.takeOvers {
 		f()
 	}
+}
+
+// isForeign reports whether this node has a claim that the request may not evict. mu must be held.
+func (r *Registry) isForeign(q request) bool {
+	return q.only != key{} &&
+		slices.ContainsFunc(r.claims[q.key], func(c *Claim) bool { return !c.evicted && c.user != q.only })
 }
 
 // evict evicts this node's claim of a client ID, unless it is later than the request. In that case it

@@ -85,7 +85,7 @@ func (c *connection) TakeOver(reason Reason) {
 func connect(r *Registry, id string, closeTime time.Duration) (c *connection, err error) {
 	c = &connection{closeTime: closeTime, granted: make(chan struct{})}
 	defer close(c.granted)
-	c.claim, err = r.Claim(context.Background(), "/", id, true, c)
+	c.claim, err = r.Claim(context.Background(), Client{VHost: "/", ID: id, CleanStart: true}, c)
 	return c, err
 }
 
@@ -105,7 +105,7 @@ func TestClaimWaitsForTheRelease(t *testing.T) {
 				old := mustConnect(t, n.nodes[0], "a", 3*responseTimeout)
 				other := mustConnect(t, n.nodes[0], "b", 0)
 				elsewhere := &connection{}
-				if _, err := n.nodes[0].Claim(t.Context(), "vhost", "a", false, elsewhere); err != nil {
+				if _, err := n.nodes[0].Claim(t.Context(), Client{VHost: "vhost", ID: "a"}, elsewhere); err != nil {
 					t.Fatal(err)
 				}
 				now := mustConnect(t, n.nodes[to], "a", 0)
@@ -156,7 +156,7 @@ func TestClaimGivesUp(t *testing.T) {
 			mustConnect(t, n.nodes[0], "a", time.Hour)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			_, err := n.nodes[1].Claim(ctx, "/", "a", true, &connection{})
+			_, err := n.nodes[1].Claim(ctx, Client{VHost: "/", ID: "a", CleanStart: true}, &connection{})
 			if !errors.Is(err, context.DeadlineExceeded) || len(n.nodes[1].claims) != 0 {
 				t.Errorf("got %v, and %d claims are left", err, len(n.nodes[1].claims))
 			}
@@ -293,6 +293,28 @@ func TestClaimsAreRepeatedAfterAPartition(t *testing.T) {
 				t.Errorf("HasSuccessor is not %t", want)
 			}
 			newer.claim.Release()
+		}
+	})
+}
+
+func TestOwnOnlySparesOtherUsers(t *testing.T) {
+	withNetwork(t, 2, func(t *testing.T, n *network) {
+		device := mustConnect(t, n.nodes[0], "a", 0)
+		visitor := Client{VHost: "/", ID: "a", User: "visitor", OwnOnly: true}
+		for _, r := range n.nodes {
+			if _, err := r.Claim(t.Context(), visitor, &connection{}); err != ErrForeign || device.takeOvers.Load() > 0 {
+				t.Fatalf("got %v after %d takeovers", err, device.takeOvers.Load())
+			}
+		}
+		same := &connection{granted: make(chan struct{})}
+		var err error
+		if same.claim, err = n.nodes[1].Claim(t.Context(), Client{VHost: "/", ID: "a", OwnOnly: true}, same); err != nil {
+			t.Fatal(err)
+		}
+		close(same.granted)
+		n.nodes[0].opt.Upgraded = func() bool { return false } // an older node could not parse the request
+		if _, err := n.nodes[0].Claim(t.Context(), visitor, &connection{}); err != nil || !same.released.Load() {
+			t.Errorf("during an upgrade: got %v", err)
 		}
 	})
 }
