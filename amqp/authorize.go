@@ -132,4 +132,5 @@ func (c *conn) finishRenewal() {
 	}
 	c.logSecretUpdated(r.method.Reason)
 	c.send(0, &wire.ConnectionUpdateSecretOk{})
+	c.base.Recheck()
 }

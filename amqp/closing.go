@@ -17,6 +17,8 @@ type closeRequests struct {
 	mu       sync.Mutex
 	timeouts []consumerTimeout
 	cancels  []cancelRequest
+
+	revocations []revocation
 }
 
 // cancelRequest is a request to cancel a consumer, from an operator or after a failover.

@@ -21,6 +21,7 @@ type consumer struct {
 	noAck    bool
 	isGetter bool
 	exempt   bool // its deliveries do not count against the channel's shared prefetch
+	revoked  bool // the user has lost access; owned by the reader
 
 	// Guarded by channel.mu.
 	unacked    int                   // entries in the unacked ring
@@ -103,10 +104,11 @@ func (ch *channel) consume(m *wire.BasicConsume) error {
 		Tag: tag, NoAck: m.NoAck, Exclusive: m.Exclusive, Shared: !m.NoAck || limited,
 		Global: limited, Prefetch: ch.credit.perConsumer, Arguments: m.Arguments, Sink: k, Channel: ch,
 	}
-	a := ch.reserveReply(m, true)
+	a, mark := ch.reserveReply(m, true), ch.conn.base.RecheckMark()
 	ch.conn.session.ConsumeAsync(name, o, func(c *queue.Consumer, err error) {
 		if err == nil {
 			k.start(c, m.NoWait)
+			ch.conn.base.RecheckSince(mark)
 		}
 		a.complete(nil, err)
 	})

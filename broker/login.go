@@ -89,10 +89,12 @@ func (au *Auth) Login(ctx context.Context, a LoginAttempt) (u *User, err error) 
 // HasExternalAuth reports whether an AuthProvider is configured, in which case a login may block.
 func (au *Auth) HasExternalAuth() bool { return au.opt.Auth != nil }
 
-// ClearAuthCache drops the backend responses that are cached for all connections.
+// ClearAuthCache drops the backend responses that are cached for all connections and by each, and checks their
+// consumers again.
 func (au *Auth) ClearAuthCache() {
 	if au.opt.Auth != nil {
 		au.opt.Auth.ClearCache()
+		accessChanged(au.users.externalSessions())
 	}
 }
 

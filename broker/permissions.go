@@ -89,8 +89,14 @@ func (v *vhost) releaseAccess(user string) {
 	}
 }
 
-// refreshPermissions applies changed permissions to the user's open sessions. mu must be held.
+// refreshPermissions applies changed permissions to the user's open sessions and their consumers. mu must be held.
 func (us *Users) refreshPermissions(vhost, user string) {
+	us.recompilePermissions(vhost, user)
+	us.announceAccessChange(vhost, user)
+}
+
+// recompilePermissions applies changed permissions to the next checks of the user's sessions. mu must be held.
+func (us *Users) recompilePermissions(vhost, user string) {
 	if v := us.vhosts[vhost]; v != nil && v.access[user] != nil {
 		v.access[user].Store(us.compilePermissions(vhost, user))
 	}
@@ -274,7 +280,7 @@ func (us *Users) Permission(vhost, user string) (meta.Permission, error) {
 }
 
 // PutPermission creates or updates a user's permission in a virtual host. It applies to open
-// connections from their next operation.
+// connections and their consumers.
 func (us *Users) PutPermission(ctx context.Context, p meta.Permission) (created bool, err error) {
 	return administerResult(ctx, us.updates, func() ([]meta.Change, bool, error) {
 		if err := us.checkPermission(p.VHost, p.User, p.Configure, p.Write, p.Read); err != nil {
@@ -313,8 +319,8 @@ func checkPatterns(patterns []string) error {
 	return nil
 }
 
-// DeletePermission removes a user's permission in a virtual host. Open connections lose access from
-// their next operation.
+// DeletePermission removes a user's permission in a virtual host. Open connections lose access, and
+// their consumers end.
 func (us *Users) DeletePermission(ctx context.Context, vhost, user string) error {
 	return us.updates.administer(ctx, func() ([]meta.Change, error) {
 		if us.meta.Permissions[[2]string{user, vhost}] == nil {

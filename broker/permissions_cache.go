@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -69,6 +70,13 @@ func (a *authzCache) find(q AccessRequest) (allowed, known bool) {
 	return known && got.denial == nil, known
 }
 
+// isUndecided reports whether the backend failed when it was last asked about q.
+func (a *authzCache) isUndecided(q AccessRequest) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return errors.Is(a.entries[q].denial, ErrUndecided)
+}
+
 // touch marks the cache as used, which postpones its idle expiry.
 func (a *authzCache) touch() {
 	if !a.used.Load() {
@@ -84,6 +92,9 @@ func (a *authzCache) fetch(ctx context.Context, q AccessRequest) bool {
 	asked := q // the cache belongs to one session, so its keys need no client ID
 	asked.ClientID = a.s.opt.ClientID
 	denial := a.s.b.Auth.authorizeExternal(ctx, a.s.opt.User, asked)
+	if errors.Is(denial, ErrUndecided) {
+		a.s.undecided.Store(true)
+	}
 	now := a.s.b.Now()
 	a.mu.Lock()
 	defer a.mu.Unlock()

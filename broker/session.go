@@ -31,6 +31,9 @@ type SessionOptions struct {
 	// for a session without a connection. Such a session is exempt from connection limits and
 	// publishes no connection events.
 	Close func(*message.Error)
+	// AccessChanged, if not nil, is called from any goroutine when a connection must call Session.Recheck. It must not
+	// block.
+	AccessChanged func()
 }
 
 // Session is one connection in a virtual host, with the permissions of its user. It owns the
@@ -50,6 +53,9 @@ type Session struct {
 	// immutable.
 	preauthorized atomic.Pointer[Preauthorization]
 	renewals      atomic.Uint32 // how often Renew has replaced the secret
+
+	revoked   atomic.Bool // Recheck has revoked a grant
+	undecided atomic.Bool // the authorization backend has failed
 
 	mu    sync.Mutex // guards owned; taken after Broker.mu
 	owned map[*queueRef]bool
@@ -137,6 +143,7 @@ func (s *Session) DeleteExclusiveQueues() {
 	owned := s.owned
 	s.owned = map[*queueRef]bool{}
 	s.mu.Unlock()
+	s.logRevokedQueues(owned)
 	s.b.discard(slices.Collect(maps.Keys(owned)), internalUser, false)
 }
 
@@ -281,6 +288,7 @@ func (s *Session) ConsumeAsync(name string, o queue.ConsumerOptions, reply func(
 // consumer of an auto-delete queue, the queue is deleted before Cancel returns, because RabbitMQ
 // replies to basic.cancel only then.
 func (s *Session) Cancel(c *queue.Consumer) {
+	s.spareForbiddenQueues(c)
 	c.Cancel()
 	s.consumerDeleted(c)
 	s.b.autoDelete(c)
@@ -289,6 +297,7 @@ func (s *Session) Cancel(c *queue.Consumer) {
 // Release closes the consumers and getters of a channel, and requeues their unacknowledged
 // messages. It deletes auto-delete queues as Cancel does.
 func (s *Session) Release(cs ...*queue.Consumer) {
+	s.spareForbiddenQueues(cs...)
 	queue.ReleaseAll(cs...)
 	for _, c := range cs {
 		s.consumerDeleted(c)

@@ -129,7 +129,9 @@ func (st *Stream) checkExternalAccess(perms *permissions, r Access) error {
 	if !preauthorized {
 		allowed = perms.cache.authorize(q)
 	}
-	if !allowed {
+	// As with a queue, a reader continues while the backend is unreachable.
+	if !allowed && (r != Read || st.allowed[r].Load() == nil || !perms.cache.isUndecided(q)) {
+		st.allowed[r].Store(nil)
 		return st.session.accessRefused(r, "queue", st.name)
 	}
 	if !preauthorized || running.cache == perms.cache { // a grant must expire with the cache that it came from

@@ -205,7 +205,7 @@ func (us *Users) Delete(ctx context.Context, name string) error {
 func (us *Users) dropUser(name string) []meta.Change {
 	cs := us.meta.DeleteUser(name)
 	for vhost := range us.vhosts {
-		us.refreshPermissions(vhost, name)
+		us.recompilePermissions(vhost, name)
 	}
 	if p := us.usageByUser[name]; p != nil {
 		sessions := maps.Clone(p.sessions)

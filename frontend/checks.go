@@ -21,6 +21,7 @@ var checks = [...]func(c *Conn, now time.Time) (next time.Time, cause error){
 	(*Conn).checkHandshake,
 	(*Conn).checkDeadline,
 	(*Conn).checkExpiry,
+	(*Conn).checkGrants,
 	(*Conn).checkUnreadOutput,
 	(*Conn).checkPartial,
 	(*Conn).checkHeartbeats,

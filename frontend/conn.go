@@ -72,6 +72,7 @@ type Conn struct {
 	heartbeat heartbeat
 	read      Progress // of the output
 	partial   partialBodies
+	rechecks  rechecks
 
 	ackedAtWrites uint64 // Writer.writes when SkipDelayedAck last took effect
 
@@ -193,7 +194,7 @@ func (c *Conn) OpenSession(user *broker.User, vhost string) (*broker.Session, er
 	c.user, c.vhost = user.Name(), vhost
 	session, err := c.acceptor.opt.Broker.OpenSession(broker.SessionOptions{
 		User: user, VHost: vhost, Name: c.name, Context: c.acceptor.ctx, Close: c.forceClose,
-		ClientID: c.clientID, Protocol: c.versionedProtocol(),
+		ClientID: c.clientID, Protocol: c.versionedProtocol(), AccessChanged: c.Recheck,
 	})
 	c.session = session
 	return session, err

@@ -202,6 +202,28 @@ func (q *Queue) ExpiryRevoked() bool {
 	return at != 0 && (at != q.state.idleSince || q.state.queueDeadline() == noDeadline)
 }
 
+// SpareQueue says that the consumer is about to end against its client's will. If it is the last consumer of an
+// auto-delete queue that holds messages, the queue stays and counts as new.
+func (c *Consumer) SpareQueue() {
+	defer c.q.leave()
+	if c.q.enter() != nil {
+		c.q.notifyRemote(ConsumerSpare, c)
+		return
+	}
+	c.q.mu.Lock()
+	defer c.q.mu.Unlock()
+	c.spares = true
+}
+
+// lostLastConsumer starts the deletion of an auto-delete queue, unless it is spared. q.mu must be held.
+func (q *Queue) lostLastConsumer() {
+	if p := &q.tasks; p.spared && new(q.stats()).Stored() > 0 {
+		p.deletion, p.wasUsed, p.expiredAt = autoDeleteRevoked, false, 0
+	} else {
+		p.requestAutoDelete(autoDeleteRequested)
+	}
+}
+
 // MarkHadConsumer tells an auto-delete queue that it had a consumer before this node started
 // hosting it. The queue then asks to be deleted as soon as it has none.
 func (q *Queue) MarkHadConsumer() {
@@ -219,8 +241,8 @@ func (q *Queue) WasUsed() bool {
 	return q.tasks.wasUsed
 }
 
-// AutoDeleteRevoked reports whether a client has declared the queue while its auto-delete was deferred, and no consumer
-// has come since. The queue then counts as new.
+// AutoDeleteRevoked reports whether a client has declared the queue while its auto-delete was deferred, or the
+// queue was spared, and no consumer has come since. The queue then counts as new.
 func (q *Queue) AutoDeleteRevoked() bool {
 	if !q.opt.AutoDelete {
 		return false

@@ -236,7 +236,7 @@ func (q *Queue) applyRareEffects(w *workspace) {
 		q.tasks.expired, q.tasks.expiredAt = true, q.state.idleSince
 	}
 	if w.fx.AutoDelete && q.tasks.wasUsed {
-		q.tasks.requestAutoDelete(autoDeleteRequested)
+		q.lostLastConsumer()
 	}
 }
 

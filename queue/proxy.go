@@ -52,6 +52,7 @@ const (
 	ConsumerSharePrefetch                          // its channel now has a prefetch; call Admit before each message
 	ConsumerDetach                                 // cancelled; it keeps its unacknowledged messages
 	ConsumerRelease                                // released; its unacknowledged messages are requeued
+	ConsumerSpare                                  // see Consumer.SpareQueue; needs cluster version 8
 )
 
 // Request is an operation on a remote queue as a whole.

@@ -90,6 +90,7 @@ type pendingTasks struct {
 	// wasUsed is set once a consumer has started. One that leaves before its start never existed for its client, and so
 	// causes no auto-delete.
 	wasUsed bool
+	spared  bool // the consumer that left last had called SpareQueue
 }
 
 // autoDeleteStage tracks an auto-delete, which waits for the queue's dead letters; see Queue.defersAutoDelete.
@@ -99,7 +100,7 @@ const (
 	autoDeleteRequested autoDeleteStage = iota + 1 // the last consumer has left
 	autoDeleteDeferred                             // the queue must ask again when its dead letters have left
 	autoDeleteResumed                              // it has asked again
-	autoDeleteRevoked                              // a client has declared the queue since it was deferred
+	autoDeleteRevoked                              // a client has declared the queue since it was deferred, or it was spared
 )
 
 func (p *pendingTasks) requestAutoDelete(stage autoDeleteStage) {

@@ -105,7 +105,12 @@ type chainAuthorizer struct {
 
 // Authorize checks an access request with the user's authorization backends.
 func (a *chainAuthorizer) Authorize(ctx context.Context, q broker.AccessRequest) error {
-	return a.user.Load().Authorize(ctx, login.AccessRequest(q))
+	u := a.user.Load()
+	err := u.Authorize(ctx, login.AccessRequest(q))
+	if err != nil && !u.NonBlocking() && !errors.Is(err, login.ErrRefused) {
+		return fmt.Errorf("%w: %w", broker.ErrUndecided, err)
+	}
+	return err
 }
 
 // NonBlocking reports whether Authorize never blocks.

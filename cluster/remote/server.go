@@ -291,6 +291,10 @@ func (s *Server) handleConsumerEvent(p *parser) {
 		for _, c := range cs {
 			c.SharePrefetch()
 		}
+	case event == queue.ConsumerSpare:
+		for _, c := range cs {
+			c.SpareQueue()
+		}
 	case event == queue.ConsumerDetach:
 		for _, rc := range rcs {
 			rc.detached = true

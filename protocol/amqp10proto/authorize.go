@@ -7,6 +7,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 
 // A message that waits for an authorization backend parks its session, as an attach does; see await.go.
@@ -78,14 +79,50 @@ func (c *conn) recheckAccess() {
 		}
 		finish := func() error {
 			if denial != nil {
-				s.fail(denial)
+				s.failForToken(denial)
 			}
 			return nil
 		}
 		if c.broker.AsksBackend() {
 			s.await(check, finish)
 		} else if check(); denial != nil {
-			s.fail(denial)
+			s.failForToken(denial)
 		}
 	}
+	if !c.broker.AsksBackend() {
+		c.base.Recheck() // for the bindings of exclusive queues
+	}
+}
+
+// Grants implements frontend.GrantHolder. A publisher is checked at its next message.
+func (c *conn) Grants() (all []broker.Grant) {
+	for _, s := range c.sessions {
+		for _, l := range s.links {
+			if l, ok := l.(*consumerLink); ok && l.consumer != nil && !l.closed {
+				all = append(all, broker.Grant{Consumer: l.consumer, Revoke: l.revoke})
+			}
+		}
+	}
+	return all
+}
+
+// revoke detaches the link, and leaves the other links of its session alone. Any goroutine may call it.
+func (l *consumerLink) revoke(denial error) {
+	l.s.conn.post(func() error {
+		if !l.closed {
+			l.temporaryQueue = "" // it keeps its messages until the connection ends
+			l.s.remove(l, wire.Detach{Handle: l.handle, Closed: true, Error: describe(denial)})
+		}
+		return nil
+	})
+}
+
+// failForToken ends a session that the new token does not permit. Its auto-delete queues keep their messages.
+func (s *session) failForToken(denial error) {
+	for _, l := range s.links {
+		if l, ok := l.(*consumerLink); ok && l.consumer != nil && !l.closed {
+			s.conn.broker.SpareQueue(l.consumer)
+		}
+	}
+	s.fail(denial)
 }

@@ -72,7 +72,7 @@ func (s *session) attach(body []byte) error {
 		s.fail(wire.Errorf(wire.HandleInUse, "handle %d is already in use by another link", a.Handle))
 		return nil
 	}
-	c, renewals := s.conn, s.conn.renewals
+	c, renewals, mark := s.conn, s.conn.renewals, s.conn.base.RecheckMark()
 	l, err := s.newLink(a)
 	if err != nil {
 		s.refuse(a, err)
@@ -104,6 +104,7 @@ func (s *session) attach(body []byte) error {
 			s.links[a.Handle] = l
 			return reply.Append(b, s.channel)
 		})
+		c.base.RecheckSince(mark)
 		if l.start(); pending.flow != nil {
 			c.out.LockState()
 			l.flowLocked(pending.flow)

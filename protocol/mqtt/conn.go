@@ -58,6 +58,7 @@ type conn struct {
 	deferred *frontend.Deferred[lane] // nil unless permission checks may wait; see authorize.go
 
 	lostGroup atomic.Bool // the queue of a shared subscription has cancelled its consumer
+	revoked   atomic.Bool // the user has lost access to a subscription
 }
 
 // client is what the server knows about a client.
@@ -198,7 +199,7 @@ func (c *conn) endSession(cause error) {
 	}
 	if c.session != nil {
 		_, forced := cause.(frontend.Forced)
-		if forced || c.lostGroup.Load() || codeOf(cause, 0) == wire.ServerUnavailable {
+		if forced || c.lostGroup.Load() || c.revoked.Load() || codeOf(cause, 0) == wire.ServerUnavailable {
 			c.session.Interrupt()
 		}
 		c.session.Close(ctx)

@@ -239,3 +239,18 @@ func (c *conn) watchBacklog(now time.Time) (next time.Time) {
 	}
 	return o.nextCheck
 }
+
+// Grants implements frontend.GrantHolder. MQTT cannot end a single subscription, so a denial closes the connection.
+// session.Open then refuses to resume the session for as long as the permission is missing.
+func (c *conn) Grants() (all []broker.Grant) {
+	revoke := func(denial error) {
+		c.revoked.Store(true)
+		c.base.Fail(denial)
+	}
+	check := c.session.AccessCheck()
+	for _, k := range c.outbound.consumers {
+		all = append(all, broker.Grant{Consumer: k.qc, Check: check, Revoke: revoke})
+		check = func(*broker.Session) error { return nil } // once is enough
+	}
+	return all
+}

@@ -56,6 +56,7 @@ func (c *conn) handleSubscribe(body []byte) error {
 	// The first messages of a new binding must wait for the consumer to know the subscription, for SUBACK and for the
 	// retained messages. sendRetained resumes the deliveries.
 	c.holdDeliveries()
+	defer c.base.RecheckSince(c.base.RecheckMark())
 	results := make([]session.Result, 0, len(batch.valid))
 	for part := range slices.Chunk(batch.valid, session.MaxFiltersPerChange) {
 		results = append(results, c.session.Subscribe(c.acceptor.Context(), part)...)

@@ -171,6 +171,7 @@ func (c *conn) subscribeToExchange(sub *subscription, d *destination, f *wire.Fr
 		sub.topic = string(d.key)
 	}
 	bind := &broker.QueueBind{Queue: name, Exchange: string(d.exchange), RoutingKey: string(d.key)}
+	sub.binding = new(*bind)
 	if err = c.consume(sub, name, o); err == nil {
 		err = c.awaitRequest(bind, func(done func(error)) { c.session.BindQueue(bind, done) })
 	}
@@ -200,6 +201,7 @@ func (c *conn) consume(sub *subscription, name string, o queue.ConsumerOptions) 
 	// If the connection fails during the wait, the reader or the callback, whichever runs last, releases the consumer.
 	var consumer *queue.Consumer
 	var arrivals atomic.Int32
+	defer c.base.RecheckSince(c.base.RecheckMark())
 	err := c.awaitRequest(&broker.QueueConsume{Queue: name}, func(done func(error)) {
 		c.session.ConsumeAsync(name, o, func(attached *queue.Consumer, err error) {
 			if consumer = attached; err == nil && arrivals.Add(1) == 2 {

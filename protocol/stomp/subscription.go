@@ -35,10 +35,11 @@ type subscription struct {
 	mode        ackMode
 	consumer    *queue.Consumer // nil for direct replies
 	queue       string
-	topic       string // the routing key of a /topic destination
-	destination string // as the client wrote it
-	opening     []byte // a MESSAGE frame up to the value of its destination
-	idPrefix    []byte // a message ID up to its number, escaped
+	topic       string            // the routing key of a /topic destination
+	binding     *broker.QueueBind // of a /topic or /exchange destination
+	destination string            // as the client wrote it
+	opening     []byte            // a MESSAGE frame up to the value of its destination
+	idPrefix    []byte            // a message ID up to its number, escaped
 	// base is added to the tags of unacked. Message IDs then stay unique if a client reuses a subscription ID.
 	base uint64
 
@@ -48,6 +49,7 @@ type subscription struct {
 	// Guarded by the lock.
 	unacked frontend.Unacked
 	counts  broker.DeliverCounts
+	denial  error // why the subscription is cancelled, if the user has lost access
 }
 
 // brokerTag is the tag that the broker shows and stores.
@@ -145,10 +147,16 @@ func (c *conn) endCancelled() {
 	})
 	c.out.UnlockBuffered()
 	for _, sub := range due {
-		if c.subs.byTag[sub.tag] != sub {
-			continue // the client has unsubscribed
-		}
 		c.flush() // the acknowledgements that have arrived still count
+		c.out.LockState()
+		denial, subscribed := sub.denial, c.subs.byTag[sub.tag] == sub
+		c.out.UnlockBuffered()
+		if !subscribed {
+			if denial != nil {
+				c.requeueEnded(sub)
+			}
+			continue
+		}
 		c.end(sub, func(consumer *queue.Consumer) { c.session.Release(consumer) })
 		if q := c.declared.byName[sub.queue]; q != nil {
 			q.deleted = sub.consumer.Queue().Deleted()
@@ -156,9 +164,22 @@ func (c *conn) endCancelled() {
 		e := refuse("Server cancelled subscription",
 			"The server has canceled a subscription.\nNo more messages will be delivered for %s.\n",
 			describeTag(sub.tag))
+		if denial != nil {
+			e = refuse("Server cancelled subscription", "%v\nNo more messages will be delivered for %s.\n",
+				denial, describeTag(sub.tag))
+		}
 		e.header = [2]string{"subscription", sub.tag[len(idTagPrefix):]}
 		c.sendError(e)
 	}
+}
+
+// requeueEnded requeues the unacknowledged messages of a subscription that the client has ended.
+func (c *conn) requeueEnded(sub *subscription) {
+	c.session.Release(sub.consumer)
+	c.out.LockState()
+	defer c.out.UnlockBuffered()
+	sub.unacked = frontend.Unacked{}
+	c.subs.forgetSettledLocked()
 }
 
 // failForTimeout closes the connection because of the consumer timeout, with RabbitMQ's text.
@@ -193,4 +214,30 @@ func (c *conn) releaseSubscriptions() {
 		}
 	}
 	c.session.Release(consumers...)
+}
+
+// Grants implements frontend.GrantHolder.
+func (c *conn) Grants() (all []broker.Grant) {
+	for _, sub := range slices.AppendSeq(slices.Clone(c.subs.ended), maps.Values(c.subs.byTag)) {
+		if sub.consumer != nil && !sub.consumer.Finished() {
+			all = append(all, broker.Grant{Consumer: sub.consumer, Check: sub.checkBinding, Revoke: sub.revoke})
+		}
+	}
+	return all
+}
+
+// checkBinding checks the permission to read from the exchange of a /topic or /exchange destination.
+func (s *subscription) checkBinding(session *broker.Session) error {
+	if s.binding == nil {
+		return nil
+	}
+	return session.CheckTopicAccess(s.binding.Exchange, s.binding.RoutingKey, broker.Read)
+}
+
+// revoke is Cancelled for a user who has lost access.
+func (s *subscription) revoke(denial error) {
+	s.conn.out.LockState()
+	defer s.conn.out.UnlockBuffered()
+	s.denial = denial
+	s.cancelLocked()
 }

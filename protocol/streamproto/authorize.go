@@ -208,3 +208,16 @@ func (h *streamHandle) tryCheckAccess(decisions *broker.Preauthorization) (func(
 		}
 	}, h.checkAccess)
 }
+
+// Grants implements frontend.GrantHolder. Each delivery is checked too, but an idle subscription must not remain the
+// active one of its group.
+func (c *conn) Grants() (all []broker.Grant) {
+	for _, s := range c.subscriptions {
+		h := s.handle
+		all = append(all, broker.Grant{
+			Check:  func(session *broker.Session) error { return session.CheckQueueAccess(h.name, broker.Read) },
+			Revoke: func(denial error) { c.post(func() { h.evict(denial) }) },
+		})
+	}
+	return all
+}

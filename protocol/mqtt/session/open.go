@@ -217,17 +217,31 @@ func (s *Session) checkResumeAccess(old stored) error {
 			return err
 		}
 	}
-	if len(old.subs) > 0 {
-		if err := s.bs.CheckExchangeAccess(s.opt.Exchange, broker.Read); err != nil {
+	return checkSubscriptions(s.bs, s.opt.Exchange, old.subs)
+}
+
+// AccessCheck returns a check of the permissions that the current subscriptions need, for a broker.Grant. Any goroutine
+// may call it.
+func (s *Session) AccessCheck() func(*broker.Session) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	exchange, subs := s.opt.Exchange, slices.Clone(s.subs)
+	return func(bs *broker.Session) error { return checkSubscriptions(bs, exchange, subs) }
+}
+
+// checkSubscriptions checks the permissions to receive the messages of subscriptions.
+func checkSubscriptions(bs *broker.Session, exchange string, subs []Subscription) error {
+	if len(subs) > 0 {
+		if err := bs.CheckExchangeAccess(exchange, broker.Read); err != nil {
 			return err
 		}
 	}
-	for _, sub := range old.subs {
-		if err := s.bs.CheckBindingKey(s.opt.Exchange, sub.Key); err != nil {
+	for _, sub := range subs {
+		if err := bs.CheckBindingKey(exchange, sub.Key); err != nil {
 			return err
 		}
 		if sub.Shared {
-			if err := s.bs.CheckQueueAccess(sub.Queue, broker.Read); err != nil {
+			if err := bs.CheckQueueAccess(sub.Queue, broker.Read); err != nil {
 				return err
 			}
 		}
