@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"io"
 	"log/slog"
@@ -117,6 +118,9 @@ type Options struct {
 	// LinkWarning returns why an imported shovel or federation parameter will not run, or "". It is
 	// nil if nothing runs links.
 	LinkWarning func(meta.Parameter) string
+	// HideSecrets returns the value of a link or a schedule with Mask in place of each secret. It must not call the
+	// broker. If it is nil, only the passwords in URIs are hidden.
+	HideSecrets func(meta.Parameter) json.RawMessage
 	// CheckSchedule validates an imported schedule. timing changes whenever its planned times do. It is nil if nothing
 	// runs schedules.
 	CheckSchedule func(meta.Parameter) (timing string, err error)
@@ -285,7 +289,9 @@ func (b *Broker) assemble() {
 	b.Schedules = &ScheduleStore{topology: top, opt: o, updates: up, limits: b.Limits, nodes: b.Nodes,
 		features: b.Features, states: b.StateQueues}
 	b.Policies = &Policies{topology: top, opt: o, compat: &b.Compat, updates: up, features: b.Features,
-		limits: b.Limits, nodes: b.Nodes, replication: b.Replicas, links: b.Links, delayByPolicy: b.delayByPolicy}
+		limits: b.Limits, nodes: b.Nodes, replication: b.Replicas, links: b.Links, users: b.Users,
+		delayByPolicy: b.delayByPolicy}
+	b.Users.reviewPolicies = b.Policies.reviewAuthors
 	b.VHosts = &VHosts{topology: top, opt: o, updates: up, features: b.Features, limits: b.Limits, faults: b.Faults,
 		users: b.Users, policies: b.Policies, states: b.StateQueues, totals: &b.totals, contents: b}
 	b.Parameters = &Parameters{topology: top, opt: o, updates: up, limits: b.Limits, faults: b.Faults, links: b.Links,

@@ -174,6 +174,9 @@ func planDefinition[T any, P meta.Stored[T]](p *planner, item PlannedItem, old, 
 		p.plan.Same++
 	default:
 		item.Changes = diffFields(fieldsOf(old), fieldsOf(now))
+		if x, ok := any(now).(*meta.Parameter); ok && x.Component != ComponentSchedule {
+			p.b.opt.hideChangedSecrets(x.ParameterName, item.Changes)
+		}
 		p.add(&p.plan.Changed, item)
 	}
 }

@@ -57,6 +57,9 @@ type LinkRecord struct {
 	Paused bool `json:"paused,omitempty"`
 	// Remaining is how many messages a shovel with src-delete-after had left to move at its last pause.
 	Remaining *int `json:"remaining,omitempty"`
+	// Read is the read permission that User had on setting a policy. It is nil for other parameters, and for a policy
+	// that was stored before policies were checked.
+	Read *string `json:"read,omitempty"`
 }
 
 // ShovelQueue is the internal queue of a shovel whose source is an exchange.
@@ -310,32 +313,12 @@ func (s *LinkStore) deleteLinkRecord(n meta.ParameterName) []meta.Change {
 	return nil
 }
 
-// policyUserKey is the context key of WithPolicyUser.
-type policyUserKey struct{}
-
-// WithPolicyUser returns a context for Policies.Put that names the policy's author. The permissions of an author who is
-// not an administrator limit what a federation policy can read from other virtual hosts.
-func WithPolicyUser(ctx context.Context, u *User) context.Context {
-	return context.WithValue(ctx, policyUserKey{}, u)
-}
-
-// recordPolicyUser gives a federation policy a link record if its author is not an administrator. mu must be held.
-func (s *LinkStore) recordPolicyUser(ctx context.Context, p *meta.Policy) []meta.Change {
-	u, _ := ctx.Value(policyUserKey{}).(*User)
-	values, _ := decodeObject(p.Definition)
-	parameter := policyParameter(*p)
-	if u == nil || u.HasTag("administrator") || !namesUpstreams(values) {
-		return s.deleteLinkRecord(parameter.ParameterName)
-	}
-	return s.storeLinkRecord(parameter.ParameterName, LinkRecord{Digest: linkDigest(parameter.Value), User: u.Name()})
-}
-
-// policyUser returns the user that recordPolicyUser has stored, or "". mu must be held.
-func (s *LinkStore) policyUser(p *meta.Policy) string {
+// policyAuthor returns the record that Policies.recordAuthor has stored, or a zero one. mu must be held.
+func (s *LinkStore) policyAuthor(p *meta.Policy) LinkRecord {
 	if r, current := s.linkRecord(new(policyParameter(*p))); current {
-		return r.User
+		return r
 	}
-	return ""
+	return LinkRecord{}
 }
 
 // CheckAllKeysReadable returns a 403 error unless the user may bind to an exchange with every routing key.

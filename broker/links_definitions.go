@@ -31,7 +31,7 @@ type LinkParameter struct {
 type FederatedResource struct {
 	VHost, Name string
 	Policy      map[string]any
-	PolicyUser  string          // who has set the policy; empty for an administrator
+	Author      LinkRecord      // of the policy; zero for an administrator
 	Queue       *meta.Queue     // nil for an exchange
 	Exchange    *meta.Exchange  // nil for a queue
 	Bindings    []*meta.Binding // those whose source is Exchange
@@ -159,25 +159,25 @@ func (s *LinkStore) linkDefinitions() (d LinkDefinitions) {
 		}
 	}
 	s.watchTopology.Store(len(d.Parameters) > 0 || d.Suspended)
-	users := map[*policy]string{}
-	userOf := func(p *policy) string { // p is not nil, because operator policies cannot name upstreams
-		if _, known := users[p]; !known {
-			users[p] = s.policyUser(p.def)
+	authors := map[*policy]LinkRecord{}
+	authorOf := func(p *policy) LinkRecord { // p is not nil, because operator policies cannot name upstreams
+		if _, known := authors[p]; !known {
+			authors[p] = s.policyAuthor(p.def)
 		}
-		return users[p]
+		return authors[p]
 	}
 	for v := range hasUpstreams {
 		for name, x := range v.exchanges {
 			if name != "" && !x.def.Internal && isFederated(x.applied, x.def.Arguments) {
 				d.Federated = append(d.Federated, FederatedResource{VHost: v.name, Name: name,
-					Policy: x.applied.values, PolicyUser: userOf(x.applied.policy), Exchange: x.def,
+					Policy: x.applied.values, Author: authorOf(x.applied.policy), Exchange: x.def,
 					Bindings: s.meta.BindingsFrom(x.name())})
 			}
 		}
 		for name, q := range v.queues {
 			if isFederated(q.applied, q.def.Arguments) && !q.def.Exclusive && !q.IsStream() {
 				d.Federated = append(d.Federated, FederatedResource{VHost: v.name, Name: name,
-					Policy: q.applied.values, PolicyUser: userOf(q.applied.policy), Queue: new(*q.def)})
+					Policy: q.applied.values, Author: authorOf(q.applied.policy), Queue: new(*q.def)})
 			}
 		}
 	}

@@ -162,6 +162,7 @@ func (ps *Parameters) storeParameter(p *meta.Parameter) []meta.Change {
 	if !ps.schedules.noteChange(p.ParameterName) {
 		ps.links.signal()
 	}
+	ps.policies.noteParameter(p.ParameterName)
 	return ps.meta.PutParameter(p)
 }
 
@@ -171,6 +172,7 @@ func (ps *Parameters) removeParameter(n meta.ParameterName) []meta.Change {
 		rules.Delete(n.Name)
 	}
 	ps.schedules.noteChange(n)
+	ps.policies.noteParameter(n)
 	return ps.meta.DeleteParameter(n)
 }
 

@@ -91,6 +91,7 @@ func (v *vhost) releaseAccess(user string) {
 
 // refreshPermissions applies changed permissions to the user's open sessions and their consumers. mu must be held.
 func (us *Users) refreshPermissions(vhost, user string) {
+	us.reviewPolicies(vhost)
 	us.recompilePermissions(vhost, user)
 	us.announceAccessChange(vhost, user)
 }

@@ -19,6 +19,7 @@ type policy struct {
 	values    map[string]any
 	types     int                  // bit set of the queue types that accept all of its keys
 	onTimeout func(t policyTarget) // called when the pattern times out on a name
+	author    *policyAuthor        // nil unless the permissions of its author limit it
 	retired   bool                 // it was replaced or deleted; guarded by appliedCache.mu
 }
 
@@ -152,8 +153,8 @@ func (t policyTarget) types() int {
 	return 0
 }
 
-// matches reports whether the policy applies to t, given its apply-to, its pattern and the keys
-// that it sets.
+// matches reports whether the policy applies to t, given its apply-to, its pattern, the keys
+// that it sets and its author.
 func (p *policy) matches(t policyTarget) bool {
 	if !strings.HasPrefix(t.name, p.prefix) || !t.isCoveredBy(p.def.ApplyTo) || p.types&t.types() != t.types() {
 		return false
@@ -162,7 +163,7 @@ func (p *policy) matches(t policyTarget) bool {
 	if timedOut {
 		p.onTimeout(t)
 	}
-	return found
+	return found && p.authorMayRead(t)
 }
 
 // isCoveredBy reports whether a policy with this apply-to value can apply to t.
@@ -322,16 +323,24 @@ func (pc *Policies) setPolicy(v *vhost, n meta.PolicyName, p *policy) {
 		if now := pc.meta.Policies[n]; p == nil && now != nil || p != nil && p.def != now {
 			return
 		}
-		next, old := v.policies.withPolicy(n, p)
-		v.policies = next
-		if old != nil {
-			next.applied.retire(old)
-		}
-		if len(v.changedPolicies) == 0 {
-			pc.updates.afterUnlock = append(pc.updates.afterUnlock, func() { pc.applyChangedPolicies(v) })
-		}
-		v.changedPolicies = append(v.changedPolicies, [2]*policy{old, p})
+		pc.installPolicy(v, n, p)
 	})
+}
+
+// installPolicy is the part of setPolicy that follows the commit. mu must be held.
+func (pc *Policies) installPolicy(v *vhost, n meta.PolicyName, p *policy) {
+	if p != nil {
+		p.author = pc.authorOf(p)
+	}
+	next, old := v.policies.withPolicy(n, p)
+	v.policies = next
+	if old != nil {
+		next.applied.retire(old)
+	}
+	if len(v.changedPolicies) == 0 {
+		pc.updates.afterUnlock = append(pc.updates.afterUnlock, func() { pc.applyChangedPolicies(v) })
+	}
+	v.changedPolicies = append(v.changedPolicies, [2]*policy{old, p})
 }
 
 // applyChangedPolicies updates the queues and exchanges that a changed policy matches now or

@@ -21,6 +21,7 @@ type Policies struct {
 	nodes         *Nodes
 	replication   *Replicas
 	links         *LinkStore
+	users         *Users
 	delayByPolicy func(*exchangeRef)
 }
 
@@ -61,6 +62,10 @@ func (pc *Policies) Put(ctx context.Context, p meta.Policy) (created bool, err e
 	if err := pc.newPolicyCostChecker().check(&p); err != nil {
 		return false, err
 	}
+	author := limitedAuthor(ctx)
+	if err := pc.checkAuthor(author, p); err != nil {
+		return false, err
+	}
 	return administerResult(ctx, pc.updates, func() ([]meta.Change, bool, error) {
 		if pc.vhosts[p.VHost] == nil {
 			return nil, false, vhostNotFound(p.VHost)
@@ -81,8 +86,9 @@ func (pc *Policies) Put(ctx context.Context, p meta.Policy) (created bool, err e
 				return nil, false, err
 			}
 		}
-		cs := append(policyUses(p).record(pc.features), pc.putPolicy(&p)...)
-		return append(cs, pc.links.recordPolicyUser(ctx, &p)...), created, nil
+		p.Definition, _ = canonicalJSON(p.Definition)
+		cs := append(policyUses(p).record(pc.features), pc.recordAuthor(author, &p)...) // putPolicy reads the record
+		return append(cs, pc.putPolicy(&p)...), created, nil
 	})
 }
 

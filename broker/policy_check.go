@@ -369,6 +369,7 @@ func (pc *Policies) loadPolicies() {
 	}
 	for n, def := range pc.meta.Policies {
 		p := pc.compilePolicy(def)
+		p.author = pc.authorOf(p)
 		if err := checker.check(def); err != nil {
 			_, why, _ := strings.Cut(strings.TrimSpace(err.Error()), "\n\n")
 			pc.opt.Logger.Error("policy disabled: "+why, "vhost", n.VHost, "policy", n.Name)

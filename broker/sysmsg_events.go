@@ -209,7 +209,7 @@ func (e *events) definitionChanged(old, now any) {
 			e.queueChanged(d, now == nil, emit)
 		}
 	default:
-		key, fields := definitionEvent(d, now == nil)
+		key, fields := e.definitionEvent(d, now == nil)
 		emit(key, fields...)
 	}
 }
@@ -285,7 +285,7 @@ func (e *events) queueChanged(d *meta.Queue, deleted bool, emit emitFunc) {
 
 // definitionEvent returns the event for a kind of definition that has only two events: one when it
 // is created or replaced, and one when it is deleted.
-func definitionEvent(d any, deleted bool) (key string, fields []message.Field) {
+func (e *events) definitionEvent(d any, deleted bool) (key string, fields []message.Field) {
 	pick := func(putKey, deleteKey string, names, more []message.Field) (string, []message.Field) {
 		if deleted {
 			return deleteKey, names
@@ -329,7 +329,7 @@ func definitionEvent(d any, deleted bool) (key string, fields []message.Field) {
 		return pick("parameter.set", "parameter.cleared",
 			[]message.Field{stringHeader("component", d.Component), stringHeader("name", d.Name),
 				stringHeader("vhost", d.VHost)},
-			[]message.Field{{Name: "value", Value: fieldValueOf(redactPasswords(d.Value))}})
+			[]message.Field{{Name: "value", Value: fieldValueOf(e.opt.withoutSecrets(*d))}})
 	case *meta.GlobalParameter:
 		return pick("parameter.set", "parameter.cleared", []message.Field{stringHeader("name", d.Name)},
 			[]message.Field{{Name: "value", Value: fieldValueOf(redactPasswords(d.Value))}})

@@ -19,6 +19,8 @@ type Users struct {
 	*topology
 	opt     *Options
 	updates *updater
+
+	reviewPolicies func(vhost string) // Policies.reviewAuthors
 }
 
 // UserOptions holds the values that Users.Put sets. The password and the tags are always replaced. As

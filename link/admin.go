@@ -38,6 +38,12 @@ func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) 
 	if !m.Plugins().Serves(p.Component) {
 		return false, m.broker.Parameters.Put(ctx, p) // which refuses it, and names the plugin
 	}
+	owner := user.Name()
+	if hasMask(p.Value) {
+		if p.Value, owner, err = m.restorePasswords(ctx, user, p); err != nil {
+			return false, err
+		}
+	}
 	parsed := parseParameter(broker.LinkParameter{Parameter: p})
 	if parsed.err != nil {
 		return false, parsed.err
@@ -45,7 +51,6 @@ func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) 
 	if err := m.authorize(ctx, user, parsed); err != nil {
 		return false, invalid(err.Error())
 	}
-	owner := user.Name()
 	if user.HasTag("administrator") {
 		owner = ""
 	}
@@ -80,6 +85,9 @@ func (m *Manager) authorize(ctx context.Context, user *broker.User, p *parsedPar
 	if p.upstream != nil && !canRunAs {
 		return fmt.Errorf("user %q is not in the internal user database, and so needs the administrator tag to set "+
 			"an upstream", user.Name())
+	}
+	if err := m.checkMembers(user, p); err != nil {
+		return err
 	}
 	for i, t := range p.targets() {
 		for _, u := range t.uris {
@@ -144,7 +152,9 @@ func (m *Manager) Activate(ctx context.Context, user *broker.User, key Key) erro
 	if d == nil || !d.dormant {
 		return nil
 	}
-	_, err := m.Set(ctx, user, d.parameter)
+	p := d.parameter
+	p.Value = m.broker.Parameters.ValueFor(user, p) // setting it must not make the user the owner of its passwords
+	_, err := m.Set(ctx, user, p)
 	return err
 }
 

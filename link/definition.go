@@ -38,9 +38,11 @@ type definition struct {
 	// selectors are the users, other than administrators, who have set the policy or the upstream set. They choose
 	// what the link reads, so their permissions limit it too.
 	selectors []string
-	exchange  *meta.Exchange
-	bindings  []*meta.Binding
-	queue     *meta.Queue
+	// borrower is the policy's author, if the link reads another name than its own with a password of another user.
+	borrower string
+	exchange *meta.Exchange
+	bindings []*meta.Binding
+	queue    *meta.Queue
 }
 
 func (d *definition) newJob(r *runner) job {

@@ -26,7 +26,7 @@ func keysOf(value json.RawMessage) Keys {
 }
 
 // hidden stands for a stored password.
-const hidden = "****"
+const hidden = broker.Mask
 
 var (
 	secretName  = regexp.MustCompile(`(?i)pass|secret|ur[il]`)
@@ -145,7 +145,9 @@ func (m *Manager) Edit(ctx context.Context, q Request, changes Keys, revision ui
 		return err
 	}
 	if !q.User.HasTag("administrator") {
-		p.User = q.User.Name()
+		if p.User, err = ownerAfter(q.User, old.Value, p.Value, old.owner(), changes); err != nil {
+			return err
+		}
 	}
 	next := parseParameter(p)
 	if next.err != nil {
@@ -164,4 +166,12 @@ func (m *Manager) Edit(ctx context.Context, q Request, changes Keys, revision ui
 		m.Refresh(ctx)
 	}
 	return err
+}
+
+// owner returns the user who has set the parameter's value, or "". The record of a dormant one is about another value.
+func (p *parsedParameter) owner() string {
+	if p.Dormant {
+		return ""
+	}
+	return p.User
 }

@@ -41,9 +41,18 @@ func (f *federation) connect(ctx context.Context) (*pump, error) {
 	return p, nil
 }
 
-// checkSelectors checks the permissions of definition.selectors on a local upstream. Other upstreams need no check,
-// because a user who can set policies can read the login in their URI.
+// checkSelectors checks the permissions of definition.selectors on a local upstream. A link to another upstream
+// reads the name that it feeds, unless it has a borrower.
 func (f *federation) checkSelectors(u client.URI) error {
+	if d := f.r.def; d.borrower != "" {
+		user, err := f.r.m.store.User(d.borrower)
+		if err == nil {
+			err = f.r.m.checkOtherSource(user, d.VHost, d.Kind, d.upstreamName)
+		}
+		if err != nil {
+			return err
+		}
+	}
 	if !f.isLocal(u) || u.HasLogin {
 		return nil
 	}

@@ -84,7 +84,12 @@ func (pl *planner) plan(d broker.LinkDefinitions) map[Key]*definition {
 		for _, member := range members {
 			if p := pl.parameter(broker.ComponentUpstream, r.VHost, member.upstream); p != nil {
 				def := pl.federationLink(r, p, member, access)
-				pl.addSelector(def, r.PolicyUser, access)
+				pl.addSelector(def, r.Author.User, access)
+				if r.Author.Read != nil && p.User != r.Author.User && def.upstreamName != r.Name &&
+					hasPasswords(p.Value) {
+					def.borrower = r.Author.User
+					def.version += " borrowed "
+				}
 				if set != nil {
 					pl.addSelector(def, set.User, access)
 				}

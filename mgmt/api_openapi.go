@@ -165,6 +165,9 @@ func specFor(extensions map[string]operationSpec, method, path string) (d operat
 		if method == http.MethodPost && strings.HasPrefix(path, "/api/definitions") {
 			d.query = "dry_run:boolean pause_remote_links:boolean"
 		}
+		if method == http.MethodGet && strings.HasPrefix(path, "/api/parameters") {
+			d.query = "hide_secrets:boolean"
+		}
 		if path == "/api/connections/{connection}/sessions" {
 			d.response = sessionsSchema("")
 		}

@@ -1,17 +1,28 @@
 package mgmt
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
-var parameterColumns = []column[meta.Parameter]{
-	{"value", func(p meta.Parameter) any { return p.Value }},
-	{"vhost", func(p meta.Parameter) any { return p.VHost }},
-	{"component", func(p meta.Parameter) any { return p.Component }},
-	{"name", func(p meta.Parameter) any { return p.Name }},
+// parameterColumns returns the fields of a parameter. The value has only the secrets that the user may see, and none
+// if the query has hide_secrets=true.
+func parameterColumns(c *request) ([]column[meta.Parameter], error) {
+	hides, err := c.queryBool("hide_secrets")
+	return []column[meta.Parameter]{
+		{"value", func(p meta.Parameter) any {
+			if hides {
+				return c.broker().Parameters.WithoutSecrets(p)
+			}
+			return c.broker().Parameters.ValueFor(c.user, p)
+		}},
+		{"vhost", func(p meta.Parameter) any { return p.VHost }},
+		{"component", func(p meta.Parameter) any { return p.Component }},
+		{"name", func(p meta.Parameter) any { return p.Name }},
+	}, err
 }
 
 var globalColumns = []column[meta.GlobalParameter]{
@@ -22,11 +33,12 @@ var globalColumns = []column[meta.GlobalParameter]{
 // parameters lists the runtime parameters that match the path's component and virtual host, and
 // that the user may see.
 func (c *request) parameters() error {
-	if err := c.checkVHost(); err != nil {
+	columns, err := parameterColumns(c)
+	if err := cmp.Or(c.checkVHost(), err); err != nil {
 		return err
 	}
 	in := c.listScope()
-	return respondRows(c, parameterColumns,
+	return respondRows(c, columns,
 		slices.DeleteFunc(c.broker().Parameters.List(c.vars["component"]), func(p meta.Parameter) bool {
 			return !in(p.VHost)
 		}))
@@ -38,10 +50,11 @@ func (c *request) parameterName() meta.ParameterName {
 
 func (c *request) parameter() error {
 	p, err := c.broker().Parameters.Get(c.parameterName())
-	if err != nil {
+	columns, queryErr := parameterColumns(c)
+	if err := cmp.Or(err, queryErr); err != nil {
 		return err
 	}
-	return respondRow(c, parameterColumns, p)
+	return respondRow(c, columns, p)
 }
 
 func (c *request) putParameter() error {

@@ -14,7 +14,7 @@ import (
 )
 
 // scheduleColumns returns the fields of a schedule, with its next times after from.
-func scheduleColumns(from int64) []column[*schedule.Status] {
+func scheduleColumns(c *request, from int64) []column[*schedule.Status] {
 	return []column[*schedule.Status]{
 		{"vhost", func(s *schedule.Status) any { return s.VHost }},
 		{"name", func(s *schedule.Status) any { return s.Name }},
@@ -32,7 +32,7 @@ func scheduleColumns(from int64) []column[*schedule.Status] {
 		{"missed", func(s *schedule.Status) any { return s.Missed }},
 		{"skipped", func(s *schedule.Status) any { return s.Skipped }},
 		{"owner", func(s *schedule.Status) any { return orNull(s.User) }},
-		{"value", func(s *schedule.Status) any { return s.Value }},
+		{"value", func(s *schedule.Status) any { return c.broker().Parameters.ValueFor(c.user, s.Parameter) }},
 	}
 }
 
@@ -69,7 +69,7 @@ func (c *request) schedules() error {
 	if err != nil {
 		return err
 	}
-	return respondPage(c, scheduleColumns(from), c.srv.opt.Schedules.List(c.r.Context(), c.listScope()))
+	return respondPage(c, scheduleColumns(c, from), c.srv.opt.Schedules.List(c.r.Context(), c.listScope()))
 }
 
 func (c *request) schedule() error {
@@ -81,7 +81,7 @@ func (c *request) schedule() error {
 	if err != nil {
 		return fromScheduleError(err)
 	}
-	return respondRow(c, scheduleColumns(from), s)
+	return respondRow(c, scheduleColumns(c, from), s)
 }
 
 func (c *request) previewSchedule() error {

@@ -58,6 +58,10 @@ func (m *Manager) checkOwner(ctx context.Context, owner string, d *definition) e
 
 // Preview returns the next times of a value after a time, or the error with which Set would refuse it.
 func (m *Manager) Preview(ctx context.Context, user *broker.User, p meta.Parameter, after int64) ([]int64, error) {
+	old, _ := m.b.Schedules.Get(p.VHost, p.Name)
+	if _, err := restoreSecrets(user, old, &p); err != nil {
+		return nil, err
+	}
 	d, err := m.validate(ctx, user, p)
 	if err != nil {
 		return nil, err
@@ -69,11 +73,18 @@ func (m *Manager) Preview(ctx context.Context, user *broker.User, p meta.Paramet
 // and a change of only "paused" keeps one who exists. An invalid value and missing permissions are a *broker.Error of
 // kind Invalid.
 func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) (created bool, err error) {
+	old, _ := m.b.Schedules.Get(p.VHost, p.Name)
+	isBorrowed, err := restoreSecrets(user, old, &p)
+	if err != nil {
+		return false, err
+	}
 	d, err := m.validate(ctx, user, p)
 	if err != nil {
 		return false, err
 	}
-	old, _ := m.b.Schedules.Get(p.VHost, p.Name)
+	if isBorrowed { // an owner could read the message
+		return m.b.Schedules.Put(ctx, p, d.timingKey, old.User, false)
+	}
 	takeOver := old.User != "" && m.checkOwner(ctx, old.User, d) != nil
 	return m.b.Schedules.Put(ctx, p, d.timingKey, ownerName(user), takeOver)
 }

@@ -4,8 +4,10 @@ import (
 	"encoding/json"
 
 	"github.com/leveretmq/leveret/amqp/client"
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/schedule"
 )
 
 // Links configures shovels and federation. The zero value runs neither.
@@ -62,4 +64,12 @@ func (s *Server) openLinks() (err error) {
 // linkImportWarning implements broker.Options.LinkWarning.
 func (s *Server) linkImportWarning(p meta.Parameter) string {
 	return s.links.Plugins().ImportWarning(p)
+}
+
+// hideSecrets implements broker.Options.HideSecrets.
+func hideSecrets(p meta.Parameter) json.RawMessage {
+	if p.Component == broker.ComponentSchedule {
+		return schedule.HideSecrets(p.Value)
+	}
+	return link.HideSecrets(p.Value)
 }

@@ -357,7 +357,7 @@ func (s *Server) open(ctx context.Context) error {
 		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(), Restored: s.isRestored(),
 		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail, Testing: s.opt.Testing,
 		LinkWarning: s.linkImportWarning, CheckSchedule: schedule.Check, GroupMayRead: s.groupMayRead,
-		LossRecord: state.losses, SaveLossRecord: s.saveLossRecord}
+		HideSecrets: hideSecrets, LossRecord: state.losses, SaveLossRecord: s.saveLossRecord}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err
 	}

@@ -114,7 +114,7 @@ func report(r *run) error {
 		reportListing("list_global_parameters")}
 	inVHost := []func(*run) error{reportListing("list_queues"), reportListing("list_exchanges"),
 		reportListing("list_bindings"),
-		reportListing("list_permissions"), reportListing("list_policies"), listParameters}
+		reportListing("list_permissions"), reportListing("list_policies"), reportParameters}
 	for _, part := range node {
 		err = firstError(err, r.reportPart(part, r.vhost))
 	}

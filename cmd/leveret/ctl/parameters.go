@@ -167,9 +167,14 @@ func clearParameter(r *run) error {
 }
 
 // listParameters includes operator policies, because RabbitMQ stores them as parameters.
-func listParameters(r *run) error {
+func listParameters(r *run) error { return r.printParameters("parameters") }
+
+// reportParameters is listParameters without passwords and payloads, because reports are shared with other people.
+func reportParameters(r *run) error { return r.printParameters("parameters?hide_secrets=true") }
+
+func (r *run) printParameters(source string) error {
 	r.banner("Listing runtime parameters for vhost %q ...", r.vhost)
-	all, err := r.list("parameters")
+	all, err := r.list(source)
 	if err != nil {
 		return err
 	}

@@ -54,7 +54,8 @@ export const parameterPath = p => apiPath`parameters/${p.component}/${p.vhost}/$
  * @param {AbortSignal} [signal]
  * @returns {Promise<Parameter[]>}
  */
-export const loadParameters = (component, vhost, signal) => get(apiPath`parameters/${component}/${vhost}`, { signal })
+export const loadParameters = (component, vhost, signal) =>
+	get(apiPath`parameters/${component}/${vhost}?hide_secrets=true`, { signal })
 
 /** Returns the URI of a virtual host in this cluster. */
 export const localUri = (/** @type {string} */ vhost) => 'amqp:///' + encodeURIComponent(vhost)

@@ -98,7 +98,7 @@ async function loadAll(signal) {
 	const [shovels, federation, parameters, policies] = await Promise.all([
 		loadStatuses('shovels', signal),
 		loadStatuses('federation-links', signal),
-		/** @type {Promise<Parameter[]>} */ (ifPolicymaker('parameters')),
+		/** @type {Promise<Parameter[]>} */ (ifPolicymaker('parameters?hide_secrets=true')),
 		/** @type {Promise<Policy[]>} */ (ifPolicymaker('policies')),
 	])
 	return { shovels, federation, parameters, policies }
