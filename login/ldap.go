@@ -145,35 +145,74 @@ func (b *ldapBackend) Lookup(ctx context.Context, a *Attempt) (*Identity, error)
 	return b.Login(ctx, a)
 }
 
-// authenticate determines the user's DN and checks the password, if there is one.
+// authenticate checks the password, if there is one, and sets the variable user_dn if the DN is known to be this
+// user's. Without that variable, the queries that need it fail.
 func (b *ldapBackend) authenticate(ctx context.Context, m *ldapUser, a *Attempt) error {
-	dn := m.vars.expandName(b.opt.UserDN)
-	bindAs := dn
-	if b.opt.UserBind != "" {
-		bindAs = m.vars.expandName(b.opt.UserBind)
-	}
+	dn, found := m.vars.expandName(b.opt.UserDN), false
 	if !a.Preauthenticated {
-		m.creds = &credentials{name: bindAs, password: a.Password}
+		m.creds = &credentials{name: m.vars.expandName(cmp.Or(b.opt.UserBind, b.opt.UserDN)), password: a.Password}
 	}
 	if b.opt.LookupAttribute != "" {
 		bind, err := b.opt.LookupBind.forUser(m)
 		if err != nil {
 			return err
 		}
-		if dn, err = b.findUserDN(ctx, bind, m, dn); err != nil {
+		entry, err := b.findUserDN(ctx, bind, m)
+		switch {
+		case err != nil:
+			return err
+		case bind.user != nil:
+			m.creds.verified = true
+		case entry == "":
+			return fmt.Errorf("%w: the user name matches no LDAP entry", ErrRefused)
+		case m.creds != nil && b.opt.UserBind == "":
+			m.creds.name = entry
+		}
+		if found = entry != ""; !found && !isDN(dn) {
+			b.warnUnknownDN(a.User, "no entry below auth_ldap.dn_lookup_base has this name in "+b.opt.LookupAttribute)
+			return nil
+		}
+		dn = cmp.Or(entry, dn)
+	}
+	if m.creds != nil {
+		if err := b.verify(ctx, m.creds); err != nil {
 			return err
 		}
-		if bind.user == nil && m.creds != nil && b.opt.UserBind == "" {
-			m.creds.name = dn
+	}
+	// The bind name and the DN can belong to two accounts: Active Directory gives jsmith@corp.example to the account with
+	// that userPrincipalName, even if another one has the sAMAccountName jsmith. Not every server supports "Who am I?".
+	if m.creds != nil && isDN(dn) && !strings.EqualFold(dn, m.creds.name) {
+		switch err := b.verify(ctx, &credentials{name: dn, password: a.Password}); {
+		case errors.Is(err, ErrRefused) && found:
+			return fmt.Errorf("the password is valid for %.200q, but the DN lookup found another account, %.200q; check "+
+				"auth_ldap.user_bind_pattern: %w", m.creds.name, dn, err)
+		case errors.Is(err, ErrRefused):
+			b.warnUnknownDN(a.User, "the password is not valid for the DN of auth_ldap.user_dn_pattern")
+			return nil
+		case err != nil:
+			return err
 		}
 	}
 	m.vars["user_dn"] = dn
-	if m.creds == nil {
-		return nil
+	return nil
+}
+
+// verify binds with c, unless a server has already accepted c.
+func (b *ldapBackend) verify(ctx context.Context, c *credentials) (err error) {
+	if !c.verified {
+		_, err = withConn(ctx, b.pool, Bind{user: c}, func(*ldapConn) (bool, error) { return true, nil })
+		c.verified = err == nil
 	}
-	_, err := withConn(ctx, b.pool, Bind{user: m.creds}, func(*ldapConn) (bool, error) { return true, nil })
-	m.creds.verified = err == nil
 	return err
+}
+
+func isDN(name string) bool { return strings.Contains(name, "=") }
+
+func (b *ldapBackend) warnUnknownDN(user, reason string) {
+	if !b.NonBlocking() || len(b.opt.Tags) > 0 {
+		b.pool.log.Warn("the DN of an LDAP user is unknown, so queries for groups or user_dn grant no access and no tags",
+			"user", fmt.Sprintf("%.200s", user), "reason", reason)
+	}
 }
 
 // expandName expands the pattern of a user's DN or bind name. A pattern without "=" is not a DN, so
@@ -190,23 +229,21 @@ func (v variableMap) expandName(pattern string) string {
 	return v.expand(pattern, func(_, value string) string { return value })
 }
 
-// findUserDN searches for the user's entry and returns its DN.
-func (b *ldapBackend) findUserDN(ctx context.Context, bind Bind, m *ldapUser, typed string) (string, error) {
+// findUserDN searches for the user's entry and returns its DN, or "" if there is none.
+func (b *ldapBackend) findUserDN(ctx context.Context, bind Bind, m *ldapUser) (string, error) {
 	wanted := m.vars.expand(b.opt.UserDN, func(_, value string) string { return value })
 	filter := "(" + b.opt.LookupAttribute + "=" + ldap.EscapeFilter(wanted) + ")"
 	return withConn(ctx, b.pool, bind, func(d *ldapConn) (string, error) {
 		found, err := d.search(b.opt.LookupBase, ldap.ScopeWholeSubtree, filter, 2, noAttributes)
 		switch {
-		case ldap.IsErrorWithCode(err, ldap.LDAPResultSizeLimitExceeded), len(found) > 1:
+		case ldap.IsErrorWithCode(err, ldap.LDAPResultSizeLimitExceeded), err == nil && len(found.Entries) > 1:
 			return "", fmt.Errorf("%w: the user name matches several LDAP entries", ErrRefused)
 		case err != nil:
 			return "", err
-		case len(found) == 1:
-			return found[0].DN, nil
-		case bind.user != nil: // the bind as the user succeeded, so use that name
-			return typed, nil
+		case len(found.Entries) == 1:
+			return found.Entries[0].DN, nil
 		}
-		return "", fmt.Errorf("%w: the user name matches no LDAP entry", ErrRefused)
+		return "", nil
 	})
 }
 
@@ -231,7 +268,7 @@ func runQueries[T any](
 	if err != nil {
 		return none, err
 	}
-	return withConn(ctx, b.pool, bind, func(d *ldapConn) (T, error) { return f(&queryContext{d, vars}) })
+	return withConn(ctx, b.pool, bind, func(d *ldapConn) (T, error) { return f(&queryContext{ldapConn: d, vars: vars}) })
 }
 
 // Authorize evaluates the query that applies to the kind of request.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"strconv"
 	"strings"
 	"time"
 
@@ -89,20 +90,20 @@ func (c *ldapConn) bind(b Bind) error {
 	return err
 }
 
-// search returns the entries that match filter. More than limit matches are an error.
+// search returns the entries that match filter, and the referrals to other servers. More than limit matches are an
+// error.
 func (c *ldapConn) search(
 	base string, scope int, filter string, limit int, attributes ...string,
-) ([]*ldap.Entry, error) {
+) (found ldap.SearchResult, _ error) {
 	req := ldap.NewSearchRequest(base, scope, ldap.NeverDerefAliases, limit, 0, false, filter, attributes, nil)
 	r, err := c.Search(req)
 	c.finishRequest(err)
-	var found []*ldap.Entry
 	if err == nil {
-		found = r.Entries
+		found = *r
 	}
 	if c.trace != nil {
 		c.trace.Info("LDAP search", "server", c.server.host, "base", base, "filter", filter,
-			"entries", len(found), "err", err)
+			"entries", len(found.Entries), "err", err)
 	}
 	return found, err
 }
@@ -116,50 +117,50 @@ func (c *ldapConn) ping() { _, _ = c.entryMatches("", "(objectClass=*)") }
 // entryMatches reports whether the entry dn matches filter. A missing entry is an error.
 func (c *ldapConn) entryMatches(dn, filter string) (bool, error) {
 	found, err := c.search(dn, ldap.ScopeBaseObject, filter, 1, noAttributes)
-	return len(found) > 0, err
+	return len(found.Entries) > 0, err
 }
 
-// attribute returns the values of an attribute. The case of name must match the server's.
-func (c *ldapConn) attribute(dn, name string) ([]string, error) {
-	found, err := c.search(dn, ldap.ScopeBaseObject, "(objectClass=*)", 1, name)
-	if err != nil || len(found) == 0 {
-		return nil, err
+// entry reads one attribute of an entry. An entry that the server hides is an error, like a missing one.
+func (c *ldapConn) entry(dn, attribute string) (*ldap.Entry, error) {
+	found, err := c.search(dn, ldap.ScopeBaseObject, "(objectClass=*)", 1, attribute)
+	if err == nil && len(found.Entries) == 0 {
+		err = errors.New("the server does not show it")
 	}
-	return found[0].GetAttributeValues(name), nil
-}
-
-const maxNestedGroups = 1000 // limit on a user's direct and indirect groups
-
-// inNestedGroup reports whether the user is a member of group, directly or through other groups.
-func (l *queryContext) inNestedGroup(group, attribute string, scope int) (bool, error) {
-	if l.groupBase == "" {
-		return false, errors.New("in_group_nested has no search base: set auth_ldap.group_lookup_base")
-	}
-	target, err := ldap.ParseDN(group)
 	if err != nil {
-		return false, err
+		return nil, fmt.Errorf("cannot read the entry %.200q: %w", dn, err)
 	}
-	seen, next := map[string]bool{}, []string{l.vars["user_dn"]}
-	for len(next) > 0 && len(seen) < maxNestedGroups {
-		filter := "(" + attribute + "=" + ldap.EscapeFilter(next[0]) + ")"
-		found, err := l.search(l.groupBase, scope, filter, maxNestedGroups, noAttributes)
+	return found.Entries[0], nil
+}
+
+const maxAttributeValues = 100_000
+
+// attribute returns all values of an attribute. Active Directory returns at most 1,500 at a time, under a name such as
+// member;range=0-1499. The last range ends with an asterisk.
+func (c *ldapConn) attribute(dn, name string) (values []string, _ error) {
+	for request := name; len(values) < maxAttributeValues; request = fmt.Sprintf("%s;range=%d-*", name, len(values)) {
+		e, err := c.entry(dn, request)
 		if err != nil {
-			return false, err
+			return nil, err
 		}
-		next = next[1:]
-		for _, e := range found {
-			dn, err := ldap.ParseDN(e.DN)
-			if err == nil && dn.EqualFold(target) {
-				return true, nil
+		before, more, other := len(values), false, ""
+		for _, a := range e.Attributes {
+			switch kind, span, ranged := strings.Cut(strings.ToLower(a.Name), ";range="); {
+			case !strings.EqualFold(kind, name):
+				other = a.Name
+			case ranged && !strings.HasPrefix(span, strconv.Itoa(before)+"-"):
+				return nil, fmt.Errorf("the server returned %.100q for %s", a.Name, request)
+			default:
+				values, more = append(values, a.Values...), more || ranged && !strings.HasSuffix(span, "*")
 			}
-			if key := strings.ToLower(e.DN); !seen[key] {
-				seen[key] = true
-				next = append(next, e.DN)
-			}
+		}
+		switch {
+		case len(values) == 0 && other != "": // name is an alias, such as commonName for cn
+			return nil, fmt.Errorf("the server calls the attribute %s %.100q; use that name in the query", name, other)
+		case len(values) == before && (more || before > 0):
+			return nil, fmt.Errorf("the server returned no values for %s", request)
+		case !more:
+			return values, nil
 		}
 	}
-	if len(next) > 0 {
-		return false, fmt.Errorf("in_group_nested exceeded the limit of %d groups", maxNestedGroups)
-	}
-	return false, nil
+	return nil, fmt.Errorf("the attribute %s exceeds the limit of %d values", name, maxAttributeValues)
 }

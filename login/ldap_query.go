@@ -4,11 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/go-ldap/ldap/v3"
+
+	"github.com/leveretmq/leveret/internal/pcre"
 )
 
 // The Erlang terms in which RabbitMQ's LDAP queries are written. A Go string represents an Erlang
@@ -32,7 +35,8 @@ type condition func(l *queryContext) (bool, error)
 // queryContext holds the connection and the variables for one evaluation of a query.
 type queryContext struct {
 	*ldapConn
-	vars variableMap
+	vars    variableMap
+	negated bool // within a not, where false can grant access
 }
 
 // CompileQuery compiles a query in the language of RabbitMQ's LDAP plugin. For example, the query
@@ -103,7 +107,7 @@ func compileLogic(name Atom, arg any) (condition, error) {
 	if name == "not" {
 		c, err := compile(arg)
 		return func(l *queryContext) (bool, error) {
-			matched, err := c(l)
+			matched, err := c(&queryContext{l.ldapConn, l.vars, true})
 			return !matched && err == nil, err
 		}, err
 	}
@@ -187,19 +191,42 @@ func compileEntryQuery(name Atom, args []any) (condition, error) {
 	if len(texts) > 1 {
 		attribute = texts[1]
 	}
-	switch name {
-	case "exists":
-		return func(l *queryContext) (bool, error) { return l.entryMatches(l.expandDN(dn), "(objectClass=*)") }, nil
-	case "in_group":
-		return func(l *queryContext) (bool, error) {
-			return l.entryMatches(l.expandDN(dn), "("+attribute+"="+ldap.EscapeFilter(l.vars["user_dn"])+")")
-		}, nil
-	}
 	scope := ldap.ScopeWholeSubtree
-	if len(texts) > 2 && texts[2] != "subtree" && texts[2] != "sub_tree" {
-		scope = ldap.ScopeSingleLevel
+	if name == "in_group_nested" && len(texts) > 2 {
+		switch strings.ReplaceAll(texts[2], "_", "") {
+		case "subtree":
+		case "singlelevel", "onelevel":
+			scope = ldap.ScopeSingleLevel
+		default:
+			return nil, fmt.Errorf("in_group_nested: unknown scope %s; expected subtree or one_level", texts[2])
+		}
 	}
-	return func(l *queryContext) (bool, error) { return l.inNestedGroup(l.expandDN(dn), attribute, scope) }, nil
+	needs := dn
+	if name != "exists" {
+		needs += "${user_dn}"
+	}
+	return func(l *queryContext) (bool, error) {
+		switch err := l.checkIdentity(needs); {
+		case err != nil:
+			return false, err
+		case name == "in_group":
+			return l.inGroup(l.expandDN(dn), attribute)
+		case name == "in_group_nested":
+			return l.inNestedGroup(l.expandDN(dn), attribute, scope)
+		}
+		_, err := l.entry(l.expandDN(dn), noAttributes)
+		return err == nil, err
+	}, nil
+}
+
+// checkIdentity returns an error if text refers to a part of the user's identity that the login has not established.
+func (l *queryContext) checkIdentity(text string) error {
+	for _, name := range []string{"user_dn", "ad_domain", "ad_user"} {
+		if _, known := l.vars[name]; !known && strings.Contains(text, "${"+name+"}") {
+			return fmt.Errorf("the %s of user %.200q is unknown", name, l.vars["username"])
+		}
+	}
+	return nil
 }
 
 // operand returns the values of one side of a comparison.
@@ -211,7 +238,7 @@ func compileOperand(term any) (o operand, fixed bool, err error) {
 	}
 	if text, ok := term.(string); ok {
 		return func(l *queryContext, escape func(string) string) ([]string, error) {
-			return []string{l.expand(text, escape)}, nil
+			return []string{l.expand(text, escape)}, l.checkIdentity(text)
 		}, !strings.Contains(text, "${"), nil
 	}
 	t, _ := term.(Tuple)
@@ -220,6 +247,9 @@ func compileOperand(term any) (o operand, fixed bool, err error) {
 		name, ok2 := t[2].(string)
 		if ok && ok2 {
 			return func(l *queryContext, _ func(string) string) ([]string, error) {
+				if err := l.checkIdentity(dn); err != nil {
+					return nil, err
+				}
 				return l.attribute(l.expandDN(dn), name)
 			}, false, nil
 		}
@@ -242,17 +272,14 @@ func compileComparison(name Atom, left, right any) (condition, error) {
 	}
 	escape, same := noEscape, func(x, y string) (bool, error) { return x == y, nil }
 	if name == "match" {
-		escape = regexp.QuoteMeta // a user name such as .* must not act as a pattern
-		same = func(x, y string) (bool, error) {
-			re, err := regexp.Compile(y)
-			return err == nil && re.MatchString(x), err
-		}
+		var known *pcre.Pattern
 		if fixed {
-			expr, _ := b(nil, noEscape)
-			if _, err := regexp.Compile(expr[0]); err != nil {
+			expr, _ := b(&queryContext{}, noEscape)
+			if known, err = compilePattern(expr[0]); err != nil {
 				return nil, err
 			}
 		}
+		escape, same = escapePattern, func(text, expr string) (bool, error) { return match(text, expr, known) }
 	}
 	return func(l *queryContext) (bool, error) {
 		xs, err := a(l, noEscape)
@@ -274,12 +301,45 @@ func compileComparison(name Atom, left, right any) (condition, error) {
 	}, nil
 }
 
+func compilePattern(expr string) (*pcre.Pattern, error) {
+	p, err := pcre.Compile(expr)
+	if err != nil {
+		return nil, fmt.Errorf("match: invalid regular expression %.200q: %w", expr, err)
+	}
+	return p, nil
+}
+
+// match reports whether expr matches text. p is the compiled expr, or nil.
+func match(text, expr string, p *pcre.Pattern) (_ bool, err error) {
+	if p == nil {
+		if p, err = compilePattern(expr); err != nil {
+			return false, err
+		}
+	}
+	found, timedOut := p.Try(text)
+	if timedOut {
+		return false, fmt.Errorf("match: the regular expression %.200q timed out", expr)
+	}
+	return found, nil
+}
+
+// escapePattern keeps a name such as .* from acting as a pattern. Unlike regexp.QuoteMeta, it also covers the
+// characters that are special in a class or after (?x).
+func escapePattern(name string) string {
+	var b strings.Builder
+	for _, c := range []byte(name) {
+		if c < utf8.RuneSelf && !unicode.IsLetter(rune(c)) && !unicode.IsDigit(rune(c)) {
+			fmt.Fprintf(&b, `\x%02x`, c)
+		} else {
+			b.WriteByte(c)
+		}
+	}
+	return b.String()
+}
+
 // expand replaces each ${NAME} with the escaped value of that variable. It leaves unknown variables
 // unchanged.
 func (l *queryContext) expand(text string, escape func(string) string) string {
-	if l == nil {
-		return text
-	}
 	return l.vars.expand(text, func(_, value string) string { return escape(value) })
 }
 

@@ -60,7 +60,8 @@ func FuzzCompileQuery(f *testing.F) {
 		if err != nil {
 			return
 		}
-		l := &queryContext{&ldapConn{Conn: closed, groupBase: "dc=example"}, variableMap{"username": name, "user_dn": name, "name": name, "permission": "write"}}
+		l := &queryContext{ldapConn: &ldapConn{Conn: closed, groupBase: "dc=example"},
+			vars: variableMap{"username": name, "user_dn": name, "name": name, "permission": "write"}}
 		matched, failure := q.eval(l)
 		if matched && failure != nil {
 			t.Fatalf("the query holds despite %v", failure)
@@ -84,5 +85,32 @@ func TestQueryDepthIsLimited(t *testing.T) {
 			t.Errorf("depth %d: %v", depth, err)
 		}
 		term = Tuple{Atom("not"), term}
+	}
+}
+
+func TestMatchUsesPerlSyntax(t *testing.T) {
+	slow := strings.Repeat("a", 60) + "!"
+	for _, c := range []struct {
+		pattern, user, name string
+		want, fails         bool
+	}{
+		{`^(?!amq\.)`, "ann", "orders", true, false},
+		{`^${username}-(?!.*[.]admin$)`, "ann", "ann-orders", true, false},
+		{`^${username}-(?!.*[.]admin$)`, "ann", "ann-orders.admin", false, false},
+		{`^${username}-(?!x)`, "jörg.m_1", "jörg.m_1-q", true, false},
+		{`^${username}-(?!x)`, ".*", "bob-orders", false, false},
+		{`(?x) ^ ${username} -`, "#", "bob-orders", false, false},
+		{`(?x) ^ ${username} -`, "b ob", "bob-orders", false, false},
+		{`^(?=a)(a+)+$`, "ann", slow, false, true}, // a timeout must not become true under not
+		{`^${ad_domain}`, "ann", "orders", false, true},
+	} {
+		q, err := CompileQuery(Tuple{Atom("match"), "${name}", c.pattern})
+		if err != nil {
+			t.Fatal(err)
+		}
+		got, err := q.eval(&queryContext{vars: variableMap{"username": c.user, "name": c.name}})
+		if got != c.want || (err != nil) != c.fails {
+			t.Errorf("%+v: %t, %v", c, got, err)
+		}
 	}
 }

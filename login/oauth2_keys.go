@@ -91,7 +91,7 @@ func newKeyring(p Provider, config func(TLS) (*tls.Config, error), now func() ti
 	}
 	client := &http.Client{
 		Transport: &http.Transport{
-			TLSClientConfig: tlsConfig, ForceAttemptHTTP2: true, IdleConnTimeout: time.Minute,
+			Proxy: http.ProxyFromEnvironment, TLSClientConfig: tlsConfig, ForceAttemptHTTP2: true, IdleConnTimeout: time.Minute,
 		},
 		CheckRedirect: checkProviderRedirect,
 	}
@@ -235,17 +235,26 @@ func (k *keyring) fetchKeySet(ctx context.Context) (issuer string, set keySet, e
 		return "", set, fmt.Errorf("fetch the signing keys of the identity provider: %w", err)
 	}
 	set = keySet{map[string]*jose.JSONWebKey{}, map[string]error{}}
+	var usable, unnamed []*jose.JSONWebKey
 	for _, each := range document.Keys {
 		fields, _ := each.(map[string]any)
 		kid, _ := fields["kid"].(string)
-		if kid == "" {
-			continue
-		}
 		if key, err := parseJWK(fields); err != nil {
 			set.skipped[kid] = err
+		} else if usable = append(usable, key); kid == "" {
+			unnamed = append(unnamed, key)
 		} else {
 			set.keys[kid] = key
 		}
+	}
+	// A token needs a kid only if there is a choice of keys (OpenID Connect Core, section 10.1).
+	switch {
+	case len(usable) == 1:
+		set.keys[""] = usable[0]
+	case len(unnamed) == 1:
+		set.keys[""] = unnamed[0]
+	case len(usable) > 1:
+		set.skipped[""] = errors.New("the token has no kid, and the provider publishes several keys")
 	}
 	return issuer, set, nil
 }
@@ -291,6 +300,8 @@ type discovery struct {
 	Authorization string `json:"authorization_endpoint"`
 	Token         string `json:"token_endpoint"`
 	EndSession    string `json:"end_session_endpoint"`
+
+	ClientAuthMethods []string `json:"token_endpoint_auth_methods_supported"`
 }
 
 func discover(ctx context.Context, client *http.Client, p *Provider) (d discovery, err error) {

@@ -80,6 +80,8 @@ type pageClient struct {
 	// sendsOrigin is true if the provider is believed to know the client as a single-page
 	// application; see requestToken.
 	sendsOrigin atomic.Bool
+	// usesBasic is true if the provider last accepted the client secret through HTTP Basic authentication.
+	usesBasic atomic.Bool
 }
 
 // NewWebLogin returns the WebLogin that o describes, or nil if single sign-on is disabled.
@@ -173,7 +175,7 @@ func (o *Options) pageClient(b *loginButton, config func(TLS) (*tls.Config, erro
 		return nil, err
 	}
 	c.client = &http.Client{
-		Transport:     &http.Transport{TLSClientConfig: tlsConfig, DisableKeepAlives: true},
+		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: tlsConfig, DisableKeepAlives: true},
 		Timeout:       providerTimeout,
 		CheckRedirect: checkProviderRedirect,
 	}

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 )
 
@@ -85,6 +86,15 @@ type tokenResponse struct {
 	IDToken      string `json:"id_token"`
 	Error        string `json:"error"`
 	Description  string `json:"error_description"`
+
+	status int
+}
+
+// rejectsClient reports whether the provider may have missed the client's credentials. It has not used up the code or
+// the refresh token then.
+func (r *tokenResponse) rejectsClient() bool {
+	return r.status == http.StatusUnauthorized ||
+		slices.Contains([]string{"invalid_client", "unauthorized_client", "invalid_request"}, r.Error)
 }
 
 // Entra ID requires an Origin header from a client that is registered as a single-page application,
@@ -94,14 +104,37 @@ const (
 	entraOriginForbidden = "AADSTS9002326"
 )
 
-// requestToken calls the token endpoint. The configuration does not tell how the client is
-// registered, so requestToken retries if Entra ID objects to the Origin header or its absence, and
-// remembers the answer.
+// requestToken calls the token endpoint. A provider takes the client secret in the form, through HTTP Basic
+// authentication (RFC 6749, section 2.3.1), or both, and that can differ between its clients. requestToken therefore
+// tries the other method if the provider rejects the client, and remembers the one that worked.
 func (s *WebSession) requestToken(ctx context.Context, params parameters) (tokenResponse, error) {
+	c, methods := s.client, s.endpoints.ClientAuthMethods
+	basic := c.Secret != "" && (c.usesBasic.Load() ||
+		slices.Contains(methods, "client_secret_basic") && !slices.Contains(methods, "client_secret_post"))
+	r, err := s.requestAs(ctx, params, basic)
+	if err != nil && c.Secret != "" && r.rejectsClient() {
+		first := err
+		basic = !basic
+		if r, err = s.requestAs(ctx, params, basic); err != nil {
+			err = fmt.Errorf("%w; with the other method of sending the client secret: %w", first, err)
+		}
+	}
+	if err == nil {
+		c.usesBasic.Store(basic)
+	}
+	return r, err
+}
+
+// requestAs calls the token endpoint with one method of client authentication. The configuration does not tell how the
+// client is registered, so requestAs retries if Entra ID objects to the Origin header or its absence, and remembers the
+// answer.
+func (s *WebSession) requestAs(ctx context.Context, params parameters, basic bool) (tokenResponse, error) {
 	c := s.client
-	params.add("client_id", c.ID)
-	if c.Secret != "" {
-		params.add("client_secret", c.Secret)
+	if params = slices.Clone(params); !basic {
+		params.add("client_id", c.ID)
+		if c.Secret != "" {
+			params.add("client_secret", c.Secret)
+		}
 	}
 	body := params.encode()
 	if len(c.TokenParameters) > 0 {
@@ -111,21 +144,26 @@ func (s *WebSession) requestToken(ctx context.Context, params parameters) (token
 	if withOrigin {
 		objection = entraOriginForbidden
 	}
-	r, err := s.postForm(ctx, body, withOrigin)
+	r, err := s.postForm(ctx, body, basic, withOrigin)
 	if err != nil && strings.Contains(r.Description, objection) {
 		c.sendsOrigin.Store(!withOrigin)
-		return s.postForm(ctx, body, !withOrigin)
+		return s.postForm(ctx, body, basic, !withOrigin)
 	}
 	return r, err
 }
 
-func (s *WebSession) postForm(ctx context.Context, body string, withOrigin bool) (result tokenResponse, _ error) {
+func (s *WebSession) postForm(
+	ctx context.Context, body string, basic, withOrigin bool,
+) (result tokenResponse, _ error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, s.endpoints.Token, strings.NewReader(body))
 	if err != nil {
 		return result, err
 	}
 	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	r.Header.Set("Accept", "application/json")
+	if basic {
+		r.SetBasicAuth(url.QueryEscape(s.client.ID), url.QueryEscape(s.client.Secret))
+	}
 	if withOrigin {
 		r.Header.Set("Origin", s.origin)
 	}
@@ -134,6 +172,7 @@ func (s *WebSession) postForm(ctx context.Context, body string, withOrigin bool)
 		return result, withoutURL(err)
 	}
 	defer resp.Body.Close()
+	result.status = resp.StatusCode
 	err = json.NewDecoder(io.LimitReader(resp.Body, maxProviderResponseBytes)).Decode(&result)
 	if err != nil || result.AccessToken == "" {
 		return result, fmt.Errorf("the identity provider returned no token: %d %.100q %.500q",

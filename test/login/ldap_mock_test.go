@@ -14,7 +14,8 @@ import (
 )
 
 // mockDirectory starts an in-process LDAP server and returns its port. It accepts every bind, and answers
-// in_group queries with member. A search below cn=elsewhere ends with a referral.
+// in_group queries with member. A search below cn=elsewhere ends with a referral, and one below dc=forest
+// includes a referral to a child domain. The entry cn=large has the members m0 to m3, and returns two at a time.
 func mockDirectory(t *testing.T, member func(user, group string) bool) int {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -36,6 +37,14 @@ func mockDirectory(t *testing.T, member func(user, group string) bool) int {
 		}
 	})
 	return portOf(t, l.Addr().String())
+}
+
+func sequence(elements ...*ber.Packet) *ber.Packet {
+	p := ber.NewSequence("")
+	for _, e := range elements {
+		p.AppendChild(e)
+	}
+	return p
 }
 
 func serveLDAP(c net.Conn, member func(user, group string) bool) {
@@ -71,9 +80,23 @@ func serveLDAP(c net.Conn, member func(user, group string) bool) {
 				result(ldap.ApplicationSearchResultDone, ldap.LDAPResultReferral)
 				continue
 			}
-			// A search of the root entry only checks that the connection works.
-			if base != "" && member(filter.Children[1].Data.String(), strings.TrimPrefix(base, "cn=")) {
-				reply(ldap.ApplicationSearchResultEntry, text(base), ber.NewSequence(""))
+			negated := filter.Tag == ldap.FilterNot
+			if negated {
+				filter = filter.Children[0]
+			}
+			switch {
+			case base == "dc=forest":
+				reply(ldap.ApplicationSearchResultReference, text("ldap://child.invalid/dc=child,dc=forest"))
+			case base == "cn=large":
+				name, first := "member;range=0-1", 0
+				if op.Children[7].Children[0].Data.String() == "member;range=2-*" {
+					name, first = "member;range=2-*", 2
+				}
+				values := sequence(text(fmt.Sprint("m", first)), text(fmt.Sprint("m", first+1)))
+				reply(ldap.ApplicationSearchResultEntry, text(base), sequence(sequence(text(name), values)))
+			case filter.Tag == ldap.FilterPresent,
+				member(filter.Children[1].Data.String(), strings.TrimPrefix(base, "cn=")) != negated:
+				reply(ldap.ApplicationSearchResultEntry, text(base), sequence())
 			}
 			result(ldap.ApplicationSearchResultDone, ldap.LDAPResultSuccess)
 		}
@@ -98,6 +121,27 @@ func TestLDAPErrorNeverGrants(t *testing.T) {
 		`{'not', {in_group_nested, "cn=banned"}}`: false, // there is no group_lookup_base
 	} {
 		l := new(ldapServer).mustChain(t, fmt.Sprintf(`{servers, ["127.0.0.1"]}, {port, %d}, {vhost_access_query, %s}`, port, operands.Replace(query)))
+		u, err := l.Login(t.Context(), login.Attempt{User: "ann", Password: "pw"})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := u.Authorize(t.Context(), login.AccessRequest{VHost: "/"}); (err == nil) != want {
+			t.Errorf("%s: %v, want allowed=%t", query, err, want)
+		}
+	}
+}
+
+func TestLDAPPartialResults(t *testing.T) {
+	port := mockDirectory(t, func(_, _ string) bool { return false })
+	for query, want := range map[string]bool{
+		`{equals, {attribute, "cn=large", "member"}, "m0"}`:          true,
+		`{equals, {attribute, "cn=large", "member"}, "m3"}`:          true,
+		`{'not', {equals, {attribute, "cn=large", "member"}, "m3"}}`: false,
+		`{'not', {equals, {attribute, "cn=large", "member"}, "m4"}}`: true,
+		`{'not', {in_group_nested, "cn=banned,dc=forest"}}`:          false,
+	} {
+		l := new(ldapServer).mustChain(t, fmt.Sprintf(`{servers, ["127.0.0.1"]}, {port, %d}, {group_lookup_base, "dc=forest"},
+			{vhost_access_query, %s}`, port, query))
 		u, err := l.Login(t.Context(), login.Attempt{User: "ann", Password: "pw"})
 		if err != nil {
 			t.Fatal(err)

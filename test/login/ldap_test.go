@@ -192,6 +192,9 @@ func TestLDAPQueries(t *testing.T) {
 			if strings.Contains(query, "cn=OUTER") && name == "bob" || strings.Contains(query, `{vhost,"farm"`) && q.VHost == "farm" {
 				want = true // DNs ignore case since 4.0.8, and a string equals a binary here
 			}
+			if strings.Contains(query, `"employeetype"`) && name == "ann" {
+				want = true // attribute names ignore case
+			}
 			if strings.Contains(query, "'not',{in_group,\"cn=nosuch") {
 				want = false // an unknown result denies access
 			}
@@ -252,14 +255,59 @@ func TestLDAPQueries(t *testing.T) {
 	}
 }
 
+// Under not, a search that finds nothing grants access only if the server could have found something.
+func TestLDAPNegationNeedsAnAnswer(t *testing.T) {
+	s := startLDAP(t, "auth")
+	const bind = `{user_bind_pattern, "uid=${username},ou=people,dc=example,dc=org"}, `
+	const groups = `, {group_lookup_base, "ou=groups,dc=example,dc=org"}`
+	const lookup = `{dn_lookup_attribute, "mail"}, {dn_lookup_base, "dc=example,dc=org"}`
+	const reader = `, {other_bind, {"cn=reader,dc=example,dc=org", "reader-pw"}}`
+	names := strings.NewReplacer("GROUPS", "ou=groups,dc=example,dc=org", "PEOPLE", "ou=people,dc=example,dc=org")
+	for _, c := range []struct {
+		settings, user, query string
+		allowed               bool
+	}{
+		{defaultDNPattern, "bob", `{in_group, "cn=admins,GROUPS"}`, true},
+		{defaultDNPattern, "bob", `{in_group, "cn=inner,GROUPS", "membr"}`, false},
+		{defaultDNPattern, "bob", `{equals, {attribute, "${user_dn}", "CN"}, "Bob"}`, false},
+		{defaultDNPattern, "bob", `{equals, {attribute, "${user_dn}", "commonName"}, "Bob"}`, false},
+		{defaultDNPattern, "bob", `{equals, {attribute, "${user_dn}", "description"}, "blocked"}`, true},
+		{defaultDNPattern, "bob", `{equals, "${ad_domain}", "OTHER"}`, false},
+		{defaultDNPattern + groups, "ann", `{in_group_nested, "cn=outer,GROUPS"}`, true},
+		{defaultDNPattern + groups, "bob", `{in_group_nested, "cn=outr,GROUPS"}`, false},
+		{defaultDNPattern + `, {group_lookup_base, "PEOPLE"}`, "bob", `{in_group_nested, "cn=outer,GROUPS"}`, false},
+		{defaultDNPattern + `, {group_lookup_base, "dc=example,dc=org"}`, "bob",
+			`{in_group_nested, "cn=outer,GROUPS", "member", one_level}`, false},
+		{bind + lookup, "bob", `{in_group, "cn=inner,GROUPS"}`, false},
+		{bind + lookup, "bob", `{equals, "${user_dn}", "uid=bob,PEOPLE"}`, false},
+		{bind + lookup, "bob", `{constant, false}`, true},
+		{bind + `{user_dn_pattern, "${username}"}`, "bob", `{in_group, "cn=inner,GROUPS"}`, false},
+		{bind + `{user_dn_pattern, "uid=cy,PEOPLE"}`, "bob", `{in_group, "cn=inner,GROUPS"}`, false},
+		{defaultDNPattern + reader, "certificate of bob", `{in_group, "cn=admins,GROUPS"}`, true},
+		{defaultDNPattern + reader, "certificate of nobody", `{in_group, "cn=admins,GROUPS"}`, false},
+	} {
+		l := s.mustChain(t, names.Replace(fmt.Sprintf(`{servers, ["127.0.0.1"]}, {port, %d}, %s,
+			{vhost_access_query, {'not', %s}}`, s.port, c.settings, c.query)))
+		name, certified := strings.CutPrefix(c.user, "certificate of ")
+		u, err := l.Login(t.Context(), login.Attempt{User: name, Password: name + "-pw", Preauthenticated: certified})
+		if err != nil {
+			t.Fatalf("%+v: %v", c, err)
+		}
+		if err := u.Authorize(t.Context(), login.AccessRequest{VHost: "/"}); (err == nil) != c.allowed {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
 // An invalid configuration is reported at startup.
 func TestInvalidLDAPConfigFailsAtStartup(t *testing.T) {
 	for settings, want := range map[string]string{
 		"":                     "no server is configured",
 		`{servers, undefined}`: "no server is configured",
-		`{vhost_access_query, {match, {string, "x"}, {string, "("}}}`: "missing closing )",
-		`{vhost_access_query, {string, "true"}}`:                      "is a string, not a query",
-		`{vhost_access_query, {in_grop, "cn=x"}}`:                     "unknown query {in_grop, ...}",
+		`{vhost_access_query, {match, {string, "x"}, {string, "("}}}`:       "missing )",
+		`{vhost_access_query, {in_group_nested, "cn=x", "member", subtre}}`: "unknown scope subtre",
+		`{vhost_access_query, {string, "true"}}`:                            "is a string, not a query",
+		`{vhost_access_query, {in_grop, "cn=x"}}`:                           "unknown query {in_grop, ...}",
 	} {
 		_, err := new(ldapServer).newChain(t, settings)
 		if err == nil || !strings.Contains(err.Error(), want) {
