@@ -85,7 +85,7 @@ oracle: ## replay them against RabbitMQ, which is downloaded but not installed
 disks: ## full disks on tmpfs, xfs and btrfs (as root)
 	@test/ci.sh $@
 
-logins: ## the authentication backends, including a real OpenLDAP server, with the race detector
+logins: ## the authentication backends, including OpenLDAP and Samba, with the race detector
 	@test/ci.sh $@
 
 clients: ## real client libraries, the examples, the CLI tools, and the packages and image (as root)

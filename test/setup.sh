@@ -2,8 +2,8 @@
 # Installs the dependencies of the end-to-end tests: client libraries for other languages, a browser,
 # Wine and QEMU (Debian packages, which need root), the Node.js clients and the UI checkers (npm), the
 # programs of conda.sh and rabbitmq4.sh (which need micromamba), and the Go modules. The script skips what
-# is already installed. If it cannot install a dependency, it names the dependency and fails. Only slapd
-# starts a service, and only if an init system is running.
+# is already installed. If it cannot install a dependency, it names the dependency and fails. It starts
+# no service, unless the machine has a policy-rc.d that allows that.
 #
 # "setup.sh containers" installs only the Debian packages of test/containers, which "make ci" does not need.
 set -euo pipefail
@@ -32,6 +32,11 @@ javac                                       default-jdk-headless
 /usr/share/java/amqp-client.jar             librabbitmq-client-java
 /usr/share/java/slf4j-nop.jar               libslf4j-java
 /usr/sbin/slapd                             slapd
+/usr/sbin/samba                             samba
+/usr/share/samba/setup/provision.ldif       samba-ad-provision
+/usr/lib/*/samba/ldb/samldb.so              samba-dsdb-modules
+/usr/lib/*/samba/vfs/acl_xattr.so           samba-vfs-modules
+ldbmodify                                   ldb-tools
 /bin/bash-static                            bash-static
 /bin/busybox                                busybox-static
 /usr/share/ca-certificates/mozilla          ca-certificates
@@ -87,8 +92,16 @@ if [ -n "$packages" ]; then
 	fi
 	export DEBIAN_FRONTEND=noninteractive
 	apt-get update -q >/dev/null
+	if [ ! -e /usr/sbin/policy-rc.d ]; then # Debian's packages ask this program before they start a service
+		trap 'rm -f /usr/sbin/policy-rc.d' EXIT
+		printf '#!/bin/sh\nexit 101\n' >/usr/sbin/policy-rc.d
+		chmod +x /usr/sbin/policy-rc.d
+	fi
 	# shellcheck disable=SC2086 # several packages
 	apt-get install -y -q --no-install-recommends $packages >/dev/null || true # failures are reported below
+	if [[ " $packages " = *" samba "* ]]; then # its services would start at the next boot
+		systemctl disable --quiet smbd nmbd samba-ad-dc || echo "setup: could not disable Samba's services" >&2
+	fi
 	packages=$(missing | xargs)
 	if [ -n "$packages" ]; then
 		echo "setup: could not install: $packages" >&2

@@ -1,6 +1,6 @@
 // Package harness runs the broker as a separate process for the black-box suites, and stops, kills
-// and restarts it. It can also start a released version of Leveret, RabbitMQ, and an OpenLDAP
-// server.
+// and restarts it. It can also start a released version of Leveret, RabbitMQ, an OpenLDAP server
+// and a Samba domain controller.
 //
 // The binary is built once per test process, unless LEVERET_BIN names one. To run a suite against
 // another broker, set LEVERET_TARGET_CMD to a command that the harness starts as
