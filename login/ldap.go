@@ -179,8 +179,9 @@ func (b *ldapBackend) authenticate(ctx context.Context, m *ldapUser, a *Attempt)
 			return err
 		}
 	}
-	// The bind name and the DN can belong to two accounts: Active Directory gives jsmith@corp.example to the account with
-	// that userPrincipalName, even if another one has the sAMAccountName jsmith. Not every server supports "Who am I?".
+	// The bind name and the DN can belong to two accounts: Active Directory gives jsmith@corp.example to the account
+	// with that userPrincipalName, even if another one has the sAMAccountName jsmith. A second bind proves the DN,
+	// because not every server supports "Who am I?".
 	if m.creds != nil && isDN(dn) && !strings.EqualFold(dn, m.creds.name) {
 		switch err := b.verify(ctx, &credentials{name: dn, password: a.Password}); {
 		case errors.Is(err, ErrRefused) && found:
@@ -268,7 +269,9 @@ func runQueries[T any](
 	if err != nil {
 		return none, err
 	}
-	return withConn(ctx, b.pool, bind, func(d *ldapConn) (T, error) { return f(&queryContext{ldapConn: d, vars: vars}) })
+	return withConn(ctx, b.pool, bind, func(d *ldapConn) (T, error) {
+		return f(&queryContext{ldapConn: d, vars: vars})
+	})
 }
 
 // Authorize evaluates the query that applies to the kind of request.

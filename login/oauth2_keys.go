@@ -91,7 +91,8 @@ func newKeyring(p Provider, config func(TLS) (*tls.Config, error), now func() ti
 	}
 	client := &http.Client{
 		Transport: &http.Transport{
-			Proxy: http.ProxyFromEnvironment, TLSClientConfig: tlsConfig, ForceAttemptHTTP2: true, IdleConnTimeout: time.Minute,
+			Proxy: http.ProxyFromEnvironment, TLSClientConfig: tlsConfig, ForceAttemptHTTP2: true,
+			IdleConnTimeout: time.Minute,
 		},
 		CheckRedirect: checkProviderRedirect,
 	}

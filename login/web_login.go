@@ -175,7 +175,9 @@ func (o *Options) pageClient(b *loginButton, config func(TLS) (*tls.Config, erro
 		return nil, err
 	}
 	c.client = &http.Client{
-		Transport:     &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: tlsConfig, DisableKeepAlives: true},
+		Transport: &http.Transport{
+			Proxy: http.ProxyFromEnvironment, TLSClientConfig: tlsConfig, DisableKeepAlives: true,
+		},
 		Timeout:       providerTimeout,
 		CheckRedirect: checkProviderRedirect,
 	}
