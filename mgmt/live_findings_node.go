@@ -119,9 +119,16 @@ type ConfigProblem struct {
 // configFindings returns the problems of the configuration with which the node started. The text
 // names the node, because the findings of all nodes are listed together.
 func (d *diagnosis) configFindings() (all []finding) {
+	var problems []ConfigProblem
 	for _, p := range d.node.ConfigProblems {
+		problems = append(problems, ConfigProblem{p.Origin, p.Text, p.Fix + "; then restart the node"})
+	}
+	if d.node.RevocationProblems != nil { // a new list needs no restart
+		problems = append(problems, d.node.RevocationProblems()...)
+	}
+	for _, p := range problems {
 		f := nodeFinding("configuration_error", "node "+d.broker.NodeName()+": "+p.Origin+": "+p.Text,
-			p.Fix+"; then restart the node", object{{"origin", p.Origin}})
+			p.Fix, object{{"origin", p.Origin}})
 		f.key, f.severity, f.access = p.Origin+p.Text, severityWarn, accessMonitor
 		all = append(all, f)
 	}

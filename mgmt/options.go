@@ -80,6 +80,8 @@ type Node struct {
 	Listeners             func() []Listener
 	Resources             func() Resources
 	Draining              func() bool // reports maintenance mode; nil means never
+	// RevocationProblems describes the certificate revocation lists that cannot be used now. It may be nil.
+	RevocationProblems func() []ConfigProblem
 	// Kafka describes the Kafka listeners of the cluster. It may be nil.
 	Kafka func() KafkaStatus
 	// NotReady returns why the node cannot serve clients, or "" if it can. If NotReady is nil, the

@@ -68,7 +68,7 @@ func (o Options) checkCertificates() error {
 	}
 	var errs []error
 	for _, t := range all {
-		_, err := t.config()
+		_, err := t.config(t.revocationChecker(nil))
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)

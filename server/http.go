@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -198,24 +197,14 @@ func (l *webListener) serve(m *mgmt.Server) error {
 	return m.Serve(l)
 }
 
-// reload rereads the listeners' certificates.
-func (w *webServer) reload() error {
-	var errs []error
-	for _, l := range w.listeners {
-		if l.certs != nil {
-			errs = append(errs, l.certs.load())
-		}
-	}
-	return errors.Join(errs...)
-}
-
 // mgmtNode describes the node for the management API.
 func (s *Server) mgmtNode() mgmt.Node {
 	return mgmt.Node{Started: time.Now(), DataDir: s.opt.DataDir, Mechanisms: s.amqp.Mechanisms(),
 		ConfigFiles: s.opt.Web.ConfigFiles, LogFiles: s.opt.Web.LogFiles, Plugins: s.enabledPlugins,
 		Listeners: s.mgmtListeners, Resources: s.resources, Draining: s.maintenance.draining.Load,
 		NotReady: s.notReadyReason, Backup: s.Backup, Kafka: s.kafkaStatus, AdvanceClock: s.advanceClock,
-		ConfigProblems: slices.Concat(s.opt.Web.ConfigProblems, s.pluginProblems())}
+		ConfigProblems:     slices.Concat(s.opt.Web.ConfigProblems, s.pluginProblems()),
+		RevocationProblems: s.revocationProblems}
 }
 
 // mgmtListeners describes all listeners for the management API.

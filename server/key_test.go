@@ -28,7 +28,7 @@ func TestEncryptedKeys(t *testing.T) {
 		{"traditional.key", "wrong", errPassword},
 	} {
 		o := TLS{CertFile: "testdata/test.pem", KeyFile: "testdata/" + c.file, Password: c.password}
-		if _, err := o.config(); !errors.Is(err, c.want) {
+		if _, err := o.config(nil); !errors.Is(err, c.want) {
 			t.Errorf("%s with password %q: %v, want %v", c.file, c.password, err, c.want)
 		}
 	}

@@ -4,21 +4,26 @@ import (
 	"bytes"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/asn1"
 	"encoding/pem"
+	"errors"
 	"fmt"
-	"io"
+	"io/fs"
+	"log/slog"
+	"maps"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"github.com/leveretmq/leveret/mgmt"
 )
 
 const (
-	maxCRLBytes      = 64 << 20         // the most that is read from one file or URL
 	crlCacheTTL      = time.Hour        // the longest time for which a fetched CRL is cached
 	crlRetryInterval = 10 * time.Second // how long a URL is not retried after a failed fetch
 )
@@ -29,9 +34,12 @@ type revocationChecker struct {
 	mode         string
 	dirs         []string
 	fetchTimeout time.Duration
+	authorities  []*x509.Certificate // those of CAFile, to verify files before a client needs them
+	logger       *slog.Logger        // may be nil
 
-	mu      sync.Mutex // guards the sources map, but not its values
-	sources map[string]*crlSource
+	mu          sync.Mutex // guards the fields below, but not the values of the maps
+	files, urls map[string]*crlSource
+	logged      []mgmt.ConfigProblem
 }
 
 // crlSource caches the CRLs of one file or URL.
@@ -39,198 +47,333 @@ type crlSource struct {
 	mu            sync.Mutex // guards the fields below; held while reading or fetching
 	size, modTime int64      // of the file when it was last read
 	expires       time.Time  // when the URL must be fetched again
-	lists         []*x509.RevocationList
+	content       atomic.Pointer[crlContent]
+}
+
+// crlContent is the result of reading a source. It does not change.
+type crlContent struct {
+	name        string
+	lists       []*crl
+	err         error
+	unreachable bool      // err is a failed download, and lists are those of the last good one
+	fetched     time.Time // zero for a file
 }
 
 // revocationChecker returns the checker that o configures, or nil if revocation checks are
 // disabled.
-func (o TLS) revocationChecker() (*revocationChecker, error) {
-	if o.Revocation == "" || o.Revocation == "false" {
-		return nil, nil
+func (o TLS) revocationChecker(logger *slog.Logger) *revocationChecker {
+	if !o.VerifyPeer || o.Revocation == "" || o.Revocation == "false" {
+		return nil
 	}
-	for _, dir := range o.RevocationDirs {
-		if _, err := os.ReadDir(dir); err != nil {
-			return nil, fmt.Errorf("TLS revocation lists: %w", err)
+	r := &revocationChecker{mode: o.Revocation, dirs: o.RevocationDirs, fetchTimeout: o.RevocationFetch, logger: logger,
+		urls: map[string]*crlSource{}}
+	text, _ := readPEM(o.CAFile) // config reports the error
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
+			r.authorities = append(r.authorities, c)
 		}
 	}
-	return &revocationChecker{mode: o.Revocation, dirs: o.RevocationDirs, fetchTimeout: o.RevocationFetch,
-		sources: map[string]*crlSource{}}, nil
+	return r
+}
+
+// inherit takes over the downloads of the checker that r replaces, because their servers may be unreachable now. The
+// next client causes a new attempt. Either checker may be nil.
+func (r *revocationChecker) inherit(old *revocationChecker) {
+	if r == nil || old == nil {
+		return
+	}
+	old.mu.Lock()
+	defer old.mu.Unlock()
+	for address, s := range old.urls {
+		r.urls[address] = &crlSource{}
+		r.urls[address].content.Store(s.content.Load())
+	}
+}
+
+// RevocationProblems reads the files in RevocationDirs, and describes those that cannot be read, verified or used. It
+// downloads nothing.
+func (o TLS) RevocationProblems() []mgmt.ConfigProblem { return o.revocationChecker(nil).problems() }
+
+// revocationProblems returns the current problems of the lists of all listeners.
+func (s *Server) revocationProblems() (all []mgmt.ConfigProblem) {
+	for _, certs := range s.allCertificates() {
+		for _, p := range certs.checker.Load().problems() {
+			if !slices.Contains(all, p) {
+				all = append(all, p)
+			}
+		}
+	}
+	return all
 }
 
 // check returns an error unless at least one of the client's verified chains passes.
-func (r *revocationChecker) check(s tls.ConnectionState) error {
-	var lastErr error
-	for _, chain := range s.VerifiedChains {
-		err := r.checkChain(chain)
-		if err == nil {
-			return nil
-		}
-		lastErr = err
+func (r *revocationChecker) check(s tls.ConnectionState) (err error) {
+	if len(s.VerifiedChains) == 0 {
+		return nil // the client sent no certificate and none is required
 	}
-	return lastErr // nil if the client sent no certificate and none is required
+	local := r.readDirs()
+	defer r.report(local)
+	for _, chain := range s.VerifiedChains {
+		if err = r.checkChain(chain, local); err == nil {
+			break
+		}
+	}
+	return err
 }
 
 // checkChain checks every certificate of chain except the last, which is the trust anchor.
-func (r *revocationChecker) checkChain(chain []*x509.Certificate) error {
+func (r *revocationChecker) checkChain(chain []*x509.Certificate, local []*crlContent) error {
 	for n, c := range chain[:len(chain)-1] {
 		if n > 0 && r.mode == "peer" {
 			break
 		}
-		switch known, revoked := r.lookup(c, chain[n+1]); {
-		case revoked:
+		switch lists, unusable := r.collect(c, chain[n+1], local); {
+		case isRevoked(lists, c, time.Now()):
 			return fmt.Errorf("certificate %s in the client's chain is revoked", c.Subject)
-		case !known && r.mode != "best_effort":
+		case isComplete(lists, c, time.Now()):
+		case unusable != nil: // even with best_effort: the list exists, and may revoke the certificate
+			return fmt.Errorf("cannot check whether certificate %s in the client's chain is revoked: %w", c.Subject,
+				unusable)
+		case r.mode != "best_effort":
 			return fmt.Errorf("no valid revocation list (CRL) for certificate %s in the client's chain", c.Subject)
 		}
 	}
 	return nil
 }
 
-// lookup reports whether a valid CRL covers the certificate, and whether one lists it as revoked.
-// It fetches CRLs from the certificate's distribution points only if no local file covers the
-// certificate.
-func (r *revocationChecker) lookup(c, issuer *x509.Certificate) (known, revoked bool) {
-	for _, dir := range r.dirs {
-		files, _ := os.ReadDir(dir) // an unreadable directory counts as having no CRLs
-		for _, f := range files {
-			name := filepath.Join(dir, f.Name())
-			has, hit := lookupInCRLs(r.source(name).readFile(name), c, issuer)
-			known, revoked = known || has, revoked || hit
+// collect returns the lists that issuer has signed, and an error if one that could be among them is unusable. It
+// downloads lists only until they are complete for c.
+func (r *revocationChecker) collect(c, issuer *x509.Certificate, local []*crlContent) (lists []*crl, unusable error) {
+	addresses, _ := deltaPoints(c.Extensions)
+	addresses = slices.Concat(c.CRLDistributionPoints, addresses)
+	add := func(content *crlContent) {
+		if content.err != nil && !content.unreachable {
+			unusable = fmt.Errorf("revocation list %s: %w", content.name, content.err)
 		}
-	}
-	for _, address := range c.CRLDistributionPoints {
-		if !known && r.fetchTimeout > 0 &&
-			(strings.HasPrefix(address, "http://") || strings.HasPrefix(address, "https://")) {
-			known, revoked = lookupInCRLs(r.source(address).fetch(address, r.fetchTimeout), c, issuer)
-		}
-	}
-	return known, revoked
-}
-
-// lookupInCRLs looks c up in those lists that its issuer signed, that are currently valid and that
-// cover it.
-func lookupInCRLs(lists []*x509.RevocationList, c, issuer *x509.Certificate) (known, revoked bool) {
-	now := time.Now()
-	for _, l := range lists {
-		if !bytes.Equal(l.RawIssuer, issuer.RawSubject) || now.Before(l.ThisUpdate) || now.After(l.NextUpdate) ||
-			!crlCovers(l, c) || l.CheckSignatureFrom(issuer) != nil {
-			continue
-		}
-		known = true
-		for _, entry := range l.RevokedCertificateEntries {
-			revoked = revoked || entry.SerialNumber.Cmp(c.SerialNumber) == 0
-		}
-	}
-	return known, revoked
-}
-
-// issuingDistributionPoint is the CRL extension of that name (RFC 5280, section 5.2.5).
-type issuingDistributionPoint struct {
-	Point      asn1.RawValue  `asn1:"optional,tag:0"`
-	Users      bool           `asn1:"optional,tag:1"`
-	CAs        bool           `asn1:"optional,tag:2"`
-	Reasons    asn1.BitString `asn1:"optional,tag:3"`
-	Indirect   bool           `asn1:"optional,tag:4"`
-	Attributes bool           `asn1:"optional,tag:5"`
-}
-
-// crlCovers reports whether l would list c if c were revoked. It rejects CRLs that are limited to
-// certain revocation reasons, delta CRLs and CRLs with unknown critical extensions.
-func crlCovers(l *x509.RevocationList, c *x509.Certificate) bool {
-	for _, e := range l.Extensions {
-		if !e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 28}) {
-			if e.Critical {
-				return false
+		for _, l := range content.lists {
+			if !l.names(issuer) {
+				continue
 			}
-			continue
-		}
-		var s issuingDistributionPoint
-		if rest, err := asn1.Unmarshal(e.Value, &s); err != nil || len(rest) > 0 || s.Indirect || s.Attributes ||
-			s.Reasons.BitLength > 0 || s.Users && c.IsCA || s.CAs && !c.IsCA {
-			return false
-		}
-		named := func(address string) bool { return bytes.Contains(s.Point.FullBytes, []byte(address)) }
-		if len(s.Point.FullBytes) > 0 && !slices.ContainsFunc(c.CRLDistributionPoints, named) {
-			return false // the CRL covers another partition of the issuer's certificates
+			if err := l.verify(issuer); err != nil {
+				unusable = fmt.Errorf("revocation list %s: %w", content.name, err)
+				continue
+			}
+			deltas, _ := deltaPoints(l.Extensions)
+			lists, addresses = append(lists, l), append(deltas, addresses...)
 		}
 	}
-	return true
+	for _, content := range local {
+		add(content)
+	}
+	for tried := map[string]bool{}; r.fetchTimeout > 0 && len(addresses) > 0 && !isComplete(lists, c, time.Now()); {
+		address := addresses[0]
+		addresses = addresses[1:]
+		if !tried[address] && (strings.HasPrefix(address, "http://") || strings.HasPrefix(address, "https://")) {
+			tried[address] = true
+			add(r.fetch(address))
+		}
+	}
+	return lists, unusable
 }
 
-func (r *revocationChecker) source(name string) *crlSource {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.sources[name] == nil {
-		r.sources[name] = &crlSource{}
+// readDirs returns the content of each file in the directories, and an error for each unreadable directory.
+func (r *revocationChecker) readDirs() (all []*crlContent) {
+	var names []string
+	for _, dir := range r.dirs {
+		entries, err := os.ReadDir(dir)
+		if err != nil {
+			all = append(all, &crlContent{name: dir, err: err})
+		}
+		for _, e := range entries {
+			names = append(names, filepath.Join(dir, e.Name()))
+		}
 	}
-	return r.sources[name]
+	files := make(map[string]*crlSource, len(names)) // forgets the deleted files
+	r.mu.Lock()
+	for _, name := range names {
+		if files[name] = r.files[name]; files[name] == nil {
+			files[name] = &crlSource{}
+		}
+	}
+	r.files = files
+	r.mu.Unlock()
+	for _, name := range names {
+		all = append(all, files[name].readFile(name, r.authorities))
+	}
+	return all
 }
+
+// crlFileName matches the names of files that are meant to be lists, unlike a README.
+var crlFileName = lazyregexp.New(`(?i)\.(crl|pem|der|r\d+)$`)
 
 // readFile returns the CRLs in a file. It rereads the file if its size or modification time has
-// changed.
-func (s *crlSource) readFile(name string) []*x509.RevocationList {
+// changed, or if it could not be opened.
+func (s *crlSource) readFile(name string, authorities []*x509.Certificate) *crlContent {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	content := &crlContent{name: name}
 	info, err := os.Stat(name)
 	if err != nil || !info.Mode().IsRegular() {
-		return nil
+		if _, gone := os.Lstat(name); !errors.Is(gone, fs.ErrNotExist) { // not just renamed
+			content.err = err
+		}
+		return content
 	}
-	if size, modTime := info.Size(), info.ModTime().UnixNano(); size != s.size || modTime != s.modTime {
-		s.size, s.modTime, s.lists = size, modTime, nil
-		if f, err := os.Open(name); err == nil {
-			s.lists = parseCRLs(f)
-			f.Close()
+	size, modTime := info.Size(), info.ModTime().UnixNano()
+	if cached := s.content.Load(); cached != nil && size == s.size && modTime == s.modTime {
+		return cached
+	}
+	var text []byte
+	f, err := os.Open(name)
+	if err == nil {
+		text, err = readLimited(f)
+		f.Close()
+	}
+	if content.err = err; err != nil {
+		return content
+	}
+	content.lists, content.err = parseCRLs(text)
+	if content.err == errCertificate || content.err == errNotCRL && !crlFileName().MatchString(name) {
+		content.err = nil
+	}
+	for _, l := range content.lists {
+		for _, issuer := range authorities {
+			if l.names(issuer) && l.verify(issuer) == nil { // otherwise l.fault has the error
+				break
+			}
 		}
 	}
-	return s.lists
+	s.size, s.modTime = size, modTime
+	s.content.Store(content)
+	return content
 }
 
 // fetch returns the CRLs at a URL, from the cache if possible. As in RabbitMQ, the client's TLS
 // handshake waits for the download.
-func (s *crlSource) fetch(address string, timeout time.Duration) []*x509.RevocationList {
+func (r *revocationChecker) fetch(address string) *crlContent {
+	r.mu.Lock()
+	s := r.urls[address]
+	if s == nil {
+		s = &crlSource{}
+		r.urls[address] = s
+	}
+	r.mu.Unlock()
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	before := s.content.Load()
+	if time.Now().Before(s.expires) {
+		return before
+	}
+	text, err := download(address, r.fetchTimeout)
 	now := time.Now()
-	if now.Before(s.expires) {
-		return s.lists
+	content := &crlContent{name: address, err: err, unreachable: err != nil, fetched: now}
+	if err == nil {
+		content.lists, content.err = parseCRLs(text)
+	} else if before != nil { // an outage must not admit the certificates that are known to be revoked
+		content.lists = before.lists
 	}
-	s.lists, s.expires = nil, now.Add(crlRetryInterval)
-	client := http.Client{Timeout: timeout,
-		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}}
-	resp, err := client.Get(address)
-	if err != nil {
-		return nil
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode == http.StatusOK {
-		s.lists = parseCRLs(resp.Body)
-	}
-	if len(s.lists) > 0 {
-		s.expires = now.Add(crlCacheTTL)
-	}
-	for _, l := range s.lists {
+	s.expires = now.Add(crlCacheTTL)
+	for _, l := range content.lists {
 		if l.NextUpdate.Before(s.expires) && l.NextUpdate.After(now) {
 			s.expires = l.NextUpdate
 		}
 	}
-	return s.lists
+	if content.err != nil || slices.ContainsFunc(content.lists, func(l *crl) bool { return !l.isCurrent(now) }) {
+		s.expires = now.Add(crlRetryInterval)
+	}
+	s.content.Store(content)
+	return content
 }
 
-// parseCRLs parses any number of PEM-encoded CRLs, or a single DER-encoded one. It ignores input
-// that is neither.
-func parseCRLs(r io.Reader) (all []*x509.RevocationList) {
-	text, err := io.ReadAll(io.LimitReader(r, maxCRLBytes))
+func download(address string, timeout time.Duration) ([]byte, error) {
+	client := http.Client{Timeout: timeout,
+		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}}
+	resp, err := client.Get(address)
 	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return nil, errors.New("the server responded with " + resp.Status)
+	}
+	return readLimited(resp.Body)
+}
+
+// problems describes the files and the downloads that cannot be used. r may be nil.
+func (r *revocationChecker) problems() []mgmt.ConfigProblem {
+	if r == nil {
 		return nil
 	}
-	block, rest := pem.Decode(text)
-	if block == nil {
-		block = &pem.Block{Bytes: text}
-	}
-	for ; block != nil; block, rest = pem.Decode(rest) {
-		if l, err := x509.ParseRevocationList(block.Bytes); err == nil {
-			all = append(all, l)
+	return r.report(r.readDirs())
+}
+
+// report returns the problems of the local files and of the latest downloads, and logs those that are new.
+func (r *revocationChecker) report(local []*crlContent) (all []mgmt.ConfigProblem) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	contents := slices.Clone(local)
+	for _, address := range slices.Sorted(maps.Keys(r.urls)) {
+		if content := r.urls[address].content.Load(); content != nil {
+			contents = append(contents, content)
 		}
 	}
+	var usable []*crl
+	for _, content := range contents {
+		usable = append(usable, slices.DeleteFunc(slices.Clone(content.lists),
+			func(l *crl) bool { return l.fault() != nil })...)
+	}
+	for _, content := range contents {
+		p := r.describe(content, usable)
+		if p.Text == "" {
+			continue
+		}
+		p.Origin, p.Text = "crl_sources", "revocation list "+content.name+" "+p.Text
+		if all = append(all, p); r.logger != nil && !slices.Contains(r.logged, p) {
+			r.logger.Error(p.Text + "; " + p.Fix)
+		}
+	}
+	r.logged = all
 	return all
+}
+
+// describe returns the first problem of a source, or the zero value. usable are the lists of all sources.
+func (r *revocationChecker) describe(content *crlContent, usable []*crl) mgmt.ConfigProblem {
+	const refused = ", so client certificates that no other list covers are refused"
+	missing := refused
+	if r.mode == "best_effort" {
+		missing = ", so newly revoked certificates are accepted"
+	}
+	switch {
+	case content.unreachable:
+		return mgmt.ConfigProblem{Text: "cannot be downloaded" + missing + ": " + content.err.Error(),
+			Fix: "make the URL reachable, or put the list in a directory of crl_sources"}
+	case content.err != nil:
+		return mgmt.ConfigProblem{Text: "cannot be read" + refused + ": " + content.err.Error(),
+			Fix: "replace or remove the list"}
+	}
+	now := content.fetched // a download is repeated only when a client needs it
+	if now.IsZero() {
+		now = time.Now()
+	}
+	for _, l := range content.lists {
+		_, needsDelta := deltaPoints(l.Extensions)
+		replaces := func(other *crl) bool {
+			return other.isCurrent(now) && bytes.Equal(other.RawIssuer, l.RawIssuer) &&
+				(other.base == nil || l.base != nil) &&
+				bytes.Equal(other.scope.Point.FullBytes, l.scope.Point.FullBytes)
+		}
+		switch err := l.fault(); {
+		case err != nil:
+			return mgmt.ConfigProblem{Text: "cannot be used" + refused + ": " + err.Error(),
+				Fix: "replace it with a list that " + l.Issuer.String() + " has signed"}
+		case !slices.ContainsFunc(usable, replaces):
+			return mgmt.ConfigProblem{Text: "is valid only from " + l.ThisUpdate.Format(time.RFC3339) + " to " +
+				l.NextUpdate.Format(time.RFC3339) + missing, Fix: "publish a current list, or correct the clock"}
+		case needsDelta && l.base == nil && l.isCurrent(now) && (r.fetchTimeout == 0 || !content.fetched.IsZero()) &&
+			!slices.ContainsFunc(usable, func(delta *crl) bool { return delta.updates(l, now) }):
+			return mgmt.ConfigProblem{Text: "lacks the current delta list that it announces" + missing,
+				Fix: "put the delta list in a directory of crl_sources, or serve it over HTTP"}
+		}
+	}
+	return mgmt.ConfigProblem{}
 }

@@ -55,7 +55,7 @@ func TestRevocation(t *testing.T) {
 		{"true", "none", false, false},
 		{"best_effort", "none", true, true},
 		{"peer", "old", false, false},
-		{"best_effort", "old", true, true},
+		{"best_effort", "old", true, false},
 		{"peer", "same name, other CA", false, false},
 		{"best_effort", "same name, other CA", true, true},
 		{"true", "middle revoked", false, false},

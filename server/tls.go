@@ -42,7 +42,8 @@ type TLS struct {
 	//   - "" or "false" checks nothing.
 	//   - "true" checks the whole chain, and rejects a certificate that no valid CRL covers.
 	//   - "peer" is like "true", but checks only the client's own certificate.
-	//   - "best_effort" is like "true", but accepts a certificate that no valid CRL covers.
+	//   - "best_effort" is like "true", but accepts a certificate whose CRL is missing or has expired.
+	//     A CRL that exists but cannot be read or verified does not count as missing.
 	//
 	// Any other value is the same as "true".
 	Revocation string
@@ -59,8 +60,8 @@ type TLS struct {
 	NoResumption bool
 }
 
-// config reads the files and returns the configuration for crypto/tls.
-func (o TLS) config() (*tls.Config, error) {
+// config reads the files and returns the configuration for crypto/tls. checker is nil if no CRLs are checked.
+func (o TLS) config(checker *revocationChecker) (*tls.Config, error) {
 	cert, err := o.certificate()
 	if err != nil {
 		return nil, fmt.Errorf("TLS certificate: %w", err)
@@ -75,9 +76,12 @@ func (o TLS) config() (*tls.Config, error) {
 			return nil, fmt.Errorf("TLS CA certificates: %w", err)
 		}
 	}
-	checker, err := o.revocationChecker()
-	if err != nil {
-		return nil, err
+	if checker != nil {
+		for _, dir := range checker.dirs {
+			if _, err := os.ReadDir(dir); err != nil {
+				return nil, fmt.Errorf("TLS revocation lists: %w", err)
+			}
+		}
 	}
 	c.ClientAuth, c.VerifyConnection = tls.VerifyClientCertIfGiven, func(s tls.ConnectionState) error {
 		if err := o.checkDepth(s); err != nil || checker == nil {
@@ -182,6 +186,7 @@ type reloadableTLS struct {
 	opt     TLS
 	logger  *slog.Logger
 	current atomic.Pointer[tls.Config]
+	checker atomic.Pointer[revocationChecker] // of current; may be nil
 	loadMu  sync.Mutex
 	loaded  tlsFileVersions // the file versions at the last load; guarded by loadMu
 }
@@ -197,8 +202,12 @@ func (r *reloadableTLS) load() error {
 // concurrent change is noticed later. r.loadMu must be held.
 func (r *reloadableTLS) loadFrom(versions tlsFileVersions) error {
 	r.loaded = versions
-	c, err := r.opt.config()
+	checker := r.opt.revocationChecker(r.logger)
+	c, err := r.opt.config(checker)
 	if err == nil {
+		checker.inherit(r.checker.Load())
+		checker.problems() // logs them before the first client connects
+		r.checker.Store(checker)
 		r.current.Store(c)
 	}
 	return err
@@ -255,16 +264,26 @@ func (o TLS) fileVersions() (all tlsFileVersions) {
 // changes nothing.
 func (s *Server) Reload(ctx context.Context) error {
 	err := s.importDefinitions(ctx)
-	all := []*reloadableTLS{&s.certs}
-	for _, p := range s.protocolPlugins() {
-		all = append(all, &p.certs)
-	}
-	for _, certs := range all {
+	for _, certs := range s.allCertificates() {
 		if certs.current.Load() != nil {
 			err = errors.Join(certs.load(), err)
 		}
 	}
-	return errors.Join(s.web.reload(), err)
+	return err
+}
+
+// allCertificates returns the TLS configuration of every kind of listener, whether or not it is loaded.
+func (s *Server) allCertificates() []*reloadableTLS {
+	all := []*reloadableTLS{&s.certs}
+	for _, p := range s.protocolPlugins() {
+		all = append(all, &p.certs)
+	}
+	for _, l := range s.web.listeners {
+		if l.certs != nil {
+			all = append(all, l.certs)
+		}
+	}
+	return all
 }
 
 // ClientConfig reads the files and returns the configuration for a connection to another server.
