@@ -29,6 +29,9 @@ type Cluster struct {
 	// Port, if not nil, keeps the inter-node port open for a standalone node that has a Secret, and
 	// after Shutdown.
 	Port *Port
+	// Refusal, if not nil, keeps the inter-node port closed. A cluster node then fails to start with this error, and a
+	// standalone node cannot join a cluster.
+	Refusal error
 	// Promoted is set for the start that follows [Server.Promote]. That start does not import the
 	// configured definitions again, because it would revert the changes made since the last import.
 	Promoted bool

@@ -29,6 +29,7 @@ type LinkTLS struct {
 	ServerName                string // "disable" sends no name, and verifies only the certificate chain
 	SkipVerify                bool
 	MinVersion, MaxVersion    uint16 // crypto/tls constants; 0 means its default
+	Refusal                   string // if not empty, every TLS connection fails with this text
 }
 
 // StaticShovel is a shovel that belongs to the configuration of one node.

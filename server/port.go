@@ -52,7 +52,7 @@ func (s *Server) openStandby(ctx context.Context) {
 	c := s.opt.Cluster
 	switch {
 	case c.Port == nil:
-	case len(c.Secret) == 0 || s.opt.DataDir == "":
+	case len(c.Secret) == 0 || s.opt.DataDir == "" || c.Refusal != nil:
 		c.Port.port.Release()
 	default:
 		o := cluster.Options{Name: s.opt.NodeName, Secret: c.Secret, AcceptedSecret: c.AcceptedSecret, TLS: c.TLS}
@@ -73,6 +73,9 @@ func (s *Server) openStandby(ctx context.Context) {
 // node passes false for accept.
 func (s *Server) openPort(ctx context.Context, o *cluster.Options, accept bool) (err error) {
 	c := s.opt.Cluster
+	if c.Refusal != nil {
+		return c.Refusal
+	}
 	address := s.configuredListen
 	if address == "" {
 		// The other members dial the port with which this node joined, whatever the default is now.

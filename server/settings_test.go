@@ -3,6 +3,7 @@ package server_test
 import (
 	"bytes"
 	"crypto/x509"
+	"errors"
 	"net/http"
 	"regexp"
 	"slices"
@@ -73,4 +74,25 @@ func testConfigProblemsInCluster(t *testing.T) {
 		return slices.Contains(getJSON[[]finding](t, b, "/api/leveret/attention?all=true"),
 			finding{"configuration_error", "node a@127.0.0.1: file:1: key is ignored", "remove it; then restart the node"})
 	})
+}
+
+// TestRefusedInterNodePort checks that neither a join nor stored membership opens the port.
+func TestRefusedInterNodePort(t *testing.T) { testbubble.Run(t, testRefusedInterNodePort) }
+
+func testRefusedInterNodePort(t *testing.T) {
+	first, address := clusterNodeOptions(t, "a")
+	second, _ := clusterNodeOptions(t, "b")
+	start(t, first)
+	refused := second
+	refused.Cluster.Refusal = errors.New("no certificates")
+	if err := server.JoinCluster(t.Context(), refused, address); !errors.Is(err, refused.Cluster.Refusal) {
+		t.Fatalf("join: %v", err)
+	}
+	if err := server.JoinCluster(t.Context(), second, address); err != nil {
+		t.Fatal(err)
+	}
+	refused.Cluster.Listen = ""
+	if _, err := server.Start(t.Context(), refused); !errors.Is(err, refused.Cluster.Refusal) {
+		t.Fatalf("start: %v", err)
+	}
 }

@@ -41,6 +41,7 @@ type URI struct {
 	serverName                string
 	verify                    string // verify_peer, verify_none or empty
 	minVersion, maxVersion    uint16
+	refusal                   string // see TLSDefaults
 
 	query url.Values
 	text  string // see String
@@ -153,6 +154,7 @@ type TLSDefaults struct {
 	ServerName                string // see the query parameter server_name_indication
 	SkipVerify                bool
 	MinVersion, MaxVersion    uint16 // crypto/tls constants; 0 means its default
+	Refusal                   string // if not empty, every TLS connection fails with this text
 }
 
 // WithDefaults returns the URI with the TLS options of d that its query does not set.
@@ -164,7 +166,7 @@ func (u URI) WithDefaults(d TLSDefaults) URI {
 	if u.verify == "" && d.SkipVerify {
 		u.verify = "verify_none"
 	}
-	u.minVersion, u.maxVersion = d.MinVersion, d.MaxVersion
+	u.minVersion, u.maxVersion, u.refusal = d.MinVersion, d.MaxVersion, d.Refusal
 	return u
 }
 
@@ -190,6 +192,9 @@ func (u URI) Address() string {
 
 // tlsConfig reads the URI's files. Each connection reads them again, so renewed certificates need no restart.
 func (u URI) tlsConfig() (*tls.Config, error) {
+	if u.refusal != "" {
+		return nil, errors.New(u.refusal)
+	}
 	skipVerify := u.verify == "verify_none"
 	c := &tls.Config{ServerName: cmp.Or(u.serverName, u.Host), InsecureSkipVerify: skipVerify,
 		MinVersion: u.minVersion, MaxVersion: u.maxVersion}

@@ -61,6 +61,7 @@ var libraries = map[string][]string{
 	"golang.org/x/sys":                    {"cmd", "frontend", "persistence"},
 	"golang.org/x/term":                   {"cmd"},
 	"google.golang.org/protobuf":          {"cluster"},
+	"mvdan.cc/sh":                         {"cmd/leveret/config"},
 }
 
 func TestImportsPointDownward(t *testing.T) {

@@ -41,6 +41,7 @@ func testTLSDefaults(t *testing.T) {
 		query, state, reason string
 	}{
 		{server.LinkTLS{CAFile: ca.File}, "", "running", ""},
+		{server.LinkTLS{CAFile: ca.File, Refusal: "crl_check is ignored"}, "", "failed", "crl_check is ignored"},
 		{server.LinkTLS{CAFile: ca.File}, "?cacertfile=" + other.File, "failed", "unknown authority"},
 		{server.LinkTLS{CAFile: ca.File, ServerName: "wrong"}, "", "failed", "not wrong"},
 		{server.LinkTLS{CAFile: ca.File, MaxVersion: tls.VersionTLS12}, "", "failed", "protocol version"},

@@ -22,13 +22,13 @@ func amqp10Keys(a *AMQP10) []key {
 		key{name: "session_max_per_connection", set: integer(&a.server.MaxSessions, 1, math.MaxUint16)},
 		key{name: "link_max_per_session", set: integer(&a.server.MaxLinks, 1, math.MaxUint32)},
 		key{name: "amqp1_0.default_vhost", set: anyString(&a.server.VHost)},
-		key{name: "amqp1_0.default_user", set: anyString(&a.DefaultUser)},
 	)
+	known = append(known, guarding(key{name: "amqp1_0.default_user", set: anyString(&a.DefaultUser)})...)
 	const noStrictMode = "like RabbitMQ 4, Leveret has no strict mode for AMQP 1.0"
 	const oldPlugin = "it belongs to RabbitMQ 3's AMQP 1.0 plugin, and Leveret serves AMQP 1.0 as RabbitMQ 4 does"
 	return slices.Concat(known, harmlessWith(missing(noStrictMode, "amqp1_0.protocol_strict_mode"), "false"),
 		// The listeners stay open, because they also serve AMQP 0-9-1.
-		catchMisspellings(&a.server.RefuseAnonymous, "AMQP 1.0 clients need credentials",
+		catchMisspellings(&a.server.RefuseAnonymous, amqp10Guests,
 			missing(oldPlugin, "amqp1_0.*")))
 }
 

@@ -177,7 +177,8 @@ func clientTLSKeys(prefix string, t *login.TLS) []key {
 		{name: p + "versions.$version", set: limited(limits.version)},
 		{name: p + "ciphers.$cipher", set: limited(limits.cipher)},
 		{name: p + "fail_if_no_peer_cert", class: Internal, ignoreReason: "a TLS server always presents a certificate"},
-		{name: p + "depth", lenient: true, set: optional(&t.Depth, func(at *int) setter { return integer(at, 0, 255) })},
+		{name: p + "depth", lenient: true, guards: true,
+			set: optional(&t.Depth, func(at *int) setter { return integer(at, 0, 255) })},
 		{name: p + "reuse_sessions", class: Internal, ignoreReason: "sessions with auth backends are never resumed"},
 		{name: p + "crl_check", set: unsupported("revocation lists are not checked for auth backend servers", "false")},
 	}

@@ -28,6 +28,8 @@ type Cluster struct {
 	distribution  distribution
 	// NoStandby keeps the inter-node port of a standalone node closed although it has a secret.
 	NoStandby bool
+	// Refusal, if not nil, is why the node must not open its inter-node port even as a member of a cluster.
+	Refusal error
 	// DNSName resolves to the addresses of all nodes. If set, it replaces Seeds, and is looked up
 	// until it has Size addresses.
 	DNSName    string
@@ -194,8 +196,7 @@ func (l *loader) finishCluster() {
 		l.fail(fmt.Errorf("cluster.secret is missing: %s requires it; set cluster.secret or "+
 			"cluster.secret_file to the same secret on all nodes", reason))
 	default:
-		l.problem(l.origin("cluster_formation.peer_discovery_backend"), "cluster_formation.* is ignored and the "+
-			"node runs standalone: clustering requires a shared secret",
+		l.cannotDiscover("cluster_formation.* is ignored: clustering requires a shared secret",
 			"set RABBITMQ_ERLANG_COOKIE or cluster.secret to the same value on all nodes")
 		c.Seeds, c.DNSName, hasPeers = nil, "", false
 	}
@@ -230,11 +231,19 @@ func (l *loader) finishStandalone() {
 	if err := c.TLS.check(); err != nil { // never fall back to a port without TLS
 		l.warn("the inter-node port stays closed until the cluster.tls.* settings are corrected: %v", err)
 		c.NoStandby = true
-	} else if c.TLS.CertFile == "" && strings.HasSuffix(l.erlangArgument("-proto_dist"), "_tls") {
-		l.warn("the inter-node port stays closed while the node is standalone, because -proto_dist asks for TLS; " +
-			"set cluster.tls.certfile, keyfile and cacertfile")
-		c.NoStandby = true
 	}
+}
+
+// cannotDiscover reports that the node cannot look for its peers. Each node would then confirm messages as a broker of
+// its own, so it serves no clients, unless the settings ask for a single node.
+func (l *loader) cannotDiscover(cause, fix string) {
+	c, origin := &l.options.Cluster, l.origin("cluster_formation.peer_discovery_backend")
+	own, _ := NodeAddress(l.host())
+	if c.Formation.Size == 1 || c.Formation.Size == 0 && slices.Equal(c.Seeds, []string{own}) {
+		l.problem(origin, cause+", so the node runs standalone", fix)
+		return
+	}
+	l.unprotected(messagingPorts, origin, cause, fix+"; for a standalone node, remove cluster_formation.*")
 }
 
 // host returns the host name that other nodes use to reach this node.
@@ -258,9 +267,8 @@ func (l *loader) applyFormation() {
 	backend, known := discoveryBackends[f.Backend]
 	switch {
 	case !known:
-		l.problem(l.origin("cluster_formation.peer_discovery_backend"), "cluster_formation.peer_discovery_backend = "+
-			f.Backend+" is ignored: the node does not discover its peers, so its queues may not be replicated",
-			"use classic_config, dns or k8s, or list the nodes in cluster.seeds")
+		l.cannotDiscover("cluster_formation.peer_discovery_backend = "+f.Backend+" is ignored: the node cannot "+
+			"discover its peers", "use classic_config, dns or k8s, or list the nodes in cluster.seeds")
 	case backend == "classic":
 		c.Seeds = f.Nodes
 	case backend == "k8s":

@@ -10,15 +10,17 @@ import (
 )
 
 // distribution holds RabbitMQ's settings for the inter-node port. Earlier releases ignored them, so
-// an invalid value causes only a warning.
+// an invalid port causes only a warning.
 type distribution struct{ port, ip Setting }
+
+const interfaceKey = "distribution.listener.interface"
 
 // keys returns the distribution.listener keys. Leveret needs one port, and uses the first of the range.
 func (d *distribution) keys() []key {
 	keep := func(at *Setting) setter { return func(s Setting) error { *at = s; return nil } }
 	return []key{
 		{name: "distribution.listener.port_range.min", set: keep(&d.port)},
-		{name: "distribution.listener.interface", set: keep(&d.ip)},
+		{name: interfaceKey, set: keep(&d.ip)},
 	}
 }
 
@@ -48,15 +50,12 @@ func (l *loader) finishPort(hasPeers bool) {
 			l.warn("%s is ignored: %q is not a port from 1 to 65535", s.Key, s.Value)
 		}
 	}
-	if s := c.distribution.ip; s.Value != "" {
+	if s := c.distribution.ip; s.Key != "" {
 		if _, err := netip.ParseAddr(s.Value); err == nil || s.Value == "localhost" {
 			ip = s.Value
-		} else { // the operator wants to restrict the port, so do not open it to all networks
-			l.problem(s.Origin, s.Key+" is ignored: "+strconv.Quote(s.Value)+" is not an IP address",
+		} else {
+			l.unprotected(interNodePort, s.Origin, s.Key+" is ignored: "+strconv.Quote(s.Value)+" is not an IP address",
 				"correct it, or set cluster.listen")
-			if !hasPeers {
-				ip = "127.0.0.1"
-			}
 		}
 	}
 	c.DefaultListen = net.JoinHostPort(ip, port)
@@ -102,15 +101,4 @@ func (c *Cluster) Addresses(node string) []string {
 		return []string{address}
 	}
 	return slices.Compact([]string{address, net.JoinHostPort(host, c.Port())})
-}
-
-// erlangArgument returns the value of an Erlang argument such as -setcookie, or "".
-func (l *loader) erlangArgument(flag string) string {
-	for _, name := range []string{"SERVER_ADDITIONAL_ERL_ARGS", "SERVER_START_ARGS", "CTL_ERL_ARGS"} {
-		words := shellWords(l.environ[name])
-		if at := slices.Index(words, flag); at >= 0 && at+1 < len(words) {
-			return words[at+1]
-		}
-	}
-	return ""
 }

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 )
@@ -17,7 +18,7 @@ func TestInterNodePort(t *testing.T) {
 		{"", "RABBITMQ_DIST_PORT=7", "[::]:7", "", 0},
 		{"", "RABBITMQ_DIST_PORT=many", "[::]:25672", "", 1},
 		{minimum + "8\n" + ip + "10.0.0.1", "RABBITMQ_DIST_PORT=7", "10.0.0.1:8", "", 0},
-		{ip + "eth0", "A=b", "127.0.0.1:25672", "", 1},
+		{ip + "eth0", "A=b", "[::]:25672", "", 1},
 		{twoNodes, "RABBITMQ_NODE_PORT=5673", "[::]:25672", "a:25672 b:25672", 0},
 		{twoNodes, "RABBITMQ_DIST_PORT=7", "[::]:7", "a:7 b:7", 0},
 		{"cluster.seeds.1 = a\ncluster.seeds.2 = b:9", "RABBITMQ_DIST_PORT=7", "[::]:7", "a:7 b:9", 0},
@@ -59,7 +60,7 @@ func TestUnusableTLSKeepsPortClosed(t *testing.T) {
 		"cluster.tls.keyfile = /none": "A=b", "": "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-proto_dist inet_tls",
 	} {
 		o, err := loadCluster(t, text, cookie, variable)
-		if err != "" || !o.Cluster.NoStandby || !strings.Contains(strings.Join(o.Warnings, "\n"), "stays closed") {
+		if err != "" || !o.Cluster.NoStandby || !strings.Contains(fmt.Sprint(o.Warnings, o.Problems), "stays closed") {
 			t.Errorf("%q, %s: error %q, warnings %q", text, variable, err, o.Warnings)
 		}
 	}

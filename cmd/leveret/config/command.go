@@ -42,7 +42,8 @@ certificates, keys and definitions that it refers to. FILE overrides the file
 that RABBITMQ_CONFIG_FILE names.
 
 Warnings and errors go to standard output. The exit code is 1 if a node would
-refuse to start or a key that restricts access is misspelled, and 0 otherwise.`,
+refuse to start, or would keep a listener closed because a setting is misspelled
+or cannot be applied, or if a revocation list is unusable. Otherwise it is 0.`,
 		Example: "  leveret config check /etc/leveret/leveret.conf",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(c *cobra.Command, args []string) error {
@@ -60,6 +61,7 @@ refuse to start or a key that restricts access is misspelled, and 0 otherwise.`,
 			o, err := Load(src)
 			if err == nil {
 				err = try(c.Context(), o)
+				o.CheckRevocationLists()
 			}
 			return report(o, err, c.OutOrStdout())
 		},
@@ -94,8 +96,8 @@ func report(o Options, err error, out io.Writer) error {
 	}
 	if len(o.Problems) > 0 {
 		fmt.Fprintln(out, "a node would start, but it would log the errors above and fail `leveret doctor`")
-		if o.misspelled {
-			return errors.New("a key that restricts access is misspelled")
+		if o.unprotected {
+			return errors.New("a setting that restricts access is misspelled or cannot be applied")
 		}
 		return nil
 	}

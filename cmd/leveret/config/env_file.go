@@ -1,140 +1,222 @@
 package config
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
 	"os"
-	"regexp"
+	"slices"
 	"strings"
-	"unicode"
 
-	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"mvdan.cc/sh/v3/expand"
+	"mvdan.cc/sh/v3/syntax"
 )
 
-// readEnvFile reads the NAME=VALUE lines of rabbitmq-env.conf, which is a shell script. Variables
-// in the real environment take precedence.
+// script evaluates the assignments of rabbitmq-env.conf, which RabbitMQ runs with a shell. It never runs a command.
+type script struct {
+	l         *loader
+	variables map[string]shellVariable
+	assigning string // the variable whose value is being expanded
+	uncertain bool   // that expansion has read an unknown variable
+}
+
+// shellVariable is a variable that the script assigns.
+type shellVariable struct {
+	value   string
+	unknown bool   // only running the script would give the value
+	origin  string // of the last assignment
+	source  string // the text of its assignments, and of the variables that they read
+}
+
+// readEnvFile reads rabbitmq-env.conf. Variables in the real environment take precedence.
 func (l *loader) readEnvFile(root string) {
 	name, text := l.readOptional("CONF_ENV_FILE", root, "rabbitmq-env.conf")
-	s := script{environ: l.variables, set: map[string]string{}}
-	lines := strings.Split(lineEnds.Replace(text), "\n")
-	for n := 0; n < len(lines); n++ {
-		line, number := strings.TrimSpace(lines[n]), n+1
-		for strings.HasSuffix(line, `\`) && n+1 < len(lines) {
-			n++
-			line = strings.TrimSuffix(line, `\`) + strings.TrimSpace(lines[n])
-		}
-		if line == "" || line[0] == '#' {
-			continue
-		}
-		variable, value, ok := s.assignment(line)
-		if !ok {
-			l.warn("%s:%d: line is ignored: only unconditional NAME=VALUE assignments with known values are "+
-				"supported", name, number)
-			continue
-		}
-		l.assigned = append(l.assigned, variable+"="+value)
-		s.expanded = without(s.expanded, []string{variable}) // X=${X:-default} is no use of X
-		short := strings.TrimPrefix(variable, "RABBITMQ_")
-		if _, set := l.environ[short]; !set && value != "" {
-			l.environ[short] = value
-		}
+	if text == "" {
+		return
 	}
-	l.expanded = s.expanded
-}
-
-// script is the state of a partial shell interpreter while it reads rabbitmq-env.conf.
-type script struct {
-	environ  []string          // NAME=VALUE
-	set      map[string]string // variables that the script has assigned
-	expanded []string          // variables that the script has read
-	depth    int               // nesting of if, case and loops, whose bodies are skipped
-}
-
-var (
-	assignmentPattern = lazyregexp.New(`^(?:export\s+)?([A-Za-z_][A-Za-z0-9_]*)=(.*)$`)
-	blockPattern      = lazyregexp.New(`^(if|case|for|while|until|fi|esac|done)\b`)
-	expansionPattern  = lazyregexp.New("^(?:\\$\\{(\\w+)(?::?-([^${}`]*))?\\}|\\$(\\w+)|\\$\\(([^()]*)\\)|`([^`]*)`)")
-)
-
-// assignment interprets a line. ok is false unless the line is an unconditional assignment whose
-// value can be determined.
-func (s *script) assignment(line string) (name, value string, ok bool) {
-	if word := blockPattern().FindString(line); word != "" {
-		if strings.Contains("fi esac done", word) {
-			s.depth--
-		} else if !regexp.MustCompile(`\b(fi|esac|done)\s*;?$`).MatchString(line) {
-			s.depth++
-		}
-		return "", "", false
-	}
-	m := assignmentPattern().FindStringSubmatch(line)
-	if m == nil || s.depth > 0 {
-		return "", "", false
-	}
-	if value, ok = s.value(m[2]); ok {
-		s.set[m[1]] = value
-	}
-	return m[1], value, ok
-}
-
-// value evaluates a shell word: it removes quotes and comments and expands variables. It returns
-// false if the value cannot be determined without running the script.
-func (s *script) value(text string) (string, bool) {
-	var value strings.Builder
-	quote, before := byte(0), byte(' ')
-	for n := 0; n < len(text); n++ {
-		c := text[n]
+	s := script{l: l, variables: map[string]shellVariable{}}
+	s.read(name, text, 0, false)
+	outer := maps.Clone(l.environ)
+	for _, name := range slices.Sorted(maps.Keys(s.variables)) {
+		v, short := s.variables[name], strings.TrimPrefix(name, "RABBITMQ_")
+		prefixed := s.variables["RABBITMQ_"+name]
+		_, overridden := l.getenv(name)
 		switch {
-		case c == quote && quote != 0:
-			quote = 0
-		case quote == 0 && (c == '"' || c == '\''):
-			quote = c
-		case quote == 0 && (c == ';' || c == '#' && unicode.IsSpace(rune(before))):
-			return strings.TrimSpace(value.String()), true
-		case c == '\\' && n+1 < len(text) &&
-			(quote == 0 || quote == '"' && strings.IndexByte("$`\"\\", text[n+1]) >= 0):
-			n++
-			value.WriteByte(text[n])
-		case quote != '\'' && (c == '$' || c == '`'):
-			m := expansionPattern().FindStringSubmatch(text[n:])
-			if m == nil {
-				return "", false
-			}
-			known, ok := s.expand(m)
-			if !ok {
-				return "", false
-			}
-			value.WriteString(known)
-			n += len(m[0]) - 1
+		case outer[short] != "" || prefixed.value != "" || overridden && strings.HasPrefix(name, keyVariablePrefix):
+		case v.unknown:
+			l.skipped = append(l.skipped, skippedVariable{short, v})
+		case v.value != "":
+			l.environ[short] = v.value
+			fallthrough
 		default:
-			value.WriteByte(c)
+			l.assigned = append(l.assigned, name+"="+v.value)
 		}
-		before = c
 	}
-	return strings.TrimSpace(value.String()), quote == 0
 }
 
-// expand evaluates a match of expansionPattern: ${NAME}, ${NAME:-DEFAULT}, $NAME, or a command
-// substitution that runs hostname.
-func (s *script) expand(m []string) (string, bool) {
-	if command := strings.TrimSpace(m[4] + m[5]); command != "" {
-		host, err := os.Hostname()
-		if command == "hostname -s" {
-			host, _, _ = strings.Cut(host, ".")
-		}
-		return host, err == nil && (command == "hostname" || command == "hostname -s")
-	}
-	name := m[1] + m[3]
-	s.expanded = append(s.expanded, name)
-	if value, ok := s.set[name]; ok && value != "" {
-		return value, true
-	}
-	for _, v := range s.environ {
-		if value, ok := strings.CutPrefix(v, name+"="); ok && value != "" {
+// getenv returns a variable of the real environment.
+func (l *loader) getenv(name string) (string, bool) {
+	for _, v := range l.variables {
+		if value, ok := strings.CutPrefix(v, name+"="); ok {
 			return value, true
 		}
 	}
-	if name == "HOSTNAME" { // RabbitMQ's scripts set it
-		host, err := os.Hostname()
-		return host, err == nil
+	return "", false
+}
+
+// read evaluates a file. conditional means that a shell might not read it.
+func (s *script) read(name, text string, depth int, conditional bool) {
+	text = lineEnds.Replace(strings.TrimPrefix(text, "\ufeff"))
+	file, err := syntax.NewParser().Parse(strings.NewReader(text), name)
+	if err != nil {
+		s.l.fail(fmt.Errorf("%w; the file must be a shell script in UTF-8", err))
+		return
 	}
-	return m[2], strings.Contains(m[0], "-")
+	for _, statement := range file.Stmts {
+		origin := fmt.Sprintf("%s:%d", name, statement.Pos().Line())
+		certain := !conditional && isUnconditional(statement)
+		understood := certain
+		syntax.Walk(statement, func(node syntax.Node) bool {
+			switch n := node.(type) {
+			case *syntax.Assign:
+				if n.Name != nil && !n.Naked {
+					understood = s.assign(n, origin, text, certain) && understood
+				}
+				return false
+			case *syntax.ParamExp: // ${NAME:=VALUE}
+				if e := n.Exp; e != nil && (e.Op == syntax.AssignUnset || e.Op == syntax.AssignUnsetOrNull) {
+					s.assign(&syntax.Assign{Name: n.Param, Value: e.Word}, origin, text, false)
+				}
+			case *syntax.CallExpr:
+				understood = (len(n.Args) == 0 || s.command(n.Args, depth, certain)) && understood
+			}
+			return true
+		})
+		if c, ok := statement.Cmd.(*syntax.CallExpr); ok && len(c.Args) > 0 {
+			for _, a := range c.Assigns { // a value with spaces that lacks its quotes
+				v := s.variables[a.Name.Value]
+				v.source += " " + text[c.Pos().Offset():min(int(c.End().Offset()), len(text))]
+				s.variables[a.Name.Value] = v
+			}
+		}
+		if !understood && !conditional {
+			s.l.warn("%s: line is ignored: only unconditional NAME=VALUE assignments with known values are "+
+				"supported", origin)
+		}
+	}
+}
+
+// isUnconditional reports whether a statement is a list of assignments, or a builtin that command evaluates.
+func isUnconditional(statement *syntax.Stmt) bool {
+	switch c := statement.Cmd.(type) {
+	case *syntax.DeclClause: // export, readonly
+		return !statement.Background
+	case *syntax.CallExpr:
+		return !statement.Background && (len(c.Args) == 0 ||
+			len(c.Assigns) == 0 && slices.Contains([]string{"unset", ".", "source"}, c.Args[0].Lit()))
+	}
+	return false
+}
+
+// command evaluates unset, and reads the file that the script sources. It returns false for other commands.
+func (s *script) command(args []*syntax.Word, depth int, certain bool) bool {
+	switch name := args[0].Lit(); {
+	case name == "unset" && certain:
+		for _, arg := range args[1:] {
+			delete(s.variables, arg.Lit())
+		}
+		return true
+	case (name == "." || name == "source") && len(args) > 1 && depth < maxIncludeDepth:
+		file, known := s.expand("", args[1])
+		if !known || !s.l.isFile(file) {
+			return false
+		}
+		text, err := os.ReadFile(file)
+		s.l.fail(err)
+		s.read(file, string(text), depth+1, !certain)
+		return true
+	}
+	return false
+}
+
+// assign records an assignment in the given file text, and reports whether the value is known.
+func (s *script) assign(a *syntax.Assign, origin, text string, certain bool) bool {
+	name := a.Name.Value
+	before := s.variables[name]
+	value, known := s.expand(name, a.Value)
+	if a.Append {
+		value, known = s.Get(name).Str+value, known && !before.unknown
+	}
+	v := shellVariable{value, !known || !certain || a.Array != nil || a.Index != nil, origin, ""}
+	sources := []string{}
+	if a.Append || !certain {
+		sources = append(sources, before.source)
+	}
+	if a.Value != nil {
+		sources = append(sources, text[a.Value.Pos().Offset():min(int(a.Value.End().Offset()), len(text))])
+		syntax.Walk(a.Value, func(node syntax.Node) bool {
+			if p, ok := node.(*syntax.ParamExp); ok && p.Param != nil {
+				sources = append(sources, s.variables[p.Param.Value].source)
+			}
+			return true
+		})
+	}
+	v.source = strings.Join(union(nil, strings.Fields(strings.Join(sources, " "))...), " ")
+	if v.unknown {
+		v.value = ""
+	}
+	s.variables[name] = v
+	s.l.expanded = without(s.l.expanded, []string{name}) // X=${X:-default} is no use of X
+	return !v.unknown
+}
+
+// expand returns the value of a word that is assigned to the named variable.
+func (s *script) expand(name string, word *syntax.Word) (value string, known bool) {
+	s.assigning, s.uncertain = name, false
+	value, err := expand.Literal(&expand.Config{Env: s, NoUnset: true, CmdSubst: hostnameCommand}, word)
+	return strings.TrimSpace(value), err == nil && !s.uncertain
+}
+
+// Get implements expand.Environ. An unset variable makes a value unknown, because RabbitMQ's scripts may set it.
+func (s *script) Get(name string) expand.Variable {
+	s.l.expanded = append(s.l.expanded, name)
+	v, set := s.variables[name]
+	s.uncertain = s.uncertain || v.unknown
+	if !set {
+		v.value, set = s.l.getenv(name)
+	}
+	if !set && name == "HOSTNAME" {
+		host, err := os.Hostname()
+		v.value, set = host, err == nil
+	}
+	// X="$X more" is the usual way to add to a variable, and RabbitMQ's packages leave SYS_PREFIX empty.
+	set = set || name == s.assigning || name == "SYS_PREFIX"
+	return expand.Variable{Set: set, Kind: expand.String, Str: v.value}
+}
+
+// Each implements expand.Environ. Only ${!PREFIX*} needs it.
+func (s *script) Each(func(string, expand.Variable) bool) { s.uncertain = true }
+
+// hostnameCommand gives the output of the one command that node names need.
+func hostnameCommand(out io.Writer, c *syntax.CmdSubst) error {
+	var words []string
+	if len(c.Stmts) == 1 {
+		if call, ok := c.Stmts[0].Cmd.(*syntax.CallExpr); ok {
+			for _, word := range call.Args {
+				words = append(words, cmp.Or(word.Lit(), "?"))
+			}
+		}
+	}
+	host, err := os.Hostname()
+	switch strings.Join(words, " ") {
+	case "hostname -s":
+		host, _, _ = strings.Cut(host, ".")
+	case "hostname":
+	default:
+		return errors.ErrUnsupported
+	}
+	_, writeErr := io.WriteString(out, host)
+	return errors.Join(err, writeErr)
 }

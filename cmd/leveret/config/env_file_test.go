@@ -27,16 +27,28 @@ func TestEnvFile(t *testing.T) {
 		"NODENAME=rabbit@$HOSTNAME":                          "rabbit@" + host,
 		"NODENAME=rabbit@$(hostname -s)":                     "rabbit@" + short,
 		"NODENAME=rabbit@`hostname`":                         "rabbit@" + host,
-		"NODENAME=a@\\\n  b":                                 "a@b",
-		"NODENAME=a@b\nif [ -f /x ]; then\nNODENAME=c@d\nfi": "a@b, 3 warnings",
+		"NODENAME=a@\\\nb":                                   "a@b",
+		"NODENAME=a@b\nif [ -f /x ]; then\nNODENAME=c@d\nfi": ", 1 warnings",
 		"if true; then x; fi\nNODENAME=a@b":                  "a@b, 1 warnings",
 		"NODENAME=rabbit@$NOT_SET":                           ", 1 warnings",
 		"NODENAME=rabbit@$(curl http://h)":                   ", 1 warnings",
+		"A=1; NODENAME=a@b":                                  "a@b",
+		"export H=b NODENAME=a@b C=d":                        "a@b",
+		"readonly NODENAME=a@b":                              "a@b",
+		"NODENAME=\"a\nb\"":                                  "a\nb",
+		`NODENAME=a\@\"b`:                                    `a@"b`,
+		`NODENAME="a\"\b"`:                                   `a"\b`,
+		"NODENAME=c@d\nNODENAME=a@b":                         "a@b",
+		"RABBITMQ_NODENAME=a@b\nNODENAME=c@d":                "a@b",
+		"NODENAME=${NODENAME}a\nNODENAME+=@b":                "a@b",
+		"NODENAME=a@b\nunset NODENAME":                       "",
+		". $DIR/more\nNODENAME=a@$H":                         "a@sourced",
+		"H=$(x)\nNODENAME=a@${H:-b}":                         ", 2 warnings",
 		"ulimit -n 65536\nNODENAME=a@b":                      "a@b, 1 warnings",
 	} {
-		dir := writeFiles(t, map[string]string{"rabbitmq-env.conf": text})
+		dir := writeFiles(t, map[string]string{"rabbitmq-env.conf": text, "more": "\ufeffH=sourced\r\n"})
 		o := Default()
-		l := loader{options: &o, variables: []string{"OUTSIDE=x"}, environ: map[string]string{}}
+		l := loader{options: &o, variables: []string{"OUTSIDE=x", "DIR=" + dir}, environ: map[string]string{}}
 		l.readEnvFile(dir)
 		got := l.environ["NODENAME"]
 		if n := len(o.Warnings); n > 0 {

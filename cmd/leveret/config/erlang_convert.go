@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"unicode/utf8"
 )
@@ -54,8 +56,11 @@ func (l *loader) readErlangFile(name string) []Setting {
 		l.fail(fmt.Errorf("%s: %w", name, err))
 		return nil
 	}
-	apps, _ := term.(list)
-	c := termConverter{origin: name, drop: l.drop, reject: l.rejectMisspelled}
+	apps, isList := term.(list)
+	if !isList {
+		apps = list{nil} // reported below
+	}
+	c := l.converter(name)
 	for _, app := range apps {
 		key, value, ok := pair(app)
 		settings, isList := value.(list)
@@ -64,14 +69,24 @@ func (l *loader) readErlangFile(name string) []Setting {
 		case !ok || !isList:
 			l.fail(fmt.Errorf("%s: must be a list of {application, [settings]}", name))
 		case !known:
+			c.kernelInterface(key, settings)
 			l.ignoreApplication(name, key, settings)
-			l.checkApplicationName(name, key, settings)
 		case key == ShovelPlugin:
 			c.convertAll(prefix, l.takeShovels(name, settings))
 		default:
 			c.convertAll(prefix, settings)
 		}
 	}
+	return l.converted(c)
+}
+
+func (l *loader) converter(origin string) *termConverter {
+	return &termConverter{origin: origin, drop: l.drop, reject: l.rejectMisspelled}
+}
+
+// converted returns the settings that c has collected, and records its errors.
+func (l *loader) converted(c *termConverter) []Setting {
+	l.errs = append(l.errs, c.errs...)
 	return l.dropUnknown(c.settings)
 }
 
@@ -93,7 +108,7 @@ func FromErlang(application, key, term string) ([]Setting, error) {
 		}
 	}
 	c.convert(prefix, key, value)
-	return c.settings, nil
+	return c.settings, errors.Join(c.errs...)
 }
 
 // dropUnknown removes settings with an unknown key and warns about each. They are not errors,
@@ -179,6 +194,46 @@ type termConverter struct {
 	drop     func(key string)                      // removes earlier settings, because a term replaces a whole list
 	reject   func(origin, prefix, key string) bool // see rejectMisspelled; may be nil
 	settings []Setting
+	errs     []error
+}
+
+// invalid reports a term of the wrong form. Taking it for an empty or a default value could allow more than its author
+// meant. The message omits the term, which may be a secret.
+func (c *termConverter) invalid(key, must string) {
+	c.errs = append(c.errs, fmt.Errorf("%s: %s: must %s", c.origin, key, must))
+}
+
+// kernelInterface is the option of Erlang's kernel that binds the inter-node port to an address.
+const kernelInterface = "inet_dist_use_interface"
+
+// kernelInterface converts the option of that name, if the application is kernel.
+func (c *termConverter) kernelInterface(application string, settings list) {
+	for _, s := range settings {
+		if key, value, _ := pair(s); application == "kernel" && key == kernelInterface {
+			c.add(interfaceKey, addressText(value))
+		}
+	}
+}
+
+// addressText converts an IP address such as {127,0,0,1} or {0,0,0,0,0,0,0,1}. It formats any other term.
+func addressText(term any) string {
+	parts, _ := term.(tuple)
+	var raw []byte
+	for _, part := range parts {
+		text, _ := scalar(part)
+		if n, err := strconv.ParseUint(text, 10, min(2*len(parts), 16)); err == nil && len(parts) == 4 {
+			raw = append(raw, byte(n))
+		} else if err == nil && len(parts) == 8 {
+			raw = append(raw, byte(n>>8), byte(n))
+		}
+	}
+	if ip, ok := netip.AddrFromSlice(raw); ok && len(raw) == len(parts)*len(parts)/4 {
+		return ip.String()
+	}
+	if text, ok := scalar(term); ok {
+		return text
+	}
+	return formatTerm(term)
 }
 
 // unrepresentable is the value of a term that has no rabbitmq.conf form. Every key rejects it.
@@ -223,9 +278,28 @@ func (c *termConverter) convertAll(prefix string, settings list) {
 			c.convert(prefix, key, value)
 		} else if _, ok := s.(string); ok { // do not quote it: it may be a secret
 			c.addNonEmpty(prefix+"(a string instead of a {key, value} tuple)", unrepresentable)
+		} else if nested, ok := s.(list); ok {
+			c.convertAll(prefix, nested)
+		} else {
+			c.malformed(prefix, "(not a {key, value} tuple)", s)
 		}
 	}
 }
+
+// malformed adds a tuple that is no pair as an invalid value of its first element, or else of key.
+func (c *termConverter) malformed(prefix, key string, term any) {
+	if t, _ := term.(tuple); len(t) > 0 {
+		if name, ok := t[0].(atom); ok && !isDigits(string(name)) {
+			c.convert(prefix, string(name), tuple{})
+			return
+		}
+	}
+	c.add(prefix+key, unrepresentable)
+}
+
+// emptyIsNotDefault lists the keys for which an empty string must not select the default, which allows more.
+var emptyIsNotDefault = []string{"default_user", "default_pass", "anonymous_login_user", "anonymous_login_pass", "ip",
+	"verify", "fail_if_no_peer_cert", "crl_check", "allow_anonymous", "login", "passcode", "scope_prefix"}
 
 // convert converts one {key, value} tuple, including those with a different form in rabbitmq.conf.
 func (c *termConverter) convert(prefix, key string, value any) {
@@ -249,11 +323,23 @@ func (c *termConverter) convert(prefix, key string, value any) {
 	case (name == "web_mqtt.tcp" || name == "web_stomp.tcp") && isEmpty:
 		c.add(name+".listener", "none")
 		return
+	case name == "consumer_timeout" && (isUndefined || value == atom("false")):
+		c.add(name, "infinity")
+		return
 	case isUndefined || key == "load_definitions" && text == "none":
 		c.drop(name) // revert to the default
-		if name == "consumer_timeout" {
-			c.addNonEmpty(name, "infinity")
+		return
+	case (name == "auth_mechanisms" || name == "proxy_protocol_trusted" || key == "algorithms") && len(values) == 0:
+		c.invalid(name, "be a list that is not empty")
+		return
+	case slices.Contains([]string{"versions", "ciphers", "supported_groups"}, key) && !isList:
+		for n, word := range strings.Split(cmp.Or(text, unrepresentable), ":") { // OpenSSL's form of a list
+			c.add(name+"."+listIndex(n), word)
 		}
+		return
+	case slices.Contains([]string{"ssl_options", "ssl_opts", "ssl_config", "tcp_config"}, key) && !isList &&
+		text != "none":
+		c.invalid(name, "be a list of {key, value} tuples")
 		return
 	case slices.Contains(listenerPrefixes, prefix) && (key == "tcp_listeners" || key == "ssl_listeners"):
 		c.listeners(prefix+"listeners."+strings.TrimSuffix(key, "_listeners"), value)
@@ -279,7 +365,7 @@ func (c *termConverter) convert(prefix, key string, value any) {
 	case prefix == "shovel." && key != "topology" && !isScalar:
 		c.add(name, mask) // it may hold the URIs of misplaced shovels, and settings are displayed
 		return
-	case name == "default_pass" && isScalar: // an empty password must not fall back to the default
+	case isScalar && slices.Contains(emptyIsNotDefault, key):
 		c.add(name, text)
 		return
 	case isScalar:
@@ -326,12 +412,15 @@ func (c *termConverter) convertTagged(name string, value any) bool {
 		c.addNonEmpty(name, map[bool]string{true: "json", false: "plaintext"}[tag == "rabbit_logger_json_fmt"])
 	case strings.HasSuffix(name, ".crl_cache"):
 		_, sources, _ := pair(inner)
-		all, _ := sources.(list)
+		all, isList := sources.(list)
+		if !isList {
+			c.invalid(name, `have the form {ssl_crl_hash_dir, {internal, [{dir, "PATH"}]}}`)
+		}
 		for n, source := range all {
 			kind, value, _ := pair(source)
 			text, _ := scalar(value)
 			key := strings.TrimSuffix(name, "crl_cache") + "crl_sources." + listIndex(n)
-			c.addNonEmpty(key, kind)
+			c.add(key, kind)
 			c.addNonEmpty(key+map[string]string{"http": ".timeout", "dir": ".path"}[kind], text)
 		}
 	default:
@@ -387,6 +476,10 @@ func (c *termConverter) convertList(key string, values list) {
 				c.drop(key)
 			}
 			c.addNonEmpty(key+"."+listIndex(n), text)
+		} else if nested, ok := v.(list); ok && isProperties {
+			c.convertAll(key+".", nested)
+		} else {
+			c.malformed(key+".", listIndex(n), v)
 		}
 	}
 }
@@ -394,13 +487,16 @@ func (c *termConverter) convertList(key string, values list) {
 // listeners converts a list of ports and {address, port} tuples.
 func (c *termConverter) listeners(key string, value any) {
 	c.drop(key)
-	all, _ := value.(list)
+	all, isList := value.(list)
+	if !isList && value != atom("none") {
+		all = list{value}
+	}
 	if len(all) == 0 {
 		c.addNonEmpty(key, "none")
 	}
 	for n, v := range all {
 		if port, ok := scalar(v); ok {
-			c.addNonEmpty(key+"."+listIndex(n), port)
+			c.add(key+"."+listIndex(n), port)
 			continue
 		}
 		if t, isTuple := v.(tuple); isTuple && len(t) == 3 { // {address, port, family}
@@ -437,25 +533,43 @@ func (c *termConverter) limit(key string, value any) {
 // names converts a list of names to KEY.NAME = true.
 func (c *termConverter) names(key string, value any) {
 	c.drop(key)
-	all, _ := value.(list)
-	if len(all) == 0 && key == "loopback_users" {
-		c.addNonEmpty(key, "none")
+	all, ok := scalars(value)
+	switch {
+	case !ok && value != atom("none"):
+		c.invalid(key, `be a list of names, such as [<<"name">>]`)
+	case len(all) > 0:
+	case key == "loopback_users":
+		c.add(key, "none")
+	default:
+		c.add(key+".administrator", "false") // the default tag
 	}
-	for _, v := range all {
-		if name, ok := scalar(v); ok {
-			c.addNonEmpty(key+"."+strings.ReplaceAll(name, ".", `\.`), "true")
+	for _, name := range all {
+		c.add(key+"."+strings.ReplaceAll(name, ".", `\.`), "true")
+	}
+}
+
+// scalars returns the elements of a list of scalars. ok is false for any other term.
+func scalars(term any) (all []string, ok bool) {
+	values, ok := term.(list)
+	for _, v := range values {
+		text, isScalar := scalar(v)
+		if !isScalar {
+			return nil, false
 		}
+		all = append(all, text)
 	}
+	return all, ok
 }
 
 // permissions converts the list of the configure, write and read patterns.
 func (c *termConverter) permissions(value any) {
-	all, _ := value.(list)
+	all, _ := scalars(value)
+	if len(all) != 3 {
+		c.invalid("default_permissions", "be a list of three patterns: configure, write and read")
+		return
+	}
 	for n, permission := range []string{"configure", "write", "read"} {
-		if n < len(all) {
-			text, _ := scalar(all[n])
-			c.add("default_permissions."+permission, text)
-		}
+		c.add("default_permissions."+permission, all[n])
 	}
 }
 
@@ -473,7 +587,7 @@ func (c *termConverter) backends(name string, value any) {
 	for n, v := range all {
 		key := name + "." + listIndex(n)
 		if name, ok := scalar(v); ok {
-			c.addNonEmpty(key, name)
+			c.add(key, name)
 			continue
 		}
 		c.backendPair(key, v)
@@ -482,14 +596,14 @@ func (c *termConverter) backends(name string, value any) {
 
 func (c *termConverter) backendPair(key string, value any) {
 	authn, authz, _ := pair(value)
-	c.addNonEmpty(key+".authn", authn)
+	c.add(key+".authn", authn)
 	several, ok := authz.(list)
-	if !ok {
+	if !ok || len(several) == 0 {
 		several = list{authz}
 	}
 	for n, v := range several {
 		name, _ := scalar(v)
-		c.addNonEmpty(key+".authz."+listIndex(n), name)
+		c.add(key+".authz."+listIndex(n), name)
 	}
 }
 
@@ -497,6 +611,9 @@ func (c *termConverter) backendPair(key string, value any) {
 func (c *termConverter) nodes(value any) {
 	if t, withType := value.(tuple); withType && len(t) == 2 {
 		value = t[0]
+	}
+	if _, ok := scalars(value); !ok {
+		c.invalid("cluster_nodes", "have the form {['rabbit@host1', 'rabbit@host2'], disc}")
 	}
 	c.drop("cluster_formation.classic_config")
 	c.convert("cluster_formation.classic_config.", "nodes", value)

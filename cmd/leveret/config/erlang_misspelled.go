@@ -21,7 +21,7 @@ func accessTerms(prefix string) (terms, guesses []string) {
 				"proxy_protocol_trusted", "connection_max", "load_definitions", "definitions"},
 			append(tls, "default_username", "default_password", "allow_anonymous", "ssl_opts")
 	case "ssl_options.", "management.ssl.", "management.listener.ssl_opts.", "prometheus.ssl.",
-		"auth_http.ssl_options.", "auth_ldap.ssl_options.":
+		"auth_http.ssl_options.", "auth_ldap.ssl_options.", "amqp_client.ssl_options.":
 		return tls, []string{"verify_peer"}
 	case "management.", "prometheus.", "web_mqtt.", "web_stomp.":
 		return []string{"tcp_config", "ssl_config", "listener", "disable_basic_auth", "authentication",
@@ -54,22 +54,23 @@ func (l *loader) rejectMisspelled(origin, prefix, key string) bool {
 	t, s := newKeyTable(l.options), Setting{Key: prefix + key, Origin: origin}
 	switch k, known := t.find(s.Key); {
 	case k.closes != "":
-		l.misspelled(t, s, k.invalid, k.closes)
+		*k.invalid = true
+		l.misspelled(t, s, k.closes)
+	case strings.HasPrefix(prefix, "amqp_client.") && k.set == nil: // a pattern matches every such key
+		l.misspelled(t, s, linkTLS)
 	case known:
 		return false
 	case strings.HasPrefix(prefix, "management."):
-		l.misspelled(t, s, &l.closed.management, listenersClosed)
+		l.misspelled(t, s, managementPorts)
 	case strings.HasPrefix(prefix, "prometheus."):
-		l.misspelled(t, s, &l.closed.prometheus, listenersClosed)
+		l.misspelled(t, s, metricsPorts)
 	case prefix == "kafka.":
-		l.misspelled(t, s, &l.closed.kafka, listenersClosed)
+		l.misspelled(t, s, kafkaListeners)
 	default: // all protocols share the users, the backends and the TLS options
-		l.misspelled(t, s, &l.closed.all, allListenersClosed)
+		l.misspelled(t, s, allListeners)
 	}
 	return true
 }
-
-const allListenersClosed = "all client and HTTP listeners stay closed"
 
 // checkApplicationName keeps the listeners closed if an unknown application, such as rabbitmq, has the access
 // settings of the application that it resembles.
@@ -81,29 +82,9 @@ func (l *loader) checkApplicationName(origin, name string, settings list) {
 			return slices.Contains(terms, key)
 		}
 		if editDistance(name, intended, 2) <= 2 && slices.ContainsFunc(settings, restricts) {
-			l.closed.all, l.options.misspelled = true, true
-			l.problem(origin, "application "+name+" is unknown, but has a key that restricts access, so "+
-				allListenersClosed, "rename it to "+intended)
+			l.unprotected(allListeners, origin, "application "+name+" is unknown, but has a key that restricts access",
+				"rename it to "+intended)
 			return
-		}
-	}
-}
-
-// closeListeners removes the listeners that a misspelled term keeps closed. It runs after the defaults are filled in.
-func (l *loader) closeListeners() {
-	o := l.options
-	if l.closed.all || l.closed.management {
-		o.Management.Web.Port, o.Management.Web.TLSPort = 0, 0
-	}
-	if l.closed.all || l.closed.prometheus {
-		o.Prometheus.Port, o.Prometheus.TLSPort = 0, 0
-	}
-	if l.closed.kafka {
-		o.Kafka.TCP, o.Kafka.TLS = nil, nil
-	}
-	if l.closed.all {
-		for _, p := range o.allListeners() {
-			p.TCP, p.TLS = nil, nil
 		}
 	}
 }

@@ -341,7 +341,7 @@ func TestMisspelledAccessTerms(t *testing.T) {
 		`rabbitmq_mqtt, [{tcp_listener, []}]`:                                  "amqp stream kafka stomp management prometheus",
 
 		`rabbit, [{heartbeta, 30}, {ssl_options, []}, {default_users, []}, {trace_vhosts, []}]`: all,
-		`rabbit, [{ssl_options, [{certfile, undefined}, {versions, []}, {eccs, [secp384r1]}]}]`: all,
+		`rabbit, [{ssl_options, [{certfile, undefined}, {versions, []}, {alpn, [x]}]}]`:         all,
 		`rabbit, [{connection_max, undefined}, {ssl_apps, [ssl]}, {default_limits, []}]`:        all,
 		`rabbitmq_web_mqtt, [{tcp_config, []}, {ssl_config, []}, {allow_origins, []}]`:          all,
 		`rabbitmq_mqtt, [{ssl_listeners, []}, {default_user, undefined}]`:                       all,

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/leveretmq/leveret/internal/quote"
 )
@@ -39,7 +40,7 @@ func (l *loader) mainFile(src Sources) string {
 		name = filepath.Join(src.Root, "rabbitmq.conf")
 	}
 	for _, candidate := range []string{name, name + ".conf", strings.TrimSuffix(name, ".conf") + ".config"} {
-		if info, err := os.Stat(candidate); err == nil && !info.IsDir() {
+		if l.isFile(candidate) {
 			return candidate
 		}
 	}
@@ -47,6 +48,36 @@ func (l *loader) mainFile(src Sources) string {
 		l.warn("environment variable RABBITMQ_CONFIG_FILE is ignored: %s does not exist", name)
 	}
 	return ""
+}
+
+// isFile reports whether name is a file. If the node cannot tell, that is an error, because the file may restrict
+// access.
+func (l *loader) isFile(name string) bool {
+	info, err := os.Stat(name)
+	if !isAbsent(err) {
+		l.fail(err)
+	}
+	return err == nil && !info.IsDir()
+}
+
+func isAbsent(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ENOTDIR)
+}
+
+// glob is like filepath.Glob, which takes a directory that it cannot read for an empty one.
+func glob(pattern string) ([]string, error) {
+	if dir := filepath.Dir(pattern); !strings.ContainsAny(dir, "*?[") {
+		var err error
+		if strings.ContainsAny(pattern, "*?[") {
+			_, err = os.ReadDir(dir)
+		} else {
+			_, err = os.Stat(pattern)
+		}
+		if err != nil && !isAbsent(err) {
+			return nil, err
+		}
+	}
+	return filepath.Glob(pattern)
 }
 
 // confDirFiles returns the files in conf.d, or those that RABBITMQ_CONFIG_FILES names, sorted.
@@ -60,9 +91,9 @@ func (l *loader) confDirFiles(root string) []string {
 	} else if info, err := os.Stat(name); err == nil && info.IsDir() {
 		name = filepath.Join(name, "*")
 	}
-	files, err := filepath.Glob(name)
+	files, err := glob(name)
 	if err != nil {
-		l.fail(fmt.Errorf("environment variable RABBITMQ_CONFIG_FILES: %w", err))
+		l.fail(fmt.Errorf("configuration files %s: %w", name, err))
 	}
 	files = slices.DeleteFunc(files, func(file string) bool {
 		info, err := os.Stat(file)
@@ -79,7 +110,7 @@ func (l *loader) advancedFile(root string) string {
 		name = filepath.Join(root, "advanced.config")
 	}
 	for _, candidate := range []string{name, name + ".config"} {
-		if info, err := os.Stat(candidate); name != "" && err == nil && !info.IsDir() {
+		if name != "" && l.isFile(candidate) {
 			return candidate
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 // This file has the checks that depend on several settings or on the compatibility level.
@@ -88,10 +90,7 @@ func (l *loader) finishFeatures() {
 func (l *loader) checkCiphers(t *TLS, prefix string) {
 	named := slices.DeleteFunc(slices.Clone(l.options.Settings),
 		func(s Setting) bool { return !strings.HasPrefix(s.Key, prefix+".ciphers.") })
-	isTLS13 := func(s Setting) bool {
-		return strings.HasPrefix(s.Value, "TLS_AES_") || strings.HasPrefix(s.Value, "TLS_CHACHA20_")
-	}
-	if len(named) > 0 && t.Ciphers == nil && !slices.ContainsFunc(named, isTLS13) {
+	if len(named) > 0 && t.Ciphers == nil {
 		l.fail(named[0].errorf("none of the listed cipher suites is supported; unknown and insecure suites " +
 			"are skipped"))
 	}
@@ -140,3 +139,16 @@ func inheritTLS(own, shared TLS) TLS {
 
 // defaultTLSDepth is Erlang's limit on the intermediate certificates in a chain.
 const defaultTLSDepth = 10
+
+// CheckRevocationLists adds a Problem for each local revocation list that a listener cannot use. Load does not read the
+// lists, because they can be large and every CLI command loads the configuration.
+func (o *Options) CheckRevocationLists() {
+	for _, t := range []*TLS{&o.TLS, &o.Management.Web.TLS, &o.Prometheus.TLS, o.WebMQTT.certificate(),
+		o.WebSTOMP.certificate()} {
+		for _, p := range server.TLS(*t).RevocationProblems() {
+			if !slices.Contains(o.Problems, Problem(p)) {
+				o.Problems, o.unprotected = append(o.Problems, Problem(p)), true
+			}
+		}
+	}
+}

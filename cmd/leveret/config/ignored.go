@@ -16,7 +16,8 @@ const (
 	// Missing settings belong to a plugin or feature that Leveret does not have. The node logs a
 	// warning, which the doctor reports.
 	Missing
-	// Protection settings ask for a protection that Leveret cannot give. Each is a Problem.
+	// Protection settings ask for a protection that Leveret cannot give. Each is a Problem, and keeps
+	// closed what it protects; see scopeOf.
 	Protection
 )
 
@@ -44,8 +45,8 @@ func missing(reason string, names ...string) []key {
 
 // protection returns keys of class Protection. The harmless values ask for no protection, so they
 // are reported like a key of class Internal.
-func protection(consequence, fix string, harmless []string, names ...string) []key {
-	return expandKeys(key{class: Protection, ignoreReason: consequence, fix: fix, harmless: harmless}, names)
+func protection(reason, fix string, harmless []string, names ...string) []key {
+	return expandKeys(key{class: Protection, ignoreReason: reason, fix: fix, harmless: harmless}, names)
 }
 
 // harmlessWith adds to keys the values that ask for what Leveret always does.
@@ -99,7 +100,7 @@ func (l *loader) ignore(k key, s Setting) {
 	case slices.Contains(k.harmless, s.Value):
 		l.note("%s: %s is ignored: Leveret always behaves as with the value %s", s.Origin, s.Key, s.Value)
 	case k.class == Protection:
-		l.problem(s.Origin, s.Key+" is ignored: "+k.ignoreReason, k.fix)
+		l.unprotected(scopeOf(s.Key), s.Origin, s.Key+" is ignored: "+k.ignoreReason, k.fix)
 	default:
 		l.warn("%s: %s is ignored: %s", s.Origin, s.Key, k.ignoreReason)
 	}
@@ -111,21 +112,29 @@ func (l *loader) reject(k key, s Setting, err error) {
 		l.fail(err)
 		return
 	}
-	cause, consequence := strings.TrimPrefix(err.Error(), s.errorf("").Error()), "the default applies"
-	if isStreamListenerKey(s.Key) {
-		consequence = "the listener stays closed"
-	}
-	if k.invalid != nil {
+	cause, consequence := strings.TrimPrefix(err.Error(), s.errorf("").Error()), scope("the default applies")
+	closes := true
+	switch {
+	case k.invalid != nil:
 		*k.invalid, consequence = true, listenersClosed
+	case k.guards:
+		consequence = scopeOf(s.Key)
+	case isStreamListenerKey(s.Key): // its setter has added no listener
+		consequence = "the listener stays closed"
+	default:
+		closes = false
 	}
-	l.problem(s.Origin, s.Key+" is invalid, so "+consequence+": "+cause, "correct or remove the setting")
+	l.problem(s.Origin, s.Key+" is invalid, so "+string(consequence)+": "+cause, "correct or remove the setting")
+	if closes {
+		l.close(consequence)
+	}
 }
 
 // Ignored describes a setting that Leveret accepts and ignores.
 type Ignored struct {
 	Name     string // a placeholder is in upper case, and * stands for all keys below a prefix
 	Class    Class
-	Reason   string   // for class Protection, the consequence
+	Reason   string   // for class Protection, also what stays closed
 	Fix      string   // only for class Protection
 	Harmless []string // the values that ask for what Leveret always does
 }
@@ -133,16 +142,16 @@ type Ignored struct {
 // IgnoredKeys returns the ignored keys of rabbitmq.conf.
 func IgnoredKeys() []Ignored {
 	o := Default()
-	return describe(keys(&o))
+	return describe("", keys(&o))
 }
 
 // IgnoredVariables returns the ignored environment variables.
-func IgnoredVariables() []Ignored { return describe(ignoredVariables()) }
+func IgnoredVariables() []Ignored { return describe("", ignoredVariables()) }
 
 // IgnoredPlugins returns RabbitMQ's plugins that enabled_plugins can list without any effect.
-func IgnoredPlugins() []Ignored { return describe(ignoredPlugins()) }
+func IgnoredPlugins() []Ignored { return describe("plugin ", ignoredPlugins()) }
 
-func describe(keys []key) (all []Ignored) {
+func describe(kind string, keys []key) (all []Ignored) {
 	for _, k := range keys {
 		if k.set != nil {
 			continue
@@ -152,6 +161,9 @@ func describe(keys []key) (all []Ignored) {
 			if name, isPlaceholder := strings.CutPrefix(word, "$"); isPlaceholder {
 				words[n] = strings.ToUpper(name)
 			}
+		}
+		if k.class == Protection {
+			k.ignoreReason += ", so " + string(scopeOf(kind+k.name))
 		}
 		all = append(all, Ignored{strings.Join(words, "."), k.class, k.ignoreReason, k.fix, k.harmless})
 	}

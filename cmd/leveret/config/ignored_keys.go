@@ -40,9 +40,8 @@ func ignoredTLSKeys(prefix string) []key {
 		internal("only a TLS client uses it", p+"{hostname_verification,sni}"),
 		missing("Leveret cannot run Erlang functions; every certificate in cacertfile is a trust anchor",
 			p+"partial_chain"),
-		protection("all host names get the same certificate and the same client verification",
-			"use one certificate for all host names, set the strictest verification for the whole listener, and "+
-				"remove the setting", nil, p+"{sni_fun,sni_hosts}"),
+		protection("Leveret cannot restrict the curves of TLS 1.2 or the signature algorithms",
+			"remove the setting to accept Go's defaults", nil, p+"{eccs,signature_algs,signature_algs_cert}.*"),
 	)
 }
 
@@ -88,8 +87,7 @@ func ignoredStorageKeys() []key {
 			"quorum_queue.{wal_max_batch_size,wal_max_entries,wal_max_size_bytes}"),
 		internal("Leveret always checksums its log",
 			"quorum_queue.{compute_checksums,segment_compute_checksums,wal_compute_checksums}"),
-		protection("the queues of new virtual hosts get no mirroring policy",
-			"remove the setting, because durable queues have three replicas; for others, create a policy with ha-mode", nil,
+		missing("durable queues have three replicas without a mirroring policy; for others, create a policy with ha-mode",
 			"default_policies.operator.$name.classic_queues.{ha_mode,ha_params}"),
 		internal("a new replica always synchronizes by itself",
 			"default_policies.operator.$name.classic_queues.ha_sync_mode"),
@@ -157,9 +155,12 @@ func ignoredLinkKeys() []key {
 			"shovel.local.max_credit"),
 		missing("Leveret has no such shovel setting, and reads static shovels only from advanced.config", "shovel.*"),
 		internal(federationInternals, "federation.*"),
-		protection("shovels and federation links do not check whether a broker's certificate is revoked",
+		protection("Leveret cannot check whether another broker's certificate is revoked",
 			"list only the trusted certificates in "+t+"cacertfile, and remove the setting", []string{"false"},
 			t+"crl_check"),
+		protection("Leveret cannot apply this restriction to its connections to other brokers",
+			"use cacertfile and versions, restrict the algorithms on the other broker, and remove the setting", nil,
+			t+"verify_fun", t+"{cacerts,ciphers,eccs,signature_algs,signature_algs_cert,supported_groups}.*"),
 		internal("it tunes Erlang's TLS library", t+"{log_alert,log_level}"),
 		internal("Leveret never renegotiates a TLS session", t+"secure_renegotiate"),
 		internal("each connection uses a new TLS session", t+"reuse_sessions"),

@@ -10,7 +10,7 @@ import (
 // The reasons that a plugin shares with its keys.
 const (
 	noTracing     = "Leveret does not write trace files"
-	noTrustStore  = "Leveret has no trust store, so it accepts every client certificate that cacertfile verifies"
+	noTrustStore  = "Leveret has no trust store"
 	trustStoreFix = "list only the trusted certificates in ssl_options.cacertfile, set ssl_options.verify = " +
 		"verify_peer and ssl_options.fail_if_no_peer_cert = true, and remove the setting"
 
@@ -75,40 +75,58 @@ func (l *loader) origin(key string) string {
 // erlangApplications are the parts of Erlang and of RabbitMQ's internals that advanced.config can
 // tune.
 var erlangApplications = []string{"aten", "kernel", "khepri", "lager", "mnesia", "os_mon", "osiris", "ra", "ranch",
-	"sasl", "sysmon_handler"}
+	"sasl", "ssl", "sysmon_handler"}
 
 // ignoreApplication reports the settings of an Erlang application that Leveret does not have.
 func (l *loader) ignoreApplication(file, name string, settings list) {
 	k := ignoredPlugin(name)
 	switch {
-	case slices.Contains(erlangApplications, name):
+	case l.checkApplication(file, name, settings):
+		return
+	case name == "kernel" && len(settings) == 1 && hasTerm(settings, kernelInterface):
+		return
+	case slices.Contains(erlangApplications, name) || k.class == Protection:
 		k = key{class: Internal, ignoreReason: "it tunes Erlang or a RabbitMQ component that Leveret does not have"}
 	case PluginEnabled([]string{name}, federationCommonPlugin):
 		k = key{class: Internal, ignoreReason: federationInternals}
 	case name == "amqp10_client":
 		k = key{class: Missing, ignoreReason: amqp10ClientTLS}
-	case name == "ssl":
+	}
+	l.ignore(k, Setting{Key: "application " + name, Origin: file})
+}
+
+// checkApplication reports the settings of an unsupported application that the operator may rely on. It returns true
+// if the application is a protection.
+func (l *loader) checkApplication(origin, name string, settings list) bool {
+	l.checkApplicationName(origin, name, settings)
+	k := ignoredPlugin(name)
+	switch {
+	case name == "kernel" && hasTerm(settings, "inet_dist_listen_min"):
+		l.warn("%s: inet_dist_listen_min is ignored: set distribution.listener.port_range.min instead", origin)
+	case name == "ssl" && slices.ContainsFunc(settings, restrictsTLS):
 		k = key{class: Protection, ignoreReason: "its limits on TLS versions and cipher suites do not apply",
 			fix: "set versions and ciphers for each listener, as in ssl_options.versions.1, and remove the setting"}
 	}
-	l.ignore(k, Setting{Key: "application " + name, Origin: file})
-	for _, s := range settings {
-		if option, _, ok := pair(s); ok && name == "kernel" {
-			l.checkKernelOption(file, option)
-		}
+	if k.class != Protection || len(settings) == 0 {
+		return false
 	}
+	l.ignore(k, Setting{Key: "application " + name, Origin: origin})
+	return true
 }
 
-// checkKernelOption reports an option of Erlang's kernel that sets the address of the inter-node
-// port. It does nothing for any other word.
-func (l *loader) checkKernelOption(origin, option string) {
-	switch option {
-	case "inet_dist_use_interface":
-		l.problem(origin, option+" is ignored: it does not restrict the inter-node port",
-			"set distribution.listener.interface and remove the setting")
-	case "inet_dist_listen_min":
-		l.warn("%s: %s is ignored: set distribution.listener.port_range.min instead", origin, option)
+func hasTerm(settings list, name string) bool {
+	return slices.ContainsFunc(settings, func(s any) bool { key, _, _ := pair(s); return key == name })
+}
+
+// restrictsTLS reports whether a setting of Erlang's application ssl forbids something that Go's defaults allow. Those
+// start at TLS 1.2.
+func restrictsTLS(setting any) bool {
+	name, value, _ := pair(setting)
+	if name == "versions" || name == "protocol_version" {
+		return !strings.Contains(formatTerm(value), "tlsv1.2")
 	}
+	return !strings.Contains(name, "session") && !strings.Contains(name, "cache") && !strings.Contains(name, "log") &&
+		!strings.Contains(name, "timeout") && name != "internal_active_n"
 }
 
 // ignoredVariables returns the environment variables that RabbitMQ reads and Leveret does not.
@@ -130,18 +148,6 @@ func (l *loader) checkVariables() {
 	for _, k := range ignoredVariables() {
 		if _, ok := l.environ[strings.TrimPrefix(k.name, "RABBITMQ_")]; ok {
 			l.ignore(k, Setting{Key: k.name, Origin: "environment"})
-		}
-	}
-	for _, name := range []string{"SERVER_ERL_ARGS", "SERVER_START_ARGS", "SERVER_ADDITIONAL_ERL_ARGS"} {
-		words := shellWords(l.environ[name])
-		for _, word := range words {
-			l.checkKernelOption(variableSetting(name, "", "").Origin, word)
-		}
-		n := slices.Index(words, "-proto_dist") + 1
-		if n > 0 && n < len(words) && strings.HasSuffix(words[n], "_tls") && l.options.Cluster.TLS.CertFile == "" {
-			l.problem(variableSetting(name, "", "").Origin,
-				"-proto_dist "+words[n]+" is ignored: traffic between nodes is not encrypted",
-				"set cluster.tls.certfile, cluster.tls.keyfile and cluster.tls.cacertfile on all nodes")
 		}
 	}
 }

@@ -31,7 +31,7 @@ func TestHarmlessValue(t *testing.T) {
 	l.ignore(k, Setting{"lock", "false", "f:1"})
 	l.ignore(k, Setting{"lock", "true", "f:2"})
 	if o := l.options; len(o.ActionableWarnings()) > 0 || len(o.Problems) != 1 ||
-		o.Problems[0].String() != "f:2: lock is ignored: the door is open; close it" {
+		o.Problems[0].String() != "f:2: lock is ignored: the door is open, so "+string(allListeners)+"; close it" {
 		t.Errorf("%q, %q", o.Warnings, o.Problems)
 	}
 }

@@ -78,7 +78,7 @@ func TestMisspelledVariables(t *testing.T) {
 	} {
 		o, out, valid := loadEnviron(t, "", "LEVERET_"+c.name+"=s3cret")
 		if valid != c.valid || !strings.Contains(out, "did you mean LEVERET_"+c.right+"?") ||
-			strings.Contains(out, "s3cret") || o.misspelled && o.MQTT.TCP != nil {
+			strings.Contains(out, "s3cret") || o.unprotected && o.MQTT.TCP != nil {
 			t.Errorf("%s: valid: %t, MQTT listeners %v\n%s", c.name, valid, o.MQTT.TCP, out)
 		}
 	}

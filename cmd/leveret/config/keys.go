@@ -14,7 +14,8 @@ type key struct {
 	set     setter // nil if the key is ignored
 	lenient bool   // see the function lenient
 	invalid *bool  // see keepClosed
-	closes  string // see catchMisspellings
+	closes  scope  // see catchMisspellings
+	guards  bool   // see guarding
 
 	// The other fields describe an ignored key. See the functions internal, missing and protection.
 	class        Class
@@ -35,7 +36,7 @@ func keys(o *Options) []key {
 		stompKeys(&o.STOMP, &o.WebSTOMP),
 		o.WebSTOMP.keys("web_stomp"),
 		linkKeys(&o.Links),
-		allTLSKeys("ssl_options", &o.TLS),
+		listenerTLSKeys("ssl_options", &o.TLS),
 		loginKeys(o),
 		firstBootKeys(o),
 		vhostKeys(&o.VHosts),
@@ -98,13 +99,25 @@ func commonTLSKeys(prefix string, t *TLS) []key {
 func tlsKeys(prefix string, t *TLS) []key {
 	return slices.Concat(commonTLSKeys(prefix, t),
 		internal("each connection uses a new TLS session", prefix+".reuse_sessions"),
-		protection("Go's default key exchange groups are allowed", "restrict the groups on the server and remove "+
+		serverOnlyKeys(prefix),
+		protection("Leveret cannot restrict the key exchange groups of this client", "restrict the groups on the server and remove "+
 			"the setting", nil, prefix+".supported_groups.$index"))
+}
+
+// listenerTLSKeys returns the keys of a TLS listener.
+func listenerTLSKeys(prefix string, t *TLS) []key {
+	return append(allTLSKeys(prefix, t), protection("Leveret cannot select a certificate or a client verification by "+
+		"host name", "use one certificate for all host names, set the strictest verification for the whole listener, "+
+		"and remove the setting", nil, prefix+".{sni_fun,sni_hosts,sni_hosts.*}")...)
+}
+
+func serverOnlyKeys(prefix string) []key {
+	return internal("only a TLS server uses it", prefix+".{sni_fun,sni_hosts}")
 }
 
 // allTLSKeys returns the keys for every field of t.
 func allTLSKeys(prefix string, t *TLS) []key {
-	return append(commonTLSKeys(prefix, t), lenient(
+	return append(commonTLSKeys(prefix, t), guarding(
 		key{name: prefix + ".supported_groups.$index", set: t.group},
 		key{name: prefix + ".reuse_sessions", set: boolChoice(&t.NoResumption, "false", "true")})...)
 }
@@ -152,11 +165,11 @@ func firstBootKeys(o *Options) []key {
 		{name: "definitions.tls.certfile", set: nonEmptyString(&o.RemoteDefinitions.TLS.CertFile)},
 		{name: "definitions.tls.keyfile", set: nonEmptyString(&o.RemoteDefinitions.TLS.KeyFile)},
 		{name: "definitions.tls.password", set: anyString(&o.RemoteDefinitions.TLS.Password)},
-		{name: "definitions.tls.depth", lenient: true,
+		{name: "definitions.tls.depth", lenient: true, guards: true,
 			set: func(s Setting) error { return integer(&o.RemoteDefinitions.limits().Depth, 0, 255)(s) }},
-		{name: "definitions.tls.versions.$version", lenient: true,
+		{name: "definitions.tls.versions.$version", lenient: true, guards: true,
 			set: func(s Setting) error { return o.RemoteDefinitions.limits().version(s) }},
-		{name: "definitions.tls.ciphers.$cipher", lenient: true,
+		{name: "definitions.tls.ciphers.$cipher", lenient: true, guards: true,
 			set: func(s Setting) error { return o.RemoteDefinitions.limits().cipher(s) }},
 		{name: "definitions.tls.crl_check",
 			set: unsupported("certificate revocation lists are checked only for client certificates", "false")},
@@ -295,7 +308,7 @@ func webKeys(prefix string, w *Web) []key {
 			key{name: "prometheus.return_per_object_metrics", set: boolean(&w.PerObject)},
 			key{name: "prometheus.authentication.enabled", set: boolean(&w.Authenticate)})
 	}
-	return append(all, allTLSKeys(prefix+".ssl", &w.TLS)...)
+	return append(all, listenerTLSKeys(prefix+".ssl", &w.TLS)...)
 }
 
 // oldListenerKeys returns the keys that older RabbitMQ versions had instead of management.tcp and
@@ -306,5 +319,5 @@ func oldListenerKeys(w *Web) []key {
 		{name: "management.listener.ip", set: ip(&w.IP)},
 		{name: "management.listener.ssl", set: w.oldTLS},
 	}
-	return append(all, allTLSKeys("management.listener.ssl_opts", &w.TLS)...)
+	return append(all, listenerTLSKeys("management.listener.ssl_opts", &w.TLS)...)
 }

@@ -16,12 +16,12 @@ type Links struct {
 	TLS        TLS // only the files and the versions are set
 	ServerName string
 	SkipVerify bool
+	TLSRefusal string // if not empty, why links must not open TLS connections
 }
 
 func linkKeys(t *Links) []key {
 	const p = "amqp_client.ssl_options."
-	return lenient(
-		key{name: "shovel.topology.predeclared", set: boolean(&t.Predeclared)},
+	return append(lenient(key{name: "shovel.topology.predeclared", set: boolean(&t.Predeclared)}), guarding(
 		key{name: p + "cacertfile", set: nonEmptyString(&t.TLS.CAFile)},
 		key{name: p + "certfile", set: nonEmptyString(&t.TLS.CertFile)},
 		key{name: p + "keyfile", set: nonEmptyString(&t.TLS.KeyFile)},
@@ -33,7 +33,7 @@ func linkKeys(t *Links) []key {
 			}
 			return hostName(&t.ServerName)(s)
 		}},
-	)
+	)...)
 }
 
 // finishLinks translates the static shovels. It must run after the decoder and the plugins are set.

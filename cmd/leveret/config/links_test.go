@@ -246,7 +246,8 @@ amqp_client.ssl_options.versions.1 = tlsv1.3`)
 	o := loadAdvanced(t, `[{rabbitmq_shovel, [{topology, [{predeclared, maybe}]}]},
 		{amqp_client, [{prefer_ipv6, true}, {ssl_options, [{verify, {a, b, c}}, {password, "s3cret"},
 			{cacertfile, {encrypted, <<"?">>}}, {verify_fun, {fun m:f/3, []}}]}]}].`)
-	if len(o.Problems) != 3 || len(o.Warnings) != 3 || !reflect.DeepEqual(o.Links, Links{}) {
+	if refusal := o.Links.TLSRefusal; len(o.Problems) != 4 || len(o.Warnings) != 2 || refusal == "" ||
+		!reflect.DeepEqual(o.Links, Links{TLSRefusal: refusal}) {
 		t.Errorf("got %+v, warnings %q, problems %q", o.Links, o.Warnings, o.Problems)
 	}
 }

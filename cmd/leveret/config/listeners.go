@@ -124,11 +124,11 @@ func keepClosed(invalid *bool, keys []key) []key {
 	return keys
 }
 
-const listenersClosed = "the plugin's listeners stay closed"
+const listenersClosed scope = "the plugin's listeners stay closed" // see key.invalid
 
 // catchMisspellings marks the key that matches all unknown keys of a protocol. A setting that resembles one of
 // accessKeys then sets *invalid, like an invalid value. consequence says what follows from that.
-func catchMisspellings(invalid *bool, consequence string, keys []key) []key {
+func catchMisspellings(invalid *bool, consequence scope, keys []key) []key {
 	keys[0].invalid, keys[0].closes = invalid, consequence
 	return keys
 }
@@ -169,10 +169,9 @@ func isNearMiss(name string, of ...string) bool {
 	})
 }
 
-// misspelled reports a near miss of a key that restricts access, and sets *closed.
-func (l *loader) misspelled(t keyTable, s Setting, closed *bool, consequence string) {
-	*closed, l.options.misspelled = true, true
-	l.problem(s.Origin, s.Key+" is unknown, but resembles a key that restricts access, so "+consequence,
+// misspelled reports a near miss of a key that restricts access.
+func (l *loader) misspelled(t keyTable, s Setting, closes scope) {
+	l.unprotected(closes, s.Origin, s.Key+" is unknown, but resembles a key that restricts access",
 		"check its spelling, or remove the setting"+t.hintFor(s))
 }
 

@@ -111,6 +111,7 @@ func Load(src Sources) (Options, error) {
 	l.apply()
 	l.finish()
 	l.closeListeners()
+	l.closeConnections()
 	return o, errors.Join(l.errs...)
 }
 
@@ -125,7 +126,9 @@ type loader struct {
 	shovels   shovelTerms // finishLinks translates them, because they may have encrypted values
 	errs      []error
 
-	closed struct{ all, management, prometheus, kafka bool } // see closeListeners
+	skipped  []skippedVariable
+	closed   map[scope]string // the Problem that keeps each scope closed
+	inherits []scope          // the TLS listeners that fall back to ssl_options
 }
 
 func (l *loader) fail(err error) {
@@ -209,7 +212,7 @@ func (l *loader) readConfAtDepth(name string, depth int) (all []Setting) {
 		if !filepath.IsAbs(s.Value) {
 			s.Value = filepath.Join(filepath.Dir(name), s.Value)
 		}
-		files, err := filepath.Glob(s.Value)
+		files, err := glob(s.Value)
 		if err != nil {
 			l.fail(s.errorf("%v", err))
 		}
@@ -227,10 +230,8 @@ func (l *loader) interpolate(s *Setting) {
 	s.Value = variablePattern().ReplaceAllStringFunc(s.Value, func(text string) string {
 		name := variablePattern().FindStringSubmatch(text)[1]
 		l.expanded = append(l.expanded, name)
-		for _, v := range l.variables {
-			if value, ok := strings.CutPrefix(v, name+"="); ok {
-				return value
-			}
+		if value, ok := l.getenv(name); ok {
+			return value
 		}
 		l.fail(s.errorf("the environment variable %s is not set", name))
 		return text
@@ -277,7 +278,8 @@ func (l *loader) set(t keyTable, s Setting) {
 	case !known:
 		l.fail(fmt.Errorf("%s: unknown key %s%s", s.Origin, s.Key, t.hintFor(s)))
 	case k.closes != "" && t.missesAccessKey(s):
-		l.misspelled(t, s, k.invalid, k.closes)
+		*k.invalid = true
+		l.misspelled(t, s, k.closes)
 	case k.set == nil:
 		if k.closes != "" {
 			k.ignoreReason += t.hintFor(s)
@@ -309,7 +311,7 @@ func (l *loader) finish() {
 	l.finishNode()
 	l.finishPlugins()
 	if o.Listen.TCP == nil {
-		o.Listen.TCP = []string{"[::]:5672"}
+		o.Listen.TCP = []string{net.JoinHostPort(l.nodeIP(), "5672")}
 	}
 	if o.Login.LoopbackUsers == nil {
 		o.Login.LoopbackUsers = []string{"guest"}
@@ -324,6 +326,8 @@ func (l *loader) finish() {
 	l.finishFeatures()
 	l.checkPlugins()
 	l.checkVariables()
+	l.checkArguments()
+	l.checkSkippedVariables()
 	l.finishLog()
 	l.finishLogOutputs()
 	l.finishTuning()
@@ -338,10 +342,10 @@ func (l *loader) finish() {
 	l.requireCertificates(&o.TLS, "ssl_options")
 	l.requireCertificates(&o.Management.Web.TLS, "management.ssl", "management.listener.ssl_opts")
 	l.requireCertificates(&o.Prometheus.TLS, "prometheus.ssl")
-	for _, w := range []*Web{&o.Management.Web, &o.Prometheus} {
+	for s, w := range map[scope]*Web{managementTLS: &o.Management.Web, metricsTLS: &o.Prometheus} {
 		// as in RabbitMQ, fall back to ssl_options
 		if w.TLSPort > 0 && w.TLS.CertFile == "" && w.TLS.KeyFile == "" {
-			w.TLS = inheritTLS(w.TLS, o.TLS)
+			w.TLS, l.inherits = inheritTLS(w.TLS, o.TLS), append(l.inherits, s)
 		}
 	}
 	if len(o.Listen.TLS) > 0 {
@@ -468,8 +472,15 @@ func (l *loader) checkTLS(prefix string, t TLS) {
 	if t.VerifyPeer && t.CAFile == "" {
 		l.fail(fmt.Errorf("%s.cacertfile is missing: %s.verify = verify_peer requires it", prefix, prefix))
 	}
-	if t.VerifyPeer && (t.Revocation == "true" || t.Revocation == "peer") && t.RevocationDirs == nil &&
-		t.RevocationFetch == 0 {
+	switch noSource := t.RevocationDirs == nil && t.RevocationFetch == 0; {
+	case t.Revocation == "" || t.Revocation == "false":
+	case !t.VerifyPeer:
+		l.warn("%s.crl_check has no effect, because clients present no certificate; set %[1]s.verify = verify_peer",
+			prefix)
+	case noSource && t.Revocation == "best_effort":
+		l.warn("%s.crl_check = best_effort accepts revoked certificates, as in RabbitMQ, because no revocation "+
+			"list source is configured; set %[1]s.crl_sources", prefix)
+	case noSource:
 		l.warn("%s.crl_check = %s rejects every client certificate, as in RabbitMQ, because no revocation "+
 			"list source is configured; set %s.crl_sources", prefix, t.Revocation, prefix)
 	}

@@ -86,7 +86,7 @@ func TestValues(t *testing.T) {
 		{"unsupported mechanisms", "auth_mechanisms.1 = PLAIN\nauth_mechanisms.2 = RABBIT-CR-DEMO",
 			func(o Options) any { return []any{o.Login.Mechanisms, len(o.Warnings)} }, []any{[]string{"PLAIN"}, 1}},
 		{"loopback words", "loopback_users.app = app\nloopback_users.guest = FALSE",
-			func(o Options) any { return []any{o.Login.LoopbackUsers, len(o.Warnings)} }, []any{[]string{}, 2}},
+			func(o Options) any { return []any{o.Login.LoopbackUsers, len(o.Warnings)} }, []any{[]string{"app"}, 2}},
 		{"hashing", "password_hashing_module = rabbit_password_hashing_sha512",
 			func(o Options) any { return o.Login.Hashing }, "rabbit_password_hashing_sha512"},
 		{"weak hashing", "password_hashing_module = rabbit_password_hashing_md5",

@@ -207,7 +207,7 @@ func syslogKeys(y *Syslog) []key {
 		{name: p + ".host", set: nonEmptyString(&y.Host)},
 		{name: p + ".ip", set: ip(&y.Host)}, // sorts after host, and so takes precedence as in RabbitMQ
 		{name: p + ".port", set: integer(&y.Port, 1, math.MaxUint16)},
-		{name: p + ".transport", set: oneOf(&y.Transport, "udp", "tcp", "tls", "ssl")},
+		{name: p + ".transport", guards: true, set: oneOf(&y.Transport, "udp", "tcp", "tls", "ssl")},
 		{name: p + ".protocol", set: boolChoice(&y.RFC5424, "rfc5424", "rfc3164")},
 		{name: p + ".identity", set: nonEmptyString(&y.Identity)},
 		{name: p + ".facility", set: y.facility},
@@ -229,14 +229,14 @@ func (y *Syslog) facility(s Setting) error {
 // syslogTLSKeys returns the keys of a TLS listener, with those that differ for a client replaced.
 func syslogTLSKeys(prefix string, t *TLS) []key {
 	p := prefix + "."
-	own := slices.Concat(
+	own := slices.Concat(serverOnlyKeys(prefix),
 		internal("only a TLS server uses it", p+"fail_if_no_peer_cert"),
 		missing("the certificate of the syslog server must be valid for log.syslog.host",
 			p+"{hostname_verification,sni}"),
-		protection("the certificate of the syslog server is not checked against revocation lists",
+		protection("Leveret cannot check the certificate of the syslog server against revocation lists",
 			"trust only a dedicated CA in cacertfile and remove the setting", []string{"false"},
 			p+"{crl_check,crl_sources.$index,crl_sources.$index.timeout,crl_sources.$index.path}"))
-	return append(slices.DeleteFunc(allTLSKeys(prefix, t), func(k key) bool {
+	return append(slices.DeleteFunc(guarding(allTLSKeys(prefix, t)...), func(k key) bool {
 		return slices.ContainsFunc(own, func(o key) bool { return o.name == k.name })
 	}), own...)
 }

@@ -60,8 +60,8 @@ type Options struct {
 	Warnings []string
 	harmless []string // the Warnings about settings of class Internal
 	// Problems are the settings that the node logs as errors, but starts with.
-	Problems   []Problem
-	misspelled bool // one of the Problems is a misspelled key that restricts access
+	Problems    []Problem
+	unprotected bool // one of the Problems keeps something closed
 }
 
 // Listen configures the AMQP listeners.

@@ -57,18 +57,21 @@ func (l *Login) mechanism(s Setting) error {
 	return nil
 }
 
-// loopback sets whether a user may connect only from localhost. As in RabbitMQ, any value other
-// than true allows remote connections.
+// loopback sets whether a user may connect only from localhost. RabbitMQ starts with any value, and
+// takes a misspelled true for false.
 func (l *Login) loopback(s Setting) error {
 	if l.LoopbackUsers == nil { // an empty list differs from the default
 		l.LoopbackUsers = []string{}
 	}
-	switch s.Value {
-	case "true":
+	switch {
+	case s.Value == "true":
 		l.LoopbackUsers = append(l.LoopbackUsers, s.lastWord())
-	case "false":
-	default:
+	case s.Value == "false":
+	case slices.Contains([]string{"false", "none", "no", "off"}, strings.ToLower(s.Value)):
 		return skippedValue("the value is neither true nor false, so the user can connect from any host")
+	default:
+		l.LoopbackUsers = append(l.LoopbackUsers, s.lastWord())
+		return skippedValue("the value is neither true nor false, so the user can connect only from localhost")
 	}
 	return nil
 }
@@ -191,6 +194,8 @@ func (t *TLS) cipher(s Setting) error {
 		}
 		if !slices.Contains(suite.SupportedVersions, tls.VersionTLS13) {
 			t.Ciphers = append(t.Ciphers, suite.ID)
+		} else if t.Ciphers == nil {
+			t.Ciphers = []uint16{} // nil would allow the default suites of TLS 1.2
 		}
 		return nil
 	}

@@ -36,7 +36,11 @@ const minStreamFrameMax = 8192
 
 func streamKeys(t *Stream) []key {
 	s := &t.server
-	return append(lenient(append(t.pluginKeys("stream.", &s.MaxConnections),
+	listening := t.pluginKeys("stream.", &s.MaxConnections)
+	for n, k := range listening {
+		listening[n].guards = k.name == "stream.proxy_protocol" || k.name == "stream.max_connections"
+	}
+	return append(lenient(append(listening,
 		key{name: "stream.advertised_host", set: hostName(&s.AdvertisedHost)},
 		key{name: "stream.advertised_tls_host", set: hostName(&s.AdvertisedTLSHost)},
 		key{name: "stream.advertised_port", set: integer(&s.AdvertisedPort, 1, math.MaxUint16)},

@@ -87,7 +87,7 @@ func TestInvalidStreamSettingsDoNotPreventStartup(t *testing.T) {
 		{"stream.heartbeat = -1", "stream.heartbeat is invalid", usual},
 		{"stream.advertised_host = lb:5552", "without a port", usual},
 		{"stream.advertised_port = 0", "stream.advertised_port is invalid", usual},
-		{"stream.max_connections = many", "stream.max_connections is invalid", usual},
+		{"stream.max_connections = many", "stream.max_connections is invalid", nil},
 		{"listeners.tcp.1 = 127.0.0.1:5672", "opens port 5552 without TLS on all interfaces", usual},
 	} {
 		o, err := load(t, streamEnabled+c.text)

@@ -153,12 +153,13 @@ func (l *loader) finishTuning() {
 		return keyExchangeGroups[strings.ToLower(name)] != 0
 	}, "")
 	isSuite := func(name string) bool { return new(TLS).cipher(Setting{Value: name}) == nil }
-	l.checkLimitsApply(".ciphers.", "cipher suite", isSuite, "definitions.tls")
-	l.checkLimitsApply(".ciphers.", "cipher suite", isSuite, "log.syslog")
+	for _, prefix := range []string{"definitions.tls", "log.syslog", "auth_"} {
+		l.checkLimitsApply(".ciphers.", "cipher suite", isSuite, prefix)
+	}
 }
 
 // checkLimitsApply reports each list below prefix, such as PREFIX.ciphers.N, of which no element is
-// supported. Such a list is empty, and so allows all defaults.
+// supported. Such a list is empty, and so would allow all defaults.
 func (l *loader) checkLimitsApply(list, what string, supported func(string) bool, prefix string) {
 	usable := map[string]bool{}
 	var first []Setting
@@ -172,8 +173,8 @@ func (l *loader) checkLimitsApply(list, what string, supported func(string) bool
 	}
 	for _, s := range first {
 		if !usable[s.Key] {
-			l.problem(s.Origin, s.Key+strings.TrimSuffix(list, ".")+" is ignored: no listed "+what+
-				" is supported, so Go's defaults are allowed", "list a supported "+what)
+			l.unprotected(scopeOf(s.Key+list), s.Origin, s.Key+strings.TrimSuffix(list, ".")+" is ignored: no listed "+
+				what+" is supported", "list a supported "+what)
 		}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"unicode"
 )
 
 // variable is an environment variable that sets a key. Its name omits the prefix RABBITMQ_.
@@ -74,7 +73,7 @@ func (l *loader) fromEnvironment() (late []Setting) {
 		}
 	}
 	return slices.Concat(late, l.logVariables(), l.secretVariables(), l.dataDirVariables(), l.imageVariables(),
-		l.argumentVariables())
+		l.readArguments())
 }
 
 // listenVariables returns the listener set by RABBITMQ_NODE_IP_ADDRESS and RABBITMQ_NODE_PORT. The
@@ -88,10 +87,15 @@ func (l *loader) listenVariables() []Setting {
 	if port == "" {
 		name, port = "NODE_IP_ADDRESS", "5672"
 	}
-	if ip == "" || ip == "auto" {
-		ip = "::"
+	return []Setting{variableSetting(name, variableListener, net.JoinHostPort(l.nodeIP(), port))}
+}
+
+// nodeIP returns the address of the default AMQP listener.
+func (l *loader) nodeIP() string {
+	if ip := l.environ["NODE_IP_ADDRESS"]; ip != "" && ip != "auto" {
+		return ip
 	}
-	return []Setting{variableSetting(name, variableListener, net.JoinHostPort(ip, port))}
+	return "::"
 }
 
 // logVariables converts the levels in RABBITMQ_LOG, such as "debug" or "connection.error,+color",
@@ -129,7 +133,7 @@ func (l *loader) secretVariables() (all []Setting) {
 			continue
 		}
 		text, err := os.ReadFile(file)
-		value := strings.TrimRight(string(text), "\r\n")
+		value := strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n")
 		if err == nil && value == "" {
 			err = fmt.Errorf("%s is empty", file)
 		}
@@ -177,74 +181,4 @@ func (l *loader) imageVariables() (all []Setting) {
 			variableSetting("VM_MEMORY_HIGH_WATERMARK", "vm_memory_high_watermark.absolute", absolute))
 	}
 	return all
-}
-
-// argumentVariables converts the Erlang VM arguments that Compose files often contain: -APPLICATION
-// KEY VALUE [KEY VALUE ...], where each value is an Erlang term.
-func (l *loader) argumentVariables() (all []Setting) {
-	for _, name := range []string{"SERVER_START_ARGS", "SERVER_ADDITIONAL_ERL_ARGS"} {
-		c := termConverter{origin: variableSetting(name, "", "").Origin, drop: l.drop, reject: l.rejectMisspelled}
-		prefix, known, key, others := "", false, "", false
-		for _, word := range shellWords(l.environ[name]) {
-			switch {
-			// a flag, not a negative number
-			case len(word) > 1 && (word[0] == '+' || word[0] == '-' && word[1] > '9'):
-				prefix, known = applications[word[1:]]
-				key, others = "", others || !known
-			case !known:
-			case key == "":
-				key = word
-			default:
-				var value any = word
-				if term, err := parseTerms(word + "."); err == nil {
-					value = term
-				}
-				c.convert(prefix, key, value)
-				key = ""
-			}
-		}
-		all = append(all, l.dropUnknown(c.settings)...)
-		if others {
-			l.note("environment variable RABBITMQ_%s: Erlang VM arguments are ignored", name)
-		}
-	}
-	return all
-}
-
-// shellWords splits text as a shell does: at white space, stopping at a comment and removing
-// quotes. Unlike a shell, it does not split inside brackets or braces.
-func shellWords(text string) (words []string) {
-	var word strings.Builder
-	inWord, quote, depth := false, rune(0), 0
-	for _, c := range text {
-		switch {
-		case c == quote && quote != 0:
-			quote = 0
-		case quote != 0:
-			word.WriteRune(c)
-		case c == '"' || c == '\'':
-			inWord, quote = true, c
-		case unicode.IsSpace(c) && depth <= 0:
-			if inWord {
-				words = append(words, word.String())
-			}
-			word.Reset()
-			inWord = false
-		case c == '#' && !inWord:
-			return words
-		default:
-			inWord = true
-			word.WriteRune(c)
-			switch c {
-			case '[', '{':
-				depth++
-			case ']', '}':
-				depth--
-			}
-		}
-	}
-	if inWord {
-		words = append(words, word.String())
-	}
-	return words
 }

@@ -44,7 +44,7 @@ func (w *WebSocket) keys(prefix string) []key {
 			{name: p + "allow_origins.$name", set: stringList(&w.server.AllowOrigins)},
 			{name: p + "max_connections", set: limitOrUnlimited(&w.server.MaxConnections)},
 			{name: p + "proxy_protocol", set: boolean(&w.sockets.Proxy)},
-		}, allTLSKeys(p+"ssl", w.certificate())...)),
+		}, listenerTLSKeys(p+"ssl", w.certificate())...)),
 		internal(erlangProcesses, p+"num_acceptors.{ssl,tcp}"),
 		internal(largestBacklog, p+"{ssl,tcp}.backlog"),
 		internal("it tunes RabbitMQ's count of file descriptors", p+"use_file_handle_cache"),
@@ -105,6 +105,7 @@ func (l *loader) finishWebSocket(w *WebSocket, plugin, prefix string, usual, usu
 	c.KeyFile = cmp.Or(c.KeyFile, c.CertFile)
 	l.requireCertificates(c, source)
 	if c.CertFile == "" && !c.VerifyPeer { // a listener that verifies clients must name its own certificate
+		l.inherits = append(l.inherits, scopeOf(source+"."))
 		*c, source = inheritTLS(*c, o.TLS), "ssl_options"
 	}
 	l.checkPluginTLS(&w.TLS, prefix+".ssl", source, *c)

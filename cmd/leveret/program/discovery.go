@@ -18,7 +18,7 @@ import (
 func clusterOptions(c config.Cluster, logger *slog.Logger) server.Cluster {
 	so := server.Cluster{Listen: c.Listen, DefaultListen: c.DefaultListen, Seeds: c.Seeds, Secret: []byte(c.Secret),
 		AcceptedSecret: []byte(c.AcceptedSecret), Placement: c.Placement, PauseMinority: c.PauseMinority,
-		Balancing: c.Balancing}
+		Balancing: c.Balancing, Refusal: c.Refusal}
 	so.Balancing.TargetClusterSize = c.Formation.Size
 	so.TLS, _ = c.TLS.Config() // config.Load has reported any error
 	if c.DNSName != "" {

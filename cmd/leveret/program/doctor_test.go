@@ -3,9 +3,14 @@
 package program
 
 import (
+	"crypto/x509"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/server/servertest"
 )
 
 // doctor runs `leveret doctor` for the node, with file as the configuration.
@@ -40,4 +45,29 @@ func TestIgnoredProtection(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("offline", r.file)
+}
+
+// TestUnusableRevocationList checks that the log and the doctor follow the directory of a running node.
+func TestUnusableRevocationList(t *testing.T) {
+	ca, dir := servertest.NewAuthority(t, "root"), t.TempDir()
+	cert, key := ca.Issue("server", x509.Certificate{})
+	list := filepath.Join(dir, "ca.crl")
+	if err := os.WriteFile(list, []byte("<html>"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	r := startNode(t, ephemeralPorts+strings.Join([]string{"listeners.ssl.1 = 127.0.0.1:0", "certfile = " + cert,
+		"keyfile = " + key, "cacertfile = " + ca.File, "verify = verify_peer", "crl_check = best_effort",
+		"crl_sources.1.path = " + dir}, "\nssl_options."))
+	problem := "revocation list " + list + " cannot be read"
+	r.await(problem)
+	r.await("Server startup complete")
+	for _, file := range []string{r.file, "/dev/null"} {
+		if out, err := r.doctor(file); err == nil || strings.Count(out, problem) != 1 {
+			t.Errorf("%s: %v\n%s", file, err, out)
+		}
+	}
+	ca.Revoke(list, time.Now().Add(-time.Minute))
+	if out, _ := r.doctor(r.file); strings.Contains(out, "revocation list") {
+		t.Errorf("after the repair:\n%s", out)
+	}
 }

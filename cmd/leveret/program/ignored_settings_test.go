@@ -17,12 +17,13 @@ const ignoredSettingsIntro = `# Ignored settings
 
 <!-- Generated from the code by "go generate ./cmd/leveret". Do not edit. -->
 
-This page lists the RabbitMQ settings that Leveret accepts without acting on them. None of them prevents startup. To
+This page lists the RabbitMQ settings that Leveret accepts without acting on them. To
 find them in your own files, run ´leveret config check´. [Configuration](configuration.md) lists the settings that work.
 
 | Class | Meaning | Log level | ´leveret doctor´ |
 |---|---|---|---|
-| Protection | The setting asks for a protection that Leveret cannot give | error | Fails with ´configuration_error´, for any node of the cluster |
+| Protection | The setting asks for a protection that Leveret cannot give. For a configuration setting, the listeners that it concerns [stay closed](configuration.md#protections-that-cannot-be-applied) | error | Fails with ´configuration_error´, for any node of the cluster |
+| Invalid | The value is wrong, but restricts no access. The default applies | error | Fails with ´configuration_error´, for any node of the cluster |
 | Not supported | The setting belongs to a plugin or feature that Leveret does not have | warning | Fails with ´configuration_warning´, on the node's machine |
 | Not needed | The setting tunes Erlang or RabbitMQ's internals, or Leveret always behaves that way | warning | Passes |
 
@@ -69,7 +70,11 @@ func TestIgnoredSettingsPage(t *testing.T) {
 
 var classNames = map[config.Class]string{
 	config.Internal: "Not needed", config.Missing: "Not supported", config.Protection: "Protection",
+	invalidValue: "Invalid",
 }
+
+// invalidValue is the class of a Problem that keeps nothing closed.
+const invalidValue = config.Protection + 1
 
 // ignoredTable renders settings with one row for each reason, the most serious class first.
 func ignoredTable(t *testing.T, settings []config.Ignored) string {
@@ -170,6 +175,9 @@ func exampleTable(t *testing.T, name string, examples ...string) string {
 			t.Fatalf("%q is not ignored: %v", text, err)
 		case len(o.Problems) > 0:
 			class, message = config.Protection, o.Problems[0].Text+"; "+o.Problems[0].Fix
+			if !o.Unprotected() {
+				class = invalidValue
+			}
 		case len(o.ActionableWarnings()) > 0:
 			class, message = config.Missing, o.ActionableWarnings()[0]
 		default:
@@ -184,8 +192,8 @@ func exampleTable(t *testing.T, name string, examples ...string) string {
 }
 
 func ignoredValuesSection(t *testing.T) string {
-	return "These keys work, except with some values. For some keys, an invalid value is reported like an ignored\n" +
-		"protection and the default applies, or the listeners of its plugin stay closed. For all others, it prevents\n" +
+	return "These keys work, except with some values. For some keys, an invalid value is logged as an error,\n" +
+		"and the default applies or the listeners that the key concerns stay closed. For all others, it prevents\n" +
 		"startup.\n\n" + exampleTable(t, "rabbitmq.conf",
 		"cluster_formation.peer_discovery_backend = consul",
 		"cluster_formation.classic_config.nodes.1 = rabbit@host1",
@@ -206,7 +214,6 @@ func ignoredValuesSection(t *testing.T) string {
 func ignoredApplicationsSection(t *testing.T) string {
 	return "A setting that has a key in ´rabbitmq.conf´ is treated like that key, and the application of a " +
 		"[plugin](#plugins) like\nthat plugin.\n\n" + exampleTable(t, "advanced.config",
-		"[{kernel, [{inet_dist_use_interface, {10,0,0,1}}]}].",
 		"[{kernel, [{inet_dist_listen_min, 35672}]}].",
 		"[{ssl, [{versions, ['tlsv1.3']}]}].",
 		"[{rabbitmq_shovel, [{defaults, [{prefetch_count, 10}]}]}].",
@@ -222,6 +229,7 @@ func ignoredVariablesSection(t *testing.T) string {
 		"\nLeveret also ignores the arguments for the Erlang VM in ´rabbitmq-env.conf´ and in the environment:\n\n" +
 		exampleTable(t, "rabbitmq-env.conf",
 			`SERVER_ADDITIONAL_ERL_ARGS="-proto_dist inet_tls"`,
+			`NODE_IP_ADDRESS=$(hostname -i)`,
 			`SERVER_ADDITIONAL_ERL_ARGS="+S 4:4"`,
 		)
 }

@@ -39,6 +39,7 @@ func (p Process) locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
 		WithConfig: func(file string) ctl.NodeLocation { return p.locateWithConfig(file, asRabbit) },
 		Config: func(file string, asRabbit bool, plugins []string) ctl.Config {
 			o, err := p.loadWithoutFlags(file, asRabbit, plugins...)
+			o.CheckRevocationLists()
 			return ctl.Config{Err: err, Warnings: o.ActionableWarnings(), Problems: o.Problems, Node: nodeName(o),
 				Stores: o.ObjectStores}
 		}}

@@ -272,7 +272,7 @@ func linkOptions(o config.Options) server.Links {
 		Federation:  config.PluginEnabled(o.Plugins, config.FederationPlugin),
 		Predeclared: l.Predeclared,
 		TLS: server.LinkTLS{CAFile: t.CAFile, CertFile: t.CertFile, KeyFile: t.KeyFile, ServerName: l.ServerName,
-			SkipVerify: l.SkipVerify, MinVersion: t.MinVersion, MaxVersion: t.MaxVersion},
+			SkipVerify: l.SkipVerify, MinVersion: t.MinVersion, MaxVersion: t.MaxVersion, Refusal: l.TLSRefusal},
 	}
 	for _, s := range l.StaticShovels {
 		links.StaticShovels = append(links.StaticShovels, server.StaticShovel(s))
