@@ -121,9 +121,8 @@ type Options struct {
 	// HideSecrets returns the value of a link or a schedule with Mask in place of each secret. It must not call the
 	// broker. If it is nil, only the passwords in URIs are hidden.
 	HideSecrets func(meta.Parameter) json.RawMessage
-	// CheckSchedule validates an imported schedule. timing changes whenever its planned times do. It is nil if nothing
-	// runs schedules.
-	CheckSchedule func(meta.Parameter) (timing string, err error)
+	// CheckSchedule validates a schedule. It is nil if nothing runs schedules.
+	CheckSchedule func(p meta.Parameter, now time.Time) (CheckedSchedule, error)
 	// GroupMayRead, if not nil, reports whether a Kafka consumer group keeps a stream in use. It may block.
 	GroupMayRead func(vhost string, id uint64) bool
 	// OnError is called once, when the metadata can no longer be stored.

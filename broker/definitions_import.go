@@ -16,21 +16,6 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-// ImportReport lists how many definitions an import read, and which ones it skipped or stored
-// without effect.
-type ImportReport struct {
-	Imported map[string]int  `json:"imported"` // by section
-	Warnings []ImportWarning `json:"warnings"`
-}
-
-// ImportWarning is a warning about one definition.
-type ImportWarning struct {
-	Section string `json:"section"`
-	VHost   string `json:"vhost,omitempty"`
-	Name    string `json:"name"`
-	Text    string `json:"text"`
-}
-
 // Import creates the objects that definitions describe. It accepts the output of Export and of
 // RabbitMQ 3.10 to 4.3. If any definition is invalid, it creates nothing and returns an *Error,
 // wrapped in a *DefinitionError if one item is the cause.
@@ -74,7 +59,8 @@ func (b *Broker) newImporter(only string) importer {
 	return importer{b: b, onlyVHost: only, vhostNames: map[string]string{}, lastProgress: b.opt.Clock.Now(),
 		vhosts: map[string]meta.VHost{}, newVHosts: map[string]bool{}, users: map[string]meta.User{},
 		added: map[string]int{}, faultVHosts: map[string]bool{}, firstUse: map[string]definitionItem{},
-		report: ImportReport{Imported: map[string]int{}, Warnings: []ImportWarning{}}}
+		report: ImportReport{Imported: map[string]int{}, Warnings: []ImportWarning{},
+			Schedules: []ImportedSchedule{}}}
 }
 
 func (b *Broker) importAll(
@@ -147,7 +133,7 @@ type importer struct {
 	topics      []meta.TopicPermission
 	parameters  []meta.Parameter
 	pausedLinks []meta.ParameterName // see checkPause and ImportPausing
-	schedules   []StoredSchedule     // those of parameters that can run
+	schedules   []importedSchedule   // those of parameters that can run
 	globals     []meta.GlobalParameter
 	policies    []meta.Policy
 	queues      []meta.Queue
@@ -185,10 +171,14 @@ func (i *importer) read(ctx context.Context, definitions json.RawMessage) error 
 	i.defaultMD5 = isBefore36(doc)
 	for _, s := range sections {
 		raw, ok := doc[s.name]
-		if !ok || s.clusterWide && i.onlyVHost != "" {
+		delete(doc, s.name) // the section may hold many megabytes
+		if !ok {
+			continue
+		} else if s.clusterWide && i.onlyVHost != "" {
+			i.skipSection(s.name, raw, "an import into one virtual host cannot have this section; import into the whole broker")
 			continue
 		}
-		delete(doc, s.name) // the section may hold many megabytes
+		given := map[itemIdentity]json.RawMessage{}
 		d := json.NewDecoder(bytes.NewReader(raw))
 		if begin, err := d.Token(); err != nil || begin != json.Delim('[') && begin != nil {
 			return invalidf("%s must be a list", s.name)
@@ -201,10 +191,12 @@ func (i *importer) read(ctx context.Context, definitions json.RawMessage) error 
 			if err := i.readItem(definitionItem{s.name, i.report.Imported[s.name], item}, s.read); err != nil {
 				return err
 			}
+			i.skipReplaced(s.name, item, given)
 			i.report.Imported[s.name]++
 			i.logProgress("reading definitions", s.name, i.report.Imported[s.name])
 		}
 	}
+	i.skipUnknownSections(doc)
 	return i.checkPolicyCosts()
 }
 
@@ -262,16 +254,6 @@ func isBefore36(doc map[string]json.RawMessage) bool {
 	var major, minor int
 	n, _ := fmt.Sscanf(version, "%d.%d", &major, &minor)
 	return n == 2 && (major < 3 || major == 3 && minor < 6)
-}
-
-// warn adds a warning to the report and to the log.
-func (i *importer) warn(section, vhost, name, format string, args ...any) {
-	w := ImportWarning{section, vhost, name, fmt.Sprintf(format, args...)}
-	i.report.Warnings = append(i.report.Warnings, w)
-	if i.dryRun {
-		return
-	}
-	i.b.opt.Logger.Warn("definitions: "+w.Text, "section", section, "vhost", vhost, "name", name)
 }
 
 // decodeItem decodes an item of a section into v. keys are the fields that the

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -14,11 +15,13 @@ import (
 
 // ImportPlan describes what an import would do. Each list has at most 1,000 items.
 type ImportPlan struct {
-	New     []PlannedItem `json:"new"`
-	Changed []PlannedItem `json:"changed"`
-	Same    int           `json:"same"`
-	Unknown []PlannedItem `json:"unknown"` // skipped or stored without effect; Text gives the reason
-	More    int           `json:"more"`    // number of items that did not fit in the lists
+	New         []PlannedItem `json:"new"`
+	Changed     []PlannedItem `json:"changed"`
+	Same        int           `json:"same"`
+	Unknown     []PlannedItem `json:"unknown"` // skipped or stored without effect; Text gives the reason
+	More        int           `json:"more"`    // number of items that did not fit in New and Changed
+	MoreUnknown int           `json:"more_unknown"`
+	Skipped     int           `json:"skipped"` // number of unknown items, listed or not, that would not be stored
 	// Policies holds all new and changed policies, for Policies.Impact.
 	Policies []meta.Policy `json:"-"`
 	// Links holds the shovels, upstreams and upstream sets that would exist afterwards, sorted by name.
@@ -53,7 +56,9 @@ type PlannedItem struct {
 	Text    string          `json:"text"`
 	Changes []PlannedChange `json:"changes"`
 	// Patterns lists the regular expressions of a permission or topic permission.
-	Patterns string `json:"patterns,omitempty"`
+	Patterns string  `json:"patterns,omitempty"`
+	Skipped  bool    `json:"skipped,omitempty"` // see ImportWarning
+	Next     []int64 `json:"next,omitempty"`    // see ImportedSchedule
 }
 
 // PlannedChange is a field whose value would change. From or To is null if the field is unset.
@@ -81,15 +86,18 @@ func (b *Broker) PlanImport(ctx context.Context, vhost string, definitions json.
 		return ImportPlan{}, err
 	}
 	p.planSettings()
-	p.planned = map[bindingEnd]bool{}
+	p.newExchanges, p.newQueues = map[meta.Name]*meta.Exchange{}, map[meta.Name]*meta.Queue{}
 	err := cmp.Or(planInChunks(ctx, &p, p.exchanges, p.planExchange),
 		planInChunks(ctx, &p, p.queues, p.planQueue), planInChunks(ctx, &p, p.bindings, p.planBinding))
 	if err == nil {
 		p.planLinks()
 		err = p.planFederation(ctx)
 	}
-	for _, w := range p.report.Warnings {
-		p.add(&p.plan.Unknown, PlannedItem{Kind: kindOfSection(w.Section), VHost: w.VHost, Name: w.Name, Text: w.Text})
+	listed := min(len(p.report.Warnings), maxPlannedItems)
+	p.plan.MoreUnknown, p.plan.Skipped = len(p.report.Warnings)-listed, p.report.CountSkipped()
+	for _, w := range p.report.Warnings[:listed] {
+		p.add(&p.plan.Unknown,
+			PlannedItem{Kind: kindOfSection(w.Section), VHost: w.VHost, Name: w.Name, Text: w.Text, Skipped: w.Skipped})
 	}
 	return p.plan, err
 }
@@ -97,14 +105,9 @@ func (b *Broker) PlanImport(ctx context.Context, vhost string, definitions json.
 // planner is an importer for a dry run.
 type planner struct {
 	importer
-	plan    ImportPlan
-	planned map[bindingEnd]bool // exchanges and queues that the import would create
-}
-
-// bindingEnd is the source or destination of a binding.
-type bindingEnd struct {
-	vhost, name string
-	exchange    bool
+	plan         ImportPlan
+	newExchanges map[meta.Name]*meta.Exchange // that the import would create
+	newQueues    map[meta.Name]*meta.Queue
 }
 
 // kindOfSection returns the singular of a section name, e.g. policy for policies.
@@ -150,8 +153,14 @@ func (p *planner) planSettings() {
 			m.TopicPermissions[[3]string{x.User, x.VHost, x.Exchange}], &x)
 	}
 	for _, x := range p.parameters {
-		planDefinition(p, PlannedItem{Kind: "parameter", VHost: x.VHost, Name: x.Name, Text: x.Component},
-			m.Parameters[x.ParameterName], &x)
+		if !p.isSchedule(x.Component) {
+			planDefinition(p, PlannedItem{Kind: "parameter", VHost: x.VHost, Name: x.Name, Text: x.Component},
+				m.Parameters[x.ParameterName], &x)
+		}
+	}
+	for _, x := range p.schedules {
+		planDefinition(p, PlannedItem{Kind: "parameter", VHost: x.VHost, Name: x.Name, Text: x.Component, Next: x.Next},
+			m.Parameters[x.ParameterName], &x.Parameter)
 	}
 	for _, x := range p.globals {
 		planDefinition(p, PlannedItem{Kind: "global_parameter", Name: x.Name}, m.GlobalParameters[x.Name], &x)
@@ -261,21 +270,35 @@ func (p *planner) vhostOrEmpty(name string) (v *vhost, isNew bool) {
 }
 
 func (p *planner) planExchange(x *meta.Exchange) (item PlannedItem, isNew bool) {
-	at := bindingEnd{x.VHost, x.Name, true}
-	if v, isNew := p.vhostOrEmpty(x.VHost); p.planned[at] || isNew && isPredeclared(x.Name) ||
-		!p.shouldCreateExchange(v, x) {
+	at := meta.Name{VHost: x.VHost, Name: x.Name}
+	if first := p.newExchanges[at]; first != nil {
+		p.compareExchange(first, x)
 		return item, false
 	}
-	p.planned[at] = true
+	if v, isNew := p.vhostOrEmpty(x.VHost); isNew && isPredeclared(x.Name) || !p.shouldCreateExchange(v, x) {
+		return item, false
+	}
+	p.newExchanges[at] = x
 	return PlannedItem{Kind: "exchange", VHost: x.VHost, Name: x.Name, Text: x.Kind}, true
 }
 
 func (p *planner) planQueue(q *meta.Queue) (item PlannedItem, isNew bool) {
-	at := bindingEnd{q.VHost, q.Name, false}
-	if v, _ := p.vhostOrEmpty(q.VHost); p.planned[at] || !p.shouldCreateQueue(v, q) {
+	at := meta.Name{VHost: q.VHost, Name: q.Name}
+	if first := p.newQueues[at]; first != nil {
+		args, _ := argumentsOf(first) // shouldCreateQueue has checked them
+		difference := args.CheckEquivalent(q.VHost, q.Name, q.Arguments)
+		if first.Durable != q.Durable || first.AutoDelete != q.AutoDelete {
+			difference = errors.New("an earlier entry has another durable or auto_delete")
+		}
+		p.compareQueue(q, difference)
 		return item, false
 	}
-	p.planned[at] = true
+	if v, _ := p.vhostOrEmpty(q.VHost); !p.shouldCreateQueue(v, q) {
+		return item, false
+	}
+	if p.newQueues[at] = q; p.newExchanges[at] != nil {
+		p.warnAboutHiddenStream(p.newExchanges[at], q)
+	}
 	kind, _ := q.Arguments.Get("x-queue-type")
 	text, _ := kind.(string)
 	return PlannedItem{Kind: "queue", VHost: q.VHost, Name: q.Name, Text: cmp.Or(text, "classic")}, true
@@ -284,10 +307,11 @@ func (p *planner) planQueue(q *meta.Queue) (item PlannedItem, isNew bool) {
 func (p *planner) planBinding(bd *meta.Binding) (item PlannedItem, isNew bool) {
 	v, isNew := p.vhostOrEmpty(bd.VHost)
 	_, exists := v.dest(bd)
-	from := v.exchanges[bd.Source] != nil || p.planned[bindingEnd{bd.VHost, bd.Source, true}] ||
+	from := v.exchanges[bd.Source] != nil || p.newExchanges[meta.Name{VHost: bd.VHost, Name: bd.Source}] != nil ||
 		isNew && isPredeclared(bd.Source)
-	to := exists || p.planned[bindingEnd{bd.VHost, bd.Dest, bd.ToExchange}] ||
-		isNew && bd.ToExchange && isPredeclared(bd.Dest)
+	dest := meta.Name{VHost: bd.VHost, Name: bd.Dest}
+	to := exists || !bd.ToExchange && p.newQueues[dest] != nil ||
+		bd.ToExchange && (p.newExchanges[dest] != nil || isNew && isPredeclared(bd.Dest))
 	if !from || !to {
 		p.warnDanglingBinding(bd)
 		return item, false

@@ -194,12 +194,15 @@ func (i *importer) readGlobal(item json.RawMessage) error {
 	if err := checkNames(p.Name); err != nil {
 		return err
 	}
-	if p.Name == meta.ImportedHashParameter || i.b.Parameters.checkGlobalWritable(p.Name) != nil {
+	if err := i.b.Parameters.checkGlobalWritable(p.Name); err != nil && p.Name != clusterIDName {
+		i.skip("global_parameters", "", p.Name, "skipped: %v", err)
+		return nil
+	} else if err != nil || p.Name == meta.ImportedHashParameter {
 		return nil // the value describes the broker that exported it
 	}
 	value, _ := canonicalJSON(p.Value)
 	if err := i.b.opt.Rules.checkGlobal(p.Name, value); err != nil {
-		i.warn("global_parameters", "", p.Name, "skipped: %v", err)
+		i.skip("global_parameters", "", p.Name, "skipped: %v", err)
 		return nil
 	}
 	i.globals = append(i.globals, meta.GlobalParameter{Name: p.Name, Value: value})
@@ -229,6 +232,7 @@ func (i *importer) addPolicy(section string, n meta.PolicyName, location string,
 	if err != nil {
 		return i.refusePolicy(n, body, withLocation(err, location))
 	}
+	i.warnAboutIntegers(section, n.VHost, n.Name, body)
 	if unknown != "" {
 		i.warn(section, n.VHost, n.Name, "%s are not recognised policy settings: they are stored but have no effect",
 			unknown)
@@ -253,11 +257,11 @@ func (i *importer) withoutMirrors(section string, n meta.PolicyName, body json.R
 	case len(definition) == had:
 		return body
 	case len(definition) == 0:
-		i.warn(section, n.VHost, n.Name,
+		i.skip(section, n.VHost, n.Name,
 			"skipped: classic queue mirroring is not supported at this compatibility level")
 		return nil
 	}
-	i.warn(section, n.VHost, n.Name,
+	i.skip(section, n.VHost, n.Name,
 		"%s* keys skipped: classic queue mirroring is not supported at this compatibility level", mirrorKeyPrefix)
 	return mustJSON(policy)
 }
@@ -288,6 +292,7 @@ func (i *importer) readExchange(item json.RawMessage) error {
 	if err != nil {
 		return err
 	}
+	i.warnAboutIntegers("exchanges", x.VHost, x.Name, x.Arguments)
 	NormalizeExchangeArguments(x.Type, args)
 	def := meta.Exchange{VHost: x.VHost, Name: x.Name, Kind: x.Type,
 		Durable: x.Durable, AutoDelete: x.AutoDelete, Internal: x.Internal, Arguments: args}
@@ -328,6 +333,7 @@ func (i *importer) readQueue(item json.RawMessage) error {
 	if err != nil {
 		return err
 	}
+	i.warnAboutIntegers("queues", q.VHost, q.Name, q.Arguments)
 	queue.NormalizeArguments(args)
 	if _, given := args.Get("x-queue-type"); !given && q.Type != "" && q.Type != "classic" {
 		args = append(args, message.Field{Name: "x-queue-type", Value: q.Type})
@@ -375,8 +381,14 @@ func (i *importer) readBinding(item json.RawMessage) error {
 		return err
 	}
 	i.setVHost(&bd.VHost)
-	if err := checkLengths(bd.Source, bd.Destination, bd.RoutingKey); err != nil || bd.Source == "" {
+	if err := checkLengths(bd.Source, bd.Destination, bd.RoutingKey); err != nil {
 		return err
+	}
+	if bd.Source == "" {
+		if bd.Kind != "queue" || bd.RoutingKey != bd.Destination { // otherwise it exists with its queue
+			i.skip("bindings", bd.VHost, "(default) -> "+bd.Destination, "skipped: the default exchange cannot have bindings")
+		}
+		return nil
 	}
 	if bd.Kind != "queue" && bd.Kind != "exchange" {
 		return invalidf("bindings: destination_type '%s' is neither queue nor exchange", bd.Kind)
@@ -385,6 +397,7 @@ func (i *importer) readBinding(item json.RawMessage) error {
 	if err != nil {
 		return err
 	}
+	i.warnAboutIntegers("bindings", bd.VHost, bd.Source+" -> "+bd.Destination, bd.Arguments)
 	i.bindings = append(i.bindings, meta.Binding{VHost: bd.VHost, Source: bd.Source,
 		Dest: bd.Destination, Key: bd.RoutingKey,
 		ToExchange: bd.Kind == "exchange", Arguments: args})

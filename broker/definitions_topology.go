@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"strings"
@@ -9,6 +10,8 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 )
+
+const maxLoggedSchedules = 100
 
 // finish creates the exchanges, queues and bindings, and waits until everything is stored. If ctx
 // is cancelled, it skips the remaining items.
@@ -28,6 +31,15 @@ func (i *importer) finish(ctx context.Context) (ImportReport, error) {
 	}
 	if err != nil {
 		return ImportReport{}, err
+	}
+	if n := i.report.CountSkipped(); n > 0 {
+		i.b.opt.Logger.Warn("the import has skipped definitions; the preceding warnings give each reason", "skipped", n)
+	}
+	for _, s := range i.report.Schedules[:min(len(i.report.Schedules), maxLoggedSchedules)] {
+		if len(s.Next) > 0 {
+			i.b.opt.Logger.Info("imported a schedule", "vhost", s.VHost, "schedule", s.Name,
+				"next_run", time.UnixMilli(s.Next[0]).UTC().Format(time.RFC3339))
+		}
 	}
 	return i.report, nil
 }
@@ -90,9 +102,19 @@ func (i *importer) vhost(name string) *vhost {
 	return nil
 }
 
+// targetVHost is vhost, but reports the item that a deleted virtual host leaves out.
+func (i *importer) targetVHost(section, vhost, name string) *vhost {
+	v := i.vhost(vhost)
+	if v == nil {
+		i.skip(section, vhost, name, "skipped: the virtual host was deleted during the import")
+	}
+	return v
+}
+
 // applyExchange creates an exchange unless one of that name exists.
 func (i *importer) applyExchange(def *meta.Exchange) []meta.Change {
-	if v := i.vhost(def.VHost); v == nil || !i.shouldCreateExchange(v, def) {
+	v := i.targetVHost("exchanges", def.VHost, def.Name)
+	if v == nil || !i.shouldCreateExchange(v, def) {
 		return nil
 	}
 	return i.b.newExchange(*def)
@@ -102,14 +124,11 @@ func (i *importer) applyExchange(def *meta.Exchange) []meta.Change {
 // must be held, at least for reading.
 func (i *importer) shouldCreateExchange(v *vhost, def *meta.Exchange) bool {
 	if x := v.exchanges[def.Name]; x != nil {
-		if old := x.def; old.Kind != def.Kind || old.Durable != def.Durable ||
-			old.AutoDelete != def.AutoDelete || old.Internal != def.Internal {
-			i.warn("exchanges", def.VHost, def.Name, "already exists with different properties and was not changed")
-		}
+		i.compareExchange(x.def, def)
 		return false
 	}
-	if err := i.b.Limits.checkNewExchange(def.Kind); err != nil {
-		i.warn("exchanges", def.VHost, def.Name, "skipped: %s", errorText(err))
+	if err := cmp.Or(i.b.Limits.checkNewExchange(def.Kind), i.b.checkHidesNoStream(v, def.Name, def.Arguments)); err != nil {
+		i.skip("exchanges", def.VHost, def.Name, "skipped: %s", errorText(err))
 		return false
 	}
 	if !exchange.IsKnownType(def.Kind) && def.Kind != exchange.FederationUpstream {
@@ -119,17 +138,25 @@ func (i *importer) shouldCreateExchange(v *vhost, def *meta.Exchange) bool {
 	return true
 }
 
+// compareExchange reports an exchange that differs from the one that has its name.
+func (i *importer) compareExchange(old, def *meta.Exchange) {
+	if old.Kind != def.Kind || old.Durable != def.Durable || old.AutoDelete != def.AutoDelete ||
+		old.Internal != def.Internal || !bytes.Equal(jsonOfTable(old.Arguments), jsonOfTable(def.Arguments)) {
+		i.skip("exchanges", def.VHost, def.Name, "already exists with different properties and was not changed")
+	}
+}
+
 // applyQueue creates a queue unless one of that name exists.
 func (i *importer) applyQueue(def *meta.Queue) []meta.Change {
 	b, q := i.b, *def
-	if v := i.vhost(q.VHost); v == nil || !i.shouldCreateQueue(v, def) {
+	if v := i.targetVHost("queues", q.VHost, q.Name); v == nil || !i.shouldCreateQueue(v, def) {
 		return nil
 	}
 	id, cs := b.meta.NextID()
 	q.ID, q.User = id, b.events.actor
 	cs = append(cs, b.Placer.placeQueue(&q)...)
-	if _, err := b.addQueue(&q, nil); err != nil { // the arguments are already validated
-		i.warn("queues", q.VHost, q.Name, "%s", errorText(err))
+	if _, err := b.addQueue(&q, nil); err != nil { // a stream's files cannot be created
+		i.skip("queues", q.VHost, q.Name, "skipped: %s", errorText(err))
 		return cs
 	}
 	cs = append(cs, argumentUses(q.Arguments).record(b.Features)...)
@@ -140,30 +167,45 @@ func (i *importer) applyQueue(def *meta.Queue) []meta.Change {
 // held, at least for reading.
 func (i *importer) shouldCreateQueue(v *vhost, q *meta.Queue) bool {
 	if old := v.queues[q.Name]; old != nil {
-		if err := old.CheckEquivalent(q.Durable, q.AutoDelete, q.Arguments); err != nil {
-			i.warn("queues", q.VHost, q.Name, "already exists with different properties and was not changed: %s",
-				errorText(err))
-		}
+		i.compareQueue(q, old.CheckEquivalent(q.Durable, q.AutoDelete, q.Arguments))
 		return false
 	}
 	if strings.HasPrefix(q.Name, statePrefix) {
-		i.warn("queues", q.VHost, q.Name, "skipped: the prefix '%s' is reserved for the broker's state queues",
+		i.skip("queues", q.VHost, q.Name, "skipped: the prefix '%s' is reserved for the broker's state queues",
 			statePrefix)
 		return false
 	}
 	// An older node may have joined since the import checked the features.
 	if err := cmp.Or(i.b.Limits.checkNewQueue(q.VHost, q.Name, q.Arguments),
-		argumentUses(q.Arguments).check(i.b.Features)); err != nil {
-		i.warn("queues", q.VHost, q.Name, "skipped: %s", errorText(err))
+		argumentUses(q.Arguments).check(i.b.Features), ValidateQueue(q)); err != nil {
+		i.skip("queues", q.VHost, q.Name, "skipped: %s", errorText(err))
 		return false
 	}
+	if x := v.exchanges[q.Name]; x != nil {
+		i.warnAboutHiddenStream(x.def, q)
+	}
 	return true
+}
+
+// compareQueue reports the difference between a queue and the one that has its name, if there is one.
+func (i *importer) compareQueue(q *meta.Queue, difference error) {
+	if difference != nil {
+		i.skip("queues", q.VHost, q.Name, "already exists with different properties and was not changed: %s",
+			errorText(difference))
+	}
+}
+
+// warnAboutHiddenStream does not skip the stream, because the broker that exported both has clients for both.
+func (i *importer) warnAboutHiddenStream(x *meta.Exchange, q *meta.Queue) {
+	if marksSuperStream(x.Arguments) && declaresStream(q.Arguments) {
+		i.warn("queues", q.VHost, q.Name, "a super stream has the same name, and hides this stream from Kafka clients")
+	}
 }
 
 // applyBinding creates a binding if its source and destination exist.
 func (i *importer) applyBinding(def *meta.Binding) []meta.Change {
 	bd := *def
-	v := i.vhost(bd.VHost)
+	v := i.targetVHost("bindings", bd.VHost, bd.Source+" -> "+bd.Dest)
 	if v == nil {
 		return nil
 	}
@@ -182,6 +224,6 @@ func (i *importer) applyBinding(def *meta.Binding) []meta.Change {
 }
 
 func (i *importer) warnDanglingBinding(bd *meta.Binding) {
-	i.warn("bindings", bd.VHost, bd.Source+" -> "+bd.Dest,
+	i.skip("bindings", bd.VHost, bd.Source+" -> "+bd.Dest,
 		"skipped: the source or destination of the binding does not exist")
 }

@@ -147,6 +147,9 @@ func (s *Session) declareExchange(m *ExchangeDeclare, alternateErr error) ([]met
 	if err := s.b.Limits.checkNewExchange(m.Type); err != nil {
 		return nil, err
 	}
+	if err := s.b.checkHidesNoStream(s.vhost, m.Exchange, m.Arguments); err != nil {
+		return nil, err
+	}
 	if err := s.checkExchangeLimit(m.Exchange); err != nil {
 		return nil, err
 	}

@@ -105,7 +105,7 @@ func (fs *Faults) checkCount(vhost string, added ...meta.Parameter) error {
 // skipped, so that the definitions of a test broker neither stop another node from starting nor leave rules on it.
 func (i *importer) readFaultRule(p DefinedParameter) (store bool, err error) {
 	if i.b.Faults.injector == nil {
-		i.warn("parameters", p.VHost, p.Name, "the fault rule is skipped, because testing mode is off; to use it, %s",
+		i.skip("parameters", p.VHost, p.Name, "the fault rule is skipped, because testing mode is off; to use it, %s",
 			TestingModeAdvice)
 		return false, nil
 	}

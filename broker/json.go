@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/leveretmq/leveret/internal/lazyregexp"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -24,6 +25,34 @@ func decodeJSON(raw json.RawMessage) (any, bool) {
 		return nil, false
 	}
 	return plainNumbers(v), true
+}
+
+// CheckIntegers refuses JSON with an integer that would be clamped. what names the value in the error, which is of
+// type *Error. The parsers do not refuse it themselves, because they also read stored values.
+func CheckIntegers(what string, raw json.RawMessage) error {
+	if n := oversizedInteger(raw); n != "" {
+		return invalidf("%s: %.64s does not fit in a signed 64-bit integer; write it in quotes to make it a string", what, n)
+	}
+	return nil
+}
+
+var manyDigits = lazyregexp.New(`\d{19}`)
+
+// oversizedInteger returns the first integer of raw that does not fit in 64 bits, or "".
+func oversizedInteger(raw json.RawMessage) string {
+	if !manyDigits().Match(raw) {
+		return ""
+	}
+	d := json.NewDecoder(bytes.NewReader(raw))
+	d.UseNumber()
+	for token, err := d.Token(); err == nil; token, err = d.Token() {
+		if n, ok := token.(json.Number); ok && !strings.ContainsAny(n.String(), ".eE") {
+			if _, err := n.Int64(); err != nil {
+				return n.String()
+			}
+		}
+	}
+	return ""
 }
 
 // plainNumbers replaces every json.Number by an int64 or a float64.

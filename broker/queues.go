@@ -368,6 +368,9 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	if err := s.b.Limits.checkNewQueue(s.vhost.name, name, m.Arguments); err != nil {
 		return nil, err
 	}
+	if err := s.vhost.checkNotHidden(name, m.Arguments); err != nil {
+		return nil, err
+	}
 	uses := argumentUses(m.Arguments)
 	if err := uses.check(s.b.Features); err != nil {
 		return nil, message.Errorf(message.PreconditionFailed, "cannot declare queue '%s' in vhost '%s': %s",

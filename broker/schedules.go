@@ -29,7 +29,7 @@ type ScheduleRecord struct {
 	ID uint64 `json:"id"`
 	// User is the user whose permissions limit the schedule. It is empty for an administrator.
 	User   string `json:"user,omitempty"`
-	Timing string `json:"timing"` // see Options.CheckSchedule
+	Timing string `json:"timing"` // see CheckedSchedule
 	Start  int64  `json:"start"`  // when Timing last changed, in Unix milliseconds
 }
 
@@ -69,10 +69,10 @@ func (s *ScheduleStore) noteChange(n meta.ParameterName) bool {
 	return isSchedule
 }
 
-// Put stores a schedule that the caller has normalized and validated. See ScheduleRecord for timing and user. An
+// Put stores a schedule that the caller has normalized and validated. See ScheduleRecord for user. An
 // identical value changes nothing, unless takeOver is set.
 func (s *ScheduleStore) Put(
-	ctx context.Context, p meta.Parameter, timing, user string, takeOver bool,
+	ctx context.Context, p meta.Parameter, c CheckedSchedule, user string, takeOver bool,
 ) (created bool, err error) {
 	if err := checkNames(p.Name); err != nil {
 		return false, err
@@ -82,7 +82,7 @@ func (s *ScheduleStore) Put(
 		if v := s.vhosts[p.VHost]; v == nil || v.deleted {
 			return nil, false, vhostNotFound(p.VHost)
 		}
-		if err := s.checkSupported(); err != nil || s.isApproved(&p) && !takeOver {
+		if err := s.checkSupported(c); err != nil || s.isApproved(&p) && !takeOver {
 			return nil, false, err
 		}
 		created := s.meta.Parameters[p.ParameterName] == nil
@@ -91,16 +91,16 @@ func (s *ScheduleStore) Put(
 				return nil, false, err
 			}
 		}
-		return s.store(&p, timing, user), created, nil
+		return s.store(&p, c, user), created, nil
 	})
 }
 
 // checkSupported needs mu to be held.
-func (s *ScheduleStore) checkSupported() error {
+func (s *ScheduleStore) checkSupported(c CheckedSchedule) error {
 	if nodes := s.features.OutdatedLocked(feature.Schedules); len(nodes) > 0 {
 		return invalidf("%s", feature.Refusal("a schedule", nodes))
 	}
-	return nil
+	return c.uses().check(s.features)
 }
 
 // isApproved reports whether p is stored already, with a record. mu must be held.
@@ -110,10 +110,10 @@ func (s *ScheduleStore) isApproved(p *meta.Parameter) bool {
 }
 
 // store needs mu to be held.
-func (s *ScheduleStore) store(p *meta.Parameter, timing, user string) []meta.Change {
+func (s *ScheduleStore) store(p *meta.Parameter, c CheckedSchedule, user string) []meta.Change {
 	old, _ := s.find(p.VHost, p.Name)
-	r := ScheduleRecord{ID: cmp.Or(old.ID, rand.Uint64()|1), User: user, Timing: timing, Start: old.Start}
-	if old.ID == 0 || old.Timing != timing {
+	r := ScheduleRecord{ID: cmp.Or(old.ID, rand.Uint64()|1), User: user, Timing: c.Timing, Start: old.Start}
+	if old.ID == 0 || old.Timing != c.Timing {
 		r.Start = s.opt.Clock.Now().UnixMilli()
 	}
 	if old.ID != 0 && !s.isOrphan(old) && onlyPauseDiffers(old.Value, p.Value) {
@@ -123,7 +123,7 @@ func (s *ScheduleStore) store(p *meta.Parameter, timing, user string) []meta.Cha
 	record := &meta.Parameter{ParameterName: scheduleRecordName(p.ParameterName), Value: mustJSON(r)}
 	cs := append(s.features.RecordLocked(feature.Schedules), s.meta.PutParameter(p)...)
 	table, _ := s.states.createTable(p.VHost, ScheduleTable) // package schedule tries again, and logs the error
-	return slices.Concat(cs, s.meta.PutParameter(record), table)
+	return slices.Concat(cs, c.uses().record(s.features), s.meta.PutParameter(record), table)
 }
 
 // isOrphan reports whether the owner was deleted. mu must be held.
@@ -193,35 +193,3 @@ func (s *ScheduleStore) ReadCommitted(ctx context.Context, read func()) error {
 
 // MayBeStale reports whether the cluster may have changed a schedule or a permission without this node.
 func (s *ScheduleStore) MayBeStale() bool { return s.nodes.lacksLease() }
-
-func (i *importer) isSchedule(component string) bool {
-	return component == ComponentSchedule && i.b.opt.CheckSchedule != nil
-}
-
-// checkSchedule validates an imported schedule. It leaves one that an earlier build has stored as it is if it cannot
-// run, so that a node that imports it at startup can be upgraded.
-func (i *importer) checkSchedule(p meta.Parameter) {
-	timing, invalid := i.b.opt.CheckSchedule(p)
-	i.checks = append(i.checks, func() error {
-		err := cmp.Or(invalid, i.b.Schedules.checkSupported())
-		if err == nil {
-			i.schedules = append(i.schedules, StoredSchedule{p, ScheduleRecord{Timing: timing}})
-		} else if old := i.b.meta.Parameters[p.ParameterName]; old != nil && meta.Equal(old, &p) {
-			i.warn("parameters", p.VHost, p.Name, "the schedule does not run: %v", err)
-		} else {
-			return withLocation(err, p.VHost+"/"+p.Component+"/"+p.Name)
-		}
-		return nil
-	})
-}
-
-// importAll stores the schedules of an import, which only an administrator can run. mu must be held.
-func (s *ScheduleStore) importAll(all []StoredSchedule) (cs []meta.Change) {
-	for _, x := range all {
-		old, _ := s.find(x.VHost, x.Name)
-		if s.isOrphan(old) || !s.isApproved(&x.Parameter) {
-			cs = append(cs, s.store(new(x.Parameter), x.Timing, "")...)
-		}
-	}
-	return cs
-}

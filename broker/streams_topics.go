@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
 )
 
 // Topic is what a Kafka client knows by a name: the super stream of that name, or else a stream as a
@@ -155,4 +156,36 @@ func (st *Stream) LocalBytes() (int64, bool) {
 		return store.Status().Bytes, true
 	}
 	return 0, false
+}
+
+// A super stream and a stream of the same name would be the same Kafka topic, and the super stream would hide the
+// stream. The following checks keep clients from creating the second of the two. mu must be held for them.
+
+// isStreamTopic reports whether a stream has the name, and is not a partition of a super stream.
+func (top *topology) isStreamTopic(v *vhost, name string) bool {
+	q := v.queues[name]
+	return q != nil && q.IsStream() && !top.isPartitionOfSuperStream(q)
+}
+
+// checkHidesNoStream checks a new exchange.
+func (top *topology) checkHidesNoStream(v *vhost, name string, args message.Table) error {
+	if marksSuperStream(args) && top.isStreamTopic(v, name) {
+		return message.Errorf(message.PreconditionFailed, "cannot declare super stream '%s' in vhost '%s': it would "+
+			"hide the stream of the same name from Kafka clients; choose another name", name, v.name)
+	}
+	return nil
+}
+
+// checkNotHidden checks a new queue.
+func (v *vhost) checkNotHidden(name string, args message.Table) error {
+	if x := v.exchanges[name]; x != nil && isSuperStream(x) && declaresStream(args) {
+		return message.Errorf(message.PreconditionFailed, "cannot declare stream '%s' in vhost '%s': the super stream "+
+			"of the same name would hide it from Kafka clients; choose another name", name, v.name)
+	}
+	return nil
+}
+
+func declaresStream(args message.Table) bool {
+	kind, _ := args.Get("x-queue-type")
+	return kind == "stream"
 }

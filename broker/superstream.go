@@ -161,6 +161,10 @@ func (s *Session) checkNewSuperStream(view SuperStreamView) error {
 	if s.vhost.exchanges[view.Name] != nil {
 		return fmt.Errorf("%w: there is an exchange named '%s'", ErrSuperStreamExists, view.Name)
 	}
+	if s.b.isStreamTopic(s.vhost, view.Name) {
+		return fmt.Errorf("%w: there is a stream named '%s', which Kafka clients could no longer read; choose another name",
+			ErrSuperStreamExists, view.Name)
+	}
 	return cmp.Or(s.checkNewPartitions(view), s.b.Limits.checkNewExchange("direct"), s.checkExchangeLimit(view.Name))
 }
 
@@ -405,8 +409,10 @@ func (vw *Views) SuperStream(vhost, name string) (SuperStreamView, bool) {
 }
 
 // isSuperStream reports whether an exchange is marked as a super stream.
-func isSuperStream(x *exchangeRef) bool {
-	marked, _ := x.def.Arguments.Get(superStreamArg)
+func isSuperStream(x *exchangeRef) bool { return marksSuperStream(x.def.Arguments) }
+
+func marksSuperStream(args message.Table) bool {
+	marked, _ := args.Get(superStreamArg)
 	return marked == true || marked == "true"
 }
 

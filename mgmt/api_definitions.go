@@ -13,6 +13,7 @@ import (
 	"net/http"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
@@ -107,7 +108,8 @@ func (c *request) importDefinitions() error {
 	}
 	dry, dryErr := c.isDryRun()
 	pauses, pauseErr := c.queryBool("pause_remote_links")
-	if err := cmp.Or(dryErr, pauseErr); err != nil {
+	wantsReport, reportErr := c.queryBool("report")
+	if err := cmp.Or(dryErr, pauseErr, reportErr); err != nil {
 		return err
 	} else if dry {
 		return c.respondImportPlan(raw)
@@ -128,9 +130,34 @@ func (c *request) importDefinitions() error {
 			paused = append(paused, s.ParameterName)
 		}
 	}
-	_, err = c.broker().ImportPausing(c.importContext(), c.vhost(), raw, paused)
-	c.refreshLinks()
-	return c.respondImport(err)
+	report, err := c.broker().ImportPausing(c.importContext(), c.vhost(), raw, paused)
+	if c.refreshLinks(); err != nil {
+		return c.respondImport(err)
+	}
+	return c.respondImportReport(report, wantsReport)
+}
+
+// Proxies limit the headers of a response to as little as 4 KiB.
+const maxWarningHeaders, maxWarningHeaderBytes = 5, 500
+
+// respondImportReport has a body only on request, because RabbitMQ responds with 204 even if it skips definitions.
+func (c *request) respondImportReport(report broker.ImportReport, wantsBody bool) error {
+	if wantsBody {
+		text, err := json.Marshal(report)
+		if err != nil {
+			return err
+		}
+		return c.respond(json.RawMessage(text))
+	}
+	if h := c.w.Header(); len(report.Warnings) > 0 {
+		h.Set("Leveret-Import-Skipped", strconv.Itoa(report.CountSkipped()))
+		h.Set("Leveret-Import-Warnings", strconv.Itoa(len(report.Warnings)))
+		for _, w := range report.Warnings[:min(len(report.Warnings), maxWarningHeaders)] {
+			text := strconv.QuoteToASCII(strings.ReplaceAll(w.String(), `"`, "'"))
+			h.Add("Leveret-Import-Warning", text[1:min(len(text)-1, maxWarningHeaderBytes)])
+		}
+	}
+	return c.respondNoContent()
 }
 
 // isDryRun reports whether the client wants only a plan of the import. An invalid value is an

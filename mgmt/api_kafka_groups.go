@@ -255,7 +255,8 @@ func (c *request) resetKafkaGroup() error {
 	for i := range moves {
 		m := &moves[i]
 		rows = append(rows, append(partitionFields(&m.Progress), field{"old_offset", offsetOrNull(m.Committed)},
-			field{"new_offset", m.To}, field{"skipped", m.Skipped()}))
+			field{"new_offset", m.To}, field{"skipped", m.Skipped()},
+			field{"adjusted", r.To == group.ToOffset && m.To != r.Offset}))
 	}
 	return c.respond(object{{"dry_run", r.DryRun}, {"partitions", rows}})
 }
@@ -318,5 +319,5 @@ func kafkaGroupSchemas() (all, detailed, one, moves object) {
 	return arraySchema(objectSchema(summary, topics)), arraySchema(withoutRequired(one)), one,
 		objectSchema("dry_run:boolean",
 			field{"partitions", arraySchema(objectSchema(partition +
-				"old_offset:integer? new_offset:integer skipped:integer"))})
+				"old_offset:integer? new_offset:integer skipped:integer adjusted:boolean"))})
 }

@@ -112,7 +112,8 @@ var nodeColumns = append([]column[*nodeRow]{
 	{"io_sync_count_details", func(n *nodeRow) any { return n.details(statLogSyncs) }},
 	{"raft_state", func(n *nodeRow) any { return n.raftRole().state }}, // Leveret extension, like the next field
 	{"raft_membership", func(n *nodeRow) any { return n.raftRole().membership }},
-	{"message_sizes", func(n *nodeRow) any { return n.messageSizes() }}, // Leveret extension, like the next two
+	{"message_sizes", func(n *nodeRow) any { return n.messageSizes() }}, // Leveret extension, like the next three
+	{"time_zone_rules", func(n *nodeRow) any { return n.s.opt.Schedules.ZoneVersion() }},
 	{"node_tags", func(n *nodeRow) any { return tagsObject(n.s.opt.API.NodeTags) }},
 	{"zone", func(n *nodeRow) any { return n.s.zoneOf(n.s.nodeName()) }},
 	{"enabled_plugins", func(n *nodeRow) any { return n.s.opt.Node.plugins() }},

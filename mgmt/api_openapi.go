@@ -163,7 +163,7 @@ func specFor(extensions map[string]operationSpec, method, path string) (d operat
 			d = streamSpecs()[method+" "+rest]
 		}
 		if method == http.MethodPost && strings.HasPrefix(path, "/api/definitions") {
-			d.query = "dry_run:boolean pause_remote_links:boolean"
+			d.query = "dry_run:boolean pause_remote_links:boolean report:boolean"
 		}
 		if method == http.MethodGet && strings.HasPrefix(path, "/api/parameters") {
 			d.query = "hide_secrets:boolean"
@@ -202,15 +202,16 @@ func extensionSpecs() map[string]operationSpec {
 		"GET faults/{vhost}": faultsSpec(),
 		"POST clock/advance": {request: objectSchema("ms:integer"), status: "200", response: objectSchema("now:integer offset_ms:integer")},
 
-		"GET openapi.json":  {response: anySchema()},
-		"GET import-report": {response: objectSchema("", field{"imported", anySchema()}, field{"warnings", anySchema()})},
-		"GET backup":        {response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/x-tar"},
-		"GET profile":       {query: "seconds:integer", response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/octet-stream"},
-		"POST session":      {request: objectSchema("username:string password:string"), status: "200", response: session},
-		"GET session":       {response: session},
-		"DELETE session":    {},
-		"DELETE logins":     {},
-		"GET sign-on":       {response: objectSchema("passwords:boolean idp_initiated:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
+		"GET openapi.json": {response: anySchema()},
+		"GET import-report": {response: objectSchema("", field{"imported", anySchema()}, field{"warnings", anySchema()},
+			field{"schedules", anySchema()})},
+		"GET backup":     {response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/x-tar"},
+		"GET profile":    {query: "seconds:integer", response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/octet-stream"},
+		"POST session":   {request: objectSchema("username:string password:string"), status: "200", response: session},
+		"GET session":    {response: session},
+		"DELETE session": {},
+		"DELETE logins":  {},
+		"GET sign-on":    {response: objectSchema("passwords:boolean idp_initiated:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
 		"GET watch": {query: "vhost:string name:string use_regex:boolean show:string breakdown:boolean sort:string desc:integer from:integer limit:integer queue:string once:boolean",
 			response: typeSchema("string"), mediaType: "text/event-stream"},
 		"GET attention": {query: "all:boolean", response: arraySchema(objectSchema("severity:string code:string node:string vhost:string queue:string exchange:string queues:integer since:integer " +

@@ -1,6 +1,7 @@
 package mgmt
 
 import (
+	"cmp"
 	"encoding/base64"
 	"fmt"
 	"slices"
@@ -58,7 +59,7 @@ func (c *request) parsePublish(b jsonBody) (m publishRequest, err error) {
 		}
 	}
 	p, err := broker.ParseProperties(given)
-	if err != nil {
+	if err = cmp.Or(err, broker.CheckIntegers("headers", given["headers"])); err != nil {
 		return m, err
 	}
 	m.properties = p.Append(nil)

@@ -208,7 +208,7 @@ func editHeaders(fields []byte, b jsonBody) (out []byte, err error) {
 	}
 	var table message.Table
 	if len(set) > 0 {
-		if table, err = broker.ParseTable("headers", set.json()); err != nil {
+		if table, err = (jsonBody{"headers": set.json()}).getTable("headers"); err != nil {
 			return nil, err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/leveretmq/leveret/broker"
@@ -21,6 +22,7 @@ func scheduleColumns(c *request, from int64) []column[*schedule.Status] {
 		{"node", func(s *schedule.Status) any { return orNull(s.Node) }},
 		{"state", func(s *schedule.Status) any { state, _ := s.State(); return state }},
 		{"error", func(s *schedule.Status) any { _, cause := s.State(); return cause }},
+		{"warning", func(s *schedule.Status) any { return s.Warning() }},
 		{"next", func(s *schedule.Status) any { return timeList(s.Next(from)) }},
 		{"last", func(s *schedule.Status) any {
 			if s.Last == 0 {
@@ -98,7 +100,11 @@ func (c *request) previewSchedule() error {
 	if err != nil {
 		return err
 	}
-	return c.respond(object{{"next", timeList(next)}})
+	millis, local := list{}, list{}
+	for _, t := range next {
+		millis, local = append(millis, t.UnixMilli()), append(local, t.Format("Mon 2006-01-02 15:04:05"))
+	}
+	return c.respond(object{{"next", millis}, {"next_local", local}})
 }
 
 func (c *request) runSchedule() error {
@@ -133,7 +139,11 @@ func (d *diagnosis) scheduleFindings() (all []finding) {
 		return &all[len(all)-1]
 	}
 	first, counts := map[string]schedule.Progress{}, map[string]int{}
+	var doubted []schedule.Progress
 	d.schedules.VisitLocal(func(p schedule.Progress) {
+		if len(p.Doubts) > 0 {
+			doubted = append(doubted, p)
+		}
 		if p.Error != "" {
 			if counts[p.VHost]++; counts[p.VHost] == 1 || p.Name < first[p.VHost].Name {
 				first[p.VHost] = p
@@ -149,19 +159,36 @@ func (d *diagnosis) scheduleFindings() (all []finding) {
 			add(t.VHost, slices.Min(names()[t.VHost]), schedule.NoLeader, len(names()[t.VHost])).immediate = false
 		}
 	}
+	return append(all, d.ambiguousSchedules(doubted)...)
+}
+
+// ambiguousSchedules returns one finding for each virtual host with schedules that would be refused as new ones.
+func (d *diagnosis) ambiguousSchedules(doubted []schedule.Progress) (all []finding) {
+	slices.SortFunc(doubted, func(x, y schedule.Progress) int { return strings.Compare(x.Name, y.Name) })
+	reported := map[string]bool{}
+	for _, p := range doubted {
+		if reason := d.broker.Schedules.Warning(p.VHost, p.Doubts); reason != "" && !reported[p.VHost] {
+			f := nodeFinding("schedule_ambiguous",
+				fmt.Sprintf("schedule %q in virtual host %q probably does not run as it was meant: %s", p.Name, p.VHost, reason),
+				"correct the schedule, also in your definitions files; `leveret ctl list_schedules` shows all such schedules",
+				object{{"name", p.Name}, {"reason", reason}})
+			f.key, f.queue.vhost, f.access = p.VHost, p.VHost, accessMonitor
+			all, reported[p.VHost] = append(all, f), true
+		}
+	}
 	return all
 }
 
 // withScheduleSpecs adds the OpenAPI descriptions of the endpoints for schedules.
 func withScheduleSpecs(all map[string]operationSpec) map[string]operationSpec {
-	one := objectSchema("vhost:string name:string node:string? state:string error:string next:array last:object? " +
-		"published:integer missed:integer skipped:integer owner:string? value:object")
+	one := objectSchema("vhost:string name:string node:string? state:string error:string warning:string " +
+		"next:array last:object? published:integer missed:integer skipped:integer owner:string? value:object")
 	maps.Copy(all, map[string]operationSpec{
 		"GET schedules":                         {query: "from:integer", response: arraySchema(one)},
 		"GET schedules/{vhost}":                 {query: "from:integer", response: arraySchema(one)},
 		"GET schedules/{vhost}/{name}":          {query: "from:integer", response: one},
 		"POST schedules/{vhost}/{name}/run":     {status: "200", response: objectSchema("id:string")},
-		"POST schedules/{vhost}/{name}/preview": {status: "200", query: "from:integer", request: objectSchema("value:object"), response: objectSchema("next:array")},
+		"POST schedules/{vhost}/{name}/preview": {status: "200", query: "from:integer", request: objectSchema("value:object"), response: objectSchema("next:array next_local:array")},
 	})
 	return all
 }

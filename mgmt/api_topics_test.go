@@ -17,7 +17,7 @@ func TestTopicRoutes(t *testing.T) {
 		ts.do("PUT", "/api/permissions/v/guest", `{"configure":".*","write":".*","read":".*"}`)
 		ts.do("PUT", "/api/permissions/v/app", `{"configure":"^$","write":"^$","read":"^t-0$"}`)
 		ts.do("PUT", "/api/stream/super-streams/v/t", `{"partitions":2,"arguments":{"max-age":"1h"}}`)
-		ts.do("PUT", "/api/queues/v/t", `{"durable":true,"arguments":{"x-queue-type":"stream"}}`)
+		ts.do("POST", "/api/definitions/v", `{"queues":[{"name":"t","durable":true,"arguments":{"x-queue-type":"stream"}}]}`)
 		start := time.Now().UnixMilli()
 		for i := range 4 {
 			ts.do("POST", "/api/exchanges/v/t/publish",

@@ -158,6 +158,9 @@ func parsePastTime(name, text string, now time.Time) (int64, error) {
 // getTable converts a member that must be an object to a field table, such as the arguments of a
 // queue or the headers of a message.
 func (b jsonBody) getTable(name string) (message.Table, error) {
+	if err := broker.CheckIntegers(name, b[name]); err != nil {
+		return nil, err
+	}
 	return broker.ParseTable(name, b[name])
 }
 

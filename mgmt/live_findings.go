@@ -111,6 +111,7 @@ var severityByCode = map[string]string{
 	"too_few_zones":             severityWarn,
 	"link_failed":               severityBad,
 	"link_stopped":              severityBad,
+	"schedule_ambiguous":        severityWarn,
 	"schedule_blocked":          severityWarn,
 	"link_blocked":              severityWarn,
 	"link_waiting":              severityWarn,

@@ -22,7 +22,10 @@ var ErrUnavailable = errors.New("the schedule cannot run now")
 // validate checks a value, and that a user who may set parameters in its virtual host may publish its message.
 func (m *Manager) validate(ctx context.Context, user *broker.User, p meta.Parameter) (d *definition, err error) {
 	p.Value = broker.NormalizeParameter(broker.ComponentSchedule, p.Value)
-	if d, err = parse(p); err != nil {
+	if d, err = parse(p, m.zones); err != nil {
+		return nil, err
+	}
+	if err := m.b.Schedules.Admit(p, d.CheckedSchedule); err != nil {
 		return nil, err
 	}
 	if limit := m.b.MaxMessageSize(); uint64(len(d.body)) > limit {
@@ -56,8 +59,10 @@ func (m *Manager) checkOwner(ctx context.Context, owner string, d *definition) e
 	return m.checkAccess(s, d)
 }
 
-// Preview returns the next times of a value after a time, or the error with which Set would refuse it.
-func (m *Manager) Preview(ctx context.Context, user *broker.User, p meta.Parameter, after int64) ([]int64, error) {
+// Preview returns the next times of a value after a time, in its zone, or the error with which Set would refuse it.
+func (m *Manager) Preview(
+	ctx context.Context, user *broker.User, p meta.Parameter, after int64,
+) (times []time.Time, err error) {
 	old, _ := m.b.Schedules.Get(p.VHost, p.Name)
 	if _, err := restoreSecrets(user, old, &p); err != nil {
 		return nil, err
@@ -66,7 +71,14 @@ func (m *Manager) Preview(ctx context.Context, user *broker.User, p meta.Paramet
 	if err != nil {
 		return nil, err
 	}
-	return d.upcoming(after), nil
+	rules := time.UTC
+	if d.zone != nil {
+		rules = d.zone.Location
+	}
+	for _, t := range d.upcoming(after) {
+		times = append(times, time.UnixMilli(t).In(rules))
+	}
+	return times, nil
 }
 
 // Set stores a schedule on behalf of a user, who becomes its owner. An identical value keeps an owner who can run it,
@@ -83,10 +95,10 @@ func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) 
 		return false, err
 	}
 	if isBorrowed { // an owner could read the message
-		return m.b.Schedules.Put(ctx, p, d.timingKey, old.User, false)
+		return m.b.Schedules.Put(ctx, p, d.CheckedSchedule, old.User, false)
 	}
 	takeOver := old.User != "" && m.checkOwner(ctx, old.User, d) != nil
-	return m.b.Schedules.Put(ctx, p, d.timingKey, ownerName(user), takeOver)
+	return m.b.Schedules.Put(ctx, p, d.CheckedSchedule, ownerName(user), takeOver)
 }
 
 // Run publishes an extra run with the permissions of a session in the schedule's virtual host, and returns its ID.
@@ -96,7 +108,7 @@ func (m *Manager) Run(ctx context.Context, s *broker.Session, vhost, name string
 		return "", err
 	}
 	o := &outgoing{id: uuid.NewString(), planned: m.now()}
-	if o.def, err = parseStored(stored); err != nil {
+	if o.def, err = m.parseStored(stored); err != nil {
 		return "", err
 	}
 	if err := m.checkAccess(s, o.def); err != nil {
@@ -113,8 +125,8 @@ func (m *Manager) Run(ctx context.Context, s *broker.Session, vhost, name string
 	return o.id, nil
 }
 
-func parseStored(s broker.StoredSchedule) (*definition, error) {
-	d, err := parse(s.Parameter)
+func (m *Manager) parseStored(s broker.StoredSchedule) (*definition, error) {
+	d, err := parse(s.Parameter, m.zones)
 	if err == nil && s.ID == 0 {
 		return nil, invalidf("an earlier version has stored it without running it; set it again to start it")
 	}
@@ -128,6 +140,8 @@ type Progress struct {
 	Counts
 	Overdue int64  `json:",omitempty"` // milliseconds since the first planned time that follows the last success
 	Error   string `json:",omitempty"` // why the schedule is blocked
+	// Doubts is set only by VisitLocal; see broker.ScheduleStore.Warning.
+	Doubts []broker.ScheduleDoubt `json:"-"`
 }
 
 // VisitLocal calls f for the schedules that this node runs, in no order. f must not block. m may be nil.
@@ -172,6 +186,14 @@ func (s *Status) State() (state, cause string) {
 	return "running", ""
 }
 
+// Warning returns why the schedule, which runs, would be refused as a new one, or "".
+func (s *Status) Warning() string {
+	if d, err := s.parse(); err == nil {
+		return s.m.b.Schedules.Warning(s.VHost, d.Doubts)
+	}
+	return ""
+}
+
 // Next returns the next planned times after a time, even if the schedule is paused.
 func (s *Status) Next(after int64) []int64 {
 	if d, err := s.parse(); err == nil {
@@ -214,7 +236,7 @@ func (m *Manager) describe(ctx context.Context, names map[string][]string, only 
 		for _, name := range slices.Sorted(slices.Values(names[vhost])) {
 			if stored, err := m.b.Schedules.Get(vhost, name); err == nil {
 				s := &Status{StoredSchedule: stored, m: m}
-				s.parse = sync.OnceValues(func() (*definition, error) { return parseStored(s.StoredSchedule) })
+				s.parse = sync.OnceValues(func() (*definition, error) { return m.parseStored(s.StoredSchedule) })
 				if all = append(all, s); s.ID != 0 {
 					byID[s.ID], pending[vhost] = s, byID
 				}

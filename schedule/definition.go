@@ -34,11 +34,11 @@ const (
 type definition struct {
 	vhost, name string
 	timing
-	timingKey string // see Check; a stored format
-	keep      int64  // how many of the due runs are published
-	window    int64
-	skips     bool // overlap is skip
-	paused    bool
+	broker.CheckedSchedule       // without Next
+	keep                   int64 // how many of the due runs are published
+	window                 int64
+	skips                  bool // overlap is skip
+	paused                 bool
 
 	exchange, key string   // a queue is a key of the default exchange
 	extraKeys     []string // in the headers CC and BCC
@@ -48,12 +48,16 @@ type definition struct {
 }
 
 // Check validates a schedule; it implements broker.Options.CheckSchedule.
-func Check(p meta.Parameter) (timing string, err error) {
-	d, err := parse(p)
+func (z *Zones) Check(p meta.Parameter, now time.Time) (broker.CheckedSchedule, error) {
+	d, err := parse(p, z)
 	if err != nil {
-		return "", err
+		return broker.CheckedSchedule{}, err
 	}
-	return d.timingKey, nil
+	checked := d.CheckedSchedule
+	if !d.paused {
+		checked.Next = d.upcoming(now.UnixMilli())
+	}
+	return checked, nil
 }
 
 func invalidf(format string, args ...any) error {
@@ -135,7 +139,7 @@ func (o object) refuse(why string, keys ...string) {
 }
 
 // parse validates a schedule. The error is a *broker.Error that names the key.
-func parse(p meta.Parameter) (_ *definition, err error) {
+func parse(p meta.Parameter, zones *Zones) (_ *definition, err error) {
 	o := object{err: &err}
 	if len(p.Value) > maxValueBytes {
 		return nil, invalidf("value: it has %d bytes, and the limit is %d; shorten the payload or the arguments",
@@ -147,7 +151,7 @@ func parse(p meta.Parameter) (_ *definition, err error) {
 	o.allow("cron", "every", "timezone", "days", "queue", "exchange", "routing-key", "payload", "payload-encoding",
 		"properties", "celery", "missed", "catch-up-window", "overlap", "paused")
 	d := &definition{vhost: p.VHost, name: p.Name, keep: 1, window: defaultWindow.Milliseconds()}
-	d.readTiming(o)
+	d.readTiming(o, zones)
 	d.readTarget(o)
 	d.readProperties(o, d.readBody(o))
 	if o.chooses("missed", "latest", "all") {
@@ -160,15 +164,48 @@ func parse(p meta.Parameter) (_ *definition, err error) {
 		o.fail("overlap", "skip needs the key queue, because the broker looks for the previous run there")
 	}
 	if o.read("paused", "true or false", &d.paused); d.paused {
-		d.timingKey = "paused"
+		d.Timing = "paused"
 	}
 	if err != nil {
 		return nil, err
 	}
+	d.doubtMessage(o)
 	return d, nil
 }
 
-func (d *definition) readTiming(o object) {
+// doubtMessage notes the slips with which a message would miss its queue or its task, or get other properties.
+func (d *definition) doubtMessage(o object) {
+	check := func(key, name, target string) {
+		if strings.TrimSpace(name) != name {
+			d.Doubts = append(d.Doubts, broker.ScheduleDoubt{Value: name, Target: target,
+				Text: fmt.Sprintf("%s: %q begins or ends with white space; remove it", key, name)})
+		}
+	}
+	check("queue", o.text("queue"), d.key)
+	check("exchange", d.exchange, d.exchange)
+	check("routing-key", o.text("routing-key"), d.key)
+	check("celery.task", d.task, "")
+	// Doubts are shown to users from whom the headers are hidden.
+	note := func(text string) { d.Doubts = append(d.Doubts, broker.ScheduleDoubt{Text: "properties." + text}) }
+	isSpaced := func(h message.Field) bool { return strings.TrimSpace(h.Name) != h.Name }
+	if slices.ContainsFunc(d.properties.Headers, isSpaced) {
+		note("headers: a name begins or ends with white space; remove it")
+	}
+	for _, p := range message.StringProperties {
+		check("properties."+p.Name, *p.Field(&d.properties), "")
+	}
+	given := o.object("properties").members
+	if broker.CheckIntegers("headers", given["headers"]) != nil {
+		note("headers: an integer does not fit in 64 bits; write it in quotes to make it a string")
+	}
+	for _, key := range slices.Sorted(maps.Keys(given)) {
+		if string(given[key]) == "null" {
+			note(key + ": null is not a value; remove the key")
+		}
+	}
+}
+
+func (d *definition) readTiming(o object, zones *Zones) {
 	if o.has("cron") == o.has("every") {
 		o.fail("cron", "set either cron or every")
 		return
@@ -176,30 +213,38 @@ func (d *definition) readTiming(o object) {
 	if o.has("every") {
 		o.refuse("applies only to cron, because every counts elapsed time", "timezone", "days")
 		d.every = int64(o.duration("every", time.Second) / time.Second)
-		d.timingKey = fmt.Sprint(d.every)
+		d.Timing = fmt.Sprint(d.every)
 		return
 	}
-	var err error
-	if d.spec, err = parseCron(o.text("cron")); err != nil {
+	text, zone := o.text("cron"), "UTC"
+	spec, respelled, err := parseCron(text)
+	if d.spec = spec; err != nil {
 		o.fail("cron", "%v", err)
 		return
+	} else if err := cronDoubt(text); err != nil {
+		d.Doubts = append(d.Doubts, broker.ScheduleDoubt{Text: "cron: " + err.Error(), Value: text})
 	}
-	zone, known := "UTC", false
 	o.read("timezone", "a string", &zone)
-	if d.zone, known = loadZone(zone); !known {
+	if d.zone = zones.load(zone); d.zone == nil {
 		o.fail("timezone", "unknown zone %.64q; expected an IANA name such as Europe/Berlin or UTC", zone)
+		return
+	}
+	if respelled {
+		d.NewSpelling = text
+	} else if zone != d.zone.String() {
+		d.NewSpelling = zone
 	}
 	bothRestricted := (d.spec.Dom|d.spec.Dow)&starBit == 0
 	if d.spec.DowOrDom = o.chooses("days", "both", "either") && bothRestricted; bothRestricted && !o.has("days") {
 		o.fail("days", "the expression restricts the day of the month and the day of the week; "+
-			"set days to either (as in cron) or both (as in Celery)")
+			"set days to either or both; for this expression, cron uses %s and Celery both", cronDays(text))
 	}
 	if d.firstMatch(0) == never { // an expression has no year, so any start will do
 		o.fail("cron", "no date matches the expression; check the day and the month")
 	}
 	s := d.spec
-	d.timingKey = fmt.Sprintf("%x %d %d %t %s", []uint64{s.Second, s.Minute, s.Hour, s.Dom, s.Month, s.Dow},
-		s.DomConstraints, s.DowConstraints, s.DowOrDom, zone)
+	d.Timing = fmt.Sprintf("%x %d %d %t %s", []uint64{s.Second, s.Minute, s.Hour, s.Dom, s.Month, s.Dow},
+		s.DomConstraints, s.DowConstraints, s.DowOrDom, d.zone)
 }
 
 func (d *definition) readTarget(o object) {

@@ -92,7 +92,7 @@ func (l *leader) fly(ctx context.Context, f *flight) {
 	now := l.m.now()
 	for _, r := range f.runs {
 		if r.planned = r.def.dropMissed(&r.row, now); r.planned != 0 {
-			r.id, r.sequence = runID(r.def.vhost, r.def.name, r.planned), sequenceOf(&r.row, r.planned)
+			r.id, r.sequence = runID(r.def.vhost, r.def.name, r.planned), l.sequenceOf(r)
 			due = append(due, r)
 		}
 	}
@@ -112,7 +112,7 @@ func (l *leader) fly(ctx context.Context, f *flight) {
 			r.row.Cursor, r.row.Last, r.row.Published = r.planned, r.planned, r.row.Published+1
 		}
 		r.row.Version++
-		rows = append(rows, r.row.content())
+		rows = append(rows, l.encode(r.def, r.row))
 	}
 	// No further run of these schedules begins before their rows are stored, so a crash repeats at most one.
 	l.write(rows)

@@ -31,6 +31,7 @@ type entry struct {
 	def     *definition // nil if this node cannot parse it
 	row     row
 	counted *definition // the one whose times row counts; differs from def until plan has seen a change
+	shift   int64       // how far this node's time zone rules have moved the stored cursor ahead
 
 	inFlight bool
 	dueSince int64 // the first planned time after the last success; never if the schedule does not run
@@ -174,7 +175,7 @@ func (l *leader) reload() error {
 		for _, e := range fresh {
 			if s, _ := store.Get(l.table.VHost, e.name); s.ID != 0 {
 				var err error
-				if e.def, err = parse(s.Parameter); err != nil { // as on a node that lacks the time zone
+				if e.def, err = parse(s.Parameter, l.m.zones); err != nil { // as on a node that lacks the time zone
 					e.err = err.Error()
 				}
 				e.record = s.ScheduleRecord
@@ -211,8 +212,10 @@ func (l *leader) replace(fresh *entry, now int64) {
 		return
 	case e == nil:
 		e, l.entries[fresh.name] = fresh, fresh
-		e.row = l.index.rows[e.record.ID].row
-		e.row.ID = e.record.ID
+		stored := l.index.rows[e.record.ID]
+		e.row = stored.row
+		e.row.ID, e.row.Cursor = e.record.ID, stored.cursorIn(e.def, e.record.Start)
+		e.shift = max(e.row.Cursor-stored.Cursor, 0)
 	default:
 		e.record, e.def, e.err, e.retry = fresh.record, fresh.def, fresh.err, 0
 	}
@@ -233,7 +236,7 @@ func (l *leader) plan(e *entry, now int64) {
 	}
 	if e.row.restart(e.record.Start, now); dropped > 0 {
 		e.row.Version, e.row.Missed = e.row.Version+1, e.row.Missed+dropped
-		l.unsaved = append(l.unsaved, e.row.content())
+		l.unsaved = append(l.unsaved, l.encode(e.def, e.row))
 		l.wake.notify()
 	}
 	if e.counted = e.def; e.def == nil || e.def.paused {
@@ -455,9 +458,12 @@ func (l *leader) visit(name string, f func(Progress)) {
 	add := func(e *entry) {
 		p := Progress{VHost: l.table.VHost, Name: e.name, ID: e.record.ID, Counts: e.row.Counts, Error: e.err,
 			Overdue: max(now-e.dueSince, 0)}
+		if e.def != nil {
+			p.Doubts = e.def.Doubts
+		}
 		if l.err != nil && p.Overdue > 0 || l.err == errSuspended && e.dueSince < never {
 			p.Error = l.err.Error()
-		} else if e.dueSince < never && e.row.Cursor > now+maxAhead.Milliseconds() {
+		} else if e.dueSince < never && e.row.Cursor-e.shift > now+maxAhead.Milliseconds() {
 			p.Error = fmt.Sprintf("it continues after %s, which is ahead of the clock of node %s; correct the clock, "+
 				"or pause and resume the schedule", time.UnixMilli(e.row.Cursor).UTC().Format(time.RFC3339), l.table.Leader)
 		}

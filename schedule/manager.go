@@ -19,6 +19,7 @@ type Options struct {
 	Broker *broker.Broker
 	Logger *slog.Logger
 	Clock  queue.Clock // the broker's
+	Zones  *Zones      // those of broker.Options.CheckSchedule
 	// Peers sends a request to the node that its Host names. It is nil on a standalone node.
 	Peers http.RoundTripper
 }
@@ -32,6 +33,7 @@ type Manager struct {
 	b      *broker.Broker
 	log    *slog.Logger
 	clock  queue.Clock
+	zones  *Zones
 	peers  http.RoundTripper
 	ctx    context.Context // ends in Close
 	cancel context.CancelFunc
@@ -51,9 +53,9 @@ type Manager struct {
 
 // New starts the Manager of a node whose broker has restored its queues. The caller must close it before the broker.
 func New(o Options) *Manager {
-	m := &Manager{b: o.Broker, log: o.Logger, clock: o.Clock, peers: o.Peers, tablesChanged: newSignal(),
-		tableWanted: newSignal(), slots: make(chan struct{}, maxFlights), leaders: map[string]*leader{},
-		suspect: map[string]bool{}}
+	m := &Manager{b: o.Broker, log: o.Logger, clock: o.Clock, zones: o.Zones, peers: o.Peers,
+		tablesChanged: newSignal(), tableWanted: newSignal(), slots: make(chan struct{}, maxFlights),
+		leaders: map[string]*leader{}, suspect: map[string]bool{}}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.b.Schedules.OnChange(func(vhost, name string) {
 		if l := m.leaderOf(vhost); l != nil {
@@ -98,6 +100,14 @@ func (m *Manager) awaitIdle(limit time.Duration) {
 	for _, l := range m.localLeaders() {
 		l.awaitIdle(ctx)
 	}
+}
+
+// ZoneVersion returns the version of the node's time zone rules. m may be nil.
+func (m *Manager) ZoneVersion() string {
+	if m == nil {
+		return ""
+	}
+	return m.zones.Version()
 }
 
 func (m *Manager) now() int64 { return m.clock.Now().UnixMilli() }

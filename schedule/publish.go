@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -22,9 +23,13 @@ type outgoing struct {
 
 // sequenceOf numbers a run. It sets no floor: after a clock has jumped ahead, a floor would drop all later runs. The
 // epoch changes instead, so that a queue can forget old numbers.
-func sequenceOf(r *row, planned int64) queue.Sequence {
-	second := uint64(planned / 1000)
-	return queue.Sequence{Producer: r.ID, Epoch: uint64(r.Start)<<23 ^ second/256, Number: second%256 + 1}
+func (l *leader) sequenceOf(r *run) queue.Sequence {
+	second, series := uint64(r.planned/1000), uint64(r.row.Start)<<23
+	if r.def.dependsOnRules() && l.m.b.Features.Supports(feature.Version8) {
+		// All rules agree on the wall-clock time of a run. Such numbers must not meet those of earlier versions.
+		second, series = second+uint64(offsetAt(r.def.zone.Location, r.planned)), series^1<<63
+	}
+	return queue.Sequence{Producer: r.row.ID, Epoch: series ^ second/256, Number: second%256 + 1}
 }
 
 // openAsOwner opens a session with the current permissions of a schedule's owner; see broker.ScheduleRecord.User.

@@ -1,19 +1,11 @@
 package schedule
 
 import (
-	"errors"
-	"fmt"
 	"math"
 	"math/bits"
-	"slices"
-	"strconv"
-	"strings"
-	"sync"
 	"time"
 
 	cron "github.com/netresearch/go-cron"
-
-	"github.com/leveretmq/leveret/internal/lazyregexp"
 )
 
 // never is later than any run, in seconds and in milliseconds, and leaves room for arithmetic.
@@ -25,8 +17,6 @@ const (
 	// starBit is the parser's mark for a field that is * or ?.
 	starBit  = 1 << 63
 	allHours = 1<<24 - 1
-	// searchYears covers the longest wait for 29 February to fall on a given day of the week.
-	searchYears = 41
 )
 
 // timing computes the planned times of a schedule. Only next and skip use milliseconds; the rest uses Unix seconds.
@@ -34,90 +24,17 @@ type timing struct {
 	every int64 // 0 for a cron expression
 	// spec sees the zone's wall clock as UTC, because the library's Next repeats and skips times at a change.
 	spec *cron.SpecSchedule
-	zone *time.Location
-}
-
-var descriptors = []string{"@hourly", "@daily", "@weekly", "@monthly", "@yearly"}
-
-// fullName matches the names that Celery accepts, and of which the library knows only three letters.
-var fullName = lazyregexp.New(`(?i)(sun|mon|tues|wednes|thurs|fri|satur)day|` +
-	`january|february|march|april|june|july|august|september|october|november|december`)
-
-func parseCron(text string) (*cron.SpecSchedule, error) {
-	text = strings.TrimSpace(text)
-	if strings.Contains(text, "TZ=") {
-		return nil, errors.New("use the key timezone instead of a TZ= prefix")
-	}
-	if strings.HasPrefix(text, "@") && !slices.Contains(descriptors, text) {
-		return nil, fmt.Errorf("expected five or six fields, or one of %s", strings.Join(descriptors, ", "))
-	}
-	text, err := rewriteSteps(fullName().ReplaceAllStringFunc(text, func(name string) string { return name[:3] }))
-	if err != nil {
-		return nil, err
-	}
-	const fields = cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow
-	parser := cron.MustNewParser(fields | cron.Descriptor | cron.Extended).WithMaxSearchYears(searchYears)
-	parsed, err := parser.Parse(text)
-	if err != nil {
-		cause, _, _ := strings.Cut(err.Error(), ": strconv.")
-		return nil, fmt.Errorf("%s; the fields are minute, hour, day, month and weekday, as in 30 2 * * MON-FRI", cause)
-	}
-	spec, ok := parsed.(*cron.SpecSchedule)
-	if !ok || countBits(spec.Second)*countBits(spec.Minute)*countBits(spec.Hour) == 0 { // Next would try every second
-		return nil, errors.New("a field has no value")
-	}
-	spec.Location = time.UTC
-	return spec, nil
-}
-
-// rewriteSteps handles two steps that the library does not. It would refuse one that spans a whole field, such as */60,
-// which cron and Celery accept. In a range of weekdays that passes Sunday, it would count that day twice.
-func rewriteSteps(text string) (string, error) {
-	fields := strings.Fields(text)
-	if len(fields) != 5 && len(fields) != 6 {
-		return text, nil
-	}
-	ranges := []struct{ first, count int }{{0, 60}, {0, 60}, {0, 24}, {1, 31}, {1, 12}, {0, 7}}
-	for i, f := range ranges[6-len(fields):] {
-		step, isStep := strings.CutPrefix(fields[i], "*/")
-		if n, _ := strconv.Atoi(step); isStep && n == f.count {
-			fields[i] = strconv.Itoa(f.first)
-		}
-	}
-	numbers := strings.NewReplacer("sun", "0", "mon", "1", "tue", "2", "wed", "3", "thu", "4", "fri", "5", "sat", "6")
-	for part := range strings.SplitSeq(fields[len(fields)-1], ",") {
-		var from, to, step int
-		if !strings.Contains(part, "/") {
-			continue
-		}
-		if n, _ := fmt.Sscanf(numbers.Replace(strings.ToLower(part)), "%d-%d/%d", &from, &to, &step); n == 3 && from > to {
-			return "", errors.New("a range of weekdays with a step cannot pass Sunday; list the days instead")
-		}
-	}
-	return strings.Join(fields, " "), nil
+	zone *zone
 }
 
 func countBits(field uint64) int64 { return int64(bits.OnesCount64(field &^ starBit)) }
 
-var (
-	zones sync.Map // of *time.Location by name, because each takes several kilobytes
-	// zoneName excludes the files that differ between machines, such as localtime, and other paths to one file.
-	zoneName = lazyregexp.New(`^[A-Z][\w+-]*(/[A-Z][\w+-]*)*$`)
-)
+// hasHours reports whether the runs are bound to hours of the wall clock. Other runs follow elapsed time when the
+// offset changes.
+func (tm *timing) hasHours() bool { return tm.spec != nil && tm.spec.Hour&allHours != allHours }
 
-func loadZone(name string) (*time.Location, bool) {
-	if zone, ok := zones.Load(name); ok {
-		return zone.(*time.Location), true
-	}
-	if name == "Local" || !zoneName().MatchString(name) {
-		return nil, false
-	}
-	zone, err := time.LoadLocation(name)
-	if err == nil {
-		zones.Store(name, zone)
-	}
-	return zone, err == nil
-}
+// dependsOnRules reports whether nodes with different time zone rules can plan the same run at different times.
+func (tm *timing) dependsOnRules() bool { return tm.hasHours() && tm.zone.String() != "UTC" }
 
 // period is a time in which a zone's offset is constant.
 type period struct {
@@ -126,8 +43,8 @@ type period struct {
 	jump       int64 // how far the wall clock moved at start
 }
 
-func (tm *timing) periodAt(t int64) period {
-	at := time.Unix(t, 0).In(tm.zone)
+func periodAt(rules *time.Location, t int64) period {
+	at := time.Unix(t, 0).In(rules)
 	_, offset := at.Zone()
 	p := period{start: -never, end: never, offset: int64(offset)}
 	start, end := at.ZoneBounds()
@@ -155,8 +72,8 @@ func (tm *timing) firstMatch(wall int64) int64 {
 // omits give one run at the change, and those that it repeats run only before it.
 func (tm *timing) firstRun(t int64) int64 {
 	for {
-		p := tm.periodAt(t)
-		if tm.spec.Hour&allHours != allHours {
+		p := periodAt(tm.zone.Location, t)
+		if tm.hasHours() {
 			if t == p.start && p.jump > 0 && tm.firstMatch(t+p.offset-p.jump) < t+p.offset {
 				return t
 			}
@@ -198,7 +115,7 @@ func (tm *timing) skip(after, until, limit int64) (n, cursor int64) {
 		if run > end {
 			break
 		}
-		runs, last, p := int64(1), run, tm.periodAt(run)
+		runs, last, p := int64(1), run, periodAt(tm.zone.Location, run)
 		for _, u := range units { // pass the whole unit if it is in the range, and no change of the offset affects it
 			from := run - (run+p.offset)%u.length
 			if to := from + u.length - 1; from > max(t, p.start, p.start-p.jump) && to <= min(end, p.end-1) &&

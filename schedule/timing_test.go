@@ -7,13 +7,14 @@ import (
 	"strings"
 	"testing"
 	"time"
-	_ "time/tzdata"
 
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
+var testZones = NewZones("")
+
 func parseValue(value string) (*definition, error) {
-	return parse(meta.Parameter{ParameterName: meta.ParameterName{VHost: "/", Name: "s"}, Value: []byte(value)})
+	return parse(meta.Parameter{ParameterName: meta.ParameterName{VHost: "/", Name: "s"}, Value: []byte(value)}, testZones)
 }
 
 func mustParse(t *testing.T, keys string) *definition {
@@ -65,7 +66,7 @@ func modelRuns(d *definition, after, until int64) (runs []int64) {
 		return d.spec.Second>>(wall%60)&(d.spec.Minute>>(wall/60%60))&(d.spec.Hour>>(wall/hour%24))&1 == 1
 	}
 	wallAt := func(t int64) int64 {
-		_, offset := time.Unix(t, 0).In(d.zone).Zone()
+		_, offset := time.Unix(t, 0).In(d.zone.Location).Zone()
 		return t + int64(offset)
 	}
 	first := after/1000 - 2*hour
@@ -92,7 +93,7 @@ func TestTimingFollowsTheModel(t *testing.T) {
 			pick("*", "0", "0,30", "*/7", "45"), pick("*", "*", "2", "0", "23", "1-3", "*/2"),
 			pick("Europe/Berlin", "Australia/Lord_Howe", "America/Santiago"))
 		d := mustParse(t, keys)
-		change := d.periodAt(millis(pick("2024-02-01 00:00", "2024-07-01 00:00"))/1000).end * 1000
+		change := periodAt(d.zone.Location, millis(pick("2024-02-01 00:00", "2024-07-01 00:00"))/1000).end * 1000
 		after, until := change-random.Int64N(2*day*1000), change+random.Int64N(2*day*1000)
 		want := modelRuns(d, after, until)
 		var got []int64

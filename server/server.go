@@ -144,6 +144,9 @@ type Options struct {
 	// SkipUnchangedDefinitions skips an import if this node or its cluster last imported the same
 	// contents, so that a restart does not revert changes made since then.
 	SkipUnchangedDefinitions bool
+	// ZoneInfo is a directory of time zone files, like /usr/share/zoneinfo. Schedules use them if they are
+	// newer than the built-in rules and the system's.
+	ZoneInfo string
 	// LoopbackUsers lists the users that may log in only from this machine. A nil slice means the
 	// user guest; an empty, non-nil slice restricts no user.
 	LoopbackUsers []string
@@ -255,6 +258,7 @@ type Server struct {
 	webSTOMP     pluginListeners
 	links        *link.Manager
 	schedules    *schedule.Manager
+	zones        *schedule.Zones
 	web          webServer
 	maintenance  maintenance
 	monitor      resourceMonitor
@@ -328,7 +332,7 @@ func startOnce(ctx context.Context, o Options) (*Server, error) {
 
 // startSchedules runs the recurring schedules of the virtual hosts whose tables this node leads.
 func (s *Server) startSchedules() {
-	o := schedule.Options{Broker: s.broker, Logger: s.opt.Logger, Clock: s.opt.Clock}
+	o := schedule.Options{Zones: s.zones, Broker: s.broker, Logger: s.opt.Logger, Clock: s.opt.Clock}
 	if s.clock != nil {
 		o.Clock = s.clock
 	}
@@ -351,12 +355,13 @@ func (s *Server) open(ctx context.Context) error {
 	}
 	store := &metaAdapter{Meta: s.meta, logger: s.opt.Logger, stop: s.stopped, deferred: state.deferred,
 		storeTransient: s.opt.Cluster.Listen != ""}
+	s.zones = schedule.NewZones(s.opt.ZoneInfo)
 	o := broker.Options{Meta: store, Clock: s.brokerClock(), Rand: rand.Reader, Logger: s.opt.Logger,
 		Compatibility: s.opt.Compatibility, Version: s.opt.Version, NodeName: s.opt.NodeName,
 		FirstBoot: s.opt.FirstBoot, VHosts: s.opt.VHosts, LoopbackUsers: s.opt.LoopbackUsers,
 		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(), Restored: s.isRestored(),
 		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail, Testing: s.opt.Testing,
-		LinkWarning: s.linkImportWarning, CheckSchedule: schedule.Check, GroupMayRead: s.groupMayRead,
+		LinkWarning: s.linkImportWarning, CheckSchedule: s.zones.Check, GroupMayRead: s.groupMayRead,
 		HideSecrets: hideSecrets, LossRecord: state.losses, SaveLossRecord: s.saveLossRecord}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err

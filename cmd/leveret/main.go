@@ -4,7 +4,6 @@ package main
 
 import (
 	"os"
-	_ "time/tzdata" // for schedules, because the image has no zone files
 
 	"github.com/leveretmq/leveret/cmd/leveret/program"
 )

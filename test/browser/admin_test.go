@@ -237,3 +237,32 @@ func TestLogs(t *testing.T) {
 	p.fill("Filter log lines", "visitor")
 	p.seeNo("stranger")
 }
+
+func TestImportShowsWhatItSkips(t *testing.T) {
+	n := start(t)
+	file := filepath.Join(t.TempDir(), "shop.json")
+	definitions := `{"queues":[{"name":"good","vhost":"/","durable":true},
+		{"name":"bad","vhost":"/","durable":true,"auto_delete":true,"arguments":{"x-queue-type":"quorum"}}],
+		"parameters":[{"component":"schedule","vhost":"/","name":"s","value":{"every":"1s","queue":"good"}}]}`
+	if err := os.WriteFile(file, []byte(definitions), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p := n.openUI("#/definitions")
+	p.see("Choose a definitions file to preview its changes.")
+	p.do(chromedp.SetUploadFiles("#definitions-file", []string{file}))
+	p.see("2 new, 0 changed, 0 unchanged, 1 skipped.")
+	p.see("runs next at")
+	p.click("Import 2 changes")
+	p.see("Imported 2 changes and skipped 1.")
+	p.see("queue bad in /: skipped: invalid property 'auto-delete'")
+}
+
+func TestNamesWithStraySpacesAreRefused(t *testing.T) {
+	p := start(t).openUI("#/exchanges")
+	p.click("Add exchange")
+	for _, name := range []string{"  ", "orders "} {
+		p.fill("Name", name)
+		p.click("Add exchange")
+		p.seeAtField("Name", "A name must not begin or end with a space.")
+	}
+}

@@ -254,3 +254,17 @@ func TestDoctorKnowsPluginsOfFlag(t *testing.T) {
 		t.Errorf("%v\n%s", err, out)
 	}
 }
+
+func TestToolsPrintNextRunsAndSkippedDefinitions(t *testing.T) {
+	cli := startNode(t)
+	const value = `{"cron":"@annually","timezone":"Asia/Tokyo","queue":"q"}`
+	file := t.TempDir() + "/defs.json"
+	if err := os.WriteFile(file, []byte(`{"parameters":[{"component":"schedule","vhost":"/","name":"s","value":`+value+`}],
+		"queues":[{"vhost":"/","name":"bad","auto_delete":true,"arguments":{"x-queue-type":"quorum"}}]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	cli.expect(t, []toolCase{
+		{"rabbitmqctl set_parameter schedule s " + value, "-01-01 00:00:00 in Asia/Tokyo)", "", 0},
+		{"rabbitmqctl import_definitions " + file, "-12-31T15:00:00Z, ", `Warning: queue "bad" in vhost "/": skipped: `, 0},
+	})
+}

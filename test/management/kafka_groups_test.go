@@ -227,10 +227,10 @@ func TestKafkaGroupReset(t *testing.T) {
 	for _, step := range [][2]string{
 		{`{"to":"latest"}`, "has no offsets; name a topic"},
 		{`{"to":"latest","topic":"t","partitions":[1]}`, `"partitions":[{"topic":"t","partition":1,"stream":"t-1",` +
-			`"start_offset":0,"end_offset":5,"old_offset":null,"new_offset":5,"skipped":5}]`},
+			`"start_offset":0,"end_offset":5,"old_offset":null,"new_offset":5,"skipped":5,"adjusted":false}]`},
 		{`{"to":"earliest","dry_run":true}`, `"old_offset":5,"new_offset":0,"skipped":-5`},
 		{fmt.Sprintf(`{"to":"time","time":%d}`, between), `"old_offset":5,"new_offset":3`},
-		{`{"to":"offset","offset":99,"topic":"t"}`, `"old_offset":null,"new_offset":5`},
+		{`{"to":"offset","offset":99,"topic":"t"}`, `"old_offset":null,"new_offset":5,"skipped":5,"adjusted":true`},
 		{`{"to":"offset","offset":1}`, `"old_offset":5,"new_offset":1`},
 		{`{"to":"start"}`, "to must be earliest, latest, offset or time"},
 		{`{"to":"offset","offset":-1}`, "offset must be a number"},

@@ -343,3 +343,31 @@ func TestLongAdvanceEndsAsAnOutage(t *testing.T) {
 		})
 	}
 }
+
+func TestNearMissesAreRefused(t *testing.T) {
+	onNode(t, func(n *node) {
+		definitions := func(keys, more string) string {
+			return `{"parameters":[{"component":"schedule","vhost":"/","name":"s","value":{` + keys + `}}]` + more + `}`
+		}
+		const spaced, target = `"cron":"0 9, 17 * * *","queue":"q"`, `"cron":"@midnight","queue":"jobs "`
+		for keys, cause := range map[string]string{spaced: "0 9,17 * * *", target: "white space"} {
+			n.expectAs("guest", put+"s", value(keys), "400", cause)
+			n.expectAs("guest", "POST leveret/schedules/%2F/s/preview", value(keys), "400", cause)
+			n.expectAs("guest", "POST definitions", definitions(keys, ""), "400", cause)
+		}
+		n.expectAs("guest", "GET leveret/schedules/%2F/s", "", "404")
+		// A queue of that name shows that the space is meant.
+		n.call("POST definitions?report=true", definitions(target, `,"queues":[{"vhost":"/","name":"jobs ","durable":true}]`),
+			`"warnings":[]`, fmt.Sprintf(`"next":[%d,`, newYear.AddDate(0, 0, 1).UnixMilli()))
+		n.set("t", target)
+		n.call("GET leveret/schedules/%2F/s", "", `"warning":""`)
+		// A node starts although its file still has the expression that an operator has corrected.
+		n.call("POST definitions?report=true", definitions(spaced, ""), "the existing schedule was not changed")
+
+		n.call("DELETE queues/%2F/jobs%20", "")
+		n.call("GET leveret/schedules/%2F/s", "", `"state":"running"`, `"warning":"queue: `)
+		n.Settle()
+		n.call("GET leveret/attention", "", "schedule_ambiguous")
+		n.set("s", target+`,"paused":true`)
+	})
+}

@@ -123,6 +123,8 @@ func TestImprovementsOverScript(t *testing.T) {
 			"/api/queues/a%20b | columns=name,messages&sort=c d"},
 		{testCase{args: words("import DIR/in"), status: 204, file: "{}"},
 			"Uploaded definitions from \"127.0.0.1\" to DIR/in.\n"},
+		{testCase{args: words("import DIR/in"), file: "{}", response: `{"schedules":[{"vhost":"/","name":"s","next":[1000]}]}`},
+			`Schedule "s" in vhost "/" runs next at 1970-01-01T00:00:01Z`},
 		{testCase{args: words("-N section -q list users"), response: "[]",
 			conf: "[section]\nhostname=127.0.0.1\nport=PORT\nssl=no\nrequest_timeout=5\n\n\n"}, "GET | /api/users"},
 	} {

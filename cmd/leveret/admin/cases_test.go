@@ -171,6 +171,7 @@ func messageCases() []testCase {
 
 // fileCases covers import and export.
 func fileCases() []testCase {
+	const report = "the request asks for a report of what was skipped"
 	const definitions = `{"rabbit_version":"x", "a":"é"}`
 	const short = "the script adds a remark that does not apply to Leveret"
 	return []testCase{
@@ -179,10 +180,10 @@ func fileCases() []testCase {
 		{args: words("export"), response: definitions},
 		{args: words("export a b"), response: definitions},
 		{args: words("export DIR/none/out"), response: definitions},
-		{args: words("-q import DIR/in"), status: 204, file: definitions},
+		{args: words("-q import DIR/in"), status: 204, file: definitions, differs: report},
 		{args: words("import DIR/in"), status: 204, file: definitions, differs: short},
-		{args: words("-q -V v import DIR/in"), status: 204, file: definitions},
-		{args: words("-q import DIR/in"), status: 400, response: `{"reason":"no"}`, file: "bad{"},
+		{args: words("-q -V v import DIR/in"), status: 204, file: definitions, differs: report},
+		{args: words("-q import DIR/in"), status: 400, response: `{"reason":"no"}`, file: "bad{", differs: report},
 		{args: words("import"), status: 204},
 		{args: words("import DIR/none"), status: 204},
 	}

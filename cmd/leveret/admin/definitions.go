@@ -34,8 +34,14 @@ func (r *run) importDefinitions() error {
 	if err != nil {
 		return failed("Could not read the definitions: %v", err)
 	}
-	if _, err := r.api.call(http.MethodPost, path, raw); err != nil {
+	report, err := r.api.call(http.MethodPost, path+"?report=true", raw)
+	if err != nil {
 		return err
+	}
+	for _, line := range ctl.PrintImportWarnings(r.errOut, report) {
+		if err := r.inform("%s", line); err != nil {
+			return err
+		}
 	}
 	// Host and file are swapped in RabbitMQ's script too.
 	return r.inform("Uploaded definitions from \"%s\" to %s.", r.api.host, r.args[0])

@@ -40,6 +40,7 @@ type Options struct {
 	EventVHost               string // virtual host of amq.rabbitmq.event; "" means FirstBoot.VHost
 	Definitions              string // file or directory imported at every start; may be empty
 	SkipUnchangedDefinitions bool
+	ZoneInfo                 string // the variable ZONEINFO
 	RemoteDefinitions        RemoteDefinitions
 	Limits                   Limits
 	Alarms                   Alarms

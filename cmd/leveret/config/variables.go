@@ -67,6 +67,11 @@ func variableSetting(name, key, value string) Setting {
 // fromEnvironment returns the settings from environment variables that override the files. That is
 // all of them except listenVariables.
 func (l *loader) fromEnvironment() (late []Setting) {
+	for _, entry := range l.variables {
+		if dir, ok := strings.CutPrefix(entry, "ZONEINFO="); ok {
+			l.options.ZoneInfo = dir
+		}
+	}
 	for _, v := range overridingVariables {
 		if value, ok := l.environ[v.name]; ok {
 			late = append(late, variableSetting(v.name, v.key, value))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 )
@@ -156,8 +157,45 @@ func importDefinitions(r *run) error {
 	if skip, _ := r.cmd.Flags().GetBool("skip-if-unchanged"); skip {
 		return r.importIfChanged(text)
 	}
-	_, err = r.api.call(http.MethodPost, "definitions", json.RawMessage(text))
-	return validationError(err)
+	return r.uploadDefinitions(text)
+}
+
+func (r *run) uploadDefinitions(text []byte) error {
+	report, err := r.api.call(http.MethodPost, "definitions?report=true", json.RawMessage(text))
+	if err != nil {
+		return validationError(err)
+	}
+	for _, line := range PrintImportWarnings(r.errOut, report) {
+		r.banner("%s", line)
+	}
+	return nil
+}
+
+// PrintImportWarnings prints the warnings in the response to an import with report=true, and returns a line for each
+// schedule. RabbitMQ and earlier versions respond without a report.
+func PrintImportWarnings(w io.Writer, response []byte) (schedules []string) {
+	var report broker.ImportReport
+	if json.Unmarshal(response, &report) != nil {
+		return nil
+	}
+	for _, warning := range report.Warnings {
+		fmt.Fprintln(w, "Warning:", warning)
+	}
+	if n := report.CountSkipped(); n > 0 {
+		fmt.Fprintf(w, "Warning: the import is incomplete (skipped: %d); everything else was imported\n", n)
+	}
+	for _, s := range report.Schedules {
+		next := "is paused"
+		for i, t := range s.Next {
+			if i == 0 {
+				next = fmt.Sprint("runs next at ", formatMillis(t))
+			} else {
+				next += fmt.Sprint(", ", formatMillis(t))
+			}
+		}
+		schedules = append(schedules, fmt.Sprintf("Schedule %q in vhost %q %s", s.Name, s.VHost, next))
+	}
+	return schedules
 }
 
 // importIfChanged imports definitions unless the cluster has recorded their checksum. Repeating an
@@ -172,8 +210,8 @@ func (r *run) importIfChanged(text []byte) error {
 		r.banner("The definitions are unchanged since the last import, so they were skipped")
 		return nil
 	}
-	if _, err := r.api.call(http.MethodPost, "definitions", json.RawMessage(text)); err != nil {
-		return validationError(err)
+	if err := r.uploadDefinitions(text); err != nil {
+		return err
 	}
 	return r.put(where, Table{{"value", checksum}}) // stored last, so that an interrupted import is repeated
 }

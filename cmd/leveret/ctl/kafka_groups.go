@@ -126,6 +126,12 @@ func resetKafkaGroup(r *run) error {
 		return r.kafkaGroupError(err)
 	}
 	r.printBoxedList(plainColumns("topic partition old_offset new_offset end_offset"), tables(result.get("partitions")))
+	for _, p := range tables(result.get("partitions")) {
+		if p.get("adjusted") == true {
+			fmt.Fprintf(r.errOut, "Warning: partition %v of topic %q does not have that offset; the nearest is %v\n",
+				p.get("partition"), p.text("topic"), p.get("new_offset"))
+		}
+	}
 	if !execute {
 		fmt.Fprintln(r.errOut, "Dry run: no offset was changed. Repeat the command with --execute to change them.")
 	}

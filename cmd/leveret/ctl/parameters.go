@@ -158,6 +158,9 @@ func setParameter(r *run) error {
 		return err
 	}
 	_, err = r.api.call(http.MethodPut, path("parameters", component, r.vhost, name), map[string]any{"value": raw})
+	if err == nil && component == "schedule" {
+		r.printNextRuns(name, raw)
+	}
 	return r.settingError(err)
 }
 

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 )
@@ -37,6 +38,10 @@ func listSchedules(r *run) error {
 		if times, _ := s.get("next").([]any); len(times) > 0 && s.get("state") != "paused" {
 			next = times[0]
 		}
+		if s.text("error") == "" && s.text("warning") != "" {
+			fmt.Fprintf(r.errOut, "Warning: schedule %q probably does not run as it was meant: %s\n",
+				s.text("name"), s.text("warning"))
+		}
 		last, _ := s.get("last").(Table)
 		all[i] = append(s, Table{{"next_run", formatMillis(next)}, {"last_run", formatMillis(last.get("time"))}}...)
 	}
@@ -46,6 +51,35 @@ func listSchedules(r *run) error {
 	}
 	r.printRows(columns, all)
 	return nil
+}
+
+// printNextRuns shows when a schedule that was just set will run, so that its author can check the expression.
+func (r *run) printNextRuns(name string, value any) {
+	preview, err := r.object(http.MethodPost, path("leveret", "schedules", r.vhost, name, "preview"), Table{{"value", value}})
+	if err != nil {
+		fmt.Fprintf(r.errOut, "Warning: the schedule is set, but its next runs are unknown: %v\n", err)
+		return
+	}
+	var keys struct {
+		Timezone string
+		Paused   bool
+	}
+	text, _ := json.Marshal(value) // the node has accepted it
+	_ = json.Unmarshal(text, &keys)
+	if keys.Paused {
+		r.banner("The schedule is paused. If you resume it now, its next runs are:")
+	} else {
+		r.banner("Next runs:")
+	}
+	times, _ := preview.get("next").([]any)
+	local, _ := preview.get("next_local").([]any)
+	for i, t := range times {
+		if keys.Timezone != "" && i < len(local) {
+			r.banner("  %v (%v in %s)", formatMillis(t), local[i], keys.Timezone)
+		} else {
+			r.banner("  %v", formatMillis(t))
+		}
+	}
 }
 
 func runSchedule(r *run) error {

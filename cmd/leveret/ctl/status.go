@@ -161,7 +161,7 @@ func (f *nodeInfo) statusText(vhosts int, size unit) string {
 		fmt.Sprintf("Is under maintenance?: %t", f.underMaintenance()),
 		"RabbitMQ version: "+o.text("product_version"), "Leveret version: "+o.text("leveret_version"),
 		"RabbitMQ release series support status: "+o.text("release_series_support_status"),
-		"Node name: "+o.text("node"),
+		"Node name: "+o.text("node"), "Time zone rules: "+n.text("time_zone_rules"),
 		"Runtime configuration: "+o.text("erlang_full_version")) +
 		statusSection("Plugins", append([]string{"Enabled plugins:", ""}, bulletList(n.get("enabled_plugins"))...)...) +
 		statusSection("Data directory", "Node data directory: "+n.text("db_dir")) +

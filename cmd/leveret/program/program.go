@@ -22,7 +22,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"slices"
-	_ "time/tzdata" // the container image and Windows have no zone files
+	_ "time/tzdata" // the rules by which nodes before cluster version 8 run schedules in the image and on Windows
 
 	"github.com/spf13/cobra"
 

@@ -53,7 +53,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 		Proxies:    o.Listen.Proxies,
 	}
 	so.Logins, so.Archive = o.Auth, objectStores(o.ObjectStores)
-	so.SkipUnchangedDefinitions = o.SkipUnchangedDefinitions
+	so.SkipUnchangedDefinitions, so.ZoneInfo = o.SkipUnchangedDefinitions, o.ZoneInfo
 	so.ControlSocket, so.Cluster = controlSocket(o), clusterOptions(o.Cluster, logger)
 	so.HTTP, so.Metrics = plainAddress(o.Management.Web), plainAddress(o.Prometheus)
 	so.Web = webOptions(o)

@@ -72,7 +72,7 @@ const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getI
 function actionUrl(f) {
 	if (['missing_protection', 'federation_policy', 'spring_user_queues'].includes(f.code)) return link('policies')
 	if (isAboutCluster(f)) return link('nodes')
-	if (f.code === 'schedule_blocked') return link('tasks', 'schedules') + '?sort=state'
+	if (f.code.startsWith('schedule_')) return link('tasks', 'schedules') + '?sort=state'
 	if (f.code === 'links_suspended') return link('shovels')
 	if (f.code.startsWith('link_') && f.vhost && (f.evidence.upstream || !(f.evidence.links > 1)))
 		return f.evidence.upstream

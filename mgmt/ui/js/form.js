@@ -108,10 +108,20 @@ export function createField(spec) {
 	let input
 	/** @type {HTMLElement} */
 	let control
-	const showHint = () => spec.hint && setChildren(help, spec.hint(input.value))
+	// Other fields can refer to an object that a client has named with a space, so they only point it out.
+	const isNewName = spec.name === 'name' && spec.required
+	const hasStraySpace = () => (spec.kind ?? 'text') === 'text' && input.value !== input.value.trim()
+	const spaceNote = h('small', { hidden: true }, 'The space at the beginning or end is part of the value.')
+	const showHint = () => {
+		spaceNote.hidden = isNewName || !hasStraySpace()
+		if (spec.hint) setChildren(help, spec.hint(input.value))
+	}
 	// The initial value comes from the node, so it is accepted even if it is out of range.
-	const problem = () =>
-		spec.kind === 'number' && input.value !== String(spec.value) ? numberProblem(input.value.trim(), spec) : ''
+	const problem = () => {
+		if (input.value === String(spec.value)) return ''
+		if (spec.kind === 'number') return numberProblem(input.value.trim(), spec)
+		return isNewName && hasStraySpace() ? 'A name must not begin or end with a space.' : ''
+	}
 	let get = () => input.value
 	let set = (/** @type {any} */ v) => {
 		input.value = String(v ?? '')
@@ -187,7 +197,7 @@ export function createField(spec) {
 	const element = h(
 		'div.field',
 		spec.kind === 'check' ? h('span', key) : h('label', { for: id }, spec.label, key),
-		h('div', control, help, errorText),
+		h('div', control, help, spaceNote, errorText),
 	)
 	input.addEventListener('input', () => {
 		setError(problem())

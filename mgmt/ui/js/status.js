@@ -385,6 +385,7 @@ export const findingTexts = {
 	link_dormant: linkText('Link dormant'),
 	link_paused: linkText('Link paused'),
 	federation_policy: { ...linkText('Policy federates nothing'), action: 'View policies' },
+	schedule_ambiguous: { ...archiveText('Schedule ambiguous'), action: 'View schedules' },
 	schedule_blocked: { ...archiveText('Schedule blocked'), action: 'View schedules' },
 	hanging_transaction: { ...archiveText('Hanging transaction'), action: 'View transactions' },
 	long_transaction: { ...archiveText('Long transaction'), action: 'View transactions' },

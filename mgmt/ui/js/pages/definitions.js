@@ -3,7 +3,7 @@ import { adminLayout, pageHeader } from '../admin.js'
 import { apiPath, get, request } from '../api.js'
 import { describeImpact, impactKey, removedBy, seenIn } from '../dialogs/policy-impact.js'
 import { h, setChildren } from '../dom.js'
-import { formatCount, formatValue, pluralize } from '../format.js'
+import { formatCount, formatDateTime, formatValue, pluralize } from '../format.js'
 import { downloadFile, notify, runAction } from '../notifications.js'
 import { formatJson } from '../payload.js'
 import { requestSeen } from '../seen.js'
@@ -16,6 +16,8 @@ import { refreshSession, session } from '../session.js'
  *   name: string,
  *   text?: string,
  *   patterns?: string,
+ *   skipped?: boolean,
+ *   next?: number[],
  *   changes?: {field: string, from: any, to: any}[],
  * }} PlanItem
  */
@@ -32,6 +34,8 @@ import { refreshSession, session } from '../session.js'
  *   same: number,
  *   unknown: PlanItem[],
  *   more?: number,
+ *   more_unknown?: number,
+ *   skipped?: number,
  *   impact: import('../dialogs/policy-impact.js').Impact[],
  *   remote_links: RemoteLink[],
  * }} ImportPlan
@@ -55,7 +59,7 @@ const changeItems = (sign, items) =>
 				i.vhost && i.vhost !== i.name && ` in ${i.vhost}`,
 				i.text &&
 					(i.patterns || !i.changes?.length) && // the text of a topic permission is its exchange
-					`${sign === '?' ? ': ' : ', '}${i.text}`,
+					`${sign === '?' || sign === '!' ? ': ' : ', '}${i.text}`,
 				i.patterns && !i.changes?.length && `: ${i.patterns}`,
 				i.changes?.map(
 					(c, n) =>
@@ -64,9 +68,51 @@ const changeItems = (sign, items) =>
 							? `${c.field} changed`
 							: `${c.field} ${formatChange(c.from)} → ${formatChange(c.to)}`),
 				),
+				i.next && `; runs next at ${i.next.map(t => formatDateTime(t)).join(', ')}`,
 			),
 		),
 	)
+
+/** @param {PlanItem[]} items that an import skips, or stores with a warning */
+const warningItems = items => [
+	changeItems(
+		'!',
+		items.filter(i => i.skipped),
+	),
+	changeItems(
+		'?',
+		items.filter(i => !i.skipped),
+	),
+]
+
+const maxShownWarnings = 1000
+
+/**
+ * Shows what an import has done.
+ * @param {HTMLElement} result
+ * @param {{section: string, vhost?: string, name: string, text: string, skipped: boolean}[]} warnings
+ * @param {number} changes
+ * @param {number} paused links
+ */
+function showOutcome(result, warnings, changes, paused) {
+	const skipped = warnings.filter(w => w.skipped).length
+	const summary = `Imported ${pluralize(changes, 'change')}${skipped ? ` and skipped ${formatCount(skipped)}` : ''}.`
+	const items = warnings
+		.slice(0, maxShownWarnings)
+		.map(w => ({ ...w, kind: w.section.replace(/ies$/, 'y').replace(/s$/, '') }))
+	setChildren(
+		result,
+		h('p', h(skipped ? 'b.error' : 'b', summary), paused > 0 && ` Paused ${pluralize(paused, 'link')}.`),
+		items.length > 0 &&
+			h(
+				'ul.changes',
+				warningItems(items),
+				warnings.length > items.length &&
+					h('li', `and ${formatCount(warnings.length - items.length)} more, which the node’s log lists`),
+			),
+	)
+	notify(summary)
+}
 
 /** @param {any} v */
 const formatChange = v =>
@@ -74,7 +120,9 @@ const formatChange = v =>
 
 /** Identifies the consequences of an import, so that the import can stop if they differ from the preview. */
 const planKey = (/** @type {ImportPlan} */ plan) =>
-	JSON.stringify([plan.new, plan.changed, plan.remote_links, plan.impact.map(impactKey)])
+	JSON.stringify([plan.new, plan.changed, plan.unknown, plan.remote_links, plan.impact.map(impactKey)], (key, v) =>
+		key === 'next' ? undefined : v,
+	)
 
 /**
  * Names what the imported links would take from other brokers.
@@ -183,6 +231,8 @@ export default function page(main) {
 				const removed = plan.impact.reduce((sum, i) => sum + removedBy(i), 0)
 				const omitted = plan.more ?? 0
 				const n = plan.new.length + plan.changed.length + omitted
+				const skipped = plan.skipped ?? 0
+				const warnings = plan.unknown.length + (plan.more_unknown ?? 0) - skipped
 				const seen = plan.impact.reduce((sum, i) => sum + seenIn(i), 0)
 				const startBox = h('input', { type: 'checkbox' })
 				const errorText = h('p.error', { role: 'alert' }, notice)
@@ -198,12 +248,10 @@ export default function page(main) {
 										'Nothing was imported, because the preview was out of date. Check it again.',
 									)
 								const pauses = !startBox.checked
-								await requestSeen(seen, 'POST', `${path}?pause_remote_links=${pauses}`, contents)
+								const query = `?pause_remote_links=${pauses}&report=true`
+								const report = await requestSeen(seen, 'POST', path + query, contents)
 								await refreshSession()
-								const paused = pauses ? plan.remote_links.length : 0
-								const note = paused > 0 && ` Paused ${pluralize(paused, 'link')}.`
-								setChildren(result, h('p', h('b', `Imported ${pluralize(n, 'change')}.`), note))
-								notify(`Imported ${pluralize(n, 'change')}.`)
+								showOutcome(result, report?.warnings ?? [], n, pauses ? plan.remote_links.length : 0)
 							} catch (err) {
 								importButton.disabled = false
 								setChildren(errorText, /** @type {Error} */ (err).message)
@@ -223,16 +271,18 @@ export default function page(main) {
 							'b',
 							`${formatCount(plan.new.length)} new, ${formatCount(plan.changed.length)} changed, ` +
 								`${formatCount(plan.same)} unchanged` +
-								(plan.unknown.length ? `, ${formatCount(plan.unknown.length)} unrecognized` : '') +
+								(skipped ? `, ${formatCount(skipped)} skipped` : '') +
+								(warnings ? `, ${pluralize(warnings, 'warning')}` : '') +
 								'.',
 						),
 						' Definitions that are not in the file are kept.',
 					),
 					h(
 						'ul.changes',
+						warningItems(plan.unknown),
+						!!plan.more_unknown && h('li', `and ${pluralize(plan.more_unknown, 'more warning')}`),
 						changeItems('~', plan.changed),
 						changeItems('+', plan.new),
-						changeItems('?', plan.unknown),
 						omitted > 0 && h('li', `and ${formatCount(omitted)} more`),
 					),
 					plan.impact.map(i =>

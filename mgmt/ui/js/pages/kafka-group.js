@@ -33,7 +33,7 @@ import { lagChart } from '../streams/groups.js'
  * }} Member
  */
 /** @typedef {import('./kafka-groups.js').Group & {members: Member[], partitions: Partition[]}} Details */
-/** @typedef {{skipped: number}} Move */
+/** @typedef {{skipped: number, new_offset: number, adjusted: boolean}} Move */
 
 /**
  * Returns the request that the reset form describes, or a text that says what is missing.
@@ -68,8 +68,10 @@ function describeMoves(moves) {
 	const shifts = moves.map(m => m.skipped)
 	const skipped = shifts.reduce((sum, n) => sum + Math.max(n, 0), 0)
 	const repeated = shifts.reduce((sum, n) => sum + Math.max(-n, 0), 0)
+	const adjusted = moves.filter(m => m.adjusted).length
 	const text =
 		`Sets the offset of ${pluralize(moves.length, 'partition')}.` +
+		(adjusted ? ` The offset is outside ${pluralize(adjusted, 'partition')}, where the nearest one applies.` : '') +
 		(repeated ? ` The group will read ${pluralize(repeated, 'message')} again.` : '') +
 		(skipped ? ` The group will skip ${pluralize(skipped, 'unread message')}.` : '')
 	// The counts change while producers are running, so only a new kind of risk must be shown before a submit.
@@ -118,6 +120,12 @@ function showResetDialog(g, path) {
 			const body = resetRequest(v)
 			if (typeof body === 'string') return { content: body, blocked: true }
 			const { partitions } = await request('POST', path + '/reset', { ...body, dry_run: true }, { signal })
+			const ends = partitions.map((/** @type {Move} */ m) => m.new_offset)
+			if (ends.length && partitions.every((/** @type {Move} */ m) => m.adjusted && m.new_offset < v.offset))
+				return {
+					content: `No selected partition has reached this offset. The highest end is ${Math.max(...ends)}.`,
+					blocked: true,
+				}
 			return { ...describeMoves(partitions), data: body }
 		},
 		async onSubmit(_values, _dialog, review) {

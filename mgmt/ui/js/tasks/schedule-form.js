@@ -65,8 +65,10 @@ const specs = [
 	keyField('payload', 'Payload', { when: ['message', 'payload'], kind: 'area', rows: 3 }),
 	keyField('days', 'Day fields', {
 		when: ['timing', 'cron'],
-		...advancedSelect({ '': 'not set', either: 'either matches, as in cron', both: 'both match, as in Celery' }),
-		help: 'Required if the expression restricts both the day of month and the day of week.',
+		...advancedSelect({ '': 'not set', either: 'either matches', both: 'both match, as in Celery' }),
+		help:
+			'Required if the expression restricts both the day of month and the day of week. Cron needs either, or ' +
+			'both if one begins with *.',
 	}),
 	keyField('missed', 'Missed runs', {
 		...advancedSelect({ '': 'latest (default)', all: 'all' }),

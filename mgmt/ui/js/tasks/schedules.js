@@ -21,6 +21,7 @@ import { readSchedule, scheduleSetting, showScheduleDialog } from './schedule-fo
  *   value: any,
  *   state: string,
  *   error: string,
+ *   warning?: string,
  *   next: number[],
  *   last: {time: number, id: string} | null,
  *   published: number,
@@ -109,7 +110,7 @@ function rowOf(s, reload) {
 			[isValid ? targetOf(s) : '–', formatValue(v.celery?.task ?? v['routing-key'] ?? '')],
 			[formatCount(s.published), dropped.filter(Boolean).join(', ')],
 		],
-		note: s.error,
+		note: s.error || s.warning,
 		isError: true,
 		button: isValid && { text: v.paused ? 'Resume' : 'Pause', onClick: () => setPaused(s, !v.paused).then(reload) },
 		actions: [
