@@ -344,10 +344,6 @@ func (k *secretsNode) checkInvalidConfigs(t *testing.T) {
 			out, started, err := runUntilStartup(t, argv)
 			switch {
 			case argv[0] != "server":
-			case c.name == "l.config": // a misspelled access key, so the node opens none of the addresses
-				if !started || !strings.Contains(out, "listeners stay closed") {
-					t.Errorf("%s: the node did not start with closed listeners:\n%s", c.text, out)
-				}
 			case started || err == nil:
 				t.Errorf("%s: the node started although its address is in use", c.text)
 			}

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 )
@@ -60,6 +61,9 @@ func (l *loader) rejectMisspelled(origin, prefix, key string) bool {
 		l.misspelled(t, s, linkTLS)
 	case known:
 		return false
+	case prefix == "" && isNearMiss(key, "default_user", "default_pass", "default_username", "default_password"):
+		// Closed listeners would not help: a first start stores the password guest for later starts too.
+		l.fail(fmt.Errorf("%s: %s is unknown; check its spelling%s", origin, key, t.hintFor(s)))
 	case strings.HasPrefix(prefix, "management."):
 		l.misspelled(t, s, managementPorts)
 	case strings.HasPrefix(prefix, "prometheus."):

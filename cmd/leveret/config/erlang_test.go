@@ -2,6 +2,7 @@ package config
 
 import (
 	"crypto/tls"
+	"fmt"
 	"io"
 	"maps"
 	"os"
@@ -331,7 +332,6 @@ func TestMisspelledAccessTerms(t *testing.T) {
 		`rabbit, [{tcp_listener, []}]`:                                         none,
 		`rabbit, [{tcp_listners, [{"127.0.0.1", 5672}]}]`:                      none,
 		`rabbit, [{auth_backend, [rabbit_auth_backend_ldap]}]`:                 none,
-		`rabbit, [{default_password, <<"s3cret">>}]`:                           none,
 		`rabbit, [{ssl_options, [{verfy, verify_peer}]}]`:                      none,
 		`rabbit, [{fail_if_no_peer_cert, true}]`:                               none,
 		`rabbitmq, [{auth_mechanisms, ['EXTERNAL']}]`:                          none,
@@ -357,6 +357,16 @@ func TestMisspelledAccessTerms(t *testing.T) {
 		if got := strings.Join(open, " "); got != want || len(o.Problems) > 1 ||
 			(report(o, nil, io.Discard) == nil) != (want == all) {
 			t.Errorf("%s: listeners %q, problems %q; want %q", terms, got, o.Problems, want)
+		}
+	}
+}
+
+func TestMisspelledDefaultUserPreventsStartup(t *testing.T) {
+	for _, key := range []string{"default_password", "default_pas", "defualt_user"} {
+		dir := writeFiles(t, map[string]string{"advanced.config": `[{rabbit, [{` + key + `, <<"s3cret">>}]}].`})
+		_, err := Load(Sources{Root: dir, Default: Default()})
+		if text := fmt.Sprint(err); !strings.Contains(text, key+" is unknown") || strings.Contains(text, "s3cret") {
+			t.Errorf("%s: got %v", key, err)
 		}
 	}
 }
