@@ -106,8 +106,7 @@ func fromStoreError(err error) error {
 
 func parseAttachRequest(b jsonBody) (r archive.AttachRequest, err error) {
 	r.To, r.UntilEpoch = archive.MaxOffset, archive.MaxOffset
-	if err := cmp.Or(checkMembers(b, "the body", "store", "id", "from_offset", "to_offset", "until_epoch", "dry_run"),
-		b.getStrings(map[string]*string{"store": &r.Store, "id": &r.ID}),
+	if err := cmp.Or(b.getStrings(map[string]*string{"store": &r.Store, "id": &r.ID}),
 		b.getBools(map[string]*bool{"dry_run": &r.DryRun})); err != nil {
 		return r, err
 	}

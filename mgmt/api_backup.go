@@ -84,12 +84,11 @@ func (c *request) backUpCluster() error {
 	return nil
 }
 
-// readBackupRequest refuses unknown fields, because a misspelled one would leave the backup unencrypted.
 func (c *request) readBackupRequest() (r backup.Request, err error) {
 	body, err := c.readObject()
 	fields := map[string]any{"store": &r.Store, "recipients": &r.Recipients, "unencrypted": &r.Unencrypted}
 	for name, value := range body {
-		if fields[name] == nil || json.Unmarshal(value, fields[name]) != nil {
+		if json.Unmarshal(value, fields[name]) != nil {
 			return r, badRequest("the body can have only store (a string), recipients (a list of strings) and " +
 				"unencrypted (a boolean)")
 		}

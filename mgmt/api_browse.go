@@ -29,6 +29,9 @@ func (c *request) browse() error {
 	if c.query.Has("id") {
 		return c.withQueueByID(c.find)
 	}
+	if c.query.Has("queue") {
+		return badField("queue", "requires id")
+	}
 	o, err := browseOptions(c.query)
 	if err != nil {
 		return err

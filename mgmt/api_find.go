@@ -206,9 +206,6 @@ func (c *request) cancelByID() error {
 		if markHeld && !slices.Equal(c.query["held"], []string{"cancel"}) {
 			return badField("held", "must be cancel")
 		}
-		if n := len(c.query); n > 2 || n == 2 && !markHeld { // another parameter would look like a condition
-			return badField("id", "must be the only parameter besides held, because a cancellation deletes all waiting matches")
-		}
 		if q.IsStream() {
 			return badRequest("messages cannot be deleted from a stream; cancel the ID in the queue instead")
 		}

@@ -261,8 +261,7 @@ func (c *request) resetKafkaGroup() error {
 	return c.respond(object{{"dry_run", r.DryRun}, {"partitions", rows}})
 }
 
-// readGroupReset parses the body of a reset. It refuses unknown members, because a misspelt dry_run or
-// partitions would change more than the operator meant to.
+// readGroupReset parses the body of a reset.
 func (c *request) readGroupReset() (*group.Reset, error) {
 	b, err := c.readObjectInVHost()
 	if err != nil {
@@ -298,7 +297,7 @@ func (c *request) readGroupReset() (*group.Reset, error) {
 			}
 		case name == to && (r.To == group.ToOffset || r.To == group.ToTime):
 		case name != "to" && name != "topic" && name != "dry_run":
-			return nil, badField(name[:min(len(name), maxNameBytes)], "is not a field of a reset to "+to)
+			return nil, badField(name, "is not a field of a reset to "+to)
 		}
 	}
 	return r, nil

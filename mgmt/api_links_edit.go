@@ -135,7 +135,7 @@ func withLinkSpecs(all map[string]operationSpec) map[string]operationSpec {
 		"GET " + linkPath:             {response: objectSchema("component:string vhost:string name:string value:object paused:boolean user:string? revision:integer")},
 		"PUT " + linkPath + "/edit":   {query: "force:boolean", request: withoutRequired(objectSchema("changes:object revision:integer")), status: "204"},
 		"PUT " + linkPath + "/pause":  {query: "force:boolean", status: "204"},
-		"PUT " + linkPath + "/resume": {status: "204"},
+		"PUT " + linkPath + "/resume": {query: "force:boolean", status: "204"},
 		"POST links/resume":           {status: "200", response: objectSchema("resumed:boolean")},
 	})
 	return all

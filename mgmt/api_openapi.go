@@ -6,6 +6,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"github.com/leveretmq/leveret/internal/units"
 )
 
 // openAPI responds with an OpenAPI document that describes every route.
@@ -15,14 +16,14 @@ func (c *request) openAPI() error {
 			return err
 		}
 	}
-	paths, extensions := object{}, withAttachSpecs(extensionSpecs())
+	paths, extensions := object{}, allExtensionSpecs()
 	for _, e := range c.srv.endpoints {
 		paths = append(paths, field{e.path, e.pathItem(extensions)})
 	}
 	return c.respond(object{
 		{"openapi", "3.1.0"},
 		{"info", object{{"title", "Leveret's management API"}, {"version", broker.Version},
-			{"description", "The HTTP API of RabbitMQ's management plugin, with Leveret extensions below /api/leveret. All lists accept the query parameters sort, sort_reverse and columns. Lists of queues, exchanges, connections, channels and virtual hosts, and those below /api/stream, also accept page, page_size, name and use_regex. With samples=kept, statistics samples have the timestamps at which they were taken instead of evenly spaced ones."}}},
+			{"description", "The HTTP API of RabbitMQ's management plugin, with Leveret extensions below /api/leveret. The extensions refuse unknown members and query parameters, null unless the type allows it, and an empty value unless its minLength, minItems or minProperties is 0. All lists accept the query parameters sort, sort_reverse and columns. Lists of queues, exchanges, connections, channels and virtual hosts, and those below /api/stream, also accept page, page_size, name and use_regex. With samples=kept, statistics samples have the timestamps at which they were taken instead of evenly spaced ones."}}},
 		{"security", list{object{{"basic", list{}}}}},
 		{"paths", paths},
 		{"components", object{
@@ -111,8 +112,8 @@ func (r *route) operation(extensions map[string]operationSpec) object {
 		field{"404", failure}, field{"default", failure})})
 }
 
-// operationSpec holds the details of a Leveret extension that the route table lacks. RabbitMQ's
-// endpoints are described in RabbitMQ's documentation.
+// operationSpec holds the details of a Leveret extension that the route table lacks. checkInput refuses
+// the input that it does not describe. RabbitMQ's endpoints are described in RabbitMQ's documentation.
 type operationSpec struct {
 	query     string // query parameters, as "name:type ..."
 	request   object // schema of the request body; nil if there is none
@@ -123,8 +124,8 @@ type operationSpec struct {
 }
 
 // objectSchema returns the schema of an object whose members are all required. fields has the form
-// "name:type ...", where a "?" after the type also allows null. extra adds members with nested
-// schemas.
+// "name:type ...", where a "?" after the type also allows null, and a "*" allows an empty value in a
+// request. The type "time" is one of package units. extra adds members with nested schemas.
 func objectSchema(fields string, extra ...field) object {
 	names, properties := list{}, object{}
 	for _, f := range strings.Fields(fields) {
@@ -140,10 +141,18 @@ func objectSchema(fields string, extra ...field) object {
 }
 
 func typeSchema(kind string) object {
-	if name, null := strings.CutSuffix(kind, "?"); null {
-		return object{{"type", list{name, "null"}}}
+	name := strings.TrimRight(kind, "?*")
+	schema := object{{"type", name}}
+	switch {
+	case name == "time":
+		schema = object{{"type", list{"integer", "string"}}, {"description", "Must be " + units.TimeSyntax + "."}}
+	case strings.Contains(kind, "?"):
+		schema = object{{"type", list{name, "null"}}}
 	}
-	return object{{"type", kind}}
+	if strings.Contains(kind, "*") {
+		schema = append(schema, field{emptyKeywords[name], 0})
+	}
+	return schema
 }
 
 func arraySchema(items object) object { return object{{"type", "array"}, {"items", items}} }
@@ -157,7 +166,7 @@ func anySchema() object { return object{} }
 
 // specFor returns the details of a route. ok reports whether the route is a Leveret extension.
 func specFor(extensions map[string]operationSpec, method, path string) (d operationSpec, ok bool) {
-	rest, ok := strings.CutPrefix(path, "/api/leveret/")
+	rest, ok := strings.CutPrefix(path, extensionPrefix)
 	if !ok {
 		if rest, ok := strings.CutPrefix(path, "/api/stream/"); ok {
 			d = streamSpecs()[method+" "+rest]
@@ -189,9 +198,10 @@ func extensionSpecs() map[string]operationSpec {
 		"GET kafka/groups/{vhost}/{group}":    {response: group},
 		"DELETE kafka/groups/{vhost}/{group}": {},
 		"POST kafka/groups/{vhost}/{group}/reset": {status: "200", response: moves,
-			request: withoutRequired(objectSchema("to:string offset:integer time:integer topic:string partitions:array dry_run:boolean"))},
+			request: withoutRequired(objectSchema("to:string offset:integer time:time topic:string dry_run:boolean",
+				field{"partitions", arraySchema(typeSchema("integer"))}))},
 
-		"GET mqtt/retained/{vhost}": {query: "filter:string after:string limit:integer truncate:integer",
+		"GET mqtt/retained/{vhost}": {query: "filter:string* after:string* limit:integer truncate:integer",
 			response: retainedSchema()},
 		"DELETE mqtt/retained/{vhost}": {query: "filter:string dry_run:boolean", status: "200",
 			response: objectSchema("deleted:integer refused:integer dry_run:boolean")},
@@ -207,12 +217,12 @@ func extensionSpecs() map[string]operationSpec {
 			field{"schedules", anySchema()})},
 		"GET backup":     {response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/x-tar"},
 		"GET profile":    {query: "seconds:integer", response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/octet-stream"},
-		"POST session":   {request: objectSchema("username:string password:string"), status: "200", response: session},
+		"POST session":   {request: objectSchema("username:string* password:string*"), status: "200", response: session},
 		"GET session":    {response: session},
-		"DELETE session": {},
+		"DELETE session": {query: "provider:boolean"},
 		"DELETE logins":  {},
 		"GET sign-on":    {response: objectSchema("passwords:boolean idp_initiated:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
-		"GET watch": {query: "vhost:string name:string use_regex:boolean show:string breakdown:boolean sort:string desc:integer from:integer limit:integer queue:string once:boolean",
+		"GET watch": {query: "vhost:string name:string* use_regex:boolean show:string breakdown:boolean sort:string desc:integer from:integer limit:integer queue:string once:boolean",
 			response: typeSchema("string"), mediaType: "text/event-stream"},
 		"GET attention": {query: "all:boolean", response: arraySchema(objectSchema("severity:string code:string node:string vhost:string queue:string exchange:string queues:integer since:integer " +
 			"evidence:object text:string fix:string"))},
@@ -223,11 +233,11 @@ func extensionSpecs() map[string]operationSpec {
 		"GET checks/initial-sync":       {response: objectSchema("status:string")},
 		"POST policies/{vhost}/preview": policyPreviewSpec(),
 		"POST policies/{vhost}/impact":  policyImpactSpec(),
-		"POST permissions/{vhost}/preview": {request: objectSchema("pattern:string"), status: "200",
+		"POST permissions/{vhost}/preview": {request: objectSchema("pattern:string*"), status: "200",
 			response: objectSchema("queues:integer exchanges:integer", field{"names", stringList})},
 		"GET vhosts/{vhost}/defaults": {response: objectSchema("queue_type:string")},
 		"POST " + queue + "/republish": {status: "200", response: objectSchema("routed:boolean"),
-			request: withoutRequired(objectSchema("seq:integer checksum:string exchange:string routing_key:string payload:string payload_encoding:string properties:object headers:object"))},
+			request: withoutRequired(objectSchema("seq:integer checksum:string? exchange:string* routing_key:string* payload:string* payload_encoding:string properties:object* headers:object*"))},
 		"GET dead-letters/{vhost}": {response: arraySchema(objectSchema("queue:string exchange:string routing_key:string?", field{"targets", stringList}))},
 		"GET live":                 {response: typeSchema("string"), mediaType: "text/event-stream"},
 		"GET arguments": {response: arraySchema(objectSchema("name:string policy:string? for:string kind:string least:integer? most:integer? effect:boolean text:string",
@@ -241,7 +251,7 @@ func extensionSpecs() map[string]operationSpec {
 		"DELETE alarms/{alarm}":                    {},
 		"GET unroutable/{vhost}":                   {response: arraySchema(objectSchema("exchange:string routing_key:string mandatory:boolean count:integer first_at:integer last_at:integer", field{"headers", stringList}))},
 		"DELETE unroutable/{vhost}":                {},
-		"POST " + exchange + "/route": {request: withoutRequired(objectSchema("routing_key:string headers:object")), status: "200",
+		"POST " + exchange + "/route": {request: withoutRequired(objectSchema("routing_key:string* headers:object*")), status: "200",
 			response: objectSchema("", field{"queues", stringList}, field{"exchanges", stringList},
 				field{"via", arraySchema(objectSchema("queue:string exchange:string routing_key:string properties_key:string"))})},
 		"GET " + exchange + "/delayed": {query: "limit:integer", response: objectSchema("total:integer", field{"items", arraySchema(objectSchema("id:integer due_at:integer"))})},
@@ -259,7 +269,7 @@ func extensionSpecs() map[string]operationSpec {
 		"PUT " + queue + "/pause":       {status: "204"},
 		"PUT " + queue + "/resume":      {status: "204"},
 		"GET " + queue + "/redrive":     {response: arraySchema(job)},
-		"POST " + queue + "/redrive": {request: withoutRequired(objectSchema("filter:object limit:integer rate:integer dry_run:boolean copy:boolean replay:boolean", field{"to", anySchema()})), status: "202",
+		"POST " + queue + "/redrive": {request: redriveRequestSchema(), status: "202",
 			response: objectSchema("id:integer")},
 		"GET " + queue + "/redrive/{job}":    {response: job},
 		"DELETE " + queue + "/redrive/{job}": {},
@@ -274,25 +284,38 @@ func extensionSpecs() map[string]operationSpec {
 		"DELETE " + queue + "/move": {},
 		"GET " + queue + "/replicas": {response: arraySchema(objectSchema("role:string node:string membership:string? epoch:integer? " +
 			"offset:integer? committed_offset:integer? first_offset:integer? readers:integer? segments:integer?"))},
-		"POST " + queue + "/replicas/restart": {request: objectSchema("node:string"), status: "200", response: objectSchema("leader:string")},
+		"POST " + queue + "/replicas/restart": {request: withoutRequired(objectSchema("node:string*")), status: "200", response: objectSchema("leader:string")},
 		"POST " + queue + "/flush-export":     flushExportSpec(),
 		"POST " + queue + "/reset-offset":     {request: objectSchema("reference:string")},
 	})))))
 }
 
+const policyMembers = "name:string* pattern:string* apply-to:string priority:integer definition:object*"
+
 func policyPreviewSpec() operationSpec {
-	return operationSpec{request: withoutRequired(objectSchema("name:string pattern:string apply-to:string priority:integer definition:object")), status: "200",
+	return operationSpec{request: withoutRequired(objectSchema(policyMembers)), status: "200",
 		response: objectSchema("queues:integer exchanges:integer", field{"names", arraySchema(typeSchema("string"))},
 			field{"replaces", arraySchema(objectSchema("name:string priority:integer count:integer"))})}
 }
 
 func policyImpactSpec() operationSpec {
-	return operationSpec{request: objectSchema("changes:array"), status: "200",
+	changes := arraySchema(withoutRequired(objectSchema(policyMembers + " operator:boolean delete:boolean")))
+	return operationSpec{request: objectSchema("", field{"changes", changes}), status: "200",
 		response: objectSchema("vhost:string queues:integer dropped:integer dead_lettered:integer parked:integer after_requeue:integer displaced:integer uncounted:integer replica_changes:integer",
 			field{"stricter", arraySchema(objectSchema("key:string queues:integer messages:integer"))},
 			field{"losing", arraySchema(objectSchema("name:string messages:integer removed:integer"))},
 			field{"policies", arraySchema(objectSchema("name:string queues:integer"))},
 			field{"operator_policies", arraySchema(objectSchema("name:string queues:integer"))})}
+}
+
+func redriveRequestSchema() object {
+	to := withoutRequired(objectSchema("queue:string exchange:string* routing_key:string*"))
+	setMember(to, "type", list{"string", "object"})
+	filter := objectSchema("headers:object text:string state:string id:string queue:string result:string since:time "+
+		"until:time skip_cancelled:boolean name:string name_by:string",
+		field{"seq", append(arraySchema(typeSchema("integer")), field{"minItems", 0})}) // an empty list selects nothing
+	return withoutRequired(objectSchema("limit:integer rate:integer dry_run:boolean copy:boolean replay:boolean",
+		field{"to", to}, field{"filter", withoutRequired(filter)}))
 }
 
 func redriveJobSchema() object {

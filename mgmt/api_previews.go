@@ -73,10 +73,19 @@ func (c *request) policyImpact() error {
 		return badField("changes", "must be a list of at most 1000 policies")
 	}
 	for i, p := range changes { // a definition that is ignored would appear to remove nothing
-		if p.Definition != nil && json.Unmarshal(p.Definition, new(jsonBody)) != nil {
+		var keys jsonBody
+		if p.Definition != nil && json.Unmarshal(p.Definition, &keys) != nil {
 			return badField("changes", "must have an object as the definition of each policy")
 		}
 		changes[i].Definition = broker.NormalizePolicy(p.Definition)
+		// So would an invalid key. A form asks before it has any key, and a peer may ask about an import.
+		if len(keys) > 0 && c.peer == nil {
+			body, _ := json.Marshal(map[string]any{"pattern": p.Pattern, "definition": p.Definition}) // cannot fail
+			name := meta.PolicyName{Operator: p.Operator, VHost: c.vhost(), Name: p.Name}
+			if _, err := c.broker().Policies.Parse(name, body); err != nil {
+				return err
+			}
+		}
 	}
 	queues, err := c.impactOf(c.vhost(), changes, c.peer == nil || !c.query.Has(countOnly))
 	if err != nil {

@@ -3,12 +3,10 @@ package mgmt
 import (
 	"encoding/json"
 	"fmt"
-	"maps"
 	"math"
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -54,11 +52,6 @@ func redriveOptions(b jsonBody, now time.Time) (o broker.RedriveOptions, err err
 		if err != nil {
 			return o, badRequest("filter must be an object")
 		}
-		err = checkMembers(f, "filter", "headers", "text", "seq", "state", "id", "queue", "result", "since", "until",
-			"skip_cancelled", "name", "name_by")
-		if err != nil {
-			return o, err
-		}
 		if text, err = f.getString("text"); err != nil {
 			return o, err
 		}
@@ -68,7 +61,7 @@ func redriveOptions(b jsonBody, now time.Time) (o broker.RedriveOptions, err err
 		if o.Seqs, err = parseSeqs(f["seq"]); err != nil {
 			return o, err
 		}
-		if o.Replay, err = parseReplayFilter(f, raw, now); err != nil {
+		if o.Replay, err = parseReplayFilter(f, now); err != nil {
 			return o, err
 		}
 		table, err := f.getTable("headers")
@@ -101,12 +94,6 @@ func redriveOptions(b jsonBody, now time.Time) (o broker.RedriveOptions, err err
 	if replay && o.Replay == nil {
 		o.Replay = &history.Filter{}
 	}
-	// Replays and discards are irreversible. Other redrives ignore unknown members, for compatibility.
-	if o.Replay != nil || o.Discard {
-		if err := checkMembers(b, "the body", "to", "filter", "limit", "rate", "copy", "replay", "dry_run"); err != nil {
-			return o, err
-		}
-	}
 	if o.Replay != nil && o.Discard {
 		return o, badField("to", "must be a queue or an exchange for a replay, not nowhere")
 	}
@@ -123,18 +110,6 @@ func parseRedriveState(filter jsonBody) (string, error) {
 		return state, err
 	}
 	return "", badField("filter.state", "must be ready, delayed or parked")
-}
-
-// checkMembers refuses unknown members. Ignoring a misspelt one would select more messages than the
-// user has asked for, or turn a dry run into a real one.
-func checkMembers(b jsonBody, what string, known ...string) error {
-	for _, name := range slices.Sorted(maps.Keys(b)) {
-		if !slices.Contains(known, name) {
-			return badRequest(fmt.Sprintf("%s has the unknown member %.64q; it may have only these members: %s", what,
-				name, strings.Join(known, ", ")))
-		}
-	}
-	return nil
 }
 
 // maxRedriveSeqs limits how many messages a request can select by sequence number.
@@ -167,7 +142,7 @@ func parseRedriveTarget(raw json.RawMessage, o *broker.RedriveOptions) error {
 	case raw == nil:
 	case json.Unmarshal(raw, &word) == nil && (word == "queue" || word == "exchange" || word == "nowhere"):
 		o.ToExchange, o.Discard = word == "exchange", word == "nowhere"
-	case json.Unmarshal(raw, &target) == nil && target.Exchange != nil:
+	case json.Unmarshal(raw, &target) == nil && target.Exchange != nil && target.Queue == nil:
 		if len(*target.Exchange) > maxNameBytes || target.RoutingKey != nil && len(*target.RoutingKey) > maxNameBytes {
 			return badRequest("to: the exchange name or routing key is longer than 255 bytes")
 		}
@@ -175,7 +150,8 @@ func parseRedriveTarget(raw json.RawMessage, o *broker.RedriveOptions) error {
 			*target.Exchange = ""
 		}
 		o.Exchange, o.RoutingKey = target.Exchange, target.RoutingKey
-	case json.Unmarshal(raw, &target) == nil && target.Queue != nil && target.RoutingKey == nil:
+	case json.Unmarshal(raw, &target) == nil && target.Queue != nil && target.Exchange == nil &&
+		target.RoutingKey == nil:
 		o.Queue = target.Queue
 	default:
 		return badRequest(`to must be "queue", "exchange", "nowhere", or an object with exchange and routing_key, ` +

@@ -1,30 +1,18 @@
 package mgmt
 
 import (
-	"encoding/json"
 	"time"
 
 	"github.com/leveretmq/leveret/history"
 )
 
 // parseReplayFilter parses the members of a redrive's filter that select finished messages. It returns
-// nil if there are none. raw is the source of b, and still has the members that are null.
-func parseReplayFilter(b jsonBody, raw json.RawMessage, now time.Time) (*history.Filter, error) {
-	// Lists and totals show null for a task without a name. As an absent filter, that would select every message.
-	var given jsonBody
-	if json.Unmarshal(raw, &given) == nil && string(given["name"]) == "null" {
-		return nil, badField("filter.name", "must not be null; select tasks without a name by filter.seq")
-	}
+// nil if there are none.
+func parseReplayFilter(b jsonBody, now time.Time) (*history.Filter, error) {
 	var f history.Filter
-	for name, to := range map[string]*string{"id": &f.ID, "queue": &f.Queue, "result": &f.Result, "name": &f.Name,
-		"name_by": (*string)(&f.NameBy)} {
-		if _, ok := b[name]; !ok {
-			continue
-		}
-		// An empty value is refused, because it would select every message.
-		if *to, _ = b.getString(name); *to == "" {
-			return nil, badField("filter."+name, "must be a non-empty string")
-		}
+	if err := b.getStrings(map[string]*string{"id": &f.ID, "queue": &f.Queue, "result": &f.Result, "name": &f.Name,
+		"name_by": (*string)(&f.NameBy)}); err != nil {
+		return nil, err
 	}
 	if err := checkTaskFilter(&f, "filter."); err != nil {
 		return nil, err

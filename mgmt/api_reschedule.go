@@ -23,18 +23,12 @@ func (r *route) forwardTaskControl(c *request) error {
 // reschedule changes the due time of the waiting messages with an ID, and responds once that is durable.
 func (c *request) reschedule() error {
 	return c.withQueueByID(func(s *broker.Session, q *queue.Queue, query history.Query) error {
-		if len(c.query) > 1 { // another parameter would look like a condition
-			return badField("id", "must be the only parameter, because all waiting matches are rescheduled")
-		}
 		if q.IsStream() {
 			return badRequest("the messages of a stream have no due time; reschedule the ID in the queue instead")
 		}
 		body, err := c.readObject()
 		if err != nil {
 			return err
-		}
-		if len(body) > 1 {
-			return badField("at", "must be the only member of the body")
 		}
 		at, err := parseDueTime(body.getText("at"), c.broker().Now())
 		if err != nil {
@@ -66,6 +60,6 @@ func parseDueTime(text string, now time.Time) (int64, error) {
 func rescheduleSpec() operationSpec {
 	schema := objectSchema("rescheduled:integer unchanged:integer held:integer unindexed:integer warning:string")
 	setMember(schema, "required", list{"rescheduled", "unchanged", "held", "unindexed"})
-	return operationSpec{query: "id:string", request: objectSchema("", field{"at", anySchema()}), status: "200",
+	return operationSpec{query: "id:string", request: objectSchema("at:time"), status: "200",
 		response: schema}
 }

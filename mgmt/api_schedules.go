@@ -184,11 +184,11 @@ func withScheduleSpecs(all map[string]operationSpec) map[string]operationSpec {
 	one := objectSchema("vhost:string name:string node:string? state:string error:string warning:string " +
 		"next:array last:object? published:integer missed:integer skipped:integer owner:string? value:object")
 	maps.Copy(all, map[string]operationSpec{
-		"GET schedules":                         {query: "from:integer", response: arraySchema(one)},
-		"GET schedules/{vhost}":                 {query: "from:integer", response: arraySchema(one)},
-		"GET schedules/{vhost}/{name}":          {query: "from:integer", response: one},
+		"GET schedules":                         {query: "from:time", response: arraySchema(one)},
+		"GET schedules/{vhost}":                 {query: "from:time", response: arraySchema(one)},
+		"GET schedules/{vhost}/{name}":          {query: "from:time", response: one},
 		"POST schedules/{vhost}/{name}/run":     {status: "200", response: objectSchema("id:string")},
-		"POST schedules/{vhost}/{name}/preview": {status: "200", query: "from:integer", request: objectSchema("value:object"), response: objectSchema("next:array next_local:array")},
+		"POST schedules/{vhost}/{name}/preview": {status: "200", query: "from:time", request: objectSchema("value:object"), response: objectSchema("next:array next_local:array")},
 	})
 	return all
 }

@@ -2,11 +2,9 @@ package mgmt
 
 import (
 	"fmt"
-	"maps"
 	"math"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -22,9 +20,9 @@ const (
 	taskScanWait     = 5 * time.Second // for one of those scans to end
 )
 
-// taskParameters is the query of taskTotals, in the form of operationSpec.query. listTasks adds the limit.
-const taskParameters = "name:string name_by:string queue:string result:string since:integer until:integer " +
-	"before:integer archive:boolean"
+// taskParameters is the query of a scan, in the form of operationSpec.query. The totals have no limit.
+const taskParameters = "name:string name_by:string queue:string result:string since:time until:time " +
+	"before:integer archive:boolean limit:integer"
 
 // listTasks lists the entries of a history stream, newest first.
 func (c *request) listTasks() error {
@@ -110,42 +108,17 @@ func (c *request) scanTasks(visit func(*history.Task) bool) (object, error) {
 		{"archived", r.Archived}}, fromSearchError(err)
 }
 
-// taskQuery refuses unknown and empty parameters, because their result would pass for a filtered one.
 func taskQuery(query url.Values, now time.Time) (q history.ScanQuery, err error) {
-	for _, name := range slices.Sorted(maps.Keys(query)) {
-		value := query.Get(name)
-		number, numberErr := strconv.ParseInt(value, 10, 64)
-		if numberErr != nil || number < 1 {
-			numberErr = badField(name, fmt.Sprintf("must be an integer from 1 to %d", int64(math.MaxInt64)))
+	q.Name, q.NameBy = query.Get("name"), keyselector.Selector(query.Get("name_by"))
+	q.Queue, q.Result, q.Archive = query.Get("queue"), query.Get("result"), query.Get("archive") == "true"
+	if q.Before, err = queryNumber(query, "before", 0, math.MaxInt64); err != nil || query.Has("before") && q.Before == 0 {
+		return q, badField("before", "must be the value of next_before in the previous response")
+	}
+	for name, to := range map[string]*int64{"since": &q.Since, "until": &q.Until} {
+		if !query.Has(name) {
+			continue
 		}
-		switch name {
-		case "name":
-			q.Name = value
-		case "name_by":
-			q.NameBy = keyselector.Selector(value)
-		case "queue":
-			q.Queue = value
-		case "result":
-			q.Result = value
-		case "since":
-			q.Since, err = parseTaskTime(name, value, now)
-		case "until":
-			q.Until, err = parseTaskTime(name, value, now)
-		case "before":
-			q.Before, err = uint64(number), numberErr
-		case "archive":
-			if q.Archive = value == "true"; !q.Archive && value != "false" {
-				err = badField(name, "must be true or false")
-			}
-		case "limit":
-		default:
-			return q, badRequest(fmt.Sprintf("unknown parameter %.64q; use name, name_by, queue, result, since, until, "+
-				"before, archive or limit", name))
-		}
-		if value == "" || len(query[name]) > 1 {
-			err = badField(name, "must be given once, and not be empty")
-		}
-		if err != nil {
+		if *to, err = parseTaskTime(name, query.Get(name), now); err != nil {
 			return q, err
 		}
 	}
@@ -176,7 +149,7 @@ func checkTaskFilter(f *history.Filter, prefix string) error {
 const taskCoverageFields = "scanned:integer next_before:integer? covered:object? archived:integer"
 
 func tasksSpec() operationSpec {
-	return operationSpec{query: taskParameters + " limit:integer", response: objectSchema(taskCoverageFields,
+	return operationSpec{query: taskParameters, response: objectSchema(taskCoverageFields,
 		field{"items", arraySchema(objectSchema("seq:integer id:string? name:string? queue:string result:string " +
 			"attempts:integer finished_at:integer? processing_ms:integer?"))})}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/queue/topicconfig"
@@ -51,7 +52,7 @@ func (c *request) putTopicConfig() error {
 	}
 	var values jsonBody
 	if json.Unmarshal(b["config"], &values) != nil || len(values) == 0 {
-		return badField("config", "must be an object with at least one key; each value is a string or a number, or null for the default")
+		return badField("config", "must be an object; each value is a string or a number, or null for the default")
 	}
 	var change topicconfig.Change
 	for _, key := range slices.Sorted(maps.Keys(values)) {
@@ -61,7 +62,9 @@ func (c *request) putTopicConfig() error {
 			if err != nil {
 				return badRequest(err.Error())
 			}
-			value = &text
+			if value = &text; strings.TrimSpace(text) == "" {
+				return badField("config."+shorten(key), "must not be empty; null restores the default")
+			}
 		}
 		change.Edits = append(change.Edits, topicconfig.SetOrDelete(key, value))
 	}

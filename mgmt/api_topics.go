@@ -288,7 +288,7 @@ func withTopicSpecs(specs map[string]operationSpec) map[string]operationSpec {
 			field{"groups", arraySchema(objectSchema("name:string protocol:string state:string? member_count:integer? "+
 				"partition_count:integer lag:integer?", samples))})}
 	specs["GET streams/{vhost}/{name}/messages"] = operationSpec{wildcard: true,
-		query: "super_stream:boolean before:string until:integer partition:integer limit:integer truncate:integer text:string",
+		query: "super_stream:boolean before:string* until:time partition:integer limit:integer truncate:integer text:string",
 		response: objectSchema("next:string? scanned:integer unavailable:array refused:array",
 			field{"items", browsedItemsSchema("partition:integer stream:string stored_at:integer")})}
 	specs["PUT streams/{vhost}/{name}/partitions"] = operationSpec{status: "204", query: "super_stream:boolean",

@@ -142,7 +142,7 @@ func (c *request) spreadQueue() error {
 func withZoneSpecs(specs map[string]operationSpec) map[string]operationSpec {
 	queues := arraySchema(objectSchema("name:string readable_name:string virtual_host:string type:string"))
 	moves := field{"moves", arraySchema(objectSchema("vhost:string queue:string from:string to:string"))}
-	specs["GET zones/{zone}/quorum-critical"] = operationSpec{query: "tag:string",
+	specs["GET zones/{zone}/quorum-critical"] = operationSpec{query: "tag:string*",
 		response: objectSchema("status:string tag:string metadata:boolean",
 			field{"nodes", arraySchema(typeSchema("string"))}, field{"queues", queues}, field{"unreplicated", queues})}
 	specs["GET replicas/spread"] = operationSpec{response: objectSchema("moving:boolean", moves)}

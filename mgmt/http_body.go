@@ -19,8 +19,8 @@ import (
 )
 
 // jsonBody holds the members of a request's JSON object. An empty or null body is an empty object.
-// A null member counts as absent, because typed clients send null for unset fields. Unknown members
-// are ignored.
+// On RabbitMQ's routes, a null member counts as absent, because typed clients send null for unset fields, and unknown
+// members are ignored. On Leveret's, checkInput has refused both.
 type jsonBody map[string]json.RawMessage
 
 // readAll reads the request body, whose size newRequest has limited.
@@ -46,10 +46,12 @@ func (c *request) readObject(required ...string) (jsonBody, error) {
 	return b, b.require(required)
 }
 
+// trimBody also removes the byte order mark that PowerShell sends.
+func trimBody(raw []byte) []byte { return bytes.TrimSpace(bytes.TrimPrefix(raw, []byte("\ufeff"))) }
+
 func parseObject(raw []byte) (jsonBody, error) {
 	b := jsonBody{}
-	raw = bytes.TrimSpace(bytes.TrimPrefix(raw, []byte("\ufeff"))) // PowerShell sends a byte order mark
-	if len(raw) == 0 {
+	if raw = trimBody(raw); len(raw) == 0 {
 		return b, nil
 	}
 	if !broker.WithinJSONDepth(raw) {

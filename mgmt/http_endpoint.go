@@ -137,6 +137,9 @@ func (r *route) serve(c *request) error {
 	if err := r.parseSeen(c); err != nil {
 		return err
 	}
+	if err := r.checkInput(c); err != nil {
+		return err
+	}
 	switch {
 	case c.accepts("json") || isStream:
 	case c.accepts("bert"):

@@ -2,6 +2,7 @@ package mgmt
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"regexp"
@@ -78,7 +79,7 @@ func TestRoutesAreUnique(t *testing.T) {
 // TestExtensionRoutesHaveSpecs checks that extensionSpecs and the routes below /api/leveret match
 // each other.
 func TestExtensionRoutesHaveSpecs(t *testing.T) {
-	left := withAttachSpecs(extensionSpecs())
+	left := maps.Clone(allExtensionSpecs())
 	for _, r := range routes {
 		rest, isExtension := strings.CutPrefix(r.path, "/api/leveret/")
 		if !isExtension {

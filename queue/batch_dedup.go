@@ -19,6 +19,15 @@ const (
 // maxKeyLen is the length of the longest key that is stored verbatim. Longer keys are hashed.
 const maxKeyLen = 64
 
+// dedupName returns Deduplication.Header for a setting. Only a header that has the property's name keeps a prefix.
+func dedupName(setting string) string {
+	name := selector.HeaderName(setting)
+	if name == dedupProperty && name != strings.TrimSpace(setting) {
+		return "header:" + name
+	}
+	return name
+}
+
 // key returns the deduplication key in a message's properties, or "" if there is none. A message
 // without a key is never a duplicate.
 func (d *Deduplication) key(props []byte) string {
@@ -26,13 +35,13 @@ func (d *Deduplication) key(props []byte) string {
 	if err != nil {
 		return ""
 	}
-	if strings.TrimSpace(d.Header) == dedupProperty {
+	if d.Header == dedupProperty {
 		if v.Flags&message.FlagMessageID == 0 || len(v.MessageID) == 0 {
 			return ""
 		}
 		return d.storedKey(v.MessageID)
 	}
-	name := selector.HeaderName(d.Header)
+	name := strings.TrimPrefix(d.Header, "header:")
 	if name == "" {
 		name = dedupHeader
 	}

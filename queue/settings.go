@@ -100,7 +100,8 @@ func readDedup(t message.Table) (d Deduplication) {
 	on, _ := t.Get("x-message-deduplication")
 	d.Enabled = on == true
 	if v, ok := t.Get(dedupHeader); ok {
-		d.Header, _ = v.(string)
+		text, _ := v.(string)
+		d.Header = dedupName(text)
 	}
 	if n := optionalInt(t, "x-cache-size"); n != nil {
 		d.Size = *n

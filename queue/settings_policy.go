@@ -341,7 +341,7 @@ func mergeRetryType(s *Settings, v any) {
 func isHeaderName(v any) bool { return nameValue("").check(v, nil) == "" }
 
 func mergeDedupHeader(s *Settings, v any) {
-	if name := v.(string); s.Dedup.Header == "" && name != dedupHeader {
+	if name := dedupName(v.(string)); s.Dedup.Header == "" && name != dedupHeader {
 		s.Dedup.Header, s.Dedup.scope = name, fingerprint(name)
 	}
 }

@@ -82,7 +82,7 @@ func TestHeaderNamesMeanWhatTheirAuthorMeant(t *testing.T) {
 	}
 	p := message.Properties{Flags: message.FlagHeaders, Headers: table("key", "1")}
 	props := p.Append(nil)
-	if d := (Deduplication{Header: "header: key"}); d.key(props) == "" {
+	if d := readDedup(table(dedupHeader, "header: key")); d.key(props) == "" {
 		t.Error("the message has no deduplication key")
 	}
 	for _, args := range []message.Table{table("x-group-by", "header: "), table("x-history-stream", "done ")} {

@@ -50,11 +50,10 @@ func (s Selector) Trim() Selector {
 // HeaderName returns the name in a setting that names a header. Such settings stand beside selectors, so it accepts
 // their prefix. Callers store the text as it was written, because a redeclaration compares it.
 func HeaderName(text string) string {
-	name := strings.TrimSpace(text)
-	if n := len(headerPrefix); len(name) >= n && strings.EqualFold(name[:n], headerPrefix) {
-		name = strings.TrimSpace(name[n:])
+	if prefix, name, ok := strings.Cut(text, ":"); ok && strings.EqualFold(strings.TrimSpace(prefix), "header") {
+		text = name
 	}
-	return name
+	return strings.TrimSpace(text)
 }
 
 // flag returns the flag of the property that s names, or 0.

@@ -234,18 +234,19 @@ func TestKafkaGroupReset(t *testing.T) {
 		{`{"to":"offset","offset":1}`, `"old_offset":5,"new_offset":1`},
 		{`{"to":"start"}`, "to must be earliest, latest, offset or time"},
 		{`{"to":"offset","offset":-1}`, "offset must be a number"},
-		{`{"to":"latest","dryrun":true}`, "dryrun is not a field"},
+		{`{"to":"latest","dryrun":true}`, "dryrun is an unknown member"},
 		{`{"to":"latest","partitions":[0]}`, "needs a topic"},
-		{`{"to":"latest","topic":"t","partitions":[]}`, "must be a list"},
+		{`{"to":"latest","topic":"t","partitions":[]}`, "must not be empty"},
 		{`{"to":"latest","topic":"t","partitions":[0,2]}`, "has no partition 2"},
 		{`{"to":"latest","topic":"none"}`, "no topic 'none'"},
 	} {
 		n.expect("POST", groupPath+"/reset", step[0], step[1])
 	}
 	n.expect("PUT", "/api/users/u", `{"password":"u","tags":"management"}`, "201 ")
-	for _, step := range [][3]string{{"^t-", "POST", "/reset"}, {"^t-", "DELETE"}, {"^(g|t-0)$", "POST", "/reset"}} {
+	for _, step := range [][4]string{{"^t-", "POST", "/reset", `{"to":"latest"}`}, {"^t-", "DELETE"},
+		{"^(g|t-0)$", "POST", "/reset", `{"to":"latest"}`}} {
 		n.expect("PUT", "/api/permissions/%2F/u", `{"configure":".*","write":".*","read":"`+step[0]+`"}`, "20")
-		if got := n.send("u", step[1], groupPath+step[2], `{"to":"latest"}`); !strings.HasPrefix(got, "401 ") {
+		if got := n.send("u", step[1], groupPath+step[2], step[3]); !strings.HasPrefix(got, "401 ") {
 			t.Errorf("%v: got %s", step, got)
 		}
 	}

@@ -40,8 +40,8 @@ func TestRemovalsFromQueueCheckSeenMessages(t *testing.T) {
 		for _, c := range []struct {
 			filter       string
 			count, after int
-		}{{`"state":"parked"`, 1, 5}, {`"text":"b"`, 2, 3}, {``, 1, 2}} {
-			b.expectCounted(t, "POST", redrive, `{"to":"nowhere","filter":{`+c.filter+`}}`, c.count)
+		}{{`,"filter":{"state":"parked"}`, 1, 5}, {`,"filter":{"text":"b"}`, 2, 3}, {``, 1, 2}} {
+			b.expectCounted(t, "POST", redrive, `{"to":"nowhere"`+c.filter+`}`, c.count)
 			b.await(t, path, fmt.Sprintf(`"messages_stored":%d`, c.after))
 			b.await(t, redrive, `"done"`)
 		}

@@ -194,8 +194,8 @@ func testPausesAndEditsGrantNoAccess(t *testing.T) {
 	n.shovel("amqp://", "amqp://", `"src-queue":"secret","dest-queue":"b"`)
 	actions := []string{"/pause", "/edit", "/resume"}
 	for _, action := range actions {
-		n.expectReply("pol", "PUT", theShovel+action, smallEdit, 400, "access to queue 'secret'")
-		n.expectReply("app", "PUT", theShovel+action, smallEdit, 401, "")
+		n.expectReply("pol", "PUT", theShovel+action, bodyFor(action), 400, "access to queue 'secret'")
+		n.expectReply("app", "PUT", theShovel+action, bodyFor(action), 401, "")
 	}
 	n.expectReply("app", "GET", "leveret/link-uses/%2F", "", 200, `"name":null,"paused":false,"role":"source"`)
 
@@ -206,7 +206,7 @@ func testPausesAndEditsGrantNoAccess(t *testing.T) {
 	n.expectReply("pol", "PUT", theShovel+"/edit", `{"changes":{"reconnect-delay":"5m"}}`, 204, "")
 	n.expectReply("pol", "GET", theShovel, "", 200, `"reconnect-delay":300`)
 	for _, action := range actions {
-		n.call("PUT", theShovel+action, smallEdit)
+		n.call("PUT", theShovel+action, bodyFor(action))
 		n.expectReply("guest", "GET", theShovel, "", 200, `"user":"pol"`)
 	}
 }
@@ -270,7 +270,7 @@ func testResumeNeedsAccessToTheUpstream(t *testing.T) {
 	n.addUpstream("s", "amqp://", `,"exchange":"secret"`)
 	n.call("PUT", theUpstream+"/pause", "")
 	for _, action := range []string{"/resume", "/pause", "/edit"} {
-		n.expectReply("pol", "PUT", theUpstream+action, smallEdit, 400, "access to exchange 'secret'")
+		n.expectReply("pol", "PUT", theUpstream+action, bodyFor(action), 400, "access to exchange 'secret'")
 	}
 	n.addUser("pol", "policymaker", ".*", ".*", ".*")
 	n.expectReply("pol", "PUT", theUpstream+"/resume", "", 204, "")
@@ -336,4 +336,12 @@ func testCleanupConnectsNoSuspendedLink(t *testing.T) {
 		t.Fatalf("the restored node has connected to the upstream:\n%s", added)
 	}
 	n.awaitLog("a paused link may use the same queue")
+}
+
+// bodyFor returns a valid body for an action on a link.
+func bodyFor(action string) string {
+	if action == "/edit" {
+		return smallEdit
+	}
+	return ""
 }

@@ -115,8 +115,10 @@ func resetKafkaGroup(r *run) error {
 	}
 	f := r.cmd.Flags()
 	execute, _ := f.GetBool("execute")
-	topic, _ := f.GetString("topic")
-	body = append(body, Pair{"topic", topic}, Pair{"dry_run", !execute})
+	if topic, _ := f.GetString("topic"); topic != "" {
+		body = append(body, Pair{"topic", topic})
+	}
+	body = append(body, Pair{"dry_run", !execute})
 	if partitions, _ := f.GetIntSlice("partitions"); f.Changed("partitions") {
 		body = append(body, Pair{"partitions", partitions})
 	}

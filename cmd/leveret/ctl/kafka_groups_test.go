@@ -23,6 +23,8 @@ func TestKafkaGroupCommands(t *testing.T) {
 		"reset_kafka_group g --to-earliest --execute": "t\t0\t2\t0\t5\n",
 		"reset_kafka_group g --to-time 2001-09-09T02:46:40+0100 --topic t --partitions 0,2": "t\t0",
 		"reset_kafka_group g":                           "Specify one of",
+		"reset_kafka_group g --to-latest --topic=":      "--topic cannot be empty",
+		"reset_kafka_group g --to-time 1799102312":      "not seconds",
 		"reset_kafka_group g --to-latest --to-offset 0": "Specify one of",
 		"reset_kafka_group g --to-time yesterday":       "Invalid value for --to-time",
 		"kafka_group_status none":                       `No Kafka consumer group "none" in vhost "/"`,
@@ -36,7 +38,7 @@ func TestKafkaGroupCommands(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", words, got, want)
 		}
 	}
-	for _, body := range []string{`{"to":"earliest","topic":"","dry_run":false}`,
+	for _, body := range []string{`{"to":"earliest","dry_run":false}`,
 		`{"to":"time","time":1000000000000,"topic":"t","dry_run":true,"partitions":[0,2]}`} {
 		if !slices.Contains(node.requests, "POST "+groups+"/g/reset "+body) {
 			t.Errorf("no request has the body %s: %q", body, node.requests)

@@ -170,7 +170,21 @@ func (r *run) checkNames() error {
 	case r.command.minArgs > 0 && r.args[0] == "" && first != "REASON":
 		return r.badArgument(strings.ToLower(first) + " cannot be an empty string")
 	}
-	return nil
+	return r.checkOptions()
+}
+
+// emptyOptions are the options for which the empty string is a value.
+var emptyOptions = []string{"description", "tags", "default-queue-type", "erlang-cookie"}
+
+// checkOptions refuses an empty option, which is what an unset variable becomes in a shell. As an absent option, it would
+// select everything, or another node.
+func (r *run) checkOptions() (err error) {
+	r.cmd.Flags().Visit(func(f *pflag.Flag) {
+		if f.Value.String() == "" && !slices.Contains(emptyOptions, f.Name) {
+			err = r.command.argumentError(r.tool, r.args, "--"+f.Name+" cannot be empty; give a value, or omit the option.")
+		}
+	})
+	return err
 }
 
 // errOtherNode means that a node responded, but not the one that --node names.

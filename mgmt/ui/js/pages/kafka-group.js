@@ -53,7 +53,7 @@ function resetRequest(v) {
 		return 'Enter partition numbers, separated by commas.'
 	return {
 		to: v.to,
-		topic: v.topic,
+		...(v.topic && { topic: v.topic }),
 		...(v.to === 'offset' && { offset: v.offset }),
 		...(v.to === 'time' && { time }),
 		...(partitions.length > 0 && { partitions: partitions.map(Number) }),

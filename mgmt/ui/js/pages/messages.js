@@ -318,6 +318,7 @@ export function messageBrowser(vhost, queue, state, signal, partitions) {
 		else if (start) q.set(...start.get())
 		if (order && (textFilter.value || name.trim())) order.value = 'published'
 		const endpoint = order && order.value === 'due' ? 'scheduled' : 'messages'
+		if (endpoint === 'scheduled') q.delete('state')
 		try {
 			if (start?.problem()) throw new ApiError(0, { reason: start.problem() })
 			const path = apiPath`leveret/${topic ? 'streams' : 'queues'}/${vhost}/${queue}/${endpoint}`

@@ -1,0 +1,177 @@
+package mgmt
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// A request below /api/leveret must match its operationSpec before its handler runs. A handler that ignored a misspelt,
+// null or empty value would select more than the user has asked for, or turn a dry run into a real one. This file checks
+// names, nulls and emptiness, and the handlers check types and ranges. RabbitMQ's routes ignore what they do not know,
+// because its clients send back what they have read.
+
+const extensionPrefix = "/api/leveret/"
+
+// allExtensionSpecs returns the description of each route below extensionPrefix. The result is read-only.
+var allExtensionSpecs = sync.OnceValue(func() map[string]operationSpec { return withAttachSpecs(extensionSpecs()) })
+
+// listParameters are those that every list accepts, in the form of operationSpec.query.
+const listParameters = "sort:string* sort_reverse:boolean page:integer page_size:integer name:string* " +
+	"use_regex:boolean all_nodes:boolean"
+
+// checkInput refuses a request to an extension that has anything that its handler would ignore.
+func (r *route) checkInput(c *request) error {
+	path, isExtension := strings.CutPrefix(r.path, extensionPrefix)
+	// A node passes on a client's change as it is, and an older node has not checked it. It writes its other requests.
+	if !isExtension || c.peer != nil && (r.method == http.MethodGet || r.inCluster == nil) {
+		return nil
+	}
+	spec := allExtensionSpecs()[r.method+" "+path]
+	if err := r.checkQuery(c, &spec); err != nil || r.method == http.MethodGet {
+		return err
+	}
+	raw, err := c.readAll()
+	if err != nil {
+		return err
+	}
+	c.r.Body = io.NopCloser(bytes.NewReader(raw))
+	if _, err := parseObject(raw); err != nil { // it also limits the depth
+		return err
+	}
+	raw = trimBody(raw)
+	if len(raw) == 0 || spec.request == nil && string(raw) == "null" {
+		return nil
+	}
+	if spec.request == nil {
+		spec.request = objectSchema("")
+	}
+	d := json.NewDecoder(bytes.NewReader(raw))
+	d.UseNumber()
+	return checkValue(d, "", spec.request)
+}
+
+func (r *route) checkQuery(c *request, spec *operationSpec) error {
+	declared := spec.query
+	if r.checksSeen() {
+		declared += " " + seenParameter + ":integer"
+	}
+	if r.method == http.MethodGet {
+		if declared += " columns:string*"; member(spec.response, "type") == "array" {
+			declared += " " + listParameters
+		}
+	}
+	known := member(objectSchema(declared), "properties").(object)
+	for _, name := range slices.Sorted(maps.Keys(c.query)) {
+		schema, isKnown := member(known, name).(object)
+		switch value := c.query.Get(name); {
+		case len(c.query[name]) > 1:
+			return badField(shorten(name), "must be given once")
+		case spec.wildcard && strings.HasPrefix(name, "header."):
+		case !isKnown:
+			return unknownName(name, "query parameter", known)
+		case member(schema, "type") == "boolean" && value != "true" && value != "false":
+			return badField(name, "must be true or false")
+		case value == "" && !allowsEmpty(schema):
+			return badField(name, mustNotBeEmpty)
+		}
+	}
+	return nil
+}
+
+const mustNotBeEmpty = "must not be empty; give a value, or omit it"
+
+// checkValue checks the next value of valid JSON, whose path is at. A nil schema, which the contents of a free-form
+// object have, refuses only duplicate members.
+func checkValue(d *json.Decoder, at string, schema object) error {
+	token, err := d.Token()
+	isEmpty := token == ""
+	switch token {
+	case json.Delim('{'):
+		isEmpty, err = !d.More() && at != "", checkMembers(d, at, schema)
+	case json.Delim('['):
+		isEmpty, err = !d.More(), checkItems(d, at, schema)
+	}
+	switch types, _ := member(schema, "type").(list); {
+	case err != nil || schema == nil:
+		return err
+	case token == nil && at == "":
+		return badRequest("the request body must be an object, not null")
+	case token == nil && !slices.Contains(types, "null"):
+		return badField(at, "must not be null; give a value, or omit it")
+	case isEmpty && !allowsEmpty(schema):
+		return badField(at, mustNotBeEmpty)
+	}
+	return nil
+}
+
+// checkMembers reads the rest of an object.
+func checkMembers(d *json.Decoder, at string, schema object) error {
+	known, isClosed := member(schema, "properties").(object)
+	for seen := map[string]bool{}; d.More(); {
+		token, err := d.Token()
+		if err != nil {
+			return err
+		}
+		name, _ := token.(string)
+		path := strings.TrimPrefix(at+"."+shorten(name), ".")
+		inner, isKnown := member(known, name).(object)
+		switch {
+		case seen[name]:
+			return badField(path, "must be given once")
+		case isClosed && !isKnown:
+			return unknownName(path, "member", known)
+		}
+		if seen[name] = true; schema == nil { // paths that grow with the depth would multiply the size of the request
+			path = at
+		}
+		if err := checkValue(d, path, inner); err != nil {
+			return err
+		}
+	}
+	_, err := d.Token()
+	return err
+}
+
+// checkItems reads the rest of an array.
+func checkItems(d *json.Decoder, at string, schema object) error {
+	items, _ := member(schema, "items").(object)
+	for i := 0; d.More(); i++ {
+		path := at
+		if items != nil { // a free-form array may be long
+			path = fmt.Sprintf("%s[%d]", at, i)
+		}
+		if err := checkValue(d, path, items); err != nil {
+			return err
+		}
+	}
+	_, err := d.Token()
+	return err
+}
+
+func unknownName(path, what string, known object) error {
+	var names []string
+	for _, f := range known {
+		names = append(names, f.name)
+	}
+	if names == nil {
+		return badField(shorten(path), "is an unknown "+what+"; this endpoint takes none")
+	}
+	return badField(shorten(path), "is an unknown "+what+"; use "+strings.Join(names, ", "))
+}
+
+// shorten limits a name that an error repeats.
+func shorten(name string) string { return fmt.Sprintf("%.64s", name) }
+
+// emptyKeywords has the keyword of JSON Schema that, with the value 0, marks where an empty value has a meaning.
+var emptyKeywords = map[string]string{"string": "minLength", "array": "minItems", "object": "minProperties"} // read-only
+
+func allowsEmpty(schema object) bool {
+	return slices.ContainsFunc(schema, func(f field) bool { return strings.HasPrefix(f.name, "min") && f.value == 0 })
+}
