@@ -70,6 +70,11 @@ func (b *Broker) importAll(
 	if i.pausedLinks = slices.Clone(pauses); len(pauses) > 0 {
 		i.checks = append(i.checks, b.Links.checkCanPause)
 	}
+	return i.run(ctx, definitions)
+}
+
+func (i *importer) run(ctx context.Context, definitions json.RawMessage) (ImportReport, error) {
+	b := i.b
 	if err := i.read(ctx, definitions); err != nil {
 		return ImportReport{}, err
 	}
@@ -78,9 +83,11 @@ func (b *Broker) importAll(
 		defaults[name] = b.opt.VHosts.forVHost(name)
 	}
 	if err := b.updates.administer(ctx, func() ([]meta.Change, error) {
+		i.access.begin(i)
 		if err := i.check(); err != nil {
 			return nil, err
 		}
+		i.access.apply(i)
 		return i.apply(defaults), nil
 	}); err != nil {
 		return ImportReport{}, err
@@ -115,9 +122,10 @@ func parseDefinitions(definitions json.RawMessage) (doc map[string]json.RawMessa
 //  3. It creates the exchanges, queues and bindings in chunks.
 type importer struct {
 	b            *Broker
-	onlyVHost    string // import into this virtual host only; empty means a full import
-	dryRun       bool   // create nothing and log no warnings
-	defaultMD5   bool   // password hashes without an algorithm are MD5
+	onlyVHost    string        // import into this virtual host only; empty means a full import
+	dryRun       bool          // create nothing and log no warnings
+	defaultMD5   bool          // password hashes without an algorithm are MD5
+	access       *accessFilter // nil except in a StartupImport
 	report       ImportReport
 	lastProgress time.Time         // when progress was last logged
 	checks       []func() error    // checks that need mu, in the order of the definitions
@@ -301,7 +309,7 @@ func (i *importer) setVHost(vhost *string) {
 
 // checkUser refuses a user that neither exists nor is imported.
 func (i *importer) checkUser(user string) error {
-	if _, imported := i.users[user]; !imported && i.b.meta.Users[user] == nil {
+	if _, imported := i.users[user]; !imported && i.b.meta.Users[user] == nil && !i.access.hadUser(user) {
 		return userNotFound(user)
 	}
 	return nil

@@ -53,6 +53,7 @@ func (i *importer) readUser(item json.RawMessage) error {
 	if o.Algorithm == "" && i.defaultMD5 {
 		o.Algorithm = meta.MD5
 	}
+	i.access.noteUser(o)
 	password := o.Password
 	if err := i.b.Users.hashPassword(&o); err != nil {
 		return err

@@ -15,6 +15,8 @@ type Auth struct {
 	updates *updater
 	events  *events
 	users   *Users
+
+	tokenTimes tokenTimes
 }
 
 // User is an authenticated user.

@@ -16,17 +16,18 @@ import (
 
 // A login token replaces a password login, so that a browser does not have to keep the password.
 // The token holds the user's name and an expiry time. Its signature also covers the password hash
-// and the tags, so changing either invalidates it. Nothing is stored per token: it is valid on
-// every node that has the metadata, and across restarts.
+// and the tags, so changing either invalidates it. Until its Logout, nothing is stored for a token: it is
+// valid on every node that has the metadata, and across restarts.
 
-// LoginToken returns a token for an authenticated user that expires at until.
+// LoginToken returns a token for an authenticated user that expires at until, or slightly later; see tokenTimes.
 func (au *Auth) LoginToken(ctx context.Context, u *User, until time.Time) (string, error) {
 	if err := au.EnsureLoginKey(ctx); err != nil {
 		return "", err
 	}
 	au.mu.RLock()
 	defer au.mu.RUnlock()
-	payload := binary.BigEndian.AppendUint64(nil, uint64(until.Unix()))
+	expiry := au.tokenTimes.next(u.Name(), until.Unix(), au.logouts(logoutsName(u.Name())))
+	payload := binary.BigEndian.AppendUint64(nil, uint64(expiry))
 	payload = append(payload, u.Name()...)
 	return base64.RawURLEncoding.EncodeToString(append(signature(au.meta.LoginKey, payload, u.def), payload...)), nil
 }
@@ -83,11 +84,11 @@ func (au *Auth) LoginWithToken(token string, loopback bool) (u *User, until time
 	name := string(payload[8:])
 	until = time.Unix(int64(binary.BigEndian.Uint64(payload)), 0)
 	au.mu.RLock()
-	key, def := au.meta.LoginKey, au.meta.Users[name]
+	key, def, revoked := au.meta.LoginKey, au.meta.Users[name], au.logouts(logoutsName(name))
 	au.mu.RUnlock()
 	switch {
 	case key == "" || def == nil || !hmac.Equal(signed, signature(key, payload, def)) ||
-		au.opt.Clock.Now().Unix() >= until.Unix():
+		au.opt.Clock.Now().Unix() >= until.Unix() || revoked.has(until.Unix()):
 		return nil, until, ErrCredentials
 	case !loopback && au.IsLoopbackUser(name):
 		return nil, until, ErrLoopback

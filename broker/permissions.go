@@ -106,15 +106,19 @@ func (us *Users) recompilePermissions(vhost, user string) {
 // compilePermissions compiles a user's permissions in a virtual host. It returns nil if the user
 // has none. mu must be held.
 func (us *Users) compilePermissions(vhost, user string) *permissions {
-	p := us.meta.Permissions[[2]string{user, vhost}]
+	return compilePermissions(us.meta.Permissions[[2]string{user, vhost}], us.meta.TopicPermissionsOf(user))
+}
+
+// compilePermissions compiles p, which may be nil, with those of topics that are for its virtual host.
+func compilePermissions(p *meta.Permission, topics []meta.TopicPermission) *permissions {
 	if p == nil {
 		return nil
 	}
 	r := &permissions{patterns: [3]*pcre.Pattern{Configure: compilePermissionPattern(p.Configure),
 		Write: compilePermissionPattern(p.Write), Read: compilePermissionPattern(p.Read)}}
-	names := topicVariables(user, vhost, "")
-	for _, t := range us.meta.TopicPermissionsOf(user) {
-		if t.VHost != vhost {
+	names := topicVariables(p.User, p.VHost, "")
+	for _, t := range topics {
+		if t.VHost != p.VHost {
 			continue
 		}
 		if r.topics == nil {
@@ -391,14 +395,19 @@ func (us *Users) HasPermission(user string, q AccessRequest) bool {
 	us.mu.RLock()
 	perms := us.compilePermissions(q.VHost, user)
 	us.mu.RUnlock()
-	if perms == nil || q.Kind == "" {
-		return perms != nil
+	return perms.allows(q)
+}
+
+// allows reports whether stored permissions allow a request in their virtual host. p may be nil.
+func (p *permissions) allows(q AccessRequest) bool {
+	if p == nil || q.Kind == "" {
+		return p != nil
 	}
 	access, name, limited := slices.Index([]string{"configure", "write", "read"}, q.Permission), q.Name, true
-	patterns := perms.patterns
+	patterns := p.patterns
 	if q.Kind == "topic" {
 		name = q.Key
-		patterns, limited = perms.topicsFor(q.ClientID)[q.Name]
+		patterns, limited = p.topicsFor(q.ClientID)[q.Name]
 	}
 	found, _ := patterns[access].Try(name)
 	return found || !limited

@@ -95,6 +95,30 @@ func (s *ScheduleStore) Put(
 	})
 }
 
+// SetPaused changes only the key "paused" of a schedule. An administrator also takes it over if its owner was
+// deleted. Nobody else does, because an owner can read the message.
+func (s *ScheduleStore) SetPaused(ctx context.Context, vhost, name string, paused, byAdministrator bool) error {
+	return s.updates.administer(ctx, func() ([]meta.Change, error) {
+		old, _ := s.find(vhost, name)
+		var keys map[string]json.RawMessage
+		if old.ID == 0 || json.Unmarshal(old.Value, &keys) != nil || keys == nil {
+			return nil, parameterNotFound(meta.ParameterName{Component: ComponentSchedule, VHost: vhost, Name: name})
+		}
+		if paused == (string(keys["paused"]) == "true") {
+			return nil, nil
+		}
+		if delete(keys, "paused"); paused {
+			keys["paused"] = mustJSON(true)
+		}
+		p := old.Parameter
+		p.Value, _ = canonicalJSON(mustJSON(keys))
+		if byAdministrator {
+			old.User = "" // store keeps an owner who exists
+		}
+		return s.store(&p, CheckedSchedule{Timing: old.Timing}, old.User), nil
+	})
+}
+
 // checkSupported needs mu to be held.
 func (s *ScheduleStore) checkSupported(c CheckedSchedule) error {
 	if nodes := s.features.OutdatedLocked(feature.Schedules); len(nodes) > 0 {

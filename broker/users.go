@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -23,7 +24,7 @@ type Users struct {
 	reviewPolicies func(vhost string) // Policies.reviewAuthors
 }
 
-// UserOptions holds the values that Users.Put sets. The password and the tags are always replaced. As
+// UserOptions holds the values that Users.Put sets. The password and the tags are normally replaced. As
 // in RabbitMQ, a user with neither Password nor PasswordHash can no longer log in with a password.
 type UserOptions struct {
 	Name string
@@ -35,7 +36,13 @@ type UserOptions struct {
 	// Limits is a JSON object with max-connections and max-channels. Limits that it omits stay
 	// unchanged.
 	Limits json.RawMessage
+	// KeepPassword and KeepTags leave those fields as they are, and need a user who exists. IfAbsent needs one who does
+	// not, and otherwise fails with ErrExists.
+	KeepPassword, KeepTags, IfAbsent bool
 }
+
+// ErrExists refuses to create a user or a virtual host whose name is in use.
+var ErrExists = errors.New("the name is in use")
 
 // ParseUser reads a user from the JSON of the management API or of definitions.
 // It refuses one without tags, as RabbitMQ does. Other fields are ignored.
@@ -75,6 +82,9 @@ func (us *Users) Get(name string) (meta.User, error) {
 // Put creates or updates a user. As in RabbitMQ, the user's connections stay open, and a new
 // password applies from the next login.
 func (us *Users) Put(ctx context.Context, o UserOptions) (created bool, err error) {
+	if o.KeepPassword {
+		o.Password, o.PasswordHash = nil, nil
+	}
 	if err := us.hashPassword(&o); err != nil {
 		return false, err
 	}
@@ -84,10 +94,22 @@ func (us *Users) Put(ctx context.Context, o UserOptions) (created bool, err erro
 }
 
 func (us *Users) putUser(o UserOptions) (cs []meta.Change, created bool, err error) {
-	created = us.meta.Users[o.Name] == nil
+	old := us.meta.Users[o.Name]
+	switch created = old == nil; {
+	case created && (o.KeepPassword || o.KeepTags):
+		return nil, false, userNotFound(o.Name)
+	case !created && o.IfAbsent:
+		return nil, false, ErrExists
+	}
 	def, err := us.makeUser(o)
 	if err != nil {
 		return nil, false, err
+	}
+	if o.KeepPassword {
+		def.PasswordHash, def.Algorithm = old.PasswordHash, old.Algorithm
+	}
+	if o.KeepTags {
+		def.Tags = old.Tags
 	}
 	return us.meta.PutUser(&def), created, nil
 }

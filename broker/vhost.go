@@ -125,6 +125,9 @@ func (vs *VHosts) storeVHost(def *meta.VHost) []meta.Change {
 
 // VHostOptions holds the values that VHosts.Put sets. A nil setting stays unchanged.
 type VHostOptions struct {
+	// IfPresent needs a virtual host that exists. IfAbsent needs one that does not, and otherwise fails with ErrExists.
+	IfPresent, IfAbsent bool
+
 	Name             string
 	Description      *string
 	Tags             []string
@@ -190,6 +193,12 @@ func (vs *VHosts) Put(ctx context.Context, o VHostOptions) (created bool, err er
 }
 
 func (vs *VHosts) putVHost(o VHostOptions, defaults *VHostDefaults) (cs []meta.Change, created bool, err error) {
+	switch exists := vs.meta.VHosts[o.Name] != nil; {
+	case o.IfPresent && !exists:
+		return nil, false, vhostNotFound(o.Name)
+	case o.IfAbsent && exists:
+		return nil, false, ErrExists
+	}
 	def, err := vs.makeVHost(o)
 	if err != nil {
 		return nil, false, err

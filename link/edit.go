@@ -131,7 +131,8 @@ func (k Keys) protocol(key string) string {
 }
 
 // Edit changes some keys of a shovel or an upstream; see applyChanges. Unless revision is 0, it must be the current
-// one. Unlike Set, Edit checks the risks of the restart, and an administrator's edit leaves the link to its user.
+// one. Unlike Set, Edit checks the risks of the restart, and an administrator's edit leaves the link to its user,
+// unless that user was deleted.
 func (m *Manager) Edit(ctx context.Context, q Request, changes Keys, revision uint64) error {
 	old, links, err := m.lookUp(ctx, q.ParameterName)
 	if err != nil {
@@ -148,6 +149,8 @@ func (m *Manager) Edit(ctx context.Context, q Request, changes Keys, revision ui
 		if p.User, err = ownerAfter(q.User, old.Value, p.Value, old.owner(), changes); err != nil {
 			return err
 		}
+	} else if _, err := m.store.User(p.User); err != nil {
+		p.User = ""
 	}
 	next := parseParameter(p)
 	if next.err != nil {
@@ -162,10 +165,16 @@ func (m *Manager) Edit(ctx context.Context, q Request, changes Keys, revision ui
 		return err
 	}
 	keepCount := old.Paused && old.err == nil && old.shovel != nil && old.shovel.countsLike(next.shovel)
-	if err = m.store.Replace(ctx, p, keepCount); err == nil {
-		m.Refresh(ctx)
+	if err = m.store.Replace(ctx, p, keepCount); err != nil {
+		return err
 	}
-	return err
+	if p.User != old.User {
+		m.logger.Info("link has a new owner after an edit", "vhost", broker.EscapeForLog(q.VHost),
+			"component", q.Component, "name", broker.EscapeForLog(q.Name), "by", broker.EscapeForLog(q.User.Name()),
+			"previous_owner", broker.EscapeForLog(cmp.Or(old.User, "administrators")))
+	}
+	m.Refresh(ctx)
+	return nil
 }
 
 // owner returns the user who has set the parameter's value, or "". The record of a dormant one is about another value.

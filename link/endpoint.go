@@ -81,6 +81,9 @@ func (r *runner) connectTo(ctx context.Context, t target, u client.URI) (*endpoi
 
 // open returns an endpoint whose mailbox notifies wake.
 func (r *runner) open(ctx context.Context, t target, u client.URI, wake signal) (e *endpoint, err error) {
+	if err := r.checkOwner(ctx); err != nil {
+		return nil, err
+	}
 	e = &endpoint{mailbox: newMailbox(wake, &r.m.broker.Budgets.Links), uri: u}
 	switch {
 	case t.amqp10 != nil:

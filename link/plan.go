@@ -61,7 +61,7 @@ func (pl *planner) plan(d broker.LinkDefinitions) map[Key]*definition {
 	for _, p := range d.Parameters {
 		parsed := previous[p.ParameterName]
 		if parsed == nil || !bytes.Equal(parsed.Value, p.Value) || parsed.Dormant != p.Dormant ||
-			parsed.Revision != p.Revision || parsed.Paused != p.Paused {
+			parsed.Revision != p.Revision || parsed.Paused != p.Paused || parsed.User != p.User {
 			parsed = parseParameter(p)
 		}
 		pl.parameters[p.ParameterName] = parsed

@@ -138,5 +138,6 @@ func withLinkSpecs(all map[string]operationSpec) map[string]operationSpec {
 		"PUT " + linkPath + "/resume": {query: "force:boolean", status: "204"},
 		"POST links/resume":           {status: "200", response: objectSchema("resumed:boolean")},
 	})
+	maps.Copy(all, dependentSpecs())
 	return all
 }

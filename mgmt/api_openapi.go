@@ -177,6 +177,9 @@ func specFor(extensions map[string]operationSpec, method, path string) (d operat
 		if method == http.MethodGet && strings.HasPrefix(path, "/api/parameters") {
 			d.query = "hide_secrets:boolean"
 		}
+		if method == http.MethodPut && (path == "/api/users/{user}" || path == "/api/vhosts/{vhost}") {
+			d.query = "only:string if_absent:boolean"
+		}
 		if path == "/api/connections/{connection}/sessions" {
 			d.response = sessionsSchema("")
 		}

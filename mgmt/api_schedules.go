@@ -107,6 +107,16 @@ func (c *request) previewSchedule() error {
 	return c.respond(object{{"next", millis}, {"next_local", local}})
 }
 
+func (c *request) pauseSchedule() error  { return c.setSchedulePaused(true) }
+func (c *request) resumeSchedule() error { return c.setSchedulePaused(false) }
+
+func (c *request) setSchedulePaused(paused bool) error {
+	if _, err := c.checkSchedulePath(); err != nil {
+		return err
+	}
+	return c.respondChange(c.srv.opt.Schedules.SetPaused(c.r.Context(), c.user, c.vhost(), c.vars["name"], paused))
+}
+
 func (c *request) runSchedule() error {
 	if _, err := c.checkSchedulePath(); err != nil {
 		return err
@@ -187,6 +197,8 @@ func withScheduleSpecs(all map[string]operationSpec) map[string]operationSpec {
 		"GET schedules":                         {query: "from:time", response: arraySchema(one)},
 		"GET schedules/{vhost}":                 {query: "from:time", response: arraySchema(one)},
 		"GET schedules/{vhost}/{name}":          {query: "from:time", response: one},
+		"PUT schedules/{vhost}/{name}/pause":    {status: "204"},
+		"PUT schedules/{vhost}/{name}/resume":   {status: "204"},
 		"POST schedules/{vhost}/{name}/run":     {status: "200", response: objectSchema("id:string")},
 		"POST schedules/{vhost}/{name}/preview": {status: "200", query: "from:time", request: objectSchema("value:object"), response: objectSchema("next:array next_local:array")},
 	})

@@ -58,8 +58,20 @@ func (c *request) putUser() error {
 	if err != nil {
 		return err
 	}
+	limited, err := c.onlyMembers(b, "password", "password_hash", "hashing_algorithm", "tags")
+	if err != nil {
+		return err
+	}
+	keepTags := limited && b["tags"] == nil
+	if keepTags {
+		b["tags"] = json.RawMessage("[]") // ParseUser needs them
+	}
 	o, err := broker.ParseUser(c.vars["user"], b.json())
 	if err != nil {
+		return err
+	}
+	o.KeepTags, o.KeepPassword = keepTags, limited && o.Password == nil && o.PasswordHash == nil
+	if o.IfAbsent, err = c.ifAbsent(); err != nil {
 		return err
 	}
 	if err := c.checkUserNotProtected(o.Name); err != nil {
@@ -70,7 +82,7 @@ func (c *request) putUser() error {
 	if errors.As(err, &e) && e.Kind == broker.Invalid && c.user.IsOperator() {
 		err = badRequest(e.Text) // RabbitMQ's CLI tools explain why a password is invalid, but its API does not.
 	}
-	return c.respondPut(created, err)
+	return c.respondPut(created, fromExistsError(err))
 }
 
 func (c *request) deleteUser() error {

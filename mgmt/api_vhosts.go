@@ -101,14 +101,22 @@ func (c *request) putVHost() error {
 	if err != nil {
 		return err
 	}
+	limited, err := c.onlyMembers(b, "description", "tags", "default_queue_type", "tracing", "protected_from_deletion",
+		"delayed_default_exchange")
+	if err != nil {
+		return err
+	}
 	o, err := broker.ParseVHost(c.vhost(), b.json())
 	if err != nil {
 		return err
 	}
-	if o.Description == nil {
+	if o.IfAbsent, err = c.ifAbsent(); err != nil {
+		return err
+	}
+	if o.IfPresent = limited; o.Description == nil && !limited {
 		o.Description = new("")
 	}
-	if o.Tags == nil {
+	if o.Tags == nil && !limited {
 		o.Tags = []string{}
 	}
 	created, err := c.broker().VHosts.Put(c.r.Context(), o)
@@ -116,7 +124,7 @@ func (c *request) putVHost() error {
 		_, err = c.broker().Users.PutPermission(c.r.Context(),
 			meta.Permission{User: c.user.Name(), VHost: o.Name, Configure: ".*", Write: ".*", Read: ".*"})
 	}
-	return c.respondPut(created, err)
+	return c.respondPut(created, fromExistsError(err))
 }
 
 // protectVHost protects a virtual host from deletion (RabbitMQ 4.1).

@@ -2,6 +2,7 @@ package mgmt
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/subtle"
@@ -128,8 +129,7 @@ func (c *request) sessionToken(expiresAt time.Time) (string, error) {
 		return "", err
 	}
 	id := rand.Text()
-	c.srv.externalSessions.add(id, &externalSession{user: c.user, attempt: c.attempt, expiresAt: expiresAt},
-		c.broker().Now())
+	c.srv.externalSessions.add(c.broker(), id, &externalSession{user: c.user, attempt: c.attempt, expiresAt: expiresAt})
 	return id, nil
 }
 
@@ -187,8 +187,27 @@ func (c *request) endSession() error {
 	if len(c.sessionCookies()) > 0 {
 		c.setCookie("", -1)
 	}
+	if err := c.revokeTokens(); err != nil {
+		return err
+	}
 	if logoutURL != "" && c.query.Get("provider") == "true" {
 		return c.respond(object{{"logout_url", logoutURL}})
 	}
 	return c.respondNoContent()
+}
+
+// revokeTokens makes all nodes refuse the request's signed session cookies, of which someone may have a copy.
+func (c *request) revokeTokens() error {
+	for _, k := range c.sessionCookies() {
+		user, expiresAt, err := c.broker().Auth.LoginWithToken(k.Value, true)
+		if err != nil {
+			continue
+		}
+		// The browser may leave the page before the response.
+		if err := c.broker().Auth.Logout(context.WithoutCancel(c.r.Context()), user.Name(), expiresAt); err != nil {
+			return &apiError{http.StatusServiceUnavailable, "unavailable", "this browser is logged out, but a copy of " +
+				"its cookie would work until it expires or the password changes: " + err.Error()}
+		}
+	}
+	return nil
 }

@@ -32,6 +32,7 @@ type externalSession struct {
 	user      *broker.User
 	attempt   broker.LoginAttempt
 	checkedAt time.Time // when the backends last accepted the login
+	stored    string    // the result of storedLogin at that time
 }
 
 const (
@@ -41,7 +42,9 @@ const (
 )
 
 // add stores a new session. It first removes expired sessions, and others if the store is full.
-func (st *externalSessionStore) add(id string, s *externalSession, now time.Time) {
+func (st *externalSessionStore) add(b *broker.Broker, id string, s *externalSession) {
+	now := b.Now()
+	s.stored = storedLogin(b, s.user.Name())
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	if st.byID == nil {
@@ -71,9 +74,19 @@ func needsRelogin(user *broker.User, checked, now time.Time) bool {
 	return now.Sub(checked) >= reloginInterval
 }
 
+// storedLogin describes the password and the tags of a stored user, on which an external login may depend too. It is
+// empty if there is no such user.
+func storedLogin(b *broker.Broker, name string) string {
+	u, err := b.Users.Get(name)
+	if err != nil {
+		return ""
+	}
+	return fmt.Sprintf("%q %q", u.PasswordHash, u.Tags)
+}
+
 // find returns a copy of a session, or nil if the session has ended. It repeats the login once a
-// minute, and when the token has expired. All requests of the session wait for that login, so that
-// a client cannot avoid its result by cancelling the request that runs it.
+// minute, when the token has expired, and when the stored user has changed. All requests of the session wait for that
+// login, so that a client cannot avoid its result by cancelling the request that runs it.
 func (st *externalSessionStore) find(ctx context.Context, b *broker.Broker, id string) *externalSession {
 	s := st.get(id)
 	if s == nil {
@@ -89,7 +102,8 @@ func (st *externalSessionStore) find(ctx context.Context, b *broker.Broker, id s
 	if st.get(id) != s || now.After(s.expiresAt) {
 		return nil
 	}
-	if !needsRelogin(s.user, s.checkedAt, now) {
+	stored := storedLogin(b, s.user.Name())
+	if !needsRelogin(s.user, s.checkedAt, now) && stored == s.stored {
 		return &found
 	}
 	err := st.relogin(ctx, b, &found)
@@ -102,7 +116,7 @@ func (st *externalSessionStore) find(ctx context.Context, b *broker.Broker, id s
 		}
 		return nil
 	}
-	s.user, s.checkedAt = found.user, now
+	s.user, s.checkedAt, s.stored = found.user, now, stored
 	return &found
 }
 
@@ -156,9 +170,8 @@ func (c *request) loginExternalFromPeer(header string) error {
 	if err != nil {
 		return loginFailed("Login failed")
 	}
-	now := c.broker().Now()
-	c.srv.externalSessions.add(id, &externalSession{user: user, attempt: c.attempt,
-		expiresAt: now.Add(defaultSessionTTL)}, now)
+	c.srv.externalSessions.add(c.broker(), id, &externalSession{user: user, attempt: c.attempt,
+		expiresAt: c.broker().Now().Add(defaultSessionTTL)})
 	c.setUser(user)
 	return nil
 }

@@ -255,7 +255,7 @@ func TestSignOnSessionWithoutPasswords(t *testing.T) {
 			t.Fatal(err)
 		}
 		now := b.s.opt.Broker.Now()
-		b.s.externalSessions.add("id", &externalSession{user: user, expiresAt: now.Add(time.Hour)}, now)
+		b.s.externalSessions.add(b.s.opt.Broker, "id", &externalSession{user: user, expiresAt: now.Add(time.Hour)})
 		b.cookies[0].Value, b.s.opt.API.NoPasswords = "id", true
 		b.expect(b.do("GET", "/api/whoami", ""), 200, "guest")
 	})

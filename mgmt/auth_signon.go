@@ -142,8 +142,8 @@ func (c *request) beginTokenSession(token string, provider ProviderSession) erro
 	}
 	now, ttl := c.broker().Now(), cmp.Or(c.srv.opt.API.SessionFor, defaultSessionTTL)
 	id := rand.Text()
-	c.srv.externalSessions.add(id, &externalSession{user: c.user, attempt: c.attempt, expiresAt: now.Add(ttl),
-		provider: provider}, now)
+	c.srv.externalSessions.add(c.broker(), id, &externalSession{user: c.user, attempt: c.attempt,
+		expiresAt: now.Add(ttl), provider: provider})
 	c.setCookie(id, int(ttl/time.Second))
 	return nil
 }

@@ -192,7 +192,8 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 		case strings.HasSuffix(r.path, "/{group}/reset") && w.Code == 404: // there is no such group
 		case strings.HasSuffix(r.path, "/commit") && strings.Contains(w.Body.String(), "producer_id"): // or producer
 		case strings.HasSuffix(r.path, "/backup/cluster") && strings.Contains(w.Body.String(), "runs in memory"):
-		case strings.HasSuffix(r.path, "/{name}/run") && w.Code == 404: // or schedule
+		case strings.Contains(r.path, "/schedules/") && !strings.HasSuffix(r.path, "/preview") && w.Code == 404: // or schedule
+		case strings.Contains(r.path, "/take-over/") && w.Code == 404: // or link
 		case strings.Contains(r.path, linkPath) && strings.Contains(w.Body.String(), "rabbitmq_shovel is not enabled"):
 		case !ok:
 			t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)

@@ -180,7 +180,7 @@ const (
 // second.
 func (c *request) loginValidator() (valid func() bool) {
 	name, tags := c.user.Name(), c.user.Tags()
-	stored, _ := c.broker().Users.Get(name) // the zero value for external users and the operator
+	stored := storedLogin(c.broker(), name)
 	checked := c.broker().Now()
 	return func() bool {
 		now := c.broker().Now()
@@ -189,19 +189,18 @@ func (c *request) loginValidator() (valid func() bool) {
 			return true
 		case c.web != nil && !now.Before(c.web.expiresAt):
 			return false
-		case c.user.IsStored():
-			u, err := c.broker().Users.Get(name)
-			return err == nil && u.PasswordHash == stored.PasswordHash && slices.Equal(u.Tags, stored.Tags)
-		case c.web != nil: // the session repeats the login, and refreshes its token
+		case c.user.IsStored() && c.web == nil:
+			return stored != "" && storedLogin(c.broker(), name) == stored
+		case c.web != nil: // it may have ended; an external one repeats its login, and refreshes its token
 			if !c.loginWithCookie() {
 				return false
 			}
-		case needsRelogin(c.user, checked, now):
+		case needsRelogin(c.user, checked, now) || storedLogin(c.broker(), name) != stored:
 			user, err := c.broker().Auth.Login(c.r.Context(), c.attempt)
 			if err != nil {
 				return false
 			}
-			c.user, checked = user, now
+			c.user, checked, stored = user, now, storedLogin(c.broker(), name)
 		}
 		return c.user.Name() == name && slices.Equal(c.user.Tags(), tags)
 	}

@@ -100,7 +100,7 @@ const (
 	autoDeleteRequested autoDeleteStage = iota + 1 // the last consumer has left
 	autoDeleteDeferred                             // the queue must ask again when its dead letters have left
 	autoDeleteResumed                              // it has asked again
-	autoDeleteRevoked                              // a client has declared the queue since it was deferred, or it was spared
+	autoDeleteRevoked                              // declared since it was deferred, or spared
 )
 
 func (p *pendingTasks) requestAutoDelete(stage autoDeleteStage) {

@@ -101,6 +101,35 @@ func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) 
 	return m.b.Schedules.Put(ctx, p, d.CheckedSchedule, ownerName(user), takeOver)
 }
 
+// SetPaused pauses or resumes a schedule on behalf of a user who could set it, and leaves its other keys alone.
+func (m *Manager) SetPaused(ctx context.Context, user *broker.User, vhost, name string, paused bool) error {
+	stored, err := m.b.Schedules.Get(vhost, name)
+	if err == nil {
+		_, err = m.parseStored(stored)
+	}
+	if err == nil {
+		_, err = m.validate(ctx, user, stored.Parameter)
+	}
+	if err != nil {
+		return err
+	}
+	return m.b.Schedules.SetPaused(ctx, vhost, name, paused, ownerName(user) == "")
+}
+
+// Needs returns the permissions that the owner of a schedule needs. m may be nil.
+func (m *Manager) Needs(vhost, name string) (all []broker.AccessRequest) {
+	if m == nil {
+		return nil
+	}
+	stored, _ := m.b.Schedules.Get(vhost, name)
+	if d, err := m.parseStored(stored); err == nil {
+		for _, key := range append([]string{d.key}, d.extraKeys...) {
+			all = append(all, broker.ExchangeRequests(vhost, d.exchange, key, broker.Write)...)
+		}
+	}
+	return all
+}
+
 // Run publishes an extra run with the permissions of a session in the schedule's virtual host, and returns its ID.
 func (m *Manager) Run(ctx context.Context, s *broker.Session, vhost, name string) (id string, err error) {
 	stored, err := m.b.Schedules.Get(vhost, name)

@@ -37,7 +37,7 @@ func (m *Manager) openAsOwner(ctx context.Context, vhost, owner string) (*broker
 	user, err := m.b.Links.User(owner)
 	if err != nil || owner != "" && !user.HasTag("policymaker") && !user.HasTag("administrator") {
 		return nil, fmt.Errorf("its owner %q was deleted or has lost the tag policymaker; set the schedule again as "+
-			"another user", owner)
+			"another user, or take it over as an administrator", owner)
 	}
 	return m.b.OpenSession(broker.SessionOptions{User: user, VHost: vhost, Name: "schedule", Context: ctx})
 }

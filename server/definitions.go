@@ -42,12 +42,16 @@ func (s *Server) importSources(ctx context.Context, sources []definitionSource) 
 	if len(sources) == 0 {
 		return nil
 	}
+	im := s.broker.NewStartupImport(s.log != nil && s.log.Upgraded())
 	for _, source := range sources {
 		s.opt.Logger.Info("Applying definitions from " + source.name)
-		if err := s.importWhenSupported(ctx, source); err != nil {
+		if err := importWhenSupported(ctx, im, source); err != nil {
 			return fmt.Errorf("definitions in %s: %w", source.name, err)
 		}
 		s.opt.Logger.Info("Successfully imported definitions from " + source.name)
+	}
+	if err := im.Finish(ctx); err != nil {
+		return err
 	}
 	return s.storeChecksum(ctx, sources)
 }
@@ -62,7 +66,7 @@ func (s *Server) changedDefinitionSources(ctx context.Context) ([]definitionSour
 	last, err := s.broker.Parameters.GetGlobal(meta.ImportedHashParameter)
 	if err == nil && bytes.Equal(last.Value, checksumOf(sources)) {
 		s.opt.Logger.Info("Skipping the import of definitions: they are unchanged since the last import")
-		return nil, nil
+		return nil, s.broker.NewStartupImport(false).Remember(ctx, contentsOf(sources)...)
 	}
 	return sources, nil
 }
@@ -80,11 +84,14 @@ func (s *Server) storeChecksum(ctx context.Context, sources []definitionSource) 
 
 // checksumOf returns the checksum of the sources' contents, as a JSON string.
 func checksumOf(sources []definitionSource) []byte {
-	var files [][]byte
+	return fmt.Appendf(nil, "%q", meta.DefinitionsChecksum(contentsOf(sources)...))
+}
+
+func contentsOf(sources []definitionSource) (files [][]byte) {
 	for _, source := range sources {
 		files = append(files, source.data)
 	}
-	return fmt.Appendf(nil, "%q", meta.DefinitionsChecksum(files...))
+	return files
 }
 
 // readDefinitionSources reads all configured definitions, in import order.
@@ -213,9 +220,9 @@ func (s *Server) awaitNodesForImport(ctx context.Context, sources []definitionSo
 
 // importWhenSupported imports one source. A member that has just joined counts as outdated until it
 // has connected to this node, so that error is retried for a while.
-func (s *Server) importWhenSupported(ctx context.Context, source definitionSource) error {
+func importWhenSupported(ctx context.Context, im *broker.StartupImport, source definitionSource) error {
 	for deadline := time.Now().Add(seedWait); ; {
-		_, err := s.broker.Import(ctx, source.data)
+		err := im.Import(ctx, source.data)
 		if _, outdated := errors.AsType[*broker.OutdatedNodesError](err); !outdated || time.Now().After(deadline) {
 			return err
 		}

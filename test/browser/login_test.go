@@ -163,3 +163,47 @@ func TestCrossSiteRequestIsRejected(t *testing.T) {
 		}
 	}
 }
+
+// TestLoginAsAnotherUserClearsPage ends a session while a queue is on screen, and logs in as another user.
+func TestLoginAsAnotherUserClearsPage(t *testing.T) {
+	n := start(t)
+	n.Declare("payroll", true, nil)
+	n.addUser("clerk", "management", ".*", ".*", ".*")
+	n.callAPI("PUT", "users/visitor", `{"password":"visitor","tags":"management"}`)
+	p := n.openUIAs("clerk", "#/queues/%2F/payroll")
+	p.see("Publish")
+	p.allowError("status of 40")
+	n.callAPI("DELETE", "permissions/%2F/clerk", "")
+	p.see("You no longer have access to virtual host /.")
+	p.seeNo("was deleted")
+	n.callAPI("PUT", "users/clerk?only=password", `{"password":"replaced"}`)
+	p.see("Your session has expired.")
+	p.login("visitor", "visitor")
+	p.see("Page unavailable")
+	p.seeNo("last known state")
+}
+
+// TestTakeOverFromUser checks that the dialogs name a user's schedule, and that an administrator can take it over.
+func TestTakeOverFromUser(t *testing.T) {
+	n := start(t)
+	n.addUser("clerk", "policymaker", ".*", ".*", ".*")
+	r, err := http.NewRequestWithContext(t.Context(), "PUT", n.uiURL()+"api/parameters/schedule/%2F/nightly",
+		strings.NewReader(`{"value":{"every":"1h","queue":"jobs","payload":"x"}}`))
+	if err != nil {
+		t.Fatal(err)
+	}
+	r.SetBasicAuth("clerk", "clerk")
+	response, err := http.DefaultClient.Do(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	response.Body.Close()
+	p := n.openUI("#/users/clerk")
+	p.click("Delete…")
+	p.see("This can stop schedule nightly in /.")
+	p.click("Cancel")
+	p.click("Take over…")
+	p.click("Take over")
+	p.see("Took over from clerk.")
+	p.seeNo("Links and schedules")
+}

@@ -196,7 +196,8 @@ func TestRevokedTopicEndsSubscriptions(t *testing.T) {
 		expectPayloads(t, devices["kept"], "public")
 		client.Take(t, news, 1)
 		for _, id := range []string{"own", "shared"} {
-			if ack := mqtttest.Dial(t, entry.ClientIP()+":1883", mqtttest.V5).TryConnect(hello(id)); ack.Code != notAuthorized {
+			ack := mqtttest.Dial(t, entry.ClientIP()+":1883", mqtttest.V5).TryConnect(hello(id))
+			if ack.Code != notAuthorized {
 				t.Errorf("session %s was resumed: %v", id, ack)
 			}
 		}
@@ -207,7 +208,7 @@ func TestRevokedTopicEndsSubscriptions(t *testing.T) {
 	})
 }
 
-// TestBackendRevocationEndsConsumers checks that a refusal of the backend ends a consumer, and that its failure does not.
+// TestBackendRevocationEndsConsumers checks that a backend's refusal ends a consumer, and its failure does not.
 func TestBackendRevocationEndsConsumers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		testcluster.NeedVirtualTime(t, "it waits for minutes")

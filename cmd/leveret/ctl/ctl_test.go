@@ -217,8 +217,8 @@ func TestRequestsSent(t *testing.T) {
 	dir := n.serve(t)
 	for _, c := range []struct{ words, stdin, want string }{
 		{"add_user w", "secret\r\nmore", `PUT /api/users/w {"password":"secret","tags":""}`},
-		{"change_password u p", "", `PUT /api/users/u {"tags":["t"],"password":"p"}`},
-		{"clear_password u", "", `PUT /api/users/u {"tags":["t"],"password_hash":""}`},
+		{"change_password u p", "", `PUT /api/users/u {"password":"p","tags":["t"]}`},
+		{"clear_password u", "", `PUT /api/users/u {"password_hash":"","tags":["t"]}`},
 		{"set_user_tags u x y", "", `PUT /api/users/u {"tags":"x,y","password_hash":"h","hashing_algorithm":"a"}`},
 		{"set_user_tags u", "", `PUT /api/users/u {"tags":"","password_hash":"h","hashing_algorithm":"a"}`},
 		{"set_vhost_tags v x", "", `PUT /api/vhosts/v {"tags":"x","description":"d"}`},

@@ -57,7 +57,22 @@ func (c linkComponent) edit(r *run) error {
 	if json.Unmarshal([]byte(r.args[1]), &changes) != nil { // the error could quote a password
 		return failed(exitUsage, `The changes must be a JSON object, such as '{"reconnect-delay": 30}'.`)
 	}
-	return c.change(r, "Editing", "edit", map[string]any{"changes": changes})
+	owner := func() string {
+		link, _ := r.object(http.MethodGet, path("leveret", "links", c.name, r.vhost, r.args[0]), nil)
+		if user, ok := link.get("user").(string); ok {
+			return fmt.Sprintf("the permissions of user %q", user)
+		}
+		return "all permissions"
+	}
+	before := owner()
+	if err := c.change(r, "Editing", "edit", map[string]any{"changes": changes}); err != nil {
+		return err
+	}
+	if after := owner(); after != before {
+		fmt.Fprintf(r.errOut, "Warning: the edit has changed the owner. The %s now runs with %s instead of %s.\n",
+			c.noun, after, before)
+	}
+	return nil
 }
 
 func (c linkComponent) change(r *run, verb, action string, body any) error {

@@ -91,6 +91,7 @@ func ctlCommands() []command {
 	all = append(all, environmentCommands()...)
 	all = append(all, clusterCommands()...)
 	all = append(all, userCommands()...)
+	all = append(all, dependentCommands()...)
 	all = append(all, encryptionCommands()...)
 	all = append(all, vhostCommands()...)
 	all = append(all, limitCommands()...)

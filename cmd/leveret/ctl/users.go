@@ -115,7 +115,7 @@ func noSuchUser(name string) error {
 	return failed(exitUnavailable, fmt.Sprintf("{:no_such_user, %q}", name))
 }
 
-// addUser first checks that the user does not exist, because a PUT would overwrite it.
+// addUser first checks that the user does not exist, because RabbitMQ ignores if_absent.
 func addUser(r *run) error {
 	name, field := r.args[0], "password"
 	if hashed, _ := r.cmd.Flags().GetBool("pre-hashed-password"); hashed {
@@ -133,10 +133,13 @@ func addUser(r *run) error {
 	if err != nil {
 		return err
 	}
-	if found {
+	if !found {
+		err = r.put(path("users", name)+"?if_absent=true", Table{{field, password}, {"tags", ""}})
+	}
+	if found || hasStatus(err, http.StatusConflict) {
 		return failed(exitSoftware, fmt.Sprintf("User %q already exists", name))
 	}
-	if err := r.put(path("users", name), Table{{field, password}, {"tags", ""}}); err != nil {
+	if err != nil {
 		return validationError(err)
 	}
 	done := "Done. Don't forget to grant the user permissions to some virtual hosts! See 'rabbitmqctl help " +
@@ -155,6 +158,8 @@ func isBase64(s string) bool {
 
 func deleteUser(r *run) error {
 	r.banner("Deleting user %q ...", r.args[0])
+	r.warnAboutDependents(nil)
+	r.warnAboutExclusiveQueues()
 	err := r.remove(path("users", r.args[0]))
 	if !hasStatus(err, http.StatusNotFound) {
 		return err
@@ -166,23 +171,26 @@ func deleteUser(r *run) error {
 	return noUser(r.args[0])
 }
 
-// changeUser reads a user, applies change and writes the user back. missing builds the error for a
-// user that does not exist.
-func (r *run) changeUser(name string, missing func(name string) error, change func(Table) Table) error {
+// changeUser changes one field of a user. It also sends the others, for RabbitMQ, which ignores the query. missing
+// builds the error for a user that does not exist.
+func (r *run) changeUser(name string, missing func(name string) error, changed Pair) error {
 	u, err := r.object(http.MethodGet, path("users", name), nil)
+	if err == nil {
+		body, others := Table{changed}, []string{"tags"}
+		if changed.Name == "tags" {
+			others = []string{"password_hash", "hashing_algorithm"}
+		}
+		for _, field := range others {
+			if v := u.get(field); v != nil {
+				body = append(body, Pair{field, v})
+			}
+		}
+		err = r.put(path("users", name)+"?only="+changed.Name, body)
+	}
 	if hasStatus(err, http.StatusNotFound) {
 		return missing(name)
 	}
-	if err != nil {
-		return err
-	}
-	body := Table{{"tags", u.get("tags")}}
-	for _, field := range []string{"password_hash", "hashing_algorithm"} {
-		if v := u.get(field); v != nil {
-			body = append(body, Pair{field, v})
-		}
-	}
-	return r.put(path("users", name), change(body))
+	return err
 }
 
 func changePassword(r *run) error {
@@ -191,12 +199,12 @@ func changePassword(r *run) error {
 	if err != nil {
 		return err
 	}
-	return r.changeUser(r.args[0], noUser, func(u Table) Table { return Table{u[0], {"password", password}} })
+	return r.changeUser(r.args[0], noUser, Pair{"password", password})
 }
 
 func clearPassword(r *run) error {
 	r.banner("Clearing password for user %q ...", r.args[0])
-	return r.changeUser(r.args[0], noSuchUser, func(u Table) Table { return Table{u[0], {"password_hash", ""}} })
+	return r.changeUser(r.args[0], noSuchUser, Pair{"password_hash", ""})
 }
 
 // hashPassword needs no node.
@@ -217,10 +225,8 @@ func hashPassword(r *run) error {
 func setUserTags(r *run) error {
 	wanted := r.args[1:]
 	r.banner("Setting tags for user %q to [%s] ...", r.args[0], strings.Join(wanted, ", "))
-	return r.changeUser(r.args[0], noUser, func(u Table) Table {
-		u[0].Value = strings.Join(wanted, ",")
-		return u
-	})
+	r.warnAboutDependents(url.Values{"tags": {strings.Join(wanted, ",")}})
+	return r.changeUser(r.args[0], noUser, Pair{"tags", strings.Join(wanted, ",")})
 }
 
 func authenticateUser(r *run) error {
@@ -292,12 +298,14 @@ func setPermissionsGlobally(r *run) error {
 // putPermissions sets the permissions from the arguments in the selected virtual host.
 func (r *run) putPermissions() error {
 	a := r.args
+	r.warnAboutDependents(url.Values{"vhost": {r.vhost}, "configure": {a[1]}, "write": {a[2]}, "read": {a[3]}})
 	return r.permissionError(r.put(path("permissions", r.vhost, a[0]),
 		Table{{"configure", a[1]}, {"write", a[2]}, {"read", a[3]}}), a[0])
 }
 
 func clearPermissions(r *run) error {
 	r.banner("Clearing permissions for user %q in vhost %q ...", r.args[0], r.vhost)
+	r.warnAboutDependents(url.Values{"vhost": {r.vhost}})
 	return r.ignoreMissingPermission(r.remove(path("permissions", r.vhost, r.args[0])))
 }
 
@@ -316,6 +324,7 @@ func (r *run) ignoreMissingPermission(err error) error {
 func setTopicPermissions(r *run) error {
 	a := r.args
 	r.banner("Setting topic permissions on %q for user %q in vhost %q ...", a[1], a[0], r.vhost)
+	r.warnAboutDependents(url.Values{"vhost": {r.vhost}, "exchange": {a[1]}, "write": {a[2]}, "read": {a[3]}})
 	return r.permissionError(r.put(path("topic-permissions", r.vhost, a[0]),
 		Table{{"exchange", a[1]}, {"write", a[2]}, {"read", a[3]}}), a[0])
 }

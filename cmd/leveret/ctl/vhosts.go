@@ -3,6 +3,7 @@ package ctl
 import (
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -88,7 +89,10 @@ func addVHost(r *run) error {
 	if found, err := r.exists(path("vhosts", r.args[0])); err != nil || found {
 		return err
 	}
-	return r.put(path("vhosts", r.args[0]), r.metadata())
+	if err := r.put(path("vhosts", r.args[0])+"?if_absent=true", r.metadata()); !hasStatus(err, http.StatusConflict) {
+		return err
+	}
+	return nil
 }
 
 // updateVHost changes the given fields and keeps the others.
@@ -146,7 +150,7 @@ func restartVHost(r *run) error {
 }
 
 // changeVHost changes fields of a virtual host. It also sends the current description and tags,
-// because a PUT without them would clear them.
+// for RabbitMQ, which ignores the query and would clear them.
 func (r *run) changeVHost(name string, changed ...Pair) error {
 	v, err := r.object(http.MethodGet, path("vhosts", name)+"?columns=description,tags", nil)
 	if err != nil {
@@ -158,7 +162,11 @@ func (r *run) changeVHost(name string, changed ...Pair) error {
 			body = append(body, p)
 		}
 	}
-	return r.put(path("vhosts", name), body)
+	only := url.Values{}
+	for _, p := range changed {
+		only.Add("only", p.Name)
+	}
+	return r.put(withQuery(path("vhosts", name), only), body)
 }
 
 // missingVHost converts a 404 for the commands where RabbitMQ's text differs from noVHost.

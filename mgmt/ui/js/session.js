@@ -22,11 +22,33 @@ export let session = { name: '', tags: [], csrf: '', node: '', version: '', vhos
 const nodeStorageKey = 'leveret.node' // localStorage key: the node's name, set while this browser has a session
 const returnUrlKey = 'leveret.left' // sessionStorage key: the URL fragment to return to after single sign-on
 
+const userKey = 'leveret.user' // key in both storages: the user who is logged in, and whose data this tab has stored
+
+/**
+ * Loads the page again for another user. The promise never resolves, so that nothing that the previous user has begun
+ * continues as the new one.
+ * @returns {Promise<void>}
+ */
+function restart() {
+	document.body.replaceChildren()
+	location.reload()
+	return new Promise(() => {})
+}
+
+// Tabs share the cookie, so a login in one changes the user of all.
+addEventListener('storage', e => {
+	if (e.key === userKey && e.newValue && session.name && e.newValue !== session.name) restart()
+})
+
 /** @param {Session} s */
-function setSession(s) {
+async function setSession(s) {
+	if (sessionStorage.getItem(userKey) !== s.name) sessionStorage.clear()
+	sessionStorage.setItem(userKey, s.name)
+	localStorage.setItem(userKey, s.name)
+	localStorage.setItem(nodeStorageKey, s.node)
+	if (session.name && session.name !== s.name) return restart()
 	session = s
 	sessionHooks.csrf = s.csrf
-	localStorage.setItem(nodeStorageKey, s.node)
 	document.dispatchEvent(new Event('session'))
 }
 
@@ -50,27 +72,19 @@ export async function startSession() {
 
 /** Reloads the session after virtual hosts or permissions have changed. */
 export async function refreshSession() {
-	setSession(await request('GET', 'leveret/session'))
+	await setSession(await request('GET', 'leveret/session'))
 }
 
-/**
- * Adopts the session of another tab, which shares the cookie. It throws if the user has changed, so that no action runs
- * as another user by accident.
- */
-sessionHooks.renew = async () => {
-	const { name } = session
-	await refreshSession()
-	if (session.name !== name)
-		throw new ApiError(0, {
-			reason: `Another tab logged in as ${session.name}, and so did this tab. Nothing was changed.`,
-		})
-}
+/** Adopts the session of another tab, which shares the cookie. */
+sessionHooks.renew = refreshSession
 
 export async function logout() {
 	const result = await request('DELETE', 'leveret/session?provider=true', undefined, { noRetry: true }).catch(err => {
 		if (err.status !== 401) throw err
 	})
 	localStorage.removeItem(nodeStorageKey)
+	localStorage.removeItem(userKey)
+	sessionStorage.clear()
 	if (result?.logout_url) return location.assign(result.logout_url)
 	location.hash = '#/'
 	location.reload()
@@ -165,7 +179,7 @@ function showLoginDialog({ passwords, ways: providers }, failed) {
 			e.preventDefault()
 			button.disabled = true
 			try {
-				setSession(
+				await setSession(
 					await request(
 						'POST',
 						'leveret/session',

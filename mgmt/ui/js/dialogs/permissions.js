@@ -10,6 +10,7 @@ import { menu } from '../menu.js'
 import { runAction } from '../notifications.js'
 import { refreshSession, session } from '../session.js'
 import { reviewSetting, saveSetting } from './changes.js'
+import { loadDependents, reviewDependents } from './owners.js'
 import { topicPermissionsSection } from './topic-permissions.js'
 
 /** @typedef {{user: string, vhost: string, configure: string, write: string, read: string}} Permission */
@@ -93,7 +94,8 @@ async function showPermissionDialog(p, candidates, onChange) {
 				const matches = await describePattern(p.vhost ?? v.other, v[r], signal)
 				if (!signal.aborted) f.byName[r].help(`${operations[r]}: ${matches}`)
 			}
-			return reviewSetting(settingOf(v), isEdit ? patternsOf(p) : undefined, patternsOf(v), signal)
+			const review = await reviewSetting(settingOf(v), isEdit ? patternsOf(p) : undefined, patternsOf(v), signal)
+			return reviewDependents(review, p.user ?? v.other, { vhost: p.vhost ?? v.other, ...patternsOf(v) }, signal)
 		},
 		onSubmit: v => saveSetting(settingOf(v), patternsOf(v), `Saved ${settingOf(v).description}.`, onChange),
 	})
@@ -130,7 +132,17 @@ export async function permissionsSections(owner, signal, onChange) {
 	}
 	const remove = (/** @type {Permission} */ p) => {
 		const setting = permissionSetting(p.user, p.vhost)
-		return runAction(() => saveSetting(setting, undefined, `Removed ${setting.description}.`, onChange))
+		const save = () => saveSetting(setting, undefined, `Removed ${setting.description}.`, onChange)
+		return runAction(async () => {
+			if (!(await loadDependents(p.user, { vhost: p.vhost })).length) return save()
+			await showDialog({
+				title: `Remove ${setting.description}?`,
+				danger: true,
+				confirm: 'Remove permissions',
+				review: (_, signal) => reviewDependents({}, p.user, { vhost: p.vhost }, signal),
+				onSubmit: save,
+			})
+		})
 	}
 	const table = staticTable(
 		[subjectKind === 'user' ? 'User' : 'Virtual host', 'Configure', 'Write', 'Read', ''],

@@ -6,6 +6,7 @@ import { h } from '../dom.js'
 import { link } from '../location.js'
 import { menu } from '../menu.js'
 import { reviewSetting, saveSetting } from './changes.js'
+import { reviewDependents } from './owners.js'
 
 /** @typedef {{user: string, vhost: string, exchange: string, write: string, read: string}} TopicPermission */
 
@@ -83,8 +84,11 @@ function showTopicDialog(given, candidates, onChange) {
 			f.byName.other.show(!isEdit)
 			f.byName.exchange.show(!isEdit)
 		},
-		review: (v, signal) =>
-			reviewSetting(settingOf(v), isEdit ? patternsOf(given) : undefined, patternsOf(v), signal),
+		async review(v, signal) {
+			const review = await reviewSetting(settingOf(v), isEdit ? patternsOf(given) : undefined, patternsOf(v), signal)
+			const change = { vhost: given.vhost ?? v.other, exchange: given.exchange ?? v.exchange, ...patternsOf(v) }
+			return reviewDependents(review, given.user ?? v.other, change, signal)
+		},
 		onSubmit: v => saveSetting(settingOf(v), patternsOf(v), `Saved ${settingOf(v).description}.`, onChange),
 	})
 }

@@ -7,7 +7,7 @@ import { formatPairs, withPairs } from '../dialogs/pairs.js'
 import { h } from '../dom.js'
 import { stringifyJson } from '../json.js'
 import { notify } from '../notifications.js'
-import { session } from '../session.js'
+import { isAdmin, session } from '../session.js'
 import { changeLink } from './actions.js'
 import { describeLink, linkPath, localUri } from './common.js'
 import {
@@ -124,9 +124,28 @@ const difference = (before, after) =>
 			.map(key => [key, after[key] ?? null]),
 	)
 
+/**
+ * Says what an edit does to the owner of a link.
+ * @param {string | null} owner null stands for the administrators
+ * @param {boolean} hasPasswords a link keeps its owner while it keeps a password that another user has set
+ */
+async function ownerNote(owner, hasPasswords) {
+	if (!isAdmin())
+		return (
+			owner !== session.name &&
+			`${hasPasswords ? 'Entering its passwords again' : 'Saving'} makes you the owner instead of ` +
+				`${owner ?? 'the administrators'}. It then runs with your permissions.`
+		)
+	if (!owner) return false
+	const users = /** @type {{name: string}[]} */ (await get('users?columns=name'))
+	return users.some(u => u.name === owner)
+		? `It keeps running with the permissions of ${owner}. To change that, take it over on its page.`
+		: `Its owner ${owner} was deleted. Saving takes it over, and it then runs with all permissions.`
+}
+
 /** @param {import('./common.js').ParameterName} p */
 export async function showEditDialog(p) {
-	const { value, revision, paused } = await get(linkPath(p))
+	const { value, revision, paused, user } = await get(linkPath(p))
 	const isShovel = p.component === 'shovel'
 	const settings = (isShovel ? shovelSettings : upstreamSettings).filter(s => fits(s, value[s.name]))
 	const ends = isShovel
@@ -143,12 +162,16 @@ export async function showEditDialog(p) {
 	}
 	const names = settings.map(s => s.name)
 	const settingsOf = (/** @type {Values} */ v) => withPairs(filledValues(v, names), v.otherKeys, 'otherKeys')
+	const note = await ownerNote(user, stringifyJson(value).includes('****'))
 	let before = /** @type {Values} */ ({})
 	return showDialog({
 		title: `Edit ${describeLink(p)}`,
 		confirm: 'Save',
 		wide: true,
-		body: h('p', paused ? 'It stays paused.' : `Saving restarts ${isShovel ? 'the shovel' : 'its links'}.`),
+		body: [
+			h('p', paused ? 'It stays paused.' : `Saving restarts ${isShovel ? 'the shovel' : 'its links'}.`),
+			note && h('p', note),
+		],
 		fields: [...specs, otherKeysField].map(spec => filledIn(spec, values)),
 		onOpen(f) {
 			before = f.values()

@@ -3,6 +3,7 @@ import { adminLayout } from '../admin.js'
 import { ApiError, apiPath, get } from '../api.js'
 import { chart } from '../chart.js'
 import { copyLinkItem } from '../clipboard.js'
+import { confirmTakeOver } from '../dialogs/owners.js'
 import { h, setAttr, setChildren, setText, statusBadge, updateBadge } from '../dom.js'
 import { factPanels } from '../facts.js'
 import { formatCount, formatDateTime, formatValue, pluralize } from '../format.js'
@@ -24,7 +25,7 @@ import { poll, watch } from '../live.js'
 import { liveTable } from '../live-table.js'
 import { link } from '../location.js'
 import { menu } from '../menu.js'
-import { isMonitor, isPolicymaker } from '../session.js'
+import { isAdmin, isMonitor, isPolicymaker } from '../session.js'
 
 /** @typedef {import('../links/rows.js').Status} Status */
 /** @typedef {import('../facts.js').Facts} Facts */
@@ -148,6 +149,11 @@ export default async function page(main, { args, signal }) {
 		return [
 			parts && (parts.button ? { text: parts.button.text, onSelect: parts.button.onClick } : parts.restartItem),
 			mayChange && !isShovel && { text: 'Add policy…', onSelect: () => showFederationPolicyDialog(id, refresh) },
+			!!definition?.user &&
+				isAdmin() && {
+					text: 'Take over…',
+					onSelect: () => confirmTakeOver(String(definition.user), [id]).then(refresh),
+				},
 			copyLinkItem,
 			!!definition && {
 				text: 'Delete…',

@@ -21,7 +21,7 @@ import { mqttSession } from '../queue-name.js'
 import { downloadFile, runAction } from '../notifications.js'
 import { showPublishDialog } from '../dialogs/publish.js'
 import { describeReplicas, isDegraded } from '../replicas.js'
-import { hasPermission, isAdmin, isPolicymaker } from '../session.js'
+import { hasPermission, isAdmin, isPolicymaker, refreshSession, session } from '../session.js'
 import { settingsTable } from '../settings.js'
 import { downReason, findingTexts, isDown, queueStatus } from '../status.js'
 import { streamArchive } from '../stream-archive.js'
@@ -428,22 +428,24 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 		)
 	}
 
+	/** The node reports a queue that the user may no longer see like a deleted one. */
+	async function explainAbsence() {
+		await refreshSession()
+		const cause = session.vhosts.includes(vhost)
+			? h('b', 'This queue was deleted.')
+			: isAdmin()
+				? h('b', 'This queue was deleted with its virtual host.')
+				: [h('b', `You no longer have access to virtual host ${vhost}.`), ' The queue may still exist.']
+		const next = h('a', { href: '#/queues' }, 'Go to queues')
+		setChildren(banners, h('p.banner', { 'data-state': 'bad' }, cause, ' Showing its last known state. ', next))
+	}
+
 	/** @param {import('../live.js').LiveUpdate} w */
 	function show(w) {
 		if (w.queue === undefined) return
 		if (w.queue === null) {
 			if (!row && w.at === (firstMissAt ||= w.at)) return // the node's latest scan may predate this queue
-			if (!deleted)
-				setChildren(
-					banners,
-					h(
-						'p.banner',
-						{ 'data-state': 'bad' },
-						h('b', 'This queue was deleted.'),
-						' Showing its last known state. ',
-						h('a', { href: '#/queues' }, 'Go to queues'),
-					),
-				)
+			if (!deleted) explainAbsence()
 			deleted = true
 			return
 		}

@@ -4,6 +4,7 @@ import { apiPath, get, request } from '../api.js'
 import { reviewDeletedQueues } from '../destructive.js'
 import { showDialog } from '../dialog.js'
 import { changeList } from '../dialogs/changes.js'
+import { dependentsSection, reviewDependents } from '../dialogs/owners.js'
 import { h } from '../dom.js'
 import { pluralize } from '../format.js'
 import { link, pageReloader } from '../location.js'
@@ -63,7 +64,7 @@ async function showAddUserDialog() {
 		],
 		review: async (v, signal) => (await refuseExisting('user', v.name, signal)) ?? {},
 		async onSubmit(v) {
-			await request('PUT', apiPath`users/${v.name}`, { password: v.password, tags: v.tags })
+			await request('PUT', apiPath`users/${v.name}?if_absent=true`, { password: v.password, tags: v.tags })
 			if (v.vhost)
 				await request('PUT', apiPath`permissions/${v.vhost}/${v.name}`, {
 					configure: '.*',
@@ -105,14 +106,14 @@ function showTagsDialog(name, initial, onChange) {
 		async review(v, signal) {
 			const user = await get(path, { signal })
 			const [before, after] = [user.tags, selected(v)].map(all => all.toSorted().join(', ') || undefined)
-			return {
+			const review = {
 				content: before !== after && changeList({ tags: before }, { tags: after }),
 				key: String(user.tags) === String(initial) ? '' : `changed to ${before}`,
-				data: user,
 			}
+			return reviewDependents(review, name, { tags: selected(v).join() }, signal)
 		},
-		async onSubmit(v, _, { data: { password_hash, hashing_algorithm } }) {
-			await request('PUT', path, { password_hash, hashing_algorithm, tags: selected(v) })
+		async onSubmit(v) {
+			await request('PUT', path + '?only=tags', { tags: selected(v) })
 			notify(`Saved the tags of ${name}.`)
 			onChange()
 		},
@@ -172,8 +173,7 @@ async function userPage(body, name, signal) {
 				},
 			],
 			async onSubmit(v) {
-				// The API replaces the tags too, and they may have changed since the page was loaded.
-				await request('PUT', path, { password: v.password, tags: (await get(path)).tags })
+				await request('PUT', path + '?only=password', { password: v.password })
 				notify('Changed the password.')
 			},
 		})
@@ -194,7 +194,10 @@ async function userPage(body, name, signal) {
 			),
 			async review(_, signal) {
 				const names = new Set(connections.map((/** @type {any} */ c) => c.name))
-				return names.size ? reviewDeletedQueues('', connection => names.has(connection), signal) : {}
+				// A revocation deletes no auto-delete queue that has messages, so no consumer counts as leaving.
+				const isLeaving = (/** @type {string} */ connection, /** @type {string | undefined} */ channel) =>
+					channel === undefined && names.has(connection)
+				return reviewDependents(names.size ? await reviewDeletedQueues('', isLeaving, signal) : {}, name, {}, signal)
 			},
 			async onSubmit() {
 				await request('DELETE', path)
@@ -213,6 +216,7 @@ async function userPage(body, name, signal) {
 			name !== session.name && h('button.danger', { onclick: remove }, 'Delete…'),
 		),
 		...(await permissionsSections({ user: name }, signal, redraw)),
+		await dependentsSection(name, signal, redraw),
 		await limitsSection('user', name, redraw),
 	)
 }

@@ -56,13 +56,13 @@ async function showVhostDialog(v) {
 		async onSubmit(values) {
 			name = v?.name ?? values.name
 			const path = apiPath`vhosts/${name}`
-			// The API clears an omitted description or tag list, so send the current values of unedited fields.
-			const current = v ? await get(path + '?columns=description,tags') : {}
-			await request('PUT', path, {
-				description: values.description === initial.description ? current.description : values.description,
-				tags: current.tags,
-				default_queue_type: values.type === initial.type ? undefined : values.type,
-			})
+			// Only the edited fields are sent, because another user may have changed the others.
+			const edited = {
+				...(values.description !== initial.description && { description: values.description }),
+				...(values.type !== initial.type && { default_queue_type: values.type }),
+			}
+			const only = Object.keys(edited).join()
+			if (!v || only) await request('PUT', path + (v ? `?only=${only}` : '?if_absent=true'), edited)
 			await refreshSession()
 			notify(v ? `Saved ${name}.` : `Added ${name}.`)
 		},

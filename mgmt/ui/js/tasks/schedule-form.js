@@ -122,7 +122,7 @@ export function scheduleSetting({ vhost, name }) {
  * @param {ScheduleName} s
  * @returns {Promise<Values>}
  */
-export async function readSchedule(s) {
+async function readSchedule(s) {
 	const value = await scheduleSetting(s).read()
 	if (value === undefined) throw new ApiError(0, { reason: `The schedule ${s.name} no longer exists.` })
 	return value

@@ -1,6 +1,7 @@
 // The tab Schedules. There may be 10,000 schedules, so the node filters them and sends one page.
 import { ApiError, apiPath, get, request } from '../api.js'
 import { showDialog } from '../dialog.js'
+import { confirmTakeOver } from '../dialogs/owners.js'
 import { h, setText } from '../dom.js'
 import { formatCount, formatDateTime, formatDuration, formatValue, localZone, pluralize } from '../format.js'
 import { linkTable } from '../links/table.js'
@@ -8,9 +9,9 @@ import { live, poll } from '../live.js'
 import { link, scope, updateQuery } from '../location.js'
 import { nameFilter } from '../name-filter.js'
 import { notify, runAction } from '../notifications.js'
-import { session } from '../session.js'
+import { isAdmin, session } from '../session.js'
 import { filterSelect, nonEmpty, tasksUrl } from './common.js'
-import { readSchedule, scheduleSetting, showScheduleDialog } from './schedule-form.js'
+import { scheduleSetting, showScheduleDialog } from './schedule-form.js'
 
 /**
  * The value of an invalid schedule can be any JSON.
@@ -82,7 +83,7 @@ const confirmDelete = s =>
  */
 const setPaused = (s, paused) =>
 	runAction(
-		async () => scheduleSetting(s).write({ ...(await readSchedule(s)), paused: paused || undefined }),
+		() => request('PUT', apiPath`leveret/schedules/${s.vhost}/${s.name}/${paused ? 'pause' : 'resume'}`),
 		paused ? `Paused ${s.name}. The runs of the pause will not be made up.` : `Resumed ${s.name}.`,
 	)
 
@@ -116,6 +117,11 @@ function rowOf(s, reload) {
 		actions: [
 			isValid && { text: 'Run now…', onSelect: () => confirmRun(s).then(reload) },
 			{ text: 'Edit…', onSelect: () => showScheduleDialog(s).then(reload) },
+			!!s.owner &&
+				isAdmin() && {
+					text: 'Take over…',
+					onSelect: () => confirmTakeOver(s.owner, [{ ...s, component: 'schedule' }]).then(reload),
+				},
 			{ text: 'Delete…', danger: true, onSelect: () => confirmDelete(s).then(reload) },
 		],
 	}

@@ -1,0 +1,94 @@
+package ctl
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+)
+
+func dependentCommands() []command {
+	return []command{
+		{
+			use:   "list_user_dependents USER",
+			short: "List the links and schedules that run with a user's permissions",
+			long: "The role is owner if the user has set it, and login if a local URI of the link has the user's name. " +
+				"The user may have been deleted.",
+			example: "list_user_dependents alice",
+			minArgs: 1, maxArgs: 1, do: listUserDependents,
+		},
+		{
+			use:   "take_over_from USER [COMPONENT NAME]",
+			short: "Take over the links and schedules that a user owns",
+			long: "They then run with all permissions, as if an administrator had set them, so check what they do first. " +
+				"Without COMPONENT and NAME, the command takes over everything in all virtual hosts. COMPONENT is shovel, " +
+				"federation-upstream, federation-upstream-set, policy or schedule. The user may have been deleted.",
+			example: "take_over_from --vhost shop alice shovel orders",
+			minArgs: 1, maxArgs: 3, do: takeOverFrom,
+		},
+	}
+}
+
+func listUserDependents(r *run) error {
+	r.banner("Listing the links and schedules that depend on user %q ...", r.args[0])
+	rows, err := r.list(path("leveret", "users", r.args[0], "dependents"))
+	if err == nil {
+		r.printRows(plainColumns("vhost component name role"), rows)
+	}
+	return err
+}
+
+func takeOverFrom(r *run) error {
+	where := path("leveret", "users", r.args[0], "take-over")
+	switch len(r.args) {
+	case 2:
+		return r.command.argumentError(r.tool, r.args, "not enough arguments.")
+	case 3:
+		where += "/" + path(r.args[1], r.vhost, r.args[2])
+	}
+	r.banner("Taking over from user %q ...", r.args[0])
+	raw, err := r.api.call(http.MethodPost, where, nil)
+	if hasStatus(err, http.StatusNotFound) && len(r.args) == 3 {
+		return failed(exitUnavailable, fmt.Sprintf("User %q does not own %s %q in virtual host %q. "+
+			"`leveret ctl list_user_dependents` lists what a user owns.", r.args[0], r.args[1], r.args[2], r.vhost))
+	}
+	if err != nil {
+		return err
+	}
+	v, err := Parse(raw)
+	if err == nil {
+		r.printRows(plainColumns("vhost component name"), tables(v))
+	}
+	return err
+}
+
+// warnAboutDependents names the links and schedules that a change of the user r.args[0] can stop. RabbitMQ has no such
+// list, and the change itself reports any other error.
+func (r *run) warnAboutDependents(change url.Values) {
+	rows, _ := r.list(withQuery(path("leveret", "users", r.args[0], "dependents"), change))
+	for _, d := range rows {
+		cause := "it runs with the permissions of user %q. To keep it running, use `leveret ctl take_over_from`"
+		if d.text("role") == "login" {
+			cause = "it logs in as user %q. To keep it running, change its URI"
+		}
+		fmt.Fprintf(r.errOut, "Warning: %s can stop %s %q in vhost %q, because "+cause+".\n",
+			r.command.name(), d.text("component"), d.text("name"), d.text("vhost"), r.args[0])
+	}
+}
+
+// warnAboutExclusiveQueues names the queues whose messages are deleted with the connections of the user r.args[0].
+func (r *run) warnAboutExclusiveQueues() {
+	connections, _ := r.list(path("connections", "username", r.args[0]) + "?columns=name")
+	if len(connections) == 0 {
+		return
+	}
+	queues, _ := r.list("queues?columns=vhost,name,messages,owner_pid_details.name")
+	for _, q := range queues {
+		owner, _ := q.get("owner_pid_details").(Table)
+		isOwner := func(c Table) bool { return c.text("name") == owner.text("name") }
+		if owner != nil && q.integer("messages") > 0 && slices.ContainsFunc(connections, isOwner) {
+			fmt.Fprintf(r.errOut, "Warning: %s closes the user's connections, which deletes exclusive queue %q in vhost "+
+				"%q (messages: %d).\n", r.command.name(), q.text("name"), q.text("vhost"), q.integer("messages"))
+		}
+	}
+}

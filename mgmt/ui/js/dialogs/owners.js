@@ -1,0 +1,101 @@
+// Names the links and schedules that run with a user's permissions, and lets an administrator take them over.
+import { staticTable } from '../admin.js'
+import { apiPath, get, request } from '../api.js'
+import { showDialog } from '../dialog.js'
+import { h } from '../dom.js'
+import { formatList } from '../format.js'
+import { notify } from '../notifications.js'
+
+/** @typedef {{component: string, vhost: string, name: string}} Owned */
+/** @typedef {Owned & {role: 'owner' | 'login'}} Dependent */
+/** @typedef {import('../dialog.js').Review} Review */
+
+const describe = (/** @type {Owned} */ d) => `${d.component.replaceAll('-', ' ')} ${d.name} in ${d.vhost}`
+
+/**
+ * @param {string} user
+ * @param {Record<string, string>} change the query that describes a planned change; empty for the user's deletion
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<Dependent[]>}
+ */
+export const loadDependents = (user, change, signal) =>
+	get(apiPath`leveret/users/${user}/dependents?` + new URLSearchParams(change), { signal })
+
+/**
+ * Adds the links and schedules that a change can stop to the review of a dialog.
+ * @param {Review} review
+ * @param {string} user
+ * @param {Record<string, string>} change see loadDependents
+ * @param {AbortSignal} signal
+ * @returns {Promise<Review>}
+ */
+export async function reviewDependents(review, user, change, signal) {
+	const all = await loadDependents(user, change, signal)
+	if (!all.length) return review
+	const names = all.map(describe)
+	return {
+		...review,
+		content: [
+			review.content,
+			h(
+				'p',
+				h('b.error', `This can stop ${formatList(names)}.`),
+				all.some(d => d.role === 'owner') && ` To keep them running, take them over on the page of ${user}.`,
+				all.some(d => d.role === 'login') && ` A link that logs in as ${user} needs another URI.`,
+			),
+		],
+		danger: true,
+		key: JSON.stringify([review.key, names]),
+	}
+}
+
+/**
+ * @param {string} user the owner
+ * @param {Owned[]} all
+ */
+export const confirmTakeOver = (user, all) =>
+	showDialog({
+		title: `Take over from ${user}?`,
+		confirm: 'Take over',
+		body: h(
+			'p',
+			`The permissions of ${user} will no longer limit ${formatList(all.map(describe))}. ` +
+				'What an administrator owns runs with all permissions.',
+		),
+		async onSubmit() {
+			for (const d of all)
+				await request('POST', apiPath`leveret/users/${user}/take-over/${d.component}/${d.vhost}/${d.name}`)
+			notify(`Took over from ${user}.`)
+		},
+	})
+
+/**
+ * Renders what depends on a user, or "" if nothing does.
+ * @param {string} user
+ * @param {AbortSignal} signal
+ * @param {() => void} onChange
+ */
+export async function dependentsSection(user, signal, onChange) {
+	const all = await loadDependents(user, {}, signal)
+	if (!all.length) return ''
+	const owned = all.filter(d => d.role === 'owner')
+	const takeOver = (/** @type {Owned[]} */ some) => () => confirmTakeOver(user, some).then(done => done && onChange())
+	return h(
+		'section.subsection',
+		h(
+			'header.between',
+			h('h2', 'Links and schedules'),
+			owned.length > 1 && h('button', { onclick: takeOver(owned) }, 'Take over all…'),
+		),
+		staticTable(
+			['Name', 'Type', 'Virtual host', 'Role of the user', ''],
+			all.map(d => [
+				d.name,
+				d.component,
+				d.vhost,
+				d.role === 'owner' ? 'Owner' : 'Login in a URI',
+				d.role === 'owner' ? h('button.small', { onclick: takeOver([d]) }, 'Take over…') : '',
+			]),
+		),
+	)
+}
