@@ -127,7 +127,8 @@ func (i *importer) shouldCreateExchange(v *vhost, def *meta.Exchange) bool {
 		i.compareExchange(x.def, def)
 		return false
 	}
-	if err := cmp.Or(i.b.Limits.checkNewExchange(def.Kind), i.b.checkHidesNoStream(v, def.Name, def.Arguments)); err != nil {
+	err := cmp.Or(i.b.Limits.checkNewExchange(def.Kind), i.b.checkHidesNoStream(v, def.Name, def.Arguments))
+	if err != nil {
 		i.skip("exchanges", def.VHost, def.Name, "skipped: %s", errorText(err))
 		return false
 	}

@@ -99,7 +99,8 @@ func (i *importer) checkSchedule(p meta.Parameter) {
 				i.warn("parameters", p.VHost, p.Name, "the schedule keeps running, but probably not as it was meant: %s",
 					doubts[0].Text)
 			}
-			i.report.Schedules = append(i.report.Schedules, ImportedSchedule{p.VHost, p.Name, append([]int64{}, c.Next...)})
+			next := append([]int64{}, c.Next...) // not null in JSON
+			i.report.Schedules = append(i.report.Schedules, ImportedSchedule{p.VHost, p.Name, next})
 		case old != nil && meta.Equal(old, &p):
 			i.skip("parameters", p.VHost, p.Name, "the schedule does not run: %v", err)
 		case old != nil && unusable == nil:

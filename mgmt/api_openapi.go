@@ -216,8 +216,7 @@ func extensionSpecs() map[string]operationSpec {
 		"POST clock/advance": {request: objectSchema("ms:integer"), status: "200", response: objectSchema("now:integer offset_ms:integer")},
 
 		"GET openapi.json": {response: anySchema()},
-		"GET import-report": {response: objectSchema("", field{"imported", anySchema()}, field{"warnings", anySchema()},
-			field{"schedules", anySchema()})},
+		"GET import-report": {response: objectSchema("imported:object? warnings:array? schedules:array?")},
 		"GET backup":     {response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/x-tar"},
 		"GET profile":    {query: "seconds:integer", response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/octet-stream"},
 		"POST session":   {request: objectSchema("username:string* password:string*"), status: "200", response: session},

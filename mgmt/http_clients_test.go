@@ -99,7 +99,8 @@ func newServerWithClock(t *testing.T, m broker.Meta, clock wallClock,
 	if err != nil {
 		t.Fatal(err)
 	}
-	schedules := schedule.New(schedule.Options{Broker: k, Logger: o.Logger, Clock: o.Clock, Zones: schedule.NewZones("")})
+	schedules := schedule.New(schedule.Options{Broker: k, Logger: o.Logger, Clock: o.Clock,
+		Zones: schedule.NewZones("")})
 	s = New(Options{Broker: k, Clients: new(frontend.Registry), Logger: o.Logger, Schedules: schedules, Node: Node{
 		Listeners: func() []Listener { return nil }, Resources: func() Resources { return Resources{} }}})
 	return s, func() {

@@ -214,7 +214,8 @@ func cronDoubt(text string) error {
 			}
 		}
 	}
-	if len(words) == 6 && words[3] == "?" && weekdayNumber().MatchString(words[5]) && !sundayAsZero().MatchString(words[5]) {
+	likeQuartz := len(words) == 6 && words[3] == "?"
+	if likeQuartz && weekdayNumber().MatchString(words[5]) && !sundayAsZero().MatchString(words[5]) {
 		return fmt.Errorf("the weekday %.64q is ambiguous, because 1 is Sunday in Quartz and Monday in cron and Spring; "+
 			"write names such as MON-FRI", words[5])
 	}

@@ -84,7 +84,8 @@ func TestStraySpaceKeepsTheTimesOrIsRefused(t *testing.T) {
 func TestDoubtedExpressionKeepsItsTimes(t *testing.T) {
 	for text, same := range map[string]string{"0 9, 17 * * *": "9 17 * * *", "0 12 * * ? *": "12 * * * *"} {
 		from := millis("2027-01-01 00:00")
-		if d := mustParse(t, cronKey(text)); !slices.Equal(d.upcoming(from), mustParse(t, cronKey(same)).upcoming(from)) {
+		d := mustParse(t, cronKey(text))
+		if !slices.Equal(d.upcoming(from), mustParse(t, cronKey(same)).upcoming(from)) {
 			t.Errorf("%s does not run as %s", text, same)
 		}
 	}

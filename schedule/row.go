@@ -29,7 +29,7 @@ func (r *row) content() queue.Content {
 }
 
 // encode returns the stored form of a row. The next leader may have other time zone rules, and continues from the
-// cursor's reading on the wall clock. So the row has the zone's offset at the cursor, or, as long as the next leader may
+// cursor's reading on the wall clock. So the row has the zone's offset at the cursor, or, while the next leader may
 // ignore that, a cursor in the former rules.
 func (l *leader) encode(d *definition, r row) queue.Content {
 	if d == nil || !d.dependsOnRules() {

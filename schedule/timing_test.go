@@ -14,7 +14,8 @@ import (
 var testZones = NewZones("")
 
 func parseValue(value string) (*definition, error) {
-	return parse(meta.Parameter{ParameterName: meta.ParameterName{VHost: "/", Name: "s"}, Value: []byte(value)}, testZones)
+	name := meta.ParameterName{VHost: "/", Name: "s"}
+	return parse(meta.Parameter{ParameterName: name, Value: []byte(value)}, testZones)
 }
 
 func mustParse(t *testing.T, keys string) *definition {
