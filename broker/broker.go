@@ -273,6 +273,7 @@ func (b *Broker) assemble() {
 	up := &updater{topology: top, opt: o, commits: b.commits, events: b.events,
 		undo: func(old []meta.Change) error { return b.applyChanges(old, fromRollback) }}
 	b.updates, b.Features = up, newFeatures(top, o, up)
+	top.gates = b.Features
 	b.Users = &Users{topology: top, opt: o, updates: up}
 	b.Auth = &Auth{topology: top, opt: o, updates: up, events: b.events, users: b.Users}
 	b.Nodes = &Nodes{topology: top, opt: o, updates: up}

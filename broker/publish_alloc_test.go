@@ -31,7 +31,7 @@ func TestRoutingAllocatesNothing(t *testing.T) {
 				if list := p.cachedTargets(whole.Route); list != nil {
 					return list
 				}
-				return p.lookup(m, whole)
+				return p.lookup(m, whole, whole.Route)
 			}
 			if got := targets(); len(got) != 1 || got[0].Options().Name != "q."+kind {
 				t.Fatal("targets:", got)
@@ -59,7 +59,7 @@ func TestManyRoutingKeysAllocateNothing(t *testing.T) {
 		msgs[i].Route = message.AppendRoute(nil, "x", strconv.Itoa(i))
 	}
 	route := func(m *queue.Message) {
-		if p.cachedTargets(m.Route) == nil && len(p.lookup(routingInput{}, m)) != 1 {
+		if p.cachedTargets(m.Route) == nil && len(p.lookup(routingInput{}, m, m.Route)) != 1 {
 			t.Fatalf("route %q has no queue", m.Route)
 		}
 	}

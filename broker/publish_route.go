@@ -11,7 +11,7 @@ import (
 // cachedRoute holds the target queues for one exchange and routing key. It is valid until the
 // exchange's bindings change.
 type cachedRoute struct {
-	route         string // exchange and routing key, as in message.Publish
+	route         string // exchange and routing key, as in message.Publish, and any dotted MQTT topic
 	x             *exchangeRef
 	routes        *routes
 	deletedQueues uint64 // vhost.deletedQueues when the entry was created; see isValid
@@ -86,7 +86,7 @@ func (p *Publisher) isValid(c *cachedRoute) bool {
 
 // lookup routes a message. It caches the result if all messages with the same exchange and routing
 // key go to the same queues. The next call may overwrite the returned slice.
-func (p *Publisher) lookup(m routingInput, msg *queue.Message) []*queue.Queue {
+func (p *Publisher) lookup(m routingInput, msg *queue.Message, cacheKey []byte) []*queue.Queue {
 	rt := &p.router
 	rt.reset(&p.s.b.topology)
 	p.s.b.mu.RLock()
@@ -98,16 +98,16 @@ func (p *Publisher) lookup(m routingInput, msg *queue.Message) []*queue.Queue {
 	if len(m.extraKeys) > 0 || !rt.usedKeyOnly(routes) || len(rt.queues) == 0 {
 		return rt.queues
 	}
-	if len(p.cache) >= maxCachedRoutes && p.cache[string(msg.Route)] == nil {
+	if len(p.cache) >= maxCachedRoutes && p.cache[string(cacheKey)] == nil {
 		if p.cacheMisses++; p.cacheMisses < routeMissesPerReset {
 			return rt.queues
 		}
 		clear(p.cache)
 		p.cacheMisses = 0
 	}
-	c := &cachedRoute{route: string(msg.Route), x: p.x, routes: routes, deletedQueues: deletedQueues,
+	c := &cachedRoute{route: string(cacheKey), x: p.x, routes: routes, deletedQueues: deletedQueues,
 		targets: slices.Clone(rt.queues)}
-	p.cache[string(msg.Route)] = c
+	p.cache[c.route] = c
 	return c.targets
 }
 
@@ -121,6 +121,7 @@ type router struct {
 	visitedSet   map[*exchangeRef]bool // see appendUnique
 	queueSet     map[*queue.Queue]bool // see appendUnique
 	dests        []exchange.Dest       // destinations of the current exchange
+	topic        []byte                // of the current message; see dottedTopic
 	effects      *sideEffects          // nil until a stateful exchange intercepts a message
 	sequence     queue.Sequence        // of the current message; see Publisher.PublishOnce
 	skipStateful bool                  // stateful exchanges only route, and neither store nor drop the message
@@ -178,10 +179,14 @@ func (top *topology) reachesQueue(x *exchangeRef, m routingInput) bool {
 // bindings and routing keys match. msg is the full message, which stateful exchanges may store. It
 // may be nil if skipStateful is set.
 func (rt *router) route(x *exchangeRef, m routingInput, msg *queue.Message) {
+	if msg != nil && len(msg.Native) > 0 {
+		rt.topic = rt.top.dottedTopic(m.Key, msg.Native)
+	}
 	rt.visited = append(rt.visited, x)
 	for i := 0; i < len(rt.visited); i++ {
 		rt.step(rt.visited[i], m, msg)
 	}
+	rt.topic = nil // it would keep the message in memory
 }
 
 // step adds the matching queues of one exchange, and appends its matching exchanges to visited.
@@ -197,7 +202,9 @@ func (rt *router) step(x *exchangeRef, m routingInput, msg *queue.Message) {
 		m.Seed = exchange.Seed(x.def.ID, s.Producer, s.Epoch, s.Number)
 	}
 	r := x.routes.Load()
-	rt.dests = r.Route(m.Message, rt.dests[:0])
+	if rt.dests = r.Route(m.Message, rt.dests[:0]); rt.topic != nil {
+		rt.routeByLevels(x, r, m)
+	}
 	if len(m.extraKeys) > 0 && r.PerKey() {
 		for _, key := range m.extraKeys {
 			m.Key = []byte(key)

@@ -12,6 +12,7 @@ type destination struct {
 	queue    *string // if not nil, the message goes directly to this queue
 	exchange string
 	keys     []string // the routing key, followed by the CC keys
+	native   []byte   // the envelope, which can have an MQTT topic
 	unknown  bool     // x-death does not name a valid destination
 }
 
@@ -19,7 +20,7 @@ type destination struct {
 // header.
 func (r *redrive) destination(p *message.Properties, m *queue.BrowsedMessage) (d destination) {
 	from, key := message.SplitRoute(m.Route)
-	d.exchange, d.keys = string(from), []string{string(key)}
+	d.exchange, d.keys, d.native = string(from), []string{string(key)}, m.Native
 	if d.queue = r.opt.Queue; d.queue != nil {
 		return d
 	}
@@ -129,7 +130,7 @@ func (r *redrive) route(x *exchangeRef, d *destination, p *message.Properties) [
 	}
 	r.router.skipStateful = true
 	r.router.reset(&r.s.b.topology)
-	r.router.route(x, m, nil)
+	r.router.route(x, m, &queue.Message{Content: queue.Content{Native: d.native}})
 	return r.router.queues
 }
 

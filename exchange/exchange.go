@@ -28,6 +28,9 @@ type Binding struct {
 type Message struct {
 	// Key is the routing key.
 	Key []byte
+	// Topic is nil, or an MQTT topic for which HasDottedLevel(Key, Topic) holds. A topic exchange then matches
+	// by the levels of the topic; see topic_levels.go.
+	Topic []byte
 	// Headers is the encoded headers table without its length, as in message.PropertyView. The
 	// first malformed field and all later ones are ignored.
 	Headers []byte

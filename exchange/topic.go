@@ -103,7 +103,12 @@ func (t topic) Route(m Message, out []Dest) []Dest {
 	}
 	w := t.walks.Get().(*topicWalk)
 	w.split(t.seed, m.Key)
-	w.visit(t.root, 0)
+	if m.Topic == nil {
+		w.visit(t.root, 0)
+	} else {
+		w.joinLevels(m.Key, m.Topic)
+		w.visitLevels(t.root, 0)
+	}
 	out = append(out, w.merged()...)
 	w.reset()
 	t.walks.Put(w)

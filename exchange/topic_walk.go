@@ -14,13 +14,15 @@ import (
 type topicWalk struct {
 	destMerger // the destinations found so far
 	words      []topicWord
-	positions  []int32      // a stack of position lists
-	matches    []topicMatch // a stack
+	positions  []int32             // a stack of position lists
+	matches    []topicMatch        // a stack
+	forks      map[topicMatch]bool // see visitLevels
 }
 
 type topicWord struct {
-	hash uint64
-	text []byte
+	hash   uint64
+	text   []byte
+	joined bool // it continues the MQTT level of the previous word
 }
 
 // topicMatch records that the key's word at position leads to child.
@@ -34,7 +36,7 @@ func (w *topicWalk) split(seed maphash.Seed, key []byte) {
 	for more := len(key) > 0; more; {
 		var word []byte
 		word, key, more = bytes.Cut(key, []byte{'.'})
-		w.words = append(w.words, topicWord{maphash.Bytes(seed, word), word})
+		w.words = append(w.words, topicWord{hash: maphash.Bytes(seed, word), text: word})
 	}
 }
 
@@ -43,7 +45,7 @@ func (w *topicWalk) split(seed maphash.Seed, key []byte) {
 func (w *topicWalk) reset() {
 	w.destMerger.reset()
 	clear(w.words)
-	w.words = w.words[:0]
+	w.words, w.forks = w.words[:0], nil
 }
 
 // child returns the child of n for the word at position, or nil.

@@ -38,7 +38,8 @@ func (c *request) retainedFilter() (string, error) {
 // message was published.
 func mayAccessRetained(s *broker.Session, r broker.Access, m *state.Message) bool {
 	exchange, key := message.SplitRoute(m.Route)
-	return s.CheckTopicAccess(string(exchange), string(key), r) == nil
+	return s.CheckTopicAccess(string(exchange), string(key), r) == nil &&
+		s.CheckMQTTLevels(r, string(exchange), key, []byte(m.Topic)) == nil
 }
 
 // listRetained lists the retained messages that the user may read, sorted by topic.

@@ -47,7 +47,7 @@ type MQTT struct {
 	VHost string
 	// Exchange is the topic exchange to which clients publish and subscribe. Empty means amq.topic.
 	Exchange string
-	// StrictTopics maps a dot in a topic to a slash in the routing key, so that the dot does not separate levels.
+	// StrictTopics maps a dot in a topic to a slash in the routing key, so that the dot does not separate words.
 	StrictTopics bool
 	// Sparkplug keeps the dot of the Sparkplug prefix spBv1.0 from separating levels.
 	Sparkplug bool

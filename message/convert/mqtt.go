@@ -276,6 +276,15 @@ func MQTTOrigin(native []byte) (client, id uint64) {
 	return e.client, e.id
 }
 
+// MQTTTopic returns MQTT.Topic of an envelope, or nil if it is not that of an MQTT message.
+func MQTTTopic(native []byte) []byte {
+	var e mqttEnvelope
+	if !e.parse(native) {
+		return nil
+	}
+	return e.topic
+}
+
 // RestartMQTTExpiry changes MQTT.Arrived in the results of AppendMQTTEnvelope, for a will that is published later.
 func RestartMQTTExpiry(props, native []byte, arrived int64) {
 	var e mqttEnvelope

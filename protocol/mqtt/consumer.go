@@ -77,9 +77,9 @@ func (k *consumer) selectSubscriptions() {
 	c.out.UnlockBuffered()
 }
 
-// lookUpLocked sets k.subs to the subscriptions of its queue that match a routing key.
-func (k *consumer) lookUpLocked(key []byte) {
-	k.subs = slices.DeleteFunc(k.conn.session.AppendMatching(k.subs[:0], key),
+// lookUpLocked sets k.subs to the subscriptions of its queue that match a routing key or a topic.
+func (k *consumer) lookUpLocked(key, name []byte) {
+	k.subs = slices.DeleteFunc(k.conn.session.AppendMatching(k.subs[:0], key, name),
 		func(s session.Subscription) bool { return s.Queue != k.queue.Name })
 }
 

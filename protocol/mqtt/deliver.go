@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/binary"
 	"hash/crc32"
-	"strings"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
@@ -119,25 +118,32 @@ func (k *consumer) deliverLocked(d *queue.Delivery, scratch *[]byte, counts *bro
 }
 
 // matchLocked applies the options of the subscriptions that match a message, and reports whether the client wants it.
-// m.Topic is the topic that the routing key stands for, and original is the publisher's topic or nil.
+// m.Topic is the topic that the routing key stands for, and original is the publisher's topic or nil. A message with a
+// topic matches by the rules of MQTT, and any other by its routing key.
 func (k *consumer) matchLocked(m *outgoing, key, original []byte, scratch *[]byte) bool {
 	c, derived, start := k.conn, m.Topic, len(*scratch)
 	var bound, wanted, keepsRetain bool
 	var qos byte
 	if k.indexed {
-		k.lookUpLocked(key)
+		k.lookUpLocked(key, original)
+	}
+	if original != nil {
+		m.Topic = original
 	}
 	for i := range k.subs {
 		sub := &k.subs[i]
-		if !topic.KeyMatches(sub.Key, key) {
+		filter := sub.InnerFilter()
+		matches := original != nil && topic.Matches(filter, original)
+		if !matches && !topic.KeyMatches(sub.Key, key) {
 			continue
 		}
 		bound = true
-		switch filter := innerFilter(sub); {
+		switch {
 		case sub.NoLocal && m.Client == c.client.hash:
 			continue
-		case original != nil && topic.Matches(filter, original):
-			m.Topic = original
+		case matches:
+		case original != nil:
+			continue
 		case topic.Matches(filter, derived):
 		case c.srv.opt.Mapping.Strict || isReserved(derived) && filter[0] != '$':
 			continue
@@ -145,7 +151,7 @@ func (k *consumer) matchLocked(m *outgoing, key, original []byte, scratch *[]byt
 		wanted, keepsRetain, qos = true, keepsRetain || sub.RetainAsPublished, max(qos, sub.QoS)
 		*scratch = c.appendSubscriptionID(*scratch, sub.ID)
 	}
-	if !bound && !isReserved(derived) {
+	if !bound && !isReserved(derived) && !session.BindsByLevels(k.subs, key, original) {
 		// The message was queued before an UNSUBSCRIBE, or routed by a binding that an operator has added.
 		wanted, qos = true, 1
 	}
@@ -154,15 +160,6 @@ func (k *consumer) matchLocked(m *outgoing, key, original []byte, scratch *[]byt
 }
 
 func routingKey(d *queue.Delivery) []byte { return d.Route[2+int(d.Route[0]):] }
-
-// innerFilter returns the filter of a subscription without "$share/group/".
-func innerFilter(sub *session.Subscription) string {
-	if !sub.Shared {
-		return sub.Filter
-	}
-	_, filter, _ := strings.Cut(sub.Filter[len("$share/"):], "/")
-	return filter
-}
 
 // isReserved reports whether a topic is hidden from filters that begin with a wildcard.
 func isReserved(name []byte) bool { return len(name) > 0 && name[0] == '$' }

@@ -199,6 +199,9 @@ func (in *inbound) prepareConfirm() error {
 // route retains a message if the client asks for that, and passes it to the queues. In this order, a new subscription
 // on this node receives it in at least one of the two ways.
 func (in *inbound) route(pub *wire.Publish, m *converted, seq *queue.Sequence) (err error) {
+	if err := in.conn.checkLevels(m, pub.Topic); err != nil {
+		return err
+	}
 	if pub.Retain {
 		if err := in.publisher.CheckRoute(&m.route); err != nil {
 			return err
@@ -220,6 +223,11 @@ func (in *inbound) route(pub *wire.Publish, m *converted, seq *queue.Sequence) (
 		m.Shared.Release()
 	}
 	return err
+}
+
+// checkLevels makes the part of the topic permission's check that the routing key does not suffice for.
+func (c *conn) checkLevels(m *converted, name []byte) error {
+	return c.broker.CheckMQTTLevels(broker.Write, c.srv.opt.Exchange, m.route.RoutingKey, name)
 }
 
 // refuse handles the error of a publish, and returns it if the connection must close.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
-	"github.com/leveretmq/leveret/protocol/mqtt/topic"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -183,7 +183,6 @@ func (c *conn) takePage(s *retainedSearch, p state.Page) {
 	whole := s.last && s.after == ""
 	if len(s.page) > 0 {
 		s.after = s.page[len(s.page)-1].Topic
-		s.page = c.dropUnbound(s.page, s.Filter)
 		c.srv.payloads.share(s.page)
 	}
 	if whole && len(s.page) == 0 {
@@ -191,17 +190,6 @@ func (c *conn) takePage(s *retainedSearch, p state.Page) {
 	} else if whole {
 		s.replays = s.repeats
 	}
-}
-
-// dropUnbound removes the messages that the exchange would not route to a filter that they match, because a dot in
-// their topic starts a level. The topic permission has been checked only for the filter's binding key.
-func (c *conn) dropUnbound(page []state.Message, filter string) []state.Message {
-	mapping := c.srv.opt.Mapping
-	bindingKey, key := mapping.BindingKey(filter), []byte(nil)
-	return slices.DeleteFunc(page, func(m state.Message) bool {
-		key = mapping.AppendRoutingKey(key[:0], []byte(m.Topic))
-		return !topic.KeyMatches(bindingKey, key)
-	})
 }
 
 // mayOvertakeLocked reports whether a live message may be sent although deliveries are held. While retained messages
@@ -212,7 +200,8 @@ func (k *consumer) mayOvertakeLocked(d *queue.Delivery) bool {
 		return false
 	}
 	var few [4]session.Subscription
-	return !slices.ContainsFunc(c.session.AppendMatching(few[:0], routingKey(d)), func(s session.Subscription) bool {
+	subs := c.session.AppendMatching(few[:0], routingKey(d), convert.MQTTTopic(d.Native))
+	return !slices.ContainsFunc(subs, func(s session.Subscription) bool {
 		return c.outbound.retained.byFilter[s.Filter] != nil
 	})
 }

@@ -114,7 +114,8 @@ func (c *conn) convertWill(w *wire.Will, publisher *broker.Publisher, delay time
 		return nil, err
 	}
 	m.Body, m.route.Mandatory = w.Payload, false
-	return m, errors.Join(publisher.CheckRoute(&m.route), publisher.CheckSize(uint64(len(m.Body))))
+	return m, errors.Join(publisher.CheckRoute(&m.route), c.checkLevels(m, w.Topic),
+		publisher.CheckSize(uint64(len(m.Body))))
 }
 
 // fenceFor returns the fence for a retained message of this connection.

@@ -399,3 +399,18 @@ func TestMQTTTakeoverNeedsPermissionsOnEveryNode(t *testing.T) {
 		device.Subscribe("a", 1)
 	})
 }
+
+func TestMQTTDottedTopicsMatchAcrossNodes(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startClusterWith(t, 3, sessionConfig)
+		awaitClusterVersion(t, nodes)
+		c, member := nodes[0].connectMQTT5(persistentConnect("monitor", 600)), nodes[1].cleanMQTT5()
+		c.Subscribe("hosts/+/status", 1)
+		c.Subscribe("inbox/ann/#", 1)
+		member.Subscribe("$share/g/hosts/+/status", 1)
+		nodes[2].publishMQTT("inbox/ann.lee/pay", "for ann.lee")
+		nodes[2].publishMQTT("hosts/db.example.com/status", "down")
+		expectPayloads(t, c, "down")
+		expectPayloads(t, member, "down")
+	})
+}

@@ -76,12 +76,18 @@ func TestTopicsAreNotNormalized(t *testing.T) {
 	})
 }
 
+func TestDotsAndAsterisksAreLiteral(t *testing.T) {
+	covers{v311: "3.3.2-3 4.7.3-4", v5: "3.3.2-3 4.7.3-4"}.run(t, wantLiteralDotsAndAsterisks)
+}
+
 func TestStrictTopicsKeepDotsAndAsterisksLiteral(t *testing.T) {
 	covers{v311: "3.3.2-3 4.7.3-4", v5: "3.3.2-3 4.7.3-4",
-		options: func(o *server.Options) { o.MQTT.StrictTopics = true }}.run(t, func(t *testing.T, b *node) {
-		topics := []string{"a.b", "a/b", "a/*", "*", ".", "/"}
-		matches := exactly(topics)
-		matches["+"] = []string{"a.b", "*", "."}
-		b.wantMatches(topics, matches)
-	})
+		options: func(o *server.Options) { o.MQTT.StrictTopics = true }}.run(t, wantLiteralDotsAndAsterisks)
+}
+
+func wantLiteralDotsAndAsterisks(_ *testing.T, b *node) {
+	topics := []string{"a.b", "a/b", "a/*", "*", ".", "/", "a.b/c"}
+	matches := exactly(topics)
+	matches["+"], matches["+/c"], matches["a/#"] = []string{"a.b", "*", "."}, []string{"a.b/c"}, []string{"a/b", "a/*"}
+	b.wantMatches(topics, matches)
 }

@@ -41,6 +41,7 @@ func (s *Session) describe(w wire.Subscription) (Subscription, error) {
 		inner = w.Filter
 	}
 	sub := Subscription{Subscription: w, Key: s.opt.Mapping.BindingKey(inner), Shared: shared}
+	sub.Ambiguous = strings.ContainsAny(inner, ".*") && s.opt.Mapping.Filter(sub.Key) != inner
 	if len(s.bindingKey(sub)) > topic.MaxBytes {
 		return sub, wire.Errorf(wire.TopicFilterInvalid, "the binding key of the topic filter is longer than %d bytes",
 			topic.MaxBytes)

@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -31,11 +32,11 @@ type index struct {
 // tally counts the subscriptions of a queue.
 type tally struct {
 	byQoS       [3]int
-	withOptions int // those with an option that affects deliveries
+	withOptions int // those with an option that affects deliveries, and the ambiguous ones
 }
 
 func (t *tally) add(sub *Subscription, n int) {
-	if t.byQoS[sub.QoS] += n; sub.ID != 0 || sub.NoLocal || sub.RetainAsPublished {
+	if t.byQoS[sub.QoS] += n; sub.ID != 0 || sub.NoLocal || sub.RetainAsPublished || sub.Ambiguous {
 		t.withOptions += n
 	}
 }
@@ -172,9 +173,12 @@ func (s *Session) Subscriptions() []Subscription {
 	return slices.Clone(s.subs)
 }
 
-// AppendMatching appends the subscriptions that the exchange routes a key to, except shared ones. Any goroutine may
-// call it.
-func (s *Session) AppendMatching(dst []Subscription, key []byte) []Subscription {
+// AppendMatching appends the subscriptions whose keys match a routing key, and those whose filters match name, the
+// message's MQTT topic or nil. It may add ambiguous ones, and leaves out shared ones. Any goroutine may call it.
+func (s *Session) AppendMatching(dst []Subscription, key, name []byte) []Subscription {
+	if !exchange.HasDottedLevel(key, name) {
+		name = nil
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if x := s.index; x != nil {
@@ -182,17 +186,35 @@ func (s *Session) AppendMatching(dst []Subscription, key []byte) []Subscription 
 			dst = append(dst, s.subs[at])
 		}
 		x.routed = x.routes.Route(exchange.Message{Key: key}, x.routed[:0])
+		if name != nil {
+			x.routed = x.routes.Route(exchange.Message{Key: key, Topic: name}, x.routed)
+			slices.SortFunc(x.routed, func(a, b exchange.Dest) int { return cmp.Compare(a.ID, b.ID) })
+			x.routed = slices.Compact(x.routed)
+		}
 		for _, d := range x.routed {
 			dst = append(dst, s.subs[d.ID])
 		}
 		return dst
 	}
 	for _, sub := range s.subs {
-		if !sub.Shared && topic.KeyMatches(sub.Key, key) {
+		if !sub.Shared && (topic.KeyMatches(sub.Key, key) || name != nil && topic.Matches(sub.Filter, name)) {
 			dst = append(dst, sub)
 		}
 	}
 	return dst
+}
+
+// BindsByLevels reports whether the exchange routes a topic with a dot to one of subs, which it also does for some that
+// match neither the topic nor its key: a/b/+ has the binding key of a.b/+, and so gets a.b/c.d.
+func BindsByLevels(subs []Subscription, key, name []byte) bool {
+	if !exchange.HasDottedLevel(key, name) {
+		return false
+	}
+	r, _ := exchange.New("topic", exchange.Options{}) // the type exists
+	for i := range subs {
+		r = r.Bind(exchange.Binding{Key: subs[i].Key})
+	}
+	return len(r.Route(exchange.Message{Key: key, Topic: name}, nil)) > 0
 }
 
 // Selection describes the subscriptions that one queue serves.

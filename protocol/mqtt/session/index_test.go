@@ -32,13 +32,20 @@ func TestIndexAgreesWithAScan(t *testing.T) {
 			}
 		}
 		key := []byte(pick("a.", "b.", "") + pick("a", "b", "a.c"))
-		got := s.AppendMatching(nil, key)
+		got := s.AppendMatching(nil, key, nil)
 		for _, sub := range model {
 			if slices.Contains(got, sub) != (!sub.Shared && topic.KeyMatches(sub.Key, key)) {
 				t.Fatalf("step %d: %s matches %v, which is wrong about %s", step, key, got, sub.Filter)
 			}
 		}
-		if len(got) != len(scanned.AppendMatching(nil, key)) || len(s.Queues()) != len(scanned.Queues()) {
+		name := []byte(pick("a.", "a/", "b.c/", "*.") + pick("a", "b.a", "a/c", "*"))
+		byName := s.AppendMatching(nil, s.opt.Mapping.AppendRoutingKey(nil, name), name)
+		for _, sub := range model {
+			if !sub.Shared && topic.Matches(sub.Filter, name) && !slices.Contains(byName, sub) {
+				t.Fatalf("step %d: %s matches %v, but not %s", step, name, byName, sub.Filter)
+			}
+		}
+		if len(got) != len(scanned.AppendMatching(nil, key, nil)) || len(s.Queues()) != len(scanned.Queues()) {
 			t.Fatalf("step %d: stale entries in %v or %v", step, got, s.Queues())
 		}
 	}

@@ -237,7 +237,7 @@ func checkSubscriptions(bs *broker.Session, exchange string, subs []Subscription
 		}
 	}
 	for _, sub := range subs {
-		if err := bs.CheckBindingKey(exchange, sub.Key); err != nil {
+		if err := checkFilter(bs, exchange, &sub); err != nil {
 			return err
 		}
 		if sub.Shared {

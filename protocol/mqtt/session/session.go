@@ -17,6 +17,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -74,6 +75,17 @@ type Subscription struct {
 	Key    string // the binding key of the filter; for a shared subscription, of the filter after the group
 	Queue  string // the queue that receives its messages
 	Shared bool
+	// Ambiguous is set if other topics than the filter's can have its key, as a/b has that of a.b and matches that of a/*.
+	Ambiguous bool
+}
+
+// InnerFilter returns the filter without "$share/group/".
+func (sub *Subscription) InnerFilter() string {
+	if !sub.Shared {
+		return sub.Filter
+	}
+	_, filter, _ := strings.Cut(sub.Filter[len("$share/"):], "/")
+	return filter
 }
 
 // Queue is a queue that the session's connection must consume from.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -126,7 +127,15 @@ func (s *Session) checkSource(sub Subscription) error {
 	if err := s.bs.CheckExchangeAccess(s.opt.Exchange, broker.Read); err != nil {
 		return err
 	}
-	return s.bs.CheckBindingKey(s.opt.Exchange, sub.Key)
+	return checkFilter(s.bs, s.opt.Exchange, &sub)
+}
+
+// checkFilter checks the topic permission for a subscription.
+func checkFilter(bs *broker.Session, exchange string, sub *Subscription) error {
+	if err := bs.CheckBindingKey(exchange, sub.Key); err != nil || !strings.Contains(sub.Filter, ".") {
+		return err
+	}
+	return bs.CheckMQTTLevels(broker.Read, exchange, []byte(sub.Key), []byte(sub.InnerFilter()))
 }
 
 // addEach is add with an error for each subscription. If the failure may concern only some of them, it
