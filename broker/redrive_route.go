@@ -136,7 +136,7 @@ func (r *redrive) route(x *exchangeRef, d *destination, p *message.Properties) [
 
 const (
 	redriveCountHeader = "x-redrive-count"
-	redriveFromHeader  = "x-redrive-from"
+	redriveFromHeader  = queue.RedriveFromHeader
 )
 
 // redrivenMessage returns the message to publish. It removes the death and delivery count headers,

@@ -3,6 +3,8 @@ package broker
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -134,13 +136,17 @@ func (d *delayed) intercept(rt *router, x *exchangeRef, m routingInput, msg queu
 	return false
 }
 
-// checkDelay refuses a delay of more than ten years.
+// checkDelay refuses a delay that is no number, or more than ten years.
 func (x *exchangeRef) checkDelay(headers []byte) error {
 	d := x.delayed()
 	if d == nil || d.disabled.Load() {
 		return nil
 	}
-	if ms := DelayOf(headers); ms > maxTTLMillis {
+	if ms, v := readDelay(headers); ms == math.MaxInt64 {
+		return message.Errorf(message.PreconditionFailed,
+			"invalid x-delay '%.32s' for exchange '%s' in vhost '%s': expected a number of milliseconds",
+			fmt.Sprint(v), x.def.Name, x.def.VHost)
+	} else if ms > maxTTLMillis {
 		return message.Errorf(message.PreconditionFailed,
 			"invalid x-delay '%d' for exchange '%s' in vhost '%s': more than ten years",
 			ms, x.def.Name, x.def.VHost)

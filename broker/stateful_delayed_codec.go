@@ -1,55 +1,63 @@
 package broker
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"math"
 	"strconv"
+	"strings"
 
 	"github.com/leveretmq/leveret/message"
 )
 
-// DelayOf returns a message's x-delay in milliseconds, or 0 if it has none. The header may be of
-// any numeric type, or a string of decimal digits.
-func DelayOf(headers []byte) (ms int64) {
+// DelayOf returns a message's x-delay in milliseconds, or 0 if it has none. The header may be of any numeric type, or
+// the text of a number. Any other value counts as the longest delay, so that no message is early.
+func DelayOf(headers []byte) int64 {
+	ms, _ := readDelay(headers)
+	return ms
+}
+
+// readDelay is DelayOf, and also returns the header's value.
+func readDelay(headers []byte) (ms int64, v any) {
 	// The error is ignored, because the headers before a corrupt one still apply.
 	_ = message.ScanTable(headers, func(name []byte, typ byte, value []byte) bool {
 		if string(name) != delayHeader {
 			return true
 		}
-		ms = truncateToInt(decodeField(typ, value))
+		v = decodeField(typ, value)
 		return false
 	})
-	return ms
+	return truncateDelay(v), v
 }
 
-// truncateToInt truncates a number or a decimal string to an integer. It returns 0 for any other
-// value.
-func truncateToInt(v any) int64 {
+func truncateDelay(v any) int64 {
 	switch v := v.(type) {
+	case nil:
+		return 0
 	case float32:
 		return clampToInt64(float64(v))
 	case float64:
 		return clampToInt64(v)
 	case message.Decimal:
 		return clampToInt64(float64(v.Value) / math.Pow10(int(v.Scale)))
+	case []byte:
+		return truncateDelay(string(v))
 	case string:
-		n, err := strconv.ParseInt(v, 10, 64)
-		if err != nil && !errors.Is(err, strconv.ErrRange) {
-			return 0
+		if f, err := strconv.ParseFloat(cmp.Or(strings.TrimSpace(v), "0"), 64); err == nil {
+			return clampToInt64(f)
 		}
-		return n // clamped if it is out of range
 	}
-	n, _ := message.Int(v)
-	return n
+	if n, ok := message.Int(v); ok {
+		return n
+	}
+	return math.MaxInt64
 }
 
-// clampToInt64 converts f to an int64, clamping values that are out of range.
+// clampToInt64 converts f to an int64, clamping values that are out of range. NaN is the highest.
 func clampToInt64(f float64) int64 {
 	switch {
-	case math.IsNaN(f):
-		return 0
-	case f >= math.MaxInt64:
+	case math.IsNaN(f) || f >= math.MaxInt64:
 		return math.MaxInt64
 	case f <= math.MinInt64:
 		return math.MinInt64

@@ -119,8 +119,9 @@ func TestDelayHeader(t *testing.T) {
 		want  int64
 	}{
 		{int8(5), 5}, {uint8(200), 200}, {int16(-5), -5}, {uint16(5), 5}, {int32(5), 5}, {uint32(5), 5}, {int64(5), 5}, {float32(2.9), 2}, {5.9, 5},
-		{math.NaN(), 0}, {math.Inf(1), math.MaxInt64}, {math.Inf(-1), math.MinInt64}, {message.Decimal{Scale: 1, Value: 59}, 5}, {message.Timestamp(7), 0},
-		{"1500", 1500}, {"-3", -3}, {"99999999999999999999", math.MaxInt64}, {"1.5", 0}, {"soon", 0}, {"", 0}, {nil, 0}, {true, 0}, {message.Table{}, 0},
+		{math.NaN(), math.MaxInt64}, {math.Inf(1), math.MaxInt64}, {math.Inf(-1), math.MinInt64}, {message.Decimal{Scale: 1, Value: 59}, 5}, {message.Timestamp(7), math.MaxInt64},
+		{"1500", 1500}, {"-3", -3}, {"99999999999999999999", math.MaxInt64}, {"1.5", 1}, {"", 0}, {nil, 0},
+		{" 5000.0", 5000}, {[]byte("7"), 7}, {"5s", math.MaxInt64}, {true, math.MaxInt64}, {message.Table{}, math.MaxInt64},
 	} {
 		headers := message.AppendTable(nil, message.Table{{Name: "a", Value: "b"}, {Name: "x-delay", Value: c.value}})[4:]
 		if got := DelayOf(headers); got != c.want {
@@ -130,6 +131,18 @@ func TestDelayHeader(t *testing.T) {
 	if got := DelayOf(nil); got != 0 {
 		t.Errorf("no header: %d ms", got)
 	}
+}
+
+func TestUnreadableDelayIsRefused(t *testing.T) {
+	inBubble(t, func(t *testing.T, s *Session) {
+		declareDelayed(t, s, "x", "fanout")
+		m, _ := newMessage("x", "k", "", message.Table{{Name: "x-delay", Value: "5s"}})
+		view, _ := message.ScanProperties(m.Props)
+		err := s.NewPublisher(1, nil).Publish(&message.Publish{Exchange: []byte("x"), Route: m.Route}, m.Props, &view, nil, nil)
+		if want := "PRECONDITION_FAILED - invalid x-delay '5s' for exchange 'x' in vhost '/': expected a number of milliseconds"; err == nil || err.Error() != want {
+			t.Fatalf("%v, want %s", err, want)
+		}
+	})
 }
 
 func TestDelayLimit(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/queue/selector"
 )
 
 // MaxAnnotationBytes limits the encoded size of all annotations that consumers have added to one
@@ -64,12 +65,8 @@ func (q *Queue) annotateDelivery(w *workspace, c *Consumer, id uint64, encoded [
 // annotation is missing or is not a time.
 func deliveryTimeOf(annotations amqp10.Value) (ms int64) {
 	for pairs := annotations.Elements(); pairs.Len() > 0; {
-		switch key, v := pairs.Next(), pairs.Next(); {
-		case string(key.Bytes()) != deliveryTimeKey:
-		case v.Type() == amqp10.Ulong:
-			ms = int64(v.Uint())
-		default: // the smaller unsigned types cannot hold a time after 1970
-			ms = v.Int()
+		if key, v := pairs.Next(), pairs.Next(); string(key.Bytes()) == deliveryTimeKey {
+			ms, _ = selector.UnixMillis(float64(v.Int()) + float64(v.Uint())) // one of them is 0
 		}
 	}
 	return ms

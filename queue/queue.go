@@ -58,6 +58,8 @@ type Options struct {
 	ConsumerTimeout time.Duration
 	// Upgraded reports whether all nodes know the records of data format 8. nil means that they do.
 	Upgraded func() bool
+	// KnowsFormat9 is Upgraded for data format 9.
+	KnowsFormat9 func() bool
 	// BestEffort is nil unless publishers must not depend on the queue.
 	BestEffort *BestEffort
 }

@@ -22,14 +22,15 @@ type ParkReason uint8
 
 // The first four values are in the order of their Removals.
 const (
-	ParkedUnroutable    ParkReason = iota + 1 // no exchange, or no binding matches
-	ParkedTargetFull                          // a target has refused it
-	ParkedCycle                               // every target would close a cycle
-	ParkedUnreadable                          // it cannot be decoded
-	ParkedTargetDown                          // a target's node is down, or the routes are in doubt
-	ParkedDeliveryLimit                       // it has exceeded a default limit, and there is no dead-letter exchange
-	ParkedUndeliverable                       // its consumer may not receive it; see Batch.Park
-	ParkedUncopied                            // it has failed and counts as removed; see state.giveUpCopies
+	ParkedUnroutable     ParkReason = iota + 1 // no exchange, or no binding matches
+	ParkedTargetFull                           // a target has refused it
+	ParkedCycle                                // every target would close a cycle
+	ParkedUnreadable                           // it cannot be decoded
+	ParkedTargetDown                           // a target's node is down, or the routes are in doubt
+	ParkedDeliveryLimit                        // it has exceeded a default limit, and there is no dead-letter exchange
+	ParkedUndeliverable                        // its consumer may not receive it; see Batch.Park
+	ParkedUncopied                             // it has failed and counts as removed; see state.giveUpCopies
+	ParkedInvalidDueTime                       // it never became ready; see state.parkArrival
 	parkReasonEnd
 )
 
@@ -37,7 +38,8 @@ const (
 func (r ParkReason) String() string {
 	return [parkReasonEnd]string{ParkedUnroutable: "unroutable", ParkedTargetFull: "target_full", ParkedCycle: "cycle",
 		ParkedUnreadable: "unreadable", ParkedTargetDown: "target_down", ParkedDeliveryLimit: "delivery_limit",
-		ParkedUndeliverable: "undeliverable", ParkedUncopied: "history_unavailable"}[r]
+		ParkedUndeliverable: "undeliverable", ParkedUncopied: "history_unavailable",
+		ParkedInvalidDueTime: "invalid_due_time"}[r]
 }
 
 // removal returns how to count a dead letter that is dropped for this reason, which must be one of the first four.
@@ -81,10 +83,15 @@ const (
 	sweepRest = int64(50 * time.Microsecond)
 )
 
-func (m parkedMessage) isDeadLetter() bool { return m.reason != 0 && m.reason != ParkedUncopied }
+func (r ParkReason) isDeadLetter() bool {
+	return r != 0 && r != ParkedUncopied && r != ParkedInvalidDueTime
+}
+
+func (m parkedMessage) isDeadLetter() bool { return m.reason.isDeadLetter() }
 
 func (m parkedMessage) needsRedrive(now int64) bool {
-	return m.flags&parkedLimited != 0 && now-int64(m.since)*1e9 >= int64(LimitedParkingTime)
+	return m.reason == ParkedInvalidDueTime ||
+		m.flags&parkedLimited != 0 && now-int64(m.since)*1e9 >= int64(LimitedParkingTime)
 }
 
 // parkedSet holds the parked messages of a queue. Its lists can have messages that have left since.
@@ -227,7 +234,7 @@ func (s *state) park(c *command, fx *effects) {
 	if c.Kept {
 		m.awaits = cmp.Or(missed, old.awaits)
 	}
-	if old.reason == 0 && s.config.AtLeastOnce && reason != ParkedUncopied {
+	if old.reason == 0 && s.config.AtLeastOnce && reason.isDeadLetter() {
 		m.flags |= parkedAtLeastOnce
 	}
 	switch isUnwanted := cause == reasonExpired || cause == reasonMaxLength; {
@@ -257,6 +264,14 @@ func (s *state) park(c *command, fx *effects) {
 		p.resetBackoff(s.now)
 	}
 	s.evictParked(s.config.ParkedBytes, fx)
+}
+
+// parkArrival parks a new message whose due time cannot be read. It is in none of the counts. Only an operator moves it
+// on: a dead-letter exchange can lead back to consumers, which would run it early.
+func (s *state) parkArrival(seq uint64, e *entry, fx *effects) {
+	s.markLeaving(seq, e, reasonRejected)
+	s.park(parkCommand(seq, reasonRejected, ParkedInvalidDueTime), fx)
+	fx.Finished = append(fx.Finished, seq) // its control record must follow its own
 }
 
 // evictParked drops the oldest limited messages until they have at most maxBytes, or for at most one step.

@@ -22,6 +22,7 @@ type workKeySet struct {
 	Group    uint64 // hash of the group key; 0 means no key
 	ID       uint32 // see idHash
 	IsCancel bool   // the message is a request to cancel the messages with this ID
+	Parks    bool   // its due time cannot be read
 }
 
 // workState exists while the queue has work queue settings, or messages that still depend on them.
@@ -138,6 +139,9 @@ func (s *state) enqueueWork(c *command, fx *effects) {
 	if c.TTL >= 0 {
 		deadline = min(deadline, c.Now+c.TTL)
 	}
+	if keys.Parks {
+		deadline = noDeadline
+	}
 	if needsRoom && s.config.Limit != nil && s.refuseIfFull(c, deadline, fx) {
 		return
 	}
@@ -158,6 +162,10 @@ func (s *state) enqueueWork(c *command, fx *effects) {
 	}
 	if w.groups != nil {
 		w.groups.join(seq, keys.Group)
+	}
+	if keys.Parks {
+		s.parkArrival(seq, e, fx)
+		return
 	}
 	if due > c.Now {
 		s.scheduleMessage(seq, e, due, deadline)

@@ -78,7 +78,7 @@ type ParkedInfo struct {
 	Reason       ParkReason
 	Cause        string // why the message has left the queue; see Task.Reason
 	Since        time.Time
-	NeedsRedrive bool // LimitedParkingTime has passed
+	NeedsRedrive bool // it does not move on by itself, for example after LimitedParkingTime
 }
 
 // BrowsePage is the result of one call to Browse.
@@ -252,7 +252,7 @@ func (q *Queue) newBrowsedMessage(seq uint64, e *entry, state string) BrowsedMes
 		p := q.state.parked.get(seq)
 		m.Parked = &ParkedInfo{p.reason, p.cause.String(), q.wallTime(int64(p.since) * 1e9),
 			p.needsRedrive(int64(q.opt.Clock.Now().Sub(q.epoch)))}
-		if result(p.cause).endsDelivery() {
+		if result(p.cause).endsDelivery() && p.reason != ParkedInvalidDueTime {
 			m.Attempts++
 		}
 	case StateScheduled:

@@ -60,14 +60,42 @@ func TestWorkPolicyAndArguments(t *testing.T) {
 	equal(t, CheckWorkPolicy(map[string]any{"group-rate-period": int64(1)}), "group-rate-period requires group-rate")
 }
 
-func TestScheduleCountsInvalidTimes(t *testing.T) {
+func TestInvalidDueTimesAreParked(t *testing.T) {
+	args := []any{"x-dead-letter-exchange", "x", "x-message-ttl", 60_000, "x-group-by", "header:k", "x-max-priority", 2}
+	acrossRecoveries(t, args, func(t *testing.T, f *fixture, rebuild func()) {
+		f.send("text", "eta", "tomorrow", "k", "a")
+		f.send("far", "eta", f.in(11*365*24*time.Hour))
+		f.send("seconds", "eta", f.in(time.Hour)/1000)
+		f.send("past", "eta", 1, "k", "a")
+		f.send("none")
+		equal(t, f.q.Stats().InvalidSchedules, 2)
+		rebuild()
+		equal(t, f.drain(), "[past none]")
+		f.q.Parked().Retry()
+		equal(t, []any{f.offer(f.q), f.parked(), f.q.Stats().Delayed},
+			"[[] [text invalid_due_time/rejected! far invalid_due_time/rejected!] 1]")
+		f.q.Parked().Purge()
+		rebuild()
+		s := f.q.Stats()
+		equal(t, []any{f.parked(), f.drain(), s.Stored()}, "[[] [] 1]")
+	})
+}
+
+func TestInvalidDueTimesStayReadyDuringAnUpgrade(t *testing.T) {
 	f := newFixture(t, true, table("x-schedule-header", "eta"))
-	f.send("text", "eta", "tomorrow")
-	f.send("far", "eta", f.in(11*365*24*time.Hour))
-	f.send("past", "eta", 1)
-	f.send("none")
-	equal(t, f.drain(), "[text far past none]")
-	equal(t, f.q.Stats().InvalidSchedules, 2)
+	f.q.opt.KnowsFormat9 = func() bool { return false }
+	f.send("old", "eta", "tomorrow")
+	f.crashAndRecover()
+	f.send("new", "eta", "tomorrow")
+	f.crashAndRecover()
+	equal(t, []any{f.drain(), f.parked()}, "[[old] [new invalid_due_time/rejected!]]")
+}
+
+func TestParkedArrivalTakesNoDeduplicationKey(t *testing.T) {
+	f := newFixture(t, true, table("x-schedule-header", "eta", "x-message-deduplication", true))
+	f.send("wrong", "eta", "tomorrow", "x-deduplication-header", "k")
+	f.send("corrected", "x-deduplication-header", "k")
+	equal(t, f.drain(), "[corrected]")
 }
 
 func TestScheduledMessageIsNotRedeliveredAfterCrash(t *testing.T) {

@@ -64,9 +64,6 @@ func TestChecks(t *testing.T) {
 		{"group_full", func(d *facts) { d.Work, d.GroupRefused = &queue.WorkStats{Settings: grouped}, 1 }},
 		{"rate_limit!", work(queue.WorkStats{Throttle: queue.ThrottleRate})},
 		{"scheduled", func(d *facts) { d.Work, d.Delayed = &queue.WorkStats{Scheduled: 1}, 1 }},
-		{"invalid_due_time", func(d *facts) {
-			d.Work, d.InvalidSchedules = &queue.WorkStats{Settings: queue.WorkSettings{ScheduleHeader: "at"}}, 1
-		}},
 		{"cancellations_pending", work(queue.WorkStats{PendingCancellations: 1})},
 		{"history_stream_missing! history_pending history_dropped", func(d *facts) {
 			d.Work, d.historyMissing, d.HistoryDropped = &queue.WorkStats{Settings: history, PendingHistory: 1}, true, 1

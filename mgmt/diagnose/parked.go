@@ -21,6 +21,8 @@ var parkedTexts = map[queue.ParkReason]struct{ problem, fix string }{
 		"raise the subscriber's Maximum Packet Size, or check whether it has processed them"},
 	queue.ParkedUncopied: {"they have failed, and the history stream has not stored their copies",
 		"check the history stream, or set history-stream again"},
+	queue.ParkedInvalidDueTime: {"their due time is unparsable or more than ten years ahead",
+		"publish the header as ISO 8601 text, a Unix time in seconds or milliseconds, or an AMQP timestamp"},
 	queue.ParkedDeliveryLimit: {"they have exceeded the default delivery limit",
 		"fix the consumer, or set a dead-letter exchange"},
 }

@@ -25,7 +25,6 @@ var (
 		findBlockedGroups,
 		findFullGroups,
 		findScheduled,
-		findInvalidDueTimes,
 		findPendingCancellations,
 		findPendingHistory,
 		findDroppedHistory,
@@ -148,16 +147,6 @@ func findScheduled(d *facts) (f Finding) {
 	return Finding{"scheduled", time.Time{}, "scheduled messages are waiting for their due time",
 		evidence("waiting", d.Work.Scheduled, "next_at", d.Work.NextDue.UnixMilli()),
 		"no action is needed; list them with `leveret queues list_scheduled QUEUE`", nil}
-}
-
-func findInvalidDueTimes(d *facts) (f Finding) {
-	if d.InvalidSchedules == 0 || d.Work.Settings.ScheduleHeader == "" {
-		return f
-	}
-	return Finding{"invalid_due_time", time.Time{},
-		"messages were ready immediately because their due time was unparsable or more than ten years ahead",
-		evidence("messages", int64(d.InvalidSchedules), "header", d.Work.Settings.ScheduleHeader),
-		"publish the header as ISO 8601 text, integer milliseconds since 1970, or an AMQP timestamp", nil}
 }
 
 func findPendingCancellations(d *facts) (f Finding) {

@@ -31,7 +31,7 @@ func TestDiagnoseWorkQueue(t *testing.T) {
 		}, "scheduled"},
 		"invalid due time": {[]any{"x-schedule-header", "at"}, func(s *diagnosisRig) {
 			s.publishWith(1, "at", "soon")
-		}, "no_consumers invalid_due_time"},
+		}, "parked_messages"},
 		"below the limit": {[]any{"x-max-in-flight", 2}, func(s *diagnosisRig) {
 			s.consume(9, one)
 			s.publish(2)

@@ -63,7 +63,7 @@ var workLimits = []queueMetric{
 }
 
 var workCounters = []queueMetric{
-	{"queue_invalid_due_times_total", counter, "Messages that were ready immediately, because their due time was unparsable or more than ten years ahead",
+	{"queue_invalid_due_times_total", counter, "Messages whose due time was unparsable or more than ten years ahead",
 		func(q *broker.QueueView) float64 { return float64(q.InvalidSchedules) }},
 	{"queue_group_messages_refused_total", counter, "Messages refused because their group was full, or the queue had too many groups",
 		func(q *broker.QueueView) float64 { return float64(q.GroupRefused) }},

@@ -84,7 +84,9 @@ func TestDueTime(t *testing.T) {
 		want  int64
 	}{
 		{message.Timestamp(at / 1000), at}, {at, at}, {float64(at) - 0.5, at}, {"1798533240000", at},
-		{nil, 0}, {"", 0},
+		{nil, 0}, {"", 0}, {int32(5), 5}, {int64(-5), 0},
+		{at / 1000, at}, {int32(at / 1000), at}, {float64(at/1000) + 0.25, at + 250}, {"1798533240", at}, // seconds
+		{"1798533240.25", at + 250}, {"1.79853324E9", at}, {" 1798533240000\n", at},
 		{"2026-12-29T08:34:00+00:00", at}, {"2026-12-29 08:34:00.250000", at + 250}, // Python
 		{"2026-12-29T08:34Z", at}, {"2026-12-29T14:04+05:30", at}, {"2026-12-29T08:34", at}, // Java
 		{"2026-12-29T09:34:01.25+01:00[Europe/Paris]", at + 1250}, {"2026-12-29T03:34:00.000-0500", at},
@@ -98,7 +100,8 @@ func TestDueTime(t *testing.T) {
 	}
 	for _, v := range []any{"soon", "Invalid Date", "+255479-11-28T14:13:20.000Z", "2026-02-30T00:00:00Z", "2026-12-29T",
 		"2026-12-29T24:00:00Z", "2026-12-29T08:34:00.Z", "2026-12-29T08:34:00+1", "2026-12-29T08:34:00 CET",
-		"99999999999999999999999", true, math.NaN(), math.Inf(1), message.Timestamp(math.MaxUint64), message.Table{}} {
+		"99999999999999999999999", at * 1000, float32(at), "5s", "Tue, 29 Dec 2026 08:34:00 GMT",
+		true, math.NaN(), math.Inf(1), message.Timestamp(math.MaxUint64), message.Table{}} {
 		if got, ok := DueTime(withHeader(v), "h"); ok {
 			t.Errorf("%v is the time %d", v, got)
 		}
@@ -130,6 +133,7 @@ func TestWithDueTimeKeepsTheFormat(t *testing.T) {
 	}{
 		{int64(1), int64(at), 0}, {int64(1), int64(at + 1), at + 1}, {1.0, float64(at), 0},
 		{message.Timestamp(1), message.Timestamp(1903852801), 0}, {message.Timestamp(1), message.Timestamp(1903852800), at},
+		{int32(2e9), int64(1903852801), 0}, {2e9, 1903852800.25, 0}, {"2000000000", "1903852800", at},
 		{"1", "1903852800250", 0}, {[]byte("1"), []byte("1903852800250"), 0},
 		{"2031-01-01T00:00:00+01:00[Europe/Zurich]", "2030-05-01T08:00:00.250+00:00", 0},
 		{"2031-01-01T00:00:00Z", "2030-05-01T08:00:00.250Z", 0}, {"2031-01-01", "2030-05-01T08:00:00.250", 0},

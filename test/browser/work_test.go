@@ -93,8 +93,7 @@ func TestScheduledMessages(t *testing.T) {
 		n.publishTask("", "report later", dueIn(48*time.Hour))
 		n.publishTask("", "report soon", dueIn(time.Hour))
 		n.publishTask("", markup, dueIn(24*time.Hour))
-		n.publishTask("", "now", amqp.Table{"eta": "tomorrow"})
-		p.seeFact("Schedule", "Invalid due time", "1 message")
+		n.publishTask("", "now", dueIn(-time.Hour))
 		p.seeFact("Schedule", "Scheduled", "3 messages")
 		p.seeFact("Schedule", "Next due", "20")
 		p.seeTexts("[role=tab], .work h2", "Schedule|Messages|Unacknowledged|Scheduled|Charts|Settings")
@@ -130,6 +129,8 @@ func TestScheduledMessages(t *testing.T) {
 		p.click("Purge 3 messages")
 		p.seeFact("Removed messages", "purged", "3 dropped")
 		n.awaitAPI(tasksAPI, `"messages_scheduled":0`)
+		n.publishTask("", "unreadable", amqp.Table{"eta": "tomorrow"})
+		p.seeFact("Schedule", "Invalid due time", "1 message")
 	})
 }
 

@@ -297,3 +297,25 @@ func testPartlyAcceptedDueMessageJoinsACluster(t *testing.T) {
 	expectBodies(t, ch, "full", "due")
 	expectBodies(t, ch, "open", "due")
 }
+
+func TestInvalidDueTimeIsParkedUntilItsRedrive(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startCluster(t, 3)
+		awaitVoters(t, nodes)
+		awaitClusterVersion(t, nodes)
+		ch, kinds := nodes[0].open(), []string{"classic", "quorum"}
+		for _, kind := range kinds {
+			ch.Declare(kind, true, amqp.Table{"x-queue-type": kind, "x-schedule-header": "due"})
+			ch.Send("", kind, amqp.Publishing{Body: []byte("a"), DeliveryMode: 2, Headers: amqp.Table{"due": "tomorrow"}})
+			nodes[1].awaitParked(kind, "invalid_due_time", 1)
+		}
+		nodes[0].Stop()
+		ch = nodes[1].open()
+		for _, kind := range kinds {
+			nodes[1].awaitParked(kind, "invalid_due_time", 1)
+			nodes[1].mustRun("ctl", "redrive_parked "+kind)
+			nodes[1].awaitResponse(":15672/api/queues/%2f/"+kind, `"messages_ready":1`, `"messages_parked":0`)
+			expectBodies(t, ch, kind, "a")
+		}
+	})
+}

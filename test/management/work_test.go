@@ -45,12 +45,14 @@ func TestScheduledMessages(t *testing.T) {
 	due := time.Now().Add(time.Hour).UnixMilli()
 	b.publish(t, "amq.default", "q", fmt.Sprintf(`{"headers":{"at":%d}}`, due+1), "second")
 	b.publish(t, "amq.default", "q", fmt.Sprintf(`{"headers":{"at":%d}}`, due), "first")
-	b.publish(t, "amq.default", "q", `{"headers":{"at":"soon"}}`, "now")
+	b.publish(t, "amq.default", "q", `{"headers":{"at":1}}`, "now")
+	b.publish(t, "amq.default", "q", `{"headers":{"at":"soon"}}`, "parked")
 
 	const queue, path = "/api/queues/%2F/q", "/api/leveret/queues/%2F/q/"
 	counts := []string{"messages", "messages_delayed", "messages_scheduled", "messages_deliverable", "message_bytes_unacknowledged"}
 	q := b.must(t, "GET", queue, "")
 	checkText(t, "counts", pick(q, counts...), "1 2 2 1 0")
+	checkText(t, "parked", pick(q, "parked_reasons"), `{"invalid_due_time":1}`)
 	checkText(t, "work", pick(q["work"], "schedule", "limits", "groups"),
 		fmt.Sprintf(`{"header":"at","invalid":1,"messages":2,"next_due_at":%d} null null`, due))
 	upcoming := b.must(t, "GET", path+"scheduled?limit=1&truncate=3", "")
@@ -144,7 +146,7 @@ func TestWorkMetrics(t *testing.T) {
 	c.Declare("plain", true, nil)
 	c.Declare("q", true, amqp.Table{"x-schedule-header": "at", "x-group-by": "header:k", "x-group-max-length": 2,
 		"x-max-in-flight": 1, "x-delivery-rate": 30, "x-delivery-rate-period": 60000, "x-delivery-burst": 9})
-	for _, headers := range []amqp.Table{{"k": "a"}, {"k": "a"}, {"k": "a"}, {"k": "b", "at": "soon"},
+	for _, headers := range []amqp.Table{{"k": "a"}, {"k": "a"}, {"k": "a"}, {"k": "b"}, {"k": "b", "at": "soon"},
 		{"at": time.Now().Add(time.Hour)}} {
 		c.Send("", "q", amqp.Publishing{Headers: headers})
 	}

@@ -97,6 +97,7 @@ export const parkedReasons = /** @type {Record<string, string>} */ ({
 	delivery_limit: 'the default delivery limit was exceeded',
 	undeliverable: 'MQTT forbids the delivery',
 	history_unavailable: 'the history stream has no copy',
+	invalid_due_time: 'the due time is invalid',
 })
 
 /** @type {Record<string, FindingText>} */
@@ -485,7 +486,6 @@ export const findingTexts = {
 	},
 	// The remaining codes appear only on a queue's page.
 	scheduled: summaryText('Scheduled messages'),
-	invalid_due_time: summaryText('Invalid due times'),
 	groups_blocked: summaryText('Groups blocked'),
 	group_full: summaryText('Group full'),
 	cancellations_pending: summaryText('Cancellations pending'),

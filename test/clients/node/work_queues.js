@@ -47,8 +47,9 @@ async function dueTimes () {
   const { items } = await api(`leveret/queues/%2F/${queue}/scheduled`)
   cases.forEach(([want, at], i) => assert.equal(items.find((m) => m.payload === `${i}`)?.due_at, want, JSON.stringify(at)))
 
-  // A time that is missing, past, unparsable or too far ahead means now.
-  const now = [undefined, null, -1, `${new Date(NaN)}`, { nested: 1 }, new Date(8e15).toISOString()]
+  for (const at of [`${new Date(NaN)}`, { nested: 1 }, new Date(8e15).toISOString()]) publish(queue, 'parked', { at })
+  // A time that is missing or past means now.
+  const now = [undefined, null, -1]
   now.forEach((at, i) => publish(queue, i, { at }))
   const soon = new Date(Date.now() + 300)
   publish(queue, now.length, { at: soon.toISOString() })

@@ -74,8 +74,10 @@ def due_times():
     for i, (want, value) in enumerate(cases):
         assert due.get(i) == want, f"{value!r} is due at {due.get(i)}, want {want}"
 
-    # A time that is missing, past, unparsable or too far ahead means now.
-    now = [{}, {"at": None}, {"at": 0}, {"at": "2001-01-01T00:00:00Z"}, {"at": "soon"}, {"at": True}, {"at": 2**62}]
+    for value in ("soon", True, 2**62):
+        publish(queue, "parked", at=value)
+    # A time that is missing or past means now.
+    now = [{}, {"at": None}, {"at": 0}, {"at": "2001-01-01T00:00:00Z"}]
     for i, headers in enumerate(now):
         publish(queue, i, **headers)
     soon = int(time.time() * 1000) + 300
