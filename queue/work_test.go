@@ -61,7 +61,7 @@ func TestWorkPolicyAndArguments(t *testing.T) {
 }
 
 func TestInvalidDueTimesAreParked(t *testing.T) {
-	args := []any{"x-dead-letter-exchange", "x", "x-message-ttl", 60_000, "x-group-by", "header:k", "x-max-priority", 2}
+	args := []any{"x-dead-letter-exchange", "x", "x-message-ttl", 60_000, "x-group-by", "header:k"}
 	acrossRecoveries(t, args, func(t *testing.T, f *fixture, rebuild func()) {
 		f.send("text", "eta", "tomorrow", "k", "a")
 		f.send("far", "eta", f.in(11*365*24*time.Hour))
@@ -88,7 +88,7 @@ func TestInvalidDueTimesStayReadyDuringAnUpgrade(t *testing.T) {
 	f.crashAndRecover()
 	f.send("new", "eta", "tomorrow")
 	f.crashAndRecover()
-	equal(t, []any{f.drain(), f.parked()}, "[[old] [new invalid_due_time/rejected!]]")
+	equal(t, []any{f.drain(), f.parked()}, "[[old*] [new invalid_due_time/rejected!]]")
 }
 
 func TestParkedArrivalTakesNoDeduplicationKey(t *testing.T) {

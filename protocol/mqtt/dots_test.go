@@ -48,6 +48,9 @@ func TestMessagesMatchByTopic(t *testing.T) {
 			pub, want := n.connect(v311, "pub"), map[*mqtttest.Client][]string{}
 			for range 300 {
 				name := path(levels...)
+				if mapping.Sparkplug && name == "spBv1.0" { // RabbitMQ's mapping needs a second level
+					name += "/a"
+				}
 				pub.Publish(mqtttest.Packet{Topic: name})
 				for c, all := range filters {
 					if slices.ContainsFunc(all, func(f string) bool { return topic.Matches(f, []byte(name)) }) {
@@ -115,7 +118,7 @@ func TestADotDoesNotEndALevelInTopicPermissions(t *testing.T) {
 		{"ann", `^sensors\.`, "sensors.temperature", true},
 	} {
 		withNode(t, Options{StayConnected: true}, func(n *testNode) {
-			_, err := n.broker.Import(t.Context(), fmt.Appendf(nil, `{"users": [{"name": %[1]q, "password": "x", "tags": []}],
+			_, err := n.broker.Import(n.t.Context(), fmt.Appendf(nil, `{"users": [{"name": %[1]q, "password": "x", "tags": []}],
 				"permissions": [{"user": %[1]q, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}],
 				"topic_permissions": [{"user": %[1]q, "vhost": "/", "exchange": "amq.topic", "write": %[2]q, "read": %[2]q}]}`,
 				tc.user, tc.pattern))

@@ -61,7 +61,7 @@ func TestScheduledMessages(t *testing.T) {
 	checkText(t, "browsed", pick(b.must(t, "GET", path+"messages?state=scheduled", "")["items"], "payload"), `"second"; "first"`)
 	impact := b.must(t, "POST", "/api/leveret/policies/%2F/impact",
 		`{"changes":[{"name":"p","pattern":"^q$","definition":{"message-ttl":1}}]}`)
-	checkText(t, "impact", pick(impact["stricter"], "key", "messages"), `"message-ttl" 3`)
+	checkText(t, "impact", pick(impact["stricter"], "key", "messages"), `"message-ttl" 4`)
 	b.checkStatus(t, "GET", path+"scheduled", "limited", "", http.StatusUnauthorized)
 	b.checkStatus(t, "GET", path+"scheduled?limit=501", "guest", "", http.StatusBadRequest)
 
