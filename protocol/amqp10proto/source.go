@@ -3,17 +3,14 @@ package amqp10proto
 import (
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/queue/filter"
 )
 
 var supportedOutcomes = []string{"amqp:accepted:list", "amqp:rejected:list", "amqp:released:list", "amqp:modified:list"}
@@ -44,6 +41,11 @@ func (l *consumerLink) resolve(a, reply *wire.Attach) error {
 	if outcomes == nil {
 		outcomes = supportedOutcomes
 	}
+	if source.Dynamic {
+		if err := refuseFilters(source.Filter, "a dynamic source"); err != nil {
+			return err
+		}
+	}
 	if l.wantsReplies(&source) {
 		reply.Source = l.registerReplyTo()
 		return nil
@@ -69,16 +71,19 @@ func (l *consumerLink) limitSource(source *wire.Terminus) {
 	case l.temporaryQueue == "":
 		c.traitsOf(node{key: l.queueName, isQueue: true}).limit(source)
 	default:
-		if source.ExpiryPolicy == "never" { // most clients do not look at the reply
-			c.warn("AMQP 1.0 subscription is not durable", errTemporarySubscription,
-				"link", logName(l.name), "address", logName(l.address))
-		}
 		subscriptionTraits.limit(source)
 	}
 }
 
-var errTemporarySubscription = wire.Errorf(wire.NotImplemented, "its messages are deleted when the link ends; "+
-	"bind a durable queue to the exchange, and consume from /queues/QUEUE")
+// outlivesLink reports whether the client expects a source to collect messages while it is disconnected. Durability alone
+// does not ask for that, because the default expiry policy ends the source with its session. Clients of RabbitMQ set it
+// to get a durable queue.
+func outlivesLink(t *wire.Terminus) bool { return t.ExpiryPolicy == "never" || t.Timeout.N > 0 }
+
+func emptyMap() wire.Raw {
+	b, start := amqp10.Begin(nil)
+	return amqp10.EndMap(b, start, 0)
+}
 
 // wantsReplies reports whether a source asks for direct reply-to, whose messages are neither stored nor acknowledged.
 func (l *consumerLink) wantsReplies(t *wire.Terminus) bool {
@@ -100,7 +105,7 @@ func (l *consumerLink) resolveQueue(source *wire.Terminus) (err error) {
 	case source.Dynamic && !source.HasAddress && slices.Contains(source.Capabilities, temporaryCapability):
 		filters := source.Filter
 		*source, err = l.declareDynamicQueue()
-		source.Filter = filters // so that consume reports them as ignored
+		source.Filter = filters // so that the reply has an empty filter set
 		l.address, l.queueName = source.Address, l.temporaryQueue
 		return err
 	case source.Dynamic:
@@ -117,11 +122,24 @@ func (l *consumerLink) resolveQueue(source *wire.Terminus) (err error) {
 		return err
 	case n.isQueue:
 		l.queueName = n.key
-		return c.ensureQueue(n, source, func() error { return c.broker.CheckQueueAccess(n.key, broker.Read) })
+		return c.ensureQueue(n, source, func() error {
+			err := c.broker.CheckQueueAccess(n.key, broker.Read)
+			if err == nil && source.Filter != nil && c.findQueue(n.key) != nil { // it is about to be created
+				err = refuseFilters(source.Filter, source.Address)
+			}
+			return err
+		})
 	case isV2(source.Address) || n.exchange == "":
 		return wire.Errorf(wire.InvalidField, "Attach refused: the source must be /queues/QUEUE, not %.100q", source.Address)
 	}
 	// A version 1 address subscribes to an exchange. No client could find the queue again, so it ends with the link.
+	if outlivesLink(source) || slices.Contains(source.Capabilities, "shared") {
+		return wire.Errorf(wire.NotImplemented, "Attach refused: a subscription to %.100q cannot be durable or shared; "+
+			"bind a durable queue to the exchange, and consume from /queues/QUEUE", source.Address)
+	}
+	if err := refuseFilters(source.Filter, source.Address); err != nil {
+		return err
+	}
 	if err := l.declareTemporaryQueue("amq.gen-"); err != nil {
 		return err
 	}
@@ -160,7 +178,19 @@ func (l *consumerLink) consume(a, reply *wire.Attach, source *wire.Terminus) err
 		reply.OfferedCapabilities = []string{"AMQP_FILTEX_PROP_V1_0", "AMQP_FILTEX_SQL_V1_0"}
 	}
 	if source.Filter != nil {
-		args, source.Filter = l.applyFilters(args, source.Filter, q.IsStream())
+		if !q.IsStream() {
+			err, source.Filter = refuseFilters(source.Filter, source.Address), emptyMap()
+		} else {
+			args, source.Filter, err = l.applyFilters(args, source.Filter)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if _, hasOffset := args.Get("x-stream-offset"); q.IsStream() && !hasOffset && source.Durable.N != 0 &&
+		outlivesLink(source) {
+		return wire.Errorf(wire.NotImplemented, "Attach refused: stream '%s' does not keep the position of a durable "+
+			"subscription; set the filter %s to the offset at which to continue", l.queueName, offsetFilter)
 	}
 	l.consumer, err = c.broker.Consume(l.queueName, queue.ConsumerOptions{Tag: l.tag(), Arguments: args,
 		NoAck: l.settleMode == wire.SettleSettled, Credit: true, Native: true, Sink: l, Channel: l})
@@ -176,93 +206,6 @@ func (l *consumerLink) consume(a, reply *wire.Attach, source *wire.Terminus) err
 
 // tag returns the consumer tag, which is the handle as in RabbitMQ.
 func (l *consumerLink) tag() string { return strconv.FormatUint(uint64(l.handle), 10) }
-
-// maxFilters limits the entries of a filter set that are examined. At most five can be in effect.
-const maxFilters = 16
-
-// applyFilters appends the consumer arguments for a filter set, and returns the filters that are in effect. The
-// specification leaves it to the client to notice that a filter is missing there.
-func (l *consumerLink) applyFilters(args message.Table, desired wire.Raw, isStream bool) (message.Table, wire.Raw) {
-	var pairs [][2]wire.Raw
-	for key, value := range desired.Pairs() {
-		if len(pairs) == maxFilters {
-			break
-		}
-		pairs = append(pairs, [2]wire.Raw{key, value})
-	}
-	var kept []byte
-	for _, pair := range slices.Backward(pairs) { // as in RabbitMQ, the last of two conflicting filters applies
-		key, value := pair[0], pair[1]
-		name, v := string(key.Value().Bytes()), value.Value()
-		arg, err := filterArgument(name, v)
-		if !isStream {
-			err = wire.Errorf(wire.NotImplemented,
-				"queue '%s' is not a stream, so the link receives its messages unfiltered", l.queueName)
-		} else if _, repeated := args.Get(arg.Name); repeated && err == nil {
-			err = wire.Errorf(wire.InvalidField, "the link already has a filter of this kind")
-		} else if key == nil {
-			err = wire.Errorf(wire.InvalidField, "the name of the filter is null")
-		}
-		if err == nil {
-			err = filter.Check(append(slices.Clone(args), arg))
-		}
-		if err != nil {
-			l.s.conn.warn("ignoring a filter of an AMQP 1.0 link", err, "link", logName(l.name), "filter", logName(name))
-			continue
-		}
-		args, kept = append(args, arg), slices.Concat(key, value, kept)
-		view := frontend.AMQP10Filter{Name: name, Descriptor: string(v.Descriptor().Bytes()), Value: arg.Value}
-		if v.Descriptor().Type() == amqp10.Ulong {
-			view.Descriptor = v.Descriptor().Uint()
-		}
-		l.filters = slices.Insert(l.filters, 0, view)
-	}
-	effective, start := amqp10.Begin(nil)
-	return args, amqp10.EndMap(append(effective, kept...), start, len(l.filters))
-}
-
-// filterArgument returns the consumer argument for one filter of a stream.
-func filterArgument(name string, v amqp10.Value) (message.Field, error) {
-	kind := string(v.Descriptor().Bytes())
-	if v.Descriptor().Type() == amqp10.Null && strings.HasPrefix(name, "rabbitmq:stream-") {
-		kind = name // clients written for RabbitMQ 3 leave out the descriptor
-	}
-	var value any
-	t := v.Type()
-	switch kind {
-	case "rabbitmq:stream-offset-spec":
-		switch name = "x-stream-offset"; {
-		case t == amqp10.Timestamp:
-			value = message.Timestamp(max(v.Int(), 0) / 1000)
-		case t == amqp10.String || t == amqp10.Symbol:
-			value = string(v.Bytes())
-		case t >= amqp10.Ubyte && t <= amqp10.Long && v.Int() >= 0:
-			value = v.Int() + int64(min(v.Uint(), 1<<62)) // one of them is 0
-		}
-	case "rabbitmq:stream-filter":
-		if name = "x-stream-filter"; t == amqp10.String {
-			value = string(v.Bytes())
-		} else if t == amqp10.List || t == amqp10.Array {
-			values := message.Array{}
-			for e := v.Elements(); e.Len() > 0; {
-				if element := e.Next(); element.Type() == amqp10.String {
-					values = append(values, string(element.Bytes()))
-				}
-			}
-			value = values
-		}
-	case "rabbitmq:stream-match-unfiltered":
-		if name = "x-stream-match-unfiltered"; t == amqp10.Bool {
-			value = v.Bool()
-		}
-	default:
-		return filter.Argument(v)
-	}
-	if value == nil {
-		return message.Field{}, wire.Errorf(wire.InvalidField, "the value of %s has the wrong type", kind)
-	}
-	return message.Field{Name: name, Value: value}, nil
-}
 
 // deliverReply sends a direct reply, or drops it if the client has granted no credit. The replying connection calls it.
 func (l *consumerLink) deliverReply(c queue.Content) bool {

@@ -10,8 +10,8 @@ import (
 )
 
 // A client's attach has the terminus that it wants, and the reply the one that exists (section 2.6.3 of the
-// specification). The client decides whether that is enough. Refusing would break the many clients that ask for more
-// than they need by default.
+// specification). The client decides whether that is enough. Many clients ask for more than they need by default, so
+// source.go refuses only a link that would get other messages than it has asked for.
 
 // expiryPolicies is ordered by how long a terminus lasts.
 var expiryPolicies = []string{"link-detach", "session-end", "connection-close", "never"}

@@ -2,11 +2,11 @@ package amqp10proto
 
 import (
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 
@@ -35,11 +35,9 @@ func TestAttachStatesWhatExists(t *testing.T) {
 			Arguments: message.Table{{Name: "x-expires", Value: int32(60_000)}}})
 		for _, c := range []struct{ address, want, mode string }{ // a link without a mode sends
 			{"/queues/a", "1 never 5 [queue]", "move"},
-			{"/queues/s", "1 never 5 [queue topic]", "copy"},
 			{"transient", "0 never 5 [queue]", "move"},
 			{"/queues/auto", "1 link-detach 0 [queue]", "move"},
 			{"/queues/expires", "1 link-detach 60 [queue]", "move"},
-			{"/topic/prices", "0 link-detach 0 [topic]", "copy"},
 			{managementAddress, "0 never 5 []", "move"},
 			{managementAddress, "0 never 5 []", ""},
 			{"/queues/exclusive", "0 connection-close 0 [queue]", ""},
@@ -47,7 +45,7 @@ func TestAttachStatesWhatExists(t *testing.T) {
 			{"", "0 never 5 []", ""},
 		} {
 			_, r := n.attachTo(wire.Terminus{Address: c.address, Durable: wire.Some(2), ExpiryPolicy: "never",
-				Timeout: wire.Some(5), DistributionMode: "copy", DynamicNodeProperties: paired, Filter: paired,
+				Timeout: wire.Some(5), DistributionMode: "copy", DynamicNodeProperties: paired,
 				Capabilities: []string{"queue", "topic", "shared", "global"}}, c.mode != "")
 			got, filters := fmt.Sprintf("%d %s %d %v", r.Durable.N, r.ExpiryPolicy, r.Timeout.N, r.Capabilities),
 				r.Filter.Value().Elements()
@@ -56,8 +54,12 @@ func TestAttachStatesWhatExists(t *testing.T) {
 				t.Errorf("got %+v, want %v", r, c)
 			}
 		}
-		if strings.Count(n.log.String(), "subscription is not durable") != 1 {
-			t.Errorf("the log does not name the subscription once:\n%s", &n.log)
+		for address, want := range map[string]string{"/queues/s": "1 copy [queue topic]", "/topic/prices": "0 copy [topic]"} {
+			_, r := n.attachTo(wire.Terminus{Address: address, Durable: wire.Some(2), DistributionMode: "move",
+				Capabilities: []string{"queue", "topic"}}, true)
+			if got := fmt.Sprintf("%d %s %v", r.Durable.N, r.DistributionMode, r.Capabilities); got != want {
+				t.Errorf("%s: got %s, want %s", address, got, want)
+			}
 		}
 	})
 }
@@ -95,5 +97,61 @@ func TestDefaultOutcome(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// filterSet encodes pairs of a descriptor and an encoded value.
+func filterSet(pairs ...string) wire.Raw {
+	b, start := amqp10.Begin(nil)
+	for i := 0; i < len(pairs); i += 2 {
+		b = append(amqp10.AppendSymbol(append(amqp10.AppendSymbol(b, fmt.Sprint("f", i)), 0), pairs[i]), pairs[i+1]...)
+	}
+	return amqp10.EndMap(b, start, len(pairs)/2)
+}
+
+func TestLinkIsRefusedIfItWouldGetOtherMessages(t *testing.T) {
+	text := func(s string) string { return string(amqp10.AppendSymbol(nil, s)) }
+	str := func(s string) string { return "\xa1" + text(s)[1:] }
+	const null, no, yes, emptyList = "\x40", "\x42", "\x41", "\x45"
+	type source = wire.Terminus
+	first, durable := filterSet(offsetFilter, str("first")), wire.Some(2)
+	selector := filterSet(selectorFilter, str("region = 'eu'"))
+	for i, c := range []struct {
+		source  source
+		refused bool
+	}{
+		{source{Address: "/queues/a", Filter: selector}, true},
+		{source{Address: "/queues/s", Filter: selector}, true},
+		{source{Address: "/topic/a", Filter: selector}, true},
+		{source{Address: "new", Filter: selector}, true},
+		{source{Dynamic: true, Capabilities: []string{temporaryCapability}, Filter: selector}, true},
+		{source{Address: "/topic/a", Filter: filterSet(noLocalFilter, emptyList)}, true},
+		{source{Address: "/queues/a", Filter: filterSet(offsetFilter, str("next"))}, true},
+		{source{Address: "/queues/s", Filter: filterSet(offsetFilter, yes)}, true},
+		{source{Address: "/queues/s", Filter: filterSet(sqlFilter, str("n >"))}, true},
+		{source{Address: "/queues/s", Filter: filterSet(sqlFilter, str("n > 1"), sqlFilter, str("n < 5"))}, true},
+		{source{Address: "/topic/a", Durable: durable, ExpiryPolicy: "never"}, true},
+		{source{Address: "/topic/a", Timeout: wire.Some(60)}, true},
+		{source{Address: "/topic/a", Capabilities: []string{"topic", "shared"}}, true},
+		{source{Address: "/queues/s", Durable: durable, ExpiryPolicy: "never"}, true},
+
+		{source{Address: "/queues/a", Filter: filterSet()}, false},
+		{source{Address: "/queues/a", Filter: filterSet(selectorFilter, str(" "), noLocalFilter, no, "any", null)}, false},
+		{source{Address: "/queues/s", Filter: filterSet(selectorFilter, str(""), noLocalFilter, no)}, false},
+		{source{Address: "/queues/s", Filter: filterSet("amqp:properties-filter", string(emptyMap()))}, false},
+		{source{Address: "/queues/s", Filter: filterSet(sqlFilter, str("n > 1"), sqlFilter, str("n > 1"))}, false},
+		{source{Address: "/queues/a", Filter: filterSet(offsetFilter, text("first"), unfilteredFilter, yes)}, false},
+		{source{Address: "/queues/a", Durable: durable, ExpiryPolicy: "never"}, false},
+		{source{Address: "/queues/s", Durable: durable, ExpiryPolicy: "never", Filter: first}, false},
+		{source{Address: "/topic/a", Durable: durable}, false},
+	} {
+		withNode(t, func(n *testNode) {
+			queues := func() int { return len(n.broker.Views.QueueRefs(func(string) bool { return true })) }
+			before := queues()
+			frames := n.connect(1<<20).exchange(beginFrame(0, 100), receiverFrame(0, c.source, wire.SettleMixed))
+			if refused := len(frames) > 2; refused != c.refused || refused && queues() != before {
+				t.Errorf("case %d, %+v: got %d frames; the last is %q", i, c.source, len(frames), frames[len(frames)-1].Body)
+			}
+		})
 	}
 }

@@ -5,16 +5,10 @@ package amqp10_test
 import (
 	"bytes"
 	"fmt"
-	"log/slog"
 	"math"
-	"os"
-	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/leveretmq/leveret/server"
 )
 
 func TestClientHabits(t *testing.T) {
@@ -328,34 +322,15 @@ func deletedDuringDrain(r *scenarioRun, s *rawSession) {
 	s.expectParts("detach(", "amqp:resource-deleted")
 }
 
-// TestIgnoredSelectorIsReported checks that the reply does not claim a selector that is not in effect. Most clients
-// do not look at the reply, so the log must name the selector too.
-func TestIgnoredSelectorIsReported(t *testing.T) {
-	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer log.Close()
-	node, err := server.Start(t.Context(),
-		server.Options{HTTP: "127.0.0.1:0", Logger: slog.New(slog.NewTextHandler(log, nil))})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := node.Shutdown(t.Context()); err != nil {
-			t.Error(err)
-		}
-	}()
-	runScenario(t, brokerUnderTest{amqp: node.Addr(), http: node.HTTPAddr()}, "selector", func(r *scenarioRun) {
+// Qpid JMS does not notice that its selector is missing from the reply, and would consume every message.
+func TestSelectorIsRefused(t *testing.T) {
+	runScenario(t, startReplayedLeveret(t), "selector", func(r *scenarioRun) {
 		r.queue("q", "classic")
 		s := r.connect()
-		_, p := s.attachFrame(roleReceiver, jmsSource(with{"filter": symbolMap{
+		l, p := s.attachFrame(roleReceiver, jmsSource(with{"filter": symbolMap{
 			"jms-selector": describedAs{uint64(0x468c00000004), "color = 'red'"}}}))
 		s.quietly(p)
-		s.expectParts("attach(", "filter={} default-outcome=modified(delivery-failed=true)")
+		s.quietly(l.creditFrame(9), "attach")
+		s.expectParts("detach(", "amqp:not-implemented", "jms-selector")
 	}, "")
-	text, err := os.ReadFile(log.Name())
-	if err != nil || !regexp.MustCompile(`ignoring a filter .*jms-selector .*'q' is not a stream`).Match(text) {
-		t.Errorf("the log does not name the selector (%v):\n%s", err, text)
-	}
 }
