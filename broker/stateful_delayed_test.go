@@ -138,7 +138,8 @@ func TestUnreadableDelayIsRefused(t *testing.T) {
 		declareDelayed(t, s, "x", "fanout")
 		m, _ := newMessage("x", "k", "", message.Table{{Name: "x-delay", Value: "5s"}})
 		view, _ := message.ScanProperties(m.Props)
-		err := s.NewPublisher(1, nil).Publish(&message.Publish{Exchange: []byte("x"), Route: m.Route}, m.Props, &view, nil, nil)
+		pub := &message.Publish{Exchange: []byte("x"), Route: m.Route}
+		err := s.NewPublisher(1, nil).Publish(pub, m.Props, &view, nil, nil)
 		if want := "PRECONDITION_FAILED - invalid x-delay '5s' for exchange 'x' in vhost '/': expected a number of milliseconds"; err == nil || err.Error() != want {
 			t.Fatalf("%v, want %s", err, want)
 		}

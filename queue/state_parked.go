@@ -30,7 +30,7 @@ const (
 	ParkedDeliveryLimit                        // it has exceeded a default limit, and there is no dead-letter exchange
 	ParkedUndeliverable                        // its consumer may not receive it; see Batch.Park
 	ParkedUncopied                             // it has failed and counts as removed; see state.giveUpCopies
-	ParkedInvalidDueTime                       // it never became ready; see state.parkArrival
+	ParkedInvalidDueTime                       // it never became ready; see state.enqueueWork
 	parkReasonEnd
 )
 
@@ -264,14 +264,6 @@ func (s *state) park(c *command, fx *effects) {
 		p.resetBackoff(s.now)
 	}
 	s.evictParked(s.config.ParkedBytes, fx)
-}
-
-// parkArrival parks a new message whose due time cannot be read. It is in none of the counts. Only an operator moves it
-// on: a dead-letter exchange can lead back to consumers, which would run it early.
-func (s *state) parkArrival(seq uint64, e *entry, fx *effects) {
-	s.markLeaving(seq, e, reasonRejected)
-	s.park(parkCommand(seq, reasonRejected, ParkedInvalidDueTime), fx)
-	fx.Finished = append(fx.Finished, seq) // its control record must follow its own
 }
 
 // evictParked drops the oldest limited messages until they have at most maxBytes, or for at most one step.

@@ -164,7 +164,10 @@ func (s *state) enqueueWork(c *command, fx *effects) {
 		w.groups.join(seq, keys.Group)
 	}
 	if keys.Parks {
-		s.parkArrival(seq, e, fx)
+		// Only an operator moves it on: a dead-letter exchange can lead back to consumers, which would run it early.
+		s.markLeaving(seq, e, reasonRejected)
+		s.park(parkCommand(seq, reasonRejected, ParkedInvalidDueTime), fx)
+		fx.Finished = append(fx.Finished, seq) // its control record must follow its own
 		return
 	}
 	if due > c.Now {

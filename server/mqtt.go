@@ -179,13 +179,14 @@ func (s *Server) startClientIDs() {
 		return
 	}
 	upgraded := func() bool { return s.broker.Features.Supports(feature.Version8) }
-	s.clientIDs = takeover.New(takeover.Options{Transport: s.clusterNode, Upgraded: upgraded, Peers: func() (up []string) {
+	peers := func() (up []string) {
 		for _, p := range s.clusterNode.Peers() {
 			if p.Up {
 				up = append(up, p.Name)
 			}
 		}
 		return up
-	}})
+	}
+	s.clientIDs = takeover.New(takeover.Options{Transport: s.clusterNode, Upgraded: upgraded, Peers: peers})
 	s.clusterNode.Handle(takeover.Path, s.clientIDs)
 }

@@ -75,9 +75,9 @@ func (l *consumerLink) limitSource(source *wire.Terminus) {
 	}
 }
 
-// outlivesLink reports whether the client expects a source to collect messages while it is disconnected. Durability alone
-// does not ask for that, because the default expiry policy ends the source with its session. Clients of RabbitMQ set it
-// to get a durable queue.
+// outlivesLink reports whether the client expects a source to collect messages while it is disconnected. Durability
+// alone does not ask for that, because the default expiry policy ends the source with its session. Clients of RabbitMQ
+// set it to get a durable queue.
 func outlivesLink(t *wire.Terminus) bool { return t.ExpiryPolicy == "never" || t.Timeout.N > 0 }
 
 func emptyMap() wire.Raw {

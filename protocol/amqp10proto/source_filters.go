@@ -75,7 +75,7 @@ func refuseFilters(filters wire.Raw, address string) error {
 	return nil
 }
 
-// applyFilters appends the consumer arguments for the filter set of a stream, and returns the filters that are in effect.
+// applyFilters appends the consumer arguments for the filter set of a stream, and returns the filters in effect.
 func (l *consumerLink) applyFilters(args message.Table, desired wire.Raw) (message.Table, wire.Raw, error) {
 	var pairs [][2]wire.Raw
 	for key, value := range desired.Pairs() {

@@ -58,7 +58,7 @@ func number(typ byte, value []byte) (n float64, ok bool) {
 		return float64(i), true
 	}
 	digits := bytes.TrimSpace(text(typ, value))
-	if len(digits) == 0 || digits[0]-'0' > 9 || bytes.IndexByte(digits, '-') >= 0 { // the error for a date would allocate
+	if len(digits) == 0 || digits[0]-'0' > 9 || bytes.IndexByte(digits, '-') >= 0 { // a date would cost an error
 		return 0, false
 	}
 	n, err := strconv.ParseFloat(string(digits), 64)

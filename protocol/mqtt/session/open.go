@@ -67,7 +67,8 @@ func CheckTakeover(bs *broker.Session, clientID string, cleanStart bool) error {
 	bs.ViewTopology(func(v broker.TopologyView) {
 		for _, name := range names {
 			if q, ok := v.Queue(name); ok {
-				existing, cleanStart = append(existing, name), cleanStart || q.Exclusive || q.Expires == connectionExpires
+				existing = append(existing, name)
+				cleanStart = cleanStart || q.Exclusive || q.Expires == connectionExpires
 			}
 		}
 	})

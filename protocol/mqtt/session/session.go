@@ -75,7 +75,7 @@ type Subscription struct {
 	Key    string // the binding key of the filter; for a shared subscription, of the filter after the group
 	Queue  string // the queue that receives its messages
 	Shared bool
-	// Ambiguous is set if other topics than the filter's can have its key, as a/b has that of a.b and matches that of a/*.
+	// Ambiguous is set if the key stands for other filters too: that of a.b for a/b, and that of a/* for a/+.
 	Ambiguous bool
 }
 

@@ -148,7 +148,8 @@ func (r *records) endWills(ctx context.Context, calls []*call, w *work) (err err
 	r.mu.Lock()
 	for i := 0; i < len(calls) && err == nil; i++ {
 		c := calls[i].Record
-		if h, exists := r.set.Head(c.ClientID); c.Verb == record.Open && h.Epoch.Before(c.Epoch) && !r.set.IsForeign(c) {
+		if h, exists := r.set.Head(c.ClientID); c.Verb == record.Open && h.Epoch.Before(c.Epoch) &&
+			!r.set.IsForeign(c) {
 			publish := c.CleanStart && !c.Late && !alarm && (!exists || h.WillDelay > 0)
 			err = r.l.endWill(&endWillCall{ClientID: c.ClientID, Publish: publish, Before: anyStamp}, w)
 		}

@@ -10,8 +10,8 @@
 // the highest stamp therefore survives, however long their requests are delayed. Stamps come from a
 // logical clock that follows the wall clock, so correctness does not depend on synchronized clocks.
 //
-// A claim with [Client.OwnOnly] evicts only the claims of its own user. Each node decides that for itself, under the lock
-// that guards the eviction, so a refused claim closes nothing.
+// A claim with [Client.OwnOnly] evicts only the claims of its own user. Each node decides that for itself, under the
+// lock that guards the eviction, so a refused claim closes nothing.
 //
 // This package is not part of Leveret's Go API; see package server.
 package takeover

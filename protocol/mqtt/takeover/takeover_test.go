@@ -308,7 +308,8 @@ func TestOwnOnlySparesOtherUsers(t *testing.T) {
 		}
 		same := &connection{granted: make(chan struct{})}
 		var err error
-		if same.claim, err = n.nodes[1].Claim(t.Context(), Client{VHost: "/", ID: "a", OwnOnly: true}, same); err != nil {
+		same.claim, err = n.nodes[1].Claim(t.Context(), Client{VHost: "/", ID: "a", OwnOnly: true}, same)
+		if err != nil {
 			t.Fatal(err)
 		}
 		close(same.granted)
