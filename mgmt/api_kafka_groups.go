@@ -303,6 +303,11 @@ func (c *request) readGroupReset() (*group.Reset, error) {
 	return r, nil
 }
 
+func groupResetSchema() object {
+	return withoutRequired(objectSchema("to:string offset:integer time:time topic:string dry_run:boolean",
+		field{"partitions", arraySchema(typeSchema("integer"))}))
+}
+
 // kafkaGroupSchemas returns the OpenAPI schemas of a list of groups, of one group and of a reset's result.
 func kafkaGroupSchemas() (all, detailed, one, moves object) {
 	const summary = "name:string vhost:string node:string state:string generation:integer protocol_type:string " +

@@ -62,8 +62,8 @@ func (u Unit) Parse(text string) (int64, error) {
 	return n, err
 }
 
-// Explain returns why a string that begins like a duration or a size is none, and nil for every other value. Callers add
-// it to RabbitMQ's error, which names no valid form.
+// Explain returns why a string that begins like a duration or a size is none, and nil for every other value. Callers
+// add it to RabbitMQ's error, which names no valid form.
 func (u Unit) Explain(v any) (err error) {
 	if text, _ := v.(string); strings.IndexAny(strings.TrimSpace(text), "P"+numeric) == 0 && !IsNumber(text) {
 		_, err = u.Parse(text)

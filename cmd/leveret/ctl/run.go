@@ -176,8 +176,8 @@ func (r *run) checkNames() error {
 // emptyOptions are the options for which the empty string is a value.
 var emptyOptions = []string{"description", "tags", "default-queue-type", "erlang-cookie"}
 
-// checkOptions refuses an empty option, which is what an unset variable becomes in a shell. As an absent option, it would
-// select everything, or another node.
+// checkOptions refuses an empty option, which is what an unset variable becomes in a shell. As an absent option, it
+// would select everything, or another node.
 func (r *run) checkOptions() (err error) {
 	r.cmd.Flags().Visit(func(f *pflag.Flag) {
 		if f.Value.String() == "" && !slices.Contains(emptyOptions, f.Name) {

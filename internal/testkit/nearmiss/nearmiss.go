@@ -113,7 +113,8 @@ func (o Options) inObject(members map[string]json.RawMessage) (all []string) {
 // replacing joins parts once for each replacement of part i.
 func replacing(parts []string, i int, replacements []string, format, separator string) (all []string) {
 	for _, r := range replacements {
-		all = append(all, fmt.Sprintf(format, strings.Join(slices.Concat(parts[:i], []string{r}, parts[i+1:]), separator)))
+		changed := slices.Concat(parts[:i], []string{r}, parts[i+1:])
+		all = append(all, fmt.Sprintf(format, strings.Join(changed, separator)))
 	}
 	return all
 }
