@@ -20,10 +20,11 @@ import (
 // The errors of this package continue a sentence that begins with the name of the value. They never quote the value,
 // which may be a misplaced secret.
 var (
-	errTooLarge = errors.New("is too large")
-	errSize     = errors.New("must be a size in bytes, with an optional unit (kB, MB, GB, KiB, MiB, GiB)")
-	errDuration = errors.New("must be a duration such as 7d or 1h30m")
-	errMonths   = errors.New("has the ambiguous unit M; write 5m for five minutes, or P5M for five months")
+	errTooLarge  = errors.New("is too large")
+	errSize      = errors.New("must be a size in bytes, with an optional unit (kB, MB, GB, KiB, MiB, GiB)")
+	errThousands = errors.New("may have a thousands separator; write 1500MB or 1.5MB instead of 1.500MB")
+	errDuration  = errors.New("must be a duration such as 7d or 1h30m")
+	errMonths    = errors.New("has the ambiguous unit M; write 5m for five minutes, or P5M for five months")
 )
 
 // Unit is what a number without a unit counts in one place.
@@ -119,6 +120,11 @@ func (u Unit) parseSize(text string) (int64, error) {
 	n, suffix := cutNumber(text)
 	if n == nil || suffix == "" {
 		return 0, errSize
+	}
+	// A limit that is a thousand times too low deletes messages.
+	if whole, fraction, _ := strings.Cut(strings.TrimSpace(strings.TrimSuffix(text, suffix)), "."); len(fraction) == 3 &&
+		strings.Trim(whole, "0") != "" {
+		return 0, errThousands
 	}
 	unit, base, factor := strings.ToLower(suffix), int64(1024), int64(1)
 	power := 1 + strings.IndexByte("kmgtp", unit[0])

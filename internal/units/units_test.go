@@ -9,7 +9,7 @@ import (
 
 func TestSizesWithFractionsAndSpaces(t *testing.T) {
 	for text, want := range map[string]int64{"1.5GB": 1.5e9, "1.5 Gi": 3 << 29, "10 MB": 1e7, "0.1k": 0, "1,5GB": 0,
-		"1 000MB": 0, "1.5": 0, "1  MB": 0, "1 ": 0, "1.2.3MB": 0} {
+		"1 000MB": 0, "1.5": 0, "1  MB": 0, "1 ": 0, "1.2.3MB": 0, "1.500MB": 0, "0.125MB": 125000} {
 		if got, err := Bytes.Parse(text); got != want || (err == nil) != (want > 0) {
 			t.Errorf("%s: %d, %v; want %d", text, got, err, want)
 		}

@@ -82,9 +82,9 @@ const unitExamples = /** @type {Record<string, string>} */ ({ ms: '90s or 7d', s
  */
 export function numberProblem(text, { min = 0, max = Infinity, unit = '' }) {
 	if (text === '') return ''
-	if (unitExamples[unit] && /\.\d{3}[a-z]/i.test(text)) return 'Omit the thousands separator, or use a smaller unit.'
+	if (unitExamples[unit] && /\.\d{3} ?[a-z]/i.test(text)) return 'Omit the thousands separator, or use a smaller unit.'
 	if (unitExamples[unit] && !/^-?\d+$/.test(text))
-		return /^[P\d][\w.]*[a-z]$/i.test(text) ? '' : `Enter digits only, or a value such as ${unitExamples[unit]}.`
+		return /^[P\d][\w. ]*[a-z]$/i.test(text) ? '' : `Enter digits only, or a value such as ${unitExamples[unit]}.`
 	if (!/^-?\d+$/.test(text)) return 'Enter a whole number in digits only, without separators or units.'
 	if (min >= 0 && text[0] === '-') return 'The number must not be negative.'
 	if (+text < min) return `The minimum is ${formatCount(min)}.`
