@@ -107,6 +107,8 @@ type Options struct {
 	VHosts VHostDefaults
 	// LoopbackUsers may log in only from this machine. Nil means the user guest, as in RabbitMQ.
 	LoopbackUsers []string
+	// PrivateGuest refuses the user guest from public addresses while it has its default password.
+	PrivateGuest bool
 	// Auth authenticates users. If it is nil, only the users in the metadata can log in.
 	Auth AuthProvider
 	// Rules holds the restrictions that the operator has configured.

@@ -44,6 +44,9 @@ var (
 	ErrCredentials = errors.New("invalid credentials")
 	// ErrLoopback means that a loopback user, such as guest, connected from another machine.
 	ErrLoopback = errors.New("user can only connect via localhost")
+	// ErrPublicGuest is the result of Options.PrivateGuest.
+	ErrPublicGuest = errors.New("guest has its default password, and so can only connect from private addresses; " +
+		"change the password, or create another user")
 )
 
 // LoginAttempt holds the credentials and origin of a login. Nodes exchange it as JSON, so its keys
@@ -54,6 +57,7 @@ type LoginAttempt struct {
 	// certificate. There is no password in that case.
 	Preauthenticated bool   `json:"Proved"`
 	Loopback         bool   // the client is on this machine
+	Public           bool   `json:",omitempty"` // the client is not known to be in a private network
 	Web              bool   // the login is for the management API
 	VHost            string // the virtual host of a management API request or an MQTT client; may be empty
 	ClientID         string `json:",omitempty"` // of an MQTT client
@@ -81,12 +85,29 @@ func (au *Auth) Login(ctx context.Context, a LoginAttempt) (u *User, err error) 
 	if err == nil && !a.Loopback && au.IsLoopbackUser(u.Name()) {
 		err = ErrLoopback
 	}
+	if err == nil && a.Public {
+		err = au.CheckPublicLogin(u)
+	}
 	au.events.login(a.User, err) // the name that the client sent
 	if err != nil {
 		return nil, err
 	}
 	return u, nil
 }
+
+// CheckPublicLogin returns ErrPublicGuest if a user may not log in from a public address.
+func (au *Auth) CheckPublicLogin(u *User) error {
+	if !au.opt.PrivateGuest || u.Name() != "guest" {
+		return nil
+	}
+	if stored, err := au.users.Get("guest"); err == nil && stored.Matches("guest") {
+		return ErrPublicGuest
+	}
+	return nil
+}
+
+// HasPrivateGuest returns Options.PrivateGuest.
+func (au *Auth) HasPrivateGuest() bool { return au.opt.PrivateGuest }
 
 // HasExternalAuth reports whether an AuthProvider is configured, in which case a login may block.
 func (au *Auth) HasExternalAuth() bool { return au.opt.Auth != nil }

@@ -91,13 +91,13 @@ func (v *vhost) releaseAccess(user string) {
 
 // refreshPermissions applies changed permissions to the user's open sessions and their consumers. mu must be held.
 func (us *Users) refreshPermissions(vhost, user string) {
-	us.reviewPolicies(vhost)
 	us.recompilePermissions(vhost, user)
 	us.announceAccessChange(vhost, user)
 }
 
 // recompilePermissions applies changed permissions to the next checks of the user's sessions. mu must be held.
 func (us *Users) recompilePermissions(vhost, user string) {
+	us.reviewPolicies(vhost)
 	if v := us.vhosts[vhost]; v != nil && v.access[user] != nil {
 		v.access[user].Store(us.compilePermissions(vhost, user))
 	}

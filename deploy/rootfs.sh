@@ -44,7 +44,7 @@ install -m 644 "$here/image/10-defaults.conf" "$tree/etc/rabbitmq/conf.d"
 echo '[].' >"$tree/etc/rabbitmq/enabled_plugins"
 printf '%s\n' root:x:0:0::/root:/bin/sh rabbitmq:x:999:999::/var/lib/rabbitmq:/bin/sh >"$tree/etc/passwd"
 printf '%s\n' root:x:0: rabbitmq:x:999: >"$tree/etc/group"
-echo 'Because this file exists, leveret switches from root to the user rabbitmq.' >"$tree/etc/leveret-image"
+echo 'Because this file exists, leveret switches from root to the user rabbitmq, and uses the defaults of the image.' >"$tree/etc/leveret-image"
 # The build machine's own bundle is not used, because it may contain private CAs.
 printf '%s\n' /usr/share/ca-certificates/mozilla/*.crt | LC_ALL=C sort |
 	xargs -d '\n' awk 1 >"$tree/etc/ssl/certs/ca-certificates.crt"

@@ -86,7 +86,7 @@ func TestLoopbackClients(t *testing.T) {
 		&net.TCPAddr{IP: net.IPv4(192, 0, 2, 1)}: false,
 		&net.UnixAddr{Name: "socket"}:            true,
 	} {
-		if got := (&Conn{nc: remoteConn{addr: addr}}).isLoopback(); got != want {
+		if got := (&Conn{nc: remoteConn{addr: addr}}).place().IsLocal; got != want {
 			t.Errorf("isLoopback() = %t for %v, want %t", got, addr, want)
 		}
 	}

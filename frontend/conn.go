@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/fault"
+	"github.com/leveretmq/leveret/internal/locality"
 	"github.com/leveretmq/leveret/internal/nonblock"
 )
 
@@ -114,11 +116,12 @@ func (c *Conn) IsTLS() bool {
 	return secure
 }
 
-// isLoopback reports whether the client is on this machine. Connections other than TCP, such as
-// pipes in tests, count as loopback.
-func (c *Conn) isLoopback() bool {
-	a, ok := c.nc.RemoteAddr().(*net.TCPAddr)
-	return !ok || a.IP.IsLoopback()
+// place returns where the client's address is. Connections other than TCP, such as pipes in tests, count as local.
+func (c *Conn) place() locality.Place {
+	if a, ok := c.nc.RemoteAddr().(*net.TCPAddr); ok {
+		return locality.OfAddress(a.AddrPort().Addr())
+	}
+	return locality.Place{IsLocal: true}
 }
 
 // reverseDNSTimeout limits how long a slow name server can delay a new connection.
@@ -170,19 +173,22 @@ func (c *Conn) login(attempt broker.LoginAttempt) (*broker.User, error) {
 		}(time.Until(*end))
 	}
 	var page pageTrust
+	from := c.place()
 	if c.IsWebSocket() {
-		page = c.in.ws.page
+		page, from = c.in.ws.page, c.in.ws.from
 	}
 	if attempt.Preauthenticated && page.crossSite {
 		return nil, page.explain(errCrossSiteCertificate)
 	}
-	attempt.Loopback = c.isLoopback() && page.foreign == ""
+	attempt.Loopback, attempt.Public = from.IsLocal, from.IsPublic
 	if c.clientID != "" {
 		attempt.ClientID, attempt.VHost = c.clientID, c.vhost
 	}
 	user, err := c.acceptor.opt.Broker.Auth.Login(c.acceptor.ctx, attempt)
-	if err != nil && page.foreign != "" && (c.isLoopback() || page.crossSite) {
+	if err != nil && page.foreign != "" && (c.place().IsLocal || page.crossSite) {
 		err = page.explain(err)
+	} else if from.Why != "" && (errors.Is(err, broker.ErrLoopback) || errors.Is(err, broker.ErrPublicGuest)) {
+		err = fmt.Errorf("%w (%s)", err, from.Why)
 	}
 	return user, err
 }

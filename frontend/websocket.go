@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/gobwas/ws"
+
+	"github.com/leveretmq/leveret/internal/locality"
 )
 
 // This file has the opening handshake of WebSocket (RFC 6455, section 4).
@@ -96,7 +98,8 @@ func (c *Conn) UpgradeWebSocket(o *WebSocket, subprotocols []string, required bo
 		return WebSocketRequest{}, err
 	}
 	c.send(response)
-	c.in.ws = &webSocket{conn: c, page: u.page, binaryOnly: o.BinaryOnly}
+	c.in.ws = &webSocket{conn: c, page: u.page, binaryOnly: o.BinaryOnly,
+		from: locality.OfRequest(c.place(), u.host, u.header, u.page.foreign == "")}
 	if len(early) > 0 {
 		c.in.ws.early = bytes.Clone(early)
 	}
@@ -161,7 +164,7 @@ type upgrade struct {
 	required     bool
 
 	host, authorization string
-	origins             []string
+	header              http.Header // Origin, and the headers of proxies
 	request             WebSocketRequest
 	page                pageTrust
 }
@@ -206,10 +209,13 @@ func (u *upgrade) checkPath(target []byte) error {
 }
 
 func (u *upgrade) noteHeader(key, value []byte) error {
-	switch string(key) { // in canonical form
-	case "Origin":
-		u.origins = append(u.origins, string(value))
-	case "Authorization":
+	switch name := string(key); { // in canonical form
+	case name == "Origin" || locality.IsProxyHeader(name):
+		if u.header == nil {
+			u.header = http.Header{}
+		}
+		u.header.Add(name, string(value))
+	case name == "Authorization":
 		u.authorization = string(value)
 	}
 	return nil
@@ -229,7 +235,7 @@ func (u *upgrade) noteSubprotocols(list []byte) (selected string, ok bool) {
 
 // accept decides on a well-formed handshake, and returns the additional headers of the response.
 func (u *upgrade) accept() (_ ws.HandshakeHeader, err error) {
-	if u.page, err = u.opt.checkOrigin(u.origins, u.host); err != nil {
+	if u.page, err = u.opt.checkOrigin(u.header["Origin"], u.host); err != nil {
 		return nil, err
 	}
 	if r := &u.request; u.authorization != "" && !u.page.crossSite {

@@ -3,9 +3,9 @@ package frontend
 import (
 	"fmt"
 	"net/http"
-	"net/netip"
-	"net/url"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/locality"
 )
 
 // pageTrust says what a login may not rely on, because of the web page that has opened the connection. A browser lets
@@ -38,11 +38,12 @@ func (o *WebSocket) checkOrigin(origins []string, host string) (pageTrust, error
 	if len(o.AllowOrigins) > 0 {
 		return pageTrust{}, refuse(http.StatusForbidden, "origin %.100q is not listed in allow_origins", origin)
 	}
-	page := hostName(origin) // empty for "null", which any page can send from a sandboxed frame
-	if ip, _ := netip.ParseAddr(page); ip.IsLoopback() || page == "localhost" || strings.HasSuffix(page, ".localhost") {
+	page := locality.HostName(origin) // empty for "null", which any page can send from a sandboxed frame
+	if locality.IsLocalURL(origin) {
 		return pageTrust{}, nil
 	}
-	return pageTrust{foreign: fmt.Sprintf("%.100q", origin), crossSite: page == "" || page != hostName("//"+host)}, nil
+	return pageTrust{foreign: fmt.Sprintf("%.100q", origin),
+		crossSite: page == "" || page != locality.HostName("//"+host)}, nil
 }
 
 // normalOrigin returns an origin as browsers send it: in lower case, without a default port or a trailing slash.
@@ -55,15 +56,6 @@ func normalOrigin(origin string) string {
 		return strings.TrimSuffix(origin, ":443")
 	}
 	return origin
-}
-
-// hostName returns the host of a URL without its port, or "" if it has none.
-func hostName(address string) string {
-	u, err := url.Parse(address)
-	if err != nil {
-		return ""
-	}
-	return strings.ToLower(u.Hostname())
 }
 
 // explain adds the page's origin, and the next step, to the reason for a refused login.

@@ -8,6 +8,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/gobwas/ws"
+
+	"github.com/leveretmq/leveret/internal/locality"
 )
 
 // webSocket turns the frames that a client sends into a byte stream. It decodes them in place, in the buffer of the
@@ -16,6 +18,7 @@ import (
 type webSocket struct {
 	conn       *Conn
 	page       pageTrust
+	from       locality.Place
 	binaryOnly bool
 	early      []byte // arrived with the HTTP request, and is not decoded yet
 

@@ -13,6 +13,7 @@ type Attempt struct {
 	User, Password   string
 	Preauthenticated bool   // there is no password; a client certificate, for example, proved the name
 	Loopback         bool   // the client connects from localhost
+	Public           bool   // the client is not known to be in a private network; only the broker checks this
 	Web              bool   // the login is for the management API
 	VHost            string // virtual host of a management API request or an MQTT client; may be empty
 	ClientID         string // of an MQTT client; empty for other protocols

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/locality"
 )
 
 // accessLevel is what a route requires of the user. As in RabbitMQ, it is a combination of user
@@ -44,6 +46,11 @@ func (c *request) login() error {
 		c.setUser(broker.Operator())
 		return nil
 	case c.loginWithCookie():
+		if from := placeOf(c); from.IsPublic {
+			if err := c.broker().Auth.CheckPublicLogin(c.user); err != nil {
+				return loginFailed(withCause(err.Error(), from))
+			}
+		}
 		return c.checkCSRF()
 	case c.isFromUI():
 		return loginFailed("Not logged in")
@@ -91,7 +98,8 @@ func (c *request) loginWithPassword(name, password string) error {
 func (c *request) authenticate(name, password string) error {
 	// On the control socket the attempt is not marked as Web, because the CLI command
 	// authenticate_user checks an AMQP login.
-	c.attempt = broker.LoginAttempt{User: name, Password: password, Loopback: c.isLoopback(),
+	from := placeOf(c)
+	c.attempt = broker.LoginAttempt{User: name, Password: password, Loopback: from.IsLocal, Public: from.IsPublic,
 		Web: !c.isControlSocket(), VHost: c.vhost()}
 	user, err := c.broker().Auth.Login(c.r.Context(), c.attempt)
 	if err == nil {
@@ -101,7 +109,9 @@ func (c *request) authenticate(name, password string) error {
 	}
 	switch {
 	case errors.Is(err, broker.ErrLoopback):
-		return c.unauthenticated("User can only log in via localhost")
+		return c.unauthenticated(withCause("User can only log in via localhost", from))
+	case errors.Is(err, broker.ErrPublicGuest):
+		return c.unauthenticated(withCause(err.Error(), from))
 	case err != nil:
 		// This log line matches RabbitMQ's.
 		c.srv.opt.Logger.Warn("HTTP access denied: user '" + strings.Map(dropUnprintable, name) + "' - " + err.Error())
@@ -150,12 +160,25 @@ func (c *request) clientIP() string {
 }
 
 // isLoopback reports whether the client is on this machine.
-func (c *request) isLoopback() bool {
+func (c *request) isLoopback() bool { return placeOf(c).IsLocal }
+
+// placeOf returns where the client is. The CORS origin "*" trusts no page, because every page knows guest's password.
+func placeOf(c *request) locality.Place {
 	if c.isControlSocket() {
-		return true
+		return locality.Place{IsLocal: true}
 	}
-	ip := net.ParseIP(c.clientIP())
-	return ip != nil && ip.IsLoopback()
+	ip, _ := netip.ParseAddr(c.clientIP())
+	origin := c.r.Header.Get("Origin")
+	isListed := origin != "null" && origin != "*" && slices.Contains(c.srv.opt.API.CORSOrigins, origin)
+	return locality.OfRequest(locality.OfAddress(ip), c.r.Host, c.r.Header, isListed)
+}
+
+// withCause adds to a refusal why the client counts as more distant than its address.
+func withCause(reason string, from locality.Place) string {
+	if from.Why == "" {
+		return reason
+	}
+	return reason + " (" + from.Why + ")"
 }
 
 // hasAnyTag reports whether the user has at least one of the tags.

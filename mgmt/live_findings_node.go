@@ -161,7 +161,11 @@ func (d *diagnosis) guestLoginFinding() (f finding, found bool) {
 	for _, l := range d.node.listeners() {
 		if a, ok := l.Addr.(*net.TCPAddr); ok && !a.IP.IsLoopback() && l.Protocol != "http/prometheus" &&
 			l.Protocol != "https/prometheus" {
-			f = nodeFinding("guest", fmt.Sprintf("anyone who can reach %s can log in as guest with the default password", a),
+			who := "anyone"
+			if d.broker.Auth.HasPrivateGuest() {
+				who = "anyone with a private address"
+			}
+			f = nodeFinding("guest", fmt.Sprintf("%s who can reach %s can log in as guest with the default password", who, a),
 				"delete the user guest or change its password", object{{"address", a.String()}})
 			f.access = accessAdmin
 			return f, true

@@ -150,6 +150,8 @@ type Options struct {
 	// LoopbackUsers lists the users that may log in only from this machine. A nil slice means the
 	// user guest; an empty, non-nil slice restricts no user.
 	LoopbackUsers []string
+	// PrivateGuest refuses the user guest from public addresses while it has its default password.
+	PrivateGuest bool
 	// Events names the virtual host in which the node publishes events to the exchange
 	// amq.rabbitmq.event. Empty disables events.
 	Events string
@@ -361,7 +363,8 @@ func (s *Server) open(ctx context.Context) error {
 		FirstBoot: s.opt.FirstBoot, VHosts: s.opt.VHosts, LoopbackUsers: s.opt.LoopbackUsers,
 		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(), Restored: s.isRestored(),
 		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail, Testing: s.opt.Testing,
-		LinkWarning: s.linkImportWarning, CheckSchedule: s.zones.Check, GroupMayRead: s.groupMayRead,
+		PrivateGuest: s.opt.PrivateGuest,
+		LinkWarning:  s.linkImportWarning, CheckSchedule: s.zones.Check, GroupMayRead: s.groupMayRead,
 		HideSecrets: hideSecrets, LossRecord: state.losses, SaveLossRecord: s.saveLossRecord}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err

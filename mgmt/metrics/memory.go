@@ -19,7 +19,7 @@ func heapCategories(b *broker.Broker, used int64) []MemoryCategory {
 	var bodies int64
 	byType := map[string]int64{}
 	var view broker.QueueView
-	for _, q := range b.Views.QueueRefs(allVHosts) {
+	for _, q := range b.Views.QueueRefs(everyName) {
 		q.View(&view)
 		bodies += view.ArenaBytes
 		byType[view.Type()] += QueueMemory(&view) - view.ArenaBytes
@@ -64,7 +64,7 @@ func MemoryCategories(b *broker.Broker, used int64) []MemoryCategory {
 
 // WriteMemoryBreakdown writes the metrics of /metrics/memory-breakdown.
 func (e *Exporter) WriteMemoryBreakdown(w io.Writer) {
-	x := e.newScrape(w)
+	x := e.newScrape(w, Reader{}) // it writes no names
 	for _, category := range MemoryCategories(x.src.Broker, x.src.Resources().MemoryUsed) {
 		name := "memory_" + category.metric + "_bytes"
 		x.family(name, gauge, "Memory used in bytes; categories that exist only in RabbitMQ are 0")

@@ -101,11 +101,21 @@ func NewExporter(src Sources) *Exporter {
 	return &Exporter{src: src, process: promhttp.HandlerFor(registry, promhttp.HandlerOpts{DisableCompression: true})}
 }
 
+// Reader says which names the client of a scrape may see.
+type Reader struct {
+	SeesVHost func(vhost string) bool // its name, and those of the objects in it
+	SeesUser  func(user string) bool  // the names of the user's connections and channels
+}
+
+// Unrestricted returns the Reader who sees all names.
+func Unrestricted() Reader { return Reader{everyName, everyName} }
+
 // scrape writes one metrics response. It covers the queues, channels and connections that existed
 // when it started.
 type scrape struct {
 	textWriter
 	src             *Sources
+	reader          Reader
 	includesVHost   func(vhost string) bool // selects the requested virtual hosts
 	queues          []broker.QueueRef
 	clients         []*frontend.ChannelView // all publishers and consumers
@@ -114,8 +124,8 @@ type scrape struct {
 	connections     []frontend.ConnectionView
 }
 
-func (e *Exporter) newScrape(w io.Writer) *scrape {
-	return &scrape{textWriter: textWriter{w: w, prefix: "rabbitmq_"}, src: &e.src}
+func (e *Exporter) newScrape(w io.Writer, r Reader) *scrape {
+	return &scrape{textWriter: textWriter{w: w, prefix: "rabbitmq_"}, src: &e.src, reader: r}
 }
 
 // collect lists the local queues of the selected virtual hosts, and all channels, sessions and connections.
@@ -130,13 +140,25 @@ func (x *scrape) collect(in func(vhost string) bool) {
 	x.connections = x.src.Clients.Connections()
 }
 
-func allVHosts(string) bool { return true }
+// collectNamed is collect for a response in which every object has its own series, and so must be visible.
+func (x *scrape) collectNamed(vhosts []string) {
+	x.collect(func(name string) bool {
+		return (len(vhosts) == 0 || slices.Contains(vhosts, name)) && x.reader.SeesVHost(name)
+	})
+	isHidden := func(c *frontend.ChannelView) bool { return !x.reader.SeesUser(c.Connection.User) }
+	x.clients, x.channels = slices.DeleteFunc(x.clients, isHidden), slices.DeleteFunc(x.channels, isHidden)
+	x.connections = slices.DeleteFunc(x.connections, func(c frontend.ConnectionView) bool {
+		return !x.reader.SeesUser(c.User)
+	})
+}
+
+func everyName(string) bool { return true }
 
 // WriteAggregated writes the metrics of /metrics. Unlike some of RabbitMQ's, its counters do not
 // decrease when a queue is deleted or a channel or connection closes.
-func (e *Exporter) WriteAggregated(w io.Writer) {
-	x := e.newScrape(w)
-	x.collect(allVHosts)
+func (e *Exporter) WriteAggregated(w io.Writer, r Reader) {
+	x := e.newScrape(w, r)
+	x.collect(everyName)
 	x.node("aggregated")
 	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics(), x.workState()))
 	x.aggregatedLag()
@@ -166,9 +188,9 @@ func (e *Exporter) WriteAggregated(w io.Writer) {
 }
 
 // WritePerObject writes the metrics of /metrics/per-object.
-func (e *Exporter) WritePerObject(w io.Writer) {
-	x := e.newScrape(w)
-	x.collect(allVHosts)
+func (e *Exporter) WritePerObject(w io.Writer, r Reader) {
+	x := e.newScrape(w, r)
+	x.collectNamed(nil)
 	x.node("per-object")
 	x.eachQueue(slices.Concat(queueCoarse, x.queueMetrics(), queuePublishes, exchangeToQueue,
 		queueDeliveries, x.queueAges()))
@@ -239,9 +261,9 @@ const queueConsumerCount = "queue_consumer_count"
 
 // WriteDetailed writes the metrics of /metrics/detailed for the named families, and ignores unknown
 // names. If vhosts is empty, it covers all virtual hosts.
-func (e *Exporter) WriteDetailed(w io.Writer, families, vhosts []string) {
-	x := e.newScrape(w)
-	x.collect(func(name string) bool { return len(vhosts) == 0 || slices.Contains(vhosts, name) })
+func (e *Exporter) WriteDetailed(w io.Writer, r Reader, families, vhosts []string) {
+	x := e.newScrape(w, r)
+	x.collectNamed(vhosts)
 	// queue_metrics includes the consumer count, and no metric may appear twice.
 	if slices.Contains(families, "queue_metrics") {
 		families = slices.DeleteFunc(slices.Clone(families), func(name string) bool {

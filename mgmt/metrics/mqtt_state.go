@@ -36,7 +36,7 @@ func (x *scrape) mqttState() {
 	if x.src.MQTTState != nil {
 		all = x.src.MQTTState()
 	}
-	vhosts := slices.Sorted(maps.Keys(all))
+	vhosts := slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(v string) bool { return !x.reader.SeesVHost(v) })
 	for _, m := range mqttStateMetrics {
 		x.family(m.name, m.kind, m.help)
 		for _, vhost := range vhosts {

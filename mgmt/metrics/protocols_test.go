@@ -28,7 +28,7 @@ func TestKafkaRequestsAreExported(t *testing.T) {
 		Broker: b, Clients: &clients, Resources: func() Resources { return Resources{} },
 		Uptime: func() time.Duration { return 0 }, OpenFiles: func() int { return 0 },
 		MaxFiles: func() int64 { return 0 }, Logins: func() []frontend.LoginCounts { return nil },
-	}).WriteAggregated(&out)
+	}).WriteAggregated(&out, Unrestricted())
 	for _, want := range []string{
 		`rabbitmq_kafka_requests_total{api="Fetch"} 1`,
 		`rabbitmq_kafka_errors_total{api="Fetch",code="OFFSET_OUT_OF_RANGE"} 1`,

@@ -103,14 +103,14 @@ func metricRows(t *testing.T) map[string]string {
 		MessageAge:  func(uint64, uint64, int64) float64 { return 0 },
 	})
 	var out strings.Builder
-	e.WriteAggregated(&out)
-	e.WritePerObject(&out)
+	e.WriteAggregated(&out, Unrestricted())
+	e.WritePerObject(&out, Unrestricted())
 	e.WriteMemoryBreakdown(&out)
 	e.WriteProcess(&out, httptest.NewRequestWithContext(t.Context(), "GET", "/metrics", nil))
 	families := map[string][]string{}
 	for _, f := range detailedFamilies {
 		start := out.Len()
-		e.WriteDetailed(&out, []string{f.name}, nil)
+		e.WriteDetailed(&out, Unrestricted(), []string{f.name}, nil)
 		own, _, _ := strings.Cut(out.String()[start:], "# TYPE rabbitmq_build_info") // ends every response
 		for _, m := range typeAndHelp.FindAllStringSubmatch(strings.ReplaceAll(own, "_detailed_", "_"), -1) {
 			families[m[1]] = append(families[m[1]], "`"+f.name+"`")

@@ -37,7 +37,7 @@ var queueReplicas = []metric[*broker.QueueHealth]{
 // clusterHealth writes the totals of the cluster.
 func (x *scrape) clusterHealth() {
 	total := clusterHealth{metadataQuorum: x.src.Broker.Nodes.HasMetadataQuorum()}
-	for _, q := range x.src.Broker.Views.ClusterQueueRefs(allVHosts) {
+	for _, q := range x.src.Broker.Views.ClusterQueueRefs(everyName) {
 		switch h := q.Health(); {
 		case h.Availability == broker.Degraded:
 			total.underReplicated++

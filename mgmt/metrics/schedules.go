@@ -11,7 +11,7 @@ import (
 func (x *scrape) schedules() {
 	var all []schedule.Progress
 	x.src.Schedules.VisitLocal(func(p schedule.Progress) {
-		if x.includesVHost(p.VHost) {
+		if x.reader.SeesVHost(p.VHost) {
 			all = append(all, p)
 		}
 	})

@@ -186,7 +186,9 @@ func (x *scrape) vhostStatus() {
 	x.prefix = "rabbitmq_cluster_"
 	x.family("vhost_status", gauge, "Whether a virtual host is running")
 	for _, v := range x.src.Broker.VHosts.List() {
-		x.sample("vhost_status", label("vhost", v.Name), 1)
+		if x.reader.SeesVHost(v.Name) {
+			x.sample("vhost_status", label("vhost", v.Name), 1)
+		}
 	}
 }
 

@@ -23,7 +23,7 @@ func dialWeb(t *testing.T, n *node, headers string) *webClient {
 	t.Cleanup(func() { nc.Close() })
 	n.WebAcceptor.ServeConn(server)
 	c := &webClient{t, nc, bufio.NewReader(nc)}
-	go io.WriteString(nc, "GET /ws HTTP/1.1\r\nHost: h\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
+	go io.WriteString(nc, "GET /ws HTTP/1.1\r\nHost: localhost\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n"+
 		"Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"+
 		"Sec-WebSocket-Protocol: v10.stomp, v12.stomp\r\n"+headers+"\r\n")
 	if r, err := http.ReadResponse(c.r, nil); err != nil || r.Header.Get("Sec-WebSocket-Protocol") != "v12.stomp" {

@@ -26,7 +26,7 @@ func httpBackendConf(base string) string {
 }
 
 func TestSessionCookieIsSecureBehindTLSProxy(t *testing.T) {
-	s := startNode(t, server.Options{})
+	s := startNode(t, server.Options{LoopbackUsers: []string{}})
 	for header, secure := range map[string]bool{
 		"X-Other: https": false, "X-Forwarded-Proto: http": false, "X-Forwarded-Proto: HTTPS": true,
 		"X-Forwarded-Proto: https, http": true, "X-Forwarded-Proto: http, https": false,

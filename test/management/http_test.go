@@ -96,15 +96,15 @@ func TestRawRequests(t *testing.T) {
 	b := startNode(t)
 	const auth = "Authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n"
 	for request, want := range map[string]string{
-		"GET /api/whoami HTTP/1.1\r\nHost: x\r\n" + auth + "\r\n":                                             "200",
-		"GET /api/vhosts/%zz HTTP/1.1\r\nHost: x\r\n" + auth + "\r\n":                                         "400",
-		"GET /api/vhosts?columns=%zz HTTP/1.1\r\nHost: x\r\n" + auth + "\r\n":                                 "400",
-		"GET /api/vhosts/%ff%00 HTTP/1.1\r\nHost: x\r\n" + auth + "\r\n":                                      "404",
-		"GET /api/../api/whoami HTTP/1.1\r\nHost: x\r\n" + auth + "\r\n":                                      "404",
-		"BREW /api/whoami HTTP/1.1\r\nHost: x\r\n" + auth + "\r\n":                                            "405",
-		"GET /api/whoami HTTP/1.1\r\nHost: x\r\n" + auth + "X: " + strings.Repeat("y", 100_000) + "\r\n\r\n":  "431",
-		"PUT /api/vhosts/v HTTP/1.1\r\nHost: x\r\n" + auth + "Content-Length: 1\r\nContent-Length: 2\r\n\r\n": "400",
-		"PUT /api/vhosts/v HTTP/1.1\r\nHost: x\r\n" + auth + "Transfer-Encoding: chunked\r\n\r\nzz\r\nx":      "400",
+		"GET /api/whoami HTTP/1.1\r\nHost: localhost\r\n" + auth + "\r\n":                                             "200",
+		"GET /api/vhosts/%zz HTTP/1.1\r\nHost: localhost\r\n" + auth + "\r\n":                                         "400",
+		"GET /api/vhosts?columns=%zz HTTP/1.1\r\nHost: localhost\r\n" + auth + "\r\n":                                 "400",
+		"GET /api/vhosts/%ff%00 HTTP/1.1\r\nHost: localhost\r\n" + auth + "\r\n":                                      "404",
+		"GET /api/../api/whoami HTTP/1.1\r\nHost: localhost\r\n" + auth + "\r\n":                                      "404",
+		"BREW /api/whoami HTTP/1.1\r\nHost: localhost\r\n" + auth + "\r\n":                                            "405",
+		"GET /api/whoami HTTP/1.1\r\nHost: localhost\r\n" + auth + "X: " + strings.Repeat("y", 100_000) + "\r\n\r\n":  "431",
+		"PUT /api/vhosts/v HTTP/1.1\r\nHost: localhost\r\n" + auth + "Content-Length: 1\r\nContent-Length: 2\r\n\r\n": "400",
+		"PUT /api/vhosts/v HTTP/1.1\r\nHost: localhost\r\n" + auth + "Transfer-Encoding: chunked\r\n\r\nzz\r\nx":      "400",
 	} {
 		c, err := net.Dial("tcp", b.HTTPAddr())
 		if err != nil {

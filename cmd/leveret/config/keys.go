@@ -128,6 +128,7 @@ func loginKeys(o *Options) []key {
 		{name: "auth_mechanisms.$name", set: l.mechanism},
 		{name: "loopback_users", set: emptyList(&l.LoopbackUsers)},
 		{name: "loopback_users.$user", set: l.loopback},
+		{name: "guest_from_public_addresses", set: boolChoice(&l.PrivateGuest, "false", "true")},
 		{name: "ssl_cert_login_from", set: oneOf(&l.CertLoginFrom, "distinguished_name", "common_name",
 			"subject_alternative_name", "subject_alt_name")},
 		{name: "ssl_cert_login_san_type", set: oneOf(&l.SANType, "dns", "ip", "email", "uri", "other_name")},

@@ -357,7 +357,7 @@ func (l *loader) finish() {
 			"and exchange")
 	}
 	l.finishWeb("management", &o.Management.Web, 15672)
-	l.finishWeb("prometheus", &o.Prometheus, 15692)
+	l.finishMetrics()
 	if o.Limits.Connections == 0 { // RabbitMQ leaves excess clients waiting; Leveret refuses them
 		o.Limits.Connections = o.Limits.ListenerConnections * (len(o.Listen.TCP) + len(o.Listen.TLS))
 	}
@@ -457,6 +457,15 @@ func (l *loader) finishWeb(prefix string, w *Web, usual int) {
 	}
 	if w.TLSPort != 0 {
 		l.checkTLS(prefix+".ssl", w.TLS)
+	}
+}
+
+// finishMetrics keeps the metrics on loopback, unless the user has asked for them: RabbitMQ has no such port then.
+func (l *loader) finishMetrics() {
+	w := &l.options.Prometheus
+	isWanted := w.OnAllInterfaces || w.Port != portUnset || PluginEnabled(l.options.Plugins, PrometheusPlugin)
+	if l.finishWeb("prometheus", w, 15692); !isWanted && w.IP == "" && w.Port != 0 {
+		w.IP = "127.0.0.1"
 	}
 }
 

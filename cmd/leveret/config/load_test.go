@@ -125,6 +125,11 @@ func TestValues(t *testing.T) {
 			"management.listener.port = 15671\nmanagement.listener.ip = 127.0.0.1\nmanagement.listener.ssl = false", func(o Options) any {
 				return o.Management.Web.Port
 			}, 15671},
+		{"metrics on loopback", "", metricsIP, "127.0.0.1"},
+		{"metrics with the plugin", "enabled_plugins = prometheus", metricsIP, ""},
+		{"metrics with a port", "prometheus.tcp.port = 15692", metricsIP, ""},
+		{"metrics with an address", "prometheus.tcp.ip = 10.0.0.1", metricsIP, "10.0.0.1"},
+		{"private guest", "guest_from_public_addresses = false", func(o Options) any { return o.Login.PrivateGuest }, true},
 		{"web ports", "", func(o Options) any { return webPorts(o) }, [4]int{15672, 0, 15692, 0}},
 		{"web with TLS only", "management.ssl.certfile = keys.go\nmanagement.ssl.keyfile = keys.go\nprometheus.ssl.port = 9\nprometheus.ssl.certfile = keys.go\nprometheus.ssl.keyfile = keys.go",
 			func(o Options) any { return webPorts(o) }, [4]int{0, 15671, 0, 9}},
@@ -169,6 +174,8 @@ func TestValues(t *testing.T) {
 		})
 	}
 }
+
+func metricsIP(o Options) any { return o.Prometheus.IP }
 
 func webPorts(o Options) [4]int {
 	return [4]int{o.Management.Web.Port, o.Management.Web.TLSPort, o.Prometheus.Port, o.Prometheus.TLSPort}

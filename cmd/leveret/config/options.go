@@ -80,6 +80,7 @@ type TLS server.TLS
 type Login struct {
 	Mechanisms    []string // SASL mechanisms in the order offered; empty means the default
 	LoopbackUsers []string // users that may connect only from localhost
+	PrivateGuest  bool     // guest cannot use its default password from public addresses
 	// AnonymousUser and AnonymousPassword are the credentials used for the ANONYMOUS mechanism. The
 	// user "none" disables the mechanism.
 	AnonymousUser, AnonymousPassword string
@@ -220,6 +221,7 @@ type Web struct {
 	Path                              string
 	PerObject                         bool
 	Authenticate                      bool
+	OnAllInterfaces                   bool // the default for the metrics, even without PrometheusPlugin
 }
 
 // Management configures the management API.

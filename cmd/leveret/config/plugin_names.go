@@ -17,6 +17,7 @@ var mainPlugins = []struct{ name, companion, purpose string }{
 	{ShovelPlugin, "rabbitmq_shovel_management", "shovels, which move messages between queues or brokers"},
 	{FederationPlugin, "rabbitmq_federation_management", "federated exchanges and queues"},
 	{"rabbitmq_event_exchange", "", "broker events in the exchange amq.rabbitmq.event"},
+	{PrometheusPlugin, "", "Prometheus metrics for other hosts, on port 15692"},
 }
 
 // PluginTable returns the short names of the main plugins and their purposes, one per line.
@@ -44,7 +45,7 @@ func KnownPlugins() []string {
 		all = append(all, k.name)
 	}
 	slices.Sort(all)
-	return all
+	return slices.Compact(all)
 }
 
 func shortPluginName(name string) string {

@@ -8,6 +8,10 @@ const (
 	FederationPlugin = "rabbitmq_federation"
 )
 
+// PrometheusPlugin is both built in and configurable: a node always serves metrics, and the plugin makes it listen on
+// all interfaces.
+const PrometheusPlugin = "rabbitmq_prometheus"
+
 const federationCommonPlugin = "rabbitmq_federation_common"
 
 // These plugins only enable the WebSocket plugins that they depend on. Leveret serves no example pages.
@@ -25,7 +29,7 @@ var (
 
 // ConfigurablePlugins are the plugins whose features are on if enabled_plugins lists them.
 var ConfigurablePlugins = slices.Concat(
-	[]string{KafkaPlugin, "rabbitmq_event_exchange", StreamPlugin, StreamManagementPlugin},
+	[]string{KafkaPlugin, "rabbitmq_event_exchange", StreamPlugin, StreamManagementPlugin, PrometheusPlugin},
 	shovelPlugins, federationPlugins, []string{federationCommonPlugin},
 	[]string{MQTTPlugin, STOMPPlugin, WebMQTTPlugin, WebSTOMPPlugin, webMQTTExamplesPlugin, webSTOMPExamplesPlugin})
 

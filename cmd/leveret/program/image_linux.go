@@ -19,6 +19,8 @@ const (
 	imageUID = 999
 )
 
+func isInImage() bool { return exists(imageMarker) }
+
 // dropRootInImage switches from root to the broker's user if the process runs in the container image.
 // The image starts as root so that it can take over a bind mount. The binary switches, not the
 // entrypoint script, because wrappers, Kubernetes commands and `docker exec` bypass that script.
@@ -27,7 +29,7 @@ const (
 // with --user. The files that the tool writes are then usable by the broker. It keeps root as its saved
 // user ID, for package rootfile.
 func dropRootInImage(args []string) error {
-	if os.Geteuid() != 0 || !exists(imageMarker) {
+	if os.Geteuid() != 0 || !isInImage() {
 		return nil
 	}
 	uid, gid, savedUID := imageUID, imageUID, 0

@@ -4,3 +4,5 @@ package program
 
 // dropRootInImage does nothing, because the container image exists only for Linux.
 func dropRootInImage([]string) error { return nil }
+
+func isInImage() bool { return false }

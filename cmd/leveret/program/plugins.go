@@ -29,6 +29,10 @@ func (n *node) changePlugins(ctx context.Context, c config.PluginChange) (out co
 		return out, err
 	}
 	_, out.Switched = c.Apply(n.options.Plugins)
+	if was, is := plainAddress(n.options.Prometheus), plainAddress(o.Prometheus); was != is &&
+		slices.Contains(out.Switched, config.PrometheusPlugin) {
+		out.Remarks = append(out.Remarks, "Warning: the metrics listener stays on "+was+" until you restart the node")
+	}
 	n.suspendedPlugins = slices.DeleteFunc(slices.Clone(o.Plugins), func(name string) bool {
 		return !c.Disables(name) && (!slices.Contains(n.suspendedPlugins, name) || slices.Contains(c.Enable, name))
 	})

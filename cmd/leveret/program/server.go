@@ -62,7 +62,7 @@ the configuration files. See "leveret config --help" for the names and the order
 	f.StringArray("enable", nil, "enable the comma-separated `PLUGINS` in addition to the configured ones; repeatable")
 	f.String("amqp", ":5672", "AMQP 0-9-1 and 1.0 listen address as `HOST:PORT`; overrides listeners.tcp")
 	f.String("http", ":15672", "management UI and HTTP API listen address as `HOST:PORT`; port 0 disables it")
-	f.String("metrics", ":15692", "Prometheus metrics listen address as `HOST:PORT`; port 0 disables it")
+	f.String("metrics", "127.0.0.1:15692", "Prometheus metrics listen address as `HOST:PORT`; port 0 disables it")
 	f.String("log-level", "info",
 		"log `LEVEL`: debug, info, notice, warning, error, critical, alert, emergency or none")
 	f.Bool("as-rabbitmq", false,
@@ -101,6 +101,9 @@ func runServer(c *cobra.Command, n *node) error {
 func loadConfig(flags *pflag.FlagSet, environ []string, overrides ...config.Setting) (config.Options, error) {
 	src := config.Sources{Environ: environ, Default: config.Default()}
 	src.Default.DataDir = flags.Lookup("data-dir").DefValue
+	if isInImage() { // not in 10-defaults.conf, which would override rabbitmq.conf and which a mount can hide
+		src.Default.Prometheus.OnAllInterfaces, src.Default.Login.PrivateGuest = true, true
+	}
 	rabbitPaths, _ := flags.GetBool("as-rabbitmq") // cannot fail for a defined bool flag
 	if rabbitPaths {
 		asRabbitMQ(&src)

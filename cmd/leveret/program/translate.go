@@ -36,6 +36,7 @@ func serverOptions(o config.Options, logger *slog.Logger) server.Options {
 		VHosts:          vhostDefaults(o.VHosts),
 		Definitions:     o.Definitions,
 		LoopbackUsers:   o.Login.LoopbackUsers,
+		PrivateGuest:    o.Login.PrivateGuest,
 		Limits:          nodeLimits(o.Limits),
 		ConsumerTimeout: cmp.Or(o.Limits.ConsumerTimeout, -1),
 		Logger:          logger,
