@@ -28,6 +28,8 @@ type scriptedConn struct {
 	output      bytes.Buffer
 }
 
+func (*scriptedConn) RemoteAddr() net.Addr { return nil }
+
 func (c *scriptedConn) Read(b []byte) (int, error) {
 	if len(c.input) == 0 {
 		return 0, errEndOfScript

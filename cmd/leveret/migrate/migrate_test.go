@@ -317,8 +317,10 @@ func TestNewPasswordRepairsShovels(t *testing.T) {
 	p.succeeds("--finish")
 }
 
+// proxyTo adds no forwarding headers, with which guest could not log in.
 func proxyTo(n node) *httputil.ReverseProxy {
-	return httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: n.HTTPAddr()})
+	to := &url.URL{Scheme: "http", Host: n.HTTPAddr()}
+	return &httputil.ReverseProxy{Rewrite: func(r *httputil.ProxyRequest) { r.SetURL(to) }}
 }
 
 func TestWatchOutlastsOutage(t *testing.T) {
