@@ -109,14 +109,14 @@ func (s *Server) ServeSecureMetrics(l net.Listener) error { return serve(s.secur
 
 // serveScrape checks the login if one is required, and streams the metrics, compressed if the scraper accepts that.
 func (s *Server) serveScrape(w http.ResponseWriter, r *http.Request, p scrapePath) {
-	c := s.newRequest(w, r)
+	c := &request{srv: s, w: w, r: r}
+	if s.opt.Metrics.Login { // otherwise the API's CORS headers would let other pages read what needs no login
+		c = s.newRequest(w, r)
+	}
 	reader, err := readerOf(c, p)
 	if err != nil {
 		c.fail(err)
 		return
-	}
-	if !s.opt.Metrics.Login { // the API's CORS origins have no part in what is open without a login
-		clear(w.Header())
 	}
 	h := w.Header()
 	h.Set("Content-Type", "text/plain; version=0.0.4; charset=utf-8")

@@ -38,7 +38,7 @@ func (b *browser) do(method, path, body string, headers ...string) *httptest.Res
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
-	r.RemoteAddr = cmp.Or(b.from, r.RemoteAddr)
+	r.Host, r.RemoteAddr = "localhost", cmp.Or(b.from, r.RemoteAddr)
 	w := httptest.NewRecorder()
 	b.s.http.Handler.ServeHTTP(w, r)
 	if w.Header().Get("WWW-Authenticate") != "" && (len(b.cookies) > 0 || b.csrf != "" || path == sessionPath) {
