@@ -146,7 +146,7 @@ func (m *Manager) Edit(ctx context.Context, q Request, changes Keys, revision ui
 		return err
 	}
 	if !q.User.HasTag("administrator") {
-		if p.User, err = ownerAfter(q.User, old.Value, p.Value, old.owner(), changes); err != nil {
+		if p.User, err = ownerAfter(q.User, old.LinkParameter, p.Value, changes); err != nil {
 			return err
 		}
 	} else if _, err := m.store.User(p.User); err != nil {
@@ -175,12 +175,4 @@ func (m *Manager) Edit(ctx context.Context, q Request, changes Keys, revision ui
 	}
 	m.Refresh(ctx)
 	return nil
-}
-
-// owner returns the user who has set the parameter's value, or "". The record of a dormant one is about another value.
-func (p *parsedParameter) owner() string {
-	if p.Dormant {
-		return ""
-	}
-	return p.User
 }

@@ -77,7 +77,7 @@ func (m *Manager) restorePasswords(
 	if err := m.authorizeChange(ctx, user, old, links); err != nil { // the link may restart under its old owner
 		return nil, "", invalid(err.Error())
 	}
-	owner, err = ownerAfter(user, old.Value, value, old.owner(), changes)
+	owner, err = ownerAfter(user, old.LinkParameter, value, changes)
 	return value, owner, err
 }
 
@@ -87,14 +87,19 @@ var tuningKeys = []string{"ack-mode", "prefetch-count", "reconnect-delay", "src-
 // ownerAfter returns the user of a link whose value a user, who is no administrator, has changed from old to next. That
 // is this user, unless next keeps a password that is hidden from the user. Such a link keeps its owner, and may only be
 // tuned: another queue or destination would let the user read whatever the password opens.
-func ownerAfter(user *broker.User, old, next json.RawMessage, owner string, changes Keys) (string, error) {
-	before, after, keepsPassword := keysOf(old), keysOf(next), false
+func ownerAfter(user *broker.User, old broker.LinkParameter, next json.RawMessage, changes Keys) (string, error) {
+	before, after, keepsPassword := keysOf(old.Value), keysOf(next), false
 	for key, v := range after {
 		one, _ := json.Marshal(Keys{key: v}) // v is valid JSON
 		keepsPassword = keepsPassword || !sameJSON(changes[key], v) && hasPasswords(one)
 	}
-	if owner == user.Name() || !keepsPassword {
+	switch {
+	case !keepsPassword:
 		return user.Name(), nil
+	case old.Dormant: // it has no owner to keep
+		return "", invalid("the link is dormant; to start it, enter its passwords again or ask an administrator")
+	case old.User == user.Name():
+		return old.User, nil
 	}
 	all := maps.Clone(before)
 	maps.Copy(all, after)
@@ -104,7 +109,7 @@ func ownerAfter(user *broker.User, old, next json.RawMessage, owner string, chan
 				"again or ask an administrator", key))
 		}
 	}
-	return owner, nil
+	return old.User, nil
 }
 
 // sameJSON ignores formatting and the order of members. An absent value equals null.

@@ -82,6 +82,9 @@ func restoreSecrets(user *broker.User, old broker.StoredSchedule, p *meta.Parame
 	if user.HasTag("administrator") || user.Name() == old.User {
 		return false, nil
 	}
+	if old.ID == 0 { // it has no owner to keep
+		return false, invalidf("an earlier version has stored it; to start it, enter its message or ask an administrator")
+	}
 	before, after := membersOf(broker.NormalizeParameter(broker.ComponentSchedule, old.Value)), membersOf(p.Value)
 	for _, key := range slices.Concat(slices.Sorted(maps.Keys(after)), slices.Sorted(maps.Keys(before))) {
 		if !slices.Contains(timingKeys, key) && !bytes.Equal(before[key], after[key]) {
