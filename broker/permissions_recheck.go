@@ -54,7 +54,9 @@ func (s *Session) Recheck(ctx context.Context, grants []Grant) (revoked int, fir
 		if denial == nil {
 			continue
 		}
-		s.revoked.Store(true)
+		if s.revoked.Store(true); revoked == 0 && s.IsExternalUser() {
+			s.access.Store(newExternalPermissions(s)) // or a cached decision would let the client subscribe again
+		}
 		if g.Consumer != nil {
 			s.SpareQueue(g.Consumer)
 		}

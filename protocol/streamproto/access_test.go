@@ -2,6 +2,7 @@ package streamproto_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"sync/atomic"
@@ -18,6 +19,7 @@ import (
 type slowBackend struct {
 	delay    atomic.Int64 // a time.Duration
 	requests atomic.Int64
+	denial   atomic.Pointer[error] // if not nil, the response to a check for reading
 }
 
 func (b *slowBackend) Login(_ context.Context, a broker.LoginAttempt) (*broker.User, error) {
@@ -37,6 +39,9 @@ func (b *slowBackend) Authorize(_ context.Context, q broker.AccessRequest) error
 	if q.Kind != "" { // the check of the virtual host has no kind
 		b.requests.Add(1)
 		time.Sleep(time.Duration(b.delay.Load()))
+		if err := b.denial.Load(); err != nil && q.Permission == "read" {
+			return *err
+		}
 	}
 	return nil
 }
@@ -171,5 +176,21 @@ func TestMetadataOfUnknownStreamNeedsNoPermission(t *testing.T) {
 		before := backend.requests.Load()
 		equal(t, "code", c.metadata("unknown")["unknown"].code, wire.StreamDoesNotExist)
 		equal(t, "requests", backend.requests.Load(), before)
+	})
+}
+
+// A subscription continues while its backend is unreachable, and a refusal ends it even if no message arrives.
+func TestOnlyARefusalEndsASubscription(t *testing.T) {
+	withSlowBackend(t, 0, func(t *testing.T, backend *slowBackend, c *client) {
+		c.subscribe(0, "s", first, 10).is(wire.OK)
+		c.publish(0, 1, "before")
+		c.expectMessages(0, "before")
+		backend.denial.Store(&broker.ErrUndecided)
+		time.Sleep(6 * time.Minute)
+		c.publish(0, 2, "during the outage")
+		c.expectMessages(1, "during the outage")
+		backend.denial.Store(new(errors.New("refused")))
+		time.Sleep(5 * time.Minute)
+		c.expectMetadataUpdate("s")
 	})
 }

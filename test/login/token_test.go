@@ -122,6 +122,28 @@ func TestConnectionClosesWhenTokenExpires(t *testing.T) {
 	})
 }
 
+// A new token with fewer scopes cancels the consumers that it does not allow.
+func TestNewTokenEndsConsumers(t *testing.T) {
+	withTokensInVirtualTime(t, func(t *testing.T, m *matrix) {
+		conn, ch := openChannel(t, m.entry, "", m.issuer.token("ann", time.Hour, allScopes...))
+		cancelled := ch.NotifyCancel(make(chan string, 2))
+		for _, name := range []string{"kept", "lost"} {
+			if _, err := ch.QueueDeclare(name, true, false, false, false, nil); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := ch.Consume(name, name, false, false, false, false, nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := conn.UpdateSecret(m.issuer.token("ann", time.Hour, "read:*/kept"), "fewer scopes"); err != nil {
+			t.Fatal(err)
+		}
+		if time.Sleep(time.Second); len(cancelled) != 1 || <-cancelled != "lost" {
+			t.Error("the cancelled consumers are not just the one without a scope")
+		}
+	})
+}
+
 // updateSecretCase is a step of testdata/update-secret.json.
 type updateSecretCase struct {
 	secret      string
