@@ -116,6 +116,7 @@ func (s *timeScanner) offset() (seconds int) {
 		s.failed = true
 	}
 	s.failed = s.failed || len(s.rest) > 0 && !s.skip("[ ")
+	s.failed = s.failed || s.atDigit() || s.skip(":") // the minutes of "+05: 30" are no zone name
 	return sign * seconds
 }
 

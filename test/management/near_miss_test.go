@@ -59,7 +59,7 @@ var validRequests = []validRequest{
 	{"GET " + inHistory + "messages?truncate=1kB&from=" + laterTime, "", 200, "", ""},
 	{"DELETE " + inQueue + "messages?id=4&held=cancel", "", 200, "id", ""},
 	{"POST " + inQueue + "messages/reschedule?id=6", fmt.Sprintf(`{"at":%d}`, nextYear.UnixMilli()), 200, "id", ""},
-	{"POST " + inQueue + "messages/reschedule?id=6", `{"at":"` + nextYear.Format(time.DateOnly) + `T09:06:40+02:00"}`, 200, "id", ""},
+	{"POST " + inQueue + "messages/reschedule?id=6", `{"at":"` + nextYear.Format(time.DateOnly) + `T09:06:40+05:30"}`, 200, "id", ""},
 	{"POST " + inQueue + "republish", `{"seq":4,"exchange":"amq.default","routing_key":"other","payload":"eA==",
 		"payload_encoding":"base64","properties":{"priority":1},"headers":{"a":1}}`, 200,
 		"exchange routing_key headers", "priority"},
@@ -194,7 +194,7 @@ func startMissNode(t *testing.T, r validRequest) *missNode {
 	for n := 1; n <= 6; n++ {
 		id, headers := fmt.Sprint(n), amqp.Table{"task": "t", "n": n}
 		if n == 6 {
-			headers["eta"] = "2099-01-01"
+			headers["eta"] = nextYear.AddDate(1, 0, 0).Format(time.DateOnly)
 		}
 		if b.submit(amqp.Publishing{MessageId: id, Body: []byte(id), Headers: headers}); n <= 3 {
 			b.finish(rejectTask)
