@@ -302,7 +302,8 @@ func TestOwnOnlySparesOtherUsers(t *testing.T) {
 		device := mustConnect(t, n.nodes[0], "a", 0)
 		visitor := Client{VHost: "/", ID: "a", User: "visitor", OwnOnly: true}
 		for _, r := range n.nodes {
-			if _, err := r.Claim(t.Context(), visitor, &connection{}); err != ErrForeign || device.takeOvers.Load() > 0 {
+			_, err := r.Claim(t.Context(), visitor, &connection{})
+			if err != ErrForeign || device.takeOvers.Load() > 0 {
 				t.Fatalf("got %v after %d takeovers", err, device.takeOvers.Load())
 			}
 		}
