@@ -3,7 +3,6 @@ package broker
 import (
 	"bytes"
 	"encoding/json"
-	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/fault"
@@ -18,7 +17,8 @@ const Mask = "****"
 // withoutSecrets returns the value of a parameter with Mask in place of each secret. A component that only an import
 // can store is treated as a link, since its value may have anything.
 func (o *Options) withoutSecrets(p meta.Parameter) json.RawMessage {
-	if slices.Contains([]string{componentLimits, componentPolicy, componentOperatorPolicy, fault.Component}, p.Component) {
+	switch p.Component {
+	case componentLimits, componentPolicy, componentOperatorPolicy, fault.Component:
 		return p.Value
 	}
 	if o.HideSecrets == nil {

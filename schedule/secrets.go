@@ -54,7 +54,9 @@ func mapSecrets(
 
 // HideSecrets returns a schedule's value with broker.Mask in place of its payload, task arguments and headers.
 func HideSecrets(value json.RawMessage) json.RawMessage {
-	return mapSecrets("", value, nil, func(string, json.RawMessage, json.RawMessage) json.RawMessage { return []byte(mask) })
+	return mapSecrets("", value, nil, func(string, json.RawMessage, json.RawMessage) json.RawMessage {
+		return []byte(mask)
+	})
 }
 
 // restoreSecrets puts the stored secrets in place of the masks in p. isBorrowed is true if they are hidden from the

@@ -65,8 +65,9 @@ func OfRequest(peer Place, host string, h http.Header, trustsOrigin bool) Place 
 // forwardsPrivate reports whether the headers name the client, and only by private addresses. A client can add
 // addresses, but cannot remove the one that the proxy adds.
 func forwardsPrivate(h http.Header) (found bool) {
+	isSeparator := func(r rune) bool { return r == ',' || r == ';' }
 	for _, name := range addressHeaders {
-		for part := range strings.FieldsFuncSeq(strings.Join(h[name], ","), func(r rune) bool { return r == ',' || r == ';' }) {
+		for part := range strings.FieldsFuncSeq(strings.Join(h[name], ","), isSeparator) {
 			part = strings.ToLower(strings.TrimSpace(part))
 			if rest, isFor := strings.CutPrefix(part, "for="); isFor {
 				part = strings.Trim(rest, `"`)

@@ -139,11 +139,11 @@ func (k *secretsNode) call(t *testing.T, method, path, body string, header http.
 	return resp.StatusCode, string(raw)
 }
 
-// allowedSecrets returns the secrets that a response may contain. URI passwords are allowed in
-// runtime parameters, as in RabbitMQ, and in backups.
+// allowedSecrets returns the secrets that a response may contain. An administrator gets URI passwords
+// and payloads in runtime parameters, as in RabbitMQ, and in backups.
 func (k *secretsNode) allowedSecrets(method, path string) []string {
 	if method == http.MethodGet && (strings.HasPrefix(path, "/api/parameters") || strings.HasPrefix(path, "/api/definitions") ||
-		path == "/api/all-configuration" || path == "/api/leveret/backup") {
+		strings.HasPrefix(path, "/api/leveret/schedules") || path == "/api/all-configuration" || path == "/api/leveret/backup") {
 		return k.uriSecrets
 	}
 	return nil
@@ -175,7 +175,7 @@ func TestSecretsDoNotLeak(t *testing.T) {
 	k.checkNoLeak(t, "a system exchange", published)
 	k.node.Stop()
 	k.checkNoLeak(t, "the console", k.node.Output())
-	for _, want := range []string{"parameter.set", "user.authentication.failure", "user.password.changed", "PLAIN login refused", "connection refused", "HTTP access denied", "amqp://other:...@elsewhere/vh"} {
+	for _, want := range []string{"parameter.set", "user.authentication.failure", "user.password.changed", "PLAIN login refused", "connection refused", "HTTP access denied", "amqp://other:****@elsewhere/vh"} {
 		if !strings.Contains(published, want) {
 			t.Errorf("no system exchange published %q", want)
 		}
@@ -220,6 +220,9 @@ func (k *secretsNode) defineWithSecrets(t *testing.T) {
 	k.mustCall(t, "POST", "/api/definitions", fmt.Sprintf(`{"users":[{"name":"imported","password":%q,"tags":""}],`+
 		`"parameters":[{"component":"shovel","vhost":"/","name":"m","value":{"src-uri":%q}}]}`, k.newSecret("import"), uri(3)))
 	k.mustCall(t, "PUT", "/api/queues/%2F/n", "{}")
+	payload := k.newSecret("payload")
+	k.uriSecrets = append(k.uriSecrets, payload)
+	k.mustCall(t, "PUT", "/api/parameters/schedule/%2F/n", fmt.Sprintf(`{"value":{"cron":"0 0 1 1 *","queue":"n","payload":%q}}`, payload))
 	k.mustCall(t, "PUT", "/api/policies/%2F/n", `{"pattern":"n","definition":{"max-length":9}}`)
 }
 

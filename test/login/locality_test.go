@@ -45,7 +45,9 @@ func TestEveryHTTPListenerHasTheSameLocalhost(t *testing.T) {
 		"Origin: http://localhost:3000": "", "X-Forwarded-For: 192.0.2.7": "X-Forwarded-For", "Via: 1.1 proxy": "Via",
 		"Host: shop.example": "shop.example", "Origin: http://page.example": "page.example",
 	} {
-		for url, a := range map[string]account{s.HTTPAddr() + "/api/whoami": administrator, s.MetricsAddr() + "/metrics/per-object": {}} {
+		for url, a := range map[string]account{
+			s.HTTPAddr() + "/api/whoami": administrator, s.MetricsAddr() + "/metrics/per-object": {},
+		} {
 			if status, body := a.getWith(t, url, header); (status == http.StatusOK) != (cause == "") || !strings.Contains(body, cause) {
 				t.Errorf("%s with %s: %d %.200s", url, header, status, body)
 			}

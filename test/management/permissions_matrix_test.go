@@ -15,8 +15,8 @@ import (
 	"github.com/leveretmq/leveret/internal/testwait"
 )
 
-// These tests take the routes and the commands from the product, and fail for one that testdata does not list. The policy
-// keys and the messaging protocols are in test/login.
+// These tests take the routes and the commands from the product, and fail for one that testdata does not list. The
+// policy keys and the messaging protocols are in test/login.
 
 // loadMatrix returns the lines of a file by their first words, each split into its next word and the rest.
 func loadMatrix(t *testing.T, file string, keyWords int) map[string][2]string {
@@ -185,7 +185,8 @@ func TestEveryCommandHasItsGuard(t *testing.T) {
 			for given := len(arguments) > 0; !given && c.ValidateArgs(arguments) != nil && len(arguments) < 9; {
 				arguments = append(arguments, "x")
 			}
-			if out := b.runCommand(t, i, append([]string{c.Name()}, arguments...)); !strings.Contains(out, refusals[guard]) {
+			out := b.runCommand(t, i, append([]string{c.Name()}, arguments...))
+			if !strings.Contains(out, refusals[guard]) {
 				t.Errorf("%s %s (%s) is not refused: %.200q", tool.Name(), c.Name(), guard, out)
 			}
 		}
