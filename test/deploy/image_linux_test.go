@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"io/fs"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -169,6 +170,29 @@ func TestImage(t *testing.T) {
 	p = startProcess(t, containerCommand(t, tree, false, environ[0]))
 	p.await("Server startup complete")
 	declareQueue(t, url, true)
+	p.stop()
+}
+
+// TestImageAdmitsGuestFromPrivateAddresses names the client's address in a header, as a reverse proxy does.
+func TestImageAdmitsGuestFromPrivateAddresses(t *testing.T) {
+	tree, api := buildImageTree(t), testport.Reserve(t)
+	writeFile(t, tree, "/etc/rabbitmq/conf.d/20-here.conf", "management.tcp.port = "+api+"\nprometheus.tcp.port = 0\n")
+	p := startProcess(t, containerCommand(t, tree, false, "RABBITMQ_NODE_PORT="+testport.Reserve(t)))
+	p.await("Server startup complete")
+	for from, want := range map[string]int{"172.17.0.1": http.StatusOK, "192.0.2.7": http.StatusUnauthorized} {
+		r, err := http.NewRequestWithContext(t.Context(), "GET", "http://guest:guest@127.0.0.1:"+api+"/api/whoami", nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Header.Set("X-Forwarded-For", from)
+		resp, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _ = resp.Body.Close(); resp.StatusCode != want {
+			t.Errorf("guest from %s: %s", from, resp.Status)
+		}
+	}
 	p.stop()
 }
 
