@@ -48,7 +48,8 @@ func TestEveryHTTPListenerHasTheSameLocalhost(t *testing.T) {
 		for url, a := range map[string]account{
 			s.HTTPAddr() + "/api/whoami": administrator, s.MetricsAddr() + "/metrics/per-object": {},
 		} {
-			if status, body := a.getWith(t, url, header); (status == http.StatusOK) != (cause == "") || !strings.Contains(body, cause) {
+			status, body := a.getWith(t, url, header)
+			if (status == http.StatusOK) != (cause == "") || !strings.Contains(body, cause) {
 				t.Errorf("%s with %s: %d %.200s", url, header, status, body)
 			}
 		}
