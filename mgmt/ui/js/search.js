@@ -15,6 +15,7 @@ import { isAdmin, isMonitor, isPolicymaker } from './session.js'
  *   columns: string,
  *   toResult: (item: any) => Omit<SearchResult, 'kind'> & {kind?: string},
  *   isGlobal?: boolean,
+ *   query?: string,
  *   isAllowed?: () => boolean,
  * }} SearchTarget
  */
@@ -56,6 +57,7 @@ const searchTargets = [
 	{
 		kind: 'Shovel',
 		path: 'shovels',
+		query: '&if_enabled=true',
 		columns: 'name,vhost,type',
 		toResult: s => ({ ...s, href: s.vhost ? link('dynamic-shovels', s.vhost, s.name) : link('shovels', s.name) }),
 		isAllowed: () => isAdmin() || (isMonitor() && !isPolicymaker()),
@@ -63,6 +65,7 @@ const searchTargets = [
 	{
 		kind: 'Upstream',
 		path: 'federation-links',
+		query: '&if_enabled=true',
 		columns: 'upstream,vhost',
 		toResult: l => ({ name: l.upstream, vhost: l.vhost, href: link('federation-upstreams', l.vhost, l.upstream) }),
 		isAllowed: () => isMonitor() && !isPolicymaker(),
@@ -104,17 +107,16 @@ const searchTargets = [
  * @returns {Promise<SearchResult[]>}
  */
 async function findByName(name, signal) {
-	const params = new URLSearchParams({ page: '1', page_size: '10', name, if_enabled: 'true' })
+	const params = new URLSearchParams({ page: '1', page_size: '10', name })
 	const lists = await Promise.all(
 		searchTargets
 			.filter(k => k.isAllowed?.() ?? true)
 			.map(async k => {
 				const vhostPath = scope.vhost && !k.isGlobal ? '/' + encodeURIComponent(scope.vhost) : ''
-				const response = await get(`${k.path}${vhostPath}?${params}&columns=${k.columns}`, { signal }).catch(
-					err => {
-						if (signal.aborted) throw err
-					},
-				)
+				const path = `${k.path}${vhostPath}?${params}&columns=${k.columns}${k.query ?? ''}`
+				const response = await get(path, { signal }).catch(err => {
+					if (signal.aborted) throw err
+				})
 				/** @type {any[]} */
 				const items = response?.items ?? response ?? []
 				return items
