@@ -213,15 +213,15 @@ func extensionSpecs() map[string]operationSpec {
 		"GET faults/{vhost}": faultsSpec(),
 		"POST clock/advance": {request: objectSchema("ms:integer"), status: "200", response: objectSchema("now:integer offset_ms:integer")},
 
-		"GET openapi.json":  {response: anySchema()},
+		"GET openapi.json": {response: anySchema()},
 		"GET import-report": {response: objectSchema("imported:object? warnings:array? schedules:array?")},
-		"GET backup":        {response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/x-tar"},
-		"GET profile":       {query: "seconds:integer", response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/octet-stream"},
-		"POST session":      {request: objectSchema("username:string* password:string*"), status: "200", response: session},
-		"GET session":       {response: session},
-		"DELETE session":    {query: "provider:boolean"},
-		"DELETE logins":     {},
-		"GET sign-on":       {response: objectSchema("passwords:boolean idp_initiated:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
+		"GET backup":     {response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/x-tar"},
+		"GET profile":    {query: "seconds:integer", response: object{{"type", "string"}, {"format", "binary"}}, mediaType: "application/octet-stream"},
+		"POST session":   {request: objectSchema("username:string* password:string*"), status: "200", response: session},
+		"GET session":    {response: session},
+		"DELETE session": {query: "provider:boolean"},
+		"DELETE logins":  {},
+		"GET sign-on":    {response: objectSchema("passwords:boolean idp_initiated:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
 		"GET watch": {query: "vhost:string name:string* use_regex:boolean show:string breakdown:boolean sort:string desc:integer from:integer limit:integer queue:string once:boolean",
 			response: typeSchema("string"), mediaType: "text/event-stream"},
 		"GET attention": {query: "all:boolean", response: arraySchema(objectSchema("severity:string code:string node:string vhost:string queue:string exchange:string queues:integer since:integer " +
@@ -313,9 +313,8 @@ func redriveRequestSchema() object {
 	filter := objectSchema("headers:object text:string state:string id:string queue:string result:string since:time "+
 		"until:time skip_cancelled:boolean name:string name_by:string",
 		field{"seq", append(arraySchema(typeSchema("integer")), field{"minItems", 0})}) // an empty list selects nothing
-	filter = append(withoutRequired(filter), field{"minProperties", 0}) // it has no selector that could be ignored
 	return withoutRequired(objectSchema("limit:integer rate:integer dry_run:boolean copy:boolean replay:boolean",
-		field{"to", to}, field{"filter", filter}))
+		field{"to", to}, field{"filter", withoutRequired(filter)}))
 }
 
 func redriveJobSchema() object {

@@ -54,7 +54,6 @@ var validRequests = []validRequest{
 	{"POST " + inHistory + "redrive", `{"replay":true,"filter":{"id":"2","queue":"q","result":"failed","name":"t",
 		"name_by":"header:task","skip_cancelled":true,"since":` + pastTime + `,"until":"2096-10-02T07:06:40Z"}}`, 202,
 		"id queue name", ""},
-	{"POST " + inHistory + "redrive", `{"replay":true,"filter":{}}`, 202, "", ""},
 	{"POST " + inHistory + "redrive", `{"filter":{"since":` + laterTime + `}}`, 202, "", ""},
 	{"GET " + inHistory + "tasks?result=failed&name_by=header:task&limit=1&until=" + laterTime, "", 200, "", ""},
 	{"GET " + inHistory + "messages?truncate=1kB&from=" + laterTime, "", 200, "", ""},

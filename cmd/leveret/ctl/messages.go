@@ -232,7 +232,11 @@ func (r *run) replayRequest() (Table, error) {
 		fmt.Fprintln(r.errOut, "Warning: the replay includes cancelled messages; to skip them, add --skip-cancelled")
 	}
 	dryRun, _ := f.GetBool("dry-run")
-	body := Table{{"replay", true}, {"filter", filter}, {"dry_run", dryRun}}
+	body := Table{{"replay", true}}
+	if len(filter) > 0 {
+		body = append(body, Pair{"filter", filter})
+	}
+	body = append(body, Pair{"dry_run", dryRun})
 	for _, name := range []string{"limit", "rate"} {
 		if n, _ := f.GetInt(name); f.Changed(name) {
 			body = append(body, Pair{name, n})
