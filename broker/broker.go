@@ -293,7 +293,6 @@ func (b *Broker) assemble() {
 	b.Policies = &Policies{topology: top, opt: o, compat: &b.Compat, updates: up, features: b.Features,
 		limits: b.Limits, nodes: b.Nodes, replication: b.Replicas, links: b.Links, users: b.Users,
 		delayByPolicy: b.delayByPolicy}
-	b.Users.reviewPolicies = b.Policies.reviewAuthors
 	b.VHosts = &VHosts{topology: top, opt: o, updates: up, features: b.Features, limits: b.Limits, faults: b.Faults,
 		users: b.Users, policies: b.Policies, states: b.StateQueues, totals: &b.totals, contents: b}
 	b.Parameters = &Parameters{topology: top, opt: o, updates: up, limits: b.Limits, faults: b.Faults, links: b.Links,

@@ -97,7 +97,6 @@ func (us *Users) refreshPermissions(vhost, user string) {
 
 // recompilePermissions applies changed permissions to the next checks of the user's sessions. mu must be held.
 func (us *Users) recompilePermissions(vhost, user string) {
-	us.reviewPolicies(vhost)
 	if v := us.vhosts[vhost]; v != nil && v.access[user] != nil {
 		v.access[user].Store(us.compilePermissions(vhost, user))
 	}

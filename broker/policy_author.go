@@ -66,8 +66,8 @@ func (p *policy) authorMayRead(t policyTarget) bool {
 // authorOf returns nil for a policy that no permissions limit: it exports nothing, an administrator has set it, or it
 // was stored before policies were checked. mu must be held.
 //
-// An author without any permission in the virtual host can no longer read the copies. The permission that the author
-// had on setting the policy then applies, so that deleting a user does not make queues drop their dead letters.
+// The permission is the one that the author had on setting the policy, as for a binding or a queue's argument. If the
+// policy followed a revocation, queues would lose their dead-letter exchange, and drop messages.
 func (pc *Policies) authorOf(p *policy) *policyAuthor {
 	if !p.exports() {
 		return nil
@@ -76,20 +76,17 @@ func (pc *Policies) authorOf(p *policy) *policyAuthor {
 	if r.Read == nil {
 		return nil
 	}
-	read, logged := *r.Read, new(sync.Once)
-	if now := pc.meta.Permissions[[2]string{r.User, p.def.VHost}]; now != nil {
-		read = now.Read
-	}
-	return &policyAuthor{r.User, read, compilePermissionPattern(read), func(t policyTarget) {
+	logged := new(sync.Once)
+	return &policyAuthor{r.User, *r.Read, compilePermissionPattern(*r.Read), func(t policyTarget) {
 		logged.Do(func() {
 			pc.opt.Logger.Warn("policy not applied where its author lacks the read permission, because it copies or "+
-				"moves messages; grant the permission, or set the policy as an administrator",
+				"moves messages; set the policy again with that permission, or as an administrator",
 				"vhost", p.def.VHost, "policy", p.def.Name, "user", r.User, "name", t.name)
 		})
 	}}
 }
 
-// reviewAuthors applies a change of permissions or link records to the policies of a virtual host. mu must be held.
+// reviewAuthors applies a change of link records to the policies of a virtual host. mu must be held.
 func (pc *Policies) reviewAuthors(vhost string) {
 	pc.updates.onCommit(func() {
 		v := pc.vhosts[vhost]

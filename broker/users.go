@@ -20,8 +20,6 @@ type Users struct {
 	*topology
 	opt     *Options
 	updates *updater
-
-	reviewPolicies func(vhost string) // Policies.reviewAuthors
 }
 
 // UserOptions holds the values that Users.Put sets. The password and the tags are normally replaced. As

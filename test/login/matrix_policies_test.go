@@ -129,14 +129,18 @@ func awaitPolicyOn(t *testing.T, s *server.Server, word string) {
 		})
 }
 
-func TestPolicyFollowsItsAuthorsPermissions(t *testing.T) {
+// A revocation must not take a dead-letter exchange away, because the queue would then drop messages.
+func TestPolicyKeepsItsAuthorsPermissions(t *testing.T) {
 	nodes := twoNodes(t, login.Options{})
 	setTunersPolicy(t, nodes[0], nodes...)
 	awaitPolicyOn(t, nodes[1], "own")
 	grantRead(t, nodes[0], "payroll")
+	awaitPolicyOn(t, nodes[0], "own")
+	account{"tuner", "pw"}.must(t, nodes[0], "PUT", "policies/%2F/p",
+		strings.Replace(deadLetterPolicy, "^jobs", "payroll", 1))
 	awaitPolicyOn(t, nodes[1], "payroll")
 	administrator.must(t, nodes[0], "DELETE", "users/tuner", "")
-	awaitPolicyOn(t, nodes[1], "own")
+	awaitPolicyOn(t, nodes[1], "payroll")
 	administrator.must(t, nodes[0], "PUT", "policies/%2F/p", deadLetterPolicy)
 	awaitPolicyOn(t, nodes[1], "jobs")
 }
