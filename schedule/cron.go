@@ -214,10 +214,13 @@ func cronDoubt(text string) error {
 			}
 		}
 	}
-	likeQuartz := len(words) == 6 && words[3] == "?"
-	if likeQuartz && weekdayNumber().MatchString(words[5]) && !sundayAsZero().MatchString(words[5]) {
-		return fmt.Errorf("the weekday %.64q is ambiguous, because 1 is Sunday in Quartz and Monday in cron and Spring; "+
-			"write names such as MON-FRI", words[5])
+	// Quartz and EventBridge need a ? as the day beside a weekday. EventBridge has five fields once its year is removed.
+	if len(words) < 5 || words[len(words)-3] != "?" {
+		return nil
+	}
+	if weekday := words[len(words)-1]; weekdayNumber().MatchString(weekday) && !sundayAsZero().MatchString(weekday) {
+		return fmt.Errorf("the weekday %.64q is ambiguous, because 1 is Sunday in Quartz and EventBridge, and Monday in "+
+			"cron and Spring; write names such as MON-FRI", weekday)
 	}
 	return nil
 }

@@ -47,7 +47,8 @@ func TestNearMissesAreRefused(t *testing.T) {
 		"0 0 12 ? * 2-6": "Quartz", "0 0 12 ? * 6L": "Quartz", "0 0 12 ? * 6#3": "Quartz",
 		"*/120 * * * *": "key every", "0-59/90 * * * *": "key every", "0 0/48 * * *": "key every", "@every 1h": "key every",
 		"0 0 12 * * ? 2027": "no year", "0 0 */2 * 3": "cron uses both", "0 0 2 * 3": "cron uses either",
-		"0 12 * * ?": "", "0 0 12 ? * MON#2": "", "0 0 12 ? * 0-4": "", "0 0 12 * * 2": "", "0 12 ? * 2": "",
+		"0 12 * * ?": "", "0 0 12 ? * MON#2": "", "0 0 12 ? * 0-4": "", "0 0 12 * * 2": "", "0 12 ? * MON": "",
+		"0 12 ? * 2-6": "EventBridge", "0 12 ? * 6#3": "EventBridge",
 		" 0  12\t* * * ": "",
 	} {
 		if got := refusal(cronKey(text)); !strings.Contains(got, cause) || cause == "" && got != "" {
