@@ -135,7 +135,7 @@ func (r *redrive) route(x *exchangeRef, d *destination, p *message.Properties) [
 }
 
 const (
-	redriveCountHeader = "x-redrive-count"
+	redriveCountHeader = queue.RedriveCountHeader
 	redriveFromHeader  = queue.RedriveFromHeader
 )
 

@@ -136,6 +136,9 @@ func (s *state) cancel(seq uint64, fx *effects) bool {
 	case e.meta&(statusMask|metaDelayed) == statusLeaving|metaDelayed:
 		s.clearReservation(seq, e) // also right for a message that is scheduled or waits for a retry
 		s.noteStale()
+	case s.parked.get(seq).reason == ParkedInvalidDueTime: // it has not run yet, and a redrive would run it
+		s.unpark(seq, e)
+		s.uncount(statusLeaving, e)
 	default:
 		return false
 	}

@@ -95,8 +95,8 @@ func Unfinished(ctx context.Context, q *Queue, ids []string) (found []string, er
 	return found, err
 }
 
-// CancelByID removes the ready, scheduled and retrying messages with the given ID that were
-// published before the call, without dead-lettering them. After an error, the result covers the
+// CancelByID removes the ready, scheduled and retrying messages with the given ID that were published before the call,
+// and those that are parked for their due time, without dead-lettering them. After an error, the result covers the
 // messages that were examined until then. With markHeld, an unacknowledged match is cancelled when its
 // delivery ends without an acknowledgement. See also Find.
 func (q *Queue) CancelByID(ctx context.Context, id string, markHeld bool) (r CancelResult, err error) {

@@ -81,6 +81,25 @@ func TestInvalidDueTimesAreParked(t *testing.T) {
 	})
 }
 
+func TestCancelRemovesMessagesParkedForTheirDueTime(t *testing.T) {
+	for _, history := range [][]any{nil, {"x-history-stream", "h"}} {
+		args := append([]any{"x-cancel-by-publish", true, "x-group-by", "header:id"}, history...)
+		acrossRecoveries(t, args, func(t *testing.T, f *fixture, rebuild func()) {
+			for _, id := range []string{"a", "b", "c"} {
+				f.send(id, "id", id, "eta", "tomorrow")
+			}
+			rebuild()
+			r, _ := f.q.CancelByID(t.Context(), "a", false)
+			equal(t, []any{r.Cancelled, r.HeldCount}, "[1 0]")
+			f.send("", "x-cancel-id", "b")
+			f.q.runCancellations()
+			equal(t, f.parked(), "[c invalid_due_time/rejected!]")
+			rebuild()
+			equal(t, []any{f.drain(), f.parked()}, "[[] [c invalid_due_time/rejected!]]")
+		})
+	}
+}
+
 func TestInvalidDueTimesStayReadyDuringAnUpgrade(t *testing.T) {
 	f := newFixture(t, true, table("x-schedule-header", "eta"))
 	f.q.opt.KnowsFormat9 = func() bool { return false }

@@ -298,6 +298,34 @@ func testPartlyAcceptedDueMessageJoinsACluster(t *testing.T) {
 	expectBodies(t, ch, "open", "due")
 }
 
+func TestInvalidDueTimeCanBeCancelledAndReplayed(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startCluster(t, 3)
+		awaitVoters(t, nodes)
+		awaitClusterVersion(t, nodes)
+		ch := nodes[0].open()
+		ch.Declare("done", true, amqp.Table{"x-queue-type": "stream"})
+		ch.Declare("jobs", true, amqp.Table{"x-queue-type": "quorum", "x-schedule-header": "due",
+			"x-id-by": "header:id", "x-history-stream": "done"})
+		for _, id := range []string{"a", "b"} {
+			ch.Send("", "jobs", amqp.Publishing{Body: []byte(id), Headers: amqp.Table{"due": "tomorrow", "id": id}})
+		}
+		nodes[1].awaitParked("jobs", "invalid_due_time", 2)
+		out := nodes[1].mustRun("queues", "cancel_message jobs a")
+		if !strings.Contains(out, "Current matches: 1") || !strings.Contains(out, "Cancelled: 1") {
+			t.Fatal(out)
+		}
+		nodes[0].Stop()
+		nodes[1].awaitParked("jobs", "invalid_due_time", 1)
+		nodes[1].mustRun("ctl", "redrive_parked jobs")
+		ch = nodes[1].open()
+		expectBodies(t, ch, "jobs", "b")
+		nodes[1].awaitResponse(":15672/api/leveret/queues/%2f/done/tasks", `"cancelled"`, `"acked"`)
+		nodes[1].mustRun("queues", "replay done --id b")
+		expectBodies(t, ch, "jobs", "b")
+	})
+}
+
 func TestInvalidDueTimeIsParkedUntilItsRedrive(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := startCluster(t, 3)

@@ -170,7 +170,8 @@ func cancelMessage(r *run) error {
 		return err
 	}
 	waiting := slices.DeleteFunc(tables(found.get("items")), func(m Table) bool {
-		return m.text("state") == "finished" || m.text("state") == "parked"
+		return m.text("state") == "finished" ||
+			m.text("state") == "parked" && m.text("parked.reason") != "invalid_due_time"
 	})
 	where, scope := r.messagesPath(), "unless they are unacknowledged"
 	held, _ := r.cmd.Flags().GetBool("held")

@@ -78,7 +78,7 @@ function badgeOf(m) {
 const isDelayed = m => m.state === 'scheduled' || m.state === 'retrying'
 
 /** @param {Match} m */
-const isWaiting = m => m.state === 'ready' || isDelayed(m)
+const isWaiting = m => m.state === 'ready' || isDelayed(m) || m.parked?.reason === 'invalid_due_time'
 
 /** @param {Match} m */
 const isMarkable = m => m.state === 'unacknowledged' && !m.marked
