@@ -214,7 +214,7 @@ func cronDoubt(text string) error {
 			}
 		}
 	}
-	// Quartz and EventBridge need a ? as the day beside a weekday. EventBridge has five fields once its year is removed.
+	// Quartz and EventBridge need a ? as the day beside a weekday. Without its year, EventBridge has five fields.
 	if len(words) < 5 || words[len(words)-3] != "?" {
 		return nil
 	}
