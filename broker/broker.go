@@ -147,6 +147,7 @@ type Broker struct {
 	commits     *committer
 	updates     *updater
 	Features    *feature.Set
+	queueFormat func() int // queue.Options.Format, shared by all queues
 	Users       *Users
 	Auth        *Auth
 	Nodes       *Nodes
@@ -275,6 +276,7 @@ func (b *Broker) assemble() {
 	up := &updater{topology: top, opt: o, commits: b.commits, events: b.events,
 		undo: func(old []meta.Change) error { return b.applyChanges(old, fromRollback) }}
 	b.updates, b.Features = up, newFeatures(top, o, up)
+	b.queueFormat = func() int { return queueFormat(b.Features) }
 	top.gates = b.Features
 	b.Users = &Users{topology: top, opt: o, updates: up}
 	b.Auth = &Auth{topology: top, opt: o, updates: up, events: b.events, users: b.Users}

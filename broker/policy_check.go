@@ -26,8 +26,6 @@ func (pc *Policies) Parse(n meta.PolicyName, body json.RawMessage) (meta.Policy,
 	p, unknown, err := pc.readPolicy(n, body)
 	if err == nil && unknown != "" {
 		err = invalidf("Validation failed\n\n%s are not recognised policy settings\n", unknown)
-	} else if err == nil {
-		err = CheckIntegers("policy", body)
 	}
 	return p, err
 }

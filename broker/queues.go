@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -112,8 +111,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		Durable: def.Durable, Exclusive: def.Exclusive, AutoDelete: def.AutoDelete, Arguments: args,
 		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory,
 		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.Compat.rules, BestEffort: b.Budgets.QoS0.of(def),
-		Upgraded:     func() bool { return b.Features.Supports(feature.QueueRecords) },
-		KnowsFormat9: func() bool { return b.Features.Supports(feature.Version8) }}
+		Format: b.queueFormat}
 	b.Compat.quorum.apply(&o)
 	// After a failure, no message may overtake those that a lost leader or the client's old connection still holds.
 	o.SingleActive = b.opt.Cluster != nil && isMQTTPersistentQoS1(def)

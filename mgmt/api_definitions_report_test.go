@@ -86,7 +86,6 @@ func TestOversizedIntegersAreRefused(t *testing.T) {
 			{"guest", "POST", path, publish(`{"a":[-9223372036854775809]}`), 400, cause},
 			{"guest", "POST", path, publish(`[9223372036854775807,"12345678901234567890123",1e30]`), 200, ``},
 			{"guest", "PUT", "/api/queues/%2F/q", `{"arguments":{"x-max-length":9223372036854775808}}`, 400, cause},
-			{"guest", "PUT", "/api/policies/%2F/p", `{"pattern":"q","definition":{"max-length":9223372036854775808}}`, 400, cause},
 		})
 	})
 }

@@ -64,7 +64,7 @@ func (q *Queue) newDedupKey(key string, m *Message) dedupKey {
 	if !m.Persistent {
 		sum := sha256.Sum256([]byte(key)) // a prefix alone could collide with another message-id
 		k.Other = "~" + string(sum[:])
-		if !q.opt.Replicated || q.isUpgraded() {
+		if !q.opt.Replicated || q.mayWriteFormat(8) {
 			k.Value, k.Other = k.Other, k.Value
 		}
 	}

@@ -39,7 +39,7 @@ func TestCrashDoesNotExceedSlowRate(t *testing.T) {
 
 func TestUnloggedBucketsAreEmptiedOnce(t *testing.T) {
 	f, policy := newFixture(t, true, nil), oneMailPer(time.Hour)
-	f.q.opt.Upgraded = func() bool { return false }
+	f.q.opt.Format = func() int { return 7 }
 	f.setPolicy(policy)
 	equal(t, []any{f.mail("ann", "ann"), f.log.liveRefs()}, "[[ann] 1]")
 	for range 2 {

@@ -56,10 +56,8 @@ type Options struct {
 	// ConsumerTimeout is how long a delivery may stay unacknowledged if neither the consumer's
 	// arguments nor the queue's settings set a timeout. 0 means no timeout.
 	ConsumerTimeout time.Duration
-	// Upgraded reports whether all nodes know the records of data format 8. nil means that they do.
-	Upgraded func() bool
-	// KnowsFormat9 is Upgraded for data format 9.
-	KnowsFormat9 func() bool
+	// Format returns the latest data format whose records all nodes know. nil means the current one.
+	Format func() int
 	// BestEffort is nil unless publishers must not depend on the queue.
 	BestEffort *BestEffort
 }
@@ -375,4 +373,4 @@ func (q *Queue) CheckEquivalent(durable, autoDelete bool, received message.Table
 	return a.CheckEquivalent(q.opt.VHost, q.opt.Name, received)
 }
 
-func (q *Queue) isUpgraded() bool { return q.opt.Upgraded == nil || q.opt.Upgraded() }
+func (q *Queue) mayWriteFormat(n int) bool { return q.opt.Format == nil || q.opt.Format() >= n }

@@ -252,7 +252,7 @@ func TestFullQueueTakesOverNothingDuringUpgrade(t *testing.T) {
 	for _, upgraded := range []bool{false, true} {
 		f := newFixture(t, true,
 			table("x-max-length", int32(0), "x-overflow", "reject-publish-dlx", "x-dead-letter-exchange", ""))
-		f.q.opt.Upgraded = func() bool { return upgraded }
+		f.q.opt.Format = func() int { return map[bool]int{false: 7, true: 8}[upgraded] }
 		m, b := newMessage("m", true), NewBatch()
 		m.Republished = true
 		b.Publish(m, []*Queue{f.q})

@@ -360,7 +360,7 @@ func TestPersistentMessageIsNoDuplicateOfTransient(t *testing.T) {
 func TestTransientKeyDuringUpgrade(t *testing.T) {
 	f, upgraded := newDedupFixture(t), false
 	f.publishTransient("before the conversion", "c")
-	f.q.opt.Replicated, f.q.opt.Upgraded = true, func() bool { return upgraded }
+	f.q.opt.Replicated, f.q.opt.Format = true, func() int { return map[bool]int{false: 7, true: 8}[upgraded] }
 	f.publishTransient("after it", "c")
 	f.publishTransient("1", "k")
 	equal(t, f.q.state.key(2), f.q.settings.Dedup.key(keyedMessage("", "k").Props)) // as an older leader looks it up

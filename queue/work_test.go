@@ -102,7 +102,7 @@ func TestCancelRemovesMessagesParkedForTheirDueTime(t *testing.T) {
 
 func TestInvalidDueTimesStayReadyDuringAnUpgrade(t *testing.T) {
 	f := newFixture(t, true, table("x-schedule-header", "eta"))
-	f.q.opt.KnowsFormat9 = func() bool { return false }
+	f.q.opt.Format = func() int { return 8 }
 	f.send("old", "eta", "tomorrow")
 	f.crashAndRecover()
 	f.send("new", "eta", "tomorrow")

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -25,6 +26,7 @@ func (p protocol) over(web bool, o wstest.Options) protocol {
 		return p
 	}
 	dial := p.dial
+	o.Header = http.Header{"Host": {"localhost"}} // a pipe has no address
 	p.name, p.label, p.web = "Web "+p.name, "web-"+p.label, true
 	p.dial = func(c *client, user, password string) {
 		upgraded, err := wstest.Upgrade(c.nc, o)
@@ -65,7 +67,7 @@ func TestClientThatNeverLogsInIsClosed(t *testing.T) {
 		unfinished := map[bool]string{true: "\x10\x7f", false: "CONNECT\n"}[p.topics] + strings.Repeat("x", 100)
 		scripts := []string{"", unfinished}
 		if p.web {
-			request := wstest.Options{Subprotocols: []string{"mqtt"}}.Request("broker")
+			request := wstest.Options{Subprotocols: []string{"mqtt"}}.Request("localhost")
 			pings := strings.Repeat(string(wstest.Frame(wstest.Final|wstest.Ping, nil)), 100)
 			scripts = []string{"", request[:len(request)-1], request + pings,
 				request + string(wstest.Frame(wstest.Final|wstest.Binary, []byte(unfinished)))}

@@ -401,7 +401,7 @@ func (n *node) connect(p protocol, user string) *client {
 // request calls the management API as guest and returns the response body.
 func (n *node) request(method, path string) []byte {
 	n.t.Helper()
-	r, w := httptest.NewRequest(method, path, nil), httptest.NewRecorder()
+	r, w := httptest.NewRequest(method, "http://localhost"+path, nil), httptest.NewRecorder()
 	r.RemoteAddr = "127.0.0.1:1"
 	r.SetBasicAuth("guest", "guest")
 	if n.api.ServeHTTP(w, r); w.Code >= 300 {
