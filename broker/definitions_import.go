@@ -346,7 +346,7 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 		cs = append(cs, putIfChanged(b.meta.TopicPermissions[[3]string{p.User, p.VHost, p.Exchange}],
 			&p, b.Users.putTopicPermission)...)
 	}
-	cs = append(cs, b.Schedules.importAll(i.schedules)...)
+	cs = append(cs, b.Schedules.importAll(i.schedules, i.access != nil)...)
 	for _, p := range i.parameters {
 		if i.isSchedule(p.Component) {
 			continue

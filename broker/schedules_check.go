@@ -114,12 +114,17 @@ func (i *importer) checkSchedule(p meta.Parameter) {
 	})
 }
 
-// importAll stores the schedules of an import, which only an administrator can run. mu must be held.
-func (s *ScheduleStore) importAll(all []importedSchedule) (cs []meta.Change) {
+// importAll stores the schedules of an import, which only an administrator can run. An import at startup is nobody's
+// decision, so it takes over no schedule of a deleted user. mu must be held.
+func (s *ScheduleStore) importAll(all []importedSchedule, atStartup bool) (cs []meta.Change) {
 	for _, x := range all {
 		old, _ := s.find(x.VHost, x.Name)
-		if s.isOrphan(old) || !s.isApproved(&x.Parameter) {
-			cs = append(cs, s.store(new(x.Parameter), x.CheckedSchedule, "")...)
+		var owner string
+		if atStartup && onlyPauseDiffers(old.Value, x.Value) {
+			owner = old.User
+		}
+		if s.isOrphan(old) && !atStartup || !s.isApproved(&x.Parameter) {
+			cs = append(cs, s.store(new(x.Parameter), x.CheckedSchedule, owner)...)
 		}
 	}
 	return cs

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -48,6 +49,37 @@ func TestRevocationOutlivesUpgrade(t *testing.T) {
 					check(err)
 				}
 			})
+		}
+	}
+}
+
+func TestRestartTakesOverNoSchedule(t *testing.T) {
+	const keys = `"every":"1h","queue":"q"`
+	o := Options{DataDir: t.TempDir()}
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	s, err := Start(t.Context(), o)
+	check(err)
+	p := meta.Parameter{ParameterName: meta.ParameterName{Component: broker.ComponentSchedule, VHost: "/", Name: "s"},
+		Value: []byte("{" + keys + "}")}
+	_, err = s.broker.Schedules.Put(t.Context(), p, broker.CheckedSchedule{}, "deleted", false)
+	check(errors.Join(err, s.Shutdown(t.Context())))
+	o.Definitions = filepath.Join(t.TempDir(), "definitions.json")
+	for _, c := range []struct{ more, owner string }{
+		{"", "deleted"}, {`,"paused":true`, "deleted"}, {"", "deleted"}, {`,"payload":"new"`, ""},
+	} {
+		check(os.WriteFile(o.Definitions, fmt.Appendf(nil,
+			`{"parameters":[{"component":"schedule","vhost":"/","name":"s","value":{%s}}]}`, keys+c.more), 0o600))
+		s, err = Start(t.Context(), o)
+		check(err)
+		stored, err := s.broker.Schedules.Get("/", "s")
+		check(errors.Join(err, s.Shutdown(t.Context())))
+		if stored.User != c.owner {
+			t.Errorf("with the keys %s, the owner is %q instead of %q", keys+c.more, stored.User, c.owner)
 		}
 	}
 }
