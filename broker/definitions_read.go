@@ -137,6 +137,11 @@ func (i *importer) readParameter(item json.RawMessage) error {
 	}
 	value, _ := canonicalJSON(p.Value)
 	name := meta.ParameterName{Component: p.Component, VHost: p.VHost, Name: p.Name}
+	if i.b.opt.isMasked(meta.Parameter{ParameterName: name, Value: value}) {
+		i.skip("parameters", p.VHost, p.Name, "skipped: the %s has %s in place of its secrets; enter them, or export "+
+			"the definitions as an administrator", p.Component, Mask)
+		return nil
+	}
 	i.checks = append(i.checks, func() error {
 		return i.checkComponentLimit(i.b.meta.Parameters[name] == nil, p.Component, p.VHost+"/"+p.Component+"/"+p.Name)
 	})

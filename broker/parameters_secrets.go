@@ -27,6 +27,17 @@ func (o *Options) withoutSecrets(p meta.Parameter) json.RawMessage {
 	return o.HideSecrets(p)
 }
 
+// isMasked reports whether the canonical value of a link or a schedule has secrets, and Mask in place of each.
+func (o *Options) isMasked(p meta.Parameter) bool {
+	has := func(part string) bool { return bytes.Contains(p.Value, []byte(part)) }
+	if p.Component != ComponentSchedule && !IsLinkComponent(p.Component) ||
+		!has(`"`+Mask+`"`) && !has(":"+Mask+"@") && !has("="+Mask) {
+		return false
+	}
+	hidden, _ := canonicalJSON(o.withoutSecrets(p))
+	return bytes.Equal(hidden, p.Value)
+}
+
 // WithoutSecrets returns the value of a parameter with Mask in place of each secret.
 func (ps *Parameters) WithoutSecrets(p meta.Parameter) json.RawMessage {
 	return ps.opt.withoutSecrets(p)

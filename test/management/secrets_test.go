@@ -106,3 +106,15 @@ func TestUpstreamPasswordIsNotLent(t *testing.T) {
 	b.must(t, "PUT", "/api/policies/%2F/p", policy)
 	b.awaitBody(t, "/api/federation-links", `"status":"running"`)
 }
+
+func TestImportSkipsMaskedSecrets(t *testing.T) {
+	b := startWithSecrets(t)
+	masked := b.bodyFor(t, "other", "/api/parameters")
+	for _, parameters := range []string{masked, strings.ReplaceAll(masked, `"name":"s"`, `"name":"copy"`)} {
+		b.must(t, "POST", "/api/definitions", `{"parameters":`+parameters+`}`)
+		b.checkReaders(t)
+	}
+	if text := b.bodyFor(t, "guest", "/api/parameters"); strings.Contains(text, "****") {
+		t.Error(text)
+	}
+}
