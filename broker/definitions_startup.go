@@ -197,12 +197,12 @@ func (f *accessFilter) apply(i *importer) {
 	i.permissions = slices.DeleteFunc(i.permissions, func(p meta.Permission) bool {
 		old := m.Permissions[[2]string{p.User, p.VHost}]
 		return skips(p.User, permissionDigest(p), old != nil && *old == p,
-			fmt.Sprintf("permissions in vhost '%s'", p.VHost))
+			"permissions in vhost "+p.VHost)
 	})
 	i.topics = slices.DeleteFunc(i.topics, func(p meta.TopicPermission) bool {
 		old := m.TopicPermissions[[3]string{p.User, p.VHost, p.Exchange}]
 		return skips(p.User, topicDigest(p), old != nil && *old == p,
-			fmt.Sprintf("topic permissions on exchange '%s' in vhost '%s'", p.Exchange, p.VHost))
+			fmt.Sprintf("topic permissions on exchange %s in vhost %s", p.Exchange, p.VHost))
 	})
 }
 
