@@ -84,6 +84,9 @@ func (j *shovelJob) move(ctx context.Context) error {
 		from = from.atOffset(j.stream.start())
 	}
 	if p.source, err = j.r.connect(ctx, from, &j.nextSource); err != nil {
+		if j.stream != nil && j.stream.dropsOffset(err) {
+			return errRepositioned
+		}
 		return inStep(atSource, err)
 	}
 	if j.scheduleHeader != "" {

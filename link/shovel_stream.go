@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -208,9 +209,8 @@ func (s *streamReader) forward(ctx context.Context, p *pump, consume *wire.Basic
 		}
 		return nil
 	}, func(ctx context.Context) error { return s.verifyAndForward(ctx, p, consume) })
-	if s.configured == nil && s.offset != nil && isRefusalOf(err, streamOffset) {
-		s.refused, err = true, errRepositioned
-		s.update(func(p *broker.StreamPosition) { p.NoStream, p.Next = true, -1 })
+	if s.dropsOffset(err) {
+		err = errRepositioned
 	}
 	if ctx.Err() != nil { // timestamps have whole seconds, so the next owner would repeat the messages of this second
 		sleep(s.r.abort, min(time.Until(time.Unix(s.movedAt+1, 0)), time.Second))
@@ -219,6 +219,18 @@ func (s *streamReader) forward(ctx context.Context, p *pump, consume *wire.Basic
 	defer cancel()
 	s.save(saveCtx)
 	return err
+}
+
+// dropsOffset reports whether err refuses an offset that the user has not configured, and then forgets the position.
+// Over AMQP 1.0, Leveret refuses it in the attach.
+func (s *streamReader) dropsOffset(err error) bool {
+	if s.configured != nil || s.offset == nil || err == nil ||
+		!isRefusalOf(err, streamOffset) && !strings.Contains(err.Error(), "is not a stream") {
+		return false
+	}
+	s.refused = true
+	s.update(func(p *broker.StreamPosition) { p.NoStream, p.Next = true, -1 })
+	return true
 }
 
 // rewind is the result of a check that has failed: the offset at which the shovel must resume.
