@@ -104,6 +104,8 @@ func (s *timeScanner) offset() (seconds int) {
 	case len(s.rest) == 0:
 		return 0
 	case s.skip("Zz"):
+	case string(s.rest) == "UTC": // as Ruby writes it
+		return 0
 	case s.skip("-"):
 		sign = -1
 		fallthrough

@@ -18,7 +18,7 @@ func TestSizesWithFractionsAndSpaces(t *testing.T) {
 
 func TestTimes(t *testing.T) {
 	now := time.Date(2027, 6, 1, 10, 0, 0, 0, time.UTC)
-	for text := range strings.SplitSeq("2027-06-01T09:00:00Z|2027-06-01 09:00|2027-06-01T11:00:00+0200|1811840400000|1h|-1h|PT1H", "|") {
+	for text := range strings.SplitSeq("2027-06-01T09:00:00Z|2027-06-01 09:00|2027-06-01 09:00:00 UTC|2027-06-01T11:00:00+0200|1811840400000|1h|-1h|PT1H", "|") {
 		if got, err := ParsePastTime(text, now); got != now.Add(-time.Hour).UnixMilli() || err != nil {
 			t.Errorf("%s: got %d, %v", text, got, err)
 		}

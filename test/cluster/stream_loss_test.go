@@ -183,7 +183,7 @@ func testRestoreReusesNoOffset(t *testing.T, size, replicas int) {
 		other.awaitResponse(":15672/api/leveret/kafka/groups/%2F/group", `"lag":9`)
 		moves, _ := other.Request("POST", ":15672/api/leveret/kafka/groups/%2F/group/reset",
 			`{"to":"latest","dry_run":true}`)
-		expectText(t, string(moves), `"skipped":9}`)
+		expectText(t, string(moves), `"skipped":9,`)
 		other.awaitResponse(":15672/api/queues/%2F/s", `"messages":10,`, `"offset_gaps":[{"first_offset":3,`)
 		position = getJSON[streamEnd](other, "/api/queues/%2F/s").Last + 1
 	}
