@@ -34,7 +34,7 @@ type revocationChecker struct {
 	mode         string
 	dirs         []string
 	fetchTimeout time.Duration
-	authorities  []*x509.Certificate // those of CAFile, to verify files before a client needs them
+	authorities  []*x509.Certificate // those of CAFile
 	logger       *slog.Logger        // may be nil
 
 	mu          sync.Mutex // guards the fields below, but not the values of the maps
@@ -114,11 +114,30 @@ func (r *revocationChecker) check(s tls.ConnectionState) (err error) {
 	local := r.readDirs()
 	defer r.report(local)
 	for _, chain := range s.VerifiedChains {
-		if err = r.checkChain(chain, local); err == nil {
+		if err = r.checkToRoot(chain, local); err == nil {
 			break
 		}
 	}
 	return err
+}
+
+// checkToRoot checks chain, continued with the CAs of CAFile. A verified chain ends at any certificate of that file,
+// even at an intermediate CA that the root has revoked. A CA that has several issuers needs one path that passes.
+func (r *revocationChecker) checkToRoot(chain []*x509.Certificate, local []*crlContent) (err error) {
+	last := chain[len(chain)-1]
+	for _, issuer := range r.authorities {
+		if isSelfSigned(last) || !bytes.Equal(issuer.RawSubject, last.RawIssuer) ||
+			slices.ContainsFunc(chain, issuer.Equal) || last.CheckSignatureFrom(issuer) != nil {
+			continue
+		}
+		if err = r.checkToRoot(append(slices.Clip(chain), issuer), local); err == nil {
+			return nil
+		}
+	}
+	if err != nil {
+		return err
+	}
+	return r.checkChain(chain, local)
 }
 
 // checkChain checks every certificate of chain except the last, which is the trust anchor.

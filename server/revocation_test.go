@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
@@ -21,6 +22,12 @@ func TestRevocation(t *testing.T) {
 	good, goodKey := middle.Issue("good", x509.Certificate{})
 	bad, badKey := middle.Issue("bad", x509.Certificate{})
 	now := time.Now().Add(-time.Minute)
+	bundle := filepath.Join(t.TempDir(), "bundle.pem")
+	rootText, _ := os.ReadFile(root.File)
+	middleText, _ := os.ReadFile(middle.File)
+	if err := os.WriteFile(bundle, append(rootText, middleText...), 0o600); err != nil {
+		t.Fatal(err)
+	}
 	lists := map[string]func(dir string){
 		"none": func(string) {},
 		"both": func(dir string) {
@@ -63,16 +70,20 @@ func TestRevocation(t *testing.T) {
 	} {
 		dir := t.TempDir()
 		lists[c.lists](dir)
-		s := startWithTLS(t, root, server.Options{TLS: server.TLS{VerifyPeer: true, RequirePeer: true, Depth: 1,
-			Revocation: c.mode, RevocationDirs: []string{dir}}})
-		for _, who := range []struct {
-			cert, key string
-			in        bool
-		}{{good, goodKey, c.good}, {bad, badKey, c.bad}} {
-			if err := roundTrip(s.URL(), clientConfigWithCert(t, root, who.cert, who.key),
-				false); (err == nil) != who.in {
-				t.Errorf("%s, lists: %s: %s: %v, want success %t", c.mode, c.lists, filepath.Base(who.cert),
-					err, who.in)
+		for _, trusted := range []string{root.File, bundle} { // listing an intermediate CA does not exempt it
+			o := server.TLS{VerifyPeer: true, RequirePeer: true, Depth: 1, Revocation: c.mode,
+				RevocationDirs: []string{dir}, CAFile: trusted}
+			o.CertFile, o.KeyFile = root.Issue("server", x509.Certificate{})
+			s := start(t, server.Options{TLS: o, Listeners: []server.Listener{{Addr: "127.0.0.1:0", TLS: true}}})
+			for _, who := range []struct {
+				cert, key string
+				in        bool
+			}{{good, goodKey, c.good}, {bad, badKey, c.bad}} {
+				if err := roundTrip(s.URL(), clientConfigWithCert(t, root, who.cert, who.key),
+					false); (err == nil) != who.in {
+					t.Errorf("%s, lists: %s, CAs: %s: %s: %v, want success %t", c.mode, c.lists,
+						filepath.Base(trusted), filepath.Base(who.cert), err, who.in)
+				}
 			}
 		}
 	}
