@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"unicode"
+
+	"github.com/leveretmq/leveret/internal/lazyregexp"
 )
 
 // argumentVariables hold arguments for the Erlang VM. Only the first two can set keys.
@@ -65,14 +67,17 @@ func (c *termConverter) argumentTerms(words []string, strict bool) (settings lis
 			c.invalid(key, `be an Erlang term, such as 10, "text" or [<<"name">>]`)
 			continue
 		}
+		if value == "undefined" && !slices.Contains(emptyIsNotDefault, key) { // a password stays text
+			value = atom("undefined")
+		}
 		settings = append(settings, tuple{atom(key), value})
 	}
 	return settings
 }
 
-// argumentTerm parses a value. It also accepts bare text such as a path, and a term in a shell's quotes.
+// argumentTerm parses a value. It also accepts text such as a path, and a term in a shell's quotes.
 func argumentTerm(word string) (value any, ok bool) {
-	if inner := unquote(word); inner != word && strings.IndexAny(inner, `[{<"`) == 0 {
+	if inner := unquote(word); inner != word && strings.IndexAny(strings.TrimSpace(inner), `[{<"'`) == 0 {
 		if term, err := parseTerms(inner + "."); err == nil {
 			return term, true
 		}
@@ -80,8 +85,12 @@ func argumentTerm(word string) (value any, ok bool) {
 	if term, err := parseTerms(word + "."); err == nil {
 		return term, true
 	}
-	return word, strings.IndexAny(word, `[{<'`) != 0 && !strings.Contains(word, `"`)
+	hasEscapes := strings.Contains(word, `\`) && strings.ContainsAny(word, `"'`) // a shell and Erlang read them differently
+	return quotedPart().ReplaceAllString(word, "$1$2"), strings.IndexAny(word, `[{<`) != 0 && !hasEscapes
 }
+
+// quotedPart matches the quotes in a word such as "/etc/my broker"/definitions.json.
+var quotedPart = lazyregexp.New(`"([^"]*)"|'([^']*)'`)
 
 // unquote removes a pair of quotes around a word.
 func unquote(word string) string {

@@ -323,7 +323,7 @@ func (c *termConverter) convert(prefix, key string, value any) {
 	case (name == "web_mqtt.tcp" || name == "web_stomp.tcp") && isEmpty:
 		c.add(name+".listener", "none")
 		return
-	case name == "consumer_timeout" && (isUndefined || value == atom("false")):
+	case name == "consumer_timeout" && (text == "undefined" || text == "false"):
 		c.add(name, "infinity")
 		return
 	case isUndefined || key == "load_definitions" && text == "none":
@@ -488,7 +488,7 @@ func (c *termConverter) convertList(key string, values list) {
 func (c *termConverter) listeners(key string, value any) {
 	c.drop(key)
 	all, isList := value.(list)
-	if !isList && value != atom("none") {
+	if !isList && !isNone(value) {
 		all = list{value}
 	}
 	if len(all) == 0 {
@@ -535,7 +535,7 @@ func (c *termConverter) names(key string, value any) {
 	c.drop(key)
 	all, ok := scalars(value)
 	switch {
-	case !ok && value != atom("none"):
+	case !ok && !isNone(value) && value != "": // in Erlang, "" is the empty list
 		c.invalid(key, `be a list of names, such as [<<"name">>]`)
 	case len(all) > 0:
 	case key == "loopback_users":
@@ -547,6 +547,9 @@ func (c *termConverter) names(key string, value any) {
 		c.add(key+"."+strings.ReplaceAll(name, ".", `\.`), "true")
 	}
 }
+
+// isNone reports whether a term is none, with or without quotes, which stands for an empty list.
+func isNone(term any) bool { return term == atom("none") || term == "none" }
 
 // scalars returns the elements of a list of scalars. ok is false for any other term.
 func scalars(term any) (all []string, ok bool) {
