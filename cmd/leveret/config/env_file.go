@@ -83,14 +83,20 @@ func (s *script) read(name, text string, depth int, conditional bool) {
 			case *syntax.Assign:
 				if n.Name != nil && !n.Naked {
 					understood = s.assign(n, origin, text, certain) && understood
+				} else if n.Name == nil {
+					understood = s.declare(n.Value, origin, certain) && understood
 				}
 				return false
+			case *syntax.CmdSubst: // it runs in a subshell
+				return false
+			case *syntax.WordIter: // for NAME in
+				s.assign(&syntax.Assign{Name: n.Name}, origin, text, false)
 			case *syntax.ParamExp: // ${NAME:=VALUE}
 				if e := n.Exp; e != nil && (e.Op == syntax.AssignUnset || e.Op == syntax.AssignUnsetOrNull) {
 					s.assign(&syntax.Assign{Name: n.Param, Value: e.Word}, origin, text, false)
 				}
 			case *syntax.CallExpr:
-				understood = (len(n.Args) == 0 || s.command(n.Args, depth, certain)) && understood
+				understood = (len(n.Args) == 0 || s.command(n.Args, origin, depth, certain)) && understood
 			}
 			return true
 		})
@@ -120,25 +126,104 @@ func isUnconditional(statement *syntax.Stmt) bool {
 	return false
 }
 
-// command evaluates unset, and reads the file that the script sources. It returns false for other commands.
-func (s *script) command(args []*syntax.Word, depth int, certain bool) bool {
-	switch name := args[0].Lit(); {
-	case name == "unset" && certain:
-		for _, arg := range args[1:] {
-			delete(s.variables, arg.Lit())
+// command evaluates unset, and reads the file that the script sources. It returns false for other commands, and records
+// what they can set.
+func (s *script) command(args []*syntax.Word, origin string, depth int, certain bool) bool {
+	name, known := s.expand("", args[0])
+	switch name {
+	case "unset":
+		if certain {
+			for _, arg := range args[1:] {
+				delete(s.variables, arg.Lit())
+			}
 		}
-		return true
-	case (name == "." || name == "source") && len(args) > 1 && depth < maxIncludeDepth:
-		file, known := s.expand("", args[1])
-		if !known || !s.l.isFile(file) {
-			return false
+		return certain
+	case ".", "source":
+		return len(args) > 1 && s.source(args[1], origin, depth, certain)
+	case "command", "builtin":
+		return len(args) > 1 && s.command(args[1:], origin, depth, false)
+	case "eval", "export", "readonly", "declare", "typeset":
+		s.skipStatement(origin)
+	case "printf":
+		if len(args) > 2 && args[1].Lit() == "-v" {
+			s.skipNames(args[2:3], origin)
 		}
+	case "read", "readarray", "mapfile":
+		s.skipNames(args[1:], origin)
+	default: // a computed command could be one of the above
+		if (!known || strings.ContainsAny(name, " \t\n")) && !isPath(args[0].Parts) {
+			s.skipStatement(origin)
+		}
+	}
+	return false
+}
+
+// isPath reports whether a word has a literal slash. As a command it is a program, which cannot set a variable.
+func isPath(parts []syntax.WordPart) bool {
+	return slices.ContainsFunc(parts, func(part syntax.WordPart) bool {
+		switch p := part.(type) {
+		case *syntax.Lit:
+			return strings.Contains(p.Value, "/")
+		case *syntax.DblQuoted:
+			return isPath(p.Parts)
+		}
+		return false
+	})
+}
+
+// source reads the file that a word names, and reports whether it has.
+func (s *script) source(word *syntax.Word, origin string, depth int, certain bool) bool {
+	file, known := s.expand("", word)
+	exists := known && s.l.isFile(file)
+	if !known || depth >= maxIncludeDepth || !exists && strings.ContainsAny(file, "*?[") {
+		s.skipStatement(origin)
+		return false
+	}
+	if exists {
 		text, err := os.ReadFile(file)
 		s.l.fail(err)
 		s.read(file, string(text), depth+1, !certain)
-		return true
 	}
-	return false
+	return exists
+}
+
+// declare evaluates an argument of export or readonly that does not start with a literal name, such as an option,
+// "NAME=VALUE" or $(cat FILE). It reports whether the effect is known.
+func (s *script) declare(word *syntax.Word, origin string, certain bool) bool {
+	text, known := s.expand("", word)
+	name, value, assigns := strings.Cut(text, "=")
+	isSplit := strings.ContainsAny(text, " \t\n") && slices.ContainsFunc(word.Parts, func(part syntax.WordPart) bool {
+		_, unquoted := part.(*syntax.ParamExp)
+		return unquoted
+	})
+	switch {
+	case !known || assigns && (isSplit || !syntax.ValidName(name)):
+		s.skipStatement(origin)
+		return false
+	case assigns && certain:
+		s.variables[name] = shellVariable{value: value, origin: origin, source: value}
+	case assigns:
+		s.variables[name] = shellVariable{unknown: true, origin: origin, source: s.variables[name].source + " " + value}
+	}
+	return true
+}
+
+// skipNames records that a command such as read sets the variables that its arguments name.
+func (s *script) skipNames(args []*syntax.Word, origin string) {
+	for _, arg := range args {
+		if name, known := s.expand("", arg); !known {
+			s.skipStatement(origin)
+		} else if syntax.ValidName(name) {
+			s.variables[name] = shellVariable{unknown: true, origin: origin, source: s.variables[name].source}
+		}
+	}
+}
+
+// skipStatement records a statement that can set any variable.
+func (s *script) skipStatement(origin string) {
+	if v := (skippedVariable{anyVariable, shellVariable{origin: origin}}); !slices.Contains(s.l.skipped, v) {
+		s.l.skipped = append(s.l.skipped, v)
+	}
 }
 
 // assign records an assignment in the given file text, and reports whether the value is known.
@@ -175,7 +260,8 @@ func (s *script) assign(a *syntax.Assign, origin, text string, certain bool) boo
 // expand returns the value of a word that is assigned to the named variable.
 func (s *script) expand(name string, word *syntax.Word) (value string, known bool) {
 	s.assigning, s.uncertain = name, false
-	value, err := expand.Literal(&expand.Config{Env: s, NoUnset: true, CmdSubst: hostnameCommand}, word)
+	value, err := expand.Literal(&expand.Config{Env: s, NoUnset: true, CmdSubst: hostnameCommand,
+		ProcSubst: func(*syntax.ProcSubst) (string, error) { return "", errors.ErrUnsupported }}, word)
 	return strings.TrimSpace(value), err == nil && !s.uncertain
 }
 

@@ -34,6 +34,7 @@ func TestEnvFile(t *testing.T) {
 		"NODENAME=rabbit@$(curl http://h)":                   ", 1 warnings",
 		"A=1; NODENAME=a@b":                                  "a@b",
 		"export H=b NODENAME=a@b C=d":                        "a@b",
+		`export "NODENAME=a@b"`:                              "a@b",
 		"readonly NODENAME=a@b":                              "a@b",
 		"NODENAME=\"a\nb\"":                                  "a\nb",
 		`NODENAME=a\@\"b`:                                    `a@"b`,

@@ -12,6 +12,9 @@ type skippedVariable struct {
 	shellVariable
 }
 
+// anyVariable is the name of a skippedVariable if even its name is unknown.
+const anyVariable = "*"
+
 // checkSkippedVariables keeps closed what the skipped lines of rabbitmq-env.conf were meant to protect.
 func (l *loader) checkSkippedVariables() {
 	const fix = "assign a literal value without a condition, or set the variable in the environment"
@@ -25,6 +28,9 @@ func (l *loader) checkSkippedVariables() {
 		}
 		var protects scope
 		switch {
+		case v.name == anyVariable:
+			l.unprotected(allListeners, v.origin, "the line is ignored: it can set any variable, and only a shell can run it",
+				"replace the line with NAME=VALUE assignments, or with `. FILE` and a literal path")
 		case slices.Contains(argumentVariables, v.name):
 			l.checkUnreadArguments(v.origin, cause, fix, v.source)
 		case key == "default_user" || key == "default_pass" || v.name == "DEFAULT_USER_FILE" ||
