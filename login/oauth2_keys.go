@@ -14,7 +14,6 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
-	"net/url"
 	"os"
 	"slices"
 	"strings"
@@ -22,6 +21,8 @@ import (
 	"time"
 
 	"github.com/go-jose/go-jose/v4"
+
+	"github.com/leveretmq/leveret/internal/redact"
 )
 
 // keyring holds the signing keys of one provider: static keys from the configuration, and keys
@@ -316,18 +317,9 @@ func discover(ctx context.Context, client *http.Client, p *Provider) (d discover
 		err = errors.New("the discovery document has no jwks_uri")
 	}
 	if err != nil {
-		err = fmt.Errorf("OpenID discovery for issuer %s: %w", redactURL(p.Issuer), err)
+		err = fmt.Errorf("OpenID discovery for issuer %s: %w", redact.URL(p.Issuer), err)
 	}
 	return d, err
-}
-
-// redactURL returns a URL without its password, for logging.
-func redactURL(address string) string {
-	u, err := url.Parse(address)
-	if err != nil {
-		return "(invalid URL)"
-	}
-	return u.Redacted()
 }
 
 // fetchJSON fetches and decodes a JSON document of at most maxProviderResponseBytes.
@@ -342,14 +334,14 @@ func fetchJSON(ctx context.Context, client *http.Client, from string, into any) 
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return fmt.Errorf("%s returned %d %s", r.URL.Redacted(), resp.StatusCode, http.StatusText(resp.StatusCode))
+		return fmt.Errorf("%s returned %d %s", redact.URL(from), resp.StatusCode, http.StatusText(resp.StatusCode))
 	}
 	text, err := io.ReadAll(io.LimitReader(resp.Body, maxProviderResponseBytes+1))
 	switch {
 	case err != nil:
 		return err
 	case len(text) > maxProviderResponseBytes:
-		return fmt.Errorf("%s returned more than %d bytes", r.URL.Redacted(), maxProviderResponseBytes)
+		return fmt.Errorf("%s returned more than %d bytes", redact.URL(from), maxProviderResponseBytes)
 	}
 	return json.Unmarshal(text, into)
 }

@@ -15,10 +15,12 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/redact"
 )
 
 // definitionSource is the content of one definitions file or URL.
@@ -118,7 +120,7 @@ func (s *Server) readDefinitionSources(ctx context.Context) (sources []definitio
 		if err != nil {
 			return nil, fmt.Errorf("cannot fetch definitions: %w", err)
 		}
-		sources = append(sources, definitionSource{remote.redactedURL(), data})
+		sources = append(sources, definitionSource{redact.URL(remote.URL), data})
 	}
 	return sources, nil
 }
@@ -264,13 +266,14 @@ type RemoteDefinitions struct {
 // remoteDefinitionsTimeout limits the time to fetch definitions. The value is RabbitMQ's.
 const remoteDefinitionsTimeout = 2 * time.Minute
 
-// redactedURL returns the URL without its password, for logs and errors.
-func (r RemoteDefinitions) redactedURL() string {
-	u, err := url.Parse(r.URL)
-	if err != nil {
-		return "the definitions URL"
+// withoutSecrets hides the secrets in the URL that an error of net/http quotes, which may be a redirect's target.
+func withoutSecrets(err error) error {
+	if e, ok := errors.AsType[*url.Error](err); ok {
+		if e.URL = redact.URL(e.URL); strings.Contains(e.Err.Error(), "Location header") {
+			e.Err = errors.New("the server redirects to an invalid URL")
+		}
 	}
-	return u.Redacted()
+	return err
 }
 
 // fetch downloads the definitions.
@@ -281,12 +284,13 @@ func (r RemoteDefinitions) fetch(ctx context.Context) ([]byte, error) {
 	}
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, r.URL, nil)
 	if err != nil {
-		return nil, err
+		return nil, errors.New("the definitions URL is invalid") // the cause may quote a password
 	}
 	client := http.Client{Timeout: remoteDefinitionsTimeout,
 		Transport: &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true,
 			TLSClientConfig: tlsConfig}}
 	resp, err := client.Do(request)
+	err = withoutSecrets(err)
 	if unknownCA := new(x509.UnknownAuthorityError); errors.As(err, unknownCA) {
 		return nil, fmt.Errorf("%w; set definitions.tls.cacertfile to the server's CA certificate", err)
 	}
@@ -295,7 +299,7 @@ func (r RemoteDefinitions) fetch(ctx context.Context) ([]byte, error) {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("%s returned %s", r.redactedURL(), resp.Status)
+		return nil, fmt.Errorf("%s returned %s", redact.URL(r.URL), resp.Status)
 	}
 	data, err := io.ReadAll(io.LimitReader(resp.Body, broker.MaxDefinitionsBytes+1))
 	return bytes.TrimPrefix(data, []byte("\ufeff")), err

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"io"
 	"log"
+	"log/slog"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -111,9 +112,18 @@ func TestRemoteDefinitions(t *testing.T) {
 	web.StartTLS()
 	t.Cleanup(web.Close)
 
-	good := server.RemoteDefinitions{URL: web.URL + "/shop", CAFile: a.File}
+	good := server.RemoteDefinitions{URL: web.URL + "/shop?token=s3cret", CAFile: a.File}
 	good.CertFile, good.KeyFile = a.Issue("node", x509.Certificate{})
-	s := start(t, server.Options{Web: server.Web{Definitions: good}})
+	logFile, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { logFile.Close() })
+	s := start(t, server.Options{Web: server.Web{Definitions: good}, Logger: slog.New(slog.NewTextHandler(logFile, nil))})
+	if text, _ := os.ReadFile(logFile.Name()); strings.Contains(string(text), "s3cret") ||
+		!strings.Contains(string(text), "/shop?token=") {
+		t.Errorf("the log must name the URL without its token:\n%s", text)
+	}
 	if err := login("amqp://alice:s3cret@" + s.Addr() + "/shop"); err != nil {
 		t.Error(err)
 	}
@@ -127,10 +137,10 @@ func TestRemoteDefinitions(t *testing.T) {
 	absent.URL = "https://alice:s3cret@" + strings.TrimPrefix(web.URL, "https://") + "/none"
 	anonymous.CertFile = ""
 	for want, r := range map[string]server.RemoteDefinitions{
-		"definitions.tls.cacertfile": unknown,
-		"/none returned 404":         absent,
-		"/shop returned 404":         anonymous,
-		"protocol version":           outdated,
+		"definitions.tls.cacertfile":          unknown,
+		"/none returned 404":                  absent,
+		"/shop?token=[redacted] returned 404": anonymous,
+		"protocol version":                    outdated,
 	} {
 		o := server.Options{Web: server.Web{Definitions: r}}
 		if s, err := server.Start(t.Context(), o); err == nil || !strings.Contains(err.Error(), want) ||

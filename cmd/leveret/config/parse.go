@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/leveretmq/leveret/internal/redact"
 )
 
 // Setting is a key and its value, from any source.
@@ -32,7 +34,7 @@ func (s Setting) words() []string { return splitKey(s.Key) }
 func (s Setting) lastWord() string { w := s.words(); return w[len(w)-1] }
 
 // masked returns the setting with secrets redacted: the whole value if the key suggests a secret,
-// and the credentials in a URL.
+// and the credentials and query values in a URL.
 func (s Setting) masked() Setting {
 	for _, word := range s.words() {
 		if strings.Contains(word, "key") && !strings.HasSuffix(word, "file") {
@@ -44,17 +46,12 @@ func (s Setting) masked() Setting {
 			}
 		}
 	}
-	if scheme, rest, ok := strings.Cut(s.Value, "://"); ok {
-		hostPart, _, _ := strings.Cut(rest, "/")
-		if at := strings.LastIndexByte(hostPart, '@'); at >= 0 {
-			s.Value = scheme + "://" + mask + rest[at:]
-		}
-	}
+	s.Value = redact.URL(s.Value)
 	return s
 }
 
 // mask replaces a secret.
-const mask = "[redacted]"
+const mask = redact.Mask
 
 var errEncoding = errors.New("invalid UTF-8; save the file in UTF-8 encoding")
 

@@ -103,6 +103,8 @@ func TestMasked(t *testing.T) {
 		"default_user = eve":                                      "eve",
 		"definitions.https.url = https://eve:p@ss@h.example/a@b":  "https://" + mask + "@h.example/a@b",
 		"definitions.https.url = https://h.example/a@b":           "https://h.example/a@b",
+		"definitions.https.url = https://h/d?a=b&c&ZA==":          "https://h/d?a=" + mask + "&" + mask + "&" + mask,
+		"definitions.https.url = https://h?a=b@c":                 "https://" + mask,
 		"cluster_formation.consul.acl_token = a":                  mask,
 		"definitions.tls.password = a":                            mask,
 		"management.cors.allow_origins.1 = https://pages.example": "https://pages.example",
