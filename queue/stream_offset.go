@@ -54,6 +54,12 @@ func parseStart(qn queueName, t message.Table) (streamStart, error) {
 		"%s must be an offset, a time, an age like 1h, or first, last or next", offsetArgument)
 }
 
+// IsStreamOffset reports whether v is a valid value of x-stream-offset.
+func IsStreamOffset(v any) bool {
+	_, err := parseStart(queueName{}, message.Table{{Name: offsetArgument, Value: v}})
+	return err == nil
+}
+
 // erlangEscaper escapes the contents of an Erlang string literal.
 var erlangEscaper = strings.NewReplacer(`\`, `\\`, `"`, `\"`)
 

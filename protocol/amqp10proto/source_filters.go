@@ -11,6 +11,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/filter"
 )
 
@@ -46,17 +47,19 @@ func filterKind(name string, v amqp10.Value) string {
 	}
 }
 
+func isText(v amqp10.Value) bool { return v.Type() == amqp10.String || v.Type() == amqp10.Symbol }
+
 // excludesNothing reports whether a link gets the same messages with and without a filter.
 func excludesNothing(name string, v amqp10.Value, isStream bool) bool {
 	kind, t := filterKind(name, v), v.Type()
-	isText, text := t == amqp10.String || t == amqp10.Symbol, strings.TrimSpace(string(v.Bytes()))
+	text := strings.TrimSpace(string(v.Bytes()))
 	switch kind {
 	case noLocalFilter: // its presence enables it, with an empty list or any text
 		return t == amqp10.Bool && !v.Bool()
 	case selectorFilter, sqlFilter:
-		return t == amqp10.Null || isText && (text == "" || strings.EqualFold(text, "true"))
+		return t == amqp10.Null || isText(v) && (text == "" || strings.EqualFold(text, "true"))
 	case offsetFilter: // any other queue starts at its first message
-		return t == amqp10.Null || !isStream && isText && text == "first"
+		return t == amqp10.Null || !isStream && isText(v) && text == "first"
 	case unfilteredFilter: // it only modifies rabbitmq:stream-filter
 		return t == amqp10.Null || !isStream
 	}
@@ -126,20 +129,25 @@ func filterArgument(name string, v amqp10.Value) (message.Field, error) {
 		switch name = "x-stream-offset"; {
 		case t == amqp10.Timestamp:
 			value = message.Timestamp(max(v.Int(), 0) / 1000)
-		case t == amqp10.String || t == amqp10.Symbol:
-			value = string(v.Bytes())
+		case isText(v):
+			if value = string(v.Bytes()); !queue.IsStreamOffset(value) {
+				return message.Field{}, fmt.Errorf("%.100q is not an offset: expected first, last, next, an age such as "+
+					"1h, a number or a timestamp", value)
+			}
 		case t >= amqp10.Ubyte && t <= amqp10.Long && v.Int() >= 0:
 			value = v.Int() + int64(min(v.Uint(), 1<<62)) // one of them is 0
 		}
 	case "rabbitmq:stream-filter":
-		if name = "x-stream-filter"; t == amqp10.String {
+		if name = "x-stream-filter"; isText(v) {
 			value = string(v.Bytes())
 		} else if t == amqp10.List || t == amqp10.Array {
 			values := message.Array{}
 			for e := v.Elements(); e.Len() > 0; {
-				if element := e.Next(); element.Type() == amqp10.String {
-					values = append(values, string(element.Bytes()))
+				element := e.Next()
+				if !isText(element) {
+					return message.Field{}, fmt.Errorf("each value of %s must be a string or a symbol", kind)
 				}
+				values = append(values, string(element.Bytes()))
 			}
 			value = values
 		}
