@@ -199,6 +199,7 @@ func (i *importer) read(ctx context.Context, definitions json.RawMessage) error 
 			if err := i.readItem(definitionItem{s.name, i.report.Imported[s.name], item}, s.read); err != nil {
 				return err
 			}
+			i.skipMisspelled(s.name, item)
 			i.skipReplaced(s.name, item, given)
 			i.report.Imported[s.name]++
 			i.logProgress("reading definitions", s.name, i.report.Imported[s.name])

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/spelling"
 )
 
 // RabbitMQ accepts any key in Erlang terms, so an unknown one does not prevent startup. If it is a near miss of a key
@@ -85,7 +87,7 @@ func (l *loader) checkApplicationName(origin, name string, settings list) {
 			key, _, _ := pair(setting)
 			return slices.Contains(terms, key)
 		}
-		if editDistance(name, intended, 2) <= 2 && slices.ContainsFunc(settings, restricts) {
+		if spelling.Distance(name, intended, 2) <= 2 && slices.ContainsFunc(settings, restricts) {
 			l.unprotected(allListeners, origin, "application "+name+" is unknown, but has a key that restricts access",
 				"rename it to "+intended)
 			return

@@ -3,6 +3,8 @@ package config
 import (
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/spelling"
 )
 
 // keyTable looks up keys by name.
@@ -74,7 +76,7 @@ func (t keyTable) hint(name string) string {
 func (t keyTable) nearest(name string) string {
 	best, bestDistance := "", 1+len(name)/3
 	consider := func(candidate string) {
-		if d := editDistance(name, candidate, bestDistance); d < bestDistance ||
+		if d := spelling.Distance(name, candidate, bestDistance); d < bestDistance ||
 			d == bestDistance && best != "" && candidate < best {
 			best, bestDistance = candidate, d
 		}
@@ -100,31 +102,6 @@ func (p keyPattern) fill(words []string) string {
 		}
 	}
 	return strings.Join(out, ".")
-}
-
-// editDistance returns the Levenshtein distance between a and b. If the distance exceeds limit, the
-// result is only guaranteed to exceed limit too.
-func editDistance(a, b string, limit int) int {
-	if len(a)-len(b) > limit || len(b)-len(a) > limit {
-		return limit + 1
-	}
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			change := diagonal
-			if a[i] != b[j] {
-				change++
-			}
-			diagonal = row[j+1]
-			row[j+1] = min(change, row[j]+1, row[j+1]+1)
-		}
-	}
-	return row[len(b)]
 }
 
 // expandBraces returns one name for each combination of the alternatives in {a,b}.

@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"github.com/leveretmq/leveret/internal/spelling"
 )
 
 // This file reads the LEVERET_* variables, each of which sets one key. Other programs use that prefix too, so a
@@ -127,7 +128,7 @@ func (t keyTable) intendedKey(name string) (best string, isNear bool) {
 		if k.set == nil || candidate == "" {
 			return
 		}
-		d := editDistance(flat, strings.ReplaceAll(candidate, ".", "_"), distance)
+		d := spelling.Distance(flat, strings.ReplaceAll(candidate, ".", "_"), distance)
 		if d > near && candidate != k.name { // a placeholder makes almost any name similar
 			return
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/spelling"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
@@ -165,7 +166,7 @@ func resemblesAccessKey(name string) bool {
 func isNearMiss(name string, of ...string) bool {
 	return slices.ContainsFunc(of, func(known string) bool {
 		limit := max(2, len(known)/5)
-		return editDistance(strings.ToLower(name), known, limit) <= limit
+		return spelling.Distance(strings.ToLower(name), known, limit) <= limit
 	})
 }
 

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/spelling"
 )
 
 // mainPlugins are the plugins that help texts list. The short name of each also stands for its companion.
@@ -84,7 +86,7 @@ func nearestPlugin(name string) (best string) {
 	name = shortPluginName(strings.ToLower(name))
 	limit := min(2, len(name)/2)
 	for _, full := range KnownPlugins() {
-		if d := editDistance(name, shortPluginName(full), limit); d <= limit {
+		if d := spelling.Distance(name, shortPluginName(full), limit); d <= limit {
 			best, limit = shortPluginName(full), d-1
 		}
 	}
