@@ -119,7 +119,8 @@ func TestRemoteDefinitions(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { logFile.Close() })
-	s := start(t, server.Options{Web: server.Web{Definitions: good}, Logger: slog.New(slog.NewTextHandler(logFile, nil))})
+	s := start(t, server.Options{Web: server.Web{Definitions: good},
+		Logger: slog.New(slog.NewTextHandler(logFile, nil))})
 	if text, _ := os.ReadFile(logFile.Name()); strings.Contains(string(text), "s3cret") ||
 		!strings.Contains(string(text), "/shop?token=") {
 		t.Errorf("the log must name the URL without its token:\n%s", text)

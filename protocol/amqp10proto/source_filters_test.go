@@ -18,7 +18,8 @@ func TestStreamFilterLosesNoValue(t *testing.T) {
 		{offsetFilter, "\xa1\x021x", "invalid-field"},
 	} {
 		args, _, err := new(consumerLink).applyFilters(nil, filterSet(c[0], c[1]))
-		if err != nil && !strings.Contains(fmt.Sprintf("%#v", err), c[2]) || err == nil && fmt.Sprint(args[0].Value) != c[2] {
+		if err != nil && !strings.Contains(fmt.Sprintf("%#v", err), c[2]) ||
+			err == nil && fmt.Sprint(args[0].Value) != c[2] {
 			t.Errorf("%s %q: got %v, %v; want %s", c[0], c[1], args, err, c[2])
 		}
 	}

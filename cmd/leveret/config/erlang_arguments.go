@@ -85,7 +85,7 @@ func argumentTerm(word string) (value any, ok bool) {
 	if term, err := parseTerms(word + "."); err == nil {
 		return term, true
 	}
-	hasEscapes := strings.Contains(word, `\`) && strings.ContainsAny(word, `"'`) // a shell and Erlang read them differently
+	hasEscapes := strings.Contains(word, `\`) && strings.ContainsAny(word, `"'`) // their meaning is ambiguous
 	return quotedPart().ReplaceAllString(word, "$1$2"), strings.IndexAny(word, `[{<`) != 0 && !hasEscapes
 }
 
