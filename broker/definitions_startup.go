@@ -15,15 +15,38 @@ import (
 
 // A node imports its configured definitions at every start. That must not undo a revocation, so the cluster remembers
 // digests of the users and permissions of the last such import, and the next one applies only those that differ.
+// It also remembers those of earlier imports, because a node may start with an outdated file.
 
 // importedAccessParameter names the hidden global parameter that holds an importedAccess.
 const importedAccessParameter = "internal_imported_access"
 
-// importedAccess describes the last import. Its JSON keys are part of the data format.
+// maxEarlierDigests limits importedAccess.Earlier.
+const maxEarlierDigests = 20_000
+
+// importedAccess describes the imports so far. Its JSON keys are part of the data format.
 type importedAccess struct {
 	// Realm is Auth.LoginTokenRealm. The digests of passwords are keyed, and a copy of the cluster has another key.
 	Realm   string   `json:"realm"`
-	Digests []string `json:"digests"`
+	Digests []string `json:"digests"` // of the last import
+	// Earlier has the digests that only earlier imports had, the most recent first.
+	Earlier []string `json:"earlier,omitempty"`
+	// Written has those of Digests whose tags or permissions an import has stored, rather than found on the broker.
+	Written []string `json:"written,omitempty"`
+}
+
+// importedAccess returns the record, and whether there is one. mu must be held.
+func (b *Broker) importedAccess() (record importedAccess, recorded bool) {
+	stored := b.meta.GlobalParameters[importedAccessParameter]
+	recorded = stored != nil && json.Unmarshal(stored.Value, &record) == nil
+	return record, recorded
+}
+
+func digestSet(digests []string) map[string]bool {
+	set := make(map[string]bool, len(digests))
+	for _, digest := range digests {
+		set[digest] = true
+	}
+	return set
 }
 
 // StartupImport imports the configured definitions, which may be several documents. It is not safe for concurrent use.
@@ -31,6 +54,7 @@ type StartupImport struct {
 	b       *Broker
 	digests map[string]bool // of the documents so far
 	created map[string]bool // the users that they have created
+	writes  []string        // see importedAccess.Written
 	// upgraded says that an older version, which remembers nothing, may have imported the documents.
 	upgraded, importedBefore bool
 }
@@ -40,7 +64,7 @@ func (b *Broker) NewStartupImport(upgraded bool) *StartupImport {
 	return &StartupImport{b: b, digests: map[string]bool{}, created: map[string]bool{}, upgraded: upgraded}
 }
 
-// Import is Broker.Import, but skips the users, passwords, tags and permissions that the last StartupImport had too.
+// Import is Broker.Import, but skips the users, passwords, tags and permissions that would undo a revocation.
 func (s *StartupImport) Import(ctx context.Context, definitions json.RawMessage) error {
 	i, err := s.newImporter(ctx)
 	if err == nil {
@@ -83,14 +107,18 @@ func (s *StartupImport) newImporter(ctx context.Context) (*importer, error) {
 // Finish records the imported documents. Documents without users and permissions replace no record, because nodes may
 // have different files.
 func (s *StartupImport) Finish(ctx context.Context) error {
-	record := importedAccess{s.b.Auth.LoginTokenRealm(), slices.Sorted(maps.Keys(s.digests))}
-	p := &meta.GlobalParameter{Name: importedAccessParameter, Value: mustJSON(record)}
+	record := importedAccess{Realm: s.b.Auth.LoginTokenRealm(), Digests: slices.Sorted(maps.Keys(s.digests))}
 	return s.b.updates.administer(ctx, func() ([]meta.Change, error) {
-		old := s.b.meta.GlobalParameters[p.Name]
-		if old != nil && len(record.Digests) == 0 {
+		old, recorded := s.b.importedAccess()
+		if recorded && len(record.Digests) == 0 {
 			return nil, nil
 		}
-		return putIfChanged(old, p, s.b.meta.PutGlobalParameter), nil
+		earlier := slices.DeleteFunc(slices.Concat(old.Digests, old.Earlier), func(d string) bool { return s.digests[d] })
+		record.Earlier = earlier[:min(len(earlier), maxEarlierDigests)]
+		written := digestSet(slices.Concat(old.Written, s.writes))
+		record.Written = slices.DeleteFunc(slices.Clone(record.Digests), func(d string) bool { return !written[d] })
+		p := &meta.GlobalParameter{Name: importedAccessParameter, Value: mustJSON(record)}
+		return putIfChanged(s.b.meta.GlobalParameters[p.Name], p, s.b.meta.PutGlobalParameter), nil
 	})
 }
 
@@ -101,9 +129,9 @@ type accessFilter struct {
 	entries map[string]UserOptions // the users as the document has them
 
 	// Set by begin.
-	last       map[string]bool // importedAccess.Digests
-	allUnknown bool            // an older version has imported the document
-	otherKey   bool            // the digests of passwords cannot be compared
+	last, earlier, written map[string]bool // see importedAccess
+	allUnknown             bool            // an older version has imported the document
+	otherKey               bool            // the digests of passwords cannot be compared
 }
 
 // noteUser must be called before the password of o is hashed.
@@ -123,8 +151,11 @@ func accessDigest(key string, parts ...any) string {
 func (f *accessFilter) userDigests(o UserOptions) (password, tags, limits string) {
 	canonical, _ := canonicalJSON(o.Limits)
 	return accessDigest(f.b.meta.LoginKey, "password", o.Name, o.Password, o.PasswordHash, o.Algorithm),
-		accessDigest("", "tags", o.Name, slices.Sorted(slices.Values(o.Tags))),
-		accessDigest("", "limits", o.Name, string(canonical))
+		tagsDigest(o.Name, o.Tags), accessDigest("", "limits", o.Name, string(canonical))
+}
+
+func tagsDigest(user string, tags []string) string {
+	return accessDigest("", "tags", user, slices.Sorted(slices.Values(tags)))
 }
 
 func nameDigest(user string) string { return accessDigest("", "user", user) }
@@ -142,13 +173,9 @@ func (f *accessFilter) begin(i *importer) {
 	if f == nil {
 		return
 	}
-	var record importedAccess
-	stored := f.b.meta.GlobalParameters[importedAccessParameter]
-	recorded := stored != nil && json.Unmarshal(stored.Value, &record) == nil
-	f.last, f.otherKey = make(map[string]bool, len(record.Digests)), recorded && record.Realm != f.realm
-	for _, digest := range record.Digests {
-		f.last[digest] = true
-	}
+	record, recorded := f.b.importedAccess()
+	f.last, f.earlier, f.written = digestSet(record.Digests), digestSet(record.Earlier), digestSet(record.Written)
+	f.otherKey = recorded && record.Realm != f.realm
 	for name, o := range f.entries {
 		password, tags, limits := f.userDigests(o)
 		f.digests[password], f.digests[tags], f.digests[limits], f.digests[nameDigest(name)] = true, true, true, true
@@ -168,8 +195,27 @@ func (f *accessFilter) begin(i *importer) {
 
 func (f *accessFilter) isUnchanged(digest string) bool { return f.allUnknown || f.last[digest] }
 
-// hadUser reports whether the last import had a user, who need not exist any more.
-func (f *accessFilter) hadUser(name string) bool { return f != nil && f.isUnchanged(nameDigest(name)) }
+func (f *accessFilter) wasImported(digest string) bool {
+	return f.isUnchanged(digest) || f.earlier[digest]
+}
+
+// hadUser reports whether an import had a user, who need not exist any more.
+func (f *accessFilter) hadUser(name string) bool { return f != nil && f.wasImported(nameDigest(name)) }
+
+// admits reports whether a user's tags or permissions replace the stored ones, whose digest is empty if there are none.
+// An earlier entry replaces only what an import has stored: reverting the file works, but undoes no change that was made
+// on the broker.
+func (f *accessFilter) admits(user, digest, stored, what string) bool {
+	switch {
+	case digest == stored:
+		return true
+	case f.created[user] || !f.wasImported(digest) || !f.isUnchanged(digest) && f.written[stored]:
+		f.writes = append(f.writes, digest)
+		return true
+	}
+	f.logSkipped(what, user)
+	return false
+}
 
 // apply follows the importer's checks. mu must be held.
 func (f *accessFilter) apply(i *importer) {
@@ -184,24 +230,23 @@ func (f *accessFilter) apply(i *importer) {
 			delete(i.users, name)
 		}
 	}
-	skips := func(user, digest string, isStored bool, what string) bool {
-		if _, imported := i.users[user]; !imported && m.Users[user] == nil {
-			return true
-		}
-		skip := f.isUnchanged(digest) && !f.created[user]
-		if skip && !isStored {
-			f.logSkipped(what, user)
-		}
-		return skip
+	skips := func(user, digest, stored, what string) bool {
+		_, imported := i.users[user]
+		return !imported && m.Users[user] == nil || !f.admits(user, digest, stored, what)
 	}
 	i.permissions = slices.DeleteFunc(i.permissions, func(p meta.Permission) bool {
-		old := m.Permissions[[2]string{p.User, p.VHost}]
-		return skips(p.User, permissionDigest(p), old != nil && *old == p,
-			"permissions in vhost "+p.VHost)
+		var stored string
+		if old := m.Permissions[[2]string{p.User, p.VHost}]; old != nil {
+			stored = permissionDigest(*old)
+		}
+		return skips(p.User, permissionDigest(p), stored, "permissions in vhost "+p.VHost)
 	})
 	i.topics = slices.DeleteFunc(i.topics, func(p meta.TopicPermission) bool {
-		old := m.TopicPermissions[[3]string{p.User, p.VHost, p.Exchange}]
-		return skips(p.User, topicDigest(p), old != nil && *old == p,
+		var stored string
+		if old := m.TopicPermissions[[3]string{p.User, p.VHost, p.Exchange}]; old != nil {
+			stored = topicDigest(*old)
+		}
+		return skips(p.User, topicDigest(p), stored,
 			fmt.Sprintf("topic permissions on exchange %s in vhost %s", p.Exchange, p.VHost))
 	})
 }
@@ -210,13 +255,13 @@ func (f *accessFilter) apply(i *importer) {
 // false if the user stays deleted.
 func (f *accessFilter) mergeUser(u meta.User, stored *meta.User) (_ meta.User, wanted bool) {
 	password, tags, limits := f.userDigests(f.entries[u.Name])
-	keepPassword, keepTags := f.isUnchanged(password) || f.otherKey && f.hadUser(u.Name), f.isUnchanged(tags)
+	keepPassword := f.wasImported(password) || f.otherKey && f.hadUser(u.Name) // a replaced one may have leaked
 	switch {
-	case stored == nil && keepPassword && keepTags:
+	case stored == nil && keepPassword && f.wasImported(tags):
 		f.logSkipped("user", u.Name)
 		return u, false
 	case stored == nil || f.created[u.Name]:
-		f.created[u.Name] = true
+		f.created[u.Name], f.writes = true, append(f.writes, tags)
 		return u, true
 	}
 	if keepPassword && u.PasswordHash != stored.PasswordHash {
@@ -225,8 +270,7 @@ func (f *accessFilter) mergeUser(u meta.User, stored *meta.User) (_ meta.User, w
 			u.PasswordHash, u.Algorithm = stored.PasswordHash, stored.Algorithm
 		}
 	}
-	if keepTags && !slices.Equal(u.Tags, stored.Tags) {
-		f.logSkipped("tags", u.Name)
+	if !f.admits(u.Name, tags, tagsDigest(u.Name, stored.Tags), "tags") {
 		u.Tags = stored.Tags
 	}
 	if f.isUnchanged(limits) {
@@ -236,7 +280,7 @@ func (f *accessFilter) mergeUser(u meta.User, stored *meta.User) (_ meta.User, w
 }
 
 func (f *accessFilter) logSkipped(what, user string) {
-	cause := "it was changed or deleted on the broker, and is unchanged in the definitions"
+	cause := "it was imported before, and has been changed or deleted since"
 	if f.allUnknown || f.otherKey && (what == "user" || what == "password") {
 		cause = "it differs on the broker, and after an upgrade or a restore it is unknown which side has changed"
 	}
