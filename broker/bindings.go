@@ -3,6 +3,7 @@ package broker
 import (
 	"strings"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
@@ -69,6 +70,16 @@ func (b *Broker) removeRoute(bd *meta.Binding, d exchange.Dest) *exchangeRef {
 // BindQueue handles queue.bind.
 func (s *Session) BindQueue(m *QueueBind, reply func(error)) {
 	s.changeBinding(s.newBinding(m.Exchange, m.Queue, m.RoutingKey, m.Arguments), s.bind, reply)
+}
+
+// BindSubscription is BindQueue for a client that has asked for a topic, and cannot remove the binding. A new binding
+// names the user; see CheckSubscriptions.
+func (s *Session) BindSubscription(m *QueueBind, reply func(error)) {
+	bd := s.newBinding(m.Exchange, m.Queue, m.RoutingKey, m.Arguments)
+	if s.b.Features.Supports(feature.Version8) {
+		bd.Subscriber = s.opt.User.Name()
+	}
+	s.changeBinding(bd, s.bind, reply)
 }
 
 // BindExchange handles exchange.bind.

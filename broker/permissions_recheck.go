@@ -87,6 +87,24 @@ func (s *Session) checkGrant(g Grant) error {
 	return nil
 }
 
+// CheckSubscriptions checks that the user may still read the topics to which the user has bound a queue with
+// BindSubscription. The bindings of others are their decision.
+func (s *Session) CheckSubscriptions(queue string) error {
+	s.b.mu.RLock()
+	all := s.b.meta.BindingsTo(meta.Name{VHost: s.vhost.name, Name: queue}, false)
+	s.b.mu.RUnlock()
+	for _, bd := range all {
+		if bd.Subscriber == "" || bd.Subscriber != s.opt.User.Name() {
+			continue
+		}
+		if err := s.CheckTopicAccess(bd.Source, bd.Key, Read); err != nil {
+			return message.Errorf(message.AccessRefused, "%s; a subscription has bound queue '%s' to it: use another "+
+				"queue, or have the binding removed", errorText(err), queue)
+		}
+	}
+	return nil
+}
+
 // exclusiveBindings returns the bindings of a queue if it is exclusive.
 func (s *Session) exclusiveBindings(name string) []*meta.Binding {
 	s.b.mu.RLock()

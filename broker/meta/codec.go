@@ -176,7 +176,10 @@ func (n *Node) code(c *coder) {
 
 func (b *Binding) code(c *coder) {
 	c.strings(&b.VHost, &b.Source, &b.Dest, &b.Key)
-	c.flags(&b.ToExchange)
+	subscribed := b.Subscriber != ""
+	if c.flags(&b.ToExchange, &subscribed); subscribed {
+		c.strings(&b.Subscriber)
+	}
 	c.table(&b.Arguments)
 }
 

@@ -102,6 +102,8 @@ type Binding struct {
 	VHost, Source, Dest, Key string
 	ToExchange               bool
 	Arguments                message.Table
+	// Subscriber is the user whose subscription has created the binding, if any. It is not part of the identity.
+	Subscriber string
 }
 
 // Name is the name of a queue or an exchange in a virtual host.

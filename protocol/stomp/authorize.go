@@ -93,7 +93,7 @@ func (c *conn) collectChecks(dry broker.DryRun, f *wire.Frame) {
 			return
 		}
 	}
-	if dry.CheckQueueAccess(name, broker.Read) == nil && binds {
+	if dry.CheckQueueAccess(name, broker.Read) == nil && dry.CheckSubscriptions(name) == nil && binds {
 		dry.Request(&broker.QueueBind{Queue: name, Exchange: string(d.exchange), RoutingKey: string(d.key)})
 	}
 }

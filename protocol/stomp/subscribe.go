@@ -173,7 +173,7 @@ func (c *conn) subscribeToExchange(sub *subscription, d *destination, f *wire.Fr
 	bind := &broker.QueueBind{Queue: name, Exchange: string(d.exchange), RoutingKey: string(d.key)}
 	sub.binding = new(*bind)
 	if err = c.consume(sub, name, o); err == nil {
-		err = c.awaitRequest(bind, func(done func(error)) { c.session.BindQueue(bind, done) })
+		err = c.awaitRequest(bind, func(done func(error)) { c.session.BindSubscription(bind, done) })
 	}
 	e, refused := errors.AsType[*message.Error](err)
 	if !refused {
@@ -202,6 +202,9 @@ func (c *conn) consume(sub *subscription, name string, o queue.ConsumerOptions) 
 	var consumer *queue.Consumer
 	var arrivals atomic.Int32
 	defer c.base.RecheckSince(c.base.RecheckMark())
+	if err := c.session.CheckSubscriptions(name); err != nil {
+		return err
+	}
 	err := c.awaitRequest(&broker.QueueConsume{Queue: name}, func(done func(error)) {
 		c.session.ConsumeAsync(name, o, func(attached *queue.Consumer, err error) {
 			if consumer = attached; err == nil && arrivals.Add(1) == 2 {

@@ -226,12 +226,15 @@ func (c *conn) Grants() (all []broker.Grant) {
 	return all
 }
 
-// checkBinding checks the permission to read from the exchange of a /topic or /exchange destination.
+// checkBinding checks the permission to read from the exchange of a /topic or /exchange destination, and from those of
+// the user's other subscriptions with the same queue.
 func (s *subscription) checkBinding(session *broker.Session) error {
-	if s.binding == nil {
-		return nil
+	if s.binding != nil {
+		if err := session.CheckTopicAccess(s.binding.Exchange, s.binding.RoutingKey, broker.Read); err != nil {
+			return err
+		}
 	}
-	return session.CheckTopicAccess(s.binding.Exchange, s.binding.RoutingKey, broker.Read)
+	return session.CheckSubscriptions(s.queue)
 }
 
 // revoke is Cancelled for a user who has lost access.

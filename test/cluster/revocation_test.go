@@ -208,6 +208,51 @@ func TestRevokedTopicEndsSubscriptions(t *testing.T) {
 	})
 }
 
+// TestRevokedTopicClosesSTOMPQueue reads the queue of a revoked subscription through other destinations.
+func TestRevokedTopicClosesSTOMPQueue(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startClusterWith(t, 2, allClientsConfig)
+		awaitClusterVersion(t, nodes)
+		admin := nodes[0]
+		admin.addReader()
+		connect := func(n *node, user string) *stomptest.Client {
+			return stomptest.Dial(t, n.ClientIP()+":61613").Connect("login:"+user, "passcode:"+user)
+		}
+		durable := func(queue, destination string) []string {
+			return []string{"id:" + queue + destination, "destination:" + destination, "x-queue-name:" + queue,
+				"durable:true", "auto-delete:false", "receipt:r"}
+		}
+		subscribe := func(n *node, user, queue, destination string) *stomptest.Client {
+			c := connect(n, user)
+			c.Send("SUBSCRIBE", "", durable(queue, destination)...)
+			c.Expect("RECEIPT")
+			return c
+		}
+		subscribe(admin, "ann", "own", "/topic/pay.#").Close()
+		running := subscribe(nodes[1], "ann", "own", "/topic/news.#")
+		subscribe(admin, "guest", "given", "/topic/pay.1").Close()
+		admin.expectStatusAs(201, "guest:guest", "POST", "bindings/%2F/e/amq.topic/q/given", `{"routing_key":"pay.2"}`)
+
+		admin.put("topic-permissions/%2F/ann", `{"exchange":"amq.topic","write":".*","read":"^news"}`)
+		running.Expect("ERROR", "message:Server cancelled subscription")
+		for _, n := range nodes {
+			n.Stop()
+		}
+		launchCluster(t, nodes)
+		admin.publishMQTT("pay/2", "secret")
+		for _, n := range nodes {
+			for _, destination := range []string{"/topic/news.#", "/amq/queue/own", "/queue/own"} {
+				c := connect(n, "ann")
+				c.Send("SUBSCRIBE", "", durable("own", destination)...)
+				expectText(t, c.Expect("ERROR", "message:access_refused").Body, "'pay.#'", "has bound queue 'own'")
+			}
+		}
+		subscribe(nodes[1], "ann", "given", "/topic/news.#").ExpectMessage("secret")
+		admin.deleteByAPI("topic-permissions/%2F/ann", "")
+		subscribe(nodes[1], "ann", "own", "/topic/news.#").ExpectMessage("secret")
+	})
+}
+
 // TestBackendRevocationEndsConsumers checks that a backend's refusal ends a consumer, and its failure does not.
 func TestBackendRevocationEndsConsumers(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
