@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"slices"
 )
 
 // A principal describes a user to the authorization backends, so that any node can ask them after the user's
@@ -44,6 +45,18 @@ func (l *Chain) principalParts(u *User) (parts []principalPart) {
 		parts = append(parts, part)
 	}
 	return parts
+}
+
+// NeedsPassword reports whether AuthorizePrincipal refuses everything, because LDAP queries bind as the user.
+func (l *Chain) NeedsPassword(principal string) bool {
+	b, ok := l.backends["ldap"].(*ldapBackend)
+	if !ok {
+		return false
+	}
+	var parts []principalPart
+	_ = json.Unmarshal([]byte(principal), &parts) // Principal has written it
+	_, err := b.opt.OtherBind.forUser(&ldapUser{})
+	return err != nil && slices.ContainsFunc(parts, func(p principalPart) bool { return p.Backend == "ldap" })
 }
 
 // AuthorizePrincipal is User.Authorize for a principal that is not empty.

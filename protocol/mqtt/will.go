@@ -34,16 +34,16 @@ func (c *conn) willToStore(w *wire.Will) *record.Will {
 	if err != nil {
 		return nil // as in RabbitMQ, the client is accepted; sendWill checks again, and logs the refusal
 	}
-	stored := storedWill(w, m)
+	return c.storedWill(w, m)
+}
+
+func (c *conn) storedWill(w *wire.Will, m *converted) *record.Will {
+	stored := &record.Will{Route: m.Route, Props: m.Props, Native: m.Native, Body: m.Body, Topic: string(w.Topic),
+		Retain: w.Retain}
 	if stored.Principal = c.broker.Principal(); !c.broker.IsExternalUser() {
 		stored.User = c.client.user
 	}
 	return stored
-}
-
-func storedWill(w *wire.Will, m *converted) *record.Will {
-	return &record.Will{Route: m.Route, Props: m.Props, Native: m.Native, Body: m.Body, Topic: string(w.Topic),
-		Retain: w.Retain}
 }
 
 // sendWill publishes the will of a closed connection, or makes end leave that to the leader.
@@ -82,8 +82,10 @@ func (c *conn) sendWill(ctx context.Context, cause error, end *record.Call) {
 		}
 	}
 	if end.PublishWill && !c.willStored {
-		end.Will = storedWill(c.will, m)
+		end.Will = c.storedWill(c.will, m)
 	}
+	// The user may lose access while the will waits.
+	end.CheckWill = end.PublishWill && c.srv.opt.State.CanAuthorize(c.broker.Principal())
 	if err != nil {
 		c.warn("cannot publish the will of an MQTT client", err)
 	}

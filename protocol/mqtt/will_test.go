@@ -3,11 +3,13 @@ package mqtt
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
@@ -38,6 +40,39 @@ func TestWillsWaitDuringAnAlarm(t *testing.T) {
 		pass(time.Second)
 		if p := watcher.Receive(); p.Payload != "gone" || n.messages("wills") != 1 || n.records() != 0 {
 			t.Errorf("got %v, %d wills and %d records", p, n.messages("wills"), n.records())
+		}
+	})
+}
+
+func TestDelayedWillIsAuthorizedWhenDue(t *testing.T) {
+	withNode(t, Options{}, func(n *testNode) {
+		n.addTakeoverUsers()
+		n.bind("wills", "will", nil)
+		limit := func(user, pattern string) {
+			_, err := n.broker.Users.PutTopicPermission(n.t.Context(),
+				meta.TopicPermission{VHost: "/", User: user, Exchange: "amq.topic", Write: pattern})
+			n.must(err)
+		}
+		watcher := n.connect(v5, "watcher")
+		watcher.Subscribe("will", 1)
+		for _, id := range []string{"all", "nothing", "read", "read late"} {
+			user, _, late := strings.Cut(id, " ")
+			p := connectAs(user, true, 3600)
+			p.ClientID, p.Will = id, &mqtttest.Packet{Topic: "will", Payload: id,
+				Properties: mqtttest.Properties{mqtttest.Int(mqtttest.WillDelay, 60)}}
+			if late { // CONNECT does not store this will
+				limit(user, "^other")
+			}
+			c := n.dial(v5).Connect(p)
+			limit(user, "^will")
+			c.Close()
+			pass(time.Second)
+		}
+		n.must(n.broker.Users.Delete(n.t.Context(), "nothing"))
+		limit("read", "^other")
+		pass(2 * time.Minute)
+		if p := watcher.Receive(); p.Payload != "all" || n.messages("wills") != 1 {
+			t.Errorf("got %v and %d wills", p, n.messages("wills"))
 		}
 	})
 }

@@ -38,6 +38,9 @@ func TestPrincipalSeesRevocation(t *testing.T) {
 			if err := open().AuthorizePrincipal(t.Context(), first.Principal(u), q); !errors.Is(err, want) {
 				t.Errorf("%s, %s: got %v, want %v", backend, what, err, want)
 			}
+			if got := open().NeedsPassword(first.Principal(u)); got != (what == "bound as the user") {
+				t.Errorf("%s, %s: NeedsPassword is %t", backend, what, got)
+			}
 		}
 		if r.users.Store("ann", grants{"write:x"}); backend != "http" {
 			expect("bound as the user", login.ErrRefused)

@@ -42,7 +42,7 @@ type Head struct {
 	HasQueues bool   `json:",omitempty"`
 	WillDelay uint32 `json:",omitempty"`
 	WillDue   int64  `json:",omitempty"`
-	// Will.User and Will.Principal, unless the connection has checked its will again when it ended.
+	// Will.User and Will.Principal, unless the connection has ended without Call.CheckWill.
 	WillUser, WillPrincipal string `json:",omitempty"`
 	// User is Call.User of the connection whose will the record has.
 	User string `json:",omitempty"`
@@ -109,7 +109,7 @@ type Call struct {
 	Will        *Will  `json:",omitempty"` // Open; End, if Open had none
 	WillDelay   uint32 `json:",omitempty"` // Open, End
 	PublishWill bool   `json:",omitempty"` // End
-	CheckWill   bool   `json:",omitempty"` // End: the connection could not check the permissions again
+	CheckWill   bool   `json:",omitempty"` // End: check the permissions when the will is due
 }
 
 // Size returns about the bytes of a call.

@@ -301,6 +301,7 @@ func (s *Set) end(c *Call, r *record, now int64) {
 		s.putWill(c.ClientID, r, nil)
 	} else if c.Will != nil && s.hasRoom(r, c.Will) {
 		s.putWill(c.ClientID, r, c.Will)
+		r.WillUser, r.WillPrincipal = c.Will.User, c.Will.Principal
 	}
 	h := Head{Epoch: r.Epoch, Expiry: c.Expiry, Ended: now, HasQueues: r.HasQueues}
 	if r.willBytes > 0 {

@@ -250,8 +250,13 @@ func WillSequence(native []byte) (s queue.Sequence) {
 	return s
 }
 
-// mayPublish makes the permission checks that a connection could not make at its end. An error means that there is no
-// decision yet.
+// CanAuthorize reports whether the permissions of a principal, which may be empty, can be checked without its
+// connection.
+func (st *Store) CanAuthorize(principal string) bool {
+	return principal == "" || st.opt.Logins != nil && !st.opt.Logins.NeedsPassword(principal)
+}
+
+// mayPublish checks the permissions for a will that is due. An error means that there is no decision yet.
 func (l *leader) mayPublish(e *entry) (bool, error) {
 	w := e.will
 	if w.user == "" && w.principal == "" {
