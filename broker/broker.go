@@ -278,7 +278,7 @@ func (b *Broker) assemble() {
 	b.updates, b.Features = up, newFeatures(top, o, up)
 	b.queueFormat = func() int { return queueFormat(b.Features) }
 	top.gates = b.Features
-	b.Users = &Users{topology: top, opt: o, updates: up}
+	b.Users = &Users{topology: top, opt: o, updates: up, features: b.Features}
 	b.Auth = &Auth{topology: top, opt: o, updates: up, events: b.events, users: b.Users}
 	b.Nodes = &Nodes{topology: top, opt: o, updates: up}
 	b.Placer = &Placer{topology: top, opt: o, features: b.Features, nodes: b.Nodes}

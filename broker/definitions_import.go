@@ -338,7 +338,7 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 		}
 	}
 	for _, u := range i.users {
-		cs = append(cs, putIfChanged(b.meta.Users[u.Name], &u, b.meta.PutUser)...)
+		cs = append(cs, putIfChanged(b.meta.Users[u.Name], &u, b.Users.storeUser)...)
 	}
 	for _, p := range i.permissions {
 		cs = append(cs, putIfChanged(b.meta.Permissions[[2]string{p.User, p.VHost}], &p, b.Users.putPermission)...)

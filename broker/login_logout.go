@@ -29,9 +29,12 @@ type logouts struct {
 	Tokens  []int64 `json:"tokens"`            // later ones, sorted
 }
 
-func logoutsName(user string) string {
+func logoutsName(user string) string { return userParameter(logoutsPrefix, user) }
+
+// userParameter returns the name of a hidden global parameter that belongs to a user.
+func userParameter(prefix, user string) string {
 	sum := sha256.Sum256([]byte(user))
-	return logoutsPrefix + hex.EncodeToString(sum[:16])
+	return prefix + hex.EncodeToString(sum[:16])
 }
 
 // logouts returns the value of a parameter, which need not exist. mu must be held.

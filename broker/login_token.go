@@ -9,8 +9,11 @@ import (
 	"encoding/hex"
 	"fmt"
 	"io"
+	"math/rand/v2"
+	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -18,6 +21,33 @@ import (
 // The token holds the user's name and an expiry time. Its signature also covers the password hash
 // and the tags, so changing either invalidates it. Until its Logout, nothing is stored for a token: it is
 // valid on every node that has the metadata, and across restarts.
+//
+// The old hash and tags may return, so each change also gives the user a new generation: a random number in a hidden
+// global parameter, which extends the signing key. It is not written at a login, which must work without a majority.
+
+const generationPrefix = "internal_login_generation_"
+
+// storeUser is meta.State.PutUser for a user whose password or tags may be new. mu must be held.
+func (us *Users) storeUser(u *meta.User) []meta.Change {
+	old, name := us.meta.Users[u.Name], userParameter(generationPrefix, u.Name)
+	cs := us.meta.PutUser(u)
+	switch {
+	case old != nil && old.PasswordHash == u.PasswordHash && slices.Equal(old.Tags, u.Tags):
+	case len(u.Tags) == 0: // such a user cannot log in to the management UI
+		cs = append(cs, us.meta.DeleteGlobalParameter(name)...)
+	case us.meta.LoginKey != "" && us.features.Supports(feature.Version8):
+		cs = append(cs, us.meta.PutGlobalParameter(&meta.GlobalParameter{Name: name, Value: mustJSON(rand.Int64())})...)
+	}
+	return cs
+}
+
+// tokenKey returns the key that signs a user's tokens, or "" if there is no login key yet. mu must be held.
+func (au *Auth) tokenKey(user string) string {
+	if p := au.meta.GlobalParameters[userParameter(generationPrefix, user)]; p != nil && au.meta.LoginKey != "" {
+		return au.meta.LoginKey + string(p.Value)
+	}
+	return au.meta.LoginKey
+}
 
 // LoginToken returns a token for an authenticated user that expires at until, or slightly later; see tokenTimes.
 func (au *Auth) LoginToken(ctx context.Context, u *User, until time.Time) (string, error) {
@@ -29,7 +59,7 @@ func (au *Auth) LoginToken(ctx context.Context, u *User, until time.Time) (strin
 	expiry := au.tokenTimes.next(u.Name(), until.Unix(), au.logouts(logoutsName(u.Name())))
 	payload := binary.BigEndian.AppendUint64(nil, uint64(expiry))
 	payload = append(payload, u.Name()...)
-	return base64.RawURLEncoding.EncodeToString(append(signature(au.meta.LoginKey, payload, u.def), payload...)), nil
+	return base64.RawURLEncoding.EncodeToString(append(signature(au.tokenKey(u.Name()), payload, u.def), payload...)), nil
 }
 
 // EnsureLoginKey creates the key that signs tokens, unless it exists. The key is created only when
@@ -84,7 +114,7 @@ func (au *Auth) LoginWithToken(token string, loopback bool) (u *User, until time
 	name := string(payload[8:])
 	until = time.Unix(int64(binary.BigEndian.Uint64(payload)), 0)
 	au.mu.RLock()
-	key, def, revoked := au.meta.LoginKey, au.meta.Users[name], au.logouts(logoutsName(name))
+	key, def, revoked := au.tokenKey(name), au.meta.Users[name], au.logouts(logoutsName(name))
 	au.mu.RUnlock()
 	switch {
 	case key == "" || def == nil || !hmac.Equal(signed, signature(key, payload, def)) ||

@@ -224,7 +224,8 @@ func (ps *Parameters) importParameter(p *meta.Parameter) []meta.Change {
 func isHiddenName(name string) bool {
 	return name == shrunkNodesParameter || name == linksSuspendedParameter || feature.IsParameter(name) ||
 		strings.HasPrefix(name, archiveParameterPrefix) || strings.HasPrefix(name, linkNodePrefix) ||
-		name == linkOriginParameter || name == importedAccessParameter || strings.HasPrefix(name, logoutsPrefix)
+		name == linkOriginParameter || name == importedAccessParameter || strings.HasPrefix(name, logoutsPrefix) ||
+		strings.HasPrefix(name, generationPrefix)
 }
 
 // isHidden reports whether a definition is the record of a link or a schedule, or a hidden global parameter.

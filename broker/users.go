@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 )
@@ -18,8 +19,9 @@ import (
 // Users keeps the users and permissions in the metadata, and applies their changes to open sessions.
 type Users struct {
 	*topology
-	opt     *Options
-	updates *updater
+	opt      *Options
+	updates  *updater
+	features *feature.Set
 }
 
 // UserOptions holds the values that Users.Put sets. The password and the tags are normally replaced. As
@@ -109,7 +111,7 @@ func (us *Users) putUser(o UserOptions) (cs []meta.Change, created bool, err err
 	if o.KeepTags {
 		def.Tags = old.Tags
 	}
-	return us.meta.PutUser(&def), created, nil
+	return us.storeUser(&def), created, nil
 }
 
 // hashPassword replaces the password in o by its hash. Hashing and the password pattern may be
@@ -208,7 +210,7 @@ func (us *Users) changeUser(ctx context.Context, name string, change func(*meta.
 		if err := change(&def); err != nil {
 			return nil, err
 		}
-		return us.meta.PutUser(&def), nil
+		return us.storeUser(&def), nil
 	})
 }
 
@@ -225,7 +227,7 @@ func (us *Users) Delete(ctx context.Context, name string) error {
 
 // dropUser implements Users.Delete. mu must be held.
 func (us *Users) dropUser(name string) []meta.Change {
-	cs := us.meta.DeleteUser(name)
+	cs := append(us.meta.DeleteUser(name), us.meta.DeleteGlobalParameter(userParameter(generationPrefix, name))...)
 	for vhost := range us.vhosts {
 		us.recompilePermissions(vhost, name)
 	}

@@ -107,7 +107,7 @@ func (d *VHostDefaults) forVHost(vhost string) (matched VHostDefaults) {
 func (vs *VHosts) addVHostDefaults(vhost string, defaults *VHostDefaults) (cs []meta.Change) {
 	for _, u := range defaults.Users {
 		if vs.meta.Users[u.Name] == nil {
-			cs = append(cs, vs.meta.PutUser(&meta.User{Name: u.Name, PasswordHash: u.hash,
+			cs = append(cs, vs.users.storeUser(&meta.User{Name: u.Name, PasswordHash: u.hash,
 				Algorithm: vs.opt.Rules.hashing(), Tags: u.Tags})...)
 		}
 		permission := meta.Permission{User: u.Name, VHost: vhost, Configure: u.Configure, Write: u.Write, Read: u.Read}
