@@ -113,7 +113,8 @@ func (s *StartupImport) Finish(ctx context.Context) error {
 		if recorded && len(record.Digests) == 0 {
 			return nil, nil
 		}
-		earlier := slices.DeleteFunc(slices.Concat(old.Digests, old.Earlier), func(d string) bool { return s.digests[d] })
+		earlier := slices.Concat(old.Digests, old.Earlier)
+		earlier = slices.DeleteFunc(earlier, func(d string) bool { return s.digests[d] })
 		record.Earlier = earlier[:min(len(earlier), maxEarlierDigests)]
 		written := digestSet(slices.Concat(old.Written, s.writes))
 		record.Written = slices.DeleteFunc(slices.Clone(record.Digests), func(d string) bool { return !written[d] })
@@ -203,8 +204,8 @@ func (f *accessFilter) wasImported(digest string) bool {
 func (f *accessFilter) hadUser(name string) bool { return f != nil && f.wasImported(nameDigest(name)) }
 
 // admits reports whether a user's tags or permissions replace the stored ones, whose digest is empty if there are none.
-// An earlier entry replaces only what an import has stored: reverting the file works, but undoes no change that was made
-// on the broker.
+// An earlier entry replaces only what an import has stored: reverting the file works, but undoes no change that was
+// made on the broker.
 func (f *accessFilter) admits(user, digest, stored, what string) bool {
 	switch {
 	case digest == stored:

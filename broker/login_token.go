@@ -59,7 +59,8 @@ func (au *Auth) LoginToken(ctx context.Context, u *User, until time.Time) (strin
 	expiry := au.tokenTimes.next(u.Name(), until.Unix(), au.logouts(logoutsName(u.Name())))
 	payload := binary.BigEndian.AppendUint64(nil, uint64(expiry))
 	payload = append(payload, u.Name()...)
-	return base64.RawURLEncoding.EncodeToString(append(signature(au.tokenKey(u.Name()), payload, u.def), payload...)), nil
+	signed := signature(au.tokenKey(u.Name()), payload, u.def)
+	return base64.RawURLEncoding.EncodeToString(append(signed, payload...)), nil
 }
 
 // EnsureLoginKey creates the key that signs tokens, unless it exists. The key is created only when
