@@ -147,7 +147,6 @@ type Broker struct {
 	commits     *committer
 	updates     *updater
 	Features    *feature.Set
-	queueFormat func() int // queue.Options.Format, shared by all queues
 	Users       *Users
 	Auth        *Auth
 	Nodes       *Nodes
@@ -164,10 +163,11 @@ type Broker struct {
 	Parameters  *Parameters
 	Views       *Views
 
-	opt       Options
-	memory    queue.MemoryPool
-	scheduler *scheduler
-	limitGate *limitGate
+	opt         Options
+	queueFormat func() int // queue.Options.Format, shared by all queues
+	memory      queue.MemoryPool
+	scheduler   *scheduler
+	limitGate   *limitGate
 
 	topology
 	// deletionMu is read-locked while a queue whose contents are deleted is still in the topology.
