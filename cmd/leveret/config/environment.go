@@ -123,6 +123,9 @@ func Variables(environ []string) map[string]string {
 	all := map[string]string{}
 	for name, value := range rabbitVariables(environ) {
 		s := Setting{Key: strings.ToLower(name), Value: value}
+		if strings.HasSuffix(name, "_ARGS") { // Erlang arguments hold their own keys, such as -setcookie
+			s.Key = value
+		}
 		all["RABBITMQ_"+name] = s.masked().Value
 	}
 	return all
