@@ -122,7 +122,7 @@ func (c *conn) consumerOptions(f *wire.Frame) (mode ackMode, o queue.ConsumerOpt
 	return mode, o, nil
 }
 
-// streamArgument returns the consumer argument for a header, or nil. Like RabbitMQ, it ignores unknown values.
+// streamArgument returns the consumer argument for a header, or nil.
 func streamArgument(name string, value []byte) (any, error) {
 	switch name {
 	case "x-stream-offset":
@@ -131,8 +131,7 @@ func streamArgument(name string, value []byte) (any, error) {
 		switch kind := string(kind); {
 		case !hasNumber && (kind == "first" || kind == "last" || kind == "next"):
 			return kind, nil
-		case !hasNumber || kind != "offset" && kind != "timestamp":
-		case !ok || n < 0:
+		case kind != "offset" && kind != "timestamp" || !ok || n < 0: // the default would skip messages
 			return nil, errBadValue(name, value, "first, last, next, offset=NUMBER or timestamp=SECONDS")
 		case kind == "offset":
 			return n, nil
