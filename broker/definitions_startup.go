@@ -210,12 +210,16 @@ func (f *accessFilter) admits(user, digest, stored, what string) bool {
 	switch {
 	case digest == stored:
 		return true
-	case f.created[user] || !f.wasImported(digest) || !f.isUnchanged(digest) && f.written[stored]:
-		f.writes = append(f.writes, digest)
-		return true
+	case f.created[user] || !f.wasImported(digest):
+	case !f.isUnchanged(digest) && f.written[stored]:
+		f.b.opt.Logger.Warn("the definitions restore an earlier version of a user's access; "+
+			"check that this node's file is current", "entry", EscapeForLog(what), "user", EscapeForLog(user))
+	default:
+		f.logSkipped(what, user)
+		return false
 	}
-	f.logSkipped(what, user)
-	return false
+	f.writes = append(f.writes, digest)
+	return true
 }
 
 // apply follows the importer's checks. mu must be held.

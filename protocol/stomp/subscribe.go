@@ -148,6 +148,7 @@ func streamArgument(name string, value []byte) (any, error) {
 		if match, ok := parseBool(value); ok {
 			return match, nil
 		}
+		return nil, errBadValue(name, value, "true or false")
 	}
 	return nil, nil
 }

@@ -125,6 +125,9 @@ func Variables(environ []string) map[string]string {
 		s := Setting{Key: strings.ToLower(name), Value: value}
 		if strings.HasSuffix(name, "_ARGS") { // Erlang arguments hold their own keys, such as -setcookie
 			s.Key = value
+			if strings.Count(value, "://") > 1 { // masked finds the password of only one URL
+				s.Value = mask
+			}
 		}
 		all["RABBITMQ_"+name] = s.masked().Value
 	}

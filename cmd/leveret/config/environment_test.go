@@ -11,10 +11,11 @@ import (
 func TestVariables(t *testing.T) {
 	got := Variables([]string{"HOME=/", "RABBITMQ_NODENAME=a", "RABBITMQ_DEFAULT_PASS=hush",
 		"RABBITMQ_ERLANG_COOKIE=hush", "RABBITMQ_X=amqp://u:hush@h/v", "RABBITMQ_SERVER_ERL_ARGS=+P 9",
-		"RABBITMQ_CTL_ERL_ARGS=-setcookie hush", `RABBITMQ_SERVER_START_ARGS=-rabbit default_pass "hush"`})
+		"RABBITMQ_CTL_ERL_ARGS=-setcookie hush", `RABBITMQ_SERVER_START_ARGS=-rabbit default_pass "hush"`,
+		"RABBITMQ_Y_ARGS=-a b http://h -c d amqp://u:hush@h"})
 	want := map[string]string{"RABBITMQ_NODENAME": "a", "RABBITMQ_DEFAULT_PASS": mask, "RABBITMQ_ERLANG_COOKIE": mask,
 		"RABBITMQ_X": "amqp://" + mask + "@h/v", "RABBITMQ_SERVER_ERL_ARGS": "+P 9",
-		"RABBITMQ_CTL_ERL_ARGS": mask, "RABBITMQ_SERVER_START_ARGS": mask}
+		"RABBITMQ_CTL_ERL_ARGS": mask, "RABBITMQ_SERVER_START_ARGS": mask, "RABBITMQ_Y_ARGS": mask}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
