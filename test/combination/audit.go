@@ -229,7 +229,8 @@ func (r *run) purgeStranded(q queueInfo) error {
 	for _, m := range page.Items {
 		if p := m.Parked; p.NeedsRedrive && r.has("hours") || p.Reason == "cycle" && r.has("dead-cycle") ||
 			p.Reason == overDefaultLimit.reason || p.Reason == "history_unavailable" && r.has("small-disk") ||
-			p.Reason == "unroutable" && q.Name == deadQueue && r.has("dead-full-dlx") {
+			p.Reason == "unroutable" && q.Name == deadQueue && r.has("dead-full-dlx") ||
+			p.Reason == "invalid_due_time" && r.identify(m.Payload, idLength).invalidDue != "" {
 			e := r.identify(m.Payload, idLength)
 			r.note("#%d is parked in %s: %s", e.id, q.Name, p.Reason)
 			r.locked(func() { e.parkedIn = q.Name })

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"sync"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
@@ -61,8 +63,10 @@ func (b *burst) send(limit int, write func(m *message, headers object) error) (s
 			headers["x-delay"] = int(m.delay.Milliseconds())
 		}
 		if m.schedule > 0 {
-			due = (b.began + m.schedule).Truncate(time.Millisecond)
-			headers[dueHeader] = fmt.Sprint(b.start.Add(due).UnixMilli())
+			due, headers[dueHeader] = b.dueTime(b.began + m.schedule)
+		}
+		if m.invalidDue != "" {
+			due, headers[dueHeader] = 0, m.invalidDue
 		}
 		if b.recordSend(m, due); write(m, headers) != nil {
 			break
@@ -128,7 +132,7 @@ func dial(ctx context.Context, n *node, port string) (net.Conn, error) {
 // AMQP 0-9-1
 
 func openChannel(ctx context.Context, n *node) (*amqp.Channel, error) {
-	c, err := client.DialUntil(ctx, n.URL(), client.Timeout)
+	c, err := client.DialUntil(ctx, strings.Replace(n.URL(), "guest:guest", n.user+":"+n.user, 1), client.Timeout)
 	if err != nil {
 		return nil, err
 	}
@@ -302,7 +306,7 @@ func openSession(ctx context.Context, n *node) (*amqp10test.Session, error) {
 	if err != nil {
 		return nil, err
 	}
-	c, err := amqp10test.Open(nc, amqp10test.Options{User: "guest", Password: "guest", Timeout: never})
+	c, err := amqp10test.Open(nc, amqp10test.Options{User: n.user, Password: n.user, Timeout: never})
 	if err != nil {
 		return nil, err
 	}
@@ -373,7 +377,7 @@ func openSTOMP(ctx context.Context, n *node) (*stomptest.Conn, error) {
 	}
 	c := stomptest.NewConn(nc)
 	c.Timeout = never
-	_, err = c.Login()
+	_, err = c.Login("login:"+n.user, "passcode:"+n.user)
 	return c, err
 }
 
@@ -465,7 +469,7 @@ func connectMQTT(ctx context.Context, r *run, n *node, p mqtttest.Packet) (c mqt
 	}
 	c.Client = mqtttest.New(r.t, nc, mqtttest.V5)
 	c.Timeout = never
-	p.Type, p.UserName, p.Password = mqtttest.Connect, "guest", "guest"
+	p.Type, p.UserName, p.Password = mqtttest.Connect, n.user, n.user
 	if err = c.write(p); err == nil {
 		_, err = c.read(mqtttest.Connack)
 	}
@@ -497,7 +501,7 @@ func publishMQTT(ctx context.Context, b *burst, n *node) error {
 }
 
 func subscribeMQTT(ctx context.Context, r *run) error {
-	c, err := openMQTT(ctx, r, r.nodes[0], mqttWorker)
+	c, err := openMQTT(ctx, r, r.forWorker(r.nodes[0]), mqttWorker)
 	if err == nil {
 		c.Subscribe(r.key, 1)
 	}
@@ -548,7 +552,7 @@ func publishStream(ctx context.Context, b *burst, n *node) error {
 }
 
 func consumeStream(ctx context.Context, w *worker, n *node) error {
-	c, err := streamtest.Dial(ctx, n.ClientIP()+":5552")
+	c, err := streamtest.DialAs(ctx, n.ClientIP()+":5552", n.user, n.user)
 	if err != nil {
 		return err
 	}
@@ -565,6 +569,9 @@ func consumeStream(ctx context.Context, w *worker, n *node) error {
 // Kafka
 
 func openKafka(ctx context.Context, n *node, more ...kgo.Opt) (*kgo.Client, error) {
+	if n.user == workerUser {
+		more = append(more, kgo.SASL(plain.Auth{User: n.user, Pass: n.user}.AsMechanism()))
+	}
 	return kgo.NewClient(append(more, kgo.SeedBrokers(n.ClientIP()+":9092"), kgo.Dialer(kafkaload.DialSlowly),
 		kgo.WithContext(ctx), kgo.MetadataMinAge(time.Second), kgo.DisableClientMetrics())...)
 }

@@ -85,6 +85,14 @@ func TestTaskControl(t *testing.T) {
 	check(t, 1, mustComplete(t, "cluster,quorum,reschedule,retry,cancel-held-by-publish,history,kill"))
 }
 
+func TestDueTimes(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,quorum,due-in-seconds,invalid-due-time,reschedule,message-ttl,dedup,kill"))
+}
+
+func TestRevokedAccess(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,revoke-access,two-workers,kill,partition"))
+}
+
 func TestStreamProcessing(t *testing.T) {
 	check(t, 1, mustComplete(t, "cluster,transactions,compaction,consume-stream,export,replace-replica,kill,partition"))
 	check(t, 2, mustComplete(t, "cluster,kafka-group,topic-config,operator-abort,tombstones,kill,partition"))

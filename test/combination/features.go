@@ -24,6 +24,8 @@ const (
 	gaps = "gaps"
 	// keepsDead: a parked dead letter counts as a message of the work queue.
 	keepsDead = "keeps-dead"
+	// isolates: a node keeps its clients while it cannot apply changes of the metadata.
+	isolates = "isolates"
 )
 
 // features is the table from which seeds draw. A row comes after the rows that it needs, and the simplest row of
@@ -49,7 +51,8 @@ var features = combination{ // read-only
 		excludes: tags{"mirrored", "single-copy", "level-4.3"}, set: object{"ha-mode": "exactly", "ha-params": 1}},
 	{name: "quorum-size", needs: tags{"cluster", "quorum"}, weight: 2,
 		set: object{"x-quorum-initial-group-size": oneOf{1, 2}, "target-group-size": oneOf{2, 3}}},
-	{name: "stream-size", needs: tags{"cluster", "stream"}, set: object{"initial-cluster-size": oneOf{1, 2}}},
+	{name: "stream-size", needs: tags{"cluster", "stream"}, weight: 1.5,
+		set: object{"initial-cluster-size": oneOf{1, 2}}},
 	{name: "leader-locator", needs: tags{"cluster", "raft"}, weight: 2,
 		set: object{"queue-leader-locator": "balanced"}},
 	{name: "master-locator", needs: tags{"cluster", "classic"}, weight: 2,
@@ -108,6 +111,8 @@ var features = combination{ // read-only
 	{name: "expire-anywhere", needs: tags{"queue", "ttl"}, set: object{"expire-anywhere": true}},
 	{name: "schedule", needs: tags{"queue"}, set: object{"schedule-header": dueHeader}, weight: 2,
 		apply: some(2, func(p *plan, m *message) { m.schedule = seconds(p, 2, 2, 2, 20) })},
+	{name: "due-in-seconds", needs: tags{"schedule"}},
+	{name: "invalid-due-time", needs: tags{"schedule"}, apply: some(8, assignInvalidDue)},
 	{name: "retry", is: tags{"counts-deliveries"}, needs: tags{"requeue"}, permits: &overDefaultLimit, set: object{
 		"delayed-retry-min": oneOf{300, 4000}, "delayed-retry-max": 8000, "delayed-retry-multiplier": oneOf{1, 2},
 		"delayed-retry-jitter": oneOf{0, 50}, "delayed-retry-type": oneOf{"all", "all", "failed", "returned"}}},
@@ -242,6 +247,8 @@ var features = combination{ // read-only
 		apply: afterRound(deleteQueue), permits: &deleted},
 	{name: "expires", is: tags{"deletes"}, needs: tags{"queue"}, excludes: tags{forwarded, "hours"},
 		set: object{"expires": 180_000}, apply: abandonQueue, permits: &deleted},
+	// An HTTP backend ignores stored permissions. The session of consume-qos2 always logs in as guest.
+	{name: "revoke-access", excludes: tags{"slow-backend", "consume-qos2"}, apply: revokeAccess},
 
 	// Faults.
 	{name: "memory-alarm", apply: command(alarm("memory"))},
@@ -251,11 +258,11 @@ var features = combination{ // read-only
 		excludes: tags{"single-copy", "gain-replicas", "quorum-size", "stream-size", "replace-replica"}},
 	{name: "restart", apply: fault(restart)},
 	{name: "kill", weight: 3, apply: fault(kill)},
-	{name: "kill-all", needs: tags{"cluster"}, apply: fault(killAll)},
-	{name: "partition", needs: tags{"cluster"}, weight: 2, apply: fault(partition)},
-	{name: "freeze", apply: fault(freeze)},
-	{name: "slow-disk", apply: fault(slowDisk)},
-	{name: "full-disk", excludes: tags{"small-disk"}, apply: fault(fillDisk)},
+	{name: "kill-all", needs: tags{"cluster"}, weight: 1.5, apply: fault(killAll)},
+	{name: "partition", is: tags{isolates}, needs: tags{"cluster"}, weight: 2, apply: fault(partition)},
+	{name: "freeze", is: tags{isolates}, apply: fault(freeze)},
+	{name: "slow-disk", is: tags{isolates}, apply: fault(slowDisk)},
+	{name: "full-disk", is: tags{isolates}, excludes: tags{"small-disk"}, apply: fault(fillDisk)},
 	{name: "hours", needs: tags{"standalone"}, weight: 0.4, apply: func(p *plan) {
 		r := p.anyRound()
 		r.working, r.pause = false, 2*time.Hour

@@ -35,6 +35,7 @@ const (
 	mayDelete    event = "a conditional deletion can take effect"
 	deadRefusal  event = "the dead-letter route takes no messages"
 	unbound      event = "the shovel's destination has no binding"
+	noAccess     event = "the workers may not read"
 )
 
 // outcome is the broker's answer to a publish.
@@ -224,7 +225,7 @@ func (l *ledger) deliveredAfterAudit(e *entry) bool {
 // applicable returns the chosen rules that may have removed a message, other than those for the given reasons.
 func (l *ledger) applicable(e *entry, except ...string) (all []*rule) {
 	for _, f := range l.combination {
-		if r := f.permits; r != nil && !slices.Contains(except, r.reason) && r.applies(l, e) {
+		if r := f.permits; r != nil && !slices.Contains(except, r.reason) && l.applies(r, e) {
 			all = append(all, r)
 		}
 	}
@@ -288,12 +289,16 @@ func (l *ledger) judge() {
 			l.violate("lost", "#%d was confirmed, no consumer has finished it, and no rule let it disappear", e.id)
 		case e.death != "" && !slices.ContainsFunc(l.applicable(e), func(r *rule) bool { return r.reason == e.death }):
 			l.violate("dead-lettered", "#%d has the reason %s, which did not apply to it", e.id, e.death)
-		case e.parkedIn != "" && !l.mayDie(e):
+		case e.parkedIn != "" && e.invalidDue == "" && !l.mayDie(e):
 			l.violate("parked", "#%d was parked in %s, although no rule took it from the workers", e.id, e.parkedIn)
 		case l.certainlyRefused(e) && len(e.deliveries) > 0 && !l.has(forwarded):
 			l.violate("refused", "#%d was refused and yet delivered", e.id)
 		case l.outlivedCancellation(e):
 			l.violate("cancelled", "#%d was delivered after its cancellation", e.id)
+		case l.deliveredEarly(e):
+			l.violate("early", "#%d was delivered before its due time, or with an invalid one", e.id)
+		case l.deliveredWithoutAccess(e):
+			l.violate("access", "#%d was delivered to a worker whose permission was revoked", e.id)
 		case l.ignoredReschedule(e):
 			l.violate("rescheduled", "#%d was delivered before its new due time, or twice", e.id)
 		case e.outcome == confirmed && e.answered < l.audited && !e.browsed && !l.mayBeOutsideQueues(e) &&

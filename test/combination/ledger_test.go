@@ -62,6 +62,8 @@ func TestLedger(t *testing.T) {
 	alone := func(l *ledger, e *entry) { l.entries = []*entry{e} }
 	revoked := func(_ *ledger, e *entry) { e.cancelled, e.revoked = true, 105*time.Second }
 	parked := func(l *ledger, e *entry) { e.parkedIn, e.browsed = l.queue, true }
+	invalid := func(_ *ledger, e *entry) { e.invalidDue = "soon" }
+	denied := during(noAccess, 105, 120)
 	limitOne := func(l *ledger, _ *entry) { l.settings["delivery-limit"] = 1 }
 	for _, c := range []struct {
 		name, features string
@@ -111,6 +113,15 @@ func TestLedger(t *testing.T) {
 		{"dropped in a cycle", "message-ttl,dead-cycle", nil, "lost"},
 		{"parked", "reject,dead-cycle", saw{delivered(101, reject), parked}, ""},
 		{"parked without cause", "reject,dead-cycle", saw{parked}, "parked"},
+		{"before its due time", "due-in-seconds", saw{scheduled, delivered(119, ack)}, "early"},
+		{"parked for its due time", "invalid-due-time", saw{invalid, parked}, ""},
+		{"delivered instead of parked", "invalid-due-time", saw{invalid, delivered(101, ack)}, "early"},
+		{"removed while parked", "invalid-due-time,message-ttl,max-length", saw{invalid}, "lost"},
+		{"duplicate of a parked message", "invalid-due-time,dedup", saw{repeats(invalid, parked)}, "lost"},
+		{"held during a revocation", "revoke-access", saw{delivered(101, ignore), denied, delivered(121, ack)}, ""},
+		{"lost in a revocation", "revoke-access", saw{delivered(101, ignore), denied}, "lost"},
+		{"delivered without access", "revoke-access", saw{denied, delivered(110, ack)}, "access"},
+		{"access after a restart", "revoke-access,kill", saw{denied, during(faulty, 104, 108), delivered(110, ack)}, "access"},
 		{"dropped at the default limit", "requeue,retry", slices.Repeat(saw{delivered(101, requeue)}, 21), "lost"},
 		{"at least once", "reject,at-least-once", saw{delivered(101, reject), during(deadRefusal, 0, 190)}, "lost"},
 		{"duplicate", "dedup", saw{repeats(delivered(110, ack))}, ""},

@@ -92,6 +92,7 @@ type message struct {
 	group, key string        // key is for deduplication
 	ttl        time.Duration // the property expiration
 	schedule   time.Duration // from the start of its round to its due time
+	invalidDue string        // replaces its due time
 	delay      time.Duration // in an exchange
 	abortLead  time.Duration // from an operator's abort to the commit of the transaction that it begins; 0 for no abort
 	reactions  []reaction    // to its first deliveries; later ones are acknowledged

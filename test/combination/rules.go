@@ -55,7 +55,7 @@ var ( // read-only
 		}
 		return e.transient && classic && l.storedDuring(nodeDown, e)
 	}}
-	sentWithoutAck = rule{reason: "no_ack", applies: func(l *ledger, e *entry) bool {
+	sentWithoutAck = rule{reason: noAckReason, applies: func(l *ledger, e *entry) bool {
 		noAck := l.has("consume-no-ack") || e.transient // MQTT delivers a transient message with QoS 0
 		return noAck && (e.got(disconnect) || l.storedDuring(workerLost, e) || l.storedDuring(faulty, e))
 	}}
@@ -73,13 +73,22 @@ var ( // read-only
 	overSize = rule{reason: "retention", applies: (*ledger).mayExceedSize}
 )
 
-const duplicateReason, transientReason = "duplicate", "transient"
+const duplicateReason, transientReason, noAckReason = "duplicate", "transient", "no_ack"
+
+// applies is r.applies, except that a message which is parked on arrival meets no TTL, limit or worker in the work queue.
+func (l *ledger) applies(r *rule, e *entry) bool {
+	beforeArrival := r == &overLength && l.has("reject-publish-dlx") || r == &expired && l.has(relayed) && e.ttl > 0
+	if l.neverReady(e) && (r.deadLetters || r.reason == noAckReason) && !beforeArrival {
+		return false
+	}
+	return r.applies(l, e)
+}
 
 // stay returns the time in which a message can have been in the work queue since it was last seen. It ends when
 // the queue must have handed the message to an idle worker. waited is false if that worker was there all along.
 func (l *ledger) stay(e *entry) (s span, waited bool) {
 	s = l.sinceSeen(e)
-	if l.has(throttled) || l.has(forwarded) || len(e.deliveries) > 0 || l.has(keepsDead) {
+	if l.has(throttled) || l.has(forwarded) || len(e.deliveries) > 0 || l.has(keepsDead) || e.invalidDue != "" {
 		return s, true
 	}
 	ready := span{max(e.sent, e.due), max(e.answered, e.due, e.postponed)}
@@ -105,7 +114,7 @@ func (l *ledger) storedDuring(what event, e *entry) bool {
 // mayDie reports whether a rule may have taken a message from the workers, to be dead-lettered or parked.
 func (l *ledger) mayDie(e *entry) bool {
 	for _, f := range l.combination {
-		if r := f.permits; r != nil && r.deadLetters && r.applies(l, e) {
+		if r := f.permits; r != nil && r.deadLetters && l.applies(r, e) {
 			return true
 		}
 	}
@@ -179,7 +188,7 @@ func (l *ledger) maySuppress(original, e *entry) bool {
 		except = append(except, transientReason)
 	}
 	switch {
-	case !l.accounted(original, except...):
+	case !l.accounted(original, except...), l.neverReady(original) && !l.has("dedup-exchange"):
 		return false
 	case l.has(forwarded): // the times of arrival are unknown
 		return true

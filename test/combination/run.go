@@ -35,6 +35,7 @@ type node struct {
 	*testcluster.Node
 	name   string
 	config string // without the zone
+	user   string // as whom clients log in; also the password
 }
 
 // run carries out a plan. Clients use only its ledger and its nodes' addresses.
@@ -127,7 +128,7 @@ func (r *run) startNodes() {
 	}
 	first := testcluster.Reserve(r.t, count)
 	for i := range count {
-		n := &node{Node: testcluster.NewNode(r.t, first+i, environ...),
+		n := &node{Node: testcluster.NewNode(r.t, first+i, environ...), user: "guest",
 			name: fmt.Sprintf("n%d@%s", i, testcluster.NodeIP(first+i))}
 		identity := "node_name = " + n.name + "\n"
 		if count > 1 {
@@ -256,7 +257,9 @@ func (r *run) startBurst(round *round) (finish func()) {
 func (r *run) setWorking(on bool) {
 	switch {
 	case on && r.stopWorkers == nil:
-		r.stopWorkers = r.startWorkers(r.workers, r.consume)
+		r.stopWorkers = r.startWorkers(r.workers, func(ctx context.Context, w *worker, n *node) error {
+			return r.consume(ctx, w, r.forWorker(n))
+		})
 		time.Sleep(2 * slack)
 	case !on && r.stopWorkers != nil:
 		r.stopWorkers()

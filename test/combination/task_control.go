@@ -25,6 +25,9 @@ func reschedule(p *plan) {
 
 func (r *run) reschedule(n *node, e *entry, delay time.Duration) error {
 	due, isSent := (r.now() + delay).Truncate(time.Millisecond), false
+	if delay > 0 { // the broker would round it to the unit of the header
+		due, _ = r.dueTime(due)
+	}
 	r.locked(func() {
 		if isSent = e.outcome != unsent; e.due > 0 {
 			e.due, e.postponed = min(e.due, due), max(e.due, due)

@@ -32,21 +32,28 @@ type Conn struct {
 
 // Dial connects as the user guest to the default virtual host. The connection is dropped when ctx
 // ends, which also interrupts a call.
-func Dial(ctx context.Context, address string) (*Conn, error) { return dial(ctx, address, false) }
+func Dial(ctx context.Context, address string) (*Conn, error) {
+	return DialAs(ctx, address, "guest", "guest")
+}
+
+// DialAs is Dial for another user.
+func DialAs(ctx context.Context, address, user, password string) (*Conn, error) {
+	return dial(ctx, address, user, password, false)
+}
 
 // DialVerifying is Dial with the client property verifies_crc, which allows the server to use sendfile.
 func DialVerifying(ctx context.Context, address string) (*Conn, error) {
-	return dial(ctx, address, true)
+	return dial(ctx, address, "guest", "guest", true)
 }
 
-func dial(ctx context.Context, address string, verifiesCRC bool) (*Conn, error) {
+func dial(ctx context.Context, address, user, password string, verifiesCRC bool) (*Conn, error) {
 	socket, err := testnet.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}
 	c := &Conn{client: Client{Conn: socket, untimed: true, verifiesCRC: verifiesCRC}}
 	c.detach = context.AfterFunc(ctx, func() { socket.Close() })
-	if err := c.client.Open("guest", "guest", "/"); err != nil {
+	if err := c.client.Open(user, password, "/"); err != nil {
 		c.Close()
 		return nil, fmt.Errorf("log in at %s: %w", address, err)
 	}
