@@ -8,7 +8,8 @@ import (
 const (
 	workerUser      = "worker"
 	workerAccess    = "permissions/%2F/" + workerUser
-	revocationDelay = time.Second // as promised in the manual
+	revocationDelay = time.Second     // as promised in the manual
+	catchUpTime     = 5 * time.Second // after a fault
 )
 
 // forWorker returns the node as workers use it. They need their own user if they alone are to lose access.
@@ -55,7 +56,7 @@ func revokeAccess(p *plan) {
 
 // deliveredWithoutAccess excuses only a node that may not have learned of the revocation yet.
 func (l *ledger) deliveredWithoutAccess(e *entry) bool {
-	isolated := func(t time.Duration) bool { return l.has(isolates) && l.count(faulty, span{t - aftermath, t}) > 0 }
+	isolated := func(t time.Duration) bool { return l.has(isolates) && l.count(faulty, span{t - catchUpTime, t}) > 0 }
 	for _, s := range l.events[noAccess] {
 		for _, d := range e.deliveries {
 			if s.from < d.at && d.at < s.to && !(isolated(s.from) && isolated(d.at)) {

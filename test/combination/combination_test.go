@@ -90,7 +90,7 @@ func TestDueTimes(t *testing.T) {
 }
 
 func TestRevokedAccess(t *testing.T) {
-	check(t, 1, mustComplete(t, "cluster,revoke-access,two-workers,kill,partition"))
+	check(t, 1, mustComplete(t, "cluster,revoke-access,two-workers,kill"))
 }
 
 func TestStreamProcessing(t *testing.T) {

@@ -28,5 +28,6 @@ func (l *ledger) neverReady(e *entry) bool {
 }
 
 func (l *ledger) deliveredEarly(e *entry) bool {
-	return len(e.deliveries) > 0 && (l.neverReady(e) || e.deliveries[0].at < e.due-time.Millisecond && !l.mayBeRedriven())
+	return len(e.deliveries) > 0 &&
+		(l.neverReady(e) || e.deliveries[0].at < e.due-time.Millisecond && !l.mayBeRedriven())
 }

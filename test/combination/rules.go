@@ -75,7 +75,7 @@ var ( // read-only
 
 const duplicateReason, transientReason, noAckReason = "duplicate", "transient", "no_ack"
 
-// applies is r.applies, except that a message which is parked on arrival meets no TTL, limit or worker in the work queue.
+// applies is r.applies, except that a message which is parked on arrival meets no TTL, limit or worker.
 func (l *ledger) applies(r *rule, e *entry) bool {
 	beforeArrival := r == &overLength && l.has("reject-publish-dlx") || r == &expired && l.has(relayed) && e.ttl > 0
 	if l.neverReady(e) && (r.deadLetters || r.reason == noAckReason) && !beforeArrival {
