@@ -170,8 +170,9 @@ func TestLoginAsAnotherUserClearsPage(t *testing.T) {
 	n.Declare("payroll", true, nil)
 	n.addUser("clerk", "management", ".*", ".*", ".*")
 	n.callAPI("PUT", "users/visitor", `{"password":"visitor","tags":"management"}`)
+	n.callAPI("PUT", "policies/%2F/limits", `{"pattern":"payroll","definition":{"max-length":9}}`)
 	p := n.openUIAs("clerk", "#/queues/%2F/payroll")
-	p.see("Publish")
+	p.see("policy limits") // it follows the page's last request, which the revocation would otherwise fail
 	p.allowError("status of 40")
 	n.callAPI("DELETE", "permissions/%2F/clerk", "")
 	p.see("You no longer have access to virtual host /.")
