@@ -70,8 +70,9 @@ func TestDelayedWillIsAuthorizedWhenDue(t *testing.T) {
 		}
 		n.must(n.broker.Users.Delete(n.t.Context(), "nothing"))
 		limit("read", "^other")
-		pass(2 * time.Minute)
-		if p := watcher.Receive(); p.Payload != "all" || n.messages("wills") != 1 {
+		pass(time.Minute)
+		p := watcher.Receive() // the node closes a connection that reads nothing for another minute
+		if pass(time.Minute); p.Payload != "all" || n.messages("wills") != 1 {
 			t.Errorf("got %v and %d wills", p, n.messages("wills"))
 		}
 	})
