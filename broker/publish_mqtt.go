@@ -51,7 +51,7 @@ func isMQTTQueue(q *queue.Queue) bool {
 // needs the dot, and does not care what follows it.
 //
 // A topic with a single level is exempt, because clients use it to spell a routing key. So is a user of a backend on
-// the network, which would be asked about keys that nobody has used.
+// the network, which would be asked about keys that no client has sent.
 func (s *Session) CheckMQTTLevels(r Access, exchangeName string, key, topic []byte) error {
 	if perms := s.access.Load(); perms == nil || perms.topics == nil && perms.cache == nil {
 		return nil

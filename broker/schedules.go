@@ -96,7 +96,7 @@ func (s *ScheduleStore) Put(
 }
 
 // SetPaused changes only the key "paused" of a schedule. An administrator also takes it over if its owner was
-// deleted. Nobody else does, because an owner can read the message.
+// deleted. Other users cannot, because an owner can read the message.
 func (s *ScheduleStore) SetPaused(ctx context.Context, vhost, name string, paused, byAdministrator bool) error {
 	return s.updates.administer(ctx, func() ([]meta.Change, error) {
 		old, _ := s.find(vhost, name)

@@ -114,8 +114,8 @@ func (i *importer) checkSchedule(p meta.Parameter) {
 	})
 }
 
-// importAll stores the schedules of an import, which only an administrator can run. An import at startup is nobody's
-// decision, so it takes over no schedule of a deleted user. mu must be held.
+// importAll stores the schedules of an import, which only an administrator can run. An import at startup runs
+// unattended, so it takes over no schedule of a deleted user. mu must be held.
 func (s *ScheduleStore) importAll(all []importedSchedule, atStartup bool) (cs []meta.Change) {
 	for _, x := range all {
 		old, _ := s.find(x.VHost, x.Name)

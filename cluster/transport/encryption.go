@@ -12,8 +12,8 @@ import (
 
 // A connection has one TLS layer. With Options.TLS it starts before the Hellos. Otherwise it starts after them, if
 // both sides speak tlsProtocol, and its certificate means nothing: the proofs authenticate it, because they cover
-// keying material that only the two ends of this TLS connection have. They also cover the Hellos, so nobody in between
-// can lower the version to keep the connection plain.
+// keying material that only the two ends of this TLS connection have. They also cover the Hellos, so a proxy
+// cannot lower the version to keep the connection plain.
 const (
 	tlsProtocol  = 8
 	bindingLabel = "EXPORTER-leveret-inter-node"

@@ -108,7 +108,7 @@ func TestEveryProtectionFailsClosed(t *testing.T) {
 	}
 }
 
-// restrictsNothing matches the lenient keys whose default admits nobody whom another value would keep out.
+// restrictsNothing matches the lenient keys whose default is as strict as any other value.
 var restrictsNothing = regexp.MustCompile(`^(` + strings.Join([]string{
 	`log\.(console|file|exchange|journald|default|\w+\.(file|rotation))\b.*`, `.*_log_dir`, `auth_ldap\.(log|pool_size)`,
 	`log\.syslog(\.(level|formatter.*|host|ip|port|protocol|identity|facility|multiline_mode))?`,
