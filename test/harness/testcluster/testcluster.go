@@ -60,8 +60,9 @@ type Machine interface {
 	FreeDisk()
 
 	// UseAdjustableClock selects whether SetClockOffset affects the processes that start afterwards.
-	// In virtual time, the offset applies to the broker's timestamps, TTLs and schedules only.
 	UseAdjustableClock(on bool)
+	// SetClockOffset steps the wall clock, also of a running process, and leaves the monotonic clock alone. In
+	// virtual time, the offset applies to server.Options.Clock only, and not to direct calls of time.Now.
 	SetClockOffset(offset time.Duration)
 }
 

@@ -102,13 +102,6 @@ func (m *virtualMachine) DelaySyncs(p harness.Process, delay time.Duration) (res
 func (m *virtualMachine) UseAdjustableClock(on bool)          { m.adjustable.Store(on) }
 func (m *virtualMachine) SetClockOffset(offset time.Duration) { m.clockOffset.Store(int64(offset)) }
 
-// offsetClock implements queue.Clock.
-type offsetClock struct{ offset *atomic.Int64 }
-
-func (c offsetClock) Now() time.Time { return time.Now().Add(time.Duration(c.offset.Load())) }
-
-func (offsetClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
-
 // virtualProcess is one run of the leveret command. It implements harness.Process.
 type virtualProcess struct {
 	pid       int
