@@ -1,6 +1,10 @@
 package broker
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"github.com/leveretmq/leveret/internal/quota"
+)
 
 // MemoryBudgets limits the memory that the node holds on behalf of clients that are not making
 // progress. Each budget counts bytes over all connections.
@@ -32,7 +36,11 @@ type MemoryBudgets struct {
 	Links Budget
 	// QoS0 counts the messages in flight to MQTT's qos0 queues on other nodes. Over its fixed limits, they are dropped.
 	QoS0 QoS0Budgets
+	// Quotas counts and limits the state that outlives connections, for each virtual host.
+	Quotas *quota.Ledger
 }
+
+func newMemoryBudgets() *MemoryBudgets { return &MemoryBudgets{Quotas: &quota.Ledger{}} }
 
 // Budget is one of the MemoryBudgets: a byte count with a limit.
 type Budget struct{ limit, used atomic.Int64 }
@@ -83,6 +91,7 @@ func (budgets *MemoryBudgets) SetWatermark(watermark int64) {
 	for budget, divisor := range divisors {
 		budget.limit.Store((watermark + divisor - 1) / divisor)
 	}
+	budgets.Quotas.SetWatermark(watermark)
 }
 
 // SetTransientBodyLimit limits the total size, in bytes, of the transient message bodies in memory.

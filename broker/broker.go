@@ -265,7 +265,8 @@ func Open(o Options) (*Broker, error) {
 // assemble creates the parts. One that must call upward gets a function or a small interface.
 func (b *Broker) assemble() {
 	top, o := &b.topology, &b.opt
-	b.commits, b.Budgets, b.events, b.Redrives = newCommitter(*o), &MemoryBudgets{}, &events{}, &Redrives{}
+	b.commits, b.Budgets, b.events, b.Redrives = newCommitter(*o), newMemoryBudgets(), &events{}, &Redrives{}
+	b.memory.Quotas = b.Budgets.Quotas
 	b.events.init(top, o)
 	b.Redrives.idle.L = &b.Redrives.mu
 	b.Alarms = &Alarms{opt: o, events: b.events, onDiskAlarm: b.logIdleBacklogs, raised: map[Alarm]alarmSources{}}

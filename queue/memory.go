@@ -3,6 +3,8 @@ package queue
 import (
 	"sync"
 	"sync/atomic"
+
+	"github.com/leveretmq/leveret/internal/quota"
 )
 
 // MemoryPool recycles the memory of queues: index blocks, arena chunks and scratch space. All
@@ -18,6 +20,8 @@ type MemoryPool struct {
 	producerBytes atomic.Int64 // total size of all producerTables
 
 	Parking Parking // shared by the same queues
+	// Quotas counts and limits the state that the queues keep for their clients. It may be nil.
+	Quotas *quota.Ledger
 }
 
 // SetLimit limits the bytes of transient messages that all queues together keep in memory. Further
