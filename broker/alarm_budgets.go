@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"strings"
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/internal/quota"
@@ -42,6 +43,16 @@ type MemoryBudgets struct {
 
 func newMemoryBudgets() *MemoryBudgets { return &MemoryBudgets{Quotas: &quota.Ledger{}} }
 
+// countDefinition implements meta.State.OnSize. MQTT clients create queues and bindings without knowing, and cannot
+// list them, so only those have a limit.
+func (budgets *MemoryBudgets) countDefinition(vhost, name string, bytes int) {
+	kind := quota.Definitions
+	if IsMQTTSession(name) || strings.HasPrefix(name, MQTTSharePrefix) {
+		kind = quota.MQTTSubscriptions
+	}
+	budgets.Quotas.Add(kind, vhost, int64(bytes))
+}
+
 // Budget is one of the MemoryBudgets: a byte count with a limit.
 type Budget struct{ limit, used atomic.Int64 }
 
@@ -79,6 +90,12 @@ func (b *Budget) PerClient(normal int) int {
 // SetWatermark derives the limits of the budgets from a memory watermark in bytes. 0 means no
 // limits.
 func (budgets *MemoryBudgets) SetWatermark(watermark int64) {
+	budgets.SetBufferLimits(watermark)
+	budgets.Quotas.SetWatermark(watermark)
+}
+
+// SetBufferLimits is SetWatermark without the totals of Quotas.
+func (budgets *MemoryBudgets) SetBufferLimits(watermark int64) {
 	divisors := map[*Budget]int64{
 		&budgets.PartialBodies:    8,
 		&budgets.BlockedPublishes: 8,
@@ -91,7 +108,6 @@ func (budgets *MemoryBudgets) SetWatermark(watermark int64) {
 	for budget, divisor := range divisors {
 		budget.limit.Store((watermark + divisor - 1) / divisor)
 	}
-	budgets.Quotas.SetWatermark(watermark)
 }
 
 // SetTransientBodyLimit limits the total size, in bytes, of the transient message bodies in memory.

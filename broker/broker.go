@@ -266,7 +266,7 @@ func Open(o Options) (*Broker, error) {
 func (b *Broker) assemble() {
 	top, o := &b.topology, &b.opt
 	b.commits, b.Budgets, b.events, b.Redrives = newCommitter(*o), newMemoryBudgets(), &events{}, &Redrives{}
-	b.memory.Quotas = b.Budgets.Quotas
+	b.memory.Quotas, b.meta.OnSize = b.Budgets.Quotas, b.Budgets.countDefinition
 	b.events.init(top, o)
 	b.Redrives.idle.L = &b.Redrives.mu
 	b.Alarms = &Alarms{opt: o, events: b.events, onDiskAlarm: b.logIdleBacklogs, raised: map[Alarm]alarmSources{}}

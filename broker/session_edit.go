@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -71,6 +72,11 @@ func (v TopologyView) Bindings(source, queue string) []*meta.Binding {
 // CountBindings returns the number of bindings from an exchange.
 func (v TopologyView) CountBindings(source string) int {
 	return v.s.b.meta.CountBindings(meta.Name{VHost: v.s.vhost.name, Name: source})
+}
+
+// CheckSubscriptionShare returns an error if the virtual host has no memory left for MQTT subscriptions.
+func (s *Session) CheckSubscriptionShare() error {
+	return s.b.Budgets.Quotas.Check(quota.MQTTSubscriptions, s.vhost.name, 1)
 }
 
 // RoutedQueues returns the names of the queues whose bindings to an exchange match a routing key.

@@ -43,6 +43,7 @@ type dedup struct {
 	stale   []uint64  // delivery ids of the records of removed keys
 
 	migrating bool // keys are in flight to the state queue
+	dedupExpiry
 }
 
 // dedupEntry is one key in the cache.
@@ -237,6 +238,7 @@ func (d *dedup) add(key string, until, now int64) *dedupEntry {
 		}
 		d.forget(first.Value.(*dedupEntry))
 	}
+	d.noteExpiry(until, now)
 	e := &dedupEntry{key: key, expiresAt: until}
 	e.element = d.order.PushBack(e)
 	d.entries[key] = e
@@ -348,7 +350,9 @@ func (d *dedup) takeStale(out []stateAck) []stateAck {
 	for _, id := range d.stale {
 		out = append(out, stateAck{d.backing.consumer, id})
 	}
-	d.stale = d.stale[:0]
+	if d.stale = d.stale[:0]; cap(d.stale) > dedupBatchSize {
+		d.stale = nil
+	}
 	return out
 }
 

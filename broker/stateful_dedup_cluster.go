@@ -139,7 +139,7 @@ type pendingKey struct {
 
 func (b *Broker) newDedupLeader(def *meta.Exchange, s *backingQueue, wake func()) *dedupLeader {
 	d := b.newKeyCache(def)
-	d.backing = s
+	d.backing, d.wake = s, wake
 	l := &dedupLeader{dedupSink: (*dedupSink)(d), keys: d, local: d, wake: wake}
 	b.mu.RLock()
 	defer b.mu.RUnlock()
@@ -213,4 +213,4 @@ func (l *dedupLeader) step(batch *queue.Batch) {
 }
 
 func (l *dedupLeader) adjustForSuspend(t time.Duration) { l.keys.adjustForSuspend(t) }
-func (l *dedupLeader) close()                           {}
+func (l *dedupLeader) close()                           { l.keys.close() }

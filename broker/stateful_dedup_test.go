@@ -68,6 +68,19 @@ func TestDedupCache(t *testing.T) {
 	}
 }
 
+func TestDedupKeysExpireWithoutTraffic(t *testing.T) {
+	clock := newFakeClock()
+	d := newCache(t, clock, message.Table{{Name: "x-cache-size", Value: int32(10)}})
+	for i, ttl := range []time.Duration{0, time.Hour, time.Second} {
+		d.findOrAdd(fmt.Sprint(i), ttl, false)
+	}
+	for i, wait := range []time.Duration{2 * dedupSweepDelay, time.Hour} {
+		if clock.advance(wait); len(d.entries) != 2-i {
+			t.Fatalf("%d keys are left after %v", len(d.entries), wait)
+		}
+	}
+}
+
 func TestDedupKey(t *testing.T) {
 	long := strings.Repeat("k", 1000)
 	same := [][]any{{

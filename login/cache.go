@@ -36,6 +36,7 @@ type cacheBackend struct {
 	mu         sync.Mutex // guards the fields below
 	entries    map[[sha256.Size]byte]cacheEntry
 	generation uint64 // incremented whenever entries is cleared
+	sweepIsDue bool
 }
 
 type cacheEntry struct {
@@ -151,6 +152,27 @@ func (c *cacheBackend) store(key [sha256.Size]byte, a cacheEntry, generation uin
 		}
 	}
 	c.entries[key] = a
+	c.scheduleSweep()
+}
+
+// scheduleSweep frees the expired entries even if no further request arrives. mu must be held.
+func (c *cacheBackend) scheduleSweep() {
+	if c.sweepIsDue || len(c.entries) == 0 {
+		return
+	}
+	c.sweepIsDue = true
+	time.AfterFunc(c.opt.TTL+time.Minute, func() {
+		now, valid := c.now(), map[[sha256.Size]byte]cacheEntry{} // a map never shrinks
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		for key, e := range c.entries {
+			if now.Before(e.expiresAt) {
+				valid[key] = e
+			}
+		}
+		c.entries, c.sweepIsDue = valid, false
+		c.scheduleSweep()
+	})
 }
 
 // clear removes all entries.

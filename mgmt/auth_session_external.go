@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"sync"
 	"time"
@@ -20,8 +21,10 @@ import (
 // and are lost when it stops.
 type externalSessionStore struct {
 	log  *slog.Logger
-	mu   sync.Mutex // guards byID
+	mu   sync.Mutex // guards the fields below
 	byID map[string]*externalSession
+
+	sweepIsDue bool
 }
 
 type externalSession struct {
@@ -57,6 +60,23 @@ func (st *externalSessionStore) add(b *broker.Broker, id string, s *externalSess
 	}
 	s.checkedAt, s.lock = now, make(chan struct{}, 1)
 	st.byID[id] = s
+	st.scheduleSweep(b)
+}
+
+// scheduleSweep drops expired sessions, with their credentials, even if no further user logs in. mu must be held.
+func (st *externalSessionStore) scheduleSweep(b *broker.Broker) {
+	if st.sweepIsDue || len(st.byID) == 0 {
+		return
+	}
+	st.sweepIsDue = true
+	b.AfterFunc(10*time.Minute, func() {
+		now := b.Now()
+		st.mu.Lock()
+		defer st.mu.Unlock()
+		maps.DeleteFunc(st.byID, func(_ string, s *externalSession) bool { return now.After(s.expiresAt) })
+		st.sweepIsDue = false
+		st.scheduleSweep(b)
+	})
 }
 
 func (st *externalSessionStore) remove(id string) {

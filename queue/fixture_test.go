@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 )
@@ -385,7 +386,7 @@ func (f *fixture) queue(id uint64, durable bool, args message.Table) *Queue {
 		f.t.Fatal(err)
 	}
 	o := Options{ID: id, VHost: "/", Name: "q", Durable: durable, Arguments: a, Log: f.log, Clock: f.sched,
-		Scheduler: f.sched, Rules: f.rules, Replicated: f.replicated}
+		Scheduler: f.sched, Rules: f.rules, Replicated: f.replicated, Memory: &MemoryPool{Quotas: &quota.Ledger{}}}
 	if f.rules == Rules43 && a.Type == "quorum" {
 		o.Arguments.MaxPriority = 31
 	}

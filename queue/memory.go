@@ -17,8 +17,6 @@ type MemoryPool struct {
 	arenaBytes atomic.Int64 // total size of the chunks in all arenas
 	limit      atomic.Int64 // limit on arenaBytes; 0 means no limit
 
-	producerBytes atomic.Int64 // total size of all producerTables
-
 	Parking Parking // shared by the same queues
 	// Quotas counts and limits the state that the queues keep for their clients. It may be nil.
 	Quotas *quota.Ledger

@@ -154,13 +154,19 @@ func (p *Parking) isOverLimitLocked() bool {
 	return p.bytes > cmp.Or(p.nodeBytes, DefaultParkedNodeBytes)
 }
 
-// makeRoomLocked asks the queue with the oldest limited message to drop some, if the node is over its limit.
+// makeRoomLocked asks the queue with the oldest limited message to drop some, if the node is over its limit. The
+// virtual host that has most gives way, so that it cannot displace the messages of the others.
 func (p *Parking) makeRoomLocked() {
 	if p.evicting != nil || !p.isOverLimitLocked() {
 		return
 	}
+	byVHost, most := map[string]int64{}, int64(0)
 	for spot := range p.spots {
-		if spot.bytes > 0 && (p.evicting == nil || spot.oldest < p.evicting.oldest) {
+		byVHost[spot.q.opt.VHost] += spot.bytes
+		most = max(most, byVHost[spot.q.opt.VHost])
+	}
+	for spot := range p.spots {
+		if spot.bytes > 0 && byVHost[spot.q.opt.VHost] == most && (p.evicting == nil || spot.oldest < p.evicting.oldest) {
 			p.evicting = spot
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"container/list"
 	"slices"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/quota"
 )
 
 // Sequence identifies a message of an idempotent producer; see Batch.PublishOnce.
@@ -21,7 +23,6 @@ const (
 	maxProducerEpochs     = 4
 	maxEpochWords         = 512 // of 64 numbers each
 	maxQueueProducerBytes = 32 << 20
-	maxNodeProducerBytes  = 128 << 20
 	// minQueueProducerBytes is exempt from the node's limit, so that other queues cannot take all of a queue's share.
 	minQueueProducerBytes = 2 << 10
 
@@ -78,7 +79,9 @@ type producerTable struct {
 	epochs  map[uint64][]*producerEpoch // by producer; the least recently used is first
 	recency list.List                   // of all *producerEpoch, in that order too
 	dirty   []*producerEpoch
-	bytes   int // counted in MemoryPool.producerBytes unless the queue is deposed
+	bytes   int // counted in quota.MQTTResends unless the queue is deposed
+	// excess is what the ledger has asked to drop. It is asked only when the table grows, and not for each message.
+	excess int64
 }
 
 func (t *producerTable) find(producer, epoch uint64) *producerEpoch {
@@ -162,7 +165,12 @@ func (t *producerTable) count(e *producerEpoch, bytes int) {
 	growth := bytes - e.bytes
 	e.bytes = bytes
 	if t.bytes += growth; growth != 0 && !t.q.deposed {
-		t.q.opt.Memory.producerBytes.Add(int64(growth))
+		o := &t.q.opt
+		if o.Memory.Quotas.Add(quota.MQTTResends, o.VHost, int64(growth)); growth > 0 {
+			t.excess = o.Memory.Quotas.Excess(quota.MQTTResends, o.VHost)
+		} else {
+			t.excess += int64(growth)
+		}
 	}
 }
 
@@ -170,7 +178,7 @@ func (t *producerTable) count(e *producerEpoch, bytes int) {
 // a may be nil.
 func (a *auxState) uncountProducers() {
 	if a != nil && !a.q.deposed {
-		a.q.opt.Memory.producerBytes.Add(-int64(a.producers.bytes))
+		a.q.opt.Memory.Quotas.Add(quota.MQTTResends, a.q.opt.VHost, -int64(a.producers.bytes))
 	}
 }
 
@@ -186,8 +194,7 @@ func (t *producerTable) forget(w *workspace, e *producerEpoch) {
 // trim removes the epochs that have expired or exceed a limit.
 func (t *producerTable) trim(w *workspace) {
 	for range min(t.recency.Len(), maxForgetStep) {
-		isFull := t.bytes > maxQueueProducerBytes || t.bytes > minQueueProducerBytes && t.recency.Len() > 1 &&
-			t.q.opt.Memory.producerBytes.Load() > maxNodeProducerBytes
+		isFull := t.bytes > maxQueueProducerBytes || t.bytes > minQueueProducerBytes && t.recency.Len() > 1 && t.excess > 0
 		if !isFull && t.q.now(w)-t.oldest().usedAt < int64(producerLifetime) {
 			return
 		}

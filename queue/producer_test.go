@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/internal/testsize"
 )
 
@@ -61,7 +62,7 @@ func TestProducersMatchModel(t *testing.T) {
 			synced = maps.Clone(known)
 		}
 		_, _, err := f.q.Delete(false, false)
-		equal(t, []any{err, f.log.liveRefs(), f.q.opt.Memory.producerBytes.Load()}, "[<nil> 0 0]")
+		equal(t, []any{err, f.log.liveRefs(), f.q.opt.Memory.Quotas.Used(quota.MQTTResends, "/")}, "[<nil> 0 0]")
 	}
 }
 
@@ -141,7 +142,7 @@ func TestOldEpochsAreForgotten(t *testing.T) {
 		f.sched.advance(2 * time.Hour)
 		equal(t, []any{f.sendOnce(in(9)), f.sendOnce(in(5))}, "[0 1]")
 		f.sched.advance(producerLifetime + time.Minute)
-		equal(t, []any{f.q.aux == nil, f.q.opt.Memory.producerBytes.Load()}, "[true 0]")
+		equal(t, []any{f.q.aux == nil, f.q.opt.Memory.Quotas.Used(quota.MQTTResends, "/")}, "[true 0]")
 		f.restart(false)
 		equal(t, f.q.aux == nil, true)
 	}
@@ -160,11 +161,10 @@ func TestFullNumberSetForgetsWithoutRaisingItsFloor(t *testing.T) {
 func TestProducersAreLimited(t *testing.T) {
 	for _, limit := range []int{maxQueueProducerBytes, 20 << 10, 0} {
 		f := newFixture(t, false, table("x-max-length", 1))
-		node, others := &f.q.opt.Memory.producerBytes, int64(0)
 		if limit != maxQueueProducerBytes {
-			others = int64(maxNodeProducerBytes - limit)
+			f.q.opt.Memory.Quotas = newLedger(limit)
 		}
-		node.Store(others)
+		used := func() int64 { return f.q.opt.Memory.Quotas.Used(quota.MQTTResends, "/") }
 		all := make([]Sequence, 1+max(limit, minQueueProducerBytes)/(epochOverhead+16))
 		for i := range all {
 			all[i] = Sequence{Producer: uint64(i), Number: 1}
@@ -172,8 +172,8 @@ func TestProducersAreLimited(t *testing.T) {
 		equal(t, []any{f.sendOnce(all...), f.sendOnce(all[1]), f.sendOnce(all[0])}, []int{len(all), 0, 1})
 		f.q.EndLeadership()
 		f.sendOnce(Sequence{Number: 100})
-		equal(t, node.Load(), others)
+		equal(t, used(), 0)
 		_, _, err := f.q.Delete(false, false)
-		equal(t, []any{err, node.Load()}, []any{nil, others})
+		equal(t, []any{err, used()}, "[<nil> 0]")
 	}
 }

@@ -32,6 +32,7 @@ func (q *Queue) EndLeadership() {
 	q.aux.uncountProducers()
 	if q.deposed = true; q.stream != nil {
 		q.stream.endSessions(stream.ErrUnavailable)
+		q.stream.reportOffsets(q)
 	}
 	if q.spot != nil {
 		q.Parked().updateSpot()

@@ -46,7 +46,12 @@ type dedupCache struct {
 	window    deque[windowKey]   // the remembered keys, oldest first; used only with a window
 	// shared has all messages of each key that several messages in the queue have; used only without a window.
 	shared map[string]map[uint64]bool
+	// isLarge is set once keys has had maxIdleKeys entries.
+	isLarge bool
 }
+
+// maxIdleKeys is the size from which an emptied map is replaced, because a map never shrinks.
+const maxIdleKeys = 4096
 
 // keyInfo describes the newest message with a given key.
 type keyInfo struct {
@@ -252,7 +257,12 @@ func (d *dedupCache) forget(seq uint64) {
 	if !ok {
 		return
 	}
-	delete(d.keys, seq)
+	d.isLarge = d.isLarge || len(d.keys) >= maxIdleKeys
+	if delete(d.keys, seq); d.isLarge && len(d.keys) == 0 {
+		if d.keys, d.shared, d.isLarge = map[uint64]string{}, map[string]map[uint64]bool{}, false; !d.hasWindow() {
+			d.seen = map[string]keyInfo{}
+		}
+	}
 	if delete(d.shared[key], seq); len(d.shared[key]) > 0 {
 		return
 	}

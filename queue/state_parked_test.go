@@ -232,6 +232,23 @@ func TestQueuesShareTheLimitOfTheNode(t *testing.T) {
 	equal(t, []any{o.Memory.Parking.bytes, len(o.Memory.Parking.spots), len(o.Memory.Parking.waiters)}, "[0 0 0]")
 }
 
+func TestParkedMessagesOfTheLargestVHostGiveWay(t *testing.T) {
+	f := newFixture(t, true, table("x-dead-letter-exchange", "x", "x-message-ttl", 0))
+	o := f.q.opt
+	o.ID, o.VHost = 2, "other"
+	quiet, busy := f.q, New(o)
+	o.Memory.Parking.SetLimits(0, 3*limitedSize)
+	for _, q := range []*Queue{quiet, busy, busy, busy, busy} {
+		f.q = q
+		f.publish("m")
+		for _, q := range []*Queue{q, quiet, busy} {
+			f.offer(q)
+		}
+		f.sched.advance(time.Second)
+	}
+	equal(t, []int{quiet.Stats().Parked.Messages, busy.Stats().Parked.Messages}, "[1 2]")
+}
+
 func TestOnlyAnExplicitDeliveryLimitDrops(t *testing.T) {
 	exhaust := func(args ...any) *fixture {
 		f := newFixture(t, true, table(append(args, "x-delayed-retry-min", 1, "x-delayed-retry-max", 1)...))

@@ -127,8 +127,9 @@ func (o *ConsumerOptions) trackingKey(qn queueName) (key string, err error) {
 // tracks too many offsets.
 func (q *Queue) resumeTracked(r *streamReader) error {
 	t, key := &q.stream.table, stateKey{stateTag, r.tag}
-	if !t.hasRoomFor(key) {
-		return message.Errorf(message.ResourceError, "too many offsets are tracked in %s",
+	if !q.stream.admitOffset(q, key) {
+		return message.Errorf(message.ResourceError, "too many offsets are tracked in %s, "+
+			"or its vhost has used up its share of the node's memory for stream offsets; reuse consumer tags",
 			queueName{q.opt.VHost, q.opt.Name})
 	}
 	if offset, ok := t.get(key); ok {
@@ -147,5 +148,6 @@ func (q *Queue) updateOffset(c *Consumer) {
 	}
 	if old, _ := t.get(key); next > old {
 		t.set(key, next)
+		q.stream.reportOffsets(q)
 	}
 }

@@ -217,10 +217,12 @@ func (c *streamSession) WriteOffset(o stream.OffsetWrite) {
 		}
 		key, t := stateKey{stateOffset, o.Name}, &c.q.stream.table
 		switch old := t.byKey[key]; {
-		case len(o.Name) > stream.MaxNameBytes, !t.hasRoomFor(key), old != nil && o.Late && o.Issued <= old.issued:
+		case len(o.Name) > stream.MaxNameBytes, old != nil && o.Late && o.Issued <= old.issued:
+		case !c.q.stream.admitOffset(c.q, key):
 		default:
 			r := t.touch(key)
 			r.value, r.issued = o.Offset, max(r.issued, o.Issued)
+			c.q.stream.reportOffsets(c.q)
 		}
 		return true
 	}, nil)

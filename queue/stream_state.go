@@ -85,6 +85,7 @@ type stateTable struct {
 	producers, kafkaProducers *list.List
 	txn                       *transactionLists // nil until the stream has a transaction
 	offsets                   int               // records of the kinds stateTag and stateOffset
+	offsetUsage               offsetUsage
 	spaces                    [stream.NumSpaces]spaceUsage
 	dirty                     []*stateRecord // to be written by storeState
 	stored                    []*stateRecord // in the current append; their positions are relative to it
@@ -221,7 +222,7 @@ func (t *stateTable) remove(r *stateRecord) {
 func (t *stateTable) add(r *stateRecord) {
 	t.byKey[r.stateKey] = r
 	if r.kind == stateTag || r.kind == stateOffset {
-		t.offsets++
+		t.countOffset(r.name, 1)
 	} else if space, ok := r.kind.space(); ok {
 		t.spaces[space].change(r.name, 0, len(r.data))
 	} else if producers := t.recencyOf(r.kind); producers != nil {

@@ -183,6 +183,10 @@ func (s *Server) startMonitor() {
 // Unlike in Options.ConsumerTimeout, 0 means no timeout.
 func (s *Server) SetConsumerTimeout(d time.Duration) { s.broker.SetConsumerTimeout(d) }
 
+// minWorkingWatermark is about what an idle node uses. Operators set a lower watermark to block publishers, which must
+// neither drop the state of clients nor refuse consumers.
+const minWorkingWatermark = 16 << 20
+
 // SetWatermarks changes the watermarks of the running node. When it returns, the alarms reflect the
 // new values. An in-memory node ignores DiskFree.
 func (s *Server) SetWatermarks(m Watermarks) {
@@ -190,7 +194,11 @@ func (s *Server) SetWatermarks(m Watermarks) {
 		m.DiskFree = 0
 	}
 	s.broker.SetTransientBodyLimit(m.Bodies)
-	s.broker.Budgets.SetWatermark(m.Memory)
+	if m.Memory > 0 && m.Memory < minWorkingWatermark {
+		s.broker.Budgets.SetBufferLimits(m.Memory)
+	} else {
+		s.broker.Budgets.SetWatermark(m.Memory)
+	}
 	s.monitor.mu.Lock()
 	s.monitor.marks = m
 	s.monitor.memoryHigh, s.monitor.diskLow = false, false // log an alarm again if it persists under the new limits

@@ -152,6 +152,9 @@ type State struct {
 	// the permissions, policies and parameters that are deleted along with a user or a virtual
 	// host.
 	OnChange func(old, now any)
+	// OnSize, if not nil, gets each change of the memory of queues, exchanges and bindings. name is that of the queue,
+	// or of a binding's destination.
+	OnSize func(vhost, name string, bytes int)
 }
 
 // New returns an empty State.
@@ -249,6 +252,8 @@ func (s *State) ObserveID(id uint64) {
 // PutExchange adds e. Only a durable exchange is stored.
 func (s *State) PutExchange(e *Exchange) []Change {
 	notifyChange(s, s.Exchanges[Name{e.VHost, e.Name}], e)
+	s.countExchange(s.Exchanges[Name{e.VHost, e.Name}], -1)
+	s.countExchange(e, 1)
 	s.Exchanges[Name{e.VHost, e.Name}] = e
 	return s.changesToPut(e, e.Durable)
 }
@@ -278,6 +283,8 @@ func (s *State) PutQueue(q *Queue) []Change {
 	notifyChange(s, s.Queues[Name{q.VHost, q.Name}], q)
 	s.index.count(s.Queues[Name{q.VHost, q.Name}], -1)
 	s.index.count(q, 1)
+	s.countQueue(s.Queues[Name{q.VHost, q.Name}], -1)
+	s.countQueue(q, 1)
 	s.Queues[Name{q.VHost, q.Name}] = q
 	return s.changesToPut(q, q.isPersistent())
 }
@@ -361,6 +368,7 @@ func (s *State) PutBinding(b *Binding) ([]Change, bool) {
 	key := string(k) // both indexes share its memory
 	addToIndex(s.bySource, src, key, b)
 	addToIndex(s.byDest, dst, key, b)
+	s.countBinding(b, len(k), 1)
 	return s.changesToPut(b, s.isPersistentBinding(b)), true
 }
 
@@ -379,6 +387,7 @@ func (s *State) DeleteBinding(b *Binding) ([]Change, bool) {
 	}
 	notifyChange(s, b, nil)
 	cs := s.changesToDelete(b, s.isPersistentBinding(b))
+	s.countBinding(s.bySource[src][string(k)], len(k), -1)
 	removeFromIndex(s.bySource, src, string(k))
 	removeFromIndex(s.byDest, dst, string(k))
 	return cs, true
@@ -391,6 +400,7 @@ func (s *State) DeleteExchange(n Name) (removed []*Binding, cs []Change) {
 	removed, cs = s.deleteBindings(append(s.bindingList(s.bySource[at]), s.bindingList(s.byDest[at])...))
 	if e := s.Exchanges[n]; e != nil {
 		notifyChange(s, e, nil)
+		s.countExchange(e, -1)
 		cs = append(cs, s.changesToDelete(e, e.Durable)...)
 	}
 	delete(s.Exchanges, n)
@@ -402,6 +412,7 @@ func (s *State) DeleteQueue(n Name) (removed []*Binding, cs []Change) {
 	removed, cs = s.deleteBindings(s.bindingList(s.byDest[bindingEnd{n, false}]))
 	if q := s.Queues[n]; q != nil {
 		notifyChange(s, q, nil)
+		s.countQueue(q, -1)
 		s.index.count(q, -1)
 		cs = append(cs, s.changesToDelete(q, q.isPersistent())...)
 	}

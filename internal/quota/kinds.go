@@ -8,6 +8,14 @@ const (
 	Producers Kind = iota
 	TransactionalIDs
 	Schedules
+	KafkaOffsets
+	KafkaMembers
+	StreamOffsets
+	MQTTRetained
+	MQTTSessions
+	MQTTSubscriptions
+	MQTTResends
+	Definitions
 	kindCount
 )
 
@@ -22,6 +30,22 @@ var kinds = [kindCount]struct {
 	TransactionalIDs: {"kafka_transactional_ids", 4, "Kafka transactional IDs",
 		"Reuse transactional IDs. In Flink, set the sink's transaction naming strategy to POOLING."},
 	Schedules: {"schedules", 16, "schedules", "Delete unused schedules, or make their messages smaller."},
+	KafkaOffsets: {"kafka_group_offsets", 8, "the offsets of Kafka consumer groups",
+		"Delete unused consumer groups, and do not take a new group ID at each start."},
+	KafkaMembers: {"kafka_group_members", 16, "the members of Kafka consumer groups",
+		"Stop unused consumers, or subscribe to fewer topics."},
+	StreamOffsets: {"stream_offsets", 16, "the stored offsets of streams",
+		"Reuse consumer names and tags. Offsets give way once retention has passed them."},
+	MQTTRetained: {"mqtt_retained", 4, "retained MQTT messages and delayed wills",
+		"Delete unused retained messages, or give them an expiry."},
+	MQTTSessions: {"mqtt_sessions", 8, "the records of MQTT sessions",
+		"Reuse client IDs, or set mqtt.max_session_expiry_interval_seconds."},
+	MQTTSubscriptions: {"mqtt_subscriptions", 2, "MQTT subscriptions and their queues",
+		"Delete the queues of unused sessions, and set mqtt.max_session_expiry_interval_seconds."},
+	MQTTResends: {"mqtt_qos2_deduplication", 16, "the deduplication of MQTT QoS 2 messages",
+		"Reuse client IDs and connections. The oldest entries give way."},
+	Definitions: {"metadata_store", 0, "the definitions of queues, exchanges and bindings",
+		"Delete unused queues, exchanges and bindings."},
 }
 
 // String returns the kind's key in memory_breakdown and in metrics.

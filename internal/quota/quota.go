@@ -13,6 +13,7 @@ package quota
 
 import (
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 )
@@ -93,12 +94,26 @@ func (l *Ledger) read(k Kind, vhost string) (own, all, tenants int64) {
 
 // Admits reports whether a virtual host may grow by n bytes. One that uses little always may.
 func (l *Ledger) Admits(k Kind, vhost string, n int64) bool {
-	limit := l.Limit(k)
-	if limit == 0 || n <= 0 {
+	if n <= 0 {
 		return true
 	}
+	own, share := l.share(k, vhost)
+	return own+n <= share
+}
+
+// Share returns the size to which a virtual host may grow while the others stay as they are.
+func (l *Ledger) Share(k Kind, vhost string) int64 {
+	_, share := l.share(k, vhost)
+	return share
+}
+
+func (l *Ledger) share(k Kind, vhost string) (own, share int64) {
+	limit := l.Limit(k)
+	if limit == 0 {
+		return 0, math.MaxInt64
+	}
 	own, all, tenants := l.read(k, vhost)
-	return own+n <= max(greed*(limit-all-n), limit/max(smallShare, greed*tenants))
+	return own, max(greed*(limit-(all-own))/(greed+1), limit/max(smallShare, greed*tenants))
 }
 
 // Check is like Admits, but returns an *Error that names the limit.

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 )
 
@@ -194,6 +195,27 @@ func TestSubscriptionLimitOfAVirtualHost(t *testing.T) {
 		}
 		n.connect(v311, "offline")
 		c.Subscribe("b", 0)
+	})
+}
+
+func TestSubscriptionsStayWithinTheShareOfTheirVHost(t *testing.T) {
+	withNode(t, Options{}, func(n *testNode) {
+		ledger := n.broker.Budgets.Quotas
+		ledger.SetWatermark(64 << 10)
+		c, accepted := n.connect(v5, "c"), 0
+		for accepted < 1000 && c.TrySubscribe(nil, mqtttest.Filter{Topic: strconv.Itoa(accepted)})[0] != 0x97 {
+			accepted++
+		}
+		used := ledger.Used(quota.MQTTSubscriptions, "/")
+		if accepted < 10 || used > ledger.Limit(quota.MQTTSubscriptions) {
+			t.Errorf("%d subscriptions use %d bytes", accepted, used)
+		}
+		c.Subscribe("0", 0) // exists
+		c.Disconnect()
+		n.connect(v5, "c") // waits for the end of the session
+		if used := ledger.Used(quota.MQTTSubscriptions, "/"); used != 0 {
+			t.Errorf("%d bytes are left", used)
+		}
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -25,6 +26,9 @@ type Options struct {
 	// new member restarts the wait, up to the group's rebalance timeout.
 	InitialDelay time.Duration
 	Logger       *slog.Logger
+	// Quotas, which may be nil, has the share of VHost. A Service sets both.
+	Quotas *quota.Ledger
+	VHost  string
 }
 
 // Coordinator manages the groups of one virtual host during one leadership of its group stream. It is
@@ -48,6 +52,8 @@ type Coordinator struct {
 
 	storedMemberBytes int    // see maxStoredMemberBytes
 	lastSerial        uint64 // of a storedCopy
+
+	reportedOffsets, reportedMembers int64 // see report
 }
 
 // Open starts a coordinator with the values of the store that connect returns. The caller must close
@@ -112,6 +118,7 @@ func (c *Coordinator) Close() {
 	for _, g := range c.groups {
 		g.stopTimer()
 	}
+	c.report()
 	c.store.Close()
 }
 
@@ -220,6 +227,9 @@ func (c *Coordinator) withGroup(name string, create bool, f func(g *group) error
 		if !c.makeRoom(nil, func() bool { return len(c.groups) < MaxGroups }) {
 			return c.limitReached(name, "number of groups")
 		}
+		if err := c.admit(quota.KafkaOffsets, nil, name, groupOverhead); err != nil {
+			return err
+		}
 		g = c.groupNamed(name)
 	}
 	err := f(g)
@@ -252,6 +262,7 @@ func (c *Coordinator) remove(g *group) Write {
 	}
 	g.stopTimer()
 	delete(c.groups, g.name)
+	c.report()
 	if !g.recorded && len(values) == 0 {
 		return c.noWrite()
 	}

@@ -31,6 +31,7 @@
 //	offsets.go      committing, fetching and removing offsets
 //	unread.go       removing the offsets in topics that a group no longer reads
 //	staged.go       the offsets of open transactions
+//	quota.go        the virtual host's share of the node's memory
 //	describe.go     snapshots of groups
 //	service.go      Service: the coordinators of a node
 //	admin.go        lag, and resets by an operator

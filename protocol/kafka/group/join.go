@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/quota"
 )
 
 // Protocol is a protocol that a member supports. For a consumer, it is an assignment strategy and the
@@ -152,7 +154,7 @@ func (g *group) admit(r *JoinRequest, m *member, isPending bool) error {
 	if g.c.memberBytes+growth > MaxMemberBytes {
 		return g.c.limitReached(g.name, "memory of members")
 	}
-	return nil
+	return g.c.admit(quota.KafkaMembers, g, g.name, growth)
 }
 
 // newMemberID returns an ID that no coordinator has used, so a removed member stays fenced. As
@@ -371,6 +373,9 @@ func (g *group) assign(assignments map[string][]byte) error {
 	}
 	if g.c.memberBytes+size > MaxMemberBytes {
 		return g.c.limitReached(g.name, "memory of members")
+	}
+	if err := g.c.admit(quota.KafkaMembers, g, g.name, storedCopies*size); err != nil {
+		return err
 	}
 	g.state = Stable
 	for id, m := range g.members {

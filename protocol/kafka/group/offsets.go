@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -96,6 +97,9 @@ func (c *Coordinator) commit(
 		}
 		if !c.makeRoom(g, func() bool { return c.offsetBytes+growth <= MaxOffsetBytes }) {
 			return c.limitReached(name, "size of offsets")
+		}
+		if err := c.admit(quota.KafkaOffsets, g, name, storedCopies*growth); err != nil {
+			return err
 		}
 		now, values := time.Now(), make([]stream.Value, 0, len(latest))
 		for _, o := range latest {

@@ -216,6 +216,7 @@ func (g *group) advance() {
 		g.c.remove(g)
 		return
 	}
+	g.c.report()
 	g.setTimer(now)
 }
 

@@ -150,7 +150,7 @@ func (s *Service) start(ctx context.Context, vhost string) *Coordinator {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	o := s.opt
-	o.Logger = o.Logger.With("vhost", vhost)
+	o.Logger, o.Quotas, o.VHost = o.Logger.With("vhost", vhost), s.b.Budgets.Quotas, vhost
 	c, err := Open(ctx, o, func(events stream.Events) (Store, error) { return st.ConnectLocal(ctx, events) })
 	if err != nil {
 		return nil
@@ -234,6 +234,7 @@ func (s *Service) Sweep(ctx context.Context) {
 			c.forgetStreams(deleted)
 		}
 		c.expire(s.startsOf(ctx, c.overdueStreams()))
+		c.giveWay()
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -69,15 +70,21 @@ func (c *Coordinator) Stage(id Identity, producer int64, offsets []Offset) (stor
 				return err
 			}
 		}
-		size := 0
+		size, added := 0, 0
 		for _, o := range offsets {
 			if len(o.Metadata) > MaxMetadataBytes {
 				return ErrMetadataTooLarge
 			}
 			size += g.offsetCost(o)
+			if _, replaces := g.offsets[o.Stream]; !replaces { // a running job must continue in a full virtual host
+				added += g.offsetCost(o)
+			}
 		}
 		if !c.makeRoom(g, func() bool { return c.offsetBytes+size <= MaxOffsetBytes }) {
 			return c.limitReached(g.name, "size of offsets")
+		}
+		if err := c.admit(quota.KafkaOffsets, g, g.name, storedCopies*added); err != nil {
+			return err
 		}
 		var values []stream.Value
 		for _, o := range offsets {

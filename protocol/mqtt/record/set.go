@@ -52,6 +52,8 @@ type Set struct {
 	owned   map[Owner]*ownership
 
 	bytes, maxBytes int64
+	itemBytes       int64 // part of bytes
+	share           int64 // at most maxBytes; see SetShare
 	willCeiling     int64 // see SetAlarm
 	refused         uint64
 	exempt          *record // see mayGrow
@@ -68,13 +70,19 @@ type ownership struct {
 // can still exchange messages.
 func NewSet(rows Rows, maxBytes int64) *Set {
 	return &Set{rows: rows, records: map[string]*record{}, owned: map[Owner]*ownership{}, maxBytes: maxBytes,
-		willCeiling: math.MaxInt64}
+		share: maxBytes, willCeiling: math.MaxInt64}
 }
 
 // Usage returns the number of records, their size, and how many calls a limit has refused.
 func (s *Set) Usage() (count int, bytes int64, refused uint64) {
 	return len(s.records), s.bytes, s.refused
 }
+
+// SetShare lowers maxBytes to what the node's memory allows.
+func (s *Set) SetShare(bytes int64) { s.share = min(bytes, s.maxBytes) }
+
+// limit returns how far the existing sessions may fill the Set. They keep their quarter if the share shrinks.
+func (s *Set) limit() int64 { return min(max(s.share, (s.bytes-s.itemBytes)/3*4), s.maxBytes) }
 
 // SetAlarm tells the Set whether a memory or disk alarm is raised.
 func (s *Set) SetAlarm(raised bool) {
@@ -149,7 +157,7 @@ func (r *record) growth(item Item) int {
 
 func (s *Set) setItem(r *record, item Item) {
 	n := r.growth(item)
-	r.itemBytes, s.bytes = r.itemBytes+n, s.bytes+int64(n)
+	r.itemBytes, s.itemBytes, s.bytes = r.itemBytes+n, s.itemBytes+int64(n), s.bytes+int64(n)
 	switch {
 	case r.itemBytes == 0:
 		r.items = nil // maps never shrink
@@ -218,7 +226,7 @@ func (s *Set) open(c *Call, r *record, now int64) Answer {
 		return Answer{}
 	}
 	// A client with a stored session must be able to fetch its messages.
-	if !s.hasRoom(r, c.Will) && (c.Will != nil || !c.HasQueues || s.bytes+recordOverhead > s.maxBytes) {
+	if !s.hasRoom(r, c.Will) && (c.Will != nil || !c.HasQueues || s.bytes+recordOverhead > s.limit()) {
 		s.refused++
 		return Answer{Outcome: Full}
 	}
@@ -241,7 +249,7 @@ func (s *Set) hasRoom(r *record, w *Will) bool {
 	if r != nil {
 		growth = int64(w.Size() - r.willBytes)
 	}
-	return growth <= 0 || s.bytes+growth <= s.maxBytes/4*3 && (w == nil || s.bytes+growth <= s.willCeiling)
+	return growth <= 0 || s.bytes+growth <= s.share/4*3 && (w == nil || s.bytes+growth <= s.willCeiling)
 }
 
 func (r *record) opened() Answer {
@@ -255,11 +263,11 @@ func (r *record) opened() Answer {
 // mayGrow reports whether the Set has room for further items of a record. Existing sessions take turns to exceed
 // the limit. Finishing an exchange can take space too, so a Set that is full of exchanges would otherwise stay full.
 func (s *Set) mayGrow(r *record, growth int, now int64) bool {
-	excess := s.bytes + int64(growth) - s.maxBytes
+	excess := s.bytes + int64(growth) - s.limit()
 	if excess <= 0 {
 		return true
 	}
-	if !r.Resumed && !r.HasQueues || excess > min(s.maxBytes, MaxItemBytes) || s.exempt != r && now < s.exemptUntil {
+	if !r.Resumed && !r.HasQueues || excess > min(s.limit(), MaxItemBytes) || s.exempt != r && now < s.exemptUntil {
 		return false
 	}
 	if s.exempt != r {
@@ -323,7 +331,7 @@ func (s *Set) end(c *Call, r *record, now int64) {
 // isIdle reports whether the record of an offline client can go. An empty one tells only that the session exists, so
 // clients that take a new ID for each connection cannot fill the Set with those.
 func (s *Set) isIdle(r *record) bool {
-	return r.willBytes+r.itemBytes == 0 && (r.Expiry == 0 || r.HasQueues || s.bytes > s.maxBytes/16)
+	return r.willBytes+r.itemBytes == 0 && (r.Expiry == 0 || r.HasQueues || s.bytes > s.share/16)
 }
 
 // Expire removes the record of an offline client if its session has ended. The record's will must be gone. It returns

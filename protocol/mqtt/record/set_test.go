@@ -148,6 +148,17 @@ func TestLimits(t *testing.T) {
 	expect(t, s, open("1", 1, 0, alarmBytes/2), Done)
 }
 
+func TestSessionsContinueWhenTheShareShrinks(t *testing.T) {
+	s, c := newTable().load(), open("c", 1, 60, 0)
+	s.SetShare(4 * recordOverhead)
+	expect(t, s, c, Done)
+	for i, want := range []Outcome{Done, Done, Full} {
+		expect(t, s, open(strconv.Itoa(i), 1, 60, 0), want)
+	}
+	s.SetShare(1)
+	expect(t, s, c.then(Call{Verb: Update, Number: 1, Items: []Item{{"k", []byte{1}}}}), Done)
+}
+
 func TestRecordLastsAsLongAsItsQueues(t *testing.T) {
 	s, c := newTable().load(), open("c", 1, 1, 0)
 	expect(t, s, c, Done)

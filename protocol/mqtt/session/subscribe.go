@@ -78,6 +78,10 @@ func (s *Session) checkLimits(added, bindings int) error {
 	case o.MaxBindings > 0 && bindings+added > o.MaxBindings:
 		return wire.Errorf(wire.QuotaExceeded, "the virtual host has reached its limit of %d subscriptions; "+
 			"delete unused sessions, or raise mqtt.max_subscriptions_per_vhost", o.MaxBindings)
+	default:
+		if err := s.bs.CheckSubscriptionShare(); err != nil {
+			return wire.Errorf(wire.QuotaExceeded, "%v; delete unused sessions", err)
+		}
 	}
 	return nil
 }

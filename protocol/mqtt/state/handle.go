@@ -19,7 +19,7 @@ var (
 	ErrFenced = errors.New("the connection no longer owns its session")
 	// ErrRecordLimit means that a limit has refused a session record or a change to it.
 	ErrRecordLimit = fmt.Errorf("the state of MQTT sessions has reached a limit: mqtt.max_session_bytes, %d MiB for one "+
-		"client, or the space for wills during an alarm", record.MaxItemBytes>>20)
+		"client, the virtual host's share of the node's memory, or the space for wills during an alarm", record.MaxItemBytes>>20)
 )
 
 // Failer is the connection of a Handle.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/google/btree"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -41,7 +42,14 @@ type index struct {
 	refused uint64
 	probe   entry  // saves an allocation in each lookup
 	wake    func() // reports a new earliest deadline, or that compaction is due
+
+	quotas           *quota.Ledger // nil once the leadership has ended
+	vhost            string
+	memory, reported int64 // of the entries in used; see report
 }
+
+// entryOverhead is about the memory of an entry in the trees and in the queue, without its key.
+const entryOverhead = 128
 
 // treeDegree is half the number of entries in a full node of a tree.
 const treeDegree = 32
@@ -64,7 +72,8 @@ func (x *index) get(key string) *entry {
 // Admit implements queue.TableIndex. A row that does not make the table larger is always admitted.
 func (x *index) Admit(c *queue.Content) bool {
 	growth := int64(c.Size())
-	if x.used.rows < x.limits.rows && x.used.bytes+growth <= x.limits.bytes {
+	if x.used.rows < x.limits.rows && x.used.bytes+growth <= x.limits.bytes &&
+		x.quotas.Admits(quota.MQTTRetained, x.vhost, entryOverhead) {
 		return true
 	}
 	h, _, ok := unwrap(*c)
@@ -119,6 +128,7 @@ func (x *index) Add(seq uint64, c *queue.Content) (replaced uint64, keep bool) {
 	}
 	e.seq, e.size = seq, int64(c.Size())
 	x.count(e, 1)
+	x.report()
 	x.setDeadline(e, h.deadline)
 	return replaced, true
 }
@@ -127,7 +137,20 @@ func (x *index) Add(seq uint64, c *queue.Content) (replaced uint64, keep bool) {
 func (x *index) count(e *entry, n int) {
 	if e.will != nil && !e.will.held || e.will == nil && !strings.Contains(e.key, keySeparator) {
 		x.used = limits{x.used.rows + n, x.used.bytes + int64(n)*e.size}
+		x.memory += int64(n * (entryOverhead + len(e.key)))
 	}
+}
+
+// report updates the ledger. It is apart from count, so that replacing a row does not take the ledger's lock.
+func (x *index) report() {
+	x.quotas.Add(quota.MQTTRetained, x.vhost, x.memory-x.reported)
+	x.reported = x.memory
+}
+
+// release returns the index's share when the leadership ends.
+func (x *index) release() {
+	x.quotas.Add(quota.MQTTRetained, x.vhost, -x.reported)
+	x.quotas = nil
 }
 
 // fenced is the connection that has last retained a message on the topic of its own will.
@@ -180,5 +203,6 @@ func (x *index) remove(e *entry) {
 	x.setDeadline(e, 0)
 	x.byKey.Delete(e)
 	x.count(e, -1)
+	x.report()
 	delete(x.fences, e.key)
 }

@@ -46,6 +46,7 @@ func newLeader(st *Store, t broker.Table) *leader {
 	l := &leader{st: st, table: t, q: t.Local, loaded: make(chan struct{}), wakeup: make(chan struct{}, 1)}
 	l.ctx, l.cancel = context.WithCancel(st.ctx)
 	l.index = newIndex(limits{st.opt.MaxMessages, st.opt.MaxBytes}, l.wake)
+	l.index.quotas, l.index.vhost = st.b.Budgets.Quotas, t.VHost
 	return l
 }
 
@@ -60,6 +61,7 @@ func (l *leader) now() int64 { return l.st.b.Now().UnixMilli() }
 
 // run loads the index, and then handles deadlines and compaction until the leadership ends.
 func (l *leader) run() {
+	defer l.release()
 	defer l.flightsDone.Wait()
 	defer l.q.WithLock(l.cancel) // no flight starts from here on
 	// The caller's snapshot may be older than the last call from StateQueues.OnTableChange.
@@ -85,6 +87,15 @@ func (l *leader) run() {
 		if stop(); l.ctx.Err() != nil {
 			return
 		}
+	}
+}
+
+// release returns the leader's shares of the node's memory.
+func (l *leader) release() {
+	if l.q.WithLock(l.index.release); l.records != nil {
+		l.records.mu.Lock()
+		defer l.records.mu.Unlock()
+		l.records.report()
 	}
 }
 

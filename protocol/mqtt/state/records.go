@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
 	"github.com/leveretmq/leveret/queue"
@@ -34,6 +35,8 @@ type records struct {
 	ended   []string // the clients whose wills the batch makes due
 	absence map[record.Owner]absence
 	started map[string]int64 // the latest run of each node
+	// reported is the size of set in the ledger.
+	reported int64
 }
 
 // absence counts consecutive checks.
@@ -58,7 +61,18 @@ func (l *leader) loadRecords() *records {
 		}
 	}
 	l.index.loading = nil
+	r.report()
 	return r
+}
+
+// report updates the ledger. mu must be held.
+func (r *records) report() {
+	_, bytes, _ := r.set.Usage()
+	if r.l.ctx.Err() != nil {
+		bytes = 0
+	}
+	r.l.st.b.Budgets.Quotas.Add(quota.MQTTSessions, r.l.table.VHost, bytes-r.reported)
+	r.reported = bytes
 }
 
 func (r *records) put(h header, c queue.Content) {
@@ -107,7 +121,9 @@ func (r *records) change(f func()) (changed bool, err error) {
 	if r.l.ctx.Err() != nil {
 		return false, ErrUnavailable
 	}
+	r.set.SetShare(r.l.st.b.Budgets.Quotas.Share(quota.MQTTSessions, r.l.table.VHost))
 	f()
+	r.report()
 	changed = !r.batch.Empty()
 	r.batch.Commit(nil) // to the queue's own log
 	_, err = r.l.q.UseTable(func(*queue.Table) {

@@ -28,7 +28,8 @@ const (
 // Errors of a Store.
 var (
 	// ErrLimit means that a limit has refused a retained message or a will.
-	ErrLimit = errors.New("the limit on retained messages or delayed wills is reached")
+	ErrLimit = errors.New("the limit on retained messages or delayed wills is reached: mqtt.max_retained_messages, " +
+		"mqtt.max_retained_bytes, or the virtual host's share of the node's memory")
 	// ErrUnavailable means that the state has no leader. A change may or may not take effect.
 	ErrUnavailable = broker.ErrTableUnavailable
 	// ErrClosed means that the node is stopping. A change may or may not have taken effect.
