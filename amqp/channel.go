@@ -39,6 +39,7 @@ type channel struct {
 	state     channelState
 	mode      mode
 	touched   bool // listed in conn.cycle.touched
+	owesOk    bool // the client's channel.close has arrived in channelFailed
 	publisher *broker.Publisher
 	asm       assembly
 	park      parking
@@ -166,7 +167,7 @@ func (c *conn) openChannel(h wire.FrameHead, payload []byte) error {
 func (ch *channel) handleFrame(kind uint8, payload []byte) error {
 	switch {
 	case ch.state != channelOpen:
-		return ch.frameWhileClosing(kind, payload)
+		ch.frameWhileClosing(kind, payload)
 	case ch.park.parked:
 		ch.deferFrame(kind, payload)
 	case kind == wire.FrameMethod && !ch.asm.busy():
@@ -178,18 +179,16 @@ func (ch *channel) handleFrame(kind uint8, payload []byte) error {
 }
 
 // frameWhileClosing drops the frames of a failed channel until channel.close-ok arrives.
-func (ch *channel) frameWhileClosing(kind uint8, payload []byte) error {
-	if kind != wire.FrameMethod || ch.state != channelClosing {
-		return nil
-	}
-	class, method, _ := wire.MethodID(payload)
-	switch {
-	case class == classChannel && method == channelCloseOk:
+func (ch *channel) frameWhileClosing(kind uint8, payload []byte) {
+	switch class, method, _ := wire.MethodID(payload); {
+	case kind != wire.FrameMethod || class != classChannel:
+	case ch.state == channelFailed:
+		ch.owesOk = ch.owesOk || method == channelClose
+	case method == channelCloseOk:
 		ch.conn.channels.remove(ch)
-	case class == classChannel && method == channelClose: // both sides close at the same time
-		ch.conn.send(ch.id, &wire.ChannelCloseOk{})
+	case method == channelClose: // both sides close at the same time
+		ch.send(&wire.ChannelCloseOk{})
 	}
-	return nil
 }
 
 // handleMethod handles a method frame. basic.publish and basic.ack arrive for every message, so
@@ -287,10 +286,16 @@ func (ch *channel) flush() {
 func (ch *channel) send(m wire.Method) { ch.conn.send(ch.id, m) }
 
 // close closes the channel with the error e. Messages that were published earlier are kept, and
-// unacked deliveries are requeued.
+// unacked deliveries are requeued. Of the frames that have waited, only channel.close gets its reply.
 func (ch *channel) close(class, method uint16, e *message.Error) {
+	ch.state = channelFailed
+	for kind, payload := range frames(ch.park.backlog) {
+		ch.frameWhileClosing(kind, payload)
+	}
 	ch.release(&wire.ChannelClose{ReplyCode: uint16(e.Code), ReplyText: replyText(e), ClassID: class, MethodID: method})
-	ch.state = channelClosing
+	if ch.state = channelClosing; ch.owesOk {
+		ch.send(&wire.ChannelCloseOk{})
+	}
 }
 
 // closedByClient handles channel.close.

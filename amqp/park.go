@@ -2,6 +2,7 @@ package amqp
 
 import (
 	"encoding/binary"
+	"iter"
 	"slices"
 	"sync/atomic"
 
@@ -221,13 +222,26 @@ func (ch *channel) replay() error {
 	c, b := ch.conn, ch.park.backlog
 	ch.park.backlog = nil
 	ch.countBacklog(-len(b))
-	for len(b) > 0 && c.state == running {
-		h, n := wire.FrameHead{Type: b[0], Channel: ch.id}, binary.BigEndian.Uint32(b[1:])
-		payload := b[5 : 5+n]
-		b = b[5+n:]
-		if err := c.handle(h, payload); err != nil {
+	for kind, payload := range frames(b) {
+		if c.state != running {
+			break
+		}
+		if err := c.handle(wire.FrameHead{Type: kind, Channel: ch.id}, payload); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// frames yields the type and payload of each frame of a backlog.
+func frames(b []byte) iter.Seq2[uint8, []byte] {
+	return func(yield func(uint8, []byte) bool) {
+		for len(b) > 0 {
+			end := 5 + binary.BigEndian.Uint32(b[1:])
+			if !yield(b[0], b[5:end]) {
+				return
+			}
+			b = b[end:]
+		}
+	}
 }

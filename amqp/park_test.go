@@ -189,6 +189,24 @@ func TestErrorWaitsForEarlierReplies(t *testing.T) {
 	}
 }
 
+// TestCloseOfAFailedChannel sends channel.close while an error waits for an earlier reply.
+func TestCloseOfAFailedChannel(t *testing.T) {
+	ch, c, runIfWoken := newBareConn(t, startServer(t, Options{}))
+	a := ch.reserveReply(&wire.QueueDeclare{}, false)
+	ch.sendReplies()
+	for _, m := range []wire.Method{&wire.BasicAck{DeliveryTag: 5}, &wire.ChannelClose{}} {
+		payload := wire.AppendMethod(nil, 1, m)[7:]
+		if err := ch.handleFrame(wire.FrameMethod, payload[:len(payload)-1]); err != nil {
+			t.Fatal(err)
+		}
+	}
+	a.complete(&wire.QueueDeclareOk{Queue: "q"}, nil)
+	runIfWoken()
+	want[*wire.QueueDeclareOk](c)
+	want[*wire.ChannelClose](c)
+	want[*wire.ChannelCloseOk](c)
+}
+
 // TestFramesAfterChannelClose sends frames on a channel after channel.close. As in RabbitMQ, the
 // first of them must reopen the channel.
 func TestFramesAfterChannelClose(t *testing.T) {
