@@ -178,6 +178,8 @@ type diagnoser struct {
 	schedules *schedule.Manager // may be nil
 	reads     *diskwait.Group
 
+	txnTimeout time.Duration // the longest of a Kafka transaction
+
 	missedCancellation atomic.Pointer[missedCancellation] // the latest, or nil
 }
 
@@ -242,7 +244,7 @@ func (d *diagnosis) checkQueue(ref broker.QueueRef, v *broker.QueueView, row, pr
 	if c := diagnose.Health(&row.replicas); c.Code != "" {
 		d.record(d.queueFinding(&c, row, &f))
 	}
-	for _, c := range transactionFindings(ref.OpenTransactions(), v.Stream.Aborts, d.now) {
+	for _, c := range transactionFindings(ref.OpenTransactions(), v.Stream.Aborts, d.now, d.txnTimeout) {
 		d.record(d.queueFinding(&c, row, &f))
 	}
 	for _, c := range diagnose.Warnings(d.broker, ref, v, f) {

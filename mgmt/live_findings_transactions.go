@@ -7,20 +7,21 @@ import (
 
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
-	"github.com/leveretmq/leveret/protocol/kafka/txn"
 	streams "github.com/leveretmq/leveret/stream"
 )
 
 const (
 	// longAge is five times the clients' default timeout. Only the coordinator knows whether such a transaction hangs.
 	longAge = 5 * time.Minute
-	// hangingAge leaves a coordinator time to abort a transaction with the longest timeout.
-	hangingAge = txn.MaxTimeout + time.Minute
+	// abortTime is how long a coordinator may take to abort a transaction after its timeout.
+	abortTime  = time.Minute
 	manyAborts = streams.MaxAborts * 8 / 10
 )
 
 // transactionFindings checks the Kafka transactions of one stream. open starts with the oldest.
-func transactionFindings(open []streams.Outcome, aborts int, now time.Time) (all []diagnose.Finding) {
+func transactionFindings(
+	open []streams.Outcome, aborts int, now time.Time, maxTimeout time.Duration,
+) (all []diagnose.Finding) {
 	if i := slices.IndexFunc(open, func(o streams.Outcome) bool { return o.State == streams.Lost }); i >= 0 {
 		all = append(all, diagnose.Finding{Code: "hanging_transaction",
 			Text: fmt.Sprintf("a recovery may have lost the aborts of Kafka transactions, so consumers and compaction "+
@@ -32,7 +33,7 @@ func transactionFindings(open []streams.Outcome, aborts int, now time.Time) (all
 				{Name: "first_offset", Value: int64(open[i].First)}}})
 	} else if len(open) > 0 && now.Sub(time.UnixMilli(open[0].Time)) > longAge {
 		o, code, age := open[0], "long_transaction", fmt.Sprintf("%d minutes", longAge/time.Minute)
-		if now.Sub(time.UnixMilli(o.Time)) > hangingAge {
+		if now.Sub(time.UnixMilli(o.Time)) > maxTimeout+abortTime {
 			code, age = "hanging_transaction", "any timeout allows"
 		}
 		all = append(all, diagnose.Finding{Code: code, Since: time.UnixMilli(o.Time),

@@ -18,8 +18,8 @@ func TestTransactionFindings(t *testing.T) {
 	}{
 		{4 * time.Minute, manyAborts, 1, "[]", ""},
 		{6 * time.Minute, 0, 0, "[warn long_transaction s]", "longer than 5 minutes"},
-		{txn.MaxTimeout, 0, 0, "[warn long_transaction s]", "producer 7"},
-		{2 * txn.MaxTimeout, 0, 0, "[bad hanging_transaction s]", "producer 7"},
+		{txn.DefaultMaxTimeout, 0, 0, "[warn long_transaction s]", "producer 7"},
+		{2 * txn.DefaultMaxTimeout, 0, 0, "[bad hanging_transaction s]", "producer 7"},
 		{0, manyAborts, 0, "[warn aborted_transactions s]", "209715 aborted"},
 	} {
 		withTestServer(t, func(ts *testServer) {

@@ -56,6 +56,8 @@ type Kafka struct {
 	// InitialRebalanceDelay is how long an empty consumer group waits for further members before it
 	// assigns partitions. 0 means Kafka's default of 3 s, and a negative value means no delay.
 	InitialRebalanceDelay time.Duration
+	// TransactionMaxTimeout is the longest transaction.timeout.ms that a producer may ask for. 0 means one hour.
+	TransactionMaxTimeout time.Duration
 }
 
 // kafkaOptions returns the part of Options.Kafka that pluginListeners handles.
@@ -173,7 +175,7 @@ const defaultInitialRebalanceDelay = 3 * time.Second
 func (s *Server) openGroups() {
 	delay := max(cmp.Or(s.opt.Kafka.InitialRebalanceDelay, defaultInitialRebalanceDelay), 0)
 	s.groups = group.NewService(s.broker, group.Options{InitialDelay: delay, Logger: s.opt.Logger})
-	s.transactions = txn.NewService(s.broker, s.groups, s.opt.Logger)
+	s.transactions = txn.NewService(s.broker, s.groups, s.opt.Kafka.TransactionMaxTimeout, s.opt.Logger)
 }
 
 // groupMayRead implements broker.Options.GroupMayRead, which is set before s.groups exists.

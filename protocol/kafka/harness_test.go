@@ -73,7 +73,7 @@ func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	}
 	o.Broker, o.Logger, o.Timeouts.RefusedLogin = b, quiet, time.Millisecond
 	o.Groups = group.NewService(b, group.Options{Logger: quiet})
-	o.Transactions = txn.NewService(b, o.Groups, quiet)
+	o.Transactions = txn.NewService(b, o.Groups, 0, quiet)
 	t.Cleanup(o.Transactions.Close)
 	f := &fixture{t: t, broker: b, server: New(o)}
 	f.registry.Add(f.server.Acceptor)

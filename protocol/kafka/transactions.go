@@ -221,23 +221,25 @@ func (c *conn) listTransactions(r *kmsg.ListTransactionsRequest) *kmsg.ListTrans
 	if !c.mayCoordinate() {
 		return resp
 	}
+	slices.Sort(r.ProducerIDFilters)
+	matches := func(d txn.Description) bool {
+		_, named := slices.BinarySearch(r.ProducerIDFilters, d.Producer.ID)
+		return (named || len(r.ProducerIDFilters) == 0) && states[d.Phase.String()] &&
+			(r.DurationFilterMillis < 0 || time.Since(d.Since).Milliseconds() > r.DurationFilterMillis) &&
+			c.checkTransactionAccess(d.ID) == nil
+	}
 	var all []txn.Description
 	coordinator, err := c.srv.opt.Transactions.Coordinator(c.ctx, c.vhost)
 	if err == nil {
-		all, err = coordinator.Describe(c.ctx, nil)
+		all, err = coordinator.List(c.ctx, matches)
 	}
 	if err != nil { // an empty list would say that there are no transactions
 		resp.ErrorCode = codeCoordinatorLoadInProgress
+		return resp
 	}
-	slices.Sort(r.ProducerIDFilters)
 	for _, d := range all {
-		_, named := slices.BinarySearch(r.ProducerIDFilters, d.Producer.ID)
-		isOld := r.DurationFilterMillis < 0 || time.Since(d.Since).Milliseconds() > r.DurationFilterMillis
-		if states[d.Phase.String()] && (named || len(r.ProducerIDFilters) == 0) && isOld &&
-			c.checkTransactionAccess(d.ID) == nil {
-			resp.TransactionStates = append(resp.TransactionStates, kmsg.ListTransactionsResponseTransactionState{
-				TransactionalID: d.ID, ProducerID: d.Producer.ID, TransactionState: d.Phase.String()})
-		}
+		resp.TransactionStates = append(resp.TransactionStates, kmsg.ListTransactionsResponseTransactionState{
+			TransactionalID: d.ID, ProducerID: d.Producer.ID, TransactionState: d.Phase.String()})
 	}
 	return resp
 }

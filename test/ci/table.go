@@ -57,7 +57,7 @@ const (
 		"TestCatchUpFreesSpace|TestCongestedLink|TestCorruptReplicasStop|TestCrashAtEveryCall|" +
 		"TestDrainOfRemoteBacklog|TestEveryExportGap|TestExtentsVerifyEveryBit|TestFailedHandover|TestFailedUploads|" +
 		"TestFailureAtEveryFile|TestFullStreamWaits|TestHostileBodies|TestIdleQueuesCostNothing|TestLargeSubBatch|" +
-		"TestLeadersSpread|TestLeastRecentProducer|TestLimitsOfIDs|TestLostFilesAre|" +
+		"TestLeadersSpread|TestLeastRecentProducer|TestFlinkForEight|TestLostFilesAre|" +
 		"TestMany(Scopes|Subscriptions|Siblings)|TestMoveLosesTarget|TestOldStreamIsReplicated|TestOutageStopsLocal|" +
 		"TestPollerWithNothing|TestRestartMatches|TestResume(KeepsUnknown|TakesOver)|TestScale|TestScanBudgets|" +
 		"TestScanReplaces|TestSearchByTimestamp|TestSendfileFromACorrupt|TestSetLowDiskReleases|" +
@@ -143,6 +143,7 @@ var table = []row{ // read-only
 	{full, "", "go test ./cluster/quorum -timeout=20m -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=200"},
 	{full, "", "go test ./cluster/quorum -run=TestStreams -seeds=60"},
 	{full, "", "go test ./cluster/quorum -run=TestArchivedStreams -seeds=20"},
+	{full, "", "go test ./protocol/kafka -run=TestFlinkForEightDays -whole-job"},
 	{full, "", "go test ./queue -run=TestWorkModel -work-seeds=200"},
 	{full, "mutants", suite + "./mutants -timeout=2h -run=TestMutants$"},
 	{full, "clients", suite + "./clients -timeout=15m -run=" + clientSuites + "|TestStreamClients|TestAMQP10Clients|TestQuorumQueues" + isolated},

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/kafka/txn"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -37,6 +38,8 @@ func kafkaKeys(t *Kafka) []key {
 		key{name: "kafka.auto_create_topics", set: boolean(&s.AutoCreateTopics)},
 		key{name: "kafka.default_partitions", set: integer(&s.DefaultPartitions, 1, broker.MaxPartitions)},
 		key{name: "kafka.initial_rebalance_delay", set: millisecondsBetween(&s.InitialRebalanceDelay, 0, time.Minute)},
+		key{name: "kafka.transaction_max_timeout",
+			set: millisecondsBetween(&s.TransactionMaxTimeout, time.Second, txn.Retention)},
 	)
 }
 
@@ -68,6 +71,7 @@ func (t *Kafka) values() Values {
 	v["advertised_tls_host"], v["advertised_tls_port"] = s.AdvertisedTLSHost, s.AdvertisedTLSPort
 	v["auto_create_topics"], v["default_partitions"] = s.AutoCreateTopics, s.DefaultPartitions
 	v["initial_rebalance_delay"] = int(s.InitialRebalanceDelay.Milliseconds())
+	v["transaction_max_timeout"] = int(cmp.Or(s.TransactionMaxTimeout, txn.DefaultMaxTimeout).Milliseconds())
 	if s.AllowAnonymous != nil {
 		v["allow_anonymous"] = *s.AllowAnonymous
 	}

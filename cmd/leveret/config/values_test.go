@@ -16,6 +16,7 @@ func TestKeysAcceptUnits(t *testing.T) {
 		log.file.rotation.size 1M 1048576
 		auth_cache.cache_ttl 90s 90000
 		kafka.initial_rebalance_delay 1s 1000
+		kafka.transaction_max_timeout 2h 7200000
 		mqtt.max_session_expiry_interval_seconds 7D 604800
 		stomp.max_frame_size 1MB 1000000
 		default_policies.operator.p.message_ttl 999999d 3153600000000

@@ -20,7 +20,7 @@ import (
 func kafkaProtocol(logger *slog.Logger) protocol {
 	start := func(t *testing.T, b *broker.Broker) *frontend.Acceptor {
 		groups := group.NewService(b, group.Options{Logger: quiet})
-		transactions := txn.NewService(b, groups, quiet)
+		transactions := txn.NewService(b, groups, 0, quiet)
 		t.Cleanup(transactions.Close)
 		return kafka.New(kafka.Options{Broker: b, Groups: groups, Transactions: transactions, Logger: logger,
 			Timeouts: frontend.Timeouts{RefusedLogin: silentClose(logger)}}).Acceptor

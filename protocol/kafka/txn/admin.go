@@ -22,29 +22,87 @@ type Description struct {
 }
 
 func (t *transaction) describe() Description {
-	return Description{ID: t.id, Producer: t.producer, Phase: t.phase, Timeout: t.timeout, Since: t.since,
-		Partitions: slices.SortedFunc(maps.Values(t.partitions), func(x, y Partition) int {
+	d := Description{ID: t.id, Producer: t.producer, Phase: t.phase, Timeout: t.timeout, Since: t.since}
+	if len(t.partitions) > 0 {
+		d.Partitions = slices.SortedFunc(maps.Values(t.partitions), func(x, y Partition) int {
 			return cmp.Or(cmp.Compare(x.Topic, y.Topic), cmp.Compare(x.Index, y.Index))
-		})}
+		})
+	}
+	return d
 }
 
-// Describe returns those of the given IDs that exist, or all IDs if ids is nil, sorted by ID.
+// Describe returns those of the given IDs that exist, sorted by ID.
 func (c *Coordinator) Describe(ctx context.Context, ids []string) (all []Description, err error) {
+	var packed pages
+	var others []string
 	if err := c.request(ctx, "", func(*transaction) (none group.Write, err error) {
-		if ids == nil {
-			ids = slices.Collect(maps.Keys(c.byID))
-		}
 		for _, id := range ids {
 			if t := c.byID[id]; t != nil {
 				all = append(all, t.describe())
+			} else {
+				others = append(others, id)
 			}
 		}
+		packed = slices.Clone(c.pages)
 		return none, nil
 	}); err != nil {
 		return nil, err
 	}
-	slices.SortFunc(all, func(x, y Description) int { return cmp.Compare(x.ID, y.ID) })
+	for _, id := range others { // without the lock, because there may be many
+		if t := packed.find(id); t != nil {
+			all = append(all, t.describe())
+		}
+	}
+	slices.SortFunc(all, compareIDs)
 	return all, nil
+}
+
+func compareIDs(x, y Description) int { return cmp.Compare(x.ID, y.ID) }
+
+// List returns the IDs that match, sorted by ID. Of those without an active transaction, it returns at most MaxListed,
+// which were used last.
+func (c *Coordinator) List(ctx context.Context, matches func(Description) bool) ([]Description, error) {
+	live, packed := map[string]Description{}, pages(nil)
+	if err := c.request(ctx, "", func(*transaction) (none group.Write, err error) {
+		for id, t := range c.byID {
+			live[id] = t.describe()
+		}
+		packed = slices.Clone(c.pages)
+		return none, nil
+	}); err != nil {
+		return nil, err
+	}
+	var active, idle []Description
+	var cutoff time.Time
+	trim := func() {
+		slices.SortFunc(idle, func(x, y Description) int { return y.Since.Compare(x.Since) })
+		idle, cutoff = idle[:MaxListed], idle[MaxListed-1].Since
+	}
+	add := func(d Description) {
+		switch {
+		case !d.Phase.IsActive() && !d.Since.After(cutoff) || !matches(d):
+		case d.Phase.IsActive():
+			active = append(active, d)
+		default:
+			if idle = append(idle, d); len(idle) == MaxListed*3/2 {
+				trim()
+			}
+		}
+	}
+	for _, d := range live {
+		add(d)
+	}
+	for p := range packed.all() {
+		if _, hidden := live[string(p.id)]; !hidden {
+			add(p.unpack().describe())
+		}
+	}
+	if len(idle) > MaxListed {
+		trim()
+	}
+	all := append(idle, active...)
+	slices.SortFunc(all, compareIDs)
+	return all, ctx.Err()
 }
 
 // Active returns the active transactions for statistics, oldest first. It writes nothing, so they may be outdated.
@@ -54,10 +112,7 @@ func (c *Coordinator) Active() (all []Description) {
 	for t := range c.active {
 		all = append(all, t.describe())
 	}
-	slices.SortFunc(all, func(x,
-		y Description) int {
-		return cmp.Or(x.Since.Compare(y.Since), cmp.Compare(x.ID, y.ID))
-	})
+	slices.SortFunc(all, func(x, y Description) int { return cmp.Or(x.Since.Compare(y.Since), compareIDs(x, y)) })
 	return all
 }
 
@@ -92,20 +147,32 @@ var ErrCoordinated = group.NewError(51,
 func (c *Coordinator) AbortHanging(ctx context.Context, streamID uint64, producerID int64) error {
 	abort := stream.Marker{Kind: stream.MarkAbort, ProducerID: producerID, Number: nextNumber(0)}
 	if err := c.request(ctx, "", func(*transaction) (none group.Write, err error) {
-		for _, t := range c.byID {
-			if t.producer.ID != producerID {
-				continue
-			}
-			if t.phase.IsActive() {
-				return none, ErrCoordinated
-			}
-			t.number = nextNumber(t.number) // the marker must not affect the producer's next transaction
-			abort = t.marker(stream.MarkAbort)
-			return c.save(t.value()), nil
+		t := c.findProducer(producerID)
+		if t == nil {
+			return none, nil
+		} else if t.phase.IsActive() {
+			return none, ErrCoordinated
 		}
-		return none, nil
+		t.number = nextNumber(t.number) // the marker must not affect the producer's next transaction
+		abort = t.marker(stream.MarkAbort)
+		return c.save(c.enter(t, t.phase)), nil
 	}); err != nil {
 		return err
 	}
-	return c.mark(ctx, streamID, abort)
+	return c.opt.Mark(ctx, streamID, abort)
+}
+
+// findProducer is like find. It reads all IDs.
+func (c *Coordinator) findProducer(id int64) *transaction {
+	for _, t := range c.byID {
+		if t.producer.ID == id {
+			return t
+		}
+	}
+	for p := range c.pages.all() {
+		if p.producer.ID == id && c.byID[string(p.id)] == nil {
+			return p.unpack()
+		}
+	}
+	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -64,55 +65,87 @@ type transaction struct {
 	timeout    time.Duration
 	since      time.Time // when the transaction began, or else when the ID was last used
 	partitions map[uint64]Partition
-	completed  chan struct{} // nil unless the phase is Committing or Aborting; closed when that ends
-	idle       *list.Element // its place in Coordinator.idle
+	// partitionCost is the memory of partitions. It is charged once for each request.
+	partitionCost int64
+	completed     chan struct{} // nil unless the phase is Committing or Aborting; closed when that ends
+	idle          *list.Element // its place in Coordinator.idle
 }
 
 // MarkFunc commits a marker on the leader of a stream. It returns stream.ErrDeleted only for a stream that is
 // certainly deleted.
 type MarkFunc func(ctx context.Context, streamID uint64, m stream.Marker) error
 
+// Options configure a Coordinator.
+type Options struct {
+	VHost      string
+	Mark       MarkFunc
+	MaxTimeout time.Duration // of a transaction
+	MayPack    func() bool   // reports whether every node can read pages
+	Quotas     *quota.Ledger // may be nil
+	Logger     *slog.Logger
+}
+
 // Coordinator manages the transactions of one virtual host during one leadership of its group stream. It is safe for
 // concurrent use.
 type Coordinator struct {
+	opt    Options
 	groups *group.Coordinator
-	mark   MarkFunc
-	log    *slog.Logger
 	ctx    context.Context // ends with groups
 	tasks  sync.WaitGroup  // the calls of complete
 
 	// mu guards the fields below and all transactions. It is held while groups is called, which puts the writes in the
 	// order of the changes in memory.
 	mu         sync.Mutex
-	byID       map[string]*transaction
-	active     map[*transaction]bool // see Phase.IsActive
-	idle       list.List             // the others, least recently used first
-	partitions int                   // of all transactions
+	byID       map[string]*transaction // the IDs that are not packed
+	active     map[*transaction]bool   // see Phase.IsActive
+	idle       list.List               // the others, least recently used first
+	pages      pages
+	partitions int   // of all transactions
+	cost       int64 // the memory that is charged to the virtual host
+	// lastProducerID starts at a random value. Consecutive IDs pack well.
+	lastProducerID int64
+
+	// horizon is the Unix time up to which unused IDs have expired. It follows the clock at a limited speed, so that a
+	// clock that is far ahead for a while does not take Flink's checkpoints with it.
+	horizon int64
+	// gaveWay is a Unix time after the last use of every ID that was forgotten early, or 0 once that has expired too.
+	gaveWay int64
+	tidied  time.Time // when tidy last ran
+	tidying bool      // its result
 }
 
 // Load starts a coordinator, which completes the transactions that its predecessor has decided. The caller must close
 // it.
-func Load(ctx context.Context, groups *group.Coordinator, mark MarkFunc, log *slog.Logger) (*Coordinator, error) {
+func Load(ctx context.Context, groups *group.Coordinator, o Options) (*Coordinator, error) {
 	values, err := groups.Load(ctx, stream.SpaceTransactions)
 	if err != nil {
 		return nil, err
 	}
-	c := &Coordinator{groups: groups, mark: mark, log: log, ctx: groups.Context(), byID: map[string]*transaction{},
-		active: map[*transaction]bool{}}
+	now := time.Now()
+	c := &Coordinator{opt: o, groups: groups, ctx: groups.Context(), byID: map[string]*transaction{},
+		active: map[*transaction]bool{}, lastProducerID: NewProducerID(), tidied: now}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, v := range values {
 		if err := c.load(v); err != nil {
-			log.Error("ignoring a corrupt record of a Kafka transaction; run leveret doctor to find blocked partitions",
-				"err", err)
+			o.Logger.Error("ignoring a corrupt record of a Kafka transaction; run leveret doctor to find blocked "+
+				"partitions", "err", err)
 		}
 	}
+	c.charge(c.pages.cost())
+	oldest, _ := c.pages.span()
+	c.horizon = min(now.Add(-Retention).Unix(), oldest)
 	byAge := func(x, y *transaction) int { return x.since.Compare(y.since) }
 	for _, t := range slices.SortedFunc(maps.Values(c.byID), byAge) {
+		if c.horizon = min(c.horizon, t.since.Unix()); t.since.After(now) { // a wrong clock must not suspend the timeout
+			t.since = now
+		}
+		c.charge(t.cost() + t.partitionCost)
 		if c.index(t); t.phase == Committing || t.phase == Aborting {
 			c.startCompletion(t, groups.Barrier())
 		}
 	}
+	c.horizon -= int64(expirySlack / time.Second)
 	return c, nil
 }
 
@@ -122,10 +155,17 @@ func (c *Coordinator) Close() {
 	c.groups.Close()
 	c.mu.Unlock()
 	c.tasks.Wait()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.charge(-c.cost)
 }
 
-// index puts t into active, or at the end of idle.
+// index puts t into byID, and into active or at the end of idle.
 func (c *Coordinator) index(t *transaction) {
+	if t.idle == nil && c.byID[t.id] == nil {
+		c.byID[t.id] = t
+		c.charge(t.cost())
+	}
 	if delete(c.active, t); t.idle != nil {
 		c.idle.Remove(t.idle)
 	}
@@ -155,6 +195,7 @@ func (c *Coordinator) addPartition(t *transaction, p Partition) {
 	}
 	t.partitions[p.Stream] = p
 	c.partitions++
+	t.partitionCost += t.costOf(p)
 }
 
 // nextNumber follows the clock where it can, so that numbers also rise after the restore of an old group stream.
@@ -208,7 +249,7 @@ func (c *Coordinator) complete(t *transaction, m stream.Marker, streams []uint64
 		}
 		if p := t.partitions[streams[0]]; time.Since(warned) >= time.Minute { // only this goroutine changes them now
 			warned = time.Now()
-			c.log.Warn("a Kafka transaction cannot complete, so its producer and group wait; start a majority of the "+
+			c.opt.Logger.Warn("a Kafka transaction cannot complete, so its producer and group wait; start a majority of the "+
 				"partition's nodes", "transactional_id", t.id, "topic", p.Topic, "partition", p.Index)
 		}
 		if !pause(c.ctx, retryDelay) {
@@ -228,8 +269,9 @@ func (c *Coordinator) complete(t *transaction, m stream.Marker, streams []uint64
 	}
 	c.save(append(values, c.enter(t, outcome))...) // if that is lost, the next coordinator completes t again
 	c.partitions -= len(t.partitions)
+	c.charge(-t.partitionCost)
 	close(t.completed)
-	t.partitions, t.completed = nil, nil
+	t.partitions, t.partitionCost, t.completed = nil, 0, nil
 }
 
 // markAll sends m to streams, and returns those that have failed with one of their errors. A deleted stream needs no
@@ -240,7 +282,7 @@ func (c *Coordinator) markAll(ctx context.Context, streams []uint64, m stream.Ma
 	for i, id := range streams {
 		slots <- struct{}{}
 		wg.Go(func() {
-			errs[i] = c.mark(ctx, id, m)
+			errs[i] = c.opt.Mark(ctx, id, m)
 			<-slots
 		})
 	}
@@ -253,7 +295,7 @@ func (c *Coordinator) markAll(ctx context.Context, streams []uint64, m stream.Ma
 	return failed, err
 }
 
-// Expire aborts the transactions that have timed out, and forgets unused IDs. The owner calls it periodically.
+// Expire aborts the transactions that have timed out, and packs and forgets unused IDs. The owner calls it periodically.
 func (c *Coordinator) Expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -262,23 +304,13 @@ func (c *Coordinator) Expire() {
 	}
 	for t := range c.active {
 		if t.phase == Open && time.Since(t.since) >= t.timeout {
-			c.log.Warn("aborting a Kafka transaction after its timeout; if its producer is running, raise "+
+			c.opt.Logger.Warn("aborting a Kafka transaction after its timeout; if its producer is running, raise "+
 				"transaction.timeout.ms", "transactional_id", t.id, "timeout", t.timeout)
 			c.fence(t, t.producer)
 		}
 	}
-	for c.forgetOldest(Retention) {
+	if elapsed := time.Since(c.tidied); c.tidying || elapsed >= tidyInterval {
+		c.tidied, c.tidying = time.Now(), c.tidy(elapsed)
 	}
-}
-
-// forgetOldest forgets the least recently used ID if it has been unused for that long.
-func (c *Coordinator) forgetOldest(unused time.Duration) bool {
-	oldest := c.idle.Front()
-	if oldest == nil || time.Since(oldest.Value.(*transaction).since) < unused {
-		return false
-	}
-	t := c.idle.Remove(oldest).(*transaction)
-	delete(c.byID, t.id)
-	c.save(stream.Value{Key: t.key()})
-	return true
+	c.makeRoom() // another virtual host may have grown
 }

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -19,7 +20,9 @@ import (
 // rig is a coordinator with its group stream and partitions.
 type rig struct {
 	*Coordinator
-	t *testing.T
+	t       *testing.T
+	quotas  quota.Ledger
+	mayPack bool
 
 	mu     sync.Mutex // guards the fields below
 	values [stream.NumSpaces]map[string][]byte
@@ -33,7 +36,7 @@ type rig struct {
 
 func withRig(t *testing.T, f func(*testing.T, *rig)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, down: map[uint64]error{}, markers: map[uint64][]stream.Marker{}}
+		r := &rig{t: t, mayPack: true, down: map[uint64]error{}, markers: map[uint64][]stream.Marker{}}
 		for i := range r.values {
 			r.values[i] = map[string][]byte{}
 		}
@@ -54,7 +57,8 @@ func (r *rig) failOver() {
 		return r, nil
 	})
 	r.expect(err, nil)
-	r.Coordinator, err = Load(r.t.Context(), groups, r.markPartition, log)
+	r.Coordinator, err = Load(r.t.Context(), groups, Options{VHost: "/", Mark: r.markPartition,
+		MaxTimeout: DefaultMaxTimeout, MayPack: func() bool { return r.mayPack }, Quotas: &r.quotas, Logger: log})
 	r.expect(err, nil)
 	synctest.Wait()
 }
@@ -265,23 +269,14 @@ func TestCommitKeepsALaterOffset(t *testing.T) {
 	})
 }
 
-func TestLimitsOfIDsAndPartitions(t *testing.T) {
+func TestLimitsOfATransaction(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
-		_, err := r.Init(t.Context(), "tx", MaxTimeout+1, NoProducer)
+		_, err := r.Init(t.Context(), "tx", DefaultMaxTimeout+1, NoProducer)
 		r.expect(err, ErrTimeout)
 		p, many := r.init(NoProducer), map[uint64]Partition{}
 		for id := range uint64(MaxPartitions + 1) {
 			many[id] = Partition{Stream: id}
 		}
 		r.expect(r.Add(t.Context(), "tx", p, many), ErrOpenLimit)
-		for i := range MaxIDs {
-			_, err = r.Init(t.Context(), fmt.Sprint(i), time.Second, NoProducer)
-		}
-		r.expect([]any{err, len(r.byID)}, []any{ErrIDLimit, MaxIDs})
-		r.pass(MinRetention)
-		_, err = r.Init(t.Context(), "new", time.Second, NoProducer)
-		r.expect([]error{err, r.begin(p)}, []error{nil, ErrProducerID})
-		r.pass(Retention)
-		r.expect(len(r.values[stream.SpaceTransactions]), 0)
 	})
 }

@@ -10,11 +10,10 @@ import (
 // Errors of a Coordinator, besides those of package group.
 var (
 	ErrID         = group.NewError(42, "a transactional ID must have 1 to 500 bytes of UTF-8")
-	ErrIDLimit    = group.NewError(44, "the virtual host has used 100000 transactional IDs within an hour; reuse IDs")
 	ErrOpenLimit  = group.NewError(44, "the virtual host has too many open transactions, or these have too many partitions")
 	ErrState      = group.NewError(48, "the transaction is not open, or has the other outcome")
 	ErrProducerID = group.NewError(49, "the transactional ID has expired or has another producer ID; initialize the producer")
-	ErrTimeout    = group.NewError(50, "transaction.timeout.ms must be from 1 ms to 1 hour")
+	ErrTimeout    = group.NewError(50, "transaction.timeout.ms must be from 1 to the node's kafka.transaction_max_timeout")
 	ErrBusy       = group.NewError(51, "the transaction is waiting for the leader of a partition; retry")
 	ErrFenced     = group.NewError(90, "the transaction has timed out or was aborted, or a newer producer has its transactional ID")
 	ErrNotFound   = group.NewError(105, "the transactional ID does not exist")
@@ -23,18 +22,17 @@ var (
 // Limits. docs/reference/limits.md lists them. They keep the stored values within the limits of package stream.
 const (
 	MaxIDBytes    = 500
-	MaxTimeout    = time.Hour // Flink's default
-	MaxPartitions = 10_000    // of one transaction
+	MaxPartitions = 10_000  // of one transaction
+	MaxListed     = 100_000 // see Coordinator.List
 
 	// The following limits apply to a virtual host.
-	MaxIDs             = 100_000
 	MaxOpen            = 10_000
 	MaxTotalPartitions = 100_000
 
-	// Retention is how long an unused ID is kept. At MaxIDs, a new ID replaces one that was unused for MinRetention,
-	// because Flink takes a new ID for each checkpoint.
-	Retention    = 7 * 24 * time.Hour
-	MinRetention = time.Hour
+	// DefaultMaxTimeout is the timeout of Flink's transactions.
+	DefaultMaxTimeout = time.Hour
+	// Retention is how long an unused ID is kept.
+	Retention = 7 * 24 * time.Hour
 )
 
 // IsValidID reports whether a producer may have the given transactional ID.

@@ -12,11 +12,15 @@ import (
 // order of their keys, so an ID precedes its partitions. A later release may add kinds, and fields at the end of an
 // ID's record.
 const (
+	kindGaveWay   = 'e'
+	kindPage      = 'f'
 	kindID        = 'i'
 	kindPartition = 'p'
 )
 
-func (t *transaction) key() string { return string(kindID) + t.id }
+func idKey(id string) string { return string(kindID) + id }
+
+func (t *transaction) key() string { return idKey(t.id) }
 
 func (t *transaction) value() stream.Value {
 	var data []byte
@@ -45,6 +49,14 @@ func (c *Coordinator) load(v stream.Value) error {
 		return n
 	}
 	switch key := v.Key; {
+	case key == string(kindGaveWay):
+		c.gaveWay = next()
+	case len(key) > 1 && key[0] == kindPage:
+		pg, err := loadPage(key[1:], v.Data)
+		if err != nil {
+			return err
+		}
+		c.pages = append(c.pages, pg)
 	case len(key) > 1 && key[0] == kindID:
 		t := &transaction{id: key[1:], producer: Producer{next(), int16(next())},
 			previous: Producer{next(), int16(next())},

@@ -17,7 +17,14 @@ const partitionWait = 5 * time.Second
 
 // NewProducerID returns a random ID, so that nodes need not coordinate. It has only 53 bits, so that a client may hold
 // it in a JavaScript number.
-func NewProducerID() int64 { return rand.Int64N(1 << 53) }
+func NewProducerID() int64 { return rand.Int64N(producerIDs) }
+
+const producerIDs = 1 << 53
+
+func (c *Coordinator) newProducer() Producer {
+	c.lastProducerID = (c.lastProducerID + 1) % producerIDs
+	return Producer{ID: c.lastProducerID}
+}
 
 // request calls f with mu held and with the state of an ID, which may be nil. It returns the error of f once the state
 // that f has seen is stored. f returns its last write, or the zero value. If f returns ErrBusy because the last
@@ -29,7 +36,7 @@ func (c *Coordinator) request(ctx context.Context, id string, f func(t *transact
 			c.mu.Unlock()
 			return group.ErrNotCoordinator
 		}
-		t := c.byID[id]
+		t := c.find(id)
 		last, err := f(t)
 		if err == ErrBusy {
 			completed := t.completed
@@ -78,17 +85,21 @@ func (c *Coordinator) requestOf(
 func (c *Coordinator) Init(
 	ctx context.Context, id string, timeout time.Duration, current Producer,
 ) (p Producer, err error) {
-	if timeout <= 0 || timeout > MaxTimeout {
+	if timeout <= 0 || timeout > c.opt.MaxTimeout {
 		return NoProducer, ErrTimeout
 	}
 	if err = c.request(ctx, id, func(t *transaction) (none group.Write, err error) {
-		if t == nil {
-			if len(c.byID) >= MaxIDs && !c.forgetOldest(MinRetention) {
-				return none, ErrIDLimit
-			}
-			t = &transaction{id: strings.Clone(id), producer: Producer{NewProducerID(), 0}, previous: current}
-			c.byID[t.id] = t
-		} else if err := c.replaceProducer(t, current); err != nil {
+		switch {
+		case t != nil:
+			err = c.replaceProducer(t, current)
+		case current != NoProducer && c.gaveWay != 0: // it may have had a successor
+			err = ErrFenced
+		case !c.makeRoom():
+			err = ErrOpenLimit
+		default:
+			t = &transaction{id: strings.Clone(id), producer: c.newProducer(), previous: current}
+		}
+		if err != nil {
 			return none, err
 		}
 		p, t.timeout = t.producer, timeout
@@ -113,7 +124,7 @@ func (c *Coordinator) replaceProducer(t *transaction, current Producer) error {
 		t.previous, t.producer.Epoch = current, min(t.producer.Epoch, lastEpoch)+1
 	}
 	if t.producer.Epoch > lastEpoch {
-		t.producer = Producer{NewProducerID(), 0}
+		t.producer = c.newProducer()
 	}
 	return nil
 }
@@ -135,10 +146,11 @@ func (c *Coordinator) Add(ctx context.Context, id string, p Producer, partitions
 			}
 		}
 		if len(t.partitions)+len(added) > MaxPartitions || c.partitions+len(added) > MaxTotalPartitions ||
-			t.phase != Open && len(c.active) >= MaxOpen {
+			t.phase != Open && len(c.active) >= MaxOpen || !c.mayGrow() {
 			return none, ErrOpenLimit
 		}
 		var values []stream.Value
+		cost := t.partitionCost
 		if t.phase != Open {
 			t.number, t.previous = nextNumber(t.number), NoProducer
 			values = append(values, c.enter(t, Open))
@@ -148,6 +160,7 @@ func (c *Coordinator) Add(ctx context.Context, id string, p Producer, partitions
 			c.addPartition(t, part)
 			values = append(values, t.partitionValue(part))
 		}
+		c.charge(t.partitionCost - cost)
 		begin = t.marker(stream.MarkBegin)
 		return c.save(values...), nil
 	}); err != nil {

@@ -1,6 +1,7 @@
 package txn
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"sync"
@@ -22,10 +23,11 @@ const (
 
 // Service holds the coordinators of one node. It is safe for concurrent use.
 type Service struct {
-	b      *broker.Broker
-	groups *group.Service
-	log    *slog.Logger
-	owners sync.WaitGroup // one goroutine for each slot
+	b          *broker.Broker
+	groups     *group.Service
+	log        *slog.Logger
+	maxTimeout time.Duration
+	owners     sync.WaitGroup // one goroutine for each slot
 
 	mu    sync.Mutex                   // guards slots
 	slots map[*group.Coordinator]*slot // nil after Close
@@ -37,9 +39,18 @@ type slot struct {
 	c     *Coordinator  // nil if the leadership has ended first
 }
 
-// NewService returns the Service of a node.
-func NewService(b *broker.Broker, groups *group.Service, log *slog.Logger) *Service {
-	return &Service{b: b, groups: groups, log: log, slots: map[*group.Coordinator]*slot{}}
+// NewService returns the Service of a node. A maxTimeout of 0 means DefaultMaxTimeout.
+func NewService(b *broker.Broker, groups *group.Service, maxTimeout time.Duration, log *slog.Logger) *Service {
+	return &Service{b: b, groups: groups, log: log, maxTimeout: cmp.Or(maxTimeout, DefaultMaxTimeout),
+		slots: map[*group.Coordinator]*slot{}}
+}
+
+// MaxTimeout returns the longest timeout that a producer may ask this node for. s may be nil.
+func (s *Service) MaxTimeout() time.Duration {
+	if s == nil {
+		return DefaultMaxTimeout
+	}
+	return s.maxTimeout
 }
 
 // Close closes the group.Service, and waits until all coordinators have ended.
@@ -103,7 +114,9 @@ func (s *Service) start(ctx context.Context, vhost string) (*slot, error) {
 func (s *Service) serve(one *slot, groups *group.Coordinator, vhost string) {
 	ctx := groups.Context()
 	var err error
-	one.c, err = Load(ctx, groups, s.b.PeerBackend().MarkStream, s.log.With("vhost", vhost))
+	one.c, err = Load(ctx, groups, Options{VHost: vhost, Mark: s.b.PeerBackend().MarkStream, MaxTimeout: s.maxTimeout,
+		MayPack: func() bool { return s.b.Features.Supports(feature.Version8) }, Quotas: s.b.Budgets.Quotas,
+		Logger: s.log.With("vhost", vhost)})
 	if close(one.ready); err != nil {
 		return
 	}
