@@ -137,7 +137,7 @@ func Load(ctx context.Context, groups *group.Coordinator, o Options) (*Coordinat
 	c.horizon = min(now.Add(-Retention).Unix(), oldest)
 	byAge := func(x, y *transaction) int { return x.since.Compare(y.since) }
 	for _, t := range slices.SortedFunc(maps.Values(c.byID), byAge) {
-		if c.horizon = min(c.horizon, t.since.Unix()); t.since.After(now) { // a wrong clock must not suspend the timeout
+		if c.horizon = min(c.horizon, t.since.Unix()); t.since.After(now) { // or the timeout would be suspended
 			t.since = now
 		}
 		c.charge(t.cost() + t.partitionCost)
@@ -295,7 +295,7 @@ func (c *Coordinator) markAll(ctx context.Context, streams []uint64, m stream.Ma
 	return failed, err
 }
 
-// Expire aborts the transactions that have timed out, and packs and forgets unused IDs. The owner calls it periodically.
+// Expire aborts the transactions that have timed out, and tidies unused IDs. The owner calls it periodically.
 func (c *Coordinator) Expire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()

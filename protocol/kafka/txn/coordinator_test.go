@@ -155,8 +155,10 @@ func (r *rig) offset() string {
 	return fmt.Sprint(offsets[9].Offset, "+", len(unstable))
 }
 
+func (r *rig) sleep(d time.Duration) { time.Sleep(d) }
+
 func (r *rig) pass(d time.Duration) {
-	time.Sleep(d)
+	r.sleep(d)
 	r.Expire()
 	synctest.Wait()
 }

@@ -12,8 +12,8 @@ import (
 )
 
 // An ID is first a transaction in Coordinator.byID, with a value of its own. Once it is idle, it moves to a page, and
-// is forgotten after Retention, or earlier if its virtual host must give way. An ID that is used again gets a new value,
-// which hides its older copy until that is replaced or forgotten.
+// is forgotten after Retention, or earlier if its virtual host must give way. An ID that is used again gets a new
+// value, which hides its older copy until that is replaced or forgotten.
 
 const (
 	// packAfter is how long an ID is idle before it is packed, unless more than maxIdle are. Producers that reuse their
@@ -30,7 +30,7 @@ const (
 	// catchUp is how much faster than real time the horizon may move.
 	catchUp = 4
 
-	// valueCost estimates the memory of a value besides its key and data, here and in the group stream, which has a copy.
+	// valueCost estimates the memory of a value besides its key and data, which the group stream has too.
 	valueCost = 700
 	// maxCost applies whatever the node's memory, and keeps the values within the limits of package stream.
 	maxCost = stream.MaxSpaceBytes

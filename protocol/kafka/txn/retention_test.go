@@ -96,7 +96,7 @@ func TestOldestIDsGiveWay(t *testing.T) {
 			r.init(NoProducer)
 			for i := range 8000 {
 				all = append(all, r.finish(fmt.Sprint("sink-", i)))
-				time.Sleep(time.Second)
+				r.sleep(time.Second)
 				r.expect(r.cost <= limit, true)
 			}
 			r.failOver()
@@ -146,9 +146,9 @@ func TestOpenTransactionsDoNotGiveWay(t *testing.T) {
 func TestClockFarAheadExpiresLittle(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.finish("old")
-		time.Sleep(24 * time.Hour)
+		r.sleep(24 * time.Hour)
 		p := r.finish("recent")
-		time.Sleep(30 * 24 * time.Hour)
+		r.sleep(30 * 24 * time.Hour)
 		r.failOver()
 		r.passInSteps(3 * time.Hour)
 		r.expect(r.End(t.Context(), "recent", p, true), nil)
