@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -121,7 +122,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	if args.Type == "stream" {
 		o.Retention = &queue.RetentionOptions{Archiver: b.Archives.node, Compactor: b.Compaction,
 			SizeIsMinimum: b.vhosts[def.VHost].isSizedPartition(def.Name), Stale: b.limitGate.isStale,
-			Losses: b.Losses.keeperOf(def)}
+			Losses: b.Losses.keeperOf(def), Upgraded: func() bool { return b.Features.Supports(feature.Version8) }}
 	}
 	b.StateQueues.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back

@@ -266,7 +266,7 @@ func (pb PeerBackend) MarkStream(ctx context.Context, id uint64, m stream.Marker
 func (st *Stream) Mark(ctx context.Context, m stream.Marker) (result error) {
 	if err := st.call(ctx, func(session stream.Leader, done func(error)) {
 		session.Mark(m, func(err error) {
-			if result = err; errors.Is(err, stream.ErrTransactionLimit) {
+			if result = err; stream.IsMarkRefusal(err) {
 				err = nil
 			}
 			done(err)

@@ -22,6 +22,7 @@ import (
 	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/cluster/remotestream"
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -214,6 +215,7 @@ func (n *Node) Discover(ctx context.Context) error {
 		CurrentIncarnation: n.transport.Incarnation, OnStaleIncarnation: n.onStaleIncarnation,
 		Fetch: n.fetchFromPeer, MetadataIndex: n.appliedIndex, MetadataStale: n.metadataStale,
 		AfterStored:      n.afterStored,
+		Quotas:           func() *quota.Ledger { return n.broker.Budgets.Quotas },
 		Upgraded:         func() bool { return n.broker.Features.Supports(feature.ReplicatedRefusals) },
 		UsesTransactions: func() bool { return n.broker.Features.InUse(feature.Transactions) },
 		PendingDeletion:  n.pendingDeletion,

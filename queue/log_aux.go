@@ -4,6 +4,8 @@ import (
 	"iter"
 	"maps"
 	"slices"
+
+	"github.com/leveretmq/leveret/internal/shrink"
 )
 
 // An auxiliary record has no payload, and keeps a small value of the queue in its attribute. Like an annotation
@@ -25,6 +27,7 @@ type auxRecord struct {
 type auxState struct {
 	q           *Queue // its mutex guards the other fields
 	byIndex     map[uint64]*auxRecord
+	peak        int          // of byIndex; see package shrink
 	uncommitted []*auxRecord // their locations are relative to the append
 	producers   producerTable
 }
@@ -79,7 +82,9 @@ func (a *auxState) settle(w *workspace, r *auxRecord) {
 	if r != nil {
 		w.append().Release(r.loc, r.size)
 		w.append().Control(ControlSettle, a.q.opt.ID, r.index, r.index)
-		delete(a.byIndex, r.index)
+		if delete(a.byIndex, r.index); shrink.IsDue(len(a.byIndex), &a.peak) {
+			a.byIndex = shrink.Map(a.byIndex)
+		}
 	}
 }
 

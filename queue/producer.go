@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/shrink"
 )
 
 // Sequence identifies a message of an idempotent producer; see Batch.PublishOnce.
@@ -79,6 +80,7 @@ type producerTable struct {
 	epochs  map[uint64][]*producerEpoch // by producer; the least recently used is first
 	recency list.List                   // of all *producerEpoch, in that order too
 	dirty   []*producerEpoch
+	peak    int // of epochs; see package shrink
 	bytes   int // counted in quota.MQTTResends unless the queue is deposed
 	// excess is what the ledger has asked to drop. It is asked only when the table grows, and not for each message.
 	excess int64
@@ -186,7 +188,9 @@ func (t *producerTable) forget(w *workspace, e *producerEpoch) {
 	if t.epochs[e.producer] = t.siblings(e); len(t.epochs[e.producer]) == 0 {
 		delete(t.epochs, e.producer)
 	}
-	t.recency.Remove(e.recency)
+	if t.recency.Remove(e.recency); shrink.IsDue(len(t.epochs), &t.peak) {
+		t.epochs = shrink.Map(t.epochs)
+	}
 	t.count(e, 0)
 	t.unlog(w, e)
 }

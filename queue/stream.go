@@ -185,12 +185,14 @@ func (q *Queue) addToStream(r *stream.Record) {
 // finishStreamPass is the stream-specific part of finishPass.
 func (q *Queue) finishStreamPass(w *workspace) {
 	s := q.stream
-	if !s.appended {
+	if s.table.producers.count(q); !s.appended {
+		s.table.shrink() // a stream without a log appends nothing
 		return
 	}
 	s.appended, s.lastPos = false, max(s.lastPos, w.base)
 	s.resolveRecords(w.base)
 	s.table.resolve(w.base)
+	s.table.shrink()
 	if q.opt.Replicated {
 		return
 	}

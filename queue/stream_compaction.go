@@ -63,13 +63,14 @@ func (c *compactionSession) Compaction() (state stream.CompactionState, ok bool)
 
 // SetPurge implements stream.CompactionLeader.
 func (c *compactionSession) SetPurge(p stream.Purge, done func(error)) {
-	c.run(func(*workspace) bool {
+	c.run(func(w *workspace) bool {
 		t := &c.q.stream.table
 		t.raise(purgeCleanKey, p.Clean)
 		t.raise(purgeBelowKey, p.Below)
 		t.set(purgeNextKey, p.Next)
-		if t.set(purgeSinceKey, uint64(p.Since)); t.txn != nil {
-			c.forgetAborts()
+		if t.set(purgeSinceKey, uint64(p.Since)); t.producers != nil {
+			u := newUpkeep(c.q, w)
+			u.forgetAborts()
 		}
 		return true
 	}, func(err error) {

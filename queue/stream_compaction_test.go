@@ -16,5 +16,5 @@ func TestAbortsEndWhenAllReplicasHaveCompacted(t *testing.T) {
 	}
 	c := &compactionSession{streamSession{q: f.q, store: f.q.stream.store}}
 	c.SetPurge(stream.Purge{Clean: 1}, func(err error) { equal(t, err, nil) })
-	equal(t, []int{f.q.stream.table.txn.aborts.Len(), c.store.Aborts()}, "[1 1]")
+	equal(t, []int{f.aborts(), c.store.Aborts()}, "[1 1]")
 }

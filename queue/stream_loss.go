@@ -52,7 +52,7 @@ func (l LossRepair) repair(w *workspace) {
 		unknown = stream.Range{End: s.end}
 	}
 	if s.unknownOutcomes = (stream.Range{}); unknown.First < unknown.End {
-		l.hold(unknown)
+		l.hold(w, unknown)
 	}
 	if l.begin(w, offsetsRepairedKey, loss.Offsets) {
 		for _, j := range s.store.FindJumps() { // a salvage may have lost their records
@@ -116,7 +116,7 @@ func (l LossRepair) begin(w *workspace, key stateKey, lostAt uint64) bool {
 func (l LossRepair) DistrustOutcomes(r stream.Range) { l.q.stream.unknownOutcomes = r }
 
 // hold makes readers stop at the batches in r that may have been aborted.
-func (l LossRepair) hold(r stream.Range) {
+func (l LossRepair) hold(w *workspace, r stream.Range) {
 	q := l.q
 	s := q.stream
 	lost := s.store.FindLost(r)
@@ -134,7 +134,7 @@ func (l LossRepair) hold(r stream.Range) {
 		// The producer's record may predate later transactions, whose batches its next abort would then discard.
 		if x.firstSeq > 0 || x.abortedSeq > 0 {
 			x.firstSeq, x.abortedSeq = 0, 0
-			q.setTransaction(producer, x)
+			q.setTransaction(w, producer, x)
 		}
 	}
 	if len(lost) > 0 {
@@ -162,7 +162,7 @@ func decodeLost(stored string) stream.Outcome {
 
 // decide applies a stream.MarkCommitLost or stream.MarkAbortLost. The record stays with the end 0, because replicas
 // pass only stored records to their Stores.
-func (l LossRepair) decide(m stream.Marker) {
+func (l LossRepair) decide(w *workspace, m stream.Marker) {
 	q := l.q
 	s, all := q.stream, m.Kind == stream.MarkCommitLost && m.ProducerID == stream.AnyProducer
 	var decided []stream.Outcome
@@ -179,8 +179,7 @@ func (l LossRepair) decide(m stream.Marker) {
 	for _, o := range decided {
 		producer := producerName(o.ProducerID)
 		if m.Kind == stream.MarkAbortLost {
-			s.table.raise(abortKey(producer, o.First), o.End)
-			q.announce(abortKey(producer, o.First))
+			setAbort(q, w, abortKey(producer, o.First), o.End)
 		}
 		s.setLost(stream.Outcome{ProducerID: o.ProducerID})
 		q.announce(stateKey{stateLost, producer})

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/stream"
@@ -53,9 +54,11 @@ func (k kafkaProducer) sinceRefused(p *stream.Produce) int32 {
 	if !k.exists() || p.Epoch != k.epoch() {
 		return -1
 	}
-	refused := int32(binary.LittleEndian.Uint32(k[producerHeaderSize:]))
-	return (p.Sequence - refused) << 1 >> 1 // sequences have 31 bits and wrap around
+	return sequenceDistance(int32(binary.LittleEndian.Uint32(k[producerHeaderSize:])), p.Sequence)
 }
+
+// sequenceDistance returns to - from. Sequences have 31 bits and wrap around.
+func sequenceDistance(from, to int32) int32 { return (to - from) << 1 >> 1 }
 
 // check returns the result of p if p repeats a stored batch, and an error if p is not the next batch.
 func (k kafkaProducer) check(p *stream.Produce) (stream.Produced, error) {
@@ -110,18 +113,32 @@ func (c *streamSession) Produce(p *stream.Produce, done func(stream.Produced, er
 
 func (c *streamSession) produce(w *workspace, p *stream.Produce) (stream.Produced, error) {
 	q := c.q
-	t, key := &q.stream.table, stateKey{kind: stateKafkaProducer}
-	var before, after [producerHeaderSize + producerBatches*producerBatchSize]byte
+	t := &q.stream.table
+	var before [producerHeaderSize + producerBatches*producerBatchSize]byte
+	var name string
 	var producer kafkaProducer
 	var txn transaction
 	full := q.stream.isFull() // then the batches behind a refused one are not out of order
 	if p.ProducerID >= 0 {
-		key.name = string(binary.LittleEndian.AppendUint64(before[:0], uint64(p.ProducerID)))
-		producer = before[:copy(before[:], t.getData(key))]
+		name = string(binary.LittleEndian.AppendUint64(before[:0], uint64(p.ProducerID)))
+		producer = before[:copy(before[:], t.getData(stateKey{stateKafkaProducer, name}))]
+		if txn = t.transaction(name); len(producer) == 0 && !p.Transactional {
+			if pack, slot := t.producers.findPacked(name); pack != nil {
+				producer = pack.unpack(before[:0], slot)
+			}
+		}
 		result, err := producer.check(p)
-		txn = t.transaction(key.name)
-		if err := txn.check(p, result.Duplicate); err != nil {
+		if err := txn.check(t, p, result.Duplicate); err != nil {
 			return stream.Produced{}, err
+		}
+		isChallenged := p.Transactional && !producer.known() && !txn.first && t.mayHaveForgotten()
+		if isChallenged && err != stream.ErrFenced {
+			err = t.producers.challenge(name, p)
+		}
+		if len(producer) == 0 && !p.Transactional {
+			if u := newUpkeep(q, w); !u.admit() {
+				return stream.Produced{}, stream.ErrProducerLimit
+			}
 		}
 		if full && !result.Duplicate && err != stream.ErrFenced {
 			err = stream.ErrFull
@@ -129,9 +146,9 @@ func (c *streamSession) produce(w *workspace, p *stream.Produce) (stream.Produce
 		if err != nil || result.Duplicate {
 			if result.Duplicate {
 				q.counters.Deduplicated += uint64(p.Count)
-			} else if err != stream.ErrFenced && !producer.known() && producer.sinceRefused(p) < 0 {
+			} else if err != stream.ErrFenced && !isChallenged && !producer.known() && producer.sinceRefused(p) < 0 {
 				q.now(w)
-				t.setData(key, string(producer.appendNext(after[:0], p, &stream.Batch{Time: w.now.UnixMilli()})))
+				c.setProducer(w, name, producer, p, &stream.Batch{Time: w.now.UnixMilli()})
 			}
 			return result, err
 		}
@@ -140,11 +157,9 @@ func (c *streamSession) produce(w *workspace, p *stream.Produce) (stream.Produce
 		return stream.Produced{}, stream.ErrFull
 	}
 	b := stream.Batch{Format: stream.FormatKafka, Count: p.Count, Entries: 1, Data: p.Data}
-	c.joinTransaction(w, key.name, txn)
-	q.appendBatch(w, &b)
-	if p.ProducerID >= 0 {
-		t.setData(key, string(producer.appendNext(after[:0], p, &b)))
-		t.expireProducers(b.Time - producerLifetime.Milliseconds())
+	c.joinTransaction(w, name, txn)
+	if q.appendBatch(w, &b); p.ProducerID >= 0 {
+		c.setProducer(w, name, producer, p, &b)
 	}
 	q.stream.addToTimeSpan(&b, p.MaxTimestamp, q.settings.expiresByTimestamp())
 	if p.MaxTimestamp > b.Time {
@@ -155,17 +170,21 @@ func (c *streamSession) produce(w *workspace, p *stream.Produce) (stream.Produce
 	return stream.Produced{Offset: b.Offset}, nil
 }
 
-// expireProducers forgets the Kafka producers whose last batch is older than before, unless their transaction is open.
-func (t *stateTable) expireProducers(before int64) {
-	for e := t.kafkaProducers.Front(); e != nil; {
-		r := e.Value.(*stateRecord)
-		var header [producerHeaderSize]byte
-		if copy(header[:], r.data); kafkaProducer(header[:]).lastTime() >= before {
-			return
-		}
-		if e = e.Next(); !t.transaction(r.name).open {
-			t.remove(r)
-		}
+// setProducer stores the state that follows k; see appendNext.
+func (c *streamSession) setProducer(w *workspace, name string, k kafkaProducer, p *stream.Produce, b *stream.Batch) {
+	var after [producerHeaderSize + producerBatches*producerBatchSize]byte
+	t := &c.q.stream.table
+	r := t.touch(stateKey{stateKafkaProducer, name})
+	if r.data == "" && k.exists() {
+		pack, slot := t.producers.findPacked(name)
+		pack.hidden = append(pack.hidden, uint16(slot))
+		u := newUpkeep(c.q, w)
+		u.admit() // only to make room: a known producer is never refused
+	}
+	if r.data = string(k.appendNext(after[:0], p, b)); p.Transactional {
+		t.producers.unfile(r)
+	} else {
+		t.producers.file(r, listIdempotent, c.q.now(w))
 	}
 }
 
@@ -174,17 +193,18 @@ func (c *streamSession) Producers(done func([]stream.Producer, error)) {
 	var all []stream.Producer
 	c.run(func(w *workspace) bool {
 		t, le := &c.q.stream.table, binary.LittleEndian
-		t.init()
-		for e := t.kafkaProducers.Front(); e != nil; e = e.Next() {
-			r := e.Value.(*stateRecord)
-			if k, txn := kafkaProducer(r.data), t.transaction(r.name); k.known() {
+		for name, k := range t.kafkaProducers() {
+			if txn := t.transaction(name); k.known() {
 				last := k[len(k)-producerBatchSize:]
-				all = append(all, stream.Producer{ID: int64(le.Uint64([]byte(r.name))),
+				all = append(all, stream.Producer{ID: int64(le.Uint64([]byte(name))),
 					Epoch:    max(k.epoch(), txn.epoch),
 					Sequence: int32((le.Uint32(last) + le.Uint32(last[4:]) - 1) & math.MaxInt32), Time: k.lastTime(),
 					OpenAt: int64(txn.firstSeq) - 1})
 			}
 		}
+		slices.SortFunc(all, func(a, b stream.Producer) int {
+			return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.ID, b.ID))
+		})
 		c.confirmLeadership(w)
 		return true
 	}, func(err error) { done(all, err) })

@@ -157,6 +157,7 @@ func (s *streamState) restoreSettled(from, to uint64) {
 func (q *Queue) restoreStream(w *workspace) {
 	s := q.stream
 	s.table.finishRestore()
+	restoreProducers(q, w)
 	s.reportOffsets(q)
 	s.restoreRanges()
 	floor, _ := s.table.get(stateKey{kind: stateFloor})

@@ -29,6 +29,8 @@ type RetentionOptions struct {
 	// Stale, unless nil, reports whether the node may have missed a change of the settings. Retention and compaction
 	// wait meanwhile. It is called with the queue's mutex held.
 	Stale func() bool
+	// Upgraded, unless nil, reports whether every node of the cluster has version 8. It is called like Stale.
+	Upgraded func() bool
 }
 
 func (o *RetentionOptions) isStale() bool { return o.Stale != nil && o.Stale() }
@@ -138,6 +140,9 @@ func (t *streamTrim) OnDurable(uint64) {
 func (s *streamState) deadline() int64 {
 	at := int64(noDeadline)
 	if s != nil {
+		if s.table.producers != nil {
+			at = s.table.producers.dueAt
+		}
 		for _, deadline := range [...]int64{s.expiresAt, s.retryAt} {
 			if deadline != 0 {
 				at = min(at, deadline)

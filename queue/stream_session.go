@@ -63,13 +63,14 @@ func (q *Queue) SuspendAppends() (resume func()) {
 	return func() { s.suspensions.Add(-1) }
 }
 
-// endSessions ends all sessions. q.mu must be held.
+// endSessions ends all sessions, because the leadership is over. q.mu must be held.
 func (s *streamState) endSessions(err error) {
 	for session := range s.sessions {
 		session.end(err)
 		session.events.Ended(err)
 	}
 	s.sessions, s.groups = nil, stream.Groups{}
+	s.table.producers.report(producerBytes{})
 }
 
 // end fails the pending operations and all later ones. The queue's mutex must be held.
@@ -154,14 +155,23 @@ func (c *streamSession) Append(a *stream.Append, done func(error)) {
 			return false
 		}
 		if key := (stateKey{stateProducer, a.Producer}); a.Producer != "" {
-			if last, known := s.table.get(key); known && last >= a.IDs[0] {
+			last, known := s.table.get(key)
+			if !known {
+				if u := newUpkeep(q, w); !u.admit() {
+					return false
+				}
+			} else if last >= a.IDs[0] {
 				dropEntries(&b, sort.Search(len(a.IDs), func(i int) bool { return a.IDs[i] > last }))
 				q.counters.Deduplicated += uint64(a.Batch.Count - b.Count)
 			}
 			if b.Count == 0 {
 				return true
 			}
-			s.table.set(key, a.IDs[len(a.IDs)-1])
+			r := s.table.touch(key)
+			r.value = a.IDs[len(a.IDs)-1]
+			if s.table.producers.file(r, listNamed, q.now(w)); s.table.producers.upgraded {
+				r.issued = w.now.UnixMilli()
+			}
 		}
 		q.appendBatch(w, &b)
 		return true

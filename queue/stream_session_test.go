@@ -108,19 +108,6 @@ func TestBatchAndSequenceAreAtomic(t *testing.T) {
 	equal(t, r.got, "[1 2]")
 }
 
-func TestLeastRecentProducerIsEvicted(t *testing.T) {
-	f := newFilesFixture(t)
-	s := f.connect()
-	for i := range stream.MaxProducers {
-		s.append(strconv.Itoa(i), 1)
-	}
-	s.append("0", 2)
-	s.append("new", 1)
-	f.restartWith(false, "x-queue-type", "stream")
-	all := f.q.Producers()
-	equal(t, []any{len(all), all["0"], all["1"], all["2"], all["new"]}, "[65536 2 0 1 1]")
-}
-
 func TestStoredOffsets(t *testing.T) {
 	f := newFilesFixture(t)
 	s := f.connect()

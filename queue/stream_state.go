@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/leveretmq/leveret/internal/shrink"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -46,6 +47,9 @@ const (
 
 	stateFiles stateKind = 32 // what is known about the segment files; see stream_files.go
 	stateJump  stateKind = 48 // see LossRepair.setJump
+
+	statePack      stateKind = 49 // a producerPack
+	stateForgotten stateKind = 50 // see upkeep.forgetFinished; it has no name
 )
 
 // space returns the stream.Space of a kind, or false if it has none.
@@ -63,55 +67,40 @@ type stateValue struct {
 	stateKey
 	value  uint64
 	data   string
-	issued int64 // of a stateOffset, or 0; see stream.OffsetWrite
+	issued int64 // of a stateOffset, see stream.OffsetWrite; of a stateProducer, its last use in Unix ms; or 0
 }
 
 // stateRecord is one value and its record.
 type stateRecord struct {
 	stateValue
-	entry                 // the location of the record
-	index   uint64        // its log index; 0 if it has not been stored
-	dirty   bool          // the record is out of date
-	evicted bool          // the record must be settled without a successor
-	recency *list.Element // a producer's place in stateTable.recencyOf
+	entry          // the location of the record
+	index   uint64 // its log index; 0 if it has not been stored
+	dirty   bool   // the record is out of date
+	evicted bool   // the record must be settled without a successor
+	list    producerList
+	recency *list.Element // its place in that list, or nil
+	usedAt  int64         // of a record in a list, and of a pack, in state machine time
 }
 
 // stateTable holds the state records of a stream.
 type stateTable struct {
-	byKey     map[stateKey]*stateRecord
-	byIndex   map[uint64]*stateRecord
-	lastIndex uint64
-	// producers and kafkaProducers hold *stateRecord; the one that published least recently is first.
-	producers, kafkaProducers *list.List
-	txn                       *transactionLists // nil until the stream has a transaction
-	offsets                   int               // records of the kinds stateTag and stateOffset
-	offsetUsage               offsetUsage
-	spaces                    [stream.NumSpaces]spaceUsage
-	dirty                     []*stateRecord // to be written by storeState
-	stored                    []*stateRecord // in the current append; their positions are relative to it
+	byKey       map[stateKey]*stateRecord
+	byIndex     map[uint64]*stateRecord
+	lastIndex   uint64
+	peak        int            // the most records that the maps have held
+	producers   *producerLists // nil while the stream has no producer
+	offsets     int            // records of the kinds stateTag and stateOffset
+	offsetUsage offsetUsage
+	spaces      [stream.NumSpaces]spaceUsage
+	dirty       []*stateRecord // to be written by storeState
+	stored      []*stateRecord // in the current append; their positions are relative to it
 }
 
-// transactionLists orders the records of the kinds stateTransaction and stateAbort by their last change.
-type transactionLists struct {
-	transactions, aborts list.List
-	open                 int // the number of open transactions
-}
-
-func (t *stateTable) transactionLists() *transactionLists {
-	if t.txn == nil {
-		t.txn = &transactionLists{}
+func (t *stateTable) needProducers() *producerLists {
+	if t.producers == nil {
+		t.producers = &producerLists{dueAt: noDeadline}
 	}
-	return t.txn
-}
-
-// oldestIdle returns the first record in a list of producers that has no open transaction, or nil.
-func (t *stateTable) oldestIdle(producers *list.List) *stateRecord {
-	for e := producers.Front(); e != nil; e = e.Next() {
-		if r := e.Value.(*stateRecord); r.kind == stateProducer || !t.transaction(r.name).open {
-			return r
-		}
-	}
-	return nil
+	return t.producers
 }
 
 // spaceUsage counts the values of a stream.Space, and the bytes of their keys and data.
@@ -130,23 +119,14 @@ func (u *spaceUsage) change(key string, before, after int) {
 func (t *stateTable) init() {
 	if t.byKey == nil {
 		t.byKey, t.byIndex = map[stateKey]*stateRecord{}, map[uint64]*stateRecord{}
-		t.producers, t.kafkaProducers = list.New(), list.New()
 	}
 }
 
-// recencyOf returns the list that orders the records of a kind, or nil.
-func (t *stateTable) recencyOf(kind stateKind) *list.List {
-	switch kind {
-	case stateProducer:
-		return t.producers
-	case stateKafkaProducer:
-		return t.kafkaProducers
-	case stateTransaction:
-		return &t.transactionLists().transactions
-	case stateAbort:
-		return &t.transactionLists().aborts
+// shrink releases the memory of removed records, which maps keep.
+func (t *stateTable) shrink() {
+	if len(t.dirty) == 0 && shrink.IsDue(len(t.byKey), &t.peak) {
+		t.byKey, t.byIndex, t.dirty, t.stored = shrink.Map(t.byKey), shrink.Map(t.byIndex), nil, nil
 	}
-	return nil
 }
 
 // getData returns a byte string, or "" if there is none.
@@ -189,6 +169,9 @@ func (t *stateTable) setData(key stateKey, data string) {
 func (t *stateTable) replaceData(r *stateRecord, data string) {
 	if space, ok := r.kind.space(); ok {
 		t.spaces[space].change(r.name, len(r.data), len(data))
+	} else if r.kind == statePack {
+		t.producers.resize(r, -1)
+		defer t.producers.resize(r, 1)
 	}
 	r.data = data
 }
@@ -200,8 +183,6 @@ func (t *stateTable) touch(key stateKey) *stateRecord {
 		t.init()
 		r = &stateRecord{stateValue: stateValue{stateKey: key}}
 		t.add(r)
-	} else if r.recency != nil {
-		t.recencyOf(r.kind).MoveToBack(r.recency)
 	}
 	t.markDirty(r)
 	return r
@@ -209,8 +190,9 @@ func (t *stateTable) touch(key stateKey) *stateRecord {
 
 // remove drops a producer or a byte string. The same pass must store another record.
 func (t *stateTable) remove(r *stateRecord) {
-	if r.recency != nil {
-		t.recencyOf(r.kind).Remove(r.recency)
+	if r.kind.isOfProducer() {
+		t.producers.unfile(r)
+		t.producers.note(r, -1)
 	}
 	t.replaceData(r, "")
 	delete(t.byKey, r.stateKey)
@@ -218,19 +200,17 @@ func (t *stateTable) remove(r *stateRecord) {
 	t.markDirty(r)
 }
 
-// add registers r under its key, and evicts a producer if there are too many.
+// add registers r under its key.
 func (t *stateTable) add(r *stateRecord) {
 	t.byKey[r.stateKey] = r
+	t.peak = max(t.peak, len(t.byKey))
 	if r.kind == stateTag || r.kind == stateOffset {
 		t.countOffset(r.name, 1)
 	} else if space, ok := r.kind.space(); ok {
 		t.spaces[space].change(r.name, 0, len(r.data))
-	} else if producers := t.recencyOf(r.kind); producers != nil {
-		if r.recency = producers.PushBack(r); producers.Len() > stream.MaxProducers && r.kind != stateAbort {
-			t.remove(t.oldestIdle(producers))
-		}
-		if r.kind == stateTransaction && decodeTransaction(r.data).open { // restored
-			t.txn.open++
+	} else if r.kind.isOfProducer() {
+		if t.needProducers().note(r, 1); r.kind == statePack {
+			t.producers.resize(r, 1)
 		}
 	}
 }

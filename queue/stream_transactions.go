@@ -5,18 +5,34 @@ import (
 	"encoding/binary"
 	"math"
 
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/stream"
 )
 
 // A stream has one state record for the latest transaction of each Kafka producer, and one for each abort whose batches
 // it still stores. Every replica derives the stream.Outcome of its Store from them. A transaction's first batch and the
 // record that names its offset share one append, so no replica has one without the other.
+//
+// A stream may forget a producer at any time between two transactions. No clock is needed for that to be safe, and
+// requests may be delayed for any time:
+//
+//   - A transactional batch needs an open transaction with its epoch, and only a begin marker opens one. So a fenced
+//     producer can write only if the stream accepts the late begin marker of a transaction that it has ended.
+//   - Forgetting raises the stream's floor, and to at least the number of the forgotten transaction. The begin marker
+//     of an unknown producer is thus not late if its number is above the floor.
+//   - Any other may be late, or belong to a long transaction, or the floor may come from a wrong clock. The stream
+//     responds with its floor. The coordinator then makes sure that the transaction is still open, and repeats the marker
+//     with that floor. The transaction ends after that response, so a stream that has forgotten it has a higher floor.
+//   - When a forgotten producer begins another transaction, a delayed batch of an earlier one must not be stored again.
+//     No such batch exists if the transaction is the first of its epoch. Otherwise the stream starts only with a batch
+//     that was sent after the begin marker; see challenge. The sequence then refuses the delayed ones, as always.
 
 // transaction is the data of a stateTransaction, whose name is the producer's ID. The zero value stands for none.
 type transaction struct {
 	number uint64
 	epoch  int16
 	open   bool
+	first  bool  // see stream.Marker.First
 	time   int64 // of the first batch or else the last marker, in Unix milliseconds
 	// firstSeq is the sequence number of the open transaction's first message, or 0.
 	firstSeq uint64
@@ -25,16 +41,20 @@ type transaction struct {
 	abortedSeq uint64
 }
 
-const transactionSize = 4*8 + 2 + 1
+const transactionSize = 4*8 + 2 + 2
 
 func (x *transaction) encode() string {
 	data := make([]byte, 0, transactionSize)
 	for _, field := range [...]uint64{x.number, uint64(x.time), x.firstSeq, x.abortedSeq} {
 		data = binary.LittleEndian.AppendUint64(data, field)
 	}
-	if data = append(binary.LittleEndian.AppendUint16(data, uint16(x.epoch)), 0); x.open {
-		data[transactionSize-1] = 1
+	if data = append(binary.LittleEndian.AppendUint16(data, uint16(x.epoch)), 0, 0); x.open {
+		data[transactionSize-2] = 1
 	}
+	if !x.first {
+		return string(data[:transactionSize-1])
+	}
+	data[transactionSize-1] = 1
 	return string(data)
 }
 
@@ -43,11 +63,20 @@ func decodeTransaction(stored string) transaction {
 	copy(data[:], stored)
 	le := binary.LittleEndian
 	return transaction{number: le.Uint64(data[:]), time: int64(le.Uint64(data[8:])), firstSeq: le.Uint64(data[16:]),
-		abortedSeq: le.Uint64(data[24:]), epoch: int16(le.Uint16(data[32:])), open: data[34] != 0}
+		abortedSeq: le.Uint64(data[24:]), epoch: int16(le.Uint16(data[32:])), open: data[34] != 0,
+		first: data[35] != 0}
+}
+
+// list returns the list of a finished transaction.
+func (x *transaction) list() producerList {
+	if x.first {
+		return listSingleUse
+	}
+	return listReused
 }
 
 func (t *stateTable) transaction(producer string) transaction {
-	if t.txn == nil {
+	if t.producers == nil || t.producers.transactional == 0 {
 		return transaction{}
 	}
 	return decodeTransaction(t.getData(stateKey{stateTransaction, producer}))
@@ -114,9 +143,23 @@ func (q *Queue) announce(key stateKey) {
 	}
 }
 
-func (q *Queue) setTransaction(producer string, x transaction) {
-	key := stateKey{stateTransaction, producer}
-	q.stream.table.setData(key, x.encode())
+func (q *Queue) setTransaction(w *workspace, producer string, x transaction) {
+	t := &q.stream.table
+	r := t.touch(stateKey{stateTransaction, producer})
+	if r.data = x.encode(); x.open {
+		t.producers.unfile(r)
+	} else {
+		t.producers.file(r, x.list(), q.now(w))
+	}
+	q.announce(r.stateKey)
+}
+
+// setAbort extends the stateAbort with the given key up to end.
+func setAbort(q *Queue, w *workspace, key stateKey, end uint64) {
+	t := &q.stream.table
+	r := t.touch(key)
+	r.value = max(r.value, end)
+	t.producers.file(r, listAborts, q.now(w))
 	q.announce(key)
 }
 
@@ -125,25 +168,37 @@ func (c *streamSession) Mark(m stream.Marker, done func(error)) {
 	var refusal error
 	c.run(func(w *workspace) bool {
 		c.confirmLeadership(w)
-		c.q.now(w)
-		refusal = c.mark(m, w.now.UnixMilli())
+		refusal = c.mark(w, m)
 		return true
 	}, func(err error) { done(cmp.Or(err, refusal)) })
 }
 
-func (c *streamSession) mark(m stream.Marker, now int64) error {
+func (c *streamSession) mark(w *workspace, m stream.Marker) error {
 	if m.Kind == stream.MarkCommitLost || m.Kind == stream.MarkAbortLost {
-		c.q.Loss().decide(m)
+		c.q.Loss().decide(w, m)
 		return nil
 	}
 	t, producer := &c.q.stream.table, producerName(m.ProducerID)
-	x, begins, lists := t.transaction(producer), m.Kind == stream.MarkBegin, t.transactionLists()
+	x, begins := t.transaction(producer), m.Kind == stream.MarkBegin
 	if m.Number < x.number || m.Number == x.number && (begins || !x.open) {
 		return nil
 	}
-	c.forgetAborts()
-	if begins && (!x.open && lists.open >= stream.MaxOpenTransactions || lists.aborts.Len() >= stream.MaxAborts) {
-		return stream.ErrTransactionLimit
+	isNew := x == transaction{}
+	if isNew {
+		switch floor, _ := t.get(forgottenKey); {
+		case m.Number > floor:
+		case !begins: // a record with this number could be below one that the stream has forgotten
+			t.set(forgottenKey, floor+1)
+			return nil
+		case m.Floor != floor:
+			return stream.FloorError(floor)
+		}
+	}
+	u := newUpkeep(c.q, w)
+	if u.forgetAborts(); begins {
+		if err := u.admitTransaction(x); err != nil {
+			return err
+		}
 	}
 	switch {
 	case x.firstSeq == 0:
@@ -151,53 +206,122 @@ func (c *streamSession) mark(m stream.Marker, now int64) error {
 		x.abortedSeq = 0
 	default: // also if the stream has missed the outcome, which only a restored backup can cause
 		x.abortedSeq = cmp.Or(x.abortedSeq, x.firstSeq)
-		key := abortKey(producer, x.abortedSeq-1)
-		t.set(key, c.q.stream.end)
-		c.q.announce(key)
+		setAbort(c.q, w, abortKey(producer, x.abortedSeq-1), c.q.stream.end)
 	}
 	if x.open {
-		lists.open--
+		u.open--
+		u.endChallenge(producer)
 	}
 	if begins {
-		lists.open++
+		u.open++
+		x.first = m.First
+	} else if isNew { // nothing depends on the record
+		x.first = true
 	}
-	c.q.setTransaction(producer, transaction{number: m.Number, epoch: max(m.Epoch, x.epoch), open: begins, time: now,
-		abortedSeq: x.abortedSeq})
-	for r := t.oldestIdle(&lists.transactions); r != nil; r = t.oldestIdle(&lists.transactions) {
-		if decodeTransaction(r.data).time >= now-producerLifetime.Milliseconds() {
-			break
+	c.q.setTransaction(w, producer, transaction{number: m.Number, epoch: max(m.Epoch, x.epoch), open: begins,
+		first: x.first && u.upgraded, time: u.wall.UnixMilli(), abortedSeq: x.abortedSeq})
+	return nil
+}
+
+// admitTransaction returns an error unless a producer whose latest transaction is x may begin another.
+func (u *upkeep) admitTransaction(x transaction) error {
+	aborts := u.lists[listAborts].Len()
+	if !x.open && u.open >= stream.MaxOpenTransactions || aborts >= stream.MaxAborts {
+		return stream.ErrTransactionLimit
+	}
+	if aborts > 0 && u.upgraded { // each other stream can add only its open transactions before it gets here
+		if u.count(u.q); !u.q.opt.Memory.Quotas.Admits(quota.Aborts, u.q.opt.VHost, abortCost) {
+			return stream.ErrProducerLimit
 		}
-		t.remove(r)
+	}
+	if x == (transaction{}) && !u.admit() {
+		return stream.ErrProducerLimit
 	}
 	return nil
 }
 
+// forgottenKey is the key of the floor. It is read-only.
+var forgottenKey = stateKey{kind: stateForgotten}
+
+// forgetFinished forgets the transactional producers of a list whose last transaction has ended until a time.
+func (u *upkeep) forgetFinished(in producerList, until int64) {
+	before, _ := u.table.get(forgottenKey)
+	floor := before
+	for r := u.due(in, until); r != nil && !r.dirty; r = u.due(in, until) { // replicas must first see the outcome
+		floor = max(floor, before+1, decodeTransaction(r.data).number)
+		if k := u.table.byKey[stateKey{stateKafkaProducer, r.name}]; k != nil && k.recency == nil {
+			u.drop(k)
+		}
+		u.drop(r)
+	}
+	if u.upgraded {
+		u.table.raise(forgottenKey, floor)
+	}
+}
+
+// mayHaveForgotten reports whether an unknown transactional producer may have stored a batch. A pack can hold one whose
+// transaction an older release has forgotten.
+func (t *stateTable) mayHaveForgotten() bool {
+	return t.byKey[forgottenKey] != nil || len(t.producers.packs) > 0
+}
+
+// challenge is the refusal of a batch with stream.ErrUnknownProducer. A client sends a batch again on the same connection
+// only after its response, and otherwise opens a new connection. So a repetition on the same connection, or on one that
+// is newer than the refusal, was sent after the refusal. It is also the client's oldest unacknowledged batch.
+type challenge struct {
+	connection, issued uint64 // see stream.NextTicket
+	sequence           int32
+}
+
+// challenge returns nil if p may be the first batch of a producer that the stream may have forgotten.
+func (l *producerLists) challenge(producer string, p *stream.Produce) error {
+	c, exists := l.challenges[producer]
+	distance := sequenceDistance(c.sequence, p.Sequence)
+	switch {
+	case exists && distance == 0 && (p.Connection == c.connection || p.Connection > c.issued):
+		l.endChallenge(producer)
+		return nil
+	case exists && distance > 0 && p.Connection == c.connection:
+		return stream.ErrUnknownProducer
+	case l.challenges == nil:
+		l.challenges = map[string]challenge{}
+	}
+	l.challenges[producer] = challenge{p.Connection, stream.NextTicket(), p.Sequence}
+	return stream.ErrUnknownProducer
+}
+
+func (l *producerLists) endChallenge(producer string) {
+	if delete(l.challenges, producer); len(l.challenges) == 0 {
+		l.challenges = nil
+	}
+}
+
 // forgetAborts removes the records of the aborts whose batches no replica has any longer.
-func (c *streamSession) forgetAborts() {
-	t := &c.q.stream.table
-	start := c.store.Status().LocalStart
-	if c.q.opt.Replicated {
+func (u *upkeep) forgetAborts() {
+	if u.lists[listAborts].Len() == 0 {
+		return
+	}
+	t, replicated := u.table, u.q.opt.Replicated
+	start := u.q.stream.store.Status().LocalStart
+	if replicated {
 		start, _ = t.get(stateKey{kind: stateStart})
 	}
 	clean, _ := t.get(purgeCleanKey)
-	for aborts := &t.txn.aborts; aborts.Len() > 0; {
-		r := aborts.Front().Value.(*stateRecord)
-		if r.value > max(start, clean) {
-			return
-		}
-		if r.value <= start && !c.q.opt.Replicated { // the deletion of the files may not be durable yet
+	for r := u.due(listAborts, noDeadline); r != nil && r.value <= max(start, clean); r = u.due(listAborts, noDeadline) {
+		if r.value <= start && !replicated { // the deletion of the files may not be durable yet
 			t.raise(stateKey{kind: stateFloor}, r.value)
 		}
-		t.remove(r)
-		t.set(stateKey{kind: stateMarker}, 0) // r may have the highest index
+		u.drop(r)
 	}
 }
 
 // check returns an error unless p may be added, or may repeat a stored batch.
-func (x *transaction) check(p *stream.Produce, isDuplicate bool) error {
+func (x *transaction) check(t *stateTable, p *stream.Produce, isDuplicate bool) error {
 	switch {
 	case p.Epoch < x.epoch:
 		return stream.ErrFenced
+	case p.Transactional && *x == transaction{} && t.byKey[forgottenKey] != nil:
+		return stream.ErrFenced // its transaction has timed out, and clients recover only from this error
 	case !isDuplicate && (p.Transactional != x.open || x.open && p.Epoch != x.epoch):
 		return stream.ErrNoTransaction
 	}
@@ -215,5 +339,5 @@ func (c *streamSession) joinTransaction(w *workspace, producer string, x transac
 	default:
 		return
 	}
-	c.q.setTransaction(producer, x)
+	c.q.setTransaction(w, producer, x)
 }

@@ -40,6 +40,8 @@ func (s *testSession) visible() (text string) {
 	}
 }
 
+func (f *fixture) aborts() int { return f.q.stream.table.producers.lists[listAborts].Len() }
+
 func TestReadersSeeOnlyCommittedTransactions(t *testing.T) {
 	f := newFilesFixture(t)
 	s := f.connect()
@@ -91,10 +93,10 @@ func TestAbortsShareRecordsAndEndWithTheirBatches(t *testing.T) {
 		}
 		s.mark(stream.MarkAbort, 1, 0, uint64(i+1))
 	}
-	equal(t, []any{s.visible(), f.q.stream.table.txn.aborts.Len()}, "[--1--1- 3]")
+	equal(t, []any{s.visible(), f.aborts()}, "[--1--1- 3]")
 	s.deleteBefore(4)
 	s.mark(stream.MarkBegin, 1, 0, 10)
-	equal(t, []any{s.visible(), f.restartStream().visible(), f.q.stream.table.txn.aborts.Len()}, "[-1- -1- 2]")
+	equal(t, []any{s.visible(), f.restartStream().visible(), f.aborts()}, "[-1- -1- 2]")
 }
 
 func TestOpenTransactionsAreLimitedAndDoNotExpire(t *testing.T) {
@@ -104,14 +106,14 @@ func TestOpenTransactionsAreLimitedAndDoNotExpire(t *testing.T) {
 	s.mark(stream.MarkBegin, 1, 0, 1)
 	s.send(1, 0, 0, true)
 	f.sched.advance(2 * producerLifetime)
-	s.mark(stream.MarkBegin, 2, 0, 1)
+	s.Mark(stream.Marker{ProducerID: 2, Number: 2, First: true}, func(error) {})
 	s.send(2, 0, 0, true)
 	s = f.restartStream()
-	lists := f.q.stream.table.txn
-	equal(t, []any{s.send(1, 0, 1, true), lists.open, lists.transactions.Len()}, "[<nil> 2 2]")
+	lists := f.q.stream.table.producers
+	equal(t, []any{s.send(1, 0, 1, true), lists.open, lists.transactional}, "[<nil> 2 2]")
 	lists.open = stream.MaxOpenTransactions
-	equal(t, []error{s.mark(stream.MarkBegin, 3, 0, 1), s.mark(stream.MarkCommit, 1, 0, 1),
-		s.mark(stream.MarkBegin, 3, 0, 1)},
+	equal(t, []error{s.mark(stream.MarkBegin, 3, 0, 2), s.mark(stream.MarkCommit, 1, 0, 1),
+		s.mark(stream.MarkBegin, 3, 0, 2)},
 		[]error{stream.ErrTransactionLimit, nil, nil})
 }
 

@@ -17,7 +17,7 @@ var (
 // Limits on the state of one stream.
 const (
 	MaxNameBytes = 255     // the name of a producer, a stored offset or a consumer group
-	MaxProducers = 1 << 16 // a further producer evicts the one that published least recently
+	MaxProducers = 1 << 20 // of all protocols together; further producers are refused
 	MaxOffsets   = 1 << 20 // stored offsets of both protocols together; further names are refused
 )
 
@@ -105,8 +105,8 @@ type Leader interface {
 	WriteOffset(w OffsetWrite)
 	// Query answers q once everything before it is committed.
 	Query(q Query, done func(Answer, error))
-	// Mark begins or ends a Kafka transaction. done gets nil once that is committed. ErrTransactionLimit refuses a
-	// MarkBegin, and does not end the session.
+	// Mark begins or ends a Kafka transaction. done gets nil once that is committed. It can refuse a MarkBegin
+	// without ending the session; see IsMarkRefusal.
 	Mark(m Marker, done func(error))
 	// Join adds a member to a single active consumer group. The caller chooses member, which must
 	// be unique within the session. partition is the stream's index in its super stream, or

@@ -1,6 +1,9 @@
 package stream
 
-import "errors"
+import (
+	"errors"
+	"sync/atomic"
+)
 
 // LocalLeader is a session with a leadership on this node. The Kafka front end and the archive run
 // only on a stream's leader, so its further operations never cross the network. They follow the rules
@@ -10,9 +13,9 @@ type LocalLeader interface {
 	// Store returns the leader's replica, for reads.
 	Store() *Store
 	// Produce stores a FormatKafka batch, as Append does. It can also fail with ErrFull, ErrOutOfOrder, ErrFenced,
-	// ErrNoTransaction or ErrUnknownProducer, which store no message and do not end the session. An unknown producer
-	// may start at any sequence that it repeats, so a caller that fails a batch must also fail the producer's
-	// later batches until the failed one is repeated.
+	// ErrNoTransaction, ErrProducerLimit or ErrUnknownProducer, which store no message and do not end the session. An
+	// unknown producer may start at any sequence that it repeats, so a caller that fails a batch must also fail the
+	// producer's later batches until the failed one is repeated.
 	Produce(p *Produce, done func(Produced, error))
 	// Producers lists the Kafka producers that have stored a batch, once everything before it is committed.
 	Producers(done func([]Producer, error))
@@ -42,6 +45,9 @@ var (
 	ErrFull       = errors.New("the stream is full until its object store has its oldest messages; run leveret doctor")
 	ErrValueLimit = errors.New("a state value is too large, or the stream has too many")
 	ErrOutOfRange = errors.New("the offset is beyond the end of the stream")
+	// ErrProducerLimit refuses a new producer or transaction until older state has expired.
+	ErrProducerLimit = errors.New("the partition has too many producers, or its virtual host has used up its share of " +
+		"the node's memory for producers or aborted transactions; run leveret doctor")
 	// ErrUnknownProducer asks a producer to send its batches again, from the oldest unacknowledged one.
 	ErrUnknownProducer = errors.New("the stream does not know this producer; send its unacknowledged batches again")
 )
@@ -57,7 +63,13 @@ type Produce struct {
 	Epoch         int16
 	Sequence      int32 // of the first record
 	Transactional bool
+	Connection    uint64 // the ticket that the client's connection took when it was accepted
 }
+
+var tickets atomic.Uint64
+
+// NextTicket returns a rising number, which orders events within the process without a clock.
+func NextTicket() uint64 { return tickets.Add(1) }
 
 // Producer describes an idempotent or transactional Kafka producer of a stream.
 type Producer struct {

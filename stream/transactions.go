@@ -3,9 +3,10 @@ package stream
 import (
 	"context"
 	"errors"
-	"math"
+	"slices"
 	"sort"
 
+	"github.com/leveretmq/leveret/internal/shrink"
 	"github.com/leveretmq/leveret/stream/records"
 )
 
@@ -49,6 +50,23 @@ type Marker struct {
 	ProducerID int64
 	Epoch      int16  // afterwards the stream refuses the batches of lower epochs
 	Number     uint64 // rises with each transaction of the producer
+	// First is set in a MarkBegin only if the producer has had no earlier transaction in this epoch.
+	First bool
+	// Floor is 0, or repeats a FloorError. The transaction must have been open after that error was returned.
+	Floor uint64
+}
+
+// FloorError refuses a MarkBegin that may be late, because the stream has forgotten transactions up to this number. The
+// coordinator repeats the marker with Marker.Floor if the transaction is still open.
+type FloorError uint64
+
+// Error implements error.
+func (FloorError) Error() string { return "the partition may have ended this transaction already" }
+
+// IsMarkRefusal reports whether err is a stream's response to a marker, and not the end of the session.
+func IsMarkRefusal(err error) bool {
+	_, isFloor := errors.AsType[FloorError](err)
+	return isFloor || errors.Is(err, ErrTransactionLimit) || errors.Is(err, ErrProducerLimit)
 }
 
 // Outcome is what a Store knows about the batches of a producer from an offset on.
@@ -75,18 +93,43 @@ const (
 
 // transactions is the part of a Store that concerns transactions. Store.mu guards it.
 type transactions struct {
-	open      map[int64]Outcome
-	firstOpen uint64            // the lowest First in open
-	aborted   map[int64][]Range // by producer; ascending and disjoint
-	aborts    int               // the number of ranges in aborted
-	forgotten uint64            // see ForgetAborts
-	lost      map[int64]Outcome
-	firstLost uint64 // the lowest First in lost
-	jumps     Jumps
+	open                  map[int64]Outcome
+	openOrder             []openAt          // ascending; the first is in open, and the others may have closed
+	openPeak, abortedPeak int               // see package shrink
+	aborted               map[int64][]Range // by producer; ascending and disjoint
+	aborts                int               // the number of ranges in aborted
+	forgotten             uint64            // see ForgetAborts
+	lost                  map[int64]Outcome
+	firstLost             uint64 // the lowest First in lost
+	jumps                 Jumps
 	// A replica's files can be ahead of its state, after a restart or during a catch-up. It knows the outcomes only of
 	// the offsets below known, if hasKnown is set.
 	known    uint64
 	hasKnown bool
+}
+
+// openAt is the first offset of a producer's transaction.
+type openAt struct {
+	first    uint64
+	producer int64
+}
+
+func (t *transactions) hasClosed(at openAt) bool {
+	o, ok := t.open[at.producer]
+	return !ok || o.First != at.first
+}
+
+// dropClosed restores the invariant of openOrder, in constant time on average.
+func (t *transactions) dropClosed() {
+	for len(t.openOrder) > 0 && t.hasClosed(t.openOrder[0]) {
+		t.openOrder = t.openOrder[1:]
+	}
+	if len(t.openOrder) > 2*len(t.open)+16 {
+		t.openOrder = slices.DeleteFunc(t.openOrder, t.hasClosed)
+	}
+	if shrink.IsDue(len(t.open), &t.openPeak) {
+		t.open, t.openOrder = shrink.Map(t.open), append([]openAt(nil), t.openOrder...)
+	}
 }
 
 // SetOutcome records an outcome. An Open must precede the Commit of its first batch.
@@ -114,17 +157,14 @@ func (s *Store) addOutcome(o Outcome) {
 	case o.State == Lost:
 		s.setLost(o)
 	case o.State == Open:
-		if len(t.open) == 0 || o.First < t.firstOpen {
-			t.firstOpen = o.First
+		if t.open[o.ProducerID] = o; !wasOpen || old.First != o.First {
+			i := sort.Search(len(t.openOrder), func(i int) bool { return t.openOrder[i].first > o.First })
+			t.openOrder = slices.Insert(t.openOrder, i, openAt{o.First, o.ProducerID})
+			t.dropClosed()
 		}
-		t.open[o.ProducerID] = o
 	case wasOpen:
-		if delete(t.open, o.ProducerID); old.First == t.firstOpen {
-			t.firstOpen = math.MaxUint64
-			for _, other := range t.open {
-				t.firstOpen = min(t.firstOpen, other.First)
-			}
-		}
+		delete(t.open, o.ProducerID)
+		t.dropClosed()
 	}
 }
 
@@ -162,12 +202,15 @@ func (t *transactions) forgetAborts(below uint64) {
 	if below <= t.forgotten || len(t.aborted) == 0 {
 		return
 	}
-	t.forgotten = below
+	t.forgotten, t.abortedPeak = below, max(t.abortedPeak, len(t.aborted))
 	for producer, all := range t.aborted {
 		if t.aborted[producer] = endingAfter(all, below); len(t.aborted[producer]) == 0 {
 			delete(t.aborted, producer)
 		}
 		t.aborts -= len(all) - len(t.aborted[producer])
+	}
+	if shrink.IsDue(len(t.aborted), &t.abortedPeak) {
+		t.aborted = shrink.Map(t.aborted)
 	}
 }
 
@@ -205,7 +248,7 @@ func (s *Store) decidedLocked(end uint64) uint64 {
 		end = min(end, max(s.known, s.start))
 	}
 	if len(s.open) > 0 {
-		end = min(end, max(s.firstOpen, s.start)) // retention does not wait for a transaction
+		end = min(end, max(s.openOrder[0].first, s.start)) // retention does not wait for a transaction
 	}
 	if len(s.lost) > 0 {
 		end = min(end, max(s.firstLost, s.start))

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/leveretmq/leveret/internal/shrink"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -28,7 +29,9 @@ type appliedState struct {
 	otherDeliveries map[uint64]deliveryState
 	// streamState holds the state records of a stream. They are not in blocks, because each one that
 	// is rarely changed would keep a whole block.
-	streamState map[uint64]stateRecord
+	streamState   map[uint64]stateRecord
+	streamPeak    int           // see package shrink
+	producerBytes producerBytes // of streamState
 	watermarks
 }
 
@@ -190,6 +193,9 @@ func (s *appliedState) storeStreamState(seq uint64, r record, attr []byte) (othe
 	if s.streamState == nil {
 		s.streamState = map[uint64]stateRecord{}
 	}
+	if other.pos == 0 {
+		s.producerBytes.add(attr, 1)
+	}
 	s.streamState[seq] = stateRecord{r, slices.Clone(attr)}
 	return other
 }
@@ -211,7 +217,10 @@ func (s *appliedState) settle(from, to uint64, onRemove func(seq uint64, r recor
 	if from >= queue.StreamStateBase { // a state record is settled alone
 		if r, ok := s.streamState[from]; ok {
 			onRemove(from, r.record)
-			delete(s.streamState, from)
+			s.producerBytes.add(r.attr, -1)
+			if delete(s.streamState, from); shrink.IsDue(len(s.streamState), &s.streamPeak) {
+				s.streamState = shrink.Map(s.streamState)
+			}
 		}
 		return
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -41,6 +42,8 @@ type Options struct {
 	AfterStored func(f func())
 	// Upgraded reports whether all nodes read the entries of protocol 7. nil means that they do.
 	Upgraded func() bool
+	// Quotas counts the replicas' copies of the state of producers. It may be nil.
+	Quotas func() *quota.Ledger
 	// UsesTransactions reports whether a stream may have Kafka transactions. It may take locks, or be nil.
 	UsesTransactions func() bool
 	// PendingDeletion returns nil unless a conditional deletion of q is in progress. Publishes are then

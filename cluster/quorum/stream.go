@@ -43,6 +43,7 @@ type streamReplica struct {
 	// unchecked is set while the state may lack aborts, until a leader has searched for their batches. The replica
 	// serves no reader meanwhile.
 	unchecked bool
+	counted   producerBytes // in Options.Quotas
 }
 
 // setLimits applies the segment limits of the definition. r.mu must be held.
@@ -96,6 +97,7 @@ func (s *streamReplica) openFiles(voters int) (*stream.Store, error) {
 // deleteStore deletes the segment files once the tombstone at pos is durable. After a crash before
 // that, the replica starts again and needs them. r.mu must be held.
 func (s *streamReplica) deleteStore(pos uint64) {
+	s.count(producerBytes{})
 	if s.store == nil {
 		s.r.n.opts.Streams.Delete(s.r.id, s.name)
 		return
@@ -153,6 +155,7 @@ func (s *streamReplica) passState() {
 			clean = max(clean, below)
 		}
 	}
+	s.count(s.r.state.producerBytes)
 	s.store.ConfirmStart(confirmed)
 	if s.r.applied >= s.mixedUntil {
 		s.mixedUntil = 0
@@ -238,6 +241,7 @@ func (s *streamReplica) apply(o *op) {
 
 // onApplied shows the applied messages to readers. r.mu must be held.
 func (s *streamReplica) onApplied() {
+	s.count(s.r.state.producerBytes)
 	if s.mixedUntil == 0 {
 		s.store.KnowOutcomes(s.r.state.nextSeq - 1)
 	} else if s.r.applied >= s.mixedUntil {

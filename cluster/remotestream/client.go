@@ -255,13 +255,19 @@ func (s *session) Query(q stream.Query, done func(stream.Answer, error)) {
 
 // Mark implements stream.Leader.
 func (s *session) Mark(m stream.Marker, done func(error)) {
-	s.request(opMark, numbers(uint64(m.Kind), uint64(m.ProducerID), uint64(m.Epoch), m.Number),
-		pendingOp{answered: func(a stream.Answer, err error) {
-			if a.Found {
-				err = stream.ErrTransactionLimit
-			}
-			done(err)
-		}})
+	fields := numbers(uint64(m.Kind), uint64(m.ProducerID), uint64(m.Epoch), m.Number, boolNumber(m.First), m.Floor)
+	s.request(opMark, fields, pendingOp{answered: func(a stream.Answer, err error) {
+		switch {
+		case !a.Found:
+		case a.Value != 0:
+			err = stream.FloorError(a.Value)
+		case a.Start != 0:
+			err = stream.ErrProducerLimit
+		default:
+			err = stream.ErrTransactionLimit
+		}
+		done(err)
+	}})
 }
 
 // Join implements stream.Leader.

@@ -13,6 +13,7 @@ import (
 
 // recorder collects the calls of a stream.Leader or of stream.Events.
 type recorder struct {
+	refusal error      // of Mark
 	mu      sync.Mutex // guards the fields below
 	calls   []string
 	pending []func()
@@ -42,7 +43,7 @@ func (r *recorder) Query(q stream.Query, done func(stream.Answer, error)) {
 
 func (r *recorder) Mark(m stream.Marker, done func(error)) {
 	r.note(m)
-	r.later(func() { done(stream.ErrTransactionLimit) })
+	r.later(func() { done(r.refusal) })
 }
 
 func (r *recorder) WriteOffset(w stream.OffsetWrite)           { r.StoreOffset(w.Name, w.Offset) }
@@ -243,5 +244,20 @@ func FuzzHandle(f *testing.F) {
 			kind = KindResponse
 		}
 		_ = p.Handle(kind, frame)
+	})
+}
+
+func TestMarkersAndTheirRefusalsCrossTheNetwork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, _, b := connect(t)
+		l, events := open(t, near)
+		for i, refusal := range []error{nil, stream.FloorError(7), stream.ErrProducerLimit, stream.ErrTransactionLimit} {
+			b.leader.refusal = refusal
+			l.Mark(stream.Marker{ProducerID: 1, Epoch: 2, Number: 3, First: true, Floor: 4},
+				func(err error) { events.note(err == refusal) })
+			b.leader.expect(t, "[[{0 1 2 3 true 4}]]")
+			b.leader.pending[i]()
+			events.expect(t, "[[true]]")
+		}
 	})
 }

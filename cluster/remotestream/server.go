@@ -197,6 +197,9 @@ func (c *servedSession) handle(leader stream.Leader, op byte, in *codec.Reader) 
 	case opMark:
 		m := stream.Marker{Kind: stream.MarkerKind(in.Byte()), ProducerID: int64(in.Uvarint()),
 			Epoch: int16(in.Uvarint()), Number: in.Uvarint()}
+		if in.More() {
+			m.First, m.Floor = in.Uvarint() != 0, in.Uvarint()
+		}
 		run = func() { leader.Mark(m, c.marked) }
 	case opJoin:
 		member, group, partition := in.Uvarint(), string(in.Bytes()), int(in.Varint())
@@ -235,8 +238,10 @@ func (c *servedSession) answered(a stream.Answer, err error) {
 }
 
 func (c *servedSession) marked(err error) {
-	if refused := errors.Is(err, stream.ErrTransactionLimit); refused || err == nil {
-		c.answered(stream.Answer{Found: refused}, nil)
+	if refused := stream.IsMarkRefusal(err); refused || err == nil {
+		floor, _ := errors.AsType[stream.FloorError](err)
+		c.answered(stream.Answer{Found: refused, Value: uint64(floor),
+			Start: boolNumber(errors.Is(err, stream.ErrProducerLimit))}, nil)
 	}
 }
 

@@ -6,6 +6,7 @@ type Kind uint8
 // The kinds of state.
 const (
 	Producers Kind = iota
+	Aborts
 	TransactionalIDs
 	Schedules
 	KafkaOffsets
@@ -27,6 +28,8 @@ var kinds = [kindCount]struct {
 }{
 	Producers: {"stream_producers", 8, "the producers of streams and partitions",
 		"Reuse producers instead of creating one for each message or task."},
+	Aborts: {"kafka_aborts", 8, "aborted Kafka transactions",
+		"Find out why transactions are aborted, and remove their records with a shorter retention or DeleteRecords."},
 	TransactionalIDs: {"kafka_transactional_ids", 4, "Kafka transactional IDs",
 		"Reuse transactional IDs. In Flink, set the sink's transaction naming strategy to POOLING."},
 	Schedules: {"schedules", 16, "schedules", "Delete unused schedules, or make their messages smaller."},

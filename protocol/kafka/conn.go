@@ -13,6 +13,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/stream"
 )
 
 const errIdle = frontend.Routine("the connection was idle")
@@ -27,6 +28,8 @@ type conn struct {
 	out  *frontend.Writer
 	log  *slog.Logger
 	ctx  context.Context // cancelled when the connection closes
+
+	ticket uint64 // see stream.Produce.Connection
 
 	login   login
 	session *broker.Session // nil before the login, and constant afterwards
@@ -63,7 +66,7 @@ type clientInfo struct{ id, software, version string }
 const maxClientText = 255
 
 func newConn(s *Server, base *frontend.Conn) *conn {
-	c := &conn{srv: s, base: base, in: base.Socket(), out: base.Writer(),
+	c := &conn{srv: s, base: base, in: base.Socket(), out: base.Writer(), ticket: stream.NextTicket(),
 		log: s.opt.Logger.With("domain", "connection", "connection", base.Name())}
 	c.pipeline.answered, c.pipeline.budget = make(chan struct{}, 1), &s.opt.Broker.Budgets.Unconfirmed
 	return c

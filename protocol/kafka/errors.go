@@ -46,7 +46,7 @@ func codeOf(err error) int16 {
 		return codeNotLeaderOrFollower
 	case errors.Is(err, stream.ErrOutOfOrder):
 		return codeOutOfOrderSequenceNumber
-	case errors.Is(err, stream.ErrFull):
+	case errors.Is(err, stream.ErrFull), errors.Is(err, stream.ErrProducerLimit):
 		return codeKafkaStorageError
 	case errors.Is(err, stream.ErrFenced):
 		return codeInvalidProducerEpoch

@@ -216,7 +216,7 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 	p.stream.CountPublished(broker.ProtocolKafka, count, !request.silent)
 	c.partitions.usage.produced.Add(count)
 	p.inFlight.Add(1)
-	p.leader.Produce(&stream.Produce{Data: b.data, Count: info.Count, MaxTimestamp: info.MaxTimestamp,
+	p.leader.Produce(&stream.Produce{Data: b.data, Count: info.Count, MaxTimestamp: info.MaxTimestamp, Connection: c.ticket,
 		ProducerID: info.ProducerID, Epoch: info.Epoch, Sequence: info.Sequence, Transactional: info.Transactional},
 		func(produced stream.Produced, err error) {
 			if p.inFlight.Add(-1); err == nil && !request.silent {

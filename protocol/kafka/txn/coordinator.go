@@ -62,6 +62,7 @@ type transaction struct {
 	previous   Producer
 	number     uint64
 	phase      Phase
+	first      bool // see stream.Marker.First; it is not stored, because false is always safe
 	timeout    time.Duration
 	since      time.Time // when the transaction began, or else when the ID was last used
 	partitions map[uint64]Partition
@@ -202,7 +203,8 @@ func (c *Coordinator) addPartition(t *transaction, p Partition) {
 func nextNumber(last uint64) uint64 { return max(last+1, uint64(time.Now().UnixMicro())) }
 
 func (t *transaction) marker(kind stream.MarkerKind) stream.Marker {
-	return stream.Marker{Kind: kind, ProducerID: t.producer.ID, Epoch: t.producer.Epoch, Number: t.number}
+	return stream.Marker{Kind: kind, ProducerID: t.producer.ID, Epoch: t.producer.Epoch, Number: t.number,
+		First: t.first && kind == stream.MarkBegin}
 }
 
 // decide stores the decision about an open transaction, which is Committing or Aborting.
@@ -244,7 +246,7 @@ const (
 // thus read the whole output.
 func (c *Coordinator) complete(t *transaction, m stream.Marker, streams []uint64) {
 	for warned := time.Now(); ; {
-		if streams, _ = c.markAll(c.ctx, streams, m); len(streams) == 0 {
+		if streams, _ = markAll(c.ctx, streams, m, c.opt.Mark); len(streams) == 0 {
 			break
 		}
 		if p := t.partitions[streams[0]]; time.Since(warned) >= time.Minute { // only this goroutine changes them now
@@ -276,13 +278,13 @@ func (c *Coordinator) complete(t *transaction, m stream.Marker, streams []uint64
 
 // markAll sends m to streams, and returns those that have failed with one of their errors. A deleted stream needs no
 // marker.
-func (c *Coordinator) markAll(ctx context.Context, streams []uint64, m stream.Marker) (failed []uint64, err error) {
+func markAll(ctx context.Context, streams []uint64, m stream.Marker, mark MarkFunc) (failed []uint64, err error) {
 	var wg sync.WaitGroup
 	errs, slots := make([]error, len(streams)), make(chan struct{}, concurrentMarkers)
 	for i, id := range streams {
 		slots <- struct{}{}
 		wg.Go(func() {
-			errs[i] = c.opt.Mark(ctx, id, m)
+			errs[i] = mark(ctx, id, m)
 			<-slots
 		})
 	}

@@ -3,7 +3,6 @@ package txn
 import (
 	"cmp"
 	"context"
-	"errors"
 	"math/rand/v2"
 	"strings"
 	"time"
@@ -152,7 +151,7 @@ func (c *Coordinator) Add(ctx context.Context, id string, p Producer, partitions
 		var values []stream.Value
 		cost := t.partitionCost
 		if t.phase != Open {
-			t.number, t.previous = nextNumber(t.number), NoProducer
+			t.number, t.previous, t.first = nextNumber(t.number), NoProducer, t.phase == Empty
 			values = append(values, c.enter(t, Open))
 		}
 		for _, part := range added {
@@ -166,13 +165,7 @@ func (c *Coordinator) Add(ctx context.Context, id string, p Producer, partitions
 	}); err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, partitionWait)
-	defer cancel()
-	_, err := c.markAll(ctx, streams, begin)
-	if err != nil && !errors.Is(err, stream.ErrTransactionLimit) {
-		return ErrBusy
-	}
-	return err
+	return c.begin(ctx, id, p, streams, begin)
 }
 
 // Stage adds the offsets of a group to the open transaction.

@@ -1,0 +1,37 @@
+package txn
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/stream"
+)
+
+func TestOnlyAnOpenTransactionPassesAFloor(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		ctx, partition := t.Context(), map[uint64]Partition{1: {Stream: 1}}
+		p, err := r.Init(ctx, "a", time.Minute, NoProducer)
+		r.expect(err, nil)
+		var begun []bool
+		beforeRefusal, refusal := func() {}, error(stream.FloorError(7))
+		r.Coordinator.opt.Mark = func(_ context.Context, _ uint64, m stream.Marker) error {
+			switch {
+			case m.Kind != stream.MarkBegin:
+			case m.Floor == 7:
+				begun = append(begun, m.First)
+			default:
+				beforeRefusal()
+				return refusal
+			}
+			return nil
+		}
+		for range 2 {
+			r.expect([]error{r.Add(ctx, "a", p, partition), r.End(ctx, "a", p, true)}, "[<nil> <nil>]")
+		}
+		beforeRefusal = func() { _ = r.End(ctx, "a", p, false) }
+		r.expect([]any{r.Add(ctx, "a", p, partition), begun}, []any{ErrBusy, "[true false]"})
+		beforeRefusal, refusal = func() {}, stream.ErrProducerLimit
+		r.expect(r.Add(ctx, "a", p, partition), ErrPartitionFull)
+	})
+}
