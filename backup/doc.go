@@ -8,7 +8,8 @@
 //
 //  1. Prepare. Each member syncs its log. The coordinator pauses metadata changes, and each member stores all earlier
 //     ones, because a backup has no metadata Raft log.
-//  2. Hold. Each member pins its durable data, and reports nothing further as durable.
+//  2. Hold. Each member pins its durable data, and reports nothing further as durable. The work of this step must
+//     not grow with the data, or the holds of the smaller members would end before that of the largest begins.
 //  3. Release, when all members hold. A hold also ends by itself after maxHold. The cut is valid if each member was
 //     still holding, and has applied no later metadata change. All holds then overlapped; no clocks are compared.
 //  4. Copy, from all members in parallel.

@@ -36,7 +36,7 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 type member struct {
 	*Service
 	conn       *conn
-	prepared   bool // it has made the Service busy
+	endTurn    func() // nil until stepPrepare; see Service.awaitTurn
 	id         string
 	store      archive.ObjectStore // nil if the parts go to the coordinator
 	recipients []age.Recipient
@@ -64,8 +64,8 @@ func (s *Service) serve(c *conn) {
 	reading.Go(func() { m.read(commands, cancel) })
 	err := m.follow(ctx, commands)
 	m.unpin()
-	if m.prepared { // before the last reply, after which the next backup can begin
-		s.setBusy(false)
+	if m.endTurn != nil { // before the last reply, after which the next backup can begin
+		m.endTurn()
 	}
 	var last reply
 	if err != nil {
@@ -126,14 +126,14 @@ func (m *member) run(ctx context.Context, c command) (r reply, err error) {
 		sleep(ctx, m.opt.StepDelay)
 	}
 	switch {
-	case c.Step == stepPrepare && isID(c.ID):
-		return r, m.prepare(c)
-	case c.Step == stepAwait && m.prepared:
+	case c.Step == stepPrepare && isID(c.ID) && m.endTurn == nil:
+		return r, m.prepare(ctx, c)
+	case c.Step == stepAwait && m.endTurn != nil:
 		m.unpin()
 		if m.index = c.Index; m.opt.Cluster != nil {
 			err = m.opt.Cluster.AwaitMetadata(ctx, c.Index)
 		}
-	case c.Step == stepHold && m.prepared && m.pinned == nil:
+	case c.Step == stepHold && m.endTurn != nil && m.pinned == nil:
 		m.pinnedAt = time.Now()
 		m.pinned, err = m.opt.Data.Pin(maxHold)
 	case c.Step == stepRelease && m.pinned != nil:
@@ -152,11 +152,11 @@ func (m *member) run(ctx context.Context, c command) (r reply, err error) {
 	return r, err
 }
 
-func (m *member) prepare(c command) (err error) {
-	if !m.setBusy(true) {
-		return persistence.ErrBackupInProgress
+func (m *member) prepare(ctx context.Context, c command) (err error) {
+	if m.endTurn, err = m.awaitTurn(ctx); err != nil {
+		return err
 	}
-	m.prepared, m.id = true, c.ID
+	m.id = c.ID
 	if m.store, m.recipients, err = m.resolve(c.Request); err != nil {
 		return err
 	}
@@ -164,13 +164,13 @@ func (m *member) prepare(c command) (err error) {
 }
 
 func (m *member) release(ctx context.Context) (reply, error) {
-	held, r := m.pinned.Release(), reply{Size: m.pinned.Size()}
-	if m.opt.Cluster == nil {
-		return r, nil
+	if held := m.pinned.Release(); m.opt.Cluster != nil {
+		changed, err := m.opt.Cluster.LastMetadataChange(ctx)
+		if why := m.whyInvalid(held, changed); why != "" || err != nil {
+			return reply{Invalid: why}, err
+		}
 	}
-	changed, err := m.opt.Cluster.LastMetadataChange(ctx)
-	r.Invalid = m.whyInvalid(held, changed)
-	return r, err
+	return reply{Size: m.pinned.Size()}, nil // last, because it can outlast the pause of the metadata
 }
 
 // whyInvalid judges this member's share of a cut. changed is the index of its last metadata change.

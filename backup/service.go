@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -63,7 +64,7 @@ type Service struct {
 	running sync.WaitGroup // the calls between enter and leave
 
 	mu   sync.Mutex // guards the fields below, and the additions to running
-	busy bool
+	turn *turn      // of the running backup, or nil
 	last map[Scope]time.Time
 }
 
@@ -80,10 +81,9 @@ func New(ctx context.Context, o Options) (*Service, error) {
 
 // Wait waits for the running backups. The context of New must be cancelled.
 func (s *Service) Wait() {
-	s.mu.Lock()
-	s.busy = true
-	s.mu.Unlock()
-	s.running.Wait()
+	s.mu.Lock() // a concurrent enter has then either registered its call, or will see the end of the context
+	defer s.running.Wait()
+	defer s.mu.Unlock()
 }
 
 var errStopping = errors.New("it is stopping")
@@ -105,26 +105,61 @@ func (s *Service) enter(ctx context.Context) (_ context.Context, leave func(), o
 	}, true
 }
 
-// setBusy reports whether it has changed the value.
-func (s *Service) setBusy(busy bool) bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.busy, busy = busy, s.busy
-	return s.busy != busy
+// turn is the time in which one backup has this node to itself.
+type turn struct {
+	aborted <-chan struct{} // closed when the backup has failed, and only its clean-up remains
+	ended   chan struct{}
+}
+
+// abortDelay is how long the news that a backup has failed may take to arrive.
+const abortDelay = time.Second
+
+// awaitTurn reserves this node for the backup whose context is ctx, until end is called. It waits for the clean-up of a
+// failed backup, which a slow disk prolongs, and returns persistence.ErrBackupInProgress beside a running one.
+func (s *Service) awaitTurn(ctx context.Context) (end func(), err error) {
+	own := &turn{ctx.Done(), make(chan struct{})}
+	for {
+		s.mu.Lock()
+		s.turn = cmp.Or(s.turn, own)
+		current := s.turn
+		s.mu.Unlock()
+		if current == own {
+			return func() {
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				s.turn = nil
+				close(own.ended)
+			}, nil
+		}
+		select {
+		case <-current.aborted:
+		case <-current.ended:
+		case <-ctx.Done():
+		case <-time.After(abortDelay):
+			return nil, persistence.ErrBackupInProgress
+		}
+		select {
+		case <-current.ended:
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
 }
 
 // BackUpNode writes a backup of this node alone. After a *CorruptError, the backup is complete, but does not count.
 func (s *Service) BackUpNode(ctx context.Context, w io.Writer) error {
 	ctx, leave, ok := s.enter(ctx)
-	if ok {
-		defer leave()
+	if !ok {
+		return memberError(s.opt.Node, errStopping)
 	}
-	if !ok || !s.setBusy(true) {
-		return persistence.ErrBackupInProgress
+	defer leave()
+	endTurn, err := s.awaitTurn(ctx)
+	if err != nil {
+		return err
 	}
-	defer s.setBusy(false)
+	defer endTurn()
 	began, c := time.Now(), newCheck()
-	err := s.opt.Data.Backup(ctx, w, &c.Checker)
+	err = s.opt.Data.Backup(ctx, w, &c.Checker)
 	if err == nil {
 		err = c.result(s.opt.Streams)
 	}

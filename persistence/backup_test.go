@@ -207,7 +207,7 @@ func TestMetaSnapshot(t *testing.T) {
 	}
 	var committed atomic.Bool
 	done := make(chan error, 1)
-	b, err := m.Snapshot(func() {
+	read, err := m.Snapshot(func() {
 		go func() {
 			err := set("new")
 			committed.Store(true)
@@ -217,6 +217,10 @@ func TestMetaSnapshot(t *testing.T) {
 			t.Error("a commit completed during the snapshot callback")
 		}
 	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	b, err := read()
 	if err := errors.Join(err, <-done); err != nil {
 		t.Fatal(err)
 	}

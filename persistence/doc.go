@@ -85,7 +85,7 @@
 // Log.Notify) and Options.OnFull run with roundMu or preallocMu held and must not block. The log
 // calls no method of another package while it holds any of its other locks. fileManager.mu is
 // taken last, but never under Log.mu, because files are opened while it is held.
-// Streams.appendMu and then holeTable.fillMu precede roundMu, and streamTail.writeMu follows it.
+// holeTable.fillMu precedes roundMu, and streamTail.writeMu follows it. Streams.mu precedes Log.mu and Stream.mu.
 //
 // # Files
 //

@@ -21,9 +21,10 @@ type Meta interface {
 	Load(visit func(key, value []byte) error) error
 	// Commit applies the changes atomically and in order. They are durable when it returns.
 	Commit(changes []Change) error
-	// Snapshot returns a copy of the committed state, as the contents of a file that OpenMeta can
-	// open. It calls atSnapshot once at the point in time of the copy, while commits are blocked.
-	Snapshot(atSnapshot func()) ([]byte, error)
+	// Snapshot captures the committed state without copying it, and calls atSnapshot once at that point in time, while
+	// commits are blocked. read returns the state as the contents of a file that OpenMeta can open. It must be called
+	// once and soon, because a commit that enlarges the file may wait for it.
+	Snapshot(atSnapshot func()) (read func() ([]byte, error), err error)
 	// AddChecksums converts a store of an earlier data format, once Open has raised that of its directory. After an
 	// error the store is unchanged, and still works.
 	AddChecksums() error
@@ -118,22 +119,25 @@ func applyChange(b *bolt.Bucket, c Change) error {
 
 // Snapshot copies into memory rather than streaming, because an open read transaction blocks
 // commits that need to remap the file, and the consumer of the copy may be slow.
-func (m *boltMeta) Snapshot(atSnapshot func()) ([]byte, error) {
+func (m *boltMeta) Snapshot(atSnapshot func()) (read func() ([]byte, error), err error) {
 	writer, err := m.db.Begin(true) // blocks commits
 	if err != nil {
 		return nil, err
 	}
 	reader, err := m.db.Begin(false)
-	if err == nil {
-		atSnapshot()
+	if err != nil {
+		return nil, errors.Join(err, writer.Rollback())
 	}
-	if err = errors.Join(err, writer.Rollback()); reader == nil {
-		return nil, err
+	atSnapshot()
+	if err := writer.Rollback(); err != nil {
+		return nil, errors.Join(err, reader.Rollback())
 	}
-	var out bytes.Buffer
-	out.Grow(int(reader.Size()))
-	_, failed := reader.WriteTo(&out)
-	return out.Bytes(), errors.Join(err, failed, reader.Rollback())
+	return func() ([]byte, error) {
+		var out bytes.Buffer
+		out.Grow(int(reader.Size()))
+		_, err := reader.WriteTo(&out)
+		return out.Bytes(), errors.Join(err, reader.Rollback())
+	}, nil
 }
 
 func (m *boltMeta) Close() error { return m.db.Close() }
@@ -203,7 +207,7 @@ func (m *MemoryMeta) Commit(changes []Change) error {
 }
 
 // Snapshot returns an error, because there is no file to copy.
-func (m *MemoryMeta) Snapshot(func()) ([]byte, error) {
+func (m *MemoryMeta) Snapshot(func()) (func() ([]byte, error), error) {
 	return nil, errors.New("cannot snapshot in-memory metadata")
 }
 

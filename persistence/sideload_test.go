@@ -440,8 +440,8 @@ func TestPowerCutAfterFailedAdoption(t *testing.T) {
 			}
 			return nil
 		})
-		if files, err := m.streams.list(); err != nil || files[0].size != m.streams.find(1).last().size {
-			t.Errorf("a backup would copy the tail: %v, error %v", files, err)
+		if v := m.streams.takeCut(func() {}).list()[0]; v.newestLimit != m.streams.find(1).last().size {
+			t.Errorf("a backup would copy the tail: %+v", v)
 		}
 		m.flush(4, true)
 		for seed := range uint64(50) {

@@ -6,15 +6,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"maps"
-	"slices"
+	"sync"
 	"time"
 )
 
 // A backup is crash-consistent: it holds the metadata at one point in time, the log as far as it
 // was durable at that point, and the stream files. Only metadata commits are blocked while that
-// point is taken; all copying happens while the node keeps running.
+// point is taken, which costs the same for any amount of data. All listing and copying happens later,
+// while the node keeps running.
 //
 // The parts are consistent for these reasons:
 //
@@ -23,8 +22,8 @@ import (
 //     that end has its queue.
 //   - A deleted queue's tombstone is synced before the queue leaves the metadata, so if the queue
 //     is missing, its tombstone is before that end.
-//   - The sizes of the stream files are taken at that point too, while no append to them is in
-//     progress. As after a crash, the files may duplicate messages in the copy of the log. None is
+//   - The stream files are those of that point too (see stream_backup.go).
+//     As after a crash, the files may duplicate messages in the copy of the log. None is
 //     missing, because a message reaches a stream file before it is released from the log, and none
 //     is newer than the log, which would contradict the other replicas of a restored cluster.
 //   - The holes in that part of the log are filled first, so the tails of stream files are left out.
@@ -63,31 +62,40 @@ func (s *Store) Sync() error {
 // Pinned is the durable data of a Store at one moment. It is not safe for concurrent use.
 type Pinned struct {
 	store        *Store
-	meta         []byte
-	parts        []extent
-	files        []listedFile
+	segments     []*segment // shares its array with the log, which keeps the pinned elements unchanged
+	durable      uint64
+	streams      *streamCut
 	hold         *hold // nil without one
 	unpinStreams func()
+
+	copyingMeta sync.WaitGroup // ends when the next two fields are set
+	meta        []byte
+	metaErr     error
 }
 
 // Pin keeps the data that is durable now on disk until Unpin. If maxHold is positive, the log also reports nothing
 // further as durable until Release, or for maxHold at most. Appends continue.
+//
+// The holds of a cluster's nodes must overlap, so Pin and Release make no call to the FS, and their work does not grow
+// with the data.
 func (s *Store) Pin(maxHold time.Duration) (_ *Pinned, err error) {
 	p := &Pinned{store: s}
 	if p.unpinStreams, err = s.Streams.pin(); err != nil {
 		return nil, err
 	}
-	s.Streams.appendMu.Lock()
-	if p.files, err = s.Streams.list(); err == nil {
-		if p.meta, err = s.Meta.Snapshot(func() { p.parts, p.hold = s.Log.pin(maxHold) }); err != nil {
-			err = fmt.Errorf("copy metadata: %w", err)
-		}
-	}
-	s.Streams.appendMu.Unlock()
+	readMeta, err := s.Meta.Snapshot(func() {
+		p.streams = s.Streams.takeCut(func() { p.segments, p.durable, p.hold = s.Log.pin(maxHold) })
+	})
 	if err != nil {
 		p.Unpin()
-		return nil, err
+		return nil, fmt.Errorf("copy metadata: %w", err)
 	}
+	p.copyingMeta.Go(func() { // the snapshot can block commits, so it must not wait for a call of Copy
+		if p.hold != nil {
+			<-p.hold.ended
+		}
+		p.meta, p.metaErr = readMeta()
+	})
 	return p, nil
 }
 
@@ -97,18 +105,20 @@ func (p *Pinned) Release() (held bool) { return p.hold != nil && p.store.Log.end
 // Unpin ends the hold, and lets the stores reclaim the data. It must be called exactly once.
 func (p *Pinned) Unpin() {
 	p.Release()
+	p.copyingMeta.Wait()
 	p.store.Log.unpin(0)
 	p.unpinStreams()
 }
 
-// Size returns the total size of the files that Copy reads.
+// Size returns roughly how many bytes Copy reads. It waits for the end of the hold, and must precede Copy.
 func (p *Pinned) Size() int64 {
+	p.copyingMeta.Wait()
 	n := int64(len(p.meta))
-	for _, e := range p.parts {
+	for _, e := range p.store.Log.extents(p.segments, p.durable) {
 		n += e.end + e.footerSize
 	}
-	for _, f := range p.files {
-		n += f.size
+	for _, v := range p.streams.list() {
+		n += v.size()
 	}
 	return n
 }
@@ -116,6 +126,10 @@ func (p *Pinned) Size() int64 {
 // Copy writes the data as a backup. It works only once, because it unpins each segment that it has copied.
 func (p *Pinned) Copy(ctx context.Context, w io.Writer, check *Checker) error {
 	s := p.store
+	if p.copyingMeta.Wait(); p.metaErr != nil {
+		return fmt.Errorf("copy metadata: %w", p.metaErr)
+	}
+	streams, parts := p.streams.list(), s.Log.extents(p.segments, p.durable)
 	if err := s.Log.fillAll(ctx, false); err != nil {
 		return err
 	}
@@ -128,18 +142,18 @@ func (p *Pinned) Copy(ctx context.Context, w io.Writer, check *Checker) error {
 	}
 	check.meta(p.meta)
 	p.meta = nil
-	for i, e := range p.parts {
+	for i, e := range parts {
 		successor := uint64(0)
-		if i+1 < len(p.parts) {
+		if i+1 < len(parts) {
 			successor = e.seg.number + 1
 		}
-		if err := s.Log.copyTo(b, e, appendBound(appendBound(nil, p.parts[0].seg.number), successor)); err != nil {
+		if err := s.Log.copyTo(b, e, appendBound(appendBound(nil, parts[0].seg.number), successor)); err != nil {
 			return err
 		}
 		s.Log.unpin(e.seg.number + 1)
 	}
-	for _, f := range p.files {
-		if err := s.Streams.copyFile(b, f); err != nil {
+	for _, v := range streams {
+		if err := s.Streams.copyStream(b, v); err != nil {
 			return err
 		}
 	}
@@ -183,9 +197,9 @@ type extent struct {
 	footerOffset int64
 }
 
-// pin returns the durable part of the log and keeps the cleaner from reclaiming it until unpin. If maxHold is
-// positive, it also begins a hold.
-func (l *Log) pin(maxHold time.Duration) (parts []extent, h *hold) {
+// pin returns the segments and the durable end of the log, and keeps the cleaner from reclaiming them until unpin. If
+// maxHold is positive, it also begins a hold.
+func (l *Log) pin(maxHold time.Duration) (segments []*segment, durable uint64, h *hold) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if maxHold > 0 {
@@ -193,9 +207,15 @@ func (l *Log) pin(maxHold time.Duration) (parts []extent, h *hold) {
 		own.timer = time.AfterFunc(maxHold, func() { l.endHold(own) })
 		h, l.hold = own, own
 	}
-	durable := l.durable.Load() // the end of a batch or of a segment header
 	l.pinnedFrom = l.segs.first
-	for _, s := range l.segs.all {
+	return l.segs.all, l.durable.Load(), h
+}
+
+// extents returns the parts of pinned segments before durable, which is the end of a batch or of a segment header.
+func (l *Log) extents(segments []*segment, durable uint64) (parts []extent) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range segments {
 		switch {
 		case s.number < segmentOf(durable): // sealed before the next segment was written
 			parts = append(parts, extent{s, int64(s.end), int64(s.footerSize), s.size - int64(s.footerSize)})
@@ -203,7 +223,7 @@ func (l *Log) pin(maxHold time.Duration) (parts []extent, h *hold) {
 			parts = append(parts, extent{seg: s, end: int64(offsetOf(durable))})
 		}
 	}
-	return parts, h
+	return parts
 }
 
 // unpin lets the cleaner reclaim the segments numbered below before, or all segments if before is
@@ -232,86 +252,4 @@ func (l *Log) copyTo(b *backupWriter, e extent, bounds []byte) error {
 	return b.writeFile(segmentName(e.seg.number), e.end+e.footerSize,
 		io.NewSectionReader(file, 0, oldestOffset), bytes.NewReader(bounds),
 		io.NewSectionReader(file, boundsEnd, e.end-boundsEnd), io.NewSectionReader(file, e.footerOffset, e.footerSize))
-}
-
-// pin defers the deletion of stream files until release is called.
-func (s *Streams) pin() (release func(), err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.pinned {
-		return nil, ErrBackupInProgress
-	}
-	s.pinned, s.unpinned = true, nil
-	s.backups++
-	return func() {
-		s.mu.Lock()
-		ids := slices.Sorted(maps.Keys(s.deferredRemovals))
-		s.pinned = false
-		s.mu.Unlock()
-		for _, id := range ids {
-			_ = s.remove(id, nil) // the stream's next removal tries again, as does retention after a restart
-		}
-		s.mu.Lock()
-		s.backups--
-		s.mu.Unlock()
-	}, nil
-}
-
-// listedFile is a stream file with its size at the time of a backup.
-type listedFile struct {
-	name string
-	size int64
-}
-
-// list returns the stream files. s.appendMu must be held.
-func (s *Streams) list() (files []listedFile, err error) {
-	names, err := s.fs.ReadDir(streamDir)
-	if err != nil {
-		return nil, fmt.Errorf("list %s: %w", streamDir, err)
-	}
-	markers := parseTailMarkers(names)
-	for _, name := range names {
-		id, first, ok := parseStreamName(name)
-		if !ok {
-			continue
-		}
-		f := listedFile{name: streamDir + "/" + name}
-		file, err := s.fs.OpenFile(f.name, false)
-		if errors.Is(err, fs.ErrNotExist) { // its removal began before the backup
-			continue
-		}
-		if err == nil {
-			f.size, err = file.Size()
-			err = errors.Join(err, file.Close())
-		}
-		if err != nil {
-			return nil, fmt.Errorf("open %s: %w", f.name, err)
-		}
-		if m := markers[id]; len(m) > 0 && m[len(m)-1].first == first {
-			f.size = min(f.size, m[len(m)-1].size)
-			if t := s.find(id); t != nil { // a failed adoption leaves the marker behind bytes that may still change
-				if last := t.last(); last != nil && last.first == first {
-					f.size = min(f.size, last.size)
-				}
-			}
-		}
-		files = append(files, f)
-	}
-	return files, nil
-}
-
-func (s *Streams) copyFile(b *backupWriter, f listedFile) error {
-	file, err := s.fs.OpenFile(f.name, false)
-	if err == nil {
-		defer file.Close()
-	}
-	s.mu.Lock()
-	if slices.Contains(s.unpinned, f.name) { // another file may have its name by now
-		err = errors.New("this node's replica of the stream was rebuilt during the backup; try again")
-	}
-	s.mu.Unlock()
-	if err != nil {
-		return fmt.Errorf("open %s: %w", f.name, err)
-	}
-	return b.writeFile(f.name, f.size, io.NewSectionReader(file, 0, f.size))
 }

@@ -28,9 +28,6 @@ type Streams struct {
 	logger  *slog.Logger
 	log     atomic.Pointer[Log] // set when a Log opens with these Streams
 
-	// appendMu is held for reading during an append, and for writing while a backup records the
-	// sizes of the files. It is taken before mu.
-	appendMu iolock.RWMutex
 	// removeMu is held while files leave deferredRemovals, including their deletion. It is taken before mu.
 	removeMu iolock.Mutex
 
@@ -39,10 +36,12 @@ type Streams struct {
 	truncated        []uint64                // see Truncated
 	markers          map[uint64][]tailMarker // of the unopened streams
 	opened           map[uint64]*Stream
-	pinned           bool                // a backup is copying the files
-	backups          int                 // the backups that are copying, or deleting their deferredRemovals
-	deferredRemovals map[uint64][]string // for each stream, the files to delete after the backup, in order
-	unpinned         []string            // the files that could not wait for the end of the running backup
+	unreadable       map[uint64]streamView // the streams whose Open has failed
+	changes          int                   // in progress; see beginChange
+	cut              *streamCut            // of the running backup, or nil
+	pinned           bool                  // a backup is copying the files
+	backups          int                   // the backups that are copying, or deleting their deferredRemovals
+	deferredRemovals map[uint64][]string   // for each stream, the files to delete after the backup, in order
 }
 
 // OpenStreams lists the existing stream files. If salvage is set, Streams.Open skips and logs
@@ -58,7 +57,8 @@ func OpenStreams(fsys FS, salvage bool, logger *slog.Logger) (*Streams, error) {
 		}
 	}
 	s := &Streams{fs: fsys, salvage: salvage, logger: logger, unopened: map[uint64][]uint64{},
-		markers: parseTailMarkers(names), opened: map[uint64]*Stream{}, deferredRemovals: map[uint64][]string{}}
+		markers: parseTailMarkers(names), opened: map[uint64]*Stream{}, deferredRemovals: map[uint64][]string{},
+		unreadable: map[uint64]streamView{}}
 	for _, name := range names { // sorted, so each stream's files are in order
 		if id, first, ok := parseStreamName(name); ok {
 			s.unopened[id] = append(s.unopened[id], first)
@@ -83,6 +83,7 @@ func (s *Streams) Unopened() (ids []uint64) {
 
 // Remove implements stream.Directory.
 func (s *Streams) Remove(id uint64) error {
+	defer s.beginChange(id)()
 	all, err := s.fs.ReadDir(streamDir)
 	if err != nil {
 		return fmt.Errorf("list %s: %w", streamDir, err)
@@ -96,6 +97,7 @@ func (s *Streams) Remove(id uint64) error {
 	s.mu.Lock()
 	opened := s.opened[id]
 	delete(s.opened, id)
+	delete(s.unreadable, id)
 	delete(s.markers, id)
 	delete(s.unopened, id)
 	s.mu.Unlock()
@@ -119,7 +121,6 @@ func (s *Streams) takeDeferredRemovals(id uint64) []string {
 	defer s.mu.Unlock()
 	names := s.deferredRemovals[id]
 	delete(s.deferredRemovals, id)
-	s.unpinned = append(s.unpinned, names...)
 	return names
 }
 
@@ -214,7 +215,7 @@ type Stream struct {
 	tail     streamTail
 
 	// renameMu is held for reading while a file is read by its name, and for writing while a replacement takes over
-	// a name. It is taken after Streams.appendMu, and before mu.
+	// a name. It is taken before mu.
 	renameMu iolock.RWMutex
 
 	mu     sync.Mutex    // guards the fields below
@@ -254,6 +255,7 @@ func (s *Stream) Segments() (all []stream.Segment) {
 
 // Trim implements stream.Files.
 func (s *Stream) Trim(start uint64) error {
+	defer s.streams.beginChange(s.id)()
 	if err := s.finishReplacement(); err != nil {
 		return err
 	}

@@ -14,8 +14,7 @@ func (s *Stream) Append(chunks []stream.Chunk, begin bool) (err error) {
 	if chunks = chunksFrom(chunks, s.tail.adopted); len(chunks) == 0 {
 		return nil
 	}
-	s.streams.appendMu.RLock()
-	defer s.streams.appendMu.RUnlock()
+	defer s.streams.beginChange(s.id)()
 	if s.tail.marker.size > 0 && !begin {
 		if chunks, err = s.adopt(chunks); len(chunks) == 0 {
 			return err

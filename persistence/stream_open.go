@@ -13,13 +13,22 @@ import (
 
 // Open implements stream.Directory. It truncates an append that a crash has torn, and returns a
 // *CorruptionError for any other corruption.
-func (s *Streams) Open(id uint64, salvage bool) (stream.Files, error) {
-	// New files may get the names of these, so their removal cannot wait. The backup then fails.
+func (s *Streams) Open(id uint64, salvage bool) (_ stream.Files, err error) {
+	defer s.beginChange(id)()
+	// Recovery changes files, and new files may get the names of removed ones, so their removal cannot wait either.
+	s.invalidateView(id)
 	if err := s.removeNow(s.takeDeferredRemovals(id)); err != nil {
 		return nil, err
 	}
 	s.mu.Lock()
 	firsts, markers := s.unopened[id], s.markers[id]
+	defer func() {
+		if err != nil && len(firsts) > 0 { // backups still include the files
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.unreadable[id] = unopenedView(id, firsts, markers)
+		}
+	}()
 	delete(s.markers, id)
 	delete(s.unopened, id)
 	s.mu.Unlock()

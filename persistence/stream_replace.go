@@ -77,8 +77,7 @@ func (r *replacement) Seal(cleaned, tombstoneEnd uint64) error {
 // Install implements stream.Replacement.
 func (r *replacement) Install() error {
 	s, f := r.s, new(r.f)
-	s.streams.appendMu.RLock()
-	defer s.streams.appendMu.RUnlock()
+	defer s.streams.beginChange(s.id)()
 	if s.streams.isBackingUp() {
 		return stream.ErrInterrupted
 	}

@@ -101,7 +101,7 @@ func TestBackupRefusesRecreatedStreamFile(t *testing.T) {
 	all := x.s.streams
 	for _, recreate := range []bool{true, false} {
 		release, _ := all.pin()
-		listed, _ := all.list()
+		listed := all.takeCut(func() {}).list()
 		if recreate {
 			removeErr := all.Remove(7)
 			files, err := all.Open(7, false)
@@ -112,7 +112,7 @@ func TestBackupRefusesRecreatedStreamFile(t *testing.T) {
 			x.mustAppend(50, 10, true)
 		}
 		w := newBackupWriter(t.Context(), io.Discard, new(Checker))
-		if err := all.copyFile(w, listed[0]); (err != nil) != recreate {
+		if err := all.copyStream(w, listed[0]); (err != nil) != recreate {
 			t.Errorf("recreated %v: the copy returned %v", recreate, err)
 		}
 		release()

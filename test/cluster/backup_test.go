@@ -302,3 +302,22 @@ func TestRestoreClusterBackupOfRelease(t *testing.T) {
 		})
 	}
 }
+
+// TestBackupAfterFailedOne begins while the slow node is still in a step of the backup that its disk has failed.
+func TestBackupAfterFailedOne(t *testing.T) {
+	for _, command := range []string{"backup", "backup_cluster"} {
+		testcluster.RunCase(t, command, func(t *testing.T) {
+			nodes := startCluster(t, 3)
+			awaitVoters(t, nodes)
+			slow := nodes[2]
+			ch := slow.open()
+			ch.Declare("q", true, nil)
+			restore := slow.DelaySyncs(slow.Process(), 70*time.Second)
+			ch.Send("", "q", amqp.Publishing{DeliveryMode: amqp.Persistent})
+			time.Sleep(time.Second)
+			nodes[0].expectExit(69, "backup_cluster "+nodes[0].backupFile(), slow.name(2)+": it has made no progress")
+			defer time.AfterFunc(5*time.Second, restore).Stop()
+			slow.mustRun("ctl", command+" "+slow.backupFile())
+		})
+	}
+}
