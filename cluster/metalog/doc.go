@@ -57,6 +57,7 @@
 //	lock.go          the state of the write lock, and how the leader chooses its next holder
 //	propose.go       this node's lock requests and proposals
 //	peers.go         frames between nodes, peer status and early elections
+//	slow_disk.go     elections and leaders on slow disks
 //	wait_applied.go  waiting until other nodes have applied a change
 //	lease.go         how long a node may assume that it has all changes
 //	members.go       voters, learners and membership changes

@@ -14,3 +14,10 @@ func WithoutEcho(body []byte) []byte {
 	s.echo = 0
 	return s.append(nil)
 }
+
+// Slowdown returns how often failed elections have extended the election timeout.
+func (g *Group) Slowdown() int {
+	result := make(chan int)
+	g.enqueue(func() { result <- g.slowdown })
+	return <-result
+}

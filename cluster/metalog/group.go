@@ -94,17 +94,20 @@ type Group struct {
 	overdueIndex    uint64        // the highest index at which a waiter timed out; a node below it has no lease
 	outbox          []*pb.Message // Raft messages for other nodes, until flushOutbox
 	pendingConf     *confChange
-	leader          uint64    // 0 means no known leader
-	leaderChangedAt time.Time // the start of the wait for a leader, if there is none
-	ledTerm         uint64    // the last term in which this node was the leader since Open, or 0
-	fastTicks       int       // counts the fast ticks
-	campaignTick    int       // fast tick of the next early election; 0 means none
-	slowdown        int       // Raft ticks that are skipped after each one, while elections keep failing
-	lastChangeIndex uint64    // index of the last applied change
-	confIndex       uint64    // index of the last applied membership change
-	appliedAtTick   uint64    // a peer that has applied this index has caught up
-	lagging         bool      // some other node reports that this node lags
-	failureReported bool      // StateMachine.Failed has been called
+	leader          uint64 // 0 means no known leader
+	leaderChangedAt time.Time
+	connectedAt     time.Time // when a node last became reachable
+	votedAt         time.Time // when this node voted in the current term; zero once that term has a leader
+	ownDisk         diskProbe
+	ledTerm         uint64 // the last term in which this node was the leader since Open, or 0
+	fastTicks       int    // counts the fast ticks
+	campaignTick    int    // fast tick of the next early election; 0 means none
+	slowdown        int    // Raft ticks that are skipped after each one, while elections keep failing
+	lastChangeIndex uint64 // index of the last applied change
+	confIndex       uint64 // index of the last applied membership change
+	appliedAtTick   uint64 // a peer that has applied this index has caught up
+	lagging         bool   // some other node reports that this node lags
+	failureReported bool   // StateMachine.Failed has been called
 }
 
 // inbox holds the tasks that other goroutines have queued for the run goroutine, and the status
@@ -298,11 +301,7 @@ func (g *Group) fastTick() {
 	}
 	g.maybeChangeVoters()
 	g.maybeCampaignEarly()
-	if g.leader == g.opt.ID && len(g.unsynced) > 0 && time.Since(g.syncWaitStart) >= maxContendedHold &&
-		g.isOvertaken() {
-		g.syncWaitStart = time.Now()
-		g.transferLeadership()
-	}
+	g.maybeLeaveSlowDisk()
 	g.checkTimeouts()
 }
 
@@ -315,6 +314,7 @@ func (g *Group) processReady() bool {
 	}
 	if rd.SoftState != nil && rd.SoftState.Lead != g.leader {
 		g.leader, g.leaderChangedAt = rd.SoftState.Lead, time.Now()
+		g.votedAt, g.ownDisk = time.Time{}, diskProbe{}
 		g.resendPending()
 	}
 	for _, m := range rd.Messages {
@@ -357,14 +357,9 @@ func (g *Group) maybeSnapshot() {
 // A change therefore costs each node one fsync, not two.
 func (g *Group) handleStorageAppend(m *pb.Message) {
 	responses, mustSync := m.GetResponses(), g.mustSync(m)
-	if g.leader == 0 && m.GetTerm() > g.hardState.GetTerm() && time.Since(g.leaderChangedAt) > leaderlessTimeout {
-		g.slowdown = min(g.slowdown+1, maxSlowdown) // a voter may need longer than the timeout to store its vote
-	}
+	g.noteElection(m)
 	var synced func(error)
 	if mustSync {
-		if len(g.unsynced) == 0 {
-			g.syncWaitStart = time.Now()
-		}
 		g.unsynced = append(g.unsynced, responses)
 		synced = g.onSynced
 	} else if last := len(g.unsynced) - 1; last >= 0 { // the responses may depend on unsynced writes
@@ -384,17 +379,8 @@ func (g *Group) onSynced(err error) {
 	g.enqueue(func() {
 		g.fail(err)
 		responses := g.unsynced[0]
-		g.unsynced, g.syncWaitStart = g.unsynced[1:], time.Now()
+		g.unsynced = g.unsynced[1:]
 		g.deliverResponses(responses)
-	})
-}
-
-// isOvertaken reports whether another voter has applied more than this leader. That proves that a
-// majority can commit without this node's disk. When all disks are slow, a new leader would not
-// help.
-func (g *Group) isOvertaken() bool {
-	return slices.ContainsFunc(g.conf.GetVoters(), func(id uint64) bool {
-		return id != g.opt.ID && g.isReachable(id) && g.peers[id].applied > g.applied
 	})
 }
 
@@ -402,9 +388,7 @@ func (g *Group) isOvertaken() bool {
 // shutdown, and does not wait for the transfer.
 func (g *Group) StepDown() { g.enqueue(g.transferLeadership) }
 
-// transferLeadership transfers leadership to the reachable voter with the highest applied index. A
-// leader whose disk has stalled also calls it: that leader cannot see what is committed, so it
-// cannot grant the lock.
+// transferLeadership transfers leadership to the reachable voter with the highest applied index.
 func (g *Group) transferLeadership() {
 	best := uint64(0)
 	for _, id := range g.conf.GetVoters() {

@@ -671,25 +671,6 @@ func TestSimultaneousStartsRarelySplitTheVote(t *testing.T) {
 	})
 }
 
-// The election timeout must keep growing although the slow voter reconnects during every election.
-func TestElectionWaitsForASlowVoterThatReconnects(t *testing.T) {
-	withReliableWorld(t, 3, func(t *testing.T, w *world) {
-		w.commitSettled(t, 1)
-		w.stopAll(w.nodes[2])
-		w.stopAll(w.nodes[:2]...)()
-		delay := &w.processOf(2).disk.delay
-		delay.Store(int64(12 * time.Second))
-		defer delay.Store(0)
-		for start := time.Now(); w.processOf(1).group.Status().Leader == 0; w.connect(2) {
-			if time.Since(start) > 20*time.Minute {
-				t.Error("no leader after 20 minutes")
-				return
-			}
-			time.Sleep(10 * time.Second)
-		}
-	})
-}
-
 // Nodes 1 and 2 continue from old disks. However far they get, node 3 stops if it has newer changes, and only then.
 func TestLateNodeAfterForcedStart(t *testing.T) {
 	for _, newer := range []int{0, 5} {

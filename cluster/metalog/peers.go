@@ -98,9 +98,8 @@ func (g *Group) SetSender(id uint64, to Sender) {
 			for _, p := range g.peers { // they may be waiting for the node; see reachedPeers
 				g.sendStatus(p)
 			}
-		}
-		if to != nil && g.leader == 0 {
-			g.leaderChangedAt = time.Now() // a majority may be reachable now, so restart the wait for a leader
+		} else {
+			g.connectedAt = time.Now()
 		}
 		g.reportUndelivered(id, pb.MsgSnap) // any snapshot in flight is lost
 	})

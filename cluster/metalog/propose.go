@@ -195,7 +195,8 @@ func (g *Group) failPending(err error) {
 // the log contains.
 func (g *Group) checkTimeouts() {
 	now := time.Now()
-	leaderless := g.leader == 0 && now.Sub(g.leaderChangedAt) >= leaderlessTimeout
+	waited := min(now.Sub(g.leaderChangedAt), now.Sub(g.connectedAt)) // a new connection may complete a majority
+	leaderless := g.leader == 0 && waited >= leaderlessTimeout
 	if len(g.pending) > 0 && (leaderless || now.Sub(g.pending[0].proposedAt) >= requestTimeout) {
 		g.releasedIndex = max(g.releasedIndex, g.grantIndex)
 		g.failPending(ErrOutcomeUnknown)
@@ -203,7 +204,7 @@ func (g *Group) checkTimeouts() {
 	if len(g.pending) > 0 && now.Sub(g.lastProgress) >= resendInterval {
 		g.resendPending()
 	}
-	noMajority := g.leader == 0 && now.Sub(g.leaderChangedAt) >= requestTimeout
+	noMajority := g.leader == 0 && waited >= requestTimeout
 	g.failLockRequests(ErrNoMajority, func(w lockRequest) bool {
 		return noMajority || min(now.Sub(w.requestedAt), now.Sub(g.backlogMovedAt)) >= requestTimeout
 	})

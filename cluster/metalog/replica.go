@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"time"
 
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	"go.etcd.io/raft/v3"
@@ -44,8 +43,7 @@ type replica struct {
 	skipsByClock bool      // the node was forced, and has had neither a leader nor a pre-vote since
 	forcedCommit uint64    // what the state machine had applied at a forced start
 
-	unsynced      [][]*pb.Message // responses that wait for an fsync, per append, oldest first
-	syncWaitStart time.Time       // since when the replica has waited without an fsync completing
+	unsynced [][]*pb.Message // responses that wait for an fsync, per append, oldest first
 }
 
 // ErrStopped means that Raft panicked on its input, as it does when the storage has lost data. The

@@ -223,3 +223,26 @@ func TestSlowLinkCausesNoElection(t *testing.T) {
 		}
 	})
 }
+
+// The election needs the vote of a slow disk, and the two voters keep losing their connection.
+func TestElectionWaitsForASlowVoterThatReconnects(t *testing.T) {
+	for _, interval := range []time.Duration{time.Second, 3 * time.Second, 10 * time.Second} {
+		t.Run(interval.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				tc, r := startThreeNodes()
+				defer tc.crashAll()
+				tc.stopClients()
+				old := r.n.opts.NodeID
+				slow, fast := 1+old%3, 1+(old+1)%3
+				defer tc.at(slow).slowSyncs(12 * time.Second)()
+				tc.crash(old)
+				for start := time.Now(); tc.leader() == nil; tc.reconnect(slow, fast) {
+					if time.Since(start) > 5*time.Minute {
+						t.Fatal("no leader after 5 minutes")
+					}
+					wait(interval)
+				}
+			})
+		})
+	}
+}

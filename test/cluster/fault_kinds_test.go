@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"errors"
 	"slices"
 	"testing"
 	"time"
@@ -80,10 +81,49 @@ var faults = []fault{ // read-only
 		f.awaitAvailable(n)
 		f.holdFault(15)
 	}},
+	{name: "slow-voter", do: (*faultRun).electWithSlowVoter},
 	{name: "full-disk", do: func(f *faultRun) { f.fillDisks(f.randomNode()) }},
 	{name: "full-disks", do: func(f *faultRun) { f.fillDisks(f.nodes...) }},
 	{name: "clock-step", do: (*faultRun).stepClock},
 	{name: "clock-restore", do: (*faultRun).restoreWithEarlierClock},
+}
+
+// electWithSlowVoter kills the metadata leader, and so many other nodes that the election needs a voter whose fsyncs
+// outlast the election timeout.
+func (f *faultRun) electWithSlowVoter() {
+	down := []*node{f.awaitMetadataLeader(f.nodes[0])}
+	for len(down) < (len(f.nodes)-1)/2 {
+		down = append(down, f.randomNodeExcept(down...))
+	}
+	slow := f.randomNodeExcept(down...)
+	restore := f.delaySyncs(slow, time.Duration(2500+f.random.IntN(3000))*time.Millisecond)
+	for _, n := range down {
+		n.Kill()
+	}
+	f.awaitMetadataLeader(f.randomNodeExcept(append(down, slow)...), down...)
+	restore()
+	f.startAll(down...)
+}
+
+// awaitMetadataLeader returns the leader of the metadata Raft group as n sees it, once that is none of the given nodes.
+func (f *faultRun) awaitMetadataLeader(n *node, except ...*node) (leader *node) {
+	f.t.Helper()
+	f.await("the metadata has a leader", func() error {
+		var all []struct {
+			Name  string
+			State string `json:"raft_state"`
+		}
+		err := f.query(n, "nodes?columns=name,raft_state", &all)
+		for _, seen := range all {
+			i := slices.IndexFunc(f.nodes, func(n *node) bool { return f.nameOf(n) == seen.Name })
+			if seen.State == "leader" && i >= 0 && !slices.Contains(except, f.nodes[i]) {
+				leader = f.nodes[i]
+				return nil
+			}
+		}
+		return errors.Join(err, errors.New("no leader"))
+	})
+	return leader
 }
 
 // randomNode picks any node.
