@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"strings"
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/internal/quota"
@@ -45,10 +44,10 @@ func newMemoryBudgets() *MemoryBudgets { return &MemoryBudgets{Quotas: &quota.Le
 
 // countDefinition implements meta.State.OnSize. MQTT clients create queues and bindings without knowing, and cannot
 // list them, so only those have a limit.
-func (budgets *MemoryBudgets) countDefinition(vhost, name string, bytes int) {
+func (budgets *MemoryBudgets) countDefinition(vhost, name string, queues, bytes int) {
 	kind := quota.Definitions
-	if IsMQTTSession(name) || strings.HasPrefix(name, MQTTSharePrefix) {
-		kind = quota.MQTTSubscriptions
+	if hasMQTTName(name) {
+		kind, bytes = quota.MQTTSubscriptions, bytes+queues*idleQueueBytes
 	}
 	budgets.Quotas.Add(kind, vhost, int64(bytes))
 }

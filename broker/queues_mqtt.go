@@ -26,6 +26,11 @@ const (
 // IsMQTTSession reports whether a queue belongs to the session of an MQTT client.
 func IsMQTTSession(queue string) bool { return strings.HasPrefix(queue, MQTTSessionPrefix) }
 
+// hasMQTTName reports whether a queue has the name of one that belongs to an MQTT session or shared subscription.
+func hasMQTTName(queue string) bool {
+	return IsMQTTSession(queue) || strings.HasPrefix(queue, MQTTSharePrefix)
+}
+
 // isMQTTQoS0 reports whether def is the qos0 queue of a session. Only such a queue is best-effort.
 func isMQTTQoS0(def *meta.Queue) bool {
 	rest, ok := strings.CutPrefix(def.Name, MQTTSessionPrefix)

@@ -25,7 +25,8 @@ const (
 type recentHistory struct {
 	statefulDefaults
 	maxMessages int64
-	migrating   atomic.Bool // the messages are in flight to the state queue
+	migrating   atomic.Bool  // the messages are in flight to the state queue
+	bytes       atomic.Int64 // of the messages in ring
 
 	mu     sync.Mutex           // guards the following fields; taken after Broker.mu
 	ring   []recentHistoryEntry // used as a ring buffer once it is full
@@ -76,10 +77,11 @@ func (h *recentHistory) add(msg *queue.Message, extraKeys []string, id uint64) (
 	k.Body, k.Shared, k.Native = bytes.Clone(msg.Body), nil, bytes.Clone(msg.Native)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if int64(len(h.ring)) < h.maxMessages {
+	if h.bytes.Add(int64(k.Size())); int64(len(h.ring)) < h.maxMessages {
 		h.ring = append(h.ring, k)
 		return 0
 	}
+	h.bytes.Add(-int64(h.ring[h.oldest].Size()))
 	evicted, h.ring[h.oldest] = h.ring[h.oldest].id, k
 	h.oldest = (h.oldest + 1) % len(h.ring)
 	return evicted
@@ -294,6 +296,7 @@ func (h *recentHistory) migrate(b *Broker, to *queue.Queue) {
 		if stored { // no message was added meanwhile: publishers use the state queue
 			h.mu.Lock()
 			h.ring, h.oldest = nil, 0
+			h.bytes.Store(0)
 			h.mu.Unlock()
 		}
 		h.migrating.Store(false)

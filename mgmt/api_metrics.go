@@ -98,6 +98,9 @@ func (s *Server) metricsSources() metrics.Sources {
 		Backups:     s.opt.Backups,
 		MQTTState:   s.localMQTTState,
 		KafkaGroups: func(in func(string) bool) []group.View { return s.kafkaGroupViews(context.Background(), in) },
+
+		HistoryMemory: s.samples.memoryBytes,
+		ReplicaMemory: s.opt.Node.ReplicaMemory,
 	}
 }
 

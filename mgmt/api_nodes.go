@@ -271,9 +271,10 @@ func (s *Server) hasLocalAlarm(a broker.Alarm) bool { return s.opt.Broker.Alarms
 func (n *nodeRow) memoryBreakdown() object {
 	o := object{{"heap", int64(metrics.ReadRuntime("/memory/classes/heap/objects:bytes"))},
 		{"stacks", int64(metrics.ReadRuntime("/memory/classes/heap/stacks:bytes"))}}
-	for _, category := range metrics.MemoryCategories(n.s.opt.Broker, n.MemoryUsed) {
+	all := n.s.memoryCategories(n.MemoryUsed)
+	for _, category := range all {
 		o = append(o, field{category.Name, category.Bytes})
 	}
-	return append(o, field{"strategy", "allocated"},
+	return append(o, field{"largest", largestUser(all, n.MemoryUsed)}, field{"strategy", "allocated"},
 		field{"total", object{{"erlang", n.MemoryUsed}, {"rss", n.MemoryUsed}, {"allocated", n.MemoryUsed}}})
 }

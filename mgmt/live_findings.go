@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
+	"github.com/leveretmq/leveret/mgmt/metrics"
 	"github.com/leveretmq/leveret/schedule"
 )
 
@@ -81,6 +82,7 @@ var severityByCode = map[string]string{
 	"partition_misnumbered":     severityBad,
 	"stream_messages_lost":      severityBad,
 	"hanging_transaction":       severityBad,
+	"state_limit":               severityWarn,
 	"long_transaction":          severityWarn,
 	"aborted_transactions":      severityWarn,
 	"under_replicated":          severityWarn,
@@ -177,6 +179,7 @@ type diagnoser struct {
 	links     *link.Manager     // may be nil
 	schedules *schedule.Manager // may be nil
 	reads     *diskwait.Group
+	memory    func(used int64) []metrics.MemoryCategory
 
 	txnTimeout time.Duration // the longest of a Kafka transaction
 

@@ -19,6 +19,7 @@ const (
 // nodeFindings returns the findings that are not about a single queue.
 func (d *diagnosis) nodeFindings() (all []finding) {
 	all = append(all, d.alarmFindings()...)
+	all = append(all, d.stateLimitFindings()...)
 	all = append(all, d.idleBacklogFindings()...)
 	all = append(all, d.parkedExchangeFindings()...)
 	all = append(all, d.certificateFindings()...)
@@ -83,7 +84,9 @@ func (d *diagnosis) alarmFindings() (all []finding) {
 			"free memory or disk space, or adjust vm_memory_high_watermark or disk_free_limit; consumers are not blocked",
 			object{{"alarm", string(a)}, {"disk_free", r.DiskFree}, {"disk_free_limit", r.DiskLimit},
 				{"mem_used", r.MemoryUsed}, {"mem_limit", r.MemoryLimit}})
-		f.key = string(a)
+		if f.key = string(a); a == broker.MemoryAlarm {
+			f.evidence = append(f.evidence, field{"largest", largestUser(d.memory(r.MemoryUsed), r.MemoryUsed)})
+		}
 		all = append(all, f)
 	}
 	if r.DiskStall > 0 {

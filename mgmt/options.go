@@ -82,6 +82,8 @@ type Node struct {
 	Draining              func() bool // reports maintenance mode; nil means never
 	// RevocationProblems describes the certificate revocation lists that cannot be used now. It may be nil.
 	RevocationProblems func() []ConfigProblem
+	// ReplicaMemory estimates the bytes of the node's replicas. It may be nil.
+	ReplicaMemory func() int64
 	// Kafka describes the Kafka listeners of the cluster. It may be nil.
 	Kafka func() KafkaStatus
 	// NotReady returns why the node cannot serve clients, or "" if it can. If NotReady is nil, the

@@ -281,6 +281,7 @@ func (c *committer) finalizeBatch(b batch) {
 	p, _ := c.chunks[len(c.chunks)-1].clip(b.start, b.end)
 	rec.put(p[len(p)-commitSize:])
 	l.mu.Lock()
+	l.footerMemory = int64(cap(c.footer.buf))
 	if l.segs.active() == b.seg { // return the footer space that appends over-reserved
 		l.footerReserve += int64(len(c.footer.buf)-footerBefore) - headerBytes
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/mgmt"
 )
 
@@ -204,7 +205,8 @@ func (s *Server) mgmtNode() mgmt.Node {
 		Listeners: s.mgmtListeners, Resources: s.resources, Draining: s.maintenance.draining.Load,
 		NotReady: s.notReadyReason, Backup: s.Backup, Kafka: s.kafkaStatus, AdvanceClock: s.advanceClock,
 		ConfigProblems:     slices.Concat(s.opt.Web.ConfigProblems, s.pluginProblems()),
-		RevocationProblems: s.revocationProblems}
+		RevocationProblems: s.revocationProblems,
+		ReplicaMemory:      func() int64 { return cluster.ReplicaMemory(s.clusterNode) }}
 }
 
 // mgmtListeners describes all listeners for the management API.
@@ -254,13 +256,13 @@ func (r *reloadableTLS) leaf() *x509.Certificate {
 // resources returns the node's memory, disk and file descriptor usage.
 func (s *Server) resources() mgmt.Resources {
 	marks := s.monitor.watermarks()
-	r := mgmt.Resources{MemoryUsed: memoryUsed(), MemoryLimit: marks.Memory, DiskLimit: marks.DiskFree,
+	r := mgmt.Resources{MemoryUsed: MemoryUsed(), MemoryLimit: marks.Memory, DiskLimit: marks.DiskFree,
 		LowFileDescriptors: lowOnDescriptors()}
 	if s.opt.DataDir != "" {
 		r.DiskFree, _ = s.freeSpace.read(s.disk()) // 0 if unknown
 		log := s.log.Stats()
 		r.LogWrites, r.LogWritten, r.LogSyncs, r.LogSyncTime = log.Writes, log.Written, log.Syncs, log.SyncTime
-		r.DiskStall = s.diskStall()
+		r.DiskStall, r.LogMemory = s.diskStall(), log.Memory
 	}
 	return r
 }

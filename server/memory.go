@@ -12,9 +12,9 @@ import (
 	"strings"
 )
 
-// memoryUsed returns the number of bytes that the Go runtime has obtained from the operating system
+// MemoryUsed returns the number of bytes that the Go runtime has obtained from the operating system
 // and not released.
-func memoryUsed() int64 {
+func MemoryUsed() int64 {
 	s := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(s)
 	return int64(s[0].Value.Uint64() - s[1].Value.Uint64())

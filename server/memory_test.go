@@ -75,7 +75,7 @@ func TestMemoryOfThisMachine(t *testing.T) {
 	if n := MemoryTotal(); n < 64<<20 {
 		t.Errorf("%d bytes", n)
 	}
-	if used := memoryUsed(); used < 1<<20 || used > 1<<34 {
+	if used := MemoryUsed(); used < 1<<20 || used > 1<<34 {
 		t.Errorf("%d bytes used", used)
 	}
 }

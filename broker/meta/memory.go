@@ -4,7 +4,7 @@ package meta
 const (
 	queueBytes    = 800
 	exchangeBytes = 900
-	bindingBytes  = 600
+	bindingBytes  = 420
 	argumentBytes = 64
 )
 
@@ -12,19 +12,19 @@ const (
 // because they change in place.
 func (s *State) countQueue(q *Queue, n int) {
 	if q != nil && s.OnSize != nil {
-		s.OnSize(q.VHost, q.Name, n*(queueBytes+len(q.Name)))
+		s.OnSize(q.VHost, q.Name, n, n*(queueBytes+len(q.Name)))
 	}
 }
 
 func (s *State) countExchange(e *Exchange, n int) {
 	if e != nil && s.OnSize != nil {
-		s.OnSize(e.VHost, "", n*(exchangeBytes+len(e.Name)))
+		s.OnSize(e.VHost, "", 0, n*(exchangeBytes+len(e.Name)))
 	}
 }
 
 // countBinding takes the length of the binding's key, which has all its names and arguments.
 func (s *State) countBinding(b *Binding, keyBytes, n int) {
 	if s.OnSize != nil {
-		s.OnSize(b.VHost, b.Dest, n*(bindingBytes+2*keyBytes+argumentBytes*len(b.Arguments)))
+		s.OnSize(b.VHost, b.Dest, 0, n*(bindingBytes+2*keyBytes+argumentBytes*len(b.Arguments)))
 	}
 }

@@ -153,8 +153,8 @@ type State struct {
 	// host.
 	OnChange func(old, now any)
 	// OnSize, if not nil, gets each change of the memory of queues, exchanges and bindings. name is that of the queue,
-	// or of a binding's destination.
-	OnSize func(vhost, name string, bytes int)
+	// or of a binding's destination. queues is the change of the number of queues.
+	OnSize func(vhost, name string, queues, bytes int)
 }
 
 // New returns an empty State.

@@ -3,6 +3,7 @@ package quorum
 import (
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -24,6 +25,8 @@ type replica struct {
 	stream *streamReplica
 
 	woken bool // the replica is in pendingReplicas.woken, whose mu guards this field
+
+	memoryBytes atomic.Int64 // see Node.MemoryBytes
 
 	// lifecycleMu is held during start and remove, because start releases mu while it opens a stream's files. Both
 	// can wait for the disk, so their callers must not hold the broker's lock.

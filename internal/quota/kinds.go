@@ -59,3 +59,6 @@ func (k Kind) Title() string { return kinds[k].title }
 
 // Remedy returns a sentence that tells an operator how to reduce the state.
 func (k Kind) Remedy() string { return kinds[k].remedy }
+
+// Refuses reports whether clients are refused at the limit. Otherwise old state gives way, and a full total is normal.
+func (k Kind) Refuses() bool { return k != Producers && k != TransactionalIDs && k != MQTTResends }

@@ -37,15 +37,8 @@ func UnackedBytes(q *broker.QueueView) int64 {
 	return max(n, 0)
 }
 
-// QueueMemory estimates a queue's memory use: the queue itself, its index, and the bodies in
-// memory. The index of a stream is small enough to ignore.
-func QueueMemory(q *broker.QueueView) int64 {
-	const base, perMessage = 2048, 18
-	if q.Type() == "stream" {
-		return base + q.ArenaBytes
-	}
-	return base + perMessage*int64(q.Ready+q.Unacked+q.Delayed) + q.ArenaBytes
-}
+// QueueMemory estimates a queue's memory use.
+func QueueMemory(q *broker.QueueView) int64 { return broker.QueueMemory(q.Type(), &q.Stats) }
 
 // ReadRuntime reads an integer metric of the Go runtime. It returns 0 for an unknown name.
 func ReadRuntime(name string) float64 {

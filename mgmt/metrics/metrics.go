@@ -57,6 +57,8 @@ type Sources struct {
 	MQTTState func() map[string]state.Stats
 	// Links returns the shovels and federation links that the node reports, and its enabled plugins. It may be nil.
 	Links func() ([]link.Status, link.Plugins)
+	// HistoryMemory and ReplicaMemory estimate the bytes of the statistics and of the replicas. They may be nil.
+	HistoryMemory, ReplicaMemory func() int64
 	// Schedules runs the recurring schedules. It may be nil.
 	Schedules *schedule.Manager
 	Backups   *backup.Service // nil on an in-memory node
@@ -76,6 +78,7 @@ type Clients interface {
 type Resources struct {
 	MemoryUsed, MemoryLimit, DiskFree, DiskLimit int64 // in bytes; 0 means no limit
 	LogWrites, LogWritten, LogSyncs              int64 // writes, bytes and syncs of the message log since startup
+	LogMemory                                    int64 // bytes of the message log's cache and index
 	LogSyncTime                                  time.Duration
 
 	DiskStall          time.Duration // the recent sync time if the disk is stalled, otherwise 0

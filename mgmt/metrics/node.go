@@ -66,6 +66,7 @@ var nodePersister = []metric[usage]{
 // node writes the metrics of the node itself. endpoint is RabbitMQ's name for the scraped path.
 func (x *scrape) node(endpoint string) {
 	x.alarms()
+	x.stateTotals()
 	x.churn()
 	u := x.src.usage()
 	writeSingle(&x.textWriter, nodeCoarse, u)

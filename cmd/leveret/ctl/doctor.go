@@ -230,12 +230,13 @@ func (d *diagnosis) checkResources() {
 	used, limit := n("mem_used"), n("mem_limit")
 	switch on := d.info.node.get("mem_alarm"); {
 	case on == true:
-		d.addFinding("memory_alarm", "let consumers catch up, or raise vm_memory_high_watermark",
-			"a memory alarm is blocking publishers: %s in use, with a limit of %s", formatBytes(used),
-			formatBytes(limit))
+		largest, fix := d.largestMemoryUser()
+		d.addFinding("memory_alarm", fix, "a memory alarm is blocking publishers: %s in use, with a limit of %s%s",
+			formatBytes(used), formatBytes(limit), largest)
 	case limit > 0 && float64(used) > memoryWarnRatio*float64(limit):
-		d.addFinding("memory_low", "let consumers catch up, or raise vm_memory_high_watermark",
-			"memory use is close to the limit: %s of %s", formatBytes(used), formatBytes(limit))
+		largest, fix := d.largestMemoryUser()
+		d.addFinding("memory_low", fix, "memory use is close to the limit: %s of %s%s", formatBytes(used),
+			formatBytes(limit), largest)
 	}
 	const moreFiles = "raise the open file limit (LimitNOFILE, ulimit -n), or reduce the number of connections"
 	switch open, limit := n("fd_used"), n("fd_total"); {

@@ -36,11 +36,14 @@ func TestDoctor(t *testing.T) {
 		answers map[string]string
 		want    string // "" means no finding
 	}{
-		"healthy":               {nil, ""},
-		"disk alarm":            {map[string]string{"GET /api/nodes/n@h": `200 {"disk_free":10485760,"disk_free_limit":52428800,"disk_free_alarm":true}`}, "disk_alarm: a disk alarm is blocking publishers: 10.0 MiB free, below the limit of 50.0 MiB. Free up space"},
-		"log full":              {resources(`"disk_free_alarm":true`), "disk_alarm: a disk alarm is blocking publishers: the message store cannot allocate"},
-		"disk low":              {map[string]string{"GET /api/nodes/n@h": `200 {"disk_free":104857600,"disk_free_limit":52428800}`}, "disk_low: the disk is nearly full: 100.0 MiB free"},
-		"memory":                {resources(`"mem_alarm":true`), "memory_alarm: a memory alarm is blocking publishers: 10 bytes in use, with a limit of 100 bytes"},
+		"healthy":    {nil, ""},
+		"disk alarm": {map[string]string{"GET /api/nodes/n@h": `200 {"disk_free":10485760,"disk_free_limit":52428800,"disk_free_alarm":true}`}, "disk_alarm: a disk alarm is blocking publishers: 10.0 MiB free, below the limit of 50.0 MiB. Free up space"},
+		"log full":   {resources(`"disk_free_alarm":true`), "disk_alarm: a disk alarm is blocking publishers: the message store cannot allocate"},
+		"disk low":   {map[string]string{"GET /api/nodes/n@h": `200 {"disk_free":104857600,"disk_free_limit":52428800}`}, "disk_low: the disk is nearly full: 100.0 MiB free"},
+		"memory":     {resources(`"mem_alarm":true`), "memory_alarm: a memory alarm is blocking publishers: 10 bytes in use, with a limit of 100 bytes"},
+		"largest memory user": {map[string]string{"GET /api/nodes/n@h": `200 {"mem_used":10,"mem_limit":9,"mem_alarm":true}`,
+			"GET /api/nodes/n@h/memory": `200 {"memory":{"largest":{"name":"k","bytes":7,"description":"keys","fix":"drop them"}}}`},
+			"memory_alarm: a memory alarm is blocking publishers: 10 bytes in use, with a limit of 9 bytes; the largest part is 7 bytes for keys (k). Drop them"},
 		"memory low":            {map[string]string{"GET /api/nodes/n@h": `200 {"mem_used":81,"mem_limit":100}`}, "memory_low: "},
 		"maintenance":           {resources(`"being_drained":true`), "maintenance: the node is in maintenance mode and accepts no clients. To end maintenance mode, run `rabbitmq-upgrade revive`."},
 		"descriptors":           {map[string]string{"GET /api/nodes/n@h": `200 {"fd_used":81,"fd_total":100}`}, "descriptors: 81 of 100 file descriptors"},

@@ -69,3 +69,18 @@ func memoryBreakdown(r *run) error {
 	r.printValue(shown, strings.Join(lines, "\n"))
 	return nil
 }
+
+// largestMemoryUser returns a clause that names what uses most of the node's memory, and how to reduce it. The clause
+// is empty if the node does not tell.
+func (d *diagnosis) largestMemoryUser() (clause, fix string) {
+	o, _ := d.object(http.MethodGet, path("nodes", d.nodeName(), "memory"), nil) // the alarm is reported in any case
+	memory, _ := o.get("memory").(Table)
+	largest, found := memory.get("largest").(Table)
+	if !found {
+		return "", "let consumers catch up, or raise vm_memory_high_watermark"
+	}
+	number, _ := largest.get("bytes").(json.Number)
+	bytes, _ := number.Int64()
+	return fmt.Sprintf("; the largest part is %s for %s (%s)", formatBytes(bytes), largest.text("description"),
+		largest.text("name")), largest.text("fix")
+}

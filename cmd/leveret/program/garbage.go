@@ -19,6 +19,11 @@ const minGoMemoryLimit = 64 << 20
 // setGoMemoryLimit makes the Go runtime collect garbage before memory use reaches the watermark, so
 // that garbage alone does not raise the memory alarm. GOMEMLIMIT takes precedence.
 func (p Process) setGoMemoryLimit(watermark int64) {
+	if p.Simulate == nil {
+		alarmReclaimer.watermark.Store(watermark)
+		alarmReclaimer.check()
+		watchForAlarm()
+	}
 	if watermark > 0 && p.Simulate == nil && os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(max(watermark-watermark/20, minGoMemoryLimit))
 	}

@@ -87,8 +87,8 @@ function actionUrl(f) {
 	if (f.code === 'parked_messages')
 		return link(f.queue ? 'queues' : 'exchanges', f.vhost, f.queue || exchangeOf(f)) + '/parked'
 	if (f.code === 'guest') return link('users', 'guest')
-	if (['alarm', 'disk_stalled', 'certificate', 'configuration_error', 'nodes_away', 'testing_mode'].includes(f.code))
-		return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
+	const nodeCodes = 'alarm disk_stalled state_limit certificate configuration_error nodes_away testing_mode'
+	if (nodeCodes.split(' ').includes(f.code)) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
 	if (f.code === 'dead_letter_undeliverable' && f.evidence.exchange)
 		return link('exchanges', f.vhost, f.evidence.exchange)
 	if (!f.queue)

@@ -109,7 +109,8 @@ export const findingTexts = {
 		action: 'View node',
 		describe: e =>
 			e.alarm === 'memory'
-				? `Memory alarm: ${formatSize(e.mem_used)} used, high watermark ${formatSize(e.mem_limit)}.`
+				? `Memory alarm: ${formatSize(e.mem_used)} used, high watermark ${formatSize(e.mem_limit)}.` +
+					(e.largest ? ` Largest part: ${formatSize(e.largest.bytes)} for ${e.largest.description}.` : '')
 				: `Disk alarm: ${formatSize(e.disk_free)} free, limit ${formatSize(e.disk_free_limit)}.`,
 	},
 	slow_consumer: {
@@ -416,6 +417,13 @@ export const findingTexts = {
 		advice: 'Replace it before clients reject it.',
 		action: 'View node',
 		describe: e => `The certificate on port ${e.port} expires in ${formatDuration(e.ends_at - Date.now())}.`,
+	},
+	state_limit: {
+		title: 'Memory share low',
+		headline: 'A virtual host is near its share of the memory for one kind of state.',
+		advice: 'Delete unused state, or raise the memory high watermark. Clients are refused at the limit.',
+		action: 'View node',
+		describe: e => `${formatSize(e.bytes)} of ${formatSize(e.limit)} used for ${e.description}.`,
 	},
 	disk_stalled: {
 		title: 'Disk stalled',

@@ -49,7 +49,7 @@ type index struct {
 }
 
 // entryOverhead is about the memory of an entry in the trees and in the queue, without its key.
-const entryOverhead = 128
+const entryOverhead = 96
 
 // treeDegree is half the number of entries in a full node of a tree.
 const treeDegree = 32

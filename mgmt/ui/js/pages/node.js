@@ -11,11 +11,47 @@ import { nodeStatus } from '../status.js'
 
 /** Labels for the memory breakdown. */
 const memoryLabels = /** @type {Record<string, string>} */ ({
-	heap: 'heap in use (messages, queues and other data)',
-	stacks: 'goroutine stacks',
+	queue_procs: 'classic queues',
+	quorum_queue_procs: 'quorum queues',
+	stream_queue_procs: 'streams',
+	quorum_ets: 'replicas and Raft entries',
+	binary: 'message bodies',
+	msg_index: 'message store cache',
+	connection_other: 'connections',
+	connection_channels: 'channels',
+	connection_readers: 'publishes not yet stored',
+	connection_writers: 'unread deliveries',
+	plugins: 'shovels and federation',
+	mgmt_db: 'statistics',
+	metadata_store: 'definitions',
+	deduplication_keys: 'deduplication keys',
+	exchange_state: 'delayed messages and recent histories',
+	archive_cache: 'archive cache',
+	schedules: 'schedules',
+	stream_producers: 'stream and Kafka producers',
+	stream_offsets: 'stream offsets',
+	kafka_transactional_ids: 'Kafka transactional IDs',
+	kafka_aborts: 'aborted Kafka transactions',
+	kafka_group_offsets: 'Kafka group offsets',
+	kafka_group_members: 'Kafka group members',
+	mqtt_retained: 'MQTT retained messages',
+	mqtt_sessions: 'MQTT sessions',
+	mqtt_subscriptions: 'MQTT subscriptions',
+	mqtt_qos2_deduplication: 'MQTT QoS 2 deduplication',
+	other_proc: 'other data and garbage',
 	allocated_unused: 'allocated but unused',
 	other_system: 'Go runtime overhead',
 })
+
+/**
+ * Returns the keys and labels of the largest categories, largest first.
+ * @param {Record<string, number>} memory
+ */
+const largestCategories = memory =>
+	Object.entries(memoryLabels)
+		.filter(([key]) => memory[key] > 0)
+		.sort(([a], [b]) => memory[b] - memory[a])
+		.slice(0, 8)
 
 /** @type {import('../location.js').Page} */
 export default async function page(main, { args: [name = session.node], signal }) {
@@ -136,7 +172,7 @@ export default async function page(main, { args: [name = session.node], signal }
 		const total = m.total?.rss || 1
 		setChildren(
 			memory,
-			Object.entries(memoryLabels).map(([key, label]) => {
+			largestCategories(m).map(([key, label]) => {
 				const bar = h('i')
 				bar.style.width = `${Math.min(100, (m[key] / total) * 100)}%`
 				return [
