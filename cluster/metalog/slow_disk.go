@@ -9,7 +9,7 @@ import (
 const (
 	// minFailedElection is a little less than the shortest election timeout. Early elections follow each other sooner.
 	minFailedElection = 2 * time.Second
-	// A leader counts as slow if it needs minSlowApply for an entry, and minSpeedup times as long as a majority without it.
+	// A leader counts as slow if it needs minSlowApply for an entry, and minSpeedup times as long as the others.
 	minSlowApply = time.Second
 	minSpeedup   = 4
 )

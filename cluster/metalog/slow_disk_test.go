@@ -34,7 +34,7 @@ func TestLeaderStaysWhenAllDisksAreSlow(t *testing.T) {
 func (p *process) delaySyncs(d time.Duration) {
 	p.fs.SetFault(func(_ int, op, _ string) error {
 		if op == "sync" {
-			time.Sleep(d)
+			<-time.After(d)
 		}
 		return nil
 	})
@@ -60,7 +60,7 @@ func TestElectionWaitsForASlowVoterThatReconnects(t *testing.T) {
 							t.Error("no leader after 10 minutes")
 							return
 						}
-						time.Sleep(interval)
+						<-time.After(interval)
 					}
 				})
 			})
@@ -78,18 +78,18 @@ func TestForcedStartElectsWithinTimeout(t *testing.T) {
 		late := 0
 		for range 60 {
 			startFirst()
-			time.Sleep(8 * time.Second)
+			<-time.After(8 * time.Second)
 			startSecond()
 			slowdown := 0
 			for range 51 {
-				time.Sleep(100 * time.Millisecond)
+				<-time.After(100 * time.Millisecond)
 				slowdown += w.processOf(1).group.Slowdown() + w.processOf(2).group.Slowdown()
 			}
 			if slowdown > 0 || w.processOf(1).group.Status().Leader == 0 {
 				late++
 			}
 			w.stopAll(w.nodes[:2]...)
-			time.Sleep(time.Second) // no frame may reach the next round
+			<-time.After(time.Second) // no frame may reach the next round
 		}
 		if late > 6 { // a split vote is rare
 			t.Errorf("%d of 60 elections took more than 5 s, or extended the timeout", late)
@@ -100,7 +100,8 @@ func TestForcedStartElectsWithinTimeout(t *testing.T) {
 // Each grant of the write lock waits for the leader's disk, so the nodes of a busy cluster would time out in its queue.
 func TestSlowDiskDoesNotStopOtherNodes(t *testing.T) {
 	for _, leads := range []bool{true, false} {
-		for _, delay := range []time.Duration{800 * time.Millisecond, 1300 * time.Millisecond, 1900 * time.Millisecond} {
+		for _, delay := range []time.Duration{800, 1300, 1900} {
+			delay *= time.Millisecond
 			t.Run(fmt.Sprint(leads, " ", delay), func(t *testing.T) {
 				withReliableWorld(t, 5, func(t *testing.T, w *world) {
 					slow := w.follower()
@@ -120,7 +121,7 @@ func TestSlowDiskDoesNotStopOtherNodes(t *testing.T) {
 }
 
 func changeForAMinute(t *testing.T, p *process, healthy bool) {
-	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); <-time.After(200 * time.Millisecond) {
 		began := time.Now()
 		if _, err := p.commitChange(); healthy && (err != nil || time.Since(began) > 6*time.Second) {
 			t.Errorf("a change of node %d took %v, with the error %v", p.id, time.Since(began), err)
