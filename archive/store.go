@@ -62,6 +62,19 @@ func (e *Error) Error() string { return e.Err.Error() }
 // Unwrap returns e.Err.
 func (e *Error) Unwrap() error { return e.Err }
 
+// Transient marks an error that may pass by itself although its cause is Denied: temporary credentials have expired, or
+// their service is unavailable.
+type Transient struct{ Err error }
+
+// Error returns the text of e.Err.
+func (e Transient) Error() string { return e.Err.Error() }
+
+// Unwrap returns e.Err.
+func (e Transient) Unwrap() error { return e.Err }
+
+// IsTransient reports whether err is marked as Transient.
+func IsTransient(err error) bool { return errors.As(err, new(Transient)) }
+
 // CauseOf classifies an error that is not nil.
 func CauseOf(err error) Cause {
 	if e, ok := errors.AsType[*Error](err); ok {

@@ -23,8 +23,8 @@ func retry(ctx context.Context, request func() error) error {
 	temporary := []archive.Cause{archive.Throttled, archive.Unreachable, archive.Other}
 	for delay := time.Second / 4; ; delay *= 2 {
 		err := request()
-		if err == nil || !slices.Contains(temporary, archive.CauseOf(err)) || delay > maxRetryDelay ||
-			!sleep(ctx, delay) {
+		if err == nil || !slices.Contains(temporary, archive.CauseOf(err)) && !archive.IsTransient(err) ||
+			delay > maxRetryDelay || !sleep(ctx, delay) {
 			return err
 		}
 	}

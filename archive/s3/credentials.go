@@ -228,11 +228,17 @@ func (p *issued) request(cc *credentials.CredContext) (credentials.Value, error)
 	if _, isOurs := errors.AsType[*archive.Error](err); isOurs || err == nil && v.SecretAccessKey != "" {
 		return v, err
 	}
-	reason := "it refused the request or sent no keys"
+	reason, transient := "it refused the request or sent no keys", false
 	if e, ok := errors.AsType[credentials.ErrorResponse](err); ok && isCode(e.STSError.Code) {
 		reason = "it answered " + e.STSError.Code
+		transient = isThrottling(e.STSError.Code) || slices.Contains([]string{"IDPCommunicationError", "InternalFailure",
+			"InternalError", "ServiceUnavailable"}, e.STSError.Code)
 	} else if e, ok := errors.AsType[*url.Error](err); ok {
-		reason = connectionProblem(e)
+		reason, transient = connectionProblem(e), true
 	}
-	return credentials.Value{}, failure(archive.Denied, "cannot get credentials from the %s: %s", p.service, reason)
+	err = failure(archive.Denied, "cannot get credentials from the %s: %s", p.service, reason)
+	if transient {
+		err = archive.Transient{Err: err}
+	}
+	return credentials.Value{}, err
 }

@@ -62,6 +62,7 @@ func (s *Store) explainResponse(key string, r *minio.ErrorResponse) error {
 	case "InvalidToken", "ExpiredToken", "TokenRefreshRequired":
 		if s.issued != nil {
 			s.issued.refused.Store(true)
+			return archive.Transient{Err: failure(archive.Denied, "%s refused the credentials (%s)", s.host, status)}
 		}
 		fallthrough
 	case "InvalidAccessKeyId", "SignatureDoesNotMatch":

@@ -161,6 +161,9 @@ func TestValidKeysOutlastTheTokenService(t *testing.T) {
 			err = s.request(t.Context(), "k", func(ctx context.Context, _ *watchdog) error { return ctx.Err() })
 		}
 		wantFailure(t, err, archive.Denied, "security token service")
+		if !archive.IsTransient(err) {
+			t.Error("a backup would not wait for the service")
+		}
 		if d := time.Since(start); d.Truncate(time.Minute) != time.Hour || service.requests > 15 {
 			t.Errorf("keys for an hour worked for %v, and the service got %d requests", d, service.requests)
 		}
@@ -172,15 +175,42 @@ func TestRefusedKeysAreRenewed(t *testing.T) {
 	var count atomic.Int32
 	service := serve(t, func(w http.ResponseWriter, _ *http.Request) { issueKeys(w, fmt.Sprint(count.Add(1))) })
 	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if accept(w, r); r.Header.Get("X-Amz-Security-Token") != "2" {
+		if accept(w, r); r.Header.Get("X-Amz-Security-Token") != "3" {
 			http.Error(w, "<Error><Code>ExpiredToken</Code></Error>", http.StatusBadRequest)
 		}
 	})
 	s := open(t, Options{Endpoint: server.URL, Bucket: "events", Auth: AuthWebIdentity, AuthEndpoint: service.URL,
 		WebIdentityTokenFile: writeFile(t, testToken)}, server, service)
-	wantFailure(t, put(t, s), archive.Denied, "ExpiredToken")
+	err := put(t, s)
+	if wantFailure(t, err, archive.Denied, "ExpiredToken"); !archive.IsTransient(err) || count.Load() != 2 {
+		t.Errorf("%T after %d sets of keys", err, count.Load())
+	}
+	count.Store(1) // the next keys are refused too, but not those after them
 	if err := errors.Join(put(t, s), put(t, s)); err != nil {
 		t.Error(err)
+	}
+}
+
+func TestListContinuesWithRenewedKeys(t *testing.T) {
+	clearEnvironment(t)
+	var count atomic.Int32
+	service := serve(t, func(w http.ResponseWriter, _ *http.Request) { issueKeys(w, fmt.Sprint(count.Add(1))) })
+	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
+		switch q := r.URL.Query(); {
+		case q.Has("continuation-token") && r.Header.Get("X-Amz-Security-Token") == "1":
+			http.Error(w, "<Error><Code>ExpiredToken</Code></Error>", http.StatusBadRequest)
+		case q.Has("continuation-token") || q.Get("start-after") == "a":
+			fmt.Fprint(w, "<ListBucketResult><Contents><Key>b</Key></Contents></ListBucketResult>")
+		default:
+			fmt.Fprint(w, "<ListBucketResult><Contents><Key>a</Key></Contents><IsTruncated>true</IsTruncated>"+
+				"<NextContinuationToken>next</NextContinuationToken></ListBucketResult>")
+		}
+	})
+	s := open(t, Options{Endpoint: server.URL, Bucket: "events", Auth: AuthWebIdentity, AuthEndpoint: service.URL,
+		WebIdentityTokenFile: writeFile(t, testToken)}, server, service)
+	keys := ""
+	if err := s.List(t.Context(), "", func(key string) error { keys += key; return nil }); err != nil || keys != "ab" {
+		t.Errorf("listed %q: %v", keys, err)
 	}
 }
 

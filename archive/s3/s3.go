@@ -131,17 +131,24 @@ type watchdog struct {
 	timeout time.Duration
 }
 
-// request calls f with valid credentials and a watchdog, for which each response is progress.
+// request calls f with valid credentials and a watchdog, for which each response is progress. If the store calls
+// temporary credentials expired, request renews them and calls f once more.
 func (s *Store) request(ctx context.Context, key string, f func(context.Context, *watchdog) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	w := &watchdog{time.AfterFunc(s.timeout, func() { cancel(errStalled) }), s.timeout}
 	defer w.timer.Stop()
-	if err := s.renewKeys(ctx); err != nil {
-		return s.explain(ctx, key, err)
+	for repeated := false; ; repeated = true {
+		if err := s.renewKeys(ctx); err != nil {
+			return s.explain(ctx, key, err)
+		}
+		w.progress()
+		err := f(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: w.progress}), w)
+		if err == nil || repeated || !archive.IsTransient(err) {
+			return err
+		}
+		w.progress()
 	}
-	w.progress()
-	return f(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotFirstResponseByte: w.progress}), w)
 }
 
 // renewKeys gets new credentials if the current ones have expired. The client would do that too, but its other
@@ -248,11 +255,16 @@ func (s *Store) List(ctx context.Context, prefix string, visit func(key string) 
 
 // ListSizes implements archive.SizeLister.
 func (s *Store) ListSizes(ctx context.Context, prefix string, visit func(key string, size int64) error) error {
-	return s.request(ctx, prefix, func(ctx context.Context, w *watchdog) error { return s.list(ctx, w, prefix, visit) })
+	var last string
+	return s.request(ctx, prefix, func(ctx context.Context, w *watchdog) error {
+		return s.list(ctx, w, prefix, &last, visit)
+	})
 }
 
-func (s *Store) list(ctx context.Context, w *watchdog, prefix string, visit func(key string, size int64) error) error {
-	options := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true}
+// list continues after the object *last and updates it, so that a repeated request visits no key twice.
+func (s *Store) list(ctx context.Context, w *watchdog, prefix string, last *string,
+	visit func(key string, size int64) error) error {
+	options := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true, StartAfter: *last}
 	for object := range s.client.ListObjectsIter(ctx, s.bucket, options) {
 		if object.Err != nil {
 			return s.explain(ctx, prefix, object.Err)
@@ -266,6 +278,7 @@ func (s *Store) list(ctx context.Context, w *watchdog, prefix string, visit func
 		if err := visit(object.Key[len(s.prefix):], object.Size); err != nil {
 			return err
 		}
+		*last = object.Key
 		w.progress()
 	}
 	return s.explain(ctx, prefix, ctx.Err()) // the iterator can end without an error when ctx ends
