@@ -13,7 +13,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
-// TestSystemdUnit checks the unit file, and that the node notifies systemd when it is ready and
+// TestSystemdUnit checks the unit file, and that the node notifies systemd when it starts, when it is ready and
 // when it stops, over both a path socket and an abstract socket.
 func TestSystemdUnit(t *testing.T) {
 	text, err := os.ReadFile("../../deploy/leveret.service")
@@ -44,8 +44,15 @@ func TestSystemdUnit(t *testing.T) {
 		cmd := harness.Command(t, strings.Fields(arguments)...)
 		cmd.Env = append(os.Environ(), "NOTIFY_SOCKET="+address)
 		p := startProcess(t, cmd)
-		if got := receiveNotification(t, l); got != "READY=1\nSTATUS=accepting AMQP" {
+		got := receiveNotification(t, l)
+		if got != "STATUS=waiting for its stored data to be loaded\nEXTEND_TIMEOUT_USEC=600000000" {
 			t.Errorf("the first message to systemd is %q", got)
+		}
+		for strings.HasPrefix(got, "STATUS=") {
+			got = receiveNotification(t, l)
+		}
+		if got != "READY=1\nSTATUS=accepting AMQP" {
+			t.Errorf("the message to systemd after startup is %q", got)
 		}
 		p.await("Server startup complete") // already logged by now
 		if _, err := os.Stat(dir + "/pid"); err != nil {

@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 )
@@ -56,11 +57,14 @@ func (n *node) detach(context.Context) error {
 		_ = broker.Wait() // the child's log has the cause
 		ready.Close()
 	}()
-	state := make([]byte, len(readyNotification))
-	if _, err := ready.Read(state); err != nil || string(state) != readyNotification {
-		return fmt.Errorf("the node failed to start; see %s", log.Name())
+	for buf := make([]byte, 4096); ; {
+		size, err := ready.Read(buf)
+		if state := string(buf[:max(size, 0)]); state == readyNotification {
+			return nil
+		} else if err != nil || !strings.HasPrefix(state, "STATUS=") {
+			return fmt.Errorf("the node failed to start; see %s", log.Name())
+		}
 	}
-	return nil
 }
 
 // openOutputFile opens the file for a detached node's standard output and standard error. That is

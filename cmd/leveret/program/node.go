@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
-	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -158,13 +157,18 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	so := n.serverOptions(o)
 	waiting, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
-	so.Cluster.Waiting = func(reason string) { n.setWaitReason(reason, abort) }
+	status := reportStartup(waiting, notify)
+	so.Cluster.Waiting = func(reason string) {
+		status.waitFor(reason)
+		n.setWaitReason(reason, abort)
+	}
 	so.LogExchange, so.Web.LogFiles, so.Web.API.Process = n.logExchange, n.logs.Files(), n.commands
 	so.Web.API.AccessLog = n.logs.AccessLog()
 	n.process.setGoMemoryLimit(so.Watermarks.Memory)
 	first := importsFirst(o)
 	n.bootData.unchanged = false
 	s, err := server.Start(waiting, so)
+	status.stop()
 	if n.server = s; context.Cause(waiting) == errStartAborted {
 		return errStartAborted // even if it has just become ready; stopBrokerOn stops it
 	} else if err != nil {
@@ -313,25 +317,4 @@ func (n *node) logMOTD(name string) {
 		return
 	}
 	n.logger.Info(strings.TrimRight(strings.ReplaceAll(string(text), "\r\n", "\n"), "\n"))
-}
-
-// readyNotification is the sd_notify message of a node that accepts clients.
-const readyNotification = "READY=1\nSTATUS=accepting AMQP"
-
-// notify sends a state such as READY=1 or STOPPING=1 to systemd (see sd_notify(3)). It does nothing
-// if NOTIFY_SOCKET is not set.
-func notify(state string) {
-	name := os.Getenv("NOTIFY_SOCKET")
-	if name == "" {
-		return
-	}
-	if name[0] == '@' { // an address in the abstract namespace
-		name = "\x00" + name[1:]
-	}
-	c, err := net.DialUnix("unixgram", nil, &net.UnixAddr{Name: name, Net: "unixgram"})
-	if err != nil {
-		return
-	}
-	defer c.Close()
-	_, _ = c.Write([]byte(state)) // an error means that systemd is not listening
 }
