@@ -16,9 +16,10 @@ type FS interface {
 	// ReadDir returns the names of the entries of a directory, in ascending order. For a missing
 	// directory it returns no names and no error.
 	ReadDir(dir string) ([]string, error)
-	// Rename renames a file, replacing any file that has the new name. The file may be open.
+	// Rename renames a file, replacing any file that has the new name. The renamed file may be open,
+	// but the replaced one must not be, because Windows refuses that.
 	Rename(from, to string) error
-	// Remove deletes a file. If the file does not exist, the error wraps fs.ErrNotExist.
+	// Remove deletes a file, which may be open. If the file does not exist, the error wraps fs.ErrNotExist.
 	Remove(name string) error
 	// SyncDir makes earlier creations, renames and removals in a directory durable. For a missing
 	// directory it does nothing and returns nil.

@@ -2,7 +2,22 @@
 
 package persistence
 
-import "syscall"
+import (
+	"os"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+// copiesOnWrite reports whether the file system of f needs new blocks for any overwrite.
+func copiesOnWrite(f *os.File) bool {
+	var s unix.Statfs_t
+	if unix.Fstatfs(int(f.Fd()), &s) != nil {
+		return false
+	}
+	name := unix.ByteSliceToString(s.Fstypename[:])
+	return name == "apfs" || name == "zfs"
+}
 
 // DiskFree returns how many bytes this process can still write to the disk that holds dir.
 func DiskFree(dir string) (int64, error) {

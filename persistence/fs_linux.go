@@ -35,10 +35,21 @@ func allocate(f *os.File, size int64) error {
 	}
 }
 
-// unshare is needed on XFS, where cp creates reflinks that share all blocks. Btrfs has reflinks
-// too, but cannot unshare them. Other file systems do not support the call.
+// syncFileSystem makes everything on the file system of f durable.
+func syncFileSystem(f *os.File) error { return unix.Syncfs(int(f.Fd())) }
+
+// copiesOnWrite reports whether a type of file system may need new blocks for any overwrite. Btrfs does in spite of
+// disableCOW, after a snapshot or a reflink.
+func copiesOnWrite(magic uint32) bool {
+	const zfsMagic = 0x2fc12fc1
+	return magic == unix.BTRFS_SUPER_MAGIC || magic == zfsMagic || magic == unix.BCACHEFS_SUPER_MAGIC ||
+		magic == unix.NILFS_SUPER_MAGIC
+}
+
+// unshare is needed on XFS, where cp creates reflinks that share all blocks. Other file systems do not support the
+// call.
 func unshare(f *os.File) error {
-	if onBtrfs(f) {
+	if copiesOnWrite(magicOf(f)) {
 		return syscall.EOPNOTSUPP
 	}
 	info, err := f.Stat()
@@ -63,7 +74,7 @@ func disableCOW(dir string) {
 		return
 	}
 	defer d.Close()
-	if !onBtrfs(d) {
+	if magicOf(d) != unix.BTRFS_SUPER_MAGIC {
 		return
 	}
 	flags, err := unix.IoctlGetUint32(int(d.Fd()), unix.FS_IOC_GETFLAGS)
@@ -72,9 +83,13 @@ func disableCOW(dir string) {
 	}
 }
 
-func onBtrfs(f *os.File) bool {
+// magicOf returns the type of the file system of f, or 0 if it is unknown.
+func magicOf(f *os.File) uint32 {
 	var s syscall.Statfs_t
-	return syscall.Fstatfs(int(f.Fd()), &s) == nil && uint32(s.Type) == unix.BTRFS_SUPER_MAGIC
+	if syscall.Fstatfs(int(f.Fd()), &s) != nil {
+		return 0
+	}
+	return uint32(s.Type)
 }
 
 // DiskFree returns how many bytes this process can still write to the disk that holds dir.

@@ -2,6 +2,7 @@ package persistence
 
 import (
 	"errors"
+	"os"
 	"syscall"
 	"testing"
 )
@@ -31,6 +32,30 @@ func TestOnlyRefusedDirectReadsUseTheCache(t *testing.T) {
 	} {
 		if err := directReadError(got); !errors.Is(err, want) || errors.Is(err, syscall.EIO) != (want == syscall.EIO) {
 			t.Errorf("%v: got %v, want %v", got, err, want)
+		}
+	}
+}
+
+// Like some shared folders, procfs has no fsync for a directory.
+func TestSyncDirWithoutDirectoryFsync(t *testing.T) {
+	d, err := os.Open("/proc/self")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	if err := d.Sync(); !errors.Is(err, syscall.EINVAL) {
+		t.Fatalf("fsync returns %v", err)
+	}
+	if err := OS(d.Name()).SyncDir("."); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestCopyOnWriteFileSystems(t *testing.T) {
+	const btrfs, zfs, bcachefs, ext4, xfs = 0x9123683e, 0x2fc12fc1, 0xca451a4e, 0xef53, 0x58465342
+	for magic, want := range map[uint32]bool{btrfs: true, zfs: true, bcachefs: true, ext4: false, xfs: false, 0: false} {
+		if got := copiesOnWrite(magic); got != want {
+			t.Errorf("type %#x: %v", magic, got)
 		}
 	}
 }

@@ -36,6 +36,15 @@ func (f osFS) OpenFile(name string, create bool) (File, error) {
 	return osFile{file}, nil
 }
 
+// OpenMovable is os.OpenFile for a file that may be renamed or removed while it is open, which os.OpenFile prevents on
+// Windows. Besides the access mode, flag may have os.O_CREATE and os.O_APPEND.
+func OpenMovable(name string, flag int, mode os.FileMode) (*os.File, error) {
+	return openFile(name, flag, mode)
+}
+
+// Rename is os.Rename for a file. On Windows, it waits briefly for other programs to close the files.
+func Rename(from, to string) error { return rename(from, to) }
+
 // makeDir durably creates a directory and its missing parents.
 func makeDir(dir string) error {
 	parent := filepath.Dir(dir)
@@ -71,7 +80,7 @@ func (f osFS) Rename(from, to string) error { return rename(f.path(from), f.path
 
 func (f osFS) Free() (int64, error) { return DiskFree(string(f)) }
 
-func (f osFS) Remove(name string) error { return os.Remove(f.path(name)) }
+func (f osFS) Remove(name string) error { return remove(f.path(name)) }
 
 func (f osFS) SyncDir(dir string) error {
 	err := syncDir(f.path(dir))

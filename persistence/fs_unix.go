@@ -4,6 +4,7 @@ package persistence
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"syscall"
 )
@@ -15,12 +16,21 @@ func openFile(path string, flag int, mode os.FileMode) (*os.File, error) {
 
 func rename(from, to string) error { return os.Rename(from, to) }
 
+func remove(path string) error { return os.Remove(path) }
+
+// syncDir never ignores a refusal, because confirmed messages depend on the names of their files.
 func syncDir(path string) error {
 	d, err := os.Open(path)
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Sync(), d.Close())
+	err = d.Sync()
+	if errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) { // as in some shared folders
+		if err = syncFileSystem(d); err != nil {
+			err = fmt.Errorf("the file system of %s cannot fsync a directory; use a local disk: %w", path, err)
+		}
+	}
+	return errors.Join(err, d.Close())
 }
 
 // lockFile reports whether it acquired the lock. A lock held by another process is not an error.

@@ -2,7 +2,12 @@
 
 package persistence
 
-import "errors"
+import (
+	"errors"
+	"os"
+)
+
+func copiesOnWrite(*os.File) bool { return false }
 
 // DiskFree returns errors.ErrUnsupported. Leveret is released for Linux, macOS and Windows. On
 // other systems it builds, but runs without the disk alarm.

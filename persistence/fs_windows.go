@@ -3,7 +3,9 @@ package persistence
 import (
 	"errors"
 	"os"
+	"path/filepath"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/windows"
 )
@@ -12,14 +14,19 @@ import (
 // not allow the last two, but the log renames segments that are open for reading.
 const shareAll = windows.FILE_SHARE_READ | windows.FILE_SHARE_WRITE | windows.FILE_SHARE_DELETE
 
-// openFile opens a file for reading and writing. Windows has no file modes; permissions are
-// inherited from the directory.
+// openFile implements OpenMovable. Windows has no file modes; permissions are inherited from the directory.
 func openFile(path string, flag int, _ os.FileMode) (*os.File, error) {
 	how := uint32(windows.OPEN_EXISTING)
 	if flag&os.O_CREATE != 0 {
 		how = windows.OPEN_ALWAYS
 	}
-	return openHandle(path, windows.GENERIC_READ|windows.GENERIC_WRITE, how, windows.FILE_ATTRIBUTE_NORMAL)
+	access := uint32(windows.GENERIC_READ)
+	if flag&os.O_APPEND != 0 { // with FILE_WRITE_DATA, writes would go to the file pointer
+		access |= windows.FILE_GENERIC_WRITE &^ windows.FILE_WRITE_DATA
+	} else if flag&(os.O_WRONLY|os.O_RDWR) != 0 {
+		access |= windows.GENERIC_WRITE
+	}
+	return openHandle(path, access, how, windows.FILE_ATTRIBUTE_NORMAL)
 }
 
 func openHandle(path string, access, how, attributes uint32) (*os.File, error) {
@@ -33,6 +40,35 @@ func openHandle(path string, access, how, attributes uint32) (*os.File, error) {
 	return nil, &os.PathError{Op: "open", Path: path, Err: err}
 }
 
+// maxBusyTime is how long a rename or a removal waits for another program to close the file. Virus scanners and
+// indexers open the files that they see changing, and may deny deletion meanwhile.
+const maxBusyTime = 2 * time.Second
+
+func retryWhileBusy(step func() error) error {
+	for start, delay := time.Now(), time.Millisecond; ; delay *= 2 {
+		err := step()
+		busy := errors.Is(err, windows.ERROR_SHARING_VIOLATION) || errors.Is(err, windows.ERROR_ACCESS_DENIED)
+		if !busy || time.Since(start) >= maxBusyTime {
+			return err
+		}
+		time.Sleep(delay)
+	}
+}
+
+// remove frees the name at once, even if the file is open. After os.Remove, the name may stay listed and unusable until
+// the last handle is closed. os.Root asks for POSIX semantics, which NTFS has.
+func remove(path string) error {
+	return retryWhileBusy(func() error {
+		if dir, err := os.OpenRoot(filepath.Dir(path)); err == nil {
+			defer dir.Close()
+			if dir.Remove(filepath.Base(path)) == nil {
+				return nil
+			}
+		}
+		return os.Remove(path)
+	})
+}
+
 // rename returns once the new name is durable.
 func rename(from, to string) error {
 	old, err := windows.UTF16PtrFromString(from)
@@ -41,7 +77,9 @@ func rename(from, to string) error {
 		name, err = windows.UTF16PtrFromString(to)
 	}
 	if err == nil {
-		err = windows.MoveFileEx(old, name, windows.MOVEFILE_REPLACE_EXISTING|windows.MOVEFILE_WRITE_THROUGH)
+		err = retryWhileBusy(func() error {
+			return windows.MoveFileEx(old, name, windows.MOVEFILE_REPLACE_EXISTING|windows.MOVEFILE_WRITE_THROUGH)
+		})
 	}
 	if err != nil {
 		return &os.LinkError{Op: "rename", Old: from, New: to, Err: err}
@@ -65,6 +103,8 @@ func syncDir(path string) error {
 	}
 	return err
 }
+
+func copiesOnWrite(*os.File) bool { return false }
 
 // lockFile reports whether it acquired the lock. A lock held by another process is not an error. It
 // locks a single byte far beyond the end of the file, because other processes cannot read a locked

@@ -18,7 +18,7 @@ import (
 var ErrPowerCut = errors.New("power is off")
 
 // MemoryFS is an in-memory FS. It tracks which writes and directory changes have been synced, so
-// that Crash can simulate what a power failure leaves behind.
+// that Crash can simulate what a power failure leaves behind. Like Windows, it refuses to replace an open file.
 type MemoryFS struct {
 	mu         sync.Mutex
 	names      map[string]*memFile // current directory entries
@@ -28,6 +28,7 @@ type MemoryFS struct {
 	fault      func(call int, op, name string) error
 	calls      int
 	poweredOff bool // the power has failed
+	posix      bool // see AllowReplacingOpenFiles
 }
 
 // dirOp is a change to a directory: a rename, a creation (from is empty) or a removal (to is
@@ -40,6 +41,13 @@ type dirOp struct {
 // NewMemoryFS returns an empty file system.
 func NewMemoryFS() *MemoryFS {
 	return &MemoryFS{names: map[string]*memFile{}, stable: map[string]*memFile{}, locked: map[string]bool{}}
+}
+
+// AllowReplacingOpenFiles lets Rename replace an open file, for tests of code that never runs on Windows.
+func (m *MemoryFS) AllowReplacingOpenFiles() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.posix = true
 }
 
 // SetFault installs f, which is called before every mutating call. Calls are numbered from 1, and
@@ -95,7 +103,8 @@ func (m *MemoryFS) OpenFile(name string, create bool) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &memHandle{m, f, name}, nil
+	f.handles.Add(1)
+	return &memHandle{m: m, f: f, name: name}, nil
 }
 
 func (m *MemoryFS) lookup(name string) (*memFile, error) {
@@ -155,6 +164,9 @@ func (m *MemoryFS) applyDirOp(op string, d dirOp) error {
 	if !skip {
 		m.mu.Lock()
 		defer m.mu.Unlock()
+		if old := m.names[d.to]; old != nil && d.to != d.from && old.handles.Load() > 0 && !m.posix {
+			return fmt.Errorf("rename %s: %s is open: %w", d.from, d.to, fs.ErrPermission)
+		}
 		d.apply(m.names)
 		m.ops = append(m.ops, d)
 	}
@@ -229,6 +241,7 @@ func (m *MemoryFS) Crash(rng *rand.Rand) *MemoryFS {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	out := NewMemoryFS()
+	out.posix = m.posix
 	for name, f := range m.stable {
 		out.names[name] = f
 	}

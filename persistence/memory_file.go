@@ -3,6 +3,7 @@ package persistence
 import (
 	"io"
 	"sync"
+	"sync/atomic"
 )
 
 const (
@@ -13,6 +14,8 @@ const (
 
 // memFile holds the contents of a file of a MemoryFS.
 type memFile struct {
+	handles atomic.Int32 // those that are open
+
 	mu          sync.RWMutex
 	blocks      [][]byte
 	size        int64
@@ -24,9 +27,10 @@ type memFile struct {
 
 // memHandle is an open file.
 type memHandle struct {
-	m    *MemoryFS
-	f    *memFile
-	name string
+	m      *MemoryFS
+	f      *memFile
+	name   string
+	closed atomic.Bool
 }
 
 func (h *memHandle) ReadAt(b []byte, off int64) (int, error) {
@@ -189,4 +193,9 @@ func (h *memHandle) Size() (int64, error) {
 	return h.f.size, nil
 }
 
-func (h *memHandle) Close() error { return nil }
+func (h *memHandle) Close() error {
+	if !h.closed.Swap(true) {
+		h.f.handles.Add(-1)
+	}
+	return nil
+}

@@ -183,3 +183,18 @@ func TestFaultInjection(t *testing.T) {
 		t.Errorf("calls were %v", ops)
 	}
 }
+
+func TestMemoryFSRefusesToReplaceAnOpenFile(t *testing.T) {
+	m := NewMemoryFS()
+	first, second := mustCreate(t, m, "a"), mustCreate(t, m, "a")
+	defer mustCreate(t, m, "b").Close()
+	if err := errors.Join(first.Close(), first.Close(), m.Rename("a", "c")); err != nil {
+		t.Fatal(err)
+	}
+	if err := m.Rename("b", "c"); !errors.Is(err, fs.ErrPermission) {
+		t.Errorf("rename over an open file: %v", err)
+	}
+	if err := errors.Join(second.Close(), m.Rename("b", "c")); err != nil {
+		t.Errorf("rename over a closed file: %v", err)
+	}
+}

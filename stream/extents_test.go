@@ -90,7 +90,9 @@ func TestExtentsAreWholeReadableBatches(t *testing.T) {
 }
 
 func TestExtentsFollowCompaction(t *testing.T) {
-	n := newNode(t, persistence.NewMemoryFS(), 1<<30)
+	fsys := persistence.NewMemoryFS()
+	fsys.AllowReplacingOpenFiles() // only Linux reads extents
+	n := newNode(t, fsys, 1<<30)
 	n.filled(1, 4)
 	dir, err := persistence.OpenStreams(n.fs, false, nil)
 	n.must(err)

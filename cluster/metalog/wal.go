@@ -331,16 +331,18 @@ func (w *WAL) replace(records [][]byte) error {
 	if err != nil {
 		return err
 	}
-	old := w.file
+	err = w.file.Close() // Windows refuses to replace an open file
 	w.file, w.base, w.end, w.preallocated, w.synced, w.dirty = f, w.base+uint64(w.end), 0, 0, 0, nil
-	err = w.write([]writeRequest{{records: records, synced: func(error) {}}})
+	if err == nil || persistence.IsNoSpace(err) { // its unsynced records are replaced anyway
+		err = w.write([]writeRequest{{records: records, synced: func(error) {}}})
+	}
 	if err == nil {
 		err = w.retryWhileFull(func() error { return w.fsys.Rename(w.name+newSuffix, w.name) })
 	}
 	if err == nil {
 		err = w.retryWhileFull(func() error { return w.fsys.SyncDir(path.Dir(w.name)) })
 	}
-	return errors.Join(err, old.Close())
+	return err
 }
 
 // Storage persists the log of a Group as a sequence of records. Append and Replace are called from

@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
 # Builds and vets Leveret for macOS, Windows and 32-bit ARM. For Windows (under Wine) and ARM (under
 # QEMU), it also runs the platform-dependent tests: storage on real files, sockets, nodes that are killed
-# and restarted, and the Windows service. These tests find failures to start, lock, rename or sync. They
-# do not measure performance.
+# and restarted, and on Windows also log rotation, a cluster and the service. These tests find failures to
+# start, lock, rename or sync. They do not measure performance.
+#
+# With the argument "cluster", it runs only the Windows cluster.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d)
@@ -34,13 +36,18 @@ check() {
 	go test -c -o "$work/log.exe" ./persistence
 	go test -c -o "$work/frontend.exe" ./frontend
 	go test -c -o "$work/nodes.exe" ./server/servertest
+	go test -c -o "$work/logs.exe" ./cmd/leveret/logs
+	run cmd/leveret/logs "$@" "$work/logs.exe" -test.run 'Rotat|Reopen'
 	run persistence "$@" "$work/log.exe" -test.short -test.run "$files"
 	run frontend "$@" "$work/frontend.exe" -test.run Socket
 	run server/servertest "$@" "$work/nodes.exe"
 }
 
-GOOS=darwin GOARCH=arm64 check
-GOOS=linux GOARCH=arm check qemu-arm-static
+only=${1:-}
+if [ "$only" != cluster ]; then
+	GOOS=darwin GOARCH=arm64 check
+	GOOS=linux GOARCH=arm check qemu-arm-static
+fi
 
 export GOOS=windows GOARCH=amd64
 if [ ! -x /usr/lib/wine/wine64 ]; then
@@ -58,10 +65,17 @@ removes=$(go env GOROOT)/src/internal/syscall/windows/at_windows.go
 sed 's/STATUS_NOT_SUPPORTED:/NTStatus(0xC0000002), &/' "$removes" >"$work/at_windows.go"
 echo "{\"Replace\": {\"$removes\": \"$work/at_windows.go\"}}" >"$work/overlay.json"
 GOFLAGS+=" -overlay=$work/overlay.json"
+go build -o "$WINEPREFIX/drive_c/leveret.exe" ./cmd/leveret
+
+echo "systems: Windows cluster"
+/usr/lib/wine/wineserver64 -w # the server opens all sockets, so the namespace needs its own
+test/loopback-only.sh test/systems/windows-cluster.sh
+[ "$only" != cluster ] || exit 0
+/usr/lib/wine/wineserver64 -w
+
 check wine
 
 echo "systems: Windows service"
-go build -o "$WINEPREFIX/drive_c/leveret.exe" ./cmd/leveret
 printf '%s\n' 'log.file = leveret.log' 'listeners.tcp.1 = 127.0.0.1:0' 'management.tcp.port = 0' 'prometheus.tcp.port = 0' >"$WINEPREFIX/drive_c/leveret.conf"
 wine sc create leveret binPath= 'C:\leveret.exe server --config C:\leveret.conf --data-dir C:\data' start= demand >/dev/null
 coproc { /usr/lib/wine/wine64 cmd >/dev/null 2>&1; } # Wine stops services when its last program exits, so keep one running

@@ -194,7 +194,7 @@ func replaceFile(name string, text []byte) error {
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(f.Name(), name); err != nil {
+	if err := persistence.Rename(f.Name(), name); err != nil {
 		return err
 	}
 	return persistence.OS(dir).SyncDir(".")

@@ -61,7 +61,7 @@ func (r *run) saveBackup(name string, download func(io.Writer) error) (downloadE
 	var kept *keepFile
 	err := writeAtomically(name, func(w io.Writer) error {
 		if part, ok := w.(*syncingWriter); ok && !hostnet.IsSimulated(r.cmd.Context()) {
-			defer removeAtSignal(part.file.Name())()
+			defer removeAtSignal(part.file)()
 		}
 		downloadErr = download(w)
 		if exit, ok := errors.AsType[*Exit](downloadErr); ok && exit.Code == exitData {

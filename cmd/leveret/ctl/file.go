@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/persistence"
 )
 
 // tempFile is a temporary file that will replace its target. Tests substitute it to inject errors.
@@ -59,7 +60,7 @@ func writeAndReplace(name string, write func(io.Writer) error) error {
 }
 
 // removeAtSignal removes a file and exits if a signal arrives before stop.
-func removeAtSignal(name string) (stop func()) {
+func removeAtSignal(file tempFile) (stop func()) {
 	caught, done := make(chan os.Signal, 1), make(chan struct{})
 	for _, s := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP} {
 		if !signal.Ignored(s) { // as under nohup
@@ -69,7 +70,10 @@ func removeAtSignal(name string) (stop func()) {
 	go func() {
 		defer close(done)
 		if s, ok := <-caught; ok {
-			_ = os.Remove(name)                    // its suffix marks it as incomplete anyway
+			if os.Remove(file.Name()) != nil { // Windows refuses to remove the open file
+				_ = file.Close()
+				_ = os.Remove(file.Name()) // its suffix marks it as incomplete anyway
+			}
 			os.Exit(128 + int(s.(syscall.Signal))) // as a shell reports a signal
 		}
 	}()
@@ -111,14 +115,10 @@ func replace(name string, file tempFile) error {
 	if err := errors.Join(file.Sync(), file.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(file.Name(), name); err != nil {
+	if err := persistence.Rename(file.Name(), name); err != nil {
 		return err
 	}
-	dir, err := os.Open(filepath.Dir(name))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return persistence.OS(filepath.Dir(name)).SyncDir(".")
 }
 
 // WriteDefinitions writes exported definitions to a file that only its owner can read, because they

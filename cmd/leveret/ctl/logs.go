@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/cmd/leveret/unitflag"
+	"github.com/leveretmq/leveret/persistence"
 )
 
 func logCommands() []command {
@@ -104,12 +105,15 @@ func logTail(r *run) error {
 	return nil
 }
 
+// openLog opens a log file without preventing its rotation.
+func openLog(name string) (*os.File, error) { return persistence.OpenMovable(name, os.O_RDONLY, 0) }
+
 // maxTailBytes limits how much of the end of a log file tail reads.
 const maxTailBytes = 4 << 20
 
 // tail returns the last lines of a file.
 func tail(name string, lines int) ([]byte, error) {
-	f, err := os.Open(name)
+	f, err := openLog(name)
 	if err != nil {
 		return nil, err
 	}
@@ -137,7 +141,7 @@ func logStream(r *run) error {
 	if err != nil {
 		return err
 	}
-	f, err := os.Open(name)
+	f, err := openLog(name)
 	if err != nil {
 		return failed(exitUnavailable, err.Error())
 	}
@@ -148,7 +152,7 @@ func logStream(r *run) error {
 	end := time.Now().Add(time.Duration(seconds * float64(time.Second)))
 	for last := false; !last; time.Sleep(logPollInterval) {
 		last = seconds > 0 && !time.Now().Before(end)
-		next, err := os.Open(name) // open first, so that no line of a rotated file is missed
+		next, err := openLog(name) // open first, so that no line of a rotated file is missed
 		if err != nil && !errors.Is(err, os.ErrNotExist) {
 			return failed(exitUnavailable, err.Error())
 		}

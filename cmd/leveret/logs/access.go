@@ -6,6 +6,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/leveretmq/leveret/persistence"
 )
 
 // hourlyFile is the HTTP access log. As in RabbitMQ, each hour has its own file, named after the
@@ -45,7 +47,7 @@ func (h *hourlyFile) open() error {
 	if err := os.MkdirAll(h.dir, 0o750); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
+	f, err := persistence.OpenMovable(name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
 	if err != nil {
 		return err
 	}

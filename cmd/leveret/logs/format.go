@@ -28,7 +28,11 @@ type formatter func(b []byte, l record) []byte
 
 // droppedNotice returns the warning that is written in place of dropped lines.
 func (f formatter) droppedNotice(lines int, reason string) []byte {
-	text := fmt.Sprintf("dropped %d log lines: %s", lines, reason)
+	return f.warning(fmt.Sprintf("dropped %d log lines: %s", lines, reason))
+}
+
+// warning formats a line about the log itself.
+func (f formatter) warning(text string) []byte {
 	return f(nil, record{time: time.Now(), level: slog.LevelWarn, pid: nodePID, text: text})
 }
 

@@ -120,7 +120,7 @@ func (l *Logs) openFile(o config.Log, name string, r config.Rotation, output int
 	if err := os.MkdirAll(filepath.Dir(name), 0o750); err != nil {
 		return s, err
 	}
-	f, err := openRotatingFile(name, r)
+	f, err := openRotatingFile(name, r, s.format)
 	if err != nil {
 		return s, err
 	}

@@ -8,9 +8,11 @@ import (
 	"io"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/persistence"
 )
 
 // rotatingFile is a log file that is rotated by size or on a schedule. NAME becomes NAME.0, NAME.0
@@ -19,6 +21,7 @@ import (
 type rotatingFile struct {
 	name    string
 	options config.Rotation
+	format  formatter // for its own warnings
 	now     func() time.Time
 	f       *os.File
 	info    os.FileInfo // identity of f, to detect external rotation
@@ -26,16 +29,17 @@ type rotatingFile struct {
 	next    time.Time   // next scheduled rotation; zero means never
 
 	compressing sync.WaitGroup
+	compressErr atomic.Pointer[error] // a failure that is not reported yet
 }
 
-func openRotatingFile(name string, o config.Rotation) (*rotatingFile, error) {
-	r := &rotatingFile{name: name, options: o, now: time.Now, next: o.Schedule.Next(time.Now())}
+func openRotatingFile(name string, o config.Rotation, format formatter) (*rotatingFile, error) {
+	r := &rotatingFile{name: name, options: o, format: format, now: time.Now, next: o.Schedule.Next(time.Now())}
 	return r, r.open()
 }
 
 // open opens the file by name and closes the previous one.
 func (r *rotatingFile) open() error {
-	f, err := os.OpenFile(r.name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
+	f, err := persistence.OpenMovable(r.name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
 	if err != nil {
 		return err
 	}
@@ -58,10 +62,12 @@ func (r *rotatingFile) Write(b []byte) (written int, err error) {
 	if info, err := os.Stat(r.name); err != nil || !os.SameFile(info, r.info) {
 		_ = r.open() // on error, keep writing to the old file
 	}
+	r.reportCompression()
 	for len(b) > 0 && err == nil {
 		fit := r.bytesThatFit(b)
 		if fit == 0 && r.size > 0 || !r.next.IsZero() && !r.now().Before(r.next) {
-			if r.rotate() != nil {
+			if err := r.rotate(); err != nil {
+				r.warn("cannot rotate the log file, so it keeps growing", err)
 				r.size = 0 // keep the old file, and retry after another Size bytes
 			}
 			fit = r.bytesThatFit(b)
@@ -77,6 +83,19 @@ func (r *rotatingFile) Write(b []byte) (written int, err error) {
 	return written, err
 }
 
+// warn writes directly to the file. Through the logger, the warning could cause the next failing rotation.
+func (r *rotatingFile) warn(event string, err error) {
+	n, _ := r.f.Write(r.format.warning(fmt.Sprintf("%s: %v; check the permissions and the free space of its "+
+		"directory, and close programs that have the file open", event, err))) // the next write reports an error
+	r.size += int64(n)
+}
+
+func (r *rotatingFile) reportCompression() {
+	if err := r.compressErr.Swap(nil); err != nil {
+		r.warn("cannot compress the rotated log file", *err)
+	}
+}
+
 // bytesThatFit returns the length of the longest prefix of whole lines in b that fits the file.
 func (r *rotatingFile) bytesThatFit(b []byte) int {
 	remaining := r.options.Size - r.size
@@ -90,7 +109,7 @@ func (r *rotatingFile) bytesThatFit(b []byte) int {
 func (r *rotatingFile) rotate() error {
 	r.compressing.Wait() // compression reads NAME.0, which is about to be renamed
 	r.next = r.options.Schedule.Next(r.now())
-	for n := r.options.Keep - 1; n >= 0; n-- {
+	for n := r.firstFree() - 1; n >= 0; n-- {
 		for _, suffix := range []string{"", ".gz"} {
 			if err := os.Rename(r.rotatedName(n)+suffix, r.rotatedName(n+1)+suffix); err != nil &&
 				!errors.Is(err, os.ErrNotExist) {
@@ -108,16 +127,33 @@ func (r *rotatingFile) rotate() error {
 		_ = os.Remove(r.rotatedName(r.options.Keep) + suffix) // it usually does not exist
 	}
 	if r.options.Compress && r.options.Keep > 0 {
-		r.compressing.Go(func() { compress(r.rotatedName(0)) }) // Close waits for it
+		r.compressing.Go(func() { // Close waits for it
+			if err := compress(r.rotatedName(0)); err != nil {
+				r.compressErr.Store(&err)
+			}
+		})
 	}
 	return nil
+}
+
+// firstFree returns the lowest number without a rotated file, at most Keep. Only the files below it must move.
+// Otherwise each rotation that fails at the current file would push out an old one.
+func (r *rotatingFile) firstFree() (n int) {
+	exists := func(name string) bool {
+		_, err := os.Lstat(name)
+		return err == nil
+	}
+	for n < r.options.Keep && (exists(r.rotatedName(n)) || exists(r.rotatedName(n)+".gz")) {
+		n++
+	}
+	return n
 }
 
 // rotatedName returns the name of the n-th rotated file.
 func (r *rotatingFile) rotatedName(n int) string { return fmt.Sprintf("%s.%d", r.name, n) }
 
 // compress replaces a file with NAME.gz. On failure it keeps the original.
-func compress(name string) {
+func compress(name string) error {
 	part := name + ".part" // a crash must not leave a truncated NAME.gz
 	err := compressTo(name, part)
 	if err == nil {
@@ -125,9 +161,9 @@ func compress(name string) {
 	}
 	if err != nil {
 		_ = os.Remove(part)
-		return
+		return err
 	}
-	_ = os.Remove(name)
+	return os.Remove(name)
 }
 
 func compressTo(name, target string) error {
@@ -148,5 +184,6 @@ func compressTo(name, target string) error {
 // Close waits for any compression to finish and closes the file.
 func (r *rotatingFile) Close() error {
 	r.compressing.Wait()
+	r.reportCompression()
 	return r.f.Close()
 }

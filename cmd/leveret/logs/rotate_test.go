@@ -2,6 +2,7 @@ package logs
 
 import (
 	"compress/gzip"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
@@ -164,7 +165,7 @@ func TestRotate(t *testing.T) {
 	}
 }
 
-// TestRotationFailure checks that logging continues in the current file if rotation fails.
+// TestRotationFailure checks that logging continues in the current file if rotation fails, and says so.
 func TestRotationFailure(t *testing.T) {
 	l, dir := fileLogs(t, config.Rotation{Size: 60, Keep: 1})
 	if err := os.MkdirAll(filepath.Join(dir, "x.log.0", "full"), 0o700); err != nil {
@@ -179,7 +180,42 @@ func TestRotationFailure(t *testing.T) {
 	}
 	flush(t, l)
 	text, err := os.ReadFile(filepath.Join(dir, "x.log"))
-	if err != nil || strings.Count(string(text), "\n") != 3 {
+	if err != nil || strings.Count(string(text), "[info]") != 3 ||
+		strings.Count(string(text), "cannot rotate the log file") != 2 {
+		t.Errorf("%v: %s", err, text)
+	}
+}
+
+func TestFailingRotationsKeepOldFiles(t *testing.T) {
+	l, dir := fileLogs(t, config.Rotation{Keep: 2})
+	for _, word := range strings.Fields("a b") {
+		l.Logger().Info(word)
+		if err := l.Rotate(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := os.Rename(filepath.Join(dir, "x.log"), filepath.Join(dir, "moved")); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 {
+		if l.Rotate() == nil {
+			t.Fatal("a missing file was rotated")
+		}
+	}
+	if got, want := contents(t, dir), []string{"moved ", "x.log.1 b", "x.log.2 a"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestRotationReportsFailedCompression(t *testing.T) {
+	l, dir := fileLogs(t, config.Rotation{Keep: 1, Compress: true})
+	if err := os.MkdirAll(filepath.Join(dir, "x.log.0.part", "full"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(l.Rotate(), l.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if text, err := os.ReadFile(filepath.Join(dir, "x.log")); !strings.Contains(string(text), "cannot compress") {
 		t.Errorf("%v: %s", err, text)
 	}
 }

@@ -63,6 +63,7 @@ type inode struct {
 	size     int64
 	unsynced []overwrite
 	writes   int // counts all writes, including those in unsynced
+	handles  int // those that are open
 }
 
 // overwrite is the state before one write.
@@ -163,15 +164,21 @@ func (m *mount) OpenFile(name string, create bool) (opened persistence.File, err
 		if m.inodes[name] == nil {
 			m.inodes[name] = new(inode)
 		}
-		opened = &file{f, m, m.inodes[name]}
+		opened = &file{File: f, m: m, inode: m.inodes[name]}
+		m.inodes[name].handles++
 		m.inodes[name].size, err = f.Size()
 		return err
 	})
 	return opened, err
 }
 
+// Rename refuses to replace an open file, as Windows does. The exception is compaction: these nodes use sendfile, whose
+// readers keep a stream's file open, but which only Linux has.
 func (m *mount) Rename(from, to string) error {
 	return m.do(func() error {
+		if old := m.inodes[to]; old != nil && old.handles > 0 && from != to && filepath.Ext(from) != ".compacting" {
+			return &os.LinkError{Op: "rename over an open file", Old: from, New: to, Err: os.ErrPermission}
+		}
 		err := m.FS.Rename(from, to)
 		if err == nil {
 			m.inodes[to] = cmp.Or(m.inodes[from], new(inode))
@@ -235,6 +242,16 @@ type file struct {
 	persistence.File
 	m *mount
 	*inode
+	closed bool
+}
+
+func (f *file) Close() error {
+	f.m.mu.Lock()
+	if !f.closed {
+		f.closed, f.handles = true, f.handles-1
+	}
+	f.m.mu.Unlock()
+	return f.File.Close()
 }
 
 // SyscallConn lets a node choose sendfile, but keeps all reads in ReadAt.
