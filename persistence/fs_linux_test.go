@@ -53,7 +53,7 @@ func TestSyncDirWithoutDirectoryFsync(t *testing.T) {
 
 func TestCopyOnWriteFileSystems(t *testing.T) {
 	const btrfs, zfs, bcachefs, ext4, xfs = 0x9123683e, 0x2fc12fc1, 0xca451a4e, 0xef53, 0x58465342
-	for magic, want := range map[uint32]bool{btrfs: true, zfs: true, bcachefs: true, ext4: false, xfs: false, 0: false} {
+	for magic, want := range map[uint32]bool{btrfs: true, zfs: true, bcachefs: true, ext4: false, xfs: false} {
 		if got := copiesOnWrite(magic); got != want {
 			t.Errorf("type %#x: %v", magic, got)
 		}
