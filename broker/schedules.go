@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"maps"
 	"math/rand/v2"
 	"slices"
 
@@ -197,16 +198,18 @@ func (s *ScheduleStore) Get(vhost, name string) (StoredSchedule, error) {
 func (s *ScheduleStore) Names() map[string][]string {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	if s.meta.CountParameters(ComponentSchedule) == 0 {
-		return nil
-	}
 	names := map[string][]string{}
-	for n := range s.meta.Parameters {
-		if n.Component == ComponentSchedule {
-			names[n.VHost] = append(names[n.VHost], n.Name)
-		}
+	for vhost, in := range s.meta.ParameterNames(ComponentSchedule) {
+		names[vhost] = slices.Collect(maps.Keys(in))
 	}
 	return names
+}
+
+// NamesIn returns the names of the schedules of one virtual host, in no order.
+func (s *ScheduleStore) NamesIn(vhost string) []string {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return slices.Collect(maps.Keys(s.meta.ParameterNames(ComponentSchedule)[vhost]))
 }
 
 // ReadCommitted calls read, and fails unless the schedules that it has seen are committed: a run cannot be rolled

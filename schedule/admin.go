@@ -265,17 +265,22 @@ func (m *Manager) describe(ctx context.Context, names map[string][]string, only 
 		for _, name := range slices.Sorted(slices.Values(names[vhost])) {
 			if stored, err := m.b.Schedules.Get(vhost, name); err == nil {
 				s := &Status{StoredSchedule: stored, m: m}
-				s.parse = sync.OnceValues(func() (*definition, error) { return m.parseStored(s.StoredSchedule) })
+				s.parse = sync.OnceValues(func() (*definition, error) {
+					if err := ctx.Err(); err != nil { // the client has left, and the rest of its list is wasted
+						return nil, err
+					}
+					return m.parseStored(s.StoredSchedule)
+				})
 				if all = append(all, s); s.ID != 0 {
 					byID[s.ID], pending[vhost] = s, byID
 				}
 			}
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+	asking, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for wait := time.Millisecond; ; wait = min(2*wait, 200*time.Millisecond) {
-		for node, response := range m.askLeaders(ctx, slices.Collect(maps.Keys(pending)), only) {
+		for node, response := range m.askLeaders(asking, slices.Collect(maps.Keys(pending)), only) {
 			for vhost, progress := range response {
 				for _, s := range pending[vhost] {
 					s.Node = node // also if the leader has not seen it yet
@@ -288,7 +293,7 @@ func (m *Manager) describe(ctx context.Context, names map[string][]string, only 
 				delete(pending, vhost)
 			}
 		}
-		if len(pending) == 0 || !sleep(ctx, wait) {
+		if len(pending) == 0 || !sleep(asking, wait) {
 			return all
 		}
 	}

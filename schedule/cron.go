@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	cron "github.com/netresearch/go-cron"
 
@@ -53,6 +52,9 @@ func (f cronField) value(text string) int {
 
 // parseCron parses an expression. respelled means that nodes before cluster version 8 refuse it.
 func parseCron(text string) (spec *cron.SpecSchedule, respelled bool, err error) {
+	if len(text) > 4*cron.MaxSpecLength { // the library checks the rest, after the names are abbreviated
+		return nil, false, fmt.Errorf("expected at most %d bytes", cron.MaxSpecLength)
+	}
 	text = fullName().ReplaceAllStringFunc(strings.TrimSpace(text), abbreviate)
 	if spec, err = parsePlainCron(text); err == nil {
 		return spec, false, nil
@@ -96,7 +98,7 @@ func parsePlainCron(text string) (*cron.SpecSchedule, error) {
 		return nil, err
 	}
 	const fields = cron.SecondOptional | cron.Minute | cron.Hour | cron.Dom | cron.Month | cron.Dow
-	parser := cron.MustNewParser(fields | cron.Descriptor | cron.Extended).WithMaxSearchYears(searchYears)
+	parser := cron.MustNewParser(fields | cron.Descriptor | cron.Extended)
 	parsed, err := parser.Parse(text)
 	if err != nil {
 		cause, _, _ := strings.Cut(err.Error(), ": strconv.")
@@ -109,7 +111,6 @@ func parsePlainCron(text string) (*cron.SpecSchedule, error) {
 	if !ok || countBits(spec.Second)*countBits(spec.Minute)*countBits(spec.Hour) == 0 { // Next would try every second
 		return nil, errors.New("a field has no value")
 	}
-	spec.Location = time.UTC
 	return spec, nil
 }
 

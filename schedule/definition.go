@@ -217,11 +217,12 @@ func (d *definition) readTiming(o object, zones *Zones) {
 		return
 	}
 	text, zone := o.text("cron"), "UTC"
-	spec, respelled, err := parseCron(text)
-	if d.spec = spec; err != nil {
+	compact := strings.Join(strings.Fields(text), " ")
+	s, respelled, err := parseCron(compact)
+	if err != nil {
 		o.fail("cron", "%v", err)
 		return
-	} else if err := cronDoubt(text); err != nil {
+	} else if err := cronDoubt(compact); err != nil {
 		d.Doubts = append(d.Doubts, broker.ScheduleDoubt{Text: "cron: " + err.Error(), Value: text})
 	}
 	o.read("timezone", "a string", &zone)
@@ -234,15 +235,14 @@ func (d *definition) readTiming(o object, zones *Zones) {
 	} else if zone != d.zone.String() {
 		d.NewSpelling = zone
 	}
-	bothRestricted := (d.spec.Dom|d.spec.Dow)&starBit == 0
-	if d.spec.DowOrDom = o.chooses("days", "both", "either") && bothRestricted; bothRestricted && !o.has("days") {
+	bothRestricted := (s.Dom|s.Dow)&starBit == 0
+	if s.DowOrDom = o.chooses("days", "both", "either") && bothRestricted; bothRestricted && !o.has("days") {
 		o.fail("days", "the expression restricts the day of the month and the day of the week; "+
 			"set days to either or both; for this expression, cron uses %s and Celery both", cronDays(text))
 	}
-	if d.firstMatch(0) == never { // an expression has no year, so any start will do
+	if d.setCron(s); d.firstMatch(0) == never { // an expression has no year, so any start will do
 		o.fail("cron", "no date matches the expression; check the day and the month")
 	}
-	s := d.spec
 	d.Timing = fmt.Sprintf("%x %d %d %t %s", []uint64{s.Second, s.Minute, s.Hour, s.Dom, s.Month, s.Dow},
 		s.DomConstraints, s.DowConstraints, s.DowOrDom, d.zone)
 }

@@ -22,6 +22,8 @@ const (
 	maxAhead = time.Minute
 	// maxRunsPerAdvance limits the attempts of one schedule while a test clock advances.
 	maxRunsPerAdvance = 1000
+	// maxReloadsPerLock keeps the table's mutex available, because metrics and lists of queues wait for it.
+	maxReloadsPerLock = 100
 )
 
 // entry is a schedule on its leader. leader.mu guards it.
@@ -127,7 +129,7 @@ func (l *leader) load() bool {
 			"window allows", "vhost", l.table.VHost, "count", unreadable)
 	}
 	// A node that lags behind the metadata would take the row of a new schedule for that of a deleted one.
-	l.noteChange(l.m.b.Schedules.Names()[l.table.VHost]...)
+	l.noteChange(l.m.b.Schedules.NamesIn(l.table.VHost)...)
 	for l.m.b.StateQueues.CatchUpTables(l.ctx) != nil || l.m.b.Schedules.MayBeStale() || l.reload() != nil {
 		if !sleep(l.ctx, minRetry/4) {
 			return false
@@ -187,15 +189,20 @@ func (l *leader) reload() error {
 		}
 		return err
 	}
-	now := l.m.now()
-	return l.withRows(func(*queue.Table) {
-		for _, e := range fresh {
-			l.replace(e, now)
+	for some := range slices.Chunk(fresh, maxReloadsPerLock) {
+		now := l.m.now()
+		if err := l.withRows(func(*queue.Table) {
+			for _, e := range some {
+				l.replace(e, now)
+			}
+			for f := range l.flights {
+				l.cancelIfOutdated(f)
+			}
+		}); err != nil {
+			return err
 		}
-		for f := range l.flights {
-			l.cancelIfOutdated(f)
-		}
-	})
+	}
+	return nil
 }
 
 // replace applies a schedule's new definition, or its deletion if fresh has no record. Both mutexes must be held.

@@ -49,13 +49,14 @@ type Manager struct {
 	mu      sync.Mutex         // guards the fields below
 	leaders map[string]*leader // by virtual host
 	suspect map[string]bool    // the virtual hosts that may have schedules without a table
+	moved   map[string]bool    // the virtual hosts whose tables have changed since assignLeaders
 }
 
 // New starts the Manager of a node whose broker has restored its queues. The caller must close it before the broker.
 func New(o Options) *Manager {
 	m := &Manager{b: o.Broker, log: o.Logger, clock: o.Clock, zones: o.Zones, peers: o.Peers,
 		tablesChanged: newSignal(), tableWanted: newSignal(), slots: make(chan struct{}, maxFlights),
-		leaders: map[string]*leader{}, suspect: map[string]bool{}}
+		leaders: map[string]*leader{}, suspect: map[string]bool{}, moved: map[string]bool{}}
 	m.ctx, m.cancel = context.WithCancel(context.Background())
 	m.b.Schedules.OnChange(func(vhost, name string) {
 		if l := m.leaderOf(vhost); l != nil {
@@ -66,8 +67,11 @@ func New(o Options) *Manager {
 	})
 	m.b.StateQueues.OnTableChange(func(vhost string) {
 		m.suspectTable(vhost) // forgetting a node deletes a table that had no other replica
-		m.tablesChanged.notify()
+		m.noteMove(vhost)
 	}, broker.ScheduleTable)
+	for _, t := range m.b.StateQueues.LocalTables(broker.ScheduleTable) {
+		m.noteMove(t.VHost)
+	}
 	for vhost := range m.b.Schedules.Names() {
 		m.suspectTable(vhost)
 	}
@@ -143,30 +147,36 @@ func (m *Manager) localLeaders() []*leader {
 	return slices.Collect(maps.Values(m.leaders))
 }
 
-// assignLeaders gives each local table a leader, and stops the other leaders.
+func (m *Manager) noteMove(vhost string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.moved[vhost] = true
+	m.tablesChanged.notify()
+}
+
+// assignLeaders gives each changed table a leader if it is local, and stops the leader that it had.
 func (m *Manager) assignLeaders() {
 	m.assignMu.Lock()
 	defer m.assignMu.Unlock()
 	if m.ctx.Err() != nil {
 		return
 	}
-	tables := m.b.StateQueues.LocalTables(broker.ScheduleTable)
 	m.mu.Lock()
-	defer m.mu.Unlock()
-	ended := m.leaders
-	m.leaders = make(map[string]*leader, len(tables))
-	for _, t := range tables {
-		l := ended[t.VHost]
-		if l != nil && l.table.Local == t.Local {
-			delete(ended, t.VHost)
-		} else {
-			l = newLeader(m, t)
-			m.done.Go(l.run)
+	moved := m.moved
+	m.moved = map[string]bool{}
+	m.mu.Unlock()
+	for vhost := range moved {
+		t, _ := m.b.StateQueues.Table(vhost, broker.ScheduleTable)
+		m.mu.Lock()
+		if l := m.leaders[vhost]; l != nil && l.table.Local != t.Local {
+			l.cancel()
+			delete(m.leaders, vhost)
 		}
-		m.leaders[t.VHost] = l
-	}
-	for _, l := range ended {
-		l.cancel()
+		if t.Local != nil && m.leaders[vhost] == nil {
+			m.leaders[vhost] = newLeader(m, t)
+			m.done.Go(m.leaders[vhost].run)
+		}
+		m.mu.Unlock()
 	}
 }
 
@@ -183,13 +193,13 @@ func (m *Manager) createSuspectTables() {
 	suspect := m.suspect
 	m.suspect = map[string]bool{}
 	m.mu.Unlock()
-	names := sync.OnceValue(m.b.Schedules.Names)
 	for vhost := range suspect {
 		isApproved := func(name string) bool {
 			s, _ := m.b.Schedules.Get(vhost, name)
 			return s.ID != 0
 		}
-		if m.b.StateQueues.HasTable(vhost, broker.ScheduleTable) || !slices.ContainsFunc(names()[vhost], isApproved) {
+		if m.b.StateQueues.HasTable(vhost, broker.ScheduleTable) ||
+			!slices.ContainsFunc(m.b.Schedules.NamesIn(vhost), isApproved) {
 			continue
 		}
 		if err := m.b.StateQueues.CreateTable(m.ctx, vhost, broker.ScheduleTable); err != nil &&

@@ -22,9 +22,19 @@ const (
 // timing computes the planned times of a schedule. Only next and skip use milliseconds; the rest uses Unix seconds.
 type timing struct {
 	every int64 // 0 for a cron expression
-	// spec sees the zone's wall clock as UTC, because the library's Next repeats and skips times at a change.
-	spec *cron.SpecSchedule
-	zone *zone
+	// spec has the times of a day, and dates the days. They see the zone's wall clock as UTC, because the library's Next
+	// repeats and skips times at a change.
+	spec  *cron.SpecSchedule
+	dates *calendar
+	zone  *zone
+}
+
+// setCron splits an expression into its days and its times of a day.
+func (tm *timing) setCron(s *cron.SpecSchedule) {
+	const all = math.MaxUint64
+	tm.dates = newCalendar(s)
+	tm.spec = &cron.SpecSchedule{Second: s.Second, Minute: s.Minute, Hour: s.Hour, Dom: all, Month: all, Dow: all,
+		Location: time.UTC}
 }
 
 func countBits(field uint64) int64 { return int64(bits.OnesCount64(field &^ starBit)) }
@@ -62,10 +72,16 @@ func periodAt(rules *time.Location, t int64) period {
 
 // firstMatch returns the first wall-clock time from wall on that matches, or never.
 func (tm *timing) firstMatch(wall int64) int64 {
-	if t := tm.spec.Next(time.Unix(wall-1, 0).UTC()); !t.IsZero() {
-		return t.Unix()
+	for { // at most twice
+		date := tm.dates.firstDay(wall)
+		if date == never {
+			return never
+		}
+		if t := tm.spec.Next(time.Unix(max(wall, date)-1, 0).UTC()).Unix(); t < date+day {
+			return t
+		}
+		wall = date + day
 	}
-	return never
 }
 
 // firstRun returns the first run from t on, or never. With restricted hours, the times that a change of the offset
@@ -85,7 +101,12 @@ func (tm *timing) firstRun(t int64) int64 {
 		} else if wall-p.offset < p.end {
 			return wall - p.offset
 		}
-		t = p.end
+		// No two offsets differ by two days, so only the changes that are near t or near the match can matter.
+		if p.end-t > 2*day {
+			t = max(p.end, wall-2*day)
+		} else {
+			t = p.end
+		}
 	}
 }
 

@@ -113,7 +113,7 @@ func (s *State) DeleteVHost(name string) (cs []Change) {
 	cs = append(cs, deleteMatching(s.Policies, func(p *Policy) bool { return p.VHost == name })...)
 	cs = append(cs, deleteMatching(s.Parameters, func(p *Parameter) bool {
 		if p.VHost == name {
-			s.countParameter(p.Component, -1)
+			s.unindexParameter(p.ParameterName)
 		}
 		return p.VHost == name
 	})...)
@@ -204,7 +204,7 @@ func (s *State) DeletePolicy(n PolicyName) []Change { return deleteOne(s, s.Poli
 func (s *State) PutParameter(p *Parameter) []Change {
 	notifyChange(s, s.Parameters[p.ParameterName], p)
 	if s.Parameters[p.ParameterName] == nil {
-		s.countParameter(p.Component, 1)
+		s.indexParameter(p.ParameterName)
 	}
 	s.Parameters[p.ParameterName] = p
 	return putChanges(p)
@@ -212,17 +212,45 @@ func (s *State) PutParameter(p *Parameter) []Change {
 
 // DeleteParameter removes a runtime parameter.
 func (s *State) DeleteParameter(n ParameterName) []Change {
-	cs := deleteOne(s, s.Parameters, n)
-	s.countParameter(n.Component, -len(cs))
-	return cs
+	if s.Parameters[n] != nil {
+		s.unindexParameter(n)
+	}
+	return deleteOne(s, s.Parameters, n)
 }
 
 // CountParameters returns the number of runtime parameters of a component.
-func (s *State) CountParameters(component string) int { return s.parameterCounts[component] }
+func (s *State) CountParameters(component string) int { return s.components[component].count }
 
-func (s *State) countParameter(component string, delta int) {
-	if s.parameterCounts[component] += delta; s.parameterCounts[component] == 0 {
-		delete(s.parameterCounts, component)
+// ParameterNames returns the names of a component's runtime parameters by virtual host. The result is read-only.
+func (s *State) ParameterNames(component string) map[string]map[string]bool {
+	return s.components[component].names
+}
+
+// componentIndex lists the runtime parameters of one component.
+type componentIndex struct {
+	count int
+	names map[string]map[string]bool // by virtual host
+}
+
+func (s *State) indexParameter(n ParameterName) {
+	c := s.components[n.Component]
+	if c.count++; c.names == nil {
+		c.names = map[string]map[string]bool{}
+	}
+	if c.names[n.VHost] == nil {
+		c.names[n.VHost] = map[string]bool{}
+	}
+	c.names[n.VHost][n.Name], s.components[n.Component] = true, c
+}
+
+func (s *State) unindexParameter(n ParameterName) {
+	c := s.components[n.Component]
+	if delete(c.names[n.VHost], n.Name); len(c.names[n.VHost]) == 0 {
+		delete(c.names, n.VHost)
+	}
+	c.count--
+	if s.components[n.Component] = c; c.count == 0 {
+		delete(s.components, n.Component)
 	}
 }
 

@@ -143,9 +143,9 @@ type State struct {
 	// Clustered is true in a cluster, where transient definitions also produce changes.
 	Clustered bool
 
-	parameterCounts map[string]int   // by component
-	zones           map[string]Zones // by tag
-	placementTag    string
+	components   map[string]componentIndex
+	zones        map[string]Zones // by tag
+	placementTag string
 
 	// OnChange, if not nil, is called before each change with pointers to the old and the new
 	// definition. old is nil for a creation, and now is nil for a deletion. It is not called for
@@ -163,7 +163,7 @@ func New() *State {
 		VHosts: map[string]*VHost{}, Users: map[string]*User{}, Permissions: map[[2]string]*Permission{},
 		TopicPermissions: map[[3]string]*TopicPermission{}, Policies: map[PolicyName]*Policy{},
 		Parameters: map[ParameterName]*Parameter{}, GlobalParameters: map[string]*GlobalParameter{},
-		parameterCounts: map[string]int{}, zones: map[string]Zones{},
+		components: map[string]componentIndex{}, zones: map[string]Zones{},
 		Exchanges: map[Name]*Exchange{}, Queues: map[Name]*Queue{},
 		Nodes: map[uint64]*Node{}, index: newQueueIndex(), permissionKeys: userIndex{}, topicKeys: userIndex{},
 		bySource: map[bindingEnd]bindings{}, byDest: map[bindingEnd]bindings{}, nextID: 1, blockEnd: 1,
