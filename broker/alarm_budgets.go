@@ -34,6 +34,8 @@ type MemoryBudgets struct {
 	// Links counts the messages that links have received and not forwarded. Over the limit, each link takes only
 	// a few at a time.
 	Links Budget
+	// HTTPBodies limits the request bodies that the HTTP API decodes. Over the limit, large requests wait.
+	HTTPBodies Budget
 	// QoS0 counts the messages in flight to MQTT's qos0 queues on other nodes. Over its fixed limits, they are dropped.
 	QoS0 QoS0Budgets
 	// Quotas counts and limits the state that outlives connections, for each virtual host.
@@ -102,6 +104,7 @@ func (budgets *MemoryBudgets) SetBufferLimits(watermark int64) {
 		&budgets.Transactions:     4,
 		&budgets.Retained:         16,
 		&budgets.Unconfirmed:      16,
+		&budgets.HTTPBodies:       4,
 		&budgets.Links:            16,
 	}
 	for budget, divisor := range divisors {

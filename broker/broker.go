@@ -91,6 +91,8 @@ type Options struct {
 	// Version is the RabbitMQ version that is reported to clients. Empty means the default version
 	// of the compatibility level.
 	Version string
+	// FrameMax is AMQP's frame_max in bytes, which also limits what arrives as JSON. 0 means 128 KiB.
+	FrameMax int
 	// ConsumerTimeout is how long a consumer may leave a delivery unacknowledged, unless the queue
 	// or the consumer sets its own timeout. 0 means RabbitMQ's default of 30 minutes, and a
 	// negative value means no limit.
@@ -267,6 +269,7 @@ func (b *Broker) assemble() {
 	top, o := &b.topology, &b.opt
 	b.commits, b.Budgets, b.events, b.Redrives = newCommitter(*o), newMemoryBudgets(), &events{}, &Redrives{}
 	b.memory.Quotas, b.meta.OnSize = b.Budgets.Quotas, b.Budgets.countDefinition
+	b.meta.OnParameter = b.Budgets.countSchedule
 	b.events.init(top, o)
 	b.Redrives.idle.L = &b.Redrives.mu
 	b.Alarms = &Alarms{opt: o, events: b.events, onDiskAlarm: b.logIdleBacklogs, raised: map[Alarm]alarmSources{}}
@@ -291,7 +294,8 @@ func (b *Broker) assemble() {
 	b.Losses = &Losses{topology: top, opt: o, features: b.Features}
 	b.Links = &LinkStore{topology: top, opt: o, updates: up, limits: b.Limits, auth: b.Auth, nodes: b.Nodes,
 		features: b.Features, addRoute: b.addRoute, changed: make(chan struct{}, 1)}
-	b.Schedules = &ScheduleStore{topology: top, opt: o, updates: up, limits: b.Limits, nodes: b.Nodes,
+	b.Schedules = &ScheduleStore{quotas: b.Budgets.Quotas,
+		topology: top, opt: o, updates: up, limits: b.Limits, nodes: b.Nodes,
 		features: b.Features, states: b.StateQueues}
 	b.Policies = &Policies{topology: top, opt: o, compat: &b.Compat, updates: up, features: b.Features,
 		limits: b.Limits, nodes: b.Nodes, replication: b.Replicas, links: b.Links, users: b.Users,

@@ -41,7 +41,10 @@ var identifyingKeys = []string{"name", "user", "component", "exchange", "source"
 func (i *importer) readItem(item definitionItem, read func(*importer, json.RawMessage) error) error {
 	i.current = item
 	first := len(i.checks)
-	err := read(i, item.raw)
+	err := i.checkInput(func() error { return i.checkItemSize(item) })
+	if err == nil {
+		err = read(i, item.raw)
+	}
 	for n, check := range i.checks[first:] {
 		i.checks[first+n] = func() error { return i.locate(item, check()) }
 	}
@@ -129,7 +132,7 @@ func (i *importer) checkText(key, text string) error {
 	case "exchange", "type", "source", "destination", "routing_key":
 		return checkLengths(text)
 	case "configure", "write", "read":
-		return checkPatterns([]string{text})
+		return i.checkPatterns([]string{text})
 	case "password":
 		return i.b.opt.Rules.checkPassword(text)
 	}

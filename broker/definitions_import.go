@@ -104,7 +104,7 @@ func parseDefinitions(definitions json.RawMessage) (doc map[string]json.RawMessa
 	case len(definitions) > MaxDefinitionsBytes:
 		return nil, invalidf("definitions exceed the import limit of %d MB: split them into several files",
 			MaxDefinitionsBytes/1_000_000)
-	case !WithinJSONDepth(definitions):
+	case MeasureJSON(definitions).Depth > MaxJSONDepth:
 		return nil, invalidf("the definitions are nested deeper than %d levels", MaxJSONDepth)
 	}
 	if json.Unmarshal(definitions, &doc) == nil {
@@ -149,6 +149,8 @@ type importer struct {
 	bindings    []meta.Binding
 	added       map[string]int  // new parameters and policies, by component
 	faultVHosts map[string]bool // the virtual hosts that get fault rules
+
+	pendingSchedules pendingSchedules
 }
 
 // sections lists the sections in the order in which RabbitMQ reads them. An import into one virtual

@@ -92,6 +92,13 @@ func (i *importer) readPermission(item json.RawMessage) error {
 // expressions.
 func (i *importer) checkGrant(user, vhost string, patterns ...string) error {
 	i.checks = append(i.checks, func() error { return cmp.Or(i.checkUser(user), i.checkVHost(vhost)) })
+	return i.checkPatterns(patterns)
+}
+
+func (i *importer) checkPatterns(patterns []string) error {
+	if err := i.checkInput(func() error { return CheckPatternCosts(patterns...) }); err != nil {
+		return err
+	}
 	return checkPatterns(patterns)
 }
 
@@ -143,7 +150,15 @@ func (i *importer) readParameter(item json.RawMessage) error {
 		return nil
 	}
 	i.checks = append(i.checks, func() error {
-		return i.checkComponentLimit(i.b.meta.Parameters[name] == nil, p.Component, p.VHost+"/"+p.Component+"/"+p.Name)
+		location := p.VHost + "/" + p.Component + "/" + p.Name
+		if p.Component != ComponentSchedule {
+			return i.checkComponentLimit(i.b.meta.Parameters[name] == nil, p.Component, location)
+		}
+		stored := &meta.Parameter{ParameterName: name, Value: value}
+		if err := i.b.Schedules.admit(stored, &i.pendingSchedules, i.access == nil); err != nil {
+			return withLocation(err, location)
+		}
+		return nil
 	})
 	if p.Paused && (p.Component == ComponentShovel || p.Component == ComponentUpstream) {
 		i.checks = append(i.checks, func() error { return i.checkPause(name) })
@@ -229,6 +244,9 @@ func (i *importer) readPolicy(item json.RawMessage) error {
 
 // addPolicy reads a policy. location identifies it in errors.
 func (i *importer) addPolicy(section string, n meta.PolicyName, location string, body json.RawMessage) error {
+	if err := i.checkInput(func() error { return checkPolicyPatterns(body) }); err != nil {
+		return err
+	}
 	if i.b.Compat.noMirroring {
 		if body = i.withoutMirrors(section, n, body); body == nil {
 			return nil
@@ -294,7 +312,7 @@ func (i *importer) readExchange(item json.RawMessage) error {
 	if err := checkLengths(x.Name, x.Type); err != nil || x.Name == "" {
 		return err
 	}
-	args, err := ParseTable("arguments", x.Arguments)
+	args, err := i.parseArguments(x.Arguments)
 	if err != nil {
 		return err
 	}
@@ -335,7 +353,7 @@ func (i *importer) readQueue(item json.RawMessage) error {
 		return err
 	}
 	i.setVHost(&q.VHost)
-	args, err := ParseTable("arguments", q.Arguments)
+	args, err := i.parseArguments(q.Arguments)
 	if err != nil {
 		return err
 	}
@@ -399,7 +417,7 @@ func (i *importer) readBinding(item json.RawMessage) error {
 	if bd.Kind != "queue" && bd.Kind != "exchange" {
 		return invalidf("bindings: destination_type '%s' is neither queue nor exchange", bd.Kind)
 	}
-	args, err := ParseTable("arguments", bd.Arguments)
+	args, err := i.parseArguments(bd.Arguments)
 	if err != nil {
 		return err
 	}

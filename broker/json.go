@@ -148,30 +148,6 @@ func canonicalJSON(raw json.RawMessage) (json.RawMessage, bool) {
 	return bytes.TrimSuffix(out.Bytes(), []byte("\n")), true
 }
 
-// MaxJSONDepth is the maximum nesting depth of JSON from clients. It is enough for the deepest AMQP
-// field table that the broker accepts.
-const MaxJSONDepth = 200
-
-// WithinJSONDepth reports whether raw is nested no deeper than MaxJSONDepth. raw need not be valid
-// JSON.
-func WithinJSONDepth(raw []byte) bool {
-	depth, inString := 0, false
-	for n := 0; n < len(raw) && depth <= MaxJSONDepth; n++ {
-		switch c := raw[n]; {
-		case inString && c == '\\':
-			n++
-		case c == '"':
-			inString = !inString
-		case inString:
-		case c == '[' || c == '{':
-			depth++
-		case c == ']' || c == '}':
-			depth--
-		}
-	}
-	return depth <= MaxJSONDepth
-}
-
 // erlangTerm formats a decoded JSON value as an Erlang term, as in RabbitMQ's error messages.
 func erlangTerm(v any) string { return string(appendErlang(nil, v)) }
 

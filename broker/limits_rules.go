@@ -99,19 +99,10 @@ func (ls *Limits) checkNewExchange(kind string) error {
 // deletions at the limit, the broker still allows updates. mu must be held.
 func (ls *Limits) checkNewParameter(component string, pending int) error {
 	limit, limited := ls.opt.Rules.Parameters[component]
-	if !limited && component == ComponentSchedule {
-		limit = defaultMaxSchedules
-	} else if !limited {
+	if !limited {
 		return nil
 	}
 	have := pending + ls.meta.CountParameters(component)
-	if component == ComponentSchedule {
-		if have < limit {
-			return nil
-		}
-		return invalidf("Validation failed\n\ncomponent schedule is limited to %d; delete a schedule, or raise "+
-			"runtime_parameters.limits.schedule\n", limit)
-	}
 	for n := range ls.meta.Policies {
 		have += boolToInt(componentOf(n) == component)
 	}

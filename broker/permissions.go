@@ -311,6 +311,9 @@ func (us *Users) checkPermission(vhost, user string, patterns ...string) error {
 	if us.meta.Users[user] == nil {
 		return userNotFound(user)
 	}
+	if err := CheckPatternCosts(patterns...); err != nil {
+		return err
+	}
 	return checkPatterns(patterns)
 }
 
@@ -421,6 +424,9 @@ type PatternMatches struct {
 // PreviewPermission matches a permission pattern against all queues and exchanges of a virtual
 // host. It returns an *Error if the pattern is invalid or takes too long.
 func (us *Users) PreviewPermission(vhost, pattern string) (m PatternMatches, err error) {
+	if err := CheckPatternCosts(pattern); err != nil {
+		return m, err
+	}
 	p, err := pcre.Compile(cmp.Or(pattern, "^$")) // an empty pattern grants nothing
 	if err != nil {
 		return m, invalidf("invalid regular expression: %v", err)

@@ -23,6 +23,9 @@ type policyValues struct{ applyTo, definition, pattern, priority any }
 // pattern and definition, and optionally priority and apply-to. Other fields are ignored. Errors
 // are of type *Error and kind Invalid, in RabbitMQ's wording.
 func (pc *Policies) Parse(n meta.PolicyName, body json.RawMessage) (meta.Policy, error) {
+	if err := checkPolicyPatterns(body); err != nil {
+		return meta.Policy{}, err
+	}
 	p, unknown, err := pc.readPolicy(n, body)
 	if err == nil && unknown != "" {
 		err = invalidf("Validation failed\n\n%s are not recognised policy settings\n", unknown)

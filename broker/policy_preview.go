@@ -32,6 +32,9 @@ const maxPreviewNames = 20
 // Preview returns the effect that a policy would have. A policy without a definition is
 // assumed to be valid for every queue type.
 func (pc *Policies) Preview(def *meta.Policy) (v PolicyPreview, err error) {
+	if err := CheckPatternCosts(def.Pattern); err != nil {
+		return v, err
+	}
 	for _, problem := range []string{pc.applyToProblem(def.ApplyTo), patternProblem(def.Pattern)} {
 		if problem != "" {
 			return v, invalidf("Validation failed\n\n%s\n", problem)
@@ -123,10 +126,10 @@ func (pc *Policies) Impact(
 	pc.mu.RUnlock()
 	proposed, checker := current, pc.newPolicyCostChecker()
 	for i := range set {
-		if err := ctx.Err(); err != nil {
+		def := &set[i]
+		if err := cmp.Or(ctx.Err(), CheckPatternCosts(def.Pattern)); err != nil {
 			return nil, err
 		}
-		def := &set[i]
 		for _, problem := range []string{pc.applyToProblem(def.ApplyTo), patternProblem(def.Pattern)} {
 			if problem != "" {
 				return nil, invalidf("Validation failed\n\n%s\n", problem)

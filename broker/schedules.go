@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/quota"
 )
 
 // Package schedule runs recurring schedules. The broker only stores their parameters, each with a hidden
@@ -19,10 +20,7 @@ import (
 // ComponentSchedule is the component of the parameters that define recurring schedules.
 const ComponentSchedule = "schedule"
 
-const (
-	componentScheduleRecord = "internal-schedule"
-	defaultMaxSchedules     = 10_000
-)
+const componentScheduleRecord = "internal-schedule"
 
 // ScheduleRecord approves the parameter of the same name. Its JSON keys are part of the data format.
 type ScheduleRecord struct {
@@ -46,6 +44,7 @@ type ScheduleStore struct {
 	opt      *Options
 	updates  *updater
 	limits   *Limits
+	quotas   *quota.Ledger
 	nodes    *Nodes
 	features *feature.Set
 	states   *StateQueues
@@ -86,12 +85,10 @@ func (s *ScheduleStore) Put(
 		if err := s.checkSupported(c); err != nil || s.isApproved(&p) && !takeOver {
 			return nil, false, err
 		}
-		created := s.meta.Parameters[p.ParameterName] == nil
-		if created {
-			if err := s.limits.checkNewParameter(p.Component, 0); err != nil {
-				return nil, false, err
-			}
+		if err := s.admit(&p, &pendingSchedules{}, true); err != nil {
+			return nil, false, err
 		}
+		created := s.meta.Parameters[p.ParameterName] == nil
 		return s.store(&p, c, user), created, nil
 	})
 }

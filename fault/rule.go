@@ -19,6 +19,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/pcre"
 )
 
 // Component is the component of the runtime parameters that are fault rules.
@@ -120,6 +122,9 @@ func ParseRule(value []byte) (Rule, error) {
 	var err error
 	if r.Duration, err = duration(r.Do, ms, `"ms"`); err != nil {
 		return Rule{}, err
+	}
+	if err := pcre.CheckCost(match); err != nil {
+		return Rule{}, fmt.Errorf(`"match" is too large: %w`, err)
 	}
 	if r.pattern, err = regexp.Compile(match); err != nil {
 		return Rule{}, fmt.Errorf(`"match" must be a regular expression in RE2 syntax: %w`, err)

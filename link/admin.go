@@ -9,6 +9,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/message"
 )
 
 // Serves reports whether a parameter component defines links, and its plugin is enabled on this node.
@@ -48,6 +49,9 @@ func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) 
 	if parsed.err != nil {
 		return false, parsed.err
 	}
+	if err := m.checkSize(p.Value); err != nil {
+		return false, err
+	}
 	if err := m.authorize(ctx, user, parsed); err != nil {
 		return false, invalid(err.Error())
 	}
@@ -58,6 +62,12 @@ func (m *Manager) Set(ctx context.Context, user *broker.User, p meta.Parameter) 
 		m.Invalidate()
 	}
 	return created, err
+}
+
+// checkSize refuses a valid value whose arguments or properties could exceed a frame.
+func (m *Manager) checkSize(value []byte) error {
+	v, _ := decodeValue(value)
+	return m.broker.Limits.CheckArguments(message.Table{{Value: v}})
 }
 
 // Refresh makes the results of Local and Complete reflect the metadata changes that this node has applied. Without it,

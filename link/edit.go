@@ -156,6 +156,9 @@ func (m *Manager) Edit(ctx context.Context, q Request, changes Keys, revision ui
 	if next.err != nil {
 		return next.err
 	}
+	if err := m.checkSize(p.Value); err != nil {
+		return err
+	}
 	if err := cmp.Or(m.authorizeChange(ctx, q.User, old, links), m.authorize(ctx, q.User, next)); err != nil {
 		return invalid(err.Error())
 	}

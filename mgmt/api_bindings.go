@@ -147,7 +147,7 @@ func (c *request) bind() error {
 	if b.Key, err = in.getString("routing_key"); err != nil {
 		return err
 	}
-	if b.Arguments, err = in.getTable("arguments"); err != nil {
+	if b.Arguments, err = c.readArguments(in); err != nil {
 		return err
 	}
 	if len(b.Key) > maxNameBytes {

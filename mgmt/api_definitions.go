@@ -10,7 +10,6 @@ import (
 	"io"
 	"mime"
 	"mime/multipart"
-	"net/http"
 	"reflect"
 	"slices"
 	"strconv"
@@ -99,10 +98,7 @@ func dropUnsafeFilenameRune(r rune) rune {
 // importDefinitions imports into the virtual host in the path, or into the whole broker if the path
 // has none.
 func (c *request) importDefinitions() error {
-	raw, err := c.readUpload()
-	if err != nil {
-		return err
-	}
+	raw := json.RawMessage(bytes.TrimPrefix(c.body, []byte("\ufeff"))) // some editors write a byte order mark
 	if err := cmp.Or(c.checkVHost(), c.checkImport(c.vhost(), raw)); err != nil {
 		return err
 	}
@@ -116,6 +112,7 @@ func (c *request) importDefinitions() error {
 	}
 	var plan broker.ImportPlan
 	if pauses || c.seen.IsSet {
+		var err error
 		if plan, err = c.broker().PlanImport(c.r.Context(), c.vhost(), raw); err != nil {
 			return c.respondImport(err)
 		}
@@ -219,23 +216,23 @@ func (c *request) respondImport(err error) error {
 	return c.respondChange(err)
 }
 
-// readUpload returns the request body, or the field "file" of a multipart form. It strips the byte
-// order mark that some editors write.
-func (c *request) readUpload() (json.RawMessage, error) {
-	raw, err := c.readRawUpload()
-	return bytes.TrimPrefix(raw, []byte("\ufeff")), err
-}
+// maxFormFields limits the fields before the file.
+const maxFormFields = 100
 
-func (c *request) readRawUpload() (json.RawMessage, error) {
+// extractUpload returns the request body, or the field "file" of a multipart form.
+func (c *request) extractUpload() ([]byte, error) {
 	kind, options, err := mime.ParseMediaType(c.r.Header.Get("Content-Type"))
 	if err != nil || kind != "multipart/form-data" {
-		return c.readAll()
+		return c.body, nil
 	}
-	form := multipart.NewReader(c.r.Body, options["boundary"])
-	for {
+	form := multipart.NewReader(bytes.NewReader(c.body), options["boundary"])
+	for range maxFormFields {
 		part, err := form.NextPart()
 		if err != nil {
 			return nil, uploadError(err)
+		}
+		if len(part.Header.Get("Content-Disposition")) > maxHeaderBytes {
+			return nil, tooLarge("a field of the form has a header of more than %d bytes", maxHeaderBytes)
 		}
 		if part.FormName() != "file" {
 			continue
@@ -249,12 +246,9 @@ func (c *request) readRawUpload() (json.RawMessage, error) {
 		}
 		return raw, nil
 	}
+	return nil, tooLarge("the form has more than %d fields; send only the field \"file\"", maxFormFields)
 }
 
 func uploadError(err error) error {
-	var tooLarge *http.MaxBytesError
-	if errors.As(err, &tooLarge) {
-		return err
-	}
-	return badRequest(fmt.Sprintf("the form has no field \"file\": %v", err))
+	return badRequest(fmt.Sprintf("the form has no field \"file\": %.200v", err))
 }

@@ -133,7 +133,7 @@ func (c *request) exchangeDeclare() (*broker.ExchangeDeclare, error) {
 	if err := b.getBools(fields); err != nil {
 		return nil, err
 	}
-	m.Arguments, err = b.getTable("arguments")
+	m.Arguments, err = c.readArguments(b)
 	broker.NormalizeExchangeArguments(m.Type, m.Arguments)
 	if n := len(m.Exchange); err == nil && n > maxNameBytes {
 		err = badRequest(fmt.Sprintf("exchange should be less than 255 bytes, actually was %d\n", n))

@@ -29,8 +29,8 @@ func (c *request) respondHealthy() error { return c.respond(healthyResponse) }
 
 // leaderHealth fails while a quorum queue whose name matches the pattern has no leader.
 func (c *request) leaderHealth() error {
-	match, err := broker.Matcher(cmp.Or(c.vars["pattern"], ".*"))
-	if err != nil || len(c.vars["pattern"]) > maxRegexBytes {
+	match, err := compileFilter("", cmp.Or(c.vars["pattern"], ".*"))
+	if err != nil {
 		return badRequest("invalid_pattern")
 	}
 	var found list

@@ -83,7 +83,7 @@ func decodePayload(b jsonBody) ([]byte, error) {
 	}
 	raw, err := base64.StdEncoding.DecodeString(text)
 	if err != nil {
-		return nil, badRequest(list{"not_base64", text})
+		return nil, badRequest(list{"not_base64", fmt.Sprintf("%.1024s", text)})
 	}
 	return raw, nil
 }
@@ -97,6 +97,9 @@ func (r *returnFlag) Return(message.Code, string, queue.Content) { *r = true }
 // publishConfirmed publishes a message and waits for its confirm. routed is false if the message
 // was not routed to any queue.
 func (c *request) publishConfirmed(s *broker.Session, m publishRequest) (routed bool, err error) {
+	if err := c.broker().Limits.CheckPropertiesSize(m.properties); err != nil {
+		return false, err
+	}
 	var wasReturned returnFlag
 	ready := make(chan struct{}, 1)
 	p := s.NewPublisher(1, &wasReturned)

@@ -139,7 +139,7 @@ func (c *request) queueDeclare() (*broker.QueueDeclare, error) {
 	if node != "" && node != c.srv.nodeName() {
 		return nil, badRequest(fmt.Sprintf("Node %s could not be contacted", node))
 	}
-	m.Arguments, err = b.getTable("arguments")
+	m.Arguments, err = c.readArguments(b)
 	if n := len(m.Queue); err == nil && n > maxNameBytes {
 		err = badRequest(fmt.Sprintf("queue should be less than 255 bytes, actually was %d\n", n))
 	}

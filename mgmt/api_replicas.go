@@ -198,6 +198,9 @@ func (c *request) removeReplica(q *meta.Queue, node string) error {
 // matchingReplicatedQueues returns the replicated queues whose virtual hosts and names match the
 // patterns. wanted is a queue type or "all".
 func (c *request) matchingReplicatedQueues(wanted, vhosts, names string) (all []meta.Queue, err error) {
+	if err := broker.CheckPatternCosts(vhosts, names); err != nil {
+		return nil, err
+	}
 	vhost, err := broker.Matcher(cmp.Or(vhosts, ".*"))
 	if err != nil {
 		return nil, badRequest("invalid_pattern")

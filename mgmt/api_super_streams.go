@@ -76,7 +76,7 @@ func (c *request) putSuperStream() error {
 	if err != nil {
 		return err
 	}
-	args, err := b.getTable("arguments")
+	args, err := c.readArguments(b)
 	if err != nil {
 		return err
 	}

@@ -28,11 +28,7 @@ func (c *request) authMethods() error {
 
 // cookieLogin handles the login form of RabbitMQ's management UI.
 func (c *request) cookieLogin() error {
-	raw, err := c.readAll()
-	if err != nil {
-		return err
-	}
-	form, err := url.ParseQuery(string(raw))
+	form, err := url.ParseQuery(string(c.body))
 	if err != nil {
 		return badRequest("the request body is not a URL-encoded form")
 	}

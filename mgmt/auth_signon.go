@@ -120,7 +120,11 @@ func (s *Server) idpInitiatedLogin(w http.ResponseWriter, r *http.Request) {
 		c.fail(notFound())
 		return
 	}
-	if err := c.beginTokenSession(r.PostFormValue("access_token"), nil); err != nil {
+	if err := (&route{}).admitBody(c); err != nil {
+		c.refuse(err)
+		return
+	}
+	if err := c.beginTokenSession(c.r.PostFormValue("access_token"), nil); err != nil {
 		c.signOnFailed(err)
 		return
 	}

@@ -2,12 +2,10 @@ package mgmt
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"maps"
-	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -23,23 +21,10 @@ import (
 // members are ignored. On Leveret's, checkInput has refused both.
 type jsonBody map[string]json.RawMessage
 
-// readAll reads the request body, whose size newRequest has limited.
-func (c *request) readAll() ([]byte, error) {
-	raw, err := io.ReadAll(c.r.Body)
-	if tooLarge := new(http.MaxBytesError); err != nil && !errors.As(err, &tooLarge) {
-		return nil, badRequest("the request body is incomplete")
-	}
-	return raw, err
-}
-
 // readObject reads the body as a JSON object and checks that it has the required members. Like
 // RabbitMQ, it ignores the Content-Type.
 func (c *request) readObject(required ...string) (jsonBody, error) {
-	raw, err := c.readAll()
-	if err != nil {
-		return nil, err
-	}
-	b, err := parseObject(raw)
+	b, err := c.object()
 	if err != nil {
 		return nil, err
 	}
@@ -49,13 +34,15 @@ func (c *request) readObject(required ...string) (jsonBody, error) {
 // trimBody also removes the byte order mark that PowerShell sends.
 func trimBody(raw []byte) []byte { return bytes.TrimSpace(bytes.TrimPrefix(raw, []byte("\ufeff"))) }
 
+var errTooDeep = badRequest(fmt.Sprintf("the request body is nested deeper than %d levels", broker.MaxJSONDepth))
+
 func parseObject(raw []byte) (jsonBody, error) {
 	b := jsonBody{}
 	if raw = trimBody(raw); len(raw) == 0 {
 		return b, nil
 	}
-	if !broker.WithinJSONDepth(raw) {
-		return nil, badRequest(fmt.Sprintf("the request body is nested deeper than %d levels", broker.MaxJSONDepth))
+	if broker.MeasureJSON(raw).Depth > broker.MaxJSONDepth {
+		return nil, errTooDeep
 	}
 	if err := json.Unmarshal(raw, &b); err != nil {
 		if raw[0] == '"' && json.Valid(raw) {
@@ -164,6 +151,12 @@ func (b jsonBody) getTable(name string) (message.Table, error) {
 		return nil, err
 	}
 	return broker.ParseTable(name, b[name])
+}
+
+// readArguments is getTable for the arguments of a queue, an exchange or a binding.
+func (c *request) readArguments(b jsonBody) (message.Table, error) {
+	args, err := b.getTable("arguments")
+	return args, cmp.Or(err, c.broker().Limits.CheckArguments(args))
 }
 
 // getStrings reads several string members.

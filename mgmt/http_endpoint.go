@@ -1,6 +1,7 @@
 package mgmt
 
 import (
+	"fmt"
 	"net/http"
 	"net/url"
 	"strings"
@@ -66,10 +67,9 @@ func (e *endpoint) allowed() string {
 	return strings.Join(append(names, http.MethodOptions), ", ")
 }
 
-// newRequest limits the size of the request body and sets the headers that all API responses have.
+// newRequest hides the request body until it is admitted, and sets the headers that all API responses have.
 func (s *Server) newRequest(w http.ResponseWriter, r *http.Request) *request {
 	o := &s.opt.API
-	r.Body = http.MaxBytesReader(w, r.Body, o.maxBodyBytes())
 	h := w.Header()
 	h.Set("Vary", "accept, accept-encoding, origin")
 	h.Set("Content-Security-Policy", "script-src 'self'; object-src 'self'")
@@ -77,7 +77,12 @@ func (s *Server) newRequest(w http.ResponseWriter, r *http.Request) *request {
 	o.setHeaders(h)
 	o.setCORSHeaders(h, r)
 	peer, _ := r.Context().Value(peerCallerKey{}).(*peerCaller)
-	return &request{srv: s, w: w, r: r, peer: peer}
+	c := &request{srv: s, w: w, r: r.WithContext(r.Context()), peer: peer}
+	c.r.Body, c.object = http.NoBody, func() (jsonBody, error) { return jsonBody{}, nil }
+	if r.ContentLength != 0 {
+		c.upload = http.MaxBytesReader(w, r.Body, o.maxBodyBytes())
+	}
+	return c
 }
 
 // serve handles a request for the endpoint's path. The checks run in RabbitMQ's order: method,
@@ -93,10 +98,11 @@ func (e *endpoint) serve(c *request) {
 		return
 	}
 	succeeded := false
+	defer c.memory.shrink(0)
 	defer func() { c.finish(succeeded) }()
 	err := r.serve(c)
 	if succeeded = err == nil; !succeeded {
-		c.fail(err)
+		c.refuse(err)
 	}
 }
 
@@ -133,6 +139,9 @@ func (r *route) serve(c *request) error {
 		if err := c.authorize(needs); err != nil {
 			return err
 		}
+	}
+	if err := r.admitBody(c); err != nil {
+		return err
 	}
 	if err := r.parseSeen(c); err != nil {
 		return err
@@ -172,8 +181,14 @@ func (c *request) parse() error {
 	if c.query, err = url.ParseQuery(c.r.URL.RawQuery); err != nil {
 		return badRequest("the query string is malformed or has invalid percent-encoding")
 	}
+	if len(c.query.Get("columns")) > maxColumnsBytes {
+		return badField("columns", fmt.Sprintf("must have at most %d bytes", maxColumnsBytes))
+	}
 	return nil
 }
+
+// maxColumnsBytes limits the work that a query adds to each row of a list.
+const maxColumnsBytes = 8 << 10
 
 // accepts reports whether the client accepts a format, which is "json" or "bert".
 func (c *request) accepts(format string) bool {

@@ -127,13 +127,9 @@ func fromBrokerError(err error) error {
 // receives a 500 without details.
 func (c *request) toAPIError(err error) *apiError {
 	var p *apiError
-	var tooLarge *http.MaxBytesError
 	switch {
 	case errors.As(err, &p):
 		return p
-	case errors.As(err, &tooLarge):
-		return &apiError{http.StatusRequestEntityTooLarge, "payload_too_large",
-			"the request body exceeds the limit management.http.max_body_size"}
 	case errors.As(fromBrokerError(fromSeenError(err)), &p):
 		return p
 	case c.r.Context().Err() != nil: // the client has disconnected

@@ -116,12 +116,23 @@ func (c *request) readPage() (*page, error) {
 			fmt.Sprintf("Invalid pagination parameters: page number %d, page size %d", p.number, p.size)}
 	}
 	if name := c.query.Get("name"); name != "" && c.query.Get("use_regex") == "true" {
-		if p.match, err = broker.Matcher("(?i)" + name); err != nil || len(name) > maxRegexBytes {
+		if p.match, err = compileFilter("(?i)", name); err != nil {
 			return nil, invalid
 		}
 		p.deadline = time.Now().Add(regexTimeout)
 	}
 	return p, nil
+}
+
+// compileFilter compiles a regular expression with which a request selects names.
+func compileFilter(flags, expr string) (func(string) bool, error) {
+	if len(expr) > maxRegexBytes {
+		return nil, fmt.Errorf("the regular expression is longer than %d bytes", maxRegexBytes)
+	}
+	if err := broker.CheckPatternCosts(flags + expr); err != nil {
+		return nil, err
+	}
+	return broker.Matcher(flags + expr)
 }
 
 // matches reports whether a name passes the filter. As in RabbitMQ, matching is case-insensitive.

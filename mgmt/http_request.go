@@ -1,6 +1,7 @@
 package mgmt
 
 import (
+	"io"
 	"net/http"
 	"net/url"
 	"slices"
@@ -24,6 +25,11 @@ type request struct {
 	historyOpts *historyOptions      // access it through historyOptions
 	web         *webSession          // nil unless the login was by cookie
 	finishers   []func(written bool) // see onResponse
+
+	upload io.Reader                // the client's body until admitBody has read it; nil if there is none
+	body   []byte                   // see admitBody
+	object func() (jsonBody, error) // parses body once
+	memory reservation
 
 	peer          *peerCaller    // nil unless another node sent the request
 	clusterList   *clusterList   // nil unless a list spans several nodes

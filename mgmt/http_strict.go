@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"slices"
@@ -37,15 +36,10 @@ func (r *route) checkInput(c *request) error {
 	if err := r.checkQuery(c, &spec); err != nil || r.method == http.MethodGet {
 		return err
 	}
-	raw, err := c.readAll()
-	if err != nil {
+	if _, err := c.object(); err != nil { // it also limits the depth
 		return err
 	}
-	c.r.Body = io.NopCloser(bytes.NewReader(raw))
-	if _, err := parseObject(raw); err != nil { // it also limits the depth
-		return err
-	}
-	raw = trimBody(raw)
+	raw := trimBody(c.body)
 	if len(raw) == 0 || spec.request == nil && string(raw) == "null" {
 		return nil
 	}

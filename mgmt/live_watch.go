@@ -336,8 +336,8 @@ func (c *request) watchNameFilter() (newFilter func() *page, err error) {
 		if len(name) > maxRegexBytes {
 			return nil, badField("name", "is longer than 1024 bytes")
 		}
-		if match, err = broker.Matcher("(?i)" + name); err != nil {
-			return nil, badField("name", "is not a valid regular expression")
+		if match, err = compileFilter("(?i)", name); err != nil {
+			return nil, badField("name", "is not a valid regular expression, or repeats too much")
 		}
 	}
 	name = strings.ToLower(name)

@@ -363,8 +363,8 @@ func (s *Server) open(ctx context.Context) error {
 		FirstBoot: s.opt.FirstBoot, VHosts: s.opt.VHosts, LoopbackUsers: s.opt.LoopbackUsers,
 		Limits: s.opt.Limits, Rules: s.opt.Rules, Archive: s.archiveOptions(), Restored: s.isRestored(),
 		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail, Testing: s.opt.Testing,
-		PrivateGuest: s.opt.PrivateGuest,
-		LinkWarning:  s.linkImportWarning, CheckSchedule: s.zones.Check, GroupMayRead: s.groupMayRead,
+		PrivateGuest: s.opt.PrivateGuest, FrameMax: int(s.opt.Protocol.FrameMax),
+		LinkWarning: s.linkImportWarning, CheckSchedule: s.zones.Check, GroupMayRead: s.groupMayRead,
 		HideSecrets: hideSecrets, LossRecord: state.losses, SaveLossRecord: s.saveLossRecord}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err

@@ -113,7 +113,7 @@ func (s *State) DeleteVHost(name string) (cs []Change) {
 	cs = append(cs, deleteMatching(s.Policies, func(p *Policy) bool { return p.VHost == name })...)
 	cs = append(cs, deleteMatching(s.Parameters, func(p *Parameter) bool {
 		if p.VHost == name {
-			s.unindexParameter(p.ParameterName)
+			s.unindexParameter(p)
 		}
 		return p.VHost == name
 	})...)
@@ -203,17 +203,18 @@ func (s *State) DeletePolicy(n PolicyName) []Change { return deleteOne(s, s.Poli
 // PutParameter adds or replaces p.
 func (s *State) PutParameter(p *Parameter) []Change {
 	notifyChange(s, s.Parameters[p.ParameterName], p)
-	if s.Parameters[p.ParameterName] == nil {
-		s.indexParameter(p.ParameterName)
+	if old := s.Parameters[p.ParameterName]; old != nil {
+		s.unindexParameter(old)
 	}
+	s.indexParameter(p)
 	s.Parameters[p.ParameterName] = p
 	return putChanges(p)
 }
 
 // DeleteParameter removes a runtime parameter.
 func (s *State) DeleteParameter(n ParameterName) []Change {
-	if s.Parameters[n] != nil {
-		s.unindexParameter(n)
+	if p := s.Parameters[n]; p != nil {
+		s.unindexParameter(p)
 	}
 	return deleteOne(s, s.Parameters, n)
 }
@@ -232,25 +233,31 @@ type componentIndex struct {
 	names map[string]map[string]bool // by virtual host
 }
 
-func (s *State) indexParameter(n ParameterName) {
-	c := s.components[n.Component]
+func (s *State) indexParameter(p *Parameter) {
+	if s.OnParameter != nil {
+		s.OnParameter(p, 1)
+	}
+	c := s.components[p.Component]
 	if c.count++; c.names == nil {
 		c.names = map[string]map[string]bool{}
 	}
-	if c.names[n.VHost] == nil {
-		c.names[n.VHost] = map[string]bool{}
+	if c.names[p.VHost] == nil {
+		c.names[p.VHost] = map[string]bool{}
 	}
-	c.names[n.VHost][n.Name], s.components[n.Component] = true, c
+	c.names[p.VHost][p.Name], s.components[p.Component] = true, c
 }
 
-func (s *State) unindexParameter(n ParameterName) {
-	c := s.components[n.Component]
-	if delete(c.names[n.VHost], n.Name); len(c.names[n.VHost]) == 0 {
-		delete(c.names, n.VHost)
+func (s *State) unindexParameter(p *Parameter) {
+	if s.OnParameter != nil {
+		s.OnParameter(p, -1)
+	}
+	c := s.components[p.Component]
+	if delete(c.names[p.VHost], p.Name); len(c.names[p.VHost]) == 0 {
+		delete(c.names, p.VHost)
 	}
 	c.count--
-	if s.components[n.Component] = c; c.count == 0 {
-		delete(s.components, n.Component)
+	if s.components[p.Component] = c; c.count == 0 {
+		delete(s.components, p.Component)
 	}
 }
 

@@ -155,6 +155,8 @@ type State struct {
 	// OnSize, if not nil, gets each change of the memory of queues, exchanges and bindings. name is that of the queue,
 	// or of a binding's destination. queues is the change of the number of queues.
 	OnSize func(vhost, name string, queues, bytes int)
+	// OnParameter, if not nil, gets each runtime parameter that is added (1) or removed (-1). A change is both.
+	OnParameter func(p *Parameter, n int64)
 }
 
 // New returns an empty State.

@@ -113,8 +113,16 @@ func (l *Ledger) share(k Kind, vhost string) (own, share int64) {
 		return 0, math.MaxInt64
 	}
 	own, all, tenants := l.read(k, vhost)
-	return own, max(greed*(limit-(all-own))/(greed+1), limit/max(smallShare, greed*tenants))
+	return own, ShareOf(limit, all-own, tenants)
 }
+
+// ShareOf is Share for a total of any unit. others is what the other virtual hosts use, and tenants includes this one.
+func ShareOf(total, others, tenants int64) int64 {
+	return max(greed*(total-others)/(greed+1), total/max(smallShare, greed*tenants))
+}
+
+// TotalFor returns the total of which a virtual host that is alone gets n.
+func TotalFor(n int64) int64 { return n + n/greed }
 
 // Check is like Admits, but returns an *Error that names the limit.
 func (l *Ledger) Check(k Kind, vhost string, n int64) error {
