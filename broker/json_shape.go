@@ -17,7 +17,7 @@ type JSONSize struct {
 type JSONShape struct {
 	JSONSize
 	Depth int
-	// Members counts the members or elements of the outermost value, and Items theirs, such as the queues of definitions.
+	// Members counts the members or elements of the outermost value, and Items theirs, such as imported queues.
 	Members, Items int
 	// LargestItem has the highest numbers of any items, and LongestItem is the text of the one with the most bytes.
 	LargestItem JSONSize

@@ -19,8 +19,8 @@ import (
 const (
 	// maxPlainBodyBytes is the limit of a route that asks for no more; see bodyRules. A token fits.
 	maxPlainBodyBytes = maxHeaderBytes
-	// A body of up to freeBodyBytes costs about as much as its connection. It never waits for memory, so that an operator
-	// can always delete and purge, and its handler checks the permissions, in RabbitMQ's order.
+	// A body of up to freeBodyBytes costs about as much as its connection. It never waits for memory, so that an
+	// operator can always delete and purge, and its handler checks the permissions, in RabbitMQ's order.
 	freeBodyBytes = 4 << 10
 
 	// These multiply broker.Limits.MaxDefinitionBytes.

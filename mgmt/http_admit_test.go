@@ -38,7 +38,8 @@ func (s *Server) call(user, request string, body io.Reader, header ...string) *h
 
 func (s *Server) expectCall(t *testing.T, user, request, body string, status int, text string) {
 	t.Helper()
-	if w := s.call(user, request, strings.NewReader(body)); w.Code != status || !strings.Contains(w.Body.String(), text) {
+	w := s.call(user, request, strings.NewReader(body))
+	if w.Code != status || !strings.Contains(w.Body.String(), text) {
 		t.Errorf("%.100s with %.100s: %d %.300s, want %d %s", request, body, w.Code, w.Body, status, text)
 	}
 }

@@ -22,8 +22,8 @@ const (
 // timing computes the planned times of a schedule. Only next and skip use milliseconds; the rest uses Unix seconds.
 type timing struct {
 	every int64 // 0 for a cron expression
-	// spec has the times of a day, and dates the days. They see the zone's wall clock as UTC, because the library's Next
-	// repeats and skips times at a change.
+	// spec has the times of a day, and dates the days. They see the zone's wall clock as UTC, because the library's
+	// Next repeats and skips times at a change.
 	spec  *cron.SpecSchedule
 	dates *calendar
 	zone  *zone

@@ -22,7 +22,8 @@ func CheckCost(expr string) error {
 		return fmt.Errorf("it has more than %d Unicode classes and ranges; use fewer", maxLargeClasses)
 	}
 	re, err := syntax.Parse(expr, syntax.Perl)
-	if e, ok := errors.AsType[*syntax.Error](err); ok && (e.Code == syntax.ErrLarge || e.Code == syntax.ErrNestingDepth) ||
+	e, ok := errors.AsType[*syntax.Error](err)
+	if ok && (e.Code == syntax.ErrLarge || e.Code == syntax.ErrNestingDepth) ||
 		err == nil && countInstructions(re) > maxExpansion+2*len(expr) {
 		return errors.New("it repeats or nests too much; replace counts such as {1000} by + or *")
 	}
