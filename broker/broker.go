@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -234,7 +235,8 @@ func Open(o Options) (*Broker, error) {
 	b.Archives.node = archive.New(o.Archive, archiveMetadata{b.Archives}, o.Clock)
 	b.Archives.restored.Store(o.Restored)
 	b.Compaction = compaction.New(compaction.Options{Now: o.Clock.Now, Logger: o.Logger,
-		Enabled: func() bool { return b.Features.InUse(feature.Compaction) }})
+		DiskAlarm: func() bool { return slices.Contains(b.Alarms.Raised(), DiskAlarm) },
+		Enabled:   func() bool { return b.Features.InUse(feature.Compaction) }})
 	o.Streams.SetCompactor(b.Compaction)
 	b.meta.OnChange = func(old, now any) {
 		if isHidden(old) || isHidden(now) {

@@ -10,6 +10,9 @@
 // maximum size (keys.go), and then rewrites the segments, oldest first. Each new file records how far the replica is
 // compacted, so a restart loses little work.
 //
+// On a full disk, the new file takes the space of the node's reserve (stream.Reserver). If that is too small, the pass
+// first shrinks later segments. During a disk alarm, a leader waits neither for the dirty ratio nor for a full segment.
+//
 // Only a stream.Purge is replicated. The leader notes the offset that all replicas have reported, which frees the
 // records of the aborts below it. After the tombstone retention, it lets them drop the tombstones below that offset.
 //

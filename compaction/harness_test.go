@@ -40,8 +40,18 @@ type replica struct {
 }
 
 func open(t testing.TB, fs *persistence.MemoryFS, segmentBytes int64) *replica {
-	r := &replica{Store: stream.NewMemoryStore(), t: t, fs: fs,
-		node: New(Options{Now: time.Now, Enabled: func() bool { return true }, Logger: discard})}
+	if fs == nil {
+		return openOn(t, nil, segmentBytes)
+	}
+	r := openOn(t, fs, segmentBytes)
+	r.fs = fs
+	return r
+}
+
+func openOn(t testing.TB, fs persistence.FS, segmentBytes int64) *replica {
+	r := &replica{Store: stream.NewMemoryStore(), t: t,
+		node: New(Options{Now: time.Now, Enabled: func() bool { return true }, DiskAlarm: func() bool { return false },
+			Logger: discard})}
 	if fs != nil {
 		dir, err := persistence.OpenStreams(fs, false, discard)
 		check(t, err)

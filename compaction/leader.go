@@ -23,6 +23,7 @@ type leadership struct {
 	store  *stream.Store
 
 	polledAt  time.Time       // only its goroutine uses it
+	urgent    bool            // a disk alarm is raised; only its goroutine uses it
 	followers []stream.Report // from the last poll; only its goroutine writes it, with Node.mu held
 }
 
@@ -51,6 +52,9 @@ func (l *leadership) check() bool {
 	state, ok := l.leader.Compaction()
 	if !ok || state.Archived || !l.n.opt.Enabled() {
 		return ok
+	}
+	if l.urgent = l.n.opt.DiskAlarm(); l.urgent { // blocked publishers cannot raise the ratio
+		state.Policy.DirtyPercent = 0
 	}
 	if target := l.due(&state); target > 0 {
 		l.store.Compact(target)
@@ -91,7 +95,7 @@ func (l *leadership) due(state *stream.CompactionState) (target uint64) {
 	for i, g := range segments {
 		isOpen := i == len(segments)-1 && g.Bytes < limits.SegmentBytes &&
 			now-g.Oldest < limits.SegmentAge.Milliseconds()
-		if isOpen || g.End > limit || now-g.Newest < policy.MinLag.Milliseconds() {
+		if isOpen && !l.urgent || g.End > limit || now-g.Newest < policy.MinLag.Milliseconds() {
 			break
 		}
 		if total += g.Bytes; g.End > ordered {

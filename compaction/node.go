@@ -27,7 +27,9 @@ type Options struct {
 	Now func() time.Time // the clock of the messages' times
 	// Enabled reports whether the cluster has recorded the feature. It is called without locks.
 	Enabled func() bool
-	Logger  *slog.Logger
+	// DiskAlarm reports whether any node has a disk alarm. It is called without locks.
+	DiskAlarm func() bool
+	Logger    *slog.Logger
 }
 
 // Node implements stream.Compactor. It has no goroutine and no buffer while no stream is compacted.

@@ -3,6 +3,7 @@ package compaction
 import (
 	"cmp"
 	"errors"
+	"math"
 	"slices"
 
 	"github.com/leveretmq/leveret/message/convert"
@@ -14,6 +15,9 @@ import (
 // maxMergedInput limits the input of one new file, in full segments, because none of it is freed before the end.
 const maxMergedInput = 8
 
+// minShrinkage is more than the framing of a small file.
+const minShrinkage = 4096
+
 // pass compacts one replica, as far as one keyMap reaches.
 type pass struct {
 	n      *Node
@@ -21,7 +25,9 @@ type pass struct {
 	limits stream.Limits
 	// The pass takes the keys from cleaned to below, and drops the tombstones below purge.
 	cleaned, below, purge uint64
+	stored                uint64 // the segments up to here are in files
 	keys                  keyMap
+	tight                 bool // a new file did not fit on the disk, so no segments are merged
 
 	tombstoneEnd uint64   // of the segment that is being written; see stream.Segment
 	kept         []uint64 // the result of judge, with a bit for each offset of the batch
@@ -44,35 +50,105 @@ func hasTombstone(g stream.Segment, below uint64) bool {
 }
 
 func (n *Node) runPass(store *stream.Store) error {
-	at := store.Progress()
-	if err := store.Seal(at.Target); err != nil {
+	target := store.Progress().Target
+	err := store.Seal(target)
+	if store.IsNoSpace(err) { // the segments that are in files may free the space for the rest
+		flushed := store.Status().Flushed
+		if err := n.compact(store, min(target, flushed), flushed); err != nil && !store.IsNoSpace(err) {
+			return err
+		}
+		if err = store.Seal(target); store.IsNoSpace(err) && store.BorrowForFlush() {
+			err = store.Seal(target)
+		}
+	}
+	if err != nil {
 		return err
 	}
+	return n.compact(store, target, math.MaxUint64)
+}
+
+// compact takes the keys below an offset, and rewrites no segment that ends after stored.
+func (n *Node) compact(store *stream.Store, below, stored uint64) error {
+	at := store.Progress()
 	segments, limits := store.Layout()
-	p := &pass{n: n, store: store, limits: limits, cleaned: at.Cleaned, below: at.Target, purge: at.Purge,
+	p := &pass{n: n, store: store, limits: limits, cleaned: at.Cleaned, below: below, purge: at.Purge, stored: stored,
 		keys: newKeyMap(n.maxSlots)}
 	for _, g := range segments {
 		if err := p.scan(g); err != nil {
 			return err
 		}
 	}
-	// Oldest first, so that the values of a key are durably gone before its tombstone is.
+	for {
+		stuck, err := p.sweep()
+		if !store.IsNoSpace(err) {
+			return err
+		}
+		if p.tight {
+			if freed, failure := p.shrinkFrom(stuck.End); !freed || failure != nil {
+				return cmp.Or(failure, err)
+			}
+		}
+		p.tight, p.cleaned = true, store.Progress().Cleaned
+	}
+}
+
+// segmentsFrom returns the segments that the pass may rewrite. Retention may remove some at any time.
+func (p *pass) segmentsFrom(offset uint64) []stream.Segment {
+	segments, _ := p.store.Layout()
+	return slices.DeleteFunc(segments, func(g stream.Segment) bool {
+		return g.Start < offset || g.Start >= p.below || g.End > p.stored
+	})
+}
+
+// sweep rewrites the segments oldest first, so that the values of a key are durably gone before its tombstone is. With
+// an error, it returns the first segment that is left.
+func (p *pass) sweep() (stream.Segment, error) {
 	for next := uint64(0); ; {
-		segments, _ = store.Layout() // retention may have removed some
-		segments = slices.DeleteFunc(segments, func(g stream.Segment) bool {
-			return g.Start < next || g.Start >= p.below
-		})
+		segments := p.segmentsFrom(next)
 		if len(segments) == 0 {
-			return nil
+			return stream.Segment{}, nil
 		}
 		needed, err := p.needsRewrite(segments)
 		if next = segments[0].End; needed && err == nil {
-			next, err = p.rewrite(segments)
+			next, err = p.rewrite(segments, true)
 		}
 		if err != nil {
-			return err
+			return segments[0], err
 		}
 	}
+}
+
+// shrinkFrom makes space for a segment that does not fit, by rewriting the later ones that do. They keep their
+// tombstones, because the older values remain. It reports whether it has rewritten any.
+func (p *pass) shrinkFrom(offset uint64) (freed bool, _ error) {
+	defer func(purge uint64) { p.purge = purge }(p.purge)
+	p.purge = 0
+	for _, g := range p.segmentsFrom(offset) {
+		shrinks, err := p.shrinks(g)
+		if shrinks && err == nil {
+			_, err = p.rewrite([]stream.Segment{g}, false)
+			freed = freed || err == nil
+		}
+		if err != nil && !p.store.IsNoSpace(err) {
+			return freed, err
+		}
+	}
+	return freed, nil
+}
+
+// shrinks reports whether a segment has superseded messages, or many aborted ones, which a walk sees as gaps.
+func (p *pass) shrinks(g stream.Segment) (yes bool, _ error) {
+	var visible int64
+	err := p.walk(g, g.Start, func(b *stream.Batch) error {
+		r := b.Record(nil)
+		visible += int64(r.Size())
+		_, dropped, err := p.judge(b)
+		if yes = dropped > 0; yes {
+			return errEnough
+		}
+		return err
+	})
+	return yes || visible+visible/8+minShrinkage < g.Bytes, err
 }
 
 // errEnough ends a walk early.
@@ -165,13 +241,14 @@ func (p *pass) needsRewrite(segments []stream.Segment) (needed bool, err error) 
 // merges reports whether a file of the given size that ends with the first of the segments also takes the second.
 func (p *pass) merges(segments []stream.Segment, size int64) bool {
 	span := p.limits.MergeSpan.Milliseconds()
-	return len(segments) > 1 && segments[0].End == segments[1].Start && size < p.limits.SegmentBytes/2 &&
+	return !p.tight && len(segments) > 1 && segments[0].End == segments[1].Start && size < p.limits.SegmentBytes/2 &&
 		(p.limits.MergeBytes == 0 || size < p.limits.MergeBytes) &&
 		(span == 0 || segments[0].Newest/span == segments[1].Newest/span)
 }
 
-// rewrite replaces one or more of the first segments by one, and returns its end.
-func (p *pass) rewrite(segments []stream.Segment) (end uint64, _ error) {
+// rewrite replaces one or more of the first segments by one, and returns its end. See stream.Rewrite.Commit
+// for inOrder.
+func (p *pass) rewrite(segments []stream.Segment, inOrder bool) (end uint64, _ error) {
 	w, err := p.store.Rewrite(segments[0].Start)
 	if err != nil {
 		return 0, err
@@ -187,7 +264,7 @@ func (p *pass) rewrite(segments []stream.Segment) (end uint64, _ error) {
 		end, input = g.End, input+g.Bytes
 		more = p.merges(segments, w.Bytes()) && input < maxMergedInput*p.limits.SegmentBytes
 	}
-	if err := w.Commit(p.below, p.tombstoneEnd); err != nil {
+	if err := w.Commit(p.below, p.tombstoneEnd, inOrder); err != nil {
 		return 0, err
 	}
 	p.n.reclaimed.Add(uint64(max(input-w.Bytes(), 0)))

@@ -121,6 +121,7 @@ func TestFailureAtEveryFileOperation(t *testing.T) {
 			r.SetPurge(end)
 			r.compact(end)
 			names, _ := r.fs.ReadDir("stream")
+			names = slices.DeleteFunc(names, func(name string) bool { return name == "reserve.compacting" })
 			if got := r.verify(original); len(got) != len(table(got)) || len(names) != r.Status().Segments {
 				t.Fatalf("%d messages remain for %d keys, in the files %v", len(got), len(table(got)), names)
 			}

@@ -41,9 +41,9 @@ func compactedStreamFindings(node string, led []compaction.Status) (all []findin
 		stuck := func(node, failure string) {
 			add("compaction_stuck", node,
 				fmt.Sprintf("cannot be compacted on node %s, so all replicas keep their tombstones: %s", node, failure),
-				"start that node or free disk space on it, and compaction continues; if the only replica "+
-					"is corrupt, restore a backup, or remove the corrupt messages with retention, "+
-					"which also deletes all older messages")
+				"start that node, or free 8 MiB more than one segment on its disk, and compaction continues; "+
+					"if the only replica is corrupt, restore a backup, or remove the corrupt messages "+
+					"with retention, which also deletes all older messages")
 		}
 		switch s.State {
 		case compaction.Archived:

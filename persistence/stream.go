@@ -23,6 +23,7 @@ const streamDir = "stream"
 // messages of a stream are in the Log. Older messages move to the stream's own files, so that neither
 // the log nor memory grows with the stream. A file is open only for the duration of one call.
 type Streams struct {
+	reserveFile
 	fs      FS
 	salvage bool
 	logger  *slog.Logger
@@ -59,9 +60,12 @@ func OpenStreams(fsys FS, salvage bool, logger *slog.Logger) (*Streams, error) {
 	s := &Streams{fs: fsys, salvage: salvage, logger: logger, unopened: map[uint64][]uint64{},
 		markers: parseTailMarkers(names), opened: map[uint64]*Stream{}, deferredRemovals: map[uint64][]string{},
 		unreadable: map[uint64]streamView{}}
+	s.disk = fsys
 	for _, name := range names { // sorted, so each stream's files are in order
 		if id, first, ok := parseStreamName(name); ok {
 			s.unopened[id] = append(s.unopened[id], first)
+		} else if streamDir+"/"+name == reserveName {
+			s.adopt()
 		} else if strings.HasSuffix(name, replacementSuffix) {
 			_ = fsys.Remove(streamDir + "/" + name) // it only takes space
 		}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"syscall"
 
 	"github.com/leveretmq/leveret/stream"
 )
@@ -18,6 +19,8 @@ const (
 	replacementSyncBytes = 4 << 20
 	// replacementMargin is the free space that a replacement leaves to the node's other files.
 	replacementMargin = 8 << 20
+	// borrowStep is how much of the reserve a replacement frees ahead of its chunks, for their framing and the seal.
+	borrowStep = 32 << 10
 )
 
 // replacement implements stream.Replacement.
@@ -27,6 +30,7 @@ type replacement struct {
 	file            File // nil once it is closed
 	f               streamFile
 	written, synced int64
+	borrowed, spent int64 // of the reserve
 }
 
 // Replace implements stream.Files.
@@ -35,11 +39,25 @@ func (s *Stream) Replace(start uint64) (stream.Replacement, error) {
 		return nil, stream.ErrInterrupted
 	}
 	name := fmt.Sprintf("%s/%016x%s", streamDir, s.id, replacementSuffix)
+	r := &replacement{s: s, name: name, f: streamFile{first: start + 1, next: start + 1}}
+	r.makeRoom(0)
 	file, err := s.streams.fs.OpenFile(name, true)
 	if err != nil {
+		r.Close()
 		return nil, fmt.Errorf("create %s: %w", name, err)
 	}
-	return &replacement{s: s, name: name, file: file, f: streamFile{first: start + 1, next: start + 1}}, nil
+	r.file = file
+	return r, nil
+}
+
+// makeRoom reports whether n bytes can be written. It takes them from the reserve if the disk has only its margin left.
+func (r *replacement) makeRoom(n int64) bool {
+	if free, err := r.s.streams.fs.Free(); err != nil || free-n >= replacementMargin {
+		return true
+	}
+	r.spent += n
+	r.borrowed += r.s.streams.Borrow(max(r.spent+r.spent/128+borrowStep-r.borrowed, 0))
+	return r.borrowed >= r.spent
 }
 
 // isBackingUp reports whether a backup needs the files unchanged, or has kept files that retention has removed.
@@ -59,8 +77,8 @@ func (r *replacement) put(b []byte) error {
 
 // Write implements stream.Replacement.
 func (r *replacement) Write(c stream.Chunk) error {
-	if free, err := r.s.streams.fs.Free(); err == nil && free-int64(len(c.Data)) < replacementMargin {
-		return fmt.Errorf("write %s: the disk has no space for the compacted segment", r.name)
+	if !r.makeRoom(int64(len(c.Data))) {
+		return fmt.Errorf("write the compacted segment %s: %w", r.name, syscall.ENOSPC)
 	}
 	return r.f.writeChunks(r.put, r.s.id, []stream.Chunk{c})
 }
@@ -117,6 +135,9 @@ func (r *replacement) Close() {
 		_ = r.file.Close()
 	}
 	_ = r.s.streams.fs.Remove(r.name)
+	if r.borrowed > 0 {
+		r.s.streams.repay(r.borrowed)
+	}
 }
 
 // finishReplacement makes the last Install durable, and then deletes the files that it has replaced.

@@ -49,7 +49,7 @@
 //	transactions.go  open and aborted Kafka transactions
 //	loss.go       what a stream repairs after a data loss
 //	jump.go       offsets that a stream leaves out after a data loss
-//	compaction.go what package compaction needs, with rewrite.go and sparse.go
+//	compaction.go what package compaction needs, with rewrite.go, sparse.go and reserve.go
 //	flush.go      writing to files
 //	stores.go     Stores: the workers and the memory budget of a node
 //	files.go      the interface to package persistence

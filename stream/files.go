@@ -49,8 +49,8 @@ type Segment struct {
 	Start, End     uint64 // the offset of the first message, and the offset after the last
 	Bytes          int64
 	Oldest, Newest int64 // the times of the first and the last message; Oldest may be 0 if unknown
-	// Cleaned is 0 unless compaction has written the file, and then Progress.Cleaned at that time. TombstoneEnd is the
-	// offset after its first tombstone below Cleaned, or 0.
+	// Cleaned is 0 unless compaction has written the file, and then Progress.Cleaned at that time. TombstoneEnd is 0 or
+	// the offset after its first tombstone; it is not 0 if one is below Cleaned.
 	Cleaned, TombstoneEnd uint64
 }
 

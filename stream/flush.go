@@ -52,6 +52,7 @@ func (s *Store) Flush() error {
 func (s *Store) work() error {
 	s.ioMu.Lock()
 	defer s.ioMu.Unlock()
+	defer s.updateReserve()
 	s.mu.Lock()
 	deleted, before, forcings := s.deleted, s.flushed, s.forcings
 	s.mu.Unlock()

@@ -36,6 +36,7 @@ type retention struct {
 	sealedEnd   uint64 // a segment that ends here is complete; see Seal
 
 	stopReason string // see StopCompaction
+	hasReserve bool   // the node's reserve knows this Store; Store.ioMu guards this field instead
 }
 
 // SetLimits applies limits from the next message on.
@@ -43,6 +44,9 @@ func (s *Store) SetLimits(limits Limits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	limits.Compacted = limits.Compacted && s.stopReason == ""
+	if limits.Compacted != s.limits.Compacted && s.files != nil {
+		s.stores.schedule(s) // to update the reserve
+	}
 	if s.limits = limits; !limits.Compacted {
 		s.progress.Target = 0
 	}

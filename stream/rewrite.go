@@ -78,12 +78,17 @@ func (w *Rewrite) Bytes() int64 { return w.segment.Bytes }
 // Err returns the first error of a write.
 func (w *Rewrite) Err() error { return w.err }
 
-// Commit replaces the old segments, which must end with the last batch or gap. The pass compacts below an offset, and
-// has finished all earlier segments. See Segment for tombstoneEnd.
-func (w *Rewrite) Commit(below, tombstoneEnd uint64) error {
+// Commit replaces the old segments, which must end with the last batch or gap. The pass compacts below an offset.
+// Unless it has finished all earlier segments, which inOrder tells, Progress.Cleaned stays, and the Rewrite must cover
+// only one segment. See Segment for tombstoneEnd.
+func (w *Rewrite) Commit(below, tombstoneEnd uint64, inOrder bool) error {
 	s, g := w.s, &w.segment
 	w.addGap()
-	g.Cleaned, g.TombstoneEnd = min(below, g.End), tombstoneEnd
+	if g.Cleaned, g.TombstoneEnd = min(below, g.End), tombstoneEnd; !inOrder {
+		s.mu.Lock()
+		g.Cleaned = min(s.progress.Cleaned, g.End)
+		s.mu.Unlock()
+	}
 	if w.writeChunk(); w.err == nil && w.file != nil {
 		w.err = w.file.Seal(g.Cleaned, g.TombstoneEnd)
 	}
@@ -141,5 +146,8 @@ func (w *Rewrite) swap() {
 func (w *Rewrite) Close() {
 	if w.file != nil {
 		w.file.Close()
+		w.s.ioMu.Lock()
+		defer w.s.ioMu.Unlock()
+		w.s.updateReserve()
 	}
 }

@@ -98,7 +98,7 @@ func TestVerifyAcceptsRemovedMessages(t *testing.T) {
 	n.must(err)
 	defer w.Close()
 	w.Skip(40, 31)
-	n.must(w.Commit(40, 0))
+	n.must(w.Commit(40, 0, true))
 	verifyAll(s)
 }
 

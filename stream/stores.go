@@ -45,6 +45,7 @@ const (
 type Stores struct {
 	opt     Options
 	workers sync.WaitGroup
+	reserve reserve
 	readState
 	// backlogged is written under mu. Publishers read it without the lock.
 	backlogged atomic.Bool
@@ -72,6 +73,7 @@ func NewStores(o Options) *Stores {
 	o.BudgetUnit = max(o.BudgetUnit, o.FlushBytes)
 	n := &Stores{opt: o, open: map[uint64]*Store{}, sizes: map[*Store]int{}, failing: map[*Store]bool{}}
 	n.wakeup.L = &n.mu
+	n.reserve.open(o.Directory)
 	for range flushWorkers {
 		n.workers.Go(n.runWorker)
 	}
@@ -365,5 +367,6 @@ func (n *Stores) Close() {
 	n.wakeup.Broadcast()
 	n.mu.Unlock()
 	n.workers.Wait()
+	n.reserve.close()
 	n.updateBacklog()
 }

@@ -1,0 +1,182 @@
+package compaction
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/stream"
+)
+
+// smallDisk limits the size of the files of streams.
+type smallDisk struct {
+	*persistence.MemoryFS
+	capacity atomic.Int64
+}
+
+func newSmallDisk(fs *persistence.MemoryFS) *smallDisk {
+	d := &smallDisk{MemoryFS: fs}
+	d.capacity.Store(1 << 40)
+	return d
+}
+
+func (d *smallDisk) used() (sum int64) {
+	names, _ := d.ReadDir("stream")
+	for _, name := range names {
+		if f, err := d.MemoryFS.OpenFile("stream/"+name, false); err == nil {
+			size, _ := f.Size()
+			sum, _ = sum+size, f.Close()
+		}
+	}
+	return sum
+}
+
+func (d *smallDisk) leave(free int64)     { d.capacity.Store(d.used() + free) }
+func (d *smallDisk) Free() (int64, error) { return d.capacity.Load() - d.used(), nil }
+
+func (d *smallDisk) OpenFile(name string, create bool) (persistence.File, error) {
+	f, err := d.MemoryFS.OpenFile(name, create)
+	return smallFile{f, d}, err
+}
+
+type smallFile struct {
+	persistence.File
+	d *smallDisk
+}
+
+func (f smallFile) fits(end int64) bool {
+	size, _ := f.Size()
+	free, _ := f.d.Free()
+	return end-size <= free
+}
+
+func (f smallFile) WriteAt(b []byte, at int64) (int, error) {
+	if !f.fits(at + int64(len(b))) {
+		return 0, syscall.ENOSPC
+	}
+	return f.File.WriteAt(b, at)
+}
+
+func (f smallFile) Allocate(size int64) error {
+	if !f.fits(size) {
+		return syscall.ENOSPC
+	}
+	return f.File.Allocate(size)
+}
+
+const (
+	testSegment = 1 << 20
+	margin      = 8 << 20 // that a rewrite leaves on the disk
+)
+
+// addKeys writes 10 kB for each of the keys from first to below end.
+func addKeys(first, end int, to ...*replica) {
+	for i := first; i < end; i++ {
+		for _, r := range to {
+			r.add(set(fmt.Sprint(i), strings.Repeat("v", 10_000)))
+		}
+	}
+}
+
+// Every segment stays almost as large as it is, the newest messages cannot be flushed, and the node restarts.
+func TestCompletelyFullDisk(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			disk := newSmallDisk(persistence.NewMemoryFS())
+			r, original := openOn(t, disk, testSegment), open(t, nil, 1<<30)
+			for first := 10; first < 400; first += 90 {
+				addKeys(first, first+90, r, original)
+				addKeys(0, 10, r, original)
+			}
+			check(t, r.Flush())
+			if disk.leave(0); restart {
+				r.Stores().Close()
+				r = openOn(t, disk, testSegment)
+				time.Sleep(time.Hour)
+			}
+			addKeys(0, 2, r, original)
+			end := r.Status().End
+			if r.compact(end); r.Progress().Cleaned != end || len(r.verify(original)) != 460 {
+				t.Fatalf("got %+v, want offset %d", r.Progress(), end)
+			}
+			r.SetLimits(stream.DefaultLimits)
+			synctest.Wait()
+			if used, want := disk.used(), r.Status().Bytes; used > want+want/100 {
+				t.Errorf("without compaction, %d bytes of messages take %d", want, used)
+			}
+		})
+	}
+}
+
+func TestOnlySegmentIsNotFlushedOnAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := newSmallDisk(persistence.NewMemoryFS())
+		r := openOn(t, disk, testSegment)
+		for i := range 60 {
+			if addKeys(0, 1, r); i == 50 {
+				check(t, r.Flush())
+				disk.leave(0)
+			}
+		}
+		r.compact(60)
+		r.expectOffsets(59)
+	})
+}
+
+// The disk never had space for a reserve. The oldest segment does not fit, and has a value whose tombstone is due.
+func TestLaterSegmentsShrinkFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rng, original, base := rand.New(rand.NewPCG(1, 0)), open(t, nil, 1<<30), open(t, persistence.NewMemoryFS(), 0)
+		base.SetLimits(stream.Limits{SegmentBytes: testSegment})
+		addKeys(0, 110, base, original)
+		base.add(set("50", "-"))
+		original.add(set("50", "-"))
+		for range 100 {
+			addKeys(0, 3, base, original)
+		}
+		check(t, base.Flush())
+		end := base.Status().End
+		for at, failed := 1, true; failed; at++ {
+			disk := newSmallDisk(base.fs.Crash(rng))
+			disk.leave(margin + testSegment/4)
+			r, syncs := openOn(t, disk, testSegment), 0
+			synctest.Wait()
+			failed = false
+			disk.SetFault(func(_ int, op, _ string) error {
+				if op == "rename" || op == "syncdir" {
+					syncs++
+				}
+				if failed = syncs >= at; failed {
+					return persistence.ErrPowerCut
+				}
+				return nil
+			})
+			r.SetPurge(end)
+			r.compact(end)
+			restarted := open(t, disk.Crash(rng), testSegment)
+			if got := restarted.verify(original); !failed && (len(got) != 109 || restarted.Progress().Cleaned != end) {
+				t.Fatalf("%d messages remain after %+v", len(got), r.Progress())
+			}
+			r.Stores().Close()
+		}
+	})
+}
+
+func TestDiskAlarmCompactsEverythingOlderThanTheLag(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r, alarm := open(t, nil, testSegment), new(atomic.Bool)
+		r.node.opt.DiskAlarm = alarm.Load
+		r.compact(r.add(set("a", strings.Repeat("1", 1000))))
+		r.lead(stream.CompactionPolicy{DirtyPercent: 50, MinLag: time.Minute})
+		r.add(set("a", "2"))
+		alarm.Store(true)
+		r.expectAfter(50*time.Second, 0, 1)
+		r.expectAfter(20*time.Second, 1)
+	})
+}
