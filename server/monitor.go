@@ -94,6 +94,7 @@ func (m *resourceMonitor) check() {
 	m.setAlarm(broker.MemoryAlarm, high)
 	low, saving := false, false
 	if m.marks.DiskFree > 0 {
+		low, saving = m.diskLow, m.saving // a failed read changes nothing
 		if free, err := m.diskFree(); err == nil {
 			low = free < m.marks.DiskFree
 			// If the log took its space back too early, it would raise the alarm again every other second.

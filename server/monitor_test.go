@@ -92,6 +92,7 @@ func TestMonitorSetsAlarms(t *testing.T) {
 			{10, 100, false, nil, "map[disk:false memory:false]"},
 			{51, 100, false, nil, "map[disk:false memory:true]"},
 			{50, 59, false, nil, "map[disk:true memory:false]"},
+			{50, 59, false, errors.New("gone"), "map[disk:true memory:false]"},
 			{50, 60, true, nil, "map[disk:true memory:false]"},
 			{50, 60, false, errors.New("gone"), "map[disk:false memory:false]"},
 		} {
@@ -99,7 +100,7 @@ func TestMonitorSetsAlarms(t *testing.T) {
 			time.Sleep(monitorInterval)
 			synctest.Wait()
 			m.mu.Lock()
-			if low := k.err == nil && k.left < 60; m.lowDisk != low {
+			if low := k.left < 60; m.lowDisk != low {
 				t.Errorf("with %d bytes free, low-disk mode is %v", k.left, m.lowDisk)
 			}
 			if got := fmt.Sprint(m.alarms); got != k.want {

@@ -75,6 +75,10 @@ func finishReset(dir string, removeAll func(string) error) (finished bool, err e
 	}
 	if err == nil && unfinished && marker == memberResetMarker {
 		err = writeForceFile(dir, cluster.ForceFile, cluster.ForceReset)
+		// The data is gone, so the old metadata in the marker is of no use.
+		if persistence.IsNoSpace(err) && os.Truncate(filepath.Join(dir, marker), 0) == nil {
+			err = writeForceFile(dir, cluster.ForceFile, cluster.ForceReset)
+		}
 	}
 	if err == nil {
 		err = removeAll(filepath.Join(dir, marker))

@@ -11,7 +11,7 @@ type discardStorage struct{ Storage }
 
 func (discardStorage) Records() ([][]byte, error)             { return nil, nil }
 func (discardStorage) Append(_ []byte, synced func(error))    { synced(nil) }
-func (discardStorage) Replace(_ [][]byte, synced func(error)) { synced(nil) }
+func (discardStorage) Compact(_ [][]byte, synced func(error)) { synced(nil) }
 
 func TestLargeSnapshotWaitsForAsMuchLog(t *testing.T) {
 	const entryBytes = largeSnapshotBytes / 4

@@ -358,7 +358,7 @@ func (k *memoryStorage) Append(record []byte, synced func(error)) {
 	}
 }
 
-func (k *memoryStorage) Replace(records [][]byte, synced func(error)) {
+func (k *memoryStorage) Compact(records [][]byte, synced func(error)) {
 	k.mu.Lock()
 	k.records = records
 	k.mu.Unlock()

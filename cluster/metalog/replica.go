@@ -245,6 +245,6 @@ func (r *replica) compact(entries uint64, data func() []byte, synced func(error)
 		}
 	})
 	if r.err == nil {
-		r.storage.Replace(records, synced)
+		r.storage.Compact(records, synced)
 	}
 }

@@ -209,8 +209,8 @@ func (d *slowDisk) Append(record []byte, synced func(error)) {
 	}
 }
 
-func (d *slowDisk) Replace(records [][]byte, synced func(error)) {
-	d.tasks <- func() { d.WAL.Replace(records, synced) }
+func (d *slowDisk) Compact(records [][]byte, synced func(error)) {
+	d.tasks <- func() { d.WAL.Compact(records, synced) }
 }
 
 func (d *slowDisk) run() {

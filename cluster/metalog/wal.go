@@ -55,6 +55,7 @@ type WAL struct {
 	base         uint64 // position of the start of the file
 	end          int64  // file offset after the last record
 	preallocated int64  // file offset up to which zeros have been written
+	allocated    int64  // size of the file, if it has headroom
 	synced       int64  // file offset up to which the records are durable
 	err          error  // the first write error; nothing is written after it
 	// dirty holds the bytes from synced to end. A failed sync may drop them from the page cache, so a
@@ -69,11 +70,12 @@ type WAL struct {
 	closed  bool
 }
 
-// writeRequest is one call of Append or Replace.
+// writeRequest is one call of Append, Replace or Compact.
 type writeRequest struct {
-	records [][]byte
-	replace bool
-	synced  func(error)
+	records  [][]byte
+	replace  bool
+	optional bool // see Compact
+	synced   func(error)
 }
 
 // OpenWAL opens the named WAL, creating it if necessary.
@@ -131,7 +133,13 @@ func (w *WAL) replay() error {
 			return err
 		}
 	}
-	return w.file.Datasync() // a process that was killed may have left records in the page cache
+	if err := w.file.Datasync(); err != nil { // a process that was killed may have left records in the page cache
+		return err
+	}
+	if w.end < size { // before something else takes the space
+		w.keepHeadroom()
+	}
+	return nil
 }
 
 // Synced returns the position up to which the WAL is durable. The position never decreases, even
@@ -176,7 +184,12 @@ func (w *WAL) Append(record []byte, synced func(error)) {
 	w.enqueue(writeRequest{records: [][]byte{record}, synced: synced})
 }
 
-// Replace implements Storage.
+// Compact implements Storage.
+func (w *WAL) Compact(records [][]byte, synced func(error)) {
+	w.enqueue(writeRequest{records: records, replace: true, optional: true, synced: synced})
+}
+
+// Replace is like Compact, but waits for disk space.
 func (w *WAL) Replace(records [][]byte, synced func(error)) {
 	w.enqueue(writeRequest{records: records, replace: true, synced: synced})
 }
@@ -272,8 +285,10 @@ func (w *WAL) retryWhileFull(step func() error) error {
 // write appends the records of several requests with one write, and fsyncs them if a caller waits
 // for that.
 func (w *WAL) write(reqs []writeRequest) (err error) {
-	if reqs[0].replace {
-		return w.replace(reqs[0].records)
+	if req := reqs[0]; req.optional && !w.allocateNew(req.records) {
+		reqs = []writeRequest{{synced: req.synced}}
+	} else if req.replace {
+		return w.replace(req.records)
 	}
 	waits, from := false, len(w.dirty)
 	for _, req := range reqs {
@@ -314,7 +329,34 @@ func (w *WAL) appendRecords(b []byte, records [][]byte, synced uint64) ([]byte, 
 // faster if it does not also have to record a new file size.
 const preallocateBytes = 64 << 10
 
+// headroom is the space that the file keeps for a full disk, on which a deletion must be written before it frees any.
+const headroom = 1 << 20
+
+// keepHeadroom ignores errors: if the space really runs out, a write fails.
+func (w *WAL) keepHeadroom() {
+	if w.allocated < w.end+headroom/2 && w.file.Allocate(w.end+headroom) == nil {
+		w.allocated = w.end + headroom
+	}
+}
+
+// allocateNew creates the file for replace. It returns false if the disk has no space for the records.
+func (w *WAL) allocateNew(records [][]byte) bool {
+	size := int64(headroom)
+	for _, r := range records {
+		size += recordHeaderSize + int64(len(r))
+	}
+	f, err := w.fsys.OpenFile(w.name+newSuffix, true)
+	if err == nil {
+		err = errors.Join(f.Allocate(size), f.Close())
+	}
+	if persistence.IsNoSpace(err) {
+		_ = w.fsys.Remove(w.name + newSuffix) // it is empty
+	}
+	return !persistence.IsNoSpace(err)
+}
+
 func (w *WAL) preallocate() {
+	w.keepHeadroom()
 	if w.end > w.preallocated {
 		n, _ := w.file.WriteAt(make([]byte, preallocateBytes), w.end) // only an optimization, so errors are ignored
 		w.preallocated = w.end + int64(n)
@@ -332,7 +374,8 @@ func (w *WAL) replace(records [][]byte) error {
 		return err
 	}
 	err = w.file.Close() // Windows refuses to replace an open file
-	w.file, w.base, w.end, w.preallocated, w.synced, w.dirty = f, w.base+uint64(w.end), 0, 0, 0, nil
+	w.file, w.base, w.end, w.synced, w.dirty = f, w.base+uint64(w.end), 0, 0, nil
+	w.preallocated, w.allocated = 0, 0
 	if err == nil || persistence.IsNoSpace(err) { // its unsynced records are replaced anyway
 		err = w.write([]writeRequest{{records: records, synced: func(error) {}}})
 	}
@@ -345,7 +388,7 @@ func (w *WAL) replace(records [][]byte) error {
 	return err
 }
 
-// Storage persists the log of a Group as a sequence of records. Append and Replace are called from
+// Storage persists the log of a Group as a sequence of records. Append and Compact are called from
 // one goroutine. They must not wait for the disk, and may retain their arguments.
 type Storage interface {
 	// Records returns the stored records in order. It is called once, before any other method.
@@ -354,7 +397,7 @@ type Storage interface {
 	// record and all earlier ones are durable. Callbacks run in order, on any goroutine. After one
 	// callback gets an error, all later ones get an error too.
 	Append(record []byte, synced func(error))
-	// Replace atomically replaces all records: a power failure leaves either the old or the new
-	// ones.
-	Replace(records [][]byte, synced func(error))
+	// Compact atomically replaces all records by equivalent ones: a power failure leaves either the
+	// old or the new ones. On a full disk the old ones stay, so that later appends do not wait.
+	Compact(records [][]byte, synced func(error))
 }

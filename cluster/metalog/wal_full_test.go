@@ -2,6 +2,7 @@ package metalog_test
 
 import (
 	"math/rand/v2"
+	"strings"
 	"syscall"
 	"testing"
 	"testing/synctest"
@@ -36,6 +37,36 @@ func TestWALWaitsForDiskSpace(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Deletions must reach the log of a full disk, although it has no space for a snapshot.
+func TestCompactionDoesNotWaitForDiskSpace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := persistence.NewMemoryFS()
+		j, _ := openWAL(t, disk)
+		defer j.Close()
+		appendAndSync(t, j, "a")
+		disk.SetFault(func(_ int, _, name string) error {
+			if strings.HasSuffix(name, ".new") {
+				return syscall.ENOSPC
+			}
+			return nil
+		})
+		j.Compact([][]byte{[]byte("A")}, nil)
+		appendAndSync(t, j, "b")
+		expect := func(want string) {
+			t.Helper()
+			after, found := openWAL(t, disk.Crash(rand.New(rand.NewPCG(1, 0))))
+			if after.Close(); found != want {
+				t.Errorf("found %q, want %q", found, want)
+			}
+		}
+		expect("a b")
+		disk.SetFault(nil)
+		j.Compact([][]byte{[]byte("AB")}, nil)
+		appendAndSync(t, j, "c")
+		expect("AB c")
+	})
 }
 
 func TestWALClosesOnFullDisk(t *testing.T) {
