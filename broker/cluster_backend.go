@@ -97,6 +97,11 @@ func (pb PeerBackend) MissingReason(id uint64) (deleted, expected bool) {
 	return deleted, !deleted
 }
 
+// HasDiskSpace reports whether this node can store that many bytes of another node's messages.
+func (pb PeerBackend) HasDiskSpace(bytes int) bool {
+	return pb.b.opt.Log == nil || pb.b.opt.Log.Admit(bytes)
+}
+
 // Store commits a batch from another node. Once its effects are durable, it calls stored with the
 // tags of the messages that a full queue refused. If ok is false, any message of the batch may be
 // missing.
@@ -110,6 +115,7 @@ func (pb PeerBackend) Store(batch *queue.Batch, stored func(refused []uint32, ok
 			}
 		}
 	}
+	batch.RefuseWithoutSpace(pb.HasDiskSpace)
 	// A crash would lose a message whose queue definition is not stored yet.
 	dependency := c.dependencyTicket(batch.Targets())
 	if parts := batch.SplitByLog(pb.b.log()); parts != nil {

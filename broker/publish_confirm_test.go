@@ -52,6 +52,7 @@ func (l *stepLog) TrySyncInline(uint64) bool { return false }
 func (l *stepLog) Backlogged() bool { return false }
 
 func (l *stepLog) ThrottleMove(int) bool { return false }
+func (l *stepLog) Admit(int) bool        { return true }
 func (l *stepLog) Reserve(int) bool      { return true }
 func (l *stepLog) CanFit(int) bool       { return true }
 func (l *stepLog) Release(int)           {}

@@ -37,6 +37,11 @@ func (b peerBackend) StreamSource(id uint64) (stream.Source, error) {
 	return b.node.broker.PeerBackend().StreamSource(id)
 }
 
+// HasDiskSpace implements remotestream.Backend.
+func (b peerBackend) HasDiskSpace(bytes int) bool {
+	return b.node.broker.PeerBackend().HasDiskSpace(bytes)
+}
+
 // readersPath is the endpoint that reports whether a node's clients read a stream. Nodes before protocol 7
 // respond with 404.
 const readersPath = "/stream-readers"

@@ -231,7 +231,7 @@ func (l *Log) hasSpaceForCopy(n int64) bool {
 	spare := l.files.spareBytes()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return n+min(maxSmallAppend, l.opts.SegmentSize/4) <= l.availableLocked(n)+spare-l.reserved
+	return n+l.settleSpace() <= l.availableLocked(n)+spare-l.reserved
 }
 
 // evacuation copies the live records of one segment forward. It reads neighbouring records with a

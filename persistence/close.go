@@ -29,6 +29,8 @@ func (l *Log) shutdown() error {
 	}
 	c.reportFailure()
 	err := l.stopWrites()
+	l.admission.reads.Close()
+	l.admission.alarms.Wait()
 	if err == nil {
 		err = l.finishShutdown()
 	}

@@ -151,8 +151,12 @@ func (f *fileManager) checkUnused(number uint64) error {
 func (f *fileManager) resize(s *segment, from, to int64) error {
 	err := s.file.file.Allocate(to)
 	if IsNoSpace(err) && len(f.pool.list) > 0 {
+		before := f.pool.size()
 		if err = f.shrinkSpares(to - from); err == nil {
 			err = s.file.file.Allocate(to)
+		}
+		if err != nil {
+			f.restoreSpares(before)
 		}
 	}
 	if err == nil {
@@ -191,7 +195,7 @@ func (l *Log) preallocateFiles() error {
 	if l.space.writeNoSpace.Load() { // leave all free space to the committer
 		return fmt.Errorf("cannot write to a preallocated file: %w", syscall.ENOSPC)
 	}
-	unready, reserve, demanded := l.planPreallocation()
+	unready, reserve, demanded, shrinks := l.planPreallocation()
 	for _, s := range unready {
 		if err := l.ensureFileOrShrink(s); err != nil {
 			return err
@@ -201,7 +205,7 @@ func (l *Log) preallocateFiles() error {
 		return nil
 	}
 	minimum := l.minPreallocSize()
-	if l.space.low.Load() && reserve <= minimum {
+	if shrinks {
 		if err := l.files.shrinkReserve(reserve); err != nil {
 			return err
 		}
@@ -236,12 +240,13 @@ func halve(size int64, stops ...int64) int64 {
 // planPreallocation returns the segments whose files do not have their planned size, in ascending
 // order, followed by the next segment, which it plans once the log is in use. It also returns the
 // size that the reserve should have from then on: that of a following segment, and at least
-// demanded, the part of a waiting large append that the reserve must cover.
-func (l *Log) planPreallocation() (unready []*segment, reserve, demanded int64) {
+// demanded, the part of a waiting large append that the reserve must cover. shrinks is set if a
+// larger reserve should give up the difference.
+func (l *Log) planPreallocation() (unready []*segment, reserve, demanded int64, shrinks bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.stopped {
-		return nil, 0, 0
+		return nil, 0, 0, false
 	}
 	active, demanded := l.segs.active(), l.demand.current(time.Now())
 	inUse := l.ownerReady.Load() || l.segs.first < active.number // Begin wakes the cleaner before the first append
@@ -255,17 +260,19 @@ func (l *Log) planPreallocation() (unready []*segment, reserve, demanded int64) 
 	}
 	slices.Reverse(unready)
 	if l.next == nil {
-		return unready, 0, 0
+		return unready, 0, 0, false
 	}
-	if l.space.low.Load() && demanded == 0 && l.reserved == 0 {
-		minimum := l.minPreallocSizeLocked()
-		l.next.size = min(l.next.size, minimum)
-		return append(unready, l.next), minimum, 0
+	reserve = l.nextSegmentSize(active.size)
+	if l.space.low.Load() { // files of the usual size would raise the alarm again with each large append
+		reserve, shrinks = l.minPreallocSizeLocked(), demanded == 0 && l.reserved == 0
+		if shrinks || l.next.allocated.Load() == 0 {
+			l.next.size = min(l.next.size, reserve)
+		}
 	}
 	if demanded > 0 { // the demand must fit in the reserve and the next segment together
 		demanded += l.reserved + l.unallocatedLocked() - l.next.size
 	}
-	return append(unready, l.next), max(l.nextSegmentSize(active.size), demanded), demanded
+	return append(unready, l.next), max(reserve, demanded), demanded, shrinks
 }
 
 // shrink halves the planned size of a segment that has no file, so that the log can use the last

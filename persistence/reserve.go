@@ -92,7 +92,7 @@ func (l *Log) tryGrant(n int64, publish bool) bool {
 	need := n + max(n, l.maxSegmentLiveLocked()) + maxSmallAppend
 	if l.availableLocked(n)+spare-l.reserved < need {
 		if publish || n > maxSmallAppend {
-			l.recordDemandLocked(need)
+			l.recordDemandLocked(need, demandTimeout)
 		}
 		return false
 	}
@@ -108,10 +108,10 @@ func (l *Log) tryGrant(n int64, publish bool) bool {
 // recordDemandLocked records the space that a large append is waiting for. While the disk is full
 // the smallest demand wins, because it can be met first. Otherwise the existing files already
 // satisfy the earlier demand, which must not hide a larger one.
-func (l *Log) recordDemandLocked(need int64) {
+func (l *Log) recordDemandLocked(need int64, timeout time.Duration) {
 	now := time.Now()
 	if current := l.demand.current(now); current == 0 || need <= current || !l.space.isFull() {
-		l.demand = spaceDemand{need, now.Add(demandTimeout)}
+		l.demand = spaceDemand{need, now.Add(timeout)}
 	}
 }
 

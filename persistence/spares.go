@@ -88,10 +88,33 @@ func (f *fileManager) takeSpare(size int64) (spare, error) {
 // mergeSpares deletes all spares but one to free their space, and returns the remaining spare grown
 // to size. f.prepMu must be held.
 func (f *fileManager) mergeSpares(size int64) (spare, error) {
+	before := f.pool.size()
 	if err := f.trimSpares(1, size); err != nil {
 		return spare{}, err
 	}
-	return f.openSpare(0, size)
+	sp, err := f.openSpare(0, size)
+	if err != nil {
+		f.restoreSpares(before)
+	}
+	return sp, err
+}
+
+// restoreSpares takes back the space that the spares have given up in vain, before another writer uses it. total is
+// their former size. f.prepMu must be held.
+func (f *fileManager) restoreSpares(total int64) {
+	var sp spare
+	var err error
+	switch lost := total - f.pool.size(); {
+	case lost <= 0:
+		return
+	case len(f.pool.list) > 0:
+		sp, err = f.openSpare(0, f.pool.list[0].size+lost)
+	default:
+		sp, err = f.newSpare(lost)
+	}
+	if err == nil {
+		f.pool.list = append(f.pool.list, sp)
+	}
 }
 
 // newSpare creates and preallocates a spare file without adding it to the pool. f.prepMu must be

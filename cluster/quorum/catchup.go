@@ -322,7 +322,7 @@ func (r *replica) fetchSnapshot(from uint64) (*pb.Snapshot, error) {
 				return nil, err
 			}
 			// A small last chunk travels inside the snapshot.
-			if missing = dropThrough(missing, seqs[done-1]); len(missing) == 0 && len(data) < maxInlineBytes {
+			if missing = dropThrough(missing, seqs[done-1]); len(missing) == 0 && r.fitsInline(len(data)) {
 				encoded = append(encoded, data...)
 				break
 			}

@@ -197,7 +197,7 @@ func (r *replica) stepMessage(from uint64, m *pb.Message) {
 		r.fail(errDiverged)
 	} else if m.GetType() == pb.MsgPreVote {
 		r.stepPreVote(m)
-	} else if !r.awaitsVoters(m) {
+	} else if !r.awaitsVoters(m) && (m.GetType() != pb.MsgApp || r.fitToDisk(m)) {
 		_ = r.raw.Step(m) // the sender retries a message that Raft rejects
 	}
 }

@@ -3,10 +3,10 @@ package quorum
 import (
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/leveretmq/leveret/cluster/internal/codec"
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/internal/iolock"
 )
 
 // Many clients that each publish or acknowledge one message would each cost an entry on every replica. While a busy
@@ -31,7 +31,7 @@ const (
 // gatheredBatches holds the batches of one peerClients.
 type gatheredBatches struct {
 	// mu guards frames, and is held while the session handles a frame. It is taken before leadership.mu.
-	mu     sync.Mutex
+	mu     iolock.Mutex
 	frames *buffer // their bodies, each with its length; nil if there are none
 }
 

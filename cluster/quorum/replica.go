@@ -78,8 +78,9 @@ type raftState struct {
 	termBegan          time.Time   // see awaitsSlowVotes
 	restored           restoration
 	responses          []pendingResponse
-	catchingUp         bool      // a catchUp is queued or running
-	lastCatchUpWarning time.Time // when a failed catch-up was last logged
+	dropped            *droppedEntries // nil unless the disk is short of space
+	catchingUp         bool            // a catchUp is queued or running
+	lastCatchUpWarning time.Time       // when a failed catch-up was last logged
 }
 
 // pendingResponse holds Raft responses, such as votes and acknowledgements of entries, that must

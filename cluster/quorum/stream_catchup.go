@@ -130,11 +130,14 @@ func (r *replica) copyMessages(from, end uint64) (copied int, err error) {
 			}
 			store.Trim(start)
 		}
+		// The workers are behind, or failing. The check precedes the append, or each attempt would add a page.
+		if store.Status().Buffered > maxFinalCopy {
+			if err := store.Flush(); err != nil {
+				return copied, err
+			}
+		}
 		if err = store.AppendPage(p); errors.Is(err, stream.ErrDiverged) {
 			r.withRaft(func() { r.stream.markCorrupt(err) })
-		}
-		if err == nil && store.Status().Buffered > maxFinalCopy { // the workers are behind, or failing
-			err = store.Flush()
 		}
 		if err != nil {
 			return copied, err

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -42,7 +43,7 @@ var errOpening = errors.New("the queue is not open yet")
 type inbox struct {
 	// mu guards the fields below. It is held while a frame is handled, and is acquired before all
 	// other mutexes.
-	mu           sync.Mutex
+	mu           iolock.Mutex
 	frames       []heldFrame
 	timer        *time.Timer     // runs while frames is not empty; Close stops it
 	pastDeadline bool            // the frame that is being handled has waited for openTimeout

@@ -87,6 +87,8 @@ func (b *backend) ConnectStream(_ context.Context, id uint64, events stream.Even
 
 func (b *backend) StreamSource(uint64) (stream.Source, error) { return b.store, nil }
 
+func (b *backend) HasDiskSpace(int) bool { return true }
+
 // wire carries the frames in one direction.
 type wire chan []byte
 

@@ -18,6 +18,8 @@ type Backend interface {
 	ConnectStream(ctx context.Context, id uint64, events stream.Events) (stream.Leader, error)
 	// StreamSource returns the source for the stream's readers. It must not block.
 	StreamSource(id uint64) (stream.Source, error)
+	// HasDiskSpace reports whether this node can store a batch of that size.
+	HasDiskSpace(bytes int) bool
 }
 
 // readWait is how long a read waits for messages. The reader then checks that this node is still the
@@ -183,7 +185,10 @@ func (c *servedSession) handle(leader stream.Leader, op byte, in *codec.Reader) 
 	var run func()
 	switch op {
 	case opAppend:
-		readAppend(in, &c.server.append)
+		// Without space the session ends, as it does for a full stream.
+		if readAppend(in, &c.server.append); !c.server.backend.HasDiskSpace(len(c.server.append.Batch.Data)) {
+			in.Fail()
+		}
 		run = func() { leader.Append(&c.server.append, c.appended) }
 	case opQuery:
 		q := stream.Query{Kind: stream.QueryKind(in.Byte()), Name: string(in.Bytes())}

@@ -35,6 +35,7 @@ func startSlowNode(t *testing.T) (*node, *slowDisk) {
 func (d *slowDisk) Durable() uint64           { return 0 }
 func (d *slowDisk) TrySyncInline(uint64) bool { return false }
 func (d *slowDisk) Backlogged() bool          { return d.backlogged.Load() }
+func (d *slowDisk) Admit(int) bool            { return true }
 func (d *slowDisk) ThrottleMove(int) bool     { return false }
 func (d *slowDisk) Reserve(int) bool          { return !d.full.Load() }
 func (d *slowDisk) Release(int)               {}

@@ -346,6 +346,7 @@ func (*fullDisk) Durable() uint64                                    { return ma
 func (*fullDisk) Notify(uint64, interface{ OnDurable(uint64) }) bool { return true }
 func (*fullDisk) TrySyncInline(uint64) bool                          { return false }
 func (*fullDisk) Backlogged() bool                                   { return false }
+func (*fullDisk) Admit(int) bool                                     { return true }
 func (*fullDisk) ThrottleMove(int) bool                              { return false }
 func (*fullDisk) Wait(int, <-chan struct{}) error                    { return nil }
 func (*fullDisk) CanFit(int) bool                                    { return true }
