@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/shrink"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -74,12 +75,8 @@ func (d *dedup) forgetExpired() (hasStale bool) {
 			break
 		}
 	}
-	if len(d.entries) < d.peak/4 { // a map never shrinks
-		entries := make(map[string]*dedupEntry, len(d.entries))
-		for key, e := range d.entries {
-			entries[key] = e
-		}
-		d.entries, d.peak = entries, len(entries)
+	if shrink.IsDue(len(d.entries), &d.peak) {
+		d.entries = shrink.Map(d.entries)
 	}
 	d.unordered = d.unordered && len(d.entries) > 0
 	d.armLocked(earliest, now)

@@ -166,7 +166,8 @@ func (p *Parking) makeRoomLocked() {
 		most = max(most, byVHost[spot.q.opt.VHost])
 	}
 	for spot := range p.spots {
-		if spot.bytes > 0 && byVHost[spot.q.opt.VHost] == most && (p.evicting == nil || spot.oldest < p.evicting.oldest) {
+		if spot.bytes > 0 && byVHost[spot.q.opt.VHost] == most &&
+			(p.evicting == nil || spot.oldest < p.evicting.oldest) {
 			p.evicting = spot
 		}
 	}

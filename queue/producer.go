@@ -198,7 +198,8 @@ func (t *producerTable) forget(w *workspace, e *producerEpoch) {
 // trim removes the epochs that have expired or exceed a limit.
 func (t *producerTable) trim(w *workspace) {
 	for range min(t.recency.Len(), maxForgetStep) {
-		isFull := t.bytes > maxQueueProducerBytes || t.bytes > minQueueProducerBytes && t.recency.Len() > 1 && t.excess > 0
+		isFull := t.bytes > maxQueueProducerBytes ||
+			t.bytes > minQueueProducerBytes && t.recency.Len() > 1 && t.excess > 0
 		if !isFull && t.q.now(w)-t.oldest().usedAt < int64(producerLifetime) {
 			return
 		}

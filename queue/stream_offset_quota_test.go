@@ -33,7 +33,8 @@ func TestPassedOffsetsGiveWayAtTheNodeTotal(t *testing.T) {
 	f.log.sync()
 	s.StoreOffset("late", 3)
 	want := room/2 + 2 // a consumer that has processed offset 1 has missed nothing
-	equal(t, []any{len(f.q.StoredOffsets()), ledger.Used(quota.StreamOffsets, "/")}, []any{want, want * (offsetOverhead + 4)})
+	equal(t, []any{len(f.q.StoredOffsets()), ledger.Used(quota.StreamOffsets, "/")},
+		[]any{want, want * (offsetOverhead + 4)})
 	f.q.EndLeadership()
 	equal(t, ledger.Used(quota.StreamOffsets, "/"), 0)
 	f.restartWith(false, "x-queue-type", "stream")

@@ -261,3 +261,15 @@ func (s *queueStats) countGet(noAck, redelivered bool) {
 		s.counters.Redelivered++
 	}
 }
+
+// DedupBytes estimates the memory of a queue's deduplication keys, from their number.
+func DedupBytes(q *Queue) int64 {
+	const seenBytes, queuedBytes, windowBytes = 96, 40, 40 // seenBytes includes the key
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	d := q.state.dedup
+	if d == nil {
+		return 0
+	}
+	return seenBytes*int64(len(d.seen)) + queuedBytes*int64(len(d.keys)) + windowBytes*int64(d.window.n)
+}

@@ -20,7 +20,7 @@ type MemoryCategory struct {
 
 // About the memory of an idle connection and channel, with their goroutines.
 const (
-	perConnection = 24 << 10
+	perConnection = 12 << 10
 	perChannel    = 3 << 10
 )
 

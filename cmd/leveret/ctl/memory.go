@@ -1,9 +1,11 @@
 package ctl
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -59,6 +61,7 @@ func memoryBreakdown(r *run) error {
 			sum += amount
 		}
 	}
+	slices.SortStableFunc(parts, func(a, b Pair) int { return cmp.Compare(b.Value.(int64), a.Value.(int64)) })
 	shown, lines := Table{}, []string{}
 	for _, p := range parts {
 		amount, _ := p.Value.(int64)

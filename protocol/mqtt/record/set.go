@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/leveretmq/leveret/internal/shrink"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 )
 
@@ -49,6 +50,7 @@ type record struct {
 type Set struct {
 	rows    Rows
 	records map[string]*record
+	peak    int // of records; see shrink.IsDue
 	owned   map[Owner]*ownership
 
 	bytes, maxBytes int64
@@ -183,7 +185,9 @@ func (s *Set) remove(clientID string, r *record) {
 	s.setHead(r, Head{})
 	s.rows.PutHead(clientID, nil)
 	s.bytes -= recordOverhead
-	delete(s.records, clientID)
+	if delete(s.records, clientID); shrink.IsDue(len(s.records), &s.peak) {
+		s.records = shrink.Map(s.records)
+	}
 }
 
 // Apply executes a call at a time in Unix milliseconds.
