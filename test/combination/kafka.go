@@ -269,7 +269,8 @@ type groupProgress struct {
 	resumed              bool  // a member has fetched the committed offset
 }
 
-// kafkaGroup lets two members of a group read the work stream beside the workers. They must see each retained message.
+// kafkaGroup lets two members of a group read the work stream beside the workers. They must see each retained message,
+// and never resume before an acknowledged commit.
 func kafkaGroup(p *plan) {
 	g := &groupProgress{seen: map[*entry]bool{}}
 	p.besideRounds("leveret_kafka", func(int) bystander {

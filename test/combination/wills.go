@@ -133,7 +133,8 @@ func (r *run) judgeWithdrawal(c *presence, published []string) {
 	}
 }
 
-// takeovers connects a client to each node, and again to another node during the fault.
+// takeovers connects a client to each node, and again to another node during the fault. A client ID may have only
+// one connection 15 s after a heal, and no will may follow a message of the newer connection.
 func takeovers(p *plan) {
 	const topic = device + "-takeovers"
 	read := p.recordTopic(topic, "quorum")
