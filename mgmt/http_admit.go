@@ -34,7 +34,7 @@ const (
 	// The memory that a request needs at most, while it is decoded and handled.
 	memoryPerByte, memoryPerValue = 8, 512
 
-	discardTimeout = 5 * time.Second
+	discardTimeout, maxDiscardedBytes = 5 * time.Second, 1 << 30
 )
 
 // bodyKind selects the limits of a body.
@@ -269,6 +269,6 @@ func (c *request) refuse(err error) {
 	c.fail(err)
 	c.memory.shrink(0)
 	if conn.Flush() == nil && conn.SetReadDeadline(time.Now().Add(discardTimeout)) == nil {
-		_, _ = io.Copy(io.Discard, c.upload) // ends at max_body_size; the response is complete either way
+		_, _ = io.Copy(io.Discard, c.upload) // the response is complete either way
 	}
 }

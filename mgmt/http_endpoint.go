@@ -80,7 +80,8 @@ func (s *Server) newRequest(w http.ResponseWriter, r *http.Request) *request {
 	c := &request{srv: s, w: w, r: r.WithContext(r.Context()), peer: peer}
 	c.r.Body, c.object = http.NoBody, func() (jsonBody, error) { return jsonBody{}, nil }
 	if r.ContentLength != 0 {
-		c.upload = http.MaxBytesReader(w, r.Body, o.maxBodyBytes())
+		// admitBody refuses a longer body by its length, and refuse then discards it.
+		c.upload = http.MaxBytesReader(w, r.Body, max(o.maxBodyBytes(), min(r.ContentLength, maxDiscardedBytes)))
 	}
 	return c
 }

@@ -57,6 +57,7 @@ func TestLargeBodiesUnderAMemoryCap(t *testing.T) {
 	for _, c := range []struct{ request, body, want string }{
 		{"PUT parameters/schedule/%2F/s", `{"value":` + wide + `}`, "413"},
 		{"PUT queues/%2F/wide", `{"arguments":` + wide + `}`, "413"},
+		{"POST definitions", wide + wide, "413"},
 		{"POST leveret/session", wide, "413"},
 		{"POST definitions", `{"queues":[{"name":"q","vhost":"/","arguments":` + wide + `}]}`, "413"},
 		{"POST definitions", strings.Repeat("[", 19_000_000), "400"},
