@@ -161,8 +161,10 @@ func TestFullDiskForLargeMessage(t *testing.T) {
 
 // The marker of an interrupted reset is all that the node can delete.
 func TestMemberFinishesItsResetOnAFullDisk(t *testing.T) {
-	dir := t.TempDir()
-	const fill = `head -c 8M /dev/zero >"$0/reset-incomplete-member"; cat /dev/zero >"$0/ballast"; exec "$@"`
+	used, dir := t.TempDir(), t.TempDir()
+	harness.StartWith(t, harness.Options{Dir: used}) // a reset keeps the format file
+	fill := fmt.Sprintf(`cp %q "$0"; head -c 8M /dev/zero >"$0/reset-incomplete-member"; `+
+		`cat /dev/zero >"$0/ballast"; exec "$@"`, filepath.Join(used, "format"))
 	b := harness.StartWith(t, harness.Options{Dir: dir, Under: append(onDiskOf(dir, 10), "sh", "-c", fill, dir)})
 	if !strings.Contains(b.Output(), "finished an interrupted reset") {
 		t.Error("the reset is not finished")
