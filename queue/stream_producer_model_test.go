@@ -16,6 +16,7 @@ type modelProducer struct {
 	stream.Produce // its next batch
 	marker         stream.Marker
 	open, used     bool // used: it has had a transaction in this epoch
+	late           []func()
 	// last is an idempotent producer's latest batch.
 	last       stream.Produce
 	lastOffset uint64
@@ -72,7 +73,7 @@ func (m *producerModel) mark(marker stream.Marker) (err error) {
 // delay adds a copy of a request that must have no effect once the transaction has ended.
 func (m *producerModel) delay(c *modelProducer, deliver func()) {
 	number, id := c.marker.Number, c.ProducerID
-	m.late = append(m.late, func() {
+	c.late = append(c.late, func() {
 		if c.open && c.marker.Number == number {
 			return
 		}
@@ -83,6 +84,7 @@ func (m *producerModel) delay(c *modelProducer, deliver func()) {
 			m.t.Fatalf("seed %d: a late request of producer %d has changed %+v to %+v", m.seed, id, before, after)
 		}
 	})
+	m.late = append(m.late, c.late[len(c.late)-1])
 }
 
 // delayBatch leaves the producer's next batch in a connection that it gives up.
@@ -132,9 +134,13 @@ func (m *producerModel) end(c *modelProducer, kind stream.MarkerKind) {
 func (m *producerModel) stepTransactional(c *modelProducer) {
 	switch k := m.IntN(10); {
 	case !c.open:
-		m.begin(c)
+		if m.begin(c); k < 5 { // this is when a delayed batch is most dangerous
+			for _, deliver := range c.late[max(len(c.late)-10, 0):] {
+				deliver()
+			}
+		}
 	case k < 5:
-		if m.IntN(2) == 0 {
+		for range m.IntN(3) {
 			m.delayBatch(c)
 		}
 		m.retry(c, c.Produce)

@@ -127,7 +127,8 @@ func (t *stateTable) kafkaProducers() iter.Seq2[string, kafkaProducer] {
 		for _, p := range slices.Backward(t.producers.packs) {
 			for slot := range p.len() {
 				name := p.producer(slot)
-				if !seen[name] && t.byKey[stateKey{stateKafkaProducer, name}] == nil && !yield(name, p.unpack(nil, slot)) {
+				isHidden := seen[name] || t.byKey[stateKey{stateKafkaProducer, name}] != nil
+				if !isHidden && !yield(name, p.unpack(nil, slot)) {
 					return
 				}
 				seen[name] = true
@@ -140,10 +141,11 @@ func (t *stateTable) kafkaProducers() iter.Seq2[string, kafkaProducer] {
 func (u *upkeep) pack(until int64) {
 	for r := u.due(listIdempotent, until); r != nil; r = u.due(listIdempotent, until) {
 		p, entries, size := u.openPack(r.usedAt)
-		for ; r != nil && size < maxPackBytes && r.usedAt-p.since < int64(maxPackSpan); r = u.due(listIdempotent, until) {
+		for r != nil && size < maxPackBytes && r.usedAt-p.since < int64(maxPackSpan) {
 			entries[r.name] = kafkaProducer(r.data).packEntry()
 			size, p.usedAt = size+packSlotSize+len(entries[r.name]), max(p.usedAt, r.usedAt)
 			u.drop(r)
+			r = u.due(listIdempotent, until)
 		}
 		u.storePack(p, entries)
 	}

@@ -13,8 +13,8 @@ import (
 )
 
 // The leader of a stream decides when the state of a producer ends, on a timer and whenever a new producer arrives.
-// Followers apply the result. Ages follow the monotonic clock. When a virtual host nears its share of the node's memory,
-// the state that can safely do so gives way early; after that, the stream refuses new producers.
+// Followers apply the result. Ages follow the monotonic clock. When a virtual host nears its share of the node's
+// memory, the state that can safely do so gives way early; after that, the stream refuses new producers.
 //
 //   - A finished transactional producer can be forgotten at any time; see stream_transactions.go.
 //   - An idempotent producer is packed, and expires after producerLifetime; see stream_producer_packs.go.
@@ -186,11 +186,11 @@ func (u *upkeep) fits(n int64) bool {
 // with their next Tick, and the busy ones need room meanwhile.
 func (u *upkeep) isShort() bool {
 	u.count(u.q)
-	return !u.fits(u.q.opt.Memory.Quotas.Used(quota.Producers, u.q.opt.VHost)/4 + 2*stateRecordCost)
+	return !u.fits(u.q.opt.Memory.Quotas.Used(quota.Producers, u.q.opt.VHost)/2 + 2*stateRecordCost)
 }
 
-// admit makes room for a new producer, and reports whether it fits. Until the cluster is upgraded, nothing can give way,
-// so only the memory alarm limits the state.
+// admit makes room for a new producer, and reports whether it fits. Until the cluster is upgraded, nothing can give
+// way, so only the memory alarm limits the state.
 func (u *upkeep) admit() bool {
 	if !u.upgraded || !u.isShort() {
 		return true

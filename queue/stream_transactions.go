@@ -21,8 +21,9 @@ import (
 //   - Forgetting raises the stream's floor, and to at least the number of the forgotten transaction. The begin marker
 //     of an unknown producer is thus not late if its number is above the floor.
 //   - Any other may be late, or belong to a long transaction, or the floor may come from a wrong clock. The stream
-//     responds with its floor. The coordinator then makes sure that the transaction is still open, and repeats the marker
-//     with that floor. The transaction ends after that response, so a stream that has forgotten it has a higher floor.
+//     responds with its floor. The coordinator then makes sure that the transaction is still open, and repeats the
+//     marker with that floor. The transaction ends after that response, so a stream that has forgotten it has a higher
+//     floor.
 //   - When a forgotten producer begins another transaction, a delayed batch of an earlier one must not be stored again.
 //     No such batch exists if the transaction is the first of its epoch. Otherwise the stream starts only with a batch
 //     that was sent after the begin marker; see challenge. The sequence then refuses the delayed ones, as always.
@@ -265,9 +266,9 @@ func (t *stateTable) mayHaveForgotten() bool {
 	return t.byKey[forgottenKey] != nil || len(t.producers.packs) > 0
 }
 
-// challenge is the refusal of a batch with stream.ErrUnknownProducer. A client sends a batch again on the same connection
-// only after its response, and otherwise opens a new connection. So a repetition on the same connection, or on one that
-// is newer than the refusal, was sent after the refusal. It is also the client's oldest unacknowledged batch.
+// challenge is the refusal of a batch with stream.ErrUnknownProducer. A client sends a batch again on the same
+// connection only after its response, and otherwise opens a new connection. So a repetition on the same connection, or
+// on one that is newer than the refusal, was sent after the refusal. It is also the oldest unacknowledged batch.
 type challenge struct {
 	connection, issued uint64 // see stream.NextTicket
 	sequence           int32
@@ -307,7 +308,8 @@ func (u *upkeep) forgetAborts() {
 		start, _ = t.get(stateKey{kind: stateStart})
 	}
 	clean, _ := t.get(purgeCleanKey)
-	for r := u.due(listAborts, noDeadline); r != nil && r.value <= max(start, clean); r = u.due(listAborts, noDeadline) {
+	gone := max(start, clean)
+	for r := u.due(listAborts, u.now); r != nil && r.value <= gone; r = u.due(listAborts, u.now) {
 		if r.value <= start && !replicated { // the deletion of the files may not be durable yet
 			t.raise(stateKey{kind: stateFloor}, r.value)
 		}

@@ -49,7 +49,8 @@ const (
 
 	// opMark is a request of protocol 7: kind, producer ID, epoch, number. Its opDone has the form of a query's, and
 	// the value exists if the marker was refused. Protocol 8 appends First and Floor, which an older node ignores. With
-	// cluster version 8, a refusal may have a stream.FloorError as its value, or the start 1 for stream.ErrProducerLimit.
+	// cluster version 8, a refusal may have a stream.FloorError as its value, or the start 1 for
+	// stream.ErrProducerLimit.
 	opMark
 )
 

@@ -253,7 +253,8 @@ func TestMarkersAndTheirRefusalsCrossTheNetwork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		near, _, b := connect(t)
 		l, events := open(t, near)
-		for i, refusal := range []error{nil, stream.FloorError(7), stream.ErrProducerLimit, stream.ErrTransactionLimit} {
+		refusals := []error{nil, stream.FloorError(7), stream.ErrProducerLimit, stream.ErrTransactionLimit}
+		for i, refusal := range refusals {
 			b.leader.refusal = refusal
 			l.Mark(stream.Marker{ProducerID: 1, Epoch: 2, Number: 3, First: true, Floor: 4},
 				func(err error) { events.note(err == refusal) })

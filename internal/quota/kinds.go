@@ -61,4 +61,4 @@ func (k Kind) Title() string { return kinds[k].title }
 func (k Kind) Remedy() string { return kinds[k].remedy }
 
 // Refuses reports whether clients are refused at the limit. Otherwise old state gives way, and a full total is normal.
-func (k Kind) Refuses() bool { return k != Producers && k != TransactionalIDs && k != MQTTResends }
+func (k Kind) Refuses() bool { return k != TransactionalIDs && k != MQTTResends }

@@ -1,4 +1,6 @@
 // Package shrink releases the memory that a map keeps after its entries are deleted.
+//
+// This package is not part of Leveret's Go API; see package server.
 package shrink
 
 import "maps"
@@ -6,8 +8,8 @@ import "maps"
 // minPeak is the size below which a map is not worth a copy.
 const minPeak = 32
 
-// IsDue reports whether a map of n entries should be replaced with Map. The caller keeps peak, and calls IsDue after each
-// deletion or group of deletions. Each entry is then copied less than once on average.
+// IsDue reports whether a map of n entries should be replaced with Map. The caller keeps peak, and calls IsDue after
+// each deletion or group of deletions. Each entry is then copied less than once on average.
 func IsDue(n int, peak *int) bool {
 	if *peak < minPeak || n > *peak/4 {
 		*peak = max(*peak, n)

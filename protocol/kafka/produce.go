@@ -216,8 +216,9 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 	p.stream.CountPublished(broker.ProtocolKafka, count, !request.silent)
 	c.partitions.usage.produced.Add(count)
 	p.inFlight.Add(1)
-	p.leader.Produce(&stream.Produce{Data: b.data, Count: info.Count, MaxTimestamp: info.MaxTimestamp, Connection: c.ticket,
-		ProducerID: info.ProducerID, Epoch: info.Epoch, Sequence: info.Sequence, Transactional: info.Transactional},
+	p.leader.Produce(&stream.Produce{Data: b.data, Count: info.Count, MaxTimestamp: info.MaxTimestamp,
+		ProducerID: info.ProducerID, Epoch: info.Epoch, Sequence: info.Sequence, Transactional: info.Transactional,
+		Connection: c.ticket},
 		func(produced stream.Produced, err error) {
 			if p.inFlight.Add(-1); err == nil && !request.silent {
 				p.stream.CountConfirmed(broker.ProtocolKafka, count)
