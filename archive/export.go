@@ -234,10 +234,10 @@ func (e *export) encodeNew(buf *bytes.Buffer, from, to uint64) error {
 	return encoder.Close()
 }
 
-// endOfDay returns the first offset of p that was appended on a later day than the time ms, or p.End.
+// endOfDay returns the first offset of p that was appended on another day than the time ms, or p.End.
 func endOfDay(p stream.Page, ms int64) uint64 {
 	for b := range p.Batches() {
-		if b.Time/millisPerDay > ms/millisPerDay {
+		if b.Time != 0 && b.Time/millisPerDay != ms/millisPerDay { // lost messages have no time
 			return b.Offset
 		}
 	}

@@ -31,12 +31,10 @@ func (c catalog) firstBlock(reached func(block) bool) cursor {
 // the end of the object before that block, or from.
 func (c catalog) searchTime(ms int64, from uint64) (at cursor, previousEnd uint64) {
 	c = c.from(from)
-	i := sort.Search(len(c), func(i int) bool {
-		for i > 0 && c[i].last().Newest == 0 { // an object that has only lost messages has no time
-			i--
-		}
-		return c[i].last().Newest >= ms
-	})
+	i := 0
+	for i < len(c) && c[i].last().Newest < ms { // a wrong clock leaves the objects unsorted
+		i++
+	}
 	if previousEnd = from; i > 0 {
 		previousEnd = c[i-1].last().End
 	}
@@ -172,4 +170,13 @@ func (a *streamArchive) reread() (time.Duration, error) {
 		_ = a.skipDeleted() // the read's failure stays, and causes another attempt
 	}
 	return again, nil
+}
+
+// segments describes the objects for stream.Store.FindSteps.
+func (c catalog) segments() []stream.Segment {
+	all := make([]stream.Segment, len(c))
+	for i, d := range c {
+		all[i] = stream.Segment{Start: d.First, End: d.last().End, Oldest: d.Blocks[0].Newest, Newest: d.last().Newest}
+	}
+	return all
 }

@@ -36,9 +36,15 @@ type retentionPause struct {
 
 // pauses returns the pauses that apply at the time now. The first keeps the most messages.
 func (s *state) pauses(now time.Time) []retentionPause {
+	until := func(since int64) time.Time {
+		if since > now.UnixMilli()+stream.MaxClockSkew { // a clock was ahead, or is behind
+			return s.openedAt.Add(policyGrace)
+		}
+		return time.UnixMilli(since).Add(policyGrace)
+	}
 	return slices.DeleteFunc([]retentionPause{
-		{0, time.UnixMilli(s.header.PolicyRemoved).Add(policyGrace)},
-		{s.export.End, time.UnixMilli(s.header.ExportRemoved).Add(policyGrace)},
+		{0, until(s.header.PolicyRemoved)},
+		{s.export.End, until(s.header.ExportRemoved)},
 	}, func(p retentionPause) bool { return !p.until.After(now) })
 }
 
@@ -92,6 +98,9 @@ func (a *streamArchive) recordPolicy(key string, removed bool, field func(*heade
 	var since int64
 	if now := a.n.clock.Now(); removed {
 		since = now.UnixMilli()
+		a.mu.Lock()
+		a.openedAt = now
+		a.mu.Unlock()
 		a.n.opt.Logger.Warn("a stream has lost a policy key, so its retention pauses; restore the policy, or the "+
 			"stream's current limits will apply to its archived and unexported messages",
 			"vhost", a.name.VHost, "stream", a.name.Stream, "key", key, "until", now.Add(policyGrace))
@@ -164,6 +173,7 @@ func (a *streamArchive) Full() bool { return a.full.Load() }
 // Expired implements stream.Archive. An object counts towards the size only once none of its messages
 // is in a local segment, so no message counts twice.
 func (a *streamArchive) Expired(c stream.Cutoff) (first uint64, oldest int64) {
+	c = c.For(a.store)
 	status := a.store.Status()
 	oldestSegment, _ := a.store.EndSegments()
 	_, s := a.snapshot()

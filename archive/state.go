@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sort"
 	"strings"
+	"time"
 
 	"github.com/leveretmq/leveret/stream"
 )
@@ -144,6 +145,7 @@ func (c catalog) with(d *descriptor) catalog {
 
 // state holds the committed values of a stream.
 type state struct {
+	openedAt   time.Time // not stored; when the leadership or its last retentionPause has begun
 	header     header
 	export     exportState
 	hasExport  bool // the export has begun

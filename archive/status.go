@@ -50,7 +50,7 @@ const gapReportPeriod = 24 * time.Hour
 
 // ifRecent returns g, or nil if g is nil or too old to report.
 func (g *ExportGap) ifRecent(now time.Time) *ExportGap {
-	if g == nil || now.Sub(g.Time) >= gapReportPeriod {
+	if g == nil || now.Sub(g.Time).Abs() >= gapReportPeriod {
 		return nil
 	}
 	return g

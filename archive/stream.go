@@ -94,6 +94,7 @@ func (n *Node) Open(id uint64, name stream.Name, leader stream.ArchiveLeader, va
 		registered: map[Location]bool{}, failures: map[Operation]*Failure{}, loggedAt: map[Operation]time.Time{}}
 	a.claiming, a.listAt = make(chan struct{}, 1), map[string]time.Time{}
 	a.state, a.invalid = decodeState(values)
+	a.openedAt = n.clock.Now()
 	if len(a.header.Stores) > 0 {
 		a.writeAt = n.clock.Now().Add(firstListingWait)
 	}
@@ -108,6 +109,7 @@ func (n *Node) Open(id uint64, name stream.Name, leader stream.ArchiveLeader, va
 	n.streams[a] = true
 	n.mu.Unlock()
 	a.recoverFirst()
+	a.store.FindSteps(a.objects.segments())
 	a.store.AttachArchive(a)
 	for _, j := range a.jobs {
 		n.spawn(func() { a.run(j) })
@@ -308,7 +310,9 @@ func (a *streamArchive) editHeader(edit func(*header)) (header, error) {
 // complete segment. wait is when to look again if no segment begins.
 func (a *streamArchive) due(segmentAge time.Duration) (end uint64, wait time.Duration) {
 	_, newest := a.store.EndSegments()
-	if left := time.UnixMilli(newest.Oldest).Add(segmentAge).Sub(a.n.clock.Now()); left > 0 {
+	now := a.n.clock.Now()
+	newest = a.store.Timeline(now).Correct(newest)
+	if left := time.UnixMilli(newest.Oldest).Add(segmentAge).Sub(now); left > 0 {
 		return max(newest.Start, a.overdue.Load()), min(left, segmentAge)
 	}
 	return newest.End, segmentAge

@@ -82,6 +82,9 @@ func (a *streamArchive) buildObject(d *descriptor, buf *bytes.Buffer, from, to, 
 		if buf.Len() > 0 && p.Offset != from || p.Offset >= nextObject { // total retention has overtaken the upload
 			break
 		}
+		if buf.Len() > 0 && isBefore(p, d.last().Newest) { // the index of an object needs ascending times
+			break
+		}
 		p = p.Before(nextObject)
 		if buf.Len()+len(p.Data) > blockBytes { // avoids repeated doubling
 			buf.Grow(max(objectBytes+1<<20-buf.Len(), 0))
@@ -90,6 +93,16 @@ func (a *streamArchive) buildObject(d *descriptor, buf *bytes.Buffer, from, to, 
 		from = p.End
 	}
 	return nil
+}
+
+// isBefore reports whether the first message of p that has a time is earlier than ms.
+func isBefore(p stream.Page, ms int64) bool {
+	for b := range p.Batches() {
+		if b.Time != 0 {
+			return b.Time < ms
+		}
+	}
+	return false
 }
 
 // finishUpload records the result of an upload. Only here does local retention learn of an object.

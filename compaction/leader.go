@@ -22,6 +22,8 @@ type leadership struct {
 	leader stream.CompactionLeader
 	store  *stream.Store
 
+	// sinceAt is when this leadership began, or has last set Purge.Since. Only its goroutine uses it.
+	sinceAt   time.Time
 	polledAt  time.Time       // only its goroutine uses it
 	urgent    bool            // a disk alarm is raised; only its goroutine uses it
 	followers []stream.Report // from the last poll; only its goroutine writes it, with Node.mu held
@@ -29,7 +31,7 @@ type leadership struct {
 
 // Lead implements stream.Compactor.
 func (n *Node) Lead(id uint64, name stream.Name, leader stream.CompactionLeader) {
-	l := &leadership{n: n, name: name, leader: leader, store: leader.Store()}
+	l := &leadership{n: n, name: name, leader: leader, store: leader.Store(), sinceAt: n.opt.Now()}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.ctx.Err() != nil {
@@ -63,7 +65,10 @@ func (l *leadership) check() bool {
 	if own.Failure != "" || hasWork(l.store) {
 		l.n.Clean(l.store)
 	}
-	if l.n.opt.Now().UnixMilli()-purge.Since >= state.Policy.TombstoneRetention.Milliseconds() {
+	// The monotonic clock also counts, because Since may stem from a clock that was ahead.
+	now := l.n.opt.Now()
+	waited := max(now.UnixMilli()-purge.Since, now.Sub(l.sinceAt).Milliseconds())
+	if waited >= state.Policy.TombstoneRetention.Milliseconds() {
 		purge.Below = max(purge.Below, purge.Next)
 	}
 	lags := func(r stream.Report) bool { return r.Cleaned < own.Target || r.Failure != "" }
@@ -72,7 +77,8 @@ func (l *leadership) check() bool {
 		purge.Clean = max(purge.Clean, min(l.poll(own.Target), own.Cleaned))
 	}
 	if purge.Next <= purge.Below && purge.Clean > purge.Below {
-		purge.Next, purge.Since = purge.Clean, l.n.opt.Now().UnixMilli()
+		l.sinceAt = l.n.opt.Now()
+		purge.Next, purge.Since = purge.Clean, l.sinceAt.UnixMilli()
 	}
 	if purge != state.Purge {
 		committed := make(chan struct{})
@@ -87,15 +93,17 @@ func (l *leadership) check() bool {
 
 // due returns the offset below which the stream should be compacted now, or 0. It is the end of a segment.
 func (l *leadership) due(state *stream.CompactionState) (target uint64) {
-	now, policy, ordered := l.n.opt.Now().UnixMilli(), state.Policy, l.store.Progress().Target
+	at, policy, ordered := l.n.opt.Now(), state.Policy, l.store.Progress().Target
 	segments, limits := l.store.Layout()
+	now, timeline := at.UnixMilli(), l.store.Timeline(at)
 	limit := l.store.Decided(state.Exported)
 	var total, dirty int64
 	overdue := false
 	for i, g := range segments {
+		g = timeline.Correct(g)
 		isOpen := i == len(segments)-1 && g.Bytes < limits.SegmentBytes &&
 			now-g.Oldest < limits.SegmentAge.Milliseconds()
-		if isOpen && !l.urgent || g.End > limit || now-g.Newest < policy.MinLag.Milliseconds() {
+		if isOpen && !l.urgent || g.End > limit || max(now-g.Newest, 0) < policy.MinLag.Milliseconds() {
 			break
 		}
 		if total += g.Bytes; g.End > ordered {

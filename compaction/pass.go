@@ -242,6 +242,7 @@ func (p *pass) needsRewrite(segments []stream.Segment) (needed bool, err error) 
 func (p *pass) merges(segments []stream.Segment, size int64) bool {
 	span := p.limits.MergeSpan.Milliseconds()
 	return !p.tight && len(segments) > 1 && segments[0].End == segments[1].Start && size < p.limits.SegmentBytes/2 &&
+		cmp.Or(segments[1].Oldest, segments[1].Newest) >= segments[0].Newest && // a file's times must not decrease
 		(p.limits.MergeBytes == 0 || size < p.limits.MergeBytes) &&
 		(span == 0 || segments[0].Newest/span == segments[1].Newest/span)
 }

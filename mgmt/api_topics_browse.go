@@ -280,6 +280,16 @@ func (r *partitionReader) pop() (topicPosition, *queue.BrowsedMessage) {
 	return e.at, e.m
 }
 
+// sortTimes lowers the times in the window that are later than their successors, as after a clock that was ahead.
+// The cursor would otherwise move backwards, and repeat pages.
+func (r *partitionReader) sortTimes(limit int64) {
+	r.head.Time = min(r.head.Time, limit)
+	for i := len(r.window) - 1; i >= 0; i-- {
+		limit = min(limit, r.window[i].at.Time)
+		r.window[i].at.Time = limit
+	}
+}
+
 // fill reads the next window, and adds the size of its matching messages to bytes. Only bodies are truncated, so it
 // leaves the older messages of a window that exceeds q.Bytes for the next one.
 func (r *partitionReader) fill(ctx context.Context, q *topicQuery, bytes *int) error {
@@ -306,6 +316,7 @@ func (r *partitionReader) fill(ctx context.Context, q *topicQuery, bytes *int) e
 			return true
 		}}
 	r.end, r.size, r.start = o.After, min(4*r.size, maxTopicWindow), store.Status().Start
+	defer r.sortTimes(r.head.Time)
 	for before := *bytes; ; matches = matches[:0] {
 		p, err := r.q.Browse(ctx, o)
 		if err != nil {

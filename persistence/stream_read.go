@@ -92,12 +92,12 @@ func (s *Stream) read(offset uint64, buf *[]byte, readRange rangeReader) (stream
 }
 
 // ChunkAtTime implements stream.Files. After a corruption it returns the start of the file.
-func (s *Stream) ChunkAtTime(ms int64) (offset uint64, found bool, err error) {
+func (s *Stream) ChunkAtTime(ms int64, from uint64) (offset uint64, found bool, err error) {
 	s.renameMu.RLock()
 	defer s.renameMu.RUnlock()
 	s.mu.Lock()
-	i := sort.Search(len(s.files), func(i int) bool { return s.files[i].newest >= ms })
-	if i == len(s.files) {
+	i := slices.IndexFunc(s.files, func(f *streamFile) bool { return f.next-1 > from && f.newest >= ms })
+	if i < 0 {
 		s.mu.Unlock()
 		return 0, false, nil
 	}

@@ -154,14 +154,14 @@ func TestStreamRoundTrip(t *testing.T) {
 		}
 		for _, seq := range []uint64{1, 2, 3, 4, 999, 2003, 2004, 2010} {
 			for _, ms := range []int64{int64(seq)*1000 - 500, int64(seq) * 1000} {
-				offset, found, err := x.s.ChunkAtTime(ms)
+				offset, found, err := x.s.ChunkAtTime(ms, 0)
 				p, _ := x.s.Read(offset, new([]byte))
 				if !found || err != nil || p.Offset != offset || seq <= p.Offset || seq > p.End {
 					t.Fatalf("ChunkAtTime(%d): %d to %d, %v", ms, offset, p.End, err)
 				}
 			}
 		}
-		if _, found, err := x.s.ChunkAtTime(1 << 60); found || err != nil {
+		if _, found, err := x.s.ChunkAtTime(1<<60, 0); found || err != nil {
 			t.Fatal(found, err)
 		}
 		if all := x.s.Segments(); len(all) != 2 || all[0].Newest != 2003000 || all[1].Start != 2003 ||
@@ -577,7 +577,7 @@ func FuzzStream(f *testing.F) {
 			}
 			seq = next
 		}
-		s.ChunkAtTime(2000)
+		s.ChunkAtTime(2000, 0)
 		_, n := fileStarts(s)
 		if appendMessages(s, n, false, []int64{1}, []uint32{1}, []byte("x")) == nil {
 			seen := false

@@ -69,6 +69,7 @@ func (q *Queue) AttachStore(store *stream.Store) {
 	s, status := q.stream, store.Status()
 	s.store, s.end, s.lastTime = store, status.End, status.Newest
 	store.SetLimits(q.settings.StreamLimits())
+	store.SetClock(q.opt.Clock)
 	store.Watch(func() { q.opt.Scheduler.SchedulePageIn(q) })
 	if !q.opt.Replicated {
 		store.SetOwner(storeOwner{q, store})
@@ -144,8 +145,7 @@ func (b *Batch) addStreamRefs(o *op) {
 	m, ms := &b.msgs[o.from], int64(0)
 	for t := int(o.to); t < int(o.end); t++ {
 		if q := b.targets[t]; q.stream != nil && b.seqs[t] != 0 {
-			q.now(&b.workspace)
-			ms = max(ms, b.now.UnixMilli(), q.stream.lastTime)
+			ms = max(ms, q.nextTime(&b.workspace))
 		}
 	}
 	r := stream.Record{Time: ms, Count: 1, Route: m.Route, Props: m.storedProps(&b.buf), Body: m.Body}
@@ -162,6 +162,17 @@ func (b *Batch) addStreamRefs(o *op) {
 		r.Offset = seq - 1
 		q.addToStream(&r)
 	}
+}
+
+// nextTime returns the time for a new message. It hides small differences between clocks, but does not let a clock
+// that was far ahead date all later messages; see stream.MaxClockSkew.
+func (q *Queue) nextTime(w *workspace) int64 {
+	q.now(w)
+	now, last, keepsOrder := w.now.UnixMilli(), q.stream.lastTime, q.opt.Retention.KeepsTimeOrder
+	if last-now > stream.MaxClockSkew && (keepsOrder == nil || !keepsOrder()) {
+		return now
+	}
+	return max(now, last)
 }
 
 // addToStream accounts for a new record. If the stream has a log, the caller stores the record there

@@ -84,7 +84,7 @@ func (q *Queue) resolveStart(w *workspace, at streamStart) (offset uint64, since
 		return max(uint64(max(at.offset, 0)), status.Start), 0
 	}
 	switch since = at.since.UnixMilli(); {
-	case since > status.Newest:
+	case since > status.Highest:
 		return end, 0
 	case since <= 0:
 		return status.Start, 0

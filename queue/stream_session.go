@@ -193,8 +193,7 @@ func dropEntries(b *stream.Batch, n int) {
 // appendBatch gives b the next offsets and stores it.
 func (q *Queue) appendBatch(w *workspace, b *stream.Batch) {
 	s := q.stream
-	q.now(w)
-	b.Offset, b.Time = s.end, max(w.now.UnixMilli(), s.lastTime)
+	b.Offset, b.Time = s.end, q.nextTime(w)
 	q.counters.Published += uint64(b.Count)
 	q.storeBatch(w, b)
 }

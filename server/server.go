@@ -371,7 +371,7 @@ func (s *Server) open(ctx context.Context) error {
 	}
 	if s.opt.DataDir != "" {
 		log = &logAdapter{}
-		if err := s.openStreams(); err != nil {
+		if err := s.openStreams(o.Clock); err != nil {
 			return err
 		}
 		o.Log, o.Streams, o.HistoryIndex = log, s.stores, s.idIndex
@@ -429,11 +429,11 @@ func (s *Server) open(ctx context.Context) error {
 }
 
 // openStreams lists the segment files of streams, and starts the workers that write them.
-func (s *Server) openStreams() (err error) {
+func (s *Server) openStreams(clock stream.Clock) (err error) {
 	if s.streams, err = persistence.OpenStreams(s.opt.Trial.FS, s.opt.Salvage, s.opt.Logger); err != nil {
 		return err
 	}
-	s.stores = stream.NewStores(stream.Options{Directory: s.streams, Logger: s.opt.Logger,
+	s.stores = stream.NewStores(stream.Options{Directory: s.streams, Logger: s.opt.Logger, Clock: clock,
 		FlushBytes: s.opt.Trial.StreamFlushBytes, BudgetUnit: stream.DefaultFlushBytes,
 		OnBlocked: func(blocked bool) { s.broker.Alarms.SetStreamsBlocked(blocked) },
 		OnChange:  func(id uint64, flushed stream.Page) { s.idIndex.StreamChanged(id, flushed) }})

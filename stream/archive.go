@@ -45,6 +45,8 @@ type Cutoff struct {
 	Before    int64 // older messages have expired, in Unix milliseconds
 	bytes     int64
 	isMinimum bool
+	now       time.Time
+	timeline  Timeline
 
 	ByTimestamp bool // see Retention.TimeSpans
 	spans       []TimeSpan
@@ -54,7 +56,7 @@ type Cutoff struct {
 
 // At returns the Cutoff at the time now.
 func (r Retention) At(now time.Time) Cutoff {
-	c := Cutoff{Before: math.MinInt64, bytes: math.MaxInt64, maxLead: math.MaxInt64 / 2}
+	c := Cutoff{Before: math.MinInt64, bytes: math.MaxInt64, maxLead: math.MaxInt64 / 2, now: now}
 	if r.MaxBytes != nil {
 		c.bytes, c.isMinimum = *r.MaxBytes, r.IsMinimum != nil && r.IsMinimum()
 	}
@@ -70,13 +72,23 @@ func (r Retention) At(now time.Time) Cutoff {
 	return c
 }
 
-// Latest returns the time to compare with Before for the messages from start to end, the last of which has arrived
-// at the given time. The arrival counts for the messages that are timely or have no timestamp.
-func (c Cutoff) Latest(start, end uint64, arrived int64) int64 {
+// For returns c with the Timeline of s. Store.Expired does that itself.
+func (c Cutoff) For(s *Store) Cutoff {
+	c.timeline = s.Timeline(c.now)
+	return c
+}
+
+// Latest returns the time to compare with Before for the messages from start to end, the last of which has the
+// given time. The arrival counts for the messages that are timely or have no timestamp.
+func (c Cutoff) Latest(start, end uint64, stored int64) int64 {
+	arrived := c.timeline.Arrival(end, stored)
 	latest := arrived - c.maxLag
 	i := sort.Search(len(c.spans), func(i int) bool { return c.spans[i].End > start })
 	for ; i < len(c.spans) && c.spans[i].Offset < end; i++ {
 		span := c.spans[i]
+		if at := span.MaxTimestamp; arrived < stored && at > (arrived+stored)/2 && at <= stored+MaxTimelyLead {
+			span.MaxTimestamp = arrived // it stems from the same wrong clock
+		}
 		if span.Offset > start || span.MaxTimestamp <= 0 {
 			latest = max(latest, arrived)
 		}
@@ -321,9 +333,15 @@ func readArchive(ctx context.Context, a Archive, offset uint64, buf *[]byte, mod
 
 // OffsetAtTime implements Source. It also considers the messages that are not committed yet.
 func (s *Store) OffsetAtTime(ctx context.Context, ms int64) (uint64, error) {
+	offset, err := s.offsetAtTime(ms, func(from uint64) (uint64, error) { return s.searchTime(ctx, ms, from) })
+	return s.beforeDamage(offset), err
+}
+
+// searchTime returns the first offset from from on whose stored time is at least ms, or the end.
+func (s *Store) searchTime(ctx context.Context, ms int64, from uint64) (uint64, error) {
 	for {
 		s.mu.Lock()
-		first, start := s.firstLocked(), s.start
+		first, start := max(s.firstLocked(), from), s.start
 		a, err := s.archiveLocked()
 		s.mu.Unlock()
 		if first < start {
@@ -338,10 +356,10 @@ func (s *Store) OffsetAtTime(ctx context.Context, ms int64) (uint64, error) {
 				return offset, err
 			}
 		}
-		offset, err := s.localOffsetAtTime(ms)
+		offset, err := s.localOffsetAtTime(ms, from)
 		// The search has missed the messages that have left the local disk meanwhile.
 		if now := s.Status(); err != nil || now.LocalStart == max(start, now.Start) {
-			return s.beforeDamage(offset), err
+			return offset, err
 		}
 	}
 }

@@ -30,7 +30,7 @@ const MaxBatchEntries = 512
 // and is converted only when another protocol reads it.
 type Batch struct {
 	Offset  uint64 // offset of the first message
-	Time    int64  // when the leader accepted the batch, in Unix milliseconds; it never decreases
+	Time    int64  // when the leader accepted the batch, in Unix milliseconds; see timeline.go
 	Count   uint32 // number of messages, at least 1
 	Entries uint16 // number of entries in Data; a sub-batch is one entry with many messages
 	Format  Format

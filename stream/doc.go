@@ -45,6 +45,7 @@
 //	ranges.go     sets of offsets
 //	damage.go     stopping readers at corrupt or missing messages
 //	retention.go  segments and their removal
+//	timeline.go   the ages of messages that were stored under a wrong clock
 //	archive.go    messages that are retained in an object store
 //	transactions.go  open and aborted Kafka transactions
 //	loss.go       what a stream repairs after a data loss

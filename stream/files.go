@@ -23,8 +23,9 @@ type Files interface {
 	// grows *buf as needed. If the error is a corruption, the page has the offsets of the messages
 	// that cannot be read. After any other error a retry may succeed.
 	Read(offset uint64, buf *[]byte) (Page, error)
-	// ChunkAtTime returns the offset of the first chunk that has a message of at least the time ms.
-	ChunkAtTime(ms int64) (offset uint64, found bool, err error)
+	// ChunkAtTime returns the offset of the first chunk that has a message of at least the time ms, in the files that
+	// end after the offset from. Times must not decrease within a file.
+	ChunkAtTime(ms int64, from uint64) (offset uint64, found bool, err error)
 	// Trim deletes the files whose messages are all below start. It first completes a Replacement.Install.
 	Trim(start uint64) error
 	// Replace begins a file that replaces whole files from the offset start on. It fails with ErrInterrupted during a

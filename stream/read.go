@@ -241,14 +241,14 @@ func (s *Store) watchCommits(offset uint64, mode readMode) (<-chan struct{}, err
 	return s.changed, nil
 }
 
-// localOffsetAtTime is OffsetAtTime for the messages from the local start on.
-func (s *Store) localOffsetAtTime(ms int64) (uint64, error) {
-	offset, found, err := s.searchBuffered(ms)
-	if found || err != nil {
+// localOffsetAtTime is searchTime for the messages from the local start on.
+func (s *Store) localOffsetAtTime(ms int64, from uint64) (uint64, error) {
+	offset, err := s.searchBuffered(ms, from)
+	if s.files == nil || err != nil {
 		return offset, err
 	}
-	start := s.Status().LocalStart
-	first, found, err := s.files.ChunkAtTime(ms)
+	start := max(s.Status().LocalStart, from)
+	first, found, err := s.files.ChunkAtTime(ms, start)
 	if err != nil && !IsCorrupt(err) {
 		return 0, err
 	}
@@ -267,20 +267,21 @@ func (s *Store) localOffsetAtTime(ms int64) (uint64, error) {
 	}
 }
 
-// searchBuffered returns the offset of the first batch in memory whose time is at least ms, or else
-// the end. found is false if the files may have an earlier one.
-func (s *Store) searchBuffered(ms int64) (offset uint64, found bool, err error) {
+// searchBuffered returns the offset of the first batch in memory that ends after from and whose time is at least ms,
+// or else the end.
+func (s *Store) searchBuffered(ms int64, from uint64) (uint64, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.deleted {
-		return 0, false, ErrDeleted
+		return 0, ErrDeleted
 	}
-	i := sort.Search(len(s.chunks), func(i int) bool { return s.chunks[i].Newest >= ms })
-	if i == len(s.chunks) {
-		return s.end, s.files == nil || ms > s.newest, nil
+	from = max(from, s.start)
+	for _, c := range s.chunks {
+		if c.End > from && c.Newest >= ms {
+			return max(firstAtTime(c.Page, ms), from), nil
+		}
 	}
-	c := s.chunks[i]
-	return max(firstAtTime(c.Page, ms), s.start), s.files == nil || i > 0 || c.Oldest < ms, nil
+	return s.end, nil
 }
 
 // firstAtTime returns the offset of the first batch of p whose time is at least ms, or p.End.

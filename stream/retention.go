@@ -70,7 +70,8 @@ func (s *Store) addToSegment(r *Record) (begins bool) {
 // unknown age is in a sealed file.
 func (s *Store) isComplete(g *Segment, ms int64) bool {
 	age := s.limits.SegmentAge.Milliseconds()
-	return g.Bytes >= s.limits.SegmentBytes || age > 0 && ms-g.Oldest >= age || g.End == s.sealedEnd
+	return g.Bytes >= s.limits.SegmentBytes || age > 0 && ms-g.Oldest >= age || g.End == s.sealedEnd ||
+		ms < g.Newest
 }
 
 // CompleteBelow returns the offset below which no segment would take a message of the time ms.
@@ -91,6 +92,7 @@ func (s *Store) Expired(c Cutoff) (start uint64, oldest int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	start, bytes := s.start, s.bytes
+	c.timeline = s.timelineLocked(c.now)
 	for i := range s.segments {
 		g, isNewest := &s.segments[i], i == len(s.segments)-1
 		switch latest := c.Latest(max(g.Start, s.start), g.End, g.Newest); {

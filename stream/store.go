@@ -51,6 +51,7 @@ type Store struct {
 	readers
 	archiveState
 	damageState
+	clockState
 	transactions
 	progress  Progress
 	deleted   bool
@@ -111,6 +112,7 @@ type Status struct {
 	Stable                         uint64 // readers stop here; below Committed while a transaction is open
 	LocalStart                     uint64 // the oldest local offset; the archive holds those from Start to here
 	Newest                         int64  // the time of the last message, or 0
+	Highest                        int64  // no message has a later time; above Newest only after a wrong clock
 	Segments                       int
 	Bytes                          int64 // of all segments
 	Buffered                       int   // memory for the messages that are not flushed
@@ -121,7 +123,8 @@ func (s *Store) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return Status{Start: s.firstLocked(), LocalStart: s.start, Flushed: s.flushed, Committed: s.committed, End: s.end,
-		Stable: s.stableLocked(), Newest: s.newest, Segments: len(s.segments), Bytes: s.bytes, Buffered: s.buffered}
+		Stable: s.stableLocked(), Newest: s.newest, Highest: s.highest, Segments: len(s.segments), Bytes: s.bytes,
+		Buffered: s.buffered}
 }
 
 // Errors of Append.
@@ -146,13 +149,13 @@ func (s *Store) Append(r *Record) error {
 	switch end := r.end(); {
 	case s.deleted:
 		return ErrDeleted
-	case end <= s.start || end <= s.end && r.Time <= s.newest:
+	case end <= s.start || end <= s.end && r.Time <= s.highest:
 		return nil
 	case r.Offset < s.end && s.end == s.start: // the start offset lies within the batch
 		s.flushed = min(s.flushed, r.Offset)
 	case r.Offset < s.end && s.appendRest(r):
 		return nil
-	case r.Offset < s.end: // times never decrease, so a later time reveals a different history
+	case r.Offset < s.end: // a time that no message has reached reveals a different history
 		return fmt.Errorf("%w at offset %d", ErrDiverged, r.Offset)
 	case r.Offset > s.end:
 		err = fmt.Errorf("%w: offsets %d to %d", ErrGap, s.end, r.Offset-1)
@@ -165,7 +168,10 @@ func (s *Store) Append(r *Record) error {
 }
 
 func (s *Store) appendLocked(r Record) {
-	r.Time = max(r.Time, s.newest)
+	if r.Time == 0 { // lost messages have no time
+		r.Time = s.newest
+	}
+	s.noteTime(r.Time)
 	c := s.chunkFor(&r, s.addToSegment(&r))
 	if n := len(c.marks); len(c.Data) >= markInterval && (n == 0 || len(c.Data)-c.marks[n-1].at >= markInterval) {
 		c.marks = append(c.marks, mark{r.Offset, len(c.Data)})
@@ -229,6 +235,7 @@ func (s *Store) Commit(end uint64) {
 	defer s.mu.Unlock()
 	if end = min(end, s.end); end > s.committed {
 		s.committed = end
+		s.sight()
 		s.wakeReaders()
 		s.scheduleIfDue()
 	}

@@ -25,6 +25,7 @@ type Options struct {
 	// block or call the Store. It may be nil.
 	OnChange func(id uint64, flushed Page)
 	Logger   *slog.Logger
+	Clock    Clock // see Store.SetClock; it may be nil
 }
 
 const (
@@ -103,12 +104,14 @@ func (n *Stores) Open(id uint64, name Name, salvage bool) (*Store, error) {
 		retention: retention{limits: DefaultLimits, segments: files.Segments()}}
 	for _, g := range s.segments {
 		s.bytes += g.Bytes
-		s.start, s.end, s.newest = s.segments[0].Start, g.End, max(s.newest, g.Newest)
+		s.start, s.end, s.newest = s.segments[0].Start, g.End, cmp.Or(g.Newest, s.newest)
+		s.highest = max(s.highest, g.Newest)
 		if g.Cleaned > 0 {
 			s.progress.Cleaned, s.sealedEnd = max(s.progress.Cleaned, g.Cleaned), g.End
 		}
 	}
 	s.flushed, s.committed = s.end, s.end
+	s.SetClock(n.opt.Clock)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.open[id] = s

@@ -358,7 +358,7 @@ func (d *delivery) add(b *stream.Batch) error {
 // continues reports whether the header of c can also describe b.
 func continues(c *wire.Chunk, b *stream.Batch) bool {
 	return int(c.Entries)+int(b.Entries) <= math.MaxUint16 && b.Time-c.Time < maxChunkMillis &&
-		b.Offset == c.Offset+uint64(c.Records)
+		b.Time >= c.Time && b.Offset == c.Offset+uint64(c.Records)
 }
 
 // entriesOf returns a batch in the protocol's encoding, unless the consumer does not receive it.

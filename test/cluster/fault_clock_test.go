@@ -1,6 +1,9 @@
 package cluster
 
-import "time"
+import (
+	"fmt"
+	"time"
+)
 
 // restartWithOffset restarts a node with an adjustable wall clock. Its next start uses the normal clock again.
 func (f *faultRun) restartWithOffset(n *node, offset time.Duration) {
@@ -57,6 +60,37 @@ func (f *faultRun) stepClock() {
 	defer f.pauseTimed()()
 	swing(time.Hour)
 	n.Restart()
+}
+
+// correctClock runs a node with its clock far ahead, and corrects it with or without a restart. A stream that the node
+// has led meanwhile must then expire its messages.
+func (f *faultRun) correctClock() {
+	defer f.pauseTimed()()
+	n, name := f.randomNode(), fmt.Sprint("aged.", f.steps)
+	f.restartWithOffset(n, 0)
+	f.awaitAvailable()
+	args := streamWithReplicas(3)
+	args["x-max-age"], args["x-stream-max-segment-size-bytes"], args["x-queue-leader-locator"] = "2s", 1, "client-local"
+	ch := n.open()
+	ch.Declare(name, true, args)
+	ch.Close()
+	f.setOffset(n, farAhead)
+	publishRange(n, name, 0, 1)
+	f.awaitAvailable()
+	f.holdFault(3)
+	if f.setOffset(n, 0); f.random.IntN(2) == 0 {
+		n.Restart()
+	}
+	f.awaitAvailable()
+	publishRange(n, name, 1, 2)
+	publishRange(n, name, 2, 3)
+	f.await(name+" has only its last message", func() error {
+		if count := getJSON[struct{ Messages int }](n, "/api/queues/%2F/"+name).Messages; count != 1 {
+			return fmt.Errorf("it has %d", count)
+		}
+		return nil
+	})
+	n.deleteByAPI("queues/%2F/"+name, "")
 }
 
 // restoreWithEarlierClock runs a node with its clock an hour ahead, and then restores it from an

@@ -85,6 +85,7 @@ var faults = []fault{ // read-only
 	{name: "full-disk", do: func(f *faultRun) { f.fillDisks(f.randomNode()) }},
 	{name: "full-disks", do: func(f *faultRun) { f.fillDisks(f.nodes...) }},
 	{name: "clock-step", do: (*faultRun).stepClock},
+	{name: "clock-ahead", do: (*faultRun).correctClock},
 	{name: "clock-restore", do: (*faultRun).restoreWithEarlierClock},
 }
 
