@@ -71,15 +71,15 @@ func (s *Session) planTopic(n NewTopic, first string) (t TopicSettings, exchange
 	policy := policies.prematch(queueTarget(first, args)).settings()
 	t = TopicSettings{VHost: s.vhost.name, Name: n.Name, SuperStream: true, Partitions: n.Partitions,
 		Replicas: min(streamReplicas(args, policy), max(len(b.Nodes.List()), 1)), arguments: args}
-	if len(n.Config) > 0 {
-		if t.arguments, err = (topicconfig.Change{Edits: n.Config}).Apply(args, nil, t.Replicas); err != nil {
-			return t, nil, err
-		}
-		b.mu.RLock()
-		t.Config, t.Legacy = topicconfig.Read(t.arguments), argumentUses(t.arguments).check(b.Features) != nil
-		b.mu.RUnlock()
+	if t.arguments, err = (topicconfig.Change{Edits: n.Config, Creates: true}).Apply(args, nil, t.Replicas); err != nil {
+		return t, nil, err
 	}
-	if t.Legacy {
+	b.mu.RLock()
+	t.Config, t.Legacy = topicconfig.Read(t.arguments), argumentUses(t.arguments).check(b.Features) != nil
+	b.mu.RUnlock()
+	if t.Legacy && len(n.Config) == 0 {
+		t.Config, t.Legacy, t.arguments = nil, false, args
+	} else if t.Legacy {
 		exchangeArgs, t.arguments = t.Config.Legacy()
 		t.arguments = append(args, t.arguments...)
 	}

@@ -59,6 +59,28 @@ func TestAlterConfigs(t *testing.T) {
 	})
 }
 
+func TestNewTopicsRefuseFutureTimestamps(t *testing.T) {
+	const key, hour = "message.timestamp.after.max.ms", 3_600_000
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, broker.Options{}, Options{})
+		c, now := f.connect(), time.Now().UnixMilli()
+		call[*kmsg.CreateTopicsResponse](c, &kmsg.CreateTopicsRequest{Version: 7,
+			Topics: []kmsg.CreateTopicsRequestTopic{topicToCreate("t", 1)}})
+		describe := func() string { return requestConfig(c, kmsg.ConfigResourceTypeTopic, "t", key) }
+		c.expectProduce("t", 0, batchAt(now+hour, "a"), "0")
+		for _, change := range []string{"retention.ms=5000", key} {
+			equal(t, "default", describe(), "NONE "+key+"=3600000")
+			c.expectProduce("t", 0, batchAt(now+hour, "a", "b"), "INVALID_TIMESTAMP")
+			alter(c, change)
+		}
+		alter(c, key+"=7200000")
+		equal(t, "set", describe(), "NONE "+key+"=7200000*")
+		c.expectProduce("t", 0, batchAt(now+2*hour, "a"), "1")
+		alter(c, key)
+		c.expectProduce("t", 0, batchAt(now+2*hour, "a"), "INVALID_TIMESTAMP")
+	})
+}
+
 func TestOpenConnectionsFollowTheConfiguration(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFixture(t, broker.Options{}, Options{})

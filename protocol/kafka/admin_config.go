@@ -101,6 +101,8 @@ func (c *conn) describeTopicConfig(t broker.TopicSettings) []configEntry {
 			e.text, e.source = cmp.Or(overrides[k.Name], given), kmsg.ConfigSourceDynamicTopicConfig
 		case defaults[k.Name] != "":
 			e.text = defaults[k.Name]
+		case k.Name == topicconfig.TimestampAfter && t.Settings.Topic != nil:
+			e.text = decimal(t.Settings.Topic.MaxLead)
 		case k.Name == topicconfig.MaxBatchBytes:
 			e.text = c.maxMessageBytes()
 		case k.Name == topicconfig.MinInSync:

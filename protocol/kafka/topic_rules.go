@@ -50,20 +50,25 @@ func applyRules(rules *topicconfig.Rules, b records.Batch, info *records.Info) (
 		info.MaxTimestamp = time.Now().UnixMilli()
 		b.SetAppendTime(info.MaxTimestamp)
 		return info.MaxTimestamp, nil
-	case min(rules.MaxLag, rules.MaxLead) < math.MaxInt64:
+	case rules.MaxLag < math.MaxInt64 || max(info.MaxTimestamp, 0)-time.Now().UnixMilli() > rules.MaxLead:
 		refusal = checkTimestamps(rules, b)
 	}
 	return records.NoTimestamp, refusal
 }
 
-// checkTimestamps reads the records a second time, so that topics without bounds do not pay for them.
+// checkTimestamps reads the records a second time, so that topics without a lower bound do not pay for one.
 func checkTimestamps(rules *topicconfig.Rules, b records.Batch) (refusal error) {
 	now := time.Now().UnixMilli()
 	earliest, latest := now-rules.MaxLag, now+min(rules.MaxLead, math.MaxInt64-now)
 	err := b.Records(func(r records.Record) bool {
 		if r.Timestamp != records.NoTimestamp && (r.Timestamp < earliest || r.Timestamp > latest) {
-			refusal = errorf(codeInvalidTimestamp, "record %d has the timestamp %d, and the topic accepts %d to %d; check "+
-				"the producer's clock", r.OffsetDelta, r.Timestamp, earliest, latest)
+			key, bound := topicconfig.TimestampAfter, rules.MaxLead
+			if r.Timestamp < earliest {
+				key, bound = topicconfig.TimestampBefore, rules.MaxLag
+			}
+			refusal = errorf(codeInvalidTimestamp, "record %d has the timestamp %d, the broker's time is %d, and "+
+				"the topic's %s is %d; check both clocks and that timestamps are in milliseconds, or raise that key",
+				r.OffsetDelta, r.Timestamp, now, key, bound)
 		}
 		return refusal == nil
 	})

@@ -42,6 +42,7 @@ func SetOrDelete(key string, value *string) Edit {
 type Change struct {
 	Edits    []Edit
 	Replaces bool // the keys without an Edit return to their defaults
+	Creates  bool // the topic is new, and gets the current defaults
 }
 
 func (ch Change) edits(key string) bool {
@@ -83,6 +84,11 @@ func (ch Change) Apply(args message.Table, topic Config, replicas int) (message.
 	setsAge := ch.edits(RetentionMs) && (!ch.Replaces || ageOf(changed) != ageOf(args))
 	if c.maxAge(changed) > 0 && ageOf(args) > 0 && !expiresByTimestamp(args) && !setsAge {
 		c[byArrival] = "true"
+	}
+	if _, marked := entry(args, leadDefault); marked || ch.Creates {
+		if c[leadDefault] = "false"; !c.has(TimestampAfter) && !c.has(timestampDifference) {
+			c[leadDefault], c[TimestampAfter] = "true", defaultLead
+		}
 	}
 	return append(without(changed, Argument), c.field()), nil
 }

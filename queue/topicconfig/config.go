@@ -18,12 +18,32 @@ const Argument = "x-kafka-config"
 // had before, which still counts from the arrival.
 const byArrival = "leveret.retention.by.arrival"
 
+// leadDefault is another such entry. It says that TimestampAfter defaults to defaultLead, as in Kafka 4. Its value is
+// "true" while that default applies. The key then holds the default, so that nodes of earlier releases enforce it too.
+const (
+	leadDefault = "leveret.timestamp.after.default"
+	defaultLead = "3600000"
+)
+
+// entry returns an entry of Argument in args.
+func entry(args message.Table, name string) (value any, ok bool) {
+	v, _ := args.Get(Argument)
+	table, _ := v.(message.Table)
+	return table.Get(name)
+}
+
 // Config holds the keys that were set for a topic. Its values are valid.
 type Config map[string]string
 
 // Read returns the Config in the arguments of a stream or an exchange, or nil if they have none. It skips
 // invalid entries, which legacy topics can have and any client can declare.
-func Read(args message.Table) Config { return read(args, true) }
+func Read(args message.Table) Config {
+	c := read(args, true)
+	if applies, _ := entry(args, leadDefault); applies == "true" && c[TimestampAfter] == defaultLead {
+		delete(c, TimestampAfter)
+	}
+	return c
+}
 
 // read can skip the tuning keys. Their values can be long, and a topic has up to a thousand copies to check.
 func read(args message.Table, withTuning bool) Config {
@@ -123,8 +143,8 @@ func RulesOf(args message.Table) *Rules {
 		NeedsKeys:          c.Compacts() && isCompacted(args),
 		UsesAppendTime:     c[timestampType] == "LogAppendTime",
 		MaxBatchBytes:      c.Number(MaxBatchBytes),
-		MaxLag:             bound(timestampBefore),
-		MaxLead:            bound(timestampAfter),
+		MaxLag:             bound(TimestampBefore),
+		MaxLead:            bound(TimestampAfter),
 	}
 }
 
@@ -137,8 +157,6 @@ func (c Config) maxAge(args message.Table) time.Duration {
 }
 
 func expiresByTimestamp(args message.Table) bool {
-	v, _ := args.Get(Argument)
-	table, _ := v.(message.Table)
-	_, marked := table.Get(byArrival)
+	_, marked := entry(args, byArrival)
 	return !marked && read(args, false).maxAge(args) > 0
 }

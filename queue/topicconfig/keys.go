@@ -36,8 +36,8 @@ const (
 	DirtyRatio         = "min.cleanable.dirty.ratio"
 
 	timestampType       = "message.timestamp.type"
-	timestampBefore     = "message.timestamp.before.max.ms"
-	timestampAfter      = "message.timestamp.after.max.ms"
+	TimestampBefore     = "message.timestamp.before.max.ms"
+	TimestampAfter      = "message.timestamp.after.max.ms"
 	timestampDifference = "message.timestamp.difference.max.ms"
 )
 
@@ -90,8 +90,8 @@ var Keys = []Key{
 	{MaxBatchBytes, "", intFrom(0), false},
 	{"message.downconversion.enable", "false", boolean, true},
 	{"message.format.version", "3.0-IV1", matching(String, "a Kafka version such as 3.0", `\d+(\.\d+)+(-IV\d+)?`), true},
-	{timestampAfter, never, longFrom(0), false},
-	{timestampBefore, never, longFrom(0), false},
+	{TimestampAfter, never, longFrom(0), false},
+	{TimestampBefore, never, longFrom(0), false},
 	{timestampDifference, never, longFrom(0), false},
 	{timestampType, "CreateTime", oneOf("CreateTime", "LogAppendTime"), false},
 	{DirtyRatio, "0.5", syntax{Double, "a number from 0 to 1", isRatio}, false},
