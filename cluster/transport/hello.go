@@ -145,7 +145,7 @@ func stripAddresses(err error) error {
 func readHello(r io.Reader, maxProtocol byte) (hello Hello, raw []byte, err error) {
 	raw = make([]byte, preambleLength, 256)
 	if _, err = io.ReadFull(r, raw[:len(magic)]); err != nil {
-		return hello, nil, fmt.Errorf("no handshake received: %w", stripAddresses(err))
+		return hello, nil, fmt.Errorf("%w: %w", errNoHandshake, stripAddresses(err))
 	}
 	if !bytes.Equal(raw[:len(magic)], []byte(magic)) {
 		return hello, nil, errMagic

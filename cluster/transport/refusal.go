@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
+	"os"
 	"sync"
 	"time"
 )
@@ -51,6 +53,14 @@ func logLevel(err error) slog.Level {
 	return slog.LevelWarn
 }
 
+var errNoHandshake = errors.New("no handshake received")
+
+// isProbe reports whether the other side has closed or reset the connection at once, as a health check does.
+func isProbe(err error) bool {
+	_, isReset := errors.AsType[*os.SyscallError](err)
+	return errors.Is(err, errNoHandshake) && (isReset || errors.Is(err, io.EOF))
+}
+
 func isNotJoined(err error) bool {
 	r, ok := errors.AsType[*Refusal](err)
 	return ok && r.Reason == ReasonNotJoined
@@ -82,6 +92,10 @@ type logLimitEntry struct {
 
 // logRefused logs a refused incoming connection, rate-limited by remote host.
 func (c *logLimiter) logRefused(logger *slog.Logger, from net.Addr, err error) {
+	if isProbe(err) { // it must not use up the line of a real refusal either
+		logger.Debug("a connection to the inter-node port was closed without a handshake", "from", from.String())
+		return
+	}
 	if suppressed, ok := c.allow(hostOf(from.String()), time.Now()); ok {
 		logger.Log(context.Background(), logLevel(err), "refused a connection to the inter-node port",
 			"from", from.String(), "err", err, "refused_since_last_line", suppressed)

@@ -48,10 +48,11 @@ type conn struct {
 	readAccess, writeAccess, adminAccess pendingAccess // of Fetch, Produce and the admin requests
 
 	// The reader's own fields.
-	refusals refusals
-	requests requestReader
-	open     bool // the reader has seen the login succeed
-	idle     idleCheck
+	refusals     refusals
+	requests     requestReader
+	open         bool // the reader has seen the login succeed
+	idle         idleCheck
+	hasRequested bool // the client has sent a complete request
 
 	blocked atomic.Bool // an alarm blocks the connection's publishes
 
@@ -80,7 +81,7 @@ func (c *conn) Serve() (err error) {
 		var request []byte
 		if request, err = c.readRequest(); err == nil {
 			err = c.handleRequest(request)
-			c.idle.active = true
+			c.idle.active, c.hasRequested = true, true
 		}
 		if err == nil {
 			c.idle.unread = true
@@ -90,6 +91,10 @@ func (c *conn) Serve() (err error) {
 	}
 	cancel()
 	c.base.WaitForHelpers()
+	// Java clients keep spare connections that have sent only ApiVersions, and reconnect when they need one.
+	if err == frontend.ErrHandshakeTimeout && c.login.stage == noExchange && c.hasRequested {
+		return errIdle
+	}
 	return err
 }
 

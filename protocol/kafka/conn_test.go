@@ -3,6 +3,7 @@ package kafka
 import (
 	"encoding/binary"
 	"io"
+	"log/slog"
 	"math"
 	"strings"
 	"testing"
@@ -145,6 +146,17 @@ func TestTimeouts(t *testing.T) {
 		c.expectDisconnect()
 		equal(t, "idle timeout", time.Since(start).Truncate(5*time.Second), 20*time.Second)
 	})
+}
+
+func TestSpareConnectionLogsNoWarning(t *testing.T) {
+	var log strings.Builder
+	synctest.Test(t, func(t *testing.T) {
+		logger := slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelWarn}))
+		c := newFixture(t, broker.Options{}, Options{Logger: logger}).connect()
+		call[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{})
+		c.expectDisconnect()
+	})
+	equal(t, "warnings", log.String(), "")
 }
 
 func TestSilentClientsCannotKeepTheMemoryBudget(t *testing.T) {

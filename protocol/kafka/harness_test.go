@@ -1,6 +1,7 @@
 package kafka
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -71,7 +72,7 @@ func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	if bo.MetadataLog != nil {
 		check(t, b.InitCluster(t.Context(), nil))
 	}
-	o.Broker, o.Logger, o.Timeouts.RefusedLogin = b, quiet, time.Millisecond
+	o.Broker, o.Logger, o.Timeouts.RefusedLogin = b, cmp.Or(o.Logger, quiet), time.Millisecond
 	o.Groups = group.NewService(b, group.Options{Logger: quiet})
 	o.Transactions = txn.NewService(b, o.Groups, 0, quiet)
 	t.Cleanup(o.Transactions.Close)
