@@ -73,7 +73,11 @@ func New(ctx context.Context, o Options) (*Service, error) {
 	s := &Service{opt: o, ctx: ctx, last: map[Scope]time.Time{}}
 	return s, o.Data.Meta.Load(func(key, value []byte) error {
 		if len(key) > 2 && len(value) == 8 && string(key[:2]) == string(Scope("").key()) {
-			s.last[Scope(key[2:])] = time.UnixMilli(int64(binary.BigEndian.Uint64(value)))
+			at := time.UnixMilli(int64(binary.BigEndian.Uint64(value)))
+			if now := time.Now(); at.After(now) { // a clock that was ahead must not hide that backups have stopped
+				at = now
+			}
+			s.last[Scope(key[2:])] = at
 		}
 		return nil
 	})

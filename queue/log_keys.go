@@ -150,7 +150,7 @@ func (q *Queue) restoreKey(seq, pos uint64, size uint32, attr []byte) {
 	ks.restored[seq] = &entry{loc: pos, size: size}
 	q.state.index.raiseTail(seq + 1) // the sequence number must not be reused
 	if a := parseAttribute(attr); q.needDedup().hasWindow() {
-		q.state.dedup.restoreWindowKey(seq, a.key, q.fromUnixMilli(a.keyTime))
+		q.state.dedup.restoreWindowKey(seq, a.key, q.fromPastUnixMilli(a.keyTime))
 	}
 }
 

@@ -43,7 +43,7 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 	if a.key != "" && a.keyTime == 0 && q.needDedup().hasWindow() {
 		q.state.dedup.addOutsideWindow(index, a.key)
 	} else if a.key != "" {
-		q.needDedup().restore(index, a.key, q.fromUnixMilli(a.keyTime))
+		q.needDedup().restore(index, a.key, q.fromPastUnixMilli(a.keyTime))
 	}
 	if a.work != (workAttribute{}) {
 		q.restoreWork(index, &a)

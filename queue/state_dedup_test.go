@@ -153,6 +153,17 @@ func TestDedupWindowAgesDuringDowntime(t *testing.T) {
 	equal(t, f.drain(), "[1 3]")
 }
 
+func TestDedupKeyFromAClockThatWasAhead(t *testing.T) {
+	f := newDedupFixture(t, message.Field{Name: "x-cache-ttl", Value: int32(10000)})
+	f.publishKeyed("1", "k")
+	f.sched.now = f.sched.now.Add(-720 * time.Hour)
+	f.restart(true)
+	f.publishKeyed("2", "k")
+	f.sched.advance(10 * time.Second)
+	f.publishKeyed("3", "k")
+	equal(t, f.drain(), "[1 3]")
+}
+
 // TestDedupWindowRestoredInPublishOrder checks that recovery orders the window by publish order,
 // even if an old record was relocated after newer ones.
 func TestDedupWindowRestoredInPublishOrder(t *testing.T) {

@@ -217,15 +217,19 @@ func (c *streamSession) StoreOffset(name string, offset uint64) {
 }
 
 // WriteOffset implements stream.Leader. It also logs a command that leaves the offset unchanged, because
-// the next leader needs its time. That time never falls, so no clock lets a command take effect twice.
+// the next leader needs its time. That time falls only if it is far ahead, so that skew lets no command take
+// effect twice.
 func (c *streamSession) WriteOffset(o stream.OffsetWrite) {
 	c.run(func(w *workspace) bool {
-		if o.Issued == 0 {
-			c.q.now(w)
+		if c.q.now(w); o.Issued == 0 {
 			o.Issued = w.now.UnixNano()
 		}
 		key, t := stateKey{stateOffset, o.Name}, &c.q.stream.table
-		switch old := t.byKey[key]; {
+		old := t.byKey[key]
+		if old != nil && !o.Late && old.issued/1e6 > max(w.now.UnixMilli(), o.Issued/1e6)+stream.MaxClockSkew {
+			old.issued = 0 // a clock that was ahead would otherwise block all late commands
+		}
+		switch {
 		case len(o.Name) > stream.MaxNameBytes, old != nil && o.Late && o.Issued <= old.issued:
 		case !c.q.stream.admitOffset(c.q, key):
 		default:

@@ -139,6 +139,12 @@ func TestRepeatedOffsetReplacesOnlyOlderOnes(t *testing.T) {
 	s.WriteOffset(stream.OffsetWrite{Name: "advanced", Offset: 1, Issued: 1}) // from a node with a slow clock
 	s.WriteOffset(stream.OffsetWrite{Name: "advanced", Offset: 9, Issued: 3, Late: true})
 	equal(t, f.q.StoredOffsets()["advanced"], 1)
+
+	now := f.sched.now.UnixNano()
+	s.WriteOffset(stream.OffsetWrite{Name: "ahead", Offset: 1, Issued: now + 720*3600e9})
+	s.WriteOffset(stream.OffsetWrite{Name: "ahead", Offset: 2, Issued: now})
+	s.WriteOffset(stream.OffsetWrite{Name: "ahead", Offset: 3, Issued: now + 1, Late: true})
+	equal(t, f.q.StoredOffsets()["ahead"], 3)
 }
 
 func TestSessionEnds(t *testing.T) {

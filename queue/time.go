@@ -1,6 +1,10 @@
 package queue
 
-import "time"
+import (
+	"time"
+
+	"github.com/leveretmq/leveret/stream"
+)
 
 // Clock is the source of time. Tests substitute their own.
 type Clock interface {
@@ -47,6 +51,14 @@ func (t *timing) toUnixMilli(now time.Time, at int64) int64 {
 
 // fromUnixMilli converts a time that toUnixMilli stored before the restart to state machine time.
 func (t *timing) fromUnixMilli(ms int64) int64 { return (ms - t.epoch.UnixMilli()) * 1e6 }
+
+// fromPastUnixMilli is fromUnixMilli for an event before the restart. A later time stems from a wrong clock.
+func (t *timing) fromPastUnixMilli(ms int64) int64 {
+	if ms-t.epoch.UnixMilli() > stream.MaxClockSkew {
+		return 0
+	}
+	return t.fromUnixMilli(ms)
+}
 
 // wallTime converts a state machine time to wall-clock time.
 func (q *Queue) wallTime(at int64) time.Time {

@@ -89,6 +89,11 @@ func TestDueTimes(t *testing.T) {
 	check(t, 1, mustComplete(t, "cluster,quorum,due-in-seconds,invalid-due-time,reschedule,message-ttl,dedup,kill"))
 }
 
+func TestClockThatWasAhead(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,clock-ahead,compaction,export,kill"))
+	check(t, 2, mustComplete(t, "standalone,clock-ahead,archive,publish-kafka"))
+}
+
 func TestRevokedAccess(t *testing.T) {
 	check(t, 1, mustComplete(t, "cluster,revoke-access,two-workers,kill"))
 }

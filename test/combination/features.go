@@ -304,6 +304,11 @@ var features = combination{ // read-only
 	// The original's retention would delete attached objects, and a restore can divide its archive.
 	{name: "attach", needs: tags{"archive"}, apply: attach,
 		excludes: tags{"max-age", "stream-bytes", "topic-config", "restore", "store-outage"}},
+
+	// A clock that is ahead rightly ends age limits, delays and sessions early, which the ledger counts as losses.
+	{name: "clock-ahead", needs: tags{"stream"}, apply: fault(clockAhead), excludes: tags{"max-age", "topic-config",
+		"transactions", "recurring", "wills", "takeovers", "shared-subscription", "qos2-sessions", "publish-qos2",
+		inExchange, "source-limits"}},
 }
 
 // smallDisk lets a backlog of a few dozen messages raise the disk alarm.

@@ -138,6 +138,7 @@ func (r *run) startNodes() {
 		if n.Configure(n.config); r.has("zones") {
 			n.setZone(firstZones[i])
 		}
+		n.UseAdjustableClock(r.has("clock-ahead"))
 		r.nodes = append(r.nodes, n)
 	}
 	start(r.nodes...)

@@ -451,6 +451,11 @@ func freeze(_ *run, n *node) (heal func()) {
 	}
 }
 
+func clockAhead(_ *run, n *node) (heal func()) {
+	n.SetClockOffset(720 * time.Hour)
+	return func() { n.SetClockOffset(0) }
+}
+
 func slowDisk(_ *run, n *node) (heal func()) { return n.DelaySyncs(n.Process(), 700*time.Millisecond) }
 
 func fillDisk(r *run, n *node) (heal func()) {

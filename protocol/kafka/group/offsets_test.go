@@ -125,6 +125,13 @@ func TestOffsetsExpire(t *testing.T) {
 			r.failOver(0)
 			return time.Hour
 		},
+		"after a clock that was ahead": func(t *testing.T, r *rig, a *consumer) time.Duration {
+			leave(t, r, a)
+			r.mu.Lock()
+			r.groups["g"].setOffset(Offset{Stream: 1, Offset: 5, Time: time.Now().Add(4 * Retention)})
+			r.mu.Unlock()
+			return 0
+		},
 		"after the last commit of a simple consumer": func(t *testing.T, r *rig, a *consumer) time.Duration {
 			leave(t, r, a)
 			r.pass(Retention / 2)

@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/leveretmq/leveret/stream"
 )
 
 // State is the state of a group, with Kafka's name.
@@ -141,9 +143,17 @@ func (g *group) setAssignment(m *member, assignment []byte) {
 }
 
 func (g *group) noteActivity(t time.Time) {
-	if t.After(g.idleSince) {
+	if t = notAhead(t); t.After(g.idleSince) || notAhead(g.idleSince) != g.idleSince {
 		g.idleSince = t
 	}
+}
+
+// notAhead replaces a time from a clock that was ahead by the present. Expiry would otherwise wait for that time.
+func notAhead(t time.Time) time.Time {
+	if now := time.Now(); t.Sub(now).Milliseconds() > stream.MaxClockSkew {
+		return now
+	}
+	return t
 }
 
 // sortedMembers returns the members in the order in which they were added.

@@ -100,7 +100,7 @@ func (r *recordReader) offset(streamID string) Offset {
 		Partition: int32(r.int()), Topic: r.string(), Metadata: r.string()}
 	if len(r.rest) > 0 {
 		if since := r.int(); since > 0 {
-			o.unreadSince = time.UnixMilli(since)
+			o.unreadSince = notAhead(time.UnixMilli(since))
 		}
 	}
 	return o

@@ -71,6 +71,9 @@ func (st *Store) stamp() int64 {
 	now := st.b.Now().UnixNano()
 	st.mu.Lock()
 	defer st.mu.Unlock()
+	if st.lastStamp-now > time.Minute.Nanoseconds() { // the clock was ahead, and other nodes could not cancel the wills
+		st.lastStamp = 0
+	}
 	st.lastStamp = max(now, st.lastStamp+1)
 	return st.lastStamp
 }
