@@ -169,7 +169,7 @@ func (b *Batch) addStreamRefs(o *op) {
 func (q *Queue) nextTime(w *workspace) int64 {
 	q.now(w)
 	now, last, keepsOrder := w.now.UnixMilli(), q.stream.lastTime, q.opt.Retention.KeepsTimeOrder
-	if last-now > stream.MaxClockSkew && (keepsOrder == nil || !keepsOrder()) {
+	if now > 0 && last-now > stream.MaxClockSkew && (keepsOrder == nil || !keepsOrder()) {
 		return now
 	}
 	return max(now, last)

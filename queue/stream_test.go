@@ -213,7 +213,7 @@ func TestStreamMaxAge(t *testing.T) {
 }
 
 // TestStreamRetentionAfterClockSetBack checks that, after the wall clock is set back, messages stay
-// until that clock makes them too old, and that the queue does not schedule Ticks continuously.
+// for their real age limit, and that the queue does not schedule Ticks continuously.
 func TestStreamRetentionAfterClockSetBack(t *testing.T) {
 	f := newStreamFixture(t, segmentArgument, int32(100), "x-max-age", "1h")
 	for i := range 10 {
@@ -223,12 +223,12 @@ func TestStreamRetentionAfterClockSetBack(t *testing.T) {
 	// Set back only the wall clock. In a time.Time, its seconds are stored above 30 bits of
 	// nanoseconds, and the monotonic reading is a separate field.
 	*(*uint64)(unsafe.Pointer(&f.sched.now)) -= 7200 << 30
-	f.sched.advance(40 * time.Minute)
+	f.sched.advance(29 * time.Minute)
 	f.checkCounts(10, 0)
-	if at := f.sched.ticks[f.q]; !at.After(f.sched.now.Add(time.Hour)) {
-		t.Errorf("next Tick in %v, want more than an hour", at.Sub(f.sched.now))
+	if at := f.sched.ticks[f.q]; at.Sub(f.sched.now) < time.Minute {
+		t.Errorf("next Tick in %v, want a minute", at.Sub(f.sched.now))
 	}
-	f.sched.advance(2 * time.Hour)
+	f.sched.advance(2 * time.Minute)
 	if ready, _, _ := f.q.Counts(); ready == 10 {
 		t.Error("no message was removed")
 	}

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"math"
 	"slices"
 	"time"
 )
@@ -92,7 +93,9 @@ func (s *Store) Expired(c Cutoff) (start uint64, oldest int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	start, bytes := s.start, s.bytes
-	c.timeline = s.timelineLocked(c.now)
+	if c.Before != math.MinInt64 {
+		c.timeline = s.timelineLocked(c.now)
+	}
 	for i := range s.segments {
 		g, isNewest := &s.segments[i], i == len(s.segments)-1
 		switch latest := c.Latest(max(g.Start, s.start), g.End, g.Newest); {
