@@ -168,8 +168,8 @@ func (b *Batch) addStreamRefs(o *op) {
 // that was far ahead date all later messages; see stream.MaxClockSkew.
 func (q *Queue) nextTime(w *workspace) int64 {
 	q.now(w)
-	now, last, keepsOrder := w.now.UnixMilli(), q.stream.lastTime, q.opt.Retention.KeepsTimeOrder
-	if now > 0 && last-now > stream.MaxClockSkew && (keepsOrder == nil || !keepsOrder()) {
+	now, last, upgraded := w.now.UnixMilli(), q.stream.lastTime, q.opt.Retention.Upgraded
+	if now > 0 && last-now > stream.MaxClockSkew && (upgraded == nil || upgraded()) {
 		return now
 	}
 	return max(now, last)
