@@ -71,7 +71,8 @@ func (s *Session) planTopic(n NewTopic, first string) (t TopicSettings, exchange
 	policy := policies.prematch(queueTarget(first, args)).settings()
 	t = TopicSettings{VHost: s.vhost.name, Name: n.Name, SuperStream: true, Partitions: n.Partitions,
 		Replicas: min(streamReplicas(args, policy), max(len(b.Nodes.List()), 1)), arguments: args}
-	if t.arguments, err = (topicconfig.Change{Edits: n.Config, Creates: true}).Apply(args, nil, t.Replicas); err != nil {
+	change := topicconfig.Change{Edits: n.Config, Creates: true}
+	if t.arguments, err = change.Apply(args, nil, t.Replicas); err != nil {
 		return t, nil, err
 	}
 	b.mu.RLock()

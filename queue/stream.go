@@ -145,7 +145,7 @@ func (b *Batch) addStreamRefs(o *op) {
 	m, ms := &b.msgs[o.from], int64(0)
 	for t := int(o.to); t < int(o.end); t++ {
 		if q := b.targets[t]; q.stream != nil && b.seqs[t] != 0 {
-			ms = max(ms, q.nextTime(&b.workspace))
+			ms = max(ms, q.stream.nextTime(q, &b.workspace))
 		}
 	}
 	r := stream.Record{Time: ms, Count: 1, Route: m.Route, Props: m.storedProps(&b.buf), Body: m.Body}
@@ -166,9 +166,9 @@ func (b *Batch) addStreamRefs(o *op) {
 
 // nextTime returns the time for a new message. It hides small differences between clocks, but does not let a clock
 // that was far ahead date all later messages; see stream.MaxClockSkew.
-func (q *Queue) nextTime(w *workspace) int64 {
+func (s *streamState) nextTime(q *Queue, w *workspace) int64 {
 	q.now(w)
-	now, last, upgraded := w.now.UnixMilli(), q.stream.lastTime, q.opt.Retention.Upgraded
+	now, last, upgraded := w.now.UnixMilli(), s.lastTime, q.opt.Retention.Upgraded
 	if now > 0 && last-now > stream.MaxClockSkew && (upgraded == nil || upgraded()) {
 		return now
 	}

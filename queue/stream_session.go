@@ -193,7 +193,7 @@ func dropEntries(b *stream.Batch, n int) {
 // appendBatch gives b the next offsets and stores it.
 func (q *Queue) appendBatch(w *workspace, b *stream.Batch) {
 	s := q.stream
-	b.Offset, b.Time = s.end, q.nextTime(w)
+	b.Offset, b.Time = s.end, s.nextTime(q, w)
 	q.counters.Published += uint64(b.Count)
 	q.storeBatch(w, b)
 }
