@@ -42,8 +42,6 @@ type MemoryBudgets struct {
 	Quotas *quota.Ledger
 }
 
-func newMemoryBudgets() *MemoryBudgets { return &MemoryBudgets{Quotas: &quota.Ledger{}} }
-
 // countDefinition implements meta.State.OnSize. MQTT clients create queues and bindings without knowing, and cannot
 // list them, so only those have a limit.
 func (budgets *MemoryBudgets) countDefinition(vhost, name string, queues, bytes int) {

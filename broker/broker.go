@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/compaction"
 	"github.com/leveretmq/leveret/history"
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -73,6 +75,8 @@ type Options struct {
 	Placement PlacementDefaults
 	// Streams is nil if streams keep all their messages in memory.
 	Streams *stream.Stores
+	// Quotas is shared with the node's replicas. nil means a new one.
+	Quotas *quota.Ledger
 	// HistoryIndex indexes the history streams among Streams. It must be set if one of them is searched.
 	HistoryIndex *history.Index
 	// Archive configures the object stores of streams.
@@ -271,7 +275,8 @@ func Open(o Options) (*Broker, error) {
 // assemble creates the parts. One that must call upward gets a function or a small interface.
 func (b *Broker) assemble() {
 	top, o := &b.topology, &b.opt
-	b.commits, b.Budgets, b.events, b.Redrives = newCommitter(*o), newMemoryBudgets(), &events{}, &Redrives{}
+	b.commits, b.events, b.Redrives = newCommitter(*o), &events{}, &Redrives{}
+	b.Budgets = &MemoryBudgets{Quotas: cmp.Or(o.Quotas, &quota.Ledger{})}
 	b.memory.Quotas, b.meta.OnSize = b.Budgets.Quotas, b.Budgets.countDefinition
 	b.meta.OnParameter = b.Budgets.countSchedule
 	b.events.init(top, o)

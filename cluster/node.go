@@ -48,6 +48,8 @@ type Options struct {
 	PlacementTag string
 	// Streams holds the segment files of the node's replicas.
 	Streams *stream.Stores
+	// Quotas is the broker's, which opens after the replicas have begun to count. It may be nil.
+	Quotas *quota.Ledger
 	// ServeCLI is set by Port.Attach; see transport.Options.
 	ServeCLI func(*transport.Conn) error
 	// standby is set by Port.Attach. It takes over the port when the node stops.
@@ -215,7 +217,7 @@ func (n *Node) Discover(ctx context.Context) error {
 		CurrentIncarnation: n.transport.Incarnation, OnStaleIncarnation: n.onStaleIncarnation,
 		Fetch: n.fetchFromPeer, MetadataIndex: n.appliedIndex, MetadataStale: n.metadataStale,
 		AfterStored:      n.afterStored,
-		Quotas:           func() *quota.Ledger { return n.broker.Budgets.Quotas },
+		Quotas:           n.opt.Quotas,
 		Upgraded:         func() bool { return n.broker.Features.Supports(feature.ReplicatedRefusals) },
 		UsesTransactions: func() bool { return n.broker.Features.InUse(feature.Transactions) },
 		PendingDeletion:  n.pendingDeletion,

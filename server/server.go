@@ -56,6 +56,7 @@ import (
 	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/history"
+	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/login"
@@ -232,6 +233,7 @@ type Server struct {
 	opt Options
 	formation
 	plugins      atomic.Pointer[[]string] // set by SetPlugins; nil means Options.Web.Plugins
+	quotas       quota.Ledger
 	lock         io.Closer
 	meta         persistence.Meta
 	log          *persistence.Log
@@ -365,7 +367,7 @@ func (s *Server) open(ctx context.Context) error {
 		ConsumerTimeout: s.opt.ConsumerTimeout, DeniedFeatures: s.opt.Refused, OnError: s.fail, Testing: s.opt.Testing,
 		PrivateGuest: s.opt.PrivateGuest, FrameMax: int(s.opt.Protocol.FrameMax),
 		LinkWarning: s.linkImportWarning, CheckSchedule: s.zones.Check, GroupMayRead: s.groupMayRead,
-		HideSecrets: hideSecrets, LossRecord: state.losses, SaveLossRecord: s.saveLossRecord}
+		HideSecrets: hideSecrets, Quotas: &s.quotas, LossRecord: state.losses, SaveLossRecord: s.saveLossRecord}
 	if o.Auth, err = s.openAuth(); err != nil {
 		return err
 	}

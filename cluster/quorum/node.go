@@ -43,7 +43,7 @@ type Options struct {
 	// Upgraded reports whether all nodes read the entries of protocol 7. nil means that they do.
 	Upgraded func() bool
 	// Quotas counts the replicas' copies of the state of producers. It may be nil.
-	Quotas func() *quota.Ledger
+	Quotas *quota.Ledger
 	// UsesTransactions reports whether a stream may have Kafka transactions. It may take locks, or be nil.
 	UsesTransactions func() bool
 	// PendingDeletion returns nil unless a conditional deletion of q is in progress. Publishes are then

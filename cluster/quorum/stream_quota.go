@@ -23,9 +23,9 @@ func (b *producerBytes) add(attr []byte, sign int64) {
 
 // count sets what the replica counts against the totals. r.mu must be held.
 func (s *streamReplica) count(b producerBytes) {
-	if quotas := s.r.n.opts.Quotas; b != s.counted && quotas != nil {
-		quotas().Add(quota.Producers, s.name.VHost, b.producers-s.counted.producers)
-		quotas().Add(quota.Aborts, s.name.VHost, b.aborts-s.counted.aborts)
+	if quotas := s.r.n.opts.Quotas; b != s.counted {
+		quotas.Add(quota.Producers, s.name.VHost, b.producers-s.counted.producers)
+		quotas.Add(quota.Aborts, s.name.VHost, b.aborts-s.counted.aborts)
 		s.counted = b
 	}
 }
