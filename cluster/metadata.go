@@ -42,7 +42,7 @@ func (n *Node) openGroup(b *broker.Broker) (err error) {
 	n.mu.Unlock()
 	group, err := metalog.Open(metalog.Options{ID: n.ownRaftID(), Bootstrap: n.bootstraps || n.disk.startsLog,
 		Storage: n.wal, StateMachine: (*stateMachine)(n), Applied: index, Logger: n.opt.Logger,
-		LagsWithoutLease: n.opt.PauseMinority, Zones: raftZones(b.Nodes),
+		LagsWithoutLease: n.opt.PauseMinority, Zones: raftZones(b.Nodes), SnapshotEntries: n.opt.SnapshotEntries,
 		Forced: n.force == forceBoot && !n.disk.dataLost})
 	if err != nil {
 		return err

@@ -58,6 +58,8 @@ type Options struct {
 	Promoted bool
 	// AvoidLocalPlacement places new queues on another node. It is for tests.
 	AvoidLocalPlacement bool
+	// SnapshotEntries is metalog.Options.SnapshotEntries. It is for tests.
+	SnapshotEntries uint64
 	// PauseMinority blocks publishers while the node may be missing bindings; see Node.HasLease.
 	PauseMinority bool
 	// OnWaiting is called while startup is blocked, with a description of what it waits for.

@@ -43,6 +43,7 @@ type tail struct {
 	size          int64 // total size of the chunks in the list
 	limit         int64 // size is allowed above this only for unsynced data
 	nextChunkSize int
+	smallChunks   bool   // see Options.SmallChunks
 	synced        uint64 // the last argument of evict
 }
 
@@ -73,7 +74,9 @@ func (t *tail) allocChunk(n int) *chunk {
 		return c
 	}
 	size := max(t.nextChunkSize, firstChunkSize)
-	t.nextChunkSize = min(2*size, fullChunkSize)
+	if !t.smallChunks {
+		t.nextChunkSize = min(2*size, fullChunkSize)
+	}
 	return &chunk{buf: make([]byte, max(n, size))}
 }
 

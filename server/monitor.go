@@ -156,6 +156,9 @@ func (f *freeSpace) read(disk persistence.FS) (int64, error) {
 // startMonitor sets up the resource monitor, and starts it if the options contain watermarks.
 func (s *Server) startMonitor() {
 	s.monitor.memoryUsed, s.monitor.setAlarm = MemoryUsed, s.broker.Alarms.Set
+	if used := s.opt.Trial.MemoryUsed; used != nil {
+		s.monitor.memoryUsed = used
+	}
 	s.monitor.log, s.monitor.dir = s.opt.Logger, s.opt.DataDir
 	s.monitor.suspendTime, s.monitor.onResume = totalSuspendTime, func(after time.Duration) {
 		if s.opt.Clock == (wallClock{}) {

@@ -454,6 +454,8 @@ func (s *Server) openLog(state *startupState) (err error) {
 		deleted[id] = false
 	}
 	s.log, err = persistence.Open(persistence.Options{FS: s.opt.Trial.FS, Owner: owner, Locked: true,
+		SegmentSize: s.opt.Trial.LogSegmentSize, CacheBytes: s.opt.Trial.LogSegmentSize,
+		SmallChunks: s.opt.Trial.LogSegmentSize > 0,
 		Incarnation: state.incarnation, MustExist: state.logCreated, Salvage: s.opt.Salvage, OnError: s.logFailed,
 		OnFull: func(full bool) { s.broker.Alarms.Set(broker.DiskAlarm, full) }, Logger: s.opt.Logger,
 		Tombstoned: deleted, Sideload: persistence.SideloadOptions{Streams: s.streams,

@@ -16,7 +16,7 @@ import (
 // watchdog runs in real time, and ends the test process if virtual time can no longer advance. That
 // happens if a goroutine waits for a real socket, or for a sync.Mutex whose holder waits for time to pass.
 type watchdog struct {
-	seconds atomic.Int64 // of virtual time
+	ticks   atomic.Int64 // of virtual time
 	stopped chan struct{}
 	running sync.WaitGroup
 }
@@ -30,7 +30,7 @@ func startWatchdog(test string) *watchdog {
 				return
 			case <-time.After(3 * time.Second):
 			}
-			if now := w.seconds.Load(); now != seen {
+			if now := w.ticks.Load(); now != seen {
 				seen, suspects = now, ""
 				continue
 			}
@@ -47,14 +47,14 @@ func startWatchdog(test string) *watchdog {
 	return w
 }
 
-// observe counts the seconds of the bubble that t runs in.
+// observe counts ticks in the bubble that t runs in.
 func (w *watchdog) observe(t *testing.T) {
 	ctx, stop := context.WithCancel(context.Background())
 	t.Cleanup(stop)
 	go func() { // the bubble waits for it
-		for tick := time.Tick(time.Second); ; w.seconds.Add(1) {
+		for began := time.Now(); ; w.ticks.Add(1) {
 			select {
-			case <-tick:
+			case <-time.After(max(time.Second, time.Since(began)/10_000)): // a test can sleep for weeks
 			case <-ctx.Done():
 				return
 			}

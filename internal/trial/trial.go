@@ -33,6 +33,12 @@ type Options struct {
 	StreamFlushBytes int
 	// BackupDelay is logged and waited before each step of a cluster backup, so that a test can disturb that step.
 	BackupDelay time.Duration
+	// LogSegmentSize, unless 0, replaces the size of the log's segments and of its cache, so that both fill soon.
+	LogSegmentSize int64
+	// MetadataSnapshotEntries replaces metalog.Options.SnapshotEntries.
+	MetadataSnapshotEntries uint64
+	// MemoryUsed replaces the memory alarm's measure, which covers all nodes and clients of the process.
+	MemoryUsed func() int64
 }
 
 // StreamFlushVariable, followed by a number, is the environment entry that sets Options.StreamFlushBytes.

@@ -112,6 +112,7 @@ var table = []row{ // read-only
 	{sim, "", suite + "./cluster -run=TestFaults$ &"},
 	{sim, "", suite + "./cluster -run=TestFaults$ -kinds=kill -share=1"},
 	{sim, "", suite + "./combination -short"},
+	{sim, "", suite + "./endurance -short -cpu=1"},
 	{sim, "", "go test ./cluster/quorum -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=20"},
 	{sim, "", "go test ./cluster/quorum -run=TestStreams|TestArchivedStreams -seeds=10"},
 	// These two seeds have found bugs.
@@ -136,6 +137,7 @@ var table = []row{ // read-only
 	{full, "", suite + "./cluster -race -short -timeout=40m"},
 	{full, "", suite + "./cluster -race -timeout=30m -run=TestFaults$"},
 	{full, "", suite + "./combination -timeout=30m"},
+	{full, "", suite + "./endurance -cpu=1 -timeout=30m"},
 	{full, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m"},
 	{full, "", suite + "./schedules ./shovels -race"},
 	{full, "", suite + "./bench ./streamload -race -cpu=2"},

@@ -29,6 +29,7 @@ type disk struct {
 
 	mu     sync.Mutex // guards the fields below and all mounts; held during each change to a file
 	free   int64
+	read   int64 // in bytes, by all processes
 	random *rand.Rand
 }
 
@@ -179,8 +180,12 @@ func (m *mount) Rename(from, to string) error {
 		if old := m.inodes[to]; old != nil && old.handles > 0 && from != to && filepath.Ext(from) != ".compacting" {
 			return &os.LinkError{Op: "rename over an open file", Old: from, New: to, Err: os.ErrPermission}
 		}
+		replaced, missing := os.Stat(filepath.Join(m.dir, to))
 		err := m.FS.Rename(from, to)
 		if err == nil {
+			if missing == nil {
+				m.free += replaced.Size()
+			}
 			m.inodes[to] = cmp.Or(m.inodes[from], new(inode))
 			delete(m.inodes, from)
 		}
@@ -268,7 +273,7 @@ func (f *file) resize(size int64) error {
 
 // ReadAt is as slow as a delayed fsync, as if nothing were cached.
 func (f *file) ReadAt(b []byte, offset int64) (int, error) {
-	_ = f.m.after(0, func() error { return nil }) // a read after a power cut is harmless
+	_ = f.m.after(0, func() error { f.m.read += int64(len(b)); return nil }) // a read after a power cut is harmless
 	return f.File.ReadAt(b, offset)
 }
 

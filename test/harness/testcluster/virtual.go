@@ -60,6 +60,7 @@ type virtualMachine struct {
 	number      int
 	adjustable  atomic.Bool
 	clockOffset atomic.Int64
+	options     func(*server.Options) // see Node.SetOptions
 }
 
 func newVirtualMachine(t testing.TB, number int, dir string) Machine {
@@ -128,6 +129,9 @@ func (m *virtualMachine) Execute(spec harness.Program) (harness.Process, error) 
 		Simulate: func(o *server.Options) {
 			if o.Trial.Disk, o.Archive = p.files, storesOn(p.sockets, o.Archive); adjustable {
 				o.Clock = offsetClock{&m.clockOffset}
+			}
+			if m.options != nil {
+				m.options(o)
 			}
 		}}
 	m.processes.Go(func() { p.end(command.Run(ctx, spec.Arguments)) })

@@ -1,0 +1,197 @@
+package endurance
+
+import (
+	"maps"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/test/harness/client"
+)
+
+func (v *visit) declare(name, kind string, more object) {
+	arguments := object{"x-queue-type": kind}
+	maps.Copy(arguments, more)
+	v.request("PUT", "queues/%2F/"+name, object{"durable": true, "arguments": arguments})
+}
+
+func queueOf(kind string, arguments object) func(*visit) {
+	return func(v *visit) { v.declare(shared, kind, arguments) }
+}
+
+func expiringStream(name string) func(*visit) {
+	return func(v *visit) {
+		v.declare(name, "stream", object{"x-max-age": "1h", "x-stream-max-segment-size-bytes": 16 << 10})
+	}
+}
+
+func (v *visit) channel() *client.Channel { return client.Open(v, v.node.URL()) }
+
+// send publishes the client's messages, each with a new ID, and waits for their confirms.
+func (v *visit) send(ch *client.Channel, exchange, key string, mode uint8, headers amqp.Table) {
+	v.check(ch.Confirm(false))
+	var confirms []*amqp.DeferredConfirmation
+	for i := range v.messages {
+		p := amqp.Publishing{DeliveryMode: mode, Body: []byte(v.body()),
+			Headers: amqp.Table{"id": v.key(i), "x-deduplication-header": v.key(i)}}
+		maps.Copy(p.Headers, headers)
+		confirm, err := ch.PublishWithDeferredConfirm(exchange, key, false, false, p)
+		v.check(err)
+		confirms = append(confirms, confirm)
+	}
+	ctx := v.context()
+	for _, confirm := range confirms {
+		if ok, err := confirm.WaitContext(ctx); !ok {
+			v.Fatalf("client %d: a publish was not confirmed: %v", v.number, err)
+		}
+	}
+}
+
+// take consumes count messages from the shared queue under a new consumer tag.
+func (v *visit) take(ch *client.Channel, count int, arguments amqp.Table, settle func(amqp.Delivery) error) {
+	ch.Prefetch(100)
+	deliveries, err := ch.Consume(shared, v.id, false, false, false, false, arguments)
+	v.check(err)
+	for range count {
+		v.check(settle(client.Take(v, deliveries, 1)[0]))
+	}
+}
+
+func ack(d amqp.Delivery) error { return d.Ack(false) }
+
+func publish(v *visit)           { v.send(v.channel(), "", shared, amqp.Persistent, nil) }
+func publishTransient(v *visit)  { v.send(v.channel(), "", shared, amqp.Transient, nil) }
+func publishToExchange(v *visit) { v.send(v.channel(), shared, "", amqp.Persistent, nil) }
+func purge(v *visit)             { v.request("DELETE", "queues/%2F/"+shared+"/contents", nil) }
+func purgeSecond(v *visit)       { v.request("DELETE", "queues/%2F/"+second+"/contents", nil) }
+
+func consume(v *visit) {
+	ch := v.channel()
+	ready, _ := ch.Ready(shared)
+	v.take(ch, ready, nil, ack)
+}
+
+func publishAndRead(v *visit) {
+	ch := v.channel()
+	ch.Prefetch(100)
+	deliveries, err := ch.Consume(shared, v.id, false, false, false, false, amqp.Table{"x-stream-offset": "next"})
+	v.check(err)
+	v.send(ch, "", shared, amqp.Persistent, nil)
+	client.Take(v, deliveries, v.messages)
+}
+
+// publishInTransaction leaves its last transaction open.
+func publishInTransaction(v *visit) {
+	ch := v.channel()
+	v.check(ch.Tx())
+	for i := range v.messages {
+		v.check(ch.TxCommit())
+		ch.Send("", shared, amqp.Publishing{DeliveryMode: amqp.Persistent, MessageId: v.key(i), Body: []byte(v.body())})
+	}
+}
+
+// temporaryQueue takes turns with the types of queues. It deletes its queue with unacknowledged messages.
+func temporaryQueue(v *visit) {
+	ch := v.channel()
+	ch.Declare(v.id, true, amqp.Table{"x-queue-type": []string{classic, quorum, "stream"}[v.number/3%3]})
+	ch.Exchange(v.id, "topic")
+	v.check(ch.QueueBind(v.id, v.id+".#", v.id, false, nil))
+	v.check(ch.QueueBind(v.id, v.id+".*", "amq.topic", false, nil))
+	ch.Prefetch(1)
+	ch.Deliveries(v.id, false)
+	v.send(ch, v.id, v.id, amqp.Persistent, nil)
+	_, err := ch.QueueDelete(v.id, false, false, false)
+	v.check(err)
+}
+
+func abandonQueue(v *visit) {
+	ch := v.channel()
+	ch.Declare(v.id, true, amqp.Table{"x-queue-type": []string{classic, quorum}[v.number%2], "x-expires": hour})
+	v.send(ch, "", v.id, amqp.Persistent, nil)
+}
+
+// callAndReply gets one reply in an exclusive queue, and one by direct reply-to.
+func callAndReply(v *visit) {
+	caller, callee := v.channel(), v.channel()
+	for _, replyTo := range []string{caller.Temporary("amq.topic", v.id), "amq.rabbitmq.reply-to"} {
+		replies := caller.Deliveries(replyTo, true)
+		caller.Send("", shared, amqp.Publishing{ReplyTo: replyTo, CorrelationId: v.id})
+		v.take(callee, 1, nil, func(d amqp.Delivery) error {
+			callee.Send("", d.ReplyTo, amqp.Publishing{CorrelationId: d.CorrelationId, Body: []byte(v.body())})
+			return d.Ack(false)
+		})
+		v.check(callee.Cancel(v.id, false))
+		client.Take(v, replies, 1)
+	}
+}
+
+func deadLettering(v *visit) {
+	v.declare(second, classic, nil)
+	v.declare(shared, quorum, object{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": second})
+}
+
+func publishAndReject(v *visit) {
+	ch := v.channel()
+	v.send(ch, "", shared, amqp.Persistent, nil)
+	v.take(ch, v.messages, nil, func(d amqp.Delivery) error { return d.Reject(false) })
+}
+
+func (v *visit) exchange(kind string, arguments object) {
+	v.request("PUT", "exchanges/%2F/"+shared, object{"type": kind, "durable": true, "arguments": arguments})
+	v.request("POST", "bindings/%2F/e/"+shared+"/q/"+shared, object{"routing_key": ""})
+}
+
+// delayedExchange routes to a queue that keeps only the newest message.
+func delayedExchange(v *visit) {
+	v.declare(shared, classic, object{"x-max-length": 1})
+	v.exchange("x-delayed-message", object{"x-delayed-type": "fanout"})
+}
+
+func publishDelayed(v *visit) {
+	v.send(v.channel(), shared, "", amqp.Persistent, amqp.Table{"x-delay": hour})
+}
+
+func publishScheduled(v *visit) {
+	v.send(v.channel(), "", shared, amqp.Persistent, amqp.Table{"due": v.w.calendar.now().Add(time.Hour).UnixMilli()})
+}
+
+func deduplicatingExchange(v *visit) {
+	v.declare(shared, classic, nil)
+	v.exchange("x-message-deduplication",
+		object{"x-cache-size": 1_000_000, "x-cache-ttl": hour, "x-cache-persistence": "disk"})
+}
+
+func taskHistory(v *visit) {
+	expiringStream(second)(v)
+	v.declare(shared, quorum, object{"x-id-by": "header:id", "x-history-stream": second})
+}
+
+// runTasks looks up one of its tasks, which makes the node index the history.
+func runTasks(v *visit) {
+	ch := v.channel()
+	v.send(ch, "", shared, amqp.Persistent, nil)
+	v.take(ch, v.messages, nil, ack)
+	v.request("GET", "leveret/queues/%2F/"+shared+"/messages?id="+v.key(0), nil)
+}
+
+func stored(queue string) func(*visit) int {
+	return func(v *visit) int {
+		var q struct{ Messages int }
+		v.get("queues/%2F/"+queue, &q)
+		return q.Messages
+	}
+}
+
+func delayed(v *visit) int {
+	var x struct {
+		Delayed int `json:"messages_delayed"`
+	}
+	v.get("exchanges/%2F/"+shared, &x)
+	return x.Delayed
+}
+
+func queues(v *visit) int {
+	var all []struct{}
+	v.get("queues/%2F", &all)
+	return len(all)
+}
