@@ -188,6 +188,7 @@ func (w *worklist) run(work func(*queue.Queue)) {
 			w.cond.Wait()
 		}
 		q := w.list[0]
+		w.list[0] = nil // the array would keep a deleted queue in memory
 		w.list = w.list[1:]
 		delete(w.listed, q)
 		w.busy++
@@ -267,6 +268,7 @@ func (t *timers) Push(x any) {
 // Pop is called by container/heap.
 func (t *timers) Pop() any {
 	last := (*t)[len(*t)-1]
+	(*t)[len(*t)-1] = nil // the array would keep a deleted queue in memory
 	*t = (*t)[:len(*t)-1]
 	return last
 }

@@ -83,22 +83,17 @@ func TestMemoryAlarmEnds(t *testing.T) {
 		w.run(firstClients)
 		w.tidy()
 		time.Sleep(rest)
-		idle, taken := w.measure("idle")[heap], int64(0)
-		const rounds = 4
-		l := w.fillsMemory
-		l.visits /= rounds
-		for i := 1; i <= rounds && taken <= watermark; i++ {
-			w.run(l)
-			time.Sleep(10 * time.Second)
-			if taken = w.measure(fmt.Sprint("round ", i))[heap] - idle; taken > watermark && w.drain == nil {
-				w.t.Errorf("%d clients that asked to keep nothing raise the memory alarm: %d bytes each",
-					i*l.visits, taken/int64(i*l.visits))
-			}
-		}
-		if taken < 3*noise[heap] && w.drain != nil {
+		idle := w.measure("idle")[heap]
+		w.run(w.fillsMemory)
+		time.Sleep(2 * rest)
+		taken, clients := w.measure("full")[heap]-idle, int64(w.fillsMemory.visits)
+		if keeps := w.drain != nil || w.left != nil; !keeps && taken > watermark/2 {
+			w.t.Errorf("%d clients that asked to keep nothing still take %d%% of the watermark: %d bytes each",
+				clients, 100*taken/watermark, taken/clients)
+		} else if keeps && taken < 4*noise[heap] {
 			w.t.Fatalf("the load takes only %d bytes, so it tests nothing", taken)
 		}
-		other := watermark - max(taken/4, 2*noise[heap])
+		other := watermark - max(taken/4, 3*noise[heap])
 		w.memoryUsed.Store(watermark + 1)
 		w.recover("memory", func() { w.memoryUsed.Store(other + w.measure("alarm")[heap] - idle) })
 	})
