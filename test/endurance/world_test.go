@@ -50,7 +50,9 @@ type world struct {
 }
 
 // scale makes the nodes' buffers and logs small, so that a short run fills and recycles them.
-func scale(o *server.Options) { o.Trial.LogSegmentSize, o.Trial.MetadataSnapshotEntries = 64<<10, 20 }
+func scale(o *server.Options) {
+	o.Trial.LogSegmentSize, o.Trial.StreamFlushBytes, o.Trial.MetadataSnapshotEntries = 64<<10, 16<<10, 20
+}
 
 // forEach runs a scenario for the habits that it applies to, on one node and on three. A short run has a cluster
 // only for the rows that ask for one.
