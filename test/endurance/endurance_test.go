@@ -74,6 +74,8 @@ func TestLevelsOff(t *testing.T) {
 const (
 	watermark = 8 << 20
 	diskLimit = 16 << 20
+	// interNodeBuffers is how much the buffers of a node's connections to two others grow. They keep that size.
+	interNodeBuffers = 640 << 10
 )
 
 // TestMemoryAlarmEnds lets the watermark lie a quarter of the way up the memory that a habit has taken.
@@ -94,6 +96,9 @@ func TestMemoryAlarmEnds(t *testing.T) {
 			w.t.Fatalf("the load takes only %d bytes, so it tests nothing", taken)
 		}
 		other := watermark - max(taken/4, 3*noise[heap])
+		if len(w.nodes) > 1 {
+			other -= interNodeBuffers
+		}
 		w.memoryUsed.Store(watermark + 1)
 		w.recover("memory", func() { w.memoryUsed.Store(other + w.measure("alarm")[heap] - idle) })
 	})
