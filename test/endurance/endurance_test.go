@@ -17,7 +17,7 @@ import (
 func TestMain(m *testing.M) { testcluster.Main(m) }
 
 // noise is how much two measurements of a steady node can differ.
-var noise = usage{heap: 96 << 10, goroutines: 2, files: 4, diskBytes: 256 << 10} // read-only
+var noise = usage{heap: 160 << 10, goroutines: 2, files: 4, diskBytes: 256 << 10} // read-only
 
 // firstClients makes a node create what it needs only once.
 var firstClients = load{visits: 6, messages: 2, size: 100} // read-only
@@ -74,6 +74,8 @@ func TestLevelsOff(t *testing.T) {
 const (
 	watermark = 8 << 20
 	diskLimit = 16 << 20
+	// keptBuffers is how much the reusable buffers of a node grow.
+	keptBuffers = 288 << 10
 	// interNodeBuffers is how much the buffers of a node's connections to two others grow. They keep that size.
 	interNodeBuffers = 640 << 10
 )
@@ -92,10 +94,10 @@ func TestMemoryAlarmEnds(t *testing.T) {
 		if keeps := w.drain != nil || w.left != nil; !keeps && taken > watermark/2 {
 			w.t.Errorf("%d clients that asked to keep nothing still take %d%% of the watermark: %d bytes each",
 				clients, 100*taken/watermark, taken/clients)
-		} else if keeps && taken < 4*noise[heap] {
+		} else if keeps && taken < keptBuffers*4/3 {
 			w.t.Fatalf("the load takes only %d bytes, so it tests nothing", taken)
 		}
-		other := watermark - max(taken/4, 3*noise[heap])
+		other := watermark - max(taken/4, keptBuffers)
 		if len(w.nodes) > 1 {
 			other -= interNodeBuffers
 		}

@@ -43,7 +43,14 @@ func (v *visit) write(c *kgo.Client, topic string, partitions int32, key func(me
 			records = append(records, &kgo.Record{Topic: topic, Partition: p, Key: []byte(key(i)), Value: value})
 		}
 	}
-	v.check(c.ProduceSync(v.context(), records...).FirstErr())
+	ctx, answers := v.context(), make(chan error, len(records))
+	for _, r := range records { // ProduceSync would retry a batch that was sent without an end
+		c.Produce(ctx, r, func(_ *kgo.Record, err error) { answers <- err })
+	}
+	v.check(c.Flush(ctx))
+	for range records {
+		v.check(<-answers)
+	}
 }
 
 const manyPartitions = 24
