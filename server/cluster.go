@@ -189,7 +189,8 @@ func (s *Server) listenForPeers(ctx context.Context, accept bool) (o cluster.Opt
 	o = cluster.Options{Name: s.opt.NodeName, Seeds: c.Seeds, Secret: c.Secret, AcceptedSecret: c.AcceptedSecret,
 		TLS: c.TLS, Store: s.meta, PauseMinority: c.PauseMinority, Quotas: &s.quotas,
 		FS: s.opt.Trial.FS, Dir: dir, Logger: s.opt.Logger, OnWaiting: c.Waiting, OnFailure: s.fail,
-		Promoted: s.promoted, AvoidLocalPlacement: s.opt.Trial.Shun, SnapshotEntries: s.opt.Trial.MetadataSnapshotEntries}
+		Promoted: s.promoted, AvoidLocalPlacement: s.opt.Trial.Shun,
+		SnapshotEntries: s.opt.Trial.MetadataSnapshotEntries}
 	if err = s.openPort(ctx, &o, accept); err != nil {
 		return o, err
 	}
