@@ -29,8 +29,10 @@ func TestLevelsOff(t *testing.T) {
 		if w.systemClock {
 			periods, period = 6, week+day
 		}
+		noise := noise
 		if len(w.nodes) > 1 {
 			periods, l.visits = min(periods, 9), l.visits/2
+			noise[heap] += interNodeBuffers / 4 // small messages use only a part
 		}
 		l.visits = max(1, l.visits/max(1, w.cost))
 		live := func(l load, periods int, label string) (u usage) {
