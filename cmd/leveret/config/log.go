@@ -252,34 +252,32 @@ func (l *loader) finishLogOutputs() {
 }
 
 // Schedule is a log rotation schedule: hourly at a given minute, or daily, weekly or monthly at a
-// given hour. The zero value means never.
+// given time. The zero value means never.
 type Schedule struct {
 	enabled                    bool
 	minute, hour, weekday, day int // -1 means any
 }
 
-var schedulePattern = lazyregexp.New(`^\$(?:H(\d{1,2})|(?:W([0-6])|M(\d{1,2}))?D(\d{1,2})|W([0-6])|M(\d{1,2}))$`)
+var schedulePattern = lazyregexp.New(`^\$(?:W([0-6])|M(\d{1,2}))?(?:D(\d{1,2}))?(?:H(\d{1,2}))?$`)
 
-// parseSchedule parses values such as $H30, $D0, $W0D23 or $M1D0, as RabbitMQ does.
+// parseSchedule parses values such as $H30, $D0, $D12H30, $W0D23 or $M1D0, as RabbitMQ does.
 func parseSchedule(text string) (Schedule, error) {
 	if text == "" {
 		return Schedule{}, nil
 	}
 	m := schedulePattern().FindStringSubmatch(text)
-	if m == nil {
-		return Schedule{}, errors.New("must be of the form $H30, $D0, $W0D23 or $M1D0")
+	if m == nil || text == "$" {
+		return Schedule{}, errors.New("must be of the form $H30, $D0, $D12H30, $W0D23 or $M1D0")
 	}
-	at := func(groups ...int) int {
-		for _, g := range groups {
-			if n, err := strconv.Atoi(m[g]); err == nil {
-				return n
-			}
+	at := func(group int) int {
+		if n, err := strconv.Atoi(m[group]); err == nil {
+			return n
 		}
 		return -1
 	}
-	s := Schedule{enabled: true, minute: at(1), hour: at(4), weekday: at(2, 5), day: at(3, 6)}
-	if s.minute < 0 {
-		s.minute, s.hour = 0, max(s.hour, 0)
+	s := Schedule{enabled: true, weekday: at(1), day: at(2), hour: at(3), minute: max(at(4), 0)}
+	if s.weekday >= 0 || s.day >= 0 {
+		s.hour = max(s.hour, 0)
 	}
 	if s.minute > 59 || s.hour > 23 || s.day == 0 || s.day > 31 {
 		return Schedule{}, errors.New("time is out of range: minutes are 0 to 59, hours 0 to 23, and days " +
@@ -288,14 +286,15 @@ func parseSchedule(text string) (Schedule, error) {
 	return s, nil
 }
 
-// Next returns the first scheduled time after t, or the zero time if there is no schedule.
+// Next returns the first scheduled time after t, or the zero time if there is no schedule. A month that
+// lacks the scheduled day uses its last.
 func (s Schedule) Next(t time.Time) time.Time {
 	if !s.enabled {
 		return time.Time{}
 	}
 	n := time.Date(t.Year(), t.Month(), t.Day(), t.Hour(), s.minute, 0, 0, t.Location())
 	for !n.After(t) || s.hour >= 0 && n.Hour() != s.hour || s.weekday >= 0 && int(n.Weekday()) != s.weekday ||
-		s.day > 0 && n.Day() != s.day {
+		s.day > 0 && n.Day() != min(s.day, time.Date(n.Year(), n.Month()+1, 0, 0, 0, 0, 0, time.UTC).Day()) {
 		n = n.Add(time.Hour)
 	}
 	return n

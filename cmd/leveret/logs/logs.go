@@ -117,9 +117,6 @@ func (l *Logs) openFile(o config.Log, name string, r config.Rotation, output int
 		s.writer = l.files[n].writer
 		return s, nil
 	}
-	if err := os.MkdirAll(filepath.Dir(name), 0o750); err != nil {
-		return s, err
-	}
 	f, err := openRotatingFile(name, r, s.format)
 	if err != nil {
 		return s, err

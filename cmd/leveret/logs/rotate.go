@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,18 +28,41 @@ type rotatingFile struct {
 	info    os.FileInfo // identity of f, to detect external rotation
 	size    int64       // size of f in bytes
 	next    time.Time   // next scheduled rotation; zero means never
+	planned time.Time   // the wall-clock time from which next was computed
 
 	compressing sync.WaitGroup
 	compressErr atomic.Pointer[error] // a failure that is not reported yet
 }
 
 func openRotatingFile(name string, o config.Rotation, format formatter) (*rotatingFile, error) {
-	r := &rotatingFile{name: name, options: o, format: format, now: time.Now, next: o.Schedule.Next(time.Now())}
+	r := &rotatingFile{name: name, options: o, format: format, now: time.Now}
+	r.plan()
 	return r, r.open()
+}
+
+// plan sets the time of the next scheduled rotation.
+func (r *rotatingFile) plan() {
+	r.planned = r.now().Round(0)
+	r.next = r.options.Schedule.Next(r.planned)
+}
+
+// isDue reports whether the time of the scheduled rotation has come.
+func (r *rotatingFile) isDue() bool {
+	if r.next.IsZero() {
+		return false
+	}
+	now := r.now()
+	if r.planned.Sub(now) > time.Hour { // the clock was far ahead; a small correction must not repeat a rotation
+		r.plan()
+	}
+	return !now.Before(r.next)
 }
 
 // open opens the file by name and closes the previous one.
 func (r *rotatingFile) open() error {
+	if err := os.MkdirAll(filepath.Dir(r.name), 0o750); err != nil { // it may also be deleted while the node runs
+		return err
+	}
 	f, err := persistence.OpenMovable(r.name, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o640)
 	if err != nil {
 		return err
@@ -65,7 +89,7 @@ func (r *rotatingFile) Write(b []byte) (written int, err error) {
 	r.reportCompression()
 	for len(b) > 0 && err == nil {
 		fit := r.bytesThatFit(b)
-		if fit == 0 && r.size > 0 || !r.next.IsZero() && !r.now().Before(r.next) {
+		if fit == 0 && r.size > 0 || r.isDue() {
 			if err := r.rotate(); err != nil {
 				r.warn("cannot rotate the log file, so it keeps growing", err)
 				r.size = 0 // keep the old file, and retry after another Size bytes
@@ -108,7 +132,7 @@ func (r *rotatingFile) bytesThatFit(b []byte) int {
 // rotate renames the files and opens a new one.
 func (r *rotatingFile) rotate() error {
 	r.compressing.Wait() // compression reads NAME.0, which is about to be renamed
-	r.next = r.options.Schedule.Next(r.now())
+	r.plan()
 	for n := r.firstFree() - 1; n >= 0; n-- {
 		for _, suffix := range []string{"", ".gz"} {
 			if err := os.Rename(r.rotatedName(n)+suffix, r.rotatedName(n+1)+suffix); err != nil &&

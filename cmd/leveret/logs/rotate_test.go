@@ -110,16 +110,22 @@ func TestRotationByTime(t *testing.T) {
 	}
 	l.files[0].now = func() time.Time { return now }
 	l.files[0].next = o.Log.Rotation.Schedule.Next(now) // Open used the real clock
-	log := l.Logger()
-	log.Info("today")
-	flush(t, l)
-	now = now.Add(time.Minute)
-	log.Info("tomorrow")
-	log.Info("too")
+	for _, line := range []struct {
+		step time.Duration
+		word string
+	}{
+		{0, "today"}, {time.Minute, "tomorrow"}, {-time.Second, "adjusted"}, {time.Second, "too"},
+		{720 * time.Hour, "ahead"}, {-719 * time.Hour, "corrected"}, {24 * time.Hour, "later"},
+	} {
+		now = now.Add(line.step)
+		l.Logger().Info(line.word)
+		flush(t, l)
+	}
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := contents(t, dir+"/log"), []string{"x.log tomorrow too", "x.log.0 today"}; !slices.Equal(got, want) {
+	want := []string{"x.log later", "x.log.0 ahead corrected", "x.log.1 tomorrow adjusted too", "x.log.2 today"}
+	if got := contents(t, dir+"/log"); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -138,6 +144,19 @@ func TestReopenAfterRename(t *testing.T) {
 	log.Info("c")
 	flush(t, l)
 	if got, want := contents(t, dir), []string{"moved a", "x.log b c"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+// TestReopenWithoutDirectory checks that the log does not continue in a file that can be neither read nor rotated.
+func TestReopenWithoutDirectory(t *testing.T) {
+	l, dir := fileLogs(t, config.Rotation{})
+	if err := errors.Join(os.Rename(filepath.Join(dir, "x.log"), dir+".old"), os.Remove(dir)); err != nil {
+		t.Fatal(err)
+	}
+	l.Logger().Info("a")
+	flush(t, l)
+	if got, want := contents(t, dir), []string{"x.log a"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
