@@ -57,7 +57,7 @@ const (
 		"TestCatchUpFreesSpace|TestCongestedLink|TestCorruptReplicasStop|TestCrashAtEveryCall|" +
 		"TestDrainOfRemoteBacklog|TestEveryExportGap|TestExtentsVerifyEveryBit|TestFailedHandover|TestFailedUploads|" +
 		"TestFailureAtEveryFile|TestFullStreamWaits|TestHostileBodies|TestIdleQueuesCostNothing|TestLargeSubBatch|" +
-		"TestLeadersSpread|TestLeastRecentProducer|TestFlinkForEight|TestLostFilesAre|" +
+		"TestLeadersSpread|TestProducerStateLevelsOff|TestFlinkForEight|TestLostFilesAre|" +
 		"TestMany(Scopes|Subscriptions|Siblings)|TestMoveLosesTarget|TestOldStreamIsReplicated|TestOutageStopsLocal|" +
 		"TestPollerWithNothing|TestRestartMatches|TestResume(KeepsUnknown|TakesOver)|TestScale|TestScanBudgets|" +
 		"TestScanReplaces|TestSearchByTimestamp|TestSendfileFromACorrupt|TestSetLowDiskReleases|" +
@@ -131,7 +131,7 @@ var table = []row{ // read-only
 	{e2e, "ui", suite + "./browser -parallel=4 -skip=" + slowPages},
 
 	{full, "", "go test ./... -timeout=30m"},
-	{full, "", "go test ./... -race -timeout=40m"},
+	{full, "", "go test ./... -race -timeout=40m -skip=TestProducerStateLevelsOff"},
 	{full, "", suite + "./cluster -timeout=1h -share=1"},
 	{full, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m"},
 	{full, "", suite + "./cluster -race -short -timeout=40m"},

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// os.Open denies deletion, as a virus scanner may.
+// On Windows, os.Open denies deletion, as a virus scanner may.
 func TestFileSystemsWaitForAnotherProgram(t *testing.T) {
 	dir := t.TempDir()
 	fsys := OS(dir)
