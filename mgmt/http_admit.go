@@ -33,6 +33,8 @@ const (
 
 	// The memory that a request needs at most, while it is decoded and handled.
 	memoryPerByte, memoryPerValue = 8, 512
+	// The memory that it needs until then. An upload of up to maxPlainBodyBytes costs no more than its headers can.
+	memoryPerUploadedByte = 2
 
 	discardTimeout, maxDiscardedBytes = 5 * time.Second, 1 << 30
 )
@@ -117,8 +119,8 @@ func (r *route) admitBody(c *request) error {
 			return err
 		}
 	}
-	// Nodes that waited for each other's memory could wait in a circle.
-	if err := c.readBody(c.bodyLimit(rule.kind), c.user != nil && c.peer == nil); err != nil {
+	reserves := c.user != nil && c.peer == nil // nodes that waited for each other's memory could wait in a circle
+	if err := c.readBody(c.bodyLimit(rule.kind), reserves); err != nil {
 		return err
 	}
 	if rule.kind == importBody {
@@ -128,11 +130,10 @@ func (r *route) admitBody(c *request) error {
 		}
 	}
 	shape := broker.MeasureJSON(c.body)
-	if err := c.checkShape(rule.kind, &shape); err != nil {
+	if err := c.checkShape(rule.kind, &shape); err != nil || !reserves || len(c.body) <= freeBodyBytes {
 		return err
 	}
-	c.memory.shrink(estimateMemory(int64(len(c.body)), int64(shape.Values)))
-	return nil
+	return c.reserveMemory(&c.srv.bodies, int64(memoryPerByte*len(c.body)+memoryPerValue*shape.Values))
 }
 
 func (r *route) authorizeBody(c *request, rule bodyRule) error {
@@ -151,8 +152,6 @@ func (r *route) authorizeBody(c *request, rule bodyRule) error {
 	defer s.Close()
 	return rule.authorize(c, s)
 }
-
-func estimateMemory(size, values int64) int64 { return memoryPerByte*size + memoryPerValue*values }
 
 // bodyLimit returns how many bytes a body may have.
 func (c *request) bodyLimit(kind bodyKind) int64 {
@@ -183,10 +182,10 @@ func (c *request) readBody(limit int64, reserves bool) error {
 	} else if size < 0 {
 		size = limit
 	}
-	raw, err := io.ReadAll(io.LimitReader(c.upload, min(size, freeBodyBytes)+1))
-	if err == nil && len(raw) > freeBodyBytes {
+	raw, err := io.ReadAll(io.LimitReader(c.upload, min(size, maxPlainBodyBytes)+1))
+	if err == nil && len(raw) > maxPlainBodyBytes && size > maxPlainBodyBytes {
 		if reserves {
-			if err := c.reserveMemory(estimateMemory(size, size/2)); err != nil {
+			if err := c.reserveMemory(&c.srv.uploads, memoryPerUploadedByte*size); err != nil {
 				return err
 			}
 		}
@@ -267,7 +266,7 @@ func (c *request) refuse(err error) {
 	c.w.Header().Set("Connection", "close")
 	c.w.Header().Set("Content-Length", "0") // unless the error has a body
 	c.fail(err)
-	c.memory.shrink(0)
+	c.memory.release()
 	if conn.Flush() == nil && conn.SetReadDeadline(time.Now().Add(discardTimeout)) == nil {
 		_, _ = io.Copy(io.Discard, c.upload) // the response is complete either way
 	}

@@ -129,8 +129,8 @@ func TestEveryRouteRefusesOversizedBodies(t *testing.T) {
 			}
 		}
 	}
-	if len(s.bodies.byUser) > 0 {
-		t.Errorf("finished requests hold memory: %v", s.bodies.byUser)
+	if len(s.uploads.byUser)+len(s.bodies.byUser) > 0 {
+		t.Errorf("finished requests hold memory: %v, %v", s.uploads.byUser, s.bodies.byUser)
 	}
 }
 
@@ -298,22 +298,52 @@ func TestConcurrentBodiesHaveATotal(t *testing.T) {
 		for _, name := range []string{"a", "b", "c"} {
 			s.addUser(t, name, ".*")
 		}
+		s.opt.Broker.Budgets.SetWatermark(200 << 20)
 		large := publication(100_000)
-		stall := func(user string) io.Closer {
-			in, out := io.Pipe()
-			go s.call(user, publishToQ, in)
-			_, _ = out.Write([]byte(large[:freeBodyBytes+1])) // the handler reads it
-			synctest.Wait()
-			return out
-		}
+		stall := func(user string) io.Closer { return s.stallUpload(user, large[:maxPlainBodyBytes+1]) }
 		first := stall("a")
 		s.expectCall(t, "a", publishToQ, large, 503, "too_many_requests")
 		s.expectCall(t, "b", publishToQ, large, 200, "")
 		defer stall("b").Close()
 		s.expectCall(t, "c", publishToQ, large, 503, "too_many_requests")
-		s.expectCall(t, "a", publishToQ, publication(100), 200, "")
+		s.expectCall(t, "a", publishToQ, publication(50_000), 200, "")
 		time.AfterFunc(time.Second, func() { _ = first.Close() })
 		s.expectCall(t, "c", publishToQ, large, 200, "")
+
+		handled := reservation{&s.bodies, "c", 200 << 20}
+		s.bodies.tryReserve(handled, handled.bytes)
+		s.expectCall(t, "c", publishToQ, publication(5000), 503, "too_many_requests")
+		s.expectCall(t, "c", publishToQ, publication(100), 200, "")
+		s.expectCall(t, "c", publishToQ, strings.Repeat("[", 100_000), 400, "nested")
+		time.AfterFunc(time.Second, handled.release)
+		s.expectCall(t, "c", publishToQ, large, 200, "")
+	})
+}
+
+// stallUpload sends the start of a body of unknown size.
+func (s *Server) stallUpload(user, start string) io.Closer {
+	in, out := io.Pipe()
+	go s.call(user, publishToQ, in)
+	go out.Write([]byte(start))
+	synctest.Wait()
+	return out
+}
+
+// TestSlowUploadsBlockNoOthers has the instances of an application, which share a user, on a node with 1 GiB.
+func TestSlowUploadsBlockNoOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, stop := newMemoryServer(t)
+		defer stop()
+		s.opt.Broker.Budgets.SetWatermark(600 << 20)
+		s.expectCall(t, "", "PUT /api/queues/%2F/q", "", 201, "")
+		s.addUser(t, "app", ".*")
+		large := publication(500_000)
+		defer s.stallUpload("app", large[:100_000]).Close()
+		s.expectCall(t, "app", publishToQ, large, 200, "")
+		for range 20 {
+			defer s.stallUpload("app", large[:20_000]).Close()
+		}
+		s.expectCall(t, "app", publishToQ, large, 200, "")
 	})
 }
 

@@ -99,7 +99,7 @@ func (e *endpoint) serve(c *request) {
 		return
 	}
 	succeeded := false
-	defer c.memory.shrink(0)
+	defer c.memory.release()
 	defer func() { c.finish(succeeded) }()
 	err := r.serve(c)
 	if succeeded = err == nil; !succeeded {

@@ -13,8 +13,8 @@ const (
 	bodyMemoryTimeout                = 10 * time.Second
 )
 
-// bodyMemory limits the memory of the request bodies that a node handles at a time. A user counts with at most half of
-// the total, so that one user's slow uploads cannot block the others. A request is admitted while its user and the
+// bodyMemory limits the memory of the request bodies that a node receives, or handles, at a time. A user counts with
+// at most half of the total, so that one user cannot block the others. A request is admitted while its user and the
 // total are below their limits, so each of two users can exceed them by one request of any size.
 type bodyMemory struct {
 	mu     sync.Mutex
@@ -50,31 +50,31 @@ func (m *bodyMemory) tryReserve(r reservation, total int64) <-chan struct{} {
 	return nil
 }
 
-// shrink releases all but keep bytes.
-func (r *reservation) shrink(keep int64) {
-	if keep >= r.bytes {
+func (r *reservation) release() {
+	if r.bytes == 0 {
 		return
 	}
 	m := r.from
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.byUser[r.user] -= r.bytes - keep; m.byUser[r.user] == 0 {
+	if m.byUser[r.user] -= r.bytes; m.byUser[r.user] == 0 {
 		delete(m.byUser, r.user)
 	}
-	if r.bytes = keep; m.freed != nil {
+	if r.bytes = 0; m.freed != nil {
 		close(m.freed)
 		m.freed = nil
 	}
 }
 
-// reserveMemory waits for the memory of the request's body, which it holds until the request ends.
-func (c *request) reserveMemory(bytes int64) error {
-	r := reservation{&c.srv.bodies, c.user.Name(), bytes}
+// reserveMemory waits for the memory of the request's body, which replaces its earlier reservation.
+func (c *request) reserveMemory(from *bodyMemory, bytes int64) error {
+	r := reservation{from, c.user.Name(), bytes}
 	total := max(cmp.Or(c.broker().Budgets.HTTPBodies.Limit(), defaultBodyMemory), minBodyMemory)
 	timeout := time.After(bodyMemoryTimeout)
 	for {
 		freed := r.from.tryReserve(r, total)
 		if freed == nil {
+			c.memory.release()
 			c.memory = r
 			return nil
 		}
