@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -51,6 +52,23 @@ func later(x, y stream.Loss) stream.Loss {
 	return stream.Loss{Offsets: max(x.Offsets, y.Offsets), Outcomes: max(x.Outcomes, y.Outcomes)}
 }
 
+// redate replaces the times from a clock that was ahead, which would hide a new loss.
+func (r *lossRecord) redate(now time.Time, withOutcomes bool) {
+	redated := func(l stream.Loss) stream.Loss {
+		if stream.IsAhead(l.Offsets, now) {
+			l.Offsets = uint64(now.UnixMicro())
+		}
+		if withOutcomes && stream.IsAhead(l.Outcomes, now) {
+			l.Outcomes = uint64(now.UnixMicro())
+		}
+		return l
+	}
+	r.Own, r.Shared = redated(r.Own), redated(r.Shared)
+	for id, l := range r.Streams {
+		r.Streams[id] = redated(l)
+	}
+}
+
 // load reads the stored record. If that is corrupt, the losses that it listed may not be repaired yet.
 func (ls *Losses) load() {
 	if len(ls.opt.LossRecord) > 0 && json.Unmarshal(ls.opt.LossRecord, &ls.record) != nil {
@@ -76,6 +94,7 @@ func (ls *Losses) Note(d DataLoss) {
 		return
 	}
 	ls.edit(func(r *lossRecord) {
+		r.redate(ls.opt.Clock.Now(), own.Outcomes != 0)
 		if r.Own, r.Shared = later(r.Own, own), later(r.Shared, shared); r.Streams == nil {
 			r.Streams = map[uint64]stream.Loss{}
 		}

@@ -104,10 +104,13 @@ func (s *streamState) restoreRanges() {
 // present time, which also covers the other nodes of a restored cluster.
 func (l LossRepair) begin(w *workspace, key stateKey, lostAt uint64) bool {
 	q := l.q
-	if repairedAt, _ := q.stream.table.get(key); repairedAt >= lostAt {
+	q.now(w)
+	repairedAt, _ := q.stream.table.get(key)
+	// A repair under a clock that was ahead says nothing about a loss under a correct one.
+	isDoubtful := lostAt > 0 && stream.IsAhead(repairedAt, w.now) && !stream.IsAhead(lostAt, w.now)
+	if repairedAt >= lostAt && !isDoubtful {
 		return false
 	}
-	q.now(w)
 	q.stream.table.set(key, max(lostAt, uint64(w.now.UnixMicro())))
 	return true
 }

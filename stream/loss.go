@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/leveretmq/leveret/stream/records"
 )
@@ -17,6 +18,11 @@ type Loss struct {
 	Offsets uint64 `json:"offsets,omitempty"`
 	// Outcomes is set if the aborts of Kafka transactions may be lost, while their batches are not.
 	Outcomes uint64 `json:"outcomes,omitempty"`
+}
+
+// IsAhead reports whether the time of a Loss or of its repair stems from a clock that was ahead of now.
+func IsAhead(micros uint64, now time.Time) bool {
+	return int64(micros/1000) > now.UnixMilli()+MaxClockSkew
 }
 
 // AnyProducer is the producer of a Lost outcome whose batches could not be read. In a Marker, it stands for all

@@ -1,0 +1,32 @@
+package broker
+
+import (
+	"testing"
+	"time"
+
+	"github.com/leveretmq/leveret/broker/feature"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/stream"
+)
+
+type stoppedClock struct {
+	queue.Clock
+	at time.Time
+}
+
+func (c stoppedClock) Now() time.Time { return c.at }
+
+func TestLossFromAClockThatWasAheadHidesNoLaterOne(t *testing.T) {
+	now := time.Now()
+	ls := &Losses{features: &feature.Set{}, opt: &Options{SaveLossRecord: func([]byte) error { return nil }}}
+	ls.record.Uniform = true
+	for _, at := range []time.Time{now.Add(time.Hour), now} {
+		ls.opt.Clock = stoppedClock{at: at}
+		ls.Note(DataLoss{Records: true, Definitions: true, Truncated: []uint64{1}})
+	}
+	micros := uint64(now.UnixMicro())
+	if got := ls.of(&meta.Queue{ID: 1}, true); got != (stream.Loss{Offsets: micros, Outcomes: micros}) {
+		t.Errorf("the loss is %+v, want the time %d", got, micros)
+	}
+}
