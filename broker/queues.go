@@ -120,7 +120,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		o.DefaultPriority = 0 // its rows do not start with properties
 	}
 	if args.Type == "stream" {
-		o.Retention = &queue.RetentionOptions{Archiver: b.Archives.node, Compactor: b.Compaction,
+		o.Retention = &queue.RetentionOptions{Archiver: b.Archives.node, Compactor: b.Compaction, Logger: b.opt.Logger,
 			SizeIsMinimum: b.vhosts[def.VHost].isSizedPartition(def.Name), Stale: b.limitGate.isStale,
 			Losses: b.Losses.keeperOf(def), Upgraded: func() bool { return b.Features.Supports(feature.Version8) }}
 	}

@@ -182,7 +182,6 @@ func (q *Queue) delete(w *workspace) int {
 func (q *Queue) dropState() {
 	q.aux.uncountProducers()
 	q.closed, q.work, q.annotations, q.aux = true, nil, nil, nil
-	q.stream.reportOffsets(q)
 	q.consumerSet, q.pages, q.tasks = consumerSet{}, pageCache{scheduled: q.pages.scheduled}, pendingTasks{}
 	// Stats must keep reporting these counts after the state machine is replaced.
 	removals := q.state.removals

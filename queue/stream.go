@@ -164,21 +164,11 @@ func (b *Batch) addStreamRefs(o *op) {
 	}
 }
 
-// nextTime returns the time for a new message. It hides small differences between clocks, but does not let a clock
-// that was far ahead date all later messages; see stream.MaxClockSkew.
-func (s *streamState) nextTime(q *Queue, w *workspace) int64 {
-	q.now(w)
-	now, last, upgraded := w.now.UnixMilli(), s.lastTime, q.opt.Retention.Upgraded
-	if now > 0 && last-now > stream.MaxClockSkew && (upgraded == nil || upgraded()) {
-		return now
-	}
-	return max(now, last)
-}
-
 // addToStream accounts for a new record. If the stream has a log, the caller stores the record there
 // and then calls place.
 func (q *Queue) addToStream(r *stream.Record) {
 	s := q.stream
+	s.noteStep(r)
 	s.lastTime, s.appended, s.active = r.Time, true, true
 	if q.opt.Replicated {
 		return
@@ -249,7 +239,8 @@ func (q *Queue) deleteStream(w *workspace) {
 		return
 	}
 	s.visitLive(func(pos uint64, size uint32) { w.append().Release(pos, size) })
-	s.records, s.table = nil, stateTable{}
+	s.dropTable(q)
+	s.records = nil
 	s.store.Close()
 }
 
@@ -276,5 +267,6 @@ func (q *Queue) exportStream(to Successor) {
 		to.Record(r.index, r.loc, r.size, (&attribute{state: &r.stateValue}).append(nil))
 	}
 	s.store.SetOwner(nil)
-	s.records, s.table, s.store = nil, stateTable{}, stream.NewMemoryStore()
+	s.dropTable(q)
+	s.records, s.store = nil, stream.NewMemoryStore()
 }

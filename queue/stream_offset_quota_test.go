@@ -1,7 +1,9 @@
 package queue
 
 import (
+	"log/slog"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/quota"
@@ -18,7 +20,8 @@ func newLedger(share int) *quota.Ledger {
 func TestPassedOffsetsGiveWayAtTheNodeTotal(t *testing.T) {
 	const room = 100
 	f, ledger := newFilesFixture(t), newLedger(room*(offsetOverhead+4))
-	f.q.opt.Memory.Quotas = ledger
+	var log strings.Builder
+	f.q.opt.Memory.Quotas, f.q.opt.Retention.Logger = ledger, slog.New(slog.NewTextHandler(&log, nil))
 	s := f.connect()
 	s.append("", 1, 2, 3, 4)
 	f.log.sync()
@@ -35,8 +38,17 @@ func TestPassedOffsetsGiveWayAtTheNodeTotal(t *testing.T) {
 	want := room/2 + 2 // a consumer that has processed offset 1 has missed nothing
 	equal(t, []any{len(f.q.StoredOffsets()), ledger.Used(quota.StreamOffsets, "/")},
 		[]any{want, want * (offsetOverhead + 4)})
+	equal(t, []int{strings.Count(log.String(), "not stored"), strings.Count(log.String(), "dropped")}, []int{1, 1})
 	f.q.EndLeadership()
 	equal(t, ledger.Used(quota.StreamOffsets, "/"), 0)
 	f.restartWith(false, "x-queue-type", "stream")
 	equal(t, len(f.q.StoredOffsets()), want)
+}
+
+func TestDeletedStreamReturnsItsOffsets(t *testing.T) {
+	f := newFilesFixture(t)
+	f.connect().StoreOffset("name", 0)
+	equal(t, f.used(quota.StreamOffsets), offsetOverhead+4)
+	f.q.runPass(func(w *workspace) { f.q.delete(w) })
+	equal(t, f.used(quota.StreamOffsets), 0)
 }

@@ -166,7 +166,8 @@ func (q *Queue) restoreStream(w *workspace) {
 		s.restoreOutcomes()
 		q.refillStore(w, floor)
 	}
-	q.stream.restoreArchive()
+	s.restoreSteps()
+	s.restoreArchive()
 	s.store.Trim(floor)
 	if start, ok := s.table.get(stateKey{kind: stateStart}); q.opt.Replicated && (!ok || start < floor) {
 		// With this record, a replica can tell a missing first file from one that retention deleted.

@@ -2,6 +2,7 @@ package queue
 
 import (
 	"cmp"
+	"log/slog"
 	"time"
 
 	"github.com/leveretmq/leveret/queue/topicconfig"
@@ -25,6 +26,7 @@ type RetentionOptions struct {
 	Archiver      stream.Archiver  // if nil, the stream ignores its ArchiveSettings
 	Compactor     stream.Compactor // if nil, the stream is not compacted
 	Losses        LossKeeper       // if nil, the stream repairs no stream.Loss
+	Logger        *slog.Logger     // may be nil
 	SizeIsMinimum func() bool      // for a legacy Kafka topic; see stream.Retention.IsMinimum
 	// Stale, unless nil, reports whether the node may have missed a change of the settings. Retention and compaction
 	// wait meanwhile. It is called with the queue's mutex held.

@@ -50,6 +50,7 @@ const (
 
 	statePack      stateKind = 49 // a producerPack
 	stateForgotten stateKind = 50 // see upkeep.forgetFinished; it has no name
+	stateSteps     stateKind = 51 // see streamState.noteStep; it has no name
 )
 
 // space returns the stream.Space of a kind, or false if it has none.

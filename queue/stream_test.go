@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"testing"
 	"time"
-	"unsafe"
 
 	"github.com/leveretmq/leveret/message"
 )
@@ -220,9 +219,7 @@ func TestStreamRetentionAfterClockSetBack(t *testing.T) {
 		f.publish(fmt.Sprint(i))
 	}
 	f.sched.advance(30 * time.Minute)
-	// Set back only the wall clock. In a time.Time, its seconds are stored above 30 bits of
-	// nanoseconds, and the monotonic reading is a separate field.
-	*(*uint64)(unsafe.Pointer(&f.sched.now)) -= 7200 << 30
+	f.stepOnlyWallClock(-2 * time.Hour)
 	f.sched.advance(29 * time.Minute)
 	f.checkCounts(10, 0)
 	if at := f.sched.ticks[f.q]; at.Sub(f.sched.now) < time.Minute {

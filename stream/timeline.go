@@ -72,8 +72,27 @@ func (s *Store) addStep(step sighting) {
 		s.steps = append(s.steps, step)
 	} else if s.steps[i].end > step.end {
 		s.steps = slices.Insert(s.steps, i, step)
+	} else if s.steps[i].first == step.end { // from RestoreStep
+		s.steps[i] = step
 	}
 	s.steps = s.steps[max(len(s.steps)-maxSteps, 0):]
+}
+
+// RestoreStep tells the Store that the time once fell from before to after at an offset. The messages from there on
+// then count as no older than before. If that is in the future, either clock may be the wrong one, and they count as no
+// older than they are by the present clock, whatever it shows later.
+func (s *Store) RestoreStep(offset uint64, before, after int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.clock == nil {
+		return
+	}
+	now := s.clock.Now()
+	if before > now.UnixMilli()+MaxClockSkew {
+		before = after
+	}
+	age := time.Duration(max(now.UnixMilli()-before, 0)) * time.Millisecond
+	s.addStep(sighting{first: offset, end: offset, at: now.Add(-age)})
 }
 
 // FindSteps dates the segments whose times are in the future by the segments that follow them. archived, unless nil,
