@@ -6,6 +6,7 @@ import "encoding/binary"
 // is written only if a queue needs it. Times are in Unix milliseconds.
 type attribute struct {
 	deadline        int64       // 0 means none
+	lifetime        int64       // milliseconds that were left until deadline; 0 if not stored
 	headSize        int         // payload bytes that precede the body; 0 if not stored
 	priority        uint8       // as published; each queue caps it at its own maximum
 	key             string      // deduplication key
@@ -40,6 +41,8 @@ const (
 	attrAnnotated = 15 // 8 bytes sequence number; the only field of an annotationRecord
 	attrBucket    = 16 // see bucketState.attribute; the only field of its auxRecord
 	attrProducer  = 17 // see producerEpoch.attribute; the only field of its auxRecord
+
+	attrLifetime = 18 // an unsigned varint; always the last field
 )
 
 // MessageCount returns how many sequence numbers the record with this attribute takes.
@@ -80,7 +83,10 @@ func (a *attribute) append(dst []byte) []byte {
 			dst = binary.LittleEndian.AppendUint64(append(dst, attrPublished), uint64(s.issued))
 		}
 	}
-	return a.work.append(dst)
+	if dst = a.work.append(dst); a.lifetime != 0 {
+		dst = binary.AppendUvarint(append(dst, attrLifetime), uint64(a.lifetime))
+	}
+	return dst
 }
 
 func (a *workAttribute) append(dst []byte) []byte {
@@ -104,7 +110,7 @@ func (a *workAttribute) append(dst []byte) []byte {
 }
 
 // parse decodes the output of append, up to the first unknown field.
-func (a *workAttribute) parse(b []byte) {
+func (a *workAttribute) parse(b []byte) (rest []byte) {
 	for le := binary.LittleEndian; ; {
 		switch {
 		case len(b) >= 9 && b[0] == attrDue:
@@ -118,7 +124,7 @@ func (a *workAttribute) parse(b []byte) {
 		case len(b) >= 9 && b[0] == attrPublished:
 			a.published, b = int64(le.Uint64(b[1:])), b[9:]
 		default:
-			return
+			return b
 		}
 	}
 }
@@ -164,7 +170,10 @@ func parseAttribute(b []byte) attribute {
 			}
 			return a
 		default:
-			a.work.parse(b) // these fields come last
+			if b = a.work.parse(b); len(b) > 0 && b[0] == attrLifetime { // these fields come last
+				lifetime, _ := binary.Uvarint(b[1:])
+				a.lifetime = int64(lifetime)
+			}
 			return a
 		}
 	}

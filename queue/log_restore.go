@@ -34,7 +34,7 @@ func (q *Queue) Restore(pos uint64, size uint32, flags uint8, index uint64, attr
 	deadline := int64(noDeadline)
 	a := parseAttribute(attr)
 	if a.deadline != 0 {
-		deadline = q.fromUnixMilli(a.deadline)
+		deadline = q.restoredDeadline(&a)
 		q.state.timed++
 	}
 	e.meta |= headMeta(a.headSize) | uint32(min(a.priority, q.opt.Arguments.MaxPriority))<<priorityShift

@@ -60,3 +60,48 @@ func TestStoredDeadlineIgnoresEpoch(t *testing.T) {
 		}
 	}
 }
+
+func TestDeadlineFromAClockThatWasAhead(t *testing.T) {
+	minute, second := []any{"x-message-ttl", int32(60_000)}, []any{"x-message-ttl", int32(1000)}
+	withIDs := append([]any{"x-id-by", "message-id"}, minute...)
+	for name, c := range map[string]struct {
+		before, after []any
+		expiration    int64
+	}{
+		"queue TTL":   {minute, minute, -1},
+		"lowered TTL": {minute, second, -1},
+		"removed TTL": {minute, nil, -1},
+		"expiration":  {nil, second, 60_000},
+		"work queue":  {withIDs, withIDs, -1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t, true, table(c.before...))
+			correct := f.sched.now
+			f.sched.advance(30 * 24 * time.Hour)
+			f.publishTTL("ahead", c.expiration)
+			f.sched.now = correct
+			f.restartWith(false, c.after...)
+			f.publishTTL("behind it", 1000)
+			f.sched.advance(time.Minute - time.Millisecond)
+			f.checkCounts(2, 0)
+			f.sched.advance(2 * time.Millisecond)
+			f.checkCounts(0, 0)
+		})
+	}
+}
+
+func TestRetryDelayFromAClockThatWasAhead(t *testing.T) {
+	args := []any{"x-delayed-retry-min", int32(60_000)}
+	f := newFixture(t, true, table(args...))
+	correct := f.sched.now
+	f.sched.advance(30 * 24 * time.Hour)
+	f.publish("ahead")
+	c, _ := f.consume(ConsumerOptions{})
+	f.settle(func(b *Batch) { b.Nack(c, 1, 1) })
+	f.sched.now = correct
+	f.restartWith(false, args...)
+	f.sched.advance(time.Minute - time.Millisecond)
+	equal(t, f.q.state.ready, 0)
+	f.sched.advance(2 * time.Millisecond)
+	equal(t, f.q.state.ready, 1)
+}
