@@ -155,7 +155,11 @@ func (f *freeSpace) read(disk persistence.FS) (int64, error) {
 
 // startMonitor sets up the resource monitor, and starts it if the options contain watermarks.
 func (s *Server) startMonitor() {
-	s.monitor.memoryUsed, s.monitor.setAlarm = MemoryUsed, s.broker.Alarms.Set
+	s.monitor.memoryUsed, s.monitor.setAlarm = MemoryUsed, func(a broker.Alarm, raised bool) {
+		if s.broker.Alarms.Set(a, raised); raised && a == broker.MemoryAlarm {
+			s.stores.ReleaseMemory() // a stream otherwise waits for more messages, which the alarm blocks
+		}
+	}
 	if used := s.opt.Trial.MemoryUsed; used != nil {
 		s.monitor.memoryUsed = used
 	}

@@ -252,6 +252,20 @@ func (n *Stores) largestLocked() (largest []*Store) {
 	return largest
 }
 
+// ReleaseMemory asks the workers to flush all messages, which an idle stream would keep in memory. n may be nil.
+func (n *Stores) ReleaseMemory() {
+	if n == nil {
+		return
+	}
+	n.mu.Lock()
+	holders := slices.DeleteFunc(slices.Collect(maps.Keys(n.sizes)), func(s *Store) bool { return n.failing[s] })
+	n.mu.Unlock()
+	slices.SortFunc(holders, func(a, b *Store) int { return cmp.Compare(a.id, b.id) })
+	for _, s := range holders {
+		s.force()
+	}
+}
+
 // finish handles the result of s.work, and releases the publishers if the backlog is over.
 func (n *Stores) finish(s *Store, err error) {
 	n.mu.Lock()

@@ -108,6 +108,24 @@ func TestMemoryAlarmEnds(t *testing.T) {
 	})
 }
 
+// TestMemoryAlarmFlushesStreams leaves a stream with less than it collects for a flush, whose size is not scaled here.
+func TestMemoryAlarmFlushesStreams(t *testing.T) {
+	forEach(t, func(h habit) bool { return h.name == "stream" }, func(w *world) {
+		w.prepare = queueOf("stream", nil)
+		w.open(fmt.Sprintln("vm_memory_high_watermark.absolute =", watermark), func(o *server.Options) {
+			scale(o)
+			o.Trial.StreamFlushBytes = 0
+		})
+		w.run(firstClients)
+		idle := w.measure("idle")[heap]
+		w.run(load{visits: 12, messages: 24, size: 10_000})
+		time.Sleep(2 * rest)
+		other := watermark - (w.measure("full")[heap]-idle)/2
+		w.memoryUsed.Store(watermark + 1)
+		w.recover("memory", func() { w.memoryUsed.Store(other + w.measure("alarm")[heap] - idle) })
+	})
+}
+
 // TestDiskAlarmEnds lets a habit's data reach a quarter into the space that the alarm reserves.
 func TestDiskAlarmEnds(t *testing.T) {
 	forEach(t, func(h habit) bool { return h.fillsDisk }, func(w *world) {
