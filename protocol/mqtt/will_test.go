@@ -44,6 +44,23 @@ func TestWillsWaitDuringAnAlarm(t *testing.T) {
 	})
 }
 
+func TestOverdueWillsPassOnlyAMemoryAlarm(t *testing.T) {
+	for alarm, want := range map[broker.Alarm]int{broker.MemoryAlarm: 1, broker.DiskAlarm: 0} {
+		withNode(t, Options{}, func(n *testNode) {
+			n.bind("wills", "will", nil)
+			n.broker.Alarms.Force(alarm, true)
+			n.dial(v5).Connect(mqtttest.Packet{ClientID: "gone", CleanStart: true,
+				Will: &mqtttest.Packet{Topic: "will", QoS: 1, Retain: true, Payload: "offline"}}).Close()
+			if pass(9 * time.Minute); n.messages("wills") != 0 {
+				t.Errorf("%s: the will has not waited", alarm)
+			}
+			if pass(2 * time.Minute); n.messages("wills") != want || n.records() != 1-want {
+				t.Errorf("%s: got %d wills and %d records", alarm, n.messages("wills"), n.records())
+			}
+		})
+	}
+}
+
 func TestDelayedWillIsAuthorizedWhenDue(t *testing.T) {
 	withNode(t, Options{}, func(n *testNode) {
 		n.addTakeoverUsers()

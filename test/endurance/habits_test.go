@@ -54,7 +54,7 @@ var habits = []habit{ // read-only
 	{name: "mqtt-qos2", prepare: topicQueue, visit: publishQoS2, drain: consume, fillsMemory: manyClients},
 	{name: "mqtt-retained", visit: retainForever, drain: deleteRetained, fillsMemory: load{40, 50, 100}, fillsDisk: true},
 	{name: "mqtt-retained-expiry", visit: retainForAnHour, left: retained, fillsMemory: load{40, 50, 100}, fillsDisk: true},
-	{name: "mqtt-wills", visit: leaveWill},
+	{name: "mqtt-wills", visit: leaveWill, fillsMemory: manyClients},
 	{name: "stomp", prepare: queueOf(classic, nil), visit: useSTOMP, drain: consume},
 	{name: "stream-protocol", prepare: expiringStream(shared), visit: useStream(false), left: stored(shared), fillsDisk: true},
 	{name: "stream-references", prepare: expiringStream(shared), visit: useStream(true), drain: replaceStream, fillsMemory: load{800, 1, 100}},

@@ -130,13 +130,13 @@ func (l *leader) load() error {
 
 // step does some of the work that is due. It returns when more is, or 0 if a wakeup will tell.
 func (l *leader) step() (next int64, err error) {
-	now, alarm, compact := l.now(), l.st.hasAlarm(), false
+	now, alarms, compact := l.now(), l.st.b.Alarms.Raised(), false
 	var expiring []string
 	_, err = l.q.UseTable(func(t *queue.Table) {
 		if compact = l.index.needsCompaction(); compact {
 			l.index.added = 0
 		}
-		next = l.handleDue(t, now, alarm)
+		next = l.handleDue(t, now, alarms)
 		expiring, l.expiring = l.expiring, nil
 	})
 	if err == nil && expiring != nil {
@@ -149,7 +149,8 @@ func (l *leader) step() (next int64, err error) {
 }
 
 // handleDue removes expired messages and starts to publish the wills that are due.
-func (l *leader) handleDue(t *queue.Table, now int64, alarm bool) (next int64) {
+func (l *leader) handleDue(t *queue.Table, now int64, alarms []broker.Alarm) (next int64) {
+	alarm, diskAlarm := len(alarms) > 0, slices.Contains(alarms, broker.DiskAlarm)
 	for range maxSteps {
 		switch e := l.index.earliest(); {
 		case e == nil:
@@ -161,9 +162,9 @@ func (l *leader) handleDue(t *queue.Table, now int64, alarm bool) (next int64) {
 			l.expiring = append(l.expiring, strings.TrimSuffix(e.key, keySeparator))
 		case e.will == nil:
 			l.remove(t, e)
-		case alarm:
+		case diskAlarm || alarm && now-e.deadline < memoryAlarmPatience.Milliseconds():
 			return now + alarmRetry.Milliseconds()
-		case e.will.principal != "" && (l.flights.rows >= maxFlights/2 || l.flights.bytes >= maxFlightBytes/2):
+		case !alarm && e.will.principal != "" && (l.flights.rows >= maxFlights/2 || l.flights.bytes >= maxFlightBytes/2):
 			l.index.setDeadline(e, now+alarmRetry.Milliseconds()) // a slow backend must not delay the other wills
 		case l.flights.rows >= maxFlights || l.flights.bytes >= maxFlightBytes:
 			return 0

@@ -30,6 +30,9 @@ const (
 	backendPatience = 10 * time.Minute
 	// alarmRetry is how often the wills that wait for the end of an alarm check for it.
 	alarmRetry = time.Second / 2
+	// memoryAlarmPatience is how long a due will waits for the end of a memory alarm. Only publishing frees the memory
+	// of its session, which may be what keeps the alarm raised.
+	memoryAlarmPatience = 10 * time.Minute
 
 	// maxFlights and maxFlightBytes limit the wills of a virtual host that are being published.
 	maxFlights     = 1024
