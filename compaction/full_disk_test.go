@@ -3,6 +3,7 @@ package compaction
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -10,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -17,7 +19,8 @@ import (
 // smallDisk limits the size of the files of streams.
 type smallDisk struct {
 	*persistence.MemoryFS
-	capacity atomic.Int64
+	capacity  atomic.Int64
+	noReserve atomic.Bool // the reserve neither grows nor has space to lend
 }
 
 func newSmallDisk(fs *persistence.MemoryFS) *smallDisk {
@@ -41,6 +44,9 @@ func (d *smallDisk) leave(free int64)     { d.capacity.Store(d.used() + free) }
 func (d *smallDisk) Free() (int64, error) { return d.capacity.Load() - d.used(), nil }
 
 func (d *smallDisk) OpenFile(name string, create bool) (persistence.File, error) {
+	if d.noReserve.Load() && strings.Contains(name, "reserve") {
+		return nil, syscall.ENOSPC
+	}
 	f, err := d.MemoryFS.OpenFile(name, create)
 	return smallFile{f, d}, err
 }
@@ -178,5 +184,132 @@ func TestDiskAlarmCompactsEverythingOlderThanTheLag(t *testing.T) {
 		alarm.Store(true)
 		r.expectAfter(50*time.Second, 0, 1)
 		r.expectAfter(20*time.Second, 1)
+	})
+}
+
+// Transactions abort or stay open, tombstones are due, the disk is too small for most rewrites, and the power fails.
+func TestRandomHistoriesOnASmallDisk(t *testing.T) {
+	for seed := range uint64(testsize.Pick(300, 30, 10)) {
+		synctest.Test(t, func(t *testing.T) { testRandomHistoryOnASmallDisk(t, seed) })
+	}
+}
+
+func testRandomHistoryOnASmallDisk(t *testing.T, seed uint64) {
+	const segment = 20_000
+	rng, original := rand.New(rand.NewPCG(seed, 0)), open(t, nil, 1<<30)
+	disk := newSmallDisk(persistence.NewMemoryFS())
+	r := openOn(t, disk, segment)
+	var aborts []stream.Outcome
+	var end, known uint64 // the transactions from known on are open
+	restart := func() {
+		r.Stores().Close()
+		disk = newSmallDisk(disk.Crash(rng))
+		r = openOn(t, disk, segment)
+		r.RestoreOutcomes(slices.Clone(aborts), known)
+	}
+	defer func() {
+		if t.Failed() {
+			t.Log("seed", seed)
+		}
+	}()
+	for round := range 8 {
+		for range 1 + rng.IntN(25) {
+			key, value := fmt.Sprint(rng.IntN(4)), strings.Repeat("v", 1500)
+			if end < 15 { // the first segment is mostly current
+				key = fmt.Sprint(end)
+			} else if rng.IntN(5) == 0 {
+				key, value = fmt.Sprint(rng.IntN(6)), "-"
+			}
+			if end = max(original.add(set(key, value)), r.add(set(key, value))); rng.IntN(6) == 0 {
+				aborts = append(aborts, stream.Outcome{ProducerID: -1, State: stream.Aborted, First: end - 1, End: end})
+			}
+		}
+		check(t, r.Flush())
+		known = max(known, end-rng.Uint64N(min(end, 3)))
+		original.RestoreOutcomes(slices.Clone(aborts), known)
+		r.RestoreOutcomes(slices.Clone(aborts), known)
+		synctest.Wait()
+		_ = disk.Remove("stream/reserve.compacting")
+		if disk.leave(margin + rng.Int64N(segment)); round == 7 {
+			disk.leave(1 << 30)
+		}
+		disk.noReserve.Store(true)
+		steps := rng.IntN(12)
+		disk.SetFault(func(_ int, op, _ string) error {
+			if op == "rename" || op == "syncdir" {
+				steps--
+			}
+			if steps < 0 && round < 7 {
+				return persistence.ErrPowerCut
+			}
+			return nil
+		})
+		r.SetPurge(rng.Uint64N(known + 1)) // as in a replica that has copied files which are not compacted
+		r.compact(end)
+		restart()
+		r.ForgetAborts(r.Progress().Cleaned)
+		r.verify(original)
+	}
+	if r.Progress().Cleaned != known {
+		t.Fatalf("got %+v, want offset %d", r.Progress(), known)
+	}
+}
+
+// Streams whose messages are all current borrow for their flushes, and have nothing to give back.
+func TestCurrentStreamsLeaveTheReserve(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		disk := newSmallDisk(persistence.NewMemoryFS())
+		r := openOn(t, disk, testSegment)
+		for range 10 {
+			addKeys(0, 10, r)
+		}
+		check(t, r.Flush())
+		synctest.Wait()
+		disk.leave(0)
+		for id := range uint64(40) {
+			s, err := r.Stores().Open(id+2, stream.Name{}, false)
+			check(t, err)
+			s.SetLimits(stream.Limits{SegmentBytes: testSegment, SegmentAge: time.Hour, Compacted: true})
+			other := &replica{Store: s, t: t, node: r.node}
+			addKeys(0, 3, other)
+			other.compact(3)
+		}
+		if r.compact(100); r.Progress().Cleaned != 100 {
+			t.Fatalf("got %+v", r.Progress())
+		}
+	})
+}
+
+// The newest file shrinks before anything is compacted in order. Its segment must not continue after a restart:
+// recovery would not recognize a file that has replaced two, without Progress.Cleaned.
+func TestNewestSegmentShrinksFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const segment = 100_000
+		rng, original := rand.New(rand.NewPCG(1, 0)), open(t, nil, 1<<30)
+		disk := newSmallDisk(persistence.NewMemoryFS())
+		for round := range 2 {
+			disk.noReserve.Store(true)
+			r := openOn(t, disk, segment)
+			if round == 0 {
+				addKeys(0, 10, r, original)
+			}
+			for range 3 {
+				addKeys(20, 21, r, original)
+			}
+			check(t, r.Flush())
+			disk.leave(margin + segment/2)
+			disk.SetFault(func(_ int, op, name string) error {
+				if op == "remove" && strings.HasSuffix(name, ".seg") {
+					return persistence.ErrPowerCut
+				}
+				return nil
+			})
+			r.compact(r.Status().End)
+			r.Stores().Close()
+			disk = newSmallDisk(disk.Crash(rng))
+		}
+		if got := openOn(t, disk, segment).verify(original); len(got) != 11 {
+			t.Errorf("%d messages remain", len(got))
+		}
 	})
 }

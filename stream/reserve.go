@@ -82,11 +82,16 @@ func (r *reserve) set(s *Store, need int64) {
 	}
 }
 
-// borrow frees nothing unless the reserve has all the bytes.
+// borrow frees nothing unless the reserve has all the bytes. A flush of current messages never repays them, so only a
+// complete reserve lends its second half, which suffices for any segment that is mostly superseded.
 func (r *reserve) borrow(bytes int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.disk != nil && r.disk.Reserved() >= bytes && r.disk.Borrow(bytes) > 0
+	if r.disk == nil {
+		return false
+	}
+	have := r.disk.Reserved()
+	return have >= bytes && (have >= r.largest || have-bytes >= r.largest/2) && r.disk.Borrow(bytes) > 0
 }
 
 // updateReserve is called when the files or the limits may have changed. s.ioMu must be held.
