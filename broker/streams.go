@@ -360,13 +360,19 @@ func (st *Stream) LocalStore() *stream.Store {
 	return st.b.localStore(st.id)
 }
 
-// CheckStreamPublish checks that the disk has space for an append of the given size. The caller must
-// append right afterwards. If ok is false, the disk alarm stays raised until there is space. An error
+// ReserveStreamPublish reserves disk space for an append of the given size. If ok is true, the caller must call
+// ReleaseStreamPublish after the append. Otherwise the disk alarm stays raised until there is space. An error
 // means that the append can never fit.
-func (s *Session) CheckStreamPublish(bytes int) (ok bool, err error) {
+func (s *Session) ReserveStreamPublish(bytes int) (ok bool, err error) {
 	p := Publisher{s: s}
-	defer p.releaseReservation()
 	return p.reserve(bytes)
+}
+
+// ReleaseStreamPublish ends a reservation, whether or not the append was made.
+func (s *Session) ReleaseStreamPublish(bytes int) {
+	if log := s.b.opt.Log; log != nil && bytes >= largePublishBytes {
+		log.Release(bytes)
+	}
 }
 
 // StreamStats returns the statistics of this node's segment writer.

@@ -192,7 +192,9 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 		refusal = c.checkBatchSize(b.topic, rules, len(b.data))
 	}
 	if refusal == nil && err == nil {
-		info, refusal, err = c.checkBatch(b.data)
+		if info, refusal, err = c.checkBatch(b.data); refusal == nil && err == nil {
+			defer c.session.ReleaseStreamPublish(len(b.data))
+		}
 	}
 	if err != nil {
 		return err
@@ -244,7 +246,7 @@ func (c *conn) partitionForProduce(topic string, index int32, undecided bool) (p
 	return opened, failure, nil
 }
 
-// checkBatch validates the records of one partition, and stalls until they fit on the disk.
+// checkBatch validates the records of one partition, and stalls until it has reserved disk space for them.
 func (c *conn) checkBatch(data []byte) (info records.Info, refusal, err error) {
 	batch, rest, refusal := records.Cut(data)
 	if refusal == nil && len(rest) > 0 {
@@ -269,7 +271,7 @@ func (c *conn) checkBatch(data []byte) (info records.Info, refusal, err error) {
 	var fits bool
 	err = c.base.Poll(pollInterval, func() bool {
 		if !fits && refusal == nil {
-			fits, refusal = c.session.CheckStreamPublish(len(data))
+			fits, refusal = c.session.ReserveStreamPublish(len(data))
 		}
 		waits := !fits && refusal == nil
 		c.blocked.Store(waits)

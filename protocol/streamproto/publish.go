@@ -201,6 +201,7 @@ func (p *publisher) publishChecked(m *wire.Messages, maxSize int) error {
 		}
 		if refusal == nil {
 			p.appendAlone(m, e.Count)
+			c.session.ReleaseStreamPublish(len(m.Entry))
 		}
 	}
 	if refusal != nil {
@@ -214,11 +215,11 @@ func (p *publisher) publishChecked(m *wire.Messages, maxSize int) error {
 	return c.base.WakeStalled(time.Now())
 }
 
-// awaitDiskSpace stalls until a large entry fits on the disk. refusal is set if it never will.
+// awaitDiskSpace stalls until it has reserved disk space for a large entry. refusal is set if it never will.
 func (c *conn) awaitDiskSpace(size int) (refusal, err error) {
 	err = c.base.Poll(pollInterval, func() bool {
 		var fits bool
-		fits, refusal = c.session.CheckStreamPublish(size)
+		fits, refusal = c.session.ReserveStreamPublish(size)
 		waits := !fits && refusal == nil
 		if waits {
 			c.appendStaged()
