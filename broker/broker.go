@@ -42,7 +42,7 @@ type Log interface {
 	// enough space, it returns false, and the disk alarm stays raised until there is.
 	Reserve(n int) bool
 	Release(n int)
-	// Admit reports whether the disk has space for n bytes of messages from another node, which cannot wait.
+	// Admit reports whether the disk has space for n bytes of messages from another node. It does not wait.
 	Admit(n int) bool
 	// CanFit reports whether a publish of n bytes would fit on the disk if everything else in the
 	// log were consumed.

@@ -115,7 +115,6 @@ func (pb PeerBackend) Store(batch *queue.Batch, stored func(refused []uint32, ok
 			}
 		}
 	}
-	batch.RefuseWithoutSpace(pb.HasDiskSpace)
 	// A crash would lose a message whose queue definition is not stored yet.
 	dependency := c.dependencyTicket(batch.Targets())
 	if parts := batch.SplitByLog(pb.b.log()); parts != nil {

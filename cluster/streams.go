@@ -37,7 +37,7 @@ func (b peerBackend) StreamSource(id uint64) (stream.Source, error) {
 	return b.node.broker.PeerBackend().StreamSource(id)
 }
 
-// HasDiskSpace implements remotestream.Backend.
+// HasDiskSpace implements remotestream.Backend and remote.DiskBackend.
 func (b peerBackend) HasDiskSpace(bytes int) bool {
 	return b.node.broker.PeerBackend().HasDiskSpace(bytes)
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/leveretmq/leveret/internal/diskwait"
 )
 
-// Messages from other nodes cannot wait for space as publishers do, because votes and acknowledgements share their
-// connection. Nor may they be appended without space: the log would stall, with the settles that could free some behind
-// them. Their receiver therefore asks first, and turns them away if it must.
+// Messages from other nodes cannot block their connection as publishers do, because votes and acknowledgements share
+// it. Nor may they be appended without space: the log would stall, with the settles that could free some behind them.
+// Their receiver therefore asks first, and sets them aside if it must.
 
 // Room tells how well an append fits on the disk.
 type Room uint8
@@ -96,8 +96,8 @@ func (l *Log) Demand(n int) {
 	}
 }
 
-// Admit reports whether n bytes of messages that another node has forwarded may be appended. Their publishers do not
-// know that this disk is full, so it refuses them only as the last resort.
+// Admit reports whether n bytes of messages that another node has forwarded may be appended. If not, the caller keeps
+// them in memory, where they can be lost, and asks again. Admit therefore refuses only as the last resort.
 func (l *Log) Admit(n int) bool {
 	room := l.Room(n)
 	if room != EnoughRoom {
@@ -109,7 +109,7 @@ func (l *Log) Admit(n int) bool {
 	if now := time.Now().UnixNano(); now-l.admission.warnedAt.Load() >= int64(time.Minute) {
 		l.admission.warnedAt.Store(now)
 		l.opts.Logger.LogAttrs(context.Background(), slog.LevelWarn,
-			"the disk is full; rejecting messages that were published through other nodes. Free disk space on this node",
+			"the disk is full; messages that were published through other nodes are waiting. Free disk space on this node",
 			slog.Int("bytes", n))
 	}
 	return false

@@ -375,9 +375,6 @@ func (s *peerClients) StoreBatch(batch uint64, b *queue.Batch, deferrable bool, 
 		deferrable: deferrable, sizeHint: b.SizeHint(), batches: s.unstored,
 		onlySettles: deferrable && len(b.Targets()) == 0 && s.lead.r.stream == nil}
 	s.unstored = 0
-	if n := s.lead.r.n; s.node != n.opts.NodeID { // local publishers have waited for space
-		b.RefuseWithoutSpace(n.log.Admit)
-	}
 	b.Commit(log)
 	if s.lastLogged != batch {
 		s.lead.q.CommitEmpty(log)

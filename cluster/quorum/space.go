@@ -71,3 +71,15 @@ func (r *replica) fitsInline(size int) bool {
 	room := r.n.log.Room(size)
 	return room == persistence.EnoughRoom || room == persistence.ScarceRoom && r.stream != nil
 }
+
+// HasDiskSpace implements remote.DiskBackend. Local publishers have waited for space already. A leadership that has
+// ended stores nothing, so it discards its waiting batches, which their node resends to the next leader.
+func (s *peerClients) HasDiskSpace(bytes int) bool {
+	r := s.lead.r
+	if s.node == r.n.opts.NodeID || r.n.log.Admit(bytes) {
+		return true
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lead != s.lead
+}

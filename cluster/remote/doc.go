@@ -49,6 +49,7 @@
 //	link_credit.go      the link credit of AMQP 1.0 consumers, on both nodes
 //	server.go           Server; server_batch.go applies batches, and server_merge.go several as one
 //	server_wait.go      frames for queues that are not open yet
+//	server_space.go     batches that wait for disk space
 //	remote_consumer.go  a consumer on the queue's node
 //	leader_client.go    LeaderClient; pending_batch.go and resume_state.go hold what it replays
 //	leader_server.go    the Server's side of a failover

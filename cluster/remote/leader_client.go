@@ -135,6 +135,9 @@ func (l *LeaderClient) Disconnect() {
 	rq.mu.Lock()
 	if l.connected {
 		l.lostAt = l.node.Clock.now()
+		for _, b := range l.pending { // one that has waited for the leader's disk must outlast the election
+			b.since = max(b.since, l.lostAt-confirmTimeout/2)
+		}
 	}
 	rq.sender, l.connected = disconnectedSender{}, false
 	all := slices.Collect(maps.Values(rq.consumers))

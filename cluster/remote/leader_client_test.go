@@ -362,3 +362,18 @@ func TestLeaderClientConcurrentReconnects(t *testing.T) {
 	all.Wait()
 	close(acks)
 }
+
+// A leader without disk space does not acknowledge a batch for a long time, and is then lost.
+func TestLongWaitingPublishOutlastsAnElection(t *testing.T) {
+	l, q := newTestLeaderClient()
+	l.Connect(discardSender{})
+	f := publishTo(q, 1)
+	for second := range int64(120) {
+		if l.expireAt(time.Unix(1e9+second, 0)); second == 100 {
+			l.Disconnect()
+		} else if second == 110 {
+			expectOutcome(t, f, "pending")
+		}
+	}
+	expectOutcome(t, f, "nack")
+}

@@ -68,7 +68,7 @@ func (s *Server) handle(kind byte, body []byte) error {
 	p := newParser(body)
 	switch kind {
 	case msgBatch:
-		return s.handleBatch(p)
+		return s.admitBatch(body)
 	case msgAttach:
 		if a := p.attachRequest(); p.err() == nil {
 			return s.handleAttach(&a)
@@ -79,7 +79,11 @@ func (s *Server) handle(kind byte, body []byte) error {
 		}
 		s.handleReattach(kind, p)
 	case msgRedirectAck:
-		s.handleRedirectAck(p.Uvarint())
+		if id, w := p.Uvarint(), s.inbox.noSpace; w != nil { // the conversion must follow all earlier publishes
+			w.add(kind, body)
+		} else {
+			s.handleRedirectAck(id)
+		}
 	case msgConsumerEvent:
 		s.handleConsumerEvent(p)
 	case msgWindowUpdate:

@@ -50,8 +50,17 @@ func (s *Server) Outcomes(number uint64, b *queue.Batch) iter.Seq2[uint64, []uin
 func (s *Server) HandleBatches(bodies []byte) (err error) {
 	s.inbox.mu.Lock()
 	defer s.inbox.mu.Unlock()
+	publishes := false
+	for in := codec.NewReader(bodies); in.More() && !publishes; {
+		publishes = hasPublish(in.Bytes())
+	}
+	mayWait := s.inbox.noSpace != nil || publishes && s.lacksSpace(len(bodies))
 	for in := codec.NewReader(bodies); in.More(); {
-		err = cmp.Or(s.mergeBatches(&in), err)
+		if mayWait {
+			err = cmp.Or(s.admitBatch(in.Bytes()), err)
+		} else {
+			err = cmp.Or(s.mergeBatches(&in), err)
+		}
 	}
 	return err
 }

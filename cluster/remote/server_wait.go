@@ -49,6 +49,7 @@ type inbox struct {
 	pastDeadline bool            // the frame that is being handled has waited for openTimeout
 	timedOut     map[uint64]bool // queues that did not open in time; no frame waits for them again
 	malformed    error           // the error of a held frame, which the next Handle returns
+	noSpace      *spaceQueue     // nil unless frames wait for disk space
 }
 
 // heldFrame is a copy of a frame, with the time at which it stops waiting.
@@ -101,7 +102,10 @@ func (in *inbox) reset() {
 	if in.timer != nil {
 		in.timer.Stop()
 	}
-	in.frames, in.timedOut = nil, nil
+	if in.noSpace != nil {
+		in.noSpace.timer.Stop()
+	}
+	in.frames, in.timedOut, in.noSpace = nil, nil, nil
 }
 
 // lookup returns the queue with that ID, or nil and the reason why this node does not host it.

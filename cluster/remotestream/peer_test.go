@@ -5,8 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/leveretmq/leveret/stream"
 )
@@ -73,6 +75,7 @@ type backend struct {
 	events stream.Events
 	store  *stream.Store
 	opened chan struct{} // if it is not nil, ConnectStream waits for it
+	full   atomic.Bool
 }
 
 func (b *backend) ConnectStream(_ context.Context, id uint64, events stream.Events) (stream.Leader, error) {
@@ -87,7 +90,7 @@ func (b *backend) ConnectStream(_ context.Context, id uint64, events stream.Even
 
 func (b *backend) StreamSource(uint64) (stream.Source, error) { return b.store, nil }
 
-func (b *backend) HasDiskSpace(int) bool { return true }
+func (b *backend) HasDiskSpace(int) bool { return !b.full.Load() }
 
 // wire carries the frames in one direction.
 type wire chan []byte
@@ -156,6 +159,26 @@ func TestSessionForwardsInOrder(t *testing.T) {
 		l.Close()
 		b.leader.expect(t, "[[close]]")
 		events.expect(t, "[]")
+	})
+}
+
+func TestAppendWaitsForDiskSpace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		near, _, b := connect(t)
+		l, events := open(t, near)
+		other, _ := open(t, near)
+		b.full.Store(true)
+		l.Append(&testAppend, func(err error) { events.note(err) })
+		l.StoreOffset("o", 7)
+		other.StoreOffset("o", 8)
+		other.Append(&testAppend, func(error) {})
+		other.Close()
+		time.Sleep(time.Minute)
+		b.leader.expect(t, "[[store o 8] [close]]")
+		events.expect(t, "[]")
+		b.full.Store(false)
+		time.Sleep(time.Second)
+		b.leader.expect(t, "[[p [5 18446744073709551615] 3 f d] [store o 7]]")
 	})
 }
 

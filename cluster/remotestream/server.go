@@ -34,8 +34,8 @@ type server struct {
 	tasks   *sync.WaitGroup // the requests that block; see Peer.Close
 	append  stream.Append   // used only by handle
 
-	// mu guards the fields below and servedSession.leader. It is taken after the locks of a
-	// stream.Leader.
+	// mu guards the fields below, and the leader and waiting of a servedSession. It is taken after the
+	// locks of a stream.Leader.
 	mu sync.Mutex
 	// to is nil once the inter-node session has ended. The other node may have restarted, and would
 	// mistake a late response for one to a new request with the same number.
@@ -46,9 +46,10 @@ type server struct {
 // servedSession connects a local stream.Leader to a session of the other node. It implements
 // stream.Events.
 type servedSession struct {
-	server *server
-	number uint64
-	leader stream.Leader // nil while it is being opened
+	server  *server
+	number  uint64
+	leader  stream.Leader // nil while it is being opened
+	waiting []request     // see postpone
 }
 
 func (s *server) respond(op byte, number uint64, args func([]byte) []byte) {
@@ -98,8 +99,8 @@ func (s *server) handle(op byte, number uint64, in *codec.Reader) {
 			delete(s.sessions, number)
 		}
 		s.mu.Unlock()
-		if leader != nil { // otherwise it has ended, and opEnded is on its way
-			served.handle(leader, op, in)
+		if leader != nil && !served.postpone(leader, op, *in) { // without a leader, opEnded is on its way
+			served.handle(leader, op, in, &s.append)
 		}
 	}
 }
@@ -180,16 +181,13 @@ func (s *server) close() {
 }
 
 // handle processes a request of an open session. A malformed request ends the session, because the
-// next append would otherwise follow a gap.
-func (c *servedSession) handle(leader stream.Leader, op byte, in *codec.Reader) {
+// next append would otherwise follow a gap. a is scratch space.
+func (c *servedSession) handle(leader stream.Leader, op byte, in *codec.Reader, a *stream.Append) {
 	var run func()
 	switch op {
 	case opAppend:
-		// Without space the session ends, as it does for a full stream.
-		if readAppend(in, &c.server.append); !c.server.backend.HasDiskSpace(len(c.server.append.Batch.Data)) {
-			in.Fail()
-		}
-		run = func() { leader.Append(&c.server.append, c.appended) }
+		readAppend(in, a)
+		run = func() { leader.Append(a, c.appended) }
 	case opQuery:
 		q := stream.Query{Kind: stream.QueryKind(in.Byte()), Name: string(in.Bytes())}
 		run = func() { leader.Query(q, c.answered) }
@@ -226,7 +224,7 @@ func (c *servedSession) handle(leader stream.Leader, op byte, in *codec.Reader) 
 		return
 	}
 	run()
-	c.server.append.Batch = stream.Batch{} // it aliases the frame
+	a.Batch = stream.Batch{} // it aliases the frame
 }
 
 // appended reports a successful append. A failure ends the session, which opEnded reports.

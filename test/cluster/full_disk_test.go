@@ -10,6 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness/client"
@@ -182,25 +183,173 @@ func testFollowerWithAFullDisk(t *testing.T) {
 	nodes[1].Start()
 }
 
+// largeBody fits neither on a full disk nor in the files that its node has preallocated.
+var largeBody = strings.Repeat("v", 10<<20)
+
+const waitingForSpace = "messages that were published through other nodes are waiting"
+
+// forwardToAFullDisk publishes largeBody and then "next" to "target" without confirms, through a node with free space.
+func forwardToAFullDisk(nodes []*node) {
+	fillDisks(nodes[2])
+	ch := nodes[1].open()
+	for _, body := range []string{largeBody, "next"} {
+		ch.Send("", "target", amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte(body)})
+	}
+	nodes[2].awaitLogLine(waitingForSpace)
+	time.Sleep(2 * time.Minute) // longer than any timeout
+}
+
+func expectForwarded(t *testing.T, n *node, arguments amqp.Table) {
+	t.Helper()
+	ch := n.open()
+	ch.Prefetch(10)
+	deliveries, err := ch.Consume("target", "", false, false, false, false, arguments)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := client.Take(t, deliveries, 2); string(got[0].Body) != largeBody || string(got[1].Body) != "next" {
+		t.Errorf("the messages have %d and %d bytes", len(got[0].Body), len(got[1].Body))
+	}
+}
+
 func TestForwardingToAFullDisk(t *testing.T) {
 	for name, arguments := range map[string]amqp.Table{"classic": nil, "quorum": quorumArguments(3),
 		"stream": streamWithReplicas(1)} {
 		testcluster.RunCase(t, name, func(t *testing.T) {
-			nodes := startWithSmallDisk(t)
+			nodes, from := startWithSmallDisk(t), amqp.Table{}
 			if arguments == nil {
 				nodes[2].bindUnreplicated("target")
 			} else {
 				nodes[2].open().Declare("target", true, arguments)
 			}
-			fillDisks(nodes[2])
-			if publishOne(nodes[1].open(), "target", amqp.Publishing{}, strings.Repeat("v", 10<<20)) {
-				t.Fatal("a message that cannot be stored was confirmed")
+			if name == "stream" {
+				from["x-stream-offset"] = "first"
+			} else {
+				publishRange(nodes[1], "target", 0, 10)
 			}
-			nodes[2].awaitLogLine("rejecting messages that were published through other nodes")
+			forwardToAFullDisk(nodes)
+			if name != "stream" { // the acknowledgements take the same way as the waiting messages
+				ch := nodes[1].open()
+				if err := client.Take(t, ch.Deliveries("target", false), 10)[9].Ack(true); err != nil {
+					t.Fatal(err)
+				}
+				ch.Close()
+			}
 			expectFullNodeWorks(nodes)
 			nodes[0].Start()
 			nodes[2].FreeDisk()
+			expectForwarded(t, nodes[1], from)
 			publishRange(nodes[1], "target", 0, 10)
 		})
 	}
+}
+
+func TestWaitingMessagesGoToTheNextLeader(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startWithSmallDisk(t)
+		nodes[2].open().Declare("target", true, quorumArguments(3))
+		awaitInSync(t, nodes, "target")
+		forwardToAFullDisk(nodes)
+		nodes[2].Freeze()
+		time.Sleep(time.Minute)
+		expectForwarded(t, nodes[1], nil)
+		nodes[2].Kill()
+	})
+}
+
+func TestDeletionEndsTheWaitForDiskSpace(t *testing.T) {
+	for _, replicas := range []int{0, 3} {
+		testcluster.RunCase(t, fmt.Sprint(replicas), func(t *testing.T) {
+			nodes := startWithSmallDisk(t)
+			if replicas == 0 {
+				nodes[2].bindUnreplicated("target")
+			} else {
+				nodes[2].open().Declare("target", true, quorumArguments(replicas))
+			}
+			forwardToAFullDisk(nodes)
+			if _, err := nodes[1].open().QueueDelete("target", false, false, false); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Minute)
+			publishRange(nodes[1], "local", 0, 1)
+		})
+	}
+}
+
+func TestDeadLetterToAFullDisk(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startWithSmallDisk(t)
+		nodes[2].bindUnreplicated("target")
+		arguments := quorumArguments(1)
+		arguments["x-dead-letter-exchange"], arguments["x-dead-letter-routing-key"] = "", "target"
+		ch := nodes[1].open()
+		ch.Declare("source", true, arguments)
+		ch.Publish("source", amqp.Persistent, largeBody, "next")
+		fillDisks(nodes[2])
+		if err := client.Take(t, ch.Deliveries("source", false), 2)[1].Nack(true, false); err != nil {
+			t.Fatal(err)
+		}
+		nodes[2].awaitLogLine(waitingForSpace)
+		time.Sleep(2 * time.Minute)
+		nodes[2].FreeDisk()
+		expectForwarded(t, nodes[0], nil)
+	})
+}
+
+// The target of a move copies a snapshot that does not fit.
+func TestMoveToAFullDisk(t *testing.T) {
+	for name, arguments := range map[string]amqp.Table{"quorum": quorumArguments(1), "stream": streamWithReplicas(1)} {
+		testcluster.RunCase(t, name, func(t *testing.T) {
+			nodes, from := startWithSmallDisk(t), amqp.Table{}
+			if name == "stream" {
+				from["x-stream-offset"] = "first"
+			}
+			ch := nodes[1].open()
+			ch.Declare("target", true, arguments)
+			ch.Publish("target", amqp.Persistent, largeBody, "next")
+			fillDisks(nodes[2])
+			nodes[1].startMove("target", nodes[2].name(2))
+			time.Sleep(2 * time.Minute)
+			expectFullNodeWorks(nodes)
+			nodes[0].Start()
+			nodes[2].FreeDisk()
+			if got := nodes[1].awaitMoveEnd("target"); got != nodes[2].name(2) {
+				t.Errorf("the queue is on %s", got)
+			}
+			expectForwarded(t, nodes[1], from)
+		})
+	}
+}
+
+// The producer writes more than the leader's files hold, and nothing announces the full disk beforehand.
+func TestKafkaProducerOnAFullDisk(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := prepareCluster(t, 3, fixedLeaders+kafkaConfig+"disk_free_limit.absolute = 0\n")
+		seeds := listenForKafka(nodes...)
+		nodes[2].UseSmallDisk()
+		launchCluster(t, nodes)
+		awaitVoters(t, nodes)
+		nodes[2].open().Declare("local", true, quorumArguments(1))
+		nodes[2].open().Declare("target", true, streamWithReplicas(3))
+		publishRange(nodes[2], "local", 0, 10)
+		fillDisks(nodes[2])
+		const producers, each = 10, 3
+		results := make(chan error, producers*each)
+		for range producers {
+			c := newKafkaClient(t, seeds, kgo.ProducerBatchCompression(kgo.NoCompression()))
+			for range each {
+				c.Produce(t.Context(), &kgo.Record{Topic: "target", Value: []byte(largeBody[:900_000])},
+					func(_ *kgo.Record, err error) { results <- err })
+			}
+		}
+		time.Sleep(20 * time.Second)
+		consumeRange(nodes[2], "local", 10)
+		nodes[2].FreeDisk()
+		for range producers * each {
+			if err := <-results; err != nil {
+				t.Fatal(err)
+			}
+		}
+		nodes[0].awaitStreamReplicas("target", producers*each, allNames(nodes)...)
+	})
 }
