@@ -103,7 +103,7 @@ func TestDeduplication(t *testing.T) {
 // TestFramesOfEverySize sends frames around the sizes of the read buffers and the limits of a batch.
 func TestFramesOfEverySize(t *testing.T) {
 	n := startNode(t)
-	n.broker.Budgets.SetWatermark(8) // exhausted by any counted buffer
+	n.broker.Budgets.SetBufferLimits(8) // exhausted by any counted buffer
 	c := n.connect()
 	c.declare(0, "app", "s").is(wire.OK)
 	var all []string
@@ -117,7 +117,7 @@ func TestFramesOfEverySize(t *testing.T) {
 			all = append(all, bodies...)
 		}
 		testwait.Eventually(t, "the buffers are released", func() bool { return !n.broker.Budgets.PartialBodies.Exhausted() })
-		n.broker.Budgets.SetWatermark(0)
+		n.broker.Budgets.SetBufferLimits(0)
 	}
 	c.subscribe(0, "s", first, 1000).is(wire.OK)
 	c.expectMessages(0, all...)
