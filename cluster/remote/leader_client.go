@@ -27,7 +27,7 @@ type LeaderClient struct {
 	batchLimit int // maxBatchBytes, unless a test lowers it
 	connected  bool
 	lostAt     time.Duration             // when connected last became false
-	pending    []*pendingBatch           // by number, from the oldest unacknowledged batch on
+	pending    []*pendingBatch           // the unacknowledged ones, by number
 	lastBatch  uint64                    // the last batch number used
 	leaving    map[uint32]*consumerProxy // removed consumers that still have pending settlements
 }
@@ -79,9 +79,7 @@ func (l *LeaderClient) Connect(to Sender) {
 	}
 	_ = to.Send(msgReattachDone, func(dst []byte) []byte { return dst })
 	for _, b := range l.pending {
-		if !b.acked {
-			_ = to.Send(msgBatch, b.append)
-		}
+		_ = to.Send(msgBatch, b.append)
 	}
 	for _, cp := range all {
 		if cp.onAttached != nil {
@@ -188,9 +186,7 @@ func (l *LeaderClient) QueueDeleted() {
 	}
 	rq.mu.Unlock()
 	for _, b := range pending {
-		if !b.acked {
-			b.write.Ack(nil)
-		}
+		b.write.Ack(nil)
 	}
 	for _, a := range requests {
 		a.reply(0, 0, rq.unavailableError())

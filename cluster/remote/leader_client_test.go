@@ -102,6 +102,25 @@ func TestExpiredBatchesDoNotPileUp(t *testing.T) {
 	}
 }
 
+// Settlements pass a publish that waits for the leader's disk, and a consumer that requeues sends them without an end.
+func TestAcknowledgedBatchesDoNotPileUp(t *testing.T) {
+	l, q := newTestLeaderClient()
+	l.Connect(discardSender{})
+	waiting := publishTo(q, 1)
+	for range 100 {
+		l.settle(settlement{})
+		if err := l.Handle(0, msgBatchAck, appendBatchAck(nil, l.lastBatch, nil)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if expectOutcome(t, waiting, "pending"); len(l.pending) != 1 {
+		t.Errorf("%d batches are left, want 1", len(l.pending))
+	}
+	if err := l.Handle(0, msgBatchAck, appendBatchAck(nil, 1, nil)); err != nil || !l.Idle() {
+		t.Error(err, "the client is not idle")
+	}
+}
+
 // Deleting the queue completes all operations that wait for it.
 func TestQueueDeletionCompletesPendingOperations(t *testing.T) {
 	l, q := newTestLeaderClient()

@@ -17,7 +17,6 @@ type pendingBatch struct {
 	settlements []settlement
 	annotations []byte        // the encoded annotations of settlements
 	since       time.Duration // see Clock
-	acked       bool
 }
 
 func (b *pendingBatch) append(dst []byte) []byte { return append(dst, b.body...) }
@@ -113,7 +112,7 @@ type LocalSender interface {
 	TryHandle(kind byte, body []byte) bool
 }
 
-// completeBatch marks a batch as acknowledged and returns it, or nil if it is not pending.
+// completeBatch removes an acknowledged batch and returns it, or nil if it is not pending.
 func (l *LeaderClient) completeBatch(number uint64) *pendingBatch {
 	rq := l.remote
 	rq.mu.Lock()
@@ -121,13 +120,14 @@ func (l *LeaderClient) completeBatch(number uint64) *pendingBatch {
 	i, ok := slices.BinarySearchFunc(l.pending, number, func(b *pendingBatch, n uint64) int {
 		return int(int64(b.number - n))
 	})
-	if !ok || l.pending[i].acked {
+	if !ok {
 		return nil
 	}
 	b := l.pending[i]
-	b.acked = true
-	for len(l.pending) > 0 && l.pending[0].acked {
+	if i == 0 {
 		l.pending[0], l.pending = nil, l.pending[1:]
+	} else { // settlements can pass a batch that waits for disk space, for any time
+		l.pending = slices.Delete(l.pending, i, i+1)
 	}
 	for _, s := range b.settlements {
 		l.completeSettlementLocked(s)
@@ -163,7 +163,7 @@ func (l *LeaderClient) expirePublishesLocked() (lost []*queue.PendingWrite) {
 		if l.node.Clock.now()-b.since < confirmTimeout {
 			break
 		}
-		if b.acked || b.write == nil {
+		if b.write == nil {
 			continue
 		}
 		lost = append(lost, b.write)
@@ -183,9 +183,9 @@ func (l *LeaderClient) dropEmptyBatchesLocked() {
 	l.pending = slices.DeleteFunc(l.pending, func(b *pendingBatch) bool {
 		_, header := binary.Uvarint(b.body)
 		empty := b.write == nil && len(b.body) == header && b.number != l.lastBatch
-		if empty && !b.acked {
+		if empty {
 			l.releaseBytesLocked(header)
 		}
-		return empty || b.acked
+		return empty
 	})
 }
