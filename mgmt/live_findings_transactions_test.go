@@ -20,7 +20,7 @@ func TestTransactionFindings(t *testing.T) {
 		{6 * time.Minute, 0, 0, "[warn long_transaction s]", "longer than 5 minutes"},
 		{txn.DefaultMaxTimeout, 0, 0, "[warn long_transaction s]", "producer 7"},
 		{2 * txn.DefaultMaxTimeout, 0, 0, "[bad hanging_transaction s]", "producer 7"},
-		{0, manyAborts, 0, "[warn aborted_transactions s]", "209715 aborted"},
+		{0, manyAborts, 0, "[warn aborted_transactions s]", "3355443 aborted"},
 	} {
 		withTestServer(t, func(ts *testServer) {
 			ts.do("PUT", "/api/queues/%2F/s", `{"durable":true,"arguments":{"x-queue-type":"stream"}}`)
@@ -33,7 +33,15 @@ func TestTransactionFindings(t *testing.T) {
 			defer leader.Close()
 			store := leader.Store()
 			store.SetOutcome(streams.Outcome{ProducerID: 7, State: streams.Open, Time: b.Now().Add(-c.age).UnixMilli()})
-			for i := range 2 * c.aborts { // a repeated abort counts once
+			var thousand []streams.Abort
+			for i := range int64(1000) {
+				thousand = append(thousand, streams.Abort{ProducerID: i + 1, Range: streams.Range{First: 1, End: 2}})
+			}
+			for i := range c.aborts / 1000 {
+				store.SetOutcome(streams.Outcome{State: streams.AbortsPacked, ProducerID: int64(i), First: 1,
+					Pack: streams.PackAborts(thousand)})
+			}
+			for i := range 2 * (c.aborts % 1000) { // a repeated abort counts once
 				store.SetOutcome(streams.Outcome{State: streams.Aborted, First: i / 2, End: i/2 + 1})
 			}
 			store.ForgetAborts(c.forgotten)

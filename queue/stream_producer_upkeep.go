@@ -49,6 +49,7 @@ const (
 	listSingleUse                      // stateTransaction, if the last transaction was the first of its epoch
 	listReused                         // stateTransaction otherwise
 	listAborts                         // stateAbort
+	listAbortPacks                     // stateAbortPack
 	producerListCount
 )
 
@@ -59,6 +60,7 @@ type producerLists struct {
 	challenges map[string]challenge         // by producer
 	// The numbers of records of the kind stateTransaction, of open transactions, and of other producers.
 	transactional, open, others int
+	packedAborts                int
 
 	bytes, counted producerBytes
 	ledger         *quota.Ledger // has counted
@@ -75,20 +77,22 @@ func ProducerQuota(attr []byte) (quota.Kind, bool) {
 	if len(attr) < 2 || attr[0] != attrState && attr[0] != attrData {
 		return 0, false
 	}
-	if stateKind(attr[1]) == stateAbort {
+	if stateKind(attr[1]).isAbort() {
 		return quota.Aborts, true
 	}
 	return quota.Producers, stateKind(attr[1]).isOfProducer()
 }
 
 func (k stateKind) isOfProducer() bool {
-	return k == stateKafkaProducer || k == stateTransaction || k == stateProducer || k == statePack || k == stateAbort
+	return k == stateKafkaProducer || k == stateTransaction || k == stateProducer || k == statePack || k.isAbort()
 }
+
+func (k stateKind) isPack() bool { return k == statePack || k == stateAbortPack }
 
 // note counts a record that is added, with the sign 1, or removed. The data of a pack is left to resize.
 func (l *producerLists) note(r *stateRecord, sign int) {
 	switch r.kind {
-	case stateAbort:
+	case stateAbort, stateAbortPack:
 		l.bytes.aborts += int64(sign * abortCost)
 		return
 	case stateTransaction:
@@ -101,7 +105,10 @@ func (l *producerLists) note(r *stateRecord, sign int) {
 
 // resize counts the data of a pack with the sign 1, or stops counting it.
 func (l *producerLists) resize(r *stateRecord, sign int) {
-	if r.data != "" {
+	if r.kind == stateAbortPack {
+		count, _ := stream.AbortPack(r.data).Summary()
+		l.bytes.aborts, l.packedAborts = l.bytes.aborts+int64(sign*len(r.data)), l.packedAborts+sign*count
+	} else if r.data != "" {
 		l.bytes.producers += int64(sign * len(r.data))
 		l.others += sign * (&producerPack{stateRecord: r}).len()
 	}
@@ -263,6 +270,7 @@ func tickProducers(q *Queue, w *workspace) {
 		expired = -noDeadline
 	}
 	u.forgetAborts()
+	u.packAborts(u.ago(upkeepInterval))
 	u.forgetFinished(listReused, expired)
 	if u.upgraded {
 		u.forgetFinished(listSingleUse, u.ago(singleUseLifetime))
@@ -344,6 +352,8 @@ func (t *stateTable) listOf(r *stateRecord) (in producerList, ms int64, ok bool)
 		return listNamed, r.issued, true
 	case stateAbort:
 		return listAborts, 0, true
+	case stateAbortPack:
+		return listAbortPacks, 0, true
 	case stateTransaction:
 		x := decodeTransaction(r.data)
 		return x.list(), x.time, true

@@ -1,8 +1,10 @@
 package queue
 
 import (
+	"math/rand/v2"
 	"runtime"
 	"strconv"
+	"strings"
 	"testing"
 	"time"
 
@@ -126,13 +128,89 @@ func TestAbortsHaveATotalAndExpireWhileIdle(t *testing.T) {
 	s, id := f.connect(), int64(1)
 	for ; s.transact(id, stream.MarkAbort) == nil; id++ {
 	}
-	equal(t, []any{f.aborts(), s.transact(id, stream.MarkAbort)}, []any{20, stream.ErrProducerLimit})
+	n := f.aborts()
+	equal(t, []any{n > 1000, s.transact(id, stream.MarkAbort)}, []any{true, stream.ErrProducerLimit})
 	equal(t, f.addPartition(2, "other").transact(1, stream.MarkAbort), nil)
 	f.sched.advance(time.Hour)
-	equal(t, f.restartStream().visible(), "--------------------")
-	f.connect().deleteBefore(20)
+	equal(t, f.restartStream().visible(), strings.Repeat("-", n))
+	f.connect().deleteBefore(uint64(n))
 	f.sched.advance(upkeepInterval)
 	equal(t, f.used(quota.Aborts), 0)
+}
+
+// A node with 1 GiB keeps a week of a job that aborts 1% of ten transactions per second over 24 partitions.
+func TestRetainedAbortsAreSmall(t *testing.T) {
+	const n = 60_000
+	f := newFilesFixture(t)
+	f.q.opt.Memory.Quotas.SetWatermark(1 << 30 * 4 / 10 / 24)
+	s := f.connect()
+	for id := range int64(n) {
+		if err := s.transact(id+1, stream.MarkAbort); err != nil {
+			t.Fatalf("after %d aborts: %v", id, err)
+		}
+		if id%100 == 0 {
+			f.sched.advance(1000 * time.Second)
+		}
+	}
+	f.pass(3*upkeepInterval, upkeepInterval)
+	used := f.used(quota.Aborts)
+	equal(t, []any{used < 8*n, f.q.stream.store.Aborts(), strings.Trim(s.visible(), "-")}, []any{true, n, ""})
+}
+
+func TestPackedAbortsHideExactlyTheirBatches(t *testing.T) {
+	for seed := range uint64(testsize.Pick(30, 6, 2)) {
+		f, random := newFilesFixture(t), rand.New(rand.NewPCG(seed, 0))
+		s, start := f.connect(), 0
+		var want []byte
+		var open [9][]int // the offsets of each producer's transaction
+		var sequences [9]int32
+		var numbers [9]uint64
+		end := func(id int, kind stream.MarkerKind) {
+			equal(t, s.mark(kind, int64(id), 0, numbers[id]), nil)
+			for _, offset := range open[id] {
+				if kind == stream.MarkAbort {
+					want[offset] = '-'
+				}
+			}
+			open[id] = nil
+		}
+		for step := range 8000 {
+			switch id, k := random.IntN(1+random.IntN(9)), random.IntN(1000); {
+			case k < 500:
+				if open[id] == nil {
+					numbers[id] = uint64(step + 1)
+					s.Mark(stream.Marker{ProducerID: int64(id), Number: numbers[id], Floor: f.floor()}, func(error) {})
+				}
+				if err := s.send(int64(id), 0, sequences[id], true); err != nil {
+					equal(t, s.send(int64(id), 0, sequences[id], true), nil)
+				}
+				open[id], want = append(open[id], len(want)), append(want, byte('0'+id))
+				sequences[id]++
+			case k < 980 && open[id] != nil:
+				end(id, stream.MarkCommit+stream.MarkerKind(k%2))
+			case k == 998:
+				s = f.restartStream()
+			case k == 999 && seed%2 == 0:
+				start += random.IntN(len(want) - start + 1)
+				s.deleteBefore(uint64(start))
+			case k >= 980 && seed%3 > 0:
+				f.sched.advance(upkeepInterval)
+			}
+		}
+		for id := range open {
+			end(id, stream.MarkCommit)
+		}
+		f.pass(3*upkeepInterval, upkeepInterval)
+		equal(t, []string{s.visible(), f.restartStream().visible()}, []string{string(want[start:]), string(want[start:])})
+		f.connect().deleteBefore(uint64(len(want)))
+		f.pass(2*upkeepInterval, upkeepInterval)
+		equal(t, []any{f.used(quota.Aborts), f.q.stream.store.Aborts()}, "[0 0]")
+	}
+}
+
+func (f *fixture) floor() uint64 {
+	floor, _ := f.q.stream.table.get(forgottenKey)
+	return floor
 }
 
 func TestAWrongClockNeitherKeepsNorExpiresProducers(t *testing.T) {
@@ -158,9 +236,10 @@ func TestAMixedClusterKeepsTheOldRecords(t *testing.T) {
 	f := newFilesFixture(t)
 	f.q.opt.Retention.Upgraded = func() bool { return false }
 	s := f.connect()
-	equal(t, []any{s.transact(1, stream.MarkCommit), s.produce(2, 0, 0, 1)}, "[<nil> 1]")
+	equal(t, []any{s.transact(1, stream.MarkAbort), s.produce(2, 0, 0, 1)}, "[<nil> 1]")
 	f.pass(producerLifetime-time.Hour, time.Minute)
 	equal(t, []int{f.q.stream.table.producers.transactional, len(f.q.stream.table.producers.packs)}, "[1 0]")
+	equal(t, f.q.stream.table.producers.packedAborts, 0)
 	f.pass(2*time.Hour, time.Minute)
 	equal(t, []any{f.used(quota.Producers), f.q.stream.table.byKey[forgottenKey] == nil}, "[0 true]")
 }

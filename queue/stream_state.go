@@ -51,6 +51,7 @@ const (
 	statePack      stateKind = 49 // a producerPack
 	stateForgotten stateKind = 50 // see upkeep.forgetFinished; it has no name
 	stateSteps     stateKind = 51 // see streamState.noteStep; it has no name
+	stateAbortPack stateKind = 52 // the data is a stream.AbortPack
 )
 
 // space returns the stream.Space of a kind, or false if it has none.
@@ -170,7 +171,7 @@ func (t *stateTable) setData(key stateKey, data string) {
 func (t *stateTable) replaceData(r *stateRecord, data string) {
 	if space, ok := r.kind.space(); ok {
 		t.spaces[space].change(r.name, len(r.data), len(data))
-	} else if r.kind == statePack {
+	} else if r.kind.isPack() {
 		t.producers.resize(r, -1)
 		defer t.producers.resize(r, 1)
 	}
@@ -210,7 +211,7 @@ func (t *stateTable) add(r *stateRecord) {
 	} else if space, ok := r.kind.space(); ok {
 		t.spaces[space].change(r.name, 0, len(r.data))
 	} else if r.kind.isOfProducer() {
-		if t.needProducers().note(r, 1); r.kind == statePack {
+		if t.needProducers().note(r, 1); r.kind.isPack() {
 			t.producers.resize(r, 1)
 		}
 	}

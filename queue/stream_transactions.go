@@ -5,13 +5,12 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/stream"
 )
 
-// A stream has one state record for the latest transaction of each Kafka producer, and one for each abort whose batches
-// it still stores. Every replica derives the stream.Outcome of its Store from them. A transaction's first batch and the
-// record that names its offset share one append, so no replica has one without the other.
+// A stream has one state record for the latest transaction of each Kafka producer, and records of the aborts whose
+// batches it still stores. Every replica derives the stream.Outcome of its Store from them. A transaction's first batch
+// and the record that names its offset share one append, so no replica has one without the other.
 //
 // A stream may forget a producer at any time between two transactions. No clock is needed for that to be safe, and
 // requests may be delayed for any time:
@@ -91,6 +90,10 @@ func (v *stateValue) outcome() (o stream.Outcome, ok bool) {
 	switch v.kind {
 	case stateAbort:
 		o.State, o.First, o.End = stream.Aborted, binary.LittleEndian.Uint64(name[8:]), v.value
+	case stateAbortPack:
+		o.State, o.First, o.Pack = stream.AbortsPacked, binary.LittleEndian.Uint64(name[8:]), stream.AbortPack(v.data)
+		_, span := o.Pack.Summary()
+		o.End = span.End
 	case stateJump:
 		return stream.Outcome{State: stream.Jumped, First: binary.LittleEndian.Uint64(name[:]), End: v.value}, true
 	case stateLost:
@@ -105,8 +108,10 @@ func (v *stateValue) outcome() (o stream.Outcome, ok bool) {
 }
 
 func (k stateKind) hasOutcome() bool {
-	return k == stateAbort || k == stateTransaction || k == stateLost || k == stateJump
+	return k.isAbort() || k == stateTransaction || k == stateLost || k == stateJump
 }
+
+func (k stateKind) isAbort() bool { return k == stateAbort || k == stateAbortPack }
 
 func abortKey(producer string, first uint64) stateKey {
 	return stateKey{stateAbort, string(binary.LittleEndian.AppendUint64([]byte(producer), first))}
@@ -155,15 +160,6 @@ func (q *Queue) setTransaction(w *workspace, producer string, x transaction) {
 	q.announce(r.stateKey)
 }
 
-// setAbort extends the stateAbort with the given key up to end.
-func setAbort(q *Queue, w *workspace, key stateKey, end uint64) {
-	t := &q.stream.table
-	r := t.touch(key)
-	r.value = max(r.value, end)
-	t.producers.file(r, listAborts, q.now(w))
-	q.announce(key)
-}
-
 // Mark implements stream.Leader.
 func (c *streamSession) Mark(m stream.Marker, done func(error)) {
 	var refusal error
@@ -206,7 +202,9 @@ func (c *streamSession) mark(w *workspace, m stream.Marker) error {
 	case m.Kind == stream.MarkCommit && m.Number == x.number:
 		x.abortedSeq = 0
 	default: // also if the stream has missed the outcome, which only a restored backup can cause
-		x.abortedSeq = cmp.Or(x.abortedSeq, x.firstSeq)
+		if x.abortedSeq == 0 || t.byKey[abortKey(producer, x.abortedSeq-1)] == nil { // it may have been packed
+			x.abortedSeq = x.firstSeq
+		}
 		setAbort(c.q, w, abortKey(producer, x.abortedSeq-1), c.q.stream.end)
 	}
 	if x.open {
@@ -226,14 +224,11 @@ func (c *streamSession) mark(w *workspace, m stream.Marker) error {
 
 // admitTransaction returns an error unless a producer whose latest transaction is x may begin another.
 func (u *upkeep) admitTransaction(x transaction) error {
-	aborts := u.lists[listAborts].Len()
-	if !x.open && u.open >= stream.MaxOpenTransactions || aborts >= stream.MaxAborts {
+	if !x.open && u.open >= stream.MaxOpenTransactions {
 		return stream.ErrTransactionLimit
 	}
-	if aborts > 0 && u.upgraded { // each other stream can add only its open transactions before it gets here
-		if u.count(u.q); !u.q.opt.Memory.Quotas.Admits(quota.Aborts, u.q.opt.VHost, abortCost) {
-			return stream.ErrProducerLimit
-		}
+	if err := u.admitAbort(); err != nil {
+		return err
 	}
 	if x == (transaction{}) && !u.admit() {
 		return stream.ErrProducerLimit
@@ -294,26 +289,6 @@ func (l *producerLists) challenge(producer string, p *stream.Produce) error {
 func (l *producerLists) endChallenge(producer string) {
 	if delete(l.challenges, producer); len(l.challenges) == 0 {
 		l.challenges = nil
-	}
-}
-
-// forgetAborts removes the records of the aborts whose batches no replica has any longer.
-func (u *upkeep) forgetAborts() {
-	if u.lists[listAborts].Len() == 0 {
-		return
-	}
-	t, replicated := u.table, u.q.opt.Replicated
-	start := u.q.stream.store.Status().LocalStart
-	if replicated {
-		start, _ = t.get(stateKey{kind: stateStart})
-	}
-	clean, _ := t.get(purgeCleanKey)
-	gone := max(start, clean)
-	for r := u.due(listAborts, u.now); r != nil && r.value <= gone; r = u.due(listAborts, u.now) {
-		if r.value <= start && !replicated { // the deletion of the files may not be durable yet
-			t.raise(stateKey{kind: stateFloor}, r.value)
-		}
-		u.drop(r)
 	}
 }
 

@@ -40,7 +40,10 @@ func (s *testSession) visible() (text string) {
 	}
 }
 
-func (f *fixture) aborts() int { return f.q.stream.table.producers.lists[listAborts].Len() }
+func (f *fixture) aborts() int {
+	l := f.q.stream.table.producers
+	return l.lists[listAborts].Len() + l.packedAborts
+}
 
 func TestReadersSeeOnlyCommittedTransactions(t *testing.T) {
 	f := newFilesFixture(t)

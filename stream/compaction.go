@@ -203,7 +203,7 @@ func (s *Store) ReadSealed(offset, below uint64, buf *[]byte) (Page, error) {
 	switch {
 	case offset < s.start || !s.mayCompact(below) || err == nil && p.Empty():
 		err = ErrInterrupted
-	case err == nil && len(s.aborted) > 0:
+	case err == nil && s.aborts.count > 0:
 		p = s.hideAborted(p)
 	}
 	s.mu.Unlock()

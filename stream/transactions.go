@@ -7,7 +7,6 @@ import (
 	"sort"
 
 	"github.com/leveretmq/leveret/internal/shrink"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 // A Kafka transaction's batches are stored as they arrive, and its outcome takes no offset. The owner of a Store tells
@@ -18,7 +17,7 @@ import (
 // Limits on the transactions of one stream.
 const (
 	MaxOpenTransactions = 10_000
-	MaxAborts           = 1 << 18 // the runs of aborted transactions whose batches are on the local disk
+	MaxAborts           = 1 << 22 // the runs of aborted transactions whose batches are on the local disk
 )
 
 // Errors about transactions.
@@ -73,8 +72,9 @@ func IsMarkRefusal(err error) bool {
 type Outcome struct {
 	ProducerID int64
 	State      OutcomeState
-	First, End uint64 // End is set only for Aborted, Lost and Jumped
-	Time       int64  // of the first batch, in Unix milliseconds; set only for Open and Lost
+	First, End uint64    // End is set only for Aborted, AbortsPacked, Lost and Jumped
+	Time       int64     // of the first batch, in Unix milliseconds; set only for Open and Lost
+	Pack       AbortPack // set only for AbortsPacked
 }
 
 // OutcomeState is the state of an Outcome.
@@ -89,19 +89,21 @@ const (
 	// is independent of the producer's later transactions. With the End 0, it reports an operator's decision.
 	Lost
 	Jumped // the offsets from First to End are a jump; there is no producer
+	// AbortsPacked has aborts that were reported singly before. ProducerID and First are those of one of them, and
+	// identify the pack, which replaces its earlier version.
+	AbortsPacked
 )
 
 // transactions is the part of a Store that concerns transactions. Store.mu guards it.
 type transactions struct {
-	open                  map[int64]Outcome
-	openOrder             []openAt          // ascending; the first is in open, and the others may have closed
-	openPeak, abortedPeak int               // see package shrink
-	aborted               map[int64][]Range // by producer; ascending and disjoint
-	aborts                int               // the number of ranges in aborted
-	forgotten             uint64            // see ForgetAborts
-	lost                  map[int64]Outcome
-	firstLost             uint64 // the lowest First in lost
-	jumps                 Jumps
+	open      map[int64]Outcome
+	openOrder []openAt // ascending; the first is in open, and the others may have closed
+	openPeak  int      // see package shrink
+	aborts    abortSet
+	forgotten uint64 // see ForgetAborts
+	lost      map[int64]Outcome
+	firstLost uint64 // the lowest First in lost
+	jumps     Jumps
 	// A replica's files can be ahead of its state, after a restart or during a catch-up. It knows the outcomes only of
 	// the offsets below known, if hasKnown is set.
 	known    uint64
@@ -145,13 +147,13 @@ func (s *Store) SetOutcome(o Outcome) {
 func (s *Store) addOutcome(o Outcome) {
 	t := &s.transactions
 	if t.open == nil {
-		t.open, t.aborted = map[int64]Outcome{}, map[int64][]Range{}
+		t.open = map[int64]Outcome{}
 	}
 	switch old, wasOpen := t.open[o.ProducerID]; {
 	case o.State == Aborted:
-		all := t.aborted[o.ProducerID]
-		t.aborted[o.ProducerID] = insert(all, Range{o.First, o.End})
-		t.aborts += len(t.aborted[o.ProducerID]) - len(all)
+		t.aborts.add(Abort{o.ProducerID, Range{o.First, o.End}})
+	case o.State == AbortsPacked:
+		t.aborts.addPack(o)
 	case o.State == Jumped:
 		t.jumps = t.jumps.With(Range{o.First, o.End})
 	case o.State == Lost:
@@ -199,18 +201,9 @@ func (s *Store) ForgetAborts(below uint64) {
 }
 
 func (t *transactions) forgetAborts(below uint64) {
-	if below <= t.forgotten || len(t.aborted) == 0 {
-		return
-	}
-	t.forgotten, t.abortedPeak = below, max(t.abortedPeak, len(t.aborted))
-	for producer, all := range t.aborted {
-		if t.aborted[producer] = endingAfter(all, below); len(t.aborted[producer]) == 0 {
-			delete(t.aborted, producer)
-		}
-		t.aborts -= len(all) - len(t.aborted[producer])
-	}
-	if shrink.IsDue(len(t.aborted), &t.abortedPeak) {
-		t.aborted = shrink.Map(t.aborted)
+	if below > t.forgotten && t.aborts.count > 0 {
+		t.forgotten = below
+		t.aborts.forget(below)
 	}
 }
 
@@ -218,7 +211,7 @@ func (t *transactions) forgetAborts(below uint64) {
 func (s *Store) Aborts() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.aborts
+	return s.aborts.count
 }
 
 // OpenTransactions returns the open transactions that have a batch, and the Lost outcomes, oldest first.
@@ -272,7 +265,7 @@ func (s *Store) readStable(offset uint64, buf *[]byte) (Page, error) {
 		isStale := s.forgotten > max(forgotten, offset) // p may have batches whose abort is no longer known
 		if stable := s.stableLocked(); offset >= stable {
 			p = Page{Offset: offset, End: offset}
-		} else if p = p.Before(stable); len(s.aborted) > 0 {
+		} else if p = p.Before(stable); s.aborts.count > 0 {
 			p = s.hideAborted(p)
 		}
 		s.mu.Unlock()
@@ -285,13 +278,13 @@ func (s *Store) readStable(offset uint64, buf *[]byte) (Page, error) {
 // hideAborted replaces the aborted batches of p in place. A gap is smaller than any Kafka batch.
 func (t *transactions) hideAborted(p Page) Page {
 	var header [batchHeaderSize]byte
-	out := p.Data[:0]
+	out, packed := p.Data[:0], t.aborts.unpack(Range{p.Offset, p.End})
 	for b, at := (Batch{Offset: p.Offset}), 0; ; b.Offset = b.End() {
 		n := b.decode(p.Data[at:])
 		switch {
 		case n == 0:
 			return Page{Offset: p.Offset, End: p.End, Data: out}
-		case t.isAborted(&b):
+		case t.aborts.loose.has(&b) || packed.has(&b):
 			gap := (&Batch{Time: b.Time, Count: b.Count, Format: FormatGap}).Record(header[:])
 			out = appendRecord(out, &gap)
 		case len(out) == at:
@@ -301,14 +294,6 @@ func (t *transactions) hideAborted(p Page) Page {
 		}
 		at += n
 	}
-}
-
-func (t *transactions) isAborted(b *Batch) bool {
-	if b.Format != FormatKafka || len(b.Data) < records.HeaderSize {
-		return false
-	}
-	next := endingAfter(t.aborted[records.Batch(b.Data).ProducerID()], b.Offset)
-	return len(next) > 0 && next[0].First <= b.Offset
 }
 
 // Uncommitted is a Store as a Kafka consumer with isolation.level=read_uncommitted sees it: with open transactions, and

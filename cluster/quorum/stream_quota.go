@@ -15,7 +15,7 @@ type producerBytes struct{ producers, aborts int64 }
 // add counts a state record that is stored, with the sign 1, or settled.
 func (b *producerBytes) add(attr []byte, sign int64) {
 	if kind, ok := queue.ProducerQuota(attr); kind == quota.Aborts {
-		b.aborts += sign * int64(stateRecordCost+len(attr))
+		b.aborts += sign * int64(stateRecordCost+2*len(attr)) // the Store has a copy
 	} else if ok {
 		b.producers += sign * int64(stateRecordCost+len(attr))
 	}
