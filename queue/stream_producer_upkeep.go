@@ -27,10 +27,12 @@ const (
 
 	// singleUseLifetime is for a producer that has had one transaction. Flink takes a new one for each checkpoint.
 	singleUseLifetime = 30 * time.Second
-	packAfter         = 10 * time.Minute
-	minPacked         = 32 // the busy producers that are worth a pack while memory is short
-	namedLifetime     = 7 * 24 * time.Hour
-	keptNamed         = 256
+	// keptSingleUse of them stay while memory is plentiful, because a challenge costs franz-go up to 5 s.
+	keptSingleUse = 64
+	packAfter     = 10 * time.Minute
+	minPacked     = 32 // the busy producers that are worth a pack while memory is short
+	namedLifetime = 7 * 24 * time.Hour
+	keptNamed     = 256
 	// restoreGrace lets clients repeat their batches after a long outage, or under a leader whose clock is far ahead.
 	restoreGrace = 15 * time.Minute
 
@@ -224,6 +226,16 @@ func (u *upkeep) giveWay() {
 	}
 }
 
+// trimSingleUse forgets the producers that have outlived singleUseLifetime, except for the most recent ones.
+func (u *upkeep) trimSingleUse() {
+	u.count(u.q)
+	ledger, kept := u.q.opt.Memory.Quotas, 0
+	if ledger.Used(quota.Producers, u.q.opt.VHost) < ledger.Share(quota.Producers, u.q.opt.VHost)/8 {
+		kept = keptSingleUse
+	}
+	u.forgetAllBut(kept, listSingleUse, u.ago(singleUseLifetime))
+}
+
 // trimNamed forgets named publishers. That is harmless while the stream has none of their messages, but an application
 // may still rely on its sequence, so the most recent ones stay unless memory is short. The others then give way after
 // producerLifetime in any case, or a client that takes a new name for each connection would be refused permanently.
@@ -272,13 +284,13 @@ func tickProducers(q *Queue, w *workspace) {
 	u.forgetAborts()
 	u.packAborts(u.ago(upkeepInterval))
 	u.forgetFinished(listReused, expired)
+	u.forgetFinished(listSingleUse, expired)
 	if u.upgraded {
-		u.forgetFinished(listSingleUse, u.ago(singleUseLifetime))
+		u.trimSingleUse()
 		if u.pack(u.ago(packAfter)); u.isShort() {
 			u.giveWay()
 		}
 	} else {
-		u.forgetFinished(listSingleUse, expired)
 		for r := u.due(listIdempotent, expired); r != nil; r = u.due(listIdempotent, expired) {
 			u.drop(r)
 		}

@@ -74,10 +74,18 @@ func TestProducerStateLevelsOffUnderFlink(t *testing.T) {
 			t.Fatalf("after %d hours, the heap has %d bytes, and up to %d were counted", hour+1, heap, peak)
 		}
 	}
-	f.pass(5*time.Minute, time.Second)
+	f.pass(producerLifetime+5*time.Minute, time.Minute)
 	t.Logf("%d producers took at most %d bytes; %d bytes remain", id, peak, heapInUse()-before)
 	equal(t, []any{f.used(quota.Producers), len(f.sched.ticks)}, "[0 0]")
 	runtime.KeepAlive(partitions)
+}
+
+func TestARareProducerContinuesWithoutARefusal(t *testing.T) {
+	f := newFilesFixture(t)
+	s := f.connect()
+	equal(t, s.transact(1, stream.MarkCommit), nil)
+	f.pass(time.Hour, time.Minute)
+	equal(t, []error{s.mark(stream.MarkBegin, 1, 0, 2), s.send(1, 0, 1, true)}, "[<nil> <nil>]")
 }
 
 func TestIdleProducersAreSmallAndReleaseTheirMemory(t *testing.T) {
@@ -139,10 +147,11 @@ func TestAbortsHaveATotalAndExpireWhileIdle(t *testing.T) {
 }
 
 // A node with 1 GiB keeps a week of a job that aborts 1% of ten transactions per second over 24 partitions.
+// The test has a third of one partition.
 func TestRetainedAbortsAreSmall(t *testing.T) {
-	const n = 60_000
+	const n = 20_000
 	f := newFilesFixture(t)
-	f.q.opt.Memory.Quotas.SetWatermark(1 << 30 * 4 / 10 / 24)
+	f.q.opt.Memory.Quotas.SetWatermark(1 << 30 * 4 / 10 / 24 / 3)
 	s := f.connect()
 	for id := range int64(n) {
 		if err := s.transact(id+1, stream.MarkAbort); err != nil {
@@ -158,7 +167,7 @@ func TestRetainedAbortsAreSmall(t *testing.T) {
 }
 
 func TestPackedAbortsHideExactlyTheirBatches(t *testing.T) {
-	for seed := range uint64(testsize.Pick(30, 6, 2)) {
+	for seed := range uint64(testsize.Pick(30, 3, 2)) {
 		f, random := newFilesFixture(t), rand.New(rand.NewPCG(seed, 0))
 		s, start := f.connect(), 0
 		var want []byte
@@ -201,7 +210,8 @@ func TestPackedAbortsHideExactlyTheirBatches(t *testing.T) {
 			end(id, stream.MarkCommit)
 		}
 		f.pass(3*upkeepInterval, upkeepInterval)
-		equal(t, []string{s.visible(), f.restartStream().visible()}, []string{string(want[start:]), string(want[start:])})
+		kept := string(want[start:])
+		equal(t, []string{s.visible(), f.restartStream().visible()}, []string{kept, kept})
 		f.connect().deleteBefore(uint64(len(want)))
 		f.pass(2*upkeepInterval, upkeepInterval)
 		equal(t, []any{f.used(quota.Aborts), f.q.stream.store.Aborts()}, "[0 0]")

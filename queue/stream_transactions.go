@@ -24,8 +24,8 @@ import (
 //     marker with that floor. The transaction ends after that response, so a stream that has forgotten it has a higher
 //     floor.
 //   - When a forgotten producer begins another transaction, a delayed batch of an earlier one must not be stored again.
-//     No such batch exists if the transaction is the first of its epoch. Otherwise the stream starts only with a batch
-//     that was sent after the begin marker; see challenge. The sequence then refuses the delayed ones, as always.
+//     No such batch exists if the transaction is the stream's first of its epoch. Otherwise the stream starts only with
+//     a batch that was sent after the begin marker; see challenge. The sequence then refuses the delayed ones.
 
 // transaction is the data of a stateTransaction, whose name is the producer's ID. The zero value stands for none.
 type transaction struct {
@@ -240,10 +240,17 @@ func (u *upkeep) admitTransaction(x transaction) error {
 var forgottenKey = stateKey{kind: stateForgotten}
 
 // forgetFinished forgets the transactional producers of a list whose last transaction has ended until a time.
-func (u *upkeep) forgetFinished(in producerList, until int64) {
+func (u *upkeep) forgetFinished(in producerList, until int64) { u.forgetAllBut(0, in, until) }
+
+// forgetAllBut is forgetFinished, but leaves a number of producers in the list.
+func (u *upkeep) forgetAllBut(kept int, in producerList, until int64) {
 	before, _ := u.table.get(forgottenKey)
 	floor := before
-	for r := u.due(in, until); r != nil && !r.dirty; r = u.due(in, until) { // replicas must first see the outcome
+	for u.lists[in].Len() > kept {
+		r := u.due(in, until)
+		if r == nil || r.dirty { // replicas must first see the outcome
+			break
+		}
 		floor = max(floor, before+1, decodeTransaction(r.data).number)
 		if k := u.table.byKey[stateKey{stateKafkaProducer, r.name}]; k != nil && k.recency == nil {
 			u.drop(k)

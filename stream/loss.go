@@ -63,7 +63,8 @@ func (s *Store) noteLost(found map[int64]Outcome, p Page) {
 	defer s.mu.Unlock()
 	for b := range p.Batches() {
 		kafka := records.Batch(b.Data)
-		if b.Format != FormatKafka || len(kafka) < records.HeaderSize || !kafka.MayBeTransactional() || s.aborts.has(b) {
+		if b.Format != FormatKafka || len(kafka) < records.HeaderSize || !kafka.MayBeTransactional() ||
+			s.aborts.has(b) {
 			continue
 		}
 		o, ok := found[kafka.ProducerID()]

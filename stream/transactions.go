@@ -49,7 +49,7 @@ type Marker struct {
 	ProducerID int64
 	Epoch      int16  // afterwards the stream refuses the batches of lower epochs
 	Number     uint64 // rises with each transaction of the producer
-	// First is set in a MarkBegin only if the producer has had no earlier transaction in this epoch.
+	// First is set in a MarkBegin only if the producer has had no earlier transaction on this stream in this epoch.
 	First bool
 	// Floor is 0, or repeats a FloorError. The transaction must have been open after that error was returned.
 	Floor uint64

@@ -68,7 +68,8 @@ func startKafkaCluster(t *testing.T, extraConfig ...string) (nodes []*node, seed
 
 func newKafkaClient(t *testing.T, seeds []string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	c, err := kgo.NewClient(append(options, kgo.SeedBrokers(seeds...), kgo.Dialer(testnet.DialContext))...)
+	defaults := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(testnet.DialContext)}
+	c, err := kgo.NewClient(append(defaults, options...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

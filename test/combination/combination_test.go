@@ -103,6 +103,11 @@ func TestStreamProcessing(t *testing.T) {
 	check(t, 2, mustComplete(t, "cluster,kafka-group,topic-config,operator-abort,tombstones,kill,partition"))
 }
 
+func TestPausedProducers(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,paused-producers,consume-stream,replace-replica,restore,kill,partition"))
+	check(t, 2, mustComplete(t, "standalone,paused-producers,compaction,restore,kill"))
+}
+
 func TestSegmentReaders(t *testing.T) {
 	check(t, 1, mustComplete(t, "cluster,sendfile,scan,compaction,backup,kill,partition"))
 	check(t, 2, mustComplete(t, "sendfile,scan,stream-bytes,restore,restart"))

@@ -289,6 +289,7 @@ var features = combination{ // read-only
 	{name: "kafka-group", needs: tags{"stream"}, apply: kafkaGroup},
 	{name: "topic-config", needs: tags{"stream"}, apply: configureTopic},
 	{name: "operator-abort", needs: tags{"transactions"}, weight: 2, apply: operatorAborts},
+	{name: "paused-producers", needs: tags{"transactions"}, apply: pausedProducers},
 	// A forwarded message can arrive after its tombstone. A stream with an archive is not compacted.
 	{name: "tombstones", needs: tags{"compaction"}, excludes: tags{forwarded, "archive"}, apply: tombstones,
 		permits: &keyDeleted},

@@ -12,6 +12,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/test/harness/kafkaload"
 )
 
 // This file has the rows for Kafka's transactions, groups and topic configuration, and for compaction.
@@ -52,13 +54,48 @@ func kafkaTransactions(p *plan) {
 	p.publish, last.after = publishKafkaTransactions, append(last.after, func(*run) { time.Sleep(aftermath) })
 }
 
+func openTransactional(ctx context.Context, n *node) (*kgo.Client, error) {
+	return openKafka(ctx, n, kgo.TransactionalID(transactionalID), kgo.TransactionTimeout(5*time.Second))
+}
+
+// pausedProducers pauses before three rounds. Once, that takes long enough for the coordinator to pack its IDs.
+func pausedProducers(p *plan) {
+	for i, number := range p.random.Perm(len(p.rounds) - 1)[:3] {
+		pause := [...]time.Duration{22 * time.Minute, 2 * time.Minute, 2 * time.Minute}[i]
+		p.rounds[number].after = append(p.rounds[number].after, func(r *run) { r.pauseProducer(r.node(i), pause) })
+	}
+}
+
+// pauseProducer lets the publisher abort a transaction, and new IDs displace it. After the pause, the stream has
+// forgotten the publisher and packed its abort, and the publisher continues in the next round.
+func (r *run) pauseProducer(n *node, pause time.Duration) {
+	r.setWorking(false)
+	ctx, drop := context.WithTimeout(r.t.Context(), aftermath)
+	defer drop()
+	c, err := openTransactional(r.t.Context(), n)
+	if err != nil {
+		r.abort("setup", "%v", err)
+	}
+	err = errors.Join(c.BeginTransaction(),
+		produce(ctx, c, &kgo.Record{Topic: r.queue, Key: []byte("shared0"), Value: []byte("aborted")}),
+		c.EndTransaction(ctx, kgo.TryAbort), kafkaload.UseTransactionalIDs(ctx, c, fmt.Sprint(r.now()), r.queue, 1))
+	if r.note("the publisher pauses for %v: error %v", pause, err); err == nil {
+		r.paused = c
+	} else { // the stream may be full, or still recovering
+		c.Close()
+	}
+	time.Sleep(pause)
+}
+
 // publishKafkaTransactions follows each committed transaction with one that it aborts, or abandons if that is the last.
 // The ledger does not know the body of an aborted record, so any reader that gets one causes a violation. That record
 // also repeats a key, and must not supersede its message.
 func publishKafkaTransactions(ctx context.Context, b *burst, n *node) error {
-	c, err := openKafka(ctx, n, kgo.TransactionalID(transactionalID), kgo.TransactionTimeout(5*time.Second))
-	if err != nil {
-		return err
+	c, err := b.paused, error(nil)
+	if b.paused = nil; c == nil {
+		if c, err = openTransactional(ctx, n); err != nil {
+			return err
+		}
 	}
 	defer c.Close()
 	for err = c.BeginTransaction(); err == nil; {

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -47,6 +49,7 @@ type run struct {
 	heap  int // before the first message
 
 	link        func(*node) error // defines the link, if there is one
+	paused      *kgo.Client       // the next connection of the publisher, or nil; see pauseProducer
 	stopWorkers func()            // nil while no workers run
 
 	// The state of the current round.
@@ -71,7 +74,9 @@ func execute(t *testing.T, l *ledger) {
 		if p := recover(); p != nil && p != (aborted{}) {
 			panic(p)
 		}
-		r.setWorking(false)
+		if r.setWorking(false); r.paused != nil {
+			r.paused.Close()
+		}
 	}()
 	r.startNodes()
 	r.perform(r.prepare)

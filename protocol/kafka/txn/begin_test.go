@@ -35,3 +35,26 @@ func TestOnlyAnOpenTransactionPassesAFloor(t *testing.T) {
 		r.expect(r.Add(ctx, "a", p, partition), ErrPartitionFull)
 	})
 }
+
+func TestAPartitionIsFirstUntilItsTransactionEnds(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		ctx := t.Context()
+		var first []bool
+		r.Coordinator.opt.Mark = func(_ context.Context, _ uint64, m stream.Marker) error {
+			if m.Kind == stream.MarkBegin {
+				first = append(first, m.First)
+			}
+			return nil
+		}
+		for range 2 {
+			p, err := r.Init(ctx, "a", time.Minute, NoProducer)
+			r.expect(err, nil)
+			for _, id := range []uint64{1, 2, 1, 2, 65, 257} { // the last shares its bit with the first
+				r.expect([]error{r.Add(ctx, "a", p, map[uint64]Partition{id: {Stream: id}}), r.End(ctx, "a", p, id == 1)},
+					"[<nil> <nil>]")
+			}
+			r.expect(first, "[true true false false true false]")
+			first = nil
+		}
+	})
+}

@@ -62,7 +62,7 @@ type transaction struct {
 	previous   Producer
 	number     uint64
 	phase      Phase
-	first      bool // see stream.Marker.First; it is not stored, because false is always safe
+	unused     streamSet // in this epoch; see stream.Marker.First. It is not stored, because the empty set is safe
 	timeout    time.Duration
 	since      time.Time // when the transaction began, or else when the ID was last used
 	partitions map[uint64]Partition
@@ -203,8 +203,7 @@ func (c *Coordinator) addPartition(t *transaction, p Partition) {
 func nextNumber(last uint64) uint64 { return max(last+1, uint64(time.Now().UnixMicro())) }
 
 func (t *transaction) marker(kind stream.MarkerKind) stream.Marker {
-	return stream.Marker{Kind: kind, ProducerID: t.producer.ID, Epoch: t.producer.Epoch, Number: t.number,
-		First: t.first && kind == stream.MarkBegin}
+	return stream.Marker{Kind: kind, ProducerID: t.producer.ID, Epoch: t.producer.Epoch, Number: t.number}
 }
 
 // decide stores the decision about an open transaction, which is Committing or Aborting.
@@ -268,6 +267,7 @@ func (c *Coordinator) complete(t *transaction, m stream.Marker, streams []uint64
 	var values []stream.Value
 	for id := range t.partitions {
 		values = append(values, stream.Value{Key: t.partitionKey(id)})
+		t.unused.remove(id)
 	}
 	c.save(append(values, c.enter(t, outcome))...) // if that is lost, the next coordinator completes t again
 	c.partitions -= len(t.partitions)

@@ -133,6 +133,7 @@ func (c *Coordinator) replaceProducer(t *transaction, current Producer) error {
 func (c *Coordinator) Add(ctx context.Context, id string, p Producer, partitions map[uint64]Partition) error {
 	var begin stream.Marker
 	var streams []uint64
+	var unused streamSet
 	if err := c.requestOf(ctx, id, p, func(t *transaction) (none group.Write, err error) {
 		if t.completed != nil {
 			return none, ErrBusy
@@ -151,7 +152,9 @@ func (c *Coordinator) Add(ctx context.Context, id string, p Producer, partitions
 		var values []stream.Value
 		cost := t.partitionCost
 		if t.phase != Open {
-			t.number, t.previous, t.first = nextNumber(t.number), NoProducer, t.phase == Empty
+			if t.number, t.previous = nextNumber(t.number), NoProducer; t.phase == Empty {
+				t.unused = allStreams()
+			}
 			values = append(values, c.enter(t, Open))
 		}
 		for _, part := range added {
@@ -160,12 +163,12 @@ func (c *Coordinator) Add(ctx context.Context, id string, p Producer, partitions
 			values = append(values, t.partitionValue(part))
 		}
 		c.charge(t.partitionCost - cost)
-		begin = t.marker(stream.MarkBegin)
+		begin, unused = t.marker(stream.MarkBegin), t.unused
 		return c.save(values...), nil
 	}); err != nil {
 		return err
 	}
-	return c.begin(ctx, id, p, streams, begin)
+	return c.begin(ctx, id, p, streams, begin, unused)
 }
 
 // Stage adds the offsets of a group to the open transaction.
