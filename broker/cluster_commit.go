@@ -90,6 +90,7 @@ func (c *committer) decide(p *proposal, index uint64) {
 		c.pending.add(d.pos, d.changes, d.reply, d.ticket)
 		c.pending.index = max(c.pending.index, d.index)
 	}
+	clear(c.proposed[:n]) // the array would keep deleted queues in memory
 	c.proposed = c.proposed[n:]
 	c.signalIfNeeded()
 	c.mu.Unlock()

@@ -220,7 +220,9 @@ func (b *Broker) unlistQueue(q *queueRef) (removed []*meta.Binding, cs []meta.Ch
 		delete(b.queuesByID, q.def.ID)
 		delete(b.proxies, q.def.ID)
 		delete(b.replicas, q.def.ID)
-		b.tombstones.add(q.def.ID)
+		if b.opt.MetadataLog != nil { // see MissingReason
+			b.tombstones.add(q.def.ID)
+		}
 		if identity := b.streams[q.def.ID]; identity != nil {
 			delete(b.streams, q.def.ID)
 			close(identity.removed)

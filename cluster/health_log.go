@@ -208,6 +208,9 @@ func (n *Node) healthLogLoop() {
 	var queues []broker.ReplicatedQueue
 	list := func() []broker.ReplicatedQueue {
 		queues = n.broker.Replicas.AppendReplicated(queues[:0])
+		if len(queues) < cap(queues)/4 { // the array also has the names of deleted queues
+			queues = append([]broker.ReplicatedQueue(nil), queues...)
+		}
 		return queues
 	}
 	for n.awaitTick(t) {

@@ -378,9 +378,7 @@ func (g *Group) handleStorageAppend(m *pb.Message) {
 func (g *Group) onSynced(err error) {
 	g.enqueue(func() {
 		g.fail(err)
-		responses := g.unsynced[0]
-		g.unsynced = g.unsynced[1:]
-		g.deliverResponses(responses)
+		g.deliverResponses(popFront(&g.unsynced))
 	})
 }
 

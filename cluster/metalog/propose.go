@@ -116,8 +116,7 @@ func (g *Group) serveLockRequests() {
 	}
 	for g.holdsLock() && len(g.lockRequests) > 0 && len(g.pending) < maxPendingProposals && g.HasLease() &&
 		(g.owedRequests > 0 || !g.isLockContended()) {
-		f := g.lockRequests[0].f
-		g.lockRequests = g.lockRequests[1:]
+		f := popFront(&g.lockRequests).f
 		g.owedRequests--
 		f(nil)
 		if g.isPaused() {
@@ -162,7 +161,8 @@ func (g *Group) completeProposal(index uint64, e entry) bool {
 		g.failPending(ErrOutcomeUnknown)
 		return false
 	}
-	g.pending, g.lastProgress = g.pending[1:], time.Now()
+	popFront(&g.pending)
+	g.lastProgress = time.Now()
 	if len(g.pending)+len(g.lockRequests) >= maxPendingProposals {
 		g.backlogMovedAt = g.lastProgress
 	}
@@ -216,9 +216,15 @@ func (g *Group) checkTimeouts() {
 // failLockRequests fails the oldest lock requests, up to the first one that does not match.
 func (g *Group) failLockRequests(err error, match func(lockRequest) bool) {
 	for len(g.lockRequests) > 0 && match(g.lockRequests[0]) {
-		f := g.lockRequests[0].f
-		g.lockRequests = g.lockRequests[1:]
+		f := popFront(&g.lockRequests).f
 		g.owedRequests--
 		f(err)
 	}
+}
+
+// popFront removes the first element of a FIFO queue, and from its array too: a callback can refer to a deleted queue.
+func popFront[T any](s *[]T) (first T) {
+	first, (*s)[0] = (*s)[0], first
+	*s = (*s)[1:]
+	return first
 }

@@ -27,6 +27,7 @@ type appliedState struct {
 	// otherDeliveries has the delivery states of messages that were requeued or dead-lettered. The blocks
 	// have those of the other delivered messages. It is nil until it is needed.
 	otherDeliveries map[uint64]deliveryState
+	deliveriesPeak  int // see package shrink
 	// streamState holds the state records of a stream. They are not in blocks, because each one that
 	// is rarely changed would keep a whole block.
 	streamState   map[uint64]stateRecord
@@ -93,6 +94,7 @@ func (s *appliedState) setDelivery(seq uint64, d deliveryState) {
 	if s.otherDeliveries == nil {
 		s.otherDeliveries = map[uint64]deliveryState{}
 	}
+	s.deliveriesPeak = max(s.deliveriesPeak, len(s.otherDeliveries))
 	if s.otherDeliveries[seq] = d; b != nil && queue.IsParked(d.deadLettered) {
 		s.thinOut(seq/blockLen, b)
 	}
@@ -250,6 +252,9 @@ func (s *appliedState) settleInBlock(i, from, to uint64, onRemove func(seq uint6
 			b.remove(k)
 			delete(s.otherDeliveries, seq)
 		}
+	}
+	if shrink.IsDue(len(s.otherDeliveries), &s.deliveriesPeak) {
+		s.otherDeliveries = shrink.Map(s.otherDeliveries)
 	}
 	if b.live == 0 {
 		delete(s.blocks, i)

@@ -22,6 +22,9 @@ const (
 	silentChecks  = 60
 )
 
+// maxKeptBatch is the size of the largest batch whose buffers are reused. Many sessions can expire in one batch.
+const maxKeptBatch = 16 << 10
+
 // keySeparator follows the client ID in the key of a head or an item. MQTT forbids it in strings.
 const keySeparator = "\x00"
 
@@ -125,7 +128,11 @@ func (r *records) change(f func()) (changed bool, err error) {
 	f()
 	r.report()
 	changed = !r.batch.Empty()
+	isLarge := r.batch.SizeHint() > maxKeptBatch
 	r.batch.Commit(nil) // to the queue's own log
+	if isLarge {
+		r.batch = queue.NewBatch()
+	}
 	_, err = r.l.q.UseTable(func(*queue.Table) {
 		for _, id := range r.ended {
 			h, _ := r.set.Head(id)
