@@ -51,7 +51,7 @@ var habits = []habit{ // read-only
 	// AMQP 1.0, MQTT, STOMP and the stream protocol
 	{name: "amqp10", prepare: queueOf(quorum, nil), visit: useAMQP10, drain: consume, fillsDisk: true},
 	{name: "mqtt-sessions", visit: abandonSession, left: queues, fillsMemory: manyClients, fillsDisk: true, cost: 2},
-	{name: "mqtt-qos2", prepare: topicQueue, visit: publishQoS2, drain: consume, fillsMemory: load{600, 1, 100}},
+	{name: "mqtt-qos2", prepare: topicQueue, visit: publishQoS2, drain: consume, fillsMemory: load{400, 12, 100}},
 	{name: "mqtt-retained", visit: retainForever, drain: deleteRetained, fillsMemory: load{40, 80, 100}, fillsDisk: true},
 	{name: "mqtt-retained-expiry", visit: retainForAnHour, left: retained, fillsMemory: load{40, 80, 100}, fillsDisk: true},
 	{name: "mqtt-wills", visit: leaveWill, fillsMemory: manyClients},
