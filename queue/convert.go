@@ -207,7 +207,7 @@ func (q *Queue) attributeOf(w *workspace, seq uint64, e *entry) *attribute {
 		a.deadline = q.toUnixMilli(w.now, d)
 	}
 	a.work = q.workAttributeOf(seq, a.deadline)
-	q.noteLifetime(&a, w.now)
+	a.noteLifetime(q, w.now)
 	if a.key != "" {
 		// A key that has left the window keeps the time 0, so that recovery does not bring it back.
 		if s := q.state.dedup.seen[a.key]; s.seq == seq {

@@ -219,7 +219,7 @@ func (q *Queue) restoreRequeue(seq uint64, e *entry, y uint64) {
 		st.uncounted = max(st.uncounted, uint32(min(value-1, math.MaxUint32)))
 	case placeDelayed:
 		st.at, st.requested = q.fromUnixMilli(value&^requestedBit+dueEpoch), value&requestedBit != 0
-		st.at = q.limitRestoredDelay(seq, e, st)
+		st.at = limitRestoredDelay(q.state, seq, e, st)
 	case placeFront:
 		st.at = value
 	case placeBack:

@@ -78,7 +78,7 @@ func (b *Batch) matchesRecord(q *Queue, m *Message, seq uint64, e *entry) bool {
 	a := &b.recordAttr
 	if len(b.refs) == 0 {
 		a.deadline, a.key, a.defaultPriority, a.work, b.hasAttr = d, key, defaultPriority, work, true
-		q.noteLifetime(a, b.now)
+		a.noteLifetime(q, b.now)
 		return true
 	}
 	return d == a.deadline && key == a.key && defaultPriority == a.defaultPriority && work == a.work

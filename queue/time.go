@@ -60,9 +60,9 @@ func (t *timing) fromPastUnixMilli(ms int64) int64 {
 	return t.fromUnixMilli(ms)
 }
 
-// noteLifetime adds to an attribute how long its message has left, which the settings at a restart cannot tell: the
+// noteLifetime adds to an attribute of q how long its message has left. The settings at a restart cannot tell: the
 // TTL may be the message's own, or that of an earlier policy. A message that is not due yet follows the wall clock.
-func (q *Queue) noteLifetime(a *attribute, now time.Time) {
+func (a *attribute) noteLifetime(q *Queue, now time.Time) {
 	if a.deadline != 0 && a.work.due <= now.UnixMilli() && q.mayWriteFormat(9) {
 		a.lifetime = max(a.deadline-now.UnixMilli(), 1)
 	}
@@ -80,13 +80,13 @@ func (t *timing) restoredDeadline(a *attribute) int64 {
 
 // limitRestoredDelay returns when a restored retry is due. A time from a clock that was ahead is replaced by the whole
 // delay, from the epoch on. As in delayRetry, the message waits no longer than it lives.
-func (q *Queue) limitRestoredDelay(seq uint64, e *entry, st redelivery) int64 {
-	if r := q.state.config.Retry; r != nil && !st.requested {
+func limitRestoredDelay(s *state, seq uint64, e *entry, st redelivery) int64 {
+	if r := s.config.Retry; r != nil && !st.requested {
 		if delay := r.delay(seq, max(st.count, 1)); st.at > delay+stream.MaxClockSkew*1e6 {
 			st.at = delay
 		}
 	}
-	return min(st.at, q.state.index.deadline(seq, e))
+	return min(st.at, s.index.deadline(seq, e))
 }
 
 // wallTime converts a state machine time to wall-clock time.

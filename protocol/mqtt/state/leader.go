@@ -164,7 +164,8 @@ func (l *leader) handleDue(t *queue.Table, now int64, alarms []broker.Alarm) (ne
 			l.remove(t, e)
 		case diskAlarm || alarm && now-e.deadline < memoryAlarmPatience.Milliseconds():
 			return now + alarmRetry.Milliseconds()
-		case !alarm && e.will.principal != "" && (l.flights.rows >= maxFlights/2 || l.flights.bytes >= maxFlightBytes/2):
+		case !alarm && e.will.principal != "" && // a new deadline would restart the wait for the alarm
+			(l.flights.rows >= maxFlights/2 || l.flights.bytes >= maxFlightBytes/2):
 			l.index.setDeadline(e, now+alarmRetry.Milliseconds()) // a slow backend must not delay the other wills
 		case l.flights.rows >= maxFlights || l.flights.bytes >= maxFlightBytes:
 			return 0
