@@ -88,6 +88,9 @@ func TestMemoryAlarmEnds(t *testing.T) {
 		w.open(fmt.Sprintln("vm_memory_high_watermark.absolute =", watermark), scale)
 		w.run(firstClients)
 		w.tidy()
+		for range 1024 { // Go never frees a goroutine's descriptor, so the result would depend on the earlier tests
+			go time.Sleep(time.Second)
+		}
 		time.Sleep(rest)
 		idle := w.measure("idle")[heap]
 		w.run(w.fillsMemory)

@@ -135,9 +135,8 @@ func (w *world) pass(d time.Duration) {
 	case len(w.nodes) == 1 && !testing.Short():
 		time.Sleep(d)
 	default:
-		if w.restart(d); !testing.Short() {
-			time.Sleep(20 * time.Minute) // a new leader does not trust its clock to expire producers for 15 minutes
-		}
+		w.restart(d)
+		time.Sleep(20 * time.Minute) // a new leader does not trust its clock to expire producers for 15 minutes
 	}
 	time.Sleep(rest)
 }
