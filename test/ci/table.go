@@ -52,12 +52,14 @@ const (
 		"TestRollingUpgrade$|TestClusterVersionWaits|TestRestoreClusterBackupOfRelease/before-upgrade|" +
 		"TestExchangeStateMigrates|TestOlderNodesNeedFullStop/" + harness.Release3
 
+	// The race detector turns off optimizations, so a growing buffer allocates twice as much.
+	measuresMemory = "TestProducerStateLevelsOff|TestEveryRouteRefusesOversized|TestLargePayloadsAndDefinitions"
 	// Models and tests with much data run in "make test", but with the race detector only in ci-full.
 	slowUnits = "Model|^Fuzz|^TestRandom|OnSmallDisk|TestArchiveOutlives|TestBacklogOnAllNodes|TestCanFit|" +
 		"TestCatchUpFreesSpace|TestCongestedLink|TestCorruptReplicasStop|TestCrashAtEveryCall|" +
 		"TestDrainOfRemoteBacklog|TestEveryExportGap|TestExtentsVerifyEveryBit|TestFailedHandover|TestFailedUploads|" +
 		"TestFailureAtEveryFile|TestFullStreamWaits|TestHostileBodies|TestIdleQueuesCostNothing|TestLargeSubBatch|" +
-		"TestLeadersSpread|TestProducerStateLevelsOff|TestFlinkForEight|TestLostFilesAre|" +
+		"TestLeadersSpread|TestFlinkForEight|TestLostFilesAre|" +
 		"TestMany(Scopes|Subscriptions|Siblings)|TestMoveLosesTarget|TestOldStreamIsReplicated|TestOutageStopsLocal|" +
 		"TestPollerWithNothing|TestRestartMatches|TestResume(KeepsUnknown|TakesOver)|TestScale|TestScanBudgets|" +
 		"TestScanReplaces|TestSearchByTimestamp|TestSendfileFromACorrupt|TestSetLowDiskReleases|" +
@@ -105,7 +107,8 @@ var table = []row{ // read-only
 	{lint, "", suite + "./lint ./systems ./ci ./mutants -skip=TestMutants$"},
 
 	{race, "", suite + "./cluster -race -short -run=" + raceScenarios + " &"},
-	{race, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -skip=" + slowUnits},
+	{race, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -skip=" + slowUnits +
+		"|" + measuresMemory},
 	// With -race, test/go.sh uses one thread. Only tests in real time can have more.
 	{race, "", "go test ./amqp ./broker ./cluster/remote ./persistence ./queue -race -short -cpu=4 -run=Concurrent"},
 
@@ -131,7 +134,7 @@ var table = []row{ // read-only
 	{e2e, "ui", suite + "./browser -parallel=4 -skip=" + slowPages},
 
 	{full, "", "go test ./... -timeout=30m"},
-	{full, "", "go test ./... -race -timeout=40m -skip=TestProducerStateLevelsOff"},
+	{full, "", "go test ./... -race -timeout=40m -skip=" + measuresMemory},
 	{full, "", suite + "./cluster -timeout=1h -share=1"},
 	{full, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m"},
 	{full, "", suite + "./cluster -race -short -timeout=40m"},
