@@ -12,8 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// UseTransactionalIDs commits empty transactions with new IDs. They are so many that the partitions forget the earlier
-// single-use producers within two minutes, and some of these.
+// UseTransactionalIDs commits enough empty transactions with new IDs that the partitions forget the earlier single-use
+// producers, and some of the new ones, within two minutes.
 func UseTransactionalIDs(ctx context.Context, c *kgo.Client, prefix, topic string, partitions int32) error {
 	added := kmsg.AddPartitionsToTxnRequestTopic{Topic: topic}
 	for partition := range partitions {
