@@ -17,7 +17,7 @@ import (
 // the shape of the body, each before the step that it could make expensive. A handler can decode all that it gets.
 
 const (
-	// maxPlainBodyBytes is the limit of a route that asks for no more; see bodyRules. A token fits.
+	// maxPlainBodyBytes is the default limit of a body; see bodyRules. It is large enough for an access token.
 	maxPlainBodyBytes = maxHeaderBytes
 	// A body of up to freeBodyBytes costs about as much as its connection. It never waits for memory, so that an
 	// operator can always delete and purge, and its handler checks the permissions, in RabbitMQ's order.

@@ -7,7 +7,7 @@ import (
 	"github.com/leveretmq/leveret/internal/iolock"
 )
 
-// reserveName is the file that holds the space for compaction. Older builds delete it because of its suffix.
+// reserveName is the file that holds the space for compaction.
 const reserveName = streamDir + "/reserve" + replacementSuffix
 
 // reserveFile implements stream.Reserver. The file has no contents, so it is never fsynced. An error leaves its size as
