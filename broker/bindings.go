@@ -3,7 +3,6 @@ package broker
 import (
 	"strings"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
@@ -76,7 +75,7 @@ func (s *Session) BindQueue(m *QueueBind, reply func(error)) {
 // names the user; see CheckSubscriptions.
 func (s *Session) BindSubscription(m *QueueBind, reply func(error)) {
 	bd := s.newBinding(m.Exchange, m.Queue, m.RoutingKey, m.Arguments)
-	if s.b.Features.Supports(feature.Version8) {
+	if !s.b.Version.MixedCluster() {
 		bd.Subscriber = s.opt.User.Name()
 	}
 	s.changeBinding(bd, s.bind, reply)

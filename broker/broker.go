@@ -156,6 +156,7 @@ type Broker struct {
 	commits     *committer
 	updates     *updater
 	Features    *feature.Set
+	Version     *ClusterVersion
 	Users       *Users
 	Auth        *Auth
 	Nodes       *Nodes
@@ -290,7 +291,8 @@ func (b *Broker) assemble() {
 		undo: func(old []meta.Change) error { return b.applyChanges(old, fromRollback) }}
 	b.updates, b.Features = up, newFeatures(top, o, up)
 	b.queueFormat = func() int { return queueFormat(b.Features) }
-	top.gates = b.Features
+	b.Version = &ClusterVersion{b.Features}
+	top.version = b.Version
 	b.Users = &Users{topology: top, opt: o, updates: up, features: b.Features}
 	b.Auth = &Auth{topology: top, opt: o, updates: up, events: b.events, users: b.Users}
 	b.Nodes = &Nodes{topology: top, opt: o, updates: up}

@@ -3,7 +3,6 @@ package broker
 import (
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -27,7 +26,7 @@ func (b *Broker) countReplicated(x *exchangeRef) replicatedCount {
 	b.mu.RLock()
 	q := x.stateQueue(delayedState)
 	b.mu.RUnlock()
-	if q == nil || !b.Features.Supports(feature.Version8) {
+	if q == nil || b.Version.MixedCluster() {
 		return replicatedCount{}
 	}
 	result := make(chan replicatedCount, 1)

@@ -13,7 +13,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -35,7 +34,7 @@ func (us *Users) storeUser(u *meta.User) []meta.Change {
 	case old != nil && old.PasswordHash == u.PasswordHash && slices.Equal(old.Tags, u.Tags):
 	case len(u.Tags) == 0: // such a user cannot log in to the management UI
 		cs = append(cs, us.meta.DeleteGlobalParameter(name)...)
-	case us.meta.LoginKey != "" && us.features.Supports(feature.Version8):
+	case us.meta.LoginKey != "" && !us.version.MixedCluster():
 		cs = append(cs, us.meta.PutGlobalParameter(&meta.GlobalParameter{Name: name, Value: mustJSON(rand.Int64())})...)
 	}
 	return cs

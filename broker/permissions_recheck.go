@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -117,7 +116,7 @@ func (s *Session) exclusiveBindings(name string) []*meta.Binding {
 
 // SpareQueue keeps an auto-delete queue that holds messages from being deleted with c, which a revocation ends.
 func (s *Session) SpareQueue(c *queue.Consumer) {
-	if q := c.Queue(); q.Options().AutoDelete && (q.Remote() == nil || s.b.Features.Supports(feature.Version8)) {
+	if q := c.Queue(); q.Options().AutoDelete && (q.Remote() == nil || !s.b.Version.MixedCluster()) {
 		c.SpareQueue()
 	}
 }

@@ -174,7 +174,7 @@ func (pl *Placer) placeByLoad(def *meta.Queue, a *appliedPolicies, leaders, repl
 	switch {
 	case p.Stream != nil:
 		p.Replicas = streamReplicas(def.Arguments, a.settings())
-	case p.Awaited > 0 && pl.members() >= defaultReplicas && pl.features.Supports(feature.Version8):
+	case p.Awaited > 0 && pl.members() >= defaultReplicas && !pl.version.MixedCluster():
 		p.Replicas = p.Awaited
 	}
 	pl.opt.Cluster.Place(def, p, leaders)

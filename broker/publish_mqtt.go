@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"strings"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
@@ -18,7 +17,7 @@ import (
 // An older node would deliver a message that its key does not match under another topic.
 func (top *topology) dottedTopic(key, native []byte) []byte {
 	topic := convert.MQTTTopic(native)
-	if !exchange.HasDottedLevel(key, topic) || !top.gates.Supports(feature.Version8) {
+	if !exchange.HasDottedLevel(key, topic) || top.version.MixedCluster() {
 		return nil
 	}
 	return topic

@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -122,7 +121,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	if args.Type == "stream" {
 		o.Retention = &queue.RetentionOptions{Archiver: b.Archives.node, Compactor: b.Compaction, Logger: b.opt.Logger,
 			SizeIsMinimum: b.vhosts[def.VHost].isSizedPartition(def.Name), Stale: b.limitGate.isStale,
-			Losses: b.Losses.keeperOf(def), Upgraded: func() bool { return b.Features.Supports(feature.Version8) }}
+			Losses: b.Losses.keeperOf(def), Upgraded: func() bool { return !b.Version.MixedCluster() }}
 	}
 	b.StateQueues.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back

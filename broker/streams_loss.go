@@ -137,7 +137,7 @@ func (ls *Losses) of(def *meta.Queue, isOwn bool) stream.Loss {
 // mayJumpLocked reports whether every node can read a jump. A cluster whose nodes were all restored or removed has one
 // version, but may not have committed it yet. recordMu must be held.
 func (ls *Losses) mayJumpLocked() bool {
-	return ls.record.Uniform || ls.features.Supports(feature.Version8)
+	return ls.record.Uniform || !ls.version.MixedCluster()
 }
 
 // hasOnlyCopy reports whether no other node has the messages of a queue. mu must be held.
@@ -150,7 +150,7 @@ func (ls *Losses) Assign() {
 	if later(ls.record.Own, ls.record.Shared) == (stream.Loss{}) { // only this goroutine writes the record
 		return
 	}
-	if !ls.record.Uniform && !ls.features.Supports(feature.Version8) {
+	if !ls.record.Uniform && ls.version.MixedCluster() {
 		ls.opt.Logger.Warn("this node has lost data before all nodes were upgraded, so its unreplicated streams reuse " +
 			"offsets; reset the positions that their consumers store outside the broker")
 	}
@@ -197,7 +197,7 @@ type lossKeeper struct {
 
 func (k *lossKeeper) Loss() stream.Loss { return k.ls.of(k.def, k.isOwn) }
 
-func (k *lossKeeper) MayJump() bool { return k.ls.features.Supports(feature.Version8) }
+func (k *lossKeeper) MayJump() bool { return !k.ls.version.MixedCluster() }
 
 func (k *lossKeeper) Jumped(j stream.Range) {
 	k.ls.opt.Logger.Info("stream may have lost its newest messages, and continues after a gap so that no offset is "+

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/queue"
@@ -16,8 +15,8 @@ import (
 // topology holds the node's virtual hosts, exchanges, queues and sessions, but not the contents of
 // the queues.
 type topology struct {
-	parking *queue.Parking // learns of each new route; never changes
-	gates   *feature.Set   // Broker.Features; never changes
+	parking *queue.Parking  // learns of each new route; never changes
+	version *ClusterVersion // Broker.Version; never changes
 
 	// mu guards the following fields. Every login, declare and uncached publish needs it, so its
 	// holder must do only short, bounded work and must not block.

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	"github.com/leveretmq/leveret/cluster/quorum"
@@ -96,7 +95,7 @@ func (r *replicator) isCopying() bool {
 // nextAwaiting returns a queue of this node that is about to get its default replicas, if there is one.
 func nextAwaiting(n *Node) (_ meta.Name, found bool) {
 	if r := n.replicator.Load(); r != nil && r.blockedAt.Load() == n.view().peerChanges ||
-		!n.broker.Features.Supports(feature.Version8) {
+		n.broker.Version.MixedCluster() {
 		return meta.Name{}, false
 	}
 	for _, q := range n.broker.Replicas.Awaiting(1) {
@@ -164,8 +163,8 @@ func (r *replicator) report() (left int) {
 // tryRound starts a round, unless another one is running or there is an obstacle.
 func (r *replicator) tryRound() obstacle {
 	n := r.n
-	if !n.broker.Features.Supports(feature.Version8) {
-		if old := n.broker.Features.Outdated(feature.Version8); len(old) > 0 {
+	if n.broker.Version.MixedCluster() {
+		if old := n.broker.Version.OlderNodes(); len(old) > 0 {
 			return obstacle{"the cluster version waits for " + strings.Join(old, ", "), "finish the rolling upgrade"}
 		}
 		return obstacle{}

@@ -11,7 +11,6 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
-	clusterfeature "github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -54,7 +53,7 @@ func (r *route) parseSeen(c *request) error {
 }
 
 func (c *request) checkSeenIsSupported() error {
-	if !c.broker().Features.Supports(clusterfeature.Version8) {
+	if c.broker().Version.MixedCluster() {
 		return countUnknown("not all cluster nodes are upgraded")
 	}
 	return nil

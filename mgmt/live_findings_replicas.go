@@ -5,14 +5,13 @@ import (
 	"fmt"
 	"strings"
 
-	clusterfeature "github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 // replicationFindings returns the members that delay the cluster version, and this node's queues that await their
 // default replicas. Both are notes while they are an ordinary phase of an upgrade.
 func (d *diagnosis) replicationFindings() (all []finding) {
-	if old := d.broker.Features.Outdated(clusterfeature.Version8); len(old) > 0 {
+	if old := d.broker.Version.OlderNodes(); len(old) > 0 {
 		f := nodeFinding("upgrade_pending", "the cluster version waits for "+strings.Join(old, ", ")+
 			"; until then, durable classic queues have one copy",
 			"upgrade and start each of these nodes. "+diagnose.ForgetNodeAdvice, object{{"nodes", old}})

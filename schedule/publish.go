@@ -7,7 +7,6 @@ import (
 	"fmt"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -25,7 +24,7 @@ type outgoing struct {
 // epoch changes instead, so that a queue can forget old numbers.
 func (l *leader) sequenceOf(r *run) queue.Sequence {
 	second, series := uint64(r.planned/1000), uint64(r.row.Start)<<23
-	if r.def.dependsOnRules() && l.m.b.Features.Supports(feature.Version8) {
+	if r.def.dependsOnRules() && !l.m.b.Version.MixedCluster() {
 		// All rules agree on the wall-clock time of a run. Such numbers must not meet those of earlier versions.
 		second, series = second+uint64(offsetAt(r.def.zone.Location, r.planned)), series^1<<63
 	}

@@ -3,7 +3,6 @@ package schedule
 import (
 	"encoding/binary"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -36,7 +35,7 @@ func (l *leader) encode(d *definition, r row) queue.Content {
 		return r.content()
 	}
 	offset := offsetAt(d.zone.Location, r.Cursor)
-	if !l.m.b.Features.Supports(feature.Version8) {
+	if l.m.b.Version.MixedCluster() {
 		r.Cursor = sameWallClock(d.zone.former(), r.Cursor, offset)
 		return r.content()
 	}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
@@ -178,7 +177,7 @@ func (s *Server) startClientIDs() {
 		s.clientIDs = takeover.New(takeover.Options{})
 		return
 	}
-	upgraded := func() bool { return s.broker.Features.Supports(feature.Version8) }
+	upgraded := func() bool { return !s.broker.Version.MixedCluster() }
 	peers := func() (up []string) {
 		for _, p := range s.clusterNode.Peers() {
 			if p.Up {

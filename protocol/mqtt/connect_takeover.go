@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
@@ -33,7 +32,7 @@ func (c *conn) claimClientID(ctx context.Context, wanted session.Options) error 
 // openRecord takes over the session's record, which ends the will of the previous connection.
 func (c *conn) openRecord(open record.Call) (a record.Answer, err error) {
 	err = c.takeOver(func(ownOnly bool) (err error) {
-		if c.srv.opt.Broker.Features.Supports(feature.Version8) {
+		if !c.srv.opt.Broker.Version.MixedCluster() {
 			open.User, open.OwnOnly = c.client.user, ownOnly
 		}
 		c.record, a, err = c.srv.opt.State.Open(c.acceptor.Context(), c.client.vhost, c.claim, open, c.base)

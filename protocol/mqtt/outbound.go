@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -210,7 +209,7 @@ func (c *conn) flushAcks() {
 			switch {
 			case s.kind == queue.Settle:
 				b.Settle(k.qc, s.from, s.to)
-			case s.kind == queue.Park && c.srv.opt.Broker.Features.Supports(feature.Version8):
+			case s.kind == queue.Park && !c.srv.opt.Broker.Version.MixedCluster():
 				b.Park(k.qc, s.from, s.to)
 			default:
 				b.Discard(k.qc, s.from, s.to)
