@@ -220,7 +220,6 @@ func (n *Node) Discover(ctx context.Context) error {
 		Fetch: n.fetchFromPeer, MetadataIndex: n.appliedIndex, MetadataStale: n.metadataStale,
 		AfterStored:      n.afterStored,
 		Quotas:           n.opt.Quotas,
-		Upgraded:         func() bool { return n.broker.Features.Supports(feature.ReplicatedRefusals) },
 		UsesTransactions: func() bool { return n.broker.Features.InUse(feature.Transactions) },
 		PendingDeletion:  n.pendingDeletion,
 		IsForgotten:      n.isForgotten, NodeName: n.nodeName, Streams: n.opt.Streams, Logger: n.opt.Logger})

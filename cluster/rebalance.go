@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/balance"
 	"github.com/leveretmq/leveret/cluster/remote"
@@ -429,8 +428,7 @@ func (n *Node) moveFollower(ctx context.Context, step stepRequest, size int64) e
 	err := n.broker.Replicas.PlaceReplicas(ctx, step.Queue, func(def *meta.Queue, p broker.Placement) []uint64 {
 		l := broker.LayoutOf(def, p)
 		at := slices.Index(l.Nodes, step.From)
-		if l.Pinned || l.Reconfiguring || at < 0 || slices.Contains(l.Nodes, step.To) ||
-			!n.broker.Features.Supports(feature.ReplicaLayout) {
+		if l.Pinned || l.Reconfiguring || at < 0 || slices.Contains(l.Nodes, step.To) {
 			return nil
 		}
 		l.Nodes[at], changed = step.To, true

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/balance"
 	"github.com/leveretmq/leveret/cluster/quorum"
@@ -67,12 +66,8 @@ func (n *Node) reconcile() (settled bool) {
 //
 // The queue's leader is responsible, once its group has removed the voters on forgotten nodes. If
 // the definition named a substitute earlier and a second node were forgotten, the last replica
-// could not rule out that the substitute has newer data, and would wait forever. Nodes of protocol
-// 1 expect the leader of the metadata Raft group to make the change.
+// could not rule out that the substitute has newer data, and would wait forever.
 func (n *Node) shouldReconcile(q *quorum.Queue, leader uint64) bool {
-	if !n.broker.Features.Supports(feature.ReplicaLayout) {
-		return n.group.Status().Leader == n.ownRaftID()
-	}
 	return leader == n.NodeID() && !slices.ContainsFunc(n.replicas.ReplicaStates(q.ID),
 		func(s quorum.ReplicaState) bool { return n.isForgotten(s.Node) })
 }
@@ -96,7 +91,7 @@ func (n *Node) desiredNodes(q *quorum.Queue, leader uint64, load map[uint64]int,
 	}
 	before := slices.Clone(nodes)
 	allowed, running := &broker.Placement{Nodes: q.AllowedNodes}, n.upNodesExcept(math.MaxUint64)
-	if q.Exact && n.broker.Features.Supports(feature.ReplicaLayout) {
+	if q.Exact {
 		nodes = n.allowedNodes(nodes, allowed)
 		// Keep the leader, then the running nodes.
 		slices.SortStableFunc(nodes, func(x, y uint64) int { return trueFirst(x == leader, y == leader) })

@@ -4,22 +4,18 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/cluster/quorum"
-	"github.com/leveretmq/leveret/cluster/remote"
 )
 
 // Replicas follow policies and leave forgotten nodes. Node 3 is down and node 4 is forgotten.
 func TestDesiredNodes(t *testing.T) {
 	n := &Node{opt: Options{Name: "n@0"},
 		peerTable: peerTable{peersByName: map[string]*peer{}, peersByID: map[uint64]*peer{},
-			forgottenIDs: map[uint64]bool{4: true}, protocols: map[uint64]int{}}}
+			forgottenIDs: map[uint64]bool{4: true}}}
 	for i, name := range []string{"n@1", "n@2", "n@3", "n@4"} {
 		p := &peer{id: uint64(i + 1), name: name, up: i < 2}
-		n.peersByName[name], n.peersByID[p.id], n.protocols[p.id] = p, p, remote.Protocol2
+		n.peersByName[name], n.peersByID[p.id] = p, p
 	}
-	n.broker = &broker.Broker{Features: feature.NewSet(feature.Options{OutdatedNodes: n.OutdatedNodes})}
 	load := map[uint64]int{0: 9, 2: 3}
 	on := func(nodes ...uint64) (rs []quorum.Replica) {
 		for _, node := range nodes {

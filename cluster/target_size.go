@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -97,7 +96,7 @@ func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, tar
 		}
 		unfinished = true
 		q, leads := n.broker.LedQueue(l.ID)
-		if !leads || !n.broker.Features.Supports(feature.ReplicaLayout) || n.InMaintenance(n.NodeID()) {
+		if !leads || n.InMaintenance(n.NodeID()) {
 			continue
 		}
 		changed := false

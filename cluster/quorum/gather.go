@@ -56,7 +56,7 @@ func (s *peerClients) handle(kind byte, body []byte) error {
 // mayGather reports whether the queue is busy, and if so, ensures that leadership.applyGathered will be called.
 func (l *leadership) mayGather() bool {
 	r := l.r
-	if r.stream != nil || !l.recordsRefusals.Load() { // a shared entry is no evidence about one of its batches
+	if r.stream != nil {
 		return false
 	}
 	r.mu.Lock()

@@ -27,8 +27,6 @@ type leadership struct {
 	awaitsFirstConsumer atomic.Bool
 	// hasAllClaims is set once no node's claims are outstanding.
 	hasAllClaims atomic.Bool
-	// recordsRefusals is set once Options.Upgraded has been true.
-	recordsRefusals atomic.Bool
 
 	// replica.mu guards the fields below. q does not change after restore, so code that runs after
 	// activate reads it without the lock.
@@ -339,15 +337,11 @@ func (s *peerClients) IsNewBatch(batch uint64) bool {
 	if accepted, stale := s.lead.accepted.hasBatch(id); accepted || stale {
 		return false
 	}
-	last, upgraded := s.lead.accepted.lastBatch(s.node), s.lead.r.n.opts.Upgraded
-	switch {
-	case last.refusals != "" && last.incarnation == id.incarnation && last.number+1 == batch:
+	if last := s.lead.accepted.lastBatch(s.node); last.refusals != "" && last.incarnation == id.incarnation &&
+		last.number+1 == batch {
 		id.refusals = last.refusals.trim(batch)
-	case s.lead.recordsRefusals.Load() || upgraded == nil || upgraded():
+	} else {
 		id.refusals = refusalsFrom(batch)
-	}
-	if id.refusals != "" && !s.lead.recordsRefusals.Load() {
-		s.lead.recordsRefusals.Store(true)
 	}
 	s.unstored++
 	s.current = id

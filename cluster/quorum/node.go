@@ -40,8 +40,6 @@ type Options struct {
 	// AfterStored calls f when the definitions that this node has applied so far are durable. f
 	// does not block. AfterStored may be nil.
 	AfterStored func(f func())
-	// Upgraded reports whether all nodes read the entries of protocol 7. nil means that they do.
-	Upgraded func() bool
 	// Quotas counts the replicas' copies of the state of producers. It may be nil.
 	Quotas *quota.Ledger
 	// UsesTransactions reports whether a stream may have Kafka transactions. It may take locks, or be nil.

@@ -61,18 +61,16 @@ func TestResentBatchesKeepTheirOutcome(t *testing.T) {
 		r.withRaft(func() { r.endLeadership(r.lead); r.unquiesce() })
 	}
 	for name, change := range map[string]func(*testCluster){
-		"restart":    func(tc *testCluster) { tc.boot(1, tc.crash(1)) },
-		"old leader": reopen,
-		"snapshot":   func(tc *testCluster) { tc.replicate(Replica{Node: 3, ID: 13, Added: true}) },
+		"restart":  func(tc *testCluster) { tc.boot(1, tc.crash(1)) },
+		"reopened": reopen,
+		"snapshot": func(tc *testCluster) { tc.replicate(Replica{Node: 3, ID: 13, Added: true}) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				tc, q := startWithClientNode(message.Table{{Name: "x-max-length", Value: int32(1)},
 					{Name: "x-overflow", Value: "reject-publish"}})
 				defer tc.crashAll()
-				leader, isOld := tc.at(1).node, name == "old leader"
-				leader.opts.Upgraded = func() bool { return !isOld }
-				l := leader.activeLeadership(testQueueID)
+				l := tc.at(1).node.activeLeadership(testQueueID)
 				l.barrier.close()
 				writes := []*queue.PendingWrite{publishTags(q, 1), publishTags(q, 2, 3, 4), publishTags(q, 5)}
 				ready, _, _ := l.q.Counts()
@@ -81,7 +79,7 @@ func TestResentBatchesKeepTheirOutcome(t *testing.T) {
 				wait(10 * time.Second)
 				for i, want := range [][]uint32{nil, []uint32{1, 2, 3, 4}[ready:], {5}} {
 					refused, failed, done := writes[i].Result()
-					if !done || failed != (isOld && i > 0) || !failed && !slices.Equal(refused, want) {
+					if !done || failed || !slices.Equal(refused, want) {
 						t.Errorf("batch %d: done %v, failed %v, refused %v, want %v", i, done, failed, refused, want)
 					}
 				}

@@ -109,12 +109,11 @@ func (s *streamReplica) serveOrder(below uint64) []byte {
 // noteCopiedClean sets copiedClean before an empty Store copies the files of the node from. A later leader may have
 // compacted less, but not less than a stream.Purge.Clean for which this replica was not asked.
 func (s *streamReplica) noteCopiedClean(from uint64, store *stream.Store) error {
-	upgraded := s.r.n.opts.Upgraded == nil || s.r.n.opts.Upgraded()
-	if segments, limits := store.Layout(); len(segments) > 0 || !upgraded && !limits.Compacted {
+	if segments, _ := store.Layout(); len(segments) > 0 {
 		return nil
 	}
 	leader, err := s.fetchReport(from, 0)
-	if err != nil && upgraded { // an older node has no report, and has compacted nothing
+	if err != nil {
 		return err
 	}
 	s.r.mu.Lock()
