@@ -14,7 +14,6 @@ import (
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/archive/export"
 	"github.com/leveretmq/leveret/broker"
-	clusterfeature "github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/message"
 	streams "github.com/leveretmq/leveret/stream"
 )
@@ -140,9 +139,6 @@ func (c *request) attachArchive() error {
 	node, name := c.broker().Archives.Node(), c.vars["queue"]
 	if len(name) > maxNameBytes {
 		return badRequest("the name of a stream may have at most 255 bytes")
-	}
-	if why := c.broker().Features.WhyNot(clusterfeature.AttachedArchives); why != "" {
-		return unavailable(why)
 	}
 	if err := node.CheckExists(c.r.Context(), r.Location); err != nil {
 		return fromStoreError(err)

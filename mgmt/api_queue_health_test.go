@@ -2,8 +2,6 @@ package mgmt
 
 import (
 	"fmt"
-	"io"
-	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -77,36 +75,5 @@ func TestStandaloneQueuesAreAvailable(t *testing.T) {
 		for filter, want := range map[string]string{"ok": `[{"availability":"ok"}]`, "degraded,down": "[]"} {
 			ts.expectBody(fmt.Sprint("/api/queues?columns=availability,replicas&availability=", filter), want)
 		}
-	})
-}
-
-// earlierPeer responds like a node of a release that knows nothing of availability.
-type earlierPeer struct{}
-
-func (earlierPeer) RoundTrip(r *http.Request) (*http.Response, error) {
-	status, body := http.StatusOK, "{\"Total\":1,\"Found\":1}\n{}\n{\"name\":\"old\"}\n"
-	if r.URL.Path == PeerPath+"/api/leveret/watch" {
-		body = `{"counts":{"all":1},"found":1,"rows":[{"vhost":"/","name":"old"}]}`
-		if r.URL.Query().Get("show") == "down" {
-			status = http.StatusBadRequest
-		}
-	}
-	return &http.Response{StatusCode: status, Header: http.Header{}, Body: io.NopCloser(strings.NewReader(body))}, nil
-}
-
-// TestAvailabilityFilterWithEarlierPeer checks that during a rolling upgrade, the filter reports
-// neither the queues of an earlier node nor that node as down.
-func TestAvailabilityFilterWithEarlierPeer(t *testing.T) {
-	withTestServer(t, func(ts *testServer) {
-		for _, name := range []string{"test", "earlier"} {
-			if _, err := ts.opt.Broker.Nodes.Add(ts.t.Context(), name, ""); err != nil {
-				ts.t.Fatal(err)
-			}
-		}
-		ts.opt.Peers = earlierPeer{}
-		ts.expectBody("/api/queues?availability=ok", `[{"name":"old"}]`)
-		ts.expectBody("/api/queues?availability=down&page=1", `"items":[]`)
-		ts.expectBody("/api/leveret/watch?once=true", `"name":"old"`)
-		ts.expectBody("/api/leveret/watch?once=true&show=down", `"found":0,`, `"rows":[]`, `"missing":[]`)
 	})
 }

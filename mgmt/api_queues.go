@@ -35,10 +35,7 @@ func listQueues(c *request, columns []column[*queueRow], all []*queueRow) error 
 		return respondPage(c, columns, filterByAvailability(all, wanted))
 	}
 	local, down := c.selectQueueRows(all, wanted != nil)
-	if c.clusterList.filtered = wanted != nil; c.clusterList.filtered && !slices.Contains(wanted, broker.Available) {
-		// A node of an earlier release ignores the filter, and its queues count as available.
-		c.clusterList.parts = slices.DeleteFunc(c.clusterList.parts, func(p *listPart) bool { return !p.filtered })
-	}
+	c.clusterList.filtered = wanted != nil && c.broker().Version.MixedCluster()
 	addExtraRows(c, downQueueColumns, filterByAvailability(down, wanted))
 	return respondPage(c, columns, filterByAvailability(local, wanted))
 }

@@ -145,8 +145,8 @@ func (c *request) addReplica() error {
 	switch {
 	case errors.Is(err, broker.ErrNoNode):
 		err = unavailable("node_not_running")
-	case errors.Is(err, broker.ErrNoLeader), errors.Is(err, broker.ErrMoving), errors.Is(err, broker.ErrNotUpgraded),
-		errors.Is(err, broker.ErrHomeDown), errors.Is(err, broker.ErrConversionPending):
+	case errors.Is(err, broker.ErrNoLeader), errors.Is(err, broker.ErrMoving), errors.Is(err, broker.ErrHomeDown),
+		errors.Is(err, broker.ErrConversionPending):
 		err = unavailable(err.Error())
 	}
 	return c.respondChange(err)

@@ -1,24 +1,13 @@
 package mgmt
 
 import (
-	"net/http"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	gated "github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/queue"
 )
-
-// forwardTaskControl checks the feature first, because an older leader would not name the cause.
-func (r *route) forwardTaskControl(c *request) error {
-	isPlainCancel := r.method == http.MethodDelete && !c.query.Has("held")
-	if refusal := c.broker().Features.WhyNot(gated.TaskControl); refusal != "" && !isPlainCancel {
-		return badRequest(refusal)
-	}
-	return r.forwardToLeader(c)
-}
 
 // reschedule changes the due time of the waiting messages with an ID, and responds once that is durable.
 func (c *request) reschedule() error {

@@ -54,7 +54,7 @@ func (r *route) parseSeen(c *request) error {
 
 func (c *request) checkSeenIsSupported() error {
 	if c.broker().Version.MixedCluster() {
-		return countUnknown("not all cluster nodes are upgraded")
+		return countUnknown("a rolling upgrade is in progress")
 	}
 	return nil
 }

@@ -74,8 +74,7 @@ func (c *request) putTopicConfig() error {
 	err = c.changeTopology(func(s *broker.Session, reply func(error)) {
 		reply(s.ConfigureTopic(c.vars["name"], change, false))
 	})
-	_, outdated := errors.AsType[*broker.OutdatedNodesError](err)
-	if outdated || errors.Is(err, topicconfig.ErrInvalid) {
+	if errors.Is(err, topicconfig.ErrInvalid) {
 		return badRequest(err.Error())
 	}
 	return c.respondChange(err)

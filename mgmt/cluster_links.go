@@ -12,7 +12,7 @@ import (
 
 // linksPath is the path below PeerPath at which a node lists the links that it runs (GET), and restarts one of them
 // (POST). The calling node authorizes the user. Nodes exchange link.Status and link.Key as JSON, so their field names
-// must not change. A node of an earlier build runs no links, and responds with 404.
+// must not change.
 const linksPath = "links"
 
 const maxLinkKeyBytes = 64 << 10

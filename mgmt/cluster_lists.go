@@ -19,7 +19,7 @@ type clusterList struct {
 	coordinator bool        // this node merges the list; otherwise it sends its part to the caller
 	parts       []*listPart // the parts of other nodes
 	extra       []func(p *page) *listPart
-	filtered    bool // the rows are filtered by availability
+	filtered    bool // by availability; the previous release drops a part that does not say so (MixedCluster)
 }
 
 // listPart holds one node's rows of a list, in sorted order.
@@ -27,7 +27,7 @@ type listPart struct {
 	node           string
 	total, matched int // all rows of the node, and those that match the filter
 	rows           []partRow
-	filtered       bool // the node has filtered the rows by availability
+	filtered       bool // see clusterList
 }
 
 // partRow is a row encoded as JSON, with its sort key.
@@ -233,7 +233,7 @@ func decodePart(node string, b []byte) (*listPart, error) {
 	if err := json.Unmarshal(line, &head); err != nil {
 		return nil, err
 	}
-	p := &listPart{node: node, total: head.Total, matched: head.Found, filtered: head.Filtered}
+	p := &listPart{node: node, total: head.Total, matched: head.Found}
 	for len(b) > 0 {
 		var h rowHeader
 		line, b, _ = bytes.Cut(b, []byte("\n"))

@@ -23,7 +23,7 @@ const PeerPath = "/management/"
 const (
 	userHeader     = "Leveret-User"     // the user's name, percent-encoded
 	operatorHeader = "Leveret-Operator" // set if the user is the operator
-	clientHeader   = "Leveret-Client"   // the client's address, for the authorization backends; older nodes omit it
+	clientHeader   = "Leveret-Client"   // the client's address, for the authorization backends
 	partHeader     = "Leveret-Part"     // set to request a listPart instead of a JSON list
 )
 

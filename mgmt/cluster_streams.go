@@ -14,7 +14,6 @@ import (
 )
 
 // streamReportsPath is the path below PeerPath at which a node accepts a list of broker.StreamReport.
-// A node of protocol 1 ignores the request.
 const streamReportsPath = "stream-reports"
 
 const (

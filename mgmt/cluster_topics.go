@@ -40,8 +40,7 @@ type streamRetention struct {
 // wantsPart reports whether another node has asked for this node's part of the response.
 func (c *request) wantsPart() bool { return c.peer != nil && c.peer.wantsPart }
 
-// gatherParts returns own and the other nodes' parts of the response, by node. It omits the nodes that are down, or
-// too old to know the route.
+// gatherParts returns own and the other nodes' parts of the response, by node. It omits the nodes that are down.
 func gatherParts[T any](c *request, own *T) map[string]*T {
 	return gatherPartsAt(c, c.r.URL.EscapedPath(), c.r.URL.RawQuery, own)
 }

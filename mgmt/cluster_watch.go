@@ -19,27 +19,10 @@ func (w *watcher) clusterResponse(snap feedSnapshot) object {
 	query.Set("once", "true")
 	query.Del("from")
 	query.Set("limit", strconv.Itoa(w.from+w.limit))
-	// A node of an earlier release would refuse these values of "show". It ignores the other
-	// parameter instead, and its rows, which have no availability, are dropped below.
-	show := query.Get("show")
-	byAvailability := show == string(broker.Degraded) || show == string(broker.Down)
-	if query.Del(availabilityParameter); byAvailability {
-		query.Del("show")
-		query.Set(availabilityParameter, show)
-	}
-	// For showBacklog its rows stay, because too many are better than a hidden backlog.
-	if query.Del(kindParameter); show == showBacklog || show == showMQTT {
-		query.Del("show")
-		query.Set(kindParameter, show)
-	}
 	responses := map[string]object{}
 	c.queryPeers("/api/leveret/watch", query.Encode(), false, func(node string, body []byte) {
 		v, err := parseJSON(body)
 		if o, ok := v.(object); ok && err == nil {
-			if _, knows := member(member(o, "counts"), show).(int64); (byAvailability || show == showMQTT) && !knows {
-				o.set("rows", list{})
-				o.set("found", int64(0))
-			}
 			responses[node] = o
 		}
 	})

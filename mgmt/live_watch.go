@@ -77,16 +77,9 @@ var watchFilters = []watchFilter{
 	{"paused", func(q *feedRow) bool { return q.paused }},
 	{"degraded", func(q *feedRow) bool { return q.replicas.Availability == broker.Degraded }},
 	{"down", func(q *feedRow) bool { return q.replicas.Availability == broker.Down }},
-	{showBacklog, func(q *feedRow) bool { return !q.keepsForLater() }},
-	{showMQTT, func(q *feedRow) bool { return broker.IsMQTTSession(q.name) }},
+	{"backlog", func(q *feedRow) bool { return !q.keepsForLater() }},
+	{"mqtt", func(q *feedRow) bool { return broker.IsMQTTSession(q.name) }},
 }
-
-const (
-	showBacklog = "backlog"
-	showMQTT    = "mqtt"
-	// kindParameter carries those two filters to a peer; see clusterResponse.
-	kindParameter = "kind"
-)
 
 func (q *feedRow) keepsForLater() bool {
 	return broker.KeepsForLater(q.name, q.kind == stream, q.consumers)
@@ -124,8 +117,8 @@ func (c *request) newWatcher() (*watcher, error) {
 		return nil, err
 	}
 	kind := cmp.Or(c.query.Get("show"), "all")
-	if c.peer != nil {
-		kind = cmp.Or(c.query.Get(availabilityParameter), c.query.Get(kindParameter), kind) // see clusterResponse
+	if c.peer != nil && c.broker().Version.MixedCluster() { // the previous release passes four filters by other names
+		kind = cmp.Or(c.query.Get(availabilityParameter), c.query.Get("kind"), kind)
 	}
 	i := slices.IndexFunc(watchFilters, func(s watchFilter) bool { return s.name == kind })
 	if i < 0 {

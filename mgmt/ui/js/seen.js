@@ -21,7 +21,7 @@ export async function requestWithCount(seen, method, path, body) {
 	if (!isSupported) {
 		// A load balancer may pick a node of an older release, which would ignore the count.
 		await get('leveret/checks/seen-messages').catch(err => {
-			const reason = 'the number of messages cannot be checked, because not all cluster nodes are upgraded'
+			const reason = 'the number of messages cannot be checked, because a rolling upgrade is in progress'
 			throw err.status === 404 ? new ApiError(409, { error: 'count_unknown', reason }) : err
 		})
 		isSupported = true
