@@ -27,9 +27,7 @@ var resumeArchiveCommand = command{
 func resumeArchive(r *run) error {
 	r.banner("Resuming the archive on node %s ...", r.nodeName())
 	nodes, err := r.list("leveret/archive")
-	if hasStatus(err, http.StatusNotFound) {
-		return failed(exitUnavailable, "the node runs a version without an archive; finish the rolling upgrade first")
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	if !slices.ContainsFunc(nodes, func(n Table) bool { return n.get("read_only") == true }) {
@@ -37,15 +35,10 @@ func resumeArchive(r *run) error {
 		return nil
 	}
 	deleteUnknown, _ := r.cmd.Flags().GetBool("delete-unknown")
-	switch {
-	case deleteUnknown:
+	if deleteUnknown {
 		fmt.Fprintln(r.errOut, "Warning: resume_archive deletes the archived messages that other copies of this node "+
 			"or cluster have uploaded, such as the original since its backup. No other copy may ever run again.")
-	case slices.ContainsFunc(nodes, func(n Table) bool { return n.get("export_missed") == nil }):
-		// The versions without that field ignore the parameter delete_unknown.
-		return failed(exitUnavailable, "a node runs a version that deletes the archive's unknown objects; "+
-			"upgrade all nodes first, or pass --delete-unknown")
-	default:
+	} else {
 		fmt.Fprintln(r.errOut, "Warning: after resume_archive, retention deletes objects that other copies of this "+
 			"node or cluster also use. No other copy may ever run again.")
 	}
@@ -85,8 +78,7 @@ func flushExport(r *run) error {
 		return fmt.Sprint(progress.get("remaining")) == "0"
 	})
 	if hasStatus(err, http.StatusNotFound) {
-		return failed(exitUnavailable, "the stream was deleted, or a node runs a version without flush_export; "+
-			"finish the rolling upgrade first")
+		return failed(exitUnavailable, "the stream was deleted")
 	}
 	if err = cmp.Or(err, timeout); err == nil {
 		r.printResult(fmt.Sprint("The export has reached offset ", progress.get("end_offset")))

@@ -24,7 +24,7 @@ func listArchives(r *run) error {
 	r.banner("Listing the archives in store %s ...", r.args[0])
 	rows, err := r.list("leveret/" + path("archive", r.args[0], "streams"))
 	if err != nil {
-		return explainAttachError(err, "the node runs a version without list_archives; upgrade it first")
+		return err
 	}
 	columns := "id vhost stream objects bytes first_offset end_offset first_time last_time used_by"
 	if r.formatter == "json" {
@@ -76,14 +76,6 @@ func offsetsOf(t Table) string {
 	return fmt.Sprintf("offsets %v to %d", t.get("first_offset"), t.integer("end_offset")-1)
 }
 
-// explainAttachError replaces a 404 that names no cause.
-func explainAttachError(err error, text string) error {
-	if e, ok := err.(*apiError); ok && e.status == http.StatusNotFound && (e.reason == "Not Found" || e.reason == "") {
-		return failed(exitUnavailable, text)
-	}
-	return err
-}
-
 var attachArchiveCommand = command{
 	use:   "attach_archive STORE ID STREAM",
 	short: "Make the messages of an archive readable in a new stream, at their original offsets",
@@ -116,10 +108,11 @@ func attachArchive(r *run) error {
 	}
 	r.banner("Verifying archive %s for stream %s ...", r.args[1], r.args[2])
 	job, err := awaitAttach(r, body)
-	switch {
+	switch e, _ := err.(*apiError); {
+	case hasStatus(err, http.StatusNotFound) && (e.reason == "Not Found" || e.reason == ""): // it names no cause
+		return failed(exitUnavailable, "the stream or its virtual host does not exist")
 	case err != nil:
-		return explainAttachError(err, "the stream or its virtual host does not exist, or a node runs a version "+
-			"without attach_archive")
+		return err
 	case job.text("state") == "cancelled":
 		return failed(exitUnavailable, "the job was cancelled; repeat the command to resume it")
 	case job.text("state") != "done":

@@ -82,12 +82,7 @@ func (r *run) requestBackup(request backup.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	res, err := r.api.open(http.MethodPost, "leveret/backup/cluster?progress=true", bytes.NewReader(body))
-	if hasStatus(err, http.StatusNotFound) || hasStatus(err, http.StatusMethodNotAllowed) {
-		return nil, failed(exitUnavailable, "node "+r.nodeName()+" runs a version without backup_cluster; "+
-			"finish the rolling upgrade first, or back up each node")
-	}
-	return res, err
+	return r.api.open(http.MethodPost, "leveret/backup/cluster?progress=true", bytes.NewReader(body))
 }
 
 // backupLine is a line of progress, the result, or the cause of a failure.

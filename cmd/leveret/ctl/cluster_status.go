@@ -188,8 +188,8 @@ func (r *run) missingRedundancy() (missing string) {
 		return ""
 	}
 	raw, err := r.control(http.MethodGet, "missing_redundancy", nil)
-	if e, ok := err.(*apiError); ok && e.status == http.StatusNotFound || isUnknownCommand(err) {
-		return "" // an embedded or older node
+	if hasStatus(err, http.StatusNotFound) {
+		return "" // an embedded node
 	}
 	if err != nil || json.Unmarshal(raw, &missing) != nil {
 		return "a response from node " + r.name

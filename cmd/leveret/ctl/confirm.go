@@ -39,7 +39,7 @@ func (r *run) confirmReset() error {
 // confirmForget lists the queues that forget_cluster_node deletes, and asks for confirmation.
 func (r *run) confirmForget(node string) error {
 	losses, err := r.fetchLosses("forget_losses", Table{{"node", node}})
-	if err != nil && !hasStatus(err, http.StatusNotFound) && !isUnknownCommand(err) {
+	if err != nil && !hasStatus(err, http.StatusNotFound) {
 		return r.withNonMemberHint(err, ReasonNotMember, node) // the removal would fail in the same way
 	}
 	return r.confirmLosses("forget_cluster_node deletes these queues, which have their only copy on "+node, losses, err)
@@ -141,7 +141,7 @@ func (r *run) removeSeen(messages int64, remove func(query url.Values) error) er
 		if err = remove(url.Values{"seen_messages": {fmt.Sprint(messages)}}); !hasStatus(err, http.StatusConflict) {
 			return err
 		}
-	case hasStatus(err, http.StatusNotFound): // the node would ignore the count
+	case hasStatus(err, http.StatusNotFound): // MixedCluster: the node would ignore the count
 		err = errors.New("the number of messages cannot be checked, because the node is not upgraded")
 	case !hasStatus(err, http.StatusConflict):
 		return err

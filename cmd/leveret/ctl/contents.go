@@ -172,7 +172,7 @@ func (r *run) uploadDefinitions(text []byte) error {
 }
 
 // PrintImportWarnings prints the warnings in the response to an import with report=true, and returns a line for each
-// schedule. RabbitMQ and earlier versions respond without a report.
+// schedule. RabbitMQ responds without a report.
 func PrintImportWarnings(w io.Writer, response []byte) (schedules []string) {
 	var report broker.ImportReport
 	if json.Unmarshal(response, &report) != nil {

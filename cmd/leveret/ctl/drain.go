@@ -97,7 +97,7 @@ func (r *run) planDrain() (*drainPlan, error) {
 		}
 	}
 	queues, err := r.list("queues?columns=vhost,name,type,node,durable,exclusive,members,recoverable_slaves,moving_to," +
-		"messages,messages_delayed,messages_stored")
+		"messages,messages_stored")
 	self := r.nodeName()
 	for _, q := range queues {
 		p.load[cmp.Or(q.text("moving_to"), q.text("node"))]++
@@ -122,8 +122,7 @@ func (p *drainPlan) print(r *run) {
 	for _, q := range p.movable[:min(len(p.movable), maxListedQueues)] {
 		var count any = "unknown"
 		if q.get("messages") != nil {
-			// A node of an earlier version does not report messages_stored.
-			count = cmp.Or(q.integer("messages_stored"), q.integer("messages")+q.integer("messages_delayed"))
+			count = cmp.Or(q.integer("messages_stored"), q.integer("messages")) // only the latter without statistics
 		}
 		fmt.Fprintf(r.errOut, "  queue %q in vhost %q (messages: %v)\n", q.text("name"), q.text("vhost"), count)
 	}

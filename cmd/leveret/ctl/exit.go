@@ -146,12 +146,6 @@ func describeReason(reason string) string {
 	return reason
 }
 
-// isUnknownCommand reports whether the node responded that it does not have a control command.
-func isUnknownCommand(err error) bool {
-	e, ok := err.(*apiError)
-	return ok && strings.HasPrefix(e.reason, ReasonUnknownCommand)
-}
-
 // isBrokerStopped reports whether the node responded that its broker is stopped.
 func isBrokerStopped(err error) bool {
 	e, ok := err.(*apiError)

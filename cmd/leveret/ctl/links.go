@@ -192,8 +192,5 @@ func restartFederationLink(r *run) error {
 func resumeLinks(r *run) error {
 	r.banner("Resuming shovels and federation links on node %s ...", r.nodeName())
 	_, err := r.api.call(http.MethodPost, "leveret/links/resume", nil)
-	if hasStatus(err, http.StatusNotFound) {
-		return failed(exitUnavailable, "the node runs a version that does not suspend links; use an upgraded node")
-	}
 	return err
 }

@@ -94,9 +94,6 @@ func (c linkComponent) change(r *run, verb, action string, body any) error {
 	if _, err := r.listLinks(c.list, c.plugin); err != nil {
 		return err
 	}
-	if exists, _ := r.exists(path("parameters", c.name, r.vhost, r.args[0])); exists {
-		return failed(exitUnavailable, "The node runs a version that cannot "+action+" links. Use an upgraded node.")
-	}
 	return failed(exitUnavailable, fmt.Sprintf("There is no %s %q in virtual host %q. "+
 		"`leveret ctl list_parameters` lists them.", c.noun, r.args[0], r.vhost))
 }

@@ -78,14 +78,10 @@ func explainMessageError(err error) error {
 	return err
 }
 
-// findByID returns the response of a search. A node of an older release ignores the ID and lists the
-// whole queue, which must not pass for matches.
+// findByID returns the response of a search.
 func (r *run) findByID() (Table, error) {
 	found, err := r.object(http.MethodGet,
 		fmt.Sprintf("%s&limit=%d&truncate=%d", r.messagesPath(), maxFoundMessages, peekBodyBytes), nil)
-	if err == nil && found.get("unindexed") == nil {
-		return nil, failed(exitUnavailable, "the node runs a release that cannot find messages by ID; upgrade it first")
-	}
 	return found, explainMessageError(err)
 }
 
@@ -251,7 +247,6 @@ func replay(r *run) error {
 	if err != nil {
 		return err
 	}
-	// An older leader would ignore the filter, and move all messages of a queue that is not a stream.
 	q, err := r.object(http.MethodGet, path("queues", r.vhost, r.args[0]), nil)
 	if err != nil {
 		return explainMessageError(err)

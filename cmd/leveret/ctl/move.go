@@ -45,7 +45,7 @@ func (m *queueMove) path() string { return "leveret/" + path("queues", m.vhost, 
 func (m *queueMove) explain(err error) error {
 	switch {
 	case hasStatus(err, http.StatusNotFound):
-		return failed(exitUnavailable, fmt.Sprintf("%s was not found, or the node runs a release that cannot move queues; "+
+		return failed(exitUnavailable, fmt.Sprintf("%s was not found; "+
 			"check the name with `leveret ctl list_queues`, and set the virtual host with --vhost", m))
 	case hasStatus(err, http.StatusConflict), hasStatus(err, http.StatusBadRequest):
 		return failed(exitUnavailable, err.Error())

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 )
@@ -101,40 +100,20 @@ func (r *run) switchPlugins(done string, configured []string, c config.PluginCha
 }
 
 func (r *run) switchOnNode(c config.PluginChange) (out config.PluginOutcome, err error) {
-	if r.uri != "" { // succeeds if there is nothing to change
-		return r.switchBySetting(c)
-	}
 	raw, err := r.control(http.MethodPost, "plugins",
 		Table{{"enable", pluginValues(c.Enable)}, {"disable", pluginValues(c.Disable)}, {"only", c.Only}})
-	if e, ok := err.(*apiError); ok && (isUnknownCommand(e) || e.status == http.StatusNotFound) {
-		return r.switchBySetting(c)
+	if r.uri != "" || hasStatus(err, http.StatusNotFound) { // without a process to ask, only a no-op succeeds
+		node, infoErr := r.nodeInfo()
+		if infoErr != nil {
+			return out, infoErr
+		}
+		if _, switched := c.Apply(pluginsOf(node)); switched == nil {
+			return out, nil
+		}
 	}
 	if err == nil {
 		err = json.Unmarshal(raw, &out)
 	}
-	return out, err
-}
-
-// switchBySetting changes the plugins of a node of an earlier release, which does not store them.
-func (r *run) switchBySetting(c config.PluginChange) (out config.PluginOutcome, err error) {
-	node, err := r.nodeInfo()
-	if err != nil {
-		return out, err
-	}
-	if plugins, err := r.offlinePlugins(); err == nil && plugins.HasFile() && r.knowsDataDir() {
-		if out, err = r.switchOffline(c, nil); err != nil {
-			return out, err
-		}
-	}
-	after, switched := c.Apply(pluginsOf(node))
-	if switched != nil {
-		if out.Switched == nil {
-			out.Remarks = []string{"Warning: the change lasts until the node restarts; " +
-				"to keep it, set enabled_plugins in the node's configuration"}
-		}
-		_, err = r.control(http.MethodPut, "settings", Table{{"enabled_plugins", strings.Join(after, ",")}})
-	}
-	out.Switched, out.Applied = switched, true
 	return out, err
 }
 

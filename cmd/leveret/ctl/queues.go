@@ -189,7 +189,7 @@ func (r *run) queuesWithMembers() ([]Table, error) {
 		return nil, err
 	}
 	hidden, err := r.list("leveret/state-queues")
-	if hasStatus(err, http.StatusNotFound) { // older releases do not have this endpoint
+	if hasStatus(err, http.StatusNotFound) { // RabbitMQ has none
 		err = nil
 	}
 	return append(queues, hidden...), err

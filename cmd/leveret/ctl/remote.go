@@ -18,8 +18,7 @@ import (
 const (
 	cookieAdvice = "set its Erlang cookie with --erlang-cookie, RABBITMQ_ERLANG_COOKIE or ~/.erlang.cookie"
 	remoteAdvice = "check that the node is running with the same Erlang cookie or cluster.secret and the same " +
-		"cluster.tls.* settings; for another inter-node port, use --node NAME@HOST:PORT; for a node of an older " +
-		"version, run the command on its machine or pass --uri http://USER:PASSWORD@HOST:15672"
+		"cluster.tls.* settings; for another inter-node port, use --node NAME@HOST:PORT"
 )
 
 // errNoCookie means that --node names a node on another host, and that no secret is configured.
@@ -76,7 +75,7 @@ func (r *run) adoptNodeConfig() {
 	var file string
 	raw, err := r.control(http.MethodGet, "config_file", nil)
 	if err != nil || json.Unmarshal(raw, &file) != nil || file == "" {
-		return // the node has no file, or runs an older version
+		return // the node has no file, or is embedded
 	}
 	if l := r.location.WithConfig(file); l.Secret != "" {
 		r.location.Secret, r.location.TLS, r.location.Target = l.Secret, l.TLS, l.Target

@@ -90,14 +90,6 @@ func (r *run) checkStream(wrongType string) error {
 	return err
 }
 
-// oldNodeError converts the response of a node that lacks the endpoint for an existing stream.
-func oldNodeError(err error) error {
-	if hasStatus(err, http.StatusNotFound) || err != nil && err.Error() == "not_quorum_queue" {
-		return failed(exitUnavailable, "the node runs a version without replicated streams; finish the rolling upgrade first")
-	}
-	return err
-}
-
 func addStreamReplica(r *run) error {
 	stream, node := r.args[0], r.args[1]
 	r.banner("Adding a replica for stream %s on node %s...", stream, node)
@@ -105,7 +97,7 @@ func addStreamReplica(r *run) error {
 		return err
 	}
 	if _, err := r.api.call(http.MethodPost, streamReplicas.path(r.vhost, stream, "add"), Table{{"node", node}}); err != nil {
-		return r.withNonMemberHint(oldNodeError(err), "node_not_running", node)
+		return r.withNonMemberHint(err, "node_not_running", node)
 	}
 	r.warnIfTwoReplicas(stream)
 	return nil
@@ -125,7 +117,7 @@ func deleteStreamReplica(r *run) error {
 	case err.Error() == "last_node":
 		return failed(exitUnavailable, "Cannot delete the last member of a stream")
 	}
-	return oldNodeError(err)
+	return err
 }
 
 // warnIfTwoReplicas warns about a stream that is less available than it would be with one replica.
@@ -146,7 +138,7 @@ func restartStream(r *run) error {
 	result, err := r.object(http.MethodPost, "leveret/"+path("queues", r.vhost, r.args[0], "replicas", "restart"),
 		Table{{"node", preferred}})
 	if err != nil {
-		return oldNodeError(err)
+		return err
 	}
 	r.printResult(result.text("leader"))
 	return nil
@@ -174,5 +166,5 @@ func streamStatus(r *run) error {
 	if err == nil {
 		show(plainColumns("role node epoch offset committed_offset first_offset readers segments"), rows)
 	}
-	return oldNodeError(err)
+	return err
 }

@@ -25,7 +25,7 @@ func skipLostMessages(r *run) error {
 	}
 	where := "leveret/" + path("queues", r.vhost, r.args[0], "lost-messages")
 	lost, err := r.list(where)
-	if hasStatus(err, http.StatusNotFound) {
+	if hasStatus(err, http.StatusNotFound) { // MixedCluster: the leader lacks the endpoint
 		return failed(exitUnavailable, "the stream's leader runs a version without skip_lost_messages; "+
 			"finish the rolling upgrade first")
 	} else if err != nil {

@@ -20,7 +20,7 @@ func TestListTasks(t *testing.T) {
 		"h":           "1970-01-01T00:00:01.500Z\t\"a\\x1b[2J\"\t7\tq\tacked\t1\t\t8\nWarning: 5 older entries",
 		"h --totals":  "b\t3\t2\t1\t0\t20\t40\na\t1\t0\t0\t1\t\t\nWarning: the totals omit 4 tasks",
 		"h --limit 0": "Invalid value for --limit",
-		"old":         "a release without list_tasks",
+		"missing":     "was not found",
 	} {
 		got, warnings, exit := executeBoth(t, dir, "", strings.Fields("queues -s --formatter table list_tasks "+words)...)
 		if got += warnings; exit != nil {

@@ -45,8 +45,7 @@ func topicError(r *run, err error) error {
 	case strings.HasPrefix(e.reason, "no topic"):
 		return failed(exitUnavailable, fmt.Sprintf("No topic %q in vhost %q", r.args[0], r.vhost))
 	}
-	return failed(exitUnavailable, fmt.Sprintf("vhost %q does not exist, or the node runs a version without topic "+
-		"configuration; check --vhost, or finish the rolling upgrade", r.vhost))
+	return failed(exitUnavailable, fmt.Sprintf("vhost %q does not exist; check --vhost", r.vhost))
 }
 
 func showTopicConfig(r *run) error {

@@ -14,7 +14,7 @@ func TestTopicConfigCommands(t *testing.T) {
 	dir := node.serve(t)
 	for words, want := range map[string]string{
 		"topic_config t": "retention.ms\t5\n", "topic_config none": `No topic "none"`,
-		"topic_config old":                "rolling upgrade",
+		"topic_config t -p v":             "check --vhost",
 		"set_topic_config t retention.ms": "expected KEY=VALUE", "set_topic_config t retention.ms=7 segment.ms=": "",
 	} {
 		got, exit := execute(t, dir, "", strings.Fields("streams -s --formatter table "+words)...)

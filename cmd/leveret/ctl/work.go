@@ -61,9 +61,8 @@ func (r *run) fetchQueueView(endpoint, query string) (Table, error) {
 // explainMissingView converts the 404 of an endpoint below the queue in the first argument.
 func (r *run) explainMissingView(err error) error {
 	if hasStatus(err, http.StatusNotFound) {
-		return failed(exitUnavailable, fmt.Sprintf("queue %q in vhost %q was not found, or the node runs a release "+
-			"without %s; check the name with `leveret ctl list_queues`, and set the virtual host with --vhost",
-			r.args[0], r.vhost, r.command.name()))
+		return failed(exitUnavailable, fmt.Sprintf("queue %q in vhost %q was not found; check the name with "+
+			"`leveret ctl list_queues`, and set the virtual host with --vhost", r.args[0], r.vhost))
 	}
 	return err
 }
@@ -138,7 +137,7 @@ func (r *run) warnIfWaiting(name string, q Table) {
 		}
 	}
 	retrying, parked := max(0, q.integer("messages_delayed")-q.integer("messages_scheduled")), q.integer("messages_parked")
-	if q.get("messages_parked") == nil && q.get("messages_ready") != nil { // an older node has them only in its total
+	if q.get("messages_parked") == nil && q.get("messages_ready") != nil { // MixedCluster: only the total has them
 		parked = q.integer("messages") - q.integer("messages_ready") - q.integer("messages_unacknowledged") - retrying
 	}
 	warn("scheduled", q.integer("messages_scheduled"))

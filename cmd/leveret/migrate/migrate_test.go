@@ -92,10 +92,6 @@ func TestRetryQueueKeepsRoutingKeys(t *testing.T) {
 	p.succeeds("--with-retries", "BCC")
 	p.target.do("POST", "queues/%2F/wait/get", `{"count": 1, "ackmode": "reject_requeue_false", "encoding": "auto"}`)
 	p.target.await("queues/%2F/work?columns=messages_ready", `"messages_ready":1`)
-
-	old := regexp.MustCompile(`"dest-keep-route": ?true,`).ReplaceAllString(p.target.do("GET", "parameters/shovel", ""), "")
-	p.target.do("POST", "definitions", `{"parameters": `+old+`}`)
-	p.succeeds("--until started", `"wait" in vhost "/" now keeps the exchange and routing key`)
 }
 
 func TestRetriesExpireOnRabbitMQ(t *testing.T) {

@@ -80,9 +80,6 @@ func (m *migration) run(ctx context.Context) error {
 	if err := m.repairShovels(ctx, shovels); err != nil {
 		return err
 	}
-	if err := m.upgradeShovels(ctx, shovels); err != nil {
-		return err
-	}
 	return m.watch(ctx)
 }
 

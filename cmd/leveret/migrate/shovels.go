@@ -19,7 +19,6 @@ const (
 	idLength     = 8 // see rabbit.id
 	maxNameBytes = 255
 	consumerTag  = "leveret-migrate"
-	keepRouteKey = "dest-keep-route"
 )
 
 // digest returns a short hash of JSON values.
@@ -50,7 +49,7 @@ func shovelValue(q *queue, sourceURI string, prefetch int) table {
 	return table{
 		"src-uri": sourceURI, "src-queue": q.Name, "src-predeclared": true,
 		"src-consumer-name": consumerTag, "src-consumer-args": arguments,
-		"dest-uri": "amqp://" + uriPath(q.VHost), "dest-queue": q.Name, "dest-predeclared": true, keepRouteKey: true,
+		"dest-uri": "amqp://" + uriPath(q.VHost), "dest-queue": q.Name, "dest-predeclared": true, "dest-keep-route": true,
 		"ack-mode": "on-confirm", "src-prefetch-count": prefetch,
 	}
 }
@@ -120,7 +119,7 @@ type shovelStatus struct {
 	Reason    string
 	Forwarded int64
 	Pending   int64
-	// Unlike Forwarded, the counts of a stream survive restarts. Copied is nil if an earlier version began the copy.
+	// Unlike Forwarded, the counts of a stream survive restarts. Copied is nil if the shovel has no count.
 	Copied  *int64 `json:"stream_copied"`
 	Skipped int64  `json:"stream_skipped"`
 	Next    int64  `json:"stream_next"`
@@ -141,21 +140,6 @@ func (l leveret) shovelStatuses(ctx context.Context) (map[object]*shovelStatus, 
 		all[s.object] = s
 	}
 	return all, err
-}
-
-// upgradeShovels makes the shovels of an earlier version keep the routes of their messages.
-func (m *migration) upgradeShovels(ctx context.Context, parameters []shovelParameter) error {
-	for _, p := range parameters {
-		if p.Value[keepRouteKey] != nil || p.Value["dest-queue"] == nil || !m.selection.hasQueue(p.queue()) {
-			continue
-		}
-		p.Value[keepRouteKey] = true
-		if err := m.leveret.putShovel(ctx, p); err != nil {
-			return err
-		}
-		m.out.line("The shovel of queue %v now keeps the exchange and routing key of each message.", p.queue())
-	}
-	return nil
 }
 
 // repairShovels gives the shovels that fail the source URI of this run, which may have a new password or address. It
