@@ -293,13 +293,12 @@ func (b *Broker) assemble() {
 	b.queueFormat = func() int { return queueFormat(b.Features) }
 	b.Version = &ClusterVersion{b.Features}
 	top.version = b.Version
-	b.Users = &Users{topology: top, opt: o, updates: up, features: b.Features}
+	b.Users = &Users{topology: top, opt: o, updates: up}
 	b.Auth = &Auth{topology: top, opt: o, updates: up, events: b.events, users: b.Users}
 	b.Nodes = &Nodes{topology: top, opt: o, updates: up}
-	b.Placer = &Placer{topology: top, opt: o, features: b.Features, nodes: b.Nodes}
-	b.Replicas = &Replicas{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes, placer: b.Placer,
-		closing: b.closing}
-	b.StateQueues = &StateQueues{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes,
+	b.Placer = &Placer{topology: top, opt: o, nodes: b.Nodes}
+	b.Replicas = &Replicas{topology: top, opt: o, updates: up, nodes: b.Nodes, placer: b.Placer, closing: b.closing}
+	b.StateQueues = &StateQueues{topology: top, opt: o, updates: up, nodes: b.Nodes,
 		placer: b.Placer, queues: b, tableWatchers: map[stateKey]func(string){}}
 	b.Archives = &Archives{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes}
 	b.Losses = &Losses{topology: top, opt: o, features: b.Features}

@@ -34,9 +34,6 @@ type Cluster interface {
 	// Survey asks all nodes which voters of their Raft groups are in sync. It waits for a few
 	// seconds at most.
 	Survey(ctx context.Context) Survey
-	// HasReplica asks a node whether it still runs a replica of a queue. It returns true if the
-	// node does not respond.
-	HasReplica(node, id uint64) bool
 
 	// The following methods are about replicated queues. Clients always reach such a queue through
 	// a Remote, even on the leader's node. These methods must not block or call the broker.

@@ -168,7 +168,6 @@ func (allRemoteCluster) InMaintenance(uint64) bool                           { r
 func (allRemoteCluster) OutdatedNodes(int) []string                          { return nil }
 func (allRemoteCluster) Voters(uint64) []uint64                              { return nil }
 func (allRemoteCluster) Survey(context.Context) Survey                       { return Survey{} }
-func (allRemoteCluster) HasReplica(uint64, uint64) bool                      { return false }
 func (allRemoteCluster) TransferLeadership(uint64, uint64)                   {}
 
 // Applying the deletion of a queue or an exchange also removes the bindings to it, even if the

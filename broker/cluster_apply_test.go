@@ -36,7 +36,6 @@ func (allLocalCluster) InMaintenance(uint64) bool                           { re
 func (allLocalCluster) OutdatedNodes(int) []string                          { return nil }
 func (allLocalCluster) Voters(uint64) []uint64                              { return nil }
 func (allLocalCluster) Survey(context.Context) Survey                       { return Survey{} }
-func (allLocalCluster) HasReplica(uint64, uint64) bool                      { return false }
 func (allLocalCluster) TransferLeadership(uint64, uint64)                   {}
 
 // fakeMetadataLog is a single-node MetadataLog together with its metadata store. It records all

@@ -379,20 +379,31 @@ func TestNoConfirmWhileRoutingIsPaused(t *testing.T) {
 func (r rollbackRig) doubtSpare() *lockedOutLog {
 	log := &lockedOutLog{fakeMetadataLog: r.metaLog}
 	r.commits.deletions.log = log
-	r.metaLog.startUndecided(errors.New("outcome unknown"), func() error {
-		r.c.DeleteQueue(&QueueDelete{Queue: "spare", IfEmpty: true}, func(int, error) {})
-		return nil
-	})()
+	r.c.DeleteQueue(&QueueDelete{Queue: "spare", IfEmpty: true}, func(int, error) {})
+	synctest.Wait()
+	r.metaLog.mu.Lock()
+	defer r.metaLog.mu.Unlock()
+	r.metaLog.proposalErr = nil
 	return log
 }
 
-// lockedOutLog refuses the write lock until admitted is set.
+// lockedOutLog commits a deletion's mark, and leaves the deletion undecided. It then refuses the write lock until
+// admitted is set.
 type lockedOutLog struct {
 	*fakeMetadataLog
-	admitted atomic.Bool
+	marked, admitted atomic.Bool
 }
 
 func (l *lockedOutLog) WithWriteLock(f func(error)) {
+	if !l.marked.Swap(true) {
+		l.fakeMetadataLog.WithWriteLock(func(err error) {
+			f(err)
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			l.proposalErr = errors.New("outcome unknown")
+		})
+		return
+	}
 	if !l.admitted.Load() {
 		f(errors.New("no majority"))
 		return

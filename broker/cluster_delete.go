@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
@@ -70,15 +69,13 @@ func outlivesProcess(q *queueRef) bool {
 
 // prepare takes steps 1 and 2. Step 2 also keeps a deposed leader from checking stale contents.
 func (d *clusterDeletion) prepare() error {
-	if b := d.b; b.Features.Supports(feature.DeletionMarks) {
-		if err := b.commits.deletions.changeMarks(b, d.mark); err != nil {
-			return err
-		}
-		stored := make(chan error, 1)
-		b.commits.await(0, func(err error) { stored <- err })
-		if err := <-stored; err != nil {
-			return err
-		}
+	if err := d.b.commits.deletions.changeMarks(d.b, d.mark); err != nil {
+		return err
+	}
+	stored := make(chan error, 1)
+	d.b.commits.await(0, func(err error) { stored <- err })
+	if err := <-stored; err != nil {
+		return err
 	}
 	for i, s := range d.running {
 		if d.errs[i] == nil && leaderSchedulerOf(s) != nil && !leaderSchedulerOf(s).waitReplicated(s) {

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -37,6 +38,11 @@ var errNotCommitted = errors.New("not committed")
 type withoutReplicas struct{ *singleNodeCluster }
 
 func (withoutReplicas) OutdatedNodes(int) []string { return []string{"old@host"} }
+func (c withoutReplicas) Place(q *meta.Queue, p Placement, queues func() map[uint64]int) {
+	if !isStateQueue(q) {
+		c.singleNodeCluster.Place(q, p, queues)
+	}
+}
 
 // rollbackRig is a cluster node with the fanout exchange "x", whose alternate exchange leads to the queue "spare".
 type rollbackRig struct {

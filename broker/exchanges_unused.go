@@ -53,7 +53,7 @@ func (b *Broker) checkUnused(x *exchangeRef, count replicatedCount) error {
 	case count.messages > 0 || d != nil && d.count() > 0:
 		why = ": it has delayed messages"
 	case state != nil && state.ID() != count.queueID:
-		why = ": its delayed messages cannot be counted until its state queue has a leader and all nodes are upgraded"
+		why = ": its delayed messages cannot be counted until its state queue has a leader and any rolling upgrade is finished"
 	default:
 		return nil
 	}

@@ -294,27 +294,6 @@ func TestUseOfNativeMessagesIsStoredAndHidden(t *testing.T) {
 	}
 }
 
-func TestMQTTNeedsUpgradedNodes(t *testing.T) {
-	for name, use := range map[string]func(*node) error{
-		"connection": func(n *node) error { return n.Features.Require(t.Context(), feature.MQTT) },
-		"table":      func(n *node) error { return n.StateQueues.CreateTable(t.Context(), "/", RetainedTable) },
-	} {
-		cluster := &versionedCluster{protocol: 5}
-		m := newMember(t, true, func(o *Options) { o.Cluster = cluster })
-		const want = "MQTT needs all cluster nodes to run a version that supports it; upgrade and start old@host"
-		if err := use(m.node); err == nil || !strings.Contains(err.Error(), want) || m.Features.InUse(feature.MQTT) {
-			t.Errorf("%s: got %v, want %q and no record of a use", name, err, want)
-		}
-		cluster.protocol = 6
-		if err := use(m.node); err != nil || !m.Features.InUse(feature.MQTT) ||
-			!m.Features.InUse(feature.NativeMessages) {
-			t.Errorf("%s after the upgrade: got %v, want success and a record of the use", name, err)
-		}
-		cluster.protocol = 0 // a joining node has not connected yet, and is refused if it is too old
-		m.must(m.Features.Require(t.Context(), feature.MQTT))
-	}
-}
-
 // A standalone node must remember the use too, because other nodes can join it later.
 func TestUseOfMQTTIsStoredAndHidden(t *testing.T) {
 	n := newNode(t)

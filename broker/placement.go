@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/stream"
@@ -16,10 +15,9 @@ import (
 // Placer decides how many replicas a queue should have, and chooses the nodes of new queues.
 type Placer struct {
 	*topology
-	opt      *Options
-	features *feature.Set
-	nodes    *Nodes
-	drift    leaderDrift // guarded by mu
+	opt   *Options
+	nodes *Nodes
+	drift leaderDrift // guarded by mu
 }
 
 // Placement describes on which cluster nodes a queue should be.
@@ -284,8 +282,7 @@ func (pl *Placer) replicaLoad() map[uint64]int {
 }
 
 // shrunkNodesParameter is the global parameter that lists the IDs of the nodes from which an operator
-// has removed a replica, and to which none has been added since. It is a parameter, and not a flag
-// of the node, so that nodes of protocol 1 can store it. Users can neither see nor change it.
+// has removed a replica, and to which none has been added since. Users can neither see nor change it.
 const shrunkNodesParameter = "shrunk_cluster_nodes"
 
 // wantsMirrors reports whether a policy gives a classic queue more than one replica. mu must be
@@ -311,8 +308,7 @@ func (pl *Placer) shrunkNodes() map[uint64]bool {
 	return nodes
 }
 
-// shrunkNodeIDs decodes shrunkNodesParameter. A node of protocol 1 lets users overwrite it, so an
-// invalid value counts as an empty list. mu must be held.
+// shrunkNodeIDs decodes shrunkNodesParameter. An invalid value counts as an empty list. mu must be held.
 func (pl *Placer) shrunkNodeIDs() (ids []uint64) {
 	if p := pl.meta.GlobalParameters[shrunkNodesParameter]; p == nil || json.Unmarshal(p.Value, &ids) != nil {
 		return nil
@@ -325,8 +321,6 @@ func (pl *Placer) markShrunk(node uint64, shrunk bool) []meta.Change {
 	ids := pl.shrunkNodeIDs()
 	switch {
 	case slices.Contains(ids, node) == shrunk:
-		return nil
-	case !pl.features.Supports(feature.ReplicaLayout): // a node of protocol 1 would export the parameter
 		return nil
 	case shrunk:
 		ids = append(ids, node)

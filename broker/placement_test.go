@@ -63,7 +63,7 @@ func TestPlacement(t *testing.T) {
 
 // placingCluster records the number of replicas that the broker asks for.
 type placingCluster struct {
-	upgradingCluster
+	Cluster
 	replicas int
 }
 
@@ -74,7 +74,7 @@ func (c *placingCluster) Place(_ *meta.Queue, p Placement, _ func() map[uint64]i
 func TestDefaultReplicasNeedThreeMembersAndTheClusterVersion(t *testing.T) {
 	c := &placingCluster{}
 	pl := &Placer{opt: &Options{Cluster: c}, topology: &topology{meta: meta.New()}}
-	pl.features = feature.NewSet(feature.Options{Meta: pl.meta, OnCommit: func(func()) {}})
+	pl.version = &ClusterVersion{feature.NewSet(feature.Options{Meta: pl.meta, OnCommit: func(func()) {}})}
 	expect := func(when string, want int) {
 		if pl.place(&meta.Queue{Name: "q", Durable: true}, nil); c.replicas != want {
 			t.Errorf("%d replicas %s, want %d", c.replicas, when, want)
@@ -84,7 +84,7 @@ func TestDefaultReplicasNeedThreeMembersAndTheClusterVersion(t *testing.T) {
 		pl.meta.PutNode(&meta.Node{ID: id})
 	}
 	expect("during a rolling upgrade", 0)
-	pl.features.NoteCommitted("internal_protocol_8")
+	pl.version.features.NoteCommitted("internal_protocol_8")
 	expect("on three nodes", 3)
 	pl.meta.PutNode(&meta.Node{ID: 2, Forgotten: true})
 	expect("on two nodes", 0)

@@ -14,8 +14,8 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// The queues of MQTT are recognized by their definitions. A mark would be missing from the queues that an older node
-// has created, and from those that were imported from RabbitMQ.
+// The queues of MQTT are recognized by their definitions. A mark would be missing from the queues that were
+// imported from RabbitMQ.
 
 // The prefixes of the queues of MQTT sessions and shared subscriptions.
 const (

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"sync/atomic"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -17,12 +16,11 @@ import (
 // Cluster, whose Raft groups follow the committed lists.
 type Replicas struct {
 	*topology
-	opt      *Options
-	features *feature.Set
-	updates  *updater
-	nodes    *Nodes
-	placer   *Placer
-	closing  <-chan struct{}
+	opt     *Options
+	updates *updater
+	nodes   *Nodes
+	placer  *Placer
+	closing <-chan struct{}
 
 	// convertedAtStartup lists the queues that got their first replica at this startup, until the
 	// other nodes are told. Only the startup uses it.
@@ -154,17 +152,6 @@ func cancelRemoval(r meta.Replica) meta.Replica {
 	return r
 }
 
-// startRemoval starts the removal of rs[at], and returns the changed slice. Nodes of protocol 1
-// cannot read the Leaving flag, so while the cluster has such a node, the replica is dropped from
-// the definition immediately.
-func (rp *Replicas) startRemoval(rs []meta.Replica, at int) []meta.Replica {
-	if rp.features.Supports(feature.LeavingReplicas) {
-		rs[at].Leaving, rs[at].Replace = true, false
-		return rs
-	}
-	return slices.Delete(rs, at, at+1)
-}
-
 // replacementReplica returns the empty replica that replaces r on the same node. It has no id yet.
 func replacementReplica(r meta.Replica) meta.Replica {
 	return meta.Replica{Node: r.Node, Added: true, SetByOperator: r.SetByOperator}
@@ -182,15 +169,11 @@ func (rp *Replicas) ReplaceReplicas(ctx context.Context, lost map[uint64]uint64)
 			}
 			replicas := slices.Clone(r.ref.def.Replicas)
 			for i := range replicas {
-				switch one := &replicas[i]; {
-				case one.ID != id || one.Leaving:
-				case rp.features.Supports(feature.LeavingReplicas):
+				if one := &replicas[i]; one.ID == id && !one.Leaving {
 					one.Lost, one.Leaving, one.Replace = true, true, !one.Moving
-				default:
-					*one = replacementReplica(*one)
 				}
 			}
-			cs = append(append(cs, rp.assignReplicaIDs(replicas)...), rp.set(r.ref, replicas)...)
+			cs = append(cs, rp.set(r.ref, replicas)...)
 		}
 		return cs, nil
 	})
@@ -256,7 +239,7 @@ func (rp *Replicas) moveReplicas(before []meta.Replica, nodes []uint64) []meta.R
 		case node == nil || node.Forgotten:
 			replicas = slices.Delete(replicas, i, i+1)
 		default:
-			replicas = rp.startRemoval(replicas, i)
+			replicas[i].Leaving, replicas[i].Replace = true, false
 		}
 	}
 	for _, node := range nodes {

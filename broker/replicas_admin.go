@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -77,7 +76,7 @@ func (rp *Replicas) Remove(ctx context.Context, q *meta.Queue, node string) erro
 			return rs, nil
 		}
 		hasQuorum := rp.nodes.countOnline(rs) > len(rs)/2 // otherwise the group cannot commit the removal
-		rs = rp.startRemoval(rs, at)
+		rs[at].Leaving, rs[at].Replace = true, false
 		switch left := remainingReplicas(rs); {
 		case len(left) == 0:
 			return nil, ErrLastReplica
@@ -109,19 +108,11 @@ func (rp *Replicas) AwaitRemoval(ctx context.Context, node string, queues ...uin
 // isRemoving reports whether the removal of a queue's replica from a node is still in progress.
 func (rp *Replicas) isRemoving(id, node uint64) bool {
 	rp.mu.RLock()
-	var replicas []meta.Replica
-	if r := rp.replicas[id]; r != nil {
-		replicas = r.ref.def.Replicas
-	}
-	rp.mu.RUnlock()
-	if at := replicaIndex(replicas, node); at >= 0 {
-		return replicas[at].Leaving
-	}
-	// In a cluster with nodes of protocol 1, the definition drops the replica first; see
-	// startRemoval.
-	c := rp.opt.Cluster
-	return len(replicas) > 0 && !rp.features.Supports(feature.LeavingReplicas) &&
-		!c.IsHomeDown(&meta.Queue{Home: node}) && c.HasReplica(node, id)
+	defer rp.mu.RUnlock()
+	r := rp.replicas[id]
+	return r != nil && slices.ContainsFunc(r.ref.def.Replicas, func(one meta.Replica) bool {
+		return one.Node == node && one.Leaving
+	})
 }
 
 // poll waits until done returns true. It returns false after limit, when ctx is cancelled, or when

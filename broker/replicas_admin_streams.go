@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -18,9 +17,6 @@ import (
 
 // Errors of AddStreamReplica and RestartStream.
 var (
-	// ErrNotUpgraded means that a stream cannot get a Raft group yet.
-	ErrNotUpgraded = errors.New("streams cannot be replicated while a cluster node runs an older release, " +
-		"or has not connected since it joined; finish the rolling upgrade first")
 	// ErrHomeDown means that the only copy of a stream is on a node that is down.
 	ErrHomeDown = errors.New("the stream is not replicated, and its node is down; start that node first")
 	// ErrConversionPending means that the stream's node has not created the first replica yet.
@@ -87,8 +83,6 @@ func (rp *Replicas) markStream(ctx context.Context, q *meta.Queue) error {
 			return nil, err
 		case ref.def.Moving():
 			return nil, ErrMoving
-		case !rp.features.Supports(feature.ReplicatedStreams):
-			return nil, ErrNotUpgraded
 		case rp.nodes.isDown(ref.def.Host()):
 			return nil, ErrHomeDown
 		case len(ref.def.Replicas) > 0:

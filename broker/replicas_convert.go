@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/queue"
@@ -18,7 +17,7 @@ import (
 //
 // In a cluster, the definition is marked first. Until a node learns that the replica exists, its
 // clients use the queue as before, which works as long as the home node is the leader. New consumers
-// could not follow the next leader, so they wait, or get an error on a node of protocol 1.
+// could not follow the next leader, so they wait.
 
 // convertAtStartup gives queues their first replicas. It runs before the log is replayed, because
 // the metadata determines how the log's records are treated.
@@ -75,14 +74,12 @@ func (rp *Replicas) announceConversions(ctx context.Context) error {
 	return err
 }
 
-// MarkForConversion marks this node's unreplicated queues that a newer policy gives replicas. While
-// the cluster has nodes of protocol 1, only durable queues are marked, and they get their replicas
-// when this node restarts.
+// MarkForConversion marks this node's unreplicated queues that a newer policy gives replicas.
 func (rp *Replicas) MarkForConversion(timeout time.Duration) error {
 	if !rp.mayNeedConversion.Swap(false) {
 		return nil
 	}
-	live, self := rp.features.Supports(feature.LiveConversion), rp.opt.Cluster.NodeID()
+	self := rp.opt.Cluster.NodeID()
 	rp.mu.RLock()
 	var found []*queueRef
 	for _, v := range rp.vhosts {
@@ -91,9 +88,7 @@ func (rp *Replicas) MarkForConversion(timeout time.Duration) error {
 				continue
 			}
 			rp.mayNeedConversion.Store(true) // until a call finds the queue marked
-			if live || q.def.Durable {
-				found = append(found, q)
-			}
+			found = append(found, q)
 		}
 	}
 	rp.mu.RUnlock()
@@ -102,7 +97,7 @@ func (rp *Replicas) MarkForConversion(timeout time.Duration) error {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	err := rp.updates.administer(ctx, func() (cs []meta.Change, _ error) {
+	return rp.updates.administer(ctx, func() (cs []meta.Change, _ error) {
 		for _, q := range found {
 			if q.vhost.queues[q.def.Name] == q && len(q.def.Replicas) == 0 {
 				cs = append(cs, rp.meta.MarkForConversion(q.def)...)
@@ -110,18 +105,10 @@ func (rp *Replicas) MarkForConversion(timeout time.Duration) error {
 		}
 		return cs, nil
 	})
-	if err == nil && !live {
-		rp.opt.Logger.Info("queues will be mirrored when all nodes are upgraded, or when this node restarts",
-			"queues", len(found))
-	}
-	return err
 }
 
 // Unconverted returns a queue of this node that is about to get its first replica, if there is one.
 func (rp *Replicas) Unconverted() (_ meta.Name, found bool) {
-	if !rp.features.Supports(feature.LiveConversion) {
-		return meta.Name{}, false
-	}
 	self := rp.opt.Cluster.NodeID()
 	rp.mu.RLock()
 	defer rp.mu.RUnlock()
@@ -146,8 +133,7 @@ func (rp *Replicas) Unconverted() (_ meta.Name, found bool) {
 //     are added afterwards.
 
 // ConvertQueues takes the marked queues of this node through steps 2 to 4. convert is step 3; it
-// returns false if the queue was deleted or stop is closed. While the cluster has nodes of protocol
-// 1, the queues wait.
+// returns false if the queue was deleted or stop is closed.
 func (b *Broker) ConvertQueues(stop <-chan struct{}, convert func(*queue.Queue) bool) {
 	marked := b.markedQueues()
 	if len(marked) == 0 || b.storeMarks() != nil {
@@ -159,7 +145,7 @@ func (b *Broker) ConvertQueues(stop <-chan struct{}, convert func(*queue.Queue) 
 		}
 		o := q.Options()
 		switch err := b.persist(stop, q); {
-		case err == errStopped || !b.Features.Supports(feature.LiveConversion):
+		case err == errStopped:
 			return
 		case err != nil:
 			b.opt.Logger.Error("cannot mirror or move a queue because one of its messages is unreadable; purge the queue or restart the node",
@@ -174,11 +160,8 @@ func (b *Broker) ConvertQueues(stop <-chan struct{}, convert func(*queue.Queue) 
 	}
 }
 
-// markedQueues returns this node's queues that are marked and can be converted now.
+// markedQueues returns this node's queues that are marked.
 func (b *Broker) markedQueues() map[*queue.Queue]bool {
-	if !b.Features.Supports(feature.LiveConversion) {
-		return nil
-	}
 	b.mu.RLock()
 	defer b.mu.RUnlock()
 	all := map[*queue.Queue]bool{}

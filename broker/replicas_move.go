@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -95,8 +94,6 @@ func (rp *Replicas) moveTarget(q *queueRef, node string) (to uint64, err error) 
 		err = MoveRefused(def, "its node %s is down; start that node first", rp.nodes.name(def.Host()))
 	case rp.nodes.isDown(to):
 		err = MoveRefused(def, "node %s is down; start it, or choose another node", node)
-	case !rp.features.Supports(feature.QueueMoves):
-		err = MoveRefused(def, "a cluster node runs an older release, or has not connected since it joined; finish the rolling upgrade first")
 	case c.InMaintenance(to):
 		err = MoveRefused(def, "node %s is in maintenance mode; run `leveret upgrade revive` on it, or choose another node", node)
 	case len(def.Replicas) > 1 || def.Replicas != nil && def.Replicas[0].Lost:
@@ -187,10 +184,10 @@ func (rp *Replicas) logMove(event string, q *meta.Queue, m meta.Move, more ...an
 	rp.updates.onCommit(func() { rp.opt.Logger.Info(event, attrs...) })
 }
 
-// CanForwardMove reports whether the node that runs a queue is reachable and knows how to move it.
+// CanForwardMove reports whether the node that runs a queue is reachable, and could start to move it.
 func (rp *Replicas) CanForwardMove(q *meta.Queue) bool {
-	return rp.opt.MetadataLog != nil && rp.features.Supports(feature.QueueMoves) && q.SingleCopy() && !q.Moving() &&
-		!rp.nodes.isDown(q.Host()) && rp.nodes.LeaderOf(q) != ""
+	return rp.opt.MetadataLog != nil && q.SingleCopy() && !q.Moving() && !rp.nodes.isDown(q.Host()) &&
+		rp.nodes.LeaderOf(q) != ""
 }
 
 // replicaSizer is implemented by a Cluster that can report the progress of a copy.

@@ -244,8 +244,7 @@ func (e *TopologyEdit) UnbindKey(source, queue, key string, args message.Table) 
 	return e.Unbind(&meta.Binding{VHost: e.s.vhost.name, Source: source, Dest: queue, Key: key, Arguments: args})
 }
 
-// SetExpires changes the x-expires of a queue, and restarts its timer. 0 removes the argument. Every
-// node must support the change; see feature.MQTT.
+// SetExpires changes the x-expires of a queue, and restarts its timer. 0 removes the argument.
 func (e *TopologyEdit) SetExpires(queue string, d time.Duration) error {
 	q, err := e.s.findQueue(queue)
 	if err != nil || expiresOf(q.def.Arguments) == d {

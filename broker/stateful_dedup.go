@@ -123,7 +123,7 @@ func markPassed(c *queue.Content, x *exchangeRef) {
 
 // isRetriedDeadLetter reports whether m is a dead letter that may have passed the exchange x before, and would be lost
 // as a duplicate of itself. A message that has only expired or overflowed on its way to x is new to it.
-// The bindings decide for a message without the mark of markPassed, which older nodes and remote links drop.
+// The bindings decide for a message without the mark of markPassed, which remote links drop.
 func isRetriedDeadLetter(topology *meta.State, m *queue.Message, x *exchangeRef) bool {
 	if !bytes.Contains(m.Props, []byte("x-death")) {
 		return false

@@ -309,7 +309,7 @@ func TestExpiredMessageIsNoDuplicateOfItself(t *testing.T) {
 }
 
 func TestDeadLetterIsNewToAnotherDedupExchange(t *testing.T) {
-	s, _ := newUpgradingRig(t)
+	s, _ := newFormingRig(t)
 	const kind = "x-message-deduplication"
 	size := evidence("x-cache-size", int32(9))
 	s.declareStateful(kind, size, "open")

@@ -93,7 +93,7 @@ func (b *Broker) LocalDelayedMessages() (all []QueueLoss) {
 }
 
 // UnreplicatedDelayedMessages returns one entry for each exchange that delays messages and has no
-// state queue, as during a rolling upgrade. Any node may have the only copy of some of those
+// state queue, as just after a promotion. Any node may have the only copy of some of those
 // messages, so the count is unknown.
 func (b *Broker) UnreplicatedDelayedMessages() (all []QueueLoss) {
 	b.mu.RLock()

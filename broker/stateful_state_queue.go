@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -17,19 +16,18 @@ import (
 // exchange (see stateful_leader.go). Membership changes, maintenance and the shutdown checks treat
 // a state queue like any other replicated queue.
 //
-// An exchange without a state queue keeps its state on each node, as on a standalone node. That is
-// the case while a member speaks protocol 1. This file creates and deletes state queues, and moves
+// An exchange without a state queue keeps its state on the node. That is the case on a standalone node,
+// and just after it has formed a cluster. This file creates and deletes state queues, and moves
 // node-local state into them.
 
 // StateQueues creates, finds and deletes the state queues: those of exchanges, the tables and the group streams.
 type StateQueues struct {
 	*topology
-	opt      *Options
-	updates  *updater
-	features *feature.Set
-	nodes    *Nodes
-	placer   *Placer
-	queues   queueOwner
+	opt     *Options
+	updates *updater
+	nodes   *Nodes
+	placer  *Placer
+	queues  queueOwner
 
 	wanted        atomic.Bool                     // an exchange now delays messages, and may lack its state queue
 	tableWatchers map[stateKey]func(vhost string) // guarded by mu; see OnTableChange
@@ -136,11 +134,6 @@ func (x *exchangeRef) migrationTarget(kind stateKind) *queue.Queue {
 	return nil
 }
 
-// replicatesState reports whether state queues may be created.
-func (sq *StateQueues) replicatesState() bool {
-	return sq.opt.Cluster != nil && sq.features.Supports(feature.StateQueues)
-}
-
 // define returns the definition of a new state queue, and the changes that reserve its ids. exchange is 0 if the queue
 // belongs to none. mu must be held.
 func (sq *StateQueues) define(
@@ -159,7 +152,7 @@ func (sq *StateQueues) define(
 // createFor creates the state queues that an exchange lacks. It must be called within a
 // topology change, with mu held.
 func (sq *StateQueues) createFor(x *exchangeRef) (cs []meta.Change) {
-	if !x.isStateful() || !sq.replicatesState() {
+	if !x.isStateful() || sq.opt.Cluster == nil {
 		return nil
 	}
 	for _, s := range x.stateful() {
@@ -235,16 +228,8 @@ func (sq *StateQueues) List() (all []meta.Queue) {
 	return all
 }
 
-// staleState returns up to chunkSize exchanges that lack a state queue, and the state queues whose
-// exchange is deleted. A node of protocol 1 deletes an exchange without its state queues. mu must
-// be held.
-func (sq *StateQueues) staleState() (lacking []*exchangeRef, orphans []*queueRef) {
-	for _, q := range sq.stateQueues() {
-		key, _ := stateKeyOf(q.def)
-		if x := sq.exchangesByID[key.exchange]; key.exchange != 0 && (x == nil || x.deleted.Load()) {
-			orphans = append(orphans, q)
-		}
-	}
+// lacking returns up to chunkSize exchanges that lack a state queue. mu must be held.
+func (sq *StateQueues) lacking() (lacking []*exchangeRef) {
 	for _, x := range sq.exchangesByID {
 		for _, s := range x.stateful() {
 			if len(lacking) < chunkSize && !x.deleted.Load() && x.stateQueue(s.kind()) == nil {
@@ -253,26 +238,22 @@ func (sq *StateQueues) staleState() (lacking []*exchangeRef, orphans []*queueRef
 			}
 		}
 	}
-	return lacking, orphans
+	return lacking
 }
 
-// reconcile creates missing state queues and deletes orphaned ones.
+// reconcile creates missing state queues.
 func (sq *StateQueues) reconcile(ctx context.Context) error {
-	for more := sq.replicatesState(); more; {
+	for more := sq.opt.Cluster != nil; more; {
 		sq.mu.RLock()
-		lacking, orphans := sq.staleState()
+		lacking := sq.lacking()
 		sq.mu.RUnlock()
-		if len(lacking)+len(orphans) == 0 {
+		if len(lacking) == 0 {
 			break
 		}
 		progress := make(chan bool, 1)
 		err := sq.updates.applyChange(ctx, func() (cs []meta.Change, _ error) {
 			before := len(sq.replicas)
-			lacking, orphans := sq.staleState() // another node may have been faster
-			for _, q := range orphans {
-				cs = append(cs, sq.drop(q)...)
-			}
-			for _, x := range lacking {
+			for _, x := range sq.lacking() { // another node may have been faster
 				cs = append(cs, sq.createFor(x)...)
 			}
 			progress <- len(sq.replicas) > before
@@ -296,9 +277,9 @@ func (sq *StateQueues) createWanted(ctx context.Context) {
 	}
 }
 
-// ReplicateExchangeState gives stateful exchanges their state queues once all nodes are upgraded,
-// and moves this node's local state into them. The cluster calls it about once a second, so a
-// failed attempt is repeated. It waits for the metadata store for at most timeout.
+// ReplicateExchangeState gives stateful exchanges their state queues, and moves this node's local
+// state into them. The cluster calls it about once a second, so a failed
+// attempt is repeated. It waits for the metadata store for at most timeout.
 func (b *Broker) ReplicateExchangeState(timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()

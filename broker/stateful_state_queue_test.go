@@ -13,25 +13,24 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// upgradingCluster is a cluster with a node of protocol 1 until upgraded is set.
-type upgradingCluster struct {
+// formingCluster places no replicas until formed is set, so exchanges get no state queues.
+type formingCluster struct {
 	Cluster
-	upgraded atomic.Bool
+	formed atomic.Bool
 }
 
-func (c *upgradingCluster) OutdatedNodes(int) []string {
-	if c.upgraded.Load() {
-		return nil
+func (c *formingCluster) Place(q *meta.Queue, p Placement, queues func() map[uint64]int) {
+	if c.formed.Load() {
+		c.Cluster.Place(q, p, queues)
 	}
-	return []string{"old@host"}
 }
 
-// newUpgradingRig returns a node whose exchanges keep their state locally until upgrade is called.
-func newUpgradingRig(t *testing.T) (s *replicaRig, upgrade func()) {
-	c := &upgradingCluster{}
+// newFormingRig returns a node whose exchanges keep their state locally until form is called.
+func newFormingRig(t *testing.T) (s *replicaRig, form func()) {
+	c := &formingCluster{}
 	s = newReplicaRig(t, func(o *Options) { c.Cluster, o.Cluster = o.Cluster, c })
 	return s, func() {
-		c.upgraded.Store(true)
+		c.formed.Store(true)
 		s.must(s.StateQueues.reconcile(t.Context()))
 	}
 }
@@ -119,7 +118,7 @@ func TestDelayedMessagesSurviveFailover(t *testing.T) {
 // bothRigs runs a test on a node that keeps the state of exchanges itself, and on one with state queues.
 func bothRigs(t *testing.T, kind string, args message.Table, test func(s *replicaRig)) {
 	t.Run("local", func(t *testing.T) {
-		s, _ := newUpgradingRig(t)
+		s, _ := newFormingRig(t)
 		s.declareStateful(kind, args, "open")
 		test(s)
 	})
@@ -210,19 +209,6 @@ func TestStateQueueIsHiddenAndDeletedWithItsExchange(t *testing.T) {
 	}
 }
 
-func TestOrphanedStateQueueIsDeleted(t *testing.T) {
-	s := newReplicaRig(t)
-	s.declareStateful(exchange.DelayedMessage, delayedFanout)
-	s.must(s.updates.administer(t.Context(), func() ([]meta.Change, error) { // as a node of protocol 1 does
-		_, cs := s.removeExchange(s.vhosts["/"].exchanges["x"])
-		return cs, nil
-	}))
-	s.must(s.ReplicateExchangeState(time.Minute))
-	if left := s.StateQueues.List(); len(left) > 0 {
-		t.Errorf("the state queues %v are left", left)
-	}
-}
-
 func TestDelayByPolicyIsReplicatedImmediately(t *testing.T) {
 	s := newReplicaRig(t)
 	_, err := s.VHosts.Put(t.Context(), VHostOptions{Name: "/", Delayed: new(true)})
@@ -239,17 +225,17 @@ func TestDelayByPolicyIsReplicatedImmediately(t *testing.T) {
 }
 
 func TestLocalDelayedMessagesMigrate(t *testing.T) {
-	s, upgrade := newUpgradingRig(t)
+	s, form := newFormingRig(t)
 	s.declareStateful(exchange.DelayedMessage, delayedFanout, "q")
 	s.c.publish("x", "", "m", evidence("x-delay", int32(1000)))
 	s.must(s.ReplicateExchangeState(time.Minute))
 	if len(s.StateQueues.List()) > 0 {
-		t.Fatal("a node of protocol 1 was sent a state queue")
+		t.Fatal("a state queue exists too early")
 	}
 	if local := s.LocalDelayedMessages(); len(local) != 1 || local[0].Messages != 1 {
 		t.Errorf("a reset would report %+v, want one delayed message", local)
 	}
-	upgrade()
+	form()
 	s.elect()
 	s.must(s.ReplicateExchangeState(time.Minute))
 	s.expectDelayed(1)
@@ -332,10 +318,10 @@ func TestUniqueMessageWaitsForItsTarget(t *testing.T) {
 }
 
 func TestLocalDeduplicationKeysMigrate(t *testing.T) {
-	s, upgrade := newUpgradingRig(t)
+	s, form := newFormingRig(t)
 	s.declareStateful(exchange.Deduplication, evidence("x-cache-size", int32(10)), "q")
 	s.publishKeyed("a1")
-	upgrade()
+	form()
 	s.elect()
 	s.must(s.ReplicateExchangeState(time.Minute))
 	s.elect()
@@ -344,11 +330,11 @@ func TestLocalDeduplicationKeysMigrate(t *testing.T) {
 }
 
 func TestHistorySurvivesFailover(t *testing.T) {
-	s, upgrade := newUpgradingRig(t)
+	s, form := newFormingRig(t)
 	s.declareStateful(exchange.RecentHistory, evidence(historyLengthArg, int32(3)))
 	s.c.publish("x", "", "a", nil)
 	s.c.publish("x", "", "b", nil)
-	upgrade()
+	form()
 	s.elect()
 	s.must(s.ReplicateExchangeState(time.Minute))
 	s.c.publish("x", "", "c", nil)

@@ -2,10 +2,8 @@ package broker
 
 import (
 	"context"
-	"errors"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 )
@@ -20,10 +18,6 @@ var groupsKey = stateKey{kind: "groups"}
 
 // GroupStreamName is the name of the group stream in every virtual host.
 const GroupStreamName = statePrefix + "groups.kafka"
-
-// ErrGroupsNotUpgraded means that the group stream cannot be created yet.
-var ErrGroupsNotUpgraded = errors.New("consumer groups are unavailable while a cluster node runs an older release, " +
-	"or has not connected since it joined; finish the rolling upgrade first")
 
 // IsGroupStream reports whether a queue is the group stream of its virtual host.
 func IsGroupStream(def *meta.Queue) bool {
@@ -82,8 +76,6 @@ func (sq *StateQueues) EnsureGroupStream(ctx context.Context, vhost string) (*St
 			return nil, nil, vhostNotFound(vhost)
 		case v.states[groupsKey] != nil: // another client was faster
 			return nil, sq.queues.asStream(v.states[groupsKey]), nil
-		case len(sq.features.OutdatedLocked(feature.Kafka)) > 0:
-			return nil, nil, ErrGroupsNotUpgraded
 		}
 		replicas, _ := sq.placer.groupSize(nil, nil)
 		def, cs := sq.define(meta.Name{VHost: vhost, Name: GroupStreamName}, "stream", 0,

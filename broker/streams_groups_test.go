@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"errors"
 	"slices"
 	"testing"
 
@@ -63,15 +62,10 @@ func TestGroupStreamIsDeletedWithItsVirtualHost(t *testing.T) {
 	}
 }
 
-func TestGroupStreamWaitsForTheUpgrade(t *testing.T) {
-	s, upgrade := newUpgradingRig(t)
-	if _, err := s.StateQueues.EnsureGroupStream(t.Context(), "/"); !errors.Is(err, ErrGroupsNotUpgraded) {
-		t.Fatalf("got the error %v before the upgrade", err)
-	}
-	upgrade()
+func TestGroupStreamGetsReplicasInACluster(t *testing.T) {
+	s := newReplicaRig(t)
 	_, err := s.StateQueues.EnsureGroupStream(t.Context(), "/")
 	s.must(err)
-	upgrade() // it deletes the state queues that have no exchange
 	def := s.StateQueues.List()[0]
 	// A standalone node's stream gets replicas when the node bootstraps a cluster.
 	if !s.Placer.shouldReplicate(&meta.Queue{VHost: "/", Name: def.Name, Durable: true, Arguments: def.Arguments}, nil) {

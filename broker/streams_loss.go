@@ -151,7 +151,7 @@ func (ls *Losses) Assign() {
 		return
 	}
 	if !ls.record.Uniform && ls.version.MixedCluster() {
-		ls.opt.Logger.Warn("this node has lost data before all nodes were upgraded, so its unreplicated streams reuse " +
+		ls.opt.Logger.Warn("this node has lost data during a rolling upgrade, so its unreplicated streams reuse " +
 			"offsets; reset the positions that their consumers store outside the broker")
 	}
 	streams, running := map[uint64]stream.Loss{}, []*queue.Queue(nil)

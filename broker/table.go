@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -28,25 +27,18 @@ const (
 	ScheduleTable TableKind = "schedules"
 )
 
-// tableKinds has the end of each table's queue name, which is a stored format, and the feature that it needs.
-var tableKinds = map[TableKind]struct {
-	suffix string
-	needs  *feature.Feature
-}{
-	RetainedTable: {".mqtt", feature.MQTT},
-	WillTable:     {".mqtt", feature.MQTT},
-	ScheduleTable: {".tasks", feature.Schedules},
-}
+// tableSuffixes has the end of each table's queue name, which is a stored format.
+var tableSuffixes = map[TableKind]string{RetainedTable: ".mqtt", WillTable: ".mqtt", ScheduleTable: ".tasks"}
 
 // key returns the key of the table's state queue. No exchange has the id 0.
 func (k TableKind) key() stateKey { return stateKey{kind: stateKind(k)} }
 
 // QueueName returns the name of the table's state queue.
-func (k TableKind) QueueName() string { return statePrefix + string(k) + tableKinds[k].suffix }
+func (k TableKind) QueueName() string { return statePrefix + string(k) + tableSuffixes[k] }
 
 func isTable(def *meta.Queue) bool {
 	key, ok := stateKeyOf(def)
-	return ok && key.exchange == 0 && tableKinds[TableKind(key.kind)].needs != nil
+	return ok && key.exchange == 0 && tableSuffixes[TableKind(key.kind)] != ""
 }
 
 // ErrTableUnavailable means that the outcome of an operation on a table is unknown, because the table has
@@ -129,7 +121,7 @@ func (sq *StateQueues) noteTableChange(def *meta.Queue) {
 	}
 }
 
-// CreateTable creates a table unless it exists. It is refused while a member may not support tables.
+// CreateTable creates a table unless it exists.
 func (sq *StateQueues) CreateTable(ctx context.Context, vhost string, kind TableKind) error {
 	return sq.updates.applyChange(ctx, func() ([]meta.Change, error) { return sq.createTable(vhost, kind) })
 }
@@ -140,12 +132,10 @@ func (sq *StateQueues) createTable(vhost string, kind TableKind) ([]meta.Change,
 	if v == nil || v.deleted {
 		return nil, vhostNotFound(vhost)
 	}
-	cs, err := sq.features.UseLocked(tableKinds[kind].needs)
-	if err != nil || v.states[kind.key()] != nil {
-		return cs, err
+	if v.states[kind.key()] != nil {
+		return nil, nil
 	}
-	def, reserved := sq.define(meta.Name{VHost: vhost, Name: kind.QueueName()}, "quorum", 0)
-	cs = append(cs, reserved...)
+	def, cs := sq.define(meta.Name{VHost: vhost, Name: kind.QueueName()}, "quorum", 0)
 	if _, err := sq.queues.addQueue(def, nil); err != nil {
 		return cs, err
 	}

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 )
@@ -19,9 +18,8 @@ import (
 // Users keeps the users and permissions in the metadata, and applies their changes to open sessions.
 type Users struct {
 	*topology
-	opt      *Options
-	updates  *updater
-	features *feature.Set
+	opt     *Options
+	updates *updater
 }
 
 // UserOptions holds the values that Users.Put sets. The password and the tags are normally replaced. As

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -23,8 +22,7 @@ func (top *topology) placementTag(def *meta.Queue, a *appliedPolicies) string {
 	return cmp.Or(byPolicy, byArgument, top.meta.PlacementTag())
 }
 
-// SetTags stores the tags and the default placement tag of a member. It does nothing while feature.Zones is
-// unsupported, because an older node could not read the member's record.
+// SetTags stores the tags and the default placement tag of a member.
 func (rp *Replicas) SetTags(ctx context.Context, id uint64, tags map[string]string, placementTag string) error {
 	differs := func() bool {
 		n := rp.meta.Nodes[id]
@@ -33,7 +31,7 @@ func (rp *Replicas) SetTags(ctx context.Context, id uint64, tags map[string]stri
 	rp.mu.RLock()
 	needed := differs()
 	rp.mu.RUnlock()
-	if !needed || !rp.features.Supports(feature.Zones) {
+	if !needed {
 		return nil
 	}
 	return rp.updates.administer(ctx, func() ([]meta.Change, error) {
@@ -161,5 +159,5 @@ type ReplicaMove struct {
 }
 
 // ErrUnhealthy is wrapped by the error of a ReplicaMove that must wait for a node.
-var ErrUnhealthy = errors.New("replicas move only while all nodes are connected and upgraded, " +
+var ErrUnhealthy = errors.New("replicas move only while all nodes are connected, " +
 	"with no alarm, stalled disk or maintenance mode")

@@ -121,6 +121,3 @@ func (n *Node) localSurvey(ctx context.Context, applied uint64) *surveyResponse 
 	}
 	return &surveyResponse{n.appliedIndex(), queues}
 }
-
-// HasReplica implements broker.Cluster.
-func (n *Node) HasReplica(node, id uint64) bool { return n.replicas.HasReplica(node, id) }

@@ -39,7 +39,6 @@ func (leaderlessCluster) InMaintenance(uint64) bool             { return false }
 func (leaderlessCluster) OutdatedNodes(int) []string            { return nil }
 func (leaderlessCluster) Voters(uint64) []uint64                { return []uint64{0, 1} }
 func (leaderlessCluster) Survey(context.Context) broker.Survey  { return broker.Survey{} }
-func (leaderlessCluster) HasReplica(uint64, uint64) bool        { return false }
 func (leaderlessCluster) TransferLeadership(uint64, uint64)     {}
 func (leaderlessCluster) Place(q *meta.Queue, _ broker.Placement, _ func() map[uint64]int) {
 	if kind, _ := q.Arguments.Get("x-queue-type"); kind == "quorum" {

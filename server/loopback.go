@@ -143,9 +143,6 @@ func (l *loopbackCluster) Voters(uint64) []uint64 { return nil }
 // Survey implements broker.Cluster.
 func (l *loopbackCluster) Survey(context.Context) broker.Survey { return broker.Survey{} }
 
-// HasReplica implements broker.Cluster.
-func (l *loopbackCluster) HasReplica(uint64, uint64) bool { return false }
-
 // TransferLeadership implements broker.Cluster.
 func (l *loopbackCluster) TransferLeadership(uint64, uint64) {}
 

@@ -80,7 +80,6 @@ func (n *pairedBroker) InMaintenance(uint64) bool             { return false }
 func (n *pairedBroker) OutdatedNodes(int) []string            { return nil }
 func (n *pairedBroker) Voters(uint64) []uint64                { return nil }
 func (n *pairedBroker) Survey(context.Context) broker.Survey  { return broker.Survey{} }
-func (n *pairedBroker) HasReplica(uint64, uint64) bool        { return false }
 func (n *pairedBroker) TransferLeadership(uint64, uint64)     {}
 
 // Load implements broker.Meta.

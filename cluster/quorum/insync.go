@@ -2,7 +2,6 @@ package quorum
 
 import (
 	"context"
-	"encoding/binary"
 	"slices"
 
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
@@ -74,17 +73,6 @@ func (r *replica) voterStatus(index uint64) (v VoterStatus, done bool) {
 // unknownNode stands for the node of a voter that the definition does not list and that has sent
 // nothing yet.
 const unknownNode = 1<<32 - 1
-
-// HasReplica reports whether a node has a replica of queue id, whether or not the definition lists
-// it. It fetches zero messages, a request that nodes of protocol 1 also understand. If the request
-// fails, HasReplica returns true.
-func (n *Node) HasReplica(node, id uint64) bool {
-	if node == n.opts.NodeID {
-		return n.replica(id) != nil
-	}
-	response, err := n.opts.Fetch(node, binary.AppendUvarint(binary.AppendUvarint([]byte{fetchContents}, id), 0))
-	return err != nil || len(response) > 0
-}
 
 // NotRedundant lists the queues that should tolerate the loss of a replica, but have too few voters according to this
 // node's replica.

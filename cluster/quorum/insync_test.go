@@ -34,8 +34,5 @@ func TestVoterStatusesReportInSyncFollowers(t *testing.T) {
 		expect(1, 2)
 		tc.at(1).out[3].hold(false)
 		expect(1, 2, 3)
-		if n := tc.at(1).node; !n.HasReplica(2, testQueueID) || n.HasReplica(2, testQueueID+1) {
-			t.Error("HasReplica does not tell the queues apart")
-		}
 	})
 }

@@ -2,7 +2,6 @@ package group
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -74,15 +73,13 @@ func (s *Service) Close() {
 }
 
 // Locate returns the group stream of a virtual host, whose leader is the coordinator. It creates the stream
-// if there is none. It fails with ErrUnavailable, or with broker.ErrGroupsNotUpgraded.
+// if there is none. It fails with ErrUnavailable.
 func (s *Service) Locate(ctx context.Context, vhost string) (*broker.Stream, error) {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
 	existed := s.b.StateQueues.GroupStream(vhost) != nil
 	st, err := s.b.StateQueues.EnsureGroupStream(ctx, vhost)
-	if errors.Is(err, broker.ErrGroupsNotUpgraded) {
-		return nil, err
-	} else if err != nil {
+	if err != nil {
 		return nil, ErrUnavailable
 	}
 	if !existed { // the first client should not fail only because the first election is not over
