@@ -61,6 +61,12 @@ ci: ## everything that CI runs
 ci-full: ## "make ci" and all remaining tests; must pass before a release
 	@.ci/run ci-full
 
+full-sim: ## the part of ci-full in one process: full sizes, more seeds and more race detection, two rows at a time
+	@test/ci.sh $@
+
+full-e2e: ## the part of ci-full with real programs; needs root and "make setup"
+	@test/ci.sh $@
+
 stress: ## repeat the tests that changed since BASE, or those of PKG and RUN, under CPU load (COUNT)
 	@test/ci.sh stress -base='$(BASE)' -pkg='$(PKG)' -run='$(value RUN)' -count=$(COUNT)
 
@@ -190,4 +196,4 @@ clean: ## remove build output
 .NOTPARALLEL:
 .PHONY: help build quick run cluster test lint test-race test-e2e ci setup conformance oracle disks logins clients \
 	kafka migration migration-full nodes faults sim quick-sim mutants ui systems kill crash soak fuzz bench bench-streams profile screenshots \
-	generate dist release clean archive archive-5gb scale links ci-full stress coverage unprivileged combinations containers
+	generate dist release clean archive archive-5gb scale links ci-full full-sim full-e2e stress coverage unprivileged combinations containers

@@ -82,6 +82,8 @@ func (s *testStream) poll(p *Poller, offset uint64, buf *[]byte) bool {
 }
 
 // Each block stands for a partition, and each page needs two fetches.
+//
+//tier:slow
 func TestSlowPollerDownloadsEachBlockOnce(t *testing.T) {
 	const blocks = 2 * cachedBlocks
 	runLargeStream(t, blocks, func(t *testing.T, s *testStream) {
@@ -105,6 +107,8 @@ func TestSlowPollerDownloadsEachBlockOnce(t *testing.T) {
 }
 
 // A consumer can pause the partitions whose blocks fill the cache.
+//
+//tier:slow
 func TestPollerWithNothingToReadGetsATurn(t *testing.T) {
 	const blocks = cachedBlocks + 2
 	runLargeStream(t, blocks, func(t *testing.T, s *testStream) {
@@ -120,6 +124,7 @@ func TestPollerWithNothingToReadGetsATurn(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestSlowReadersDoNotKeepTheCache(t *testing.T) {
 	const blocks = cachedBlocks + 8
 	runLargeStream(t, blocks, func(t *testing.T, s *testStream) {

@@ -74,6 +74,7 @@ func TestDelayedExchangeDropsResend(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestRandomExchangeRoutesResendToSameQueue(t *testing.T) {
 	s := newReplicaRig(t)
 	s.declareStateful("x-random", nil, "a", "b")

@@ -75,6 +75,8 @@ func TestPauseSurvivesRestart(t *testing.T) {
 // Ten thousand idle queues with a message TTL, half of them with x-expires, have no goroutines and
 // no timers of their own, and cause no wake-ups, even after messages have passed through them. Each
 // x-expires is one deadline in the scheduler.
+//
+//tier:slow
 func TestIdleQueuesCostNothing(t *testing.T) {
 	clock := newFakeClock()
 	n := newNode(t, func(o *Options) { o.Clock = clock })

@@ -188,6 +188,8 @@ func TestDiskAlarmCompactsEverythingOlderThanTheLag(t *testing.T) {
 }
 
 // Transactions abort or stay open, tombstones are due, the disk is too small for most rewrites, and the power fails.
+//
+//tier:slow
 func TestRandomHistoriesOnASmallDisk(t *testing.T) {
 	for seed := range uint64(testsize.Pick(300, 40, 10)) {
 		synctest.Test(t, func(t *testing.T) { testRandomHistoryOnASmallDisk(t, seed) })

@@ -21,6 +21,8 @@ import (
 )
 
 // TestRandomHistories mixes all formats with aborts, purges, retention and restarts. The map is smaller than the keys.
+//
+//tier:slow
 func TestRandomHistories(t *testing.T) {
 	for seed := range uint64(testsize.Pick(200, 20, 10)) {
 		synctest.Test(t, func(t *testing.T) {
@@ -99,6 +101,8 @@ func TestEmptyBodyIsNoTombstone(t *testing.T) {
 }
 
 // TestFailureAtEveryFileOperation checks invariant 5, in a pass that also drops tombstones as a new replica's does.
+//
+//tier:slow
 func TestFailureAtEveryFileOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 0))
@@ -273,6 +277,7 @@ func (r *replica) fill(count, keys int, value string, each func()) {
 	}
 }
 
+//tier:slow
 func TestSizeFollowsTheLiveData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys, valueBytes = 10_000, 1000

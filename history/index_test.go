@@ -135,6 +135,7 @@ func TestFindAcrossRestart(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestLostFilesAreRebuilt(t *testing.T) {
 	withTwoRuns(t, func(t *testing.T, n *node, fs persistence.FS) {
 		names := n.files(2)
@@ -187,6 +188,8 @@ func TestArchivedMessages(t *testing.T) {
 }
 
 // TestStaleFilesAreReplaced gives a node the index of other messages, as a forced recovery can.
+//
+//tier:slow
 func TestStaleFilesAreReplaced(t *testing.T) {
 	withTwoRuns(t, func(t *testing.T, old *node, index persistence.FS) {
 		old.stop()

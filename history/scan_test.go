@@ -36,6 +36,7 @@ func scanAll(t *testing.T, store *stream.Store, limit int, each func()) (pages [
 	}
 }
 
+//tier:slow
 func TestScanBudgets(t *testing.T) {
 	for name, c := range map[string]struct {
 		large, small, limit int

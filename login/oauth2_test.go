@@ -279,6 +279,8 @@ func TestClockSkew(t *testing.T) {
 }
 
 // The last of 100,000 scopes still applies.
+//
+//tier:slow
 func TestManyScopes(t *testing.T) {
 	keys := newSigners(t)
 	b, err := newOAuth2(OAuth2{

@@ -97,6 +97,8 @@ func oversizedBodies(size int) []oversizedBody {
 }
 
 // TestEveryRouteRefusesOversizedBodies walks the route table, so that it covers a new route.
+//
+//tier:norace
 func TestEveryRouteRefusesOversizedBodies(t *testing.T) {
 	s, stop := newMemoryServer(t)
 	defer stop()
@@ -273,6 +275,7 @@ func publication(size int) string {
 
 const publishToQ = "POST /api/exchanges/%2F/amq.default/publish"
 
+//tier:norace
 func TestLargePayloadsAndDefinitionsWork(t *testing.T) {
 	s, stop := newMemoryServer(t)
 	defer stop()

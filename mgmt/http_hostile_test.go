@@ -206,6 +206,8 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 
 // TestHostileBodies sends malicious bodies to every route. Allocation must stay proportional to the
 // body size, and the node must keep working.
+//
+//tier:slow
 func TestHostileBodies(t *testing.T) {
 	s, stop := newMemoryServer(t)
 	defer stop()

@@ -94,6 +94,8 @@ func TestLongResponsesAreChunked(t *testing.T) {
 
 // TestSlowReadersUseLittleMemory checks that clients that stop reading a long list hold little
 // memory, and do not block other clients.
+//
+//tier:slow
 func TestSlowReadersUseLittleMemory(t *testing.T) {
 	withTestServer(t, func(ts *testServer) {
 		const many, readers = 3000, 50

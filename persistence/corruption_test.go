@@ -417,6 +417,8 @@ func TestRecycledSegmentIgnoresStaleBatches(t *testing.T) {
 
 // Whatever is corrupted, recovery terminates without a panic and finds only messages that were
 // published.
+//
+//tier:slow
 func TestRandomCorruption(t *testing.T) {
 	base, published := fillSegments(t)
 	rng := rand.New(rand.NewPCG(7, 7))

@@ -315,6 +315,7 @@ func (d *driver) tombstone() {
 	d.groups[i] = d.lastGroup
 }
 
+//tier:slow
 func TestModelCleanRestarts(t *testing.T) {
 	for seed := range testsize.Seeds[uint64](0, 6, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -425,6 +426,8 @@ func TestCrash(t *testing.T) {
 }
 
 // The power fails at each file system call in turn.
+//
+//tier:slow
 func TestCrashAtEveryCall(t *testing.T) {
 	stride, last := 13, 600
 	if os.Getenv("LEVERET_CRASH") == "all" {

@@ -9,6 +9,8 @@ import (
 
 // Reserve refuses a message that is larger than the free space, and raises the disk alarm. The
 // message fits once other messages have been consumed.
+//
+//tier:slow
 func TestReserveRefusesLargeAppendOnSmallDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const large = 6 << 20
@@ -122,6 +124,8 @@ func TestReserveReusesReclaimedFiles(t *testing.T) {
 
 // Large messages move to another queue, as dead letters do, only if there is space for them. The
 // log therefore never blocks, and consumers of either queue can free space.
+//
+//tier:slow
 func TestLargeMovesOnSmallDisk(t *testing.T) {
 	for _, capacity := range []int64{30 << 20, 60 << 20, 100 << 20} {
 		synctest.Test(t, func(t *testing.T) {
@@ -178,6 +182,8 @@ func TestDemandExpires(t *testing.T) {
 
 // If CanFit accepts a size, Reserve succeeds once the log is drained. CanFit accepts up to about a
 // third of the disk.
+//
+//tier:slow
 func TestCanFit(t *testing.T) {
 	for size := 1 << 20; size < 24<<20; size += 1 << 20 {
 		synctest.Test(t, func(t *testing.T) {

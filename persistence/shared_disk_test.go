@@ -61,6 +61,8 @@ func (d *sharedDisk) fault(call int, op, name string) error {
 
 // Other processes use the disk, and the power fails. Durable data must never be lost, and
 // publishers must be unblocked once all messages are settled and the disk has space.
+//
+//tier:slow
 func TestRandomFaultsOnSharedDisk(t *testing.T) {
 	seeds := []uint64{0, 1, 2, 3, 4, 5, 23, 29, 109, 1020} // the last four have found bugs
 	if os.Getenv("LEVERET_CRASH") == "all" {

@@ -199,6 +199,7 @@ func (m *sideloadModel) step(rng *rand.Rand) {
 	}
 }
 
+//tier:slow
 func TestSideloadingSurvivesCrashes(t *testing.T) {
 	var sideloaded, relocated int64
 	for seed := range testsize.Pick[uint64](1000, 60, 60) {

@@ -155,6 +155,8 @@ func TestSmallDisk(t *testing.T) {
 
 // While disk space is low, a drained log keeps only the files that it needs. Otherwise the disk
 // alarm would never clear, since nothing else can free space.
+//
+//tier:slow
 func TestSetLowDiskReleasesSpace(t *testing.T) {
 	for _, tt := range []struct {
 		name          string
@@ -323,6 +325,8 @@ func TestUnusedSegmentIsRecycledAtItsRealSize(t *testing.T) {
 
 // Messages that grow when they move to another queue, as dead letters do, never fill the disk so
 // far that consumers cannot free space.
+//
+//tier:slow
 func TestMovesOnSmallDisk(t *testing.T) {
 	for _, capacity := range []int64{10 << 20, 30 << 20, 60 << 20} {
 		synctest.Test(t, func(t *testing.T) {
@@ -404,6 +408,8 @@ func (o *owner) move(from, to, first, last uint64, size int) {
 
 // Messages of all sizes are published and consumed on a small disk. Whenever publishers are
 // blocked, consumers must be able to free space.
+//
+//tier:slow
 func TestRandomOnSmallDisk(t *testing.T) {
 	seeds := []uint64{9, 40, 57} // these have found bugs
 	if os.Getenv("LEVERET_CRASH") == "all" {
@@ -465,6 +471,8 @@ func (o *owner) consumeSome(rng *rand.Rand) {
 // Publishers that never pause append a lot before the log detects the full disk. Their appends must
 // still be written, and there must be space again once all messages are consumed. Each case once
 // blocked the log permanently.
+//
+//tier:slow
 func TestBurstsOnSmallDisk(t *testing.T) {
 	for _, tt := range []struct {
 		seed     uint64

@@ -219,6 +219,8 @@ func TestStreamGap(t *testing.T) {
 
 // The power fails at each call in turn. Every successful Append must survive, and all recovered
 // messages must be intact.
+//
+//tier:slow
 func TestStreamPowerCut(t *testing.T) {
 	work := func(x *streamTest) (confirmed uint64) {
 		for i := range 6 {

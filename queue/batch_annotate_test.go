@@ -313,6 +313,8 @@ func TestStrayAnnotationsAreSettled(t *testing.T) {
 
 // TestAnnotationsMatchModel mixes annotations with restarts, relocation, and the features that depend on
 // sequence numbers or have records of their own.
+//
+//tier:slow
 func TestAnnotationsMatchModel(t *testing.T) {
 	variants := []message.Table{nil, table("x-group-by", "header:g"),
 		table("x-group-by", "header:g", "x-group-mode", "fair"),

@@ -34,6 +34,8 @@ func TestReserveHidesMessage(t *testing.T) {
 
 // TestRandomReservationsLoseNothing mixes reservations with other operations and checks that every
 // remaining message is delivered exactly once at the end.
+//
+//tier:slow
 func TestRandomReservationsLoseNothing(t *testing.T) {
 	for seed := range testsize.Seeds[uint64](0, 60, 20) {
 		args := [][]any{nil, {"x-queue-type", "quorum"}, {"x-max-priority", int32(3)}}[seed%3]

@@ -252,6 +252,8 @@ func TestSiblingRingsStayConsistent(t *testing.T) {
 
 // TestManySiblingsScaleLinearly attaches, serves and releases enough consumers that the test would take
 // about a minute if each operation scanned all the others.
+//
+//tier:slow
 func TestManySiblingsScaleLinearly(t *testing.T) {
 	for _, channels := range []int{1, 40000} {
 		f := newFixture(t, false, nil)

@@ -9,6 +9,7 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
+//tier:slow
 func TestAgainstNaiveModel(t *testing.T) {
 	ttl := message.Field{Name: "x-message-ttl", Value: int32(45)}
 	dlx := message.Field{Name: "x-dead-letter-exchange", Value: "d"}
@@ -81,6 +82,8 @@ func TestAgainstNaiveModel(t *testing.T) {
 }
 
 // TestRandomArgumentsAgainstModel runs the model test on queues with random arguments.
+//
+//tier:slow
 func TestRandomArgumentsAgainstModel(t *testing.T) {
 	for seed := range testsize.Seeds[uint64](0, 400, 60) {
 		durable, args := randomArguments(rand.New(rand.NewPCG(seed, 2)))

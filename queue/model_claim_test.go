@@ -13,6 +13,8 @@ import (
 
 // TestClaimsAgainstNaiveModel checks that consumers keep their unacknowledged messages across a
 // failover.
+//
+//tier:slow
 func TestClaimsAgainstNaiveModel(t *testing.T) {
 	ttl, dlx, length := table("x-message-ttl", int32(45))[0], table("x-dead-letter-exchange",
 		"d")[0], table("x-max-length", int32(4))[0]

@@ -8,6 +8,8 @@ import (
 )
 
 // TestLinkCreditAgainstModel runs the model test with consumers that have link credit.
+//
+//tier:slow
 func TestLinkCreditAgainstModel(t *testing.T) {
 	for seed := range testsize.Seeds[uint64](0, 150, 30) {
 		durable, args := randomArguments(rand.New(rand.NewPCG(seed, 3)))

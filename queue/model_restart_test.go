@@ -169,6 +169,8 @@ func (run *randomRun) outcome() string {
 
 // TestRestartMatchesLosingConsumers checks that after a clean restart or a crash at any step, the
 // queue behaves as if it had only lost all of its consumers at that step.
+//
+//tier:slow
 func TestRestartMatchesLosingConsumers(t *testing.T) {
 	dlx, ttl, length := table("x-dead-letter-exchange", "dlx")[0], table("x-message-ttl",
 		int32(80))[0], table("x-max-length", int32(5))[0]

@@ -17,6 +17,8 @@ import (
 
 // TestWorkModel applies random operations to queues with random work queue settings, and compares
 // every delivery, count and history copy with naiveWorkQueue.
+//
+//tier:slow
 func TestWorkModel(t *testing.T) {
 	for seed := range testsize.Seeds(*workSeeds, 100, 20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -24,6 +24,8 @@ func (f *fixture) sendOnce(all ...Sequence) uint64 {
 }
 
 // Within the limits, a queue drops exactly the numbers that it has accepted or that are below a floor.
+//
+//tier:slow
 func TestProducersMatchModel(t *testing.T) {
 	for seed := range testsize.Seeds[uint64](0, 60, 9) {
 		r, kind := rand.New(rand.NewPCG(seed, 17)), []string{"classic", "quorum", "stream"}[seed%3]

@@ -11,6 +11,8 @@ import (
 
 // A consumer keeps its page until it has received every message, so a page must not grow to the size
 // of a sub-batch.
+//
+//tier:slow
 func TestLargeSubBatchSpansPages(t *testing.T) {
 	const count, size = 80, maxSubBatchPageBytes / 32
 	var messages []byte

@@ -232,6 +232,7 @@ func (m *streamModel) finish() {
 	}
 }
 
+//tier:slow
 func TestStreamAgainstModel(t *testing.T) {
 	for seed := range testsize.Seeds[uint64](0, 60, 15) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

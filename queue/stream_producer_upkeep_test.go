@@ -50,6 +50,8 @@ func heapInUse() int64 {
 }
 
 // The job has 32 subtasks and a checkpoint every 10 s. Its node has 1 GiB for every 24 partitions.
+//
+//tier:norace
 func TestProducerStateLevelsOffUnderFlink(t *testing.T) {
 	f, partitions := newFilesFixture(t), make([]*testSession, testsize.Pick(24, 2, 1))
 	f.q.opt.Memory.Quotas.SetWatermark(1 << 30 * 4 / 10 / 24 * int64(len(partitions)))

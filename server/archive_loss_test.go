@@ -186,6 +186,7 @@ func TestPartlyLocalObjectIsLost(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestOutageStopsLocalRetention(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		n.setPolicy(`{"archive":"cold"}`)
@@ -221,6 +222,7 @@ func TestRetentionWaitsForTheExport(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestEveryExportGapIsCounted(t *testing.T) {
 	for _, fault := range []archivetest.Fault{archivetest.Down, archivetest.LoseAnswer} {
 		for _, limit := range []string{"1", "260000"} { // the second leaves a part of the planned file
@@ -247,6 +249,7 @@ func TestEveryExportGapIsCounted(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestFullStreamWaitsForItsStore(t *testing.T) {
 	const rejects = `"archive-overflow":"reject-publish",`
 	for _, policy := range []string{`{"export":"cold",`, `{"export":"cold",` + rejects, `{"archive":"cold",` + rejects} {
@@ -316,6 +319,7 @@ func (n *archivedNode) outdatedCopy() (c *archivedNode, unknown map[string][]byt
 	return c, unknown
 }
 
+//tier:slow
 func TestResumeKeepsUnknownObjects(t *testing.T) {
 	for _, fault := range []archivetest.Fault{archivetest.None, archivetest.Down} {
 		runArchivedNode(t, func(n *archivedNode) {

@@ -109,6 +109,7 @@ func (n *archivedNode) expectExportedExcept(missed uint64) {
 	n.expect("each offset is exported once", rows+int(missed) == n.published && len(offsets) == rows)
 }
 
+//tier:slow
 func TestArchiveOutlivesRestartAndPolicy(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		n.write(2002) // more than one object
@@ -129,6 +130,7 @@ func TestArchiveOutlivesRestartAndPolicy(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestFailedUploadsKeepLocalMessages(t *testing.T) {
 	for _, fault := range []archivetest.Fault{archivetest.Down, archivetest.Hang, archivetest.LoseAnswer} {
 		runArchivedNode(t, func(n *archivedNode) {

@@ -122,6 +122,7 @@ func TestNodeWithoutTheStoreKeepsTheArchive(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestResumeTakesOverAfterAnOutage(t *testing.T) {
 	runArchivedNode(t, func(n *archivedNode) {
 		n.write(52)

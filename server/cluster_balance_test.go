@@ -180,6 +180,8 @@ func (s *numberedStream) close() {
 
 // TestLeadersSpreadWithoutRedeliveries restarts a node and then adds one, while all queues are under
 // load and have unacknowledged messages. It then empties the new node, which must stay empty.
+//
+//tier:slow
 func TestLeadersSpreadWithoutRedeliveries(t *testing.T) {
 	testbubble.Run(t, testLeadersSpreadWithoutRedeliveries)
 }

@@ -13,6 +13,8 @@ import (
 
 // TestScaleOfReplication lets many queues gain their default replicas while every node publishes to them. No publish
 // may be nacked or wait long, and no message may be lost or duplicated.
+//
+//tier:slow
 func TestScaleOfReplication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startSimCluster(t, 3)

@@ -21,6 +21,8 @@ var (
 
 // TestScale measures three clusters: a small one, one with more nodes, and one that also has more
 // queues. It checks how the counts grow between them, and only prints CPU time and memory.
+//
+//tier:slow
 func TestScale(t *testing.T) {
 	var small, wide, full costs
 	fewQueues := *scaleQueues / 5

@@ -117,6 +117,7 @@ func TestExtentsFollowCompaction(t *testing.T) {
 	}
 }
 
+//tier:slow
 func TestExtentsVerifyEveryBitBeforeTheData(t *testing.T) {
 	n := newNode(t, persistence.NewMemoryFS(), 1<<30)
 	r := n.filled(1, 2).Extents(0)

@@ -99,6 +99,8 @@ func offsetsFrom(t *testing.T, s *stream.Store, offset uint64) (offsets []uint64
 }
 
 // TestStoreAgainstModel appends, commits, trims and flushes at random, and reads from any offset.
+//
+//tier:slow
 func TestStoreAgainstModel(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))

@@ -8,6 +8,8 @@ import (
 
 // Every node has more changes than it can commit in one turn with the lock, and together they take longer
 // than the request timeout. None may be aborted or time out.
+//
+//tier:slow
 func TestBacklogOnAllNodesCommits(t *testing.T) {
 	withReliableWorld(t, 3, func(t *testing.T, w *world) {
 		const perNode, cost = 4500, time.Millisecond

@@ -650,6 +650,8 @@ func TestMembershipSurvivesPowerCut(t *testing.T) {
 }
 
 // A split vote would make the election take longer than the longest election timeout, for which a node's start waits.
+//
+//tier:slow
 func TestSimultaneousStartsRarelySplitTheVote(t *testing.T) {
 	withReliableWorld(t, 3, func(t *testing.T, w *world) {
 		w.commitSettled(t, 1)
@@ -672,6 +674,8 @@ func TestSimultaneousStartsRarelySplitTheVote(t *testing.T) {
 }
 
 // Nodes 1 and 2 continue from old disks. However far they get, node 3 stops if it has newer changes, and only then.
+//
+//tier:slow
 func TestLateNodeAfterForcedStart(t *testing.T) {
 	for _, newer := range []int{0, 5} {
 		for _, later := range []int{1, 30} {
@@ -744,6 +748,8 @@ func testLateNode(t *testing.T, w *world, newer, later int) {
 }
 
 // Node 3 has the changes that followed a forced start. The others continue from disks that predate it.
+//
+//tier:slow
 func TestSecondForcedStart(t *testing.T) {
 	for _, abandoned := range []int{0, 30} { // changes that the first forced start went back on
 		for _, snapshotEntries := range []uint64{4, 1000} {

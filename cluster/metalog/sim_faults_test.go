@@ -206,6 +206,7 @@ func simulate(seed uint64, nodes int) (violations []string, summary string) {
 	return w.violations, fmt.Sprintf("%d changes committed, %d aborted, %d with unknown outcome", committed, aborted, unknown)
 }
 
+//tier:slow
 func TestSimulation(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
 		for seed := *firstSeed; seed < *firstSeed+testsize.Seeds(*seeds, 2, 1); seed++ {

@@ -130,6 +130,8 @@ func changeForAMinute(t *testing.T, p *process, healthy bool) {
 }
 
 // A transfer is no improvement if every majority includes a slow disk.
+//
+//tier:slow
 func TestLeaderStaysWithoutFasterMajority(t *testing.T) {
 	for _, delays := range [][3]time.Duration{{1300, 1300, 1300}, {1300, 1100, 900}, {1300, 1300, 0}} {
 		withReliableWorld(t, 3, func(t *testing.T, w *world) {

@@ -80,6 +80,8 @@ func (n *standaloneBroker) Relocate(pos uint64, refs []uint64, move func([]uint6
 // TestAdoptionSurvivesPowerCuts checks that the replicas start with the messages of the
 // unreplicated queue, wherever the power fails during the adoption. A second queue, which stays
 // unreplicated, shares the same records.
+//
+//tier:slow
 func TestAdoptionSurvivesPowerCuts(t *testing.T) {
 	for seed := range max(testsize.Seeds(*seeds, 10, 3), testsize.Pick[uint64](3, 3, 2)) {
 		synctest.Test(t, func(t *testing.T) { runAdoption(t, seed) })

@@ -66,6 +66,8 @@ func TestReplicaDownSinceDeclareDoesNotLead(t *testing.T) {
 
 // TestCatchUpFreesSpaceOnFullDisk covers a lagging follower whose disk is full of messages that
 // have since been consumed. The manifest lets it free that space and catch up.
+//
+//tier:slow
 func TestCatchUpFreesSpaceOnFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// The test proposes messages that bypass the leader's queue. A client's entries could collide with
@@ -131,6 +133,8 @@ func TestCatchUpFreesSpaceOnFullDisk(t *testing.T) {
 }
 
 // Raft sends nothing to a follower until it learns the result of its snapshot.
+//
+//tier:slow
 func TestUndeliverableSnapshotIsSentAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, r := startThreeNodes()

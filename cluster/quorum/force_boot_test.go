@@ -51,6 +51,7 @@ func (tc *testCluster) stopAll() {
 	}
 }
 
+//tier:slow
 func TestNewestBackupWinsTheElection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, backups, newest := staggeredBackups()
@@ -74,6 +75,7 @@ func TestNewestBackupWinsTheElection(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestLateReplicaWithNewerBackupIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, backups, newest := staggeredBackups()
@@ -100,6 +102,7 @@ func TestLateReplicaWithNewerBackupIsReplaced(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestRestoredQueueWaitsUntilTheMissingNodeIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, backups, _ := staggeredBackups()

@@ -36,6 +36,8 @@ func (h *history) disturbances() (refusals, failovers int) {
 
 // TestHandoverIsInvisibleToClients passes the leadership around under load. No publish may be
 // nacked, and only the crash that follows counts as a failover.
+//
+//tier:slow
 func TestHandoverIsInvisibleToClients(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, completed := startForHandover(10*time.Millisecond), 0
@@ -80,6 +82,8 @@ func isTimeoutNow(frame []byte) bool {
 
 // TestFailedHandoverResumes interrupts a handover in each of its waits. The same leadership must
 // then commit the entries that it has held back.
+//
+//tier:slow
 func TestFailedHandoverResumes(t *testing.T) {
 	for name, interrupt := range map[string]func(leader, successor, third *testNode) (silent *pipe){
 		"the successor stores nothing": func(leader, successor, _ *testNode) *pipe { return leader.out[successor.id] },

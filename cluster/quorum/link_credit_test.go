@@ -207,6 +207,8 @@ func TestLinkCreditSurvivesFailover(t *testing.T) {
 }
 
 // TestDrainOfRemoteBacklog drains messages that must be read from disk and exceed the window between the nodes.
+//
+//tier:slow
 func TestDrainOfRemoteBacklog(t *testing.T) {
 	var formed sync.Map
 	for _, name := range []string{classicQueue, quorumQueue, fullStream} {

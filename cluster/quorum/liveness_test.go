@@ -43,6 +43,8 @@ func (tc *testCluster) retainedBytes() (largest int) {
 
 // TestLogMemoryIsBoundedInBytes makes the newest entries the large ones, so that dropping half of
 // the entries does not drop half of the bytes.
+//
+//tier:slow
 func TestLogMemoryIsBoundedInBytes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, r := startThreeNodes()
@@ -118,6 +120,8 @@ func TestLeaderLeavesStalledDisk(t *testing.T) {
 
 // TestLeaderStaysWithoutFasterMajority checks that there is no transfer if every majority includes
 // a slow disk.
+//
+//tier:slow
 func TestLeaderStaysWithoutFasterMajority(t *testing.T) {
 	for name, syncs := range map[string][3]time.Duration{
 		"all slow":     {3 * time.Second, 2300 * time.Millisecond, 1700 * time.Millisecond},
@@ -144,6 +148,8 @@ func TestLeaderStaysWithoutFasterMajority(t *testing.T) {
 
 // TestLeadershipDoesNotCircle puts all disks near the threshold. A round that starts a new segment
 // needs several fsyncs, which can justify one transfer, but the leadership must then stay.
+//
+//tier:slow
 func TestLeadershipDoesNotCircle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, r := startThreeNodes()

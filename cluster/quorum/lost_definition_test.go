@@ -70,6 +70,8 @@ func TestOnlyReplicaSurvivesLostDefinition(t *testing.T) {
 
 // TestLogIsCompactedAfterLostDefinition loses the definition of a queue that the other nodes also have,
 // so the node needs neither its orphans nor a restart.
+//
+//tier:slow
 func TestLogIsCompactedAfterLostDefinition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)

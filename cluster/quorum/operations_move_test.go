@@ -111,6 +111,8 @@ func (m *scenarioMove) expectOn(node *machine, within time.Duration) {
 
 // TestMoveLosesTarget takes the target of a move away when the queue needs its vote. The source must
 // continue alone with every confirmed message, even if the target still runs and has clients.
+//
+//tier:slow
 func TestMoveLosesTarget(t *testing.T) {
 	var formed sync.Map
 	faults := map[string]func(m *scenarioMove, on bool){

@@ -153,6 +153,8 @@ func TestIdleLeaderSendsHeartbeatsToEarlierVersions(t *testing.T) {
 
 // The commit index must reach the followers ahead of bulk traffic. They would otherwise time out.
 // Whether they do depends on their random timeouts, so the test tries several delays.
+//
+//tier:slow
 func TestCongestedLinkCausesNoElectionInAnIdleGroup(t *testing.T) {
 	for delay := 8 * time.Second; delay < 9*time.Second; delay += 100 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {

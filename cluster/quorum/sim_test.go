@@ -221,6 +221,8 @@ func (tc *testCluster) messages(tn *testNode, of *appliedState) map[uint64]bool 
 // TestCorruptReplicaIsReplaced checks that a leader that cannot read a message transfers leadership
 // and is replaced. A follower is also replaced if the cleaner finds the corruption, or if Raft
 // panics.
+//
+//tier:slow
 func TestCorruptReplicaIsReplaced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, _ := startThreeNodes()
@@ -254,6 +256,8 @@ func TestCorruptReplicaIsReplaced(t *testing.T) {
 
 // TestCorruptReplicasStopTransferring corrupts a message on two nodes while the third is down. The
 // two must not pass the leadership back and forth forever.
+//
+//tier:slow
 func TestCorruptReplicasStopTransferring(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, _ := startThreeNodes()
@@ -310,6 +314,8 @@ func TestOnlyReplicaResumesAfterDataLoss(t *testing.T) {
 // TestStaleReplicaDoesNotVote restarts a node from a stale copy of its disk. Its replica must take
 // no part until it is replaced, even if its vote would complete a majority while another node is
 // down.
+//
+//tier:slow
 func TestStaleReplicaDoesNotVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc, _ := startThreeNodes()

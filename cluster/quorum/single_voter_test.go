@@ -15,6 +15,8 @@ import (
 // TestSurvivorOfTwoContinuesAlone loses one of two replicas with its node. The survivor must wait
 // until that node is forgotten or its replica is marked as lost. It then continues with all
 // confirmed messages, and a new replica joins it.
+//
+//tier:slow
 func TestSurvivorOfTwoContinuesAlone(t *testing.T) {
 	for kind := range 5 {
 		dies, forgotten := uint64(2-kind%2), kind != 2 && kind != 3 // node 1 leads

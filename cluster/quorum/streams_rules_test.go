@@ -155,6 +155,8 @@ func TestBatchAndSequenceShareAnEntry(t *testing.T) {
 
 // TestStreamSurvivesBlackouts publishes enough for the message stores to reclaim segments, and cuts
 // the power of all nodes. In the first round no node can flush.
+//
+//tier:slow
 func TestStreamSurvivesBlackouts(t *testing.T) {
 	runStreamScenario(t, fullStream, func(c *streamScenario) {
 		for round := 0; round < 4 && !c.failed(); round++ {
@@ -294,6 +296,8 @@ func TestStreamConsumerContinuesAfterFailover(t *testing.T) {
 
 // TestOldStreamIsReplicated adds a replica to an unreplicated stream under load. If its node stops as
 // soon as the stream is marked, the next startup converts the stream.
+//
+//tier:slow
 func TestOldStreamIsReplicated(t *testing.T) {
 	var formed sync.Map
 	for name, interrupt := range map[string]func(*machine){

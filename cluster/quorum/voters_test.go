@@ -63,6 +63,8 @@ func TestRestartReplaysMemberChanges(t *testing.T) {
 
 // TestStaleMembersAreRepaired covers a follower or leader that an earlier version has left with a
 // member list that lacks a voter.
+//
+//tier:slow
 func TestStaleMembersAreRepaired(t *testing.T) {
 	for _, onLeader := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

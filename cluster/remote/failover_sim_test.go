@@ -255,6 +255,8 @@ func (w *world) isIdle() bool {
 }
 
 // No message is lost, duplicated or stuck when the queue fails over.
+//
+//tier:slow
 func TestFailoverSim(t *testing.T) {
 	quorum := message.Field{Name: "x-queue-type", Value: "quorum"}
 	for _, k := range []struct {

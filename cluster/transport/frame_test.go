@@ -88,6 +88,8 @@ func TestFramesOfAllSizes(t *testing.T) {
 
 // TestSendQueueMatchesModel compares a sendQueue with a plain list of frames while frames are
 // added, written and acknowledged in random order, and connections break.
+//
+//tier:slow
 func TestSendQueueMatchesModel(t *testing.T) {
 	for seed := range testsize.Seeds[uint64](0, 200, 30) {
 		random := rand.New(rand.NewPCG(seed, 1))

@@ -15,6 +15,8 @@ import (
 )
 
 // TestFlowControlModel consumes a queue with random credit, drains, windows, outcomes and detaches.
+//
+//tier:slow
 func TestFlowControlModel(t *testing.T) {
 	for seed := range uint64(30) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {

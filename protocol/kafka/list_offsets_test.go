@@ -50,6 +50,7 @@ func (l *pageLimit) Err() error {
 	return nil
 }
 
+//tier:slow
 func TestSearchByTimestampReadsLittleOfAPartition(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		const batches, future = 40, math.MaxInt64 / 2 // each batch is a page
@@ -79,6 +80,7 @@ func TestSearchByTimestampReadsLittleOfAPartition(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestSearchByTimestampFindsMessagesOfOtherProtocols(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		c, leader, start := f.connect(), f.leader(), time.Now().UnixMilli()
@@ -100,6 +102,7 @@ func TestSearchByTimestampFindsMessagesOfOtherProtocols(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestSearchByTimestampAgreesWithAScan(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		c, random, value := f.connect(), rand.New(rand.NewPCG(1, 2)), strings.Repeat("x", 512<<10)

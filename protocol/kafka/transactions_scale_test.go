@@ -24,6 +24,8 @@ func liveHeap() int64 {
 }
 
 // TestFlinkForEightDays takes IDs as a Flink job does by default, on a node with 1 GiB.
+//
+//tier:slow
 func TestFlinkForEightDays(t *testing.T) {
 	subtasks, interval := 4, 2*time.Minute
 	if *wholeJob {

@@ -120,6 +120,7 @@ func TestPipelinedSubscribesEndAtAnInvalidOne(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestManySubscriptions(t *testing.T) {
 	withNode(t, Options{}, func(n *testNode) {
 		const count = 4000 // their retained messages exceed a page

@@ -142,6 +142,7 @@ func (c *client) readUntilCorrupt(pairs ...string) (intact uint32, corrupt bool)
 	}
 }
 
+//tier:slow
 func TestWhoGetsUnverifiedBatches(t *testing.T) {
 	for _, c := range []struct {
 		mode                 string
@@ -183,6 +184,7 @@ func TestTailIsVerifiedWhenCreditStops(t *testing.T) {
 	})
 }
 
+//tier:slow
 func TestSendfileFromACorruptFollower(t *testing.T) {
 	t.Parallel()
 	nodes, dirs := startCluster(t)
@@ -252,6 +254,7 @@ func TestSubscriptionsShareASmallSocket(t *testing.T) {
 	c.close()
 }
 
+//tier:slow
 func TestStalledConsumerKeepsNoFile(t *testing.T) {
 	t.Parallel()
 	s, dir := startWithSegment(t, server.Stream{Sockets: server.Sockets{SendBuffer: 64 << 10}})
@@ -274,6 +277,8 @@ func TestStalledConsumerKeepsNoFile(t *testing.T) {
 }
 
 // TestScanReplacesCorruptReplica corrupts the leader's file of a stream without consumers.
+//
+//tier:slow
 func TestScanReplacesCorruptReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := transporttest.New(func() time.Duration { return time.Millisecond }).Host("127.0.0.1")

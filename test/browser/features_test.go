@@ -116,6 +116,8 @@ func TestHeaderAndOverview(t *testing.T) {
 }
 
 // TestFormsAcrossNodes uses one node's UI for queues that other nodes host.
+//
+//tier:full
 func TestFormsAcrossNodes(t *testing.T) {
 	nodes := newCluster(t)
 	for _, n := range nodes {

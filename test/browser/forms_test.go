@@ -40,6 +40,7 @@ func (p *page) submitNow(label, value string) {
 		fmt.Sprintf(`setValue(field(%q), %q) && !scope.querySelector("form").requestSubmit()`, label, value))
 }
 
+//tier:full
 func TestAddRefusesExistingNames(t *testing.T) {
 	n := start(t)
 	n.addUser("reader", "monitoring,policymaker", "^$", "^$", "^reports$")
@@ -73,6 +74,7 @@ func TestAddRefusesExistingNames(t *testing.T) {
 	n.wantAPI("vhosts/shop", `"description":"orders","tags":[],"default_queue_type":"classic"`)
 }
 
+//tier:full
 func TestReplacingAndUndoingALimit(t *testing.T) {
 	n := start(t)
 	n.callAPI("PUT", "vhost-limits/%2F/max-connections", `{"value":9007199254740993}`)
@@ -213,6 +215,7 @@ func wantSameMessage(t *testing.T, got amqp.Delivery, want amqp.Publishing) {
 	}
 }
 
+//tier:full
 func TestRepublish(t *testing.T) {
 	n := start(t)
 	n.Declare("copies", true, nil)
@@ -255,6 +258,8 @@ func TestRepublish(t *testing.T) {
 }
 
 // TestIndirectLossesAreShown covers actions that delete messages as a side effect.
+//
+//tier:full
 func TestIndirectLossesAreShown(t *testing.T) {
 	n := start(t)
 	n.Declare("source", true, nil)

@@ -54,6 +54,8 @@ func (p *page) restoreAPI() {
 }
 
 // TestKafkaGroups follows a lagging group from the list to its page, resets its offsets and deletes it.
+//
+//tier:full
 func TestKafkaGroups(t *testing.T) {
 	axe, err := os.ReadFile("axe/node_modules/axe-core/axe.min.js")
 	if err != nil {
@@ -182,6 +184,8 @@ func TestKafkaNamesStayText(t *testing.T) {
 }
 
 // TestKafkaGroupErrors follows a group that is missing, has no coordinator, is deleted, and is created again.
+//
+//tier:full
 func TestKafkaGroupErrors(t *testing.T) {
 	n := startWithKafka(t)
 	n.addKafkaGroup("g", "orders", 1)
@@ -239,6 +243,7 @@ func TestCloseKafkaConnection(t *testing.T) {
 	n.awaitAPI("connections?columns=protocol", `^\[\{"protocol":"AMQP 0-9-1"\}\]\s*$`)
 }
 
+//tier:full
 func TestStreamPagesShowKafkaGroups(t *testing.T) {
 	n := startWithKafka(t)
 	n.callAPI("PUT", "stream/super-streams/%2F/orders", `{"partitions": 1}`)

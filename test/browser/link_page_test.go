@@ -9,6 +9,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
+//tier:full
 func TestShovelIsPausedAndEdited(t *testing.T) {
 	n, other := startWithLinks(t)
 	n.addLinks(other)
@@ -54,6 +55,7 @@ func TestShovelIsPausedAndEdited(t *testing.T) {
 	n.awaitAPI("shovels/vhost/%2F/audit", `"link_state":"running"`)
 }
 
+//tier:full
 func TestPolicymakerPausesAnUpstream(t *testing.T) {
 	n, other := startWithLinks(t)
 	n.addLinks(other)
@@ -69,6 +71,7 @@ func TestPolicymakerPausesAnUpstream(t *testing.T) {
 	p.see("Paused the upstream eu.")
 }
 
+//tier:full
 func TestMonitorSeesAPausedUpstream(t *testing.T) {
 	n, other := startWithLinks(t)
 	n.addLinks(other)
@@ -83,6 +86,7 @@ func TestMonitorSeesAPausedUpstream(t *testing.T) {
 	p.see("1 running, 1 paused, 1 not forwarding")
 }
 
+//tier:full
 func TestDeleteDialogsNameDependents(t *testing.T) {
 	n, other := startWithLinks(t)
 	n.addLinks(other)
@@ -138,6 +142,7 @@ func TestKeptMessagesHideNoBacklog(t *testing.T) {
 	p.see("QoS 1 session of MQTT client boiler-7")
 }
 
+//tier:full
 func TestMovePreviewNamesWhatHoldsIt(t *testing.T) {
 	n, other := startWithLinks(t)
 	n.Declare("slow", true, amqp.Table{"x-delivery-rate": 1, "x-delivery-rate-period": 3600_000, "x-max-in-flight": 3,

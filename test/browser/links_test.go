@@ -135,6 +135,7 @@ func TestShovelPage(t *testing.T) {
 	n.awaitAPI("parameters", `^\[\]`)
 }
 
+//tier:full
 func TestShovelToAMQP10(t *testing.T) {
 	n, other := startWithLinks(t)
 	n.Declare("orders", true, nil)
@@ -153,6 +154,7 @@ func TestShovelToAMQP10(t *testing.T) {
 	p.wantNoPassword()
 }
 
+//tier:full
 func TestShovelFromExchange(t *testing.T) {
 	n, other := startWithLinks(t)
 	other.Exchange("events", "topic")
@@ -225,6 +227,8 @@ func TestFederationPage(t *testing.T) {
 }
 
 // TestDormantShovelStarts mocks the status, because only the data of an earlier release has dormant links.
+//
+//tier:full
 func TestDormantShovelStarts(t *testing.T) {
 	n, other := startWithLinks(t)
 	n.addLinks(other)
@@ -242,6 +246,7 @@ func TestDormantShovelStarts(t *testing.T) {
 	p.seeRow("Shovels", "orders-to-eu", "Running", "|0|0|")
 }
 
+//tier:full
 func TestLinksWithPluginsDisabled(t *testing.T) {
 	n, other := startWithLinks(t)
 	n.addLinks(other)
@@ -271,6 +276,8 @@ func TestLinksWithPluginsDisabled(t *testing.T) {
 }
 
 // TestLinksWithOneTag checks that the page sends no request that the user's tag does not allow.
+//
+//tier:full
 func TestLinksWithOneTag(t *testing.T) {
 	t.Run("policymaker", func(t *testing.T) {
 		n, other := startWithLinks(t)
@@ -341,6 +348,7 @@ func TestMoveToAnotherVHost(t *testing.T) {
 	n.wantAPI("parameters", "[]")
 }
 
+//tier:full
 func TestMoveKeepsTheKeysThatDeadLetteringNeeds(t *testing.T) {
 	n, other := startWithLinks(t)
 	for _, name := range []string{"first", "second"} {
@@ -365,6 +373,8 @@ func TestMoveKeepsTheKeysThatDeadLetteringNeeds(t *testing.T) {
 }
 
 // TestMoveToAnotherBrokerStops stops two moves: one with a wrong password, and one whose destination is full.
+//
+//tier:full
 func TestMoveToAnotherBrokerStops(t *testing.T) {
 	n, other := startWithLinks(t)
 	n.Declare("orders", true, nil)
@@ -419,6 +429,7 @@ func linkViews() []view {
 	}
 }
 
+//tier:full
 func TestLinkPagesAreAccessible(t *testing.T) {
 	axe, err := os.ReadFile("axe/node_modules/axe-core/axe.min.js")
 	if err != nil {

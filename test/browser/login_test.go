@@ -93,6 +93,8 @@ func TestSessionExpiry(t *testing.T) {
 }
 
 // TestTabsShareSession checks that a login or logout in one tab applies to the other.
+//
+//tier:full
 func TestTabsShareSession(t *testing.T) {
 	n := start(t)
 	first := openTab(t, n.uiURL()+"#/queues")

@@ -118,6 +118,8 @@ func (p *page) emulate(width int64, colorScheme string) {
 
 // TestEveryPageIsAccessible checks every view with axe-core, and checks that no view is wider than
 // the viewport, on a desktop and on a phone.
+//
+//tier:full
 func TestEveryPageIsAccessible(t *testing.T) {
 	axe, err := os.ReadFile("axe/node_modules/axe-core/axe.min.js")
 	if err != nil {
@@ -170,6 +172,8 @@ func (p *page) checkPage(where string) {
 }
 
 // TestLongNamesDoNotOverflow checks that long names and message bodies do not widen any page.
+//
+//tier:full
 func TestLongNamesDoNotOverflow(t *testing.T) {
 	p, views := longNameViews(t)
 	for _, v := range views {

@@ -146,6 +146,8 @@ func TestNewQueueIsNotShownAsDeleted(t *testing.T) {
 
 // TestRabbitMQLinksWork checks that links to RabbitMQ's management UI, as found in runbooks, open
 // the matching page.
+//
+//tier:full
 func TestRabbitMQLinksWork(t *testing.T) {
 	n := start(t)
 	n.Declare("orders/eu 100%", true, nil)

@@ -77,6 +77,8 @@ func TestAlarmsAreSeparateFindings(t *testing.T) {
 
 // TestSimilarFindingsAreGrouped checks that queues with the same finding share one row, whose count
 // stays current.
+//
+//tier:full
 func TestSimilarFindingsAreGrouped(t *testing.T) {
 	n := start(t)
 	pause := func(queue string, messages ...string) {
@@ -138,6 +140,8 @@ func TestSlowNode(t *testing.T) {
 
 // TestPollsWhenStreamIsBlocked checks that the UI falls back to polling if a proxy buffers the
 // event stream.
+//
+//tier:full
 func TestPollsWhenStreamIsBlocked(t *testing.T) {
 	n := start(t)
 	p := n.openUIBehindProxy("#/queues", func(w http.ResponseWriter, r *http.Request) bool {
@@ -164,6 +168,8 @@ func TestPollsWhenStreamIsBlocked(t *testing.T) {
 
 // TestSkipMovePreview checks that the user can skip a slow dry run and move the messages
 // immediately.
+//
+//tier:full
 func TestSkipMovePreview(t *testing.T) {
 	n := start(t)
 	n.Declare("orders", true, nil)
@@ -193,6 +199,8 @@ func TestSkipMovePreview(t *testing.T) {
 }
 
 // TestKeyboardOnly logs in, declares and pauses a queue, and navigates, all without a mouse.
+//
+//tier:full
 func TestKeyboardOnly(t *testing.T) {
 	n := start(t)
 	p := openTab(t, n.uiURL())
@@ -235,6 +243,8 @@ func (p *page) tabTo(text string) {
 
 // TestTenThousandQueues checks that the queue list renders only the visible rows, and uses little
 // CPU and bandwidth while every queue changes each second.
+//
+//tier:full
 func TestTenThousandQueues(t *testing.T) {
 	n := start(t)
 	var queues, bindings []string

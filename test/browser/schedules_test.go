@@ -22,6 +22,8 @@ func (p *page) scheduleAction(name, action string) {
 }
 
 // TestScheduleLifecycle adds, pauses, edits, runs, resumes and deletes a schedule. Its arguments must stay as typed.
+//
+//tier:full
 func TestScheduleLifecycle(t *testing.T) {
 	const name, args = markup + "/a?b", `[9007199254740993,1.0]`
 	n := start(t)

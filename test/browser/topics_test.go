@@ -46,6 +46,7 @@ func topicViews() []view {
 	}
 }
 
+//tier:full
 func TestTopicPagesAreAccessible(t *testing.T) {
 	axe, err := os.ReadFile("axe/node_modules/axe-core/axe.min.js")
 	if err != nil {
@@ -128,6 +129,7 @@ func TestSearchFindsLinks(t *testing.T) {
 	p.findBySearch("west", "#/federation-upstreams/%2F/west")
 }
 
+//tier:full
 func TestDeleteTopicNamesLinks(t *testing.T) {
 	n, _ := startWithLinks(t)
 	n.callAPI("PUT", "stream/super-streams/%2F/orders", `{"partitions": 2}`)

@@ -52,6 +52,8 @@ func (p *page) runScript(format string, args ...any) string {
 
 // TestWebSocketClients runs MQTT.js and stomp.js in a page of an allowed origin, with and without TLS, and checks that
 // a page of another origin cannot connect, although it knows the password.
+//
+//tier:full
 func TestWebSocketClients(t *testing.T) {
 	t.Parallel()
 	allowed, other := serveWebClients(t), serveWebClients(t)

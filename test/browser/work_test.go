@@ -256,6 +256,8 @@ func findCancelAndReplay(n, viewer *node) {
 }
 
 // TestWorkQueuePermissions checks that the page offers only what the user may do, and says what is missing.
+//
+//tier:full
 func TestWorkQueuePermissions(t *testing.T) {
 	t.Parallel()
 	for _, user := range []struct{ name, read, tabs, text string }{
@@ -387,6 +389,8 @@ func workViews() []view {
 }
 
 // TestWorkQueueIsAccessible is TestEveryPageIsAccessible for the work queue features.
+//
+//tier:full
 func TestWorkQueueIsAccessible(t *testing.T) {
 	axe, err := os.ReadFile("axe/node_modules/axe-core/axe.min.js")
 	if err != nil {

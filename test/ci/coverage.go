@@ -20,9 +20,13 @@ func (r *runner) coverage(rows []row) error {
 	if err != nil {
 		return fmt.Errorf("list the packages: %w", err)
 	}
+	tests, err := findTests()
+	if err != nil {
+		return err
+	}
 	cover := "-coverpkg=" + module + "/..."
 	for _, row := range rows {
-		g, ok := row.goTest()
+		g, ok := row.goTest(tests)
 		// These rows run no product code, or only repeat other rows.
 		if !ok || row.stage == lint || row.target == "mutants" || row.stage == race || g.has("-race") && g.module == "." {
 			continue

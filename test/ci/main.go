@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"time"
 
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -15,8 +16,8 @@ import (
 const module = "github.com/leveretmq/leveret"
 
 const usage = `usage: test/ci.sh NAME           run a stage or a target of test/ci/table.go, such as test-e2e or kafka
-       test/ci.sh report TIER    summarize the last run of each stage of the tier ci or ci-full
-       test/ci.sh coverage NAME  print the statement coverage of a tier, a stage or a target
+       test/ci.sh report RUN     summarize the last results of each stage of ci or ci-full
+       test/ci.sh coverage NAME  print the statement coverage of ci, ci-full, a stage or a target
        test/ci.sh releases       build the released commits for the upgrade tests
        test/ci.sh stress [-h]    repeat tests under CPU load`
 
@@ -35,8 +36,8 @@ func (r *runner) main(args []string) error {
 	switch {
 	case len(args) > 0 && args[0] == "stress":
 		return errors.Join(r.stress(args[1:]), save("stress", r.results))
-	case len(args) == 2 && args[0] == "report" && tiers[args[1]] != nil:
-		for _, stage := range tiers[args[1]] {
+	case len(args) == 2 && args[0] == "report" && runs[args[1]] != nil:
+		for _, stage := range runs[args[1]] {
 			r.results = append(r.results, load(stage)...)
 		}
 		printTimes(r.out, r.results)
@@ -51,12 +52,13 @@ func (r *runner) main(args []string) error {
 	return errors.New(usage)
 }
 
-var tiers = map[string][]string{"ci": stages[:len(stages)-1], "ci-full": stages} // read-only
+// runs has the stages of "make ci" and "make ci-full".
+var runs = map[string][]string{"ci": stages[:slices.Index(stages, fullSim)], "ci-full": stages} // read-only
 
-// rowsOf returns the rows of a tier, a stage or a target.
+// rowsOf returns the rows of a run, a stage or a target.
 func rowsOf(name string) (rows []row) {
 	for _, r := range table {
-		if name != "" && (r.stage == name || r.target == name || slices.Contains(tiers[name], r.stage)) {
+		if name != "" && (r.stage == name || r.target == name || slices.Contains(runs[name], r.stage)) {
 			rows = append(rows, r)
 		}
 	}
@@ -65,19 +67,30 @@ func rowsOf(name string) (rows []row) {
 
 // run runs the rows and saves their results under name.
 func (r *runner) run(name string, rows []row) error {
-	defer r.wait()
+	tests, err := findTests()
+	if err != nil {
+		return err
+	}
+	defer r.wait(0)
+	began := time.Now()
 	for i, row := range rows {
+		g, ok := row.goTest(tests)
 		r.stage = row.stage
-		if g, ok := row.goTest(); ok && row.inBackground() {
-			r.start(g)
-		} else if ok {
-			r.buildBinaries(g, "bin/quick/leveret", "")
-			r.test(g)
-		} else {
+		r.buildBinaries(g, "bin/quick/leveret", "")
+		r.title = row.command
+		switch {
+		case !ok:
 			r.shell(row.command)
+		case row.inBackground():
+			r.start(g)
+		default:
+			r.test(g)
 		}
+		r.title = ""
 		if i == len(rows)-1 || rows[i+1].stage != row.stage {
-			r.wait()
+			r.wait(0)
+			r.results = append(r.results, result{seconds: time.Since(began).Seconds(), stage: row.stage, outcome: pass})
+			began = time.Now()
 		}
 		// An interrupted run keeps its times, but must not count as a pass.
 		results := slices.Clip(r.results)
@@ -94,7 +107,7 @@ func (r *runner) run(name string, rows []row) error {
 // buildBinaries builds the brokers that g may start, so that no compiler runs beside tests with real deadlines. The
 // current version goes to path, unless LEVERET_BIN already names one.
 func (r *runner) buildBinaries(g goTest, path, flags string) {
-	if g.module != "test" || r.stage != e2e && r.stage != full {
+	if g.module != "test" || r.stage != e2e && r.stage != fullE2E {
 		return
 	}
 	if os.Getenv("LEVERET_BIN") == "" {

@@ -19,12 +19,15 @@ const pass, fail, skip = "pass", "fail", "skip"
 // resultsDir has a file for each stage or target, with one result per line and tabs between the fields.
 const resultsDir = "bin/results/"
 
-// result is the outcome of a test or subtest, of a package (test is ""), or of a command (dir is "" too).
+// result is the outcome of a test or subtest, of a package (test is ""), of a command (dir is "" too), or the time of a
+// stage (command is "" too).
 type result struct {
 	seconds                   float64
 	stage, outcome, dir, test string
-	command                   string // repeats a failure
-	messages                  string // of a failed test, with tabs between them
+	command                   string  // repeats a failure
+	cpuSeconds                float64 // of a command
+	title                     string  // of a command: as the table spells it
+	messages                  string  // of a failed test, with tabs between them
 }
 
 func (r result) failed() bool { return r.outcome == fail }
@@ -32,8 +35,8 @@ func (r result) failed() bool { return r.outcome == fail }
 func save(name string, results []result) error {
 	var text []byte
 	for _, r := range results {
-		text = fmt.Appendf(text, "%.2f\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			r.seconds, r.stage, r.outcome, r.dir, r.test, r.command, r.messages)
+		text = fmt.Appendf(text, "%.2f\t%s\t%s\t%s\t%s\t%s\t%.2f\t%s\t%s\n",
+			r.seconds, r.stage, r.outcome, r.dir, r.test, r.command, r.cpuSeconds, r.title, r.messages)
 	}
 	return errors.Join(os.MkdirAll(resultsDir, 0o755), os.WriteFile(resultsDir+name+".tsv", text, 0o644))
 }
@@ -46,18 +49,22 @@ func load(stage string) (results []result) {
 		return missing
 	}
 	for line := range strings.Lines(string(text)) {
-		f := strings.SplitN(strings.TrimSuffix(line, "\n"), "\t", 7)
-		seconds, err := strconv.ParseFloat(f[0], 64)
-		if err != nil || len(f) != 7 {
+		f := strings.SplitN(strings.TrimSuffix(line, "\n"), "\t", 9)
+		if len(f) != 9 {
 			return missing
 		}
-		results = append(results, result{seconds, f[1], f[2], f[3], f[4], f[5], f[6]})
+		seconds, err := strconv.ParseFloat(f[0], 64)
+		cpuSeconds, cpuErr := strconv.ParseFloat(f[6], 64)
+		if err != nil || cpuErr != nil {
+			return missing
+		}
+		results = append(results, result{seconds, f[1], f[2], f[3], f[4], f[5], cpuSeconds, f[7], f[8]})
 	}
 	return results
 }
 
-// printTimes prints the slowest tests and the time of each stage. Subtests are listed too, because the time of a test
-// excludes its parallel subtests.
+// printTimes prints the slowest tests and the times of each row and stage. Subtests are listed too, because the time of
+// a test excludes its parallel subtests.
 func printTimes(out io.Writer, results []result) {
 	tests := slices.DeleteFunc(slices.Clone(results), func(r result) bool { return r.test == "" })
 	slices.SortStableFunc(tests, func(a, b result) int { return cmp.Compare(b.seconds, a.seconds) })
@@ -65,9 +72,12 @@ func printTimes(out io.Writer, results []result) {
 	for _, r := range tests[:min(20, len(tests))] {
 		fmt.Fprintf(out, "  %6.1fs  %-10s %s %s\n", r.seconds, r.stage, r.dir, r.test)
 	}
+	fmt.Fprintln(out, "\nRows (wall time, CPU time):")
 	times := map[string]float64{}
 	for _, r := range results {
-		if r.dir == "" {
+		if r.title != "" {
+			fmt.Fprintf(out, "  %6.0fs %6.0fs  %-10s %s\n", r.seconds, r.cpuSeconds, r.stage, r.title)
+		} else if r.dir == "" {
 			times[r.stage] += r.seconds
 			times["total"] += r.seconds
 		}
@@ -104,8 +114,7 @@ func summarize(out io.Writer, results []result) bool {
 	for _, name := range slices.Sorted(maps.Keys(outcomes)) {
 		names[outcomes[name]] = append(names[outcomes[name]], name)
 	}
-	// The other stages leave tests to the last one by design.
-	if names[skip] != nil && slices.ContainsFunc(results, func(r result) bool { return r.stage == full }) {
+	if names[skip] != nil {
 		fmt.Fprintf(out, "\nSkipped in every run:\n  %s\n", strings.Join(names[skip], "\n  "))
 	}
 	// The nodes' logs bury these messages, and a CI service may keep only the end of the output.

@@ -14,7 +14,7 @@ type row struct {
 	target string // another make target that runs the row, or ""
 	// command is a shell command, unless it contains "go test ". In that case it is a list of unquoted words, in which
 	// packages start with "./" and flags have the form -name or -name=value. If it ends with " &", the
-	// following rows of the stage run beside it.
+	// following rows of the stage run beside it, though at most maxBackground such rows at a time.
 	command string
 }
 
@@ -28,7 +28,8 @@ type goTest struct {
 	flags    []string
 }
 
-func (r row) goTest() (goTest, bool) {
+// goTest parses the command, and looks up the tiers that it names in tests.
+func (r row) goTest(tests []testFunc) (goTest, bool) {
 	env, arguments, ok := strings.Cut(strings.TrimSuffix(r.command, " &"), "go test ")
 	g := goTest{env: strings.Fields(env), module: "."}
 	for word := range strings.FieldsSeq(arguments) {
@@ -38,6 +39,11 @@ func (r row) goTest() (goTest, bool) {
 			g.packages = append(g.packages, word)
 		} else {
 			g.flags = append(g.flags, word)
+		}
+	}
+	for i, flag := range g.flags {
+		if name, pattern, _ := strings.Cut(flag, "="); name == "-run" || name == "-skip" {
+			g.flags[i] = name + "=" + g.expand(pattern, tests)
 		}
 	}
 	return g, ok
@@ -93,6 +99,16 @@ func (g goTest) only(dir string) goTest {
 	return g
 }
 
+// alone returns a copy that runs one test, without the subtests that g skips.
+func (g goTest) alone(name string) goTest {
+	skipped := slices.DeleteFunc(split(g.value("-skip"), '|'), func(p string) bool {
+		return !testFunc{name: name}.matchedBy(p)
+	})
+	g = g.with("-run=^"+name+"$", "-skip="+strings.Join(skipped, "|"))
+	g.flags = slices.DeleteFunc(g.flags, func(flag string) bool { return flag == "-skip=" })
+	return g
+}
+
 // builds reports whether the command compiles a test on Linux, where the tiers run.
 func (g goTest) builds(t testFunc) bool {
 	if t.module != g.module || !slices.ContainsFunc(g.packages, func(pattern string) bool {
@@ -110,19 +126,23 @@ func (g goTest) builds(t testFunc) bool {
 	return ok && err == nil
 }
 
-// runs reports whether the command runs a test with all its subtests.
-func (g goTest) runs(t testFunc) bool {
+// runsPartOf reports whether the command runs a test, though perhaps not all its subtests.
+func (g goTest) runsPartOf(t testFunc) bool {
 	run := split(g.value("-run"), '|')
-	return (run == nil || slices.ContainsFunc(run, func(p string) bool { return matches(p, t.name) })) &&
-		!slices.ContainsFunc(split(g.value("-skip"), '|'), t.matchedBy) && g.builds(t)
+	return g.builds(t) && (run == nil || slices.ContainsFunc(run, t.matchedBy)) && !g.names("-skip", t)
+}
+
+// names reports whether the pattern of a flag matches a test with all its subtests.
+func (g goTest) names(flag string, t testFunc) bool {
+	return slices.ContainsFunc(split(g.value(flag), '|'), func(p string) bool { return matches(p, t.name) })
 }
 
 // matches reports whether the name of a test or subtest matches every level of one alternative of a -run pattern.
 func matches(alternative, name string) bool {
 	patterns, names := split(alternative, '/'), strings.Split(name, "/")
 	return len(patterns) <= len(names) && slices.EqualFunc(patterns, names[:len(patterns)], func(p, n string) bool {
-		if regexp.QuoteMeta(p) == p { // compiling each name of the table for each test takes seconds
-			return strings.Contains(n, p)
+		if text := strings.Trim(p, "^$"); regexp.QuoteMeta(text) == text { // compiling each name takes seconds
+			return strings.Contains("^"+n+"$", p)
 		}
 		ok, err := regexp.MatchString(p, n)
 		return ok && err == nil

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -10,40 +11,45 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 )
+
+// maxBackground is the number of cores that the table is designed for.
+const maxBackground = 2
 
 // runner runs commands and collects their results.
 type runner struct {
 	out     io.Writer
 	stage   string
+	title   string        // of the running command, if that is a row of the table
+	cpu     time.Duration // of all finished commands, with the processes that they waited for
 	results []result
-	pending []func() // each waits for a command in the background, and collects its output and results
+
+	running  int          // commands in the background
+	finished chan *runner // receives the runner of each of them
 }
 
-// start is like test, but returns immediately. The caller must call wait.
+// start is like test, but returns once the command runs in the background. The caller must call wait.
 func (r *runner) start(g goTest) {
-	var output strings.Builder
-	var running sync.WaitGroup
-	background := &runner{out: &output, stage: r.stage}
-	running.Go(func() { background.test(g) })
-	r.pending = append(r.pending, func() {
-		began := time.Now()
-		running.Wait()
-		fmt.Fprint(r.out, &output)
-		r.results = append(r.results, background.results...)
-		// The last result is the command's. It counts only the wait, so that a stage's commands add up to its time.
-		r.results[len(r.results)-1].seconds = time.Since(began).Seconds()
-	})
+	if r.finished == nil {
+		r.finished = make(chan *runner, maxBackground)
+	}
+	r.wait(maxBackground - 1)
+	r.running++
+	background := &runner{out: &strings.Builder{}, stage: r.stage, title: r.title}
+	go func() {
+		background.test(g)
+		r.finished <- background
+	}()
 }
 
-// wait waits for the commands in the background.
-func (r *runner) wait() {
-	for _, collect := range r.pending {
-		collect()
+// wait collects the output and results of commands in the background, until at most limit of them are left.
+func (r *runner) wait(limit int) {
+	for ; r.running > limit; r.running-- {
+		background := <-r.finished
+		fmt.Fprint(r.out, background.out)
+		r.results = append(r.results, background.results...)
 	}
-	r.pending = nil
 }
 
 // shell runs a shell command that is not a Go test.
@@ -54,18 +60,27 @@ func (r *runner) shell(command string) {
 func (r *runner) execute(command string) error {
 	cmd := exec.Command("sh", "-c", command)
 	cmd.Stdout, cmd.Stderr = r.out, r.out
+	defer r.addCPU(cmd)
 	return cmd.Run()
 }
 
-// step records the time and the outcome of a command, which do executes.
+func (r *runner) addCPU(cmd *exec.Cmd) {
+	if cmd.ProcessState != nil {
+		r.cpu += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	}
+}
+
+// step records the times and the outcome of a command, which do executes.
 func (r *runner) step(command string, do func() error) {
-	fmt.Fprintln(r.out, "+", command)
-	began, outcome := time.Now(), pass
+	title := cmp.Or(r.title, command)
+	fmt.Fprintln(r.out, "+", title)
+	began, cpu, outcome := time.Now(), r.cpu, pass
 	if err := do(); err != nil {
 		fmt.Fprintln(r.out, "FAIL:", err)
 		outcome = fail
 	}
-	r.results = append(r.results, result{time.Since(began).Seconds(), r.stage, outcome, "", "", command, ""})
+	r.results = append(r.results, result{seconds: time.Since(began).Seconds(), cpuSeconds: (r.cpu - cpu).Seconds(),
+		stage: r.stage, outcome: outcome, command: command, title: title})
 }
 
 // test runs a Go test command and returns the results of its tests and packages. The command's own result is a
@@ -83,7 +98,8 @@ func (r *runner) test(g goTest) (results []result) {
 		}
 		results = r.readEvents(g, events)
 		r.results = append(r.results, results...)
-		if err := cmd.Wait(); slices.ContainsFunc(results, result.failed) {
+		err = cmd.Wait()
+		if r.addCPU(cmd); slices.ContainsFunc(results, result.failed) {
 			return nil
 		} else if err != nil {
 			return err
@@ -108,12 +124,13 @@ func (r *runner) readEvents(g goTest, events io.Reader) (results []result) {
 			messages = lastMessages(string(running[dir][test]))
 			again := g.only(dir).with("-count=1")
 			if top, _, _ := strings.Cut(test, "/"); top != "" {
-				again = again.with("-run=^" + top + "$")
+				again = again.alone(top)
 			}
 			repeat = again.String()
 		}
 		delete(running[dir], test)
-		results = append(results, result{seconds, r.stage, outcome, dir, test, repeat, messages})
+		results = append(results, result{seconds: seconds, stage: r.stage, outcome: outcome, dir: dir, test: test,
+			command: repeat, messages: messages})
 	}
 	for lines := bufio.NewReader(events); ; {
 		line, err := lines.ReadBytes('\n')

@@ -16,7 +16,9 @@ var _ = flag.Int("se` + `ed", 0, "")
 func bubble(t *testing.T) { synctest.Test(t, func(*testing.T) {}) }
 func TestVirtual(t *testing.T) { bubble(t) }
 func TestPass(t *testing.T) { t.Log("hidden") }
+//tier:slow
 func TestLong(t *testing.T) { if testing.Short() { t.SkipNow() } }
+//tier:full other
 func TestFail(t *testing.T) { t.Run("sub", func(t *testing.T) { t.Error("the cause") }) }
 func TestCrash(t *testing.T) { println("last words\nSIGSEGV: crash"); os.Exit(3) }
 `
@@ -48,7 +50,7 @@ func TestFailuresAreReported(t *testing.T) {
 	r := &runner{out: &out}
 	if err := r.run(unit, []row{
 		{unit, "", "false"},
-		{unit, "", "go test ./p ./broken -short &"},
+		{unit, "", "go test ./p ./broken -short -skip=@full &"},
 		{unit, "", "go test ./p -run=TestPass|TestVirtual/renamed"},
 		{unit, "", "go test ./p -no-such-flag"},
 	}); err != nil {
@@ -64,9 +66,9 @@ func TestFailuresAreReported(t *testing.T) {
 	for _, want := range []string{"the cause", "last words", "undefined: missing", "not defined: -no-such-flag",
 		`no test matches "TestVirtual/renamed"`, `
   false
-  test/go.sh test ./p -short -count=1 -run='^TestFail$'
+  test/go.sh test ./p -short -count=1 -run='^TestFail$' -skip='^TestFail$/other'
   test/go.sh test ./p -short -count=1 -run='^TestCrash$'
-  test/go.sh test ./broken -short -count=1
+  test/go.sh test ./broken -short -skip='^TestFail$/other' -count=1
   test/ci.sh lint
 2 passed, 7 failed, 1 skipped
 `} {
@@ -88,16 +90,19 @@ func TestRowSelectsTests(t *testing.T) {
 		t.Fatal(err)
 	}
 	for command, want := range map[string]string{
-		"./... -run=Pass|Tagged|Other|Fail/sub":     "TestPass",
-		"./p -skip=Test(Virtual|Long|Crash)|Fail/x": "TestPass",
+		"./... -run=Pass|Tagged|Other|Fail/sub":     "TestPassTestFail",
+		"./p -skip=Test(Virtual|Long|Crash)|Fail/x": "TestPassTestFail",
+		"./p -run=@slow|@full":                      "TestLongTestFail",
+		"./p -skip=@slow|@full|^TestCras$|Virtual$": "TestPassTestFailTestCrash",
+		"./p -run=@race":                            "",
 		"./p/... -run=Tagged -tags=integration":     "TestTagged",
 		"./p -run=Tagged -tags=integration -race":   "",
-		"-C=other ./...": "FuzzOther",
+		"-C=other ./...":                            "FuzzOther",
 	} {
-		g, _ := row{command: "go test " + command}.goTest()
+		g, _ := row{command: "go test " + command}.goTest(tests)
 		got := ""
 		for _, test := range tests {
-			if g.runs(test) {
+			if g.runsPartOf(test) {
 				got += test.name
 			}
 		}

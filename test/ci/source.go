@@ -17,7 +17,8 @@ import (
 type testFunc struct {
 	module, dir string // relative to the repository's root
 	file, name  string
-	noOutput    bool // an example that go test only compiles
+	noOutput    bool              // an example that go test only compiles
+	tiers       map[string]string // see tiersOf
 }
 
 // matchedBy reports whether one alternative of a -run pattern selects the test or any of its subtests.
@@ -53,7 +54,8 @@ func findTests() (tests []testFunc, err error) {
 			}
 			for _, decl := range file.Decls {
 				if f := functionName(decl); testName.MatchString(f) && f != "TestMain" {
-					tests = append(tests, testFunc{modules[dir], dir, d.Name(), f, noOutput[f]})
+					tiers := tiersOf(decl.(*ast.FuncDecl))
+					tests = append(tests, testFunc{modules[dir], dir, d.Name(), f, noOutput[f], tiers})
 				}
 			}
 		}

@@ -34,11 +34,11 @@ func (r *runner) stress(args []string) error {
 	if *count < 0 {
 		return errors.New("COUNT must not be negative")
 	}
-	tests, err := findTests()
+	all, err := findTests()
 	if err != nil {
 		return err
 	}
-	tests = slices.DeleteFunc(tests, func(t testFunc) bool {
+	tests := slices.DeleteFunc(slices.Clone(all), func(t testFunc) bool {
 		return t.noOutput || *dir != "" && t.dir != path.Clean(*dir) ||
 			*run != "" && !slices.ContainsFunc(split(*run, '|'), t.matchedBy)
 	})
@@ -56,7 +56,7 @@ func (r *runner) stress(args []string) error {
 		byDir[t.dir] = append(byDir[t.dir], t)
 	}
 	for _, dir := range slices.Sorted(maps.Keys(byDir)) {
-		err = errors.Join(err, r.stressPackage(byDir[dir], *run, *count))
+		err = errors.Join(err, r.stressPackage(all, byDir[dir], *run, *count))
 	}
 	return err
 }
@@ -108,21 +108,21 @@ func readPackage(dir string) (map[string]string, error) {
 	return texts, err
 }
 
-// stressPackage repeats each test of one package with the flags of the first row in which it does not skip.
-func (r *runner) stressPackage(tests []testFunc, run string, count int) error {
+// stressPackage repeats each test of one package with the flags of the first row that runs it.
+func (r *runner) stressPackage(all, tests []testFunc, run string, count int) error {
 	dir := tests[0].dir
 	texts, err := readPackage(dir)
 	if err != nil {
 		return err
 	}
 	for _, row := range table {
-		g, ok := row.goTest()
+		g, ok := row.goTest(all)
 		if !ok || row.stage == race {
 			continue
 		}
 		patterns := map[int][]string{} // by number of runs
 		for _, t := range tests {
-			if g.runs(t) {
+			if g.runsPartOf(t) {
 				runs := cmp.Or(count, realRuns)
 				if !g.has("-processes") && t.isVirtual(texts) {
 					runs = cmp.Or(count, virtualRuns)
@@ -132,7 +132,7 @@ func (r *runner) stressPackage(tests []testFunc, run string, count int) error {
 		}
 		r.stage = row.stage
 		for _, runs := range slices.Sorted(maps.Keys(patterns)) {
-			g := g.only(dir).with("-timeout=1h", "-run="+strings.Join(patterns[runs], "|"))
+			g := g.only(dir).with("-timeout=1h", "-skip=", "-run="+strings.Join(patterns[runs], "|"))
 			r.buildBinaries(g, "bin/quick/leveret", "")
 			ran := r.repeat(g, runs, strings.Join(slices.Collect(maps.Values(texts)), "\n"))
 			tests = slices.DeleteFunc(tests, func(t testFunc) bool { return ran[t.name] })

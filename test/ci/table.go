@@ -1,23 +1,18 @@
 package main
 
-import (
-	"strings"
-
-	"github.com/leveretmq/leveret/test/harness"
-)
-
-// The stages. All but the last form the tier that .ci/run runs, and "make ci-full" adds the last.
+// The stages. .ci/run runs those before fullSim, and "make ci-full" runs all.
 const (
-	unit  = "test"
-	setup = "setup"
-	lint  = "lint"
-	race  = "test-race"
-	sim   = "quick-sim"
-	e2e   = "test-e2e"
-	full  = "full"
+	unit    = "test"
+	setup   = "setup"
+	lint    = "lint"
+	race    = "test-race"
+	sim     = "quick-sim"
+	e2e     = "test-e2e"
+	fullSim = "full-sim"
+	fullE2E = "full-e2e"
 )
 
-var stages = []string{unit, setup, lint, race, sim, e2e, full} // read-only
+var stages = []string{unit, setup, lint, race, sim, e2e, fullSim, fullE2E} // read-only
 
 const (
 	// suite tests packages of the module in test/. Go's test cache cannot see what their child processes read.
@@ -32,68 +27,20 @@ const (
 		"./protocol/kafka/isr ./protocol/kafka/txn ./backup " +
 		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover ./protocol/stomp " +
 		"./protocol/streamproto ./queue ./stream"
+	lessConcurrent = "./cmd/... ./archive/export ./archive/s3 ./broker/meta ./exchange ./internal/... ./mgmt/metrics " +
+		"./protocol/amqp10proto/client ./schedule"
 
-	// These tests divide a suite between the tiers.
-	clientSuites = "TestGoClientSuite|TestGoClientRecovery|TestWatermillSuite"
-	kafkaSuites  = "TestFranzGoSuite|TestKafkaGoSuite|TestLargestTopicInCluster"
-	packaging    = "TestInstallPage|TestRelease|TestDistOnOtherHosts|Cluster|TestKubernetes|TestJavaTLS"
-	slowPages    = "TestEveryPageIsAccessible|TestLinkPagesAreAccessible|TestWorkQueueIsAccessible|" +
-		"TestTopicPagesAreAccessible|TestWebSocketClients|" +
-		"TestLongNamesDoNotOverflow|TestTenThousandQueues|TestKafkaGroupErrors|TestPollsWhenStreamIsBlocked|" + pageVariants
-	// Another test of each of these pages runs in .ci/run.
-	pageVariants = "TestDeleteDialogsNameDependents|TestDeleteTopicNamesLinks|TestFormsAcrossNodes|TestKeyboardOnly|" +
-		"TestMoveToAnotherBrokerStops|TestMoveKeepsTheKeys|TestMovePreviewNames|TestSkipMovePreview|" +
-		"TestShovel(IsPaused|FromExchange|ToAMQP10)|TestDormantShovel|TestLinksWith|TestMonitorSeesAPaused|" +
-		"TestPolicymakerPauses|TestStreamPagesShowKafka|TestReplacingAndUndoing|TestIndirectLosses|" +
-		"TestWorkQueuePermissions|TestTabsShareSession|TestAddRefusesExisting|TestSimilarFindings|" +
-		"TestKafkaGroups|TestScheduleLifecycle|TestRabbitMQLinksWork|TestRepublish"
-	realClusters = "TestLeaderFailoverIsTransparent|TestFrozenStreamLeader|TestCrashDuringPromotion|" +
-		"TestJoinWithCookieOnly|TestToolsReachAnotherNode|TestRestoreAllNodes$|TestToolsAndOlderNode|" +
-		"TestRollingUpgrade$|TestClusterVersionWaits|TestRestoreClusterBackupOfRelease/before-upgrade|" +
-		"TestExchangeStateMigrates|TestOlderNodesNeedFullStop/" + harness.Release3
-
-	// The race detector turns off optimizations, so a growing buffer allocates twice as much.
-	measuresMemory = "TestProducerStateLevelsOff|TestEveryRouteRefusesOversized|TestLargePayloadsAndDefinitions"
-	// Models and tests with much data run in "make test", but with the race detector only in ci-full.
-	slowUnits = "Model|^Fuzz|^TestRandom|OnSmallDisk|TestArchiveOutlives|TestBacklogOnAllNodes|TestCanFit|" +
-		"TestCatchUpFreesSpace|TestCongestedLink|TestCorruptReplicasStop|TestCrashAtEveryCall|" +
-		"TestDrainOfRemoteBacklog|TestEveryExportGap|TestExtentsVerifyEveryBit|TestFailedHandover|TestFailedUploads|" +
-		"TestFailureAtEveryFile|TestFullStreamWaits|TestHostileBodies|TestIdleQueuesCostNothing|TestLargeSubBatch|" +
-		"TestLeadersSpread|TestFlinkForEight|TestLostFilesAre|" +
-		"TestMany(Scopes|Subscriptions|Siblings)|TestMoveLosesTarget|TestOldStreamIsReplicated|TestOutageStopsLocal|" +
-		"TestPollerWithNothing|TestRestartMatches|TestResume(KeepsUnknown|TakesOver)|TestScale|TestScanBudgets|" +
-		"TestScanReplaces|TestSearchByTimestamp|TestSendfileFromACorrupt|TestSetLowDiskReleases|" +
-		"TestSideloadingSurvives|TestSimulation$|TestSizeFollows|TestSlowPoller|TestSlowReaders|TestStaleFilesAre|" +
-		"TestStaleMembersAre|TestStaleReplicaDoesNotVote|TestStalledConsumerKeeps|TestStreamPowerCut|" +
-		"TestStreamSurvivesBlackouts|TestSurvivorOfTwo|TestWhoGetsUnverified|" + slowRaft
-	slowRaft = "TestAdoptionSurvives|TestCorruptReplicaIsReplaced|TestFailoverSim$|TestHandoverIsInvisible|" +
-		"TestLateNodeAfterForced|TestLateReplicaWith|TestLeaderStaysWithout|" +
-		"TestLeadershipDoesNotCircle|TestLogIsCompactedAfter|TestLogMemoryIsBounded|TestNewestBackupWins|" +
-		"TestRestoredQueueWaits|TestSecondForcedStart|TestSimultaneousStarts|TestUndeliverableSnapshot"
-	// "make test" runs every cluster scenario. The race detector repeats these: a failover or a race for each feature.
-	raceScenarios = "TestFaults$/^kill$|TestLeaderFailoverIsTransparent|TestShortPartition|" +
-		"TestFaultsDuringMetadata|TestJoinVariants|TestCrashDuringPromotion|TestStaleNodeResync|" +
-		"TestRemoveRunningNode|TestRestoreAllNodes$|TestRollingUpgradeProcedure|TestZoneOutage|" +
-		"TestCluster(API|Watch)|TestMessageCrossesTLS|TestQueueFeaturesSurvive|TestPolicyMirrors|" +
-		"TestDrainMovesQueues|TestWaitingConsumersFollow|TestExchangeStateSurvives|TestWorkCancelRaces|" +
-		"TestTaskHistorySurvives|TestSchedulesSurviveFaults|TestPausedShovelFailsOver|TestAMQP10CreditAcross|" +
-		"TestStreamSurvivesLeaderKills|TestChangeStreamReplicas|TestSingleActiveConsumersOf|TestArchiveSurvives|" +
-		"TestCompactedStreamGains|TestKafkaMembersOutlive|TestKafkaListsOnlyInSync|TestOperatorAbortsKafka|" +
-		"TestMQTT(SessionMoves|QuorumSession|SharedSub|QoS2Survives)|TestRetainedTopicsSurvive|" +
-		"TestDelayedWillsSurvive|TestClusterBackupBeside|TestAttachThroughFailover"
+	// systemFaults are the kinds of TestFaults that the operating system causes in another way than the simulation.
+	systemFaults = "kill,freeze,partition,slow-link,stalled-disk,full-disk,clock-step"
 )
 
-// stoppedOlderReleases matches the takeovers after a clean shutdown, except from the latest release. .ci/run takes over
-// the older releases' data after a kill and from a backup.
-var stoppedOlderReleases = "Upgrade/(" + // read-only
-	strings.Join(harness.Releases[:len(harness.Releases)-1], "|") + ")/stopped"
-
-// table lists everything that the two tiers run. A row in virtual time keeps only one core busy, so the long ones
-// run in the background. Rows with real processes run alone, and have one package or -p=1, so that no test binary is
-// compiled beside their deadlines.
+// table lists everything that "make ci-full" runs. An alternative such as @slow stands for the tests of a tier; see
+// tier.go. A row in virtual time keeps only one core busy, so the long ones run in the background, longest first. Rows
+// with real processes run alone, and have one package or -p=1, so that no test binary is compiled beside their
+// deadlines.
 var table = []row{ // read-only
-	{unit, "", suite + "./cluster -short -timeout=20m &"},
-	{unit, "", suite + inProcess + " -short &"},
+	{unit, "", suite + "./cluster -short -timeout=20m -skip=@processes &"},
+	{unit, "", suite + inProcess + " -short -skip=@e2e|@full &"},
 	{unit, "", "go test ./server ./... -short"}, // the slowest package starts first
 
 	{setup, "", "test/setup.sh"},
@@ -106,9 +53,8 @@ var table = []row{ // read-only
 	{lint, "", "(cd test && GOGC=200 ../bin/staticcheck ./...)"},
 	{lint, "", suite + "./lint ./systems ./ci ./mutants -skip=TestMutants$"},
 
-	{race, "", suite + "./cluster -race -short -run=" + raceScenarios + " &"},
-	{race, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -skip=" + slowUnits +
-		"|" + measuresMemory},
+	{race, "", suite + "./cluster -race -short -run=@race &"},
+	{race, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -skip=^Fuzz|@slow|@norace"},
 	// With -race, test/go.sh uses one thread. Only tests in real time can have more.
 	{race, "", "go test ./amqp ./broker ./cluster/remote ./persistence ./queue -race -short -cpu=4 -run=Concurrent"},
 
@@ -123,48 +69,51 @@ var table = []row{ // read-only
 	{sim, "", "go test ./cluster/quorum -run=TestOperations -seeds=1 -seed=4035"},
 
 	{e2e, "disks", "go test ./persistence ./server -p=1 -count=1 -tags=integration -run=RealFilesystems|TestUnshare|FullBtrfs"},
-	{e2e, "", suite + "./login -run=LDAP|ActiveDirectory|TestBackendsInOrder|TestNoSecretIsLogged"},
-	{e2e, "", suite + "./management -run=TestRabbitMQAdmin"},
-	{e2e, "clients", suite + "./clients -parallel=4 -skip=" + clientSuites + "|TestStreamClients/-suite|TestAMQP10Clients/-suite|TestQuorumQueues/(_suite|amqplib|bunny|java|kombu)" + isolated},
+	{e2e, "", suite + "./login -run=@e2e"},
+	{e2e, "", suite + "./management -run=@e2e"},
+	{e2e, "clients", suite + "./clients -parallel=4 -skip=@full" + isolated},
 	{e2e, "clients", suite + "./ctl"},
-	{e2e, "clients", suite + "./deploy -parallel=2 -skip=" + packaging},
-	{e2e, "kafka", suite + "./kafka -parallel=4 -skip=" + kafkaSuites + "|TestClients/./SASL_PLAINTEXT" + isolated},
-	{e2e, "", suite + "./cluster -short -parallel=3 -run=" + realClusters + " -processes"},
-	{e2e, "kill", "LEVERET_KILL_ROUNDS=5 " + suite + "./crash -parallel=4 -skip=" + stoppedOlderReleases},
-	{e2e, "ui", suite + "./browser -parallel=4 -skip=" + slowPages},
+	{e2e, "clients", suite + "./deploy -parallel=2 -skip=@full"},
+	{e2e, "kafka", suite + "./kafka -parallel=4 -skip=@full" + isolated},
+	{e2e, "", suite + "./cluster -short -parallel=3 -run=@e2e -processes"},
+	{e2e, "kill", "LEVERET_KILL_ROUNDS=5 " + suite + "./crash -parallel=4 -skip=@full"},
+	{e2e, "ui", suite + "./browser -parallel=4 -skip=@full"},
 
-	{full, "", "go test ./... -timeout=30m"},
-	{full, "", "go test ./... -race -timeout=40m -skip=" + measuresMemory},
-	{full, "", suite + "./cluster -timeout=1h -share=1"},
-	{full, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m"},
-	{full, "", suite + "./cluster -race -short -timeout=40m"},
-	{full, "", suite + "./cluster -race -timeout=30m -run=TestFaults$"},
-	{full, "", suite + "./combination -timeout=30m"},
-	{full, "", suite + "./endurance -cpu=1 -timeout=30m"},
-	{full, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m"},
-	{full, "", suite + "./schedules ./shovels -race"},
-	{full, "", suite + "./bench ./streamload -race -cpu=2"},
-	{full, "logins", suite + "./login -race"},
-	{full, "", "go test ./cluster/quorum -timeout=20m -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seeds=200"},
-	{full, "", "go test ./cluster/quorum -run=TestStreams -seeds=60"},
-	{full, "", "go test ./cluster/quorum -run=TestArchivedStreams -seeds=20"},
-	{full, "", "go test ./protocol/kafka -run=TestFlinkForEightDays -whole-job"},
-	{full, "", "go test ./queue -run=TestWorkModel -work-seeds=200"},
-	{full, "mutants", suite + "./mutants -timeout=2h -run=TestMutants$"},
-	{full, "clients", suite + "./clients -timeout=15m -run=" + clientSuites + "|TestStreamClients|TestAMQP10Clients|TestQuorumQueues" + isolated},
-	{full, "clients", suite + "./deploy -timeout=30m -parallel=2 -run=" + packaging},
-	{full, "kafka", suite + "./kafka -timeout=15m -run=" + kafkaSuites + "|TestClients" + isolated},
-	{full, "", suite + "./cluster -timeout=2h -parallel=2 -processes"},
-	{full, "kill", suite + "./crash -run=TestKill$|Upgrade"},
-	{full, "kill", suite + "./soak ./harness/... -p=1"},
-	{full, "ui", suite + "./browser -parallel=4 -run=" + slowPages},
-	{full, "", "LEVERET_SCREENSHOTS=$PWD/bin/screenshots " + suite + "./browser -timeout=30m -tags=screenshots -run=TestScreenshots"},
-	{full, "migration", suite + "./migration -run=TestMigrationUnderLoad"},
-	{full, "migration", suite + "./migration -skip=TestMigrationUnderLoad"},
-	{full, "links", suite + "./links -parallel=8" + isolated},
-	{full, "archive", suite + "./archive -run=TestOperation" + isolated},
-	{full, "archive", suite + "./archive -timeout=15m -parallel=16 -skip=TestOperation" + isolated},
-	{full, "containers", "GOWORK=off go test -C=test/containers ./... -count=1 -timeout=30m -vet=all -exec=$PWD/test/containers/run.sh"},
-	{full, "systems", "test/systems/run.sh"},
-	{full, "unprivileged", "test/unprivileged.sh"},
+	{fullSim, "", suite + "./cluster -timeout=1h -share=1 -skip=@processes &"},
+	{fullSim, "", suite + "./endurance -cpu=1 -timeout=30m &"},
+	{fullSim, "", "go test ./server ./... -p=1 -timeout=30m &"},
+	{fullSim, "", suite + "./cluster -race -short -timeout=40m -skip=@race|@processes &"},
+	{fullSim, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -p=1 -race -short -timeout=30m -run=^Fuzz|@slow &"},
+	{fullSim, "", "GORACE=atexit_sleep_ms=0 go test " + lessConcurrent + " -p=1 -race -short &"},
+	{fullSim, "", suite + "./combination -timeout=30m -seeds=300 &"},
+	{fullSim, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m &"},
+	{fullSim, "", suite + "./schedules ./shovels -p=1 -race &"},
+	{fullSim, "", "go test ./cluster/quorum -timeout=20m -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seed=20 -seeds=180 &"},
+	{fullSim, "", "go test ./protocol/kafka -run=TestFlinkForEightDays -whole-job &"},
+	{fullSim, "", "go test ./cluster/quorum -run=TestStreams -seed=10 -seeds=50 &"},
+	{fullSim, "", "go test ./cluster/quorum -run=TestArchivedStreams -seed=10 -seeds=10 &"},
+	{fullSim, "", "go test ./queue -run=TestWorkModel -work-seeds=200 &"},
+
+	{fullE2E, "mutants", suite + "./mutants -timeout=2h -run=TestMutants$"},
+	{fullE2E, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m -skip=@full"},
+	{fullE2E, "", "LEVERET_SEED=1 test/loopback-only.sh test/conformance/oracle.sh -run=TestRandomSessions"},
+	{fullE2E, "", suite + "./bench ./streamload -race -cpu=2"},
+	{fullE2E, "logins", suite + "./login -race"},
+	{fullE2E, "clients", suite + "./clients -timeout=15m -run=@full" + isolated},
+	{fullE2E, "clients", suite + "./deploy -timeout=30m -parallel=2 -run=@full"},
+	{fullE2E, "kafka", suite + "./kafka -timeout=15m -run=@full" + isolated},
+	{fullE2E, "", suite + "./cluster -timeout=30m -parallel=2 -run=@processes -processes"},
+	{fullE2E, "", suite + "./cluster -short -timeout=30m -parallel=2 -run=@full -processes -kinds=" + systemFaults},
+	{fullE2E, "kill", suite + "./crash -run=TestKill$|@full"},
+	{fullE2E, "kill", suite + "./soak ./harness/... -p=1"},
+	{fullE2E, "ui", suite + "./browser -parallel=4 -run=@full"},
+	{fullE2E, "", "LEVERET_SCREENSHOTS=$PWD/bin/screenshots " + suite + "./browser -timeout=30m -tags=screenshots -run=TestScreenshots"},
+	{fullE2E, "migration", suite + "./migration -run=TestMigrationUnderLoad"},
+	{fullE2E, "migration", suite + "./migration -skip=TestMigrationUnderLoad"},
+	{fullE2E, "links", suite + "./links -parallel=8" + isolated},
+	{fullE2E, "archive", suite + "./archive -run=TestOperation" + isolated},
+	{fullE2E, "archive", suite + "./archive -timeout=15m -parallel=16 -skip=TestOperation" + isolated},
+	{fullE2E, "containers", "GOWORK=off go test -C=test/containers ./... -count=1 -timeout=30m -vet=all -exec=$PWD/test/containers/run.sh"},
+	{fullE2E, "systems", "test/systems/run.sh"},
+	{fullE2E, "unprivileged", "test/unprivileged.sh"},
 }

@@ -23,6 +23,8 @@ import (
 )
 
 // TestAMQP10Clients runs its parts concurrently for the reason given at TestStreamClients.
+//
+//tier:full -suite
 func TestAMQP10Clients(t *testing.T) {
 	t.Parallel()
 	var parts sync.WaitGroup

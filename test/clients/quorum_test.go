@@ -27,6 +27,8 @@ var skippedForQuorumQueues = map[string]string{ // read-only
 // three-node cluster whose default queue type is quorum. The clients connect to a node that leads
 // no queue. Queues that cannot be quorum queues are classic queues, and are also hosted on another
 // node.
+//
+//tier:full _suite|amqplib|bunny|java|kombu
 func TestQuorumQueues(t *testing.T) {
 	for name, why := range skippedForQuorumQueues {
 		t.Logf("skipping %s: it %s", name, why)

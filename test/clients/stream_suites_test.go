@@ -18,6 +18,8 @@ import (
 
 // TestStreamClients runs its parts concurrently without t.Parallel, because they mostly wait, and
 // would otherwise take all of the few slots for parallel tests.
+//
+//tier:full -suite
 func TestStreamClients(t *testing.T) {
 	t.Parallel()
 	var parts sync.WaitGroup

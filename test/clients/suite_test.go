@@ -44,6 +44,8 @@ func copyRequired(t *testing.T, module string) string {
 }
 
 // TestGoClientSuite runs the integration suite of amqp091-go against the broker.
+//
+//tier:full
 func TestGoClientSuite(t *testing.T) {
 	t.Parallel()
 	runGoSuite(t, harness.Start(t).URL())
@@ -70,6 +72,8 @@ func extendWaits(t *testing.T, file string) {
 // TestGoClientRecovery runs amqp091-go's recovery tests, which find and close their connections
 // through the management API. Each test waits several seconds to reconnect, so they run
 // concurrently.
+//
+//tier:full
 func TestGoClientRecovery(t *testing.T) {
 	t.Parallel()
 	api := testport.Reserve(t)
@@ -119,6 +123,8 @@ const (
 
 // TestWatermillSuite runs Watermill's tests of its publishers and subscribers: ordering,
 // redelivery, consumer groups, reconnects and transactions.
+//
+//tier:full
 func TestWatermillSuite(t *testing.T) {
 	t.Parallel()
 	out, err := exec.Command("go", "mod", "download", "-json", watermill).Output()

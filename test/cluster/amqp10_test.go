@@ -109,6 +109,8 @@ func declareEachType(t *testing.T, nodes []*node) []string {
 
 // TestAMQP10CreditAcrossFailover gives one credit at a time to local and remote links. One credit is unused when the
 // leader is killed, and must yield exactly one delivery afterwards.
+//
+//tier:race
 func TestAMQP10CreditAcrossFailover(t *testing.T) { testcluster.Run(t, testAMQP10CreditAcrossFailover) }
 
 func testAMQP10CreditAcrossFailover(t *testing.T) {

@@ -70,6 +70,8 @@ type nodeRow struct {
 }
 
 // TestClusterAPIListsAllNodes checks that every node lists all nodes, including one that is down.
+//
+//tier:race
 func TestClusterAPIListsAllNodes(t *testing.T) { testcluster.Run(t, testClusterAPIListsAllNodes) }
 
 func testClusterAPIListsAllNodes(t *testing.T) {
@@ -98,6 +100,8 @@ func testClusterAPIListsAllNodes(t *testing.T) {
 
 // TestClusterAPIMergesLists checks that every node returns the same sorted and paginated lists,
 // including the objects of other nodes.
+//
+//tier:race
 func TestClusterAPIMergesLists(t *testing.T) { testcluster.Run(t, testClusterAPIMergesLists) }
 
 func testClusterAPIMergesLists(t *testing.T) {
@@ -259,6 +263,8 @@ func testClusterDelayedMessages(t *testing.T) {
 
 // TestClusterWatch checks that the UI's watch endpoint returns the same data on every node, and
 // names unreachable nodes.
+//
+//tier:race
 func TestClusterWatch(t *testing.T) { testcluster.Run(t, testClusterWatch) }
 
 func testClusterWatch(t *testing.T) {
@@ -308,6 +314,8 @@ func testClusterWatch(t *testing.T) {
 
 // TestClusterAPIEnforcesPermissions checks that a user's permissions also apply to data that is
 // fetched from other nodes.
+//
+//tier:race
 func TestClusterAPIEnforcesPermissions(t *testing.T) {
 	testcluster.Run(t, testClusterAPIEnforcesPermissions)
 }

@@ -99,6 +99,7 @@ func testAttachOnAnEmptyCluster(t *testing.T) {
 	}
 }
 
+//tier:race
 func TestAttachThroughFailover(t *testing.T) { testcluster.Run(t, testAttachThroughFailover) }
 
 func testAttachThroughFailover(t *testing.T) {

@@ -59,6 +59,8 @@ func expectExportedOnce(t *testing.T, store *testcluster.ObjectStore, end int) {
 
 // TestArchiveSurvivesFailoverAndOutage kills a stream's leader while the object store, which has the only copy
 // of the oldest messages, is down.
+//
+//tier:race
 func TestArchiveSurvivesFailoverAndOutage(t *testing.T) {
 	testcluster.Run(t, testArchiveSurvivesFailoverAndOutage)
 }

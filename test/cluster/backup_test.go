@@ -238,6 +238,8 @@ func testClusterBackupUnderFault(t *testing.T, fault string) {
 }
 
 // TestClusterBackupBesideDeclarations needs the pause of metadata changes, or every cut would be invalid.
+//
+//tier:race
 func TestClusterBackupBesideDeclarations(t *testing.T) {
 	testcluster.Run(t, testClusterBackupBesideDeclarations)
 }
@@ -263,6 +265,8 @@ func testClusterBackupBesideDeclarations(t *testing.T) {
 
 // TestRestoreClusterBackupOfRelease lets the latest release take a cluster backup, which the current version restores.
 // A backup that either version takes in the middle of a rolling upgrade must work too.
+//
+//tier:e2e before-upgrade
 func TestRestoreClusterBackupOfRelease(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	for name, upgraded := range map[string][]int{"before-upgrade": nil, "mixed-through-new": {0}, "mixed-through-old": {1}} {

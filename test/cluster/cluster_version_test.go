@@ -43,6 +43,8 @@ func awaitClusterVersion(t *testing.T, nodes []*node) {
 
 // TestClusterVersionWaitsForLastNode keeps one member on the latest release. The cluster must admit it until it has run
 // the current version, even if no other node has seen it since its own start, and must refuse the release afterwards.
+//
+//tier:e2e
 func TestClusterVersionWaitsForLastNode(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	nodes := prepareCluster(t, 3, fixedLeaders)

@@ -188,6 +188,8 @@ func testCopyOfCompactedFilesIsKept(t *testing.T) {
 }
 
 // TestCompactedStreamGainsReplicas starts with a standalone node, and deletes keys in between.
+//
+//tier:race
 func TestCompactedStreamGainsReplicas(t *testing.T) {
 	testcluster.Run(t, testCompactedStreamGainsReplicas)
 }

@@ -102,6 +102,8 @@ func consumeRange(n *node, queue string, count int) {
 // TestStaleNodeResynchronizes restarts a node from an old copy of its data directory. Together with
 // the node that lacks the newest messages, it would form a majority. It must therefore not vote,
 // and must resynchronize from the node that has these messages.
+//
+//tier:race
 func TestStaleNodeResynchronizes(t *testing.T) { testcluster.Run(t, testStaleNodeResynchronizes) }
 
 func testStaleNodeResynchronizes(t *testing.T) {

@@ -130,6 +130,8 @@ func checkLocalRandom(t *testing.T, nodes []*node) {
 }
 
 // TestExchangeStateSurvivesItsNode kills and forgets the node that declared the exchanges and leads their state.
+//
+//tier:race
 func TestExchangeStateSurvivesItsNode(t *testing.T) {
 	testcluster.Run(t, testExchangeStateSurvivesItsNode)
 }

@@ -90,6 +90,9 @@ type stepState struct {
 //
 // Virtual time costs CPU time for each client. Without -for, each kind therefore runs on a cluster of
 // its own there, with a seeded sample of the workloads.
+//
+//tier:full
+//tier:race ^kill$
 func TestFaults(t *testing.T) {
 	if *externalURLs != "" {
 		runExternalFaults(t)

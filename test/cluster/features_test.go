@@ -199,6 +199,8 @@ func expectBodies(t *testing.T, ch *client.Channel, queue, want string) {
 
 // TestQueueFeaturesSurviveFailover checks that each feature of quorum queues keeps its state and
 // its behaviour when the leader is killed.
+//
+//tier:race
 func TestQueueFeaturesSurviveFailover(t *testing.T) {
 	testcluster.Run(t, testQueueFeaturesSurviveFailover)
 }

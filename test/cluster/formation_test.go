@@ -27,6 +27,8 @@ const (
 
 // TestJoinWithCookieOnly lets two nodes join a standalone node at the same time, and a fourth join
 // through one of them. The first node must keep everything that RabbitMQ would keep.
+//
+//tier:e2e
 func TestJoinWithCookieOnly(t *testing.T) { testcluster.Run(t, testJoinWithCookieOnly) }
 
 func testJoinWithCookieOnly(t *testing.T) {
@@ -204,6 +206,9 @@ func testPromotionWithStalledClient(t *testing.T) {
 }
 
 // TestCrashDuringPromotion kills the first node while it restarts its broker for the first join.
+//
+//tier:race
+//tier:e2e
 func TestCrashDuringPromotion(t *testing.T) { testcluster.Run(t, testCrashDuringPromotion) }
 
 func testCrashDuringPromotion(t *testing.T) {
@@ -237,6 +242,8 @@ func testCrashDuringPromotion(t *testing.T) {
 
 // TestJoinVariants lets nodes join a standalone node through peer discovery, as a single-node
 // cluster, and with the definitions of their first start.
+//
+//tier:race
 func TestJoinVariants(t *testing.T) { testcluster.Run(t, testJoinVariants) }
 
 func testJoinVariants(t *testing.T) {
@@ -286,6 +293,8 @@ func testStandaloneInterNodePort(t *testing.T) {
 }
 
 // TestToolsReachAnotherNode runs the tools in a container whose own node is not running.
+//
+//tier:e2e
 func TestToolsReachAnotherNode(t *testing.T) { testcluster.Run(t, testToolsReachAnotherNode) }
 
 func testToolsReachAnotherNode(t *testing.T) {
@@ -343,6 +352,8 @@ func testToolsReachAnotherNode(t *testing.T) {
 }
 
 // TestToolsAndOlderNode uses the current tools with a node of the latest release, and joins a current node to it.
+//
+//tier:e2e
 func TestToolsAndOlderNode(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	all := prepareContainers(t, 2, "")

@@ -83,6 +83,8 @@ func (f *faultRun) stopAndUpgradeAll() {
 
 // TestOlderNodesNeedFullStop attempts a rolling upgrade from releases that are too old for it. The versions must refuse
 // each other, and the full stop that the log asks for must keep what the old majority has confirmed in the meantime.
+//
+//tier:e2e 9b2fe6a0
 func TestOlderNodesNeedFullStop(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	for _, commit := range []string{harness.Release2, harness.Release3} {
@@ -165,6 +167,8 @@ func TestUpgradeKeepsIgnoredSettingsOff(t *testing.T) {
 
 // TestExchangeStateMigratesAfterUpgrade upgrades a release whose nodes keep the state of exchanges to themselves, and
 // then kills one of them. A stream of that release must accept Kafka records.
+//
+//tier:e2e
 func TestExchangeStateMigratesAfterUpgrade(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	nodes := startRelease(t, harness.Release2, "")

@@ -63,6 +63,8 @@ func submitTasks(t *testing.T, ch *client.Channel, queue string, ids ...string) 
 
 // TestTaskHistorySurvivesFailover finds, cancels and replays through nodes that host neither the queue nor
 // its stream, and kills the nodes that do.
+//
+//tier:race
 func TestTaskHistorySurvivesFailover(t *testing.T) {
 	testcluster.Run(t, testTaskHistorySurvivesFailover)
 }

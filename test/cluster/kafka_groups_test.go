@@ -11,6 +11,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
+//tier:race
 func TestKafkaMembersOutliveTheirCoordinator(t *testing.T) {
 	testcluster.Run(t, testKafkaMembersOutliveTheirCoordinator)
 }

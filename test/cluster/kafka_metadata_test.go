@@ -41,6 +41,7 @@ func fillOrders(t *testing.T, seeds []string) {
 	}
 }
 
+//tier:race
 func TestKafkaListsOnlyInSyncReplicas(t *testing.T) {
 	testcluster.Run(t, testKafkaListsOnlyInSyncReplicas)
 }

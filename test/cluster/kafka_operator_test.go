@@ -14,6 +14,8 @@ import (
 )
 
 // TestOperatorAbortsKafkaTransactions aborts a transaction through each node, and then one whose coordinator is lost.
+//
+//tier:race
 func TestOperatorAbortsKafkaTransactions(t *testing.T) {
 	testcluster.Run(t, testOperatorAbortsKafkaTransactions)
 }

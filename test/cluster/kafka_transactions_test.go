@@ -62,6 +62,7 @@ func copyExactlyOnce(ctx context.Context, seeds []string, id string, faults <-ch
 	return err
 }
 
+//tier:full
 func TestKafkaCopiesExactlyOnce(t *testing.T) { testcluster.Run(t, testKafkaCopiesExactlyOnce) }
 
 func testKafkaCopiesExactlyOnce(t *testing.T) {

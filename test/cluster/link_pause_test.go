@@ -7,6 +7,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
+//tier:race
 func TestPausedShovelFailsOver(t *testing.T) { testcluster.Run(t, testPausedShovelFailsOver) }
 
 func testPausedShovelFailsOver(t *testing.T) {

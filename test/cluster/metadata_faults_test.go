@@ -13,6 +13,8 @@ import (
 // TestFaultsDuringMetadataChanges freezes, partitions or kills a node while clients on that node
 // and on the others declare and delete queues. In the end all nodes must have the same definitions,
 // and the queues on the other nodes must have delivered every message exactly once.
+//
+//tier:race
 func TestFaultsDuringMetadataChanges(t *testing.T) {
 	testcluster.Run(t, testFaultsDuringMetadataChanges)
 }

@@ -212,6 +212,8 @@ func declareShortLivedMirrors(t *testing.T, doomed, survivor *node) (check func(
 
 // TestPolicyMirrorsExistingQueue checks that a queue that is older than its policy gains mirrors
 // and keeps its messages and bindings, even if its home node restarts during the conversion.
+//
+//tier:race
 func TestPolicyMirrorsExistingQueue(t *testing.T) { testcluster.Run(t, testPolicyMirrorsExistingQueue) }
 
 func testPolicyMirrorsExistingQueue(t *testing.T) {

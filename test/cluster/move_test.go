@@ -157,6 +157,8 @@ func testMoveSurvivesKill(t *testing.T) {
 
 // TestWaitingConsumersFollowAMove restarts the source before the queue has its first replica. The consumers that
 // waited for the source reach it before their nodes learn of that replica.
+//
+//tier:race
 func TestWaitingConsumersFollowAMove(t *testing.T) {
 	testcluster.Run(t, testWaitingConsumersFollowAMove)
 }
@@ -292,6 +294,8 @@ func testMoveRefusals(t *testing.T) {
 
 // TestDrainMovesQueues empties a node with drain, and then checks the moved queues across a crash
 // and a restore of their new node.
+//
+//tier:race
 func TestDrainMovesQueues(t *testing.T) { testcluster.Run(t, testDrainMovesQueues) }
 
 func testDrainMovesQueues(t *testing.T) {

@@ -167,6 +167,8 @@ func (l *qos2Load) verifyOrder() {
 
 // Each fault strikes the node of the publishers, that of the subscriber, and the leaders of the session's queue and of
 // the session records. Messages must flow before the node returns.
+//
+//tier:full
 func TestMQTTQoS2FailsOver(t *testing.T) {
 	for _, f := range nodeFaults {
 		testcluster.RunCase(t, f.name, func(t *testing.T) {
@@ -224,6 +226,7 @@ func startStandaloneMQTT(t *testing.T) *node {
 	return n
 }
 
+//tier:race
 func TestMQTTQoS2SurvivesPowerCuts(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		n := startStandaloneMQTT(t)

@@ -77,6 +77,7 @@ func (n *node) awaitMQTTQueues(prefixes ...string) {
 	})
 }
 
+//tier:race
 func TestMQTTSessionMovesBetweenNodes(t *testing.T) {
 	testcluster.Run(t, testMQTTSessionMovesBetweenNodes)
 }
@@ -171,6 +172,7 @@ func testMQTTCleanSessionLeavesAFrozenNode(t *testing.T) {
 	expectPayloads(t, c, "after")
 }
 
+//tier:race
 func TestMQTTQuorumSessionFailsOver(t *testing.T) { testcluster.Run(t, testMQTTQuorumSessionFailsOver) }
 
 func testMQTTQuorumSessionFailsOver(t *testing.T) {
@@ -266,6 +268,7 @@ func TestMQTTClientIDRacesOnThreeNodes(t *testing.T) {
 	}
 }
 
+//tier:race
 func TestMQTTSharedSubscriptionAcrossNodes(t *testing.T) {
 	testcluster.Run(t, testMQTTSharedSubscriptionAcrossNodes)
 }

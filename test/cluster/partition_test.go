@@ -20,6 +20,8 @@ func startTraffic(t *testing.T, nodes []*node) (all []*traffic) {
 
 // TestShortPartitionOnlyPausesClients partitions a node for 5 s under load. The inter-node sessions
 // resume afterwards, so clients see only a pause.
+//
+//tier:race
 func TestShortPartitionOnlyPausesClients(t *testing.T) {
 	testcluster.Run(t, testShortPartitionOnlyPausesClients)
 }

@@ -49,6 +49,8 @@ func (n *node) runProcedure(page, heading, password string) (output string) {
 
 // TestRollingUpgradeProcedure restarts each node by the documented steps, and checks that no message
 // is lost. TestRollingUpgrade covers the change of version.
+//
+//tier:race
 func TestRollingUpgradeProcedure(t *testing.T) { testcluster.Run(t, testRollingUpgradeProcedure) }
 
 func testRollingUpgradeProcedure(t *testing.T) {

@@ -110,6 +110,9 @@ var quorumType = amqp.Table{"x-queue-type": "quorum"}
 
 // TestRestoreAllNodes restores backups that were taken at different times. The last backup has the
 // newest definitions.
+//
+//tier:race
+//tier:e2e
 func TestRestoreAllNodes(t *testing.T) { testcluster.Run(t, testRestoreAllNodes) }
 
 func testRestoreAllNodes(t *testing.T) {
@@ -190,6 +193,8 @@ func testRestoreOneNodeOfTwo(t *testing.T) {
 
 // TestRemoveRunningNode checks that the procedure keeps the node's queues and streams, and that the
 // node can be added again.
+//
+//tier:race
 func TestRemoveRunningNode(t *testing.T) { testcluster.Run(t, testRemoveRunningNode) }
 
 func testRemoveRunningNode(t *testing.T) {

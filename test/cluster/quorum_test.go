@@ -13,6 +13,9 @@ import (
 
 // TestLeaderFailoverIsTransparent kills the leader of a quorum queue. Clients on other nodes must
 // keep their channels, consumers and unacknowledged deliveries, and see no redelivery.
+//
+//tier:race
+//tier:e2e
 func TestLeaderFailoverIsTransparent(t *testing.T) {
 	testcluster.Run(t, testLeaderFailoverIsTransparent)
 }

@@ -142,6 +142,8 @@ func (n *node) awaitWills(count int) {
 
 // TestRetainedTopicsSurviveLeaderKills kills the leader twice while retained messages are in flight. The test is
 // not parallel, because it needs all of a small machine.
+//
+//tier:race
 func TestRetainedTopicsSurviveLeaderKills(t *testing.T) {
 	testcluster.RunAlone(t, testRetainedTopicsSurviveLeaderKills)
 }
@@ -182,6 +184,8 @@ func testRetainedTopicsSurviveLeaderKills(t *testing.T) {
 }
 
 // TestDelayedWillsSurviveFailover kills the leader of the wills, on whose node one of the clients was connected.
+//
+//tier:race
 func TestDelayedWillsSurviveFailover(t *testing.T) {
 	testcluster.Run(t, testDelayedWillsSurviveFailover)
 }

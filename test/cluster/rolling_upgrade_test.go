@@ -18,6 +18,8 @@ const parkedCount = 200
 
 // TestRollingUpgrade replaces the nodes of the latest release one at a time under load. In each mixed state, old and
 // new nodes change definitions, restart, and extend data sets that were declared before and during the upgrade.
+//
+//tier:e2e
 func TestRollingUpgrade(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	f, released := loadRelease(t, harness.LatestRelease)

@@ -79,6 +79,7 @@ func (n *node) expectEverySecond(name string) {
 	}
 }
 
+//tier:race
 func TestSchedulesSurviveFaultsOfTheirLeader(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		nodes := startClusterWith(t, 3, fixedLeaders+stampPublishes)

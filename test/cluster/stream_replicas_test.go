@@ -133,6 +133,8 @@ func allNames(nodes []*node) (names []string) {
 
 // TestChangeStreamReplicasUnderLoad grows a stream, changes its leader and removes its first replica
 // while a publisher and a consumer use it.
+//
+//tier:race
 func TestChangeStreamReplicasUnderLoad(t *testing.T) {
 	testcluster.Run(t, testChangeStreamReplicasUnderLoad)
 }

@@ -85,6 +85,8 @@ func (g *consumerGroup) state() (node int, next uint64) {
 
 // TestSingleActiveConsumersOfSuperStream kills each node in turn. A partition must never have two active
 // consumers on running nodes, and its messages must be processed without gaps.
+//
+//tier:race
 func TestSingleActiveConsumersOfSuperStream(t *testing.T) {
 	testcluster.Run(t, testSingleActiveConsumersOfSuperStream)
 }

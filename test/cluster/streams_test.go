@@ -105,6 +105,9 @@ func (c *streamCluster) awaitSegmentFiles(count int) {
 
 // TestStreamSurvivesLeaderKills kills the leader 20 times. The named publisher's messages must each be stored
 // once, and both protocols must read the same body at each offset.
+//
+//tier:full
+//tier:race
 func TestStreamSurvivesLeaderKills(t *testing.T) { testcluster.Run(t, testStreamSurvivesLeaderKills) }
 
 func testStreamSurvivesLeaderKills(t *testing.T) {
@@ -152,6 +155,8 @@ func testStreamFollowerServesReadsWithoutLeader(t *testing.T) {
 
 // TestFrozenStreamLeader checks that a leader that resumes after a failover confirms and delivers nothing that
 // the new leader lacks.
+//
+//tier:e2e
 func TestFrozenStreamLeader(t *testing.T) { testcluster.Run(t, testFrozenStreamLeader) }
 
 func testFrozenStreamLeader(t *testing.T) {

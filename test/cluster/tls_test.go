@@ -17,6 +17,8 @@ import (
 )
 
 // TestMessageCrossesTLSCluster publishes with leveret admin over HTTPS, and consumes over AMQPS on another node.
+//
+//tier:race
 func TestMessageCrossesTLSCluster(t *testing.T) { testcluster.Run(t, testMessageCrossesTLSCluster) }
 
 func testMessageCrossesTLSCluster(t *testing.T) {

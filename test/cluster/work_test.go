@@ -297,6 +297,8 @@ func (q *workQueue) outstanding() (count int) {
 //
 // A consumer whose node is killed may have received a message that was then requeued and cancelled, so only
 // consumers that outlive the cancellation count.
+//
+//tier:race
 func TestWorkCancelRacesWithDelivery(t *testing.T) {
 	testcluster.Run(t, testWorkCancelRacesWithDelivery)
 }

@@ -164,6 +164,8 @@ func commitToKafka(t *testing.T, seeds []string, offset int64) {
 }
 
 // TestZoneOutage loses the zone whose node has declared, and so leads, nearly everything.
+//
+//tier:race
 func TestZoneOutage(t *testing.T) { testcluster.Run(t, testZoneOutage) }
 
 func testZoneOutage(t *testing.T) {

@@ -21,6 +21,8 @@ import (
 //	./oracle.sh -timeout 1h -run Random -parallel 8 -count 20
 //
 // When you fix a difference, add RabbitMQ's behaviour as a scenario in testdata/own.
+//
+//tier:full
 func TestRandomSessions(t *testing.T) {
 	oracle := externalBroker()
 	if oracle == nil || !oracle.oracle {

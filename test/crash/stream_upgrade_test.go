@@ -12,6 +12,8 @@ import (
 // TestStreamUpgrade lets each release write streams with several segments, with retention, with messages that
 // are still in the log, and with a tracked offset. The current version must open them with the same offsets,
 // accept both protocols, and read everything back after further restarts.
+//
+//tier:full (91e9dbe|bb65c89|9b2fe6a0)/stopped
 func TestStreamUpgrade(t *testing.T) {
 	t.Parallel()
 	ends := map[string]func(*harness.Broker){"stopped": (*harness.Broker).Stop, "killed": (*harness.Broker).Kill}

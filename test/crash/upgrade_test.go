@@ -23,6 +23,8 @@ import (
 // TestUpgrade lets each release write a data directory, which the current version takes over after a
 // stop, a kill, or through a backup. A random workload with restarts then keeps using the old data.
 // LEVERET_UPGRADE_SEED selects another workload.
+//
+//tier:full (91e9dbe|bb65c89|9b2fe6a0)/stopped
 func TestUpgrade(t *testing.T) {
 	if harness.External() {
 		t.Skip("this test does not apply to an external broker")
@@ -56,6 +58,8 @@ func TestUpgrade(t *testing.T) {
 
 // TestUpgradeAllFeatures lets a release write the data of every protocol and work queue feature. The current version
 // takes it over, adds to it before a kill and before a stop, and reads everything back.
+//
+//tier:full 9b2fe6a0/stopped
 func TestUpgradeAllFeatures(t *testing.T) {
 	if harness.External() {
 		t.Skip("this test does not apply to an external broker")

@@ -45,6 +45,8 @@ func readCompose(t *testing.T, secrets map[string]string) map[string]composeServ
 
 // TestComposeCluster runs the services of the Compose file. It kills and recreates every node in turn,
 // so that HAProxy and the nodes have to follow three new addresses, and then recreates all at once.
+//
+//tier:full
 func TestComposeCluster(t *testing.T) {
 	withEngine(t, func(e *engine) {
 		services := readCompose(t, map[string]string{"LEVERET_PASSWORD": "secret", "LEVERET_COOKIE": "cookie"})

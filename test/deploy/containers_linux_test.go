@@ -71,6 +71,8 @@ func TestContainerLibraries(t *testing.T) {
 
 // TestJavaTLS checks that the environment variables of the legacy Java class enable TLS and disable
 // the plaintext listener.
+//
+//tier:full
 func TestJavaTLS(t *testing.T) {
 	tree := buildImageTree(t)
 	a := servertest.NewAuthority(t, "ca")

@@ -18,6 +18,8 @@ var skippedMethods = map[string]string{
 
 // TestInstallPage follows each installation method in docs/start/install.md, and then publishes and
 // consumes a message as the page describes.
+//
+//tier:full
 func TestInstallPage(t *testing.T) {
 	requireSystemd(t)
 	text, err := os.ReadFile("../../docs/start/install.md")

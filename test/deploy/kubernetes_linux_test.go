@@ -13,6 +13,7 @@ import (
 
 var podSecret = map[string]string{"username": "app", "password": "secret", "cookie": "cookie"} // read-only
 
+//tier:full
 func TestKubernetesSingleNode(t *testing.T) {
 	withEngine(t, func(e *engine) {
 		k := newKubelet(e, "../../deploy/kubernetes/leveret.yaml", podSecret)
@@ -27,6 +28,8 @@ func TestKubernetesSingleNode(t *testing.T) {
 
 // TestKubernetesCluster takes the StatefulSet through a rolling update, a crash, the loss of its majority
 // and a restart of all pods.
+//
+//tier:full
 func TestKubernetesCluster(t *testing.T) {
 	withEngine(t, func(e *engine) {
 		k := newKubelet(e, "../../deploy/kubernetes/cluster.yaml", podSecret)
@@ -72,6 +75,8 @@ func TestKubernetesCluster(t *testing.T) {
 
 // TestClusterOperator does what RabbitMQ's cluster operator does with a cluster that is created with one
 // replica, scaled to three and then restarted.
+//
+//tier:full
 func TestClusterOperator(t *testing.T) {
 	withEngine(t, func(e *engine) {
 		k := newKubelet(e, "testdata/operator.yaml", nil)

@@ -12,6 +12,8 @@ import (
 // TestRelease checks that two builds of one commit produce identical files, including the release
 // notes and the SBOM. A release with uncommitted changes, or with a version that differs from the
 // source's, must be refused.
+//
+//tier:full
 func TestRelease(t *testing.T) {
 	dir := t.TempDir()
 	checkout := filepath.Join(dir, "checkout")
@@ -52,6 +54,8 @@ func TestRelease(t *testing.T) {
 }
 
 // TestDistOnOtherHosts builds on a machine without dpkg, whose Go has no licence file in GOROOT.
+//
+//tier:full
 func TestDistOnOtherHosts(t *testing.T) {
 	tools, out := t.TempDir(), t.TempDir()
 	runCommand(t, "sh", "-ec", `cd "$0"; mkdir goroot; ln -s "$(go env GOROOT)"/* goroot; rm -f goroot/LICENSE goroot/PATENTS

@@ -85,6 +85,8 @@ var libraries = []library{ // read-only
 
 // TestClients runs the same steps with each library, with and without TLS. The libraries run concurrently
 // without t.Parallel, because they mostly wait, and would otherwise share the few slots for parallel tests.
+//
+//tier:full ./SASL_PLAINTEXT
 func TestClients(t *testing.T) {
 	t.Parallel()
 	var running sync.WaitGroup

@@ -71,6 +71,8 @@ var kafkaGoExcluded = map[string]string{ // read-only
 
 // TestKafkaGoSuite runs the tests of segmentio/kafka-go, unchanged. They have fixed ports and a fixed user. The
 // broker is a cluster of one node, because only a cluster has to elect the leaders of a new topic.
+//
+//tier:full
 func TestKafkaGoSuite(t *testing.T) {
 	b := startWithConfig(t, fmt.Sprintf(`
 kafka.listeners.tcp.1 = 127.0.0.1:9092

@@ -52,6 +52,8 @@ var suiteExcluded = map[string]string{ // read-only
 }
 
 // TestFranzGoSuite runs franz-go's own tests, unchanged.
+//
+//tier:full
 func TestFranzGoSuite(t *testing.T) {
 	t.Parallel()
 	address := "127.0.0.1:" + testport.Reserve(t)

@@ -128,6 +128,8 @@ func TestTopicAdministrationInCluster(t *testing.T) {
 
 // TestLargestTopicInCluster relies on the client's default timeouts. After one of them, the client
 // would send the request again and get TOPIC_ALREADY_EXISTS.
+//
+//tier:full
 func TestLargestTopicInCluster(t *testing.T) {
 	admin, started := kadm.NewClient(startEmbeddedCluster(t)), time.Now()
 	config := map[string]*string{"leader.replication.throttled.replicas": new(strings.Repeat("0:1,", 2000) + "0:1")}

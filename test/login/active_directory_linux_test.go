@@ -29,10 +29,9 @@ type domain struct{ port int }
 type domainLogin struct{ typed, account, want string }
 
 // TestActiveDirectory has subtests, because they share a controller that is slow to provision.
+//
+//tier:e2e
 func TestActiveDirectory(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs Samba")
-	}
 	d := domain{harness.StartDomainController(t, harness.Domain{File: "testdata/ldap/domain.ldif",
 		Unchecked: "dn: CN=John Smith,CN=Users,DC=corp,DC=example\nchangetype: modify\nreplace: userPrincipalName\n" +
 			"userPrincipalName: jsmith@corp.example\n"})}

@@ -101,6 +101,8 @@ func TestMalformedLDAPResponsesAreRefused(t *testing.T) {
 }
 
 // Special characters in names are escaped in DNs, search filters and patterns.
+//
+//tier:e2e
 func TestLDAPEscapesSpecialCharacters(t *testing.T) {
 	s := startLDAP(t, "auth")
 	common := fmt.Sprintf(`{servers, ["127.0.0.1"]}, {port, %d}, `, s.port)

@@ -88,6 +88,8 @@ var orderDeviations = map[string]func(*orderCase){
 
 // With several backends, the test checks which logins succeed, with which permissions, and which
 // requests the service receives.
+//
+//tier:e2e
 func TestBackendsInOrder(t *testing.T) {
 	by, tokens := newIssuer(t), map[string][]string{}
 	keys := filepath.Join(t.TempDir(), "k.pem")

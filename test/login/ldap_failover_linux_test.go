@@ -11,6 +11,8 @@ import (
 
 // The first server accepts connections and never responds, and the second is OpenLDAP. The test
 // needs Linux for its second loopback address.
+//
+//tier:e2e
 func TestLDAPFailoverToOpenLDAP(t *testing.T) {
 	s := startLDAP(t, "auth")
 	for transport, port := range map[string]int{
@@ -34,6 +36,8 @@ func TestLDAPFailoverToOpenLDAP(t *testing.T) {
 }
 
 // Names that are inserted as typed still cannot change the filter of the DN lookup.
+//
+//tier:e2e
 func TestActiveDirectoryNamesInLookup(t *testing.T) {
 	s := startLDAP(t, "auth")
 	l := s.mustChain(t, fmt.Sprintf(`{servers, ["127.0.0.1"]}, {port, %d}, {user_dn_pattern, "${ad_user}@${ad_domain}.org"},

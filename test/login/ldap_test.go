@@ -31,9 +31,6 @@ type ldapServer struct {
 // unauthenticated clients.
 func startLDAP(t *testing.T, anonymous string) *ldapServer {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("needs OpenLDAP")
-	}
 	a := servertest.NewAuthority(t, "ca")
 	cert, key := a.Issue("ldap", x509.Certificate{DNSNames: []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	port, secure := harness.StartLDAP(t, harness.Directory{
@@ -103,6 +100,8 @@ var ldapDeviations = map[string]bool{
 }
 
 // TestLDAPLogins checks which logins succeed with which settings.
+//
+//tier:e2e
 func TestLDAPLogins(t *testing.T) {
 	s, open := startLDAP(t, "auth"), startLDAP(t, "read")
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
@@ -158,6 +157,8 @@ type ldapQuery[T any] struct {
 
 // TestLDAPQueries checks what each query allows. Queries that are invalid, or that crash RabbitMQ's
 // connections, are rejected at startup.
+//
+//tier:e2e
 func TestLDAPQueries(t *testing.T) {
 	s := startLDAP(t, "auth")
 	common := fmt.Sprintf(`{servers, ["127.0.0.1"]}, {port, %d}, %s, {group_lookup_base, "ou=groups,dc=example,dc=org"}, `, s.port, defaultDNPattern)
@@ -256,6 +257,8 @@ func TestLDAPQueries(t *testing.T) {
 }
 
 // Under not, a search that finds nothing grants access only if the server could have found something.
+//
+//tier:e2e
 func TestLDAPNegationNeedsAnAnswer(t *testing.T) {
 	s := startLDAP(t, "auth")
 	const bind = `{user_bind_pattern, "uid=${username},ou=people,dc=example,dc=org"}, `
@@ -317,6 +320,8 @@ func TestInvalidLDAPConfigFailsAtStartup(t *testing.T) {
 }
 
 // Connections are reused, and replaced once the server has closed them.
+//
+//tier:e2e
 func TestLDAPConnectionsAreReused(t *testing.T) {
 	s := startLDAP(t, "auth")
 	proxy := newProxy(t, s.port)

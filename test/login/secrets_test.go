@@ -60,6 +60,8 @@ func checkNoSecrets(t *testing.T, where, text string, secrets ...string) {
 
 // No password or token appears in the log or in a client's error, whether the login succeeds or
 // not, for any backend and any backend failure.
+//
+//tier:e2e
 func TestNoSecretIsLogged(t *testing.T) {
 	by, stranger, directory := newIssuer(t), newIssuer(t), startLDAP(t, "auth")
 	web := newAuthService(t, func(path string, form url.Values) (int, string) {

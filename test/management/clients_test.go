@@ -168,10 +168,9 @@ func (b *node) runAdmin(t *testing.T, script string, args ...string) string {
 }
 
 // TestRabbitMQAdmin drives the API with RabbitMQ's rabbitmqadmin script.
+//
+//tier:e2e
 func TestRabbitMQAdmin(t *testing.T) {
-	if testing.Short() {
-		t.Skip("needs Python and RabbitMQ's rabbitmqadmin")
-	}
 	// PATH is not searched, because Leveret installs a command of the same name.
 	script, err := exec.LookPath("../../bin/rabbitmq/usr/bin/rabbitmqadmin")
 	if err != nil {
