@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -285,7 +285,7 @@ func TestPolicyWaitsForTheCommit(t *testing.T) {
 		})
 		done <- err
 	}()
-	testwait.Eventually(t, "the policy is proposed", func() bool { return len(n.Policies.List(false)) > 0 })
+	testkit.Eventually(t, "the policy is proposed", func() bool { return len(n.Policies.List(false)) > 0 })
 	if v, _ := n.Views.Queue("/", "q"); v.Effective["max-length"] != nil {
 		t.Errorf("before the commit the policy is %v", v.Effective)
 	}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -444,7 +444,7 @@ func (o *randomOperator) administer(vhost string) (what string, err error) {
 //   - A new node may receive the definitions in any order.
 //   - A node that applies the old values of the keys that it changed returns to its earlier state.
 func TestApplyChangesReproducesRandomChanges(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 30, 6) {
+	for seed := range testkit.Seeds[uint64](0, 30, 6) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			first, second := newMember(t, true), newMember(t, false)

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // storedState returns the metadata as the next startup would load it.
@@ -50,7 +50,7 @@ func TestStoreAgreesWithMemory(t *testing.T) {
 		},
 	} {
 		t.Run(what, func(t *testing.T) {
-			for round := range testsize.Pick(1000, 200, 100) {
+			for round := range testkit.Size(1000, 200, 100) {
 				var wg sync.WaitGroup
 				var err error
 				wg.Go(func() { err = do.one() })

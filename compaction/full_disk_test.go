@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -191,7 +191,7 @@ func TestDiskAlarmCompactsEverythingOlderThanTheLag(t *testing.T) {
 //
 //tier:slow
 func TestRandomHistoriesOnASmallDisk(t *testing.T) {
-	for seed := range uint64(testsize.Pick(300, 40, 10)) {
+	for seed := range uint64(testkit.Size(300, 40, 10)) {
 		synctest.Test(t, func(t *testing.T) { testRandomHistoryOnASmallDisk(t, seed) })
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -24,7 +24,7 @@ import (
 //
 //tier:slow
 func TestRandomHistories(t *testing.T) {
-	for seed := range uint64(testsize.Pick(200, 20, 10)) {
+	for seed := range uint64(testkit.Size(200, 20, 10)) {
 		synctest.Test(t, func(t *testing.T) {
 			t.Log("seed", seed)
 			rng, original, r := rand.New(rand.NewPCG(seed, 0)), open(t, nil, 1<<30), open(t, nil, 4000)
@@ -281,7 +281,7 @@ func (r *replica) fill(count, keys int, value string, each func()) {
 func TestSizeFollowsTheLiveData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys, valueBytes = 10_000, 1000
-		updates, segmentBytes := testsize.Pick(1_000_000, 80_000, 80_000), testsize.Pick(64<<20, 2<<20, 2<<20)
+		updates, segmentBytes := testkit.Size(1_000_000, 80_000, 80_000), testkit.Size(64<<20, 2<<20, 2<<20)
 		r := open(t, persistence.NewMemoryFS(), int64(segmentBytes))
 		r.lead(stream.CompactionPolicy{DirtyPercent: 50})
 		r.fill(updates, keys, strings.Repeat("v", valueBytes), func() {
@@ -294,8 +294,8 @@ func TestSizeFollowsTheLiveData(t *testing.T) {
 
 func TestManyKeysNeedSeveralPasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		keys, r := testsize.Pick(10_000_000, 30_000, 30_000), open(t, persistence.NewMemoryFS(), 16<<20)
-		r.node.maxSlots = testsize.Pick(maxSlots, 1<<13, 1<<13)
+		keys, r := testkit.Size(10_000_000, 30_000, 30_000), open(t, persistence.NewMemoryFS(), 16<<20)
+		r.node.maxSlots = testkit.Size(maxSlots, 1<<13, 1<<13)
 		r.fill(keys+1000, keys, "", func() {})
 		r.compact(r.Status().End)
 		left := 0

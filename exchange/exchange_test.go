@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -131,7 +131,7 @@ func TestRoutersAreImmutable(t *testing.T) {
 			}
 			r, model := mustNew(t, kind), map[string]Binding{}
 			var versions []version
-			for range testsize.Pick(2000, 500, 200) {
+			for range testkit.Size(2000, 500, 200) {
 				b := Binding{queue(rnd.Uint64N(50)), keys[rnd.IntN(len(keys))], nil}
 				name := fmt.Sprint(b.Dest.ID, b.Key)
 				if rnd.IntN(5) < 3 {

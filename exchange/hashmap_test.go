@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // A hashMap behaves like a map, even if hashes collide fully or partly.
@@ -25,7 +25,7 @@ func TestHashMapRandom(t *testing.T) {
 			rnd := rand.New(rand.NewPCG(7, 7))
 			var m *hashMap[int]
 			model := map[string]int{}
-			for step := range testsize.Pick(5000, 1000, 500) {
+			for step := range testkit.Size(5000, 1000, 500) {
 				n, value := rnd.Uint64N(60), rnd.IntN(3) // 0 removes
 				key, before := keys[n], m
 				m = m.update(hash(n), key, func(old int) int {

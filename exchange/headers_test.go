@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -138,7 +138,7 @@ func hasNestedValue(encoded []byte) bool {
 func TestHeadersAgreesWithOracle(t *testing.T) {
 	modes := []any{nil, "all", "all", "all-with-x", "any", "any-with-x"}
 	values := []any{int8(1), int64(1), int32(2), float64(1), "1", true, nil, uint64(1 << 63), message.Array{}}
-	for seed := range testsize.Seeds[uint64](0, 40, 10) {
+	for seed := range testkit.Seeds[uint64](0, 40, 10) {
 		rnd := rand.New(rand.NewPCG(seed, 3))
 		table := func(limit int) (fields message.Table) {
 			for range rnd.IntN(limit + 1) {

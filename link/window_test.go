@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // The model is a destination that stores, returns or rejects each publish, confirms in any order, and sometimes loses
@@ -15,7 +15,7 @@ func TestWindowAcknowledgesOnlyStoredMessages(t *testing.T) {
 		tag, message uint64
 		route        string
 	}
-	for seed := range testsize.Seeds[uint64](0, 300, 60) {
+	for seed := range testkit.Seeds[uint64](0, 300, 60) {
 		r := rand.New(rand.NewPCG(seed, 0))
 		w := window{byRoute: seed%2 == 1}
 		var open []publish

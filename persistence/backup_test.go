@@ -16,7 +16,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // newTestStore combines l with a new metadata file and the streams of fs.
@@ -102,7 +102,7 @@ func TestBackupDuringAppends(t *testing.T) {
 			step()
 		}
 		await(t, l, everything)
-		testwait.Eventually(t, "a segment is reclaimed", func() bool { return oldestSegment(l) > oldestThen })
+		testkit.Eventually(t, "a segment is reclaimed", func() bool { return oldestSegment(l) > oldestThen })
 	}
 }
 
@@ -135,7 +135,7 @@ func TestBackupPinsSegments(t *testing.T) {
 	if err := s.Backup(t.Context(), out, new(Checker)); err != nil {
 		t.Fatal(err)
 	}
-	testwait.Eventually(t, "a segment is reclaimed", func() bool { return oldestSegment(l) > first })
+	testkit.Eventually(t, "a segment is reclaimed", func() bool { return oldestSegment(l) > first })
 	_, r, _ := restoredLog(t, out.Bytes())
 	if r.check(t); len(r.live) != 1000 {
 		t.Errorf("%d messages, want the 1000 from before the backup", len(r.live))

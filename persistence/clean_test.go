@@ -11,7 +11,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // One message that is never acknowledged must not keep later segments from being reclaimed.
@@ -233,7 +233,7 @@ func TestReadDuringRelocation(t *testing.T) {
 			}
 		}
 	})
-	testwait.Eventually(t, "the reader has read a message", read.Load)
+	testkit.Eventually(t, "the reader has read a message", read.Load)
 	for i := uint64(1000); i < 5000 || l.Stats().Relocated < keep; i++ {
 		w.publish([]uint64{1, i}, 0, "", 200)
 		w.settle(1, i, i)
@@ -242,7 +242,7 @@ func TestReadDuringRelocation(t *testing.T) {
 		}
 	}
 	read.Store(false)
-	testwait.Eventually(t, "the reader has read a relocated message", read.Load)
+	testkit.Eventually(t, "the reader has read a relocated message", read.Load)
 }
 
 // annotatingOwner is an owner that records which copies are reported as corrupt.

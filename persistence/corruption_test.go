@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // cloneSynced returns a copy of the file system in which everything is synced, as after a process
@@ -133,7 +133,7 @@ func TestBitFlips(t *testing.T) {
 func TestTornTail(t *testing.T) {
 	const n = 4
 	fs, name, ends := writeBatches(t, n)
-	for cut := ends[1]; cut <= ends[n-1]; cut += testsize.Pick[uint32](1, 3, 17) {
+	for cut := ends[1]; cut <= ends[n-1]; cut += testkit.Size[uint32](1, 3, 17) {
 		want := 2
 		for want < n && cut >= ends[want] {
 			want++
@@ -422,7 +422,7 @@ func TestRecycledSegmentIgnoresStaleBatches(t *testing.T) {
 func TestRandomCorruption(t *testing.T) {
 	base, published := fillSegments(t)
 	rng := rand.New(rand.NewPCG(7, 7))
-	for range testsize.Pick(300, 150, 20) {
+	for range testkit.Size(300, 150, 20) {
 		m := cloneSynced(base)
 		names := segmentsOf(t, m)
 		for range 1 + rng.IntN(3) {

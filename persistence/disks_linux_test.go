@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // mountTempFS mounts a new file system of the given kind and returns its directory. It skips the
@@ -166,7 +166,7 @@ func fillAndDrain(t *testing.T, dir string) {
 		for range 2 {                     // the log regains space although the other file stays
 			w.settle(1, first, last)
 			awaitOrFail(t, l, everything)
-			testwait.Eventually(t, "the log has space again", func() bool { return !l.Full() || l.Err() != nil })
+			testkit.Eventually(t, "the log has space again", func() bool { return !l.Full() || l.Err() != nil })
 			first, last = last, publishUntilFull(l, w, last+1)
 		}
 		w.settle(1, first, last)

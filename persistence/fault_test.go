@@ -12,7 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // diskFullFault fails allocations with ENOSPC while full is set.
@@ -143,7 +143,7 @@ func TestAppendsWaitInMemoryWhenReserveIsExhausted(t *testing.T) {
 // repeat both, so that a power failure loses nothing that was confirmed.
 func TestDiskFullAtWriteAndSync(t *testing.T) {
 	for _, op := range []string{"write", "sync"} {
-		for seed := range testsize.Seeds[uint64](0, 30, 5) {
+		for seed := range testkit.Seeds[uint64](0, 30, 5) {
 			synctest.Test(t, func(t *testing.T) {
 				random := rand.New(rand.NewPCG(seed, 1))
 				var full atomic.Bool

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestLatency(t *testing.T) {
@@ -60,7 +60,7 @@ func TestStatsDoesNotWaitForPreallocation(t *testing.T) {
 		if s.Bytes < before+8<<20 {
 			t.Errorf("a spare file of 8 MiB took the log from %d to %d bytes", before, s.Bytes)
 		}
-	case <-time.After(testwait.Limit):
+	case <-time.After(testkit.WaitLimit):
 		t.Error("Stats waits for the preallocation")
 	}
 }

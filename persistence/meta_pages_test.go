@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // buildMetaFile creates a metadata file with many pages, some of them free. It returns the file's
@@ -60,7 +60,7 @@ func formatChanges(found []Change) string {
 
 // readMeta reads a valid file of any size exactly as bbolt does.
 func TestReadMetaMatchesBolt(t *testing.T) {
-	for _, keys := range []int{0, 10, 100, 3000, testsize.Pick(30_000, 10_000, 5000)} {
+	for _, keys := range []int{0, 10, 100, 3000, testkit.Size(30_000, 10_000, 5000)} {
 		b, want, _ := buildMetaFile(t, rand.New(rand.NewPCG(1, 1)), keys)
 		if found, corruption := readMeta(b); corruption != "" || formatChanges(found) != want {
 			t.Errorf("%d keys: %s; %d are read", keys, corruption, len(found))
@@ -73,7 +73,7 @@ func TestCorruptMeta(t *testing.T) {
 	random := rand.New(rand.NewPCG(2, 2))
 	valid, all, before := buildMetaFile(t, random, 1000)
 	path := filepath.Join(t.TempDir(), metaName)
-	refused, total := 0, testsize.Pick(40, 20, 20)
+	refused, total := 0, testkit.Size(40, 20, 20)
 	if os.Getenv("LEVERET_CRASH") == "all" {
 		total = 1000
 	}

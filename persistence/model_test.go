@@ -7,7 +7,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // op is the effect of one append on the set of live messages.
@@ -317,7 +317,7 @@ func (d *driver) tombstone() {
 
 //tier:slow
 func TestModelCleanRestarts(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 6, 2) {
+	for seed := range testkit.Seeds[uint64](0, 6, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			d := newDriver(t, seed)
 			var moved int64
@@ -407,7 +407,7 @@ func awaitOrStop(l *Log, pos uint64) {
 }
 
 func TestCrash(t *testing.T) {
-	seeds := testsize.Seeds[uint64](0, 40, 15)
+	seeds := testkit.Seeds[uint64](0, 40, 15)
 	if os.Getenv("LEVERET_CRASH") == "all" {
 		seeds = 2000
 	}

@@ -15,7 +15,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -202,7 +202,7 @@ func (m *sideloadModel) step(rng *rand.Rand) {
 //tier:slow
 func TestSideloadingSurvivesCrashes(t *testing.T) {
 	var sideloaded, relocated int64
-	for seed := range testsize.Pick[uint64](1000, 60, 60) {
+	for seed := range testkit.Size[uint64](1000, 60, 60) {
 		synctest.Test(t, func(t *testing.T) {
 			defer func() {
 				if t.Failed() {

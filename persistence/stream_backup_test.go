@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // meteredFS counts the calls that open or list stream files, and gives each of them a duration.
@@ -153,7 +153,7 @@ func TestMetadataIsCopiedWhenHoldExpires(t *testing.T) {
 
 // Whatever happens to a stream between the cut and the copy, the backup has its files and its log as of the cut.
 func TestBackupIgnoresChangesAfterCut(t *testing.T) {
-	for seed := range uint64(testsize.Pick(60, 10, 4)) {
+	for seed := range uint64(testkit.Size(60, 10, 4)) {
 		synctest.Test(t, func(t *testing.T) {
 			fsys, rng := NewMemoryFS(), rand.New(rand.NewPCG(seed, 1))
 			m := newSideloadModel(t, fsys, 1<<20, seed%2 == 0)

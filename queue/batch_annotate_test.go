@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/message/convert"
@@ -319,7 +319,7 @@ func TestAnnotationsMatchModel(t *testing.T) {
 	variants := []message.Table{nil, table("x-group-by", "header:g"),
 		table("x-group-by", "header:g", "x-group-mode", "fair"),
 		table("x-message-deduplication", true, "x-cache-size", int32(5))}
-	for seed := range testsize.Seeds[uint64](0, 24, 12) {
+	for seed := range testkit.Seeds[uint64](0, 24, 12) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		f := newFixtureWithRules(t, Rules(seed%3), true, append(message.Table{quorumArg}, variants[seed%4]...))
 		want := map[string]string{} // the formatted annotations by body

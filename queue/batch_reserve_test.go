@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestReserveHidesMessage checks that a reserved message is not delivered. Unreserve restores its
@@ -37,7 +37,7 @@ func TestReserveHidesMessage(t *testing.T) {
 //
 //tier:slow
 func TestRandomReservationsLoseNothing(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 60, 20) {
+	for seed := range testkit.Seeds[uint64](0, 60, 20) {
 		args := [][]any{nil, {"x-queue-type", "quorum"}, {"x-max-priority", int32(3)}}[seed%3]
 		f, rng := newFixture(t, true, table(args...)), rand.New(rand.NewPCG(seed, 1))
 		live, reserved := map[string]uint64{}, []uint64{}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -23,7 +23,7 @@ func TestArenaKeepsContents(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 5))
 	live := map[uint64]string{}
 	total := int64(0)
-	for i := range testsize.Pick(20000, 4000, 1000) {
+	for i := range testkit.Size(20000, 4000, 1000) {
 		if r.IntN(2) == 0 || len(live) > 200 {
 			for loc, body := range live {
 				c := content(body)

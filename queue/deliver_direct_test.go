@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -76,7 +76,7 @@ func (s *directSide) diff(o *directSide) string {
 // without the direct fast path. A length limit that is never reached disables the fast path.
 func TestDirectDeliveryMatchesEnqueue(t *testing.T) {
 	delivered := 0
-	for seed := range testsize.Seeds[uint64](0, 40, 10) {
+	for seed := range testkit.Seeds[uint64](0, 40, 10) {
 		var sides [2]*directSide
 		for i, args := range []message.Table{nil, table("x-max-length", int32(1e9))} {
 			sides[i] = &directSide{fixture: newFixture(t, true, args), r: rand.New(rand.NewPCG(seed, 1))}

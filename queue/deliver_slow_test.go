@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // slowSinkTest drives consumers whose sinks are usually full, with a log that is mostly on disk. It
@@ -149,7 +149,7 @@ func (p *slowSinkTest) settleSome() {
 }
 
 func TestSlowSinks(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 80, 20) {
+	for seed := range testkit.Seeds[uint64](0, 80, 20) {
 		p := &slowSinkTest{fixture: newFixture(t, seed%2 == 0, nil), r: rand.New(rand.NewPCG(seed, 2)),
 			settled: map[string]bool{}, delivered: map[string]bool{}}
 		for range 400 {

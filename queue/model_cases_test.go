@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -71,7 +71,7 @@ func TestAgainstNaiveModel(t *testing.T) {
 				"x-delivery-limit", int32(1)), quorumArg, dlx, length)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for seed := range testsize.Seeds[uint64](0, 10, 2) {
+			for seed := range testkit.Seeds[uint64](0, 10, 2) {
 				runSeed(t, seed, Rules310, c.durable, c.args)
 				if slices.Contains(c.args, quorumArg) {
 					runSeed(t, seed, Rules43, c.durable, c.args)
@@ -85,7 +85,7 @@ func TestAgainstNaiveModel(t *testing.T) {
 //
 //tier:slow
 func TestRandomArgumentsAgainstModel(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 400, 60) {
+	for seed := range testkit.Seeds[uint64](0, 400, 60) {
 		durable, args := randomArguments(rand.New(rand.NewPCG(seed, 2)))
 		runSeed(t, seed, []Rules{Rules310, Rules43}[seed%2], durable, args)
 	}

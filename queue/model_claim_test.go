@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -35,7 +35,7 @@ func TestClaimsAgainstNaiveModel(t *testing.T) {
 			"reject-publish"), quorumArg, dlx, ttl)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for seed := range testsize.Seeds[uint64](0, 12, 4) {
+			for seed := range testkit.Seeds[uint64](0, 12, 4) {
 				rules := []Rules{Rules310, Rules43}[seed%2]
 				p := &modelRunner{fixture: &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog(),
 					rules: rules, replicated: true},

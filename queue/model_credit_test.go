@@ -4,14 +4,14 @@ import (
 	"math/rand/v2"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestLinkCreditAgainstModel runs the model test with consumers that have link credit.
 //
 //tier:slow
 func TestLinkCreditAgainstModel(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 150, 30) {
+	for seed := range testkit.Seeds[uint64](0, 150, 30) {
 		durable, args := randomArguments(rand.New(rand.NewPCG(seed, 3)))
 		rules := []Rules{Rules310, Rules43}[seed%2]
 		p := &modelRunner{fixture: newFixtureWithRules(t, rules, durable, args), r: rand.New(rand.NewPCG(seed, 1)),

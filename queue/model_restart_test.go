@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -208,7 +208,7 @@ func TestRestartMatchesLosingConsumers(t *testing.T) {
 		{"single active", 3, append(table("x-single-active-consumer", true), dlx)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for seed := range testsize.Seeds[uint64](0, 6, 2) {
+			for seed := range testkit.Seeds[uint64](0, 6, 2) {
 				for steps := int(seed % 2); steps < 40; steps += 2 { // other seeds cover the steps in between
 					want := outcomeWithoutConsumers(t, c.args, seed, steps, 3)
 					compareRestart(t, c.args, seed, steps, 3, true, want)
@@ -224,7 +224,7 @@ func TestRestartMatchesLosingConsumers(t *testing.T) {
 
 // TestRestartIsInvisibleUnderChangingPolicies runs the same steps on two queues, and restarts or moves only one.
 func TestRestartIsInvisibleUnderChangingPolicies(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 100, 12) {
+	for seed := range testkit.Seeds[uint64](0, 100, 12) {
 		want, got := tracePolicyChanges(t, seed, false), tracePolicyChanges(t, seed, true)
 		for i := range want {
 			if got[i] != want[i] {

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -20,7 +20,7 @@ import (
 //
 //tier:slow
 func TestWorkModel(t *testing.T) {
-	for seed := range testsize.Seeds(*workSeeds, 100, 20) {
+	for seed := range testkit.Seeds(*workSeeds, 100, 20) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			p := newWorkRunner(t, seed)
 			for range 400 {

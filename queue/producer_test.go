@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // sendOnce publishes a transient message for each sequence in one batch, and returns how many the queue has added.
@@ -27,7 +27,7 @@ func (f *fixture) sendOnce(all ...Sequence) uint64 {
 //
 //tier:slow
 func TestProducersMatchModel(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 60, 9) {
+	for seed := range testkit.Seeds[uint64](0, 60, 9) {
 		r, kind := rand.New(rand.NewPCG(seed, 17)), []string{"classic", "quorum", "stream"}[seed%3]
 		f := newFixture(t, true, table("x-queue-type", kind))
 		known, synced := map[Sequence]uint64{}, map[Sequence]uint64{} // the number 0 holds the floor

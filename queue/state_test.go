@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // commandLog generates a random but valid command sequence. It applies the commands to a scratch
@@ -87,7 +87,7 @@ func TestStateIsDeterministic(t *testing.T) {
 }
 
 func checkDeterministic(t *testing.T, config config) {
-	for seed := range testsize.Seeds[uint64](0, 30, 10) {
+	for seed := range testkit.Seeds[uint64](0, 30, 10) {
 		log := commandLog(seed, config, 500)
 		a := newState(config, new(blockPools), func(uint32) bool { return true })
 		b := newState(config, new(blockPools), func(uint32) bool { return true })

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -234,7 +234,7 @@ func (m *streamModel) finish() {
 
 //tier:slow
 func TestStreamAgainstModel(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 60, 15) {
+	for seed := range testkit.Seeds[uint64](0, 60, 15) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			m := &streamModel{random: rand.New(rand.NewPCG(seed, 1)),
 				args: []any{"x-queue-type", "stream", segmentArgument, int32(2000)}}

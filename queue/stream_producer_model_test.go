@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -206,7 +206,7 @@ func (m *producerModel) step() {
 
 func TestForgottenProducersWriteNothingTwiceOrLate(t *testing.T) {
 	seen := map[string]int{}
-	for seed := range uint64(testsize.Pick(1000, 150, 20)) {
+	for seed := range uint64(testkit.Size(1000, 150, 20)) {
 		m := &producerModel{fixture: newFilesFixture(t), Rand: rand.New(rand.NewPCG(seed, 0)), seed: seed,
 			stored: map[[3]int64]bool{}, seen: seen}
 		for m.s = m.connect(); len(m.producers) < 6; {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -53,13 +53,13 @@ func heapInUse() int64 {
 //
 //tier:norace
 func TestProducerStateLevelsOffUnderFlink(t *testing.T) {
-	f, partitions := newFilesFixture(t), make([]*testSession, testsize.Pick(24, 2, 1))
+	f, partitions := newFilesFixture(t), make([]*testSession, testkit.Size(24, 2, 1))
 	f.q.opt.Memory.Quotas.SetWatermark(1 << 30 * 4 / 10 / 24 * int64(len(partitions)))
 	for i := range partitions {
 		partitions[i] = f.addPartition(uint64(2+i), "/")
 	}
 	before, id, peak := heapInUse(), int64(0), int64(0)
-	for hour := range testsize.Pick(26, 3, 1) {
+	for hour := range testkit.Size(26, 3, 1) {
 		for range 360 {
 			for range 32 {
 				id++
@@ -169,7 +169,7 @@ func TestRetainedAbortsAreSmall(t *testing.T) {
 }
 
 func TestPackedAbortsHideExactlyTheirBatches(t *testing.T) {
-	for seed := range uint64(testsize.Pick(30, 3, 2)) {
+	for seed := range uint64(testkit.Size(30, 3, 2)) {
 		f, random := newFilesFixture(t), rand.New(rand.NewPCG(seed, 0))
 		s, start := f.connect(), 0
 		var want []byte

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -139,7 +139,7 @@ func TestBrowseFromDisk(t *testing.T) {
 // TestBrowseChangesNothing checks that browsing a queue while it is being consumed changes neither
 // the deliveries nor their order or flags.
 func TestBrowseChangesNothing(t *testing.T) {
-	messages := testsize.Pick(20_000, 10_000, 2000)
+	messages := testkit.Size(20_000, 10_000, 2000)
 	run := func(browsing bool) (got []string) {
 		f := newFixture(t, true, message.Table{{Name: "x-expires", Value: int64(60_000)}})
 		r := rand.New(rand.NewPCG(1, 2))

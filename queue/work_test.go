@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue/selector"
 )
@@ -255,7 +255,7 @@ func TestGroupList(t *testing.T) {
 // TestGroupsReadEachMessageOnce drains many groups from disk, in both orders of publication.
 func TestGroupsReadEachMessageOnce(t *testing.T) {
 	const groups = 3000
-	each := testsize.Pick(20, 5, 2)
+	each := testkit.Size(20, 5, 2)
 	for _, mode := range []string{GroupOrdered, GroupFair} {
 		for _, interleaved := range []bool{true, false} {
 			f := newFixture(t, true, table("x-group-by", "header:key", "x-group-mode", mode))

@@ -16,8 +16,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
 )
@@ -138,7 +137,7 @@ func startNumberedStream(ctx context.Context, t *testing.T, queue string, from, 
 	})
 	s.publishing.Go(func() {
 		// At the full size, every sync of a slow disk overlaps a publish.
-		pace := time.Tick(testsize.Pick[time.Duration](10, 250, 250) * time.Millisecond)
+		pace := time.Tick(testkit.Size[time.Duration](10, 250, 250) * time.Millisecond)
 		for ctx.Err() == nil {
 			sent, err := publisher.PublishWithDeferredConfirm("", queue, false, false,
 				client.Publishing{Body: fmt.Append(nil, s.confirmed.Load())})
@@ -183,7 +182,7 @@ func (s *numberedStream) close() {
 //
 //tier:slow
 func TestLeadersSpreadWithoutRedeliveries(t *testing.T) {
-	testbubble.Run(t, testLeadersSpreadWithoutRedeliveries)
+	testkit.RunVirtual(t, testLeadersSpreadWithoutRedeliveries)
 }
 
 func testLeadersSpreadWithoutRedeliveries(t *testing.T) {
@@ -253,7 +252,7 @@ func testLeadersSpreadWithoutRedeliveries(t *testing.T) {
 
 // TestRebalancingPauses checks that no leader moves while one node, which neither coordinates nor
 // leads, has rebalancing turned off, is drained, or has an alarm.
-func TestRebalancingPauses(t *testing.T) { testbubble.Run(t, testRebalancingPauses) }
+func TestRebalancingPauses(t *testing.T) { testkit.RunVirtual(t, testRebalancingPauses) }
 
 func testRebalancingPauses(t *testing.T) {
 	options := seededOptions(t, 3, server.Balancing{LeaderRebalancingDelay: rebalancingDelay})

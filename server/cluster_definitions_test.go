@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -50,7 +50,7 @@ func awaitSpreadDefinitions(t *testing.T, n *server.Server, limit int) {
 // Nodes that start together wait for each other before they create queues, with or without a hint.
 func TestDefinitionsAreSpreadAtFirstStart(t *testing.T) {
 	for _, hint := range []int{0, 3} {
-		testbubble.RunCase(t, fmt.Sprint("hint=", hint), func(t *testing.T) {
+		testkit.RunVirtualCase(t, fmt.Sprint("hint=", hint), func(t *testing.T) {
 			b := server.Balancing{DisableLeaderRebalancing: true, TargetClusterSize: hint}
 			awaitSpreadDefinitions(t, startTogether(t, withDefinitions(t, seededOptions(t, 3, b)))[0], 3)
 		})
@@ -60,7 +60,7 @@ func TestDefinitionsAreSpreadAtFirstStart(t *testing.T) {
 // A node that served clients before it has its queues would confirm their publishes and drop them.
 // So it starts with all queues when the second node has joined, even if that node has no definitions.
 func TestDefinitionsWaitForTheHintedNodes(t *testing.T) {
-	testbubble.Run(t, testDefinitionsWaitForTheHintedNodes)
+	testkit.RunVirtual(t, testDefinitionsWaitForTheHintedNodes)
 }
 
 func testDefinitionsWaitForTheHintedNodes(t *testing.T) {
@@ -104,7 +104,7 @@ func testDefinitionsWaitForTheHintedNodes(t *testing.T) {
 
 // A cluster does not wait forever for a missing node, and does not wait again after a restart.
 func TestDefinitionsAreImportedWithoutAMissingNode(t *testing.T) {
-	testbubble.Run(t, testDefinitionsAreImportedWithoutAMissingNode)
+	testkit.RunVirtual(t, testDefinitionsAreImportedWithoutAMissingNode)
 }
 
 func testDefinitionsAreImportedWithoutAMissingNode(t *testing.T) {

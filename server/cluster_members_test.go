@@ -11,8 +11,7 @@ import (
 	client "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testbubble"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -38,7 +37,7 @@ func stop(t *testing.T, s *server.Server) {
 	}
 }
 
-func TestJoinAndLeaveCluster(t *testing.T) { testbubble.Run(t, testJoinAndLeaveCluster) }
+func TestJoinAndLeaveCluster(t *testing.T) { testkit.RunVirtual(t, testJoinAndLeaveCluster) }
 
 func testJoinAndLeaveCluster(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")
@@ -76,7 +75,7 @@ func testJoinAndLeaveCluster(t *testing.T) {
 
 // TestForgottenNode checks that a removed node serves no clients until it is reset, whether it
 // learns of its removal at startup or later.
-func TestForgottenNode(t *testing.T) { testbubble.Run(t, testForgottenNode) }
+func TestForgottenNode(t *testing.T) { testkit.RunVirtual(t, testForgottenNode) }
 
 func testForgottenNode(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")
@@ -126,7 +125,7 @@ func testForgottenNode(t *testing.T) {
 
 // TestClusterDrain checks that a node in maintenance mode hands over the leadership of its quorum
 // queues, and leads no new ones until it is revived.
-func TestClusterDrain(t *testing.T) { testbubble.Run(t, testClusterDrain) }
+func TestClusterDrain(t *testing.T) { testkit.RunVirtual(t, testClusterDrain) }
 
 func testClusterDrain(t *testing.T) {
 	nodes := startCluster(t, 3)
@@ -161,7 +160,7 @@ func testClusterDrain(t *testing.T) {
 	}
 	declare(nodes[1], "d", "balanced")
 	leadsAfterElection := func() int {
-		return testwait.Value(t, "the new queue has a leader", leads, func(count int) bool { return count >= 0 })
+		return testkit.Await(t, "the new queue has a leader", leads, func(count int) bool { return count >= 0 })
 	}
 	if leadsAfterElection() != 0 {
 		t.Error("a node in maintenance leads a queue")

@@ -10,7 +10,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -75,7 +75,7 @@ func expectLosses(t *testing.T, want string, losses []server.QueueLoss, err erro
 
 // TestEmptiedNodeRejoins checks the case in which the node that bootstrapped the cluster loses its
 // disk. Its only seed is itself, so it learns of the cluster only when the other member dials it.
-func TestEmptiedNodeRejoins(t *testing.T) { testbubble.Run(t, testEmptiedNodeRejoins) }
+func TestEmptiedNodeRejoins(t *testing.T) { testkit.RunVirtual(t, testEmptiedNodeRejoins) }
 
 func testEmptiedNodeRejoins(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")
@@ -104,7 +104,7 @@ func awaitVoter(t *testing.T, n *server.Server) {
 
 // TestResetNodeDoesNotRejoin checks that a node without seeds stays out of its old cluster after a
 // reset.
-func TestResetNodeDoesNotRejoin(t *testing.T) { testbubble.Run(t, testResetNodeDoesNotRejoin) }
+func TestResetNodeDoesNotRejoin(t *testing.T) { testkit.RunVirtual(t, testResetNodeDoesNotRejoin) }
 
 func testResetNodeDoesNotRejoin(t *testing.T) {
 	_, second, _, b := startPair(t)
@@ -121,7 +121,7 @@ func testResetNodeDoesNotRejoin(t *testing.T) {
 
 // TestLastReplica checks that an empty node cannot replace the member that has the only replica of
 // a queue. Removing that member lists the queue as a loss and deletes it.
-func TestLastReplica(t *testing.T) { testbubble.Run(t, testLastReplica) }
+func TestLastReplica(t *testing.T) { testkit.RunVirtual(t, testLastReplica) }
 
 func testLastReplica(t *testing.T) {
 	first, second, a, b := startPair(t)
@@ -158,7 +158,7 @@ func testLastReplica(t *testing.T) {
 
 // TestLeavePair checks that when one of two voters leaves, the other keeps working, also after a
 // restart.
-func TestLeavePair(t *testing.T) { testbubble.Run(t, testLeavePair) }
+func TestLeavePair(t *testing.T) { testkit.RunVirtual(t, testLeavePair) }
 
 func testLeavePair(t *testing.T) {
 	first, second, a, b := startPair(t)
@@ -186,7 +186,7 @@ func testLeavePair(t *testing.T) {
 
 // TestRenamedNode checks that a member refuses to start under another name. After force_boot
 // --alone it accepts that name and any later one, and keeps its queues.
-func TestRenamedNode(t *testing.T) { testbubble.Run(t, testRenamedNode) }
+func TestRenamedNode(t *testing.T) { testkit.RunVirtual(t, testRenamedNode) }
 
 func testRenamedNode(t *testing.T) {
 	first, second, a, b := startPair(t)

@@ -6,14 +6,14 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
 // TestForcedNodeKeepsItsQueues restores a node from a backup and forces it to start while the other
 // node still has the metadata Raft log. That log's snapshot is older than the restored node's
 // queue, which must survive.
-func TestForcedNodeKeepsItsQueues(t *testing.T) { testbubble.Run(t, testForcedNodeKeepsItsQueues) }
+func TestForcedNodeKeepsItsQueues(t *testing.T) { testkit.RunVirtual(t, testForcedNodeKeepsItsQueues) }
 
 func testForcedNodeKeepsItsQueues(t *testing.T) {
 	first, second, a, b := startPair(t)

@@ -6,14 +6,14 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
 )
 
 // A node whose disk fails while it waits for redundancy must not open its ports.
 func TestDiskFailsDuringWaitForRedundancy(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		options := seededOptions(t, 3, server.Balancing{DisableLeaderRebalancing: true})
 		startTogether(t, options[:2])
 		var broken atomic.Bool

@@ -13,9 +13,7 @@ import (
 	client "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/iolock"
-	"github.com/leveretmq/leveret/internal/testbubble"
-	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -31,10 +29,10 @@ var nodeNames = []string{"n0@127.0.0.1", "n1@127.0.0.1", "n2@127.0.0.1"}
 func clusterNodeOptions(t *testing.T, name string) (server.Options, string) {
 	t.Helper()
 	o := server.Options{DataDir: t.TempDir(), NodeName: name + "@127.0.0.1",
-		HTTP: testbubble.FreeAddress(t), Metrics: "127.0.0.1:0",
+		HTTP: testkit.FreeAddress(t), Metrics: "127.0.0.1:0",
 		Logger:  slog.New(slog.NewTextHandler(t.Output(), nil)).With("node", name),
-		Cluster: server.Cluster{Listen: testbubble.FreeAddress(t), Secret: []byte("secret")}}
-	o.Trial.Network = testbubble.Network()
+		Cluster: server.Cluster{Listen: testkit.FreeAddress(t), Secret: []byte("secret")}}
+	o.Trial.Network = testkit.ServerNetwork()
 	return o, o.Cluster.Listen
 }
 
@@ -81,8 +79,8 @@ func startCluster(t *testing.T, count int) []*server.Server {
 }
 
 var (
-	await     = testwait.Eventually
-	apiClient = testnet.HTTPClient(testwait.Limit)
+	await     = testkit.Eventually
+	apiClient = testkit.HTTPClient(testkit.WaitLimit)
 )
 
 // getJSON sends a GET request to a node's management API and decodes the response.
@@ -102,7 +100,7 @@ func getJSON[T any](t *testing.T, n *server.Server, path string) (response T) {
 func dialNode(t *testing.T, n *server.Server) (*client.Connection, *client.Channel) {
 	t.Helper()
 	c, err := client.DialConfig(n.URL(), client.Config{
-		Dial: func(_, address string) (net.Conn, error) { return testnet.Dial(address) }})
+		Dial: func(_, address string) (net.Conn, error) { return testkit.Dial(address) }})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 )
@@ -17,7 +17,7 @@ import (
 // are checked if they are sent, that TCP listeners still require them, and that Shutdown removes
 // the socket file.
 func TestControlSocket(t *testing.T) {
-	path := filepath.Join(testport.SocketDir(t), "ctl.sock")
+	path := filepath.Join(testkit.SocketDir(t), "ctl.sock")
 	if err := os.WriteFile(path, []byte("stale file"), 0o666); err != nil {
 		t.Fatal(err)
 	}

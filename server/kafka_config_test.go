@@ -10,7 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -27,7 +27,7 @@ func declareLegacyTopic(t *testing.T, s *server.Server, name string) {
 }
 
 func TestTopicConfigurationInCluster(t *testing.T) {
-	testbubble.Run(t, testTopicConfigurationInCluster)
+	testkit.RunVirtual(t, testTopicConfigurationInCluster)
 }
 
 func testTopicConfigurationInCluster(t *testing.T) {
@@ -101,7 +101,9 @@ func testTopicConfigurationInCluster(t *testing.T) {
 	}
 }
 
-func TestNodeMissesALongerRetention(t *testing.T) { testbubble.Run(t, testNodeMissesALongerRetention) }
+func TestNodeMissesALongerRetention(t *testing.T) {
+	testkit.RunVirtual(t, testNodeMissesALongerRetention)
+}
 
 func testNodeMissesALongerRetention(t *testing.T) {
 	options := seededOptions(t, 3, server.Balancing{})

@@ -18,15 +18,14 @@ import (
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testbubble"
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
 func dialKafka(t *testing.T, addr string) net.Conn {
 	t.Helper()
-	nc, err := testnet.Dial(addr)
+	nc, err := testkit.Dial(addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -210,7 +209,7 @@ func TestCompactedTopicIsReportedAfterARestart(t *testing.T) {
 }
 
 // TestKafkaFindingsInCluster has two nodes with the same advertised address, and one without the plugin.
-func TestKafkaFindingsInCluster(t *testing.T) { testbubble.Run(t, testKafkaFindingsInCluster) }
+func TestKafkaFindingsInCluster(t *testing.T) { testkit.RunVirtual(t, testKafkaFindingsInCluster) }
 
 func testKafkaFindingsInCluster(t *testing.T) {
 	options := seededOptions(t, 3, server.Balancing{})

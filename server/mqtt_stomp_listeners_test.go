@@ -16,11 +16,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 	"github.com/leveretmq/leveret/internal/testkit/wstest"
-	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -245,7 +244,7 @@ func TestAnonymousMQTTAndSTOMPClientsCanBeRefused(t *testing.T) {
 
 func TestImportedMQTTParametersSelectTheVHost(t *testing.T) {
 	t.Parallel()
-	port, file := testport.Reserve(t), filepath.Join(t.TempDir(), "definitions.json")
+	port, file := testkit.ReservePort(t), filepath.Join(t.TempDir(), "definitions.json")
 	var vhosts, permissions []string
 	for _, name := range []string{"by-port", "by-certificate"} {
 		vhosts = append(vhosts, `{"name": "`+name+`"}`)
@@ -317,7 +316,7 @@ func TestWillsAreStoredAtShutdown(t *testing.T) {
 
 // TestMQTTStateOnNodesWithoutMQTT checks that a node without MQTT listeners can lead retained messages and wills.
 func TestMQTTStateOnNodesWithoutMQTT(t *testing.T) {
-	testbubble.Run(t, testMQTTStateOnNodesWithoutMQTT)
+	testkit.RunVirtual(t, testMQTTStateOnNodesWithoutMQTT)
 }
 
 func testMQTTStateOnNodesWithoutMQTT(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
@@ -99,7 +99,7 @@ func TestMQTTPropertiesOnStandaloneNode(t *testing.T) {
 	checkMQTTPaths(t, s, s, s)
 }
 
-func TestMQTTPropertiesInCluster(t *testing.T) { testbubble.Run(t, testMQTTPropertiesInCluster) }
+func TestMQTTPropertiesInCluster(t *testing.T) { testkit.RunVirtual(t, testMQTTPropertiesInCluster) }
 
 func testMQTTPropertiesInCluster(t *testing.T) {
 	options := seededOptions(t, 3, server.Balancing{DisableLeaderRebalancing: true})

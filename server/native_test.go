@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -91,7 +91,7 @@ func TestEnvelopeOnStandaloneNode(t *testing.T) {
 	checkEnvelopePaths(t, c, c, c)
 }
 
-func TestEnvelopeInCluster(t *testing.T) { testbubble.Run(t, testEnvelopeInCluster) }
+func TestEnvelopeInCluster(t *testing.T) { testkit.RunVirtual(t, testEnvelopeInCluster) }
 
 func testEnvelopeInCluster(t *testing.T) {
 	nodes := startCluster(t, 3)

@@ -12,14 +12,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestControlSocketChecksPeerUID checks that only root and the node's user can connect, regardless
 // of the file's mode, and that refusals are logged.
 func TestControlSocketChecksPeerUID(t *testing.T) {
 	var log bytes.Buffer // read only after the accept loop has exited
-	c, err := openControl(filepath.Join(testport.SocketDir(t), "s"), slog.New(slog.NewTextHandler(&log, nil)))
+	c, err := openControl(filepath.Join(testkit.SocketDir(t), "s"), slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}

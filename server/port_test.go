@@ -17,22 +17,21 @@ import (
 	"time"
 	"weak"
 
-	"github.com/leveretmq/leveret/internal/testport"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
 // newPort returns options for a standalone node whose Port fails the test at a join.
 func newPort(t *testing.T, secret string) server.Options {
 	t.Helper()
-	dir := testport.SocketDir(t)
+	dir := testkit.SocketDir(t)
 	o := server.Options{DataDir: dir, NodeName: "a@127.0.0.1", ControlSocket: filepath.Join(dir, "s")}
 	port := server.NewPort(o.ControlSocket, func(node string) error {
 		t.Errorf("%s was taken for a joining node", node)
 		return nil
 	}, slog.New(slog.DiscardHandler))
 	t.Cleanup(port.Close)
-	o.Cluster = server.Cluster{Port: port, DefaultListen: testport.Addresses(t, 1)[0], Secret: []byte(secret)}
+	o.Cluster = server.Cluster{Port: port, DefaultListen: testkit.ReserveAddresses(t, 1)[0], Secret: []byte(secret)}
 	return o
 }
 
@@ -132,7 +131,7 @@ func TestPortDoesNotKeepAStoppedNodeInMemory(t *testing.T) {
 				t.Fatal(err)
 			}
 			stopped := weak.Make(s)
-			testwait.Eventually(t, "the stopped node is freed", func() bool {
+			testkit.Eventually(t, "the stopped node is freed", func() bool {
 				runtime.GC()
 				return stopped.Value() == nil
 			})

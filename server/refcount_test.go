@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -357,7 +357,7 @@ func (m *randomClient) drain() {
 
 // TestEveryRefIsReleasedOnce restarts cleanly between runs.
 func TestEveryRefIsReleasedOnce(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 6, 2) {
+	for seed := range testkit.Seeds[uint64](0, 6, 2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -387,7 +387,7 @@ func TestEveryRefIsReleasedOnce(t *testing.T) {
 // TestEveryRefIsReleasedOnceAfterCrash cuts the power during each run, so that recovery has to
 // rebuild the counts.
 func TestEveryRefIsReleasedOnceAfterCrash(t *testing.T) {
-	seeds := testsize.Seeds[uint64](0, 12, 4)
+	seeds := testkit.Seeds[uint64](0, 12, 4)
 	if os.Getenv("LEVERET_CRASH") == "all" {
 		seeds = 500
 	}
@@ -429,7 +429,7 @@ func TestEveryRefIsReleasedOnceAfterCrash(t *testing.T) {
 // oldest segment's live records. Recovery then finds two copies of these records and must use the
 // newer one. The older copy must not be relocated and released again.
 func TestCrashWhileReclaiming(t *testing.T) {
-	for last := 60; last < 240; last += testsize.Pick(4, 12, 36) {
+	for last := 60; last < 240; last += testkit.Size(4, 12, 36) {
 		synctest.Test(t, func(t *testing.T) {
 			n, rng := newNode(t), rand.New(rand.NewPCG(uint64(last), 1))
 			n.fs.SetFault(func(call int, _, _ string) error {

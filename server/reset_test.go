@@ -12,7 +12,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -92,7 +92,7 @@ func TestInterruptedResetIsFinished(t *testing.T) {
 		for _, at := range []string{"history-index", "log", "stream", "cluster", "restored", "reset-incomplete*"} {
 			for _, again := range []bool{false, true} {
 				t.Run(fmt.Sprintf("member=%v,at=%s,again=%v", member, at, again), func(t *testing.T) {
-					testbubble.Run(t, func(t *testing.T) {
+					testkit.RunVirtual(t, func(t *testing.T) {
 						o := nodeWithData(t, member)
 						interruptReset(t, o.DataDir, at)
 						if again {
@@ -110,7 +110,7 @@ func TestInterruptedResetIsFinished(t *testing.T) {
 
 // TestStaleResetMarker checks that a marker deletes nothing in a directory that got new data after the reset, as it
 // does from a build that ignores the marker.
-func TestStaleResetMarker(t *testing.T) { testbubble.Run(t, testStaleResetMarker) }
+func TestStaleResetMarker(t *testing.T) { testkit.RunVirtual(t, testStaleResetMarker) }
 
 func testStaleResetMarker(t *testing.T) {
 	o := nodeWithData(t, false)
@@ -127,7 +127,9 @@ func testStaleResetMarker(t *testing.T) {
 }
 
 // TestSalvageDoesNotFinishReset checks that --salvage deletes nothing, and that the advice of its error works.
-func TestSalvageDoesNotFinishReset(t *testing.T) { testbubble.Run(t, testSalvageDoesNotFinishReset) }
+func TestSalvageDoesNotFinishReset(t *testing.T) {
+	testkit.RunVirtual(t, testSalvageDoesNotFinishReset)
+}
 
 func testSalvageDoesNotFinishReset(t *testing.T) {
 	o := nodeWithData(t, false)
@@ -148,7 +150,7 @@ func testSalvageDoesNotFinishReset(t *testing.T) {
 }
 
 // TestResetEmptiesMountPoint checks that a directory that cannot be removed does not prevent every later start.
-func TestResetEmptiesMountPoint(t *testing.T) { testbubble.Run(t, testResetEmptiesMountPoint) }
+func TestResetEmptiesMountPoint(t *testing.T) { testkit.RunVirtual(t, testResetEmptiesMountPoint) }
 
 func testResetEmptiesMountPoint(t *testing.T) {
 	o := nodeWithData(t, false)
@@ -167,7 +169,7 @@ func testResetEmptiesMountPoint(t *testing.T) {
 // TestFailedForceStartLeavesNoInstruction checks that the instruction gets its name only once it is complete. An empty
 // file would make the next start accept stale data.
 func TestFailedForceStartLeavesNoInstruction(t *testing.T) {
-	testbubble.Run(t, testFailedForceStartLeavesNoInstruction)
+	testkit.RunVirtual(t, testFailedForceStartLeavesNoInstruction)
 }
 
 func testFailedForceStartLeavesNoInstruction(t *testing.T) {

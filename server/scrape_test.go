@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestScrapeAllocatesLittlePerQueue bounds the bytes that each metrics endpoint allocates per
@@ -30,7 +30,7 @@ func TestScrapeAllocatesLittlePerQueue(t *testing.T) {
 			t.Error(err)
 		}
 	}()
-	few, more := 1000, testsize.Pick(20_000, 5000, 5000)
+	few, more := 1000, testkit.Size(20_000, 5000, 5000)
 	allocated := func(path string) int64 {
 		const rounds = 5
 		// After a collection or on another processor, the pool may have no compressor, which takes a megabyte.

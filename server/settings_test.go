@@ -9,7 +9,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -58,7 +58,7 @@ func TestAccessLog(t *testing.T) {
 }
 
 // TestConfigProblemsInCluster checks that a node reports the configuration problems of its peers.
-func TestConfigProblemsInCluster(t *testing.T) { testbubble.Run(t, testConfigProblemsInCluster) }
+func TestConfigProblemsInCluster(t *testing.T) { testkit.RunVirtual(t, testConfigProblemsInCluster) }
 
 func testConfigProblemsInCluster(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")
@@ -77,7 +77,7 @@ func testConfigProblemsInCluster(t *testing.T) {
 }
 
 // TestRefusedInterNodePort checks that neither a join nor stored membership opens the port.
-func TestRefusedInterNodePort(t *testing.T) { testbubble.Run(t, testRefusedInterNodePort) }
+func TestRefusedInterNodePort(t *testing.T) { testkit.RunVirtual(t, testRefusedInterNodePort) }
 
 func testRefusedInterNodePort(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/server"
 )
@@ -13,7 +13,7 @@ import (
 // TestStreamMetadataNamesReachableNodes checks that clients are directed only to nodes that accept
 // stream connections.
 func TestStreamMetadataNamesReachableNodes(t *testing.T) {
-	testbubble.Run(t, testStreamMetadataNamesReachableNodes)
+	testkit.RunVirtual(t, testStreamMetadataNamesReachableNodes)
 }
 
 func testStreamMetadataNamesReachableNodes(t *testing.T) {

@@ -16,9 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
-	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -29,7 +28,7 @@ var anyLoopbackPort = []server.Listener{{Addr: "127.0.0.1:0"}}
 // the client certificate.
 func openStream(t *testing.T, addr string, config *tls.Config) (*streamtest.Client, error) {
 	t.Helper()
-	nc, err := testnet.Dial(addr)
+	nc, err := testkit.Dial(addr)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +96,7 @@ func TestStreamOptionsReachClients(t *testing.T) {
 // TestStreamPortInUse also checks that an optional stream listener does not take the port of another
 // listener of the same node.
 func TestStreamPortInUse(t *testing.T) {
-	addr := testport.Addresses(t, 1)[0]
+	addr := testkit.ReserveAddresses(t, 1)[0]
 	o := server.Options{HTTP: addr, Stream: server.Stream{Listeners: []server.Listener{{Addr: addr}}}}
 	_, err := server.Start(t.Context(), o)
 	if e, ok := errors.AsType[*server.ListenError](err); !ok || e.Protocol != "stream" {
@@ -115,7 +114,7 @@ func TestStreamPortInUse(t *testing.T) {
 }
 
 func TestStreamCanBeSwitched(t *testing.T) {
-	addr := testport.Addresses(t, 1)[0]
+	addr := testkit.ReserveAddresses(t, 1)[0]
 	s := start(t, server.Options{HTTP: "127.0.0.1:0",
 		Stream: server.Stream{Listeners: []server.Listener{{Addr: addr}}, Disabled: true}})
 	requireClosed := func(when string) {

@@ -14,8 +14,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testsize"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -56,7 +55,7 @@ func (n *node) readAll(s *broker.Session, name, tag string) int {
 // Every durable message must be recovered exactly once, and a reader must resume no later than its
 // last acknowledged offset.
 func TestStreamSurvivesPowerCuts(t *testing.T) {
-	for cut := 10; cut < 400; cut += testsize.Pick(13, 52, 130) {
+	for cut := 10; cut < 400; cut += testkit.Size(13, 52, 130) {
 		t.Run(fmt.Sprint("call ", cut), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { checkStreamAfterPowerCut(t, cut) })
@@ -226,5 +225,5 @@ func fillStream(t *testing.T, s *Server, name string) {
 // awaitFiles waits until files returns want names.
 func awaitFiles(t *testing.T, files func() []string, want int) {
 	t.Helper()
-	testwait.Value(t, fmt.Sprint(want, " files"), files, func(got []string) bool { return len(got) == want })
+	testkit.Await(t, fmt.Sprint(want, " files"), files, func(got []string) bool { return len(got) == want })
 }

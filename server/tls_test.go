@@ -20,7 +20,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -343,7 +343,7 @@ func TestBadClientsDoNotBlockTLSListener(t *testing.T) {
 		t.Error(err)
 	}
 	for _, c := range []net.Conn{plaintext, send(impatient, "")} {
-		c.SetDeadline(time.Now().Add(testwait.Limit))
+		c.SetDeadline(time.Now().Add(testkit.WaitLimit))
 		if _, err := io.Copy(io.Discard, c); errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Error("the socket stays open")
 		}

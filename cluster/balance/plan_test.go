@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestLimit(t *testing.T) {
@@ -85,7 +85,7 @@ func settle(t *testing.T, nodes []Node, queues []Queue) (steps []Step) {
 // For any cluster, the steps are permitted and end. A balanced cluster gets no step, and a cluster
 // without restrictions becomes balanced.
 func TestNextProperties(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 2000, 500) {
+	for seed := range testkit.Seeds[uint64](0, 2000, 500) {
 		restricted := seed%2 == 1
 		nodes, queues := randomCluster(rand.New(rand.NewPCG(seed, 0)), restricted)
 		before := excess(nodes, queues)

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // zonesOf gives node i the zone letters[i].
@@ -58,7 +58,7 @@ func crowding(z meta.Zones, nodes []uint64) (sum int) {
 
 // No step makes a spread worse, and the steps end when no permitted move would improve one.
 func TestRepairAndLeaderBalancingEndTogether(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 3000, 300) {
+	for seed := range testkit.Seeds[uint64](0, 3000, 300) {
 		r, restricted := rand.New(rand.NewPCG(seed, 1)), seed%2 == 1
 		nodes, queues := randomCluster(r, restricted)
 		tags := []meta.Zones{randomZones(r, len(nodes)), randomZones(r, len(nodes)), nil}[:1+r.IntN(3)]

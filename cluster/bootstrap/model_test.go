@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // world is one state of a model in which nodes form a cluster by this package's rules. The network
@@ -388,7 +388,7 @@ type scenario struct {
 // messages, wait, stop, lose a disk, and be forced to bootstrap. There must never be two live
 // clusters.
 func TestAllInterleavings(t *testing.T) {
-	agreeing := testsize.Pick("abc abc abc", "ab ab", "ab ab")
+	agreeing := testkit.Size("abc abc abc", "ab ab", "ab ab")
 	scenarios := []scenario{
 		{name: "one stops and may lose its disk", lists: agreeing, stops: 1, wipes: 1},
 		{name: "another one has data", lists: agreeing, data: "b"},
@@ -431,7 +431,7 @@ func TestAllInterleavings(t *testing.T) {
 // and a node that stops and may lose its disk, or a lossless network with data and forced
 // bootstraps.
 func TestFiveNodes(t *testing.T) {
-	walks, bootstrapped := testsize.Pick(100, 20, 10), 0
+	walks, bootstrapped := testkit.Size(100, 20, 10), 0
 	if *thorough {
 		walks = 40_000
 	}

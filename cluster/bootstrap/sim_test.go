@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 var (
@@ -21,7 +21,7 @@ var (
 // expects them to form one cluster. Then one node, usually the first, loses its disk and must
 // rejoin that cluster.
 func TestSim(t *testing.T) {
-	for n := *seed; n < *seed+uint64(testsize.Seeds(*seeds, 20, 6)); n++ {
+	for n := *seed; n < *seed+uint64(testkit.Seeds(*seeds, 20, 6)); n++ {
 		synctest.Test(t, func(t *testing.T) {
 			s := &simulation{testEnv: newTestEnv(t), r: rand.New(rand.NewPCG(n, 0))}
 			s.run()

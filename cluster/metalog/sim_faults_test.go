@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/metalog"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 var (
@@ -209,7 +209,7 @@ func simulate(seed uint64, nodes int) (violations []string, summary string) {
 //tier:slow
 func TestSimulation(t *testing.T) {
 	for _, nodes := range []int{3, 5} {
-		for seed := *firstSeed; seed < *firstSeed+testsize.Seeds(*seeds, 2, 1); seed++ {
+		for seed := *firstSeed; seed < *firstSeed+testkit.Seeds(*seeds, 2, 1); seed++ {
 			synctest.Test(t, func(t *testing.T) {
 				violations, sum := simulate(uint64(seed), nodes)
 				t.Logf("%d nodes, seed %d: %s", nodes, seed, sum)

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/cluster/metalog"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -76,7 +76,7 @@ func TestWALSurvivesReopen(t *testing.T) {
 // The power fails at a random file system call. All records that were synced since the last Replace
 // must survive, and any later records must follow them without a gap.
 func TestWALKeepsSyncedRecordsAfterPowerCuts(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 300, 60) {
+	for seed := range testkit.Seeds[uint64](0, 300, 60) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		fsys := persistence.NewMemoryFS()
 		synced, next := -1, 0

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -83,7 +83,7 @@ func (n *standaloneBroker) Relocate(pos uint64, refs []uint64, move func([]uint6
 //
 //tier:slow
 func TestAdoptionSurvivesPowerCuts(t *testing.T) {
-	for seed := range max(testsize.Seeds(*seeds, 10, 3), testsize.Pick[uint64](3, 3, 2)) {
+	for seed := range max(testkit.Seeds(*seeds, 10, 3), testkit.Size[uint64](3, 3, 2)) {
 		synctest.Test(t, func(t *testing.T) { runAdoption(t, seed) })
 		if t.Failed() {
 			t.Fatalf("seed %d", seed)

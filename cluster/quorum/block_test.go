@@ -7,13 +7,13 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // The differences within a block take every width and both signs.
 func TestBlocksMatchAMap(t *testing.T) {
 	attrOf := func(seq uint64) []byte { return bytes.Repeat([]byte{byte(seq)}, int(seq%30)) }
-	for seed := range testsize.Seeds[uint64](0, 40, 10) {
+	for seed := range testkit.Seeds[uint64](0, 40, 10) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		near := func(base uint64) uint64 {
 			bits := random.UintN(uint(seed) + 2)

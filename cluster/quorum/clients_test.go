@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -233,7 +233,7 @@ func (tn *testNode) runClient(q *queue.Queue) {
 	if tn.incarnation%2 == 0 {
 		b.Deferrable()
 	}
-	maxPause := testsize.Pick(30, 90, 90) // milliseconds; this traffic is most of the cost of a test
+	maxPause := testkit.Size(30, 90, 90) // milliseconds; this traffic is most of the cost of a test
 	for {
 		select {
 		case <-tn.off:

@@ -10,7 +10,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -18,7 +18,7 @@ import (
 // simulation runs whole nodes, whose packages import this one.
 
 // Seeds returns the range of seeds that the flags -seed and -seeds select.
-func Seeds() (from, count uint64) { return *firstSeed, testsize.Seeds(*seeds, 10, 2) }
+func Seeds() (from, count uint64) { return *firstSeed, testkit.Seeds(*seeds, 10, 2) }
 
 // KeepEntries lowers Options.RetainedEntries, so that replicas often need a snapshot. It must be
 // called before RestoreReplicas.

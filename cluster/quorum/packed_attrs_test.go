@@ -7,12 +7,12 @@ import (
 	"runtime"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // Catch-up and recovery store messages in any order, and a message may be stored twice.
 func TestPackedAttributesMatchAMap(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 20, 5) {
+	for seed := range testkit.Seeds[uint64](0, 20, 5) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		s, want := newAppliedState(), map[uint64][]byte{}
 		for pos := uint64(1); pos <= 5000; pos++ {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/remote"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 	pb "go.etcd.io/raft/v3/raftpb"
 )
@@ -304,7 +304,7 @@ func TestRoundsGoImmediatelyOnlyToTheFasterFollower(t *testing.T) {
 // TestIdleGroupUnderFaults injects faults into a group without clients, whose requests would wake it.
 // After each fault, the group must find one leader, converge and quiesce by itself.
 func TestIdleGroupUnderFaults(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+testsize.Seeds(*seeds, 10, 3) && !t.Failed(); seed++ {
+	for seed := *firstSeed; seed < *firstSeed+testkit.Seeds(*seeds, 10, 3) && !t.Failed(); seed++ {
 		synctest.Test(t, func(t *testing.T) {
 			tc := newTestCluster(seed)
 			tc.noClients = true

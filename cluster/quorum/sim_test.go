@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -30,7 +30,7 @@ func TestPowerCuts(t *testing.T) {
 	for i := range uint64(parallelClusters) {
 		t.Run(fmt.Sprint(i), func(t *testing.T) {
 			t.Parallel()
-			for n := i; n < testsize.Seeds(*seeds, 10, 3); n += parallelClusters {
+			for n := i; n < testkit.Seeds(*seeds, 10, 3); n += parallelClusters {
 				if synctest.Test(t, func(t *testing.T) { simulate(t, *firstSeed+n) }); t.Failed() {
 					t.Fatalf("seed %d", *firstSeed+n)
 				}

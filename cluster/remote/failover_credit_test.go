@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -102,7 +102,7 @@ func TestFailoverSimWithLinkCredit(t *testing.T) {
 		"single active": {quorum, {Name: "x-single-active-consumer", Value: true}},
 		"sole consumer": {quorum},
 	} {
-		for i := range uint64(testsize.Seeds(*seeds, 20, 6)) {
+		for i := range uint64(testkit.Seeds(*seeds, 20, 6)) {
 			t.Run(fmt.Sprint(name, "/", *seed+i), func(t *testing.T) {
 				w := newWorld(t, *seed+i, args)
 				w.linkCredit, w.soleConsumer = true, name == "sole consumer"

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -269,7 +269,7 @@ func TestFailoverSim(t *testing.T) {
 		{"refuses", message.Table{quorum, {Name: "x-max-length", Value: int32(10)}, {Name: "x-overflow", Value: "reject-publish"}}},
 	} {
 		t.Run(k.name, func(t *testing.T) {
-			for i := range uint64(testsize.Seeds(*seeds, 20, 6)) {
+			for i := range uint64(testkit.Seeds(*seeds, 20, 6)) {
 				t.Run(fmt.Sprint(*seed+i), func(t *testing.T) {
 					w := newWorld(t, *seed+i, k.args)
 					for range 3000 {

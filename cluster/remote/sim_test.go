@@ -14,7 +14,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/transport"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -308,7 +308,7 @@ func (s *sim) drain(r *testConsumer) {
 
 // Clients of one node use a queue on another node over an unreliable connection.
 func TestSim(t *testing.T) {
-	for i := range uint64(testsize.Seeds(*seeds, 20, 6)) {
+	for i := range uint64(testkit.Seeds(*seeds, 20, 6)) {
 		t.Run(fmt.Sprint(*seed+i), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				rng := rand.New(rand.NewPCG(*seed+i, 1))

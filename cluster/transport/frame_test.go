@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // filledBody returns size bytes that all have the value byte(seq).
@@ -91,7 +91,7 @@ func TestFramesOfAllSizes(t *testing.T) {
 //
 //tier:slow
 func TestSendQueueMatchesModel(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 200, 30) {
+	for seed := range testkit.Seeds[uint64](0, 200, 30) {
 		random := rand.New(rand.NewPCG(seed, 1))
 		l := sendQueue{lane: laneSequenced}
 		var received [][]byte // each frame as it was first written

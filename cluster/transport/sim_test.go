@@ -15,7 +15,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/transport"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 var (
@@ -188,7 +188,7 @@ func (n *node) restart(network *transporttest.Net, other string) {
 // arrive at most once, that no frame crosses into another session, and that both nodes end up in
 // the same session.
 func TestSim(t *testing.T) {
-	for n := range testsize.Seeds(*seeds, 20, 6) {
+	for n := range testkit.Seeds(*seeds, 20, 6) {
 		s := *seed + uint64(n)
 		t.Run(fmt.Sprint(s), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { simulate(t, rand.New(rand.NewPCG(s, 0))) })

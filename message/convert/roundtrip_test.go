@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 )
@@ -164,7 +164,7 @@ func (g generator) message() (encoded []byte) {
 }
 
 func TestGeneratedMessagesRoundTrip(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 5000, 1000) {
+	for seed := range testkit.Seeds[uint64](0, 5000, 1000) {
 		if encoded := (generator{rand.New(rand.NewPCG(seed, 0))}).message(); !checkRoundTrip(t, encoded) {
 			_, err := publish(t, encoded)
 			t.Fatalf("seed %d: %q: %v", seed, encoded, err)

@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -96,7 +96,7 @@ func TestCloseWithUnreadRequestsDoesNotReset(t *testing.T) {
 	sync := <-log.held
 	c.write(bytes.Repeat(encodeRequest(&kmsg.MetadataRequest{}, 3), baseBufferSize/16))
 	f.registry.CloseConnections("test")
-	testwait.Eventually(t, "the connection is closed", func() bool { return len(f.registry.Connections()) == 0 })
+	testkit.Eventually(t, "the connection is closed", func() bool { return len(f.registry.Connections()) == 0 })
 	sync()
 	_, err = io.Copy(io.Discard, c.nc)
 	check(t, err)

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
@@ -93,7 +93,7 @@ func testUnconfirmedBytes(t *testing.T, watermark int64, limit uint64) {
 		written <- err
 	}()
 	published := func() uint64 { return n.view(c).Stream.Publishers[0].Published }
-	testwait.Eventually(t, "the limit is reached", func() bool { return published() >= limit })
+	testkit.Eventually(t, "the limit is reached", func() bool { return published() >= limit })
 	c.next(wire.Heartbeat) // gives the server time to read more than it should
 	if got := published(); got > limit+5 || len(c.backlog) > 0 {
 		t.Errorf("the server has read %d messages of 100 KiB and sent %v, but has synced none", got, c.backlog)
@@ -102,7 +102,7 @@ func testUnconfirmedBytes(t *testing.T, watermark int64, limit uint64) {
 	c.expectConfirms(0, ids...)
 	check(t, <-written)
 	n.broker.Budgets.SetWatermark(1)
-	testwait.Eventually(t, "the count is 0", func() bool { return !n.broker.Budgets.Unconfirmed.Exhausted() })
+	testkit.Eventually(t, "the count is 0", func() bool { return !n.broker.Budgets.Unconfirmed.Exhausted() })
 }
 
 func TestPublishersWaitForDisk(t *testing.T) {
@@ -114,7 +114,7 @@ func TestPublishersWaitForDisk(t *testing.T) {
 	disk.backlogged.Store(true)
 	c.publish(0, 1, "a")
 	c.send(publishFrame(0, 2, "b"))
-	testwait.Eventually(t, "the reader keeps waiting", func() bool { return disk.waits.Load() > 2 })
+	testkit.Eventually(t, "the reader keeps waiting", func() bool { return disk.waits.Load() > 2 })
 	equal(t, "messages read during the backlog", published(), 1)
 	disk.backlogged.Store(false)
 	c.expectConfirms(0, 2)
@@ -122,7 +122,7 @@ func TestPublishersWaitForDisk(t *testing.T) {
 	large := strings.Repeat("x", 1<<20)
 	disk.full.Store(true)
 	c.send(publishFrame(0, 3, large))
-	testwait.Eventually(t, "the publisher is blocked", func() bool { return n.view(c).State == "blocked" })
+	testkit.Eventually(t, "the publisher is blocked", func() bool { return n.view(c).State == "blocked" })
 	equal(t, "messages read while the disk is full", published(), 2)
 	disk.full.Store(false)
 	c.expectConfirms(0, 3)
@@ -162,7 +162,7 @@ func TestForcedCloseOfPublisherDoesNotReset(t *testing.T) {
 	c.declare(0, "", "s").is(wire.OK)
 	n.broker.Alarms.Set(broker.DiskAlarm, true)
 	c.send(publishFrame(0, 1, "blocked"))
-	testwait.Eventually(t, "the publisher is blocked", func() bool { return n.view(c).State == "blocked" })
+	testkit.Eventually(t, "the publisher is blocked", func() bool { return n.view(c).State == "blocked" })
 	c.send(publishFrame(0, 2, "unread"))
 	n.registry.CloseConnections("test")
 	_, err := io.Copy(io.Discard, c.nc)

@@ -7,14 +7,13 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/server"
 )
 
 func startCluster(t *testing.T) (nodes []*server.Server, dirs []string) {
-	seeds := testport.Addresses(t, 3)
+	seeds := testkit.ReserveAddresses(t, 3)
 	nodes = make([]*server.Server, len(seeds))
 	var starting sync.WaitGroup
 	for i := range nodes {
@@ -49,13 +48,13 @@ func startCluster(t *testing.T) (nodes []*server.Server, dirs []string) {
 func createReplicated(t *testing.T, nodes []*server.Server) int {
 	admin := dial(t, nodes[0].StreamAddr()).login("guest")
 	var p placement
-	testwait.Eventually(t, "all nodes have joined, so that a new stream is replicated", func() bool {
+	testkit.Eventually(t, "all nodes have joined, so that a new stream is replicated", func() bool {
 		admin.call(admin.request(wire.Delete).Text("s"))
 		admin.create("s").is(wire.OK)
-		testwait.Eventually(t, "the stream has a leader", func() bool { p = admin.metadata("s")["s"]; return p.leader.Port != 0 })
+		testkit.Eventually(t, "the stream has a leader", func() bool { p = admin.metadata("s")["s"]; return p.leader.Port != 0 })
 		return len(p.replicas) >= 2
 	})
-	testwait.Eventually(t, "Metadata names three nodes", func() bool {
+	testkit.Eventually(t, "Metadata names three nodes", func() bool {
 		p = admin.metadata("s")["s"]
 		return len(p.replicas) == 2 && p.replicas[0] != p.replicas[1] && !slices.Contains(p.replicas, p.leader)
 	})
@@ -86,7 +85,7 @@ func TestFailover(t *testing.T) {
 	member.expectMetadataUpdate("s")
 	publisher.send(publishFrame(0, 3, "would hide a retry"))
 	publisher.expectPublishError(wire.PublisherDoesNotExist, 3)
-	testwait.Eventually(t, "the stream has a new leader", func() bool { return publisher.declare(0, "app", "s").code == wire.OK })
+	testkit.Eventually(t, "the stream has a new leader", func() bool { return publisher.declare(0, "app", "s").code == wire.OK })
 	publisher.publish(0, 1, "before", "after")
 	consumer.expectMessages(1, "after")
 	equal(t, "offset", consumer.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 2)

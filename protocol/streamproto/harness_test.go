@@ -18,7 +18,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream/entries"
@@ -191,7 +191,7 @@ func (r response) is(want wire.Code) response {
 
 func dial(t testing.TB, addr string) *client {
 	t.Helper()
-	nc, err := testnet.Dial(addr)
+	nc, err := testkit.Dial(addr)
 	check(t, err)
 	t.Cleanup(func() { nc.Close() })
 	return &client{t: t, nc: nc}

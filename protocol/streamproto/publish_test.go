@@ -11,7 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream/entries"
@@ -116,7 +116,7 @@ func TestFramesOfEverySize(t *testing.T) {
 			c.publish(0, uint64(len(all)), bodies...)
 			all = append(all, bodies...)
 		}
-		testwait.Eventually(t, "the buffers are released", func() bool { return !n.broker.Budgets.PartialBodies.Exhausted() })
+		testkit.Eventually(t, "the buffers are released", func() bool { return !n.broker.Budgets.PartialBodies.Exhausted() })
 		n.broker.Budgets.SetBufferLimits(0)
 	}
 	c.subscribe(0, "s", first, 1000).is(wire.OK)
@@ -129,9 +129,9 @@ func TestPartialFrameCountsInBudget(t *testing.T) {
 	budget := &n.broker.Budgets.PartialBodies
 	c := n.connect()
 	c.write(publishFrame(0, 1, strings.Repeat("x", 900<<10)).End()[:500<<10])
-	testwait.Eventually(t, "the frame is counted", budget.Exhausted)
+	testkit.Eventually(t, "the frame is counted", budget.Exhausted)
 	c.nc.Close()
-	testwait.Eventually(t, "the frame is released", func() bool { return !budget.Exhausted() })
+	testkit.Eventually(t, "the frame is released", func() bool { return !budget.Exhausted() })
 }
 
 // Without heartbeats and after few reads, nothing else wakes the reader.
@@ -255,7 +255,7 @@ func TestAlarmBlocksOnlyPublishers(t *testing.T) {
 	publisher.publish(0, 1, "before")
 	n.broker.Alarms.Set(broker.MemoryAlarm, true)
 	publisher.send(publishFrame(0, 2, "during"))
-	testwait.Eventually(t, "the publisher is blocked", func() bool { return n.view(publisher).State == "blocked" })
+	testkit.Eventually(t, "the publisher is blocked", func() bool { return n.view(publisher).State == "blocked" })
 	consumer.subscribe(0, "s", first, 10).is(wire.OK)
 	consumer.expectMessages(0, "before")
 	equal(t, "last offset", consumer.stats("s")["committed_offset"], 0)

@@ -15,8 +15,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
-	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/server"
 )
@@ -34,7 +33,7 @@ func TestSalvageKeepsOnlyCopyOfStream(t *testing.T) {
 func checkSalvage(t *testing.T, createStandalone bool) {
 	const name = "only-copy"
 	host := transporttest.New(func() time.Duration { return time.Millisecond }).Host("127.0.0.1")
-	testnet.Use(t, host)
+	testkit.UseNetwork(t, host)
 	seeds := []string{"127.0.0.1:25672", "127.0.0.1:25673", "127.0.0.1:25674"}
 	nodes, options := make([]*server.Server, len(seeds)), make([]server.Options, len(seeds))
 	for i := range options {
@@ -76,7 +75,7 @@ func checkSalvage(t *testing.T, createStandalone bool) {
 	errs := make([]error, len(nodes))
 	eachNode(func(i int) { errs[i] = start(i, options[i]) })
 	check(t, errors.Join(errs...))
-	testwait.Eventually(t, "the other nodes can form a majority", func() bool { return !isQuorumCritical(t, nodes[0]) })
+	testkit.Eventually(t, "the other nodes can form a majority", func() bool { return !isQuorumCritical(t, nodes[0]) })
 	c := connect()
 	if !createStandalone {
 		c.create(name, "initial-cluster-size", "1", "queue-leader-locator", "client-local").is(wire.OK)
@@ -92,7 +91,7 @@ func checkSalvage(t *testing.T, createStandalone bool) {
 	o.Salvage = true
 	check(t, start(0, o))
 	c = connect()
-	testwait.Eventually(t, "the node has the definition", func() bool {
+	testkit.Eventually(t, "the node has the definition", func() bool {
 		code := c.metadata(name)[name].code
 		return code == wire.OK || code == wire.StreamNotAvailable && c.metadata("none")["none"].code != code
 	})
@@ -126,7 +125,7 @@ func corruptDefinition(t *testing.T, dir, name string) {
 }
 
 func isQuorumCritical(t *testing.T, s *server.Server) bool {
-	client := testnet.HTTPClient(patience)
+	client := testkit.HTTPClient(patience)
 	r, err := client.Get("http://guest:guest@" + s.HTTPAddr() + "/api/health/checks/node-is-quorum-critical")
 	check(t, err)
 	check(t, r.Body.Close())

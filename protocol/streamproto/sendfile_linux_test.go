@@ -17,8 +17,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
-	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/server"
 )
@@ -163,7 +162,7 @@ func TestWhoGetsUnverifiedBatches(t *testing.T) {
 			skipWhenLost(t, s)
 			fails := func() bool { return loginWith(t, s, c.client...).getsCorruptChunk(c.subscription...) }
 			equal(t, "the client gets the corrupt chunk", fails(), c.unverified)
-			testwait.Eventually(t, "the node has found the corruption", func() bool { return !fails() })
+			testkit.Eventually(t, "the node has found the corruption", func() bool { return !fails() })
 		})
 	}
 }
@@ -178,7 +177,7 @@ func TestTailIsVerifiedWhenCreditStops(t *testing.T) {
 		return corrupt
 	}
 	equal(t, "the client gets the corrupt chunk", stalls(), true)
-	testwait.Eventually(t, "the node has found the corruption", func() bool {
+	testkit.Eventually(t, "the node has found the corruption", func() bool {
 		time.Sleep(300 * time.Millisecond) // a client beyond stream.MaxExtentReaders would get verified reads anyway
 		return !stalls()
 	})
@@ -205,12 +204,12 @@ func TestSendfileFromACorruptFollower(t *testing.T) {
 		equal(t, "messages were skipped", !corrupt && intact != storedBatches, false)
 		return corrupt
 	}
-	testwait.Eventually(t, "the follower has written the message", hasMessage)
+	testkit.Eventually(t, "the follower has written the message", hasMessage)
 	equal(t, "an intact file yields a wrong CRC", fails(), false)
 	damageSegment(t, dirs[follower], false)
-	testwait.Eventually(t, "the follower sends from its file", fails)
-	testwait.Eventually(t, "the client gets all messages", func() bool { return !fails() })
-	testwait.Eventually(t, "the replica is rebuilt", hasMessage)
+	testkit.Eventually(t, "the follower sends from its file", fails)
+	testkit.Eventually(t, "the client gets all messages", func() bool { return !fails() })
+	testkit.Eventually(t, "the replica is rebuilt", hasMessage)
 }
 
 func TestTruncatedSegmentClosesTheConnection(t *testing.T) {
@@ -226,7 +225,7 @@ func TestTruncatedSegmentClosesTheConnection(t *testing.T) {
 		}
 	}
 	equal(t, "the connection is closed", err != nil && !errors.Is(err, os.ErrDeadlineExceeded), true)
-	testwait.Eventually(t, "the node has found the corruption", func() bool {
+	testkit.Eventually(t, "the node has found the corruption", func() bool {
 		r, err := http.Get("http://guest:guest@" + s.HTTPAddr() + "/api/leveret/queues/%2f/s/lost-messages")
 		check(t, err)
 		defer r.Body.Close()
@@ -265,7 +264,7 @@ func TestStalledConsumerKeepsNoFile(t *testing.T) {
 		c.chunk()
 		c.chunk()
 	}
-	testwait.Eventually(t, "no segment file is open", func() bool {
+	testkit.Eventually(t, "no segment file is open", func() bool {
 		links, _ := filepath.Glob("/proc/self/fd/*")
 		for _, link := range links {
 			if name, _ := os.Readlink(link); strings.HasPrefix(name, dir) && strings.Contains(name, "/stream/") {
@@ -282,7 +281,7 @@ func TestStalledConsumerKeepsNoFile(t *testing.T) {
 func TestScanReplacesCorruptReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := transporttest.New(func() time.Duration { return time.Millisecond }).Host("127.0.0.1")
-		testnet.Use(t, host)
+		testkit.UseNetwork(t, host)
 		seeds := []string{"127.0.0.1:25672", "127.0.0.1:25673", "127.0.0.1:25674"}
 		dirs := []string{t.TempDir(), t.TempDir(), t.TempDir()}
 		nodes, errs := make([]*server.Server, len(seeds)), make([]error, len(seeds))
@@ -300,7 +299,7 @@ func TestScanReplacesCorruptReplica(t *testing.T) {
 		for _, s := range nodes {
 			defer s.Shutdown(context.Background())
 		}
-		testwait.Eventually(t, "all nodes have joined", func() bool { return !isQuorumCritical(t, nodes[0]) })
+		testkit.Eventually(t, "all nodes have joined", func() bool { return !isQuorumCritical(t, nodes[0]) })
 		c := loginWith(t, nodes[0])
 		c.create("s", "queue-leader-locator", "client-local").is(wire.OK)
 		c.publishLarge()

@@ -11,7 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
@@ -42,7 +42,7 @@ func TestOffsetSpecifications(t *testing.T) {
 	publisher.declare(0, "", "s").is(wire.OK)
 	publisher.publish(0, 0, "0", "1")
 	between := time.Now().UnixMilli() + 1
-	testwait.Eventually(t, "the clock has advanced", func() bool { return time.Now().UnixMilli() >= between })
+	testkit.Eventually(t, "the clock has advanced", func() bool { return time.Now().UnixMilli() >= between })
 	publisher.publish(0, 2, "2", "3")
 	equal(t, "stats", fmt.Sprint(publisher.stats("s")),
 		"map[committed_chunk_id:3 committed_offset:3 first_chunk_id:0 last_chunk_id:3]")

@@ -11,7 +11,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -61,7 +61,7 @@ func countReady(t *testing.T, ch *amqp.Channel, queue string) int {
 // copyRunning copies the directory of a running broker, whose log may rename a spare file meanwhile.
 func copyRunning(t *testing.T, dir string) (copied string) {
 	t.Helper()
-	testwait.Eventually(t, "no file is renamed during the copy", func() bool {
+	testkit.Eventually(t, "no file is renamed during the copy", func() bool {
 		copied = t.TempDir()
 		err := os.CopyFS(copied, os.DirFS(dir))
 		if err != nil && !errors.Is(err, os.ErrNotExist) {

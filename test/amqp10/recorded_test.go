@@ -25,7 +25,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -117,7 +117,7 @@ func startReplayedLeveret(t *testing.T) brokerUnderTest {
 }
 
 func startRecordedRabbitMQ(t *testing.T) brokerUnderTest {
-	port, config := testport.Reserve(t), filepath.Join(t.TempDir(), "rabbitmq.conf")
+	port, config := testkit.ReservePort(t), filepath.Join(t.TempDir(), "rabbitmq.conf")
 	text := "management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = " + port + "\n"
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

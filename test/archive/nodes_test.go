@@ -18,7 +18,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/archive"
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/seaweed"
@@ -45,7 +45,7 @@ func storesConfig(endpoint, prefix string) (text string) {
 
 // prepareNode returns a node that is not running yet. An empty dir selects a new data directory.
 func prepareNode(t *testing.T, name, dir, config string) *node {
-	a := testport.Addresses(t, 4)
+	a := testkit.ReserveAddresses(t, 4)
 	n := &node{t: t, name: name + "@127.0.0.1", configFile: filepath.Join(t.TempDir(), "leveret.conf"),
 		http: a[0], metrics: a[1], stream: a[2], kafka: a[3]}
 	n.baseConfig = fmt.Sprintf("node_name = %s\nenabled_plugins = rabbitmq_stream,leveret_kafka\n"+
@@ -66,7 +66,7 @@ func startCluster(t *testing.T, config string) []*node { return startClusterOf(t
 
 // startClusterOf runs another binary, unless that is empty.
 func startClusterOf(t *testing.T, binary, config string) (nodes []*node) {
-	seeds := testport.Addresses(t, 3)
+	seeds := testkit.ReserveAddresses(t, 3)
 	config += "cluster.secret = tests\nqueue_leader_rebalancing = false\n"
 	for i, seed := range seeds {
 		config += fmt.Sprintf("cluster.seeds.%d = %s\n", i+1, seed)

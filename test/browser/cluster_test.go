@@ -9,7 +9,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -18,7 +18,7 @@ import (
 func newCluster(t *testing.T) []*node {
 	t.Helper()
 	t.Parallel()
-	seeds := testport.Addresses(t, 3)
+	seeds := testkit.ReserveAddresses(t, 3)
 	nodes := make([]*node, len(seeds))
 	for i := range seeds {
 		nodes[i] = &node{t: t, clock: &clock{}, options: server.Options{DataDir: t.TempDir(), HTTP: "127.0.0.1:0",

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -19,7 +19,7 @@ func TestBrowserExample(t *testing.T) {
 	}
 	app := httptest.NewServer(http.FileServer(http.Dir(dir)))
 	t.Cleanup(app.Close)
-	port := testport.Reserve(t)
+	port := testkit.ReservePort(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--enable", "web-stomp"}, Environ: []string{
 		"LEVERET_WEB_STOMP__TCP__IP=127.0.0.1", "LEVERET_WEB_STOMP__TCP__PORT=" + port, "LEVERET_STOMP__LISTENERS__TCP=none"}})
 

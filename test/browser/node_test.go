@@ -14,7 +14,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -51,7 +51,7 @@ func startIn(t *testing.T, dir string) *node {
 	t.Helper()
 	t.Parallel()
 	n := &node{t: t, clock: &clock{}}
-	addresses := testport.Addresses(t, 2) // another socket could take an ephemeral port during a restart
+	addresses := testkit.ReserveAddresses(t, 2) // another socket could take an ephemeral port during a restart
 	n.options = server.Options{DataDir: dir, HTTP: addresses[0], AMQP: addresses[1], Clock: n.clock,
 		Logger: slog.New(slog.NewTextHandler(io.Discard, nil))}
 	n.options.Web.API.SampleEvery = time.Second

@@ -107,4 +107,4 @@ func (t testFunc) isVirtual(texts map[string]string) bool {
 	})
 }
 
-var startsBubble = regexp.MustCompile(`synctest\.|(testbubble|testcluster)\.Run`)
+var startsBubble = regexp.MustCompile(`synctest\.|(testkit|testcluster)\.Run`)

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -26,7 +26,7 @@ type adminNode struct {
 
 func startAdmin(t *testing.T, program string) *adminNode {
 	t.Helper()
-	port := testport.Reserve(t)
+	port := testkit.ReservePort(t)
 	broker := harness.StartWith(t, harness.Options{Arguments: []string{"--http", "127.0.0.1:" + port}})
 	return &adminNode{Broker: broker, program: program, port: port, dir: t.TempDir()}
 }

@@ -17,7 +17,7 @@ import (
 
 	"github.com/Azure/go-amqp"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -48,7 +48,7 @@ func TestAMQP10Clients(t *testing.T) {
 func TestAMQP10DeclareReply(t *testing.T) {
 	t.Parallel()
 	requireInstalled(t, "nodejs", "node", "node/node_modules/rhea")
-	api := "127.0.0.1:" + testport.Reserve(t)
+	api := "127.0.0.1:" + testkit.ReservePort(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api}})
 	_, port, _ := net.SplitHostPort(b.Address())
 	script{command: []string{"node", "node/declare.js", port, api},
@@ -60,7 +60,7 @@ func runAMQP10Scenarios(t *testing.T, command ...string) {
 	a := servertest.NewAuthority(t, "ca")
 	serverCert, serverKey := a.Issue("server", x509.Certificate{})
 	clientCert, clientKey := a.Issue("guest", x509.Certificate{})
-	tlsPort, api := testport.Reserve(t), "127.0.0.1:"+testport.Reserve(t)
+	tlsPort, api := testkit.ReservePort(t), "127.0.0.1:"+testkit.ReservePort(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api, "--config", writeConfig(t, fmt.Sprintf(`
 compatibility = 4.3
 deprecated_features.permit.amqp_address_v1 = true

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -68,7 +68,7 @@ func TestSuperStreamExample(t *testing.T) {
 // startExampleCluster starts three nodes with stream listeners, and waits until all are members.
 func startExampleCluster(t *testing.T) []*server.Server {
 	t.Helper()
-	seeds := testport.Addresses(t, 3)
+	seeds := testkit.ReserveAddresses(t, 3)
 	nodes := make([]*server.Server, len(seeds))
 	var starting sync.WaitGroup
 	for i := range nodes {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -73,8 +73,8 @@ func TestExamples(t *testing.T) {
 	requireInstalled(t, "python3-celery", "/usr/lib/python3/dist-packages/celery")
 	requireInstalled(t, "python3-confluent-kafka", "/usr/lib/python3/dist-packages/confluent_kafka")
 	requireInstalled(t, "mosquitto-clients", "/usr/bin/mosquitto_pub")
-	api, stream, mqtt := "127.0.0.1:"+testport.Reserve(t), "127.0.0.1:"+testport.Reserve(t), testport.Reserve(t)
-	kafka := "127.0.0.1:" + testport.Reserve(t)
+	api, stream, mqtt := "127.0.0.1:"+testkit.ReservePort(t), "127.0.0.1:"+testkit.ReservePort(t), testkit.ReservePort(t)
+	kafka := "127.0.0.1:" + testkit.ReservePort(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api, "--enable", "stream,mqtt,kafka"},
 		Environ: []string{"LEVERET_STREAM__LISTENERS__TCP__1=" + stream, "LEVERET_MQTT__LISTENERS__TCP__1=127.0.0.1:" + mqtt,
 			"LEVERET_KAFKA__LISTENERS__TCP__1=" + kafka}})

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -57,7 +57,7 @@ func TestIntegrationTestingPage(t *testing.T) {
 				t.Fatal(err)
 			}
 			cmd := exec.CommandContext(t.Context(), c.command[0], append(c.command[1:], file)...)
-			cmd.Env = append(os.Environ(), "LEVERET="+binary, "PORT="+testport.Reserve(t))
+			cmd.Env = append(os.Environ(), "LEVERET="+binary, "PORT="+testkit.ReservePort(t))
 			out, err := cmd.CombinedOutput()
 			if err != nil || !strings.Contains(string(out), "hello") && !strings.Contains(string(out), "--- PASS: ") {
 				t.Errorf("%v: %s", err, out)

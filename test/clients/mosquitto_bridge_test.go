@@ -5,8 +5,8 @@ import (
 	"os/exec"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/internal/testport"
 )
 
 const mosquittoBroker = "/usr/sbin/mosquitto"
@@ -22,7 +22,7 @@ func TestMosquittoBridge(t *testing.T) {
 
 // checkBridge connects a Mosquitto to Leveret twice, so that it also resumes its session.
 func checkBridge(t *testing.T, port, version string) {
-	edgePort, site, state := testport.Reserve(t), version+"/", "$SYS/broker/connection/host."+version+"/state"
+	edgePort, site, state := testkit.ReservePort(t), version+"/", "$SYS/broker/connection/host."+version+"/state"
 	config := writeConfig(t, fmt.Sprintf(`listener %s 127.0.0.1
 allow_anonymous true
 connection leveret

@@ -8,7 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -43,7 +43,7 @@ stomp.ssl_cert_login = true
 `, a.File, serverCert, serverKey)
 	for key, p := range map[string]*ports{"mqtt.listeners.%s.1": &m.mqtt, "web_mqtt.%s.listener": &m.webMQTT,
 		"stomp.listeners.%s.1": &m.stomp, "web_stomp.%s.listener": &m.webSTOMP} {
-		*p = ports{testport.Reserve(t), testport.Reserve(t)}
+		*p = ports{testkit.ReservePort(t), testkit.ReservePort(t)}
 		line := key + " = 127.0.0.1:%s\n"
 		config += fmt.Sprintf(line+line, "tcp", p.plain, "ssl", p.tls)
 	}

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/test/harness/client"
@@ -62,12 +62,12 @@ func startCluster(t testing.TB) *testCluster {
 	c := &testCluster{t: t}
 	var seeds []string
 	for range c.nodes {
-		seeds = append(seeds, "127.0.0.1:"+testport.Reserve(t))
+		seeds = append(seeds, "127.0.0.1:"+testkit.ReservePort(t))
 	}
 	started := make(chan error)
 	for i := range c.nodes {
 		o := &c.options[i]
-		*o = server.Options{DataDir: t.TempDir(), AMQP: "127.0.0.1:" + testport.Reserve(t), HTTP: "127.0.0.1:0",
+		*o = server.Options{DataDir: t.TempDir(), AMQP: "127.0.0.1:" + testkit.ReservePort(t), HTTP: "127.0.0.1:0",
 			NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
 			Cluster:  server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
 			Trial:    trial.Options{Shun: i == 0}}

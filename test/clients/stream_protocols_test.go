@@ -12,7 +12,7 @@ import (
 	"github.com/rabbitmq/rabbitmq-stream-go-client/pkg/message"
 	"github.com/rabbitmq/rabbitmq-stream-go-client/pkg/stream"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -22,7 +22,7 @@ import (
 // and after a restart.
 func checkBothProtocols(t *testing.T) {
 	const name, each = "mixed", 7 // messages per writer: two full sub-batches and a partial one
-	address := "127.0.0.1:" + testport.Reserve(t)
+	address := "127.0.0.1:" + testkit.ReservePort(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--config", writeConfig(t,
 		"enabled_plugins = rabbitmq_stream\nstream.advertised_host = 127.0.0.1\nstream.listeners.tcp.1 = "+address+"\n")}})
 	ch, env := client.Open(t, b.URL()), openStreamClient(t, address)

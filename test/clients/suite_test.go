@@ -12,7 +12,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -76,7 +76,7 @@ func extendWaits(t *testing.T, file string) {
 //tier:full
 func TestGoClientRecovery(t *testing.T) {
 	t.Parallel()
-	api := testport.Reserve(t)
+	api := testkit.ReservePort(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", "127.0.0.1:" + api}})
 	dir := copyRequired(t, "github.com/rabbitmq/amqp091-go")
 	replaceInFile(t, filepath.Join(dir, "recovery_test.go"), "15672", api)

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -68,7 +68,7 @@ func TestToolsRequeue(t *testing.T) {
 	runTool(t, "", "amqp-consume", "--url", url, "--queue", "tools.requeue", "--count", "1", "false")
 	// amqp-consume can die of SIGPIPE without closing its connection, which the broker notices later.
 	observer := client.Open(t, url)
-	testwait.Eventually(t, "the message is requeued", func() bool {
+	testkit.Eventually(t, "the message is requeued", func() bool {
 		ready, _ := observer.Ready("tools.requeue")
 		return ready == 1
 	})

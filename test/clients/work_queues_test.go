@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -68,7 +68,7 @@ func TestWorkQueues(t *testing.T) {
 // startWithAPI starts a broker, and returns it with the base URL of its HTTP API.
 func startWithAPI(t *testing.T) (b *harness.Broker, api string) {
 	t.Helper()
-	address := "127.0.0.1:" + testport.Reserve(t)
+	address := "127.0.0.1:" + testkit.ReservePort(t)
 	return harness.StartWith(t, harness.Options{Arguments: []string{"--http", address}}), "http://" + address + "/api/"
 }
 

@@ -11,8 +11,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
-	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -172,7 +172,7 @@ func TestAMQP10DrainsBacklogOnDisk(t *testing.T) { testcluster.Run(t, testAMQP10
 
 func testAMQP10DrainsBacklogOnDisk(t *testing.T) {
 	nodes := startCluster(t, 3)
-	queues, m := declareEachType(t, nodes), numberedMessages(testsize.Pick(1500, 500, 100), 4<<10)
+	queues, m := declareEachType(t, nodes), numberedMessages(testkit.Size(1500, 500, 100), 4<<10)
 	for _, queue := range queues {
 		nodes[1].sender("/queues/" + queue).publish(m...)
 	}

@@ -9,7 +9,7 @@ import (
 
 	amqp10 "github.com/Azure/go-amqp"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -30,7 +30,7 @@ func testAMQP10SessionsCoverTheCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	socket, err := testnet.Dial(other.Address())
+	socket, err := testkit.Dial(other.Address())
 	if err != nil {
 		t.Fatal(err)
 	}

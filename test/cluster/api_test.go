@@ -13,8 +13,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -44,7 +43,7 @@ func (n *node) startRequest(method, path, body string, header http.Header) *http
 		n.t.Fatal(err)
 	}
 	maps.Copy(r.Header, header)
-	response, err := testnet.HTTPClient(testwait.Limit).Do(r)
+	response, err := testkit.HTTPClient(testkit.WaitLimit).Do(r)
 	if err != nil {
 		n.t.Fatal(err)
 	}

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/archivetest"
-	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -27,7 +27,7 @@ type archiveFailure struct{ Operation, Cause string }
 
 func (n *node) awaitArchive(stream, what string, wanted func(archiveStatus) bool) archiveStatus {
 	n.t.Helper()
-	return testwait.Value(n.t, what, func() archiveStatus {
+	return testkit.Await(n.t, what, func() archiveStatus {
 		return getJSON[struct{ Archive archiveStatus }](n, "/api/queues/%2F/"+stream).Archive
 	}, wanted)
 }

@@ -12,7 +12,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -155,7 +155,7 @@ func testClusterBackupKeepsMovingMessages(t *testing.T) {
 	nodes, copies := startSlowBackups(t, "150ms", config), prepareCluster(t, 3, singleCopies+fixedLeaders+config)
 	stop := circulate(t, nodes)
 	var files []string
-	for i := range testsize.Pick(20, 2, 1) {
+	for i := range testkit.Size(20, 2, 1) {
 		time.Sleep(time.Duration(100+17*i) * time.Millisecond)
 		files = append(files, fmt.Sprint(nodes[0].backupFile(), i))
 		nodes[i%3].mustRun("ctl", "backup_cluster "+files[i])

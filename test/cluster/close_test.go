@@ -8,7 +8,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -21,7 +21,7 @@ type pipeline struct {
 }
 
 func dialPipeline(t *testing.T, n *node) *pipeline {
-	conn, err := testnet.Dial(n.ClientIP() + ":5672")
+	conn, err := testkit.Dial(n.ClientIP() + ":5672")
 	p := &pipeline{t, conn, wire.NewReader(conn)}
 	p.check(err)
 	t.Cleanup(func() { conn.Close() })

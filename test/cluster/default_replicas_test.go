@@ -8,7 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -27,7 +27,7 @@ func (n *node) onlineReplicas(queue string) int {
 func (n *node) awaitOnlineReplicas(want int, queues ...string) {
 	n.t.Helper()
 	for _, queue := range queues {
-		testwait.Value(n.t, fmt.Sprint(queue, " has ", want, " replicas"), func() int {
+		testkit.Await(n.t, fmt.Sprint(queue, " has ", want, " replicas"), func() int {
 			time.Sleep(200 * time.Millisecond)
 			return n.onlineReplicas(queue)
 		}, func(got int) bool { return got == want })
@@ -49,7 +49,7 @@ func (n *node) expectUnreplicated(queues ...string) {
 // waits until the doctor names none.
 func (n *node) awaitAwaiting(parts ...string) {
 	n.t.Helper()
-	testwait.Value(n.t, fmt.Sprint("the doctor reports ", parts), func() string {
+	testkit.Await(n.t, fmt.Sprint("the doctor reports ", parts), func() string {
 		time.Sleep(time.Second)
 		output, _ := n.runCommand("leveret doctor --data-dir " + n.Dir())
 		return strings.Join(strings.Fields(output), " ")

@@ -14,7 +14,7 @@ import (
 	"github.com/anishathalye/porcupine"
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -244,7 +244,7 @@ type historyClient struct {
 
 // run performs random operations until the scenario is finished.
 func (c *historyClient) run() {
-	for ; !c.finished.Load(); time.Sleep(rand.N(testsize.Pick[time.Duration](20, 100, 200)) * time.Millisecond) {
+	for ; !c.finished.Load(); time.Sleep(rand.N(testkit.Size[time.Duration](20, 100, 200)) * time.Millisecond) {
 		if (c.ch == nil || c.ch.IsClosed()) && !c.connect() {
 			continue
 		}

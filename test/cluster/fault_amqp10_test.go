@@ -11,8 +11,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
-	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 
@@ -39,7 +39,7 @@ func amqp10Workloads() []workload {
 
 // withSession is withChannel for AMQP 1.0. Only the end of ctx interrupts a call that the node never answers.
 func withSession(ctx context.Context, url string, use func(s *amqp10test.Session)) {
-	nc, err := testnet.Dial(url[strings.LastIndexByte(url, '@')+1:])
+	nc, err := testkit.Dial(url[strings.LastIndexByte(url, '@')+1:])
 	if err != nil {
 		return
 	}

@@ -13,8 +13,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/internal/testnet"
 )
 
 // The plugins and settings that the MQTT and STOMP workloads need.
@@ -58,7 +58,7 @@ func mqttWorkloads() []workload {
 // connection, and nothing else interrupts a call that the node never answers.
 func withSocket(ctx context.Context, url, port string, use func(nc net.Conn) error) error {
 	host := url[strings.LastIndexByte(url, '@')+1 : strings.LastIndexByte(url, ':')]
-	nc, err := testnet.Dial(host + ":" + port)
+	nc, err := testkit.Dial(host + ":" + port)
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -80,7 +80,7 @@ func (c *container) run(lines ...string) {
 
 // probe sends a request without credentials, as Kubernetes does. The status is 0 after an error.
 func (c *container) probe(check string) (status int, body string) {
-	response, err := testnet.HTTPClient(time.Minute).Get("http://" + c.ip + ":15672/api/health/checks/" + check)
+	response, err := testkit.HTTPClient(time.Minute).Get("http://" + c.ip + ":15672/api/health/checks/" + check)
 	if err != nil {
 		return 0, err.Error()
 	}

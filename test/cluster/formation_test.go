@@ -13,7 +13,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -126,7 +126,7 @@ func testRefusedJoinChangesNothing(t *testing.T) {
 	startContainers(first, second)
 	ch := client.Open(t, first.URL())
 	client.Open(t, second.URL()).Declare("mine", true, nil)
-	garbage, err := testnet.Dial(first.ip + ":25672")
+	garbage, err := testkit.Dial(first.ip + ":25672")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -194,7 +194,7 @@ func TestPromotionWithStalledClient(t *testing.T) { testcluster.Run(t, testPromo
 func testPromotionWithStalledClient(t *testing.T) {
 	all := prepareContainers(t, 2, "")
 	startContainers(all...)
-	stalled, err := testnet.Dial(all[0].ip + ":15672")
+	stalled, err := testkit.Dial(all[0].ip + ":15672")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -217,7 +217,7 @@ func testCrashDuringPromotion(t *testing.T) {
 	ch := client.Open(t, all[0].URL())
 	ch.Declare("q", true, amqp.Table{"x-queue-type": "quorum"})
 	ch.Publish("q", amqp.Persistent, "a")
-	stalled, err := testnet.Dial(all[0].ip + ":15672") // prolongs the restart
+	stalled, err := testkit.Dial(all[0].ip + ":15672") // prolongs the restart
 	if err != nil {
 		t.Fatal(err)
 	}

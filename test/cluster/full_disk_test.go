@@ -12,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -81,7 +81,7 @@ var waysToFreeSpace = []struct {
 // All disks are completely full, and all nodes restart before the space is freed.
 func TestFreeingSpaceNeedsNoSpace(t *testing.T) {
 	for way := range waysToFreeSpace {
-		for _, size := range testsize.Pick([]int{1, 3}, []int{1, 3}, []int{1}) {
+		for _, size := range testkit.Size([]int{1, 3}, []int{1, 3}, []int{1}) {
 			testcluster.RunCase(t, fmt.Sprint(waysToFreeSpace[way].name, " ", size), func(t *testing.T) {
 				testFreeingSpaceNeedsNoSpace(t, way, size)
 			})

@@ -7,7 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -45,7 +45,7 @@ func testInvalidNodesCannotJoin(t *testing.T) {
 func sendGarbage(t *testing.T, n *node) {
 	t.Helper()
 	for _, text := range []string{"", "GET / HTTP/1.1\r\n\r\n", "AMQP\x00\x00\x09\x01", "LEVERET", rand.Text()} {
-		c, err := testnet.Dial(n.NodeIP() + ":25672")
+		c, err := testkit.Dial(n.NodeIP() + ":25672")
 		if err != nil {
 			t.Fatal(err)
 		}

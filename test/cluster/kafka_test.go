@@ -20,8 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -68,7 +67,7 @@ func startKafkaCluster(t *testing.T, extraConfig ...string) (nodes []*node, seed
 
 func newKafkaClient(t *testing.T, seeds []string, options ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	defaults := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(testnet.DialContext)}
+	defaults := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(testkit.DialContext)}
 	c, err := kgo.NewClient(append(defaults, options...)...)
 	if err != nil {
 		t.Fatal(err)
@@ -213,7 +212,7 @@ func testKafkaStateSurvivesRestartAndRestore(t *testing.T) {
 	nodes := prepareCluster(t, 3, kafkaConfig)
 	seeds := listenForKafka(nodes...)
 	f := newFaultRun(t, nodes)
-	f.probes, f.rate = nil, testsize.Pick(1000, 100, 100)
+	f.probes, f.rate = nil, testkit.Size(1000, 100, 100)
 	launchCluster(t, nodes)
 	f.begin(nil)
 	f.beginKafka(seeds)
@@ -281,12 +280,12 @@ func TestKafkaLargeGroup(t *testing.T) { testcluster.RunAlone(t, testKafkaLargeG
 
 func testKafkaLargeGroup(t *testing.T) {
 	const topic = "wide"
-	partitions, members := testsize.Pick(1000, 100, 50), testsize.Pick(100, 20, 10)
+	partitions, members := testkit.Size(1000, 100, 50), testkit.Size(100, 20, 10)
 	const timeout = 2 * time.Minute // of requests and sessions
 	nodes, seeds := startKafkaCluster(t, fmt.Sprintln("handshake_timeout =", timeout.Milliseconds()))
 	ctx, cancel := context.WithTimeout(t.Context(), 4*timeout)
 	defer cancel()
-	patient := []kgo.Opt{kgo.Dialer(testnet.DialContext), kgo.RequestTimeoutOverhead(timeout),
+	patient := []kgo.Opt{kgo.Dialer(testkit.DialContext), kgo.RequestTimeoutOverhead(timeout),
 		kgo.RetryTimeout(timeout)}
 	c := newKafkaClient(t, seeds, append(patient, kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 	admin, began := kadm.NewClient(c), time.Now()

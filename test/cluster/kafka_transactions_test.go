@@ -17,8 +17,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
-	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -66,7 +66,7 @@ func copyExactlyOnce(ctx context.Context, seeds []string, id string, faults <-ch
 func TestKafkaCopiesExactlyOnce(t *testing.T) { testcluster.Run(t, testKafkaCopiesExactlyOnce) }
 
 func testKafkaCopiesExactlyOnce(t *testing.T) {
-	total, faults := testsize.Pick(100_000, 6000, 6000), testsize.Pick(20, 6, 6)
+	total, faults := testkit.Size(100_000, 6000, 6000), testkit.Size(20, 6, 6)
 	store := testcluster.StartObjectStore(t)
 	nodes, seeds := startKafkaCluster(t, store.Config("cold"))
 	nodes[0].put("policies/%2F/out", `{"pattern":"^out-","definition":{"export":"cold","stream-max-segment-age":"5s"}}`)

@@ -13,7 +13,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // linkPlugins are the plugins that make a node run shovels and federation links.
@@ -212,7 +212,7 @@ func (f *linkFlow) publish(
 	ctx context.Context, ch *amqp.Channel, to flowEnd, confirms chan<- *amqp.DeferredConfirmation,
 ) {
 	defer close(confirms)
-	pause := testsize.Pick[time.Duration](40, 400, 400) * time.Millisecond
+	pause := testkit.Size[time.Duration](40, 400, 400) * time.Millisecond
 	for number := 0; number%4 > 0 || pauseFor(ctx, pause); number++ {
 		f.mu.Lock()
 		f.messages = append(f.messages, flowMessage{sent: time.Now()})

@@ -11,7 +11,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -55,7 +55,7 @@ func startOrderedTraffic(t *testing.T, nodes []*node) *orderedTraffic {
 
 func (o *orderedTraffic) publish(ch *client.Channel, publisher int) {
 	err := ch.Confirm(false)
-	pause := testsize.Pick[time.Duration](0, 20, 50) * time.Millisecond
+	pause := testkit.Size[time.Duration](0, 20, 50) * time.Millisecond
 	for next := 0; err == nil && !o.stop.Load(); time.Sleep(pause) {
 		confirms := make([]*amqp.DeferredConfirmation, 20)
 		for i := 0; i < len(confirms) && err == nil; i, next = i+1, next+1 {

@@ -10,7 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/streams"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -22,7 +22,7 @@ func (n *node) isReady() bool {
 }
 
 func (n *node) acceptsAMQP() bool {
-	c, err := testnet.Dial(n.Address())
+	c, err := testkit.Dial(n.Address())
 	if err == nil {
 		c.Close()
 	}

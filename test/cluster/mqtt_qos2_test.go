@@ -12,8 +12,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -231,7 +231,7 @@ func TestMQTTQoS2SurvivesPowerCuts(t *testing.T) {
 	testcluster.Run(t, func(t *testing.T) {
 		n := startStandaloneMQTT(t)
 		l := newQoS2Load(t, []*node{n}, "classic", "quorum")
-		for range testsize.Pick(40, 5, 5) {
+		for range testkit.Size(40, 5, 5) {
 			l.during(n, n, func() {
 				n.Kill()
 				n.Start()

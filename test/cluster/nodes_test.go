@@ -9,7 +9,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -22,7 +22,7 @@ type node struct {
 	t testing.TB
 }
 
-var eventually = testwait.Eventually
+var eventually = testkit.Eventually
 
 // fixedLeaders is the configuration for tests that rely on leaders staying where they are, however
 // slowly the test runs. Earlier releases reject the key.

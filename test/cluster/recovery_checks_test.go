@@ -16,7 +16,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -68,7 +68,7 @@ func (f *faultRun) awaitQueue(queue string, node int) {
 
 // fetch returns the body of a GET request.
 func (f *faultRun) fetch(address, path string) ([]byte, error) {
-	c := testnet.HTTPClient(15 * time.Second)
+	c := testkit.HTTPClient(15 * time.Second)
 	response, err := c.Get("http://guest:guest@" + address + path)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -132,7 +132,7 @@ func (n *node) awaitRemoved() {
 		output, _ := n.ctl("status")
 		return strings.Contains(output, "requires the 'rabbit' app to be running") && !strings.Contains(output, "starting")
 	})
-	if c, err := testnet.Dial(n.Address()); err == nil {
+	if c, err := testkit.Dial(n.Address()); err == nil {
 		c.Close()
 		n.t.Error("the node accepts clients")
 	}

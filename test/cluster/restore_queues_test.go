@@ -12,7 +12,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -31,7 +31,7 @@ func launchWithKills(t *testing.T, nodes []*node) {
 	for _, n := range nodes {
 		n.Launch()
 	}
-	for range testsize.Pick(10, 4, 2) {
+	for range testkit.Size(10, 4, 2) {
 		time.Sleep(time.Duration(random.IntN(1500)) * time.Millisecond)
 		n := nodes[random.IntN(len(nodes))]
 		n.Kill()
@@ -168,7 +168,7 @@ func TestRestoreDuringReplicaChanges(t *testing.T) {
 }
 
 func testRestoreDuringReplicaChanges(t *testing.T) {
-	nodes, count := startClusterWith(t, 3, singleCopies), testsize.Pick(24, 8, 4)
+	nodes, count := startClusterWith(t, 3, singleCopies), testkit.Size(24, 8, 4)
 	random := rand.New(rand.NewPCG(testcluster.Seed(), 1))
 	kinds := []amqp.Table{nil, streamWithReplicas(1), {"x-queue-type": "quorum", "x-quorum-initial-group-size": 1}, quorumType}
 	for i := range count {

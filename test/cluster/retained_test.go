@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/internal/testsize"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -149,7 +149,7 @@ func TestRetainedTopicsSurviveLeaderKills(t *testing.T) {
 }
 
 func testRetainedTopicsSurviveLeaderKills(t *testing.T) {
-	topics := testsize.Pick(100_000, 4000, 2000)
+	topics := testkit.Size(100_000, 4000, 2000)
 	first := testcluster.Reserve(t, 3)
 	var nodes []*node
 	for i := range 3 {

@@ -7,7 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/olddata"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -64,7 +64,7 @@ func loadRelease(t *testing.T, commit string) (*faultRun, *olddata.Set) {
 	// Not on the node that is restored, which may lose its later messages.
 	data := olddata.Write(t, nodes[0].listeners(), commit)
 	f.sampleWorkloads(fault{needs: []string{redeclaredQueue, "load.classic0"}},
-		testsize.Pick(1, *faultsShare, *faultsShare))
+		testkit.Size(1, *faultsShare, *faultsShare))
 	f.begin(f.chosenWorkloads())
 	f.beginRetained()
 	f.beginStreams(f.chosenStreams())

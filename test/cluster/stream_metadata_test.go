@@ -9,15 +9,15 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
-	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // mustOpenStream opens a stream protocol connection as guest.
 func mustOpenStream(t *testing.T, addr string) *streamtest.Client {
 	t.Helper()
-	socket, err := testnet.Dial(addr)
+	socket, err := testkit.Dial(addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,7 +65,7 @@ func balance(t *testing.T, l net.Listener, addrs []string) {
 			}
 			var back net.Conn
 			for try := 0; back == nil && try < len(addrs); try, turn = try+1, turn+1 {
-				back, _ = testnet.Dial(addrs[turn%len(addrs)]) // nil if the node is down
+				back, _ = testkit.Dial(addrs[turn%len(addrs)]) // nil if the node is down
 			}
 			if back == nil {
 				_ = front.Close()

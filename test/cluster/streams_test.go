@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/streams"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -112,7 +112,7 @@ func TestStreamSurvivesLeaderKills(t *testing.T) { testcluster.Run(t, testStream
 
 func testStreamSurvivesLeaderKills(t *testing.T) {
 	c := startStreamCluster(t, 3, smallMessages)
-	for range testsize.Pick(20, 6, 2) {
+	for range testkit.Size(20, 6, 2) {
 		leader := c.leader()
 		c.nodes[leader].Kill()
 		c.AwaitProgress(leader)
@@ -264,7 +264,7 @@ func TestStreamBackups(t *testing.T) { testcluster.Run(t, testStreamBackups) }
 func testStreamBackups(t *testing.T) {
 	nodes := prepareCluster(t, 3, streamConfig)
 	f := newFaultRun(t, nodes)
-	f.probes, f.rate = nil, testsize.Pick(1000, 30, 30)
+	f.probes, f.rate = nil, testkit.Size(1000, 30, 30)
 	launchCluster(t, nodes)
 	f.begin(nil)
 	f.beginStreams(f.chosenStreams())

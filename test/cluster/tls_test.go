@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -51,7 +51,7 @@ func testMessageCrossesTLSCluster(t *testing.T) {
 		t.Errorf("got %q, want hello", got)
 	}
 
-	socket, err := testnet.Dial(nodes[0].NodeIP() + ":25672")
+	socket, err := testkit.Dial(nodes[0].NodeIP() + ":25672")
 	if err != nil {
 		t.Fatal(err)
 	}

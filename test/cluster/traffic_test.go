@@ -10,7 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
@@ -85,7 +85,7 @@ func (r *traffic) publish(ch *client.Channel) {
 		r.sent = n
 		r.mu.Unlock()
 		waiting <- pendingConfirm{n, c}
-		time.Sleep(testsize.Pick[time.Duration](1, 5, 10) * time.Millisecond)
+		time.Sleep(testkit.Size[time.Duration](1, 5, 10) * time.Millisecond)
 	}
 	close(waiting)
 	confirms.Wait()

@@ -13,7 +13,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -172,7 +172,7 @@ func TestWorkOrderedKeysThroughLeaderKills(t *testing.T) {
 func testWorkOrderedKeysThroughLeaderKills(t *testing.T) {
 	c := startWork(t, map[string]any{"group-by": "header:" + keyHeader, "delayed-retry-type": "all",
 		"delayed-retry-min": 10, "delayed-retry-max": 20}, "quorum", "mirrored")
-	keys, count := 100, scaled(testsize.Pick(4000, 1600, 1600), 1_000_000)
+	keys, count := 100, scaled(testkit.Size(4000, 1600, 1600), 1_000_000)
 	if *workScale > 0 {
 		keys = 1000
 	}
@@ -305,7 +305,7 @@ func TestWorkCancelRacesWithDelivery(t *testing.T) {
 
 func testWorkCancelRacesWithDelivery(t *testing.T) {
 	c := startWork(t, map[string]any{"id-by": "message-id"}, "quorum", "mirrored")
-	count := scaled(testsize.Pick(1000, 400, 400), 100_000)
+	count := scaled(testkit.Size(1000, 400, 400), 100_000)
 	type race struct {
 		attempts    atomic.Int64
 		cancelledAt map[int]time.Time

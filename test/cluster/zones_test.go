@@ -13,7 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -92,13 +92,13 @@ func isSpread(layout map[string]string) bool {
 // awaitLayout polls rarely, because each request visits all nodes.
 func (c zonedCluster) awaitLayout(what string, wanted func(map[string]string) bool) {
 	c.t.Helper()
-	testwait.Value(c.t, what, func() map[string]string { time.Sleep(time.Second); return c.layout() }, wanted)
+	testkit.Await(c.t, what, func() map[string]string { time.Sleep(time.Second); return c.layout() }, wanted)
 }
 
 // awaitVoterZones waits until the zones of the metadata voters are one of the given strings.
 func (c zonedCluster) awaitVoterZones(wanted ...string) {
 	c.t.Helper()
-	testwait.Value(c.t, fmt.Sprint("the voters are in ", wanted), func() string {
+	testkit.Await(c.t, fmt.Sprint("the voters are in ", wanted), func() string {
 		time.Sleep(time.Second)
 		var names []string
 		for _, n := range getJSON[[]map[string]string](c.running(), "/api/nodes?columns=name,raft_membership") {
@@ -125,7 +125,7 @@ func (n *node) expectQueuesCommand(words string, code int, parts ...string) {
 // awaitZoneFindings waits until the findings about zones have exactly the given sorted codes.
 func (n *node) awaitZoneFindings(want ...string) {
 	n.t.Helper()
-	testwait.Value(n.t, fmt.Sprint("the findings are ", want), func() (codes []string) {
+	testkit.Await(n.t, fmt.Sprint("the findings are ", want), func() (codes []string) {
 		time.Sleep(time.Second)
 		for _, f := range getJSON[[]struct{ Code string }](n, "/api/leveret/attention") {
 			if strings.Contains(f.Code, "zone") {

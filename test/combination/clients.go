@@ -13,11 +13,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
-	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
@@ -122,7 +122,7 @@ func (w *worker) handle(body string, settle func(reaction) error) error {
 }
 
 func dial(ctx context.Context, n *node, port string) (net.Conn, error) {
-	nc, err := testnet.DialContext(ctx, "tcp", n.ClientIP()+":"+port)
+	nc, err := testkit.DialContext(ctx, "tcp", n.ClientIP()+":"+port)
 	if err == nil {
 		context.AfterFunc(ctx, func() { nc.Close() })
 	}

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -21,7 +21,7 @@ var (
 func TestMain(m *testing.M) { testcluster.Main(m) }
 
 func TestCombinations(t *testing.T) {
-	first, count := uint64(1), testsize.Seeds(*seeds, 1000, 60)
+	first, count := uint64(1), testkit.Seeds(*seeds, 1000, 60)
 	if flag.Lookup("seed").Value.String() != "0" {
 		first, count = testcluster.Seed(), max(*seeds, 1)
 	}

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -278,7 +278,7 @@ func TestArbitraryArguments(t *testing.T) {
 	d := generator{rand.New(rand.NewPCG(arbitrarySeed, 1))}
 	c := newClient(t, servertest.Start(t).Addr())
 	types := []string{"direct", "fanout", "topic", "headers", "x-consistent-hash", "x-modulus-hash", "x-random", "x-local-random", "x-recent-history", "x-message-deduplication", "x-delayed-message"}
-	for range declarationCount / testsize.Pick(1, 4, 10) {
+	for range declarationCount / testkit.Size(1, 4, 10) {
 		queue := map[string]any{"queue": "q", "durable": d.IntN(4) > 0, "exclusive": d.IntN(8) == 0,
 			"auto-delete": d.IntN(8) == 0, "arguments": d.table(queueTable)}
 		if c.try("queue.declare", queue) {
@@ -328,7 +328,7 @@ func TestArbitraryMessages(t *testing.T) {
 		declareTopology(c)
 		declareWithUnknownArguments(c, d)
 		queues := slices.Sorted(maps.Keys(testQueues))
-		for range messageCount / testsize.Pick(1, 4, 10) {
+		for range messageCount / testkit.Size(1, 4, 10) {
 			c.publish(pick(d, testExchanges...), pick(d, "", "1", "1", "hex:ff", "repeat:255:k", pick(d, queues...)), d.properties(), "poison")
 			for range 3 {
 				c.get(pick(d, queues...), pick(d, "basic.ack", "basic.reject", "basic.reject", "basic.nack"), d.IntN(2) == 0)

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/server"
 )
@@ -32,7 +32,7 @@ func TestTwoNodes(t *testing.T) {
 // startTwoNodes starts a two-node cluster and returns the node that hosts no queues.
 func startTwoNodes(t *testing.T, level string) broker {
 	t.Helper()
-	seeds := []string{"127.0.0.1:" + testport.Reserve(t), "127.0.0.1:" + testport.Reserve(t)}
+	seeds := []string{"127.0.0.1:" + testkit.ReservePort(t), "127.0.0.1:" + testkit.ReservePort(t)}
 	started := make(chan error)
 	var nodes [2]*server.Server
 	for i := range nodes {

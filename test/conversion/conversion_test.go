@@ -23,8 +23,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
@@ -115,11 +115,11 @@ func TestEveryProtocolPair(t *testing.T) {
 const anyPort = "127.0.0.1:0"
 
 func startRabbitMQ(t *testing.T) (l listeners) {
-	port := testport.Reserve(t)
+	port := testkit.ReservePort(t)
 	l.http = "127.0.0.1:" + port
 	text := "management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = " + port + "\n"
 	for plugin, address := range map[string]*string{"mqtt": &l.mqtt, "stomp": &l.stomp, "stream": &l.stream} {
-		*address = "127.0.0.1:" + testport.Reserve(t)
+		*address = "127.0.0.1:" + testkit.ReservePort(t)
 		text += plugin + ".listeners.tcp.1 = " + *address + "\n"
 	}
 	config := filepath.Join(t.TempDir(), "rabbitmq.conf")

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -123,7 +123,7 @@ func TestInterruptedBackupLeavesNoFile(t *testing.T) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	testwait.Eventually(t, "the backup begins", func() bool { return strings.Contains(broker.Output(), "step=prepare") })
+	testkit.Eventually(t, "the backup begins", func() bool { return strings.Contains(broker.Output(), "step=prepare") })
 	if cmd.Process.Signal(syscall.SIGTERM) != nil || cmd.Wait() == nil {
 		t.Fatal("the command was not interrupted")
 	}

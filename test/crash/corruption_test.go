@@ -12,7 +12,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -214,7 +214,7 @@ func checkCorruptMessageWithheld(t *testing.T, dir string, at int64) {
 	if _, ok, err := c.Get("q", true); ok || err != nil {
 		t.Errorf("unexpected extra message: %v, %v", ok, err)
 	}
-	testwait.Value(t, "the corruption is logged", b.Output, func(out string) bool {
+	testkit.Await(t, "the corruption is logged", b.Output, func(out string) bool {
 		return strings.Contains(out, "cannot read a message from disk") && strings.Contains(out, filepath.Base(name))
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -100,7 +100,7 @@ func TestFeaturesKill(t *testing.T) {
 		t.Skip("an external broker gives weaker guarantees")
 	}
 	t.Parallel()
-	api := "127.0.0.1:" + testport.Reserve(t)
+	api := "127.0.0.1:" + testkit.ReservePort(t)
 	broker := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api}})
 	c := client.Open(t, broker.URL())
 	all := features()

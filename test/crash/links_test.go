@@ -15,7 +15,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -44,7 +44,7 @@ func startLinkBroker(t *testing.T, o harness.Options, definitions string) *linkB
 	if definitions != "" {
 		config += "load_definitions = " + write("definitions.json", definitions) + "\n"
 	}
-	b := &linkBroker{t: t, api: "127.0.0.1:" + testport.Reserve(t)}
+	b := &linkBroker{t: t, api: "127.0.0.1:" + testkit.ReservePort(t)}
 	o.Arguments = []string{"--config", write("leveret.conf", config), "--http", b.api}
 	b.Broker = harness.StartWith(t, o)
 	return b

@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -18,7 +18,7 @@ func TestMQTTKill(t *testing.T) {
 		t.Skip("LEVERET_TARGET_CMD is set, and this test cannot enable MQTT on an external broker")
 	}
 	t.Parallel()
-	file, address := filepath.Join(t.TempDir(), "leveret.conf"), "127.0.0.1:"+testport.Reserve(t)
+	file, address := filepath.Join(t.TempDir(), "leveret.conf"), "127.0.0.1:"+testkit.ReservePort(t)
 	config := "enabled_plugins = rabbitmq_mqtt\nmqtt.listeners.tcp.default = " + address + "\n"
 	must(t, os.WriteFile(file, []byte(config), 0o600))
 	broker := harness.StartWith(t, harness.Options{Arguments: []string{"--config", file}})

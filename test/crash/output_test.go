@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -35,8 +35,8 @@ func startPiped(t *testing.T) *pipedBroker {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &pipedBroker{t: t, output: output, in: in, amqp: "127.0.0.1:" + testport.Reserve(t),
-		api: "127.0.0.1:" + testport.Reserve(t), exited: make(chan error, 1)}
+	p := &pipedBroker{t: t, output: output, in: in, amqp: "127.0.0.1:" + testkit.ReservePort(t),
+		api: "127.0.0.1:" + testkit.ReservePort(t), exited: make(chan error, 1)}
 	cmd := harness.Command(t, "server", "--data-dir", t.TempDir(), "--amqp", p.amqp, "--http", p.api, "--metrics", "127.0.0.1:0")
 	cmd.Stdout, cmd.Stderr = in, in
 	if err := cmd.Start(); err != nil {

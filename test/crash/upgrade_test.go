@@ -14,7 +14,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/olddata"
@@ -92,11 +92,11 @@ func TestUpgradeAllFeatures(t *testing.T) {
 func serveAllProtocols(t *testing.T) (olddata.Node, []string) {
 	config := "enabled_plugins = " + olddata.Plugins + "\nkafka.allow_anonymous = true\n"
 	listen := func(protocol string) string {
-		address := "127.0.0.1:" + testport.Reserve(t)
+		address := "127.0.0.1:" + testkit.ReservePort(t)
 		config += protocol + ".listeners.tcp.default = " + address + "\n"
 		return address
 	}
-	n := olddata.Node{HTTP: "127.0.0.1:" + testport.Reserve(t), Stream: listen("stream"), Kafka: listen("kafka"),
+	n := olddata.Node{HTTP: "127.0.0.1:" + testkit.ReservePort(t), Stream: listen("stream"), Kafka: listen("kafka"),
 		MQTT: listen("mqtt"), STOMP: listen("stomp")}
 	file := filepath.Join(t.TempDir(), "leveret.conf")
 	must(t, os.WriteFile(file, []byte(config), 0o600))

@@ -3,7 +3,7 @@ package ctl
 import (
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestClusterCommands checks the cluster commands against the responses of a standalone RabbitMQ
@@ -48,7 +48,7 @@ func TestClusterCommands(t *testing.T) {
 // TestJoinUnreachableNode checks that the error explains how to give a port. Nodes connect to port
 // 25672 unless the node name includes another, which is easy to forget.
 func TestJoinUnreachableNode(t *testing.T) {
-	cli := startNode(t, "cluster.secret = s\ndistribution.listener.port_range.min = "+testport.Reserve(t))
+	cli := startNode(t, "cluster.secret = s\ndistribution.listener.port_range.min = "+testkit.ReservePort(t))
 	cli.expect(t, []toolCase{
 		{"rabbitmqctl -q add_vhost own", "", "", 0}, // the imported definitions alone would not prevent a join
 		{"rabbitmqctl -q stop_app", "", "", 0},

@@ -3,11 +3,11 @@ package ctl
 import (
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestKafkaPluginCanBeSwitched(t *testing.T) {
-	port := testport.Reserve(t)
+	port := testkit.ReservePort(t)
 	listener := "port: " + port + ", protocol: kafka, purpose: Kafka"
 	startNode(t, "kafka.listeners.tcp.1 = 127.0.0.1:"+port).expect(t, []toolCase{
 		{"rabbitmq-plugins -q list -m kafka", "leveret_kafka\n", "", 0},

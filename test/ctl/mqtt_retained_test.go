@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/internal/testport"
 )
 
 func TestRetainedMessageCommands(t *testing.T) {
 	const limit = 1002 // more than one page
-	address := "127.0.0.1:" + testport.Reserve(t)
+	address := "127.0.0.1:" + testkit.ReservePort(t)
 	cli := startNode(t, "enabled_plugins = rabbitmq_mqtt", "mqtt.listeners.tcp.1 = "+address,
 		fmt.Sprint("mqtt.max_retained_messages = ", limit))
 	c := mqtttest.Dial(t, address, mqtttest.V5).Connect(mqtttest.Packet{CleanStart: true})

@@ -4,14 +4,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestMQTTAndSTOMPPluginsOnTwoNodesOfOneHost starts two nodes with the same ports, as a configuration from a release
 // that ignored the plugins does. It then hands the ports over without a restart.
 func TestMQTTAndSTOMPPluginsOnTwoNodesOfOneHost(t *testing.T) {
 	for protocol, title := range map[string]string{"mqtt": "MQTT", "stomp": "STOMP"} {
-		addrs, plugin, webPlugin := testport.Addresses(t, 2), "rabbitmq_"+protocol, "rabbitmq_web_"+protocol
+		addrs, plugin, webPlugin := testkit.ReserveAddresses(t, 2), "rabbitmq_"+protocol, "rabbitmq_web_"+protocol
 		settings := []string{"enabled_plugins = " + webPlugin, protocol + ".listeners.tcp.1 = " + addrs[0],
 			"web_" + protocol + ".tcp.listener = " + addrs[1]}
 		first, second := startNode(t, settings...), startNode(t, settings...)

@@ -4,10 +4,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 	"github.com/leveretmq/leveret/internal/testkit/wstest"
-	"github.com/leveretmq/leveret/internal/testport"
 )
 
 // The columns that --verbose prints in RabbitMQ 4.2.5.
@@ -21,7 +21,7 @@ const (
 )
 
 func TestMQTTAndSTOMPListings(t *testing.T) {
-	reserve := func() string { return "127.0.0.1:" + testport.Reserve(t) }
+	reserve := func() string { return "127.0.0.1:" + testkit.ReservePort(t) }
 	mqtt, webMQTT, stomp := reserve(), reserve(), reserve()
 	cli := startNode(t, "enabled_plugins = rabbitmq_mqtt,rabbitmq_web_mqtt,rabbitmq_stomp",
 		"mqtt.listeners.tcp.1 = "+mqtt, "web_mqtt.tcp.listener = "+webMQTT, "stomp.listeners.tcp.1 = "+stomp)

@@ -21,7 +21,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
@@ -168,7 +168,7 @@ func newCertificate(t *testing.T) (cert, key string) {
 // and that the tools can read it even if the listener requires client certificates.
 func TestCertificateCommands(t *testing.T) {
 	cert, key := newCertificate(t)
-	port := testport.Reserve(t)
+	port := testkit.ReservePort(t)
 	cli := startNode(t, "listeners.ssl.1 = 127.0.0.1:"+port, "ssl_options.certfile = "+cert, "ssl_options.keyfile = "+key,
 		"ssl_options.cacertfile = "+cert, "ssl_options.verify = verify_peer", "ssl_options.fail_if_no_peer_cert = true")
 	text, err := os.ReadFile(cert)

@@ -10,7 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -192,7 +192,7 @@ func TestConsumerTimeout(t *testing.T) {
 func TestStopBeforeStart(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "node.conf")
-	text := fmt.Sprintf("node_name = rabbit@host\ncluster.listen = 127.0.0.1:0\ncluster.secret = s\ncluster.seeds.1 = 127.0.0.1:%s\n", testport.Reserve(t))
+	text := fmt.Sprintf("node_name = rabbit@host\ncluster.listen = 127.0.0.1:0\ncluster.secret = s\ncluster.seeds.1 = 127.0.0.1:%s\n", testkit.ReservePort(t))
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}

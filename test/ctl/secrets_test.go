@@ -20,7 +20,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -87,7 +87,7 @@ func startSecretsNode(t *testing.T) *secretsNode {
 		"auth_oauth2.resource_server_id = mq", "management.oauth_enabled = true", "management.oauth_client_id = page", "management.oauth_client_secret = " + k.newSecret("page"),
 		"management.oauth_disable_basic_auth = false", "",
 	}, "\n"))
-	k.api, k.metrics = "127.0.0.1:"+testport.Reserve(t), "127.0.0.1:"+testport.Reserve(t)
+	k.api, k.metrics = "127.0.0.1:"+testkit.ReservePort(t), "127.0.0.1:"+testkit.ReservePort(t)
 	k.node = harness.StartWith(t, harness.Options{Arguments: []string{"--config",
 		filepath.Join(dir, "rabbitmq.conf"), "--http", k.api, "--metrics", k.metrics}})
 	for _, name := range []string{"rabbitmqctl", "rabbitmq-diagnostics"} {

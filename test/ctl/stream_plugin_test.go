@@ -6,15 +6,15 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
-	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
 // TestStreamPluginOnTwoNodesOfOneHost starts two nodes with the same stream port, as a configuration from
 // a release that ignored the plugin does. It then hands the port over without a restart.
 func TestStreamPluginOnTwoNodesOfOneHost(t *testing.T) {
-	port := testport.Reserve(t)
+	port := testkit.ReservePort(t)
 	settings := []string{"enabled_plugins = rabbitmq_stream_management", "stream.listeners.tcp.1 = 127.0.0.1:" + port}
 	first, second := startNode(t, settings...), startNode(t, settings...)
 	if log := second.node.Output(); !strings.Contains(log, "[error]") || !strings.Contains(log, "give each node its own port") {

@@ -9,7 +9,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -147,7 +147,7 @@ func TestCloseConnection(t *testing.T) {
 		}
 	}
 	for _, closing := range []func(){closeOne, closeAll} {
-		testwait.Eventually(t, "no earlier connection is listed", func() bool {
+		testkit.Eventually(t, "no earlier connection is listed", func() bool {
 			return cli.run(t, "rabbitmqctl", "-s", "list_connections", "pid").Stdout == ""
 		})
 		conn, err := amqp.Dial(cli.node.URL())

@@ -5,18 +5,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestAdmin runs, inside the image, the rabbitmqadmin commands that Testcontainers for Java issues
 // for its with... methods. Every command must succeed.
 func TestAdmin(t *testing.T) {
 	tree := buildImageTree(t)
-	api := testport.Reserve(t)
+	api := testkit.ReservePort(t)
 	writeFile(t, tree, "/etc/rabbitmq/conf.d/20-here.conf", "management.tcp.port = "+api+"\nprometheus.tcp.port = 0\n")
 	// port 15672 may be in use
 	writeFile(t, tree, "/var/lib/rabbitmq/.rabbitmqadmin.conf", "[default]\nport = "+api+"\n")
-	p := startProcess(t, containerCommand(t, tree, false, "RABBITMQ_NODE_PORT="+testport.Reserve(t), "RABBITMQ_DEFAULT_PASS=guest"))
+	p := startProcess(t, containerCommand(t, tree, false, "RABBITMQ_NODE_PORT="+testkit.ReservePort(t), "RABBITMQ_DEFAULT_PASS=guest"))
 	p.await("Server startup complete")
 	for line, want := range map[string]string{
 		"declare vhost name=v":               "vhost declared",

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -47,7 +47,7 @@ func TestContainerLibraries(t *testing.T) {
 	tree := buildImageTree(t)
 	for _, l := range containerLibraries {
 		t.Run(l.name, func(t *testing.T) {
-			port := testport.Reserve(t)
+			port := testkit.ReservePort(t)
 			writeFile(t, tree, "/etc/rabbitmq/conf.d/20-here.conf", "management.tcp.port = 0\nprometheus.tcp.port = 0\n")
 			for name, text := range l.files {
 				writeFile(t, tree, "/etc/rabbitmq/"+name, text)

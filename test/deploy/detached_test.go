@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
 // TestDetached covers scripts that start the broker with -detached and continue when the command
 // returns. By then the node must accept clients, or the exit code must report the failure.
 func TestDetached(t *testing.T) {
-	port := testport.Reserve(t)
+	port := testkit.ReservePort(t)
 	launch := func(dir string) (string, error) {
 		out, err := harness.Command(t, "server", "-detached", "--data-dir", dir, "--amqp", "127.0.0.1:"+port, "--http", "127.0.0.1:0", "--metrics", "127.0.0.1:0").CombinedOutput()
 		return string(out), err

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // execInContainer runs a command as `docker exec` does: as the image's user and with the
@@ -84,8 +84,8 @@ var shellCommands = []string{ // read-only
 // the container.
 func TestExec(t *testing.T) {
 	tree := buildImageTree(t)
-	writeFile(t, tree, "/etc/rabbitmq/conf.d/20-here.conf", "management.tcp.port = "+testport.Reserve(t)+"\nprometheus.tcp.port = 0\n")
-	environ := []string{"RABBITMQ_NODE_PORT=" + testport.Reserve(t), "RABBITMQ_DEFAULT_USER=admin", "RABBITMQ_DEFAULT_PASS=admin", "HOSTNAME=not-the-host"}
+	writeFile(t, tree, "/etc/rabbitmq/conf.d/20-here.conf", "management.tcp.port = "+testkit.ReservePort(t)+"\nprometheus.tcp.port = 0\n")
+	environ := []string{"RABBITMQ_NODE_PORT=" + testkit.ReservePort(t), "RABBITMQ_DEFAULT_USER=admin", "RABBITMQ_DEFAULT_PASS=admin", "HOSTNAME=not-the-host"}
 	p := startProcess(t, containerCommand(t, tree, false, environ...))
 	p.await("Server startup complete")
 	host, err := os.Hostname()

@@ -15,7 +15,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -151,7 +151,7 @@ func TestImage(t *testing.T) {
 	tree := buildImageTree(t)
 	// the default ports may be in use
 	writeFile(t, tree, "/etc/rabbitmq/conf.d/20-here.conf", "management.tcp.port = 0\nprometheus.tcp.port = 0\n")
-	port := testport.Reserve(t)
+	port := testkit.ReservePort(t)
 	environ := []string{"RABBITMQ_NODE_PORT=" + port, "RABBITMQ_DEFAULT_USER=alice", "RABBITMQ_DEFAULT_PASS=s3cret", "RABBITMQ_DEFAULT_VHOST=shop"}
 	p := startProcess(t, containerCommand(t, tree, false, environ...))
 	p.await("config file(s) : /etc/rabbitmq/conf.d/10-defaults.conf")
@@ -175,9 +175,9 @@ func TestImage(t *testing.T) {
 
 // TestImageAdmitsGuestFromPrivateAddresses names the client's address in a header, as a reverse proxy does.
 func TestImageAdmitsGuestFromPrivateAddresses(t *testing.T) {
-	tree, api := buildImageTree(t), testport.Reserve(t)
+	tree, api := buildImageTree(t), testkit.ReservePort(t)
 	writeFile(t, tree, "/etc/rabbitmq/conf.d/20-here.conf", "management.tcp.port = "+api+"\nprometheus.tcp.port = 0\n")
-	p := startProcess(t, containerCommand(t, tree, false, "RABBITMQ_NODE_PORT="+testport.Reserve(t)))
+	p := startProcess(t, containerCommand(t, tree, false, "RABBITMQ_NODE_PORT="+testkit.ReservePort(t)))
 	p.await("Server startup complete")
 	for from, want := range map[string]int{"172.17.0.1": http.StatusOK, "192.0.2.7": http.StatusUnauthorized} {
 		r, err := http.NewRequestWithContext(t.Context(), "GET", "http://guest:guest@127.0.0.1:"+api+"/api/whoami", nil)

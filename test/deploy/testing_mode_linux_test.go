@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestImageInTestingMode checks that the image's entry point passes on both ways to enable testing mode, and
@@ -13,7 +13,7 @@ import (
 func TestImageInTestingMode(t *testing.T) {
 	tree := buildImageTree(t)
 	writeFile(t, tree, "/etc/rabbitmq/conf.d/20-here.conf", "management.tcp.port = 0\nprometheus.tcp.port = 0\n")
-	listener := "RABBITMQ_NODE_PORT=" + testport.Reserve(t)
+	listener := "RABBITMQ_NODE_PORT=" + testkit.ReservePort(t)
 	entrypoint := "/usr/local/bin/" + dockerfileWord(t, "ENTRYPOINT")
 	command := func(variable, line string) *exec.Cmd {
 		cmd := containerCommand(t, tree, false, listener, variable)

@@ -12,7 +12,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
@@ -53,7 +53,7 @@ func temporaryTenant(v *visit) {
 // browse opens the management UI. Every other user logs out.
 func browse(v *visit) {
 	jar, _ := cookiejar.New(nil) // cannot fail
-	browser := http.Client{Jar: jar, Transport: &http.Transport{DialContext: testnet.DialContext}}
+	browser := http.Client{Jar: jar, Transport: &http.Transport{DialContext: testkit.DialContext}}
 	defer browser.CloseIdleConnections()
 	var session struct{ CSRF string }
 	call := func(method, path, body string) []byte {

@@ -8,7 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/test/harness/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -24,8 +24,8 @@ var firstClients = load{visits: 6, messages: 2, size: 100} // read-only
 
 func TestLevelsOff(t *testing.T) {
 	forEach(t, func(habit) bool { return true }, func(w *world) {
-		periods, period := testsize.Pick(21, 6, 6), day+time.Hour
-		l := load{visits: testsize.Pick(150, 80, 80), messages: 2, size: 100}
+		periods, period := testkit.Size(21, 6, 6), day+time.Hour
+		l := load{visits: testkit.Size(150, 80, 80), messages: 2, size: 100}
 		if w.systemClock {
 			periods, period = 6, week+day
 		}

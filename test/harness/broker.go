@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 const (
@@ -77,7 +77,7 @@ func Prepare(t testing.TB, o Options) *Broker {
 		o.Host = "127.0.0.1"
 	}
 	if o.Port == "" {
-		o.Port = testport.Reserve(t)
+		o.Port = testkit.ReservePort(t)
 	}
 	if o.Executor == nil {
 		o.Executor = Under(o.Under)

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // KafkaConfig returns the configuration that serves Kafka clients at address, with or without SASL, and
@@ -19,7 +19,7 @@ func KafkaConfig(address string) string {
 // then serves Kafka clients. extraConfig is appended to the configuration.
 func KafkaArguments(t testing.TB, extraConfig string) (arguments []string, address string) {
 	t.Helper()
-	file, address := filepath.Join(t.TempDir(), "leveret.conf"), "127.0.0.1:"+testport.Reserve(t)
+	file, address := filepath.Join(t.TempDir(), "leveret.conf"), "127.0.0.1:"+testkit.ReservePort(t)
 	if err := os.WriteFile(file, []byte(KafkaConfig(address)+extraConfig), 0o600); err != nil {
 		t.Fatal(err)
 	}

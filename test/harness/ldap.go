@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // slapdConfig is the configuration template for OpenLDAP's server. Every user may read everything
@@ -48,7 +48,7 @@ func StartLDAP(t testing.TB, d Directory) (port, securePort string) {
 	if _, err := os.Stat(slapd); errors.Is(err, fs.ErrNotExist) {
 		t.Fatal("slapd is missing: run test/setup.sh, or apt-get install slapd")
 	}
-	port, securePort = testport.Reserve(t), testport.Reserve(t)
+	port, securePort = testkit.ReservePort(t), testkit.ReservePort(t)
 	dir, secure, urls := t.TempDir(), "", "ldap://127.0.0.1:"+port
 	if d.CertFile != "" {
 		secure = fmt.Sprintf("TLSCertificateFile %s\nTLSCertificateKeyFile %s\nTLSVerifyClient never", d.CertFile, d.KeyFile)

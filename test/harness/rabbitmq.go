@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // RabbitMQ is a RabbitMQ node on loopback, with its own data directory, node name and epmd.
@@ -45,7 +45,7 @@ func StartRabbitMQ(t testing.TB, o RabbitOptions) *RabbitMQ {
 	if script == "" {
 		t.Fatal("RabbitMQ is missing: run test/rabbitmq.sh, or set RABBITMQ_SERVER to the path of a rabbitmq-server")
 	}
-	dir, port := t.TempDir(), testport.Reserve(t)
+	dir, port := t.TempDir(), testkit.ReservePort(t)
 	if o.ConfigFile == "" {
 		o.ConfigFile = filepath.Join(dir, "rabbitmq.conf")
 	}
@@ -58,9 +58,9 @@ func StartRabbitMQ(t testing.TB, o RabbitOptions) *RabbitMQ {
 		path += ":" + filepath.Join(path, "lib/rabbitmq/sbin") + ":" + filepath.Join(path, "bin")
 	}
 	r.Environment = append(environment(), "PATH="+path+":"+os.Getenv("PATH"), "HOME="+dir,
-		"ERL_EPMD_PORT="+testport.Reserve(t), "ERL_EPMD_ADDRESS=127.0.0.1", "ERL_CRASH_DUMP_SECONDS=0",
+		"ERL_EPMD_PORT="+testkit.ReservePort(t), "ERL_EPMD_ADDRESS=127.0.0.1", "ERL_CRASH_DUMP_SECONDS=0",
 		"RABBITMQ_NODENAME=test"+port+"@localhost", "RABBITMQ_NODE_PORT="+port, "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",
-		"RABBITMQ_DIST_PORT="+testport.Reserve(t), "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
+		"RABBITMQ_DIST_PORT="+testkit.ReservePort(t), "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-kernel inet_dist_use_interface {127,0,0,1}",
 		"RABBITMQ_MNESIA_BASE="+filepath.Join(dir, "data"), "RABBITMQ_LOG_BASE="+filepath.Join(dir, "log"),
 		"RABBITMQ_PID_FILE="+filepath.Join(dir, "pid"), "RABBITMQ_ENABLED_PLUGINS_FILE="+filepath.Join(dir, "plugins"),
 		"RABBITMQ_CONF_ENV_FILE=/dev/null", "RABBITMQ_CONFIG_FILE="+strings.TrimSuffix(o.ConfigFile, ".conf"),

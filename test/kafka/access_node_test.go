@@ -19,7 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -44,7 +44,7 @@ func startAccessNode(t *testing.T, config string) *accessNode {
 	must(t, "encode the key", err)
 	file := filepath.Join(t.TempDir(), "key.pem")
 	must(t, "write the key", os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: "PUBLIC KEY", Bytes: der}), 0o600))
-	a := testport.Addresses(t, 3)
+	a := testkit.ReserveAddresses(t, 3)
 	n := &accessNode{t: t, kafka: a[0], api: a[1], metrics: a[2], key: private}
 	n.Broker = startWithConfig(t, fmt.Sprintf(`
 kafka.listeners.tcp.1 = %s

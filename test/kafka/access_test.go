@@ -19,12 +19,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
 func TestLoginWithClientCertificate(t *testing.T) {
-	ca, address := servertest.NewAuthority(t, "ca"), testport.Addresses(t, 1)[0]
+	ca, address := servertest.NewAuthority(t, "ca"), testkit.ReserveAddresses(t, 1)[0]
 	cert, key := ca.Issue("server", x509.Certificate{})
 	n := startAccessNode(t, fmt.Sprintf(`
 kafka.listeners.ssl.1 = %s

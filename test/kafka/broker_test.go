@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -37,7 +37,7 @@ func startBroker(t *testing.T) map[string]endpoint {
 	t.Helper()
 	a := servertest.NewAuthority(t, "ca")
 	cert, key := a.Issue("server", x509.Certificate{})
-	addresses := testport.Addresses(t, 2)
+	addresses := testkit.ReserveAddresses(t, 2)
 	startWithConfig(t, fmt.Sprintf(`
 default_user = %s
 default_pass = %s

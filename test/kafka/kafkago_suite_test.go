@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -84,7 +84,7 @@ default_user = %[1]s
 default_pass = %[2]s
 anonymous_login_user = %[1]s
 anonymous_login_pass = %[2]s
-`, "adminplain", "admin-secret", testport.Reserve(t)))
+`, "adminplain", "admin-secret", testkit.ReservePort(t)))
 	// TestReaderReadCompactedMessage waits until no key repeats. If a pass runs while that test writes, the rest of
 	// its records can stay below the default dirty ratio.
 	out, err := harness.Command(t, "ctl", "--data-dir", b.Dir(), "set_policy", "eager", "^kafka-go-",

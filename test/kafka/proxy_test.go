@@ -11,7 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -20,7 +20,7 @@ func startBehindProxy(t *testing.T, inspect func(request []byte)) (*harness.Brok
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, "listen", err)
-	target := testport.Addresses(t, 1)[0]
+	target := testkit.ReserveAddresses(t, 1)[0]
 	b := startWithConfig(t, fmt.Sprintf("default_user = %s\ndefault_pass = %s\nkafka.listeners.tcp.1 = %s\n"+
 		"kafka.advertised_port = %d\n", user, password, target, l.Addr().(*net.TCPAddr).Port))
 	var running sync.WaitGroup

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 var suiteRecords = flag.Int("records", 20_000, "records of franz-go's ETL tests; its own default is 500000")
@@ -56,7 +56,7 @@ var suiteExcluded = map[string]string{ // read-only
 //tier:full
 func TestFranzGoSuite(t *testing.T) {
 	t.Parallel()
-	address := "127.0.0.1:" + testport.Reserve(t)
+	address := "127.0.0.1:" + testkit.ReservePort(t)
 	startWithConfig(t, "kafka.allow_anonymous = true\nkafka.listeners.tcp.1 = "+address+"\n")
 	var skipped []string // the suite itself skips the excluded subtests
 	for name := range suiteExcluded {

@@ -14,7 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -23,7 +23,7 @@ import (
 // timeouts once every node lists all of them.
 func startEmbeddedCluster(t *testing.T) *kgo.Client {
 	t.Helper()
-	seeds := testport.Addresses(t, 3)
+	seeds := testkit.ReserveAddresses(t, 3)
 	addrs := make([]string, len(seeds))
 	var starting sync.WaitGroup
 	for i := range seeds {

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -48,7 +48,7 @@ func writeConfig(t *testing.T, text string) (path string) {
 
 func startRabbitMQ(t *testing.T, plugins string) *broker {
 	t.Helper()
-	port := testport.Reserve(t)
+	port := testkit.ReservePort(t)
 	config := writeConfig(t, "cluster_name = rabbit\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = "+port+"\n")
 	r := harness.StartRabbitMQ(t, harness.RabbitOptions{ConfigFile: config, Plugins: plugins, Version4: true})
 	return &broker{name: "rabbit", amqp: r.Address, http: "127.0.0.1:" + port, rabbit: r}
@@ -56,7 +56,7 @@ func startRabbitMQ(t *testing.T, plugins string) *broker {
 
 func startLeveret(t *testing.T, cluster, plugins string) *broker {
 	t.Helper()
-	address := "127.0.0.1:" + testport.Reserve(t)
+	address := "127.0.0.1:" + testkit.ReservePort(t)
 	config := writeConfig(t, "cluster_name = "+cluster+"\nenabled_plugins = "+plugins+"\n")
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--config", config, "--http", address}})
 	return &broker{name: cluster, amqp: b.Address(), http: address}

@@ -11,8 +11,7 @@ import (
 // protocol server imports another.
 var layers = [][]string{
 	{"test", "deploy", "examples"},
-	{"internal/testkit", "internal/testbubble"},
-	{"internal/testnet", "internal/testport", "internal/testsize", "internal/testwait"},
+	{"internal/testkit"},
 	{"cmd"},
 	{"server"},
 	{"mgmt", "cluster", "internal/trial"},

@@ -15,8 +15,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -46,7 +45,7 @@ var backendOverrides = map[string]string{
 
 // file returns the configuration file of the case.
 func (c *orderCase) file(web *authService, directory *ldapServer, keys string) string {
-	timeout := testwait.Limit
+	timeout := testkit.WaitLimit
 	if c.Answers["user"] == "hang" {
 		timeout = hangTimeout
 	}
@@ -258,7 +257,7 @@ func TestManagementAPIHasOwnBackends(t *testing.T) {
 		}
 		return http.StatusOK, "allow"
 	})
-	socket := filepath.Join(testport.SocketDir(t), "ctl.sock")
+	socket := filepath.Join(testkit.SocketDir(t), "ctl.sock")
 	s := startNode(t, server.Options{
 		Logins:        login.Options{Backends: onlyBackend("http"), Web: onlyBackend("internal"), HTTP: web.options()},
 		ControlSocket: socket,

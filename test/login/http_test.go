@@ -14,7 +14,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -161,7 +161,7 @@ func TestHTTPResponses(t *testing.T) {
 		o.RequestTimeout = timeout
 		return startNode(t, server.Options{Logins: login.Options{Backends: onlyBackend("http"), HTTP: o}})
 	}
-	shared := start(t, web, testwait.Limit)
+	shared := start(t, web, testkit.WaitLimit)
 	run := func(path string, c httpResponseCase, check func(*testing.T, *server.Server)) {
 		if !strings.HasPrefix(c.Server, "never") {
 			defer web.respondOnPath(path, c)()

@@ -14,8 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
@@ -109,7 +108,7 @@ func TestLDAPLogins(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer silent.Close()
-	ports := map[string]int{"the ldaps port": s.securePort, "a closed port": portOf(t, testport.Addresses(t, 1)[0]),
+	ports := map[string]int{"the ldaps port": s.securePort, "a closed port": portOf(t, testkit.ReserveAddresses(t, 1)[0]),
 		"a silent server":                   portOf(t, silent.Addr().String()),
 		"a server that lets anonymous read": open.port}
 	other := servertest.NewAuthority(t, "other")
@@ -119,7 +118,7 @@ func TestLDAPLogins(t *testing.T) {
 		}
 		keys := map[string]string{"servers": `["127.0.0.1"]`, "port": strconv.Itoa(s.port),
 			"user_dn_pattern": `"uid=${username},ou=people,dc=example,dc=org"`,
-			"timeout":         fmt.Sprint(testwait.Limit.Milliseconds())}
+			"timeout":         fmt.Sprint(testkit.WaitLimit.Milliseconds())}
 		for name, value := range c.Keys {
 			if port := ports[value]; port != 0 {
 				value = strconv.Itoa(port)

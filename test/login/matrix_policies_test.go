@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/server"
@@ -121,7 +121,7 @@ func setTunersPolicy(t *testing.T, s *server.Server, declarers ...*server.Server
 // awaitPolicyOn waits until the policy p applies to the queues of a node that contain a word, and to no others.
 func awaitPolicyOn(t *testing.T, s *server.Server, word string) {
 	t.Helper()
-	testwait.Value(t, "the policy applies to "+word, func() string { return administrator.must(t, s, "GET", queuePolicies, "") },
+	testkit.Await(t, "the policy applies to "+word, func() string { return administrator.must(t, s, "GET", queuePolicies, "") },
 		func(got string) bool {
 			return !slices.ContainsFunc(strings.Split(got, "},"), func(row string) bool {
 				return strings.Contains(row, word) != strings.Contains(row, `"policy":"p"`)

@@ -13,8 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -110,7 +109,7 @@ var userKinds = []userKind{
 }
 
 // matrixKinds returns the kinds of users for this run. The first four include every backend and the cache.
-func matrixKinds() []userKind { return userKinds[:testsize.Pick(len(userKinds), 4, 2)] }
+func matrixKinds() []userKind { return userKinds[:testkit.Size(len(userKinds), 4, 2)] }
 
 // matrix is the broker for one kind of user.
 type matrix struct {
@@ -223,7 +222,7 @@ func (m *matrix) try(op *operation, g grants) (allowed, changed bool) {
 	allowed = op.run(&actor{m.t, m, m.user(append(slices.Clone(g), op.also...))})
 	// A queue on another node settles a no-ack delivery a moment after the client has received it.
 	if allowed && op.changes {
-		testwait.Eventually(m.t, op.name+" changes v", func() bool { return m.state() != m.initial })
+		testkit.Eventually(m.t, op.name+" changes v", func() bool { return m.state() != m.initial })
 	}
 	if changed = m.state() != m.initial; changed {
 		m.initial = ""

@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 	"github.com/leveretmq/leveret/internal/testkit/wstest"
-	"github.com/leveretmq/leveret/internal/testnet"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -50,7 +50,7 @@ func (via transport) dial(t *testing.T, s *server.Server, r *route) net.Conn {
 	if r == nil {
 		r = &route{}
 	}
-	nc, err := testnet.Dial(via.addr(s))
+	nc, err := testkit.Dial(via.addr(s))
 	if err == nil && r.from != "" {
 		_, err = fmt.Fprintf(nc, "PROXY TCP4 %s 127.0.0.1 1000 2000\r\n", r.from)
 	}

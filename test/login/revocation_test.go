@@ -12,8 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -36,7 +35,7 @@ func (a account) send(t *testing.T, s *server.Server, method, path, body string)
 		r.Header.Set("Authorization", "Bearer "+a.password)
 	}
 	r.Close = true
-	resp, err := testnet.HTTPClient(time.Minute).Do(r)
+	resp, err := testkit.HTTPClient(time.Minute).Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -184,7 +183,7 @@ func TestWatchIsNotSharedBetweenTokens(t *testing.T) {
 // twoNodes starts a cluster.
 func twoNodes(t *testing.T, o login.Options) []*server.Server {
 	t.Helper()
-	seeds := testport.Addresses(t, 2)
+	seeds := testkit.ReserveAddresses(t, 2)
 	nodes := make([]*server.Server, len(seeds))
 	var all sync.WaitGroup
 	for i := range nodes {

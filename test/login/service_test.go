@@ -23,7 +23,7 @@ import (
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/internal/hostnet"
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -39,7 +39,7 @@ func inVirtualTime(t *testing.T, test func(t *testing.T)) {
 	synctest.Test(t, func(t *testing.T) {
 		host := transporttest.New(nil).Host("127.0.0.1")
 		host.Unbounded = true
-		testnet.Use(t, host)
+		testkit.UseNetwork(t, host)
 		test(t)
 	})
 }
@@ -89,7 +89,7 @@ func newAuthService(t testing.TB, answer func(path string, form url.Values) (sta
 		w.WriteHeader(status)
 		_, _ = io.WriteString(w, body)
 	})
-	l, err := hostnet.Of(testnet.Context(t.Context())).Listen(t.Context(), "tcp", "127.0.0.1:0")
+	l, err := hostnet.Of(testkit.WithNetwork(t.Context())).Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +130,7 @@ func startNode(t testing.TB, o server.Options) *server.Server {
 	o.Stream.Listeners = []server.Listener{{Addr: "127.0.0.1:0"}}
 	o.Kafka.Listeners, o.Kafka.InitialRebalanceDelay = []server.Listener{{Addr: "127.0.0.1:0"}}, -1
 	o.Kafka.AutoCreateTopics = true
-	if ctx := testnet.Context(t.Context()); hostnet.IsSimulated(ctx) {
+	if ctx := testkit.WithNetwork(t.Context()); hostnet.IsSimulated(ctx) {
 		o.Trial.Network = hostnet.Of(ctx)
 	}
 	listener := []server.Listener{{Addr: "127.0.0.1:0", TLS: o.TLS.CertFile != ""}}
@@ -175,7 +175,7 @@ func parseConfig(t *testing.T, name, text string) (login.Options, error) {
 // dial connects with a name and a password.
 func dial(s *server.Server, user, password string) (*client.Connection, error) {
 	return client.DialConfig("amqp://"+s.Addr()+"/", client.Config{
-		Dial: func(_, address string) (net.Conn, error) { return testnet.Dial(address) },
+		Dial: func(_, address string) (net.Conn, error) { return testkit.Dial(address) },
 		SASL: []client.Authentication{&client.PlainAuth{Username: user, Password: password}},
 	})
 }
@@ -183,7 +183,7 @@ func dial(s *server.Server, user, password string) (*client.Connection, error) {
 // whoami calls /api/whoami as the given user.
 func whoami(t *testing.T, s *server.Server, user, password string) (status int, tags []string) {
 	t.Helper()
-	return whoamiBy(t, testnet.HTTPClient(0), s.HTTPAddr(), user, password)
+	return whoamiBy(t, testkit.HTTPClient(0), s.HTTPAddr(), user, password)
 }
 
 func whoamiBy(t *testing.T, by *http.Client, address, user, password string) (status int, tags []string) {

@@ -9,16 +9,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
-	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 )
 
 // openStream opens a stream protocol connection to the virtual host v.
 func (a account) openStream(t *testing.T, s *server.Server) (*streamtest.Client, error) {
 	t.Helper()
-	nc, err := testnet.Dial(s.StreamAddr())
+	nc, err := testkit.Dial(s.StreamAddr())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +142,7 @@ func TestStoreOffsetNeedsPermission(t *testing.T) {
 	}
 	store("refused", "configure:s")
 	store("permitted", "read:s", "write:s")
-	testwait.Eventually(t, "the permitted offset is stored", func() bool {
+	testkit.Eventually(t, "the permitted offset is stored", func() bool {
 		return admin.Call(streamtest.QueryOffset, "permitted", "s") == nil
 	})
 	if err := admin.Call(streamtest.QueryOffset, "refused", "s"); err != streamtest.NoOffset {

@@ -16,7 +16,7 @@ import (
 	amqp10 "github.com/Azure/go-amqp"
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -117,7 +117,7 @@ func attachSpecialLinks(t *testing.T, s *amqp10.Session) {
 func (b *node) await(t *testing.T, path string, parts ...string) response {
 	t.Helper()
 	var last response
-	testwait.Value(t, fmt.Sprint(parts, " in ", path), func() string {
+	testkit.Await(t, fmt.Sprint(parts, " in ", path), func() string {
 		var err error
 		last, err = b.request(t.Context(), http.MethodGet, path, "guest", nil, nil)
 		noError(t, err)

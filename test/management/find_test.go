@@ -13,7 +13,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness/client"
@@ -90,7 +90,7 @@ func (b *taskNode) find(queue, id string) string {
 // awaitFound waits until a search of q has the given result.
 func (b *taskNode) awaitFound(id, want string) {
 	b.t.Helper()
-	testwait.Value(b.t, id+" is "+want, func() string { return b.find("q", id) },
+	testkit.Await(b.t, id+" is "+want, func() string { return b.find("q", id) },
 		func(got string) bool { return got == want })
 }
 
@@ -398,5 +398,5 @@ func TestHistoryIndexIsRebuiltAfterRestore(t *testing.T) {
 	b.awaitFound("7", "acked 1")
 	b.awaitFound("pending", "rejected 1")
 	b.must(t, "DELETE", "/api/queues/%2F/h", "")
-	testwait.Eventually(t, "the index is deleted with its stream", func() bool { return indexFiles(restored) == 0 })
+	testkit.Eventually(t, "the index is deleted with its stream", func() bool { return indexFiles(restored) == 0 })
 }

@@ -16,8 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/leveretmq/leveret/internal/testport"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -32,8 +31,8 @@ type kafkaNode struct {
 
 // newKafkaNodes returns nodes that form a cluster once they are started.
 func newKafkaNodes(t *testing.T, count int) (all []*kafkaNode) {
-	seeds := testport.Addresses(t, count)
-	for i, address := range testport.Addresses(t, count) {
+	seeds := testkit.ReserveAddresses(t, count)
+	for i, address := range testkit.ReserveAddresses(t, count) {
 		n := &kafkaNode{t: t, options: server.Options{DataDir: t.TempDir(), NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
 			HTTP: "127.0.0.1:0", Metrics: "127.0.0.1:0",
 			Logger:  slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("node", i),
@@ -106,7 +105,7 @@ func (n *kafkaNode) expect(method, path, body, want string) {
 // await repeats a GET until its response contains want.
 func (n *kafkaNode) await(path, want string) string {
 	n.t.Helper()
-	return testwait.Value(n.t, want+" in "+path, func() string { return n.send("guest", "GET", path, "") },
+	return testkit.Await(n.t, want+" in "+path, func() string { return n.send("guest", "GET", path, "") },
 		func(got string) bool { return strings.Contains(got, want) })
 }
 

@@ -11,7 +11,7 @@ import (
 	rabbithole "github.com/michaelklishin/rabbit-hole/v2"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -31,7 +31,7 @@ func (b *node) bodyFor(t *testing.T, user, path string) string {
 // awaitBody waits until a response contains a text.
 func (b *node) awaitBody(t *testing.T, path, part string) {
 	t.Helper()
-	testwait.Value(t, part+" in "+path, func() string { return b.bodyFor(t, "guest", path) },
+	testkit.Await(t, part+" in "+path, func() string { return b.bodyFor(t, "guest", path) },
 		func(got string) bool { return strings.Contains(got, part) })
 }
 

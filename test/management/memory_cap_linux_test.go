@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -40,7 +40,7 @@ func sendWhole(address, request, body string) string {
 
 // TestLargeBodiesUnderAMemoryCap sends the requests at the same time to a process that may use 1 GB.
 func TestLargeBodiesUnderAMemoryCap(t *testing.T) {
-	address := testport.Addresses(t, 1)[0]
+	address := testkit.ReserveAddresses(t, 1)[0]
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", address}})
 	if err := unix.Prlimit(b.PID(), unix.RLIMIT_DATA, &unix.Rlimit{Cur: 1e9, Max: 1e9}, nil); err != nil {
 		t.Fatal(err)

@@ -11,8 +11,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -169,7 +169,7 @@ func TestMemoryBreakdownExplainsTheHeap(t *testing.T) {
 				return
 			}
 			n.expect("DELETE", c.free, "", "204")
-			testwait.Value(t, "the memory to be freed", func() float64 { return heapGrowth(n.liveMemory()) / heap },
+			testkit.Await(t, "the memory to be freed", func() float64 { return heapGrowth(n.liveMemory()) / heap },
 				func(left float64) bool { return left < 0.35 })
 		})
 	}

@@ -16,8 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/nearmiss"
-	"github.com/leveretmq/leveret/internal/testwait"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -200,7 +200,7 @@ func startMissNode(t *testing.T, r validRequest) *missNode {
 			b.finish(rejectTask)
 		}
 	}
-	testwait.Value(t, "the history is complete", func() string { return b.itemFields("h/tasks", "id") },
+	testkit.Await(t, "the history is complete", func() string { return b.itemFields("h/tasks", "id") },
 		func(ids string) bool { return ids == "3, 2, 1" })
 	if strings.Contains(r.request, "links/") {
 		b.Declare("source", true, nil)
@@ -279,7 +279,7 @@ func (b *missNode) state() string {
 		}
 		return all
 	}
-	testwait.Value(b.t, "no redrive runs", func() string { return read(b.views[2:4]) },
+	testkit.Await(b.t, "no redrive runs", func() string { return read(b.views[2:4]) },
 		func(jobs string) bool { return !strings.Contains(jobs, "state:running") })
 	_, clock := b.send(validRequest{request: "POST clock/advance", body: `{"ms":0}`})
 	return read(b.views) + clock

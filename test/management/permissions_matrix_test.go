@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // These tests take the routes and the commands from the product, and fail for one that testdata does not list. The
@@ -66,7 +66,7 @@ func startMatrixNode(t *testing.T) *node {
 	b.publish(t, "amq.default", "q", `{"type":"hush","message_id":"hush"}`, "hush")
 	b.publish(t, "x", "n", `{"headers":{"x-delay":3600000}}`, "hush")
 	b.publish(t, "n", "0", `{}`, "hush")
-	testwait.Eventually(t, "the messages are stored", func() bool {
+	testkit.Eventually(t, "the messages are stored", func() bool {
 		return strings.Contains(b.bodyFor(t, "guest", "/api/leveret/streams/%2F/n/messages"), "hush")
 	})
 	return b

@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -110,7 +110,7 @@ func (s *authServices) startBrokers(t *testing.T, chain string) (rabbit, ours *e
 	if err != nil {
 		t.Fatal(err)
 	}
-	api := "127.0.0.1:" + testport.Reserve(t)
+	api := "127.0.0.1:" + testkit.ReservePort(t)
 	at := func(name string) string { return filepath.Join(s.dir, name) }
 	lines := []string{chain, "loopback_users = none", "load_definitions = " + at("definitions.json"), "management.tcp.ip = 127.0.0.1", "management.tcp.port = " + api[len("127.0.0.1:"):],
 		"auth_http.http_method = post", "auth_ldap.servers.1 = 127.0.0.1", "auth_ldap.port = " + s.ldapPort, "auth_ldap.user_dn_pattern = uid=${username},ou=people,dc=example,dc=org",
@@ -127,7 +127,7 @@ func (s *authServices) startBrokers(t *testing.T, chain string) (rabbit, ours *e
 	t.Setenv("RABBITMQ_ADVANCED_CONFIG_FILE", at("advanced.config"))
 	r := harness.StartRabbitMQ(t, harness.RabbitOptions{ConfigFile: at("rabbitmq.conf"),
 		Plugins: "rabbitmq_management,rabbitmq_auth_backend_http,rabbitmq_auth_backend_ldap,rabbitmq_auth_backend_oauth2"})
-	web := "127.0.0.1:" + testport.Reserve(t)
+	web := "127.0.0.1:" + testkit.ReservePort(t)
 	broker := harness.StartWith(t, harness.Options{Arguments: []string{"--config", at("rabbitmq.conf"), "--http", web}})
 	return &endpoints{r.Address, api}, &endpoints{broker.Address(), web}
 }

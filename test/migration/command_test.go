@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -24,7 +24,7 @@ type rabbitMQ struct {
 
 func startRabbit(t *testing.T, version4 bool) *rabbitMQ {
 	t.Helper()
-	port, file := testport.Reserve(t), filepath.Join(t.TempDir(), "rabbitmq.conf")
+	port, file := testkit.ReservePort(t), filepath.Join(t.TempDir(), "rabbitmq.conf")
 	if err := os.WriteFile(file, []byte("management.tcp.ip = 127.0.0.1\nmanagement.tcp.port = "+port+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}

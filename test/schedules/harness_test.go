@@ -14,9 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/leveretmq/leveret/internal/iolock"
-	"github.com/leveretmq/leveret/internal/testbubble"
-	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness/client"
@@ -38,7 +36,7 @@ type node struct {
 }
 
 func start(t *testing.T, o servertest.Options) *node {
-	o.HTTP, o.Metrics, o.Trial.Network = "127.0.0.1:0", "127.0.0.1:0", testbubble.Network()
+	o.HTTP, o.Metrics, o.Trial.Network = "127.0.0.1:0", "127.0.0.1:0", testkit.ServerNetwork()
 	if o.Clock == nil && !o.Testing {
 		o.Clock = servertest.NewClock(newYear)
 	}
@@ -50,7 +48,7 @@ func start(t *testing.T, o servertest.Options) *node {
 
 // onNode runs a test on an in-memory node whose clock shows newYear.
 func onNode(t *testing.T, test func(n *node)) {
-	testbubble.Run(t, func(t *testing.T) { test(start(t, servertest.Options{})) })
+	testkit.RunVirtual(t, func(t *testing.T) { test(start(t, servertest.Options{})) })
 }
 
 func (n *node) check(err error) {
@@ -74,7 +72,7 @@ func (n *node) expectAs(user, request, body string, parts ...string) (response s
 	r, err := http.NewRequest(method, url, strings.NewReader(body))
 	n.check(err)
 	r.SetBasicAuth(user, user)
-	resp, err := testnet.HTTPClient(testwait.Limit).Do(r)
+	resp, err := testkit.HTTPClient(testkit.WaitLimit).Do(r)
 	n.check(err)
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)

@@ -9,7 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -57,7 +57,7 @@ func TestDaylightSavingTime(t *testing.T) {
 		{"America/Santiago", "2024-09-08 04:00", map[string]string{"30 2": "05:30", "0,30 2": "05:00 05:30", "0,30 0": "04:00"}},
 		{"America/Santiago", "2024-04-07 03:00", map[string]string{"30 2": "06:30", "0,30 2": "06:00 06:30", "30 23": "02:30"}},
 	} {
-		testbubble.RunCase(t, c.change, func(t *testing.T) {
+		testkit.RunVirtualCase(t, c.change, func(t *testing.T) {
 			change, _ := time.Parse("2006-01-02 15:04", c.change)
 			n := start(t, servertest.Options{Clock: servertest.NewClock(change.Add(-2 * time.Hour))})
 			for i := range 12 {
@@ -76,7 +76,7 @@ func TestDaylightSavingTime(t *testing.T) {
 }
 
 func TestOutage(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		o := servertest.Options{Dir: t.TempDir()}
 		n := start(t, o)
 		cases := []struct{ name, keys, runs, status string }{
@@ -189,7 +189,7 @@ func TestBlockedScheduleDelaysNoOther(t *testing.T) {
 }
 
 func TestDroppedRunsAreVisible(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		o := servertest.Options{Dir: t.TempDir(), Clock: servertest.NewClock(newYear)}
 		n := start(t, o)
 		n.set("expired", `"every":"1h","queue":"missing","catch-up-window":"2m"`)
@@ -324,7 +324,7 @@ func TestDefinitions(t *testing.T) {
 
 func TestLongAdvanceEndsAsAnOutage(t *testing.T) {
 	for _, testingMode := range []bool{false, true} {
-		testbubble.RunCase(t, fmt.Sprint(testingMode), func(t *testing.T) {
+		testkit.RunVirtualCase(t, fmt.Sprint(testingMode), func(t *testing.T) {
 			n := start(t, servertest.Options{Testing: testingMode})
 			advance := n.Advance
 			if testingMode {

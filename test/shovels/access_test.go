@@ -7,7 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -25,7 +25,7 @@ func (n *node) setAs(user, component, body string) {
 }
 
 func TestUserCannotSetALinkBeyondTheirPermissions(t *testing.T) {
-	testbubble.Run(t, testUserCannotSetALinkBeyondTheirPermissions)
+	testkit.RunVirtual(t, testUserCannotSetALinkBeyondTheirPermissions)
 }
 
 func testUserCannotSetALinkBeyondTheirPermissions(t *testing.T) {
@@ -49,7 +49,7 @@ func testUserCannotSetALinkBeyondTheirPermissions(t *testing.T) {
 }
 
 func TestLinkRunsWithItsUsersCurrentPermissions(t *testing.T) {
-	testbubble.Run(t, testLinkRunsWithItsUsersCurrentPermissions)
+	testkit.RunVirtual(t, testLinkRunsWithItsUsersCurrentPermissions)
 }
 
 func testLinkRunsWithItsUsersCurrentPermissions(t *testing.T) {
@@ -75,7 +75,7 @@ func testLinkRunsWithItsUsersCurrentPermissions(t *testing.T) {
 
 // The link looks up a remote queue before it publishes a message with a CC header.
 func TestCCMessageWaitsWhileTheLookupIsRefused(t *testing.T) {
-	testbubble.Run(t, testCCMessageWaitsWhileTheLookupIsRefused)
+	testkit.RunVirtual(t, testCCMessageWaitsWhileTheLookupIsRefused)
 }
 
 func testCCMessageWaitsWhileTheLookupIsRefused(t *testing.T) {
@@ -98,7 +98,7 @@ func testCCMessageWaitsWhileTheLookupIsRefused(t *testing.T) {
 }
 
 func TestUserCannotLogInAsGuestThroughALink(t *testing.T) {
-	testbubble.Run(t, testUserCannotLogInAsGuestThroughALink)
+	testkit.RunVirtual(t, testUserCannotLogInAsGuestThroughALink)
 }
 
 func testUserCannotLogInAsGuestThroughALink(t *testing.T) {
@@ -111,7 +111,7 @@ func testUserCannotLogInAsGuestThroughALink(t *testing.T) {
 }
 
 func TestFederationPublishesWithItsUsersPermissions(t *testing.T) {
-	testbubble.Run(t, testFederationPublishesWithItsUsersPermissions)
+	testkit.RunVirtual(t, testFederationPublishesWithItsUsersPermissions)
 }
 
 func testFederationPublishesWithItsUsersPermissions(t *testing.T) {
@@ -126,7 +126,7 @@ func testFederationPublishesWithItsUsersPermissions(t *testing.T) {
 }
 
 func TestUserCannotPointAnAdministratorsUpstreamAtAnotherQueue(t *testing.T) {
-	testbubble.Run(t, testUserCannotPointAnAdministratorsUpstreamAtAnotherQueue)
+	testkit.RunVirtual(t, testUserCannotPointAnAdministratorsUpstreamAtAnotherQueue)
 }
 
 func testUserCannotPointAnAdministratorsUpstreamAtAnotherQueue(t *testing.T) {

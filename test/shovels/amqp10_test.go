@@ -13,8 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testbubble"
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -49,7 +48,7 @@ func forEachAMQP10Pair(t *testing.T, with091 bool, test func(t *testing.T, n *no
 		{"0-9-1 to 1.0", push10, false, false}, {"1.0 to 0-9-1", pull10, false, false},
 	} {
 		if with091 || !strings.Contains(c.name, "0-9-1") {
-			testbubble.RunCase(t, c.name, func(t *testing.T) {
+			testkit.RunVirtualCase(t, c.name, func(t *testing.T) {
 				n := startWithQueues(t)
 				uris := map[bool]string{true: "amqp://", false: n.uri()}
 				test(t, n, func(keys string) { n.shovel(uris[c.localSource], uris[c.localDest], c.keys+keys) })
@@ -100,7 +99,7 @@ func TestAMQP10DeleteAfter(t *testing.T) {
 	})
 }
 
-func TestAMQP10DestinationEdits(t *testing.T) { testbubble.Run(t, testAMQP10DestinationEdits) }
+func TestAMQP10DestinationEdits(t *testing.T) { testkit.RunVirtual(t, testAMQP10DestinationEdits) }
 
 func testAMQP10DestinationEdits(t *testing.T) {
 	n := startWithQueues(t, named("here"))
@@ -128,7 +127,7 @@ func testAMQP10DestinationEdits(t *testing.T) {
 }
 
 func TestAMQP10SourceKeepsTheOriginalRoute(t *testing.T) {
-	testbubble.Run(t, testAMQP10SourceKeepsTheOriginalRoute)
+	testkit.RunVirtual(t, testAMQP10SourceKeepsTheOriginalRoute)
 }
 
 func testAMQP10SourceKeepsTheOriginalRoute(t *testing.T) {
@@ -141,7 +140,9 @@ func testAMQP10SourceKeepsTheOriginalRoute(t *testing.T) {
 }
 
 // A requeue would drop the messages, because the source has a delivery limit of 0.
-func TestAMQP10HoldsRefusedMessages(t *testing.T) { testbubble.Run(t, testAMQP10HoldsRefusedMessages) }
+func TestAMQP10HoldsRefusedMessages(t *testing.T) {
+	testkit.RunVirtual(t, testAMQP10HoldsRefusedMessages)
+}
 
 func testAMQP10HoldsRefusedMessages(t *testing.T) {
 	from, to := start(t), start(t)
@@ -163,7 +164,7 @@ func testAMQP10HoldsRefusedMessages(t *testing.T) {
 	from.awaitForwarded(5)
 }
 
-func TestAMQP10ReleasedMessages(t *testing.T) { testbubble.Run(t, testAMQP10ReleasedMessages) }
+func TestAMQP10ReleasedMessages(t *testing.T) { testkit.RunVirtual(t, testAMQP10ReleasedMessages) }
 
 func testAMQP10ReleasedMessages(t *testing.T) {
 	n := startWithQueues(t)
@@ -183,7 +184,7 @@ func testAMQP10ReleasedMessages(t *testing.T) {
 }
 
 func TestAMQP10ShovelHoldsOnlyWhatIsUnroutable(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		n := startWithQueues(t)
 		wanted := amqp.Table{"kind": "wanted"}
 		n.check(n.ch.QueueBind("b", "", "amq.headers", false, wanted))
@@ -202,7 +203,9 @@ func TestAMQP10ShovelHoldsOnlyWhatIsUnroutable(t *testing.T) {
 	})
 }
 
-func TestAMQP10SourceQueueIsDeleted(t *testing.T) { testbubble.Run(t, testAMQP10SourceQueueIsDeleted) }
+func TestAMQP10SourceQueueIsDeleted(t *testing.T) {
+	testkit.RunVirtual(t, testAMQP10SourceQueueIsDeleted)
+}
 
 func testAMQP10SourceQueueIsDeleted(t *testing.T) {
 	n := startWithQueues(t)
@@ -216,7 +219,7 @@ func testAMQP10SourceQueueIsDeleted(t *testing.T) {
 }
 
 func TestAMQP10BufferIsBoundedDuringAnAlarm(t *testing.T) {
-	testbubble.Run(t, testAMQP10BufferIsBoundedDuringAnAlarm)
+	testkit.RunVirtual(t, testAMQP10BufferIsBoundedDuringAnAlarm)
 }
 
 func testAMQP10BufferIsBoundedDuringAnAlarm(t *testing.T) {
@@ -232,7 +235,7 @@ func testAMQP10BufferIsBoundedDuringAnAlarm(t *testing.T) {
 
 // freezableProxy forwards connections to n, and discards their data while frozen is set.
 func (n *node) freezableProxy(frozen *atomic.Bool) (address string) {
-	l := testbubble.Listen(n.t)
+	l := testkit.Listen(n.t)
 	var wg sync.WaitGroup
 	n.t.Cleanup(func() { _ = l.Close(); n.stop(); wg.Wait() })
 	pipe := func(to, from net.Conn) {
@@ -249,7 +252,7 @@ func (n *node) freezableProxy(frozen *atomic.Bool) (address string) {
 	}
 	wg.Go(func() {
 		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
-			if s, err := testnet.Dial(n.Addr()); err == nil {
+			if s, err := testkit.Dial(n.Addr()); err == nil {
 				wg.Go(func() { pipe(s, c) })
 				wg.Go(func() { pipe(c, s) })
 			} else {
@@ -261,7 +264,7 @@ func (n *node) freezableProxy(frozen *atomic.Bool) (address string) {
 }
 
 func TestAMQP10HeartbeatsDetectAFrozenDestination(t *testing.T) {
-	testbubble.Run(t, testAMQP10HeartbeatsDetectAFrozenDestination)
+	testkit.RunVirtual(t, testAMQP10HeartbeatsDetectAFrozenDestination)
 }
 
 func testAMQP10HeartbeatsDetectAFrozenDestination(t *testing.T) {
@@ -282,7 +285,7 @@ func testAMQP10HeartbeatsDetectAFrozenDestination(t *testing.T) {
 	to.expect("b", 0, 5)
 }
 
-func TestAMQP10Logins(t *testing.T) { testbubble.Run(t, testAMQP10Logins) }
+func TestAMQP10Logins(t *testing.T) { testkit.RunVirtual(t, testAMQP10Logins) }
 
 func testAMQP10Logins(t *testing.T) {
 	ca := servertest.NewAuthority(t, "ca")

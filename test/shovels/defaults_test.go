@@ -6,12 +6,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
-func TestPredeclaredByDefault(t *testing.T) { testbubble.Run(t, testPredeclaredByDefault) }
+func TestPredeclaredByDefault(t *testing.T) { testkit.RunVirtual(t, testPredeclaredByDefault) }
 
 func testPredeclaredByDefault(t *testing.T) {
 	n := start(t, func(o *server.Options) { o.Links.Predeclared = true })
@@ -23,7 +23,7 @@ func testPredeclaredByDefault(t *testing.T) {
 	n.await("running", "")
 }
 
-func TestTLSDefaults(t *testing.T) { testbubble.Run(t, testTLSDefaults) }
+func TestTLSDefaults(t *testing.T) { testkit.RunVirtual(t, testTLSDefaults) }
 
 func testTLSDefaults(t *testing.T) {
 	ca, other := servertest.NewAuthority(t, "ca"), servertest.NewAuthority(t, "other")

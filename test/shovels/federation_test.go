@@ -7,7 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -35,7 +35,7 @@ func (n *node) awaitBindings(want int) {
 	})
 }
 
-func TestFederatedExchange(t *testing.T) { testbubble.Run(t, testFederatedExchange) }
+func TestFederatedExchange(t *testing.T) { testkit.RunVirtual(t, testFederatedExchange) }
 
 func testFederatedExchange(t *testing.T) {
 	for _, plugin := range []bool{true, false} {
@@ -72,7 +72,7 @@ func testFederatedExchange(t *testing.T) {
 }
 
 func TestReconnectKeepsBacklogAndClearsStaleBindings(t *testing.T) {
-	testbubble.Run(t, testReconnectKeepsBacklogAndClearsStaleBindings)
+	testkit.RunVirtual(t, testReconnectKeepsBacklogAndClearsStaleBindings)
 }
 
 func testReconnectKeepsBacklogAndClearsStaleBindings(t *testing.T) {
@@ -102,7 +102,7 @@ func (n *node) addUpstreamWhileDisabled(uri string) {
 }
 
 func TestNoMessageIsLostWhileTheLinkRestarts(t *testing.T) {
-	testbubble.Run(t, testNoMessageIsLostWhileTheLinkRestarts)
+	testkit.RunVirtual(t, testNoMessageIsLostWhileTheLinkRestarts)
 }
 
 func testNoMessageIsLostWhileTheLinkRestarts(t *testing.T) {
@@ -119,7 +119,9 @@ func testNoMessageIsLostWhileTheLinkRestarts(t *testing.T) {
 	n.expect("q", 0, 400)
 }
 
-func TestRingDeliversOncePerBroker(t *testing.T) { testbubble.Run(t, testRingDeliversOncePerBroker) }
+func TestRingDeliversOncePerBroker(t *testing.T) {
+	testkit.RunVirtual(t, testRingDeliversOncePerBroker)
+}
 
 func testRingDeliversOncePerBroker(t *testing.T) {
 	ring := []*node{start(t, named("a")), start(t, named("b")), start(t, named("c"))}
@@ -140,7 +142,7 @@ func testRingDeliversOncePerBroker(t *testing.T) {
 	}
 }
 
-func TestPoliciesSelectUpstreams(t *testing.T) { testbubble.Run(t, testPoliciesSelectUpstreams) }
+func TestPoliciesSelectUpstreams(t *testing.T) { testkit.RunVirtual(t, testPoliciesSelectUpstreams) }
 
 func testPoliciesSelectUpstreams(t *testing.T) {
 	n := start(t)
@@ -163,7 +165,7 @@ func testPoliciesSelectUpstreams(t *testing.T) {
 }
 
 func TestFederatedQueuePullsOnlyOnDemand(t *testing.T) {
-	testbubble.Run(t, testFederatedQueuePullsOnlyOnDemand)
+	testkit.RunVirtual(t, testFederatedQueuePullsOnlyOnDemand)
 }
 
 func testFederatedQueuePullsOnlyOnDemand(t *testing.T) {

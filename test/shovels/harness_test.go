@@ -17,9 +17,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/leveretmq/leveret/internal/iolock"
-	"github.com/leveretmq/leveret/internal/testbubble"
-	"github.com/leveretmq/leveret/internal/testnet"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -59,7 +57,7 @@ func start(t *testing.T, change ...func(*server.Options)) *node {
 	n := &node{t: t}
 	o := server.Options{HTTP: "127.0.0.1:0", Links: server.Links{Shovel: true, Federation: true},
 		Logger: slog.New(slog.NewTextHandler(&n.log, nil))}
-	o.Trial.Network = testbubble.Network()
+	o.Trial.Network = testkit.ServerNetwork()
 	for _, f := range change {
 		f(&o)
 	}
@@ -108,7 +106,7 @@ func (n *node) uri() string { return "amqp://guest:guest@" + n.Addr() + "/%2F" }
 func (n *node) callAs(user, method, path, body string) (status int, response string) {
 	r := must(http.NewRequest(method, "http://"+n.HTTPAddr()+"/api/"+path, strings.NewReader(body)))
 	r.SetBasicAuth(user, user)
-	resp := must(testnet.HTTPClient(testwait.Limit).Do(r))
+	resp := must(testkit.HTTPClient(testkit.WaitLimit).Do(r))
 	defer resp.Body.Close()
 	return resp.StatusCode, string(must(io.ReadAll(resp.Body)))
 }
@@ -151,14 +149,14 @@ func (n *node) links() (all []status) {
 func (n *node) await(state, reason string) status {
 	n.t.Helper()
 	differs := func(s status) bool { return s.State != state || !strings.Contains(s.Reason, reason) }
-	all := testwait.Value(n.t, fmt.Sprintf("state %s with reason %q", state, reason), n.links,
+	all := testkit.Await(n.t, fmt.Sprintf("state %s with reason %q", state, reason), n.links,
 		func(all []status) bool { return len(all) > 0 && !slices.ContainsFunc(all, differs) })
 	return all[len(all)-1]
 }
 
 func (n *node) eventually(what string, cond func() bool) {
 	n.t.Helper()
-	testwait.Eventually(n.t, what, cond)
+	testkit.Eventually(n.t, what, cond)
 }
 
 func (n *node) declare(name string, args amqp.Table) {
@@ -227,6 +225,6 @@ func (n *node) expect(queue string, from, to int) {
 
 // forEachEndpoint runs a test with a local and with a remote endpoint. uri reaches n in that way.
 func forEachEndpoint(t *testing.T, test func(t *testing.T, n *node, uri string), change ...func(*server.Options)) {
-	testbubble.RunCase(t, "local", func(t *testing.T) { test(t, start(t, change...), "amqp://") })
-	testbubble.RunCase(t, "remote", func(t *testing.T) { n := start(t, change...); test(t, n, n.uri()) })
+	testkit.RunVirtualCase(t, "local", func(t *testing.T) { test(t, start(t, change...), "amqp://") })
+	testkit.RunVirtualCase(t, "remote", func(t *testing.T) { n := start(t, change...); test(t, n, n.uri()) })
 }

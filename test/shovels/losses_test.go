@@ -12,7 +12,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -32,7 +32,7 @@ func shortConsumerTimeout(o *server.Options) { o.ConsumerTimeout = time.Second }
 // forEachSource runs a test with each kind of source. set sets a shovel from the queue a to the local queue b.
 func forEachSource(t *testing.T, test func(t *testing.T, n *node, set func(keys string))) {
 	for name, keys := range map[string]string{"local": aToB, "0-9-1": aToB, "1.0": pull10} {
-		testbubble.RunCase(t, name, func(t *testing.T) {
+		testkit.RunVirtualCase(t, name, func(t *testing.T) {
 			n := start(t, shortConsumerTimeout)
 			uri := n.uri()
 			if name == "local" {
@@ -87,7 +87,7 @@ func TestBlockedLinkCountsNoDelivery(t *testing.T) {
 
 func TestSlowDestinationOutlastsTheConsumerTimeouts(t *testing.T) {
 	for limit := range 2 {
-		testbubble.RunCase(t, fmt.Sprint("limit ", limit), func(t *testing.T) {
+		testkit.RunVirtualCase(t, fmt.Sprint("limit ", limit), func(t *testing.T) {
 			from, n := start(t, shortConsumerTimeout), start(t)
 			from.declare("a", deliveryLimit(limit))
 			n.declare("b", capacity(1))
@@ -106,7 +106,7 @@ func TestSlowDestinationOutlastsTheConsumerTimeouts(t *testing.T) {
 
 func TestRedeliveriesOverAMQP10AreNotRepeated(t *testing.T) {
 	for name, keys := range map[string]string{"to 0-9-1": pull10, "to 1.0": both10} {
-		testbubble.RunCase(t, name, func(t *testing.T) {
+		testkit.RunVirtualCase(t, name, func(t *testing.T) {
 			from, n := start(t), start(t)
 			from.declare("a", deliveryLimit(0))
 			n.declare("b", capacity(1))
@@ -121,7 +121,7 @@ func TestRedeliveriesOverAMQP10AreNotRepeated(t *testing.T) {
 }
 
 func TestRestartedNodeWaitsForItsDestination(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		from, dir := start(t), t.TempDir()
 		inDir := func(o *server.Options) { o.DataDir = dir }
 		n := start(t, inDir)
@@ -206,7 +206,7 @@ func TestCompactedStreamIsNotMistakenForANewOne(t *testing.T) {
 }
 
 func TestRecreatedExchangeLeavesNoGap(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		up, n := start(t, named("up")), start(t, named("down"))
 		n.addUpstream("u", up.uri(), "")
 		n.federateExchange()
@@ -246,7 +246,7 @@ func TestChangedBindingKeepsTheBacklog(t *testing.T) {
 }
 
 func TestRemovedLinksLeaveTheirBacklog(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		up, n := start(t, named("up")), start(t, named("down"))
 		n.addUpstream("u", up.uri(), "")
 		n.federateExchange()
@@ -269,7 +269,7 @@ func TestRemovedLinksLeaveTheirBacklog(t *testing.T) {
 
 func TestLinkDoesNotDeleteAnAutoDeleteUpstream(t *testing.T) {
 	for _, durable := range []bool{true, false} {
-		testbubble.RunCase(t, fmt.Sprint("durable ", durable), func(t *testing.T) {
+		testkit.RunVirtualCase(t, fmt.Sprint("durable ", durable), func(t *testing.T) {
 			up, n := start(t), start(t)
 			must(up.ch.QueueDeclare("fq", durable, true, false, false, nil))
 			up.send("", "fq", numbered(0, 5)...)
@@ -313,7 +313,7 @@ func TestFullGroupDoesNotStopOtherGroups(t *testing.T) {
 		n.expectOnly("a", 0, 0)
 	}
 	forEachSource(t, test)
-	testbubble.RunCase(t, "remote destination", func(t *testing.T) {
+	testkit.RunVirtualCase(t, "remote destination", func(t *testing.T) {
 		n := start(t)
 		test(t, n, func(keys string) { n.shovel("amqp://", n.uri(), aToB+keys+`,"dest-group-by":"type"`) })
 	})
@@ -333,7 +333,7 @@ func TestNewStreamShovelSkipsNothingWhileItsDestinationIsFull(t *testing.T) {
 }
 
 func TestLinkCompetesForABusyDestination(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		n := start(t)
 		n.declare("a", nil)
 		n.declare("b", capacity(2))
@@ -395,7 +395,7 @@ func TestRemovedShovelLeavesScheduledMessages(t *testing.T) {
 }
 
 func TestInternalQueueExpiresOnlyIfTheShovelSaysSo(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		const keys = `"src-exchange":"amq.fanout","dest-queue":"b"`
 		n := start(t)
 		n.shovel("amqp://", "amqp://", keys+`,"src-queue-args":{"x-expires":5000}`)
@@ -413,7 +413,7 @@ func TestInternalQueueExpiresOnlyIfTheShovelSaysSo(t *testing.T) {
 }
 
 func TestStaticShovelResumesItsStream(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		from, dir := start(t), t.TempDir()
 		from.declare("a", streamType)
 		from.declare("b", nil)
@@ -445,7 +445,7 @@ const fanoutToB = `"src-exchange":"amq.fanout","dest-queue":"b"`
 
 func TestExpiringRemoteQueueIsReplaced(t *testing.T) {
 	for _, kind := range []string{"classic", "quorum"} {
-		testbubble.RunCase(t, kind, func(t *testing.T) {
+		testkit.RunVirtualCase(t, kind, func(t *testing.T) {
 			keys := fanoutToB + `,"src-queue-args":{"x-schedule-header":"eta","x-queue-type":"` + kind + `"`
 			n := start(t)
 			n.declare("b", capacity(1))
@@ -478,7 +478,7 @@ func (lateClock) AfterFunc(d time.Duration, f func()) func() bool { return time.
 
 func TestRecreatedStreamNeedsNoSynchronizedClocks(t *testing.T) {
 	for name, keys := range map[string]string{"0-9-1": aToB, "1.0": pull10, "both 1.0": both10} {
-		testbubble.RunCase(t, name, func(t *testing.T) {
+		testkit.RunVirtualCase(t, name, func(t *testing.T) {
 			from, n := start(t, func(o *server.Options) { o.Clock = lateClock{} }), start(t)
 			from.declare("a", streamType)
 			n.declare("b", nil)
@@ -502,7 +502,7 @@ func TestRecreatedStreamNeedsNoSynchronizedClocks(t *testing.T) {
 
 func TestNewStreamShovelNeedsNoSynchronizedClocks(t *testing.T) {
 	for name, keys := range map[string]string{"0-9-1": aToB, "1.0": pull10} {
-		testbubble.RunCase(t, name, func(t *testing.T) {
+		testkit.RunVirtualCase(t, name, func(t *testing.T) {
 			from, n := start(t, func(o *server.Options) { o.Clock = lateClock{} }), start(t)
 			from.declare("a", streamType)
 			from.send("", "a", numbered(9, 10)...)
@@ -522,7 +522,7 @@ func TestNewStreamShovelNeedsNoSynchronizedClocks(t *testing.T) {
 }
 
 func TestDeletedStreamNeedsNoSynchronizedClocks(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		n := start(t, func(o *server.Options) { o.Clock = lateClock{} })
 		n.declare("a", streamType)
 		n.shovel(n.uri(), "amqp://", aToB+`,"src-predeclared":true`)
@@ -554,7 +554,7 @@ func TestUpstreamThatMayBeAutoDeleteIsKept(t *testing.T) {
 }
 
 func TestFederatedQueueRunsOnceItMayCheckItsUpstream(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		up, n := start(t), start(t)
 		up.addUser("app", "", "^$", "^$", ".*")
 		up.declare("fq", nil)
@@ -571,7 +571,7 @@ func TestFederatedQueueRunsOnceItMayCheckItsUpstream(t *testing.T) {
 }
 
 func TestLinkStopsBeforeRestartsUseUpTheDeliveryLimit(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		n := start(t)
 		n.declare("a", deliveryLimit(20))
 		n.declare("b", capacity(1))
@@ -613,7 +613,7 @@ func TestAbandonedInternalQueueIsNamed(t *testing.T) {
 			remove(n)
 		},
 	} {
-		testbubble.RunCase(t, name, func(t *testing.T) {
+		testkit.RunVirtualCase(t, name, func(t *testing.T) {
 			up, n := start(t, named("up")), start(t, named("down"))
 			n.addUpstream("u", up.uri(), "")
 			n.federateExchange()
@@ -628,7 +628,7 @@ func TestAbandonedInternalQueueIsNamed(t *testing.T) {
 }
 
 func TestStaticShovelStopsBeforeTheDeliveryLimit(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		from, dir := start(t), t.TempDir()
 		from.declare("a", deliveryLimit(20))
 		from.declare("b", capacity(1))

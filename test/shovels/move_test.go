@@ -7,7 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 const (
@@ -37,7 +37,7 @@ func TestMovedMessageIsDeadLetteredByItsOwnKeys(t *testing.T) {
 }
 
 func TestKeptRouteNeedsItsPermissions(t *testing.T) {
-	testbubble.Run(t, testKeptRouteNeedsItsPermissions)
+	testkit.RunVirtual(t, testKeptRouteNeedsItsPermissions)
 }
 
 func testKeptRouteNeedsItsPermissions(t *testing.T) {
@@ -117,7 +117,7 @@ func TestDelayedMessagesMoveWithTheirDueTimes(t *testing.T) {
 
 func TestDelayedMessagesStayIfTheShovelGivesUp(t *testing.T) {
 	for name, args := range map[string]amqp.Table{"plain": {}, "groups": {"x-group-by": "routing-key"}} {
-		testbubble.RunCase(t, name, func(t *testing.T) {
+		testkit.RunVirtualCase(t, name, func(t *testing.T) {
 			n := start(t)
 			began := n.delayTasks(args)
 			n.declare("b", amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
@@ -136,7 +136,7 @@ func TestDelayedMessagesStayIfTheShovelGivesUp(t *testing.T) {
 
 // At the destination, the rest of its group would overtake the retry, and the TTL would start again.
 func TestOrderedRetryAndExpiringMessageStay(t *testing.T) {
-	testbubble.Run(t, testOrderedRetryAndExpiringMessageStay)
+	testkit.RunVirtual(t, testOrderedRetryAndExpiringMessageStay)
 }
 
 func testOrderedRetryAndExpiringMessageStay(t *testing.T) {
@@ -167,7 +167,7 @@ func TestStreamCopyCountsItsGaps(t *testing.T) {
 
 func TestMovedMessageIsNoDuplicateOfItself(t *testing.T) {
 	for name, keys := range map[string]string{"plain": aToB, "kept route": keepRoute, "delayed": moveDelayed} {
-		testbubble.RunCase(t, name, func(t *testing.T) {
+		testkit.RunVirtualCase(t, name, func(t *testing.T) {
 			n := start(t)
 			n.check(n.ch.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false,
 				amqp.Table{"x-cache-size": 9}))

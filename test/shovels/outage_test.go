@@ -9,7 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -39,7 +39,7 @@ func TestPrefetchShrinksAfterTheSourceClosesAStalledConnection(t *testing.T) {
 }
 
 func TestMessagesAreHeldWhileTheDestinationRestarts(t *testing.T) {
-	testbubble.Run(t, testMessagesAreHeldWhileTheDestinationRestarts)
+	testkit.RunVirtual(t, testMessagesAreHeldWhileTheDestinationRestarts)
 }
 
 func testMessagesAreHeldWhileTheDestinationRestarts(t *testing.T) {
@@ -55,11 +55,11 @@ func testMessagesAreHeldWhileTheDestinationRestarts(t *testing.T) {
 }
 
 func TestExchangeSourceOutlivesADestinationOutage(t *testing.T) {
-	testbubble.Run(t, testExchangeSourceOutlivesADestinationOutage)
+	testkit.RunVirtual(t, testExchangeSourceOutlivesADestinationOutage)
 }
 
 func testExchangeSourceOutlivesADestinationOutage(t *testing.T) {
-	n, free := start(t), testbubble.FreeAddress(t)
+	n, free := start(t), testkit.FreeAddress(t)
 	n.shovel("amqp://", "amqp://"+free,
 		`"src-exchange":"amq.fanout","src-queue-args":{"x-expires":1500},"dest-queue":"b","reconnect-delay":0.1`)
 	n.await("failed", "cannot connect")
@@ -69,7 +69,7 @@ func testExchangeSourceOutlivesADestinationOutage(t *testing.T) {
 }
 
 func TestBindingsReturnAfterTheSourceExchangeIsRecreated(t *testing.T) {
-	testbubble.Run(t, testBindingsReturnAfterTheSourceExchangeIsRecreated)
+	testkit.RunVirtual(t, testBindingsReturnAfterTheSourceExchangeIsRecreated)
 }
 
 func testBindingsReturnAfterTheSourceExchangeIsRecreated(t *testing.T) {
@@ -87,7 +87,7 @@ func testBindingsReturnAfterTheSourceExchangeIsRecreated(t *testing.T) {
 }
 
 func TestBindingsPropagateWhileTheBufferIsFull(t *testing.T) {
-	testbubble.Run(t, testBindingsPropagateWhileTheBufferIsFull)
+	testkit.RunVirtual(t, testBindingsPropagateWhileTheBufferIsFull)
 }
 
 func testBindingsPropagateWhileTheBufferIsFull(t *testing.T) {
@@ -105,7 +105,7 @@ func testBindingsPropagateWhileTheBufferIsFull(t *testing.T) {
 }
 
 func TestLinksWithTheSameNamesShareAnInternalExchange(t *testing.T) {
-	testbubble.Run(t, testLinksWithTheSameNamesShareAnInternalExchange)
+	testkit.RunVirtual(t, testLinksWithTheSameNamesShareAnInternalExchange)
 }
 
 func testLinksWithTheSameNamesShareAnInternalExchange(t *testing.T) {
@@ -128,7 +128,7 @@ func testLinksWithTheSameNamesShareAnInternalExchange(t *testing.T) {
 }
 
 func TestInvalidUpstreamSetKeepsTheBacklog(t *testing.T) {
-	testbubble.Run(t, testInvalidUpstreamSetKeepsTheBacklog)
+	testkit.RunVirtual(t, testInvalidUpstreamSetKeepsTheBacklog)
 }
 
 func testInvalidUpstreamSetKeepsTheBacklog(t *testing.T) {
@@ -147,7 +147,7 @@ func testInvalidUpstreamSetKeepsTheBacklog(t *testing.T) {
 }
 
 func TestFederatedQueueDeclaresNoAutoDeleteUpstream(t *testing.T) {
-	testbubble.Run(t, testFederatedQueueDeclaresNoAutoDeleteUpstream)
+	testkit.RunVirtual(t, testFederatedQueueDeclaresNoAutoDeleteUpstream)
 }
 
 func testFederatedQueueDeclaresNoAutoDeleteUpstream(t *testing.T) {
@@ -171,7 +171,7 @@ func (n *node) pauseShovels(f func()) {
 }
 
 func TestStreamSourceFromNextSkipsNothingBeforeItsFirstMessage(t *testing.T) {
-	testbubble.Run(t, testStreamSourceFromNextSkipsNothingBeforeItsFirstMessage)
+	testkit.RunVirtual(t, testStreamSourceFromNextSkipsNothingBeforeItsFirstMessage)
 }
 
 func testStreamSourceFromNextSkipsNothingBeforeItsFirstMessage(t *testing.T) {
@@ -184,7 +184,7 @@ func testStreamSourceFromNextSkipsNothingBeforeItsFirstMessage(t *testing.T) {
 }
 
 func TestRecreatedStreamIsReadFromItsStart(t *testing.T) {
-	testbubble.Run(t, testRecreatedStreamIsReadFromItsStart)
+	testkit.RunVirtual(t, testRecreatedStreamIsReadFromItsStart)
 }
 
 func testRecreatedStreamIsReadFromItsStart(t *testing.T) {
@@ -202,7 +202,7 @@ func testRecreatedStreamIsReadFromItsStart(t *testing.T) {
 }
 
 func TestChangingTheVirtualHostRemovesTheOldInternalQueue(t *testing.T) {
-	testbubble.Run(t, testChangingTheVirtualHostRemovesTheOldInternalQueue)
+	testkit.RunVirtual(t, testChangingTheVirtualHostRemovesTheOldInternalQueue)
 }
 
 func testChangingTheVirtualHostRemovesTheOldInternalQueue(t *testing.T) {

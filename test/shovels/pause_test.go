@@ -10,7 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
 )
@@ -148,7 +148,9 @@ func TestRiskyPausesAndEditsAreRefused(t *testing.T) {
 	})
 }
 
-func TestPauseAndItsCountAreStored(t *testing.T) { testbubble.Run(t, testPauseAndItsCountAreStored) }
+func TestPauseAndItsCountAreStored(t *testing.T) {
+	testkit.RunVirtual(t, testPauseAndItsCountAreStored)
+}
 
 func testPauseAndItsCountAreStored(t *testing.T) {
 	dir := t.TempDir()
@@ -184,7 +186,7 @@ func testPauseAndItsCountAreStored(t *testing.T) {
 }
 
 func TestPausesAndEditsGrantNoAccess(t *testing.T) {
-	testbubble.Run(t, testPausesAndEditsGrantNoAccess)
+	testkit.RunVirtual(t, testPausesAndEditsGrantNoAccess)
 }
 
 func testPausesAndEditsGrantNoAccess(t *testing.T) {
@@ -220,7 +222,7 @@ func TestEditsThatSkipMessagesAreRefused(t *testing.T) {
 		"other user":               {fromExchange, "pol", `"reconnect-delay":2`, "internal queue"},
 		"other login":              {fromExchange, "guest", `"src-uri":"amqp://pol:pol@localhost"`, "internal queue"},
 	} {
-		testbubble.RunCase(t, name, func(t *testing.T) {
+		testkit.RunVirtualCase(t, name, func(t *testing.T) {
 			n := start(t)
 			n.addUser("pol", "policymaker", `^amq\.`, `^amq\.`, `^amq\.`)
 			n.declare("a", streamType)
@@ -260,7 +262,7 @@ func TestRemovedLinkLeavesTheQueueOfAPausedOne(t *testing.T) {
 }
 
 func TestResumeNeedsAccessToTheUpstream(t *testing.T) {
-	testbubble.Run(t, testResumeNeedsAccessToTheUpstream)
+	testkit.RunVirtual(t, testResumeNeedsAccessToTheUpstream)
 }
 
 func testResumeNeedsAccessToTheUpstream(t *testing.T) {
@@ -277,7 +279,7 @@ func testResumeNeedsAccessToTheUpstream(t *testing.T) {
 }
 
 func TestWrongLoginReachesNoOtherVirtualHost(t *testing.T) {
-	testbubble.Run(t, testWrongLoginReachesNoOtherVirtualHost)
+	testkit.RunVirtual(t, testWrongLoginReachesNoOtherVirtualHost)
 }
 
 func testWrongLoginReachesNoOtherVirtualHost(t *testing.T) {
@@ -300,7 +302,7 @@ func testWrongLoginReachesNoOtherVirtualHost(t *testing.T) {
 }
 
 func TestEditRepairsALinkToADeletedVirtualHost(t *testing.T) {
-	testbubble.Run(t, testEditRepairsALinkToADeletedVirtualHost)
+	testkit.RunVirtual(t, testEditRepairsALinkToADeletedVirtualHost)
 }
 
 func testEditRepairsALinkToADeletedVirtualHost(t *testing.T) {
@@ -313,7 +315,7 @@ func testEditRepairsALinkToADeletedVirtualHost(t *testing.T) {
 }
 
 func TestCleanupConnectsNoSuspendedLink(t *testing.T) {
-	testbubble.Run(t, testCleanupConnectsNoSuspendedLink)
+	testkit.RunVirtual(t, testCleanupConnectsNoSuspendedLink)
 }
 
 func testCleanupConnectsNoSuspendedLink(t *testing.T) {

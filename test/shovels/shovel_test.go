@@ -13,7 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -55,7 +55,7 @@ func TestMessageArrivesUnchanged(t *testing.T) {
 }
 
 func TestShovelRewritesRouteAndProperties(t *testing.T) {
-	testbubble.Run(t, testShovelRewritesRouteAndProperties)
+	testkit.RunVirtual(t, testShovelRewritesRouteAndProperties)
 }
 
 func testShovelRewritesRouteAndProperties(t *testing.T) {
@@ -75,7 +75,7 @@ func testShovelRewritesRouteAndProperties(t *testing.T) {
 }
 
 func TestCCHeaderIsKeptButDoesNotRouteAgain(t *testing.T) {
-	testbubble.Run(t, testCCHeaderIsKeptButDoesNotRouteAgain)
+	testkit.RunVirtual(t, testCCHeaderIsKeptButDoesNotRouteAgain)
 }
 
 func testCCHeaderIsKeptButDoesNotRouteAgain(t *testing.T) {
@@ -119,7 +119,7 @@ func TestCCQueueDoesNotHideADeletedDestinationQueue(t *testing.T) {
 }
 
 func TestMissingQueueOfTheOriginalRouteHoldsMessages(t *testing.T) {
-	testbubble.Run(t, testMissingQueueOfTheOriginalRouteHoldsMessages)
+	testkit.RunVirtual(t, testMissingQueueOfTheOriginalRouteHoldsMessages)
 }
 
 func testMissingQueueOfTheOriginalRouteHoldsMessages(t *testing.T) {
@@ -151,7 +151,7 @@ func TestFullDestinationDoesNotUseUpTheDeliveryLimit(t *testing.T) {
 }
 
 func TestRefusedMessageStopsCausingDuplicates(t *testing.T) {
-	testbubble.Run(t, testRefusedMessageStopsCausingDuplicates)
+	testkit.RunVirtual(t, testRefusedMessageStopsCausingDuplicates)
 }
 
 func testRefusedMessageStopsCausingDuplicates(t *testing.T) {
@@ -170,7 +170,7 @@ func testRefusedMessageStopsCausingDuplicates(t *testing.T) {
 	from.awaitReady("a", 1)
 }
 
-func TestLinksShareMemory(t *testing.T) { testbubble.Run(t, testLinksShareMemory) }
+func TestLinksShareMemory(t *testing.T) { testkit.RunVirtual(t, testLinksShareMemory) }
 
 func testLinksShareMemory(t *testing.T) {
 	from, blocked, healthy := startWithQueues(t), startWithQueues(t), startWithQueues(t)
@@ -204,7 +204,7 @@ func testLinksShareMemory(t *testing.T) {
 }
 
 func TestBlockedLinkBuffersAtMost16MiB(t *testing.T) {
-	testbubble.Run(t, testBlockedLinkBuffersAtMost16MiB)
+	testkit.RunVirtual(t, testBlockedLinkBuffersAtMost16MiB)
 }
 
 func testBlockedLinkBuffersAtMost16MiB(t *testing.T) {
@@ -251,7 +251,7 @@ func TestDeleteAfter(t *testing.T) {
 }
 
 func TestQueueLengthShovelEndsWhenOthersEmptyTheQueue(t *testing.T) {
-	testbubble.Run(t, testQueueLengthShovelEndsWhenOthersEmptyTheQueue)
+	testkit.RunVirtual(t, testQueueLengthShovelEndsWhenOthersEmptyTheQueue)
 }
 
 func testQueueLengthShovelEndsWhenOthersEmptyTheQueue(t *testing.T) {
@@ -268,7 +268,7 @@ func testQueueLengthShovelEndsWhenOthersEmptyTheQueue(t *testing.T) {
 }
 
 func TestExchangeSourceCollectsMessagesWhileTheShovelIsDown(t *testing.T) {
-	testbubble.Run(t, testExchangeSourceCollectsMessagesWhileTheShovelIsDown)
+	testkit.RunVirtual(t, testExchangeSourceCollectsMessagesWhileTheShovelIsDown)
 }
 
 func testExchangeSourceCollectsMessagesWhileTheShovelIsDown(t *testing.T) {
@@ -304,7 +304,7 @@ func TestExchangeSourceNeedsPermissionsOnItsQueue(t *testing.T) {
 }
 
 func TestStreamSourceResumesAfterRestart(t *testing.T) {
-	testbubble.Run(t, testStreamSourceResumesAfterRestart)
+	testkit.RunVirtual(t, testStreamSourceResumesAfterRestart)
 }
 
 func testStreamSourceResumesAfterRestart(t *testing.T) {
@@ -321,7 +321,7 @@ func testStreamSourceResumesAfterRestart(t *testing.T) {
 }
 
 func TestStatusShowsTheRealErrorWithoutPasswords(t *testing.T) {
-	testbubble.Run(t, testStatusShowsTheRealErrorWithoutPasswords)
+	testkit.RunVirtual(t, testStatusShowsTheRealErrorWithoutPasswords)
 }
 
 func testStatusShowsTheRealErrorWithoutPasswords(t *testing.T) {
@@ -338,7 +338,7 @@ func testStatusShowsTheRealErrorWithoutPasswords(t *testing.T) {
 	for _, c := range [][3]string{
 		{"amqp://guest:s3cret@" + n.Addr(), "failed", "403 ACCESS_REFUSED"},
 		{"amqp://guest:s3cret@/", "failed", "invalid credentials"},
-		{"amqp://app:s3cret@" + testbubble.FreeAddress(t), "failed", "refused"},
+		{"amqp://app:s3cret@" + testkit.FreeAddress(t), "failed", "refused"},
 		{"amqp://app:s3cret@" + n.Addr() + "/nowhere", "failed", "530 NOT_ALLOWED"},
 		{"amqp://app:s3cret@" + n.HTTPAddr() + "?connection_timeout=200", "failed", "no "},
 		{secure + "?password=s3cret", "failed", "unknown authority"},
@@ -357,18 +357,18 @@ func testStatusShowsTheRealErrorWithoutPasswords(t *testing.T) {
 }
 
 func TestLinkThatNeverConnectsCanBeDeleted(t *testing.T) {
-	testbubble.Run(t, testLinkThatNeverConnectsCanBeDeleted)
+	testkit.RunVirtual(t, testLinkThatNeverConnectsCanBeDeleted)
 }
 
 func testLinkThatNeverConnectsCanBeDeleted(t *testing.T) {
-	n, silent := start(t), testbubble.Listen(t)
+	n, silent := start(t), testkit.Listen(t)
 	n.shovel(fmt.Sprintf("amqp://%s?connection_timeout=600000", silent.Addr()), "amqp://", aToB)
 	defer must(silent.Accept()).Close()
 	n.call("DELETE", "parameters/shovel/%2F/s", "")
 	n.eventually("the link to stop", func() bool { return strings.Contains(n.log.String(), "link stopped") })
 }
 
-func TestShovelUsesTheNextURI(t *testing.T) { testbubble.Run(t, testShovelUsesTheNextURI) }
+func TestShovelUsesTheNextURI(t *testing.T) { testkit.RunVirtual(t, testShovelUsesTheNextURI) }
 
 func testShovelUsesTheNextURI(t *testing.T) {
 	first, second, n := start(t), start(t), start(t)
@@ -381,7 +381,7 @@ func testShovelUsesTheNextURI(t *testing.T) {
 }
 
 func TestReconnectDelayZeroStopsTheLink(t *testing.T) {
-	testbubble.Run(t, testReconnectDelayZeroStopsTheLink)
+	testkit.RunVirtual(t, testReconnectDelayZeroStopsTheLink)
 }
 
 func testReconnectDelayZeroStopsTheLink(t *testing.T) {
@@ -393,7 +393,7 @@ func testReconnectDelayZeroStopsTheLink(t *testing.T) {
 	n.await("running", "")
 }
 
-func TestPluginSwitchesLinks(t *testing.T) { testbubble.Run(t, testPluginSwitchesLinks) }
+func TestPluginSwitchesLinks(t *testing.T) { testkit.RunVirtual(t, testPluginSwitchesLinks) }
 
 func testPluginSwitchesLinks(t *testing.T) {
 	n := start(t)
@@ -412,7 +412,7 @@ func testPluginSwitchesLinks(t *testing.T) {
 }
 
 func TestImportedLinksRunAndRecordsStayHidden(t *testing.T) {
-	testbubble.Run(t, testImportedLinksRunAndRecordsStayHidden)
+	testkit.RunVirtual(t, testImportedLinksRunAndRecordsStayHidden)
 }
 
 func testImportedLinksRunAndRecordsStayHidden(t *testing.T) {
@@ -432,7 +432,7 @@ func testImportedLinksRunAndRecordsStayHidden(t *testing.T) {
 
 // A finished shovel's successor often has the same value, and may be set before the node has noticed the deletion.
 func TestSettingTheSameValueStartsTheLinkAgain(t *testing.T) {
-	testbubble.Run(t, testSettingTheSameValueStartsTheLinkAgain)
+	testkit.RunVirtual(t, testSettingTheSameValueStartsTheLinkAgain)
 }
 
 func testSettingTheSameValueStartsTheLinkAgain(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -134,7 +134,7 @@ func TestUnroutableMessagesAreDroppedOnRequest(t *testing.T) {
 
 func TestUnroutableMessagesOutlastTheDeliveryLimit(t *testing.T) {
 	for name, keys := range map[string]string{"Leveret": "", "RabbitMQ": likeRabbitMQ} {
-		testbubble.RunCase(t, name, func(t *testing.T) {
+		testkit.RunVirtualCase(t, name, func(t *testing.T) {
 			from, n := start(t, shortConsumerTimeout), start(t)
 			from.declare("a", deliveryLimit(1))
 			from.send("", "a", numbered(0, 3)...)
@@ -154,7 +154,7 @@ func TestUnroutableMessagesOutlastTheDeliveryLimit(t *testing.T) {
 }
 
 func TestCorrectedShovelForwardsWhatItHeld(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		n := start(t)
 		n.declare("a", deliveryLimit(0))
 		n.declare("b", nil)
@@ -168,7 +168,7 @@ func TestCorrectedShovelForwardsWhatItHeld(t *testing.T) {
 }
 
 func TestStaticShovelHoldsUnroutableMessages(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		n := start(t, func(o *server.Options) {
 			o.Links.StaticShovels = []server.StaticShovel{{Name: "s",
 				Definition: json.RawMessage(`{"src-uri":"amqp://","dest-uri":"amqp://",` + aToDirect + `}`)}}
@@ -180,7 +180,7 @@ func TestStaticShovelHoldsUnroutableMessages(t *testing.T) {
 }
 
 func TestStoredShovelToItsOwnQueueDoesNotRun(t *testing.T) {
-	testbubble.Run(t, func(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
 		dir := t.TempDir()
 		inDir := func(o *server.Options) { o.DataDir = dir }
 		n, body := start(t, inDir), shovelBody("amqp://", "amqp://", `"src-queue":"a","dest-queue":"a"`)

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -18,7 +18,7 @@ func TestSoak(t *testing.T) {
 		t.Skip("this test depends on Leveret's runtime metrics")
 	}
 	length, seed := settings(t)
-	api, metrics := "127.0.0.1:"+testport.Reserve(t), "127.0.0.1:"+testport.Reserve(t)
+	api, metrics := "127.0.0.1:"+testkit.ReservePort(t), "127.0.0.1:"+testkit.ReservePort(t)
 	b := harness.StartWith(t, harness.Options{Arguments: []string{"--http", api, "--metrics", metrics, "--log-level", "error"}})
 	begun := time.Now()
 	var first usage

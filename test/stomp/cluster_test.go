@@ -8,14 +8,14 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
-	"github.com/leveretmq/leveret/internal/testport"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 func startThreeNodes(t *testing.T) (nodes [3]*server.Server) {
-	seeds, results := testport.Addresses(t, len(nodes)), make(chan error)
+	seeds, results := testkit.ReserveAddresses(t, len(nodes)), make(chan error)
 	// A node's start, and its shutdown, wait for the others.
 	onAll := func(f func(i int) error) (err error) {
 		for i := range nodes {

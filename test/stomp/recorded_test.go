@@ -26,7 +26,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -117,7 +117,7 @@ func startBroker(t *testing.T) addresses {
 		s := servertest.Start(t, servertest.Options{Dir: t.TempDir(), HTTP: free, STOMP: free, Compatibility: "4.3"})
 		return addresses{s.STOMPAddr(), s.Addr(), s.HTTPAddr()}
 	}
-	stomp, http := "127.0.0.1:"+testport.Reserve(t), testport.Reserve(t)
+	stomp, http := "127.0.0.1:"+testkit.ReservePort(t), testkit.ReservePort(t)
 	config := filepath.Join(t.TempDir(), "rabbitmq.conf")
 	text := fmt.Sprintf("stomp.listeners.tcp.1 = %s\nmanagement.tcp.ip = 127.0.0.1\nmanagement.tcp.port = %s\n",
 		stomp, http)

@@ -9,13 +9,13 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func optionsFor(p *fakeBroker) options {
 	o := defaultOptions()
 	o.Broker.URI = p.uri()
-	o.Length.Grace = testwait.Limit
+	o.Length.Grace = testkit.WaitLimit
 	return o
 }
 
@@ -37,7 +37,7 @@ func TestDialNegotiates(t *testing.T) {
 			if conn.frameMax != c.want || conn.channelMax != 50 {
 				t.Errorf("frame_max %d, channel_max %d; want %d, 50", conn.frameMax, conn.channelMax, c.want)
 			}
-			if err := conn.closeAndReset(testwait.Limit); err != nil {
+			if err := conn.closeAndReset(testkit.WaitLimit); err != nil {
 				t.Error(err)
 			}
 		})

@@ -6,11 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestConnectionErrorOmitsPlaceholderURL(t *testing.T) {
-	api, err := newAPIClient(t.Context(), "", filepath.Join(testport.SocketDir(t), "none"), 0)
+	api, err := newAPIClient(t.Context(), "", filepath.Join(testkit.SocketDir(t), "none"), 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,14 +10,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // staleSocketDir returns a data directory like that of a killed node: the socket file exists, but
 // nothing listens on it.
 func staleSocketDir(t *testing.T) string {
 	t.Helper()
-	dir := testport.SocketDir(t)
+	dir := testkit.SocketDir(t)
 	l, err := net.Listen("unix", filepath.Join(dir, "ctl.sock"))
 	if err != nil {
 		t.Fatal(err)
@@ -80,7 +80,7 @@ func TestOfflineForget(t *testing.T) {
 // TestUnreachableNodeSuggestion checks that the tool does not suggest another --data-dir if the
 // directory belongs to a node that was killed or is still starting.
 func TestUnreachableNodeSuggestion(t *testing.T) {
-	waits, other := testport.SocketDir(t), testport.SocketDir(t)
+	waits, other := testkit.SocketDir(t), testkit.SocketDir(t)
 	if err := os.WriteFile(filepath.Join(waits, "format"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // fakeNode serves canned management API responses on a control socket.
@@ -44,7 +44,7 @@ func (n *fakeNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // serve starts the node and returns the data directory that contains its socket.
 func (n *fakeNode) serve(t *testing.T) string {
 	t.Helper()
-	dir := testport.SocketDir(t)
+	dir := testkit.SocketDir(t)
 	l, err := net.Listen("unix", filepath.Join(dir, "ctl.sock"))
 	if err != nil {
 		t.Fatal(err)

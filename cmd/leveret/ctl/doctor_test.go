@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // healthyResponses returns the responses of a node without problems.
@@ -89,7 +89,7 @@ func TestDoctorJSON(t *testing.T) {
 // TestDoctorOffline checks the diagnosis of a data directory without a running node.
 func TestDoctorOffline(t *testing.T) {
 	files := func(names ...string) string {
-		dir := testport.SocketDir(t)
+		dir := testkit.SocketDir(t)
 		for _, name := range names {
 			if err := os.WriteFile(filepath.Join(dir, name), []byte("1\n"), 0o600); err != nil {
 				t.Fatal(err)
@@ -101,7 +101,7 @@ func TestDoctorOffline(t *testing.T) {
 		dir  string
 		want []string // one for each finding
 	}{
-		"nothing":     {filepath.Join(testport.SocketDir(t), "none"), []string{"not_running: no node is running, and DIR contains no node data. Start a node with `leveret server --data-dir DIR`, or pass the node's data directory with --data-dir."}},
+		"nothing":     {filepath.Join(testkit.SocketDir(t), "none"), []string{"not_running: no node is running, and DIR contains no node data. Start a node with `leveret server --data-dir DIR`, or pass the node's data directory with --data-dir."}},
 		"other files": {files("file"), []string{"not_running: no node is running, and DIR contains no node data. "}},
 		"corrupt":     {files("format", "meta.db"), []string{"not_running: ", "data_directory: the node cannot start on data directory DIR: "}},
 	} {
@@ -127,7 +127,7 @@ func TestDoctorOffline(t *testing.T) {
 // TestDoctorPermissionDenied checks that missing file permissions are not reported as a node
 // problem.
 func TestDoctorPermissionDenied(t *testing.T) {
-	dir := testport.SocketDir(t)
+	dir := testkit.SocketDir(t)
 	d := &diagnosis{run: &run{location: NodeLocation{Socket: filepath.Join(dir, "ctl.sock")}}}
 	d.checkOffline(&unreachableError{&fs.PathError{Op: "dial", Path: dir, Err: syscall.EACCES}})
 	if len(d.findings) != 1 || d.findings[0].code != "no_access" || !strings.Contains(d.findings[0].fix, "as root") {

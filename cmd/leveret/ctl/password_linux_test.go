@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // terminal opens a pseudoterminal (pts(4)). The test types on master, and the command uses slave.
@@ -62,7 +62,7 @@ func TestPasswordIsNotEchoed(t *testing.T) {
 			}
 		}
 	}()
-	testwait.Eventually(t, "echo is disabled", func() bool { return !echoes(t, program) })
+	testkit.Eventually(t, "echo is disabled", func() bool { return !echoes(t, program) })
 	if _, err := master.WriteString("s3cret\n"); err != nil {
 		t.Fatal(err)
 	}

@@ -5,12 +5,12 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestJournald(t *testing.T) {
 	o := configure(t, "log.journald = true\nlog.journald.fields = APP=\"a b\" priority QUEUE=queue CODE_FILE=file")
-	o.Journald.Socket = filepath.Join(testport.SocketDir(t), "socket")
+	o.Journald.Socket = filepath.Join(testkit.SocketDir(t), "socket")
 	if _, l, _ := openConfigured(t, o); len(l.Problems()) != 1 {
 		t.Errorf("without a journal: %v", l.Problems())
 	}

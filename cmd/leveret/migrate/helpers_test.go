@@ -13,7 +13,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -66,7 +66,7 @@ func (n node) do(method, path, body string) string {
 // await waits until the response from a path contains a text.
 func (n node) await(path, text string) {
 	n.t.Helper()
-	testwait.Value(n.t, text+" in "+path, func() string { return n.do("GET", path, "") },
+	testkit.Await(n.t, text+" in "+path, func() string { return n.do("GET", path, "") },
 		func(got string) bool { return strings.Contains(got, text) })
 }
 

@@ -12,7 +12,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -35,7 +35,7 @@ const staticShovels = `[{rabbitmq_shovel, [{shovels, [
 	{other, [{source, [{protocol, amqp10}]}, {destination, []}]}]}]}].`
 
 func TestStaticShovelMovesMessages(t *testing.T) {
-	ca, plain, port := servertest.NewAuthority(t, "ca"), testport.Reserve(t), testport.Reserve(t)
+	ca, plain, port := servertest.NewAuthority(t, "ca"), testkit.ReservePort(t), testkit.ReservePort(t)
 	cert, key := ca.Issue("node", x509.Certificate{})
 	files := "PREFIX.cacertfile = " + ca.File + "\nPREFIX.certfile = " + cert + "\nPREFIX.keyfile = " + key + "\n"
 	advanced := filepath.Join(t.TempDir(), "advanced.config")

@@ -5,11 +5,11 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestToolsInAnotherDirectory(t *testing.T) {
-	listener := "LEVERET_LISTENERS__TCP__1=" + testport.Addresses(t, 1)[0]
+	listener := "LEVERET_LISTENERS__TCP__1=" + testkit.ReserveAddresses(t, 1)[0]
 	t.Chdir(t.TempDir())
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

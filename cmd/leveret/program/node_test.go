@@ -17,7 +17,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // testNode is a node that runs in the test process. Its output is read line by line.
@@ -36,7 +36,7 @@ const ephemeralPorts = "listeners.tcp.1 = 127.0.0.1:0\nmanagement.tcp.port = 0\n
 // startNode starts a node whose configuration file contains text.
 func startNode(t *testing.T, text string, environ ...string) *testNode {
 	t.Helper()
-	dir := testport.SocketDir(t)
+	dir := testkit.SocketDir(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	r := &testNode{t: t, file: filepath.Join(dir, "rabbitmq.conf"), lines: make(chan string, 100), stop: cancel,
 		err: make(chan error, 1)}

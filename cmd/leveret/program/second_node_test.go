@@ -12,13 +12,13 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestSecondNodeRefused starts a node beside one that holds only its control socket, as after stop_app.
 func TestSecondNodeRefused(t *testing.T) {
 	o := config.Default()
-	o.DataDir = testport.SocketDir(t)
+	o.DataDir = testkit.SocketDir(t)
 	o.PIDFile = filepath.Join(o.DataDir, "pid")
 	if err := os.WriteFile(o.PIDFile, []byte("1\n"), 0o600); err != nil {
 		t.Fatal(err)

@@ -25,7 +25,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt"
 )
@@ -427,7 +427,7 @@ type connectionRow struct {
 // awaitConnections waits until the list of connections satisfies done.
 func (n *node) awaitConnections(what string, done func([]connectionRow) bool) {
 	n.t.Helper()
-	testwait.Value(n.t, what, n.connections, done)
+	testkit.Await(n.t, what, n.connections, done)
 }
 
 // publishBlocked publishes to "q" during an alarm, and checks that c is listed as blocked.

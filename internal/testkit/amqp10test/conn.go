@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 
@@ -55,7 +55,7 @@ type Conn struct {
 
 // Dial opens a connection to a TCP address.
 func Dial(address string, o Options) (*Conn, error) {
-	nc, err := testnet.Dial(address)
+	nc, err := testkit.Dial(address)
 	if err != nil {
 		return nil, err
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // Client is one connection. It has no goroutine and answers nothing by itself. Methods without an error result fail
@@ -36,7 +36,7 @@ func New(t testing.TB, conn net.Conn, v Version) *Client {
 // Dial is New with a TCP connection to addr.
 func Dial(t testing.TB, addr string, v Version) *Client {
 	t.Helper()
-	conn, err := testnet.Dial(addr)
+	conn, err := testkit.Dial(addr)
 	if err != nil {
 		t.Fatal(err)
 	}

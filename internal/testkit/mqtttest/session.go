@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // Session is a client with a persistent session, which keeps its state across connections as the specifications
@@ -118,7 +118,7 @@ func (s *Session) Roam(ctx context.Context, addresses []string, first int) (stop
 
 // Serve runs one connection as guest, until it fails or ctx ends. It never sends DISCONNECT.
 func (s *Session) Serve(ctx context.Context, address string) error {
-	nc, err := testnet.DialContext(ctx, "tcp", address)
+	nc, err := testkit.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // Frame is a frame with unescaped headers.
@@ -164,7 +164,7 @@ func New(t testing.TB, nc net.Conn) *Client {
 // Dial returns a client that has connected to a TCP address, and has not logged in.
 func Dial(t testing.TB, address string) *Client {
 	t.Helper()
-	nc, err := testnet.Dial(address)
+	nc, err := testkit.Dial(address)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -7,7 +7,7 @@ import (
 	"hash/crc32"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 const (
@@ -47,7 +47,7 @@ func DialVerifying(ctx context.Context, address string) (*Conn, error) {
 }
 
 func dial(ctx context.Context, address, user, password string, verifiesCRC bool) (*Conn, error) {
-	socket, err := testnet.DialContext(ctx, "tcp", address)
+	socket, err := testkit.DialContext(ctx, "tcp", address)
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/gobwas/ws"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // Options describes the handshake. The zero value requests /ws without a subprotocol.
@@ -56,7 +56,7 @@ func (e *StatusError) Error() string { return fmt.Sprintf("HTTP status %d: %s", 
 
 // Dial connects to the path /ws of a TCP address, and offers the subprotocols.
 func Dial(address string, subprotocols ...string) (*Conn, error) {
-	nc, err := testnet.Dial(address)
+	nc, err := testkit.Dial(address)
 	if err != nil {
 		return nil, err
 	}

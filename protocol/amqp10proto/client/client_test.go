@@ -13,7 +13,7 @@ import (
 	"time"
 
 	amqp091 "github.com/leveretmq/leveret/amqp/client"
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 
@@ -192,7 +192,7 @@ func TestAcceptSettlesOnlyTheDeliveredIDs(t *testing.T) {
 		transfer(1, "lost", true), []byte(aborted), transfer(2, "d", false), transfer(3, "e", false))
 	p.expect(t, "1=ab", "2=c", "3=d", "4=e")
 	// Wait for the flows of Consume and of the aborted delivery. Another goroutine sends the second.
-	p.server.SetReadDeadline(time.Now().Add(testwait.Limit))
+	p.server.SetReadDeadline(time.Now().Add(testkit.WaitLimit))
 	descriptor, buf := flow(0, 0, 0)[8:11], make([]byte, 1024)
 	for seen := []byte(nil); bytes.Count(seen, descriptor) < 2; {
 		n, err := p.server.Read(buf)

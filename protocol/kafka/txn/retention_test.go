@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -31,7 +31,7 @@ func everything(Description) bool { return true }
 
 // TestPackingChangesNothing compares a coordinator that packs, and loses its leadership at any write, with a map.
 func TestPackingChangesNothing(t *testing.T) {
-	for seed := range uint64(testsize.Pick(20, 3, 1)) {
+	for seed := range uint64(testkit.Size(20, 3, 1)) {
 		withRig(t, func(t *testing.T, r *rig) {
 			random, want := rand.New(rand.NewPCG(seed, 0)), map[string]Description{}
 			for range 25 {

@@ -16,7 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testsize"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // network connects the registries of a test. The name of a node is its index.
@@ -188,7 +188,7 @@ func TestNewConnectionWinsDespiteItsClock(t *testing.T) {
 }
 
 func TestExactlyOneRacingClaimSurvives(t *testing.T) {
-	for seed := range testsize.Seeds[uint64](0, 300, 60) {
+	for seed := range testkit.Seeds[uint64](0, 300, 60) {
 		withNetwork(t, 1+int(seed%3), func(t *testing.T, n *network) {
 			var mu sync.Mutex // guards rng and granted
 			var granted []*connection

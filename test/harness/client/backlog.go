@@ -7,7 +7,7 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // Backlog asks the management API at address (host:port) how many messages a queue of the default
@@ -43,7 +43,7 @@ func Delayed(address, exchange string) (int, error) {
 }
 
 func getJSON(address, path string, into any) error {
-	c := testnet.HTTPClient(10 * time.Second)
+	c := testkit.HTTPClient(10 * time.Second)
 	response, err := c.Get("http://guest:guest@" + address + "/api/" + path)
 	if err != nil {
 		return err

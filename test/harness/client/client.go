@@ -14,7 +14,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // Timeout is how long a test waits for an expected event. It is long enough that only a stuck
@@ -36,7 +36,7 @@ func isConnectionLost(err error) bool {
 	return errors.Is(err, amqp.ErrClosed) || errors.As(err, &e) && !e.Server && e.Code == amqp.FrameError
 }
 
-// Dial is amqp.Dial on the network of package testnet.
+// Dial is amqp.Dial on the network of package testkit.
 func Dial(url string) (*amqp.Connection, error) { return DialUntil(context.Background(), url, Timeout) }
 
 // DialUntil opens a connection whose handshake may take timeout. The connection is dropped when ctx
@@ -44,7 +44,7 @@ func Dial(url string) (*amqp.Connection, error) { return DialUntil(context.Backg
 func DialUntil(ctx context.Context, url string, timeout time.Duration) (*amqp.Connection, error) {
 	return amqp.DialConfig(url, amqp.Config{Locale: "en_US", Heartbeat: 10 * time.Second,
 		Dial: func(network, address string) (net.Conn, error) {
-			c, err := testnet.DialContext(ctx, network, address)
+			c, err := testkit.DialContext(ctx, network, address)
 			if err != nil {
 				return nil, err
 			}

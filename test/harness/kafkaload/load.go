@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
 
@@ -88,7 +88,7 @@ func (l *Load) newClient(more ...kgo.Opt) *kgo.Client {
 	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(l.seeds...), kgo.AlwaysRetryEOF(),
 		kgo.MetadataMinAge(100 * time.Millisecond), kgo.MetadataMaxAge(2 * time.Second),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }),
-		kgo.Dialer(testnet.DialContext), kgo.RequestTimeoutOverhead(2 * time.Second),
+		kgo.Dialer(testkit.DialContext), kgo.RequestTimeoutOverhead(2 * time.Second),
 		kgo.FetchMaxWait(500 * time.Millisecond)}, more...)...)
 	if err != nil {
 		l.t.Fatal(err)
@@ -115,7 +115,7 @@ func (l *Load) Administer(what string, work func(context.Context, *kadm.Client) 
 // DialSlowly is the dialer for transactional clients. franz-go dials a coordinator that is down without a backoff,
 // which would stop virtual time.
 func DialSlowly(ctx context.Context, network, address string) (net.Conn, error) {
-	c, err := testnet.DialContext(ctx, network, address)
+	c, err := testkit.DialContext(ctx, network, address)
 	if err != nil {
 		sleep(ctx, 100*time.Millisecond)
 	}

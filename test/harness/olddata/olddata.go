@@ -18,7 +18,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -152,7 +152,7 @@ func (s *session) equal(what string, got, want any) {
 
 func (s *session) await(what string, done func() bool) {
 	s.t.Helper()
-	testwait.Eventually(s.t, what, done)
+	testkit.Eventually(s.t, what, done)
 }
 
 // api calls the HTTP API, and returns the body of the response.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	amqp091 "github.com/leveretmq/leveret/amqp/client"
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/client"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
@@ -100,7 +100,7 @@ func dial(t testing.TB, uri string, l client.Link, messages int) (*client.Conn, 
 	u, err := amqp091.ParseURI(uri, "/")
 	check(t, err)
 	h := &handler{make(chan []byte, messages), make(chan int, messages), make(chan struct{}, 1), make(chan error, 1)}
-	c, err := client.Dial(testnet.Context(t.Context()), u, client.Options{Link: l, Handler: h})
+	c, err := client.Dial(testkit.WithNetwork(t.Context()), u, client.Options{Link: l, Handler: h})
 	check(t, err)
 	return c, h
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"github.com/leveretmq/leveret/internal/testport"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // The bucket that every server has, and the credentials for nodes. They allow no administration, because
@@ -59,7 +59,7 @@ func Start(t testing.TB) *Server {
 	t.Helper()
 	var ports []string
 	for range Ports {
-		ports = append(ports, testport.Reserve(t))
+		ports = append(ports, testkit.ReservePort(t))
 	}
 	s, err := Launch(ports)
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/leveretmq/leveret/internal/testwait"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -153,7 +153,7 @@ func (ns *namespace) DelaySyncs(p harness.Process, delay time.Duration) (restore
 	})
 	ns.t.Cleanup(restore)
 	// strace attaches to one thread after another, and reports the process when it has them all.
-	testwait.Eventually(ns.t, "strace attaches", func() bool {
+	testkit.Eventually(ns.t, "strace attaches", func() bool {
 		text, err := os.ReadFile(output.Name())
 		return err == nil && strings.Contains(string(text), fmt.Sprintf("Process %d attached", p.PID()))
 	})

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -46,7 +46,7 @@ func NewNode(t testing.TB, number int, environ ...string) *Node {
 		Arguments: []string{"--config", n.ConfigFile, "--http", n.API(), "--metrics", n.ClientIP() + ":15692"}})
 	n.Configure("")
 	n.http = http.Client{Timeout: commandTimeout,
-		Transport: &http.Transport{DialContext: testnet.DialContext, DisableCompression: true}}
+		Transport: &http.Transport{DialContext: testkit.DialContext, DisableCompression: true}}
 	t.Cleanup(n.http.CloseIdleConnections)
 	t.Cleanup(func() { Keep(t, n.NodeIP()+".log", n.Output) })
 	return n

@@ -17,8 +17,8 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/archivetest"
-	"github.com/leveretmq/leveret/internal/testnet"
 )
 
 const bucket = "events"
@@ -50,7 +50,7 @@ func StartObjectStore(t testing.TB) *ObjectStore {
 // Listen opens a free port on the clients' machine, for a service that a test provides. The caller closes it.
 func Listen(t testing.TB) net.Listener {
 	t.Helper()
-	l, err := hostnet.Of(testnet.Context(t.Context())).Listen(t.Context(), "tcp", ClientIP(clientsNumber)+":0")
+	l, err := hostnet.Of(testkit.WithNetwork(t.Context())).Listen(t.Context(), "tcp", ClientIP(clientsNumber)+":0")
 	if err != nil {
 		t.Fatal(err)
 	}

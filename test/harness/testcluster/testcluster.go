@@ -5,7 +5,7 @@
 // real processes in network namespaces, which needs root.
 //
 // A test passes its scenario to [Run], creates nodes with [NewNode], and connects clients with
-// package testnet. Each node has one address for clients and one for the other nodes, so that a
+// package testkit. Each node has one address for clients and one for the other nodes, so that a
 // partition leaves its clients connected.
 //
 // This package is not part of Leveret's Go API; see package server.

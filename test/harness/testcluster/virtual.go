@@ -19,7 +19,7 @@ import (
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/cmd/leveret/program"
 	"github.com/leveretmq/leveret/internal/hostnet"
-	"github.com/leveretmq/leveret/internal/testbubble"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -38,7 +38,7 @@ var current *simulation
 // RunVirtual is like Run, for a scenario that has its own seed and works only in virtual time.
 func RunVirtual(t *testing.T, seed uint64, scenario func(*testing.T)) {
 	clientIPs := []string{ClientIP(clientsNumber), NodeIP(clientsNumber)}
-	testbubble.RunOn(t, clientIPs, func(t *testing.T, network *transporttest.Net) {
+	testkit.RunVirtualOn(t, clientIPs, func(t *testing.T, network *transporttest.Net) {
 		s := &simulation{seed: seed, network: network}
 		current, nextNumber = s, firstNumber
 		t.Log("seed", s.seed) // a hang or a panic skips the cleanup

@@ -1,8 +1,4 @@
-// Package testport reserves TCP ports for tests that must know a port before a broker listens on it, and
-// directories for Unix sockets.
-//
-// This package is not part of Leveret's Go API; see package server.
-package testport
+package testkit
 
 import (
 	"math/rand/v2"
@@ -11,14 +7,14 @@ import (
 	"testing"
 )
 
-// blockedPort is the only port in the range of Reserve that browsers and the fetch of Node.js refuse to connect to.
+// blockedPort is the only port in the range of ReservePort that browsers and the fetch of Node.js refuse to connect to.
 const blockedPort = "10080"
 
-// Reserve returns an unused TCP port that no other call, in any process, returns before t ends.
+// ReservePort returns an unused TCP port that no other call, in any process, returns before t ends.
 //
 // The port is below the ephemeral range. Otherwise a client that reconnects while the broker is down
 // could be assigned the broker's port, or even connect to itself.
-func Reserve(t testing.TB) string {
+func ReservePort(t testing.TB) string {
 	t.Helper()
 	for range 200 {
 		if port := strconv.Itoa(10000 + rand.IntN(20000)); port != blockedPort && tryReserve(t, port) {
@@ -29,11 +25,11 @@ func Reserve(t testing.TB) string {
 	return ""
 }
 
-// Addresses returns n loopback addresses with ports from Reserve.
-func Addresses(t testing.TB, n int) (addresses []string) {
+// ReserveAddresses returns n loopback addresses with ports from ReservePort.
+func ReserveAddresses(t testing.TB, n int) (addresses []string) {
 	t.Helper()
 	for range n {
-		addresses = append(addresses, "127.0.0.1:"+Reserve(t))
+		addresses = append(addresses, "127.0.0.1:"+ReservePort(t))
 	}
 	return addresses
 }

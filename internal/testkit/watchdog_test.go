@@ -1,4 +1,4 @@
-package testbubble
+package testkit
 
 import (
 	"runtime"
@@ -7,8 +7,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/leveretmq/leveret/internal/testwait"
 )
 
 // This test uses real stacks, because their format depends on the version of Go.
@@ -19,7 +17,7 @@ func TestWatchdogFindsMutexWaiter(t *testing.T) {
 	observer.Go(func() {
 		defer mu.Unlock()
 		buffer := make([]byte, 1<<20)
-		for began := time.Now(); time.Since(began) < testwait.Limit; time.Sleep(time.Millisecond) {
+		for began := time.Now(); time.Since(began) < WaitLimit; time.Sleep(time.Millisecond) {
 			if strings.Contains(blockers(string(buffer[:runtime.Stack(buffer, true)])), "sync.Mutex.Lock") {
 				return
 			}

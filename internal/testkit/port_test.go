@@ -1,4 +1,4 @@
-package testport
+package testkit
 
 import (
 	"net"
@@ -9,7 +9,7 @@ import (
 )
 
 func TestPortIsReservedWithoutListener(t *testing.T) {
-	port := Reserve(t)
+	port := ReservePort(t)
 	if tryReserve(t, port) {
 		t.Errorf("port %s was reserved twice", port)
 	}

@@ -1,5 +1,5 @@
 //go:build race
 
-package testsize
+package testkit
 
 const race = true

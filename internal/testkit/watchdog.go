@@ -1,4 +1,4 @@
-package testbubble
+package testkit
 
 import (
 	"context"
@@ -40,7 +40,7 @@ func startWatchdog(test string) *watchdog {
 			if suspects = blockers(all); suspects != "" && suspects == before {
 				fmt.Fprintln(os.Stderr, all)
 				panic(test + ": virtual time stands still because of these goroutines; use iolock.Mutex for a lock " +
-					"that is held during I/O, package testnet for sockets, and test/go.sh to build franz-go for virtual time:\n\n" + suspects)
+					"that is held during I/O, testkit.Dial for sockets, and test/go.sh to build franz-go for virtual time:\n\n" + suspects)
 			}
 		}
 	})

@@ -1,8 +1,4 @@
-// Package testnet connects the clients of tests. It uses the operating system's network, except
-// while a test runs a cluster in virtual time, so the same client code works in both cases.
-//
-// This package is not part of Leveret's Go API; see package server.
-package testnet
+package testkit
 
 import (
 	"context"
@@ -17,16 +13,16 @@ import (
 
 var simulated atomic.Pointer[hostnet.Network]
 
-// Use makes all clients of this process use n until the test ends. The test must not be parallel.
-func Use(t testing.TB, n hostnet.Network) {
+// UseNetwork makes all clients of this process use n until the test ends. The test must not be parallel.
+func UseNetwork(t testing.TB, n hostnet.Network) {
 	if !simulated.CompareAndSwap(nil, &n) {
 		t.Fatal("another test is using a simulated network; do not call t.Parallel around a scenario")
 	}
 	t.Cleanup(func() { simulated.Store(nil) })
 }
 
-// Context returns a context with the clients' network, for code that uses package hostnet.
-func Context(ctx context.Context) context.Context {
+// WithNetwork returns a context with the clients' network, for code that uses package hostnet.
+func WithNetwork(ctx context.Context) context.Context {
 	if n := simulated.Load(); n != nil {
 		return hostnet.With(ctx, *n)
 	}
@@ -36,11 +32,12 @@ func Context(ctx context.Context) context.Context {
 // dialTimeout is exceeded only if the server is unreachable.
 const dialTimeout = 10 * time.Second
 
-// DialContext is like [net.Dialer.DialContext].
+// DialContext is like [net.Dialer.DialContext]. It uses the operating system's network, except while a test runs in
+// virtual time, so the same client code works in both cases.
 func DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
-	return hostnet.Dial(Context(ctx), network, address)
+	return hostnet.Dial(WithNetwork(ctx), network, address)
 }
 
 // Dial opens a TCP connection.

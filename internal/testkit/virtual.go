@@ -1,8 +1,4 @@
-// Package testbubble runs a test of embedded nodes in virtual time, on one simulated machine with the address
-// 127.0.0.1. A test that needs only clients, HTTP and the CLI tools uses test/harness/testcluster instead.
-//
-// This package is not part of Leveret's Go API; see package server.
-package testbubble
+package testkit
 
 import (
 	"net"
@@ -12,7 +8,6 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/internal/hostnet"
-	"github.com/leveretmq/leveret/internal/testnet"
 )
 
 // latency is the delay of every write to a socket. Without it, a busy client would keep time from advancing.
@@ -21,18 +16,19 @@ const latency = 500 * time.Microsecond
 // servers is the network of the running test's servers, or nil. It changes only between tests.
 var servers hostnet.Network
 
-// Run runs a test, which must call neither t.Run nor t.Parallel. Its clients connect with package testnet.
-// TestMain must have called iolock.Simulate.
-func Run(t *testing.T, test func(*testing.T)) {
-	RunOn(t, []string{"127.0.0.1"}, func(t *testing.T, network *transporttest.Net) {
+// RunVirtual runs a test of embedded nodes in virtual time, on one simulated machine with the address 127.0.0.1. The
+// test must call neither t.Run nor t.Parallel, and its clients connect with Dial. TestMain must have called
+// iolock.Simulate. A test that needs only clients, HTTP and the CLI tools uses test/harness/testcluster instead.
+func RunVirtual(t *testing.T, test func(*testing.T)) {
+	RunVirtualOn(t, []string{"127.0.0.1"}, func(t *testing.T, network *transporttest.Net) {
 		servers = network.Host("127.0.0.1")
 		t.Cleanup(func() { servers = nil })
 		test(t)
 	})
 }
 
-// RunOn is like Run, for a test that adds machines to the network. The clients have the given addresses.
-func RunOn(t *testing.T, clientIPs []string, test func(*testing.T, *transporttest.Net)) {
+// RunVirtualOn is like RunVirtual, for a test that adds machines to the network. The clients have the given addresses.
+func RunVirtualOn(t *testing.T, clientIPs []string, test func(*testing.T, *transporttest.Net)) {
 	watchdog := startWatchdog(t.Name())
 	defer watchdog.stop()
 	synctest.Test(t, func(t *testing.T) {
@@ -42,7 +38,7 @@ func RunOn(t *testing.T, clientIPs []string, test func(*testing.T, *transporttes
 		network := transporttest.New(func() time.Duration { return latency })
 		clients := network.Host(clientIPs...)
 		clients.Unbounded = true
-		testnet.Use(t, clients)
+		UseNetwork(t, clients)
 		t.Cleanup(func() {
 			clients.Close()
 			time.Sleep(2 * time.Minute) // a goroutine that outlasts this has leaked, and fails the test
@@ -51,19 +47,19 @@ func RunOn(t *testing.T, clientIPs []string, test func(*testing.T, *transporttes
 	})
 }
 
-// RunCase is like Run, for a subtest.
-func RunCase(t *testing.T, name string, test func(*testing.T)) {
-	t.Run(name, func(t *testing.T) { Run(t, test) })
+// RunVirtualCase is like RunVirtual, for a subtest.
+func RunVirtualCase(t *testing.T, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { RunVirtual(t, test) })
 }
 
-// Network returns the value for a node's option Trial.Network. It is nil outside of Run.
-func Network() hostnet.Network { return servers }
+// ServerNetwork returns the value for a node's option Trial.Network. It is nil outside of RunVirtual.
+func ServerNetwork() hostnet.Network { return servers }
 
 // Listen opens a free port until the test ends.
 func Listen(t testing.TB) net.Listener {
 	t.Helper()
 	if servers == nil {
-		t.Fatal("the test must run inside testbubble.Run")
+		t.Fatal("the test must run inside testkit.RunVirtual")
 	}
 	l, err := servers.Listen(t.Context(), "tcp", "127.0.0.1:0")
 	if err != nil {
