@@ -24,8 +24,8 @@ type Options struct {
 	// EXTERNAL or ANONYMOUS. nil means AMQPLAIN and PLAIN, and also ANONYMOUS if the broker's
 	// compatibility level enables it by default.
 	Mechanisms      []string
-	Anonymous       Anonymous       // the user that ANONYMOUS logs in as
-	CertificateName CertificateName // how EXTERNAL finds the user name
+	Anonymous       Anonymous                // the user that ANONYMOUS logs in as
+	CertificateName frontend.CertificateName // how EXTERNAL finds the user name
 
 	ChannelMax uint16 // channels per connection; 0 means 2047
 	FrameMax   uint32 // bytes per frame, at least 4096; 0 means 131072
@@ -60,21 +60,25 @@ type Anonymous struct {
 	User, Password string
 }
 
-// CertificateName selects the part of a client certificate that holds the user name for the SASL
-// mechanism EXTERNAL.
-type CertificateName = frontend.CertificateName
-
 // notifyConsumer is a value of Options.ConsumerTimeoutResponse.
 const notifyConsumer = "notify_consumer"
 
-// defaults replaces zero values.
-func (o *Options) defaults() {
+// WithDefaults returns o with the defaults that depend on neither the Broker nor its compatibility level.
+func (o Options) WithDefaults() Options {
 	setDefault(&o.ChannelMax, 2047)
 	setDefault(&o.FrameMax, 131072)
 	setDefault(&o.Heartbeat, 60*time.Second)
+	setDefault(&o.HandshakeTimeout, frontend.DefaultHandshakeTimeout)
+	setDefault(&o.TLSTimeout, frontend.DefaultTLSTimeout)
+	setDefault(&o.Anonymous.User, "guest")
+	setDefault(&o.Anonymous.Password, "guest")
+	return o
+}
+
+// defaults replaces all zero values.
+func (o *Options) defaults() {
+	*o = o.WithDefaults()
 	setDefault(&o.MaxMessageSize, o.Broker.Compat.Defaults().MaxMessageSize)
-	setDefault(&o.HandshakeTimeout, 10*time.Second)
-	setDefault(&o.TLSTimeout, 5*time.Second)
 	setDefault(&o.SilentClose, 3*time.Second)
 	setDefault(&o.CloseTimeout, 5*time.Second)
 	setDefault(&o.InitialFrameMax, wire.InitialFrameMax)
@@ -95,8 +99,6 @@ func (o *Options) defaults() {
 	if o.Anonymous.Off {
 		o.Mechanisms = slices.DeleteFunc(slices.Clone(o.Mechanisms), func(m string) bool { return m == "ANONYMOUS" })
 	}
-	setDefault(&o.Anonymous.User, "guest")
-	setDefault(&o.Anonymous.Password, "guest")
 	if o.Rand == nil {
 		o.Rand = rand.Reader
 	}

@@ -31,8 +31,14 @@ type Timeouts struct {
 	Body time.Duration
 }
 
+// The defaults of Timeouts.TLS and Timeouts.Handshake.
+const (
+	DefaultTLSTimeout       = 5 * time.Second
+	DefaultHandshakeTimeout = 10 * time.Second
+)
+
 func (t *Timeouts) setDefaults() {
-	t.TLS, t.Handshake = cmp.Or(t.TLS, 5*time.Second), cmp.Or(t.Handshake, 10*time.Second)
+	t.TLS, t.Handshake = cmp.Or(t.TLS, DefaultTLSTimeout), cmp.Or(t.Handshake, DefaultHandshakeTimeout)
 	t.RefusedLogin, t.Close = cmp.Or(t.RefusedLogin, 3*time.Second), cmp.Or(t.Close, 5*time.Second)
 	t.Abandoned, t.Body = cmp.Or(t.Abandoned, time.Minute), cmp.Or(t.Body, time.Minute)
 }

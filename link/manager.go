@@ -33,7 +33,10 @@ const (
 // Static is a static shovel. Its definition has the keys of a shovel parameter, and may also have src-declarations and
 // dest-declarations.
 type Static struct {
-	Name       string
+	Name string
+	// Definition is a JSON object with the keys of a dynamic shovel. A static shovel declares only what the keys
+	// src-declarations and dest-declarations list, for example
+	// [{"method": "queue.declare", "queue": "orders", "durable": true}].
 	Definition json.RawMessage
 }
 

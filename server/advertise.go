@@ -13,8 +13,8 @@ func (s *Server) SetAdvertisedAddress(protocol, host string, port int) error {
 	if host == "" || port < 1 || port > math.MaxUint16 {
 		return fmt.Errorf("an advertised address needs a host, and a port from 1 to %d", math.MaxUint16)
 	}
-	for _, p := range s.protocolPlugins() {
-		if p.opt.advertises && p.opt.protocol == protocol {
+	for _, p := range s.protocols {
+		if p.acceptor != nil && p.opt.advertised != nil && p.opt.protocol == protocol {
 			p.acceptor.SetAdvertised(frontend.Address{Host: host, Port: port})
 			p.directory.announce()
 			return nil

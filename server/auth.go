@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/mgmt"
 )
@@ -164,7 +165,7 @@ func clientTLS(o login.TLS) (*tls.Config, error) {
 		CipherSuites: o.Ciphers, InsecureSkipVerify: o.NoVerify}
 	var err error
 	if o.CAFile != "" {
-		if c.RootCAs, err = loadCertPool(o.CAFile); err != nil {
+		if c.RootCAs, err = certs.LoadPool(o.CAFile); err != nil {
 			return nil, fmt.Errorf("TLS CA certificates: %w", err)
 		}
 	}
@@ -176,7 +177,7 @@ func clientTLS(o login.TLS) (*tls.Config, error) {
 	if o.CertFile == "" {
 		return c, nil
 	}
-	cert, err := TLS{CertFile: o.CertFile, KeyFile: o.KeyFile, Password: o.Password}.certificate()
+	cert, err := TLS{CertFile: o.CertFile, KeyFile: o.KeyFile, Password: o.Password}.Certificate()
 	if err != nil {
 		return nil, fmt.Errorf("TLS certificate: %w", err)
 	}

@@ -20,7 +20,7 @@ import (
 // definitions. It only tests whether the data directory contains data; use [Inspect] to check that
 // data.
 func Check(ctx context.Context, o Options) error {
-	err := errors.Join(o.checkCertificates(), o.checkCluster())
+	err := errors.Join(newServer(o).checkCertificates(), o.checkCluster())
 	if _, statErr := os.Stat(o.DataDir); o.DataDir != "" && statErr == nil {
 		hasLog, readErr := persistence.IsInitialized(persistence.OS(o.DataDir))
 		if readErr != nil {
@@ -48,15 +48,15 @@ func Check(ctx context.Context, o Options) error {
 }
 
 // checkCertificates loads the certificates of the TLS listeners without which the node does not start.
-func (o Options) checkCertificates() error {
+func (s *Server) checkCertificates() error {
+	o := &s.opt
 	var all []TLS
 	usesTLS := func(l Listener) bool { return l.TLS }
 	if slices.ContainsFunc(o.Listeners, usesTLS) {
 		all = append(all, o.TLS)
 	}
-	for _, p := range []pluginOptions{o.streamOptions(), o.kafkaOptions(), o.mqttOptions(), o.webMQTTOptions(),
-		o.stompOptions(), o.webSTOMPOptions()} {
-		if !p.disabled && !p.optional && slices.ContainsFunc(p.listeners, usesTLS) {
+	for _, l := range s.protocols {
+		if p := &l.opt; !p.disabled && !p.optional && slices.ContainsFunc(p.listeners, usesTLS) {
 			all = append(all, p.tls)
 		}
 	}
@@ -68,8 +68,7 @@ func (o Options) checkCertificates() error {
 	}
 	var errs []error
 	for _, t := range all {
-		_, err := t.config(t.revocationChecker(nil))
-		errs = append(errs, err)
+		errs = append(errs, t.Check())
 	}
 	return errors.Join(errs...)
 }

@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"net"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/mgmt"
 )
 
@@ -55,8 +55,8 @@ type webServer struct {
 // webListener is a listener of the management API or of the Prometheus endpoint.
 type webListener struct {
 	net.Listener
-	protocol string         // one of the constants below
-	certs    *reloadableTLS // nil for plain HTTP
+	protocol string            // one of the constants below
+	certs    *certs.Reloadable // nil for plain HTTP
 }
 
 // The protocols of web listeners, as RabbitMQ names them in its API.
@@ -143,8 +143,8 @@ func (s *Server) openWebListener(ctx context.Context, addr, protocol string, cer
 	}
 	l := &webListener{protocol: protocol}
 	if cert != nil {
-		l.certs = &reloadableTLS{opt: *cert, logger: s.opt.Logger}
-		if err := l.certs.load(); err != nil {
+		l.certs = &certs.Reloadable{TLS: *cert, Logger: s.opt.Logger}
+		if err := l.certs.Load(); err != nil {
 			return err
 		}
 	}
@@ -154,7 +154,7 @@ func (s *Server) openWebListener(ctx context.Context, addr, protocol string, cer
 	}
 	l.Listener = limitConnections(l.Listener, maxConns)
 	if l.certs != nil {
-		l.Listener = tls.NewListener(l.Listener, l.certs.config())
+		l.Listener = tls.NewListener(l.Listener, l.certs.Config())
 	}
 	s.web.listeners = append(s.web.listeners, l)
 	return nil
@@ -215,42 +215,20 @@ func (s *Server) mgmtListeners() []mgmt.Listener {
 	for n, l := range s.listeners {
 		shown := mgmt.Listener{Protocol: "amqp", Addr: l.Addr()}
 		if s.opt.Listeners[n].TLS {
-			shown.Protocol, shown.NotAfter = "amqp/ssl", s.certs.expiry()
+			shown.Protocol, shown.NotAfter = "amqp/ssl", s.certs.Expiry()
 		}
 		all = append(all, shown)
 	}
-	for _, p := range s.protocolPlugins() {
+	for _, p := range s.protocols {
 		all = append(all, p.mgmtListeners()...)
 	}
 	if s.clusterNode != nil {
 		all = append(all, mgmt.Listener{Protocol: protocolClustering, Addr: s.clusterNode.Addr()})
 	}
 	for _, l := range s.web.listeners {
-		all = append(all, mgmt.Listener{Protocol: l.protocol, Addr: l.Addr(), NotAfter: l.certs.expiry()})
+		all = append(all, mgmt.Listener{Protocol: l.protocol, Addr: l.Addr(), NotAfter: l.certs.Expiry()})
 	}
 	return all
-}
-
-// expiry returns the certificate's expiry time, or the zero time if there is no certificate. r may
-// be nil.
-func (r *reloadableTLS) expiry() time.Time {
-	if cert := r.leaf(); cert != nil {
-		return cert.NotAfter
-	}
-	return time.Time{}
-}
-
-// leaf returns the listener's own certificate, or nil if there is none. r may be nil.
-func (r *reloadableTLS) leaf() *x509.Certificate {
-	if r == nil || r.current.Load() == nil {
-		return nil
-	}
-	c := r.latest()
-	if c == nil || len(c.Certificates) == 0 || len(c.Certificates[0].Certificate) == 0 {
-		return nil
-	}
-	cert, _ := x509.ParseCertificate(c.Certificates[0].Certificate[0]) // nil after an error
-	return cert
 }
 
 // resources returns the node's memory, disk and file descriptor usage.

@@ -138,15 +138,15 @@ func TestKafkaCanBeSwitched(t *testing.T) {
 	}
 	for range 2 {
 		expectOpen("while disabled", false)
-		if err := s.EnableKafka(t.Context()); err != nil {
+		if err := s.SwitchListeners(t.Context(), "leveret_kafka", true); err != nil {
 			t.Fatal(err)
 		}
 		expectOpen("while enabled", true)
 		nc := dialKafka(t, s.KafkaAddr())
-		if got := kafkaBrokers(nc); !slices.Equal(got, s.KafkaAddrs()) {
+		if got := kafkaBrokers(nc); !slices.Equal(got, s.Addrs("kafka")) {
 			t.Errorf("Metadata lists %v", got)
 		}
-		s.DisableKafka()
+		succeed(t, s.SwitchListeners(t.Context(), "leveret_kafka", false))
 		await(t, "the connection is closed", func() bool { return kafkaBrokers(nc) == nil })
 	}
 }
@@ -157,7 +157,7 @@ func TestKafkaAdvertisesTheClientsAddress(t *testing.T) {
 	t.Parallel()
 	s := start(t, server.Options{NodeName: "n@elsewhere.invalid",
 		Kafka: server.Kafka{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}, {Addr: "127.0.0.1:0"}}, AllowAnonymous: new(true)}})
-	for _, addr := range s.KafkaAddrs() {
+	for _, addr := range s.Addrs("kafka") {
 		if got := kafkaBrokers(dialKafka(t, addr)); !slices.Equal(got, []string{addr}) {
 			t.Errorf("Metadata at %s lists %v", addr, got)
 		}

@@ -3,7 +3,6 @@ package server
 import (
 	"encoding/json"
 
-	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/link"
@@ -22,32 +21,6 @@ type Links struct {
 	TLS LinkTLS
 }
 
-// LinkTLS holds the TLS options that apply unless the query of a link's URI sets them.
-type LinkTLS struct {
-	// Only static shovels and the links of administrators present the certificate in CertFile.
-	CAFile, CertFile, KeyFile string
-	ServerName                string // "disable" sends no name, and verifies only the certificate chain
-	SkipVerify                bool
-	MinVersion, MaxVersion    uint16 // crypto/tls constants; 0 means its default
-	Refusal                   string // if not empty, every TLS connection fails with this text
-}
-
-// StaticShovel is a shovel that belongs to the configuration of one node.
-type StaticShovel struct {
-	Name string
-	// Definition is a JSON object with the keys of a dynamic shovel. A static shovel declares only what the keys
-	// src-declarations and dest-declarations list, for example
-	// [{"method": "queue.declare", "queue": "orders", "durable": true}].
-	Definition json.RawMessage
-}
-
-func (l *Links) static() (all []link.Static) {
-	for _, s := range l.StaticShovels {
-		all = append(all, link.Static(s))
-	}
-	return all
-}
-
 // SetLinkPlugins replaces Links.Shovel and Links.Federation of the running node.
 func (s *Server) SetLinkPlugins(shovel, federation bool) {
 	s.links.SetPlugins(link.Plugins{Shovel: shovel, Federation: federation})
@@ -57,8 +30,8 @@ func (s *Server) SetLinkPlugins(shovel, federation bool) {
 func (s *Server) openLinks() (err error) {
 	o := &s.opt.Links
 	s.links, err = link.NewManager(link.Options{Broker: s.broker, Clients: &s.frontends, Logger: s.opt.Logger,
-		Plugins: link.Plugins{Shovel: o.Shovel, Federation: o.Federation}, Static: o.static(),
-		Predeclared: o.Predeclared, TLS: client.TLSDefaults(o.TLS), Network: s.opt.Trial.Network})
+		Plugins: link.Plugins{Shovel: o.Shovel, Federation: o.Federation}, Static: o.StaticShovels,
+		Predeclared: o.Predeclared, TLS: o.TLS, Network: s.opt.Trial.Network})
 	return err
 }
 

@@ -1,7 +1,6 @@
 package server_test
 
 import (
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -28,18 +27,14 @@ import (
 type listenerKind struct {
 	name, tlsName string // as in the API
 	subprotocol   string // empty without WebSocket
-	addrs         func(*server.Server) []string
-	enable        func(*server.Server, context.Context) error
-	disable       func(*server.Server)
+	plugin        string
 }
 
 var listenerKinds = []listenerKind{
-	{"mqtt", "mqtt/ssl", "", (*server.Server).MQTTAddrs, (*server.Server).EnableMQTT, (*server.Server).DisableMQTT},
-	{"stomp", "stomp/ssl", "", (*server.Server).STOMPAddrs, (*server.Server).EnableSTOMP, (*server.Server).DisableSTOMP},
-	{"http/web-mqtt", "https/web-mqtt", "mqtt", (*server.Server).WebMQTTAddrs, (*server.Server).EnableWebMQTT,
-		(*server.Server).DisableWebMQTT},
-	{"http/web-stomp", "https/web-stomp", "v12.stomp", (*server.Server).WebSTOMPAddrs, (*server.Server).EnableWebSTOMP,
-		(*server.Server).DisableWebSTOMP},
+	{"mqtt", "mqtt/ssl", "", "rabbitmq_mqtt"},
+	{"stomp", "stomp/ssl", "", "rabbitmq_stomp"},
+	{"http/web-mqtt", "https/web-mqtt", "mqtt", "rabbitmq_web_mqtt"},
+	{"http/web-stomp", "https/web-stomp", "v12.stomp", "rabbitmq_web_stomp"},
 }
 
 // withAllListenerKinds returns options that give each kind the listener settings of w.
@@ -53,7 +48,7 @@ func withAllListenerKinds(w server.WebSocket) server.Options {
 
 func (k listenerKind) dial(t *testing.T, s *server.Server) net.Conn {
 	t.Helper()
-	return dialKafka(t, k.addrs(s)[0])
+	return dialKafka(t, s.Addrs(k.name)[0])
 }
 
 // logsIn reports whether a client without credentials is accepted over nc.
@@ -114,7 +109,7 @@ func TestServertestServesMQTTAndSTOMP(t *testing.T) {
 	const free = "127.0.0.1:0"
 	s := servertest.Start(t, servertest.Options{MQTT: free, WebMQTT: free, STOMP: free, WebSTOMP: free})
 	if want := fmt.Sprintf("mqtt://guest:guest@%s ws://%s/ws %s ws://%s/ws", s.MQTTAddr(), s.WebMQTTAddr(),
-		s.STOMPAddrs()[0], s.WebSTOMPAddr()); all(s) != want {
+		s.Addrs("stomp")[0], s.WebSTOMPAddr()); all(s) != want {
 		t.Errorf("got %s, want %s", all(s), want)
 	}
 	for _, k := range listenerKinds {
@@ -126,14 +121,14 @@ func TestMQTTAndSTOMPCanBeSwitched(t *testing.T) {
 	t.Parallel()
 	s := start(t, withAllListenerKinds(server.WebSocket{Listeners: anyLoopbackPort, Disabled: true}))
 	for _, k := range slices.Concat(listenerKinds, listenerKinds) {
-		if err := k.enable(s, t.Context()); err != nil {
+		if err := s.SwitchListeners(t.Context(), k.plugin, true); err != nil {
 			t.Fatal(err)
 		}
 		if got := listenerNames(t, s); len(got) != 3 || !slices.Contains(got, k.name) {
 			t.Errorf("listeners %q, want AMQP, HTTP and %s", got, k.name)
 		}
 		nc := k.mustLogIn(t, k.dial(t, s))
-		k.disable(s)
+		succeed(t, s.SwitchListeners(t.Context(), k.plugin, false))
 		awaitEnd(t, nc)
 	}
 }
@@ -270,7 +265,7 @@ func TestImportedMQTTParametersSelectTheVHost(t *testing.T) {
 	}
 	s, k := start(t, o), listenerKinds[0]
 	k.mustLogIn(t, k.dial(t, s))
-	k.mustLogIn(t, tls.Client(dialKafka(t, s.MQTTAddrs()[1]),
+	k.mustLogIn(t, tls.Client(dialKafka(t, s.Addrs("mqtt")[1]),
 		&tls.Config{RootCAs: a.Pool(), ServerName: "localhost", Certificates: []tls.Certificate{own}}))
 	for _, name := range []string{"by-port", "by-certificate"} {
 		await(t, "a client is in "+name, func() bool {

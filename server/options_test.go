@@ -50,8 +50,8 @@ func replyCode(err error) int {
 // TestNoListener checks that the node runs without an AMQP listener, as RabbitMQ can.
 func TestNoListener(t *testing.T) {
 	s := start(t, server.Options{AMQP: "none", HTTP: "127.0.0.1:0"})
-	if s.Addr() != "" || s.URL() != "" || s.Addrs() != nil {
-		t.Errorf("%q, %q, %q", s.Addr(), s.URL(), s.Addrs())
+	if s.Addr() != "" || s.URL() != "" || s.Addrs("amqp") != nil {
+		t.Errorf("%q, %q, %q", s.Addr(), s.URL(), s.Addrs("amqp"))
 	}
 	response, err := http.Get("http://" + s.HTTPAddr() + "/")
 	if err != nil {
@@ -123,10 +123,10 @@ func TestSeveralListeners(t *testing.T) {
 				t.Skipf("this machine has no IPv6 loopback: %v", err)
 			}
 			s := start(t, server.Options{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}, {Addr: second}}})
-			if addrs := s.Addrs(); len(addrs) != 2 || s.Addr() != addrs[0] {
+			if addrs := s.Addrs("amqp"); len(addrs) != 2 || s.Addr() != addrs[0] {
 				t.Fatalf("addresses %q, the first is %s", addrs, s.Addr())
 			}
-			for _, addr := range s.Addrs() {
+			for _, addr := range s.Addrs("amqp") {
 				if err := login("amqp://guest:guest@" + addr + "/"); err != nil {
 					t.Errorf("%s: %v", addr, err)
 				}

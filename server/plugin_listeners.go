@@ -13,73 +13,22 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/mgmt"
 )
-
-// pluginOptions configures pluginListeners. The fields of Stream explain the settings.
-type pluginOptions struct {
-	protocol string // as in the API
-	title    string // as in "started Stream TCP listener"
-	noun     string // as in "stream clients"
-	plugin   string // as in enabled_plugins
-
-	webSocket      bool
-	secureProtocol string // the protocol with TLS; "" means protocol + "/ssl"
-	prefix         string // of the configuration keys; "" means protocol
-	advertises     bool   // clients are told the addresses of the other nodes
-
-	listeners          []Listener
-	disabled, optional bool
-	tls                TLS
-	sockets            Sockets
-	advertised         nodeAddresses // a zero host or port means the default
-	maxConnections     int
-}
-
-// protocolOf returns the protocol of a listener, in the form of RabbitMQ's API.
-func (o *pluginOptions) protocolOf(l Listener) string {
-	if l.TLS {
-		return cmp.Or(o.secureProtocol, o.protocol+"/ssl")
-	}
-	return o.protocol
-}
-
-// key returns the configuration key with the given name.
-func (o *pluginOptions) key(name string) string { return cmp.Or(o.prefix, o.protocol) + "." + name }
-
-// startedLine returns the log line about a listener that is now served. It is RabbitMQ's, because tools wait for it.
-func (o *pluginOptions) startedLine(l *pluginListener) string {
-	kind, scheme := "TCP", "HTTP"
-	if l.config.TLS {
-		kind, scheme = "TLS (SSL)", "HTTPS"
-	}
-	if o.webSocket {
-		return "rabbit_" + o.prefix + ": listening for " + scheme + " connections on " + l.Addr().String()
-	}
-	return "started " + o.title + " " + kind + " listener on " + l.Addr().String()
-}
-
-// tlsOrDefault returns t, or Options.TLS if t has no certificate.
-func (o *Options) tlsOrDefault(t TLS) TLS {
-	if t.CertFile == "" {
-		return o.TLS
-	}
-	return t
-}
 
 // pluginListeners holds the listeners of a protocol that can be enabled and disabled at run time. If the
 // protocol advertises addresses, it tells them to the other cluster nodes. The zero value serves nothing.
 //
-// A protocol calls bind, creates its server and sets acceptor. The fields above mu are constant from then
-// on, or synchronize themselves.
+// The fields above mu are constant after Server.bindPlugins, or synchronize themselves.
 type pluginListeners struct {
 	node        *Server
 	opt         pluginOptions
 	acceptor    *frontend.Acceptor // nil if the protocol has no configured listeners
-	onEnable    func()             // if not nil, runs before enable opens the listeners
+	exported    *atomic.Bool       // shows the metrics of the protocol, also after disable; nil if it has none of its own
 	advertised  nodeAddresses
 	problems    []mgmt.ConfigProblem // the optional listeners that did not open at startup
-	certs       reloadableTLS
+	certs       certs.Reloadable
 	connections atomic.Int64 // counted only if there is a limit
 	directory   addressDirectory
 
@@ -98,19 +47,6 @@ type pluginListener struct {
 	served       bool // guarded by pluginListeners.mu
 }
 
-// protocolPlugins returns the listeners of all protocols except AMQP.
-func (s *Server) protocolPlugins() []*pluginListeners {
-	return []*pluginListeners{&s.stream, &s.kafka, &s.mqtt, &s.webMQTT, &s.stomp, &s.webSTOMP}
-}
-
-// pluginProblems returns the optional listeners that did not open at startup.
-func (s *Server) pluginProblems() (all []mgmt.ConfigProblem) {
-	for _, p := range s.protocolPlugins() {
-		all = append(all, p.problems...)
-	}
-	return all
-}
-
 // anonymousLogin returns the login of a protocol's clients without credentials: the given one, or else that of AMQP.
 // The user is empty if such clients are refused.
 func (s *Server) anonymousLogin(refuse bool, user, password string) (string, string) {
@@ -125,19 +61,20 @@ func (s *Server) anonymousLogin(refuse bool, user, password string) (string, str
 
 // bind opens the listeners at startup. It must run after the AMQP and HTTP listeners are open, so that an
 // optional listener never takes one of their ports.
-func (p *pluginListeners) bind(ctx context.Context, s *Server, o pluginOptions) error {
+func (p *pluginListeners) bind(ctx context.Context) error {
+	s, o := p.node, &p.opt
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.node, p.opt, p.enabled = s, o, !o.disabled
+	p.enabled = !o.disabled
 	p.listeners, p.bound = make([]*pluginListener, len(o.listeners)), make([]string, len(o.listeners))
-	p.certs.opt, p.certs.logger = o.tls, s.opt.Logger
+	p.certs.TLS, p.certs.Logger = o.tls, s.opt.Logger
 	if p.enabled {
 		for _, err := range p.openAll(ctx) {
 			if !o.optional {
 				return err
 			}
 			key := o.key("listeners")
-			if o.webSocket {
+			if o.isWebSocket() {
 				key = o.key("tcp.port")
 			}
 			problem := mgmt.ConfigProblem{Origin: key, Text: o.noun + " clients cannot connect: " + err.Error(),
@@ -146,7 +83,7 @@ func (p *pluginListeners) bind(ctx context.Context, s *Server, o pluginOptions) 
 			p.problems = append(p.problems, problem)
 		}
 	}
-	if o.advertises {
+	if o.advertised != nil {
 		p.advertised = nodeAddresses{Plain: p.advertisedAddress(false), TLS: p.advertisedAddress(true)}
 		p.directory.path, p.directory.changed = "/"+o.protocol+"-addresses", make(chan struct{}, 1)
 	}
@@ -156,7 +93,7 @@ func (p *pluginListeners) bind(ctx context.Context, s *Server, o pluginOptions) 
 // openAll opens the configured listeners that are not open, and returns an error for each one that
 // fails. mu must be held.
 func (p *pluginListeners) openAll(ctx context.Context) (errs []error) {
-	if p.opt.sockets.Proxy && p.node.opt.Proxies == nil {
+	if len(p.listeners) > 0 && p.opt.sockets.Proxy && p.node.opt.Proxies == nil {
 		p.node.opt.Logger.Warn("any client that reaches the " + p.opt.noun + " port can spoof its address with a " +
 			"PROXY header; list your load balancers in proxy_protocol_trusted")
 	}
@@ -176,14 +113,14 @@ func (p *pluginListeners) openAll(ctx context.Context) (errs []error) {
 
 func (p *pluginListeners) open(ctx context.Context, config Listener) (*pluginListener, error) {
 	s, o := p.node, &p.opt
-	if config.TLS && p.certs.current.Load() == nil {
-		if err := p.certs.load(); err != nil {
+	if config.TLS && !p.certs.Loaded() {
+		if err := p.certs.Load(); err != nil {
 			return nil, err
 		}
 	}
 	tcp, err := s.listenForClients(ctx, config.Addr, o.sockets, nil)
 	if err != nil {
-		return nil, &ListenError{o.protocolOf(config), err}
+		return nil, &ListenError{protocolOf(config, o.protocol), err}
 	}
 	l := s.withProxyProtocol(tcp, o.sockets)
 	if o.maxConnections > 0 {
@@ -192,7 +129,7 @@ func (p *pluginListeners) open(ctx context.Context, config Listener) (*pluginLis
 				o.key("max_connections")}
 	}
 	if config.TLS {
-		l = tls.NewListener(l, p.certs.config())
+		l = tls.NewListener(l, p.certs.Config())
 	}
 	return &pluginListener{Listener: l, tcp: tcp, config: config}, nil
 }
@@ -233,7 +170,7 @@ func (p *pluginListeners) serve() {
 	p.mu.Lock()
 	p.serveOpened()
 	p.mu.Unlock()
-	if s, d := p.node, &p.directory; s.clusterNode != nil && p.opt.advertises {
+	if s, d := p.node, &p.directory; s.clusterNode != nil && p.opt.advertised != nil {
 		d.cluster, d.name, d.own = s.clusterNode, s.opt.NodeName, p.reachableAddresses
 		s.clusterNode.Handle(d.path, d)
 		s.wg.Go(func() { d.run(s.ctx) }) // exits at shutdown
@@ -269,20 +206,24 @@ func (p *pluginListeners) enable(ctx context.Context) error {
 		return fmt.Errorf("cannot open the %s listeners: the node has been shut down", p.opt.noun)
 	}
 	p.enabled = true
-	if p.onEnable != nil {
-		p.onEnable()
-	}
+	p.exportMetrics()
 	errs := p.openAll(ctx)
 	p.serveOpened()
 	p.directory.announce()
 	return errors.Join(errs...)
 }
 
+func (p *pluginListeners) exportMetrics() {
+	if p.exported != nil {
+		p.exported.Store(true)
+	}
+}
+
 // disable closes the listeners and their connections.
 func (p *pluginListeners) disable() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.enabled {
+	if !p.enabled || p.acceptor == nil {
 		return
 	}
 	p.enabled = false
@@ -342,19 +283,11 @@ func (p *pluginListeners) reachableAddresses() (a nodeAddresses, listening bool)
 // mgmtListeners describes the listeners for the management API.
 func (p *pluginListeners) mgmtListeners() (all []mgmt.Listener) {
 	for _, l := range p.openListeners() {
-		shown := mgmt.Listener{Protocol: p.opt.protocolOf(l.config), Addr: l.Addr()}
+		shown := mgmt.Listener{Protocol: protocolOf(l.config, p.opt.protocol), Addr: l.Addr()}
 		if l.config.TLS {
-			shown.NotAfter = p.certs.expiry()
+			shown.NotAfter = p.certs.Expiry()
 		}
 		all = append(all, shown)
-	}
-	return all
-}
-
-// addrs returns the addresses of the open listeners, in the configured order.
-func (p *pluginListeners) addrs() (all []string) {
-	for _, l := range p.openListeners() {
-		all = append(all, l.Addr().String())
 	}
 	return all
 }
@@ -371,10 +304,10 @@ func (p *pluginListeners) firstURL(scheme, tlsScheme, userinfo, path string) str
 	return scheme + "://" + userinfo + all[0].Addr().String() + path
 }
 
-// firstAddr returns the first of addrs, or "" if there is none.
+// firstAddr returns the address of the first open listener, or "" if there is none.
 func (p *pluginListeners) firstAddr() string {
-	if all := p.addrs(); len(all) > 0 {
-		return all[0]
+	if all := p.openListeners(); len(all) > 0 {
+		return all[0].Addr().String()
 	}
 	return ""
 }

@@ -38,16 +38,13 @@ import (
 	"io"
 	"log/slog"
 	"net"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/leveretmq/leveret/amqp"
-	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -56,6 +53,7 @@ import (
 	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/history"
+	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/link"
@@ -69,164 +67,6 @@ import (
 	"github.com/leveretmq/leveret/schedule"
 	"github.com/leveretmq/leveret/stream"
 )
-
-// Options configures a node. The zero value is an in-memory broker that listens on a free port of
-// the loopback interface.
-type Options struct {
-	// DataDir is the directory for all durable data. If it is empty, the node keeps everything in
-	// memory.
-	DataDir string
-	// AMQP is the address of the AMQP listener. Empty means a free port on 127.0.0.1, and "none"
-	// disables the listener.
-	AMQP string
-	// Listeners, if not empty, replaces AMQP. Use it for several listeners or for TLS. [Server.URL]
-	// and [Server.Addr] refer to the first listener.
-	Listeners []Listener
-	// TLS configures the AMQP listeners that have Listener.TLS set.
-	TLS TLS
-	// Sockets holds the TCP options of AMQP connections.
-	Sockets Sockets
-	// Proxies lists the trusted load balancers for Sockets.Proxy. They must send a PROXY header,
-	// and all other clients must not. If Proxies is nil, every client must send one.
-	Proxies []netip.Prefix
-	// Protocol holds the limits and timeouts of AMQP. Start overwrites its Broker and Logger.
-	Protocol amqp.Options
-	// AMQP10 holds the limits that only AMQP 1.0 has. The AMQP listeners always serve that protocol too.
-	AMQP10 AMQP10
-	// Stream configures the RabbitMQ stream protocol. With the zero value, streams are available only
-	// over AMQP.
-	Stream Stream
-	// Kafka configures the Kafka protocol. The zero value does not serve it.
-	Kafka Kafka
-	// MQTT and STOMP configure these protocols, and WebMQTT and WebSTOMP their WebSocket listeners. The zero
-	// values open no port.
-	MQTT     MQTT
-	WebMQTT  WebSocket
-	STOMP    STOMP
-	WebSTOMP WebSocket
-	// Links configures shovels and federation.
-	Links Links
-	// Archive holds the object stores that the policy keys archive and export can name.
-	Archive map[string]archive.ObjectStore
-	// HTTP is the address of the management API and UI. Empty disables the listener.
-	HTTP string
-	// Metrics is the address of the Prometheus endpoint. Empty disables the listener.
-	Metrics string
-	// Web holds the remaining HTTP options, including the HTTPS listeners.
-	Web Web
-	// ControlSocket is the path of a Unix socket that serves the management API to the CLI tools.
-	// Empty disables it. The socket requires no login, but only root and the user that runs this
-	// process can connect.
-	ControlSocket string
-	// Compatibility is the compatibility level: the RabbitMQ version whose behaviour the node
-	// reproduces. It is "3.10", "3.13" or "4.3". Empty means "3.13".
-	Compatibility string
-	// Version is the RabbitMQ version that the node reports to clients. Empty means the version
-	// that belongs to the compatibility level.
-	Version string
-	// NodeName is the name of the node. Empty means leveret@<hostname>.
-	NodeName string
-	// ClusterName is reported to clients and stored in the metadata. Empty means the stored name,
-	// or NodeName if none is stored.
-	ClusterName string
-	// ClusterTags, if not nil, replaces the global parameter cluster_tags at every start.
-	ClusterTags map[string]string
-	// StartupDelay is how long Start waits before it opens the listeners for clients.
-	StartupDelay time.Duration
-	// FirstBoot describes the virtual host and users that a node creates when it starts with no
-	// data.
-	FirstBoot broker.FirstBoot
-	// VHosts holds the defaults that are applied to each new virtual host.
-	VHosts broker.VHostDefaults
-	// Definitions is the path of a JSON definitions file, or of a directory of such files. They are
-	// imported at every start and by [Server.Reload]. If Definitions is set, FirstBoot creates
-	// nothing.
-	Definitions string
-	// SkipUnchangedDefinitions skips an import if this node or its cluster last imported the same
-	// contents, so that a restart does not revert changes made since then.
-	SkipUnchangedDefinitions bool
-	// ZoneInfo is a directory of time zone files, like /usr/share/zoneinfo. Schedules use them if they are
-	// newer than the built-in rules and the system's.
-	ZoneInfo string
-	// LoopbackUsers lists the users that may log in only from this machine. A nil slice means the
-	// user guest; an empty, non-nil slice restricts no user.
-	LoopbackUsers []string
-	// PrivateGuest refuses the user guest from public addresses while it has its default password.
-	PrivateGuest bool
-	// Events names the virtual host in which the node publishes events to the exchange
-	// amq.rabbitmq.event. Empty disables events.
-	Events string
-	// LogExchange, if not nil, publishes the node's log to the exchange amq.rabbitmq.log in the
-	// default virtual host. Logger must write through it.
-	LogExchange *broker.LogExchange
-	// Logins configures the authentication and authorization backends, such as LDAP and OAuth 2.
-	// With the zero value, the node uses only its internal user database.
-	Logins login.Options
-	// Limits holds node-wide limits, such as the maximum number of connections.
-	Limits broker.NodeLimits
-	// Rules holds the restrictions that the operator places on clients.
-	Rules broker.Rules
-	// ConsumerTimeout is how long a consumer may leave a delivery unacknowledged, unless the queue
-	// or the consumer sets its own timeout. 0 means RabbitMQ's default of 30 minutes, and a
-	// negative value means no limit.
-	ConsumerTimeout time.Duration
-	// Refused names the deprecated features that clients may not use, as
-	// deprecated_features.permit.<name> = false does in rabbitmq.conf. Two names have an effect:
-	// "transient_nonexcl_queues" and "global_qos".
-	Refused []string
-	// Cluster configures clustering. The zero value is a standalone node.
-	Cluster Cluster
-	// Salvage starts the node even if its message store or metadata is corrupt or missing. Records
-	// that cannot be read are lost. See [Damaged].
-	Salvage bool
-	// Clock is the time source for TTLs, delays and other timers of messages and queues. Nil means
-	// the system clock.
-	Clock queue.Clock
-	// Testing turns testing mode on, as the flag --testing does: fault rules and the header x-fault take effect,
-	// and, if Clock is nil, the HTTP API can advance the clock. Never set it in production.
-	Testing bool
-	// Watermarks holds the thresholds of the memory and disk alarms. The zero value sets none.
-	Watermarks Watermarks
-	// Logger receives the node's log. Nil discards it. The handler is called synchronously,
-	// sometimes with locks held, so a handler that blocks stalls the broker.
-	Logger *slog.Logger
-	// Trial holds hooks for Leveret's own tests. Leave it unset.
-	Trial trial.Options
-}
-
-func (o Options) withDefaults() Options {
-	if o.AMQP == "" {
-		o.AMQP = "127.0.0.1:0"
-	}
-	if len(o.Listeners) == 0 && o.AMQP != "none" {
-		o.Listeners = []Listener{{Addr: o.AMQP}}
-	}
-	if o.Definitions != "" || o.Web.Definitions.URL != "" {
-		o.FirstBoot.Nothing = true
-	}
-	if o.NodeName == "" {
-		host, err := os.Hostname()
-		if err != nil {
-			host = "localhost"
-		}
-		o.NodeName = "leveret@" + host
-	}
-	if o.Logger == nil {
-		o.Logger = slog.New(slog.DiscardHandler)
-	}
-	if o.Cluster.Waiting == nil {
-		o.Cluster.Waiting = func(string) {}
-	}
-	if o.Clock == nil {
-		o.Clock = wallClock{}
-	}
-	if o.Trial.Disk != nil {
-		o.Trial.FS = o.Trial.Disk
-	} else if o.Trial.FS == nil {
-		o.Trial.FS = persistence.OS(o.DataDir)
-	}
-	return o
-}
 
 // Server is a running node. Create one with [Start], and stop it with [Server.Shutdown].
 type Server struct {
@@ -247,8 +87,9 @@ type Server struct {
 	clusterNode  *cluster.Node    // nil on a standalone node
 	frontends    frontend.Registry
 	amqp         *amqp.Server
-	listeners    []net.Listener // in the order of opt.Listeners
-	certs        reloadableTLS  // shared by the AMQP listeners
+	listeners    []net.Listener     // in the order of opt.Listeners
+	certs        certs.Reloadable   // shared by the AMQP listeners
+	protocols    []*pluginListeners // see listPlugins
 	stream       pluginListeners
 	kafka        pluginListeners
 	groups       *group.Service
@@ -281,6 +122,7 @@ func newServer(o Options) *Server {
 	s := &Server{opt: o.withDefaults(), failed: make(chan error, 1), stopped: make(chan struct{})}
 	s.opt.Logger = slog.New(s.web.logTail.Handler(s.opt.Logger.Handler()))
 	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.listPlugins()
 	return s
 }
 
@@ -699,7 +541,7 @@ func (s *Server) release(ctx context.Context) error {
 	for _, l := range s.listeners {
 		_ = l.Close() // amqp.Shutdown has closed only those that were served
 	}
-	for _, p := range s.protocolPlugins() {
+	for _, p := range s.protocols {
 		p.stop()
 	}
 	s.wg.Wait()

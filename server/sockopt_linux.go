@@ -11,7 +11,7 @@ const tcpUserTimeout = 0x12
 
 // setSystemOptions sets the options that package net does not offer. It ignores errors, because a
 // socket accepts only one of the two options for the type of service.
-func (o *Sockets) setSystemOptions(c *net.TCPConn) {
+func setSystemOptions(c *net.TCPConn, o *Sockets) {
 	raw, err := c.SyscallConn()
 	if err != nil || o.SendTimeout == 0 && o.TOS == 0 && o.Priority == 0 && !o.DontRoute {
 		return

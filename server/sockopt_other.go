@@ -5,4 +5,4 @@ package server
 import "net"
 
 // setSystemOptions does nothing, because these options are supported only on Linux.
-func (*Sockets) setSystemOptions(*net.TCPConn) {}
+func setSystemOptions(*net.TCPConn, *Sockets) {}

@@ -40,9 +40,9 @@ func testStreamMetadataNamesReachableNodes(t *testing.T) {
 		})
 	}
 	awaitMembers("at first", nodes...)
-	nodes[1].DisableStream()
+	succeed(t, nodes[1].SwitchListeners(t.Context(), "rabbitmq_stream", false))
 	awaitMembers("after DisableStream", nodes[0], nodes[2])
-	if err := nodes[1].EnableStream(t.Context()); err != nil {
+	if err := nodes[1].SwitchListeners(t.Context(), "rabbitmq_stream", true); err != nil {
 		t.Fatal(err)
 	}
 	nodes[2].SuspendListeners()

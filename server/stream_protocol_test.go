@@ -128,10 +128,11 @@ func TestStreamCanBeSwitched(t *testing.T) {
 		stop  func()
 		start func() error
 	}{
-		"disabled": {s.DisableStream, func() error { return s.EnableStream(t.Context()) }},
-		"drained":  {s.Drain, func() error { return s.Revive(t.Context()) }},
+		"disabled": {func() { succeed(t, s.SwitchListeners(t.Context(), "rabbitmq_stream", false)) },
+			func() error { return s.SwitchListeners(t.Context(), "rabbitmq_stream", true) }},
+		"drained": {s.Drain, func() error { return s.Revive(t.Context()) }},
 	} {
-		if err := s.EnableStream(t.Context()); err != nil {
+		if err := s.SwitchListeners(t.Context(), "rabbitmq_stream", true); err != nil {
 			t.Fatal(err)
 		}
 		for _, check := range []string{"protocol-listener/stream", "port-listener/" + portOf(addr)} {
@@ -152,9 +153,9 @@ func TestStreamCanBeSwitched(t *testing.T) {
 		_ = mustOpenStream(t, addr).Close()
 	}
 
-	s.DisableStream()
+	succeed(t, s.SwitchListeners(t.Context(), "rabbitmq_stream", false))
 	s.Drain()
-	if err := s.EnableStream(t.Context()); err != nil {
+	if err := s.SwitchListeners(t.Context(), "rabbitmq_stream", true); err != nil {
 		t.Fatal(err)
 	}
 	requireClosed("after EnableStream in maintenance mode")
@@ -162,7 +163,7 @@ func TestStreamCanBeSwitched(t *testing.T) {
 		t.Fatal(err)
 	}
 	_ = mustOpenStream(t, addr).Close()
-	if err := s.Shutdown(t.Context()); err != nil || s.EnableStream(t.Context()) == nil {
+	if err := s.Shutdown(t.Context()); err != nil || s.SwitchListeners(t.Context(), "rabbitmq_stream", true) == nil {
 		t.Errorf("EnableStream succeeds after Shutdown (%v)", err)
 	}
 }

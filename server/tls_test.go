@@ -20,6 +20,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -174,21 +175,21 @@ func TestExternalLogin(t *testing.T) {
 		IPAddresses: []net.IP{net.IPv4(10, 0, 0, 1)}}
 	for _, c := range []struct {
 		name   string
-		how    amqp.CertificateName
+		how    frontend.CertificateName
 		user   string
 		client x509.Certificate
 		code   int
 	}{
-		{"distinguished name", amqp.CertificateName{}, `CN=alice,O=Test\, Inc,C=DE`, alice, 0},
-		{"common name", amqp.CertificateName{From: "common_name"}, "alice", alice, 0},
-		{"first DNS name", amqp.CertificateName{From: "subject_alternative_name"}, "one", alice, 0},
-		{"second DNS name", amqp.CertificateName{From: "subject_alternative_name", SANIndex: 1}, "two", alice, 0},
-		{"no third DNS name", amqp.CertificateName{From: "subject_alternative_name", SANIndex: 2}, "two", alice,
+		{"distinguished name", frontend.CertificateName{}, `CN=alice,O=Test\, Inc,C=DE`, alice, 0},
+		{"common name", frontend.CertificateName{From: "common_name"}, "alice", alice, 0},
+		{"first DNS name", frontend.CertificateName{From: "subject_alternative_name"}, "one", alice, 0},
+		{"second DNS name", frontend.CertificateName{From: "subject_alternative_name", SANIndex: 1}, "two", alice, 0},
+		{"no third DNS name", frontend.CertificateName{From: "subject_alternative_name", SANIndex: 2}, "two", alice,
 			client.AccessRefused},
-		{"mail address", amqp.CertificateName{From: "subject_alternative_name", SANType: "email"}, "alice@x", alice, 0},
-		{"URI", amqp.CertificateName{From: "subject_alternative_name", SANType: "uri"}, "spiffe://x/alice", alice, 0},
-		{"IP address", amqp.CertificateName{From: "subject_alternative_name", SANType: "ip"}, "10.0.0.1", alice, 0},
-		{"no such user", amqp.CertificateName{From: "common_name"}, "bob", alice, client.AccessRefused},
+		{"mail address", frontend.CertificateName{From: "subject_alternative_name", SANType: "email"}, "alice@x", alice, 0},
+		{"URI", frontend.CertificateName{From: "subject_alternative_name", SANType: "uri"}, "spiffe://x/alice", alice, 0},
+		{"IP address", frontend.CertificateName{From: "subject_alternative_name", SANType: "ip"}, "10.0.0.1", alice, 0},
+		{"no such user", frontend.CertificateName{From: "common_name"}, "bob", alice, client.AccessRefused},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := startWithTLS(t, a, server.Options{
@@ -219,7 +220,7 @@ func TestExternalIsNotOfferedWithoutTLS(t *testing.T) {
 	if err := roundTrip(s.URL(), nil, false); err != nil {
 		t.Errorf("PLAIN without TLS: %v", err)
 	}
-	if err := roundTrip("amqps://guest:guest@"+s.Addrs()[1]+"/", clientTLSConfig(t, a, nil, x509.Certificate{}),
+	if err := roundTrip("amqps://guest:guest@"+s.Addrs("amqp")[1]+"/", clientTLSConfig(t, a, nil, x509.Certificate{}),
 		false); err != nil {
 		t.Errorf("PLAIN over TLS: %v", err)
 	}

@@ -150,8 +150,9 @@ func (u *URI) parseQuery(raw string) error {
 
 // TLSDefaults holds the TLS options for the URIs that do not set them.
 type TLSDefaults struct {
+	// Only static shovels and the links of administrators present the certificate in CertFile.
 	CAFile, CertFile, KeyFile string
-	ServerName                string // see the query parameter server_name_indication
+	ServerName                string // "disable" sends no name, and verifies only the certificate chain
 	SkipVerify                bool
 	MinVersion, MaxVersion    uint16 // crypto/tls constants; 0 means its default
 	Refusal                   string // if not empty, every TLS connection fails with this text

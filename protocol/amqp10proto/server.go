@@ -45,16 +45,15 @@ import (
 
 // Options configures the server. Fields without a stated default are required; package amqp has their defaults.
 type Options struct {
+	Settings // an empty VHost means "/"
+
 	Broker *broker.Broker
 	Logger *slog.Logger
 
 	Mechanisms                       []string // those that package frontend does not implement are left out
 	AnonymousUser, AnonymousPassword string
 	CertificateName                  frontend.CertificateName
-	VHost                            string // for clients that name none; "" means "/"
 
-	MaxSessions               uint16        // per connection; 0 means 64
-	MaxLinks                  uint32        // per session; 0 means 256
 	FrameMax, InitialFrameMax uint32        // bytes per frame after and before open
 	Heartbeat                 time.Duration // a client is closed after twice this time of silence; 0 means never
 	Timeouts                  frontend.Timeouts
@@ -71,7 +70,7 @@ type server struct {
 
 // New returns the front end.
 func New(opt Options) *frontend.Acceptor {
-	opt.MaxSessions, opt.MaxLinks = cmp.Or(opt.MaxSessions, 64), cmp.Or(opt.MaxLinks, 256)
+	opt.Settings = opt.WithDefaults()
 	opt.VHost = cmp.Or(opt.VHost, "/")
 	s := &server{opt: opt, auth: frontend.Authenticator{
 		Mechanisms:    slices.DeleteFunc(slices.Clone(opt.Mechanisms), func(m string) bool { return m == "AMQPLAIN" }),

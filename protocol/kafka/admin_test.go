@@ -148,7 +148,7 @@ func TestRefusedTopicsChangeNothing(t *testing.T) {
 }
 
 func TestTopicIsNeverAPartitionOfAnother(t *testing.T) {
-	f := startFixture(t, Options{AutoCreateTopics: true, DefaultPartitions: 3})
+	f := startFixture(t, Options{Settings: Settings{AutoCreateTopics: true, DefaultPartitions: 3}})
 	c := f.connect()
 	equal(t, "create", requestTopics(c, false, topicToCreate("orders", 2)), "NONE;")
 	equal(t, "delete a partition", requestDeletion(c, "orders-1"), "UNKNOWN_TOPIC_OR_PARTITION")
@@ -203,7 +203,7 @@ func TestCreatePartitions(t *testing.T) {
 }
 
 func TestTopicConfiguration(t *testing.T) {
-	f := startFixture(t, Options{DefaultPartitions: 2})
+	f := startFixture(t, Options{Settings: Settings{DefaultPartitions: 2}})
 	c := f.connect()
 	for n, test := range []struct{ config, outcome, arguments string }{
 		{"retention.ms=-1 retention.bytes=-1 compression.type=producer", "NONE;", "[]"},

@@ -17,14 +17,10 @@ import (
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
 )
 
-// Address is where clients reach a node.
-type Address struct {
-	Host string
-	Port int
-}
-
 // Options configures a Server.
 type Options struct {
+	Settings
+
 	Broker       *broker.Broker          // required; it also sets max_message_size
 	Groups       *group.Service          // required
 	Transactions *txn.Service            // required
@@ -47,20 +43,15 @@ type Options struct {
 	// Advertised and AdvertisedTLS are the addresses of this node that clients are told on plain and
 	// on TLS connections. An empty host or a port of 0 stands for that of the socket on which the
 	// client has connected.
-	Advertised, AdvertisedTLS Address
+	Advertised, AdvertisedTLS frontend.Address
 	// NodeAddress returns the advertised address of another cluster node, for a plain or a TLS
 	// connection. It must not block. If it is nil or returns false, clients are told that the
 	// partitions of that node have no leader.
-	NodeAddress func(node string, tls bool) (Address, bool)
+	NodeAddress func(node string, tls bool) (frontend.Address, bool)
 	// LastNodeAddress is NodeAddress for a node that may be unreachable. It may be nil.
-	LastNodeAddress func(node string, tls bool) (Address, bool)
+	LastNodeAddress func(node string, tls bool) (frontend.Address, bool)
 	// Survey is broker.Cluster.Survey. It is required if streams can have several replicas.
 	Survey func(context.Context) broker.Survey
-
-	// AutoCreateTopics lets Metadata create a missing topic, if the client asks for that.
-	AutoCreateTopics bool
-	// DefaultPartitions is the partition count of a topic that is created without one. 0 means 1.
-	DefaultPartitions int
 
 	Timeouts frontend.Timeouts
 	// IdleTimeout closes a connection that has completed no request for that long. 0 means Kafka's
@@ -74,7 +65,7 @@ type Options struct {
 func (o *Options) defaults() {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
 	o.VHost = cmp.Or(o.VHost, "/")
-	o.DefaultPartitions = cmp.Or(o.DefaultPartitions, 1)
+	o.Settings = o.WithDefaults()
 	o.Timeouts.Body = 5 * time.Second // requests that wait for the memory time out after 30 s
 	o.Timeouts.Abandoned = -1         // a client repeats its requests on the next connection
 	o.IdleTimeout = cmp.Or(o.IdleTimeout, 10*time.Minute)

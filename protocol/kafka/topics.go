@@ -199,12 +199,12 @@ func awaitLeader[T any](ctx context.Context, start func(done func(T, error))) (T
 type node struct {
 	// id is the node's permanent ID in the cluster's metadata, which counts from 0.
 	id int32
-	Address
+	frontend.Address
 }
 
 // ownNode returns this node, with the address that it advertises on the connection.
 func (c *conn) ownNode() node {
-	a := Address(c.srv.Advertised(frontend.Address(c.srv.opt.Advertised)))
+	a := c.srv.Advertised(c.srv.opt.Advertised)
 	if c.base.IsTLS() {
 		a = c.srv.opt.AdvertisedTLS
 	}

@@ -32,7 +32,7 @@ func receiveUntil(t *testing.T, c *mqtttest.Client, last int) (numbers []int) {
 }
 
 func TestSlowSubscriberLosesOldestMessages(t *testing.T) {
-	withNode(t, Options{MailboxLimit: 20}, func(n *testNode) {
+	withNode(t, Settings{MailboxLimit: 20}, func(n *testNode) {
 		sub := n.connect(v311, "sub")
 		sub.Subscribe("a", 0)
 		publishNumbered(n.connect(v311, "pub"), "a", 1000)
@@ -58,7 +58,7 @@ func TestNoMessageIsDroppedWithoutNeed(t *testing.T) {
 		"persistent session": {20, true, 20 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withNode(t, Options{MailboxLimit: tc.limit}, func(n *testNode) {
+			withNode(t, Settings{MailboxLimit: tc.limit}, func(n *testNode) {
 				sub := n.dial(v311).Connect(mqtttest.Packet{ClientID: "sub", CleanStart: !tc.persistent})
 				sub.Subscribe("a", 0)
 				pub := n.connect(v311, "pub")
@@ -76,7 +76,7 @@ func TestNoMessageIsDroppedWithoutNeed(t *testing.T) {
 }
 
 func TestClientThatStopsReadingIsClosed(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.bind("wills", "will", nil)
 		sub := n.dial(v311).Connect(mqtttest.Packet{ClientID: "sub", CleanStart: true,
 			Will: &mqtttest.Packet{Topic: "will"}})
@@ -92,7 +92,7 @@ func TestClientThatStopsReadingIsClosed(t *testing.T) {
 }
 
 func TestAlarmBlocksOnlyPublishes(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.bind("out", "b", nil)
 		c := n.dial(v5).Connect(mqtttest.Packet{ClientID: "c", CleanStart: true, KeepAlive: 10})
 		c.Subscribe("a", 1)
@@ -120,7 +120,7 @@ func TestAlarmBlocksOnlyPublishes(t *testing.T) {
 
 func TestParkedPublishesContinueWithoutInput(t *testing.T) {
 	for _, disconnect := range []bool{false, true} {
-		withNode(t, Options{}, func(n *testNode) {
+		withNode(t, Settings{}, func(n *testNode) {
 			n.bind("out", "b", nil)
 			c := n.connect(v311, "c")
 			n.broker.Alarms.Force(broker.DiskAlarm, true)
@@ -138,7 +138,7 @@ func TestParkedPublishesContinueWithoutInput(t *testing.T) {
 }
 
 func TestRefusedPublish(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.bind("full", "a", message.Table{{Name: "x-max-length", Value: int64(0)},
 			{Name: "x-overflow", Value: "reject-publish"}})
 		c := n.connect(v5, "new")
@@ -159,7 +159,7 @@ func TestRefusedPublish(t *testing.T) {
 }
 
 func TestLargePacketsShareTheBudget(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.bind("out", "a", nil)
 		n.broker.Budgets.SetWatermark(1)
 		big := mqtttest.Packet{Type: mqtttest.Publish, Topic: "a", Payload: strings.Repeat("x", 200<<10)}.Encode(v5)
@@ -182,7 +182,7 @@ func TestLargePacketsShareTheBudget(t *testing.T) {
 }
 
 func TestPubrelDoesNotOvertakeParkedDuplicate(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.bind("out", "b", nil)
 		c, p := n.connect(v311, "c"), mqtttest.Packet{Type: mqtttest.Publish, Topic: "b", QoS: 2, ID: 7}
 		c.Send(p)
@@ -199,7 +199,7 @@ func TestPubrelDoesNotOvertakeParkedDuplicate(t *testing.T) {
 }
 
 func TestParkedPublishesCountInBudget(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.broker.Budgets.SetWatermark(8 * 4096)
 		c := n.connect(v311, "c")
 		n.broker.Alarms.Force(broker.DiskAlarm, true)

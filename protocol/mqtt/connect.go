@@ -90,8 +90,8 @@ func (c *conn) connect(m *wire.Connect) error {
 	if c.expiry = min(m.SessionExpiry, *opt.MaxSessionExpiry); m.Version < wire.V5 && !m.CleanStart {
 		c.expiry = *opt.MaxSessionExpiry
 	}
-	wanted := session.Options{ClientID: c.client.id, Exchange: opt.Exchange, Mapping: opt.Mapping,
-		CleanStart: m.CleanStart, Expiry: c.expiry, Quorum: opt.Quorum, MaxSubscriptions: opt.MaxSubscriptions,
+	wanted := session.Options{ClientID: c.client.id, Exchange: opt.Exchange, Mapping: c.srv.mapping,
+		CleanStart: m.CleanStart, Expiry: c.expiry, Quorum: opt.QuorumQueues, MaxSubscriptions: opt.MaxSubscriptions,
 		MaxBindings: opt.MaxSubscriptionsPerVHost, Bridge: m.Bridge, Version: m.Version}
 	err := c.claimClientID(ctx, wanted)
 	if err != nil {

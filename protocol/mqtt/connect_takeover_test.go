@@ -41,7 +41,7 @@ func TestTakeoverNeedsPermissions(t *testing.T) {
 		{holder: "nothing", user: "all", cleanStart: true, allowed: true},
 		{holder: "nothing", user: "nothing", cleanStart: true, allowed: true},
 	} {
-		withNode(t, Options{}, func(n *testNode) {
+		withNode(t, Settings{}, func(n *testNode) {
 			n.addTakeoverUsers()
 			n.bind("wills", "will", nil)
 			first := connectAs(tc.holder, true, tc.expiry)
@@ -64,7 +64,7 @@ func TestTakeoverNeedsPermissions(t *testing.T) {
 }
 
 func TestRefusedCleanStartKeepsTheUsersOwnConnection(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.addTakeoverUsers()
 		n.storeSession()
 		device := n.dial(v5).Connect(connectAs("read", false, 3600))
@@ -79,7 +79,7 @@ func TestRefusedCleanStartKeepsTheUsersOwnConnection(t *testing.T) {
 
 func TestAnotherUserCannotEndADelayedWill(t *testing.T) {
 	for _, cleanStart := range []bool{false, true} {
-		withNode(t, Options{}, func(n *testNode) {
+		withNode(t, Settings{}, func(n *testNode) {
 			n.addTakeoverUsers()
 			n.bind("wills", "will", nil)
 			p := connectAs("all", true, 3600)

@@ -34,7 +34,7 @@ func (idleSink) Admit() bool                  { return true }
 
 func TestRefusedConnectKeepsTheSession(t *testing.T) {
 	for expiry := range uint32(2) {
-		withNode(t, Options{}, func(n *testNode) {
+		withNode(t, Settings{}, func(n *testNode) {
 			n.storeSession()
 			// The exclusive consumer stands for any cause that makes the queue unavailable, such as an election.
 			other, err := n.session.Consume(sessionQueue, queue.ConsumerOptions{Exclusive: true, Sink: idleSink{}})
@@ -51,7 +51,7 @@ func TestRefusedConnectKeepsTheSession(t *testing.T) {
 }
 
 func TestChangingTheExpiryNeedsConfigurePermission(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.storeSession()
 		_, err := n.broker.Import(n.t.Context(), []byte(`{"users": [{"name": "reader", "password": "x", "tags": []}],
 			"permissions": [{"user": "reader", "vhost": "/", "configure": "", "write": "", "read": ".*"}]}`))
@@ -85,7 +85,7 @@ func (remoteBackend) ClearCache()                                               
 func (remoteBackend) Close()                                                      {}
 
 func TestWillIsAuthorizedDuringShutdown(t *testing.T) {
-	withAuthNode(t, Options{}, remoteBackend{}, func(n *testNode) {
+	withAuthNode(t, Settings{}, remoteBackend{}, func(n *testNode) {
 		n.bind("wills", "will", nil)
 		n.dial(v311).Connect(mqtttest.Packet{ClientID: "c", CleanStart: true, Will: &mqtttest.Packet{Topic: "will"}})
 		n.must(n.server.Acceptor.Shutdown(n.t.Context()))

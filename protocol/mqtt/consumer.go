@@ -73,7 +73,7 @@ func (k *consumer) selectSubscriptions() {
 	c := k.conn
 	sel := c.session.Select(k.queue)
 	c.out.LockState()
-	k.subs, k.indexed, k.uniform, k.qos = sel.Subs, sel.Indexed, sel.Uniform && !c.srv.opt.Mapping.Strict, sel.QoS
+	k.subs, k.indexed, k.uniform, k.qos = sel.Subs, sel.Indexed, sel.Uniform && !c.srv.mapping.Strict, sel.QoS
 	c.out.UnlockBuffered()
 }
 

@@ -38,7 +38,7 @@ type outgoing struct {
 func (c *conn) decode(m *outgoing, from *queue.Content, scratch *[]byte) bool {
 	stored := convert.Stored{Route: from.Route, Props: from.Props, Native: from.Native, Body: from.Body}
 	var expired bool
-	m.Mapping = &c.srv.opt.Mapping
+	m.Mapping = &c.srv.mapping
 	*scratch, m.payload, expired = convert.AppendMQTTDelivery((*scratch)[:0], &stored, &m.MQTT, c.srv.opt.Exchange,
 		c.client.version == wire.V5, c.srv.now)
 	if len(m.payload) >= frontend.MinRefBytes && len(m.payload) == len(from.Body) && &m.payload[0] == &from.Body[0] {
@@ -54,7 +54,7 @@ func (k *consumer) prepareLocked(m *outgoing, d *queue.Delivery, scratch *[]byte
 		return false
 	}
 	// The publisher's topic counts only while it agrees with the routing key, which dead-lettering may have changed.
-	key, mapping, start := routingKey(d), c.srv.opt.Mapping, len(*scratch)
+	key, mapping, start := routingKey(d), c.srv.mapping, len(*scratch)
 	*scratch = mapping.AppendTopic(*scratch, key)
 	derived, original := (*scratch)[start:], m.Topic
 	m.Topic = derived
@@ -145,7 +145,7 @@ func (k *consumer) matchLocked(m *outgoing, key, original []byte, scratch *[]byt
 		case original != nil:
 			continue
 		case topic.Matches(filter, derived):
-		case c.srv.opt.Mapping.Strict || isReserved(derived) && filter[0] != '$':
+		case c.srv.mapping.Strict || isReserved(derived) && filter[0] != '$':
 			continue
 		} // otherwise the filter has a dot or an asterisk, and matches as in RabbitMQ
 		wanted, keepsRetain, qos = true, keepsRetain || sub.RetainAsPublished, max(qos, sub.QoS)

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/protocol/mqtt/topic"
 )
 
 func TestDeliveredTopic(t *testing.T) {
@@ -39,7 +38,7 @@ func TestDeliveredTopic(t *testing.T) {
 		{filter: "#", key: "", want: "_", wantStrict: "_"},
 	} {
 		for strict, want := range map[bool]string{false: tc.want, true: tc.wantStrict} {
-			withNode(t, Options{Mapping: topic.Mapping{Strict: strict}}, func(n *testNode) {
+			withNode(t, Settings{StrictTopics: strict}, func(n *testNode) {
 				c := n.connect(v311, "c")
 				if c.Subscribe(tc.filter, 1); tc.topic != "" {
 					c.Publish(mqtttest.Packet{Topic: tc.topic, QoS: 1})
@@ -61,7 +60,7 @@ func TestDeliveredTopic(t *testing.T) {
 }
 
 func TestMessagesWithoutAckAreSettled(t *testing.T) {
-	withNode(t, Options{Prefetch: 2}, func(n *testNode) {
+	withNode(t, Settings{Prefetch: 2}, func(n *testNode) {
 		c := n.connect(v311, "c")
 		c.Subscribe("a", 1)
 		publishNumbered(n.connect(v311, "pub"), "a", 50)
@@ -72,7 +71,7 @@ func TestMessagesWithoutAckAreSettled(t *testing.T) {
 }
 
 func TestQueuesShareTheWindowFairly(t *testing.T) {
-	withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+	withNode(t, Settings{Prefetch: 1}, func(n *testNode) {
 		c, pub := n.connect(v311, "c"), n.connect(v311, "pub")
 		c.Subscribe("busy", 1)
 		c.Subscribe("$share/g/quiet", 1)
@@ -92,7 +91,7 @@ func TestQueuesShareTheWindowFairly(t *testing.T) {
 
 func TestRetainedMessagesPrecedeLiveOnes(t *testing.T) {
 	for qos := range byte(2) {
-		withNode(t, Options{}, func(n *testNode) {
+		withNode(t, Settings{}, func(n *testNode) {
 			pub, c := n.connect(v311, "pub"), n.connect(v311, "c")
 			const count = 600 // more than the output buffer holds
 			for i := range count {
@@ -111,7 +110,7 @@ func TestRetainedMessagesPrecedeLiveOnes(t *testing.T) {
 }
 
 func TestMessageRetainedAfterSubackArrivesOnce(t *testing.T) {
-	withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+	withNode(t, Settings{Prefetch: 1}, func(n *testNode) {
 		pub, c := n.connect(v311, "pub"), n.connect(v311, "c")
 		for _, name := range []string{"old/1", "old/2"} { // they fill the window, which delays the second filter
 			pub.Publish(mqtttest.Packet{Topic: name, QoS: 1, Retain: true, Payload: "x"})
@@ -146,7 +145,7 @@ func TestPacketIDsSkipThoseInUse(t *testing.T) {
 }
 
 func TestSubscribersShareLargeRetainedPayloads(t *testing.T) {
-	withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+	withNode(t, Settings{Prefetch: 1}, func(n *testNode) {
 		const size, subscribers = 2 << 20, 20
 		pub, payload := n.connect(v311, "pub"), strings.Repeat("x", size)
 		pub.Publish(mqtttest.Packet{Topic: "a/1", QoS: 1, Retain: true, Payload: "small"})
@@ -177,7 +176,7 @@ func TestSubscribersShareLargeRetainedPayloads(t *testing.T) {
 }
 
 func TestTopicAliasDoesNotMakeAMessageTooLarge(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		p := mqtttest.Packet{Type: mqtttest.Publish, Topic: "topic", Payload: strings.Repeat("x", 100)}
 		c := n.dial(v5).Connect(mqtttest.Packet{ClientID: "c", CleanStart: true, Properties: mqtttest.Properties{
 			mqtttest.Int(mqtttest.TopicAliasMaximum, 1),
@@ -200,7 +199,7 @@ func heap() int64 {
 
 func TestRetainedPagesShareABudget(t *testing.T) {
 	for size, count := range map[int]int{4000: 250, 500_000: 2} {
-		withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+		withNode(t, Settings{Prefetch: 1}, func(n *testNode) {
 			n.broker.Budgets.SetWatermark(16 << 20)
 			pub, clients := n.connect(v311, "pub"), make([]*mqtttest.Client, 20)
 			name := func(client, i int) string { return fmt.Sprintf("%d/%03d", client, i) }

@@ -35,7 +35,7 @@ func TestMessagesMatchByTopic(t *testing.T) {
 	}
 	levels := []string{"a", "b", "a.b", "b.", ".", "*", "*.a", "a.*", "spBv1.0"}
 	for _, mapping := range []topic.Mapping{{}, {Sparkplug: true}, {Strict: true}} {
-		withNode(t, Options{Mapping: mapping, Prefetch: 1000}, func(n *testNode) {
+		withNode(t, Settings{StrictTopics: mapping.Strict, Sparkplug: mapping.Sparkplug, Prefetch: 1000}, func(n *testNode) {
 			filters := map[*mqtttest.Client][]string{}
 			for i := range 40 {
 				c := n.connect(v311, fmt.Sprint(i))
@@ -68,7 +68,7 @@ func TestMessagesMatchByTopic(t *testing.T) {
 }
 
 func TestDottedTopicsReachStoredSessionsAndOtherBindings(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		c := n.dial(v5).Connect(resumeFor(3600))
 		c.Subscribe("hosts/+/status", 1)
 		c.Subscribe("inbox/ann/#", 1)
@@ -92,7 +92,7 @@ func TestDottedTopicsReachStoredSessionsAndOtherBindings(t *testing.T) {
 }
 
 func TestStarsInLevelsTakeNoExponentialTime(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		c, name := n.connect(v311, "c"), strings.Repeat("*.*/", 60)+"a"
 		c.Subscribe(strings.Repeat("+/", 120)+"b", 1)
 		c.Subscribe(name, 1)
@@ -117,7 +117,7 @@ func TestADotDoesNotEndALevelInTopicPermissions(t *testing.T) {
 		{"ann", `^v1\.[0-9]+\.`, "v1.2/x", true},
 		{"ann", `^sensors\.`, "sensors.temperature", true},
 	} {
-		withNode(t, Options{StayConnected: true}, func(n *testNode) {
+		withNode(t, Settings{StayConnected: true}, func(n *testNode) {
 			_, err := n.broker.Import(n.t.Context(), fmt.Appendf(nil, `{"users": [{"name": %[1]q, "password": "x", "tags": []}],
 				"permissions": [{"user": %[1]q, "vhost": "/", "configure": ".*", "write": ".*", "read": ".*"}],
 				"topic_permissions": [{"user": %[1]q, "vhost": "/", "exchange": "amq.topic", "write": %[2]q, "read": %[2]q}]}`,

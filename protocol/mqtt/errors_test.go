@@ -10,7 +10,7 @@ import (
 
 // Reason strings are escaped like log lines, which keep only single quotes.
 func TestReasonStringQuotesTheFilter(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		c := n.connect(mqtttest.V5, "c")
 		c.Send(mqtttest.Packet{Type: mqtttest.Subscribe, ID: 1, Filters: []mqtttest.Filter{{Topic: "$share/t"}}})
 		reason := c.Expect(mqtttest.Disconnect).Properties.Get(mqtttest.ReasonString).Text

@@ -37,7 +37,7 @@ func FuzzConnection(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, isV5, clean bool, input []byte) {
-		withNode(t, Options{}, func(n *testNode) {
+		withNode(t, Settings{}, func(n *testNode) {
 			v := v311
 			if isV5 {
 				v = v5

@@ -55,12 +55,12 @@ func (bubbleClock) AfterFunc(d time.Duration, f func()) func() bool { return tim
 
 // withNode runs test in a synctest bubble, which fails if a goroutine remains. It also checks that the connections
 // have returned their memory budgets.
-func withNode(t *testing.T, opt Options, test func(n *testNode)) {
+func withNode(t *testing.T, opt Settings, test func(n *testNode)) {
 	withAuthNode(t, opt, nil, test)
 }
 
 // withAuthNode is withNode with an authentication backend, which may be nil.
-func withAuthNode(t *testing.T, opt Options, auth broker.AuthProvider, test func(n *testNode)) {
+func withAuthNode(t *testing.T, settings Settings, auth broker.AuthProvider, test func(n *testNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		n, logger := &testNode{t: t}, slog.New(slog.DiscardHandler)
 		b, err := broker.Open(broker.Options{Meta: &n.meta, Clock: bubbleClock{}, Rand: rand.Reader,
@@ -72,7 +72,8 @@ func withAuthNode(t *testing.T, opt Options, auth broker.AuthProvider, test func
 		n.session, err = b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
 		n.must(err)
 		defer n.session.Close()
-		opt.Broker, opt.Logger, opt.AnonymousUser, opt.AnonymousPassword = b, logger, "guest", "guest"
+		opt := Options{Settings: settings, Broker: b, Logger: logger}
+		opt.AnonymousUser, opt.AnonymousPassword = "guest", "guest"
 		opt.ClientIDs = takeover.New(takeover.Options{})
 		opt.State = state.New(state.Options{Broker: b, Logger: logger, ClientIDs: opt.ClientIDs})
 		defer opt.State.Close()

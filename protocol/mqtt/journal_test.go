@@ -44,7 +44,7 @@ func stallRecords(h *state.Handle) (release func()) {
 }
 
 func TestResendsOfManyConnectionsAreNotDuplicated(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.bind("healthy", "t", nil)
 		n.bind("full", "t", message.Table{{Name: "x-max-length", Value: int64(0)},
 			{Name: "x-overflow", Value: "reject-publish"}})
@@ -62,7 +62,7 @@ func TestResendsOfManyConnectionsAreNotDuplicated(t *testing.T) {
 }
 
 func TestJournalBacklogStopsTheReader(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		c := n.resume("c")
 		defer stallRecords(n.openRecord())()
 		c.Timeout = time.Second
@@ -73,7 +73,7 @@ func TestJournalBacklogStopsTheReader(t *testing.T) {
 }
 
 func TestRetainedMessagesContinueAfterBackpressure(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		c, h := n.resume("c"), n.openRecord()
 		c.Publish(m.Packet{Topic: "t", Payload: "x", QoS: 2, Retain: true})
 		storeSearch := stallRecords(h)
@@ -92,7 +92,7 @@ func TestRetainedMessagesContinueAfterBackpressure(t *testing.T) {
 }
 
 func TestPubrecForAnUnsentMessageIsIgnored(t *testing.T) {
-	withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+	withNode(t, Settings{Prefetch: 1}, func(n *testNode) {
 		c := n.resume("c")
 		for _, name := range []string{"a", "b"} {
 			c.Publish(m.Packet{Topic: name, Payload: "x", QoS: 2, Retain: true})
@@ -107,7 +107,7 @@ func TestPubrecForAnUnsentMessageIsIgnored(t *testing.T) {
 
 // Each connection releases what its predecessor has reserved, and completes nothing.
 func TestUncompletedDeliveriesCannotUseUpThePacketIDs(t *testing.T) {
-	withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+	withNode(t, Settings{Prefetch: 1}, func(n *testNode) {
 		c, released := n.resume("c"), 0
 		for i := range 2 * maxReservations {
 			c.Publish(m.Packet{Topic: strconv.Itoa(i), Payload: "x", QoS: 2, Retain: true})
@@ -133,7 +133,7 @@ func TestUncompletedDeliveriesCannotUseUpThePacketIDs(t *testing.T) {
 
 // Many clients process a message only at PUBREL, which no later connection would send.
 func TestMessageStaysQueuedUntilItsEarlyPubrecIsStored(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		c, publisher := n.resume("c"), n.connect(v5, "publisher")
 		c.Subscribe("t", 2)
 		var ids []uint16
@@ -159,7 +159,7 @@ func TestMessageStaysQueuedUntilItsEarlyPubrecIsStored(t *testing.T) {
 }
 
 func TestRefusedConnectDoesNotCancelTheWill(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.bind("wills", "will", nil)
 		connect := m.Packet{ClientID: "c", Will: &m.Packet{Topic: "will"}}
 		c := n.dial(v311).Connect(connect)
@@ -178,7 +178,7 @@ func TestRefusedConnectDoesNotCancelTheWill(t *testing.T) {
 
 // The clients of a lost node keep trying to resume the sessions that it hosts.
 func TestOnlyAnAcceptedConnectionCancelsTheWill(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.bind("wills", "will", nil)
 		for _, id := range []string{"refused", "accepted"} {
 			n.dial(v5).Connect(m.Packet{ClientID: id, Properties: m.Properties{m.Int(m.SessionExpiry, 9)},
@@ -197,7 +197,7 @@ func TestOnlyAnAcceptedConnectionCancelsTheWill(t *testing.T) {
 
 // A client that is told otherwise does not subscribe again.
 func TestSessionEndsWithItsQueue(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		c := n.resume("c")
 		c.Subscribe("t", 1)
 		n.session.DeleteQueue(&broker.QueueDelete{Queue: "mqtt-subscription-cqos1"}, func(int, error) {})
@@ -209,7 +209,7 @@ func TestSessionEndsWithItsQueue(t *testing.T) {
 }
 
 func TestNoUpdateFollowsOneThatWasNotSent(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		h, oversized, filler := n.openRecord(), n.openRecord(), n.openRecord()
 		release, errs := stallRecords(h), make(chan error, 3)
 		defer release()

@@ -101,7 +101,7 @@ func (c *conn) convert(dst []byte, from *convert.MQTT, m *converted) (out []byte
 	m.Route, from.Client = out[start:len(out):len(out)], c.client.hash
 	m.route = message.Publish{Route: m.Route, Exchange: m.Route[1 : 1+len(exchange)],
 		RoutingKey: m.Route[2+len(exchange):], Mandatory: from.QoS > 0}
-	from.Mapping = &c.srv.opt.Mapping
+	from.Mapping = &c.srv.mapping
 	if out, m.Props, m.Native, err = convert.AppendMQTTEnvelope(out, from, exchange); err == nil {
 		m.view, err = message.ScanProperties(m.Props)
 	}
@@ -116,7 +116,7 @@ func (c *conn) appendRoute(dst, name []byte) ([]byte, error) {
 	if len(name) > 0 && len(name) <= topic.MaxBytes {
 		dst = message.AppendRoute(dst, c.srv.opt.Exchange, "")
 		start := len(dst)
-		if dst = c.srv.opt.Mapping.AppendRoutingKey(dst, name); len(dst)-start <= topic.MaxBytes {
+		if dst = c.srv.mapping.AppendRoutingKey(dst, name); len(dst)-start <= topic.MaxBytes {
 			dst[start-1] = byte(len(dst) - start)
 			return dst, nil
 		}

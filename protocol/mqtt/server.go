@@ -46,6 +46,8 @@ import (
 // Options configures the server. Broker, Logger, State and ClientIDs are required. A zero value elsewhere selects the
 // stated default.
 type Options struct {
+	Settings // a client without credentials is refused if AnonymousUser is empty
+
 	Broker    *broker.Broker
 	Logger    *slog.Logger
 	Counters  *frontend.MQTTCounters // of the Registry; nil if they are not read
@@ -53,37 +55,9 @@ type Options struct {
 	ClientIDs *takeover.Registry
 	WebSocket frontend.WebSocket // for Server.WebAcceptor
 
-	// A client without credentials logs in as AnonymousUser, or is refused if that is empty.
-	AnonymousUser, AnonymousPassword string
-	// CertificateLogin logs a client with a certificate in as the user that CertificateName selects.
-	CertificateLogin bool
-	CertificateName  frontend.CertificateName
-	// CertificateClientID, if not nil, selects the part of a client's certificate that its client ID must equal.
-	CertificateClientID *frontend.CertificateName
-	// IgnoreColons keeps a user name of the form vhost:user from selecting the virtual host.
-	IgnoreColons bool
-	// StayConnected answers an unauthorized PUBLISH or SUBSCRIBE without closing the connection.
-	StayConnected bool
-
-	VHost    string // for clients that select none; "/"
-	Exchange string // "amq.topic"
-	Mapping  topic.Mapping
-	Quorum   bool // persistent sessions use quorum queues
-
-	Prefetch          uint16 // unacknowledged deliveries per connection; 10
-	MailboxLimit      int    // QoS 0 messages that wait for a slow client; 200, or no limit if negative
-	TopicAliasMaximum int    // 16, or no aliases if negative
-	MaxSubscriptions  int    // per session; 50,000
-	// MaxSubscriptionsPerVHost refuses new subscriptions while Exchange has this many bindings; 5,000,000.
-	MaxSubscriptionsPerVHost int
-	// MaxSessionExpiry is in seconds. Nil and 0xFFFFFFFF mean that sessions may last forever.
-	MaxSessionExpiry *uint32
-	// MaxConnectBytes and MaxPacketBytes limit a packet before and after the login. The defaults are 64 KiB and the
-	// broker's maximum message size.
-	MaxConnectBytes, MaxPacketBytes int
-
-	Timeouts   frontend.Timeouts
-	ReverseDNS bool
+	CertificateName frontend.CertificateName // see CertificateLogin
+	Timeouts        frontend.Timeouts
+	ReverseDNS      bool
 }
 
 // Server is the MQTT front end of a node.
@@ -96,23 +70,19 @@ type Server struct {
 	bodies   message.BodyPool // memory for large packets that are being received
 	payloads sharedPayloads
 
+	mapping       topic.Mapping
 	vhostMappings vhostMappings
 }
 
 // New returns the front end.
 func New(opt Options) *Server {
 	opt.Counters = cmp.Or(opt.Counters, new(frontend.MQTTCounters))
-	opt.VHost, opt.Exchange = cmp.Or(opt.VHost, "/"), cmp.Or(opt.Exchange, "amq.topic")
-	opt.Prefetch, opt.MailboxLimit = cmp.Or(opt.Prefetch, 10), cmp.Or(opt.MailboxLimit, 200)
-	opt.TopicAliasMaximum = min(max(cmp.Or(opt.TopicAliasMaximum, 16), 0), 0xFFFF)
-	opt.MaxSubscriptions = cmp.Or(opt.MaxSubscriptions, 50_000)
-	opt.MaxSubscriptionsPerVHost = cmp.Or(opt.MaxSubscriptionsPerVHost, 5_000_000)
-	opt.MaxConnectBytes = cmp.Or(opt.MaxConnectBytes, 64<<10)
-	opt.MaxSessionExpiry = cmp.Or(opt.MaxSessionExpiry, new(uint32(math.MaxUint32)))
+	opt.Settings = opt.WithDefaults()
+	opt.TopicAliasMaximum = min(max(opt.TopicAliasMaximum, 0), 0xFFFF)
 	// DISCONNECT has no response, so a client cannot wait for its blocked QoS 0 messages before it leaves.
 	opt.Timeouts.Abandoned = math.MaxInt64
 	opt.WebSocket.BinaryOnly = true
-	s := &Server{opt: opt,
+	s := &Server{opt: opt, mapping: topic.Mapping{Strict: opt.StrictTopics, Sparkplug: opt.Sparkplug},
 		auth: frontend.Authenticator{Mechanisms: []string{"EXTERNAL"}, CertificateName: opt.CertificateName}}
 	s.Acceptor, s.WebAcceptor = s.newAcceptor("MQTT", false), s.newAcceptor("Web MQTT", true)
 	return s

@@ -116,7 +116,7 @@ func (c *conn) checkSubscription(sub *wire.Subscription) (wire.Code, error) {
 		return 0, wire.Errorf(wire.TopicFilterInvalid, "invalid topic filter '%.100s': %v", sub.Filter, err)
 	case shared && sub.NoLocal:
 		return 0, wire.Errorf(wire.ProtocolError, "a shared subscription cannot have the option No Local")
-	case len(sub.Filter) > topic.MaxBytes || len(c.srv.opt.Mapping.BindingKey(sub.Filter)) > topic.MaxBytes:
+	case len(sub.Filter) > topic.MaxBytes || len(c.srv.mapping.BindingKey(sub.Filter)) > topic.MaxBytes:
 		return wire.TopicFilterInvalid, nil
 	case c.outbound.persistent && (!c.hasJournal() || shared): // QoS 2 would tie a group's message to an offline member
 		sub.QoS = min(sub.QoS, 1)

@@ -42,7 +42,7 @@ func expectNothing(t *testing.T, c *mqtttest.Client) {
 
 func TestLiveMessagesWhileRetainedOnesAwaitAcks(t *testing.T) {
 	for pause, want := range map[time.Duration]int{3 * time.Second: 600, 2 * retainedAckPatience: 200} {
-		withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+		withNode(t, Settings{Prefetch: 1}, func(n *testNode) {
 			pub, c := n.connect(v311, "pub"), n.connect(v311, "c")
 			c.Subscribe("live", 0)
 			c.Subscribe("+/1", 0)
@@ -70,7 +70,7 @@ func TestLiveMessagesWhileRetainedOnesAwaitAcks(t *testing.T) {
 
 func TestEachSubscribeGetsItsRetainedMessages(t *testing.T) {
 	for topics, repeats := range map[int]int{2: 3000, 1001: 3} { // one page, and two
-		withNode(t, Options{}, func(n *testNode) {
+		withNode(t, Settings{}, func(n *testNode) {
 			c := n.connect(v311, "c")
 			retainNumbered(c, topics)
 			c.Send(slices.Repeat([]mqtttest.Packet{filterPacket(mqtttest.Subscribe, 1, "r/+", 1)}, repeats)...)
@@ -92,7 +92,7 @@ func TestEachSubscribeGetsItsRetainedMessages(t *testing.T) {
 }
 
 func TestUnsubscribeCancelsRetainedMessages(t *testing.T) {
-	withNode(t, Options{Prefetch: 1}, func(n *testNode) {
+	withNode(t, Settings{Prefetch: 1}, func(n *testNode) {
 		c := n.connect(v311, "c")
 		retainNumbered(c, 7)
 		for i := range 6 {
@@ -110,7 +110,7 @@ func TestUnsubscribeCancelsRetainedMessages(t *testing.T) {
 }
 
 func TestPipelinedSubscribesEndAtAnInvalidOne(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		c := n.connect(v5, "c")
 		c.Send(filterPacket(mqtttest.Subscribe, 1, "a", 0), filterPacket(mqtttest.Subscribe, 2, "b", 1),
 			filterPacket(mqtttest.Subscribe, 3, "#/c", 1), filterPacket(mqtttest.Subscribe, 4, "d", 1))
@@ -122,7 +122,7 @@ func TestPipelinedSubscribesEndAtAnInvalidOne(t *testing.T) {
 
 //tier:slow
 func TestManySubscriptions(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		const count = 4000 // their retained messages exceed a page
 		connect := mqtttest.Packet{ClientID: "hub",
 			Properties: mqtttest.Properties{mqtttest.Int(mqtttest.SessionExpiry, 60)}}
@@ -185,7 +185,7 @@ func TestManySubscriptions(t *testing.T) {
 }
 
 func TestSubscriptionLimitOfAVirtualHost(t *testing.T) {
-	withNode(t, Options{MaxSubscriptionsPerVHost: 2}, func(n *testNode) {
+	withNode(t, Settings{MaxSubscriptionsPerVHost: 2}, func(n *testNode) {
 		offline, c := n.dial(v311).Connect(mqtttest.Packet{ClientID: "offline"}), n.connect(v5, "c")
 		offline.Subscribe("a", 1)
 		offline.Disconnect()
@@ -200,7 +200,7 @@ func TestSubscriptionLimitOfAVirtualHost(t *testing.T) {
 }
 
 func TestSubscriptionsStayWithinTheShareOfTheirVHost(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		ledger := n.broker.Budgets.Quotas
 		ledger.SetWatermark(64 << 10)
 		c, accepted := n.connect(v5, "c"), 0
@@ -222,7 +222,7 @@ func TestSubscriptionsStayWithinTheShareOfTheirVHost(t *testing.T) {
 
 func TestBridge(t *testing.T) {
 	for _, v := range []mqtttest.Version{3, v311} {
-		withNode(t, Options{}, func(n *testNode) {
+		withNode(t, Settings{}, func(n *testNode) {
 			pub := n.connect(v311, "pub")
 			for i, bridge := range []bool{true, true, false} {
 				c := n.dial(v)
@@ -244,7 +244,7 @@ func TestBridge(t *testing.T) {
 }
 
 func TestSessionDoesNotExpireDuringALongSubscribe(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		c := n.dial(v5).Connect(mqtttest.Packet{ClientID: "c",
 			Properties: mqtttest.Properties{mqtttest.Int(mqtttest.SessionExpiry, 1)}})
 		n.meta.delay.Store(int64(400 * time.Millisecond))
@@ -259,7 +259,7 @@ func TestSessionDoesNotExpireDuringALongSubscribe(t *testing.T) {
 }
 
 func TestPipelinedSubscribesShareAMetadataChange(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		c := n.dial(v311).Connect(mqtttest.Packet{ClientID: "c"})
 		n.meta.delay.Store(int64(time.Millisecond))
 		var packets []mqtttest.Packet

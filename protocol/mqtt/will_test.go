@@ -20,7 +20,7 @@ func (n *testNode) records() int {
 }
 
 func TestWillsWaitDuringAnAlarm(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.bind("wills", "will", nil)
 		watcher := n.connect(v5, "watcher")
 		watcher.Subscribe("will", 1)
@@ -46,7 +46,7 @@ func TestWillsWaitDuringAnAlarm(t *testing.T) {
 
 func TestOverdueWillsPassOnlyAMemoryAlarm(t *testing.T) {
 	for alarm, want := range map[broker.Alarm]int{broker.MemoryAlarm: 1, broker.DiskAlarm: 0} {
-		withNode(t, Options{}, func(n *testNode) {
+		withNode(t, Settings{}, func(n *testNode) {
 			n.bind("wills", "will", nil)
 			n.broker.Alarms.Force(alarm, true)
 			n.dial(v5).Connect(mqtttest.Packet{ClientID: "gone", CleanStart: true,
@@ -62,7 +62,7 @@ func TestOverdueWillsPassOnlyAMemoryAlarm(t *testing.T) {
 }
 
 func TestDelayedWillIsAuthorizedWhenDue(t *testing.T) {
-	withNode(t, Options{}, func(n *testNode) {
+	withNode(t, Settings{}, func(n *testNode) {
 		n.addTakeoverUsers()
 		n.bind("wills", "will", nil)
 		limit := func(user, pattern string) {
@@ -96,7 +96,7 @@ func TestDelayedWillIsAuthorizedWhenDue(t *testing.T) {
 }
 
 func TestRecordsEndWithTheirSessions(t *testing.T) {
-	withNode(t, Options{MaxSessionExpiry: new(uint32(60))}, func(n *testNode) {
+	withNode(t, Settings{MaxSessionExpiry: new(uint32(60))}, func(n *testNode) {
 		clean := n.connect(v311, "clean")
 		clean.Subscribe("other", 2)
 		if n.broker.StateQueues.HasTable("/", broker.WillTable) {
@@ -138,7 +138,7 @@ func (b *tokenBackend) Authorize(_ context.Context, r broker.AccessRequest) erro
 }
 
 func TestWillIsPublishedWhenTheTokenExpires(t *testing.T) {
-	withAuthNode(t, Options{}, &tokenBackend{}, func(n *testNode) {
+	withAuthNode(t, Settings{}, &tokenBackend{}, func(n *testNode) {
 		n.bind("wills", "#", nil)
 		for _, id := range []string{"permitted", "forbidden"} {
 			n.dial(v311).Connect(mqtttest.Packet{ClientID: id, CleanStart: true, Will: &mqtttest.Packet{Topic: id}})
@@ -165,7 +165,7 @@ func (hangingBackend) Authorize(ctx context.Context, r broker.AccessRequest) err
 }
 
 func TestDisconnectBehindAWaitingPublishWithdrawsTheWill(t *testing.T) {
-	withAuthNode(t, Options{}, hangingBackend{}, func(n *testNode) {
+	withAuthNode(t, Settings{}, hangingBackend{}, func(n *testNode) {
 		n.bind("wills", "will", nil)
 		c := n.dial(v311).Connect(mqtttest.Packet{ClientID: "c", CleanStart: true, Will: &mqtttest.Packet{Topic: "will"}})
 		c.Send(mqtttest.Packet{Type: mqtttest.Publish, Topic: "slow"}, mqtttest.Packet{Type: mqtttest.Disconnect})

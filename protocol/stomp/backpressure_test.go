@@ -19,7 +19,7 @@ func consumeOne(n *node, headers ...string) (c *stomptest.Client, id string) {
 }
 
 func TestAlarmBlocksSendButNotAck(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c, id := consumeOne(n)
 		n.broker.Alarms.Set(broker.DiskAlarm, true)
 		c.Do("BEGIN", "", "transaction:t")
@@ -42,7 +42,7 @@ func TestAlarmBlocksSendButNotAck(t *testing.T) {
 }
 
 func TestAckDoesNotOvertakeTransaction(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c, first := consumeOne(n)
 		c.Send("SEND", "m", "destination:/queue/in")
 		second := "id:" + c.ExpectMessage("m").Get("ack")
@@ -60,7 +60,7 @@ func TestAckDoesNotOvertakeTransaction(t *testing.T) {
 
 func TestAlarmStopsReading(t *testing.T) {
 	for _, size := range []int{10 << 10, 300 << 10} {
-		withNode(t, Options{}, func(t *testing.T, n *node) {
+		withNode(t, Settings{}, func(t *testing.T, n *node) {
 			const messages = 40
 			c := n.dial().Connect("heart-beat:1000,0")
 			n.broker.Alarms.Set(broker.MemoryAlarm, true)
@@ -81,7 +81,7 @@ func TestAlarmStopsReading(t *testing.T) {
 
 func TestClientLeavesDuringAlarm(t *testing.T) {
 	for wait, want := range map[time.Duration]int{time.Minute / 2: 1, 2 * time.Minute: -1} {
-		withNode(t, Options{}, func(t *testing.T, n *node) {
+		withNode(t, Settings{}, func(t *testing.T, n *node) {
 			c, _ := consumeOne(n)
 			n.broker.Alarms.Set(broker.DiskAlarm, true)
 			c.Send("SEND", "m", "destination:/queue/out")
@@ -97,7 +97,7 @@ func TestClientLeavesDuringAlarm(t *testing.T) {
 }
 
 func TestClientThatNeverReads(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		const messages = 100
 		c, publisher := n.dial().Connect(), n.dial().Connect()
 		c.Do("SUBSCRIBE", "", "id:1", "destination:/queue/q", "ack:client")
@@ -113,7 +113,7 @@ func TestClientThatNeverReads(t *testing.T) {
 }
 
 func TestUnreadErrorsStopTheReader(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c, frames, sent := n.dial().Connect(), strings.Repeat("X\n\n\x00", 1000), 0
 		for ; c.WriteString(frames) == nil; sent += 1000 {
 			if sent > 100_000 {
@@ -127,7 +127,7 @@ func TestUnreadErrorsStopTheReader(t *testing.T) {
 }
 
 func TestLargeFrames(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c := n.dial().Connect()
 		c.Do("SUBSCRIBE", "", "id:1", "destination:/queue/q")
 		var bodies []string
@@ -149,7 +149,7 @@ func TestLargeFrames(t *testing.T) {
 }
 
 func TestMessageSizeIsCheckedBeforeTheBodyArrives(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		n.broker.SetMaxMessageSize(1 << 20)
 		c := n.dial().Connect()
 		go c.WriteString("SEND\ndestination:q\ncontent-length:1048577\n\n" + strings.Repeat("x", bufferBytes))
@@ -160,7 +160,7 @@ func TestMessageSizeIsCheckedBeforeTheBodyArrives(t *testing.T) {
 }
 
 func TestStalledLargeFrameMakesRoom(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		n.broker.Budgets.SetWatermark(1)
 		start := "SEND\ndestination:q\ncontent-length:2000000\n\n" + strings.Repeat("x", 1_500_000)
 		stalled, waiting := n.dial().Connect(), n.dial().Connect()
@@ -177,7 +177,7 @@ func TestStalledLargeFrameMakesRoom(t *testing.T) {
 }
 
 func TestTransactionBudget(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		n.broker.Budgets.SetWatermark(1 << 20)
 		c := n.dial().Connect()
 		c.Do("BEGIN", "", "transaction:t")
@@ -194,7 +194,7 @@ func TestTransactionBudget(t *testing.T) {
 }
 
 func TestAlarmEndsWhileOutputStopsTheReader(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c, publisher := n.dial().Connect(), n.dial().Connect()
 		c.Do("SUBSCRIBE", "", "id:1", "destination:/queue/in")
 		if err := c.WriteString("SEND\ndestination:/queue/out\n\nm"); err != nil {
@@ -220,7 +220,7 @@ func TestAlarmEndsWhileOutputStopsTheReader(t *testing.T) {
 }
 
 func TestTransactionOfClientThatLeftStaysAtomic(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c, id := consumeOne(n)
 		c.Do("BEGIN", "", "transaction:t")
 		n.broker.Alarms.Set(broker.DiskAlarm, true)

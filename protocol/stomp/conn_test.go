@@ -10,7 +10,7 @@ import (
 )
 
 func TestLoginTimeout(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c := n.dial()
 		pass(4 * time.Second)
 		c.Send("SEND", "", "destination:/queue/q")
@@ -20,7 +20,7 @@ func TestLoginTimeout(t *testing.T) {
 }
 
 func TestRefusedLoginIsDelayed(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c, start := n.dial(), time.Now()
 		c.Send("CONNECT", "", "login:guest", "passcode:wrong")
 		if c.Expect("ERROR", "message:Bad CONNECT"); time.Since(start) != 3*time.Second {
@@ -37,7 +37,7 @@ func TestRefusedLoginIsDelayed(t *testing.T) {
 }
 
 func TestLargeFrameBeforeLogin(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c := n.dial()
 		go c.WriteFrame("CONNECT", strings.Repeat("x", bufferBytes))
 		c.Expect("ERROR", "message:Frame too large")
@@ -46,7 +46,7 @@ func TestLargeFrameBeforeLogin(t *testing.T) {
 }
 
 func TestSettings(t *testing.T) {
-	opt := Options{DefaultUser: "guest", DefaultPassword: "guest", ImplicitConnect: true, HideServerInfo: true,
+	opt := Settings{AnonymousUser: "guest", AnonymousPassword: "guest", ImplicitConnect: true, HideServerInfo: true,
 		TopicExchange: "amq.direct", NackDiscards: true}
 	withNode(t, opt, func(t *testing.T, n *node) {
 		c := n.dial()
@@ -66,7 +66,7 @@ func TestSettings(t *testing.T) {
 }
 
 func TestHeartbeats(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c := n.dial().Connect("heart-beat:4000,2000")
 		go func() {
 			for range 5 {
@@ -82,7 +82,7 @@ func TestHeartbeats(t *testing.T) {
 }
 
 func TestConsumerTimeout(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		n.broker.SetConsumerTimeout(5 * time.Minute)
 		c := n.dial().Connect()
 		c.Do("SEND", "m", "destination:/queue/q")
@@ -96,7 +96,7 @@ func TestConsumerTimeout(t *testing.T) {
 }
 
 func TestCancelledByOperator(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c := n.dial().Connect()
 		c.Do("SEND", "m", "destination:/queue/q")
 		c.Do("SUBSCRIBE", "", "id:1", "destination:/queue/q", "ack:client")
@@ -111,7 +111,7 @@ func TestCancelledByOperator(t *testing.T) {
 }
 
 func TestMessageIDsAreUniqueAndAcknowledgeable(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c, ids := n.dial().Connect(), map[string]bool{}
 		subscribe := []string{"id:a@@b:@", "destination:/queue/q", "ack:client-individual"}
 		for range 3 {
@@ -130,7 +130,7 @@ func TestMessageIDsAreUniqueAndAcknowledgeable(t *testing.T) {
 }
 
 func TestCountLimits(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c := n.dial().Connect()
 		var frames strings.Builder
 		for i := range maxSubscriptions {
@@ -160,7 +160,7 @@ func TestTransactionIsAtomic(t *testing.T) {
 		"refused frame":    {"SEND", "destination:/nonsense/out"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			withNode(t, Options{}, func(t *testing.T, n *node) {
+			withNode(t, Settings{}, func(t *testing.T, n *node) {
 				c := n.dial().Connect()
 				c.Do("SEND", "m", "destination:/queue/in")
 				c.Do("SUBSCRIBE", "", "id:1", "destination:/queue/in", "ack:client")
@@ -183,7 +183,7 @@ func TestTransactionIsAtomic(t *testing.T) {
 }
 
 func TestSendToMissingQueue(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c, id := consumeOne(n)
 		c.Do("SEND", "", "destination:/queue/out")
 		c.Do("SEND", "no subscriber", "destination:/topic/news")
@@ -204,7 +204,7 @@ func TestSendToMissingQueue(t *testing.T) {
 }
 
 func TestRefusedCommitRequeues(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		if _, err := n.broker.Import(t.Context(), []byte(`{"policies": [{"vhost": "/", "name": "full", "pattern": "out",
 			"definition": {"max-length": 0, "overflow": "reject-publish"}}]}`)); err != nil {
 			t.Fatal(err)

@@ -35,7 +35,7 @@ func FuzzConnection(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, input string) {
-		withNode(t, Options{}, func(t *testing.T, n *node) {
+		withNode(t, Settings{}, func(t *testing.T, n *node) {
 			c := n.dial()
 			connected, err := c.Login()
 			if err != nil {

@@ -34,8 +34,8 @@ func (memoryOnly) AfterFunc(d time.Duration, f func()) func() bool { return time
 func (memoryOnly) Now() time.Time                                  { return time.Now() }
 
 // startNode starts a node. When the test ends, it checks that the connections have returned their memory budgets.
-func startNode(t testing.TB, opt Options) *node {
-	opt.Logger = slog.New(slog.DiscardHandler)
+func startNode(t testing.TB, settings Settings) *node {
+	opt := Options{Settings: settings, Logger: slog.New(slog.DiscardHandler)}
 	b, err := broker.Open(broker.Options{NodeName: "n", Logger: opt.Logger, Rand: rand.Reader, Meta: memoryOnly{},
 		Clock: memoryOnly{}})
 	if opt.Broker = b; err != nil {
@@ -60,7 +60,7 @@ func startNode(t testing.TB, opt Options) *node {
 }
 
 // withNode runs test in a synctest bubble, which fails if a goroutine remains.
-func withNode(t *testing.T, opt Options, test func(t *testing.T, n *node)) {
+func withNode(t *testing.T, opt Settings, test func(t *testing.T, n *node)) {
 	synctest.Test(t, func(t *testing.T) { test(t, startNode(t, opt)) })
 }
 

@@ -44,7 +44,7 @@ func (c *conn) upgrade() error {
 		return nil
 	}
 	request, err := c.base.UpgradeWebSocket(&opt.WebSocket, subprotocols, false)
-	if opt.UseHTTPAuth {
+	if opt.WebHTTPAuth {
 		c.peer.httpAuth = &request
 	}
 	return err
@@ -149,10 +149,10 @@ func (c *conn) authenticate(f *wire.Frame) (user *broker.User, err error) {
 		name, named, password, hasPassword = r.User, r.HasBasicAuth, r.Password, r.HasBasicAuth
 	}
 	if !named {
-		name = opt.DefaultUser
+		name = opt.AnonymousUser
 	}
 	if !hasPassword {
-		password = opt.DefaultPassword
+		password = opt.AnonymousPassword
 	}
 	switch {
 	case !named && p.httpAuth == nil && opt.CertificateLogin && c.base.HasCertificate():

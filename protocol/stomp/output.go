@@ -18,7 +18,7 @@ func (c *conn) endFrameLocked(s *frontend.Segment, b, body []byte, shared *messa
 	b = wire.AppendBodyStart(b, len(body))
 	if c.web {
 		start := len(s.Bytes())
-		text := !c.srv.opt.BinaryFrames && utf8.Valid(b[start:]) && utf8.Valid(body) // or browsers would disconnect
+		text := !c.srv.opt.WebBinaryFrames && utf8.Valid(b[start:]) && utf8.Valid(body) // or browsers would disconnect
 		var space [10]byte
 		header := frontend.AppendWebSocketHeader(space[:0], text, len(b)-start+len(body)+len(wire.End))
 		b = slices.Insert(b, start, header...)
@@ -56,7 +56,7 @@ func (c *conn) appendReceiptLocked(s *frontend.Segment, id []byte) {
 
 func (c *conn) appendHeartbeat(b []byte) []byte {
 	if c.web {
-		b = frontend.AppendWebSocketHeader(b, !c.srv.opt.BinaryFrames, len(wire.Heartbeat))
+		b = frontend.AppendWebSocketHeader(b, !c.srv.opt.WebBinaryFrames, len(wire.Heartbeat))
 	}
 	return append(b, wire.Heartbeat...)
 }

@@ -15,7 +15,6 @@
 package stomp
 
 import (
-	"cmp"
 	"log/slog"
 
 	"github.com/leveretmq/leveret/broker"
@@ -25,35 +24,17 @@ import (
 
 // Options configures the server. Broker and Logger are required. A zero value elsewhere selects the stated default.
 type Options struct {
+	// A client without a login header is refused if AnonymousUser is empty. AnonymousPassword replaces a missing
+	// passcode header.
+	Settings
+
 	Broker *broker.Broker
 	Logger *slog.Logger
 
-	// A client without a login header logs in as DefaultUser, or is refused if that is empty. DefaultPassword replaces
-	// a missing passcode header. RabbitMQ's default for both is "guest".
-	DefaultUser, DefaultPassword string
-	// CertificateLogin logs a client with a certificate, and without a login header, in as the user that
-	// CertificateName selects.
-	CertificateLogin bool
-	CertificateName  frontend.CertificateName
-	// ImplicitConnect logs a TCP client in with the defaults if its first frame is not CONNECT.
-	ImplicitConnect bool
-	HideServerInfo  bool // CONNECTED has no server header
-
-	VHost         string // for clients that send no host header; "/"
-	TopicExchange string // for /topic destinations; "amq.topic"
-	NackDiscards  bool   // a NACK without a requeue header discards: stomp.default_nack_requeue = false
-
-	MaxFrameBytes int // 4 MiB
-
-	// The next three apply to Server.WebAcceptor.
-	WebSocket    frontend.WebSocket
-	BinaryFrames bool // web_stomp.ws_frame = binary
-	// UseHTTPAuth ignores the login and passcode headers. A client logs in with the basic authentication of its
-	// upgrade request, or else as DefaultUser.
-	UseHTTPAuth bool
-
-	Timeouts   frontend.Timeouts
-	ReverseDNS bool
+	CertificateName frontend.CertificateName // see CertificateLogin
+	WebSocket       frontend.WebSocket       // for Server.WebAcceptor
+	Timeouts        frontend.Timeouts
+	ReverseDNS      bool
 }
 
 // Server is the STOMP front end of a node.
@@ -69,8 +50,7 @@ type Server struct {
 
 // New returns the front end.
 func New(opt Options) *Server {
-	opt.VHost, opt.TopicExchange = cmp.Or(opt.VHost, "/"), cmp.Or(opt.TopicExchange, "amq.topic")
-	opt.MaxFrameBytes = cmp.Or(opt.MaxFrameBytes, 4<<20)
+	opt.Settings = opt.WithDefaults()
 	s := &Server{opt: opt, topicExchange: []byte(opt.TopicExchange)}
 	s.auth.Mechanisms, s.auth.CertificateName = []string{"EXTERNAL"}, opt.CertificateName
 	s.Acceptor, s.WebAcceptor = s.newAcceptor("STOMP", false), s.newAcceptor("Web STOMP", true)

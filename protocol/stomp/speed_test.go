@@ -12,7 +12,7 @@ const roundMessages = 200
 // roundTrips returns a function that sends roundMessages messages to the client's own subscription, receives them and,
 // if they need it, acknowledges each.
 func roundTrips(t testing.TB, ack, headers string) func() {
-	c := startNode(t, Options{}).dial()
+	c := startNode(t, Settings{}).dial()
 	connected, err := c.Login()
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,7 @@ import (
 )
 
 func TestNoMessageFollowsTheReceiptOfUnsubscribe(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c := n.dial().Connect()
 		c.Do("SUBSCRIBE", "", "id:1", "destination:/queue/q")
 		frames := stomptest.NewFrame("SEND", "m", "destination:/queue/q", "receipt:send").Encode() +
@@ -28,7 +28,7 @@ func TestNoMessageFollowsTheReceiptOfUnsubscribe(t *testing.T) {
 }
 
 func TestUnsubscribeDeletesOnlyItsOwnQueue(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c := n.dial().Connect()
 		c.Do("SEND", "m", "destination:/queue/other")
 		for _, step := range []struct {
@@ -45,7 +45,7 @@ func TestUnsubscribeDeletesOnlyItsOwnQueue(t *testing.T) {
 }
 
 func TestQueueNameWithLineBreakIsRefused(t *testing.T) {
-	withNode(t, Options{}, func(t *testing.T, n *node) {
+	withNode(t, Settings{}, func(t *testing.T, n *node) {
 		c := n.dial().Connect()
 		for _, name := range []string{"a\nb", "ab\r"} {
 			c.Send("SEND", "m", "destination:/queue/"+name, "receipt:r")

@@ -55,7 +55,7 @@ const webConnect = "CONNECT\nlogin:guest\npasscode:guest\nheart-beat:0,1000\n\n\
 
 func TestWebSocketHasOneFramePerMessage(t *testing.T) {
 	for _, text := range []ws.OpCode{ws.OpText, ws.OpBinary} {
-		withNode(t, Options{BinaryFrames: text == ws.OpBinary}, func(t *testing.T, n *node) {
+		withNode(t, Settings{WebBinaryFrames: text == ws.OpBinary}, func(t *testing.T, n *node) {
 			c, large := dialWeb(t, n, ""), strings.Repeat("é", bufferBytes)
 			c.send(webConnect + "SUBSCRIBE\ndestina")
 			c.send("tion:q\nreceipt:r\n\n\x00SEND\ndestination:q\n\né\x00SEND\ndestination:q\n\n\xff\x00")
@@ -77,16 +77,16 @@ func TestWebSocketHasOneFramePerMessage(t *testing.T) {
 func TestWebSocketHTTPAuth(t *testing.T) {
 	const guest, wrong = "Authorization: Basic Z3Vlc3Q6Z3Vlc3Q=\r\n", "Authorization: Basic Z3Vlc3Q6eA==\r\n"
 	for _, tt := range []struct {
-		opt                  Options
+		opt                  Settings
 		header, frame, reply string
 	}{
-		{Options{UseHTTPAuth: true}, guest, "CONNECT\nlogin:other\n\n\x00", "CONNECTED"},
-		{Options{UseHTTPAuth: true}, wrong, webConnect, "ERROR"},
-		{Options{UseHTTPAuth: true}, "", webConnect, "ERROR"},
-		{Options{UseHTTPAuth: true, DefaultUser: "guest", DefaultPassword: "guest"}, "", webConnect, "CONNECTED"},
-		{Options{ImplicitConnect: true, DefaultUser: "guest", DefaultPassword: "guest"}, "", "ABORT\n\n\x00",
+		{Settings{WebHTTPAuth: true}, guest, "CONNECT\nlogin:other\n\n\x00", "CONNECTED"},
+		{Settings{WebHTTPAuth: true}, wrong, webConnect, "ERROR"},
+		{Settings{WebHTTPAuth: true}, "", webConnect, "ERROR"},
+		{Settings{WebHTTPAuth: true, AnonymousUser: "guest", AnonymousPassword: "guest"}, "", webConnect, "CONNECTED"},
+		{Settings{ImplicitConnect: true, AnonymousUser: "guest", AnonymousPassword: "guest"}, "", "ABORT\n\n\x00",
 			"ERROR\nmessage:Illegal command"},
-		{Options{}, guest, "CONNECT\n\n\x00", "ERROR"},
+		{Settings{}, guest, "CONNECT\n\n\x00", "ERROR"},
 	} {
 		withNode(t, tt.opt, func(t *testing.T, n *node) {
 			c := dialWeb(t, n, tt.header)

@@ -16,6 +16,8 @@ type Address = frontend.Address
 
 // Options configures a Server. A zero value means RabbitMQ's default.
 type Options struct {
+	Settings
+
 	Broker   *broker.Broker           // required; it also sets max_message_size
 	Logger   *slog.Logger             // nil means slog.Default
 	Counters *frontend.StreamCounters // of the Registry; nil if they are not read
@@ -37,28 +39,20 @@ type Options struct {
 	// address for that node, because any node serves any stream.
 	NodeAddress func(node string, tls bool) (Address, bool)
 
-	// FrameMax is the frame size that the server proposes. 0 means 1 MiB, and a negative value
-	// proposes no limit.
-	FrameMax int
 	// InitialFrameMax limits a frame before the connection is open. Values below 8 KiB mean 8 KiB.
 	InitialFrameMax uint32
-	// Heartbeat is the interval that the server proposes, in whole seconds. 0 means 60 s, and a
-	// negative value proposes no heartbeats.
-	Heartbeat time.Duration
-	Timeouts  frontend.Timeouts
+	Timeouts        frontend.Timeouts
 	// RequestTimeout is how long a client has to respond to ConsumerUpdate. 0 means 60 s.
 	RequestTimeout time.Duration
 	// ReverseDNS looks up the host name of each client, for the management API and the CLI tools.
 	ReverseDNS bool
-	// Sendfile is "always" or "never". Any other value lets the server decide for each client.
-	Sendfile string
 }
 
 // defaults replaces zero values.
 func (o *Options) defaults() {
 	o.Logger = cmp.Or(o.Logger, slog.Default())
-	o.FrameMax = min(max(cmp.Or(o.FrameMax, defaultFrameMax), 0), maxEntryBytes)
-	o.Heartbeat = max(cmp.Or(o.Heartbeat, 60*time.Second), 0)
+	o.Settings = o.WithDefaults()
+	o.FrameMax, o.Heartbeat = min(max(o.FrameMax, 0), maxEntryBytes), max(o.Heartbeat, 0)
 	o.Timeouts.Abandoned = -1 // the client's next connection needs its publisher names and its place in consumer groups
 	o.RequestTimeout = cmp.Or(o.RequestTimeout, 60*time.Second)
 	o.AnonymousUser, o.AnonymousPassword = cmp.Or(o.AnonymousUser, "guest"), cmp.Or(o.AnonymousPassword, "guest")

@@ -77,7 +77,7 @@ func TestWebSocketClients(t *testing.T) {
 	for _, c := range []struct {
 		protocol, library, scenarios string
 		addrs                        []string
-	}{{"mqtt", "mqtt", "8", n.server.WebMQTTAddrs()}, {"stomp", "StompJs", "6", n.server.WebSTOMPAddrs()}} {
+	}{{"mqtt", "mqtt", "8", n.server.Addrs("http/web-mqtt")}, {"stomp", "StompJs", "6", n.server.Addrs("http/web-stomp")}} {
 		prelude := func(url string) string {
 			return fmt.Sprintf(`const { connect, scenarios } = await import("./%s-scenarios.js")
 				const dial = options => connect(%s, %q, options)`, c.protocol, c.library, url)

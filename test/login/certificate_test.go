@@ -11,6 +11,7 @@ import (
 	client "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -21,7 +22,7 @@ func TestClientCertificateWithHTTPBackend(t *testing.T) {
 	web, a := newAuthService(t, allowAll), servertest.NewAuthority(t, "ca")
 	o := server.Options{Listeners: []server.Listener{{Addr: "127.0.0.1:0", TLS: true}},
 		Logins:   login.Options{Backends: onlyBackend("http"), HTTP: web.options()},
-		Protocol: amqp.Options{Mechanisms: []string{"EXTERNAL"}, CertificateName: amqp.CertificateName{From: "common_name"}}}
+		Protocol: amqp.Options{Mechanisms: []string{"EXTERNAL"}, CertificateName: frontend.CertificateName{From: "common_name"}}}
 	o.TLS = server.TLS{CAFile: a.File, VerifyPeer: true, RequirePeer: true, Depth: 1}
 	o.TLS.CertFile, o.TLS.KeyFile = a.Issue("server", x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	s := startNode(t, o)

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
@@ -143,7 +143,7 @@ func TestBrowserCredentialsNeedTrustedOrigin(t *testing.T) {
 
 func TestCertificateLoginOverMQTTAndSTOMP(t *testing.T) {
 	t.Parallel()
-	ca, commonName := servertest.NewAuthority(t, "ca"), amqp.CertificateName{From: "common_name"}
+	ca, commonName := servertest.NewAuthority(t, "ca"), frontend.CertificateName{From: "common_name"}
 	o := server.Options{TLS: server.TLS{CAFile: ca.File, VerifyPeer: true, Depth: 1}}
 	o.TLS.CertFile, o.TLS.KeyFile = ca.Issue("server", x509.Certificate{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}})
 	o.Protocol.CertificateName, o.MQTT.CertificateClientID = commonName, &commonName

@@ -299,7 +299,7 @@ func testAMQP10Logins(t *testing.T) {
 	n.addUser("app", "", ".*", ".*", ".*")
 	n.addUser("CN=app", "", ".*", ".*", ".*")
 	n.addUser("pol", "policymaker", ".*", ".*", ".*")
-	plain, secure := n.Addrs()[0], n.Addrs()[1]
+	plain, secure := n.Addrs("amqp")[0], n.Addrs("amqp")[1]
 	files := "?cacertfile=" + ca.File + "&certfile=" + cert + "&keyfile=" + key
 	for _, c := range [][4]string{
 		{"guest", "amqp://" + plain, "running", ""},

@@ -35,7 +35,7 @@ func testTLSDefaults(t *testing.T) {
 	})
 	peer.addUser("app", "", ".*", ".*", ".*")
 	const keys = `"src-queue":"a","dest-queue":"b"`
-	uri := "amqps://app:app@" + peer.Addrs()[1]
+	uri := "amqps://app:app@" + peer.Addrs("amqp")[1]
 	for _, c := range []struct {
 		defaults             server.LinkTLS
 		query, state, reason string

@@ -333,7 +333,7 @@ func testStatusShowsTheRealErrorWithoutPasswords(t *testing.T) {
 	})
 	n.call("PUT", "users/app", `{"password":"s3cret","tags":""}`)
 	n.call("PUT", "permissions/%2F/app", `{"configure":".*","write":".*","read":".*"}`)
-	_, port, _ := net.SplitHostPort(n.Addrs()[1])
+	_, port, _ := net.SplitHostPort(n.Addrs("amqp")[1])
 	secure := "amqps://app:s3cret@localhost:" + port
 	for _, c := range [][3]string{
 		{"amqp://guest:s3cret@" + n.Addr(), "failed", "403 ACCESS_REFUSED"},

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
@@ -22,14 +22,14 @@ type MQTT struct {
 	Listeners
 	server server.MQTT // see ApplyProtocols
 
-	clientID        amqp.CertificateName // an empty From allows any client ID
-	sessionExpiry   uint32               // seconds
-	subscriptionTTL *uint32              // seconds; see finishMQTT
-	invalid         bool                 // see keepClosed
+	clientID        frontend.CertificateName // an empty From allows any client ID
+	sessionExpiry   uint32                   // seconds
+	subscriptionTTL *uint32                  // seconds; see finishMQTT
+	invalid         bool                     // see keepClosed
 }
 
 func defaultMQTT() MQTT {
-	return MQTT{clientID: amqp.CertificateName{SANType: "dns"}, sessionExpiry: mqttNeverExpires,
+	return MQTT{clientID: frontend.CertificateName{SANType: "dns"}, sessionExpiry: mqttNeverExpires,
 		server: server.MQTT{LoginTimeout: 10 * time.Second, VHost: "/", Exchange: "amq.topic", Prefetch: 10,
 			MailboxLimit: 200, TopicAliasMaximum: 16, MaxSubscriptions: 50_000, MaxSubscriptionsPerVHost: 5_000_000,
 			MaxRetainedMessages: 1_000_000, MaxRetainedBytes: 1 << 30, MaxSessionBytes: 1 << 30,

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -69,7 +69,7 @@ mqtt.max_session_expiry_interval_seconds = infinity
 mqtt.max_packet_size_unauthenticated = 600
 mqtt.max_packet_size_authenticated = 536870912`)
 	want := MQTT{Listeners: Listeners{TCP: []string{"127.0.0.1:1884"}, sockets: server.Sockets{Proxy: true}},
-		clientID:      amqp.CertificateName{From: "subject_alternative_name", SANType: "uri", SANIndex: 1},
+		clientID:      frontend.CertificateName{From: "subject_alternative_name", SANType: "uri", SANIndex: 1},
 		sessionExpiry: mqttNeverExpires,
 		server: server.MQTT{MaxConnections: 9, RefuseAnonymous: true, CertificateLogin: true, StayConnected: true,
 			LoginTimeout: 2 * time.Second, VHost: "iot", Exchange: "devices", Sparkplug: true, StrictTopics: true,

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
-	"github.com/leveretmq/leveret/server"
 )
 
 // This file has the outputs that send one message per record: syslog and journald.
@@ -94,7 +94,7 @@ func newSyslogWriter(o config.Syslog) (*messageWriter, error) {
 	case "udp":
 		w.frame = func(m []byte) []byte { return m }
 	case "tls", "ssl":
-		c, err := server.TLS(o.TLS).ClientConfig()
+		c, err := certs.TLS(o.TLS).ClientConfig()
 		if err != nil {
 			return nil, err
 		}

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
-	"github.com/leveretmq/leveret/server"
 )
 
 // changePlugins implements `leveret plugins enable`, disable and set. It also works while the broker is stopped.
@@ -41,7 +40,7 @@ func (n *node) changePlugins(ctx context.Context, c config.PluginChange) (out co
 
 // applyPlugins switches to the plugins of o. An error means that a plugin is enabled, but one of its listeners could
 // not open.
-func (n *node) applyPlugins(ctx context.Context, o config.Options) error {
+func (n *node) applyPlugins(ctx context.Context, o config.Options) (err error) {
 	o.Plugins = slices.DeleteFunc(slices.Clone(o.Plugins),
 		func(name string) bool { return slices.Contains(n.suspendedPlugins, name) })
 	before := n.options.Plugins
@@ -53,7 +52,12 @@ func (n *node) applyPlugins(ctx context.Context, o config.Options) error {
 	n.server.SetPlugins(o.Plugins, eventVHost(o))
 	links := linkOptions(o)
 	n.server.SetLinkPlugins(links.Shovel, links.Federation)
-	return switchProtocols(ctx, n.server, before, o.Plugins)
+	for _, name := range config.ConfigurablePlugins {
+		if enabled := config.PluginEnabled(o.Plugins, name); enabled != config.PluginEnabled(before, name) {
+			err = errors.Join(err, withListenerHint(n.server.SwitchListeners(ctx, name, enabled)))
+		}
+	}
+	return err
 }
 
 // rememberPlugins logs where the plugins differ from the configuration, and records that configuration.
@@ -64,29 +68,4 @@ func (n *node) rememberPlugins() {
 	if err := n.options.PluginSources.Remember(); err != nil {
 		n.logger.Warn(err.Error())
 	}
-}
-
-// switchProtocols opens and closes the listeners of the protocol plugins that differ between two lists
-// of enabled plugins.
-func switchProtocols(ctx context.Context, s *server.Server, before, after []string) (err error) {
-	for _, p := range []struct {
-		plugin  string
-		enable  func(context.Context) error
-		disable func()
-	}{
-		{config.StreamPlugin, s.EnableStream, s.DisableStream},
-		{config.KafkaPlugin, s.EnableKafka, s.DisableKafka},
-		{config.MQTTPlugin, s.EnableMQTT, s.DisableMQTT},
-		{config.WebMQTTPlugin, s.EnableWebMQTT, s.DisableWebMQTT},
-		{config.STOMPPlugin, s.EnableSTOMP, s.DisableSTOMP},
-		{config.WebSTOMPPlugin, s.EnableWebSTOMP, s.DisableWebSTOMP},
-	} {
-		switch was, is := config.PluginEnabled(before, p.plugin), config.PluginEnabled(after, p.plugin); {
-		case is && !was:
-			err = errors.Join(err, withListenerHint(p.enable(ctx)))
-		case was && !is:
-			p.disable()
-		}
-	}
-	return err
 }

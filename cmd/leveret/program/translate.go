@@ -18,6 +18,7 @@ import (
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 )
@@ -197,7 +198,7 @@ func amqpOptions(o config.Options) amqp.Options {
 			User:     o.Login.AnonymousUser,
 			Password: o.Login.AnonymousPassword,
 		},
-		CertificateName: amqp.CertificateName{
+		CertificateName: frontend.CertificateName{
 			From:     o.Login.CertLoginFrom,
 			SANType:  o.Login.SANType,
 			SANIndex: o.Login.SANIndex,

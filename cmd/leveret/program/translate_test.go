@@ -15,6 +15,7 @@ import (
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 )
@@ -73,7 +74,7 @@ func TestServerOptions(t *testing.T) {
 		{"EXTERNAL", "auth_mechanisms.1 = EXTERNAL\nssl_cert_login_from = subject_alternative_name\nssl_cert_login_san_type = email\nssl_cert_login_san_index = 1", nil,
 			func(o server.Options) any { return []any{o.Protocol.Mechanisms, o.Protocol.CertificateName} },
 			[]any{[]string{"EXTERNAL"},
-				amqp.CertificateName{From: "subject_alternative_name", SANType: "email", SANIndex: 1}}},
+				frontend.CertificateName{From: "subject_alternative_name", SANType: "email", SANIndex: 1}}},
 		{"ANONYMOUS", "compatibility = 4.3\nauth_mechanisms.1 = ANONYMOUS\nanonymous_login_user = a\nanonymous_login_pass = b", nil,
 			func(o server.Options) any { return []any{o.Protocol.Mechanisms, o.Protocol.Anonymous} },
 			[]any{[]string{"ANONYMOUS"}, amqp.Anonymous{User: "a", Password: "b"}}},
@@ -286,7 +287,7 @@ func TestMQTTAndSTOMPLoginSettings(t *testing.T) {
 		"web_mqtt.allow_origins.1", "https://a.example", "web_stomp.allow_origins.1", "https://b.example")
 	got := []any{o.MQTT.RefuseAnonymous, o.STOMP.RefuseAnonymous, o.MQTT.CertificateClientID, o.WebMQTT.AllowOrigins,
 		o.WebSTOMP.AllowOrigins}
-	want := []any{true, true, &amqp.CertificateName{From: "subject_alternative_name", SANType: "uri"},
+	want := []any{true, true, &frontend.CertificateName{From: "subject_alternative_name", SANType: "uri"},
 		[]string{"https://a.example"}, []string{"https://b.example"}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -240,7 +240,7 @@ func TestTLSGroupsAndResumption(t *testing.T) {
 		n := startTuned(t, fmt.Sprintf("listeners.ssl.1 = 127.0.0.1:0\nssl_options.certfile = %s\nssl_options.keyfile = %s\n"+
 			"ssl_options.supported_groups.1 = secp384r1mlkem1024\n"+
 			"ssl_options.reuse_sessions = %t", cert, key, reuse))
-		c, err := tls.Dial("tcp", n.Addrs()[1], &tls.Config{RootCAs: a.Pool()})
+		c, err := tls.Dial("tcp", n.Addrs("amqp")[1], &tls.Config{RootCAs: a.Pool()})
 		n.check(err)
 		if group := c.ConnectionState().CurveID; group != tls.SecP384r1MLKEM1024 {
 			t.Errorf("TLS 1.3 used %v", group)
@@ -250,7 +250,7 @@ func TestTLSGroupsAndResumption(t *testing.T) {
 		o := &tls.Config{RootCAs: a.Pool(), ClientSessionCache: tls.NewLRUClientSessionCache(1),
 			MaxVersion: tls.VersionTLS12}
 		for _, resumes := range []bool{false, reuse} {
-			c, err := tls.Dial("tcp", n.Addrs()[1], o)
+			c, err := tls.Dial("tcp", n.Addrs("amqp")[1], o)
 			n.check(err)
 			if s := c.ConnectionState(); s.DidResume != resumes {
 				t.Errorf("reuse_sessions %t: resumed %t", reuse, s.DidResume)

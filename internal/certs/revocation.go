@@ -1,4 +1,4 @@
-package server
+package certs
 
 import (
 	"bytes"
@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/lazyregexp"
-	"github.com/leveretmq/leveret/mgmt"
 )
 
 const (
@@ -39,7 +38,7 @@ type revocationChecker struct {
 
 	mu          sync.Mutex // guards the fields below, but not the values of the maps
 	files, urls map[string]*crlSource
-	logged      []mgmt.ConfigProblem
+	logged      []Problem
 }
 
 // crlSource caches the CRLs of one file or URL.
@@ -90,21 +89,12 @@ func (r *revocationChecker) inherit(old *revocationChecker) {
 	}
 }
 
+// Problem describes a revocation list that cannot be used, and the next step.
+type Problem struct{ Origin, Text, Fix string }
+
 // RevocationProblems reads the files in RevocationDirs, and describes those that cannot be read, verified or used. It
 // downloads nothing.
-func (o TLS) RevocationProblems() []mgmt.ConfigProblem { return o.revocationChecker(nil).problems() }
-
-// revocationProblems returns the current problems of the lists of all listeners.
-func (s *Server) revocationProblems() (all []mgmt.ConfigProblem) {
-	for _, certs := range s.allCertificates() {
-		for _, p := range certs.checker.Load().problems() {
-			if !slices.Contains(all, p) {
-				all = append(all, p)
-			}
-		}
-	}
-	return all
-}
+func (o TLS) RevocationProblems() []Problem { return o.revocationChecker(nil).problems() }
 
 // check returns an error unless at least one of the client's verified chains passes.
 func (r *revocationChecker) check(s tls.ConnectionState) (err error) {
@@ -319,7 +309,7 @@ func download(address string, timeout time.Duration) ([]byte, error) {
 }
 
 // problems describes the files and the downloads that cannot be used. r may be nil.
-func (r *revocationChecker) problems() []mgmt.ConfigProblem {
+func (r *revocationChecker) problems() []Problem {
 	if r == nil {
 		return nil
 	}
@@ -327,7 +317,7 @@ func (r *revocationChecker) problems() []mgmt.ConfigProblem {
 }
 
 // report returns the problems of the local files and of the latest downloads, and logs those that are new.
-func (r *revocationChecker) report(local []*crlContent) (all []mgmt.ConfigProblem) {
+func (r *revocationChecker) report(local []*crlContent) (all []Problem) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	contents := slices.Clone(local)
@@ -356,7 +346,7 @@ func (r *revocationChecker) report(local []*crlContent) (all []mgmt.ConfigProble
 }
 
 // describe returns the first problem of a source, or the zero value. usable are the lists of all sources.
-func (r *revocationChecker) describe(content *crlContent, usable []*crl) mgmt.ConfigProblem {
+func (r *revocationChecker) describe(content *crlContent, usable []*crl) Problem {
 	const refused = ", so client certificates that no other list covers are refused"
 	missing := refused
 	if r.mode == "best_effort" {
@@ -364,10 +354,10 @@ func (r *revocationChecker) describe(content *crlContent, usable []*crl) mgmt.Co
 	}
 	switch {
 	case content.unreachable:
-		return mgmt.ConfigProblem{Text: "cannot be downloaded" + missing + ": " + content.err.Error(),
+		return Problem{Text: "cannot be downloaded" + missing + ": " + content.err.Error(),
 			Fix: "make the URL reachable, or put the list in a directory of crl_sources"}
 	case content.err != nil:
-		return mgmt.ConfigProblem{Text: "cannot be read" + refused + ": " + content.err.Error(),
+		return Problem{Text: "cannot be read" + refused + ": " + content.err.Error(),
 			Fix: "replace or remove the list"}
 	}
 	now := content.fetched // a download is repeated only when a client needs it
@@ -383,16 +373,16 @@ func (r *revocationChecker) describe(content *crlContent, usable []*crl) mgmt.Co
 		}
 		switch err := l.fault(); {
 		case err != nil:
-			return mgmt.ConfigProblem{Text: "cannot be used" + refused + ": " + err.Error(),
+			return Problem{Text: "cannot be used" + refused + ": " + err.Error(),
 				Fix: "replace it with a list that " + l.Issuer.String() + " has signed"}
 		case !slices.ContainsFunc(usable, replaces):
-			return mgmt.ConfigProblem{Text: "is valid only from " + l.ThisUpdate.Format(time.RFC3339) + " to " +
+			return Problem{Text: "is valid only from " + l.ThisUpdate.Format(time.RFC3339) + " to " +
 				l.NextUpdate.Format(time.RFC3339) + missing, Fix: "publish a current list, or correct the clock"}
 		case needsDelta && l.base == nil && l.isCurrent(now) && (r.fetchTimeout == 0 || !content.fetched.IsZero()) &&
 			!slices.ContainsFunc(usable, func(delta *crl) bool { return delta.updates(l, now) }):
-			return mgmt.ConfigProblem{Text: "lacks the current delta list that it announces" + missing,
+			return Problem{Text: "lacks the current delta list that it announces" + missing,
 				Fix: "put the delta list in a directory of crl_sources, or serve it over HTTP"}
 		}
 	}
-	return mgmt.ConfigProblem{}
+	return Problem{}
 }

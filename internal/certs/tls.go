@@ -1,8 +1,9 @@
-package server
+// Package certs loads the certificates, keys and revocation lists of TLS connections, and reloads them when their
+// files change.
+package certs
 
 import (
 	"bytes"
-	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
@@ -60,9 +61,15 @@ type TLS struct {
 	NoResumption bool
 }
 
+// Check returns the error with which a listener would fail to load the files.
+func (o TLS) Check() error {
+	_, err := o.config(o.revocationChecker(nil))
+	return err
+}
+
 // config reads the files and returns the configuration for crypto/tls. checker is nil if no CRLs are checked.
 func (o TLS) config(checker *revocationChecker) (*tls.Config, error) {
-	cert, err := o.certificate()
+	cert, err := o.Certificate()
 	if err != nil {
 		return nil, fmt.Errorf("TLS certificate: %w", err)
 	}
@@ -72,7 +79,7 @@ func (o TLS) config(checker *revocationChecker) (*tls.Config, error) {
 		return c, nil
 	}
 	if o.CAFile != "" {
-		if c.ClientCAs, err = loadCertPool(o.CAFile); err != nil {
+		if c.ClientCAs, err = LoadPool(o.CAFile); err != nil {
 			return nil, fmt.Errorf("TLS CA certificates: %w", err)
 		}
 	}
@@ -102,7 +109,8 @@ func readPEM(name string) ([]byte, error) {
 	return bytes.TrimPrefix(text, []byte("\ufeff")), err
 }
 
-func (o TLS) certificate() (tls.Certificate, error) {
+// Certificate loads CertFile and KeyFile.
+func (o TLS) Certificate() (tls.Certificate, error) {
 	cert, err := readPEM(o.CertFile)
 	if err != nil {
 		return tls.Certificate{}, err
@@ -154,7 +162,8 @@ func findIssuer(c *x509.Certificate, text []byte) (found *x509.Certificate) {
 	return found
 }
 
-func loadCertPool(name string) (*x509.CertPool, error) {
+// LoadPool reads a file of CA certificates.
+func LoadPool(name string) (*x509.CertPool, error) {
 	text, err := readPEM(name)
 	if err != nil {
 		return nil, err
@@ -180,30 +189,37 @@ func (o TLS) checkDepth(s tls.ConnectionState) error {
 	return fmt.Errorf("certificate chain has more than %d intermediate certificates", o.Depth)
 }
 
-// reloadableTLS is a listener's TLS configuration. It is reloaded when its files change, and each
+// Reloadable is a listener's TLS configuration. It is reloaded when its files change, and each
 // new connection uses the latest version.
-type reloadableTLS struct {
-	opt     TLS
-	logger  *slog.Logger
+type Reloadable struct {
+	TLS    TLS
+	Logger *slog.Logger
+
 	current atomic.Pointer[tls.Config]
 	checker atomic.Pointer[revocationChecker] // of current; may be nil
 	loadMu  sync.Mutex
 	loaded  tlsFileVersions // the file versions at the last load; guarded by loadMu
 }
 
-// load reads the files. If that fails, the current configuration stays in use.
-func (r *reloadableTLS) load() error {
+// Loaded reports whether Load has ever succeeded.
+func (r *Reloadable) Loaded() bool { return r.current.Load() != nil }
+
+// Problems describes the revocation lists that cannot be used now.
+func (r *Reloadable) Problems() []Problem { return r.checker.Load().problems() }
+
+// Load reads the files. If that fails, the current configuration stays in use.
+func (r *Reloadable) Load() error {
 	r.loadMu.Lock()
 	defer r.loadMu.Unlock()
-	return r.loadFrom(r.opt.fileVersions())
+	return r.loadFrom(r.TLS.fileVersions())
 }
 
-// loadFrom implements load. versions must have been taken before the files are read, so that a
+// loadFrom implements Load. versions must have been taken before the files are read, so that a
 // concurrent change is noticed later. r.loadMu must be held.
-func (r *reloadableTLS) loadFrom(versions tlsFileVersions) error {
+func (r *Reloadable) loadFrom(versions tlsFileVersions) error {
 	r.loaded = versions
-	checker := r.opt.revocationChecker(r.logger)
-	c, err := r.opt.config(checker)
+	checker := r.TLS.revocationChecker(r.Logger)
+	c, err := r.TLS.config(checker)
 	if err == nil {
 		checker.inherit(r.checker.Load())
 		checker.problems() // logs them before the first client connects
@@ -215,14 +231,14 @@ func (r *reloadableTLS) loadFrom(versions tlsFileVersions) error {
 
 // latest returns the configuration for a new connection, and reloads it first if the files have
 // changed. As in RabbitMQ, a renewed certificate takes effect without a reload command.
-func (r *reloadableTLS) latest() *tls.Config {
+func (r *Reloadable) latest() *tls.Config {
 	if r.loadMu.TryLock() { // otherwise another connection is already checking
-		if versions := r.opt.fileVersions(); versions != r.loaded {
+		if versions := r.TLS.fileVersions(); versions != r.loaded {
 			if err := r.loadFrom(versions); err != nil {
-				r.logger.Warn("cannot reload the TLS certificate; keeping the previous one: "+err.Error(),
-					"file", r.opt.CertFile)
+				r.Logger.Warn("cannot reload the TLS certificate; keeping the previous one: "+err.Error(),
+					"file", r.TLS.CertFile)
 			} else {
-				r.logger.Info("TLS certificate reloaded; new connections will use it", "file", r.opt.CertFile)
+				r.Logger.Info("TLS certificate reloaded; new connections will use it", "file", r.TLS.CertFile)
 			}
 		}
 		r.loadMu.Unlock()
@@ -230,8 +246,8 @@ func (r *reloadableTLS) latest() *tls.Config {
 	return r.current.Load()
 }
 
-// config returns a configuration for tls.NewListener.
-func (r *reloadableTLS) config() *tls.Config {
+// Config returns a configuration for tls.NewListener.
+func (r *Reloadable) Config() *tls.Config {
 	return &tls.Config{GetConfigForClient: func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c := r.latest()
 		if c == nil {
@@ -259,33 +275,6 @@ func (o TLS) fileVersions() (all tlsFileVersions) {
 	return all
 }
 
-// Reload imports the configured definitions again and rereads the TLS certificates. New connections
-// use the new certificates, and existing connections are not affected. A file that has an error
-// changes nothing.
-func (s *Server) Reload(ctx context.Context) error {
-	err := s.importDefinitions(ctx)
-	for _, certs := range s.allCertificates() {
-		if certs.current.Load() != nil {
-			err = errors.Join(certs.load(), err)
-		}
-	}
-	return err
-}
-
-// allCertificates returns the TLS configuration of every kind of listener, whether or not it is loaded.
-func (s *Server) allCertificates() []*reloadableTLS {
-	all := []*reloadableTLS{&s.certs}
-	for _, p := range s.protocolPlugins() {
-		all = append(all, &p.certs)
-	}
-	for _, l := range s.web.listeners {
-		if l.certs != nil {
-			all = append(all, l.certs)
-		}
-	}
-	return all
-}
-
 // ClientConfig reads the files and returns the configuration for a connection to another server.
 // VerifyPeer, CAFile and Depth then apply to that server's certificate, and CertFile is an optional
 // client certificate. RequirePeer and the revocation options have no effect.
@@ -293,18 +282,40 @@ func (o TLS) ClientConfig() (*tls.Config, error) {
 	c := &tls.Config{InsecureSkipVerify: !o.VerifyPeer, MinVersion: o.MinVersion, MaxVersion: o.MaxVersion,
 		CipherSuites: o.Ciphers, CurvePreferences: o.Groups, VerifyConnection: o.checkDepth}
 	if o.CAFile != "" {
-		pool, err := loadCertPool(o.CAFile)
+		pool, err := LoadPool(o.CAFile)
 		if err != nil {
 			return nil, fmt.Errorf("CA certificates: %w", err)
 		}
 		c.RootCAs = pool
 	}
 	if o.CertFile != "" {
-		cert, err := o.certificate()
+		cert, err := o.Certificate()
 		if err != nil {
 			return nil, fmt.Errorf("client certificate: %w", err)
 		}
 		c.Certificates = []tls.Certificate{cert}
 	}
 	return c, nil
+}
+
+// Expiry returns the certificate's expiry time, or the zero time if there is no certificate. r may
+// be nil.
+func (r *Reloadable) Expiry() time.Time {
+	if cert := r.Leaf(); cert != nil {
+		return cert.NotAfter
+	}
+	return time.Time{}
+}
+
+// Leaf returns the listener's own certificate, or nil if there is none. r may be nil.
+func (r *Reloadable) Leaf() *x509.Certificate {
+	if r == nil || !r.Loaded() {
+		return nil
+	}
+	c := r.latest()
+	if c == nil || len(c.Certificates) == 0 || len(c.Certificates[0].Certificate) == 0 {
+		return nil
+	}
+	cert, _ := x509.ParseCertificate(c.Certificates[0].Certificate[0]) // nil after an error
+	return cert
 }
