@@ -23,7 +23,7 @@ func (a *streamArchive) exportFile() (time.Duration, error) {
 		return untilWoken, nil
 	}
 	from := s.export.next()
-	if start := a.store.Status().Start; (start > from || !s.hasExport) && a.invalid == nil && a.n.meta.Upgraded() {
+	if start := a.store.Status().Start; (start > from || !s.hasExport) && a.invalid == nil {
 		return again, a.skipTo(start) // needs no store, so a gap shows during the outage that causes it
 	}
 	b, err := a.n.bucket(policy.Export)
@@ -99,7 +99,7 @@ func (n *Node) FlushExport(id, limit uint64) (end, waiting uint64, err error) {
 	switch f := a.failures[OpExport]; {
 	case waiting == 0:
 	case !writable:
-		err = errors.New("the archive is read-only, or a node is not upgraded; run leveret doctor")
+		err = errors.New("the archive is read-only; run leveret doctor")
 	case f != nil:
 		err = fmt.Errorf("the export has failed, and the node retries; run leveret doctor: %s", f.Error)
 	}

@@ -53,15 +53,11 @@ type Metadata interface {
 	Identity() string
 	// UsesStore reports whether a stream, or a tombstone, has a location in a store.
 	UsesStore(name string) bool
-	// Upgraded reports whether all nodes know the archive.
-	Upgraded() bool
-	// ReplicatesRefusals reports whether a new leader knows which publishes its predecessor has refused.
-	ReplicatesRefusals() bool
 	// Exists reports whether the stream with this queue ID is not deleted.
 	Exists(id uint64) bool
 	// OperatorLimit returns the max-length-bytes of that stream's operator policy, or nil.
 	OperatorLimit(id uint64) *int64
-	// Describe returns the manifest of that stream, or false if it is deleted or a node would not delete manifests.
+	// Describe returns the manifest of that stream, or false if it is deleted.
 	Describe(id uint64) (Manifest, bool)
 	// Register records a location of the stream with this queue ID. It fails if the stream is deleted.
 	Register(ctx context.Context, id uint64, l Location) error
@@ -146,7 +142,7 @@ func (n *Node) spawn(f func()) bool {
 }
 
 // writable reports whether objects may be written and deleted, and local copies given up.
-func (n *Node) writable() bool { return !n.meta.ReadOnly() && n.meta.Upgraded() }
+func (n *Node) writable() bool { return !n.meta.ReadOnly() }
 
 func (n *Node) bucket(name string) (*bucket, error) {
 	if b := n.buckets[name]; b != nil {

@@ -160,7 +160,6 @@ func (a *streamArchive) cannotWrite() bool {
 }
 
 func (a *streamArchive) setFull(full bool) {
-	full = full && a.n.meta.ReplicatesRefusals() // until then, the stream grows
 	if was := a.full.Swap(full); full && !was {
 		a.n.opt.Logger.Warn("a stream at its size limit refuses publishes until its oldest messages are archived "+
 			"and exported; run leveret doctor for the cause", "vhost", a.name.VHost, "stream", a.name.Stream)

@@ -91,10 +91,8 @@ type testStream struct {
 func (*testStream) ReadOnly() bool                                   { return false }
 func (*testStream) Resumed() Resumption                              { return "" }
 func (*testStream) Exists(uint64) bool                               { return true }
-func (*testStream) ReplicatesRefusals() bool                         { return false }
 func (*testStream) Describe(uint64) (Manifest, bool)                 { return Manifest{}, false }
 func (*testStream) Identity() string                                 { return "" }
-func (*testStream) Upgraded() bool                                   { return true }
 func (*testStream) Register(context.Context, uint64, Location) error { return nil }
 func (*testStream) Protect(context.Context, string) error            { return nil }
 func (*testStream) OperatorLimit(uint64) *int64                      { return nil }
@@ -301,12 +299,12 @@ func TestMinimumSizeIncludesTheArchive(t *testing.T) {
 	})
 }
 
-func TestStreamGrowsUntilRefusalsAreReplicated(t *testing.T) {
+func TestStreamThatAwaitsItsExportIsFull(t *testing.T) {
 	runStream(t, func(t *testing.T, s *testStream) {
 		s.lead(stream.ArchivePolicy{Export: "none", AwaitsExport: true, Total: archiveEverything.Local})
 		s.write(t, 3)
 		<-time.After(3 * storeGrace)
-		if status, _ := s.node.Stream(1); status.Full || status.Start > 0 {
+		if status, _ := s.node.Stream(1); !status.Full || status.Start > 0 {
 			t.Errorf("the status is %+v", status)
 		}
 	})

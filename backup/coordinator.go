@@ -16,7 +16,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/archive"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/persistence"
 )
@@ -39,9 +38,6 @@ func (s *Service) BackUpCluster(ctx context.Context, r Request, file io.Writer, 
 	store, _, err := s.resolve(r)
 	if err != nil {
 		return nil, err
-	}
-	if refusal := s.opt.Broker.Features.WhyNot(feature.ClusterBackup); refusal != "" {
-		return nil, errors.New(refusal)
 	}
 	ctx, leave, ok := s.enter(ctx)
 	if !ok {

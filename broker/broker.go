@@ -173,11 +173,11 @@ type Broker struct {
 	Parameters  *Parameters
 	Views       *Views
 
-	opt         Options
-	queueFormat func() int // queue.Options.Format, shared by all queues
-	memory      queue.MemoryPool
-	scheduler   *scheduler
-	limitGate   *limitGate
+	opt          Options
+	mixedCluster func() bool // for queue.Options, shared by all queues
+	memory       queue.MemoryPool
+	scheduler    *scheduler
+	limitGate    *limitGate
 
 	topology
 	// deletionMu is read-locked while a queue whose contents are deleted is still in the topology.
@@ -290,8 +290,8 @@ func (b *Broker) assemble() {
 	up := &updater{topology: top, opt: o, commits: b.commits, events: b.events,
 		undo: func(old []meta.Change) error { return b.applyChanges(old, fromRollback) }}
 	b.updates, b.Features = up, newFeatures(top, o, up)
-	b.queueFormat = func() int { return queueFormat(b.Features) }
 	b.Version = &ClusterVersion{b.Features}
+	b.mixedCluster = b.Version.MixedCluster
 	top.version = b.Version
 	b.Users = &Users{topology: top, opt: o, updates: up}
 	b.Auth = &Auth{topology: top, opt: o, updates: up, events: b.events, users: b.Users}
@@ -300,7 +300,7 @@ func (b *Broker) assemble() {
 	b.Replicas = &Replicas{topology: top, opt: o, updates: up, nodes: b.Nodes, placer: b.Placer, closing: b.closing}
 	b.StateQueues = &StateQueues{topology: top, opt: o, updates: up, nodes: b.Nodes,
 		placer: b.Placer, queues: b, tableWatchers: map[stateKey]func(string){}}
-	b.Archives = &Archives{topology: top, opt: o, updates: up, features: b.Features, nodes: b.Nodes}
+	b.Archives = &Archives{topology: top, opt: o, updates: up, nodes: b.Nodes}
 	b.Losses = &Losses{topology: top, opt: o, features: b.Features}
 	b.Links = &LinkStore{topology: top, opt: o, updates: up, limits: b.Limits, auth: b.Auth, nodes: b.Nodes,
 		features: b.Features, addRoute: b.addRoute, changed: make(chan struct{}, 1)}

@@ -29,17 +29,6 @@ func newFeatures(top *topology, opt *Options, updates *updater) *feature.Set {
 	return feature.NewSet(o)
 }
 
-// queueFormat returns the latest data format whose queue records all nodes know.
-func queueFormat(features *feature.Set) int {
-	switch {
-	case features.Supports(feature.Version8):
-		return 9
-	case features.Supports(feature.QueueRecords):
-		return 8
-	}
-	return 7
-}
-
 // featureUse is a queue argument or policy key that needs a cluster feature.
 type featureUse struct {
 	key   string

@@ -111,7 +111,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		Durable: def.Durable, Exclusive: def.Exclusive, AutoDelete: def.AutoDelete, Arguments: args,
 		Clock: b.opt.Clock, Scheduler: b.scheduler, Memory: &b.memory,
 		ConsumerTimeout: max(b.opt.ConsumerTimeout, 0), Rules: b.Compat.rules, BestEffort: b.Budgets.QoS0.of(def),
-		Format: b.queueFormat}
+		MixedCluster: b.mixedCluster}
 	b.Compat.quorum.apply(&o)
 	// After a failure, no message may overtake those that a lost leader or the client's old connection still holds.
 	o.SingleActive = b.opt.Cluster != nil && isMQTTPersistentQoS1(def)
@@ -121,7 +121,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	if args.Type == "stream" {
 		o.Retention = &queue.RetentionOptions{Archiver: b.Archives.node, Compactor: b.Compaction, Logger: b.opt.Logger,
 			SizeIsMinimum: b.vhosts[def.VHost].isSizedPartition(def.Name), Stale: b.limitGate.isStale,
-			Losses: b.Losses.keeperOf(def), Upgraded: func() bool { return !b.Version.MixedCluster() }}
+			Losses: b.Losses.keeperOf(def)}
 	}
 	b.StateQueues.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/archive"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/stream"
@@ -30,10 +29,9 @@ const (
 // Archives keeps the metadata of archived streams, and owns this node's archive.
 type Archives struct {
 	*topology
-	opt      *Options
-	updates  *updater
-	features *feature.Set
-	nodes    *Nodes
+	opt     *Options
+	updates *updater
+	nodes   *Nodes
 
 	node     *archive.Node
 	restored atomic.Bool // Options.Restored, until Suspend has stored it
@@ -144,10 +142,6 @@ func (ar *Archives) Resume(ctx context.Context, deleteUnknown bool) (resumed boo
 		}
 		var cs []meta.Change
 		if !deleteUnknown {
-			if !ar.features.Supports(feature.UnknownObjects) {
-				return nil, false, &Error{Kind: Refused, Text: "nodes of an earlier version would delete " +
-					"the archive's unknown objects; start and upgrade all nodes first"}
-			}
 			cs = archiveMetadata{ar}.dropRecords()
 		}
 		token := &meta.GlobalParameter{Name: archiveResumedParameter,
@@ -168,10 +162,7 @@ func (st *Stream) AttachArchive(ctx context.Context, r archive.AttachRequest) (s
 		return status, err
 	}
 	defer session.Close()
-	if err = session.OpenArchive(); err == nil && !r.DryRun {
-		err = st.b.Features.Require(ctx, feature.AttachedArchives)
-	}
-	if err != nil {
+	if err := session.OpenArchive(); err != nil {
 		return status, err
 	}
 	return st.b.Archives.node.Attach(st.id, stream.Name{VHost: st.session.vhost.name, Stream: st.name}, r)
@@ -241,7 +232,7 @@ func (m archiveMetadata) Describe(id uint64) (archive.Manifest, bool) {
 	d := archive.Manifest{Cluster: m.ar.nodes.ClusterName()}
 	m.ar.mu.RLock()
 	defer m.ar.mu.RUnlock()
-	if !m.exists(id) || !m.ar.features.Supports(feature.ArchiveManifests) {
+	if !m.exists(id) {
 		return d, false
 	}
 	q := m.ar.streams[id].ref.Load()
@@ -292,12 +283,6 @@ func (m archiveMetadata) UsesStore(name string) bool {
 	return slices.ContainsFunc(m.recordIDs(), func(id uint64) bool {
 		return slices.ContainsFunc(m.ar.record(id).Locations, func(l archive.Location) bool { return l.Store == name })
 	})
-}
-
-func (m archiveMetadata) Upgraded() bool { return m.ar.features.Supports(feature.Archive) }
-
-func (m archiveMetadata) ReplicatesRefusals() bool {
-	return m.ar.features.Supports(feature.ReplicatedRefusals)
 }
 
 // Register commits a change even if the record has the location, because that may not be committed.

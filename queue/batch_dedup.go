@@ -58,15 +58,12 @@ func (d *Deduplication) key(props []byte) string {
 }
 
 // newDedupKey gives a transient message a key of its own, so that it never replaces a persistent one. Even if q stores
-// it safely, its dead letter is transient. Replicated queues wait for the upgrade: an older leader would miss that key.
+// it safely, its dead letter is transient.
 func (q *Queue) newDedupKey(key string, m *Message) dedupKey {
 	k := dedupKey{Value: key, Republished: m.Republished || q.isReturningDeadLetter(m.Props)}
 	if !m.Persistent {
 		sum := sha256.Sum256([]byte(key)) // a prefix alone could collide with another message-id
-		k.Other = "~" + string(sum[:])
-		if !q.opt.Replicated || q.mayWriteFormat(8) {
-			k.Value, k.Other = k.Other, k.Value
-		}
+		k.Value, k.Other = "~"+string(sum[:]), key
 	}
 	return k
 }

@@ -21,8 +21,7 @@ func (q *Queue) logBuckets(w *workspace) {
 		return
 	}
 	j, summary := &work.journal, work.bucketSummary()
-	// If there are records, an earlier leader has seen that all nodes know them.
-	if len(q.work.buckets) == 0 && (summary == bucketState{} || !q.logged || !q.mayWriteFormat(8)) {
+	if len(q.work.buckets) == 0 && (summary == bucketState{} || !q.logged) {
 		j.changed, j.allChanged = nil, true
 		return
 	}

@@ -39,9 +39,15 @@ func TestCrashDoesNotExceedSlowRate(t *testing.T) {
 
 func TestUnloggedBucketsAreEmptiedOnce(t *testing.T) {
 	f, policy := newFixture(t, true, nil), oneMailPer(time.Hour)
-	f.q.opt.Format = func() int { return 7 }
 	f.setPolicy(policy)
-	equal(t, []any{f.mail("ann", "ann"), f.log.liveRefs()}, "[[ann] 1]")
+	equal(t, f.mail("ann", "ann"), "[ann]")
+	f.q.runPass(func(w *workspace) { // data format 7 has no such records
+		for hash := range f.q.work.buckets {
+			f.q.replaceBucket(w, hash, bucketState{})
+		}
+		f.q.state.work.journal.hasTicked = false
+	})
+	equal(t, f.log.liveRefs(), 1)
 	for range 2 {
 		f.recoverWith(policy, true)
 		equal(t, f.drain(), "[]")

@@ -56,8 +56,9 @@ type Options struct {
 	// ConsumerTimeout is how long a delivery may stay unacknowledged if neither the consumer's
 	// arguments nor the queue's settings set a timeout. 0 means no timeout.
 	ConsumerTimeout time.Duration
-	// Format returns the latest data format whose records all nodes know. nil means the current one.
-	Format func() int
+	// MixedCluster, unless nil, reports whether a node may not read the records of data format 9. It is called with the
+	// queue's mutex held.
+	MixedCluster func() bool
 	// BestEffort is nil unless publishers must not depend on the queue.
 	BestEffort *BestEffort
 }
@@ -373,4 +374,4 @@ func (q *Queue) CheckEquivalent(durable, autoDelete bool, received message.Table
 	return a.CheckEquivalent(q.opt.VHost, q.opt.Name, received)
 }
 
-func (q *Queue) mayWriteFormat(n int) bool { return q.opt.Format == nil || q.opt.Format() >= n }
+func (q *Queue) inMixedCluster() bool { return q.opt.MixedCluster != nil && q.opt.MixedCluster() }

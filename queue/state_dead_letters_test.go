@@ -247,22 +247,6 @@ func TestFullQueueTakesBackItsDeadLetters(t *testing.T) {
 	}
 }
 
-// An earlier version cannot say that it keeps a message, so it must get a refusal.
-func TestFullQueueTakesOverNothingDuringUpgrade(t *testing.T) {
-	for _, upgraded := range []bool{false, true} {
-		f := newFixture(t, true,
-			table("x-max-length", int32(0), "x-overflow", "reject-publish-dlx", "x-dead-letter-exchange", ""))
-		f.q.opt.Format = func() int { return map[bool]int{false: 7, true: 8}[upgraded] }
-		m, b := newMessage("m", true), NewBatch()
-		m.Republished = true
-		b.Publish(m, []*Queue{f.q})
-		b.Commit(f.log)
-		if accepted := len(b.Refused()) == 0; accepted != upgraded {
-			t.Errorf("upgraded: %t, accepted: %t", upgraded, accepted)
-		}
-	}
-}
-
 // Requests for an auto-delete can arrive late: from the scheduler, or when the last consumer's channel closes.
 func TestRedeclareRevokesDeferredAutoDelete(t *testing.T) {
 	for _, steps := range []string{"touch delete forward", "touch forward", "forward touch"} {

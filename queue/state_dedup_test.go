@@ -368,18 +368,6 @@ func TestPersistentMessageIsNoDuplicateOfTransient(t *testing.T) {
 	}
 }
 
-func TestTransientKeyDuringUpgrade(t *testing.T) {
-	f, upgraded := newDedupFixture(t), false
-	f.publishTransient("before the conversion", "c")
-	f.q.opt.Replicated, f.q.opt.Format = true, func() int { return map[bool]int{false: 7, true: 8}[upgraded] }
-	f.publishTransient("after it", "c")
-	f.publishTransient("1", "k")
-	equal(t, f.q.state.key(2), f.q.settings.Dedup.key(keyedMessage("", "k").Props)) // as an older leader looks it up
-	upgraded = true
-	f.publishTransient("2", "k")
-	equal(t, f.q.Stats().Ready, 2)
-}
-
 func (f *fixture) publishTransient(body string, key any) {
 	m := keyedMessage(body, key)
 	m.Persistent = false

@@ -15,7 +15,7 @@ const (
 	fullAbortPack = 2000
 	// manyLooseAborts are packed without waiting for a Tick.
 	manyLooseAborts = 256
-	// maxLooseAborts applies until the cluster is upgraded.
+	// maxLooseAborts applies in a mixed cluster.
 	maxLooseAborts = 1 << 18
 )
 
@@ -32,14 +32,14 @@ func setAbort(q *Queue, w *workspace, key stateKey, end uint64) {
 func (u *upkeep) admitAbort() error {
 	fits := func() bool { // each other stream can add only its open transactions before it gets here
 		u.count(u.q)
-		return !u.upgraded || u.q.opt.Memory.Quotas.Admits(quota.Aborts, u.q.opt.VHost, abortCost)
+		return u.q.inMixedCluster() || u.q.opt.Memory.Quotas.Admits(quota.Aborts, u.q.opt.VHost, abortCost)
 	}
 	loose := &u.lists[listAborts]
 	if loose.Len() >= manyLooseAborts || loose.Len() > 0 && !fits() {
 		u.packAborts(u.now)
 	}
 	switch count := loose.Len() + u.packedAborts; {
-	case count >= stream.MaxAborts || !u.upgraded && count >= maxLooseAborts:
+	case count >= stream.MaxAborts || u.q.inMixedCluster() && count >= maxLooseAborts:
 		return stream.ErrTransactionLimit
 	case count > 0 && !fits():
 		return stream.ErrProducerLimit
@@ -50,7 +50,7 @@ func (u *upkeep) admitAbort() error {
 // packAborts packs the aborts that were last extended until a time.
 func (u *upkeep) packAborts(until int64) {
 	next := func() *stateRecord { // a replica must see an abort before the end of its transaction
-		if r := u.due(listAborts, until); r != nil && !r.dirty && u.upgraded {
+		if r := u.due(listAborts, until); r != nil && !r.dirty && !u.q.inMixedCluster() {
 			return r
 		}
 		return nil

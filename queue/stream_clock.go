@@ -11,8 +11,8 @@ import (
 // that was far ahead date all later messages; see stream.MaxClockSkew.
 func (s *streamState) nextTime(q *Queue, w *workspace) int64 {
 	q.now(w)
-	now, last, upgraded := w.now.UnixMilli(), s.lastTime, q.opt.Retention.Upgraded
-	if now > 0 && last-now > stream.MaxClockSkew && (upgraded == nil || upgraded()) {
+	now, last := w.now.UnixMilli(), s.lastTime
+	if now > 0 && last-now > stream.MaxClockSkew && !q.inMixedCluster() {
 		return now
 	}
 	return max(now, last)

@@ -69,7 +69,6 @@ type producerLists struct {
 	vhost          string
 	dueAt          int64 // when upkeep needs a Tick, or noDeadline
 	keepUntil      int64 // see restoreGrace
-	upgraded       bool  // RetentionOptions.Upgraded has been true
 }
 
 type producerBytes struct{ producers, aborts int64 }
@@ -163,8 +162,7 @@ type upkeep struct {
 
 func newUpkeep(q *Queue, w *workspace) upkeep {
 	t, now := &q.stream.table, q.now(w)
-	l, isUpgraded := t.needProducers(), q.opt.Retention.Upgraded
-	l.upgraded = l.upgraded || isUpgraded == nil || isUpgraded()
+	l := t.needProducers()
 	l.dueAt = min(l.dueAt, now+int64(upkeepInterval)) // the lists may stay empty
 	return upkeep{l, q, t, now, w.now, maxUpkeepSteps}
 }
@@ -198,10 +196,10 @@ func (u *upkeep) isShort() bool {
 	return !u.fits(u.q.opt.Memory.Quotas.Used(quota.Producers, u.q.opt.VHost)/2 + 2*stateRecordCost)
 }
 
-// admit makes room for a new producer, and reports whether it fits. Until the cluster is upgraded, nothing can give
+// admit makes room for a new producer, and reports whether it fits. In a mixed cluster, nothing can give
 // way, so only the memory alarm limits the state.
 func (u *upkeep) admit() bool {
-	if !u.upgraded || !u.isShort() {
+	if u.q.inMixedCluster() || !u.isShort() {
 		return true
 	}
 	before := u.bytes.producers
@@ -285,7 +283,7 @@ func tickProducers(q *Queue, w *workspace) {
 	u.packAborts(u.ago(upkeepInterval))
 	u.forgetFinished(listReused, expired)
 	u.forgetFinished(listSingleUse, expired)
-	if u.upgraded {
+	if !u.q.inMixedCluster() {
 		u.trimSingleUse()
 		if u.pack(u.ago(packAfter)); u.isShort() {
 			u.giveWay()

@@ -246,7 +246,7 @@ func TestAWrongClockNeitherKeepsNorExpiresProducers(t *testing.T) {
 
 func TestAMixedClusterKeepsTheOldRecords(t *testing.T) {
 	f := newFilesFixture(t)
-	f.q.opt.Retention.Upgraded = func() bool { return false }
+	f.q.opt.MixedCluster = func() bool { return true }
 	s := f.connect()
 	equal(t, []any{s.transact(1, stream.MarkAbort), s.produce(2, 0, 0, 1)}, "[<nil> 1]")
 	f.pass(producerLifetime-time.Hour, time.Minute)

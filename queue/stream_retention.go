@@ -31,8 +31,6 @@ type RetentionOptions struct {
 	// Stale, unless nil, reports whether the node may have missed a change of the settings. Retention and compaction
 	// wait meanwhile. It is called with the queue's mutex held.
 	Stale func() bool
-	// Upgraded, unless nil, reports whether every node of the cluster has version 8. It is called like Stale.
-	Upgraded func() bool
 }
 
 func (o *RetentionOptions) isStale() bool { return o.Stale != nil && o.Stale() }

@@ -169,7 +169,7 @@ func (c *streamSession) Append(a *stream.Append, done func(error)) {
 			}
 			r := s.table.touch(key)
 			r.value = a.IDs[len(a.IDs)-1]
-			if s.table.producers.file(r, listNamed, q.now(w)); s.table.producers.upgraded {
+			if s.table.producers.file(r, listNamed, q.now(w)); !q.inMixedCluster() {
 				r.issued = w.now.UnixMilli()
 			}
 		}

@@ -218,7 +218,7 @@ func (c *streamSession) mark(w *workspace, m stream.Marker) error {
 		x.first = true
 	}
 	c.q.setTransaction(w, producer, transaction{number: m.Number, epoch: max(m.Epoch, x.epoch), open: begins,
-		first: x.first && u.upgraded, time: u.wall.UnixMilli(), abortedSeq: x.abortedSeq})
+		first: x.first && !u.q.inMixedCluster(), time: u.wall.UnixMilli(), abortedSeq: x.abortedSeq})
 	return nil
 }
 
@@ -257,7 +257,7 @@ func (u *upkeep) forgetAllBut(kept int, in producerList, until int64) {
 		}
 		u.drop(r)
 	}
-	if u.upgraded {
+	if !u.q.inMixedCluster() {
 		u.table.raise(forgottenKey, floor)
 	}
 }

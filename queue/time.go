@@ -63,7 +63,7 @@ func (t *timing) fromPastUnixMilli(ms int64) int64 {
 // noteLifetime adds to an attribute of q how long its message has left. The settings at a restart cannot tell: the
 // TTL may be the message's own, or that of an earlier policy. A message that is not due yet follows the wall clock.
 func (a *attribute) noteLifetime(q *Queue, now time.Time) {
-	if a.deadline != 0 && a.work.due <= now.UnixMilli() && q.mayWriteFormat(9) {
+	if a.deadline != 0 && a.work.due <= now.UnixMilli() && !q.inMixedCluster() {
 		a.lifetime = max(a.deadline-now.UnixMilli(), 1)
 	}
 }

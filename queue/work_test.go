@@ -102,7 +102,7 @@ func TestCancelRemovesMessagesParkedForTheirDueTime(t *testing.T) {
 
 func TestInvalidDueTimesStayReadyDuringAnUpgrade(t *testing.T) {
 	f := newFixture(t, true, table("x-schedule-header", "eta"))
-	f.q.opt.Format = func() int { return 8 }
+	f.q.opt.MixedCluster = func() bool { return true }
 	f.send("old", "eta", "tomorrow")
 	f.crashAndRecover()
 	f.send("new", "eta", "tomorrow")

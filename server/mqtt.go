@@ -56,7 +56,6 @@ func (s *Server) startClientIDs() {
 		s.clientIDs = takeover.New(takeover.Options{})
 		return
 	}
-	upgraded := func() bool { return !s.broker.Version.MixedCluster() }
 	peers := func() (up []string) {
 		for _, p := range s.clusterNode.Peers() {
 			if p.Up {
@@ -65,6 +64,7 @@ func (s *Server) startClientIDs() {
 		}
 		return up
 	}
-	s.clientIDs = takeover.New(takeover.Options{Transport: s.clusterNode, Upgraded: upgraded, Peers: peers})
+	s.clientIDs = takeover.New(takeover.Options{Transport: s.clusterNode, Peers: peers,
+		MixedCluster: s.broker.Version.MixedCluster})
 	s.clusterNode.Handle(takeover.Path, s.clientIDs)
 }

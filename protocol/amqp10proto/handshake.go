@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/message/convert"
@@ -186,10 +185,7 @@ func (c *conn) openVHost() error {
 	if err != nil {
 		return describe(err)
 	}
-	if err = c.srv.opt.Broker.Features.Require(c.srv.Acceptor.Context(), feature.NativeMessages); err == nil {
-		err = c.startFaults(session)
-	}
-	if err != nil {
+	if err := c.startFaults(session); err != nil {
 		session.Close()
 		return describe(err)
 	}

@@ -95,7 +95,7 @@ func (c *conn) createTopics(r *kmsg.CreateTopicsRequest) *kmsg.CreateTopicsRespo
 
 func (c *conn) describeCreated(result *kmsg.CreateTopicsResponseTopic, t broker.TopicSettings) {
 	result.NumPartitions, result.ReplicationFactor = int32(t.Partitions), int16(t.Replicas)
-	if found, exists := c.session.Topic(t.Name); exists && c.srv.showsTopicIDs() {
+	if found, exists := c.session.Topic(t.Name); exists {
 		result.TopicID = topicID(found)
 	}
 	if notice := creationNotice(t); notice != "" { // the response has no other field for it
@@ -157,9 +157,6 @@ func (c *conn) createTopic(t kmsg.CreateTopicsRequestTopic, validateOnly bool) (
 		topic.Replicas = 3
 	default:
 		topic.Replicas = factor
-	}
-	if err := c.checkUpgraded(); err != nil {
-		return made, err
 	}
 	if made, err = c.session.CreateTopic(topic); err != nil {
 		return made, topologyError(t.Topic, err)
@@ -231,9 +228,6 @@ func (c *conn) createPartitions(r *kmsg.CreatePartitionsRequest) *kmsg.CreatePar
 			return errManualAssignment
 		case added+more > maxPartitionsPerRequest:
 			return errTooManyPartitions
-		}
-		if err := c.checkUpgraded(); err != nil {
-			return err
 		}
 		if err := c.session.GrowTopic(t.Topic, int(t.Count), r.ValidateOnly); err != nil {
 			return topologyError(t.Topic, err)

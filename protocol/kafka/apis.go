@@ -59,9 +59,6 @@ func (c *conn) apiVersions(r *kmsg.ApiVersionsRequest) *kmsg.ApiVersionsResponse
 	resp, apis := kmsg.NewPtrApiVersionsResponse(), c.srv.apis
 	for _, key := range slices.Sorted(maps.Keys(apis)) {
 		a := apis[key]
-		if key == kmsg.Fetch && !c.srv.showsTopicIDs() {
-			a.max = firstFetchByID - 1
-		}
 		resp.ApiKeys = append(resp.ApiKeys,
 			kmsg.ApiVersionsResponseApiKey{ApiKey: int16(key), MinVersion: a.min, MaxVersion: a.max})
 	}

@@ -24,7 +24,6 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 	if r.IncludeClusterAuthorizedOperations {
 		resp.AuthorizedOperations = clusterOperations
 	}
-	showsIDs := c.srv.showsTopicIDs()
 	var replicated []replicatedPartition
 	defer func() { c.removeLagging(replicated) }()
 	describe := func(t broker.Topic) kmsg.MetadataResponseTopic {
@@ -35,9 +34,7 @@ func (c *conn) metadata(r *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 				replicated = append(replicated, replicatedPartition{st.ID(), p})
 			}
 		}
-		if showsIDs {
-			described.TopicID = topicID(t)
-		}
+		described.TopicID = topicID(t)
 		if r.IncludeTopicAuthorizedOperations {
 			described.AuthorizedOperations = c.topicOperations(t)
 		}

@@ -10,7 +10,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/queue/topicconfig"
 	"github.com/leveretmq/leveret/stream"
@@ -32,9 +31,6 @@ var (
 	errOldProduce = errorf(codeUnsupportedVersion,
 		"Produce versions below 3 are not supported; configure the client for Kafka 0.11 or later")
 	errInvalidAcks = errorf(codeInvalidRequiredAcks, "acks must be 0, 1 or all")
-	// The code is one that clients retry, because the condition also holds briefly while a node joins.
-	errNotUpgraded = errorf(codeNotEnoughReplicas,
-		"a cluster node runs a release that cannot store Kafka records, or has not connected yet; upgrade and start all nodes")
 )
 
 // pipeline holds the Produce requests of a connection that are not answered yet.
@@ -157,14 +153,6 @@ func (c *conn) checkProduce(r *kmsg.ProduceRequest) error {
 		return errOldProduce
 	case r.Acks < -1 || r.Acks > 1:
 		return errInvalidAcks
-	}
-	return c.checkUpgraded()
-}
-
-// checkUpgraded returns errNotUpgraded while a node of an older release may be in the cluster.
-func (c *conn) checkUpgraded() error {
-	if c.srv.opt.Broker.Features.WhyNot(feature.Kafka) != "" {
-		return errNotUpgraded
 	}
 	return nil
 }

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -66,10 +65,6 @@ func topicID(t broker.Topic) (id [16]byte) {
 
 // metadataID returns the broker.Topic.ID within a topic's UUID.
 func metadataID(id [16]byte) uint64 { return binary.BigEndian.Uint64(id[8:]) }
-
-// showsTopicIDs is false while a node may respond to Metadata without IDs. franz-go ignores such a response once it
-// knows an ID, and librdkafka 2.5 fetches by ID without having one.
-func (s *Server) showsTopicIDs() bool { return s.opt.Broker.Features.WhyNot(feature.TopicIDs) == "" }
 
 var errUnknownTopicID = errorf(codeUnknownTopicID, "no topic has this ID")
 

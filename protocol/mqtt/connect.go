@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
@@ -83,9 +82,6 @@ func (c *conn) connect(m *wire.Connect) error {
 	}
 	if err := c.login(m); err != nil {
 		return err
-	}
-	if err := opt.Broker.Features.Require(ctx, feature.MQTT); err != nil {
-		return wire.Errorf(wire.ServerUnavailable, "%v", err)
 	}
 	if c.expiry = min(m.SessionExpiry, *opt.MaxSessionExpiry); m.Version < wire.V5 && !m.CleanStart {
 		c.expiry = *opt.MaxSessionExpiry

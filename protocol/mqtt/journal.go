@@ -50,24 +50,14 @@ func (j *journal) put(key string, value []byte, effect func()) {
 	}
 }
 
-// hasJournal reports whether the session's exchanges outlive the connection. That can become true when a rolling
-// upgrade ends.
-func (c *conn) hasJournal() bool {
-	if c.journal == nil && c.outbound.persistent && c.record != nil && !c.record.IsDeferred() {
-		c.out.LockState()
-		c.journal = &journal{}
-		c.out.UnlockBuffered()
-	}
-	return c.journal != nil
-}
-
 // restoreJournal continues the exchanges of the session's earlier connections. It follows CONNACK.
 func (c *conn) restoreJournal(items []record.Item) {
-	if !c.hasJournal() {
+	if !c.outbound.persistent {
 		return
 	}
 	var searches []*storedSearch
 	c.out.LockState()
+	c.journal = &journal{}
 	for _, item := range items {
 		n, _ := strconv.ParseUint(item.Key[1:], 10, 64) // some kinds have no number
 		switch kind := item.Key[:1]; kind {

@@ -120,11 +120,8 @@ func (in *inbound) checksum(pub *wire.Publish) uint32 {
 // identify returns the ID of a QoS 2 message and, in a persistent session, its sequence. It may flush and wait.
 func (in *inbound) identify(pub *wire.Publish) (id uint64, seq queue.Sequence, err error) {
 	c := in.conn
-	if !c.hasJournal() {
-		if c.srv.opt.State.HasRecords() {
-			id = rand.Uint64()
-		}
-		return id, seq, nil
+	if c.journal == nil {
+		return rand.Uint64(), seq, nil
 	}
 	j, checksum := c.journal, in.checksum(pub)
 	c.out.LockState()

@@ -118,7 +118,7 @@ func (c *conn) checkSubscription(sub *wire.Subscription) (wire.Code, error) {
 		return 0, wire.Errorf(wire.ProtocolError, "a shared subscription cannot have the option No Local")
 	case len(sub.Filter) > topic.MaxBytes || len(c.srv.mapping.BindingKey(sub.Filter)) > topic.MaxBytes:
 		return wire.TopicFilterInvalid, nil
-	case c.outbound.persistent && (!c.hasJournal() || shared): // QoS 2 would tie a group's message to an offline member
+	case c.outbound.persistent && shared: // QoS 2 would tie a group's message to an offline member
 		sub.QoS = min(sub.QoS, 1)
 	}
 	return wire.Code(sub.QoS), nil

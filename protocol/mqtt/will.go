@@ -30,7 +30,7 @@ var (
 func (c *conn) willToStore(w *wire.Will) *record.Will {
 	publisher := c.broker.NewProtocolPublisher(c.protocol(), 1, nil)
 	defer publisher.Close()
-	m, err := c.convertWill(w, publisher, 0)
+	m, err := c.convertWill(w, publisher)
 	if err != nil {
 		return nil // as in RabbitMQ, the client is accepted; sendWill checks again, and logs the refusal
 	}
@@ -56,7 +56,7 @@ func (c *conn) sendWill(ctx context.Context, cause error, end *record.Call) {
 	case cause == errTakenOver && end.WillDelay > 0: // the session continues
 		return
 	}
-	hasRecord := c.record != nil && !c.record.IsDeferred()
+	hasRecord := c.record != nil
 	expires := c.broker.ExpiresAt()
 	expired := cause == frontend.ErrExpired || !expires.IsZero() && !time.Now().Before(expires)
 	if expired && hasRecord && c.willStored {
@@ -66,13 +66,12 @@ func (c *conn) sendWill(ctx context.Context, cause error, end *record.Call) {
 	c.broker.SetContext(ctx) // a shutdown has ended the context in which an authorization backend is asked
 	publisher := c.broker.NewProtocolPublisher(c.protocol(), 1, nil)
 	defer publisher.Close()
-	m, err := c.convertWill(c.will, publisher, 0)
+	m, err := c.convertWill(c.will, publisher)
 	switch waits := end.WillDelay > 0 || c.acceptor.Alarm() != ""; {
 	case err != nil:
 	case hasRecord && (waits || c.record.Check(ctx, ownerCheckTimeout) != nil):
 		end.PublishWill = true
 	case hasRecord && c.claim.IsOvertaken(ctx): // the will would follow the messages of the newer connection
-	case waits && c.delayWill(ctx, publisher, time.Duration(end.WillDelay)*time.Second):
 	default:
 		err = c.publishWill(ctx, publisher, m)
 		// The leader tries again until the unavailable queues have returned. QoS 0 forbids the possible duplicate.
@@ -91,25 +90,12 @@ func (c *conn) sendWill(ctx context.Context, cause error, end *record.Call) {
 	}
 }
 
-// delayWill stores the will of a connection that has no session record, and reports whether that has worked.
-func (c *conn) delayWill(ctx context.Context, publisher *broker.Publisher, delay time.Duration) bool {
-	m, err := c.convertWill(c.will, publisher, delay)
-	if err == nil {
-		err = c.srv.opt.State.DelayWill(ctx, c.client.vhost, c.client.id, state.Will{Content: m.Content,
-			Topic: string(c.will.Topic), Retain: c.will.Retain, Due: c.srv.opt.Broker.Now().Add(delay)})
-	}
-	if err != nil {
-		c.warn("cannot delay the will of an MQTT client; publishing it now", err)
-	}
-	return err == nil
-}
-
 // convertWill converts a will, and checks that the user may publish it.
-func (c *conn) convertWill(w *wire.Will, publisher *broker.Publisher, delay time.Duration) (*converted, error) {
+func (c *conn) convertWill(w *wire.Will, publisher *broker.Publisher) (*converted, error) {
 	m := &converted{}
 	from := convert.MQTT{QoS: w.QoS, Retain: w.Retain, Topic: w.Topic, Properties: w.Properties,
-		Arrived: c.srv.now() + delay.Milliseconds()}
-	if epoch := c.claim.Stamp(); w.QoS == 2 && c.srv.opt.State.HasRecords() {
+		Arrived: c.srv.now()}
+	if epoch := c.claim.Stamp(); w.QoS == 2 {
 		from.ID = epoch.Time ^ epoch.Origin // the same for the stored copy
 	}
 	if _, err := c.convert(nil, &from, m); err != nil {

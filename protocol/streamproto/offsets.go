@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -124,11 +123,9 @@ func (h *streamHandle) confirmOffsets() {
 	})
 }
 
-// mayRetryOffsets reports whether the pending offsets keep waiting for a leader after err. A leader before
-// protocol 7 would let them replace newer ones.
+// mayRetryOffsets reports whether the pending offsets keep waiting for a leader after err.
 func (h *streamHandle) mayRetryOffsets(err error) bool {
-	return h.offsets.count() > 0 && errors.Is(err, stream.ErrUnavailable) &&
-		h.c.srv.opt.Broker.Features.Supports(feature.LateOffsets)
+	return h.offsets.count() > 0 && errors.Is(err, stream.ErrUnavailable)
 }
 
 // storeRemainingOffsets stores the pending offsets of a closed connection. It takes the handle over from the reader.

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -163,7 +162,7 @@ func (s *Service) MayRead(ctx context.Context, vhost string, id uint64) bool {
 		return false
 	}
 	if nodes := st.Nodes(); !nodes.HasLeader || nodes.Leader != s.b.Nodes.LocalID() {
-		return !nodes.HasLeader || !s.b.Features.Supports(feature.StreamReaders)
+		return !nodes.HasLeader
 	}
 	c, err := s.Coordinator(ctx, vhost)
 	if err != nil {

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 )
@@ -40,19 +39,14 @@ type Handle struct {
 	late            atomic.Bool // Open has stopped waiting
 
 	// Store.ownersMu guards the fields below.
-	deferred     *record.Call // the Open, until all nodes support records
-	owns, ending bool         // the leader has accepted the Open; End was called
+	owns, ending bool // the leader has accepted the Open; End was called
 }
-
-// HasRecords reports whether all nodes support session records. The result never changes back to false.
-func (st *Store) HasRecords() bool { return st.b.Features.Supports(feature.MQTTRecords) }
 
 // Open makes a connection the owner of its session record. c needs the client ID and the fields that describe the
 // session. The Handle is nil if there is nothing to store.
 //
 // A session that starts and ends with its connection needs no majority: Open returns after a second, and the Store
-// keeps trying. During a rolling upgrade, it waits in the same way for the last node. The answer is then zero, and a
-// later refusal fails the connection.
+// keeps trying. The answer is then zero, and a later refusal fails the connection.
 func (st *Store) Open(
 	ctx context.Context, vhost string, claim *takeover.Claim, c record.Call, conn Failer,
 ) (*Handle, record.Answer, error) {
@@ -69,14 +63,6 @@ func (st *Store) Open(
 	for c.Verb, c.Owner = record.Open, st.self; ; {
 		c.Epoch = claim.Stamp()
 		h := &Handle{st: st, vhost: vhost, clientID: c.ClientID, epoch: c.Epoch, conn: conn}
-		if !st.HasRecords() {
-			if err := st.EndWillDelay(ctx, vhost, c.ClientID, c.CleanStart); err != nil || !stores {
-				return nil, record.Answer{}, err
-			}
-			h.deferred = new(c)
-			st.addHandle(h)
-			return h, record.Answer{}, nil
-		}
 		st.addHandle(h)
 		o := h.openOp(new(c))
 		if !mayBeLate { // the Open of a refused client would cancel its pending will
@@ -133,14 +119,6 @@ func (h *Handle) openOp(c *record.Call) *op {
 	return o
 }
 
-// IsDeferred reports whether the record waits for a rolling upgrade. Only End and NoteQueues may then be called.
-func (h *Handle) IsDeferred() bool {
-	h.st.openDeferred(h)
-	h.st.ownersMu.Lock()
-	defer h.st.ownersMu.Unlock()
-	return h.deferred != nil
-}
-
 func (h *Handle) updateOp(c record.Call) *op {
 	h.number++
 	c.Verb, c.ClientID, c.Epoch, c.Number = record.Update, h.clientID, h.epoch, h.number
@@ -169,15 +147,7 @@ func (h *Handle) Update(items []record.Item, done func(error)) {
 
 // NoteQueues records that the session has got its first queue.
 func (h *Handle) NoteQueues() {
-	h.st.ownersMu.Lock()
-	deferred := h.deferred
-	if deferred != nil {
-		deferred.HasQueues = true
-	}
-	h.st.ownersMu.Unlock()
-	if deferred == nil {
-		h.st.submit(h.table(), h.updateOp(record.Call{HasQueues: true}))
-	}
+	h.st.submit(h.table(), h.updateOp(record.Call{HasQueues: true}))
 }
 
 // Check returns nil if a majority confirms within timeout that the connection still owns the record.
@@ -202,10 +172,9 @@ func (h *Handle) End(ctx context.Context, c record.Call) {
 func (h *Handle) end(c record.Call, done func()) bool {
 	st := h.st
 	st.ownersMu.Lock()
-	deferred := h.deferred != nil
-	h.deferred, h.ending = nil, true
+	h.ending = true
 	st.ownersMu.Unlock()
-	if deferred || !st.hasHandle(h) {
+	if !st.hasHandle(h) {
 		st.removeHandle(h)
 		return false
 	}

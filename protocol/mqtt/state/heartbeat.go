@@ -36,7 +36,6 @@ func (st *Store) addHandle(h *Handle) {
 	defer st.ownersMu.Unlock()
 	all := st.holdingsLocked(h.vhost)
 	all.handles[h.epoch], all.greeted = h, ""
-	st.hasDeferred = st.hasDeferred || h.deferred != nil
 }
 
 func (st *Store) hasHandle(h *Handle) bool {
@@ -68,48 +67,13 @@ func (st *Store) removeHandle(h *Handle) {
 	}
 }
 
-// openDeferred opens the record of a connection that was made during a rolling upgrade, if that is complete.
-func (st *Store) openDeferred(h *Handle) {
-	if !st.HasRecords() {
-		return
-	}
-	st.ownersMu.Lock() // until the Open is in the lane, so that it precedes the connection's other calls
-	defer st.ownersMu.Unlock()
-	if h.deferred != nil {
-		h.late.Store(true)
-		o := h.openOp(h.deferred)
-		if o.unlimited = true; st.enqueue(h.table(), o) == nil {
-			h.deferred = nil
-		}
-	}
-}
-
 // sendHeartbeats runs until Close.
 func (st *Store) sendHeartbeats() {
 	for sleep(st.ctx, heartbeatInterval) {
-		for _, h := range st.takeDeferred() {
-			st.openDeferred(h)
-		}
-		if st.HasRecords() {
-			for vhost, leader := range st.dueHeartbeats() {
-				st.heartbeat(vhost, leader, false)
-			}
+		for vhost, leader := range st.dueHeartbeats() {
+			st.heartbeat(vhost, leader, false)
 		}
 	}
-}
-
-// takeDeferred returns all handles once, at the end of a rolling upgrade.
-func (st *Store) takeDeferred() (all []*Handle) {
-	supported := st.HasRecords()
-	st.ownersMu.Lock()
-	defer st.ownersMu.Unlock()
-	if supported && st.hasDeferred {
-		st.hasDeferred = false
-		for _, own := range st.owners {
-			all = slices.AppendSeq(all, maps.Values(own.handles))
-		}
-	}
-	return all
 }
 
 // dueHeartbeats returns the leaders, by virtual host, that need a heartbeat now.

@@ -251,8 +251,6 @@ func (l *leader) answerNext(ctx context.Context, calls []*call, w *work) (_ []an
 		a = l.records.heartbeat(c.Heartbeat)
 	case c.Search != nil:
 		a, err = l.searchEach(*c.Search, c.Further, w)
-	case c.EndWill != nil:
-		err = l.endWill(c.EndWill, w)
 	default:
 		a, err = l.usage()
 	}

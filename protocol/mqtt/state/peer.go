@@ -21,11 +21,9 @@ const maxRequestBytes = 4 * record.MaxItemBytes
 // call is a request to the leader of a table. Making it twice does no harm. With no field set, it asks for the
 // table's Usage. The JSON forms of the types in this file are part of the inter-node protocol.
 type call struct {
-	Search  *searchCall  `json:",omitempty"`
-	EndWill *endWillCall `json:",omitempty"`
-	// Further has more filters for Search, as long as its page has room. A leader before protocol 7 ignores it.
-	Further []string `json:",omitempty"`
-	// From protocol 7 on.
+	Search *searchCall `json:",omitempty"`
+	// Further has more filters for Search, as long as its page has room.
+	Further   []string       `json:",omitempty"`
 	Record    *record.Call   `json:",omitempty"`
 	Heartbeat *heartbeatCall `json:",omitempty"`
 }
@@ -39,13 +37,7 @@ type searchCall struct {
 	Filter, After string
 	Limit         int
 	Truncate      int // the bytes to return of each payload; negative means all
-	Bytes         int `json:",omitempty"` // a leader before protocol 7 ignores it
-}
-
-type endWillCall struct {
-	ClientID string
-	Publish  bool
-	Before   int64 // a will with a later stamp belongs to a later connection
+	Bytes         int `json:",omitempty"`
 }
 
 type answer struct {

@@ -174,7 +174,7 @@ func (r *records) endWills(ctx context.Context, calls []*call, w *work) (err err
 		if h, exists := r.set.Head(c.ClientID); c.Verb == record.Open && h.Epoch.Before(c.Epoch) &&
 			!r.set.IsForeign(c) {
 			publish := c.CleanStart && !c.Late && !alarm && (!exists || h.WillDelay > 0)
-			err = r.l.endWill(&endWillCall{ClientID: c.ClientID, Publish: publish, Before: anyStamp}, w)
+			err = r.l.endWill(c.ClientID, publish, w)
 		}
 	}
 	r.mu.Unlock()

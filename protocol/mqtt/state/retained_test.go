@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -39,7 +40,8 @@ func TestUnusedStateCostsNothing(t *testing.T) {
 	ctx, filters := t.Context(), []string{"#"}
 	if n := testing.AllocsPerRun(100, func() {
 		page, err := f.Match(ctx, "/", filters, "", maxPageBytes)
-		if err = errors.Join(err, f.EndWillDelay(ctx, "/", "client", true)); err != nil || page[0].Messages != nil {
+		h, _, openErr := f.Open(ctx, "/", nil, record.Call{ClientID: "client", CleanStart: true}, nil)
+		if err = errors.Join(err, openErr); err != nil || h != nil || page[0].Messages != nil {
 			t.Errorf("got %v and %v", page, err)
 		}
 	}); n > 0 || len(f.b.StateQueues.List()) > 0 {

@@ -70,9 +70,8 @@ type Store struct {
 	lanesDone, leadersDone sync.WaitGroup
 	self                   record.Owner
 
-	ownersMu    sync.Mutex           // guards the next fields, and some of each Handle; taken before mu
-	owners      map[string]*holdings // by virtual host
-	hasDeferred bool
+	ownersMu sync.Mutex           // guards the next fields, and some of each Handle; taken before mu
+	owners   map[string]*holdings // by virtual host
 
 	mu        sync.Mutex // guards the fields below, and those of each lane
 	lanes     map[tableID]*lane

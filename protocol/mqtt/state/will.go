@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -39,25 +38,6 @@ const (
 	maxFlightBytes = 32 << 20
 )
 
-// Will is a will that waits for its delay to pass.
-type Will struct {
-	queue.Content
-	Topic  string
-	Retain bool
-	Due    time.Time // on the clock of Broker.Now
-}
-
-// DelayWill stores the will of a client, whose permissions the caller has checked. When it is due, it is published
-// at least once to the exchange and key in its Route. DelayWill returns when the will is fsynced, on a majority
-// in a cluster, or with ErrLimit. After ErrUnavailable or the end of ctx, it may still be stored.
-//
-// It is for connections without a session record, as during a rolling upgrade, and so is EndWillDelay.
-func (st *Store) DelayWill(ctx context.Context, vhost, clientID string, w Will) error {
-	h := st.willHeader(clientID, w.Topic, w.Retain)
-	h.deadline = max(w.Due.UnixMilli()+1, 1)
-	return st.await(ctx, tableID{vhost, broker.WillTable}, &op{row: h.wrap(w.Content), creates: true}, leaderTimeout)
-}
-
 func (st *Store) willHeader(clientID, topic string, retain bool) header {
 	h := header{kind: rowWill, stamp: st.stamp(), key: []byte(clientID), topic: []byte(topic)}
 	if retain {
@@ -66,34 +46,13 @@ func (st *Store) willHeader(clientID, topic string, retain bool) header {
 	return h
 }
 
-// anyStamp is later than the stamp of any will.
-const anyStamp = math.MaxInt64
-
 // stamp returns the time in Unix nanoseconds, but never the same twice.
 func (st *Store) stamp() int64 {
 	now := st.b.Now().UnixNano()
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if st.lastStamp-now > time.Minute.Nanoseconds() { // the clock was ahead, and other nodes could not cancel the wills
-		st.lastStamp = 0
-	}
 	st.lastStamp = max(now, st.lastStamp+1)
 	return st.lastStamp
-}
-
-// EndWillDelay cancels the stored will of a client that has connected again or, if publish is set, publishes it
-// now. If the leader has not done so within a second, EndWillDelay returns nil and the Store keeps trying. It
-// fails only if ctx ends.
-func (st *Store) EndWillDelay(ctx context.Context, vhost, clientID string, publish bool) error {
-	id := tableID{vhost, broker.WillTable}
-	if st.isUnused(id) {
-		return nil
-	}
-	// The new connection can leave a will only after this function has returned. If the call is still being
-	// made by then, the timeout has passed. The margin also covers the difference between the nodes' clocks.
-	c := &endWillCall{ClientID: clientID, Publish: publish, Before: st.stamp() + endWillTimeout.Nanoseconds()}
-	_ = st.await(ctx, id, &op{call: &call{EndWill: c}}, endWillTimeout) // see above
-	return ctx.Err()
 }
 
 // willState is what a leader knows about a will besides its row. The queue's mutex guards it.
@@ -124,16 +83,16 @@ func (l *leader) scheduleWill(clientID string, h record.Head) {
 	x.setDeadline(e, h.WillDue)
 }
 
-// endWill answers an endWillCall. A will that is being published should arrive before anything that the new
-// connection publishes, so it adds the flight to w.
-func (l *leader) endWill(c *endWillCall, w *work) error {
+// endWill cancels the pending will of a client that has connected again or, if publish is set, publishes it now. A will
+// that is being published should arrive before anything that the new connection publishes, so it adds the flight to w.
+func (l *leader) endWill(clientID string, publish bool, w *work) error {
 	_, err := l.q.UseTable(func(t *queue.Table) {
-		e := l.index.get(c.ClientID)
-		if e == nil || e.will == nil || e.will.held || e.will.stamp > c.Before {
+		e := l.index.get(clientID)
+		if e == nil || e.will == nil || e.will.held {
 			return
 		}
 		switch w.changed = true; {
-		case !c.Publish:
+		case !publish:
 			l.remove(t, e)
 		case e.will.flight != nil:
 		case l.flights.rows < maxFlights+maxBatchOps && l.flights.bytes < 2*maxFlightBytes:

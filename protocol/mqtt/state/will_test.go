@@ -42,20 +42,24 @@ func (f *fixture) subscribe() func() []string {
 	}
 }
 
+// delay stores a will without a session record, as backups can contain them.
 func (f *fixture) delay(clientID, payload string, d time.Duration, retain bool) error {
-	return f.DelayWill(f.t.Context(), "/", clientID,
-		Will{Content: f.content(clientID, payload), Topic: clientID, Retain: retain, Due: f.clock.Now().Add(d)})
+	h := f.willHeader(clientID, clientID, retain)
+	h.deadline = f.clock.Now().Add(d).UnixMilli() + 1
+	o := &op{row: h.wrap(f.content(clientID, payload)), creates: true}
+	return f.await(f.t.Context(), tableID{"/", broker.WillTable}, o, leaderTimeout)
+}
+
+// reconnect opens the record of a client that stores nothing.
+func (f *fixture) reconnect(clientID string, cleanStart bool) {
+	_, err := f.call(f.t.Context(), tableID{"/", broker.WillTable}, call{Record: &record.Call{Verb: record.Open,
+		ClientID: clientID, CleanStart: cleanStart, Owner: f.self, Epoch: takeover.Stamp{Time: 1}}})
+	f.check(err)
 }
 
 func (f *fixture) awaitWills(n int) {
 	f.t.Helper()
 	f.eventually(fmt.Sprint(n, " waiting wills"), func() bool { return f.stats().Wills.Count == n })
-}
-
-// end is EndWillDelay without its timeouts, which a slow machine could reach.
-func (f *fixture) end(clientID string, publish bool) {
-	f.check(f.EndWillDelay(f.t.Context(), "/", clientID, publish))
-	f.stats()
 }
 
 func TestWillIsPublishedWhenDue(t *testing.T) {
@@ -76,27 +80,16 @@ func TestWillIsPublishedWhenDue(t *testing.T) {
 	equal(t, "rows", []int{f.rows(broker.WillTable)}, 0)
 }
 
-func TestEndWillDelay(t *testing.T) {
+func TestReconnectEndsTheDelay(t *testing.T) {
 	f := newFixture(t, Options{})
 	received := f.subscribe()
 	f.check(errors.Join(f.delay("resumes", "cancelled", time.Hour, true), f.delay("restarts", "now", time.Hour, true)))
-	f.end("resumes", false)
-	f.end("restarts", true)
-	f.end("unknown", true)
+	f.reconnect("resumes", false)
+	f.reconnect("restarts", true)
+	f.reconnect("unknown", true)
 	f.awaitWills(0)
 	equal(t, "published", received(), "now")
 	equal(t, "retained", f.match("#"), "restarts=now")
-}
-
-// A call that has waited for a leader must not cancel the will of a later connection.
-func TestLateEndSparesNewerWill(t *testing.T) {
-	f := newFixture(t, Options{})
-	late := call{EndWill: &endWillCall{ClientID: "a", Before: f.stamp() + endWillTimeout.Nanoseconds()}}
-	f.clock.advance(2 * endWillTimeout)
-	f.check(f.delay("a", "bye", time.Hour, false))
-	_, err := f.call(t.Context(), tableID{"/", broker.WillTable}, late)
-	f.check(err)
-	equal(t, "wills", []int{f.stats().Wills.Count}, 1)
 }
 
 // The clients that have reconnected while there was no leader must be able to cancel their wills.
@@ -107,7 +100,7 @@ func TestNewLeaderHoldsOverdueWills(t *testing.T) {
 	f.Close()
 	f.clock.advance(time.Minute)
 	f.reopen()
-	f.end("back", false)
+	f.reconnect("back", false)
 	f.awaitWills(0)
 	equal(t, "published", received(), "bye")
 }

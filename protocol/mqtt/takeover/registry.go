@@ -48,9 +48,9 @@ type Options struct {
 	// Transport sends a request to the node whose name is the request's Host. That node serves Path
 	// with its Registry.
 	Transport http.RoundTripper
-	// Upgraded reports whether all nodes understand Client.OwnOnly. Until then, it protects only this node's
-	// connections. nil means that they do.
-	Upgraded func() bool
+	// MixedCluster reports whether a node may not understand Client.OwnOnly, which then protects only this node's
+	// connections. It may be nil.
+	MixedCluster func() bool
 }
 
 // Reason is why a connection loses its client ID. The values are part of the inter-node protocol.
@@ -248,7 +248,7 @@ func (c *Claim) wait(ctx context.Context, q request, releases []chan struct{}) e
 		return nil
 	}
 	deadline := time.Now().Add(c.r.releaseTimeout)
-	if upgraded := c.r.opt.Upgraded; upgraded != nil && !upgraded() {
+	if mixed := c.r.opt.MixedCluster; mixed != nil && mixed() {
 		q.only = key{}
 	}
 	if err := c.askPeers(ctx, peers, q, deadline); err != nil {

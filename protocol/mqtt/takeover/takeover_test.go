@@ -314,7 +314,7 @@ func TestOwnOnlySparesOtherUsers(t *testing.T) {
 			t.Fatal(err)
 		}
 		close(same.granted)
-		n.nodes[0].opt.Upgraded = func() bool { return false } // an older node could not parse the request
+		n.nodes[0].opt.MixedCluster = func() bool { return true } // an older node could not parse the request
 		if _, err := n.nodes[0].Claim(t.Context(), visitor, &connection{}); err != nil || !same.released.Load() {
 			t.Errorf("during an upgrade: got %v", err)
 		}
