@@ -231,7 +231,7 @@ func TestLocalhost(t *testing.T) {
 			}
 			defer l.Close()
 			_, port, _ := net.SplitHostPort(l.Addr().String())
-			c, err := (&apiClient{network: hostnet.Of(t.Context())}).dial(t.Context(), "tcp", "localhost:"+port)
+			c, err := (&run{network: hostnet.Of(t.Context())}).dial(t.Context(), "tcp", "localhost:"+port)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -1,15 +1,11 @@
 package admin
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"math"
 	"net"
 	"net/http"
@@ -19,27 +15,15 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
-	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
-// apiClient is a client of a node's HTTP API.
-type apiClient struct {
-	network        hostnet.Network
-	http           *http.Client
-	base           string // scheme, host and port
-	prefix         string // path prefix of all requests, ending in /api
-	host           string // as the user gave it
-	user, password string
-	status         int // status code of the last response
-}
-
-// maxResponseBytes limits how much of a response is read.
-const maxResponseBytes = 1 << 30
-
-// newAPIClient returns a client for the node that s names. It writes warnings to warn.
-func newAPIClient(network hostnet.Network, s settings, warn io.Writer) (*apiClient, error) {
-	a := &apiClient{network: network, host: s["hostname"], user: s["username"], password: s["password"]}
+// newClient returns a client for the node that the settings name, and sets r.host.
+func (r *run) newClient() (*api.Client, error) {
+	s := r.settings
+	user, password := s["username"], s["password"]
+	r.host = s["hostname"]
 	scheme, port := "http", s["port"]
 	if s.on("ssl") {
 		scheme = "https"
@@ -50,58 +34,48 @@ func newAPIClient(network hostnet.Network, s settings, warn io.Writer) (*apiClie
 			return nil, usageError("--base-uri must have the form http://user:password@host:15672")
 		}
 		if strings.Trim(u.Path, "/") != "" {
-			fmt.Fprintln(warn, "WARNING: the path in --base-uri is ignored; use --path-prefix and --vhost instead")
+			fmt.Fprintln(r.errOut, "WARNING: the path in --base-uri is ignored; use --path-prefix and --vhost instead")
 		}
 		if u.User != nil {
-			a.user = u.User.Username()
-			a.password, _ = u.User.Password()
+			user = u.User.Username()
+			password, _ = u.User.Password()
 		}
 		if u.Scheme == "https" {
 			scheme = u.Scheme
 		}
-		a.host, port = u.Hostname(), cmp.Or(u.Port(), port)
+		r.host, port = u.Hostname(), cmp.Or(u.Port(), port)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
 		return nil, usageError("Port %s is not a number from 1 to 65535", port)
 	}
-	a.base = scheme + "://" + net.JoinHostPort(strings.Trim(a.host, "[]"), port)
-	if a.prefix = strings.Trim(s["path_prefix"], "/"); a.prefix != "" {
-		a.prefix = "/" + a.prefix
-	}
-	a.prefix += "/api"
-	return a, a.makeClient(s)
-}
-
-// makeClient creates the HTTP client. The client does not follow redirects, so that the password is
-// sent only to this node.
-func (a *apiClient) makeClient(s settings) error {
 	seconds, err := units.Seconds.Parse(s["request_timeout"])
 	if err != nil || seconds > math.MaxInt32 {
-		return usageError("request_timeout %s is not a number of seconds", s["request_timeout"])
+		return nil, usageError("request_timeout %s is not a number of seconds", s["request_timeout"])
 	}
-	t := &http.Transport{DialContext: a.dial, DisableKeepAlives: true}
-	if strings.HasPrefix(a.base, "https:") {
+	t := &http.Transport{DialContext: r.dial, DisableKeepAlives: true}
+	if scheme == "https" {
 		if t.TLSClientConfig, err = tlsConfig(s); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	a.http = &http.Client{
-		Transport:     t,
-		Timeout:       time.Duration(seconds) * time.Second,
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-	return nil
+	base := scheme + "://" + net.JoinHostPort(strings.Trim(r.host, "[]"), port) + r.pathPrefix()
+	return api.NewClient(base, url.UserPassword(user, password), t, time.Duration(seconds)*time.Second), nil
+}
+
+// pathPrefix returns what precedes /api in each path.
+func (r *run) pathPrefix() string {
+	return strings.TrimSuffix("/"+strings.Trim(r.settings["path_prefix"], "/"), "/")
 }
 
 // dial connects to addr. It does not resolve localhost, because a scratch image has no /etc/hosts.
-func (a *apiClient) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (r *run) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	port, local := strings.CutPrefix(addr, "localhost:")
 	if !local {
-		return a.network.DialContext(ctx, network, addr)
+		return r.network.DialContext(ctx, network, addr)
 	}
-	c, err := a.network.DialContext(ctx, network, net.JoinHostPort("127.0.0.1", port))
+	c, err := r.network.DialContext(ctx, network, net.JoinHostPort("127.0.0.1", port))
 	if err != nil {
-		if c6, err6 := a.network.DialContext(ctx, network, net.JoinHostPort("::1", port)); err6 == nil {
+		if c6, err6 := r.network.DialContext(ctx, network, net.JoinHostPort("::1", port)); err6 == nil {
 			return c6, nil
 		}
 	}
@@ -149,80 +123,39 @@ func verifyChain(chain []*x509.Certificate, roots *x509.CertPool) error {
 	return err
 }
 
-// call sends a request to path, which excludes /api, and returns the response body. A []byte body
-// is sent unchanged, nil sends no body, and any other value is encoded as JSON.
-func (a *apiClient) call(method, path string, body any) ([]byte, error) {
-	var content io.Reader
-	if body != nil {
-		raw, ok := body.([]byte)
-		if !ok {
-			var err error
-			if raw, err = json.Marshal(body); err != nil {
-				return nil, err
-			}
-		}
-		content = bytes.NewReader(raw)
-	}
-	path = a.prefix + path
-	req, err := http.NewRequest(method, a.base+path, content)
-	if err != nil {
-		return nil, failed("Could not connect: %v", err)
-	}
-	req.SetBasicAuth(a.user, a.password)
-	if body != nil {
-		req.Header.Set("Content-Type", "application/json")
-	}
-	res, err := a.http.Do(req)
-	if err != nil {
-		if inner := new(url.Error); errors.As(err, &inner) {
-			err = inner.Err
-		}
-		return nil, failed("Could not connect: %v", err)
-	}
-	defer res.Body.Close()
-	a.status = res.StatusCode
-	raw, err := io.ReadAll(io.LimitReader(res.Body, maxResponseBytes))
-	if err != nil {
-		return nil, failed("Could not read the response: %v", err)
-	}
-	return raw, responseError(res, path, raw)
+// call sends a request to path, which begins with a slash and excludes /api, and returns the response body.
+func (r *run) call(method, path string, body any) ([]byte, error) {
+	raw, err := r.api.Call(context.Background(), method, path[1:], body)
+	return raw, r.explain(err, path)
 }
 
-// responseError returns the error for an unsuccessful response, or nil.
-func responseError(res *http.Response, path string, raw []byte) error {
-	if res.StatusCode < http.StatusMultipleChoices {
+// explain returns the text of RabbitMQ's script for the error of a request.
+func (r *run) explain(err error, path string) error {
+	switch e := err.(type) {
+	case nil:
 		return nil
+	case *api.StatusError:
+		return refusal(e, r.pathPrefix()+"/api"+path)
+	case *url.Error:
+		return failed("Could not connect: %v", e.Err)
 	}
-	reason := errorReason(raw)
+	return failed("Could not read the response: %v", err)
+}
+
+func refusal(e *api.StatusError, path string) error {
+	reason := e.Reason
+	if e.Location != "" {
+		reason += "\nThe invalid definition is " + e.Location
+	}
 	switch {
-	case res.StatusCode == http.StatusUnauthorized && reason == "":
+	case e.Status == http.StatusUnauthorized && reason == "":
 		return failed("Access refused: %s", path)
-	case res.StatusCode == http.StatusUnauthorized:
+	case e.Status == http.StatusUnauthorized:
 		return failed("Access refused: %s: %s", path, reason)
-	case res.StatusCode == http.StatusNotFound:
+	case e.Status == http.StatusNotFound:
 		return failed("Not found: %s", path)
 	case reason != "":
 		return failed("%s", reason)
 	}
-	return failed("Received response %s for path %s", res.Status, path)
-}
-
-// errorReason returns the reason field of an error response, or "". For a failed import, it adds the
-// location of the invalid definition.
-func errorReason(raw []byte) string {
-	var body struct {
-		Reason   json.RawMessage
-		Location string
-	}
-	if json.Unmarshal(raw, &body) != nil {
-		return ""
-	}
-	var text string
-	if json.Unmarshal(body.Reason, &text) != nil {
-		text = string(body.Reason)
-	}
-	if body.Location != "" {
-		text += "\nThe invalid definition is " + body.Location
-	}
-	return text
+	return failed("Received response %s for path %s", e.StatusLine, path)
 }

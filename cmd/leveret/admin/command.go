@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // Program is RabbitMQ's name for the tool.
@@ -61,7 +62,8 @@ type run struct {
 	settings    settings
 	args        []string // arguments of the subcommand
 	network     hostnet.Network
-	api         *apiClient
+	api         *api.Client
+	host        string // of the node, as the user gave it
 }
 
 // verb is the first word of a subcommand.
@@ -139,7 +141,7 @@ func (r *run) connect(given settings) error {
 	if r.settings, err = given.withDefaults(file); err != nil {
 		return err
 	}
-	r.api, err = newAPIClient(r.network, r.settings, r.errOut)
+	r.api, err = r.newClient()
 	return err
 }
 

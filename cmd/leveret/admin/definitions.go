@@ -14,14 +14,14 @@ func (r *run) exportDefinitions() error {
 	if err != nil {
 		return err
 	}
-	raw, err := r.api.call(http.MethodGet, path, nil)
+	raw, err := r.call(http.MethodGet, path, nil)
 	if err != nil {
 		return err
 	}
 	if err := ctl.WriteDefinitions(r.args[0], raw); err != nil {
 		return failed("Could not write the definitions: %v", err)
 	}
-	return r.inform("Exported definitions for %s to \"%s\"", r.api.host, r.args[0])
+	return r.inform("Exported definitions for %s to \"%s\"", r.host, r.args[0])
 }
 
 // importDefinitions uploads definitions from a file.
@@ -34,7 +34,7 @@ func (r *run) importDefinitions() error {
 	if err != nil {
 		return failed("Could not read the definitions: %v", err)
 	}
-	report, err := r.api.call(http.MethodPost, path+"?report=true", raw)
+	report, err := r.call(http.MethodPost, path+"?report=true", raw)
 	if err != nil {
 		return err
 	}
@@ -44,7 +44,7 @@ func (r *run) importDefinitions() error {
 		}
 	}
 	// Host and file are swapped in RabbitMQ's script too.
-	return r.inform("Uploaded definitions from \"%s\" to %s.", r.api.host, r.args[0])
+	return r.inform("Uploaded definitions from \"%s\" to %s.", r.host, r.args[0])
 }
 
 // definitionsPath checks the arguments and returns the API path for all definitions, or for those

@@ -83,7 +83,7 @@ func (r *run) printListing(verb string, all []listing, list func([]byte) []byte)
 	if err != nil {
 		return err
 	}
-	raw, err := r.api.call(http.MethodGet, r.path(l, columns), nil)
+	raw, err := r.call(http.MethodGet, r.path(l, columns), nil)
 	if err != nil {
 		return err
 	}

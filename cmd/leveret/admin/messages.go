@@ -42,7 +42,7 @@ func (r *run) publish() error {
 		}
 		given["payload"], given["payload_encoding"] = base64.StdEncoding.EncodeToString(payload), "base64"
 	}
-	raw, err := r.api.call(http.MethodPost, path, given)
+	raw, err := r.call(http.MethodPost, path, given)
 	if err != nil {
 		return err
 	}
@@ -88,7 +88,7 @@ func (r *run) get() error {
 		}
 		defer file.Close() // on success, savePayload has already closed it
 	}
-	raw, err := r.api.call(http.MethodPost, path, given)
+	raw, err := r.call(http.MethodPost, path, given)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"context"
 	"maps"
 	"net/http"
 	"net/url"
@@ -9,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // resource describes a kind of object that a subcommand declares, deletes, closes or purges.
@@ -98,7 +100,7 @@ func (r *run) declare() error {
 	if t.name == "binding" { // a binding has no name of its own to PUT to
 		method = http.MethodPost
 	}
-	if _, err := r.api.call(method, path, given); err != nil {
+	if _, err := r.call(method, path, given); err != nil {
 		return err
 	}
 	return r.inform("%s declared", t.name)
@@ -130,11 +132,11 @@ func (r *run) remove(all []resource, done string) error {
 	if err != nil {
 		return err
 	}
-	if _, err := r.api.call(http.MethodDelete, path, nil); err != nil {
-		if r.settings.on("idempotent") && r.api.status == http.StatusNotFound {
+	if _, err := r.api.Call(context.Background(), http.MethodDelete, path[1:], nil); err != nil {
+		if r.settings.on("idempotent") && api.HasStatus(err, http.StatusNotFound) {
 			return nil
 		}
-		return err
+		return r.explain(err, path)
 	}
 	return r.inform("%s %s", t.name, done)
 }

@@ -223,7 +223,7 @@ func (r *run) healthCheck() error {
 		_, value, _ := strings.Cut(word, "=")
 		path += "/" + url.PathEscape(value)
 	}
-	if _, err := r.api.call(http.MethodGet, path, nil); err != nil {
+	if _, err := r.call(http.MethodGet, path, nil); err != nil {
 		return err
 	}
 	return r.inform("Health check passed")

@@ -1,73 +1,48 @@
 package ctl
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
 	"strings"
-	"time"
 
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
-
-// apiClient is a client of a node's management API.
-type apiClient struct {
-	base string // URL without a trailing slash
-	http *http.Client
-	user *url.Userinfo // nil for the control socket, which needs no login
-}
 
 // nodeBase is the placeholder URL of requests through the control socket or the inter-node port.
 const nodeBase = "http://node"
 
-// maxResponseBytes limits how much of a response is read.
-const maxResponseBytes = 1 << 30
-
-// newAPIClient returns a client for the API at uri, or at the Unix socket if uri is empty.
-func newAPIClient(ctx context.Context, uri, socket string, limit time.Duration) (*apiClient, error) {
-	a := &apiClient{base: nodeBase, http: &http.Client{Timeout: limit}}
-	network := hostnet.Of(ctx)
-	if uri == "" {
-		a.http.Transport = &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return dialSocket(ctx, network, socket)
-		}}
-		return a, nil
+// connect creates the client for --uri, or else for the control socket.
+func (r *run) connect() error {
+	network, socket := hostnet.Of(r.cmd.Context()), r.location.Socket
+	if r.uri == "" {
+		r.dialWith(func(ctx context.Context) (net.Conn, error) { return dialSocket(ctx, network, socket) })
+		return nil
 	}
-	if hostnet.IsSimulated(ctx) {
-		a.http.Transport = &http.Transport{DialContext: network.DialContext}
-	}
-	u, err := url.Parse(uri)
+	u, err := url.Parse(r.uri)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return nil, &Exit{exitUsage,
-			"Error (argument validation): --uri must have the form http://user:password@host:15672"}
+		return &Exit{exitUsage, "Error (argument validation): --uri must have the form http://user:password@host:15672"}
 	}
-	a.user, u.User = u.User, nil
-	if a.user == nil {
-		a.user = url.UserPassword("guest", "guest")
+	user := cmp.Or(u.User, url.UserPassword("guest", "guest"))
+	u.User = nil
+	// Unlike api.NewClient, this client follows redirects and uses the proxy of the environment.
+	r.api = &api.Client{Base: strings.TrimSuffix(u.String(), "/"), User: user, HTTP: &http.Client{Timeout: r.timeout()}}
+	if hostnet.IsSimulated(r.cmd.Context()) {
+		r.api.HTTP.Transport = &http.Transport{DialContext: network.DialContext}
 	}
-	a.base = strings.TrimSuffix(u.String(), "/")
-	return a, nil
+	return nil
 }
 
-// apiError is a response with an error status.
-type apiError struct {
-	status int
-	raw    json.RawMessage // the body, if it is JSON
-	reason string
-	node   string // the node's name, if its broker is stopped or starting
-}
-
-// Error returns the reason that the node gave, or the status if it gave none.
-func (r *apiError) Error() string {
-	if r.reason != "" {
-		return describeReason(r.reason)
-	}
-	return fmt.Sprintf("the node responded with HTTP status %d", r.status)
+// dialWith creates the client for connections that need no login.
+func (r *run) dialWith(dial func(context.Context) (net.Conn, error)) {
+	r.api = api.NewClient(nodeBase, nil, &http.Transport{
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }}, r.timeout())
 }
 
 // unreachableError reports that the node did not respond, is still starting, or that the response
@@ -77,98 +52,50 @@ type unreachableError struct{ err error }
 // Error implements error.
 func (u *unreachableError) Error() string { return u.err.Error() }
 
-// Unwrap returns the underlying error.
-func (u *unreachableError) Unwrap() error { return u.err }
+// Is matches the cause. There is no Unwrap, because the status of a starting node must not pass for the response to
+// the request.
+func (u *unreachableError) Is(target error) bool { return errors.Is(u.err, target) }
 
 // isStarting reports whether the node responded that it is still starting.
 func (u *unreachableError) isStarting() bool {
-	_, answered := u.err.(*apiError)
+	_, answered := u.err.(*api.StatusError)
 	return answered
 }
 
-// call sends a request with body encoded as JSON, or with no body if it is nil, and returns the
-// response body. A failed request returns an *unreachableError or an *apiError.
-func (a *apiClient) call(method, path string, body any) (json.RawMessage, error) {
-	return a.callAs(a.user, method, path, body)
+// cause returns the cause of an *unreachableError, or else err.
+func cause(err error) error {
+	if u, ok := err.(*unreachableError); ok {
+		return u.err
+	}
+	return err
 }
 
-// callAs is like call, but authenticates as user. A nil user sends no credentials.
-func (a *apiClient) callAs(user *url.Userinfo, method, path string, body any) (json.RawMessage, error) {
-	var content io.Reader
-	if body != nil {
-		raw, err := json.Marshal(body)
-		if err != nil {
-			return nil, err
-		}
-		content = bytes.NewReader(raw)
-	}
-	req, err := a.request(method, path, content, user)
-	if err != nil {
-		return nil, err
-	}
-	return a.send(req)
-}
-
-func (a *apiClient) request(method, path string, content io.Reader, user *url.Userinfo) (*http.Request, error) {
-	req, err := http.NewRequest(method, a.base+"/api/"+path, content)
-	if err == nil && user != nil {
-		password, _ := user.Password()
-		req.SetBasicAuth(user.Username(), password)
-	}
-	return req, err
-}
-
-func (a *apiClient) send(req *http.Request) (json.RawMessage, error) {
-	res, err := a.http.Do(req)
-	if failure, ok := err.(*url.Error); ok && a.base == nodeBase {
-		err = failure.Err // the user gave no URL, and a long one hides the cause
-	}
-	if err != nil {
-		return nil, &unreachableError{err}
-	}
-	defer res.Body.Close()
-	raw, err := io.ReadAll(io.LimitReader(res.Body, maxResponseBytes))
-	if err != nil {
-		return nil, &unreachableError{err}
-	}
-	if res.StatusCode < http.StatusBadRequest {
+// classify converts the error of a request to an *unreachableError, unless a node has refused the request.
+func (r *run) classify(raw json.RawMessage, err error) (json.RawMessage, error) {
+	switch e := err.(type) {
+	case nil:
 		return raw, nil
-	}
-	apiErr := parseAPIError(res.StatusCode, raw)
-	if strings.HasPrefix(apiErr.reason, ReasonWaiting) { // treat it like a process that is not listening yet
-		return nil, &unreachableError{apiErr}
-	}
-	return nil, apiErr
-}
-
-// parseAPIError extracts the reason from an error response.
-func parseAPIError(status int, raw []byte) *apiError {
-	r := &apiError{status: status}
-	var parsed struct {
-		Reason json.RawMessage
-		Node   string
-	}
-	if json.Unmarshal(raw, &parsed) == nil {
-		r.raw, r.node = raw, parsed.Node
-		if json.Unmarshal(parsed.Reason, &r.reason) != nil {
-			r.reason = string(parsed.Reason)
+	case *api.StatusError:
+		if !strings.HasPrefix(e.Reason, api.ReasonWaiting) { // a starting node is like one that is not listening yet
+			return nil, e
+		}
+	case *url.Error:
+		if r.api.Base == nodeBase {
+			err = e.Err // the user gave no URL, and a long one hides the cause
 		}
 	}
-	return r
+	return nil, &unreachableError{err}
 }
 
-// path escapes the segments of a path and joins them.
-func path(segments ...string) string {
-	escaped := make([]string, len(segments))
-	for i, s := range segments {
-		escaped[i] = url.PathEscape(s)
-	}
-	return strings.Join(escaped, "/")
+// call sends a request to a path below /api/, and returns the response body. A failed request returns an
+// *unreachableError or an *api.StatusError.
+func (r *run) call(method, path string, body any) (json.RawMessage, error) {
+	return r.classify(r.api.Call(context.Background(), method, path, body))
 }
 
 // object sends a request whose response is a JSON object.
 func (r *run) object(method, path string, body any) (Table, error) {
-	raw, err := r.api.call(method, path, body)
+	raw, err := r.call(method, path, body)
 	if err != nil {
 		return nil, err
 	}
@@ -183,7 +110,7 @@ func (r *run) object(method, path string, body any) (Table, error) {
 
 // list gets a JSON array of objects.
 func (r *run) list(path string) ([]Table, error) {
-	raw, err := r.api.call(http.MethodGet, path, nil)
+	raw, err := r.call(http.MethodGet, path, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -196,26 +123,20 @@ func (r *run) list(path string) ([]Table, error) {
 }
 
 func (r *run) put(path string, body Table) error {
-	_, err := r.api.call(http.MethodPut, path, body)
+	_, err := r.call(http.MethodPut, path, body)
 	return err
 }
 
 func (r *run) remove(path string) error {
-	_, err := r.api.call(http.MethodDelete, path, nil)
+	_, err := r.call(http.MethodDelete, path, nil)
 	return err
 }
 
 // exists reports whether a resource exists.
 func (r *run) exists(path string) (bool, error) {
-	_, err := r.api.call(http.MethodGet, path, nil)
-	if hasStatus(err, http.StatusNotFound) {
+	_, err := r.call(http.MethodGet, path, nil)
+	if api.HasStatus(err, http.StatusNotFound) {
 		return false, nil
 	}
 	return err == nil, err
-}
-
-// hasStatus reports whether err is an API response with the given status.
-func hasStatus(err error, status int) bool {
-	e, ok := err.(*apiError)
-	return ok && e.status == status
 }

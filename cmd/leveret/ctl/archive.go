@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 var resumeArchiveCommand = command{
@@ -46,7 +48,7 @@ func resumeArchive(r *run) error {
 		return err
 	}
 	where := fmt.Sprintf("leveret/archive/resume?delete_unknown=%t", deleteUnknown)
-	if _, err := r.api.call(http.MethodPost, where, nil); err != nil {
+	if _, err := r.call(http.MethodPost, where, nil); err != nil {
 		return err
 	}
 	r.printResult("The archive has resumed")
@@ -68,7 +70,7 @@ func flushExport(r *run) error {
 	if err != nil {
 		return err
 	}
-	where, query := "leveret/"+path("queues", r.vhost, r.args[0], "flush-export"), ""
+	where, query := "leveret/"+api.Path("queues", r.vhost, r.args[0], "flush-export"), ""
 	var progress Table
 	timeout := r.await(func() bool {
 		if progress, err = r.object(http.MethodPost, where+query, nil); err != nil {
@@ -77,7 +79,7 @@ func flushExport(r *run) error {
 		query = fmt.Sprint("?end_offset=", progress.get("end_offset")) // so publishers do not extend the wait
 		return fmt.Sprint(progress.get("remaining")) == "0"
 	})
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, "the stream was deleted")
 	}
 	if err = cmp.Or(err, timeout); err == nil {
@@ -106,7 +108,7 @@ func (r *run) warnIfArchived(name string, q Table) {
 // warnAboutHiddenMessages calls warnIfArchived and warnIfWaiting for all queues of a virtual host.
 // It ignores errors, which the deletion reports.
 func (r *run) warnAboutHiddenMessages(vhost string) {
-	queues, _ := r.list(path("queues", vhost) + countColumns + ",archive")
+	queues, _ := r.list(api.Path("queues", vhost) + countColumns + ",archive")
 	for _, q := range queues {
 		r.warnIfArchived(q.text("name"), q)
 		r.warnIfWaiting(q.text("name"), q)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 var listArchivesCommand = command{
@@ -22,7 +24,7 @@ var listArchivesCommand = command{
 
 func listArchives(r *run) error {
 	r.banner("Listing the archives in store %s ...", r.args[0])
-	rows, err := r.list("leveret/" + path("archive", r.args[0], "streams"))
+	rows, err := r.list("leveret/" + api.Path("archive", r.args[0], "streams"))
 	if err != nil {
 		return err
 	}
@@ -108,8 +110,8 @@ func attachArchive(r *run) error {
 	}
 	r.banner("Verifying archive %s for stream %s ...", r.args[1], r.args[2])
 	job, err := awaitAttach(r, body)
-	switch e, _ := err.(*apiError); {
-	case hasStatus(err, http.StatusNotFound) && (e.reason == "Not Found" || e.reason == ""): // it names no cause
+	switch e, _ := err.(*api.StatusError); {
+	case api.HasStatus(err, http.StatusNotFound) && (e.Reason == "Not Found" || e.Reason == ""): // it names no cause
 		return failed(exitUnavailable, "the stream or its virtual host does not exist")
 	case err != nil:
 		return err
@@ -128,7 +130,7 @@ func attachArchive(r *run) error {
 
 // awaitAttach starts the job and prints its progress until it has ended. It starts the job again after a failover.
 func awaitAttach(r *run, body Table) (job Table, err error) {
-	where := "leveret/" + path("queues", r.vhost, r.args[2], "attach")
+	where := "leveret/" + api.Path("queues", r.vhost, r.args[2], "attach")
 	for printedAt, started := time.Now(), false; ; time.Sleep(movePollInterval) {
 		if timeout := r.await(func() bool {
 			if started {
@@ -136,8 +138,8 @@ func awaitAttach(r *run, body Table) (job Table, err error) {
 			} else {
 				job, err = r.object(http.MethodPost, where, body)
 			}
-			e, ok := err.(*apiError)
-			return !ok || e.reason != "no_leader" && e.field("error") != "node_unreachable"
+			e, ok := err.(*api.StatusError)
+			return !ok || e.Reason != "no_leader" && e.Code != "node_unreachable"
 		}); timeout != nil {
 			return nil, timeout
 		}

@@ -2,10 +2,12 @@ package ctl
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"net/url"
 	"os"
 
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
@@ -39,13 +41,13 @@ func backupCommands() []command {
 
 func backUpNode(r *run) error {
 	name := r.args[0]
-	r.api.http.Timeout = 0 // the duration depends on the amount of data
+	r.api.HTTP.Timeout = 0 // the duration depends on the amount of data
 	if name != "-" {
 		r.banner("Writing a backup of node %s to %q ...", r.nodeName(), name)
 	}
 	return r.saveBackup(name, func(w io.Writer) error {
 		d := &download{to: w, progress: func(int64, int64) error { return nil }}
-		if err := r.api.stream("leveret/backup", d); err != nil {
+		if err := r.stream("leveret/backup", d); err != nil {
 			return cmp.Or(d.lastLine().failure(), err)
 		}
 		return d.lastLine().failure() // a proxy can turn an aborted response into a complete one
@@ -80,29 +82,17 @@ func (r *run) saveBackup(name string, download func(io.Writer) error) (downloadE
 }
 
 // open returns a successful response of any length, which the caller must close.
-func (a *apiClient) open(method, path string, body io.Reader) (*http.Response, error) {
-	req, err := a.request(method, path, body, a.user)
-	if err != nil {
-		return nil, err
+func (r *run) open(method, path string, body any) (*http.Response, error) {
+	res, err := r.api.Open(context.Background(), method, path, body)
+	if _, unanswered := err.(*url.Error); unanswered {
+		err = &unreachableError{err}
 	}
-	res, err := a.http.Do(req)
-	if err != nil {
-		return nil, &unreachableError{err}
-	}
-	if res.StatusCode != http.StatusOK {
-		defer res.Body.Close()
-		raw, _ := io.ReadAll(io.LimitReader(res.Body, maxErrorBytes)) // a partial reason is still useful
-		return nil, parseAPIError(res.StatusCode, raw)
-	}
-	return res, nil
+	return res, err
 }
 
-// maxErrorBytes limits how much of an error response open reads.
-const maxErrorBytes = 64 << 10
-
 // stream copies a response of any length to a writer.
-func (a *apiClient) stream(path string, to io.Writer) error {
-	res, err := a.open(http.MethodGet, path, nil)
+func (r *run) stream(path string, to io.Writer) error {
+	res, err := r.open(http.MethodGet, path, nil)
 	if err != nil {
 		return err
 	}

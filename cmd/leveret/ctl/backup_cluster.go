@@ -55,7 +55,7 @@ func backUpCluster(r *run) error {
 	if file != "-" {
 		r.banner("Backing up the cluster of node %s ...", r.nodeName())
 	}
-	r.api.http.Timeout = 0 // the nodes end a backup that makes no progress
+	r.api.HTTP.Timeout = 0 // the nodes end a backup that makes no progress
 	if store != "" {
 		return r.uploadBackup(request)
 	}
@@ -77,13 +77,7 @@ func (r *run) printOutcome(v Table, format string, values ...any) {
 	}
 }
 
-func (r *run) requestBackup(request backup.Request) (*http.Response, error) {
-	body, err := json.Marshal(request)
-	if err != nil {
-		return nil, err
-	}
-	return r.api.open(http.MethodPost, "leveret/backup/cluster?progress=true", bytes.NewReader(body))
-}
+const clusterBackupPath = "leveret/backup/cluster?progress=true"
 
 // backupLine is a line of progress, the result, or the cause of a failure.
 type backupLine struct {
@@ -104,7 +98,7 @@ func (l backupLine) failure() error {
 }
 
 func (r *run) uploadBackup(request backup.Request) error {
-	res, err := r.requestBackup(request)
+	res, err := r.open(http.MethodPost, clusterBackupPath, request)
 	if err != nil {
 		return err
 	}
@@ -130,7 +124,7 @@ func (r *run) uploadBackup(request backup.Request) error {
 }
 
 func (r *run) downloadBackup(request backup.Request, to io.Writer) (size int64, err error) {
-	res, err := r.requestBackup(request)
+	res, err := r.open(http.MethodPost, clusterBackupPath, request)
 	if err != nil {
 		return 0, err
 	}

@@ -10,17 +10,19 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // expiringListeners returns the listeners whose certificate expires within the given number of
 // days, weeks, months or years.
 func (r *run) expiringListeners(within int, unit string) ([]Table, error) {
-	_, err := r.api.call(http.MethodGet, "health/checks/certificate-expiration/"+path(strconv.Itoa(within), unit), nil)
-	var e *apiError
-	if !errors.As(err, &e) || e.status != http.StatusServiceUnavailable || isBrokerStopped(err) {
+	_, err := r.call(http.MethodGet, "health/checks/certificate-expiration/"+api.Path(strconv.Itoa(within), unit), nil)
+	var e *api.StatusError
+	if !errors.As(err, &e) || e.Status != http.StatusServiceUnavailable || isBrokerStopped(err) {
 		return nil, err
 	}
-	v, err := Parse(e.raw)
+	v, err := Parse(e.Body)
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +40,7 @@ func checkCertificates(r *run) error {
 	}
 	all, err := r.expiringListeners(within, unit)
 	switch {
-	case hasStatus(err, http.StatusBadRequest):
+	case api.HasStatus(err, http.StatusBadRequest):
 		return r.command.argumentError(r.tool, r.args, err.Error())
 	case err != nil:
 		return err

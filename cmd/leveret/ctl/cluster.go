@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -10,9 +11,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
-	"github.com/leveretmq/leveret/server"
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/mgmt/api"
+	"github.com/leveretmq/leveret/server"
 )
 
 func clusterCommands() []command {
@@ -146,15 +149,15 @@ func checkMirrorCritical(r *run) error {
 // checkQueues runs the health check at path. On success it prints that the node reported nothing.
 // On failure it formats line with each affected queue and the node's name.
 func (r *run) checkQueues(path, line, nothing string) error {
-	_, err := r.api.call(http.MethodGet, path, nil)
+	_, err := r.call(http.MethodGet, path, nil)
 	if err == nil {
 		r.printPassed("Node " + r.name + " reported " + nothing)
 		return nil
 	}
-	if !hasStatus(err, http.StatusServiceUnavailable) {
+	if !api.HasStatus(err, http.StatusServiceUnavailable) {
 		return err
 	}
-	parsed, _ := Parse(err.(*apiError).raw)
+	parsed, _ := Parse(err.(*api.StatusError).Body)
 	found, _ := parsed.(Table)
 	var lines []string
 	for _, q := range tables(found.get("queues")) {
@@ -190,7 +193,7 @@ func (r *run) requireBrokerStopped() error {
 	case err != nil:
 		return err
 	}
-	return &apiError{reason: ReasonRunning}
+	return &api.StatusError{Reason: api.ReasonRunning}
 }
 
 // requireProcessDown returns an error if the node's process responds.
@@ -239,7 +242,7 @@ func forgetNode(r *run) error {
 		return err
 	}
 	_, err := r.control(http.MethodPost, "forget", Table{{"node", r.args[0]}})
-	return r.withNonMemberHint(err, ReasonNotMember, r.args[0])
+	return r.withNonMemberHint(err, api.ReasonNotMember, r.args[0])
 }
 
 // nonMemberHint returns a message that lists the cluster's members if node is not one of them. It
@@ -318,7 +321,7 @@ func forceBoot(r *run) error {
 	_, err := r.fetchName()
 	var unreachable *unreachableError
 	if !isBrokerStopped(err) && !errors.As(err, &unreachable) {
-		return firstError(err, &apiError{reason: ReasonRunning})
+		return cmp.Or[error](err, &api.StatusError{Reason: api.ReasonRunning})
 	}
 	if err := rootfile.Renounce(); err != nil {
 		return err
@@ -343,8 +346,8 @@ func forceBoot(r *run) error {
 // mirrorStatus returns a queue's type, its mirrors and which of them are in sync.
 func (r *run) mirrorStatus(name string) (Table, error) {
 	q, err := r.object(http.MethodGet,
-		path("queues", r.vhost, name)+"?columns=type,slave_nodes,synchronised_slave_nodes", nil)
-	if hasStatus(err, http.StatusNotFound) {
+		api.Path("queues", r.vhost, name)+"?columns=type,slave_nodes,synchronised_slave_nodes", nil)
+	if api.HasStatus(err, http.StatusNotFound) {
 		return nil, failed(exitUnavailable, "not_found")
 	}
 	return q, err
@@ -370,7 +373,7 @@ func syncQueue(r *run) error {
 		q, err = r.mirrorStatus(r.args[0])
 		return err != nil
 	})
-	return firstError(err, timeoutErr)
+	return cmp.Or(err, timeoutErr)
 }
 
 func cancelSyncQueue(r *run) error {

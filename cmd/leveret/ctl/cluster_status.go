@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // nodes returns the API's information on each cluster node, sorted by name.
@@ -188,7 +190,7 @@ func (r *run) missingRedundancy() (missing string) {
 		return ""
 	}
 	raw, err := r.control(http.MethodGet, "missing_redundancy", nil)
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return "" // an embedded node
 	}
 	if err != nil || json.Unmarshal(raw, &missing) != nil {

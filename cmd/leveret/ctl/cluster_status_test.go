@@ -5,6 +5,8 @@ import (
 	"net/http/httptest"
 	"sync/atomic"
 	"testing"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func TestAwaitNodesOutlastsTheStartupSocket(t *testing.T) {
@@ -15,7 +17,7 @@ func TestAwaitNodesOutlastsTheStartupSocket(t *testing.T) {
 		w.Header().Set("Connection", "close") // the client would repeat a request on a reused connection
 		switch requests.Add(1) {
 		case 1:
-			http.Error(w, `{"reason":"`+ReasonWaiting+`peers"}`, http.StatusServiceUnavailable)
+			http.Error(w, `{"reason":"`+api.ReasonWaiting+`peers"}`, http.StatusServiceUnavailable)
 		case 2:
 			panic(http.ErrAbortHandler)
 		default:

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // staleSocketDir returns a data directory like that of a killed node: the socket file exists, but
@@ -38,7 +39,7 @@ func TestNonMemberHints(t *testing.T) {
 		"GET /api/queues": `200 [{"vhost":"/","name":"a","type":"quorum","members":["n@h"]}]`,
 		"POST /api/queues/quorum/%2F/a/replicas/add":      `503 {"error":"service_unavailable","reason":"node_not_running"}`,
 		"DELETE /api/queues/quorum/%2F/a/replicas/delete": "202",
-		"POST /process/forget":                            `503 {"reason":"` + ReasonNotMember + `"}`,
+		"POST /process/forget":                            `503 {"reason":"` + api.ReasonNotMember + `"}`,
 	}}
 	dir := n.serve(t)
 	const hint = "ode m is not a member of the cluster; the members are n@h, m@h"
@@ -47,8 +48,8 @@ func TestNonMemberHints(t *testing.T) {
 		"queues add_member a m@h":         "Error:\nnode_not_running",
 		"queues grow m all":               "Error: n" + hint + "\nArguments given:\n\tgrow m all\n\nUsage\n\nleveret queues [--node",
 		"queues grow m all --as-rabbitmq": "Error: n" + hint + "\nArguments given:\n\tgrow m all\n\nUsage\n\nrabbitmq-queues [--node",
-		"ctl forget_cluster_node m":       "Error:\n" + ReasonNotMember + "\nN" + hint,
-		"ctl forget_cluster_node m@h":     "Error:\n" + ReasonNotMember,
+		"ctl forget_cluster_node m":       "Error:\n" + api.ReasonNotMember + "\nN" + hint,
+		"ctl forget_cluster_node m@h":     "Error:\n" + api.ReasonNotMember,
 	} {
 		_, exit := execute(t, dir, "", strings.Fields(words)...)
 		if exit == nil || !strings.HasPrefix(exit.Text, want) ||

@@ -12,10 +12,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/server"
 	"github.com/spf13/pflag"
 	tty "golang.org/x/term"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
+	"github.com/leveretmq/leveret/server"
 )
 
 // Commands that delete queues as a side effect list them on standard error first, even with
@@ -29,7 +31,7 @@ func yesFlag(f *pflag.FlagSet) {
 // confirmReset lists the queues that reset or force_reset deletes, and asks for confirmation.
 func (r *run) confirmReset() error {
 	losses, err := r.fetchLosses("reset_losses", nil)
-	if apiErr, refused := errors.AsType[*apiError](err); err != nil && (!refused || apiErr.reason == ReasonRunning) {
+	if apiErr, refused := cause(err).(*api.StatusError); err != nil && (!refused || apiErr.Reason == api.ReasonRunning) {
 		return err // the reset would fail in the same way
 	}
 	return r.confirmLosses(r.command.name()+" deletes these queues, which have their only copy on "+r.nodeName(),
@@ -39,14 +41,14 @@ func (r *run) confirmReset() error {
 // confirmForget lists the queues that forget_cluster_node deletes, and asks for confirmation.
 func (r *run) confirmForget(node string) error {
 	losses, err := r.fetchLosses("forget_losses", Table{{"node", node}})
-	if err != nil && !hasStatus(err, http.StatusNotFound) {
-		return r.withNonMemberHint(err, ReasonNotMember, node) // the removal would fail in the same way
+	if err != nil && !api.HasStatus(err, http.StatusNotFound) {
+		return r.withNonMemberHint(err, api.ReasonNotMember, node) // the removal would fail in the same way
 	}
 	return r.confirmLosses("forget_cluster_node deletes these queues, which have their only copy on "+node, losses, err)
 }
 
 // fetchLosses asks the node which queues a command would delete or put at risk.
-func (r *run) fetchLosses(name string, body Table) (losses []server.QueueLoss, err error) {
+func (r *run) fetchLosses(name string, body any) (losses []server.QueueLoss, err error) {
 	raw, err := r.control(http.MethodPost, name, body)
 	if err != nil {
 		return nil, err
@@ -135,15 +137,15 @@ func (r *run) removeSeen(messages int64, remove func(query url.Values) error) er
 	if !r.isInteractive() {
 		return remove(url.Values{})
 	}
-	_, err := r.api.call(http.MethodGet, "leveret/checks/seen-messages", nil)
+	_, err := r.call(http.MethodGet, "leveret/checks/seen-messages", nil)
 	switch {
 	case err == nil:
-		if err = remove(url.Values{"seen_messages": {fmt.Sprint(messages)}}); !hasStatus(err, http.StatusConflict) {
+		if err = remove(url.Values{"seen_messages": {fmt.Sprint(messages)}}); !api.HasStatus(err, http.StatusConflict) {
 			return err
 		}
-	case hasStatus(err, http.StatusNotFound): // MixedCluster: the node would ignore the count
+	case api.HasStatus(err, http.StatusNotFound): // MixedCluster: the node would ignore the count
 		err = errors.New("the number of messages cannot be checked, because the node is not upgraded")
-	case !hasStatus(err, http.StatusConflict):
+	case !api.HasStatus(err, http.StatusConflict):
 		return err
 	}
 	fmt.Fprintf(r.errOut, "Warning: %s.\nIf you continue, %s runs without checking the number of messages.\n",

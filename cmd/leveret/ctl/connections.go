@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/cmd/leveret/unitflag"
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func connectionCommands() []command {
@@ -45,13 +47,13 @@ func connectionCommands() []command {
 
 // close closes the named connection, and reports whether it existed.
 func (r *run) close(name, reason string) (bool, error) {
-	req, err := r.api.request(http.MethodDelete, path("connections", name), nil, r.api.user)
+	req, err := r.api.NewRequest(context.Background(), http.MethodDelete, "/api/"+api.Path("connections", name), nil)
 	if err != nil {
 		return false, err
 	}
 	req.Header.Set("X-Reason", stripControl(reason))
-	_, err = r.api.send(req)
-	if hasStatus(err, http.StatusNotFound) {
+	_, err = r.classify(r.api.Do(req))
+	if api.HasStatus(err, http.StatusNotFound) {
 		return false, nil
 	}
 	return err == nil, err
@@ -86,7 +88,7 @@ func closeAll(r *run) error {
 // nodes; a command fails with it after it has closed what it can.
 func (r *run) connectionsToClose() (all []Table, incomplete, err error) {
 	const list = "connections?columns=name,vhost,user"
-	if all, err = r.list(list + "&all_nodes=true"); hasStatus(err, http.StatusServiceUnavailable) {
+	if all, err = r.list(list + "&all_nodes=true"); api.HasStatus(err, http.StatusServiceUnavailable) {
 		incomplete = err
 		all, err = r.list(list)
 	}
@@ -116,7 +118,7 @@ func (r *run) closeWhere(all []Table, reason string, matches func(Table) bool) (
 			break
 		}
 		found, err := r.close(c.text("name"), reason)
-		if hasStatus(err, http.StatusServiceUnavailable) { // the other connections may be on reachable nodes
+		if api.HasStatus(err, http.StatusServiceUnavailable) { // the other connections may be on reachable nodes
 			unreachable = err
 		} else if err != nil {
 			return closed, err

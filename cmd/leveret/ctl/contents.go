@@ -15,6 +15,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func contentCommands() []command {
@@ -68,11 +69,11 @@ const countColumns = "?columns=name,messages,messages_ready,messages_unacknowled
 
 func purgeQueue(r *run) error {
 	r.banner("Purging queue '%s' in vhost '%s' ...", r.args[0], r.vhost)
-	where := path("queues", r.vhost, r.args[0])
+	where := api.Path("queues", r.vhost, r.args[0])
 	q, _ := r.object(http.MethodGet, where+countColumns, nil) // the purge reports any error
 	r.warnIfWaiting(r.args[0], q)
 	err := r.remove(where + "/contents")
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, "not_found")
 	}
 	return err
@@ -82,7 +83,7 @@ func deleteQueue(r *run) error {
 	empty, _ := r.cmd.Flags().GetBool("if-empty")
 	unused, _ := r.cmd.Flags().GetBool("if-unused")
 	r.banner("Deleting queue '%s' on vhost '%s' %s...", r.args[0], r.vhost, deleteCondition(empty, unused))
-	where := path("queues", r.vhost, r.args[0])
+	where := api.Path("queues", r.vhost, r.args[0])
 	q, err := r.object(http.MethodGet, where+countColumns+",archive", nil)
 	if err == nil {
 		r.warnIfArchived(r.args[0], q)
@@ -92,11 +93,11 @@ func deleteQueue(r *run) error {
 		err = r.remove(fmt.Sprintf("%s?if-empty=%t&if-unused=%t", where, empty, unused))
 	}
 	switch {
-	case hasStatus(err, http.StatusNotFound):
+	case api.HasStatus(err, http.StatusNotFound):
 		return failed(exitUsage, "Queue not found")
-	case hasStatus(err, http.StatusBadRequest) && strings.HasSuffix(err.Error(), " not empty"):
+	case api.HasStatus(err, http.StatusBadRequest) && strings.HasSuffix(err.Error(), " not empty"):
 		return failed(exitUsage, "Queue is not empty")
-	case hasStatus(err, http.StatusBadRequest) && strings.HasSuffix(err.Error(), " in use"):
+	case api.HasStatus(err, http.StatusBadRequest) && strings.HasSuffix(err.Error(), " in use"):
 		return failed(exitUsage, "Queue is in use")
 	case err != nil:
 		return err
@@ -125,7 +126,7 @@ func exportDefinitions(r *run) error {
 	if file != "-" {
 		r.banner("Exporting definitions in JSON to a file at %q ...", file)
 	}
-	raw, err := r.api.call(http.MethodGet, "definitions", nil)
+	raw, err := r.call(http.MethodGet, "definitions", nil)
 	if err != nil {
 		return err
 	}
@@ -161,7 +162,7 @@ func importDefinitions(r *run) error {
 }
 
 func (r *run) uploadDefinitions(text []byte) error {
-	report, err := r.api.call(http.MethodPost, "definitions?report=true", json.RawMessage(text))
+	report, err := r.call(http.MethodPost, "definitions?report=true", json.RawMessage(text))
 	if err != nil {
 		return validationError(err)
 	}
@@ -201,10 +202,10 @@ func PrintImportWarnings(w io.Writer, response []byte) (schedules []string) {
 // importIfChanged imports definitions unless the cluster has recorded their checksum. Repeating an
 // import would undo the changes that operators have made since.
 func (r *run) importIfChanged(text []byte) error {
-	where, checksum := path("global-parameters", meta.ImportedHashParameter), meta.DefinitionsChecksum(text)
+	where, checksum := api.Path("global-parameters", meta.ImportedHashParameter), meta.DefinitionsChecksum(text)
 	last, err := r.object(http.MethodGet, where, nil)
 	switch {
-	case err != nil && !hasStatus(err, http.StatusNotFound):
+	case err != nil && !api.HasStatus(err, http.StatusNotFound):
 		return err
 	case last.text("value") == checksum:
 		r.banner("The definitions are unchanged since the last import, so they were skipped")

@@ -19,6 +19,7 @@ import (
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/listenername"
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // healthCheckCommands returns the checks of the broker, its listeners and its certificates.
@@ -340,7 +341,7 @@ func checkProtocol(r *run) error {
 
 func checkVHosts(r *run) error {
 	r.banner("Checking if all vhosts are running on node %s ...", r.nodeName())
-	if _, err := r.api.call(http.MethodGet, "health/checks/virtual-hosts", nil); err != nil {
+	if _, err := r.call(http.MethodGet, "health/checks/virtual-hosts", nil); err != nil {
 		return err
 	}
 	r.printPassed("Node " + r.nodeName() + " reported all vhosts as running")
@@ -350,7 +351,7 @@ func checkVHosts(r *run) error {
 func checkMetadata(what string) func(*run) error {
 	return func(r *run) error {
 		r.banner("Checking if metadata store on node %s has finished initializing ...", r.nodeName())
-		_, err := r.api.call(http.MethodGet, "health/checks/metadata-store/"+what, nil)
+		_, err := r.call(http.MethodGet, "health/checks/metadata-store/"+what, nil)
 		if err == nil {
 			r.printPassed("Metadata store on node " + r.nodeName() + " has completed its initialization")
 		}
@@ -359,13 +360,13 @@ func checkMetadata(what string) func(*run) error {
 }
 
 func checkLeaders(r *run) error {
-	in, where := "vhost "+r.vhost, path("vhost", r.vhost)
+	in, where := "vhost "+r.vhost, api.Path("vhost", r.vhost)
 	if all, _ := r.cmd.Flags().GetBool("across-all-vhosts"); all {
 		in, where = "all vhosts", "all-vhosts"
 	}
 	r.banner("Checking leader replicas of quorum queues matching '%s' in %s ...", r.args[0], in)
-	_, err := r.api.call(http.MethodGet,
-		"health/checks/quorum-queues-without-elected-leaders/"+where+"/"+path("pattern", r.args[0]), nil)
+	_, err := r.call(http.MethodGet,
+		"health/checks/quorum-queues-without-elected-leaders/"+where+"/"+api.Path("pattern", r.args[0]), nil)
 	if err == nil {
 		r.printPassed("Node " + r.nodeName() + " reported all quorum queue as having responsive leader replicas")
 	}
@@ -448,10 +449,10 @@ func profileCommands() []command {
 func cpuProfile(r *run) error {
 	seconds, _ := r.cmd.Flags().GetInt("seconds")
 	path := "leveret/profile?seconds=" + strconv.Itoa(seconds)
-	r.api.http.Timeout = 0
+	r.api.HTTP.Timeout = 0
 	if r.args[0] == "-" {
-		return r.api.stream(path, r.binaryOut())
+		return r.stream(path, r.binaryOut())
 	}
 	r.banner("Taking a CPU profile of node %s for %d seconds ...", r.nodeName(), seconds)
-	return writeAtomically(r.args[0], func(w io.Writer) error { return r.api.stream(path, w) })
+	return writeAtomically(r.args[0], func(w io.Writer) error { return r.stream(path, w) })
 }

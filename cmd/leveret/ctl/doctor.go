@@ -88,7 +88,7 @@ func doctor(r *run) error {
 	case down && r.remote != nil:
 		d.addFinding("not_answering", startPeersAdvice, "%v", err)
 	case down && r.uri != "":
-		d.addFinding("not_running", "start the node, or correct --uri", "no node responds at %s: %v", r.api.base, err)
+		d.addFinding("not_running", "start the node, or correct --uri", "no node responds at %s: %v", r.api.Base, err)
 	default:
 		d.checkConfig()
 	}
@@ -318,7 +318,7 @@ func (d *diagnosis) findNode() (err error) {
 	}
 	d.banner("%s does not exist. Checking %s instead ...", here, dir)
 	d.dataDir, d.asRabbitMQ, d.location.Socket = dir, asRabbitMQ, filepath.Join(dir, "ctl.sock")
-	if d.api, err = newAPIClient(d.cmd.Context(), "", d.location.Socket, d.timeout()); err == nil {
+	if err = d.connect(); err == nil {
 		d.info, err = d.run.nodeInfo()
 	}
 	return err

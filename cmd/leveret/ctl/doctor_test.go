@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // healthyResponses returns the responses of a node without problems.
@@ -190,7 +191,7 @@ func TestDoctorConfiguration(t *testing.T) {
 
 // TestDoctorStoppedBroker checks the finding after stop_app.
 func TestDoctorStoppedBroker(t *testing.T) {
-	n := &fakeNode{responses: map[string]string{"GET /api/overview": `503 {"reason":"` + ReasonStopped +
+	n := &fakeNode{responses: map[string]string{"GET /api/overview": `503 {"reason":"` + api.ReasonStopped +
 		`","node":"n@h"}`}}
 	out, exit := execute(t, n.serve(t), "", "doctor")
 	if exit == nil || exit.Code != 1 || !strings.HasPrefix(out, "stopped: the broker is stopped") {

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 var drainCommand = command{
@@ -147,7 +149,7 @@ func (p *drainPlan) moveAll(r *run, deadline time.Time) error {
 			switch m, err := p.start(r, q); {
 			case err == nil:
 				started = append(started, m)
-			case hasStatus(err, http.StatusNotFound): // the queue was deleted in the meantime
+			case api.HasStatus(err, http.StatusNotFound): // the queue was deleted in the meantime
 				left--
 			default:
 				fmt.Fprintf(r.errOut, "Error: %v\n", err)
@@ -182,7 +184,7 @@ func (p *drainPlan) start(r *run, q Table) (m *queueMove, err error) {
 		return cmp.Or(cmp.Compare(p.load[x], p.load[y]), cmp.Compare(x, y))
 	})
 	for _, m.to = range p.targets {
-		if err = m.start(r); !hasStatus(err, http.StatusConflict) { // after a conflict, another node may have room
+		if err = m.start(r); !api.HasStatus(err, http.StatusConflict) { // after a conflict, another node may have room
 			break
 		}
 	}

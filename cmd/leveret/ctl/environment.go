@@ -2,6 +2,7 @@ package ctl
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -116,11 +117,11 @@ func report(r *run) error {
 		reportListing("list_bindings"),
 		reportListing("list_permissions"), reportListing("list_policies"), reportParameters}
 	for _, part := range node {
-		err = firstError(err, r.reportPart(part, r.vhost))
+		err = cmp.Or(err, r.reportPart(part, r.vhost))
 	}
 	for _, v := range vhosts {
 		for _, part := range inVHost {
-			err = firstError(err, r.reportPart(part, v.text("name")))
+			err = cmp.Or(err, r.reportPart(part, v.text("name")))
 		}
 	}
 	return err

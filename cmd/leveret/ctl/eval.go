@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // evaluate implements eval for the fixed expressions that health checks, provisioning scripts and
@@ -155,7 +156,7 @@ func (r *run) evaluateLogin(parts []string) error {
 // change lasts until the broker restarts.
 func (r *run) evaluateSet(parts []string) error {
 	_, err := r.control(http.MethodPut, "set_env", Table{{parts[1] + " " + parts[2], strings.TrimSpace(parts[3])}})
-	if hasStatus(err, http.StatusBadRequest) {
+	if api.HasStatus(err, http.StatusBadRequest) {
 		return r.badArgument(err.Error())
 	}
 	if err == nil {

@@ -6,6 +6,8 @@ import (
 	"html"
 	"net/http"
 	"strings"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // The exit codes of RabbitMQ's tools, which come from sysexits.h.
@@ -52,26 +54,19 @@ func (r *run) translateError(err error) error {
 	switch e := err.(type) {
 	case *unreachableError:
 		return r.unreachableExit(e)
-	case *apiError:
-		switch e.reason {
-		case ReasonStopped:
+	case *api.StatusError:
+		switch e.Reason {
+		case api.ReasonStopped:
 			return r.wrongState("running", "start")
-		case ReasonRunning:
+		case api.ReasonRunning:
 			return r.wrongState("stopped", "stop")
 		}
-		err = failed(e.exitCode(), e.Error())
-		if e.status == http.StatusServiceUnavailable && e.field("status") == "failed" { // a failed health check
+		err = failed(exitCode(e.Status), e.Error())
+		if e.Status == http.StatusServiceUnavailable && e.Check == "failed" { // a failed health check
 			err = r.checkFailed(err, Pair{"message", e.Error()})
 		}
 	}
 	return err
-}
-
-// field returns a string field of the response body.
-func (r *apiError) field(field string) string {
-	parsed, _ := Parse(r.raw)
-	t, _ := parsed.(Table)
-	return t.text(field)
 }
 
 // noVHost returns the error that most commands give for a missing virtual host. RabbitMQ prints it
@@ -83,73 +78,32 @@ func noVHost(name string) error {
 // validationError converts a 400 response to an Exit, undoing the API's HTML escaping. It returns
 // other errors unchanged.
 func validationError(err error) error {
-	e, ok := err.(*apiError)
-	if !ok || e.status != http.StatusBadRequest {
+	e, ok := err.(*api.StatusError)
+	if !ok || e.Status != http.StatusBadRequest {
 		return err
 	}
 	text := html.UnescapeString(e.Error())
-	if location := e.field("location"); location != "" { // of an invalid item in imported definitions
-		text += "\nThe invalid definition is " + location
+	if e.Location != "" {
+		text += "\nThe invalid definition is " + e.Location
 	}
 	return failed(exitUnavailable, text)
 }
 
-// firstError returns first, or second if first is nil.
-func firstError(first, second error) error {
-	if first != nil {
-		return first
-	}
-	return second
-}
-
-// exitCode returns the exit code that RabbitMQ's tools use for this response.
-func (r *apiError) exitCode() int {
+// exitCode returns the exit code that RabbitMQ's tools use for an HTTP status.
+func exitCode(status int) int {
 	switch {
-	case r.status == http.StatusUnauthorized, r.status == http.StatusNotFound:
+	case status == http.StatusUnauthorized, status == http.StatusNotFound:
 		return exitData
-	case r.status >= 500 && r.status != http.StatusServiceUnavailable:
+	case status >= 500 && status != http.StatusServiceUnavailable:
 		return exitSoftware
 	}
 	return exitUnavailable
 }
 
-// The reasons with which a node's process refuses a request on the control socket. The tool and the
-// node may be of different releases and match these strings, so they must never change.
-// describeReason has the text that users see.
-const (
-	// ReasonStopped means that the request needs the broker, which stop_app has stopped.
-	ReasonStopped = "the broker on this node is stopped"
-	// ReasonRunning means that the request needs the broker to be stopped.
-	ReasonRunning = "the broker on this node runs"
-	// ReasonWaiting is followed by what the node's startup is waiting for.
-	ReasonWaiting = "the node accepts no clients yet: it waits for: "
-	// ReasonUnknownCommand is followed by the name of a command that the node does not have.
-	ReasonUnknownCommand = "there is no order "
-	// ReasonNotMember is RabbitMQ's text for a node that is not in the cluster. It is printed as is.
-	ReasonNotMember = "{:not_a_cluster_node, 'The node selected is not in the cluster.'}"
-)
-
-// describeReason returns the text to print for a reason that a node has sent.
-func describeReason(reason string) string {
-	if what, ok := strings.CutPrefix(reason, ReasonWaiting); ok {
-		return "the node is still starting and does not accept clients yet; it is waiting for: " + what
-	}
-	if name, ok := strings.CutPrefix(reason, ReasonUnknownCommand); ok {
-		return fmt.Sprintf("the node does not support the command %q; it may run an older version", name)
-	}
-	switch reason {
-	case ReasonStopped:
-		return "the broker is stopped; start it with start_app"
-	case ReasonRunning:
-		return "the broker is running; stop it with stop_app"
-	}
-	return reason
-}
-
 // isBrokerStopped reports whether the node responded that its broker is stopped.
 func isBrokerStopped(err error) bool {
-	e, ok := err.(*apiError)
-	return ok && e.reason == ReasonStopped
+	e, ok := err.(*api.StatusError)
+	return ok && e.Reason == api.ReasonStopped
 }
 
 // isStarting reports whether the node responded that its startup is not complete.

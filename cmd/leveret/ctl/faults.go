@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func faultCommands() []command {
@@ -33,7 +34,7 @@ func faultCommands() []command {
 
 func listFaults(r *run) error {
 	r.banner("Listing fault rules for vhost %q ...", r.vhost)
-	faults, err := r.object(http.MethodGet, path("leveret", "faults", r.vhost), nil)
+	faults, err := r.object(http.MethodGet, api.Path("leveret", "faults", r.vhost), nil)
 	if err != nil {
 		return r.settingError(err)
 	}

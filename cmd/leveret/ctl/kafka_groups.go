@@ -5,6 +5,8 @@ import (
 	"net/http"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // kafkaGroupCommands returns the commands for Kafka consumer groups, which are Leveret extensions.
@@ -14,7 +16,7 @@ func kafkaGroupCommands() []command {
 		short:    "List the Kafka consumer groups in a virtual host",
 		example:  "list_kafka_groups name state lag",
 		banner:   "Listing Kafka consumer groups ...",
-		rows:     func(r *run) ([]Table, error) { return r.list("leveret/" + path("kafka", "groups", r.vhost)) },
+		rows:     func(r *run) ([]Table, error) { return r.list("leveret/" + api.Path("kafka", "groups", r.vhost)) },
 		columns:  plainColumns("name state member_count lag node generation protocol_type protocol"),
 		defaults: "name state member_count lag",
 	}
@@ -45,12 +47,12 @@ func kafkaGroupCommands() []command {
 }
 
 func (r *run) kafkaGroupPath() string {
-	return "leveret/" + path("kafka", "groups", r.vhost, r.args[0])
+	return "leveret/" + api.Path("kafka", "groups", r.vhost, r.args[0])
 }
 
 // kafkaGroupError explains a 404.
 func (r *run) kafkaGroupError(err error) error {
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, fmt.Sprintf("No Kafka consumer group %q in vhost %q", r.args[0], r.vhost))
 	}
 	return err

@@ -6,6 +6,8 @@ import (
 	"net/http"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // kafkaTransactionCommands returns the commands for Kafka transactions, which are Leveret extensions.
@@ -16,7 +18,7 @@ func kafkaTransactionCommands() []command {
 		example: "list_kafka_transactions transactional_id state age_ms",
 		banner:  "Listing open Kafka transactions ...",
 		rows: func(r *run) ([]Table, error) {
-			return r.list("leveret/" + path("kafka", "transactions", r.vhost))
+			return r.list("leveret/" + api.Path("kafka", "transactions", r.vhost))
 		},
 		columns:  plainColumns("transactional_id state producer_id age_ms streams started_at timeout_ms outcome_lost"),
 		defaults: "transactional_id state producer_id age_ms streams",
@@ -67,10 +69,10 @@ func commitKafkaTransaction(r *run) error {
 		return err
 	}
 	r.banner("Committing the Kafka transactions in vhost %s ...", r.vhost)
-	target := path("kafka", "hanging-transactions", r.vhost, stream, producer, "commit")
-	_, err := r.api.call(http.MethodPost, "leveret/"+target, nil)
-	if e, ok := errors.AsType[*apiError](err); ok && hasStatus(err, http.StatusNotFound) {
-		return failed(exitUnavailable, fmt.Sprintf("Nothing was committed in vhost %q: %s", r.vhost, e.reason))
+	target := api.Path("kafka", "hanging-transactions", r.vhost, stream, producer, "commit")
+	_, err := r.call(http.MethodPost, "leveret/"+target, nil)
+	if e, ok := errors.AsType[*api.StatusError](err); ok && e.Status == http.StatusNotFound {
+		return failed(exitUnavailable, fmt.Sprintf("Nothing was committed in vhost %q: %s", r.vhost, e.Reason))
 	}
 	return err
 }
@@ -82,10 +84,10 @@ func abortKafkaTransaction(r *run) error {
 	var target, loss string
 	switch {
 	case len(r.args) == 1 && r.args[0] != "" && !f.Changed("stream") && !f.Changed("producer-id"):
-		target = path("kafka", "transactions", r.vhost, r.args[0])
+		target = api.Path("kafka", "transactions", r.vhost, r.args[0])
 		loss = fmt.Sprintf("and offsets of the open transaction of %q", r.args[0])
 	case len(r.args) == 0 && stream != "" && f.Changed("producer-id"):
-		target = path("kafka", "hanging-transactions", r.vhost, stream, fmt.Sprint(producer))
+		target = api.Path("kafka", "hanging-transactions", r.vhost, stream, fmt.Sprint(producer))
 		loss = fmt.Sprintf("of the open transaction of producer %d in stream %q, even if other streams have "+
 			"committed it. If a recovery has lost its outcome, these are all of the producer's earlier records there",
 			producer, stream)
@@ -98,8 +100,8 @@ func abortKafkaTransaction(r *run) error {
 	}
 	r.banner("Aborting the Kafka transaction in vhost %s ...", r.vhost)
 	err := r.remove("leveret/" + target)
-	if e, ok := errors.AsType[*apiError](err); ok && hasStatus(err, http.StatusNotFound) {
-		return failed(exitUnavailable, fmt.Sprintf("Nothing was aborted in vhost %q: %s", r.vhost, e.reason))
+	if e, ok := errors.AsType[*api.StatusError](err); ok && e.Status == http.StatusNotFound {
+		return failed(exitUnavailable, fmt.Sprintf("Nothing was aborted in vhost %q: %s", r.vhost, e.Reason))
 	}
 	return err
 }

@@ -1,12 +1,15 @@
 package ctl
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"slices"
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func limitCommands() []command {
@@ -59,7 +62,7 @@ func userLimitFlags(f *pflag.FlagSet) {
 }
 
 // vhostLimits returns the API path of the parameter that holds the virtual host's limits.
-func (r *run) vhostLimits() string { return path("parameters", "vhost-limits", r.vhost, "limits") }
+func (r *run) vhostLimits() string { return api.Path("parameters", "vhost-limits", r.vhost, "limits") }
 
 // setVHostLimits replaces all limits, as RabbitMQ does.
 func setVHostLimits(r *run) error {
@@ -88,9 +91,9 @@ func listVHostLimits(r *run) error {
 		return err
 	}
 	r.banner("Listing limits for vhost %q ...", r.vhost)
-	rows, err := r.list(path("vhost-limits", r.vhost))
+	rows, err := r.list(api.Path("vhost-limits", r.vhost))
 	switch {
-	case hasStatus(err, http.StatusNotFound):
+	case api.HasStatus(err, http.StatusNotFound):
 		return noVHost(r.vhost)
 	case err != nil:
 		return err
@@ -107,8 +110,8 @@ func listVHostLimits(r *run) error {
 func setUserLimits(r *run) error {
 	name, text := r.args[0], r.args[1]
 	r.banner(`Setting user limits to "%s" for user "%s" ...`, text, name)
-	if found, err := r.exists(path("users", name)); err != nil || !found {
-		return firstError(err, noSuchUser(name))
+	if found, err := r.exists(api.Path("users", name)); err != nil || !found {
+		return cmp.Or(err, noSuchUser(name))
 	}
 	v, err := Parse([]byte(text))
 	limits, ok := v.(Table)
@@ -119,7 +122,7 @@ func setUserLimits(r *run) error {
 		return failed(exitUnavailable, badJSON)
 	}
 	for _, l := range limits {
-		if err := r.put(path("user-limits", name, l.Name), Table{{"value", l.Value}}); err != nil {
+		if err := r.put(api.Path("user-limits", name, l.Name), Table{{"value", l.Value}}); err != nil {
 			return validationError(err)
 		}
 	}
@@ -133,8 +136,8 @@ func clearUserLimits(r *run) error {
 		which = `"` + limit + `" limit`
 	}
 	r.banner("Clearing %s for user %q ...", which, name)
-	rows, err := r.list(path("user-limits", name))
-	if hasStatus(err, http.StatusNotFound) {
+	rows, err := r.list(api.Path("user-limits", name))
+	if api.HasStatus(err, http.StatusNotFound) {
 		return noSuchUser(name)
 	}
 	if err != nil {
@@ -145,7 +148,7 @@ func clearUserLimits(r *run) error {
 		limits, _ := row.get("value").(Table)
 		for _, l := range limits {
 			if limit == "all" || limit == l.Name {
-				errs = append(errs, r.remove(path("user-limits", name, l.Name)))
+				errs = append(errs, r.remove(api.Path("user-limits", name, l.Name)))
 			}
 		}
 	}
@@ -165,8 +168,8 @@ func listUserLimits(r *run) error {
 		return nil
 	}
 	r.banner("Listing limits for user %q ...", name)
-	rows, err := r.list(path("user-limits", name))
-	if hasStatus(err, http.StatusNotFound) {
+	rows, err := r.list(api.Path("user-limits", name))
+	if api.HasStatus(err, http.StatusNotFound) {
 		return noSuchUser(name)
 	}
 	if err != nil {

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -8,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // linkCommands returns the commands of RabbitMQ's shovel and federation plugins. Unlike RabbitMQ's, they cover the
@@ -65,7 +68,7 @@ func linkCommands() []command {
 // the exit code of an unknown command, as RabbitMQ does.
 func (r *run) listLinks(path, plugin string) ([]Table, error) {
 	all, err := r.list(path)
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return nil, failed(exitUsage, fmt.Sprintf("Command '%s' needs the plugin %s, which is not enabled on node %s. "+
 			"Run `leveret plugins enable %[2]s`.", r.command.name(), plugin, r.nodeName()))
 	}
@@ -109,7 +112,7 @@ func shovelStatus(r *run) error {
 // findShovel returns the API path of the shovel that the command names, and whether that shovel exists.
 func (r *run) findShovel() (where string, exists bool, err error) {
 	all, err := r.listLinks("shovels", "rabbitmq_shovel")
-	return path("shovels", "vhost", r.vhost, r.args[0]), slices.ContainsFunc(all, func(s Table) bool {
+	return api.Path("shovels", "vhost", r.vhost, r.args[0]), slices.ContainsFunc(all, func(s Table) bool {
 		return s.text("vhost") == r.vhost && s.text("name") == r.args[0]
 	}), err
 }
@@ -118,7 +121,7 @@ func restartShovel(r *run) error {
 	r.banner("Restarting dynamic Shovel %s in virtual host %s on node %s", r.args[0], r.vhost, r.nodeName())
 	where, exists, err := r.findShovel()
 	if !exists {
-		return firstError(err, failed(exitUnavailable, fmt.Sprintf("Shovel with the given name was not found on the "+
+		return cmp.Or(err, failed(exitUnavailable, fmt.Sprintf("Shovel with the given name was not found on the "+
 			"target node '%s' and / or virtual host '%s'", r.nodeName(), r.vhost)))
 	}
 	return validationError(r.remove(where + "/restart"))
@@ -128,7 +131,7 @@ func deleteShovel(r *run) error {
 	r.banner("Deleting shovel %s in vhost %s", r.args[0], r.vhost)
 	where, exists, err := r.findShovel()
 	if !exists {
-		return firstError(err, failed(exitUnavailable, fmt.Sprintf("Shovel with the given name was not found on the "+
+		return cmp.Or(err, failed(exitUnavailable, fmt.Sprintf("Shovel with the given name was not found on the "+
 			"target node '%s' and/or virtual host '%s'.", r.nodeName(), r.vhost)))
 	}
 	return r.remove(where)
@@ -183,14 +186,14 @@ func restartFederationLink(r *run) error {
 	all, err := r.listLinks("federation-links", "rabbitmq_federation")
 	i := slices.IndexFunc(all, func(l Table) bool { return l.text("id") == id })
 	if i < 0 {
-		return firstError(err, failed(exitUnavailable, "Link with the given ID was not found"))
+		return cmp.Or(err, failed(exitUnavailable, "Link with the given ID was not found"))
 	}
 	return validationError(
-		r.remove(path("federation-links", "vhost", all[i].text("vhost"), id, all[i].text("node"), "restart")))
+		r.remove(api.Path("federation-links", "vhost", all[i].text("vhost"), id, all[i].text("node"), "restart")))
 }
 
 func resumeLinks(r *run) error {
 	r.banner("Resuming shovels and federation links on node %s ...", r.nodeName())
-	_, err := r.api.call(http.MethodPost, "leveret/links/resume", nil)
+	_, err := r.call(http.MethodPost, "leveret/links/resume", nil)
 	return err
 }

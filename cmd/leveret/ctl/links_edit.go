@@ -6,6 +6,8 @@ import (
 	"net/http"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // linkComponent is a component of parameters whose links can be edited and paused.
@@ -58,7 +60,7 @@ func (c linkComponent) edit(r *run) error {
 		return failed(exitUsage, `The changes must be a JSON object, such as '{"reconnect-delay": 30}'.`)
 	}
 	owner := func() string {
-		link, _ := r.object(http.MethodGet, path("leveret", "links", c.name, r.vhost, r.args[0]), nil)
+		link, _ := r.object(http.MethodGet, api.Path("leveret", "links", c.name, r.vhost, r.args[0]), nil)
 		if user, ok := link.get("user").(string); ok {
 			return fmt.Sprintf("the permissions of user %q", user)
 		}
@@ -80,15 +82,15 @@ func (c linkComponent) change(r *run, verb, action string, body any) error {
 	if action == "pause" {
 		r.banner(pauseCaveat)
 	}
-	where := path("leveret", "links", c.name, r.vhost, r.args[0], action)
+	where := api.Path("leveret", "links", c.name, r.vhost, r.args[0], action)
 	if force, _ := r.cmd.Flags().GetBool("force"); force {
 		where += "?force=true"
 	}
-	_, err := r.api.call(http.MethodPut, where, body)
-	if e, ok := err.(*apiError); ok && e.field("error") == "needs_force" {
-		return failed(exitUnavailable, e.field("reason")+"\nNothing was changed. To accept that, add --force.")
+	_, err := r.call(http.MethodPut, where, body)
+	if e, ok := err.(*api.StatusError); ok && e.Code == "needs_force" {
+		return failed(exitUnavailable, e.Reason+"\nNothing was changed. To accept that, add --force.")
 	}
-	if !hasStatus(err, http.StatusNotFound) {
+	if !api.HasStatus(err, http.StatusNotFound) {
 		return validationError(err)
 	}
 	if _, err := r.listLinks(c.list, c.plugin); err != nil {

@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // listing is a command that prints a table.
@@ -36,7 +38,7 @@ func plainColumns(names string) []column {
 
 // inVHost returns a path function for a collection in the selected virtual host.
 func inVHost(of string) func(*run) string {
-	return func(r *run) string { return path(of, r.vhost) }
+	return func(r *run) string { return api.Path(of, r.vhost) }
 }
 
 // fixedPath returns a path function for a collection that does not depend on the virtual host.
@@ -135,14 +137,14 @@ func administrationListings() []listing {
 			name:    "list_permissions",
 			short:   "List the user permissions in a virtual host",
 			banner:  `Listing permissions for vhost "%s" ...`,
-			path:    func(r *run) string { return path("vhosts", r.vhost, "permissions") },
+			path:    func(r *run) string { return api.Path("vhosts", r.vhost, "permissions") },
 			columns: plainColumns("user configure write read"),
 		},
 		{
 			name:    "list_topic_permissions",
 			short:   "List the topic permissions in a virtual host",
 			banner:  `Listing topic permissions for vhost "%s" ...`,
-			path:    func(r *run) string { return path("vhosts", r.vhost, "topic-permissions") },
+			path:    func(r *run) string { return api.Path("vhosts", r.vhost, "topic-permissions") },
 			columns: plainColumns("user exchange write read"),
 		},
 		{
@@ -170,7 +172,7 @@ func administrationListings() []listing {
 			name:    "list_node_auth_attempt_stats",
 			short:   "List the node's successful and failed authentication attempts by protocol",
 			banner:  "Listing authentication attempts ...",
-			path:    func(r *run) string { return path("auth", "attempts", r.nodeName()) },
+			path:    func(r *run) string { return api.Path("auth", "attempts", r.nodeName()) },
 			columns: plainColumns("protocol auth_attempts auth_attempts_failed auth_attempts_succeeded"),
 		},
 		{
@@ -336,9 +338,9 @@ func (l *listing) print(r *run) error {
 	}
 	rows, err := r.list(l.path(r) + "?columns=" + url.QueryEscape(fields))
 	switch {
-	case hasStatus(err, http.StatusNotFound) && l.allowMissingVHost:
+	case api.HasStatus(err, http.StatusNotFound) && l.allowMissingVHost:
 		rows = nil
-	case hasStatus(err, http.StatusNotFound):
+	case api.HasStatus(err, http.StatusNotFound):
 		return noVHost(r.vhost)
 	case err != nil:
 		return err

@@ -79,7 +79,7 @@ func (r *run) awaitReplicas(check, banner, timeoutText string) error {
 			return err
 		}
 		if r.await(func() bool {
-			_, err := r.api.call(http.MethodGet, "health/checks/"+check, nil)
+			_, err := r.call(http.MethodGet, "health/checks/"+check, nil)
 			return err == nil
 		}) != nil {
 			return failed(exitUnavailable, "time is up, "+timeoutText)

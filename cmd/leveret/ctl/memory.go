@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // unit is the unit in which sizes are printed: bytes, mb or gb.
@@ -46,7 +48,7 @@ func memoryBreakdown(r *run) error {
 		return err
 	}
 	r.banner("Reporting memory breakdown on node %s...", r.nodeName())
-	o, err := r.object(http.MethodGet, path("nodes", r.nodeName(), "memory"), nil)
+	o, err := r.object(http.MethodGet, api.Path("nodes", r.nodeName(), "memory"), nil)
 	if err != nil {
 		return err
 	}
@@ -76,7 +78,7 @@ func memoryBreakdown(r *run) error {
 // largestMemoryUser returns a clause that names what uses most of the node's memory, and how to reduce it. The clause
 // is empty if the node does not tell.
 func (d *diagnosis) largestMemoryUser() (clause, fix string) {
-	o, _ := d.object(http.MethodGet, path("nodes", d.nodeName(), "memory"), nil) // the alarm is reported in any case
+	o, _ := d.object(http.MethodGet, api.Path("nodes", d.nodeName(), "memory"), nil) // the alarm is reported in any case
 	memory, _ := o.get("memory").(Table)
 	largest, found := memory.get("largest").(Table)
 	if !found {

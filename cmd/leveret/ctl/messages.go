@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // messageCommands returns the commands that find, cancel, reschedule and replay messages (Leveret extensions).
@@ -66,13 +68,13 @@ func messageCommands() []command {
 const maxFoundMessages = 500 // the limit of the API
 
 func (r *run) messagesPath() string {
-	return "leveret/" + path("queues", r.vhost, r.args[0], "messages") + "?id=" + url.QueryEscape(r.args[1])
+	return "leveret/" + api.Path("queues", r.vhost, r.args[0], "messages") + "?id=" + url.QueryEscape(r.args[1])
 }
 
 // explainMessageError converts an error of the endpoints for messages. Their reasons name the queue and
 // the next step.
 func explainMessageError(err error) error {
-	if hasStatus(err, http.StatusNotFound) || hasStatus(err, http.StatusBadRequest) {
+	if api.HasStatus(err, http.StatusNotFound) || api.HasStatus(err, http.StatusBadRequest) {
 		return failed(exitUnavailable, EscapeLine(err.Error()))
 	}
 	return err
@@ -247,7 +249,7 @@ func replay(r *run) error {
 	if err != nil {
 		return err
 	}
-	q, err := r.object(http.MethodGet, path("queues", r.vhost, r.args[0]), nil)
+	q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0]), nil)
 	if err != nil {
 		return explainMessageError(err)
 	}
@@ -264,7 +266,7 @@ func replay(r *run) error {
 
 // awaitRedrive starts a job on the queue in the first argument, and returns it when it has ended. noun names the job.
 func (r *run) awaitRedrive(body Table, noun string) (Table, error) {
-	where, deadline := "leveret/"+path("queues", r.vhost, r.args[0], "redrive"), r.moveDeadline()
+	where, deadline := "leveret/"+api.Path("queues", r.vhost, r.args[0], "redrive"), r.moveDeadline()
 	job, err := r.object(http.MethodPost, where, body)
 	if err != nil {
 		return nil, explainMessageError(err)

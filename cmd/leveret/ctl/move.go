@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/http"
 	"time"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 var moveCommand = command{
@@ -39,22 +41,22 @@ type queueMove struct {
 // String names the queue. The quotes keep control characters in names off the terminal.
 func (m *queueMove) String() string { return fmt.Sprintf("queue %q in vhost %q", m.name, m.vhost) }
 
-func (m *queueMove) path() string { return "leveret/" + path("queues", m.vhost, m.name, "move") }
+func (m *queueMove) path() string { return "leveret/" + api.Path("queues", m.vhost, m.name, "move") }
 
 // explain converts an error of the move endpoint.
 func (m *queueMove) explain(err error) error {
 	switch {
-	case hasStatus(err, http.StatusNotFound):
+	case api.HasStatus(err, http.StatusNotFound):
 		return failed(exitUnavailable, fmt.Sprintf("%s was not found; "+
 			"check the name with `leveret ctl list_queues`, and set the virtual host with --vhost", m))
-	case hasStatus(err, http.StatusConflict), hasStatus(err, http.StatusBadRequest):
+	case api.HasStatus(err, http.StatusConflict), api.HasStatus(err, http.StatusBadRequest):
 		return failed(exitUnavailable, err.Error())
 	}
 	return err
 }
 
 func (m *queueMove) start(r *run) error {
-	_, err := r.api.call(http.MethodPost, m.path(), Table{{"node", m.to}})
+	_, err := r.call(http.MethodPost, m.path(), Table{{"node", m.to}})
 	return err
 }
 

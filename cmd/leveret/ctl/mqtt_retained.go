@@ -6,6 +6,8 @@ import (
 	"net/url"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // retainedCommands returns the commands for MQTT's retained messages, which are Leveret extensions.
@@ -40,8 +42,8 @@ func retainedCommands() []command {
 
 // callRetained sends a request about the retained messages of the selected virtual host.
 func (r *run) callRetained(method string, query url.Values) (Table, error) {
-	t, err := r.object(method, "leveret/"+path("mqtt", "retained", r.vhost)+"?"+query.Encode(), nil)
-	if hasStatus(err, http.StatusNotFound) {
+	t, err := r.object(method, "leveret/"+api.Path("mqtt", "retained", r.vhost)+"?"+query.Encode(), nil)
+	if api.HasStatus(err, http.StatusNotFound) {
 		return nil, noVHost(r.vhost)
 	}
 	return t, err

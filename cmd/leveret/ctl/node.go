@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -160,7 +161,7 @@ func awaitStartup(r *run) error {
 		_, unreachable := errors.AsType[*unreachableError](err)
 		return !unreachable || time.Since(answered) > socketHandover
 	})
-	return firstError(timeoutErr, err)
+	return cmp.Or(timeoutErr, err)
 }
 
 // socketHandover is how long the control socket may be closed at the end of a node's startup.

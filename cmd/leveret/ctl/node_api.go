@@ -1,11 +1,8 @@
 package ctl
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
 	"net"
 	"net/url"
 	"path/filepath"
@@ -30,23 +27,23 @@ func NewNodeAPI(c *cobra.Command, find func(asRabbitMQ bool) NodeLocation) *Node
 }
 
 // Open selects the node. The caller must call Close if it succeeds.
-func (n *NodeAPI) Open() (err error) {
+func (n *NodeAPI) Open() error {
 	r := n.r
 	r.out, r.errOut, r.in = r.cmd.OutOrStdout(), r.cmd.ErrOrStderr(), r.cmd.InOrStdin()
 	if r.location = r.find(r.asRabbitMQ); r.dataDir != "" {
 		r.location.Socket = filepath.Join(r.dataDir, "ctl.sock")
 	}
-	if r.api, err = newAPIClient(r.cmd.Context(), r.uri, r.location.Socket, r.timeout()); err != nil {
+	if err := r.connect(); err != nil {
 		return err
 	}
 	return r.selectNode()
 }
 
 // Close closes the idle connections.
-func (n *NodeAPI) Close() { n.r.api.http.CloseIdleConnections() }
+func (n *NodeAPI) Close() { n.r.api.HTTP.CloseIdleConnections() }
 
 // User returns the name of the user who logs in, or "" if the node needs no login.
-func (n *NodeAPI) User() string { return n.r.api.user.Username() }
+func (n *NodeAPI) User() string { return n.r.api.User.Username() }
 
 // Host returns the host through which the node is reached, or "" for the control socket.
 func (n *NodeAPI) Host() string {
@@ -58,31 +55,9 @@ func (n *NodeAPI) Host() string {
 	return u.Hostname()
 }
 
-// Call sends a request to a path below /api/, with body encoded as JSON unless it is nil. status is that of an error
-// response, and otherwise 0. The error's text is one sentence, without advice.
-func (n *NodeAPI) Call(ctx context.Context, method, path string, body any) (response []byte, status int, err error) {
-	var content io.Reader
-	if body != nil {
-		raw, err := json.Marshal(body)
-		if err != nil {
-			return nil, 0, err
-		}
-		content = bytes.NewReader(raw)
-	}
-	api := n.r.api
-	req, err := api.request(method, path, content, api.user)
-	if err != nil {
-		return nil, 0, err
-	}
-	response, err = api.send(req.WithContext(ctx))
-	e, refused := err.(*apiError)
-	if !refused {
-		return response, 0, err
-	}
-	if location := e.field("location"); location != "" {
-		err = errors.New(e.Error() + "; the invalid definition is " + location)
-	}
-	return nil, e.status, err
+// Call is api.Client.Call for the selected node. The error's text is one sentence, without advice.
+func (n *NodeAPI) Call(ctx context.Context, method, path string, body any) ([]byte, error) {
+	return n.r.classify(n.r.api.Call(ctx, method, path, body))
 }
 
 // Explain returns the tools' report, with advice, if err says that the node does not respond. It returns other errors

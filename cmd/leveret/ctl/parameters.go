@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func settingCommands() []command {
@@ -114,14 +115,14 @@ func (r *run) setPolicy(of, what string) error {
 	if err != nil {
 		return err
 	}
-	_, err = r.api.call(http.MethodPut, path(of, r.vhost, name), map[string]any{
+	_, err = r.call(http.MethodPut, api.Path(of, r.vhost, name), map[string]any{
 		"pattern": pattern, "definition": raw, "priority": priority, "apply-to": applyTo})
 	return r.settingError(err)
 }
 
 // settingError converts the error of a PUT to RabbitMQ's text and exit code.
 func (r *run) settingError(err error) error {
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return noVHost(r.vhost)
 	}
 	return validationError(err)
@@ -131,7 +132,7 @@ func (r *run) settingError(err error) error {
 // including the virtual host.
 func (r *run) clear(where string) error {
 	err := r.remove(where)
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, "Parameter does not exist")
 	}
 	return err
@@ -139,7 +140,7 @@ func (r *run) clear(where string) error {
 
 func (r *run) clearPolicy(of, what string) error {
 	r.banner("Clearing %s %q on vhost %q ...", what, r.args[0], r.vhost)
-	return r.clear(path(of, r.vhost, r.args[0]))
+	return r.clear(api.Path(of, r.vhost, r.args[0]))
 }
 
 var uriPasswordPattern = lazyregexp.New(`(://[^:@/"\s]*):[^"\s]*@`)
@@ -157,7 +158,7 @@ func setParameter(r *run) error {
 	if err != nil {
 		return err
 	}
-	_, err = r.api.call(http.MethodPut, path("parameters", component, r.vhost, name), map[string]any{"value": raw})
+	_, err = r.call(http.MethodPut, api.Path("parameters", component, r.vhost, name), map[string]any{"value": raw})
 	if err == nil && component == "schedule" {
 		r.printNextRuns(name, raw)
 	}
@@ -166,7 +167,7 @@ func setParameter(r *run) error {
 
 func clearParameter(r *run) error {
 	r.banner(`Clearing runtime parameter "%s" for component "%s" on vhost "%s" ...`, r.args[1], r.args[0], r.vhost)
-	return r.clear(path("parameters", r.args[0], r.vhost, r.args[1]))
+	return r.clear(api.Path("parameters", r.args[0], r.vhost, r.args[1]))
 }
 
 // listParameters includes operator policies, because RabbitMQ stores them as parameters.
@@ -187,8 +188,8 @@ func (r *run) printParameters(source string) error {
 			rows = append(rows, p)
 		}
 	}
-	policies, err := r.list(path("operator-policies", r.vhost))
-	if hasStatus(err, http.StatusNotFound) {
+	policies, err := r.list(api.Path("operator-policies", r.vhost))
+	if api.HasStatus(err, http.StatusNotFound) {
 		return noVHost(r.vhost)
 	}
 	if err != nil {
@@ -212,18 +213,18 @@ func setGlobalParameter(r *run) error {
 	if err != nil {
 		return err
 	}
-	_, err = r.api.call(http.MethodPut, path("global-parameters", r.args[0]), map[string]any{"value": raw})
+	_, err = r.call(http.MethodPut, api.Path("global-parameters", r.args[0]), map[string]any{"value": raw})
 	return validationError(err)
 }
 
 func clearGlobalParameter(r *run) error {
 	r.banner("Clearing global runtime parameter %q ...", r.args[0])
-	return r.clear(path("global-parameters", r.args[0]))
+	return r.clear(api.Path("global-parameters", r.args[0]))
 }
 
 func setClusterName(r *run) error {
 	r.banner("Setting cluster name to %s ...", r.args[0])
-	_, err := r.api.call(http.MethodPut, "cluster-name", map[string]any{"name": r.args[0]})
+	_, err := r.call(http.MethodPut, "cluster-name", map[string]any{"name": r.args[0]})
 	return err
 }
 
@@ -253,8 +254,8 @@ func enableFeature(r *run) error {
 		return err
 	}
 	r.banner("Enabling feature flag %q ...", r.args[0])
-	_, err := r.api.call(http.MethodPut, path("feature-flags", r.args[0], "enable"), nil)
-	if hasStatus(err, http.StatusBadRequest) {
+	_, err := r.call(http.MethodPut, api.Path("feature-flags", r.args[0], "enable"), nil)
+	if api.HasStatus(err, http.StatusBadRequest) {
 		return failed(exitUsage, "This feature flag is not supported by node "+r.nodeName())
 	}
 	return err

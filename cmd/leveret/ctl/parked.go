@@ -9,6 +9,8 @@ import (
 	"slices"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // parkedCommands returns the commands for parked messages (Leveret extensions).
@@ -65,7 +67,7 @@ func (r *run) parkedOwner() string {
 }
 
 func (r *run) parkedExchangePath() string {
-	return "leveret/" + path("exchanges", r.vhost, r.args[0], "parked")
+	return "leveret/" + api.Path("exchanges", r.vhost, r.args[0], "parked")
 }
 
 func listParked(r *run) error {
@@ -85,7 +87,7 @@ func listParked(r *run) error {
 	// A page ends after a number of examined messages, so it can be empty although more are parked.
 	for after := any(0); after != nil && len(rows) < limit; {
 		v, err := r.object(http.MethodGet, fmt.Sprintf("leveret/%s?state=parked&truncate=%d&limit=%d&after=%v",
-			path("queues", r.vhost, r.args[0], "messages"), peekBodyBytes, limit-len(rows), after), nil)
+			api.Path("queues", r.vhost, r.args[0], "messages"), peekBodyBytes, limit-len(rows), after), nil)
 		if err != nil {
 			return explainMessageError(err)
 		}
@@ -104,7 +106,7 @@ func listParkedBacklogs(r *run) error {
 	r.banner("Listing parked messages in vhost %q ...", r.vhost)
 	var rows []Table
 	for _, kind := range []string{"queue", "exchange"} {
-		all, err := r.list(path(kind+"s", r.vhost) + "?columns=name,messages_parked,message_bytes_parked,parked_reasons")
+		all, err := r.list(api.Path(kind+"s", r.vhost) + "?columns=name,messages_parked,message_bytes_parked,parked_reasons")
 		if err != nil {
 			return err
 		}
@@ -139,9 +141,9 @@ func redriveParked(r *run) error {
 // confirmOverflow warns and asks for confirmation if redrive_parked could push messages out of its target. It ignores
 // errors, which the redrive reports.
 func (r *run) confirmOverflow(target string) error {
-	source, _ := r.object(http.MethodGet, path("queues", r.vhost, r.args[0])+"?columns=messages_parked", nil)
+	source, _ := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0])+"?columns=messages_parked", nil)
 	q, _ := r.object(http.MethodGet,
-		path("queues", r.vhost, target)+"?columns=messages_ready,arguments,effective_policy_definition", nil)
+		api.Path("queues", r.vhost, target)+"?columns=messages_ready,arguments,effective_policy_definition", nil)
 	n := source.integer("messages_parked")
 	if limit, _ := r.cmd.Flags().GetInt("limit"); limit > 0 {
 		n = min(n, int64(limit))
@@ -173,7 +175,7 @@ func (r *run) confirmOverflow(target string) error {
 
 func purgeParked(r *run) error {
 	kind := r.parkedOwner()
-	owner, err := r.object(http.MethodGet, path(kind+"s", r.vhost, r.args[0])+"?columns=messages_parked", nil)
+	owner, err := r.object(http.MethodGet, api.Path(kind+"s", r.vhost, r.args[0])+"?columns=messages_parked", nil)
 	if err != nil {
 		return explainMessageError(err)
 	}

@@ -218,15 +218,7 @@ func unknownPlugins(names []string) error {
 // configuredNode describes the node by its files, for commands that work without it.
 func (r *run) configuredNode() (*nodeInfo, error) {
 	plugins, err := r.offlinePlugins()
-	return &nodeInfo{node: Table{{"enabled_plugins", pluginValues(plugins.Enabled())}}}, err
-}
-
-func pluginValues(names []string) []any {
-	all := []any{}
-	for _, name := range names {
-		all = append(all, name)
-	}
-	return all
+	return &nodeInfo{node: Table{{"enabled_plugins", list(plugins.Enabled())}}}, err
 }
 
 func isEnabled(r *run) error {

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // This file has enable, disable and set. They accept every RabbitMQ plugin so that scripts keep
@@ -100,9 +101,8 @@ func (r *run) switchPlugins(done string, configured []string, c config.PluginCha
 }
 
 func (r *run) switchOnNode(c config.PluginChange) (out config.PluginOutcome, err error) {
-	raw, err := r.control(http.MethodPost, "plugins",
-		Table{{"enable", pluginValues(c.Enable)}, {"disable", pluginValues(c.Disable)}, {"only", c.Only}})
-	if r.uri != "" || hasStatus(err, http.StatusNotFound) { // without a process to ask, only a no-op succeeds
+	raw, err := r.control(http.MethodPost, "plugins", c)
+	if r.uri != "" || api.HasStatus(err, http.StatusNotFound) { // without a process to ask, only a no-op succeeds
 		node, infoErr := r.nodeInfo()
 		if infoErr != nil {
 			return out, infoErr
@@ -159,7 +159,7 @@ func (r *run) knowsDataDir() bool {
 // reportPlugins prints the closing lines of enable, disable and set.
 func (r *run) reportPlugins(done string, configured, switched []string, running bool) {
 	if r.formatter == "json" {
-		r.printValue(Table{{"set", []any{}}, {done, pluginValues(switched)}}, "")
+		r.printValue(Table{{"set", []any{}}, {done, list(switched)}}, "")
 		return
 	}
 	printList := func(heading string, names []string) {

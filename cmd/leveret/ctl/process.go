@@ -1,11 +1,13 @@
 package ctl
 
 import (
-	"bytes"
+	"context"
 	"encoding/json"
 	"net"
 	"net/http"
 	"strconv"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // processCommands returns the commands that the node's process handles instead of the broker. They
@@ -79,16 +81,16 @@ func processCommands() []command {
 }
 
 // control sends a command to the node's process and returns the response.
-func (r *run) control(method, name string, body Table) (json.RawMessage, error) {
+func (r *run) control(method, name string, body any) (json.RawMessage, error) {
 	if r.uri != "" {
 		return nil, &Exit{exitUsage,
 			"Error (argument validation): " + r.command.name() + " works only on the node's machine, not with --uri"}
 	}
-	req, err := http.NewRequest(method, r.api.base+"/process/"+name, bytes.NewReader(appendJSON(nil, body)))
+	req, err := r.api.NewRequest(context.Background(), method, "/process/"+name, body)
 	if err != nil {
 		return nil, err
 	}
-	return r.api.send(req)
+	return r.classify(r.api.Do(req))
 }
 
 // stopApp waits until the process reports that the broker has stopped.
@@ -136,7 +138,7 @@ func (r *run) setWatermark(key, relative, absolute string) error {
 		absolute = "0"
 	}
 	_, err := r.control(http.MethodPut, "settings", Table{{key + ".relative", relative}, {key + ".absolute", absolute}})
-	if hasStatus(err, http.StatusBadRequest) {
+	if api.HasStatus(err, http.StatusBadRequest) {
 		return r.badArgument(err.Error())
 	}
 	return err
@@ -184,7 +186,7 @@ func setLogLevel(r *run) error {
 	level := r.args[0]
 	_, err := r.control(http.MethodPut, "settings",
 		Table{{"log.level", level}, {"log.console.level", level}, {"log.file.level", level}})
-	if hasStatus(err, http.StatusBadRequest) {
+	if api.HasStatus(err, http.StatusBadRequest) {
 		return failed(exitUnavailable,
 			"level "+level+" is not supported. Try one of debug, info, warning, error, critical, none")
 	}

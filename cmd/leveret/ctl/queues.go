@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // queueCommands returns the commands of rabbitmq-queues.
@@ -104,8 +106,8 @@ var quorumStatusCommand = command{
 
 func quorumStatus(r *run) error {
 	r.banner("Status of quorum queue %s on node %s ...", r.args[0], r.nodeName())
-	rows, err := r.list(path("queues", "quorum", r.vhost, r.args[0], "status"))
-	if hasStatus(err, http.StatusNotFound) && r.isRabbitMQ4() {
+	rows, err := r.list(api.Path("queues", "quorum", r.vhost, r.args[0], "status"))
+	if api.HasStatus(err, http.StatusNotFound) && r.isRabbitMQ4() {
 		return errObjectNotFound
 	} else if err != nil || len(rows) == 0 {
 		return replicaError(err, "get quorum status of")
@@ -123,9 +125,9 @@ func quorumStatus(r *run) error {
 // classic queue.
 func replicaError(err error, what string) error {
 	switch {
-	case hasStatus(err, http.StatusNotFound):
+	case api.HasStatus(err, http.StatusNotFound):
 		return failed(exitUnavailable, "not_found")
-	case hasStatus(err, http.StatusServiceUnavailable) && err.Error() == "classic_queue_not_supported":
+	case api.HasStatus(err, http.StatusServiceUnavailable) && err.Error() == "classic_queue_not_supported":
 		return failed(exitUnavailable, "Cannot "+what+" a classic queue")
 	}
 	return err
@@ -136,7 +138,7 @@ func addMember(r *run) error {
 		return err
 	}
 	r.banner("Adding a replica for queue %s on node %s...", r.args[0], r.args[1])
-	_, err := r.api.call(http.MethodPost, quorumReplicas.path(r.vhost, r.args[0], "add"), Table{{"node", r.args[1]}})
+	_, err := r.call(http.MethodPost, quorumReplicas.path(r.vhost, r.args[0], "add"), Table{{"node", r.args[1]}})
 	if err = replicaError(err, "add members to"); err != nil && err.Error() == "node_not_running" && r.isRabbitMQ4() {
 		reason := r.nonMemberHint(r.args[1])
 		if reason == "" {
@@ -150,7 +152,7 @@ func addMember(r *run) error {
 // deleteMember reuses the error text of add_member, as RabbitMQ does.
 func deleteMember(r *run) error {
 	r.banner("Removing a replica of queue %s on node %s...", r.args[0], r.args[1])
-	_, err := r.api.call(http.MethodDelete, quorumReplicas.path(r.vhost, r.args[0], "delete"), Table{{"node", r.args[1]}})
+	_, err := r.call(http.MethodDelete, quorumReplicas.path(r.vhost, r.args[0], "delete"), Table{{"node", r.args[1]}})
 	if err == nil {
 		r.warnIfNonMember(r.args[1])
 	}
@@ -171,7 +173,7 @@ var (
 
 // path returns the endpoint that adds or deletes a replica.
 func (k replicaKind) path(vhost, name, action string) string {
-	return path("queues", "quorum", vhost, name, "replicas", action) + k.query
+	return api.Path("queues", "quorum", vhost, name, "replicas", action) + k.query
 }
 
 // replicaChange describes adding or removing the replica on one node, for many queues.
@@ -189,7 +191,7 @@ func (r *run) queuesWithMembers() ([]Table, error) {
 		return nil, err
 	}
 	hidden, err := r.list("leveret/state-queues")
-	if hasStatus(err, http.StatusNotFound) { // RabbitMQ has none
+	if api.HasStatus(err, http.StatusNotFound) { // RabbitMQ has none
 		err = nil
 	}
 	return append(queues, hidden...), err
@@ -226,7 +228,7 @@ func (r *run) changeReplicas(p *replicaChange) error {
 			continue
 		}
 		result, size := "ok", len(members)
-		_, err := r.api.call(p.method, p.kind.path(q.text("vhost"), q.text("name"), p.action), Table{{"node", p.node}})
+		_, err := r.call(p.method, p.kind.path(q.text("vhost"), q.text("name"), p.action), Table{{"node", p.node}})
 		switch {
 		case err != nil && err.Error() == "last_node":
 			result = "error: " + p.kind.last
@@ -293,9 +295,9 @@ func (r *run) shrink(kind replicaKind) error {
 // reclaimMemory has nothing to flush, but gives RabbitMQ's responses.
 func reclaimMemory(r *run) error {
 	r.banner("Will flush Raft WAL of quorum queue %s ...", r.args[0])
-	q, err := r.object(http.MethodGet, path("queues", r.vhost, r.args[0])+"?columns=type", nil)
+	q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0])+"?columns=type", nil)
 	switch {
-	case hasStatus(err, http.StatusNotFound):
+	case api.HasStatus(err, http.StatusNotFound):
 		return failed(exitUnavailable, "Target queue was not found in virtual host '"+r.vhost+"'")
 	case err == nil && q.text("type") != "quorum":
 		return failed(exitUnavailable, "This operation is not applicable to "+q.text("type")+" queues")
@@ -316,9 +318,9 @@ func peek(r *run) error {
 		return r.badArgument(fmt.Sprintf("position must be a number from 1 to %d", maxPeekPosition))
 	}
 	r.banner("Peeking at quorum queue %s at position %d on node %s ...", r.args[0], position, r.nodeName())
-	page, err := r.object(http.MethodGet, "leveret/"+path("queues", r.vhost, r.args[0], "messages")+
+	page, err := r.object(http.MethodGet, "leveret/"+api.Path("queues", r.vhost, r.args[0], "messages")+
 		fmt.Sprintf("?state=ready&limit=%d&truncate=%d", position, peekBodyBytes), nil)
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, "Target queue was not found in virtual host '"+r.vhost+"'")
 	}
 	if err != nil {

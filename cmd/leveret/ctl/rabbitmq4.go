@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // This file has commands that RabbitMQ added in or shortly before version 4.
@@ -59,9 +61,9 @@ func checkTargetSize(r *run) error {
 // missedTargetSize returns the response of the failed size check, or nil if the check passed or
 // did not run.
 func (r *run) missedTargetSize() (Table, error) {
-	_, err := r.api.call(http.MethodGet, "health/checks/reached-target-cluster-size", nil)
-	if hasStatus(err, http.StatusServiceUnavailable) {
-		parsed, _ := Parse(err.(*apiError).raw)
+	_, err := r.call(http.MethodGet, "health/checks/reached-target-cluster-size", nil)
+	if api.HasStatus(err, http.StatusServiceUnavailable) {
+		parsed, _ := Parse(err.(*api.StatusError).Body)
 		if t, _ := parsed.(Table); t.get("target") != nil {
 			return t, nil
 		}
@@ -110,7 +112,7 @@ func resetAuthAttempts(r *run) error {
 	if err != nil {
 		return err
 	}
-	if _, err = r.api.call(http.MethodDelete, path("auth", "attempts", name), nil); err == nil &&
+	if _, err = r.call(http.MethodDelete, api.Path("auth", "attempts", name), nil); err == nil &&
 		r.formatter == "json" {
 		r.printValue(Table{{"node", name}, {"result", "ok"}}, "")
 	}
@@ -125,9 +127,9 @@ func resetStats(r *run) error {
 		if err != nil {
 			return err
 		}
-		of = path(of, name)
+		of = api.Path(of, name)
 	}
-	_, err := r.api.call(http.MethodDelete, of, nil)
+	_, err := r.call(http.MethodDelete, of, nil)
 	return err
 }
 

@@ -84,7 +84,7 @@ const leaderPollInterval = 300 * time.Millisecond
 // balance spreads queue leaders evenly, waits for the transfers, and returns the leader counts by
 // node.
 func (r *run) balance(b *rebalanceFilter) (rows []Table, err error) {
-	_, err = r.api.call(http.MethodPost, "rebalance/queues?"+url.Values{"type": {b.kind},
+	_, err = r.call(http.MethodPost, "rebalance/queues?"+url.Values{"type": {b.kind},
 		"vhost_pattern": {b.vhosts}, "queue_pattern": {b.names}}.Encode(), nil)
 	if err != nil {
 		return nil, err

@@ -116,12 +116,10 @@ func (r *run) useRemote(secret string, askLocal bool) error {
 	if askLocal && target.Name == r.fullName() { // the name has no port
 		r.useMemberPort(&target)
 	}
-	r.api.http.CloseIdleConnections()
-	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
+	r.api.HTTP.CloseIdleConnections()
+	r.dialWith(func(ctx context.Context) (net.Conn, error) {
 		return server.DialControl(hostnet.With(ctx, hostnet.Of(r.cmd.Context())), target, []byte(secret), config)
-	}
-	r.api = &apiClient{base: r.api.base,
-		http: &http.Client{Timeout: r.timeout(), Transport: &http.Transport{DialContext: dial}}}
+	})
 	r.remote, r.name = &target, ""
 	return nil
 }
@@ -151,9 +149,9 @@ func (r *run) stopRemote(name string) error {
 		return err
 	}
 	return r.awaitExit(func() bool {
-		r.api.http.CloseIdleConnections()
+		r.api.HTTP.CloseIdleConnections()
 		_, err := r.fetchName()
-		e, failed := errors.AsType[*net.OpError](err)
+		e, failed := errors.AsType[*net.OpError](cause(err))
 		return failed && e.Op == "dial"
 	})
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/cmd/leveret/unitflag"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -99,7 +100,7 @@ type run struct {
 	in          io.Reader
 	out, errOut io.Writer
 	location    NodeLocation
-	api         *apiClient
+	api         *api.Client
 	name        string         // the node's name, once known
 	remote      *server.Target // not nil if api uses the inter-node port of another node
 }
@@ -122,11 +123,10 @@ func (k *command) run(r *run) error {
 	if r.dataDir != "" {
 		r.location.Socket = filepath.Join(r.dataDir, "ctl.sock")
 	}
-	var err error
-	if r.api, err = newAPIClient(r.cmd.Context(), r.uri, r.location.Socket, r.timeout()); err != nil {
+	if err := r.connect(); err != nil {
 		return err
 	}
-	defer func() { r.api.http.CloseIdleConnections() }()
+	defer func() { r.api.HTTP.CloseIdleConnections() }()
 	if err := r.selectNode(); err != nil {
 		return err
 	}
@@ -211,8 +211,8 @@ func (r *run) fullName() string {
 func (r *run) fetchName() (string, error) {
 	o, err := r.object(http.MethodGet, "overview?disable_stats=true&columns=node", nil)
 	// the process is up, but the broker is not
-	if apiErr, ok := errors.AsType[*apiError](err); ok && apiErr.node != "" {
-		r.name = apiErr.node
+	if apiErr, ok := cause(err).(*api.StatusError); ok && apiErr.Node != "" {
+		r.name = apiErr.Node
 		return r.name, err
 	}
 	if err != nil {

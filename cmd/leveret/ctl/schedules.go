@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/http"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func scheduleCommands() []command {
@@ -29,7 +31,7 @@ func scheduleCommands() []command {
 
 func listSchedules(r *run) error {
 	r.banner("Listing schedules for vhost %q ...", r.vhost)
-	all, err := r.list(path("leveret", "schedules", r.vhost))
+	all, err := r.list(api.Path("leveret", "schedules", r.vhost))
 	if err != nil {
 		return r.settingError(err)
 	}
@@ -55,7 +57,7 @@ func listSchedules(r *run) error {
 
 // printNextRuns shows when a schedule that was just set will run, so that its author can check the expression.
 func (r *run) printNextRuns(name string, value any) {
-	preview, err := r.object(http.MethodPost, path("leveret", "schedules", r.vhost, name, "preview"), Table{{"value", value}})
+	preview, err := r.object(http.MethodPost, api.Path("leveret", "schedules", r.vhost, name, "preview"), Table{{"value", value}})
 	if err != nil {
 		fmt.Fprintf(r.errOut, "Warning: the schedule is set, but its next runs are unknown: %v\n", err)
 		return
@@ -84,8 +86,8 @@ func (r *run) printNextRuns(name string, value any) {
 
 func runSchedule(r *run) error {
 	r.banner("Running schedule %q in vhost %q ...", r.args[0], r.vhost)
-	result, err := r.object(http.MethodPost, path("leveret", "schedules", r.vhost, r.args[0], "run"), Table{})
-	if hasStatus(err, http.StatusNotFound) {
+	result, err := r.object(http.MethodPost, api.Path("leveret", "schedules", r.vhost, r.args[0], "run"), Table{})
+	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUsage, fmt.Sprintf("schedule %q does not exist in vhost %q; see list_schedules", r.args[0], r.vhost))
 	} else if err != nil {
 		return validationError(err)

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // nodeInfo holds the API's overview and node objects for one node.
@@ -21,7 +23,7 @@ func (r *run) nodeInfo() (*nodeInfo, error) {
 		return nil, err
 	}
 	r.name = o.text("node")
-	n, err := r.object(http.MethodGet, path("nodes", r.name), nil)
+	n, err := r.object(http.MethodGet, api.Path("nodes", r.name), nil)
 	return &nodeInfo{o, n}, err
 }
 

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // streamCommands returns the commands of rabbitmq-streams.
@@ -78,11 +80,11 @@ var errObjectNotFound = &Exit{exitData, "Object (queue, stream, exchange, etc) w
 // checkStream returns RabbitMQ's error unless the first argument names a stream. wrongType is the
 // text for another kind of queue, with %s for its type.
 func (r *run) checkStream(wrongType string) error {
-	q, err := r.object(http.MethodGet, path("queues", r.vhost, r.args[0])+"?columns=type", nil)
+	q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0])+"?columns=type", nil)
 	switch {
-	case hasStatus(err, http.StatusNotFound) && (r.tool.name == "streams" || r.isRabbitMQ4()):
+	case api.HasStatus(err, http.StatusNotFound) && (r.tool.name == "streams" || r.isRabbitMQ4()):
 		return errObjectNotFound
-	case hasStatus(err, http.StatusNotFound):
+	case api.HasStatus(err, http.StatusNotFound):
 		return failed(exitUnavailable, "not_found")
 	case err == nil && q.text("type") != "stream":
 		return failed(exitUnavailable, fmt.Sprintf(wrongType, q.text("type")))
@@ -96,7 +98,7 @@ func addStreamReplica(r *run) error {
 	if err := r.checkStream("Cannot add replicas to %s queues"); err != nil {
 		return err
 	}
-	if _, err := r.api.call(http.MethodPost, streamReplicas.path(r.vhost, stream, "add"), Table{{"node", node}}); err != nil {
+	if _, err := r.call(http.MethodPost, streamReplicas.path(r.vhost, stream, "add"), Table{{"node", node}}); err != nil {
 		return r.withNonMemberHint(err, "node_not_running", node)
 	}
 	r.warnIfTwoReplicas(stream)
@@ -109,7 +111,7 @@ func deleteStreamReplica(r *run) error {
 	if err := r.checkStream("Cannot delete replicas from a %s queue"); err != nil {
 		return err
 	}
-	_, err := r.api.call(http.MethodDelete, streamReplicas.path(r.vhost, stream, "delete"), Table{{"node", node}})
+	_, err := r.call(http.MethodDelete, streamReplicas.path(r.vhost, stream, "delete"), Table{{"node", node}})
 	switch {
 	case err == nil:
 		r.warnIfNonMember(node)
@@ -122,7 +124,7 @@ func deleteStreamReplica(r *run) error {
 
 // warnIfTwoReplicas warns about a stream that is less available than it would be with one replica.
 func (r *run) warnIfTwoReplicas(stream string) {
-	q, err := r.object(http.MethodGet, path("queues", r.vhost, stream)+"?columns=members", nil)
+	q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, stream)+"?columns=members", nil)
 	if members, _ := q.get("members").([]any); err == nil && len(members) == 2 {
 		fmt.Fprintf(r.errOut, "Warning: stream %q has two replicas, so it is unavailable while either node is down. "+
 			"Add a third replica with add_replica.\n", stream)
@@ -135,7 +137,7 @@ func restartStream(r *run) error {
 		return err
 	}
 	preferred, _ := r.cmd.Flags().GetString("preferred-leader-node")
-	result, err := r.object(http.MethodPost, "leveret/"+path("queues", r.vhost, r.args[0], "replicas", "restart"),
+	result, err := r.object(http.MethodPost, "leveret/"+api.Path("queues", r.vhost, r.args[0], "replicas", "restart"),
 		Table{{"node", preferred}})
 	if err != nil {
 		return err
@@ -162,7 +164,7 @@ func streamStatus(r *run) error {
 		}
 		return err
 	}
-	rows, err := r.list("leveret/" + path("queues", r.vhost, r.args[0], "replicas"))
+	rows, err := r.list("leveret/" + api.Path("queues", r.vhost, r.args[0], "replicas"))
 	if err == nil {
 		show(plainColumns("role node epoch offset committed_offset first_offset readers segments"), rows)
 	}

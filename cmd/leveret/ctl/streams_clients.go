@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // streamClientCommands returns the commands for the clients of the stream protocol. rabbitmqctl has
@@ -90,8 +92,8 @@ func streamConnectionColumns() []column {
 // listInVHost lists the publishers or consumers of the selected virtual host. As in RabbitMQ, a
 // missing virtual host is empty.
 func (r *run) listInVHost(what string) ([]Table, error) {
-	rows, err := r.list(path("stream", what, r.vhost))
-	if hasStatus(err, http.StatusNotFound) {
+	rows, err := r.list(api.Path("stream", what, r.vhost))
+	if api.HasStatus(err, http.StatusNotFound) {
 		return nil, nil
 	}
 	return rows, err
@@ -137,7 +139,7 @@ func consumerGroups(r *run) (rows []Table, err error) {
 	if err != nil || len(groups) == 0 {
 		return nil, err
 	}
-	superStreams, err := r.list(path("stream", "super-streams", r.vhost))
+	superStreams, err := r.list(api.Path("stream", "super-streams", r.vhost))
 	indexes := map[[2]string]int{} // by super stream and partition
 	for _, s := range superStreams {
 		for i, p := range tables(s.get("partitions")) {

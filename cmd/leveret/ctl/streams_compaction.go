@@ -3,6 +3,8 @@ package ctl
 import (
 	"fmt"
 	"net/http"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 var compactionStatusCommand = command{
@@ -24,7 +26,7 @@ func compactionStatus(r *run) error {
 	var rows []Table
 	var found bool
 	for _, name := range streams {
-		q, err := r.object(http.MethodGet, path("queues", r.vhost, name)+"?columns=compaction", nil)
+		q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, name)+"?columns=compaction", nil)
 		if err != nil {
 			return err
 		}
@@ -48,8 +50,8 @@ func streamOrPartitions(r *run) (names []string, err error) {
 	if noStream == nil {
 		return r.args[:1], nil
 	}
-	topic, err := r.object(http.MethodGet, "leveret/"+path("streams", r.vhost, r.args[0])+"?columns=partitions", nil)
-	if hasStatus(err, http.StatusNotFound) {
+	topic, err := r.object(http.MethodGet, "leveret/"+api.Path("streams", r.vhost, r.args[0])+"?columns=partitions", nil)
+	if api.HasStatus(err, http.StatusNotFound) {
 		return nil, noStream
 	}
 	partitions, _ := topic.get("partitions").([]any)

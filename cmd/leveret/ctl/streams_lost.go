@@ -5,6 +5,8 @@ import (
 	"net/http"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 var skipLostMessagesCommand = command{
@@ -23,9 +25,9 @@ func skipLostMessages(r *run) error {
 	if err := r.checkStream("Cannot skip messages of a %s queue"); err != nil {
 		return err
 	}
-	where := "leveret/" + path("queues", r.vhost, r.args[0], "lost-messages")
+	where := "leveret/" + api.Path("queues", r.vhost, r.args[0], "lost-messages")
 	lost, err := r.list(where)
-	if hasStatus(err, http.StatusNotFound) { // MixedCluster: the leader lacks the endpoint
+	if api.HasStatus(err, http.StatusNotFound) { // MixedCluster: the leader lacks the endpoint
 		return failed(exitUnavailable, "the stream's leader runs a version without skip_lost_messages; "+
 			"finish the rolling upgrade first")
 	} else if err != nil {
@@ -44,7 +46,7 @@ func skipLostMessages(r *run) error {
 	}
 	for _, d := range lost {
 		query := fmt.Sprintf("?first_offset=%v&end_offset=%v", d.get("first_offset"), d.get("end_offset"))
-		if _, err := r.api.call(http.MethodDelete, where+query, nil); err != nil {
+		if _, err := r.call(http.MethodDelete, where+query, nil); err != nil {
 			return err
 		}
 	}

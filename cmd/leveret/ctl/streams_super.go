@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -56,10 +57,10 @@ func addSuperStream(r *run) error {
 		return err
 	}
 	r.banner("Adding a super stream...")
-	switch err := r.put(path("stream", "super-streams", r.vhost, r.args[0]), Table{partitions, {"arguments", args}}); {
-	case hasStatus(err, http.StatusNotFound):
+	switch err := r.put(api.Path("stream", "super-streams", r.vhost, r.args[0]), Table{partitions, {"arguments", args}}); {
+	case api.HasStatus(err, http.StatusNotFound):
 		return failed(exitSoftware, fmt.Sprintf("{:no_such_vhost, %q}", r.vhost))
-	case hasStatus(err, http.StatusBadRequest):
+	case api.HasStatus(err, http.StatusBadRequest):
 		return &Exit{exitSoftware, validationError(err).Error()}
 	case err != nil:
 		return err
@@ -137,7 +138,7 @@ func maxAgeArgument(text string) (any, bool) {
 
 func deleteSuperStream(r *run) error {
 	r.banner("Deleting a super stream...")
-	at := path("stream", "super-streams", r.vhost, r.args[0])
+	at := api.Path("stream", "super-streams", r.vhost, r.args[0])
 	superStream, err := r.object(http.MethodGet, at, nil)
 	var seen int64
 	if err == nil {
@@ -146,7 +147,7 @@ func deleteSuperStream(r *run) error {
 	if err == nil {
 		err = r.removeSeen(seen, func(query url.Values) error { return r.remove(withQuery(at, query)) })
 	}
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitSoftware, "stream_not_found")
 	}
 	if err == nil {
@@ -158,7 +159,7 @@ func deleteSuperStream(r *run) error {
 // confirmPartitions lists the streams that delete_super_stream deletes, and asks for confirmation. It returns the
 // number of messages that it has shown.
 func (r *run) confirmPartitions(partitions []Table) (seen int64, _ error) {
-	queues, _ := r.list(path("queues", r.vhost) + "?columns=name,messages,archive") // after an error they are unknown
+	queues, _ := r.list(api.Path("queues", r.vhost) + "?columns=name,messages,archive") // after an error they are unknown
 	byName := map[string]Table{}
 	for _, q := range queues {
 		byName[q.text("name")] = q

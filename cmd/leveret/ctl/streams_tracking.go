@@ -4,6 +4,8 @@ import (
 	"net/http"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // trackingCommands returns the commands for the offsets and sequences that a stream stores.
@@ -49,7 +51,7 @@ func (r *run) streamAndReference() (stream, reference string, err error) {
 // tracking returns a stream's stored offsets and publisher sequences, with the fields type, name and
 // value. writerType is the type of the sequences, which RabbitMQ's commands name differently.
 func (r *run) tracking(stream, writerType string) (offsets, writers []Table, err error) {
-	all, err := r.object(http.MethodGet, path("stream", r.vhost, stream, "tracking"), nil)
+	all, err := r.object(http.MethodGet, api.Path("stream", r.vhost, stream, "tracking"), nil)
 	rows := func(field, kind string) (rows []Table) {
 		values, _ := all.get(field).(Table)
 		for _, p := range values {
@@ -69,7 +71,7 @@ func listTracking(r *run) error {
 	r.banner("Listing tracking information for stream %s ...", r.args[0])
 	offsets, writers, err := r.tracking(r.args[0], "writer")
 	switch {
-	case hasStatus(err, http.StatusNotFound):
+	case api.HasStatus(err, http.StatusNotFound):
 		return failed(exitUnavailable, "The stream does not exist.")
 	case err != nil:
 		return err
@@ -89,9 +91,9 @@ func resetOffset(r *run) error {
 		return err
 	}
 	r.banner("Resetting stored offset ...")
-	_, err = r.api.call(http.MethodPost, "leveret/"+path("queues", r.vhost, stream, "reset-offset"),
+	_, err = r.call(http.MethodPost, "leveret/"+api.Path("queues", r.vhost, stream, "reset-offset"),
 		Table{{"reference", reference}})
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, "The stream does not exist")
 	}
 	if err == nil {

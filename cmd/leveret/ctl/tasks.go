@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue/selector"
 )
 
@@ -111,7 +112,7 @@ func (r *run) scanTasks(endpoint string, limit int, use func(page Table) bool) e
 	for _, p := range append(filter, Pair{"archive", archive}, Pair{"limit", min(limit, maxTasksPerRequest)}) {
 		query.Set(p.Name, fmt.Sprint(p.Value))
 	}
-	for where := "leveret/" + path("queues", r.vhost, r.args[0]) + "/" + endpoint + "?"; ; {
+	for where := "leveret/" + api.Path("queues", r.vhost, r.args[0]) + "/" + endpoint + "?"; ; {
 		page, err := r.object(http.MethodGet, where+query.Encode(), nil)
 		if err != nil || !use(page) {
 			return explainMessageError(r.explainMissingView(err))

@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // topicConfigCommands returns the commands for the configuration of Kafka topics, which are Leveret extensions.
@@ -34,15 +36,15 @@ func topicConfigCommands() []command {
 }
 
 func topicConfigPath(r *run) string {
-	return "leveret/" + path("streams", r.vhost, r.args[0], "config")
+	return "leveret/" + api.Path("streams", r.vhost, r.args[0], "config")
 }
 
 // topicError explains a 404.
 func topicError(r *run, err error) error {
-	switch e, ok := errors.AsType[*apiError](err); {
-	case !ok || e.status != http.StatusNotFound:
+	switch e, ok := errors.AsType[*api.StatusError](err); {
+	case !ok || e.Status != http.StatusNotFound:
 		return err
-	case strings.HasPrefix(e.reason, "no topic"):
+	case strings.HasPrefix(e.Reason, "no topic"):
 		return failed(exitUnavailable, fmt.Sprintf("No topic %q in vhost %q", r.args[0], r.vhost))
 	}
 	return failed(exitUnavailable, fmt.Sprintf("vhost %q does not exist; check --vhost", r.vhost))

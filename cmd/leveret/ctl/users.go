@@ -1,6 +1,8 @@
 package ctl
 
 import (
+	"cmp"
+	"context"
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
@@ -11,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func userCommands() []command {
@@ -129,14 +132,14 @@ func addUser(r *run) error {
 	if err != nil {
 		return err
 	}
-	found, err := r.exists(path("users", name))
+	found, err := r.exists(api.Path("users", name))
 	if err != nil {
 		return err
 	}
 	if !found {
-		err = r.put(path("users", name)+"?if_absent=true", Table{{field, password}, {"tags", ""}})
+		err = r.put(api.Path("users", name)+"?if_absent=true", Table{{field, password}, {"tags", ""}})
 	}
-	if found || hasStatus(err, http.StatusConflict) {
+	if found || api.HasStatus(err, http.StatusConflict) {
 		return failed(exitSoftware, fmt.Sprintf("User %q already exists", name))
 	}
 	if err != nil {
@@ -160,8 +163,8 @@ func deleteUser(r *run) error {
 	r.banner("Deleting user %q ...", r.args[0])
 	r.warnAboutDependents(nil)
 	r.warnAboutExclusiveQueues()
-	err := r.remove(path("users", r.args[0]))
-	if !hasStatus(err, http.StatusNotFound) {
+	err := r.remove(api.Path("users", r.args[0]))
+	if !api.HasStatus(err, http.StatusNotFound) {
 		return err
 	}
 	o, err := r.object(http.MethodGet, "overview?columns=rabbitmq_version", nil)
@@ -174,7 +177,7 @@ func deleteUser(r *run) error {
 // changeUser changes one field of a user. It also sends the others, for RabbitMQ, which ignores the query. missing
 // builds the error for a user that does not exist.
 func (r *run) changeUser(name string, missing func(name string) error, changed Pair) error {
-	u, err := r.object(http.MethodGet, path("users", name), nil)
+	u, err := r.object(http.MethodGet, api.Path("users", name), nil)
 	if err == nil {
 		body, others := Table{changed}, []string{"tags"}
 		if changed.Name == "tags" {
@@ -185,9 +188,9 @@ func (r *run) changeUser(name string, missing func(name string) error, changed P
 				body = append(body, Pair{field, v})
 			}
 		}
-		err = r.put(path("users", name)+"?only="+changed.Name, body)
+		err = r.put(api.Path("users", name)+"?only="+changed.Name, body)
 	}
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return missing(name)
 	}
 	return err
@@ -256,26 +259,28 @@ func clearAuthCache(r *run) error {
 // checkPassword sends a request with the given credentials. A refusal for lack of a management tag
 // still proves that the password is valid.
 func (r *run) checkPassword(name, password string) (bool, error) {
-	_, err := r.api.callAs(url.UserPassword(name, password), http.MethodGet, "whoami", nil)
-	e, ok := err.(*apiError)
-	if !ok || e.status != http.StatusUnauthorized {
+	client := *r.api
+	client.User = url.UserPassword(name, password)
+	_, err := r.classify(client.Call(context.Background(), http.MethodGet, "whoami", nil))
+	e, ok := err.(*api.StatusError)
+	if !ok || e.Status != http.StatusUnauthorized {
 		return err == nil, err
 	}
-	return e.reason == "Not management user", nil
+	return e.Reason == "Not management user", nil
 }
 
 // permissionError determines whether a failed permission request was caused by a missing user or a
 // missing virtual host.
 func (r *run) permissionError(err error, user string) error {
-	e, ok := err.(*apiError)
-	if !ok || e.status != http.StatusBadRequest && e.status != http.StatusNotFound {
+	e, ok := err.(*api.StatusError)
+	if !ok || e.Status != http.StatusBadRequest && e.Status != http.StatusNotFound {
 		return err
 	}
-	if found, err := r.exists(path("users", user)); err != nil || !found {
-		return firstError(err, failed(exitNoUser, fmt.Sprintf("User %s does not exist", user)))
+	if found, err := r.exists(api.Path("users", user)); err != nil || !found {
+		return cmp.Or(err, failed(exitNoUser, fmt.Sprintf("User %s does not exist", user)))
 	}
-	if found, err := r.exists(path("vhosts", r.vhost)); err != nil || !found {
-		return firstError(err, failed(exitUnavailable, fmt.Sprintf("Virtual host %s does not exist", r.vhost)))
+	if found, err := r.exists(api.Path("vhosts", r.vhost)); err != nil || !found {
+		return cmp.Or(err, failed(exitUnavailable, fmt.Sprintf("Virtual host %s does not exist", r.vhost)))
 	}
 	return err
 }
@@ -299,23 +304,23 @@ func setPermissionsGlobally(r *run) error {
 func (r *run) putPermissions() error {
 	a := r.args
 	r.warnAboutDependents(url.Values{"vhost": {r.vhost}, "configure": {a[1]}, "write": {a[2]}, "read": {a[3]}})
-	return r.permissionError(r.put(path("permissions", r.vhost, a[0]),
+	return r.permissionError(r.put(api.Path("permissions", r.vhost, a[0]),
 		Table{{"configure", a[1]}, {"write", a[2]}, {"read", a[3]}}), a[0])
 }
 
 func clearPermissions(r *run) error {
 	r.banner("Clearing permissions for user %q in vhost %q ...", r.args[0], r.vhost)
 	r.warnAboutDependents(url.Values{"vhost": {r.vhost}})
-	return r.ignoreMissingPermission(r.remove(path("permissions", r.vhost, r.args[0])))
+	return r.ignoreMissingPermission(r.remove(api.Path("permissions", r.vhost, r.args[0])))
 }
 
 // ignoreMissingPermission treats clearing a nonexistent permission as success, provided that the
 // user and virtual host exist.
 func (r *run) ignoreMissingPermission(err error) error {
-	if !hasStatus(err, http.StatusNotFound) {
+	if !api.HasStatus(err, http.StatusNotFound) {
 		return err
 	}
-	if err = r.permissionError(err, r.args[0]); hasStatus(err, http.StatusNotFound) {
+	if err = r.permissionError(err, r.args[0]); api.HasStatus(err, http.StatusNotFound) {
 		return nil
 	}
 	return err
@@ -325,12 +330,12 @@ func setTopicPermissions(r *run) error {
 	a := r.args
 	r.banner("Setting topic permissions on %q for user %q in vhost %q ...", a[1], a[0], r.vhost)
 	r.warnAboutDependents(url.Values{"vhost": {r.vhost}, "exchange": {a[1]}, "write": {a[2]}, "read": {a[3]}})
-	return r.permissionError(r.put(path("topic-permissions", r.vhost, a[0]),
+	return r.permissionError(r.put(api.Path("topic-permissions", r.vhost, a[0]),
 		Table{{"exchange", a[1]}, {"write", a[2]}, {"read", a[3]}}), a[0])
 }
 
 func clearTopicPermissions(r *run) error {
-	where := path("topic-permissions", r.vhost, r.args[0])
+	where := api.Path("topic-permissions", r.vhost, r.args[0])
 	if len(r.args) > 1 {
 		r.banner("Clearing topic permissions on %q for user %q in vhost %q ...", r.args[1], r.args[0], r.vhost)
 		where += "/" + url.PathEscape(r.args[1])
@@ -351,8 +356,8 @@ func listUserTopicPermissions(r *run) error {
 }
 
 func (r *run) listForUser(what string, columns []column) error {
-	rows, err := r.list(path("users", r.args[0], what))
-	if hasStatus(err, http.StatusNotFound) {
+	rows, err := r.list(api.Path("users", r.args[0], what))
+	if api.HasStatus(err, http.StatusNotFound) {
 		return noSuchUser(r.args[0])
 	}
 	if err != nil {

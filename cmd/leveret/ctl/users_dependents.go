@@ -5,6 +5,8 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func dependentCommands() []command {
@@ -31,7 +33,7 @@ func dependentCommands() []command {
 
 func listUserDependents(r *run) error {
 	r.banner("Listing the links and schedules that depend on user %q ...", r.args[0])
-	rows, err := r.list(path("leveret", "users", r.args[0], "dependents"))
+	rows, err := r.list(api.Path("leveret", "users", r.args[0], "dependents"))
 	if err == nil {
 		r.printRows(plainColumns("vhost component name role"), rows)
 	}
@@ -39,16 +41,16 @@ func listUserDependents(r *run) error {
 }
 
 func takeOverFrom(r *run) error {
-	where := path("leveret", "users", r.args[0], "take-over")
+	where := api.Path("leveret", "users", r.args[0], "take-over")
 	switch len(r.args) {
 	case 2:
 		return r.command.argumentError(r.tool, r.args, "not enough arguments.")
 	case 3:
-		where += "/" + path(r.args[1], r.vhost, r.args[2])
+		where += "/" + api.Path(r.args[1], r.vhost, r.args[2])
 	}
 	r.banner("Taking over from user %q ...", r.args[0])
-	raw, err := r.api.call(http.MethodPost, where, nil)
-	if hasStatus(err, http.StatusNotFound) && len(r.args) == 3 {
+	raw, err := r.call(http.MethodPost, where, nil)
+	if api.HasStatus(err, http.StatusNotFound) && len(r.args) == 3 {
 		return failed(exitUnavailable, fmt.Sprintf("User %q does not own %s %q in virtual host %q. "+
 			"`leveret ctl list_user_dependents` lists what a user owns.", r.args[0], r.args[1], r.args[2], r.vhost))
 	}
@@ -65,7 +67,7 @@ func takeOverFrom(r *run) error {
 // warnAboutDependents names the links and schedules that a change of the user r.args[0] can stop. RabbitMQ has no such
 // list, and the change itself reports any other error.
 func (r *run) warnAboutDependents(change url.Values) {
-	rows, _ := r.list(withQuery(path("leveret", "users", r.args[0], "dependents"), change))
+	rows, _ := r.list(withQuery(api.Path("leveret", "users", r.args[0], "dependents"), change))
 	for _, d := range rows {
 		cause := "it runs with the permissions of user %q. To keep it running, use `leveret ctl take_over_from`"
 		if d.text("role") == "login" {
@@ -78,7 +80,7 @@ func (r *run) warnAboutDependents(change url.Values) {
 
 // warnAboutExclusiveQueues names the queues whose messages are deleted with the connections of the user r.args[0].
 func (r *run) warnAboutExclusiveQueues() {
-	connections, _ := r.list(path("connections", "username", r.args[0]) + "?columns=name")
+	connections, _ := r.list(api.Path("connections", "username", r.args[0]) + "?columns=name")
 	if len(connections) == 0 {
 		return
 	}

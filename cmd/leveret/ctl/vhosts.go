@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func vhostCommands() []command {
@@ -86,10 +88,10 @@ func (r *run) metadata() (fields Table) {
 // addVHost does nothing if the virtual host exists.
 func addVHost(r *run) error {
 	r.banner("Adding vhost %q ...", r.args[0])
-	if found, err := r.exists(path("vhosts", r.args[0])); err != nil || found {
+	if found, err := r.exists(api.Path("vhosts", r.args[0])); err != nil || found {
 		return err
 	}
-	if err := r.put(path("vhosts", r.args[0])+"?if_absent=true", r.metadata()); !hasStatus(err, http.StatusConflict) {
+	if err := r.put(api.Path("vhosts", r.args[0])+"?if_absent=true", r.metadata()); !api.HasStatus(err, http.StatusConflict) {
 		return err
 	}
 	return nil
@@ -103,7 +105,7 @@ func updateVHost(r *run) error {
 	}
 	r.banner("Updating metadata of vhost %q ...", r.args[0])
 	err := r.changeVHost(r.args[0], changed...)
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return noVHost(r.args[0])
 	}
 	return validationError(err)
@@ -116,8 +118,8 @@ func (r *run) protectVHost(on bool) error {
 			"its metadata..."
 	}
 	r.banner(banner, r.args[0])
-	_, err := r.api.call(method, path("vhosts", r.args[0], "deletion", "protection"), nil)
-	if hasStatus(err, http.StatusNotFound) {
+	_, err := r.call(method, api.Path("vhosts", r.args[0], "deletion", "protection"), nil)
+	if api.HasStatus(err, http.StatusNotFound) {
 		return noVHost(r.args[0])
 	}
 	return err
@@ -126,8 +128,8 @@ func (r *run) protectVHost(on bool) error {
 func deleteVHost(r *run) error {
 	r.banner("Deleting vhost %q ...", r.args[0])
 	r.warnAboutHiddenMessages(r.args[0])
-	err := r.remove(path("vhosts", r.args[0]))
-	if hasStatus(err, http.StatusNotFound) {
+	err := r.remove(api.Path("vhosts", r.args[0]))
+	if api.HasStatus(err, http.StatusNotFound) {
 		return noVHost(r.args[0])
 	}
 	return err
@@ -137,7 +139,7 @@ func deleteVHost(r *run) error {
 // the whole node in Leveret.
 func restartVHost(r *run) error {
 	r.banner("Trying to restart vhost '%s' on node '%s' ...", r.vhost, r.nodeName())
-	found, err := r.exists(path("vhosts", r.vhost))
+	found, err := r.exists(api.Path("vhosts", r.vhost))
 	if err != nil {
 		return err
 	}
@@ -152,7 +154,7 @@ func restartVHost(r *run) error {
 // changeVHost changes fields of a virtual host. It also sends the current description and tags,
 // for RabbitMQ, which ignores the query and would clear them.
 func (r *run) changeVHost(name string, changed ...Pair) error {
-	v, err := r.object(http.MethodGet, path("vhosts", name)+"?columns=description,tags", nil)
+	v, err := r.object(http.MethodGet, api.Path("vhosts", name)+"?columns=description,tags", nil)
 	if err != nil {
 		return err
 	}
@@ -166,12 +168,12 @@ func (r *run) changeVHost(name string, changed ...Pair) error {
 	for _, p := range changed {
 		only.Add("only", p.Name)
 	}
-	return r.put(withQuery(path("vhosts", name), only), body)
+	return r.put(withQuery(api.Path("vhosts", name), only), body)
 }
 
 // missingVHost converts a 404 for the commands where RabbitMQ's text differs from noVHost.
 func missingVHost(err error, name string) error {
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitData, fmt.Sprintf("Virtual host %q does not exist", name))
 	}
 	return err

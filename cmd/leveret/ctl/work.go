@@ -9,6 +9,8 @@ import (
 	"unicode"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // The commands and columns for scheduled delivery, limits and message groups are Leveret extensions.
@@ -54,13 +56,13 @@ var listGroupsCommand = command{
 func (r *run) fetchQueueView(endpoint, query string) (Table, error) {
 	limit, _ := r.cmd.Flags().GetInt("limit")
 	v, err := r.object(http.MethodGet,
-		fmt.Sprintf("leveret/%s?limit=%d%s", path("queues", r.vhost, r.args[0], endpoint), limit, query), nil)
+		fmt.Sprintf("leveret/%s?limit=%d%s", api.Path("queues", r.vhost, r.args[0], endpoint), limit, query), nil)
 	return v, r.explainMissingView(err)
 }
 
 // explainMissingView converts the 404 of an endpoint below the queue in the first argument.
 func (r *run) explainMissingView(err error) error {
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, fmt.Sprintf("queue %q in vhost %q was not found; check the name with "+
 			"`leveret ctl list_queues`, and set the virtual host with --vhost", r.args[0], r.vhost))
 	}

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 var zoneCheckCommand = command{
@@ -26,12 +28,12 @@ func checkZoneCritical(r *run) error {
 	zone := r.args[0]
 	tag, _ := r.cmd.Flags().GetString("tag")
 	r.banner("Checking if zone %s is critical for the quorum of any queue or the metadata store ...", zone)
-	result, err := r.object(http.MethodGet, path("leveret", "zones", zone, "quorum-critical")+"?tag="+url.QueryEscape(tag), nil)
+	result, err := r.object(http.MethodGet, api.Path("leveret", "zones", zone, "quorum-critical")+"?tag="+url.QueryEscape(tag), nil)
 	switch {
-	case hasStatus(err, http.StatusNotFound):
+	case api.HasStatus(err, http.StatusNotFound):
 		return failed(exitUsage, fmt.Sprintf("Unknown zone %q: %v", zone, err))
-	case hasStatus(err, http.StatusServiceUnavailable):
-		parsed, _ := Parse(err.(*apiError).raw)
+	case api.HasStatus(err, http.StatusServiceUnavailable):
+		parsed, _ := Parse(err.(*api.StatusError).Body)
 		result, _ = parsed.(Table)
 	}
 	if err != nil && result.get("queues") == nil { // the node could not run the check
@@ -97,13 +99,13 @@ func spreadReplicas(r *run) error {
 	for i, m := range planned {
 		queue := fmt.Sprintf("queue %q in vhost %q", m.text("queue"), m.text("vhost"))
 		r.banner("Moving a replica of %s (%d of %d) ...", queue, i+1, len(planned))
-		started, err := r.object(http.MethodPost, spreadPath+"/"+path(m.text("vhost"), m.text("queue")), nil)
+		started, err := r.object(http.MethodPost, spreadPath+"/"+api.Path(m.text("vhost"), m.text("queue")), nil)
 		switch {
-		case hasStatus(err, http.StatusConflict):
+		case api.HasStatus(err, http.StatusConflict):
 			fmt.Fprintf(r.errOut, "Skipped %s: %v\n", queue, err)
-		case hasStatus(err, http.StatusServiceUnavailable):
+		case api.HasStatus(err, http.StatusServiceUnavailable):
 			return failed(exitUnavailable, err.Error())
-		case err != nil && !hasStatus(err, http.StatusNotFound): // the queue may have been deleted since
+		case err != nil && !api.HasStatus(err, http.StatusNotFound): // the queue may have been deleted since
 			return err
 		}
 		moved = append(moved, tables(started.get("moves"))...)

@@ -3,10 +3,9 @@ package migrate
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"net/url"
-	"strings"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // broker is the management API of either broker.
@@ -15,28 +14,14 @@ type broker interface {
 	get(ctx context.Context, path string, result any) error
 }
 
-// statusError is a response with an error status.
-type statusError struct {
-	status int
-	err    error
+// refusal is a refused request with this command's text. api.HasStatus finds its status.
+type refusal struct {
+	response *api.StatusError
+	text     string
 }
 
-func (e *statusError) Error() string { return e.err.Error() }
-
-func hasStatus(err error, status int) bool {
-	e, ok := errors.AsType[*statusError](err)
-	return ok && e.status == status
-}
-
-// path escapes the segments of a path and joins them.
-func path(segments ...string) string {
-	for i, s := range segments {
-		if segments[i] = url.PathEscape(s); s == "." || s == ".." {
-			segments[i] = strings.Repeat("%2E", len(s))
-		}
-	}
-	return strings.Join(segments, "/")
-}
+func (e *refusal) Error() string { return e.text }
+func (e *refusal) Unwrap() error { return e.response }
 
 // overview has the fields of /api/overview that describe a broker.
 type overview struct {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // leveret is the broker that the definitions and messages move to.
@@ -19,13 +20,15 @@ func (l leveret) get(ctx context.Context, path string, result any) error {
 
 // call sends a request, and decodes the response into result unless that is nil.
 func (l leveret) call(ctx context.Context, method, path string, body, result any) error {
-	raw, status, err := l.node.Call(ctx, method, path, body)
-	switch {
-	case status == http.StatusUnauthorized:
-		return &statusError{status, fmt.Errorf("the Leveret node refused the user %q: %w; --uri needs the "+
-			"login of an administrator", l.node.User(), err)}
-	case status != 0:
-		return &statusError{status, fmt.Errorf("the Leveret node refused the request: %w", err)}
+	raw, err := l.node.Call(ctx, method, path, body)
+	switch e, refused := err.(*api.StatusError); {
+	case refused && e.Status == http.StatusUnauthorized:
+		return fmt.Errorf("the Leveret node refused the user %q: %w; --uri needs the login of an administrator",
+			l.node.User(), err)
+	case refused && e.Location != "":
+		return fmt.Errorf("the Leveret node refused the request: %w; the invalid definition is %s", err, e.Location)
+	case refused:
+		return fmt.Errorf("the Leveret node refused the request: %w", err)
 	case err != nil:
 		return fmt.Errorf("cannot reach Leveret: %w", err)
 	case result != nil && json.Unmarshal(raw, result) != nil:
@@ -37,7 +40,7 @@ func (l leveret) call(ctx context.Context, method, path string, body, result any
 // checkIsLeveret fails if --uri leads to a RabbitMQ, which would carry out the dry run of an import.
 func (l leveret) checkIsLeveret(ctx context.Context) error {
 	err := l.get(ctx, leveretOnlyPath, nil)
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return errors.New("--uri is not the management API of a Leveret node; RabbitMQ's URL is the argument, and " +
 			"--uri is Leveret's")
 	}
@@ -50,7 +53,7 @@ const leveretOnlyPath = "leveret/arguments"
 // checkShovelPlugin fails unless the node runs shovels.
 func (l leveret) checkShovelPlugin(ctx context.Context) error {
 	err := l.get(ctx, "shovels?columns=name", nil)
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return errors.New("the plugin rabbitmq_shovel is not enabled on Leveret; on every node, run: " +
 			"leveret plugins enable rabbitmq_shovel")
 	}

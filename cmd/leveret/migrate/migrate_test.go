@@ -20,6 +20,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func TestMigrateAndFinish(t *testing.T) {
@@ -27,7 +28,7 @@ func TestMigrateAndFinish(t *testing.T) {
 	const vhost = "a/b @?%"
 	long := strings.Repeat("é", 127)
 	p.addVHost(vhost)
-	p.source.do("PUT", path("permissions", vhost, "mover"), `{"configure": "", "write": "", "read": ".*"}`)
+	p.source.do("PUT", api.Path("permissions", vhost, "mover"), `{"configure": "", "write": "", "read": ".*"}`)
 	names := []string{"..", "x/y#z", long + "1", long + "2"}
 	for i, name := range names {
 		p.source.fill(vhost, name, nil, i+1)

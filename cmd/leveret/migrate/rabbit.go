@@ -8,7 +8,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"net/url"
@@ -23,12 +22,12 @@ import (
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 const (
-	requestTimeout   = time.Minute
-	maxResponseBytes = 1 << 30
-	connectionName   = "leveret migrate"
+	requestTimeout = time.Minute
+	connectionName = "leveret migrate"
 )
 
 // rabbit is the broker that is migrated. The command only reads from it.
@@ -36,7 +35,7 @@ type rabbit struct {
 	base   *url.URL // without the login
 	login  *url.Userinfo
 	caFile string
-	http   *http.Client
+	api    *api.Client
 	overview
 
 	amqp  *url.URL                // nil until identify, unless --amqp-uri is given
@@ -63,9 +62,8 @@ func newRabbit(address, amqpURI, caFile string, prompt func(user string) (string
 			return nil, err
 		}
 	}
-	r.http = &http.Client{Timeout: requestTimeout,
-		Transport:     &http.Transport{TLSClientConfig: config, DialContext: hostnet.Dial},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	r.api = api.NewClient(r.base.String(), r.login, &http.Transport{TLSClientConfig: config, DialContext: hostnet.Dial},
+		requestTimeout)
 	return r, nil
 }
 
@@ -82,35 +80,26 @@ func readCA(file string) (*x509.CertPool, error) {
 }
 
 func (r *rabbit) close() {
-	r.http.CloseIdleConnections()
+	r.api.HTTP.CloseIdleConnections()
 	for _, c := range r.conns {
 		_ = c.Close() // it has neither published nor consumed
 	}
 }
 
 func (r *rabbit) get(ctx context.Context, path string, result any) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, r.base.String()+"/api/"+path, nil)
-	if err != nil {
-		return err
-	}
-	password, _ := r.login.Password()
-	req.SetBasicAuth(r.login.Username(), password)
-	res, err := r.http.Do(req)
-	if err != nil {
+	raw, err := r.api.Call(ctx, http.MethodGet, path, nil)
+	path, _, _ = strings.Cut(path, "?")
+	switch e := err.(type) {
+	case *api.StatusError:
+		return &refusal{e, r.describeRefusal(e, path)}
+	case *url.Error:
 		advice := "check the host and port, and that the plugin rabbitmq_management is enabled"
 		if _, ok := errors.AsType[x509.UnknownAuthorityError](err); ok {
 			advice = "pass the CA of its certificate with --ca-file"
 		}
-		return fmt.Errorf("cannot reach RabbitMQ's management API at %s: %w; %s", r.base, errors.Unwrap(err), advice)
-	}
-	defer res.Body.Close()
-	raw, err := io.ReadAll(io.LimitReader(res.Body, maxResponseBytes))
-	if err != nil {
+		return fmt.Errorf("cannot reach RabbitMQ's management API at %s: %w; %s", r.base, e.Err, advice)
+	case error:
 		return fmt.Errorf("cannot read RabbitMQ's response: %w", err)
-	}
-	path, _, _ = strings.Cut(path, "?")
-	if res.StatusCode != http.StatusOK {
-		return &statusError{res.StatusCode, r.describeRefusal(res, path, raw)}
 	}
 	if json.Unmarshal(raw, result) != nil {
 		return fmt.Errorf("%s/api/%s does not respond like RabbitMQ's management API; check the URL", r.base, path)
@@ -118,19 +107,17 @@ func (r *rabbit) get(ctx context.Context, path string, result any) error {
 	return nil
 }
 
-func (r *rabbit) describeRefusal(res *http.Response, path string, raw []byte) error {
-	var body struct{ Reason string }
-	_ = json.Unmarshal(raw, &body) // a proxy's response has no reason
-	reason := cmp.Or(body.Reason, res.Status)
+func (r *rabbit) describeRefusal(e *api.StatusError, path string) string {
+	reason := cmp.Or(e.Reason, e.StatusLine)
 	switch {
-	case res.StatusCode == http.StatusUnauthorized:
-		return fmt.Errorf("RabbitMQ refused the user %q: %s; check the password, and that the user has the "+
+	case e.Status == http.StatusUnauthorized:
+		return fmt.Sprintf("RabbitMQ refused the user %q: %s; check the password, and that the user has the "+
 			"administrator tag", r.login.Username(), reason)
-	case res.StatusCode == http.StatusNotFound, res.StatusCode < http.StatusBadRequest:
-		return fmt.Errorf("%s/api/%s responded with %s; use the address of RabbitMQ's management UI, including its "+
-			"path prefix", r.base, path, res.Status)
+	case e.Status == http.StatusNotFound, e.Status < http.StatusBadRequest:
+		return fmt.Sprintf("%s/api/%s responded with %s; use the address of RabbitMQ's management UI, including its "+
+			"path prefix", r.base, path, e.StatusLine)
 	}
-	return fmt.Errorf("RabbitMQ refused GET /api/%s: %s", path, reason)
+	return fmt.Sprintf("RabbitMQ refused GET /api/%s: %s", path, reason)
 }
 
 // identify reads which broker this is.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/internal/quote"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 const recordPrefix = "leveret-migrate-"
@@ -28,7 +29,7 @@ func recordPath(id string) string { return "global-parameters/" + recordPrefix +
 func (l leveret) record(ctx context.Context, id string) (record, error) {
 	var p struct{ Value record }
 	err := l.get(ctx, recordPath(id), &p)
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		err = nil
 	}
 	return p.Value, err

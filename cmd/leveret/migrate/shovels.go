@@ -12,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 const (
@@ -70,7 +71,7 @@ func (p shovelParameter) queue() object {
 }
 
 func parameterPath(shovel object) string {
-	return path("parameters", "shovel", shovel.VHost, shovel.Name)
+	return api.Path("parameters", "shovel", shovel.VHost, shovel.Name)
 }
 
 // shovelParameters lists the shovels of a migration, or of all migrations if id is empty.
@@ -80,7 +81,7 @@ func (l leveret) shovelParameters(ctx context.Context, id string) ([]shovelParam
 		Value json.RawMessage
 	}
 	err := l.get(ctx, "parameters/shovel", &rows)
-	if hasStatus(err, http.StatusNotFound) {
+	if api.HasStatus(err, http.StatusNotFound) {
 		return nil, nil
 	}
 	var all []shovelParameter
@@ -105,7 +106,7 @@ func (l leveret) putShovel(ctx context.Context, p shovelParameter) error {
 func (l leveret) deleteShovels(ctx context.Context, all []shovelParameter) error {
 	for _, p := range all {
 		err := l.call(ctx, http.MethodDelete, parameterPath(p.object), nil, nil)
-		if err != nil && !hasStatus(err, http.StatusNotFound) {
+		if err != nil && !api.HasStatus(err, http.StatusNotFound) {
 			return fmt.Errorf("cannot remove the shovel of queue %v: %w; run the command again", p.queue(), err)
 		}
 	}

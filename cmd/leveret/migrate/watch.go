@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 const (
@@ -35,8 +36,8 @@ func (m *migration) watch(ctx context.Context) error {
 		}
 		switch {
 		case ctx.Err() != nil:
-		case errors.Is(err, errShovelRemoved), hasStatus(err, http.StatusUnauthorized),
-			hasStatus(err, http.StatusBadRequest):
+		case errors.Is(err, errShovelRemoved), api.HasStatus(err, http.StatusUnauthorized),
+			api.HasStatus(err, http.StatusBadRequest):
 			return err
 		case err != nil:
 			for _, q := range m.queues {
@@ -103,7 +104,7 @@ func (m *migration) poll(ctx context.Context) error {
 	for i, q := range queues {
 		s, name := samples[i], object{q.VHost, shovelName(m.id, q.Name)}
 		if s.shovel, s.target = shovels[name], targets[q.object]; s.shovel == nil && q.hasShovel {
-			if err := m.leveret.get(ctx, parameterPath(name), nil); hasStatus(err, http.StatusNotFound) {
+			if err := m.leveret.get(ctx, parameterPath(name), nil); api.HasStatus(err, http.StatusNotFound) {
 				return fmt.Errorf("the shovel of queue %v %w", q.object, errShovelRemoved)
 			}
 			s.shovel = &shovelStatus{shovelRun: shovelRun{State: "starting"}}
@@ -154,7 +155,7 @@ func (m *migration) sampleRabbit(ctx context.Context, queues []*queue, listed ma
 		}
 	}
 	if slices.ContainsFunc(queues, (*queue).needsStatistics) {
-		if consumers, err = m.rabbit.listedConsumers(ctx); hasStatus(err, http.StatusBadRequest) {
+		if consumers, err = m.rabbit.listedConsumers(ctx); api.HasStatus(err, http.StatusBadRequest) {
 			m.out.warn("RabbitMQ's statistics are disabled, so the consumers of streams and of quorum queues with a " +
 				"single active consumer cannot be counted; check them with: rabbitmqctl list_consumers")
 		} else if err != nil {
@@ -207,7 +208,7 @@ func (m *migration) startShovels(ctx context.Context) error {
 		if !m.allowDrops && !q.isStream() {
 			source := &queueInfo{}
 			if _, limited := s.target.limit("max-length-bytes"); limited && s.ready > 0 {
-				if err := m.rabbit.get(ctx, path("queues", q.VHost, q.Name), source); err != nil {
+				if err := m.rabbit.get(ctx, api.Path("queues", q.VHost, q.Name), source); err != nil {
 					return err
 				}
 			}

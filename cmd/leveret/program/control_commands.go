@@ -18,7 +18,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
-	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -148,7 +148,7 @@ func (n *node) runCommand(ctx context.Context, cmd controlCommand) (any, error) 
 		return nil, n.logs.Rotate()
 	case "reset", "force_reset", "reset_losses", "join":
 		if n.server != nil {
-			return nil, errors.New(ctl.ReasonRunning)
+			return nil, errors.New(api.ReasonRunning)
 		}
 		if cmd.name == "reset_losses" {
 			return n.resetLosses(ctx)
@@ -165,9 +165,9 @@ func (n *node) configFile() string { return cmp.Or(absolutePaths(n.options.Files
 func (n *node) runBrokerCommand(ctx context.Context, cmd controlCommand) (any, error) {
 	switch {
 	case strings.HasPrefix(cmd.name, "forget") && n.server == nil && !n.wasClustered:
-		return nil, errors.New(ctl.ReasonNotMember)
+		return nil, errors.New(api.ReasonNotMember)
 	case n.server == nil:
-		return nil, errors.New(ctl.ReasonStopped)
+		return nil, errors.New(api.ReasonStopped)
 	}
 	switch cmd.name {
 	case "suspend_listeners":
@@ -186,7 +186,7 @@ func (n *node) runBrokerCommand(ctx context.Context, cmd controlCommand) (any, e
 	case "revive":
 		return nil, n.server.Revive(ctx)
 	default:
-		return nil, errors.New(ctl.ReasonUnknownCommand + cmd.name)
+		return nil, errors.New(api.ReasonUnknownCommand + cmd.name)
 	}
 	return nil, nil
 }
@@ -194,7 +194,7 @@ func (n *node) runBrokerCommand(ctx context.Context, cmd controlCommand) (any, e
 // translateNoNode replaces broker.ErrNoNode with RabbitMQ's error text.
 func translateNoNode(err error) error {
 	if errors.Is(err, broker.ErrNoNode) {
-		return errors.New(ctl.ReasonNotMember)
+		return errors.New(api.ReasonNotMember)
 	}
 	return err
 }
@@ -229,7 +229,7 @@ func (n *node) startControlStub(waitReason string, abort context.CancelCauseFunc
 				n.terminate()
 				w.WriteHeader(http.StatusNoContent)
 			default:
-				writeError(w, http.StatusServiceUnavailable, n.name, errors.New(ctl.ReasonWaiting+reason))
+				writeError(w, http.StatusServiceUnavailable, n.name, errors.New(api.ReasonWaiting+reason))
 			}
 			return
 		}
@@ -237,7 +237,7 @@ func (n *node) startControlStub(waitReason string, abort context.CancelCauseFunc
 			n.commands.ServeHTTP(w, r)
 			return
 		}
-		writeError(w, http.StatusServiceUnavailable, n.name, errors.New(ctl.ReasonStopped))
+		writeError(w, http.StatusServiceUnavailable, n.name, errors.New(api.ReasonStopped))
 	})}
 	stub.wg.Go(func() { _ = stub.http.Serve(l) }) // ends when the listener is closed
 	return stub, nil
