@@ -232,7 +232,6 @@ func (vw *Views) filterReplicated(f func(q *queueRef) bool) (refs []QueueRef) {
 // Survey is what the running nodes report about their Raft groups.
 type Survey struct {
 	Queues   map[uint64]VoterStatus // by queue id; omits queues that have no leader, or one in Legacy
-	Legacy   []uint64               // running nodes of protocol 1, which cannot report
 	Metadata VoterStatus            // of the metadata Raft group, without its term
 }
 
@@ -277,7 +276,7 @@ func (vw *Views) QuorumCritical(ctx context.Context, nodes []uint64) (queues []Q
 }
 
 // voterStatus returns the leader's report on a queue. Without a report, this node's replica
-// supplies the voters, and none counts as in sync unless the leader is too old to report.
+// supplies the voters, and none counts as in sync.
 func (rp *Replicas) voterStatus(q *meta.Queue, s *Survey) VoterStatus {
 	v, ok := s.Queues[q.ID]
 	if ok {
@@ -286,11 +285,6 @@ func (rp *Replicas) voterStatus(q *meta.Queue, s *Survey) VoterStatus {
 	if v.Voters = rp.opt.Cluster.Voters(q.ID); len(v.Voters) == 0 { // any replica on another node may vote
 		v.Voters = slices.DeleteFunc(replicaNodes(q.Replicas),
 			func(node uint64) bool { return node == rp.nodes.LocalID() })
-	}
-	if leader, led := rp.opt.Cluster.Leader(q); led && slices.Contains(s.Legacy, leader) {
-		v.InSync = slices.DeleteFunc(slices.Clone(v.Voters), func(node uint64) bool {
-			return rp.opt.Cluster.IsHomeDown(&meta.Queue{Home: node})
-		})
 	}
 	return v
 }

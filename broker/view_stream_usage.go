@@ -76,7 +76,7 @@ func (q *queueRef) streamUsage() *streamUsage {
 // ReaderFinder is implemented by a Cluster whose other nodes can read a stream from their own replicas.
 type ReaderFinder interface {
 	// PeerReaders returns the result of PeerBackend.HasReaders on each other node, by node name. It omits
-	// the nodes that are down or too old to respond, and waits for a few seconds at most.
+	// the nodes that are down, and waits for a few seconds at most.
 	PeerReaders(id uint64) map[string]bool
 }
 

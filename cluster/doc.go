@@ -37,9 +37,9 @@
 //
 //   - 48, the sender's alarms. Body: 1 byte: 1 disk, 2 memory.
 //   - 49, the sender's disk generation. Body: 8 bytes, big-endian.
-//   - 60, protocol 2: asks for the clients that count against a limit. Body: the clock of the sender's ticket,
+//   - 60: asks for the clients that count against a limit. Body: the clock of the sender's ticket,
 //     virtual host, user.
-//   - 61, protocol 2: response to 60. Body: that clock, connections of the virtual host, connections of the user,
+//   - 61: response to 60. Body: that clock, connections of the virtual host, connections of the user,
 //     channels of the user.
 //
 // The inter-node port serves these paths:
@@ -51,22 +51,23 @@
 //   - /management/: an HTTP API request that another node forwards.
 //   - /management/stream-reports: a JSON list for the leader of streams: the VHost, Name and ID of each, the number
 //     of stream protocol Consumers on the sending node, and the messages Delivered since the last report.
-//   - /recovery (protocol 2): the state that a node found on its disk, after a restore or force_boot.
-//   - /meet (protocol 7): the members of a restored cluster exchange their addresses.
-//   - /copies (protocol 7): the queues that a restored node has found, as a JSON list of quorum.Copy.
-//   - /losses (protocol 2): the queues that have their only copy on the calling node.
-//   - /in-sync (protocol 2): the voters that are in sync, for the checks before a node stops.
-//   - /backup (protocol 7): upgrades to the connection of a cluster backup; see package backup.
-//   - /stream-readers (protocol 7): whether a stream protocol or Kafka client of the node, or a group that it
+//   - /recovery: the state that a node found on its disk, after a restore or force_boot.
+//   - /meet: the members of a restored cluster exchange their addresses.
+//   - /copies: the queues that a restored node has found, as a JSON list of quorum.Copy.
+//   - /losses: the queues that have their only copy on the calling node.
+//   - /in-sync: the voters that are in sync, for the checks before a node stops.
+//   - /backup: upgrades to the connection of a cluster backup; see package backup.
+//   - /stream-readers: whether a stream protocol or Kafka client of the node, or a group that it
 //     coordinates, may be reading the stream id, as a JSON boolean.
-//   - /rebalance (protocol 2): GET returns whether a node is ready for leader rebalancing, and POST has a queue's
+//   - /rebalance: GET returns whether a node is ready for leader rebalancing, and POST has a queue's
 //     leader take one step. Both use JSON.
-//   - /room (protocol 8): a JSON object that says whether the node can take the replicas of existing queues.
-//   - /mqtt/takeover (protocol 6): asks a node to close its MQTT connections with certain client IDs. Each request
+//   - /room: a JSON object that says whether the node can take the replicas of existing queues. It is not
+//     called in a MixedCluster.
+//   - /mqtt/takeover: asks a node to close its MQTT connections with certain client IDs. Each request
 //     has 33 bytes, and each response 9; protocol/mqtt/takeover/peers.go has their fields. Status 404 means that
 //     the node has no MQTT connections.
-//   - /mqtt/state (protocol 6): a JSON list of Calls for the leader of an MQTT table, each a Search (with a page
-//     size in Bytes since protocol 7), an EndWill, or empty for the table's size. The response answers one or more
+//   - /mqtt/state: a JSON list of Calls for the leader of an MQTT table, each a Search (with a page
+//     size in Bytes), an EndWill, or empty for the table's size. The response answers one or more
 //     of the first calls. Status 503 means that the node is not the leader.
 //
 // A standalone or stopped node responds to /join with 409 and a reason, or with 503 while it becomes the first node

@@ -141,9 +141,6 @@ func (n *Node) requestJoin(ctx context.Context, address string) error {
 	return n.saveIdentity(identity{got.ClusterID, got.NodeID}, got.Nodes...)
 }
 
-// errOlderVersion is returned for an endpoint that the other node's version does not have.
-var errOlderVersion = errors.New("the node runs an older version, which does not support this request")
-
 // notReadyError is the response of a node that is still starting.
 type notReadyError string
 
@@ -179,8 +176,6 @@ func callMember[T any](ctx context.Context, tr *transport.Transport, address, pa
 	case http.StatusOK:
 	case http.StatusGone:
 		return got, ForgottenError(text)
-	case http.StatusNotFound:
-		return got, errOlderVersion
 	case http.StatusServiceUnavailable:
 		return got, notReadyError(text)
 	case http.StatusConflict:

@@ -28,9 +28,7 @@ type peer struct {
 	streams      *remotestream.Peer
 	conn         atomic.Pointer[transport.Peer]
 	storageEpoch atomic.Uint64 // see transport.Hello.StorageEpoch
-	// protocol is the version of the latest session; see Protocol.
-	protocol atomic.Int32
-	inbox    quorum.Inbox // used only by the reader of conn
+	inbox        quorum.Inbox  // used only by the reader of conn
 
 	// Node.mu guards the fields below.
 	up      bool // a session with the node exists
@@ -248,9 +246,7 @@ func (n *Node) onPeerUp(conn *transport.Peer) {
 	n.setFlag(&p.up, true)
 	n.setFlag(&p.suspect, false)
 	p.queues.OnUp()
-	if hello.Protocol >= remote.Protocol2 {
-		p.streams.OnUp()
-	}
+	p.streams.OnUp()
 	n.replicas.OnPeerUp(p.id, hello.Incarnation, p)
 	n.group.SetSender(p.raftID(), p)
 	n.sendAlarms(p)
@@ -274,7 +270,7 @@ func (n *Node) onPeerRecover(conn *transport.Peer) {
 	n.setFlag(&p.suspect, false)
 	n.group.SetSender(p.raftID(), p)
 	n.replicas.SetPeerSuspect(p.id, false)
-	p.streams.SetSuspect(p.Protocol() < remote.Protocol2)
+	p.streams.SetSuspect(false)
 }
 
 // onPeerDown is called when a session has ended and cannot be resumed.

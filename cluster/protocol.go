@@ -14,13 +14,8 @@ import (
 // that the result of OutdatedNodes survives a restart while that node is down.
 func protocolKey(nodeID uint64) []byte { return binary.BigEndian.AppendUint64([]byte{0, 'p'}, nodeID) }
 
-// Protocol returns the version agreed for the latest session, or 0 before the first session of this
-// process. See remote.ProtocolOf.
-func (p *peer) Protocol() int { return int(p.protocol.Load()) }
-
 // recordProtocol records the version of a new session, before any frame of that session is sent.
 func (n *Node) recordProtocol(p *peer, version int) {
-	p.protocol.Store(int32(version))
 	n.mu.Lock()
 	changed := n.protocols[p.id] != version
 	n.protocols[p.id] = version

@@ -16,7 +16,6 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/balance"
-	"github.com/leveretmq/leveret/cluster/remote"
 )
 
 // This file decides when the cluster moves a queue leader or a replica by itself, and carries the
@@ -144,7 +143,7 @@ func (r *rebalancer) memberHealth() (healthy map[uint64]bool, incarnations map[u
 		}
 		healthy[p.id], incarnations[p.id] = false, 0
 		if conn := p.conn.Load(); conn != nil {
-			healthy[p.id], incarnations[p.id] = ok && conn.IsDirect() && p.isUpgraded(), conn.Hello().Incarnation
+			healthy[p.id], incarnations[p.id] = ok && conn.IsDirect(), conn.Hello().Incarnation
 		}
 	}
 	return healthy, incarnations
@@ -275,8 +274,7 @@ func readLayout(n *Node) layout {
 }
 
 // rebalancePath is the endpoint for the coordinator of automatic rebalancing. GET returns a
-// rebalanceStatus, and POST carries out a stepRequest. Nodes of protocol 1 do not have it, and
-// neither do nodes before protocol 7 on which rebalancing is turned off.
+// rebalanceStatus, and POST carries out a stepRequest.
 const rebalancePath = "/rebalance"
 
 const (
@@ -290,7 +288,7 @@ const (
 // rebalanceStatus tells the coordinator whether a node is ready for a step.
 type rebalanceStatus struct {
 	Stable       bool  `json:"stable"`  // the node has seen no trouble for the configured delay
-	Healthy      bool  `json:"healthy"` // it sees none now; since protocol 7
+	Healthy      bool  `json:"healthy"` // it sees none now
 	DiskHeadroom int64 `json:"disk_headroom"`
 }
 
@@ -307,9 +305,6 @@ type stepRequest struct {
 func newStepRequest(s balance.Step, headroom map[uint64]int64) stepRequest {
 	return stepRequest{s.Queue, s.From, s.To, s.MoveReplica, headroom[s.To], s.Repair}
 }
-
-// isUpgraded reports whether the latest session with the node uses protocol 2 or later.
-func (p *peer) isUpgraded() bool { return p.Protocol() >= remote.Protocol2 }
 
 // register serves rebalancePath.
 func (r *rebalancer) register() {

@@ -6,8 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"math"
 	"net/http"
 	"slices"
 	"time"
@@ -34,9 +32,9 @@ type recoveryState struct {
 	Intact  bool        // the node has a metadata Raft log that it may use
 	Index   uint64      // the log index up to which its definitions are complete
 	Members []meta.Node // sorted by node ID
-	// ListsCopies is false for versions without copiesPath.
+	// ListsCopies is always true, for a MixedCluster: without it, a node of protocol 7 does not ask for the copies.
 	ListsCopies bool
-	// Voters has the node of each metadata voter at Index. It is nil if unknown, and before protocol 7.
+	// Voters has the node of each metadata voter at Index. It is nil if unknown.
 	Voters []uint64
 }
 
@@ -79,16 +77,13 @@ func (n *Node) agreeOnRecovery(ctx context.Context, forced bool, index uint64) e
 		return n.setMark(mark)
 	}
 	var step recoveryStep
-	var states map[uint64]recoveryState
 	err := n.awaitRestored(ctx, func() (err error) {
-		var errs error
-		states, errs = n.queryRecoveryStates(ctx)
+		states, errs := n.queryRecoveryStates(ctx)
 		if step, err = own.plan(states); err != nil {
 			return errors.Join(err, errs)
 		}
 		return nil
 	})
-	isOlder := func(s recoveryState) bool { return !s.ListsCopies }
 	switch {
 	case err != nil:
 		return err
@@ -96,7 +91,7 @@ func (n *Node) agreeOnRecovery(ctx context.Context, forced bool, index uint64) e
 		step = joinLog
 	case step == resynchronize:
 		mark = ""
-	case step != followLog && !slices.ContainsFunc(slices.Collect(maps.Values(states)), isOlder):
+	case step != followLog:
 		mark = allRestoredMark
 	}
 	n.disk.startsLog, n.disk.joinsLog, n.disk.dataLost = step == startLog, step == joinLog, step == resynchronize
@@ -132,9 +127,6 @@ func (n *Node) queryRecoveryStates(ctx context.Context) (states map[uint64]recov
 		state, err := callMember[recoveryState](queryCtx, n.transport, p.Address, recoveryPath+n.self.query())
 		cancel()
 		switch {
-		// That version never starts a new log, so the node has one or waits for one.
-		case errors.Is(err, errOlderVersion):
-			states[p.ID] = recoveryState{NodeID: p.ID, Intact: true, Index: math.MaxUint64}
 		case err != nil:
 			errs = errors.Join(errs, fmt.Errorf("%s: %w", p.Name, err))
 		case state.NodeID == p.ID:

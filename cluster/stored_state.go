@@ -122,7 +122,7 @@ func loadAppliedIndex(store persistence.Meta) (index uint64, err error) {
 }
 
 // clusterID returns the cluster ID that members use in their handshakes. Nodes.ClusterID may
-// differ, because older versions let an import of definitions overwrite it.
+// differ, because stored definitions can have the ID from an import.
 func (n *Node) clusterID() string {
 	n.mu.Lock()
 	defer n.mu.Unlock()

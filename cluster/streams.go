@@ -42,8 +42,7 @@ func (b peerBackend) HasDiskSpace(bytes int) bool {
 	return b.node.broker.PeerBackend().HasDiskSpace(bytes)
 }
 
-// readersPath is the endpoint that reports whether a node's clients read a stream. Nodes before protocol 7
-// respond with 404.
+// readersPath is the endpoint that reports whether a node's clients read a stream.
 const readersPath = "/stream-readers"
 
 // PeerReaders implements broker.ReaderFinder. A running node that does not respond counts as having readers.
@@ -58,11 +57,10 @@ func (n *Node) PeerReaders(id uint64) map[string]bool {
 			continue
 		}
 		wg.Go(func() {
-			if reads, err := n.requestReaders(ctx, p.Name, id); err != errOlderVersion {
-				mu.Lock()
-				defer mu.Unlock()
-				found[p.Name] = reads || err != nil
-			}
+			reads, err := n.requestReaders(ctx, p.Name, id)
+			mu.Lock()
+			defer mu.Unlock()
+			found[p.Name] = reads || err != nil
 		})
 	}
 	wg.Wait()
@@ -80,9 +78,6 @@ func (n *Node) requestReaders(ctx context.Context, node string, id uint64) (read
 		return false, err
 	}
 	defer response.Body.Close()
-	if response.StatusCode == http.StatusNotFound {
-		return false, errOlderVersion
-	}
 	err = json.NewDecoder(response.Body).Decode(&reads)
 	return reads, err
 }

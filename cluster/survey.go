@@ -12,11 +12,9 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cluster/quorum"
-	"github.com/leveretmq/leveret/cluster/remote"
 )
 
-// surveyPath is the endpoint that reports which voters are in sync. Nodes of protocol 1 do not have
-// it.
+// surveyPath is the endpoint that reports which voters are in sync.
 const surveyPath = "/in-sync"
 
 // A voter that needs longer than inSyncTimeout to store the committed entries is not in sync. A
@@ -62,21 +60,14 @@ func (n *Node) Survey(ctx context.Context) broker.Survey {
 		s.Metadata.InSync = []uint64{n.NodeID()}
 	}
 	for i, p := range others {
-		if responses[i] == nil {
-			continue
-		}
-		if p.Protocol() < remote.Protocol2 {
-			s.Legacy = append(s.Legacy, p.id)
-		}
-		if responses[i].Applied >= status.Applied && slices.Contains(status.Voters, p.raftID()) {
+		if responses[i] != nil && responses[i].Applied >= status.Applied && slices.Contains(status.Voters, p.raftID()) {
 			s.Metadata.InSync = append(s.Metadata.InSync, p.id)
 		}
 	}
 	return s
 }
 
-// requestSurvey returns another node's response, or nil. A running node of protocol 1 is assumed to
-// be in sync.
+// requestSurvey returns another node's response, or nil.
 func (n *Node) requestSurvey(ctx context.Context, p *peer, applied uint64) *surveyResponse {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprint("http://node", surveyPath, "?applied=", applied), nil)
 	if err != nil || n.isForgotten(p.id) {
@@ -88,9 +79,6 @@ func (n *Node) requestSurvey(ctx context.Context, p *peer, applied uint64) *surv
 		return nil
 	}
 	defer response.Body.Close()
-	if p.Protocol() < remote.Protocol2 {
-		return &surveyResponse{Applied: applied}
-	}
 	resp := &surveyResponse{}
 	if response.StatusCode != http.StatusOK || json.NewDecoder(response.Body).Decode(resp) != nil {
 		return nil

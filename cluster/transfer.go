@@ -18,8 +18,7 @@ import (
 //
 // After an interruption the receiver repeats its request, with the length and hash of the bytes
 // that it has. If the new response begins with the same bytes, the sender replies 206 with the
-// rest. Otherwise it replies 200 with the whole response, as a node of protocol 1 always does. The
-// sender keeps no state.
+// rest. Otherwise it replies 200 with the whole response. The sender keeps no state.
 const (
 	transferIdleTimeout = 10 * time.Second       // a transfer fails after this long without progress
 	attemptIdleTimeout  = 5 * time.Second        // a connection is replaced after this long without progress

@@ -11,7 +11,7 @@ import (
 	"github.com/leveretmq/leveret/cluster/internal/codec"
 )
 
-// These frames of protocol 2 let a node check a limit that applies to the whole cluster. They
+// These frames let a node check a limit that applies to the whole cluster. They
 // overtake messages, so that a busy link does not delay logins, and they may be lost.
 const (
 	kindUsageQuery = 60 // ticket clock, virtual host, user
@@ -30,7 +30,7 @@ type usageQueries struct {
 	waiting map[uint64]chan broker.Usage // by ticket clock
 }
 
-// PeerUsage implements broker.UsageCounter. Nodes of protocol 1 cannot respond, and are not asked.
+// PeerUsage implements broker.UsageCounter.
 func (n *Node) PeerUsage(q broker.UsageQuery) (sum broker.Usage) {
 	peers := n.peerList()
 	responses := make(chan broker.Usage, len(peers))
@@ -50,7 +50,7 @@ func (n *Node) PeerUsage(q broker.UsageQuery) (sum broker.Usage) {
 		n.mu.Lock()
 		responsive := p.isResponsive() && !n.forgottenIDs[p.id]
 		n.mu.Unlock()
-		if responsive && p.isUpgraded() && p.SendUrgent(kindUsageQuery, func(dst []byte) []byte {
+		if responsive && p.SendUrgent(kindUsageQuery, func(dst []byte) []byte {
 			return codec.AppendBytes(codec.AppendBytes(binary.AppendUvarint(dst, q.Ticket.Clock), q.VHost), q.User)
 		}) == nil {
 			asked++

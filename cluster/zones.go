@@ -18,8 +18,8 @@ import (
 // maxTagBytes limits the name and the value of a node tag in the metadata.
 const maxTagBytes = 255
 
-// sharedTags returns the tags that the node stores in the metadata. Earlier releases accept any tag, so an unusable one
-// must not keep the node from starting.
+// sharedTags returns the tags that the node stores in the metadata. A tag may serve other purposes, so one that
+// cannot name a zone must not keep the node from starting.
 func sharedTags(o *Options) map[string]string {
 	tags := maps.Clone(o.Tags)
 	for name, value := range tags {
@@ -32,7 +32,6 @@ func sharedTags(o *Options) map[string]string {
 }
 
 // The query of a join request carries the node's tags, so that the node never gets a replica while its zone is unknown.
-// Older members ignore the query.
 const (
 	tagPrefix         = "tag."
 	placementTagParam = "placement_tag"

@@ -71,13 +71,10 @@ func isChange(raw *pb.Entry) bool {
 
 // noteEcho starts a renewal with the status that p has just sent.
 func (g *Group) noteEcho(p *peer) {
-	from := p.echo
-	if p.clock == 0 { // a node before protocol 7 echoes nothing
-		from = g.clock()
-	}
 	// A waiting renewal keeps its index, or a node that is always slightly behind would complete none.
-	if l := &p.lease; from > 0 && from <= g.clock() && (l.nextUntil == 0 || p.applied <= max(l.nextIndex, g.applied)) {
-		l.nextUntil, l.nextIndex = from+leaseDuration, p.applied
+	if l := &p.lease; p.echo > 0 && p.echo <= g.clock() &&
+		(l.nextUntil == 0 || p.applied <= max(l.nextIndex, g.applied)) {
+		l.nextUntil, l.nextIndex = p.echo+leaseDuration, p.applied
 	}
 }
 

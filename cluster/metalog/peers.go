@@ -51,9 +51,9 @@ type peerStatus struct {
 	wantsLock     bool   // the sender requests the write lock
 	receiverLags  bool   // the sender considers the receiver to be lagging
 	waitsForApply bool   // the sender is in WaitApplied and needs prompt updates of applied
-	// Since protocol 7: the sender's Group.clock, and the last one that it has received. Older nodes ignore them.
+	// The sender's Group.clock, and the last one that it has received.
 	clock, echo time.Duration
-	reached     string // also since protocol 7; see Group.reachedPeers
+	reached     string // see Group.reachedPeers
 }
 
 func (s *peerStatus) append(b []byte) []byte {
@@ -76,10 +76,8 @@ func parsePeerStatus(b []byte) (s peerStatus, err error) {
 	r := codec.NewReader(b)
 	s.applied, s.releasedIndex = r.Uvarint(), r.Uvarint()
 	flags := r.Byte()
-	if r.More() {
-		s.clock, s.echo = time.Duration(r.Uvarint()), time.Duration(r.Uvarint())
-		s.reached = string(r.Rest())
-	}
+	s.clock, s.echo = time.Duration(r.Uvarint()), time.Duration(r.Uvarint())
+	s.reached = string(r.Rest())
 	if r.Failed() {
 		return s, errMalformed
 	}

@@ -118,9 +118,9 @@ const (
 	// count of sequence numbers that were processed, followed by one opStore for each of those
 	// messages that is still live.
 	fetchContents
-	// fetchPage has an offset of a stream; see replica.servePage. It was added in protocol 2.
+	// fetchPage has an offset of a stream; see replica.servePage.
 	fetchPage
-	// fetchCompaction has the offset below which to compact. It was added in protocol 7.
+	// fetchCompaction has the offset below which to compact.
 	fetchCompaction
 )
 

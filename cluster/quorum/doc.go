@@ -231,6 +231,7 @@
 //	commit_barrier.go   holding deliveries until they are committed
 //	autodelete.go       auto-delete queues across a failover
 //	catchup.go          snapshot transfer, with seq_range.go
+//	old_format.go       reading the queue IDs of data format 2
 //	space.go            followers with a full disk
 //	stream.go           replicas of streams, with stream_catchup.go and stream_compaction.go
 //	compact.go          limits on the entries in memory

@@ -36,11 +36,10 @@ const (
 	KindSnapshot                        // a MsgSnap; the leader waits for KindSnapshotResult
 	KindSnapshotResult                  // whether the follower received the snapshot
 	KindRemoved                         // the group has removed the receiver's replica
-	// KindDiskLatency reports the fsync latency of a slow disk in milliseconds. It may be lost. It
-	// was added in protocol 2.
+	// KindDiskLatency reports the fsync latency of a slow disk in milliseconds. It may be lost.
 	KindDiskLatency
-	KindFlush   // protocol 2: asks for KindFlushed; see handover.go
-	KindFlushed // protocol 2: the sender has processed all frames before KindFlush
+	KindFlush   // asks for KindFlushed; see handover.go
+	KindFlushed // the sender has processed all frames before KindFlush
 
 	// KindLast is the highest kind that Handle accepts.
 	KindLast = KindFlushed

@@ -78,7 +78,7 @@ func (r *replica) checkInSync() error {
 
 // HandOver moves the leadership of queue id from this node to the voter on node, without causing
 // redeliveries. It returns when this node knows the new leader, or with the reason why the
-// leadership stays. All nodes must speak protocol 2.
+// leadership stays.
 func (n *Node) HandOver(id, node uint64) error {
 	l := n.activeLeadership(id)
 	if l == nil {

@@ -43,8 +43,7 @@ type leaderTracker struct {
 // epoch at all. This is safe, because a deposed leader commits nothing.
 //
 // A new leader waits at most claimTimeoutTicks for the other nodes to claim their unacknowledged
-// deliveries. A node may not know the queue yet, or may run an earlier version that ignores the
-// announcement.
+// deliveries, because a node may not know the queue yet.
 const (
 	forgetEpochTicks  = 4 * electionTicks // 10 s: a deposed leader has stepped down by then
 	claimTimeoutTicks = 4 * electionTicks // 10 s: as long as the session with a suspect node lasts
@@ -260,9 +259,6 @@ func (s leaderSender) Send(kind byte, encode func(dst []byte) []byte) error {
 		return encode(append(s.epoch.append(s.id, dst), kind))
 	})
 }
-
-// Protocol returns the inter-node protocol version of the leader's node; see remote.ProtocolOf.
-func (s leaderSender) Protocol() int { return remote.ProtocolOf(s.n.sender(s.node)) }
 
 // TryHandle implements remote.LocalSender.
 func (s leaderSender) TryHandle(kind byte, body []byte) bool {

@@ -415,9 +415,6 @@ func (s *peerClients) ConfirmDuplicate(batch uint64, tags []uint32, stored func(
 	})
 }
 
-// CommitEmpty implements remote.LeaderBackend.
-func (s *peerClients) CommitEmpty() { s.lead.q.CommitEmpty(leaderLog{lead: s.lead}) }
-
 // Store implements remote.Backend. It is like StoreBatch, but records no batch ID.
 func (s *peerClients) Store(b *queue.Batch, stored func(refused []uint32, ok bool)) {
 	b.Commit(leaderLog{lead: s.lead})
@@ -442,9 +439,6 @@ func (s *peerClients) LocalQueue(id uint64) *queue.Queue {
 
 // MissingReason implements remote.Backend. A session knows only its own queue.
 func (s *peerClients) MissingReason(uint64) (deleted, expected bool) { return false, false }
-
-// Protocol returns the inter-node protocol version of the session's node; see remote.ProtocolOf.
-func (s *peerClients) Protocol() int { return remote.ProtocolOf(s.lead.r.n.sender(s.node)) }
 
 // Claim implements remote.LeaderBackend. It moves the message seq from unclaimedHolder to c if
 // index is that of the entry that recorded its latest delivery. The index is the same on all nodes

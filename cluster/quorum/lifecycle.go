@@ -69,7 +69,7 @@ func (r *replica) initEmpty(q *Queue) (err error) {
 		conf.Voters = append(conf.Voters, other.ID)
 	}
 	r.setConf(conf)
-	r.noteAnnounced()
+	r.announced = r.confBytes
 	r.applied, r.hard, r.last = 1, hardState{term: 1, commit: 1}, lastEntry{index: 1, term: 1}
 	r.storage, err = newStorage(1, 1, r.hard, conf, nil)
 	return err

@@ -4,7 +4,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/cluster/remote"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
 )
@@ -36,9 +35,8 @@ type quiescence struct {
 const (
 	// heartbeatsAfterWakeup is how many heartbeats a leader sends when a follower may have missed it.
 	heartbeatsAfterWakeup = 2
-	// A leader with a follower that does not respond, or that predates remote.Protocol4, cannot
-	// quiesce. It sends only every tenth heartbeat after 20 s without activity. Such an earlier
-	// version slows down its election timeout by the same factor after 10 s.
+	// A leader with a follower that does not respond cannot quiesce. It sends only every tenth
+	// heartbeat after 20 s without activity.
 	slowAfterTicks  = 40
 	slowTickDivisor = 10
 )
@@ -124,14 +122,13 @@ func (r *replica) isConnectedTo(node uint64) bool {
 }
 
 // followerProgress reports whether a responsive follower lacks entries, and whether all reachable
-// followers have the whole log and can do without heartbeats. r.mu must be held.
+// followers have the whole log. r.mu must be held.
 func (r *replica) followerProgress() (replicating, inSync bool) {
 	inSync = true
 	r.raw.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
 		if node := r.nodeOf[id]; id != r.self && r.n.isReachable(node) {
 			replicating = replicating || p.RecentActive && p.Match < r.last.index
-			inSync = inSync && p.RecentActive && p.State == tracker.StateReplicate && p.Match == r.last.index &&
-				remote.ProtocolOf(r.n.sender(node)) >= remote.Protocol4
+			inSync = inSync && p.RecentActive && p.State == tracker.StateReplicate && p.Match == r.last.index
 		}
 	})
 	return replicating, inSync

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -40,13 +39,10 @@ func TestQuiescedLeaderStepsDownWithoutMajority(t *testing.T) {
 // tappedLink counts the Raft messages that a leader sends to one node, and can delay or drop frames.
 type tappedLink struct {
 	*pipe
-	protocol  int
 	bulkDelay time.Duration // of all frames that are not urgent
 	// The counters of Raft messages.
 	all, immediate atomic.Int64
 }
-
-func (l *tappedLink) Protocol() int { return l.protocol }
 
 func (l *tappedLink) after(delay time.Duration, kind byte, encode func([]byte) []byte) error {
 	if kind == KindRaft {
@@ -73,7 +69,7 @@ func (l *tappedLink) Send(kind byte, encode func([]byte) []byte) error {
 
 // startQuiesced starts three nodes without clients, waits until the group is idle, and taps the
 // connections from the leader to its followers.
-func startQuiesced(t *testing.T, protocol int) (tc *testCluster, leader *replica, links []*tappedLink) {
+func startQuiesced(t *testing.T) (tc *testCluster, leader *replica, links []*tappedLink) {
 	t.Helper()
 	tc, leader = startThreeNodes()
 	term := leader.hard.term
@@ -85,7 +81,7 @@ func startQuiesced(t *testing.T, protocol int) (tc *testCluster, leader *replica
 	leader.n.mu.Lock()
 	defer leader.n.mu.Unlock()
 	for node, p := range tc.at(leader.n.opts.NodeID).out {
-		links = append(links, &tappedLink{pipe: p, protocol: protocol})
+		links = append(links, &tappedLink{pipe: p})
 		leader.n.peers[node].sender = links[len(links)-1]
 	}
 	return tc, leader, links
@@ -120,7 +116,7 @@ func (tc *testCluster) expectQuiesced(t *testing.T, leader *replica, term uint64
 
 func TestIdleGroupSendsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, leader, links := startQuiesced(t, remote.Protocol4)
+		tc, leader, links := startQuiesced(t)
 		defer tc.crashAll()
 		term := leader.hard.term
 		wait(10 * time.Minute)
@@ -136,21 +132,6 @@ func TestIdleGroupSendsNothing(t *testing.T) {
 	})
 }
 
-// Followers before protocol 4 hold an election after 25 s without a heartbeat.
-func TestIdleLeaderSendsHeartbeatsToEarlierVersions(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		tc, leader, links := startQuiesced(t, remote.Protocol4-1)
-		defer tc.crashAll()
-		leader.n.WakeReplicas() // as the start of a session does
-		wait(time.Minute)
-		before := links[0].all.Load()
-		wait(time.Minute)
-		if sent := links[0].all.Load() - before; sent != 12 {
-			t.Errorf("the follower got %d heartbeats in a minute, want 12", sent)
-		}
-	})
-}
-
 // The commit index must reach the followers ahead of bulk traffic. They would otherwise time out.
 // Whether they do depends on their random timeouts, so the test tries several delays.
 //
@@ -158,7 +139,7 @@ func TestIdleLeaderSendsHeartbeatsToEarlierVersions(t *testing.T) {
 func TestCongestedLinkCausesNoElectionInAnIdleGroup(t *testing.T) {
 	for delay := 8 * time.Second; delay < 9*time.Second; delay += 100 * time.Millisecond {
 		synctest.Test(t, func(t *testing.T) {
-			tc, leader, links := startQuiesced(t, remote.Protocol4)
+			tc, leader, links := startQuiesced(t)
 			defer tc.crashAll()
 			for _, l := range links {
 				l.bulkDelay = delay
@@ -174,7 +155,7 @@ func TestCongestedLinkCausesNoElectionInAnIdleGroup(t *testing.T) {
 // The leader's node stays reachable, so only KindLeaderGone tells the followers.
 func TestQuiescedFollowersReplaceAStoppedLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, leader, links := startQuiesced(t, remote.Protocol4)
+		tc, leader, links := startQuiesced(t)
 		defer tc.crashAll()
 		leader.withRaft(func() { leader.fail(errLost) })
 		synctest.Wait() // at the next tick, a query for the leader would wake the followers too
@@ -198,7 +179,7 @@ func TestQuiescedFollowersReplaceAStoppedLeader(t *testing.T) {
 func TestQuiescedLeaderLearnsThatItWasDeposed(t *testing.T) {
 	for _, lost := range [][]byte{{KindRaft}, {KindRaft, KindLeader}} {
 		synctest.Test(t, func(t *testing.T) {
-			tc, old, _ := startQuiesced(t, remote.Protocol4)
+			tc, old, _ := startQuiesced(t)
 			defer tc.crashAll()
 			node := old.n.opts.NodeID
 			tc.isolate(node, true)
@@ -225,7 +206,7 @@ func TestQuiescedLeaderLearnsThatItWasDeposed(t *testing.T) {
 func TestFailoverNeedsNoRetry(t *testing.T) {
 	for variant := range 4 {
 		synctest.Test(t, func(t *testing.T) {
-			tc, leader, links := startQuiesced(t, remote.Protocol4)
+			tc, leader, links := startQuiesced(t)
 			defer tc.crashAll()
 			tc.lag = 0
 			links[variant%2].hold(true)
@@ -263,7 +244,7 @@ func TestFailoverSpreadsLeaders(t *testing.T) {
 
 func TestRoundsGoImmediatelyOnlyToTheFasterFollower(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, leader, links := startQuiesced(t, remote.Protocol4)
+		tc, leader, links := startQuiesced(t)
 		defer tc.crashAll()
 		tc.lag = 0
 		term := leader.hard.term

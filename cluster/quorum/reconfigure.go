@@ -14,9 +14,9 @@ import (
 //  2. The leader commits its removal from the Raft configuration and reports it in Removals.
 //  3. The definition drops it. The replica asks the leader for confirmation and deletes its data.
 //
-// While a cluster has nodes of protocol 1, the definition cannot carry the mark and drops the
-// replica in step 1. A replica therefore keeps running when the definition does not list it, until
-// a leader confirms that the group has removed it.
+// A stored or restored definition can also lack a replica that its group still counts. A replica
+// therefore keeps running when the definition does not list it, until a leader confirms that the
+// group has removed it.
 
 // reconfigureAll advances the groups whose Raft configuration differs from their definition. The
 // driver calls it on every beat, so a membership change does not wait for a tick.

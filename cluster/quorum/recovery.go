@@ -26,7 +26,7 @@ type recovery struct {
 	trailerPos     uint64                     // its position; 0 means that there is no trailer
 	err            error                      // why the replica cannot start
 
-	idHasCommittedBit bool // the queue's ID has detachedBit set; see replayControl
+	hasMarkedID bool // see old_format.go
 
 	// finish sets the fields below.
 	state *appliedState
@@ -97,31 +97,18 @@ func (n *Node) Control(kind uint8, group, x, y uint64) {
 
 // replayControl collects a control record during recovery. It returns false if the record belongs
 // to the broker.
-//
-// In data format 2, a queue could get an ID that has detachedBit set. The control records of such a
-// queue look like the detached records of the queue whose ID lacks the bit. If both queues exist,
-// these records are ignored: that can repeat a delivery, whereas a settlement in the wrong queue
-// would delete a message.
 func (n *Node) replayControl(group uint64, o op) bool {
-	own := n.recoveryOf(group)
-	var unmarked *recovery
-	if group&detachedBit != 0 {
-		unmarked = n.recoveryOf(group &^ detachedBit)
-	}
+	rec, detached := n.recoveryOf(group&^detachedBit), group&detachedBit != 0
 	switch {
-	case own == nil && unmarked == nil:
+	case detached && n.replayMarkedID(group, o, rec):
+	case rec == nil:
 		return false
-	case o.kind == queue.ControlTombstone:
-		if own != nil { // the records so far belong to a removed replica
-			*own = newRecovery()
-		}
-		if unmarked != nil { // the ops may belong to a deleted queue whose ID had the bit
-			unmarked.detachedOps = nil
-		}
-	case unmarked == nil:
-		own.pending, own.idHasCommittedBit = append(own.pending, o), group&detachedBit != 0
-	case own == nil && !n.broker.HasQueueID(group):
-		unmarked.detachedOps = append(unmarked.detachedOps, o)
+	case detached:
+		rec.detachedOps = append(rec.detachedOps, o)
+	case o.kind == queue.ControlTombstone: // the records so far belong to a removed replica
+		*rec = newRecovery()
+	default:
+		rec.pending = append(rec.pending, o)
 	}
 	return true
 }
@@ -142,15 +129,6 @@ func (n *Node) recoveryOf(id uint64) *recovery {
 	return rec
 }
 
-// commitPending handles a queue whose ID has detachedBit set, so that its detached control records
-// look like those of an entry. It is called when no entry trailer follows the pending ops, and
-// treats them as detached.
-func (rec *recovery) commitPending() {
-	if rec.idHasCommittedBit && len(rec.locations) == 0 {
-		rec.detachedOps, rec.pending = append(rec.detachedOps, rec.pending...), nil
-	}
-}
-
 // replayTrailer processes the trailer at pos together with the pending ops that precede it. An
 // entry replaces all entries from its index on, as in Raft, unless it has the same term as the
 // entry at that index: then it is the same entry, rewritten for the cleaner.
@@ -164,7 +142,7 @@ func (rec *recovery) replayTrailer(pos uint64, attr []byte) {
 	rec.trailer, rec.trailerPos = t, pos
 	rec.trackChanges(&t)
 	if t.kind == trailerSnapshot || t.kind == trailerState {
-		rec.commitPending()
+		rec.detachMarkedOps()
 	}
 	switch t.kind {
 	case trailerEntry:
@@ -212,7 +190,7 @@ func (rec *recovery) finish() {
 		return
 	}
 	if rec.trailerPos != 0 {
-		rec.commitPending()
+		rec.detachMarkedOps()
 	}
 	first := rec.firstIndex()
 	rec.state = newAppliedState()

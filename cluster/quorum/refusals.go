@@ -14,8 +14,7 @@ import (
 // every entry, trailer and snapshot that has the node's last batch.
 //
 // It consists of varints: the number of the first batch that it covers, and then the batch, first tag
-// and length of each run of refused tags, oldest first. The empty value covers no batch. Leaders write
-// that until all nodes speak protocol 7.
+// and length of each run of refused tags, oldest first. The empty value covers no batch.
 type refusals string
 
 // Every trailer repeats the refusals, so the oldest are dropped, and with them the coverage of their batch.
@@ -95,7 +94,7 @@ func (s *peerClients) refusalsAfter(b *queue.Batch) refusals {
 
 // storedMessages returns how many of the messages with these tags the applied entry of a batch has stored, or 0 if that
 // entry is no longer in memory. It is the only evidence about a batch that the latest refusals do not cover.
-func (r *replica) storedMessages(id batchID, tags []uint32) (n int) {
+func (r *replica) storedMessages(id batchID, tags []uint32) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.lead == nil {
@@ -107,23 +106,15 @@ func (r *replica) storedMessages(id batchID, tags []uint32) (n int) {
 	}
 	es, _ := r.storage.Entries(first, r.applied+1, math.MaxInt64) // an error leaves no evidence
 	for _, e := range slices.Backward(es) {
-		in := newReader(e.GetData())
-		from := in.batchID()
+		from := newReader(e.GetData()).batchID()
 		if id.refusals = from.refusals; e.GetType() != pb.EntryNormal || from != id {
 			continue
 		}
-		if from.refusals != "" { // the entry may also have the messages of earlier batches
-			if refused, covered := from.refusals.of(id.number, tags); covered {
-				n = len(tags) - len(refused)
-			}
-			break
+		// The entry may also have the messages of earlier batches.
+		if refused, covered := from.refusals.of(id.number, tags); covered {
+			return len(tags) - len(refused)
 		}
-		in.ops(func(o *op) { // a refused message that is being dead-lettered is volatile
-			if o.kind == opStore && o.x < keyBase && o.flags&queue.FlagVolatile == 0 {
-				n++
-			}
-		})
 		break
 	}
-	return n
+	return 0
 }

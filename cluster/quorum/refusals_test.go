@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -158,24 +157,6 @@ func TestPendingDeletionFailsPublishes(t *testing.T) {
 		}
 		if _, failed, _ := publishTags(q, 1).Result(); !failed {
 			t.Error("a queue that may be deleted has confirmed a message")
-		}
-	})
-}
-
-// protocol1Clients is a session with a node of protocol 1.
-type protocol1Clients struct{ *peerClients }
-
-func (protocol1Clients) Protocol() int { return 1 }
-
-func TestGetOfUnknownGetterPassesTheBarrier(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		tc, _ := startWithClientNode(nil)
-		defer tc.crashAll()
-		s := protocol1Clients{&peerClients{lead: tc.at(1).node.activeLeadership(testQueueID), node: 2}}
-		const msgGet = 6
-		err := remote.NewLeaderServer(s, s).Handle(msgGet, []byte{99})
-		if wait(time.Second); err != nil || len(s.lead.barrier.frames) > 0 {
-			t.Errorf("the barrier holds %d frames (%v)", len(s.lead.barrier.frames), err)
 		}
 	})
 }

@@ -73,9 +73,9 @@ type raftState struct {
 	pendingConfIndex   uint64            // index of the last membership change that this replica proposed
 	isLeader           bool              // it is the Raft leader and has applied an entry of its own term
 	wonElection        bool              // it is the Raft leader, as of the last Ready
-	announced          announcement
-	ignoredPreVote     *pb.Message // received since the last tick; see stepPreVote
-	termBegan          time.Time   // see awaitsSlowVotes
+	announced          []byte            // the last confBytes that all replicas are known to get: of a new queue, or announced
+	ignoredPreVote     *pb.Message       // received since the last tick; see stepPreVote
+	termBegan          time.Time         // see awaitsSlowVotes
 	restored           restoration
 	responses          []pendingResponse
 	dropped            *droppedEntries // nil unless the disk is short of space

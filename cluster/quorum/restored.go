@@ -17,8 +17,7 @@ import (
 // configuration includes replicas that no longer exist, and it would wait for them forever.
 
 // restoredTimeoutTicks is how long such a replica waits for a leader before it makes itself the
-// only voter. While the cluster has nodes of protocol 1, a replica that the definition no longer
-// lists may still be the leader, with newer data.
+// only voter. A replica that the definition no longer lists may still be the leader, with newer data.
 const restoredTimeoutTicks = 2 * electionTicks
 
 // restoration is the state of a restored replica until its group has a leader.

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -24,7 +23,7 @@ func startSlowRounds(arguments message.Table) (*testCluster, *replica, *queue.Qu
 	tn := tc.leader()
 	tn.node.mu.Lock()
 	for node, p := range tn.out {
-		tn.node.peers[node].sender = &tappedLink{pipe: p, protocol: remote.Protocol7, bulkDelay: 2 * time.Millisecond}
+		tn.node.peers[node].sender = &tappedLink{pipe: p, bulkDelay: 2 * time.Millisecond}
 	}
 	tn.node.mu.Unlock()
 	return tc, tn.node.replica(testQueueID),

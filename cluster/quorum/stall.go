@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
-	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/persistence"
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
@@ -54,10 +53,10 @@ func (n *Node) watchDisk() {
 	}
 }
 
-// reportDisk sends KindDiskLatency to the other nodes that understand it.
+// reportDisk sends KindDiskLatency to the other nodes.
 func (n *Node) reportDisk(latency time.Duration) {
 	for _, node := range n.connectedNodes() {
-		if to := n.sender(node); node != n.opts.NodeID && to != nil && remote.ProtocolOf(to) >= remote.Protocol2 {
+		if to := n.sender(node); node != n.opts.NodeID && to != nil {
 			_ = framing.SendUrgent(to, KindDiskLatency, func(dst []byte) []byte { // repeated on the next tick
 				return binary.AppendUvarint(dst, uint64(latency.Milliseconds()))
 			})

@@ -60,7 +60,7 @@ func streamArguments(name string) amqp091.Table {
 	return args
 }
 
-// placer places oldStream as a cluster does while it has a node of protocol 1.
+// placer places oldStream without replicas, like a stream of a standalone node that has joined.
 type placer struct{ *cluster.Node }
 
 func (n placer) Place(q *meta.Queue, p broker.Placement, queues func() map[uint64]int) {

@@ -27,7 +27,7 @@ type trailer struct {
 	// writing, a restart could reuse sequence numbers.
 	watermarks
 	// copiedStart is streamReplica.copiedStart. It is stored only if it is not 0, so the trailers of
-	// queues have the format that earlier releases read.
+	// queues do not pay for it.
 	copiedStart uint64
 	// mixedUntil and copiedClean are those of streamReplica, and are stored likewise.
 	mixedUntil, copiedClean uint64

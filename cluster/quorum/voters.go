@@ -17,8 +17,8 @@ import (
 // membership changes that the newest trailer does not include (recovery.members).
 //
 // The leader also writes its whole member list to the Raft log (announceMembers), and a replica
-// that has a different list adopts it (repairMembers). That repairs replicas on which an earlier
-// version skipped a change, and learners that did not see a forced removal (forceSingleVoter).
+// that has a different list adopts it (repairMembers). That repairs a stored list that
+// lacks a change, and learners that did not see a forced removal (forceSingleVoter).
 
 // memberChange is a decoded membership entry.
 type memberChange struct {
@@ -123,37 +123,8 @@ func (rec *recovery) members(stored []byte, commit uint64) (conf *pb.ConfState, 
 	return conf, !sameMembers(before, conf), nil
 }
 
-// announcement identifies the last member list that all replicas are known to get: that of a new
-// queue, or one that a leader announced.
-type announcement struct {
-	incarnations         uint64 // see sumOfIncarnations
-	conf                 []byte
-	proposedIncarnations uint64 // sumOfIncarnations when this replica last proposed an announcement
-}
-
-// noteAnnounced records that the present members have been announced. Followers record that too, so
-// that a failover needs no announcement. r.mu must be held.
-func (r *replica) noteAnnounced() {
-	if r.announced.conf = r.confBytes; r.isLeader {
-		r.announced.incarnations = r.announced.proposedIncarnations
-	} else {
-		r.announced.incarnations = r.n.sumOfIncarnations()
-	}
-}
-
-// sumOfIncarnations returns a number that changes when another node has restarted.
-func (n *Node) sumOfIncarnations() (sum uint64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, p := range n.peers {
-		sum += p.incarnation
-	}
-	return sum
-}
-
-// mustAnnounce reports whether announceMembers is due. It is due once per member list, and
-// again when a node has restarted: an earlier version ignores the entry, and the node may have been
-// upgraded. The leader waits until its members match the queue's definition, because its own list may
+// mustAnnounce reports whether announceMembers is due. It is due once per member list.
+// The leader waits until its members match the queue's definition, because its own list may
 // be the stale one; reconcileMembers corrects that first. A moving queue announces nothing, because an
 // entry that is pending when the move is aborted would add the target again. r.mu must be held.
 func (r *replica) mustAnnounce() bool {
@@ -161,7 +132,7 @@ func (r *replica) mustAnnounce() bool {
 		!sameMembers(r.conf, &pb.ConfState{Voters: r.wanted}) {
 		return false
 	}
-	return r.n.sumOfIncarnations() != r.announced.incarnations || !bytes.Equal(r.confBytes, r.announced.conf)
+	return !bytes.Equal(r.confBytes, r.announced)
 }
 
 // announceMembers proposes the member list. r.mu must be held.
@@ -172,8 +143,7 @@ func (r *replica) announceMembers() {
 	if len(r.staged) > 0 { // staged entries already have the next indexes
 		return
 	}
-	r.announced.proposedIncarnations = r.n.sumOfIncarnations()
-	// The Raft library ignores a change of replica 0, so this entry is a no-op for earlier versions.
+	// The Raft library ignores a change of replica 0.
 	if r.raw.ProposeConfChange(&pb.ConfChange{Type: pb.ConfChangeUpdateNode.Enum(), Context: r.confBytes}) == nil {
 		r.processReady()
 		r.pendingConfIndex = r.last.index
@@ -192,7 +162,7 @@ func (r *replica) applyMembers(e *pb.Entry) {
 		r.repairMembers(c.all)
 	}
 	if c.all != nil {
-		r.noteAnnounced()
+		r.announced = r.confBytes // also on followers, so that a failover needs no announcement
 	}
 }
 

@@ -61,8 +61,7 @@ func TestRestartReplaysMemberChanges(t *testing.T) {
 	})
 }
 
-// TestStaleMembersAreRepaired covers a follower or leader that an earlier version has left with a
-// member list that lacks a voter.
+// TestStaleMembersAreRepaired covers a follower or leader whose stored member list lacks a voter.
 //
 //tier:slow
 func TestStaleMembersAreRepaired(t *testing.T) {
@@ -84,7 +83,7 @@ func TestStaleMembersAreRepaired(t *testing.T) {
 				stale.writeState()
 			})
 			wait(time.Second)
-			tc.boot(stale.n.opts.NodeID, tc.crash(stale.n.opts.NodeID))
+			tc.cutPower()
 			wait(10 * time.Second)
 			for _, tn := range tc.running() {
 				tn.node.replica(testQueueID).expectMembers(t, tc.voters(), nil)

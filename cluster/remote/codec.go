@@ -53,7 +53,7 @@ func appendTable(dst []byte, t message.Table) []byte {
 // Flags that announce the optional parts of a message's content.
 const (
 	hasHidden = 1 << iota
-	hasNative // since protocol 5; no envelope exists while an older node is a member
+	hasNative
 )
 
 // appendContent appends a message's content.
@@ -105,7 +105,7 @@ func (p *parser) error() error {
 		return nil
 	}
 	e := &message.Error{Code: code}
-	var nodeDown bool // protocol 1 ignores this flag
+	var nodeDown bool
 	if p.bools(&e.Connection, &nodeDown); nodeDown {
 		e.Cause = queue.ErrNodeDown
 	}

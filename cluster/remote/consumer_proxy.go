@@ -312,13 +312,11 @@ func (cp *consumerProxy) sendReceived(to Sender) {
 	if cp.isForwarding() {
 		last = 0
 	}
-	if ProtocolOf(to) >= Protocol7 {
-		_ = to.Send(msgReceived, func(dst []byte) []byte { return binary.AppendUvarint(cp.appendID(dst), last) })
-	}
+	_ = to.Send(msgReceived, func(dst []byte) []byte { return binary.AppendUvarint(cp.appendID(dst), last) })
 }
 
 func (cp *consumerProxy) sendGet(to Sender, noAck bool) {
-	if noAck && ProtocolOf(to) >= Protocol7 {
+	if noAck {
 		_ = to.Send(msgGet, func(dst []byte) []byte { return append(cp.appendID(dst), 1) })
 	} else {
 		_ = to.Send(msgGet, cp.appendID)

@@ -244,8 +244,6 @@ func (k *simLeaderBackend) ConfirmDuplicate(_ uint64, tags []uint32, stored func
 	k.afterCommit(func() { stored(tags, true) })
 }
 
-func (k *simLeaderBackend) CommitEmpty() { k.Begin().Commit() }
-
 func (k *simLeaderBackend) Claim(c *queue.Consumer, id, seq, index uint64) bool {
 	return k.deliveredAt[seq] == index && k.q.Claim(c, id, seq, k.unclaimed)
 }

@@ -12,28 +12,27 @@ import (
 //
 // Numbers in a body are varints, and byte strings follow their length. A consumer is the ID that the client's node
 // has assigned. A message's content is its route, properties and body as byte strings, and a byte of flags. With
-// flag 1, the data that consumers must not see follows as a byte string, and with flag 2 (protocol 5) the envelope.
+// flag 1, the data that consumers must not see follows as a byte string, and with flag 2 the envelope.
 // The bodies are:
 //
-//   - msgBatch (1): batch number, or 0 if no acknowledgement is wanted. Then operations: 1, a message (protocol 7:
-//     flag 8 means that its source keeps it after a refusal; with flag 16, the producer, epoch, number and floor
+//   - msgBatch (1): batch number, or 0 if no acknowledgement is wanted. Then operations: 1, a message (flag 8
+//     means that its source keeps it after a refusal; with flag 16, the producer, epoch, number and floor
 //     of its queue.Sequence precede its content) and the IDs of its queues; or 2, consumer, kind, first
-//     and last delivery ID; or 3, the commit may be delayed briefly; or 4 (protocol 5), consumer, delivery ID and
+//     and last delivery ID; or 3, the commit may be delayed briefly; or 4, consumer, delivery ID and
 //     the annotations of a modified outcome, before all settlements.
 //   - msgAttach (2): consumer, queue, channel, flags, tag, prefetch, priority, arguments. The sixth flag skips the
-//     wait for claims; older nodes ignore it. Protocol 5: the seventh flag asks for envelopes, and the eighth
-//     selects link credit.
+//     wait for claims, the seventh asks for envelopes, and the eighth selects link credit.
 //   - msgConsumerEvent (3): kind, consumers.
 //   - msgWindowUpdate (4): consumer, bytes as a signed 64-bit number (for a replicated queue, also the growth or
 //     shrinkage of the window), last delivery ID.
 //   - msgCredit (5): consumer.
-//   - msgGet (6): consumer. From protocol 7, the byte 1 follows if the client will not acknowledge.
+//   - msgGet (6): consumer. The byte 1 follows if the client will not acknowledge.
 //   - msgRequest (7): request number, queue, operation, flags.
 //   - msgDirectReply (8): number, channel name, content.
 //   - msgReplyLookup (9): request number, channel name.
 //   - msgBatchAck (10): batch number, the tags that a full queue refused.
 //   - msgAttachResult (11): consumer, error. Flag 2 of an error means that the queue is not open yet and the
-//     request can be retried; protocol 1 ignores it.
+//     request can be retried.
 //   - msgNotify (12): kind, consumer, and a timeout, a sequence number or a flag.
 //   - msgDeliver (13): consumer; for each message its delivery ID, flags and content.
 //   - msgGetResult (14): consumer, flags, remaining messages, the message.
@@ -44,7 +43,7 @@ import (
 //     successful claims after it get the following IDs.
 //   - msgReattachDone (17): empty.
 //   - msgReattachResult (18): consumer, error, delivery IDs.
-//   - msgBatchFailed (19): batch number. A node with protocol 1 gets msgBatchAck with all tags refused.
+//   - msgBatchFailed (19): batch number.
 //   - msgRedirect (20): queue; for each consumer its ID, a flag (it is the active consumer), its last delivery ID,
 //     its next sequence number in a stream, a count, and that many pairs of delivery ID and sequence number.
 //   - msgRedirectAck (21): queue.
@@ -77,18 +76,18 @@ const (
 	msgReattachDone   // all consumers of the node have been reattached
 	msgReattachResult // the response to msgReattach, with the refused claims
 
-	// Since Protocol2, to the client's node.
+	// To the client's node.
 	msgBatchFailed // replaces msgBatchAck when any message of the batch may be missing
 
-	// Since Protocol2, for a queue that becomes replicated; see redirect.go.
+	// For a queue that becomes replicated; see redirect.go.
 	msgRedirect    // to the client's node, with its consumers' unacknowledged messages
 	msgRedirectAck // the response: the consumers now use their LeaderClient
 
-	// Since protocol 5, for consumers with link credit; see link_credit.go.
+	// For consumers with link credit; see link_credit.go.
 	msgGrant      // to the queue's node: sets a consumer's link credit
 	msgGrantReply // the response, if one was requested
 
-	// Since Protocol7, to the queue's node.
+	// To the queue's node.
 	msgReceived // the last delivery that a consumer has received before it ended
 )
 
@@ -113,8 +112,8 @@ const (
 	eventFinished     // a cancelled consumer has no unacknowledged messages left
 	eventNeedCredit   // the queue has a message, and needs a credit of the shared prefetch
 	eventCreditUnused // the message for which a credit was sent went to another consumer, or was cancelled
-	eventPosition     // protocol 2: the sequence number at which a replicated stream's consumer starts
-	eventActive       // protocol 5: 1 if a consumer with link credit is the single active consumer, otherwise 0
+	eventPosition     // the sequence number at which a replicated stream's consumer starts
+	eventActive       // 1 if a consumer with link credit is the single active consumer, otherwise 0
 )
 
 // A msgBatch frame holds the batch number, which is 0 if the sender wants no acknowledgement,
@@ -123,12 +122,10 @@ const (
 	opPublish = iota + 1
 	opSettle
 	opDeferrable // the batch is not urgent, so its commit may be delayed briefly
-	opAnnotate   // protocol 5: see annotation
+	opAnnotate   // see annotation
 )
 
-// appendPublish appends a message and the IDs of its queues. A node before protocol 7 ignores Kept: it refuses
-// the message too, but dead-letters a copy. Such a node cannot read a sequence, so publishers set none while
-// it is a member.
+// appendPublish appends a message and the IDs of its queues.
 func appendPublish(dst []byte, m *queue.Message, s queue.Sequence, to []*queue.Queue) []byte {
 	dst = message.AppendBits(append(dst, opPublish), m.Persistent, m.Republished, m.TTL >= 0, m.Kept, s.Number != 0)
 	dst = append(binary.AppendUvarint(dst, uint64(m.Tag)), m.Priority)
@@ -191,7 +188,7 @@ type attachRequest struct {
 	opt        queue.ConsumerOptions
 }
 
-// selfCountedArg carries ConsumerOptions.SelfCounted as the first consumer argument, which older nodes ignore.
+// selfCountedArg carries ConsumerOptions.SelfCounted as the first consumer argument.
 // If a client's own arguments start with that name, they follow one that has the real value.
 const selfCountedArg = "x-leveret-self-counted"
 

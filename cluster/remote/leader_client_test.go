@@ -273,7 +273,6 @@ func (k *stableLeader) StoreBatch(_ uint64, b *queue.Batch, _ bool, stored func(
 func (k *stableLeader) ConfirmDuplicate(_ uint64, _ []uint32, stored func([]uint32, bool)) {
 	stored(nil, true)
 }
-func (k *stableLeader) CommitEmpty() {}
 func (k *stableLeader) Claim(c *queue.Consumer, id, seq, _ uint64) bool {
 	return k.Queue.Claim(c, id, seq, k.unclaimed)
 }

@@ -18,8 +18,6 @@ type LeaderBackend interface {
 	// When all operations so far are durable, it calls stored with the original outcome. ok is false
 	// if there is no evidence of that outcome.
 	ConfirmDuplicate(number uint64, tags []uint32, stored func(refused []uint32, ok bool))
-	// CommitEmpty appends an entry without effect, for a frame that needs one; see NeedsCommit.
-	CommitEmpty()
 	// Claim restores an unacknowledged delivery to a consumer or getter that was just reattached;
 	// see queue.Queue.Claim. index is the Raft index of the entry that recorded the delivery. Claim
 	// returns false if the message no longer belongs to the consumer.
@@ -89,7 +87,7 @@ func (s *Server) handleReattach(kind byte, p *parser) {
 // repeating a settlement does no harm.
 func (s *Server) rejectStaleBatch(r batchAck, p *parser) error {
 	b := queue.NewBatch()
-	detached, _ := s.decodeBatch(p, b, &r, func(uint64) {})
+	detached, _ := s.decodeBatch(p, b, func(uint64) {})
 	if p.Failed() {
 		return errMalformed
 	}
@@ -120,9 +118,6 @@ func (s *Server) handleDuplicateBatch(r batchAck, p *parser) error {
 	}
 	if p.Failed() {
 		return errMalformed
-	}
-	if ProtocolOf(s.sender) < Protocol2 {
-		r.tags = tags
 	}
 	s.leader.ConfirmDuplicate(r.number, tags, r.send)
 	return nil

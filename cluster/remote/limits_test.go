@@ -70,25 +70,20 @@ func (r *frameRecorder) Send(kind byte, encode func([]byte) []byte) error {
 }
 
 func TestBatchOfAnOutdatedIncarnationIsNacked(t *testing.T) {
-	for _, old := range []bool{false, true} {
-		var toLeader, fromLeader frameRecorder
-		k := newStableLeader()
-		k.last, k.outdated = 100, true
-		s := NewLeaderServer(k, &fromLeader)
-		if old {
-			s = NewLeaderServer(k, protocol1{&fromLeader})
-		}
-		l, q := newTestLeaderClient()
-		l.Connect(&toLeader)
-		f := publishTo(q, 1, 2)
-		frame := toLeader[slices.IndexFunc(toLeader,
-			func(f []byte) bool { return bytes.HasPrefix(f, []byte{msgBatch}) })]
-		if err := s.Handle(frame[0], frame[1:]); err != nil || len(fromLeader) != 1 {
-			t.Fatalf("%d responses, error %v", len(fromLeader), err)
-		}
-		if err := l.Handle(0, fromLeader[0][0], fromLeader[0][1:]); err != nil {
-			t.Fatal(err)
-		}
-		expectOutcome(t, f, "nack")
+	var toLeader, fromLeader frameRecorder
+	k := newStableLeader()
+	k.last, k.outdated = 100, true
+	s := NewLeaderServer(k, &fromLeader)
+	l, q := newTestLeaderClient()
+	l.Connect(&toLeader)
+	f := publishTo(q, 1, 2)
+	frame := toLeader[slices.IndexFunc(toLeader,
+		func(f []byte) bool { return bytes.HasPrefix(f, []byte{msgBatch}) })]
+	if err := s.Handle(frame[0], frame[1:]); err != nil || len(fromLeader) != 1 {
+		t.Fatalf("%d responses, error %v", len(fromLeader), err)
 	}
+	if err := l.Handle(0, fromLeader[0][0], fromLeader[0][1:]); err != nil {
+		t.Fatal(err)
+	}
+	expectOutcome(t, f, "nack")
 }

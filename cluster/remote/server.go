@@ -346,14 +346,6 @@ func (s *Server) handleGet(p *parser) {
 	}
 	rc, to := s.consumer(number), s.session
 	if rc == nil {
-		if ProtocolOf(s.sender) < Protocol2 { // such a node does not complete a get when the getter is cancelled
-			_ = to.Send(msgGetResult, func(dst []byte) []byte {
-				return appendGetResult(dst, uint32(number), nil, 0, false)
-			})
-			if s.leader != nil {
-				s.leader.CommitEmpty()
-			}
-		}
 		(&remoteConsumer{server: s, id: uint32(number)}).Cancelled()
 		return
 	}

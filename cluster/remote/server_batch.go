@@ -16,9 +16,6 @@ func getBatch() *queue.Batch { return batchPool.Get().(*queue.Batch) }
 type batchAck struct {
 	sender Sender
 	number uint64 // 0 if the other node wants no acknowledgement
-	// tags lists the messages of the batch if the other node does not know msgBatchFailed. Such a
-	// node learns of a failure as a refusal of all of them.
-	tags []uint32
 }
 
 // send acknowledges the batch. Unless ok is true, any of its messages may be missing.
@@ -27,8 +24,6 @@ func (r batchAck) send(refused []uint32, ok bool) {
 	case r.number == 0:
 	case ok:
 		_ = r.sender.Send(msgBatchAck, func(dst []byte) []byte { return appendBatchAck(dst, r.number, refused) })
-	case r.tags != nil:
-		r.send(r.tags, true)
 	default:
 		_ = r.sender.Send(msgBatchFailed, func(dst []byte) []byte { return binary.AppendUvarint(dst, r.number) })
 	}
@@ -42,7 +37,7 @@ func (s *Server) handleBatch(p *parser) error {
 		return s.handleOldBatch(r, p)
 	}
 	b := getBatch()
-	detached, deferrable := s.decodeBatch(p, b, &r, s.addTarget)
+	detached, deferrable := s.decodeBatch(p, b, s.addTarget)
 	if p.Failed() || s.batchState == queueOpening { // b is dropped: it is applied completely or not at all
 		if p.Failed() {
 			return errMalformed
@@ -74,10 +69,9 @@ func (s *Server) handleOldBatch(r batchAck, p *parser) error {
 // decodeBatch reads the operations of a batch into b, and calls target for each queue of each
 // message. It returns the cancelled consumers whose deliveries the batch settles, and whether the
 // batch is deferrable.
-func (s *Server) decodeBatch(p *parser, b *queue.Batch, r *batchAck,
+func (s *Server) decodeBatch(p *parser, b *queue.Batch,
 	target func(id uint64)) (detached []*remoteConsumer, deferrable bool) {
 	s.batchState = queueOpen
-	listTags := ProtocolOf(s.sender) < Protocol2
 	for p.More() {
 		switch p.Byte() {
 		case opPublish:
@@ -87,9 +81,6 @@ func (s *Server) decodeBatch(p *parser, b *queue.Batch, r *batchAck,
 				merged.tags, m.Tag = append(merged.tags, m.Tag), uint32(len(merged.tags))
 			}
 			b.PublishOnce(m, sequence, s.targets)
-			if listTags {
-				r.tags = append(r.tags, m.Tag)
-			}
 		case opSettle:
 			st := p.settlement()
 			if rc := s.consumer(uint64(st.consumerID)); rc != nil && rc.settle(b, st) && rc.detached {
@@ -105,9 +96,6 @@ func (s *Server) decodeBatch(p *parser, b *queue.Batch, r *batchAck,
 		default:
 			p.Fail()
 		}
-	}
-	if listTags && r.tags == nil {
-		r.tags = []uint32{} // a batch of settlements must not get msgBatchFailed either
 	}
 	return detached, deferrable
 }

@@ -77,7 +77,7 @@ func (s *Server) mergeBatches(in *codec.Reader) (err error) {
 		p = *newParser(in.Bytes())
 		ack = batchAck{sender: to, number: p.Uvarint()}
 		if isNew = !p.Failed() && s.leader.IsNewBatch(ack.number); isNew {
-			cancelled, mayWait := s.decodeBatch(&p, b, &ack, s.addTarget)
+			cancelled, mayWait := s.decodeBatch(&p, b, s.addTarget)
 			detached, deferrable = append(detached, cancelled...), deferrable && mayWait
 			complete = complete && s.batchState != queueUnavailable
 			m.parts = append(m.parts, mergedPart{ack.number, len(m.tags)})

@@ -110,7 +110,7 @@ func (w *spaceQueue) dropFirst() { w.frames[0], w.frames = heldFrame{}, w.frames
 // would turn them into duplicates. Repeating a settlement does no harm.
 func (s *Server) settleAhead(p *parser) error {
 	r, b := batchAck{sender: s.session, number: p.Uvarint()}, queue.NewBatch()
-	detached, _ := s.decodeBatch(p, b, &r, func(uint64) {})
+	detached, _ := s.decodeBatch(p, b, func(uint64) {})
 	if p.Failed() {
 		return errMalformed
 	}

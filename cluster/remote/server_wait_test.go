@@ -29,26 +29,10 @@ func (h *lateBackend) MissingReason(uint64) (deleted, expected bool) {
 	return h.deleted.Load(), !h.deleted.Load()
 }
 
-// protocol1 makes a Sender look like the connection to a node of build bb65c89.
-type protocol1 struct{ Sender }
-
-func (protocol1) Protocol() int { return 1 }
-
-func (p protocol1) Send(kind byte, encode func([]byte) []byte) error {
-	if kind == msgBatchFailed {
-		panic("msgBatchFailed was sent to a node that does not know it")
-	}
-	return p.Sender.Send(kind, encode)
-}
-
 // lateQueue returns a home node without its queue, and another node's proxy for that queue.
-func lateQueue(t *testing.T, old bool) (*lateBackend, *queue.Queue) {
+func lateQueue(t *testing.T) (*lateBackend, *queue.Queue) {
 	backend, l := &lateBackend{oneQueue: oneQueue{queue.New(queueOptions(nopScheduler{}))}}, NewLoopback()
 	l.Start(backend)
-	if old {
-		l.server.sender = protocol1{&l.responses}
-		l.server.Close() // the next session uses the new Sender
-	}
 	t.Cleanup(l.Close)
 	return backend, queue.NewProxy(queueOptions(nil), l.Remote(7, "/", "q"))
 }
@@ -115,7 +99,7 @@ func expectOutcome(t *testing.T, f *queue.PendingWrite, want string) {
 
 func TestRequestsWaitUntilTheQueueOpens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		backend, q := lateQueue(t, false)
+		backend, q := lateQueue(t)
 		f, r := publishTo(q, 1, 2, 3), sendRequests(q)
 		elapse(openTimeout / 2)
 		expectOutcome(t, f, "pending")
@@ -131,31 +115,25 @@ func TestRequestsWaitUntilTheQueueOpens(t *testing.T) {
 }
 
 func TestRequestsFailIfTheQueueNeverOpens(t *testing.T) {
-	for _, old := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			backend, q := lateQueue(t, old)
-			f, r := publishTo(q, 1, 2), sendRequests(q)
-			elapse(openTimeout + time.Second)
-			expectOutcome(t, f, "nack")
-			if old {
-				r.expect(t, "ok", "retry", "retry") // the get ends with basic.get-empty
-			} else {
-				r.expect(t, "retry", "retry", "retry")
-			}
-			f = publishTo(q, 1)
-			synctest.Wait()
-			expectOutcome(t, f, "nack") // frames do not wait for the queue a second time
-			backend.open.Store(true)
-			f = publishTo(q, 1)
-			synctest.Wait()
-			expectOutcome(t, f, "ack")
-		})
-	}
+	synctest.Test(t, func(t *testing.T) {
+		backend, q := lateQueue(t)
+		f, r := publishTo(q, 1, 2), sendRequests(q)
+		elapse(openTimeout + time.Second)
+		expectOutcome(t, f, "nack")
+		r.expect(t, "retry", "retry", "retry")
+		f = publishTo(q, 1)
+		synctest.Wait()
+		expectOutcome(t, f, "nack") // frames do not wait for the queue a second time
+		backend.open.Store(true)
+		f = publishTo(q, 1)
+		synctest.Wait()
+		expectOutcome(t, f, "ack")
+	})
 }
 
 func TestPublishToDeletedQueueIsConfirmed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		backend, q := lateQueue(t, false)
+		backend, q := lateQueue(t)
 		backend.deleted.Store(true)
 		f, r := publishTo(q, 1), sendRequests(q)
 		synctest.Wait()

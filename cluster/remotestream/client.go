@@ -236,7 +236,7 @@ func (s *session) StoreOffset(name string, offset uint64) {
 	s.WriteOffset(stream.OffsetWrite{Name: name, Offset: offset})
 }
 
-// WriteOffset implements stream.Leader. A node before protocol 7 ignores the fields after the offset.
+// WriteOffset implements stream.Leader.
 func (s *session) WriteOffset(w stream.OffsetWrite) {
 	s.request(opStoreOffset, func(dst []byte) []byte {
 		dst = binary.AppendVarint(binary.AppendUvarint(codec.AppendBytes(dst, w.Name), w.Offset), w.Issued)

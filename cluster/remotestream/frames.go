@@ -9,7 +9,7 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-// Kinds of frames. Both were added in protocol 2.
+// Kinds of frames.
 const (
 	KindRequest  = 62
 	KindResponse = 63
@@ -23,7 +23,7 @@ const (
 //   - opAppend: format (1 byte), producer, messages, entries; for a named producer the difference of each
 //     publishing ID to the one before; filter hashes; the entries.
 //   - opQuery: 1 byte (0 bounds, 1 stored offset, 2 sequence, 3 bounds without a Raft entry), name.
-//   - opStoreOffset: name, offset; protocol 7: the signed time of the command in Unix nanoseconds, and 1 if it is
+//   - opStoreOffset: name, offset, the signed time of the command in Unix nanoseconds, and 1 if it is
 //     repeated or delayed.
 //   - opResult: error code; for opRead the first offset, the end and the batches as in a stream file; for opTime
 //     the offset.
@@ -47,10 +47,9 @@ const (
 	opSetActive // member, active
 	opEnded     // an error code; the session's pending operations have failed
 
-	// opMark is a request of protocol 7: kind, producer ID, epoch, number. Its opDone has the form of a query's, and
-	// the value exists if the marker was refused. Protocol 8 appends First and Floor, which an older node ignores. With
-	// cluster version 8, a refusal may have a stream.FloorError as its value, or the start 1 for
-	// stream.ErrProducerLimit.
+	// opMark is a request: kind, producer ID, epoch, number, First and Floor. Its opDone has the form of a query's, and
+	// the value exists if the marker was refused. A refusal may have a stream.FloorError as its value, or the start 1
+	// for stream.ErrProducerLimit, but not in a MixedCluster.
 	opMark
 )
 

@@ -22,7 +22,7 @@ func NewPeer(backend Backend, to framing.Sender) *Peer {
 	return &Peer{backend: backend, client: client{to: to, sessions: map[uint64]*session{}, calls: map[uint64]*call{}}}
 }
 
-// OnUp reports a new inter-node session. The other node must speak protocol 2.
+// OnUp reports a new inter-node session.
 func (p *Peer) OnUp() {
 	p.OnDown()
 	ctx, cancel := context.WithCancel(context.Background())

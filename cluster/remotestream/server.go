@@ -192,15 +192,13 @@ func (c *servedSession) handle(leader stream.Leader, op byte, in *codec.Reader, 
 		q := stream.Query{Kind: stream.QueryKind(in.Byte()), Name: string(in.Bytes())}
 		run = func() { leader.Query(q, c.answered) }
 	case opStoreOffset:
-		w := stream.OffsetWrite{Name: string(in.Bytes()), Offset: in.Uvarint()}
-		if in.More() {
-			w.Issued, w.Late = in.Varint(), in.Byte() != 0
-		}
+		w := stream.OffsetWrite{Name: string(in.Bytes()), Offset: in.Uvarint(), Issued: in.Varint(),
+			Late: in.Byte() != 0}
 		run = func() { leader.WriteOffset(w) }
 	case opMark:
 		m := stream.Marker{Kind: stream.MarkerKind(in.Byte()), ProducerID: int64(in.Uvarint()),
 			Epoch: int16(in.Uvarint()), Number: in.Uvarint()}
-		if in.More() {
+		if in.More() { // MixedCluster: a node of protocol 7 neither sends nor reads these fields
 			m.First, m.Floor = in.Uvarint() != 0, in.Uvarint()
 		}
 		run = func() { leader.Mark(m, c.marked) }

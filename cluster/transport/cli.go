@@ -14,7 +14,7 @@ import (
 const cliName = "leveret-cli"
 
 // ErrNoCLI means that a node has accepted the secret, but does not serve CLI tools.
-var ErrNoCLI = errors.New("the node does not accept CLI tools on its inter-node port; it may run an older version")
+var ErrNoCLI = errors.New("the node does not accept CLI tools on its inter-node port")
 
 // DialCLI connects a CLI tool to the node at address. config is nil for a node without
 // Options.TLS. The node passes the connection to its Options.ServeCLI, and records nothing about the tool.

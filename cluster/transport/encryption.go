@@ -14,6 +14,8 @@ import (
 // both sides speak tlsProtocol, and its certificate means nothing: the proofs authenticate it, because they cover
 // keying material that only the two ends of this TLS connection have. They also cover the Hellos, so a proxy
 // cannot lower the version to keep the connection plain.
+//
+// Plain connections serve only a MixedCluster: tlsProtocol, admitPlain and RequireEncryption go with it.
 const (
 	tlsProtocol  = 8
 	bindingLabel = "EXPORTER-leveret-inter-node"
@@ -32,7 +34,7 @@ var automaticTLS = sync.OnceValues(func() (*tls.Config, error) {
 })
 
 // encrypt runs after the Hellos. It starts TLS if c needs that, and returns what binds the proofs to the TLS layer,
-// which is nothing for an older node.
+// which is nothing below tlsProtocol.
 func (c *Conn) encrypt(role string) (binding []byte, err error) {
 	if c.Hello.Protocol < tlsProtocol {
 		return nil, nil

@@ -14,7 +14,8 @@ import (
 )
 
 // The range of inter-node protocol versions that this node speaks. A version also covers the contents
-// of frames. MinProtocol is that of the latest release, and what needs MaxProtocol waits for feature.Version8.
+// of frames. MinProtocol is that of the latest release. What needs MaxProtocol waits until MixedCluster is false,
+// unless the handshake negotiates it.
 const (
 	MinProtocol = 7
 	MaxProtocol = 8
@@ -29,8 +30,8 @@ const (
 	ForHTTP
 	ForGossip
 	ForPackets
-	ForRelay // since protocol 2, see relay.go
-	ForCLI   // since protocol 2, see cli.go
+	ForRelay // see relay.go
+	ForCLI   // see cli.go
 )
 
 // Hello is the description of itself that a node sends at the start of each connection.
@@ -66,8 +67,8 @@ type Claim struct {
 //	nonce          32 random bytes
 //	node ID u32, incarnation u64, disk generation u64
 //	cluster ID, name, address: each a u8 length and a string
-//	storage epoch  u64; earlier versions omit it
-//	claim          protocol 7, optional: u8 running members, u8 length, name
+//	storage epoch  u64
+//	claim          optional: u8 running members, u8 length, name
 const (
 	magic           = "LEVERET\n"
 	preambleLength  = len(magic) + 4
@@ -120,14 +121,12 @@ func parseHello(b []byte) (hello Hello, err error) {
 		end := 1 + int(b[0])
 		*text, b = string(b[1:end]), b[end:]
 	}
-	if len(b) >= 8 {
-		hello.StorageEpoch, b = binary.BigEndian.Uint64(b), b[8:]
-		if len(b) > 2 && b[1] > 0 && len(b) >= 2+int(b[1]) {
-			hello.Claim = Claim{Name: string(b[2 : 2+int(b[1])]), Running: b[0]}
-		}
-	}
-	if hello.Name == "" {
+	if len(b) < 8 || hello.Name == "" {
 		return hello, errMalformedHandshake
+	}
+	hello.StorageEpoch, b = binary.BigEndian.Uint64(b), b[8:]
+	if len(b) > 2 && b[1] > 0 && len(b) >= 2+int(b[1]) {
+		hello.Claim = Claim{Name: string(b[2 : 2+int(b[1])]), Running: b[0]}
 	}
 	return hello, nil
 }

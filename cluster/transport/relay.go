@@ -21,7 +21,6 @@ import (
 // The relay connects only to members with which it has a live connection, at the address that it
 // knows for them. A route has at most one relay.
 const (
-	relayProtocol       = 2           // the first protocol version with ForRelay; the target may be older
 	maxRelayed          = 1024        // connections that one node relays at a time
 	relayBufferSize     = 32 << 10    // bytes for each direction of a relayed connection
 	relayTimeout        = time.Minute // for a receiver that accepts no bytes

@@ -108,7 +108,7 @@ func (a *attempts) finish(cancel context.CancelFunc) {
 // relaysTo lists the peers that can be asked to relay a connection to target, sorted by name.
 func (t *Transport) relaysTo(target *Peer) []*Peer {
 	relays := slices.DeleteFunc(t.peerList(), func(peer *Peer) bool {
-		return peer == target || peer.directAddress() == "" || peer.Hello().Protocol < relayProtocol
+		return peer == target || peer.directAddress() == ""
 	})
 	slices.SortFunc(relays, func(a, b *Peer) int { return strings.Compare(a.name, b.name) })
 	return relays

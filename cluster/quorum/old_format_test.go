@@ -8,7 +8,7 @@ import (
 )
 
 // TestIDsWithTheCommittedBit checks that recovery assigns each record to the right queue, even if
-// build bb65c89 gave a queue an ID with detachedBit set.
+// a queue of data format 2 has an ID with detachedBit set.
 func TestIDsWithTheCommittedBit(t *testing.T) {
 	const low, high = testQueueID, detachedBit | testQueueID
 	open := func(classic []uint64, replicated ...uint64) *Node {
