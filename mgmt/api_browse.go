@@ -7,74 +7,58 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
-	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
-// The maximum and the default number of messages in one browse response.
-const (
-	maxBrowseLimit     = 500
-	defaultBrowseLimit = 50
-)
-
 // browse lists messages of a queue without consuming them.
-func (c *request) browse() error {
-	if c.query.Has("id") {
-		return c.withQueueByID(c.find)
+func (c *request) browse(in *api.BrowseQuery) (*api.Messages, error) {
+	if in.ID != "" {
+		return c.find(in)
 	}
-	if c.query.Has("queue") {
-		return badField("queue", "requires id")
+	if in.Queue != "" {
+		return nil, badField("queue", "requires id")
 	}
-	o, err := browseOptions(c.query)
+	o, err := browseOptions(in)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	s, err := c.openSession()
+	q, err := c.readableQueue()
 	if err != nil {
-		return err
-	}
-	defer s.Close()
-	q, err := s.LocalQueue(c.vars["queue"], broker.Read)
-	if err != nil {
-		return fromAMQPError(err)
+		return nil, err
 	}
 	isStream := q.Options().Arguments.Type == stream
-	if err := c.seekStream(q, isStream, &o); err != nil {
-		return err
+	if err := c.seekStream(q, isStream, in, &o); err != nil {
+		return nil, err
 	}
 	p, err := q.Browse(c.r.Context(), o)
 	if err != nil {
-		return fromAMQPError(err)
+		return nil, fromAMQPError(err)
 	}
-	now, items, cache := c.broker().Now(), make([]object, 0, len(p.Items)), c.newRowCache()
-	for i := range p.Items {
-		items = append(items, cache.foundObject(q, &p.Items[i], now))
+	page := &api.Page{Next: nonZero(p.Next), Scanned: p.Scanned}
+	if page.Next != nil && isStream {
+		*page.Next--
 	}
-	response := object{{"items", items}, {"next", nil}, {"scanned", p.Scanned}}
-	switch {
-	case p.Next > 0 && isStream:
-		response[1].value = p.Next - 1
-	case p.Next > 0:
-		response[1].value = p.Next
-	}
-	return c.respond(response)
+	return &api.Messages{Items: mapped(p.Items, c.messageViewer(q)), Page: page}, nil
 }
 
 // seekStream applies the query parameters "from" and "after" to a stream. For a stream, "after" is
 // an offset. Offsets start at 0, whereas sequence numbers start at 1.
-func (c *request) seekStream(q *queue.Queue, isStream bool, o *queue.BrowseOptions) error {
-	switch from := c.query.Get("from"); {
+func (c *request) seekStream(q *queue.Queue, isStream bool, in *api.BrowseQuery, o *queue.BrowseOptions) error {
+	switch from := in.From; {
 	case !isStream && from != "":
 		return badField("from", "applies only to streams; use the parameter after for other queues")
 	case !isStream, from == "first":
-	case c.query.Has("after"):
+	case in.After != nil:
 		o.After++
 	case from == "last":
 		if store := q.StreamStore(); store != nil {
@@ -94,39 +78,28 @@ func (c *request) seekStream(q *queue.Queue, isStream bool, o *queue.BrowseOptio
 	return nil
 }
 
-// browseOptions parses the query. header.NAME=VALUE is compared with the header's displayed value,
+// browseOptions converts the query. header.NAME=VALUE is compared with the header's displayed value,
 // and "text" is searched for in the raw body.
-func browseOptions(query url.Values) (o queue.BrowseOptions, err error) {
-	o = queue.BrowseOptions{State: parseState(query.Get("state")), Limit: defaultBrowseLimit,
-		Bytes: maxResponsePayloadBytes, Truncate: -1}
+func browseOptions(in *api.BrowseQuery) (queue.BrowseOptions, error) {
+	o := queue.BrowseOptions{State: parseState(in.State), After: uint64(valueOr(in.After, 0)), Limit: in.Limit,
+		Bytes: maxResponsePayloadBytes, Truncate: valueOr(in.Truncate, -1), Match: messageFilter(in.Headers, in.Text)}
 	switch o.State {
 	case "", queue.StateReady, queue.StateUnacked, queue.StateDelayed, queue.StateScheduled, queue.StateParked:
-	default:
-		return o, badField("state", "must be ready, unacked, delayed, scheduled or parked")
+		return o, nil
 	}
-	limit, err := queryNumber(query, "limit", defaultBrowseLimit, maxBrowseLimit)
-	if err != nil {
-		return o, err
+	return o, badField("state", "must be ready, unacked, delayed, scheduled or parked")
+}
+
+// parseNumber parses a query parameter whose range depends on the request. It returns fallback for "".
+func parseNumber(name, text string, fallback, maxValue uint64) (uint64, error) {
+	if text == "" {
+		return fallback, nil
 	}
-	if o.After, err = queryNumber(query, "after", 0, math.MaxInt64); err != nil {
-		return o, err
+	n, err := strconv.ParseUint(text, 10, 64)
+	if err != nil || n > maxValue {
+		return 0, badField(name, "must be an integer from 0 to "+strconv.FormatUint(maxValue, 10))
 	}
-	o.Limit = int(limit)
-	if query.Has("truncate") {
-		truncate, err := queryQuantity(query, "truncate", units.Bytes, 0, math.MaxInt32)
-		if err != nil {
-			return o, err
-		}
-		o.Truncate = int(truncate)
-	}
-	headers := map[string]string{}
-	for name, values := range query {
-		if header, ok := strings.CutPrefix(name, "header."); ok {
-			headers[header] = values[0]
-		}
-	}
-	o.Match = messageFilter(headers, query.Get("text"))
-	return o, nil
+	return n, nil
 }
 
 // queryNumber parses a query parameter as an integer from 0 to maxValue. It returns fallback if the
@@ -180,66 +153,69 @@ func messageFilter(headers map[string]string, text string) func(*queue.Content) 
 	}
 }
 
-// browsedMessageObject formats a browsed message. Only streams store when a message arrived. For
-// other queues the age is based on the publisher's timestamp property, if there is one.
-func browsedMessageObject(m *queue.BrowsedMessage, now time.Time) object {
-	exchange, key := message.SplitRoute(m.Route)
-	p, _ := message.ParseProperties(slices.Clone(m.Props)) // validated when the message was published
-	body := m.Body
-	if len(body) < int(m.BodyBytes) {
-		body = message.TrimPartialRune(body)
+// payloadOf returns a body that may have been truncated from size bytes.
+func payloadOf(body []byte, size int) api.Payload {
+	text := body
+	if len(body) < size {
+		text = message.TrimPartialRune(body)
 	}
-	text, encoding := string(body), "string"
-	if !utf8.Valid(body) {
-		text, encoding = base64.StdEncoding.EncodeToString(m.Body), "base64"
+	if !utf8.Valid(text) {
+		return api.Payload{PayloadBytes: size, Text: base64.StdEncoding.EncodeToString(body), PayloadEncoding: "base64"}
 	}
-	var age, consumer, offset any
-	switch {
-	case !m.PublishedAt.IsZero():
-		age, offset = max(0, now.Sub(m.PublishedAt).Milliseconds()), m.Seq-1
-	case p.Has(message.FlagTimestamp) && uint64(p.Timestamp) < math.MaxInt32*1000:
-		age = max(0, now.UnixMilli()-int64(p.Timestamp)*1000)
-	}
-	if m.State == queue.StateUnacked {
-		consumer = m.Consumer
-	}
-	var protocol, native any
-	if len(m.Native) > 0 {
-		protocol, native = frontend.AMQP10Protocol, base64.StdEncoding.EncodeToString(m.Native)
-		if m.Native[0] == convert.KindMQTT {
-			protocol = "MQTT" // the envelope does not have the version
+	return api.Payload{PayloadBytes: size, Text: string(text), PayloadEncoding: "string"}
+}
+
+// messageViewer returns a function that describes the messages that browsing or a search has found in q.
+func (c *request) messageViewer(q *queue.Queue) func(*queue.BrowsedMessage) api.Message {
+	now, ages := c.broker().Now(), &c.srv.samples.ages
+	clients := sync.OnceValue(func() map[consumerKey]consumerClient {
+		return c.queueClients(resourceName{c.vhost(), q.Options().Name}, q.ID())
+	})
+	return func(m *queue.BrowsedMessage) api.Message {
+		v := messageOf(m, now)
+		v.TaskName, v.TaskID = nonZero(history.DeclaredName(&m.Content)), nonZero(history.TaskID(q, &m.Content))
+		seconds := ages.age(q.ID(), m.Seq, now.UnixMilli())
+		v.MinAgeMillis = known(int64(1000*seconds), seconds > 0 && !q.IsStream())
+		if m.State != queue.StateUnacked {
+			return v
 		}
-	}
-	return object{
-		{"seq", m.Seq}, {"offset", offset}, {"state", m.State}, {"age_ms", age}, {"exchange", string(exchange)},
-		{"routing_key", string(key)},
-		{"redelivered", m.Redelivered}, {"delivery_count", int(m.RequeueCount)},
-		{"expires_at", unixMillisOrNull(m.Expires)}, {"due_at", unixMillisOrNull(m.Due)},
-		{"properties", propertiesObject(&p)}, {"payload_bytes", m.BodyBytes}, {"payload", text},
-		{"payload_encoding", encoding}, {"consumer", consumer}, {"protocol", protocol}, {"native", native},
-		{"marked", m.Marked}, {"parked", parkedObject(m.Parked)},
+		// Just after the delivery, the client and the time may not be known yet.
+		v.Consumer, v.ConsumerTag = new(m.Consumer), new(m.Consumer)
+		if k, ok := clients()[consumerKey{m.Slot, m.Consumer}]; ok {
+			v.ClientName = new(k.Name)
+		}
+		if _, held := ages.oldestTimes(q.ID(), 0, m.Seq, now); !held.IsZero() {
+			m.DeliveredAt = held
+		}
+		v.HeldMillis = known(max(0, now.Sub(m.DeliveredAt).Milliseconds()), !m.DeliveredAt.IsZero())
+		return v
 	}
 }
 
-// unackedFields returns the fields that show which consumer has an unacknowledged message, and for
-// how long. A field is null if its value is not known yet, as happens just after the delivery.
-func (rc *rowCache) unackedFields(q *queue.Queue, m *queue.BrowsedMessage, now time.Time) object {
-	o := object{{"held_ms", nil}, {"consumer_tag", nil}, {"client_name", nil}}
-	if m.State != queue.StateUnacked {
-		return o
+// messageOf describes what a message itself tells. Only streams store when a message arrived. For
+// other queues the age is based on the publisher's timestamp property, if there is one.
+func messageOf(m *queue.BrowsedMessage, now time.Time) api.Message {
+	exchange, key := message.SplitRoute(m.Route)
+	p, _ := message.ParseProperties(slices.Clone(m.Props)) // validated when the message was published
+	v := api.Message{Seq: m.Seq, State: m.State, Exchange: string(exchange), RoutingKey: string(key),
+		Redelivered: m.Redelivered, DeliveryCount: int(m.RequeueCount), ExpiresAt: millis(m.Expires), DueAt: millis(m.Due),
+		Properties: appendJSON(nil, propertiesObject(&p)), Payload: payloadOf(m.Body, m.BodyBytes), Marked: m.Marked,
+		Checksum: nonZero(messageChecksum(m))}
+	switch {
+	case !m.PublishedAt.IsZero():
+		v.AgeMillis, v.Offset = new(max(0, now.Sub(m.PublishedAt).Milliseconds())), new(m.Seq-1)
+	case p.Has(message.FlagTimestamp) && uint64(p.Timestamp) < math.MaxInt32*1000:
+		v.AgeMillis = new(max(0, now.UnixMilli()-int64(p.Timestamp)*1000))
 	}
-	o[1].value = m.Consumer
-	if rc.clients == nil {
-		rc.clients = rc.c.queueClients(resourceName{rc.c.vhost(), q.Options().Name}, q.ID())
+	if len(m.Native) > 0 {
+		v.Protocol, v.Native = new(frontend.AMQP10Protocol), new(base64.StdEncoding.EncodeToString(m.Native))
+		if m.Native[0] == convert.KindMQTT {
+			v.Protocol = new("MQTT") // the envelope does not have the version
+		}
 	}
-	if k, ok := rc.clients[consumerKey{m.Slot, m.Consumer}]; ok {
-		o[2].value = k.Name
+	if p := m.Parked; p != nil {
+		v.Parked = &api.Parking{Reason: p.Reason.String(), Cause: p.Cause, Since: p.Since.UnixMilli(),
+			NeedsRedrive: p.NeedsRedrive}
 	}
-	if _, held := rc.c.srv.samples.ages.oldestTimes(q.ID(), 0, m.Seq, now); !held.IsZero() {
-		m.DeliveredAt = held
-	}
-	if !m.DeliveredAt.IsZero() {
-		o[0].value = max(0, now.Sub(m.DeliveredAt).Milliseconds())
-	}
-	return o
+	return v
 }

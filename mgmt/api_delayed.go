@@ -4,36 +4,23 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
-)
-
-// The default and the maximum length of a list of delayed messages.
-const (
-	defaultDelayedLimit = 100
-	maxDelayedLimit     = 1000
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // listDelayed lists the delayed messages of an exchange in order of due time.
-func (c *request) listDelayed() error {
-	limit, err := queryNumber(c.query, "limit", defaultDelayedLimit, maxDelayedLimit)
-	if err != nil {
-		return err
-	}
+func (c *request) listDelayed(in *api.DelayedQuery) (*api.Counted[api.DelayedMessage], error) {
 	if err := c.checkExchangeAccess(broker.Read); err != nil {
-		return err
+		return nil, err
 	}
-	waiting, total, err := c.broker().DelayedMessages(c.vhost(), c.exchangeName(), int(limit))
+	waiting, total, err := c.broker().DelayedMessages(c.vhost(), c.exchangeName(), in.Limit)
 	if err != nil {
-		return fromAMQPError(err)
+		return nil, fromAMQPError(err)
 	}
-	items, nodeBits := make(list, 0, len(waiting)), c.srv.nodeID()<<delayedIDBits
+	all, nodeBits := &api.Counted[api.DelayedMessage]{Total: total}, c.srv.nodeID()<<delayedIDBits
 	for _, m := range waiting {
-		items = append(items, object{{"id", nodeBits | m.ID}, {"due_at", m.Due.UnixMilli()}})
+		all.Items = append(all.Items, api.DelayedMessage{ID: nodeBits | m.ID, DueAt: m.Due.UnixMilli()})
 	}
-	if c.peerResponses != nil {
-		items, total = c.mergeDelayed(items, total)
-		items = items[:min(len(items), int(limit))]
-	}
-	return c.respond(object{{"items", items}, {"total", total}})
+	return mergeDelayed(c, all, in.Limit, func(m api.DelayedMessage) int64 { return m.DueAt }), nil
 }
 
 // cancelDelayed deletes a delayed message.

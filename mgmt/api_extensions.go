@@ -21,7 +21,7 @@ func (c *request) traceRoute() error {
 	if err != nil {
 		return err
 	}
-	headers, err := b.getTable("headers")
+	headers, err := parseTable("headers", b["headers"])
 	if err != nil {
 		return err
 	}

@@ -2,64 +2,37 @@ package mgmt
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
-	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/history"
-	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
-// findQuery parses the query of a search or a cancellation. It refuses the parameters of browsing, which
-// would look like further conditions.
-func findQuery(query url.Values) (q history.Query, err error) {
-	for name := range query {
-		if slices.Contains([]string{"state", "after", "from", "text"}, name) || strings.HasPrefix(name, "header.") {
-			return q, badField(name, "cannot be combined with id")
-		}
-	}
-	q = history.Query{Filter: history.Filter{ID: query.Get("id"), Queue: query.Get("queue")},
-		Bytes: maxResponsePayloadBytes, Truncate: -1}
-	if len(query["id"]) != 1 || q.ID == "" || len(q.ID) > history.MaxIDBytes {
-		return q, badField("id", fmt.Sprintf("must be given once, with 1 to %d bytes", history.MaxIDBytes))
-	}
-	limit, err := queryNumber(query, "limit", defaultBrowseLimit, maxBrowseLimit)
-	if q.Limit = int(limit); err != nil || limit == 0 {
-		return q, badField("limit", fmt.Sprintf("must be an integer from 1 to %d", maxBrowseLimit))
-	}
-	if query.Has("truncate") {
-		truncate, err := queryQuantity(query, "truncate", units.Bytes, 0, math.MaxInt32)
-		q.Truncate = int(truncate)
-		return q, err
-	}
-	return q, nil
-}
-
-// withQueueByID calls handle with the query, and with the queue in the path if the user may read it.
-func (c *request) withQueueByID(handle func(*broker.Session, *queue.Queue, history.Query) error) error {
-	query, err := findQuery(c.query)
-	if err != nil {
-		return err
+// withQueueByID checks the ID in a request, and calls use with the queue in the path if the user may read it.
+func withQueueByID[T any](c *request, id string, use func(*broker.Session, *queue.Queue) (*T, error)) (*T, error) {
+	if id == "" || len(id) > history.MaxIDBytes {
+		return nil, badField("id", fmt.Sprintf("must be given once, with 1 to %d bytes", history.MaxIDBytes))
 	}
 	s, err := c.openSession()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer s.Close()
 	q, err := s.LocalQueue(c.vars["queue"], broker.Read)
-	if err == nil {
-		err = handle(s, q, query)
+	if err != nil {
+		return nil, fromSearchError(err)
 	}
-	return fromSearchError(err)
+	result, err := use(s, q)
+	return result, fromSearchError(err)
 }
 
 // fromSearchError is fromAMQPError with 503 for the errors that a retry may not have.
@@ -70,69 +43,66 @@ func fromSearchError(err error) error {
 	return fromAMQPError(err)
 }
 
-// foundMessages is the result of a search in one queue or stream.
-type foundMessages struct {
-	items     list
-	truncated bool
-	unindexed int64
-}
-
-// find lists the messages with an ID in a queue and its history stream, or in a history stream alone.
-func (c *request) find(s *broker.Session, q *queue.Queue, query history.Query) error {
-	search, name := c.findQueued, broker.HistoryStreamOf(q)
-	if q.IsStream() {
-		search, name = c.findFinished, ""
+// find lists the messages with an ID in a queue and its history stream, or in a history stream alone. It refuses the
+// parameters of browsing, which would look like further conditions.
+func (c *request) find(in *api.BrowseQuery) (*api.Messages, error) {
+	for name := range c.query {
+		if !slices.Contains([]string{"id", "queue", "limit", "truncate", "columns"}, name) {
+			return nil, badField(name, "cannot be combined with id")
+		}
 	}
-	found, err := search(q, query)
-	if err != nil {
-		return err
+	if in.Limit == 0 {
+		return nil, badField("limit", "must be an integer from 1 to 500")
 	}
-	var status any
-	if name != "" { // after the queue, so that a message on its way to the stream is not missed
-		query.Queue = q.Options().Name
-		finished, err := c.findInHistory(s, name, query)
-		var problem any
+	query := history.Query{Filter: history.Filter{ID: in.ID, Queue: in.Queue}, Limit: in.Limit,
+		Bytes: maxResponsePayloadBytes, Truncate: valueOr(in.Truncate, -1)}
+	return withQueueByID(c, in.ID, func(s *broker.Session, q *queue.Queue) (*api.Messages, error) {
+		search, name := c.findQueued, broker.HistoryStreamOf(q)
+		if q.IsStream() {
+			search, name = c.findFinished, ""
+		}
+		found, err := search(q, query)
 		if err != nil {
-			problem = err.Error()
+			return nil, err
 		}
-		status = object{{"stream", name}, {"unindexed", finished.unindexed}, {"error", problem}}
-		found.items, found.truncated = append(found.items, finished.items...), found.truncated || finished.truncated
-	}
-	return c.respondByID(q, object{{"items", append(list{}, found.items...)}, {"truncated", found.truncated},
-		{"unindexed", found.unindexed}, {"history", status}})
+		if name != "" { // after the queue, so that a message on its way to the stream is not missed
+			query.Queue = q.Options().Name
+			finished, err := c.findInHistory(s, name, query)
+			if found.History = (&api.HistorySearch{Stream: name, Error: errorText(err)}); finished != nil {
+				found.Items, found.Truncated = append(found.Items, finished.Items...), found.Truncated || finished.Truncated
+				found.History.Unindexed = finished.Unindexed
+			}
+		}
+		found.Warning = c.celeryWarning(q)
+		return found, nil
+	})
 }
 
-func (c *request) findQueued(q *queue.Queue, query history.Query) (foundMessages, error) {
+func (c *request) findQueued(q *queue.Queue, query history.Query) (*api.Messages, error) {
 	r, err := c.broker().FindQueued(c.r.Context(), q, query)
-	found := foundMessages{truncated: r.More, unindexed: int64(r.Unindexed)}
-	now, cache := c.broker().Now(), c.newRowCache()
-	for i := range r.Items {
-		m := &r.Items[i]
-		o := cache.foundObject(q, m, now)
-		switch m.State {
+	items := mapped(r.Items, c.messageViewer(q))
+	for i, m := range pointers(items) {
+		switch m.Match = (&api.Match{Attempts: int64(r.Items[i].Attempts)}); m.State {
 		case queue.StateUnacked:
-			setMember(o, "state", "unacknowledged")
+			m.State = "unacknowledged"
 		case queue.StateDelayed:
-			setMember(o, "state", "retrying")
+			m.State = "retrying"
 		}
-		found.items = append(found.items, append(o, field{"attempts", int(m.Attempts)}, field{"outcome", nil}))
 	}
-	return found, err
+	return &api.Messages{Items: items, Search: &api.Search{Truncated: r.More, Unindexed: int64(r.Unindexed)}}, err
 }
 
-func (c *request) findFinished(q *queue.Queue, query history.Query) (foundMessages, error) {
+func (c *request) findFinished(q *queue.Queue, query history.Query) (*api.Messages, error) {
 	r, err := c.broker().FindFinished(c.r.Context(), q, query)
-	found := foundMessages{truncated: r.Truncated, unindexed: int64(r.Unindexed)}
-	now, cache := c.broker().Now(), c.newRowCache()
+	found := &api.Messages{Search: &api.Search{Truncated: r.Truncated, Unindexed: int64(r.Unindexed)}}
+	view := c.messageViewer(q)
 	for i := range r.Matches {
-		m, outcome := &r.Matches[i].BrowsedMessage, &r.Matches[i].Outcome
-		o := cache.foundObject(q, m, now)
-		setMember(o, "consumer", orNull(outcome.Consumer))
-		found.items = append(found.items, append(o, field{"attempts", outcome.Attempts}, field{"outcome", object{
-			{"queue", outcome.Queue}, {"id", outcome.ID}, {"result", outcome.Result}, {"attempts", outcome.Attempts},
-			{"consumer", orNull(outcome.Consumer)}, {"published_at", orNull(outcome.PublishedAt)},
-			{"delivered_at", orNull(outcome.DeliveredAt)}, {"finished_at", orNull(outcome.FinishedAt)},
-		}}))
+		m, o := view(&r.Matches[i].BrowsedMessage), &r.Matches[i].Outcome
+		m.Consumer = nonZero(o.Consumer)
+		m.Match = &api.Match{Attempts: o.Attempts, Outcome: &api.Outcome{Queue: o.Queue, ID: o.ID, Result: o.Result,
+			Attempts: o.Attempts, Consumer: m.Consumer, PublishedAt: nonZero(o.PublishedAt),
+			DeliveredAt: nonZero(o.DeliveredAt), FinishedAt: nonZero(o.FinishedAt)}}
+		found.Items = append(found.Items, m)
 	}
 	return found, err
 }
@@ -143,24 +113,24 @@ func setMember(o object, name string, value any) {
 }
 
 // findInHistory searches a queue's history stream on the stream's leader. Its errors are meant for the user.
-func (c *request) findInHistory(s *broker.Session, name string, query history.Query) (foundMessages, error) {
+func (c *request) findInHistory(s *broker.Session, name string, query history.Query) (*api.Messages, error) {
 	if err := s.CheckQueueAccess(name, broker.Read); err != nil {
-		return foundMessages{}, fmt.Errorf("you need the read permission on stream '%s'", name)
+		return nil, fmt.Errorf("you need the read permission on stream '%s'", name)
 	}
 	view, ok := c.broker().Views.Queue(c.vhost(), name)
 	if !ok {
-		return foundMessages{}, fmt.Errorf("stream '%s' does not exist; declare it", name)
+		return nil, fmt.Errorf("stream '%s' does not exist; declare it", name)
 	}
 	st, err := s.Queue(name, broker.Read)
 	if err == nil && !st.IsStream() {
-		return foundMessages{}, fmt.Errorf("queue '%s' is not a stream; set history-stream to a stream", name)
+		return nil, fmt.Errorf("queue '%s' is not a stream; set history-stream to a stream", name)
 	}
 	switch leader := c.broker().Nodes.LeaderOf(&view.Queue); leader {
 	case "":
-		return foundMessages{}, fmt.Errorf("the leader of stream '%s' is unreachable; start its nodes", name)
+		return nil, fmt.Errorf("the leader of stream '%s' is unreachable; start its nodes", name)
 	case c.srv.nodeName():
 		if st, err = s.LocalQueue(name, broker.Read); err != nil {
-			return foundMessages{}, err
+			return nil, err
 		}
 		return c.findFinished(st, query)
 	default:
@@ -169,66 +139,58 @@ func (c *request) findInHistory(s *broker.Session, name string, query history.Qu
 }
 
 // findOnPeer searches a stream that another node leads.
-func (c *request) findOnPeer(node, name string, query history.Query) (found foundMessages, err error) {
-	values := url.Values{"id": {query.ID}, "queue": {query.Queue}, "limit": {fmt.Sprint(query.Limit)}}
-	if query.Truncate >= 0 {
-		values.Set("truncate", fmt.Sprint(query.Truncate))
-	}
+func (c *request) findOnPeer(node, name string, query history.Query) (*api.Messages, error) {
+	values := api.Query(api.BrowseQuery{ID: query.ID, Queue: query.Queue,
+		Excerpt: api.Excerpt{Limit: query.Limit, Truncate: known(query.Truncate, query.Truncate >= 0)}})
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	path := "/api/leveret/queues/" + url.PathEscape(c.vhost()) + "/" + url.PathEscape(name) + "/messages"
 	resp, err := c.sendToPeer(node, c.newPeerRequest(ctx, http.MethodGet, path, values.Encode(), nil))
 	if err != nil {
-		return found, nodeUnreachable(node)
+		return nil, nodeUnreachable(node)
 	}
 	defer resp.Body.Close()
-	var body any
-	raw, err := io.ReadAll(io.LimitReader(resp.Body, maxPeerResponseBytes))
-	if err == nil {
-		body, err = parseJSON(raw)
+	var body struct {
+		api.Messages
+		Reason any `json:"reason"`
 	}
-	if err != nil {
-		return found, nodeUnreachable(node)
+	if json.NewDecoder(io.LimitReader(resp.Body, maxPeerResponseBytes)).Decode(&body) != nil {
+		return nil, nodeUnreachable(node)
 	}
-	if resp.StatusCode != http.StatusOK {
-		return found, fmt.Errorf("node %s cannot search stream '%s': %v", node, name, member(body, "reason"))
+	if resp.StatusCode != http.StatusOK || body.Search == nil {
+		return nil, fmt.Errorf("node %s cannot search stream '%s': %v", node, name, body.Reason)
 	}
-	found.items, _ = member(body, "items").(list)
-	found.truncated, _ = member(body, "truncated").(bool)
-	found.unindexed, _ = member(body, "unindexed").(int64)
-	return found, nil
+	return &body.Messages, nil
 }
 
 // cancelByID deletes the waiting messages with an ID, and responds once that is durable.
-func (c *request) cancelByID() error {
-	return c.withQueueByID(func(_ *broker.Session, q *queue.Queue, query history.Query) error {
-		markHeld := c.query.Has("held")
-		if markHeld && !slices.Equal(c.query["held"], []string{"cancel"}) {
-			return badField("held", "must be cancel")
+func (c *request) cancelByID(in *api.CancelQuery) (*api.Cancellation, error) {
+	return withQueueByID(c, in.ID, func(_ *broker.Session, q *queue.Queue) (*api.Cancellation, error) {
+		markHeld := in.Held != ""
+		if markHeld && in.Held != "cancel" {
+			return nil, badField("held", "must be cancel")
 		}
 		if q.IsStream() {
-			return badRequest("messages cannot be deleted from a stream; cancel the ID in the queue instead")
+			return nil, badRequest("messages cannot be deleted from a stream; cancel the ID in the queue instead")
 		}
-		r, err := c.broker().CancelByID(c.r.Context(), q, query.ID, markHeld)
+		r, err := c.broker().CancelByID(c.r.Context(), q, in.ID, markHeld)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		response := object{{"cancelled", r.Cancelled}, {"held", r.HeldCount}, {"unindexed", r.Unindexed}}
-		if markHeld {
-			response = append(response, field{"marked", r.Marked})
-		}
-		if r.HeldCount > r.Marked || r.Cancelled+r.HeldCount == 0 && c.hasCeleryDelays(q) {
+		warning := c.celeryWarning(q)
+		if r.HeldCount > r.Marked || r.Cancelled+r.HeldCount == 0 && warning != "" {
 			c.srv.feed.missedCancellation.Store(&missedCancellation{c.vhost(), q.Options().Name, c.broker().Now()})
 		}
-		return c.respondByID(q, response)
+		return &api.Cancellation{Cancelled: r.Cancelled, Held: r.HeldCount, Unindexed: r.Unindexed,
+			Marked: known(r.Marked, markHeld), Warning: warning}, nil
 	})
 }
 
 // celeryDelayExchange is the exchange through which tasks leave Celery's own delay queues.
 const celeryDelayExchange = "celery_delayed_delivery"
 
-// hasCeleryDelays reports whether tasks for q may wait in Celery's own delay queues.
-func (c *request) hasCeleryDelays(q *queue.Queue) bool {
+// celeryWarning returns a warning if tasks for q may wait in Celery's own delay queues, and otherwise "".
+func (c *request) celeryWarning(q *queue.Queue) string {
 	feeds := map[string]bool{celeryDelayExchange: true}
 	for _, b := range c.broker().Views.BindingsFrom(meta.Name{VHost: c.vhost(), Name: celeryDelayExchange}) {
 		if b.ToExchange {
@@ -236,27 +198,11 @@ func (c *request) hasCeleryDelays(q *queue.Queue) bool {
 		}
 	}
 	bindings := c.broker().Views.BindingsTo(meta.Name{VHost: c.vhost(), Name: q.Options().Name}, false)
-	return slices.ContainsFunc(bindings, func(b meta.Binding) bool { return feeds[b.Source] })
-}
-
-// respondByID sends the response of a request that names an ID, with a warning if tasks for q may wait elsewhere.
-func (c *request) respondByID(q *queue.Queue, response object) error {
-	if c.hasCeleryDelays(q) {
-		response = append(response, field{"warning", "Celery tasks with a countdown, an ETA or a retry delay wait in the " +
-			"queues celery_delayed_*, where they are not found, rescheduled or cancelled; revoke such a task in Celery"})
+	if !slices.ContainsFunc(bindings, func(b meta.Binding) bool { return feeds[b.Source] }) {
+		return ""
 	}
-	return c.respond(response)
-}
-
-// foundObject formats a message that browsing or a search has returned.
-func (rc *rowCache) foundObject(q *queue.Queue, m *queue.BrowsedMessage, now time.Time) object {
-	var minAge any
-	if seconds := rc.c.srv.samples.ages.age(q.ID(), m.Seq, now.UnixMilli()); seconds > 0 && !q.IsStream() {
-		minAge = int64(1000 * seconds)
-	}
-	return slices.Concat(browsedMessageObject(m, now), rc.unackedFields(q, m, now),
-		object{{"min_age_ms", minAge}, {"checksum", messageChecksum(m)},
-			{"task_name", orNull(history.DeclaredName(&m.Content))}, {"task_id", orNull(history.TaskID(q, &m.Content))}})
+	return "Celery tasks with a countdown, an ETA or a retry delay wait in the queues celery_delayed_*, " +
+		"where they are not found, rescheduled or cancelled; revoke such a task in Celery"
 }
 
 // withFindFields extends the schema of a browse response to that of a search, which shares its endpoint.

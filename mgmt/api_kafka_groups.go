@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
@@ -281,7 +282,7 @@ func (c *request) readGroupReset() (*group.Reset, error) {
 			return nil, badField(to, "must be a number that is not negative")
 		}
 	case group.ToTime:
-		ms, err := parsePastTime(to, b.getText(to), c.broker().Now())
+		ms, err := parsePastTime(to, api.Time(b.getText(to)), c.broker().Now())
 		if err != nil {
 			return nil, err
 		}

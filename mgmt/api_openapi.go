@@ -1,12 +1,16 @@
 package mgmt
 
 import (
+	"cmp"
 	"net/http"
+	"reflect"
+	"strconv"
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // openAPI responds with an OpenAPI document that describes every route.
@@ -16,9 +20,9 @@ func (c *request) openAPI() error {
 			return err
 		}
 	}
-	paths, extensions := object{}, allExtensionSpecs()
+	paths := object{}
 	for _, e := range c.srv.endpoints {
-		paths = append(paths, field{e.path, e.pathItem(extensions)})
+		paths = append(paths, field{e.path, e.pathItem()})
 	}
 	return c.respond(object{
 		{"openapi", "3.1.0"},
@@ -39,7 +43,7 @@ func (c *request) openAPI() error {
 var pathVariable = lazyregexp.New(`\{(\w+)\}`)
 
 // pathItem returns the OpenAPI path item of an endpoint.
-func (e *endpoint) pathItem(extensions map[string]operationSpec) object {
+func (e *endpoint) pathItem() object {
 	o := object{}
 	var parameters list
 	for _, name := range pathVariable().FindAllStringSubmatch(e.path, -1) {
@@ -51,20 +55,22 @@ func (e *endpoint) pathItem(extensions map[string]operationSpec) object {
 	}
 	for _, method := range []string{http.MethodGet, http.MethodPut, http.MethodPost, http.MethodDelete} {
 		if r, ok := e.methods[method]; ok {
-			o = append(o, field{strings.ToLower(method), r.operation(extensions)})
+			o = append(o, field{strings.ToLower(method), r.operation()})
 		}
 	}
 	return o
 }
 
-// defaultSuccessStatuses gives the possible success statuses of each method.
+// defaultSuccessStatuses gives the possible success statuses of RabbitMQ's routes.
 var defaultSuccessStatuses = map[string][]string{
 	http.MethodGet: {"200"}, http.MethodPut: {"201", "204"}, http.MethodPost: {"200", "201", "204"},
 	http.MethodDelete: {"204"},
 }
 
-// successStatuses returns the success statuses of a route that RabbitMQ also has.
-func (r *route) successStatuses() []string {
+func (r *route) successStatuses(d *operationSpec) []string {
+	if r.isExtension() {
+		return []string{d.status}
+	}
 	if strings.Contains(r.path, "/replicas/") && r.method == http.MethodDelete {
 		return []string{"202"}
 	}
@@ -75,31 +81,31 @@ func (r *route) successStatuses() []string {
 }
 
 // operation returns the OpenAPI operation of a route.
-func (r *route) operation(extensions map[string]operationSpec) object {
+func (r *route) operation() object {
 	toID := strings.NewReplacer("/", "_", "{", "", "}", "", "-", "_", ".", "_")
 	o := object{{"operationId", strings.ToLower(r.method) + toID.Replace(strings.TrimPrefix(r.path, "/api"))}}
 	if r.access == accessPublic {
 		o = append(o, field{"security", list{}})
 	}
-	d, isExtension := specFor(extensions, r.method, r.path)
-	if r.checksSeen() {
-		d.query += " " + seenParameter + ":integer"
+	d, isExtension := r.spec(), r.isExtension()
+	var parameters list
+	for _, p := range d.parameters {
+		parameter := object{{"name", p.name}, {"in", "query"}, {"schema", p.value}}
+		if p.name == headerParameter {
+			parameter = append(parameter, field{"style", "form"}, field{"explode", true})
+		}
+		parameters = append(parameters, parameter)
 	}
-	if p := d.parameters(); p != nil {
-		o = append(o, field{"parameters", p})
+	if parameters != nil {
+		o = append(o, field{"parameters", parameters})
 	}
 	if d.request != nil || !isExtension && (r.method == http.MethodPut || r.method == http.MethodPost) {
 		o = append(o, field{"requestBody",
 			object{{"content", object{{"application/json", object{{"schema", append(object{}, d.request...)}}}}}}})
 	}
 	responses := object{}
-	for _, status := range r.successStatuses() {
-		if !isExtension || d.status == "" || d.status == status {
-			responses = append(responses, field{status, d.successResponse()})
-		}
-	}
-	if len(responses) == 0 {
-		responses = object{{d.status, d.successResponse()}}
+	for _, status := range r.successStatuses(&d) {
+		responses = append(responses, field{status, d.successResponse()})
 	}
 	failure := object{{"description", "The request failed. The field reason gives the cause."},
 		{"content", object{{"application/json", object{{"schema", object{{"$ref", "#/components/schemas/problem"}}}}}}}}
@@ -115,12 +121,13 @@ func (r *route) operation(extensions map[string]operationSpec) object {
 // operationSpec holds the details of a Leveret extension that the route table lacks. checkInput refuses
 // the input that it does not describe. RabbitMQ's endpoints are described in RabbitMQ's documentation.
 type operationSpec struct {
-	query     string // query parameters, as "name:type ..."
-	request   object // schema of the request body; nil if there is none
-	status    string // success status; empty means the method's default
-	response  object // schema of the response body; nil if there is none
-	mediaType string // of the response; empty means JSON
-	wildcard  bool   // the query also accepts header.NAME
+	query      string // query parameters, as "name:type ..."
+	request    object // schema of the request body; nil if there is none
+	status     string // success status; empty means the method's default
+	response   object // schema of the response body; nil if there is none
+	mediaType  string // of the response; empty means JSON
+	parameters object // the schema of each query parameter
+	wildcard   bool   // the query also accepts header.NAME
 }
 
 // objectSchema returns the schema of an object whose members are all required. fields has the form
@@ -163,6 +170,59 @@ func withoutRequired(o object) object {
 }
 
 func anySchema() object { return object{} }
+
+// headerParameter stands for the query parameters of api.Headers.
+const headerParameter = "header"
+
+// routeNote has what the handler of a route does not tell about it.
+type routeNote struct {
+	in, out   any    // values of the types, for a handler that reads the request or responds itself
+	status    int    // of a success; the default is 200 with a body, and 204 without
+	mediaType string // of the response, unless it is JSON
+}
+
+// routeNotes is read-only.
+var routeNotes = map[string]routeNote{
+	"POST /api/leveret/queues/{vhost}/{queue}/redrive": {status: http.StatusAccepted},
+	"POST /api/leveret/queues/{vhost}/{queue}/move":    {status: http.StatusAccepted},
+	"POST /api/leveret/queues/{vhost}/{queue}/attach":  {status: http.StatusAccepted},
+}
+
+func (r *route) note() routeNote { return routeNotes[r.method+" "+r.path] }
+
+func (r *route) spec() operationSpec {
+	note := r.note()
+	d := operationSpec{mediaType: note.mediaType}
+	in, out := r.types()
+	if in = cmp.Or(in, reflect.TypeOf(note.in)); in != nil {
+		if d.parameters = parameterSchemas(in); len(d.parameters) < len(api.Fields(in)) {
+			d.request = schemaOf(in)
+		}
+	}
+	status := http.StatusNoContent
+	if out = cmp.Or(out, reflect.TypeOf(note.out)); out != nil {
+		if t, ok := reflect.Zero(out).Interface().(table); ok {
+			out = t.bodyType()
+		}
+		d.response, status = schemaOf(out), http.StatusOK
+	}
+	d.status = strconv.Itoa(cmp.Or(note.status, status))
+	if in == nil && out == nil {
+		d, _ = specFor(allExtensionSpecs(), r.method, r.path)
+		d.parameters = member(objectSchema(d.query), "properties").(object)
+		if d.wildcard {
+			d.parameters = append(d.parameters, field{headerParameter, schemaOf(headersType)})
+		}
+		if d.status == "" && d.response != nil {
+			d.status = "200"
+		}
+		d.status = cmp.Or(d.status, "204")
+	}
+	if r.checksSeen() {
+		d.parameters = append(d.parameters, parameterSchemas(reflect.TypeFor[api.Seen]())...)
+	}
+	return d
+}
 
 // specFor returns the details of a route. ok reports whether the route is a Leveret extension.
 func specFor(extensions map[string]operationSpec, method, path string) (d operationSpec, ok bool) {
@@ -350,20 +410,6 @@ func streamSpecs() map[string]operationSpec {
 		"GET {vhost}/{queue}/tracking": {query: "type:string limit:integer",
 			response: withoutRequired(objectSchema("", field{"offsets", numbers}, field{"amqp_offsets", numbers}, field{"writers", numbers}))},
 	}
-}
-
-// parameters returns the OpenAPI query parameters.
-func (d *operationSpec) parameters() (out list) {
-	for _, p := range strings.Fields(d.query) {
-		name, kind, _ := strings.Cut(p, ":")
-		out = append(out, object{{"name", name}, {"in", "query"}, {"schema", typeSchema(kind)}})
-	}
-	if d.wildcard {
-		out = append(out, object{{"name", "header"}, {"in", "query"},
-			{"description", "header.NAME=VALUE selects messages whose header NAME has the value VALUE."},
-			{"style", "form"}, {"explode", true}, {"schema", object{{"type", "object"}, {"additionalProperties", typeSchema("string")}}}})
-	}
-	return out
 }
 
 // successResponse returns the OpenAPI response for a successful request.

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -17,15 +18,6 @@ func parseState(name string) string {
 	return name
 }
 
-// parkedObject formats the member "parked" of a message, which is null unless the message is parked.
-func parkedObject(p *queue.ParkedInfo) any {
-	if p == nil {
-		return nil
-	}
-	return object{{"reason", p.Reason.String()}, {"cause", p.Cause}, {"since", p.Since.UnixMilli()},
-		{"needs_redrive", p.NeedsRedrive}}
-}
-
 // parkedReasons formats the number of parked messages for each reason that has any.
 func parkedReasons(s *queue.ParkedStats) object {
 	o := object{}
@@ -36,28 +28,20 @@ func parkedReasons(s *queue.ParkedStats) object {
 }
 
 // listParkedDelayed lists the due messages of an exchange that no queue has accepted.
-func (c *request) listParkedDelayed() error {
-	limit, err := queryNumber(c.query, "limit", defaultDelayedLimit, maxDelayedLimit)
-	if err != nil {
-		return err
-	}
+func (c *request) listParkedDelayed(in *api.DelayedQuery) (*api.Counted[api.ParkedMessage], error) {
 	if err := c.checkExchangeAccess(broker.Read); err != nil {
-		return err
+		return nil, err
 	}
-	parked, total, err := c.broker().ParkedDelayedMessages(c.r.Context(), c.vhost(), c.exchangeName(), int(limit))
+	parked, total, err := c.broker().ParkedDelayedMessages(c.r.Context(), c.vhost(), c.exchangeName(), in.Limit)
 	if err != nil {
-		return fromAMQPError(err)
+		return nil, fromAMQPError(err)
 	}
-	items := make(list, 0, len(parked))
+	all := &api.Counted[api.ParkedMessage]{Total: total}
 	for _, m := range parked {
-		items = append(items, object{{"due_at", m.Due.UnixMilli()}, {"routing_key", m.RoutingKey},
-			{"payload_bytes", m.BodyBytes}, {"reason", m.Reason.String()}})
+		all.Items = append(all.Items, api.ParkedMessage{DueAt: m.Due.UnixMilli(), RoutingKey: m.RoutingKey,
+			PayloadBytes: m.BodyBytes, Reason: m.Reason.String()})
 	}
-	if c.peerResponses != nil {
-		items, total = c.mergeDelayed(items, total)
-		items = items[:min(len(items), int(limit))]
-	}
-	return c.respond(object{{"items", items}, {"total", total}})
+	return mergeDelayed(c, all, in.Limit, func(m api.ParkedMessage) int64 { return m.DueAt }), nil
 }
 
 // purgeParkedDelayed deletes those messages.

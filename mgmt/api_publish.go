@@ -63,19 +63,19 @@ func (c *request) parsePublish(b jsonBody) (m publishRequest, err error) {
 		return m, err
 	}
 	m.properties = p.Append(nil)
-	m.payload, err = decodePayload(b)
+	text, err := b.getString("payload")
+	if err != nil {
+		return m, badRequest("payload_not_string")
+	}
+	encoding, err := b.getString("payload_encoding")
+	if err == nil {
+		m.payload, err = decodePayload(text, encoding)
+	}
 	return m, err
 }
 
-func decodePayload(b jsonBody) ([]byte, error) {
-	text, err := b.getString("payload")
-	if err != nil {
-		return nil, badRequest("payload_not_string")
-	}
-	encoding, err := b.getString("payload_encoding")
+func decodePayload(text, encoding string) ([]byte, error) {
 	switch {
-	case err != nil:
-		return nil, err
 	case encoding == "string":
 		return []byte(text), nil
 	case encoding != "base64":

@@ -26,8 +26,7 @@ type rowCache struct {
 	c         *request
 	consumers map[resourceName][]*frontend.ConsumerView // loaded on first use, together with channels
 	channels  []*frontend.ChannelView
-	clients   map[consumerKey]consumerClient // the clients of the browsed queue; loaded on first use
-	peerRows  map[string]any                 // other nodes' responses for the queue, by node; loaded on first use
+	peerRows  map[string]any // other nodes' responses for the queue, by node; loaded on first use
 	// view, stats and health belong to the current row. Only one row is loaded at a time.
 	view         broker.QueueView
 	stats        seriesView

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/binary"
-	"encoding/json"
 	"fmt"
 	"hash/crc32"
 	"maps"
@@ -14,57 +13,43 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
 // republish publishes a copy of a message that is in a queue, with the edits in the request. The
 // node makes the copy, because JSON cannot represent the types of AMQP headers. Everything that the
 // request does not mention stays identical, byte for byte.
-func (c *request) republish() error {
-	b, err := c.readObjectInVHost("seq")
-	if err != nil {
-		return err
-	}
+func (c *request) republish(in *api.RepublishRequest) (*api.Published, error) {
 	s, err := c.openConnectionSession()
-	if err != nil {
-		return err
-	}
-	defer s.Close()
-	original, err := c.findMessage(s, b)
-	if err != nil {
-		return err
-	}
-	m, err := editMessage(&original.Content, b)
-	if err != nil {
-		return err
-	}
-	routed, err := c.publishConfirmed(s, m)
-	if err != nil {
-		return err
-	}
-	return c.respond(object{{"routed", routed}})
-}
-
-// findMessage reads the message that a republish request names. It requires the read permission.
-func (c *request) findMessage(s *broker.Session, b jsonBody) (*queue.BrowsedMessage, error) {
-	seq, err := b.getInt("seq")
-	if err != nil || seq < 1 {
-		return nil, badField("seq", "must be the seq of a browsed message")
-	}
-	checksum, err := b.getString("checksum")
 	if err != nil {
 		return nil, err
 	}
+	defer s.Close()
+	original, err := c.findMessage(s, uint64(in.Seq), in.Checksum)
+	if err != nil {
+		return nil, err
+	}
+	m, err := editMessage(&original.Content, in)
+	if err != nil {
+		return nil, err
+	}
+	routed, err := c.publishConfirmed(s, m)
+	return &api.Published{Routed: routed}, err
+}
+
+// findMessage reads the message that a republish request names. It requires the read permission.
+func (c *request) findMessage(s *broker.Session, seq uint64, checksum string) (*queue.BrowsedMessage, error) {
 	q, err := s.LocalQueue(c.vars["queue"], broker.Read)
 	if err != nil {
 		return nil, fromAMQPError(err)
 	}
 	page, err := q.Browse(c.r.Context(),
-		queue.BrowseOptions{After: uint64(seq) - 1, Until: uint64(seq), Limit: 1, Truncate: -1})
+		queue.BrowseOptions{After: seq - 1, Until: seq, Limit: 1, Truncate: -1})
 	if err != nil {
 		return nil, fromAMQPError(err)
 	}
-	if len(page.Items) == 0 || page.Items[0].Seq != uint64(seq) ||
+	if len(page.Items) == 0 || page.Items[0].Seq != seq ||
 		checksum != "" && checksum != messageChecksum(&page.Items[0]) {
 		return nil, &apiError{http.StatusNotFound, "message_not_found",
 			fmt.Sprintf("message %d is no longer in queue %s; nothing was published", seq, c.vars["queue"])}
@@ -73,10 +58,10 @@ func (c *request) findMessage(s *broker.Session, b jsonBody) (*queue.BrowsedMess
 }
 
 // messageChecksum identifies the contents of a message, because a queue that was declared again
-// reuses sequence numbers. It returns nil if the body is truncated.
-func messageChecksum(m *queue.BrowsedMessage) any {
+// reuses sequence numbers. It returns "" if the body is truncated.
+func messageChecksum(m *queue.BrowsedMessage) string {
 	if len(m.Body) < m.BodyBytes {
-		return nil
+		return ""
 	}
 	var sum uint32
 	for _, part := range [][]byte{m.Route, m.Props, m.Native, m.Body} {
@@ -86,35 +71,30 @@ func messageChecksum(m *queue.BrowsedMessage) any {
 }
 
 // editMessage applies the edits of a republish request to a message.
-func editMessage(original *queue.Content, b jsonBody) (m publishRequest, err error) {
+func editMessage(original *queue.Content, in *api.RepublishRequest) (m publishRequest, err error) {
 	exchange, key := message.SplitRoute(original.Route)
-	m = publishRequest{exchange: string(exchange), key: string(key), payload: original.Body}
-	for name, to := range map[string]*string{"exchange": &m.exchange, "routing_key": &m.key} {
-		if b[name] == nil {
-			continue
-		}
-		if *to, err = b.getString(name); err != nil {
-			return m, err
-		}
-		if len(*to) > maxNameBytes {
+	m = publishRequest{exchange: valueOr(in.Exchange, string(exchange)), key: valueOr(in.RoutingKey, string(key)),
+		payload: original.Body}
+	for name, value := range map[string]string{"exchange": m.exchange, "routing_key": m.key} {
+		if len(value) > maxNameBytes {
 			return m, badField(name, "is longer than 255 bytes")
 		}
 	}
 	if m.exchange == "amq.default" {
 		m.exchange = ""
 	}
-	if b["payload"] != nil {
-		if b["payload_encoding"] == nil {
+	if in.Payload != nil {
+		if in.PayloadEncoding == "" {
 			return m, badField("payload_encoding", "must be string or base64 if payload is set")
 		}
-		if m.payload, err = decodePayload(b); err != nil {
+		if m.payload, err = decodePayload(*in.Payload, in.PayloadEncoding); err != nil {
 			return m, err
 		}
 	}
-	if m.properties, err = editProperties(original.Props, b); err != nil {
+	if m.properties, err = editProperties(original.Props, in); err != nil {
 		return m, err
 	}
-	if bytes.Equal(m.payload, original.Body) && !editsBareMessage(b) {
+	if bytes.Equal(m.payload, original.Body) && !editsBareMessage(in) {
 		m.native = original.Native
 	}
 	return m, nil
@@ -122,44 +102,39 @@ func editMessage(original *queue.Content, b jsonBody) (m publishRequest, err err
 
 // editsBareMessage reports whether a valid request edits a property or a header that an envelope would
 // restore, so that AMQP 1.0 and MQTT consumers would not see the edit.
-func editsBareMessage(b jsonBody) bool {
-	editsOther := func(member string, isOutside func(name string) bool) bool {
-		set, names, _ := parseEdits(b, member)
-		return slices.ContainsFunc(slices.AppendSeq(names, maps.Keys(set)), func(name string) bool {
+func editsBareMessage(in *api.RepublishRequest) bool {
+	editsOther := func(edits jsonBody, isOutside func(name string) bool) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Keys(edits)), func(name string) bool {
 			return !isOutside(name)
 		})
 	}
-	return editsOther("headers", convert.IsOwnedHeader) || editsOther("properties", func(name string) bool {
+	return editsOther(in.Headers, convert.IsOwnedHeader) || editsOther(in.Properties, func(name string) bool {
 		return name == "delivery_mode" || name == "priority" || name == "expiration"
 	})
 }
 
-// parseEdits reads a member that maps names to new values. The value null removes the name.
-func parseEdits(b jsonBody, member string) (set jsonBody, removed []string, err error) {
-	if b[member] != nil && json.Unmarshal(b[member], &set) != nil {
-		return nil, nil, badField(member, "must be an object")
-	}
-	for name, value := range set {
+// splitEdits separates the names that get a new value from those that the value null removes.
+func splitEdits(edits jsonBody) (set jsonBody, removed []string) {
+	set = jsonBody{}
+	for name, value := range edits {
 		if string(value) == "null" {
 			removed = append(removed, name)
-			delete(set, name)
+		} else {
+			set[name] = value
 		}
 	}
-	return set, removed, nil
+	return set, removed
 }
 
 // editProperties applies the members "properties" and "headers" to encoded properties. The headers
 // are never decoded, because some field types do not encode to the same bytes again.
-func editProperties(props []byte, b jsonBody) ([]byte, error) {
-	set, removed, err := parseEdits(b, "properties")
-	if err != nil {
-		return nil, err
-	}
+func editProperties(props []byte, in *api.RepublishRequest) ([]byte, error) {
+	set, removed := splitEdits(in.Properties)
 	view, err := message.ScanProperties(props)
 	if err != nil {
 		return nil, fromAMQPErrorWithCode(err)
 	}
-	headers, err := editHeaders(view.Headers, b)
+	headers, err := editHeaders(view.Headers, in.Headers)
 	if err != nil {
 		return nil, err
 	}
@@ -201,14 +176,14 @@ func editProperties(props []byte, b jsonBody) ([]byte, error) {
 
 // editHeaders applies the member "headers" to the encoded fields of a table. A changed header keeps
 // its position, and new headers come last.
-func editHeaders(fields []byte, b jsonBody) (out []byte, err error) {
-	set, removed, err := parseEdits(b, "headers")
-	if err != nil || len(set)+len(removed) == 0 {
-		return fields, err
+func editHeaders(fields []byte, edits jsonBody) (out []byte, err error) {
+	if len(edits) == 0 {
+		return fields, nil
 	}
+	set, removed := splitEdits(edits)
 	var table message.Table
 	if len(set) > 0 {
-		if table, err = (jsonBody{"headers": set.json()}).getTable("headers"); err != nil {
+		if table, err = parseTable("headers", set.json()); err != nil {
 			return nil, err
 		}
 	}

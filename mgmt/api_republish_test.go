@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -29,18 +30,18 @@ func TestEditMessageKeepsUneditedBytes(t *testing.T) {
 		`{"headers":{"t":"s","r":null,"z":true}}`:           encode(p, long+"\x01tS\x00\x00\x00\x01s"+nan+"\x01zt\x01"),
 		`{"properties":{"content_type":null,"priority":3}}`: encode(edited, long+flag+nan+twice),
 	} {
-		var b jsonBody
-		if err := json.Unmarshal([]byte(request), &b); err != nil {
+		var in api.RepublishRequest
+		if err := json.Unmarshal([]byte(request), &in); err != nil {
 			t.Fatal(err)
 		}
-		m, err := editMessage(&original, b)
+		m, err := editMessage(&original, &in)
 		if err != nil || !slices.Equal(m.properties, want) || m.exchange != "x" || m.key != "k\xff" ||
 			!slices.Equal(m.payload, original.Body) {
 			t.Errorf("%s: got %q, %v; want the properties %q", request, m, err, want)
 		}
 	}
 	m, err := editMessage(&queue.Content{Route: original.Route, Props: []byte{0, 0}},
-		jsonBody{"headers": json.RawMessage(`{"z":true}`)})
+		&api.RepublishRequest{Headers: jsonBody{"z": json.RawMessage("true")}})
 	if want := "\x20\x00\x00\x00\x00\x04\x01zt\x01"; err != nil || string(m.properties) != want {
 		t.Errorf("the first header gives %q, %v; want %q", m.properties, err, want)
 	}

@@ -4,31 +4,24 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
 // reschedule changes the due time of the waiting messages with an ID, and responds once that is durable.
-func (c *request) reschedule() error {
-	return c.withQueueByID(func(s *broker.Session, q *queue.Queue, query history.Query) error {
+func (c *request) reschedule(in *api.RescheduleRequest) (*api.Rescheduling, error) {
+	return withQueueByID(c, in.ID, func(s *broker.Session, q *queue.Queue) (*api.Rescheduling, error) {
 		if q.IsStream() {
-			return badRequest("the messages of a stream have no due time; reschedule the ID in the queue instead")
+			return nil, badRequest("the messages of a stream have no due time; reschedule the ID in the queue instead")
 		}
-		body, err := c.readObject()
+		at, err := parseDueTime(string(in.At), c.broker().Now())
 		if err != nil {
-			return err
+			return nil, err
 		}
-		at, err := parseDueTime(body.getText("at"), c.broker().Now())
-		if err != nil {
-			return err
-		}
-		r, err := s.Reschedule(c.r.Context(), q, query.ID, at)
-		if err != nil {
-			return err
-		}
-		return c.respondByID(q, object{{"rescheduled", r.Rescheduled}, {"unchanged", r.Unchanged}, {"held", r.Held},
-			{"unindexed", r.Unindexed}})
+		r, err := s.Reschedule(c.r.Context(), q, in.ID, at)
+		return &api.Rescheduling{Rescheduled: r.Rescheduled, Unchanged: r.Unchanged, Held: r.Held,
+			Unindexed: r.Unindexed, Warning: c.celeryWarning(q)}, err
 	})
 }
 

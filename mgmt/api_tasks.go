@@ -2,22 +2,19 @@ package mgmt
 
 import (
 	"fmt"
-	"math"
-	"net/url"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/history"
+	"github.com/leveretmq/leveret/mgmt/api"
 	keyselector "github.com/leveretmq/leveret/queue/selector"
 )
 
 const (
-	defaultTaskLimit = 100
-	maxTaskLimit     = 1000
-	maxTaskScans     = 2               // per node, so that CPU time and the disk remain for messages
-	taskScanWait     = 5 * time.Second // for one of those scans to end
+	maxTaskScans = 2               // per node, so that CPU time and the disk remain for messages
+	taskScanWait = 5 * time.Second // for one of those scans to end
 )
 
 // taskParameters is the query of a scan, in the form of operationSpec.query. The totals have no limit.
@@ -25,108 +22,71 @@ const taskParameters = "name:string name_by:string queue:string result:string si
 	"before:integer archive:boolean limit:integer"
 
 // listTasks lists the entries of a history stream, newest first.
-func (c *request) listTasks() error {
-	limit, err := queryNumber(c.query, "limit", defaultTaskLimit, maxTaskLimit)
-	if err != nil || limit == 0 {
-		return badField("limit", fmt.Sprintf("must be an integer from 1 to %d", maxTaskLimit))
-	}
-	items := []object{}
-	coverage, err := c.scanTasks(func(t *history.Task) bool {
-		var processing any
-		if ms, ok := t.Processing(); ok {
-			processing = ms
-		}
-		items = append(items, object{{"seq", t.Seq}, {"id", orNull(t.ID)}, {"name", orNull(t.Name)}, {"queue", t.Queue},
-			{"result", t.Result}, {"attempts", t.Attempts}, {"finished_at", orNull(t.FinishedAt)},
-			{"processing_ms", processing}})
-		return len(items) < int(limit)
+func (c *request) listTasks(in *api.TaskQuery) (all api.Tasks, err error) {
+	all.Coverage, err = c.scanTasks(in, func(t *history.Task) bool {
+		all.Items = append(all.Items, api.Task{Seq: t.Seq, ID: nonZero(t.ID), Name: nonZero(t.Name), Queue: t.Queue,
+			Result: t.Result, Attempts: t.Attempts, FinishedAt: nonZero(t.FinishedAt),
+			ProcessingMillis: known(t.Processing())})
+		return len(all.Items) < in.Limit
 	})
-	if err != nil {
-		return err
-	}
-	return c.respond(append(object{{"items", items}}, coverage...))
+	return all, err
 }
 
 // taskTotals sums up the entries of a history stream by name.
-func (c *request) taskTotals() error {
+func (c *request) taskTotals(in *api.TaskQuery) (all api.TaskTotals, err error) {
 	var totals history.Totals
-	coverage, err := c.scanTasks(func(t *history.Task) bool {
+	all.Coverage, err = c.scanTasks(in, func(t *history.Task) bool {
 		totals.Add(t)
 		return true
 	})
-	if err != nil {
-		return err
-	}
-	items := []object{}
 	for _, t := range totals.ByName() {
-		items = append(items, taskTotalObject(t))
+		all.Items = append(all.Items, taskTotalOf(t))
 	}
-	var other any
-	if totals.Other.Count > 0 {
-		other = taskTotalObject(&totals.Other)
-	}
-	return c.respond(append(object{{"items", items}, {"other", other}}, coverage...))
+	all.Other = known(taskTotalOf(&totals.Other), totals.Other.Count > 0)
+	return all, err
 }
 
-func taskTotalObject(t *history.Total) object {
-	var results object
-	for i, name := range history.Results() {
-		results = append(results, field{name, t.Results[i]})
-	}
-	return object{{"name", orNull(t.Name)}, {"count", t.Count}, {"failed", t.Failed}, {"results", results},
-		{"processing_ms", object{{"count", t.Timed}, {"sum", t.ProcessingSum}, {"max", t.ProcessingMax}}}}
+func taskTotalOf(t *history.Total) api.TaskTotal {
+	n := [6]int(t.Results) // in the order of history.Results
+	return api.TaskTotal{Name: nonZero(t.Name), Count: t.Count, Failed: t.Failed,
+		Results: api.TaskResults{Acked: n[0], Rejected: n[1], Expired: n[2], MaxLength: n[3], DeliveryLimit: n[4],
+			Cancelled: n[5]},
+		Processing: api.ProcessingTimes{Count: t.Timed, Sum: t.ProcessingSum, Max: t.ProcessingMax}}
 }
 
-// scanTasks scans the stream in the path, and returns the members of the response that describe the coverage.
-func (c *request) scanTasks(visit func(*history.Task) bool) (object, error) {
-	query, err := taskQuery(c.query, c.broker().Now())
-	if err != nil {
-		return nil, err
+// scanTasks scans the stream in the path.
+func (c *request) scanTasks(in *api.TaskQuery, visit func(*history.Task) bool) (none api.Coverage, err error) {
+	query := history.ScanQuery{Before: in.Before, Archive: in.Archive,
+		Filter: history.Filter{Name: in.Name, NameBy: keyselector.Selector(in.NameBy), Queue: in.Queue, Result: in.Result}}
+	if err := completeTaskFilter(&query.Filter, in.Since, in.Until, "", c.broker().Now()); err != nil {
+		return none, err
 	}
 	q, err := c.readableQueue()
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	if !q.IsStream() {
-		return nil, badRequest(fmt.Sprintf("queue '%s' is not a stream; list the tasks of the stream that its "+
+		return none, badRequest(fmt.Sprintf("queue '%s' is not a stream; list the tasks of the stream that its "+
 			"history-stream names", q.Options().Name))
 	}
 	select {
 	case c.srv.taskScans <- struct{}{}:
 		defer func() { <-c.srv.taskScans }()
 	case <-time.After(taskScanWait):
-		return nil, unavailable("the node is busy with other requests for tasks; retry the request")
+		return none, unavailable("the node is busy with other requests for tasks; retry the request")
 	case <-c.r.Context().Done():
-		return nil, c.r.Context().Err()
+		return none, c.r.Context().Err()
 	}
 	r, err := broker.ScanFinished(c.r.Context(), c.broker(), q, query, visit)
-	var covered any
-	if r.To != 0 {
-		covered = object{{"from", r.From}, {"to", r.To}}
-	}
-	return object{{"scanned", r.Scanned}, {"next_before", orNull(r.NextBefore)}, {"covered", covered},
-		{"archived", r.Archived}}, fromSearchError(err)
+	return api.Coverage{Scanned: r.Scanned, NextBefore: nonZero(r.NextBefore), Archived: r.Archived,
+		Covered: known(api.Period{From: r.From, To: r.To}, r.To != 0)}, fromSearchError(err)
 }
 
-func taskQuery(query url.Values, now time.Time) (q history.ScanQuery, err error) {
-	q.Name, q.NameBy = query.Get("name"), keyselector.Selector(query.Get("name_by"))
-	q.Queue, q.Result, q.Archive = query.Get("queue"), query.Get("result"), query.Get("archive") == "true"
-	if q.Before, err = queryNumber(query, "before", 0, math.MaxInt64); err != nil || query.Has("before") && q.Before == 0 {
-		return q, badField("before", "must be the value of next_before in the previous response")
+// parseTaskTime parses a bound of a history.Filter, where 0 means no bound.
+func parseTaskTime(name string, text api.Time, now time.Time) (int64, error) {
+	if text == "" {
+		return 0, nil
 	}
-	for name, to := range map[string]*int64{"since": &q.Since, "until": &q.Until} {
-		if !query.Has(name) {
-			continue
-		}
-		if *to, err = parseTaskTime(name, query.Get(name), now); err != nil {
-			return q, err
-		}
-	}
-	return q, checkTaskFilter(&q.Filter, "")
-}
-
-// parseTaskTime parses a bound of a history.Filter, where 0 would mean no bound.
-func parseTaskTime(name, text string, now time.Time) (int64, error) {
 	ms, err := parsePastTime(name, text, now)
 	if err == nil && ms == 0 {
 		err = badField(name, "must not be 0; omit it to select tasks of any time")
@@ -134,8 +94,15 @@ func parseTaskTime(name, text string, now time.Time) (int64, error) {
 	return ms, err
 }
 
-// checkTaskFilter validates the filter of a list or a replay. prefix precedes the name of a field in an error.
-func checkTaskFilter(f *history.Filter, prefix string) error {
+// completeTaskFilter sets the times of the filter of a list or a replay, and validates it. prefix precedes the name of
+// a field in an error.
+func completeTaskFilter(f *history.Filter, since, until api.Time, prefix string, now time.Time) (err error) {
+	if f.Since, err = parseTaskTime(prefix+"since", since, now); err != nil {
+		return err
+	}
+	if f.Until, err = parseTaskTime(prefix+"until", until, now); err != nil {
+		return err
+	}
 	if valid := append(history.Results(), history.Failed); f.Result != "" && !slices.Contains(valid, f.Result) {
 		return badField(prefix+"result", "must be one of "+strings.Join(valid, ", "))
 	}

@@ -3,7 +3,6 @@ package mgmt
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -51,7 +51,7 @@ type topicPage struct {
 
 type topicItem struct {
 	At   topicPosition
-	JSON json.RawMessage
+	JSON api.TopicMessage
 }
 
 // topicQuery selects the messages of a page.
@@ -63,13 +63,13 @@ type topicQuery struct {
 
 func (q *topicQuery) includes(partition int) bool { return q.partition < 0 || q.partition == partition }
 
-func (c *request) readTopicQuery(t *broker.TopicView) (*topicQuery, error) {
-	o, err := browseOptions(c.query)
+func (c *request) readTopicQuery(t *broker.TopicView, in *api.TopicBrowseQuery) (*topicQuery, error) {
+	o, err := browseOptions(&api.BrowseQuery{Excerpt: in.Excerpt, Text: in.Text, Headers: in.Headers})
 	until, untilErr := int64(maxTopicTime), error(nil)
-	if c.query.Has("until") {
-		until, untilErr = parsePastTime("until", c.query.Get("until"), c.broker().Now())
+	if in.Until != "" {
+		until, untilErr = parsePastTime("until", in.Until, c.broker().Now())
 	}
-	partition, partitionErr := queryNumber(c.query, "partition", 0, uint64(max(len(t.Partitions)-1, 0)))
+	partition, partitionErr := parseNumber("partition", in.Partition, 0, uint64(max(len(t.Partitions)-1, 0)))
 	if err = cmp.Or(err, untilErr, partitionErr); err != nil {
 		return nil, err
 	}
@@ -80,10 +80,10 @@ func (c *request) readTopicQuery(t *broker.TopicView) (*topicQuery, error) {
 		o.Truncate = maxTopicBodyBytes
 	}
 	q := &topicQuery{o, topicPosition{Time: until, Partition: math.MaxInt32}, -1}
-	if c.query.Has("partition") {
+	if in.Partition != "" {
 		q.partition = int(partition)
 	}
-	if text, p := c.query.Get("before"), &q.before; text != "" {
+	if text, p := in.Before, &q.before; text != "" {
 		_, err := fmt.Sscanf(text, "%d-%d-%d", &p.Time, &p.Partition, &p.Offset)
 		if err != nil || p.String() != text || p.Time < 0 || p.Time > maxTopicTime {
 			return nil, badField("before", "must be the value of next in the previous response")
@@ -93,41 +93,36 @@ func (c *request) readTopicQuery(t *broker.TopicView) (*topicQuery, error) {
 }
 
 // browseTopic lists the messages of all partitions.
-func (c *request) browseTopic() error {
+func (c *request) browseTopic(in *api.TopicBrowseQuery) (*api.TopicMessages, error) {
 	t, err := c.findTopic()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	q, err := c.readTopicQuery(&t)
+	q, err := c.readTopicQuery(&t, in)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	own, err := c.localTopicPage(&t, q)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if c.wantsPart() {
-		writePeerResponse(c.w, own)
-		return nil
+		return nil, c.respondPart(own)
 	}
 	page := mergeTopicPages(gatherParts(c, own), q.Limit)
-	items, absent, refused := list{}, list{}, list{}
+	all := &api.TopicMessages{Items: mapped(page.Items, func(m *topicItem) api.TopicMessage { return m.JSON }),
+		Scanned: page.Scanned}
 	for n := range t.Partitions {
 		if allowed, found := page.Read[n]; !found && q.includes(n) {
-			absent = append(absent, n)
+			all.Unavailable = append(all.Unavailable, n)
 		} else if found && !allowed {
-			refused = append(refused, n)
+			all.Refused = append(all.Refused, n)
 		}
 	}
-	for _, item := range page.Items {
-		items = append(items, item.JSON)
-	}
-	var next any
 	if page.Stop != nil {
-		next = page.Stop.String()
+		all.Next = new(page.Stop.String())
 	}
-	return c.respond(object{{"items", items}, {"next", next}, {"scanned", page.Scanned}, {"unavailable", absent},
-		{"refused", refused}})
+	return all, nil
 }
 
 // mergeTopicPages ends the page where the first node has stopped, because that node may have further messages
@@ -165,7 +160,7 @@ func (c *request) localTopicPage(t *broker.TopicView, q *topicQuery) (*topicPage
 	}
 	byHead := func(x, y *partitionReader) int { return x.head.compare(y.head) }
 	slices.SortFunc(readers, byHead)
-	ctx, now, cache, bytes := c.r.Context(), c.broker().Now(), c.newRowCache(), 0
+	ctx, bytes := c.r.Context(), 0
 	var deadline time.Time
 	for len(readers) > 0 {
 		if page.Stop != nil && (len(page.Items) == q.Limit || page.Scanned == maxTopicScan || bytes > q.Bytes ||
@@ -180,9 +175,8 @@ func (c *request) localTopicPage(t *broker.TopicView, q *topicQuery) (*topicPage
 				deadline = time.Now().Add(topicScanTimeout)
 			}
 			if m != nil {
-				o := append(cache.foundObject(r.q, m, now), field{"partition", at.Partition},
-					field{"stream", t.Partitions[at.Partition].Stream}, field{"stored_at", at.Time})
-				page.Items = append(page.Items, topicItem{at, appendJSON(nil, o)})
+				page.Items = append(page.Items, topicItem{at, api.TopicMessage{Message: r.view(m), Partition: at.Partition,
+					Stream: t.Partitions[at.Partition].Stream, StoredAt: at.Time}})
 			}
 		} else if err := r.fill(ctx, q, &bytes); ctx.Err() != nil {
 			return nil, ctx.Err()
@@ -227,7 +221,7 @@ func (c *request) partitionReaders(
 			continue
 		}
 		status := store.Status()
-		r := &partitionReader{q: local, start: status.Start, end: status.End, size: 1,
+		r := &partitionReader{q: local, view: c.messageViewer(local), start: status.Start, end: status.End, size: 1,
 			head: topicPosition{q.before.Time, n, math.MaxUint64}}
 		if n > q.before.Partition {
 			r.head.Time--
@@ -251,6 +245,7 @@ func (c *request) partitionReaders(
 // growing windows, so a page reads little from each of many partitions.
 type partitionReader struct {
 	q          *queue.Queue
+	view       func(*queue.BrowsedMessage) api.Message
 	head       topicPosition // of the last message in window; without one, no unread message is newer
 	start, end uint64        // the offsets that have not been read
 	mustSeek   bool          // end may still include messages that are newer than head

@@ -2,20 +2,13 @@ package mgmt
 
 import (
 	"cmp"
-	"encoding/base64"
-	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
 // This file shows a queue's scheduled messages, limits and message groups.
-
-// The default and the maximum length of each list of groups.
-const (
-	defaultGroupLimit = 20
-	maxGroupLimit     = 100
-)
 
 // work returns a queue's field "work", in which each feature that is off is null.
 func (q *queueRow) work() any {
@@ -76,7 +69,7 @@ func numberList[T uint64 | float64](numbers []T) (all list) {
 // null if there is no cause.
 var (
 	throttleNames = map[string]any{queue.ThrottleInFlight: "max_in_flight", queue.ThrottleRate: "rate"}
-	blockedNames  = map[string]any{queue.ThrottleInFlight: "in_flight", queue.ThrottleRate: "rate",
+	blockedNames  = map[string]string{queue.ThrottleInFlight: "in_flight", queue.ThrottleRate: "rate",
 		queue.ThrottleRetry: "retry", queue.ThrottleBacklog: "backlog", queue.ThrottleHeld: "held"}
 )
 
@@ -102,56 +95,33 @@ func (c *request) readableQueue() (*queue.Queue, error) {
 }
 
 // listScheduled lists the next scheduled messages of a queue in order of due time.
-func (c *request) listScheduled() error {
-	o, err := browseOptions(c.query)
-	if err != nil {
-		return err
-	}
+func (c *request) listScheduled(in *api.Excerpt) (*api.Counted[api.Message], error) {
 	q, err := c.readableQueue()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	upcoming, stats := q.Upcoming(c.r.Context(), o.Limit, o.Truncate), q.Stats()
-	now, items, cache := c.broker().Now(), make([]object, len(upcoming)), c.newRowCache()
-	for i := range upcoming {
-		items[i] = cache.foundObject(q, &upcoming[i], now)
-	}
-	return c.respond(object{{"items", items}, {"total", broker.Scheduled(&stats)}})
+	upcoming, stats := q.Upcoming(c.r.Context(), in.Limit, valueOr(in.Truncate, -1)), q.Stats()
+	return &api.Counted[api.Message]{Items: mapped(upcoming, c.messageViewer(q)), Total: broker.Scheduled(&stats)}, nil
 }
 
 // listGroups lists the largest and the longest-blocked groups of a queue. Their names are taken from
 // messages, so it requires the same permission as browsing.
-func (c *request) listGroups() error {
-	limit, err := queryNumber(c.query, "limit", defaultGroupLimit, maxGroupLimit)
-	if err != nil {
-		return err
-	}
+func (c *request) listGroups(in *api.GroupQuery) (*api.Groups, error) {
 	q, err := c.readableQueue()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	var by, mode any
 	w := cmp.Or(q.Stats().Work, &queue.WorkStats{})
-	if w.Settings.GroupBy != "" {
-		by, mode = string(w.Settings.GroupBy), groupMode(&w.Settings)
-	}
-	l := q.Groups(c.r.Context(), int(limit))
-	return c.respond(object{{"by", by}, {"mode", mode}, {"total", w.Groups}, {"blocked", w.BlockedGroups},
-		{"largest", groupObjects(l.Largest)}, {"longest_blocked", groupObjects(l.LongestBlocked)}})
+	by, l := string(w.Settings.GroupBy), q.Groups(c.r.Context(), in.Limit)
+	return &api.Groups{By: nonZero(by), Mode: known(groupMode(&w.Settings), by != ""), Total: w.Groups,
+		Blocked: w.BlockedGroups, Largest: mapped(l.Largest, groupOf), LongestBlocked: mapped(l.LongestBlocked, groupOf)}, nil
 }
 
-func groupObjects(groups []queue.GroupInfo) []object {
-	all := make([]object, len(groups))
-	for i, g := range groups {
-		name, encoding := g.Name, "string"
-		if !utf8.ValidString(name) {
-			name, encoding = base64.StdEncoding.EncodeToString([]byte(name)), "base64"
-		}
-		all[i] = object{{"name", orNull(name)}, {"name_encoding", encoding}, {"unkeyed", g.Unkeyed}, {"ready", g.Ready},
-			{"scheduled", g.Scheduled}, {"in_flight", g.InFlight}, {"blocked_by", blockedNames[g.Blocked]},
-			{"blocked_since", unixMillisOrNull(g.BlockedSince)}}
-	}
-	return all
+func groupOf(g *queue.GroupInfo) api.Group {
+	name := payloadOf([]byte(g.Name), len(g.Name))
+	return api.Group{Name: nonZero(name.Text), NameEncoding: name.PayloadEncoding, Unkeyed: g.Unkeyed, Ready: g.Ready,
+		Scheduled: g.Scheduled, InFlight: g.InFlight, BlockedBy: nonZero(blockedNames[g.Blocked]),
+		BlockedSince: millis(g.BlockedSince)}
 }
 
 // groupsSpec describes the endpoint of listGroups.

@@ -3,6 +3,7 @@ package mgmt
 import (
 	"bytes"
 	"encoding/json"
+	"iter"
 	"net/url"
 	"slices"
 	"strings"
@@ -15,6 +16,19 @@ import (
 type peerResponse struct {
 	node string
 	body any // object, list, int64, float64, string, bool or nil
+	raw  []byte
+}
+
+// peerResults yields the response of each node that route.aggregate has reached, as a type of package api.
+func peerResults[T any](c *request) iter.Seq2[string, T] {
+	return func(yield func(string, T) bool) {
+		for _, peer := range c.peerResponses {
+			var result T
+			if json.Unmarshal(peer.raw, &result) == nil && !yield(peer.node, result) {
+				return
+			}
+		}
+	}
 }
 
 // aggregate queries the other nodes, stores their responses in c.peerResponses, and then runs the
@@ -30,7 +44,7 @@ func (r *route) aggregate(c *request) error {
 	c.peerResponses = []peerResponse{}
 	c.queryPeers(c.r.URL.EscapedPath(), query.Encode(), false, func(node string, body []byte) {
 		if v, err := parseJSON(body); err == nil {
-			c.peerResponses = append(c.peerResponses, peerResponse{node, v})
+			c.peerResponses = append(c.peerResponses, peerResponse{node, v, body})
 		}
 	})
 	slices.SortFunc(c.peerResponses, func(x, y peerResponse) int { return strings.Compare(x.node, y.node) })

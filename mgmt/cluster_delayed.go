@@ -1,8 +1,11 @@
 package mgmt
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // A delayed message waits on the leader of its exchange's state queue, or on the publisher's node
@@ -21,17 +24,17 @@ func (s *Server) nodeID() uint64 {
 	return 0
 }
 
-// mergeDelayed adds the delayed messages of other nodes, and sorts by due time.
-func (c *request) mergeDelayed(items list, total int) (list, int) {
-	for _, t := range c.peerResponses {
-		remote, _ := member(t.body, "items").(list)
-		n, _ := member(t.body, "total").(int64)
-		items, total = append(items, remote...), total+int(n)
+// mergeDelayed adds the delayed messages of other nodes, and keeps the first limit by due time.
+func mergeDelayed[T any](c *request, all *api.Counted[T], limit int, due func(T) int64) *api.Counted[T] {
+	if c.peerResponses == nil {
+		return all
 	}
-	slices.SortStableFunc(items, func(x, y any) int {
-		return sortKeyOf(member(x, "due_at")).compare(sortKeyOf(member(y, "due_at")))
-	})
-	return items, total
+	for _, remote := range peerResults[api.Counted[T]](c) {
+		all.Items, all.Total = append(all.Items, remote.Items...), all.Total+remote.Total
+	}
+	slices.SortStableFunc(all.Items, func(x, y T) int { return cmp.Compare(due(x), due(y)) })
+	all.Items = all.Items[:min(len(all.Items), limit)]
+	return all
 }
 
 // forwardToDelayedOwner runs the request on the node that stores the delayed message.

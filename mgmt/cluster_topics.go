@@ -40,6 +40,12 @@ type streamRetention struct {
 // wantsPart reports whether another node has asked for this node's part of the response.
 func (c *request) wantsPart() bool { return c.peer != nil && c.peer.wantsPart }
 
+// respondPart sends that part, and returns errResponded.
+func (c *request) respondPart(part any) error {
+	writePeerResponse(c.w, part)
+	return errResponded
+}
+
 // gatherParts returns own and the other nodes' parts of the response, by node. It omits the nodes that are down.
 func gatherParts[T any](c *request, own *T) map[string]*T {
 	return gatherPartsAt(c, c.r.URL.EscapedPath(), c.r.URL.RawQuery, own)

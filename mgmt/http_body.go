@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // jsonBody holds the members of a request's JSON object. An empty or null body is an empty object.
@@ -136,26 +137,26 @@ func (b jsonBody) getText(name string) string {
 }
 
 // parsePastTime returns a time in Unix milliseconds. name is its field in an error.
-func parsePastTime(name, text string, now time.Time) (int64, error) {
-	ms, err := units.ParsePastTime(text, now)
+func parsePastTime(name string, text api.Time, now time.Time) (int64, error) {
+	ms, err := units.ParsePastTime(string(text), now)
 	if err != nil {
 		return 0, badField(name, err.Error())
 	}
 	return ms, nil
 }
 
-// getTable converts a member that must be an object to a field table, such as the arguments of a
+// parseTable converts a member that must be an object to a field table, such as the arguments of a
 // queue or the headers of a message.
-func (b jsonBody) getTable(name string) (message.Table, error) {
-	if err := broker.CheckIntegers(name, b[name]); err != nil {
+func parseTable(name string, raw json.RawMessage) (message.Table, error) {
+	if err := broker.CheckIntegers(name, raw); err != nil {
 		return nil, err
 	}
-	return broker.ParseTable(name, b[name])
+	return broker.ParseTable(name, raw)
 }
 
-// readArguments is getTable for the arguments of a queue, an exchange or a binding.
+// readArguments is parseTable for the arguments of a queue, an exchange or a binding.
 func (c *request) readArguments(b jsonBody) (message.Table, error) {
-	args, err := b.getTable("arguments")
+	args, err := parseTable("arguments", b["arguments"])
 	return args, cmp.Or(err, c.broker().Limits.CheckArguments(args))
 }
 

@@ -15,12 +15,12 @@ type handler func(c *request) error
 
 // route is an entry in the route table.
 type route struct {
-	method string // GET also serves HEAD; every path serves OPTIONS
-	path   string
-	handle handler
-	access accessLevel
-	// inCluster runs instead of handle if the node has peers. It is nil if any node can respond
-	// alone or handle queries the peers itself, and for paths with a {node} variable, which dispatch
+	method  string // GET also serves HEAD; every path serves OPTIONS
+	path    string
+	handler any // see http_typed.go
+	access  accessLevel
+	// inCluster runs instead of handler if the node has peers. It is nil if any node can respond
+	// alone or handler queries the peers itself, and for paths with a {node} variable, which dispatch
 	// forwards to that node.
 	inCluster clusterHandler
 }

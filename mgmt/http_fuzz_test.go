@@ -5,11 +5,13 @@ import (
 	"math"
 	"net/http"
 	"net/http/httptest"
+	"reflect"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -26,7 +28,7 @@ func FuzzBody(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if table, err := b.getTable("arguments"); err == nil {
+		if table, err := parseTable("arguments", b["arguments"]); err == nil {
 			encoded := message.AppendTable(nil, table)
 			if back, rest, err := message.ParseTable(encoded); err != nil || len(rest) > 0 || len(back) != len(table) {
 				t.Fatalf("%q became a table that cannot be read: %v", raw, err)
@@ -72,10 +74,11 @@ func FuzzRedrive(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, raw, props []byte) {
 		b, err := parseObject(raw)
-		if err != nil {
+		var in api.RedriveRequest
+		if err != nil || decodeBody(b, reflect.ValueOf(&in).Elem(), "") != nil {
 			return
 		}
-		o, err := redriveOptions(b, time.Now())
+		o, err := redriveOptions(&in, time.Now())
 		if err != nil {
 			return
 		}
@@ -96,11 +99,15 @@ func FuzzBrowse(f *testing.F) {
 		f.Add(seed, []byte{0x20, 0, 0, 0, 0, 0})
 	}
 	f.Fuzz(func(t *testing.T, query string, props []byte) {
-		o, err := browseOptions(mustParseQuery(query))
+		var in api.BrowseQuery
+		if decodeQuery(mustParseQuery(query), reflect.ValueOf(&in).Elem()) != nil {
+			return
+		}
+		o, err := browseOptions(&in)
 		if err != nil {
 			return
 		}
-		if o.Limit < 0 || o.Limit > maxBrowseLimit || o.After > math.MaxInt64 || o.Truncate < -1 {
+		if o.Limit < 0 || o.Limit > 500 || o.After > math.MaxInt64 || o.Truncate < -1 {
 			t.Fatalf("%q became %+v", query, o)
 		}
 		if o.Match != nil {

@@ -6,14 +6,17 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // A request below /api/leveret must match its operationSpec before its handler runs. A handler that ignored a misspelt,
 // null or empty value would select more than the user has asked for, or turn a dry run into a real one. This file
-// checks names, nulls and emptiness, and the handlers check types and ranges. RabbitMQ's routes ignore what they do not
+// checks names, nulls and emptiness, and http_decode.go checks types and ranges. RabbitMQ's routes ignore what they do not
 // know, because its clients send back what they have read.
 
 const extensionPrefix = "/api/leveret/"
@@ -21,18 +24,15 @@ const extensionPrefix = "/api/leveret/"
 // allExtensionSpecs returns the description of each route below extensionPrefix. The result is read-only.
 var allExtensionSpecs = sync.OnceValue(func() map[string]operationSpec { return withAttachSpecs(extensionSpecs()) })
 
-// listParameters are those that every list accepts, in the form of operationSpec.query.
-const listParameters = "sort:string* sort_reverse:boolean page:integer page_size:integer name:string* " +
-	"use_regex:boolean all_nodes:boolean"
+func (r *route) isExtension() bool { return strings.HasPrefix(r.path, extensionPrefix) }
 
 // checkInput refuses a request to an extension that has anything that its handler would ignore.
 func (r *route) checkInput(c *request) error {
-	path, isExtension := strings.CutPrefix(r.path, extensionPrefix)
 	// A node passes on a client's change as it is, and an older node has not checked it. It writes its other requests.
-	if !isExtension || c.peer != nil && (r.method == http.MethodGet || r.inCluster == nil) {
+	if !r.isExtension() || c.peer != nil && (r.method == http.MethodGet || r.inCluster == nil) {
 		return nil
 	}
-	spec := allExtensionSpecs()[r.method+" "+path]
+	spec := r.spec()
 	if err := r.checkQuery(c, &spec); err != nil || r.method == http.MethodGet {
 		return err
 	}
@@ -44,7 +44,7 @@ func (r *route) checkInput(c *request) error {
 		return nil
 	}
 	if spec.request == nil {
-		spec.request = objectSchema("")
+		spec.request = schemaOf(reflect.TypeFor[struct{}]())
 	}
 	d := json.NewDecoder(bytes.NewReader(raw))
 	d.UseNumber()
@@ -52,22 +52,21 @@ func (r *route) checkInput(c *request) error {
 }
 
 func (r *route) checkQuery(c *request, spec *operationSpec) error {
-	declared := spec.query
-	if r.checksSeen() {
-		declared += " " + seenParameter + ":integer"
-	}
+	known := spec.parameters
 	if r.method == http.MethodGet {
-		if declared += " columns:string*"; member(spec.response, "type") == "array" {
-			declared += " " + listParameters
+		known = append(known, parameterSchemas(reflect.TypeFor[api.Columns]())...)
+		if member(spec.response, "type") == "array" {
+			known = append(known, parameterSchemas(reflect.TypeFor[api.ListQuery]())...)
 		}
 	}
-	known := member(objectSchema(declared), "properties").(object)
+	_, takesHeaders := known.get(headerParameter)
+	known = slices.DeleteFunc(known, func(f field) bool { return f.name == headerParameter })
 	for _, name := range slices.Sorted(maps.Keys(c.query)) {
 		schema, isKnown := member(known, name).(object)
 		switch value := c.query.Get(name); {
 		case len(c.query[name]) > 1:
 			return badField(shorten(name), "must be given once")
-		case spec.wildcard && strings.HasPrefix(name, "header."):
+		case takesHeaders && strings.HasPrefix(name, headerParameter+"."):
 		case !isKnown:
 			return unknownName(name, "query parameter", known)
 		case member(schema, "type") == "boolean" && value != "true" && value != "false":
@@ -162,10 +161,3 @@ func unknownName(path, what string, known object) error {
 
 // shorten limits a name that an error repeats.
 func shorten(name string) string { return fmt.Sprintf("%.64s", name) }
-
-// emptyKeywords has the keyword of JSON Schema that, with the value 0, marks where an empty value has a meaning.
-var emptyKeywords = map[string]string{"string": "minLength", "array": "minItems", "object": "minProperties"} // read-only
-
-func allowsEmpty(schema object) bool {
-	return slices.ContainsFunc(schema, func(f field) bool { return strings.HasPrefix(f.name, "min") && f.value == 0 })
-}

@@ -64,7 +64,7 @@ func TestRoutesAreUnique(t *testing.T) {
 	seen := map[string]bool{}
 	for _, r := range routes {
 		line := r.method + " " + r.path
-		if seen[line] || r.handle == nil {
+		if seen[line] || r.handler == nil {
 			t.Errorf("%s is a duplicate or has no handler", line)
 		}
 		seen[line] = true
