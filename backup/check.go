@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -70,7 +71,8 @@ func (c *check) result(running *stream.Stores) error {
 		if entry.Key[0] == 0 { // the node's own keys
 			continue
 		}
-		if err := state.Load(entry.Key, entry.Value); err != nil && len(findings)+len(corruptions) == 0 {
+		err := state.Load(entry.Key, upgrade.Value(entry.Key, entry.Value))
+		if err != nil && len(findings)+len(corruptions) == 0 {
 			findings = append(findings, fmt.Sprintf("%.300s", err))
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/leveretmq/leveret/compaction"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -180,6 +181,7 @@ type Broker struct {
 	limitGate    *limitGate
 
 	topology
+	migrated upgrade.Pending // guarded by mu
 	// deletionMu is read-locked while a queue whose contents are deleted is still in the topology.
 	// It is taken before mu.
 	deletionMu sync.RWMutex
@@ -229,7 +231,7 @@ func Open(o Options) (*Broker, error) {
 	if err := b.VHosts.prepareDefaults(); err != nil {
 		return nil, err
 	}
-	if err := o.Meta.Load(b.meta.Load); err != nil {
+	if b.migrated, err = upgrade.Load(b.meta, o.Meta.Load); err != nil {
 		return nil, err
 	}
 	if b.opt.ConsumerTimeout == 0 {
@@ -303,14 +305,14 @@ func (b *Broker) assemble() {
 	b.Archives = &Archives{topology: top, opt: o, updates: up, nodes: b.Nodes}
 	b.Losses = &Losses{topology: top, opt: o, features: b.Features}
 	b.Links = &LinkStore{topology: top, opt: o, updates: up, limits: b.Limits, auth: b.Auth, nodes: b.Nodes,
-		features: b.Features, addRoute: b.addRoute, changed: make(chan struct{}, 1)}
+		addRoute: b.addRoute, changed: make(chan struct{}, 1)}
 	b.Schedules = &ScheduleStore{quotas: b.Budgets.Quotas,
 		topology: top, opt: o, updates: up, limits: b.Limits, nodes: b.Nodes,
-		features: b.Features, states: b.StateQueues}
+		states: b.StateQueues}
 	b.Policies = &Policies{topology: top, opt: o, compat: &b.Compat, updates: up, features: b.Features,
 		limits: b.Limits, nodes: b.Nodes, replication: b.Replicas, links: b.Links, users: b.Users,
 		delayByPolicy: b.delayByPolicy}
-	b.VHosts = &VHosts{topology: top, opt: o, updates: up, features: b.Features, limits: b.Limits, faults: b.Faults,
+	b.VHosts = &VHosts{topology: top, opt: o, updates: up, limits: b.Limits, faults: b.Faults,
 		users: b.Users, policies: b.Policies, states: b.StateQueues, totals: &b.totals, contents: b}
 	b.Parameters = &Parameters{topology: top, opt: o, updates: up, limits: b.Limits, faults: b.Faults, links: b.Links,
 		schedules: b.Schedules, policies: b.Policies, hosts: b.VHosts}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/internal/upgrade"
 )
 
 // ApplyChanges applies committed changes from another node. It changes the topology as the change
@@ -36,7 +37,7 @@ const (
 )
 
 func (b *Broker) applyChanges(cs []meta.Change, source changeSource) error {
-	r, err := meta.DecodeChanges(cs)
+	r, err := upgrade.Decode(cs)
 	if err != nil {
 		return err
 	}
@@ -46,6 +47,7 @@ func (b *Broker) applyChanges(cs []meta.Change, source changeSource) error {
 	if source == fromSnapshot {
 		r.Complete(b.meta)
 	}
+	b.migrated.Migrate(b.meta, r)
 	err = a.run(r)
 	b.Links.topologyChanged()
 	b.updates.runCommitHooks()
@@ -196,7 +198,7 @@ func (a *changeApplier) put(d any) error {
 	case *meta.TopicPermission:
 		b.Users.putTopicPermission(d)
 	case *meta.Policy:
-		b.Policies.putPolicy(d)
+		b.Policies.applyPolicy(d)
 	case *meta.Parameter:
 		b.Parameters.storeParameter(d)
 	case *meta.GlobalParameter:

@@ -128,11 +128,6 @@ func (c *Compat) checkQueueArguments(vhost, name string, t message.Table) error 
 			return message.Errorf(message.PreconditionFailed, "Invalid value for x-stream-filter-size-bytes")
 		}
 	}
-	for _, key := range lateArguments {
-		if err := checkExtension(vhost, name, t, key); err != nil {
-			return err
-		}
-	}
 	if err := queue.CheckNames(vhost, name, t); err != nil {
 		return err
 	}
@@ -149,40 +144,9 @@ func (c *Compat) checkQueueArguments(vhost, name string, t message.Table) error 
 // queueModeArg has no effect on a classic queue. Since RabbitMQ 4.0 it may have any value.
 const queueModeArg = "x-queue-mode"
 
-// lateArguments lists the queue arguments that earlier releases accepted with any value.
-var lateArguments = func() []string { // read-only
-	all := []string{"x-stream-max-segment-age"}
-	for _, s := range gatedSettings {
-		all = append(all, "x-"+s.key)
-	}
-	return all
-}()
-
-// checkExtension refuses the argument key if it is invalid, or if the queue's type does not have it.
-func checkExtension(vhost, name string, t message.Table, key string) error {
-	value, given := t.Get(key)
-	if !given {
-		return nil
-	}
-	alone := message.Table{{Name: key, Value: value}}
-	if kind, typed := t.Get("x-queue-type"); typed {
-		alone = append(alone, message.Field{Name: "x-queue-type", Value: kind})
-	}
-	_, err := queue.ParseArguments(vhost, name, alone)
-	return err
-}
-
 // parseArguments parses the arguments of a queue that may have been declared at another
-// compatibility level or by an earlier release. It therefore accepts a leader locator and any queue
-// mode on a classic queue, and ignores invalid lateArguments.
+// compatibility level. It therefore accepts a leader locator and any queue mode on a classic queue.
 func parseArguments(vhost, name string, t message.Table) (queue.Arguments, error) {
-	for _, key := range lateArguments {
-		if checkExtension(vhost, name, t, key) != nil {
-			a, err := parseArguments(vhost, name, withoutField(t, key))
-			a.Table = t
-			return a, err
-		}
-	}
 	locator, given := t.Get(leaderLocatorArg)
 	_, mode := t.Get(queueModeArg)
 	if kind, typed := t.Get("x-queue-type"); !given && !mode || typed && kind != "classic" {

@@ -67,9 +67,7 @@ func (b *Broker) importAll(
 	ctx context.Context, only string, definitions json.RawMessage, pauses []meta.ParameterName,
 ) (ImportReport, error) {
 	i := b.newImporter(only)
-	if i.pausedLinks = slices.Clone(pauses); len(pauses) > 0 {
-		i.checks = append(i.checks, b.Links.checkCanPause)
-	}
+	i.pausedLinks = slices.Clone(pauses)
 	return i.run(ctx, definitions)
 }
 
@@ -365,11 +363,6 @@ func (i *importer) apply(defaults map[string]VHostDefaults) (cs []meta.Change) {
 		cs = append(cs, putIfChanged(b.meta.GlobalParameters[p.Name], &p, b.meta.PutGlobalParameter)...)
 	}
 	for _, p := range i.policies {
-		// checkPolicyWork admits an unchanged policy even if a member lacks its features.
-		uses, old := policyUses(p), b.meta.Policies[p.PolicyName]
-		if old == nil || !meta.Equal(old, &p) || uses.check(b.Features) == nil {
-			cs = append(cs, uses.record(b.Features)...)
-		}
 		cs = append(cs, putIfChanged(b.meta.Policies[p.PolicyName], &p, b.Policies.putPolicy)...)
 	}
 	return cs

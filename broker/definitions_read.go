@@ -5,12 +5,12 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
-	"slices"
 	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/fault"
+	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -135,7 +135,7 @@ func (i *importer) readParameter(item json.RawMessage) error {
 		if store, err := i.readFaultRule(p); !store || err != nil {
 			return err
 		}
-	case componentLinkRecord, componentScheduleRecord: // a node of an earlier build exports them
+	case meta.LinkRecordComponent, componentScheduleRecord: // only the broker may approve a link or a schedule
 		return nil
 	default:
 		if !i.isSchedule(p.Component) {
@@ -247,6 +247,9 @@ func (i *importer) addPolicy(section string, n meta.PolicyName, location string,
 	if err := i.checkInput(func() error { return checkPolicyPatterns(body) }); err != nil {
 		return err
 	}
+	i.b.mu.RLock()
+	body = upgrade.ImportedPolicy(i.b.meta, n, body)
+	i.b.mu.RUnlock()
 	if i.b.Compat.noMirroring {
 		if body = i.withoutMirrors(section, n, body); body == nil {
 			return nil
@@ -254,7 +257,7 @@ func (i *importer) addPolicy(section string, n meta.PolicyName, location string,
 	}
 	p, unknown, err := i.b.Policies.readPolicy(n, body)
 	if err != nil {
-		return i.refusePolicy(n, body, withLocation(err, location))
+		return withLocation(err, location)
 	}
 	i.warnAboutIntegers(section, n.VHost, n.Name, body)
 	if unknown != "" {
@@ -264,8 +267,6 @@ func (i *importer) addPolicy(section string, n meta.PolicyName, location string,
 	i.checks = append(i.checks, func() error {
 		return i.checkComponentLimit(i.b.meta.Policies[n] == nil, componentOf(n), location)
 	})
-	at := len(i.policies)
-	i.checks = append(i.checks, func() error { return i.checkPolicyWork(&i.policies[at]) })
 	i.policies = append(i.policies, p)
 	return nil
 }
@@ -362,15 +363,14 @@ func (i *importer) readQueue(item json.RawMessage) error {
 	if _, given := args.Get("x-queue-type"); !given && q.Type != "" && q.Type != "classic" {
 		args = append(args, message.Field{Name: "x-queue-type", Value: q.Type})
 	}
-	def := meta.Queue{VHost: q.VHost, Name: q.Name, Durable: q.Durable, AutoDelete: q.AutoDelete, Arguments: args}
-	if _, err := parseStoredArguments(&def); err != nil { // checkQueueFeatures validates the work settings
+	i.b.mu.RLock()
+	args = upgrade.ImportedArguments(i.b.meta.Queues[meta.Name{VHost: q.VHost, Name: q.Name}], args)
+	i.b.mu.RUnlock()
+	if _, err := parseArguments(q.VHost, q.Name, args); err != nil {
 		return invalidf("%s", errorText(err))
 	}
-	isGiven := func(s featureUse) bool { _, given := args.Get("x-" + s.key); return given }
-	if enableArguments(&def); def.Work || slices.ContainsFunc(gatedSettings, isGiven) {
-		i.checks = append(i.checks, func() error { return i.checkQueueFeatures(&def) })
-	}
-	i.queues = append(i.queues, def)
+	i.queues = append(i.queues,
+		meta.Queue{VHost: q.VHost, Name: q.Name, Durable: q.Durable, AutoDelete: q.AutoDelete, Arguments: args})
 	return nil
 }
 

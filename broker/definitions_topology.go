@@ -160,7 +160,7 @@ func (i *importer) applyQueue(def *meta.Queue) []meta.Change {
 		i.skip("queues", q.VHost, q.Name, "skipped: %s", errorText(err))
 		return cs
 	}
-	cs = append(cs, argumentUses(q.Arguments).record(b.Features)...)
+	cs = append(cs, useCompaction(b.Features, q.Flags())...)
 	return append(cs, b.meta.PutQueue(&q)...)
 }
 
@@ -176,9 +176,7 @@ func (i *importer) shouldCreateQueue(v *vhost, q *meta.Queue) bool {
 			statePrefix)
 		return false
 	}
-	// An older node may have joined since the import checked the features.
-	if err := cmp.Or(i.b.Limits.checkNewQueue(q.VHost, q.Name, q.Arguments),
-		argumentUses(q.Arguments).check(i.b.Features), ValidateQueue(q)); err != nil {
+	if err := cmp.Or(i.b.Limits.checkNewQueue(q.VHost, q.Name, q.Arguments), ValidateQueue(q)); err != nil {
 		i.skip("queues", q.VHost, q.Name, "skipped: %s", errorText(err))
 		return false
 	}

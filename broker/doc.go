@@ -32,7 +32,7 @@
 //	alarm, compat, faults, limits, links, parameters, policy, redrive  the parts of those names
 //	nodes, placement, replicas  Nodes, Placer and Replicas; the queues that this node leads
 //	cluster      changes and requests from other nodes; cluster-wide deletions; joining and leaving
-//	features     the settings that need a row of package feature
+//	upgrade      stores the definitions that package upgrade has migrated
 //	deadletter   dead-lettering
 //	definitions  definitions export and import
 //	history      copies of finished messages; finding, cancelling and replaying messages by ID

@@ -79,10 +79,10 @@ func (b *Broker) firstBoot(ctx context.Context) error {
 
 // repairMetadata removes the permissions for virtual hosts that do not exist, so that they do not
 // apply to a later virtual host of the same name. It also recreates missing predeclared exchanges,
-// for example after metadata corruption.
+// for example after metadata corruption, and stores the migrated definitions.
 func (b *Broker) repairMetadata(ctx context.Context) error {
 	return b.updates.administer(ctx, func() ([]meta.Change, error) {
-		cs := b.meta.DeleteOrphanedPermissions()
+		cs := append(b.storeMigrated(), b.meta.DeleteOrphanedPermissions()...)
 		for name := range b.vhosts {
 			cs = append(cs, b.VHosts.predeclare(name)...)
 		}

@@ -1,23 +1,18 @@
 package broker
 
 import (
-	"bytes"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"encoding/json"
 	"slices"
 	"sync/atomic"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
 // Package link runs shovels and federation links. The broker only stores their parameters.
 //
-// Each such parameter has a hidden companion, its LinkRecord, which names the value that it approves. Earlier builds
-// import link parameters without running them, and write no record. A parameter without a matching record is
-// therefore dormant. The record is an ordinary parameter to those builds, so they store and replicate it.
+// Each such parameter has a hidden companion, its LinkRecord, which names the value that it approves. A parameter
+// without a matching record has no owner, and does not run.
 
 // The components of link parameters.
 const (
@@ -25,9 +20,6 @@ const (
 	ComponentUpstream    = "federation-upstream"
 	ComponentUpstreamSet = "federation-upstream-set"
 )
-
-// componentLinkRecord is the hidden component of link records.
-const componentLinkRecord = "internal-link"
 
 // IsLinkComponent reports whether the parameters of a component define shovels or federation links.
 func IsLinkComponent(component string) bool {
@@ -81,7 +73,7 @@ type StreamPosition struct {
 	// NoStream is set if the source has turned out to be a queue of another type.
 	NoStream bool `json:"no_stream,omitempty"`
 	// A shovel that starts at "first" accounts for the offsets from First up to Seen: the source has delivered all but
-	// Skipped of them. Seen is 0 before the first delivery, and if an earlier version has begun the copy.
+	// Skipped of them. Seen is 0 before the first delivery, and if the start of the copy is unknown.
 	First   int64 `json:"first,omitempty"`
 	Seen    int64 `json:"seen,omitempty"`
 	Skipped int64 `json:"skipped,omitempty"`
@@ -102,7 +94,6 @@ type LinkStore struct {
 	limits   *Limits
 	auth     *Auth
 	nodes    *Nodes
-	features *feature.Set
 	addRoute func(*meta.Binding)
 
 	changed chan struct{}
@@ -267,26 +258,10 @@ func (s *LinkStore) User(name string) (*User, error) {
 	return u, nil
 }
 
-func linkRecordName(n meta.ParameterName) meta.ParameterName {
-	return meta.ParameterName{Component: componentLinkRecord, VHost: n.VHost, Name: n.Component + "/" + n.Name}
-}
-
-// linkDigest returns LinkRecord.Digest. Builds without AMQP 1.0 approved imported amqp10 shovels, and did not run them.
-// The prefix makes those dormant here, and makes the ones that this build approves dormant there.
-func linkDigest(value []byte) string {
-	sum := sha256.Sum256(value)
-	if bytes.Contains(value, []byte("amqp10")) { // saves the decoding for most links
-		if keys, _ := decodeObject(value); keys["src-protocol"] == "amqp10" || keys["dest-protocol"] == "amqp10" {
-			return "amqp10:" + hex.EncodeToString(sum[:])
-		}
-	}
-	return hex.EncodeToString(sum[:])
-}
-
 // linkRecord returns the record of a link parameter, and whether it approves p's value. mu must be held.
 func (s *LinkStore) linkRecord(p *meta.Parameter) (r LinkRecord, active bool) {
-	stored := s.meta.Parameters[linkRecordName(p.ParameterName)]
-	active = stored != nil && json.Unmarshal(stored.Value, &r) == nil && r.Digest == linkDigest(p.Value)
+	stored := s.meta.Parameters[meta.LinkRecordName(p.ParameterName)]
+	active = stored != nil && json.Unmarshal(stored.Value, &r) == nil && r.Digest == meta.LinkDigest(p.Value)
 	return r, active
 }
 
@@ -294,20 +269,20 @@ func (s *LinkStore) linkRecord(p *meta.Parameter) (r LinkRecord, active bool) {
 func (s *LinkStore) storeLink(p *meta.Parameter, user string, remaining *int) []meta.Change {
 	r, _ := s.linkRecord(p)
 	if s.meta.Parameters[p.ParameterName] == nil {
-		r = LinkRecord{} // an earlier build has deleted the parameter, but not its record
+		r = LinkRecord{} // a record can outlive its parameter
 	}
 	revision, cs := s.meta.NextID()
-	r.Digest, r.Revision, r.User, r.NearLimit, r.Remaining = linkDigest(p.Value), revision, user, nil, remaining
+	r.Digest, r.Revision, r.User, r.NearLimit, r.Remaining = meta.LinkDigest(p.Value), revision, user, nil, remaining
 	return slices.Concat(cs, s.meta.PutParameter(p), s.storeLinkRecord(p.ParameterName, r))
 }
 
 func (s *LinkStore) storeLinkRecord(n meta.ParameterName, r LinkRecord) []meta.Change {
 	s.signal()
-	return s.meta.PutParameter(&meta.Parameter{ParameterName: linkRecordName(n), Value: mustJSON(r)})
+	return s.meta.PutParameter(&meta.Parameter{ParameterName: meta.LinkRecordName(n), Value: mustJSON(r)})
 }
 
 func (s *LinkStore) deleteLinkRecord(n meta.ParameterName) []meta.Change {
-	if record := linkRecordName(n); s.meta.Parameters[record] != nil {
+	if record := meta.LinkRecordName(n); s.meta.Parameters[record] != nil {
 		return s.meta.DeleteParameter(record)
 	}
 	return nil

@@ -21,7 +21,7 @@ type LinkDefinitions struct {
 // LinkParameter is a shovel, an upstream or an upstream set.
 type LinkParameter struct {
 	meta.Parameter
-	Dormant  bool   // an earlier build has stored the value
+	Unowned  bool   // no record approves the value, so the link is paused and connects to nothing
 	User     string // see LinkRecord
 	Revision uint64 // see LinkRecord
 	Paused   bool
@@ -202,5 +202,5 @@ func (s *LinkStore) AccessDigest(user string) string {
 	m := s.meta
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return linkDigest(fmt.Appendf(nil, "%v %q %q", m.Users[user], m.PermissionsOf(user), m.TopicPermissionsOf(user)))
+	return meta.LinkDigest(fmt.Appendf(nil, "%v %q %q", m.Users[user], m.PermissionsOf(user), m.TopicPermissionsOf(user)))
 }

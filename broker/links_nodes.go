@@ -10,8 +10,8 @@ import (
 	"github.com/leveretmq/leveret/queue/selector"
 )
 
-// linkNodePrefix, followed by a node's ID, names the hidden global parameter that holds its LinkNodeRecord. A node of
-// an earlier build has none, and so is given no links.
+// linkNodePrefix, followed by a node's ID, names the hidden global parameter that holds its LinkNodeRecord.
+// A node without one is given no links.
 const linkNodePrefix = "internal_link_node_"
 
 // LinkNodeRecord says which links a cluster node can run. Its JSON keys are part of the data format.
@@ -102,7 +102,7 @@ func (s *LinkStore) SetStaticNearLimit(ctx context.Context, key string, near boo
 
 const nearLimitSuffix = "_near_limit"
 
-// staticPositionName starts with linkNodePrefix, so that earlier builds hide the parameter too.
+// staticPositionName starts with linkNodePrefix, so the parameter is hidden too.
 func (s *LinkStore) staticPositionName(key string) string {
 	return linkNodeName(s.nodes.LocalID()) + "_" + key
 }
@@ -119,8 +119,7 @@ func (s *LinkStore) linkNodeRecord(id uint64) (r LinkNodeRecord) {
 func (s *LinkStore) SetFederation(enabled bool) { s.federation.Store(enabled) }
 
 // allowsFederationExchanges reports whether clients may declare exchange.FederationUpstream. Every member must have
-// the plugin enabled, because a node of an earlier build would route nothing through such an exchange. mu must be
-// held.
+// the plugin enabled. mu must be held.
 func (s *LinkStore) allowsFederationExchanges() bool {
 	for id, n := range s.meta.Nodes {
 		if s.opt.MetadataLog != nil && id != s.nodes.LocalID() && !n.Forgotten && !s.linkNodeRecord(id).Federation {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -29,40 +28,22 @@ func (s *LinkStore) changeRevision(
 // SetPaused pauses or resumes the links of a parameter. It keeps their revision and their user.
 func (s *LinkStore) SetPaused(ctx context.Context, n meta.ParameterName, revision uint64, paused bool) error {
 	return s.changeRevision(ctx, n, revision, func(r LinkRecord) ([]meta.Change, error) {
-		if !paused {
-			r.Paused = false
-			return s.storeLinkRecord(n, r), nil
-		}
-		if err := s.checkCanPause(); err != nil {
-			return nil, err
-		}
-		return s.storePause(s.meta.Parameters[n]), nil
+		r.Paused = paused
+		return s.storeLinkRecord(n, r), nil
 	})
 }
 
-// checkCanPause refuses a pause while a member would ignore it. mu must be held.
-func (s *LinkStore) checkCanPause() error {
-	if nodes := s.features.OutdatedLocked(feature.PausedLinks); len(nodes) > 0 {
-		return invalidf("%s", feature.Refusal("pausing a link", nodes))
-	}
-	return nil
-}
-
-// storePause pauses a stored parameter, after checkCanPause. mu must be held.
+// storePause pauses a stored parameter. mu must be held.
 func (s *LinkStore) storePause(p *meta.Parameter) []meta.Change {
 	r, _ := s.linkRecord(p)
 	r.Paused = true
-	return append(s.features.RecordLocked(feature.PausedLinks), s.storeLinkRecord(p.ParameterName, r)...)
+	return s.storeLinkRecord(p.ParameterName, r)
 }
 
 // Replace is Put for a parameter that must still have p.Revision. keepCount keeps LinkRecord.Remaining.
 func (s *LinkStore) Replace(ctx context.Context, p LinkParameter, keepCount bool) error {
 	p.Value, _ = canonicalJSON(p.Value)
 	return s.changeRevision(ctx, p.ParameterName, p.Revision, func(old LinkRecord) ([]meta.Change, error) {
-		// An older node does not report the facts from which the risks of an edit follow.
-		if nodes := s.features.OutdatedLocked(feature.PausedLinks); len(nodes) > 0 {
-			return nil, invalidf("%s", feature.Refusal("editing a link", nodes))
-		}
 		if !keepCount {
 			old.Remaining = nil
 		}
@@ -90,7 +71,7 @@ func (i *importer) checkPause(n meta.ParameterName) error {
 	}
 	if old == nil {
 		i.pausedLinks = append(i.pausedLinks, n)
-		return i.b.Links.checkCanPause()
+		return nil
 	}
 	if r, _ := i.b.Links.linkRecord(old); !r.Paused {
 		i.warn("parameters", n.VHost, n.Name, "the link keeps running, because an import pauses only the links "+

@@ -39,7 +39,7 @@ func TestLinksAreSignalledAfterAPolicyIsApplied(t *testing.T) {
 }
 
 // Builds without AMQP 1.0 store the plain hash of a value in its record, and accept no other.
-func TestAMQP10ShovelOfAnEarlierBuildIsDormant(t *testing.T) {
+func TestAMQP10ShovelOfAnEarlierBuildHasNoOwner(t *testing.T) {
 	b := newNode(t).Broker
 	for value, want := range map[string]bool{`{"src-protocol":"amqp10"}`: false, `{"dest-protocol":"amqp10"}`: false,
 		`{"src-protocol":[],"src-queue":"amqp10"}`: true} {

@@ -232,7 +232,7 @@ func isHiddenName(name string) bool {
 func isHidden(definition any) bool {
 	switch p := definition.(type) {
 	case *meta.Parameter:
-		return p.Component == componentLinkRecord || p.Component == componentScheduleRecord
+		return p.Component == meta.LinkRecordComponent || p.Component == componentScheduleRecord
 	case *meta.GlobalParameter:
 		return isHiddenName(p.Name)
 	}

@@ -26,7 +26,7 @@ func (ps *Parameters) ownedRecords(user string) (all []ownedRecord) {
 	for n, p := range ps.meta.Parameters {
 		if IsLinkComponent(n.Component) {
 			if r, active := ps.links.linkRecord(p); active && r.User == user {
-				all = append(all, ownedRecord{n, ps.meta.Parameters[linkRecordName(n)]})
+				all = append(all, ownedRecord{n, ps.meta.Parameters[meta.LinkRecordName(n)]})
 			}
 		} else if n.Component == ComponentSchedule {
 			if s, _ := ps.schedules.find(n.VHost, n.Name); s.User == user {
@@ -36,7 +36,7 @@ func (ps *Parameters) ownedRecords(user string) (all []ownedRecord) {
 	}
 	for _, p := range ps.meta.Policies {
 		n := meta.ParameterName{Component: componentOf(p.PolicyName), VHost: p.VHost, Name: p.Name}
-		if record := ps.meta.Parameters[linkRecordName(n)]; record != nil && ps.links.policyAuthor(p).User == user {
+		if record := ps.meta.Parameters[meta.LinkRecordName(n)]; record != nil && ps.links.policyAuthor(p).User == user {
 			if values, _ := decodeObject(p.Definition); namesUpstreams(values) { // other policies outlive their author
 				all = append(all, ownedRecord{n, record})
 			}

@@ -90,7 +90,6 @@ func (pc *Policies) compilePolicy(def *meta.Policy) *policy {
 			"vhost", def.VHost, "policy", def.Name, "name", t.name)
 	}}
 	p.values, _ = decodeObject(def.Definition)
-	p.dropIgnoredWorkKeys()
 	for name := range p.values {
 		switch k := queue.FindPolicyKey(name); {
 		case k != nil && def.Operator && !k.Operator:

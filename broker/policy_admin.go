@@ -77,9 +77,6 @@ func (pc *Policies) Put(ctx context.Context, p meta.Policy) (created bool, err e
 		if _, err := pc.Parse(p.PolicyName, body); err != nil {
 			return nil, false, err
 		}
-		if err := enableWork(&p).check(pc.features); err != nil {
-			return nil, false, err
-		}
 		created := pc.meta.Policies[p.PolicyName] == nil
 		if created {
 			if err := pc.limits.checkNewParameter(componentOf(p.PolicyName), 0); err != nil {
@@ -87,13 +84,18 @@ func (pc *Policies) Put(ctx context.Context, p meta.Policy) (created bool, err e
 			}
 		}
 		p.Definition, _ = canonicalJSON(p.Definition)
-		cs := append(policyUses(p).record(pc.features), pc.recordAuthor(author, &p)...) // putPolicy reads the record
+		cs := pc.recordAuthor(author, &p) // putPolicy reads the record
 		return append(cs, pc.putPolicy(&p)...), created, nil
 	})
 }
 
 // putPolicy applies and stores a validated policy. mu must be held.
 func (pc *Policies) putPolicy(p *meta.Policy) []meta.Change {
+	return append(pc.applyPolicy(p), useCompaction(pc.features, p.Flags())...)
+}
+
+// applyPolicy is the part of putPolicy that every node runs.
+func (pc *Policies) applyPolicy(p *meta.Policy) []meta.Change {
 	p.Definition, _ = canonicalJSON(p.Definition)
 	cs := pc.meta.PutPolicy(p)
 	pc.setPolicy(pc.vhosts[p.VHost], p.PolicyName, pc.compilePolicy(p))

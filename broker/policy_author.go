@@ -108,7 +108,7 @@ func (pc *Policies) reviewAuthors(vhost string) {
 
 // noteParameter must be called when another node has changed a parameter. mu must be held.
 func (pc *Policies) noteParameter(n meta.ParameterName) {
-	if n.Component == componentLinkRecord && strings.HasPrefix(n.Name, componentPolicy+"/") {
+	if n.Component == meta.LinkRecordComponent && strings.HasPrefix(n.Name, componentPolicy+"/") {
 		pc.reviewAuthors(n.VHost)
 	}
 }
@@ -136,7 +136,6 @@ func (pc *Policies) checkAuthor(u *User, def meta.Policy) error {
 	if _, err := pcre.Compile(def.Pattern); u == nil || err != nil { // validation reports the error
 		return nil
 	}
-	enableWork(&def) // or else history-stream would be ignored
 	p := pc.compilePolicy(&def)
 	if !p.exports() {
 		return nil
@@ -179,7 +178,7 @@ func (pc *Policies) recordAuthor(u *User, def *meta.Policy) []meta.Change {
 	if u == nil || !namesUpstreams(p.values) && !p.exports() {
 		return pc.links.deleteLinkRecord(parameter.ParameterName)
 	}
-	r := LinkRecord{Digest: linkDigest(parameter.Value), User: u.Name(), Read: new("")}
+	r := LinkRecord{Digest: meta.LinkDigest(parameter.Value), User: u.Name(), Read: new("")}
 	if granted := pc.meta.Permissions[[2]string{u.Name(), def.VHost}]; granted != nil {
 		*r.Read = granted.Read
 	}

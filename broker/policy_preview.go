@@ -51,7 +51,6 @@ func (pc *Policies) Preview(def *meta.Policy) (v PolicyPreview, err error) {
 	}
 	current := vh.policies
 	pc.mu.RUnlock()
-	enableWork(def)
 	p := pc.compilePolicy(def)
 	proposed, _ := current.withPolicy(def.PolicyName, p)
 	all := pc.policyTargets(def.VHost)
@@ -138,7 +137,6 @@ func (pc *Policies) Impact(
 		if err := checker.check(def); err != nil {
 			return nil, err
 		}
-		enableWork(def)
 		proposed, _ = proposed.withPolicy(def.PolicyName, pc.compilePolicy(def))
 	}
 	for _, n := range remove {

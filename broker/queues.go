@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -87,7 +88,7 @@ func (b *Broker) SetConsumerTimeout(d time.Duration) {
 
 // argumentsOf parses the arguments of a queue definition, and checks them against its flags.
 func argumentsOf(def *meta.Queue) (args queue.Arguments, err error) {
-	if args, err = parseStoredArguments(def); err != nil {
+	if args, err = parseArguments(def.VHost, def.Name, def.Arguments); err != nil {
 		return args, err
 	}
 	return args, args.CheckFlags(def.VHost, def.Name, def.Durable, def.Exclusive, def.AutoDelete)
@@ -370,15 +371,9 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	if err := s.vhost.checkNotHidden(name, m.Arguments); err != nil {
 		return nil, err
 	}
-	uses := argumentUses(m.Arguments)
-	if err := uses.check(s.b.Features); err != nil {
-		return nil, message.Errorf(message.PreconditionFailed, "cannot declare queue '%s' in vhost '%s': %s",
-			name, s.vhost.name, err)
-	}
 	id, cs := s.b.meta.NextID()
 	def := &meta.Queue{ID: id, VHost: s.vhost.name, Name: name, Arguments: m.Arguments, User: s.opt.User.Name(),
 		Durable: m.Durable, Exclusive: m.Exclusive, AutoDelete: m.AutoDelete}
-	enableArguments(def)
 	var owner *Session
 	if m.Exclusive {
 		owner = s
@@ -393,7 +388,7 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	}
 	s.b.totals.created.Add(1)
 	q.registerWithOwner()
-	cs = append(cs, uses.record(s.b.Features)...)
+	cs = append(cs, useCompaction(s.b.Features, def.Flags())...)
 	return append(cs, s.b.meta.PutQueue(def)...), nil
 }
 
@@ -421,7 +416,7 @@ func (s *Session) checkEquivalent(q *queueRef, m *QueueDeclare) error {
 	if q.def.Exclusive { // RabbitMQ does not compare durable for an exclusive queue
 		durable = q.def.Durable
 	}
-	return q.CheckEquivalent(durable, m.AutoDelete, m.Arguments)
+	return q.CheckEquivalent(durable, m.AutoDelete, upgrade.Redeclared(q.def.Arguments, m.Arguments))
 }
 
 // checkDeadLetterAccess checks the permissions that RabbitMQ requires for x-dead-letter-exchange:

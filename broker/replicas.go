@@ -79,7 +79,10 @@ func (rp *Replicas) announce(id uint64) {
 	def := *r.ref.def
 	def.Replicas = r.committed
 	p := rp.placer.placement(&def, r.ref.applied)
-	p.NeedsMetadata = firstWorkKey(r.ref.applied.settings()) != "" || r.ref.Arguments().Topic != nil
+	p.NeedsMetadata = r.ref.Arguments().Topic != nil
+	for key := range r.ref.applied.settings() {
+		p.NeedsMetadata = p.NeedsMetadata || queue.IsWorkKey(key)
+	}
 	rp.mu.RUnlock()
 	rp.opt.Cluster.UpdateReplicatedQueue(&def, p)
 }

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -126,27 +126,10 @@ func (b *Broker) FinishRestore(clean bool) {
 		}
 	}
 	b.Losses.replayed.Store(true)
-	b.warnAboutInvalidIDs()
-	b.warnAboutIgnoredWorkSettings()
-	b.scheduler.start()
-}
-
-// warnAboutInvalidIDs logs the queues whose log records cannot always be distinguished from those
-// of another queue; see meta.HasMarkerBits.
-func (b *Broker) warnAboutInvalidIDs() {
-	var marked []meta.Name
 	b.mu.RLock()
-	for name, q := range b.meta.Queues {
-		if meta.HasMarkerBits(q.ID) {
-			marked = append(marked, name)
-		}
-	}
+	upgrade.WarnAboutIDs(b.meta, b.opt.Logger)
 	b.mu.RUnlock()
-	for _, q := range marked {
-		b.opt.Logger.Warn("an earlier build gave this queue an invalid id, so a restart can redeliver or lose its messages; "+
-			"when all nodes are upgraded, drain the queue, delete it and declare it again",
-			"vhost", q.VHost, "queue", q.Name)
-	}
+	b.scheduler.start()
 }
 
 // A cluster node can log messages of a new queue and crash before it has stored the queue's

@@ -9,13 +9,12 @@ import (
 	"math/rand/v2"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/quota"
 )
 
 // Package schedule runs recurring schedules. The broker only stores their parameters, each with a hidden
-// ScheduleRecord. Earlier builds import any parameter without checking it, and write no record.
+// ScheduleRecord. A parameter without a record has no owner, and does not run until it is set again.
 
 // ComponentSchedule is the component of the parameters that define recurring schedules.
 const ComponentSchedule = "schedule"
@@ -32,7 +31,7 @@ type ScheduleRecord struct {
 	Start  int64  `json:"start"`  // when Timing last changed, in Unix milliseconds
 }
 
-// StoredSchedule is a schedule's parameter and its record, which is zero if an earlier build has stored the value.
+// StoredSchedule is a schedule's parameter and its record, which is zero if there is none.
 type StoredSchedule struct {
 	meta.Parameter
 	ScheduleRecord
@@ -41,13 +40,12 @@ type StoredSchedule struct {
 // ScheduleStore keeps the definitions of recurring schedules, for package schedule.
 type ScheduleStore struct {
 	*topology
-	opt      *Options
-	updates  *updater
-	limits   *Limits
-	quotas   *quota.Ledger
-	nodes    *Nodes
-	features *feature.Set
-	states   *StateQueues
+	opt     *Options
+	updates *updater
+	limits  *Limits
+	quotas  *quota.Ledger
+	nodes   *Nodes
+	states  *StateQueues
 
 	notify func(vhost, name string) // guarded by mu; nil before OnChange
 }
@@ -117,14 +115,6 @@ func (s *ScheduleStore) SetPaused(ctx context.Context, vhost, name string, pause
 	})
 }
 
-// checkSupported needs mu to be held.
-func (s *ScheduleStore) checkSupported(c CheckedSchedule) error {
-	if nodes := s.features.OutdatedLocked(feature.Schedules); len(nodes) > 0 {
-		return invalidf("%s", feature.Refusal("a schedule", nodes))
-	}
-	return c.uses().check(s.features)
-}
-
 // isApproved reports whether p is stored already, with a record. mu must be held.
 func (s *ScheduleStore) isApproved(p *meta.Parameter) bool {
 	old, _ := s.find(p.VHost, p.Name)
@@ -143,9 +133,9 @@ func (s *ScheduleStore) store(p *meta.Parameter, c CheckedSchedule, user string)
 	}
 	s.noteChange(p.ParameterName)
 	record := &meta.Parameter{ParameterName: scheduleRecordName(p.ParameterName), Value: mustJSON(r)}
-	cs := append(s.features.RecordLocked(feature.Schedules), s.meta.PutParameter(p)...)
+	cs := s.meta.PutParameter(p)
 	table, _ := s.states.createTable(p.VHost, ScheduleTable) // package schedule tries again, and logs the error
-	return slices.Concat(cs, c.uses().record(s.features), s.meta.PutParameter(record), table)
+	return slices.Concat(cs, s.meta.PutParameter(record), table)
 }
 
 // isOrphan reports whether the owner was deleted. mu must be held.

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -25,11 +24,12 @@ type ScheduleDoubt struct {
 	Target string // if a queue or an exchange has this name, the part is as it was meant
 }
 
-func (c CheckedSchedule) uses() featureUses {
+// checkSupported needs mu to be held.
+func (s *ScheduleStore) checkSupported(c CheckedSchedule) error {
 	if c.NewSpelling == "" {
 		return nil
 	}
-	return featureUses{{key: c.NewSpelling, needs: feature.Version8}}
+	return s.version.refuseNewSetting(c.NewSpelling)
 }
 
 // Admit returns the error with which a valid value is refused for its doubts, or for the versions of the nodes.
@@ -81,8 +81,8 @@ func (i *importer) isSchedule(component string) bool {
 	return component == ComponentSchedule && i.b.opt.CheckSchedule != nil
 }
 
-// checkSchedule validates an imported schedule. A value that an earlier version has accepted does not fail the import
-// if the schedule exists, so that a node that imports it at startup can be upgraded.
+// checkSchedule validates an imported schedule. A value that is stored already does not fail the import,
+// even if it is refused today, because a node that imports it at startup must start.
 func (i *importer) checkSchedule(p meta.Parameter) {
 	c, invalid := i.b.opt.CheckSchedule(p, i.b.opt.Clock.Now())
 	i.checks = append(i.checks, func() error {

@@ -73,17 +73,13 @@ func (s *Session) addPartitions(
 	var storeErr error
 	done := make(chan error, 1)
 	s.updateTopology(func(err error) { done <- err }, func() (cs []meta.Change, err error) {
-		uses := argumentUses(args)
-		if err := uses.check(s.b.Features); err != nil {
-			return nil, message.Errorf(message.PreconditionFailed, "%s", err)
-		}
 		if err := check(); err != nil || validateOnly {
 			return nil, err
 		}
 		if created, cs, storeErr = s.newPartitions(view, args); storeErr != nil {
 			return cs, nil // the partitions that exist must be stored before they can be deleted
 		}
-		return slices.Concat(cs, uses.record(s.b.Features), bind()), nil
+		return append(cs, bind()...), nil
 	})
 	if err := <-done; err != nil || storeErr == nil {
 		return err
@@ -150,7 +146,6 @@ func (s *Session) partitionArguments(first string, given message.Table) (message
 		args = append(args, message.Field{Name: leaderLocatorArg, Value: "balanced"})
 	}
 	def := &meta.Queue{VHost: s.vhost.name, Name: first, Durable: true, Arguments: args}
-	enableArguments(def)
 	return args, cmp.Or(s.b.Compat.checkQueueArguments(s.vhost.name, first, args),
 		s.b.Limits.checkNewQueue(s.vhost.name, first, args), ValidateQueue(def))
 }
@@ -201,12 +196,12 @@ func (s *Session) newPartitions(
 		id, reserved := b.meta.NextID()
 		def := &meta.Queue{ID: id, VHost: view.VHost, Name: p.Stream, Arguments: args, User: s.opt.User.Name(),
 			Durable: true}
-		enableArguments(def)
 		cs = append(append(cs, reserved...), place(def)...)
 		q, err := b.addQueue(def, nil)
 		if err != nil {
 			return created, cs, err
 		}
+		cs = append(cs, useCompaction(b.Features, def.Flags())...)
 		b.totals.declared.Add(1)
 		b.totals.created.Add(1)
 		created, cs = append(created, q), append(cs, b.meta.PutQueue(def)...)

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"cmp"
 	"fmt"
 	"reflect"
 	"slices"
@@ -13,7 +12,7 @@ import (
 
 // ConfigureTopic changes the Kafka configuration of all partitions of a topic in one metadata change, and waits
 // until the change is stored. It needs the configure permission on each partition. An error is a
-// *message.Error or an *OutdatedNodesError, or wraps topicconfig.ErrInvalid.
+// *message.Error, or wraps topicconfig.ErrInvalid.
 func (s *Session) ConfigureTopic(name string, change topicconfig.Change, validateOnly bool) error {
 	for {
 		t, err := s.TopicSettings(name)
@@ -48,10 +47,10 @@ func (s *Session) configurePartitions(
 			continue
 		}
 		def := *q.def
-		if def.Arguments, err = change.Apply(withoutIgnoredCompaction(q.def), t.Config, t.Replicas); err != nil {
+		if def.Arguments, err = change.Apply(q.def.Arguments, t.Config, t.Replicas); err != nil {
 			return nil, err
 		}
-		if err := cmp.Or(ValidateQueue(&def), argumentUses(def.Arguments).check(b.Features)); err != nil {
+		if err := ValidateQueue(&def); err != nil {
 			return nil, err
 		}
 		tables[i] = def.Arguments
@@ -60,8 +59,8 @@ func (s *Session) configurePartitions(
 		return nil, nil
 	}
 	for i, q := range t.streams {
-		cs = append(cs, argumentUses(tables[i]).record(b.Features)...)
 		cs = append(cs, setStreamArguments(b, q, tables[i])...)
+		cs = append(cs, useCompaction(b.Features, q.def.Flags())...)
 	}
 	b.updates.events.audit = append(b.updates.events.audit, fmt.Sprintf(
 		"Set the configuration of Kafka topic %q in vhost %q to %q", t.Name, t.VHost, topicconfig.Read(tables[0])))

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"errors"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -33,26 +32,6 @@ func TestTopicConfigurationAppliesAtItsCommit(t *testing.T) {
 		r.must(shorten())
 		expect("committed", time.Second)
 		r.must(r.vhosts["/"].queues["s"].CheckEquivalent(true, false, declared.Arguments))
-	})
-}
-
-func TestTopicOfARollingUpgrade(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r, compact := newRollbackRig(t), settingKey("cleanup.policy", "compact")
-		r.Broker.opt.Cluster = withoutReplicas{r.singleNodeCluster}
-		made, err := r.c.CreateTopic(NewTopic{Name: "t", Partitions: 2, Config: compact.Edits})
-		r.must(err)
-		err = r.c.ConfigureTopic("t", compact, false)
-		if _, refused := errors.AsType[*OutdatedNodesError](err); !refused || !made.Legacy {
-			t.Fatalf("got %v for %+v", err, made)
-		}
-		r.Broker.opt.Cluster = r.singleNodeCluster
-		for i, change := range []topicconfig.Change{settingKey("segment.ms", "1"), compact} {
-			r.must(r.c.ConfigureTopic("t", change, false))
-			if waiting := r.TopicsAwaitingCompaction(); len(waiting) != 1-i {
-				t.Errorf("after %v, these topics await compaction: %v", change, waiting)
-			}
-		}
 	})
 }
 

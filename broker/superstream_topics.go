@@ -75,15 +75,7 @@ func (s *Session) planTopic(n NewTopic, first string) (t TopicSettings, exchange
 	if t.arguments, err = change.Apply(args, nil, t.Replicas); err != nil {
 		return t, nil, err
 	}
-	b.mu.RLock()
-	t.Config, t.Legacy = topicconfig.Read(t.arguments), argumentUses(t.arguments).check(b.Features) != nil
-	b.mu.RUnlock()
-	if t.Legacy && len(n.Config) == 0 {
-		t.Config, t.Legacy, t.arguments = nil, false, args
-	} else if t.Legacy {
-		exchangeArgs, t.arguments = t.Config.Legacy()
-		t.arguments = append(args, t.arguments...)
-	}
+	t.Config = topicconfig.Read(t.arguments)
 	parsed, err := parseArguments(t.VHost, first, t.arguments)
 	t.Settings, t.Declared = parsed.WithPolicy(policy), parsed.WithPolicy(nil)
 	return t, exchangeArgs, err
@@ -207,7 +199,7 @@ func (b *Broker) topicSettings(v *vhost, name string) (t TopicSettings, exists b
 	}
 	t.Replicas = max(len(remainingReplicas(first.def.Replicas)), 1)
 	args := first.Arguments()
-	t.arguments = withoutIgnoredCompaction(first.def)
+	t.arguments = first.def.Arguments
 	t.firstID, t.Settings = first.def.ID, args.WithPolicy(first.applied.settings())
 	t.Declared = args.WithPolicy(nil)
 	return t, true

@@ -12,7 +12,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 )
@@ -22,7 +21,6 @@ type VHosts struct {
 	*topology
 	opt      *Options
 	updates  *updater
-	features *feature.Set
 	limits   *Limits
 	faults   *Faults
 	users    *Users

@@ -116,17 +116,7 @@ func (vs *VHosts) addVHostDefaults(vhost string, defaults *VHostDefaults) (cs []
 	for _, p := range defaults.Policies {
 		name := meta.PolicyName{VHost: vhost, Operator: true, Name: p.Name}
 		def := &meta.Policy{PolicyName: name, Pattern: p.Queues, ApplyTo: p.ApplyTo, Definition: p.Definition}
-		if err := enableWork(def).check(vs.features); err != nil {
-			def.Work, def.Compacts = false, false // its other keys apply
-			if policyUses(*def).check(vs.features) != nil {
-				vs.opt.Logger.Error("a default operator policy is skipped; set it later",
-					"vhost", vhost, "policy", p.Name, "err", err)
-				continue
-			}
-			vs.opt.Logger.Error("a key of a default operator policy has no effect; set the policy again later",
-				"vhost", vhost, "policy", p.Name, "err", err)
-		}
-		cs = append(append(cs, policyUses(*def).record(vs.features)...), vs.policies.putPolicy(def)...)
+		cs = append(cs, vs.policies.putPolicy(def)...)
 	}
 	return cs
 }

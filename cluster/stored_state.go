@@ -7,6 +7,7 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -60,7 +61,7 @@ func loadState(store persistence.Meta) (s storedState, err error) {
 	s.peerGenerations, s.protocols = map[uint64]peerGeneration{}, map[uint64]int{}
 	err = store.Load(func(key, value []byte) error {
 		if len(key) == 0 || key[0] != 0 {
-			return state.Load(key, value)
+			return state.Load(key, upgrade.Value(key, value))
 		}
 		return s.loadKey(key, value)
 	})

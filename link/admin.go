@@ -154,20 +154,6 @@ func (m *Manager) Restart(key Key) bool {
 	return r != nil
 }
 
-// Activate sets the parameter of a dormant link again, on behalf of a user as in Set. For a federation link, that
-// starts all links of its upstream. It does nothing if the link is not dormant.
-func (m *Manager) Activate(ctx context.Context, user *broker.User, key Key) error {
-	m.refreshIfInvalid()
-	d := m.definition(key)
-	if d == nil || !d.dormant {
-		return nil
-	}
-	p := d.parameter
-	p.Value = m.broker.Parameters.ValueFor(user, p) // setting it must not make the user the owner of its passwords
-	_, err := m.Set(ctx, user, p)
-	return err
-}
-
 // definition returns the current definition of a link, or nil.
 func (m *Manager) definition(key Key) *definition {
 	m.mu.Lock()

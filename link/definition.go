@@ -23,7 +23,7 @@ type definition struct {
 	parameter meta.Parameter // the shovel or the upstream; zero for a static shovel
 	revision  uint64         // see broker.LinkRecord
 	user      string         // see broker.LinkRecord
-	dormant   bool
+	unowned   bool
 	paused    bool
 	invalid   string // why the parameter cannot be used; the following fields are not set then
 

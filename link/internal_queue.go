@@ -22,7 +22,7 @@ type internalQueue struct {
 // internalQueue returns the internal queue of d, which may be nil.
 func (m *Manager) internalQueue(d *definition) internalQueue {
 	switch {
-	case d == nil, d.invalid != "", d.dormant:
+	case d == nil, d.invalid != "", d.unowned:
 	case d.Kind == FederatedExchange:
 		return internalQueue{d, d.federationQueue(m.broker.Nodes.ClusterName(), d.upstream.uris[0].VHost),
 			d.upstream.uris}
@@ -127,7 +127,7 @@ func (r *runner) retireQueue(ctx context.Context, e *endpoint, name string, disc
 // deleteQueue deletes a queue of e's broker, or reports that ifEmpty has kept it. Unlike the count, which the caller
 // must have checked, if-empty sees the messages that are scheduled or wait for a retry.
 func (r *runner) deleteQueue(ctx context.Context, e *endpoint, name string, ifEmpty bool) (kept bool, err error) {
-	// The quorum queues of RabbitMQ and of earlier builds refuse if-empty by closing the connection.
+	// The quorum queues of RabbitMQ refuse if-empty by closing the connection.
 	own, err := r.open(ctx, target{forceLocal: e.local}, e.uri, newSignal())
 	if err != nil {
 		return false, err

@@ -15,7 +15,6 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/iolock"
@@ -163,7 +162,6 @@ func (m *Manager) Close(ctx context.Context) {
 func (m *Manager) run(ctx context.Context) {
 	defer m.stopAll()
 	stale := !m.load(ctx)
-	m.logDormant()
 	for {
 		m.catchUp(ctx)
 		var next <-chan time.Time
@@ -225,16 +223,6 @@ func (m *Manager) load(ctx context.Context) bool {
 	return true
 }
 
-func (m *Manager) logDormant() {
-	m.planMu.Lock()
-	defer m.planMu.Unlock()
-	for _, n := range m.planner.dormantParameters() {
-		m.logger.Warn("link is dormant, because an earlier version stored it without running it; "+
-			"set or restart it to run it", "vhost", broker.EscapeForLog(n.VHost), "component", n.Component,
-			"name", broker.EscapeForLog(n.Name))
-	}
-}
-
 // view returns this node's view of the cluster, and the members with their stored records.
 func (m *Manager) view() (v *clusterView, stored []broker.LinkNode) {
 	plugins, majority := m.Plugins(), m.broker.Nodes.HasMetadataQuorum()
@@ -243,8 +231,7 @@ func (m *Manager) view() (v *clusterView, stored []broker.LinkNode) {
 	}
 	majority = majority && !m.behind.Load() // first, so that the records are at least as recent
 	stored = m.store.Nodes()
-	v = &clusterView{self: m.broker.NodeName(), nodes: slices.Clone(stored), majority: majority,
-		noAMQP10: m.broker.Features.WhyNot(feature.NativeMessages)}
+	v = &clusterView{self: m.broker.NodeName(), nodes: slices.Clone(stored), majority: majority}
 	i := slices.IndexFunc(v.nodes, func(n broker.LinkNode) bool { return n.Name == v.self })
 	if i < 0 { // a standalone node
 		i, v.nodes = len(v.nodes), append(v.nodes, broker.LinkNode{Name: v.self, Online: true})

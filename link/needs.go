@@ -47,7 +47,7 @@ func (m *Manager) Needs(ctx context.Context, user string) Needs {
 	defer m.planMu.Unlock()
 	for _, d := range m.planner.links {
 		p := m.planner.parameters[d.parameter.ParameterName]
-		if p == nil || d.invalid != "" || d.dormant {
+		if p == nil || d.invalid != "" || d.unowned {
 			continue
 		}
 		name := p.ParameterName

@@ -22,8 +22,6 @@ type clusterView struct {
 	self     string
 	nodes    []broker.LinkNode // including this node
 	majority bool              // this node reaches a majority
-	// noAMQP10 says why AMQP 1.0 shovels must wait, or is empty. A node of an earlier build would not run one.
-	noAMQP10 string
 	// suspended stops the links to other brokers; see Manager.Suspend.
 	suspended bool
 }
@@ -49,15 +47,12 @@ func (v *clusterView) assign(d *definition, host broker.QueueHost) assignment {
 		plugin = broker.LinkPlugin(broker.ComponentShovel)
 	}
 	switch {
-	case d.dormant:
-		return assignment{state: Dormant,
-			reason: "an earlier version stored this link without running it; set or restart it to run it"}
+	case d.unowned:
+		return assignment{state: Paused, reason: "the link has never run, and connects to nothing until you resume it"}
 	case d.invalid != "":
 		return assignment{state: Stopped, reason: d.invalid}
 	case v.suspended && d.isRemote():
 		return assignment{state: Stopped, reason: suspendedReason}
-	case d.usesAMQP10() && v.noAMQP10 != "":
-		return waiting(v.noAMQP10)
 	case d.Kind == StaticShovel:
 		host = broker.QueueHost{Exists: true, Node: v.self}
 	}

@@ -29,11 +29,20 @@ func (m *Manager) SetPaused(ctx context.Context, q Request, paused bool) error {
 	if err != nil {
 		return err
 	}
-	if paused && (p.err != nil || p.Dormant) {
-		return invalid("the link does not run, because it is invalid or dormant, so there is nothing to pause")
+	if paused && p.err != nil {
+		return invalid("the link does not run, because it is invalid, so there is nothing to pause")
 	}
 	if err := m.authorizeChange(ctx, q.User, p, links); err != nil {
 		return invalid(err.Error())
+	}
+	if !paused && p.Unowned { // the user becomes its owner, but must not become the owner of its passwords
+		value := m.broker.Parameters.ValueFor(q.User, p.Parameter)
+		if _, err := m.Set(ctx, q.User, meta.Parameter{ParameterName: q.ParameterName, Value: value}); err != nil {
+			return err
+		}
+		if p, _, err = m.lookUp(ctx, q.ParameterName); err != nil {
+			return err
+		}
 	}
 	if paused && !p.Paused {
 		if err := q.checkRisks(links, func(d *definition, s *Status) []string {

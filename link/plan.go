@@ -3,8 +3,6 @@ package link
 import (
 	"bytes"
 	"cmp"
-	"maps"
-	"slices"
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
@@ -60,7 +58,7 @@ func (pl *planner) plan(d broker.LinkDefinitions) map[Key]*definition {
 	links, upstreams, access := map[Key]*definition{}, map[string][]string{}, map[string]string{}
 	for _, p := range d.Parameters {
 		parsed := previous[p.ParameterName]
-		if parsed == nil || !bytes.Equal(parsed.Value, p.Value) || parsed.Dormant != p.Dormant ||
+		if parsed == nil || !bytes.Equal(parsed.Value, p.Value) || parsed.Unowned != p.Unowned ||
 			parsed.Revision != p.Revision || parsed.Paused != p.Paused || parsed.User != p.User {
 			parsed = parseParameter(p)
 		}
@@ -125,7 +123,7 @@ func (pl *planner) parameter(component, vhost, name string) *parsedParameter {
 // newDefinition returns the part of a link's definition that all kinds share. access caches the access digests.
 func (pl *planner) newDefinition(key Key, p *parsedParameter, access map[string]string) *definition {
 	d := &definition{Key: key, version: strconv.FormatUint(p.Revision, 10), parameter: p.Parameter,
-		revision: p.Revision, user: p.User, dormant: p.Dormant, paused: p.Paused}
+		revision: p.Revision, user: p.User, unowned: p.Unowned, paused: p.Paused}
 	if p.Paused {
 		d.version += " paused "
 	}
@@ -226,11 +224,4 @@ func (pl *planner) federationLink(
 		d.version += " " + strconv.FormatUint(r.Exchange.ID, 10)
 	}
 	return d
-}
-
-// dormantParameters returns the names of the shovels and upstreams that are dormant.
-func (pl *planner) dormantParameters() []meta.ParameterName {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(pl.parameters)), func(n meta.ParameterName) bool {
-		return !pl.parameters[n].Dormant || n.Component == broker.ComponentUpstreamSet
-	})
 }

@@ -33,7 +33,7 @@ func (q *Request) checkRisks(links []*definition, risksOf func(*definition, *Sta
 	}
 	var all []string
 	for _, d := range links {
-		if !q.Force && d.invalid == "" && !d.dormant {
+		if !q.Force && d.invalid == "" && !d.unowned {
 			all = append(all, risksOf(d, new(statuses[d.Key]))...)
 		}
 	}

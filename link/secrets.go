@@ -96,8 +96,8 @@ func ownerAfter(user *broker.User, old broker.LinkParameter, next json.RawMessag
 	switch {
 	case !keepsPassword:
 		return user.Name(), nil
-	case old.Dormant: // it has no owner to keep
-		return "", invalid("the link is dormant; to start it, enter its passwords again or ask an administrator")
+	case old.Unowned: // it has no owner to keep
+		return "", invalid("the link has never run; to resume it, enter its passwords again or ask an administrator")
 	case old.User == user.Name():
 		return old.User, nil
 	}

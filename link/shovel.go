@@ -7,7 +7,6 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -66,11 +65,6 @@ func (j *shovelJob) run(ctx context.Context) error {
 
 // move forwards messages. It returns nil once remaining is 0.
 func (j *shovelJob) move(ctx context.Context) error {
-	if j.r.def.usesAMQP10() {
-		if err := j.r.m.broker.Features.Require(ctx, feature.NativeMessages); err != nil {
-			return err
-		}
-	}
 	p, err := j.r.newPump(ctx, j.transfer, j.connectDest)
 	if err != nil {
 		if j.source.hasExchange {

@@ -7,7 +7,6 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -62,13 +61,12 @@ func (j *shovelJob) binding(queue string) *wire.QueueBind {
 
 // exchangeQueues names the queues that a shovel from an exchange has on its source.
 //
-// AMQP cannot remove the x-expires that an earlier build or definition has given a queue. The shovel therefore binds a
+// AMQP cannot remove the x-expires that an earlier definition has given a queue. The shovel therefore binds a
 // replacement, and unbinds, drains and deletes the old queue. It stores nothing about that, because the queues that
 // exist tell how far it has come.
 type exchangeQueues struct {
-	bound     string
-	old       string // the queue that bound replaces, or ""
-	postponed bool   // bound must be replaced once all nodes know the name of a replacement
+	bound string
+	old   string // the queue that bound replaces, or ""
 }
 
 const replacementSuffix = " 2"
@@ -105,9 +103,6 @@ func (j *shovelJob) findQueues(ctx context.Context, e *endpoint) (expires bool, 
 func (j *shovelJob) chooseQueues(ctx context.Context, e *endpoint) error {
 	if expires, err := j.findQueues(ctx, e); err != nil || !expires || j.deleteAfter == deleteQueueLength {
 		return err
-	}
-	if j.names.postponed = !j.r.m.broker.Features.Supports(feature.ShovelQueues); j.names.postponed {
-		return nil
 	}
 	next := exchangeQueues{bound: j.queue.Name + replacementSuffix, old: j.queue.Name}
 	err := e.run(ctx, j.declaration(next.bound))
@@ -154,12 +149,11 @@ func (j *shovelJob) declareExchangeQueue(ctx context.Context, e *endpoint) error
 	return nil
 }
 
-// removeExpiry removes an x-expires that an earlier build or definition has given a local queue. Like saveQueue,
+// removeExpiry removes an x-expires that an earlier definition has given a local queue. Like saveQueue,
 // it ignores errors.
 func (j *shovelJob) removeExpiry(ctx context.Context, e *endpoint) {
 	t, local := e.transport.(*localTransport)
-	if _, wanted := j.source.queueArgs.Get("x-expires"); wanted || !local ||
-		!j.r.m.broker.Features.Supports(feature.ShovelQueues) {
+	if _, wanted := j.source.queueArgs.Get("x-expires"); wanted || !local {
 		return
 	}
 	var q broker.QueueState
@@ -237,9 +231,6 @@ func (j *shovelJob) deleteOldQueue(ctx context.Context, source *endpoint) error 
 // not report that. Leveret restores the binding by itself, unless it has restarted.
 func (j *shovelJob) keepBound(ctx context.Context, source *endpoint) error {
 	for delay := firstBindingCheck; sleep(ctx, delay); delay = bindingCheckInterval {
-		if j.names.postponed && j.r.m.broker.Features.Supports(feature.ShovelQueues) {
-			return errRepositioned
-		}
 		if err := source.run(ctx, j.binding(j.names.bound)); err != nil {
 			return inStep(atSource, err)
 		}

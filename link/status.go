@@ -33,7 +33,6 @@ const (
 	Failed   State = "failed"  // the link will try again
 	Stopped  State = "stopped" // the link will not try again until it is set or restarted
 	Waiting  State = "waiting" // no node can run the link now
-	Dormant  State = "dormant" // an earlier build has stored the link without running it
 	Paused   State = "paused"  // by an operator; it has a reason only while it cannot look after its source
 )
 

@@ -248,19 +248,13 @@ func (c *request) restartFederationLink() error {
 	return c.restartLink(s)
 }
 
-// restartLink activates a dormant link, and restarts any other link on the node that runs it. A link that no node can
-// run has nothing to restart: it starts by itself when the cause is gone.
+// restartLink restarts a link on the node that runs it. A link that no node can run has nothing to restart: it starts
+// by itself when the cause is gone.
 func (c *request) restartLink(s *link.Status) error {
-	links := c.srv.opt.Links
-	switch {
-	case s.State == link.Dormant && !c.hasAnyTag("policymaker", "administrator"):
-		return notAuthorised("Starting a dormant link requires the policymaker tag")
-	case s.State == link.Dormant:
-		return c.respondChange(links.Activate(c.r.Context(), c.user, s.Key))
-	case s.Node != c.srv.nodeName():
+	if s.Node != c.srv.nodeName() {
 		return c.respondChange(c.restartLinkOn(s.Node, s.Key))
 	}
-	links.Restart(s.Key)
+	c.srv.opt.Links.Restart(s.Key)
 	return c.respondNoContent()
 }
 

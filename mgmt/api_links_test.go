@@ -65,7 +65,7 @@ func (m *earlierMeta) Load(use func(key, value []byte) error) (err error) {
 	return err
 }
 
-func TestRestartActivatesDormantLinks(t *testing.T) {
+func TestResumeStartsLinksThatHaveNeverRun(t *testing.T) {
 	stored := &earlierMeta{}
 	newLinkServer(t, stored, link.Plugins{}).expect(t, "POST", "/api/definitions", `{
 		"users":[{"name":"mon","password":"mon","tags":"monitoring"}],
@@ -75,23 +75,12 @@ func TestRestartActivatesDormantLinks(t *testing.T) {
 		"parameters":[{"component":"shovel","vhost":"/","name":"s","value":`+localShovel+`},
 			{"component":"federation-upstream","vhost":"/","name":"u","value":{"uri":"amqp://"}}]}`, 204, "")
 	s := newLinkServer(t, stored, link.Plugins{Shovel: true, Federation: true})
-	s.expect(t, "GET", "/api/shovels?columns=node,state,link_state", "", 200,
-		`[{"node":"test","state":"terminated","link_state":"dormant"}]`)
-	s.expect(t, "GET", "/api/federation-links/state/down?columns=status", "", 200, `[{"status":"shutdown"}]`)
-	s.expect(t, "GET", "/api/leveret/attention", "", 200, `"text":"shovel \"s\" in virtual host \"/\" is dormant: `)
-
-	id := link.Key{Kind: link.FederatedExchange, VHost: "/", Name: "fx", Upstream: "u"}.ID()
-	for list, restart := range map[string]string{
-		"/api/shovels":          "/api/shovels/vhost/%2F/s/restart",
-		"/api/federation-links": "/api/federation-links/vhost/%2F/" + id + "/test/restart",
+	for list, link := range map[string]string{
+		"/api/shovels": "shovel/%2F/s", "/api/federation-links": "federation-upstream/%2F/u",
 	} {
-		r, w := httptest.NewRequestWithContext(t.Context(), "DELETE", restart, nil), httptest.NewRecorder()
-		r.SetBasicAuth("mon", "mon")
-		if s.Handler().ServeHTTP(w, r); w.Code != 401 || !strings.Contains(w.Body.String(), "policymaker") {
-			t.Errorf("%s as a monitoring user: %d %s", restart, w.Code, w.Body)
-		}
-		s.expect(t, "GET", list+"?columns=link_state", "", 200, `[{"link_state":"dormant"}]`)
-		s.expect(t, "DELETE", restart, "", 204, "")
+		s.expect(t, "GET", list+"?columns=link_state", "", 200, `[{"link_state":"paused"}]`)
+		s.expect(t, "GET", list, "", 200, "the link has never run")
+		s.expect(t, "PUT", "/api/leveret/links/"+link+"/resume", "", 204, "")
 		s.expect(t, "GET", list+"?columns=link_state", "", 200, `[{"link_state":"starting"}]`)
 	}
 }

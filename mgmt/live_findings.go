@@ -118,7 +118,6 @@ var severityByCode = map[string]string{
 	"link_blocked":              severityWarn,
 	"link_waiting":              severityWarn,
 	"links_suspended":           severityWarn,
-	"link_dormant":              severityWarn,
 	"link_paused":               severityNote,
 	"federation_policy":         severityWarn,
 	"spring_user_queues":        severityWarn,

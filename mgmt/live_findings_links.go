@@ -29,8 +29,6 @@ var linkProblems = map[link.State]struct{ predicate, fix string }{
 		"start the nodes that are down; the link then starts by itself"},
 	link.Paused: {"paused",
 		"messages wait at the source until you run `leveret ctl resume_shovel` or `resume_federation_upstream`"},
-	link.Dormant: {"dormant",
-		"check that the link should move messages, then restart it to run it; otherwise delete its parameter"},
 }
 
 func (d *diagnosis) linkFindings() []finding {

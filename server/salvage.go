@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -37,7 +38,7 @@ func (s *Server) repairMeta(found []persistence.Change) (keep []persistence.Chan
 	for _, c := range found {
 		switch {
 		case c.Key[0] != incarnationKey:
-			definitions = append(definitions, meta.Change{Key: c.Key, Value: c.Value})
+			definitions = append(definitions, meta.Change{Key: c.Key, Value: upgrade.Value(c.Key, c.Value)})
 		case len(c.Key) == 1 && len(c.Value) == 8:
 			incarnation = c
 		case bytes.Equal(c.Key, logCreatedKey()), bytes.Equal(c.Key, lossKey()), cluster.KeepOnSalvage(c.Key, c.Value):
@@ -49,8 +50,11 @@ func (s *Server) repairMeta(found []persistence.Change) (keep []persistence.Chan
 		}
 	}
 	keep = append(keep, incarnation)
-	for _, c := range meta.Salvage(definitions, cmp.Or(s.opt.FirstBoot.VHost, "/"), unused,
-		broker.ValidateQueue, skip) {
+	validate := func(q *meta.Queue) error {
+		q, _ = upgrade.Queue(q)
+		return broker.ValidateQueue(q)
+	}
+	for _, c := range meta.Salvage(definitions, cmp.Or(s.opt.FirstBoot.VHost, "/"), unused, validate, skip) {
 		keep = append(keep, persistence.Change{Key: c.Key, Value: c.Value})
 	}
 	return keep, complete

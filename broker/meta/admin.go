@@ -68,12 +68,7 @@ type Policy struct {
 	Priority int64
 	// Definition is a JSON object. Its keys are queue arguments without x-.
 	Definition json.RawMessage
-	// Work is true if Definition has work settings that apply; see Queue.Work.
-	Work bool `json:"-"`
-	// Compacts is the same for stream-compaction.
-	Compacts bool `json:"-"`
-	// Deduplicates is the same for deduplication-header and cache-ttl.
-	Deduplicates bool `json:"-"`
+	Unflagged  Flags `json:"-"` // see Queue.Unflagged
 }
 
 // ParameterName names a runtime parameter of a virtual host.
@@ -282,7 +277,7 @@ func (s *State) PutLoginKey(key string) []Change {
 // deleteOne removes one definition if it exists, and calls State.OnChange.
 func deleteOne[K comparable, V interface {
 	comparable
-	definition
+	Definition
 }](s *State, m map[K]V, k K) []Change {
 	v, ok := m[k]
 	if !ok {
@@ -299,7 +294,7 @@ func deleteOne[K comparable, V interface {
 // State.OnChange.
 func deleteMatching[K comparable, V interface {
 	comparable
-	definition
+	Definition
 }](m map[K]V, match func(V) bool) (cs []Change) {
 	maps.DeleteFunc(m, func(_ K, v V) bool {
 		if !match(v) {

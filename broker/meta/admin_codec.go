@@ -10,12 +10,10 @@ func (v *VHost) key() []byte { return key(kindVHost, v.Name) }
 
 func (v *VHost) code(c *coder) {
 	c.strings(&v.Name)
-	if c.format >= 2 {
-		c.strings(&v.Description, &v.DefaultQueueType)
-		c.stringList(&v.Tags)
-		c.flags(&v.Tracing, &v.Protected, &v.Delayed)
-		c.limits(&v.Limits)
-	}
+	c.strings(&v.Description, &v.DefaultQueueType)
+	c.stringList(&v.Tags)
+	c.flags(&v.Tracing, &v.Protected, &v.Delayed)
+	c.limits(&v.Limits)
 }
 
 func (u *User) key() []byte { return key(kindUser, u.Name) }
@@ -23,9 +21,7 @@ func (u *User) key() []byte { return key(kindUser, u.Name) }
 func (u *User) code(c *coder) {
 	c.strings(&u.Name, &u.PasswordHash, &u.Algorithm)
 	c.stringList(&u.Tags)
-	if c.format >= 2 {
-		c.limits(&u.Limits)
-	}
+	c.limits(&u.Limits)
 }
 
 func (p *Permission) key() []byte { return key(kindPermission, p.User, p.VHost) }
@@ -50,18 +46,21 @@ func (p *Policy) key() []byte {
 }
 
 func (p *Policy) code(c *coder) {
-	c.flags(&p.Operator, &p.Compacts, &p.Deduplicates)
+	flags := p.Flags() &^ p.Unflagged
+	compacts, deduplicates := flags&CompactionFlag != 0, flags&DedupFlag != 0
+	c.flags(&p.Operator, &compacts, &deduplicates)
 	c.strings(&p.VHost, &p.Name, &p.Pattern, &p.ApplyTo)
 	c.varint(&p.Priority)
 	c.json(&p.Definition)
 	if c.reading {
-		p.Work = c.format >= workFormat
+		p.Unflagged = p.Flags() &^ (flagIf(c.format >= workFormat, WorkFlag) | flagIf(compacts, CompactionFlag) |
+			flagIf(deduplicates, DedupFlag))
 	}
 }
 
 // format returns the lowest format that can represent the policy.
 func (p *Policy) format() byte {
-	if p.Work {
+	if p.Flags()&^p.Unflagged&WorkFlag != 0 {
 		return workFormat
 	}
 	return baseFormat

@@ -16,7 +16,7 @@ type Edit struct{ Old, New any }
 
 // ChangeSet holds decoded changes from another node. It maps each key to its new value, or to nil
 // if the key is deleted.
-type ChangeSet map[string]definition
+type ChangeSet map[string]Definition
 
 // DecodeChanges decodes changes from another node. If a key is changed several times, the last
 // change applies.
@@ -60,7 +60,7 @@ func (r ChangeSet) Complete(s *State) {
 	}
 }
 
-func deleteUnlisted[K comparable, V definition](r ChangeSet, m map[K]V) {
+func deleteUnlisted[K comparable, V Definition](r ChangeSet, m map[K]V) {
 	for _, d := range m {
 		r.deleteIfUnlisted(d.key())
 	}
@@ -74,13 +74,60 @@ func (r ChangeSet) deleteIfUnlisted(k []byte) {
 }
 
 // Definitions iterates over the definitions that r puts, in unspecified order.
-func (r ChangeSet) Definitions() iter.Seq[any] {
-	return func(yield func(any) bool) {
+func (r ChangeSet) Definitions() iter.Seq[Definition] {
+	return func(yield func(Definition) bool) {
 		for _, d := range r {
 			if d != nil && !yield(d) {
 				return
 			}
 		}
+	}
+}
+
+// Put adds or replaces d, and returns its key.
+func (r ChangeSet) Put(d Definition) string {
+	k := string(d.key())
+	r[k] = d
+	return k
+}
+
+// Find returns the definition that has the key of probe after r is applied, or nil.
+func (s *State) Find(r ChangeSet, probe Definition) Definition {
+	k := probe.key()
+	if d, changes := r[string(k)]; changes {
+		return d
+	}
+	return s.lookup(k)
+}
+
+// Definitions iterates over the exchanges, queues, policies and runtime parameters, in this order.
+func (s *State) Definitions() iter.Seq[Definition] {
+	return func(yield func(Definition) bool) {
+		_ = yieldAll(s.Exchanges, yield) && yieldAll(s.Queues, yield) && yieldAll(s.Policies, yield) &&
+			yieldAll(s.Parameters, yield)
+	}
+}
+
+func yieldAll[K comparable, V Definition](m map[K]V, yield func(Definition) bool) bool {
+	for _, d := range m {
+		if !yield(d) {
+			return false
+		}
+	}
+	return true
+}
+
+// PutAgain returns the changes that store the definition with the given key, if there is one. It is no binding.
+func (s *State) PutAgain(key string) []Change {
+	switch d := s.lookup([]byte(key)).(type) {
+	case nil:
+		return nil
+	case *Queue:
+		return s.changesToPut(d, d.isPersistent())
+	case *Exchange:
+		return s.changesToPut(d, d.Durable)
+	default:
+		return putChanges(d)
 	}
 }
 
@@ -107,7 +154,7 @@ func (s *State) Compare(r ChangeSet) ([]Edit, error) {
 	return edits, nil
 }
 
-func appendEdit(edits []Edit, old, now definition) []Edit {
+func appendEdit(edits []Edit, old, now Definition) []Edit {
 	var e Edit // a nil definition must become a nil interface
 	if now != nil {
 		e.New = now
@@ -126,7 +173,7 @@ func appendEdit(edits []Edit, old, now definition) []Edit {
 
 // validate returns an error if d is invalid, or depends on a definition that will not exist after r
 // is applied.
-func (s *State) validate(d definition, r ChangeSet) error {
+func (s *State) validate(d Definition, r ChangeSet) error {
 	has := func(k []byte) bool {
 		if d, changes := r[string(k)]; changes {
 			return d != nil
@@ -170,7 +217,7 @@ func (s *State) validate(d definition, r ChangeSet) error {
 
 // applyInternal applies the id reservation or the login key to s. It returns false for any other
 // kind.
-func (s *State) applyInternal(kind byte, d definition) bool {
+func (s *State) applyInternal(kind byte, d Definition) bool {
 	switch kind {
 	case kindID:
 		s.reservedEnd = 0
@@ -195,7 +242,7 @@ func (s *State) applyInternal(kind byte, d definition) bool {
 }
 
 // lookup returns the definition with key k, or nil.
-func (s *State) lookup(k []byte) definition {
+func (s *State) lookup(k []byte) Definition {
 	p, ok := splitKey(k)
 	if !ok {
 		return nil
@@ -231,7 +278,7 @@ func (s *State) lookup(k []byte) definition {
 	return nil
 }
 
-func find[K comparable, V definition](m map[K]V, k K) definition {
+func find[K comparable, V Definition](m map[K]V, k K) Definition {
 	if v, ok := m[k]; ok {
 		return v
 	}

@@ -33,9 +33,8 @@ const (
 	kindNode
 )
 
-// baseFormat is the format version that is written as the first byte of a value. Older formats are
-// still read. Format 1 lacks some fields of virtual hosts and users, formats 1 and 2 lack the user
-// of a queue, and formats 1 to 3 lack the user of an exchange.
+// baseFormat is the format version that is written as the first byte of a value. Package upgrade converts the
+// lower ones.
 const baseFormat = 4
 
 // Formats for queues with fields that only cluster nodes need.
@@ -44,8 +43,7 @@ const (
 	replicatedFormat = 6 // also adds Replicas
 )
 
-// workFormat marks a queue or policy whose field Work is set. A queue has the fields of
-// replicatedFormat.
+// workFormat marks a queue or policy that has WorkFlag. A queue has the fields of replicatedFormat.
 const workFormat = 7
 
 var (
@@ -79,8 +77,8 @@ func key(kind byte, parts ...string) []byte {
 	return k
 }
 
-// definition is a value that the metadata store can hold.
-type definition interface {
+// Definition is a value that the metadata store can hold.
+type Definition interface {
 	// key returns the definition's key in the store, which is derived from its fields.
 	key() []byte
 	// code writes or reads the fields, in an order that must never change.
@@ -117,22 +115,18 @@ func (e *Exchange) code(c *coder) {
 	c.strings(&e.VHost, &e.Name, &e.Kind)
 	c.flags(&e.Durable, &e.AutoDelete, &e.Internal)
 	c.table(&e.Arguments)
-	if c.format > 3 {
-		c.strings(&e.User)
-	}
+	c.strings(&e.User)
 }
 
 func (q *Queue) code(c *coder) {
 	c.uvarint(&q.ID)
 	c.strings(&q.VHost, &q.Name)
-	marked := q.DeletionMark != 0
-	if c.flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Paused, &marked, &q.Compacts); marked {
+	marked, compacts := q.DeletionMark != 0, q.Flags()&^q.Unflagged&CompactionFlag != 0
+	if c.flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Paused, &marked, &compacts); marked {
 		c.uvarint(&q.DeletionMark)
 	}
 	c.table(&q.Arguments)
-	if c.format > 2 {
-		c.strings(&q.User)
-	}
+	c.strings(&q.User)
 	if c.format > 4 {
 		c.strings(&q.Owner)
 		c.uvarint(&q.Home)
@@ -141,15 +135,15 @@ func (q *Queue) code(c *coder) {
 		c.replicas(&q.Replicas)
 	}
 	if c.reading {
-		q.Work = c.format >= workFormat
+		q.Unflagged = q.Flags() &^ (q.vouchedFlags() | flagIf(c.format >= workFormat, WorkFlag) |
+			flagIf(compacts, CompactionFlag))
 	}
 }
 
-// format returns the lowest format that can represent the queue, so that a node that has never been
-// in a cluster can be downgraded.
+// format returns the lowest format that can represent the queue.
 func (q *Queue) format() byte {
 	switch {
-	case q.Work:
+	case q.Flags()&^q.Unflagged&WorkFlag != 0:
 		return workFormat
 	case len(q.Replicas) > 0:
 		return replicatedFormat
@@ -299,7 +293,7 @@ func (c *coder) table(t *message.Table) {
 }
 
 // putChanges returns the change that stores v.
-func putChanges(v definition) []Change {
+func putChanges(v Definition) []Change {
 	f := byte(baseFormat)
 	if v, ok := v.(interface{ format() byte }); ok {
 		f = v.format()
@@ -312,20 +306,20 @@ func putChanges(v definition) []Change {
 // Stored is a pointer to a definition that the metadata store can hold.
 type Stored[T any] interface {
 	*T
-	definition
+	Definition
 }
 
 // Equal reports whether x and y have the same encoding.
 func Equal[T any, P Stored[T]](x, y P) bool { return equal(x, y) }
 
-func equal(x, y definition) bool {
+func equal(x, y Definition) bool {
 	a, b := putChanges(x)[0], putChanges(y)[0]
 	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
 }
 
 // decodeInto decodes the value of key k into v.
-func decodeInto(k, value []byte, v definition) error {
-	if len(value) == 0 || value[0] == 0 || value[0] > workFormat {
+func decodeInto(k, value []byte, v Definition) error {
+	if len(value) == 0 || value[0] < baseFormat || value[0] > workFormat {
 		return errUnknownFormat
 	}
 	c := coder{b: value[1:], format: value[0], reading: true}
@@ -344,17 +338,18 @@ func (s *State) Load(k, value []byte) error {
 	if len(k) == 0 {
 		return fmt.Errorf("metadata: empty key")
 	}
-	if err := s.load(k, value); err != nil {
+	d, err := decode(k, value)
+	if err == nil {
+		err = s.Restore(d)
+	}
+	if err != nil {
 		return &CorruptionError{fmt.Sprintf("key %q", k), err}
 	}
 	return nil
 }
 
-func (s *State) load(k, value []byte) error {
-	d, err := decode(k, value)
-	if err != nil {
-		return err
-	}
+// Restore is Load for a decoded definition.
+func (s *State) Restore(d Definition) error {
 	switch d := d.(type) {
 	case *idLimit:
 		return s.observeStoredID(uint64(*d) - 1)
@@ -419,7 +414,7 @@ func (s *State) requireVHost(vhost string) error {
 }
 
 // decode decodes the definition that is stored under key k.
-func decode(k, value []byte) (definition, error) {
+func decode(k, value []byte) (Definition, error) {
 	d := newDefinition(k[0])
 	if d == nil {
 		return nil, fmt.Errorf("unknown kind %d", k[0])
@@ -428,7 +423,7 @@ func decode(k, value []byte) (definition, error) {
 }
 
 // newDefinition returns an empty definition of a kind, or nil if the kind is unknown.
-func newDefinition(kind byte) definition {
+func newDefinition(kind byte) Definition {
 	switch kind {
 	case kindID:
 		return new(idLimit)

@@ -21,9 +21,9 @@ func allFieldTypes() message.Table {
 }
 
 // sampleDefinitions returns definitions of each kind, with names that are not valid UTF-8.
-func sampleDefinitions() []definition {
+func sampleDefinitions() []Definition {
 	limit, signer := idLimit(4097), loginKey("\x00\xff")
-	return []definition{
+	return []Definition{
 		&limit, &signer,
 		&VHost{Name: "v\x00\xff."},
 		&VHost{Name: "v", Description: "d\xff", Tags: []string{"t"}, DefaultQueueType: "quorum",
@@ -49,8 +49,8 @@ func sampleDefinitions() []definition {
 	}
 }
 
-func newZero(v definition) definition {
-	return reflect.New(reflect.TypeOf(v).Elem()).Interface().(definition)
+func newZero(v Definition) Definition {
+	return reflect.New(reflect.TypeOf(v).Elem()).Interface().(Definition)
 }
 
 func TestRoundTrip(t *testing.T) {
@@ -75,7 +75,7 @@ func TestRoundTrip(t *testing.T) {
 func TestEncodingIsStable(t *testing.T) {
 	cases := []struct {
 		name       string
-		v          definition
+		v          Definition
 		key, value string
 	}{
 		{"vhost", &VHost{Name: "/", Description: "d", DefaultQueueType: "quorum", Tags: []string{"a", "b"}, Tracing: true, Limits: Limits{"y": 1, "x": -1}},
@@ -113,54 +113,6 @@ func TestEncodingIsStable(t *testing.T) {
 				t.Fatalf("got %q: %q", got.Key, got.Value)
 			}
 		})
-	}
-}
-
-// Values that were written in format 1 must still load.
-func TestLoadsFormat1(t *testing.T) {
-	cases := []struct {
-		name       string
-		want       definition
-		key, value string
-	}{
-		{"vhost", &VHost{Name: "/"}, "\x02\x00\x01/", "\x01\x01/"},
-		{"user", &User{Name: "u", PasswordHash: "h", Tags: []string{"t"}}, "\x03\x00\x01u", "\x01\x01u\x01h\x00\x01\x01t"},
-		{"permission", &Permission{User: "u", VHost: "/", Configure: "c", Write: "w", Read: "r"},
-			"\x04\x00\x01u\x00\x01/", "\x01\x01u\x01/\x01c\x01w\x01r"},
-		{"exchange", &Exchange{ID: 300, VHost: "/", Name: "x", Kind: "direct", Durable: true, Internal: true},
-			"\x05\x00\x01/\x00\x01x", "\x01\xac\x02\x01/\x01x\x06direct\x05\x00\x00\x00\x00"},
-		{"queue", &Queue{ID: 1, VHost: "/", Name: "q", Durable: true, Arguments: message.Table{{Name: "a", Value: true}}},
-			"\x06\x00\x01/\x00\x01q", "\x01\x01\x01/\x01q\x01\x00\x00\x00\x04\x01at\x01"},
-		{"binding", &Binding{VHost: "/", Source: "x", Dest: "q", Key: "k"},
-			"\x07\x00\x01/\x00\x01x\x00\x01q\x00\x01q\x00\x01k\x00\x00", "\x01\x01/\x01x\x01q\x01k\x00\x00\x00\x00\x00"},
-	}
-	for _, c := range cases {
-		t.Run(c.name, func(t *testing.T) {
-			got := newZero(c.want)
-			if err := decodeInto([]byte(c.key), []byte(c.value), got); err != nil || !reflect.DeepEqual(got, c.want) {
-				t.Fatalf("got %+v, %v", got, err)
-			}
-		})
-	}
-}
-
-// Format 2 does not store the user of a queue.
-func TestLoadsFormat2(t *testing.T) {
-	want := &Queue{ID: 1, VHost: "/", Name: "q", Durable: true, Paused: true}
-	got := new(Queue)
-	err := decodeInto([]byte("\x06\x00\x01/\x00\x01q"), []byte("\x02\x01\x01/\x01q\x09\x00\x00\x00\x00"), got)
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, %v", got, err)
-	}
-}
-
-// Format 3 does not store the user of an exchange.
-func TestLoadsFormat3(t *testing.T) {
-	want := &Exchange{ID: 300, VHost: "/", Name: "x", Kind: "direct", Durable: true}
-	got := new(Exchange)
-	err := decodeInto([]byte("\x05\x00\x01/\x00\x01x"), []byte("\x03\xac\x02\x01/\x01x\x06direct\x01\x00\x00\x00\x00"), got)
-	if err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v, %v", got, err)
 	}
 }
 
@@ -206,19 +158,19 @@ func TestLoadRejectsInvalidValues(t *testing.T) {
 		{"a newer format", string(queue.Key), "\x08" + string(queue.Value[1:]), "unknown format"},
 		{"truncated value", string(queue.Key), string(queue.Value[:len(queue.Value)-1]), "corrupt"},
 		{"trailing bytes", string(queue.Key), string(queue.Value) + "\x00", "corrupt"},
-		{"unknown flag", string(queue.Key), "\x01\x01\x01/\x01q\x10\x00\x00\x00\x00", "corrupt"},
+		{"unknown flag", string(queue.Key), "\x04\x01\x01/\x01q\x10\x00\x00\x00\x00", "corrupt"},
 		{"replica count too large", string(queue.Key), "\x06" + string(queue.Value[1:]) + "\x00\x00\xff\xff\xff\xff\x7f\x01\x01", "corrupt"},
 		{"replica id too large", string(queue.Key), "\x06" + string(queue.Value[1:]) + "\x00\x00\x01\x00\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", "corrupt"},
-		{"string length too large", "\x02\x00\x01/", "\x01\xff\xff\xff\xff\x7f/", "corrupt"},
-		{"tag count too large", "\x03\x00\x01u", "\x01\x01u\x01h\x00\xff\xff\xff\xff\x7f", "corrupt"},
-		{"unterminated varint", "\x02\x00\x01/", "\x01\x80\x80\x80\x80\x80\x80\x80\x80\x80\x80\x80", "corrupt"},
+		{"string length too large", "\x04\x00\x01/", "\x04\xff\xff\xff\xff\x7f/", "corrupt"},
+		{"tag count too large", "\x03\x00\x01u", "\x04\x01u\x01h\x00\xff\xff\xff\xff\x7f", "corrupt"},
+		{"unterminated varint", "\x04\x00\x01/", "\x04\x80\x80\x80\x80\x80\x80\x80\x80\x80\x80\x80", "corrupt"},
 		{"value of another key", "\x06\x00\x01/\x00\x01p", string(queue.Value), "another key"},
-		{"truncated limits", "\x03\x00\x01u", "\x02\x01u\x01h\x00\x00\x02\x01x", "corrupt"},
-		{"invalid JSON", "\x0c\x00\x01n", "\x02\x01n\x01{", "corrupt"},
-		{"ordinary policy under an operator policy key", "\x0a\x00\x01/\x00\x01p", "\x02\x00\x01/\x01p\x00\x00\x00\x02{}", "another key"},
-		{"policy without its virtual host", "\x09\x00\x01/\x00\x01p", "\x02\x00\x01/\x01p\x00\x00\x00\x02{}", "virtual host"},
+		{"truncated limits", "\x03\x00\x01u", "\x04\x01u\x01h\x00\x00\x02\x01x", "corrupt"},
+		{"invalid JSON", "\x0c\x00\x01n", "\x04\x01n\x01{", "corrupt"},
+		{"ordinary policy under an operator policy key", "\x0a\x00\x01/\x00\x01p", "\x04\x00\x01/\x01p\x00\x00\x00\x02{}", "another key"},
+		{"policy without its virtual host", "\x09\x00\x01/\x00\x01p", "\x04\x00\x01/\x01p\x00\x00\x00\x02{}", "virtual host"},
 		{"queue without its virtual host", string(queue.Key), string(queue.Value), "virtual host"},
-		{"id too large", "\x01", "\x01\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", "corrupt"},
+		{"id too large", "\x04", "\x04\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", "corrupt"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {

@@ -50,11 +50,8 @@ type Queue struct {
 	// Replicas lists the replicas of a replicated queue, which runs on its leader's node. It is nil
 	// for a queue that exists only on its home node.
 	Replicas []Replica
-	// Work is true if Arguments has work settings that apply. It is false if an earlier build, which
-	// ignored these arguments, declared the queue.
-	Work bool
-	// Compacts is the same for x-stream-compaction. The argument of a configured Kafka topic applies without it.
-	Compacts bool
+	// Unflagged has the flags that a decoded value needs and lacks. Package upgrade clears it.
+	Unflagged Flags
 	// DeletionMark is not 0 while a node of a cluster may propose a conditional deletion. It is from NextID.
 	DeletionMark uint64
 }
@@ -72,12 +69,11 @@ type Replica struct {
 	// SetByOperator is true if an operator has set the queue's number of replicas.
 	SetByOperator bool
 	// Leaving is true while the replica is being removed. It keeps running until its Raft group has
-	// committed the removal. Nodes of protocol 1 cannot read this field or the next.
+	// committed the removal.
 	Leaving bool
 	// Replace is true if an empty replica on the same node will replace this leaving one.
 	Replace bool
-	// Moving is true on the source of a move to the node MoveTo; see Queue.Move. Nodes of protocol 1
-	// cannot read these fields either.
+	// Moving is true on the source of a move to the node MoveTo; see Queue.Move.
 	Moving bool
 	MoveTo uint64
 }
@@ -91,8 +87,7 @@ type Node struct {
 	// StorageEpoch changes each time the node resynchronizes after data loss. 0 means that it never
 	// has.
 	StorageEpoch uint64 `json:"Life"`
-	// Tags and PlacementTag are node_tags and quorum_queue.member_placement_tag at the node's last start. Nodes
-	// before protocol 7 cannot read them.
+	// Tags and PlacementTag are node_tags and quorum_queue.member_placement_tag at the node's last start.
 	Tags         map[string]string `json:"Tags,omitempty"`
 	PlacementTag string            `json:"PlacementTag,omitempty"`
 }
@@ -262,7 +257,7 @@ func (s *State) PutExchange(e *Exchange) []Change {
 
 // changesToPut returns the changes that put d. A definition that is not persistent produces a
 // change only in a cluster.
-func (s *State) changesToPut(d definition, persistent bool) []Change {
+func (s *State) changesToPut(d Definition, persistent bool) []Change {
 	if !persistent && !s.Clustered {
 		return nil
 	}
@@ -273,7 +268,7 @@ func (s *State) changesToPut(d definition, persistent bool) []Change {
 
 // changesToDelete returns the changes that delete d. A definition that is not persistent produces a
 // change only in a cluster.
-func (s *State) changesToDelete(d definition, persistent bool) []Change {
+func (s *State) changesToDelete(d Definition, persistent bool) []Change {
 	if !persistent && !s.Clustered {
 		return nil
 	}

@@ -267,7 +267,7 @@ groups:
       - alert: LeveretLinkDown
         expr: >-
           max without (instance, state) (
-            rabbitmq_detailed_link_info{state=~"starting|failed|stopped|waiting|dormant"}
+            rabbitmq_detailed_link_info{state=~"starting|failed|stopped|waiting"}
             unless rabbitmq_detailed_link_info{type="static", state="stopped"})
         for: 5m
         labels: {severity: warning}

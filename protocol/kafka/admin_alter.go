@@ -1,12 +1,10 @@
 package kafka
 
 import (
-	"errors"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/queue/topicconfig"
 )
 
@@ -80,9 +78,6 @@ func (c *conn) alterEach(all []alteration, validateOnly bool, respond func(confi
 			return err
 		}
 		err := c.session.ConfigureTopic(a.name, a.change, validateOnly)
-		if outdated, ok := errors.AsType[*broker.OutdatedNodesError](err); ok {
-			return errorf(codePolicyViolation, "cannot change the configuration of topic '%s': %v", a.name, outdated)
-		}
 		return topologyError(a.name, err)
 	}, respond)
 }

@@ -226,26 +226,6 @@ func TestFederationPage(t *testing.T) {
 	p.see("No federation links.")
 }
 
-// TestDormantShovelStarts mocks the status, because only the data of an earlier release has dormant links.
-//
-//tier:full
-func TestDormantShovelStarts(t *testing.T) {
-	n, other := startWithLinks(t)
-	n.addLinks(other)
-	p := n.openUI("#/queues")
-	p.see("orders")
-	p.mockAPI("api/shovels", 200, `[{"name":"orders-to-eu","vhost":"/","type":"dynamic","node":"idle@node",
-		"link_state":"dormant","reason":"stored by an earlier version"}]`)
-	p.navigate("#/shovels")
-	p.seeRow("Shovels", "orders-to-eu", "|Dormant|")
-	p.see("stored by an earlier version")
-	// The next request must be the restart, so the mock ends with the click.
-	p.do(chromedp.Evaluate[chromedp.Void](`addEventListener("click", () => { window.fetch = realFetch }, true)`))
-	p.click("Start")
-	p.see("Started the shovel orders-to-eu.")
-	p.seeRow("Shovels", "orders-to-eu", "Running", "|0|0|")
-}
-
 //tier:full
 func TestLinksWithPluginsDisabled(t *testing.T) {
 	n, other := startWithLinks(t)

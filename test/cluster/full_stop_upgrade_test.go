@@ -122,14 +122,14 @@ func (n *node) importDefinitions(text string) {
 	}
 }
 
-// TestUpgradeKeepsIgnoredSettingsOff upgrades a release that has stored work settings, a shovel and a schedule without
-// supporting them. None of them may take effect until it is set again.
-func TestUpgradeKeepsIgnoredSettingsOff(t *testing.T) {
+// TestUpgradeMigratesIgnoredSettings upgrades a release that has stored work settings, a shovel and a schedule without
+// supporting them. The valid settings take effect, and the shovel and the schedule wait for the operator.
+func TestUpgradeMigratesIgnoredSettings(t *testing.T) {
 	testcluster.NeedProcesses(t, "a released binary")
 	nodes := startRelease(t, harness.Release2, linkConfig)
 	first := nodes[0]
 	stored := map[string]amqp.Table{
-		"valid":   {"x-queue-type": "quorum", "x-delivery-rate": 1, "x-delivery-rate-period": 3_600_000},
+		"valid":   {"x-queue-type": "quorum", "x-max-in-flight": 10},
 		"invalid": {"x-group-by": 7, "x-max-in-flight": "many"},
 		"policy":  nil,
 	}
@@ -139,7 +139,7 @@ func TestUpgradeKeepsIgnoredSettingsOff(t *testing.T) {
 	first.declareFilled("in", quorumType, 3)
 	first.declareFilled("runs", quorumType, 0)
 	first.importDefinitions(`{"policies":[{"vhost":"/","name":"old","pattern":"^policy$","apply-to":"queues","priority":0,
-			"definition":{"delivery-rate":1,"delivery-rate-period":3600000}}],
+			"definition":{"max-in-flight":10}}],
 		"parameters":[{"vhost":"/","component":"schedule","name":"runs","value":` + everySecond("runs", "") + `},
 			{"vhost":"/","component":"shovel","name":"move",
 			"value":{"src-uri":"amqp://","src-queue":"in","dest-uri":"amqp://","dest-queue":"out"}}]}`)
@@ -148,16 +148,18 @@ func TestUpgradeKeepsIgnoredSettingsOff(t *testing.T) {
 	}
 
 	upgradeWithFullStop(nodes)
-	expectText(t, first.Output(), "queue argument has no effect", "policy key has no effect")
+	for _, queue := range []string{"valid", "policy"} {
+		first.awaitResponse(":15672/api/queues/%2f/"+queue, `"max_in_flight":10`)
+	}
 	for queue, arguments := range stored {
 		nodes[1].open().Declare(queue, true, arguments)
 		consumeRange(nodes[1], queue, 5)
 	}
-	first.awaitLinks("dormant", "move")
+	first.awaitLinks("paused", "move")
 	if ready, _ := first.open().Ready("in"); ready != 3 {
-		t.Fatalf("the dormant shovel has left %d of 3 messages", ready)
+		t.Fatalf("the paused shovel has left %d of 3 messages", ready)
 	}
-	first.runCtl("restart_shovel move")
+	first.runCtl("resume_shovel move")
 	first.awaitLinks("running", "move")
 	consumeRange(first, "out", 3)
 	first.awaitResponse(schedulesPath+"runs", `"state":"invalid"`, "set it again")

@@ -157,9 +157,9 @@ const (
 	upstreamFQ = `{"uri": "amqp://", "queue": "fq.in"}`
 )
 
-// TestImportedLinksStayDormant imports links with the releases that cannot run them. After the upgrade they must
-// stay dormant, even though each start imports the same file again, until they are set or restarted.
-func TestImportedLinksStayDormant(t *testing.T) {
+// TestImportedLinksArePaused imports links with the releases that cannot run them. After the upgrade they must
+// connect to nothing, even though each start imports the same file again, until they are resumed.
+func TestImportedLinksArePaused(t *testing.T) {
 	t.Parallel()
 	for _, release := range []string{harness.Release1, harness.Release2} {
 		t.Run(release, func(t *testing.T) {
@@ -172,32 +172,32 @@ func TestImportedLinksStayDormant(t *testing.T) {
 			b.UseBinary("")
 			for range 2 {
 				b.Restart()
-				b.awaitLinks("dormant", "one", "two", "fq", "fx")
+				b.awaitLinks("paused", "one", "two", "fq", "fx")
 			}
 			c := client.Open(t, b.URL())
 			federated := c.Deliveries("fq.out", true) // a running link would now have demand
-			b.setParameter("shovel", "one", shovelOne)
+			resume := func(link string) { b.call(http.MethodPut, "leveret/links/"+link+"/resume", "") }
+			resume("shovel/%2f/one")
 			b.expectNext("one.out", "a", "b")
 			for _, queue := range sources[1:] {
 				if q := c.Declare(queue, true, nil); q.Messages != 2 || q.Consumers != 0 {
-					t.Errorf("the source of a dormant link is %+v, want 2 messages and no consumer", q)
+					t.Errorf("the source of a paused link is %+v, want 2 messages and no consumer", q)
 				}
 			}
 			if bindings := string(b.call(http.MethodGet, "exchanges/%2f/fx.in/bindings/source", "")); strings.Contains(bindings, "federation") {
-				t.Errorf("a dormant link has made the bindings %s", bindings)
+				t.Errorf("a paused link has made the bindings %s", bindings)
 			}
-			if got := strings.Count(b.Output(), "link is dormant"); got != 8 {
-				t.Errorf("two starts have logged %d dormant links, want 8", got)
+			if got := strings.Count(b.Output(), "paused a link"); got != 4 {
+				t.Errorf("two starts have logged %d paused links, want 4", got)
 			}
 
-			b.call(http.MethodDelete, "shovels/vhost/%2f/two/restart", "")
+			resume("shovel/%2f/two")
 			b.expectNext("two.out", "a", "b")
-			b.setParameter("federation-upstream", "fq", upstreamFQ)
+			resume("federation-upstream/%2f/fq")
 			if got := client.Bodies(client.Take(t, federated, 2)); got != "a b" {
 				t.Errorf("the federated queue delivered %s, want a b", got)
 			}
-			fx := b.links()["fx"]
-			b.call(http.MethodDelete, "federation-links/vhost/%2f/"+fx.ID+"/"+b.links()["one"].Node+"/restart", "")
+			resume("federation-upstream/%2f/fx")
 			b.awaitLinks("running", "fx")
 
 			b.Restart()

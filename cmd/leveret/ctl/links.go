@@ -25,7 +25,7 @@ func linkCommands() []command {
 		},
 		{
 			use:     "restart_shovel NAME",
-			short:   "Restart a dynamic shovel, or start a dormant one",
+			short:   "Restart a dynamic shovel",
 			example: "restart_shovel --vhost shop orders",
 			minArgs: 1, maxArgs: 1, do: restartShovel,
 		},
@@ -47,7 +47,7 @@ func linkCommands() []command {
 		},
 		{
 			use:     "restart_federation_link ID",
-			short:   "Restart a federation link, or start the dormant links of its upstream",
+			short:   "Restart a federation link",
 			long:    "federation_status shows the ID of each link.",
 			example: "restart_federation_link 912d620a",
 			minArgs: 1, maxArgs: 1, do: restartFederationLink,

@@ -384,7 +384,6 @@ export const findingTexts = {
 	link_stopped: linkText('Link stopped'),
 	link_waiting: linkText('Link not running'),
 	links_suspended: linkText('Links suspended'),
-	link_dormant: linkText('Link dormant'),
 	link_paused: linkText('Link paused'),
 	federation_policy: { ...linkText('Policy federates nothing'), action: 'View policies' },
 	schedule_ambiguous: { ...archiveText('Schedule ambiguous'), action: 'View schedules' },

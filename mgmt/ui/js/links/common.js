@@ -18,7 +18,6 @@ const stateBadges = /** @type {Record<string, [string, string]>} */ ({
 	stopped: ['bad', 'Stopped'],
 	waiting: ['warn', 'Waiting'],
 	paused: ['note', 'Paused'],
-	dormant: ['idle', 'Dormant'],
 })
 
 /**

@@ -32,7 +32,7 @@ export const badgeOf = s =>
 const stateCell = (/** @type {Status} */ s) => [
 	badgeOf(s),
 	// The API names the responding node for a link that no node runs.
-	s.link_state !== 'dormant' && s.link_state !== 'waiting' && s.node,
+	s.link_state !== 'waiting' && s.node,
 ]
 
 /** @returns {LinkRow['cells']} */
@@ -55,19 +55,13 @@ const countCells = (/** @type {Status} */ s) => [
  * @param {() => void} onChange
  */
 function stateParts(s, restartPath, description, onChange) {
-	const restart = (/** @type {string} */ message) => () =>
-		runAction(() => request('DELETE', restartPath()), message).then(onChange)
-	const isDormant = s.link_state === 'dormant'
-	const started = s.upstream === undefined ? description : `all links of the upstream ${s.upstream}`
 	return {
 		note: s.reason,
 		isError: badgeOf(s)[0] === 'bad',
-		button: isDormant && isPolicymaker() && { text: 'Start', onClick: restart(`Started ${started}.`) },
 		restartItem: !!s.link_state &&
-			!s.paused &&
-			!isDormant && {
+			!s.paused && {
 				text: 'Restart',
-				onSelect: restart(`Restarted ${description}.`),
+				onSelect: () => runAction(() => request('DELETE', restartPath()), `Restarted ${description}.`).then(onChange),
 				disabled: s.link_state === 'waiting' ? 'No node can run the link now.' : undefined,
 			},
 	}

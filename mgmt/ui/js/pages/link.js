@@ -147,7 +147,7 @@ export default async function page(main, { args, signal }) {
 		const { definition, statuses } = data
 		const parts = isShovel && !isStatic && statuses.length > 0 && shovelStateParts(statuses[0], refresh)
 		return [
-			parts && (parts.button ? { text: parts.button.text, onSelect: parts.button.onClick } : parts.restartItem),
+			parts?.restartItem,
 			mayChange && !isShovel && { text: 'Add policy…', onSelect: () => showFederationPolicyDialog(id, refresh) },
 			!!definition?.user &&
 				isAdmin() && {
@@ -222,8 +222,7 @@ export default async function page(main, { args, signal }) {
 			[
 				noun,
 				isStatic && 'read-only, defined in the configuration',
-				isShovel && statuses.length === 1 && !['dormant', 'waiting'].includes(worst.link_state) &&
-					`on ${worst.node}`,
+				isShovel && statuses.length === 1 && worst.link_state !== 'waiting' && `on ${worst.node}`,
 				!isShovel && worst && pluralize(statuses.length, 'link'),
 				definition?.user && `runs with the permissions of ${definition.user}`,
 			]
