@@ -19,40 +19,39 @@ var resumeArchiveCommand = command{
 		"again. The objects that only the other copies know stay in the bucket, and the log has the attach_archive " +
 		"command that reads them. On a terminal the command asks for confirmation, unless you pass --yes.",
 	example: "resume_archive --yes",
-	do:      resumeArchive,
-	flags: func(f *pflag.FlagSet) {
-		f.BoolP("yes", "y", false, "do not ask for confirmation")
-		f.Bool("delete-unknown", false, "delete the objects that only other copies know, with their messages")
-	},
+	flags:   resumeArchive,
+	yes:     promptHelp,
 }
 
-func resumeArchive(r *run) error {
-	r.banner("Resuming the archive on node %s ...", r.nodeName())
-	nodes, err := r.list("leveret/archive")
-	if err != nil {
-		return err
-	}
-	if !slices.ContainsFunc(nodes, func(n Table) bool { return n.get("read_only") == true }) {
-		r.printResult("The archive is not read-only; nothing was changed")
+func resumeArchive(f *pflag.FlagSet) action {
+	deleteUnknown := f.Bool("delete-unknown", false, "delete the objects that only other copies know, with their messages")
+	return func(r *run) error {
+		r.banner("Resuming the archive on node %s ...", r.nodeName())
+		nodes, err := r.list("leveret/archive")
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(nodes, func(n Table) bool { return n.get("read_only") == true }) {
+			r.printResult("The archive is not read-only; nothing was changed")
+			return nil
+		}
+		if *deleteUnknown {
+			fmt.Fprintln(r.errOut, "Warning: resume_archive deletes the archived messages that other copies of this node "+
+				"or cluster have uploaded, such as the original since its backup. No other copy may ever run again.")
+		} else {
+			fmt.Fprintln(r.errOut, "Warning: after resume_archive, retention deletes objects that other copies of this "+
+				"node or cluster also use. No other copy may ever run again.")
+		}
+		if err := r.askToContinue(); err != nil {
+			return err
+		}
+		where := fmt.Sprintf("leveret/archive/resume?delete_unknown=%t", *deleteUnknown)
+		if _, err := r.call(http.MethodPost, where, nil); err != nil {
+			return err
+		}
+		r.printResult("The archive has resumed")
 		return nil
 	}
-	deleteUnknown, _ := r.cmd.Flags().GetBool("delete-unknown")
-	if deleteUnknown {
-		fmt.Fprintln(r.errOut, "Warning: resume_archive deletes the archived messages that other copies of this node "+
-			"or cluster have uploaded, such as the original since its backup. No other copy may ever run again.")
-	} else {
-		fmt.Fprintln(r.errOut, "Warning: after resume_archive, retention deletes objects that other copies of this "+
-			"node or cluster also use. No other copy may ever run again.")
-	}
-	if err := r.askToContinue(); err != nil {
-		return err
-	}
-	where := fmt.Sprintf("leveret/archive/resume?delete_unknown=%t", deleteUnknown)
-	if _, err := r.call(http.MethodPost, where, nil); err != nil {
-		return err
-	}
-	r.printResult("The archive has resumed")
-	return nil
 }
 
 var flushExportCommand = command{
@@ -61,7 +60,7 @@ var flushExportCommand = command{
 	long: "Run this command before you delete an exported stream. It fails if the object store does, and you can " +
 		"repeat it.",
 	example: "flush_export events",
-	minArgs: 1, maxArgs: 1, do: flushExport,
+	do:      flushExport,
 }
 
 func flushExport(r *run) error {

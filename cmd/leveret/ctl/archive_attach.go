@@ -19,7 +19,7 @@ var listArchivesCommand = command{
 		"shows a sample of its first message instead. used_by names the streams of this cluster only. " +
 		"--formatter json shows all fields.",
 	example: "list_archives cold",
-	minArgs: 1, maxArgs: 1, do: listArchives,
+	do:      listArchives,
 }
 
 func listArchives(r *run) error {
@@ -85,13 +85,7 @@ var attachArchiveCommand = command{
 		"have had a message. It verifies every object, and changes none. If you interrupt it, the job continues, and " +
 		"the same command waits for it or resumes it. --timeout limits each request and the wait for a leader.",
 	example: "attach_archive cold 5f0c1e6a9b2d4c7e8a3f1b6d0e9c2a47 events",
-	minArgs: 3, maxArgs: 3, do: attachArchive,
-	flags: func(f *pflag.FlagSet) {
-		f.Uint64("from-offset", 0, "the first offset to attach (default: the oldest)")
-		f.Uint64("to-offset", 0, "the last offset to attach, with the rest of its batch (default: the newest)")
-		f.Uint64("until-epoch", 0, "ignore the objects of later epochs, if two copies of the stream have written")
-		f.Bool("dry-run", false, "verify the archive, but declare and attach nothing")
-	},
+	flags:   attachArchive,
 }
 
 const attachCaveats = "Note: messages that were never uploaded, consumer offsets and producer sequences are not " +
@@ -99,33 +93,37 @@ const attachCaveats = "Note: messages that were never uploaded, consumer offsets
 	"not copied: if the original stream still exists, its retention removes them, as does its deletion in another " +
 	"cluster."
 
-func attachArchive(r *run) error {
-	flags := r.cmd.Flags()
-	dryRun, _ := flags.GetBool("dry-run")
-	body := Table{{"store", r.args[0]}, {"id", r.args[1]}, {"dry_run", dryRun}}
-	for _, name := range []string{"from-offset", "to-offset", "until-epoch"} {
-		if f := flags.Lookup(name); f.Changed {
-			body = append(body, Pair{strings.ReplaceAll(name, "-", "_"), f.Value.String()})
+func attachArchive(f *pflag.FlagSet) action {
+	f.Uint64("from-offset", 0, "the first offset to attach (default: the oldest)")
+	f.Uint64("to-offset", 0, "the last offset to attach, with the rest of its batch (default: the newest)")
+	f.Uint64("until-epoch", 0, "ignore the objects of later epochs, if two copies of the stream have written")
+	dryRun := f.Bool("dry-run", false, "verify the archive, but declare and attach nothing")
+	return func(r *run) error {
+		body := Table{{"store", r.args[0]}, {"id", r.args[1]}, {"dry_run", *dryRun}}
+		for _, name := range []string{"from-offset", "to-offset", "until-epoch"} {
+			if given := f.Lookup(name); given.Changed {
+				body = append(body, Pair{strings.ReplaceAll(name, "-", "_"), given.Value.String()})
+			}
 		}
+		r.banner("Verifying archive %s for stream %s ...", r.args[1], r.args[2])
+		job, err := awaitAttach(r, body)
+		switch e, _ := err.(*api.StatusError); {
+		case api.HasStatus(err, http.StatusNotFound) && (e.Reason == "Not Found" || e.Reason == ""): // it names no cause
+			return failed(exitUnavailable, "the stream or its virtual host does not exist")
+		case err != nil:
+			return err
+		case job.text("state") == "cancelled":
+			return failed(exitUnavailable, "the job was cancelled; repeat the command to resume it")
+		case job.text("state") != "done":
+			return failed(exitData, "nothing was attached: "+job.text("error"))
+		case *dryRun:
+			r.printValue(job, "Dry run: "+offsetsOf(job)+" can be attached; nothing was changed")
+		default:
+			r.printValue(job, fmt.Sprintf("Attached %s to stream %q", offsetsOf(job), r.args[2]))
+		}
+		fmt.Fprintln(r.errOut, attachCaveats)
+		return nil
 	}
-	r.banner("Verifying archive %s for stream %s ...", r.args[1], r.args[2])
-	job, err := awaitAttach(r, body)
-	switch e, _ := err.(*api.StatusError); {
-	case api.HasStatus(err, http.StatusNotFound) && (e.Reason == "Not Found" || e.Reason == ""): // it names no cause
-		return failed(exitUnavailable, "the stream or its virtual host does not exist")
-	case err != nil:
-		return err
-	case job.text("state") == "cancelled":
-		return failed(exitUnavailable, "the job was cancelled; repeat the command to resume it")
-	case job.text("state") != "done":
-		return failed(exitData, "nothing was attached: "+job.text("error"))
-	case dryRun:
-		r.printValue(job, "Dry run: "+offsetsOf(job)+" can be attached; nothing was changed")
-	default:
-		r.printValue(job, fmt.Sprintf("Attached %s to stream %q", offsetsOf(job), r.args[2]))
-	}
-	fmt.Fprintln(r.errOut, attachCaveats)
-	return nil
 }
 
 // awaitAttach starts the job and prints its progress until it has ended. It starts the job again after a failover.

@@ -24,7 +24,7 @@ func backupCommands() []command {
 				"of enabled plugins. The file is readable only by its " +
 				"owner, and appears under its name only when it is complete.",
 			example: "backup /backups/leveret.backup",
-			minArgs: 1, maxArgs: 1, do: backUpNode,
+			do:      backUpNode,
 		},
 		{
 			use:   "restore FILE|-",
@@ -32,7 +32,7 @@ func backupCommands() []command {
 			long: "--data-dir must name a new or empty directory. No node has to be running. Pass - to read " +
 				"the backup from standard input.",
 			example: "restore /backups/leveret.backup --data-dir /var/lib/leveret",
-			minArgs: 1, maxArgs: 1, do: restore,
+			do:      restore,
 		},
 		backupClusterCommand, restoreClusterCommand, listBackupsCommand,
 		resumeArchiveCommand,

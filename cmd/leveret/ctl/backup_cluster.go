@@ -22,52 +22,50 @@ var backupClusterCommand = command{
 		"definitions and messages, but neither the configuration nor archived messages. The file is readable only by " +
 		"its owner, and appears under its name only when it is complete.",
 	example: "backup_cluster /backups/cluster.tar",
-	maxArgs: 1, do: backUpCluster,
-	flags: func(f *pflag.FlagSet) {
-		f.String("store", "", "upload to the object store `NAME` of the keys archive.NAME.*")
-		f.StringArray("recipient", nil, "encrypt to this public `KEY` of age; can be repeated")
-		f.Bool("unencrypted", false, "allow --store without --recipient")
-	},
+	flags:   backUpCluster,
 }
 
-// fileOrStore returns the place of a backup. Exactly one of the results is not empty.
-func (r *run) fileOrStore() (file, store string, err error) {
-	if store, _ = r.cmd.Flags().GetString("store"); len(r.args) > 0 {
+// fileOrStore returns the file of a backup. It fails unless exactly one of that and store is given.
+func (r *run) fileOrStore(store string) (file string, err error) {
+	if len(r.args) > 0 {
 		file = r.args[0]
 	}
 	if (file == "") == (store == "") {
 		err = r.command.argumentError(r.tool, r.args, "Pass either a file, - or --store NAME.")
 	}
-	return file, store, err
+	return file, err
 }
 
-func backUpCluster(r *run) error {
-	file, store, err := r.fileOrStore()
-	if err != nil {
+func backUpCluster(f *pflag.FlagSet) action {
+	var request backup.Request
+	f.StringVar(&request.Store, "store", "", "upload to the object store `NAME` of the keys archive.NAME.*")
+	f.StringArrayVar(&request.Recipients, "recipient", nil, "encrypt to this public `KEY` of age; can be repeated")
+	f.BoolVar(&request.Unencrypted, "unencrypted", false, "allow --store without --recipient")
+	return func(r *run) error {
+		file, err := r.fileOrStore(request.Store)
+		if err != nil {
+			return err
+		}
+		if f.Changed("recipient") && len(request.Recipients) == 0 { // as from an unset shell variable
+			return r.badArgument("--recipient cannot be an empty string")
+		}
+		if file != "-" {
+			r.banner("Backing up the cluster of node %s ...", r.nodeName())
+		}
+		r.api.HTTP.Timeout = 0 // the nodes end a backup that makes no progress
+		if request.Store != "" {
+			return r.uploadBackup(request)
+		}
+		var size int64
+		err = r.saveBackup(file, func(w io.Writer) (err error) {
+			size, err = r.downloadBackup(request, w)
+			return err
+		})
+		if err == nil && file != "-" {
+			r.printOutcome(Table{{"file", file}, {"bytes", size}}, "The backup %q is complete (%s)", file, megabytes(size))
+		}
 		return err
 	}
-	request := backup.Request{Store: store}
-	request.Recipients, _ = r.cmd.Flags().GetStringArray("recipient")
-	request.Unencrypted, _ = r.cmd.Flags().GetBool("unencrypted")
-	if r.cmd.Flags().Changed("recipient") && len(request.Recipients) == 0 { // as from an unset shell variable
-		return r.badArgument("--recipient cannot be an empty string")
-	}
-	if file != "-" {
-		r.banner("Backing up the cluster of node %s ...", r.nodeName())
-	}
-	r.api.HTTP.Timeout = 0 // the nodes end a backup that makes no progress
-	if store != "" {
-		return r.uploadBackup(request)
-	}
-	var size int64
-	err = r.saveBackup(file, func(w io.Writer) (err error) {
-		size, err = r.downloadBackup(request, w)
-		return err
-	})
-	if err == nil && file != "-" {
-		r.printOutcome(Table{{"file", file}, {"bytes", size}}, "The backup %q is complete (%s)", file, megabytes(size))
-	}
-	return err
 }
 
 // printOutcome prints v as JSON, or else an informational line.

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
@@ -30,30 +32,32 @@ func (r *run) expiringListeners(within int, unit string) ([]Table, error) {
 	return tables(t.get("expired")), nil
 }
 
-func checkCertificates(r *run) error {
-	within, _ := r.cmd.Flags().GetInt("within")
-	unit, _ := r.cmd.Flags().GetString("unit")
-	r.banner("Checking certificate expiration on node %s ...", r.nodeName())
-	period := fmt.Sprintf("%d %s", within, unit)
-	if within == 1 {
-		period = strings.TrimSuffix(period, "s")
+func checkCertificates(f *pflag.FlagSet) action {
+	within := f.Int("within", 4, "length of the period to check, in --unit")
+	unit := f.String("unit", "weeks", "unit of --within: days, weeks, months or years")
+	return func(r *run) error {
+		r.banner("Checking certificate expiration on node %s ...", r.nodeName())
+		period := fmt.Sprintf("%d %s", *within, *unit)
+		if *within == 1 {
+			period = strings.TrimSuffix(period, "s")
+		}
+		all, err := r.expiringListeners(*within, *unit)
+		switch {
+		case api.HasStatus(err, http.StatusBadRequest):
+			return r.command.argumentError(r.tool, r.args, err.Error())
+		case err != nil:
+			return err
+		case len(all) == 0:
+			r.printPassed("No certificates are expiring within " + period + ".")
+			return nil
+		}
+		text := ""
+		for _, l := range all {
+			text += fmt.Sprintf("\n%s on port %v: %s", l.text("protocol"), l.get("port"), l.text("certfile_expires_on"))
+		}
+		text = "Some certificates expire within " + period + ":" + text
+		return r.checkFailed(failed(exitUnavailable, text), Pair{"expired", list(all)}, Pair{"message", text})
 	}
-	all, err := r.expiringListeners(within, unit)
-	switch {
-	case api.HasStatus(err, http.StatusBadRequest):
-		return r.command.argumentError(r.tool, r.args, err.Error())
-	case err != nil:
-		return err
-	case len(all) == 0:
-		r.printPassed("No certificates are expiring within " + period + ".")
-		return nil
-	}
-	text := ""
-	for _, l := range all {
-		text += fmt.Sprintf("\n%s on port %v: %s", l.text("protocol"), l.get("port"), l.text("certfile_expires_on"))
-	}
-	text = "Some certificates expire within " + period + ":" + text
-	return r.checkFailed(failed(exitUnavailable, text), Pair{"expired", list(all)}, Pair{"message", text})
 }
 
 // tlsVersions prints the valid values of ssl_options.versions.

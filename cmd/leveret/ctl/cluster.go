@@ -32,7 +32,7 @@ func clusterCommands() []command {
 			long: "From a COUNT of 3, it also waits for new replicas, except with --uri.\n\n" +
 				"The default timeout of this command is 300 seconds.",
 			example: "await_online_nodes 3",
-			minArgs: 1, maxArgs: 1, do: awaitNodes,
+			do:      awaitNodes,
 		},
 		{
 			use:   "join_cluster NODE",
@@ -42,16 +42,16 @@ func clusterCommands() []command {
 				"restarts its broker once to become the first node of the cluster. If NODE uses neither " +
 				"port 25672 nor this node's inter-node port, write NODE:PORT.",
 			example: "join_cluster rabbit@host1",
-			minArgs: 1, maxArgs: 1, do: joinCluster,
-			flags: func(f *pflag.FlagSet) {
+			flags: func(f *pflag.FlagSet) action {
 				f.Bool("ram", false, "no effect: every node stores the definitions on disk")
 				f.Bool("disc", false, "no effect: every node stores the definitions on disk")
+				return joinCluster
 			},
 		},
 		{
-			use:     "update_cluster_nodes NODE",
-			short:   "No effect: nodes discover address changes automatically",
-			minArgs: 1, maxArgs: 1, do: updateNodes,
+			use:   "update_cluster_nodes NODE",
+			short: "No effect: nodes discover address changes automatically",
+			do:    updateNodes,
 		},
 		{
 			use:   "forget_cluster_node NODE",
@@ -59,21 +59,18 @@ func clusterCommands() []command {
 			long: "Run this command on a running node. It lists the affected queues on standard error " +
 				"first, and asks for confirmation on a terminal.",
 			example: "forget_cluster_node rabbit@host3",
-			minArgs: 1, maxArgs: 1, do: forgetNode,
-			flags: func(f *pflag.FlagSet) {
-				f.Bool("offline", false, "not supported: only a running node can remove another node")
-				yesFlag(f)
-			},
+			flags:   forgetNode,
+			yes:     queuePromptHelp,
 		},
 		{
-			use:     "change_cluster_node_type disc|ram",
-			short:   "No effect: every node is a disc node, and ram is refused",
-			minArgs: 1, maxArgs: 1, do: changeNodeType,
+			use:   "change_cluster_node_type disc|ram",
+			short: "No effect: every node is a disc node, and ram is refused",
+			do:    changeNodeType,
 		},
 		{
-			use:     "rename_cluster_node OLD NEW [OLD NEW ...]",
-			short:   "No effect: set node_name instead; only a node without other cluster members can be renamed",
-			minArgs: 2, maxArgs: unlimitedArgs, do: renameNode,
+			use:   "rename_cluster_node OLD NEW [OLD NEW ...]",
+			short: "No effect: set node_name instead; only a node without other cluster members can be renamed",
+			do:    renameNode,
 		},
 		{
 			use: "force_boot",
@@ -84,23 +81,18 @@ func clusterCommands() []command {
 				"Schedules and links to other brokers then wait for resume_links. " +
 				"A stream replica that was catching up can then show records of aborted Kafka transactions.",
 			example: "force_boot --data-dir /var/lib/leveret",
-			do:      forceBoot,
-			flags: func(f *pflag.FlagSet) {
-				f.Bool("alone", false,
-					"continue as a single-node cluster, because all other nodes are permanently lost; "+
-						"deletes the queues that have no copy on this node")
-				yesFlag(f)
-			},
+			flags:   forceBoot,
+			yes:     queuePromptHelp,
 		},
 		{
-			use:     "sync_queue QUEUE",
-			short:   "Wait until all mirrors of a classic queue are in sync; they synchronize automatically",
-			minArgs: 1, maxArgs: 1, do: syncQueue,
+			use:   "sync_queue QUEUE",
+			short: "Wait until all mirrors of a classic queue are in sync; they synchronize automatically",
+			do:    syncQueue,
 		},
 		{
-			use:     "cancel_sync_queue QUEUE",
-			short:   "No effect: mirror synchronization cannot be cancelled",
-			minArgs: 1, maxArgs: 1, do: cancelSyncQueue,
+			use:   "cancel_sync_queue QUEUE",
+			short: "No effect: mirror synchronization cannot be cancelled",
+			do:    cancelSyncQueue,
 		},
 	}
 }
@@ -223,26 +215,29 @@ func joinCluster(r *run) error {
 // updateNodes changes nothing, because a node announces a new address to its peers itself.
 func updateNodes(r *run) error { return r.requireBrokerStopped() }
 
-func forgetNode(r *run) error {
-	if offline, _ := r.cmd.Flags().GetBool("offline"); offline {
-		if err := r.requireProcessDown(); err != nil {
+func forgetNode(f *pflag.FlagSet) action {
+	offline := f.Bool("offline", false, "not supported: only a running node can remove another node")
+	return func(r *run) error {
+		if *offline {
+			if err := r.requireProcessDown(); err != nil {
+				return err
+			}
+			return failed(exitUnavailable,
+				"a stopped node cannot remove another node; run this command on a running node, without --offline")
+		}
+		if _, err := r.fetchName(); err != nil && !isBrokerStopped(err) {
 			return err
 		}
-		return failed(exitUnavailable,
-			"a stopped node cannot remove another node; run this command on a running node, without --offline")
+		r.banner("Removing node %s from the cluster", r.args[0])
+		if nodes, err := r.nodes(); err == nil && len(nodes) == 1 && r.args[0] == r.name {
+			return failed(exitUnavailable, "Error: "+r.name+" is the only node and cannot be removed.")
+		}
+		if err := r.confirmForget(r.args[0]); err != nil {
+			return err
+		}
+		_, err := r.control(http.MethodPost, "forget", Table{{"node", r.args[0]}})
+		return r.withNonMemberHint(err, api.ReasonNotMember, r.args[0])
 	}
-	if _, err := r.fetchName(); err != nil && !isBrokerStopped(err) {
-		return err
-	}
-	r.banner("Removing node %s from the cluster", r.args[0])
-	if nodes, err := r.nodes(); err == nil && len(nodes) == 1 && r.args[0] == r.name {
-		return failed(exitUnavailable, "Error: "+r.name+" is the only node and cannot be removed.")
-	}
-	if err := r.confirmForget(r.args[0]); err != nil {
-		return err
-	}
-	_, err := r.control(http.MethodPost, "forget", Table{{"node", r.args[0]}})
-	return r.withNonMemberHint(err, api.ReasonNotMember, r.args[0])
 }
 
 // nonMemberHint returns a message that lists the cluster's members if node is not one of them. It
@@ -314,33 +309,38 @@ func renameNode(r *run) error {
 
 // forceBoot makes a node start after all nodes were restored to older data. A standalone node never
 // waits, so it does not need this.
-func forceBoot(r *run) error {
-	if r.remote != nil {
-		return r.needsLocalNode()
+func forceBoot(f *pflag.FlagSet) action {
+	alone := f.Bool("alone", false,
+		"continue as a single-node cluster, because all other nodes are permanently lost; "+
+			"deletes the queues that have no copy on this node")
+	return func(r *run) error {
+		if r.remote != nil {
+			return r.needsLocalNode()
+		}
+		_, err := r.fetchName()
+		var unreachable *unreachableError
+		if !isBrokerStopped(err) && !errors.As(err, &unreachable) {
+			return cmp.Or[error](err, &api.StatusError{Reason: api.ReasonRunning})
+		}
+		if err := rootfile.Renounce(); err != nil {
+			return err
+		}
+		dir := filepath.Dir(r.location.Socket)
+		if _, err := os.Stat(filepath.Join(dir, "meta.db")); errors.Is(err, fs.ErrNotExist) {
+			fmt.Fprintf(r.errOut, "Warning: force_boot has no effect, because %s holds no node data; check --data-dir\n",
+				dir)
+			return nil
+		}
+		if !*alone {
+			return server.ForceStart(dir)
+		}
+		losses, err := server.ForceStartAloneLosses(dir)
+		if err := r.confirmLosses("the next start deletes these queues, which have no copy on this node", losses,
+			err); err != nil {
+			return err
+		}
+		return server.ForceStartAlone(dir)
 	}
-	_, err := r.fetchName()
-	var unreachable *unreachableError
-	if !isBrokerStopped(err) && !errors.As(err, &unreachable) {
-		return cmp.Or[error](err, &api.StatusError{Reason: api.ReasonRunning})
-	}
-	if err := rootfile.Renounce(); err != nil {
-		return err
-	}
-	dir := filepath.Dir(r.location.Socket)
-	if _, err := os.Stat(filepath.Join(dir, "meta.db")); errors.Is(err, fs.ErrNotExist) {
-		fmt.Fprintf(r.errOut, "Warning: force_boot has no effect, because %s holds no node data; check --data-dir\n",
-			dir)
-		return nil
-	}
-	if alone, _ := r.cmd.Flags().GetBool("alone"); !alone {
-		return server.ForceStart(dir)
-	}
-	losses, err := server.ForceStartAloneLosses(dir)
-	if err := r.confirmLosses("the next start deletes these queues, which have no copy on this node", losses,
-		err); err != nil {
-		return err
-	}
-	return server.ForceStartAlone(dir)
 }
 
 // mirrorStatus returns a queue's type, its mirrors and which of them are in sync.

@@ -1,7 +1,9 @@
 package ctl
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -11,16 +13,39 @@ import (
 
 // command is a subcommand of a tool, such as list_queues.
 type command struct {
-	use, short       string // use is the name followed by the arguments; short is the summary
-	minArgs, maxArgs int    // number of positional arguments
-	long             string // details for --help, printed after short; optional
-	example          string // a command line without the tool's name; optional
-	flags            func(*pflag.FlagSet)
-	do               func(*run) error
+	use, short string // use is the name followed by the arguments, which argCount reads; short is the summary
+	accepts    string // the arguments, if the command accepts others than use shows; optional
+	long       string // details for --help, printed after short; optional
+	example    string // a command line without the tool's name; optional
+	yes        string // the help of --yes, for a command that calls askToContinue
+
+	// A command has do or, if it has flags of its own, flags. That function declares them, and returns the action that
+	// reads their variables.
+	do    action
+	flags func(*pflag.FlagSet) action
 }
 
-// unlimitedArgs is maxArgs for a command that takes any number of arguments.
-const unlimitedArgs = 1 << 16
+// action runs a command.
+type action func(*run) error
+
+// argCount returns how many arguments the command takes. Those in brackets are optional, and ... repeats one.
+func (k *command) argCount() (least, most int) {
+	words := strings.Fields(cmp.Or(k.accepts, strings.TrimPrefix(k.use, k.name())))
+	optional := false
+	for _, word := range words {
+		optional = optional || word[0] == '['
+		switch {
+		case strings.HasPrefix(word, "--"): // required flags come last
+			return least, most
+		case !optional && word != "...":
+			least++
+		}
+		if most++; strings.Contains(word, "...") {
+			return least, math.MaxInt
+		}
+	}
+	return least, most
+}
 
 func (k *command) name() string {
 	name, _, _ := strings.Cut(k.use, " ")
@@ -101,23 +126,23 @@ const programKey = "program"
 func (t *tool) cobra(find func(bool) NodeLocation) *cobra.Command {
 	s := &settings{find: find}
 	t.settings = s
+	var showVersion bool
 	top := &cobra.Command{
 		Use: t.name + " COMMAND", Short: t.short, Long: longHelp(t.short, toolHelp),
 		Example: t.formatExample(t.example), Annotations: map[string]string{programKey: t.program},
 		SilenceErrors: true, SilenceUsage: true, Args: cobra.ArbitraryArgs,
 		RunE: func(c *cobra.Command, words []string) error {
-			version, _ := c.Flags().GetBool("version")
 			switch {
 			case len(words) > 0:
 				return t.unknownCommand(c, words[0])
-			case version:
-				return versionCommand.run(&run{settings: *s, cmd: c, tool: t})
+			case showVersion:
+				return versionCommand.run(&run{settings: *s, cmd: c, tool: t}, versionCommand.do)
 			}
 			return c.Help()
 		},
 	}
 	s.flags(top.PersistentFlags())
-	top.Flags().BoolP("version", "V", false, "print the version, like the version command")
+	top.Flags().BoolVarP(&showVersion, "version", "V", false, "print the version, like the version command")
 	top.SetFlagErrorFunc(func(_ *cobra.Command, err error) error {
 		return &Exit{exitUsage, "Error (argument validation): " + err.Error()}
 	})
@@ -169,28 +194,37 @@ func (t *tool) findInOtherTools(c *cobra.Command, name string) (all []string) {
 }
 
 func (k *command) cobra(t *tool, s *settings) *cobra.Command {
+	do := k.do
 	c := &cobra.Command{
 		Use: k.use, Short: k.short, Long: longHelp(k.short, k.long), Example: t.formatExample(k.example),
 		SilenceErrors: true, SilenceUsage: true,
 		Args: func(_ *cobra.Command, words []string) error { return k.checkArgCount(t, words) },
 		RunE: func(c *cobra.Command, words []string) error {
-			return k.run(&run{settings: *s, cmd: c, tool: t, args: words})
+			return k.run(&run{settings: *s, cmd: c, tool: t, args: words}, do)
 		},
 	}
 	if k.flags != nil {
-		k.flags(c.Flags())
+		do = k.flags(c.Flags())
+	}
+	if k.yes != "" {
+		c.Flags().BoolVarP(&s.yes, "yes", "y", false, k.yes)
 	}
 	return c
 }
 
 func (k *command) checkArgCount(t *tool, words []string) error {
-	switch {
-	case len(words) < k.minArgs:
+	switch least, most := k.argCount(); {
+	case len(words) < least:
 		return k.argumentError(t, words, "not enough arguments.")
-	case len(words) > k.maxArgs:
+	case len(words) > most:
 		return k.argumentError(t, words, "too many arguments.")
 	}
 	return nil
+}
+
+// given returns the members of a request whose flags the user has set. A flag has its member's name, with hyphens.
+func given(f *pflag.FlagSet, members Table) Table {
+	return slices.DeleteFunc(members, func(p Pair) bool { return !f.Changed(strings.ReplaceAll(p.Name, "_", "-")) })
 }
 
 // argumentError returns the error for invalid arguments.
@@ -215,30 +249,32 @@ func (k *command) usageError(t *tool, words []string, message string) error {
 }
 
 var helpCommand = command{
-	use:     "help [COMMAND]",
-	short:   "List the commands, or show the help for COMMAND",
-	maxArgs: 1, do: help,
-	flags: func(f *pflag.FlagSet) { f.Bool("list-commands", false, "print only the command names") },
+	use:   "help [COMMAND]",
+	short: "List the commands, or show the help for COMMAND",
+	flags: help,
 }
 
 // help prints the help of the tool or of one command.
-func help(r *run) error {
-	top := r.cmd.Parent()
-	if names, _ := r.cmd.Flags().GetBool("list-commands"); names {
+func help(f *pflag.FlagSet) action {
+	names := f.Bool("list-commands", false, "print only the command names")
+	return func(r *run) error {
+		top := r.cmd.Parent()
+		if *names {
+			for _, c := range top.Commands() {
+				fmt.Fprintln(r.out, c.Name())
+			}
+			return nil
+		}
+		if len(r.args) == 0 {
+			return top.Help()
+		}
 		for _, c := range top.Commands() {
-			fmt.Fprintln(r.out, c.Name())
+			if c.Name() == r.args[0] {
+				return c.Help()
+			}
 		}
-		return nil
+		return r.tool.unknownCommand(top, r.args[0])
 	}
-	if len(r.args) == 0 {
-		return top.Help()
-	}
-	for _, c := range top.Commands() {
-		if c.Name() == r.args[0] {
-			return c.Help()
-		}
-	}
-	return r.tool.unknownCommand(top, r.args[0])
 }
 
 // toolHelp is the part of the help that all tools share.

@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/pflag"
 	tty "golang.org/x/term"
 
 	"github.com/leveretmq/leveret/broker"
@@ -24,14 +23,16 @@ import (
 // --quiet. They ask for confirmation only on a terminal, so scripts keep their behaviour, output
 // and exit codes.
 
-func yesFlag(f *pflag.FlagSet) {
-	f.BoolP("yes", "y", false, "do not ask for confirmation before deleting queues")
-}
+// The help texts of --yes.
+const (
+	promptHelp      = "do not ask for confirmation"
+	queuePromptHelp = promptHelp + " before deleting queues"
+)
 
 // confirmReset lists the queues that reset or force_reset deletes, and asks for confirmation.
 func (r *run) confirmReset() error {
 	losses, err := r.fetchLosses("reset_losses", nil)
-	if apiErr, refused := cause(err).(*api.StatusError); err != nil && (!refused || apiErr.Reason == api.ReasonRunning) {
+	if e, refused := cause(err).(*api.StatusError); err != nil && (!refused || e.Reason == api.ReasonRunning) {
 		return err // the reset would fail in the same way
 	}
 	return r.confirmLosses(r.command.name()+" deletes these queues, which have their only copy on "+r.nodeName(),
@@ -127,8 +128,7 @@ func isTerminal(stream any) bool {
 
 // isInteractive reports whether askToContinue asks.
 func (r *run) isInteractive() bool {
-	yes, _ := r.cmd.Flags().GetBool("yes")
-	return !yes && isTerminal(r.in) && isTerminal(r.errOut)
+	return !r.yes && isTerminal(r.in) && isTerminal(r.errOut)
 }
 
 // removeSeen calls remove after an operator has confirmed the removal of a number of messages. remove must add query to

@@ -16,33 +16,38 @@ import (
 )
 
 func connectionCommands() []command {
-	limited := func(f *pflag.FlagSet) {
-		f.Int("limit", 0, "maximum number of connections to close; 0 means all")
-		f.Int("per-connection-delay", 0, "milliseconds to wait after closing each connection")
-		unitflag.Integers(f, units.Milliseconds, "per-connection-delay")
-	}
 	return []command{
 		{
 			use:     "close_connection NAME REASON",
 			short:   "Close a connection",
 			long:    "NAME is the name or pid column of list_connections. The client receives REASON.",
 			example: "close_connection '10.0.0.7:51234 -> 10.0.0.1:5672' maintenance",
-			minArgs: 2, maxArgs: 2, do: closeConnection,
+			do:      closeConnection,
 		},
 		{
 			use:     "close_all_connections REASON",
 			short:   "Close all connections in a virtual host, or in all virtual hosts with --global",
 			example: "close_all_connections maintenance --vhost shop",
-			minArgs: 1, maxArgs: 1, do: closeAll,
-			flags: func(f *pflag.FlagSet) { globalFlag(f); limited(f) },
+			flags:   closeAll,
 		},
 		{
 			use:     "close_all_user_connections USER REASON",
 			short:   "Close all connections of a user",
 			example: "close_all_user_connections alice 'password changed'",
-			minArgs: 2, maxArgs: 2, do: closeAllOfUser, flags: limited,
+			flags:   closeAllOfUser,
 		},
 	}
+}
+
+// closeLimits holds the flags of the commands that close many connections.
+type closeLimits struct{ count, delayMillis int }
+
+func closeFlags(f *pflag.FlagSet) *closeLimits {
+	l := &closeLimits{}
+	f.IntVar(&l.count, "limit", 0, "maximum number of connections to close; 0 means all")
+	f.IntVar(&l.delayMillis, "per-connection-delay", 0, "milliseconds to wait after closing each connection")
+	unitflag.Integers(f, units.Milliseconds, "per-connection-delay")
+	return l
 }
 
 // close closes the named connection, and reports whether it existed.
@@ -65,23 +70,25 @@ func closeConnection(r *run) error {
 	return err
 }
 
-func closeAll(r *run) error {
-	reason := r.args[0]
-	all, incomplete, err := r.connectionsToClose()
-	if err != nil {
-		return err
+func closeAll(f *pflag.FlagSet) action {
+	global, limits := globalFlag(f), closeFlags(f)
+	return func(r *run) error {
+		reason := r.args[0]
+		all, incomplete, err := r.connectionsToClose()
+		if err != nil {
+			return err
+		}
+		if *global {
+			r.banner("Closing all connections to node %s (across all vhosts), reason: %s...", r.nodeName(), reason)
+		} else {
+			r.banner("Closing all connections in vhost %s, reason: %s...", r.vhost, reason)
+		}
+		closed, err := limits.closeWhere(r, all, reason, func(c Table) bool { return *global || c.text("vhost") == r.vhost })
+		if err == nil {
+			r.printResult(fmt.Sprintf("Closed %d connections", closed))
+		}
+		return cmp.Or(err, incomplete)
 	}
-	global, _ := r.cmd.Flags().GetBool("global")
-	if global {
-		r.banner("Closing all connections to node %s (across all vhosts), reason: %s...", r.nodeName(), reason)
-	} else {
-		r.banner("Closing all connections in vhost %s, reason: %s...", r.vhost, reason)
-	}
-	closed, err := r.closeWhere(all, reason, func(c Table) bool { return global || c.text("vhost") == r.vhost })
-	if err == nil {
-		r.printResult(fmt.Sprintf("Closed %d connections", closed))
-	}
-	return cmp.Or(err, incomplete)
 }
 
 // connectionsToClose lists the connections of the reachable nodes. incomplete names the other
@@ -95,26 +102,27 @@ func (r *run) connectionsToClose() (all []Table, incomplete, err error) {
 	return all, incomplete, err
 }
 
-func closeAllOfUser(r *run) error {
-	r.banner("Closing connections of user %s, reason: %s...", r.args[0], r.args[1])
-	all, incomplete, err := r.connectionsToClose()
-	if err != nil {
-		return err
+func closeAllOfUser(f *pflag.FlagSet) action {
+	limits := closeFlags(f)
+	return func(r *run) error {
+		r.banner("Closing connections of user %s, reason: %s...", r.args[0], r.args[1])
+		all, incomplete, err := r.connectionsToClose()
+		if err != nil {
+			return err
+		}
+		_, err = limits.closeWhere(r, all, r.args[1], func(c Table) bool { return c.text("user") == r.args[0] })
+		return cmp.Or(err, incomplete)
 	}
-	_, err = r.closeWhere(all, r.args[1], func(c Table) bool { return c.text("user") == r.args[0] })
-	return cmp.Or(err, incomplete)
 }
 
 // closeWhere closes the connections for which matches returns true, and returns how many it closed.
-func (r *run) closeWhere(all []Table, reason string, matches func(Table) bool) (closed int, err error) {
-	limit, _ := r.cmd.Flags().GetInt("limit")
-	delay, _ := r.cmd.Flags().GetInt("per-connection-delay")
+func (l *closeLimits) closeWhere(r *run, all []Table, reason string, matches func(Table) bool) (closed int, _ error) {
 	var unreachable error
 	for _, c := range all {
 		if !matches(c) {
 			continue
 		}
-		if limit > 0 && closed == limit {
+		if l.count > 0 && closed == l.count {
 			break
 		}
 		found, err := r.close(c.text("name"), reason)
@@ -125,7 +133,7 @@ func (r *run) closeWhere(all []Table, reason string, matches func(Table) bool) (
 		}
 		if found {
 			closed++
-			time.Sleep(time.Duration(max(delay, 0)) * time.Millisecond)
+			time.Sleep(time.Duration(max(l.delayMillis, 0)) * time.Millisecond)
 		}
 	}
 	return closed, unreachable

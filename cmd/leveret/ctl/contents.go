@@ -25,18 +25,13 @@ func contentCommands() []command {
 			short:   "Delete all messages from a queue, except unacknowledged ones",
 			long:    "The command also deletes scheduled, retrying and parked messages. It does not ask for confirmation.",
 			example: "purge_queue orders --vhost shop",
-			minArgs: 1, maxArgs: 1, do: purgeQueue,
+			do:      purgeQueue,
 		},
 		{
 			use:     "delete_queue QUEUE",
 			short:   "Delete a queue and its messages",
 			example: "delete_queue orders --if-empty",
-			minArgs: 1, maxArgs: 1, do: deleteQueue,
-			flags: func(f *pflag.FlagSet) {
-				f.BoolP("if-empty", "e", false, "delete the queue only if it is empty")
-				f.BoolP("if-unused", "u", false, "delete the queue only if it has no consumers")
-				f.Bool("force", false, "no effect: Leveret has no protected queues")
-			},
+			flags:   deleteQueue,
 		},
 		{
 			use:   "export_definitions FILE|-",
@@ -44,24 +39,19 @@ func contentCommands() []command {
 			long: "The file contains password hashes, so it is readable only by its owner. Messages are not " +
 				"exported; use backup for those.",
 			example: "export_definitions definitions.json",
-			minArgs: 1, maxArgs: 1, do: exportDefinitions, flags: definitionsFlags,
+			flags:   func(f *pflag.FlagSet) action { return withFormatFlag(f, exportDefinitions) },
 		},
 		{
 			use:     "import_definitions [FILE|-]",
 			short:   "Import definitions from a JSON file or standard input",
 			example: "import_definitions definitions.json",
-			maxArgs: 1, do: importDefinitions,
-			flags: func(f *pflag.FlagSet) {
-				definitionsFlags(f)
-				f.Bool("skip-if-unchanged", false,
+			flags: func(f *pflag.FlagSet) action {
+				skip := f.Bool("skip-if-unchanged", false,
 					"skip the import if the last import with this option or definitions.skip_if_unchanged had the same content")
+				return withFormatFlag(f, func(r *run) error { return importDefinitions(r, *skip) })
 			},
 		},
 	}
-}
-
-func definitionsFlags(f *pflag.FlagSet) {
-	f.String("format", "json", "file format; only json is supported")
 }
 
 const countColumns = "?columns=name,messages,messages_ready,messages_unacknowledged,messages_delayed," +
@@ -79,49 +69,52 @@ func purgeQueue(r *run) error {
 	return err
 }
 
-func deleteQueue(r *run) error {
-	empty, _ := r.cmd.Flags().GetBool("if-empty")
-	unused, _ := r.cmd.Flags().GetBool("if-unused")
-	r.banner("Deleting queue '%s' on vhost '%s' %s...", r.args[0], r.vhost, deleteCondition(empty, unused))
-	where := api.Path("queues", r.vhost, r.args[0])
-	q, err := r.object(http.MethodGet, where+countColumns+",archive", nil)
-	if err == nil {
-		r.warnIfArchived(r.args[0], q)
-		if !empty {
-			r.warnIfWaiting(r.args[0], q)
+func deleteQueue(f *pflag.FlagSet) action {
+	empty := f.BoolP("if-empty", "e", false, "delete the queue only if it is empty")
+	unused := f.BoolP("if-unused", "u", false, "delete the queue only if it has no consumers")
+	f.Bool("force", false, "no effect: Leveret has no protected queues")
+	return func(r *run) error {
+		r.banner("Deleting queue '%s' on vhost '%s' %s...", r.args[0], r.vhost, deleteCondition(*empty, *unused))
+		where := api.Path("queues", r.vhost, r.args[0])
+		q, err := r.object(http.MethodGet, where+countColumns+",archive", nil)
+		if err == nil {
+			r.warnIfArchived(r.args[0], q)
+			if !*empty {
+				r.warnIfWaiting(r.args[0], q)
+			}
+			err = r.remove(fmt.Sprintf("%s?if-empty=%t&if-unused=%t", where, *empty, *unused))
 		}
-		err = r.remove(fmt.Sprintf("%s?if-empty=%t&if-unused=%t", where, empty, unused))
-	}
-	switch {
-	case api.HasStatus(err, http.StatusNotFound):
-		return failed(exitUsage, "Queue not found")
-	case api.HasStatus(err, http.StatusBadRequest) && strings.HasSuffix(err.Error(), " not empty"):
-		return failed(exitUsage, "Queue is not empty")
-	case api.HasStatus(err, http.StatusBadRequest) && strings.HasSuffix(err.Error(), " in use"):
-		return failed(exitUsage, "Queue is in use")
-	case err != nil:
-		return err
-	}
-	if q.get("messages") == nil {
-		r.printMessage("Queue was successfully deleted. It was unavailable, so its number of messages is unknown")
+		switch {
+		case api.HasStatus(err, http.StatusNotFound):
+			return failed(exitUsage, "Queue not found")
+		case api.HasStatus(err, http.StatusBadRequest) && strings.HasSuffix(err.Error(), " not empty"):
+			return failed(exitUsage, "Queue is not empty")
+		case api.HasStatus(err, http.StatusBadRequest) && strings.HasSuffix(err.Error(), " in use"):
+			return failed(exitUsage, "Queue is in use")
+		case err != nil:
+			return err
+		}
+		if q.get("messages") == nil {
+			r.printMessage("Queue was successfully deleted. It was unavailable, so its number of messages is unknown")
+			return nil
+		}
+		r.printMessage(fmt.Sprintf("Queue was successfully deleted with %v ready messages", q.get("messages")))
 		return nil
 	}
-	r.printMessage(fmt.Sprintf("Queue was successfully deleted with %v ready messages", q.get("messages")))
-	return nil
 }
 
-// checkFormat rejects every format except json. RabbitMQ also has an Erlang format.
-func (r *run) checkFormat() error {
-	if format, _ := r.cmd.Flags().GetString("format"); format != "json" {
-		return &Exit{exitUsage, "Error (argument validation): --format must be json"}
+// withFormatFlag returns do behind a flag that rejects every format except json. RabbitMQ also has an Erlang format.
+func withFormatFlag(f *pflag.FlagSet, do action) action {
+	format := f.String("format", "json", "file format; only json is supported")
+	return func(r *run) error {
+		if *format != "json" {
+			return &Exit{exitUsage, "Error (argument validation): --format must be json"}
+		}
+		return do(r)
 	}
-	return nil
 }
 
 func exportDefinitions(r *run) error {
-	if err := r.checkFormat(); err != nil {
-		return err
-	}
 	file := r.args[0]
 	if file != "-" {
 		r.banner("Exporting definitions in JSON to a file at %q ...", file)
@@ -140,10 +133,7 @@ func exportDefinitions(r *run) error {
 	return nil
 }
 
-func importDefinitions(r *run) error {
-	if err := r.checkFormat(); err != nil {
-		return err
-	}
+func importDefinitions(r *run, skipIfUnchanged bool) error {
 	text, err := r.readDefinitions()
 	if errors.Is(err, fs.ErrNotExist) {
 		return r.badArgument("File " + r.args[0] + " does not exist")
@@ -155,7 +145,7 @@ func importDefinitions(r *run) error {
 	if problem := meta.DescribeJSONError(text); problem != "" {
 		return failed(exitUnavailable, badJSON+", "+problem)
 	}
-	if skip, _ := r.cmd.Flags().GetBool("skip-if-unchanged"); skip {
+	if skipIfUnchanged {
 		return r.importIfChanged(text)
 	}
 	return r.uploadDefinitions(text)

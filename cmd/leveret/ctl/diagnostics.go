@@ -43,16 +43,13 @@ func healthCheckCommands() []command {
 		{
 			use:   "check_port_connectivity",
 			short: "Fail unless every listener accepts a TCP connection",
-			do:    checkConnectivity,
-			flags: func(f *pflag.FlagSet) {
-				f.String("address", "", "address to connect to, instead of each listener's own address")
-			},
+			flags: checkConnectivity,
 		},
 		{
 			use:     "check_port_listener PORT",
 			short:   "Fail unless the node listens on PORT",
 			example: "check_port_listener 5672",
-			minArgs: 1, maxArgs: 1, do: checkPort,
+			do:      checkPort,
 		},
 		{
 			use:   "check_protocol_listener PROTOCOL",
@@ -60,7 +57,7 @@ func healthCheckCommands() []command {
 			long: "PROTOCOL is amqp, amqp/ssl, http, https, http/prometheus, https/prometheus or " +
 				"clustering. Aliases such as amqp091, amqps and prometheus also work.",
 			example: "check_protocol_listener amqp",
-			minArgs: 1, maxArgs: 1, do: checkProtocol,
+			do:      checkProtocol,
 		},
 		{use: "check_virtual_hosts", short: "Fail unless all virtual hosts are running", do: checkVHosts},
 		{
@@ -78,20 +75,13 @@ func healthCheckCommands() []command {
 			short:   "Fail if a quorum queue that matches PATTERN has no leader",
 			long:    "PATTERN is a regular expression for queue names.",
 			example: "check_for_quorum_queues_without_an_elected_leader '.*' --across-all-vhosts",
-			minArgs: 1, maxArgs: 1, do: checkLeaders,
-			flags: func(f *pflag.FlagSet) {
-				f.Bool("across-all-vhosts", false, "check all virtual hosts instead of only --vhost")
-			},
+			flags:   checkLeaders,
 		},
 		{
 			use:     "check_certificate_expiration",
 			short:   "Fail if a listener's TLS certificate expires soon",
 			example: "check_certificate_expiration --within 30 --unit days",
-			do:      checkCertificates,
-			flags: func(f *pflag.FlagSet) {
-				f.Int("within", 4, "length of the period to check, in --unit")
-				f.String("unit", "weeks", "unit of --within: days, weeks, months or years")
-			},
+			flags:   checkCertificates,
 		},
 	}
 }
@@ -112,26 +102,22 @@ func nodeInfoCommands() []command {
 		{
 			use:   "erlang_version",
 			short: "Print the node's runtime: the Leveret and Go versions",
-			do:    erlangVersion,
-			flags: func(f *pflag.FlagSet) {
+			flags: func(f *pflag.FlagSet) action {
 				f.Bool("details", false, "no effect: the full version is always printed")
 				offlineFlag(f)
+				return erlangVersion
 			},
 		},
 		{
 			use:     "memory_breakdown",
 			short:   "Show the node's memory use by category",
 			example: "memory_breakdown --unit mb",
-			do:      memoryBreakdown, flags: unitFlag,
+			flags:   memoryBreakdown,
 		},
 		{
-			use:     "resolve_hostname NAME",
-			short:   "Resolve a host name on this machine",
-			minArgs: 1, maxArgs: 1, do: resolveHostname,
-			flags: func(f *pflag.FlagSet) {
-				f.String("address-family", "IPv4", "address family: IPv4 or IPv6")
-				offlineFlag(f)
-			},
+			use:   "resolve_hostname NAME",
+			short: "Resolve a host name on this machine",
+			flags: resolveHostname,
 		},
 	}
 }
@@ -207,32 +193,34 @@ func isBooting(r *run) error {
 const dialTimeout = 5 * time.Second
 
 // checkConnectivity connects to all listeners.
-func checkConnectivity(r *run) error {
-	r.banner("Testing TCP connections to all active listeners on node %s ...", r.nodeName())
-	f, err := r.nodeInfo()
-	if err != nil {
-		return err
-	}
-	address, _ := r.cmd.Flags().GetString("address")
-	var ports, bad []string
-	for _, l := range f.listeners() {
-		port := fmt.Sprint(l.get("port"))
-		c, err := r.dialListener(cmp.Or(address, strings.Trim(l.text("interface"), "[]")), port)
+func checkConnectivity(f *pflag.FlagSet) action {
+	address := f.String("address", "", "address to connect to, instead of each listener's own address")
+	return func(r *run) error {
+		r.banner("Testing TCP connections to all active listeners on node %s ...", r.nodeName())
+		f, err := r.nodeInfo()
 		if err != nil {
-			bad = append(bad, listenerLine(l))
-			continue
+			return err
 		}
-		_ = c.Close()
-		ports = append(ports, port)
+		var ports, bad []string
+		for _, l := range f.listeners() {
+			port := fmt.Sprint(l.get("port"))
+			c, err := r.dialListener(cmp.Or(*address, strings.Trim(l.text("interface"), "[]")), port)
+			if err != nil {
+				bad = append(bad, listenerLine(l))
+				continue
+			}
+			_ = c.Close()
+			ports = append(ports, port)
+		}
+		if bad != nil {
+			text := "Connection to ports of the following listeners on node " + r.name + " failed: \n" +
+				strings.Join(bad, "\n")
+			return r.checkFailed(failed(exitUnavailable, text), Pair{"failures", list(bad)}, Pair{"node", r.name})
+		}
+		r.printPassed("Successfully connected to ports "+strings.Join(sortPorts(ports), ", ")+" on node "+r.name+".",
+			Pair{"listeners", list(f.listeners())}, Pair{"node", r.name})
+		return nil
 	}
-	if bad != nil {
-		text := "Connection to ports of the following listeners on node " + r.name + " failed: \n" +
-			strings.Join(bad, "\n")
-		return r.checkFailed(failed(exitUnavailable, text), Pair{"failures", list(bad)}, Pair{"node", r.name})
-	}
-	r.printPassed("Successfully connected to ports "+strings.Join(sortPorts(ports), ", ")+" on node "+r.name+".",
-		Pair{"listeners", list(f.listeners())}, Pair{"node", r.name})
-	return nil
 }
 
 // dialListener connects to a listener of the node. For a wildcard address it uses the host of a
@@ -359,18 +347,21 @@ func checkMetadata(what string) func(*run) error {
 	}
 }
 
-func checkLeaders(r *run) error {
-	in, where := "vhost "+r.vhost, api.Path("vhost", r.vhost)
-	if all, _ := r.cmd.Flags().GetBool("across-all-vhosts"); all {
-		in, where = "all vhosts", "all-vhosts"
+func checkLeaders(f *pflag.FlagSet) action {
+	all := f.Bool("across-all-vhosts", false, "check all virtual hosts instead of only --vhost")
+	return func(r *run) error {
+		in, where := "vhost "+r.vhost, api.Path("vhost", r.vhost)
+		if *all {
+			in, where = "all vhosts", "all-vhosts"
+		}
+		r.banner("Checking leader replicas of quorum queues matching '%s' in %s ...", r.args[0], in)
+		_, err := r.call(http.MethodGet,
+			"health/checks/quorum-queues-without-elected-leaders/"+where+"/"+api.Path("pattern", r.args[0]), nil)
+		if err == nil {
+			r.printPassed("Node " + r.nodeName() + " reported all quorum queue as having responsive leader replicas")
+		}
+		return err
 	}
-	r.banner("Checking leader replicas of quorum queues matching '%s' in %s ...", r.args[0], in)
-	_, err := r.call(http.MethodGet,
-		"health/checks/quorum-queues-without-elected-leaders/"+where+"/"+api.Path("pattern", r.args[0]), nil)
-	if err == nil {
-		r.printPassed("Node " + r.nodeName() + " reported all quorum queue as having responsive leader replicas")
-	}
-	return err
 }
 
 func listListeners(r *run) error {
@@ -411,25 +402,28 @@ func erlangVersion(r *run) error {
 }
 
 // resolveHostname uses the local resolver, on the assumption that the node runs on this machine.
-func resolveHostname(r *run) error {
-	family, _ := r.cmd.Flags().GetString("address-family")
-	network := map[string]string{"ipv4": "ip4", "ipv6": "ip6"}[strings.ToLower(family)]
-	if network == "" {
-		return r.command.argumentError(r.tool, r.args, "--address-family must be IPv4 or IPv6")
+func resolveHostname(f *pflag.FlagSet) action {
+	family := f.String("address-family", "IPv4", "address family: IPv4 or IPv6")
+	offlineFlag(f)
+	return func(r *run) error {
+		network := map[string]string{"ipv4": "ip4", "ipv6": "ip6"}[strings.ToLower(*family)]
+		if network == "" {
+			return r.command.argumentError(r.tool, r.args, "--address-family must be IPv4 or IPv6")
+		}
+		r.banner("Asking node %s to resolve hostname %s to %s addresses...", r.nodeName(), r.args[0], *family)
+		all, err := net.DefaultResolver.LookupIP(r.cmd.Context(), network, r.args[0])
+		if err != nil {
+			return failed(exitUnavailable, err.Error())
+		}
+		var addresses []string
+		for _, ip := range all {
+			addresses = append(addresses, ip.String())
+		}
+		r.printValue(Table{{"address_family", *family}, {"addresses", list(addresses)}, {"hostname", r.args[0]},
+			{"node", r.nodeName()}, {"result", "ok"}},
+			strings.Join(addresses, "\n"))
+		return nil
 	}
-	r.banner("Asking node %s to resolve hostname %s to %s addresses...", r.nodeName(), r.args[0], family)
-	all, err := net.DefaultResolver.LookupIP(r.cmd.Context(), network, r.args[0])
-	if err != nil {
-		return failed(exitUnavailable, err.Error())
-	}
-	var addresses []string
-	for _, ip := range all {
-		addresses = append(addresses, ip.String())
-	}
-	r.printValue(Table{{"address_family", family}, {"addresses", list(addresses)}, {"hostname", r.args[0]},
-		{"node", r.nodeName()}, {"result", "ok"}},
-		strings.Join(addresses, "\n"))
-	return nil
 }
 
 func profileCommands() []command {
@@ -438,21 +432,21 @@ func profileCommands() []command {
 		short:   "Write a CPU profile of the node to a file or standard output",
 		long:    "Use the profile with 'go tool pprof' or for a profile-guided build.",
 		example: "cpu_profile cpu.pprof --seconds 30",
-		minArgs: 1, maxArgs: 1, do: cpuProfile,
-		flags: func(f *pflag.FlagSet) {
-			f.Int("seconds", 10, "duration of the profile in seconds, at most 60")
-			unitflag.Integers(f, units.Seconds, "seconds")
-		}},
+		flags:   cpuProfile,
+	},
 	}
 }
 
-func cpuProfile(r *run) error {
-	seconds, _ := r.cmd.Flags().GetInt("seconds")
-	path := "leveret/profile?seconds=" + strconv.Itoa(seconds)
-	r.api.HTTP.Timeout = 0
-	if r.args[0] == "-" {
-		return r.stream(path, r.binaryOut())
+func cpuProfile(f *pflag.FlagSet) action {
+	seconds := f.Int("seconds", 10, "duration of the profile in seconds, at most 60")
+	unitflag.Integers(f, units.Seconds, "seconds")
+	return func(r *run) error {
+		path := "leveret/profile?seconds=" + strconv.Itoa(*seconds)
+		r.api.HTTP.Timeout = 0
+		if r.args[0] == "-" {
+			return r.stream(path, r.binaryOut())
+		}
+		r.banner("Taking a CPU profile of node %s for %d seconds ...", r.nodeName(), *seconds)
+		return writeAtomically(r.args[0], func(w io.Writer) error { return r.stream(path, w) })
 	}
-	r.banner("Taking a CPU profile of node %s for %d seconds ...", r.nodeName(), seconds)
-	return writeAtomically(r.args[0], func(w io.Writer) error { return r.stream(path, w) })
 }

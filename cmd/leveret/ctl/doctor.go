@@ -37,10 +37,11 @@ type finding struct {
 // diagnosis is the state of one run of the doctor.
 type diagnosis struct {
 	*run
-	config   Config
-	info     *nodeInfo
-	findings []finding
-	notes    []finding // printed, but no reason to fail
+	configFile string // from --config
+	config     Config
+	info       *nodeInfo
+	findings   []finding
+	notes      []finding // printed, but no reason to fail
 }
 
 func (d *diagnosis) addFinding(code, fix, format string, values ...any) {
@@ -57,10 +58,10 @@ func doctorCommand(find func(bool) NodeLocation) *cobra.Command {
 			"code 1 if there are findings. If the node is not running, the doctor checks its configuration " +
 			"and data directory instead.",
 		example: "doctor --data-dir /var/lib/leveret",
-		do:      doctor,
-		flags: func(f *pflag.FlagSet) {
-			f.String("config", "",
+		flags: func(f *pflag.FlagSet) action {
+			file := f.String("config", "",
 				"configuration `FILE` to check; the default is the file that the node reports or the environment names")
+			return func(r *run) error { return doctor(r, *file) }
 		},
 	}
 	c := k.cobra(&tool{name: "leveret", program: "leveret"}, s)
@@ -69,8 +70,8 @@ func doctorCommand(find func(bool) NodeLocation) *cobra.Command {
 }
 
 // doctor diagnoses a running node, or the data directory if no node is running.
-func doctor(r *run) error {
-	d := &diagnosis{run: r}
+func doctor(r *run, configFile string) error {
+	d := &diagnosis{run: r, configFile: configFile}
 	err := d.findNode()
 	var unreachable *unreachableError
 	down := errors.As(err, &unreachable)
@@ -108,7 +109,7 @@ func (d *diagnosis) checkConfig() {
 	if !d.isLocal() || d.location.Config == nil {
 		return
 	}
-	file, _ := d.cmd.Flags().GetString("config")
+	file := d.configFile
 	if file == "" && d.info != nil {
 		if all, _ := d.info.node.get("config_files").([]any); len(all) > 0 {
 			file, _ = all[0].(string)

@@ -21,42 +21,41 @@ var drainCommand = command{
 		"durable queues and streams that exist only on this node, and on a terminal it offers to move them. It waits " +
 		"for the moves with no limit unless you set --timeout.",
 	example: "drain --move-queues",
-	flags: func(f *pflag.FlagSet) {
-		f.Bool("move-queues", false, "move the unreplicated durable queues to other nodes; --move-queues=false does not ask")
-	},
-	do: drain,
+	flags:   drain,
 }
 
 // drain enters maintenance mode first, so that the node gets no new queues while it moves the others.
-func drain(r *run) error {
-	deadline := r.moveDeadline()
-	err := r.runMaintenance("drain",
-		"Will put node %s into maintenance mode. The node will no longer serve any client traffic!")
-	if err != nil {
-		return err
+func drain(f *pflag.FlagSet) action {
+	move := f.Bool("move-queues", false, "move the unreplicated durable queues to other nodes; --move-queues=false does not ask")
+	return func(r *run) error {
+		deadline := r.moveDeadline()
+		err := r.runMaintenance("drain",
+			"Will put node %s into maintenance mode. The node will no longer serve any client traffic!")
+		if err != nil {
+			return err
+		}
+		plan, err := r.planDrain()
+		switch {
+		case err != nil && *move:
+			return err
+		case err != nil: // the node is drained, and scripts rely on the exit code
+			fmt.Fprintf(r.errOut, "Warning: cannot list the queues that exist only on this node: %v\n", err)
+			return nil
+		}
+		plan.print(r)
+		switch {
+		case len(plan.movable) == 0:
+			return nil
+		case !*move && !f.Changed("move-queues") && isTerminal(r.errOut) && isForegroundTerminal(r.in):
+			*move = r.askToMove()
+			deadline = r.moveDeadline()
+		}
+		if !*move {
+			fmt.Fprintln(r.errOut, "To keep them available, run `leveret upgrade drain --move-queues`, or `leveret queues move QUEUE NODE`.")
+			return nil
+		}
+		return plan.moveAll(r, deadline)
 	}
-	move, _ := r.cmd.Flags().GetBool("move-queues")
-	plan, err := r.planDrain()
-	switch {
-	case err != nil && move:
-		return err
-	case err != nil: // the node is drained, and scripts rely on the exit code
-		fmt.Fprintf(r.errOut, "Warning: cannot list the queues that exist only on this node: %v\n", err)
-		return nil
-	}
-	plan.print(r)
-	switch {
-	case len(plan.movable) == 0:
-		return nil
-	case !move && !r.cmd.Flags().Changed("move-queues") && isTerminal(r.errOut) && isForegroundTerminal(r.in):
-		move = r.askToMove()
-		deadline = r.moveDeadline()
-	}
-	if !move {
-		fmt.Fprintln(r.errOut, "To keep them available, run `leveret upgrade drain --move-queues`, or `leveret queues move QUEUE NODE`.")
-		return nil
-	}
-	return plan.moveAll(r, deadline)
 }
 
 // maxAnswerWait limits how long drain waits for an answer. Scripts often have an unattended

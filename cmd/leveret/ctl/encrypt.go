@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"errors"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -12,10 +11,14 @@ import (
 // encryptionCommands returns the commands that encrypt and decrypt configuration values. They need
 // no node.
 func encryptionCommands() []command {
-	flags := func(f *pflag.FlagSet) {
-		f.String("cipher", "", "cipher; see list_ciphers (default aes_128_cbc)")
-		f.String("hash", "", "hash algorithm; see list_hashes (default sha256)")
-		f.Int("iterations", 0, "number of key derivation iterations (default 1)")
+	with := func(do func(*run, sealed.Method) error) func(*pflag.FlagSet) action {
+		return func(f *pflag.FlagSet) action {
+			var m sealed.Method
+			f.StringVar(&m.Cipher, "cipher", "", "cipher; see list_ciphers (default aes_128_cbc)")
+			f.StringVar(&m.Hash, "hash", "", "hash algorithm; see list_hashes (default sha256)")
+			f.IntVar(&m.Iterations, "iterations", 0, "number of key derivation iterations (default 1)")
+			return func(r *run) error { return do(r, m) }
+		}
 	}
 	return []command{
 		{
@@ -23,24 +26,24 @@ func encryptionCommands() []command {
 			short:   "Encrypt a value for advanced.config",
 			long:    "Without PASSPHRASE, the passphrase is read from standard input.",
 			example: `encode '<<"s3cret">>'`,
-			minArgs: 1, maxArgs: 2, flags: flags, do: encode,
+			flags:   with(encode),
 		},
 		{
-			use:     "decode VALUE [PASSPHRASE]",
-			short:   "Decrypt a value from advanced.config",
-			minArgs: 1, maxArgs: 2, flags: flags, do: decode,
+			use:   "decode VALUE [PASSPHRASE]",
+			short: "Decrypt a value from advanced.config",
+			flags: with(decode),
 		},
 		{
 			use:     "encrypt_conf_value VALUE [PASSPHRASE]",
 			short:   "Encrypt a value for rabbitmq.conf",
 			long:    "Without PASSPHRASE, the passphrase is read from standard input.",
 			example: "encrypt_conf_value s3cret",
-			minArgs: 1, maxArgs: 2, flags: flags, do: encode,
+			flags:   with(encode),
 		},
 		{
-			use:     "decrypt_conf_value VALUE [PASSPHRASE]",
-			short:   "Decrypt a value from rabbitmq.conf",
-			minArgs: 1, maxArgs: 2, flags: flags, do: decode,
+			use:   "decrypt_conf_value VALUE [PASSPHRASE]",
+			short: "Decrypt a value from rabbitmq.conf",
+			flags: with(decode),
 		},
 		{use: "list_ciphers", short: "List the ciphers for encrypting configuration values", do: func(r *run) error {
 			r.banner("Listing supported ciphers ...")
@@ -59,29 +62,15 @@ func encryptionCommands() []command {
 	}
 }
 
-// encryptionMethod returns the method that the flags select.
-func (r *run) encryptionMethod() (m sealed.Method, err error) {
-	f := r.cmd.Flags()
-	var errs [3]error
-	m.Cipher, errs[0] = f.GetString("cipher")
-	m.Hash, errs[1] = f.GetString("hash")
-	m.Iterations, errs[2] = f.GetInt("iterations")
-	return m, errors.Join(errs[:]...)
-}
-
 // forConf reports whether the command uses the rabbitmq.conf form instead of Erlang terms.
 func (r *run) forConf() bool { return strings.HasSuffix(r.command.name(), "_conf_value") }
 
-func encode(r *run) error {
+func encode(r *run, m sealed.Method) error {
 	file, prefix, suffix := "advanced.config", `{encrypted,<<"`, `">>}`
 	if r.forConf() {
 		file, prefix, suffix = "rabbitmq.conf", "encrypted:", ""
 	}
 	r.banner("Encrypting value to be used in %s...", file)
-	m, err := r.encryptionMethod()
-	if err != nil {
-		return err
-	}
 	passphrase, err := r.password(r.args[1:])
 	if err != nil {
 		return err
@@ -94,16 +83,12 @@ func encode(r *run) error {
 	return nil
 }
 
-func decode(r *run) error {
+func decode(r *run, m sealed.Method) error {
 	kind := "an advanced.config (Erlang term)"
 	if r.forConf() {
 		kind = "a rabbitmq.conf string"
 	}
 	r.banner("Decrypting %s value...", kind)
-	m, err := r.encryptionMethod()
-	if err != nil {
-		return err
-	}
 	passphrase, err := r.password(r.args[1:])
 	if err != nil {
 		return err

@@ -110,10 +110,11 @@ func report(r *run) error {
 	if err != nil {
 		return err
 	}
-	node := []func(*run) error{status, clusterStatus, environment, reportListing("list_connections"),
+	node := []action{func(r *run) error { return status(r, "gb") }, clusterStatus,
+		environment, reportListing("list_connections"),
 		reportListing("list_channels"), osEnv,
 		reportListing("list_global_parameters")}
-	inVHost := []func(*run) error{reportListing("list_queues"), reportListing("list_exchanges"),
+	inVHost := []action{reportListing("list_queues"), reportListing("list_exchanges"),
 		reportListing("list_bindings"),
 		reportListing("list_permissions"), reportListing("list_policies"), reportParameters}
 	for _, part := range node {
@@ -129,7 +130,7 @@ func report(r *run) error {
 
 // reportPart prints the output of one command. It redacts passwords in URIs, because reports are
 // shared with other people.
-func (r *run) reportPart(do func(*run) error, vhost string) error {
+func (r *run) reportPart(do action, vhost string) error {
 	var text bytes.Buffer
 	part := *r
 	part.out, part.vhost = &text, vhost
@@ -139,7 +140,7 @@ func (r *run) reportPart(do func(*run) error, vhost string) error {
 }
 
 // reportListing returns a function that prints the named listing with all columns.
-func reportListing(name string) func(*run) error {
+func reportListing(name string) action {
 	return func(r *run) error {
 		all := listings()
 		l := &all[slices.IndexFunc(all, func(l listing) bool { return l.name == name })]

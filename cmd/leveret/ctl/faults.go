@@ -27,7 +27,7 @@ func faultCommands() []command {
 				"when all timers that became due have fired. It affects all virtual hosts: messages and queues " +
 				"whose TTL passes are deleted or dead-lettered.",
 			example: "advance_clock 24h",
-			minArgs: 1, maxArgs: 1, do: advanceClock,
+			do:      advanceClock,
 		},
 	}
 }

@@ -26,8 +26,7 @@ func kafkaGroupCommands() []command {
 			use:     "kafka_group_status GROUP",
 			short:   "Show the committed offset, end offset, lag and member of each partition of a Kafka consumer group",
 			example: "kafka_group_status billing",
-			minArgs: 1, maxArgs: 1, do: kafkaGroupStatus,
-			flags: func(f *pflag.FlagSet) { f.Bool("members", false, "list the members instead") },
+			flags:   kafkaGroupStatus,
 		},
 		{
 			use:   "reset_kafka_group GROUP",
@@ -35,13 +34,13 @@ func kafkaGroupCommands() []command {
 			long: "The group reads messages a second time if an offset moves back, and skips messages if it moves " +
 				"forward. Without --execute, the command only prints the new offsets.",
 			example: "reset_kafka_group billing --topic orders --to-earliest --execute",
-			minArgs: 1, maxArgs: 1, do: resetKafkaGroup, flags: resetKafkaGroupFlags,
+			flags:   resetKafkaGroup,
 		},
 		{
 			use:     "delete_kafka_group GROUP",
 			short:   "Delete a Kafka consumer group that has no members, with its committed offsets",
 			example: "delete_kafka_group billing",
-			minArgs: 1, maxArgs: 1, do: deleteKafkaGroup,
+			do:      deleteKafkaGroup,
 		},
 	}
 }
@@ -58,88 +57,79 @@ func (r *run) kafkaGroupError(err error) error {
 	return err
 }
 
-func kafkaGroupStatus(r *run) error {
-	g, err := r.object(http.MethodGet, r.kafkaGroupPath(), nil)
-	if err != nil {
-		return r.kafkaGroupError(err)
-	}
-	r.banner("Kafka consumer group %s is %s, with the coordinator %s", r.args[0], g.text("state"), g.text("node"))
-	if members, _ := r.cmd.Flags().GetBool("members"); members {
-		r.printBoxedList(plainColumns("member_id instance_id client_id host leader"), tables(g.get("members")))
-	} else {
-		r.printBoxedList(plainColumns("topic partition committed_offset end_offset lag member_id"),
-			tables(g.get("partitions")))
-	}
-	return nil
-}
-
-func resetKafkaGroupFlags(f *pflag.FlagSet) {
-	f.Bool("to-earliest", false, "move to the oldest retained message")
-	f.Bool("to-latest", false, "move to the end, which skips all unread messages")
-	f.Int64("to-offset", 0, "move to this `OFFSET`, or to the nearest one that the partition has")
-	f.String("to-time", "", "move to the first message stored at or after this `TIME`"+pastTimeExamples)
-	f.String("topic", "", "reset this `TOPIC`; by default, all partitions in which the group has an offset")
-	f.IntSlice("partitions", nil, "comma-separated partition `NUMBERS` of --topic; by default, all")
-	f.Bool("execute", false, "change the offsets; by default, only print them")
-}
-
-// resetTarget returns the members of the request that say where the offsets move.
-func (r *run) resetTarget() (Table, error) {
-	f := r.cmd.Flags()
-	var targets []Table
-	if on, _ := f.GetBool("to-earliest"); on {
-		targets = append(targets, Table{{"to", "earliest"}})
-	}
-	if on, _ := f.GetBool("to-latest"); on {
-		targets = append(targets, Table{{"to", "latest"}})
-	}
-	if offset, _ := f.GetInt64("to-offset"); f.Changed("to-offset") {
-		targets = append(targets, Table{{"to", "offset"}, {"offset", offset}})
-	}
-	if f.Changed("to-time") {
-		ms, err := r.pastTime("to-time")
+func kafkaGroupStatus(f *pflag.FlagSet) action {
+	members := f.Bool("members", false, "list the members instead")
+	return func(r *run) error {
+		g, err := r.object(http.MethodGet, r.kafkaGroupPath(), nil)
 		if err != nil {
-			return nil, err
+			return r.kafkaGroupError(err)
 		}
-		targets = append(targets, Table{{"to", "time"}, {"time", ms}})
+		r.banner("Kafka consumer group %s is %s, with the coordinator %s", r.args[0], g.text("state"), g.text("node"))
+		if *members {
+			r.printBoxedList(plainColumns("member_id instance_id client_id host leader"), tables(g.get("members")))
+		} else {
+			r.printBoxedList(plainColumns("topic partition committed_offset end_offset lag member_id"),
+				tables(g.get("partitions")))
+		}
+		return nil
 	}
-	if len(targets) != 1 {
-		return nil, r.command.argumentError(r.tool, r.args,
-			"Specify one of --to-earliest, --to-latest, --to-offset, --to-time.")
-	}
-	return targets[0], nil
 }
 
-func resetKafkaGroup(r *run) error {
-	body, err := r.resetTarget()
-	if err != nil {
-		return err
-	}
-	f := r.cmd.Flags()
-	execute, _ := f.GetBool("execute")
-	if topic, _ := f.GetString("topic"); topic != "" {
-		body = append(body, Pair{"topic", topic})
-	}
-	body = append(body, Pair{"dry_run", !execute})
-	if partitions, _ := f.GetIntSlice("partitions"); f.Changed("partitions") {
-		body = append(body, Pair{"partitions", partitions})
-	}
-	r.banner("Resetting the offsets of Kafka consumer group %s ...", r.args[0])
-	result, err := r.object(http.MethodPost, r.kafkaGroupPath()+"/reset", body)
-	if err != nil {
-		return r.kafkaGroupError(err)
-	}
-	r.printBoxedList(plainColumns("topic partition old_offset new_offset end_offset"), tables(result.get("partitions")))
-	for _, p := range tables(result.get("partitions")) {
-		if p.get("adjusted") == true {
-			fmt.Fprintf(r.errOut, "Warning: partition %v of topic %q does not have that offset; the nearest is %v\n",
-				p.get("partition"), p.text("topic"), p.get("new_offset"))
+func resetKafkaGroup(f *pflag.FlagSet) action {
+	earliest := f.Bool("to-earliest", false, "move to the oldest retained message")
+	latest := f.Bool("to-latest", false, "move to the end, which skips all unread messages")
+	offset := f.Int64("to-offset", 0, "move to this `OFFSET`, or to the nearest one that the partition has")
+	at := f.String("to-time", "", "move to the first message stored at or after this `TIME`"+pastTimeExamples)
+	topic := f.String("topic", "", "reset this `TOPIC`; by default, all partitions in which the group has an offset")
+	partitions := f.IntSlice("partitions", nil, "comma-separated partition `NUMBERS` of --topic; by default, all")
+	execute := f.Bool("execute", false, "change the offsets; by default, only print them")
+	return func(r *run) error {
+		var targets []Table
+		if *earliest {
+			targets = append(targets, Table{{"to", "earliest"}})
 		}
+		if *latest {
+			targets = append(targets, Table{{"to", "latest"}})
+		}
+		if f.Changed("to-offset") {
+			targets = append(targets, Table{{"to", "offset"}, {"offset", *offset}})
+		}
+		if *at != "" {
+			ms, err := r.pastTime("to-time", *at)
+			if err != nil {
+				return err
+			}
+			targets = append(targets, Table{{"to", "time"}, {"time", ms}})
+		}
+		if len(targets) != 1 {
+			return r.command.argumentError(r.tool, r.args,
+				"Specify one of --to-earliest, --to-latest, --to-offset, --to-time.")
+		}
+		body := targets[0]
+		if *topic != "" {
+			body = append(body, Pair{"topic", *topic})
+		}
+		body = append(body, Pair{"dry_run", !*execute})
+		if f.Changed("partitions") {
+			body = append(body, Pair{"partitions", *partitions})
+		}
+		r.banner("Resetting the offsets of Kafka consumer group %s ...", r.args[0])
+		result, err := r.object(http.MethodPost, r.kafkaGroupPath()+"/reset", body)
+		if err != nil {
+			return r.kafkaGroupError(err)
+		}
+		r.printBoxedList(plainColumns("topic partition old_offset new_offset end_offset"), tables(result.get("partitions")))
+		for _, p := range tables(result.get("partitions")) {
+			if p.get("adjusted") == true {
+				fmt.Fprintf(r.errOut, "Warning: partition %v of topic %q does not have that offset; the nearest is %v\n",
+					p.get("partition"), p.text("topic"), p.get("new_offset"))
+			}
+		}
+		if !*execute {
+			fmt.Fprintln(r.errOut, "Dry run: no offset was changed. Repeat the command with --execute to change them.")
+		}
+		return nil
 	}
-	if !execute {
-		fmt.Fprintln(r.errOut, "Dry run: no offset was changed. Repeat the command with --execute to change them.")
-	}
-	return nil
 }
 
 func deleteKafkaGroup(r *run) error {

@@ -33,12 +33,8 @@ func kafkaTransactionCommands() []command {
 				"--stream and --producer-id. If a recovery has lost its outcome, this discards all records that the " +
 				"producer wrote to the stream before the recovery, including committed ones.",
 			example: "abort_kafka_transaction billing-1",
-			maxArgs: 1, do: abortKafkaTransaction,
-			flags: func(f *pflag.FlagSet) {
-				f.String("stream", "", "abort a hanging transaction in this `STREAM`, such as orders-0")
-				f.Uint64("producer-id", 0, "the producer `ID` of the hanging transaction")
-				f.BoolP("yes", "y", false, "do not ask for confirmation")
-			},
+			flags:   abortKafkaTransaction,
+			yes:     promptHelp,
 		},
 		{
 			use:   "commit_kafka_transaction",
@@ -47,61 +43,60 @@ func kafkaTransactionCommands() []command {
 				"command treats them as committed. `list_kafka_transactions producer_id streams outcome_lost` lists " +
 				"their producers.",
 			example: "commit_kafka_transaction --stream orders-0 --producer-id 7",
-			do:      commitKafkaTransaction,
-			flags: func(f *pflag.FlagSet) {
-				f.String("stream", "", "the `STREAM` that has the records, such as orders-0")
-				f.String("producer-id", "", "the producer `ID`, or all")
-				f.BoolP("yes", "y", false, "do not ask for confirmation")
-			},
+			flags:   commitKafkaTransaction,
+			yes:     promptHelp,
 		},
 	}
 }
 
-func commitKafkaTransaction(r *run) error {
-	stream, _ := r.cmd.Flags().GetString("stream")
-	producer, _ := r.cmd.Flags().GetString("producer-id")
-	if stream == "" || producer == "" {
-		return r.badArgument("specify both --stream and --producer-id")
-	}
-	fmt.Fprintf(r.errOut, "Warning: consumers of stream %q may receive aborted records, and compaction may replace "+
-		"committed values with them.\n", stream)
-	if err := r.askToContinue(); err != nil {
+func commitKafkaTransaction(f *pflag.FlagSet) action {
+	stream := f.String("stream", "", "the `STREAM` that has the records, such as orders-0")
+	producer := f.String("producer-id", "", "the producer `ID`, or all")
+	return func(r *run) error {
+		if *stream == "" || *producer == "" {
+			return r.badArgument("specify both --stream and --producer-id")
+		}
+		fmt.Fprintf(r.errOut, "Warning: consumers of stream %q may receive aborted records, and compaction may replace "+
+			"committed values with them.\n", *stream)
+		if err := r.askToContinue(); err != nil {
+			return err
+		}
+		r.banner("Committing the Kafka transactions in vhost %s ...", r.vhost)
+		target := api.Path("kafka", "hanging-transactions", r.vhost, *stream, *producer, "commit")
+		_, err := r.call(http.MethodPost, "leveret/"+target, nil)
+		if e, ok := errors.AsType[*api.StatusError](err); ok && e.Status == http.StatusNotFound {
+			return failed(exitUnavailable, fmt.Sprintf("Nothing was committed in vhost %q: %s", r.vhost, e.Reason))
+		}
 		return err
 	}
-	r.banner("Committing the Kafka transactions in vhost %s ...", r.vhost)
-	target := api.Path("kafka", "hanging-transactions", r.vhost, stream, producer, "commit")
-	_, err := r.call(http.MethodPost, "leveret/"+target, nil)
-	if e, ok := errors.AsType[*api.StatusError](err); ok && e.Status == http.StatusNotFound {
-		return failed(exitUnavailable, fmt.Sprintf("Nothing was committed in vhost %q: %s", r.vhost, e.Reason))
-	}
-	return err
 }
 
-func abortKafkaTransaction(r *run) error {
-	f := r.cmd.Flags()
-	stream, _ := f.GetString("stream")
-	producer, _ := f.GetUint64("producer-id")
-	var target, loss string
-	switch {
-	case len(r.args) == 1 && r.args[0] != "" && !f.Changed("stream") && !f.Changed("producer-id"):
-		target = api.Path("kafka", "transactions", r.vhost, r.args[0])
-		loss = fmt.Sprintf("and offsets of the open transaction of %q", r.args[0])
-	case len(r.args) == 0 && stream != "" && f.Changed("producer-id"):
-		target = api.Path("kafka", "hanging-transactions", r.vhost, stream, fmt.Sprint(producer))
-		loss = fmt.Sprintf("of the open transaction of producer %d in stream %q, even if other streams have "+
-			"committed it. If a recovery has lost its outcome, these are all of the producer's earlier records there",
-			producer, stream)
-	default:
-		return r.badArgument("specify either a transactional ID, or both --stream and --producer-id")
-	}
-	fmt.Fprintf(r.errOut, "Warning: abort_kafka_transaction permanently discards the records %s.\n", loss)
-	if err := r.askToContinue(); err != nil {
+func abortKafkaTransaction(f *pflag.FlagSet) action {
+	stream := f.String("stream", "", "abort a hanging transaction in this `STREAM`, such as orders-0")
+	producer := f.Uint64("producer-id", 0, "the producer `ID` of the hanging transaction")
+	return func(r *run) error {
+		var target, loss string
+		switch {
+		case len(r.args) == 1 && r.args[0] != "" && !f.Changed("stream") && !f.Changed("producer-id"):
+			target = api.Path("kafka", "transactions", r.vhost, r.args[0])
+			loss = fmt.Sprintf("and offsets of the open transaction of %q", r.args[0])
+		case len(r.args) == 0 && *stream != "" && f.Changed("producer-id"):
+			target = api.Path("kafka", "hanging-transactions", r.vhost, *stream, fmt.Sprint(*producer))
+			loss = fmt.Sprintf("of the open transaction of producer %d in stream %q, even if other streams have "+
+				"committed it. If a recovery has lost its outcome, these are all of the producer's earlier records there",
+				*producer, *stream)
+		default:
+			return r.badArgument("specify either a transactional ID, or both --stream and --producer-id")
+		}
+		fmt.Fprintf(r.errOut, "Warning: abort_kafka_transaction permanently discards the records %s.\n", loss)
+		if err := r.askToContinue(); err != nil {
+			return err
+		}
+		r.banner("Aborting the Kafka transaction in vhost %s ...", r.vhost)
+		err := r.remove("leveret/" + target)
+		if e, ok := errors.AsType[*api.StatusError](err); ok && e.Status == http.StatusNotFound {
+			return failed(exitUnavailable, fmt.Sprintf("Nothing was aborted in vhost %q: %s", r.vhost, e.Reason))
+		}
 		return err
 	}
-	r.banner("Aborting the Kafka transaction in vhost %s ...", r.vhost)
-	err := r.remove("leveret/" + target)
-	if e, ok := errors.AsType[*api.StatusError](err); ok && e.Status == http.StatusNotFound {
-		return failed(exitUnavailable, fmt.Sprintf("Nothing was aborted in vhost %q: %s", r.vhost, e.Reason))
-	}
-	return err
 }

@@ -20,14 +20,13 @@ func limitCommands() []command {
 			long: "JSON replaces all current limits. The keys are max-connections and max-queues; a " +
 				"negative value means no limit.",
 			example: `set_vhost_limits --vhost shop '{"max-connections":100,"max-queues":-1}'`,
-			minArgs: 1, maxArgs: 1, do: setVHostLimits,
+			do:      setVHostLimits,
 		},
 		{use: "clear_vhost_limits", short: "Remove all limits of a virtual host", do: clearVHostLimits},
 		{
 			use:   "list_vhost_limits",
 			short: "List the limits of a virtual host, or of all virtual hosts with --global",
-			flags: globalFlag,
-			do:    listVHostLimits,
+			flags: listVHostLimits,
 		},
 		{
 			use:   "set_user_limits USER JSON",
@@ -35,30 +34,24 @@ func limitCommands() []command {
 			long: "The keys are max-connections and max-channels; a negative value means no limit. Limits " +
 				"that JSON omits are kept.",
 			example: `set_user_limits alice '{"max-connections":10,"max-channels":-1}'`,
-			minArgs: 2, maxArgs: 2, do: setUserLimits,
+			do:      setUserLimits,
 		},
 		{
-			use:     "clear_user_limits USER LIMIT|all",
-			short:   "Remove one or all limits of a user",
-			long:    "LIMIT is max-connections or max-channels.",
-			minArgs: 2, maxArgs: 2, do: clearUserLimits,
+			use:   "clear_user_limits USER LIMIT|all",
+			short: "Remove one or all limits of a user",
+			long:  "LIMIT is max-connections or max-channels.",
+			do:    clearUserLimits,
 		},
 		{
 			use:   "list_user_limits",
 			short: "List the limits of all users, or of one user with --user",
-			flags: userLimitFlags,
-			do:    listUserLimits,
+			flags: listUserLimits,
 		},
 	}
 }
 
-func globalFlag(f *pflag.FlagSet) {
-	f.Bool("global", false, "include all virtual hosts instead of only --vhost")
-}
-
-func userLimitFlags(f *pflag.FlagSet) {
-	f.Bool("global", false, "list the limits of all users, which is the default without --user")
-	f.String("user", "", "list only this user's limits")
+func globalFlag(f *pflag.FlagSet) *bool {
+	return f.Bool("global", false, "include all virtual hosts instead of only --vhost")
 }
 
 // vhostLimits returns the API path of the parameter that holds the virtual host's limits.
@@ -80,30 +73,33 @@ func clearVHostLimits(r *run) error {
 }
 
 // listVHostLimits prints the limits of a single virtual host as an object, not as a row.
-func listVHostLimits(r *run) error {
-	columns := []column{{name: "vhost", field: "vhost"}, {name: "limits", field: "value", shape: shapeJSON}}
-	if all, _ := r.cmd.Flags().GetBool("global"); all {
-		r.banner("Listing limits for all vhosts ...")
-		rows, err := r.list("vhost-limits")
-		if err == nil {
-			r.printRows(columns, rows)
+func listVHostLimits(f *pflag.FlagSet) action {
+	all := globalFlag(f)
+	return func(r *run) error {
+		columns := []column{{name: "vhost", field: "vhost"}, {name: "limits", field: "value", shape: shapeJSON}}
+		if *all {
+			r.banner("Listing limits for all vhosts ...")
+			rows, err := r.list("vhost-limits")
+			if err == nil {
+				r.printRows(columns, rows)
+			}
+			return err
 		}
-		return err
-	}
-	r.banner("Listing limits for vhost %q ...", r.vhost)
-	rows, err := r.list(api.Path("vhost-limits", r.vhost))
-	switch {
-	case api.HasStatus(err, http.StatusNotFound):
-		return noVHost(r.vhost)
-	case err != nil:
-		return err
-	case len(rows) == 0:
-		r.printRows(columns, nil)
+		r.banner("Listing limits for vhost %q ...", r.vhost)
+		rows, err := r.list(api.Path("vhost-limits", r.vhost))
+		switch {
+		case api.HasStatus(err, http.StatusNotFound):
+			return noVHost(r.vhost)
+		case err != nil:
+			return err
+		case len(rows) == 0:
+			r.printRows(columns, nil)
+			return nil
+		}
+		text := string(appendJSON(nil, rows[0].get("value")))
+		r.printValue(Table{{"node", r.nodeName()}, {"result", "ok"}, {"value", text}}, text)
 		return nil
 	}
-	text := string(appendJSON(nil, rows[0].get("value")))
-	r.printValue(Table{{"node", r.nodeName()}, {"result", "ok"}, {"value", text}}, text)
-	return nil
 }
 
 // setUserLimits sets the given limits and keeps the others, as RabbitMQ does.
@@ -156,31 +152,34 @@ func clearUserLimits(r *run) error {
 }
 
 // listUserLimits prints the limits of a single user as an object, not as a row.
-func listUserLimits(r *run) error {
-	name, _ := r.cmd.Flags().GetString("user")
-	if name == "" {
-		r.banner("Listing limits for all users ...")
-		rows, err := r.list("user-limits")
+func listUserLimits(f *pflag.FlagSet) action {
+	f.Bool("global", false, "list the limits of all users, which is the default without --user")
+	name := f.String("user", "", "list only this user's limits")
+	return func(r *run) error {
+		if *name == "" {
+			r.banner("Listing limits for all users ...")
+			rows, err := r.list("user-limits")
+			if err != nil {
+				return err
+			}
+			r.printRows([]column{{name: "user", field: "user"}, {name: "limits", field: "value", shape: shapeJSON}}, rows)
+			return nil
+		}
+		r.banner("Listing limits for user %q ...", *name)
+		rows, err := r.list(api.Path("user-limits", *name))
+		if api.HasStatus(err, http.StatusNotFound) {
+			return noSuchUser(*name)
+		}
 		if err != nil {
 			return err
 		}
-		r.printRows([]column{{name: "user", field: "user"}, {name: "limits", field: "value", shape: shapeJSON}}, rows)
+		var limits Table
+		if len(rows) > 0 {
+			limits, _ = rows[0].get("value").(Table)
+		}
+		slices.SortFunc(limits, func(a, b Pair) int { return strings.Compare(a.Name, b.Name) })
+		text := string(appendJSON(nil, limits))
+		r.printMessage(text)
 		return nil
 	}
-	r.banner("Listing limits for user %q ...", name)
-	rows, err := r.list(api.Path("user-limits", name))
-	if api.HasStatus(err, http.StatusNotFound) {
-		return noSuchUser(name)
-	}
-	if err != nil {
-		return err
-	}
-	var limits Table
-	if len(rows) > 0 {
-		limits, _ = rows[0].get("value").(Table)
-	}
-	slices.SortFunc(limits, func(a, b Pair) int { return strings.Compare(a.Name, b.Name) })
-	text := string(appendJSON(nil, limits))
-	r.printMessage(text)
-	return nil
 }

@@ -27,30 +27,29 @@ func linkCommands() []command {
 			use:     "restart_shovel NAME",
 			short:   "Restart a dynamic shovel",
 			example: "restart_shovel --vhost shop orders",
-			minArgs: 1, maxArgs: 1, do: restartShovel,
+			do:      restartShovel,
 		},
 		{
 			use:     "delete_shovel NAME",
 			short:   "Delete a dynamic shovel",
 			example: "delete_shovel --vhost shop orders",
-			minArgs: 1, maxArgs: 1, do: deleteShovel,
-			flags: func(f *pflag.FlagSet) { f.Bool("force", false, "no effect: no shovel is protected from deletion") },
+			flags: func(f *pflag.FlagSet) action {
+				f.Bool("force", false, "no effect: no shovel is protected from deletion")
+				return deleteShovel
+			},
 		},
 		{
 			use:     "federation_status",
 			short:   "List the federation links of all virtual hosts, with their state and last error",
 			example: "federation_status --only-down --formatter pretty_table",
-			do:      federationStatus,
-			flags: func(f *pflag.FlagSet) {
-				f.Bool("only-down", false, "omit the links that are running, starting or paused")
-			},
+			flags:   federationStatus,
 		},
 		{
 			use:     "restart_federation_link ID",
 			short:   "Restart a federation link",
 			long:    "federation_status shows the ID of each link.",
 			example: "restart_federation_link 912d620a",
-			minArgs: 1, maxArgs: 1, do: restartFederationLink,
+			do:      restartFederationLink,
 		},
 		{
 			use:   "resume_links",
@@ -140,22 +139,25 @@ func deleteShovel(r *run) error {
 var federationColumns = plainColumns("error id status type exchange queue uri vhost consumer_tag last_changed " +
 	"local_connection upstream_exchange upstream_queue upstream node link_state")
 
-func federationStatus(r *run) error {
-	where, which := "federation-links", ""
-	if onlyDown, _ := r.cmd.Flags().GetBool("only-down"); onlyDown {
-		where, which = where+"/state/down", " which are down"
+func federationStatus(f *pflag.FlagSet) action {
+	onlyDown := f.Bool("only-down", false, "omit the links that are running, starting or paused")
+	return func(r *run) error {
+		where, which := "federation-links", ""
+		if *onlyDown {
+			where, which = where+"/state/down", " which are down"
+		}
+		r.banner("Listing federation links%s on node %s...", which, r.nodeName())
+		all, err := r.listLinks(where, "rabbitmq_federation")
+		switch {
+		case err != nil:
+			return err
+		case r.cmd.Flags().Changed("formatter"):
+			r.printStreamed(federationColumns, all)
+		default:
+			fmt.Fprintln(r.out, erlangLinks(all))
+		}
+		return nil
 	}
-	r.banner("Listing federation links%s on node %s...", which, r.nodeName())
-	all, err := r.listLinks(where, "rabbitmq_federation")
-	switch {
-	case err != nil:
-		return err
-	case r.cmd.Flags().Changed("formatter"):
-		r.printStreamed(federationColumns, all)
-	default:
-		fmt.Fprintln(r.out, erlangLinks(all))
-	}
-	return nil
 }
 
 // erlangLinks formats federation links as a list of Erlang maps, which is the default of RabbitMQ's federation_status.

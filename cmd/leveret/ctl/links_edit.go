@@ -26,7 +26,6 @@ const pauseCaveat = "Leveret cannot check per-message TTLs, or the policies and 
 	"broker. They can remove messages during the pause."
 
 func (c linkComponent) commands() []command {
-	force := func(f *pflag.FlagSet) { f.Bool("force", false, "proceed even if messages can be lost or left behind") }
 	return []command{
 		{
 			use:   "pause_" + c.suffix + " NAME",
@@ -34,27 +33,35 @@ func (c linkComponent) commands() []command {
 			long: "The pause lasts across restarts and failovers. The command refuses a pause if it finds that " +
 				"messages can be lost, for example if the source queue has a TTL. " + pauseCaveat,
 			example: "pause_" + c.suffix + " --vhost shop orders",
-			minArgs: 1, maxArgs: 1, flags: force,
-			do: func(r *run) error { return c.change(r, "Pausing", "pause", nil) },
+			flags: func(f *pflag.FlagSet) action {
+				force := forceFlag(f)
+				return func(r *run) error { return c.change(r, "Pausing", "pause", *force, nil) }
+			},
 		},
 		{
 			use:     "resume_" + c.suffix + " NAME",
 			short:   "Resume a paused " + c.noun,
 			example: "resume_" + c.suffix + " --vhost shop orders",
-			minArgs: 1, maxArgs: 1,
-			do: func(r *run) error { return c.change(r, "Resuming", "resume", nil) },
+			do:      func(r *run) error { return c.change(r, "Resuming", "resume", false, nil) },
 		},
 		{
 			use:     "edit_" + c.suffix + " NAME JSON",
 			short:   "Change some keys of a " + c.noun + ", and keep the others",
 			long:    "null removes a key. Unlike set_parameter, the command refuses a change that can lose messages.",
 			example: "edit_" + c.suffix + ` orders '{"reconnect-delay": 30, "ack-mode": null}'`,
-			minArgs: 2, maxArgs: 2, flags: force, do: c.edit,
+			flags: func(f *pflag.FlagSet) action {
+				force := forceFlag(f)
+				return func(r *run) error { return c.edit(r, *force) }
+			},
 		},
 	}
 }
 
-func (c linkComponent) edit(r *run) error {
+func forceFlag(f *pflag.FlagSet) *bool {
+	return f.Bool("force", false, "proceed even if messages can be lost or left behind")
+}
+
+func (c linkComponent) edit(r *run, force bool) error {
 	var changes map[string]json.RawMessage
 	if json.Unmarshal([]byte(r.args[1]), &changes) != nil { // the error could quote a password
 		return failed(exitUsage, `The changes must be a JSON object, such as '{"reconnect-delay": 30}'.`)
@@ -67,7 +74,7 @@ func (c linkComponent) edit(r *run) error {
 		return "all permissions"
 	}
 	before := owner()
-	if err := c.change(r, "Editing", "edit", map[string]any{"changes": changes}); err != nil {
+	if err := c.change(r, "Editing", "edit", force, map[string]any{"changes": changes}); err != nil {
 		return err
 	}
 	if after := owner(); after != before {
@@ -77,13 +84,13 @@ func (c linkComponent) edit(r *run) error {
 	return nil
 }
 
-func (c linkComponent) change(r *run, verb, action string, body any) error {
+func (c linkComponent) change(r *run, verb, action string, force bool, body any) error {
 	r.banner("%s %s %q in vhost %q ...", verb, c.noun, r.args[0], r.vhost)
 	if action == "pause" {
 		r.banner(pauseCaveat)
 	}
 	where := api.Path("leveret", "links", c.name, r.vhost, r.args[0], action)
-	if force, _ := r.cmd.Flags().GetBool("force"); force {
+	if force {
 		where += "?force=true"
 	}
 	_, err := r.call(http.MethodPut, where, body)

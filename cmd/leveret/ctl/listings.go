@@ -21,9 +21,10 @@ type listing struct {
 	rows              func(*run) ([]Table, error) // replaces path; the listing is then printed in a box
 	unboxed           bool                        // print the result of rows like that of path
 	columns           []column
-	defaults          string // default columns; "" means that the columns cannot be selected
-	flags             func(*pflag.FlagSet)
-	verbose           bool // the flag --verbose selects all columns
+	defaults          string                         // default columns; "" means that the columns cannot be selected
+	flags             func(*pflag.FlagSet, *listing) // declares flags, and sets the fields that depend on them
+	allColumns        bool
+	filter            queueFilter
 	allowMissingVHost bool // treat a missing virtual host as empty
 }
 
@@ -186,43 +187,45 @@ func administrationListings() []listing {
 			name:     "list_deprecated_features",
 			short:    "List deprecated features",
 			banner:   "Listing deprecated features ...",
-			path:     deprecatedFeatures,
 			columns:  plainColumns("name deprecation_phase state provided_by desc doc_url"),
 			defaults: "name deprecation_phase state",
-			flags:    func(f *pflag.FlagSet) { f.Bool("used", false, "list only the features in use") },
+			flags:    deprecatedFeatureFlags,
 		},
 	}
 }
 
-func deprecatedFeatures(r *run) string {
-	if used, _ := r.cmd.Flags().GetBool("used"); used {
-		return "deprecated-features/used"
+func deprecatedFeatureFlags(f *pflag.FlagSet, l *listing) {
+	used := f.Bool("used", false, "list only the features in use")
+	l.path = func(*run) string {
+		if *used {
+			return "deprecated-features/used"
+		}
+		return "deprecated-features"
 	}
-	return "deprecated-features"
 }
 
-func queueFlags(f *pflag.FlagSet) {
-	f.Bool("online", false, "list only available queues")
-	f.Bool("offline", false, "list only queues that are unavailable because their nodes are down")
-	f.Bool("local", false, "list only queues that this node hosts or leads")
+func verboseFlag(f *pflag.FlagSet, l *listing) {
+	f.BoolVarP(&l.allColumns, "verbose", "V", false, "print all columns")
 }
 
-// queueFilters returns the filter flags of list_queues. They are false for other listings.
-func (r *run) queueFilters() (online, offline, local bool) {
-	flag := func(name string) bool { on, _ := r.cmd.Flags().GetBool(name); return on }
-	return flag("online"), flag("offline"), flag("local")
+// queueFilter holds the flags of list_queues.
+type queueFilter struct{ online, offline, local bool }
+
+func queueFlags(f *pflag.FlagSet, l *listing) {
+	f.BoolVar(&l.filter.online, "online", false, "list only available queues")
+	f.BoolVar(&l.filter.offline, "offline", false, "list only queues that are unavailable because their nodes are down")
+	f.BoolVar(&l.filter.local, "local", false, "list only queues that this node hosts or leads")
 }
 
-// filterQueues returns the rows that pass the filter flags of list_queues.
-func (r *run) filterQueues(rows []Table) ([]Table, error) {
-	online, offline, local := r.queueFilters()
-	if online == offline && !local {
+// apply returns the rows that pass the filter.
+func (f queueFilter) apply(r *run, rows []Table) ([]Table, error) {
+	if f.online == f.offline && !f.local {
 		return rows, nil
 	}
 	name, err := r.fetchName()
 	return slices.DeleteFunc(rows, func(q Table) bool {
 		down := q.text("state") == "down" || q.text("state") == "minority"
-		return online != offline && online == down || local && q.text("node") != name
+		return f.online != f.offline && f.online == down || f.local && q.text("node") != name
 	}), err
 }
 
@@ -283,13 +286,14 @@ func policyColumns() []column {
 
 // command returns the listing as a command.
 func (l listing) command() command {
-	k := command{use: l.name, short: l.short, example: l.example, flags: l.flags, do: l.print}
-	if l.verbose {
-		k.flags = func(f *pflag.FlagSet) { f.BoolP("verbose", "V", false, "print all columns") }
-	}
+	k := command{use: l.name, short: l.short, example: l.example, flags: func(f *pflag.FlagSet) action {
+		if l.flags != nil {
+			l.flags(f, &l)
+		}
+		return l.print
+	}}
 	if l.defaults != "" {
-		k.use, k.maxArgs = l.name+" [COLUMN ...]", unlimitedArgs
-		k.long = l.columnHelp()
+		k.use, k.long = l.name+" [COLUMN ...]", l.columnHelp()
 	}
 	return k
 }
@@ -328,7 +332,7 @@ func (l *listing) print(r *run) error {
 		show = r.printRows
 	}
 	fields := fieldNames(columns)
-	if online, offline, local := r.queueFilters(); online || offline || local {
+	if l.filter != (queueFilter{}) {
 		fields += ",state,node"
 	}
 	addLeaders := l.name == "list_queues" && slices.ContainsFunc(columns,
@@ -345,7 +349,7 @@ func (l *listing) print(r *run) error {
 	case err != nil:
 		return err
 	}
-	if rows, err = r.filterQueues(rows); err != nil {
+	if rows, err = l.filter.apply(r, rows); err != nil {
 		return err
 	}
 	if addLeaders {
@@ -367,10 +371,7 @@ func addClassicLeaders(rows []Table) {
 
 // selectColumns returns the columns that the arguments name, or the default columns.
 func (l *listing) selectColumns(r *run) ([]column, error) {
-	if l.defaults == "" {
-		return l.columns, nil
-	}
-	if verbose, _ := r.cmd.Flags().GetBool("verbose"); verbose && l.verbose {
+	if l.defaults == "" || l.allColumns {
 		return l.columns, nil
 	}
 	names := r.args

@@ -20,25 +20,16 @@ func logCommands() []command {
 		{
 			use:   "log_location",
 			short: "Print the location of the node's log",
-			do:    logLocation,
-			flags: func(f *pflag.FlagSet) {
-				f.BoolP("all", "a", false, "print all log outputs instead of only the first")
-			},
+			flags: logLocation,
 		},
 		{
 			use:     "log_tail",
 			short:   "Print the last lines of the node's log file",
 			long:    "The node must log to a file (log.file); console output cannot be read back.",
 			example: "log_tail -N 100",
-			do:      logTail,
-			flags: func(f *pflag.FlagSet) {
-				f.IntP("number", "N", 50, "number of lines to print")
-			},
+			flags:   logTail,
 		},
-		{use: "log_tail_stream", short: "Follow the node's log file", do: logStream, flags: func(f *pflag.FlagSet) {
-			f.Float64P("duration", "d", 0, "seconds to follow the log; 0 means until interrupted")
-			unitflag.Seconds(f, "duration")
-		}},
+		{use: "log_tail_stream", short: "Follow the node's log file", flags: logStream},
 	}
 }
 
@@ -69,40 +60,45 @@ func (r *run) logFile() (string, error) {
 	return all[0], nil
 }
 
-func logLocation(r *run) error {
-	r.banner("Log file location(s) on node %s ...", r.nodeName())
-	all, err := r.logOutputs()
-	if err != nil {
-		return err
+func logLocation(f *pflag.FlagSet) action {
+	every := f.BoolP("all", "a", false, "print all log outputs instead of only the first")
+	return func(r *run) error {
+		r.banner("Log file location(s) on node %s ...", r.nodeName())
+		all, err := r.logOutputs()
+		if err != nil {
+			return err
+		}
+		if !*every && len(all) > 1 {
+			all = all[:1]
+		}
+		r.printValue(Table{{"node_name", r.name}, {"paths", list(all)}, {"result", "ok"}}, strings.Join(all, "\n"))
+		return nil
 	}
-	if every, _ := r.cmd.Flags().GetBool("all"); !every && len(all) > 1 {
-		all = all[:1]
-	}
-	r.printValue(Table{{"node_name", r.name}, {"paths", list(all)}, {"result", "ok"}}, strings.Join(all, "\n"))
-	return nil
 }
 
-func logTail(r *run) error {
-	number, _ := r.cmd.Flags().GetInt("number")
-	r.banner("Last %d log lines on node %s ...", number, r.nodeName())
-	name, err := r.logFile()
-	if err != nil {
-		return err
+func logTail(f *pflag.FlagSet) action {
+	number := f.IntP("number", "N", 50, "number of lines to print")
+	return func(r *run) error {
+		r.banner("Last %d log lines on node %s ...", *number, r.nodeName())
+		name, err := r.logFile()
+		if err != nil {
+			return err
+		}
+		text, err := tail(name, *number)
+		if err != nil {
+			return failed(exitUnavailable, err.Error())
+		}
+		if r.formatter != "json" {
+			_, err = r.out.Write(text)
+			return err
+		}
+		var rows []Table
+		for line := range strings.Lines(string(text)) {
+			rows = append(rows, Table{{"message", strings.TrimSuffix(line, "\n")}})
+		}
+		r.printStreamed(plainColumns("message"), rows)
+		return nil
 	}
-	text, err := tail(name, number)
-	if err != nil {
-		return failed(exitUnavailable, err.Error())
-	}
-	if r.formatter != "json" {
-		_, err = r.out.Write(text)
-		return err
-	}
-	var rows []Table
-	for line := range strings.Lines(string(text)) {
-		rows = append(rows, Table{{"message", strings.TrimSuffix(line, "\n")}})
-	}
-	r.printStreamed(plainColumns("message"), rows)
-	return nil
 }
 
 // openLog opens a log file without preventing its rotation.
@@ -134,36 +130,39 @@ func tail(name string, lines int) ([]byte, error) {
 const logPollInterval = 100 * time.Millisecond
 
 // logStream prints new log lines as they are written, and follows rotations.
-func logStream(r *run) error {
-	seconds, _ := r.cmd.Flags().GetFloat64("duration")
-	r.banner("Streaming logs from node %s ...", r.nodeName())
-	name, err := r.logFile()
-	if err != nil {
-		return err
-	}
-	f, err := openLog(name)
-	if err != nil {
-		return failed(exitUnavailable, err.Error())
-	}
-	defer func() { f.Close() }()
-	if _, err := f.Seek(0, io.SeekEnd); err != nil {
-		return failed(exitUnavailable, err.Error())
-	}
-	end := time.Now().Add(time.Duration(seconds * float64(time.Second)))
-	for last := false; !last; time.Sleep(logPollInterval) {
-		last = seconds > 0 && !time.Now().Before(end)
-		next, err := openLog(name) // open first, so that no line of a rotated file is missed
-		if err != nil && !errors.Is(err, os.ErrNotExist) {
+func logStream(f *pflag.FlagSet) action {
+	seconds := f.Float64P("duration", "d", 0, "seconds to follow the log; 0 means until interrupted")
+	unitflag.Seconds(f, "duration")
+	return func(r *run) error {
+		r.banner("Streaming logs from node %s ...", r.nodeName())
+		name, err := r.logFile()
+		if err != nil {
+			return err
+		}
+		f, err := openLog(name)
+		if err != nil {
 			return failed(exitUnavailable, err.Error())
 		}
-		if _, err := io.Copy(r.out, f); err != nil {
+		defer func() { f.Close() }()
+		if _, err := f.Seek(0, io.SeekEnd); err != nil {
 			return failed(exitUnavailable, err.Error())
 		}
-		if next != nil {
-			f = followRotation(f, next)
+		end := time.Now().Add(time.Duration(*seconds * float64(time.Second)))
+		for last := false; !last; time.Sleep(logPollInterval) {
+			last = *seconds > 0 && !time.Now().Before(end)
+			next, err := openLog(name) // open first, so that no line of a rotated file is missed
+			if err != nil && !errors.Is(err, os.ErrNotExist) {
+				return failed(exitUnavailable, err.Error())
+			}
+			if _, err := io.Copy(r.out, f); err != nil {
+				return failed(exitUnavailable, err.Error())
+			}
+			if next != nil {
+				f = followRotation(f, next)
+			}
 		}
+		return nil
 	}
-	return nil
 }
 
 // followRotation returns next if it is a different file from f, and otherwise f. It closes the file

@@ -17,19 +17,17 @@ import (
 // unit is the unit in which sizes are printed: bytes, mb or gb.
 type unit string
 
-func unitFlag(f *pflag.FlagSet) { f.String("unit", "gb", "unit for sizes: bytes, mb or gb") }
+func unitFlag(f *pflag.FlagSet) *unit {
+	return (*unit)(f.String("unit", "gb", "unit for sizes: bytes, mb or gb"))
+}
 
-// unit returns the value of --unit, or gb if the command has no such flag.
-func (r *run) unit() (unit, error) {
-	name, err := r.cmd.Flags().GetString("unit")
-	switch {
-	case err != nil || name == "gb":
-		return "gb", nil
-	case name == "mb", name == "bytes":
-		return unit(name), nil
+// check returns the error for an unknown unit.
+func (u unit) check(r *run) error {
+	if u == "gb" || u == "mb" || u == "bytes" {
+		return nil
 	}
-	return "", r.command.argumentError(r.tool, r.args,
-		fmt.Sprintf(`"unit '%s' is not supported. Please use one of: bytes, mb, gb"`, name))
+	return r.command.argumentError(r.tool, r.args,
+		fmt.Sprintf(`"unit '%s' is not supported. Please use one of: bytes, mb, gb"`, u))
 }
 
 // format converts a number of bytes to the unit, with four decimal places for mb and gb.
@@ -42,37 +40,39 @@ func (u unit) format(amount int64) string {
 }
 
 // memoryBreakdown prints each memory category with its share of the total.
-func memoryBreakdown(r *run) error {
-	size, err := r.unit()
-	if err != nil {
-		return err
-	}
-	r.banner("Reporting memory breakdown on node %s...", r.nodeName())
-	o, err := r.object(http.MethodGet, api.Path("nodes", r.nodeName(), "memory"), nil)
-	if err != nil {
-		return err
-	}
-	var parts Table // excludes the totals
-	sum := int64(0)
-	memory, _ := o.get("memory").(Table)
-	for _, p := range memory {
-		// these overlap the other categories
-		if n, ok := p.Value.(json.Number); ok && p.Name != "heap" && p.Name != "stacks" {
-			amount, _ := n.Int64()
-			parts = append(parts, Pair{p.Name, amount})
-			sum += amount
+func memoryBreakdown(f *pflag.FlagSet) action {
+	size := unitFlag(f)
+	return func(r *run) error {
+		if err := size.check(r); err != nil {
+			return err
 		}
+		r.banner("Reporting memory breakdown on node %s...", r.nodeName())
+		o, err := r.object(http.MethodGet, api.Path("nodes", r.nodeName(), "memory"), nil)
+		if err != nil {
+			return err
+		}
+		var parts Table // excludes the totals
+		sum := int64(0)
+		memory, _ := o.get("memory").(Table)
+		for _, p := range memory {
+			// these overlap the other categories
+			if n, ok := p.Value.(json.Number); ok && p.Name != "heap" && p.Name != "stacks" {
+				amount, _ := n.Int64()
+				parts = append(parts, Pair{p.Name, amount})
+				sum += amount
+			}
+		}
+		slices.SortStableFunc(parts, func(a, b Pair) int { return cmp.Compare(b.Value.(int64), a.Value.(int64)) })
+		shown, lines := Table{}, []string{}
+		for _, p := range parts {
+			amount, _ := p.Value.(int64)
+			share := strconv.FormatFloat(100*float64(amount)/float64(max(sum, 1)), 'f', 2, 64)
+			shown = append(shown, Pair{p.Name, Table{{"bytes", amount}, {"percentage", json.Number(share)}}})
+			lines = append(lines, fmt.Sprintf("%s: %s (%s%%)", p.Name, size.format(amount), share))
+		}
+		r.printValue(shown, strings.Join(lines, "\n"))
+		return nil
 	}
-	slices.SortStableFunc(parts, func(a, b Pair) int { return cmp.Compare(b.Value.(int64), a.Value.(int64)) })
-	shown, lines := Table{}, []string{}
-	for _, p := range parts {
-		amount, _ := p.Value.(int64)
-		share := strconv.FormatFloat(100*float64(amount)/float64(max(sum, 1)), 'f', 2, 64)
-		shown = append(shown, Pair{p.Name, Table{{"bytes", amount}, {"percentage", json.Number(share)}}})
-		lines = append(lines, fmt.Sprintf("%s: %s (%s%%)", p.Name, size.format(amount), share))
-	}
-	r.printValue(shown, strings.Join(lines, "\n"))
-	return nil
 }
 
 // largestMemoryUser returns a clause that names what uses most of the node's memory, and how to reduce it. The clause

@@ -22,7 +22,7 @@ func messageCommands() []command {
 			long: "QUEUE is a queue with x-id-by, or a history stream. The command shows at most 500 queued and " +
 				"500 finished messages, and the first 64 bytes of each body.",
 			example: "find_message celery 7f3c9a2e --vhost shop",
-			minArgs: 2, maxArgs: 2, do: findMessage,
+			do:      findMessage,
 		},
 		{
 			use:   "run_message QUEUE ID",
@@ -30,7 +30,7 @@ func messageCommands() []command {
 			long: "The queue needs x-id-by. A scheduled message gets the current time in its header, and moves to the " +
 				"end of the queue. A retrying message keeps its delivery count.",
 			example: "run_message celery 7f3c9a2e",
-			minArgs: 2, maxArgs: 2, do: func(r *run) error { return rescheduleMessage(r, "now") },
+			do:      func(r *run) error { return rescheduleMessage(r, "now") },
 		},
 		{
 			use:   "reschedule_message QUEUE ID TIME",
@@ -39,7 +39,7 @@ func messageCommands() []command {
 				"Unix milliseconds, or a duration from now such as 1h. " +
 				"A message with an expiration still expires at its original time.",
 			example: "reschedule_message celery 7f3c9a2e 2030-05-01T10:00:00+02:00",
-			minArgs: 3, maxArgs: 3, do: func(r *run) error { return rescheduleMessage(r, r.args[2]) },
+			do:      func(r *run) error { return rescheduleMessage(r, r.args[2]) },
 		},
 		{
 			use:   "cancel_message QUEUE ID",
@@ -47,11 +47,8 @@ func messageCommands() []command {
 			long: "The queue needs x-id-by. The messages are not dead-lettered, and unacknowledged messages are not " +
 				"affected without --held. The command lists the messages first, and asks for confirmation on a terminal.",
 			example: "cancel_message celery 7f3c9a2e",
-			minArgs: 2, maxArgs: 2, do: cancelMessage,
-			flags: func(f *pflag.FlagSet) {
-				f.BoolP("yes", "y", false, "do not ask for confirmation")
-				f.Bool("held", false, "also delete unacknowledged messages, once their consumer requeues or rejects them")
-			},
+			flags:   cancelMessage,
+			yes:     promptHelp,
 		},
 		{
 			use:   "replay STREAM",
@@ -59,7 +56,7 @@ func messageCommands() []command {
 			long: "The command replays the messages that pass all filters. It waits until the replay ends, with no " +
 				"limit unless you set --timeout. If you interrupt the command, the replay continues.",
 			example: "replay tasks.history --result rejected --since 2026-05-01T08:00:00Z",
-			minArgs: 1, maxArgs: 1, do: replay, flags: replayFlags,
+			flags:   replay,
 		},
 		listTasksCommand,
 	}
@@ -162,106 +159,91 @@ func rescheduleMessage(r *run, at string) error {
 	return nil
 }
 
-func cancelMessage(r *run) error {
-	found, err := r.findByID()
-	if err != nil {
-		return err
-	}
-	waiting := slices.DeleteFunc(tables(found.get("items")), func(m Table) bool {
-		return m.text("state") == "finished" ||
-			m.text("state") == "parked" && m.text("parked.reason") != "invalid_due_time"
-	})
-	where, scope := r.messagesPath(), "unless they are unacknowledged"
-	held, _ := r.cmd.Flags().GetBool("held")
-	if held {
-		where, scope = where+"&held=cancel", "including unacknowledged ones"
-	}
-	// Even without a match, the command warns: a message may arrive or be requeued in the meantime.
-	fmt.Fprintf(r.errOut, "Warning: cancel_message deletes the messages with ID %q from queue %q in vhost %q, "+
-		"%s. Current matches: %d\n", r.args[1], r.args[0], r.vhost, scope, len(waiting))
-	for _, m := range waiting {
-		fmt.Fprintf(r.errOut, "  %s, %v bytes: %q\n", m.text("state"), m.get("payload_bytes"), m.text("payload"))
-	}
-	if found.get("truncated") == true {
-		fmt.Fprintln(r.errOut, "  and possibly more")
-	}
-	if err := r.askToContinue(); err != nil {
-		return err
-	}
-	result, err := r.object(http.MethodDelete, where, nil)
-	if err != nil {
-		return explainMessageError(err)
-	}
-	text := fmt.Sprintf("Cancelled: %v. Unacknowledged and not cancelled: %v.", result.get("cancelled"), result.get("held"))
-	if held {
-		text += fmt.Sprintf(" Of these, never delivered again: %v.", result.get("marked"))
-	} else if isPositive(result.get("held")) {
-		fmt.Fprintln(r.errOut, "Warning: unacknowledged messages are delivered again if their consumer disconnects; "+
-			"to prevent that, repeat the command with --held")
-	}
-	r.printValue(result, text)
-	r.warnIfIncomplete(result)
-	return nil
-}
-
-func replayFlags(f *pflag.FlagSet) {
-	f.String("id", "", "only messages with this `ID`")
-	taskFilterFlags(f)
-	f.Bool("skip-cancelled", false, "do not replay cancelled messages")
-	f.Bool("all", false, "replay the whole stream; required if there is no filter")
-	f.Int("limit", 0, "replay at most this `NUMBER` of messages")
-	f.Int("rate", 0, "replay at most this `NUMBER` of messages per second")
-	f.Bool("dry-run", false, "only count the messages")
-}
-
-// replayRequest returns the body of the request that starts a replay.
-func (r *run) replayRequest() (Table, error) {
-	filter, err := r.taskFilter()
-	if err != nil {
-		return nil, err
-	}
-	f := r.cmd.Flags()
-	if all, _ := f.GetBool("all"); all != (len(filter) == 0) {
-		return nil, r.command.argumentError(r.tool, r.args,
-			"Specify either --all, or at least one of --id, --name, --queue, --result, --since, --until.")
-	}
-	if skip, _ := f.GetBool("skip-cancelled"); skip {
-		filter = append(filter, Pair{"skip_cancelled", true})
-	} else if !f.Changed("result") {
-		fmt.Fprintln(r.errOut, "Warning: the replay includes cancelled messages; to skip them, add --skip-cancelled")
-	}
-	dryRun, _ := f.GetBool("dry-run")
-	body := Table{{"replay", true}}
-	if len(filter) > 0 {
-		body = append(body, Pair{"filter", filter})
-	}
-	body = append(body, Pair{"dry_run", dryRun})
-	for _, name := range []string{"limit", "rate"} {
-		if n, _ := f.GetInt(name); f.Changed(name) {
-			body = append(body, Pair{name, n})
+func cancelMessage(f *pflag.FlagSet) action {
+	held := f.Bool("held", false, "also delete unacknowledged messages, once their consumer requeues or rejects them")
+	return func(r *run) error {
+		found, err := r.findByID()
+		if err != nil {
+			return err
 		}
+		waiting := slices.DeleteFunc(tables(found.get("items")), func(m Table) bool {
+			return m.text("state") == "finished" ||
+				m.text("state") == "parked" && m.text("parked.reason") != "invalid_due_time"
+		})
+		where, scope := r.messagesPath(), "unless they are unacknowledged"
+		if *held {
+			where, scope = where+"&held=cancel", "including unacknowledged ones"
+		}
+		// Even without a match, the command warns: a message may arrive or be requeued in the meantime.
+		fmt.Fprintf(r.errOut, "Warning: cancel_message deletes the messages with ID %q from queue %q in vhost %q, "+
+			"%s. Current matches: %d\n", r.args[1], r.args[0], r.vhost, scope, len(waiting))
+		for _, m := range waiting {
+			fmt.Fprintf(r.errOut, "  %s, %v bytes: %q\n", m.text("state"), m.get("payload_bytes"), m.text("payload"))
+		}
+		if found.get("truncated") == true {
+			fmt.Fprintln(r.errOut, "  and possibly more")
+		}
+		if err := r.askToContinue(); err != nil {
+			return err
+		}
+		result, err := r.object(http.MethodDelete, where, nil)
+		if err != nil {
+			return explainMessageError(err)
+		}
+		text := fmt.Sprintf("Cancelled: %v. Unacknowledged and not cancelled: %v.", result.get("cancelled"), result.get("held"))
+		if *held {
+			text += fmt.Sprintf(" Of these, never delivered again: %v.", result.get("marked"))
+		} else if isPositive(result.get("held")) {
+			fmt.Fprintln(r.errOut, "Warning: unacknowledged messages are delivered again if their consumer disconnects; "+
+				"to prevent that, repeat the command with --held")
+		}
+		r.printValue(result, text)
+		r.warnIfIncomplete(result)
+		return nil
 	}
-	return body, nil
 }
 
-func replay(r *run) error {
-	body, err := r.replayRequest()
-	if err != nil {
-		return err
+func replay(f *pflag.FlagSet) action {
+	tasks := taskFilterFlags(f)
+	f.StringVar(&tasks.id, "id", "", "only messages with this `ID`")
+	skipCancelled := f.Bool("skip-cancelled", false, "do not replay cancelled messages")
+	all := f.Bool("all", false, "replay the whole stream; required if there is no filter")
+	limit := f.Int("limit", 0, "replay at most this `NUMBER` of messages")
+	rate := f.Int("rate", 0, "replay at most this `NUMBER` of messages per second")
+	dryRun := f.Bool("dry-run", false, "only count the messages")
+	return func(r *run) error {
+		filter, err := tasks.members(r)
+		if err != nil {
+			return err
+		}
+		if *all != (len(filter) == 0) {
+			return r.command.argumentError(r.tool, r.args,
+				"Specify either --all, or at least one of --id, --name, --queue, --result, --since, --until.")
+		}
+		if *skipCancelled {
+			filter = append(filter, Pair{"skip_cancelled", true})
+		} else if tasks.result == "" {
+			fmt.Fprintln(r.errOut, "Warning: the replay includes cancelled messages; to skip them, add --skip-cancelled")
+		}
+		body := Table{{"replay", true}}
+		if len(filter) > 0 {
+			body = append(body, Pair{"filter", filter})
+		}
+		body = slices.Concat(body, Table{{"dry_run", *dryRun}}, given(f, Table{{"limit", *limit}, {"rate", *rate}}))
+		q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0]), nil)
+		if err != nil {
+			return explainMessageError(err)
+		}
+		if q.text("type") != "stream" {
+			return failed(exitUnavailable, fmt.Sprintf("queue %q is not a stream; name its history stream instead", r.args[0]))
+		}
+		r.banner("Replaying messages from stream %q in vhost %q ...", r.args[0], r.vhost)
+		job, err := r.awaitRedrive(body, "replay")
+		if err != nil {
+			return err
+		}
+		return r.reportReplay(job)
 	}
-	q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0]), nil)
-	if err != nil {
-		return explainMessageError(err)
-	}
-	if q.text("type") != "stream" {
-		return failed(exitUnavailable, fmt.Sprintf("queue %q is not a stream; name its history stream instead", r.args[0]))
-	}
-	r.banner("Replaying messages from stream %q in vhost %q ...", r.args[0], r.vhost)
-	job, err := r.awaitRedrive(body, "replay")
-	if err != nil {
-		return err
-	}
-	return r.reportReplay(job)
 }
 
 // awaitRedrive starts a job on the queue in the first argument, and returns it when it has ended. noun names the job.

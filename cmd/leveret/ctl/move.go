@@ -16,14 +16,13 @@ var moveCommand = command{
 		"from then on, including transient ones. The command waits until the move ends, with no limit unless " +
 		"you set --timeout. If you interrupt the command, the move continues; cancel_move cancels it.",
 	example: "move orders rabbit@host3 --vhost shop",
-	minArgs: 2, maxArgs: 2, do: moveQueue,
+	do:      moveQueue,
 }
 
 var cancelMoveCommand = command{
 	use:     "cancel_move QUEUE",
 	short:   "Cancel the move of a queue, so that it stays on its node",
 	example: "cancel_move orders --vhost shop",
-	minArgs: 1, maxArgs: 1,
 	do: func(r *run) error {
 		m := queueMove{vhost: r.vhost, name: r.args[0]}
 		r.banner("Cancelling the move of %s ...", &m)

@@ -13,15 +13,16 @@ import (
 // retainedCommands returns the commands for MQTT's retained messages, which are Leveret extensions.
 func retainedCommands() []command {
 	list := listing{
-		name:    "list_mqtt_retained_messages",
-		short:   "List the retained MQTT messages in a virtual host",
-		example: "list_mqtt_retained_messages --filter sensors/+/status topic payload",
-		banner:  "Listing retained MQTT messages for vhost %s ...",
-		rows:    listRetained, unboxed: true,
+		name:     "list_mqtt_retained_messages",
+		short:    "List the retained MQTT messages in a virtual host",
+		example:  "list_mqtt_retained_messages --filter sensors/+/status topic payload",
+		banner:   "Listing retained MQTT messages for vhost %s ...",
+		unboxed:  true,
 		columns:  plainColumns("topic qos payload_bytes payload payload_encoding expires_at exchange routing_key"),
 		defaults: "topic qos payload_bytes",
-		flags: func(f *pflag.FlagSet) {
-			f.String("filter", "", "list only the topics that match this MQTT topic `FILTER`")
+		flags: func(f *pflag.FlagSet, l *listing) {
+			filter := f.String("filter", "", "list only the topics that match this MQTT topic `FILTER`")
+			l.rows = func(r *run) ([]Table, error) { return listRetained(r, *filter) }
 		},
 	}
 	return []command{
@@ -32,10 +33,8 @@ func retainedCommands() []command {
 			long: "FILTER is an MQTT topic filter, with the wildcards + and #. The command first prints how many " +
 				"messages it deletes, and asks for confirmation on a terminal. Subscribers are not notified.",
 			example: "delete_mqtt_retained_messages sensors/+/status",
-			minArgs: 1, maxArgs: 1, do: deleteRetained,
-			flags: func(f *pflag.FlagSet) {
-				f.BoolP("yes", "y", false, "do not ask for confirmation before deleting messages")
-			},
+			do:      deleteRetained,
+			yes:     promptHelp + " before deleting messages",
 		},
 	}
 }
@@ -49,8 +48,7 @@ func (r *run) callRetained(method string, query url.Values) (Table, error) {
 	return t, err
 }
 
-func listRetained(r *run) (all []Table, _ error) {
-	filter, _ := r.cmd.Flags().GetString("filter")
+func listRetained(r *run, filter string) (all []Table, _ error) {
 	for query := (url.Values{"filter": {filter}, "limit": {"1000"}}); ; {
 		page, err := r.callRetained(http.MethodGet, query)
 		if err != nil {

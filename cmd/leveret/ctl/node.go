@@ -23,7 +23,10 @@ func ctlCommands() []command {
 			use:     "status",
 			short:   "Show the node's version, resource use, alarms and listeners",
 			example: "status --formatter json",
-			do:      status, flags: unitFlag,
+			flags: func(f *pflag.FlagSet) action {
+				size := unitFlag(f)
+				return func(r *run) error { return status(r, *size) }
+			},
 		},
 		{
 			use:   "await_startup",
@@ -33,29 +36,30 @@ func ctlCommands() []command {
 		},
 		{
 			use:     "stop",
+			accepts: "[PIDFILE]",
 			short:   "Stop the node and wait for its process to exit",
 			long:    "A node on this machine receives SIGTERM, which works only on Linux. The command does not work with --uri.",
 			example: "stop",
-			maxArgs: 1, do: stop,
-			flags: func(f *pflag.FlagSet) {
-				f.Bool("idempotent", false, "succeed if no node is running")
+			flags: func(f *pflag.FlagSet) action {
+				idempotent := f.Bool("idempotent", false, "succeed if no node is running")
+				return func(r *run) error { return stop(r, *idempotent, true) }
 			},
 		},
 		{
 			use:   "shutdown",
 			short: "Stop the node; like stop, but waiting is optional",
-			flags: shutdownFlags,
-			do:    stop,
+			flags: func(f *pflag.FlagSet) action {
+				wait := f.Bool("wait", true, "wait for the node's process to exit")
+				noWait := f.Bool("no-wait", false, "do not wait for the node's process to exit")
+				return func(r *run) error { return stop(r, false, *wait && !*noWait) }
+			},
 		},
 		{
 			use:     "wait [PIDFILE]",
 			short:   "Wait until the node with the given PID file or process ID has started",
 			long:    "The default timeout of this command is 10 seconds.",
 			example: "wait /var/run/leveret.pid --timeout 60",
-			maxArgs: 1, do: wait,
-			flags: func(f *pflag.FlagSet) {
-				f.IntP("pid", "P", 0, "process ID of the node, instead of PIDFILE")
-			},
+			flags:   wait,
 		},
 		{
 			use:   "node_health_check",
@@ -71,15 +75,12 @@ func ctlCommands() []command {
 				"vm_memory_high_watermark and disk_free_limit until the next start. Any other " +
 				"expression fails with exit code 64.",
 			example: "eval 'application:get_env(rabbit, consumer_timeout).'",
-			minArgs: 1, maxArgs: 1, do: evaluate,
+			do:      evaluate,
 		},
 		{
 			use:   "reset_stats_db",
 			short: "Delete the samples behind the management API's rates and charts",
-			do:    resetStats,
-			flags: func(f *pflag.FlagSet) {
-				f.Bool("all", false, "reset all nodes instead of only this one")
-			},
+			flags: resetStats,
 		},
 		targetSizeCommand, unresponsiveCommand, helpCommand, versionCommand,
 	}
@@ -105,11 +106,6 @@ func ctlCommands() []command {
 	all = append(all, retainedCommands()...)
 	all = append(all, backupCommands()...)
 	return append(all, connectionCommands()...)
-}
-
-func shutdownFlags(f *pflag.FlagSet) {
-	f.Bool("wait", true, "wait for the node's process to exit")
-	f.Bool("no-wait", false, "do not wait for the node's process to exit")
 }
 
 func (r *run) pingBanner() {
@@ -172,13 +168,12 @@ const pollInterval = 20 * time.Millisecond
 
 // stop sends SIGTERM, as systemd does. It asks the kernel which process serves the socket, because
 // the PID that a containerized node reports is not valid outside its container.
-func stop(r *run) error {
+func stop(r *run, idempotent, wait bool) error {
 	if r.uri != "" {
 		return failed(exitUsage, "this command works only on the node's machine, not with --uri")
 	}
 	name, err := r.fetchName()
 	var unreachable *unreachableError
-	idempotent, _ := r.cmd.Flags().GetBool("idempotent")
 	switch down := errors.As(err, &unreachable) && !unreachable.isStarting(); {
 	case down && idempotent:
 		return nil
@@ -186,7 +181,7 @@ func stop(r *run) error {
 		return err
 	}
 	if r.remote != nil || hostnet.IsSimulated(r.cmd.Context()) { // no signal can reach the node
-		return r.stopRemote(name)
+		return r.stopRemote(name, wait)
 	}
 	pid, err := peerPID(r.location.Socket)
 	if err != nil {
@@ -204,16 +199,7 @@ func stop(r *run) error {
 	if err != nil {
 		return failed(exitSoftware, err.Error())
 	}
-	return r.awaitExit(func() bool { return p.Signal(syscall.Signal(0)) != nil || isZombie(pid) })
-}
-
-// awaitExit waits until exited returns true, unless the flags of shutdown forbid that.
-func (r *run) awaitExit(exited func() bool) error {
-	wait, err := r.cmd.Flags().GetBool("wait")
-	if noWait, _ := r.cmd.Flags().GetBool("no-wait"); err == nil && (noWait || !wait) {
-		return nil
-	}
-	return r.await(exited)
+	return r.await(func() bool { return !wait || p.Signal(syscall.Signal(0)) != nil || isZombie(pid) })
 }
 
 // await polls done until it returns true or the timeout expires.
@@ -230,40 +216,42 @@ func (r *run) awaitSince(start time.Time, done func() bool) error {
 	return nil
 }
 
-func wait(r *run) error {
-	pid, _ := r.cmd.Flags().GetInt("pid")
-	if (pid == 0) == (len(r.args) == 0) {
-		return r.command.argumentError(r.tool, r.args, "either PIDFILE or --pid is needed")
-	}
-	if !r.cmd.Flags().Changed("timeout") {
-		r.timeoutSeconds = 10 // RabbitMQ's default
-	}
-	if pid == 0 {
-		r.banner("Waiting for pid file '%s' to appear", r.args[0])
-		if err := r.await(func() bool { pid = readPID(r.args[0]); return pid > 0 }); err != nil {
+func wait(f *pflag.FlagSet) action {
+	pid := f.IntP("pid", "P", 0, "process ID of the node, instead of PIDFILE")
+	return func(r *run) error {
+		if (*pid == 0) == (len(r.args) == 0) {
+			return r.command.argumentError(r.tool, r.args, "either PIDFILE or --pid is needed")
+		}
+		if !r.cmd.Flags().Changed("timeout") {
+			r.timeoutSeconds = 10 // RabbitMQ's default
+		}
+		if *pid == 0 {
+			r.banner("Waiting for pid file '%s' to appear", r.args[0])
+			if err := r.await(func() bool { *pid = readPID(r.args[0]); return *pid > 0 }); err != nil {
+				return err
+			}
+			r.banner("pid is %d", *pid)
+		}
+		r.banner("Waiting for erlang distribution on node '%s' while OS process '%d' is running", r.location.Node, *pid)
+		if !isAlive(*pid) {
+			return failed(exitUnavailable, "process_not_running")
+		}
+		r.banner("Waiting for applications 'rabbit_and_plugins' to start on node '%s'", r.location.Node)
+		running := true
+		err := r.await(func() bool {
+			running = isAlive(*pid)
+			_, err := r.fetchName()
+			return err == nil || !running
+		})
+		switch {
+		case !running:
+			return failed(exitUnavailable, "process_not_running")
+		case err != nil:
 			return err
 		}
-		r.banner("pid is %d", pid)
+		r.banner("Applications 'rabbit_and_plugins' are running on node '%s'", r.name)
+		return nil
 	}
-	r.banner("Waiting for erlang distribution on node '%s' while OS process '%d' is running", r.location.Node, pid)
-	if !isAlive(pid) {
-		return failed(exitUnavailable, "process_not_running")
-	}
-	r.banner("Waiting for applications 'rabbit_and_plugins' to start on node '%s'", r.location.Node)
-	running := true
-	err := r.await(func() bool {
-		running = isAlive(pid)
-		_, err := r.fetchName()
-		return err == nil || !running
-	})
-	switch {
-	case !running:
-		return failed(exitUnavailable, "process_not_running")
-	case err != nil:
-		return err
-	}
-	r.banner("Applications 'rabbit_and_plugins' are running on node '%s'", r.name)
-	return nil
 }
 
 // isAlive reports whether a process exists, even if it belongs to another user.

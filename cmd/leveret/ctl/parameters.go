@@ -19,59 +19,55 @@ func settingCommands() []command {
 			short:   "Create or update a policy",
 			long:    "PATTERN is a regular expression for queue or exchange names. JSON is the policy's definition.",
 			example: `set_policy limit '^jobs' '{"max-length":100000}' --apply-to queues`,
-			minArgs: 3, maxArgs: 3, flags: policyFlags,
-			do: func(r *run) error { return r.setPolicy("policies", "policy") },
+			flags:   func(f *pflag.FlagSet) action { return setPolicy(f, "policies", "policy") },
 		},
 		{
-			use:     "clear_policy NAME",
-			short:   "Delete a policy",
-			minArgs: 1, maxArgs: 1,
-			do: func(r *run) error { return r.clearPolicy("policies", "policy") },
+			use:   "clear_policy NAME",
+			short: "Delete a policy",
+			do:    func(r *run) error { return r.clearPolicy("policies", "policy") },
 		},
 		{
 			use:     "set_operator_policy NAME PATTERN JSON",
 			short:   "Create or update an operator policy, which caps the values of regular policies",
 			long:    "PATTERN is a regular expression for queue names. JSON is the policy's definition.",
 			example: `set_operator_policy cap '.*' '{"max-length":1000000}' --apply-to queues`,
-			minArgs: 3, maxArgs: 3, flags: policyFlags,
-			do: func(r *run) error { return r.setPolicy("operator-policies", "operator policy override") },
+			flags:   func(f *pflag.FlagSet) action { return setPolicy(f, "operator-policies", "operator policy override") },
 		},
 		{
-			use:     "clear_operator_policy NAME",
-			short:   "Delete an operator policy",
-			minArgs: 1, maxArgs: 1,
-			do: func(r *run) error { return r.clearPolicy("operator-policies", "operator policy") },
+			use:   "clear_operator_policy NAME",
+			short: "Delete an operator policy",
+			do:    func(r *run) error { return r.clearPolicy("operator-policies", "operator policy") },
 		},
 		{
 			use:     "set_parameter COMPONENT NAME JSON",
 			short:   "Set a runtime parameter in a virtual host",
 			long:    "The components shovel, federation-upstream and federation-upstream-set need their plugin.",
 			example: `set_parameter shovel s '{"src-uri":"amqp://","src-queue":"a","dest-uri":"amqp://","dest-queue":"b"}'`,
-			minArgs: 3, maxArgs: 3, do: setParameter,
+			do:      setParameter,
 		},
 		{
-			use:     "clear_parameter COMPONENT NAME",
-			short:   "Delete a runtime parameter from a virtual host",
-			minArgs: 2, maxArgs: 2, do: clearParameter,
+			use:   "clear_parameter COMPONENT NAME",
+			short: "Delete a runtime parameter from a virtual host",
+			do:    clearParameter,
 		},
 		{use: "list_parameters", short: "List the runtime parameters in a virtual host", do: listParameters},
 		{
-			use:     "set_global_parameter NAME JSON",
-			short:   "Set a global runtime parameter",
-			minArgs: 2, maxArgs: 2, do: setGlobalParameter,
+			use:   "set_global_parameter NAME JSON",
+			short: "Set a global runtime parameter",
+			do:    setGlobalParameter,
 		},
 		{
-			use:     "clear_global_parameter NAME",
-			short:   "Delete a global runtime parameter",
-			minArgs: 1, maxArgs: 1, do: clearGlobalParameter,
+			use:   "clear_global_parameter NAME",
+			short: "Delete a global runtime parameter",
+			do:    clearGlobalParameter,
 		},
 		{
-			use:     "enable_feature_flag FLAG|all",
-			short:   "No effect: all supported feature flags are always enabled",
-			minArgs: 1, maxArgs: 1, do: enableFeature,
-			flags: func(f *pflag.FlagSet) {
+			use:   "enable_feature_flag FLAG|all",
+			short: "No effect: all supported feature flags are always enabled",
+			flags: func(f *pflag.FlagSet) action {
 				f.Bool("opt-in", false, "no effect: no feature flag is experimental")
 				f.Bool("experimental", false, "no effect: no feature flag is experimental")
+				return enableFeature
 			},
 		},
 		{
@@ -80,18 +76,11 @@ func settingCommands() []command {
 			do:    checkDeprecated,
 		},
 		{
-			use:     "set_cluster_name NAME",
-			short:   "Set the cluster name that clients see",
-			minArgs: 1, maxArgs: 1, do: setClusterName,
+			use:   "set_cluster_name NAME",
+			short: "Set the cluster name that clients see",
+			do:    setClusterName,
 		},
 	}
-}
-
-func policyFlags(f *pflag.FlagSet) {
-	f.Int("priority", 0, "priority; of the policies that match, the one with the highest priority applies")
-	f.String("apply-to", "all",
-		"what the policy applies to: all, queues or exchanges, and from compatibility level 3.13 also "+
-			"classic_queues, quorum_queues or streams")
 }
 
 // badJSON is RabbitMQ's message for an argument that is not valid JSON.
@@ -105,19 +94,23 @@ func parseJSON(text string) (json.RawMessage, error) {
 	return json.RawMessage(text), nil
 }
 
-func (r *run) setPolicy(of, what string) error {
-	name, pattern, definition := r.args[0], r.args[1], r.args[2]
-	priority, _ := r.cmd.Flags().GetInt("priority")
-	applyTo, _ := r.cmd.Flags().GetString("apply-to")
-	r.banner(`Setting %s "%s" for pattern "%s" to "%s" with priority "%d" for vhost "%s" ...`, what, name, pattern,
-		definition, priority, r.vhost)
-	raw, err := parseJSON(definition)
-	if err != nil {
-		return err
+func setPolicy(f *pflag.FlagSet, of, what string) action {
+	priority := f.Int("priority", 0, "priority; of the policies that match, the one with the highest priority applies")
+	applyTo := f.String("apply-to", "all",
+		"what the policy applies to: all, queues or exchanges, and from compatibility level 3.13 also "+
+			"classic_queues, quorum_queues or streams")
+	return func(r *run) error {
+		name, pattern, definition := r.args[0], r.args[1], r.args[2]
+		r.banner(`Setting %s "%s" for pattern "%s" to "%s" with priority "%d" for vhost "%s" ...`, what, name, pattern,
+			definition, *priority, r.vhost)
+		raw, err := parseJSON(definition)
+		if err != nil {
+			return err
+		}
+		_, err = r.call(http.MethodPut, api.Path(of, r.vhost, name), map[string]any{
+			"pattern": pattern, "definition": raw, "priority": *priority, "apply-to": *applyTo})
+		return r.settingError(err)
 	}
-	_, err = r.call(http.MethodPut, api.Path(of, r.vhost, name), map[string]any{
-		"pattern": pattern, "definition": raw, "priority": priority, "apply-to": applyTo})
-	return r.settingError(err)
 }
 
 // settingError converts the error of a PUT to RabbitMQ's text and exit code.

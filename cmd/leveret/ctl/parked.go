@@ -15,7 +15,6 @@ import (
 
 // parkedCommands returns the commands for parked messages (Leveret extensions).
 func parkedCommands() []command {
-	exchangeFlag := func(f *pflag.FlagSet) { f.Bool("exchange", false, "NAME is an exchange that delays messages") }
 	return []command{
 		{
 			use:   "list_parked [NAME]",
@@ -23,11 +22,7 @@ func parkedCommands() []command {
 			long: "The broker parks a message that it cannot dead-letter, route or deliver, instead of dropping it. " +
 				"Times are in UTC. The body is truncated to 64 bytes.",
 			example: "list_parked orders --limit 10",
-			maxArgs: 1, do: listParked,
-			flags: func(f *pflag.FlagSet) {
-				exchangeFlag(f)
-				f.Int("limit", 20, "list at most `N` messages, up to 500")
-			},
+			flags:   listParked,
 		},
 		{
 			use:   "redrive_parked QUEUE",
@@ -36,70 +31,68 @@ func parkedCommands() []command {
 				"ends, with no limit unless you set --timeout. If the target's length limit could remove messages, the " +
 				"command warns, and asks for confirmation on a terminal.",
 			example: "redrive_parked orders --to orders.failed",
-			minArgs: 1, maxArgs: 1, do: redriveParked,
-			flags: func(f *pflag.FlagSet) {
-				f.String("to", "", "move the messages to this `QUEUE`")
-				f.Int("limit", 0, "move at most this `NUMBER` of messages")
-				f.Int("rate", 0, "move at most this `NUMBER` of messages per second")
-				f.BoolP("yes", "y", false, "do not ask for confirmation")
-			},
+			flags:   redriveParked,
+			yes:     promptHelp,
 		},
 		{
 			use:     "purge_parked NAME",
 			short:   "Delete the parked messages of a queue or exchange, and keep its other messages",
 			long:    "The command shows the number of messages first, and asks for confirmation on a terminal.",
 			example: "purge_parked orders",
-			minArgs: 1, maxArgs: 1, do: purgeParked,
-			flags: func(f *pflag.FlagSet) {
-				exchangeFlag(f)
-				f.BoolP("yes", "y", false, "do not ask for confirmation")
-			},
+			flags:   purgeParked,
+			yes:     promptHelp,
 		},
 	}
 }
 
-// parkedOwner returns "queue" or "exchange", for the object in the first argument.
-func (r *run) parkedOwner() string {
-	if isExchange, _ := r.cmd.Flags().GetBool("exchange"); isExchange {
-		return "exchange"
+// ownerFlag returns a function that tells whether the first argument is a "queue" or an "exchange".
+func ownerFlag(f *pflag.FlagSet) func() string {
+	isExchange := f.Bool("exchange", false, "NAME is an exchange that delays messages")
+	return func() string {
+		if *isExchange {
+			return "exchange"
+		}
+		return "queue"
 	}
-	return "queue"
 }
 
 func (r *run) parkedExchangePath() string {
 	return "leveret/" + api.Path("exchanges", r.vhost, r.args[0], "parked")
 }
 
-func listParked(r *run) error {
-	if len(r.args) == 0 {
-		return listParkedBacklogs(r)
-	}
-	r.banner("Listing parked messages of %s %q in vhost %q ...", r.parkedOwner(), r.args[0], r.vhost)
-	limit, _ := r.cmd.Flags().GetInt("limit")
-	if r.parkedOwner() == "exchange" {
-		v, err := r.object(http.MethodGet, fmt.Sprint(r.parkedExchangePath(), "?limit=", limit), nil)
-		if err == nil {
-			r.printMessageRows(tables(v.get("items")), plainColumns("due_at reason routing_key payload_bytes"))
+func listParked(f *pflag.FlagSet) action {
+	ownerKind := ownerFlag(f)
+	limit := f.Int("limit", 20, "list at most `N` messages, up to 500")
+	return func(r *run) error {
+		if len(r.args) == 0 {
+			return listParkedBacklogs(r)
 		}
-		return explainMessageError(err)
-	}
-	var rows []Table
-	// A page ends after a number of examined messages, so it can be empty although more are parked.
-	for after := any(0); after != nil && len(rows) < limit; {
-		v, err := r.object(http.MethodGet, fmt.Sprintf("leveret/%s?state=parked&truncate=%d&limit=%d&after=%v",
-			api.Path("queues", r.vhost, r.args[0], "messages"), peekBodyBytes, limit-len(rows), after), nil)
-		if err != nil {
+		r.banner("Listing parked messages of %s %q in vhost %q ...", ownerKind(), r.args[0], r.vhost)
+		if ownerKind() == "exchange" {
+			v, err := r.object(http.MethodGet, fmt.Sprint(r.parkedExchangePath(), "?limit=", *limit), nil)
+			if err == nil {
+				r.printMessageRows(tables(v.get("items")), plainColumns("due_at reason routing_key payload_bytes"))
+			}
 			return explainMessageError(err)
 		}
-		for _, m := range tables(v.get("items")) {
-			rows = append(rows, append(m, Pair{"since", formatMillis(m.at("parked.since"))}))
+		var rows []Table
+		// A page ends after a number of examined messages, so it can be empty although more are parked.
+		for after := any(0); after != nil && len(rows) < *limit; {
+			v, err := r.object(http.MethodGet, fmt.Sprintf("leveret/%s?state=parked&truncate=%d&limit=%d&after=%v",
+				api.Path("queues", r.vhost, r.args[0], "messages"), peekBodyBytes, *limit-len(rows), after), nil)
+			if err != nil {
+				return explainMessageError(err)
+			}
+			for _, m := range tables(v.get("items")) {
+				rows = append(rows, append(m, Pair{"since", formatMillis(m.at("parked.since"))}))
+			}
+			after = v.get("next")
 		}
-		after = v.get("next")
+		r.printMessageRows(rows, slices.Concat(plainColumns("seq since"), []column{{name: "reason", field: "parked.reason"},
+			{name: "cause", field: "parked.cause"}, {name: "needs_redrive", field: "parked.needs_redrive"}},
+			plainColumns("routing_key payload")))
+		return nil
 	}
-	r.printMessageRows(rows, slices.Concat(plainColumns("seq since"), []column{{name: "reason", field: "parked.reason"},
-		{name: "cause", field: "parked.cause"}, {name: "needs_redrive", field: "parked.needs_redrive"}},
-		plainColumns("routing_key payload")))
-	return nil
 }
 
 func listParkedBacklogs(r *run) error {
@@ -121,31 +114,32 @@ func listParkedBacklogs(r *run) error {
 	return nil
 }
 
-func redriveParked(r *run) error {
-	body, f := Table{{"filter", Table{{"state", "parked"}}}}, r.cmd.Flags()
-	if to, _ := f.GetString("to"); f.Changed("to") {
-		body = append(body, Pair{"to", Table{{"queue", to}}})
-	}
-	for _, name := range []string{"limit", "rate"} {
-		if n, _ := f.GetInt(name); f.Changed(name) {
-			body = append(body, Pair{name, n})
+func redriveParked(f *pflag.FlagSet) action {
+	to := f.String("to", "", "move the messages to this `QUEUE`")
+	limit := f.Int("limit", 0, "move at most this `NUMBER` of messages")
+	rate := f.Int("rate", 0, "move at most this `NUMBER` of messages per second")
+	return func(r *run) error {
+		body := Table{{"filter", Table{{"state", "parked"}}}}
+		if *to != "" {
+			body = append(body, Pair{"to", Table{{"queue", *to}}})
 		}
+		body = append(body, given(f, Table{{"limit", *limit}, {"rate", *rate}})...)
+		if err := r.confirmOverflow(cmp.Or(*to, r.args[0]), *limit); err != nil {
+			return err
+		}
+		r.banner("Redriving parked messages of queue %q in vhost %q ...", r.args[0], r.vhost)
+		return r.moveParked(body, "redrive", "Redriven")
 	}
-	if err := r.confirmOverflow(cmp.Or(body.text("to.queue"), r.args[0])); err != nil {
-		return err
-	}
-	r.banner("Redriving parked messages of queue %q in vhost %q ...", r.args[0], r.vhost)
-	return r.moveParked(body, "redrive", "Redriven")
 }
 
 // confirmOverflow warns and asks for confirmation if redrive_parked could push messages out of its target. It ignores
 // errors, which the redrive reports.
-func (r *run) confirmOverflow(target string) error {
+func (r *run) confirmOverflow(target string, limit int) error {
 	source, _ := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0])+"?columns=messages_parked", nil)
 	q, _ := r.object(http.MethodGet,
 		api.Path("queues", r.vhost, target)+"?columns=messages_ready,arguments,effective_policy_definition", nil)
 	n := source.integer("messages_parked")
-	if limit, _ := r.cmd.Flags().GetInt("limit"); limit > 0 {
+	if limit > 0 {
 		n = min(n, int64(limit))
 	}
 	lowest := func(key string) int64 {
@@ -173,33 +167,36 @@ func (r *run) confirmOverflow(target string) error {
 	return r.askToContinue()
 }
 
-func purgeParked(r *run) error {
-	kind := r.parkedOwner()
-	owner, err := r.object(http.MethodGet, api.Path(kind+"s", r.vhost, r.args[0])+"?columns=messages_parked", nil)
-	if err != nil {
-		return explainMessageError(err)
+func purgeParked(f *pflag.FlagSet) action {
+	ownerKind := ownerFlag(f)
+	return func(r *run) error {
+		kind := ownerKind()
+		owner, err := r.object(http.MethodGet, api.Path(kind+"s", r.vhost, r.args[0])+"?columns=messages_parked", nil)
+		if err != nil {
+			return explainMessageError(err)
+		}
+		if owner.get("messages_parked") == nil {
+			return failed(exitUnavailable, fmt.Sprintf("%s %q in vhost %q is unavailable, or cannot park messages; "+
+				"check the name with `leveret ctl list_parked`", kind, r.args[0], r.vhost))
+		}
+		n := owner.integer("messages_parked")
+		if n == 0 {
+			r.printValue(Table{{"moved", 0}}, "No messages are parked.")
+			return nil
+		}
+		fmt.Fprintf(r.errOut, "Warning: purge_parked deletes the parked messages of %s %q in vhost %q (messages: %d).\n",
+			kind, r.args[0], r.vhost, n)
+		if err := r.askToContinue(); err != nil {
+			return err
+		}
+		if kind == "exchange" {
+			return explainMessageError(r.removeSeen(n, func(query url.Values) error {
+				return r.remove(withQuery(r.parkedExchangePath(), query))
+			}))
+		}
+		// The limit spares the messages that were parked after the count, so no number of them is a reason to refuse.
+		return r.moveParked(Table{{"to", "nowhere"}, {"filter", Table{{"state", "parked"}}}, {"limit", n}}, "purge", "Deleted")
 	}
-	if owner.get("messages_parked") == nil {
-		return failed(exitUnavailable, fmt.Sprintf("%s %q in vhost %q is unavailable, or cannot park messages; "+
-			"check the name with `leveret ctl list_parked`", kind, r.args[0], r.vhost))
-	}
-	n := owner.integer("messages_parked")
-	if n == 0 {
-		r.printValue(Table{{"moved", 0}}, "No messages are parked.")
-		return nil
-	}
-	fmt.Fprintf(r.errOut, "Warning: purge_parked deletes the parked messages of %s %q in vhost %q (messages: %d).\n",
-		kind, r.args[0], r.vhost, n)
-	if err := r.askToContinue(); err != nil {
-		return err
-	}
-	if kind == "exchange" {
-		return explainMessageError(r.removeSeen(n, func(query url.Values) error {
-			return r.remove(withQuery(r.parkedExchangePath(), query))
-		}))
-	}
-	// The limit spares the messages that were parked after the count, so no number of them is a reason to refuse.
-	return r.moveParked(Table{{"to", "nowhere"}, {"filter", Table{{"state", "parked"}}}, {"limit", n}}, "purge", "Deleted")
 }
 
 // moveParked runs a redrive job, and fails unless the job has moved every message that it selected.

@@ -13,63 +13,49 @@ import (
 )
 
 func pluginCommands() []command {
-	offline := func(f *pflag.FlagSet) {
-		f.Bool("offline", false, "store the change for the next start, without contacting the node")
-		f.Bool("online", false, "fail if the node is not running")
-		f.Bool("all", false, "select all known plugins")
-	}
 	return []command{
 		{
 			use:     "list [PATTERN]",
 			short:   "List all plugins and mark those that are built in or enabled",
 			long:    "PATTERN is a regular expression for plugin names. No node has to be running.",
 			example: "list --enabled",
-			maxArgs: 1, flags: pluginListFlags, do: listPlugins,
+			flags:   listPlugins,
 		},
 		{
-			use:   "enable PLUGIN ...",
-			short: "Enable plugins",
+			use:     "enable PLUGIN ...",
+			accepts: "[PLUGIN ...]",
+			short:   "Enable plugins",
 			long: "PLUGIN is one of " + config.PluginChoices() + ", or a full name such as rabbitmq_mqtt. " +
 				"Leveret's other plugins are built in and always on. The command warns about plugins that Leveret " +
 				"does not have, and exits with code 70 for unknown names.\n\n" +
 				"The change applies to one node, immediately and after restarts. It is stored in the node's " +
 				"enabled_plugins file if it has a writable one, and otherwise in its data directory.",
 			example: "enable kafka mqtt",
-			maxArgs: unlimitedArgs, flags: offline, do: enablePlugins,
+			flags:   func(f *pflag.FlagSet) action { return switchFlags(f).enable },
 		},
 		{
 			use:     "set PLUGIN ...",
+			accepts: "[PLUGIN ...]",
 			short:   "Enable the given plugins and disable all others; built-in plugins stay on",
-			maxArgs: unlimitedArgs, flags: offline, do: setPlugins,
+			flags:   func(f *pflag.FlagSet) action { return switchFlags(f).set },
 		},
 		{
-			use:   "disable PLUGIN ...",
-			short: "Disable plugins; built-in plugins stay on",
+			use:     "disable PLUGIN ...",
+			accepts: "[PLUGIN ...]",
+			short:   "Disable plugins; built-in plugins stay on",
 			long: "The change is stored like that of enable. A plugin that the enabled_plugins setting, its " +
 				"environment variable or --enable names is enabled again at the next start, and the command " +
 				"warns of that.",
 			example: "disable mqtt",
-			maxArgs: unlimitedArgs, flags: offline, do: disablePlugins,
+			flags:   func(f *pflag.FlagSet) action { return switchFlags(f).disable },
 		},
 		{
-			use:     "is_enabled PLUGIN ...",
-			short:   "Fail unless all given plugins are built in or enabled",
-			minArgs: 1, maxArgs: unlimitedArgs, do: isEnabled,
-			flags: func(f *pflag.FlagSet) {
-				f.Bool("offline", false, "check the configuration instead of the running node")
-				f.Bool("online", false, "no effect: the running node is checked by default")
-				f.Bool("all", false, "no effect: only the given plugins are checked")
-			},
+			use:   "is_enabled PLUGIN ...",
+			short: "Fail unless all given plugins are built in or enabled",
+			flags: isEnabled,
 		},
 		helpCommand, versionCommand,
 	}
-}
-
-func pluginListFlags(f *pflag.FlagSet) {
-	f.BoolP("minimal", "m", false, "print only the plugin names")
-	f.BoolP("verbose", "v", false, "also print whether each plugin is built in, optional or not supported")
-	f.BoolP("enabled", "E", false, "list only plugins that are built in or enabled by name")
-	f.BoolP("implicitly-enabled", "e", false, "like --enabled, and also list the plugins that they depend on")
 }
 
 // pluginList is the value of a node's enabled_plugins.
@@ -92,39 +78,42 @@ func (l pluginList) isImplicit(name string) bool {
 }
 
 // listPlugins also works if no node is running.
-func listPlugins(r *run) error {
-	pattern := ".*"
-	if len(r.args) > 0 {
-		pattern = r.args[0]
-	}
-	matches, err := regexp.Compile(pattern)
-	if err != nil {
-		return r.command.argumentError(r.tool, r.args, err.Error())
-	}
-	f, err := r.nodeInfo()
-	if _, off := err.(*unreachableError); off {
-		f, err = r.configuredNode()
-	}
-	if err != nil {
-		return err
-	}
-	plugins := pluginsOf(f)
-	only, _ := r.cmd.Flags().GetBool("enabled")
-	implicitly, _ := r.cmd.Flags().GetBool("implicitly-enabled")
-	var names []string
-	for _, name := range config.KnownPlugins() {
-		selected := !only && !implicitly || plugins.isOn(name) && (implicitly || !plugins.isImplicit(name))
-		if selected && (matches.MatchString(name) || name == config.FullPluginName(pattern)) {
-			names = append(names, name)
+func listPlugins(f *pflag.FlagSet) action {
+	minimal := f.BoolP("minimal", "m", false, "print only the plugin names")
+	verbose := f.BoolP("verbose", "v", false, "also print whether each plugin is built in, optional or not supported")
+	only := f.BoolP("enabled", "E", false, "list only plugins that are built in or enabled by name")
+	implicitly := f.BoolP("implicitly-enabled", "e", false, "like --enabled, and also list the plugins that they depend on")
+	return func(r *run) error {
+		pattern := ".*"
+		if len(r.args) > 0 {
+			pattern = r.args[0]
 		}
+		matches, err := regexp.Compile(pattern)
+		if err != nil {
+			return r.command.argumentError(r.tool, r.args, err.Error())
+		}
+		f, err := r.nodeInfo()
+		if _, off := err.(*unreachableError); off {
+			f, err = r.configuredNode()
+		}
+		if err != nil {
+			return err
+		}
+		plugins := pluginsOf(f)
+		var names []string
+		for _, name := range config.KnownPlugins() {
+			selected := !*only && !*implicitly || plugins.isOn(name) && (*implicitly || !plugins.isImplicit(name))
+			if selected && (matches.MatchString(name) || name == config.FullPluginName(pattern)) {
+				names = append(names, name)
+			}
+		}
+		r.banner("Listing plugins with pattern %q ...", pattern)
+		r.printPlugins(names, plugins, f, *minimal, *verbose)
+		return nil
 	}
-	r.banner("Listing plugins with pattern %q ...", pattern)
-	minimal, _ := r.cmd.Flags().GetBool("minimal")
-	r.printPlugins(names, plugins, f, minimal)
-	return nil
 }
 
-func (r *run) printPlugins(names []string, plugins pluginList, f *nodeInfo, minimal bool) {
+func (r *run) printPlugins(names []string, plugins pluginList, f *nodeInfo, minimal, verbose bool) {
 	version, running := f.overview.text("product_version"), f.overview != nil
 	switch {
 	case r.formatter == "json":
@@ -149,7 +138,7 @@ func (r *run) printPlugins(names []string, plugins pluginList, f *nodeInfo, mini
 			fmt.Fprintln(r.out, name)
 		}
 	default:
-		r.printPluginTable(names, plugins, version, running)
+		r.printPluginTable(names, plugins, version, running, verbose)
 	}
 }
 
@@ -162,7 +151,7 @@ func charlist(text string) []any {
 	return all
 }
 
-func (r *run) printPluginTable(names []string, plugins pluginList, version string, running bool) {
+func (r *run) printPluginTable(names []string, plugins pluginList, version string, running, verbose bool) {
 	widths := 0
 	for _, name := range names {
 		widths = max(widths, len(name))
@@ -181,7 +170,7 @@ func (r *run) printPluginTable(names []string, plugins pluginList, version strin
 		} else if plugins.isImplicit(name) {
 			mark = strings.ToLower(mark)
 		}
-		if verbose, _ := r.cmd.Flags().GetBool("verbose"); verbose {
+		if verbose {
 			fmt.Fprintf(r.out, "[%s] %s\n     Version:     \t%s\n     Dependencies:\t[]\n     Description: \t%s\n",
 				mark, name, version, describePlugin(name))
 		} else {
@@ -221,41 +210,46 @@ func (r *run) configuredNode() (*nodeInfo, error) {
 	return &nodeInfo{node: Table{{"enabled_plugins", list(plugins.Enabled())}}}, err
 }
 
-func isEnabled(r *run) error {
-	f, err := r.configuredNode()
-	if offline, _ := r.cmd.Flags().GetBool("offline"); !offline {
-		f, err = r.nodeInfo()
-	}
-	if _, off := err.(*unreachableError); off {
-		return r.command.argumentError(r.tool, r.args, "this command requires the target node to be running.")
-	} else if err != nil {
-		return err
-	}
-	on := pluginsOf(f).isOn
-	var off, all []string
-	for _, name := range r.args {
-		if !on(config.FullPluginName(name)) {
-			off = append(off, name)
+func isEnabled(f *pflag.FlagSet) action {
+	offline := f.Bool("offline", false, "check the configuration instead of the running node")
+	f.Bool("online", false, "no effect: the running node is checked by default")
+	f.Bool("all", false, "no effect: only the given plugins are checked")
+	return func(r *run) error {
+		f, err := r.configuredNode()
+		if !*offline {
+			f, err = r.nodeInfo()
 		}
-	}
-	for _, name := range config.KnownPlugins() {
-		if on(name) {
-			all = append(all, name)
+		if _, off := err.(*unreachableError); off {
+			return r.command.argumentError(r.tool, r.args, "this command requires the target node to be running.")
+		} else if err != nil {
+			return err
 		}
+		on := pluginsOf(f).isOn
+		var off, all []string
+		for _, name := range r.args {
+			if !on(config.FullPluginName(name)) {
+				off = append(off, name)
+			}
+		}
+		for _, name := range config.KnownPlugins() {
+			if on(name) {
+				all = append(all, name)
+			}
+		}
+		what, verb, other := "plugin", "is", "is not"
+		if len(r.args) > 1 {
+			what, verb, other = "plugins", "are", "are not"
+		}
+		r.banner("Asking node %s if %s %s %s enabled...", r.nodeName(), what, strings.Join(r.args, ", "), verb)
+		if off != nil {
+			return failed(exitUnavailable,
+				fmt.Sprintf("%s %s %s enabled on node %s. Enabled plugins and dependencies: %s", capitalize(what),
+					strings.Join(off, ", "), other, r.name, strings.Join(all, ", ")))
+		}
+		r.printMessage(fmt.Sprintf("%s %s %s enabled on node %s", capitalize(what), strings.Join(r.args, ", "), verb,
+			r.name))
+		return nil
 	}
-	what, verb, other := "plugin", "is", "is not"
-	if len(r.args) > 1 {
-		what, verb, other = "plugins", "are", "are not"
-	}
-	r.banner("Asking node %s if %s %s %s enabled...", r.nodeName(), what, strings.Join(r.args, ", "), verb)
-	if off != nil {
-		return failed(exitUnavailable,
-			fmt.Sprintf("%s %s %s enabled on node %s. Enabled plugins and dependencies: %s", capitalize(what),
-				strings.Join(off, ", "), other, r.name, strings.Join(all, ", ")))
-	}
-	r.printMessage(fmt.Sprintf("%s %s %s enabled on node %s", capitalize(what), strings.Join(r.args, ", "), verb,
-		r.name))
-	return nil
 }
 
 func capitalize(word string) string { return strings.ToUpper(word[:1]) + word[1:] }

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/spf13/pflag"
+
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
@@ -15,13 +17,24 @@ import (
 // This file has enable, disable and set. They accept every RabbitMQ plugin so that scripts keep
 // working, but only config.ConfigurablePlugins can be switched on and off.
 
-func enablePlugins(r *run) error { return r.enable(false) }
+// pluginSwitch holds their flags.
+type pluginSwitch struct{ offline, online, all bool }
 
-func setPlugins(r *run) error { return r.enable(true) }
+func switchFlags(f *pflag.FlagSet) *pluginSwitch {
+	s := &pluginSwitch{}
+	f.BoolVar(&s.offline, "offline", false, "store the change for the next start, without contacting the node")
+	f.BoolVar(&s.online, "online", false, "fail if the node is not running")
+	f.BoolVar(&s.all, "all", false, "select all known plugins")
+	return s
+}
 
-// enable enables the named plugins. If only is true, it disables all others.
-func (r *run) enable(only bool) error {
-	names, err := r.namedPlugins("Enabling")
+func (s *pluginSwitch) enable(r *run) error { return s.turnOn(r, false) }
+
+func (s *pluginSwitch) set(r *run) error { return s.turnOn(r, true) }
+
+// turnOn enables the named plugins. If only is true, it disables all others.
+func (s *pluginSwitch) turnOn(r *run, only bool) error {
+	names, err := s.namedPlugins(r, "Enabling")
 	if err == nil {
 		err = unknownPlugins(names)
 	}
@@ -33,12 +46,12 @@ func (r *run) enable(only bool) error {
 			fmt.Fprintf(r.errOut, "Warning: %s is not part of Leveret, so enabling it has no effect\n", plugin)
 		}
 	}
-	return r.switchPlugins("enabled", names, config.PluginChange{Enable: names, Only: only})
+	return s.switchPlugins(r, "enabled", names, config.PluginChange{Enable: names, Only: only})
 }
 
-// disablePlugins accepts unknown names, as RabbitMQ does.
-func disablePlugins(r *run) error {
-	names, err := r.namedPlugins("Disabling")
+// disable accepts unknown names, as RabbitMQ does.
+func (s *pluginSwitch) disable(r *run) error {
+	names, err := s.namedPlugins(r, "Disabling")
 	if err != nil {
 		return err
 	}
@@ -51,13 +64,13 @@ func disablePlugins(r *run) error {
 			fmt.Fprintln(r.errOut, "Warning:", err)
 		}
 	}
-	return r.switchPlugins("disabled", left, config.PluginChange{Disable: names})
+	return s.switchPlugins(r, "disabled", left, config.PluginChange{Disable: names})
 }
 
 // namedPlugins returns the plugins selected by the arguments or --all, and prints the banner.
-func (r *run) namedPlugins(doing string) ([]string, error) {
+func (s *pluginSwitch) namedPlugins(r *run, doing string) ([]string, error) {
 	names := config.ResolvePlugins(r.args...)
-	if all, _ := r.cmd.Flags().GetBool("all"); all {
+	if s.all {
 		names = config.KnownPlugins()
 	}
 	if len(names) == 0 {
@@ -71,16 +84,14 @@ func (r *run) namedPlugins(doing string) ([]string, error) {
 }
 
 // switchPlugins has the node make a change. With --offline, or if the node is down, it stores the change itself.
-func (r *run) switchPlugins(done string, configured []string, c config.PluginChange) (err error) {
-	offline, _ := r.cmd.Flags().GetBool("offline")
-	online, _ := r.cmd.Flags().GetBool("online")
+func (s *pluginSwitch) switchPlugins(r *run, done string, configured []string, c config.PluginChange) (err error) {
 	var out config.PluginOutcome
 	switch {
-	case offline && online:
+	case s.offline && s.online:
 		return r.badArgument("Cannot set both online and offline")
-	case offline:
+	case s.offline:
 		out, err = r.switchOffline(c, nil)
-	case online:
+	case s.online:
 		if _, err = r.fetchName(); err == nil {
 			out, err = r.switchOnNode(c)
 		}

@@ -35,37 +35,39 @@ func processCommands() []command {
 				"bring them back. Run stop_app first. The command lists the affected queues on standard " +
 				"error, and asks for confirmation on a terminal.",
 			example: "reset",
-			do:      reset, flags: yesFlag,
+			do:      reset, yes: queuePromptHelp,
 		},
 		{
 			use:   "force_reset",
 			short: "Delete all of this node's data without notifying the other cluster nodes",
 			long: "This permanently deletes the node's messages, definitions and users. Use it instead of " +
 				"reset if the other nodes are unreachable or permanently lost. Run stop_app first.",
-			do: forceReset, flags: yesFlag,
+			do: forceReset, yes: queuePromptHelp,
 		},
 		{
-			use:   "set_vm_memory_high_watermark FRACTION|absolute SIZE",
-			short: "Set the memory use at which publishers are blocked, until the next start",
+			use:     "set_vm_memory_high_watermark FRACTION|absolute SIZE",
+			accepts: "FRACTION [SIZE]",
+			short:   "Set the memory use at which publishers are blocked, until the next start",
 			long: "FRACTION is a share of total memory from 0.0 to 1.0. SIZE is in bytes, with an optional " +
 				"unit (kB, MB, GB, KiB, MiB, GiB).",
 			example: "set_vm_memory_high_watermark absolute 4GB",
-			minArgs: 1, maxArgs: 2, do: setMemoryWatermark,
+			do:      setMemoryWatermark,
 		},
 		{
-			use:   "set_disk_free_limit SIZE|mem_relative FRACTION",
-			short: "Set the free disk space below which publishers are blocked, until the next start",
+			use:     "set_disk_free_limit SIZE|mem_relative FRACTION",
+			accepts: "SIZE [FRACTION]",
+			short:   "Set the free disk space below which publishers are blocked, until the next start",
 			long: "SIZE is in bytes, with an optional unit (kB, MB, GB, KiB, MiB, GiB). FRACTION is a " +
 				"multiple of total memory.",
 			example: "set_disk_free_limit 2GB",
-			minArgs: 1, maxArgs: 2, do: setDiskLimit,
+			do:      setDiskLimit,
 		},
 		{
 			use:     "set_log_level LEVEL",
 			short:   "Set the log level until the next start",
 			long:    "LEVEL is debug, info, notice, warning, error, critical, alert, emergency or none.",
 			example: "set_log_level debug",
-			minArgs: 1, maxArgs: 1, do: setLogLevel,
+			do:      setLogLevel,
 		},
 		{
 			use:   "set_advertised_address PROTOCOL HOST:PORT",
@@ -73,9 +75,9 @@ func processCommands() []command {
 			long: "PROTOCOL is kafka or stream. Use this command for a container whose port is published on a " +
 				"random host port. It applies to connections without TLS.",
 			example: "set_advertised_address kafka localhost:32768",
-			minArgs: 2, maxArgs: 2, do: setAdvertisedAddress,
+			do:      setAdvertisedAddress,
 		},
-		{use: "rotate_logs", short: "Rotate the log file now", maxArgs: 1, do: rotateLogs},
+		{use: "rotate_logs", accepts: "[SUFFIX]", short: "Rotate the log file now", do: rotateLogs},
 		{use: "force_gc", short: "Run garbage collection and return free memory to the operating system", do: forceGC},
 	}
 }

@@ -23,7 +23,7 @@ func mqttListings() []listing {
 			example: "list_mqtt_connections client_id user clean_sess",
 			banner:  "Listing MQTT connections ...",
 			rows:    mqttConnections("MQTT"), unboxed: true, columns: columns, defaults: "client_id conn_name",
-			verbose: true,
+			flags: verboseFlag,
 		},
 		{
 			name:    "list_web_mqtt_connections",
@@ -31,7 +31,7 @@ func mqttListings() []listing {
 			example: "list_web_mqtt_connections client_id user clean_sess",
 			banner:  "Listing Web MQTT connections ...",
 			rows:    mqttConnections("Web MQTT"), unboxed: true, columns: columns, defaults: "client_id conn_name",
-			verbose: true,
+			flags: verboseFlag,
 		},
 	}
 }
@@ -91,7 +91,7 @@ func stompListings() []listing {
 			short:   "List STOMP connections, except those over WebSocket",
 			example: "list_stomp_connections session_id auth_login version",
 			banner:  "Listing STOMP connections ...",
-			rows:    of("STOMP"), unboxed: true, columns: columns, defaults: "session_id conn_name", verbose: true,
+			rows:    of("STOMP"), unboxed: true, columns: columns, defaults: "session_id conn_name", flags: verboseFlag,
 		},
 		{
 			name:    "list_web_stomp_connections",
@@ -99,7 +99,7 @@ func stompListings() []listing {
 			example: "list_web_stomp_connections session_id auth_login version",
 			banner:  "Listing Web STOMP connections ...",
 			rows:    of("Web STOMP"), unboxed: true, columns: columns, defaults: "session_id conn_name",
-			verbose: true,
+			flags: verboseFlag,
 		},
 	}
 }

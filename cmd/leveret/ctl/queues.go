@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"regexp"
@@ -24,84 +25,85 @@ func queueCommands() []command {
 			long: "POSITION is 1 for the head of the queue, and at most 500. The body is truncated to 64 " +
 				"bytes. Streams are not supported.",
 			example: "peek orders 1",
-			minArgs: 2, maxArgs: 2, do: peek,
+			do:      peek,
 		},
 		command{
 			use:     "add_member QUEUE NODE",
 			short:   "Add a replica of a quorum queue on a cluster node",
 			example: "add_member orders rabbit@host3",
-			minArgs: 2, maxArgs: 2, do: addMember, flags: membershipFlag,
+			flags:   func(f *pflag.FlagSet) action { return withMembershipFlag(f, addMember) },
 		},
 		command{
 			use:     "delete_member QUEUE NODE",
 			short:   "Remove the replica of a quorum queue from a node; the last replica cannot be removed",
 			example: "delete_member orders rabbit@host3",
-			minArgs: 2, maxArgs: 2, do: deleteMember,
+			do:      deleteMember,
 		},
 		command{
 			use:     "grow NODE all|even",
 			short:   "Add a replica on NODE to all quorum queues, or only to those with an even number of replicas",
 			example: "grow rabbit@host3 all",
-			minArgs: 2, maxArgs: 2, do: growQuorumQueues,
-			flags: func(f *pflag.FlagSet) {
-				patternFlags(f)
-				membershipFlag(f)
-				errorsOnlyFlag(f)
-			},
+			flags:   func(f *pflag.FlagSet) action { return withMembershipFlag(f, quorumReplicas.grow(f)) },
 		},
 		command{
 			use:     "shrink NODE",
 			short:   "Remove all quorum queue replicas from NODE, which may be down",
 			example: "shrink rabbit@host3",
-			minArgs: 1, maxArgs: 1, do: func(r *run) error { return r.shrink(quorumReplicas) }, flags: errorsOnlyFlag,
+			flags:   quorumReplicas.shrink,
 		},
 		command{
-			use:     "reclaim_quorum_memory QUEUE",
-			short:   "No effect: quorum queues release their Raft log memory automatically",
-			minArgs: 1, maxArgs: 1, do: reclaimMemory,
+			use:   "reclaim_quorum_memory QUEUE",
+			short: "No effect: quorum queues release their Raft log memory automatically",
+			do:    reclaimMemory,
 		},
 		command{
 			use:     "rebalance all|classic|quorum|stream",
 			short:   "Spread queue leaders evenly across nodes",
 			long:    "The type classic means mirrored queues, and is refused at compatibility level 4.3.",
 			example: "rebalance quorum",
-			minArgs: 1, maxArgs: 1, do: rebalance, flags: patternFlags,
+			flags:   rebalance,
 		},
 		helpCommand, versionCommand)
 }
 
-func errorsOnlyFlag(f *pflag.FlagSet) {
-	f.Bool("errors-only", false, "list only the queues that failed")
-}
-
-func membershipFlag(f *pflag.FlagSet) {
-	f.String("membership", "promotable",
+// withMembershipFlag returns do behind a flag that refuses a membership that Leveret cannot honour. Adding a voter
+// instead of a non-voter would change the queue's majority.
+func withMembershipFlag(f *pflag.FlagSet, do action) action {
+	membership := f.String("membership", "promotable",
 		"promotable or voter; with either, the new replica becomes a voter when it has caught up")
-}
-
-// checkMembership refuses a --membership that Leveret cannot honour. Adding a voter instead of a
-// non-voter would change the queue's majority.
-func (r *run) checkMembership() error {
-	switch membership, _ := r.cmd.Flags().GetString("membership"); membership {
-	case "promotable", "voter":
-		return nil
-	case "non_voter":
-		return r.badArgument("replicas that never vote are not supported; omit --membership to add a voter")
-	default:
-		return r.badArgument("voter status '" + membership + "' is not recognised; use promotable or voter")
+	return func(r *run) error {
+		switch *membership {
+		case "promotable", "voter":
+			return do(r)
+		case "non_voter":
+			return r.badArgument("replicas that never vote are not supported; omit --membership to add a voter")
+		}
+		return r.badArgument("voter status '" + *membership + "' is not recognised; use promotable or voter")
 	}
 }
 
-func patternFlags(f *pflag.FlagSet) {
-	f.String("vhost-pattern", ".*", "regular expression that selects virtual hosts")
-	f.String("queue-pattern", ".*", "regular expression that selects queue names")
+// queuePatterns selects queues by regular expressions.
+type queuePatterns struct{ vhosts, names string }
+
+func (p *queuePatterns) flags(f *pflag.FlagSet) {
+	f.StringVar(&p.vhosts, "vhost-pattern", ".*", "regular expression that selects virtual hosts")
+	f.StringVar(&p.names, "queue-pattern", ".*", "regular expression that selects queue names")
+}
+
+func (p *queuePatterns) compile(r *run) (matches func(vhost, name string) bool, _ error) {
+	vhosts, vhostErr := regexp.Compile(p.vhosts)
+	names, nameErr := regexp.Compile(p.names)
+	if err := cmp.Or(vhostErr, nameErr); err != nil {
+		return nil, r.badArgument(err.Error())
+	}
+	return func(vhost, name string) bool { return vhosts.MatchString(vhost) && names.MatchString(name) }, nil
 }
 
 var quorumStatusCommand = command{
 	use:     "quorum_status QUEUE",
 	short:   "Show the Raft state of each replica of a quorum queue",
 	example: "quorum_status orders --vhost shop",
-	minArgs: 1, maxArgs: 1, do: quorumStatus,
+	do:      quorumStatus,
 }
 
 func quorumStatus(r *run) error {
@@ -134,9 +136,6 @@ func replicaError(err error, what string) error {
 }
 
 func addMember(r *run) error {
-	if err := r.checkMembership(); err != nil {
-		return err
-	}
 	r.banner("Adding a replica for queue %s on node %s...", r.args[0], r.args[1])
 	_, err := r.call(http.MethodPost, quorumReplicas.path(r.vhost, r.args[0], "add"), Table{{"node", r.args[1]}})
 	if err = replicaError(err, "add members to"); err != nil && err.Error() == "node_not_running" && r.isRabbitMQ4() {
@@ -176,12 +175,18 @@ func (k replicaKind) path(vhost, name, action string) string {
 	return api.Path("queues", "quorum", vhost, name, "replicas", action) + k.query
 }
 
-// replicaChange describes adding or removing the replica on one node, for many queues.
+// replicaChange describes adding or removing the replica on the node in the first argument, for many queues.
 type replicaChange struct {
-	kind                 replicaKind
-	vhosts, names        string // regular expressions
-	wanted               func(members []any) bool
-	method, action, node string
+	kind           replicaKind
+	patterns       queuePatterns
+	errorsOnly     bool
+	method, action string
+}
+
+func (k replicaKind) newChange(f *pflag.FlagSet, method, action string) *replicaChange {
+	p := &replicaChange{kind: k, method: method, action: action}
+	f.BoolVar(&p.errorsOnly, "errors-only", false, "list only the queues that failed")
+	return p
 }
 
 // queuesWithMembers lists all queues, including the hidden state queues.
@@ -199,18 +204,14 @@ func (r *run) queuesWithMembers() ([]Table, error) {
 
 // changeReplicas applies p and prints the result for each queue, as RabbitMQ does. Unlike RabbitMQ's
 // commands, it fails if a queue does.
-func (r *run) changeReplicas(p *replicaChange) error {
+func (r *run) changeReplicas(p *replicaChange, wanted func(members []any) bool) error {
 	name, err := r.fetchName()
 	if err != nil {
 		return err
 	}
-	vhost, err := regexp.Compile(p.vhosts)
+	matches, err := p.patterns.compile(r)
 	if err != nil {
-		return r.badArgument(err.Error())
-	}
-	queue, err := regexp.Compile(p.names)
-	if err != nil {
-		return r.badArgument(err.Error())
+		return err
 	}
 	queues, err := r.queuesWithMembers()
 	if err != nil {
@@ -223,12 +224,11 @@ func (r *run) changeReplicas(p *replicaChange) error {
 		if members == nil {
 			members = []any{name}
 		}
-		if q.text("type") != p.kind.queueType || !vhost.MatchString(q.text("vhost")) ||
-			!queue.MatchString(q.text("name")) || !p.wanted(members) {
+		if q.text("type") != p.kind.queueType || !matches(q.text("vhost"), q.text("name")) || !wanted(members) {
 			continue
 		}
 		result, size := "ok", len(members)
-		_, err := r.call(p.method, p.kind.path(q.text("vhost"), q.text("name"), p.action), Table{{"node", p.node}})
+		_, err := r.call(p.method, p.kind.path(q.text("vhost"), q.text("name"), p.action), Table{{"node", r.args[0]}})
 		switch {
 		case err != nil && err.Error() == "last_node":
 			result = "error: " + p.kind.last
@@ -242,7 +242,7 @@ func (r *run) changeReplicas(p *replicaChange) error {
 		if err != nil {
 			failures++
 		}
-		if only, _ := r.cmd.Flags().GetBool("errors-only"); err != nil || !only {
+		if err != nil || !p.errorsOnly {
 			rows = append(rows,
 				Table{{"vhost", q.text("vhost")}, {"name", q.text("name")}, {"size", size}, {"result", result}})
 		}
@@ -251,45 +251,40 @@ func (r *run) changeReplicas(p *replicaChange) error {
 		{name: "size", field: "size"}, {name: "result", field: "result"}}, rows)
 	if failures > 0 {
 		return failed(exitUnavailable, fmt.Sprintf("Could not %s a replica on %s for %d of the %s; "+
-			"fix the errors in the column result, and repeat the command", p.action, p.node, failures, p.kind.plural))
+			"fix the errors in the column result, and repeat the command", p.action, r.args[0], failures, p.kind.plural))
 	}
 	return nil
 }
 
-func growQuorumQueues(r *run) error {
-	if err := r.checkMembership(); err != nil {
-		return err
+func (k replicaKind) grow(f *pflag.FlagSet) action {
+	p := k.newChange(f, http.MethodPost, "add")
+	p.patterns.flags(f)
+	return func(r *run) error {
+		node, strategy := r.args[0], r.args[1]
+		switch {
+		case strategy == "all" || strategy == "even":
+		case k == streamReplicas: // RabbitMQ's tools differ in the exit code
+			return r.command.argumentError(r.tool, r.args, "valid strategies are all or even")
+		default:
+			return r.badArgument("valid strategies are all or even")
+		}
+		if reason := r.nonMemberHint(node); reason != "" { // as in RabbitMQ 4
+			return r.command.usageError(r.tool, r.args, "Error: "+reason)
+		}
+		r.banner("Growing %s %s on %s...", strategy, k.plural, node)
+		return r.changeReplicas(p, func(members []any) bool {
+			return !slices.Contains(members, any(node)) && (strategy == "all" || len(members)%2 == 0)
+		})
 	}
-	return r.grow(quorumReplicas)
 }
 
-func (r *run) grow(kind replicaKind) error {
-	node, strategy := r.args[0], r.args[1]
-	switch {
-	case strategy == "all" || strategy == "even":
-	case kind == streamReplicas: // RabbitMQ's tools differ in the exit code
-		return r.command.argumentError(r.tool, r.args, "valid strategies are all or even")
-	default:
-		return r.badArgument("valid strategies are all or even")
+func (k replicaKind) shrink(f *pflag.FlagSet) action {
+	p := k.newChange(f, http.MethodDelete, "delete")
+	return func(r *run) error {
+		r.banner("Shrinking %s on %s...", k.plural, r.args[0])
+		r.warnIfNonMember(r.args[0])
+		return r.changeReplicas(p, func(members []any) bool { return slices.Contains(members, any(r.args[0])) })
 	}
-	if reason := r.nonMemberHint(node); reason != "" { // as in RabbitMQ 4
-		return r.command.usageError(r.tool, r.args, "Error: "+reason)
-	}
-	r.banner("Growing %s %s on %s...", strategy, kind.plural, node)
-	vhosts, _ := r.cmd.Flags().GetString("vhost-pattern")
-	names, _ := r.cmd.Flags().GetString("queue-pattern")
-	return r.changeReplicas(&replicaChange{kind, vhosts, names, func(members []any) bool {
-		return !slices.Contains(members, any(node)) && (strategy == "all" || len(members)%2 == 0)
-	}, http.MethodPost, "add", node})
-}
-
-func (r *run) shrink(kind replicaKind) error {
-	r.banner("Shrinking %s on %s...", kind.plural, r.args[0])
-	r.warnIfNonMember(r.args[0])
-	return r.changeReplicas(&replicaChange{kind: kind, wanted: func(members []any) bool {
-		return slices.Contains(members,
-			any(r.args[0]))
-	}, method: http.MethodDelete, action: "delete", node: r.args[0]})
 }
 
 // reclaimMemory has nothing to flush, but gives RabbitMQ's responses.

@@ -6,6 +6,8 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/spf13/pflag"
+
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
@@ -119,18 +121,21 @@ func resetAuthAttempts(r *run) error {
 	return err
 }
 
-func resetStats(r *run) error {
-	r.banner("Resetting statistics database on node %s...", r.nodeName())
-	of := "reset"
-	if all, _ := r.cmd.Flags().GetBool("all"); !all {
-		name, err := r.fetchName()
-		if err != nil {
-			return err
+func resetStats(f *pflag.FlagSet) action {
+	all := f.Bool("all", false, "reset all nodes instead of only this one")
+	return func(r *run) error {
+		r.banner("Resetting statistics database on node %s...", r.nodeName())
+		of := "reset"
+		if !*all {
+			name, err := r.fetchName()
+			if err != nil {
+				return err
+			}
+			of = api.Path(of, name)
 		}
-		of = api.Path(of, name)
+		_, err := r.call(http.MethodDelete, of, nil)
+		return err
 	}
-	_, err := r.call(http.MethodDelete, of, nil)
-	return err
 }
 
 // messageSizes prints the number of published messages in each size range.

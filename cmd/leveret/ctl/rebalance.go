@@ -5,50 +5,56 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
-	"regexp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/spf13/pflag"
 )
 
 // rebalanceFilter selects the queues whose leaders may move.
-type rebalanceFilter struct{ kind, vhosts, names string } // kind is all, classic, quorum or stream
+type rebalanceFilter struct {
+	kind string // all, classic, quorum or stream
+	queuePatterns
+}
 
-func rebalance(r *run) error {
-	b := rebalanceFilter{kind: r.args[0]}
-	v4 := r.isRabbitMQ4()
-	kinds := []string{"all", "classic", "quorum"}
-	if v4 { // RabbitMQ 4 has no mirrors
-		kinds = []string{"all", "quorum", "stream"}
-	}
-	if !slices.Contains(kinds, b.kind) && b.kind != "stream" { // RabbitMQ 3.10 cannot rebalance streams
-		return failed(exitUnavailable, "type "+b.kind+" is not supported. Try one of "+strings.Join(kinds, ", ")+".")
-	}
-	r.banner("Re-balancing leaders of %s queues...", b.kind)
-	b.vhosts, _ = r.cmd.Flags().GetString("vhost-pattern")
-	b.names, _ = r.cmd.Flags().GetString("queue-pattern")
-	rows, err := r.balance(&b)
-	if err != nil {
-		return err
-	}
-	columns := leaderColumns(v4, b.kind, rows)
-	if r.formatter == "json" { // RabbitMQ prints lists of pairs instead of objects
-		all := []any{}
-		for _, row := range rows {
-			var pairs []any
-			for i := range columns {
-				pairs = append(pairs, []any{columns[i].name, columns[i].valueIn(row)})
-			}
-			all = append(all, pairs)
+func rebalance(f *pflag.FlagSet) action {
+	var b rebalanceFilter
+	b.flags(f)
+	return func(r *run) error {
+		b.kind = r.args[0]
+		v4 := r.isRabbitMQ4()
+		kinds := []string{"all", "classic", "quorum"}
+		if v4 { // RabbitMQ 4 has no mirrors
+			kinds = []string{"all", "quorum", "stream"}
 		}
-		r.printValue(Table{{"node", r.nodeName()}, {"result", "ok"}, {"value", all}}, "")
+		if !slices.Contains(kinds, b.kind) && b.kind != "stream" { // RabbitMQ 3.10 cannot rebalance streams
+			return failed(exitUnavailable, "type "+b.kind+" is not supported. Try one of "+strings.Join(kinds, ", ")+".")
+		}
+		r.banner("Re-balancing leaders of %s queues...", b.kind)
+		rows, err := r.balance(&b)
+		if err != nil {
+			return err
+		}
+		columns := leaderColumns(v4, b.kind, rows)
+		if r.formatter == "json" { // RabbitMQ prints lists of pairs instead of objects
+			all := []any{}
+			for _, row := range rows {
+				var pairs []any
+				for i := range columns {
+					pairs = append(pairs, []any{columns[i].name, columns[i].valueIn(row)})
+				}
+				all = append(all, pairs)
+			}
+			r.printValue(Table{{"node", r.nodeName()}, {"result", "ok"}, {"value", all}}, "")
+			return nil
+		}
+		if len(rows) == 0 { // as RabbitMQ prints it
+			columns, rows = plainColumns("Output"), []Table{{{"Output", "[]"}}}
+		}
+		r.printBoxed(columns, rows)
 		return nil
 	}
-	if len(rows) == 0 { // as RabbitMQ prints it
-		columns, rows = plainColumns("Output"), []Table{{{"Output", "[]"}}}
-	}
-	r.printBoxed(columns, rows)
-	return nil
 }
 
 // leaderColumns returns the columns for the number of queues that each node leads. The column
@@ -103,13 +109,9 @@ func (r *run) balance(b *rebalanceFilter) (rows []Table, err error) {
 
 // leaders returns a row for each node that leads replicated queues.
 func (r *run) leaders(b *rebalanceFilter) (rows []Table, err error) {
-	vhost, err := regexp.Compile(b.vhosts)
+	matches, err := b.compile(r)
 	if err != nil {
-		return nil, r.badArgument(err.Error())
-	}
-	name, err := regexp.Compile(b.names)
-	if err != nil {
-		return nil, r.badArgument(err.Error())
+		return nil, err
 	}
 	queues, err := r.list("queues?columns=vhost,name,type,node,slave_nodes,members")
 	counts := map[string]map[string]int{}
@@ -118,7 +120,7 @@ func (r *run) leaders(b *rebalanceFilter) (rows []Table, err error) {
 		members, _ := q.get("members").([]any)
 		replicated := kind == "quorum" || q.get("slave_nodes") != nil || len(members) > 1
 		if !replicated && b.kind != "stream" || b.kind != "all" && b.kind != kind ||
-			!vhost.MatchString(q.text("vhost")) || !name.MatchString(q.text("name")) {
+			!matches(q.text("vhost"), q.text("name")) {
 			continue
 		}
 		if counts[node] == nil {

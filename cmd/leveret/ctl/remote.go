@@ -143,12 +143,12 @@ func (r *run) needsLocalNode() error {
 }
 
 // stopRemote asks the process of a remote node to exit, and waits until its port is closed.
-func (r *run) stopRemote(name string) error {
+func (r *run) stopRemote(name string, wait bool) error {
 	r.banner("Stopping and halting node %s ...", name)
-	if _, err := r.control(http.MethodPost, "shutdown", nil); err != nil {
+	if _, err := r.control(http.MethodPost, "shutdown", nil); err != nil || !wait {
 		return err
 	}
-	return r.awaitExit(func() bool {
+	return r.await(func() bool {
 		r.api.HTTP.CloseIdleConnections()
 		_, err := r.fetchName()
 		e, failed := errors.AsType[*net.OpError](cause(err))

@@ -28,14 +28,14 @@ var restoreClusterCommand = command{
 		"must name a new or empty directory. The restored cluster has a new ID, so it never joins its original. Its " +
 		"archive is read-only until resume_archive, and its links to other brokers wait for resume_links.",
 	example: "restore_cluster /backups/cluster.tar --data-dir /var/lib/leveret",
-	maxArgs: 1, do: restoreCluster,
-	flags: func(f *pflag.FlagSet) {
-		storeFlags(f)
-		f.String("backup", "", "the `ID` of the backup in the store, as list_backups shows it")
-		f.String("member", "", "the `NAME` of the member in the backup; the default is the one that gets this node's name")
-		f.StringArray("rename", nil, "give a member a new name, as `OLD=NEW`; pass all renames on every node")
-		f.StringArray("identity", nil, "decrypt with the private keys of age in `FILE`")
-		f.Bool("verify", false, "check all members, and write nothing")
+	flags: func(f *pflag.FlagSet) action {
+		o := storeFlags(f)
+		f.StringVar(&o.id, "backup", "", "the `ID` of the backup in the store, as list_backups shows it")
+		f.StringVar(&o.member, "member", "", "the `NAME` of the member in the backup; the default is the one that gets this node's name")
+		f.StringArrayVar(&o.renames, "rename", nil, "give a member a new name, as `OLD=NEW`; pass all renames on every node")
+		f.StringArrayVar(&o.identityFiles, "identity", nil, "decrypt with the private keys of age in `FILE`")
+		f.BoolVar(&o.verify, "verify", false, "check all members, and write nothing")
+		return o.restoreCluster
 	},
 }
 
@@ -44,49 +44,56 @@ var listBackupsCommand = command{
 	short:   "List the cluster backups in an object store",
 	long:    "The command reads the store's settings from the configuration. No node has to be running.",
 	example: "list_backups --store main",
-	do:      listBackups, flags: storeFlags,
+	flags:   func(f *pflag.FlagSet) action { return storeFlags(f).listBackups },
 }
 
-func storeFlags(f *pflag.FlagSet) {
-	f.String("store", "", "read from the object store `NAME` of the keys archive.NAME.*")
-	f.String("config", "", "the node's configuration `FILE`, if it is not the default")
+// backupOptions holds the flags of restore_cluster and list_backups.
+type backupOptions struct {
+	store, configFile, id, member string
+	renames, identityFiles        []string
+	verify                        bool
+}
+
+func storeFlags(f *pflag.FlagSet) *backupOptions {
+	o := &backupOptions{}
+	f.StringVar(&o.store, "store", "", "read from the object store `NAME` of the keys archive.NAME.*")
+	f.StringVar(&o.configFile, "config", "", "the node's configuration `FILE`, if it is not the default")
+	return o
 }
 
 // offlineConfig returns the configuration of a node that need not be running.
-func (r *run) offlineConfig() (Config, error) {
+func (o *backupOptions) offlineConfig(r *run) (Config, error) {
 	if r.location.Config == nil {
 		return Config{Node: r.location.Node}, nil
 	}
-	file, _ := r.cmd.Flags().GetString("config")
-	c := r.location.Config(file, r.asRabbitMQ, nil)
+	c := r.location.Config(o.configFile, r.asRabbitMQ, nil)
 	if c.Err != nil {
 		return c, failed(exitData, "cannot read the node's configuration: "+c.Err.Error())
 	}
 	return c, nil
 }
 
-func (r *run) configuredStore(name string) (*s3.Store, error) {
-	c, err := r.offlineConfig()
+func (o *backupOptions) openStore(r *run) (*s3.Store, error) {
+	c, err := o.offlineConfig(r)
 	for _, s := range c.Stores {
-		if s.Name == name && s.Store != nil { // a machine for verification may lack the files of other settings
+		if s.Name == o.store && s.Store != nil { // a machine for verification may lack the files of other settings
 			return s.Store, nil
 		}
 	}
 	return nil, cmp.Or(err, failed(exitUsage, fmt.Sprintf("the configuration has no store %q; define it with the keys "+
-		"archive.NAME.*, or name the node's configuration file with --config", name)))
+		"archive.NAME.*, or name the node's configuration file with --config", o.store)))
 }
 
-func listBackups(r *run) error {
-	name, _ := r.cmd.Flags().GetString("store")
-	if name == "" {
+func (o *backupOptions) listBackups(r *run) error {
+	if o.store == "" {
 		return r.command.argumentError(r.tool, r.args, "--store is required.")
 	}
-	store, err := r.configuredStore(name)
+	store, err := o.openStore(r)
 	if err != nil {
 		return err
 	}
 	defer store.Close()
-	r.banner("Listing the backups in store %s ...", name)
+	r.banner("Listing the backups in store %s ...", o.store)
 	all, err := backup.List(r.cmd.Context(), store)
 	if err != nil {
 		return failed(exitUnavailable, err.Error())
@@ -111,38 +118,36 @@ func listBackups(r *run) error {
 	return nil
 }
 
-func restoreCluster(r *run) error {
-	file, storeName, err := r.fileOrStore()
-	id, _ := r.cmd.Flags().GetString("backup")
-	verify, _ := r.cmd.Flags().GetBool("verify")
+func (o *backupOptions) restoreCluster(r *run) error {
+	file, err := r.fileOrStore(o.store)
 	switch {
 	case err != nil:
 		return err
-	case (id == "") != (storeName == ""):
+	case (o.id == "") != (o.store == ""):
 		return r.command.argumentError(r.tool, r.args, "--store and --backup need each other; list_backups shows the IDs.")
-	case r.dataDir == "" && !verify:
+	case r.dataDir == "" && !o.verify:
 		return r.command.argumentError(r.tool, r.args, "Pass --data-dir with a new or empty directory, or --verify.")
 	}
 	use := func(b *backup.Reader, err error) error {
 		if err == nil {
-			err = r.addIdentities(b)
+			err = addIdentities(b, o.identityFiles)
 		}
-		if err == nil && verify {
+		if err == nil && o.verify {
 			err = r.verifyBackup(b)
 		} else if err == nil {
-			err = r.restoreMember(b)
+			err = o.restoreMember(r, b)
 		}
 		return restoreError(err)
 	}
 	if file != "" {
 		return r.withBackupFile(file, func(from io.Reader) error { return use(backup.OpenFile(from)) })
 	}
-	store, err := r.configuredStore(storeName)
+	store, err := o.openStore(r)
 	if err != nil {
 		return err
 	}
 	defer store.Close()
-	return use(backup.OpenStore(r.cmd.Context(), store, id))
+	return use(backup.OpenStore(r.cmd.Context(), store, o.id))
 }
 
 // restoreError tells a store or disk that has failed from an invalid backup.
@@ -156,8 +161,7 @@ func restoreError(err error) error {
 	return failed(exitData, err.Error())
 }
 
-func (r *run) addIdentities(b *backup.Reader) error {
-	files, _ := r.cmd.Flags().GetStringArray("identity")
+func addIdentities(b *backup.Reader, files []string) error {
 	for _, name := range files {
 		if strings.HasPrefix(name, "AGE-SECRET-KEY-") { // an error about the file would print it
 			return errors.New("--identity needs the name of a file, not the key itself")
@@ -193,17 +197,16 @@ func (r *run) verifyBackup(b *backup.Reader) error {
 	return nil
 }
 
-func (r *run) restoreMember(b *backup.Reader) error {
+func (o *backupOptions) restoreMember(r *run, b *backup.Reader) error {
 	if b.Locked() {
 		return errors.New("the backup is encrypted; pass the file with its private key as --identity FILE")
 	}
 	id, members := b.Manifest.ID, b.Manifest.Names()
-	pairs, _ := r.cmd.Flags().GetStringArray("rename")
-	names, err := newNames(members, pairs)
+	names, err := newNames(members, o.renames)
 	if err != nil {
 		return err
 	}
-	member, err := r.chooseMember(members, names)
+	member, err := o.chooseMember(r, members, names)
 	if err = cmp.Or(err, rootfile.Renounce()); err != nil {
 		return err
 	}
@@ -254,16 +257,16 @@ func newNames(members, pairs []string) (map[string]string, error) {
 	return names, nil
 }
 
-func (r *run) chooseMember(members []string, names map[string]string) (string, error) {
-	switch member, _ := r.cmd.Flags().GetString("member"); {
-	case slices.Contains(members, member):
-		return member, nil
-	case member != "":
-		return "", unknownMember(member, members)
+func (o *backupOptions) chooseMember(r *run, members []string, names map[string]string) (string, error) {
+	switch {
+	case slices.Contains(members, o.member):
+		return o.member, nil
+	case o.member != "":
+		return "", unknownMember(o.member, members)
 	case len(members) == 1:
 		return members[0], nil
 	}
-	c, err := r.offlineConfig()
+	c, err := o.offlineConfig(r)
 	if r.node != "" {
 		c.Node, err = r.fullName(), nil
 	}

@@ -48,6 +48,7 @@ type settings struct {
 	node, vhost, formatter, uri, dataDir, cookie    string
 	quiet, silent, noHeaders, longNames, asRabbitMQ bool
 	timeoutSeconds                                  float64
+	yes                                             bool // only in the commands that can ask for confirmation
 }
 
 func (s *settings) flags(f *pflag.FlagSet) {
@@ -108,7 +109,7 @@ type run struct {
 // formatters are RabbitMQ's output formats, except erlang.
 var formatters = []string{"table", "json", "csv", "pretty_table"}
 
-func (k *command) run(r *run) error {
+func (k *command) run(r *run, do action) error {
 	r.command = k
 	if !slices.Contains(formatters, r.formatter) {
 		return &Exit{1, "** (ArgumentError) unknown formatter " + r.formatter + "; the formatters are " +
@@ -130,7 +131,7 @@ func (k *command) run(r *run) error {
 	if err := r.selectNode(); err != nil {
 		return err
 	}
-	if err := k.do(r); err != nil {
+	if err := do(r); err != nil {
 		return r.translateError(err)
 	}
 	if r.formatter == "json" && !out.written { // RabbitMQ prints this for a command without a result
@@ -164,10 +165,10 @@ func (r *run) binaryOut() io.Writer {
 func (r *run) checkNames() error {
 	_, arguments, _ := strings.Cut(r.command.use, " ")
 	first, _, _ := strings.Cut(arguments, " ")
-	switch {
+	switch required, _ := r.command.argCount(); {
 	case r.vhost == "":
 		return noVHost("")
-	case r.command.minArgs > 0 && r.args[0] == "" && first != "REASON":
+	case required > 0 && r.args[0] == "" && first != "REASON":
 		return r.badArgument(strings.ToLower(first) + " cannot be an empty string")
 	}
 	return r.checkOptions()

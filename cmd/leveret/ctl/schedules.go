@@ -24,7 +24,7 @@ func scheduleCommands() []command {
 			long: "The command prints the run's ID once its message is stored. It also runs a schedule that is paused, " +
 				"or whose previous run is unfinished. The planned runs are not affected.",
 			example: "run_schedule nightly",
-			minArgs: 1, maxArgs: 1, do: runSchedule,
+			do:      runSchedule,
 		},
 	}
 }

@@ -72,13 +72,12 @@ func listenerLine(l Table) string {
 		l.text("protocol"), l.text("purpose"))
 }
 
-func status(r *run) error {
+func status(r *run, size unit) error {
 	f, err := r.nodeInfo()
 	if err != nil {
 		return err
 	}
-	unit, err := r.unit()
-	if err != nil {
+	if err := size.check(r); err != nil {
 		return err
 	}
 	vhosts, err := r.list("vhosts?columns=name")
@@ -86,7 +85,7 @@ func status(r *run) error {
 		return err
 	}
 	r.banner("Status of node %s ...", r.name)
-	r.printValue(f.statusJSON(len(vhosts)), f.statusText(len(vhosts), unit))
+	r.printValue(f.statusJSON(len(vhosts)), f.statusText(len(vhosts), size))
 	return nil
 }
 

@@ -26,29 +26,25 @@ func streamReplicaCommands() []command {
 			long: "The replica copies the stream in the background, so NODE needs free disk space for all of it. " +
 				"A stream that is not replicated yet stays in use, and keeps its offsets.",
 			example: "add_replica events rabbit@host3",
-			minArgs: 2, maxArgs: 2, do: addStreamReplica,
+			do:      addStreamReplica,
 		},
 		{
 			use:     "delete_replica STREAM NODE",
 			short:   "Remove the replica of a stream from a node; the last replica cannot be removed",
 			example: "delete_replica events rabbit@host3",
-			minArgs: 2, maxArgs: 2, do: deleteStreamReplica,
+			do:      deleteStreamReplica,
 		},
 		{
 			use:     "grow NODE all|even",
 			short:   "Add a replica on NODE to all streams, or only to those with an even number of replicas",
 			example: "grow rabbit@host3 all --queue-pattern ^events",
-			minArgs: 2, maxArgs: 2, do: func(r *run) error { return r.grow(streamReplicas) },
-			flags: func(f *pflag.FlagSet) {
-				patternFlags(f)
-				errorsOnlyFlag(f)
-			},
+			flags:   streamReplicas.grow,
 		},
 		{
 			use:     "shrink NODE",
 			short:   "Remove all stream replicas from NODE, which may be down",
 			example: "shrink rabbit@host3",
-			minArgs: 1, maxArgs: 1, do: func(r *run) error { return r.shrink(streamReplicas) }, flags: errorsOnlyFlag,
+			flags:   streamReplicas.shrink,
 		},
 		{
 			use:   "restart_stream STREAM",
@@ -56,10 +52,7 @@ func streamReplicaCommands() []command {
 			long: "Publishers and single active consumers of the stream protocol must reconnect. Nothing changes if the " +
 				"stream has one replica, or if the preferred node is the leader already.",
 			example: "restart_stream events --preferred-leader-node rabbit@host2",
-			minArgs: 1, maxArgs: 1, do: restartStream,
-			flags: func(f *pflag.FlagSet) {
-				f.String("preferred-leader-node", "", "the `NODE` that takes over; by default, the most up-to-date follower")
-			},
+			flags:   restartStream,
 		},
 	}
 }
@@ -68,10 +61,7 @@ var streamStatusCommand = command{
 	use:     "stream_status STREAM",
 	short:   "Show the role, offsets, readers and segments of each replica of a stream",
 	example: "stream_status events",
-	minArgs: 1, maxArgs: 1, do: streamStatus,
-	flags: func(f *pflag.FlagSet) {
-		f.Bool("tracking", false, "show the stored offsets and publisher sequences instead")
-	},
+	flags:   streamStatus,
 }
 
 // errObjectNotFound is RabbitMQ 4's error for a missing queue or stream.
@@ -131,42 +121,47 @@ func (r *run) warnIfTwoReplicas(stream string) {
 	}
 }
 
-func restartStream(r *run) error {
-	r.banner("Restarting stream %s...", r.args[0])
-	if err := r.checkStream("{:not_supported_for_type, :rabbit_%s_queue}"); err != nil {
-		return err
+func restartStream(f *pflag.FlagSet) action {
+	preferred := f.String("preferred-leader-node", "", "the `NODE` that takes over; by default, the most up-to-date follower")
+	return func(r *run) error {
+		r.banner("Restarting stream %s...", r.args[0])
+		if err := r.checkStream("{:not_supported_for_type, :rabbit_%s_queue}"); err != nil {
+			return err
+		}
+		result, err := r.object(http.MethodPost, "leveret/"+api.Path("queues", r.vhost, r.args[0], "replicas", "restart"),
+			Table{{"node", *preferred}})
+		if err != nil {
+			return err
+		}
+		r.printResult(result.text("leader"))
+		return nil
 	}
-	preferred, _ := r.cmd.Flags().GetString("preferred-leader-node")
-	result, err := r.object(http.MethodPost, "leveret/"+api.Path("queues", r.vhost, r.args[0], "replicas", "restart"),
-		Table{{"node", preferred}})
-	if err != nil {
-		return err
-	}
-	r.printResult(result.text("leader"))
-	return nil
 }
 
 // streamStatus prints RabbitMQ's columns for each replica.
-func streamStatus(r *run) error {
-	r.banner("Status of stream %s on node %s ...", r.args[0], r.nodeName())
-	if err := r.checkStream("Cannot get stream status of a %s queue"); err != nil {
-		return err
-	}
-	show := r.printRows // scripts parse the tab-separated output of the other tools
-	if r.tool.name == "streams" {
-		show = r.printBoxedList
-	}
-	if tracking, _ := r.cmd.Flags().GetBool("tracking"); tracking {
-		offsets, writers, err := r.tracking(r.args[0], "sequence")
+func streamStatus(f *pflag.FlagSet) action {
+	tracking := f.Bool("tracking", false, "show the stored offsets and publisher sequences instead")
+	return func(r *run) error {
+		r.banner("Status of stream %s on node %s ...", r.args[0], r.nodeName())
+		if err := r.checkStream("Cannot get stream status of a %s queue"); err != nil {
+			return err
+		}
+		show := r.printRows // scripts parse the tab-separated output of the other tools
+		if r.tool.name == "streams" {
+			show = r.printBoxedList
+		}
+		if *tracking {
+			offsets, writers, err := r.tracking(r.args[0], "sequence")
+			if err == nil {
+				show([]column{{name: "type", field: "type"}, {name: "reference", field: "name"}, {name: "value", field: "value"}},
+					append(offsets, writers...))
+			}
+			return err
+		}
+		rows, err := r.list("leveret/" + api.Path("queues", r.vhost, r.args[0], "replicas"))
 		if err == nil {
-			show([]column{{name: "type", field: "type"}, {name: "reference", field: "name"}, {name: "value", field: "value"}},
-				append(offsets, writers...))
+			show(plainColumns("role node epoch offset committed_offset first_offset readers segments"), rows)
 		}
 		return err
 	}
-	rows, err := r.list("leveret/" + api.Path("queues", r.vhost, r.args[0], "replicas"))
-	if err == nil {
-		show(plainColumns("role node epoch offset committed_offset first_offset readers segments"), rows)
-	}
-	return err
 }

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/pflag"
+
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
@@ -22,7 +24,7 @@ func streamClientCommands() (all []command) {
 		short: "No effect: a consumer group always activates a consumer automatically",
 		long: "The command checks that the group exists. If a consumer does not respond when it is deactivated, " +
 			"the node closes its connection after 60 s and activates the next consumer.",
-		flags: referenceFlags, do: activateStreamConsumer,
+		flags: func(f *pflag.FlagSet) action { return referenceFlags(f).activate },
 	})
 }
 
@@ -71,7 +73,7 @@ func streamListings() []listing {
 			short:   "List the consumers of a single active consumer group",
 			example: "list_stream_group_consumers --stream events --reference billing",
 			banner:  "Listing group consumers ...",
-			rows:    groupConsumers, flags: referenceFlags,
+			flags:   func(f *pflag.FlagSet, l *listing) { l.rows = referenceFlags(f).consumers },
 			columns: append(plainColumns("subscription_id state"),
 				column{name: "connection_name", field: "connection_details.name"}),
 			defaults: "subscription_id connection_name state",
@@ -159,30 +161,29 @@ func consumerGroups(r *run) (rows []Table, err error) {
 	return rows, err
 }
 
-// groupConsumers returns the members of the group that referenceFlags select.
-func groupConsumers(r *run) ([]Table, error) {
-	stream, reference, err := r.streamAndReference()
-	if err != nil {
+// consumers returns the members of the group.
+func (k *groupKey) consumers(r *run) ([]Table, error) {
+	if err := k.require(r); err != nil {
 		return nil, err
 	}
 	groups, err := r.groupMembers()
-	members := groups[groupKey{stream, reference}]
+	members := groups[*k]
 	if err == nil && len(members) == 0 {
 		err = failed(exitUnavailable, "The group does not exist")
 	}
-	for i, k := range members {
+	for i, m := range members {
 		state := "waiting (connected)" // a member that loses its connection leaves the group
-		if k.get("active") == true {
+		if m.get("active") == true {
 			state = "active (connected)"
 		}
-		members[i] = append(k, Pair{"state", state})
+		members[i] = append(m, Pair{"state", state})
 	}
 	return members, err
 }
 
-func activateStreamConsumer(r *run) error {
+func (k *groupKey) activate(r *run) error {
 	r.banner("Activating a consumer in the group ...")
-	_, err := groupConsumers(r)
+	_, err := k.consumers(r)
 	if err == nil {
 		r.printDone("OK")
 	}

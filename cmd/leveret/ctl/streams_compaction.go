@@ -13,7 +13,7 @@ var compactionStatusCommand = command{
 	long: "STREAM can also be a Kafka topic or a super stream. The first row of each stream is the leader's. " +
 		"Only that row has the state and the sizes.",
 	example: "compaction_status prices",
-	minArgs: 1, maxArgs: 1, do: compactionStatus,
+	do:      compactionStatus,
 }
 
 func compactionStatus(r *run) error {

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"net/http"
 
-	"github.com/spf13/pflag"
-
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
@@ -16,8 +14,8 @@ var skipLostMessagesCommand = command{
 		"so far, and applies only to those. It deletes nothing. For a Kafka topic, name the partition, as doctor does. " +
 		"On a terminal the command asks for confirmation, unless you pass --yes.",
 	example: "skip_lost_messages events --yes",
-	minArgs: 1, maxArgs: 1, do: skipLostMessages,
-	flags: func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "do not ask for confirmation") },
+	do:      skipLostMessages,
+	yes:     promptHelp,
 }
 
 func skipLostMessages(r *run) error {

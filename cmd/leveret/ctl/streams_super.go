@@ -23,7 +23,7 @@ func superStreamCommands() []command {
 			long: "The partitions are named NAME-0, NAME-1 and so on, or NAME-KEY with --binding-keys. The limits " +
 				"apply to each partition.",
 			example: "add_super_stream invoices --partitions 6 --max-age 7d",
-			minArgs: 1, maxArgs: 1, do: addSuperStream, flags: superStreamFlags,
+			flags:   addSuperStream,
 		},
 		{
 			use:   "delete_super_stream NAME",
@@ -31,50 +31,45 @@ func superStreamCommands() []command {
 			long: "The command first lists the partitions on standard error. On a terminal it asks for confirmation, " +
 				"unless you pass --yes.",
 			example: "delete_super_stream invoices",
-			minArgs: 1, maxArgs: 1, do: deleteSuperStream, flags: yesFlag,
+			do:      deleteSuperStream, yes: queuePromptHelp,
 		},
 	}
 }
 
-func superStreamFlags(f *pflag.FlagSet) {
-	f.Int("partitions", 3, "number of partitions")
-	f.String("binding-keys", "", "comma-separated binding `KEYS`, one for each partition; instead of --partitions")
-	f.String("routing-keys", "", "older name of --binding-keys")
+func addSuperStream(f *pflag.FlagSet) action {
+	count := f.Int("partitions", 3, "number of partitions")
+	bindingKeys := f.String("binding-keys", "", "comma-separated binding `KEYS`, one for each partition; instead of --partitions")
+	routingKeys := f.String("routing-keys", "", "older name of --binding-keys")
 	f.String("max-length-bytes", "", "retention limit as a `SIZE`, such as 20gb or 500mb")
 	f.String("max-age", "", "retention limit as a `DURATION`, such as 7d, 1h30m or P5DT8H")
 	f.String("stream-max-segment-size-bytes", "", "segment `SIZE`, such as 500mb or 1gb")
 	f.String("leader-locator", "", "where the leaders start: balanced (the default) or client-local")
 	f.Int("initial-cluster-size", 0, "number of replicas; the default is 3")
-}
-
-func addSuperStream(r *run) error {
-	partitions, err := r.partitionsMember()
-	if err != nil {
-		return err
+	return func(r *run) error {
+		partitions, err := r.partitionsMember(f, *count, *bindingKeys+*routingKeys)
+		if err != nil {
+			return err
+		}
+		args, err := r.partitionArguments(f)
+		if err != nil {
+			return err
+		}
+		r.banner("Adding a super stream...")
+		switch err := r.put(api.Path("stream", "super-streams", r.vhost, r.args[0]), Table{partitions, {"arguments", args}}); {
+		case api.HasStatus(err, http.StatusNotFound):
+			return failed(exitSoftware, fmt.Sprintf("{:no_such_vhost, %q}", r.vhost))
+		case api.HasStatus(err, http.StatusBadRequest):
+			return &Exit{exitSoftware, validationError(err).Error()}
+		case err != nil:
+			return err
+		}
+		r.printResult("Super stream " + r.args[0] + " has been created")
+		return nil
 	}
-	args, err := r.partitionArguments()
-	if err != nil {
-		return err
-	}
-	r.banner("Adding a super stream...")
-	switch err := r.put(api.Path("stream", "super-streams", r.vhost, r.args[0]), Table{partitions, {"arguments", args}}); {
-	case api.HasStatus(err, http.StatusNotFound):
-		return failed(exitSoftware, fmt.Sprintf("{:no_such_vhost, %q}", r.vhost))
-	case api.HasStatus(err, http.StatusBadRequest):
-		return &Exit{exitSoftware, validationError(err).Error()}
-	case err != nil:
-		return err
-	}
-	r.printResult("Super stream " + r.args[0] + " has been created")
-	return nil
 }
 
 // partitionsMember returns the member of the request that defines the partitions.
-func (r *run) partitionsMember() (Pair, error) {
-	f := r.cmd.Flags()
-	count, _ := f.GetInt("partitions")
-	bindingKeys, _ := f.GetString("binding-keys")
-	routingKeys, _ := f.GetString("routing-keys")
+func (r *run) partitionsMember(f *pflag.FlagSet, count int, keys string) (Pair, error) {
 	keyed, reason := f.Changed("binding-keys") || f.Changed("routing-keys"), ""
 	switch {
 	case f.Changed("binding-keys") && f.Changed("routing-keys"):
@@ -82,7 +77,7 @@ func (r *run) partitionsMember() (Pair, error) {
 	case keyed && f.Changed("partitions"):
 		reason = "Specify --partitions or --binding-keys, not both."
 	case keyed:
-		return Pair{"binding-keys", bindingKeys + routingKeys}, nil
+		return Pair{"binding-keys", keys}, nil
 	case count < 1:
 		reason = "The partition number must be greater than 0"
 	default:
@@ -92,7 +87,7 @@ func (r *run) partitionsMember() (Pair, error) {
 }
 
 // partitionArguments converts the flags of add_super_stream to queue arguments.
-func (r *run) partitionArguments() (Table, error) {
+func (r *run) partitionArguments(f *pflag.FlagSet) (Table, error) {
 	const sizes = "valid example values: 100gb, 50mb"
 	size := func(text string) (any, bool) {
 		n, err := units.Bytes.Parse(text)
@@ -115,7 +110,7 @@ func (r *run) partitionArguments() (Table, error) {
 			return text, err == nil && n > 0
 		}},
 	} {
-		if given := r.cmd.Flags().Lookup(option.flag); given.Changed {
+		if given := f.Lookup(option.flag); given.Changed {
 			value, ok := option.parse(given.Value.String())
 			if !ok {
 				return nil, r.command.argumentError(r.tool, r.args, "Invalid value for --"+option.flag+", "+option.valid)

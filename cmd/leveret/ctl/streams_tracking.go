@@ -15,12 +15,7 @@ func trackingCommands() []command {
 			use:     "list_stream_tracking STREAM",
 			short:   "List the consumer offsets and publisher sequences that a stream stores",
 			example: "list_stream_tracking events --offset",
-			minArgs: 1, maxArgs: 1, do: listTracking,
-			flags: func(f *pflag.FlagSet) {
-				f.Bool("all", false, "list offsets and sequences (the default)")
-				f.Bool("offset", false, "list only consumer offsets")
-				f.Bool("writer", false, "list only the last publishing IDs of named publishers")
-			},
+			flags:   listTracking,
 		},
 		{
 			use:   "reset_offset --stream STREAM --reference NAME",
@@ -28,24 +23,24 @@ func trackingCommands() []command {
 			long: "Stop the consumer first, or it stores its offset again. When it restarts, it reads the retained " +
 				"messages a second time.",
 			example: "reset_offset --stream events --reference billing",
-			flags:   referenceFlags, do: resetOffset,
+			flags:   resetOffset,
 		},
 	}
 }
 
-func referenceFlags(f *pflag.FlagSet) {
-	f.String("stream", "", "name of the `STREAM`; required")
-	f.String("reference", "", "`NAME` of the consumer or consumer group; required")
+func referenceFlags(f *pflag.FlagSet) *groupKey {
+	k := &groupKey{}
+	f.StringVar(&k.stream, "stream", "", "name of the `STREAM`; required")
+	f.StringVar(&k.reference, "reference", "", "`NAME` of the consumer or consumer group; required")
+	return k
 }
 
-// streamAndReference returns the values of referenceFlags.
-func (r *run) streamAndReference() (stream, reference string, err error) {
-	stream, _ = r.cmd.Flags().GetString("stream")
-	reference, _ = r.cmd.Flags().GetString("reference")
-	if stream == "" || reference == "" {
-		err = r.command.argumentError(r.tool, r.args, "not enough arguments.")
+// require returns an error unless both referenceFlags are given.
+func (k *groupKey) require(r *run) error {
+	if k.stream == "" || k.reference == "" {
+		return r.command.argumentError(r.tool, r.args, "not enough arguments.")
 	}
-	return stream, reference, err
+	return nil
 }
 
 // tracking returns a stream's stored offsets and publisher sequences, with the fields type, name and
@@ -62,44 +57,49 @@ func (r *run) tracking(stream, writerType string) (offsets, writers []Table, err
 	return rows("offsets", "offset"), rows("writers", writerType), err
 }
 
-func listTracking(r *run) error {
-	flag := func(name string) bool { on, _ := r.cmd.Flags().GetBool(name); return on }
-	all, onlyOffsets, onlyWriters := flag("all"), flag("offset"), flag("writer")
-	if all && onlyOffsets || all && onlyWriters || onlyOffsets && onlyWriters {
-		return r.command.argumentError(r.tool, r.args, "Specify only one of --all, --offset, --writer.")
+func listTracking(f *pflag.FlagSet) action {
+	all := f.Bool("all", false, "list offsets and sequences (the default)")
+	onlyOffsets := f.Bool("offset", false, "list only consumer offsets")
+	onlyWriters := f.Bool("writer", false, "list only the last publishing IDs of named publishers")
+	return func(r *run) error {
+		if *all && *onlyOffsets || *all && *onlyWriters || *onlyOffsets && *onlyWriters {
+			return r.command.argumentError(r.tool, r.args, "Specify only one of --all, --offset, --writer.")
+		}
+		r.banner("Listing tracking information for stream %s ...", r.args[0])
+		offsets, writers, err := r.tracking(r.args[0], "writer")
+		switch {
+		case api.HasStatus(err, http.StatusNotFound):
+			return failed(exitUnavailable, "The stream does not exist.")
+		case err != nil:
+			return err
+		case *onlyOffsets:
+			writers = nil
+		case *onlyWriters:
+			offsets = nil
+		}
+		r.printBoxedList(append(plainColumns("type name"), column{name: "tracking_value", field: "value"}),
+			append(writers, offsets...))
+		return nil
 	}
-	r.banner("Listing tracking information for stream %s ...", r.args[0])
-	offsets, writers, err := r.tracking(r.args[0], "writer")
-	switch {
-	case api.HasStatus(err, http.StatusNotFound):
-		return failed(exitUnavailable, "The stream does not exist.")
-	case err != nil:
-		return err
-	case onlyOffsets:
-		writers = nil
-	case onlyWriters:
-		offsets = nil
-	}
-	r.printBoxedList(append(plainColumns("type name"), column{name: "tracking_value", field: "value"}),
-		append(writers, offsets...))
-	return nil
 }
 
-func resetOffset(r *run) error {
-	stream, reference, err := r.streamAndReference()
-	if err != nil {
+func resetOffset(f *pflag.FlagSet) action {
+	k := referenceFlags(f)
+	return func(r *run) error {
+		if err := k.require(r); err != nil {
+			return err
+		}
+		r.banner("Resetting stored offset ...")
+		_, err := r.call(http.MethodPost, "leveret/"+api.Path("queues", r.vhost, k.stream, "reset-offset"),
+			Table{{"reference", k.reference}})
+		if api.HasStatus(err, http.StatusNotFound) {
+			return failed(exitUnavailable, "The stream does not exist")
+		}
+		if err == nil {
+			r.printDone("Done")
+		}
 		return err
 	}
-	r.banner("Resetting stored offset ...")
-	_, err = r.call(http.MethodPost, "leveret/"+api.Path("queues", r.vhost, stream, "reset-offset"),
-		Table{{"reference", reference}})
-	if api.HasStatus(err, http.StatusNotFound) {
-		return failed(exitUnavailable, "The stream does not exist")
-	}
-	if err == nil {
-		r.printDone("Done")
-	}
-	return err
 }
 
 // printDone prints the result of a command that has no value, unless --silent is set.

@@ -7,7 +7,6 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -26,50 +25,44 @@ var listTasksCommand = command{
 		"The command reads the stream backwards until it has enough tasks, or with --totals to its start. " +
 		"Use --since to shorten that.",
 	example: "list_tasks celery.history --result failed",
-	minArgs: 1, maxArgs: 1, do: listTasks,
-	flags: func(f *pflag.FlagSet) {
-		taskFilterFlags(f)
-		f.Int("limit", 100, "list at most `N` tasks; does not apply to --totals")
-		f.Bool("totals", false, "show the counts and processing times of each name")
-		f.Bool("archive", false, "also read the tasks that are only in the archive")
-	},
+	flags:   listTasks,
 }
 
-// taskFilterFlags adds the filters that list_tasks and replay share.
-func taskFilterFlags(f *pflag.FlagSet) {
-	f.String("name", "", "only tasks with this `NAME`")
-	f.String("name-by", "", "take the name from this `SELECTOR`: "+selector.Syntax)
-	f.String("queue", "", "only messages from this `QUEUE`")
-	f.String("result", "", "only messages with this `RESULT`: acked, rejected, expired, maxlen, delivery_limit, cancelled, "+
-		"or failed for any but acked and cancelled")
-	f.String("since", "", "only messages that finished at or after this `TIME`"+pastTimeExamples)
-	f.String("until", "", "only messages that finished before this `TIME`")
+// taskFilter holds the flags that list_tasks and replay share.
+type taskFilter struct{ id, name, nameBy, queue, result, since, until string }
+
+func taskFilterFlags(f *pflag.FlagSet) *taskFilter {
+	t := &taskFilter{}
+	f.StringVar(&t.name, "name", "", "only tasks with this `NAME`")
+	f.StringVar(&t.nameBy, "name-by", "", "take the name from this `SELECTOR`: "+selector.Syntax)
+	f.StringVar(&t.queue, "queue", "", "only messages from this `QUEUE`")
+	f.StringVar(&t.result, "result", "", "only messages with this `RESULT`: acked, rejected, expired, maxlen, "+
+		"delivery_limit, cancelled, or failed for any but acked and cancelled")
+	f.StringVar(&t.since, "since", "", "only messages that finished at or after this `TIME`"+pastTimeExamples)
+	f.StringVar(&t.until, "until", "", "only messages that finished before this `TIME`")
+	return t
 }
 
-// taskFilter returns the filter flags that are set, under their names in the API.
-func (r *run) taskFilter() (Table, error) {
-	f, filter := r.cmd.Flags(), Table{}
-	for _, name := range []string{"id", "name", "name-by", "queue", "result"} {
-		if text, _ := f.GetString(name); f.Changed(name) {
-			filter = append(filter, Pair{strings.ReplaceAll(name, "-", "_"), text})
+// members returns the flags that are set, under their names in the API.
+func (t *taskFilter) members(r *run) (filter Table, err error) {
+	for _, p := range (Table{{"id", t.id}, {"name", t.name}, {"name_by", t.nameBy}, {"queue", t.queue},
+		{"result", t.result}, {"since", t.since}, {"until", t.until}}) {
+		if p.Value == "" {
+			continue
 		}
-	}
-	for _, name := range []string{"since", "until"} {
-		if f.Changed(name) {
-			ms, err := r.pastTime(name)
-			if err != nil {
+		if p.Name == "since" || p.Name == "until" {
+			if p.Value, err = r.pastTime(p.Name, p.Value.(string)); err != nil {
 				return nil, err
 			}
-			filter = append(filter, Pair{name, ms})
 		}
+		filter = append(filter, p)
 	}
 	return filter, nil
 }
 
 // pastTime returns the time in a flag, in Unix milliseconds. The tool converts it, so that an age such as 1h means the
 // same for every page of a list.
-func (r *run) pastTime(flag string) (int64, error) {
-	text, _ := r.cmd.Flags().GetString(flag)
+func (r *run) pastTime(flag, text string) (int64, error) {
 	ms, err := units.ParsePastTime(text, time.Now())
 	if err != nil {
 		return 0, r.command.argumentError(r.tool, r.args, fmt.Sprintf("Invalid value for --%s, it %v.", flag, err))
@@ -80,36 +73,46 @@ func (r *run) pastTime(flag string) (int64, error) {
 // pastTimeExamples continues the help of a flag for pastTime.
 const pastTimeExamples = ", such as 2026-05-01T08:00:00Z, 2026-05-01 (UTC) or 1h (an hour ago)"
 
-func listTasks(r *run) error {
-	limit, _ := r.cmd.Flags().GetInt("limit")
-	if limit < 1 {
-		return r.command.argumentError(r.tool, r.args, "Invalid value for --limit, expected a positive integer.")
+func listTasks(f *pflag.FlagSet) action {
+	scan := &taskScan{taskFilter: taskFilterFlags(f)}
+	limit := f.Int("limit", 100, "list at most `N` tasks; does not apply to --totals")
+	totals := f.Bool("totals", false, "show the counts and processing times of each name")
+	f.BoolVar(&scan.archive, "archive", false, "also read the tasks that are only in the archive")
+	return func(r *run) error {
+		if *limit < 1 {
+			return r.command.argumentError(r.tool, r.args, "Invalid value for --limit, expected a positive integer.")
+		}
+		r.banner("Listing finished tasks in stream %q in vhost %q ...", r.args[0], r.vhost)
+		if *totals {
+			return listTaskTotals(r, scan)
+		}
+		var rows []Table
+		err := scan.pages(r, "tasks", *limit, func(page Table) bool {
+			rows = append(rows, tables(page.get("items"))...)
+			return len(rows) < *limit
+		})
+		if err == nil {
+			r.printMessageRows(rows[:min(len(rows), *limit)],
+				plainColumns("finished_at name id queue result attempts processing_ms seq"))
+		}
+		return err
 	}
-	r.banner("Listing finished tasks in stream %q in vhost %q ...", r.args[0], r.vhost)
-	if totals, _ := r.cmd.Flags().GetBool("totals"); totals {
-		return listTaskTotals(r)
-	}
-	var rows []Table
-	err := r.scanTasks("tasks", limit, func(page Table) bool {
-		rows = append(rows, tables(page.get("items"))...)
-		return len(rows) < limit
-	})
-	if err == nil {
-		r.printMessageRows(rows[:min(len(rows), limit)],
-			plainColumns("finished_at name id queue result attempts processing_ms seq"))
-	}
-	return err
 }
 
-// scanTasks calls use with each page of an endpoint, until it returns false.
-func (r *run) scanTasks(endpoint string, limit int, use func(page Table) bool) error {
-	filter, err := r.taskFilter()
+// taskScan selects the tasks that list_tasks reads.
+type taskScan struct {
+	*taskFilter
+	archive bool
+}
+
+// pages calls use with each page of an endpoint, until it returns false.
+func (s *taskScan) pages(r *run, endpoint string, limit int, use func(page Table) bool) error {
+	filter, err := s.members(r)
 	if err != nil {
 		return err
 	}
-	archive, _ := r.cmd.Flags().GetBool("archive")
 	query := url.Values{}
-	for _, p := range append(filter, Pair{"archive", archive}, Pair{"limit", min(limit, maxTasksPerRequest)}) {
+	for _, p := range append(filter, Pair{"archive", s.archive}, Pair{"limit", min(limit, maxTasksPerRequest)}) {
 		query.Set(p.Name, fmt.Sprint(p.Value))
 	}
 	for where := "leveret/" + api.Path("queues", r.vhost, r.args[0]) + "/" + endpoint + "?"; ; {
@@ -127,10 +130,10 @@ func (r *run) scanTasks(endpoint string, limit int, use func(page Table) bool) e
 	}
 }
 
-func listTaskTotals(r *run) error {
+func listTaskTotals(r *run, scan *taskScan) error {
 	type total struct{ count, acked, failed, cancelled, timed, sum, longest int64 }
 	totals, other := map[string]total{}, int64(0)
-	err := r.scanTasks("tasks/totals", maxTasksPerRequest, func(page Table) bool {
+	err := scan.pages(r, "tasks/totals", maxTasksPerRequest, func(page Table) bool {
 		for _, item := range tables(page.get("items")) {
 			t, n := totals[item.text("name")], item.integer
 			totals[item.text("name")] = total{t.count + n("count"), t.acked + n("results.acked"), t.failed + n("failed"),

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/spf13/pflag"
-
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
@@ -21,7 +19,7 @@ func topicConfigCommands() []command {
 			use:     "topic_config TOPIC",
 			short:   "Show the Kafka configuration keys that are set for a topic",
 			example: "topic_config orders",
-			minArgs: 1, maxArgs: 1, do: showTopicConfig,
+			do:      showTopicConfig,
 		},
 		{
 			use:   "set_topic_config TOPIC KEY=VALUE...",
@@ -29,8 +27,8 @@ func topicConfigCommands() []command {
 			long: "The keys are Kafka's, such as retention.ms, retention.bytes and cleanup.policy. KEY= without a value " +
 				"restores the default. Other keys keep their values. On a terminal, the command asks for confirmation.",
 			example: "set_topic_config orders retention.ms=7d retention.bytes=10GB",
-			minArgs: 2, maxArgs: unlimitedArgs, do: setTopicConfig,
-			flags: func(f *pflag.FlagSet) { f.BoolP("yes", "y", false, "do not ask for confirmation") },
+			do:      setTopicConfig,
+			yes:     promptHelp,
 		},
 	}
 }

@@ -24,29 +24,26 @@ func userCommands() []command {
 			long: "Without PASSWORD, the password is read from standard input. A new user has no " +
 				"permissions; grant them with set_permissions.",
 			example: "add_user alice",
-			minArgs: 1, maxArgs: 2, do: addUser,
-			flags: func(f *pflag.FlagSet) {
-				f.Bool("pre-hashed-password", false, "treat PASSWORD as a hash from hash_password")
-			},
+			flags:   addUser,
 		},
-		{use: "delete_user USER", short: "Delete a user", minArgs: 1, maxArgs: 1, do: deleteUser},
+		{use: "delete_user USER", short: "Delete a user", do: deleteUser},
 		{
 			use:     "change_password USER [PASSWORD]",
 			short:   "Change a user's password",
 			long:    "Without PASSWORD, the password is read from standard input.",
 			example: "change_password alice",
-			minArgs: 1, maxArgs: 2, do: changePassword,
+			do:      changePassword,
 		},
 		{
-			use:     "clear_password USER",
-			short:   "Remove a user's password, which disables password login",
-			minArgs: 1, maxArgs: 1, do: clearPassword,
+			use:   "clear_password USER",
+			short: "Remove a user's password, which disables password login",
+			do:    clearPassword,
 		},
 		{
-			use:     "authenticate_user USER [PASSWORD]",
-			short:   "Check a user's password",
-			long:    "Without PASSWORD, the password is read from standard input.",
-			minArgs: 1, maxArgs: 2, do: authenticateUser,
+			use:   "authenticate_user USER [PASSWORD]",
+			short: "Check a user's password",
+			long:  "Without PASSWORD, the password is read from standard input.",
+			do:    authenticateUser,
 		},
 		{
 			use:   "clear_auth_backend_cache",
@@ -54,9 +51,9 @@ func userCommands() []command {
 			do:    clearAuthCache,
 		},
 		{
-			use:     "hash_password [PASSWORD]",
-			short:   "Print the hash of a password, for definitions and add_user --pre-hashed-password",
-			maxArgs: 1, do: hashPassword,
+			use:   "hash_password [PASSWORD]",
+			short: "Print the hash of a password, for definitions and add_user --pre-hashed-password",
+			do:    hashPassword,
 		},
 		{
 			use:   "set_user_tags USER [TAG ...]",
@@ -64,7 +61,7 @@ func userCommands() []command {
 			long: "The tags that grant management access are management, policymaker, monitoring and " +
 				"administrator. Without TAG, all tags are removed.",
 			example: "set_user_tags alice administrator",
-			minArgs: 1, maxArgs: unlimitedArgs, do: setUserTags,
+			do:      setUserTags,
 		},
 		{
 			use:   "set_permissions USER CONFIGURE WRITE READ",
@@ -72,39 +69,39 @@ func userCommands() []command {
 			long: "CONFIGURE, WRITE and READ are regular expressions for the names of the queues and " +
 				"exchanges that the user may configure, write to and read from.",
 			example: "set_permissions --vhost shop alice '.*' '.*' '.*'",
-			minArgs: 4, maxArgs: 4, do: setPermissions,
+			do:      setPermissions,
 		},
 		{
-			use:     "set_permissions_globally USER CONFIGURE WRITE READ",
-			short:   "Set a user's permissions in all existing virtual hosts",
-			minArgs: 4, maxArgs: 4, do: setPermissionsGlobally,
+			use:   "set_permissions_globally USER CONFIGURE WRITE READ",
+			short: "Set a user's permissions in all existing virtual hosts",
+			do:    setPermissionsGlobally,
 		},
 		{
-			use:     "clear_permissions USER",
-			short:   "Remove a user's permissions in a virtual host",
-			minArgs: 1, maxArgs: 1, do: clearPermissions,
+			use:   "clear_permissions USER",
+			short: "Remove a user's permissions in a virtual host",
+			do:    clearPermissions,
 		},
 		{
 			use:     "set_topic_permissions USER EXCHANGE WRITE READ",
 			short:   "Set a user's topic permissions for an exchange",
 			long:    "WRITE and READ are regular expressions for routing keys.",
 			example: "set_topic_permissions alice amq.topic '^alice' '.*'",
-			minArgs: 4, maxArgs: 4, do: setTopicPermissions,
+			do:      setTopicPermissions,
 		},
 		{
-			use:     "clear_topic_permissions USER [EXCHANGE]",
-			short:   "Remove a user's topic permissions for one or all exchanges",
-			minArgs: 1, maxArgs: 2, do: clearTopicPermissions,
+			use:   "clear_topic_permissions USER [EXCHANGE]",
+			short: "Remove a user's topic permissions for one or all exchanges",
+			do:    clearTopicPermissions,
 		},
 		{
-			use:     "list_user_permissions USER",
-			short:   "List a user's permissions in all virtual hosts",
-			minArgs: 1, maxArgs: 1, do: listUserPermissions,
+			use:   "list_user_permissions USER",
+			short: "List a user's permissions in all virtual hosts",
+			do:    listUserPermissions,
 		},
 		{
-			use:     "list_user_topic_permissions USER",
-			short:   "List a user's topic permissions in all virtual hosts",
-			minArgs: 1, maxArgs: 1, do: listUserTopicPermissions,
+			use:   "list_user_topic_permissions USER",
+			short: "List a user's topic permissions in all virtual hosts",
+			do:    listUserTopicPermissions,
 		},
 	}
 }
@@ -119,39 +116,42 @@ func noSuchUser(name string) error {
 }
 
 // addUser first checks that the user does not exist, because RabbitMQ ignores if_absent.
-func addUser(r *run) error {
-	name, field := r.args[0], "password"
-	if hashed, _ := r.cmd.Flags().GetBool("pre-hashed-password"); hashed {
-		field = "password_hash"
-		if len(r.args) > 1 && !isBase64(r.args[1]) {
-			return r.badArgument("Could not Base64 decode provided password hash value")
+func addUser(f *pflag.FlagSet) action {
+	hashed := f.Bool("pre-hashed-password", false, "treat PASSWORD as a hash from hash_password")
+	return func(r *run) error {
+		name, field := r.args[0], "password"
+		if *hashed {
+			field = "password_hash"
+			if len(r.args) > 1 && !isBase64(r.args[1]) {
+				return r.badArgument("Could not Base64 decode provided password hash value")
+			}
 		}
+		r.banner("Adding user %q ...", name)
+		password, err := r.password(r.args[1:])
+		if err != nil {
+			return err
+		}
+		found, err := r.exists(api.Path("users", name))
+		if err != nil {
+			return err
+		}
+		if !found {
+			err = r.put(api.Path("users", name)+"?if_absent=true", Table{{field, password}, {"tags", ""}})
+		}
+		if found || api.HasStatus(err, http.StatusConflict) {
+			return failed(exitSoftware, fmt.Sprintf("User %q already exists", name))
+		}
+		if err != nil {
+			return validationError(err)
+		}
+		done := "Done. Don't forget to grant the user permissions to some virtual hosts! See 'rabbitmqctl help " +
+			"set_permissions' to learn more."
+		if r.formatter == "json" {
+			r.printValue(Table{{"message", done}, {"node", r.nodeName()}, {"status", "ok"}}, "")
+		}
+		r.banner("%s", done)
+		return nil
 	}
-	r.banner("Adding user %q ...", name)
-	password, err := r.password(r.args[1:])
-	if err != nil {
-		return err
-	}
-	found, err := r.exists(api.Path("users", name))
-	if err != nil {
-		return err
-	}
-	if !found {
-		err = r.put(api.Path("users", name)+"?if_absent=true", Table{{field, password}, {"tags", ""}})
-	}
-	if found || api.HasStatus(err, http.StatusConflict) {
-		return failed(exitSoftware, fmt.Sprintf("User %q already exists", name))
-	}
-	if err != nil {
-		return validationError(err)
-	}
-	done := "Done. Don't forget to grant the user permissions to some virtual hosts! See 'rabbitmqctl help " +
-		"set_permissions' to learn more."
-	if r.formatter == "json" {
-		r.printValue(Table{{"message", done}, {"node", r.nodeName()}, {"status", "ok"}}, "")
-	}
-	r.banner("%s", done)
-	return nil
 }
 
 func isBase64(s string) bool {

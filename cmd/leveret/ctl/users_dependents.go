@@ -17,7 +17,7 @@ func dependentCommands() []command {
 			long: "The role is owner if the user has set it, and login if a local URI of the link has the user's name. " +
 				"The user may have been deleted.",
 			example: "list_user_dependents alice",
-			minArgs: 1, maxArgs: 1, do: listUserDependents,
+			do:      listUserDependents,
 		},
 		{
 			use:   "take_over_from USER [COMPONENT NAME]",
@@ -26,7 +26,7 @@ func dependentCommands() []command {
 				"Without COMPONENT and NAME, the command takes over everything in all virtual hosts. COMPONENT is shovel, " +
 				"federation-upstream, federation-upstream-set, policy or schedule. The user may have been deleted.",
 			example: "take_over_from --vhost shop alice shovel orders",
-			minArgs: 1, maxArgs: 3, do: takeOverFrom,
+			do:      takeOverFrom,
 		},
 	}
 }

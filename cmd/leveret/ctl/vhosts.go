@@ -17,29 +17,27 @@ func vhostCommands() []command {
 			use:     "add_vhost VHOST",
 			short:   "Add a virtual host",
 			example: "add_vhost shop --default-queue-type quorum",
-			minArgs: 1, maxArgs: 1, flags: vhostFlags, do: addVHost,
+			flags:   addVHost,
 		},
 		{
-			use:     "delete_vhost VHOST",
-			short:   "Delete a virtual host and everything in it, including messages",
-			minArgs: 1, maxArgs: 1, do: deleteVHost,
+			use:   "delete_vhost VHOST",
+			short: "Delete a virtual host and everything in it, including messages",
+			do:    deleteVHost,
 		},
 		{
-			use:     "update_vhost_metadata VHOST",
-			short:   "Change the description, tags or default queue type of a virtual host",
-			minArgs: 1, maxArgs: 1, flags: vhostFlags, do: updateVHost,
+			use:   "update_vhost_metadata VHOST",
+			short: "Change the description, tags or default queue type of a virtual host",
+			flags: updateVHost,
 		},
 		{
-			use:     "enable_vhost_deletion_protection VHOST",
-			short:   "Protect a virtual host from deletion",
-			minArgs: 1, maxArgs: 1,
-			do: func(r *run) error { return r.protectVHost(true) },
+			use:   "enable_vhost_deletion_protection VHOST",
+			short: "Protect a virtual host from deletion",
+			do:    func(r *run) error { return r.protectVHost(true) },
 		},
 		{
-			use:     "disable_vhost_deletion_protection VHOST",
-			short:   "Remove the deletion protection of a virtual host",
-			minArgs: 1, maxArgs: 1,
-			do: func(r *run) error { return r.protectVHost(false) },
+			use:   "disable_vhost_deletion_protection VHOST",
+			short: "Remove the deletion protection of a virtual host",
+			do:    func(r *run) error { return r.protectVHost(false) },
 		},
 		{
 			use:   "restart_vhost",
@@ -47,9 +45,9 @@ func vhostCommands() []command {
 			do:    restartVHost,
 		},
 		{
-			use:     "set_vhost_tags VHOST [TAG ...]",
-			short:   "Replace the tags of a virtual host",
-			minArgs: 1, maxArgs: unlimitedArgs, do: setVHostTags,
+			use:   "set_vhost_tags VHOST [TAG ...]",
+			short: "Replace the tags of a virtual host",
+			do:    setVHostTags,
 		},
 		{
 			use:   "trace_on",
@@ -64,51 +62,48 @@ func vhostCommands() []command {
 	}
 }
 
-func vhostFlags(f *pflag.FlagSet) {
-	f.String("description", "", "description of the virtual host")
-	f.String("tags", "", "comma-separated tags")
-	f.String("default-queue-type", "", "default queue type: classic, quorum or stream")
-	f.Bool("protected-from-deletion", false, "protect the virtual host from deletion")
-}
-
-// metadata returns the API fields for the vhostFlags that the user has set.
-func (r *run) metadata() (fields Table) {
-	for _, name := range []string{"description", "tags", "default-queue-type"} {
-		if f := r.cmd.Flags().Lookup(name); f.Changed {
-			fields = append(fields, Pair{strings.ReplaceAll(name, "-", "_"), f.Value.String()})
-		}
+// vhostFlags returns a function that returns the API fields for the flags that the user has set.
+func vhostFlags(f *pflag.FlagSet) (metadata func() Table) {
+	description := f.String("description", "", "description of the virtual host")
+	tags := f.String("tags", "", "comma-separated tags")
+	queueType := f.String("default-queue-type", "", "default queue type: classic, quorum or stream")
+	protected := f.Bool("protected-from-deletion", false, "protect the virtual host from deletion")
+	return func() Table {
+		return given(f, Table{{"description", *description}, {"tags", *tags}, {"default_queue_type", *queueType},
+			{"protected_from_deletion", *protected}})
 	}
-	if f := r.cmd.Flags(); f.Changed("protected-from-deletion") {
-		on, _ := f.GetBool("protected-from-deletion")
-		fields = append(fields, Pair{"protected_from_deletion", on})
-	}
-	return fields
 }
 
 // addVHost does nothing if the virtual host exists.
-func addVHost(r *run) error {
-	r.banner("Adding vhost %q ...", r.args[0])
-	if found, err := r.exists(api.Path("vhosts", r.args[0])); err != nil || found {
-		return err
+func addVHost(f *pflag.FlagSet) action {
+	metadata := vhostFlags(f)
+	return func(r *run) error {
+		r.banner("Adding vhost %q ...", r.args[0])
+		if found, err := r.exists(api.Path("vhosts", r.args[0])); err != nil || found {
+			return err
+		}
+		if err := r.put(api.Path("vhosts", r.args[0])+"?if_absent=true", metadata()); !api.HasStatus(err, http.StatusConflict) {
+			return err
+		}
+		return nil
 	}
-	if err := r.put(api.Path("vhosts", r.args[0])+"?if_absent=true", r.metadata()); !api.HasStatus(err, http.StatusConflict) {
-		return err
-	}
-	return nil
 }
 
 // updateVHost changes the given fields and keeps the others.
-func updateVHost(r *run) error {
-	changed := r.metadata()
-	if changed == nil {
-		return r.command.argumentError(r.tool, r.args, "not enough arguments.")
+func updateVHost(f *pflag.FlagSet) action {
+	metadata := vhostFlags(f)
+	return func(r *run) error {
+		changed := metadata()
+		if len(changed) == 0 {
+			return r.command.argumentError(r.tool, r.args, "not enough arguments.")
+		}
+		r.banner("Updating metadata of vhost %q ...", r.args[0])
+		err := r.changeVHost(r.args[0], changed...)
+		if api.HasStatus(err, http.StatusNotFound) {
+			return noVHost(r.args[0])
+		}
+		return validationError(err)
 	}
-	r.banner("Updating metadata of vhost %q ...", r.args[0])
-	err := r.changeVHost(r.args[0], changed...)
-	if api.HasStatus(err, http.StatusNotFound) {
-		return noVHost(r.args[0])
-	}
-	return validationError(err)
 }
 
 func (r *run) protectVHost(on bool) error {

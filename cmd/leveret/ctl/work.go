@@ -34,8 +34,7 @@ var listScheduledCommand = command{
 	short:   "List the next scheduled messages of a queue, earliest due time first",
 	long:    "Times are in UTC. The body is truncated to 64 bytes.",
 	example: "list_scheduled celery --limit 10",
-	minArgs: 1, maxArgs: 1, do: listScheduled,
-	flags: func(f *pflag.FlagSet) { f.Int("limit", 20, "list at most `N` messages, up to 500") },
+	flags:   listScheduled,
 }
 
 var listGroupsCommand = command{
@@ -44,17 +43,12 @@ var listGroupsCommand = command{
 	long: "A blocked group has ready messages that it may not deliver. blocked_by is in_flight, retry, rate, " +
 		"held or backlog. Times are in UTC.",
 	example: "list_groups orders --blocked",
-	minArgs: 1, maxArgs: 1, do: listGroups,
-	flags: func(f *pflag.FlagSet) {
-		f.Bool("blocked", false, "list the groups that have been blocked longest, instead of the largest")
-		f.Int("limit", 20, "list at most `N` groups, up to 100")
-	},
+	flags:   listGroups,
 }
 
 // fetchQueueView gets an endpoint below the queue in the first argument. query is appended to the
 // parameter for --limit.
-func (r *run) fetchQueueView(endpoint, query string) (Table, error) {
-	limit, _ := r.cmd.Flags().GetInt("limit")
+func (r *run) fetchQueueView(endpoint string, limit int, query string) (Table, error) {
 	v, err := r.object(http.MethodGet,
 		fmt.Sprintf("leveret/%s?limit=%d%s", api.Path("queues", r.vhost, r.args[0], endpoint), limit, query), nil)
 	return v, r.explainMissingView(err)
@@ -69,35 +63,42 @@ func (r *run) explainMissingView(err error) error {
 	return err
 }
 
-func listScheduled(r *run) error {
-	v, err := r.fetchQueueView("scheduled", fmt.Sprint("&truncate=", peekBodyBytes))
-	if err != nil {
-		return err
+func listScheduled(f *pflag.FlagSet) action {
+	limit := f.Int("limit", 20, "list at most `N` messages, up to 500")
+	return func(r *run) error {
+		v, err := r.fetchQueueView("scheduled", *limit, fmt.Sprint("&truncate=", peekBodyBytes))
+		if err != nil {
+			return err
+		}
+		r.banner("Scheduled messages in queue %q: %v", r.args[0], v.get("total"))
+		r.printMessageRows(tables(v.get("items")), append(plainColumns("due_at seq routing_key"),
+			column{name: "message_id", field: "properties.message_id"},
+			column{name: "correlation_id", field: "properties.correlation_id"}, column{name: "payload", field: "payload"}))
+		return nil
 	}
-	r.banner("Scheduled messages in queue %q: %v", r.args[0], v.get("total"))
-	r.printMessageRows(tables(v.get("items")), append(plainColumns("due_at seq routing_key"),
-		column{name: "message_id", field: "properties.message_id"},
-		column{name: "correlation_id", field: "properties.correlation_id"}, column{name: "payload", field: "payload"}))
-	return nil
 }
 
-func listGroups(r *run) error {
-	v, err := r.fetchQueueView("groups", "")
-	if err != nil {
-		return err
+func listGroups(f *pflag.FlagSet) action {
+	blocked := f.Bool("blocked", false, "list the groups that have been blocked longest, instead of the largest")
+	limit := f.Int("limit", 20, "list at most `N` groups, up to 100")
+	return func(r *run) error {
+		v, err := r.fetchQueueView("groups", *limit, "")
+		if err != nil {
+			return err
+		}
+		if v.get("by") == nil {
+			return failed(exitUnavailable, fmt.Sprintf("queue %q in vhost %q has no message groups; "+
+				"enable them with the policy key group-by", r.args[0], r.vhost))
+		}
+		r.banner("Groups in queue %q by %q, mode %s: %v, of which blocked: %v", r.args[0], v.text("by"), v.text("mode"),
+			v.get("total"), v.get("blocked"))
+		groups := v.get("largest")
+		if *blocked {
+			groups = v.get("longest_blocked")
+		}
+		r.printMessageRows(tables(groups), plainColumns("name ready in_flight blocked_by blocked_since"))
+		return nil
 	}
-	if v.get("by") == nil {
-		return failed(exitUnavailable, fmt.Sprintf("queue %q in vhost %q has no message groups; "+
-			"enable them with the policy key group-by", r.args[0], r.vhost))
-	}
-	r.banner("Groups in queue %q by %q, mode %s: %v, of which blocked: %v", r.args[0], v.text("by"), v.text("mode"),
-		v.get("total"), v.get("blocked"))
-	groups := v.get("largest")
-	if blocked, _ := r.cmd.Flags().GetBool("blocked"); blocked {
-		groups = v.get("longest_blocked")
-	}
-	r.printMessageRows(tables(groups), plainColumns("name ready in_flight blocked_by blocked_since"))
-	return nil
 }
 
 // printMessageRows prints rows whose texts come from publishers. Except in JSON, it quotes texts with

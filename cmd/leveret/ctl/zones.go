@@ -18,49 +18,48 @@ var zoneCheckCommand = command{
 	long: "The check exits with code 69 and lists the affected queues if the zone is critical, and with code 64 if no " +
 		"node is in the zone. Unreplicated queues in the zone cause only a warning.",
 	example: "check_if_zone_is_quorum_critical eu-west-1a",
-	minArgs: 1, maxArgs: 1, do: checkZoneCritical,
-	flags: func(f *pflag.FlagSet) {
-		f.String("tag", "", "the node tag whose value is ZONE; the default is quorum_queue.member_placement_tag")
-	},
+	flags:   checkZoneCritical,
 }
 
-func checkZoneCritical(r *run) error {
-	zone := r.args[0]
-	tag, _ := r.cmd.Flags().GetString("tag")
-	r.banner("Checking if zone %s is critical for the quorum of any queue or the metadata store ...", zone)
-	result, err := r.object(http.MethodGet, api.Path("leveret", "zones", zone, "quorum-critical")+"?tag="+url.QueryEscape(tag), nil)
-	switch {
-	case api.HasStatus(err, http.StatusNotFound):
-		return failed(exitUsage, fmt.Sprintf("Unknown zone %q: %v", zone, err))
-	case api.HasStatus(err, http.StatusServiceUnavailable):
-		parsed, _ := Parse(err.(*api.StatusError).Body)
-		result, _ = parsed.(Table)
-	}
-	if err != nil && result.get("queues") == nil { // the node could not run the check
-		return err
-	}
-	var details []Pair
-	for _, name := range []string{"nodes", "metadata", "queues", "unreplicated"} {
-		details = append(details, Pair{name, result.get(name)})
-	}
-	if r.formatter != "json" {
-		for _, q := range tables(result.get("unreplicated")) {
-			fmt.Fprintf(r.errOut, "Warning: %s exists only in zone %s\n", EscapeLine(q.text("readable_name")), zone)
+func checkZoneCritical(f *pflag.FlagSet) action {
+	tag := f.String("tag", "", "the node tag whose value is ZONE; the default is quorum_queue.member_placement_tag")
+	return func(r *run) error {
+		zone := r.args[0]
+		r.banner("Checking if zone %s is critical for the quorum of any queue or the metadata store ...", zone)
+		result, err := r.object(http.MethodGet, api.Path("leveret", "zones", zone, "quorum-critical")+"?tag="+url.QueryEscape(*tag), nil)
+		switch {
+		case api.HasStatus(err, http.StatusNotFound):
+			return failed(exitUsage, fmt.Sprintf("Unknown zone %q: %v", zone, err))
+		case api.HasStatus(err, http.StatusServiceUnavailable):
+			parsed, _ := Parse(err.(*api.StatusError).Body)
+			result, _ = parsed.(Table)
 		}
+		if err != nil && result.get("queues") == nil { // the node could not run the check
+			return err
+		}
+		var details []Pair
+		for _, name := range []string{"nodes", "metadata", "queues", "unreplicated"} {
+			details = append(details, Pair{name, result.get(name)})
+		}
+		if r.formatter != "json" {
+			for _, q := range tables(result.get("unreplicated")) {
+				fmt.Fprintf(r.errOut, "Warning: %s exists only in zone %s\n", EscapeLine(q.text("readable_name")), zone)
+			}
+		}
+		if err == nil {
+			r.printPassed("The metadata store and all replicated queues keep their quorum without zone "+zone, details...)
+			return nil
+		}
+		var lines []string
+		consequence := " would lose quorum if zone " + zone + " is stopped"
+		if result.get("metadata") == true {
+			lines = append(lines, "the metadata store"+consequence)
+		}
+		for _, q := range tables(result.get("queues")) {
+			lines = append(lines, EscapeLine(q.text("readable_name"))+consequence)
+		}
+		return r.checkFailed(failed(exitUnavailable, strings.Join(lines, "\n")), details...)
 	}
-	if err == nil {
-		r.printPassed("The metadata store and all replicated queues keep their quorum without zone "+zone, details...)
-		return nil
-	}
-	var lines []string
-	consequence := " would lose quorum if zone " + zone + " is stopped"
-	if result.get("metadata") == true {
-		lines = append(lines, "the metadata store"+consequence)
-	}
-	for _, q := range tables(result.get("queues")) {
-		lines = append(lines, EscapeLine(q.text("readable_name"))+consequence)
-	}
-	return r.checkFailed(failed(exitUnavailable, strings.Join(lines, "\n")), details...)
 }
 
 var spreadCommand = command{
@@ -70,8 +69,7 @@ var spreadCommand = command{
 		"a time, and only while all nodes are healthy. It skips queues whose nodes you have chosen. It waits with no " +
 		"limit unless you set --timeout, and you can interrupt and repeat it.",
 	example: "spread_replicas --dry-run",
-	flags:   func(f *pflag.FlagSet) { f.Bool("dry-run", false, "list the moves, and change nothing") },
-	do:      spreadReplicas,
+	flags:   spreadReplicas,
 }
 
 const (
@@ -79,44 +77,47 @@ const (
 	spreadNoticeInterval = 30 * time.Second
 )
 
-func spreadReplicas(r *run) error {
-	columns := plainColumns("vhost queue from to")
-	if dry, _ := r.cmd.Flags().GetBool("dry-run"); dry {
-		r.banner("Listing the moves that would spread replicas across zones ...")
-		plan, err := r.object(http.MethodGet, spreadPath, nil)
-		if err == nil {
-			r.printRows(columns, tables(plan.get("moves")))
-		}
-		return err
-	}
-	r.banner("Spreading replicas across zones ...")
-	deadline := r.moveDeadline()
-	planned, err := r.awaitSpreadPlan(deadline)
-	if err != nil {
-		return err
-	}
-	var moved, left []Table
-	for i, m := range planned {
-		queue := fmt.Sprintf("queue %q in vhost %q", m.text("queue"), m.text("vhost"))
-		r.banner("Moving a replica of %s (%d of %d) ...", queue, i+1, len(planned))
-		started, err := r.object(http.MethodPost, spreadPath+"/"+api.Path(m.text("vhost"), m.text("queue")), nil)
-		switch {
-		case api.HasStatus(err, http.StatusConflict):
-			fmt.Fprintf(r.errOut, "Skipped %s: %v\n", queue, err)
-		case api.HasStatus(err, http.StatusServiceUnavailable):
-			return failed(exitUnavailable, err.Error())
-		case err != nil && !api.HasStatus(err, http.StatusNotFound): // the queue may have been deleted since
+func spreadReplicas(f *pflag.FlagSet) action {
+	dry := f.Bool("dry-run", false, "list the moves, and change nothing")
+	return func(r *run) error {
+		columns := plainColumns("vhost queue from to")
+		if *dry {
+			r.banner("Listing the moves that would spread replicas across zones ...")
+			plan, err := r.object(http.MethodGet, spreadPath, nil)
+			if err == nil {
+				r.printRows(columns, tables(plan.get("moves")))
+			}
 			return err
 		}
-		moved = append(moved, tables(started.get("moves"))...)
-		if left, err = r.awaitSpreadPlan(deadline); err != nil {
+		r.banner("Spreading replicas across zones ...")
+		deadline := r.moveDeadline()
+		planned, err := r.awaitSpreadPlan(deadline)
+		if err != nil {
 			return err
 		}
+		var moved, left []Table
+		for i, m := range planned {
+			queue := fmt.Sprintf("queue %q in vhost %q", m.text("queue"), m.text("vhost"))
+			r.banner("Moving a replica of %s (%d of %d) ...", queue, i+1, len(planned))
+			started, err := r.object(http.MethodPost, spreadPath+"/"+api.Path(m.text("vhost"), m.text("queue")), nil)
+			switch {
+			case api.HasStatus(err, http.StatusConflict):
+				fmt.Fprintf(r.errOut, "Skipped %s: %v\n", queue, err)
+			case api.HasStatus(err, http.StatusServiceUnavailable):
+				return failed(exitUnavailable, err.Error())
+			case err != nil && !api.HasStatus(err, http.StatusNotFound): // the queue may have been deleted since
+				return err
+			}
+			moved = append(moved, tables(started.get("moves"))...)
+			if left, err = r.awaitSpreadPlan(deadline); err != nil {
+				return err
+			}
+		}
+		if r.printRows(columns, moved); len(left) > 0 {
+			return failed(exitUnavailable, fmt.Sprintf("Moves left: %d. Fix any cause above, and repeat the command", len(left)))
+		}
+		return nil
 	}
-	if r.printRows(columns, moved); len(left) > 0 {
-		return failed(exitUnavailable, fmt.Sprintf("Moves left: %d. Fix any cause above, and repeat the command", len(left)))
-	}
-	return nil
 }
 
 // awaitSpreadPlan waits until no replica is moving, and returns the remaining moves.
