@@ -204,12 +204,8 @@ func (c *committer) waitForSpace() bool {
 // writeAll writes the taken batches. After an error it can be called again, and resumes at the
 // batch that failed.
 func (c *committer) writeAll() (err error) {
-	// The batches may have records that older versions would misread. They are written even if the disk is still
-	// too full for the new number, because their settlements may be all that can free it.
-	if l := c.log; l.oldFormat && len(c.batches) > 0 {
-		if l.oldFormat, err = tryWriteFormat(l.opts.FS); err != nil {
-			return err
-		}
+	if err := c.retryFormat(); err != nil {
+		return err
 	}
 	for ; c.done < len(c.batches); c.done++ {
 		b := c.batches[c.done]

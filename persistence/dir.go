@@ -70,29 +70,6 @@ func checkFormat(fsys FS) (fresh bool, err error) {
 	return false, nil
 }
 
-// upgradeFormat raises the format version of an older directory to FormatVersion. Existing data is
-// not converted; the new number keeps out older versions, which would misread new records.
-// pending is true if the disk is full, because a node must be able to start and drain it.
-func upgradeFormat(fsys FS) (older, pending bool, err error) {
-	b, err := readFile(fsys, formatName, 64)
-	if err != nil || string(b) == strconv.Itoa(FormatVersion)+"\n" {
-		return false, false, err
-	}
-	pending, err = tryWriteFormat(fsys)
-	return true, pending, err
-}
-
-// Upgraded reports whether the directory had an older format when the log was opened.
-func (l *Log) Upgraded() bool { return l.upgraded }
-
-// tryWriteFormat writes FormatVersion. pending is true if the disk is full.
-func tryWriteFormat(fsys FS) (pending bool, err error) {
-	if err := writeFile(fsys, formatName, []byte(strconv.Itoa(FormatVersion)+"\n")); !IsNoSpace(err) {
-		return false, err
-	}
-	return true, nil
-}
-
 // readFile returns up to max bytes of a file, or nil if the file does not exist.
 func readFile(fsys FS, name string, max int64) ([]byte, error) {
 	f, err := fsys.OpenFile(name, false)

@@ -103,6 +103,7 @@
 //	bounds.go        detecting that the oldest or newest segments are missing
 //	close.go         Close
 //	dir.go           the data directory; inspect.go checks it offline
+//	old_format.go    the data of lower formats
 //	stream*.go       Streams
 //	meta*.go         Meta
 //	store.go         backup of all three stores; backup.go and restore.go handle the archive

@@ -3,7 +3,6 @@ package persistence
 import (
 	"encoding/binary"
 	"hash/crc32"
-	"path/filepath"
 
 	bolt "go.etcd.io/bbolt"
 )
@@ -11,7 +10,6 @@ import (
 // bbolt has no checksums for its data. From data format 9, the entries are in checkedBucket, where each value ends with
 // one. No caller sees it, so nothing changes between nodes. A file has only one of the two buckets.
 
-func plainBucket() []byte   { return []byte("meta") }
 func checkedBucket() []byte { return []byte("checked") }
 
 func entriesOf(tx *bolt.Tx) (b *bolt.Bucket, checked bool) {
@@ -41,32 +39,3 @@ func cutChecksum(key, stored []byte) (value []byte, ok bool) {
 }
 
 const wrongEntryChecksum = "the value of key %.100q has a wrong checksum"
-
-// AddChecksums converts the file in one transaction. It waits until the format number keeps out the earlier versions,
-// which would take the file for corrupt.
-func (m *boltMeta) AddChecksums() error {
-	format, err := readFile(OS(filepath.Dir(m.db.Path())), formatName, 64)
-	if err != nil || string(format) != string(formatText())+"\n" {
-		return err
-	}
-	tx, err := m.db.Begin(true)
-	if err != nil {
-		return err
-	}
-	defer tx.Rollback() // it does nothing after the commit
-	plain, checked := entriesOf(tx)
-	if checked {
-		return nil
-	}
-	b, err := tx.CreateBucket(checkedBucket())
-	if err == nil {
-		err = plain.ForEach(func(key, value []byte) error { return b.Put(key, withChecksum(key, value)) })
-	}
-	if err == nil {
-		err = tx.DeleteBucket(plainBucket())
-	}
-	if err != nil {
-		return err
-	}
-	return wrapNoSpace(tx.Commit())
-}

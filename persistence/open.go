@@ -52,7 +52,7 @@ func (l *Log) open() error {
 	l.cleanShutdown = fresh
 	r := recovery{log: l}
 	recoverErr := r.run()
-	l.upgraded, l.oldFormat, err = upgradeFormat(l.opts.FS)
+	l.hadOldFormat, l.oldFormat, err = upgradeFormat(l.opts.FS)
 	if err := cmp.Or(recoverErr, err); err != nil {
 		return err
 	}

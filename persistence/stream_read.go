@@ -82,7 +82,7 @@ func (s *Stream) read(offset uint64, buf *[]byte, readRange rangeReader) (stream
 		return stream.Page{Offset: offset, End: c.next - 1}, err
 	}
 	p, err := s.readChunkWith(f, c, buf, readRange)
-	if err == nil && p.End <= offset && c.next > seq { // data format 2 allowed a gap between the chunks of a file
+	if err == nil && c.hasGapAt(offset, &p) {
 		return s.read(c.next-1, buf, readRange)
 	}
 	if err != nil {

@@ -44,6 +44,7 @@
 //	parking            waking and limiting the parked messages of all queues; see state_parked.go
 //	producer           dropping the duplicates of idempotent producers
 //	log                log records, recovery, and reading from disk
+//	old_format         the log records of old data formats
 //	content, memory    message contents and the memory that holds them
 //	settings           arguments and policies
 //	work               keys, searches and history of the work queue features; see state_work.go

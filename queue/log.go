@@ -33,7 +33,8 @@ type Append interface {
 	Commit() (base uint64)
 }
 
-// Kinds of control records. A control record has no payload and describes a change to a queue.
+// Kinds of control records. A control record has no payload and describes a change to a queue. 7 is
+// controlOldOffset.
 const (
 	ControlSettle       = 1 // messages x through y are removed
 	ControlCut          = 2 // messages up to and including x are removed
@@ -41,7 +42,6 @@ const (
 	ControlTombstone    = 4 // the queue is deleted
 	ControlDelivered    = 5 // messages x through x+y were sent to consumers; only if the queue counts requeues
 	ControlDeadLettered = 6 // message x awaits its dead letter or history copy, or is parked; see loggedCause
-	ControlOffset       = 7 // only read: in data format 2, the tracked offset with index x points to message y
 )
 
 // Flags of a stored record.

@@ -14,20 +14,18 @@ type attribute struct {
 	time            int64       // publish time of a stream message; 0 if not stored
 	count           uint32      // number of messages in a stream's batch; 0 for any other record
 	state           *stateValue // the contents of a stream's state record
-	consumerTag     string      // only read: the consumer whose offset a record of data format 2 tracks
 	work            workAttribute
 	defaultPriority bool // the target queues apply a default priority; not stored
 }
 
 // Each field of an encoded attribute starts with one of these type bytes. Integers are
-// little-endian.
+// little-endian. 6 is attrOldTag.
 const (
 	attrDeadline = 1 // 8 bytes
 	attrHead     = 2 // 2 bytes
 	attrPriority = 3 // 1 byte
 	attrKey      = 4 // 8 bytes publish time, 1 byte length, the key
 	attrTime     = 5 // 8 bytes
-	attrTag      = 6 // 1 byte length, the tag
 	attrCount    = 7 // 4 bytes; always the first field
 	attrState    = 8 // 1 byte kind, 8 bytes value, 1 byte length, the name; only attrPublished may follow
 	attrData     = 9 // 1 byte kind, the name and the data, each after a 2-byte length; always the only field
@@ -147,9 +145,6 @@ func parseAttribute(b []byte) attribute {
 		case len(b) >= 9 && b[0] == attrTime:
 			a.time = int64(binary.LittleEndian.Uint64(b[1:]))
 			b = b[9:]
-		case len(b) >= 2 && b[0] == attrTag && len(b) >= 2+int(b[1]):
-			a.consumerTag = string(b[2 : 2+int(b[1])])
-			b = b[2+int(b[1]):]
 		case len(b) >= 10 && b[0] == attrKey && len(b) >= 10+int(b[9]):
 			a.keyTime = int64(binary.LittleEndian.Uint64(b[1:]))
 			a.key = string(b[10 : 10+int(b[9])])

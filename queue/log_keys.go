@@ -154,8 +154,7 @@ func (q *Queue) restoreKey(seq, pos uint64, size uint32, attr []byte) {
 	}
 }
 
-// finishKeyRestore completes the recovery of keys. Older versions stored a key only with its
-// message, so it writes a key record for every key in the window that lacks one.
+// finishKeyRestore completes the recovery of keys.
 func (q *Queue) finishKeyRestore(w *workspace) {
 	var restored map[uint64]*entry
 	if q.keys != nil {
@@ -164,16 +163,9 @@ func (q *Queue) finishKeyRestore(w *workspace) {
 	if !q.logged {
 		return
 	}
-	var all []keyRecord
+	all := q.logMissingKeys(w, restored)
 	for seq, e := range restored {
 		all = append(all, keyRecord{seq, *e})
-	}
-	if d := q.state.dedup; d != nil {
-		for i := range d.window.n {
-			if s := d.window.at(i); restored[s.seq] == nil {
-				all = append(all, keyRecord{s.seq, q.logWindowKey(w, s)})
-			}
-		}
 	}
 	slices.SortFunc(all, func(x, y keyRecord) int { return cmp.Compare(x.seq, y.seq) })
 	for _, k := range all {

@@ -71,12 +71,8 @@ var liveRefsPool = sync.Pool{New: func() any { return new([]uint64) }}
 // rewriteControl writes the control records for a relocated record again. They must follow that
 // record, which has just been copied to the end of the log.
 func (q *Queue) rewriteControl(seq uint64, e *entry) {
-	if s := q.stream; s != nil {
-		if r := s.table.byIndex[seq]; r != nil && seq < StreamStateBase { // recovery has not rewritten it yet
-			a := q.opt.Log.Begin()
-			a.Control(ControlOffset, q.opt.ID, seq, r.value+1)
-			a.Commit()
-		}
+	if q.stream != nil {
+		q.rewriteOldOffset(seq)
 		return
 	}
 	if seq >= auxIndexBase {

@@ -93,10 +93,8 @@ func (q *Queue) RestoreControl(kind uint8, a, b uint64) {
 		q.restoreSent(a, a+b)
 	case ControlDeadLettered:
 		q.Parked().restoreCause(a, b)
-	case ControlOffset:
-		if q.stream != nil {
-			q.stream.table.restoreOffset(a, b)
-		}
+	case controlOldOffset:
+		q.restoreOldOffset(a, b)
 	}
 }
 

@@ -127,16 +127,16 @@ func (q *Queue) cutRecords(w *workspace, end uint64) {
 
 // restoreRecord implements Restore for a stream.
 func (s *streamState) restoreRecord(at entry, index uint64, attr []byte) {
-	a := parseAttribute(attr)
 	s.staleFiles = false
 	if e := s.entryOf(index); e != nil { // the cleaner has copied the record
 		e.loc = at.loc
 		return
 	}
 	if index >= auxIndexBase {
-		s.table.restore(at, index, &a)
+		s.table.restore(at, index, attr)
 		return
 	}
+	a := parseAttribute(attr)
 	i, _ := s.search(index - 1)
 	s.records = slices.Insert(s.records, i, loggedRecord{at, index - 1, a.time, a.count})
 	s.end = max(s.end, index-1+uint64(max(a.count, 1)))

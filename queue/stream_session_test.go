@@ -200,9 +200,9 @@ func TestFormat2TrackedOffsets(t *testing.T) {
 	f := newFilesFixture(t)
 	f.publish("0", "1", "2")
 	a := f.log.Begin()
-	a.Store([]uint64{1, auxIndexBase}, 0, []byte{attrTag, 1, 'a'}, nil, nil, nil)
-	a.Store([]uint64{1, auxIndexBase + 1}, 0, []byte{attrTag, 1, 'b'}, nil, nil, nil)
-	a.Control(ControlOffset, 1, auxIndexBase, 3)
+	a.Store([]uint64{1, auxIndexBase}, 0, []byte{attrOldTag, 1, 'a'}, nil, nil, nil)
+	a.Store([]uint64{1, auxIndexBase + 1}, 0, []byte{attrOldTag, 1, 'b'}, nil, nil, nil)
+	a.Control(controlOldOffset, 1, auxIndexBase, 3)
 	a.Commit()
 	for range 2 {
 		f.restartWith(false, "x-queue-type", "stream")

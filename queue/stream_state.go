@@ -17,8 +17,7 @@ import (
 // Invariant: the record with the highest index is settled only together with the store of a higher
 // one. Recovery therefore finds the next index, and a committed index is never reused.
 
-// StreamStateBase is the lowest log index of a state record. Data format 2 stored tracked offsets
-// from auxIndexBase on, with their values in ControlOffset records; recovery rewrites those.
+// StreamStateBase is the lowest log index of a state record. For lower ones, see old_format.go.
 const StreamStateBase = auxIndexBase | 1<<61
 
 // stateKind is the namespace of a state record. The values are stored on disk.
@@ -264,24 +263,18 @@ func (t *stateTable) resolve(base uint64) {
 }
 
 // restore adds a record from the log. finishRestore registers its key.
-func (t *stateTable) restore(at entry, index uint64, a *attribute) {
+func (t *stateTable) restore(at entry, index uint64, attr []byte) {
 	t.init()
-	r := &stateRecord{entry: at, index: index, stateValue: stateValue{stateKey: stateKey{stateTag, a.consumerTag}}}
-	if a.state != nil {
-		r.stateValue = *a.state
+	r := &stateRecord{entry: at, index: index}
+	if v := parseAttribute(attr).state; v != nil {
+		r.stateValue = *v
+	} else {
+		r.stateKey = oldOffsetKey(attr)
 	}
 	t.byIndex[index] = r
 }
 
-// restoreOffset replays a ControlOffset of data format 2. seq is the sequence number to resume at.
-func (t *stateTable) restoreOffset(index, seq uint64) {
-	if r := t.byIndex[index]; r != nil && seq > 0 {
-		r.value = max(r.value, seq-1)
-	}
-}
-
-// finishRestore registers the restored records by key, and marks those of data format 2 for
-// rewriting.
+// finishRestore registers the restored records by key.
 func (t *stateTable) finishRestore() {
 	for _, index := range slices.Sorted(maps.Keys(t.byIndex)) {
 		r := t.byIndex[index]
@@ -294,15 +287,10 @@ func (t *stateTable) finishRestore() {
 			t.markDirty(stale)
 			continue
 		}
-		switch {
-		case index >= StreamStateBase:
+		if index >= StreamStateBase {
 			t.add(r)
-		case r.value > 0:
-			t.add(r)
-			t.markDirty(r)
-		default: // the consumer never acknowledged a message
-			r.evicted = true
-			t.markDirty(r)
+		} else {
+			t.convertOldOffset(r)
 		}
 	}
 }

@@ -263,7 +263,7 @@ func (u *upkeep) forgetAllBut(kept int, in producerList, until int64) {
 }
 
 // mayHaveForgotten reports whether an unknown transactional producer may have stored a batch. A pack can hold one whose
-// transaction an older release has forgotten.
+// transaction was forgotten before data format 9, which has forgottenKey.
 func (t *stateTable) mayHaveForgotten() bool {
 	return t.byKey[forgottenKey] != nil || len(t.producers.packs) > 0
 }

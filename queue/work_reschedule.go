@@ -142,7 +142,7 @@ func (r *replacement) remainingTTL(w *workspace, seq uint64, e *entry) int64 {
 	case r.published != 0:
 		deadline = max(deadline, s.now+(r.published+ttl-w.now.UnixMilli())*ms)
 	case s.config.TTL >= 0 && s.work.schedule.Get(seq)&expiresFirst == 0 && deadline >= due+s.config.TTL-2*clockJitter:
-		deadline = s.now + ttl*ms // an earlier release did not store the time of publication
+		deadline = s.now + ttl*ms // the record lacks the time of publication
 	}
 	return max(deadline-s.now, 0)
 }

@@ -44,7 +44,7 @@ func (s *Server) importSources(ctx context.Context, sources []definitionSource) 
 	if len(sources) == 0 {
 		return nil
 	}
-	im := s.broker.NewStartupImport(s.log != nil && s.log.Upgraded())
+	im := s.broker.NewStartupImport(s.log != nil && s.log.HadOldFormat())
 	for _, source := range sources {
 		s.opt.Logger.Info("Applying definitions from " + source.name)
 		if err := importWhenSupported(ctx, im, source); err != nil {

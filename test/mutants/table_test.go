@@ -303,9 +303,9 @@ var mutants = []mutant{
 		`c.q.forceAppend(w)`,
 		``, rule("TestIsolatedStreamLeaderAnswersNoQuery")},
 	{"a new leader forgets the sequences of producers", "queue/stream_state.go",
-		`case index >= StreamStateBase:`,
-		`case r.kind == stateProducer:
-		case index >= StreamStateBase:`, streams},
+		`if index >= StreamStateBase {`,
+		`if r.kind == stateProducer {
+		} else if index >= StreamStateBase {`, streams},
 	{"a catch-up deletes segment files before it has stored the start offset", "cluster/quorum/stream_catchup.go",
 		`r.stream.copiedStart = max(r.stream.copiedStart, start)`,
 		``, rule("TestCatchUpIsInterruptedAfterRetention")},
