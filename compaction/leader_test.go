@@ -122,7 +122,7 @@ func TestArchiveAndExportComeFirst(t *testing.T) {
 	})
 }
 
-func TestSettingOfAnEarlierBuildRemovesNothing(t *testing.T) {
+func TestNothingIsRemovedUntilEnabled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, nil, 1)
 		r.node.opt.Enabled = func() bool { return false }

@@ -16,7 +16,7 @@ const (
 	Running  State = "running"
 	Failed   State = "failed"
 	Archived State = "archived" // the stream is not compacted, because it has an archive
-	Inactive State = "inactive" // nor is it if only an earlier build has stored the setting
+	Inactive State = "inactive" // nor is it without Options.Enabled
 )
 
 // Status describes the compaction of a stream that this node leads.

@@ -39,11 +39,8 @@ func (e *BestEffort) send(p PeerBatch) {
 	write := &PendingWrite{outstanding: 1}
 	write.OnDone(func() {
 		e.release(peer, size)
-		refused, failed, _ := write.Result()
-		if failed {
+		if _, failed, _ := write.Result(); failed { // the queue's node counts what it refuses
 			e.dropped.Add(copies)
-		} else {
-			e.dropped.Add(uint64(len(refused))) // only an older node reports them instead of counting them
 		}
 	})
 	p.part.remote.SendBatch(p, write)

@@ -78,12 +78,12 @@ type MarkFunc func(ctx context.Context, streamID uint64, m stream.Marker) error
 
 // Options configure a Coordinator.
 type Options struct {
-	VHost      string
-	Mark       MarkFunc
-	MaxTimeout time.Duration // of a transaction
-	MayPack    func() bool   // reports whether every node can read pages
-	Quotas     *quota.Ledger // may be nil
-	Logger     *slog.Logger
+	VHost        string
+	Mark         MarkFunc
+	MaxTimeout   time.Duration // of a transaction
+	MixedCluster func() bool   // reports whether a node may not read pages
+	Quotas       *quota.Ledger // may be nil
+	Logger       *slog.Logger
 }
 
 // Coordinator manages the transactions of one virtual host during one leadership of its group stream. It is safe for

@@ -58,7 +58,7 @@ func (r *rig) failOver() {
 	})
 	r.expect(err, nil)
 	r.Coordinator, err = Load(r.t.Context(), groups, Options{VHost: "/", Mark: r.markPartition,
-		MaxTimeout: DefaultMaxTimeout, MayPack: func() bool { return r.mayPack }, Quotas: &r.quotas, Logger: log})
+		MaxTimeout: DefaultMaxTimeout, MixedCluster: func() bool { return !r.mayPack }, Quotas: &r.quotas, Logger: log})
 	r.expect(err, nil)
 	synctest.Wait()
 }

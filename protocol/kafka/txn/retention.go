@@ -137,7 +137,7 @@ func (ps pages) span() (oldest, newest int64) {
 // call.
 func (c *Coordinator) tidy(elapsed time.Duration) (more bool) {
 	c.horizon = min(c.horizon+int64(catchUp*elapsed/time.Second), time.Now().Add(-Retention).Unix())
-	if c.opt.MayPack() && (c.tidying || c.hasIdle(2*packAfter)) { // so that one write of a page adds many IDs
+	if !c.opt.MixedCluster() && (c.tidying || c.hasIdle(2*packAfter)) { // so that one write of a page adds many IDs
 		c.pack(packAfter)
 		more = c.hasIdle(packAfter)
 	}
@@ -164,12 +164,12 @@ func (c *Coordinator) mayGrow() bool { return c.idle.Len() > 1 || len(c.pages) >
 // makeRoom packs and forgets idle IDs until the virtual host is within its limits. It returns false if the active
 // transactions alone exceed them. The caller must not hold an idle transaction.
 func (c *Coordinator) makeRoom() bool {
-	if c.idle.Len() > maxIdle && c.opt.MayPack() {
+	if c.idle.Len() > maxIdle && !c.opt.MixedCluster() {
 		c.pack(0)
 	}
 	for c.isOverLimit() {
 		switch {
-		case c.idle.Len() > 0 && c.opt.MayPack() && (int64(c.idle.Len())*valueCost > c.cost/8 || len(c.pages) == 0):
+		case c.idle.Len() > 0 && !c.opt.MixedCluster() && (int64(c.idle.Len())*valueCost > c.cost/8 || len(c.pages) == 0):
 			c.pack(math.MinInt64)
 		case len(c.pages) > 0:
 			oldest, newest := c.pages.span()

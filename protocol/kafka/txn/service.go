@@ -115,7 +115,7 @@ func (s *Service) serve(one *slot, groups *group.Coordinator, vhost string) {
 	ctx := groups.Context()
 	var err error
 	one.c, err = Load(ctx, groups, Options{VHost: vhost, Mark: s.b.PeerBackend().MarkStream, MaxTimeout: s.maxTimeout,
-		MayPack: func() bool { return !s.b.Version.MixedCluster() }, Quotas: s.b.Budgets.Quotas,
+		MixedCluster: s.b.Version.MixedCluster, Quotas: s.b.Budgets.Quotas,
 		Logger: s.log.With("vhost", vhost)})
 	if close(one.ready); err != nil {
 		return
