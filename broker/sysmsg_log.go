@@ -32,16 +32,9 @@ type logTarget struct {
 	vhost string
 }
 
-// NewLogExchange returns a handler that passes records to next.
-func NewLogExchange(next slog.Handler) *LogExchange {
-	l := NewFormattedLogExchange(next, func(w io.Writer) slog.Handler { return slog.NewTextHandler(w, nil) })
-	l.filter = next
-	return l
-}
-
-// NewFormattedLogExchange is like NewLogExchange, but the handlers that format returns select the
+// NewLogExchange returns a handler that passes records to next. The handlers that format returns select the
 // records to publish and write their message bodies.
-func NewFormattedLogExchange(next slog.Handler, format func(io.Writer) slog.Handler) *LogExchange {
+func NewLogExchange(next slog.Handler, format func(io.Writer) slog.Handler) *LogExchange {
 	return &LogExchange{next, func(h slog.Handler) slog.Handler { return h }, new(atomic.Pointer[logTarget]), format,
 		format(io.Discard)}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"log/slog"
 	"reflect"
 	"slices"
@@ -238,7 +239,8 @@ func checkEvents(t *testing.T, got []systemMessage) {
 func TestLogExchange(t *testing.T) {
 	inBubble(t, func(t *testing.T, s *Session) {
 		var passed bytes.Buffer
-		h := NewLogExchange(slog.NewTextHandler(&passed, nil))
+		h := NewLogExchange(slog.NewTextHandler(&passed, nil),
+			func(w io.Writer) slog.Handler { return slog.NewTextHandler(w, nil) })
 		log := slog.New(h).With("node", "n").WithGroup("g")
 		log.Info("before")
 		if err := s.b.PublishLog(h, "/"); err != nil {

@@ -24,35 +24,33 @@ func (ts *testServer) expectCounts(when string, wantReady, wantUnacked int) {
 
 func TestGetRemovesOnlyWhatItHasSent(t *testing.T) {
 	for _, mode := range []string{"ack_requeue_false", "reject_requeue_false"} {
-		for _, accept := range []string{"application/json", "application/bert"} {
-			withTestServer(t, func(ts *testServer) {
-				ts.do("PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-queue-type":"quorum","x-delivery-limit":0}}`)
-				ts.publish("q", 3)
-				body, name := getBody(mode), mode+" as "+accept
-				text := fmt.Sprintf("POST /api/queues/%%2F/q/get%sAccept: %s\r\nContent-Length: %d\r\n\r\n%s",
-					asGuest, accept, len(body), body)
-				c := ts.dial()
-				send(c, text)
-				if _, err := io.ReadFull(c, make([]byte, 20)); err != nil {
-					ts.t.Fatal(err)
-				}
-				ts.expectCounts(name+", during the response", 0, 3)
-				_ = c.Close()
-				ts.expectCounts(name+", after a disconnect", 3, 0)
+		withTestServer(t, func(ts *testServer) {
+			ts.do("PUT", "/api/queues/%2F/q", `{"durable":true,"arguments":{"x-queue-type":"quorum","x-delivery-limit":0}}`)
+			ts.publish("q", 3)
+			body := getBody(mode)
+			text := fmt.Sprintf("POST /api/queues/%%2F/q/get%sContent-Length: %d\r\n\r\n%s",
+				asGuest, len(body), body)
+			c := ts.dial()
+			send(c, text)
+			if _, err := io.ReadFull(c, make([]byte, 20)); err != nil {
+				ts.t.Fatal(err)
+			}
+			ts.expectCounts(mode+", during the response", 0, 3)
+			_ = c.Close()
+			ts.expectCounts(mode+", after a disconnect", 3, 0)
 
-				c = ts.dial()
-				send(c, text)
-				resp, err := http.ReadResponse(bufio.NewReader(c), nil)
-				if err != nil {
-					ts.t.Fatal(err)
-				}
-				if all, _ := io.ReadAll(resp.Body); strings.Count(string(all), "payload_encoding") != 3 {
-					ts.t.Errorf("%s: got %q", name, all)
-				}
-				_ = c.Close()
-				ts.expectCounts(name+", after the whole response", 0, 0)
-			})
-		}
+			c = ts.dial()
+			send(c, text)
+			resp, err := http.ReadResponse(bufio.NewReader(c), nil)
+			if err != nil {
+				ts.t.Fatal(err)
+			}
+			if all, _ := io.ReadAll(resp.Body); strings.Count(string(all), "payload_encoding") != 3 {
+				ts.t.Errorf("%s: got %q", mode, all)
+			}
+			_ = c.Close()
+			ts.expectCounts(mode+", after the whole response", 0, 0)
+		})
 	}
 }
 

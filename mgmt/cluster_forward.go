@@ -88,11 +88,16 @@ func (r *route) runOnAllNodes(c *request) error {
 		return r.handle(c)
 	}
 	out := c.w
-	c.w = &bufferedResponse{ResponseWriter: out} // holds back this node's 204
+	c.w = withoutStatus{out}
 	err := r.handle(c)
 	c.w = out
 	return cmp.Or(err, nodesSkipped("the request took effect on all nodes except", skipped))
 }
+
+// withoutStatus holds back the 204 of a handler.
+type withoutStatus struct{ http.ResponseWriter }
+
+func (withoutStatus) WriteHeader(int) {}
 
 // runOnReachableNodes runs the request on all nodes that respond. It is for requests that have
 // nothing to do on an unreachable node.

@@ -150,11 +150,7 @@ func (r *route) serve(c *request) error {
 	if err := r.checkInput(c); err != nil {
 		return err
 	}
-	switch {
-	case c.accepts("json") || isStream:
-	case c.accepts("bert"):
-		return c.respondBERT(r.dispatch)
-	default:
+	if !isStream && !c.acceptsJSON() {
 		return statusOnly(http.StatusNotAcceptable)
 	}
 	if isStream && c.r.Method == http.MethodHead {
@@ -191,8 +187,7 @@ func (c *request) parse() error {
 // maxColumnsBytes limits the work that a query adds to each row of a list.
 const maxColumnsBytes = 8 << 10
 
-// accepts reports whether the client accepts a format, which is "json" or "bert".
-func (c *request) accepts(format string) bool {
+func (c *request) acceptsJSON() bool {
 	accept := c.r.Header.Get("Accept")
 	if accept == "" || c.r.Method != http.MethodGet {
 		return true
@@ -200,10 +195,8 @@ func (c *request) accepts(format string) bool {
 	for _, kind := range strings.Split(accept, ",") {
 		kind, _, _ = strings.Cut(kind, ";")
 		switch strings.TrimSpace(kind) {
-		case "*/*", "application/*", "application/" + format:
+		case "*/*", "application/*", "application/json", "application/bigint":
 			return true
-		case "application/bigint":
-			return format == "json"
 		}
 	}
 	return false

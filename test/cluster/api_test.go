@@ -125,14 +125,6 @@ func testClusterAPIMergesLists(t *testing.T) {
 			t.Errorf("consumers of a queue: %+v", q)
 		}
 	}
-	for _, path := range []string{"/api/queues?columns=name", "/api/queues/%2F/q2?columns=name"} {
-		for _, n := range nodes {
-			resp, body := n.getWithHeader(path, "Accept", "application/bert")
-			if resp.Header.Get("Content-Type") != "application/bert" || !strings.Contains(body, "q2") {
-				t.Errorf("%s as BERT: %v %q", path, resp.Header, body)
-			}
-		}
-	}
 	withHosts := strings.NewReplacer("n0@", names[0], "n1@", names[1], "n2@", names[2])
 	for path, want := range map[string]string{
 		"/api/queues?columns=name,node":                                 `[{"name":"q0","node":"n0@"},{"name":"q1","node":"n1@"},{"name":"q2","node":"n2@"}]`,

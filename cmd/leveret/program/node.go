@@ -87,7 +87,7 @@ func (n *node) run(ctx context.Context) error {
 	n.logger = n.logs.Logger()
 	n.commands, n.name, n.dataDir, n.socket = make(controlQueue), nodeName(o), o.DataDir, controlSocket(o)
 	if o.Log.Exchange {
-		n.logExchange = broker.NewFormattedLogExchange(n.logger.Handler(), n.logs.ExchangeHandler)
+		n.logExchange = broker.NewLogExchange(n.logger.Handler(), n.logs.ExchangeHandler)
 		n.logger = slog.New(n.logExchange)
 	}
 	if o.PIDFile != "" {
