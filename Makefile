@@ -16,6 +16,8 @@ SCALE ?= 1
 SCALE_NODES ?= 15
 SCALE_QUEUES ?= 50000
 BASE ?= @{upstream}
+# Without BASE or an upstream branch, ci-full runs only the mutants of uncommitted changes.
+MUTANTS_BASE = $(if $(filter file,$(origin BASE)),$(shell git rev-parse -q --verify '$(BASE)' 2>/dev/null || echo HEAD),$(BASE))
 COUNT ?= 0
 TIER ?= ci
 
@@ -58,14 +60,14 @@ test-e2e: ## real clients, kill -9, upgrades, the CLI tools and the browser; nee
 ci: ## everything that CI runs
 	@.ci/run
 
-ci-full: ## "make ci" and all remaining tests; must pass before a release
+ci-full: ## "make ci", all remaining tests, and the mutants that changed since BASE; must pass before a release
 	@.ci/run ci-full
 
 full-sim: ## the part of ci-full in one process: full sizes, more seeds and more race detection, two rows at a time
 	@test/ci.sh $@
 
-full-e2e: ## the part of ci-full with real programs; needs root and "make setup"
-	@test/ci.sh $@
+full-e2e: ## the part of ci-full with real programs, and the mutants that changed since BASE; needs root and "make setup"
+	LEVERET_BASE='$(MUTANTS_BASE)' test/ci.sh $@
 
 stress: ## repeat the tests that changed since BASE, or those of PKG and RUN, under CPU load (COUNT)
 	@test/ci.sh stress -base='$(BASE)' -pkg='$(PKG)' -run='$(value RUN)' -count=$(COUNT)
@@ -88,7 +90,7 @@ conformance: ## replay the sessions recorded from RabbitMQ against Leveret
 oracle: ## replay them against RabbitMQ, which is downloaded but not installed
 	test/conformance/oracle.sh -timeout 10m
 
-disks: ## full disks on tmpfs, xfs and btrfs (as root)
+disks: ## full disks on tmpfs, ext4, xfs and btrfs, which the kernel must support (as root)
 	@test/ci.sh $@
 
 logins: ## the authentication backends, including OpenLDAP and Samba, with the race detector
@@ -110,7 +112,7 @@ links: ## shovels and federation to and from RabbitMQ 4.2 (as root)
 	test/rabbitmq4.sh >/dev/null
 	@test/ci.sh $@
 
-nodes: ## clusters of real processes that are frozen, partitioned, killed and upgraded (as root)
+nodes: ## every cluster scenario on real processes, which are frozen, partitioned, killed and upgraded (as root)
 	$(SUITE) -timeout 45m -parallel 2 -short ./cluster -processes
 
 archive: ## the archive and the export, with SeaweedFS and DuckDB (as root)
@@ -135,8 +137,8 @@ scale: ## simulate a large cluster in one process and print its costs (SCALE_NOD
 quick-sim: ## every fault kind in virtual time, and more seeds of the queue and stream simulations
 	@test/ci.sh $@
 
-mutants: ## mutation tests: break each safety rule of the cluster and check that a test fails
-	@test/ci.sh $@
+mutants: ## all mutation tests, or those of RUN: break each safety rule and check that a test fails
+	$(SUITE) -v -timeout 0 -parallel 2 -run 'TestMutants$$/$(value RUN)' ./mutants
 
 ui: ## type-check the management UI and test it in a browser
 	@test/ci.sh $@

@@ -16,8 +16,7 @@ import (
 	"github.com/leveretmq/leveret/internal/testkit"
 )
 
-// mountTempFS mounts a new file system of the given kind and returns its directory. It skips the
-// test if the machine cannot create or mount that file system.
+// mountTempFS mounts a new file system of the given kind and returns its directory.
 func mountTempFS(t *testing.T, kind string, megabytes int64) string {
 	t.Helper()
 	if os.Getuid() != 0 {
@@ -33,10 +32,10 @@ func mountTempFS(t *testing.T, kind string, megabytes int64) string {
 	} else if err := errors.Join(os.WriteFile(dir+".img", nil, 0o600), os.Truncate(dir+".img", megabytes<<20)); err != nil {
 		t.Fatal(err)
 	} else if out, err := exec.Command("mkfs."+kind, dir+".img").CombinedOutput(); err != nil {
-		t.Skipf("mkfs.%s: %v: %s", kind, err, out)
+		t.Fatalf("mkfs.%s: %v: %s", kind, err, out)
 	}
 	if out, err := exec.Command(mount[0], mount[1:]...).CombinedOutput(); err != nil {
-		t.Skipf("mount %s: %v: %s", kind, err, out)
+		t.Fatalf("mount %s: %v: %s", kind, err, out)
 	}
 	t.Cleanup(func() {
 		if out, err := exec.Command("umount", dir).CombinedOutput(); err != nil {

@@ -33,7 +33,7 @@ func TestStartOnFullBtrfs(t *testing.T) {
 		{"truncate", "-s", "200M", image}, {"mkfs.btrfs", image}, {"mount", "-o", "loop", image, dir},
 	} {
 		if out, err := exec.Command(command[0], command[1:]...).CombinedOutput(); err != nil {
-			t.Skipf("cannot mount btrfs: %v: %v: %s", command, err, out)
+			t.Fatalf("cannot mount btrfs: %v: %v: %s", command, err, out)
 		}
 	}
 	defer exec.Command("umount", dir).Run()

@@ -45,6 +45,9 @@ node                                        nodejs
 npm                                         npm
 chromium-headless-shell                     chromium-headless-shell
 strace                                      strace
+mkfs.btrfs                                  btrfs-progs
+mkfs.ext4                                   e2fsprogs
+mkfs.xfs                                    xfsprogs
 /lib/systemd/systemd                        systemd
 /usr/sbin/tc                                iproute2
 qemu-arm-static                             qemu-user-static
@@ -55,12 +58,6 @@ if [ "$(uname -m)" = x86_64 ]; then
 x86_64-w64-mingw32-gcc                      gcc-mingw-w64-x86-64-win32
 '
 fi
-# The full-disk tests create these file systems if the kernel can mount them.
-for kind in btrfs:btrfs-progs xfs:xfsprogs; do
-	if grep -qw "${kind%:*}" /proc/filesystems 2>/dev/null; then
-		needed+="mkfs.${kind%:*} ${kind#*:}"$'\n'
-	fi
-done
 
 if [ "${1:-}" = containers ]; then
 	needed=$(grep -E ' (bash-static|busybox-static|ca-certificates|haproxy|iproute2|kcat)$' <<<"$needed")'

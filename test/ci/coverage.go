@@ -28,7 +28,8 @@ func (r *runner) coverage(rows []row) error {
 	for _, row := range rows {
 		g, ok := row.goTest(tests)
 		// These rows run no product code, or only repeat other rows.
-		if !ok || row.stage == lint || row.target == "mutants" || row.stage == race || g.has("-race") && g.module == "." {
+		if !ok || slices.Contains(g.packages, "./mutants") || row.stage == lint || row.stage == race ||
+			g.has("-race") && g.module == "." {
 			continue
 		}
 		if slices.Contains(g.packages, "./deploy") {

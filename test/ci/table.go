@@ -94,7 +94,7 @@ var table = []row{ // read-only
 	{fullSim, "", "go test ./cluster/quorum -run=TestArchivedStreams -seed=10 -seeds=10 &"},
 	{fullSim, "", "go test ./queue -run=TestWorkModel -work-seeds=200 &"},
 
-	{fullE2E, "mutants", suite + "./mutants -timeout=2h -run=TestMutants$"},
+	{fullE2E, "", suite + "./mutants -timeout=2h -parallel=2 -run=TestMutants$"}, // the Makefile sets LEVERET_BASE,
 	{fullE2E, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m -skip=@full"},
 	{fullE2E, "", "LEVERET_SEED=1 test/loopback-only.sh test/conformance/oracle.sh -run=TestRandomSessions"},
 	{fullE2E, "", suite + "./bench ./streamload -race -cpu=2"},

@@ -58,7 +58,7 @@ func goTests(tests []testFunc) (rows []goTest) {
 	return rows
 }
 
-// Rows with -short do not count, because a test may then omit cases. Package lint restricts all other skips.
+// Rows with -short do not count, because a test may then omit cases. Package lint restricts skips.
 func TestEveryTestRunsInSomeRow(t *testing.T) {
 	tests := repositoryTests(t)
 	rows := slices.DeleteFunc(goTests(tests), func(g goTest) bool { return g.has("-short") })

@@ -119,17 +119,14 @@ var expectedSkips = map[string]string{
 	"test/harness/testcluster/testcluster.go": "the test runs in the other mode: virtual time or -processes",
 
 	"test/deploy/install_linux_test.go": "two installation methods need other operating systems",
-	"persistence/disks_linux_test.go":   "the kernel may be unable to mount xfs or btrfs",
-	"server/full_disk_linux_test.go":    "the kernel may be unable to mount btrfs",
 	"server/options_test.go":            "the machine may have no IPv6",
 	"cmd/leveret/admin/admin_test.go":   "the machine may have no IPv6",
 	"test/conformance/random_test.go":   "only oracle.sh starts the RabbitMQ that it compares with",
 	"test/conformance/target_test.go":   "some tests do not apply to the RabbitMQ that oracle.sh starts",
 }
 
-// A test may skip under -short, because "make ci-full" also runs it without that flag, and against an
-// external broker, which CI never uses. A fuzz target may skip an input.
-// Any other skip could hide a test from CI.
+// A test may skip against an external broker, which CI never uses, and a fuzz target may skip an input. Any other
+// skip could hide a test from CI. A test that is too slow or needs other programs declares a tier instead.
 func TestNoUnexpectedSkips(t *testing.T) {
 	r := load(t)
 	used := map[string]bool{}
@@ -140,8 +137,7 @@ func TestNoUnexpectedSkips(t *testing.T) {
 				return !strings.HasPrefix(n.Name.Name, "Fuzz")
 			case *ast.IfStmt:
 				call, ok := n.Cond.(*ast.CallExpr)
-				return !ok || n.Else != nil ||
-					!isSelector(call.Fun, "testing", "Short") && !isSelector(call.Fun, "harness", "External")
+				return !ok || n.Else != nil || !isSelector(call.Fun, "harness", "External")
 			}
 			for _, receiver := range []string{"t", "b", "tb"} {
 				if isSelector(n, receiver, "Skip", "Skipf", "SkipNow") {

@@ -2,12 +2,19 @@ package mutants
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
+	"sync"
 	"testing"
+	"time"
 )
+
+const root = "../.."
 
 // mutant is a small change to one file that breaks a safety rule. It replaces the only occurrence
 // of old with replacement.
@@ -21,7 +28,7 @@ type mutant struct {
 // test selects the test that a mutant must make fail.
 type test struct {
 	pkg, run  string
-	arguments []string // for a simulation, the number of seeds
+	arguments []string // for a simulation, the seeds; it stops at the first one that fails
 }
 
 // TestMutantsApply compiles nothing, so CI can notice immediately that a change has made a mutant stale.
@@ -31,62 +38,128 @@ func TestMutantsApply(t *testing.T) {
 	}
 }
 
+// TestMutants runs all mutants, or only the changed ones if LEVERET_BASE names a commit.
 func TestMutants(t *testing.T) {
-	passes := map[string]bool{} // the tests that are known to pass without a mutant
-	for _, m := range mutants {
+	selected := mutants
+	if base := os.Getenv("LEVERET_BASE"); base != "" {
+		selected = changedSince(t, base)
+		t.Logf("%d of %d mutants have changed since %s", len(selected), len(mutants), base)
+	}
+	originals := map[string]func() (string, error){} // the test binaries without a mutant, by package
+	for _, m := range selected {
+		if originals[m.test.pkg] == nil {
+			dir := t.TempDir()
+			originals[m.test.pkg] = sync.OnceValues(func() (string, error) { return m.test.build(dir) })
+		}
+		buildOriginal := originals[m.test.pkg]
 		t.Run(m.name, func(t *testing.T) {
-			if key := m.test.pkg + " " + m.test.run; !passes[key] {
-				if out, err := m.test.execute(); err != nil || !strings.Contains(out, "\n--- PASS") {
-					t.Fatalf("%s does not pass without the mutant (error: %v):\n%s", key, err, out)
-				}
-				passes[key] = true
+			t.Parallel()
+			original, err := buildOriginal()
+			mutated, mutantErr := m.test.build(t.TempDir(), "-overlay="+m.writeOverlay(t))
+			if err := errors.Join(err, mutantErr); err != nil {
+				t.Fatal(err)
 			}
-			out, err := m.test.execute(append([]string{"-overlay=" + m.writeOverlay(t)}, m.test.arguments...)...)
-			if err == nil || !m.test.detected(out) {
-				t.Errorf("%s did not detect the mutant (error: %v):\n%s", m.test.run, err, out[max(0, len(out)-20_000):])
+			// Most tests detect their mutant at the short size, which costs a fraction of the full one.
+			if m.test.arguments == nil && m.test.detects(t, original, mutated, "-test.short") {
+				return
+			}
+			if !m.test.detects(t, original, mutated) {
+				t.Errorf("%s did not detect the mutant", m.test.run)
 			}
 		})
 	}
 }
 
-func (c test) execute(flags ...string) (string, error) {
-	timeout := "-timeout=2m"
-	if c.arguments != nil {
-		timeout = "-timeout=15m"
+// build compiles the test's package into dir, and returns the path of the binary.
+func (c test) build(dir string, flags ...string) (string, error) {
+	binary := filepath.Join(dir, "test")
+	cmd := exec.Command("test/go.sh", append([]string{"test", "-C", c.pkg, "-c", "-o", binary}, flags...)...)
+	cmd.Dir = root
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build %s: %w\n%s", c.pkg, err, out)
 	}
-	cmd := exec.Command("test/go.sh",
-		append([]string{"test", "-C", c.pkg, ".", "-v", "-failfast", "-count=1", timeout, "-run=" + c.run},
-			flags...)...)
-	cmd.Dir = filepath.Join("..", "..")
-	out, err := cmd.CombinedOutput()
-	return string(out), err
+	return binary, nil
 }
 
-// detected reports whether the output of a failed run shows that a test failed, crashed or hung. The timeout of a
-// simulation proves nothing, because a slow machine may simply not have finished the seeds.
-func (c test) detected(out string) bool {
+// The time limits of a test without a mutant, and of a simulation's seeds.
+const testLimit, seedsLimit = 10 * time.Minute, 20 * time.Minute
+
+// detects reports whether the test fails in the mutated binary. It ends t unless the test passes in the original one.
+func (c test) detects(t *testing.T, original, mutated string, flags ...string) bool {
+	mustPass := func(limit time.Duration) {
+		if got, out := c.execute(original, limit, flags); got != passed {
+			t.Fatalf("%s %s does not pass within %v without the mutant:\n%s", c.pkg, c.run, limit, out)
+		}
+	}
+	began := time.Now()
+	mustPass(testLimit)
+	limit := 20*time.Second + 5*time.Since(began)
+	if c.arguments != nil {
+		limit, flags = seedsLimit, c.arguments
+	}
+	got, out := c.execute(mutated, limit, flags)
+	t.Logf("%s %q: %s %s", c.run, flags, got, failedSeed.FindString(out))
+	switch got {
+	case timedOut:
+		// The machine may just be slow, so the original must now finish the same work well within the limit.
+		mustPass(limit / 2)
+	case broken:
+		t.Fatalf("the test did not run to its end:\n%s", out)
+	}
+	return got != passed
+}
+
+var failedSeed = regexp.MustCompile(`(?m)seed \d+:?$`)
+
+// execute runs the test in a binary, and returns its outcome and the end of its output.
+func (c test) execute(binary string, limit time.Duration, flags []string) (outcome, string) {
+	cmd := exec.Command(binary,
+		append([]string{"-test.v", "-test.failfast", "-test.timeout=" + limit.String(), "-test.run=" + c.run}, flags...)...)
+	cmd.Dir = filepath.Join(root, c.pkg)
+	out, err := cmd.CombinedOutput()
+	return outcomeOf(string(out), err == nil), string(out[max(0, len(out)-100_000):])
+}
+
+type outcome string
+
+const (
+	passed   outcome = "passed"
+	failed   outcome = "failed" // or crashed
+	timedOut outcome = "timed out"
+	broken   outcome = "did not run" // or was killed
+)
+
+func outcomeOf(out string, succeeded bool) outcome {
 	switch {
 	case !strings.Contains(out, "=== RUN"):
-		return false
+		return broken
+	case succeeded && strings.Contains(out, "\n--- PASS"):
+		return passed
+	case succeeded:
+		return broken
 	case strings.Contains(out, "--- FAIL"):
-		return true
+		return failed
 	case strings.Contains(out, "panic: test timed out"):
-		return c.arguments == nil
+		return timedOut
+	case strings.Contains(out, "\npanic: ") || strings.Contains(out, "\nfatal error: "):
+		return failed
 	}
-	return strings.Contains(out, "\npanic: ") || strings.Contains(out, "\nfatal error: ")
+	return broken
 }
 
 func TestOnlyFailedTestsDetectMutants(t *testing.T) {
-	for out, want := range map[string]bool{
-		"=== RUN TestX\n--- FAIL: TestX":                 true,
-		"=== RUN TestX\npanic: index out of range":       true,
-		"=== RUN TestX\npanic: test timed out after 15m": false,
-		"=== RUN TestX\nsignal: killed":                  false,
-		"flag provided but not defined: -seeds":          false,
-		"FAIL [build failed]":                            false,
+	for out, want := range map[string]outcome{
+		"=== RUN TestX\n--- FAIL: TestX":                 failed,
+		"=== RUN TestX\npanic: index out of range":       failed,
+		"=== RUN TestX\npanic: test timed out after 15m": timedOut,
+		"=== RUN TestX\nsignal: killed":                  broken,
+		"flag provided but not defined: -seeds":          broken,
+		"=== RUN TestX\n--- PASS: TestX\nPASS":           passed,
+		"=== RUN TestX\n--- SKIP: TestX\nPASS":           broken,
+		"testing: warning: no tests to run\nPASS":        broken,
 	} {
-		if got := operations.detected(out); got != want {
-			t.Errorf("detected(%q) = %v, want %v", out, got, want)
+		if got := outcomeOf(out, strings.HasSuffix(out, "PASS")); got != want {
+			t.Errorf("%q counts as %q, want %q", out, got, want)
 		}
 	}
 }
@@ -94,7 +167,7 @@ func TestOnlyFailedTestsDetectMutants(t *testing.T) {
 // writeOverlay writes the mutated file and a build overlay that substitutes it for the original. It
 // returns the path of the overlay.
 func (m *mutant) writeOverlay(t *testing.T) (overlay string) {
-	file, err := filepath.Abs(filepath.Join("..", "..", m.file))
+	file, err := filepath.Abs(filepath.Join(root, m.file))
 	if err != nil {
 		t.Fatal(err)
 	}
