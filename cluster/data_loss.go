@@ -263,11 +263,8 @@ func (n *Node) finishResync() {
 const newEpochPath = "/renew"
 
 // handleNewEpoch commits a new storage epoch for the requesting node.
-func (n *Node) handleNewEpoch(w http.ResponseWriter, r *http.Request) {
-	hello, b := n.beginRequest(w, r)
-	if b == nil {
-		return
-	}
+func (n *Node) handleNewEpoch(r *http.Request) (*joinResponse, error) {
+	hello, b := callerOf(r), n.broker
 	epoch, err := strconv.ParseUint(r.URL.Query().Get("life"), 10, 64)
 	if err == nil {
 		err = n.checkSameCluster(r)
@@ -280,21 +277,19 @@ func (n *Node) handleNewEpoch(w http.ResponseWriter, r *http.Request) {
 	}
 	switch {
 	case errors.Is(err, broker.ErrNoNode):
-		http.Error(w, n.rejoinAdvice(hello.Name), http.StatusGone)
-		return
+		return nil, n.refuseForgotten(r)
 	case err != nil:
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
+		return nil, err
 	}
 	n.opt.Logger.Warn("cluster node has stale or corrupt data; its replicas will be rebuilt from the other nodes",
 		"node", hello.Name)
-	resp := joinResponse{ClusterID: n.clusterID(), Nodes: b.Nodes.List()}
+	resp := &joinResponse{ClusterID: n.clusterID(), Nodes: b.Nodes.List()}
 	for _, def := range resp.Nodes {
 		if def.Name == hello.Name {
 			resp.NodeID = def.ID
 		}
 	}
-	_ = json.NewEncoder(w).Encode(resp) // after an error the caller retries
+	return resp, nil
 }
 
 // diskGenerationPath is the endpoint that returns the highest disk generation known of the
@@ -356,21 +351,19 @@ func (n *Node) queryDiskGeneration(parent context.Context, generation uint64) (k
 }
 
 // handleGenerationQuery responds with the highest disk generation known of the requesting node.
-func (n *Node) handleGenerationQuery(w http.ResponseWriter, r *http.Request) {
-	nodeID, err := strconv.ParseUint(r.URL.Query().Get("number"), 10, 64)
+func (n *Node) handleGenerationQuery(r *http.Request) (json.RawMessage, error) {
+	nodeID, err := queryNumber(r, "number")
 	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
+		return nil, err
 	}
-	if hello, _ := r.Context().Value(helloKey{}).(transport.Hello); n.hasForgotten(r.URL.Query().Get("cluster"), nodeID) {
-		http.Error(w, n.rejoinAdvice(hello.Name), http.StatusGone)
-		return
+	if n.hasForgotten(r.URL.Query().Get("cluster"), nodeID) {
+		return nil, n.refuseForgotten(r)
 	}
 	generation := n.disk.generationOf(nodeID).generation
 	if n.checkSameCluster(r) != nil { // the ID is that of another node
 		generation = 0
 	}
-	_, _ = fmt.Fprint(w, generation) // after an error the caller retries
+	return json.Marshal(generation)
 }
 
 func (d *diskState) generationOf(nodeID uint64) peerGeneration {

@@ -82,7 +82,7 @@
 //	port.go          the inter-node port of a process; standby.go responds on it without a Node
 //	target.go        connecting to a node that an operator has named
 //	peers.go         the other nodes, their sessions and incoming frames
-//	peer_http.go     HTTP requests between nodes on behalf of other packages
+//	peer_http.go     HTTP between nodes, also for other packages; JSON calls use internal/nodecall
 //	join.go          joining a cluster; offline.go joins and leaves for a stopped node
 //	forget.go        removing a node; losses.go lists the queues that this deletes
 //	rename.go        starting under a new node name

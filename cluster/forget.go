@@ -2,18 +2,19 @@ package cluster
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/nodecall"
 	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/persistence"
 )
@@ -116,12 +117,12 @@ func (n *Node) forceSingleVoter(ctx context.Context, name string) error {
 // requestingMember returns the name under which this cluster knows the stopped node that sent r.
 // The node ID from the node's data directory identifies it, because its configured name may be
 // another node's.
-func (n *Node) requestingMember(b *broker.Broker, r *http.Request) (name string, ok bool) {
-	nodeID, err := strconv.ParseUint(r.URL.Query().Get("number"), 10, 64)
+func (n *Node) requestingMember(r *http.Request) (name string, ok bool) {
+	nodeID, err := queryNumber(r, "number")
 	if err != nil || r.URL.Query().Get("cluster") != n.clusterID() {
 		return "", false
 	}
-	for _, def := range b.Nodes.List() {
+	for _, def := range n.broker.Nodes.List() {
 		if def.ID == nodeID {
 			return def.Name, true
 		}
@@ -129,19 +130,19 @@ func (n *Node) requestingMember(b *broker.Broker, r *http.Request) (name string,
 	return "", false
 }
 
+// refuseForgotten returns the refusal that callMember turns into a ForgottenError.
+func (n *Node) refuseForgotten(r *http.Request) error {
+	return nodecall.WithStatus(http.StatusGone, errors.New(n.rejoinAdvice(callerOf(r).Name)))
+}
+
 // handleLeave removes the stopped node that sent the request from the cluster.
-func (n *Node) handleLeave(w http.ResponseWriter, r *http.Request) {
-	_, b := n.beginRequest(w, r)
-	if b == nil {
-		return
-	}
-	if name, ok := n.requestingMember(b, r); ok {
+func (n *Node) handleLeave(r *http.Request) (json.RawMessage, error) {
+	if name, ok := n.requestingMember(r); ok {
 		if err := n.Forget(r.Context(), name); err != nil && !errors.Is(err, broker.ErrNoNode) {
-			http.Error(w, err.Error(), http.StatusConflict)
-			return
+			return nil, err
 		}
 	}
-	_, _ = w.Write([]byte("{}")) // after an error the caller retries
+	return json.RawMessage("{}"), nil
 }
 
 // replaceMember forgets the member whose name an empty node wants to use, unless a queue depends on

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"slices"
@@ -16,18 +15,13 @@ import (
 const lossesPath = "/losses"
 
 // handleLosses responds to a stopped node that is about to be reset.
-func (n *Node) handleLosses(w http.ResponseWriter, r *http.Request) {
-	hello, b := n.beginRequest(w, r)
-	if b == nil {
-		return
-	}
-	name, ok := n.requestingMember(b, r)
-	losses, err := b.Nodes.ForgetNodeLosses(name)
+func (n *Node) handleLosses(r *http.Request) ([]broker.QueueLoss, error) {
+	name, ok := n.requestingMember(r)
+	losses, err := n.broker.Nodes.ForgetNodeLosses(name)
 	if !ok || err != nil {
-		http.Error(w, n.rejoinAdvice(hello.Name), http.StatusGone)
-		return
+		return nil, n.refuseForgotten(r)
 	}
-	_ = json.NewEncoder(w).Encode(losses) // after an error the caller uses its own definitions
+	return losses, nil
 }
 
 // ResetLosses returns the queues that a reset of a stopped node deletes, according to the node's

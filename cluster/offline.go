@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/nodecall"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -99,12 +101,11 @@ func requestMembership(ctx context.Context, tr *transport.Transport, t Target) (
 		if address, _, err = t.locate(ctx, tr); err == nil {
 			got, err = callMember[joinResponse](ctx, tr, address, joinPath)
 		}
-		_, starting := errors.AsType[notReadyError](err)
-		_, refused := errors.AsType[refusedError](err)
-		if !starting {
+		status := nodecall.StatusOf(err)
+		if status != http.StatusServiceUnavailable { // the target is not just starting
 			interrupted++
 		}
-		if err == nil || refused || isDialError(err) || transport.IsWrongSecret(err) ||
+		if err == nil || status == http.StatusConflict || isDialError(err) || transport.IsWrongSecret(err) ||
 			interrupted > maxInterruptedJoins {
 			return got, err
 		}

@@ -1,12 +1,10 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"slices"
@@ -16,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/balance"
+	"github.com/leveretmq/leveret/internal/nodecall"
 )
 
 // This file decides when the cluster moves a queue leader or a replica by itself, and carries the
@@ -279,7 +278,7 @@ const rebalancePath = "/rebalance"
 
 const (
 	stepTimeout     = 15 * time.Second // for asking all nodes and carrying out one step
-	maxRebalanceDoc = 1 << 10          // bytes in a request or response
+	maxRebalanceDoc = 1 << 10          // bytes in a request
 	// copyMargin is the disk headroom that a new replica needs, as a multiple of its queue's size. A
 	// disk alarm would block the publishers of all nodes.
 	copyMargin = 2
@@ -308,20 +307,12 @@ func newStepRequest(s balance.Step, headroom map[uint64]int64) stepRequest {
 
 // register serves rebalancePath.
 func (r *rebalancer) register() {
-	r.n.Handle(rebalancePath, http.HandlerFunc(func(w http.ResponseWriter, in *http.Request) {
-		if in.Method == http.MethodGet {
-			_ = json.NewEncoder(w).Encode(r.status()) // The caller notices a truncated response.
-			return
-		}
-		var step stepRequest
-		err := json.NewDecoder(io.LimitReader(in.Body, maxRebalanceDoc)).Decode(&step)
-		if err == nil {
-			err = r.n.takeStep(in.Context(), step)
-		}
-		if err != nil {
-			http.Error(w, err.Error(), http.StatusConflict)
-		}
-	}))
+	r.n.Handle("GET "+rebalancePath,
+		nodecall.Handle(func(*http.Request) (rebalanceStatus, error) { return r.status(), nil }))
+	r.n.Handle("POST "+rebalancePath, nodecall.HandleBody(maxRebalanceDoc,
+		func(ctx context.Context, step stepRequest) (json.RawMessage, error) {
+			return nil, r.n.takeStep(ctx, step)
+		}))
 }
 
 // status returns this node's status. It checks the members again, because the last check may be a
@@ -336,15 +327,11 @@ func (r *rebalancer) status() rebalanceStatus {
 }
 
 // statusOf returns the status of a member, which may be this node.
-func (r *rebalancer) statusOf(ctx context.Context, node uint64) (s rebalanceStatus, err error) {
+func (r *rebalancer) statusOf(ctx context.Context, node uint64) (rebalanceStatus, error) {
 	if node == r.n.NodeID() {
 		return r.status(), nil
 	}
-	body, err := r.call(ctx, node, http.MethodGet, nil)
-	if err == nil {
-		err = json.Unmarshal(body, &s)
-	}
-	return s, err
+	return nodecall.Call[rebalanceStatus](ctx, r.n, http.MethodGet, r.n.nodeName(node), rebalancePath, nil)
 }
 
 // requestStep has a member, which may be this node, carry out a step. That member logs the result.
@@ -352,30 +339,12 @@ func (r *rebalancer) requestStep(ctx context.Context, node uint64, step stepRequ
 	if node == r.n.NodeID() {
 		return r.n.takeStep(ctx, step)
 	}
-	body, err := json.Marshal(step)
-	if err == nil {
-		_, err = r.call(ctx, node, http.MethodPost, body)
+	name := r.n.nodeName(node)
+	_, err := nodecall.Call[json.RawMessage](ctx, r.n, http.MethodPost, name, rebalancePath, step)
+	if nodecall.StatusOf(err) != 0 {
+		return fmt.Errorf("node %s: %w", name, err)
 	}
 	return err
-}
-
-// call sends a request to rebalancePath on another node, and returns the body of the response.
-func (r *rebalancer) call(ctx context.Context, node uint64, method string, body []byte) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, method, "http://node"+rebalancePath, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	request.Host = r.n.nodeName(node)
-	response, err := r.n.RoundTrip(request)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	body, err = io.ReadAll(io.LimitReader(response.Body, maxRebalanceDoc))
-	if response.StatusCode != http.StatusOK {
-		return nil, fmt.Errorf("node %s: %s", request.Host, bytes.TrimSpace(body))
-	}
-	return body, err
 }
 
 // takeStep carries out a step for a queue that this node leads, and logs the result.

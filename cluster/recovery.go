@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -39,11 +38,10 @@ type recoveryState struct {
 }
 
 // handleRecovery responds with this node's recoveryState.
-func (n *Node) handleRecovery(w http.ResponseWriter, r *http.Request) {
+func (n *Node) handleRecovery(r *http.Request) (*recoveryState, error) {
 	found := n.recovery.Load()
 	if found == nil || r.URL.Query().Get("cluster") != n.clusterID() {
-		http.Error(w, "the node is still starting, or has no data of this cluster", http.StatusServiceUnavailable)
-		return
+		return nil, notReady("the node is still starting, or has no data of this cluster")
 	}
 	state := *found
 	n.mu.Lock()
@@ -57,7 +55,7 @@ func (n *Node) handleRecovery(w http.ResponseWriter, r *http.Request) {
 	if group != nil && group.Applied() >= state.Index {
 		state.Index, state.Voters = group.Applied(), n.MetadataVoters()
 	}
-	_ = json.NewEncoder(w).Encode(state) // after an error the caller retries
+	return &state, nil
 }
 
 // agreeOnRecovery publishes this node's recoveryState. A node that was forced to start without a

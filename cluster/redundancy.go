@@ -2,9 +2,7 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"net/http"
 	"slices"
 	"time"
 
@@ -149,15 +147,12 @@ func (n *Node) missingOnAnyNode(ctx context.Context) string {
 }
 
 // requestRedundancy returns the result of missingLocally on another node.
-func (n *Node) requestRedundancy(ctx context.Context, node string) (missing string) {
-	if getJSON(ctx, n, node, redundancyPath, &missing) != nil {
+func (n *Node) requestRedundancy(ctx context.Context, node string) string {
+	missing, err := askPeer[string](ctx, n, node, redundancyPath)
+	if err != nil {
 		return "a response from node " + node
 	}
 	return missing
-}
-
-func (n *Node) handleRedundancy(w http.ResponseWriter, _ *http.Request) {
-	_ = json.NewEncoder(w).Encode(n.missingLocally()) // The caller notices a truncated response.
 }
 
 // missingLocally returns what must still happen, in this node's view, before any one node may be lost, or "". It

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/nodecall"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -26,9 +27,9 @@ func (n *Node) LogOwner(b *broker.Broker) persistence.Owner {
 func (n *Node) Start() {
 	n.replicas.Start()
 	n.Handle(replicasPath, http.HandlerFunc(n.handleFetch))
-	n.Handle(surveyPath, http.HandlerFunc(n.handleSurvey))
-	n.Handle(redundancyPath, http.HandlerFunc(n.handleRedundancy))
-	n.Handle(readersPath, http.HandlerFunc(n.handleReaders))
+	n.Handle(surveyPath, nodecall.Handle(n.handleSurvey))
+	n.Handle(redundancyPath, nodecall.Handle(func(*http.Request) (string, error) { return n.missingLocally(), nil }))
+	n.Handle(readersPath, handleAsMember(n, n.handleReaders))
 }
 
 // quorumBroker adapts the broker to quorum.Broker.

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -16,6 +15,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	"github.com/leveretmq/leveret/cluster/quorum"
+	"github.com/leveretmq/leveret/internal/nodecall"
 )
 
 // This file gives existing queues their default replicas without hurting a running cluster. Each node does so for its
@@ -74,10 +74,10 @@ type obstacle struct{ text, fix string }
 // called once, after Join has returned.
 func (n *Node) ReplicateByDefault(room func() Room) {
 	r := &replicator{n: n, room: room}
-	n.Handle(roomPath, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+	n.Handle(roomPath, nodecall.Handle(func(*http.Request) (roomReport, error) {
 		// A round shows as a change of members before its claim ends, so the claim is read first.
 		busy := r.claimed.Load() || r.isCopying()
-		_ = json.NewEncoder(w).Encode(roomReport{room(), busy}) // The caller notices a truncated response.
+		return roomReport{room(), busy}, nil
 	}))
 	n.replicator.Store(r)
 }
@@ -196,11 +196,14 @@ func (r *replicator) askNodes() (*roundPlan, obstacle) {
 	p := &roundPlan{self: n.NodeID(), load: n.broker.Placer.ReplicaLoad(), nodes: map[uint64][]uint64{}}
 	for _, peer := range append([]PeerInfo{{Name: n.opt.Name, ID: p.self, Up: true}}, n.Peers()...) {
 		var report roomReport
-		switch {
-		case peer.ID == p.self:
+		var err error
+		if peer.ID == p.self {
 			report.Room = r.room()
-		case !peer.Up:
-		case getJSON(context.Background(), n, peer.Name, roomPath, &report) != nil:
+		} else if peer.Up {
+			report, err = askPeer[roomReport](context.Background(), n, peer.Name, roomPath)
+		}
+		switch {
+		case err != nil:
 			return nil, obstacle{text: "node " + peer.Name + " has not reported its free space yet"}
 		case report.Busy:
 			return nil, obstacle{text: "node " + peer.Name + " is copying other queues"}

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
@@ -85,21 +84,20 @@ func (n *Node) checkSameCluster(r *http.Request) error {
 	return nil
 }
 
-func (mt *meeting) handleMeet(w http.ResponseWriter, r *http.Request) {
+func (mt *meeting) handleMeet(r *http.Request) (*meetResponse, error) {
 	n := mt.node
 	if err := n.checkSameCluster(r); err != nil {
-		http.Error(w, err.Error(), http.StatusConflict)
-		return
+		return nil, err
 	}
-	hello, _ := r.Context().Value(helloKey{}).(transport.Hello)
+	hello := callerOf(r)
 	n.mu.Lock()
 	if mt.pending && !slices.Contains(mt.callers, hello.Address) {
 		mt.callers = append(mt.callers, hello.Address)
 	}
-	resp := meetResponse{NodeID: n.self.nodeID, Address: n.opt.Address, Callers: mt.callers, Met: !mt.pending}
+	resp := &meetResponse{NodeID: n.self.nodeID, Address: n.opt.Address, Callers: mt.callers, Met: !mt.pending}
 	n.mu.Unlock()
 	resp.Peers = n.Peers()
-	_ = json.NewEncoder(w).Encode(resp) // after an error the caller retries
+	return resp, nil
 }
 
 // meetMembers waits until a member of a copy has the addresses of all members, and stores them.

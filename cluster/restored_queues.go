@@ -3,7 +3,6 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -28,11 +27,11 @@ const (
 	copiesPath = "/copies"
 	// verifyPath is the endpoint that reads one copy, and returns its quorum.Condition.
 	verifyPath = "/copies/verify"
-	// copiesPerPage keeps a response below maxResponseBytes.
+	// copiesPerPage keeps a response below 1 MiB.
 	copiesPerPage = 1000
-
-	notRestored = "the node is still starting, or was not restored"
 )
+
+var errNotRestored = notReady("the node is still starting, or was not restored")
 
 // restoredQueues compares the copies of all members.
 type restoredQueues struct {
@@ -58,26 +57,22 @@ func (rq *restoredQueues) publishCopies() error {
 	return nil
 }
 
-func (rq *restoredQueues) handleCopies(w http.ResponseWriter, r *http.Request) {
-	n := rq.node
+func (rq *restoredQueues) handleCopies(r *http.Request) ([]quorum.Copy, error) {
 	all := rq.own.Load()
 	from, err := strconv.Atoi(r.URL.Query().Get("from"))
-	if all == nil || err != nil || from < 0 || from > len(*all) || n.checkSameCluster(r) != nil {
-		http.Error(w, notRestored, http.StatusServiceUnavailable)
-		return
+	if all == nil || err != nil || from < 0 || from > len(*all) || rq.node.checkSameCluster(r) != nil {
+		return nil, errNotRestored
 	}
-	_ = json.NewEncoder(w).Encode((*all)[from:min(from+copiesPerPage, len(*all))]) // after an error the caller retries
+	return (*all)[from:min(from+copiesPerPage, len(*all))], nil
 }
 
-func (rq *restoredQueues) handleVerify(w http.ResponseWriter, r *http.Request) {
-	id, err := strconv.ParseUint(r.URL.Query().Get("queue"), 10, 64)
+func (rq *restoredQueues) handleVerify(r *http.Request) (quorum.Condition, error) {
+	id, err := queryNumber(r, "queue")
 	if rq.own.Load() == nil || err != nil || rq.node.checkSameCluster(r) != nil {
-		http.Error(w, notRestored, http.StatusServiceUnavailable)
-		return
+		return quorum.Unusable, errNotRestored
 	}
-	if found := rq.node.replicas.VerifyCopy(r.Context(), id); r.Context().Err() == nil {
-		_ = json.NewEncoder(w).Encode(found) // after an error the caller retries
-	}
+	found := rq.node.replicas.VerifyCopy(r.Context(), id)
+	return found, r.Context().Err()
 }
 
 // chooseCopy returns the first of copiesToAdopt that is in the best condition, or nil if there is none. All other

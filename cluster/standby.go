@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/bootstrap"
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/nodecall"
 )
 
 // standby responds on a Port while no Node uses it. It has no timers, dials no node and stores
@@ -37,7 +38,7 @@ func openStandby(p *Port, l net.Listener, o Options) (*standby, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.http = newHTTPServer(s)
+	s.http = newHTTPServer(nodecall.Handle(s.refuse))
 	requests := s.transport.HTTP()
 	s.serving.Go(func() { _ = s.http.Serve(requests) }) // ends at close
 	return s, nil
@@ -58,19 +59,16 @@ func (s *standby) matches(o Options) bool {
 		!s.hasTLS && o.TLS == nil && !s.transport.RequiresEncryption()
 }
 
-// ServeHTTP reports a request to join to the Port's owner. It responds to everything else as a node
+// refuse reports a request to join to the Port's owner. It responds to everything else as a node
 // does that is not a member yet.
-func (s *standby) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if s.wantsToJoin(r) {
-		hello, _ := r.Context().Value(helloKey{}).(transport.Hello)
-		if err := s.port.opt.OnJoin(hello.Name); err != nil {
-			http.Error(w, err.Error(), http.StatusConflict)
-			return
-		}
-		http.Error(w, s.name+" is still starting its cluster; try again in a moment", http.StatusServiceUnavailable)
-		return
+func (s *standby) refuse(r *http.Request) (any, error) {
+	if !s.wantsToJoin(r) {
+		return nil, errNoMember
 	}
-	http.Error(w, "this node is not a member of a cluster yet", http.StatusServiceUnavailable)
+	if err := s.port.opt.OnJoin(callerOf(r).Name); err != nil {
+		return nil, err
+	}
+	return nil, notReady(s.name + " is still starting its cluster; try again in a moment")
 }
 
 // wantsToJoin reports whether r comes from join_cluster, or from an empty node whose first seed is

@@ -2,10 +2,8 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
-	"strconv"
 	"sync"
 
 	"github.com/leveretmq/leveret/broker"
@@ -47,8 +45,6 @@ const readersPath = "/stream-readers"
 
 // PeerReaders implements broker.ReaderFinder. A running node that does not respond counts as having readers.
 func (n *Node) PeerReaders(id uint64) map[string]bool {
-	ctx, cancel := context.WithTimeout(context.Background(), surveyTimeout)
-	defer cancel()
 	var mu sync.Mutex // guards found
 	found := map[string]bool{}
 	var wg sync.WaitGroup
@@ -57,7 +53,7 @@ func (n *Node) PeerReaders(id uint64) map[string]bool {
 			continue
 		}
 		wg.Go(func() {
-			reads, err := n.requestReaders(ctx, p.Name, id)
+			reads, err := askPeer[bool](context.Background(), n, p.Name, fmt.Sprint(readersPath, "?id=", id))
 			mu.Lock()
 			defer mu.Unlock()
 			found[p.Name] = reads || err != nil
@@ -67,25 +63,7 @@ func (n *Node) PeerReaders(id uint64) map[string]bool {
 	return found
 }
 
-func (n *Node) requestReaders(ctx context.Context, node string, id uint64) (reads bool, err error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprint(readersPath, "?id=", id), nil)
-	if err != nil {
-		return false, err
-	}
-	r.Host = node
-	response, err := n.RoundTrip(r)
-	if err != nil {
-		return false, err
-	}
-	defer response.Body.Close()
-	err = json.NewDecoder(response.Body).Decode(&reads)
-	return reads, err
-}
-
-func (n *Node) handleReaders(w http.ResponseWriter, r *http.Request) {
-	if id, err := strconv.ParseUint(r.URL.Query().Get("id"), 10, 64); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-	} else if _, b := n.beginRequest(w, r); b != nil {
-		_ = json.NewEncoder(w).Encode(b.PeerBackend().HasReaders(id)) // the caller notices a truncated response
-	}
+func (n *Node) handleReaders(r *http.Request) (bool, error) {
+	id, err := queryNumber(r, "id")
+	return err == nil && n.broker.PeerBackend().HasReaders(id), err
 }

@@ -2,11 +2,9 @@ package cluster
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 
@@ -37,9 +35,16 @@ func (n *Node) Survey(ctx context.Context) broker.Survey {
 	status, others := n.group.Status(), n.peerList()
 	// An element stays nil if its node does not respond. This node comes last.
 	responses := make([]*surveyResponse, len(others)+1)
+	path := fmt.Sprint(surveyPath, "?applied=", status.Applied)
 	var wg sync.WaitGroup
 	for i, p := range others {
-		wg.Go(func() { responses[i] = n.requestSurvey(ctx, p, status.Applied) })
+		if !n.isForgotten(p.id) {
+			wg.Go(func() {
+				if got, err := askPeer[surveyResponse](ctx, n, p.name, path); err == nil {
+					responses[i] = &got
+				}
+			})
+		}
 	}
 	responses[len(others)] = n.localSurvey(ctx, status.Applied)
 	wg.Wait()
@@ -67,32 +72,12 @@ func (n *Node) Survey(ctx context.Context) broker.Survey {
 	return s
 }
 
-// requestSurvey returns another node's response, or nil.
-func (n *Node) requestSurvey(ctx context.Context, p *peer, applied uint64) *surveyResponse {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprint("http://node", surveyPath, "?applied=", applied), nil)
-	if err != nil || n.isForgotten(p.id) {
-		return nil
-	}
-	r.Host = p.name
-	response, err := n.RoundTrip(r)
+func (n *Node) handleSurvey(r *http.Request) (*surveyResponse, error) {
+	applied, err := queryNumber(r, "applied")
 	if err != nil {
-		return nil
+		return nil, err
 	}
-	defer response.Body.Close()
-	resp := &surveyResponse{}
-	if response.StatusCode != http.StatusOK || json.NewDecoder(response.Body).Decode(resp) != nil {
-		return nil
-	}
-	return resp
-}
-
-func (n *Node) handleSurvey(w http.ResponseWriter, r *http.Request) {
-	applied, err := strconv.ParseUint(r.URL.Query().Get("applied"), 10, 64)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-	_ = json.NewEncoder(w).Encode(n.localSurvey(r.Context(), applied)) // The caller notices a truncated response.
+	return n.localSurvey(r.Context(), applied), nil
 }
 
 // localSurvey returns this node's part of a survey. It waits up to inSyncTimeout for followers, and

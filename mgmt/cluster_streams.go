@@ -1,7 +1,6 @@
 package mgmt
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"io"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/nodecall"
 )
 
 // streamReportsPath is the path below PeerPath at which a node accepts a list of broker.StreamReport.
@@ -50,21 +50,9 @@ func (s *Server) reportStreams(ctx context.Context) {
 func (s *Server) sendStreamReports(ctx context.Context, node string, reports []broker.StreamReport) error {
 	ctx, cancel := context.WithTimeout(ctx, broker.StreamUsageTimeout/4)
 	defer cancel()
-	body, err := json.Marshal(reports)
-	if err != nil {
-		return err
-	}
-	target := "http://node" + PeerPath + streamReportsPath + "?" + url.Values{"node": {s.nodeName()}}.Encode()
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, target, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	r.Host = node
-	resp, err := s.opt.Peers.RoundTrip(r)
-	if err != nil {
-		return err
-	}
-	return resp.Body.Close()
+	path := PeerPath + streamReportsPath + "?" + url.Values{"node": {s.nodeName()}}.Encode()
+	_, err := nodecall.Call[json.RawMessage](ctx, s.opt.Peers, http.MethodPost, node, path, reports)
+	return err
 }
 
 // serveStreamReports accepts the reports of another node.

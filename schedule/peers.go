@@ -1,16 +1,14 @@
 package schedule
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"sync"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/nodecall"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -18,7 +16,7 @@ import (
 // this file are part of the inter-node protocol.
 const PeerPath = "/schedules"
 
-const maxRequestBytes, maxResponseBytes = 16 << 20, 256 << 20
+const maxRequestBytes = 16 << 20
 
 // request asks for the progress in some virtual hosts, unless Find is set.
 type request struct {
@@ -40,14 +38,10 @@ type response struct {
 
 // ServeHTTP serves PeerPath. It must be reachable by cluster nodes only.
 func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var req request
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes)).Decode(&req); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-	} else if res, err := m.serve(r.Context(), req); err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-	} else {
-		_ = json.NewEncoder(w).Encode(res) // after an error, the other node asks again
-	}
+	nodecall.HandleBody(maxRequestBytes, func(ctx context.Context, req request) (response, error) {
+		res, err := m.serve(ctx, req)
+		return res, nodecall.WithStatus(http.StatusServiceUnavailable, err)
+	})(w, r)
 }
 
 func (m *Manager) serve(ctx context.Context, req request) (res response, err error) {
@@ -72,23 +66,13 @@ func (m *Manager) ask(ctx context.Context, node string, req request) (res respon
 	} else if node == "" {
 		return res, errors.New("it has no leader")
 	}
-	body, _ := json.Marshal(req) // it has only strings
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, PeerPath, bytes.NewReader(body))
-	if err != nil {
-		return res, err
-	}
-	r.Host = node
-	reply, err := m.peers.RoundTrip(r)
-	if err != nil {
+	switch res, err = nodecall.Call[response](ctx, m.peers, http.MethodPost, node, PeerPath, req); {
+	case nodecall.StatusOf(err) != 0:
+		return res, fmt.Errorf("node %s: %w", node, err)
+	case err != nil:
 		return res, fmt.Errorf("node %s is unreachable", node)
 	}
-	defer reply.Body.Close()
-	if reply.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(reply.Body, 1024))
-		return res, fmt.Errorf("node %s: %s", node, bytes.TrimSpace(text))
-	}
-	err = json.NewDecoder(io.LimitReader(reply.Body, maxResponseBytes)).Decode(&res)
-	return res, err
+	return res, nil
 }
 
 // askLeaders returns response.Progress by node, for the leaders that respond.

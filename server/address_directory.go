@@ -1,16 +1,14 @@
 package server
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"io"
 	"net/http"
 	"sync"
 	"time"
 
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/nodecall"
 )
 
 const (
@@ -188,41 +186,22 @@ func (d *addressDirectory) exchange(ctx context.Context, name string, p *directo
 func (d *addressDirectory) request(ctx context.Context, name string, own nodeAddresses) nodeAddresses {
 	ctx, cancel := context.WithTimeout(ctx, directoryTimeout)
 	defer cancel()
-	body, _ := json.Marshal(announcement{d.name, own}) // cannot fail: only strings and numbers
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://node"+d.path, bytes.NewReader(body))
+	theirs, err := nodecall.Call[announcement](ctx, d.cluster, http.MethodPost, name, d.path, announcement{d.name, own})
 	if err != nil {
-		return nodeAddresses{}
-	}
-	r.Host = name
-	response, err := d.cluster.RoundTrip(r)
-	if err != nil {
-		return nodeAddresses{}
-	}
-	defer response.Body.Close()
-	theirs, err := readAnnouncement(response.Body)
-	if err != nil || response.StatusCode != http.StatusOK {
 		return nodeAddresses{}
 	}
 	return theirs.nodeAddresses
 }
 
-func readAnnouncement(r io.Reader) (a announcement, err error) {
-	err = json.NewDecoder(io.LimitReader(r, maxAnnouncement)).Decode(&a)
-	return a, err
-}
-
 // ServeHTTP handles an exchange that another node has begun.
 func (d *addressDirectory) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	theirs, err := readAnnouncement(r.Body)
-	if err != nil {
-		http.Error(w, "invalid addresses: "+err.Error(), http.StatusBadRequest)
-		return
-	}
-	d.mu.Lock()
-	p := d.peerLocked(theirs.Node)
-	p.addresses = theirs.nodeAddresses
-	p.received++
-	d.mu.Unlock()
-	own, _ := d.own()
-	_ = json.NewEncoder(w).Encode(announcement{d.name, own}) // the other node repeats a failed exchange
+	nodecall.HandleBody(maxAnnouncement, func(_ context.Context, theirs announcement) (announcement, error) {
+		d.mu.Lock()
+		p := d.peerLocked(theirs.Node)
+		p.addresses = theirs.nodeAddresses
+		p.received++
+		d.mu.Unlock()
+		own, _ := d.own()
+		return announcement{d.name, own}, nil
+	})(w, r)
 }

@@ -1,14 +1,12 @@
 package state
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"io"
 	"net/http"
 	"sync"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/nodecall"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 )
 
@@ -91,26 +89,9 @@ func (st *Store) askLocal(ctx context.Context, t broker.Table, calls []*call) ([
 	return l.serve(ctx, calls)
 }
 
-func (st *Store) askNode(ctx context.Context, node string, req request) (answers []answer, err error) {
-	body, err := json.Marshal(req)
-	if err != nil {
-		return nil, err
-	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, PeerPath, bytes.NewReader(body))
-	if err != nil {
-		return nil, err
-	}
-	r.Host = node
-	response, err := st.opt.Peers.RoundTrip(r)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	if body, err = io.ReadAll(response.Body); err != nil {
-		return nil, err
-	}
-	if response.StatusCode != http.StatusOK || json.Unmarshal(body, &answers) != nil ||
-		len(answers) > len(req.Calls) || len(answers) == 0 && len(req.Calls) > 0 {
+func (st *Store) askNode(ctx context.Context, node string, req request) ([]answer, error) {
+	answers, err := nodecall.Call[[]answer](ctx, st.opt.Peers, http.MethodPost, node, PeerPath, req)
+	if err != nil || len(answers) > len(req.Calls) || len(answers) == 0 && len(req.Calls) > 0 {
 		return nil, ErrUnavailable
 	}
 	return answers, nil
@@ -118,18 +99,11 @@ func (st *Store) askNode(ctx context.Context, node string, req request) (answers
 
 // ServeHTTP answers the calls of another node.
 func (st *Store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	var req request
-	if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequestBytes)).Decode(&req); err != nil {
-		http.Error(w, err.Error(), http.StatusBadRequest)
-		return
-	}
-	answers, err := []answer(nil), ErrUnavailable
-	if t, _ := st.b.StateQueues.Table(req.Table.VHost, req.Table.Kind); t.Local != nil {
-		answers, err = st.askLocal(r.Context(), t, req.Calls)
-	}
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	_ = json.NewEncoder(w).Encode(answers) // after an error, the other node asks again
+	nodecall.HandleBody(maxRequestBytes, func(ctx context.Context, req request) ([]answer, error) {
+		answers, err := []answer(nil), ErrUnavailable
+		if t, _ := st.b.StateQueues.Table(req.Table.VHost, req.Table.Kind); t.Local != nil {
+			answers, err = st.askLocal(ctx, t, req.Calls)
+		}
+		return answers, nodecall.WithStatus(http.StatusServiceUnavailable, err)
+	})(w, r)
 }
