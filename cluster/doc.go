@@ -92,7 +92,7 @@
 //	restored_*.go    the identity of a restored cluster, and the copies from which its queues continue
 //	raft_members.go  keeps the metadata Raft group in line with the cluster's members
 //	replicas.go      connects the broker to package quorum
-//	placement.go     chooses the nodes for a new queue; reconcile.go moves replicas later
+//	placement.go     places a new queue, and reconcile.go moves replicas later; balance.Wanted chooses the nodes
 //	target_size.go   continuous membership reconciliation
 //	rebalance.go     spreads queue leaders, with package balance
 //	usage.go         counts the clients of other nodes, for cluster-wide limits

@@ -2,25 +2,51 @@ package cluster
 
 import (
 	"cmp"
-	"math"
 	"math/rand/v2"
 	"slices"
-	"strings"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cluster/balance"
 )
 
 // Place implements broker.Cluster. An exclusive queue stays on the node of its connection.
 func (n *Node) Place(q *meta.Queue, p broker.Placement, queues func() map[uint64]int) {
-	q.Home = n.chooseHome(q, &p, queues)
-	n.placeReplicas(q, &p)
+	v := n.placementView()
+	if q.Home = n.chooseHome(v, q, p, queues); p.Replicas == 0 {
+		return
+	}
+	if len(v.Up) > p.Replicas { // otherwise every allowed node gets a replica
+		// Break ties at random. Otherwise the same nodes would share all their queues, and one of them
+		// would take over all leaders of a failed node.
+		rand.Shuffle(len(v.Up), func(i, j int) { v.Up[i], v.Up[j] = v.Up[j], v.Up[i] })
+		v.Load = p.ReplicaLoad()
+	}
+	p.Exact = false // the home node has a replica, even if p does not allow it
+	q.Replicas = nil
+	for _, node := range balance.Wanted(v, p, balance.Replicas{Staying: []uint64{q.Home}}) {
+		q.Replicas = append(q.Replicas, meta.Replica{Node: node})
+	}
+}
+
+// placementView returns the view without the load. This node is the last of those that are up.
+func (n *Node) placementView() balance.View {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	v := balance.View{Names: map[uint64]string{n.self.nodeID: n.opt.Name}}
+	for _, p := range n.peersByName {
+		if v.Names[p.id] = p.name; p.up && !n.forgottenIDs[p.id] {
+			v.Up = append(v.Up, p.id)
+		}
+	}
+	v.Up = append(v.Up, n.self.nodeID)
+	return v
 }
 
 // chooseHome chooses the home node of a new queue among the nodes that are up. It avoids nodes in
 // maintenance mode and nodes that p does not allow, unless no others are left.
-func (n *Node) chooseHome(q *meta.Queue, p *broker.Placement, queues func() map[uint64]int) uint64 {
-	candidates := n.upNodesExcept(math.MaxUint64)
+func (n *Node) chooseHome(v balance.View, q *meta.Queue, p broker.Placement, queues func() map[uint64]int) uint64 {
+	candidates := v.Up
 	self := candidates[len(candidates)-1]
 	if q.Exclusive && !n.opt.AvoidLocalPlacement {
 		return self
@@ -31,7 +57,7 @@ func (n *Node) chooseHome(q *meta.Queue, p *broker.Placement, queues func() map[
 	if active := slices.DeleteFunc(slices.Clone(candidates), n.InMaintenance); len(active) > 0 {
 		candidates = active
 	}
-	if allowed := n.allowedNodes(candidates, p); len(allowed) > 0 {
+	if allowed := v.Allowed(candidates, p); len(allowed) > 0 {
 		candidates = allowed
 	}
 	switch {
@@ -41,32 +67,6 @@ func (n *Node) chooseHome(q *meta.Queue, p *broker.Placement, queues func() map[
 		return sortByQueueCount(candidates, queues)[0]
 	}
 	return self
-}
-
-// allowedNodes returns those of nodes on which the placement allows a queue.
-func (n *Node) allowedNodes(nodes []uint64, placement *broker.Placement) (allowed []uint64) {
-	if placement.Nodes == nil {
-		return nodes
-	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, nodeID := range nodes {
-		name := n.opt.Name
-		if p := n.peersByID[nodeID]; p != nil {
-			name = p.name
-		}
-		if slices.ContainsFunc(placement.Nodes, func(one string) bool { return matchesNodeName(one, name) }) {
-			allowed = append(allowed, nodeID)
-		}
-	}
-	return allowed
-}
-
-// matchesNodeName reports whether a node name from a policy refers to the node called name.
-// rabbit@HOST matches any node on that host, because the policy may have been written for RabbitMQ.
-func matchesNodeName(policyName, name string) bool {
-	_, host, _ := strings.Cut(name, "@")
-	return policyName == name || policyName == "rabbit@"+host
 }
 
 // sortByQueueCount sorts nodes by how many queues they host, fewest first.

@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"context"
-	"math"
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
@@ -26,10 +25,11 @@ func quorumQueue(q *meta.Queue, p broker.Placement) quorum.Queue {
 // and off forgotten nodes. It reports whether no queue has to change, whichever node leads it.
 func (n *Node) reconcile() (settled bool) {
 	settled = true
+	v := n.placementView()
 	var load map[uint64]int // nil until a queue has to change
 	for _, q := range n.replicas.NeedsPlacement(n.isForgotten) {
 		leader, hasLeader := n.replicas.Leader(q.ID)
-		if n.desiredNodes(&q, leader, nil, nil) == nil { // the last three arguments do not decide that
+		if n.desiredNodes(v, &q, leader, nil) == nil { // the load, the leader and the zones do not decide that
 			continue
 		}
 		settled = false
@@ -43,7 +43,9 @@ func (n *Node) reconcile() (settled bool) {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
 		err := n.broker.Replicas.PlaceReplicas(ctx, q.ID, func(def *meta.Queue, placement broker.Placement) []uint64 {
-			nodes := n.desiredNodes(new(quorumQueue(def, placement)), leader, load, placement.Zones)
+			v = n.placementView() // the wait for the write lock may have been long
+			v.Load = load
+			nodes := n.desiredNodes(v, new(quorumQueue(def, placement)), leader, placement.Zones)
 			for _, node := range nodes {
 				if !slices.ContainsFunc(def.Replicas, func(r meta.Replica) bool { return r.Node == node }) {
 					load[node]++
@@ -73,10 +75,9 @@ func (n *Node) shouldReconcile(q *quorum.Queue, leader uint64) bool {
 }
 
 // desiredNodes returns the nodes on which a queue should have replicas, or nil if nothing has to
-// change. load is from broker.Placer.ReplicaLoad.
-func (n *Node) desiredNodes(q *quorum.Queue, leader uint64, load map[uint64]int, zones meta.Zones) []uint64 {
-	var nodes, leaving []uint64
-	forgotten := false
+// change.
+func (n *Node) desiredNodes(v balance.View, q *quorum.Queue, leader uint64, zones meta.Zones) []uint64 {
+	now, forgotten := balance.Replicas{Leader: leader}, false
 	for _, r := range q.Replicas {
 		switch {
 		case n.isForgotten(r.Node):
@@ -84,43 +85,17 @@ func (n *Node) desiredNodes(q *quorum.Queue, leader uint64, load map[uint64]int,
 		case r.Leaving && r.Lost: // wait, because a replacement may take its place
 			return nil
 		case r.Leaving:
-			leaving = append(leaving, r.Node)
+			now.Leaving = append(now.Leaving, r.Node)
 		default:
-			nodes = append(nodes, r.Node)
+			now.Staying = append(now.Staying, r.Node)
 		}
 	}
-	before := slices.Clone(nodes)
-	allowed, running := &broker.Placement{Nodes: q.AllowedNodes}, n.upNodesExcept(math.MaxUint64)
-	if q.Exact {
-		nodes = n.allowedNodes(nodes, allowed)
-		// Keep the leader, then the running nodes.
-		slices.SortStableFunc(nodes, func(x, y uint64) int { return trueFirst(x == leader, y == leader) })
-		up := slices.DeleteFunc(slices.Clone(nodes),
-			func(x uint64) bool { return x != leader && !slices.Contains(running, x) })
-		nodes = balance.Spread(zones, up, nodes, q.TargetReplicas)
-	}
-	candidates := n.allowedNodes(running, allowed)
-	fresh := slices.DeleteFunc(slices.Clone(candidates), func(x uint64) bool { return slices.Contains(leaving, x) })
-	nodes = addReplicas(zones, nodes, fresh, q.TargetReplicas, load)
-	nodes = addReplicas(zones, nodes, candidates, q.TargetReplicas, load) // cancel a removal only as a last resort
-	if len(nodes) == 0 {                                                  // no node that the policy names is running
-		nodes = slices.Concat(before, leaving)
-	}
-	if !forgotten && slices.Equal(slices.Sorted(slices.Values(nodes)), slices.Sorted(slices.Values(before))) {
+	nodes := balance.Wanted(v,
+		broker.Placement{Replicas: q.TargetReplicas, Nodes: q.AllowedNodes, Exact: q.Exact, Zones: zones}, now)
+	if !forgotten && slices.Equal(slices.Sorted(slices.Values(nodes)), slices.Sorted(slices.Values(now.Staying))) {
 		return nil
 	}
 	return nodes
-}
-
-// trueFirst orders true before false.
-func trueFirst(x, y bool) int {
-	switch {
-	case x == y:
-		return 0
-	case x:
-		return -1
-	}
-	return 1
 }
 
 // completeRemovals drops from the definitions the replicas that groups led by this node have removed.

@@ -16,7 +16,8 @@ func TestDesiredNodes(t *testing.T) {
 		p := &peer{id: uint64(i + 1), name: name, up: i < 2}
 		n.peersByName[name], n.peersByID[p.id] = p, p
 	}
-	load := map[uint64]int{0: 9, 2: 3}
+	v := n.placementView()
+	v.Load = map[uint64]int{0: 9, 2: 3}
 	on := func(nodes ...uint64) (rs []quorum.Replica) {
 		for _, node := range nodes {
 			rs = append(rs, quorum.Replica{Node: node})
@@ -38,7 +39,7 @@ func TestDesiredNodes(t *testing.T) {
 		"leaving":                    {quorum.Queue{Replicas: append(on(1), quorum.Replica{Leaving: true}), TargetReplicas: 1}, nil},
 		"its successor is forgotten": {quorum.Queue{Replicas: append(on(4), quorum.Replica{Node: 1, Leaving: true}), TargetReplicas: 1, Exact: true, AllowedNodes: []string{"n@4"}}, []uint64{1}},
 	} {
-		if got := slices.Sorted(slices.Values(n.desiredNodes(&c.queue, 1, load, nil))); !slices.Equal(got, c.want) {
+		if got := slices.Sorted(slices.Values(n.desiredNodes(v, &c.queue, 1, nil))); !slices.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

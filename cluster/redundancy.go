@@ -172,6 +172,7 @@ func (n *Node) missingLocally() string {
 	if unconverted {
 		return fmt.Sprintf("queue '%s' in vhost '%s' to be replicated", q.Name, q.VHost)
 	}
+	v := n.placementView()
 	for _, q := range n.replicas.NotRedundant() {
 		available := 0
 		for _, r := range q.Replicas {
@@ -179,7 +180,7 @@ func (n *Node) missingLocally() string {
 				available++
 			}
 		}
-		if available >= raftutil.MinRedundant || len(n.desiredNodes(&q, 0, nil, nil)) >= raftutil.MinRedundant {
+		if available >= raftutil.MinRedundant || len(n.desiredNodes(v, &q, 0, nil)) >= raftutil.MinRedundant {
 			return fmt.Sprintf("queue '%s' in vhost '%s' to have three replicas", q.Name, q.VHost)
 		}
 	}

@@ -3,7 +3,6 @@ package cluster
 import (
 	"context"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"time"
 
@@ -71,41 +70,6 @@ func (n *Node) Replicas(id uint64) (all []broker.ReplicaState) {
 
 // Voters implements broker.Cluster.
 func (n *Node) Voters(id uint64) []uint64 { return n.replicas.Voters(id) }
-
-// placeReplicas assigns the replicas of a new queue: one on its home node, and the others on the
-// allowed nodes that are up.
-func (n *Node) placeReplicas(q *meta.Queue, p *broker.Placement) {
-	if p.Replicas == 0 {
-		return
-	}
-	q.Replicas = []meta.Replica{{Node: q.Home}}
-	others := n.allowedNodes(n.upNodesExcept(q.Home), p)
-	if len(others) >= p.Replicas { // otherwise every node gets a replica
-		// Break ties at random. Otherwise the same nodes would share all their queues, and one of them
-		// would take over all leaders of a failed node.
-		rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-		others = addReplicas(p.Zones, []uint64{q.Home}, others, p.Replicas, p.ReplicaLoad())[1:]
-	}
-	for _, nodeID := range others {
-		q.Replicas = append(q.Replicas, meta.Replica{Node: nodeID})
-	}
-}
-
-// upNodesExcept returns the IDs of the members that are up, without the excluded one. This node
-// comes last.
-func (n *Node) upNodesExcept(excluded uint64) (others []uint64) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, p := range n.peersByName {
-		if p.up && p.id != excluded && !n.forgottenIDs[p.id] {
-			others = append(others, p.id)
-		}
-	}
-	if excluded != n.self.nodeID {
-		others = append(others, n.self.nodeID)
-	}
-	return others
-}
 
 // replicaLoop does the periodic work on replicated queues: it moves, replaces and drops replicas.
 // It also exchanges disk generations.

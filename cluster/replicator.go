@@ -13,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cluster/balance"
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
 	"github.com/leveretmq/leveret/cluster/quorum"
 	"github.com/leveretmq/leveret/internal/nodecall"
@@ -298,7 +299,8 @@ func (p *roundPlan) add(q broker.AwaitingQueue, size broker.CopySize) (last obst
 	if len(fit)+1 < max(q.Replicas, raftutil.MinRedundant) {
 		return last
 	}
-	p.nodes[q.ID] = addReplicas(q.Zones, []uint64{p.self}, fit, q.Replicas, p.load)
+	p.nodes[q.ID] = balance.Wanted(balance.View{Up: fit, Load: p.load},
+		broker.Placement{Replicas: q.Replicas, Zones: q.Zones}, balance.Replicas{Staying: []uint64{p.self}})
 	for i := range p.members {
 		if m := &p.members[i]; slices.Contains(p.nodes[q.ID], m.id) {
 			m.Disk, m.Memory = m.Disk-p.need(m, size), m.Memory-size.Memory

@@ -224,3 +224,14 @@ func replicasAround(q *meta.Queue, c quorum.Copy) []meta.Replica {
 	}
 	return all
 }
+
+// trueFirst orders true before false.
+func trueFirst(x, y bool) int {
+	switch {
+	case x == y:
+		return 0
+	case x:
+		return -1
+	}
+	return 1
+}

@@ -3,12 +3,12 @@ package cluster
 import (
 	"cmp"
 	"context"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/cluster/balance"
 )
 
 // This file implements RabbitMQ's continuous membership reconciliation. Without it, reconcile.go
@@ -69,7 +69,7 @@ func (n *Node) ReconcileMembership(ctx context.Context, o MembershipOptions) {
 					targets[l.ID] = max(l.TargetSize, o.TargetGroupSize)
 				}
 			}
-			running := slices.Sorted(slices.Values(n.upNodesExcept(math.MaxUint64)))
+			running := slices.Sorted(slices.Values(n.placementView().Up))
 			if schedule.isDue(now, running, targets) {
 				unfinished := n.growQueues(ctx, layouts, targets)
 				schedule.finishRun(time.Now(), unfinished)
@@ -87,11 +87,11 @@ func (n *Node) ReconcileMembership(ctx context.Context, o MembershipOptions) {
 // growQueues is one run of ReconcileMembership. It reports whether a queue is below its target size
 // and could grow, because its leader may change before that happens.
 func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, targets map[uint64]int) (unfinished bool) {
-	load, running := n.broker.Placer.ReplicaLoad(), n.upNodesExcept(math.MaxUint64)
-	available := slices.DeleteFunc(slices.Clone(running), n.InMaintenance)
+	running := slices.Sorted(slices.Values(n.placementView().Up))
+	v := balance.View{Up: slices.DeleteFunc(slices.Clone(running), n.InMaintenance), Load: n.broker.Placer.ReplicaLoad()}
 	for _, l := range layouts {
-		added := nodesToAdd(l.Zones, l.Nodes, targets[l.ID], running, available, load)
-		if len(added) == 0 {
+		size := grownSize(l.Nodes, targets[l.ID], running, v.Up)
+		if size == len(l.Nodes) {
 			continue
 		}
 		unfinished = true
@@ -99,6 +99,7 @@ func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, tar
 		if !leads || n.InMaintenance(n.NodeID()) {
 			continue
 		}
+		nodes := balance.Wanted(v, broker.Placement{Replicas: size, Zones: l.Zones}, balance.Replicas{Staying: l.Nodes})
 		changed := false
 		change, cancel := context.WithTimeout(ctx, metadataTimeout)
 		err := n.broker.Replicas.PlaceReplicas(change, l.ID, func(def *meta.Queue, p broker.Placement) []uint64 {
@@ -106,7 +107,7 @@ func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, tar
 				return nil
 			}
 			changed = true
-			return slices.Concat(l.Nodes, added)
+			return nodes
 		})
 		cancel()
 		if err != nil {
@@ -116,28 +117,27 @@ func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, tar
 		}
 		if changed {
 			n.opt.Logger.Info("membership reconciliation added replicas to a queue", "vhost", q.VHost,
-				"queue", q.Name, "replicas", len(l.Nodes)+len(added), "target_group_size", targets[l.ID])
-			for _, node := range added {
-				load[node]++
+				"queue", q.Name, "replicas", size, "target_group_size", targets[l.ID])
+			for _, node := range nodes[len(l.Nodes):] {
+				v.Load[node]++
 			}
 		}
 	}
 	return unfinished
 }
 
-// nodesToAdd returns the available nodes on which a queue with replicas on members gets further
-// replicas. As in RabbitMQ, all members must be running, and the last available node is not used to
-// make an odd size even, because that would tolerate no further failure.
-func nodesToAdd(z meta.Zones, members []uint64, target int, running, available []uint64, load map[uint64]int) []uint64 {
+// grownSize returns the size to which a queue with replicas on members can grow on the available nodes. As in RabbitMQ,
+// all members must be running, and the last available node is not used to make an odd size even, because that would
+// tolerate no further failure.
+func grownSize(members []uint64, target int, running, available []uint64) int {
 	isDown := func(node uint64) bool { return !slices.Contains(running, node) }
 	if len(members) >= target || slices.ContainsFunc(members, isDown) {
-		return nil
+		return len(members)
 	}
 	free := slices.DeleteFunc(slices.Clone(available), func(node uint64) bool { return slices.Contains(members, node) })
-	slices.Sort(free)
 	size := min(target, len(members)+len(free))
 	if len(free) > 0 && size == len(members)+len(free) && size%2 == 0 {
 		size--
 	}
-	return addReplicas(z, members, free, size, load)[len(members):]
+	return size
 }

@@ -6,22 +6,21 @@ import (
 	"time"
 )
 
-func TestNodesToAdd(t *testing.T) {
+func TestGrownSize(t *testing.T) {
 	type ids = []uint64
-	running, load := ids{0, 1, 2, 3, 4}, map[uint64]int{1: 9}
+	running := ids{0, 1, 2, 3, 4}
 	for name, c := range map[string]struct {
 		members, available ids
-		target             int
-		want               ids
+		target, want       int
 	}{
-		"the emptiest nodes":      {ids{0}, running, 3, ids{2, 3}},
-		"an even target":          {ids{0}, running, 2, ids{2}},
-		"large enough":            {ids{0, 1, 2}, running, 2, nil},
-		"even to odd":             {ids{0, 1}, ids{0, 1, 2}, 5, ids{2}},
-		"not odd to even":         {ids{0, 1, 2}, ids{0, 1, 2, 3}, 5, nil},
-		"a member is not running": {ids{0, 7}, running, 3, nil},
+		"an odd target":           {ids{0}, running, 3, 3},
+		"an even target":          {ids{0}, running, 2, 2},
+		"large enough":            {ids{0, 1, 2}, running, 2, 3},
+		"even to odd":             {ids{0, 1}, ids{0, 1, 2}, 5, 3},
+		"not odd to even":         {ids{0, 1, 2}, ids{0, 1, 2, 3}, 5, 3},
+		"a member is not running": {ids{0, 7}, running, 3, 2},
 	} {
-		if got := nodesToAdd(nil, c.members, c.target, running, c.available, load); !slices.Equal(got, c.want) {
+		if got := grownSize(c.members, c.target, running, c.available); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

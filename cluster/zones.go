@@ -95,19 +95,6 @@ func nodesOf(raftIDs []uint64, members []meta.Node) []uint64 {
 	return nodes
 }
 
-// addReplicas grows members to size. Among the candidates, it prefers any node to one that an operator has emptied,
-// then the zone with the fewest replicas, then the lowest load, and then the given order.
-func addReplicas(z meta.Zones, members, candidates []uint64, size int, load map[uint64]int) []uint64 {
-	if len(members) >= size {
-		return members
-	}
-	candidates = slices.Clone(candidates)
-	slices.SortStableFunc(candidates, func(x, y uint64) int { return load[x] - load[y] })
-	inUse := slices.DeleteFunc(slices.Clone(candidates),
-		func(node uint64) bool { return load[node] >= broker.EmptiedLoad })
-	return balance.Spread(z, balance.Spread(z, members, inUse, size), candidates, size)
-}
-
 // PlanSpread returns the moves that would spread all replicas across their zones, and whether a replica is being
 // replaced or removed now. The plan omits the queue of such a replica.
 func (n *Node) PlanSpread() (moves []broker.ReplicaMove, moving bool) {

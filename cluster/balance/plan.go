@@ -1,6 +1,7 @@
 // Package balance decides how a cluster spreads the leaders of its replicated queues. [Next] chooses
 // the next step, and [Gate] decides when the cluster has been stable for long enough to take it.
-// [Spread] chooses replicas across zones, and [NextVoterChange] applies it to the metadata Raft group.
+// [Wanted] chooses the nodes of a queue's replicas, and [NextVoterChange] those of the metadata Raft group's voters.
+// Both use [Spread] for the zones.
 // The package does no I/O and reads no clock; package cluster carries the steps out.
 //
 // This package is not part of Leveret's Go API; see package server.
