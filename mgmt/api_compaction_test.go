@@ -11,15 +11,15 @@ import (
 func TestDownNodeHidesNoOtherCompactionProblem(t *testing.T) {
 	down := compaction.Status{Progress: streams.Progress{Target: 1},
 		Followers: []streams.Report{{Node: "b", Failure: "down"}}}
-	all := compactedStreamFindings("a", []compaction.Status{down, down,
+	all := described(t, compactedStreamFindings("a", []compaction.Status{down, down,
 		{State: compaction.Failed, Progress: streams.Progress{Failure: "corrupt"}},
-		{State: compaction.Archived}, {State: compaction.Inactive}})
-	if len(all) != 4 || all[0].findingKey == all[1].findingKey || !strings.HasSuffix(all[1].text, "corrupt") {
+		{State: compaction.Archived}, {State: compaction.Inactive}}))
+	if len(all) != 4 || all[0].Identity() == all[1].Identity() || !strings.HasSuffix(all[1].Text, "corrupt") {
 		t.Fatalf("got %+v", all)
 	}
 	for _, f := range all {
-		if !strings.Contains(f.fix, "deletes") {
-			t.Errorf("the fix of %s has no warning: %s", f.code, f.fix)
+		if !strings.Contains(f.Fix, "deletes") {
+			t.Errorf("the fix of %s has no warning: %s", f.Code, f.Fix)
 		}
 	}
 }

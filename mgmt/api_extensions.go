@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 // The endpoints below /api/leveret are Leveret extensions. This file has the short handlers. Longer
@@ -62,27 +61,6 @@ func (c *request) importReport() error {
 		return err
 	}
 	return c.respond(json.RawMessage(raw))
-}
-
-// explain lists the reasons why a queue's messages are not being delivered.
-func (c *request) explain() error {
-	if err := c.checkQueueAccess(broker.Read); err != nil {
-		return err
-	}
-	ref, ok := c.broker().Views.QueueRef(c.vhost(), c.vars["queue"])
-	if !ok {
-		return notFound()
-	}
-	var q broker.QueueView
-	ref.View(&q)
-	rates := c.queueRates(&q)
-	found := diagnose.Explain(c.broker(), ref, &q, rates)
-	list := make([]object, 0, len(found))
-	for _, x := range found {
-		list = append(list, object{{"code", x.Code}, {"since", unixMillisOrNull(x.Since)}, {"text", x.Text},
-			{"evidence", x.Evidence}, {"fix", x.Fix}, {"severity", severityOf(&x, q.Type(), q.Ready, &rates)}})
-	}
-	return c.respond(object{{"causes", list}})
 }
 
 // unroutable lists the most recent publishes that were not routed to any queue.

@@ -12,7 +12,7 @@ import (
 	"github.com/leveretmq/leveret/internal/units"
 )
 
-// This file has the endpoints and the finding of testing mode.
+// This file has the endpoints of testing mode.
 
 func (c *request) checkTestingMode() error {
 	if c.broker().Faults.Injector() == nil {
@@ -90,17 +90,4 @@ func faultsSpec() operationSpec {
 	rule := objectSchema("name:string matches:integer hits:integer error:string?", field{"value", anySchema()})
 	return operationSpec{response: objectSchema("header_hits:integer", field{"rules", arraySchema(rule)},
 		field{"nodes", arraySchema(typeSchema("string"))})}
-}
-
-// testingModeFindings reports that the node is in testing mode. The text names the node, because the findings
-// of all nodes are listed together.
-func (d *diagnosis) testingModeFindings() []finding {
-	if d.broker.Faults.Injector() == nil {
-		return nil
-	}
-	f := nodeFinding("testing_mode", "node "+d.broker.NodeName()+" is in testing mode: fault rules and the header "+
-		"x-fault can discard messages and drop connections, and administrators can advance the clock",
-		"unless this is a test broker, restart the node without --testing and LEVERET_TESTING", object{})
-	f.severity = severityWarn
-	return []finding{f}
 }

@@ -172,7 +172,7 @@ func TestLinkStateFindings(t *testing.T) {
 		shovel("e", link.Failed, "refused", 0), shovel("f", link.Failed, "refused", 0), shovel("g", link.Stopped, "bad", 0),
 		shovel("h", link.Waiting, "no leader", 0), federated("q1", "u"), federated("q2", "u"), federated("q1", "w"),
 	}, now) {
-		got = append(got, fmt.Sprintf("%s %s %t: %s", f.code, f.severity, f.immediate, f.text))
+		got = append(got, fmt.Sprintf("%s %s %t: %s", f.Code, f.Severity, !f.Delayed, f.Describe().Text))
 	}
 	slices.Sort(got)
 	if want := []string{
@@ -203,7 +203,7 @@ func TestFederationPolicyFindings(t *testing.T) {
 			t.Fatalf("%s: %d %s", definition, w.Code, w.Body)
 		}
 		found := (&diagnosis{diagnoser: s.feed.diagnoser}).linkFindings()
-		if len(found) > 0 != hasNoEffect || hasNoEffect && !strings.HasSuffix(found[0].text, "names no existing upstream") {
+		if len(found) > 0 != hasNoEffect || hasNoEffect && !strings.HasSuffix(found[0].Describe().Text, "names no existing upstream") {
 			t.Errorf("%s: %+v", definition, found)
 		}
 	}

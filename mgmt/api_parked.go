@@ -1,7 +1,7 @@
 package mgmt
 
 import (
-	"fmt"
+	"cmp"
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
@@ -60,20 +60,13 @@ func (c *request) checkParkedPurge() error {
 }
 
 // parkedExchangeFindings is the finding parked_messages for exchanges. Package diagnose has it for queues.
-func (d *diagnosis) parkedExchangeFindings() (all []finding) {
+func (d *diagnosis) parkedExchangeFindings() (all []diagnose.Finding) {
 	for _, p := range d.broker.Views.ParkedBacklogs() {
 		if !p.IsExchange {
 			continue
 		}
-		c := diagnose.Parked(&p)
-		f := nodeFinding(c.Code, fmt.Sprintf("exchange %q in virtual host %q: %s", p.Name, p.VHost, c.Text), c.Fix, nil)
-		for _, x := range c.Evidence {
-			f.evidence = append(f.evidence, field{x.Name, x.Value})
-		}
-		f.queue.vhost, f.exchange, f.messages, f.immediate = p.VHost, p.Name, p.Messages, false
-		if p.Name == "" {
-			f.exchange = defaultExchange
-		}
+		f := diagnose.Parked(&p).In(p.VHost)
+		f.Exchange, f.Delayed = cmp.Or(p.Name, defaultExchange), true
 		all = append(all, f)
 	}
 	return all
@@ -81,16 +74,14 @@ func (d *diagnosis) parkedExchangeFindings() (all []finding) {
 
 // idleBacklogFindings names what can be deleted to clear the disk alarm. They are findings of their own, because only
 // the users of a virtual host may see the names of its queues.
-func (d *diagnosis) idleBacklogFindings() (all []finding) {
+func (d *diagnosis) idleBacklogFindings() (all []diagnose.Finding) {
 	if !slices.Contains(d.broker.Alarms.Raised(), broker.DiskAlarm) {
 		return nil
 	}
 	for _, b := range d.broker.Views.IdleBacklogs() {
-		f := nodeFinding("idle_backlog", fmt.Sprintf("the disk alarm is in effect, and no consumer frees the space of "+
-			"%s in virtual host %q: %d messages, %d bytes", b.Text, b.VHost, b.Messages, b.Bytes),
-			"if you do not need these messages, delete them with `"+b.Command+"`",
-			object{{"backlog", b.Text}, {"messages", b.Messages}, {"bytes", b.Bytes}, {"command", b.Command}})
-		f.queue.vhost, f.key, f.messages = b.VHost, b.Text, b.Messages
+		f := diagnose.New("idle_backlog", "backlog", b.Text, "messages", b.Messages, "bytes", b.Bytes,
+			"command", b.Command).In(b.VHost)
+		f.Messages = b.Messages
 		all = append(all, f)
 	}
 	return all

@@ -49,21 +49,23 @@ func TestDeadLetterFindingNamesRealSources(t *testing.T) {
 		}
 		next := ts.openWatch("guest", "") // keeps the sample between the diagnoses
 		for _, step := range []struct {
-			source   string
-			messages int
-			want     string
+			source        string
+			messages      int
+			from, sampled string
 		}{
-			{"billing", 3, `"from":["billing"],"sampled":2`},
-			{"shipping", 4, `"from":["shipping","billing"],"sampled":5`},
-			{"billing", 200, `"from":["billing","shipping"],"sampled":100`},
+			{"billing", 3, `"from":["billing"]`, `"sampled":2`},
+			{"shipping", 4, `"from":["shipping","billing"]`, `"sampled":5`},
+			{"billing", 200, `"from":["billing","shipping"]`, `"sampled":100`},
 		} {
 			ts.publish(step.source, step.messages)
 			synctest.Wait()
 			for range 20 {
 				next()
 			}
-			ts.expectBody("/api/leveret/attention", step.want)
-			ts.expectBody("/api/leveret/queues/%2F/dead/explain", step.want)
+			for _, want := range []string{step.from, step.sampled} {
+				ts.expectBody("/api/leveret/attention", want)
+				ts.expectBody("/api/leveret/queues/%2F/dead/explain", want)
+			}
 		}
 		ts.expectBody("/api/leveret/attention", `the oldest 100 are from \"billing\", \"shipping\"`)
 	})

@@ -2,7 +2,6 @@ package mgmt
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/schedule"
 )
 
@@ -134,19 +134,10 @@ func (c *request) runSchedule() error {
 }
 
 // scheduleFindings returns one finding for the blocked schedules of each virtual host that this node runs. Every node
-// reports the virtual hosts that none runs, in the same words, so that groupFindings lists each once.
-func (d *diagnosis) scheduleFindings() (all []finding) {
-	add := func(vhost, name, reason string, count int) *finding {
-		subject := fmt.Sprintf("schedule %q in virtual host %q is", name, vhost)
-		if count > 1 {
-			subject = fmt.Sprintf("schedule %q and %d more in virtual host %q are", name, count-1, vhost)
-		}
-		f := nodeFinding("schedule_blocked", subject+" blocked: "+reason,
-			"fix the cause, and the schedule continues by itself; `leveret ctl list_schedules` shows each cause",
-			object{{"name", name}, {"schedules", count}, {"reason", reason}})
-		f.key, f.queue.vhost, f.access = vhost, vhost, accessMonitor
-		all = append(all, f)
-		return &all[len(all)-1]
+// reports the virtual hosts that none runs.
+func (d *diagnosis) scheduleFindings() (all []diagnose.Finding) {
+	blocked := func(vhost, name, reason string, count int) diagnose.Finding {
+		return diagnose.New("schedule_blocked", "name", name, "schedules", count, "reason", reason).In(vhost)
 	}
 	first, counts := map[string]schedule.Progress{}, map[string]int{}
 	var doubted []schedule.Progress
@@ -161,28 +152,26 @@ func (d *diagnosis) scheduleFindings() (all []finding) {
 		}
 	})
 	for vhost, p := range first {
-		add(vhost, p.Name, p.Error, counts[vhost])
+		all = append(all, blocked(vhost, p.Name, p.Error, counts[vhost]))
 	}
 	names := sync.OnceValue(d.broker.Schedules.Names)
 	for _, t := range d.broker.StateQueues.Tables(broker.ScheduleTable) {
 		if t.Leader == "" && len(names()[t.VHost]) > 0 { // as for a moment during each election
-			add(t.VHost, slices.Min(names()[t.VHost]), schedule.NoLeader, len(names()[t.VHost])).immediate = false
+			f := blocked(t.VHost, slices.Min(names()[t.VHost]), schedule.NoLeader, len(names()[t.VHost]))
+			f.Delayed = true
+			all = append(all, f)
 		}
 	}
 	return append(all, d.ambiguousSchedules(doubted)...)
 }
 
 // ambiguousSchedules returns one finding for each virtual host with schedules that would be refused as new ones.
-func (d *diagnosis) ambiguousSchedules(doubted []schedule.Progress) (all []finding) {
+func (d *diagnosis) ambiguousSchedules(doubted []schedule.Progress) (all []diagnose.Finding) {
 	slices.SortFunc(doubted, func(x, y schedule.Progress) int { return strings.Compare(x.Name, y.Name) })
 	reported := map[string]bool{}
 	for _, p := range doubted {
 		if reason := d.broker.Schedules.Warning(p.VHost, p.Doubts); reason != "" && !reported[p.VHost] {
-			f := nodeFinding("schedule_ambiguous",
-				fmt.Sprintf("schedule %q in virtual host %q probably does not run as it was meant: %s", p.Name, p.VHost, reason),
-				"correct the schedule, also in your definitions files; `leveret ctl list_schedules` shows all such schedules",
-				object{{"name", p.Name}, {"reason", reason}})
-			f.key, f.queue.vhost, f.access = p.VHost, p.VHost, accessMonitor
+			f := diagnose.New("schedule_ambiguous", "name", p.Name, "reason", reason).In(p.VHost)
 			all, reported[p.VHost] = append(all, f), true
 		}
 	}

@@ -1,12 +1,14 @@
 package mgmt
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/quote"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 	streams "github.com/leveretmq/leveret/stream"
 )
 
@@ -62,17 +64,12 @@ func (c *request) skipLostMessages() error {
 	})
 }
 
-// damageFindings name streams of all virtual hosts, so only users with the tag monitoring see them.
-func damageFindings(all []broker.DamagedStream) (found []finding) {
+func damageFindings(all []broker.DamagedStream) (found []diagnose.Finding) {
 	for _, s := range all {
-		d := s.Damage[0]
-		f := nodeFinding("stream_messages_lost", fmt.Sprintf("consumers of stream %q in virtual host %q wait at the "+
-			"offsets %d to %d, whose messages are corrupt or missing", s.Stream, s.VHost, d.First, d.End-1),
-			fmt.Sprintf("check the disk, and restore a backup; to continue without these messages, run "+
-				"`leveret streams skip_lost_messages --vhost %s %s`", quote.Shell(s.VHost), quote.Operand(s.Stream)),
-			object{{"ranges", rangeList(s.Damage)}})
-		f.key, f.access = s.VHost+"\x00"+s.Stream, accessMonitor
-		found = append(found, f)
+		found = append(found, diagnose.New("stream_messages_lost", "vhost", s.VHost, "stream", s.Stream,
+			"first_offset", s.Damage[0].First, "last_offset", s.Damage[0].End-1,
+			"ranges", json.RawMessage(appendJSON(nil, rangeList(s.Damage))),
+			"command", "leveret streams skip_lost_messages --vhost "+quote.Shell(s.VHost)+" "+quote.Operand(s.Stream)))
 	}
 	return found
 }

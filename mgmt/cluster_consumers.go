@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/iolock"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -175,31 +176,31 @@ type remoteClients struct {
 	queue     uint64
 	consumers []consumerKey // in the order of the names in the evidence
 
-	mu       iolock.Mutex // guards evidence; held while the other nodes are asked
-	evidence object       // the finding's evidence with all client names; nil until it is first shown
+	mu       iolock.Mutex      // guards evidence; held while the other nodes are asked
+	evidence diagnose.Evidence // the finding's evidence with all client names; nil until it is first shown
 }
 
 // resolvedEvidence returns the evidence of a finding, including the client names that only other
 // nodes know.
-func (c *request) resolvedEvidence(f *finding) object {
+func (c *request) resolvedEvidence(f *trackedFinding) diagnose.Evidence {
 	s := f.remoteClients
 	if s == nil {
-		return f.evidence
+		return f.Evidence
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.evidence == nil {
 		clients, names, connection := map[consumerKey]consumerClient{}, []string{}, ""
 		c.addRemoteClients(s.queue, clients)
-		known, _ := member(f.evidence, "consumers").([]string)
+		known, _ := f.Evidence["consumers"].([]string)
 		for i, name := range known {
 			k := clients[s.consumers[i]]
 			names, connection = append(names, cmp.Or(k.Name, name)), cmp.Or(connection, k.Connection)
 		}
-		s.evidence = slices.Clone(f.evidence)
-		s.evidence.set("consumers", names)
-		if _, ok := s.evidence.get("connection"); !ok && connection != "" {
-			s.evidence = append(s.evidence, field{"connection", connection})
+		s.evidence = maps.Clone(f.Evidence)
+		s.evidence["consumers"] = names
+		if s.evidence["connection"] == nil && connection != "" {
+			s.evidence["connection"] = connection
 		}
 	}
 	return s.evidence

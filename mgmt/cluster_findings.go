@@ -1,10 +1,10 @@
 package mgmt
 
 import (
+	"bytes"
 	"cmp"
-	"fmt"
+	"encoding/json"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -15,31 +15,25 @@ import (
 // that collects the findings adds those for the peers that did not respond to it, and for the queues
 // that have no leader.
 
-// outageFindings returns the findings that no node can report about itself.
-func (c *request) outageFindings(unreachable []string, vhost string) list {
-	all := c.unreachableNodesFinding(unreachable, vhost)
+// mergeFindings merges the findings of the nodes that responded with those that no node can report about itself.
+func (c *request) mergeFindings(reported []diagnose.Finding, unreachable []string, vhost string) []diagnose.Finding {
 	since := cmp.Or(c.srv.feed.unreachableSince(len(unreachable) > 0), c.broker().Now())
-	var down []*finding
+	var outages []*trackedFinding
+	if len(unreachable) > 0 {
+		outages = append(outages, &trackedFinding{Finding: c.unreachableNodesFinding(unreachable, vhost).StartedAt(since)})
+	}
 	for _, ref := range c.downQueues(unreachable) {
 		h := ref.Health()
 		if h.Replicas == 0 || h.Availability != broker.Down {
 			continue // the finding about the nodes counts the queue
 		}
-		in, name, _ := ref.Identity()
-		found := diagnose.Health(&h)
-		f := &finding{findingKey: findingKey{code: found.Code, queue: resourceName{in, name}},
-			severity: severityByCode[found.Code], messages: -1, text: found.Text, fix: found.Fix, since: since}
-		for _, x := range found.Evidence {
-			f.evidence = append(f.evidence, field{x.Name, x.Value})
-		}
-		down = append(down, f)
+		f := &trackedFinding{Finding: diagnose.Health(&h).StartedAt(since)}
+		f.VHost, f.Queue, _ = ref.Identity()
+		f.Messages = -1
+		outages = append(outages, f)
 	}
-	slices.SortFunc(down, compareFindings)
-	visible, _ := c.visibleFindings(down, vhost)
-	for _, o := range visible {
-		all = append(all, materialize(o))
-	}
-	return all
+	slices.SortFunc(outages, compareTracked)
+	return diagnose.Merge(append(reported, c.visibleFindings(outages, vhost)...))
 }
 
 // unreachableSince records whether any peer is unreachable, and returns when requests first noticed
@@ -57,13 +51,8 @@ func (f *liveFeed) unreachableSince(anyUnreachable bool) time.Time {
 }
 
 // unreachableNodesFinding returns the finding for unreachable nodes, with the number of queues that
-// are unavailable. It returns nil if all nodes responded, or if the user lacks the monitoring and
-// administrator tags.
-func (c *request) unreachableNodesFinding(unreachable []string, vhost string) list {
-	since := c.srv.feed.unreachableSince(len(unreachable) > 0)
-	if len(unreachable) == 0 || !c.isMonitor() {
-		return nil
-	}
+// are unavailable.
+func (c *request) unreachableNodesFinding(unreachable []string, vhost string) diagnose.Finding {
 	all, queues, canSee := len(c.srv.peerNames())+1, 0, c.vhostFilter()
 	selected := func(in string) bool { return canSee(in) && (vhost == "" || in == vhost) }
 	for _, ref := range c.broker().Views.QueueRefs(selected) {
@@ -72,104 +61,38 @@ func (c *request) unreachableNodesFinding(unreachable []string, vhost string) li
 		}
 	}
 	hasMajority := c.srv.hasMajorityWithout(unreachable)
-	f := nodeFinding("nodes_away",
-		fmt.Sprintf("%d of %d cluster nodes are unreachable: %s", len(unreachable), all, strings.Join(unreachable, ", ")),
-		"start each unreachable node. If it is running, check both nodes' logs for connection errors. "+
-			diagnose.ForgetNodeAdvice,
-		object{{"nodes", unreachable}, {"of", all}, {"queues", queues}, {"has_majority", hasMajority}})
-	f.since = since
-	if queues > 0 {
-		f.severity = severityBad
-		f.text += fmt.Sprintf("; unavailable queues: %d", queues)
+	f := diagnose.New("nodes_away", "nodes", unreachable, "of", all, "queues", queues, "has_majority", hasMajority,
+		"may_lack_bindings", !hasMajority && c.broker().Nodes.MayMissDefinitions())
+	if queues > 0 || !hasMajority {
+		return f.As("outage")
 	}
-	if !hasMajority {
-		f.severity = severityBad
-		f.text += ". Without a majority of nodes, declarations fail and replicated queues are unavailable"
-		if c.broker().Nodes.MayMissDefinitions() {
-			f.text += ". This node refuses messages for exchanges, because it may lack bindings"
-		}
-	}
-	return list{materialize(append(f.object(0, f.evidence), field{"node", c.srv.nodeName()}))}
-}
-
-// groupFindings sorts the findings of several nodes, worst first. It reports many queues with one
-// cause as one finding, whichever nodes host them.
-func groupFindings(all list) list {
-	queues := map[string]int64{}
-	for _, f := range all {
-		if n, _ := member(f, "queues").(int64); stringMember(f, "queue") != "" {
-			queues[stringMember(f, "code")] += n
-		}
-	}
-	slices.SortStableFunc(all, compareFindingObjects)
-	reported := map[string]bool{}
-	return slices.DeleteFunc(all, func(f any) bool {
-		code := stringMember(f, "code")
-		grouped := stringMember(f, "queue") != "" && queues[code] >= minGroupedFindings
-		switch {
-		case strings.HasPrefix(code, "kafka_"), strings.HasPrefix(code, "link_"), strings.HasPrefix(code, "partition_"),
-			code == "federation_policy", code == "schedule_blocked", code == "upgrade_pending":
-			// Several nodes report the same problem.
-			code += stringMember(f, "text")
-		case strings.HasPrefix(code, "zone_"), code == "too_few_zones": // the counts of two nodes can differ for a moment
-			evidence := member(f, "evidence")
-			code += stringMember(evidence, "tag") + "\x00" + stringMember(evidence, "zone")
-		case !grouped && code != "guest": // every node reports the same guest user
-			return false
-		}
-		if again := reported[code]; again {
-			return true
-		}
-		reported[code] = true
-		if o, ok := f.(object); ok && grouped {
-			text := stringMember(f, "text")
-			if member(f, "queues") != int64(1) { // its node has already grouped several queues
-				_, text, _ = strings.Cut(text, groupSeparator)
-			}
-			o.set("queues", queues[code])
-			o.set("text", fmt.Sprint(queues[code], groupSeparator, text))
-		}
-		return false
-	})
-}
-
-// compareFindingObjects is compareFindings for findings that were decoded from JSON.
-func compareFindingObjects(x, y any) int {
-	messages := func(f any) (n int64) {
-		for _, name := range []string{"ready", "unacked", "count"} {
-			count, _ := member(member(f, "evidence"), name).(int64)
-			n += count
-		}
-		return n
-	}
-	order := cmp.Or(cmp.Compare(severityRank[stringMember(x, "severity")], severityRank[stringMember(y, "severity")]),
-		-cmp.Compare(scopeRank[stringMember(x, "code")], scopeRank[stringMember(y, "code")]),
-		-cmp.Compare(messages(x), messages(y)))
-	for _, name := range []string{"code", "vhost", "queue", "exchange", "node"} {
-		order = cmp.Or(order, strings.Compare(stringMember(x, name), stringMember(y, name)))
-	}
-	return order
+	return f
 }
 
 // countProblems counts the findings that are more severe than a note.
-func countProblems(all list) (n int64) {
-	for _, f := range all {
-		if stringMember(f, "severity") != severityNote {
+func countProblems(all []diagnose.Finding) (n int) {
+	for i := range all {
+		if all[i].Severity != diagnose.Note {
 			n++
 		}
 	}
 	return n
 }
 
-// clusterFindings merges this node's findings with those in c.peerResponses.
-func (c *request) clusterFindings(own []object) any {
-	all, _ := parseJSON(appendJSON(nil, own)) // cannot fail on our own output
-	found, _ := all.(list)
-	missing := c.srv.peerNames()
-	for _, t := range c.peerResponses {
-		remote, _ := t.body.(list)
-		found = append(found, remote...)
-		missing = slices.DeleteFunc(missing, func(node string) bool { return node == t.node })
+func encodeFindings(all []diagnose.Finding) json.RawMessage {
+	raw, _ := json.Marshal(all) // evidence has only names and finite numbers
+	return raw
+}
+
+// decodeFindings returns the findings in a part of a peer's response.
+func (c *request) decodeFindings(part any) (all []diagnose.Finding) {
+	d := json.NewDecoder(bytes.NewReader(appendJSON(nil, part)))
+	d.UseNumber()      // offsets and producer IDs need 64 bits
+	_ = d.Decode(&all) // an invalid response has no findings
+	if c.broker().Version.MixedCluster() {
+		for i := range all {
+			all[i].CompleteForMixedCluster()
+		}
 	}
-	return groupFindings(append(found, c.outageFindings(missing, "")...))
+	return all
 }

@@ -92,39 +92,6 @@ func TestUnreachableNodesAreReported(t *testing.T) {
 	})
 }
 
-// TestGroupFindings checks that the findings of several nodes are sorted and grouped like those of
-// one node.
-func TestGroupFindings(t *testing.T) {
-	newFinding := func(code, queue, node string, queues, ready int64) any {
-		text := "queue " + queue
-		if queues > 1 {
-			text = fmt.Sprint(queues, groupSeparator, text)
-		}
-		return object{{"severity", severityBad}, {"code", code}, {"vhost", "/"}, {"queue", queue}, {"queues", queues},
-			{"evidence", object{{"ready", ready}}}, {"text", text}, {"node", node}}
-	}
-	for _, c := range []struct {
-		name string
-		all  list
-		want string
-	}{
-		{"few queues", list{newFinding("idle", "x", "a", 1, 1), newFinding("idle", "y", "b", 1, 2)}, "queue y, queue x"},
-		{"many on several nodes", list{newFinding("idle", "x", "a", 1, 1), newFinding("idle", "y", "b", 1, 3), newFinding("idle", "z", "c", 1, 2), newFinding("idle", "v", "a", 1, 1)}, "4 queues, the fullest is queue y"},
-		{"many on each node", list{newFinding("idle", "x", "a", 5, 1), newFinding("idle", "y", "b", 6, 3)}, "11 queues, the fullest is queue y"},
-		{"the same user on each node", list{newFinding("guest", "", "a", 0, 0), newFinding("guest", "", "b", 0, 0)}, "queue "},
-		{"one alarm on each node", list{newFinding("alarm", "", "a", 0, 0), newFinding("alarm", "", "b", 0, 0)}, "queue , queue "},
-		{"an unreachable node", list{newFinding("idle", "x", "a", 1, 1), newFinding("nodes_away", "", "b", 0, 0)}, "queue , queue x"},
-	} {
-		var texts []string
-		for _, f := range groupFindings(c.all) {
-			texts = append(texts, stringMember(f, "text"))
-		}
-		if got := strings.Join(texts, ", "); got != c.want {
-			t.Errorf("%s: %q, want %q", c.name, got, c.want)
-		}
-	}
-}
-
 // stallingPeer is a node that sends part of a response slowly and then stalls.
 type stallingPeer struct{}
 

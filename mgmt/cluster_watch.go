@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 // In a cluster, a watch response is merged from the watch responses of all nodes.
@@ -37,14 +38,28 @@ func (w *watcher) clusterResponse(snap feedSnapshot) object {
 	rows, _ := member(all, "rows").(list)
 	slices.SortStableFunc(rows, w.compareRows)
 	from := min(w.from, len(rows))
-	all.set("rows", rows[from:min(from+w.limit, len(rows))])
-	findings, _ := member(all, "findings").(list)
-	findings = groupFindings(append(findings, c.outageFindings(missing, w.vhost)...))
-	all.set("findings", findings[:min(len(findings), maxWatchFindings)])
+	rows = rows[from:min(from+w.limit, len(rows))]
+	if c.broker().Version.MixedCluster() {
+		for i := range rows {
+			rows[i] = withTitle(rows[i])
+		}
+		all.set("queue", withTitle(member(all, "queue")))
+	}
+	all.set("rows", rows)
+	findings := c.mergeFindings(c.decodeFindings(member(all, "findings")), missing, w.vhost)
+	all.set("findings", encodeFindings(findings[:min(len(findings), maxWatchFindings)]))
 	all.set("problems", countProblems(findings))
 	found, _ := member(all, "found").(int64)
 	all.set("from", min(int64(w.from), found))
 	return append(all, field{"missing", missing})
+}
+
+// withTitle adds the title of its finding to a row from the previous release.
+func withTitle(row any) any {
+	if o, ok := row.(object); ok && member(o, "title") == nil {
+		return append(o, field{"title", diagnose.KindOf(stringMember(o, "code")).Title})
+	}
+	return row
 }
 
 // merge adds a peer's watch response to all.
@@ -81,8 +96,7 @@ func (w *watcher) compareRows(x, y any) int {
 	by := cmp.Or(w.c.query.Get("sort"), "name")
 	key := func(row any) sortKey {
 		if by == "severity" {
-			v := queueHealth{severity: stringMember(row, by)}
-			return sortKey{number: float64(v.weight())}
+			return sortKey{number: float64(diagnose.Severity(stringMember(row, by)).Weight())}
 		}
 		return sortKeyOf(member(row, by))
 	}
@@ -112,7 +126,7 @@ func (c *request) withDownQueues(rows []feedRow, missing []string) []feedRow {
 		h := ref.Health()
 		h.Availability = broker.Down
 		rows = append(rows, feedRow{resourceName: resourceName{q.VHost, q.Name}, id: q.ID, kind: q.Type(),
-			policy: q.Policy, queueHealth: queueHealth{severityBad, code}, replicas: h, down: true})
+			policy: q.Policy, queueHealth: queueHealth{diagnose.Bad, code}, replicas: h, down: true})
 	}
 	slices.SortFunc(rows, func(x, y feedRow) int { return x.compare(y.resourceName) })
 	return rows

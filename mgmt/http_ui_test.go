@@ -4,13 +4,9 @@ import (
 	"bytes"
 	"compress/gzip"
 	"io"
-	"maps"
 	"net/http"
 	"net/http/httptest"
-	"os"
-	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -90,43 +86,4 @@ func TestUIBelowPrefix(t *testing.T) {
 	if w.Body.String() != "/" {
 		t.Errorf("path below the prefix is %q, want /", w.Body)
 	}
-}
-
-// TestUIHasTextForEveryFinding checks that status.js has an entry for every finding code.
-func TestUIHasTextForEveryFinding(t *testing.T) {
-	source, err := os.ReadFile("ui/js/status.js")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, code := range findingCodes(t) {
-		if !regexp.MustCompile(`(?m)^\t` + code + `: (\{|summaryText|linkText)`).Match(source) {
-			t.Errorf("status.js has no entry for %s", code)
-		}
-	}
-}
-
-// findingCodes returns the codes in severityByCode and those in package diagnose.
-func findingCodes(t *testing.T) []string {
-	files, err := filepath.Glob("diagnose/*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var codes []string
-	literal := regexp.MustCompile(`\bFinding\{(?:Code: )?"(\w+)"`)
-	for _, name := range files {
-		if strings.HasSuffix(name, "_test.go") {
-			continue
-		}
-		source, err := os.ReadFile(name)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, found := range literal.FindAllSubmatch(source, -1) {
-			codes = append(codes, string(found[1]))
-		}
-	}
-	if len(codes) < 10 {
-		t.Fatalf("found only the codes %v in package diagnose", codes)
-	}
-	return slices.AppendSeq(codes, maps.Keys(severityByCode))
 }

@@ -98,8 +98,8 @@ func (f *liveFeed) refresh() {
 type feedSnapshot struct {
 	scan     *scan
 	rows     []feedRow
-	findings []*finding // node findings, and the worst finding of each queue
-	all      []*finding
+	findings []*trackedFinding // node findings, and the worst finding of each queue
+	all      []*trackedFinding
 }
 
 // snapshot returns the result of the latest scan, and runs a scan first if that one is outdated. If

@@ -2,7 +2,7 @@ package mgmt
 
 import (
 	"cmp"
-	"fmt"
+	"maps"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -23,151 +23,39 @@ import (
 // modified, so readers can keep them after releasing the lock.
 type findingSet struct {
 	checkedAt time.Time // time of the last diagnosis
-	tracked   map[findingKey]*finding
-	worst     []*finding                   // node findings, and the worst finding of each queue
-	all       []*finding                   // all visible findings
+	tracked   map[diagnose.Identity]*trackedFinding
+	worst     []*trackedFinding            // node findings, and the worst finding of each queue
+	all       []*trackedFinding            // all visible findings
 	health    map[resourceName]queueHealth // summary of each queue's worst finding
 }
 
 // A diagnosis runs every diagnoseInterval. A finding becomes visible when its cause has lasted for
 // findingDelay, and stays visible until the cause has been absent for findingLinger.
 const (
-	diagnoseInterval   = 5 * time.Second
-	findingDelay       = 10 * time.Second
-	findingLinger      = 30 * time.Second
-	minGroupedFindings = 4 // this many queues with one cause are reported as one finding
+	diagnoseInterval = 5 * time.Second
+	findingDelay     = 10 * time.Second
+	findingLinger    = 30 * time.Second
 )
-
-// findingKey identifies a finding across diagnoses.
-type findingKey struct {
-	code          string
-	queue         resourceName
-	exchange, key string
-}
 
 // queueHealth summarizes a queue's worst finding. The zero value means healthy.
-type queueHealth struct{ severity, code string }
+type queueHealth struct {
+	severity diagnose.Severity
+	code     string
+}
 
-// finding is a problem that the management UI and "leveret doctor" report.
-type finding struct {
-	findingKey
-	severity            string
-	messages            int // negative if unknown
-	evidence            object
+// trackedFinding is a finding with its history.
+type trackedFinding struct {
+	diagnose.Finding
 	remoteClients       *remoteClients // nil if the evidence already names all clients
-	text, fix           string
-	immediate           bool        // shown and cleared without delay
-	access              accessLevel // required in addition to access to the virtual host
-	since               time.Time   // earliest known start of the problem
-	firstSeen, lastSeen time.Time   // first and latest diagnosis that found it
+	firstSeen, lastSeen time.Time      // first and latest diagnosis that found it
 }
 
-// The severities of findings, worst first. The values are part of the API.
-const (
-	severityBad  = "bad"
-	severityWarn = "warn"
-	severityNote = "note"
-)
-
-var severityRank = map[string]int{severityBad: 0, severityWarn: 1, severityNote: 2}
-
-// severityByCode gives the default severity of each finding code.
-var severityByCode = map[string]string{
-	"alarm":                     severityBad,
-	"disk_stalled":              severityBad,
-	"no_quorum":                 severityBad,
-	"node_down":                 severityBad,
-	"partition_lost":            severityBad,
-	"partition_unbound":         severityBad,
-	"partition_misnumbered":     severityBad,
-	"stream_messages_lost":      severityBad,
-	"hanging_transaction":       severityBad,
-	"state_limit":               severityWarn,
-	"long_transaction":          severityWarn,
-	"aborted_transactions":      severityWarn,
-	"under_replicated":          severityWarn,
-	"slow_consumer":             severityWarn,
-	"consumer_socket_stalled":   severityBad,
-	"no_consumers":              severityBad,
-	"overflow_rejecting":        severityBad,
-	"requeue_loop":              severityBad,
-	"dead_letter_undeliverable": severityBad,
-	"dead_letters":              severityWarn,
-	"prefetch_full":             severityWarn,
-	"no_link_credit":            severityWarn,
-	"sac_active_full":           severityWarn,
-	"overflow_dropping":         severityWarn,
-	"parked_messages":           severityWarn,
-	"idle_backlog":              severityWarn,
-	"rejects_all":               severityWarn,
-	"no_ack_consumer":           severityWarn,
-	"history_stream_missing":    severityWarn,
-	"cancellation_missed":       severityWarn,
-	"unroutable":                severityWarn,
-	"guest":                     severityWarn,
-	"certificate":               severityWarn,
-	"nodes_away":                severityWarn,
-	"zone_has_majority":         severityWarn,
-	"zone_tag_missing":          severityWarn,
-	"zone_tag_mismatch":         severityWarn,
-	"too_few_zones":             severityWarn,
-	"link_failed":               severityBad,
-	"link_stopped":              severityBad,
-	"schedule_ambiguous":        severityWarn,
-	"schedule_blocked":          severityWarn,
-	"link_blocked":              severityWarn,
-	"link_waiting":              severityWarn,
-	"links_suspended":           severityWarn,
-	"link_paused":               severityNote,
-	"federation_policy":         severityWarn,
-	"spring_user_queues":        severityWarn,
-	"paused":                    severityNote,
+// isImmediate reports whether f is shown and cleared without delay.
+func (f *trackedFinding) isImmediate() bool {
+	return f.Queue == "" && !f.Delayed || diagnose.KindOf(f.Code).Immediate
 }
 
-// severityOf returns the severity of a finding about a queue of the given type.
-func severityOf(c *diagnose.Finding, kind string, ready int, rates *diagnose.QueueRates) string {
-	switch {
-	case c.Code == "dead_letters" && rates.In > 0:
-		return severityBad
-	case c.Code == "dead_letters" && kind == stream: // it also retains those that were dealt with
-		return severityNote
-	case c.Code == "no_consumers" && (kind == stream || rates.Growth <= 0 && ready < diagnose.LargeBacklog):
-		return severityNote
-	}
-	return cmp.Or(severityByCode[c.Code], severityNote)
-}
-
-// immediateCodes are the queue findings that are shown and cleared without delay, because they
-// describe a state and not a trend.
-var immediateCodes = []string{"paused", "no_quorum", "under_replicated"}
-
-// rootCauses are the codes that rank above a queue's other findings of equal severity, because
-// those findings follow from them.
-var rootCauses = []string{"no_quorum", "slow_consumer", "consumer_socket_stalled", "no_consumers"}
-
-// compareQueueFindings orders the findings of one queue, most urgent first.
-func compareQueueFindings(x, y *finding) int {
-	rank := func(f *finding) int {
-		if i := slices.Index(rootCauses, f.code); i >= 0 {
-			return i
-		}
-		return len(rootCauses)
-	}
-	return cmp.Or(cmp.Compare(severityRank[x.severity], severityRank[y.severity]), cmp.Compare(rank(x), rank(y)),
-		cmp.Compare(x.code, y.code))
-}
-
-// scopeRank puts findings about whole nodes and lost quorums before the findings that may be their
-// consequences. A higher rank comes first.
-var scopeRank = map[string]int{"nodes_away": 3, "alarm": 2, "no_quorum": 1}
-
-// compareFindings orders findings for display: by severity, scope and number of messages.
-func compareFindings(x, y *finding) int {
-	return cmp.Or(cmp.Compare(severityRank[x.severity], severityRank[y.severity]),
-		-cmp.Compare(scopeRank[x.code], scopeRank[y.code]), -cmp.Compare(x.messages, y.messages),
-		cmp.Compare(x.code, y.code), x.queue.compare(y.queue), cmp.Compare(x.exchange, y.exchange),
-		cmp.Compare(x.key, y.key))
-}
+func compareTracked(x, y *trackedFinding) int { return diagnose.Compare(&x.Finding, &y.Finding) }
 
 // diagnoser holds the data sources of a diagnosis.
 type diagnoser struct {
@@ -208,7 +96,7 @@ func (d *diagnoser) begin(set *findingSet) *diagnosis {
 	run.cold = set.checkedAt.IsZero() || since > findingLinger
 	run.due = run.cold || since >= diagnoseInterval-liveInterval/2 // allow for ticker jitter
 	if run.cold {
-		set.tracked = map[findingKey]*finding{}
+		set.tracked = map[diagnose.Identity]*trackedFinding{}
 	}
 	return run
 }
@@ -244,13 +132,13 @@ func (d *diagnosis) checkQueue(ref broker.QueueRef, v *broker.QueueView, row, pr
 		f.DeadLetterSample = d.sampleDeadLetters(ref, v, row)
 	}
 	if c := diagnose.Health(&row.replicas); c.Code != "" {
-		d.record(d.queueFinding(&c, row, &f))
+		d.record(d.queueFinding(c, row))
 	}
 	for _, c := range transactionFindings(ref.OpenTransactions(), v.Stream.Aborts, d.now, d.txnTimeout) {
-		d.record(d.queueFinding(&c, row, &f))
+		d.record(d.queueFinding(c, row))
 	}
 	for _, c := range diagnose.Warnings(d.broker, ref, v, f) {
-		d.record(d.queueFinding(&c, row, &f))
+		d.record(d.queueFinding(c, row))
 	}
 }
 
@@ -273,30 +161,17 @@ func (d *diagnosis) sampleDeadLetters(ref broker.QueueRef, v *broker.QueueView, 
 	return *row.deadLetterSample
 }
 
-// queueFinding converts a finding of package diagnose into one of the API.
-func (d *diagnosis) queueFinding(c *diagnose.Finding, q *feedRow, rates *diagnose.QueueRates) finding {
-	f := finding{findingKey: findingKey{code: c.Code, queue: q.resourceName}, messages: q.messages(),
-		severity: severityOf(c, q.kind, q.ready, rates), immediate: slices.Contains(immediateCodes, c.Code),
-		since: c.Since, text: c.Text, fix: c.Fix}
-	if n, ok := c.Evidence.Get("parked"); ok { // so that the largest backlog stands for a group
-		f.messages = int(n.(int64))
-	}
-	if x, ok := c.Evidence.Get("exchange"); ok {
-		f.text += fmt.Sprintf(" (%q)", x)
-	}
-	f.evidence = object{{"ready", q.ready}, {"unacked", q.unacked}, {"in", q.in}, {"out", q.out}, {"growth", q.growth}}
-	for _, x := range c.Evidence {
-		switch _, known := f.evidence.get(x.Name); {
-		case known:
-		case x.Name == "consumers" && c.Consumers != nil:
-			names, connection, remote := d.clientNames(c, q)
-			f.remoteClients = remote
-			f.evidence = append(f.evidence, field{x.Name, names})
-			if connection != "" {
-				f.evidence = append(f.evidence, field{"connection", connection})
-			}
-		default:
-			f.evidence = append(f.evidence, field{x.Name, x.Value})
+// queueFinding adds the queue, its counts and its clients to the result of a check.
+func (d *diagnosis) queueFinding(c diagnose.Finding, q *feedRow) *trackedFinding {
+	f := &trackedFinding{Finding: c}
+	f.VHost, f.Queue, f.Messages = q.vhost, q.name, cmp.Or(c.Messages, q.messages())
+	maps.Copy(f.Evidence, diagnose.Evidence{"ready": q.ready, "unacked": q.unacked, "in": q.in, "out": q.out,
+		"growth": q.growth})
+	if c.Consumers != nil {
+		names, connection, remote := d.clientNames(&c, q)
+		f.remoteClients, f.Evidence["consumers"] = remote, names
+		if connection != "" {
+			f.Evidence["connection"] = connection
 		}
 	}
 	return f
@@ -333,18 +208,16 @@ func (d *diagnosis) clientNames(c *diagnose.Finding, q *feedRow) (
 
 // record notes that a problem exists now. After a cold start the duration of the problem is
 // unknown, so the finding becomes visible immediately.
-func (d *diagnosis) record(f finding) {
+func (d *diagnosis) record(f *trackedFinding) {
 	f.lastSeen, f.firstSeen = d.now, d.now
 	if d.cold {
 		f.firstSeen = d.now.Add(-findingDelay)
 	}
-	if f.since.IsZero() {
-		f.since = d.now
+	f.Finding = f.StartedAt(d.now)
+	if prev := d.tracked[f.Identity()]; prev != nil {
+		f.firstSeen, f.Finding = prev.firstSeen, f.StartedAt(time.UnixMilli(*prev.Since))
 	}
-	if prev := d.tracked[f.findingKey]; prev != nil {
-		f.firstSeen, f.since = prev.firstSeen, earlier(prev.since, f.since)
-	}
-	d.tracked[f.findingKey] = &f
+	d.tracked[f.Identity()] = f
 }
 
 // finish completes the diagnosis and copies each queue's health into rows.
@@ -352,7 +225,7 @@ func (d *diagnosis) finish(rows []feedRow) {
 	if d.due {
 		d.checkedAt = d.now
 		for _, f := range d.nodeFindings() {
-			d.record(f)
+			d.record(&trackedFinding{Finding: f})
 		}
 		d.publish(rows)
 	} else if d.stateChanged {
@@ -370,29 +243,28 @@ func (d *diagnosis) finish(rows []feedRow) {
 // of visible findings. rows must be sorted.
 func (d *diagnosis) publish(rows []feedRow) {
 	d.worst, d.all, d.health = nil, nil, map[resourceName]queueHealth{}
-	worst := map[resourceName]*finding{}
-	for s, f := range d.tracked {
-		_, exists := slices.BinarySearchFunc(rows, s.queue, func(q feedRow, at resourceName) int {
-			return q.compare(at)
-		})
+	worst := map[resourceName]*trackedFinding{}
+	for id, f := range d.tracked {
+		at := resourceName{f.VHost, f.Queue}
+		_, exists := slices.BinarySearchFunc(rows, at, func(q feedRow, at resourceName) int { return q.compare(at) })
 		absentFor := d.now.Sub(f.lastSeen)
 		switch {
-		case absentFor >= findingLinger, absentFor > 0 && f.immediate, s.queue.name != "" && !exists:
-			delete(d.tracked, s)
+		case absentFor >= findingLinger, absentFor > 0 && f.isImmediate(), f.Queue != "" && !exists:
+			delete(d.tracked, id)
 			continue
-		case !f.immediate && d.now.Sub(f.firstSeen) < findingDelay:
+		case !f.isImmediate() && d.now.Sub(f.firstSeen) < findingDelay:
 			continue
-		case s.queue.name == "":
+		case f.Queue == "":
 			d.worst = append(d.worst, f)
-		case worst[s.queue] == nil || compareQueueFindings(f, worst[s.queue]) < 0:
-			worst[s.queue] = f
+		case worst[at] == nil || diagnose.CompareInQueue(&f.Finding, &worst[at].Finding) < 0:
+			worst[at] = f
 		}
 		d.all = append(d.all, f)
 	}
 	for at, f := range worst {
 		d.worst = append(d.worst, f)
-		d.health[at] = queueHealth{f.severity, f.code}
+		d.health[at] = queueHealth{f.Severity, f.Code}
 	}
-	slices.SortFunc(d.worst, compareFindings)
-	slices.SortFunc(d.all, compareFindings)
+	slices.SortFunc(d.worst, compareTracked)
+	slices.SortFunc(d.all, compareTracked)
 }

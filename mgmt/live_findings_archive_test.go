@@ -1,13 +1,13 @@
 package mgmt
 
 import (
-	"os"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 func TestArchiveFindings(t *testing.T) {
@@ -24,11 +24,11 @@ func TestArchiveFindings(t *testing.T) {
 	stats := archive.Stats{ReadOnly: true, Stores: []archive.StoreStats{
 		{Name: "cold", Failure: &streams[1].Failures[0]}, {Name: "own", Failure: &failure(archive.OpSweep, "own", "new", 4)[0]}}}
 	var got []string
-	all := archiveFindings("n", stats, streams)
+	all := described(t, archiveFindings(stats, streams))
 	for _, f := range all {
-		text, _, _ := strings.Cut(f.text, ", so ")
-		if got = append(got, f.severity+" "+f.code+" "+text); f.access != accessMonitor || strings.Contains(f.fix, "%") {
-			t.Errorf("%s has the access %v and the fix %q", f.code, f.access, f.fix)
+		text, _, _ := strings.Cut(f.Text, ", so ")
+		if got = append(got, string(f.Severity)+" "+f.Code+" "+text); f.Audience != diagnose.Monitoring {
+			t.Errorf("%s has the audience %v", f.Code, f.Audience)
 		}
 	}
 	want := []string{
@@ -38,10 +38,10 @@ func TestArchiveFindings(t *testing.T) {
 		`warn archive_backlog node n: 7 messages of stream "b" in virtual host "/", and 5 of other streams, are waiting for the archive or the export`,
 		`warn archive_read_only node n: the archive is read-only`,
 	}
-	if !slices.Equal(got, want) || all[0].since.Unix() != 1 {
-		t.Errorf("got\n%s\nsince %v", strings.Join(got, "\n"), all[0].since)
+	if !slices.Equal(got, want) || *all[0].Since != 1000 {
+		t.Errorf("got\n%s\nsince %v", strings.Join(got, "\n"), *all[0].Since)
 	}
-	if all := archiveFindings("n", archive.Stats{ReadOnly: true}, nil); all != nil {
+	if all := archiveFindings(archive.Stats{ReadOnly: true}, nil); all != nil {
 		t.Errorf("a restored node without an archive has the findings %v", all)
 	}
 }
@@ -52,31 +52,12 @@ func TestArchiveRetentionFindings(t *testing.T) {
 	streams[0].Argument.Key = "max-age"
 	streams[1].Argument.Key, streams[1].Argument.Conflicts = "max-age", true
 	var got []string
-	for _, f := range archiveFindings("n", archive.Stats{DeletedGap: &archive.ExportGap{}}, streams) {
-		_, more, _ := strings.Cut(f.text, " (2")
-		got = append(got, f.severity+" "+f.code+more)
+	for _, f := range described(t, archiveFindings(archive.Stats{DeletedGap: &archive.ExportGap{}}, streams)) {
+		_, more, _ := strings.Cut(f.Text, " (2")
+		got = append(got, string(f.Severity)+" "+f.Code+more)
 	}
 	if !slices.Equal(got, []string{"warn archive_export_gap streams in all)", "bad archive_stream_full",
 		"note archive_limited_by_argument", "warn archive_policy_removed", "warn archive_limited_by_argument"}) {
 		t.Errorf("got %q", got)
-	}
-}
-
-func TestArchiveFindingsAreDocumentedAndShown(t *testing.T) {
-	codes := []string{"archive_backlog", "archive_read_only", "archive_export_gap", "archive_stream_full",
-		"archive_policy_removed", "archive_limited_by_argument"}
-	for _, problem := range archiveProblems {
-		codes = append(codes, problem.code)
-	}
-	for _, file := range []string{"../docs/reference/archive.md", "ui/js/status.js"} {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, code := range codes {
-			if !strings.Contains(string(text), code) {
-				t.Errorf("%s does not have %s", file, code)
-			}
-		}
 	}
 }

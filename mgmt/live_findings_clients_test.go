@@ -1,6 +1,7 @@
 package mgmt
 
 import (
+	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -50,10 +51,11 @@ func TestDamagedPartitionsAreReported(t *testing.T) {
 				}
 			}
 			ts.wantFindings(c.want, c.phrase)
-			body := ts.do("GET", "/api/leveret/attention", "").Body.Bytes()
-			own, _ := parseJSON(body)
-			peer, _ := parseJSON(body)
-			if all := groupFindings(append(own.(list), peer.(list)...)); len(all) > 1 {
+			var own []diagnose.Finding
+			if err := json.Unmarshal(ts.do("GET", "/api/leveret/attention", "").Body.Bytes(), &own); err != nil {
+				ts.t.Fatal(err)
+			}
+			if all := diagnose.Merge(append(own, own...)); len(all) > 1 {
 				ts.t.Errorf("two nodes report %v", all)
 			}
 			ts.do("DELETE", "/api/exchanges/%2F/t", "")
@@ -130,7 +132,7 @@ func TestBacklogIsJudgedByItsClient(t *testing.T) {
 			ts.do("PUT", "/api/queues/%2F/consumed", "")
 			defer ts.consume("consumed", queue.ConsumerOptions{Tag: "k"})()
 			ts.do("PUT", "/api/queues/%2F/"+c.queue, `{"arguments":{`+c.arguments+`}}`)
-			ts.publish(c.queue, diagnose.LargeBacklog)
+			ts.publish(c.queue, 1000)
 			ts.wantFindings("["+c.want+" "+c.queue+"]", c.phrase)
 		})
 	}

@@ -10,28 +10,25 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 // Each node reports the links that it runs. Every node reports the links that none runs, and the federation policies
-// without effect. They word these identically, so that groupFindings lists each of them once.
+// without effect.
 
 // linkBlockedThreshold is how long a link may be blocked before that is a finding.
 const linkBlockedThreshold = 30 * time.Second
 
-// linkProblems describes the states of a link that are findings. The code of a finding is "link_" and the state.
-var linkProblems = map[link.State]struct{ predicate, fix string }{
-	link.Failed: {"failing",
-		"fix the cause on the source or the destination, or correct the definition; the link retries by itself"},
-	link.Blocked: {"blocked",
-		"make the destination accept messages again; the link then resumes by itself"},
-	link.Stopped: {"stopped", "fix the cause, then set or restart the link"},
-	link.Waiting: {"not running on any node",
-		"start the nodes that are down; the link then starts by itself"},
-	link.Paused: {"paused",
-		"messages wait at the source until you run `leveret ctl resume_shovel` or `resume_federation_upstream`"},
+// linkCodes gives the code of the finding for the states in which a link moves no messages.
+var linkCodes = map[link.State]string{
+	link.Failed:  "link_failed",
+	link.Blocked: "link_blocked",
+	link.Stopped: "link_stopped",
+	link.Waiting: "link_waiting",
+	link.Paused:  "link_paused",
 }
 
-func (d *diagnosis) linkFindings() []finding {
+func (d *diagnosis) linkFindings() []diagnose.Finding {
 	if d.links == nil {
 		return nil
 	}
@@ -41,27 +38,24 @@ func (d *diagnosis) linkFindings() []finding {
 }
 
 // suspendedLinkFindings returns one finding for all suspended links.
-func suspendedLinkFindings(links []link.Status) []finding {
+func suspendedLinkFindings(links []link.Status) []diagnose.Finding {
 	i := slices.IndexFunc(pointers(links), (*link.Status).IsSuspended)
 	if i < 0 {
 		return nil
 	}
-	f := nodeFinding("links_suspended", links[i].Reason, "run `leveret ctl resume_links`, unless this is a copy whose "+
-		"original node or cluster still runs", object{})
-	f.access = accessMonitor
-	return []finding{f}
+	return []diagnose.Finding{diagnose.New("links_suspended", "reason", links[i].Reason)}
 }
 
 // linkStateFindings returns the findings for the links that move no messages. One unreachable broker can affect many
 // links, so a finding covers all links of an upstream, or all shovels of a virtual host that have the same reason.
-func linkStateFindings(links []link.Status, now time.Time) (all []finding) {
+func linkStateFindings(links []link.Status, now time.Time) (all []diagnose.Finding) {
 	type cause struct {
 		state                   link.State
 		vhost, upstream, reason string
 	}
 	groups := map[cause][]*link.Status{}
 	for _, s := range pointers(links) {
-		if _, isProblem := linkProblems[s.State]; !isProblem || s.IsFinished() || s.IsSuspended() ||
+		if linkCodes[s.State] == "" || s.IsFinished() || s.IsSuspended() ||
 			s.State == link.Blocked && s.Held == 0 && now.Sub(s.Since) < linkBlockedThreshold {
 			continue
 		}
@@ -78,29 +72,25 @@ func linkStateFindings(links []link.Status, now time.Time) (all []finding) {
 }
 
 // linkFinding returns the finding for links that have the same state and virtual host.
-func linkFinding(group []*link.Status) finding {
+func linkFinding(group []*link.Status) diagnose.Finding {
 	s := group[0]
-	problem, subject := linkProblems[s.State], describeLink(s)+" is "
-	if len(group) > 1 {
-		subject = fmt.Sprintf("%s and %d more are ", describeLink(s), len(group)-1)
+	evidence := []any{"type", s.Kind, "name", s.Name, "upstream", s.Upstream, "link", describeLink(s),
+		"links", len(group), "reason", s.Reason}
+	if s.Kind == link.StaticShovel { // each node has its own
+		evidence = append(evidence, "node", s.Node)
 	}
-	text := strings.TrimRight(subject+problem.predicate+": "+s.Reason, ":. ")
-	f := nodeFinding("link_"+string(s.State), text, problem.fix,
-		object{{"type", string(s.Kind)}, {"name", s.Name}, {"upstream", s.Upstream}, {"links", len(group)},
-			{"reason", s.Reason}})
-	f.key, f.queue.vhost, f.since, f.access = s.ID(), s.VHost, s.Since, accessMonitor
+	f := diagnose.New(linkCodes[s.State], evidence...).In(s.VHost).StartedAt(s.Since)
 	if s.Kind == link.StaticShovel {
-		f.access = accessAdmin
+		f.Audience = diagnose.Administrators
 	}
 	if rest, isDisabled := strings.CutPrefix(s.Reason, "plugin "); isDisabled && s.State == link.Waiting {
 		plugin, _, _ := strings.Cut(rest, " ")
-		f.fix = enablePluginAdvice(plugin) + ", or delete the link's definition"
+		f.Evidence["fix"] = enablePluginAdvice(plugin)
+		return f.As("plugin")
 	} else if s.Held > 0 {
-		f.fix = "bind a queue to the exchange, or correct the shovel's destination; to discard such messages instead, " +
-			"set its dest-unroutable to drop"
-	} else if s.State == link.Waiting {
-		f.immediate = false // a link also waits for a moment during a leader election
+		return f.As("held")
 	}
+	f.Delayed = s.State == link.Waiting // a link also waits for a moment during a leader election
 	return f
 }
 
@@ -126,7 +116,7 @@ type federationPolicy struct {
 
 // federationPolicyFindings reports the policies whose federation keys have no effect, unless a link's finding gives
 // the same cause.
-func (d *diagnosis) federationPolicyFindings(links []link.Status) (all []finding) {
+func (d *diagnosis) federationPolicyFindings(links []link.Status) (all []diagnose.Finding) {
 	plugin := broker.LinkPlugin(broker.ComponentUpstream)
 	upstreams := d.broker.Parameters.List(broker.ComponentUpstream)
 	for _, p := range d.broker.Policies.List(false) {
@@ -134,7 +124,7 @@ func (d *diagnosis) federationPolicyFindings(links []link.Status) (all []finding
 		if json.Unmarshal(p.Definition, &keys) != nil || keys == (federationPolicy{}) {
 			continue
 		}
-		var cause, fix string
+		f := diagnose.New("federation_policy", "policy", p.Name).In(p.VHost)
 		hasUpstream := slices.ContainsFunc(upstreams, d.upstreamFilter(p, keys))
 		switch {
 		case hasUpstream && slices.ContainsFunc(links, func(s link.Status) bool {
@@ -142,16 +132,11 @@ func (d *diagnosis) federationPolicyFindings(links []link.Status) (all []finding
 		}):
 			continue
 		case !d.isFederationEnabled():
-			cause, fix = "plugin "+plugin+" is not enabled", enablePluginAdvice(plugin)
+			f.Evidence["plugin"], f.Evidence["fix"] = plugin, enablePluginAdvice(plugin)
+			all = append(all, f.As("plugin"))
 		case !hasUpstream:
-			cause, fix = "it names no existing upstream", "create the upstream in that virtual host"
-		default:
-			continue
+			all = append(all, f)
 		}
-		f := nodeFinding("federation_policy", fmt.Sprintf("policy %q in virtual host %q federates nothing, because %s",
-			p.Name, p.VHost, cause), fix+", or remove the federation key from the policy", object{{"policy", p.Name}})
-		f.key, f.queue.vhost = p.Name, p.VHost
-		all = append(all, f)
 	}
 	return all
 }

@@ -1,9 +1,9 @@
 package mgmt
 
 import (
-	"fmt"
 	"strings"
 
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 )
 
@@ -12,19 +12,15 @@ import (
 const stateWarningPercent = 70
 
 // stateLimitFindings reports the virtual hosts that will soon be refused further state.
-func (d *diagnosis) stateLimitFindings() (all []finding) {
+func (d *diagnosis) stateLimitFindings() (all []diagnose.Finding) {
 	ledger := d.broker.Budgets.Quotas
 	for _, u := range ledger.Usages() {
 		share := ledger.Share(u.Kind, u.Largest)
 		if u.Limit == 0 || !u.Kind.Refuses() || u.LargestUsed*100 < share*stateWarningPercent || u.LargestUsed == 0 {
 			continue
 		}
-		f := nodeFinding("state_limit", fmt.Sprintf("virtual host %q uses %d of the %d bytes that node %s allows it for %s; "+
-			"further ones are refused at the limit", u.Largest, u.LargestUsed, share, d.broker.NodeName(), u.Kind.Title()),
-			remedyOrMoreMemory(u.Kind.Remedy()),
-			object{{"kind", u.Kind.String()}, {"description", u.Kind.Title()}, {"bytes", u.LargestUsed}, {"limit", share}})
-		f.key, f.queue.vhost = u.Kind.String(), u.Largest
-		all = append(all, f)
+		all = append(all, diagnose.New("state_limit", "kind", u.Kind.String(), "description", u.Kind.Title(),
+			"bytes", u.LargestUsed, "limit", share, "fix", remedyOrMoreMemory(u.Kind.Remedy())).In(u.Largest))
 	}
 	return all
 }
@@ -45,7 +41,8 @@ func largestUser(all []metrics.MemoryCategory, used int64) any {
 	if !found {
 		return nil
 	}
-	return object{{"name", c.Name}, {"bytes", c.Bytes}, {"description", c.Title}, {"fix", remedyOrMoreMemory(c.Remedy)}}
+	return diagnose.Evidence{"name": c.Name, "bytes": c.Bytes, "description": c.Title,
+		"fix": remedyOrMoreMemory(c.Remedy)}
 }
 
 // memoryBytes estimates the memory of the time series.

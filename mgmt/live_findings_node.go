@@ -1,15 +1,15 @@
 package mgmt
 
 import (
-	"fmt"
 	"net"
 	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
-// This file has the findings that are not about a single queue, and the JSON form of all findings.
+// This file has the findings that are not about a single queue, and the endpoints that list findings.
 
 const (
 	unroutableWindow         = time.Hour
@@ -17,31 +17,33 @@ const (
 )
 
 // nodeFindings returns the findings that are not about a single queue.
-func (d *diagnosis) nodeFindings() (all []finding) {
-	all = append(all, d.alarmFindings()...)
-	all = append(all, d.stateLimitFindings()...)
-	all = append(all, d.idleBacklogFindings()...)
-	all = append(all, d.parkedExchangeFindings()...)
-	all = append(all, d.certificateFindings()...)
-	all = append(all, d.configFindings()...)
-	all = append(all, d.testingModeFindings()...)
-	all = append(all, d.missingProtectionFindings()...)
-	all = append(all, d.kafkaFindings()...)
-	all = append(all, d.partitionFindings()...)
-	all = append(all, zoneFindings(d.broker.Nodes.List(), d.broker.Nodes.PlacementTag(), d.broker.Nodes.ZoneRisks())...)
-	all = append(all, d.replicationFindings()...)
-	all = append(all, d.springFindings()...)
-	all = append(all, d.linkFindings()...)
-	all = append(all, d.scheduleFindings()...)
-	all = append(all,
-		archiveFindings(d.broker.NodeName(), d.broker.Archives.Node().Stats(), d.broker.Archives.Node().Streams())...)
-	all = append(all, compactedStreamFindings(d.broker.NodeName(), d.broker.Compaction.Streams())...)
-	all = append(all, damageFindings(d.broker.DamagedStreams())...)
-	if f, open := d.guestLoginFinding(); open {
-		all = append(all, f)
+func (d *diagnosis) nodeFindings() (all []diagnose.Finding) {
+	b, archives := d.broker, d.broker.Archives.Node()
+	all = slices.Concat(
+		d.alarmFindings(),
+		d.stateLimitFindings(),
+		d.idleBacklogFindings(),
+		d.parkedExchangeFindings(),
+		d.certificateFindings(),
+		d.configFindings(),
+		d.guestLoginFindings(),
+		d.missingProtectionFindings(),
+		d.kafkaFindings(),
+		d.partitionFindings(),
+		d.replicationFindings(),
+		d.springFindings(),
+		d.linkFindings(),
+		d.scheduleFindings(),
+		zoneFindings(b.Nodes.List(), b.Nodes.PlacementTag(), b.Nodes.ZoneRisks()),
+		archiveFindings(archives.Stats(), archives.Streams()),
+		compactedStreamFindings(b.NodeName(), b.Compaction.Streams()),
+		damageFindings(b.DamagedStreams()),
+	)
+	if b.Faults.Injector() != nil {
+		all = append(all, diagnose.New("testing_mode"))
 	}
 	if m := d.missedCancellation.Load(); m != nil && d.now.Sub(m.at) <= unroutableWindow {
-		all = append(all, m.finding())
+		all = append(all, diagnose.New("cancellation_missed", "queue", m.queue, "last_at", m.at.UnixMilli()).In(m.vhost))
 	}
 	for _, v := range d.broker.VHosts.List() {
 		all = append(all, d.unroutableFindings(v.Name)...)
@@ -55,59 +57,33 @@ type missedCancellation struct {
 	at           time.Time
 }
 
-func (m *missedCancellation) finding() finding {
-	f := nodeFinding("cancellation_missed", fmt.Sprintf("a cancellation in queue %q in virtual host %q at %s may have "+
-		"missed its task, which was unacknowledged or waits in Celery's delay queues",
-		m.queue, m.vhost, m.at.UTC().Format(time.RFC3339)),
-		"use `cancel_message --held` for unacknowledged tasks, Celery's revoke for countdown tasks, and "+
-			"`replay --skip-cancelled` to keep cancelled tasks out of replays",
-		object{{"queue", m.queue}, {"last_at", m.at.UnixMilli()}})
-	f.queue.vhost = m.vhost
-	return f
-}
-
-// nodeFinding returns a finding that is not about a single queue. Such findings are shown and
-// cleared without delay.
-func nodeFinding(code, text, fix string, evidence object) finding {
-	return finding{findingKey: findingKey{code: code}, severity: severityByCode[code], evidence: evidence, text: text,
-		fix: fix, immediate: true}
-}
-
-func (d *diagnosis) alarmFindings() (all []finding) {
+func (d *diagnosis) alarmFindings() (all []diagnose.Finding) {
 	r := d.node.resources()
 	own := d.broker.Alarms.Local()
 	for _, a := range d.broker.Alarms.Raised() {
 		if !own[a] { // the node that raised the alarm reports it
 			continue
 		}
-		f := nodeFinding("alarm", fmt.Sprintf("the %s alarm is in effect, so publishers are blocked", a),
-			"free memory or disk space, or adjust vm_memory_high_watermark or disk_free_limit; consumers are not blocked",
-			object{{"alarm", string(a)}, {"disk_free", r.DiskFree}, {"disk_free_limit", r.DiskLimit},
-				{"mem_used", r.MemoryUsed}, {"mem_limit", r.MemoryLimit}})
-		if f.key = string(a); a == broker.MemoryAlarm {
-			f.evidence = append(f.evidence, field{"largest", largestUser(d.memory(r.MemoryUsed), r.MemoryUsed)})
+		f := diagnose.New("alarm", "alarm", string(a), "disk_free", r.DiskFree, "disk_free_limit", r.DiskLimit,
+			"mem_used", r.MemoryUsed, "mem_limit", r.MemoryLimit).As(string(a))
+		if a == broker.MemoryAlarm {
+			f.Evidence["largest"] = largestUser(d.memory(r.MemoryUsed), r.MemoryUsed)
 		}
 		all = append(all, f)
 	}
 	if r.DiskStall > 0 {
-		all = append(all, nodeFinding("disk_stalled",
-			fmt.Sprintf("the disk is stalled: a sync takes %v", r.DiskStall.Round(100*time.Millisecond)),
-			"check the volume of the data directory and its I/O limits", object{{"sync_time_ms", r.DiskStall.Milliseconds()}}))
+		all = append(all, diagnose.New("disk_stalled", "sync_time_ms", r.DiskStall.Milliseconds()))
 	}
 	return all
 }
 
-func (d *diagnosis) certificateFindings() (all []finding) {
+func (d *diagnosis) certificateFindings() (all []diagnose.Finding) {
 	for _, l := range d.node.listeners() {
 		if l.NotAfter.IsZero() || l.NotAfter.Sub(d.now) > certificateWarningPeriod {
 			continue
 		}
 		_, port := l.ipPort()
-		f := nodeFinding("certificate", fmt.Sprintf("the TLS certificate of the %s listener on port %d expires at %s",
-			l.Protocol, port, l.NotAfter.UTC().Format(time.RFC3339)),
-			"replace the certificate file; new connections then use the new certificate", object{{"protocol", l.Protocol}, {"port", port}, {"ends_at", l.NotAfter.UnixMilli()}})
-		f.key, f.access = fmt.Sprint(port), accessMonitor
-		all = append(all, f)
+		all = append(all, diagnose.New("certificate", "protocol", l.Protocol, "port", port, "ends_at", l.NotAfter.UnixMilli()))
 	}
 	return all
 }
@@ -119,68 +95,51 @@ type ConfigProblem struct {
 	Fix    string // the next step
 }
 
-// configFindings returns the problems of the configuration with which the node started. The text
-// names the node, because the findings of all nodes are listed together.
-func (d *diagnosis) configFindings() (all []finding) {
-	var problems []ConfigProblem
+// configFindings returns the problems of the configuration with which the node started.
+func (d *diagnosis) configFindings() (all []diagnose.Finding) {
+	finding := func(p ConfigProblem) diagnose.Finding {
+		return diagnose.New("configuration_error", "origin", p.Origin, "problem", p.Text, "fix", p.Fix)
+	}
 	for _, p := range d.node.ConfigProblems {
-		problems = append(problems, ConfigProblem{p.Origin, p.Text, p.Fix + "; then restart the node"})
+		all = append(all, finding(p).As("restart"))
 	}
 	if d.node.RevocationProblems != nil { // a new list needs no restart
-		problems = append(problems, d.node.RevocationProblems()...)
-	}
-	for _, p := range problems {
-		f := nodeFinding("configuration_error", "node "+d.broker.NodeName()+": "+p.Origin+": "+p.Text,
-			p.Fix, object{{"origin", p.Origin}})
-		f.key, f.severity, f.access = p.Origin+p.Text, severityWarn, accessMonitor
-		all = append(all, f)
+		for _, p := range d.node.RevocationProblems() {
+			all = append(all, finding(p))
+		}
 	}
 	return all
 }
 
 // missingProtectionFindings returns one finding for each virtual host and each protection that
 // queues in it ask for but do not have.
-func (d *diagnosis) missingProtectionFindings() (all []finding) {
+func (d *diagnosis) missingProtectionFindings() (all []diagnose.Finding) {
 	for _, u := range d.broker.Policies.UnprotectedQueues() {
-		queues := fmt.Sprintf("queue %q", u.First)
-		if u.Count > 1 {
-			queues += fmt.Sprintf(" and %d more", u.Count-1)
-		}
-		f := nodeFinding("missing_protection",
-			fmt.Sprintf("%s has no effect on %s in virtual host %q: %s", u.Key, queues, u.VHost, u.Problem), u.Fix,
-			object{{"key", u.Key}, {"queue", u.First}, {"queues", u.Count}})
-		f.severity, f.queue.vhost, f.key = severityWarn, u.VHost, u.Key
-		all = append(all, f)
+		all = append(all, diagnose.New("missing_protection", "key", u.Key, "queue", u.First, "queues", u.Count,
+			"problem", u.Problem, "fix", u.Fix).In(u.VHost))
 	}
 	return all
 }
 
-// guestLoginFinding checks whether remote clients can log in as guest with the default password.
-func (d *diagnosis) guestLoginFinding() (f finding, found bool) {
+// guestLoginFindings checks whether remote clients can log in as guest with the default password.
+func (d *diagnosis) guestLoginFindings() []diagnose.Finding {
 	u, err := d.broker.Users.Get("guest")
 	if err != nil || d.broker.Auth.IsLoopbackUser("guest") || !u.Matches("guest") {
-		return f, false
+		return nil
 	}
 	for _, l := range d.node.listeners() {
 		if a, ok := l.Addr.(*net.TCPAddr); ok && !a.IP.IsLoopback() && l.Protocol != "http/prometheus" &&
 			l.Protocol != "https/prometheus" {
-			who := "anyone"
-			if d.broker.Auth.HasPrivateGuest() {
-				who = "anyone with a private address"
-			}
-			f = nodeFinding("guest", fmt.Sprintf("%s who can reach %s can log in as guest with the default password", who, a),
-				"delete the user guest or change its password", object{{"address", a.String()}})
-			f.access = accessAdmin
-			return f, true
+			return []diagnose.Finding{diagnose.New("guest", "address", a.String(), "private", d.broker.Auth.HasPrivateGuest())}
 		}
 	}
-	return f, false
+	return nil
 }
 
 // unroutableFindings returns one finding per exchange that recently dropped unroutable messages. It
 // ignores mandatory messages, which were returned to their publishers. Broadcasts without listeners are only a note,
 // and are left out if the exchange has also dropped other messages.
-func (d *diagnosis) unroutableFindings(vhost string) (all []finding) {
+func (d *diagnosis) unroutableFindings(vhost string) (all []diagnose.Finding) {
 	byExchange := map[string]*broker.Unroutable{}
 	keys := map[string]int{}
 	for _, u := range d.broker.Views.Unroutable(vhost) { // newest first
@@ -193,88 +152,55 @@ func (d *diagnosis) unroutableFindings(vhost string) (all []finding) {
 			continue
 		default:
 			prev.Count += u.Count
-			prev.First = earlier(prev.First, u.First)
+			if u.First.Before(prev.First) {
+				prev.First = u.First
+			}
 		}
 		keys[u.Exchange]++
 	}
 	for name, u := range byExchange {
-		keyText := fmt.Sprintf("routing key %q", u.RoutingKey)
-		if n := keys[name]; n > 1 {
-			keyText += fmt.Sprintf(" and %d more", n-1)
-		}
-		f := nodeFinding("unroutable", fmt.Sprintf("%d unroutable messages to exchange %q with %s in virtual host %q were dropped because no binding matched, most recently at %s",
-			u.Count, name, keyText, vhost, u.Last.UTC().Format(time.RFC3339)),
-			"bind a queue to the exchange, or configure an alternate exchange",
-			object{{"count", u.Count}, {"routing_key", u.RoutingKey}, {"routing_keys", keys[name]},
-				{"last_at", u.Last.UnixMilli()}})
-		f.queue.vhost, f.exchange, f.since = vhost, name, u.First
-		f.messages = int(min(u.Count, 1<<31))
+		f := diagnose.New("unroutable", "count", u.Count, "routing_key", u.RoutingKey, "routing_keys", keys[name],
+			"last_at", u.Last.UnixMilli()).In(vhost).StartedAt(u.First)
+		f.Exchange, f.Messages = name, int(min(u.Count, 1<<31))
 		if u.Broadcast {
-			f.severity, f.fix = severityNote, "no action is needed for a broadcast without listeners; otherwise, "+f.fix
+			f = f.As("broadcast")
 		}
 		all = append(all, f)
 	}
 	return all
 }
 
-func earlier(a, b time.Time) time.Time {
-	if b.Before(a) {
-		return b
-	}
-	return a
+// indexOfFinding returns the position of an earlier report of the same problem, or -1.
+func indexOfFinding(all []diagnose.Finding, f *diagnose.Finding) int {
+	return slices.IndexFunc(all, func(other diagnose.Finding) bool { return other.Identity() == f.Identity() })
 }
 
-// visibleFindings formats the findings that the user may see, in one virtual host or, if vhost is
-// empty, in all. It groups many queues with one cause into one finding. problems is the number of
-// findings that are more severe than a note.
-func (c *request) visibleFindings(shown []*finding, vhost string) (all []object, problems int) {
+// visibleFindings describes the findings that the user may see, in one virtual host or, if vhost is
+// empty, in all. It groups many queues with one cause into one finding.
+func (c *request) visibleFindings(shown []*trackedFinding, vhost string) []diagnose.Finding {
 	canSee, queuesByCode := c.vhostFilter(), map[string]int{}
-	visible := slices.DeleteFunc(slices.Clone(shown), func(f *finding) bool {
-		in := f.queue.vhost
-		hidden := in != "" && (!canSee(in) || vhost != "" && in != vhost) || f.access == accessAdmin && !c.isAdmin() ||
-			f.access == accessMonitor && !c.isMonitor()
-		if !hidden && f.queue.name != "" {
-			queuesByCode[f.code]++
+	visible := slices.DeleteFunc(slices.Clone(shown), func(f *trackedFinding) bool {
+		hidden := f.VHost != "" && (!canSee(f.VHost) || vhost != "" && f.VHost != vhost) ||
+			f.Audience == diagnose.Administrators && !c.isAdmin() || f.Audience == diagnose.Monitoring && !c.isMonitor()
+		if !hidden && f.Queue != "" {
+			queuesByCode[f.Code]++
 		}
 		return hidden
 	})
-	all, reported := []object{}, map[string]bool{}
+	all, reported := []diagnose.Finding{}, map[string]bool{}
 	for _, f := range visible {
-		queues := min(len(f.queue.name), 1)
-		if n := queuesByCode[f.code]; n >= minGroupedFindings && queues > 0 {
-			if reported[f.code] {
+		queues := min(len(f.Queue), 1)
+		if n := queuesByCode[f.Code]; n >= diagnose.MinGrouped && queues > 0 {
+			if reported[f.Code] {
 				continue
 			}
-			queues, reported[f.code] = n, true
+			queues, reported[f.Code] = n, true
 		}
-		if f.severity != severityNote {
-			problems++
-		}
-		all = append(all, append(f.object(queues, c.resolvedEvidence(f)), field{"node", c.srv.nodeName()}))
+		listed := f.Finding
+		listed.Queues, listed.Node, listed.Evidence = queues, c.srv.nodeName(), c.resolvedEvidence(f)
+		all = append(all, listed.Describe())
 	}
-	return all, problems
-}
-
-// groupSeparator stands between the number of grouped queues and the text for the first of them.
-// groupFindings searches for it in the findings of other nodes, so it must be the same in all
-// versions.
-const groupSeparator = " queues, the fullest is "
-
-func (f *finding) object(queues int, evidence object) object {
-	text := f.text
-	switch {
-	case queues > 0 && f.messages < 0:
-		text = fmt.Sprintf("queue %q in virtual host %q: %s", f.queue.name, f.queue.vhost, text)
-	case queues > 0:
-		text = fmt.Sprintf("queue %q in virtual host %q, %d messages: %s", f.queue.name,
-			f.queue.vhost, f.messages, text)
-	}
-	if queues > 1 {
-		text = fmt.Sprint(queues, groupSeparator, text)
-	}
-	return object{{"severity", f.severity}, {"code", f.code}, {"vhost", f.queue.vhost}, {"queue", f.queue.name},
-		{"exchange", f.exchange}, {"queues", queues},
-		{"since", f.since.UnixMilli()}, {"evidence", evidence}, {"text", text}, {"fix", f.fix}}
+	return all
 }
 
 // attention lists the current findings.
@@ -284,11 +210,35 @@ func (c *request) attention() error {
 	if c.query.Get("all") == "true" {
 		shown = v.all
 	}
-	found, _ := c.visibleFindings(shown, "")
+	found := c.visibleFindings(shown, "")
 	if c.peerResponses != nil {
-		return c.respond(c.clusterFindings(found))
+		missing := c.srv.peerNames()
+		for _, t := range c.peerResponses {
+			found = append(found, c.decodeFindings(t.body)...)
+			missing = slices.DeleteFunc(missing, func(node string) bool { return node == t.node })
+		}
+		found = c.mergeFindings(found, missing, "")
 	}
-	return c.respond(found)
+	return c.respond(encodeFindings(found))
+}
+
+// explain lists the reasons why a queue's messages are not being delivered.
+func (c *request) explain() error {
+	if err := c.checkQueueAccess(broker.Read); err != nil {
+		return err
+	}
+	ref, ok := c.broker().Views.QueueRef(c.vhost(), c.vars["queue"])
+	if !ok {
+		return notFound()
+	}
+	var q broker.QueueView
+	ref.View(&q)
+	causes := []diagnose.Finding{}
+	for _, f := range diagnose.Explain(c.broker(), ref, &q, c.queueRates(&q)) {
+		f.VHost, f.Queue, f.Node = q.VHost, q.Name, c.srv.nodeName()
+		causes = append(causes, f.Describe())
+	}
+	return c.respond(object{{"causes", encodeFindings(causes)}})
 }
 
 // deadLetters lists where each queue routes its dead-lettered messages.

@@ -8,6 +8,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
 	"github.com/leveretmq/leveret/internal/quote"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 // Spring's STOMP relay turns the destination /user/queue/NAME into the queue NAME-userSESSION, one for each WebSocket
@@ -39,22 +40,16 @@ func (d *diagnosis) countSpringUserQueue(v *broker.QueueView, row *feedRow) {
 }
 
 // springFindings returns one finding for each user destination that has left queues behind.
-func (d *diagnosis) springFindings() (all []finding) {
+func (d *diagnosis) springFindings() (all []diagnose.Finding) {
 	for at, n := range d.springUserQueues {
 		if n < minSpringUserQueues {
 			continue
 		}
 		pattern := "^" + regexp.QuoteMeta(at.name) + springSession
-		f := nodeFinding("spring_user_queues",
-			fmt.Sprintf("%d queues named %s-user... in virtual host %q have no consumers and never expire; "+
-				"Spring leaves one behind for each WebSocket session", n, at.name, at.vhost),
-			fmt.Sprintf("delete them and their messages after 30 unused minutes: leveret ctl set_policy --vhost %s "+
-				"--apply-to queues %s %s '{\"expires\":1800000}'. If a policy already applies to them, "+
-				"add expires to that policy instead", quote.Shell(at.vhost), quote.Shell("expire-"+at.name),
-				quote.Shell(pattern)),
-			object{{"queues", n}, {"pattern", pattern}})
-		f.queue.vhost, f.key = at.vhost, at.name
-		all = append(all, f)
+		command := fmt.Sprintf(`leveret ctl set_policy --vhost %s --apply-to queues %s %s '{"expires":1800000}'`,
+			quote.Shell(at.vhost), quote.Shell("expire-"+at.name), quote.Shell(pattern))
+		all = append(all, diagnose.New("spring_user_queues", "queues", n, "destination", at.name, "pattern", pattern,
+			"command", command).In(at.vhost))
 	}
 	return all
 }

@@ -19,6 +19,23 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
+// described adds the texts of node "n" to the results of a check.
+func described(t *testing.T, all []diagnose.Finding) []diagnose.Finding {
+	for i := range all {
+		all[i].Node = "n"
+		all[i] = all[i].Describe()
+		expectRendered(t, all[i].Text+all[i].Fix)
+	}
+	return all
+}
+
+// expectRendered fails if a template of the catalogue needs evidence that the check has not given.
+func expectRendered(t *testing.T, text string) {
+	if t.Helper(); text == "" || strings.Contains(text, "<no value>") || strings.Contains(text, "template:") {
+		t.Errorf("a finding has the text %q", text)
+	}
+}
+
 // summarizeFindings returns the severity, code and subject of each finding.
 func summarizeFindings(all []findingJSON) (list []string) {
 	for _, f := range all {
@@ -32,6 +49,9 @@ func (ts *testServer) findings() (all []findingJSON) {
 	ts.t.Helper()
 	if err := json.Unmarshal(ts.do("GET", "/api/leveret/attention", "").Body.Bytes(), &all); err != nil {
 		ts.t.Fatal(err)
+	}
+	for _, f := range all {
+		expectRendered(ts.t, f.Text+f.Fix)
 	}
 	return all
 }
@@ -261,7 +281,7 @@ func TestFindingsWithOneCauseAreGrouped(t *testing.T) {
 			ts.do("PUT", fmt.Sprintf("/api/leveret/queues/%%2F/q%d/pause", n), "")
 			ts.publish(fmt.Sprint("q", n), 10-(n-2)*(n-2))
 			all := ts.findings()
-			one := n >= minGroupedFindings-1
+			one := n >= diagnose.MinGrouped-1
 			if one != (len(all) == 1 && n > 0) ||
 				one && (all[0].Queues != n+1 || all[0].Queue != "q2" ||
 					!strings.HasPrefix(all[0].Text, fmt.Sprint(n+1, " queues"))) {

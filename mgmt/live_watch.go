@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 )
 
@@ -96,18 +97,10 @@ var watchOrders = map[string]func(x, y *feedRow) int{
 	"in":        func(x, y *feedRow) int { return cmp.Compare(x.in, y.in) },
 	"out":       func(x, y *feedRow) int { return cmp.Compare(x.out, y.out) },
 	"growth":    func(x, y *feedRow) int { return cmp.Compare(x.growth, y.growth) },
-	"severity":  func(x, y *feedRow) int { return cmp.Compare(x.weight(), y.weight()) },
+	"severity":  func(x, y *feedRow) int { return cmp.Compare(x.severity.Weight(), y.severity.Weight()) },
 }
 
 func (c *queueCounts) messages() int { return c.ready + c.unacked + c.delayed }
-
-// weight returns a number that grows with the severity, and 0 for a healthy queue.
-func (h *queueHealth) weight() int {
-	if h.severity == "" {
-		return 0
-	}
-	return len(severityRank) - severityRank[h.severity]
-}
 
 // newWatcher parses the query.
 func (c *request) newWatcher() (*watcher, error) {
@@ -181,7 +174,8 @@ func (w *watcher) localResponse(snap feedSnapshot) object {
 	for i, q := range rows {
 		shown[i] = w.row(q)
 	}
-	findings, problems := w.c.visibleFindings(snap.findings, w.vhost)
+	findings := w.c.visibleFindings(snap.findings, w.vhost)
+	problems := countProblems(findings)
 	o := object{{"at", snap.scan.at.UnixMilli()}, {"sums", sum}, {"counts", counts}, {"found", found},
 		{"from", from}, {"rows", shown}}
 	if w.queue != nil {
@@ -190,7 +184,7 @@ func (w *watcher) localResponse(snap feedSnapshot) object {
 	if w.c.srv.isStandalone() { // in a cluster, the coordinator truncates after merging
 		findings = findings[:min(len(findings), maxWatchFindings)]
 	}
-	return append(o, field{"findings", findings}, field{"problems", problems})
+	return append(o, field{"findings", encodeFindings(findings)}, field{"problems", problems})
 }
 
 // maxWatchFindings limits the findings in one watch event.
@@ -263,7 +257,7 @@ func (w *watcher) row(q *feedRow) object {
 		age = int64(1000 * w.c.srv.samples.ages.age(q.id, q.oldest, w.c.broker().Now().UnixMilli()))
 	}
 	o := object{{"vhost", q.vhost}, {"name", q.name}, {"type", q.kind}, {"state", state},
-		{"severity", q.severity}, {"code", q.code},
+		{"severity", string(q.severity)}, {"code", q.code}, {"title", diagnose.KindOf(q.code).Title},
 		{"ready", q.ready}, {"unacked", q.unacked}, {"delayed", q.delayed}, {"consumers", q.consumers}, {"in", q.in},
 		{"out", q.out}, {"ack", q.ack}, {"growth", q.growth}, {"oldest_age_ms", age},
 		{"policy", q.policy}, {"message_bytes", q.bytes}, {"node", w.nodeOf(q)},

@@ -193,21 +193,6 @@ func TestKafkaOverTLS(t *testing.T) {
 	}
 }
 
-func TestCompactedTopicIsReportedAfterARestart(t *testing.T) {
-	t.Parallel()
-	o := servertest.Options{Dir: t.TempDir(), HTTP: "127.0.0.1:0", Kafka: "127.0.0.1:0"}
-	s := servertest.Start(t, o)
-	declareLegacyTopic(t, s, "changelog")
-	createKafkaTopic(t, s, "events", 2, "cleanup.policy", "compact")
-	if err := s.Shutdown(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	got := kafkaFindings(t, servertest.Start(t, o), "kafka_compaction")
-	if len(got) != 1 || !strings.HasSuffix(got[0], `supported that: "changelog"`) {
-		t.Errorf("findings: %q", got)
-	}
-}
-
 // TestKafkaFindingsInCluster has two nodes with the same advertised address, and one without the plugin.
 func TestKafkaFindingsInCluster(t *testing.T) { testkit.RunVirtual(t, testKafkaFindingsInCluster) }
 
@@ -223,9 +208,8 @@ func testKafkaFindingsInCluster(t *testing.T) {
 		await(t, "Metadata lists both listeners", func() bool { return len(kafkaBrokers(nc)) == 2 })
 	}
 	await(t, "all nodes are members", func() bool { return len(getJSON[[]struct{}](t, nodes[0], "/api/nodes")) == 3 })
-	declareLegacyTopic(t, nodes[0], "changelog")
 	createKafkaTopic(t, nodes[0], "events", 6, "cleanup.policy", "compact")
-	for code, want := range map[string]string{"kafka_address": "is lb.invalid:9092, but", "kafka_compaction": "changelog",
+	for code, want := range map[string]string{"kafka_address": "is lb.invalid:9092, but",
 		"kafka_listener": "node " + options[2].NodeName + " leads streams but has no open Kafka listener"} {
 		await(t, "the cluster reports "+code+" once", func() bool {
 			got := kafkaFindings(t, nodes[2], code)

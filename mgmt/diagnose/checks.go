@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -51,39 +50,46 @@ func findPaused(d *facts) (f Finding) {
 	if !d.Paused {
 		return f
 	}
-	return Finding{"paused", time.Time{}, "the queue is paused", evidence("ready", d.Ready), "resume the queue", nil}
+	return d.finding("paused")
 }
 
 // lacksConsumers reports whether the queue has ready messages but no consumers.
 func (d *facts) lacksConsumers() bool { return d.Ready > 0 && d.Consumers == 0 && !d.hasReaders }
+
+func (d *facts) isSmallBacklog() bool { return d.Growth <= 0 && d.Ready < largeBacklog }
 
 func findNoConsumers(d *facts) (f Finding) {
 	switch {
 	case !d.lacksConsumers() || d.DeadLetterSources != nil:
 		return f
 	case d.client.mayBeOffline:
-		return Finding{"subscriber_offline", d.NoConsumersSince, "messages are waiting for a subscriber that is offline",
-			d.evidenceWithRates(), "no action is needed if the client will reconnect; a policy with max-length or " +
-				"message-ttl limits the backlog, and `" + broker.DeleteQueueCommand(d.vhost, d.name) + "` deletes it", nil}
+		return d.finding("subscriber_offline", "command", broker.DeleteQueueCommand(d.vhost, d.name)).
+			StartedAt(d.NoConsumersSince)
 	case d.isDelayQueue:
-		return Finding{"delay_queue", time.Time{}, "messages are waiting for their TTL, and then move to another queue",
-			d.evidenceWithRates(), "no action is needed, unless this queue should have consumers", nil}
-	case d.isStream:
-		return Finding{"no_consumers", d.NoConsumersSince, "the stream has no consumers", d.evidenceWithRates(),
-			"no action is needed; a stream keeps its messages for later readers, within its retention limits", nil}
+		return d.finding("delay_queue")
 	}
-	return Finding{"no_consumers", d.NoConsumersSince, "messages are ready, but the queue has no consumers",
-		d.evidenceWithRates(), "start a consumer", nil}
+	switch f = d.finding("no_consumers").StartedAt(d.NoConsumersSince); {
+	case d.isStream:
+		return f.As("stream")
+	case d.isSmallBacklog():
+		return f.As("small")
+	}
+	return f
 }
 
-// activeConsumers returns the consumers that may currently receive messages.
-func (d *facts) activeConsumers() (out []queue.ConsumerStatus) {
-	for _, cs := range d.ConsumerStatuses {
-		if cs.Active {
-			out = append(out, cs)
+// consumersWhere returns the consumers for which matches returns true.
+func (d *facts) consumersWhere(matches func(*queue.ConsumerStatus) bool) (out []queue.ConsumerStatus) {
+	for i := range d.ConsumerStatuses {
+		if matches(&d.ConsumerStatuses[i]) {
+			out = append(out, d.ConsumerStatuses[i])
 		}
 	}
 	return out
+}
+
+// activeConsumers returns the consumers that may currently receive messages.
+func (d *facts) activeConsumers() []queue.ConsumerStatus {
+	return d.consumersWhere(func(cs *queue.ConsumerStatus) bool { return cs.Active })
 }
 
 // allAtPrefetchLimit reports whether there are consumers and all of them have reached their
@@ -97,17 +103,14 @@ func allAtPrefetchLimit(consumers []queue.ConsumerStatus) bool {
 	return len(consumers) > 0
 }
 
-// consumerTags returns the tags of up to 20 consumers for which include returns true.
-func consumerTags(consumers []queue.ConsumerStatus, include func(cs *queue.ConsumerStatus) bool) (out message.Array) {
-	for i := range consumers {
-		if include(&consumers[i]) && len(out) < 20 {
-			out = append(out, consumers[i].Tag)
-		}
+// consumerTags returns the tags of up to 20 consumers.
+func consumerTags(consumers []queue.ConsumerStatus) []string {
+	tags := make([]string, min(len(consumers), 20))
+	for i := range tags {
+		tags[i] = consumers[i].Tag
 	}
-	return out
+	return tags
 }
-
-func anyConsumer(*queue.ConsumerStatus) bool { return true }
 
 func findPrefetchFull(d *facts) (f Finding) {
 	consumers := d.activeConsumers()
@@ -115,9 +118,7 @@ func findPrefetchFull(d *facts) (f Finding) {
 		!d.hasLongWait() {
 		return f
 	}
-	return Finding{"prefetch_full", oldestDelivery(consumers), "every consumer has reached its prefetch limit",
-		d.evidenceWithRates("consumers", consumerTags(consumers, anyConsumer)),
-		"acknowledge sooner, raise the prefetch limit, or start more consumers", consumers}
+	return d.findingAbout(consumers, "prefetch_full").StartedAt(oldestDelivery(consumers))
 }
 
 // findNoLinkCredit finds AMQP 1.0 consumers that get no messages because their clients grant no link credit. Any
@@ -137,9 +138,7 @@ func findNoLinkCredit(d *facts) (f Finding) {
 	if consumers == nil {
 		return f
 	}
-	return Finding{"no_link_credit", oldestDelivery(consumers), "the AMQP 1.0 consumers have no link credit",
-		d.evidenceWithRates("consumers", consumerTags(consumers, anyConsumer)),
-		"check whether the clients are paused or busy, grant more link credit, or start more consumers", consumers}
+	return d.findingAbout(consumers, "no_link_credit").StartedAt(oldestDelivery(consumers))
 }
 
 // oldestDelivery returns the time of the consumers' oldest unacknowledged delivery, or the zero
@@ -159,43 +158,26 @@ func findSingleActiveFull(d *facts) (f Finding) {
 		consumers[0].Ready || !d.hasLongWait() {
 		return f
 	}
-	cause := "cannot accept more messages"
-	if consumers[0].LacksLinkCredit() {
-		cause = "has no link credit"
-	}
-	return Finding{"sac_active_full", oldestDelivery(consumers),
-		"the single active consumer " + cause + ", and the other consumers are on standby",
-		evidence("ready", d.Ready, "active", consumers[0].Tag, "unacked", consumers[0].Unacked,
-			"waiting", d.Consumers-1, "in", d.In, "out", d.Out, "growth", d.Growth),
-		"check the active consumer, or cancel it so that a standby consumer takes over", consumers[:1]}
+	return d.finding("sac_active_full", "active", consumers[0].Tag, "waiting", d.Consumers-1,
+		"lacks_credit", consumers[0].LacksLinkCredit()).StartedAt(oldestDelivery(consumers))
 }
 
 func findExclusiveConsumer(d *facts) (f Finding) {
 	if d.Ready == 0 || !d.Exclusive {
 		return f
 	}
-	return Finding{"exclusive_consumer", time.Time{},
-		"the queue has an exclusive consumer, so no other consumer can subscribe",
-		evidence("ready", d.Ready, "consumers", consumerTags(d.ConsumerStatuses, anyConsumer)),
-		"consume without the exclusive flag to share the work", nil}
+	return d.finding("exclusive_consumer", "consumers", consumerTags(d.ConsumerStatuses))
 }
 
 func findStalledSocket(d *facts) (f Finding) {
-	var consumers []queue.ConsumerStatus
-	for _, cs := range d.ConsumerStatuses {
-		if cs.StalledSince.IsZero() || d.Now.Sub(cs.StalledSince) < minStallTime {
-			continue
-		}
-		if consumers = append(consumers, cs); f.Since.IsZero() || cs.StalledSince.Before(f.Since) {
-			f.Since = cs.StalledSince
-		}
-	}
+	consumers := d.consumersWhere(func(cs *queue.ConsumerStatus) bool {
+		return !cs.StalledSince.IsZero() && d.Now.Sub(cs.StalledSince) >= minStallTime
+	})
 	if consumers == nil {
 		return f
 	}
-	return Finding{"consumer_socket_stalled", f.Since, "a consumer is not reading from its connection",
-		evidence("consumers", consumerTags(consumers, anyConsumer)),
-		"check whether the client is busy or hung, or its network is slow", consumers}
+	first := slices.MinFunc(consumers, func(x, y queue.ConsumerStatus) int { return x.StalledSince.Compare(y.StalledSince) })
+	return d.findingAbout(consumers, "consumer_socket_stalled").StartedAt(first.StalledSince)
 }
 
 func findIdleLowPriorityConsumers(d *facts) (f Finding) {
@@ -212,58 +194,48 @@ func findIdleLowPriorityConsumers(d *facts) (f Finding) {
 	if high == nil || high.Priority == low.Priority {
 		return f
 	}
-	matches := func(cs *queue.ConsumerStatus) bool { return cs.Active && cs.Ready && cs.Priority < high.Priority }
-	return Finding{"lower_priority_waits", time.Time{},
-		"lower-priority consumers are idle because higher-priority consumers receive all messages",
-		evidence("priority", int64(high.Priority), "consumers", consumerTags(d.ConsumerStatuses, matches)),
-		"give the consumers the same priority, or limit the prefetch or link credit of the higher-priority consumers",
-		nil}
+	idle := d.consumersWhere(func(cs *queue.ConsumerStatus) bool {
+		return cs.Active && cs.Ready && cs.Priority < high.Priority
+	})
+	return d.finding("lower_priority_waits", "priority", high.Priority, "consumers", consumerTags(idle))
 }
 
 func findStarvedPriorities(d *facts) (f Finding) {
 	if len(d.Priorities) < 2 || d.Consumers == 0 {
 		return f
 	}
-	ready := message.Table{}
+	ready := Evidence{}
 	for _, l := range d.Priorities {
-		ready = append(ready, message.Field{Name: fmt.Sprint(l.Priority), Value: int64(l.Ready)})
+		ready[fmt.Sprint(l.Priority)] = l.Ready
 	}
-	return Finding{"priority_starved", time.Time{},
-		"lower-priority messages are waiting behind higher-priority messages", evidence("ready_by_priority", ready),
-		"start more consumers, or use fewer priorities", nil}
+	return d.finding("priority_starved", "ready_by_priority", ready)
 }
 
 func findExpiredBehindHead(d *facts) (f Finding) {
 	if d.ExpiredBehindHead == 0 {
 		return f
 	}
-	return Finding{"ttl_behind_head", d.ExpiredSince, "expired messages stay in the queue until they reach its head",
-		evidence("expired", d.ExpiredBehindHead),
-		"set x-expire-anywhere, or use the same TTL for all messages in the queue", nil}
+	return d.finding("ttl_behind_head", "expired", d.ExpiredBehindHead).StartedAt(d.ExpiredSince)
 }
 
 func findDelayedInExchange(d *facts) (f Finding) {
-	names := message.Table{}
+	names := Evidence{}
 	for _, name := range slices.Sorted(maps.Keys(d.delayedIn)) {
 		if n := d.delayedIn[name]; n > 0 && len(names) < 20 {
-			names = append(names, message.Field{Name: name, Value: int64(n)})
+			names[name] = n
 		}
 	}
 	if len(names) == 0 {
 		return f
 	}
-	return Finding{"delayed", time.Time{}, "delayed messages are waiting in an exchange until they are due",
-		evidence("exchanges", names),
-		"list the delayed messages, or release them early, with /api/leveret/exchanges/VHOST/NAME/delayed", nil}
+	return d.finding("delayed", "exchanges", names)
 }
 
 func findRetryWaiting(d *facts) (f Finding) {
 	if d.retrying() == 0 {
 		return f
 	}
-	return Finding{"retry_waiting", time.Time{}, "requeued messages are waiting for their retry delay",
-		evidence("waiting", d.retrying(), "next_at", d.NextRetry.UnixMilli()),
-		"check why consumers requeue the messages, or lower x-delayed-retry-max", nil}
+	return d.finding("retry_waiting", "waiting", d.retrying(), "next_at", d.NextRetry.UnixMilli())
 }
 
 func findRequeueLoop(d *facts) (f Finding) {
@@ -271,56 +243,47 @@ func findRequeueLoop(d *facts) (f Finding) {
 	if d.MaxRequeueCount < minRequeueCount && !loops || d.Ready+d.Unacked+d.retrying() == 0 {
 		return f
 	}
-	return Finding{"requeue_loop", time.Time{}, "messages are in a redelivery loop: consumers keep requeueing them",
-		evidence("redelivered", int64(d.Redelivered), "left", int64(d.Settled),
-			"most_returns", int64(d.MaxRequeueCount)),
-		"set a dead-letter exchange so that the messages are not lost, then reject them without requeue or set x-delivery-limit", nil}
+	return d.finding("requeue_loop", "redelivered", d.Redelivered, "left", d.Settled, "most_returns", d.MaxRequeueCount)
 }
 
 func findOverflow(d *facts) (f Finding) {
 	if !d.Full {
 		return f
 	}
-	f = Finding{"overflow_rejecting", time.Time{}, "the queue is full and rejects new messages",
-		d.evidenceWithRates("ready_bytes", d.ReadyBytes),
-		"consume messages, or raise max-length or max-length-bytes", nil}
+	code := "overflow_rejecting"
 	if d.Limit.Overflow == queue.DropHead {
-		f.Code = "overflow_dropping"
-		f.Text = "the queue is full and drops its oldest messages to make space for new ones"
+		code = "overflow_dropping"
 	}
+	f = d.finding(code, "ready_bytes", d.ReadyBytes)
 	if d.Limit.Length < math.MaxInt64 {
-		f.Evidence = append(f.Evidence, message.Field{Name: "limit", Value: d.Limit.Length})
+		f.Evidence["limit"] = d.Limit.Length
 	}
 	return f
 }
 
 // findUndeliverableDeadLetters warns before the first message is parked. Afterwards, findParked takes over.
 func findUndeliverableDeadLetters(d *facts) (f Finding) {
-	var text string
+	var variant string
 	switch {
 	case d.deadLetterExchange == nil || d.Parked.Messages > 0:
 		return f
 	case d.deadLetterFault == broker.DeadLetterExchangeMissing:
-		text = "the dead-letter exchange does not exist"
 	case d.deadLetterFault == broker.DeadLetterKeyUnroutable:
-		text = "the dead-letter exchange routes the dead-letter routing key to no queue"
+		variant = "unroutable"
 	case d.deadLetterFault == broker.DeadLetterExchangeUnbound:
-		text = "the dead-letter exchange has no bindings"
+		variant = "unbound"
 	default:
 		return f
 	}
-	return Finding{"dead_letter_undeliverable", time.Time{}, text,
-		evidence("exchange", *d.deadLetterExchange),
-		"declare the dead-letter exchange and bind a queue to it", nil}
+	return d.finding("dead_letter_undeliverable", "exchange", *d.deadLetterExchange).As(variant)
 }
 
 func findAlarm(d *facts) (f Finding) {
 	for _, a := range d.alarms {
 		if f.Code == "" {
-			f = Finding{"alarm", a.since, "publishers are blocked by a resource alarm", nil,
-				"free memory or disk space, or adjust the alarm threshold; consumers are not blocked", nil}
+			f = New("alarm").StartedAt(a.since)
 		}
-		f.Evidence = append(f.Evidence, message.Field{Name: a.name, Value: a.since.UnixMilli()})
+		f.Evidence[a.name] = a.since.UnixMilli()
 	}
 	return f
 }
@@ -341,14 +304,9 @@ func (d *facts) deliveryAge(cs *queue.ConsumerStatus) time.Duration {
 }
 
 // deliveryFinding returns a finding about the consumers for which matches returns true, with the
-// age of their oldest delivery appended to text.
-func (d *facts) deliveryFinding(code, text, fix string, matches func(*queue.ConsumerStatus) bool) Finding {
-	var consumers []queue.ConsumerStatus
-	for i := range d.ConsumerStatuses {
-		if matches(&d.ConsumerStatuses[i]) {
-			consumers = append(consumers, d.ConsumerStatuses[i])
-		}
-	}
+// age of their oldest delivery.
+func (d *facts) deliveryFinding(code string, matches func(*queue.ConsumerStatus) bool) Finding {
+	consumers := d.consumersWhere(matches)
 	if consumers == nil {
 		return Finding{}
 	}
@@ -356,26 +314,14 @@ func (d *facts) deliveryFinding(code, text, fix string, matches func(*queue.Cons
 		return x.OldestDeliveredAt.Compare(y.OldestDeliveredAt)
 	})
 	oldest := &consumers[0]
-	age := d.deliveryAge(oldest)
-	text += fmt.Sprintf(": a delivery has been unacknowledged for at least %v", age.Truncate(time.Second))
-	if oldest.Timeout > 0 {
-		text += fmt.Sprintf(", and the consumer timeout is %v", oldest.Timeout)
-	}
-	return Finding{code, oldest.OldestDeliveredAt, text,
-		d.evidenceWithRates("consumers", consumerTags(consumers, anyConsumer), "held", oldest.Unacked,
-			"age_ms", age.Milliseconds(), "timeout_ms", oldest.Timeout.Milliseconds()), fix, consumers}
+	return d.findingAbout(consumers, code, "held", oldest.Unacked, "age_ms", d.deliveryAge(oldest).Milliseconds(),
+		"timeout_ms", oldest.Timeout.Milliseconds()).StartedAt(oldest.OldestDeliveredAt)
 }
 
-func findSlowConsumer(d *facts) Finding {
-	return d.deliveryFinding("slow_consumer", "a consumer is approaching its timeout",
-		"if the job takes this long, raise the consumer timeout; close the connection only if the consumer is hung, "+
-			"because its messages are then delivered and processed again", d.isOverdue)
-}
+func findSlowConsumer(d *facts) Finding { return d.deliveryFinding("slow_consumer", d.isOverdue) }
 
 // findLongDelivery explains an unacknowledged message that is no reason for concern yet.
 func findLongDelivery(d *facts) Finding {
-	return d.deliveryFinding("long_running_delivery", "a consumer is still processing a message",
-		"no action is needed if jobs take this long; a lower prefetch limit or link credit leaves more messages for "+
-			"other consumers",
+	return d.deliveryFinding("long_running_delivery",
 		func(cs *queue.ConsumerStatus) bool { return d.deliveryAge(cs) >= minUnackedTime && !d.isOverdue(cs) })
 }

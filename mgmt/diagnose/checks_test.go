@@ -26,14 +26,14 @@ func TestChecks(t *testing.T) {
 		set  func(d *facts)
 	}{
 		{"", work(queue.WorkStats{})},
-		{"no_consumers", func(d *facts) { d.Ready = LargeBacklog - 1 }},
-		{"no_consumers!", func(d *facts) { d.Ready = LargeBacklog }},
+		{"no_consumers", func(d *facts) { d.Ready = largeBacklog - 1 }},
+		{"no_consumers!", func(d *facts) { d.Ready = largeBacklog }},
 		{"no_consumers!", func(d *facts) { d.Ready, d.Growth = 1, 1 }},
 		{"no_consumers!", func(d *facts) { d.Ready, d.QueueRates.Oldest, d.NoConsumersSince = 1, ago(60), ago(60) }},
 		{"no_consumers", func(d *facts) { d.Ready, d.QueueRates.Oldest, d.NoConsumersSince = 1, ago(60), ago(59) }},
-		{"no_consumers", func(d *facts) { d.Ready, d.isStream = LargeBacklog, true }},
+		{"no_consumers", func(d *facts) { d.Ready, d.isStream = largeBacklog, true }},
 		{"", func(d *facts) { d.Ready, d.isStream, d.hasReaders = 1, true, true }},
-		{"no_consumers paused!", func(d *facts) { d.Ready, d.Paused = LargeBacklog, true }},
+		{"no_consumers paused!", func(d *facts) { d.Ready, d.Paused = largeBacklog, true }},
 		{"dead_letters!", func(d *facts) { d.Ready, d.DeadLetterSources = 1, []string{"q"} }},
 		{"consumer_socket_stalled", consumers(status{StalledSince: ago(9)})},
 		{"consumer_socket_stalled!", consumers(status{StalledSince: ago(10)})},
@@ -73,6 +73,7 @@ func TestChecks(t *testing.T) {
 		c.set(d)
 		var got []string
 		for _, f := range d.findings() {
+			describe(t, f)
 			if slices.ContainsFunc(d.warnings(), func(w Finding) bool { return w.Code == f.Code }) {
 				f.Code += "!"
 			}
@@ -82,6 +83,17 @@ func TestChecks(t *testing.T) {
 			t.Errorf("state %d: got %q and %d warnings, want %q", i, got, len(d.warnings()), c.want)
 		}
 	}
+}
+
+// describe returns f with its texts, and fails if a template needs evidence that the check has not given.
+func describe(t *testing.T, f Finding) Finding {
+	f = f.Describe()
+	for _, text := range []string{f.Text, f.Fix} {
+		if t.Helper(); text == "" || strings.Contains(text, "<no value>") || strings.Contains(text, "template:") {
+			t.Errorf("%s has the text %q", f.Code, text)
+		}
+	}
+	return f
 }
 
 func TestHealth(t *testing.T) {
@@ -98,7 +110,7 @@ func TestHealth(t *testing.T) {
 		{"under_replicated", "2 of 3 replicas are online; down: n2",
 			broker.QueueHealth{Availability: broker.Degraded, Replicas: 3, Online: 2, Offline: []string{"n2"}}},
 	} {
-		if f := Health(&c.health); f.Code != c.code || !strings.Contains(f.Text, c.text) {
+		if f := Health(&c.health).Describe(); f.Code != c.code || !strings.Contains(f.Text, c.text) {
 			t.Errorf("got %+v, want %s with %q", f, c.code, c.text)
 		}
 	}

@@ -1,8 +1,14 @@
-// Package diagnose explains why the messages of a queue are not delivered, and says what an operator can do.
+// Package diagnose declares all findings, and explains why the messages of a queue are not delivered.
 //
-// [Explain] and [Warnings] gather facts from the broker, and run checks on them. A check is a function of those facts
-// alone. To add one, list it in allChecks, and also in warningChecks if it needs an operator's attention. Package mgmt
-// assigns the severities, and has the findings that are not about one queue.
+// To add a finding:
+//
+//  1. Declare its [Kind] in catalogue_queues.go, catalogue_nodes.go, catalogue_streams.go or catalogue_doctor.go.
+//  2. Write a check that returns [New] with the code and the evidence. For one queue, list it in allChecks, also in
+//     warningChecks if it needs an operator's attention, and add a state to TestChecks. Call any other check from
+//     nodeFindings in mgmt/live_findings_node.go, or from the doctor if it must work without a running node.
+//  3. Run "make generate", which writes docs/reference/findings.md.
+//
+// [Explain] and [Warnings] gather facts about a queue from the broker. Their checks are functions of those facts alone.
 //
 // This package is not part of Leveret's Go API; see package server.
 package diagnose
@@ -11,21 +17,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
-
-// Finding is one reason why the messages of a queue are not delivered, or not delivered as
-// expected.
-type Finding struct {
-	Code     string
-	Since    time.Time     // zero if unknown
-	Text     string        // describes the problem
-	Evidence message.Table // the measurements and names that show it
-	Fix      string        // suggests what the operator can do
-	// Consumers lists the consumers that the evidence names.
-	Consumers []queue.ConsumerStatus
-}
 
 // QueueRates holds observations of a queue over time, which the queue does not keep itself. A zero
 // value means unknown.
@@ -132,20 +125,15 @@ func (d *facts) run(checks []func(*facts) Finding) (list []Finding) {
 	return list
 }
 
-// evidence returns a table from alternating names and values.
-func evidence(kv ...any) (t message.Table) {
-	for i := 0; i < len(kv); i += 2 {
-		v := kv[i+1]
-		if n, ok := v.(int); ok {
-			v = int64(n)
-		}
-		t = append(t, message.Field{Name: kv[i].(string), Value: v})
-	}
-	return t
+// finding is New with the queue's message counts and rates as further evidence.
+func (d *facts) finding(code string, evidence ...any) Finding {
+	return New(code, append(evidence, "ready", d.Ready, "unacked", d.Unacked, "in", d.In, "out", d.Out,
+		"growth", d.Growth)...)
 }
 
-// evidenceWithRates returns the queue's message counts and rates, followed by the evidence in kv.
-func (d *facts) evidenceWithRates(kv ...any) message.Table {
-	return append(evidence("ready", d.Ready, "unacked", d.Unacked, "in", d.In, "out", d.Out, "growth", d.Growth),
-		evidence(kv...)...)
+// findingAbout is finding with consumers as further evidence.
+func (d *facts) findingAbout(consumers []queue.ConsumerStatus, code string, evidence ...any) Finding {
+	f := d.finding(code, append(evidence, "consumers", consumerTags(consumers))...)
+	f.Consumers = consumers
+	return f
 }

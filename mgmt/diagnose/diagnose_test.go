@@ -105,9 +105,21 @@ func (s *limitedSink) Deliver(ds []queue.Delivery) int {
 	return n
 }
 
+// table returns a table from alternating names and values.
+func table(kv ...any) (t message.Table) {
+	for i := 0; i < len(kv); i += 2 {
+		v := kv[i+1]
+		if n, ok := v.(int); ok {
+			v = int64(n)
+		}
+		t = append(t, message.Field{Name: kv[i].(string), Value: v})
+	}
+	return t
+}
+
 func (s *diagnosisRig) queue(args ...any) {
 	s.t.Helper()
-	s.declare(broker.QueueDeclare{Queue: "q", Durable: true, Arguments: evidence(args...)})
+	s.declare(broker.QueueDeclare{Queue: "q", Durable: true, Arguments: table(args...)})
 }
 
 func (s *diagnosisRig) publish(n int) {
@@ -149,7 +161,7 @@ func (s *diagnosisRig) nack(k *queue.Consumer, n uint64) {
 }
 
 func (s *diagnosisRig) deadLetterToFullQueue(atLeastOnce bool) {
-	s.declare(broker.QueueDeclare{Queue: "d", Arguments: evidence("x-max-length", 0, "x-overflow", "reject-publish")})
+	s.declare(broker.QueueDeclare{Queue: "d", Arguments: table("x-max-length", 0, "x-overflow", "reject-publish")})
 	s.queue("x-dead-letter-exchange", "", "x-dead-letter-routing-key", "d", "x-message-ttl", 0,
 		"x-dead-letter-at-least-once", atLeastOnce)
 	s.publish(1)
@@ -301,7 +313,7 @@ func (s *diagnosisRig) delay(name string) {
 	s.queue()
 	s.declare(broker.QueueDeclare{Queue: "other"})
 	x := &broker.ExchangeDeclare{Exchange: "x", Type: "x-delayed-message",
-		Arguments: evidence("x-delayed-type", "fanout")}
+		Arguments: table("x-delayed-type", "fanout")}
 	s.call(func(reply func(error)) { s.c.DeclareExchange(x, reply) })
 	s.call(func(reply func(error)) { s.c.BindQueue(&broker.QueueBind{Queue: name, Exchange: "x"}, reply) })
 	s.publishTo("x", "", "later", message.Table{{Name: "x-delay", Value: int32(60_000)}})
@@ -312,8 +324,8 @@ func diagnosedCodes(t *testing.T, set func(s *diagnosisRig)) (codes []string) {
 		set(s)
 		for _, c := range s.explain(QueueRates{}) {
 			codes = append(codes, c.Code)
-			if c.Text == "" || c.Fix == "" || len(c.Evidence) == 0 || strings.HasSuffix(c.Text, ".") ||
-				c.Since.After(time.Now()) {
+			if len(c.Evidence) == 0 || strings.HasSuffix(describe(t, c).Text, ".") ||
+				c.Since != nil && *c.Since > time.Now().UnixMilli() {
 				t.Errorf("%+v", c)
 			}
 		}
@@ -353,8 +365,8 @@ func TestDiagnoseReportsSince(t *testing.T) {
 		time.Sleep(time.Minute)
 		s.publish(1)
 		list := s.explain(QueueRates{})
-		if len(list) != 2 || list[0].Code != "no_consumers" || !list[0].Since.Equal(left) || list[1].Code != "alarm" ||
-			!list[1].Since.Equal(left) {
+		if len(list) != 2 || list[0].Code != "no_consumers" || *list[0].Since != left.UnixMilli() ||
+			list[1].Code != "alarm" || *list[1].Since != left.UnixMilli() {
 			t.Errorf("%+v", list)
 		}
 		if _, ok := s.Views.QueueRef("/", "nosuch"); ok {

@@ -1,9 +1,6 @@
 package diagnose
 
 import (
-	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/leveretmq/leveret/queue"
@@ -18,9 +15,9 @@ const (
 	warnRejects        = 20               // consecutive rejections by one consumer
 )
 
-// LargeBacklog is the number of ready messages from which a queue without consumers is a problem
+// largeBacklog is the number of ready messages from which a queue without consumers is a problem
 // even if it does not grow.
-const LargeBacklog = 1000
+const largeBacklog = 1000
 
 // warningChecks lists the checks for problems that need an operator's attention; compare allChecks.
 // A paused queue uses pausedWarningChecks, because the other findings would only be consequences of
@@ -48,7 +45,7 @@ var (
 func findUnconsumedBacklog(d *facts) (f Finding) {
 	waits := !d.QueueRates.Oldest.IsZero() && d.Now.Sub(d.QueueRates.Oldest) >= warnUnconsumedTime &&
 		d.Now.Sub(d.NoConsumersSince) >= warnUnconsumedTime
-	if d.isStream || d.Growth <= 0 && d.Ready < LargeBacklog && !waits {
+	if d.isStream || d.isSmallBacklog() && !waits {
 		return f
 	}
 	return findNoConsumers(d)
@@ -57,7 +54,7 @@ func findUnconsumedBacklog(d *facts) (f Finding) {
 // findLongStall is findStalledSocket for a stall that is too long for a consumer that is merely
 // busy.
 func findLongStall(d *facts) (f Finding) {
-	if f = findStalledSocket(d); d.Now.Sub(f.Since) < warnStallTime {
+	if f = findStalledSocket(d); f.Since == nil || d.Now.Sub(time.UnixMilli(*f.Since)) < warnStallTime {
 		return Finding{}
 	}
 	return f
@@ -69,23 +66,15 @@ func findDeadLetters(d *facts) (f Finding) {
 	if !d.lacksConsumers() || d.DeadLetterSources == nil {
 		return f
 	}
-	sample, text := &d.DeadLetterSample, "the queue holds dead-lettered messages"
-	if n := len(sample.Sources); n > 0 {
-		if sample.Messages < d.Ready {
-			text += fmt.Sprintf("; the oldest %d are", sample.Messages)
-		}
-		var quoted []string
-		for _, name := range sample.Sources[:min(n, 3)] {
-			quoted = append(quoted, strconv.Quote(name))
-		}
-		text += " from " + strings.Join(quoted, ", ")
-		if n > 3 {
-			text += fmt.Sprintf(" and %d more queues", n-3)
-		}
+	f = d.finding("dead_letters", "from", firstNames(d.DeadLetterSample.Sources), "sampled", d.DeadLetterSample.Messages).
+		StartedAt(d.QueueRates.Oldest)
+	switch {
+	case d.In > 0:
+		return f.As("arriving")
+	case d.isStream: // it also retains those that were dealt with
+		return f.As("stream")
 	}
-	return Finding{"dead_letters", d.QueueRates.Oldest, text,
-		d.evidenceWithRates("from", nameArray(sample.Sources), "sampled", sample.Messages),
-		"check why the messages were dead-lettered, fix the cause, then redrive them", nil}
+	return f
 }
 
 // findRejectingConsumer finds a consumer that rejects every message, usually because one of its
@@ -101,12 +90,7 @@ func findRejectingConsumer(d *facts) (f Finding) {
 	if worst.Rejected < warnRejects {
 		return f
 	}
-	matches := func(cs *queue.ConsumerStatus) bool { return cs.Slot == worst.Slot }
-	return Finding{"rejects_all", time.Time{},
-		fmt.Sprintf("a consumer has rejected its last %d messages", worst.Rejected),
-		d.evidenceWithRates("consumers", consumerTags(d.ConsumerStatuses, matches), "rejected", worst.Rejected),
-		"check the consumer's log for the cause; without a dead-letter exchange, rejected messages are lost",
-		[]queue.ConsumerStatus{worst}}
+	return d.findingAbout([]queue.ConsumerStatus{worst}, "rejects_all", "rejected", worst.Rejected)
 }
 
 // hasLongWait reports whether a new message would probably wait for a long time. A full prefetch

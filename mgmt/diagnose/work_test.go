@@ -13,7 +13,7 @@ import (
 // publishWith publishes n messages to the queue "q" with the given header names and values.
 func (s *diagnosisRig) publishWith(n int, headers ...any) {
 	for range n {
-		s.publishTo("", "q", "body", evidence(headers...))
+		s.publishTo("", "q", "body", table(headers...))
 	}
 }
 
@@ -64,7 +64,7 @@ func TestDiagnoseWorkQueue(t *testing.T) {
 			s.publish(1)
 		}, "history_stream_missing history_pending"},
 		"existing history stream": {nil, func(s *diagnosisRig) {
-			s.declare(broker.QueueDeclare{Queue: "h", Durable: true, Arguments: evidence("x-queue-type", "stream")})
+			s.declare(broker.QueueDeclare{Queue: "h", Durable: true, Arguments: table("x-queue-type", "stream")})
 			s.policy(`{"history-stream":"h"}`)
 		}, ""},
 	} {

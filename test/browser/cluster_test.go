@@ -88,7 +88,7 @@ func TestCluster(t *testing.T) {
 	p.allowError("status of 503") // requests for a queue fail during its failover, or while its node is down
 	p.allowError("status of 400")
 	p.navigate("#/")
-	p.see("n1@127.0.0.1 is down; 1 queue unavailable.")
+	p.see("unreachable: n1@127.0.0.1; unavailable queues: 1.")
 	p.navigate("#/queues")
 	p.seeRow("Queues", "|there|", "Node down") // the overview has this text too
 	p.click("Select visible rows")
@@ -116,7 +116,7 @@ func TestCluster(t *testing.T) {
 	p.seeNo("Node down")
 	nodes[2].stop()
 	p.navigate("#/")
-	p.see("Without a majority of nodes, nothing can be declared or changed.")
+	p.see("Without a majority of nodes, declarations fail")
 	p.navigate("#/queues/%2F/copied")
 	p.see("copied has no leader.")
 }

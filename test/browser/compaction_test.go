@@ -43,7 +43,7 @@ func TestCompactedTopic(t *testing.T) {
 	links := p.runScript(`const main = document.querySelector('script[type=module]').src
 		const list = (await import(new URL('findings.js', main))).findingList()
 		list.show({sums: {}, findings: ['a', 'b'].map(replica =>
-			({code: 'compaction_stuck', severity: 'warn', queue: '', text: '', evidence: {replica}}))})
+			({code: 'compaction_stuck', severity: 'warn', queue: '', text: '', key: replica, evidence: {}}))})
 		return [...list.element.querySelectorAll('a.button')].map(a => a.hash).join()`)
 	if links != "#/nodes,#/nodes" {
 		t.Errorf("the findings of two replicas link to %q", links)

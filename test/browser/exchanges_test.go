@@ -75,7 +75,7 @@ func TestUnroutableMessages(t *testing.T) {
 	p.see("The default exchange routes each message to the queue named by its routing key.")
 	p.see("1 message dropped")
 	p.navigate("#/")
-	p.see("3 messages with routing key chargeback matched no binding.")
+	p.see(`with routing key "chargeback" in virtual host "/" were dropped`)
 	p.click("Bind queue")
 	p.see("3 messages dropped")
 	p.clickNear("Unroutable", "Bind queue")

@@ -51,7 +51,7 @@ func TestPauseAndResume(t *testing.T) {
 		t.Errorf("the paused queue has %d ready messages, want 1", ready)
 	}
 	p.navigate("#/")
-	p.see("1 ready message; delivery is paused.")
+	p.see("The queue is paused, with 1 ready message.")
 	p.click("Resume")
 	p.see("Resumed reports.")
 	if got := client.Bodies(client.Take(t, deliveries, 1)); got != "january" {

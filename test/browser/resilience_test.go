@@ -67,12 +67,12 @@ func TestAlarmsAreSeparateFindings(t *testing.T) {
 	n.callAPI("PUT", "leveret/alarms/disk", "")
 	n.callAPI("PUT", "leveret/alarms/memory", "")
 	p := n.openUI("")
-	p.see("Disk alarm:")
+	p.see("The disk alarm is in effect")
 	p.click("Actions for Publishers blocked,")
 	p.click("Hide until it changes")
 	p.see("Show 1 hidden")
-	p.see("Memory alarm:")
-	p.seeNo("Disk alarm:")
+	p.see("The memory alarm is in effect")
+	p.seeNo("The disk alarm is in effect")
 }
 
 // TestSimilarFindingsAreGrouped checks that queues with the same finding share one row, whose count
@@ -92,10 +92,10 @@ func TestSimilarFindingsAreGrouped(t *testing.T) {
 	pause("full", "one", "two")
 	p := n.openUI("")
 	p.see("4 queues\n")
-	p.see("Longest queue: full. 2 ready messages; delivery is paused.")
+	p.see("Longest queue: full. The queue is paused, with 2 ready messages.")
 	pause("fuller", "one", "two", "three")
 	p.see("5 queues\n")
-	p.see("Longest queue: fuller. 3 ready messages")
+	p.see("Longest queue: fuller. The queue is paused, with 3 ready messages")
 	p.click("5 queues")
 	p.see("Paused\n5") // the list's filter button and its count
 }

@@ -288,7 +288,7 @@ func TestHistoryProblems(t *testing.T) {
 	n.must(n.Pull("tasks").Ack(false))
 	n.awaitAPI(tasksAPI, `"pending":1`)
 	p := n.openUI(tasksPage + "/find?id=1")
-	p.see("The history stream " + markup + " does not exist.")
+	p.see(`there is no history stream "` + markup + `".`)
 	p.seeFact("History", "Pending", "1 message")
 	p.seeRow("Matches", "Finishing|–|–|–|done|")
 	p.seeNo("Replay…")

@@ -15,6 +15,7 @@ import (
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/internal/quote"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -27,26 +28,17 @@ type Config struct {
 	Stores   []config.ObjectStore
 }
 
-// finding is a problem that the doctor has found.
-type finding struct {
-	code string // stable identifier for scripts
-	text string // what is wrong
-	fix  string // what to do about it
-}
-
 // diagnosis is the state of one run of the doctor.
 type diagnosis struct {
 	*run
 	configFile string // from --config
 	config     Config
 	info       *nodeInfo
-	findings   []finding
-	notes      []finding // printed, but no reason to fail
+	findings   []diagnose.Finding
+	notes      []diagnose.Finding // printed, but no reason to fail
 }
 
-func (d *diagnosis) addFinding(code, fix, format string, values ...any) {
-	d.findings = append(d.findings, finding{code, fmt.Sprintf(format, values...), fix})
-}
+func (d *diagnosis) add(f diagnose.Finding) { d.findings = append(d.findings, f.Describe()) }
 
 // doctorCommand returns `leveret doctor`.
 func doctorCommand(find func(bool) NodeLocation) *cobra.Command {
@@ -78,18 +70,16 @@ func doctor(r *run, configFile string) error {
 	switch {
 	case isBrokerStopped(err):
 		d.checkConfig()
-		d.addFinding("stopped",
-			"start it with start_app; if that fails, its error and the node's log give the cause",
-			"the broker is stopped, but the node's process is running")
+		d.add(diagnose.New("stopped"))
 		return d.report()
 	case err != nil && !down:
 		return err
 	case down && r.remote != nil && !unreachable.isStarting():
-		d.addFinding("not_running", remoteAdvice, "node %s does not respond: %v", r.fullName(), err)
+		d.add(diagnose.New("not_running", "node", r.fullName(), "error", err.Error(), "fix", remoteAdvice).As("remote"))
 	case down && r.remote != nil:
-		d.addFinding("not_answering", startPeersAdvice, "%v", err)
+		d.add(diagnose.New("not_answering", "error", err.Error(), "fix", startPeersAdvice).As("starting"))
 	case down && r.uri != "":
-		d.addFinding("not_running", "start the node, or correct --uri", "no node responds at %s: %v", r.api.Base, err)
+		d.add(diagnose.New("not_running", "uri", r.api.Base, "error", err.Error()).As("uri"))
 	default:
 		d.checkConfig()
 	}
@@ -128,13 +118,10 @@ func (d *diagnosis) checkConfig() {
 	if err := d.config.Err; errors.Is(err, fs.ErrPermission) {
 		d.addAccessDenied("the configuration", err)
 	} else if err != nil {
-		d.addFinding("configuration", "run `leveret config check` to list all errors, and fix them",
-			"the configuration is invalid, so the node would not start: %s", singleLine(err.Error()))
+		d.add(diagnose.New("configuration", "error", singleLine(err.Error())))
 	}
 	for _, w := range d.config.Warnings {
-		d.addFinding("configuration_warning",
-			"correct or remove the setting; docs/reference/ignored-settings.md lists the settings without effect",
-			"%s", singleLine(w))
+		d.add(diagnose.New("configuration_warning", "warning", singleLine(w)))
 	}
 }
 
@@ -152,10 +139,10 @@ func (d *diagnosis) checkOnline() error {
 func (d *diagnosis) addConfigProblems() {
 	for _, p := range d.config.Problems {
 		text := singleLine(p.Text)
-		if d.info == nil || !slices.ContainsFunc(d.findings, func(f finding) bool {
-			return strings.HasPrefix(f.text, "node "+d.nodeName()+": ") && strings.HasSuffix(singleLine(f.text), text)
+		if d.info == nil || !slices.ContainsFunc(d.findings, func(f diagnose.Finding) bool {
+			return strings.HasPrefix(f.Text, "node "+d.nodeName()+": ") && strings.HasSuffix(singleLine(f.Text), text)
 		}) {
-			d.addFinding("configuration_error", p.Fix, "%s: %s", p.Origin, text)
+			d.add(diagnose.New("configuration_error", "origin", p.Origin, "problem", text, "fix", p.Fix))
 		}
 	}
 }
@@ -171,7 +158,7 @@ func (d *diagnosis) report() error {
 		fmt.Fprintln(d.out, string(appendJSON(nil, result)))
 	} else {
 		for _, f := range append(d.findings, d.notes...) {
-			fmt.Fprintf(d.out, "%s: %s. %s.\n", f.code, EscapeLine(f.text), EscapeLine(capitalize(f.fix)))
+			fmt.Fprintf(d.out, "%s: %s. %s.\n", f.Code, EscapeLine(f.Text), EscapeLine(capitalize(f.Fix)))
 		}
 		if len(d.findings) == 0 && !d.quiet && !d.silent {
 			fmt.Fprintf(d.out, "Node %s is healthy.\n", d.nodeName())
@@ -183,10 +170,10 @@ func (d *diagnosis) report() error {
 	return nil
 }
 
-func findingTables(findings []finding) []any {
+func findingTables(findings []diagnose.Finding) []any {
 	all := []any{}
 	for _, f := range findings {
-		all = append(all, Table{{"code", f.code}, {"text", f.text}, {"fix", f.fix}})
+		all = append(all, Table{{"code", f.Code}, {"text", f.Text}, {"fix", f.Fix}})
 	}
 	return all
 }
@@ -210,56 +197,26 @@ const (
 // checkResources reports maintenance mode, alarms, and resources that are close to their limit.
 func (d *diagnosis) checkResources() {
 	if d.info.underMaintenance() {
-		d.addFinding("maintenance", "to end maintenance mode, run `rabbitmq-upgrade revive`",
-			"the node is in maintenance mode and accepts no clients")
+		d.add(diagnose.New("maintenance"))
 	}
 	n := d.info.number
 	free, minFree := n("disk_free"), n("disk_free_limit")
-	switch on := d.info.node.get("disk_free_alarm"); {
-	case on == true && free < minFree:
-		d.addFinding("disk_alarm", "free up space on the data directory's disk",
-			"a disk alarm is blocking publishers: %s free, below the limit of %s", formatBytes(free),
-			formatBytes(minFree))
-	case on == true:
-		d.addFinding("disk_alarm", "free up space on the data directory's disk",
-			"a disk alarm is blocking publishers: the message store cannot allocate another segment")
-	case minFree > 0 && free < max(diskWarnFactor*minFree, diskWarnBytes):
-		d.addFinding("disk_low", "free up space on the data directory's disk",
-			"the disk is nearly full: %s free; publishers are blocked below %s", formatBytes(free),
-			formatBytes(minFree))
+	if d.info.node.get("disk_free_alarm") == true {
+		d.add(diagnose.New("disk_alarm", "free", free, "limit", minFree))
+	} else if minFree > 0 && free < max(diskWarnFactor*minFree, diskWarnBytes) {
+		d.add(diagnose.New("disk_low", "free", free, "limit", minFree))
 	}
-	used, limit := n("mem_used"), n("mem_limit")
-	switch on := d.info.node.get("mem_alarm"); {
-	case on == true:
-		largest, fix := d.largestMemoryUser()
-		d.addFinding("memory_alarm", fix, "a memory alarm is blocking publishers: %s in use, with a limit of %s%s",
-			formatBytes(used), formatBytes(limit), largest)
-	case limit > 0 && float64(used) > memoryWarnRatio*float64(limit):
-		largest, fix := d.largestMemoryUser()
-		d.addFinding("memory_low", fix, "memory use is close to the limit: %s of %s%s", formatBytes(used),
-			formatBytes(limit), largest)
+	if used, limit := n("mem_used"), n("mem_limit"); d.info.node.get("mem_alarm") == true {
+		d.add(diagnose.New("memory_alarm", "used", used, "limit", limit, "largest", d.largestMemoryUser()))
+	} else if limit > 0 && float64(used) > memoryWarnRatio*float64(limit) {
+		d.add(diagnose.New("memory_low", "used", used, "limit", limit, "largest", d.largestMemoryUser()))
 	}
-	const moreFiles = "raise the open file limit (LimitNOFILE, ulimit -n), or reduce the number of connections"
-	switch open, limit := n("fd_used"), n("fd_total"); {
-	case d.info.node.get("fd_alarm") == true:
-		d.addFinding("descriptors_alarm", moreFiles,
-			"new AMQP connections are refused: %d of %d file descriptors are in use, and the rest are "+
-				"reserved for the node", open, limit)
-	case limit > 0 && float64(open) > descriptorWarnRatio*float64(limit):
-		d.addFinding("descriptors", moreFiles, "%d of %d file descriptors are in use", open, limit)
+	if used, limit := n("fd_used"), n("fd_total"); d.info.node.get("fd_alarm") == true {
+		d.add(diagnose.New("descriptors_alarm", "used", used, "limit", limit))
+	} else if limit > 0 && float64(used) > descriptorWarnRatio*float64(limit) {
+		d.add(diagnose.New("descriptors", "used", used, "limit", limit))
 	}
 }
-
-func formatBytes(n int64) string {
-	if n < 1<<20 {
-		return fmt.Sprintf("%d bytes", n)
-	}
-	return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20))
-}
-
-// printedNotes are the codes of the notes that only an operator can tell from lost, stuck or unprotected messages.
-var printedNotes = []string{"link_paused", "unroutable", "dead_letters", "delay_queue", "upgrade_pending",
-	"awaiting_replicas"}
 
 // addNodeFindings adds the problems that the node itself reports. It skips alarms, which
 // checkResources reports in more detail.
@@ -268,12 +225,15 @@ func (d *diagnosis) addNodeFindings() error {
 	if err != nil {
 		return err
 	}
-	for _, f := range all {
-		// A note is no problem, except that a paused queue needs an operator to resume it.
-		if code, isNote := f.text("code"), f.text("severity") == "note"; isNote && slices.Contains(printedNotes, code) {
-			d.notes = append(d.notes, finding{code, f.text("text"), f.text("fix")})
-		} else if code != "alarm" && (!isNote || code == "paused") {
-			d.addFinding(code, f.text("fix"), "%s", f.text("text"))
+	for _, row := range all {
+		f := diagnose.Finding{Code: row.text("code"), Severity: diagnose.Severity(row.text("severity")),
+			Text: row.text("text"), Fix: row.text("fix")}
+		switch asNote := diagnose.KindOf(f.Code).AsNote; {
+		case f.Code == "alarm":
+		case f.Severity != diagnose.Note || asNote == diagnose.Fails:
+			d.findings = append(d.findings, f)
+		case asNote == diagnose.Printed:
+			d.notes = append(d.notes, f)
 		}
 	}
 	return d.checkVHostAccess()
@@ -293,9 +253,7 @@ func (d *diagnosis) checkVHostAccess() error {
 	seen, _ := session.get("vhosts").([]any)
 	for _, v := range all {
 		if name := v.text("name"); !slices.Contains(seen, any(name)) {
-			d.addFinding("not_seen",
-				"grant the user permissions in that virtual host, or run the doctor on the node's machine "+
-					"without --uri", "virtual host %q was not checked, because the user has no access to it", name)
+			d.add(diagnose.New("not_seen", "vhost", name))
 		}
 	}
 	return nil
@@ -336,31 +294,28 @@ func (d *diagnosis) checkOffline(unreachable *unreachableError) {
 	case errors.Is(unreachable, fs.ErrPermission):
 		d.addAccessDenied(dir, unreachable)
 	case unreachable.isStarting():
-		d.addFinding("not_answering", startPeersAdvice, "%v", unreachable)
+		d.add(diagnose.New("not_answering", "error", unreachable.Error(), "fix", startPeersAdvice).As("starting"))
 	case locked:
-		d.addFinding("not_answering", "wait for the node to finish starting, and check its log",
-			"a process has locked %s but does not respond on %s", dir, d.location.Socket)
+		d.add(diagnose.New("not_answering", "dir", dir, "socket", d.location.Socket))
 	case listenerAdvice != "" && (err == nil || !exists(filepath.Join(dir, "format"))):
-		d.addFinding("not_running", listenerAdvice, "no running node uses %s, but a process listens on port %d", dir,
-			d.location.Port)
+		d.add(diagnose.New("not_running", "dir", dir, "port", d.location.Port, "fix", listenerAdvice).As("port"))
 	case !exists(filepath.Join(dir, "meta.db")) && !exists(filepath.Join(dir, "log")):
-		d.addFinding("not_running",
-			"start a node with "+d.startCommand(dir)+", or pass the node's data directory with --data-dir",
-			"no node is running, and %s contains no node data", dir)
+		d.add(diagnose.New("not_running", "dir", dir, "command", d.startCommand(dir)).As("no_data"))
 	default:
-		d.addFinding("not_running", "start it with "+d.startCommand(dir),
-			"the node with data directory %s is not running", dir)
+		d.add(diagnose.New("not_running", "dir", dir, "command", d.startCommand(dir)))
 		if err != nil {
-			d.addFinding("data_directory", d.recoveryAdvice(dir, err),
-				"the node cannot start on data directory %s: %s", dir, singleLine(err.Error()))
+			f := diagnose.New("data_directory", "dir", dir, "error", singleLine(err.Error()))
+			if server.Damaged(err) {
+				f = f.As("corrupt")
+			}
+			d.add(f)
 		}
 	}
 }
 
 // addAccessDenied reports that the node could not be checked for lack of file permissions.
 func (d *diagnosis) addAccessDenied(what string, err error) {
-	d.addFinding("no_access", "run the doctor as root or as the node's user",
-		"the node was not checked, because this user cannot access %s: %s", what, singleLine(err.Error()))
+	d.add(diagnose.New("no_access", "path", what, "error", singleLine(err.Error())))
 }
 
 func exists(name string) bool {
@@ -379,15 +334,4 @@ func (d *diagnosis) startCommand(dir string) string {
 		return "`leveret server`"
 	}
 	return fmt.Sprintf("`leveret server --data-dir %s`", quote.Shell(dir))
-}
-
-// recoveryAdvice returns the fix for a data directory on which the node cannot start. The option
-// that loses data comes last, with a warning.
-func (d *diagnosis) recoveryAdvice(dir string, err error) string {
-	if !server.Damaged(err) {
-		return "fix this error and start the node again"
-	}
-	return fmt.Sprintf("if you have a backup, restore it into a new directory with `leveret ctl restore "+
-		"FILE --data-dir NEW`. Otherwise, copy %s first, then start the node with --salvage; "+
-		"any message or definition that cannot be read is lost", dir)
 }

@@ -131,7 +131,7 @@ func TestDoctorPermissionDenied(t *testing.T) {
 	dir := testkit.SocketDir(t)
 	d := &diagnosis{run: &run{location: NodeLocation{Socket: filepath.Join(dir, "ctl.sock")}}}
 	d.checkOffline(&unreachableError{&fs.PathError{Op: "dial", Path: dir, Err: syscall.EACCES}})
-	if len(d.findings) != 1 || d.findings[0].code != "no_access" || !strings.Contains(d.findings[0].fix, "as root") {
+	if len(d.findings) != 1 || d.findings[0].Code != "no_access" || !strings.Contains(d.findings[0].Fix, "as root") {
 		t.Errorf("found %+v", d.findings)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/mgmt/api"
+	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
 // unit is the unit in which sizes are printed: bytes, mb or gb.
@@ -75,17 +76,14 @@ func memoryBreakdown(f *pflag.FlagSet) action {
 	}
 }
 
-// largestMemoryUser returns a clause that names what uses most of the node's memory, and how to reduce it. The clause
-// is empty if the node does not tell.
-func (d *diagnosis) largestMemoryUser() (clause, fix string) {
+// largestMemoryUser returns what uses most of the node's memory and how to reduce it, or nil if the node does not say.
+func (d *diagnosis) largestMemoryUser() diagnose.Evidence {
 	o, _ := d.object(http.MethodGet, api.Path("nodes", d.nodeName(), "memory"), nil) // the alarm is reported in any case
 	memory, _ := o.get("memory").(Table)
 	largest, found := memory.get("largest").(Table)
 	if !found {
-		return "", "let consumers catch up, or raise vm_memory_high_watermark"
+		return nil
 	}
-	number, _ := largest.get("bytes").(json.Number)
-	bytes, _ := number.Int64()
-	return fmt.Sprintf("; the largest part is %s for %s (%s)", formatBytes(bytes), largest.text("description"),
-		largest.text("name")), largest.text("fix")
+	return diagnose.Evidence{"name": largest.text("name"), "bytes": largest.get("bytes"),
+		"description": largest.text("description"), "fix": largest.text("fix")}
 }

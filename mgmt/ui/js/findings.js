@@ -7,7 +7,6 @@ import { menu } from './menu.js'
 import { runAction } from './notifications.js'
 import { queueLabel } from './queue-name.js'
 import { session } from './session.js'
-import { findingTexts } from './status.js'
 
 /** @typedef {import('./live.js').Finding} Finding */
 
@@ -16,6 +15,12 @@ import { findingTexts } from './status.js'
  * @param {Finding} f
  */
 const exchangeOf = f => f.exchange || (f.code === 'unroutable' ? 'amq.default' : '')
+
+/**
+ * Turns a text of the node into a sentence.
+ * @param {string} text
+ */
+export const sentence = text => text.charAt(0).toUpperCase() + text.slice(1) + '.'
 
 /** @param {Finding} f */
 const isAboutCluster = f => f.code.startsWith('zone_') || ['too_few_zones', 'upgrade_pending'].includes(f.code)
@@ -54,55 +59,60 @@ const findingKey = (/** @type {Finding} */ f) =>
 	[
 		f.code,
 		f.severity,
-		...(f.queues > 1
-			? ['many']
-			: [f.vhost, f.queue || exchangeOf(f) || nodeOf(f), f.evidence.alarm ?? f.evidence.port ?? f.evidence.store]),
-		...(f.code.startsWith('link_') ? [f.evidence.upstream || f.evidence.name] : []),
-		...(f.code === 'idle_backlog' ? [f.evidence.backlog] : []),
-		...(f.code === 'federation_policy' ? [f.evidence.policy] : []),
-		...(f.code === 'compaction_stuck' ? [f.evidence.replica] : []),
-		...(f.code === 'spring_user_queues' ? [f.evidence.pattern] : []),
+		...(f.queues > 1 ? ['many'] : [f.vhost, f.queue || exchangeOf(f) || nodeOf(f), f.queue ? '' : (f.key ?? f.text)]),
 	].join('\n')
 const hiddenKeys = new Set(/** @type {string[]} */ (JSON.parse(localStorage.getItem(storageKey) ?? '[]')))
 
+/** The label of the button and the end of its URL, for the findings that do not just open their queue. */
+const queueActions = /** @type {Record<string, [string, string]>} */ ({
+	slow_consumer: ['View consumer', '/unacked'],
+	consumer_socket_stalled: ['Close connection…', '/unacked?close=1'],
+	dead_letters: ['Redrive', '?redrive=1'],
+	no_consumers: ['View messages', ''],
+	overflow_rejecting: ['View messages', ''],
+	overflow_dropping: ['View messages', ''],
+	requeue_loop: ['View messages', ''],
+	prefetch_full: ['View consumers', ''],
+	no_link_credit: ['View consumers', ''],
+	sac_active_full: ['View consumers', ''],
+	rejects_all: ['View consumers', ''],
+	no_ack_consumer: ['View consumers', ''],
+})
+
 /**
+ * Returns the label and the URL of a finding's button. By default it opens the finding's queue, exchange or node.
  * @param {Finding} f
- * @returns {string} the URL that the finding's button opens
+ * @returns {[string, string]}
  */
-function actionUrl(f) {
-	if (['missing_protection', 'federation_policy', 'spring_user_queues'].includes(f.code)) return link('policies')
-	if (isAboutCluster(f)) return link('nodes')
-	if (f.code.startsWith('schedule_')) return link('tasks', 'schedules') + '?sort=state'
-	if (f.code === 'links_suspended') return link('shovels')
-	if (f.code.startsWith('link_') && f.vhost && (f.evidence.upstream || !(f.evidence.links > 1)))
-		return f.evidence.upstream
-			? link('federation-upstreams', f.vhost, f.evidence.upstream)
-			: link('dynamic-shovels', f.vhost, f.evidence.name)
-	if (f.code.startsWith('link_')) return link('shovels')
-	if (['kafka_listener', 'kafka_address'].includes(f.code)) return '#/nodes'
-	if (/^(archive|compaction|awaiting)_/.test(f.code)) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
-	if (f.code === 'cancellation_missed') return link('queues', f.vhost, f.evidence.queue)
-	if (['hanging_transaction', 'long_transaction'].includes(f.code)) return '#/kafka/transactions'
-	if (f.code === 'idle_backlog') return link('queues')
-	if (f.code === 'parked_messages')
-		return link(f.queue ? 'queues' : 'exchanges', f.vhost, f.queue || exchangeOf(f)) + '/parked'
-	if (f.code === 'guest') return link('users', 'guest')
-	const nodeCodes = 'alarm disk_stalled state_limit certificate configuration_error nodes_away testing_mode'
-	if (nodeCodes.split(' ').includes(f.code)) return nodeOf(f) ? link('nodes', nodeOf(f)) : '#/nodes'
-	if (f.code === 'dead_letter_undeliverable' && f.evidence.exchange)
-		return link('exchanges', f.vhost, f.evidence.exchange)
+function actionOf(f) {
+	const { code, vhost, evidence: e } = f
+	const exchange = exchangeOf(f)
+	if (['missing_protection', 'federation_policy', 'spring_user_queues'].includes(code))
+		return ['View policies', link('policies')]
+	if (isAboutCluster(f) || code.startsWith('kafka_')) return ['View nodes', link('nodes')]
+	if (code.startsWith('schedule_')) return ['View schedules', link('tasks', 'schedules') + '?sort=state']
+	if (code.startsWith('link_') && vhost && e.upstream)
+		return ['View links', link('federation-upstreams', vhost, e.upstream)]
+	if (code.startsWith('link_') && vhost && !(e.links > 1)) return ['View links', link('dynamic-shovels', vhost, e.name)]
+	if (/^links?_/.test(code)) return ['View links', link('shovels')]
+	if (code === 'cancellation_missed') return ['View queue', link('queues', vhost, e.queue)]
+	if (code.endsWith('_transaction')) return ['View transactions', link('kafka', 'transactions')]
+	if (code === 'idle_backlog') return ['View queues', link('queues')]
+	if (code === 'parked_messages')
+		return ['View messages', link(f.queue ? 'queues' : 'exchanges', vhost, f.queue || exchange) + '/parked']
+	if (code === 'guest') return ['Change password', link('users', 'guest')]
+	if (code === 'dead_letter_undeliverable' && e.exchange) return ['Bind queue', link('exchanges', vhost, e.exchange)]
+	if (exchange)
+		return [
+			exchange === 'amq.default' ? 'View exchange' : code === 'unroutable' ? 'Bind queue' : 'View bindings',
+			link('exchanges', vhost, exchange) + (e.routing_key ? '?key=' + encodeURIComponent(e.routing_key) : ''),
+		]
 	if (!f.queue)
-		return exchangeOf(f)
-			? link('exchanges', f.vhost, exchangeOf(f)) +
-					(f.evidence.routing_key ? '?key=' + encodeURIComponent(f.evidence.routing_key) : '')
-			: '#/'
-	if (f.queues > 1) return `${link('queues')}?sort=ready&desc=1&show=` + (listFilters[f.code] ?? 'messages')
-	return (
-		link('queues', f.vhost, f.queue) +
-		({ slow_consumer: '/unacked', consumer_socket_stalled: '/unacked?close=1', dead_letters: '?redrive=1' }[
-			f.code
-		] ?? '')
-	)
+		return [code === 'nodes_away' ? 'View nodes' : 'View node', nodeOf(f) ? link('nodes', nodeOf(f)) : link('nodes')]
+	if (f.queues > 1)
+		return ['View queues', `${link('queues')}?sort=ready&desc=1&show=` + (listFilters[code] ?? 'messages')]
+	const [label, end] = queueActions[code] ?? ['View queue', '']
+	return [label, link('queues', vhost, f.queue) + end]
 }
 
 export function findingList() {
@@ -113,7 +123,8 @@ export function findingList() {
 
 	/** @param {Finding} f */
 	function createRow(f) {
-		const wording = findingTexts[f.code] ?? { title: f.code, action: 'View' }
+		const title = f.title ?? f.code
+		const [actionLabel, actionUrl] = actionOf(f)
 		const node = nodeOf(f)
 		const linkName = f.code.startsWith('link_') && (f.evidence.upstream || f.evidence.name)
 		const name = f.queues > 1 ? 'queues' : linkName || queueLabel(f.queue) || exchangeOf(f) || node
@@ -129,14 +140,10 @@ export function findingList() {
 									() => request('PUT', apiPath`leveret/queues/${f.vhost}/${f.queue}/pause`),
 								),
 						},
-						wording.action,
+						'Resume',
 					)
-				: h(
-						'a.button.small',
-						{ href: actionUrl(f) },
-						exchangeOf(f) === 'amq.default' ? 'View exchange' : wording.action,
-					)
-		const moreMenu = menu({ label: '⋯', name: `Actions for ${wording.title}, ${name}`, plain: true }, () => [
+				: h('a.button.small', { href: actionUrl }, actionLabel)
+		const moreMenu = menu({ label: '⋯', name: `Actions for ${title}, ${name}`, plain: true }, () => [
 			f.evidence.connection && {
 				text: 'View connection',
 				onSelect: () => {
@@ -152,14 +159,14 @@ export function findingList() {
 		])
 		return h(
 			'li',
-			statusBadge(f.severity, wording.title),
+			statusBadge(f.severity, title),
 			name
 				? h(
 						'a.name',
 						{
 							href:
 								f.queues > 1 || linkName
-									? actionUrl(f)
+									? actionUrl
 									: f.queue
 										? link('queues', f.vhost, f.queue)
 										: node
@@ -188,7 +195,7 @@ export function findingList() {
 		const shown = all.filter(f => !hiddenKeys.has(findingKey(f))).slice(0, maxRows)
 		const hiddenCount = all.filter(f => hiddenKeys.has(findingKey(f))).length
 		syncChildren(rows, shown, findingKey, createRow, (li, f) => {
-			const description = findingTexts[f.code]?.describe(f.evidence) ?? f.text
+			const description = sentence(f.summary ?? f.text)
 			if (f.queues > 1) setText(li.children[1], pluralize(f.queues, 'queue'))
 			setText(li.children[2], (f.queues > 1 ? `Longest queue: ${queueLabel(f.queue)}. ` : '') + description)
 			setText(

@@ -10,6 +10,7 @@ import { parseJson } from './json.js'
  *   state: string,
  *   severity: string,
  *   code: string,
+ *   title?: string,
  *   ready: number,
  *   unacked: number,
  *   delayed: number,
@@ -29,6 +30,7 @@ import { parseJson } from './json.js'
  * }} Row
  */
 /**
+ * During a rolling upgrade, a node of the previous release sends no title, key and summary.
  * @typedef {{
  *   severity: string,
  *   code: string,
@@ -38,6 +40,9 @@ import { parseJson } from './json.js'
  *   queues: number,
  *   since: number,
  *   evidence: Record<string, any>,
+ *   title?: string,
+ *   key?: string,
+ *   summary?: string,
  *   text: string,
  *   fix: string,
  *   node?: string,

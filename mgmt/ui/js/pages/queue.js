@@ -6,6 +6,7 @@ import { copyAsCurl, copyDisabledReason, copyLinkItem } from '../clipboard.js'
 import { confirmCancelConsumer, confirmCloseConnection, confirmDeleteQueue, confirmPurge } from '../destructive.js'
 import { isMovable, showMoveQueueDialog, trackQueueMove } from '../dialogs/move-queue.js'
 import { h, setChildren, setText, statusBadge, updateBadge } from '../dom.js'
+import { sentence } from '../findings.js'
 import { flowDiagram } from '../flow.js'
 import { formatCount, pluralize } from '../format.js'
 import { trackRunningJobs } from '../jobs.js'
@@ -23,7 +24,7 @@ import { showPublishDialog } from '../dialogs/publish.js'
 import { describeReplicas, isDegraded } from '../replicas.js'
 import { hasPermission, isAdmin, isPolicymaker, refreshSession, session } from '../session.js'
 import { settingsTable } from '../settings.js'
-import { downReason, findingTexts, isDown, queueStatus } from '../status.js'
+import { downReason, isDown, queueStatus } from '../status.js'
 import { streamArchive } from '../stream-archive.js'
 import { streamCompaction } from '../stream-compaction.js'
 import { createTabs } from '../tabs.js'
@@ -35,9 +36,12 @@ import { workSummary } from './queue-work.js'
 import { streamClients } from './stream-clients.js'
 
 /** @typedef {import('../live.js').Row} Row */
-/** @typedef {{code: string, severity?: string, fix?: string, evidence: Record<string, any>}} Cause */
+/** @typedef {import('../live.js').Finding} Cause */
 
 const maxLinks = 4
+
+/** The work queue summary has the facts of these findings, so they get a banner only as the queue's status. */
+const inWorkSummary = /^(in_flight_limit|rate_limit|scheduled|groups_blocked|group_full|cancellations_pending|history_(pending|dropped))$/
 
 /**
  * Names the links of a queue. A paused or failing one is not among its consumers.
@@ -383,46 +387,35 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 	/** @param {Cause[]} found */
 	function renderBanners(found) {
 		const down = isDown(q) ? downReason(q) : ''
-		const all = down ? [] : [...new Set([row?.code, ...found.map(c => c.code)])]
-		const hasSlowConsumer = all.includes('slow_consumer')
-		const codes = /** @type {string[]} */ (
-			all.filter(
-				c =>
-					c &&
-					findingTexts[c] &&
-					(!findingTexts[c].inSummary || c === row?.code) &&
-					!(c === 'no_consumers' && (isStream || isDeadLetterQueue())) &&
-					!(c === 'prefetch_full' && hasSlowConsumer),
+		// The queue's status can be missing from the causes, for example if the user may not read the queue.
+		const listed = (live.last?.findings ?? []).filter(f => f.vhost === vhost && f.queue === name)
+		const status = row?.code && ([...found, ...listed].find(f => f.code === row?.code) ?? row)
+		/** @type {(Partial<Cause> & {code: string, severity: string})[]} */
+		const all = down ? [] : [...new Set(status ? [status, ...found] : found)]
+		const hasSlowConsumer = all.some(f => f.code === 'slow_consumer')
+		const rank = (/** @type {{severity: string}} */ f) => ['bad', 'warn', 'note'].indexOf(f.severity)
+		const shown = all
+			.filter(
+				f =>
+					(f === status || !inWorkSummary.test(f.code)) &&
+					!(f.code === 'no_consumers' && (isStream || isDeadLetterQueue())) &&
+					!(f.code === 'prefetch_full' && hasSlowConsumer),
 			)
-		)
-		const findings = (live.last?.findings ?? []).filter(f => f.vhost === vhost && f.queue === name)
-		const severity = (/** @type {string} */ code) =>
-			[...found, ...findings].find(c => c.code === code)?.severity ?? (code === row?.code ? row.severity : 'note')
-		/** Returns what was measured, for the findings whose headline does not say it. */
-		const detail = (/** @type {string} */ code) => {
-			const cause = found.find(c => c.code === code)
-			return cause && findingTexts[code].hasDetail ? findingTexts[code].describe(cause.evidence) + ' ' : ''
-		}
-		/** Prefers the node's advice if that is specific to a kind of client, such as MQTT. */
-		const advice = (/** @type {string} */ code) => {
-			const fix = found.find(c => c.code === code && c.evidence.client)?.fix
-			return fix ? `${fix[0].toUpperCase()}${fix.slice(1)}.` : findingTexts[code].advice
-		}
-		codes.sort(
-			(a, b) => ['bad', 'warn', 'note'].indexOf(severity(a)) - ['bad', 'warn', 'note'].indexOf(severity(b)),
-		)
-		const key = down + codes.map(c => c + severity(c) + detail(c) + advice(c)).join()
+			.sort((a, b) => rank(a) - rank(b))
+		const describe = (/** @type {Partial<Cause>} */ f) =>
+			[f.summary ?? f.text, f.fix].map(text => (text ? ' ' + sentence(text) : '')).join('')
+		const key = down + shown.map(f => f.code + f.severity + describe(f)).join()
 		if (banners.dataset.key === key) return
 		banners.dataset.key = key
 		setChildren(
 			banners,
 			down && h('p.banner', { 'data-state': 'bad' }, down),
-			codes.map(c =>
+			shown.map(f =>
 				h(
 					'p.banner',
-					{ 'data-state': severity(c) },
-					h('span', h('b', findingTexts[c].headline), ' ', detail(c), advice(c)),
-					remedyButton(c),
+					{ 'data-state': f.severity },
+					h('span', f.title && h('b', f.title + '.'), describe(f)),
+					remedyButton(f.code),
 				),
 			),
 		)
