@@ -6,13 +6,15 @@ import (
 )
 
 // alarms returns the resources with an active alarm: disk, memory or file_descriptors.
-func (f *nodeInfo) alarms() []string {
-	var all []string
-	for _, a := range []struct{ field, name string }{{"disk_free_alarm", "disk"}, {"mem_alarm", "memory"},
-		{"fd_alarm", "file_descriptors"}} {
-		if f.node.get(a.field) == true {
-			all = append(all, a.name)
-		}
+func (f *nodeInfo) alarms() (all []string) {
+	if f.DiskAlarm {
+		all = append(all, "disk")
+	}
+	if f.MemoryAlarm {
+		all = append(all, "memory")
+	}
+	if f.FilesAlarm {
+		all = append(all, "file_descriptors")
 	}
 	return all
 }
@@ -23,7 +25,7 @@ func (f *nodeInfo) alarmLines() []string {
 	for _, name := range f.alarms() {
 		resource := map[string]string{"disk": "Free disk space", "memory": "Memory",
 			"file_descriptors": "File descriptor limit"}[name]
-		all = append(all, resource+" alarm on node "+f.overview.text("node"))
+		all = append(all, resource+" alarm on node "+f.Name)
 	}
 	return all
 }
@@ -32,7 +34,7 @@ func (f *nodeInfo) alarmLines() []string {
 func (f *nodeInfo) alarmObjects() []any {
 	all := []any{}
 	for _, name := range f.alarms() {
-		all = append(all, Table{{"node", f.overview.get("node")}, {"resource", name}, {"type", "resource_limit"}})
+		all = append(all, Table{{"node", f.Name}, {"resource", name}, {"type", "resource_limit"}})
 	}
 	return all
 }
@@ -41,7 +43,7 @@ func (f *nodeInfo) alarmObjects() []any {
 func (f *nodeInfo) alarmTerms() string {
 	var all []string
 	for _, name := range f.alarms() {
-		term := "{resource_limit," + name + "," + f.overview.text("node") + "}"
+		term := "{resource_limit," + name + "," + f.Name + "}"
 		if name == "file_descriptors" {
 			term = "file_descriptor_limit"
 		}
@@ -57,7 +59,7 @@ func (r *run) allAlarms() (local, others []string, err error) {
 	}
 	nodes, err := r.nodes()
 	for _, n := range nodes {
-		if n.name() == r.name {
+		if n.Name == r.name {
 			local = n.alarmLines()
 		} else {
 			others = append(others, n.alarmLines()...)

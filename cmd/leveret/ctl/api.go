@@ -93,33 +93,65 @@ func (r *run) call(method, path string, body any) (json.RawMessage, error) {
 	return r.classify(r.api.Call(context.Background(), method, path, body))
 }
 
-// object sends a request whose response is a JSON object.
-func (r *run) object(method, path string, body any) (Table, error) {
+// fetch is like call, and also decodes the response into result.
+func (r *run) fetch(method, path string, body, result any) (json.RawMessage, error) {
 	raw, err := r.call(method, path, body)
-	if err != nil {
-		return nil, err
-	}
-	v, err := Parse(raw)
-	t, ok := v.(Table)
-	if err != nil || !ok {
-		return nil, &unreachableError{fmt.Errorf("unexpected response from %s: the server is not a Leveret "+
+	if err == nil && !decodeResponse(raw, result) {
+		err = &unreachableError{fmt.Errorf("unexpected response from %s: the server is not a Leveret "+
 			"or RabbitMQ node", path)}
 	}
-	return t, nil
+	return raw, err
 }
 
-// list gets a JSON array of objects.
-func (r *run) list(path string) ([]Table, error) {
-	raw, err := r.call(http.MethodGet, path, nil)
-	if err != nil {
-		return nil, err
+// decodeResponse skips a member of another type, because RabbitMQ writes an empty object as a list, and an unknown
+// number as a word.
+func decodeResponse(raw []byte, result any) (ok bool) {
+	err := json.Unmarshal(raw, result)
+	e, isMismatch := err.(*json.UnmarshalTypeError)
+	return err == nil || isMismatch && e.Field != ""
+}
+
+// failedCheck decodes the response of a health check that has failed, and returns it. After any other error it does
+// nothing.
+func failedCheck(err error, result any) Table {
+	e, ok := err.(*api.StatusError)
+	if ok && e.Status == http.StatusServiceUnavailable && decodeResponse(e.Body, result) {
+		return tableOf(json.RawMessage(e.Body))
 	}
-	v, err := Parse(raw)
-	if _, ok := v.([]any); err != nil || !ok {
-		return nil, &unreachableError{fmt.Errorf("unexpected response from %s: the server is not a Leveret "+
-			"or RabbitMQ node", path)}
+	return nil
+}
+
+func (r *run) get(path string, result any) error {
+	_, err := r.fetch(http.MethodGet, path, nil, result)
+	return err
+}
+
+// list gets the rows of a listing.
+func (r *run) list(path string) (rows []Table, err error) {
+	err = r.get(path, &rows)
+	return rows, err
+}
+
+// names gets the names in a collection.
+func (r *run) names(path string) (names []string, err error) {
+	var rows []api.Named
+	err = r.get(path+"?columns=name", &rows)
+	for _, row := range rows {
+		names = append(names, row.Name)
 	}
-	return tables(v), nil
+	return names, err
+}
+
+// queue gets some columns of a queue in the selected virtual host.
+func (r *run) queue(name, columns string) (q api.QueueStatus, err error) {
+	err = r.get(api.Path("queues", r.vhost, name)+"?columns="+columns, &q)
+	return q, err
+}
+
+// overview gets some columns of the overview, which must not be statistics.
+func (r *run) overview(columns string) (o api.Overview, err error) {
+	err = r.get("overview?disable_stats=true&columns="+columns, &o)
+	return o, err
 }
 
 func (r *run) put(path string, body Table) error {
@@ -139,4 +171,10 @@ func (r *run) exists(path string) (bool, error) {
 		return false, nil
 	}
 	return err == nil, err
+}
+
+// object sends a request whose response is a JSON object.
+func (r *run) object(method, path string, body any) (t Table, err error) {
+	_, err = r.fetch(method, path, body, &t)
+	return t, err
 }

@@ -87,29 +87,27 @@ func flushExport(r *run) error {
 	return err
 }
 
-// warnIfArchived says that deleting a queue also deletes its objects and ends its export. q is the queue as
-// the API returns it.
-func (r *run) warnIfArchived(name string, q Table) {
-	archive, _ := q.get("archive").(Table)
-	attached, _ := archive.get("attached").(Table) // its objects stay
-	own := func(field string) int64 { return archive.integer(field) - attached.integer(field) }
-	if own("objects") > 0 {
+// warnIfArchived says that deleting a queue also deletes its objects and ends its export.
+func (r *run) warnIfArchived(name string, q api.QueueStatus) {
+	a := &q.Archive
+	if a.Objects > a.Attached.Objects { // attached objects stay
 		fmt.Fprintf(r.errOut, "Warning: deleting stream %q also deletes its archived messages from the object store "+
 			"(objects: %v, bytes: %v). Exported files stay. So do objects that this cluster has attached.\n",
-			name, own("objects"), own("bytes"))
+			name, a.Objects-a.Attached.Objects, a.Bytes-a.Attached.Bytes)
 	}
-	if backlog := archive.get("export_backlog"); backlog != nil && fmt.Sprint(backlog) != "0" {
+	if a.ExportBacklog != 0 {
 		fmt.Fprintf(r.errOut, "Warning: deleting stream %q also deletes %v messages that are not exported yet.\n",
-			name, backlog)
+			name, a.ExportBacklog)
 	}
 }
 
 // warnAboutHiddenMessages calls warnIfArchived and warnIfWaiting for all queues of a virtual host.
 // It ignores errors, which the deletion reports.
 func (r *run) warnAboutHiddenMessages(vhost string) {
-	queues, _ := r.list(api.Path("queues", vhost) + countColumns + ",archive")
+	var queues []api.QueueStatus
+	_ = r.get(api.Path("queues", vhost)+"?columns="+countColumns+",archive", &queues)
 	for _, q := range queues {
-		r.warnIfArchived(q.text("name"), q)
-		r.warnIfWaiting(q.text("name"), q)
+		r.warnIfArchived(q.Name, q)
+		r.warnIfWaiting(q.Name, q)
 	}
 }

@@ -4,7 +4,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
-	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -16,22 +15,6 @@ import (
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
-// expiringListeners returns the listeners whose certificate expires within the given number of
-// days, weeks, months or years.
-func (r *run) expiringListeners(within int, unit string) ([]Table, error) {
-	_, err := r.call(http.MethodGet, "health/checks/certificate-expiration/"+api.Path(strconv.Itoa(within), unit), nil)
-	var e *api.StatusError
-	if !errors.As(err, &e) || e.Status != http.StatusServiceUnavailable || isBrokerStopped(err) {
-		return nil, err
-	}
-	v, err := Parse(e.Body)
-	if err != nil {
-		return nil, err
-	}
-	t, _ := v.(Table)
-	return tables(t.get("expired")), nil
-}
-
 func checkCertificates(f *pflag.FlagSet) action {
 	within := f.Int("within", 4, "length of the period to check, in --unit")
 	unit := f.String("unit", "weeks", "unit of --within: days, weeks, months or years")
@@ -41,22 +24,24 @@ func checkCertificates(f *pflag.FlagSet) action {
 		if *within == 1 {
 			period = strings.TrimSuffix(period, "s")
 		}
-		all, err := r.expiringListeners(*within, *unit)
+		_, err := r.call(http.MethodGet, "health/checks/certificate-expiration/"+api.Path(strconv.Itoa(*within), *unit), nil)
+		var check api.FailedCheck
+		details := failedCheck(err, &check)
 		switch {
-		case api.HasStatus(err, http.StatusBadRequest):
-			return r.command.argumentError(r.tool, r.args, err.Error())
-		case err != nil:
-			return err
-		case len(all) == 0:
+		case err == nil:
 			r.printPassed("No certificates are expiring within " + period + ".")
 			return nil
+		case api.HasStatus(err, http.StatusBadRequest):
+			return r.command.argumentError(r.tool, r.args, err.Error())
+		case len(check.Expired) == 0: // the node could not run the check
+			return err
 		}
 		text := ""
-		for _, l := range all {
-			text += fmt.Sprintf("\n%s on port %v: %s", l.text("protocol"), l.get("port"), l.text("certfile_expires_on"))
+		for _, l := range check.Expired {
+			text += fmt.Sprintf("\n%s on port %v: %s", l.Protocol, l.Port, l.ExpiresOn)
 		}
 		text = "Some certificates expire within " + period + ":" + text
-		return r.checkFailed(failed(exitUnavailable, text), Pair{"expired", list(all)}, Pair{"message", text})
+		return r.checkFailed(failed(exitUnavailable, text), Pair{"expired", details.get("expired")}, Pair{"message", text})
 	}
 }
 
@@ -78,15 +63,14 @@ func certificates(r *run) error {
 	var lines []string
 	all := []any{}
 	for _, l := range f.listeners() {
-		if p := l.text("protocol"); !strings.HasSuffix(p, "/ssl") && !strings.HasPrefix(p, "https") {
+		if p := l.Protocol; !strings.HasSuffix(p, "/ssl") && !strings.HasPrefix(p, "https") {
 			continue
 		}
-		chain, err := r.servedCertificates(l)
-		if err != nil {
-			return failed(exitUnavailable, fmt.Sprintf("port %v: %v", l.get("port"), err))
+		if l.Chain, err = r.servedCertificates(l); err != nil {
+			return failed(exitUnavailable, fmt.Sprintf("port %v: %v", l.Port, err))
 		}
-		lines = append(lines, listenerLine(l), chain)
-		all = append(all, append(l, Pair{"certfile", chain}))
+		lines = append(lines, l.String(), l.Chain)
+		all = append(all, l)
 	}
 	r.printValue(Table{{"certificates", all}, {"node", r.nodeName()}, {"result", "ok"}}, strings.Join(lines, "\n"))
 	return nil
@@ -94,7 +78,7 @@ func certificates(r *run) error {
 
 // servedCertificates connects to a listener and returns its certificate chain as PEM. It succeeds
 // even if the chain is invalid or the listener requires a client certificate.
-func (r *run) servedCertificates(listener Table) (string, error) {
+func (r *run) servedCertificates(l listener) (string, error) {
 	var chain strings.Builder
 	o := &tls.Config{InsecureSkipVerify: true,
 		VerifyPeerCertificate: func(raw [][]byte, _ [][]*x509.Certificate) error {
@@ -103,7 +87,7 @@ func (r *run) servedCertificates(listener Table) (string, error) {
 			}
 			return nil
 		}}
-	c, err := r.dialListener(strings.Trim(listener.text("interface"), "[]"), fmt.Sprint(listener.get("port")))
+	c, err := r.dialListener(strings.Trim(l.Interface, "[]"), l.Port)
 	if err != nil {
 		return "", err
 	}

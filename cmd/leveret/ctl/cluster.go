@@ -146,20 +146,17 @@ func (r *run) checkQueues(path, line, nothing string) error {
 		r.printPassed("Node " + r.name + " reported " + nothing)
 		return nil
 	}
-	if !api.HasStatus(err, http.StatusServiceUnavailable) {
-		return err
-	}
-	parsed, _ := Parse(err.(*api.StatusError).Body)
-	found, _ := parsed.(Table)
+	var check api.FailedCheck
+	details := failedCheck(err, &check)
 	var lines []string
-	for _, q := range tables(found.get("queues")) {
-		lines = append(lines, fmt.Sprintf(line, q.text("readable_name"), r.name))
+	for _, q := range check.Queues {
+		lines = append(lines, fmt.Sprintf(line, q.ReadableName, r.name))
 	}
 	if lines == nil { // the node could not run the check
 		return err
 	}
 	return r.checkFailed(failed(exitUnavailable, strings.Join(lines, "\n")), Pair{"message", err.Error()},
-		Pair{"queues", found.get("queues")})
+		Pair{"queues", details.get("queues")})
 }
 
 // reportIfStandalone reports whether the node has no peers, and if so prints RabbitMQ's message.
@@ -167,7 +164,7 @@ func (r *run) reportIfStandalone() (bool, error) {
 	if _, err := r.fetchName(); err != nil {
 		return false, err
 	}
-	nodes, err := r.list("nodes?columns=name")
+	nodes, err := r.names("nodes")
 	if err != nil || len(nodes) > 1 {
 		return false, err
 	}
@@ -243,11 +240,7 @@ func forgetNode(f *pflag.FlagSet) action {
 // nonMemberHint returns a message that lists the cluster's members if node is not one of them. It
 // returns "" if node is a member or the members are unknown.
 func (r *run) nonMemberHint(node string) string {
-	rows, err := r.list("nodes?columns=name")
-	var names []string
-	for _, row := range rows {
-		names = append(names, row.text("name"))
-	}
+	names, err := r.names("nodes")
 	if err != nil || slices.Contains(names, node) {
 		return ""
 	}
@@ -344,11 +337,10 @@ func forceBoot(f *pflag.FlagSet) action {
 }
 
 // mirrorStatus returns a queue's type, its mirrors and which of them are in sync.
-func (r *run) mirrorStatus(name string) (Table, error) {
-	q, err := r.object(http.MethodGet,
-		api.Path("queues", r.vhost, name)+"?columns=type,slave_nodes,synchronised_slave_nodes", nil)
+func (r *run) mirrorStatus(name string) (api.QueueStatus, error) {
+	q, err := r.queue(name, "type,slave_nodes,synchronised_slave_nodes")
 	if api.HasStatus(err, http.StatusNotFound) {
-		return nil, failed(exitUnavailable, "not_found")
+		return q, failed(exitUnavailable, "not_found")
 	}
 	return q, err
 }
@@ -359,15 +351,13 @@ func syncQueue(r *run) error {
 	switch {
 	case err != nil:
 		return err
-	case q.text("type") != "classic":
-		return failed(exitUnavailable, q.text("type")+"_queue_not_supported")
-	case q.get("slave_nodes") == nil:
+	case q.Type != "classic":
+		return failed(exitUnavailable, q.Type+"_queue_not_supported")
+	case q.Mirrors == nil:
 		return failed(exitUnavailable, "not_mirrored")
 	}
 	timeoutErr := r.await(func() bool {
-		all, _ := q.get("slave_nodes").([]any)
-		synced, _ := q.get("synchronised_slave_nodes").([]any)
-		if len(synced) >= len(all) {
+		if len(q.SyncedMirrors) >= len(q.Mirrors) {
 			return true
 		}
 		q, err = r.mirrorStatus(r.args[0])

@@ -14,21 +14,15 @@ import (
 
 // nodes returns the API's information on each cluster node, sorted by name.
 func (r *run) nodes() (all []*nodeInfo, err error) {
-	rows, err := r.list("nodes")
-	for _, row := range rows {
-		all = append(all, &nodeInfo{overview: Table{{"node", row.get("name")}}, node: row})
-	}
+	err = r.get("nodes", &all)
 	return all, err
 }
 
-func (f *nodeInfo) name() string    { return f.node.text("name") }
-func (f *nodeInfo) isRunning() bool { return f.node.get("running") == true }
-
 // applicationVersion returns the version of one of the node's applications, or "".
 func (f *nodeInfo) applicationVersion(name string) string {
-	for _, a := range tables(f.node.get("applications")) {
-		if a.text("name") == name {
-			return a.text("version")
+	for _, a := range f.Applications {
+		if a.Name == name {
+			return a.Version
 		}
 	}
 	return ""
@@ -45,22 +39,21 @@ type clusterReport struct {
 // add adds node n. Its listeners come from target, the node that the tool is connected to, whose
 // overview has the listeners of all nodes.
 func (v *clusterReport) add(n, target *nodeInfo) {
-	name, version, cores := n.name(), n.applicationVersion("rabbit"), n.number("processors")
+	name, version, cores := n.Name, n.applicationVersion("rabbit"), n.Processors
 	v.running = append(v.running, name)
-	v.versions = append(v.versions, name+": RabbitMQ "+version+" on "+n.node.text("erlang_full_version"))
-	v.versionsJSON = append(v.versionsJSON, Pair{name, Table{{"erlang_version", n.node.get("erlang_version")},
+	v.versions = append(v.versions, name+": RabbitMQ "+version+" on "+n.Runtime)
+	v.versionsJSON = append(v.versionsJSON, Pair{name, Table{{"erlang_version", n.ErlangVersion},
 		{"rabbitmq_name", "RabbitMQ"}, {"rabbitmq_version", version}}})
 	v.cores = append(v.cores, fmt.Sprintf("Node: %s, available CPU cores: %d", name, cores))
 	v.coresJSON, v.totalCores = append(v.coresJSON, Pair{name, cores}), v.totalCores+cores
 	v.maintenance = append(v.maintenance, "Node: "+name+", status: "+n.maintenanceStatus())
 	v.maintenanceJSON = append(v.maintenanceJSON, Pair{name, n.maintenanceStatus()})
 	v.alarms, v.alarmsJSON = append(v.alarms, n.alarmLines()...), append(v.alarmsJSON, n.alarmObjects()...)
-	own := []any{}
-	for _, l := range target.listenersOf(name) {
-		v.listeners = append(v.listeners, "Node: "+name+", i"+listenerLine(l)[1:])
-		own = append(own, l)
+	own := target.listenersOf(name)
+	for _, l := range own {
+		v.listeners = append(v.listeners, "Node: "+name+", i"+l.String()[1:])
 	}
-	v.listenersJSON = append(v.listenersJSON, Pair{name, own})
+	v.listenersJSON = append(v.listenersJSON, Pair{name, list(own)})
 }
 
 func clusterStatus(r *run) error {
@@ -80,17 +73,17 @@ func clusterStatus(r *run) error {
 	v := clusterReport{alarmsJSON: []any{}}
 	var all, states []string
 	for _, n := range nodes {
-		all = append(all, n.name())
-		if n.isRunning() {
+		all = append(all, n.Name)
+		if n.Running {
 			v.add(n, f)
 		}
 	}
 	for _, flag := range flags {
 		states = append(states, "Flag: "+flag.text("name")+", state: "+flag.text("state"))
 	}
-	basics, tags, cores := []string{"Cluster name: " + f.overview.text("cluster_name")}, "", ""
+	basics, tags, cores := []string{"Cluster name: " + f.overview.ClusterName}, "", ""
 	object := Table{
-		{"alarms", v.alarmsJSON}, {"cluster_name", f.overview.get("cluster_name")}, {"disk_nodes", list(all)},
+		{"alarms", v.alarmsJSON}, {"cluster_name", f.overview.ClusterName}, {"disk_nodes", list(all)},
 		{"feature_flags", list(flags)},
 		{"listeners", v.listenersJSON}, {"maintenance_status", v.maintenanceJSON}, {"partitions", Table{}},
 		{"ram_nodes", []any{}},
@@ -99,9 +92,9 @@ func clusterStatus(r *run) error {
 	if isRabbitMQ4(f.overview) {
 		basics = append(basics, fmt.Sprintf("Total CPU cores available cluster-wide: %d", v.totalCores))
 		var lines []string
-		values, _ := f.overview.get("cluster_tags").(Table)
+		values := tableOf(f.overview.ClusterTags)
 		for _, tag := range values {
-			lines = append(lines, tag.Name+": "+values.text(tag.Name))
+			lines = append(lines, fmt.Sprint(tag.Name, ": ", tag.Value))
 		}
 		var tagsJSON any = []any{} // RabbitMQ prints no tags as a list
 		if len(values) > 0 {
@@ -144,7 +137,7 @@ func awaitNodes(r *run) error {
 	}
 	r.banner("Will wait for at least %d nodes to join the cluster of %s. Timeout: %s seconds.", count, r.name,
 		r.timeoutText(0))
-	if isClustering := func(l Table) bool { return l.text("protocol") == "clustering" }; count > 1 &&
+	if isClustering := func(l listener) bool { return l.Protocol == "clustering" }; count > 1 &&
 		!slices.ContainsFunc(f.listeners(), isClustering) {
 		return failed(exitSoftware,
 			fmt.Sprintf("Error: %d nodes will not join %s's cluster: the node has no inter-node listener; "+
@@ -155,7 +148,7 @@ func awaitNodes(r *run) error {
 		nodes, err := r.nodes()
 		running := 0
 		for _, n := range nodes {
-			if n.isRunning() {
+			if n.Running {
 				running++
 			}
 		}

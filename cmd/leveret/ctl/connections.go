@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -83,7 +84,8 @@ func closeAll(f *pflag.FlagSet) action {
 		} else {
 			r.banner("Closing all connections in vhost %s, reason: %s...", r.vhost, reason)
 		}
-		closed, err := limits.closeWhere(r, all, reason, func(c Table) bool { return *global || c.text("vhost") == r.vhost })
+		all = slices.DeleteFunc(all, func(c api.ConnectionStatus) bool { return !*global && c.VHost != r.vhost })
+		closed, err := limits.close(r, all, reason)
 		if err == nil {
 			r.printResult(fmt.Sprintf("Closed %d connections", closed))
 		}
@@ -93,11 +95,11 @@ func closeAll(f *pflag.FlagSet) action {
 
 // connectionsToClose lists the connections of the reachable nodes. incomplete names the other
 // nodes; a command fails with it after it has closed what it can.
-func (r *run) connectionsToClose() (all []Table, incomplete, err error) {
+func (r *run) connectionsToClose() (all []api.ConnectionStatus, incomplete, err error) {
 	const list = "connections?columns=name,vhost,user"
-	if all, err = r.list(list + "&all_nodes=true"); api.HasStatus(err, http.StatusServiceUnavailable) {
+	if err = r.get(list+"&all_nodes=true", &all); api.HasStatus(err, http.StatusServiceUnavailable) {
 		incomplete = err
-		all, err = r.list(list)
+		err = r.get(list, &all)
 	}
 	return all, incomplete, err
 }
@@ -110,22 +112,20 @@ func closeAllOfUser(f *pflag.FlagSet) action {
 		if err != nil {
 			return err
 		}
-		_, err = limits.closeWhere(r, all, r.args[1], func(c Table) bool { return c.text("user") == r.args[0] })
+		all = slices.DeleteFunc(all, func(c api.ConnectionStatus) bool { return c.User != r.args[0] })
+		_, err = limits.close(r, all, r.args[1])
 		return cmp.Or(err, incomplete)
 	}
 }
 
-// closeWhere closes the connections for which matches returns true, and returns how many it closed.
-func (l *closeLimits) closeWhere(r *run, all []Table, reason string, matches func(Table) bool) (closed int, _ error) {
+// close closes connections, and returns how many it closed.
+func (l *closeLimits) close(r *run, all []api.ConnectionStatus, reason string) (closed int, _ error) {
 	var unreachable error
 	for _, c := range all {
-		if !matches(c) {
-			continue
-		}
 		if l.count > 0 && closed == l.count {
 			break
 		}
-		found, err := r.close(c.text("name"), reason)
+		found, err := r.close(c.Name, reason)
 		if api.HasStatus(err, http.StatusServiceUnavailable) { // the other connections may be on reachable nodes
 			unreachable = err
 		} else if err != nil {

@@ -54,15 +54,14 @@ func contentCommands() []command {
 	}
 }
 
-const countColumns = "?columns=name,messages,messages_ready,messages_unacknowledged,messages_delayed," +
+const countColumns = "name,messages,messages_ready,messages_unacknowledged,messages_delayed," +
 	"messages_scheduled,messages_parked"
 
 func purgeQueue(r *run) error {
 	r.banner("Purging queue '%s' in vhost '%s' ...", r.args[0], r.vhost)
-	where := api.Path("queues", r.vhost, r.args[0])
-	q, _ := r.object(http.MethodGet, where+countColumns, nil) // the purge reports any error
+	q, _ := r.queue(r.args[0], countColumns) // the purge reports any error
 	r.warnIfWaiting(r.args[0], q)
-	err := r.remove(where + "/contents")
+	err := r.remove(api.Path("queues", r.vhost, r.args[0], "contents"))
 	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, "not_found")
 	}
@@ -76,7 +75,7 @@ func deleteQueue(f *pflag.FlagSet) action {
 	return func(r *run) error {
 		r.banner("Deleting queue '%s' on vhost '%s' %s...", r.args[0], r.vhost, deleteCondition(*empty, *unused))
 		where := api.Path("queues", r.vhost, r.args[0])
-		q, err := r.object(http.MethodGet, where+countColumns+",archive", nil)
+		q, err := r.queue(r.args[0], countColumns+",archive")
 		if err == nil {
 			r.warnIfArchived(r.args[0], q)
 			if !*empty {
@@ -94,11 +93,11 @@ func deleteQueue(f *pflag.FlagSet) action {
 		case err != nil:
 			return err
 		}
-		if q.get("messages") == nil {
+		if q.Messages == nil {
 			r.printMessage("Queue was successfully deleted. It was unavailable, so its number of messages is unknown")
 			return nil
 		}
-		r.printMessage(fmt.Sprintf("Queue was successfully deleted with %v ready messages", q.get("messages")))
+		r.printMessage(fmt.Sprintf("Queue was successfully deleted with %v ready messages", *q.Messages))
 		return nil
 	}
 }
@@ -179,9 +178,9 @@ func PrintImportWarnings(w io.Writer, response []byte) (schedules []string) {
 		next := "is paused"
 		for i, t := range s.Next {
 			if i == 0 {
-				next = fmt.Sprint("runs next at ", formatMillis(t))
+				next = fmt.Sprint("runs next at ", formatMillis(&t))
 			} else {
-				next += fmt.Sprint(", ", formatMillis(t))
+				next += fmt.Sprint(", ", formatMillis(&t))
 			}
 		}
 		schedules = append(schedules, fmt.Sprintf("Schedule %q in vhost %q %s", s.Name, s.VHost, next))
@@ -193,11 +192,12 @@ func PrintImportWarnings(w io.Writer, response []byte) (schedules []string) {
 // import would undo the changes that operators have made since.
 func (r *run) importIfChanged(text []byte) error {
 	where, checksum := api.Path("global-parameters", meta.ImportedHashParameter), meta.DefinitionsChecksum(text)
-	last, err := r.object(http.MethodGet, where, nil)
+	var last struct{ Value string }
+	err := r.get(where, &last)
 	switch {
 	case err != nil && !api.HasStatus(err, http.StatusNotFound):
 		return err
-	case last.text("value") == checksum:
+	case last.Value == checksum:
 		r.banner("The definitions are unchanged since the last import, so they were skipped")
 		return nil
 	}

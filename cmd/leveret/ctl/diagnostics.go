@@ -201,23 +201,21 @@ func checkConnectivity(f *pflag.FlagSet) action {
 		if err != nil {
 			return err
 		}
-		var ports, bad []string
+		var bad []string
 		for _, l := range f.listeners() {
-			port := fmt.Sprint(l.get("port"))
-			c, err := r.dialListener(cmp.Or(*address, strings.Trim(l.text("interface"), "[]")), port)
+			c, err := r.dialListener(cmp.Or(*address, strings.Trim(l.Interface, "[]")), l.Port)
 			if err != nil {
-				bad = append(bad, listenerLine(l))
+				bad = append(bad, l.String())
 				continue
 			}
 			_ = c.Close()
-			ports = append(ports, port)
 		}
 		if bad != nil {
 			text := "Connection to ports of the following listeners on node " + r.name + " failed: \n" +
 				strings.Join(bad, "\n")
 			return r.checkFailed(failed(exitUnavailable, text), Pair{"failures", list(bad)}, Pair{"node", r.name})
 		}
-		r.printPassed("Successfully connected to ports "+strings.Join(sortPorts(ports), ", ")+" on node "+r.name+".",
+		r.printPassed("Successfully connected to ports "+strings.Join(f.ports(), ", ")+" on node "+r.name+".",
 			Pair{"listeners", list(f.listeners())}, Pair{"node", r.name})
 		return nil
 	}
@@ -226,7 +224,7 @@ func checkConnectivity(f *pflag.FlagSet) action {
 // dialListener connects to a listener of the node. For a wildcard address it uses the host of a
 // remote node, or else the loopback addresses. It does not resolve localhost, because a scratch
 // image has no /etc/hosts.
-func (r *run) dialListener(host, port string) (net.Conn, error) {
+func (r *run) dialListener(host string, port int) (net.Conn, error) {
 	hosts := []string{host}
 	if ip := net.ParseIP(host); ip == nil || ip.IsUnspecified() {
 		hosts = []string{"127.0.0.1", "::1"}
@@ -238,7 +236,7 @@ func (r *run) dialListener(host, port string) (net.Conn, error) {
 	var errs []error
 	for _, host := range hosts {
 		ctx, cancel := context.WithTimeout(r.cmd.Context(), dialTimeout)
-		c, err := hostnet.Dial(ctx, "tcp", net.JoinHostPort(host, port))
+		c, err := hostnet.Dial(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(port)))
 		cancel()
 		if err == nil {
 			return c, nil
@@ -248,23 +246,14 @@ func (r *run) dialListener(host, port string) (net.Conn, error) {
 	return nil, errors.Join(errs...)
 }
 
-// sortPorts sorts ports numerically and removes duplicates.
-func sortPorts(ports []string) []string {
-	slices.SortFunc(ports, func(a, b string) int {
-		x, _ := strconv.Atoi(a)
-		y, _ := strconv.Atoi(b)
-		return x - y
-	})
-	return slices.Compact(ports)
-}
-
-// listenerField returns one field of each listener.
-func (f *nodeInfo) listenerField(name string) []string {
-	var all []string
+// ports returns the ports of the listeners in ascending order, without duplicates.
+func (f *nodeInfo) ports() []string {
+	var ports []int
 	for _, l := range f.listeners() {
-		all = append(all, fmt.Sprint(l.get(name)))
+		ports = append(ports, l.Port)
 	}
-	return all
+	slices.Sort(ports)
+	return toStrings(slices.Compact(ports))
 }
 
 func checkPort(r *run) error {
@@ -277,11 +266,11 @@ func checkPort(r *run) error {
 	if err != nil {
 		return err
 	}
-	ports := sortPorts(f.listenerField("port"))
+	ports := f.ports()
 	if !slices.Contains(ports, port) { // without the "Error:" heading, as in RabbitMQ
 		var open []any
 		for _, l := range f.listeners() {
-			open = append(open, l.get("port"))
+			open = append(open, l.Port)
 		}
 		text := fmt.Sprintf("No listener for port %s is active on node %s. Found listeners that use the "+
 			"following ports: %s", port, r.name, strings.Join(ports, ", "))
@@ -309,7 +298,10 @@ func checkProtocol(r *run) error {
 	if err != nil {
 		return err
 	}
-	have := f.listenerField("protocol")
+	var have []string
+	for _, l := range f.listeners() {
+		have = append(have, l.Protocol)
+	}
 	slices.Sort(have)
 	have = slices.Compact(have)
 	wanted := listenername.Resolve(strings.ToLower(name))
@@ -370,12 +362,8 @@ func listListeners(r *run) error {
 	if err != nil {
 		return err
 	}
-	var lines []string
-	for _, l := range f.listeners() {
-		lines = append(lines, listenerLine(l))
-	}
 	r.printValue(Table{{"listeners", list(f.listeners())}, {"node", r.name}, {"result", "ok"}},
-		strings.Join(lines, "\n"))
+		strings.Join(toStrings(f.listeners()), "\n"))
 	return nil
 }
 
@@ -385,7 +373,7 @@ func serverVersion(r *run) error {
 	if err != nil {
 		return err
 	}
-	v := f.overview.text("product_version")
+	v := f.overview.ProductVersion
 	r.printValue(Table{{"node", r.name}, {"result", "ok"}, {"value", v}}, v)
 	return nil
 }
@@ -396,7 +384,7 @@ func erlangVersion(r *run) error {
 	if err != nil {
 		return err
 	}
-	v := f.overview.text("erlang_full_version")
+	v := f.overview.Runtime
 	r.printValue(Table{{"node", r.name}, {"result", "ok"}, {"value", v}}, v)
 	return nil
 }

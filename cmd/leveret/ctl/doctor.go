@@ -100,16 +100,13 @@ func (d *diagnosis) checkConfig() {
 		return
 	}
 	file := d.configFile
-	if file == "" && d.info != nil {
-		if all, _ := d.info.node.get("config_files").([]any); len(all) > 0 {
-			file, _ = all[0].(string)
-		}
+	if file == "" && d.info != nil && len(d.info.ConfigFiles) > 0 {
+		file = d.info.ConfigFiles[0]
 	}
 	var plugins []string // the file does not have those of --enable and of `plugins enable`
 	if d.info != nil {
-		running, _ := d.info.node.get("enabled_plugins").([]any)
 		for _, name := range config.ConfigurablePlugins {
-			if slices.Contains(running, any(name)) {
+			if slices.Contains(d.info.EnabledPlugins, name) {
 				plugins = append(plugins, name)
 			}
 		}
@@ -196,22 +193,21 @@ const (
 
 // checkResources reports maintenance mode, alarms, and resources that are close to their limit.
 func (d *diagnosis) checkResources() {
-	if d.info.underMaintenance() {
+	if d.info.BeingDrained {
 		d.add(diagnose.New("maintenance"))
 	}
-	n := d.info.number
-	free, minFree := n("disk_free"), n("disk_free_limit")
-	if d.info.node.get("disk_free_alarm") == true {
+	free, minFree := orZero(d.info.DiskFree), orZero(d.info.DiskFreeLimit)
+	if d.info.DiskAlarm {
 		d.add(diagnose.New("disk_alarm", "free", free, "limit", minFree))
 	} else if minFree > 0 && free < max(diskWarnFactor*minFree, diskWarnBytes) {
 		d.add(diagnose.New("disk_low", "free", free, "limit", minFree))
 	}
-	if used, limit := n("mem_used"), n("mem_limit"); d.info.node.get("mem_alarm") == true {
+	if used, limit := orZero(d.info.MemoryUsed), orZero(d.info.MemoryLimit); d.info.MemoryAlarm {
 		d.add(diagnose.New("memory_alarm", "used", used, "limit", limit, "largest", d.largestMemoryUser()))
 	} else if limit > 0 && float64(used) > memoryWarnRatio*float64(limit) {
 		d.add(diagnose.New("memory_low", "used", used, "limit", limit, "largest", d.largestMemoryUser()))
 	}
-	if used, limit := n("fd_used"), n("fd_total"); d.info.node.get("fd_alarm") == true {
+	if used, limit := orZero(d.info.FilesUsed), orZero(d.info.FilesLimit); d.info.FilesAlarm {
 		d.add(diagnose.New("descriptors_alarm", "used", used, "limit", limit))
 	} else if limit > 0 && float64(used) > descriptorWarnRatio*float64(limit) {
 		d.add(diagnose.New("descriptors", "used", used, "limit", limit))

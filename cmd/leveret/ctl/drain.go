@@ -80,7 +80,7 @@ func (r *run) askToMove() bool {
 
 // drainPlan has the durable queues that exist only on a drained node, and the nodes that can take them.
 type drainPlan struct {
-	movable []Table
+	movable []api.QueueStatus
 	targets []string
 	load    map[string]int // queues by node, including those that are moving there
 }
@@ -88,25 +88,25 @@ type drainPlan struct {
 // planDrain returns an empty plan on a standalone node, whose queues have nowhere to go.
 func (r *run) planDrain() (*drainPlan, error) {
 	p := &drainPlan{load: map[string]int{}}
-	nodes, err := r.list("nodes?columns=name,running,being_drained")
+	var nodes []api.NodeStatus
+	err := r.get("nodes?columns=name,running,being_drained", &nodes)
 	if err != nil || len(nodes) < 2 {
 		return p, err
 	}
 	for _, n := range nodes {
-		if n.get("running") == true && n.get("being_drained") != true {
-			p.targets = append(p.targets, n.text("name"))
+		if n.Running && !n.BeingDrained {
+			p.targets = append(p.targets, n.Name)
 		}
 	}
-	queues, err := r.list("queues?columns=vhost,name,type,node,durable,exclusive,members,recoverable_slaves,moving_to," +
-		"messages,messages_stored")
+	var queues []api.QueueStatus
+	err = r.get("queues?columns=vhost,name,type,node,durable,exclusive,members,recoverable_slaves,moving_to,"+
+		"messages,messages_stored", &queues)
 	self := r.nodeName()
 	for _, q := range queues {
-		p.load[cmp.Or(q.text("moving_to"), q.text("node"))]++
-		members, _ := q.get("members").([]any)
-		mirrors, _ := q.get("recoverable_slaves").([]any)
+		p.load[cmp.Or(q.MovingTo, q.Node)]++
 		switch {
-		case q.text("node") != self || q.get("durable") != true || q.get("exclusive") == true:
-		case q.text("moving_to") != "" || len(members) < 2 && len(mirrors) == 0:
+		case q.Node != self || !q.Durable || q.Exclusive:
+		case q.MovingTo != "" || len(q.Members) < 2 && len(q.RecoverableMirrors) == 0:
 			p.movable = append(p.movable, q)
 		}
 	}
@@ -122,10 +122,10 @@ func (p *drainPlan) print(r *run) {
 	}
 	for _, q := range p.movable[:min(len(p.movable), maxListedQueues)] {
 		var count any = "unknown"
-		if q.get("messages") != nil {
-			count = cmp.Or(q.integer("messages_stored"), q.integer("messages")) // only the latter without statistics
+		if q.Messages != nil {
+			count = cmp.Or(q.Stored, *q.Messages) // only the latter without statistics
 		}
-		fmt.Fprintf(r.errOut, "  queue %q in vhost %q (messages: %v)\n", q.text("name"), q.text("vhost"), count)
+		fmt.Fprintf(r.errOut, "  queue %q in vhost %q (messages: %v)\n", q.Name, q.VHost, count)
 	}
 	if more := len(p.movable) - maxListedQueues; more > 0 {
 		fmt.Fprintf(r.errOut, "  and %d more\n", more)
@@ -173,8 +173,8 @@ func (p *drainPlan) moveAll(r *run, deadline time.Time) error {
 }
 
 // start starts the move of a queue, unless it is moving already.
-func (p *drainPlan) start(r *run, q Table) (m *queueMove, err error) {
-	m = &queueMove{vhost: q.text("vhost"), name: q.text("name"), to: q.text("moving_to")}
+func (p *drainPlan) start(r *run, q api.QueueStatus) (m *queueMove, err error) {
+	m = &queueMove{vhost: q.VHost, name: q.Name, to: q.MovingTo}
 	if m.to != "" {
 		return m, nil
 	}

@@ -28,25 +28,23 @@ func environmentCommands() []command {
 	}
 }
 
-// processEnvironment fetches the node's settings and environment variables.
-func (r *run) processEnvironment() (Table, error) {
+// processEnvironment fetches the node's settings by application, and its environment variables.
+func (r *run) processEnvironment() (applications, variables Table, err error) {
 	raw, err := r.control(http.MethodGet, "environment", nil)
-	if err != nil {
-		return nil, err
+	var all struct{ Applications, Variables json.RawMessage }
+	if err == nil {
+		err = json.Unmarshal(raw, &all)
 	}
-	v, err := Parse(raw)
-	t, _ := v.(Table)
-	return t, err
+	return tableOf(all.Applications), tableOf(all.Variables), err
 }
 
 // environment prints JSON, or Erlang terms with one setting per line so that scripts can use grep.
 func environment(r *run) error {
 	r.banner("Application environment of node %s ...", r.nodeName())
-	all, err := r.processEnvironment()
+	applications, _, err := r.processEnvironment()
 	if err != nil {
 		return err
 	}
-	applications, _ := all.get("applications").(Table)
 	var blocks []string
 	for _, app := range applications {
 		settings, _ := app.Value.(Table)
@@ -87,11 +85,10 @@ func erlangTerm(v any) string {
 // osEnv lists the RABBITMQ_* variables of the node's process.
 func osEnv(r *run) error {
 	r.banner("Listing RabbitMQ-specific environment variables defined on node %s...", r.nodeName())
-	all, err := r.processEnvironment()
+	_, variables, err := r.processEnvironment()
 	if err != nil {
 		return err
 	}
-	variables, _ := all.get("variables").(Table)
 	var lines []string
 	for _, v := range variables {
 		lines = append(lines, fmt.Sprintf("%s=%v", v.Name, v.Value))
@@ -106,7 +103,7 @@ func report(r *run) error {
 		return err
 	}
 	r.banner("Reporting server status of node %s ...\n", r.name)
-	vhosts, err := r.list("vhosts?columns=name")
+	vhosts, err := r.names("vhosts")
 	if err != nil {
 		return err
 	}
@@ -120,9 +117,9 @@ func report(r *run) error {
 	for _, part := range node {
 		err = cmp.Or(err, r.reportPart(part, r.vhost))
 	}
-	for _, v := range vhosts {
+	for _, vhost := range vhosts {
 		for _, part := range inVHost {
-			err = cmp.Or(err, r.reportPart(part, v.text("name")))
+			err = cmp.Or(err, r.reportPart(part, vhost))
 		}
 	}
 	return err

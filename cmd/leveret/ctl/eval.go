@@ -67,13 +67,13 @@ func (r *run) evaluateConstant(asked string, f *nodeInfo) (string, error) {
 	case "length(rabbit_alarm:get_alarms())", "length(rabbit:alarms())":
 		return strconv.Itoa(len(f.alarms())), nil
 	case "rabbit_misc:version()":
-		return strconv.Quote(f.overview.text("product_version")), nil
+		return strconv.Quote(f.overview.ProductVersion), nil
 	case "rabbit_nodes:cluster_name()":
-		return erlangTerm(f.overview.text("cluster_name")), nil
+		return erlangTerm(f.overview.ClusterName), nil
 	case "rabbit:log_locations()":
-		return "[" + quotedList(f.node.get("log_files")) + "]", nil
+		return "[" + quotedList(f.LogFiles) + "]", nil
 	case "mnesia:system_info(directory)":
-		return strconv.Quote(f.node.text("db_dir")), nil
+		return strconv.Quote(orZero(f.DataDir)), nil
 	}
 	return r.evaluateNodeList(asked)
 }
@@ -90,11 +90,12 @@ func (r *run) evaluateNodeList(asked string) (string, error) {
 		"rabbit_mnesia:is_clustered()"}, expression) {
 		return "", nil
 	}
-	nodes, err := r.list("nodes?columns=name,running")
+	var nodes []api.NodeStatus
+	err := r.get("nodes?columns=name,running", &nodes)
 	var names []string
 	for _, n := range nodes {
-		if (!running || n.get("running") == true) && (expression != "nodes()" || n.text("name") != r.name) {
-			names = append(names, n.text("name"))
+		if (!running || n.Running) && (expression != "nodes()" || n.Name != r.name) {
+			names = append(names, n.Name)
 		}
 	}
 	switch {
@@ -106,11 +107,10 @@ func (r *run) evaluateNodeList(asked string) (string, error) {
 	return "[" + strings.Join(names, ",") + "]", err
 }
 
-func quotedList(v any) string {
-	all, _ := v.([]any)
+func quotedList(all []string) string {
 	var quoted []string
 	for _, e := range all {
-		quoted = append(quoted, strconv.Quote(fmt.Sprint(e)))
+		quoted = append(quoted, strconv.Quote(e))
 	}
 	return strings.Join(quoted, ",")
 }
@@ -166,11 +166,10 @@ func (r *run) evaluateSet(parts []string) error {
 }
 
 func (r *run) evaluateGet(parts []string) error {
-	all, err := r.processEnvironment()
+	applications, _, err := r.processEnvironment()
 	if err != nil {
 		return err
 	}
-	applications, _ := all.get("applications").(Table)
 	settings, _ := applications.get(parts[1]).(Table)
 	switch value := settings.get(parts[2]); value {
 	case nil:

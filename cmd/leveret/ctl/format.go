@@ -91,7 +91,7 @@ func elixirPairs(t Table) string {
 	return strings.Join(all, ", ")
 }
 
-func toStrings(all []any) []string {
+func toStrings[T any](all []T) []string {
 	out := make([]string, len(all))
 	for i, v := range all {
 		out[i] = fmt.Sprint(v)

@@ -63,14 +63,20 @@ func linkCommands() []command {
 	}, shovelComponent.commands(), upstreamComponent.commands())
 }
 
-// listLinks gets a list of links, and adds the field last_changed to each. If the plugin is disabled, it fails with
-// the exit code of an unknown command, as RabbitMQ does.
-func (r *run) listLinks(path, plugin string) ([]Table, error) {
-	all, err := r.list(path)
+// getLinks gets a list of links. If the plugin is disabled, it fails with the exit code of an unknown command, as
+// RabbitMQ does.
+func (r *run) getLinks(path, plugin string, result any) error {
+	err := r.get(path, result)
 	if api.HasStatus(err, http.StatusNotFound) {
-		return nil, failed(exitUsage, fmt.Sprintf("Command '%s' needs the plugin %s, which is not enabled on node %s. "+
+		return failed(exitUsage, fmt.Sprintf("Command '%s' needs the plugin %s, which is not enabled on node %s. "+
 			"Run `leveret plugins enable %[2]s`.", r.command.name(), plugin, r.nodeName()))
 	}
+	return err
+}
+
+// listLinks returns the links as rows, with the additional field last_changed.
+func (r *run) listLinks(path, plugin string) (all []Table, err error) {
+	err = r.getLinks(path, plugin, &all)
 	for i, l := range all {
 		if t, err := time.Parse(time.DateTime, l.text("timestamp")); err == nil { // the API does not pad the hour
 			all[i] = append(l, Pair{"last_changed", t.Format(time.DateTime)})
@@ -110,9 +116,10 @@ func shovelStatus(r *run) error {
 
 // findShovel returns the API path of the shovel that the command names, and whether that shovel exists.
 func (r *run) findShovel() (where string, exists bool, err error) {
-	all, err := r.listLinks("shovels", "rabbitmq_shovel")
-	return api.Path("shovels", "vhost", r.vhost, r.args[0]), slices.ContainsFunc(all, func(s Table) bool {
-		return s.text("vhost") == r.vhost && s.text("name") == r.args[0]
+	var all []api.LinkStatus
+	err = r.getLinks("shovels", "rabbitmq_shovel", &all)
+	return api.Path("shovels", "vhost", r.vhost, r.args[0]), slices.ContainsFunc(all, func(s api.LinkStatus) bool {
+		return s.VHost == r.vhost && s.Name == r.args[0]
 	}), err
 }
 
@@ -185,13 +192,14 @@ func erlangLinks(all []Table) string {
 func restartFederationLink(r *run) error {
 	id := r.args[0]
 	r.banner("Restarting federation link %s on node %s", id, r.nodeName())
-	all, err := r.listLinks("federation-links", "rabbitmq_federation")
-	i := slices.IndexFunc(all, func(l Table) bool { return l.text("id") == id })
+	var all []api.LinkStatus
+	err := r.getLinks("federation-links", "rabbitmq_federation", &all)
+	i := slices.IndexFunc(all, func(l api.LinkStatus) bool { return l.ID == id })
 	if i < 0 {
 		return cmp.Or(err, failed(exitUnavailable, "Link with the given ID was not found"))
 	}
 	return validationError(
-		r.remove(api.Path("federation-links", "vhost", all[i].text("vhost"), id, all[i].text("node"), "restart")))
+		r.remove(api.Path("federation-links", "vhost", all[i].VHost, id, all[i].Node, "restart")))
 }
 
 func resumeLinks(r *run) error {

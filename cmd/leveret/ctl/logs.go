@@ -39,8 +39,7 @@ func (r *run) logOutputs() ([]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	all, _ := f.node.get("log_files").([]any)
-	return toStrings(all), nil
+	return f.LogFiles, nil
 }
 
 // logFile returns the path of the node's log file. It fails if the node logs only to its console,

@@ -74,7 +74,7 @@ func (r *run) awaitReplicas(check, banner, timeoutText string) error {
 		r.timeoutSeconds = 120 // RabbitMQ's default
 	}
 	r.banner(banner, r.timeoutText(0))
-	if nodes, err := r.list("nodes?columns=name"); err != nil || len(nodes) > 1 {
+	if nodes, err := r.names("nodes"); err != nil || len(nodes) > 1 {
 		if err != nil {
 			return err
 		}
@@ -91,12 +91,9 @@ func (r *run) awaitReplicas(check, banner, timeoutText string) error {
 	return nil
 }
 
-// underMaintenance reports whether the node is in maintenance mode.
-func (f *nodeInfo) underMaintenance() bool { return f.node.get("being_drained") == true }
-
 // maintenanceStatus returns the maintenance state in RabbitMQ's words.
 func (f *nodeInfo) maintenanceStatus() string {
-	if f.underMaintenance() {
+	if f.BeingDrained {
 		return "marked for maintenance"
 	}
 	return "not under maintenance"

@@ -78,21 +78,18 @@ func explainMessageError(err error) error {
 }
 
 // findByID returns the response of a search.
-func (r *run) findByID() (Table, error) {
-	found, err := r.object(http.MethodGet,
-		fmt.Sprintf("%s&limit=%d&truncate=%d", r.messagesPath(), maxFoundMessages, peekBodyBytes), nil)
+func (r *run) findByID() (api.Messages, error) {
+	found := api.Messages{Search: &api.Search{}}
+	err := r.get(fmt.Sprintf("%s&limit=%d&truncate=%d", r.messagesPath(), maxFoundMessages, peekBodyBytes), &found)
 	return found, explainMessageError(err)
 }
 
-// isPositive reports whether v is a JSON number above 0.
-func isPositive(v any) bool { return v != nil && fmt.Sprint(v) != "0" }
-
-func (r *run) warnIfIncomplete(response Table) {
-	if warning := response.text("warning"); warning != "" {
+func (r *run) warnIfIncomplete(warning string, unindexed int) {
+	if warning != "" {
 		fmt.Fprintf(r.errOut, "Warning: %s\n", EscapeLine(warning))
 	}
-	if n := response.get("unindexed"); isPositive(n) {
-		fmt.Fprintf(r.errOut, "Warning: %v messages in %q are not indexed, and were not searched\n", n, r.args[0])
+	if unindexed > 0 {
+		fmt.Fprintf(r.errOut, "Warning: %v messages in %q are not indexed, and were not searched\n", unindexed, r.args[0])
 	}
 }
 
@@ -102,14 +99,14 @@ func findMessage(r *run) error {
 	if err != nil {
 		return err
 	}
-	rows, marked := tables(found.get("items")), 0
-	for i, m := range rows {
-		rows[i] = append(m, Pair{"due", formatMillis(m.get("due_at"))},
-			Pair{"finished", formatMillis(m.at("outcome.finished_at"))})
+	rows, marked := rowsOf(found.Items), 0
+	for i, m := range found.Items {
+		rows[i] = append(rows[i], Pair{"due", formatMillis(m.DueAt)},
+			Pair{"finished", formatMillis(orZero(orZero(m.Match).Outcome).FinishedAt)})
 		if r.formatter != "json" {
 			formatForTerminal(rows[i])
 		}
-		if m.get("marked") == true {
+		if m.Marked {
 			marked++
 		}
 	}
@@ -121,41 +118,42 @@ func findMessage(r *run) error {
 	if marked > 0 {
 		fmt.Fprintf(r.errOut, "Unacknowledged, but cancelled and never delivered again: %d.\n", marked)
 	}
-	r.warnIfIncomplete(found)
-	if found.get("truncated") == true {
+	r.warnIfIncomplete(found.Warning, int(found.Unindexed))
+	if found.Truncated {
 		fmt.Fprintln(r.errOut, "Warning: more messages have this ID than are shown")
 	}
-	if problem := found.text("history.error"); problem != "" {
+	history := orZero(found.History)
+	if problem := orZero(history.Error); problem != "" {
 		fmt.Fprintf(r.errOut, "Warning: finished messages were not searched: %s\n", EscapeLine(problem))
 	}
-	if n := found.at("history.unindexed"); isPositive(n) {
+	if n := history.Unindexed; n > 0 {
 		fmt.Fprintf(r.errOut, "Warning: %v finished messages are not indexed, and were not searched\n", n)
 	}
 	return nil
 }
 
-// formatMillis converts a Unix time in milliseconds to RFC 3339, and anything else to nil.
-func formatMillis(v any) any {
-	var ms int64
-	if _, err := fmt.Sscan(fmt.Sprint(v), &ms); err != nil {
-		return nil
+// formatMillis converts a Unix time in milliseconds to RFC 3339, and nil to "".
+func formatMillis(ms *int64) string {
+	if ms == nil {
+		return ""
 	}
-	return time.UnixMilli(ms).UTC().Format(time.RFC3339)
+	return time.UnixMilli(*ms).UTC().Format(time.RFC3339)
 }
 
 func rescheduleMessage(r *run, at string) error {
 	r.banner("Rescheduling messages with ID %q in queue %q in vhost %q ...", r.args[1], r.args[0], r.vhost)
 	where := strings.Replace(r.messagesPath(), "?", "/reschedule?", 1)
-	result, err := r.object(http.MethodPost, where, Table{{"at", at}})
+	var result api.Rescheduling
+	raw, err := r.fetch(http.MethodPost, where, api.RescheduleRequest{At: api.Time(at)}, &result)
 	if err != nil {
 		return explainMessageError(err)
 	}
-	r.printValue(result, fmt.Sprintf("Rescheduled: %v. Unchanged: %v. Unacknowledged and not rescheduled: %v.",
-		result.get("rescheduled"), result.get("unchanged"), result.get("held")))
-	if isPositive(result.get("unchanged")) && at != "now" {
+	r.printValue(tableOf(raw), fmt.Sprintf("Rescheduled: %v. Unchanged: %v. Unacknowledged and not rescheduled: %v.",
+		result.Rescheduled, result.Unchanged, result.Held))
+	if result.Unchanged > 0 && at != "now" {
 		fmt.Fprintln(r.errOut, "Warning: ready and retrying messages cannot be postponed; cancel and publish them again")
 	}
-	r.warnIfIncomplete(result)
+	r.warnIfIncomplete(result.Warning, result.Unindexed)
 	return nil
 }
 
@@ -166,9 +164,8 @@ func cancelMessage(f *pflag.FlagSet) action {
 		if err != nil {
 			return err
 		}
-		waiting := slices.DeleteFunc(tables(found.get("items")), func(m Table) bool {
-			return m.text("state") == "finished" ||
-				m.text("state") == "parked" && m.text("parked.reason") != "invalid_due_time"
+		waiting := slices.DeleteFunc(found.Items, func(m api.Message) bool {
+			return m.State == "finished" || m.State == "parked" && orZero(m.Parked).Reason != "invalid_due_time"
 		})
 		where, scope := r.messagesPath(), "unless they are unacknowledged"
 		if *held {
@@ -178,27 +175,28 @@ func cancelMessage(f *pflag.FlagSet) action {
 		fmt.Fprintf(r.errOut, "Warning: cancel_message deletes the messages with ID %q from queue %q in vhost %q, "+
 			"%s. Current matches: %d\n", r.args[1], r.args[0], r.vhost, scope, len(waiting))
 		for _, m := range waiting {
-			fmt.Fprintf(r.errOut, "  %s, %v bytes: %q\n", m.text("state"), m.get("payload_bytes"), m.text("payload"))
+			fmt.Fprintf(r.errOut, "  %s, %v bytes: %q\n", m.State, m.PayloadBytes, m.Text)
 		}
-		if found.get("truncated") == true {
+		if found.Truncated {
 			fmt.Fprintln(r.errOut, "  and possibly more")
 		}
 		if err := r.askToContinue(); err != nil {
 			return err
 		}
-		result, err := r.object(http.MethodDelete, where, nil)
+		var result api.Cancellation
+		raw, err := r.fetch(http.MethodDelete, where, nil, &result)
 		if err != nil {
 			return explainMessageError(err)
 		}
-		text := fmt.Sprintf("Cancelled: %v. Unacknowledged and not cancelled: %v.", result.get("cancelled"), result.get("held"))
+		text := fmt.Sprintf("Cancelled: %v. Unacknowledged and not cancelled: %v.", result.Cancelled, result.Held)
 		if *held {
-			text += fmt.Sprintf(" Of these, never delivered again: %v.", result.get("marked"))
-		} else if isPositive(result.get("held")) {
+			text += fmt.Sprintf(" Of these, never delivered again: %v.", orZero(result.Marked))
+		} else if result.Held > 0 {
 			fmt.Fprintln(r.errOut, "Warning: unacknowledged messages are delivered again if their consumer disconnects; "+
 				"to prevent that, repeat the command with --held")
 		}
-		r.printValue(result, text)
-		r.warnIfIncomplete(result)
+		r.printValue(tableOf(raw), text)
+		r.warnIfIncomplete(result.Warning, result.Unindexed)
 		return nil
 	}
 }
@@ -230,65 +228,50 @@ func replay(f *pflag.FlagSet) action {
 			body = append(body, Pair{"filter", filter})
 		}
 		body = slices.Concat(body, Table{{"dry_run", *dryRun}}, given(f, Table{{"limit", *limit}, {"rate", *rate}}))
-		q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0]), nil)
+		q, err := r.queue(r.args[0], "type")
 		if err != nil {
 			return explainMessageError(err)
 		}
-		if q.text("type") != "stream" {
+		if q.Type != "stream" {
 			return failed(exitUnavailable, fmt.Sprintf("queue %q is not a stream; name its history stream instead", r.args[0]))
 		}
 		r.banner("Replaying messages from stream %q in vhost %q ...", r.args[0], r.vhost)
-		job, err := r.awaitRedrive(body, "replay")
-		if err != nil {
-			return err
+		label := "Replayed"
+		if *dryRun {
+			label = "Dry run, would replay"
 		}
-		return r.reportReplay(job)
+		return r.redrive(body, "replay", label, "not replayed: %v messages whose queue no longer exists, and %v whose "+
+			"queue is full, down or not writable for this user; fix the queue and replay them with --queue")
 	}
 }
 
-// awaitRedrive starts a job on the queue in the first argument, and returns it when it has ended. noun names the job.
-func (r *run) awaitRedrive(body Table, noun string) (Table, error) {
+// redrive runs a job on the queue in the first argument, and prints label with the number of moved messages. noun
+// names the job. It fails unless the job has moved every message that it selected; leftovers formats the numbers of
+// the unroutable and the refused ones.
+func (r *run) redrive(body Table, noun, label, leftovers string) error {
 	where, deadline := "leveret/"+api.Path("queues", r.vhost, r.args[0], "redrive"), r.moveDeadline()
-	job, err := r.object(http.MethodPost, where, body)
-	if err != nil {
-		return nil, explainMessageError(err)
-	}
-	for where += fmt.Sprint("/", job.get("id")); ; time.Sleep(movePollInterval) {
-		switch job, err = r.object(http.MethodGet, where, nil); {
-		case err != nil || job.text("state") != "running":
-			return job, explainMessageError(err)
-		case isPast(deadline):
-			return nil, &Exit{exitTimeout, "Error: timed out waiting for the " + noun + ", which continues in the " +
+	var job api.RedriveJob
+	raw, err := r.fetch(http.MethodPost, where, body, &job)
+	for where += fmt.Sprint("/", job.ID); err == nil; time.Sleep(movePollInterval) {
+		if raw, err = r.fetch(http.MethodGet, where, nil, &job); err != nil || job.State != "running" {
+			break
+		}
+		if isPast(deadline) {
+			return &Exit{exitTimeout, "Error: timed out waiting for the " + noun + ", which continues in the " +
 				"background; to stop it, send DELETE /api/" + where}
 		}
 	}
-}
-
-// redriveError returns the error for a job that has not run to its end, or nil.
-func redriveError(job Table, noun string) error {
-	switch job.text("state") {
-	case "done":
-		return nil
-	case "cancelled":
+	if err != nil {
+		return explainMessageError(err)
+	}
+	r.printValue(tableOf(raw), fmt.Sprintf("%s: %v.", label, job.Moved))
+	switch {
+	case job.State == "cancelled":
 		return failed(exitUnavailable, "the "+noun+" was cancelled before its end")
-	}
-	return failed(exitUnavailable, "the "+noun+" failed: "+EscapeLine(job.text("reason")))
-}
-
-// reportReplay prints the result of a finished job, and fails unless it has replayed every match.
-func (r *run) reportReplay(job Table) error {
-	label := "Replayed"
-	if job.get("dry_run") == true {
-		label = "Dry run, would replay"
-	}
-	r.printValue(job, fmt.Sprintf("%s: %v.", label, job.get("moved")))
-	switch err := redriveError(job, "replay"); {
-	case err != nil:
-		return err
-	case isPositive(job.get("unroutable")) || isPositive(job.get("refused")):
-		return failed(exitUnavailable, fmt.Sprintf("not replayed: %v messages whose queue no longer exists, and %v whose "+
-			"queue is full, down or not writable for this user; fix the queue and replay them with --queue",
-			job.get("unroutable"), job.get("refused")))
+	case job.State != "done":
+		return failed(exitUnavailable, "the "+noun+" failed: "+EscapeLine(job.Reason))
+	case job.Unroutable > 0 || job.Refused > 0:
+		return failed(exitUnavailable, fmt.Sprintf(leftovers, job.Unroutable, job.Refused))
 	}
 	return nil
 }

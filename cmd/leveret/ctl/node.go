@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"strconv"
 	"strings"
@@ -130,12 +129,12 @@ var versionCommand = command{
 
 // version prints the node's version, or the tool's own if no node responds.
 func version(r *run) error {
-	o, err := r.object(http.MethodGet, "overview?disable_stats=true&columns=product_version", nil)
+	o, err := r.overview("product_version")
 	if err != nil {
 		fmt.Fprintln(r.out, r.cmd.Root().Version)
 		return nil
 	}
-	fmt.Fprintln(r.out, o.text("product_version"))
+	fmt.Fprintln(r.out, o.ProductVersion)
 	return nil
 }
 

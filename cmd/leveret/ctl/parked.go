@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"math"
-	"net/http"
 	"net/url"
 	"slices"
 
@@ -69,24 +68,26 @@ func listParked(f *pflag.FlagSet) action {
 		}
 		r.banner("Listing parked messages of %s %q in vhost %q ...", ownerKind(), r.args[0], r.vhost)
 		if ownerKind() == "exchange" {
-			v, err := r.object(http.MethodGet, fmt.Sprint(r.parkedExchangePath(), "?limit=", *limit), nil)
+			var v api.Counted[Table]
+			err := r.get(fmt.Sprint(r.parkedExchangePath(), "?limit=", *limit), &v)
 			if err == nil {
-				r.printMessageRows(tables(v.get("items")), plainColumns("due_at reason routing_key payload_bytes"))
+				r.printMessageRows(v.Items, plainColumns("due_at reason routing_key payload_bytes"))
 			}
 			return explainMessageError(err)
 		}
 		var rows []Table
 		// A page ends after a number of examined messages, so it can be empty although more are parked.
-		for after := any(0); after != nil && len(rows) < *limit; {
-			v, err := r.object(http.MethodGet, fmt.Sprintf("leveret/%s?state=parked&truncate=%d&limit=%d&after=%v",
-				api.Path("queues", r.vhost, r.args[0], "messages"), peekBodyBytes, *limit-len(rows), after), nil)
+		for after := new(uint64); after != nil && len(rows) < *limit; {
+			var v api.Messages
+			err := r.get(fmt.Sprintf("leveret/%s?state=parked&truncate=%d&limit=%d&after=%v",
+				api.Path("queues", r.vhost, r.args[0], "messages"), peekBodyBytes, *limit-len(rows), *after), &v)
 			if err != nil {
 				return explainMessageError(err)
 			}
-			for _, m := range tables(v.get("items")) {
-				rows = append(rows, append(m, Pair{"since", formatMillis(m.at("parked.since"))}))
+			for _, m := range v.Items {
+				rows = append(rows, append(tableOf(m), Pair{"since", formatMillis(new(orZero(m.Parked).Since))}))
 			}
-			after = v.get("next")
+			after = orZero(v.Page).Next
 		}
 		r.printMessageRows(rows, slices.Concat(plainColumns("seq since"), []column{{name: "reason", field: "parked.reason"},
 			{name: "cause", field: "parked.cause"}, {name: "needs_redrive", field: "parked.needs_redrive"}},
@@ -128,17 +129,17 @@ func redriveParked(f *pflag.FlagSet) action {
 			return err
 		}
 		r.banner("Redriving parked messages of queue %q in vhost %q ...", r.args[0], r.vhost)
-		return r.moveParked(body, "redrive", "Redriven")
+		return r.redrive(body, "redrive", "Redriven", stillParked)
 	}
 }
 
 // confirmOverflow warns and asks for confirmation if redrive_parked could push messages out of its target. It ignores
 // errors, which the redrive reports.
 func (r *run) confirmOverflow(target string, limit int) error {
-	source, _ := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0])+"?columns=messages_parked", nil)
-	q, _ := r.object(http.MethodGet,
-		api.Path("queues", r.vhost, target)+"?columns=messages_ready,arguments,effective_policy_definition", nil)
-	n := source.integer("messages_parked")
+	source, _ := r.queue(r.args[0], "messages_parked")
+	var q Table
+	_ = r.get(api.Path("queues", r.vhost, target)+"?columns=messages_ready,arguments,effective_policy_definition", &q)
+	n := orZero(source.Parked)
 	if limit > 0 {
 		n = min(n, int64(limit))
 	}
@@ -171,15 +172,15 @@ func purgeParked(f *pflag.FlagSet) action {
 	ownerKind := ownerFlag(f)
 	return func(r *run) error {
 		kind := ownerKind()
-		owner, err := r.object(http.MethodGet, api.Path(kind+"s", r.vhost, r.args[0])+"?columns=messages_parked", nil)
-		if err != nil {
+		var owner api.QueueStatus // an exchange has the same member
+		if err := r.get(api.Path(kind+"s", r.vhost, r.args[0])+"?columns=messages_parked", &owner); err != nil {
 			return explainMessageError(err)
 		}
-		if owner.get("messages_parked") == nil {
+		if owner.Parked == nil {
 			return failed(exitUnavailable, fmt.Sprintf("%s %q in vhost %q is unavailable, or cannot park messages; "+
 				"check the name with `leveret ctl list_parked`", kind, r.args[0], r.vhost))
 		}
-		n := owner.integer("messages_parked")
+		n := *owner.Parked
 		if n == 0 {
 			r.printValue(Table{{"moved", 0}}, "No messages are parked.")
 			return nil
@@ -195,21 +196,11 @@ func purgeParked(f *pflag.FlagSet) action {
 			}))
 		}
 		// The limit spares the messages that were parked after the count, so no number of them is a reason to refuse.
-		return r.moveParked(Table{{"to", "nowhere"}, {"filter", Table{{"state", "parked"}}}, {"limit", n}}, "purge", "Deleted")
+		body := Table{{"to", "nowhere"}, {"filter", Table{{"state", "parked"}}}, {"limit", n}}
+		return r.redrive(body, "purge", "Deleted", stillParked)
 	}
 }
 
-// moveParked runs a redrive job, and fails unless the job has moved every message that it selected.
-func (r *run) moveParked(body Table, noun, label string) error {
-	job, err := r.awaitRedrive(body, noun)
-	if err != nil {
-		return err
-	}
-	r.printValue(job, fmt.Sprintf("%s: %v.", label, job.get("moved")))
-	if err := redriveError(job, noun); err != nil || !isPositive(job.get("unroutable")) && !isPositive(job.get("refused")) {
-		return err
-	}
-	return failed(exitUnavailable, fmt.Sprintf("still parked: %v messages whose target queue does not exist, and %v "+
-		"whose target is full, down or not writable for this user; fix the target, or choose another with --to",
-		job.get("unroutable"), job.get("refused")))
-}
+// stillParked is the text for the messages that a redrive could not move.
+const stillParked = "still parked: %v messages whose target queue does not exist, and %v whose target is full, " +
+	"down or not writable for this user; fix the target, or choose another with --to"

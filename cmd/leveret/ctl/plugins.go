@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 func pluginCommands() []command {
@@ -61,11 +62,6 @@ func pluginCommands() []command {
 // pluginList is the value of a node's enabled_plugins.
 type pluginList []string
 
-func pluginsOf(f *nodeInfo) pluginList {
-	named, _ := f.node.get("enabled_plugins").([]any)
-	return toStrings(named)
-}
-
 // isOn reports whether a plugin's features are on.
 func (l pluginList) isOn(name string) bool {
 	return slices.Contains(config.BuiltInPlugins, name) ||
@@ -92,14 +88,14 @@ func listPlugins(f *pflag.FlagSet) action {
 		if err != nil {
 			return r.command.argumentError(r.tool, r.args, err.Error())
 		}
-		f, err := r.nodeInfo()
+		info, err := r.nodeInfo()
 		if _, off := err.(*unreachableError); off {
-			f, err = r.configuredNode()
+			info, err = r.configuredNode()
 		}
 		if err != nil {
 			return err
 		}
-		plugins := pluginsOf(f)
+		plugins := pluginList(info.EnabledPlugins)
 		var names []string
 		for _, name := range config.KnownPlugins() {
 			selected := !*only && !*implicitly || plugins.isOn(name) && (*implicitly || !plugins.isImplicit(name))
@@ -108,13 +104,13 @@ func listPlugins(f *pflag.FlagSet) action {
 			}
 		}
 		r.banner("Listing plugins with pattern %q ...", pattern)
-		r.printPlugins(names, plugins, f, *minimal, *verbose)
+		r.printPlugins(names, plugins, info, *minimal, *verbose)
 		return nil
 	}
 }
 
 func (r *run) printPlugins(names []string, plugins pluginList, f *nodeInfo, minimal, verbose bool) {
-	version, running := f.overview.text("product_version"), f.overview != nil
+	version, running := f.overview.ProductVersion, f.Name != ""
 	switch {
 	case r.formatter == "json":
 		all := []any{}
@@ -207,7 +203,7 @@ func unknownPlugins(names []string) error {
 // configuredNode describes the node by its files, for commands that work without it.
 func (r *run) configuredNode() (*nodeInfo, error) {
 	plugins, err := r.offlinePlugins()
-	return &nodeInfo{node: Table{{"enabled_plugins", list(plugins.Enabled())}}}, err
+	return &nodeInfo{NodeStatus: api.NodeStatus{EnabledPlugins: plugins.Enabled()}}, err
 }
 
 func isEnabled(f *pflag.FlagSet) action {
@@ -215,16 +211,16 @@ func isEnabled(f *pflag.FlagSet) action {
 	f.Bool("online", false, "no effect: the running node is checked by default")
 	f.Bool("all", false, "no effect: only the given plugins are checked")
 	return func(r *run) error {
-		f, err := r.configuredNode()
+		info, err := r.configuredNode()
 		if !*offline {
-			f, err = r.nodeInfo()
+			info, err = r.nodeInfo()
 		}
 		if _, off := err.(*unreachableError); off {
 			return r.command.argumentError(r.tool, r.args, "this command requires the target node to be running.")
 		} else if err != nil {
 			return err
 		}
-		on := pluginsOf(f).isOn
+		on := pluginList(info.EnabledPlugins).isOn
 		var off, all []string
 		for _, name := range r.args {
 			if !on(config.FullPluginName(name)) {

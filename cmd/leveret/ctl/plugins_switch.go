@@ -118,7 +118,7 @@ func (r *run) switchOnNode(c config.PluginChange) (out config.PluginOutcome, err
 		if infoErr != nil {
 			return out, infoErr
 		}
-		if _, switched := c.Apply(pluginsOf(node)); switched == nil {
+		if _, switched := c.Apply(node.EnabledPlugins); switched == nil {
 			return out, nil
 		}
 	}

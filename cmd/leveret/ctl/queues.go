@@ -190,12 +190,12 @@ func (k replicaKind) newChange(f *pflag.FlagSet, method, action string) *replica
 }
 
 // queuesWithMembers lists all queues, including the hidden state queues.
-func (r *run) queuesWithMembers() ([]Table, error) {
-	queues, err := r.list("queues?columns=vhost,name,type,members")
-	if err != nil {
+func (r *run) queuesWithMembers() ([]api.QueueStatus, error) {
+	var queues, hidden []api.QueueStatus
+	if err := r.get("queues?columns=vhost,name,type,members", &queues); err != nil {
 		return nil, err
 	}
-	hidden, err := r.list("leveret/state-queues")
+	err := r.get("leveret/state-queues", &hidden)
 	if api.HasStatus(err, http.StatusNotFound) { // RabbitMQ has none
 		err = nil
 	}
@@ -204,7 +204,7 @@ func (r *run) queuesWithMembers() ([]Table, error) {
 
 // changeReplicas applies p and prints the result for each queue, as RabbitMQ does. Unlike RabbitMQ's
 // commands, it fails if a queue does.
-func (r *run) changeReplicas(p *replicaChange, wanted func(members []any) bool) error {
+func (r *run) changeReplicas(p *replicaChange, wanted func(members []string) bool) error {
 	name, err := r.fetchName()
 	if err != nil {
 		return err
@@ -220,15 +220,15 @@ func (r *run) changeReplicas(p *replicaChange, wanted func(members []any) bool) 
 	var rows []Table
 	failures := 0
 	for _, q := range queues {
-		members, _ := q.get("members").([]any)
+		members := q.Members
 		if members == nil {
-			members = []any{name}
+			members = []string{name}
 		}
-		if q.text("type") != p.kind.queueType || !matches(q.text("vhost"), q.text("name")) || !wanted(members) {
+		if q.Type != p.kind.queueType || !matches(q.VHost, q.Name) || !wanted(members) {
 			continue
 		}
 		result, size := "ok", len(members)
-		_, err := r.call(p.method, p.kind.path(q.text("vhost"), q.text("name"), p.action), Table{{"node", r.args[0]}})
+		_, err := r.call(p.method, p.kind.path(q.VHost, q.Name, p.action), Table{{"node", r.args[0]}})
 		switch {
 		case err != nil && err.Error() == "last_node":
 			result = "error: " + p.kind.last
@@ -244,11 +244,10 @@ func (r *run) changeReplicas(p *replicaChange, wanted func(members []any) bool) 
 		}
 		if err != nil || !p.errorsOnly {
 			rows = append(rows,
-				Table{{"vhost", q.text("vhost")}, {"name", q.text("name")}, {"size", size}, {"result", result}})
+				Table{{"vhost", q.VHost}, {"name", q.Name}, {"size", size}, {"result", result}})
 		}
 	}
-	r.printRows([]column{{name: "vhost", field: "vhost"}, {name: "name", field: "name"},
-		{name: "size", field: "size"}, {name: "result", field: "result"}}, rows)
+	r.printRows(plainColumns("vhost name size result"), rows)
 	if failures > 0 {
 		return failed(exitUnavailable, fmt.Sprintf("Could not %s a replica on %s for %d of the %s; "+
 			"fix the errors in the column result, and repeat the command", p.action, r.args[0], failures, p.kind.plural))
@@ -272,8 +271,8 @@ func (k replicaKind) grow(f *pflag.FlagSet) action {
 			return r.command.usageError(r.tool, r.args, "Error: "+reason)
 		}
 		r.banner("Growing %s %s on %s...", strategy, k.plural, node)
-		return r.changeReplicas(p, func(members []any) bool {
-			return !slices.Contains(members, any(node)) && (strategy == "all" || len(members)%2 == 0)
+		return r.changeReplicas(p, func(members []string) bool {
+			return !slices.Contains(members, node) && (strategy == "all" || len(members)%2 == 0)
 		})
 	}
 }
@@ -283,19 +282,19 @@ func (k replicaKind) shrink(f *pflag.FlagSet) action {
 	return func(r *run) error {
 		r.banner("Shrinking %s on %s...", k.plural, r.args[0])
 		r.warnIfNonMember(r.args[0])
-		return r.changeReplicas(p, func(members []any) bool { return slices.Contains(members, any(r.args[0])) })
+		return r.changeReplicas(p, func(members []string) bool { return slices.Contains(members, r.args[0]) })
 	}
 }
 
 // reclaimMemory has nothing to flush, but gives RabbitMQ's responses.
 func reclaimMemory(r *run) error {
 	r.banner("Will flush Raft WAL of quorum queue %s ...", r.args[0])
-	q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0])+"?columns=type", nil)
+	q, err := r.queue(r.args[0], "type")
 	switch {
 	case api.HasStatus(err, http.StatusNotFound):
 		return failed(exitUnavailable, "Target queue was not found in virtual host '"+r.vhost+"'")
-	case err == nil && q.text("type") != "quorum":
-		return failed(exitUnavailable, "This operation is not applicable to "+q.text("type")+" queues")
+	case err == nil && q.Type != "quorum":
+		return failed(exitUnavailable, "This operation is not applicable to "+q.Type+" queues")
 	}
 	return err
 }
@@ -313,19 +312,19 @@ func peek(r *run) error {
 		return r.badArgument(fmt.Sprintf("position must be a number from 1 to %d", maxPeekPosition))
 	}
 	r.banner("Peeking at quorum queue %s at position %d on node %s ...", r.args[0], position, r.nodeName())
-	page, err := r.object(http.MethodGet, "leveret/"+api.Path("queues", r.vhost, r.args[0], "messages")+
-		fmt.Sprintf("?state=ready&limit=%d&truncate=%d", position, peekBodyBytes), nil)
+	var page struct{ Items []Table } // all members are printed
+	err = r.get("leveret/"+api.Path("queues", r.vhost, r.args[0], "messages")+
+		fmt.Sprintf("?state=ready&limit=%d&truncate=%d", position, peekBodyBytes), &page)
 	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, "Target queue was not found in virtual host '"+r.vhost+"'")
 	}
 	if err != nil {
 		return err
 	}
-	items, _ := page.get("items").([]any)
-	if len(items) < position {
+	if len(page.Items) < position {
 		return failed(exitUnavailable, "Target queue does not have a message at that position")
 	}
-	message, _ := items[position-1].(Table)
+	message := page.Items[position-1]
 	var lines []string
 	for _, p := range message {
 		lines = append(lines, fmt.Sprintf("%s: %s", p.Name, appendJSON(nil, p.Value)))

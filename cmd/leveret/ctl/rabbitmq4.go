@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"strconv"
@@ -50,9 +49,9 @@ func checkTargetSize(r *run) error {
 	missed, err := r.missedTargetSize()
 	if missed != nil {
 		text := fmt.Sprintf("Target cluster size on node %s has not been reached: %v of %v nodes are online",
-			r.nodeName(), missed.get("online"), missed.get("target"))
+			r.nodeName(), missed.Online, *missed.Target)
 		return r.checkFailed(failed(exitUnavailable, text), Pair{"message", text},
-			Pair{"online", missed.get("online")}, Pair{"target", missed.get("target")})
+			Pair{"online", missed.Online}, Pair{"target", *missed.Target})
 	}
 	if err == nil {
 		r.printPassed("Target cluster size has been reached on node " + r.nodeName())
@@ -62,13 +61,11 @@ func checkTargetSize(r *run) error {
 
 // missedTargetSize returns the response of the failed size check, or nil if the check passed or
 // did not run.
-func (r *run) missedTargetSize() (Table, error) {
+func (r *run) missedTargetSize() (*api.FailedCheck, error) {
 	_, err := r.call(http.MethodGet, "health/checks/reached-target-cluster-size", nil)
-	if api.HasStatus(err, http.StatusServiceUnavailable) {
-		parsed, _ := Parse(err.(*api.StatusError).Body)
-		if t, _ := parsed.(Table); t.get("target") != nil {
-			return t, nil
-		}
+	var check api.FailedCheck
+	if failedCheck(err, &check); check.Target != nil {
+		return &check, nil
 	}
 	return nil, err
 }
@@ -145,21 +142,18 @@ func messageSizes(r *run) error {
 	if err != nil {
 		return err
 	}
-	ranges := tables(f.node.get("message_sizes"))
 	total := int64(0)
-	counts := make([]int64, len(ranges))
-	for i, row := range ranges {
-		n, _ := row.get("messages").(json.Number)
-		counts[i], _ = n.Int64()
-		total += counts[i]
+	for _, size := range f.MessageSizes {
+		total += size.Messages
 	}
 	names := []string{"below 100B", "between 100B and 1KB", "between 1KB and 10KB", "between 10KB and 100KB",
 		"between 100KB and 1MB",
 		"between 1MB and 10MB", "between 10MB and 50MB", "between 50MB and 100MB", "above 100MB"}
 	var rows []Table
-	for i := range min(len(ranges), len(names)) {
-		share := strconv.FormatFloat(100*float64(counts[i])/float64(max(total, 1)), 'f', 2, 64)
-		rows = append(rows, Table{{"Message Size", names[i]}, {"Count", counts[i]}, {"Percentage", share}})
+	for i := range min(len(f.MessageSizes), len(names)) {
+		count := f.MessageSizes[i].Messages
+		share := strconv.FormatFloat(100*float64(count)/float64(max(total, 1)), 'f', 2, 64)
+		rows = append(rows, Table{{"Message Size", names[i]}, {"Count", count}, {"Percentage", share}})
 	}
 	r.printRows([]column{{name: "Message Size", field: "Message Size"}, {name: "Count", field: "Count"},
 		{name: "Percentage", field: "Percentage"}}, rows)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/spf13/pflag"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // rebalanceFilter selects the queues whose leaders may move.
@@ -74,14 +76,12 @@ func leaderColumns(v4 bool, kind string, rows []Table) []column {
 }
 
 func (r *run) isRabbitMQ4() bool {
-	o, err := r.object(http.MethodGet, "overview?disable_stats=true&columns=product_version", nil)
+	o, err := r.overview("product_version")
 	return err == nil && isRabbitMQ4(o)
 }
 
 // isRabbitMQ4 reports whether the node presents itself as RabbitMQ 4.
-func isRabbitMQ4(overview Table) bool {
-	return strings.HasPrefix(overview.text("product_version"), "4.")
-}
+func isRabbitMQ4(o api.Overview) bool { return strings.HasPrefix(o.ProductVersion, "4.") }
 
 // leaderPollInterval is how long the leaders must stay unchanged for rebalancing to count as
 // finished.
@@ -113,14 +113,14 @@ func (r *run) leaders(b *rebalanceFilter) (rows []Table, err error) {
 	if err != nil {
 		return nil, err
 	}
-	queues, err := r.list("queues?columns=vhost,name,type,node,slave_nodes,members")
+	var queues []api.QueueStatus
+	err = r.get("queues?columns=vhost,name,type,node,slave_nodes,members", &queues)
 	counts := map[string]map[string]int{}
 	for _, q := range queues {
-		kind, node := q.text("type"), q.text("node")
-		members, _ := q.get("members").([]any)
-		replicated := kind == "quorum" || q.get("slave_nodes") != nil || len(members) > 1
+		kind, node := q.Type, q.Node
+		replicated := kind == "quorum" || q.Mirrors != nil || len(q.Members) > 1
 		if !replicated && b.kind != "stream" || b.kind != "all" && b.kind != kind ||
-			!matches(q.text("vhost"), q.text("name")) {
+			!matches(q.VHost, q.Name) {
 			continue
 		}
 		if counts[node] == nil {

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -127,11 +128,12 @@ func (r *run) useRemote(secret string, askLocal bool) error {
 // useMemberPort sets the target's port to the one that the local node knows, if the target is a
 // running member of its cluster.
 func (r *run) useMemberPort(target *server.Target) {
-	overview, _ := r.object(http.MethodGet, "overview?columns=listeners", nil) // empty if the broker is stopped
-	for _, l := range tables(overview.get("listeners")) {
-		if l.text("node") == target.Name && l.text("protocol") == "clustering" {
+	var overview api.Overview
+	_ = r.get("overview?columns=listeners", &overview) // empty if the broker is stopped
+	for _, l := range overview.Listeners {
+		if l.Node == target.Name && l.Protocol == "clustering" {
 			host, _, _ := net.SplitHostPort(target.Addresses[0]) // the address is canonical
-			target.Addresses = []string{net.JoinHostPort(host, fmt.Sprint(l.get("port")))}
+			target.Addresses = []string{net.JoinHostPort(host, fmt.Sprint(l.Port))}
 		}
 	}
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -210,7 +209,7 @@ func (r *run) fullName() string {
 // fetchName asks the node for its name. If the broker is stopped, it returns the name together with
 // an error; see isBrokerStopped.
 func (r *run) fetchName() (string, error) {
-	o, err := r.object(http.MethodGet, "overview?disable_stats=true&columns=node", nil)
+	o, err := r.overview("node")
 	// the process is up, but the broker is not
 	if apiErr, ok := cause(err).(*api.StatusError); ok && apiErr.Node != "" {
 		r.name = apiErr.Node
@@ -219,7 +218,7 @@ func (r *run) fetchName() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	r.name = o.text("node")
+	r.name = o.Node
 	return r.name, nil
 }
 

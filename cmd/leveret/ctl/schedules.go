@@ -45,7 +45,7 @@ func listSchedules(r *run) error {
 				s.text("name"), s.text("warning"))
 		}
 		last, _ := s.get("last").(Table)
-		all[i] = append(s, Table{{"next_run", formatMillis(next)}, {"last_run", formatMillis(last.get("time"))}}...)
+		all[i] = append(s, Table{{"next_run", formatJSONMillis(next)}, {"last_run", formatJSONMillis(last.get("time"))}}...)
 	}
 	var columns []column
 	for _, name := range []string{"name", "state", "next_run", "last_run", "published", "missed", "skipped", "node", "error"} {
@@ -77,9 +77,9 @@ func (r *run) printNextRuns(name string, value any) {
 	local, _ := preview.get("next_local").([]any)
 	for i, t := range times {
 		if keys.Timezone != "" && i < len(local) {
-			r.banner("  %v (%v in %s)", formatMillis(t), local[i], keys.Timezone)
+			r.banner("  %v (%v in %s)", formatJSONMillis(t), local[i], keys.Timezone)
 		} else {
-			r.banner("  %v", formatMillis(t))
+			r.banner("  %v", formatJSONMillis(t))
 		}
 	}
 }
@@ -94,4 +94,13 @@ func runSchedule(r *run) error {
 	}
 	r.printValue(result, fmt.Sprint(result.get("id")))
 	return nil
+}
+
+func formatJSONMillis(v any) string {
+	n, _ := v.(json.Number)
+	ms, err := n.Int64()
+	if err != nil {
+		return ""
+	}
+	return formatMillis(&ms)
 }

@@ -1,36 +1,31 @@
 package ctl
 
 import (
-	"encoding/json"
 	"fmt"
-	"net/http"
+	"reflect"
 	"strconv"
 	"strings"
 
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
-// nodeInfo holds the API's overview and node objects for one node.
-type nodeInfo struct{ overview, node Table }
-
-// overviewFields are the fields of the overview that commands use.
-const overviewFields = "node,cluster_name,product_name,product_version,erlang_version,erlang_full_version,rabbitmq_version," +
-	"release_series_support_status,listeners,object_totals,leveret_version,cluster_tags"
-
-func (r *run) nodeInfo() (*nodeInfo, error) {
-	o, err := r.object(http.MethodGet, "overview?columns="+overviewFields, nil)
-	if err != nil {
-		return nil, err
-	}
-	r.name = o.text("node")
-	n, err := r.object(http.MethodGet, api.Path("nodes", r.name), nil)
-	return &nodeInfo{o, n}, err
+// nodeInfo describes one node.
+type nodeInfo struct {
+	api.NodeStatus
+	overview api.Overview // only from run.nodeInfo
 }
 
-func (f *nodeInfo) number(field string) int64 {
-	n, _ := f.node.at(field).(json.Number)
-	i, _ := n.Int64()
-	return i
+func (r *run) nodeInfo() (*nodeInfo, error) {
+	var columns []string
+	for _, field := range api.Fields(reflect.TypeFor[api.Overview]()) {
+		columns = append(columns, field.Key)
+	}
+	f := &nodeInfo{}
+	if err := r.get("overview?columns="+strings.Join(columns, ","), &f.overview); err != nil {
+		return nil, err
+	}
+	r.name, f.Name = f.overview.Node, f.overview.Node
+	return f, r.get(api.Path("nodes", r.name), &f.NodeStatus)
 }
 
 // purposes describes each protocol.
@@ -46,30 +41,34 @@ var purposes = map[string]string{
 	"http/web-stomp": "STOMP over WebSocket", "https/web-stomp": "STOMP over WebSocket and TLS (HTTPS)",
 }
 
-// listeners returns the node's listeners in the form of RabbitMQ's tools.
-func (f *nodeInfo) listeners() []Table { return f.listenersOf(f.overview.text("node")) }
-
-// listenersOf returns the listeners of any cluster node, from the overview.
-func (f *nodeInfo) listenersOf(node string) []Table {
-	var all []Table
-	for _, l := range tables(f.overview.get("listeners")) {
-		if l.text("node") != node {
-			continue
-		}
-		host := l.text("ip_address")
-		if strings.Contains(host, ":") {
-			host = "[" + host + "]"
-		}
-		protocol := l.text("protocol")
-		all = append(all, Table{{"interface", host}, {"node", l.get("node")}, {"port", l.get("port")},
-			{"protocol", protocol}, {"purpose", purposes[protocol]}})
-	}
-	return all
+// listener is a listener in the form of RabbitMQ's tools.
+type listener struct {
+	Interface string `json:"interface"`
+	Node      string `json:"node"`
+	Port      int    `json:"port"`
+	Protocol  string `json:"protocol"`
+	Purpose   string `json:"purpose"`
+	Chain     string `json:"certfile,omitempty"`
 }
 
-func listenerLine(l Table) string {
-	return fmt.Sprintf("Interface: %s, port: %v, protocol: %s, purpose: %s", l.text("interface"), l.get("port"),
-		l.text("protocol"), l.text("purpose"))
+// String returns the listener's line in the output.
+func (l listener) String() string {
+	return fmt.Sprintf("Interface: %s, port: %d, protocol: %s, purpose: %s", l.Interface, l.Port, l.Protocol, l.Purpose)
+}
+
+func (f *nodeInfo) listeners() []listener { return f.listenersOf(f.Name) }
+
+// listenersOf returns the listeners of any cluster node, from the overview.
+func (f *nodeInfo) listenersOf(node string) (all []listener) {
+	for _, l := range f.overview.Listeners {
+		if strings.Contains(l.IPAddress, ":") {
+			l.IPAddress = "[" + l.IPAddress + "]"
+		}
+		if l.Node == node {
+			all = append(all, listener{l.IPAddress, l.Node, l.Port, l.Protocol, purposes[l.Protocol], ""})
+		}
+	}
+	return all
 }
 
 func status(r *run, size unit) error {
@@ -80,7 +79,7 @@ func status(r *run, size unit) error {
 	if err := size.check(r); err != nil {
 		return err
 	}
-	vhosts, err := r.list("vhosts?columns=name")
+	vhosts, err := r.names("vhosts")
 	if err != nil {
 		return err
 	}
@@ -90,47 +89,39 @@ func status(r *run, size unit) error {
 }
 
 func (f *nodeInfo) statusJSON(vhosts int) Table {
-	pid, _ := strconv.Atoi(f.node.text("os_pid"))
+	pid, _ := strconv.Atoi(f.PID)
 	return Table{
-		{"active_plugins", listOf(f.node.get("enabled_plugins"))},
+		{"active_plugins", list(f.EnabledPlugins)},
 		{"alarms", f.alarmObjects()},
-		{"config_files", listOf(f.node.get("config_files"))},
-		{"data_directory", f.node.get("db_dir")},
-		{"disk_free", f.node.get("disk_free")},
-		{"disk_free_limit", f.node.get("disk_free_limit")},
-		{"erlang_version", f.overview.get("erlang_full_version")},
+		{"config_files", list(f.ConfigFiles)},
+		{"data_directory", f.DataDir},
+		{"disk_free", f.DiskFree},
+		{"disk_free_limit", f.DiskFreeLimit},
+		{"erlang_version", f.overview.Runtime},
 		{"file_descriptors",
-			Table{{"sockets_limit", f.node.get("sockets_total")}, {"sockets_used", f.node.get("sockets_used")},
-				{"total_limit", f.node.get("fd_total")}, {"total_used", f.node.get("fd_used")}}},
-		{"is_under_maintenance", f.underMaintenance()},
+			Table{{"sockets_limit", f.SocketsLimit}, {"sockets_used", f.SocketsUsed},
+				{"total_limit", f.FilesLimit}, {"total_used", f.FilesUsed}}},
+		{"is_under_maintenance", f.BeingDrained},
 		{"listeners", list(f.listeners())},
-		{"log_files", listOf(f.node.get("log_files"))},
-		{"memory", Table{{"strategy", f.node.get("mem_calculation_strategy")},
-			{"total", Table{{"allocated", f.node.get("mem_used")}}}}},
-		{"net_ticktime", f.node.get("net_ticktime")},
+		{"log_files", list(f.LogFiles)},
+		{"memory", Table{{"strategy", f.MemoryStrategy},
+			{"total", Table{{"allocated", f.MemoryUsed}}}}},
+		{"net_ticktime", f.NetTickSeconds},
 		{"os", "Linux"},
 		{"pid", pid},
-		{"processes", Table{{"limit", f.node.get("proc_total")}, {"used", f.node.get("proc_used")}}},
-		{"product_name", f.overview.get("product_name")},
-		{"product_version", f.overview.get("product_version")},
-		{"rabbitmq_version", f.overview.get("rabbitmq_version")},
-		{"leveret_version", f.overview.get("leveret_version")},
-		{"release_series_support_status", f.overview.get("release_series_support_status")},
-		{"run_queue", f.node.get("run_queue")},
-		{"totals", Table{{"connection_count", f.overview.at("object_totals.connections")},
-			{"queue_count", f.overview.at("object_totals.queues")},
+		{"processes", Table{{"limit", f.ProcessesLimit}, {"used", f.ProcessesUsed}}},
+		{"product_name", f.overview.ProductName},
+		{"product_version", f.overview.ProductVersion},
+		{"rabbitmq_version", f.overview.Version},
+		{"leveret_version", f.overview.LeveretVersion},
+		{"release_series_support_status", f.overview.SupportStatus},
+		{"run_queue", f.RunQueue},
+		{"totals", Table{{"connection_count", f.overview.Totals.Connections},
+			{"queue_count", f.overview.Totals.Queues},
 			{"virtual_host_count", vhosts}}},
-		{"uptime", json.Number(strconv.FormatInt(f.number("uptime")/1000, 10))},
-		{"vm_memory_high_watermark_limit", f.node.get("mem_limit")},
+		{"uptime", f.UptimeMillis / 1000},
+		{"vm_memory_high_watermark_limit", f.MemoryLimit},
 	}
-}
-
-// listOf returns v, or an empty list for nil.
-func listOf(v any) any {
-	if v == nil {
-		return []any{}
-	}
-	return v
 }
 
 // statusSection formats a titled section of status output.
@@ -142,43 +133,37 @@ func statusSection(title string, lines ...string) string {
 }
 
 // bulletList formats each element of a list as a bullet line.
-func bulletList(v any) []string {
-	all, _ := v.([]any)
-	var lines []string
-	for _, w := range toStrings(all) {
-		lines = append(lines, " * "+w)
+func bulletList(items []string) (lines []string) {
+	for _, item := range items {
+		lines = append(lines, " * "+item)
 	}
 	return lines
 }
 
 func (f *nodeInfo) statusText(vhosts int, size unit) string {
-	n, o := f.node, f.overview
-	var listeners []string
-	for _, l := range f.listeners() {
-		listeners = append(listeners, listenerLine(l))
-	}
-	return statusSection("Runtime", "OS PID: "+n.text("os_pid"), "OS: Linux",
-		fmt.Sprintf("Uptime (seconds): %d", f.number("uptime")/1000),
-		fmt.Sprintf("Is under maintenance?: %t", f.underMaintenance()),
-		"RabbitMQ version: "+o.text("product_version"), "Leveret version: "+o.text("leveret_version"),
-		"RabbitMQ release series support status: "+o.text("release_series_support_status"),
-		"Node name: "+o.text("node"), "Time zone rules: "+n.text("time_zone_rules"),
-		"Runtime configuration: "+o.text("erlang_full_version")) +
-		statusSection("Plugins", append([]string{"Enabled plugins:", ""}, bulletList(n.get("enabled_plugins"))...)...) +
-		statusSection("Data directory", "Node data directory: "+n.text("db_dir")) +
-		statusSection("Config files", bulletList(n.get("config_files"))...) +
-		statusSection("Log file(s)", bulletList(n.get("log_files"))...) +
+	o := &f.overview
+	return statusSection("Runtime", "OS PID: "+f.PID, "OS: Linux",
+		fmt.Sprintf("Uptime (seconds): %d", f.UptimeMillis/1000),
+		fmt.Sprintf("Is under maintenance?: %t", f.BeingDrained),
+		"RabbitMQ version: "+o.ProductVersion, "Leveret version: "+orZero(o.LeveretVersion),
+		"RabbitMQ release series support status: "+orZero(o.SupportStatus),
+		"Node name: "+o.Node, "Time zone rules: "+f.TimeZoneRules,
+		"Runtime configuration: "+o.Runtime) +
+		statusSection("Plugins", append([]string{"Enabled plugins:", ""}, bulletList(f.EnabledPlugins)...)...) +
+		statusSection("Data directory", "Node data directory: "+orZero(f.DataDir)) +
+		statusSection("Config files", bulletList(f.ConfigFiles)...) +
+		statusSection("Log file(s)", bulletList(f.LogFiles)...) +
 		statusSection("Alarms", f.alarmLines()...) +
-		statusSection("Memory", "Total memory used: "+size.format(f.number("mem_used")),
-			"Calculation strategy: "+n.text("mem_calculation_strategy"),
-			"Memory high watermark setting: computed to: "+size.format(f.number("mem_limit"))) +
+		statusSection("Memory", "Total memory used: "+size.format(orZero(f.MemoryUsed)),
+			"Calculation strategy: "+orZero(f.MemoryStrategy),
+			"Memory high watermark setting: computed to: "+size.format(orZero(f.MemoryLimit))) +
 		statusSection("File Descriptors",
-			fmt.Sprintf("Total: %d, limit: %d", f.number("fd_used"), f.number("fd_total")),
-			fmt.Sprintf("Sockets: %d, limit: %d", f.number("sockets_used"), f.number("sockets_total"))) +
-		statusSection("Free Disk Space", "Low free disk space watermark: "+size.format(f.number("disk_free_limit")),
-			"Free disk space: "+size.format(f.number("disk_free"))) +
-		statusSection("Totals", fmt.Sprintf("Connection count: %v", o.at("object_totals.connections")),
-			fmt.Sprintf("Queue count: %v", o.at("object_totals.queues")),
+			fmt.Sprintf("Total: %d, limit: %d", orZero(f.FilesUsed), orZero(f.FilesLimit)),
+			fmt.Sprintf("Sockets: %d, limit: %d", orZero(f.SocketsUsed), orZero(f.SocketsLimit))) +
+		statusSection("Free Disk Space", "Low free disk space watermark: "+size.format(orZero(f.DiskFreeLimit)),
+			"Free disk space: "+size.format(orZero(f.DiskFree))) +
+		statusSection("Totals", fmt.Sprintf("Connection count: %d", orZero(o.Totals.Connections)),
+			fmt.Sprintf("Queue count: %d", orZero(o.Totals.Queues)),
 			fmt.Sprintf("Virtual host count: %d", vhosts)) +
-		statusSection("Listeners", listeners...)
+		statusSection("Listeners", toStrings(f.listeners())...)
 }

@@ -70,14 +70,14 @@ var errObjectNotFound = &Exit{exitData, "Object (queue, stream, exchange, etc) w
 // checkStream returns RabbitMQ's error unless the first argument names a stream. wrongType is the
 // text for another kind of queue, with %s for its type.
 func (r *run) checkStream(wrongType string) error {
-	q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, r.args[0])+"?columns=type", nil)
+	q, err := r.queue(r.args[0], "type")
 	switch {
 	case api.HasStatus(err, http.StatusNotFound) && (r.tool.name == "streams" || r.isRabbitMQ4()):
 		return errObjectNotFound
 	case api.HasStatus(err, http.StatusNotFound):
 		return failed(exitUnavailable, "not_found")
-	case err == nil && q.text("type") != "stream":
-		return failed(exitUnavailable, fmt.Sprintf(wrongType, q.text("type")))
+	case err == nil && q.Type != "stream":
+		return failed(exitUnavailable, fmt.Sprintf(wrongType, q.Type))
 	}
 	return err
 }
@@ -114,8 +114,7 @@ func deleteStreamReplica(r *run) error {
 
 // warnIfTwoReplicas warns about a stream that is less available than it would be with one replica.
 func (r *run) warnIfTwoReplicas(stream string) {
-	q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, stream)+"?columns=members", nil)
-	if members, _ := q.get("members").([]any); err == nil && len(members) == 2 {
+	if q, err := r.queue(stream, "members"); err == nil && len(q.Members) == 2 {
 		fmt.Fprintf(r.errOut, "Warning: stream %q has two replicas, so it is unavailable while either node is down. "+
 			"Add a third replica with add_replica.\n", stream)
 	}

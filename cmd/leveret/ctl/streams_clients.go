@@ -141,11 +141,12 @@ func consumerGroups(r *run) (rows []Table, err error) {
 	if err != nil || len(groups) == 0 {
 		return nil, err
 	}
-	superStreams, err := r.list(api.Path("stream", "super-streams", r.vhost))
+	var superStreams []api.SuperStreamStatus
+	err = r.get(api.Path("stream", "super-streams", r.vhost), &superStreams)
 	indexes := map[[2]string]int{} // by super stream and partition
 	for _, s := range superStreams {
-		for i, p := range tables(s.get("partitions")) {
-			indexes[[2]string{s.text("name"), p.text("name")}] = i
+		for i, p := range s.Partitions {
+			indexes[[2]string{s.Name, p.Name}] = i
 		}
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(groups), func(x, y groupKey) int {

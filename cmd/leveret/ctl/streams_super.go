@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -134,10 +135,11 @@ func maxAgeArgument(text string) (any, bool) {
 func deleteSuperStream(r *run) error {
 	r.banner("Deleting a super stream...")
 	at := api.Path("stream", "super-streams", r.vhost, r.args[0])
-	superStream, err := r.object(http.MethodGet, at, nil)
+	var superStream api.SuperStreamStatus
+	err := r.get(at, &superStream)
 	var seen int64
 	if err == nil {
-		seen, err = r.confirmPartitions(tables(superStream.get("partitions")))
+		seen, err = r.confirmPartitions(superStream.Partitions)
 	}
 	if err == nil {
 		err = r.removeSeen(seen, func(query url.Values) error { return r.remove(withQuery(at, query)) })
@@ -153,22 +155,20 @@ func deleteSuperStream(r *run) error {
 
 // confirmPartitions lists the streams that delete_super_stream deletes, and asks for confirmation. It returns the
 // number of messages that it has shown.
-func (r *run) confirmPartitions(partitions []Table) (seen int64, _ error) {
-	queues, _ := r.list(api.Path("queues", r.vhost) + "?columns=name,messages,archive") // after an error they are unknown
-	byName := map[string]Table{}
+func (r *run) confirmPartitions(partitions []api.Named) (seen int64, _ error) {
+	var queues []api.QueueStatus
+	_ = r.get(api.Path("queues", r.vhost)+"?columns=name,messages,archive", &queues) // after an error they are unknown
+	byName := map[string]api.QueueStatus{}
 	for _, q := range queues {
-		byName[q.text("name")] = q
+		byName[q.Name] = q
 	}
 	var losses []server.QueueLoss
 	for _, p := range partitions {
-		q := byName[p.text("name")]
-		r.warnIfArchived(p.text("name"), q)
-		messages, err := strconv.Atoi(fmt.Sprint(q.get("messages")))
-		if err != nil {
-			messages = -1
-		}
+		q := byName[p.Name]
+		r.warnIfArchived(p.Name, q)
+		messages := int(*cmp.Or(q.Messages, new(int64(-1))))
 		seen += int64(max(messages, 0))
-		losses = append(losses, server.QueueLoss{VHost: r.vhost, Name: p.text("name"), Messages: messages})
+		losses = append(losses, server.QueueLoss{VHost: r.vhost, Name: p.Name, Messages: messages})
 	}
 	return seen, r.confirmLosses("delete_super_stream deletes these streams and their messages", losses, nil)
 }

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"encoding/json"
 	"net/http"
 
 	"github.com/spf13/pflag"
@@ -46,15 +47,15 @@ func (k *groupKey) require(r *run) error {
 // tracking returns a stream's stored offsets and publisher sequences, with the fields type, name and
 // value. writerType is the type of the sequences, which RabbitMQ's commands name differently.
 func (r *run) tracking(stream, writerType string) (offsets, writers []Table, err error) {
-	all, err := r.object(http.MethodGet, api.Path("stream", r.vhost, stream, "tracking"), nil)
-	rows := func(field, kind string) (rows []Table) {
-		values, _ := all.get(field).(Table)
-		for _, p := range values {
+	var all struct{ Offsets, Writers json.RawMessage }
+	err = r.get(api.Path("stream", r.vhost, stream, "tracking"), &all)
+	rows := func(values json.RawMessage, kind string) (rows []Table) {
+		for _, p := range tableOf(values) {
 			rows = append(rows, Table{{"type", kind}, {"name", p.Name}, {"value", p.Value}})
 		}
 		return rows
 	}
-	return rows("offsets", "offset"), rows("writers", writerType), err
+	return rows(all.Offsets, "offset"), rows(all.Writers, writerType), err
 }
 
 func listTracking(f *pflag.FlagSet) action {

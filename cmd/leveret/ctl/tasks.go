@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/http"
 	"net/url"
 	"slices"
 	"time"
@@ -87,9 +86,13 @@ func listTasks(f *pflag.FlagSet) action {
 			return listTaskTotals(r, scan)
 		}
 		var rows []Table
-		err := scan.pages(r, "tasks", *limit, func(page Table) bool {
-			rows = append(rows, tables(page.get("items"))...)
-			return len(rows) < *limit
+		err := scan.pages(r, "tasks", *limit, func(where string) (*api.Coverage, error) {
+			var page api.Tasks
+			err := r.get(where, &page)
+			if rows = append(rows, rowsOf(page.Items)...); len(rows) >= *limit {
+				return nil, err
+			}
+			return &page.Coverage, err
 		})
 		if err == nil {
 			r.printMessageRows(rows[:min(len(rows), *limit)],
@@ -105,8 +108,8 @@ type taskScan struct {
 	archive bool
 }
 
-// pages calls use with each page of an endpoint, until it returns false.
-func (s *taskScan) pages(r *run, endpoint string, limit int, use func(page Table) bool) error {
+// pages calls read with the path of each page of an endpoint, until it returns no coverage.
+func (s *taskScan) pages(r *run, endpoint string, limit int, read func(string) (*api.Coverage, error)) error {
 	filter, err := s.members(r)
 	if err != nil {
 		return err
@@ -116,32 +119,37 @@ func (s *taskScan) pages(r *run, endpoint string, limit int, use func(page Table
 		query.Set(p.Name, fmt.Sprint(p.Value))
 	}
 	for where := "leveret/" + api.Path("queues", r.vhost, r.args[0]) + "/" + endpoint + "?"; ; {
-		page, err := r.object(http.MethodGet, where+query.Encode(), nil)
-		if err != nil || !use(page) {
+		page, err := read(where + query.Encode())
+		if err != nil || page == nil {
 			return explainMessageError(r.explainMissingView(err))
 		}
-		if n := page.integer("archived"); n > 0 {
+		if n := page.Archived; n > 0 {
 			fmt.Fprintf(r.errOut, "Warning: %d older entries are only in the archive; to read them, add --archive\n", n)
 		}
-		if page.get("next_before") == nil {
+		if page.NextBefore == nil {
 			return nil
 		}
-		query.Set("before", fmt.Sprint(page.integer("next_before")))
+		query.Set("before", fmt.Sprint(*page.NextBefore))
 	}
 }
 
 func listTaskTotals(r *run, scan *taskScan) error {
-	type total struct{ count, acked, failed, cancelled, timed, sum, longest int64 }
-	totals, other := map[string]total{}, int64(0)
-	err := scan.pages(r, "tasks/totals", maxTasksPerRequest, func(page Table) bool {
-		for _, item := range tables(page.get("items")) {
-			t, n := totals[item.text("name")], item.integer
-			totals[item.text("name")] = total{t.count + n("count"), t.acked + n("results.acked"), t.failed + n("failed"),
-				t.cancelled + n("results.cancelled"), t.timed + n("processing_ms.count"),
-				t.sum + n("processing_ms.sum"), max(t.longest, n("processing_ms.max"))}
+	type total struct {
+		count, acked, failed, cancelled, timed int
+		sum, longest                           int64
+	}
+	totals, other := map[string]total{}, 0
+	err := scan.pages(r, "tasks/totals", maxTasksPerRequest, func(where string) (*api.Coverage, error) {
+		var page api.TaskTotals
+		err := r.get(where, &page)
+		for _, n := range page.Items {
+			t := totals[orZero(n.Name)]
+			totals[orZero(n.Name)] = total{t.count + n.Count, t.acked + n.Results.Acked, t.failed + n.Failed,
+				t.cancelled + n.Results.Cancelled, t.timed + n.Processing.Count,
+				t.sum + n.Processing.Sum, max(t.longest, n.Processing.Max)}
 		}
-		other += page.integer("other.count")
-		return true
+		other += orZero(page.Other).Count
+		return &page.Coverage, err
 	})
 	if err != nil {
 		return err
@@ -153,7 +161,7 @@ func listTaskTotals(r *run, scan *taskScan) error {
 		t := totals[name]
 		var mean, longest any
 		if t.timed > 0 {
-			mean, longest = t.sum/t.timed, t.longest
+			mean, longest = t.sum/int64(t.timed), t.longest
 		}
 		rows = append(rows, Table{{"name", name}, {"count", t.count}, {"acked", t.acked}, {"failed", t.failed},
 			{"cancelled", t.cancelled}, {"mean_ms", mean}, {"max_ms", longest}})

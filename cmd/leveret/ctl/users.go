@@ -167,8 +167,8 @@ func deleteUser(r *run) error {
 	if !api.HasStatus(err, http.StatusNotFound) {
 		return err
 	}
-	o, err := r.object(http.MethodGet, "overview?columns=rabbitmq_version", nil)
-	if err != nil || strings.HasPrefix(o.text("rabbitmq_version"), "4.") { // RabbitMQ 4 ignores a missing user
+	o, err := r.overview("rabbitmq_version")
+	if err != nil || strings.HasPrefix(o.Version, "4.") { // RabbitMQ 4 ignores a missing user
 		return err
 	}
 	return noUser(r.args[0])
@@ -177,7 +177,8 @@ func deleteUser(r *run) error {
 // changeUser changes one field of a user. It also sends the others, for RabbitMQ, which ignores the query. missing
 // builds the error for a user that does not exist.
 func (r *run) changeUser(name string, missing func(name string) error, changed Pair) error {
-	u, err := r.object(http.MethodGet, api.Path("users", name), nil)
+	var u Table
+	err := r.get(api.Path("users", name), &u)
 	if err == nil {
 		body, others := Table{changed}, []string{"tags"}
 		if changed.Name == "tags" {
@@ -292,9 +293,9 @@ func setPermissions(r *run) error {
 
 func setPermissionsGlobally(r *run) error {
 	r.banner("Setting permissions for user %q in all virtual hosts ...", r.args[0])
-	all, err := r.list("vhosts?columns=name")
+	all, err := r.names("vhosts")
 	for i := 0; err == nil && i < len(all); i++ {
-		r.vhost = all[i].text("name")
+		r.vhost = all[i]
 		err = r.putPermissions()
 	}
 	return err

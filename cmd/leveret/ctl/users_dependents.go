@@ -49,17 +49,15 @@ func takeOverFrom(r *run) error {
 		where += "/" + api.Path(r.args[1], r.vhost, r.args[2])
 	}
 	r.banner("Taking over from user %q ...", r.args[0])
-	raw, err := r.call(http.MethodPost, where, nil)
+	var rows []Table
+	_, err := r.fetch(http.MethodPost, where, nil, &rows)
 	if api.HasStatus(err, http.StatusNotFound) && len(r.args) == 3 {
 		return failed(exitUnavailable, fmt.Sprintf("User %q does not own %s %q in virtual host %q. "+
 			"`leveret ctl list_user_dependents` lists what a user owns.", r.args[0], r.args[1], r.args[2], r.vhost))
 	}
-	if err != nil {
-		return err
-	}
-	v, err := Parse(raw)
+
 	if err == nil {
-		r.printRows(plainColumns("vhost component name"), tables(v))
+		r.printRows(plainColumns("vhost component name"), rows)
 	}
 	return err
 }
@@ -80,17 +78,16 @@ func (r *run) warnAboutDependents(change url.Values) {
 
 // warnAboutExclusiveQueues names the queues whose messages are deleted with the connections of the user r.args[0].
 func (r *run) warnAboutExclusiveQueues() {
-	connections, _ := r.list(api.Path("connections", "username", r.args[0]) + "?columns=name")
+	connections, _ := r.names(api.Path("connections", "username", r.args[0]))
 	if len(connections) == 0 {
 		return
 	}
-	queues, _ := r.list("queues?columns=vhost,name,messages,owner_pid_details.name")
+	var queues []api.QueueStatus
+	_ = r.get("queues?columns=vhost,name,messages,owner_pid_details.name", &queues)
 	for _, q := range queues {
-		owner, _ := q.get("owner_pid_details").(Table)
-		isOwner := func(c Table) bool { return c.text("name") == owner.text("name") }
-		if owner != nil && q.integer("messages") > 0 && slices.ContainsFunc(connections, isOwner) {
+		if q.Owner != nil && orZero(q.Messages) > 0 && slices.Contains(connections, q.Owner.Name) {
 			fmt.Fprintf(r.errOut, "Warning: %s closes the user's connections, which deletes exclusive queue %q in vhost "+
-				"%q (messages: %d).\n", r.command.name(), q.text("name"), q.text("vhost"), q.integer("messages"))
+				"%q (messages: %d).\n", r.command.name(), q.Name, q.VHost, *q.Messages)
 		}
 	}
 }

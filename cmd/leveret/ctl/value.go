@@ -77,6 +77,38 @@ func tables(array any) []Table {
 	return out
 }
 
+// tableOf returns the members of a struct or of a json.RawMessage, or nil if v is no JSON object.
+func tableOf(v any) (t Table) {
+	_ = t.UnmarshalJSON(appendJSON(nil, v))
+	return t
+}
+
+// rowsOf returns structs as the rows of a listing.
+func rowsOf[T any](all []T) []Table {
+	rows := make([]Table, len(all))
+	for i, v := range all {
+		rows[i] = tableOf(v)
+	}
+	return rows
+}
+
+// orZero returns an optional member, or the zero value.
+func orZero[T any](p *T) (v T) {
+	if p != nil {
+		v = *p
+	}
+	return v
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (t *Table) UnmarshalJSON(raw []byte) error {
+	v, err := Parse(raw)
+	if *t, _ = v.(Table); *t == nil {
+		return cmp.Or(err, errors.New("expected a JSON object"))
+	}
+	return nil
+}
+
 // MarshalJSON implements json.Marshaler.
 func (t Table) MarshalJSON() ([]byte, error) { return appendJSON(nil, t), nil }
 
@@ -135,7 +167,7 @@ func parseObject(d *json.Decoder) (any, error) {
 	return all, err
 }
 
-// appendJSON is the inverse of Parse. It writes no spaces, and does not escape < and &.
+// appendJSON is the inverse of Parse. It also encodes structs. It writes no spaces, and does not escape < and &.
 func appendJSON(b []byte, v any) []byte {
 	switch v := v.(type) {
 	case Table:
@@ -172,7 +204,7 @@ func appendPlain(b []byte, v any) []byte {
 	var out bytes.Buffer
 	e := json.NewEncoder(&out)
 	e.SetEscapeHTML(false)
-	if e.Encode(v) != nil { // cannot happen: v is a string, a boolean or nil
+	if e.Encode(v) != nil { // cannot happen: v is plain data
 		return append(b, "null"...)
 	}
 	return append(b, bytes.TrimSuffix(out.Bytes(), []byte{'\n'})...)

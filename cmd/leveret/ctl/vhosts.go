@@ -149,8 +149,8 @@ func restartVHost(r *run) error {
 // changeVHost changes fields of a virtual host. It also sends the current description and tags,
 // for RabbitMQ, which ignores the query and would clear them.
 func (r *run) changeVHost(name string, changed ...Pair) error {
-	v, err := r.object(http.MethodGet, api.Path("vhosts", name)+"?columns=description,tags", nil)
-	if err != nil {
+	var v Table
+	if err := r.get(api.Path("vhosts", name)+"?columns=description,tags", &v); err != nil {
 		return err
 	}
 	body := Table(changed)

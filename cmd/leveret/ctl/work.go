@@ -48,10 +48,9 @@ var listGroupsCommand = command{
 
 // fetchQueueView gets an endpoint below the queue in the first argument. query is appended to the
 // parameter for --limit.
-func (r *run) fetchQueueView(endpoint string, limit int, query string) (Table, error) {
-	v, err := r.object(http.MethodGet,
-		fmt.Sprintf("leveret/%s?limit=%d%s", api.Path("queues", r.vhost, r.args[0], endpoint), limit, query), nil)
-	return v, r.explainMissingView(err)
+func (r *run) fetchQueueView(endpoint string, limit int, query string, result any) error {
+	where := fmt.Sprintf("leveret/%s?limit=%d%s", api.Path("queues", r.vhost, r.args[0], endpoint), limit, query)
+	return r.explainMissingView(r.get(where, result))
 }
 
 // explainMissingView converts the 404 of an endpoint below the queue in the first argument.
@@ -66,12 +65,12 @@ func (r *run) explainMissingView(err error) error {
 func listScheduled(f *pflag.FlagSet) action {
 	limit := f.Int("limit", 20, "list at most `N` messages, up to 500")
 	return func(r *run) error {
-		v, err := r.fetchQueueView("scheduled", *limit, fmt.Sprint("&truncate=", peekBodyBytes))
-		if err != nil {
+		var v api.Counted[Table]
+		if err := r.fetchQueueView("scheduled", *limit, fmt.Sprint("&truncate=", peekBodyBytes), &v); err != nil {
 			return err
 		}
-		r.banner("Scheduled messages in queue %q: %v", r.args[0], v.get("total"))
-		r.printMessageRows(tables(v.get("items")), append(plainColumns("due_at seq routing_key"),
+		r.banner("Scheduled messages in queue %q: %v", r.args[0], v.Total)
+		r.printMessageRows(v.Items, append(plainColumns("due_at seq routing_key"),
 			column{name: "message_id", field: "properties.message_id"},
 			column{name: "correlation_id", field: "properties.correlation_id"}, column{name: "payload", field: "payload"}))
 		return nil
@@ -82,21 +81,21 @@ func listGroups(f *pflag.FlagSet) action {
 	blocked := f.Bool("blocked", false, "list the groups that have been blocked longest, instead of the largest")
 	limit := f.Int("limit", 20, "list at most `N` groups, up to 100")
 	return func(r *run) error {
-		v, err := r.fetchQueueView("groups", *limit, "")
-		if err != nil {
+		var v api.Groups
+		if err := r.fetchQueueView("groups", *limit, "", &v); err != nil {
 			return err
 		}
-		if v.get("by") == nil {
+		if v.By == nil {
 			return failed(exitUnavailable, fmt.Sprintf("queue %q in vhost %q has no message groups; "+
 				"enable them with the policy key group-by", r.args[0], r.vhost))
 		}
-		r.banner("Groups in queue %q by %q, mode %s: %v, of which blocked: %v", r.args[0], v.text("by"), v.text("mode"),
-			v.get("total"), v.get("blocked"))
-		groups := v.get("largest")
+		r.banner("Groups in queue %q by %q, mode %s: %v, of which blocked: %v", r.args[0], *v.By, orZero(v.Mode),
+			v.Total, v.Blocked)
+		groups := v.Largest
 		if *blocked {
-			groups = v.get("longest_blocked")
+			groups = v.LongestBlocked
 		}
-		r.printMessageRows(tables(groups), plainColumns("name ready in_flight blocked_by blocked_since"))
+		r.printMessageRows(rowsOf(groups), plainColumns("name ready in_flight blocked_by blocked_since"))
 		return nil
 	}
 }
@@ -132,18 +131,18 @@ func formatForTerminal(row Table) {
 
 // warnIfWaiting warns that the command deletes the messages of a queue that are neither ready nor unacknowledged. q
 // must have the countColumns.
-func (r *run) warnIfWaiting(name string, q Table) {
+func (r *run) warnIfWaiting(name string, q api.QueueStatus) {
 	warn := func(state string, n int64) {
 		if n > 0 {
 			fmt.Fprintf(r.errOut, "Warning: %s also deletes the %s messages of queue %q (messages: %d).\n",
 				r.command.name(), state, name, n)
 		}
 	}
-	retrying, parked := max(0, q.integer("messages_delayed")-q.integer("messages_scheduled")), q.integer("messages_parked")
-	if q.get("messages_parked") == nil && q.get("messages_ready") != nil { // MixedCluster: only the total has them
-		parked = q.integer("messages") - q.integer("messages_ready") - q.integer("messages_unacknowledged") - retrying
+	retrying, parked := max(0, q.Delayed-q.Scheduled), orZero(q.Parked)
+	if q.Parked == nil && q.Ready != nil { // MixedCluster: only the total has them
+		parked = orZero(q.Messages) - *q.Ready - q.Unacked - retrying
 	}
-	warn("scheduled", q.integer("messages_scheduled"))
+	warn("scheduled", q.Scheduled)
 	warn("retrying", retrying)
 	warn("parked", parked)
 }

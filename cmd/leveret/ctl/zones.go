@@ -140,11 +140,11 @@ func (r *run) awaitSpreadPlan(deadline time.Time) ([]Table, error) {
 func nodeTags(nodes []*nodeInfo) (section string, byNode Table) {
 	var lines []string
 	for _, n := range nodes {
-		tags, _ := n.node.get("node_tags").(Table)
+		tags := tableOf(n.Tags)
 		for _, tag := range tags {
-			lines = append(lines, fmt.Sprintf("Node: %s, %s: %v", n.name(), tag.Name, tags.get(tag.Name)))
+			lines = append(lines, fmt.Sprintf("Node: %s, %s: %v", n.Name, tag.Name, tag.Value))
 		}
-		byNode = append(byNode, Pair{n.name(), tags})
+		byNode = append(byNode, Pair{n.Name, tags})
 	}
 	if lines == nil {
 		return "", nil
