@@ -287,8 +287,7 @@ func TestMinimumSizeIncludesTheArchive(t *testing.T) {
 	runStream(t, func(t *testing.T, s *testStream) {
 		s.write(t, 1)
 		policy := archiveEverything
-		policy.Total = stream.Retention{MaxBytes: new(s.store.Status().Bytes + 1),
-			IsMinimum: func() bool { return true }}
+		policy.Total = stream.Retention{MaxBytes: new(s.store.Status().Bytes + 1), IsMinimum: true}
 		s.lead(policy)
 		s.write(t, 4)
 		s.archive.Wake()

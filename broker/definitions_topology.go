@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/internal/upgrade"
 )
 
 const maxLoggedSchedules = 100
@@ -215,6 +216,11 @@ func (i *importer) applyBinding(def *meta.Binding) []meta.Change {
 	cs, added := i.b.meta.PutBinding(&bd)
 	if added {
 		i.b.addRoute(&bd)
+		if q := v.queues[bd.Dest]; !bd.ToExchange {
+			if args, _ := upgrade.PartitionArguments(v.exchanges[bd.Source].def, q.def); args != nil {
+				cs = append(cs, setStreamArguments(i.b, q, args)...)
+			}
+		}
 		if r := v.replayFor(&bd); r.state != nil {
 			i.b.updates.onCommit(func() { r.send(i.b.commits) })
 		}

@@ -56,7 +56,6 @@ func (b *Broker) addExchange(def *meta.Exchange) {
 	b.delayByPolicy(x)
 	x.vhost.exchanges[def.Name] = x
 	x.vhost.exchangeNames.add(def.Name)
-	x.vhost.noteTopic(x)
 	b.exchangesByID[def.ID] = x
 	b.parking.RouteAdded(queue.RouteOf(def.VHost, def.Name, ""))
 }
@@ -302,7 +301,6 @@ func (b *Broker) removeExchange(x *exchangeRef) (removed []*meta.Binding, cs []m
 	x.deleted.Store(true)
 	delete(x.vhost.exchanges, x.def.Name)
 	x.vhost.exchangeNames.remove(x.def.Name)
-	x.vhost.sizedTopics.Delete(x.def.Name)
 	b.dropStateful(x)
 	return b.meta.DeleteExchange(x.name())
 }

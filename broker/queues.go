@@ -121,8 +121,7 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 	}
 	if args.Type == "stream" {
 		o.Retention = &queue.RetentionOptions{Archiver: b.Archives.node, Compactor: b.Compaction, Logger: b.opt.Logger,
-			SizeIsMinimum: b.vhosts[def.VHost].isSizedPartition(def.Name), Stale: b.limitGate.isStale,
-			Losses: b.Losses.keeperOf(def)}
+			Stale: b.limitGate.isStale, Losses: b.Losses.keeperOf(def)}
 	}
 	b.StateQueues.noteTableChange(def)
 	local := b.queuesByID[def.ID] // non-nil if its deletion was rolled back

@@ -49,7 +49,7 @@ func (s *Session) CreateSuperStream(name string, partitions, bindingKeys []strin
 		return err
 	}
 	return s.addPartitions(view, args, false, func() error { return s.checkNewSuperStream(view) },
-		func() []meta.Change { return s.b.newSuperStreamExchange(view, nil) })
+		func() []meta.Change { return s.b.newSuperStreamExchange(view) })
 }
 
 // addPartitions creates the streams of view in one metadata change, and waits until it is stored. check
@@ -212,11 +212,10 @@ func (s *Session) newPartitions(
 // partitionWeight makes one partition of the new super stream outweigh all other queues of a node.
 const partitionWeight = 1 << 20
 
-// newSuperStreamExchange creates the exchange of a super stream, with the further arguments args, and
-// binds the partitions to it. mu must be held.
-func (b *Broker) newSuperStreamExchange(view SuperStreamView, args message.Table) []meta.Change {
+// newSuperStreamExchange creates the exchange of a super stream and binds the partitions to it. mu must be held.
+func (b *Broker) newSuperStreamExchange(view SuperStreamView) []meta.Change {
 	cs := b.newExchange(meta.Exchange{VHost: view.VHost, Name: view.Name, Kind: "direct", Durable: true,
-		Arguments: append(message.Table{{Name: superStreamArg, Value: true}}, args...)})
+		Arguments: message.Table{{Name: superStreamArg, Value: true}}})
 	return append(cs, b.bindPartitions(view, 0)...)
 }
 

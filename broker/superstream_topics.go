@@ -1,12 +1,10 @@
 package broker
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
@@ -46,7 +44,7 @@ func (s *Session) CreateTopic(t NewTopic) (TopicSettings, error) {
 	if err != nil {
 		return TopicSettings{}, err
 	}
-	planned, exchangeArgs, err := s.planTopic(t, view.Partitions[0].Stream)
+	planned, err := s.planTopic(t, view.Partitions[0].Stream)
 	if err != nil {
 		return planned, err
 	}
@@ -55,12 +53,11 @@ func (s *Session) CreateTopic(t NewTopic) (TopicSettings, error) {
 			return ErrTopicExists
 		}
 		return s.checkNewSuperStream(view)
-	}, func() []meta.Change { return s.b.newSuperStreamExchange(view, exchangeArgs) })
+	}, func() []meta.Change { return s.b.newSuperStreamExchange(view) })
 }
 
-// planTopic returns the settings of a new topic whose first stream has the given name. During a rolling upgrade it
-// plans a legacy topic, because applications create their topics when they start.
-func (s *Session) planTopic(n NewTopic, first string) (t TopicSettings, exchangeArgs message.Table, err error) {
+// planTopic returns the settings of a new topic whose first stream has the given name.
+func (s *Session) planTopic(n NewTopic, first string) (t TopicSettings, err error) {
 	b, args := s.b, message.Table{{Name: "x-queue-type", Value: "stream"}}
 	if n.Replicas > 0 {
 		args = append(args, message.Field{Name: "x-initial-cluster-size", Value: int64(n.Replicas)})
@@ -73,12 +70,12 @@ func (s *Session) planTopic(n NewTopic, first string) (t TopicSettings, exchange
 		Replicas: min(streamReplicas(args, policy), max(len(b.Nodes.List()), 1)), arguments: args}
 	change := topicconfig.Change{Edits: n.Config, Creates: true}
 	if t.arguments, err = change.Apply(args, nil, t.Replicas); err != nil {
-		return t, nil, err
+		return t, err
 	}
 	t.Config = topicconfig.Read(t.arguments)
 	parsed, err := parseArguments(t.VHost, first, t.arguments)
 	t.Settings, t.Declared = parsed.WithPolicy(policy), parsed.WithPolicy(nil)
-	return t, exchangeArgs, err
+	return t, err
 }
 
 // numberedPartitions returns a topic's partitions with the numbers from first to end-1.
@@ -148,7 +145,6 @@ type TopicSettings struct {
 	Partitions  int
 	Replicas    int // of the first partition
 	Config      topicconfig.Config
-	Legacy      bool // only the exchange has Config; see package topicconfig
 	// Settings are in effect for the first partition, and include its policies.
 	Settings queue.Settings
 	Declared queue.Settings // without the policies
@@ -181,8 +177,8 @@ func (b *Broker) topicSettings(v *vhost, name string) (t TopicSettings, exists b
 		if len(bindings) == 0 {
 			return t, false
 		}
-		t.streams, t.Config = b.partitionQueues(x), topicconfig.Read(x.def.Arguments)
-		t.SuperStream, t.Partitions, t.Legacy = true, len(t.streams), t.Config != nil
+		t.streams = b.partitionQueues(x)
+		t.SuperStream, t.Partitions = true, len(t.streams)
 		t.numbered = t.Partitions == len(bindings)
 		for n, bd := range bindings {
 			t.numbered = t.numbered && bd.Key == strconv.Itoa(n) && partitionOrder(bd) == int64(n)
@@ -192,8 +188,7 @@ func (b *Broker) topicSettings(v *vhost, name string) (t TopicSettings, exists b
 		return t, false
 	}
 	for _, q := range t.streams { // a partition that was declared again by hand has none
-		if config := topicconfig.Read(q.def.Arguments); config != nil {
-			t.Config, t.Legacy = config, false
+		if t.Config = topicconfig.Read(q.def.Arguments); t.Config != nil {
 			break
 		}
 	}
@@ -212,49 +207,4 @@ func (top *topology) isPartitionOfSuperStream(q *queueRef) bool {
 		x := q.vhost.exchanges[bd.Source]
 		return x != nil && isSuperStream(x)
 	})
-}
-
-// noteTopic adds a new exchange to sizedTopics if it belongs there.
-func (v *vhost) noteTopic(x *exchangeRef) {
-	if topicconfig.Read(x.def.Arguments).Number(topicconfig.RetentionBytes) >= 0 && isSuperStream(x) {
-		v.sizedTopics.Store(x.def.Name, nil)
-	}
-}
-
-// isSizedPartition returns a function that reports whether a stream is a partition of one of sizedTopics, or nil
-// if its name rules that out. The result can change, because a partition may be created before its exchange.
-func (v *vhost) isSizedPartition(name string) func() bool {
-	topic, ok := strings.CutSuffix(strings.TrimRight(name, "0123456789"), "-")
-	if !ok || strings.HasSuffix(name, "-") {
-		return nil
-	}
-	var key any = topic // converted once, because the stream asks after each append
-	return func() bool {
-		_, found := v.sizedTopics.Load(key)
-		return found
-	}
-}
-
-// AwaitsCompaction reports whether cleanup.policy asks for compaction, but must be set again to start it.
-func (t *TopicSettings) AwaitsCompaction() bool {
-	return t.Config.Compacts() && t.Settings.Compaction == nil
-}
-
-// TopicsAwaitingCompaction returns the topics for which AwaitsCompaction holds, sorted by virtual host and name.
-func (b *Broker) TopicsAwaitingCompaction() (all []TopicSettings) {
-	b.mu.RLock()
-	for _, v := range b.vhosts {
-		for name, x := range v.exchanges {
-			if isSuperStream(x) && topicconfig.Read(x.def.Arguments).Compacts() {
-				if t, exists := b.topicSettings(v, name); exists && t.AwaitsCompaction() {
-					all = append(all, t)
-				}
-			}
-		}
-	}
-	b.mu.RUnlock()
-	slices.SortFunc(all, func(x, y TopicSettings) int {
-		return cmp.Or(cmp.Compare(x.VHost, y.VHost), cmp.Compare(x.Name, y.Name))
-	})
-	return all
 }

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/broker/meta"
@@ -65,8 +64,6 @@ type vhost struct {
 	// sorted caches the queues sorted by name, for listings. It is reset to nil when a queue is
 	// added or removed.
 	sorted atomic.Pointer[[]*queueRef]
-	// sizedTopics has the names of the legacy Kafka topics with retention.bytes. Streams read it without mu.
-	sizedTopics sync.Map
 	// tracing is true while messages are copied to amq.rabbitmq.trace.
 	tracing atomic.Bool
 

@@ -32,7 +32,7 @@ func (c *request) getTopicConfig() error {
 	for _, key := range slices.Sorted(maps.Keys(t.Config)) {
 		config = append(config, field{key, t.Config[key]})
 	}
-	response := object{{"config", config}, {"legacy", t.Legacy}, {"awaits_compaction", t.AwaitsCompaction()}}
+	response := object{{"config", config}, {"legacy", false}, {"awaits_compaction", false}}
 	if c.query.Get("count") == "true" { // it waits for the other nodes
 		if n, unknown, _ := c.countTopic(); unknown == "" {
 			response = append(response, field{"messages", n})

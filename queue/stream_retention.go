@@ -23,11 +23,10 @@ const (
 
 // RetentionOptions holds the Options of a stream's retention, which other queues do not spend memory on.
 type RetentionOptions struct {
-	Archiver      stream.Archiver  // if nil, the stream ignores its ArchiveSettings
-	Compactor     stream.Compactor // if nil, the stream is not compacted
-	Losses        LossKeeper       // if nil, the stream repairs no stream.Loss
-	Logger        *slog.Logger     // may be nil
-	SizeIsMinimum func() bool      // for a legacy Kafka topic; see stream.Retention.IsMinimum
+	Archiver  stream.Archiver  // if nil, the stream ignores its ArchiveSettings
+	Compactor stream.Compactor // if nil, the stream is not compacted
+	Losses    LossKeeper       // if nil, the stream repairs no stream.Loss
+	Logger    *slog.Logger     // may be nil
 	// Stale, unless nil, reports whether the node may have missed a change of the settings. Retention and compaction
 	// wait meanwhile. It is called with the queue's mutex held.
 	Stale func() bool
@@ -63,12 +62,8 @@ func (s *Settings) expiresByTimestamp() bool {
 
 // retention returns the limits of s. Their TimeSpans take q.mu.
 func (q *Queue) retention(s *Settings) stream.Retention {
-	r := stream.Retention{MaxBytes: s.MaxLengthBytes, MaxAge: s.MaxAge}
-	if s.Topic == nil {
-		r.IsMinimum = q.opt.Retention.SizeIsMinimum
-	} else if s.Topic.SizeIsMinimum {
-		r.IsMinimum = func() bool { return true }
-	}
+	r := stream.Retention{MaxBytes: s.MaxLengthBytes, MaxAge: s.MaxAge,
+		IsMinimum: s.Topic != nil && s.Topic.SizeIsMinimum}
 	if s.expiresByTimestamp() {
 		r.TimeSpans, r.MaxAge, r.MaxStay = lockedSpans{q}, s.Topic.MaxAge, s.Topic.PolicyAge
 	}

@@ -20,7 +20,7 @@ func declareLegacyTopic(t *testing.T, s *server.Server, name string) {
 	t.Helper()
 	changeByAPI(t, s, "POST", "/api/definitions/%2F", fmt.Sprintf(`{
 		"exchanges":[{"name":"%[1]s","type":"direct","durable":true,
-			"arguments":{"x-super-stream":true,"x-kafka-config":{"cleanup.policy":"compact"}}}],
+			"arguments":{"x-super-stream":true,"x-kafka-config":{"cleanup.policy":"compact","flush.ms":"1"}}}],
 		"queues":[{"name":"%[1]s-0","durable":true,"arguments":{"x-queue-type":"stream"}}],
 		"bindings":[{"source":"%[1]s","destination":"%[1]s-0","destination_type":"queue","routing_key":"0",
 			"arguments":{"x-stream-partition-order":0}}]}`, name))
@@ -89,7 +89,7 @@ func testTopicConfigurationInCluster(t *testing.T) {
 
 	// An empty configuration must also survive an export, because it hides that of a legacy exchange.
 	declareLegacyTopic(t, nodes[0], "old")
-	changeByAPI(t, nodes[0], "PUT", "/api/leveret/streams/%2F/old/config", `{"config":{"cleanup.policy":null}}`)
+	changeByAPI(t, nodes[0], "PUT", "/api/leveret/streams/%2F/old/config", `{"config":{"flush.ms":null}}`)
 	changeByAPI(t, nodes[0], "PUT", "/api/vhosts/copy", "{}")
 	changeByAPI(t, nodes[0], "POST", "/api/definitions/copy",
 		string(getJSON[json.RawMessage](t, nodes[2], "/api/definitions/%2F")))
@@ -152,11 +152,15 @@ func TestTopicConfigurationSurvivesABackup(t *testing.T) {
 	o := servertest.Options{Dir: t.TempDir(), HTTP: "127.0.0.1:0"}
 	s := servertest.Start(t, o)
 	declareLegacyTopic(t, s, "t")
+	if got := fmt.Sprint(getJSON[map[string]any](t, s, path)["config"]); got != "map[flush.ms:1]" {
+		t.Errorf("the imported topic has %s", got)
+	}
 	changeByAPI(t, s, "PUT", path, `{"config":{"cleanup.policy":"compact,delete","retention.ms":"5000"}}`)
 	var backup bytes.Buffer
 	o.Dir = t.TempDir()
 	succeed(t, cmp.Or(s.Backup(t.Context(), &backup), s.Shutdown(t.Context()), server.Restore(o.Dir, &backup)))
-	const want = "map[awaits_compaction:false config:map[cleanup.policy:compact,delete retention.ms:5000] legacy:false]"
+	const want = "map[awaits_compaction:false config:map[cleanup.policy:compact,delete flush.ms:1 " +
+		"retention.ms:5000] legacy:false]"
 	if got := fmt.Sprint(getJSON[map[string]any](t, servertest.Start(t, o), path)); got != want {
 		t.Errorf("the restored topic has %s", got)
 	}

@@ -23,9 +23,8 @@ var ErrArchive = errors.New("cannot read archived messages")
 type Retention struct {
 	MaxBytes *int64        // nil means no limit
 	MaxAge   time.Duration // 0 means no limit
-	// IsMinimum, unless nil, reports whether MaxBytes is the size that must remain, as Kafka's retention.bytes
-	// is. It must not block.
-	IsMinimum func() bool
+	// IsMinimum makes MaxBytes the size that must remain, as Kafka's retention.bytes is.
+	IsMinimum bool
 	// TimeSpans, unless nil, makes MaxAge work as Kafka's retention.ms does: it applies to the timestamps of
 	// records, and also removes the newest segment.
 	TimeSpans SpanSource
@@ -58,7 +57,7 @@ type Cutoff struct {
 func (r Retention) At(now time.Time) Cutoff {
 	c := Cutoff{Before: math.MinInt64, bytes: math.MaxInt64, maxLead: math.MaxInt64 / 2, now: now}
 	if r.MaxBytes != nil {
-		c.bytes, c.isMinimum = *r.MaxBytes, r.IsMinimum != nil && r.IsMinimum()
+		c.bytes, c.isMinimum = *r.MaxBytes, r.IsMinimum
 	}
 	if r.MaxAge > 0 {
 		c.Before = now.UnixMilli() - r.MaxAge.Milliseconds()

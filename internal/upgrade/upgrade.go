@@ -21,6 +21,8 @@ import (
 // because a log entry may have no other. The rows see no value older than [Value] returns.
 var migrations = []migration{ // read-only
 	row(migrateArguments),
+	row(migratePartition),
+	row(migrateBoundPartition),
 	row(migratePolicy),
 	row(migrateLink),
 }

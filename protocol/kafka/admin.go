@@ -110,10 +110,6 @@ func (c *conn) describeCreated(result *kmsg.CreateTopicsResponseTopic, t broker.
 // creationNotice says how a new topic differs from one in Kafka. It is empty if it does not.
 func creationNotice(t broker.TopicSettings) string {
 	var parts []string
-	if t.Legacy {
-		parts = append(parts, "only the limits on age and size apply, because a node runs an older release; "+
-			"set the configuration again when all nodes are upgraded")
-	}
 	if t.Replicas == 2 {
 		parts = append(parts, "a partition with two replicas is unavailable while either is down")
 	}

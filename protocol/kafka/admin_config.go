@@ -131,9 +131,7 @@ func overriddenKeys(t broker.TopicSettings, s *queue.Settings) map[string]string
 		}
 	}
 	age(topicconfig.RetentionMs, s.MaxAge)
-	if !t.Legacy || t.Config.Number(topicconfig.RetentionMs) < 0 { // otherwise the argument may be a stored default
-		age(topicconfig.SegmentMs, s.SegmentAge)
-	}
+	age(topicconfig.SegmentMs, s.SegmentAge)
 	if s.MaxLengthBytes != nil {
 		number(topicconfig.RetentionBytes, *s.MaxLengthBytes)
 	}

@@ -39,9 +39,6 @@ type cachedTopic struct {
 	id      [16]byte
 	streams []*broker.Stream
 	request uint64 // that has looked it up
-
-	batchLimit    int  // max.message.bytes
-	hasBatchLimit bool // false until the first Produce has looked up batchLimit
 }
 
 // partition is a connection's session with a stream that this node leads. It implements stream.Events.

@@ -177,7 +177,7 @@ func (c *conn) produceBatch(b incomingBatch, refusal error) (err error) {
 	}
 	if refusal == nil && err == nil {
 		rules = p.stream.TopicRules()
-		refusal = c.checkBatchSize(b.topic, rules, len(b.data))
+		refusal = checkBatchSize(rules, len(b.data))
 	}
 	if refusal == nil && err == nil {
 		if info, refusal, err = c.checkBatch(b.data); refusal == nil && err == nil {

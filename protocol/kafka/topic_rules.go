@@ -11,32 +11,13 @@ import (
 
 // This file applies the configuration of a topic to the batches of Kafka producers.
 
-// checkBatchSize applies max.message.bytes of a topic that lookUpStream has found. As in Kafka, it limits the
-// size of a batch as it was sent. It does not block.
-func (c *conn) checkBatchSize(topic string, rules *topicconfig.Rules, size int) error {
-	var limit int64
-	if rules != nil {
-		limit = rules.MaxBatchBytes
-	} else {
-		limit = c.legacyBatchLimit(topic)
-	}
-	if limit >= 0 && int64(size) > limit {
+// checkBatchSize applies max.message.bytes. As in Kafka, it limits the size of a batch as it was sent.
+func checkBatchSize(rules *topicconfig.Rules, size int) error {
+	if rules != nil && rules.MaxBatchBytes >= 0 && int64(size) > rules.MaxBatchBytes {
 		return errorf(codeMessageTooLarge, "a record batch has %d bytes, and the topic's %s is %d; send smaller batches",
-			size, topicconfig.MaxBatchBytes, limit)
+			size, topicconfig.MaxBatchBytes, rules.MaxBatchBytes)
 	}
 	return nil
-}
-
-// legacyBatchLimit returns max.message.bytes for a partition without rules. The cached value cannot become stale,
-// because a change of the configuration gives rules to every partition.
-func (c *conn) legacyBatchLimit(topic string) int64 {
-	t := c.partitions.topics[topic]
-	if !t.hasBatchLimit {
-		settings, _ := c.session.TopicSettings(topic) // if the topic was just deleted, its leader refuses the batch
-		t.batchLimit, t.hasBatchLimit = int(settings.Config.Number(topicconfig.MaxBatchBytes)), true
-		c.partitions.topics[topic] = t
-	}
-	return int64(t.batchLimit)
 }
 
 // applyRules refuses a valid batch that breaks a rule. If the topic uses the broker's clock, it changes the batch

@@ -30,19 +30,18 @@ type translation struct {
 	key, argument string
 	applies       func(Config) bool              // whether the cleanup policy lets the key have an effect
 	value         func(c Config, key string) any // nil for no argument
-	isLegacy      bool                           // legacy topics have the argument too
 }
 
 var translations = []translation{
-	{RetentionMs, ageArgument, Config.deletes, asAge, true},
-	{RetentionBytes, "x-max-length-bytes", Config.deletes, asBytes, true},
-	{SegmentMs, segmentAgeArgument, always, asAge, true},
-	{SegmentBytes, "x-stream-max-segment-size-bytes", always, asBytes, true},
-	{CleanupPolicy, compactionArgument, always, asCompaction, false},
-	{MinCompactionLag, "x-stream-compaction-min-lag", always, asLag, false},
-	{MaxCompactionLag, "x-stream-compaction-max-lag", always, asLag, false},
-	{TombstoneRetention, "x-stream-tombstone-retention", always, asLag, false},
-	{DirtyRatio, "x-stream-compaction-dirty-percent", always, asPercent, false},
+	{RetentionMs, ageArgument, Config.deletes, asAge},
+	{RetentionBytes, "x-max-length-bytes", Config.deletes, asBytes},
+	{SegmentMs, segmentAgeArgument, always, asAge},
+	{SegmentBytes, "x-stream-max-segment-size-bytes", always, asBytes},
+	{CleanupPolicy, compactionArgument, always, asCompaction},
+	{MinCompactionLag, "x-stream-compaction-min-lag", always, asLag},
+	{MaxCompactionLag, "x-stream-compaction-max-lag", always, asLag},
+	{TombstoneRetention, "x-stream-tombstone-retention", always, asLag},
+	{DirtyRatio, "x-stream-compaction-dirty-percent", always, asPercent},
 }
 
 func always(Config) bool { return true }
@@ -115,14 +114,4 @@ func (c Config) translate(args message.Table, replaces func(translation) bool) m
 		}
 	}
 	return args
-}
-
-// Legacy returns the arguments of a new topic in the form that nodes of earlier releases understand.
-func (c Config) Legacy() (exchange, partitions message.Table) {
-	partitions = c.translate(nil, func(t translation) bool { return t.isLegacy })
-	if ms := c.Number(RetentionMs); ms >= 0 && c.deletes() && !c.has(SegmentMs) {
-		partitions = append(partitions,
-			message.Field{Name: segmentAgeArgument, Value: formatAge(min(Age(ms), MaxDefaultSegmentAge))})
-	}
-	return message.Table{c.field()}, partitions
 }

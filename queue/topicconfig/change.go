@@ -54,8 +54,7 @@ func (ch Change) edits(key string) bool {
 // concerns it.
 func (ch Change) Apply(args message.Table, topic Config, replicas int) (message.Table, error) {
 	old := Read(args)
-	isLegacy := old == nil && topic != nil
-	if isLegacy {
+	if old == nil {
 		old = topic
 	}
 	c, err := ch.result(old)
@@ -67,23 +66,14 @@ func (ch Change) Apply(args message.Table, topic Config, replicas int) (message.
 		return nil, invalid("%s is %d, but a record is acknowledged when %d of the %d replicas have fsynced it; "+
 			"lower the value, or use more replicas", MinInSync, n, Majority(replicas), replicas)
 	}
-	// Compaction deletes records that a legacy topic has kept so far, so it starts only on request. A client that
-	// replaces the configuration repeats the policy whenever it changes another key.
-	repeatsPolicy := ch.Replaces && old.Compacts() && c.Compacts()
 	changed := c.translate(args, func(t translation) bool {
 		named := ch.Replaces || ch.edits(t.key)
-		switch {
-		case t.key == CleanupPolicy:
-			return named && !repeatsPolicy
-		case t.key == SegmentMs && isLegacy && old.has(RetentionMs): // the argument may be a stored default
-			return true
-		}
-		return named || c.has(t.key) || !t.applies(c)
+		return named || t.key != CleanupPolicy && (c.has(t.key) || !t.applies(c)) // compaction starts only on request
 	})
-	// Expiry by timestamp also deletes records that the same limit has kept so far.
+	// Expiry by timestamp deletes records that the same limit has kept so far.
 	setsAge := ch.edits(RetentionMs) && (!ch.Replaces || ageOf(changed) != ageOf(args))
 	if c.maxAge(changed) > 0 && ageOf(args) > 0 && !expiresByTimestamp(args) && !setsAge {
-		c[byArrival] = "true"
+		c[ByArrival] = "true"
 	}
 	if _, marked := entry(args, leadDefault); marked || ch.Creates {
 		if c[leadDefault] = "false"; !c.has(TimestampAfter) && !c.has(timestampDifference) {

@@ -45,39 +45,28 @@ func TestInvalidChanges(t *testing.T) {
 }
 
 func TestChangesOfExistingStreams(t *testing.T) {
-	compact, weekly := Config{CleanupPolicy: "compact"}, Config{RetentionMs: "604800000", MinInSync: "3"}
-	const compacted = "[{x-stream-compaction true}]"
-	for _, test := range []struct {
-		legacy        Config // nil for a stream that was declared with x-max-age
-		changes, want string
-	}{
-		{compact, "flush.ms=1; flush.ms=2", "[]"},
-		{compact, "replace cleanup.policy=compact flush.ms=1", "[]"},
-		{compact, "replace cleanup.policy=compact flush.ms=1; replace cleanup.policy=compact flush.ms=1", "[]"},
-		{compact, "replace cleanup.policy=compact", "[]"},
-		{weekly, "replace cleanup.policy=compact", compacted},
-		{compact, "flush.ms=1; cleanup.policy=compact; replace cleanup.policy=compact flush.ms=2", compacted},
-		{compact, "cleanup.policy=compact; cleanup.policy", "[]"},
-		{weekly, "flush.ms=1", "[{x-max-age 604800s}]"},
-		{weekly, "cleanup.policy+=compact; cleanup.policy-=delete", compacted},
-		{weekly, "cleanup.policy=compact; cleanup.policy=delete", "[{x-max-age 604800s}]"},
-		{nil, "flush.ms=1", "[{x-max-age 1h}]"},
-		{nil, "retention.ms", "[]"},
-		{nil, "cleanup.policy=compact", compacted},
+	const compacted, weekly = "[{x-stream-compaction true}]", "retention.ms=604800000; "
+	for changes, want := range map[string]string{
+		"flush.ms=1":             "[{x-max-age 1h}]",
+		"retention.ms":           "[]",
+		"cleanup.policy=compact": compacted,
+		"cleanup.policy=compact; replace cleanup.policy=compact flush.ms=2": compacted,
+		"cleanup.policy=compact; cleanup.policy":                            "[]",
+		weekly + "flush.ms=1":                                               "[{x-max-age 604800s}]",
+		weekly + "replace cleanup.policy=compact":                           compacted,
+		weekly + "cleanup.policy+=compact; cleanup.policy-=delete":          compacted,
+		weekly + "cleanup.policy=compact; cleanup.policy=delete":            "[{x-max-age 604800s}]",
 	} {
-		_, args := test.legacy.Legacy()
-		if test.legacy == nil {
-			args = message.Table{{Name: "x-max-age", Value: "1h"}}
-		}
-		for text := range strings.SplitSeq(test.changes, ";") {
+		args := message.Table{{Name: "x-max-age", Value: "1h"}}
+		for text := range strings.SplitSeq(changes, ";") {
 			var err error
-			if args, err = changeOf(text).Apply(args, test.legacy, 3); err != nil {
-				t.Fatalf("%s: %v", test.changes, err)
+			if args, err = changeOf(text).Apply(args, nil, 3); err != nil {
+				t.Fatalf("%s: %v", changes, err)
 			}
 		}
 		got, rules := fmt.Sprint([]message.Field(without(args, Argument))), RulesOf(args)
-		if got != test.want || rules.NeedsKeys != (got == compacted) || test.legacy == nil && rules.ExpiresByTimestamp {
-			t.Errorf("%v, %s: got %s and %+v, want %s", test.legacy, test.changes, got, rules, test.want)
+		if got != want || rules.NeedsKeys != (got == compacted) {
+			t.Errorf("%s: got %s and %+v, want %s", changes, got, rules, want)
 		}
 	}
 }
@@ -89,16 +78,16 @@ func TestExpiryByTimestampStartsOnRequest(t *testing.T) {
 		"flush.ms=1; retention.ms=5000; flush.ms=2":            true,
 		"replace retention.ms=9000; replace retention.ms=9000": true,
 	} {
-		for _, legacy := range []Config{{RetentionMs: "5000"}, nil} {
+		for _, topic := range []Config{{RetentionMs: "5000"}, nil} {
 			args := message.Table{{Name: ageArgument, Value: "5s"}}
 			for text := range strings.SplitSeq(changes, ";") {
 				var err error
-				if args, err = changeOf(text).Apply(args, legacy, 3); err != nil {
+				if args, err = changeOf(text).Apply(args, topic, 3); err != nil {
 					t.Fatal(err)
 				}
 			}
 			if RulesOf(args).ExpiresByTimestamp != want || ageOf(args) == 0 {
-				t.Errorf("%v, %s: got %v", legacy, changes, args)
+				t.Errorf("%v, %s: got %v", topic, changes, args)
 			}
 		}
 	}

@@ -14,12 +14,12 @@ import (
 // Argument holds a Config as a table of strings.
 const Argument = "x-kafka-config"
 
-// byArrival is an entry of Argument, but no key. It says that retention.ms stands for an age limit that the stream
+// ByArrival is an entry of Argument, but no key. It says that retention.ms stands for an age limit that the stream
 // had before, which still counts from the arrival.
-const byArrival = "leveret.retention.by.arrival"
+const ByArrival = "leveret.retention.by.arrival"
 
 // leadDefault is another such entry. It says that TimestampAfter defaults to defaultLead, as in Kafka 4. Its value is
-// "true" while that default applies. The key then holds the default, so that nodes of earlier releases enforce it too.
+// "true" while that default applies. The key then holds the default, so that a node of data format 8 enforces it too.
 const (
 	leadDefault = "leveret.timestamp.after.default"
 	defaultLead = "3600000"
@@ -36,7 +36,7 @@ func entry(args message.Table, name string) (value any, ok bool) {
 type Config map[string]string
 
 // Read returns the Config in the arguments of a stream or an exchange, or nil if they have none. It skips
-// invalid entries, which legacy topics can have and any client can declare.
+// invalid entries, which any client can declare.
 func Read(args message.Table) Config {
 	c := read(args, true)
 	if applies, _ := entry(args, leadDefault); applies == "true" && c[TimestampAfter] == defaultLead {
@@ -157,6 +157,6 @@ func (c Config) maxAge(args message.Table) time.Duration {
 }
 
 func expiresByTimestamp(args message.Table) bool {
-	_, marked := entry(args, byArrival)
+	_, marked := entry(args, ByArrival)
 	return !marked && read(args, false).maxAge(args) > 0
 }

@@ -2,8 +2,7 @@
 // arguments of a partition's stream, and derives the rules that no such argument expresses.
 //
 // Each partition has its configuration in the queue argument [Argument], so the configuration is replicated,
-// exported and rolled back with the arguments that follow from it. A legacy topic, which was created before all
-// nodes supported that, has the argument on its exchange instead. It has no [Rules] until its first [Change].
+// exported and rolled back with the arguments that follow from it.
 //
 // This package is not part of Leveret's Go API; see package server.
 package topicconfig

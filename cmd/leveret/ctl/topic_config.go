@@ -60,12 +60,6 @@ func showTopicConfig(r *run) error {
 		rows = append(rows, Table{{"key", p.Name}, {"value", p.Value}})
 	}
 	r.printBoxedList(plainColumns("key value"), rows)
-	if topic.get("legacy") == true {
-		fmt.Fprintln(r.errOut, "Only the limits on age and size apply until you run set_topic_config for this topic.")
-	}
-	if topic.get("awaits_compaction") == true {
-		fmt.Fprintln(r.errOut, "The topic is not compacted until you set cleanup.policy again.")
-	}
 	return nil
 }
 
