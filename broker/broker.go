@@ -235,7 +235,7 @@ func Open(o Options) (*Broker, error) {
 		return nil, err
 	}
 	if b.opt.ConsumerTimeout == 0 {
-		b.opt.ConsumerTimeout = defaultConsumerTimeout
+		b.opt.ConsumerTimeout = DefaultConsumerTimeout
 	}
 	b.Features.NoteLoaded()
 	b.Losses.load()
@@ -321,8 +321,8 @@ func (b *Broker) assemble() {
 	up.changed, up.afterCommand = b.Links.topologyChanged, b.StateQueues.createWanted
 }
 
-// defaultConsumerTimeout is RabbitMQ's default for how long a delivery may stay unacknowledged.
-const defaultConsumerTimeout = 30 * time.Minute
+// DefaultConsumerTimeout is RabbitMQ's default for how long a delivery may stay unacknowledged.
+const DefaultConsumerTimeout = 30 * time.Minute
 
 // buildTopology creates the exchanges, queues and routes that the loaded metadata describes.
 func (b *Broker) buildTopology() error {

@@ -20,7 +20,11 @@ const configPackage = "cmd/leveret/config"
 
 // configReaders are the packages that act on the fields of Options.
 var configReaders = []string{configPackage, "cmd/leveret/program", "cmd/leveret/logs", "login", "server",
-	"mgmt", "broker", "frontend", "internal/sealed", "archive/s3"}
+	"mgmt", "broker", "frontend", "internal/sealed", "internal/certs", "archive/s3", "amqp", "amqp/client", "link",
+	"cluster", "protocol/amqp10proto", "protocol/kafka", "protocol/mqtt", "protocol/stomp", "protocol/streamproto"}
+
+// notSettings are the fields of server.Options that hold parts of a running process.
+var notSettings = []string{".Protocol.Broker", ".LogExchange", ".Cluster.Port", ".Trial"}
 
 // TestEverySettingIsRead fails if the configuration has a field that no code reads. A key that is
 // parsed into such a field would be ignored silently.
@@ -91,7 +95,8 @@ func walkFields(t types.Type, name string, seen map[types.Type]bool, visit func(
 	}
 	seen[t] = true
 	for field := range s.Fields() {
-		if strings.HasPrefix(field.Pkg().Path(), module) {
+		if strings.HasPrefix(field.Pkg().Path(), module) &&
+			!slices.Contains(notSettings, strings.TrimPrefix(name, "Options.Options")+"."+field.Name()) {
 			if _, nested := field.Type().Underlying().(*types.Struct); !nested {
 				visit(name+"."+field.Name(), field)
 			}

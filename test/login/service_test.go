@@ -169,7 +169,7 @@ func parseConfig(t *testing.T, name, text string) (login.Options, error) {
 		t.Fatal(err)
 	}
 	o, err := config.Load(config.Sources{File: file, Default: config.Default()})
-	return o.Auth, err
+	return o.Logins, err
 }
 
 // dial connects with a name and a password.

@@ -11,8 +11,7 @@ func TestAMQP10Settings(t *testing.T) {
 	const terms = `[{rabbit, [{session_max_per_connection, 3}, {link_max_per_session, 4294967295}]},
 		{rabbitmq_amqp1_0, [{default_user, none}, {default_vhost, <<"v">>}, {protocol_strict_mode, false}]}].`
 	o, err := Load(Sources{Root: writeFiles(t, map[string]string{"advanced.config": terms}), Default: Default()})
-	want := AMQP10{DefaultUser: "none",
-		server: server.AMQP10{MaxSessions: 3, MaxLinks: 1<<32 - 1, VHost: "v", RefuseAnonymous: true}}
+	want := server.AMQP10{MaxSessions: 3, MaxLinks: 1<<32 - 1, VHost: "v", RefuseAnonymous: true}
 	if err != nil || o.AMQP10 != want || len(o.ActionableWarnings()) > 0 {
 		t.Errorf("got %+v, warnings %q, error %v", o.AMQP10, o.Warnings, err)
 	}
@@ -35,8 +34,8 @@ func TestAMQP10DefaultUser(t *testing.T) {
 	} {
 		o, err := load(t, text)
 		warns := strings.Contains(strings.Join(o.Warnings, "\n"), "also set anonymous_login_user")
-		if err != nil || o.AMQP10.server.RefuseAnonymous != want.refuses || warns != want.warns {
-			t.Errorf("%q: refuses %t, warnings %q, error %v", text, o.AMQP10.server.RefuseAnonymous, o.Warnings, err)
+		if err != nil || o.AMQP10.RefuseAnonymous != want.refuses || warns != want.warns {
+			t.Errorf("%q: refuses %t, warnings %q, error %v", text, o.AMQP10.RefuseAnonymous, o.Warnings, err)
 		}
 	}
 }

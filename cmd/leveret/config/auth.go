@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/server"
 )
 
 // backendNames maps the aliases and RabbitMQ module names of the auth backends to their canonical
@@ -91,7 +91,7 @@ func completeStep(s login.Step) login.Step {
 // finishAuth clears a backend list that equals the default, and runs the checks that involve
 // several keys.
 func (l *loader) finishAuth() {
-	o := &l.options.Auth
+	o := &l.options.Logins
 	if c := &o.Cache.Of; c.Authn != "" || c.Authz != nil {
 		*c = completeStep(*c)
 	}
@@ -145,10 +145,7 @@ func authTimeout(at *time.Duration) setter {
 			*at = 24 * time.Hour
 			return nil
 		}
-		var ms int64
-		err := quantity(&ms, units.Milliseconds, 1, int64(24*time.Hour/time.Millisecond))(s)
-		*at = time.Duration(ms) * time.Millisecond
-		return err
+		return millisecondsBetween(at, time.Millisecond, 24*time.Hour)(s)
 	}
 }
 
@@ -156,14 +153,6 @@ func authTimeout(at *time.Duration) setter {
 // certificate is verified by default, as in RabbitMQ 3.13 and later.
 func clientTLSKeys(prefix string, t *login.TLS) []key {
 	p := prefix + "."
-	limits := TLS{MinVersion: t.MinVersion, MaxVersion: t.MaxVersion, Ciphers: t.Ciphers}
-	limited := func(set func(Setting) error) setter {
-		return func(s Setting) error {
-			err := set(s)
-			t.MinVersion, t.MaxVersion, t.Ciphers = limits.MinVersion, limits.MaxVersion, limits.Ciphers
-			return err
-		}
-	}
 	all := []key{
 		{name: p + "verify", set: boolChoice(&t.NoVerify, "verify_none", "verify_peer")},
 		{name: p + "peer_verification", set: boolChoice(&t.NoVerify, "verify_none", "verify_peer")},
@@ -174,15 +163,15 @@ func clientTLSKeys(prefix string, t *login.TLS) []key {
 		{name: p + "keyfile", set: nonEmptyString(&t.KeyFile)},
 		{name: p + "cacertfile", set: nonEmptyString(&t.CAFile)},
 		{name: p + "password", set: anyString(&t.Password)},
-		{name: p + "versions.$version", set: limited(limits.version)},
-		{name: p + "ciphers.$cipher", set: limited(limits.cipher)},
+		{name: p + "versions.$version", set: tlsVersion(&t.MinVersion, &t.MaxVersion)},
+		{name: p + "ciphers.$cipher", set: cipher(&t.Ciphers)},
 		{name: p + "fail_if_no_peer_cert", class: Internal, ignoreReason: "a TLS server always presents a certificate"},
 		{name: p + "depth", lenient: true, guards: true,
 			set: optional(&t.Depth, func(at *int) setter { return integer(at, 0, 255) })},
 		{name: p + "reuse_sessions", class: Internal, ignoreReason: "sessions with auth backends are never resumed"},
 		{name: p + "crl_check", set: unsupported("revocation lists are not checked for auth backend servers", "false")},
 	}
-	for _, k := range tlsKeys(prefix, new(TLS)) { // the remaining keys are handled as for listeners
+	for _, k := range tlsKeys(prefix, new(server.TLS)) { // the remaining keys are handled as for listeners
 		if !strings.HasPrefix(k.name, p+"crl_") &&
 			!slices.ContainsFunc(all, func(have key) bool { return have.name == k.name }) {
 			all = append(all, k)

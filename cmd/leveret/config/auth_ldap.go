@@ -58,7 +58,7 @@ func bindMode(b *login.Bind) setter {
 // finishLDAP checks that each bind has both a DN and a password, or neither. LDAP servers treat a
 // DN without a password as an anonymous bind.
 func (l *loader) finishLDAP() {
-	o := &l.options.Auth.LDAP
+	o := &l.options.Logins.LDAP
 	for _, bind := range []struct {
 		key string
 		login.Bind

@@ -29,8 +29,8 @@ func TestAuthBackends(t *testing.T) {
 			HTTP: login.HTTP{Post: true, UserPath: "http://a/u", RequestTimeout: 20 * time.Second,
 				TLS: login.TLS{NoVerify: true, CAFile: "ca.pem"}}},
 	} {
-		if o, err := load(t, text); err != nil || !reflect.DeepEqual(o.Auth, want) {
-			t.Errorf("%q: %+v, %v\nwant %+v", text, o.Auth, err, want)
+		if o, err := load(t, text); err != nil || !reflect.DeepEqual(o.Logins, want) {
+			t.Errorf("%q: %+v, %v\nwant %+v", text, o.Logins, err, want)
 		}
 	}
 	for text, want := range map[string]string{
@@ -61,8 +61,8 @@ func TestErlangAuthBackends(t *testing.T) {
 		{Authn: "http", Authz: []string{"http"}}},
 		HTTP:  login.HTTP{Post: true, UserPath: "https://a/u", TLS: login.TLS{CAFile: "ca.pem"}},
 		Cache: login.Cache{Of: login.Step{Authn: "http", Authz: []string{"internal"}}, TTL: 5 * time.Second}}
-	if err != nil || !reflect.DeepEqual(o.Auth, want) || len(o.Warnings) > 0 {
-		t.Errorf("%+v, %v, %q\nwant %+v", o.Auth, err, o.Warnings, want)
+	if err != nil || !reflect.DeepEqual(o.Logins, want) || len(o.Warnings) > 0 {
+		t.Errorf("%+v, %v, %q\nwant %+v", o.Logins, err, o.Warnings, want)
 	}
 	dir = writeFiles(t,
 		map[string]string{"advanced.config": "[{rabbit, [{auth_backends, [{rabbit_auth_backend_internal, [rabbit_auth_backend_http, other]}]}]}]."})
@@ -102,8 +102,8 @@ auth_oauth2.oauth_providers.p.https.peer_verification = verify_none`)
 			Algorithms: []string{"RS256"}, TLS: login.TLS{CAFile: "ca.pem"}},
 		Providers: map[string]*login.Provider{"p": {KeysURL: "https://p.example/keys", TLS: login.TLS{NoVerify: true}}},
 	}
-	if err != nil || !reflect.DeepEqual(o.Auth.OAuth2, want) {
-		t.Errorf("%+v, %v\nwant %+v", o.Auth.OAuth2, err, want)
+	if err != nil || !reflect.DeepEqual(o.Logins.OAuth2, want) {
+		t.Errorf("%+v, %v\nwant %+v", o.Logins.OAuth2, err, want)
 	}
 	if _, err := load(t, "auth_oauth2.jwks_url = http://a.example/keys"); err == nil ||
 		!strings.Contains(err.Error(), "must be an https:// URL") {
@@ -119,8 +119,8 @@ auth_oauth2.oauth_providers.p.https.peer_verification = verify_none`)
 		Provider: login.Provider{DefaultKey: "k.1", Keys: map[string]string{"k.1": "-----BEGIN",
 			"mac": "secret:tokenKey"}, KeysURL: "http://a/keys", Algorithms: []string{"ES256"}},
 	}
-	if err != nil || !reflect.DeepEqual(o.Auth.OAuth2, want) || len(o.Warnings) > 0 {
-		t.Errorf("%+v, %v, %q\nwant %+v", o.Auth.OAuth2, err, o.Warnings, want)
+	if err != nil || !reflect.DeepEqual(o.Logins.OAuth2, want) || len(o.Warnings) > 0 {
+		t.Errorf("%+v, %v, %q\nwant %+v", o.Logins.OAuth2, err, o.Warnings, want)
 	}
 }
 
@@ -129,16 +129,16 @@ func TestOAuth2BinarySecret(t *testing.T) {
 	dir := writeFiles(t, map[string]string{"advanced.config": `[{rabbitmq_auth_backend_oauth2, [{key_config,
 		[{signing_keys, #{<<"k1">> => {map, #{<<"kty">> => <<"oct">>, <<"k">> => <<"_wD-">>}}}}]}]}].`})
 	o, err := Load(Sources{Root: dir, Default: Default()})
-	if want := login.SharedSecret + "\xff\x00\xfe"; err != nil || o.Auth.OAuth2.Keys["k1"] != want {
-		t.Errorf("keys = %q (error: %v), want %q", o.Auth.OAuth2.Keys, err, want)
+	if want := login.SharedSecret + "\xff\x00\xfe"; err != nil || o.Logins.OAuth2.Keys["k1"] != want {
+		t.Errorf("keys = %q (error: %v), want %q", o.Logins.OAuth2.Keys, err, want)
 	}
 }
 
 func TestAddressV1IsNotIgnored(t *testing.T) {
 	o, err := load(t, "deprecated_features.permit.amqp_address_v1 = false")
-	if want := []string{"amqp_address_v1"}; err != nil || !reflect.DeepEqual(o.DeniedFeatures, want) ||
+	if want := []string{"amqp_address_v1"}; err != nil || !reflect.DeepEqual(o.Refused, want) ||
 		len(o.Warnings) > 0 {
-		t.Errorf("denied %q with the warnings %q (error: %v)", o.DeniedFeatures, o.Warnings, err)
+		t.Errorf("denied %q with the warnings %q (error: %v)", o.Refused, o.Warnings, err)
 	}
 }
 
@@ -156,7 +156,7 @@ auth_ldap.queries.vhost_access = {constant, true}
 auth_ldap.queries.tags = '''
   [{administrator, {'and', [{constant, true}]}}]
 '''`)
-	l := o.Auth.LDAP
+	l := o.Logins.LDAP
 	if err != nil || l.VHost == nil || l.Resource != nil || len(l.Tags) != 1 || l.Tags[0].Tag != "administrator" {
 		t.Fatalf("%+v, %v", l, err)
 	}
@@ -181,8 +181,8 @@ management.oauth_resource_servers.prod.label = Production`)
 		PageClient: login.PageClient{ID: "page", Issuer: "http://localhost:8080/realms/test",
 			AuthorizationParameters: map[string]string{"resource": "x"}},
 		Clients: map[string]*login.PageClient{"prod": {Label: "Production"}}}
-	if err != nil || !reflect.DeepEqual(o.Auth.Page, want) {
-		t.Errorf("%+v, %v\nwant %+v", o.Auth.Page, err, want)
+	if err != nil || !reflect.DeepEqual(o.Logins.Page, want) {
+		t.Errorf("%+v, %v\nwant %+v", o.Logins.Page, err, want)
 	}
 }
 

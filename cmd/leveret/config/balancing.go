@@ -3,7 +3,6 @@ package config
 import (
 	"time"
 
-	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -24,16 +23,4 @@ func balancingKeys(b *server.Balancing) []key {
 		// does that, as forget_cluster_node does in RabbitMQ, so both values hold already.
 		key{name: prefix + "auto_remove", set: boolean(new(bool))},
 	)...)
-}
-
-// millisecondsBetween accepts a number of milliseconds in a range, and stores no other value.
-func millisecondsBetween(at *time.Duration, shortest, longest time.Duration) setter {
-	return func(s Setting) error {
-		var n int64
-		err := quantity(&n, units.Milliseconds, shortest.Milliseconds(), longest.Milliseconds())(s)
-		if err == nil {
-			*at = time.Duration(n) * time.Millisecond
-		}
-		return err
-	}
 }

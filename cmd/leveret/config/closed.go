@@ -104,7 +104,7 @@ func (l *loader) whyClosed(scopes ...scope) string {
 
 // usesBackend reports whether any login can reach the named auth backend.
 func (l *loader) usesBackend(name string) bool {
-	a := &l.options.Auth
+	a := &l.options.Logins
 	return slices.ContainsFunc(slices.Concat(a.Backends, a.Web, []login.Step{a.Cache.Of}), func(s login.Step) bool {
 		return s.Authn == name || slices.Contains(s.Authz, name)
 	})
@@ -122,22 +122,14 @@ func (l *loader) closeListeners() {
 	closedTLS := func(own scope) bool {
 		return closed(own, allTLS) || slices.Contains(l.inherits, own) && closed(sharedTLS)
 	}
-	for _, p := range []struct {
-		*Listeners
-		own, tls scope
-	}{
-		{&o.Listen.Listeners, amqpListeners, sharedTLS}, {&o.Stream.Listeners, streamListeners, sharedTLS},
-		{&o.Kafka.Listeners, kafkaListeners, sharedTLS}, {&o.MQTT.Listeners, "", sharedTLS},
-		{&o.STOMP.Listeners, "", sharedTLS}, {&o.WebMQTT.Listeners, "", webMQTTTLS},
-		{&o.WebSTOMP.Listeners, "", webSTOMPTLS},
-	} {
+	for _, p := range o.protocols() {
 		if closed(p.own, messagingPorts) {
 			p.TCP, p.TLS = nil, nil
 		} else if closedTLS(p.tls) {
 			p.TLS = nil
 		}
 	}
-	for w, s := range map[*Web][2]scope{&o.Management.Web: {managementPorts, managementTLS},
+	for w, s := range map[*Ports][2]scope{&o.Management: {managementPorts, managementTLS},
 		&o.Prometheus: {metricsPorts, metricsTLS}} {
 		if closed(s[0]) {
 			w.Port, w.TLSPort = 0, 0
@@ -146,7 +138,7 @@ func (l *loader) closeListeners() {
 		}
 	}
 	if l.closed[amqp10Guests] != "" {
-		o.AMQP10.server.RefuseAnonymous = true
+		o.AMQP10.RefuseAnonymous = true
 	}
 }
 
@@ -154,18 +146,18 @@ func (l *loader) closeListeners() {
 // without its peers or its definitions, so it does not start then.
 func (l *loader) closeConnections() {
 	o := l.options
-	o.Links.TLSRefusal = l.whyClosed(linkTLS, allTLS)
+	o.Links.TLS.Refusal = l.whyClosed(linkTLS, allTLS)
 	y := &o.Log.Syslog
 	if overTLS := y.Transport == "tls" || y.Transport == "ssl"; l.closed[syslogOutput] != "" ||
 		overTLS && l.whyClosed(syslogTLS, allTLS) != "" {
 		y.Enabled = false
 	}
-	if why := l.closed[definitionsTLS]; why != "" && o.RemoteDefinitions.Enabled {
+	if why := l.closed[definitionsTLS]; why != "" && o.importsURL {
 		l.fail(errors.New("the node cannot start without its definitions: " + why))
 	}
 	if c, why := &o.Cluster, l.closed[interNodePort]; why != "" {
-		c.NoStandby, c.Refusal = true, errors.New("a cluster node needs its inter-node port: "+why)
-		if c.Listen != "" || len(c.Seeds) > 0 || c.DNSName != "" {
+		o.Peers.NoStandby, c.Refusal = true, errors.New("a cluster node needs its inter-node port: "+why)
+		if c.Listen != "" || len(c.Seeds) > 0 || o.Peers.DNSName != "" {
 			l.fail(c.Refusal)
 		}
 	}

@@ -53,18 +53,18 @@ func loadClosed(t *testing.T, name, text string, environ ...string) (Options, st
 		}
 	}
 	for n, name := range strings.Fields("amqp stream kafka mqtt stomp web-mqtt web-stomp") {
-		l := o.allListeners()[[]int{0, 1, 2, 3, 5, 4, 6}[n]]
+		l := o.protocols()[n]
 		note(name, len(l.TCP) == 0)
 		note(name+"+tls", len(l.TLS) == 0)
 	}
-	note("management", o.Management.Web.Port == 0)
-	note("management+tls", o.Management.Web.TLSPort == 0)
+	note("management", o.Management.Port == 0)
+	note("management+tls", o.Management.TLSPort == 0)
 	note("metrics", o.Prometheus.Port == 0)
 	note("metrics+tls", o.Prometheus.TLSPort == 0)
-	note("inter-node", o.Cluster.Refusal != nil && o.Cluster.NoStandby)
-	note("links", o.Links.TLSRefusal != "")
+	note("inter-node", o.Cluster.Refusal != nil && o.Peers.NoStandby)
+	note("links", o.Links.TLS.Refusal != "")
 	note("syslog", !o.Log.Syslog.Enabled)
-	note("anonymous", o.AMQP10.server.RefuseAnonymous)
+	note("anonymous", o.AMQP10.RefuseAnonymous)
 	if len(closed) > 0 && report(o, nil, io.Discard) == nil {
 		t.Errorf("%s: config check passes, although this is closed: %s", text, closed)
 	}
@@ -243,25 +243,25 @@ func TestRestrictionsKeepTheirMeaning(t *testing.T) {
 	}{
 		{"x", "", arguments + `-rabbit default_user <<"an na">> default_pass "a\"b c" loopback_users [<<"an na">>]`,
 			func(o Options) bool {
-				return o.FirstBoot.User == "an na" && o.FirstBoot.Password == `a"b c` &&
-					slices.Equal(o.Login.LoopbackUsers, []string{"an na"})
+				return o.firstUser().Name == "an na" && o.firstUser().Password == `a"b c` &&
+					slices.Equal(o.LoopbackUsers, []string{"an na"})
 			}},
 		{"x", "", arguments + `-rabbitmq_management cors_allow_origins ["*"] path_prefix /mq`, func(o Options) bool {
-			return slices.Equal(o.Management.CORSOrigins, []string{"*"}) && o.Management.PathPrefix == "/mq"
+			return slices.Equal(o.Web.API.CORSOrigins, []string{"*"}) && o.Web.API.PathPrefix == "/mq"
 		}},
 		{"x", "", arguments + `"-rabbit loopback_users '[a, b]'"`,
-			func(o Options) bool { return slices.Equal(o.Login.LoopbackUsers, []string{"a", "b"}) }},
-		{"x", "", arguments + "-rabbit consumer_timeout false", func(o Options) bool { return o.Limits.ConsumerTimeout == 0 }},
+			func(o Options) bool { return slices.Equal(o.LoopbackUsers, []string{"a", "b"}) }},
+		{"x", "", arguments + "-rabbit consumer_timeout false", func(o Options) bool { return o.ConsumerTimeout < 0 }},
 		{"x", "", arguments + "-kernel inet_dist_use_interface {127,0,0,1}",
 			func(o Options) bool { return o.Cluster.DefaultListen == "127.0.0.1:25672" }},
 		{"advanced.config", "[{kernel, [{inet_dist_use_interface, {0,0,0,0,0,0,0,1}}]}].", "A=b",
 			func(o Options) bool { return o.Cluster.DefaultListen == "[::1]:25672" }},
 		{"advanced.config", "[{rabbit, [{default_user_tags, []}]}].", "A=b",
-			func(o Options) bool { return len(o.FirstBoot.Tags) == 0 }},
+			func(o Options) bool { return len(o.firstUser().Tags) == 0 }},
 		{"advanced.config", "[{rabbit, [{ssl_options, [[{depth, 1}], {versions, 'tlsv1.3'}]}]}].", "A=b",
 			func(o Options) bool { return o.TLS.Depth == 1 && o.TLS.MinVersion == 0x304 }},
 		{"rabbitmq.conf", "loopback_users.guest = True", "A=b",
-			func(o Options) bool { return slices.Equal(o.Login.LoopbackUsers, []string{"guest"}) }},
+			func(o Options) bool { return slices.Equal(o.LoopbackUsers, []string{"guest"}) }},
 		{"rabbitmq.conf", "ssl_options.ciphers.1 = TLS_AES_256_GCM_SHA384", "A=b",
 			func(o Options) bool { return o.TLS.Ciphers != nil && len(o.TLS.Ciphers) == 0 }},
 		{"x", "", "RABBITMQ_NODE_IP_ADDRESS=127.0.0.1",

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -13,46 +14,29 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-
-	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/server"
 )
 
-// Cluster configures how the node finds its peers. If it has no Listen, Seeds or DNSName, the node
-// is standalone until it joins a cluster or another node joins it.
-type Cluster struct {
-	Listen string   // HOST:PORT for inter-node connections
-	Seeds  []string // HOST:PORT of each seed node
-	// DefaultListen applies if Listen is empty. It comes from RabbitMQ's distribution settings.
-	DefaultListen string
-	distribution  distribution
+// Peers holds the keys from which Load derives the rest of Options.Cluster. If that has no Listen or Seeds, and there
+// is no DNSName, the node is standalone until it joins a cluster or another node joins it.
+type Peers struct {
 	// NoStandby keeps the inter-node port of a standalone node closed although it has a secret.
 	NoStandby bool
-	// Refusal, if not nil, is why the node must not open its inter-node port even as a member of a cluster.
-	Refusal error
-	// DNSName resolves to the addresses of all nodes. If set, it replaces Seeds, and is looked up
-	// until it has Size addresses.
-	DNSName    string
-	Size       int // expected number of nodes; 0 means unknown
-	Secret     string
-	SecretFile string
-	// AcceptedSecret is a second secret that other nodes and CLI tools may use.
-	AcceptedSecret, AcceptedSecretFile string
-	TLS                                ClusterTLS
-	Formation                          Formation
-	Placement                          broker.PlacementDefaults
-	Balancing                          server.Balancing
-	// PauseMinority is set by cluster_partition_handling = pause_minority.
-	PauseMinority bool
+	// DNSName resolves to the addresses of all nodes. If set, it replaces the seeds, and is looked up until it has
+	// Balancing.TargetClusterSize addresses.
+	DNSName string
+	TLS     ClusterTLS
+
+	distribution                   distribution
+	formation                      formation
+	secretFile, acceptedSecretFile string
 }
 
-// Formation holds RabbitMQ's cluster_formation keys. Load converts them to Cluster.Seeds or
-// Cluster.DNSName.
-type Formation struct {
+// formation holds RabbitMQ's cluster_formation keys. Load converts them to Cluster.Seeds or
+// Peers.DNSName.
+type formation struct {
 	Backend  string
 	Nodes    []string // classic_config: HOST:PORT of each node
 	Hostname string   // dns: the name to resolve
-	Size     int      // 0 means unknown
 	Ordinal  int      // k8s: ordinal of the first pod
 	SeedNode []string // k8s: HOST:PORT of the first seed; at most one element
 }
@@ -72,26 +56,26 @@ var discoveryBackends = map[string]string{
 }
 
 // clusterKeys returns the keys for cluster formation and queue placement.
-func clusterKeys(c *Cluster) []key {
-	f := &c.Formation
-	return slices.Concat(c.distribution.keys(), []key{
-		{name: "cluster.listen", set: c.listen},
+func clusterKeys(o *Options) []key {
+	c, p, f := &o.Cluster, &o.Peers, &o.Peers.formation
+	return slices.Concat(p.distribution.keys(), []key{
+		{name: "cluster.listen", set: clusterListener(&c.Listen)},
 		{name: "cluster.seeds.$n", set: seeds(&c.Seeds)},
-		{name: "cluster.secret", set: nonEmptyString(&c.Secret)},
-		{name: "cluster.secret_file", set: nonEmptyString(&c.SecretFile)},
-		{name: "cluster.accepted_secret", set: nonEmptyString(&c.AcceptedSecret)},
-		{name: "cluster.accepted_secret_file", set: nonEmptyString(&c.AcceptedSecretFile)},
-		{name: "cluster.tls.certfile", set: nonEmptyString(&c.TLS.CertFile)},
-		{name: "cluster.tls.keyfile", set: nonEmptyString(&c.TLS.KeyFile)},
-		{name: "cluster.tls.cacertfile", set: nonEmptyString(&c.TLS.CAFile)},
+		{name: "cluster.secret", set: secret(&c.Secret)},
+		{name: "cluster.secret_file", set: nonEmptyString(&p.secretFile)},
+		{name: "cluster.accepted_secret", set: secret(&c.AcceptedSecret)},
+		{name: "cluster.accepted_secret_file", set: nonEmptyString(&p.acceptedSecretFile)},
+		{name: "cluster.tls.certfile", set: nonEmptyString(&p.TLS.CertFile)},
+		{name: "cluster.tls.keyfile", set: nonEmptyString(&p.TLS.KeyFile)},
+		{name: "cluster.tls.cacertfile", set: nonEmptyString(&p.TLS.CAFile)},
 		{name: "cluster_formation.peer_discovery_backend", set: nonEmptyString(&f.Backend)},
 		{name: "cluster_formation.classic_config.nodes.$node", set: nodes(&f.Nodes)},
 		{name: "cluster_formation.dns.hostname", set: nonEmptyString(&f.Hostname)},
 		{name: "cluster_formation.k8s.ordinal_start", set: integer(&f.Ordinal, 0, math.MaxInt32)},
 		{name: "cluster_formation.k8s.seed_node", set: nodes(&f.SeedNode)},
-		{name: "cluster_formation.target_cluster_size_hint", set: integer(&f.Size, 0, maxSeeds)},
+		{name: "cluster_formation.target_cluster_size_hint", set: integer(&c.Balancing.TargetClusterSize, 0, maxSeeds)},
 		{name: "classic_queue.replicas", set: integer(&c.Placement.ClassicReplicas, 1, math.MaxInt32)},
-		{name: "cluster_partition_handling", lenient: true, set: c.partitionHandling},
+		{name: "cluster_partition_handling", lenient: true, set: o.partitionHandling},
 		{name: "queue_leader_locator",
 			set: oneOf(&c.Placement.LeaderLocator, "client-local", "balanced", "random", "least-leaders")},
 		{name: "queue_master_locator", set: oneOf(&c.Placement.MasterLocator, "min-masters", "client-local", "random")},
@@ -102,18 +86,27 @@ func clusterKeys(c *Cluster) []key {
 
 // partitionHandling accepts all of RabbitMQ's modes. Raft recovers from partitions by itself, so
 // autoheal is the same as ignore. See finishTuning for pause_if_all_down.
-func (c *Cluster) partitionHandling(s Setting) error {
-	c.PauseMinority = s.Value == "pause_minority"
+func (o *Options) partitionHandling(s Setting) error {
+	o.Cluster.PauseMinority = s.Value == "pause_minority"
 	return s.checkOneOf("ignore", "autoheal", "pause_minority", "pause_if_all_down")
 }
 
-func (c *Cluster) listen(s Setting) error {
-	var at []string
-	if err := listener(&at)(s); err != nil {
-		return s.errorf("must be a port, or IP:PORT as in 10.0.0.1:%s", ClusterPort)
+func clusterListener(addr *string) setter {
+	return func(s Setting) error {
+		var at []string
+		if err := listener(&at)(s); err != nil {
+			return s.errorf("must be a port, or IP:PORT as in 10.0.0.1:%s", ClusterPort)
+		}
+		*addr = at[0]
+		return nil
 	}
-	c.Listen = at[0]
-	return nil
+}
+
+func secret(at *[]byte) setter {
+	return func(s Setting) error {
+		*at = []byte(s.Value)
+		return nonEmptyString(new(string))(s)
+	}
 }
 
 // seeds returns a setter that appends a node address. It rejects duplicates, which would count as
@@ -177,9 +170,9 @@ func NodeAddress(text string) (address string, ok bool) {
 // finishCluster decides whether the node is clustered, determines its seeds, and validates the
 // cluster settings.
 func (l *loader) finishCluster() {
-	c := &l.options.Cluster
+	c, p := &l.options.Cluster, &l.options.Peers
 	reason := "cluster.listen"
-	switch usesFormation := l.hasKeyWithPrefix("cluster_formation.classic_config.") || c.Formation.Backend != ""; {
+	switch usesFormation := l.hasKeyWithPrefix("cluster_formation.classic_config.") || p.formation.Backend != ""; {
 	case len(c.Seeds) > 0:
 		reason = "cluster.seeds"
 		if usesFormation {
@@ -189,48 +182,49 @@ func (l *loader) finishCluster() {
 		l.applyFormation()
 	}
 	l.finishSecret()
-	hasPeers := len(c.Seeds) > 0 || c.DNSName != ""
+	l.options.Web.API.TargetClusterSize = c.Balancing.TargetClusterSize
+	hasPeers := len(c.Seeds) > 0 || p.DNSName != ""
 	switch {
-	case c.Secret != "" || !hasPeers && c.Listen == "":
+	case len(c.Secret) > 0 || !hasPeers && c.Listen == "":
 	case reason == "cluster.seeds" || c.Listen != "":
 		l.fail(fmt.Errorf("cluster.secret is missing: %s requires it; set cluster.secret or "+
 			"cluster.secret_file to the same secret on all nodes", reason))
 	default:
 		l.cannotDiscover("cluster_formation.* is ignored: clustering requires a shared secret",
 			"set RABBITMQ_ERLANG_COOKIE or cluster.secret to the same value on all nodes")
-		c.Seeds, c.DNSName, hasPeers = nil, "", false
+		c.Seeds, p.DNSName, hasPeers = nil, "", false
 	}
 	l.finishPort(hasPeers)
-	c.usePeerPort()
+	l.options.usePeerPort()
 	if c.Listen == "" && !hasPeers {
 		l.finishStandalone()
 		return
 	}
 	listen := cmp.Or(c.Listen, c.DefaultListen)
-	if c.Port() != "0" && slices.Contains(slices.Concat(l.options.Listen.TCP, l.options.Listen.TLS), listen) {
+	if l.options.ownPort() != "0" && slices.Contains(slices.Concat(l.options.Listen.TCP, l.options.Listen.TLS), listen) {
 		l.fail(fmt.Errorf("cluster.listen: %s is already used by an AMQP listener", listen))
 	}
-	if err := c.TLS.check(); err != nil {
+	if err := p.TLS.check(); err != nil {
 		l.fail(err)
-	} else if host := l.host(); c.TLS.lacksHost(host) {
+	} else if host := l.host(); p.TLS.lacksHost(host) {
 		l.warn("cluster.tls.certfile: %s is not valid for this node's host %s, so other nodes cannot "+
-			"connect to this node and will report it as down", c.TLS.CertFile, host)
+			"connect to this node and will report it as down", p.TLS.CertFile, host)
 	}
 }
 
 // finishStandalone checks the cluster settings of a node that has neither peers nor cluster.listen.
 // The node can serve clients without its inter-node port, so nothing here is an error.
 func (l *loader) finishStandalone() {
-	c := &l.options.Cluster
-	if c.Secret == "" {
+	c, p := &l.options.Cluster, &l.options.Peers
+	if len(c.Secret) == 0 {
 		if l.hasKeyWithPrefix("cluster.") {
 			l.warn("cluster.* is ignored: neither cluster.seeds nor cluster.listen is set")
 		}
 		return
 	}
-	if err := c.TLS.check(); err != nil { // never fall back to a port without TLS
+	if err := p.TLS.check(); err != nil { // never fall back to a port without TLS
 		l.warn("the inter-node port stays closed until the cluster.tls.* settings are corrected: %v", err)
-		c.NoStandby = true
+		p.NoStandby = true
 	}
 }
 
@@ -239,7 +233,7 @@ func (l *loader) finishStandalone() {
 func (l *loader) cannotDiscover(cause, fix string) {
 	c, origin := &l.options.Cluster, l.origin("cluster_formation.peer_discovery_backend")
 	own, _ := NodeAddress(l.host())
-	if c.Formation.Size == 1 || c.Formation.Size == 0 && slices.Equal(c.Seeds, []string{own}) {
+	if c.Balancing.TargetClusterSize == 1 || c.Balancing.TargetClusterSize == 0 && slices.Equal(c.Seeds, []string{own}) {
 		l.problem(origin, cause+", so the node runs standalone", fix)
 		return
 	}
@@ -262,8 +256,8 @@ func (l *loader) hasKeyWithPrefix(prefix string) bool {
 
 // applyFormation converts RabbitMQ's cluster_formation keys to seeds or a DNS name.
 func (l *loader) applyFormation() {
-	c := &l.options.Cluster
-	f := c.Formation
+	c, p := &l.options.Cluster, &l.options.Peers
+	f := p.formation
 	backend, known := discoveryBackends[f.Backend]
 	switch {
 	case !known:
@@ -276,7 +270,7 @@ func (l *loader) applyFormation() {
 	case f.Hostname == "":
 		l.fail(errors.New("cluster_formation.dns.hostname is missing: peer_discovery_backend = dns requires it"))
 	default:
-		c.DNSName, c.Size = strings.ToLower(strings.TrimSuffix(f.Hostname, ".")), f.Size
+		p.DNSName = strings.ToLower(strings.TrimSuffix(f.Hostname, "."))
 	}
 }
 
@@ -287,7 +281,7 @@ const defaultPodCount = 3
 // the pods of a StatefulSet consecutively, so every pod computes the same list without calling the
 // Kubernetes API.
 func (l *loader) seedsFromPodName() {
-	c := &l.options.Cluster
+	c, p := &l.options.Cluster, &l.options.Peers
 	host := l.host() // an empty host is rejected below
 	pod, rest, _ := strings.Cut(host, ".")
 	dash := strings.LastIndexByte(pod, '-')
@@ -296,9 +290,9 @@ func (l *loader) seedsFromPodName() {
 			"RABBITMQ_NODENAME, such as rabbit@rabbitmq-0.rabbitmq-nodes, but the host is %q", host))
 		return
 	}
-	c.Seeds = slices.Clone(c.Formation.SeedNode)
-	for n := range cmp.Or(c.Formation.Size, defaultPodCount) {
-		name := fmt.Sprintf("%s-%d", pod[:dash], c.Formation.Ordinal+n)
+	c.Seeds = slices.Clone(p.formation.SeedNode)
+	for n := range cmp.Or(c.Balancing.TargetClusterSize, defaultPodCount) {
+		name := fmt.Sprintf("%s-%d", pod[:dash], p.formation.Ordinal+n)
 		if rest != "" {
 			name += "." + rest
 		}
@@ -309,32 +303,34 @@ func (l *loader) seedsFromPodName() {
 }
 
 // readSecretFile reads the secret from the file that the setting key_file names, if any.
-func (l *loader) readSecretFile(key, file string, secret *string) {
+func (l *loader) readSecretFile(key, file string, secret *[]byte) {
 	if file == "" {
 		return
 	}
-	if *secret != "" {
+	if len(*secret) > 0 {
 		l.fail(fmt.Errorf("%[1]s and %[1]s_file are both set; remove one", key))
 	}
 	text, err := os.ReadFile(file)
-	*secret = strings.TrimRight(string(text), "\r\n")
-	if err == nil && *secret == "" {
+	*secret = bytes.TrimRight(text, "\r\n")
+	if err == nil && len(*secret) == 0 {
 		err = fmt.Errorf("%s is empty", file)
 	}
 	if err != nil {
 		l.fail(fmt.Errorf("%s_file: %w", key, err))
-		*secret = "unknown" // suppress the follow-up error about a missing secret
+		*secret = []byte("unknown") // suppress the follow-up error about a missing secret
 	}
 }
 
 // finishSecret determines the cluster secret. It uses cluster.secret or cluster.secret_file, then
 // RABBITMQ_ERLANG_COOKIE, then $HOME/.erlang.cookie, then the Erlang argument -setcookie.
 func (l *loader) finishSecret() {
-	c := &l.options.Cluster
-	l.readSecretFile("cluster.secret", c.SecretFile, &c.Secret)
-	l.readSecretFile("cluster.accepted_secret", c.AcceptedSecretFile, &c.AcceptedSecret)
-	c.Secret = cmp.Or(c.Secret, strings.TrimRight(l.environ["ERLANG_COOKIE"], "\r\n"))
-	if c.Secret != "" {
+	c, p := &l.options.Cluster, &l.options.Peers
+	l.readSecretFile("cluster.secret", p.secretFile, &c.Secret)
+	l.readSecretFile("cluster.accepted_secret", p.acceptedSecretFile, &c.AcceptedSecret)
+	if len(c.Secret) == 0 {
+		c.Secret = []byte(strings.TrimRight(l.environ["ERLANG_COOKIE"], "\r\n"))
+	}
+	if len(c.Secret) > 0 {
 		return
 	}
 	for _, v := range l.variables {
@@ -343,14 +339,16 @@ func (l *loader) finishSecret() {
 			continue
 		}
 		text, err := os.ReadFile(filepath.Join(home, ".erlang.cookie"))
-		c.Secret = strings.TrimRight(string(text), "\r\n")
-		if err != nil && !errors.Is(err, fs.ErrNotExist) && (c.Listen != "" || len(c.Seeds) > 0 || c.DNSName != "") {
+		c.Secret = bytes.TrimRight(text, "\r\n")
+		if err != nil && !errors.Is(err, fs.ErrNotExist) && (c.Listen != "" || len(c.Seeds) > 0 || p.DNSName != "") {
 			l.fail(fmt.Errorf("cannot read the Erlang cookie to use as the cluster secret: %w", err))
 		}
 	}
 	argument := l.erlangArgument("-setcookie")
-	if c.Secret = cmp.Or(c.Secret, argument); argument != "" && argument != c.Secret {
-		// Erlang prefers the argument, but members of an earlier release read only the file.
+	if len(c.Secret) == 0 {
+		c.Secret = []byte(argument)
+	} else if argument != "" && argument != string(c.Secret) {
+		// Erlang prefers the argument, but the other members may read only the file.
 		l.warn("-setcookie is ignored, because $HOME/.erlang.cookie contains a different Erlang cookie; " +
 			"to use the argument, delete the file or set RABBITMQ_ERLANG_COOKIE on all nodes")
 	}

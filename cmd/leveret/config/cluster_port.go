@@ -9,8 +9,7 @@ import (
 	"strings"
 )
 
-// distribution holds RabbitMQ's settings for the inter-node port. Earlier releases ignored them, so
-// an invalid port causes only a warning.
+// distribution holds RabbitMQ's settings for the inter-node port. An invalid port causes only a warning.
 type distribution struct{ port, ip Setting }
 
 const interfaceKey = "distribution.listener.interface"
@@ -30,10 +29,10 @@ const distPortOffset = 20000
 // finishPort sets Cluster.DefaultListen. Nodes that find each other through peer discovery must use
 // the same port, so for them the port does not follow RABBITMQ_NODE_PORT.
 func (l *loader) finishPort(hasPeers bool) {
-	c := &l.options.Cluster
+	c, d := &l.options.Cluster, &l.options.Peers.distribution
 	port, ip := ClusterPort, "::"
 	if c.Listen != "" { // it takes precedence
-		if host, _, _ := net.SplitHostPort(c.Listen); host == ip && c.distribution.ip.Value != "" {
+		if host, _, _ := net.SplitHostPort(c.Listen); host == ip && d.ip.Value != "" {
 			l.warn("distribution.listener.interface is ignored: cluster.listen takes precedence; write it as IP:PORT")
 		}
 		c.DefaultListen = net.JoinHostPort(ip, port)
@@ -43,14 +42,14 @@ func (l *loader) finishPort(hasPeers bool) {
 		port = strconv.Itoa(n + distPortOffset)
 	}
 	for _, s := range []Setting{{Key: "environment variable RABBITMQ_DIST_PORT", Value: l.environ["DIST_PORT"]},
-		c.distribution.port} {
+		d.port} {
 		if n, ok := parsePort(s.Value); ok {
 			port = strconv.Itoa(n)
 		} else if s.Value != "" {
 			l.warn("%s is ignored: %q is not a port from 1 to 65535", s.Key, s.Value)
 		}
 	}
-	if s := c.distribution.ip; s.Key != "" {
+	if s := d.ip; s.Key != "" {
 		if _, err := netip.ParseAddr(s.Value); err == nil || s.Value == "localhost" {
 			ip = s.Value
 		} else {
@@ -66,39 +65,39 @@ func parsePort(text string) (int, bool) {
 	return int(n), err == nil && n != 0
 }
 
-// Port returns the configured inter-node port.
-func (c *Cluster) Port() string {
-	_, port, _ := net.SplitHostPort(cmp.Or(c.Listen, c.DefaultListen)) // empty if the configuration is invalid
+// ownPort returns the configured inter-node port.
+func (o *Options) ownPort() string {
+	_, port, _ := net.SplitHostPort(cmp.Or(o.Cluster.Listen, o.Cluster.DefaultListen)) // empty if the configuration is invalid
 	return cmp.Or(port, ClusterPort)
 }
 
 // PeerPort returns the port of nodes that peer discovery finds.
-func (c *Cluster) PeerPort() string {
-	_, port, _ := net.SplitHostPort(c.DefaultListen) // empty if the configuration is invalid
+func (o *Options) PeerPort() string {
+	_, port, _ := net.SplitHostPort(o.Cluster.DefaultListen) // empty if the configuration is invalid
 	return cmp.Or(port, ClusterPort)
 }
 
 // usePeerPort replaces the default port in the seeds, because all nodes are assumed to share
 // the distribution settings.
-func (c *Cluster) usePeerPort() {
-	for i, seed := range c.Seeds {
+func (o *Options) usePeerPort() {
+	for i, seed := range o.Cluster.Seeds {
 		if host, port, _ := net.SplitHostPort(seed); port == ClusterPort { // seeds are canonical
-			c.Seeds[i] = net.JoinHostPort(host, c.PeerPort())
+			o.Cluster.Seeds[i] = net.JoinHostPort(host, o.PeerPort())
 		}
 	}
 }
 
-// Addresses returns the addresses at which the node with the given name may listen, or nil if the
+// NodeAddresses returns the addresses at which the node with the given name may listen, or nil if the
 // name is invalid. Leveret has no port mapper, so a name without a port stands for the default port
 // and for this node's own port.
-func (c *Cluster) Addresses(node string) []string {
+func (o *Options) NodeAddresses(node string) []string {
 	address, ok := NodeAddress(node)
 	if !ok {
 		return nil
 	}
 	host, _, _ := net.SplitHostPort(address) // the address is canonical
-	if _, _, err := net.SplitHostPort(node[strings.IndexByte(node, '@')+1:]); err == nil || c.Port() == "0" {
+	if _, _, err := net.SplitHostPort(node[strings.IndexByte(node, '@')+1:]); err == nil || o.ownPort() == "0" {
 		return []string{address}
 	}
-	return slices.Compact([]string{address, net.JoinHostPort(host, c.Port())})
+	return slices.Compact([]string{address, net.JoinHostPort(host, o.ownPort())})
 }

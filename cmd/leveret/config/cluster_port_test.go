@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 func TestInterNodePort(t *testing.T) {
@@ -34,12 +36,12 @@ func TestInterNodePort(t *testing.T) {
 }
 
 func TestNodeAddresses(t *testing.T) {
-	c := Cluster{DefaultListen: "[::]:7"}
+	c := Options{Options: server.Options{Cluster: server.Cluster{DefaultListen: "[::]:7"}}}
 	for node, want := range map[string]string{
 		"rabbit@a": "a:25672 a:7", "a": "a:25672 a:7", "rabbit@a:9": "a:9", "rabbit@a:25672": "a:25672",
 		"rabbit@::1": "[::1]:25672 [::1]:7", "rabbit@[::1]:9": "[::1]:9", "rabbit@": "", "a b": "",
 	} {
-		if got := strings.Join(c.Addresses(node), " "); got != want {
+		if got := strings.Join(c.NodeAddresses(node), " "); got != want {
 			t.Errorf("%s: got %q, want %q", node, got, want)
 		}
 	}
@@ -48,7 +50,7 @@ func TestNodeAddresses(t *testing.T) {
 func TestCookieFromErlangArguments(t *testing.T) {
 	const argument = "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=+P 100 -setcookie 'wafer'"
 	for other, want := range map[string]string{"A=b": "wafer", cookie: "biscuit"} {
-		if o, err := loadCluster(t, "", argument, other); err != "" || o.Cluster.Secret != want {
+		if o, err := loadCluster(t, "", argument, other); err != "" || string(o.Cluster.Secret) != want {
 			t.Errorf("%s: secret %q, error %q", other, o.Cluster.Secret, err)
 		}
 	}
@@ -60,7 +62,7 @@ func TestUnusableTLSKeepsPortClosed(t *testing.T) {
 		"cluster.tls.keyfile = /none": "A=b", "": "RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-proto_dist inet_tls",
 	} {
 		o, err := loadCluster(t, text, cookie, variable)
-		if err != "" || !o.Cluster.NoStandby || !strings.Contains(fmt.Sprint(o.Warnings, o.Problems), "stays closed") {
+		if err != "" || !o.Peers.NoStandby || !strings.Contains(fmt.Sprint(o.Warnings, o.Problems), "stays closed") {
 			t.Errorf("%q, %s: error %q, warnings %q", text, variable, err, o.Warnings)
 		}
 	}

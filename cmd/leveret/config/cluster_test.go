@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 // loadCluster loads text with the given environment, and returns the options and the error text.
@@ -40,7 +42,7 @@ const (
 )
 
 // listenAddress returns the inter-node address of a node that starts as a cluster node, or "".
-func listenAddress(c Cluster) string {
+func listenAddress(c server.Cluster) string {
 	if c.Listen == "" && len(c.Seeds) > 0 {
 		return c.DefaultListen
 	}
@@ -96,7 +98,7 @@ func TestClusterSecret(t *testing.T) {
 	for text, want := range map[string]string{
 		listen + "cluster.secret = a": "a", listen + "cluster.secret_file = DIR/cookie": "hush", listen: "biscuit",
 	} {
-		if o, err := loadCluster(t, text, cookie); err != "" || o.Cluster.Secret != want {
+		if o, err := loadCluster(t, text, cookie); err != "" || string(o.Cluster.Secret) != want {
 			t.Errorf("%s: secret %q, %s", text, o.Cluster.Secret, err)
 		}
 	}

@@ -24,7 +24,7 @@ func TestCheck(t *testing.T) {
 	} {
 		var out bytes.Buffer
 		cmd := Command(nil, func(_ context.Context, o Options) error {
-			if o.Limits.Heartbeat == 7*time.Second {
+			if o.Protocol.Heartbeat == 7*time.Second {
 				return errors.New("no node starts with 7")
 			}
 			return nil

@@ -38,8 +38,8 @@ func TestEncryptedValues(t *testing.T) {
 			return Load(Sources{Root: dir, Default: Default()})
 		}
 		o, err := load(c.decoder)
-		if err != nil || o.FirstBoot.Password != "s€cret" || o.Login.AnonymousPassword != "first" {
-			t.Errorf("%s: %q, %q, %v", name, o.FirstBoot.Password, o.Login.AnonymousPassword, err)
+		if err != nil || o.firstUser().Password != "s€cret" || o.Protocol.Anonymous.Password != "first" {
+			t.Errorf("%s: %q, %q, %v", name, o.firstUser().Password, o.Protocol.Anonymous.Password, err)
 		}
 		for _, s := range o.Settings {
 			if strings.Contains(s.Value, "sesame") || strings.Contains(s.Value, "cret") {

@@ -77,7 +77,7 @@ func (l *loader) checkUnreadArguments(origin, cause, fix, text string) {
 	words := strings.FieldsFunc(text, func(r rune) bool { return r == '-' || invalidKeyRune(r) })
 	has := func(word string) bool { return slices.Contains(words, word) }
 	plainTCP := (has("inet_tcp") || has("inet6_tcp")) && !has("inet_tls") && !has("inet6_tls")
-	if has("proto_dist") && !plainTCP && l.options.Cluster.TLS.CertFile == "" {
+	if has("proto_dist") && !plainTCP && l.options.Peers.TLS.CertFile == "" {
 		l.unprotected(interNodePort, origin, cause+", and it has -proto_dist", clusterTLSFix)
 	}
 	if has(kernelInterface) && !l.isSet(interfaceKey) && l.options.Cluster.Listen == "" {

@@ -2,8 +2,11 @@ package config
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/server"
 )
 
 // Values holds settings by their names in RabbitMQ's application environment.
@@ -13,50 +16,63 @@ type Values map[string]any
 // lists them: by Erlang application and advanced.config name. It omits passwords. Settings that
 // RabbitMQ does not have are under the application "leveret".
 func (o *Options) Applications() map[string]Values {
-	m, p := &o.Management, &o.Prometheus
+	api, metrics, p := &o.Web.API, &o.Web.Metrics, &o.Prometheus
+	rates := "basic"
+	if api.NoRates {
+		rates = "none"
+	}
 	return map[string]Values{
 		"leveret": {"cluster_name": o.ClusterName, "compatibility": o.Compatibility, "data_dir": o.DataDir,
 			"definitions": o.Definitions, "archive": o.objectStoreValues(),
 			"enabled_plugins": o.Plugins, "node_name": o.NodeName, "pid_file": o.PIDFile},
 		"rabbit":                    o.rabbit(),
-		"rabbitmq_management":       m.values(),
-		"rabbitmq_management_agent": {"disable_metrics_collector": m.DisableStats, "rates_mode": m.RatesMode},
-		"rabbitmq_prometheus": {"path": p.Path, "return_per_object_metrics": p.PerObject,
+		"rabbitmq_management":       o.managementValues(),
+		"rabbitmq_management_agent": {"disable_metrics_collector": api.DisableStats, "rates_mode": rates},
+		"rabbitmq_prometheus": {"path": metrics.Path, "return_per_object_metrics": metrics.PerObject,
 			"tcp_config": Values{"ip": p.IP, "port": p.Port},
-			"ssl_config": p.TLS.values(p.TLSIP, p.TLSPort)},
+			"ssl_config": tlsValues(&o.Web.MetricsCertificate, p.TLSIP, p.TLSPort)},
 		amqp10Plugin:   o.amqp10Values(),
-		StreamPlugin:   o.Stream.values(),
-		KafkaPlugin:    o.Kafka.values(),
-		MQTTPlugin:     o.MQTT.values(),
-		WebMQTTPlugin:  o.WebMQTT.values(),
-		STOMPPlugin:    o.STOMP.values(),
+		StreamPlugin:   o.streamValues(),
+		KafkaPlugin:    o.kafkaValues(),
+		MQTTPlugin:     o.mqttValues(),
+		WebMQTTPlugin:  o.Listen.WebMQTT.values(&o.WebMQTT),
+		STOMPPlugin:    o.stompValues(),
 		WebSTOMPPlugin: o.webSTOMPValues(),
-		ShovelPlugin:   o.Links.shovelValues(),
-		"amqp_client":  o.Links.clientValues(),
+		ShovelPlugin:   shovelValues(&o.Links),
+		"amqp_client":  clientValues(&o.Links),
 	}
 }
 
 func (o *Options) rabbit() Values {
-	l, f, limits, a := &o.Listen, &o.FirstBoot, &o.Limits, &o.Alarms
+	l, u, p, a := &o.Listen, o.firstUser(), &o.Protocol, &o.Alarms
 	return Values{
-		"auth_mechanisms": o.Login.Mechanisms, "channel_max": limits.ChannelMax,
-		"connection_max":      limitOrInfinity(limits.Connections),
-		"consumer_timeout":    durationOrInfinity(limits.ConsumerTimeout),
-		"default_permissions": []string{f.Configure, f.Write, f.Read},
-		"default_user":        f.User, "default_user_tags": f.Tags, "default_vhost": f.VHost,
+		"auth_mechanisms":     p.Mechanisms,
+		"channel_max":         o.unlessZero(p.ChannelMax, "channel_max", "max_channels_per_connection"),
+		"connection_max":      limitOrInfinity(o.Limits.Connections),
+		"consumer_timeout":    durationOrInfinity(o.ConsumerTimeout),
+		"default_permissions": []string{u.Configure, u.Write, u.Read},
+		"default_user":        u.Name, "default_user_tags": u.Tags, "default_vhost": o.FirstBoot.VHost,
 		"disk_free_limit": watermark(a.DiskAbsolute, a.DiskRelative),
-		"frame_max":       limits.FrameMax, "handshake_timeout": durationOrInfinity(l.HandshakeTimeout),
-		"heartbeat": int(limits.Heartbeat.Seconds()),
-		"log":       o.Log.values(), "loopback_users": o.Login.LoopbackUsers, "max_message_size": limits.MaxMessageSize,
-		"link_max_per_session": o.AMQP10.server.MaxLinks, "session_max_per_connection": o.AMQP10.server.MaxSessions,
-		"proxy_protocol":        l.sockets.Proxy,
-		"ssl_cert_login_from":   cmp.Or(o.Login.CertLoginFrom, "distinguished_name"),
-		"ssl_handshake_timeout": durationOrInfinity(l.TLSTimeout),
-		"ssl_listeners":         l.TLS, "ssl_options": o.TLS.values("", 0),
-		"tcp_listen_options": l.socketValues(),
+		"frame_max":       o.unlessZero(p.FrameMax, "frame_max"), "handshake_timeout": durationOrInfinity(p.HandshakeTimeout),
+		"heartbeat": int(p.Heartbeat.Seconds()),
+		"log":       o.Log.values(), "loopback_users": o.LoopbackUsers, "max_message_size": p.MaxMessageSize,
+		"link_max_per_session": o.AMQP10.MaxLinks, "session_max_per_connection": o.AMQP10.MaxSessions,
+		"proxy_protocol":        o.Sockets.Proxy,
+		"ssl_cert_login_from":   cmp.Or(p.CertificateName.From, "distinguished_name"),
+		"ssl_handshake_timeout": durationOrInfinity(p.TLSTimeout),
+		"ssl_listeners":         l.TLS, "ssl_options": tlsValues(&o.TLS, "", 0),
+		"tcp_listen_options": l.socketValues(&o.Sockets),
 		"tcp_listeners":      l.TCP, "vm_memory_high_watermark": watermark(a.MemoryAbsolute, a.MemoryRelative),
 		"vm_memory_high_watermark_paging_ratio": a.PagingRatio,
 	}
+}
+
+// unlessZero returns a limit, or 0 if one of its keys has that value. See zeroMeans.
+func (o *Options) unlessZero(limit any, keys ...string) any {
+	if slices.ContainsFunc(keys, func(key string) bool { return o.hasSetting(key, "0") }) {
+		return 0
+	}
+	return limit
 }
 
 // watermark returns the limit that applies (see Alarms), or "default" if it comes from the
@@ -79,7 +95,7 @@ func limitOrInfinity(n int) any {
 }
 
 func durationOrInfinity(d time.Duration) any {
-	if d == 0 {
+	if d < 0 || d == noTimeout {
 		return "infinity"
 	}
 	return d.Milliseconds()
@@ -95,17 +111,18 @@ func (o Output) values() Values {
 	return Values{"enabled": o.Enabled, "json": o.JSON, "level": o.Level}
 }
 
-func (m *Management) values() Values {
+func (o *Options) managementValues() Values {
+	m, w := &o.Web.API, &o.Management
 	return Values{"cors_allow_origins": m.CORSOrigins, "cors_max_age": int(m.CORSMaxAge.Seconds()),
 		"disable_stats":      m.DisableStats,
 		"max_http_body_size": m.MaxBody, "path_prefix": m.PathPrefix,
-		"ssl_config": m.Web.TLS.values(m.Web.TLSIP, m.Web.TLSPort),
-		"tcp_config": Values{"ip": m.Web.IP, "port": m.Web.Port}}
+		"ssl_config": tlsValues(&o.Web.HTTPSCertificate, w.TLSIP, w.TLSPort),
+		"tcp_config": Values{"ip": w.IP, "port": w.Port}}
 }
 
-// values returns the options of a TLS listener, without the key's password. It omits the address if
+// tlsValues returns the options of a TLS listener, without the key's password. It omits the address if
 // port is 0.
-func (t *TLS) values(ip string, port int) Values {
+func tlsValues(t *server.TLS, ip string, port int) Values {
 	v := Values{"cacertfile": t.CAFile, "certfile": t.CertFile, "depth": t.Depth,
 		"fail_if_no_peer_cert": t.RequirePeer, "keyfile": t.KeyFile,
 		"verify": "verify_none"}

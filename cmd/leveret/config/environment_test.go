@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/broker"
 )
 
 // TestVariables checks that only RabbitMQ's variables are listed, with secrets masked.
@@ -24,8 +26,8 @@ func TestVariables(t *testing.T) {
 // TestApplications checks that limits have RabbitMQ's form and that passwords are omitted.
 func TestApplications(t *testing.T) {
 	o := Default()
-	o.FirstBoot.Password, o.TLS.Password, o.Management.Web.TLS.Password, o.Prometheus.TLS.Password = "hush", "hush", "hush", "hush"
-	o.VHosts.Users = []User{{Name: "u", Password: "hush"}}
+	o.firstUser().Password, o.TLS.Password, o.Web.HTTPSCertificate.Password, o.Web.MetricsCertificate.Password = "hush", "hush", "hush", "hush"
+	o.VHosts.Users = []broker.VHostUser{{FirstUser: permitAll("u", "hush")}}
 	for _, c := range []struct {
 		alarms Alarms
 		want   any

@@ -162,7 +162,7 @@ func (l *loader) argumentIn(variable, flag string) string {
 func (l *loader) checkArguments() {
 	for _, name := range []string{"SERVER_ADDITIONAL_ERL_ARGS", "SERVER_START_ARGS", "CTL_ERL_ARGS"} {
 		if protocol := l.argumentIn(name, "-proto_dist"); strings.HasSuffix(protocol, "_tls") &&
-			l.options.Cluster.TLS.CertFile == "" {
+			l.options.Peers.TLS.CertFile == "" {
 			l.unprotected(interNodePort, variableSetting(name, "", "").Origin,
 				"-proto_dist "+protocol+" is ignored: the nodes have no certificates to verify", clusterTLSFix)
 			break

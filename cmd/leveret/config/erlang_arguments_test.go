@@ -33,7 +33,7 @@ func TestQuotedArguments(t *testing.T) {
 			t.Errorf("%s: got %v, want %v", quoted, got, want)
 		}
 	}
-	if got := load(`default_pass "undefined"`).FirstBoot.Password; got != "undefined" {
+	if got := load(`default_pass "undefined"`).FirstBoot.Users[0].Password; got != "undefined" {
 		t.Errorf("the password is %q", got)
 	}
 }

@@ -12,6 +12,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt"
+	"github.com/leveretmq/leveret/server"
 )
 
 const advanced = `%% a comment
@@ -47,18 +51,17 @@ func TestErlangTerms(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := []any{o.Listen.TCP, o.Listen.TLS, !o.Listen.sockets.Delay, o.TLS.CertFile, o.TLS.VerifyPeer,
+	got := []any{o.Listen.TCP, o.Listen.TLS, !o.Sockets.Delay, o.TLS.CertFile, o.TLS.VerifyPeer,
 		o.TLS.RequirePeer,
-		o.TLS.MinVersion, o.FirstBoot, o.Login,
-		o.DeniedFeatures, o.Limits.ConsumerTimeout, o.Limits.Heartbeat, o.Limits.ChannelMax, o.Alarms.MemoryRelative,
-		o.Alarms.DiskRelative, o.Log.Categories, o.Management.Web.Port, o.Management.RatesMode}
+		o.TLS.MinVersion, o.FirstBoot, o.LoopbackUsers, o.Protocol.Mechanisms,
+		o.Refused, o.ConsumerTimeout, o.Protocol.Heartbeat, o.Protocol.ChannelMax, o.Alarms.MemoryRelative,
+		o.Alarms.DiskRelative, o.Log.Categories, o.Management.Port, o.Web.API.NoRates}
 	want := []any{[]string{"[::]:5673", "127.0.0.1:5674"}, []string{}, false, "/c.pem", true, true, uint16(0x303),
-		FirstBoot{User: "bob", Password: `s3"cret`, VHost: "/", Tags: []string{"monitoring"}, Configure: "^a",
-			Write: "^b", Read: "^c"},
-		Login{LoopbackUsers: []string{}, Mechanisms: []string{"PLAIN"}, AnonymousUser: "guest",
-			AnonymousPassword: "guest"},
-		[]string{"global_qos"}, time.Duration(0), 30 * time.Second, uint16(7), 0.6, 1.5,
-		map[string]string{"connection": "error"}, 15673, "none"}
+		broker.FirstBoot{VHost: "/", Users: []broker.FirstUser{{Name: "bob", Password: `s3"cret`,
+			Tags: []string{"monitoring"}, Configure: "^a", Write: "^b", Read: "^c"}}},
+		[]string{}, []string{"PLAIN"},
+		[]string{"global_qos"}, time.Duration(-1), 30 * time.Second, uint16(7), 0.6, 1.5,
+		map[string]string{"connection": "error"}, 15673, true}
 	for n := range want {
 		if !reflect.DeepEqual(got[n], want[n]) {
 			t.Errorf("%d: got %+v, want %+v", n, got[n], want[n])
@@ -86,14 +89,15 @@ func TestErlangSettings(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := o.Management
-	got := []any{!o.Listen.sockets.Delay, o.Listen.linger, o.Listen.sockets.Linger, o.Alarms.MemoryRelative,
-		o.Alarms.MemoryAbsolute, m.Web.IP, m.Web.Port, m.CORSOrigins, m.CORSMaxAge, m.MaxBody,
-		m.Headers["content-security-policy"], m.RatesMode, m.Retention["global"][605], o.Prometheus.Port,
-		o.Prometheus.TLS.Depth,
+	m := o.Web.API
+	got := []any{!o.Sockets.Delay, o.Listen.linger, o.Sockets.Linger, o.Alarms.MemoryRelative,
+		o.Alarms.MemoryAbsolute, o.Management.IP, o.Management.Port, m.CORSOrigins, m.CORSMaxAge, m.MaxBody,
+		m.Headers["content-security-policy"], m.NoRates, m.Retention.Global[0], o.Prometheus.Port,
+		o.Web.MetricsCertificate.Depth,
 		o.Log.FileName, o.Log.File.Level, o.Log.Rotation.Size, o.Log.Console.Enabled, o.Log.Categories["queue"]}
 	want := []any{false, false, 7, float64(CompatibilityDefault), uint64(1_000_000_000), "127.0.0.1", 15673,
-		[]string{"https://a", "https://b"}, time.Minute, int64(1000), "x", "none", 5, 1, 3,
+		[]string{"https://a", "https://b"}, time.Minute, int64(1000), "x", true,
+		mgmt.Span{Age: 605 * time.Second, Every: 5 * time.Second}, 1, 3,
 		"x.log", "debug", int64(7), false, "error"}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %v\nwant %v", got, want)
@@ -107,7 +111,7 @@ func TestErlangSettings(t *testing.T) {
 // TestRevocationSources checks that both file formats configure CRL sources, and that crl_check
 // without a source causes a warning.
 func TestRevocationSources(t *testing.T) {
-	tls := func(dir string) TLS {
+	tls := func(dir string) server.TLS {
 		o, err := Load(Sources{Root: dir, Default: Default()})
 		if err != nil {
 			t.Fatal(err)
@@ -167,8 +171,8 @@ func TestErlangCipherSuites(t *testing.T) {
 
 // TestRemoteDefinitions checks that both file formats give the same options.
 func TestRemoteDefinitions(t *testing.T) {
-	want := RemoteDefinitions{Enabled: true, URL: "https://h/d.json",
-		TLS: TLS{CAFile: "ca.pem", CertFile: "both.pem", KeyFile: "both.pem"}}
+	want := server.RemoteDefinitions{URL: "https://h/d.json", Unverified: true,
+		CAFile: "ca.pem", CertFile: "both.pem", KeyFile: "both.pem"}
 	for name, text := range map[string]string{
 		"rabbitmq.conf": "definitions.import_backend = https\ndefinitions.https.url = https://h/d.json\ndefinitions.tls.verify = verify_none\n" +
 			"definitions.tls.cacertfile = ca.pem\ndefinitions.tls.certfile = both.pem",
@@ -176,8 +180,8 @@ func TestRemoteDefinitions(t *testing.T) {
 			{ssl_options, [{verify, verify_none}, {cacertfile, "ca.pem"}, {certfile, "both.pem"}]}]}]}].`,
 	} {
 		o, err := Load(Sources{Root: writeFiles(t, map[string]string{name: text}), Default: Default()})
-		if err != nil || !reflect.DeepEqual(o.RemoteDefinitions, want) {
-			t.Errorf("%s: %+v, %v", name, o.RemoteDefinitions, err)
+		if err != nil || !reflect.DeepEqual(o.Web.Definitions, want) {
+			t.Errorf("%s: %+v, %v", name, o.Web.Definitions, err)
 		}
 	}
 	for text, want := range map[string]string{
@@ -270,10 +274,10 @@ func TestErlangUndefined(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := []any{o.Limits.Heartbeat, o.Definitions, o.Limits.ChannelMax, o.Alarms.DiskAbsolute,
-		o.Limits.ConsumerTimeout, o.FirstBoot.Password, o.FirstBoot.Configure, o.FirstBoot.Write, o.FirstBoot.Read,
+	got := []any{o.Protocol.Heartbeat, o.Definitions, o.Protocol.ChannelMax, o.Alarms.DiskAbsolute,
+		o.ConsumerTimeout, o.firstUser().Password, o.firstUser().Configure, o.firstUser().Write, o.firstUser().Read,
 		o.Listen.TCP}
-	want := []any{time.Minute, "", uint16(2047), uint64(50_000_000), time.Duration(0), "", "", ".*", "",
+	want := []any{time.Minute, "", uint16(2047), uint64(50_000_000), time.Duration(-1), "", "", ".*", "",
 		[]string{"127.0.0.1:5674"}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %v\nwant %v", got, want)
@@ -348,8 +352,8 @@ func TestMisspelledAccessTerms(t *testing.T) {
 	} {
 		o := loadAdvanced(t, "[{"+terms+"}].")
 		var open []string
-		for i, n := range []int{len(o.Listen.TCP), len(o.Stream.TCP), len(o.Kafka.TCP), len(o.MQTT.TCP),
-			len(o.STOMP.TCP), o.Management.Web.Port, o.Prometheus.Port} {
+		for i, n := range []int{len(o.Listen.TCP), len(o.Listen.Stream.TCP), len(o.Listen.Kafka.TCP), len(o.Listen.MQTT.TCP),
+			len(o.Listen.STOMP.TCP), o.Management.Port, o.Prometheus.Port} {
 			if n > 0 {
 				open = append(open, strings.Fields(all)[i])
 			}

@@ -22,8 +22,7 @@ const (
 )
 
 // Problem is a setting that is not in effect although the operator may rely on it. The node still
-// starts, because earlier releases started with the setting, but it logs an error and fails the
-// doctor.
+// starts, but it logs an error and fails the doctor.
 type Problem struct {
 	Origin string // where the setting is, such as "rabbitmq.conf:12"
 	Text   string // names the setting and the consequence
@@ -66,7 +65,7 @@ func expandKeys(k key, names []string) (all []key) {
 	return all
 }
 
-// lenient marks keys that an earlier release accepted with any value. An invalid value is then a
+// lenient marks keys that never prevent a start. An invalid value is then a
 // Problem instead of an error, and the default applies. The setters must not store a value that
 // they reject.
 func lenient(keys ...key) []key {

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/leveretmq/leveret/server"
 )
@@ -22,15 +23,16 @@ kafka.allow_anonymous = false
 kafka.auto_create_topics = false
 kafka.default_partitions = 6
 kafka.initial_rebalance_delay = 0`)
-	want := Kafka{Listeners{TCP: []string{"127.0.0.1:9094"}, sockets: server.Sockets{Proxy: true}},
-		server.Kafka{AllowAnonymous: new(false), DefaultPartitions: 6, AdvertisedHost: "a.example.com",
-			AdvertisedTLSPort: 2, MaxConnections: 9}}
-	if err != nil || len(o.Warnings) > 0 || !reflect.DeepEqual(o.Kafka, want) {
+	want := server.Kafka{Listeners: []server.Listener{{Addr: "127.0.0.1:9094"}}, Optional: true,
+		Sockets: server.Sockets{Proxy: true, Linger: -1}, AllowAnonymous: new(false), DefaultPartitions: 6,
+		AdvertisedHost: "a.example.com", AdvertisedTLSPort: 2, MaxConnections: 9, InitialRebalanceDelay: -1,
+		TransactionMaxTimeout: time.Hour}
+	if err != nil || len(o.Warnings) > 0 || !reflect.DeepEqual(o.ServerOptions().Kafka, want) {
 		t.Errorf("got %+v, warnings %q, error %v", o.Kafka, o.Warnings, err)
 	}
 	o, err = load(t, kafkaEnabled)
-	if err != nil || len(o.Warnings) > 0 || !slices.Equal(o.Kafka.TCP, []string{"[::]:9092"}) ||
-		!o.Kafka.server.AutoCreateTopics {
+	if err != nil || len(o.Warnings) > 0 || !slices.Equal(o.Listen.Kafka.TCP, []string{"[::]:9092"}) ||
+		!o.Kafka.AutoCreateTopics {
 		t.Errorf("defaults: %+v, warnings %q, error %v", o.Kafka, o.Warnings, err)
 	}
 }

@@ -46,8 +46,8 @@ func TestKeyVariablesOverrideOtherSources(t *testing.T) {
 		"RABBITMQ_DEFAULT_USER=theirs", "LEVERET_DEFAULT_PASS=s3#cret", "LEVERET_LOOPBACK_USERS__Ann___B=true",
 		"RABBITMQ_NODE_PORT=1", "LEVERET_LISTENERS__TCP__1=127.0.0.1:2", "LEVERET_DEFAULT_VHOST=",
 		"LEVERET_DEFAULT_PERMISSIONS__WRITE=''")
-	f := o.FirstBoot
-	got := []any{f.User, f.Password, f.VHost, f.Write, o.Login.LoopbackUsers, o.Listen.TCP}
+	f := o.firstUser()
+	got := []any{f.Name, f.Password, o.FirstBoot.VHost, f.Write, o.LoopbackUsers, o.Listen.TCP}
 	want := []any{"ours", "s3#cret", "/", "", []string{"Ann-B"}, []string{"127.0.0.1:2"}}
 	if !valid || !reflect.DeepEqual(got, want) {
 		t.Errorf("%q\n%s", got, out)
@@ -78,8 +78,8 @@ func TestMisspelledVariables(t *testing.T) {
 	} {
 		o, out, valid := loadEnviron(t, "", "LEVERET_"+c.name+"=s3cret")
 		if valid != c.valid || !strings.Contains(out, "did you mean LEVERET_"+c.right+"?") ||
-			strings.Contains(out, "s3cret") || o.unprotected && o.MQTT.TCP != nil {
-			t.Errorf("%s: valid: %t, MQTT listeners %v\n%s", c.name, valid, o.MQTT.TCP, out)
+			strings.Contains(out, "s3cret") || o.unprotected && o.Listen.MQTT.TCP != nil {
+			t.Errorf("%s: valid: %t, MQTT listeners %v\n%s", c.name, valid, o.Listen.MQTT.TCP, out)
 		}
 	}
 }
@@ -103,7 +103,7 @@ func TestForeignVariablesAreLeftAlone(t *testing.T) {
 func TestReportedApplicationsCanBeSet(t *testing.T) {
 	o, out, _ := loadEnviron(t, "enabled_plugins = kafka",
 		"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-leveret_kafka advertised_host localhost tcp_listeners [1]")
-	if o.Kafka.server.AdvertisedHost != "localhost" || !slices.Equal(o.Kafka.TCP, []string{"[::]:1"}) {
+	if o.Kafka.AdvertisedHost != "localhost" || !slices.Equal(o.Listen.Kafka.TCP, []string{"[::]:1"}) {
 		t.Errorf("%+v\n%s", o.Kafka, out)
 	}
 	for name := range o.Applications() {
@@ -112,8 +112,8 @@ func TestReportedApplicationsCanBeSet(t *testing.T) {
 		}
 	}
 	o, out, valid := loadEnviron(t, "", "RABBITMQ_SERVER_START_ARGS=-leveret_kafka allow_anonymus false")
-	if valid || o.Kafka.TCP != nil || o.Listen.TCP == nil {
-		t.Errorf("listeners %v and %v\n%s", o.Kafka.TCP, o.Listen.TCP, out)
+	if valid || o.Listen.Kafka.TCP != nil || o.Listen.TCP == nil {
+		t.Errorf("listeners %v and %v\n%s", o.Listen.Kafka.TCP, o.Listen.TCP, out)
 	}
 }
 
@@ -123,7 +123,7 @@ func TestKeyVariablesInEnvFile(t *testing.T) {
 		LEVERET_LOG_LEVEL=debug
 		LOG=$LEVERET_LOG_LEVEL`})
 	o, err := Load(Sources{Root: root, Environ: []string{"LEVERET_DEFAULT_USER=real"}, Default: Default()})
-	if err != nil || o.FirstBoot.User != "real" || o.FirstBoot.Password != "secret" {
+	if err != nil || o.firstUser().Name != "real" || o.firstUser().Password != "secret" {
 		t.Errorf("%+v, %v", o.FirstBoot, err)
 	}
 }

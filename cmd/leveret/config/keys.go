@@ -1,11 +1,14 @@
 package config
 
 import (
+	"cmp"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/leveretmq/leveret/internal/sealed"
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/server"
 )
 
 // key describes one key of rabbitmq.conf.
@@ -28,13 +31,13 @@ type key struct {
 func keys(o *Options) []key {
 	return slices.Concat(
 		listenKeys(o),
-		amqp10Keys(&o.AMQP10),
-		streamKeys(&o.Stream),
-		kafkaKeys(&o.Kafka),
-		mqttKeys(&o.MQTT),
-		o.WebMQTT.keys("web_mqtt"),
-		stompKeys(&o.STOMP, &o.WebSTOMP),
-		o.WebSTOMP.keys("web_stomp"),
+		amqp10Keys(o),
+		streamKeys(&o.Stream, &o.Listen.Stream),
+		kafkaKeys(&o.Kafka, &o.Listen.Kafka),
+		mqttKeys(o),
+		o.Listen.WebMQTT.keys("web_mqtt", &o.WebMQTT),
+		stompKeys(&o.STOMP, &o.Listen.STOMP, &o.Listen.WebSTOMP),
+		o.Listen.WebSTOMP.keys("web_stomp", &o.WebSTOMP),
 		linkKeys(&o.Links),
 		listenerTLSKeys("ssl_options", &o.TLS),
 		loginKeys(o),
@@ -45,33 +48,32 @@ func keys(o *Options) []key {
 		nodeKeys(o),
 		logKeys(&o.Log),
 		logOutputKeys(&o.Log),
-		tuningKeys(&o.Tuning),
-		managementKeys(&o.Management),
-		webKeys("prometheus", &o.Prometheus),
-		clusterKeys(&o.Cluster),
+		tuningKeys(o),
+		managementKeys(o),
+		metricsKeys(o),
+		clusterKeys(o),
 		balancingKeys(&o.Cluster.Balancing),
-		backendKeys("auth_backends.", &o.Auth.Backends),
-		backendKeys("http_dispatch.auth_backends.", &o.Auth.Web),
-		httpAuthKeys(&o.Auth.HTTP),
-		cacheKeys(&o.Auth.Cache),
-		oauth2Keys(&o.Auth.OAuth2),
-		ldapKeys(&o.Auth.LDAP),
-		uiLoginKeys(&o.Auth.Page),
+		backendKeys("auth_backends.", &o.Logins.Backends),
+		backendKeys("http_dispatch.auth_backends.", &o.Logins.Web),
+		httpAuthKeys(&o.Logins.HTTP),
+		cacheKeys(&o.Logins.Cache),
+		oauth2Keys(&o.Logins.OAuth2),
+		ldapKeys(&o.Logins.LDAP),
+		uiLoginKeys(&o.Logins.Page),
 		objectStoreKeys(&o.ObjectStores),
 		ignoredKeys(),
 	)
 }
 
 func listenKeys(o *Options) []key {
-	l := &o.Listen
-	return slices.Concat(l.keys(""), lenient(l.linuxKeys("")...), []key{
-		{name: "handshake_timeout", set: milliseconds(&l.HandshakeTimeout)},
-		{name: "ssl_handshake_timeout", set: milliseconds(&l.TLSTimeout)},
-		{name: "proxy_protocol_trusted.$name", set: network(&l.Proxies)},
+	return slices.Concat(o.Listen.keys("", &o.Sockets), lenient(linuxSocketKeys("", &o.Sockets)...), []key{
+		{name: "handshake_timeout", set: timeout(&o.Protocol.HandshakeTimeout)},
+		{name: "ssl_handshake_timeout", set: timeout(&o.Protocol.TLSTimeout)},
+		{name: "proxy_protocol_trusted.$name", set: network(&o.Proxies)},
 	})
 }
 
-func commonTLSKeys(prefix string, t *TLS) []key {
+func commonTLSKeys(prefix string, t *server.TLS) []key {
 	p := prefix + "."
 	return append([]key{
 		{name: p + "certfile", set: nonEmptyString(&t.CertFile)},
@@ -81,10 +83,10 @@ func commonTLSKeys(prefix string, t *TLS) []key {
 		{name: p + "verify", set: boolChoice(&t.VerifyPeer, "verify_peer", "verify_none")},
 		{name: p + "fail_if_no_peer_cert", set: boolean(&t.RequirePeer)},
 		{name: p + "depth", set: integer(&t.Depth, 0, 255)},
-		{name: p + "versions.$version", set: t.version},
-		{name: p + "ciphers.$cipher", set: t.cipher},
+		{name: p + "versions.$version", set: tlsVersion(&t.MinVersion, &t.MaxVersion)},
+		{name: p + "ciphers.$cipher", set: cipher(&t.Ciphers)},
 		{name: p + "crl_check", set: oneOf(&t.Revocation, "false", "true", "peer", "best_effort")},
-		{name: p + "crl_sources.$index", set: t.crlSource},
+		{name: p + "crl_sources.$index", set: crlSource(&t.RevocationFetch)},
 		{name: p + "crl_sources.$index.timeout", set: milliseconds(&t.RevocationFetch)},
 		{name: p + "crl_sources.$index.path", set: stringList(&t.RevocationDirs)},
 		{name: p + "cert", set: unsupported("set certfile to a PEM file instead")},
@@ -96,7 +98,7 @@ func commonTLSKeys(prefix string, t *TLS) []key {
 }
 
 // tlsKeys returns the keys for a TLS client whose key exchange groups cannot be restricted.
-func tlsKeys(prefix string, t *TLS) []key {
+func tlsKeys(prefix string, t *server.TLS) []key {
 	return slices.Concat(commonTLSKeys(prefix, t),
 		internal("each connection uses a new TLS session", prefix+".reuse_sessions"),
 		serverOnlyKeys(prefix),
@@ -105,7 +107,7 @@ func tlsKeys(prefix string, t *TLS) []key {
 }
 
 // listenerTLSKeys returns the keys of a TLS listener.
-func listenerTLSKeys(prefix string, t *TLS) []key {
+func listenerTLSKeys(prefix string, t *server.TLS) []key {
 	return append(allTLSKeys(prefix, t), protection("Leveret cannot select a certificate or a client verification by "+
 		"host name", "use one certificate for all host names, set the strictest verification for the whole listener, "+
 		"and remove the setting", nil, prefix+".{sni_fun,sni_hosts,sni_hosts.*}")...)
@@ -116,62 +118,66 @@ func serverOnlyKeys(prefix string) []key {
 }
 
 // allTLSKeys returns the keys for every field of t.
-func allTLSKeys(prefix string, t *TLS) []key {
+func allTLSKeys(prefix string, t *server.TLS) []key {
 	return append(commonTLSKeys(prefix, t), guarding(
-		key{name: prefix + ".supported_groups.$index", set: t.group},
+		key{name: prefix + ".supported_groups.$index", set: group(&t.Groups)},
 		key{name: prefix + ".reuse_sessions", set: boolChoice(&t.NoResumption, "false", "true")})...)
 }
 
 func loginKeys(o *Options) []key {
-	l := &o.Login
+	p := &o.Protocol
 	return []key{
-		{name: "auth_mechanisms.$name", set: l.mechanism},
-		{name: "loopback_users", set: emptyList(&l.LoopbackUsers)},
-		{name: "loopback_users.$user", set: l.loopback},
-		{name: "guest_from_public_addresses", set: boolChoice(&l.PrivateGuest, "false", "true")},
-		{name: "ssl_cert_login_from", set: oneOf(&l.CertLoginFrom, "distinguished_name", "common_name",
+		{name: "auth_mechanisms.$name", set: o.mechanism},
+		{name: "loopback_users", set: emptyList(&o.LoopbackUsers)},
+		{name: "loopback_users.$user", set: o.loopback},
+		{name: "guest_from_public_addresses", set: boolChoice(&o.PrivateGuest, "false", "true")},
+		{name: "ssl_cert_login_from", set: oneOf(&p.CertificateName.From, "distinguished_name", "common_name",
 			"subject_alternative_name", "subject_alt_name")},
-		{name: "ssl_cert_login_san_type", set: oneOf(&l.SANType, "dns", "ip", "email", "uri", "other_name")},
-		{name: "ssl_cert_login_san_index", set: integer(&l.SANIndex, 0, 255)},
-		{name: "password_hashing_module", set: l.hashing},
-		{name: "anonymous_login_user", set: anyString(&l.AnonymousUser)},
-		{name: "anonymous_login_pass", set: anyString(&l.AnonymousPassword)},
+		{name: "ssl_cert_login_san_type", set: oneOf(&p.CertificateName.SANType, "dns", "ip", "email", "uri", "other_name")},
+		{name: "ssl_cert_login_san_index", set: integer(&p.CertificateName.SANIndex, 0, 255)},
+		{name: "password_hashing_module", set: o.hashing},
+		{name: "anonymous_login_user", set: anyString(&p.Anonymous.User)},
+		{name: "anonymous_login_pass", set: anyString(&p.Anonymous.Password)},
 		{name: "credential_validator.validation_backend",
-			set: oneOf(&l.Passwords.Backend, lengthValidator, regexpValidator, acceptAllValidator)},
-		{name: "credential_validator.min_length", set: integer(&l.Passwords.MinLength, 0, math.MaxInt32)},
-		{name: "credential_validator.regexp", set: nonEmptyString(&l.Passwords.Pattern)},
+			set: oneOf(&o.passwordValidator, lengthValidator, regexpValidator, acceptAllValidator)},
+		{name: "credential_validator.min_length", set: integer(&o.Rules.PasswordLength, 0, math.MaxInt32)},
+		{name: "credential_validator.regexp", set: nonEmptyString(&o.Rules.PasswordPattern)},
 	}
 }
 
 func firstBootKeys(o *Options) []key {
-	f := &o.FirstBoot
+	f, r := o.firstUser(), &o.Web.Definitions
+	limit := func(field func(*server.TLS) setter) setter {
+		return func(s Setting) error {
+			r.Limits = cmp.Or(r.Limits, &server.TLS{Depth: math.MaxUint8})
+			return field(r.Limits)(s)
+		}
+	}
 	return []key{
-		{name: "default_user", set: nonEmptyString(&f.User)},
+		{name: "default_user", set: nonEmptyString(&f.Name)},
 		{name: "default_pass", set: anyString(&f.Password)},
-		{name: "default_vhost", set: nonEmptyString(&f.VHost)},
+		{name: "default_vhost", set: nonEmptyString(&o.FirstBoot.VHost)},
 		{name: "default_user_tags.$tag", set: nameSet(&f.Tags)},
 		{name: "default_permissions.configure", set: anyString(&f.Configure)},
 		{name: "default_permissions.write", set: anyString(&f.Write)},
 		{name: "default_permissions.read", set: anyString(&f.Read)},
-		{name: "default_queue_type", set: oneOf(&o.VHosts.QueueType, "classic", "quorum", "stream",
-			"rabbit_classic_queue", "rabbit_quorum_queue", "rabbit_stream_queue")},
+		{name: "default_queue_type", set: o.queueType},
 		{name: "load_definitions", set: nonEmptyString(&o.Definitions)},
 		{name: "management.load_definitions", set: nonEmptyString(&o.Definitions)},
 		{name: "definitions.local.path", set: nonEmptyString(&o.Definitions)},
-		{name: "definitions.import_backend", set: o.RemoteDefinitions.backend},
-		{name: "definitions.https.url", set: nonEmptyString(&o.RemoteDefinitions.URL)},
-		{name: "definitions.tls.verify",
-			set: boolChoice(&o.RemoteDefinitions.TLS.VerifyPeer, "verify_peer", "verify_none")},
-		{name: "definitions.tls.cacertfile", set: nonEmptyString(&o.RemoteDefinitions.TLS.CAFile)},
-		{name: "definitions.tls.certfile", set: nonEmptyString(&o.RemoteDefinitions.TLS.CertFile)},
-		{name: "definitions.tls.keyfile", set: nonEmptyString(&o.RemoteDefinitions.TLS.KeyFile)},
-		{name: "definitions.tls.password", set: anyString(&o.RemoteDefinitions.TLS.Password)},
+		{name: "definitions.import_backend", set: o.importBackend},
+		{name: "definitions.https.url", set: nonEmptyString(&r.URL)},
+		{name: "definitions.tls.verify", set: o.verifyDefinitions},
+		{name: "definitions.tls.cacertfile", set: nonEmptyString(&r.CAFile)},
+		{name: "definitions.tls.certfile", set: nonEmptyString(&r.CertFile)},
+		{name: "definitions.tls.keyfile", set: nonEmptyString(&r.KeyFile)},
+		{name: "definitions.tls.password", set: anyString(&r.Password)},
 		{name: "definitions.tls.depth", lenient: true, guards: true,
-			set: func(s Setting) error { return integer(&o.RemoteDefinitions.limits().Depth, 0, 255)(s) }},
+			set: limit(func(t *server.TLS) setter { return integer(&t.Depth, 0, 255) })},
 		{name: "definitions.tls.versions.$version", lenient: true, guards: true,
-			set: func(s Setting) error { return o.RemoteDefinitions.limits().version(s) }},
+			set: limit(func(t *server.TLS) setter { return tlsVersion(&t.MinVersion, &t.MaxVersion) })},
 		{name: "definitions.tls.ciphers.$cipher", lenient: true, guards: true,
-			set: func(s Setting) error { return o.RemoteDefinitions.limits().cipher(s) }},
+			set: limit(func(t *server.TLS) setter { return cipher(&t.Ciphers) })},
 		{name: "definitions.tls.crl_check",
 			set: unsupported("certificate revocation lists are checked only for client certificates", "false")},
 		{name: "definitions.tls.cert", set: unsupported("set certfile to a PEM file instead")},
@@ -181,25 +187,26 @@ func firstBootKeys(o *Options) []key {
 }
 
 func limitKeys(o *Options) []key {
-	l := &o.Limits
+	l, p := &o.Limits, &o.Protocol
+	channelMax := zeroMeans(math.MaxUint16, &p.ChannelMax, integer(&p.ChannelMax, 0, math.MaxUint16))
 	return []key{
-		{name: "heartbeat", set: seconds(&l.Heartbeat)},
-		{name: "frame_max", set: frameSize(&l.FrameMax)},
-		{name: "channel_max", set: integer(&l.ChannelMax, 0, math.MaxUint16)},
-		{name: "max_channels_per_connection", set: integer(&l.ChannelMax, 0, math.MaxUint16)},
+		{name: "heartbeat", set: zeroMeans(-1, &p.Heartbeat, seconds(&p.Heartbeat))},
+		{name: "frame_max", set: o.frameMax},
+		{name: "channel_max", set: channelMax},
+		{name: "max_channels_per_connection", set: channelMax},
 		{name: "connection_max", set: limitOrUnlimited(&l.Connections)},
 		{name: "max_connections", set: limitOrUnlimited(&l.Connections)},
-		{name: "ranch_connection_max", set: limitOrUnlimited(&l.ListenerConnections)},
-		{name: "max_message_size", set: size(&l.MaxMessageSize)},
-		{name: "consumer_timeout", set: milliseconds(&l.ConsumerTimeout)},
+		{name: "ranch_connection_max", set: limitOrUnlimited(&o.listenerConnections)},
+		{name: "max_message_size", set: size(&p.MaxMessageSize)},
+		{name: "consumer_timeout", set: zeroMeans(-1, &o.ConsumerTimeout, milliseconds(&o.ConsumerTimeout))},
 		{name: "parked.max_bytes_per_queue", set: quantity(&l.ParkedQueueBytes, units.Bytes, 1, math.MaxInt64)},
 		{name: "parked.max_bytes_per_node", set: quantity(&l.ParkedNodeBytes, units.Bytes, 1, math.MaxInt64)},
-		{name: "channel_max_per_node", set: limitOrUnlimited(&l.NodeChannels)},
-		{name: "consumer_max_per_channel", set: limitOrUnlimited(&l.ChannelConsumers)},
+		{name: "channel_max_per_node", set: limitOrUnlimited(&l.Channels)},
+		{name: "consumer_max_per_channel", set: limitOrUnlimited(&l.ConsumersPerChannel)},
 		{name: "vhost_max", set: limitOrUnlimited(&l.VHosts)},
 		{name: "cluster_queue_limit", set: limitOrUnlimited(&l.Queues)},
 		{name: "cluster_exchange_limit", set: limitOrUnlimited(&l.Exchanges)},
-		{name: "runtime_parameters.limits.$component", set: l.parameters},
+		{name: "runtime_parameters.limits.$component", set: o.parameters},
 	}
 }
 
@@ -230,8 +237,8 @@ func nodeKeys(o *Options) []key {
 		{name: "cluster_name", set: nonEmptyString(&o.ClusterName)},
 		{name: "deprecated_features.permit.$name", set: o.permit},
 		{name: "product.version", set: nonEmptyString(&o.Version)},
-		{name: "event_exchange.vhost", set: nonEmptyString(&o.EventVHost)},
-		{name: "collect_statistics_interval", set: milliseconds(&o.Management.Interval)},
+		{name: "event_exchange.vhost", set: nonEmptyString(&o.eventVHost)},
+		{name: "collect_statistics_interval", set: milliseconds(&o.Web.API.SampleEvery)},
 		{name: "queue_types.$type.enabled", set: o.enable},
 		{name: "exchange_types.local_random.enabled", set: o.enable},
 	}
@@ -258,9 +265,10 @@ func logKeys(l *Log) []key {
 	return all
 }
 
-func managementKeys(m *Management) []key {
+func managementKeys(o *Options) []key {
+	m, w, c := &o.Web.API, &o.Management, &o.Web.Connections
 	h := func(name string) setter { return func(s Setting) error { m.Headers[name] = s.Value; return nil } }
-	all := append(webKeys("management", &m.Web), []key{
+	return slices.Concat(w.keys("management", &o.Web.HTTPSCertificate, &c.HTTP, &c.HTTPS), []key{
 		{name: "management.path_prefix", set: anyString(&m.PathPrefix)},
 		{name: "management.cors.allow_origins", set: emptyList(&m.CORSOrigins)},
 		{name: "management.cors.allow_origins.$name", set: stringList(&m.CORSOrigins)},
@@ -271,13 +279,13 @@ func managementKeys(m *Management) []key {
 		{name: "management.headers.xss_protection", set: h("x-xss-protection")},
 		{name: "management.headers.frame_options", set: h("x-frame-options")},
 		{name: "management.headers.referrer_policy", set: h("referrer-policy")},
-		{name: "management.rates_mode", set: oneOf(&m.RatesMode, "basic", "detailed", "none")},
+		{name: "management.rates_mode", set: o.ratesMode},
 		{name: "management.http.max_body_size", set: quantity(&m.MaxBody, units.Bytes, 0, math.MaxInt64)},
 		{name: "management.disable_stats", set: boolean(&m.DisableStats)},
 		{name: "management_agent.disable_metrics_collector", set: boolean(&m.DisableStats)},
 		{name: "management.enable_queue_totals", set: boolean(&m.QueueTotals)},
-		{name: "management.disable_basic_auth", set: boolean(&m.NoBasicAuth)},
-		{name: "management.login_session_timeout", set: quantity(&m.SessionMinutes, units.Minutes, 0, centuryMinutes)},
+		{name: "management.disable_basic_auth", set: boolean(&m.NoPasswords)},
+		{name: "management.login_session_timeout", set: durationBetween(&m.SessionFor, units.Minutes, time.Minute, 0, century)},
 		{name: "management.restrictions.operator_policy_changes.disabled",
 			set: boolean(&m.Restrictions.OperatorPolicies)},
 		{name: "management.restrictions.quorum_queue_replica_operations.disabled",
@@ -285,40 +293,34 @@ func managementKeys(m *Management) []key {
 		{name: "management.require_auth_for_api_reference", set: boolean(&m.Restrictions.Reference)},
 		{name: "management.http.hide_allow_header", set: boolean(&m.Restrictions.AllowHeader)},
 		{name: "management.definitions.require_json_extension", set: boolean(&m.Restrictions.Uploads)},
-		{name: "management.sample_retention_policies.$section.$interval", set: m.retention},
+		{name: "management.sample_retention_policies.$section.$interval", set: o.retention},
 		{name: "management.enable_uaa",
 			set: unsupported("RabbitMQ 3.11 replaced it; set management.oauth_enabled, "+
 				"management.oauth_client_id and management.oauth_provider_url", "false")},
-	}...)
-	return append(all, oldListenerKeys(&m.Web)...)
+		// Older RabbitMQ versions had these instead of management.tcp and management.ssl.
+		{name: "management.listener.port", set: port(&w.Port)},
+		{name: "management.listener.ip", set: ip(&w.IP)},
+		{name: "management.listener.ssl", set: w.oldTLS},
+	}, listenerTLSKeys("management.listener.ssl_opts", &o.Web.HTTPSCertificate))
 }
 
-// webKeys returns the keys of an HTTP listener.
-func webKeys(prefix string, w *Web) []key {
-	all := []key{
+func metricsKeys(o *Options) []key {
+	m, c := &o.Web.Metrics, &o.Web.Connections
+	return append(o.Prometheus.keys("prometheus", &o.Web.MetricsCertificate, &c.Metrics, &c.SecureMetrics),
+		key{name: "prometheus.tcp.listener", set: o.Prometheus.listener},
+		key{name: "prometheus.path", set: nonEmptyString(&m.Path)},
+		key{name: "prometheus.return_per_object_metrics", set: boolean(&m.PerObject)},
+		key{name: "prometheus.authentication.enabled", set: boolean(&m.Login)})
+}
+
+// keys returns the keys of an HTTP listener.
+func (w *Ports) keys(prefix string, t *server.TLS, connections, tlsConnections *int) []key {
+	return append([]key{
 		{name: prefix + ".tcp.port", set: port(&w.Port)},
 		{name: prefix + ".tcp.ip", set: ip(&w.IP)},
 		{name: prefix + ".ssl.port", set: port(&w.TLSPort)},
 		{name: prefix + ".ssl.ip", set: ip(&w.TLSIP)},
-		{name: prefix + ".tcp.max_connections", set: limitOrUnlimited(&w.MaxConnections)},
-		{name: prefix + ".ssl.max_connections", set: limitOrUnlimited(&w.TLSMaxConnections)},
-	}
-	if prefix == "prometheus" {
-		all = append(all, key{name: "prometheus.tcp.listener", set: w.listener},
-			key{name: "prometheus.path", set: nonEmptyString(&w.Path)},
-			key{name: "prometheus.return_per_object_metrics", set: boolean(&w.PerObject)},
-			key{name: "prometheus.authentication.enabled", set: boolean(&w.Authenticate)})
-	}
-	return append(all, listenerTLSKeys(prefix+".ssl", &w.TLS)...)
-}
-
-// oldListenerKeys returns the keys that older RabbitMQ versions had instead of management.tcp and
-// management.ssl.
-func oldListenerKeys(w *Web) []key {
-	all := []key{
-		{name: "management.listener.port", set: port(&w.Port)},
-		{name: "management.listener.ip", set: ip(&w.IP)},
-		{name: "management.listener.ssl", set: w.oldTLS},
-	}
-	return append(all, listenerTLSKeys("management.listener.ssl_opts", &w.TLS)...)
+		{name: prefix + ".tcp.max_connections", set: limitOrUnlimited(connections)},
+		{name: prefix + ".ssl.max_connections", set: limitOrUnlimited(tlsConnections)},
+	}, listenerTLSKeys(prefix+".ssl", t)...)
 }

@@ -3,35 +3,22 @@ package config
 import (
 	"cmp"
 
-	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/server"
 )
 
-// Links configures shovels and federation.
-type Links struct {
-	// StaticShovels are the valid static shovels. Their definitions contain passwords.
-	StaticShovels []link.Static
-	Predeclared   bool // the default of src-predeclared and dest-predeclared
-
-	// The other fields are the defaults for amqps URIs.
-	TLS        TLS // only the files and the versions are set
-	ServerName string
-	SkipVerify bool
-	TLSRefusal string // if not empty, why links must not open TLS connections
-}
-
-func linkKeys(t *Links) []key {
+func linkKeys(t *server.Links) []key {
 	const p = "amqp_client.ssl_options."
 	return append(lenient(key{name: "shovel.topology.predeclared", set: boolean(&t.Predeclared)}), guarding(
 		key{name: p + "cacertfile", set: nonEmptyString(&t.TLS.CAFile)},
 		key{name: p + "certfile", set: nonEmptyString(&t.TLS.CertFile)},
 		key{name: p + "keyfile", set: nonEmptyString(&t.TLS.KeyFile)},
-		key{name: p + "verify", set: boolChoice(&t.SkipVerify, "verify_none", "verify_peer")},
-		key{name: p + "versions.$version", set: t.TLS.version},
+		key{name: p + "verify", set: boolChoice(&t.TLS.SkipVerify, "verify_none", "verify_peer")},
+		key{name: p + "versions.$version", set: tlsVersion(&t.TLS.MinVersion, &t.TLS.MaxVersion)},
 		key{name: p + "sni", set: func(s Setting) error {
 			if s.Value == "none" { // advanced.config and URIs say disable
 				s.Value = "disable"
 			}
-			return hostName(&t.ServerName)(s)
+			return hostName(&t.TLS.ServerName)(s)
 		}},
 	)...)
 }
@@ -46,7 +33,7 @@ func (l *loader) finishLinks() {
 }
 
 // shovelValues returns the settings for rabbitmqctl environment. Of the static shovels, it has only the names.
-func (t *Links) shovelValues() Values {
+func shovelValues(t *server.Links) Values {
 	var names []string
 	for _, s := range t.StaticShovels {
 		names = append(names, s.Name)
@@ -55,11 +42,11 @@ func (t *Links) shovelValues() Values {
 }
 
 // clientValues returns the settings of the application amqp_client.
-func (t *Links) clientValues() Values {
+func clientValues(t *server.Links) Values {
 	verify := "verify_peer"
-	if t.SkipVerify {
+	if t.TLS.SkipVerify {
 		verify = "verify_none"
 	}
 	return Values{"ssl_options": Values{"cacertfile": t.TLS.CAFile, "certfile": t.TLS.CertFile,
-		"keyfile": cmp.Or(t.TLS.KeyFile, t.TLS.CertFile), "server_name_indication": t.ServerName, "verify": verify}}
+		"keyfile": cmp.Or(t.TLS.KeyFile, t.TLS.CertFile), "server_name_indication": t.TLS.ServerName, "verify": verify}}
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/sealed"
+	"github.com/leveretmq/leveret/server"
 )
 
 // loadAdvanced loads an advanced.config with the shovel plugin enabled. The file must never prevent startup, and
@@ -225,8 +226,8 @@ func TestDocumentedStaticShovels(t *testing.T) {
 }
 
 func TestLinkSettings(t *testing.T) {
-	want := Links{Predeclared: true, ServerName: "disable", SkipVerify: true,
-		TLS: TLS{CAFile: "ca", CertFile: "cert", KeyFile: "key", MinVersion: tls.VersionTLS13, MaxVersion: tls.VersionTLS13}}
+	want := server.Links{Predeclared: true, TLS: server.LinkTLS{ServerName: "disable", SkipVerify: true,
+		CAFile: "ca", CertFile: "cert", KeyFile: "key", MinVersion: tls.VersionTLS13, MaxVersion: tls.VersionTLS13}}
 	conf, err := load(t, `shovel.topology.predeclared = true
 amqp_client.ssl_options.cacertfile = ca
 amqp_client.ssl_options.certfile = cert
@@ -246,8 +247,8 @@ amqp_client.ssl_options.versions.1 = tlsv1.3`)
 	o := loadAdvanced(t, `[{rabbitmq_shovel, [{topology, [{predeclared, maybe}]}]},
 		{amqp_client, [{prefer_ipv6, true}, {ssl_options, [{verify, {a, b, c}}, {password, "s3cret"},
 			{cacertfile, {encrypted, <<"?">>}}, {verify_fun, {fun m:f/3, []}}]}]}].`)
-	if refusal := o.Links.TLSRefusal; len(o.Problems) != 4 || len(o.Warnings) != 2 || refusal == "" ||
-		!reflect.DeepEqual(o.Links, Links{TLSRefusal: refusal}) {
+	if refusal := o.Links.TLS.Refusal; len(o.Problems) != 4 || len(o.Warnings) != 2 || refusal == "" ||
+		!reflect.DeepEqual(o.Links, server.Links{TLS: server.LinkTLS{Refusal: refusal}}) {
 		t.Errorf("got %+v, warnings %q, problems %q", o.Links, o.Warnings, o.Problems)
 	}
 }

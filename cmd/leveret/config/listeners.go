@@ -6,27 +6,52 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/leveretmq/leveret/internal/spelling"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/server"
 )
 
-// NoTimeout stands in for a disabled timeout in the options of package server, where 0 selects the default.
-const NoTimeout = 365 * 24 * time.Hour
+// Listen holds the listeners of AMQP, and those of each plugin.
+type Listen struct {
+	Listeners
+	Stream, Kafka, MQTT, STOMP Listeners
+	WebMQTT, WebSTOMP          WebSocket
+}
 
-// Listeners holds the listener settings that all protocols have.
+// Listeners holds the addresses of a protocol. A list is nil if no key sets it.
 type Listeners struct {
 	TCP, TLS []string // HOST:PORT of each listener
+	linger   bool     // whether Sockets.Linger applies
+	invalid  bool     // see keepClosed and catchMisspellings
+}
 
-	sockets server.Sockets
-	linger  bool // whether sockets.Linger applies
+// protocol connects the Listeners of a messaging protocol with its fields in server.Options.
+type protocol struct {
+	*Listeners
+	plugin    string // "" for AMQP
+	own, tls  scope  // what keeps all its listeners closed, and those with TLS
+	listeners *[]server.Listener
+	sockets   *server.Sockets
+	disabled  *bool
+}
+
+func (o *Options) protocols() []protocol {
+	l, wm, ws := &o.Listen, &o.WebMQTT, &o.WebSTOMP
+	return []protocol{
+		{&l.Listeners, "", amqpListeners, sharedTLS, &o.Listeners, &o.Sockets, nil},
+		{&l.Stream, StreamPlugin, streamListeners, sharedTLS, &o.Stream.Listeners, &o.Stream.Sockets, &o.Stream.Disabled},
+		{&l.Kafka, KafkaPlugin, kafkaListeners, sharedTLS, &o.Kafka.Listeners, &o.Kafka.Sockets, &o.Kafka.Disabled},
+		{&l.MQTT, MQTTPlugin, "", sharedTLS, &o.MQTT.Listeners, &o.MQTT.Sockets, &o.MQTT.Disabled},
+		{&l.STOMP, STOMPPlugin, "", sharedTLS, &o.STOMP.Listeners, &o.STOMP.Sockets, &o.STOMP.Disabled},
+		{&l.WebMQTT.Listeners, WebMQTTPlugin, "", webMQTTTLS, &wm.Listeners, &wm.Sockets, &wm.Disabled},
+		{&l.WebSTOMP.Listeners, WebSTOMPPlugin, "", webSTOMPTLS, &ws.Listeners, &ws.Sockets, &ws.Disabled},
+	}
 }
 
 // keys returns the keys below a prefix such as "stream.", which is empty for AMQP.
-func (t *Listeners) keys(prefix string) []key {
-	s, socket := &t.sockets, prefix+"tcp_listen_options."
+func (t *Listeners) keys(prefix string, s *server.Sockets) []key {
+	socket := prefix + "tcp_listen_options."
 	return []key{
 		{name: prefix + "listeners.tcp", set: emptyList(&t.TCP)},
 		{name: prefix + "listeners.tcp.$name", set: listener(&t.TCP)},
@@ -42,9 +67,9 @@ func (t *Listeners) keys(prefix string) []key {
 	}
 }
 
-// linuxKeys returns the keys of the socket options that work only on Linux.
-func (t *Listeners) linuxKeys(prefix string) []key {
-	s, socket := &t.sockets, prefix+"tcp_listen_options."
+// linuxSocketKeys returns the keys of the socket options that work only on Linux.
+func linuxSocketKeys(prefix string, s *server.Sockets) []key {
+	socket := prefix + "tcp_listen_options."
 	return []key{
 		{name: socket + "send_timeout", set: linuxOnly(milliseconds(&s.SendTimeout))},
 		{name: socket + "tos", set: linuxOnly(integer(&s.TOS, 0, math.MaxUint8))},
@@ -54,46 +79,14 @@ func (t *Listeners) linuxKeys(prefix string) []key {
 }
 
 // socketValues returns tcp_listen_options for rabbitmqctl environment.
-func (t *Listeners) socketValues() Values {
-	return Values{"keepalive": !t.sockets.NoKeepAlive, "nodelay": !t.sockets.Delay,
-		"linger": Values{"on": t.linger, "timeout": t.sockets.Linger}}
-}
-
-// forServer returns the listeners, those without TLS first, and their socket options.
-func (t *Listeners) forServer() (all []server.Listener, sockets server.Sockets) {
-	for n, addr := range slices.Concat(t.TCP, t.TLS) {
-		all = append(all, server.Listener{Addr: addr, TLS: n >= len(t.TCP)})
-	}
-	if sockets = t.sockets; !t.linger {
-		sockets.Linger = -1
-	}
-	return all, sockets
-}
-
-// allListeners returns the listeners of every messaging protocol.
-func (o *Options) allListeners() []*Listeners {
-	return []*Listeners{&o.Listen.Listeners, &o.Stream.Listeners, &o.Kafka.Listeners, &o.MQTT.Listeners,
-		&o.WebMQTT.Listeners, &o.STOMP.Listeners, &o.WebSTOMP.Listeners}
-}
-
-// ApplyProtocols sets the listeners of all messaging protocols in so, and the settings of all except AMQP 0-9-1.
-//
-// The keys of a protocol write into its struct of package server, so a plain setting needs no code here. The methods
-// that this one calls add what depends on other keys or on Plugins, which changes at run time. They also replace each 0
-// that means "no limit" in the configuration, because the server would take it for the default.
-//
-// The listeners of plugins are optional: earlier releases ignored the plugins, so several nodes on one host may list
-// them without own ports, and a port that is in use must not keep a node from serving its other clients.
-func (o *Options) ApplyProtocols(so *server.Options) {
-	so.Listeners, so.Sockets = o.Listen.forServer()
-	so.AMQP10, so.Stream, so.Kafka = o.AMQP10.server, o.serverStream(), o.serverKafka()
-	so.MQTT, so.WebMQTT = o.serverMQTT(), o.serverWebSocket(&o.WebMQTT, WebMQTTPlugin)
-	so.STOMP, so.WebSTOMP = o.serverSTOMP(), o.serverWebSocket(&o.WebSTOMP, WebSTOMPPlugin)
+func (t *Listeners) socketValues(s *server.Sockets) Values {
+	return Values{"keepalive": !s.NoKeepAlive, "nodelay": !s.Delay,
+		"linger": Values{"on": t.linger, "timeout": s.Linger}}
 }
 
 // pluginKeys returns the listener keys of a plugin, below a prefix such as "stream.".
-func (t *Listeners) pluginKeys(prefix string, maxConnections *int) []key {
-	return slices.Concat(t.keys(prefix), t.linuxKeys(prefix),
+func (t *Listeners) pluginKeys(prefix string, s *server.Sockets, maxConnections *int) []key {
+	return slices.Concat(t.keys(prefix, s), linuxSocketKeys(prefix, s),
 		[]key{{name: prefix + "max_connections", set: limitOrUnlimited(maxConnections)}})
 }
 
@@ -115,8 +108,8 @@ func ignoredSocketKeys(prefix string) []key {
 	)
 }
 
-// keepClosed marks the keys of a plugin that earlier releases ignored, so that no value may prevent the node from
-// starting. An invalid value sets *invalid, and the plugin then opens no listener. The default must not apply instead,
+// keepClosed marks the keys of a plugin, so that no value of them keeps the node from serving its other
+// clients. An invalid value sets *invalid, and the plugin then opens no listener. The default must not apply instead,
 // because it may allow what the operator meant to forbid, such as anonymous clients.
 func keepClosed(invalid *bool, keys []key) []key {
 	for n := range keys {
@@ -177,8 +170,8 @@ func (l *loader) misspelled(t keyTable, s Setting, closes scope) {
 }
 
 // checkPluginTLS drops the TLS listeners of a plugin if the TLS options below source are unusable. The node still
-// starts, as it did when it ignored the plugin. listenerKey names the listeners in the report.
-func (l *loader) checkPluginTLS(listeners *[]string, listenerKey, source string, t TLS) {
+// starts. listenerKey names the listeners in the report.
+func (l *loader) checkPluginTLS(listeners *[]string, listenerKey, source string, t server.TLS) {
 	if len(*listeners) == 0 || source == "ssl_options" && len(l.options.Listen.TLS) > 0 {
 		return // an error in the options of the AMQP listeners is fatal
 	}
@@ -236,7 +229,7 @@ func isAllInterfaces(addr string) bool {
 }
 
 // pluginValues returns the settings of pluginKeys by the names that RabbitMQ's plugins use.
-func (t *Listeners) pluginValues(maxConnections int) Values {
+func (t *Listeners) pluginValues(s *server.Sockets, maxConnections int) Values {
 	return Values{"tcp_listeners": t.TCP, "ssl_listeners": t.TLS, "max_connections": limitOrInfinity(maxConnections),
-		"proxy_protocol": t.sockets.Proxy, "tcp_listen_options": t.socketValues()}
+		"proxy_protocol": s.Proxy, "tcp_listen_options": t.socketValues(s)}
 }

@@ -11,7 +11,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/leveretmq/leveret/internal/lazyregexp"
 	"github.com/leveretmq/leveret/server"
@@ -41,66 +40,6 @@ const variableListener = "listeners.tcp.environment"
 
 // DefaultDataDir is the data directory if none is configured.
 const DefaultDataDir = "data"
-
-// Default returns the default configuration, with RabbitMQ's defaults wherever it has one.
-func Default() Options {
-	return Options{
-		Listen: Listen{
-			HandshakeTimeout: 10 * time.Second,
-			TLSTimeout:       5 * time.Second,
-			Listeners:        Listeners{linger: true},
-		},
-		Stream:            defaultStream(),
-		Kafka:             defaultKafka(),
-		MQTT:              defaultMQTT(),
-		WebMQTT:           defaultWebSocket(),
-		STOMP:             defaultSTOMP(),
-		WebSTOMP:          defaultWebSocket(),
-		TLS:               TLS{Depth: defaultTLSDepth},
-		RemoteDefinitions: RemoteDefinitions{TLS: TLS{VerifyPeer: true}},
-		FirstBoot: FirstBoot{
-			User:      "guest",
-			Password:  "guest",
-			VHost:     "/",
-			Configure: ".*",
-			Write:     ".*",
-			Read:      ".*",
-		},
-		Login: Login{
-			AnonymousUser:     "guest",
-			AnonymousPassword: "guest",
-			Passwords:         Passwords{MinLength: defaultMinPasswordLength},
-		},
-		AMQP10: AMQP10{server: server.AMQP10{MaxSessions: 64, MaxLinks: 256}},
-		Limits: Limits{
-			Heartbeat:       time.Minute,
-			FrameMax:        131072,
-			ChannelMax:      2047,
-			ConsumerTimeout: 30 * time.Minute,
-		},
-		Alarms: Alarms{
-			MemoryRelative: CompatibilityDefault,
-			PagingRatio:    0.5,
-			DiskAbsolute:   50_000_000,
-		},
-		Log: Log{
-			Categories: map[string]string{},
-			Console:    Output{Enabled: true},
-			Rotation:   defaultRotation,
-			LogOutputs: defaultLogOutputs(),
-		},
-		Management: Management{
-			Web:        Web{Port: portUnset, TLSPort: portUnset, TLS: TLS{Depth: defaultTLSDepth}},
-			Headers:    map[string]string{},
-			RatesMode:  "basic",
-			MaxBody:    20 << 20,
-			CORSMaxAge: 30 * time.Minute,
-			Retention:  map[string]map[int]int{},
-			Interval:   5 * time.Second,
-		},
-		Prometheus: Web{Port: portUnset, TLSPort: portUnset, Path: "/metrics", TLS: TLS{Depth: defaultTLSDepth}},
-	}
-}
 
 // Load reads and validates all sources. The returned error joins every problem found, so that the
 // user can fix them all in one pass.
@@ -313,12 +252,14 @@ func (l *loader) finish() {
 	if o.Listen.TCP == nil {
 		o.Listen.TCP = []string{net.JoinHostPort(l.nodeIP(), "5672")}
 	}
-	if o.Login.LoopbackUsers == nil {
-		o.Login.LoopbackUsers = []string{"guest"}
+	if o.LoopbackUsers == nil {
+		o.LoopbackUsers = []string{"guest"}
 	}
-	if o.FirstBoot.Tags == nil {
-		o.FirstBoot.Tags = []string{"administrator"}
+	if u := o.firstUser(); u.Tags == nil {
+		u.Tags = []string{"administrator"}
 	}
+	a := &o.Protocol.Anonymous
+	a.Off = a.User == "none" || a.User == "" || a.Password == ""
 	l.finishMechanisms()
 	l.finishAMQP10()
 	l.finishAuth()
@@ -332,34 +273,35 @@ func (l *loader) finish() {
 	l.finishLogOutputs()
 	l.finishTuning()
 	l.finishObjectStores()
-	for _, t := range []*TLS{&o.TLS, &o.Management.Web.TLS, &o.Prometheus.TLS} {
+	api, metrics := &o.Web.HTTPSCertificate, &o.Web.MetricsCertificate
+	for _, t := range []*server.TLS{&o.TLS, api, metrics} {
 		t.KeyFile = cmp.Or(t.KeyFile, t.CertFile) // as in Erlang, one file may hold both
 	}
 	l.finishAlarms()
 	l.checkCiphers(&o.TLS, "ssl_options")
-	l.checkCiphers(&o.Management.Web.TLS, "management.ssl")
-	l.checkCiphers(&o.Prometheus.TLS, "prometheus.ssl")
+	l.checkCiphers(api, "management.ssl")
+	l.checkCiphers(metrics, "prometheus.ssl")
 	l.requireCertificates(&o.TLS, "ssl_options")
-	l.requireCertificates(&o.Management.Web.TLS, "management.ssl", "management.listener.ssl_opts")
-	l.requireCertificates(&o.Prometheus.TLS, "prometheus.ssl")
-	for s, w := range map[scope]*Web{managementTLS: &o.Management.Web, metricsTLS: &o.Prometheus} {
-		// as in RabbitMQ, fall back to ssl_options
-		if w.TLSPort > 0 && w.TLS.CertFile == "" && w.TLS.KeyFile == "" {
-			w.TLS, l.inherits = inheritTLS(w.TLS, o.TLS), append(l.inherits, s)
+	l.requireCertificates(api, "management.ssl", "management.listener.ssl_opts")
+	l.requireCertificates(metrics, "prometheus.ssl")
+	inherit := func(s scope, w *Ports, t *server.TLS) { // as in RabbitMQ, fall back to ssl_options
+		if w.TLSPort > 0 && t.CertFile == "" && t.KeyFile == "" {
+			*t, l.inherits = inheritTLS(*t, o.TLS), append(l.inherits, s)
 		}
 	}
+	inherit(managementTLS, &o.Management, api)
+	inherit(metricsTLS, &o.Prometheus, metrics)
 	if len(o.Listen.TLS) > 0 {
 		l.checkTLS("ssl_options", o.TLS)
 	}
-	if o.Management.RatesMode == "detailed" {
-		o.Management.RatesMode = "basic"
+	if o.hasSetting("management.rates_mode", "detailed") {
 		l.warn("management.rates_mode = detailed is treated as basic: rates are not broken down by channel " +
 			"and exchange")
 	}
-	l.finishWeb("management", &o.Management.Web, 15672)
+	l.finishWeb("management", &o.Management, api, 15672)
 	l.finishMetrics()
 	if o.Limits.Connections == 0 { // RabbitMQ leaves excess clients waiting; Leveret refuses them
-		o.Limits.Connections = o.Limits.ListenerConnections * (len(o.Listen.TCP) + len(o.Listen.TLS))
+		o.Limits.Connections = o.listenerConnections * (len(o.Listen.TCP) + len(o.Listen.TLS))
 	}
 	if len(o.Listen.TCP)+len(o.Listen.TLS) == 0 {
 		l.warn("no AMQP listener is configured: only the management API and the metrics are reachable")
@@ -371,8 +313,7 @@ func (l *loader) finish() {
 	l.finishSTOMP()
 	l.finishLinks()
 	l.finishCluster()
-	proxied := func(t *Listeners) bool { return t.sockets.Proxy }
-	if o.Listen.Proxies != nil && !slices.ContainsFunc(o.allListeners(), proxied) {
+	if o.Proxies != nil && !slices.ContainsFunc(o.protocols(), func(p protocol) bool { return p.sockets.Proxy }) {
 		l.fail(errors.New("proxy_protocol_trusted requires proxy_protocol = true"))
 	}
 }
@@ -423,16 +364,16 @@ func (l *loader) finishNode() {
 // finishRemoteDefinitions validates the definitions URL, or clears it if the import backend is not
 // https.
 func (l *loader) finishRemoteDefinitions() {
-	r := &l.options.RemoteDefinitions
-	r.TLS.KeyFile = cmp.Or(r.TLS.KeyFile, r.TLS.CertFile)
+	r, enabled := &l.options.Web.Definitions, l.options.importsURL
+	r.KeyFile = cmp.Or(r.KeyFile, r.CertFile)
 	address, err := url.Parse(r.URL)
 	switch {
-	case !r.Enabled && r.URL != "":
+	case !enabled && r.URL != "":
 		l.warn("definitions.https.url is ignored: definitions.import_backend is not https")
 		r.URL = ""
-	case r.Enabled && r.URL == "":
+	case enabled && r.URL == "":
 		l.fail(errors.New("definitions.https.url is missing: definitions.import_backend = https requires it"))
-	case r.Enabled && (err != nil || address.Host == "" || address.Scheme != "https" && address.Scheme != "http"):
+	case enabled && (err != nil || address.Host == "" || address.Scheme != "https" && address.Scheme != "http"):
 		l.fail(errors.New("definitions.https.url must be a URL such as https://host/definitions.json"))
 	}
 }
@@ -442,9 +383,9 @@ const portUnset = -1
 
 // finishWeb fills in the unset ports of an HTTP listener. As in RabbitMQ, setting a TLS port or
 // certificate disables the plain port unless that is configured too.
-func (l *loader) finishWeb(prefix string, w *Web, usual int) {
+func (l *loader) finishWeb(prefix string, w *Ports, t *server.TLS, usual int) {
 	switch {
-	case w.TLSPort == portUnset && w.TLS.CertFile != "":
+	case w.TLSPort == portUnset && t.CertFile != "":
 		w.TLSPort = usual - 1
 	case w.TLSPort == portUnset:
 		w.TLSPort = 0
@@ -456,7 +397,7 @@ func (l *loader) finishWeb(prefix string, w *Web, usual int) {
 		}
 	}
 	if w.TLSPort != 0 {
-		l.checkTLS(prefix+".ssl", w.TLS)
+		l.checkTLS(prefix+".ssl", *t)
 	}
 }
 
@@ -464,14 +405,14 @@ func (l *loader) finishWeb(prefix string, w *Web, usual int) {
 func (l *loader) finishMetrics() {
 	w := &l.options.Prometheus
 	isWanted := w.OnAllInterfaces || w.Port != portUnset || PluginEnabled(l.options.Plugins, PrometheusPlugin)
-	if l.finishWeb("prometheus", w, 15692); !isWanted && w.IP == "" && w.Port != 0 {
+	if l.finishWeb("prometheus", w, &l.options.Web.MetricsCertificate, 15692); !isWanted && w.IP == "" && w.Port != 0 {
 		w.IP = "127.0.0.1"
 	}
 }
 
 // checkTLS checks that a TLS listener has a certificate, and a CA certificate if it verifies
 // clients.
-func (l *loader) checkTLS(prefix string, t TLS) {
+func (l *loader) checkTLS(prefix string, t server.TLS) {
 	if t.CertFile == "" {
 		l.fail(fmt.Errorf("%s.certfile is missing: a TLS listener requires it", prefix))
 	}

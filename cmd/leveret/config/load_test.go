@@ -8,6 +8,10 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt"
+	"github.com/leveretmq/leveret/server"
 )
 
 // writeFiles writes files to a new directory and returns its path.
@@ -54,45 +58,45 @@ func TestValues(t *testing.T) {
 			[]string{"127.0.0.1:5674", "[::]:5675", "[::1]:5673"}},
 		{"brackets", "listeners.tcp.1 = [::1]:5673", func(o Options) any { return o.Listen.TCP },
 			[]string{"[::1]:5673"}},
-		{"heartbeat", "heartbeat = 30", func(o Options) any { return o.Limits.Heartbeat }, 30 * time.Second},
-		{"no heartbeat", "heartbeat = 0", func(o Options) any { return o.Limits.Heartbeat }, time.Duration(0)},
-		{"milliseconds", "handshake_timeout = 20000", func(o Options) any { return o.Listen.HandshakeTimeout },
+		{"heartbeat", "heartbeat = 30", func(o Options) any { return o.Protocol.Heartbeat }, 30 * time.Second},
+		{"no heartbeat", "heartbeat = 0", func(o Options) any { return o.Protocol.Heartbeat }, time.Duration(-1)},
+		{"milliseconds", "handshake_timeout = 20000", func(o Options) any { return o.Protocol.HandshakeTimeout },
 			20 * time.Second},
-		{"a year", "consumer_timeout = 31622400000", func(o Options) any { return o.Limits.ConsumerTimeout },
+		{"a year", "consumer_timeout = 31622400000", func(o Options) any { return o.ConsumerTimeout },
 			366 * 24 * time.Hour},
 		{"clamped duration", "consumer_timeout = 9223372036854775807",
-			func(o Options) any { return o.Limits.ConsumerTimeout }, century},
-		{"infinity", "handshake_timeout = infinity", func(o Options) any { return o.Listen.HandshakeTimeout },
-			time.Duration(0)},
-		{"the last of two", "heartbeat = 30\nheartbeat = 40", func(o Options) any { return o.Limits.Heartbeat },
+			func(o Options) any { return o.ConsumerTimeout }, century},
+		{"infinity", "handshake_timeout = infinity", func(o Options) any { return o.Protocol.HandshakeTimeout },
+			noTimeout},
+		{"the last of two", "heartbeat = 30\nheartbeat = 40", func(o Options) any { return o.Protocol.Heartbeat },
 			40 * time.Second},
-		{"frame size", "frame_max = 64KB", func(o Options) any { return o.Limits.FrameMax }, uint64(65536)},
+		{"frame size", "frame_max = 64KB", func(o Options) any { return o.Protocol.FrameMax }, uint32(65536)},
 		{"disk limit", "disk_free_limit.absolute = 1GB", func(o Options) any { return o.Alarms.DiskAbsolute },
 			uint64(1_000_000_000)},
 		{"memory", "vm_memory_high_watermark.absolute = 512MiB",
 			func(o Options) any { return o.Alarms.MemoryAbsolute }, uint64(512 << 20)},
 		{"ratio", "vm_memory_high_watermark.relative = 0.6", func(o Options) any { return o.Alarms.MemoryRelative },
 			0.6},
-		{"loopback users", "", func(o Options) any { return o.Login.LoopbackUsers }, []string{"guest"}},
-		{"loopback none", "loopback_users = none", func(o Options) any { return o.Login.LoopbackUsers }, []string{}},
-		{"loopback false", "loopback_users.guest = false", func(o Options) any { return o.Login.LoopbackUsers },
+		{"loopback users", "", func(o Options) any { return o.LoopbackUsers }, []string{"guest"}},
+		{"loopback none", "loopback_users = none", func(o Options) any { return o.LoopbackUsers }, []string{}},
+		{"loopback false", "loopback_users.guest = false", func(o Options) any { return o.LoopbackUsers },
 			[]string{}},
 		{"loopback others", "loopback_users.bob = true\nloopback_users.eve = false",
-			func(o Options) any { return o.Login.LoopbackUsers }, []string{"bob"}},
-		{"tags", "default_user_tags.monitoring = true", func(o Options) any { return o.FirstBoot.Tags },
+			func(o Options) any { return o.LoopbackUsers }, []string{"bob"}},
+		{"tags", "default_user_tags.monitoring = true", func(o Options) any { return o.firstUser().Tags },
 			[]string{"monitoring"}},
 		{"mechanisms", "auth_mechanisms.2 = PLAIN\nauth_mechanisms.1 = EXTERNAL",
-			func(o Options) any { return o.Login.Mechanisms }, []string{"EXTERNAL", "PLAIN"}},
+			func(o Options) any { return o.Protocol.Mechanisms }, []string{"EXTERNAL", "PLAIN"}},
 		{"unsupported mechanisms", "auth_mechanisms.1 = PLAIN\nauth_mechanisms.2 = RABBIT-CR-DEMO",
-			func(o Options) any { return []any{o.Login.Mechanisms, len(o.Warnings)} }, []any{[]string{"PLAIN"}, 1}},
+			func(o Options) any { return []any{o.Protocol.Mechanisms, len(o.Warnings)} }, []any{[]string{"PLAIN"}, 1}},
 		{"loopback words", "loopback_users.app = app\nloopback_users.guest = FALSE",
-			func(o Options) any { return []any{o.Login.LoopbackUsers, len(o.Warnings)} }, []any{[]string{"app"}, 2}},
+			func(o Options) any { return []any{o.LoopbackUsers, len(o.Warnings)} }, []any{[]string{"app"}, 2}},
 		{"hashing", "password_hashing_module = rabbit_password_hashing_sha512",
-			func(o Options) any { return o.Login.Hashing }, "rabbit_password_hashing_sha512"},
+			func(o Options) any { return o.Rules.PasswordHashing }, "rabbit_password_hashing_sha512"},
 		{"weak hashing", "password_hashing_module = rabbit_password_hashing_md5",
-			func(o Options) any { return []any{o.Login.Hashing, len(o.Warnings)} }, []any{"", 1}},
+			func(o Options) any { return []any{o.Rules.PasswordHashing, len(o.Warnings)} }, []any{"", 1}},
 		{"nothing in quotes", "default_pass = ''\ndefault_permissions.write = ''\nauth_oauth2.scope_prefix = ''",
-			func(o Options) any { return []any{o.FirstBoot.Password, o.FirstBoot.Write, o.FirstBoot.Read} },
+			func(o Options) any { return []any{o.firstUser().Password, o.firstUser().Write, o.firstUser().Read} },
 			[]any{"", "", ".*"}},
 		{"one file for certificate and key", "ssl_options.certfile = keys.go\nlisteners.ssl.1 = 5671",
 			func(o Options) any { return o.TLS.KeyFile }, "keys.go"},
@@ -107,29 +111,30 @@ func TestValues(t *testing.T) {
 		{"ciphers of TLS 1.3",
 			"ssl_options.ciphers.1 = TLS_AES_128_GCM_SHA256\nssl_options.ciphers.2 = TLS_AES_128_CCM_SHA256", func(o Options) any { return len(o.Warnings) }, 1},
 		{"the certificate of AMQP", "ssl_options.certfile = keys.go\nssl_options.keyfile = load.go\nmanagement.listener.port = 15671\nmanagement.listener.ssl = true",
-			func(o Options) any { return o.Management.Web.TLS.CertFile + " " + o.Management.Web.TLS.KeyFile },
+			func(o Options) any { return o.Web.HTTPSCertificate.CertFile + " " + o.Web.HTTPSCertificate.KeyFile },
 			"keys.go load.go"},
 		{"users", "default_users.eve.password = x\ndefault_users.eve.tags = a, b\ndefault_users.bob.password = y",
 			func(o Options) any { return o.VHosts.Users },
-			[]User{{Name: "bob", Password: "y"}, {Name: "eve", Password: "x", Tags: []string{"a", "b"}}}},
+			[]broker.VHostUser{{FirstUser: permitAll("bob", "y")}, {FirstUser: broker.FirstUser{Name: "eve",
+				Password: "x", Tags: []string{"a", "b"}, Configure: ".*", Write: ".*", Read: ".*"}}}},
 		{"limits of virtual hosts", "default_limits.vhosts.b.max_queues = 5\ndefault_limits.vhosts.a.pattern = ^x\ndefault_limits.vhosts.a.max_queues = 7\ndefault_limits.vhosts.a.max_connections = 2",
 			func(o Options) any { return o.VHosts.Limits },
-			[]VHostLimits{{"a", "^x", map[string]int64{"max-queues": 7, "max-connections": 2}},
-				{"b", "", map[string]int64{"max-queues": 5}}}},
+			[]broker.VHostLimits{{Pattern: "^x", Limits: map[string]int64{"max-queues": 7, "max-connections": 2}},
+				{Limits: map[string]int64{"max-queues": 5}}}},
 		{"operator policies", "default_policies.operator.p.vhost_pattern = ^v\ndefault_policies.operator.p.queue_pattern = ^q\ndefault_policies.operator.p.apply_to = classic_queues\n" +
 			"default_policies.operator.p.message_ttl = 1d12h\ndefault_policies.operator.p.expires = 1800000\ndefault_policies.operator.p.max_length_bytes = 1KB",
-			func(o Options) any { return o.VHosts.Policies }, []VHostPolicy{{"p", "^v", "^q", "classic_queues",
-				map[string]any{"message-ttl": int64(129_600_000), "expires": int64(1_800_000),
-					"max-length-bytes": uint64(1024)}}}},
+			func(o Options) any { return o.VHosts.Policies }, []broker.VHostPolicy{{Name: "p", Pattern: "^v", Queues: "^q",
+				ApplyTo:    "classic_queues",
+				Definition: []byte(`{"expires":1800000,"max-length-bytes":1024,"message-ttl":129600000}`)}}},
 		{"old management listener",
 			"management.listener.port = 15671\nmanagement.listener.ip = 127.0.0.1\nmanagement.listener.ssl = false", func(o Options) any {
-				return o.Management.Web.Port
+				return o.Management.Port
 			}, 15671},
 		{"metrics on loopback", "", metricsIP, "127.0.0.1"},
 		{"metrics with the plugin", "enabled_plugins = prometheus", metricsIP, ""},
 		{"metrics with a port", "prometheus.tcp.port = 15692", metricsIP, ""},
 		{"metrics with an address", "prometheus.tcp.ip = 10.0.0.1", metricsIP, "10.0.0.1"},
-		{"private guest", "guest_from_public_addresses = false", func(o Options) any { return o.Login.PrivateGuest }, true},
+		{"private guest", "guest_from_public_addresses = false", func(o Options) any { return o.PrivateGuest }, true},
 		{"web ports", "", func(o Options) any { return webPorts(o) }, [4]int{15672, 0, 15692, 0}},
 		{"web with TLS only", "management.ssl.certfile = keys.go\nmanagement.ssl.keyfile = keys.go\nprometheus.ssl.port = 9\nprometheus.ssl.certfile = keys.go\nprometheus.ssl.keyfile = keys.go",
 			func(o Options) any { return webPorts(o) }, [4]int{0, 15671, 0, 9}},
@@ -139,18 +144,19 @@ func TestValues(t *testing.T) {
 			func(o Options) any { return webPorts(o) }, [4]int{0, 15671, 15692, 0}},
 		{"retention",
 			"management.sample_retention_policies.basic.minute = 5\nmanagement.sample_retention_policies.basic.10 = 20", func(o Options) any {
-				return o.Management.Retention
+				return o.Web.API.Retention
 			},
-			map[string]map[int]int{"basic": {60: 5, 10: 20}}},
+			mgmt.Retention{Basic: []mgmt.Span{{Age: 10 * time.Second, Every: 20 * time.Second},
+				{Age: time.Minute, Every: 5 * time.Second}}}},
 		{"UI session timeout", "management.login_session_timeout = 60",
-			func(o Options) any { return o.Management.SessionMinutes }, 60},
+			func(o Options) any { return o.Web.API.SessionFor }, time.Hour},
 		{"no listener", "listeners.tcp = none\nlisteners.tcp.1 = 5",
 			func(o Options) any { return append(o.Listen.TCP, o.Warnings...) },
 			[]string{"no AMQP listener is configured: only the management API and the metrics are reachable"}},
 		{"rates", "management.rates_mode = none",
-			func(o Options) any { return o.Management.RatesMode + strings.Join(o.Warnings, "") }, "none"},
+			func(o Options) any { return []any{o.Web.API.NoRates, len(o.Warnings)} }, []any{true, 0}},
 		{"detailed rates", "management.rates_mode = detailed",
-			func(o Options) any { return []any{o.Management.RatesMode, len(o.Warnings)} }, []any{"basic", 1}},
+			func(o Options) any { return []any{o.Web.API.NoRates, len(o.Warnings)} }, []any{false, 1}},
 		{"file off", "log.file = false", func(o Options) any { return o.Log.File.Enabled }, false},
 		{"file on", "log.file = a.log", func(o Options) any { return []any{o.Log.File.Enabled, o.Log.FileName} },
 			[]any{true, "a.log"}},
@@ -178,7 +184,7 @@ func TestValues(t *testing.T) {
 func metricsIP(o Options) any { return o.Prometheus.IP }
 
 func webPorts(o Options) [4]int {
-	return [4]int{o.Management.Web.Port, o.Management.Web.TLSPort, o.Prometheus.Port, o.Prometheus.TLSPort}
+	return [4]int{o.Management.Port, o.Management.TLSPort, o.Prometheus.Port, o.Prometheus.TLSPort}
 }
 
 func TestInvalidSettings(t *testing.T) {
@@ -231,11 +237,11 @@ func TestCertificatesRequired(t *testing.T) {
 		"P.verify = verify_peer\nP.fail_if_no_peer_cert = false":                      false,
 		"compatibility = 3.10\nP.verify = verify_peer\nP.fail_if_no_peer_cert = true": true,
 	} {
-		for prefix, of := range map[string]func(*Options) *TLS{
-			"ssl_options":                  func(o *Options) *TLS { return &o.TLS },
-			"management.ssl":               func(o *Options) *TLS { return &o.Management.Web.TLS },
-			"management.listener.ssl_opts": func(o *Options) *TLS { return &o.Management.Web.TLS },
-			"prometheus.ssl":               func(o *Options) *TLS { return &o.Prometheus.TLS },
+		for prefix, of := range map[string]func(*Options) *server.TLS{
+			"ssl_options":                  func(o *Options) *server.TLS { return &o.TLS },
+			"management.ssl":               func(o *Options) *server.TLS { return &o.Web.HTTPSCertificate },
+			"management.listener.ssl_opts": func(o *Options) *server.TLS { return &o.Web.HTTPSCertificate },
+			"prometheus.ssl":               func(o *Options) *server.TLS { return &o.Web.MetricsCertificate },
 		} {
 			text := strings.ReplaceAll(text, "P", prefix)
 			if o, err := load(t, text); err != nil || of(&o).RequirePeer != want {
@@ -256,7 +262,7 @@ func TestBorrowedCertificateKeepsProtections(t *testing.T) {
 		t.Fatalf("%v: %+v", err, shared.TLS)
 	}
 	own, err := load(t, base+under("management.ssl")+under("prometheus.ssl"))
-	for _, got := range []TLS{own.Management.Web.TLS, own.Prometheus.TLS, shared.Management.Web.TLS} {
+	for _, got := range []server.TLS{own.Web.HTTPSCertificate, own.Web.MetricsCertificate, shared.Web.HTTPSCertificate} {
 		if err != nil || !reflect.DeepEqual(got, shared.TLS) {
 			t.Errorf("%v: got %+v, want %+v", err, got, shared.TLS)
 		}
@@ -299,9 +305,9 @@ func TestSourcePrecedence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := []any{o.Limits.Heartbeat, o.Limits.ChannelMax, o.Limits.FrameMax, o.FirstBoot.User, o.FirstBoot.VHost,
+	got := []any{o.Protocol.Heartbeat, o.Protocol.ChannelMax, o.Protocol.FrameMax, o.firstUser().Name, o.FirstBoot.VHost,
 		o.NodeName, o.Log.Level, o.Log.Categories["connection"], o.Listen.TCP, o.Plugins}
-	want := []any{13 * time.Second, uint16(14), uint64(11 << 10), "env", "env", "env@file", "debug", "error",
+	want := []any{13 * time.Second, uint16(14), uint32(11 << 10), "env", "env", "env@file", "debug", "error",
 		[]string{"127.0.0.1:5673"}, []string{"rabbitmq_management", "rabbitmq_stream"}}
 	if !reflect.DeepEqual(got, want) || len(o.Warnings) != 1 { // the stream port is more open than the AMQP port
 		t.Errorf("got  %v\nwant %v\nwarnings %q", got, want, o.Warnings)
@@ -316,9 +322,9 @@ func TestSourcePrecedence(t *testing.T) {
 	if err := os.WriteFile(dir+"/other.conf", []byte("listeners.tcp.1 = 5674"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if o, err = Load(src); err != nil || o.Limits.Heartbeat != 15*time.Second ||
+	if o, err = Load(src); err != nil || o.Protocol.Heartbeat != 15*time.Second ||
 		!reflect.DeepEqual(o.Listen.TCP, []string{"[::]:5674"}) {
-		t.Errorf("%v, heartbeat %v, listeners %q", err, o.Limits.Heartbeat, o.Listen.TCP)
+		t.Errorf("%v, heartbeat %v, listeners %q", err, o.Protocol.Heartbeat, o.Listen.TCP)
 	}
 	src.Flags = []Setting{{Key: FlagListener, Value: ":5675", Origin: "--amqp"}}
 	if o, err = Load(src); err != nil || !reflect.DeepEqual(o.Listen.TCP, []string{":5675"}) {
@@ -342,7 +348,7 @@ func TestEnvironment(t *testing.T) {
 		err     string
 	}{
 		{"files with secrets", "DEFAULT_USER_FILE=@/user DEFAULT_PASS_FILE=@/pass",
-			func(o Options) any { return o.FirstBoot.User + ":" + o.FirstBoot.Password }, "alice:s3cret", ""},
+			func(o Options) any { return o.firstUser().Name + ":" + o.firstUser().Password }, "alice:s3cret", ""},
 		{"empty secret", "DEFAULT_PASS_FILE=@/empty", nil, nil, "environment variable RABBITMQ_DEFAULT_PASS_FILE: @/empty is empty"},
 		{"port", "NODE_PORT=5673", func(o Options) any { return o.Listen.TCP }, []string{"[::]:5673"}, ""},
 		{"address", "NODE_IP_ADDRESS=127.0.0.1", func(o Options) any { return o.Listen.TCP },
@@ -353,7 +359,7 @@ func TestEnvironment(t *testing.T) {
 				return []any{o.Listen.TCP, o.Listen.TLS, o.TLS.VerifyPeer, o.TLS.RequirePeer}
 			}, []any{[]string{}, []string{"[::]:5671"}, true, true}, ""},
 		{"management TLS", "MANAGEMENT_SSL_CERTFILE=@/c.pem MANAGEMENT_SSL_KEYFILE=@/k.pem", func(o Options) any {
-			return []int{o.Management.Web.Port, o.Management.Web.TLSPort}
+			return []int{o.Management.Port, o.Management.TLSPort}
 		}, []int{0, 15671}, ""},
 		{"data below the base", "MNESIA_BASE=/data NODENAME=a-b", func(o Options) any { return o.DataDir },
 			"/data/a-b", ""},
@@ -380,17 +386,17 @@ func TestEnvironment(t *testing.T) {
 			func(o Options) any { return []string{o.Definitions} }, []string{"@/user"}, ""},
 		{"several arguments",
 			`SERVER_ADDITIONAL_ERL_ARGS=-rabbit|log_levels|[{connection,|error},{default,info}]|disk_free_limit|2147483648|-rabbitmq_management|rates_mode|none`, func(o Options) any {
-				return []any{o.Log.Categories["connection"], o.Log.Level, o.Alarms.DiskAbsolute, o.Management.RatesMode,
+				return []any{o.Log.Categories["connection"], o.Log.Level, o.Alarms.DiskAbsolute, o.Web.API.NoRates,
 					len(o.Warnings)}
-			}, []any{"error", "info", uint64(2 << 30), "none", 0}, ""},
+			}, []any{"error", "info", uint64(2 << 30), true, 0}, ""},
 		{"argument overrides the file", `SERVER_ADDITIONAL_ERL_ARGS=-rabbit|heartbeat|7|+P|100 CONFIG_FILE=@/classic`,
-			func(o Options) any { return o.Limits.Heartbeat }, 7 * time.Second, ""},
+			func(o Options) any { return o.Protocol.Heartbeat }, 7 * time.Second, ""},
 		{"Erlang VM arguments", `SERVER_START_ARGS=-kernel|net_ticktime|60`,
 			func(o Options) any { return o.Warnings },
 			[]string{"environment variable RABBITMQ_SERVER_START_ARGS: Erlang VM arguments are ignored"}, ""},
 		{"plugins", "ENABLED_PLUGINS=rabbitmq_management,rabbitmq_shovel", func(o Options) any { return o.Plugins },
 			[]string{"rabbitmq_management", "rabbitmq_shovel"}, ""},
-		{"Erlang terms", "CONFIG_FILE=@/classic", func(o Options) any { return o.Limits.Heartbeat }, 5 * time.Second,
+		{"Erlang terms", "CONFIG_FILE=@/classic", func(o Options) any { return o.Protocol.Heartbeat }, 5 * time.Second,
 			""},
 		{"no such file", "CONFIG_FILE=@/none", func(o Options) any { return o.Warnings },
 			[]string{"environment variable RABBITMQ_CONFIG_FILE is ignored: @/none does not exist"}, ""},
@@ -432,9 +438,9 @@ func TestInterpolation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o.FirstBoot.Password != "a#b = $(ID)" || o.ClusterName != "a-42-42$" || o.Limits.Heartbeat != 42*time.Second ||
+	if o.firstUser().Password != "a#b = $(ID)" || o.ClusterName != "a-42-42$" || o.Protocol.Heartbeat != 42*time.Second ||
 		o.Version != "$(ID" {
-		t.Errorf("got %q %q %v %q", o.FirstBoot.Password, o.ClusterName, o.Limits.Heartbeat, o.Version)
+		t.Errorf("got %q %q %v %q", o.firstUser().Password, o.ClusterName, o.Protocol.Heartbeat, o.Version)
 	}
 	src.Environ = src.Environ[1:]
 	if _, err := Load(src); err == nil || !strings.HasSuffix(err.Error(),
@@ -450,8 +456,8 @@ func TestInclude(t *testing.T) {
 		map[string]string{"rabbitmq.conf": "heartbeat = 1\ninclude more/*.conf\nchannel_max = 3\ninclude nothing.conf", "more/a.conf": "heartbeat = 5\nchannel_max = 5",
 			"more/b.conf": "heartbeat = 7", "self.conf": "include self.conf"})
 	o, err := Load(Sources{File: filepath.Join(dir, "rabbitmq.conf"), Default: Default()})
-	if err != nil || o.Limits.Heartbeat != 7*time.Second || o.Limits.ChannelMax != 3 || len(o.Files) != 3 {
-		t.Errorf("%v: heartbeat %v, channels %d, files %q", err, o.Limits.Heartbeat, o.Limits.ChannelMax, o.Files)
+	if err != nil || o.Protocol.Heartbeat != 7*time.Second || o.Protocol.ChannelMax != 3 || len(o.Files) != 3 {
+		t.Errorf("%v: heartbeat %v, channels %d, files %q", err, o.Protocol.Heartbeat, o.Protocol.ChannelMax, o.Files)
 	}
 	self := filepath.Join(dir, "self.conf")
 	if _, err := Load(Sources{File: self, Default: Default()}); err == nil ||

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/lazyregexp"
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/server"
 )
 
 // LogOutputs configures the log outputs other than the console and the main file.
@@ -50,7 +51,7 @@ type Syslog struct {
 	Identity  string
 	Facility  int
 	Multiline bool // send a record of several lines as one message
-	TLS       TLS
+	TLS       server.TLS
 }
 
 // Journald configures the output to systemd's journal.
@@ -66,7 +67,7 @@ var defaultRotation = Rotation{Size: 10 << 20, Keep: 5}
 func defaultLogOutputs() LogOutputs {
 	return LogOutputs{
 		Syslog: Syslog{Host: "localhost", Port: 514, Transport: "udp", Identity: "rabbit",
-			Facility: slices.Index(facilities, "daemon"), TLS: TLS{VerifyPeer: true, Depth: defaultTLSDepth}},
+			Facility: slices.Index(facilities, "daemon"), TLS: server.TLS{VerifyPeer: true, Depth: defaultTLSDepth}},
 		Journald: Journald{Socket: "/run/systemd/journal/socket",
 			Fields: `SYSLOG_IDENTIFIER="rabbitmq-server" syslog_timestamp syslog_pid priority ERL_PID=pid`},
 	}
@@ -227,7 +228,7 @@ func (y *Syslog) facility(s Setting) error {
 }
 
 // syslogTLSKeys returns the keys of a TLS listener, with those that differ for a client replaced.
-func syslogTLSKeys(prefix string, t *TLS) []key {
+func syslogTLSKeys(prefix string, t *server.TLS) []key {
 	p := prefix + "."
 	own := slices.Concat(serverOnlyKeys(prefix),
 		internal("only a TLS server uses it", p+"fail_if_no_peer_cert"),

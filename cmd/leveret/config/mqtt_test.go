@@ -29,8 +29,8 @@ func loadQuietly(t *testing.T, text string) Options {
 // messagingListeners returns the addresses of MQTT, Web MQTT, STOMP and Web STOMP, separated by "|".
 func messagingListeners(o Options) string {
 	var all []string
-	for _, l := range []Listeners{o.MQTT.Listeners, o.WebMQTT.Listeners, o.STOMP.Listeners,
-		o.WebSTOMP.Listeners} {
+	for _, l := range []Listeners{o.Listen.MQTT, o.Listen.WebMQTT.Listeners, o.Listen.STOMP,
+		o.Listen.WebSTOMP.Listeners} {
 		text := strings.Join(l.TCP, ",")
 		if len(l.TLS) > 0 {
 			text += " tls " + strings.Join(l.TLS, ",")
@@ -68,15 +68,16 @@ mqtt.max_session_bytes = 3kB
 mqtt.max_session_expiry_interval_seconds = infinity
 mqtt.max_packet_size_unauthenticated = 600
 mqtt.max_packet_size_authenticated = 536870912`)
-	want := MQTT{Listeners: Listeners{TCP: []string{"127.0.0.1:1884"}, sockets: server.Sockets{Proxy: true}},
-		clientID:      frontend.CertificateName{From: "subject_alternative_name", SANType: "uri", SANIndex: 1},
-		sessionExpiry: mqttNeverExpires,
-		server: server.MQTT{MaxConnections: 9, RefuseAnonymous: true, CertificateLogin: true, StayConnected: true,
-			LoginTimeout: 2 * time.Second, VHost: "iot", Exchange: "devices", Sparkplug: true, StrictTopics: true,
-			QuorumQueues: true, Prefetch: 65535, TopicAliasMaximum: 3, MaxSubscriptions: 4, MaxRetainedMessages: 5,
-			MaxSubscriptionsPerVHost: 40, MaxSessionBytes: 3000,
-			MaxRetainedBytes: 2000, MaxConnectBytes: 600, MaxPacketBytes: maxMQTTPacketBytes}}
-	if !reflect.DeepEqual(o.MQTT, want) {
+	want := server.MQTT{Listeners: []server.Listener{{Addr: "127.0.0.1:1884"}}, Optional: true,
+		Sockets:             server.Sockets{Proxy: true, Linger: -1},
+		CertificateClientID: &frontend.CertificateName{From: "subject_alternative_name", SANType: "uri", SANIndex: 1},
+		MaxSessionExpiry:    new(uint32(mqttNeverExpires)), MailboxLimit: -1,
+		MaxConnections: 9, RefuseAnonymous: true, CertificateLogin: true, StayConnected: true,
+		LoginTimeout: 2 * time.Second, VHost: "iot", Exchange: "devices", Sparkplug: true, StrictTopics: true,
+		QuorumQueues: true, Prefetch: 65535, TopicAliasMaximum: 3, MaxSubscriptions: 4, MaxRetainedMessages: 5,
+		MaxSubscriptionsPerVHost: 40, MaxSessionBytes: 3000,
+		MaxRetainedBytes: 2000, MaxConnectBytes: 600, MaxPacketBytes: maxMQTTPacketBytes}
+	if !reflect.DeepEqual(o.ServerOptions().MQTT, want) {
 		t.Errorf("got %+v", o.MQTT)
 	}
 }
@@ -98,14 +99,14 @@ web_stomp.use_http_auth = true
 web_stomp.ws_path = /stomp
 web_stomp.allow_origins.1 = https://a.example
 web_stomp.allow_origins.2 = https://b.example`)
-	want := STOMP{Listeners: Listeners{TCP: []string{}}, server: server.STOMP{
+	want := server.STOMP{Optional: true, Sockets: server.Sockets{Linger: -1},
 		AnonymousUser: "u", AnonymousPassword: "p", CertificateLogin: true, ImplicitConnect: true,
 		LoginTimeout: 2 * time.Second, HideServerInfo: true, VHost: "v", TopicExchange: "x", MaxFrameBytes: 1000,
-		NackDiscards: true, WebBinaryFrames: true, WebHTTPAuth: true}}
-	if !reflect.DeepEqual(o.STOMP, want) {
+		NackDiscards: true, WebBinaryFrames: true, WebHTTPAuth: true}
+	if !reflect.DeepEqual(o.ServerOptions().STOMP, want) {
 		t.Errorf("got %+v", o.STOMP)
 	}
-	if w := o.WebSTOMP.server; w.Path != "/stomp" ||
+	if w := o.WebSTOMP; w.Path != "/stomp" ||
 		!slices.Equal(w.AllowOrigins, []string{"https://a.example", "https://b.example"}) {
 		t.Errorf("got %+v", w)
 	}
@@ -118,24 +119,24 @@ func TestMQTTSessionExpiry(t *testing.T) {
 		"mqtt.subscription_ttl = undefined": mqttNeverExpires,
 		"mqtt.subscription_ttl = 1500\nmqtt.max_session_expiry_interval_seconds = 0": 0,
 	} {
-		if got := loadQuietly(t, text).MQTT.sessionExpiry; got != want {
+		if got := *loadQuietly(t, text).MQTT.MaxSessionExpiry; got != want {
 			t.Errorf("%q: %d, want %d", text, got, want)
 		}
 	}
 }
 
 func TestAnonymousMQTTAndSTOMPClients(t *testing.T) {
-	for text, want := range map[string]string{ // the MQTT login and the STOMP user
-		"":                            "guest:guest guest",
+	for text, want := range map[string]string{ // the MQTT login, which is empty if that of AMQP applies, and the STOMP user
+		"":                            ": guest",
 		"anonymous_login_user = none": ": ",
-		"anonymous_login_user = a\nanonymous_login_pass = b":                         "a:b guest",
+		"anonymous_login_user = a\nanonymous_login_pass = b":                         ": guest",
 		"mqtt.default_user = m\nmqtt.default_pass = p":                               "m:p guest",
-		"mqtt.default_user = m\nmqtt.allow_anonymous = false":                        ": guest",
+		"mqtt.default_pass = p":                                                      "guest:p guest",
 		"anonymous_login_user = none\nmqtt.default_user = m\nstomp.default_user = s": "m:guest s",
 	} {
 		o := loadQuietly(t, text)
-		m := o.serverMQTT()
-		if got := m.AnonymousUser + ":" + m.AnonymousPassword + " " + o.serverSTOMP().AnonymousUser; got != want {
+		m := o.MQTT
+		if got := m.AnonymousUser + ":" + m.AnonymousPassword + " " + o.STOMP.AnonymousUser; got != want {
 			t.Errorf("%q: %s, want %s", text, got, want)
 		}
 	}
@@ -214,7 +215,7 @@ func TestMQTTAndSTOMPInAdvancedConfig(t *testing.T) {
 		got, err := Load(Sources{File: filepath.Join(dir, "advanced.config"), Default: Default()})
 		want := loadQuietly(t, conf)
 		parts := func(o Options) []any {
-			return []any{o.MQTT.values(), o.WebMQTT.values(), o.STOMP, o.WebSTOMP.values()}
+			return []any{o.mqttValues(), o.Listen.WebMQTT.values(&o.WebMQTT), o.STOMP, o.Listen.STOMP, o.webSTOMPValues()}
 		}
 		if err != nil || len(got.Problems) > 0 || !reflect.DeepEqual(parts(got), parts(want)) {
 			t.Errorf("%s: %v, %q\n got %+v\nwant %+v", terms, err, got.Problems, parts(got), parts(want))
@@ -261,9 +262,9 @@ func TestMisspelledAccessKeys(t *testing.T) {
 	} {
 		o, err := load(t, webPluginsEnabled+line)
 		if got := messagingListeners(o); err != nil || got != want || report(o, nil, io.Discard) == nil ||
-			strings.HasPrefix(line, "stream") != (o.Stream.TCP == nil) ||
-			strings.HasPrefix(line, "amqp1_0") != o.AMQP10.server.RefuseAnonymous {
-			t.Errorf("%q: %s and %q, problems %q, error %v; want %s", line, got, o.Stream.TCP, o.Problems, err, want)
+			strings.HasPrefix(line, "stream") != (o.Listen.Stream.TCP == nil) ||
+			strings.HasPrefix(line, "amqp1_0") != o.AMQP10.RefuseAnonymous {
+			t.Errorf("%q: %s and %q, problems %q, error %v; want %s", line, got, o.Listen.Stream.TCP, o.Problems, err, want)
 		}
 	}
 	for _, name := range []string{"mqtt.prefech", "web_mqtt.tcp.ipv6_v6only", "mqtt.tcp_listen_options.reuseaddr"} {

@@ -5,20 +5,21 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/archive/s3"
-	"github.com/leveretmq/leveret/internal/units"
 )
 
 // ObjectStore is archive.NAME.*, a store that the policy keys archive and export can name.
 type ObjectStore struct {
 	Name    string
 	Store   *s3.Store // nil if the settings are invalid
-	options *s3.Options
+	options s3.Options
 }
 
 const maxStoreNameBytes = 64
 
 func objectStoreKeys(stores *[]ObjectStore) (all []key) {
+	store := entries(stores, 1, func(name string) ObjectStore { return ObjectStore{Name: name} })
 	add := func(name string, field func(*s3.Options) setter) {
 		all = append(all, key{name: "archive.$name." + name, set: func(s Setting) error {
 			name := s.words()[1]
@@ -27,11 +28,7 @@ func objectStoreKeys(stores *[]ObjectStore) (all []key) {
 				return s.errorf("the name of a store must consist of at most %d ASCII letters, digits, hyphens and "+
 					"underscores", maxStoreNameBytes)
 			}
-			store := lastEntry(stores, name, func(o *ObjectStore) *string { return &o.Name })
-			if store.options == nil {
-				store.options = &s3.Options{}
-			}
-			return field(store.options)(s)
+			return store(func(o *ObjectStore) setter { return field(&o.options) })(s)
 		}})
 	}
 	add("endpoint", func(o *s3.Options) setter { return nonEmptyString(&o.Endpoint) })
@@ -40,7 +37,8 @@ func objectStoreKeys(stores *[]ObjectStore) (all []key) {
 	add("region", func(o *s3.Options) setter { return nonEmptyString(&o.Region) })
 	add("addressing", func(o *s3.Options) setter { return nonEmptyString(&o.Addressing) })
 	add("cacertfile", func(o *s3.Options) setter { return nonEmptyString(&o.CAFile) })
-	add("timeout", func(o *s3.Options) setter { return storeTimeout(&o.Timeout) })
+	// A request without a timeout could stall the archive permanently.
+	add("timeout", func(o *s3.Options) setter { return millisecondsBetween(&o.Timeout, time.Millisecond, time.Hour) })
 	add("server_side_encryption", func(o *s3.Options) setter { return nonEmptyString(&o.ServerSideEncryption) })
 	add("kms_key_id", func(o *s3.Options) setter { return nonEmptyString(&o.KMSKeyID) })
 	add("storage_class", func(o *s3.Options) setter { return nonEmptyString(&o.StorageClass) })
@@ -56,24 +54,16 @@ func objectStoreKeys(stores *[]ObjectStore) (all []key) {
 	return all
 }
 
-// storeTimeout accepts milliseconds. A request without a timeout could stall the archive permanently.
-func storeTimeout(at *time.Duration) setter {
-	return func(s Setting) error {
-		var ms int
-		err := quantity(&ms, units.Milliseconds, 1, time.Hour.Milliseconds())(s)
-		*at = time.Duration(ms) * time.Millisecond
-		return err
-	}
-}
-
 // finishObjectStores creates the stores, which contacts none of them.
 func (l *loader) finishObjectStores() {
+	l.options.Archive = map[string]archive.ObjectStore{}
 	for i := range l.options.ObjectStores {
 		store := &l.options.ObjectStores[i]
 		var err error
-		if store.Store, err = s3.New(*store.options); err != nil {
+		if store.Store, err = s3.New(store.options); err != nil {
 			l.fail(fmt.Errorf("archive.%s.%w", store.Name, err)) // the error starts with the key's last word
 		}
+		l.options.Archive[store.Name] = store.Store
 	}
 }
 

@@ -1,56 +1,45 @@
 package config
 
 import (
-	"net/netip"
+	"cmp"
+	"math"
+	"net"
+	"path/filepath"
+	"slices"
+	"strconv"
 	"time"
 
-	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 )
 
 // Options is the configuration of a node. Sizes are in bytes.
 type Options struct {
-	DataDir        string   // holds all durable state
-	Salvage        bool     // start on corrupt data, discarding what is unreadable
-	Testing        bool     // enable fault injection and the movable clock
-	NodeName       string   // such as "rabbit@host"; "" means the server's default
-	ClusterName    string   // shown to clients; "" means the node name
-	Compatibility  string   // 3.10, 3.13 or 4.3; "" means 3.13
-	Version        string   // RabbitMQ version shown to clients; "" follows Compatibility
-	DeniedFeatures []string // deprecated features that are not permitted
-	DisabledTypes  []string // queue and exchange types that cannot be declared
-	PIDFile        string   // "" means no PID file
-	Plugins        []string // full names
-	PluginSources  PluginSources
+	// A key writes straight into the field that uses it. The fields below hold only what the server has no field
+	// for, and what needs several keys to become one. Start a server with the result of ServerOptions.
+	server.Options
 
-	Listen                   Listen
-	AMQP10                   AMQP10
-	Stream                   Stream
-	Kafka                    Kafka
-	MQTT                     MQTT
-	STOMP                    STOMP
-	WebMQTT, WebSTOMP        WebSocket
-	Links                    Links
-	TLS                      TLS
-	Login                    Login
-	Auth                     login.Options // authentication and authorization backends
-	FirstBoot                FirstBoot
-	VHosts                   VHosts
-	EventVHost               string // virtual host of amq.rabbitmq.event; "" means FirstBoot.VHost
-	Definitions              string // file or directory imported at every start; may be empty
-	SkipUnchangedDefinitions bool
-	ZoneInfo                 string // the variable ZONEINFO
-	RemoteDefinitions        RemoteDefinitions
-	Limits                   Limits
-	Alarms                   Alarms
-	Log                      Log
-	Management               Management
-	Prometheus               Web
-	Cluster                  Cluster
-	Decoder                  Decoder
-	Tuning                   Tuning
-	ObjectStores             []ObjectStore
+	PIDFile, MOTDFile      string   // "" means none
+	Plugins                []string // full names
+	PluginSources          PluginSources
+	Listen                 Listen
+	Management, Prometheus Ports
+	Peers                  Peers
+	Alarms                 Alarms
+	Log                    Log
+	Decoder                Decoder
+	ObjectStores           []ObjectStore
+
+	eventVHost          string                   // of amq.rabbitmq.event; "" means FirstBoot.VHost
+	passwordValidator   string                   // RabbitMQ module name that selects the rule; "" means no validation
+	importsURL          bool                     // definitions.import_backend is https
+	listenerConnections int                      // per AMQP listener; applies only if Limits.Connections is 0
+	amqp10User          string                   // the only user for clients without credentials; "" means Protocol.Anonymous
+	mqttClientID        frontend.CertificateName // an empty From allows any client ID
+	subscriptionTTL     *uint32                  // seconds; see finishMQTT
 
 	// Files are the configuration files that were read.
 	Files        []string
@@ -65,103 +54,112 @@ type Options struct {
 	unprotected bool // one of the Problems keeps something closed
 }
 
-// Listen configures the AMQP listeners.
-type Listen struct {
-	Listeners
-	HandshakeTimeout time.Duration
-	TLSTimeout       time.Duration  // for the TLS handshake only
-	Proxies          []netip.Prefix // peers that send a PROXY protocol header; nil means all
+// Default returns the default configuration. It has RabbitMQ's defaults where those of the Go API differ.
+//
+// The listeners of plugins are optional: several nodes on one host may list the plugins without own ports, and a port
+// that is in use must not keep a node from serving its other clients.
+func Default() Options {
+	certificate := server.TLS{Depth: defaultTLSDepth}
+	webSocket := server.WebSocket{Optional: true, TLS: certificate, Path: "/ws"}
+	noPorts := Ports{Port: portUnset, TLSPort: portUnset}
+	return Options{
+		Options: server.Options{
+			Protocol:        amqp.Options{}.WithDefaults(),
+			AMQP10:          server.AMQP10{}.WithDefaults(),
+			Stream:          server.Stream{Optional: true}.WithDefaults(),
+			Kafka:           server.Kafka{Optional: true, AutoCreateTopics: true}.WithDefaults(),
+			MQTT:            server.MQTT{Optional: true}.WithDefaults(),
+			STOMP:           server.STOMP{Optional: true, AnonymousUser: "guest", AnonymousPassword: "guest"}.WithDefaults(),
+			WebMQTT:         webSocket,
+			WebSTOMP:        webSocket,
+			TLS:             certificate,
+			FirstBoot:       broker.FirstBoot{VHost: "/", Users: []broker.FirstUser{permitAll("guest", "guest")}},
+			Rules:           broker.Rules{PasswordLength: defaultMinPasswordLength},
+			ConsumerTimeout: broker.DefaultConsumerTimeout,
+			Web: server.Web{HTTPSCertificate: certificate, MetricsCertificate: certificate,
+				API:     mgmt.Settings{Headers: map[string]string{}, MaxBody: 20 << 20, CORSMaxAge: 30 * time.Minute},
+				Metrics: mgmt.MetricsSettings{Path: "/metrics"}},
+		},
+		Listen: Listen{Listeners: Listeners{linger: true}, WebMQTT: WebSocket{ports: noPorts},
+			WebSTOMP: WebSocket{ports: noPorts}},
+		Management: noPorts,
+		Prometheus: noPorts,
+		Alarms:     Alarms{MemoryRelative: CompatibilityDefault, PagingRatio: 0.5, DiskAbsolute: 50_000_000},
+		Log: Log{Categories: map[string]string{}, Console: Output{Enabled: true}, Rotation: defaultRotation,
+			LogOutputs: defaultLogOutputs()},
+		mqttClientID: frontend.CertificateName{SANType: "dns"},
+	}
 }
 
-// TLS configures TLS for a listener.
-type TLS server.TLS
-
-// Login configures how users log in.
-type Login struct {
-	Mechanisms    []string // SASL mechanisms in the order offered; empty means the default
-	LoopbackUsers []string // users that may connect only from localhost
-	PrivateGuest  bool     // guest cannot use its default password from public addresses
-	// AnonymousUser and AnonymousPassword are the credentials used for the ANONYMOUS mechanism. The
-	// user "none" disables the mechanism.
-	AnonymousUser, AnonymousPassword string
-	Passwords                        Passwords
-	Hashing                          string // RabbitMQ module name of the hash for new passwords; "" means SHA-256
-	// CertLoginFrom selects the certificate field from which EXTERNAL takes the user name:
-	// distinguished_name, common_name or subject_alternative_name. The last selects name number
-	// SANIndex of type SANType (dns, ip, email, uri or other_name).
-	CertLoginFrom string
-	SANType       string
-	SANIndex      int
+func permitAll(user, password string) broker.FirstUser {
+	return broker.FirstUser{Name: user, Password: password, Configure: ".*", Write: ".*", Read: ".*"}
 }
 
-// RemoteDefinitions configures a URL from which definitions are imported, after any local files.
-type RemoteDefinitions struct {
-	Enabled bool // definitions.import_backend is https
-	URL     string
-	TLS     TLS  // client-side TLS settings
-	Limits  *TLS // the allowed versions, cipher suites and depth; nil if none is set
+// firstUser returns the user that a node creates in an empty data directory.
+func (o *Options) firstUser() *broker.FirstUser { return &o.FirstBoot.Users[0] }
+
+// ServerOptions returns the options for server.Start. It adds what follows from the fields outside server.Options,
+// some of which change at run time.
+func (o Options) ServerOptions() server.Options {
+	for _, p := range o.protocols() {
+		for n, addr := range slices.Concat(p.TCP, p.TLS) {
+			*p.listeners = append(*p.listeners, server.Listener{Addr: addr, TLS: n >= len(p.TCP)})
+		}
+		if !p.linger {
+			p.sockets.Linger = -1
+		}
+		if p.plugin != "" {
+			*p.disabled = !PluginEnabled(o.Plugins, p.plugin)
+		}
+	}
+	if len(o.Listeners) == 0 {
+		o.AMQP = "none"
+	}
+	o.HTTP, o.Web.HTTPS = o.Management.addresses()
+	o.Metrics, o.Web.SecureMetrics = o.Prometheus.addresses()
+	o.Links.Shovel, o.Links.Federation = PluginEnabled(o.Plugins, ShovelPlugin), PluginEnabled(o.Plugins, FederationPlugin)
+	if slices.Contains(o.Plugins, "rabbitmq_event_exchange") {
+		o.Events = cmp.Or(o.eventVHost, o.FirstBoot.VHost)
+	}
+	o.Watermarks = o.Alarms.watermarks(o.Compatibility, server.MemoryTotal())
+	o.Cluster.TLS, _ = o.Peers.TLS.Config() // Load has reported any error
+	o.Web.ConfigFiles, o.Web.Plugins = o.AbsoluteFiles(), o.Plugins
+	for _, s := range o.Settings {
+		o.Web.API.Effective = append(o.Web.API.Effective, mgmt.Configured(s))
+	}
+	for _, p := range o.Problems {
+		o.Web.ConfigProblems = append(o.Web.ConfigProblems, mgmt.ConfigProblem(p))
+	}
+	return o.Options
 }
 
-// Passwords configures the validation of new passwords.
-type Passwords struct {
-	Backend   string // RabbitMQ module name that selects the rule; "" means no validation
-	MinLength int    // in bytes
-	Pattern   string // a regular expression
+// AbsoluteFiles returns the paths of Files for a tool such as `leveret doctor` that runs in another directory.
+func (o *Options) AbsoluteFiles() (paths []string) {
+	for _, name := range o.Files {
+		if path, err := filepath.Abs(name); err == nil {
+			name = path
+		}
+		paths = append(paths, name)
+	}
+	return paths
 }
 
-// FirstBoot is the user and virtual host that a node creates in an empty data directory.
-type FirstBoot struct {
-	User, Password, VHost  string
-	Tags                   []string
-	Configure, Write, Read string
+// Ports holds the addresses of an HTTP listener and of its HTTPS twin.
+type Ports struct {
+	IP, TLSIP       string
+	Port, TLSPort   int  // 0 disables the listener
+	OnAllInterfaces bool // the default for the metrics, even without PrometheusPlugin
 }
 
-// VHosts holds the defaults for new virtual hosts. Each pattern is matched against the virtual
-// host's name, and an empty pattern matches every name.
-type VHosts struct {
-	Users    []User
-	Limits   []VHostLimits // the first match applies
-	Policies []VHostPolicy
-	// QueueType is the default queue type for virtual hosts that do not set their own.
-	QueueType string
-}
-
-// User is default_users.NAME.*. The user is created if needed and granted permissions in each new
-// matching virtual host.
-type User struct {
-	Name, Password         string
-	Tags                   []string
-	VHostPattern           string
-	Configure, Write, Read string // "" means ".*"
-}
-
-// VHostLimits is default_limits.vhosts.NAME.*.
-type VHostLimits struct {
-	Name, Pattern string
-	Limits        map[string]int64
-}
-
-// VHostPolicy is an operator policy, default_policies.operator.NAME.*.
-type VHostPolicy struct {
-	Name, VHostPattern, QueuePattern, ApplyTo string
-	Definition                                map[string]any // by policy key
-}
-
-// Limits holds the limits that apply to clients.
-type Limits struct {
-	Heartbeat       time.Duration // 0 disables heartbeats
-	FrameMax        uint64        // 0 means no limit
-	ChannelMax      uint16        // per connection; 0 means no limit
-	MaxMessageSize  uint64        // 0 means the compatibility level's default
-	ConsumerTimeout time.Duration // 0 means no timeout
-	// Limits for the parked messages that a TTL or a length limit has removed. 0 means the default.
-	ParkedQueueBytes, ParkedNodeBytes uint64
-	// Node-wide limits. 0 means no limit.
-	Connections, NodeChannels int
-	ListenerConnections       int // per AMQP listener; applies only if Connections is 0
-	VHosts, Queues, Exchanges int
-	ChannelConsumers          int            // per channel
-	Parameters                map[string]int // maximum number of runtime parameters, by component
+// addresses returns "" for a listener that is disabled.
+func (p *Ports) addresses() (plain, secure string) {
+	join := func(ip string, port int) string {
+		if port == 0 {
+			return ""
+		}
+		return net.JoinHostPort(ip, strconv.Itoa(port))
+	}
+	return join(p.IP, p.Port), join(p.TLSIP, p.TLSPort)
 }
 
 // Alarms holds the thresholds at which publishers are blocked. A non-zero relative limit takes
@@ -179,6 +177,31 @@ type Alarms struct {
 
 // CompatibilityDefault selects the default of the compatibility level.
 const CompatibilityDefault = -1
+
+// watermarks translates the memory and disk limits into bytes. A non-zero relative limit takes
+// precedence over the absolute one. memory is the machine's total memory.
+func (a Alarms) watermarks(level string, memory int64) server.Watermarks {
+	if a.MemoryRelative == CompatibilityDefault && a.MemoryAbsolute == 0 {
+		d, _ := broker.CompatibilityDefaults(level) // the server reports an unknown level
+		a.MemoryRelative = d.MemoryWatermark
+	}
+	if a.MemoryTotal > 0 {
+		memory = int64(min(a.MemoryTotal, math.MaxInt64))
+	}
+	either := func(absolute uint64, relative float64) int64 {
+		if relative > 0 {
+			return int64(relative * float64(memory))
+		}
+		return int64(min(absolute, math.MaxInt64))
+	}
+	w := server.Watermarks{Memory: either(a.MemoryAbsolute, a.MemoryRelative),
+		DiskFree: either(a.DiskAbsolute, a.DiskRelative)}
+	if memory > 0 { // as in RabbitMQ, a watermark of 0 blocks all publishers
+		w.Memory = max(w.Memory, 1)
+	}
+	w.Bodies = int64(a.PagingRatio * float64(w.Memory))
+	return w
+}
 
 // Log configures the logs.
 type Log struct {
@@ -208,39 +231,4 @@ type Rotation struct {
 	Schedule Schedule
 	Keep     int // number of old files
 	Compress bool
-}
-
-// Web configures an HTTP listener, for the management API or the metrics.
-type Web struct {
-	IP                                string
-	Port                              int // 0 disables the listener
-	TLSIP                             string
-	TLSPort                           int // 0 disables the listener
-	MaxConnections, TLSMaxConnections int // 0 means no limit
-	TLS                               TLS
-	Path                              string
-	PerObject                         bool
-	Authenticate                      bool
-	OnAllInterfaces                   bool // the default for the metrics, even without PrometheusPlugin
-}
-
-// Management configures the management API.
-type Management struct {
-	Web          Web
-	PathPrefix   string
-	CORSOrigins  []string
-	CORSMaxAge   time.Duration
-	Headers      map[string]string // response headers, such as the CSP
-	RatesMode    string            // basic, detailed or none
-	MaxBody      int64
-	DisableStats bool
-	QueueTotals  bool
-	NoBasicAuth  bool
-	// SessionMinutes is the lifetime of a management UI session. 0 means the default.
-	SessionMinutes int
-	Restrictions   mgmt.Restrictions
-	// Retention maps a section (global, basic or detailed) and a maximum sample age to the interval
-	// between the samples that are kept. Ages and intervals are in seconds.
-	Retention map[string]map[int]int
-	Interval  time.Duration // sampling interval; 0 means the default
 }

@@ -129,7 +129,7 @@ func TestSettings(t *testing.T) {
 	if err != nil || !slices.Equal(o.Settings, want) {
 		t.Errorf("%v, %v, want %v", o.Settings, err, want)
 	}
-	if o.FirstBoot.Password != "p" {
+	if o.firstUser().Password != "p" {
 		t.Error("the effective password is masked")
 	}
 }

@@ -81,20 +81,20 @@ func TestRecordedAuthSettings(t *testing.T) {
 // these differ from the default unless matchesDefault lists them.
 func assertEquivalent(t *testing.T, conf []string, settings string) {
 	t.Helper()
-	read := func(o Options, err error) Options {
+	read := func(o Options, err error) []any {
 		if err != nil {
 			t.Errorf("%s: %v", conf, err)
 		}
-		for i := range o.Auth.LDAP.Tags {
-			o.Auth.LDAP.Tags[i].If = nil // compiled queries cannot be compared
+		for i := range o.Logins.LDAP.Tags {
+			o.Logins.LDAP.Tags[i].If = nil // compiled queries cannot be compared
 		}
-		return Options{Auth: o.Auth, Login: o.Login}
+		return []any{o.Logins, o.Protocol, o.LoopbackUsers, o.Rules}
 	}
 	dir := writeFiles(t, map[string]string{"advanced.config": settings + "."})
 	got, want := read(load(t, strings.Join(conf,
 		"\n"))), read(Load(Sources{File: filepath.Join(dir, "advanced.config"), Default: Default()}))
 	if !reflect.DeepEqual(got, want) {
-		t.Errorf("%s:\n got %+v %+v\nwant %+v %+v", conf, got.Auth, got.Login, want.Auth, want.Login)
+		t.Errorf("%s:\n got %+v\nwant %+v", conf, got, want)
 	}
 	if same := reflect.DeepEqual(got, read(load(t, ""))); same != matchesDefault[conf[0]] {
 		t.Errorf("%s: equal to the default: %t, want the opposite", conf, same)
@@ -107,7 +107,7 @@ func TestMissingKey(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = login.New(o.Auth,
+	_, err = login.New(o.Logins,
 		login.Dependencies{TLS: func(login.TLS) (*tls.Config, error) { return new(tls.Config), nil }})
 	if err == nil || !strings.Contains(err.Error(), "signing key k1: open /nonexistent.pem") {
 		t.Errorf("%v", err)

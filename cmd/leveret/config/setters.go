@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt"
 )
 
 // level accepts a RabbitMQ log level. Like RabbitMQ, it ignores the operator in a legacy level such
@@ -46,31 +47,32 @@ type skippedValue string
 func (e skippedValue) Error() string { return string(e) }
 
 // mechanism appends a SASL mechanism. It skips those that only RabbitMQ plugins provide.
-func (l *Login) mechanism(s Setting) error {
-	if l.Mechanisms == nil {
-		l.Mechanisms = []string{} // see finishMechanisms
+func (o *Options) mechanism(s Setting) error {
+	p := &o.Protocol
+	if p.Mechanisms == nil {
+		p.Mechanisms = []string{} // see finishMechanisms
 	}
 	if s.checkOneOf("PLAIN", "AMQPLAIN", "EXTERNAL", "ANONYMOUS") != nil {
 		return skippedValue("mechanism " + s.Value + " is not supported; use PLAIN, AMQPLAIN, EXTERNAL or ANONYMOUS")
 	}
-	l.Mechanisms = append(l.Mechanisms, s.Value)
+	p.Mechanisms = append(p.Mechanisms, s.Value)
 	return nil
 }
 
 // loopback sets whether a user may connect only from localhost. RabbitMQ starts with any value, and
 // takes a misspelled true for false.
-func (l *Login) loopback(s Setting) error {
-	if l.LoopbackUsers == nil { // an empty list differs from the default
-		l.LoopbackUsers = []string{}
+func (o *Options) loopback(s Setting) error {
+	if o.LoopbackUsers == nil { // an empty list differs from the default
+		o.LoopbackUsers = []string{}
 	}
 	switch {
 	case s.Value == "true":
-		l.LoopbackUsers = append(l.LoopbackUsers, s.lastWord())
+		o.LoopbackUsers = append(o.LoopbackUsers, s.lastWord())
 	case s.Value == "false":
 	case slices.Contains([]string{"false", "none", "no", "off"}, strings.ToLower(s.Value)):
 		return skippedValue("the value is neither true nor false, so the user can connect from any host")
 	default:
-		l.LoopbackUsers = append(l.LoopbackUsers, s.lastWord())
+		o.LoopbackUsers = append(o.LoopbackUsers, s.lastWord())
 		return skippedValue("the value is neither true nor false, so the user can connect only from localhost")
 	}
 	return nil
@@ -78,10 +80,10 @@ func (l *Login) loopback(s Setting) error {
 
 // hashing sets the hash algorithm for new passwords. It replaces MD5 with SHA-256, which is safe
 // because every stored hash records its own algorithm.
-func (l *Login) hashing(s Setting) error {
-	l.Hashing = s.Value
+func (o *Options) hashing(s Setting) error {
+	o.Rules.PasswordHashing = s.Value
 	if s.Value == "rabbit_password_hashing_md5" {
-		l.Hashing = ""
+		o.Rules.PasswordHashing = ""
 		return skippedValue("MD5 is insecure, so new passwords are hashed with SHA-256")
 	}
 	return s.checkOneOf("rabbit_password_hashing_sha256", "rabbit_password_hashing_sha512")
@@ -108,19 +110,19 @@ func (o *Options) enable(s Setting) error {
 		return s.errorf("unknown queue type; the types are classic, quorum and stream")
 	}
 	if !enabled {
-		o.DisabledTypes = append(o.DisabledTypes, name)
+		o.Rules.Types = append(o.Rules.Types, name)
 	}
 	return err
 }
 
 // parameters sets runtime_parameters.limits.COMPONENT.
-func (l *Limits) parameters(s Setting) error {
+func (o *Options) parameters(s Setting) error {
 	var limit int
 	err := integer(&limit, 0, math.MaxInt32)(s)
-	if l.Parameters == nil {
-		l.Parameters = map[string]int{}
+	if o.Rules.Parameters == nil {
+		o.Rules.Parameters = map[string]int{}
 	}
-	l.Parameters[s.words()[2]] = limit
+	o.Rules.Parameters[s.words()[2]] = limit
 	return err
 }
 
@@ -129,9 +131,9 @@ func (o *Options) permit(s Setting) error {
 	words := s.words()
 	name, permitted := words[len(words)-1], true
 	err := boolean(&permitted)(s)
-	o.DeniedFeatures = slices.DeleteFunc(o.DeniedFeatures, func(have string) bool { return have == name })
+	o.Refused = slices.DeleteFunc(o.Refused, func(have string) bool { return have == name })
 	if err == nil && !permitted {
-		o.DeniedFeatures = append(o.DeniedFeatures, name)
+		o.Refused = append(o.Refused, name)
 	}
 	return err
 }
@@ -148,28 +150,27 @@ func commaList(at *[]string) setter {
 	}
 }
 
-// version widens the range of allowed TLS versions.
-func (t *TLS) version(s Setting) error {
-	names := []string{"tlsv1", "tlsv1.1", "tlsv1.2", "tlsv1.3"}
-	n := slices.Index(names, s.Value)
-	if n < 0 {
-		return s.checkOneOf(names...)
+// tlsVersion widens a range of allowed TLS versions.
+func tlsVersion(lowest, highest *uint16) setter {
+	return func(s Setting) error {
+		names := []string{"tlsv1", "tlsv1.1", "tlsv1.2", "tlsv1.3"}
+		n := slices.Index(names, s.Value)
+		if n < 0 {
+			return s.checkOneOf(names...)
+		}
+		v := tls.VersionTLS10 + uint16(n)
+		*lowest, *highest = min(cmp.Or(*lowest, v), v), max(*highest, v)
+		return nil
 	}
-	v := tls.VersionTLS10 + uint16(n)
-	if t.MinVersion == 0 || v < t.MinVersion {
-		t.MinVersion = v
-	}
-	t.MaxVersion = max(t.MaxVersion, v)
-	return nil
 }
 
-// backend sets whether definitions are imported from a URL. RabbitMQ has several aliases for each
+// importBackend sets whether definitions are imported from a URL. RabbitMQ has several aliases for each
 // backend.
-func (r *RemoteDefinitions) backend(s Setting) error {
+func (o *Options) importBackend(s Setting) error {
 	name := strings.TrimPrefix(strings.TrimPrefix(s.Value, "rabbitmq_definitions_import_"),
 		"rabbit_definitions_import_")
-	r.Enabled = name == "https" || name == "http"
-	if !r.Enabled && name != "local" && name != "local_filesystem" {
+	o.importsURL = name == "https" || name == "http"
+	if !o.importsURL && name != "local" && name != "local_filesystem" {
 		return s.errorf("must be local_filesystem or https")
 	}
 	return nil
@@ -177,29 +178,33 @@ func (r *RemoteDefinitions) backend(s Setting) error {
 
 // crlSource sets the type of a revocation list source. Its path and timeout are separate keys,
 // which compareKeys applies first.
-func (t *TLS) crlSource(s Setting) error {
-	if s.Value == "http" {
-		t.RevocationFetch = cmp.Or(t.RevocationFetch, 5*time.Second)
-		return nil
+func crlSource(fetch *time.Duration) setter {
+	return func(s Setting) error {
+		if s.Value == "http" {
+			*fetch = cmp.Or(*fetch, 5*time.Second)
+			return nil
+		}
+		return s.checkOneOf("dir", "http")
 	}
-	return s.checkOneOf("dir", "http")
 }
 
 // cipher appends a cipher suite, given by its standard or OpenSSL name. TLS 1.3 suites are always
 // enabled. Unsupported suites are skipped, because RabbitMQ's guides and older files list many.
-func (t *TLS) cipher(s Setting) error {
-	for _, suite := range tls.CipherSuites() {
-		if suite.Name != s.Value && opensslName(suite.Name) != s.Value {
-			continue
+func cipher(at *[]uint16) setter {
+	return func(s Setting) error {
+		for _, suite := range tls.CipherSuites() {
+			if suite.Name != s.Value && opensslName(suite.Name) != s.Value {
+				continue
+			}
+			if !slices.Contains(suite.SupportedVersions, tls.VersionTLS13) {
+				*at = append(*at, suite.ID)
+			} else if *at == nil {
+				*at = []uint16{} // nil would allow the default suites of TLS 1.2
+			}
+			return nil
 		}
-		if !slices.Contains(suite.SupportedVersions, tls.VersionTLS13) {
-			t.Ciphers = append(t.Ciphers, suite.ID)
-		} else if t.Ciphers == nil {
-			t.Ciphers = []uint16{} // nil would allow the default suites of TLS 1.2
-		}
-		return nil
+		return skippedValue("cipher suite " + s.Value + " is unsupported or insecure")
 	}
-	return skippedValue("cipher suite " + s.Value + " is unsupported or insecure")
 }
 
 // opensslName returns OpenSSL's name of a suite, for example ECDHE-RSA-AES128-GCM-SHA256 for
@@ -212,7 +217,7 @@ func opensslName(name string) string {
 }
 
 // listener sets prometheus.tcp.listener: none, or IP:PORT.
-func (w *Web) listener(s Setting) error {
+func (w *Ports) listener(s Setting) error {
 	if s.Value == "none" {
 		w.Port = 0
 		return nil
@@ -226,7 +231,7 @@ func (w *Web) listener(s Setting) error {
 }
 
 // oldTLS sets management.listener.ssl, which turns the configured port into a TLS port.
-func (w *Web) oldTLS(s Setting) error {
+func (w *Ports) oldTLS(s Setting) error {
 	var secure bool
 	err := boolean(&secure)(s)
 	if secure {
@@ -237,23 +242,22 @@ func (w *Web) oldTLS(s Setting) error {
 
 // retention sets management.sample_retention_policies.SECTION.AGE, the interval in seconds between
 // the samples that are kept up to that age.
-func (m *Management) retention(s Setting) error {
+func (o *Options) retention(s Setting) error {
 	var interval int
 	if err := quantity(&interval, units.Seconds, 1, math.MaxInt32)(s); err != nil {
 		return err
 	}
 	words := s.words()
-	section := words[2]
+	r := &o.Web.API.Retention
+	spans := map[string]*[]mgmt.Span{"global": &r.Global, "basic": &r.Basic, "detailed": &r.Detailed}[words[2]]
 	age, err := sampleAge(words[3])
-	if err != nil || age < 1 || age > math.MaxInt32 ||
-		!slices.Contains([]string{"global", "basic", "detailed"}, section) {
+	if err != nil || age < 1 || age > math.MaxInt32 || spans == nil {
 		return s.errorf("the key must end in SECTION.AGE, where SECTION is global, basic or detailed, and " +
 			"AGE is minute, hour, day or a number of seconds")
 	}
-	if m.Retention[section] == nil {
-		m.Retention[section] = map[int]int{}
-	}
-	m.Retention[section][int(age)] = interval
+	span := mgmt.Span{Age: time.Duration(age) * time.Second, Every: time.Duration(interval) * time.Second}
+	*spans = append(slices.DeleteFunc(*spans, func(have mgmt.Span) bool { return have.Age == span.Age }), span)
+	slices.SortFunc(*spans, func(a, b mgmt.Span) int { return cmp.Compare(a.Age, b.Age) })
 	return nil
 }
 
@@ -268,4 +272,31 @@ func sampleAge(word string) (int64, error) {
 		return 86400, nil
 	}
 	return units.Seconds.Parse(word)
+}
+
+// maxFrameMax is the largest frame_max that clients can negotiate.
+const maxFrameMax = 16 << 20
+
+func (o *Options) frameMax(s Setting) error {
+	var n uint64
+	err := frameSize(&n)(s)
+	o.Protocol.FrameMax = uint32(min(cmp.Or(n, maxFrameMax), maxFrameMax))
+	return err
+}
+
+// queueType sets default_queue_type, which may be the name of RabbitMQ's module.
+func (o *Options) queueType(s Setting) error {
+	o.VHosts.QueueType = strings.TrimSuffix(strings.TrimPrefix(s.Value, "rabbit_"), "_queue")
+	return s.checkOneOf("classic", "quorum", "stream", "rabbit_classic_queue", "rabbit_quorum_queue", "rabbit_stream_queue")
+}
+
+// ratesMode sets management.rates_mode. See finish for detailed.
+func (o *Options) ratesMode(s Setting) error {
+	o.Web.API.NoRates = s.Value == "none"
+	return s.checkOneOf("basic", "detailed", "none")
+}
+
+func (o *Options) verifyDefinitions(s Setting) error {
+	o.Web.Definitions.Unverified = s.Value == "verify_none"
+	return s.checkOneOf("verify_peer", "verify_none")
 }

@@ -11,8 +11,7 @@ import (
 	"github.com/leveretmq/leveret/server"
 )
 
-// This file has the settings of the stream protocol. Earlier releases ignored the plugin and all its
-// keys, so no value of these keys may prevent the node from starting.
+// This file has the settings of the stream protocol. No value of these keys may prevent the node from starting.
 
 // The plugins that enable the stream protocol. The second depends on the first.
 const (
@@ -20,23 +19,13 @@ const (
 	StreamManagementPlugin = "rabbitmq_stream_management"
 )
 
-// Stream configures the stream protocol.
-type Stream struct {
-	Listeners
-	server  server.Stream // see ApplyProtocols
-	invalid bool          // see catchMisspellings
-}
-
-func defaultStream() Stream {
-	return Stream{server: server.Stream{FrameMax: 1 << 20, Heartbeat: time.Minute}}
-}
-
 // minStreamFrameMax leaves room for a login with an OAuth 2.0 token.
 const minStreamFrameMax = 8192
 
-func streamKeys(t *Stream) []key {
-	s := &t.server
-	listening := t.pluginKeys("stream.", &s.MaxConnections)
+const maxHeartbeat = math.MaxUint16 * time.Second
+
+func streamKeys(s *server.Stream, t *Listeners) []key {
+	listening := t.pluginKeys("stream.", &s.Sockets, &s.MaxConnections)
 	for n, k := range listening {
 		listening[n].guards = k.name == "stream.proxy_protocol" || k.name == "stream.max_connections"
 	}
@@ -45,15 +34,16 @@ func streamKeys(t *Stream) []key {
 		key{name: "stream.advertised_tls_host", set: hostName(&s.AdvertisedTLSHost)},
 		key{name: "stream.advertised_port", set: integer(&s.AdvertisedPort, 1, math.MaxUint16)},
 		key{name: "stream.advertised_tls_port", set: integer(&s.AdvertisedTLSPort, 1, math.MaxUint16)},
-		key{name: "stream.frame_max", set: t.frameMax},
-		key{name: "stream.heartbeat", set: t.heartbeat},
+		key{name: "stream.frame_max", set: streamFrameMax(&s.FrameMax)},
+		key{name: "stream.heartbeat",
+			set: zeroMeans(-1, &s.Heartbeat, durationBetween(&s.Heartbeat, units.Seconds, time.Second, 0, maxHeartbeat))},
 		key{name: "stream.sendfile", set: oneOf(&s.Sendfile, "auto", "always", "never")},
-		key{name: "stream.scan_rate", set: t.scanRate},
+		key{name: "stream.scan_rate", set: scanRate(&s.ScanRate)},
 	)...), ignoredStreamKeys(t)...)
 }
 
 // ignoredStreamKeys returns the other keys below "stream". The last one matches every key.
-func ignoredStreamKeys(t *Stream) []key {
+func ignoredStreamKeys(t *Listeners) []key {
 	return slices.Concat(
 		ignoredSocketKeys("stream"),
 		internal("Leveret limits a stream publisher by its unconfirmed bytes, and not by credits",
@@ -71,60 +61,47 @@ func ignoredStreamKeys(t *Stream) []key {
 
 func isStreamListenerKey(name string) bool { return strings.HasPrefix(name, "stream.listeners.") }
 
-func (t *Stream) frameMax(s Setting) error {
-	var n uint64
-	if frameSize(&n)(s) != nil || n != 0 && n < minStreamFrameMax || n > math.MaxInt32 {
-		return s.errorf("must be 0, or a size from %d to %d bytes", minStreamFrameMax, math.MaxInt32)
+func streamFrameMax(at *int) setter {
+	return func(s Setting) error {
+		var n uint64
+		if frameSize(&n)(s) != nil || n != 0 && n < minStreamFrameMax || n > math.MaxInt32 {
+			return s.errorf("must be 0, or a size from %d to %d bytes", minStreamFrameMax, math.MaxInt32)
+		}
+		*at = cmp.Or(int(n), -1)
+		return nil
 	}
-	t.server.FrameMax = int(n)
-	return nil
-}
-
-func (t *Stream) heartbeat(s Setting) error {
-	var n int
-	err := quantity(&n, units.Seconds, 0, math.MaxUint16)(s)
-	if err == nil {
-		t.server.Heartbeat = time.Duration(n) * time.Second
-	}
-	return err
 }
 
 // minScanRate catches a forgotten unit, with which a scan would never end.
 const minScanRate = 64 << 10
 
-func (t *Stream) scanRate(s Setting) error {
-	var n uint64
-	if size(&n)(s) != nil || n != 0 && n < minScanRate {
-		return s.errorf("must be 0, or a size per second of at least 64KiB, such as 4MiB")
+func scanRate(at *int64) setter {
+	return func(s Setting) error {
+		var n uint64
+		if size(&n)(s) != nil || n != 0 && n < minScanRate {
+			return s.errorf("must be 0, or a size per second of at least 64KiB, such as 4MiB")
+		}
+		*at = cmp.Or(int64(n), -1)
+		return nil
 	}
-	t.server.ScanRate = cmp.Or(int64(n), -1)
-	return nil
 }
 
 // finishStream decides which stream listeners open. It must run after ssl_options is complete.
 func (l *loader) finishStream() {
-	o, t := l.options, &l.options.Stream
-	l.finishPluginListeners(&t.Listeners, StreamPlugin, "stream", "5552")
+	o, t := l.options, &l.options.Listen.Stream
+	l.finishPluginListeners(t, StreamPlugin, "stream", "5552")
 	l.checkPluginTLS(&t.TLS, "stream.listeners.ssl", "ssl_options", o.TLS)
 	if t.invalid {
 		t.TCP, t.TLS = nil, nil
 	}
 }
 
-func (o *Options) serverStream() server.Stream {
-	s := o.Stream.server
-	s.Listeners, s.Sockets = o.Stream.forServer()
-	s.Disabled, s.Optional = !PluginEnabled(o.Plugins, StreamPlugin), true
-	s.FrameMax, s.Heartbeat = cmp.Or(s.FrameMax, -1), cmp.Or(s.Heartbeat, -1)
-	return s
-}
-
-// values returns the settings by their names in RabbitMQ's application rabbitmq_stream.
-func (t *Stream) values() Values {
-	s := &t.server
-	v := t.pluginValues(s.MaxConnections)
+// streamValues returns the settings by their names in RabbitMQ's application rabbitmq_stream.
+func (o *Options) streamValues() Values {
+	s := &o.Stream
+	v := o.Listen.Stream.pluginValues(&s.Sockets, s.MaxConnections)
 	v["advertised_host"], v["advertised_port"] = s.AdvertisedHost, s.AdvertisedPort
 	v["advertised_tls_host"], v["advertised_tls_port"] = s.AdvertisedTLSHost, s.AdvertisedTLSPort
-	v["frame_max"], v["heartbeat"] = s.FrameMax, int(s.Heartbeat.Seconds())
+	v["frame_max"], v["heartbeat"] = max(s.FrameMax, 0), int(s.Heartbeat.Seconds())
 	return v
 }

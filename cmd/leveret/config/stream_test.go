@@ -15,11 +15,11 @@ const streamEnabled = "enabled_plugins = rabbitmq_stream\n"
 
 // TestStreamSettingsFromEverySource sets the same values in rabbitmq.conf and in advanced.config.
 func TestStreamSettingsFromEverySource(t *testing.T) {
-	want := Stream{Listeners: Listeners{TCP: []string{"[::]:5553", "127.0.0.1:5554"}, TLS: []string{}, linger: true,
-		sockets: server.Sockets{Proxy: true, Delay: true, Linger: 3, SendBuffer: 4096}},
-		server: server.Stream{FrameMax: 65536, Heartbeat: 7 * time.Second, AdvertisedHost: "lb.example.com",
-			AdvertisedPort: 1, AdvertisedTLSHost: "::1", AdvertisedTLSPort: 2, MaxConnections: 9,
-			Sendfile: "never", ScanRate: -1}}
+	want := server.Stream{Listeners: []server.Listener{{Addr: "[::]:5553"}, {Addr: "127.0.0.1:5554"}}, Optional: true,
+		Sockets:  server.Sockets{Proxy: true, Delay: true, Linger: 3, SendBuffer: 4096},
+		FrameMax: 65536, Heartbeat: 7 * time.Second, AdvertisedHost: "lb.example.com",
+		AdvertisedPort: 1, AdvertisedTLSHost: "::1", AdvertisedTLSPort: 2, MaxConnections: 9,
+		Sendfile: "never", ScanRate: -1}
 	for name, text := range map[string]string{
 		"rabbitmq.conf": `stream.listeners.tcp.1 = 5553
 stream.listeners.tcp.2 = 127.0.0.1:5554
@@ -50,7 +50,8 @@ stream.replication.port_range.min = 6000`,
 	} {
 		dir := writeFiles(t, map[string]string{name: text, "enabled_plugins": "[rabbitmq_stream_management]."})
 		o, err := Load(Sources{Root: dir, Default: Default()})
-		if err != nil || !reflect.DeepEqual(o.Stream, want) || len(o.ActionableWarnings())+len(o.Problems) > 0 {
+		if err != nil || !reflect.DeepEqual(o.ServerOptions().Stream, want) ||
+			len(o.ActionableWarnings())+len(o.Problems) > 0 {
 			t.Errorf("%s: %v\ngot  %+v\nwant %+v\n%q %q", name, err, o.Stream, want, o.ActionableWarnings(), o.Problems)
 		}
 	}
@@ -61,7 +62,7 @@ func TestStreamVariables(t *testing.T) {
 	for _, host := range []string{"localhost", "leveret.my-apps"} {
 		o, err := Load(Sources{Default: Default(), Environ: []string{"RABBITMQ_ENABLED_PLUGINS=rabbitmq_stream",
 			"RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS=-rabbitmq_stream advertised_host " + host}})
-		if err != nil || o.Stream.server.AdvertisedHost != host || !slices.Equal(o.Stream.TCP, []string{"[::]:5552"}) ||
+		if err != nil || o.Stream.AdvertisedHost != host || !slices.Equal(o.Listen.Stream.TCP, []string{"[::]:5552"}) ||
 			!PluginEnabled(o.Plugins, StreamPlugin) || len(o.Warnings) > 0 {
 			t.Errorf("%s: %v, %+v, warnings %q", host, err, o.Stream, o.Warnings)
 		}
@@ -95,9 +96,8 @@ func TestInvalidStreamSettingsDoNotPreventStartup(t *testing.T) {
 		for _, p := range o.Problems {
 			reports = append(reports, p.String())
 		}
-		want := defaultStream()
-		want.TCP = c.plain
-		if err != nil || !reflect.DeepEqual(o.Stream, want) || !strings.Contains(strings.Join(reports, "\n"), c.report) {
+		if err != nil || !reflect.DeepEqual(o.Stream, Default().Stream) || !slices.Equal(o.Listen.Stream.TCP, c.plain) ||
+			o.Listen.Stream.TLS != nil || !strings.Contains(strings.Join(reports, "\n"), c.report) {
 			t.Errorf("%q: %v, %+v, reports %q", c.text, err, o.Stream, reports)
 		}
 	}
@@ -107,8 +107,8 @@ func TestInvalidStreamTermsDoNotPreventStartup(t *testing.T) {
 	dir := writeFiles(t, map[string]string{"advanced.config": `[{rabbitmq_stream, [{tcp_listeners, [{{127,0,0,1}, 5552}]},
 		{frame_max, {a, b, c}}, {heartbeat, {encrypted, <<"x">>}}, {unknown, #{a => 1}}]}].`})
 	o, err := Load(Sources{File: filepath.Join(dir, "advanced.config"), Default: Default()})
-	if err != nil || slices.Contains(o.Stream.TCP, "[::]:5552") || o.Stream.server.FrameMax != 1<<20 ||
-		o.Stream.server.Heartbeat != time.Minute {
+	if err != nil || slices.Contains(o.Listen.Stream.TCP, "[::]:5552") || o.Stream.FrameMax != 1<<20 ||
+		o.Stream.Heartbeat != time.Minute {
 		t.Errorf("%v, %+v", err, o.Stream)
 	}
 }

@@ -2,68 +2,45 @@ package config
 
 import (
 	"crypto/tls"
-	"math"
 	"runtime"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/mgmt"
 )
 
-// This file has the optional behaviour of a node. Earlier releases ignored all these keys, so they
-// are lenient.
-
-// Tuning holds optional behaviour. The zero value enables none of it.
-type Tuning struct {
-	RelaxedRedeclare bool // a classic declare matches a quorum queue
-	// StampTime and StampNode enable RabbitMQ's incoming message interceptors. The value is their
-	// option overwrite: "true", "false", or "" if the interceptor is off.
-	StampTime, StampNode string
-
-	TxMessages                        int // per transaction; 0 means no limit
-	TxAcknowledgesOnRefusal           bool
-	GlobalNameLength, GlobalValueSize int // of a global parameter, in bytes; 0 means no limit
-	InitialFrameMax                   uint64
-	ConsumerTimeoutResponse           string
-	ReverseDNS                        bool
-	StartupDelay                      time.Duration
-
-	ProductName, MOTDFile string
-	ClusterTags, NodeTags map[string]string
-
-	PauseIfAllDown []string // node names
-
-	HTTP, HTTPS, Metrics, SecureMetrics mgmt.ListenerSettings
-}
+// This file has the optional behaviour of a node. None of its keys restricts access, so they are lenient.
 
 // maxInitialFrameMax limits the memory that a client can make the node allocate before it logs in.
 const maxInitialFrameMax = 1 << 20
 
-func tuningKeys(t *Tuning) []key {
+func tuningKeys(o *Options) []key {
+	r, api, metrics := &o.Rules, &o.Web.API, &o.Web.Metrics
 	const incoming = "message_interceptors.incoming."
 	return lenient(slices.Concat([]key{
-		{name: "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration", set: boolean(&t.RelaxedRedeclare)},
-		{name: incoming + "set_header_timestamp.overwrite", set: oneOf(&t.StampTime, "true", "false")},
-		{name: incoming + "set_header_routing_node.overwrite", set: oneOf(&t.StampNode, "true", "false")},
-		{name: "channel_tx_message_max", set: limitOrUnlimited(&t.TxMessages)},
-		{name: "channel_tx_requeue_on_refusal", set: negated(&t.TxAcknowledgesOnRefusal)},
-		{name: "runtime_parameters.global.max_name_length", set: limitOrUnlimited(&t.GlobalNameLength)},
+		{name: "quorum_queue.property_equivalence.relaxed_checks_on_redeclaration", set: boolean(&r.RelaxedRedeclare)},
+		{name: incoming + "set_header_timestamp.overwrite", set: interceptor(&r.Interceptors.Timestamp)},
+		{name: incoming + "set_header_routing_node.overwrite", set: interceptor(&r.Interceptors.RoutingNode)},
+		{name: "channel_tx_message_max", set: limitOrUnlimited(&r.TxMessages)},
+		{name: "channel_tx_requeue_on_refusal", set: negated(&r.TxAcknowledgesOnRefusal)},
+		{name: "runtime_parameters.global.max_name_length", set: limitOrUnlimited(&r.GlobalNameLength)},
 		{name: "runtime_parameters.global.max_value_size",
-			set: withUnit(units.Bytes, limitOrUnlimited(&t.GlobalValueSize))},
-		{name: "initial_frame_max", set: t.initialFrameMax},
-		{name: "consumer_timeout_response", set: oneOf(&t.ConsumerTimeoutResponse, "notify_consumer", "close_channel")},
-		{name: "reverse_dns_lookups", set: boolean(&t.ReverseDNS)},
-		{name: "listeners.startup_delay", set: seconds(&t.StartupDelay)},
-		{name: "product.name", set: nonEmptyString(&t.ProductName)},
-		{name: "motd_file", set: nonEmptyString(&t.MOTDFile)},
-		{name: "cluster_tags.$tag", set: mapEntry(&t.ClusterTags)},
-		{name: "node_tags.$tag", set: mapEntry(&t.NodeTags)},
-		{name: "cluster_partition_handling.pause_if_all_down.nodes.$name", set: stringList(&t.PauseIfAllDown)},
-	}, httpKeys("management.tcp", &t.HTTP), httpKeys("management.ssl", &t.HTTPS),
-		httpKeys("management.listener.server", &t.HTTP, &t.HTTPS),
-		httpKeys("prometheus.tcp", &t.Metrics), httpKeys("prometheus.ssl", &t.SecureMetrics))...)
+			set: withUnit(units.Bytes, limitOrUnlimited(&r.GlobalValueSize))},
+		{name: "initial_frame_max", set: o.initialFrameMax},
+		{name: "consumer_timeout_response", set: oneOf(&o.Protocol.ConsumerTimeoutResponse, "notify_consumer", "close_channel")},
+		{name: "reverse_dns_lookups", set: boolean(&o.Protocol.ReverseDNS)},
+		{name: "listeners.startup_delay", set: seconds(&o.StartupDelay)},
+		{name: "product.name", set: nonEmptyString(&api.ProductName)},
+		{name: "motd_file", set: nonEmptyString(&o.MOTDFile)},
+		{name: "cluster_tags.$tag", set: mapEntry(&o.ClusterTags)},
+		{name: "node_tags.$tag", set: mapEntry(&api.NodeTags)},
+		{name: "cluster_partition_handling.pause_if_all_down.nodes.$name", set: stringList(&o.Cluster.PauseIfAllDown)},
+	}, httpKeys("management.tcp", &api.HTTP), httpKeys("management.ssl", &api.HTTPS),
+		httpKeys("management.listener.server", &api.HTTP, &api.HTTPS),
+		httpKeys("prometheus.tcp", &metrics.HTTP), httpKeys("prometheus.ssl", &metrics.HTTPS))...)
 }
 
 // httpKeys returns the keys that tune HTTP listeners. Each key sets all of the listeners.
@@ -85,13 +62,22 @@ func httpKeys(prefix string, listeners ...*mgmt.ListenerSettings) []key {
 	}
 }
 
-// httpTimeout accepts milliseconds or infinity. It never stores 0, which selects the default.
+// httpTimeout accepts milliseconds or infinity.
 func httpTimeout(at *time.Duration) setter {
 	return func(s Setting) error {
 		err := milliseconds(at)(s)
 		if err == nil && *at == 0 {
 			*at = century
 		}
+		return err
+	}
+}
+
+// interceptor enables one of RabbitMQ's incoming message interceptors. The value is its option overwrite.
+func interceptor(at *broker.Interceptor) setter {
+	return func(s Setting) error {
+		err := boolean(&at.Overwrite)(s)
+		at.Enabled = err == nil
 		return err
 	}
 }
@@ -104,12 +90,12 @@ func linuxOnly(set setter) setter {
 	return set
 }
 
-func (t *Tuning) initialFrameMax(s Setting) error {
+func (o *Options) initialFrameMax(s Setting) error {
 	var n uint64
 	if frameSize(&n)(s) != nil || n < 4096 || n > maxInitialFrameMax {
 		return s.errorf("must be a size from 4096 to %d bytes", maxInitialFrameMax)
 	}
-	t.InitialFrameMax = n
+	o.Protocol.InitialFrameMax = uint32(n)
 	return nil
 }
 
@@ -119,29 +105,23 @@ var keyExchangeGroups = map[string]tls.CurveID{"x25519": tls.X25519, "secp256r1"
 	"secp256r1mlkem768": tls.SecP256r1MLKEM768, "secp384r1mlkem1024": tls.SecP384r1MLKEM1024}
 
 // group appends a key exchange group, and skips one that Go does not support.
-func (t *TLS) group(s Setting) error {
-	id, ok := keyExchangeGroups[strings.ToLower(s.Value)]
-	if !ok {
-		return skippedValue("key exchange group " + s.Value + " is not supported")
+func group(at *[]tls.CurveID) setter {
+	return func(s Setting) error {
+		id, ok := keyExchangeGroups[strings.ToLower(s.Value)]
+		if !ok {
+			return skippedValue("key exchange group " + s.Value + " is not supported")
+		}
+		*at = append(*at, id)
+		return nil
 	}
-	t.Groups = append(t.Groups, id)
-	return nil
-}
-
-// limits returns r.Limits, which it creates on first use.
-func (r *RemoteDefinitions) limits() *TLS {
-	if r.Limits == nil {
-		r.Limits = &TLS{Depth: math.MaxUint8}
-	}
-	return r.Limits
 }
 
 // finishTuning checks the settings that depend on others.
 func (l *loader) finishTuning() {
 	o := l.options
 	const mode = "cluster_partition_handling"
-	pauses := slices.ContainsFunc(o.Settings, func(s Setting) bool { return s.Key == mode && s.Value == "pause_if_all_down" })
-	switch nodes := &o.Tuning.PauseIfAllDown; {
+	pauses := o.hasSetting(mode, "pause_if_all_down")
+	switch nodes := &o.Cluster.PauseIfAllDown; {
 	case pauses && len(*nodes) == 0:
 		l.problem(l.origin(mode), mode+" = pause_if_all_down is ignored: no nodes are listed, so the node never pauses",
 			"set "+mode+".pause_if_all_down.nodes.1 to a node name")
@@ -152,7 +132,7 @@ func (l *loader) finishTuning() {
 	l.checkLimitsApply(".supported_groups.", "key exchange group", func(name string) bool {
 		return keyExchangeGroups[strings.ToLower(name)] != 0
 	}, "")
-	isSuite := func(name string) bool { return new(TLS).cipher(Setting{Value: name}) == nil }
+	isSuite := func(name string) bool { return cipher(new([]uint16))(Setting{Value: name}) == nil }
 	for _, prefix := range []string{"definitions.tls", "log.syslog", "auth_"} {
 		l.checkLimitsApply(".ciphers.", "cipher suite", isSuite, prefix)
 	}

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"net"
@@ -152,6 +153,22 @@ func limitOrUnlimited(at *int) setter {
 	}
 }
 
+// zeroMeans stores instead if the setter of at stores 0. It is for keys whose 0 means "no limit" or "off", because the
+// server takes 0 for the default.
+func zeroMeans[T number](instead T, at *T, set setter) setter {
+	return func(s Setting) error {
+		err := set(s)
+		*at = cmp.Or(*at, instead)
+		return err
+	}
+}
+
+// noTimeout stands in for a disabled timeout.
+const noTimeout = 365 * 24 * time.Hour
+
+// timeout accepts milliseconds, where 0 and infinity disable the timeout.
+func timeout(at *time.Duration) setter { return zeroMeans(noTimeout, at, milliseconds(at)) }
+
 func port(at *int) setter { return integer(at, 0, math.MaxUint16) }
 
 func ratio(at *float64) setter {
@@ -166,10 +183,7 @@ func ratio(at *float64) setter {
 }
 
 // century is the longest duration. Adding it to the current time does not overflow.
-const (
-	century        = 100 * 365 * 24 * time.Hour
-	centuryMinutes = int64(century / time.Minute)
-)
+const century = 100 * 365 * 24 * time.Hour
 
 // withUnit lets a setter of numbers that count u also accept a duration or a size.
 func withUnit(u units.Unit, set setter) setter {
@@ -211,6 +225,22 @@ func seconds(at *time.Duration) setter { return withUnit(units.Seconds, duration
 
 func milliseconds(at *time.Duration) setter {
 	return withUnit(units.Milliseconds, duration(at, time.Millisecond))
+}
+
+// durationBetween accepts a number of u, each as long as unit, in a range. It stores no other value.
+func durationBetween(at *time.Duration, u units.Unit, unit, shortest, longest time.Duration) setter {
+	return func(s Setting) error {
+		var n time.Duration
+		err := quantity(&n, u, int64(shortest/unit), int64(longest/unit))(s)
+		if err == nil {
+			*at = n * unit
+		}
+		return err
+	}
+}
+
+func millisecondsBetween(at *time.Duration, shortest, longest time.Duration) setter {
+	return durationBetween(at, units.Milliseconds, time.Millisecond, shortest, longest)
 }
 
 func size(at *uint64) setter      { return quantity(at, units.Bytes, 0, math.MaxInt64) }

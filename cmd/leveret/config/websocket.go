@@ -10,41 +10,29 @@ import (
 	"github.com/leveretmq/leveret/server"
 )
 
-// WebSocket configures the listeners of Web MQTT or Web STOMP.
+// WebSocket holds the addresses of Web MQTT or Web STOMP.
 type WebSocket struct {
 	Listeners
-	server server.WebSocket // see ApplyProtocols
-
-	// finishWebSocket turns these into the addresses of the listeners.
-	ip, tlsIP     string
-	port, tlsPort int
-	invalid       bool // see keepClosed
+	ports Ports // finishWebSocket turns them into Listeners
 }
-
-func defaultWebSocket() WebSocket {
-	return WebSocket{server: server.WebSocket{TLS: server.TLS{Depth: defaultTLSDepth}, Path: "/ws"},
-		port: portUnset, tlsPort: portUnset}
-}
-
-func (w *WebSocket) certificate() *TLS { return (*TLS)(&w.server.TLS) }
 
 // keys returns the keys below prefix, which is "web_mqtt" or "web_stomp". The last one matches every key.
-func (w *WebSocket) keys(prefix string) []key {
+func (w *WebSocket) keys(prefix string, s *server.WebSocket) []key {
 	p := prefix + "."
 	return slices.Concat(
 		keepClosed(&w.invalid, append([]key{
-			{name: p + "tcp.ip", set: ip(&w.ip)},
-			{name: p + "tcp.port", set: port(&w.port)},
+			{name: p + "tcp.ip", set: ip(&w.ports.IP)},
+			{name: p + "tcp.port", set: port(&w.ports.Port)},
 			{name: p + "tcp.listener", set: soleListener(&w.TCP)},
-			{name: p + "ssl.ip", set: ip(&w.tlsIP)},
-			{name: p + "ssl.port", set: port(&w.tlsPort)},
+			{name: p + "ssl.ip", set: ip(&w.ports.TLSIP)},
+			{name: p + "ssl.port", set: port(&w.ports.TLSPort)},
 			{name: p + "ssl.listener", set: soleListener(&w.TLS)},
-			{name: p + "ws_path", set: w.setPath},
-			{name: p + "allow_origins", set: emptyList(&w.server.AllowOrigins)},
-			{name: p + "allow_origins.$name", set: stringList(&w.server.AllowOrigins)},
-			{name: p + "max_connections", set: limitOrUnlimited(&w.server.MaxConnections)},
-			{name: p + "proxy_protocol", set: boolean(&w.sockets.Proxy)},
-		}, listenerTLSKeys(p+"ssl", w.certificate())...)),
+			{name: p + "ws_path", set: urlPath(&s.Path)},
+			{name: p + "allow_origins", set: emptyList(&s.AllowOrigins)},
+			{name: p + "allow_origins.$name", set: stringList(&s.AllowOrigins)},
+			{name: p + "max_connections", set: limitOrUnlimited(&s.MaxConnections)},
+			{name: p + "proxy_protocol", set: boolean(&s.Sockets.Proxy)},
+		}, listenerTLSKeys(p+"ssl", &s.TLS)...)),
 		internal(erlangProcesses, p+"num_acceptors.{ssl,tcp}"),
 		internal(largestBacklog, p+"{ssl,tcp}.backlog"),
 		internal("it tunes RabbitMQ's count of file descriptors", p+"use_file_handle_cache"),
@@ -69,37 +57,39 @@ func soleListener(at *[]string) setter {
 	}
 }
 
-func (w *WebSocket) setPath(s Setting) error {
-	if !strings.HasPrefix(s.Value, "/") || strings.ContainsAny(s.Value, "?# ") {
-		return s.errorf("must be a URL path such as /ws")
+func urlPath(at *string) setter {
+	return func(s Setting) error {
+		if !strings.HasPrefix(s.Value, "/") || strings.ContainsAny(s.Value, "?# ") {
+			return s.errorf("must be a URL path such as /ws")
+		}
+		*at = s.Value
+		return nil
 	}
-	w.server.Path = s.Value
-	return nil
 }
 
 // finishWebSocket decides which listeners of a WebSocket plugin open. As in RabbitMQ, the listener without TLS stays
 // open beside the one with TLS. It must run after ssl_options is complete.
-func (l *loader) finishWebSocket(w *WebSocket, plugin, prefix string, usual, usualTLS int) {
-	o, c := l.options, w.certificate()
+func (l *loader) finishWebSocket(w *WebSocket, c *server.TLS, plugin, prefix string, usual, usualTLS int) {
+	o := l.options
 	address := func(ip string, port, usual int) []string {
 		if port == portUnset {
 			port = usual
 		}
 		return []string{net.JoinHostPort(cmp.Or(ip, "::"), strconv.Itoa(port))}
 	}
-	if w.TLS == nil && (w.tlsPort != portUnset || c.CertFile != "") {
-		w.TLS = address(w.tlsIP, w.tlsPort, usualTLS)
+	if w.TLS == nil && (w.ports.TLSPort != portUnset || c.CertFile != "") {
+		w.TLS = address(w.ports.TLSIP, w.ports.TLSPort, usualTLS)
 	}
-	configured := w.TCP != nil || w.ip != "" || w.port != portUnset
+	configured := w.TCP != nil || w.ports.IP != "" || w.ports.Port != portUnset
 	switch enabled := PluginEnabled(o.Plugins, plugin); {
-	case !enabled && (len(w.TCP)+len(w.TLS) > 0 || w.port != portUnset):
+	case !enabled && (len(w.TCP)+len(w.TLS) > 0 || w.ports.Port != portUnset):
 		l.warn("%s has no effect until the plugin %s is enabled", prefix+".*", plugin)
 	case enabled && !configured && !slices.ContainsFunc(o.Listen.TCP, isAllInterfaces):
 		l.warn("the plugin %s opens port %d without TLS on all interfaces, although no AMQP listener is "+
 			"that open; set %s.tcp.ip, or %[3]s.tcp.listener = none", plugin, usual, prefix)
 	}
 	if w.TCP == nil {
-		w.TCP = address(w.ip, w.port, usual)
+		w.TCP = address(w.ports.IP, w.ports.Port, usual)
 	}
 	source := prefix + ".ssl"
 	c.KeyFile = cmp.Or(c.KeyFile, c.CertFile)
@@ -114,18 +104,10 @@ func (l *loader) finishWebSocket(w *WebSocket, plugin, prefix string, usual, usu
 	}
 }
 
-func (o *Options) serverWebSocket(w *WebSocket, plugin string) server.WebSocket {
-	s := w.server
-	s.Listeners, s.Sockets = w.forServer()
-	s.Disabled, s.Optional = !PluginEnabled(o.Plugins, plugin), true
-	return s
-}
-
 // values returns the settings for rabbitmqctl environment.
-func (w *WebSocket) values() Values {
-	s := &w.server
+func (w *WebSocket) values(s *server.WebSocket) Values {
 	v := Values{"tcp_config": Values{}, "ssl_config": Values{}, "ws_path": s.Path, "allow_origins": s.AllowOrigins,
-		"max_connections": limitOrInfinity(s.MaxConnections), "proxy_protocol": w.sockets.Proxy}
+		"max_connections": limitOrInfinity(s.MaxConnections), "proxy_protocol": s.Sockets.Proxy}
 	split := func(addr string) (string, int) {
 		ip, service, _ := net.SplitHostPort(addr) // the setters have validated addr
 		port, _ := strconv.Atoi(service)
@@ -136,7 +118,8 @@ func (w *WebSocket) values() Values {
 		v["tcp_config"] = Values{"ip": ip, "port": port}
 	}
 	if len(w.TLS) > 0 {
-		v["ssl_config"] = w.certificate().values(split(w.TLS[0]))
+		ip, port := split(w.TLS[0])
+		v["ssl_config"] = tlsValues(&s.TLS, ip, port)
 	}
 	return v
 }

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
-	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
 )
 
@@ -94,7 +93,7 @@ func newSyslogWriter(o config.Syslog) (*messageWriter, error) {
 	case "udp":
 		w.frame = func(m []byte) []byte { return m }
 	case "tls", "ssl":
-		c, err := certs.TLS(o.TLS).ClientConfig()
+		c, err := o.TLS.ClientConfig()
 		if err != nil {
 			return nil, err
 		}

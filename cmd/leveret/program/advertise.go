@@ -7,13 +7,12 @@ func (n *node) applyAdvertised(o config.Options, settings []config.Setting) (err
 	if n.server == nil {
 		return nil
 	}
-	so := serverOptions(o, nil)
 	for _, s := range settings {
 		switch s.Key {
 		case "kafka.advertised_host", "kafka.advertised_port":
-			err = n.server.SetAdvertisedAddress("kafka", so.Kafka.AdvertisedHost, so.Kafka.AdvertisedPort)
+			err = n.server.SetAdvertisedAddress("kafka", o.Kafka.AdvertisedHost, o.Kafka.AdvertisedPort)
 		case "stream.advertised_host", "stream.advertised_port":
-			err = n.server.SetAdvertisedAddress("stream", so.Stream.AdvertisedHost, so.Stream.AdvertisedPort)
+			err = n.server.SetAdvertisedAddress("stream", o.Stream.AdvertisedHost, o.Stream.AdvertisedPort)
 		}
 		if err != nil {
 			return err

@@ -21,7 +21,7 @@ type bootData struct {
 // importsFirst reports whether a start with o is the first one, imports definitions, and may be
 // followed by join_cluster.
 func importsFirst(o config.Options) bool {
-	return o.Cluster.Secret != "" && (o.Definitions != "" || o.RemoteDefinitions.URL != "") &&
+	return len(o.Cluster.Secret) > 0 && (o.Definitions != "" || o.Web.Definitions.URL != "") &&
 		!exists(filepath.Join(o.DataDir, "meta.db"))
 }
 

@@ -159,7 +159,7 @@ func (n *node) runCommand(ctx context.Context, cmd controlCommand) (any, error) 
 }
 
 // configFile returns the absolute path of the first configuration file, or "".
-func (n *node) configFile() string { return cmp.Or(absolutePaths(n.options.Files)...) }
+func (n *node) configFile() string { return cmp.Or(n.options.AbsoluteFiles()...) }
 
 // runBrokerCommand runs a command that needs a running broker.
 func (n *node) runBrokerCommand(ctx context.Context, cmd controlCommand) (any, error) {
@@ -353,13 +353,13 @@ func (n *node) overrideSettings(ctx context.Context, settings []config.Setting) 
 // applyRuntimeOptions applies the log levels, the watermarks, the consumer timeout and the plugins of o.
 // An error means that a plugin is enabled, but one of its listeners could not open.
 func (n *node) applyRuntimeOptions(ctx context.Context, o config.Options) error {
-	n.options.Log, n.options.Alarms, n.options.Limits.ConsumerTimeout = o.Log, o.Alarms, o.Limits.ConsumerTimeout
+	n.options.Log, n.options.Alarms, n.options.ConsumerTimeout = o.Log, o.Alarms, o.ConsumerTimeout
 	n.logs.SetLevels(o.Log)
 	if n.server != nil {
-		marks := watermarks(o.Alarms, o.Compatibility, server.MemoryTotal())
+		marks := o.ServerOptions().Watermarks
 		n.process.setGoMemoryLimit(marks.Memory)
 		n.server.SetWatermarks(marks)
-		n.server.SetConsumerTimeout(o.Limits.ConsumerTimeout)
+		n.server.SetConsumerTimeout(max(o.ConsumerTimeout, 0))
 	}
 	return n.applyPlugins(ctx, o)
 }

@@ -9,24 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"time"
-
-	"github.com/leveretmq/leveret/cmd/leveret/config"
-	"github.com/leveretmq/leveret/server"
 )
-
-// clusterOptions translates the cluster configuration.
-func clusterOptions(c config.Cluster, logger *slog.Logger) server.Cluster {
-	so := server.Cluster{Listen: c.Listen, DefaultListen: c.DefaultListen, Seeds: c.Seeds, Secret: []byte(c.Secret),
-		AcceptedSecret: []byte(c.AcceptedSecret), Placement: c.Placement, PauseMinority: c.PauseMinority,
-		Balancing: c.Balancing, Refusal: c.Refusal}
-	so.Balancing.TargetClusterSize = c.Formation.Size
-	so.TLS, _ = c.TLS.Config() // config.Load has reported any error
-	if c.DNSName != "" {
-		so.Find = dnsDiscovery{name: c.DNSName, size: c.Size, port: c.PeerPort(),
-			resolve: net.DefaultResolver.LookupNetIP, logger: logger}.find
-	}
-	return so
-}
 
 // dnsDiscovery finds the nodes of a cluster through a DNS name that resolves to all of them.
 type dnsDiscovery struct {

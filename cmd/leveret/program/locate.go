@@ -33,9 +33,9 @@ func (p Process) locateNode(asRabbit bool) ctl.NodeLocation { return p.locateWit
 func (p Process) locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
 	o, _ := p.loadWithoutFlags(file, asRabbit)
 	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o), Port: amqpPort(o),
-		Secret: o.Cluster.Secret, TLS: o.Cluster.TLS.Config,
+		Secret: string(o.Cluster.Secret), TLS: o.Peers.TLS.Config,
 		Plugins:    o.PluginSources,
-		Target:     func(node string) server.Target { return targetNode(o.Cluster, node) },
+		Target:     func(node string) server.Target { return targetNode(o, node) },
 		WithConfig: func(file string) ctl.NodeLocation { return p.locateWithConfig(file, asRabbit) },
 		Config: func(file string, asRabbit bool, plugins []string) ctl.Config {
 			o, err := p.loadWithoutFlags(file, asRabbit, plugins...)
@@ -54,8 +54,8 @@ func amqpPort(o config.Options) int {
 
 // targetNode resolves NAME@HOST or HOST, each with an optional port. The result has no addresses if
 // node is invalid.
-func targetNode(c config.Cluster, node string) server.Target {
-	t := server.Target{Addresses: c.Addresses(node)}
+func targetNode(o config.Options, node string) server.Target {
+	t := server.Target{Addresses: o.NodeAddresses(node)}
 	if name, rest, named := strings.Cut(node, "@"); named {
 		if host, _, err := net.SplitHostPort(rest); err == nil {
 			rest = host

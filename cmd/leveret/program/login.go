@@ -45,7 +45,7 @@ and no node is changed.`,
 				return err
 			}
 			out := c.OutOrStdout()
-			name, tags, err := server.TryLogin(c.Context(), serverOptions(o, nil),
+			name, tags, err := server.TryLogin(c.Context(), o.ServerOptions(),
 				server.LoginTrial{User: args[0], Password: strings.TrimRight(password, "\r\n"), VHost: vhost,
 					Answered: func(backend string, err error) {
 						if err == nil {

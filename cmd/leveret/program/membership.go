@@ -58,7 +58,7 @@ func (n *node) changeMembership(ctx context.Context, cmd controlCommand) (err er
 	}
 	so := n.serverOptions(c)
 	if cmd.name == "join" {
-		target := targetNode(c.Cluster, cmd.node)
+		target := targetNode(c, cmd.node)
 		if target.Addresses == nil {
 			return fmt.Errorf("invalid node name %q: expected NAME@HOST, such as rabbit@host1", cmd.node)
 		}
@@ -68,7 +68,7 @@ func (n *node) changeMembership(ctx context.Context, cmd controlCommand) (err er
 		}
 		return err
 	}
-	if c.Cluster.Secret != "" { // without a secret the node has never been in a cluster
+	if len(c.Cluster.Secret) > 0 { // without a secret the node has never been in a cluster
 		if err := server.LeaveCluster(ctx, so); err != nil {
 			return err
 		}

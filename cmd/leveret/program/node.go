@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
@@ -140,7 +141,7 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	out := n.logs.Stdout()
 	fmt.Fprintf(out, "\n  ##  ##      Leveret %s, compatible with RabbitMQ\n  Starting broker...\n", broker.Version)
 	n.logger.Info("Starting RabbitMQ-compatible Leveret " + versionText())
-	n.logMOTD(o.Tuning.MOTDFile)
+	n.logMOTD(o.MOTDFile)
 	for _, file := range o.Files {
 		n.logger.Info("config file(s) : " + file)
 	}
@@ -190,11 +191,17 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	return nil
 }
 
-// serverOptions translates o, and adds the process's inter-node port.
+// serverOptions returns the options of o, with what belongs to the process.
 func (n *node) serverOptions(o config.Options) server.Options {
-	so := serverOptions(o, n.logger)
+	so := o.ServerOptions()
+	so.Logger, so.ControlSocket = n.logger, controlSocket(o)
+	so.Web.API.Program, _ = os.Executable() // if unknown, rabbitmqadmin cannot be downloaded
+	if o.Peers.DNSName != "" {
+		so.Cluster.Find = dnsDiscovery{name: o.Peers.DNSName, size: o.Cluster.Balancing.TargetClusterSize,
+			port: o.PeerPort(), resolve: net.DefaultResolver.LookupNetIP, logger: n.logger}.find
+	}
 	so.Cluster.Port, so.Cluster.Promoted = n.port, n.promoted
-	if o.Cluster.NoStandby {
+	if o.Peers.NoStandby {
 		n.port.Release()
 		so.Cluster.Port = nil
 	}

@@ -28,7 +28,7 @@ func (n *node) changePlugins(ctx context.Context, c config.PluginChange) (out co
 		return out, err
 	}
 	_, out.Switched = c.Apply(n.options.Plugins)
-	if was, is := plainAddress(n.options.Prometheus), plainAddress(o.Prometheus); was != is &&
+	if was, is := n.options.ServerOptions().Metrics, o.ServerOptions().Metrics; was != is &&
 		slices.Contains(out.Switched, config.PrometheusPlugin) {
 		out.Remarks = append(out.Remarks, "Warning: the metrics listener stays on "+was+" until you restart the node")
 	}
@@ -49,9 +49,9 @@ func (n *node) applyPlugins(ctx context.Context, o config.Options) (err error) {
 	if n.server == nil || slices.Equal(before, o.Plugins) {
 		return nil
 	}
-	n.server.SetPlugins(o.Plugins, eventVHost(o))
-	links := linkOptions(o)
-	n.server.SetLinkPlugins(links.Shovel, links.Federation)
+	so := o.ServerOptions()
+	n.server.SetPlugins(o.Plugins, so.Events)
+	n.server.SetLinkPlugins(so.Links.Shovel, so.Links.Federation)
 	for _, name := range config.ConfigurablePlugins {
 		if enabled := config.PluginEnabled(o.Plugins, name); enabled != config.PluginEnabled(before, name) {
 			err = errors.Join(err, withListenerHint(n.server.SwitchListeners(ctx, name, enabled)))

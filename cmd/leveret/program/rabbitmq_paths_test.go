@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/server"
 )
 
 func TestDefaultDataDir(t *testing.T) {
@@ -30,7 +31,7 @@ func TestDefaultDataDir(t *testing.T) {
 			}
 		}
 		dir := defaultDataDir(home)
-		warnings := strings.Join(append(foreignDataWarnings(config.Options{DataDir: dir}),
+		warnings := strings.Join(append(foreignDataWarnings(config.Options{Options: server.Options{DataDir: dir}}),
 			dataDirWarnings(home, dir)...), "\n")
 		if dir != home+"/"+c.dir || (warnings == "") != (c.warning == "") || !strings.Contains(warnings, c.warning) {
 			t.Errorf("%s: directory %s and warnings %q, want %s and %q", name, dir, warnings, c.dir, c.warning)

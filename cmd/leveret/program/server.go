@@ -102,7 +102,7 @@ func loadConfig(flags *pflag.FlagSet, environ []string, overrides ...config.Sett
 	src := config.Sources{Environ: environ, Default: config.Default()}
 	src.Default.DataDir = flags.Lookup("data-dir").DefValue
 	if isInImage() { // not in 10-defaults.conf, which would override rabbitmq.conf and which a mount can hide
-		src.Default.Prometheus.OnAllInterfaces, src.Default.Login.PrivateGuest = true, true
+		src.Default.Prometheus.OnAllInterfaces, src.Default.PrivateGuest = true, true
 	}
 	rabbitPaths, _ := flags.GetBool("as-rabbitmq") // cannot fail for a defined bool flag
 	if rabbitPaths {

@@ -41,7 +41,7 @@ func withListenerHint(err error) error {
 
 // checkStartup returns the error that would prevent a node from starting with o, or nil.
 func checkStartup(ctx context.Context, o config.Options) error {
-	return server.Check(ctx, serverOptions(o, nil))
+	return server.Check(ctx, o.ServerOptions())
 }
 
 // foreignDataWarnings warns, on a node's first start only, about RabbitMQ data that the operator

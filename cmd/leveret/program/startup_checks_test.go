@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/server"
 )
 
 // TestPortInUse checks that the error names the listener and the setting for its address.
@@ -56,8 +57,9 @@ func TestForeignDataWarnings(t *testing.T) {
 			}
 		}
 		data := filepath.Join(dir, "data")
-		got := foreignDataWarnings(config.Options{DataDir: data, Files: []string{data + "/leveret.conf"},
-			Log: config.Log{Dir: data + "/logs"}})
+		got := foreignDataWarnings(config.Options{Options: server.Options{DataDir: data},
+			Files: []string{data + "/leveret.conf"},
+			Log:   config.Log{Dir: data + "/logs"}})
 		if text := strings.Join(got, "\n"); (text == "") != (c.want == "") || !strings.Contains(text, c.want) {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}

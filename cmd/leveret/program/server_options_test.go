@@ -2,7 +2,6 @@ package program
 
 import (
 	"crypto/tls"
-	"log/slog"
 	"math"
 	"net/netip"
 	"os"
@@ -32,7 +31,7 @@ func loadServerOptions(t *testing.T, text string, environ []string, arguments ..
 		t.Fatal(err)
 	}
 	o, err := loadConfig(flags, environ)
-	return serverOptions(o, slog.New(slog.DiscardHandler)), err
+	return o.ServerOptions(), err
 }
 
 func TestServerOptions(t *testing.T) {
@@ -57,8 +56,8 @@ func TestServerOptions(t *testing.T) {
 				TLSTimeout: 5 * time.Second}},
 		{"no limits", "channel_max = 0\nframe_max = 0\nheartbeat = 0\nhandshake_timeout = infinity", nil,
 			func(o server.Options) any { return o.Protocol },
-			amqp.Options{ChannelMax: math.MaxUint16, FrameMax: maxFrameMax, Anonymous: anonymous, Heartbeat: -1,
-				HandshakeTimeout: config.NoTimeout, TLSTimeout: 5 * time.Second}},
+			amqp.Options{ChannelMax: math.MaxUint16, FrameMax: 16 << 20, Anonymous: anonymous, Heartbeat: -1,
+				HandshakeTimeout: 365 * 24 * time.Hour, TLSTimeout: 5 * time.Second}},
 		{"remote definitions", "definitions.import_backend = https\ndefinitions.https.url = https://h/d\ndefinitions.tls.cacertfile = a\ndefinitions.tls.certfile = b", nil,
 			func(o server.Options) any { return o.Web.Definitions },
 			server.RemoteDefinitions{URL: "https://h/d", CAFile: "a", CertFile: "b", KeyFile: "b"}},
@@ -188,64 +187,8 @@ func firstError(err error) error {
 	return err
 }
 
-// TestConfiguredWatermarks checks that the absolute limit wins if a file sets both, as in RabbitMQ.
-func TestConfiguredWatermarks(t *testing.T) {
-	for text, want := range map[string]server.Watermarks{
-		"":                               {Memory: 600, DiskFree: 50_000_000, Bodies: 300},
-		"disk_free_limit.relative = 2.0": {Memory: 600, DiskFree: 2000, Bodies: 300},
-		"disk_free_limit.relative = 2.0\ndisk_free_limit.absolute = 1GB":                     {Memory: 600, DiskFree: 1_000_000_000, Bodies: 300},
-		"vm_memory_high_watermark.absolute = 700":                                            {Memory: 700, DiskFree: 50_000_000, Bodies: 350},
-		"vm_memory_high_watermark.relative = 0.5\nvm_memory_high_watermark.absolute = 700":   {Memory: 700, DiskFree: 50_000_000, Bodies: 350},
-		"vm_memory_high_watermark.relative = 0.5\nvm_memory_high_watermark_paging_ratio = 1": {Memory: 500, DiskFree: 50_000_000, Bodies: 500},
-	} {
-		file := filepath.Join(t.TempDir(), "rabbitmq.conf")
-		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		o, err := config.Load(config.Sources{File: file, Default: config.Default()})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := watermarks(o.Alarms, "4.3", 1000); got != want {
-			t.Errorf("%q: %+v, want %+v", text, got, want)
-		}
-	}
-}
-
-func TestWatermarks(t *testing.T) {
-	for _, c := range []struct {
-		alarms config.Alarms
-		want   server.Watermarks
-	}{
-		{config.Alarms{MemoryRelative: 0.5, DiskAbsolute: 7}, server.Watermarks{Memory: 500, DiskFree: 7}},
-		{config.Alarms{MemoryRelative: 0.5, MemoryAbsolute: 3, DiskRelative: 2},
-			server.Watermarks{Memory: 500, DiskFree: 2000}},
-		{config.Alarms{MemoryRelative: config.CompatibilityDefault, MemoryAbsolute: 3}, server.Watermarks{Memory: 3}},
-		{config.Alarms{MemoryRelative: 0.5, PagingRatio: 0.4}, server.Watermarks{Memory: 500, Bodies: 200}},
-		{config.Alarms{MemoryRelative: config.CompatibilityDefault}, server.Watermarks{Memory: 400}},
-		{config.Alarms{MemoryRelative: 0.0000001}, server.Watermarks{Memory: 1}},
-		{config.Alarms{}, server.Watermarks{Memory: 1}},
-		{config.Alarms{MemoryRelative: 0.5, MemoryTotal: 10, DiskAbsolute: math.MaxUint64},
-			server.Watermarks{Memory: 5, DiskFree: math.MaxInt64}},
-	} {
-		if got := watermarks(c.alarms, "3.13", 1000); got != c.want {
-			t.Errorf("%+v: %+v, want %+v", c.alarms, got, c.want)
-		}
-	}
-}
-
-// TestConfigFilesAreAbsolute checks that the doctor can open the node's files from any directory.
-func TestConfigFilesAreAbsolute(t *testing.T) {
-	dir := t.TempDir()
-	t.Chdir(dir)
-	so := serverOptions(config.Options{Files: []string{"a.conf", "/b.conf"}}, slog.New(slog.DiscardHandler))
-	if want := []string{filepath.Join(dir, "a.conf"), "/b.conf"}; !reflect.DeepEqual(so.Web.ConfigFiles, want) {
-		t.Errorf("%v, want %v", so.Web.ConfigFiles, want)
-	}
-}
-
-// translateSettings returns the server's options for pairs of keys and values.
-func translateSettings(t *testing.T, pairs ...string) server.Options {
+// loadPairs returns the server's options for pairs of keys and values.
+func loadPairs(t *testing.T, pairs ...string) server.Options {
 	t.Helper()
 	src := config.Sources{Root: t.TempDir(), Default: config.Default()}
 	for n := 0; n < len(pairs); n += 2 {
@@ -255,7 +198,7 @@ func translateSettings(t *testing.T, pairs ...string) server.Options {
 	if err != nil || len(o.Problems) > 0 {
 		t.Fatal(err, o.Problems)
 	}
-	return serverOptions(o, nil)
+	return o.ServerOptions()
 }
 
 func TestMQTTAndSTOMPPluginDependencies(t *testing.T) {
@@ -265,7 +208,7 @@ func TestMQTTAndSTOMPPluginDependencies(t *testing.T) {
 		"rabbitmq_web_mqtt_examples":        {true, true},
 		"rabbitmq_stomp":                    {2: true},
 	} {
-		o := translateSettings(t, "enabled_plugins", plugins)
+		o := loadPairs(t, "enabled_plugins", plugins)
 		if got := [4]bool{!o.MQTT.Disabled, !o.WebMQTT.Disabled, !o.STOMP.Disabled, !o.WebSTOMP.Disabled}; got != want {
 			t.Errorf("%s: enabled: %v, want %v", plugins, got, want)
 		}
@@ -274,7 +217,7 @@ func TestMQTTAndSTOMPPluginDependencies(t *testing.T) {
 
 // TestZeroMQTTSettings checks that no zero turns into the default, which it means in server.MQTT.
 func TestZeroMQTTSettings(t *testing.T) {
-	m := translateSettings(t, "mqtt.prefetch", "0", "mqtt.mailbox_soft_limit", "0", "mqtt.topic_alias_maximum", "0",
+	m := loadPairs(t, "mqtt.prefetch", "0", "mqtt.mailbox_soft_limit", "0", "mqtt.topic_alias_maximum", "0",
 		"mqtt.max_session_expiry_interval_seconds", "0").MQTT
 	if m.Prefetch != math.MaxUint16 || m.MailboxLimit >= 0 || m.TopicAliasMaximum >= 0 || *m.MaxSessionExpiry != 0 {
 		t.Errorf("got %+v", m)
@@ -282,7 +225,7 @@ func TestZeroMQTTSettings(t *testing.T) {
 }
 
 func TestMQTTAndSTOMPLoginSettings(t *testing.T) {
-	o := translateSettings(t, "mqtt.allow_anonymous", "false", "stomp.default_user", "",
+	o := loadPairs(t, "mqtt.allow_anonymous", "false", "stomp.default_user", "",
 		"mqtt.ssl_cert_client_id_from", "subject_alternative_name", "mqtt.ssl_cert_login_san_type", "uri",
 		"web_mqtt.allow_origins.1", "https://a.example", "web_stomp.allow_origins.1", "https://b.example")
 	got := []any{o.MQTT.RefuseAnonymous, o.STOMP.RefuseAnonymous, o.MQTT.CertificateClientID, o.WebMQTT.AllowOrigins,
