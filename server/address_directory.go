@@ -43,7 +43,7 @@ type addressDirectory struct {
 	cluster clusterPeers
 	name    string // of this node
 	// path is the inter-node endpoint at which two nodes exchange their addresses. A node without the
-	// protocol, such as one of an earlier release, responds with 404.
+	// protocol responds with 404.
 	path    string
 	own     func() (a nodeAddresses, listening bool)
 	changed chan struct{} // has capacity 1; see announce

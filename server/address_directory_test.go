@@ -37,7 +37,7 @@ func (f *fakePeers) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-// TestAddressDirectory has a current node, a node of an earlier release and a node that hangs.
+// TestAddressDirectory has a current node, a node without the protocol and a node that hangs.
 func TestAddressDirectory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		theirs := nodeAddresses{TLS: frontend.Address{Host: "current", Port: 5551}}

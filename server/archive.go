@@ -10,28 +10,13 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/archive/export"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/persistence"
 )
 
 // archiveOptions returns the options of the node's archive.
 func (s *Server) archiveOptions() archive.Options {
 	return archive.Options{Stores: s.opt.Archive, Export: export.JSONLines{}, Logger: s.opt.Logger}
-}
-
-// aloneMark is the line of persistence.RestoredFile that force_boot --alone adds.
-const aloneMark = "alone\n"
-
-// markRestored makes the next start of the node in dir turn on the read-only mode of the archive. If alone is set, that
-// start also suspends links and schedules.
-func markRestored(dir string, alone bool) error {
-	f, err := os.OpenFile(filepath.Join(dir, persistence.RestoredFile), os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
-	if err != nil {
-		return err
-	}
-	if alone {
-		_, err = f.WriteString(aloneMark)
-	}
-	return errors.Join(err, f.Sync(), f.Close(), persistence.OS(dir).SyncDir("."))
 }
 
 func (s *Server) isRestored() bool {
@@ -50,7 +35,7 @@ func (s *Server) suspendLinks(ctx context.Context) error {
 	if err == nil && len(mark) == 0 {
 		return nil
 	}
-	return s.links.Suspend(ctx, err != nil || strings.Contains(string(mark), aloneMark))
+	return s.links.Suspend(ctx, err != nil || strings.Contains(string(mark), datadir.AloneMark))
 }
 
 // startArchive starts the archive once the node has the cluster's metadata. A restored node first suspends the archive

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -62,10 +63,10 @@ func TestShutdownCancelsBackup(t *testing.T) {
 	if err := s.Backup(t.Context(), &archive); err == nil {
 		t.Error("a node that has stopped was backed up")
 	}
-	if err := Restore(filepath.Join(dir, "b"), &archive); err != nil {
+	if err := persistence.Restore(filepath.Join(dir, "b"), &archive); err != nil {
 		t.Fatal(err)
 	}
-	if held, err := Inspect(filepath.Join(dir, "b")); held || err != nil {
+	if held, err := datadir.Inspect(filepath.Join(dir, "b")); held || err != nil {
 		t.Errorf("the restored directory: %v, %v", held, err)
 	}
 	s, err = Start(t.Context(), Options{DataDir: filepath.Join(dir, "b")})

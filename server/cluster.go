@@ -13,6 +13,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/internal/datadir"
 )
 
 // Cluster configures a node as a member of a cluster, which clients see as one broker. The zero
@@ -40,7 +41,7 @@ type Cluster struct {
 	// that other nodes can join.
 	Seeds []string
 	// Find performs peer discovery. If it is not nil, Seeds is empty and the node does not belong
-	// to a cluster yet or has just been restored by [RestoreMember], Start calls it and uses the result as Seeds.
+	// to a cluster yet or has just been restored by `leveret ctl restore`, Start calls it and uses the result as Seeds.
 	Find func(context.Context) ([]string, error)
 	// Waiting, if not nil, reports startup progress. When Start has to wait for other nodes, it
 	// calls Waiting with a description of what it is waiting for. It calls Waiting with "" before
@@ -245,21 +246,15 @@ func openOffline(ctx context.Context, o Options) (cluster.Options, func() error,
 	return cluster.Options{}, nil, errors.Join(err, cleanup())
 }
 
-// JoinCluster makes the stopped node that o describes a member of another node's cluster. address
-// is that node's inter-node address. The joining node must have no data; see [Reset]. It receives
-// the cluster's state from the other members at its next start.
-func JoinCluster(ctx context.Context, o Options, address string) error {
-	return JoinNode(ctx, o, Target{Addresses: []string{address}}, false)
-}
-
-// JoinNode is like [JoinCluster], but also checks the other node's name. If discard is true, a node
-// with data may join too: its data is deleted once the cluster has accepted the node.
-func JoinNode(ctx context.Context, o Options, t Target, discard bool) error {
+// JoinNode makes the stopped node that o describes a member of the cluster of t. The node receives the cluster's state
+// at its next start. It must have no data, unless discard is true: its data is then deleted once the cluster has
+// accepted the node.
+func JoinNode(ctx context.Context, o Options, t cluster.Target, discard bool) error {
 	nodeOpts, cleanup, err := openOffline(ctx, o)
 	if err != nil {
 		return err
 	}
-	m, err := cluster.JoinOffline(ctx, nodeOpts, cluster.Target(t), func(definitions *meta.State) bool {
+	m, err := cluster.JoinOffline(ctx, nodeOpts, t, func(definitions *meta.State) bool {
 		return discard || broker.IsFirstBootState(definitions, o.withDefaults().FirstBoot)
 	})
 	if err != nil || m == nil {
@@ -270,7 +265,7 @@ func JoinNode(ctx context.Context, o Options, t Target, discard bool) error {
 	}
 	// After a crash from here on, the next join replaces the member that never started.
 	if err = cleanup(); err == nil {
-		err = Reset(o.DataDir)
+		err = datadir.Reset(o.DataDir)
 	}
 	if err != nil {
 		return err
@@ -284,9 +279,9 @@ func JoinNode(ctx context.Context, o Options, t Target, discard bool) error {
 
 // LeaveCluster asks the other members to remove the stopped node that o describes from their
 // cluster. This deletes the queues that exist only on that node; [ResetLosses] lists them. Call
-// [Reset] afterwards. LeaveCluster does nothing for a node that belongs to no cluster.
+// datadir.Reset afterwards. LeaveCluster does nothing for a node that belongs to no cluster.
 func LeaveCluster(ctx context.Context, o Options) error {
-	if member, err := readStoppedMeta(o.DataDir, cluster.IsMember); err == nil && !member {
+	if member, err := datadir.WithMeta(o.DataDir, cluster.IsMember); err == nil && !member {
 		return nil // and needs no free port
 	}
 	nodeOpts, cleanup, err := openOffline(ctx, o)
@@ -294,21 +289,6 @@ func LeaveCluster(ctx context.Context, o Options) error {
 		return err
 	}
 	return errors.Join(cluster.LeaveOffline(ctx, nodeOpts), cleanup())
-}
-
-// Mends reports whether restarting the node repairs ("mends") the failure that [Server.Err]
-// reported. This is the case when a cluster node has detected that it lost part of its data: the
-// next [Start] resynchronizes it from the other nodes.
-func Mends(err error) bool { return errors.Is(err, cluster.ErrDataLoss) }
-
-// Forgotten reports whether an error from [Start] or [Server.Err] means that the other nodes have
-// removed this node from their cluster, as forget_cluster_node does. The node cannot serve clients
-// until it has been reset. To make it a member again, call [LeaveCluster], [Reset] and
-// [JoinCluster]. Forgotten is also true for a node that has started without its data while its cluster
-// still lists it.
-func Forgotten(err error) bool {
-	_, is := errors.AsType[cluster.ForgottenError](err)
-	return is
 }
 
 // ForgetNode removes the named node, which must not be running, from the cluster. This deletes the

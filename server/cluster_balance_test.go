@@ -220,7 +220,7 @@ func testLeadersSpreadWithoutRedeliveries(t *testing.T) {
 	awaitLeaderLimit(t, nodes[0], queues, 4)
 
 	options[3].Cluster.Seeds = nil
-	if err := server.JoinCluster(t.Context(), options[3], options[0].Cluster.Listen); err != nil {
+	if err := join(t, options[3], options[0].Cluster.Listen); err != nil {
 		t.Fatal(err)
 	}
 	nodes = append(nodes, start(t, options[3]))

@@ -89,7 +89,7 @@ func testDefinitionsWaitForTheHintedNodes(t *testing.T) {
 	defer starting.Wait()
 	starting.Go(func() { first = start(t, options[0]) })
 	await(t, "the first node waits", waiting.Load)
-	if err := server.JoinCluster(t.Context(), options[1], options[0].Cluster.Listen); err != nil {
+	if err := join(t, options[1], options[0].Cluster.Listen); err != nil {
 		t.Fatal(err)
 	}
 	start(t, options[1])

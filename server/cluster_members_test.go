@@ -11,6 +11,8 @@ import (
 	client "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
@@ -43,13 +45,13 @@ func testJoinAndLeaveCluster(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")
 	second, _ := clusterNodeOptions(t, "b")
 	a := start(t, first)
-	if err := server.JoinCluster(t.Context(), second, address); err != nil {
+	if err := join(t, second, address); err != nil {
 		t.Fatal(err)
 	}
-	if err := server.JoinCluster(t.Context(), second, address); err != nil {
+	if err := join(t, second, address); err != nil {
 		t.Error("joining the same cluster again failed:", err)
 	}
-	if err := server.JoinCluster(t.Context(), second, "127.0.0.1:1"); err == nil {
+	if err := join(t, second, "127.0.0.1:1"); err == nil {
 		t.Error("joining a second cluster succeeded")
 	}
 	b := start(t, second)
@@ -81,7 +83,7 @@ func testForgottenNode(t *testing.T) {
 	first, address := clusterNodeOptions(t, "a")
 	second, _ := clusterNodeOptions(t, "b")
 	a := start(t, first)
-	if err := server.JoinCluster(t.Context(), second, address); err != nil {
+	if err := join(t, second, address); err != nil {
 		t.Fatal(err)
 	}
 	b := start(t, second)
@@ -95,11 +97,12 @@ func testForgottenNode(t *testing.T) {
 	}
 	expectForgotten := func(err error) {
 		t.Helper()
-		if !server.Forgotten(err) || !strings.Contains(err.Error(), " join_cluster a@"+address+" && leveret ctl ") {
+		if !errors.As(err, new(cluster.ForgottenError)) ||
+			!strings.Contains(err.Error(), " join_cluster a@"+address+" && leveret ctl ") {
 			t.Errorf("got %v, want a Forgotten error that explains how to rejoin", err)
 		}
 	}
-	expectForgotten(server.JoinCluster(t.Context(), second, address))
+	expectForgotten(join(t, second, address))
 	stop(t, a)
 	b = start(t, second) // no other node is up to tell it
 	a = start(t, first)
@@ -109,12 +112,12 @@ func testForgottenNode(t *testing.T) {
 	_, err := server.Start(t.Context(), second)
 	expectForgotten(err)
 	start(t, first)
-	if err := errors.Join(server.ForceStart(second.DataDir), server.LeaveCluster(t.Context(), second)); err != nil {
+	if err := errors.Join(datadir.ForceStart(second.DataDir), server.LeaveCluster(t.Context(), second)); err != nil {
 		t.Fatal(err)
 	}
 	_, err = server.Start(t.Context(), second) // after ForceStart it asks the other node again
 	expectForgotten(err)
-	if err := errors.Join(server.Reset(second.DataDir), server.JoinCluster(t.Context(), second, address)); err != nil {
+	if err := errors.Join(datadir.Reset(second.DataDir), join(t, second, address)); err != nil {
 		t.Fatal(err)
 	}
 	start(t, second)
@@ -173,4 +176,9 @@ func testClusterDrain(t *testing.T) {
 			"balanced")
 		return leadsAfterElection() > 0
 	})
+}
+
+// join makes a stopped node a member of the cluster of the node at address.
+func join(t *testing.T, o server.Options, address string) error {
+	return server.JoinNode(t.Context(), o, cluster.Target{Addresses: []string{address}}, false)
 }

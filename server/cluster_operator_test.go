@@ -10,6 +10,8 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
@@ -20,7 +22,7 @@ func startPair(t *testing.T) (first, second server.Options, a, b *server.Server)
 	first, address := clusterNodeOptions(t, "a")
 	second, _ = clusterNodeOptions(t, "b")
 	a = start(t, first)
-	if err := server.JoinCluster(t.Context(), second, address); err != nil {
+	if err := join(t, second, address); err != nil {
 		t.Fatal(err)
 	}
 	return first, second, a, start(t, second)
@@ -62,7 +64,7 @@ func quorumArgs(size int) client.Table {
 	return client.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": size}
 }
 
-func expectLosses(t *testing.T, want string, losses []server.QueueLoss, err error) {
+func expectLosses(t *testing.T, want string, losses []broker.QueueLoss, err error) {
 	t.Helper()
 	var got []string
 	for _, q := range losses {
@@ -110,7 +112,7 @@ func testResetNodeDoesNotRejoin(t *testing.T) {
 	_, second, _, b := startPair(t)
 	stop(t, b)
 	// force_boot must have no effect on an empty node.
-	if err := errors.Join(server.Reset(second.DataDir), server.ForceStartAlone(second.DataDir)); err != nil {
+	if err := errors.Join(datadir.Reset(second.DataDir), datadir.ForceStartAlone(second.DataDir)); err != nil {
 		t.Fatal(err)
 	}
 	start(t, second)
@@ -131,7 +133,7 @@ func testLastReplica(t *testing.T) {
 	await(t, "the node is down", func() bool { _, err := a.ForgetNodeLosses(second.NodeName); return err == nil })
 	empty := second
 	empty.DataDir = t.TempDir()
-	if err := server.JoinCluster(t.Context(), empty, first.Cluster.Listen); err == nil ||
+	if err := join(t, empty, first.Cluster.Listen); err == nil ||
 		!strings.Contains(err.Error(), "'single'") {
 		t.Fatal("want an error that names the queue when an empty node joins, got", err)
 	}
@@ -204,8 +206,8 @@ func testRenamedNode(t *testing.T) {
 		}
 	}
 	refused("spare@127.0.0.1")
-	losses, err := server.ForceStartAloneLosses(first.DataDir)
-	expectLosses(t, "lost", losses, errors.Join(err, server.ForceStartAlone(first.DataDir)))
+	losses, err := datadir.ForceStartAloneLosses(first.DataDir)
+	expectLosses(t, "lost", losses, errors.Join(err, datadir.ForceStartAlone(first.DataDir)))
 	refused(second.NodeName)
 	for _, first.NodeName = range []string{"spare@127.0.0.1", "other@127.0.0.1"} {
 		a = start(t, first)

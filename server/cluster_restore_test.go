@@ -6,8 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/server"
 )
 
 // TestForcedNodeKeepsItsQueues restores a node from a backup and forces it to start while the other
@@ -21,7 +21,7 @@ func testForcedNodeKeepsItsQueues(t *testing.T) {
 	stop(t, b)
 	stop(t, a)
 	withoutLog := os.RemoveAll(filepath.Join(second.DataDir, "cluster")) // a backup does not contain it
-	if err := errors.Join(withoutLog, server.ForceStart(second.DataDir)); err != nil {
+	if err := errors.Join(withoutLog, datadir.ForceStart(second.DataDir)); err != nil {
 		t.Fatal(err)
 	}
 	start(t, first)

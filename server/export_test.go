@@ -18,6 +18,3 @@ func ServeAMQP(s *Server, c net.Conn) { s.amqp.ServeConn(c) }
 func Handlers(s *Server) (api, metrics http.Handler) {
 	return s.web.mgmt.Handler(), s.web.mgmt.MetricsHandler()
 }
-
-// ResetWith is Reset with another function in place of os.RemoveAll.
-var ResetWith = reset

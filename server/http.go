@@ -11,6 +11,8 @@ import (
 
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/internal/certs"
+	"github.com/leveretmq/leveret/internal/ctlsock"
+	"github.com/leveretmq/leveret/internal/sysmem"
 	"github.com/leveretmq/leveret/mgmt"
 )
 
@@ -94,7 +96,7 @@ func (s *Server) serveHTTP(ctx context.Context) {
 	if network := o.Trial.Network; network != nil && o.ControlSocket != "" {
 		s.web.control, err = network.Listen(ctx, "unix", o.ControlSocket)
 	} else if o.ControlSocket != "" {
-		s.web.control, err = ControlSocket(o.ControlSocket, o.Logger)
+		s.web.control, err = ctlsock.Listen(o.ControlSocket, o.Logger)
 	}
 	if err != nil {
 		// The path may be too long, for example. The node works without the socket.
@@ -234,7 +236,7 @@ func (s *Server) mgmtListeners() []mgmt.Listener {
 // resources returns the node's memory, disk and file descriptor usage.
 func (s *Server) resources() mgmt.Resources {
 	marks := s.monitor.watermarks()
-	r := mgmt.Resources{MemoryUsed: MemoryUsed(), MemoryLimit: marks.Memory, DiskLimit: marks.DiskFree,
+	r := mgmt.Resources{MemoryUsed: sysmem.Used(), MemoryLimit: marks.Memory, DiskLimit: marks.DiskFree,
 		LowFileDescriptors: lowOnDescriptors()}
 	if s.opt.DataDir != "" {
 		r.DiskFree, _ = s.freeSpace.read(s.disk()) // 0 if unknown

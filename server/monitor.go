@@ -11,6 +11,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/internal/iolock"
+	"github.com/leveretmq/leveret/internal/sysmem"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -155,7 +156,7 @@ func (f *freeSpace) read(disk persistence.FS) (int64, error) {
 
 // startMonitor sets up the resource monitor, and starts it if the options contain watermarks.
 func (s *Server) startMonitor() {
-	s.monitor.memoryUsed, s.monitor.setAlarm = MemoryUsed, func(a broker.Alarm, raised bool) {
+	s.monitor.memoryUsed, s.monitor.setAlarm = sysmem.Used, func(a broker.Alarm, raised bool) {
 		if s.broker.Alarms.Set(a, raised); raised && a == broker.MemoryAlarm {
 			s.stores.ReleaseMemory() // a stream otherwise waits for more messages, which the alarm blocks
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/server"
 )
@@ -117,7 +118,7 @@ func TestEnvelopeSurvivesRestartAndBackup(t *testing.T) {
 		c.Publish("", kind, server.EncodeNative())
 	}
 	var backup bytes.Buffer
-	succeed(t, cmp.Or(s.Backup(t.Context(), &backup), s.Shutdown(t.Context()), server.Restore(restored, &backup)))
+	succeed(t, cmp.Or(s.Backup(t.Context(), &backup), s.Shutdown(t.Context()), persistence.Restore(restored, &backup)))
 	for _, dir := range []string{dir, restored} {
 		c := server.NewNativeClient(t, start(t, server.Options{DataDir: dir}))
 		c.ExpectOriginal("classic")

@@ -11,6 +11,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/internal/trial"
@@ -132,7 +133,7 @@ type Options struct {
 	// Cluster configures clustering. The zero value is a standalone node.
 	Cluster Cluster
 	// Salvage starts the node even if its message store or metadata is corrupt or missing. Records
-	// that cannot be read are lost. See [Damaged].
+	// that cannot be read are lost.
 	Salvage bool
 	// Clock is the time source for TTLs, delays and other timers of messages and queues. Nil means
 	// the system clock.
@@ -204,6 +205,8 @@ type (
 	MQTT = mqtt.Settings
 	// STOMP configures STOMP.
 	STOMP = stomp.Settings
+	// Port is an inter-node port that outlives the nodes that the leveret command starts with it.
+	Port = cluster.Port
 	// LinkTLS holds the TLS options that apply unless the query of a link's URI sets them.
 	LinkTLS = client.TLSDefaults
 	// StaticShovel is a shovel that belongs to the configuration of one node.

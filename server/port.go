@@ -2,49 +2,13 @@ package server
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
-	"log/slog"
 	"net"
 
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/persistence"
 )
-
-// Port is an inter-node port that outlives the nodes that a program starts with it; see
-// Cluster.Port. While the node is standalone or stopped, the port still authenticates other nodes
-// and CLI tools with the cluster secret. Use a Port with one node at a time.
-type Port struct{ port *cluster.Port }
-
-// NewPort returns a Port that the next [Start] opens.
-//
-// The connections of CLI tools are forwarded to the Unix socket controlSocket. onJoin is called
-// when another node asks to join while this node is standalone or stopped, and must not block. It
-// either returns the reason for a refusal, or returns nil and arranges for [Server.Promote].
-func NewPort(controlSocket string, onJoin func(node string) error, logger *slog.Logger) *Port {
-	return &Port{cluster.NewPort(cluster.PortOptions{ControlSocket: controlSocket, OnJoin: onJoin, Logger: logger})}
-}
-
-// Release closes the port until the next [Start]. Shut the node down first.
-func (p *Port) Release() { p.port.Release() }
-
-// Close closes the port permanently. Shut the node down first.
-func (p *Port) Close() { p.port.Close() }
-
-// Target identifies another node.
-type Target struct {
-	// Name is the node's name, such as rabbit@host1. Empty accepts any node.
-	Name string
-	// Addresses lists the possible addresses of its inter-node port. They are tried in order.
-	Addresses []string
-}
-
-// DialControl connects to the control socket of another node through its [Port]. secret and config
-// correspond to Cluster.Secret and Cluster.TLS. The secret is never sent.
-func DialControl(ctx context.Context, t Target, secret []byte, config *tls.Config) (net.Conn, error) {
-	return cluster.DialCLI(ctx, cluster.Target(t), secret, config)
-}
 
 // openStandby opens Cluster.Port for a standalone node that has a secret. The node does not need the
 // port to serve clients, so a failure is only logged.
@@ -53,19 +17,19 @@ func (s *Server) openStandby(ctx context.Context) {
 	switch {
 	case c.Port == nil:
 	case len(c.Secret) == 0 || s.opt.DataDir == "" || c.Refusal != nil:
-		c.Port.port.Release()
+		c.Port.Release()
 	default:
 		o := cluster.Options{Name: s.opt.NodeName, Secret: c.Secret, AcceptedSecret: c.AcceptedSecret, TLS: c.TLS}
-		if err := c.Port.port.Open(hostnet.With(ctx, s.opt.Trial.Network), c.defaultListen(), o); err != nil {
+		if err := c.Port.Open(hostnet.With(ctx, s.opt.Trial.Network), c.defaultListen(), o); err != nil {
 			s.opt.Logger.Warn("cannot open the inter-node port, so other nodes cannot join this node and remote CLI tools cannot reach it; "+
 				"free the port, or set RABBITMQ_DIST_PORT or distribution.listener.port_range.min", "err", err)
 			return
 		}
 		if !cluster.LeftOnPurpose(s.opt.Trial.FS) {
-			c.Port.port.SetStandalone(s.watchClaims())
+			c.Port.SetStandalone(s.watchClaims())
 		}
 		s.opt.Logger.Info("this node is standalone, and accepts joins and CLI tools that have its secret on the inter-node port",
-			"address", c.Port.port.Addr().String())
+			"address", c.Port.Addr().String())
 	}
 }
 
@@ -88,8 +52,8 @@ func (s *Server) openPort(ctx context.Context, o *cluster.Options, accept bool) 
 	o.Dial = func(ctx context.Context, to string) (net.Conn, error) { return network.DialContext(ctx, "tcp", to) }
 	if c.Port == nil {
 		o.Listener, err = network.Listen(ctx, "tcp", address)
-	} else if err = c.Port.port.Open(ctx, address, *o); err == nil {
-		c.Port.port.Attach(o, accept)
+	} else if err = c.Port.Open(ctx, address, *o); err == nil {
+		c.Port.Attach(o, accept)
 	}
 	if err != nil {
 		return &ListenError{protocolClustering, err}

@@ -17,6 +17,7 @@ import (
 	"time"
 	"weak"
 
+	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
@@ -26,10 +27,12 @@ func newPort(t *testing.T, secret string) server.Options {
 	t.Helper()
 	dir := testkit.SocketDir(t)
 	o := server.Options{DataDir: dir, NodeName: "a@127.0.0.1", ControlSocket: filepath.Join(dir, "s")}
-	port := server.NewPort(o.ControlSocket, func(node string) error {
+	refuse := func(node string) error {
 		t.Errorf("%s was taken for a joining node", node)
 		return nil
-	}, slog.New(slog.DiscardHandler))
+	}
+	port := cluster.NewPort(cluster.PortOptions{ControlSocket: o.ControlSocket, OnJoin: refuse,
+		Logger: slog.New(slog.DiscardHandler)})
 	t.Cleanup(port.Close)
 	o.Cluster = server.Cluster{Port: port, DefaultListen: testkit.ReserveAddresses(t, 1)[0], Secret: []byte(secret)}
 	return o
@@ -50,16 +53,16 @@ func TestControlThroughTLSPort(t *testing.T) {
 	o := newPort(t, "secret")
 	o.Cluster.TLS = clusterTLS(t)
 	start(t, o)
-	target := server.Target{Name: o.NodeName, Addresses: []string{o.Cluster.DefaultListen}}
-	if _, err := server.DialControl(t.Context(), target, o.Cluster.Secret, nil); err == nil {
+	target := cluster.Target{Name: o.NodeName, Addresses: []string{o.Cluster.DefaultListen}}
+	if _, err := cluster.DialCLI(t.Context(), target, o.Cluster.Secret, nil); err == nil {
 		t.Error("connected without TLS")
 	}
-	if _, err := server.DialControl(t.Context(), target, []byte("wrong"), o.Cluster.TLS); err == nil {
+	if _, err := cluster.DialCLI(t.Context(), target, []byte("wrong"), o.Cluster.TLS); err == nil {
 		t.Error("connected with a wrong secret")
 	}
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return server.DialControl(ctx, target, o.Cluster.Secret, o.Cluster.TLS)
+			return cluster.DialCLI(ctx, target, o.Cluster.Secret, o.Cluster.TLS)
 		}}}
 	for request, want := range map[[2]string]int{{"GET", "/api/users"}: 200, {"POST", "/join"}: 404} {
 		r, _ := http.NewRequest(request[0], "http://node"+request[1], nil)
@@ -151,8 +154,8 @@ func TestClosingPortForwardsTheLastResponse(t *testing.T) {
 	o.ControlSocket = ""
 	s := start(t, o)
 	connect := func() (tool, node net.Conn) {
-		target := server.Target{Addresses: []string{o.Cluster.DefaultListen}}
-		if tool, err = server.DialControl(t.Context(), target, o.Cluster.Secret, nil); err == nil {
+		target := cluster.Target{Addresses: []string{o.Cluster.DefaultListen}}
+		if tool, err = cluster.DialCLI(t.Context(), target, o.Cluster.Secret, nil); err == nil {
 			node, err = control.Accept()
 		}
 		if err != nil {

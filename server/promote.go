@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -49,7 +50,7 @@ func (s *Server) Promote(ctx context.Context) error {
 	if err := s.Shutdown(stopping); err != nil {
 		return err
 	}
-	_, err = readStoppedMeta(s.opt.DataDir, func(store persistence.Meta) (struct{}, error) {
+	_, err = datadir.WithMeta(s.opt.DataDir, func(store persistence.Meta) (struct{}, error) {
 		adapter := &metaAdapter{Meta: store, logger: s.opt.Logger, stop: stopping.Done(), storeTransient: true}
 		return struct{}{}, adapter.Commit(s.broker.TransientDefinitions())
 	})

@@ -14,7 +14,7 @@ func (s *Server) notReadyReason() string {
 	case stall >= maxDiskStall, stall > 0 && s.clusterNode != nil && s.clusterNode.HasFasterDisk(stall):
 		return fmt.Sprintf("the disk of this node is stalled: a sync takes %v", stall.Round(100*time.Millisecond))
 	case s.clusterNode == nil && s.opt.Cluster.Port != nil:
-		return s.opt.Cluster.Port.port.LostMembership()
+		return s.opt.Cluster.Port.LostMembership()
 	case s.clusterNode == nil:
 		return ""
 	case !s.clusterNode.HasMajority():

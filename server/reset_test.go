@@ -12,6 +12,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )
@@ -28,7 +29,7 @@ func interruptReset(t *testing.T, dir, name string) {
 			t.Fatal(err)
 		}
 	}
-	err := server.ResetWith(dir, func(path string) error {
+	err := datadir.ResetWith(dir, func(path string) error {
 		if match, _ := filepath.Match(name, filepath.Base(path)); !match {
 			return os.RemoveAll(path)
 		}
@@ -62,7 +63,7 @@ func nodeWithData(t *testing.T, member bool) (o server.Options) {
 // expectFirstBoot checks that the node starts alone and empty, and that it keeps new data.
 func expectFirstBoot(t *testing.T, o server.Options) {
 	t.Helper()
-	if _, err := server.Inspect(o.DataDir); err != nil {
+	if _, err := datadir.Inspect(o.DataDir); err != nil {
 		t.Error("Inspect claims that the node cannot start:", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute) // a node that its cluster claims would wait forever
@@ -96,7 +97,7 @@ func TestInterruptedResetIsFinished(t *testing.T) {
 						o := nodeWithData(t, member)
 						interruptReset(t, o.DataDir, at)
 						if again {
-							if err := server.Reset(o.DataDir); err != nil {
+							if err := datadir.Reset(o.DataDir); err != nil {
 								t.Fatal(err)
 							}
 						}
@@ -154,7 +155,7 @@ func TestResetEmptiesMountPoint(t *testing.T) { testkit.RunVirtual(t, testResetE
 
 func testResetEmptiesMountPoint(t *testing.T) {
 	o := nodeWithData(t, false)
-	err := server.ResetWith(o.DataDir, func(path string) error {
+	err := datadir.ResetWith(o.DataDir, func(path string) error {
 		if filepath.Base(path) == "log" {
 			return errors.Join(os.RemoveAll(path), os.Mkdir(path, 0o700), errors.New("device or resource busy"))
 		}
@@ -178,7 +179,7 @@ func testFailedForceStartLeavesNoInstruction(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(instruction+".new", "obstacle"), 0o700); err != nil { // makes the write fail
 		t.Fatal(err)
 	}
-	if err := server.ForceStartAlone(dir); err == nil {
+	if err := datadir.ForceStartAlone(dir); err == nil {
 		t.Error("the instruction was written in place")
 	}
 	if text, err := os.ReadFile(instruction); err == nil {

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/datadir"
 )
 
 // TestRestoreMemberKeepsLinkOrigin restores a copy of a copy. Only the identity that names the queues of shovels stays.
@@ -32,7 +34,8 @@ func TestRestoreMemberKeepsLinkOrigin(t *testing.T) {
 		err = errors.Join(s.broker.Auth.EnsureLoginKey(t.Context()), s.Backup(t.Context(), &backup),
 			s.Shutdown(t.Context()))
 		if err == nil {
-			_, err = RestoreMember(dir, &backup, RestoreMemberOptions{"id", map[string]string{name: names[i+1]}})
+			_, err = datadir.RestoreMember(dir, &backup, datadir.RestoreMemberOptions{BackupID: "id",
+				Renames: map[string]string{name: names[i+1]}})
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -50,7 +53,7 @@ func TestRestoredOnlyMemberSkipsDiscovery(t *testing.T) {
 	var backup bytes.Buffer
 	err = errors.Join(s.Backup(t.Context(), &backup), s.Shutdown(t.Context()))
 	if o.DataDir = t.TempDir(); err == nil {
-		_, err = RestoreMember(o.DataDir, &backup, RestoreMemberOptions{BackupID: "id"})
+		_, err = datadir.RestoreMember(o.DataDir, &backup, datadir.RestoreMemberOptions{BackupID: "id"})
 	}
 	o.Cluster.Find = func(context.Context) ([]string, error) { return nil, errors.New("discovery has run") }
 	if err == nil {

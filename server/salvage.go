@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/persistence"
 )
@@ -75,7 +76,7 @@ func (s *Server) noteDataLoss() {
 
 // withSalvageHint adds the recovery options to a startup error that was caused by corrupt data.
 func withSalvageHint(err error) error {
-	if !Damaged(err) {
+	if !datadir.Damaged(err) {
 		return err
 	}
 	return fmt.Errorf("%w; restore a backup into a new directory, or start with --salvage (Options.Salvage), "+

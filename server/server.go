@@ -12,20 +12,19 @@
 //	defer s.Shutdown(context.Background())
 //	// Connect any AMQP 0-9-1 client to s.URL(), and watch s.Err() for fatal errors.
 //
-// Other functions work without a running node. [Check] and [TryLogin] test a configuration.
-// [Inspect], [Restore], [Reset], [JoinCluster], [LeaveCluster] and [ForceStart] operate on the data
-// directory of a stopped node. In tests, use package servertest.
+// In tests, use package servertest.
 //
 // # API stability
 //
 // Leveret's Go API, which later versions keep compatible, consists of:
 //
-//   - [Start], and the fields of [Options] and of this package's structs in it, except Trial
+//   - [Start], and the fields of [Options] and of the structs in it that this package names, except Trial
 //   - the methods Shutdown, Err, SetAlarm, Drain and Revive of [Server], and those whose names end in Addr or URL
 //   - the packages servertest and archive/s3, and the interface archive.ObjectStore
 //
-// Everything else in this module may change at any time. That includes the other functions of this package, and the
-// types of other packages that Options names, such as amqp.Options.
+// Everything else in this module may change at any time. That includes the other functions of this package, which
+// serve the leveret command, and the types that Options takes from other packages without naming them here, such as
+// amqp.Options.
 package server
 
 import (
@@ -54,6 +53,7 @@ import (
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/internal/certs"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/link"
@@ -128,12 +128,11 @@ func newServer(o Options) *Server {
 
 // Start starts a node. When it returns without an error, the node has recovered its data and
 // accepts connections. ctx bounds only the startup; cancelling it later does not stop the node.
-//
-// Use [Damaged], [Forgotten] and [ListenError] to classify an error.
+// If a listener cannot open, the error is a [ListenError].
 func Start(ctx context.Context, o Options) (*Server, error) {
 	for {
 		// A node that learns of stale data while it joins resynchronizes in its next attempt.
-		if s, err := startOnce(ctx, o); !Mends(err) || ctx.Err() != nil {
+		if s, err := startOnce(ctx, o); !errors.Is(err, cluster.ErrDataLoss) || ctx.Err() != nil {
 			return s, err
 		}
 	}
@@ -390,7 +389,7 @@ func (s *Server) openStore() (state startupState, err error) {
 	if s.lock, err = persistence.LockFS(s.disk()); err != nil {
 		return state, err
 	}
-	if err := s.finishResetAtStart(); err != nil {
+	if err := datadir.FinishReset(dir, s.opt.Salvage, s.opt.Logger); err != nil {
 		return state, err
 	}
 	state, err = s.openMeta()
@@ -460,8 +459,8 @@ func (s *Server) logFailed(err error) {
 }
 
 // Err returns a channel that receives an error if the node fails and cannot continue, for example
-// after a disk write error. The caller should then call [Server.Shutdown]. See also [Mends] and
-// [Forgotten].
+// after a disk write error. The caller should then call [Server.Shutdown]. A cluster node that has lost part
+// of its data resynchronizes at its next [Start].
 func (s *Server) Err() <-chan error { return s.failed }
 
 // Addr returns the address of the first AMQP listener, or "" if there is none.
@@ -527,7 +526,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 func (s *Server) release(ctx context.Context) error {
 	close(s.stopped)
 	if p := s.opt.Cluster.Port; p != nil {
-		p.port.SetStandalone(nil)
+		p.SetStandalone(nil)
 	}
 	s.cancel() // first, because web.close waits for a running backup request
 	errs := []error{s.web.close(ctx)}

@@ -65,7 +65,7 @@ func testConfigProblemsInCluster(t *testing.T) {
 	second, _ := clusterNodeOptions(t, "b")
 	first.Web.ConfigProblems = []mgmt.ConfigProblem{{Origin: "file:1", Text: "key is ignored", Fix: "remove it"}}
 	start(t, first)
-	if err := server.JoinCluster(t.Context(), second, address); err != nil {
+	if err := join(t, second, address); err != nil {
 		t.Fatal(err)
 	}
 	b := start(t, second)
@@ -85,10 +85,10 @@ func testRefusedInterNodePort(t *testing.T) {
 	start(t, first)
 	refused := second
 	refused.Cluster.Refusal = errors.New("no certificates")
-	if err := server.JoinCluster(t.Context(), refused, address); !errors.Is(err, refused.Cluster.Refusal) {
+	if err := join(t, refused, address); !errors.Is(err, refused.Cluster.Refusal) {
 		t.Fatalf("join: %v", err)
 	}
-	if err := server.JoinCluster(t.Context(), second, address); err != nil {
+	if err := join(t, second, address); err != nil {
 		t.Fatal(err)
 	}
 	refused.Cluster.Listen = ""

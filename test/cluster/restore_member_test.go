@@ -11,7 +11,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -33,7 +33,7 @@ func (n *node) restoreMember(from *node, id string, renames map[string]string) s
 		n.t.Fatal(err)
 	}
 	defer f.Close()
-	warnings, err := server.RestoreMember(n.Dir(), f, server.RestoreMemberOptions{BackupID: id, Renames: renames})
+	warnings, err := datadir.RestoreMember(n.Dir(), f, datadir.RestoreMemberOptions{BackupID: id, Renames: renames})
 	if err != nil {
 		n.t.Fatal(err)
 	}

@@ -14,6 +14,7 @@ var layers = [][]string{
 	{"internal/testkit"},
 	{"cmd"},
 	{"server"},
+	{"internal/datadir"},
 	{"mgmt", "cluster", "internal/trial"},
 	{"backup", "link", "schedule"},
 	{"amqp", "protocol/amqp10proto", "protocol/kafka", "protocol/mqtt", "protocol/stomp", "protocol/streamproto"},

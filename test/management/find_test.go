@@ -14,7 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness/client"
 )
@@ -388,7 +388,7 @@ func TestHistoryIndexIsRebuiltAfterRestore(t *testing.T) {
 	b.must(t, "PUT", "/api/leveret/alarms/disk", "")
 	b.finish(rejectTask)
 	var backup bytes.Buffer
-	if err := errors.Join(b.Backup(t.Context(), &backup), server.Restore(restored, &backup)); err != nil {
+	if err := errors.Join(b.Backup(t.Context(), &backup), persistence.Restore(restored, &backup)); err != nil {
 		t.Fatal(err)
 	}
 	if indexFiles(dir) != 1 || indexFiles(restored) != 0 {

@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/sysmem"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 )
@@ -121,7 +122,7 @@ func (o Options) ServerOptions() server.Options {
 	if slices.Contains(o.Plugins, "rabbitmq_event_exchange") {
 		o.Events = cmp.Or(o.eventVHost, o.FirstBoot.VHost)
 	}
-	o.Watermarks = o.Alarms.watermarks(o.Compatibility, server.MemoryTotal())
+	o.Watermarks = o.Alarms.watermarks(o.Compatibility, sysmem.Total())
 	o.Cluster.TLS, _ = o.Peers.TLS.Config() // Load has reported any error
 	o.Web.ConfigFiles, o.Web.Plugins = o.AbsoluteFiles(), o.Plugins
 	for _, s := range o.Settings {

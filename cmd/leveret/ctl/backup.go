@@ -12,7 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 	"github.com/leveretmq/leveret/internal/hostnet"
-	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/persistence"
 )
 
 func backupCommands() []command {
@@ -129,7 +129,7 @@ func restore(r *run) error {
 			return err
 		}
 		r.banner("Restoring a backup to %q ...", r.dataDir)
-		if err := server.Restore(r.dataDir, from); err != nil {
+		if err := persistence.Restore(r.dataDir, from); err != nil {
 			return failed(exitData, err.Error())
 		}
 		return nil

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/mgmt/api"
-	"github.com/leveretmq/leveret/server"
 )
 
 func clusterCommands() []command {
@@ -325,14 +325,14 @@ func forceBoot(f *pflag.FlagSet) action {
 			return nil
 		}
 		if !*alone {
-			return server.ForceStart(dir)
+			return datadir.ForceStart(dir)
 		}
-		losses, err := server.ForceStartAloneLosses(dir)
+		losses, err := datadir.ForceStartAloneLosses(dir)
 		if err := r.confirmLosses("the next start deletes these queues, which have no copy on this node", losses,
 			err); err != nil {
 			return err
 		}
-		return server.ForceStartAlone(dir)
+		return datadir.ForceStartAlone(dir)
 	}
 }
 

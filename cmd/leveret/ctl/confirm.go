@@ -16,7 +16,6 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/mgmt/api"
-	"github.com/leveretmq/leveret/server"
 )
 
 // Commands that delete queues as a side effect list them on standard error first, even with
@@ -49,7 +48,7 @@ func (r *run) confirmForget(node string) error {
 }
 
 // fetchLosses asks the node which queues a command would delete or put at risk.
-func (r *run) fetchLosses(name string, body any) (losses []server.QueueLoss, err error) {
+func (r *run) fetchLosses(name string, body any) (losses []broker.QueueLoss, err error) {
 	raw, err := r.control(http.MethodPost, name, body)
 	if err != nil {
 		return nil, err
@@ -60,7 +59,7 @@ func (r *run) fetchLosses(name string, body any) (losses []server.QueueLoss, err
 
 // confirmLosses prints the affected queues, and a warning if listErr says why they could not be
 // listed. On a terminal, it returns an error unless the operator confirms.
-func (r *run) confirmLosses(heading string, losses []server.QueueLoss, listErr error) error {
+func (r *run) confirmLosses(heading string, losses []broker.QueueLoss, listErr error) error {
 	if len(losses) == 0 && listErr == nil {
 		return nil
 	}
@@ -97,8 +96,8 @@ func readYes(in io.Reader) bool {
 	return slices.Contains([]string{"y", "yes"}, strings.ToLower(strings.TrimSpace(answer)))
 }
 
-func (r *run) printLosses(heading string, losses []server.QueueLoss, atRisk bool) {
-	losses = slices.DeleteFunc(slices.Clone(losses), func(q server.QueueLoss) bool { return q.AtRisk != atRisk })
+func (r *run) printLosses(heading string, losses []broker.QueueLoss, atRisk bool) {
+	losses = slices.DeleteFunc(slices.Clone(losses), func(q broker.QueueLoss) bool { return q.AtRisk != atRisk })
 	if len(losses) > 0 {
 		fmt.Fprintf(r.errOut, "Warning: %s:\n", heading)
 	}
@@ -116,7 +115,7 @@ func (r *run) printLosses(heading string, losses []server.QueueLoss, atRisk bool
 	}
 }
 
-func isDeleted(q server.QueueLoss) bool { return !q.AtRisk }
+func isDeleted(q broker.QueueLoss) bool { return !q.AtRisk }
 
 func isTerminal(stream any) bool {
 	if w, ok := stream.(io.Writer); ok {

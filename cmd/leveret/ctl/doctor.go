@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
-	"github.com/leveretmq/leveret/server"
 )
 
 // Config is the result of loading a node's configuration, for the doctor to report.
@@ -282,7 +282,7 @@ func (d *diagnosis) findNode() (err error) {
 // checkOffline reports why no node responds on this machine.
 func (d *diagnosis) checkOffline(unreachable *unreachableError) {
 	dir := filepath.Dir(d.location.Socket)
-	locked, err := server.Inspect(dir)
+	locked, err := datadir.Inspect(dir)
 	_, listenerAdvice := d.otherListener()
 	switch {
 	case errors.Is(err, fs.ErrPermission):
@@ -301,7 +301,7 @@ func (d *diagnosis) checkOffline(unreachable *unreachableError) {
 		d.add(diagnose.New("not_running", "dir", dir, "command", d.startCommand(dir)))
 		if err != nil {
 			f := diagnose.New("data_directory", "dir", dir, "error", singleLine(err.Error()))
-			if server.Damaged(err) {
+			if datadir.Damaged(err) {
 				f = f.As("corrupt")
 			}
 			d.add(f)

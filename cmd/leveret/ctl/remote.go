@@ -11,9 +11,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/mgmt/api"
-	"github.com/leveretmq/leveret/server"
 )
 
 const (
@@ -119,7 +119,7 @@ func (r *run) useRemote(secret string, askLocal bool) error {
 	}
 	r.api.HTTP.CloseIdleConnections()
 	r.dialWith(func(ctx context.Context) (net.Conn, error) {
-		return server.DialControl(hostnet.With(ctx, hostnet.Of(r.cmd.Context())), target, []byte(secret), config)
+		return cluster.DialCLI(hostnet.With(ctx, hostnet.Of(r.cmd.Context())), target, []byte(secret), config)
 	})
 	r.remote, r.name = &target, ""
 	return nil
@@ -127,7 +127,7 @@ func (r *run) useRemote(secret string, askLocal bool) error {
 
 // useMemberPort sets the target's port to the one that the local node knows, if the target is a
 // running member of its cluster.
-func (r *run) useMemberPort(target *server.Target) {
+func (r *run) useMemberPort(target *cluster.Target) {
 	var overview api.Overview
 	_ = r.get("overview?columns=listeners", &overview) // empty if the broker is stopped
 	for _, l := range overview.Listeners {

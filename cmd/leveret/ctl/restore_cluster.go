@@ -17,8 +17,8 @@ import (
 	"github.com/leveretmq/leveret/archive/s3"
 	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/quote"
-	"github.com/leveretmq/leveret/server"
 )
 
 var restoreClusterCommand = command{
@@ -213,7 +213,7 @@ func (o *backupOptions) restoreMember(r *run, b *backup.Reader) error {
 	r.banner("Restoring member %s of the backup %s to %q ...", member, id, r.dataDir)
 	var warnings []string
 	if err := b.Read([]string{member}, r.showProgress("Restored"), func(from io.Reader) (err error) {
-		warnings, err = server.RestoreMember(r.dataDir, from, server.RestoreMemberOptions{BackupID: id, Renames: names})
+		warnings, err = datadir.RestoreMember(r.dataDir, from, datadir.RestoreMemberOptions{BackupID: id, Renames: names})
 		return err
 	}); err != nil {
 		return err

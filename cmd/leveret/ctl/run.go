@@ -15,10 +15,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/cmd/leveret/unitflag"
 	"github.com/leveretmq/leveret/mgmt/api"
-	"github.com/leveretmq/leveret/server"
 )
 
 // NodeLocation tells the tools where to find a node on this machine.
@@ -31,7 +31,7 @@ type NodeLocation struct {
 	// TLS loads the configuration for inter-node TLS, which may be nil. Target resolves the name
 	// of another node. Both are nil if other nodes cannot be reached.
 	TLS    func() (*tls.Config, error)
-	Target func(node string) server.Target
+	Target func(node string) cluster.Target
 	// WithConfig returns the location for another configuration file. It may be nil.
 	WithConfig func(file string) NodeLocation
 	// Plugins are the sources of plugins that this environment configures.
@@ -101,8 +101,8 @@ type run struct {
 	out, errOut io.Writer
 	location    NodeLocation
 	api         *api.Client
-	name        string         // the node's name, once known
-	remote      *server.Target // not nil if api uses the inter-node port of another node
+	name        string          // the node's name, once known
+	remote      *cluster.Target // not nil if api uses the inter-node port of another node
 }
 
 // formatters are RabbitMQ's output formats, except erlang.

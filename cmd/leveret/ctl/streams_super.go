@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/mgmt/api"
-	"github.com/leveretmq/leveret/server"
 )
 
 func superStreamCommands() []command {
@@ -162,13 +162,13 @@ func (r *run) confirmPartitions(partitions []api.Named) (seen int64, _ error) {
 	for _, q := range queues {
 		byName[q.Name] = q
 	}
-	var losses []server.QueueLoss
+	var losses []broker.QueueLoss
 	for _, p := range partitions {
 		q := byName[p.Name]
 		r.warnIfArchived(p.Name, q)
 		messages := int(*cmp.Or(q.Messages, new(int64(-1))))
 		seen += int64(max(messages, 0))
-		losses = append(losses, server.QueueLoss{VHost: r.vhost, Name: p.Name, Messages: messages})
+		losses = append(losses, broker.QueueLoss{VHost: r.vhost, Name: p.Name, Messages: messages})
 	}
 	return seen, r.confirmLosses("delete_super_stream deletes these streams and their messages", losses, nil)
 }

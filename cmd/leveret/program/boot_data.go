@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/server"
 )
@@ -48,5 +49,5 @@ func (n *node) hasOnlyBootData(ctx context.Context) bool {
 		return false
 	}
 	losses, err := n.resetLosses(ctx)
-	return err == nil && !slices.ContainsFunc(losses, func(l server.QueueLoss) bool { return l.Messages != 0 })
+	return err == nil && !slices.ContainsFunc(losses, func(l broker.QueueLoss) bool { return l.Messages != 0 })
 }

@@ -18,8 +18,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/internal/ctlsock"
 	"github.com/leveretmq/leveret/mgmt/api"
-	"github.com/leveretmq/leveret/server"
 )
 
 // controlQueue passes commands from the CLI tools to the node's event loop, which runs them one at
@@ -247,7 +247,7 @@ func (n *node) listenForTools() (net.Listener, error) {
 	if n.network != nil {
 		return n.network.Listen(context.Background(), "unix", n.socket)
 	}
-	return server.ControlSocket(n.socket, n.logger)
+	return ctlsock.Listen(n.socket, n.logger)
 }
 
 // setWaitReason tells the CLI tools what startup is waiting for. An empty reason means that the
@@ -328,11 +328,6 @@ var runtimeSettings = []string{
 
 // overrideSettings applies settings until the broker starts again.
 func (n *node) overrideSettings(ctx context.Context, settings []config.Setting) error {
-	if len(settings) == 1 && settings[0].Key == "enabled_plugins" { // from the tools of earlier releases
-		plugins := config.ResolvePlugins(settings[0].Value)
-		_, err := n.changePlugins(ctx, config.PluginChange{Enable: plugins, Only: true})
-		return err
-	}
 	for _, s := range settings {
 		if !slices.Contains(runtimeSettings, s.Key) {
 			return errors.New(s.Key + " cannot be changed at runtime; set it in the configuration and restart the node")

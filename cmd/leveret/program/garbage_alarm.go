@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/internal/sysmem"
 )
 
 // A node whose publishers are blocked allocates almost nothing. Go would therefore not collect what consumers, purges
@@ -26,7 +26,7 @@ type reclaimer struct {
 	running   atomic.Bool
 }
 
-var alarmReclaimer = reclaimer{used: server.MemoryUsed, collect: debug.FreeOSMemory}
+var alarmReclaimer = reclaimer{used: sysmem.Used, collect: debug.FreeOSMemory}
 
 var watchForAlarm = sync.OnceFunc(func() { afterEachCollection(&alarmReclaimer) })
 

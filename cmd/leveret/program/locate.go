@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
-	"github.com/leveretmq/leveret/server"
 )
 
 // controlSocket returns the path of the Unix socket for the command-line tools.
@@ -35,7 +35,7 @@ func (p Process) locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
 	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o), Port: amqpPort(o),
 		Secret: string(o.Cluster.Secret), TLS: o.Peers.TLS.Config,
 		Plugins:    o.PluginSources,
-		Target:     func(node string) server.Target { return targetNode(o, node) },
+		Target:     func(node string) cluster.Target { return targetNode(o, node) },
 		WithConfig: func(file string) ctl.NodeLocation { return p.locateWithConfig(file, asRabbit) },
 		Config: func(file string, asRabbit bool, plugins []string) ctl.Config {
 			o, err := p.loadWithoutFlags(file, asRabbit, plugins...)
@@ -54,8 +54,8 @@ func amqpPort(o config.Options) int {
 
 // targetNode resolves NAME@HOST or HOST, each with an optional port. The result has no addresses if
 // node is invalid.
-func targetNode(o config.Options, node string) server.Target {
-	t := server.Target{Addresses: o.NodeAddresses(node)}
+func targetNode(o config.Options, node string) cluster.Target {
+	t := cluster.Target{Addresses: o.NodeAddresses(node)}
 	if name, rest, named := strings.Cut(node, "@"); named {
 		if host, _, err := net.SplitHostPort(rest); err == nil {
 			rest = host

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -50,7 +51,7 @@ func (n *node) changeMembership(ctx context.Context, cmd controlCommand) (err er
 	ctx, done := context.WithTimeout(ctx, membershipChangeTimeout)
 	defer done()
 	if cmd.name == "force_reset" { // the other nodes may be permanently lost, so do not contact them
-		return server.Reset(n.dataDir)
+		return datadir.Reset(n.dataDir)
 	}
 	c, err := n.configure()
 	if err != nil {
@@ -73,5 +74,5 @@ func (n *node) changeMembership(ctx context.Context, cmd controlCommand) (err er
 			return err
 		}
 	}
-	return server.Reset(n.dataDir)
+	return datadir.Reset(n.dataDir)
 }

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
 	"github.com/leveretmq/leveret/cmd/leveret/logs"
@@ -61,7 +62,7 @@ type node struct {
 	// report.
 	messageCounts map[uint64]int
 	// delayed lists the delayed messages that only this node stored at the last stop_app.
-	delayed  []server.QueueLoss
+	delayed  []broker.QueueLoss
 	bootData bootData
 	// logExchange publishes the log to amq.rabbitmq.log. It is nil unless log.exchange is set.
 	logExchange *broker.LogExchange
@@ -110,7 +111,8 @@ func (n *node) run(ctx context.Context) error {
 	defer cancel()
 	n.terminate, n.joins.pending = cancel, make(chan string, 1)
 	_ = os.Remove(ctl.RestartMarker(n.socket)) // exists only after a crash, and would stall the CLI tools
-	n.port = server.NewPort(n.socket, func(node string) error { return n.joins.request(n.name, node) }, n.logger)
+	n.port = cluster.NewPort(cluster.PortOptions{ControlSocket: n.socket, Logger: n.logger,
+		OnJoin: func(node string) error { return n.joins.request(n.name, node) }})
 	defer n.port.Close()
 	err = n.start(ctx, o)
 	if errors.Is(err, context.Canceled) && ctx.Err() != nil { // startup was waiting for other nodes
@@ -234,7 +236,7 @@ func (n *node) eventLoop(ctx context.Context, hangup <-chan os.Signal) error {
 			n.notice("SIGTERM received - shutting down")
 			return nil
 		case err := <-failed:
-			if server.Mends(err) {
+			if errors.Is(err, cluster.ErrDataLoss) {
 				err = n.restartBroker(ctx)
 			}
 			if err = n.stopBrokerOn(err); err != nil {
@@ -261,8 +263,8 @@ var errStartAborted = errors.New("startup aborted by stop_app")
 // node was removed from its cluster or that the operator aborted startup. The operator can then
 // join a cluster or start the broker again. Any other err is returned unchanged.
 func (n *node) stopBrokerOn(err error) error {
-	switch {
-	case server.Forgotten(err):
+	switch _, forgotten := errors.AsType[cluster.ForgottenError](err); {
+	case forgotten:
 		notify("READY=1\nSTATUS=removed from the cluster; see the log")
 	case errors.Is(err, errStartAborted):
 		n.notice("broker stopped by stop_app; run start_app to start it again")

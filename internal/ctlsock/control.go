@@ -1,4 +1,5 @@
-package server
+// Package ctlsock opens the control socket, through which the CLI tools reach a node without a login.
+package ctlsock
 
 import (
 	"errors"
@@ -36,24 +37,9 @@ func (c *controlSocket) Accept() (net.Conn, error) {
 	}
 }
 
-// ControlSocket listens on the Unix socket at path, with the access restrictions of
-// Options.ControlSocket. A program that embeds a node uses it to respond to the CLI tools while the
-// node is stopped. A node that is started later with the same path replaces the socket.
-func ControlSocket(path string, logger *slog.Logger) (net.Listener, error) {
-	c, err := openControl(path, logger)
-	if err != nil {
-		return nil, err
-	}
-	return c, nil
-}
-
-// openControl opens the control socket, or returns nil if path is empty. It replaces any file that
-// an earlier node left at path. It cannot take the socket from a running node, because that node
-// holds the lock on the data directory.
-func openControl(path string, logger *slog.Logger) (*controlSocket, error) {
-	if path == "" {
-		return nil, nil
-	}
+// Listen opens the socket. It replaces any file that an earlier node left at path. It cannot take the socket from a
+// running node, because that node holds the lock on the data directory.
+func Listen(path string, logger *slog.Logger) (net.Listener, error) {
 	l, err := listenPrivately(path)
 	if err != nil {
 		return nil, fmt.Errorf("control socket: %w", err)

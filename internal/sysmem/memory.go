@@ -1,4 +1,5 @@
-package server
+// Package sysmem measures the memory that the process uses, and the memory that it may use.
+package sysmem
 
 import (
 	"bytes"
@@ -12,18 +13,18 @@ import (
 	"strings"
 )
 
-// MemoryUsed returns the number of bytes that the Go runtime has obtained from the operating system
+// Used returns the number of bytes that the Go runtime has obtained from the operating system
 // and not released.
-func MemoryUsed() int64 {
+func Used() int64 {
 	s := []metrics.Sample{{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"}}
 	metrics.Read(s)
 	return int64(s[0].Value.Uint64() - s[1].Value.Uint64())
 }
 
-// MemoryTotal returns the number of bytes of memory available to the process: the machine's
+// Total returns the number of bytes of memory available to the process: the machine's
 // physical memory or the lowest limit of the process's cgroups, whichever is smaller. For a 32-bit
 // process it is at most 2 GiB. It returns 0 if the amount is unknown.
-func MemoryTotal() int64 {
+func Total() int64 {
 	total := minKnown(physicalMemory(), memoryTotal(os.DirFS("/")))
 	if strconv.IntSize == 32 {
 		total = minKnown(total, maxMemory32Bit)

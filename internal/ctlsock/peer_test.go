@@ -1,4 +1,4 @@
-package server
+package ctlsock
 
 import (
 	"bufio"
@@ -19,10 +19,11 @@ import (
 // of the file's mode, and that refusals are logged.
 func TestControlSocketChecksPeerUID(t *testing.T) {
 	var log bytes.Buffer // read only after the accept loop has exited
-	c, err := openControl(filepath.Join(testkit.SocketDir(t), "s"), slog.New(slog.NewTextHandler(&log, nil)))
+	l, err := Listen(filepath.Join(testkit.SocketDir(t), "s"), slog.New(slog.NewTextHandler(&log, nil)))
 	if err != nil {
 		t.Fatal(err)
 	}
+	c := l.(*controlSocket)
 	if err := os.Chmod(c.path, 0o666); err != nil {
 		t.Fatal(err)
 	}

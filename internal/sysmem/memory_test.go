@@ -1,4 +1,4 @@
-package server
+package sysmem
 
 import (
 	"maps"
@@ -72,10 +72,10 @@ func TestMemoryTotal(t *testing.T) {
 
 // TestMemoryOfThisMachine checks that the real measurements are plausible.
 func TestMemoryOfThisMachine(t *testing.T) {
-	if n := MemoryTotal(); n < 64<<20 {
+	if n := Total(); n < 64<<20 {
 		t.Errorf("%d bytes", n)
 	}
-	if used := MemoryUsed(); used < 1<<20 || used > 1<<34 {
+	if used := Used(); used < 1<<20 || used > 1<<34 {
 		t.Errorf("%d bytes used", used)
 	}
 }

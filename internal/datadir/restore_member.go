@@ -1,4 +1,4 @@
-package server
+package datadir
 
 import (
 	"crypto/sha256"
@@ -22,9 +22,9 @@ type RestoreMemberOptions struct {
 	Renames map[string]string
 }
 
-// RestoreMember creates the data directory dir from one member's part of a cluster backup, like [Restore] followed by
-// [ForceStart]. The restored cluster has a new ID, so it can run beside its original. Its members find each other
-// through Cluster.Seeds or Cluster.Find, and their first [Start] waits for all of them.
+// RestoreMember creates the data directory dir from one member's part of a cluster backup, like persistence.Restore
+// and [ForceStart]. The restored cluster has a new ID, so it can run beside its original. Its members find each other
+// through Cluster.Seeds or Cluster.Find, and their first start waits for all of them.
 //
 // RestoreMember reads backup to its end before it installs anything, and changes nothing if it fails. The warnings
 // name the definitions that still have the old name of a node.

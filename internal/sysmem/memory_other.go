@@ -1,6 +1,6 @@
 //go:build !darwin && !windows
 
-package server
+package sysmem
 
 // physicalMemory returns 0. On Linux, memoryTotal reads the amount from /proc.
 func physicalMemory() int64 { return 0 }
