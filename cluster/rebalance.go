@@ -21,12 +21,26 @@ import (
 // move out. One node coordinates: the member with the lowest ID. It needs no election, because
 // nothing moves unless all members are healthy. It takes one step at a time, and stores nothing.
 
+// Balancing configures how a cluster spreads its queues across its nodes. With the zero value, the
+// cluster rebalances queue leaders automatically. Use the same values on all nodes.
+type Balancing struct {
+	// DisableLeaderRebalancing turns automatic leader rebalancing off. If it is set on any node, it
+	// applies to the whole cluster. It corresponds to queue_leader_rebalancing = false.
+	DisableLeaderRebalancing bool
+	// LeaderRebalancingDelay is how long all nodes must have been healthy before leaders move. 0
+	// means 30 s, and the minimum is 2 s.
+	LeaderRebalancingDelay time.Duration
+	// TargetClusterSize is the expected number of nodes, as in
+	// cluster_formation.target_cluster_size_hint. If a new cluster has queues in its definitions,
+	// a starting node waits until that many nodes run, or none has started for 30 s. 0 means unknown.
+	TargetClusterSize int
+	// Reconciliation configures continuous membership reconciliation.
+	Reconciliation Reconciliation
+}
+
 // RebalanceOptions configures automatic leader rebalancing on one node.
 type RebalanceOptions struct {
-	// Disabled stops automatic rebalancing in the whole cluster.
-	Disabled bool
-	// Delay is how long all nodes must have been healthy before leaders move; 0 means 30 s.
-	Delay time.Duration
+	Balancing
 	// DiskStalled reports whether this node's disk is stalled.
 	DiskStalled func() bool
 	// DiskHeadroom returns how many bytes this node can store before its disk alarm is raised.
@@ -78,14 +92,15 @@ type layout struct {
 // Rebalance spreads the leaders and replicas of queues until ctx is cancelled. It may be called once,
 // after Join has returned.
 func (n *Node) Rebalance(ctx context.Context, o RebalanceOptions) {
-	if o.Delay <= 0 {
-		o.Delay = defaultRebalanceDelay
+	if o.LeaderRebalancingDelay <= 0 {
+		o.LeaderRebalancingDelay = defaultRebalanceDelay
 	}
 	// With a delay below the tick, the gate would open between two checks of a lasting fault.
-	r := &rebalancer{n: n, opt: o, gate: balance.Gate{Delay: max(o.Delay, 2*rebalanceTick)},
+	r := &rebalancer{n: n, opt: o, gate: balance.Gate{Delay: max(o.LeaderRebalancingDelay, 2*rebalanceTick)},
 		skipped: map[uint64]time.Time{}, unrepaired: map[uint64]time.Time{}}
 	r.register()
-	if n.rebalancer.Store(r); o.Disabled { // this node never reports that it is stable, so nothing moves by itself
+	n.rebalancer.Store(r)
+	if o.DisableLeaderRebalancing { // this node never reports that it is stable, so nothing moves by itself
 		return
 	}
 	defer r.stable.Store(false) // the node is stopping, and must not get back the leaders that it hands over

@@ -16,18 +16,24 @@ import (
 // it, quorum queues also grow to a target size for the whole cluster, and grow back after an
 // operator has removed replicas.
 
-// MembershipOptions holds the quorum_queue.continuous_membership_reconciliation settings.
-type MembershipOptions struct {
-	TargetGroupSize int           // applies unless a queue's argument or policy asks for more
-	Interval        time.Duration // between two runs; 0 means one hour
-	TriggerInterval time.Duration // from a trigger to the next run; 0 means 10 s
+// Reconciliation holds the quorum_queue.continuous_membership_reconciliation settings, with which
+// quorum queues grow to a target number of replicas, also after an operator has removed some.
+type Reconciliation struct {
+	Enabled bool
+	// TargetGroupSize applies to all quorum queues, unless an argument or policy asks for more.
+	TargetGroupSize int
+	// Interval is the time between two runs. 0 means one hour.
+	Interval time.Duration
+	// TriggerInterval is the time until the next run after a node has started or stopped, a quorum
+	// queue was declared, or a policy has changed a target size. 0 means 10 s.
+	TriggerInterval time.Duration
 }
 
 // membershipSchedule decides when reconciliation runs. The triggers are RabbitMQ's: a node comes up
 // or goes down, a quorum queue is declared, or a policy changes a target size. Removing a replica is
 // not a trigger, so an operator has until the next run to stop a node after shrink.
 type membershipSchedule struct {
-	opt     MembershipOptions
+	opt     Reconciliation
 	due     time.Time
 	running []uint64       // sorted node IDs, at the last check
 	targets map[uint64]int // by queue ID, at the last check
@@ -57,7 +63,7 @@ func (s *membershipSchedule) finishRun(now time.Time, unfinished bool) {
 
 // ReconcileMembership grows the quorum queues that this node leads to their target size, until ctx is
 // cancelled. It may be called after Join has returned.
-func (n *Node) ReconcileMembership(ctx context.Context, o MembershipOptions) {
+func (n *Node) ReconcileMembership(ctx context.Context, o Reconciliation) {
 	o.Interval, o.TriggerInterval = cmp.Or(o.Interval, time.Hour), cmp.Or(o.TriggerInterval, 10*time.Second)
 	schedule := membershipSchedule{opt: o}
 	var scans scanGate

@@ -28,7 +28,7 @@ func TestGrownSize(t *testing.T) {
 
 // A run follows each trigger after TriggerInterval, and otherwise the last run after Interval.
 func TestMembershipSchedule(t *testing.T) {
-	s := membershipSchedule{opt: MembershipOptions{Interval: 100 * time.Second, TriggerInterval: 10 * time.Second}}
+	s := membershipSchedule{opt: Reconciliation{Interval: 100 * time.Second, TriggerInterval: 10 * time.Second}}
 	running, targets := []uint64{0}, map[uint64]int{}
 	var runs []int
 	for second := range 300 {

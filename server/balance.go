@@ -2,40 +2,9 @@ package server
 
 import (
 	"math"
-	"time"
 
 	"github.com/leveretmq/leveret/cluster"
 )
-
-// Balancing configures how a cluster spreads its queues across its nodes. With the zero value, the
-// cluster rebalances queue leaders automatically. Use the same values on all nodes.
-type Balancing struct {
-	// DisableLeaderRebalancing turns automatic leader rebalancing off. If it is set on any node, it
-	// applies to the whole cluster. It corresponds to queue_leader_rebalancing = false.
-	DisableLeaderRebalancing bool
-	// LeaderRebalancingDelay is how long all nodes must have been healthy before leaders move. 0
-	// means 30 s, and the minimum is 2 s.
-	LeaderRebalancingDelay time.Duration
-	// TargetClusterSize is the expected number of nodes, as in
-	// cluster_formation.target_cluster_size_hint. If a new cluster has queues in Options.Definitions,
-	// Start waits until that many nodes are running, or none has started for 30 s. 0 means unknown.
-	TargetClusterSize int
-	// Reconciliation configures continuous membership reconciliation.
-	Reconciliation Reconciliation
-}
-
-// Reconciliation holds the quorum_queue.continuous_membership_reconciliation settings, with which
-// quorum queues grow to a target number of replicas, also after an operator has removed some.
-type Reconciliation struct {
-	Enabled bool
-	// TargetGroupSize applies to all quorum queues, unless an argument or policy asks for more.
-	TargetGroupSize int
-	// Interval is the time between two runs. 0 means one hour.
-	Interval time.Duration
-	// TriggerInterval is the time until the next run after a node has started or stopped, a quorum
-	// queue was declared, or a policy has changed a target size. 0 means 10 s.
-	TriggerInterval time.Duration
-}
 
 // startBalancing starts the background work that spreads leaders and replicas. It does nothing on a
 // standalone node. startMonitor must have been called.
@@ -45,14 +14,12 @@ func (s *Server) startBalancing() {
 	}
 	o, ctx := s.opt.Cluster.Balancing, s.ctx
 	s.wg.Go(func() { // exits at shutdown
-		s.clusterNode.Rebalance(ctx, cluster.RebalanceOptions{Disabled: o.DisableLeaderRebalancing,
-			Delay: o.LeaderRebalancingDelay, DiskHeadroom: s.diskHeadroom,
+		s.clusterNode.Rebalance(ctx, cluster.RebalanceOptions{Balancing: o, DiskHeadroom: s.diskHeadroom,
 			DiskStalled: func() bool { return s.diskStall() > 0 }})
 	})
 	if r := o.Reconciliation; r.Enabled {
 		s.wg.Go(func() { // exits at shutdown
-			s.clusterNode.ReconcileMembership(ctx, cluster.MembershipOptions{TargetGroupSize: r.TargetGroupSize,
-				Interval: r.Interval, TriggerInterval: r.TriggerInterval})
+			s.clusterNode.ReconcileMembership(ctx, r)
 		})
 	}
 }

@@ -205,6 +205,10 @@ type (
 	MQTT = mqtt.Settings
 	// STOMP configures STOMP.
 	STOMP = stomp.Settings
+	// Balancing configures how a cluster spreads its queues across its nodes.
+	Balancing = cluster.Balancing
+	// Reconciliation configures how quorum queues grow to a target number of replicas.
+	Reconciliation = cluster.Reconciliation
 	// Port is an inter-node port that outlives the nodes that the leveret command starts with it.
 	Port = cluster.Port
 	// LinkTLS holds the TLS options that apply unless the query of a link's URI sets them.
