@@ -17,6 +17,13 @@
 //
 // The lists of plugins add up instead; see PluginSources.
 //
+// To add a key:
+//
+//  1. Add a field to the settings of the package that uses it, such as broker.Rules, mgmt.Settings or mqtt.Settings.
+//     server.Options holds those structs. The field's zero value means the default, which that package applies.
+//  2. Add a row that points a setter of values.go at the field. See zeroMeans if 0 must not select the default.
+//  3. List the key in a table in docs/reference, as TestKeysAreDocumented requires.
+//
 // An unknown key is an error that names the file, the line and the most similar valid key. A
 // RabbitMQ key that does not apply to Leveret is ignored with a warning. If the setting is a
 // protection, what it protects stays closed; see scopeOf.
