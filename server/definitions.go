@@ -220,8 +220,8 @@ func (s *Server) awaitNodesForImport(ctx context.Context, sources []definitionSo
 	return nil
 }
 
-// importWhenSupported imports one source. A member that has just joined counts as outdated until it
-// has connected to this node, so that error is retried for a while.
+// importWhenSupported imports one source. A new cluster may count as a MixedCluster until it has
+// committed its version, so that error is retried for a while.
 func importWhenSupported(ctx context.Context, im *broker.StartupImport, source definitionSource) error {
 	for deadline := time.Now().Add(seedWait); ; {
 		err := im.Import(ctx, source.data)

@@ -29,8 +29,8 @@ func ResetLosses(ctx context.Context, o Options) ([]broker.QueueLoss, error) {
 }
 
 // ForgetNodeLosses returns the queues that [Server.ForgetNode] would delete or put at risk, or the
-// error with which it would refuse. During a rolling upgrade the list also names the exchanges
-// whose delayed messages are not replicated.
+// error with which it would refuse. Just after a promotion, the list also names the exchanges
+// whose delayed messages are not replicated yet.
 func (s *Server) ForgetNodeLosses(name string) ([]broker.QueueLoss, error) {
 	if s.clusterNode == nil {
 		return nil, broker.ErrNoNode

@@ -201,7 +201,7 @@ func (l *loader) finishCluster() {
 		return
 	}
 	listen := cmp.Or(c.Listen, c.DefaultListen)
-	if l.options.ownPort() != "0" && slices.Contains(slices.Concat(l.options.Listen.TCP, l.options.Listen.TLS), listen) {
+	if o := l.options; o.ownPort() != "0" && slices.Contains(slices.Concat(o.Listen.TCP, o.Listen.TLS), listen) {
 		l.fail(fmt.Errorf("cluster.listen: %s is already used by an AMQP listener", listen))
 	}
 	if err := p.TLS.check(); err != nil {
@@ -233,7 +233,7 @@ func (l *loader) finishStandalone() {
 func (l *loader) cannotDiscover(cause, fix string) {
 	c, origin := &l.options.Cluster, l.origin("cluster_formation.peer_discovery_backend")
 	own, _ := NodeAddress(l.host())
-	if c.Balancing.TargetClusterSize == 1 || c.Balancing.TargetClusterSize == 0 && slices.Equal(c.Seeds, []string{own}) {
+	if size := c.Balancing.TargetClusterSize; size == 1 || size == 0 && slices.Equal(c.Seeds, []string{own}) {
 		l.problem(origin, cause+", so the node runs standalone", fix)
 		return
 	}

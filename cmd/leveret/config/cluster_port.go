@@ -67,7 +67,8 @@ func parsePort(text string) (int, bool) {
 
 // ownPort returns the configured inter-node port.
 func (o *Options) ownPort() string {
-	_, port, _ := net.SplitHostPort(cmp.Or(o.Cluster.Listen, o.Cluster.DefaultListen)) // empty if the configuration is invalid
+	c := &o.Cluster
+	_, port, _ := net.SplitHostPort(cmp.Or(c.Listen, c.DefaultListen)) // empty if the configuration is invalid
 	return cmp.Or(port, ClusterPort)
 }
 

@@ -22,7 +22,8 @@ func kafkaKeys(s *server.Kafka, t *Listeners) []key {
 		key{name: "kafka.auto_create_topics", set: boolean(&s.AutoCreateTopics)},
 		key{name: "kafka.default_partitions", set: integer(&s.DefaultPartitions, 1, broker.MaxPartitions)},
 		key{name: "kafka.initial_rebalance_delay",
-			set: zeroMeans(-1, &s.InitialRebalanceDelay, millisecondsBetween(&s.InitialRebalanceDelay, 0, time.Minute))},
+			set: zeroMeans(-1, &s.InitialRebalanceDelay,
+				millisecondsBetween(&s.InitialRebalanceDelay, 0, time.Minute))},
 		key{name: "kafka.transaction_max_timeout",
 			set: millisecondsBetween(&s.TransactionMaxTimeout, time.Second, txn.Retention)},
 	)

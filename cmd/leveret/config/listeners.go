@@ -37,10 +37,10 @@ type protocol struct {
 }
 
 func (o *Options) protocols() []protocol {
-	l, wm, ws := &o.Listen, &o.WebMQTT, &o.WebSTOMP
+	l, st, wm, ws := &o.Listen, &o.Stream, &o.WebMQTT, &o.WebSTOMP
 	return []protocol{
 		{&l.Listeners, "", amqpListeners, sharedTLS, &o.Listeners, &o.Sockets, nil},
-		{&l.Stream, StreamPlugin, streamListeners, sharedTLS, &o.Stream.Listeners, &o.Stream.Sockets, &o.Stream.Disabled},
+		{&l.Stream, StreamPlugin, streamListeners, sharedTLS, &st.Listeners, &st.Sockets, &st.Disabled},
 		{&l.Kafka, KafkaPlugin, kafkaListeners, sharedTLS, &o.Kafka.Listeners, &o.Kafka.Sockets, &o.Kafka.Disabled},
 		{&l.MQTT, MQTTPlugin, "", sharedTLS, &o.MQTT.Listeners, &o.MQTT.Sockets, &o.MQTT.Disabled},
 		{&l.STOMP, STOMPPlugin, "", sharedTLS, &o.STOMP.Listeners, &o.STOMP.Sockets, &o.STOMP.Disabled},

@@ -38,7 +38,7 @@ type Options struct {
 	passwordValidator   string                   // RabbitMQ module name that selects the rule; "" means no validation
 	importsURL          bool                     // definitions.import_backend is https
 	listenerConnections int                      // per AMQP listener; applies only if Limits.Connections is 0
-	amqp10User          string                   // the only user for clients without credentials; "" means Protocol.Anonymous
+	amqp10User          string                   // see finishAMQP10
 	mqttClientID        frontend.CertificateName // an empty From allows any client ID
 	subscriptionTTL     *uint32                  // seconds; see finishMQTT
 
@@ -118,7 +118,8 @@ func (o Options) ServerOptions() server.Options {
 	}
 	o.HTTP, o.Web.HTTPS = o.Management.addresses()
 	o.Metrics, o.Web.SecureMetrics = o.Prometheus.addresses()
-	o.Links.Shovel, o.Links.Federation = PluginEnabled(o.Plugins, ShovelPlugin), PluginEnabled(o.Plugins, FederationPlugin)
+	o.Links.Shovel = PluginEnabled(o.Plugins, ShovelPlugin)
+	o.Links.Federation = PluginEnabled(o.Plugins, FederationPlugin)
 	if slices.Contains(o.Plugins, "rabbitmq_event_exchange") {
 		o.Events = cmp.Or(o.eventVHost, o.FirstBoot.VHost)
 	}

@@ -36,7 +36,8 @@ func streamKeys(s *server.Stream, t *Listeners) []key {
 		key{name: "stream.advertised_tls_port", set: integer(&s.AdvertisedTLSPort, 1, math.MaxUint16)},
 		key{name: "stream.frame_max", set: streamFrameMax(&s.FrameMax)},
 		key{name: "stream.heartbeat",
-			set: zeroMeans(-1, &s.Heartbeat, durationBetween(&s.Heartbeat, units.Seconds, time.Second, 0, maxHeartbeat))},
+			set: zeroMeans(-1, &s.Heartbeat,
+				durationBetween(&s.Heartbeat, units.Seconds, time.Second, 0, maxHeartbeat))},
 		key{name: "stream.sendfile", set: oneOf(&s.Sendfile, "auto", "always", "never")},
 		key{name: "stream.scan_rate", set: scanRate(&s.ScanRate)},
 	)...), ignoredStreamKeys(t)...)

@@ -213,7 +213,8 @@ func (o *backupOptions) restoreMember(r *run, b *backup.Reader) error {
 	r.banner("Restoring member %s of the backup %s to %q ...", member, id, r.dataDir)
 	var warnings []string
 	if err := b.Read([]string{member}, r.showProgress("Restored"), func(from io.Reader) (err error) {
-		warnings, err = datadir.RestoreMember(r.dataDir, from, datadir.RestoreMemberOptions{BackupID: id, Renames: names})
+		warnings, err = datadir.RestoreMember(r.dataDir, from,
+			datadir.RestoreMemberOptions{BackupID: id, Renames: names})
 		return err
 	}); err != nil {
 		return err

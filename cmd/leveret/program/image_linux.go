@@ -10,6 +10,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/leveretmq/leveret/internal/upgrade"
 )
 
 const (
@@ -93,7 +95,7 @@ func chownHome(home string, selected func(owner int) bool) {
 			return nil
 		}
 		if dir := path.Join(home, name); entry.IsDir() && path.Dir(name) == "mnesia" &&
-			hasRabbitMQData(dir) && !holdsData(dir) {
+			hasRabbitMQData(dir) && !upgrade.HoldsData(dir) {
 			return fs.SkipDir
 		}
 		info, err := root.Lstat(name)

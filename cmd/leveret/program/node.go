@@ -23,6 +23,7 @@ import (
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -147,7 +148,8 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	for _, file := range o.Files {
 		n.logger.Info("config file(s) : " + file)
 	}
-	for _, w := range slices.Concat(o.Warnings, foreignDataWarnings(o), dataDirWarnings(rabbitHome, o.DataDir)) {
+	misplaced := upgrade.DataDirWarnings(rabbitHome, o.DataDir)
+	for _, w := range slices.Concat(o.Warnings, foreignDataWarnings(o), misplaced) {
 		n.logger.Warn(w)
 	}
 	n.options = o

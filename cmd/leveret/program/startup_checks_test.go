@@ -47,6 +47,7 @@ func TestForeignDataWarnings(t *testing.T) {
 		"other files":          {[]string{"data/a", "data/b", "data/c", "data/d"}, "contains unrelated files: a, b, c and more"},
 		"already initialized":  {[]string{"data/a", "data/format"}, ""},
 		"RabbitMQ's volume":    {[]string{"mnesia/rabbit@vm/schema.DAT", "mnesia/rabbit@vm.pid"}, "mnesia/rabbit@vm contains RabbitMQ data"},
+		"inside mnesia":        {[]string{"mnesia/rabbit@vm/schema.DAT"}, "contains RabbitMQ data"},
 		"RabbitMQ's directory": {[]string{"data/coordination/x"}, "data contains RabbitMQ data"},
 	} {
 		dir := t.TempDir()
@@ -57,6 +58,9 @@ func TestForeignDataWarnings(t *testing.T) {
 			}
 		}
 		data := filepath.Join(dir, "data")
+		if name == "inside mnesia" {
+			data = filepath.Join(dir, "mnesia", "leveret")
+		}
 		got := foreignDataWarnings(config.Options{Options: server.Options{DataDir: data},
 			Files: []string{data + "/leveret.conf"},
 			Log:   config.Log{Dir: data + "/logs"}})

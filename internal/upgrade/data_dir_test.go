@@ -1,4 +1,4 @@
-package program
+package upgrade
 
 import (
 	"errors"
@@ -6,9 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-
-	"github.com/leveretmq/leveret/cmd/leveret/config"
-	"github.com/leveretmq/leveret/server"
 )
 
 func TestDefaultDataDir(t *testing.T) {
@@ -17,7 +14,7 @@ func TestDefaultDataDir(t *testing.T) {
 		dir, warning string
 	}{
 		"first start":              {nil, "mnesia/leveret", ""},
-		"beside RabbitMQ's data":   {[]string{"mnesia/rabbit@vm/schema.DAT"}, "mnesia/leveret", "contains RabbitMQ data"},
+		"beside RabbitMQ's data":   {[]string{"mnesia/rabbit@vm/schema.DAT"}, "mnesia/leveret", ""},
 		"data of an older release": {[]string{"leveret/meta.db", "leveret/format", "mnesia/rabbit@vm.pid"}, "leveret", ""},
 		"volume at the old path":   {[]string{"leveret/lost+found"}, "leveret", ""},
 		"no data in the new one":   {[]string{"leveret/meta.db", "leveret/format", "mnesia/leveret/lock"}, "leveret", ""},
@@ -30,9 +27,11 @@ func TestDefaultDataDir(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		dir := defaultDataDir(home)
-		warnings := strings.Join(append(foreignDataWarnings(config.Options{Options: server.Options{DataDir: dir}}),
-			dataDirWarnings(home, dir)...), "\n")
+		dir := DefaultDataDir(home)
+		warnings := strings.Join(DataDirWarnings(home, dir), "\n")
+		if !IsDefaultDataDir(home, dir) || IsDefaultDataDir(home, home) {
+			t.Errorf("%s: IsDefaultDataDir does not single out %s", name, dir)
+		}
 		if dir != home+"/"+c.dir || (warnings == "") != (c.warning == "") || !strings.Contains(warnings, c.warning) {
 			t.Errorf("%s: directory %s and warnings %q, want %s and %q", name, dir, warnings, c.dir, c.warning)
 		}
