@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/archive"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/compaction"
 	"github.com/leveretmq/leveret/history"
@@ -146,33 +145,34 @@ type Options struct {
 // internal and may change.
 type Broker struct {
 	// The parts, which never change after Open. A part refers only to parts that precede it, and never to the Broker.
-	Compat      Compat
-	Budgets     *MemoryBudgets
-	events      *events
-	Redrives    *Redrives
-	Alarms      *Alarms
-	Limits      *Limits
-	Faults      *Faults
-	Recovery    *Recovery
-	commits     *committer
-	updates     *updater
-	Features    *feature.Set
-	Version     *ClusterVersion
-	Users       *Users
-	Auth        *Auth
-	Nodes       *Nodes
-	Placer      *Placer
-	Replicas    *Replicas
-	StateQueues *StateQueues
-	Archives    *Archives
-	Losses      *Losses
-	Compaction  *compaction.Node
-	Links       *LinkStore
-	Schedules   *ScheduleStore
-	Policies    *Policies
-	VHosts      *VHosts
-	Parameters  *Parameters
-	Views       *Views
+	Compat       Compat
+	Budgets      *MemoryBudgets
+	events       *events
+	Redrives     *Redrives
+	Alarms       *Alarms
+	Limits       *Limits
+	Faults       *Faults
+	Recovery     *Recovery
+	commits      *committer
+	updates      *updater
+	Version      *ClusterVersion
+	Transactions *Switch // of Kafka
+	compacts     *Switch
+	Users        *Users
+	Auth         *Auth
+	Nodes        *Nodes
+	Placer       *Placer
+	Replicas     *Replicas
+	StateQueues  *StateQueues
+	Archives     *Archives
+	Losses       *Losses
+	Compaction   *compaction.Node
+	Links        *LinkStore
+	Schedules    *ScheduleStore
+	Policies     *Policies
+	VHosts       *VHosts
+	Parameters   *Parameters
+	Views        *Views
 
 	opt          Options
 	mixedCluster func() bool // for queue.Options, shared by all queues
@@ -237,7 +237,9 @@ func Open(o Options) (*Broker, error) {
 	if b.opt.ConsumerTimeout == 0 {
 		b.opt.ConsumerTimeout = DefaultConsumerTimeout
 	}
-	b.Features.NoteLoaded()
+	for name := range b.meta.GlobalParameters {
+		b.noteCommitted(name)
+	}
 	b.Losses.load()
 	b.commits.start()
 	b.scheduler = newScheduler(b)
@@ -245,7 +247,7 @@ func Open(o Options) (*Broker, error) {
 	b.Archives.restored.Store(o.Restored)
 	b.Compaction = compaction.New(compaction.Options{Now: o.Clock.Now, Logger: o.Logger,
 		DiskAlarm: func() bool { return slices.Contains(b.Alarms.Raised(), DiskAlarm) },
-		Enabled:   func() bool { return b.Features.InUse(feature.Compaction) }})
+		Enabled:   b.compacts.IsOn})
 	o.Streams.SetCompactor(b.Compaction)
 	b.meta.OnChange = func(old, now any) {
 		if isHidden(old) || isHidden(now) {
@@ -291,8 +293,9 @@ func (b *Broker) assemble() {
 	b.Recovery = &Recovery{topology: top, opt: o, recoverDelayed: b.recoverDelayed}
 	up := &updater{topology: top, opt: o, commits: b.commits, events: b.events,
 		undo: func(old []meta.Change) error { return b.applyChanges(old, fromRollback) }}
-	b.updates, b.Features = up, newFeatures(top, o, up)
-	b.Version = &ClusterVersion{b.Features}
+	b.updates, b.Version = up, &ClusterVersion{topology: top, opt: o, updates: up}
+	b.Transactions = &Switch{topology: top, updates: up, parameter: transactionsParameter}
+	b.compacts = &Switch{topology: top, updates: up, parameter: compactionParameter}
 	b.mixedCluster = b.Version.MixedCluster
 	top.version = b.Version
 	b.Users = &Users{topology: top, opt: o, updates: up}
@@ -303,13 +306,13 @@ func (b *Broker) assemble() {
 	b.StateQueues = &StateQueues{topology: top, opt: o, updates: up, nodes: b.Nodes,
 		placer: b.Placer, queues: b, tableWatchers: map[stateKey]func(string){}}
 	b.Archives = &Archives{topology: top, opt: o, updates: up, nodes: b.Nodes}
-	b.Losses = &Losses{topology: top, opt: o, features: b.Features}
+	b.Losses = &Losses{topology: top, opt: o, transactions: b.Transactions}
 	b.Links = &LinkStore{topology: top, opt: o, updates: up, limits: b.Limits, auth: b.Auth, nodes: b.Nodes,
 		addRoute: b.addRoute, changed: make(chan struct{}, 1)}
 	b.Schedules = &ScheduleStore{quotas: b.Budgets.Quotas,
 		topology: top, opt: o, updates: up, limits: b.Limits, nodes: b.Nodes,
 		states: b.StateQueues}
-	b.Policies = &Policies{topology: top, opt: o, compat: &b.Compat, updates: up, features: b.Features,
+	b.Policies = &Policies{topology: top, opt: o, compat: &b.Compat, updates: up, compacts: b.compacts,
 		limits: b.Limits, nodes: b.Nodes, replication: b.Replicas, links: b.Links, users: b.Users,
 		delayByPolicy: b.delayByPolicy}
 	b.VHosts = &VHosts{topology: top, opt: o, updates: up, limits: b.Limits, faults: b.Faults,

@@ -24,9 +24,8 @@ type Cluster interface {
 	// InMaintenance reports whether a node is in maintenance mode, and so should not be given more
 	// queues.
 	InMaintenance(node uint64) bool
-	// OutdatedNodes returns the names of the other members that may not speak the given inter-node
-	// protocol version.
-	OutdatedNodes(protocol int) []string
+	// OlderNodes returns the names of the other members that may not speak this node's inter-node protocol.
+	OlderNodes() []string
 	// Place sets the Home of a new queue and, if it is to be replicated, the nodes of its Replicas.
 	// queues returns how many queues each node currently hosts or leads.
 	Place(q *meta.Queue, p Placement, queues func() map[uint64]int)

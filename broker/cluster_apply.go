@@ -204,7 +204,7 @@ func (a *changeApplier) put(d any) error {
 	case *meta.GlobalParameter:
 		b.meta.PutGlobalParameter(d)
 		b.Archives.node.MetadataChanged()
-		b.Features.NoteCommitted(d.Name)
+		b.noteCommitted(d.Name)
 	case *meta.Node:
 		b.meta.PutNode(d)
 	case *meta.Exchange:

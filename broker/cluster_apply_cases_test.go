@@ -165,7 +165,7 @@ func (allRemoteCluster) RemoveReplicatedQueue(uint64) uint64                 { r
 func (allRemoteCluster) Leader(*meta.Queue) (uint64, bool)                   { return 0, false }
 func (allRemoteCluster) Replicas(uint64) []ReplicaState                      { return nil }
 func (allRemoteCluster) InMaintenance(uint64) bool                           { return false }
-func (allRemoteCluster) OutdatedNodes(int) []string                          { return nil }
+func (allRemoteCluster) OlderNodes() []string                                { return nil }
 func (allRemoteCluster) Voters(uint64) []uint64                              { return nil }
 func (allRemoteCluster) Survey(context.Context) Survey                       { return Survey{} }
 func (allRemoteCluster) TransferLeadership(uint64, uint64)                   {}

@@ -33,7 +33,7 @@ func (allLocalCluster) RemoveReplicatedQueue(uint64) uint64                 { re
 func (allLocalCluster) Leader(*meta.Queue) (uint64, bool)                   { return 0, false }
 func (allLocalCluster) Replicas(uint64) []ReplicaState                      { return nil }
 func (allLocalCluster) InMaintenance(uint64) bool                           { return false }
-func (allLocalCluster) OutdatedNodes(int) []string                          { return nil }
+func (allLocalCluster) OlderNodes() []string                                { return nil }
 func (allLocalCluster) Voters(uint64) []uint64                              { return nil }
 func (allLocalCluster) Survey(context.Context) Survey                       { return Survey{} }
 func (allLocalCluster) TransferLeadership(uint64, uint64)                   {}

@@ -37,7 +37,6 @@ var errNotCommitted = errors.New("not committed")
 // withoutReplicas is a cluster in which exchanges get no state queues.
 type withoutReplicas struct{ *singleNodeCluster }
 
-func (withoutReplicas) OutdatedNodes(int) []string { return []string{"old@host"} }
 func (c withoutReplicas) Place(q *meta.Queue, p Placement, queues func() map[uint64]int) {
 	if !isStateQueue(q) {
 		c.singleNodeCluster.Place(q, p, queues)

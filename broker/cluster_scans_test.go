@@ -83,7 +83,7 @@ func TestPeriodicTasksVisitNoIdleQueue(t *testing.T) {
 	if deleted, err := b.DeleteTransientQueues(0); deleted != nil || err != nil {
 		t.Errorf("deleted %v with the error %v", deleted, err)
 	}
-	if load := b.Placer.ReplicaLoad(); load[0] != scanTestQueues || b.meta.HasReplicatedStreams() {
+	if load := b.Placer.ReplicaLoad(); load[0] != scanTestQueues {
 		t.Errorf("got the load %v, want %d quorum queues on node 0", load, scanTestQueues)
 	}
 }

@@ -161,7 +161,7 @@ func (i *importer) applyQueue(def *meta.Queue) []meta.Change {
 		i.skip("queues", q.VHost, q.Name, "skipped: %s", errorText(err))
 		return cs
 	}
-	cs = append(cs, useCompaction(b.Features, q.Flags())...)
+	cs = append(cs, useCompaction(b.compacts, q.Flags())...)
 	return append(cs, b.meta.PutQueue(&q)...)
 }
 

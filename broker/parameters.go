@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/fault"
+	"github.com/leveretmq/leveret/internal/upgrade"
 )
 
 // Parameters keeps the runtime parameters and the global parameters.
@@ -222,7 +222,9 @@ func (ps *Parameters) importParameter(p *meta.Parameter) []meta.Change {
 // isHiddenName reports whether a global parameter holds state of the cluster, which users can neither
 // see nor change.
 func isHiddenName(name string) bool {
-	return name == shrunkNodesParameter || name == linksSuspendedParameter || feature.IsParameter(name) ||
+	_, isVersion := parameterVersion(name)
+	return name == shrunkNodesParameter || name == linksSuspendedParameter || isVersion ||
+		name == transactionsParameter || name == compactionParameter || upgrade.IsRetiredParameter(name) ||
 		strings.HasPrefix(name, archiveParameterPrefix) || strings.HasPrefix(name, linkNodePrefix) ||
 		name == linkOriginParameter || name == importedAccessParameter || strings.HasPrefix(name, logoutsPrefix) ||
 		strings.HasPrefix(name, generationPrefix)

@@ -6,7 +6,6 @@ import (
 	"math"
 	"testing"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/message"
 )
@@ -73,8 +72,8 @@ func (c *placingCluster) Place(_ *meta.Queue, p Placement, _ func() map[uint64]i
 
 func TestDefaultReplicasNeedThreeMembersAndTheClusterVersion(t *testing.T) {
 	c := &placingCluster{}
-	pl := &Placer{opt: &Options{Cluster: c}, topology: &topology{meta: meta.New()}}
-	pl.version = &ClusterVersion{feature.NewSet(feature.Options{Meta: pl.meta, OnCommit: func(func()) {}})}
+	pl := &Placer{opt: &Options{Cluster: c, MetadataLog: &fakeMetadataLog{}}, topology: &topology{meta: meta.New()}}
+	pl.version = &ClusterVersion{opt: pl.opt}
 	expect := func(when string, want int) {
 		if pl.place(&meta.Queue{Name: "q", Durable: true}, nil); c.replicas != want {
 			t.Errorf("%d replicas %s, want %d", c.replicas, when, want)
@@ -84,7 +83,7 @@ func TestDefaultReplicasNeedThreeMembersAndTheClusterVersion(t *testing.T) {
 		pl.meta.PutNode(&meta.Node{ID: id})
 	}
 	expect("during a rolling upgrade", 0)
-	pl.version.features.NoteCommitted("internal_protocol_8")
+	pl.version.noteCommitted("internal_protocol_8")
 	expect("on three nodes", 3)
 	pl.meta.PutNode(&meta.Node{ID: 2, Forgotten: true})
 	expect("on two nodes", 0)

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"strings"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -16,7 +15,7 @@ type Policies struct {
 	opt           *Options
 	compat        *Compat
 	updates       *updater
-	features      *feature.Set
+	compacts      *Switch
 	limits        *Limits
 	nodes         *Nodes
 	replication   *Replicas
@@ -91,7 +90,7 @@ func (pc *Policies) Put(ctx context.Context, p meta.Policy) (created bool, err e
 
 // putPolicy applies and stores a validated policy. mu must be held.
 func (pc *Policies) putPolicy(p *meta.Policy) []meta.Change {
-	return append(pc.applyPolicy(p), useCompaction(pc.features, p.Flags())...)
+	return append(pc.applyPolicy(p), useCompaction(pc.compacts, p.Flags())...)
 }
 
 // applyPolicy is the part of putPolicy that every node runs.

@@ -387,7 +387,7 @@ func (s *Session) newQueue(name string, m *QueueDeclare) ([]meta.Change, error) 
 	}
 	s.b.totals.created.Add(1)
 	q.registerWithOwner()
-	cs = append(cs, useCompaction(s.b.Features, def.Flags())...)
+	cs = append(cs, useCompaction(s.b.compacts, def.Flags())...)
 	return append(cs, s.b.meta.PutQueue(def)...), nil
 }
 

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -31,8 +30,8 @@ type DataLoss struct {
 // then lists those streams, so that the loss does not apply to later ones.
 type Losses struct {
 	*topology
-	opt      *Options
-	features *feature.Set
+	opt          *Options
+	transactions *Switch
 
 	replayed atomic.Bool // FinishRestore has been called
 
@@ -84,7 +83,7 @@ func (ls *Losses) Note(d DataLoss) {
 	if d.Records || d.Stale {
 		own.Offsets = now
 	}
-	if d.Records && (d.Definitions || ls.features.InUse(feature.Transactions)) {
+	if d.Records && (d.Definitions || ls.transactions.IsOn()) {
 		own.Outcomes = now
 	}
 	if d.Replicas {

@@ -4,7 +4,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -19,7 +18,7 @@ func (c stoppedClock) Now() time.Time { return c.at }
 
 func TestLossFromAClockThatWasAheadHidesNoLaterOne(t *testing.T) {
 	now := time.Now()
-	ls := &Losses{features: &feature.Set{}, opt: &Options{SaveLossRecord: func([]byte) error { return nil }}}
+	ls := &Losses{opt: &Options{SaveLossRecord: func([]byte) error { return nil }}}
 	ls.record.Uniform = true
 	for _, at := range []time.Time{now.Add(time.Hour), now} {
 		ls.opt.Clock = stoppedClock{at: at}

@@ -201,7 +201,7 @@ func (s *Session) newPartitions(
 		if err != nil {
 			return created, cs, err
 		}
-		cs = append(cs, useCompaction(b.Features, def.Flags())...)
+		cs = append(cs, useCompaction(b.compacts, def.Flags())...)
 		b.totals.declared.Add(1)
 		b.totals.created.Add(1)
 		created, cs = append(created, q), append(cs, b.meta.PutQueue(def)...)

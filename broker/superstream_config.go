@@ -60,7 +60,7 @@ func (s *Session) configurePartitions(
 	}
 	for i, q := range t.streams {
 		cs = append(cs, setStreamArguments(b, q, tables[i])...)
-		cs = append(cs, useCompaction(b.Features, q.def.Flags())...)
+		cs = append(cs, useCompaction(b.compacts, q.def.Flags())...)
 	}
 	b.updates.events.audit = append(b.updates.events.audit, fmt.Sprintf(
 		"Set the configuration of Kafka topic %q in vhost %q to %q", t.Name, t.VHost, topicconfig.Read(tables[0])))

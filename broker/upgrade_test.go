@@ -81,7 +81,7 @@ func TestMigratedDefinitionsAreStoredWithTheClusterVersion(t *testing.T) {
 				t.Fatal("the stream is compacted, or its definition is stored in a mixed cluster")
 			}
 		}
-		if m.must(m.Features.OpenGates(t.Context())); !isStored() {
+		if m.must(m.Version.Raise(t.Context())); !isStored() {
 			t.Error("the definition is not stored")
 		}
 	})

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/bootstrap"
 	"github.com/leveretmq/leveret/cluster/gossip"
@@ -183,7 +182,7 @@ func Open(o Options) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if feature.Version8.IsStoredIn(stored.definitions) {
+	if broker.HasCurrentVersion(stored.definitions) {
 		requireEncryption(n.transport, o.standby)
 	}
 	n.httpTransport = &http.Transport{DialContext: n.transport.DialHTTP, IdleConnTimeout: time.Minute}
@@ -220,7 +219,7 @@ func (n *Node) Discover(ctx context.Context) error {
 		Fetch: n.fetchFromPeer, MetadataIndex: n.appliedIndex, MetadataStale: n.metadataStale,
 		AfterStored:      n.afterStored,
 		Quotas:           n.opt.Quotas,
-		UsesTransactions: func() bool { return n.broker.Features.InUse(feature.Transactions) },
+		UsesTransactions: func() bool { return n.broker.Transactions.IsOn() },
 		PendingDeletion:  n.pendingDeletion,
 		IsForgotten:      n.isForgotten, NodeName: n.nodeName, Streams: n.opt.Streams, Logger: n.opt.Logger})
 	return nil
@@ -277,7 +276,7 @@ func (n *Node) Join(ctx context.Context, b *broker.Broker) error {
 	n.tasks.Go(n.conversionLoop)
 	n.tasks.Go(n.replicaLoop)
 	n.tasks.Go(n.moveLoop)
-	n.tasks.Go(n.gateLoop)
+	n.tasks.Go(n.versionLoop)
 	n.tasks.Go(n.healthLogLoop)
 	if n.bootstraps {
 		return nil
@@ -323,7 +322,7 @@ func (n *Node) bootstrapCluster(ctx context.Context, b *broker.Broker) error {
 		return err
 	}
 	if wasStandalone || !n.awaitsOlderJoiner() {
-		if err := b.Features.OpenGates(ctx); err != nil {
+		if err := b.Version.Raise(ctx); err != nil {
 			return err
 		}
 	}

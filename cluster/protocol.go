@@ -11,7 +11,7 @@ import (
 )
 
 // protocolKey is the key of the protocol version last agreed with another node. It is stored so
-// that the result of OutdatedNodes survives a restart while that node is down.
+// that the result of OlderNodes survives a restart while that node is down.
 func protocolKey(nodeID uint64) []byte { return binary.BigEndian.AppendUint64([]byte{0, 'p'}, nodeID) }
 
 // recordProtocol records the version of a new session, before any frame of that session is sent.
@@ -29,16 +29,13 @@ func (n *Node) recordProtocol(p *peer, version int) {
 	}
 }
 
-// OutdatedNodes implements broker.Cluster. A member that has never connected counts as speaking the lowest
+// OlderNodes implements broker.Cluster. A member that has never connected counts as speaking the lowest
 // version that a handshake admits.
-func (n *Node) OutdatedNodes(protocol int) (names []string) {
-	if protocol <= transport.MinProtocol {
-		return nil
-	}
+func (n *Node) OlderNodes() (names []string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, p := range n.peersByName {
-		if !n.forgottenIDs[p.id] && n.protocols[p.id] < protocol {
+		if !n.forgottenIDs[p.id] && n.protocols[p.id] < transport.MaxProtocol {
 			names = append(names, p.name)
 		}
 	}
@@ -46,7 +43,7 @@ func (n *Node) OutdatedNodes(protocol int) (names []string) {
 	return names
 }
 
-// joinGrace is how long gated features wait for an older node that is looking for its cluster.
+// joinGrace is how long the cluster version waits for an older node that is looking for its cluster.
 const joinGrace = 30 * time.Second
 
 // noteJoiner records the handshake of a node that belongs to no cluster yet.
@@ -71,18 +68,18 @@ func (n *Node) awaitsOlderJoiner() bool {
 	return len(n.olderJoiners) > 0
 }
 
-// gateLoop enables the gated features after a rolling upgrade. It ends then, or at Close.
-func (n *Node) gateLoop() {
-	for features := n.broker.Features; features.NextGate() != 0; {
+// versionLoop raises the cluster version after a rolling upgrade. It ends then, or at Close.
+func (n *Node) versionLoop() {
+	for n.broker.Version.MixedCluster() {
 		select {
 		case <-time.After(membershipInterval):
 		case <-n.stop:
 			return
 		}
-		if leads, _ := n.Role(); leads && len(n.OutdatedNodes(features.NextGate())) == 0 && !n.awaitsOlderJoiner() {
+		if leads, _ := n.Role(); leads && !n.awaitsOlderJoiner() {
 			ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
-			if err := features.OpenGates(ctx); err != nil {
-				n.opt.Logger.Info("cannot record that all nodes are upgraded; will retry", "err", err)
+			if err := n.broker.Version.Raise(ctx); err != nil {
+				n.opt.Logger.Info("cannot raise the cluster version; will retry", "err", err)
 			}
 			cancel()
 		}
@@ -106,5 +103,5 @@ func (n *Node) checkProtocol(hello *transport.Hello) error {
 	if b == nil {
 		return nil
 	}
-	return b.Features.Admit(hello.Name, hello.Protocol)
+	return b.Version.Admit(hello.Name, hello.Protocol)
 }

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	gated "github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
 	streams "github.com/leveretmq/leveret/stream"
@@ -82,7 +81,7 @@ func (c *request) localTransactionPart() *transactionPart {
 				First: o.First, ProducerID: o.ProducerID, Time: o.Time, Lost: o.State == streams.Lost})
 		}
 	}
-	if c.srv.opt.Transactions == nil || !b.Features.InUse(gated.Transactions) {
+	if c.srv.opt.Transactions == nil || !b.Transactions.IsOn() {
 		return part
 	}
 	ctx, cancel := context.WithTimeout(c.r.Context(), coordinatorWait)

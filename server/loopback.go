@@ -134,8 +134,8 @@ func (l *loopbackCluster) Replicas(uint64) []broker.ReplicaState { return nil }
 // InMaintenance implements broker.Cluster.
 func (l *loopbackCluster) InMaintenance(uint64) bool { return false }
 
-// OutdatedNodes implements broker.Cluster.
-func (l *loopbackCluster) OutdatedNodes(int) []string { return nil }
+// OlderNodes implements broker.Cluster.
+func (l *loopbackCluster) OlderNodes() []string { return nil }
 
 // Voters implements broker.Cluster.
 func (l *loopbackCluster) Voters(uint64) []uint64 { return nil }

@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
@@ -49,9 +48,7 @@ func NewNativeClient(t *testing.T, s *Server) *NativeClient {
 }
 
 func newNativeClient(n *node) *NativeClient {
-	c := &NativeClient{n.session(), n.t}
-	c.must(n.b.Features.Require(n.t.Context(), feature.NativeMessages))
-	return c
+	return &NativeClient{n.session(), n.t}
 }
 
 func (c *NativeClient) must(err error) {

@@ -6,7 +6,6 @@ import "maps"
 // queues. The counts are by node ID.
 type queueIndex struct {
 	homes, copies, removable, transient map[uint64]int
-	replicatedStreams                   int
 	inTransition                        map[*Queue]struct{}
 }
 
@@ -31,9 +30,6 @@ func (x *queueIndex) count(q *Queue, delta int) {
 		return
 	}
 	kind, _ := q.Arguments.Get("x-queue-type")
-	if kind == "stream" {
-		x.replicatedStreams += delta
-	}
 	for _, r := range q.Replicas {
 		if r.Leaving {
 			continue
@@ -63,9 +59,6 @@ func (s *State) HasRemovableReplicas(node uint64) bool { return s.index.removabl
 
 // HasTransientQueues reports whether a node is the home of a transient or exclusive queue.
 func (s *State) HasTransientQueues(node uint64) bool { return s.index.transient[node] > 0 }
-
-// HasReplicatedStreams reports whether any stream has replicas, or is marked for conversion.
-func (s *State) HasReplicatedStreams() bool { return s.index.replicatedStreams > 0 }
 
 // QueuesInTransition returns the set of queues that are moving or marked for conversion. The caller
 // must not modify it.

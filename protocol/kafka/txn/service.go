@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/feature"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
@@ -62,11 +61,11 @@ func (s *Service) Close() {
 	s.owners.Wait()
 }
 
-// Enable must succeed before Coordinator.Init. It fails while a node may run a release that would show aborted records.
+// Enable must succeed before Coordinator.Init.
 func (s *Service) Enable(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, storeTimeout)
 	defer cancel()
-	return s.b.Features.Require(ctx, feature.Transactions)
+	return s.b.Transactions.TurnOn(ctx)
 }
 
 // Coordinator is like group.Service.Coordinator.
@@ -130,7 +129,7 @@ func (s *Service) serve(one *slot, groups *group.Coordinator, vhost string) {
 // hold up readers after a failover.
 func (s *Service) Run(ctx context.Context) {
 	for interval := checkInterval; pause(ctx, interval); {
-		if interval = unusedInterval; s.b.Features.InUse(feature.Transactions) {
+		if interval = unusedInterval; s.b.Transactions.IsOn() {
 			interval = checkInterval
 			for _, vhost := range s.b.StateQueues.LocalGroupStreams() {
 				_, _ = s.start(ctx, vhost) // the next round tries again

@@ -398,7 +398,7 @@ type failingHost struct {
 func (*failingHost) Remote(*meta.Queue) queue.Remote { return nil }
 func (*failingHost) IsLocal(*meta.Queue) bool        { return true }
 func (*failingHost) NodeID() uint64                  { return 1 }
-func (*failingHost) OutdatedNodes(int) []string      { return nil }
+func (*failingHost) OlderNodes() []string            { return nil }
 func (c *failingHost) IsHomeDown(q *meta.Queue) bool { return q.Name == c.downQueue }
 
 func (*failingHost) Place(*meta.Queue, broker.Placement, func() map[uint64]int) {}
