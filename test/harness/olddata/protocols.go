@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"reflect"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -23,7 +24,7 @@ import (
 )
 
 func protocolFeatures() []feature {
-	return []feature{queueKind("stream").amqp10(), streamProtocol(), kafkaProducer(), kafkaGroup(),
+	return []feature{queueKind("stream").amqp10(), streamProtocol(), kafkaProducer(), kafkaGroup(), limitedTopic(),
 		mqttSession(mqtttest.V311), mqttSession(mqtttest.V5), mqttGroup(), mqttRetained(), mqttWills(),
 		stompSubscription()}
 }
@@ -204,6 +205,29 @@ func kafkaProducer() feature {
 			s.expectOffset(s.produce(c, kafkaload.Batch(id, int32(i), fmt.Append(nil, "m", i))), i)
 		}
 	}, func(s *session) { s.expectRecords() }}
+}
+
+// limitedTopic has a configuration, which data format 7 stores on the exchange.
+func limitedTopic() feature {
+	config := map[string]*string{"retention.ms": new("86400000"), "retention.bytes": new("1000000"),
+		"max.message.bytes": new("1000")}
+	return feature{"limited-topic", func(s *session) { s.createTopic(1, config) }, func(s *session) {
+		s.must(s.kafka().ProduceSync(s.context(), &kgo.Record{Topic: s.name, Value: []byte(s.body("m"))}).FirstErr())
+	}, func(s *session) {
+		s.expectRecords()
+		c := s.kafka(kgo.ProducerBatchCompression(kgo.NoCompression()))
+		err := c.ProduceSync(s.context(), &kgo.Record{Topic: s.name, Value: make([]byte, 1000)}).FirstErr()
+		s.equal("a large batch is refused", errors.Is(err, kerr.MessageTooLarge), true)
+		topics, err := kadm.NewClient(c).DescribeTopicConfigs(s.context(), s.name)
+		s.must(err)
+		set := map[string]*string{}
+		for _, e := range topics[0].Configs {
+			if e.Source == kmsg.ConfigSourceDynamicTopicConfig {
+				set[e.Key] = e.Value
+			}
+		}
+		s.equal("the configuration is unchanged", reflect.DeepEqual(set, config), true)
+	}}
 }
 
 // kafkaGroup stores records with keys and headers in the second partition of a topic, and a group's offset there.
