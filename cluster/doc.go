@@ -54,6 +54,8 @@
 //   - /recovery: the state that a node found on its disk, after a restore or force_boot.
 //   - /meet: the members of a restored cluster exchange their addresses.
 //   - /copies: the queues that a restored node has found, as a JSON list of quorum.Copy.
+//   - /copies/verify: the quorum.Condition of one of those copies.
+//   - /redundancy: what must still happen before any one node may be lost, as a JSON string.
 //   - /losses: the queues that have their only copy on the calling node.
 //   - /in-sync: the voters that are in sync, for the checks before a node stops.
 //   - /backup: upgrades to the connection of a cluster backup; see package backup.

@@ -94,9 +94,10 @@ func (n *Node) ReconcileMembership(ctx context.Context, o Reconciliation) {
 // and could grow, because its leader may change before that happens.
 func (n *Node) growQueues(ctx context.Context, layouts []broker.QueueLayout, targets map[uint64]int) (unfinished bool) {
 	running := slices.Sorted(slices.Values(n.placementView().Up))
-	v := balance.View{Up: slices.DeleteFunc(slices.Clone(running), n.InMaintenance), Load: n.broker.Placer.ReplicaLoad()}
+	available := slices.DeleteFunc(slices.Clone(running), n.InMaintenance)
+	v := balance.View{Up: available, Load: n.broker.Placer.ReplicaLoad()}
 	for _, l := range layouts {
-		size := grownSize(l.Nodes, targets[l.ID], running, v.Up)
+		size := grownSize(l.Nodes, targets[l.ID], running, available)
 		if size == len(l.Nodes) {
 			continue
 		}

@@ -5,7 +5,7 @@ package quorum
 //
 // An auto-delete queue is deleted when its last consumer leaves. If that consumer fails together
 // with the leader, only the next leader can delete the queue, so the group has to remember its use.
-// A batch number can serve for that because replicas of every version keep the last batch number of
+// A batch number can serve for that because replicas keep the last batch number of
 // each node, across restarts and snapshots.
 const usageNode = 1<<32 - 2
 

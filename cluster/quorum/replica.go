@@ -73,7 +73,7 @@ type raftState struct {
 	pendingConfIndex   uint64            // index of the last membership change that this replica proposed
 	isLeader           bool              // it is the Raft leader and has applied an entry of its own term
 	wonElection        bool              // it is the Raft leader, as of the last Ready
-	announced          []byte            // the last confBytes that all replicas are known to get: of a new queue, or announced
+	announced          []byte            // the last confBytes that all replicas are known to get
 	ignoredPreVote     *pb.Message       // received since the last tick; see stepPreVote
 	termBegan          time.Time         // see awaitsSlowVotes
 	restored           restoration

@@ -288,9 +288,6 @@ func (cp *consumerProxy) dropBuffered() {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
 	cp.reportReceived()
-	if n := len(cp.buffered); n > 0 && cp.link != nil { // a node before Protocol7 would count them at the release
-		cp.settle(queue.Return, cp.buffered[0].ID, cp.buffered[n-1].ID)
-	}
 	cp.buffered = nil
 }
 

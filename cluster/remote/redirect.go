@@ -34,7 +34,7 @@ type Redirector interface {
 }
 
 // Redirect makes the peer's clients of a local queue move to their LeaderClient. done is called
-// when they have moved or the session ends, and must not block. The peer must speak Protocol2.
+// when they have moved or the session ends, and must not block.
 func (n *Peer) Redirect(id uint64, done func()) {
 	s := n.server
 	s.inbox.mu.Lock() // No frame is handled while the lock is held, so no consumer attaches or gets a message.

@@ -113,7 +113,7 @@ func (cp *consumerProxy) sendWindowUpdate(freed int64, last uint64) {
 	cp.sendCreditLocked(freed, last)
 }
 
-// sendCreditLocked sends a msgWindowUpdate. Every version reads credit as a signed number.
+// sendCreditLocked sends a msgWindowUpdate. The credit is a signed number.
 func (cp *consumerProxy) sendCreditLocked(credit int64, last uint64) {
 	_ = cp.remote.sender.Send(msgWindowUpdate, func(dst []byte) []byte {
 		return binary.AppendUvarint(binary.AppendUvarint(cp.appendID(dst), uint64(credit)), last)

@@ -54,8 +54,8 @@
 // A node that has not joined a cluster sends an empty cluster ID. Options.Admit decides for which
 // purposes such a node may connect.
 //
-// The handshake starts TLS and binds it to the secret (encryption.go). In a MixedCluster, a node or tool of protocol 7 gets a
-// plain connection, until Transport.RequireEncryption.
+// The handshake starts TLS and binds it to the secret (encryption.go). In a MixedCluster, a node or tool of
+// protocol 7 gets a plain connection, until Transport.RequireEncryption.
 //
 // # Goroutines and locks
 //

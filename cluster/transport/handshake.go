@@ -22,7 +22,7 @@ const (
 
 // Conn is a connection on which the handshake has completed.
 type Conn struct {
-	net.Conn         // the TLS layer above socket, or socket itself for an older node
+	net.Conn         // the TLS layer above socket, or socket itself in a MixedCluster
 	socket           *socket
 	Hello            Hello  // sent by the other node
 	localIncarnation uint64 // sent in this node's Hello

@@ -18,7 +18,7 @@ const (
 	federatedExchange          // from the exchange upstream, to an exchange with the name of the queue
 )
 
-// linkWorkloads returns the workloads that pass through a shovel or a federation link, which earlier builds do not run.
+// linkWorkloads returns the workloads that pass through a shovel or a federation link.
 // The other broker is the cluster itself, so each fault affects both ends. Each link has the name of its queue.
 func linkWorkloads() (all []workload) {
 	for _, w := range []workload{

@@ -18,7 +18,7 @@ const (
 	limitedPrefetch = 5
 )
 
-// workWorkloads returns the scheduled, rate-limited and grouped workloads, which earlier builds do not support. Each
+// workWorkloads returns the scheduled, rate-limited and grouped workloads. Each
 // runs on a quorum queue with arguments, and on a mirrored queue with a policy.
 func workWorkloads() (all []workload) {
 	for _, kind := range []struct {
