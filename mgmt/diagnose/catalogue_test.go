@@ -103,6 +103,27 @@ func TestChecksMatchTheCatalogue(t *testing.T) {
 	}
 }
 
+func TestDescribe(t *testing.T) {
+	zone := func(metadata bool, queues int) Finding {
+		return New("zone_has_majority", "tag", "az", "zone", "a", "metadata", metadata, "queues", queues, "vhost", "/",
+			"queue", "q")
+	}
+	for want, f := range map[string]Finding{
+		`voters of the metadata store.`:                                       zone(true, 0),
+		`voters of queue "q" in virtual host "/".`:                            zone(false, 1),
+		`of the metadata store and queue "q" in virtual host "/" and 2 more.`: zone(true, 3),
+		`Estimated wait: 1m40s (2.5/s in, 0.5/s out).`:                        New("prefetch_full", "ready", 50, "in", 2.5, "out", 0.5),
+		`connection ("{{.x}}", "b", "c" and 1 more).`: New("consumer_socket_stalled",
+			"consumers", []string{"{{.x}}", "b", "c", "d"}),
+		`blocked: 7 bytes free, with a limit of 1.5 MiB.`: New("alarm", "disk_free", 7, "disk_free_limit", 3<<19).As("disk"),
+		`a sync takes 5.2s.`:                              New("disk_stalled", "sync_time_ms", int64(5200)),
+	} {
+		if got := describe(t, f).Text + "."; !strings.HasSuffix(got, want) {
+			t.Errorf("got %s, want the end %s", got, want)
+		}
+	}
+}
+
 // The findings of several nodes are sorted and grouped like those of one node.
 func TestMerge(t *testing.T) {
 	queues := func(name string, n, ready int) Finding {

@@ -184,7 +184,7 @@ func TestFindingsNameTheUsersOfMemory(t *testing.T) {
 	debug.FreeOSMemory()
 	n.expect("PUT", "/api/leveret/alarms/memory", "", "204")
 	n.await("/api/leveret/attention", `"code":"state_limit"`)
-	n.await("/api/leveret/attention", `"largest":{"name":"mqtt_subscriptions"`)
+	n.await("/api/leveret/attention", `"name":"mqtt_subscriptions"}`)
 	n.expect("GET", "/metrics", "", "\nrabbitmq_state_memory_limit_bytes{kind=\"mqtt_subscriptions\"} 8388608\n")
 	n.SetWatermarks(server.Watermarks{Memory: 1}) // only blocks publishers
 	n.expect("GET", "/metrics", "", "\nrabbitmq_state_memory_limit_bytes{kind=\"mqtt_subscriptions\"} 8388608\n")
