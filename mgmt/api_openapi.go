@@ -284,8 +284,6 @@ func extensionSpecs() map[string]operationSpec {
 		"GET sign-on":       {response: objectSchema("passwords:boolean idp_initiated:boolean", field{"ways", arraySchema(objectSchema("name:string label:string"))})},
 		"GET watch": {query: "vhost:string name:string* use_regex:boolean show:string breakdown:boolean sort:string desc:integer from:integer limit:integer queue:string once:boolean",
 			response: typeSchema("string"), mediaType: "text/event-stream"},
-		"GET attention": {query: "all:boolean", response: arraySchema(objectSchema("severity:string code:string node:string vhost:string queue:string exchange:string queues:integer since:integer " +
-			"evidence:object text:string fix:string"))},
 		"GET archive":                   archiveSpec(),
 		"POST archive/resume":           resumeArchiveSpec(),
 		"GET state-queues":              {response: arraySchema(objectSchema("vhost:string name:string type:string leader:string", field{"members", stringList}, field{"online", stringList}))},
@@ -325,7 +323,6 @@ func extensionSpecs() map[string]operationSpec {
 		"DELETE " + queue + "/messages":      {query: "id:string held:string", status: "200", response: cancelSchema()},
 		"GET " + queue + "/scheduled":        {query: "limit:integer truncate:integer", response: objectSchema("total:integer", field{"items", browsedItemsSchema()})},
 		"GET " + queue + "/groups":           groupsSpec(),
-		"GET " + queue + "/explain":          {response: objectSchema("", field{"causes", arraySchema(objectSchema("severity:string code:string since:integer? text:string evidence:object fix:string"))})},
 		"PUT " + queue + "/pause":            {status: "204"},
 		"PUT " + queue + "/resume":           {status: "204"},
 		"GET " + queue + "/redrive":          {response: arraySchema(job)},

@@ -79,11 +79,6 @@ func countProblems(all []diagnose.Finding) (n int) {
 	return n
 }
 
-func encodeFindings(all []diagnose.Finding) json.RawMessage {
-	raw, _ := json.Marshal(all) // evidence has only names and finite numbers
-	return raw
-}
-
 // decodeFindings returns the findings in a part of a peer's response.
 func (c *request) decodeFindings(part any) (all []diagnose.Finding) {
 	d := json.NewDecoder(bytes.NewReader(appendJSON(nil, part)))

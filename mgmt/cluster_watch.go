@@ -47,7 +47,7 @@ func (w *watcher) clusterResponse(snap feedSnapshot) object {
 	}
 	all.set("rows", rows)
 	findings := c.mergeFindings(c.decodeFindings(member(all, "findings")), missing, w.vhost)
-	all.set("findings", encodeFindings(findings[:min(len(findings), maxWatchFindings)]))
+	all.set("findings", tree(findings[:min(len(findings), maxWatchFindings)]))
 	all.set("problems", countProblems(findings))
 	found, _ := member(all, "found").(int64)
 	all.set("from", min(int64(w.from), found))

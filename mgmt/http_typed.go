@@ -124,6 +124,9 @@ func treeOf(v reflect.Value) any {
 			all[i] = treeOf(v.Index(i))
 		}
 		return all
+	case v.Type() == reflect.TypeFor[map[string]any](): // free-form, with values of any type
+		raw, _ := json.Marshal(v.Interface()) // null if that fails
+		return tree(json.RawMessage(raw))
 	case v.Kind() == reflect.Map:
 		o := object{}
 		for key, value := range v.Seq2() {

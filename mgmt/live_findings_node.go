@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
@@ -204,10 +205,10 @@ func (c *request) visibleFindings(shown []*trackedFinding, vhost string) []diagn
 }
 
 // attention lists the current findings.
-func (c *request) attention() error {
+func (c *request) attention(in *api.FindingsQuery) ([]diagnose.Finding, error) {
 	v := c.srv.feed.snapshot(true)
 	shown := v.findings
-	if c.query.Get("all") == "true" {
+	if in.All {
 		shown = v.all
 	}
 	found := c.visibleFindings(shown, "")
@@ -219,26 +220,30 @@ func (c *request) attention() error {
 		}
 		found = c.mergeFindings(found, missing, "")
 	}
-	return c.respond(encodeFindings(found))
+	return found, nil
+}
+
+// explanation is not in package api, which imports no part of the broker.
+type explanation struct {
+	Causes []diagnose.Finding `json:"causes"`
 }
 
 // explain lists the reasons why a queue's messages are not being delivered.
-func (c *request) explain() error {
+func (c *request) explain() (out explanation, _ error) {
 	if err := c.checkQueueAccess(broker.Read); err != nil {
-		return err
+		return out, err
 	}
 	ref, ok := c.broker().Views.QueueRef(c.vhost(), c.vars["queue"])
 	if !ok {
-		return notFound()
+		return out, notFound()
 	}
 	var q broker.QueueView
 	ref.View(&q)
-	causes := []diagnose.Finding{}
 	for _, f := range diagnose.Explain(c.broker(), ref, &q, c.queueRates(&q)) {
 		f.VHost, f.Queue, f.Node = q.VHost, q.Name, c.srv.nodeName()
-		causes = append(causes, f.Describe())
+		out.Causes = append(out.Causes, f.Describe())
 	}
-	return c.respond(object{{"causes", encodeFindings(causes)}})
+	return out, nil
 }
 
 // deadLetters lists where each queue routes its dead-lettered messages.

@@ -184,7 +184,7 @@ func (w *watcher) localResponse(snap feedSnapshot) object {
 	if w.c.srv.isStandalone() { // in a cluster, the coordinator truncates after merging
 		findings = findings[:min(len(findings), maxWatchFindings)]
 	}
-	return append(o, field{"findings", encodeFindings(findings)}, field{"problems", problems})
+	return append(o, field{"findings", tree(findings)}, field{"problems", problems})
 }
 
 // maxWatchFindings limits the findings in one watch event.
