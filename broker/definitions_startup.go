@@ -11,6 +11,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/upgrade"
 )
 
 // A node imports its configured definitions at every start. That must not undo a revocation, so the cluster remembers
@@ -51,17 +52,17 @@ func digestSet(digests []string) map[string]bool {
 
 // StartupImport imports the configured definitions, which may be several documents. It is not safe for concurrent use.
 type StartupImport struct {
-	b       *Broker
-	digests map[string]bool // of the documents so far
-	created map[string]bool // the users that they have created
-	writes  []string        // see importedAccess.Written
-	// upgraded says that an older version, which remembers nothing, may have imported the documents.
-	upgraded, importedBefore bool
+	b          *Broker
+	digests    map[string]bool // of the documents so far
+	created    map[string]bool // the users that they have created
+	writes     []string        // see importedAccess.Written
+	unrecorded upgrade.UnrecordedImport
 }
 
-// NewStartupImport begins an import. upgraded is true at the first start after an upgrade.
-func (b *Broker) NewStartupImport(upgraded bool) *StartupImport {
-	return &StartupImport{b: b, digests: map[string]bool{}, created: map[string]bool{}, upgraded: upgraded}
+// NewStartupImport begins an import. See upgrade.UnrecordedImport for firstStart.
+func (b *Broker) NewStartupImport(firstStart bool) *StartupImport {
+	return &StartupImport{b: b, digests: map[string]bool{}, created: map[string]bool{},
+		unrecorded: upgrade.UnrecordedImport{FirstStart: firstStart}}
 }
 
 // Import is Broker.Import, but skips the users, passwords, tags and permissions that would undo a revocation.
@@ -131,7 +132,7 @@ type accessFilter struct {
 
 	// Set by begin.
 	last, earlier, written map[string]bool // see importedAccess
-	allUnknown             bool            // an older version has imported the document
+	allUnknown             bool            // the document was imported before, without a record
 	otherKey               bool            // the digests of passwords cannot be compared
 }
 
@@ -180,12 +181,11 @@ func (f *accessFilter) begin(i *importer) {
 	for name, o := range f.entries {
 		password, tags, limits := f.userDigests(o)
 		f.digests[password], f.digests[tags], f.digests[limits], f.digests[nameDigest(name)] = true, true, true, true
-		if u := f.b.meta.Users[name]; u != nil && f.upgraded && !f.created[name] {
-			f.importedBefore = f.importedBefore || o.Password != nil && u.Matches(*o.Password) ||
-				o.PasswordHash != nil && *o.PasswordHash == u.PasswordHash
+		if !f.created[name] {
+			f.unrecorded.NoteUser(f.b.meta.Users[name], o.Password, o.PasswordHash)
 		}
 	}
-	f.allUnknown = !recorded && f.importedBefore
+	f.allUnknown = !recorded && f.unrecorded.Found
 	for _, p := range i.permissions {
 		f.digests[permissionDigest(p)], f.digests[nameDigest(p.User)] = true, true
 	}

@@ -66,7 +66,7 @@ var consumeArguments = []argument{
 //
 //  1. Add a row here, and one to policyKeys. They drive validation, redeclaring and the management UI.
 //  2. Add a field to Settings and readSettings, and to deriveConfig if the state machine needs it.
-//  3. Add a row to gatedSettings in package broker, because released nodes ignore the argument and store any value.
+//  3. Add its key to lateKeys in package upgrade, because a stored queue can have the argument with any value.
 //  4. Add it to test/combination/features.go, docs/reference/queues.md and CHANGELOG.md.
 var declareArguments = withWorkArguments([]argument{
 	{"x-expires", Classic | Quorum, durationValue(1), "Deletes the queue after it has been unused for this long."},

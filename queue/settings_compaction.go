@@ -26,8 +26,8 @@ const (
 // readCompaction returns the settings from the arguments and a policy, or nil if compaction is off.
 func readCompaction(t message.Table, policy map[string]any) *stream.CompactionPolicy {
 	value := func(key string) any {
-		if v, given := t.Get("x-" + key); given && findDeclareArgument("x-"+key).check(v, t) == "" {
-			return v // an earlier release has stored any value
+		if v, given := t.Get("x-" + key); given {
+			return v
 		}
 		if v, given := policy[key]; given && FindPolicyKey(key).Valid(v) {
 			return v
@@ -49,15 +49,6 @@ func readCompaction(t message.Table, policy map[string]any) *stream.CompactionPo
 		TombstoneRetention: Milliseconds(number(TombstoneRetentionKey, 24*time.Hour.Milliseconds())),
 		DirtyPercent:       number(CompactionDirtyPercentKey, 50),
 	}
-}
-
-// compactionWith is readCompaction for parsed arguments. If Table turns compaction on but a.Compaction is nil, an
-// earlier build has stored the arguments, and they stay without effect.
-func (a *Arguments) compactionWith(policy map[string]any) *stream.CompactionPolicy {
-	if v, _ := a.Table.Get("x-" + CompactionKey); v == true && a.Compaction == nil {
-		return readCompaction(nil, policy)
-	}
-	return readCompaction(a.Table, policy)
 }
 
 // mergeCompaction leaves a key to readCompaction, which needs all of them together.

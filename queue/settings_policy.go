@@ -143,14 +143,10 @@ func (a *Arguments) WithPolicy(policy map[string]any) Settings {
 		k.merge(&s, v)
 	}
 	if s.extendArchive(policy); a.Type == "stream" {
-		s.Compaction = a.compactionWith(policy)
+		s.Compaction = readCompaction(a.Table, policy)
 	}
 	if work := workPolicy(policy); work != nil && a.Type != "stream" {
-		var args workValues
-		if a.Work != nil { // otherwise Table can have arguments that an earlier build stored and ignored
-			args = workArguments(a.Table)
-		}
-		s.Work = mergeWork(args, work)
+		s.Work = mergeWork(workArguments(a.Table), work)
 	}
 	return s
 }

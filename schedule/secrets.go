@@ -17,7 +17,7 @@ const mask = `"` + broker.Mask + `"`
 // timingKeys decide when a schedule runs, but neither what it publishes nor where.
 var timingKeys = []string{"cron", "every", "timezone", "days", "missed", "catch-up-window", "overlap", "paused"}
 
-// openKeys lists the other members that are no secrets, by the object that has them. An import of an earlier build may
+// openKeys lists the other members that are no secrets, by the object that has them. A value without a record may
 // have stored any key, so the rest is hidden.
 var openKeys = map[string][]string{
 	"":       append([]string{"queue", "exchange", "routing-key", "payload-encoding"}, timingKeys...),

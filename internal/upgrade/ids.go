@@ -12,7 +12,7 @@ func WarnAboutIDs(state *meta.State, logger *slog.Logger) {
 	for _, q := range state.Queues {
 		if meta.HasMarkerBits(q.ID) {
 			logger.Warn("an earlier build gave this queue an invalid id, so a restart can redeliver or lose its messages; "+
-				"when all nodes are upgraded, drain the queue, delete it and declare it again",
+				"drain the queue, delete it and declare it again",
 				"vhost", q.VHost, "queue", q.Name)
 		}
 	}

@@ -208,3 +208,29 @@ func TestLinks(t *testing.T) {
 		}
 	}
 }
+
+func TestUnrecordedImport(t *testing.T) {
+	stored := &meta.User{PasswordHash: "hash"}
+	for _, c := range []struct {
+		firstStart bool
+		stored     *meta.User
+		hash       string
+		want       bool
+	}{{true, stored, "hash", true}, {true, stored, "other", false}, {true, nil, "", false}, {false, stored, "hash", false}} {
+		i := UnrecordedImport{FirstStart: c.firstStart}
+		if i.NoteUser(c.stored, new("password"), &c.hash); i.Found != c.want {
+			t.Errorf("%+v: got %t", c, i.Found)
+		}
+	}
+}
+
+func TestIDWithMarkerBitsIsLogged(t *testing.T) {
+	var log strings.Builder
+	state := meta.New()
+	state.PutQueue(&meta.Queue{ID: 1, Name: "plain"})
+	state.PutQueue(&meta.Queue{ID: 1 << 54, Name: "marked"})
+	if WarnAboutIDs(state, slog.New(slog.NewTextHandler(&log, nil))); strings.Count(log.String(), "queue=") != 1 ||
+		!strings.Contains(log.String(), "queue=marked") {
+		t.Errorf("the log is %q", log.String())
+	}
+}
