@@ -17,7 +17,7 @@ import (
 // node without listeners.
 //
 // Check does not test whether the listen addresses are available, and it does not fetch remote
-// definitions. It only tests whether the data directory contains data; use [Inspect] to check that
+// definitions. It only tests whether the data directory contains data; datadir.Inspect checks that
 // data.
 func Check(ctx context.Context, o Options) error {
 	err := errors.Join(newServer(o).checkCertificates(), o.checkCluster())

@@ -25,7 +25,7 @@ type pluginListeners struct {
 	node        *Server
 	opt         pluginOptions
 	acceptor    *frontend.Acceptor // nil if the protocol has no configured listeners
-	exported    *atomic.Bool       // shows the metrics of the protocol, also after disable; nil if it has none of its own
+	exported    *atomic.Bool       // shows the protocol's metrics, also after disable; may be nil
 	advertised  nodeAddresses
 	problems    []mgmt.ConfigProblem // the optional listeners that did not open at startup
 	certs       certs.Reloadable

@@ -41,7 +41,7 @@ func testStreamMetadataNamesReachableNodes(t *testing.T) {
 	}
 	awaitMembers("at first", nodes...)
 	succeed(t, nodes[1].SwitchListeners(t.Context(), "rabbitmq_stream", false))
-	awaitMembers("after DisableStream", nodes[0], nodes[2])
+	awaitMembers("after the plugin is disabled", nodes[0], nodes[2])
 	if err := nodes[1].SwitchListeners(t.Context(), "rabbitmq_stream", true); err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,6 @@
 // Package datadir inspects and changes the data directory of a stopped node, for the CLI tools.
+//
+// This package is not part of Leveret's Go API; see package server.
 package datadir
 
 import (

@@ -35,7 +35,8 @@ func TestMessagesMatchByTopic(t *testing.T) {
 	}
 	levels := []string{"a", "b", "a.b", "b.", ".", "*", "*.a", "a.*", "spBv1.0"}
 	for _, mapping := range []topic.Mapping{{}, {Sparkplug: true}, {Strict: true}} {
-		withNode(t, Settings{StrictTopics: mapping.Strict, Sparkplug: mapping.Sparkplug, Prefetch: 1000}, func(n *testNode) {
+		settings := Settings{StrictTopics: mapping.Strict, Sparkplug: mapping.Sparkplug, Prefetch: 1000}
+		withNode(t, settings, func(n *testNode) {
 			filters := map[*mqtttest.Client][]string{}
 			for i := range 40 {
 				c := n.connect(v311, fmt.Sprint(i))

@@ -10,8 +10,8 @@ import (
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 )
 
-// Settings configures MQTT 3.1, 3.1.1 and 5.0. The zero value does not serve it. The fields from RefuseAnonymous on also
-// apply to Options.WebMQTT.
+// Settings configures MQTT 3.1, 3.1.1 and 5.0. The zero value does not serve it. The fields from RefuseAnonymous on
+// also apply to Options.WebMQTT.
 //
 // It is server.MQTT in the Go API, so its fields must stay compatible. Options in their comments is server.Options.
 type Settings struct {

@@ -77,8 +77,8 @@ func startSecretsNode(t *testing.T) *secretsNode {
 	k.writeFile(t, filepath.Join(dir, "rabbitmq.conf"), strings.Join([]string{
 		"default_user = guest", "default_pass = " + k.newSecret("file"), "loopback_users = none", "log.console = true", "log.console.level = debug",
 		"log.default.level = debug", "log.file = node.log", "log.file.level = debug", "log.exchange = true",
-		"listeners.ssl.1 = 127.0.0.1:0", "ssl_options.certfile = " + absPath(t, "../../server/testdata/test.pem"),
-		"ssl_options.keyfile = " + absPath(t, "../../server/testdata/aes256.key"), "ssl_options.password = s3cret",
+		"listeners.ssl.1 = 127.0.0.1:0", "ssl_options.certfile = " + absPath(t, "../../internal/certs/testdata/test.pem"),
+		"ssl_options.keyfile = " + absPath(t, "../../internal/certs/testdata/aes256.key"), "ssl_options.password = s3cret",
 		"default_users.extra.password = " + k.newSecret("extra"),
 		// only the last backend is reachable
 		"auth_backends.1 = ldap", "auth_backends.2 = http", "auth_backends.3 = oauth2", "auth_backends.4 = internal",
@@ -331,7 +331,7 @@ func (k *secretsNode) runCommands(t *testing.T) {
 func (k *secretsNode) checkInvalidConfigs(t *testing.T) {
 	p := k.newSecret("configured")
 	dir := t.TempDir()
-	certificate, key := absPath(t, "../../server/testdata/test.pem"), absPath(t, "../../server/testdata/aes256.key")
+	certificate, key := absPath(t, "../../internal/certs/testdata/test.pem"), absPath(t, "../../internal/certs/testdata/aes256.key")
 	for _, c := range []struct{ name, text string }{
 		{"a.conf", "default_pass " + p}, {"b.conf", "default_pass = 'x' y = " + p + " # " + p}, {"c.conf", "default_passw = " + p}, {"d.conf", p},
 		{"e.conf", "default_pass = encrypted:" + p}, {"f.conf", "heartbeat = " + p}, {"g.conf", "ssl_options.key.RSAPrivateKey = " + p},

@@ -26,7 +26,8 @@ func TestVariables(t *testing.T) {
 // TestApplications checks that limits have RabbitMQ's form and that passwords are omitted.
 func TestApplications(t *testing.T) {
 	o := Default()
-	o.firstUser().Password, o.TLS.Password, o.Web.HTTPSCertificate.Password, o.Web.MetricsCertificate.Password = "hush", "hush", "hush", "hush"
+	o.firstUser().Password, o.TLS.Password = "hush", "hush"
+	o.Web.HTTPSCertificate.Password, o.Web.MetricsCertificate.Password = "hush", "hush"
 	o.VHosts.Users = []broker.VHostUser{{FirstUser: permitAll("u", "hush")}}
 	for _, c := range []struct {
 		alarms Alarms

@@ -352,8 +352,8 @@ func TestMisspelledAccessTerms(t *testing.T) {
 	} {
 		o := loadAdvanced(t, "[{"+terms+"}].")
 		var open []string
-		for i, n := range []int{len(o.Listen.TCP), len(o.Listen.Stream.TCP), len(o.Listen.Kafka.TCP), len(o.Listen.MQTT.TCP),
-			len(o.Listen.STOMP.TCP), o.Management.Port, o.Prometheus.Port} {
+		for i, n := range []int{len(o.Listen.TCP), len(o.Listen.Stream.TCP), len(o.Listen.Kafka.TCP),
+			len(o.Listen.MQTT.TCP), len(o.Listen.STOMP.TCP), o.Management.Port, o.Prometheus.Port} {
 			if n > 0 {
 				open = append(open, strings.Fields(all)[i])
 			}

@@ -262,7 +262,8 @@ func TestBorrowedCertificateKeepsProtections(t *testing.T) {
 		t.Fatalf("%v: %+v", err, shared.TLS)
 	}
 	own, err := load(t, base+under("management.ssl")+under("prometheus.ssl"))
-	for _, got := range []server.TLS{own.Web.HTTPSCertificate, own.Web.MetricsCertificate, shared.Web.HTTPSCertificate} {
+	for _, got := range []server.TLS{own.Web.HTTPSCertificate, own.Web.MetricsCertificate,
+		shared.Web.HTTPSCertificate} {
 		if err != nil || !reflect.DeepEqual(got, shared.TLS) {
 			t.Errorf("%v: got %+v, want %+v", err, got, shared.TLS)
 		}
@@ -305,8 +306,8 @@ func TestSourcePrecedence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := []any{o.Protocol.Heartbeat, o.Protocol.ChannelMax, o.Protocol.FrameMax, o.firstUser().Name, o.FirstBoot.VHost,
-		o.NodeName, o.Log.Level, o.Log.Categories["connection"], o.Listen.TCP, o.Plugins}
+	got := []any{o.Protocol.Heartbeat, o.Protocol.ChannelMax, o.Protocol.FrameMax, o.firstUser().Name,
+		o.FirstBoot.VHost, o.NodeName, o.Log.Level, o.Log.Categories["connection"], o.Listen.TCP, o.Plugins}
 	want := []any{13 * time.Second, uint16(14), uint32(11 << 10), "env", "env", "env@file", "debug", "error",
 		[]string{"127.0.0.1:5673"}, []string{"rabbitmq_management", "rabbitmq_stream"}}
 	if !reflect.DeepEqual(got, want) || len(o.Warnings) != 1 { // the stream port is more open than the AMQP port

@@ -126,7 +126,7 @@ func TestMQTTSessionExpiry(t *testing.T) {
 }
 
 func TestAnonymousMQTTAndSTOMPClients(t *testing.T) {
-	for text, want := range map[string]string{ // the MQTT login, which is empty if that of AMQP applies, and the STOMP user
+	for text, want := range map[string]string{ // the MQTT login, if it has its own, and the STOMP user
 		"":                            ": guest",
 		"anonymous_login_user = none": ": ",
 		"anonymous_login_user = a\nanonymous_login_pass = b":                         ": guest",
@@ -215,7 +215,8 @@ func TestMQTTAndSTOMPInAdvancedConfig(t *testing.T) {
 		got, err := Load(Sources{File: filepath.Join(dir, "advanced.config"), Default: Default()})
 		want := loadQuietly(t, conf)
 		parts := func(o Options) []any {
-			return []any{o.mqttValues(), o.Listen.WebMQTT.values(&o.WebMQTT), o.STOMP, o.Listen.STOMP, o.webSTOMPValues()}
+			return []any{o.mqttValues(), o.Listen.WebMQTT.values(&o.WebMQTT), o.STOMP, o.Listen.STOMP,
+				o.webSTOMPValues()}
 		}
 		if err != nil || len(got.Problems) > 0 || !reflect.DeepEqual(parts(got), parts(want)) {
 			t.Errorf("%s: %v, %q\n got %+v\nwant %+v", terms, err, got.Problems, parts(got), parts(want))

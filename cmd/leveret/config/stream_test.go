@@ -96,8 +96,9 @@ func TestInvalidStreamSettingsDoNotPreventStartup(t *testing.T) {
 		for _, p := range o.Problems {
 			reports = append(reports, p.String())
 		}
-		if err != nil || !reflect.DeepEqual(o.Stream, Default().Stream) || !slices.Equal(o.Listen.Stream.TCP, c.plain) ||
-			o.Listen.Stream.TLS != nil || !strings.Contains(strings.Join(reports, "\n"), c.report) {
+		if err != nil || !reflect.DeepEqual(o.Stream, Default().Stream) ||
+			!slices.Equal(o.Listen.Stream.TCP, c.plain) || o.Listen.Stream.TLS != nil ||
+			!strings.Contains(strings.Join(reports, "\n"), c.report) {
 			t.Errorf("%q: %v, %+v, reports %q", c.text, err, o.Stream, reports)
 		}
 	}

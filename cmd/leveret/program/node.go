@@ -47,7 +47,7 @@ type node struct {
 	stoppedStub  *controlStub   // serves the control socket while the broker is stopped
 	startupStub  *controlStub   // serves the control socket while startup waits for other nodes
 	commands     controlQueue
-	port         *server.Port // the inter-node port; open only if the node has a secret
+	port         *cluster.Port // the inter-node port; open only if the node has a secret
 	joins        joinRequests
 	promoted     bool   // the broker is restarting as the first node of a cluster
 	wasClustered bool   // the broker was a cluster node when it last stopped

@@ -1,9 +1,8 @@
 // Package program implements the leveret command: the broker's process and its CLI tools.
 //
-// "leveret server" loads the configuration (package config), translates it into server.Options
-// (translate.go) and runs the node (node.go). The process outlives the broker, so that stop_app and
-// start_app work: control_commands.go handles these and the other commands that the CLI tools send
-// over the control socket.
+// "leveret server" loads the configuration (package config) and runs the node (node.go). The
+// process outlives the broker, so that stop_app and start_app work: control_commands.go handles these
+// and the other commands that the CLI tools send over the control socket.
 //
 // The tools are in the packages ctl, admin, bench and migrate. When the binary is invoked through a
 // link such as rabbitmqctl, it acts as that tool.

@@ -21,7 +21,7 @@ type joinRequests struct {
 	failure error      // why the last promotion failed; reported to the next request
 }
 
-// request is the onJoin callback of the server.Port of the node with the name self.
+// request is the OnJoin callback of the cluster.Port of the node with the name self.
 func (j *joinRequests) request(self, node string) error {
 	j.mu.Lock()
 	defer j.mu.Unlock()
