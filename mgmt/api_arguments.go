@@ -7,15 +7,15 @@ import (
 
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
 // arguments lists the arguments that queues and exchanges can be declared with, so that forms and
 // scripts need no list of their own.
-func (c *request) arguments() error {
-	all := []object{}
+func (c *request) arguments() (all []api.Argument, _ error) {
 	for _, a := range queue.DeclareArguments() {
-		all = append(all, argumentObject("queue", &a))
+		all = append(all, argumentOf("queue", &a))
 	}
 	for _, a := range exchange.DeclareArguments() {
 		v := queue.ArgumentInfo{Name: a.Name, Types: a.Types, Kind: a.Kind, Min: a.Min, Max: math.MaxInt64,
@@ -23,26 +23,16 @@ func (c *request) arguments() error {
 		if a.Name == "alternate-exchange" {
 			v.Policy = a.Name
 		}
-		all = append(all, argumentObject("exchange", &v))
+		all = append(all, argumentOf("exchange", &v))
 	}
-	return c.respond(all)
+	return all, nil
 }
 
-// argumentObject describes one argument. owner is "queue" or "exchange". Fields that do not apply
-// are null.
-func argumentObject(owner string, a *queue.ArgumentInfo) object {
-	var policy, minValue, maxValue any
-	if a.Policy != "" {
-		policy = a.Policy
-	}
-	if a.Kind == "count" || a.Kind == "duration" || a.Kind == "octets" {
-		if minValue = a.Min; a.Max < math.MaxInt64 {
-			maxValue = a.Max
-		}
-	}
-	return object{{"name", a.Name}, {"policy", policy}, {"types", a.Types}, {"for", owner}, {"kind", a.Kind},
-		{"choices", append([]string{}, a.Choices...)},
-		{"least", minValue}, {"most", maxValue}, {"effect", a.Description != ""}, {"text", cmp.Or(a.Description, "Accepted for compatibility; it has no effect.")}}
+func argumentOf(owner string, a *queue.ArgumentInfo) api.Argument {
+	isNumber := a.Kind == "count" || a.Kind == "duration" || a.Kind == "octets"
+	return api.Argument{Name: a.Name, Policy: nonZero(a.Policy), Types: a.Types, For: owner, Kind: a.Kind,
+		Choices: a.Choices, Least: known(a.Min, isNumber), Most: known(a.Max, isNumber && a.Max < math.MaxInt64),
+		Effect: a.Description != "", Text: cmp.Or(a.Description, "Accepted for compatibility; it has no effect.")}
 }
 
 // normalizeQueueArguments converts the durations and sizes of a declaration in place. It keeps a text that is among

@@ -1,13 +1,13 @@
 package mgmt
 
 import (
-	"encoding/json"
 	"errors"
 	"net/http"
 	"strconv"
 	"time"
 
 	"github.com/leveretmq/leveret/backup"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -43,16 +43,13 @@ func (c *request) backup() error {
 
 // backUpCluster responds with a backup file, or with the result of an upload. With progress=true, lines of progress
 // precede that result. An error after the first byte appends a line with the cause, and aborts the response.
-func (c *request) backUpCluster() error {
-	r, err := c.readBackupRequest()
-	if err != nil {
-		return err
-	}
+func (c *request) backUpCluster(in *api.BackupRequest) (*api.StoredBackup, error) {
 	if c.srv.opt.Backups == nil {
-		return badRequest(noDataToBackUp)
+		return nil, badRequest(noDataToBackUp)
 	}
+	r := backup.Request{Store: in.Store, Recipients: in.Recipients, Unencrypted: in.Unencrypted}
 	w := &backupWriter{w: c.w, ctrl: http.NewResponseController(c.w), contentType: tarType}
-	inLines := r.Store != "" && c.query.Get("progress") == "true"
+	inLines := r.Store != "" && in.Progress
 	if inLines {
 		w.contentType = "application/x-ndjson"
 	}
@@ -61,7 +58,7 @@ func (c *request) backUpCluster() error {
 			c.w.Header().Set("Leveret-Backup-Bytes", strconv.FormatInt(total, 10))
 		}
 		if inLines {
-			return w.writeLine(object{{"bytes", bytes}, {"total_bytes", total}})
+			return w.writeLine(tree(api.BackupProgress{Bytes: bytes, TotalBytes: total}))
 		}
 		return nil
 	})
@@ -69,37 +66,19 @@ func (c *request) backUpCluster() error {
 	case err != nil && w.started:
 		w.abort(err)
 	case errors.As(err, new(*backup.CorruptError)):
-		return &apiError{http.StatusInternalServerError, "corrupt_data", err.Error()}
+		return nil, &apiError{http.StatusInternalServerError, "corrupt_data", err.Error()}
 	case errors.As(err, new(backup.RequestError)):
-		return badRequest(err.Error())
+		return nil, badRequest(err.Error())
 	case errors.Is(err, persistence.ErrBackupInProgress):
-		return &apiError{http.StatusConflict, "conflict", err.Error()}
+		return nil, &apiError{http.StatusConflict, "conflict", err.Error()}
 	case err != nil:
-		return unavailable(err.Error())
+		return nil, unavailable(err.Error())
 	case inLines:
-		_ = w.writeLine(object{{"id", m.ID}, {"bytes", m.Size()}}) // the client has disconnected
+		_ = w.writeLine(tree(api.StoredBackup{ID: m.ID, Bytes: m.Size()})) // the client has disconnected
 	case r.Store != "":
-		return c.respond(object{{"id", m.ID}, {"bytes", m.Size()}})
+		return &api.StoredBackup{ID: m.ID, Bytes: m.Size()}, nil
 	}
-	return nil
-}
-
-func (c *request) readBackupRequest() (r backup.Request, err error) {
-	body, err := c.readObject()
-	fields := map[string]any{"store": &r.Store, "recipients": &r.Recipients, "unencrypted": &r.Unencrypted}
-	for name, value := range body {
-		if json.Unmarshal(value, fields[name]) != nil {
-			return r, badRequest("the body can have only store (a string), recipients (a list of strings) and " +
-				"unencrypted (a boolean)")
-		}
-	}
-	return r, err
-}
-
-func clusterBackupSpec() operationSpec {
-	body := objectSchema("store:string unencrypted:boolean", field{"recipients", arraySchema(typeSchema("string"))})
-	return operationSpec{query: "progress:boolean", request: withoutRequired(body),
-		status: "200", response: objectSchema("id:string bytes:integer")}
+	return nil, errResponded
 }
 
 // backupWriter extends the write deadline for each chunk, so that a backup can take any time as
@@ -135,7 +114,7 @@ func (w *backupWriter) abort(cause error) {
 }
 
 // writeLine sends v immediately, on a line of its own.
-func (w *backupWriter) writeLine(v object) error {
+func (w *backupWriter) writeLine(v any) error {
 	var line []byte
 	if w.contentType == tarType {
 		line = append(line, '\n')

@@ -3,7 +3,6 @@ package mgmt
 import (
 	"encoding/base64"
 	"math"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
@@ -100,29 +99,6 @@ func parseNumber(name, text string, fallback, maxValue uint64) (uint64, error) {
 		return 0, badField(name, "must be an integer from 0 to "+strconv.FormatUint(maxValue, 10))
 	}
 	return n, nil
-}
-
-// queryNumber parses a query parameter as an integer from 0 to maxValue. It returns fallback if the
-// parameter is absent.
-func queryNumber(query url.Values, name string, fallback, maxValue uint64) (uint64, error) {
-	if !query.Has(name) {
-		return fallback, nil
-	}
-	n, err := strconv.ParseUint(query.Get(name), 10, 64)
-	if err != nil || n > maxValue {
-		return 0, badField(name, "must be an integer from 0 to "+strconv.FormatUint(maxValue, 10))
-	}
-	return n, nil
-}
-
-// queryQuantity is queryNumber for a duration or a size, which it returns as a number of u.
-func queryQuantity(query url.Values, name string, u units.Unit, fallback, maxValue uint64) (uint64, error) {
-	if n, err := u.Parse(query.Get(name)); err == nil && uint64(n) <= maxValue {
-		return uint64(n), nil
-	} else if u.Explain(query.Get(name)) != nil {
-		return 0, badField(name, err.Error())
-	}
-	return queryNumber(query, name, fallback, maxValue)
 }
 
 // messageFilter returns a function that selects the messages that have all the headers and contain

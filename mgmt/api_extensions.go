@@ -1,43 +1,34 @@
 package mgmt
 
 import (
+	"cmp"
 	"encoding/json"
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // The endpoints below /api/leveret are Leveret extensions. This file has the short handlers. Longer
 // ones, such as browse and redrive, have their own files.
 
 // traceRoute shows where a message would be routed, without publishing one.
-func (c *request) traceRoute() error {
-	b, err := c.readObject()
+func (c *request) traceRoute(in *api.RouteRequest) (*api.Route, error) {
+	headers, err := parseTable("headers", in.Headers)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	key, err := b.getString("routing_key")
-	if err != nil {
-		return err
+	if len(in.RoutingKey) > maxNameBytes {
+		return nil, badRequest("routing_key is longer than 255 bytes")
 	}
-	headers, err := parseTable("headers", b["headers"])
-	if err != nil {
-		return err
-	}
-	if len(key) > maxNameBytes {
-		return badRequest("routing_key is longer than 255 bytes")
-	}
-	r, ok := c.broker().TraceRoute(c.vhost(), c.exchangeName(), key, headers)
+	r, ok := c.broker().TraceRoute(c.vhost(), c.exchangeName(), in.RoutingKey, headers)
 	if !ok {
-		return notFound()
+		return nil, notFound()
 	}
-	via := []object{}
-	for i := range r.Via {
-		bd := &r.Via[i]
-		via = append(via, object{{"queue", bd.Dest}, {"exchange", bd.Source}, {"routing_key", bd.Key},
-			{"properties_key", propertiesKey(bd)}})
-	}
-	return c.respond(object{{"queues", r.Queues}, {"exchanges", r.Exchanges}, {"via", via}})
+	return &api.Route{Queues: r.Queues, Exchanges: r.Exchanges, Via: mapped(r.Via, func(b *meta.Binding) api.RouteBinding {
+		return api.RouteBinding{Queue: b.Dest, Exchange: b.Source, RoutingKey: b.Key, PropertiesKey: propertiesKey(b)}
+	})}, nil
 }
 
 // raiseAlarm and clearAlarm set and clear a memory or disk alarm manually.
@@ -55,36 +46,29 @@ func (c *request) setAlarm(raised bool) error {
 }
 
 // importReport responds with the result of the last definitions import.
-func (c *request) importReport() error {
-	raw, err := json.Marshal(c.broker().LastImport())
-	if err != nil {
-		return err
-	}
-	return c.respond(json.RawMessage(raw))
+func (c *request) importReport() (report api.ImportReport, _ error) {
+	raw, _ := json.Marshal(c.broker().LastImport()) // cannot fail: it has only names and numbers
+	err := json.Unmarshal(raw, &report)
+	return report, err
 }
 
 // unroutable lists the most recent publishes that were not routed to any queue.
-func (c *request) unroutable() error {
+func (c *request) unroutable() (rows []api.Unroutable, _ error) {
 	all := c.broker().Views.Unroutable(c.vhost())
 	if all == nil {
-		return notFound()
+		return nil, notFound()
 	}
-	items := list{}
 	for _, u := range all {
-		items = append(items, object{{"exchange", u.Exchange}, {"routing_key", u.RoutingKey}, {"headers", u.Headers},
-			{"mandatory", u.Mandatory},
-			{"count", u.Count}, {"first_at", u.First.UnixMilli()}, {"last_at", u.Last.UnixMilli()}})
+		rows = append(rows, api.Unroutable{Exchange: u.Exchange, RoutingKey: u.RoutingKey, Headers: u.Headers,
+			Mandatory: u.Mandatory, Count: u.Count, FirstAt: u.First.UnixMilli(), LastAt: u.Last.UnixMilli()})
 	}
-	for _, t := range c.peerResponses {
-		remote, _ := t.body.(list)
-		items = append(items, remote...)
+	for _, remote := range peerResults[[]api.Unroutable](c) {
+		rows = append(rows, remote...)
 	}
 	if c.peerResponses != nil {
-		slices.SortStableFunc(items, func(x, y any) int {
-			return -sortKeyOf(member(x, "last_at")).compare(sortKeyOf(member(y, "last_at")))
-		})
+		slices.SortStableFunc(rows, func(x, y api.Unroutable) int { return cmp.Compare(y.LastAt, x.LastAt) })
 	}
-	return c.respond(items)
+	return rows, nil
 }
 
 func (c *request) clearUnroutable() error {

@@ -2,14 +2,12 @@ package mgmt
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/fault"
-	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // This file has the endpoints of testing mode.
@@ -23,71 +21,44 @@ func (c *request) checkTestingMode() error {
 
 // faults lists the fault rules of a virtual host with their counters. In a cluster, it adds up the counters
 // of the nodes that are in testing mode; the other nodes respond with an error.
-func (c *request) faults() error {
+func (c *request) faults() (*api.Faults, error) {
 	if err := c.checkTestingMode(); err != nil {
-		return err
+		return nil, err
 	}
 	set := c.broker().Faults.Of(c.vhost())
 	if set == nil {
-		return notFound()
+		return nil, notFound()
 	}
 	rules, headerHits := set.Status()
-	nodes := []string{c.srv.nodeName()}
-	for _, peer := range c.peerResponses {
-		nodes = append(nodes, peer.node)
-		headerHits += countMember(peer.body, "header_hits")
-		remote, _ := member(peer.body, "rules").(list)
-		for _, r := range remote {
-			name := stringMember(r, "name")
-			if i := slices.IndexFunc(rules, func(s fault.Status) bool { return s.Name == name }); i >= 0 {
-				rules[i].Matches += countMember(r, "matches")
-				rules[i].Hits += countMember(r, "hits")
+	all := &api.Faults{HeaderHits: headerHits, Nodes: []string{c.srv.nodeName()}}
+	for _, r := range rules {
+		all.Rules = append(all.Rules,
+			api.FaultRule{Name: r.Name, Value: r.Value, Matches: r.Matches, Hits: r.Hits, Error: errorText(r.Err)})
+	}
+	for node, remote := range peerResults[api.Faults](c) {
+		all.Nodes, all.HeaderHits = append(all.Nodes, node), all.HeaderHits+remote.HeaderHits
+		for _, r := range remote.Rules {
+			if i := slices.IndexFunc(rules, func(s fault.Status) bool { return s.Name == r.Name }); i >= 0 {
+				all.Rules[i].Matches += r.Matches
+				all.Rules[i].Hits += r.Hits
 			}
 		}
 	}
-	slices.Sort(nodes)
-	items := list{}
-	for _, r := range rules {
-		var problem any
-		if r.Err != nil {
-			problem = r.Err.Error()
-		}
-		items = append(items, object{{"name", r.Name}, {"value", json.RawMessage(r.Value)}, {"matches", r.Matches},
-			{"hits", r.Hits}, {"error", problem}})
-	}
-	return c.respond(object{{"rules", items}, {"header_hits", headerHits}, {"nodes", nodes}})
-}
-
-func countMember(o any, name string) int64 {
-	n, _ := member(o, name).(int64)
-	return n
+	slices.Sort(all.Nodes)
+	return all, nil
 }
 
 // advanceClock moves the broker's clock forward, and responds when the timers that became due have fired.
-func (c *request) advanceClock() error {
+func (c *request) advanceClock(in *api.ClockAdvance) (*api.Clock, error) {
 	if err := c.checkTestingMode(); err != nil {
-		return err
-	}
-	b, err := c.readObject("ms")
-	if err != nil {
-		return err
-	}
-	ms, err := b.getQuantity("ms", units.Milliseconds)
-	if limit := fault.MaxAdvance.Milliseconds(); err != nil || ms > limit {
-		return badField("ms", fmt.Sprintf("must be an integer from 0 to %d, or a duration such as 1h30m", limit))
+		return nil, err
 	}
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	defer context.AfterFunc(c.srv.shutdownCtx, cancel)() // Shutdown waits for this request
-	offset, err := c.srv.opt.Node.AdvanceClock(ctx, time.Duration(ms)*time.Millisecond)
+	offset, err := c.srv.opt.Node.AdvanceClock(ctx, time.Duration(in.Millis)*time.Millisecond)
 	if err != nil {
-		return badRequest(err.Error())
+		return nil, badRequest(err.Error())
 	}
-	return c.respond(object{{"now", c.broker().Now().UnixMilli()}, {"offset_ms", offset.Milliseconds()}})
-}
-
-func faultsSpec() operationSpec {
-	rule := objectSchema("name:string matches:integer hits:integer error:string?", field{"value", anySchema()})
-	return operationSpec{response: objectSchema("header_hits:integer", field{"rules", arraySchema(rule)},
-		field{"nodes", arraySchema(typeSchema("string"))})}
+	return &api.Clock{Now: c.broker().Now().UnixMilli(), OffsetMillis: offset.Milliseconds()}, nil
 }

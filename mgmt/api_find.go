@@ -107,11 +107,6 @@ func (c *request) findFinished(q *queue.Queue, query history.Query) (*api.Messag
 	return found, err
 }
 
-// setMember replaces the value of an existing member.
-func setMember(o object, name string, value any) {
-	o[slices.IndexFunc(o, func(f field) bool { return f.name == name })].value = value
-}
-
 // findInHistory searches a queue's history stream on the stream's leader. Its errors are meant for the user.
 func (c *request) findInHistory(s *broker.Session, name string, query history.Query) (*api.Messages, error) {
 	if err := s.CheckQueueAccess(name, broker.Read); err != nil {
@@ -203,23 +198,4 @@ func (c *request) celeryWarning(q *queue.Queue) string {
 	}
 	return "Celery tasks with a countdown, an ETA or a retry delay wait in the queues celery_delayed_*, " +
 		"where they are not found, rescheduled or cancelled; revoke such a task in Celery"
-}
-
-// withFindFields extends the schema of a browse response to that of a search, which shares its endpoint.
-func withFindFields(browse object) object {
-	extend := func(schema any, more object) {
-		setMember(schema.(object), "properties",
-			slices.Concat(member(schema, "properties").(object), member(more, "properties").(object)))
-	}
-	extend(member(member(member(browse, "properties"), "items"), "items"), objectSchema("attempts:integer outcome:object?"))
-	extend(browse, objectSchema("truncated:boolean unindexed:integer history:object? warning:string"))
-	setMember(browse, "required", list{"items"})
-	return browse
-}
-
-// cancelSchema returns the schema of the response to a cancellation.
-func cancelSchema() object {
-	schema := objectSchema("cancelled:integer held:integer unindexed:integer marked:integer warning:string")
-	setMember(schema, "required", list{"cancelled", "held", "unindexed"})
-	return schema
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/listenername"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 var healthyResponse = object{{"status", "ok"}}
@@ -37,7 +38,7 @@ func (c *request) leaderHealth() error {
 	deadline := time.Now().Add(regexTimeout)
 	for _, ref := range c.broker().Views.Leaderless(c.listScope()) {
 		if _, name, kind := ref.Identity(); kind != stream && time.Now().Before(deadline) && match(name) {
-			found = append(found, healthQueueObject(ref))
+			found = append(found, tree(healthQueueOf(&ref)))
 		}
 	}
 	if len(found) == 0 {
@@ -46,11 +47,11 @@ func (c *request) leaderHealth() error {
 	return c.respondUnhealthy("Detected quorum queues without an elected leader", field{"queues", found})
 }
 
-// healthQueueObject describes a queue in a failed health check.
-func healthQueueObject(ref broker.QueueRef) object {
+// healthQueueOf describes a queue in a failed health check.
+func healthQueueOf(ref *broker.QueueRef) api.HealthQueue {
 	vhost, name, kind := ref.Identity()
-	return object{{"name", name}, {"readable_name", fmt.Sprintf("queue '%s' in vhost '%s'", name, vhost)},
-		{"virtual_host", vhost}, {"type", "rabbit_" + kind + "_queue"}}
+	return api.HealthQueue{Name: name, ReadableName: fmt.Sprintf("queue '%s' in vhost '%s'", name, vhost), VHost: vhost,
+		Type: "rabbit_" + kind + "_queue"}
 }
 
 // serviceHealth fails in maintenance mode.

@@ -1,10 +1,11 @@
 package mgmt
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -13,82 +14,35 @@ import (
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
-// kafkaGroupRow is a consumer group that this node coordinates.
-type kafkaGroupRow struct {
-	*group.View
-	node string
-}
-
-var kafkaGroupColumns = []column[kafkaGroupRow]{
-	{"name", func(g kafkaGroupRow) any { return g.Name }},
-	{"vhost", func(g kafkaGroupRow) any { return g.VHost }},
-	{"node", func(g kafkaGroupRow) any { return g.node }},
-	{"state", func(g kafkaGroupRow) any { return string(g.State) }},
-	{"generation", func(g kafkaGroupRow) any { return int(g.Generation) }},
-	{"protocol_type", func(g kafkaGroupRow) any { return g.ProtocolType }},
-	{"protocol", func(g kafkaGroupRow) any { return g.Protocol }},
-	{"member_count", func(g kafkaGroupRow) any { return len(g.Members) }},
-	{"topics", func(g kafkaGroupRow) any { return g.topics() }},
-	{"lag", func(g kafkaGroupRow) any { return knownOrNull(g.Lag()) }},
-	{"expires_at", func(g kafkaGroupRow) any { return knownOrNull(g.Expires.UnixMilli(), !g.Expires.IsZero()) }},
-}
-
-var kafkaGroupDetails = append([]column[kafkaGroupRow]{
-	{"members", func(g kafkaGroupRow) any { return g.members() }},
-	{"partitions", func(g kafkaGroupRow) any { return g.partitions() }},
-}, kafkaGroupColumns...)
-
-func knownOrNull(n int64, known bool) any {
-	if !known {
-		return nil
+// kafkaGroupOf describes a group that this node coordinates.
+func (c *request) kafkaGroupOf(g *group.View, withDetails bool) api.KafkaGroup {
+	row := api.KafkaGroup{Name: g.Name, VHost: g.VHost, Node: c.srv.nodeName(), State: string(g.State),
+		Generation: g.Generation, ProtocolType: g.ProtocolType, Protocol: g.Protocol, MemberCount: len(g.Members),
+		Topics: slices.Compact(mapped(g.Partitions, func(p *group.Progress) string { return p.Topic })),
+		Lag:    known(g.Lag()), ExpiresAt: millis(g.Expires)}
+	if !withDetails {
+		return row
 	}
-	return n
-}
-
-func offsetOrNull(offset int64) any { return knownOrNull(offset, offset >= 0) }
-
-func (g kafkaGroupRow) topics() []string {
-	all := []string{}
-	for i, p := range g.Partitions {
-		if i == 0 || g.Partitions[i-1].Topic != p.Topic {
-			all = append(all, p.Topic)
-		}
-	}
-	return all
-}
-
-func (g kafkaGroupRow) members() []object {
-	all := []object{}
-	for i := range g.Members {
-		m, assignment := &g.Members[i], []object{}
+	row.KafkaGroupDetails = &api.KafkaGroupDetails{Partitions: mapped(g.Partitions, groupOffsetOf)}
+	for _, m := range pointers(g.Members) {
+		member := api.KafkaMember{MemberID: m.ID, InstanceID: nonZero(m.InstanceID), ClientID: m.ClientID, Host: m.Host,
+			Leader: m.ID == g.Leader}
 		for _, t := range g.Assigned(m) {
-			numbers := list{}
-			for _, n := range t.Partitions {
-				numbers = append(numbers, int(n))
-			}
-			assignment = append(assignment, object{{"topic", t.Topic}, {"partitions", numbers}})
+			member.Assignment = append(member.Assignment, api.Assignment{Topic: t.Topic, Partitions: t.Partitions})
 		}
-		all = append(all, object{{"member_id", m.ID}, {"instance_id", orNull(m.InstanceID)}, {"client_id", m.ClientID},
-			{"host", m.Host}, {"leader", m.ID == g.Leader}, {"assignment", assignment}})
+		row.Members = append(row.Members, member)
 	}
-	return all
+	return row
 }
 
-func (g kafkaGroupRow) partitions() []object {
-	all := []object{}
-	for i := range g.Partitions {
-		p := &g.Partitions[i]
-		all = append(all, append(partitionFields(p), field{"member_id", orNull(p.MemberID)},
-			field{"committed_offset", offsetOrNull(p.Committed)},
-			field{"committed_at", knownOrNull(p.CommittedAt.UnixMilli(), p.Committed >= 0)},
-			field{"lag", knownOrNull(p.Lag())}))
-	}
-	return all
+func groupOffsetOf(p *group.Progress) api.GroupOffset {
+	return api.GroupOffset{GroupPartition: groupPartitionOf(p), MemberID: nonZero(p.MemberID), Lag: known(p.Lag()),
+		CommittedOffset: notNegative(p.Committed), CommittedAt: known(p.CommittedAt.UnixMilli(), p.Committed >= 0)}
 }
 
-func partitionFields(p *group.Progress) object {
-	return object{{"topic", p.Topic}, {"partition", int(p.Partition)}, {"stream", p.Stream},
-		{"start_offset", offsetOrNull(p.Start)}, {"end_offset", offsetOrNull(p.End)}}
+func groupPartitionOf(p *group.Progress) api.GroupPartition {
+	return api.GroupPartition{Topic: p.Topic, Partition: p.Partition, Stream: p.Stream,
+		StartOffset: notNegative(p.Start), EndOffset: notNegative(p.End)}
 }
 
 // kafkaGroupViews returns the groups that this node coordinates.
@@ -99,26 +53,23 @@ func (s *Server) kafkaGroupViews(ctx context.Context, in func(vhost string) bool
 	return s.opt.Groups.Views(ctx, in)
 }
 
-func (c *request) kafkaGroups() error {
+func (c *request) allKafkaGroups() (paged[api.KafkaGroup], error) {
+	return c.kafkaGroups(&api.KafkaGroupQuery{})
+}
+
+func (c *request) kafkaGroups(in *api.KafkaGroupQuery) (paged[api.KafkaGroup], error) {
 	if err := c.checkVHost(); err != nil {
-		return err
+		return nil, err
 	}
 	// The list of one virtual host must not look empty only because its coordinator is missing.
 	if _, one := c.vars["vhost"]; one && c.peer == nil && c.broker().StateQueues.GroupStream(c.vhost()) != nil {
 		node := c.kafkaCoordinator(c.vhost())
 		if node == "" || node != c.srv.nodeName() && c.clusterList != nil && !c.clusterList.hasPartFrom(node) {
-			return fromGroupError(group.ErrUnavailable)
+			return nil, fromGroupError(group.ErrUnavailable)
 		}
 	}
 	views := c.srv.kafkaGroupViews(c.r.Context(), c.listScope())
-	rows := make([]kafkaGroupRow, len(views))
-	for i := range views {
-		rows[i] = kafkaGroupRow{&views[i], c.srv.nodeName()}
-	}
-	if _, one := c.vars["vhost"]; one && c.query.Get("details") == "true" {
-		return respondPage(c, kafkaGroupDetails, rows)
-	}
-	return respondPage(c, kafkaGroupColumns, rows)
+	return mapped(views, func(g *group.View) api.KafkaGroup { return c.kafkaGroupOf(g, in.Details) }), nil
 }
 
 // kafkaCoordinator returns the node that coordinates the groups of a virtual host. It is
@@ -172,15 +123,15 @@ func (c *request) hasKafkaGroups() bool {
 	return c.srv.opt.Groups != nil && c.broker().StateQueues.GroupStream(c.vhost()) != nil
 }
 
-func (c *request) getKafkaGroup() error {
+func (c *request) getKafkaGroup() (*oneRow[api.KafkaGroup], error) {
 	if !c.hasKafkaGroups() {
-		return notFound()
+		return nil, notFound()
 	}
 	v, err := c.srv.opt.Groups.View(c.r.Context(), c.vhost(), c.vars["group"])
 	if err != nil {
-		return fromGroupError(err)
+		return nil, fromGroupError(err)
 	}
-	return respondRow(c, kafkaGroupDetails, kafkaGroupRow{&v, c.srv.nodeName()})
+	return &oneRow[api.KafkaGroup]{c.kafkaGroupOf(&v, true)}, nil
 }
 
 // checkGroupAccess requires the permission that a Kafka client needs to change the group in the path.
@@ -230,59 +181,48 @@ func (c *request) prepareGroupReset() error {
 	return fromGroupError(err)
 }
 
-func (c *request) resetKafkaGroup() error {
-	r, err := c.readGroupReset()
-	if err == nil {
+func (c *request) resetKafkaGroup(in *api.GroupReset) (*api.GroupMoves, error) {
+	r, err := c.groupResetOf(in)
+	if err = cmp.Or(c.checkVHost(), err); err == nil {
 		err = c.prepareGroupReset()
 	}
 	if err != nil {
-		return err
+		return nil, err
 	}
 	s, err := c.openSession()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer s.Close()
 	r.CheckAccess = func(stream string) error { return s.CheckQueueAccess(stream, broker.Read) }
 	moves, err := c.srv.opt.Groups.Reset(c.r.Context(), r)
 	if err != nil {
-		return fromGroupError(err)
+		return nil, fromGroupError(err)
 	}
 	if !r.DryRun {
 		c.srv.opt.Logger.Info("reset the offsets of a Kafka consumer group", "vhost", r.VHost, "group", r.Group,
 			"to", r.To, "partitions", len(moves), "user", c.user.Name())
 	}
-	rows := list{}
-	for i := range moves {
-		m := &moves[i]
-		rows = append(rows, append(partitionFields(&m.Progress), field{"old_offset", offsetOrNull(m.Committed)},
-			field{"new_offset", m.To}, field{"skipped", m.Skipped()},
-			field{"adjusted", r.To == group.ToOffset && m.To != r.Offset}))
+	all := &api.GroupMoves{DryRun: r.DryRun}
+	for _, m := range pointers(moves) {
+		all.Partitions = append(all.Partitions, api.OffsetMove{GroupPartition: groupPartitionOf(&m.Progress),
+			OldOffset: notNegative(m.Committed), NewOffset: m.To, Skipped: m.Skipped(),
+			Adjusted: r.To == group.ToOffset && m.To != r.Offset})
 	}
-	return c.respond(object{{"dry_run", r.DryRun}, {"partitions", rows}})
+	return all, nil
 }
 
-// readGroupReset parses the body of a reset.
-func (c *request) readGroupReset() (*group.Reset, error) {
-	b, err := c.readObjectInVHost()
-	if err != nil {
-		return nil, err
-	}
-	r, to := &group.Reset{VHost: c.vhost(), Group: c.vars["group"]}, ""
-	if err := b.getStrings(map[string]*string{"to": &to, "topic": &r.Topic}); err != nil {
-		return nil, err
-	}
-	if r.DryRun, err = b.getBool("dry_run"); err != nil {
-		return nil, err
-	}
-	switch r.To = group.Target(to); r.To {
+func (c *request) groupResetOf(in *api.GroupReset) (*group.Reset, error) {
+	r := &group.Reset{VHost: c.vhost(), Group: c.vars["group"], To: group.Target(in.To), Topic: in.Topic,
+		Partitions: in.Partitions, Offset: valueOr(in.Offset, 0), DryRun: in.DryRun}
+	switch r.To {
 	case group.ToEarliest, group.ToLatest:
 	case group.ToOffset:
-		if r.Offset, err = b.getInt(to); err != nil || r.Offset < 0 {
-			return nil, badField(to, "must be a number that is not negative")
+		if in.Offset == nil {
+			return nil, badField("offset", "must be a number that is not negative")
 		}
 	case group.ToTime:
-		ms, err := parsePastTime(to, api.Time(b.getText(to)), c.broker().Now())
+		ms, err := parsePastTime("time", in.Time, c.broker().Now())
 		if err != nil {
 			return nil, err
 		}
@@ -290,39 +230,13 @@ func (c *request) readGroupReset() (*group.Reset, error) {
 	default:
 		return nil, badField("to", "must be earliest, latest, offset or time")
 	}
-	for name, raw := range b {
-		switch {
-		case name == "partitions":
-			if json.Unmarshal(raw, &r.Partitions) != nil || len(r.Partitions) == 0 || r.Topic == "" {
-				return nil, badField(name, "must be a list of partition numbers, and needs a topic")
-			}
-		case name == to && (r.To == group.ToOffset || r.To == group.ToTime):
-		case name != "to" && name != "topic" && name != "dry_run":
-			return nil, badField(name, "is not a field of a reset to "+to)
-		}
+	switch {
+	case in.Partitions != nil && in.Topic == "":
+		return nil, badField("partitions", "must be a list of partition numbers, and needs a topic")
+	case in.Offset != nil && r.To != group.ToOffset:
+		return nil, badField("offset", "is not a field of a reset to "+in.To)
+	case in.Time != "" && r.To != group.ToTime:
+		return nil, badField("time", "is not a field of a reset to "+in.To)
 	}
 	return r, nil
-}
-
-func groupResetSchema() object {
-	return withoutRequired(objectSchema("to:string offset:integer time:time topic:string dry_run:boolean",
-		field{"partitions", arraySchema(typeSchema("integer"))}))
-}
-
-// kafkaGroupSchemas returns the OpenAPI schemas of a list of groups, of one group and of a reset's result.
-func kafkaGroupSchemas() (all, detailed, one, moves object) {
-	const summary = "name:string vhost:string node:string state:string generation:integer protocol_type:string " +
-		"protocol:string member_count:integer lag:integer? expires_at:integer?"
-	const partition = "topic:string partition:integer stream:string start_offset:integer? end_offset:integer? "
-	topics := field{"topics", arraySchema(typeSchema("string"))}
-	assignment := arraySchema(objectSchema("topic:string", field{"partitions", arraySchema(typeSchema("integer"))}))
-	one = objectSchema(summary, topics,
-		field{"members", arraySchema(objectSchema("member_id:string instance_id:string? client_id:string "+
-			"host:string leader:boolean", field{"assignment", assignment}))},
-		field{"partitions", arraySchema(objectSchema(partition +
-			"member_id:string? committed_offset:integer? committed_at:integer? lag:integer?"))})
-	return arraySchema(objectSchema(summary, topics)), arraySchema(withoutRequired(one)), one,
-		objectSchema("dry_run:boolean",
-			field{"partitions", arraySchema(objectSchema(partition +
-				"old_offset:integer? new_offset:integer skipped:integer adjusted:boolean"))})
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
 	streams "github.com/leveretmq/leveret/stream"
@@ -53,23 +54,13 @@ type transactionRow struct {
 	holds                            []transactionHold
 }
 
-var transactionColumns = []column[*transactionRow]{
-	{"transactional_id", func(t *transactionRow) any { return orNull(t.ID) }},
-	{"vhost", func(t *transactionRow) any { return t.VHost }},
-	{"state", func(t *transactionRow) any { return t.State }},
-	{"producer_id", func(t *transactionRow) any { return t.ProducerID }},
-	{"started_at", func(t *transactionRow) any { return t.Since }},
-	{"age_ms", func(t *transactionRow) any { return max(time.Now().UnixMilli()-t.Since, 0) }},
-	{"timeout_ms", func(t *transactionRow) any { return knownOrNull(t.TimeoutMillis, t.ID != "") }},
-	{"outcome_lost", func(t *transactionRow) any { return t.ID == "" && t.holds[0].Lost }},
-	{"streams", func(t *transactionRow) any {
-		names := []string{}
-		for _, h := range t.holds {
-			names = append(names, h.Stream)
-		}
-		slices.Sort(names)
-		return slices.Compact(names) // during a failover, two leaders may report a stream
-	}},
+func (t *transactionRow) describe() api.KafkaTransaction {
+	names := mapped(t.holds, func(h *transactionHold) string { return h.Stream })
+	slices.Sort(names)
+	return api.KafkaTransaction{TransactionalID: nonZero(t.ID), VHost: t.VHost, State: t.State, ProducerID: t.ProducerID,
+		StartedAt: t.Since, AgeMillis: max(time.Now().UnixMilli()-t.Since, 0),
+		TimeoutMillis: known(t.TimeoutMillis, t.ID != ""), OutcomeLost: t.ID == "" && t.holds[0].Lost,
+		Streams: slices.Compact(names)} // during a failover, two leaders may report a stream
 }
 
 func (c *request) localTransactionPart() *transactionPart {
@@ -171,13 +162,12 @@ func confirmHanging(holds map[transactionHold]string, survey func() map[transact
 	}
 }
 
-func (c *request) kafkaTransactions() error {
+func (c *request) kafkaTransactions() (all paged[api.KafkaTransaction], _ error) {
 	if err := c.checkVHost(); err != nil {
-		return err
+		return nil, err
 	}
 	if c.wantsPart() {
-		writePeerResponse(c.w, c.localTransactionPart())
-		return nil
+		return nil, c.respondPart(c.localTransactionPart())
 	}
 	rows, others := c.surveyTransactions()
 	confirmHanging(others, func() (again map[transactionHold]string) {
@@ -192,7 +182,10 @@ func (c *request) kafkaTransactions() error {
 		return cmp.Or(cmp.Compare(x.Since, y.Since), cmp.Compare(x.ProducerID, y.ProducerID),
 			slices.Compare(x.StreamIDs, y.StreamIDs))
 	})
-	return respondPage(c, transactionColumns, rows)
+	for _, row := range rows {
+		all = append(all, row.describe())
+	}
+	return all, nil
 }
 
 // abortKafkaTransaction needs the permission with which a Kafka client could fence the producer.
@@ -347,17 +340,4 @@ func (c *request) abortOnCoordinator(abort func(context.Context, *txn.Coordinato
 	c.srv.opt.Logger.Warn("aborted a Kafka transaction, and discarded its records",
 		append(subject, "vhost", c.vhost(), "user", c.user.Name())...)
 	return c.respondNoContent()
-}
-
-// withTransactionSpecs adds the OpenAPI descriptions of the endpoints for Kafka transactions.
-func withTransactionSpecs(specs map[string]operationSpec) map[string]operationSpec {
-	specs["GET kafka/transactions"] = operationSpec{response: arraySchema(objectSchema("transactional_id:string? "+
-		"vhost:string state:string producer_id:integer started_at:integer age_ms:integer timeout_ms:integer? "+
-		"outcome_lost:boolean",
-		field{"streams", arraySchema(typeSchema("string"))}))}
-	specs["GET kafka/transactions/{vhost}"] = specs["GET kafka/transactions"]
-	specs["DELETE kafka/transactions/{vhost}/{transactional_id}"] = operationSpec{}
-	specs["POST kafka/hanging-transactions/{vhost}/{stream}/{producer_id}/commit"] = operationSpec{}
-	specs["DELETE kafka/hanging-transactions/{vhost}/{stream}/{producer_id}"] = operationSpec{}
-	return specs
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 )
 
@@ -259,13 +260,13 @@ func (c *request) restartLink(s *link.Status) error {
 }
 
 // resumeLinks starts the links and schedules that a restore or force_boot --alone has suspended.
-func (c *request) resumeLinks() error {
+func (c *request) resumeLinks() (*api.Resumed, error) {
 	resumed, err := c.broker().Links.Resume(c.r.Context())
 	if err != nil {
-		return fromAMQPError(err)
+		return nil, fromAMQPError(err)
 	}
 	c.refreshLinks()
-	return c.respond(object{{"resumed", resumed}})
+	return &api.Resumed{Resumed: resumed}, nil
 }
 
 // refreshLinks makes the next list of links reflect the definitions that the request has changed.

@@ -1,6 +1,7 @@
 package mgmt
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -8,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // movePath is the endpoint that starts, shows and cancels the move of a queue to another node.
@@ -35,24 +37,17 @@ func (r *route) forwardMove(c *request) error {
 }
 
 // startMove responds with 202 once the move is recorded, or with 204 if the queue is on that node.
-func (c *request) startMove() error {
-	b, err := c.readObject("node")
-	if err != nil {
-		return err
-	}
-	node, err := b.getString("node")
-	if err != nil {
-		return err
-	}
+func (c *request) startMove(in *api.MoveRequest) error {
 	q, ok := c.broker().Views.Queue(c.vhost(), c.vars["queue"])
 	if !ok {
 		return notFound()
 	}
-	if err = c.broker().Replicas.CheckMove(&q.Queue, node); err == nil {
-		err = c.checkRoom(&q, node)
+	err := c.broker().Replicas.CheckMove(&q.Queue, in.Node)
+	if err == nil {
+		err = c.checkRoom(&q, in.Node)
 	}
 	if err == nil {
-		err = c.broker().Replicas.StartMove(c.r.Context(), &q.Queue, node, c.user.Name())
+		err = c.broker().Replicas.StartMove(c.r.Context(), &q.Queue, in.Node, c.user.Name())
 	}
 	switch {
 	case err == nil, errors.Is(err, broker.ErrAlreadyMoving):
@@ -126,47 +121,32 @@ func (c *request) cancelMove() error {
 	return c.respondChange(fromMoveError(c.broker().Replicas.CancelMove(c.r.Context(), &q.Queue, c.user.Name())))
 }
 
-// moveProgress has the message counts of a move. Each is known on one node only, and nil elsewhere.
-type moveProgress struct {
-	Messages *int `json:"messages"`
-	Copied   *int `json:"messages_copied"`
-}
-
 // getMove shows where a queue is, and the progress of its move. It works while a node is down.
-func (c *request) getMove() error {
+// Each count is known on one node only.
+func (c *request) getMove() (*api.Move, error) {
 	q, ok := c.broker().Views.Queue(c.vhost(), c.vars["queue"])
 	if !ok {
-		return notFound()
+		return nil, notFound()
 	}
 	m, moving := q.Move()
 	host, to, self := c.broker().Nodes.HostOf(&q.Queue), c.broker().Nodes.MovingTo(&q.Queue), c.srv.nodeName()
-	var own, source, target moveProgress
+	var own, source, target api.Move
 	if moving && c.broker().Nodes.LeaderOf(&q.Queue) == self {
 		own.Messages = new(q.Stats.Stored())
 	}
 	if to == self {
-		own.Copied = new(c.broker().Replicas.ReplicaMessages(q.ID))
+		own.MessagesCopied = new(c.broker().Replicas.ReplicaMessages(q.ID))
 	}
 	if moving && c.peer == nil {
-		for node, part := range map[string]*moveProgress{host: &source, to: &target} {
+		for node, part := range map[string]*api.Move{host: &source, to: &target} {
 			if node != self {
 				_ = c.getFromPeer(node, c.r.URL.EscapedPath(), "", part) // the counts of a node that is down stay null
 			}
 		}
 	}
-	return c.respond(object{{"node", orNull(host)}, {"moving_to", orNull(to)}, {"phase", orNull(string(m.Phase))},
-		{"messages", firstCount(own.Messages, source.Messages, target.Messages)},
-		{"messages_copied", firstCount(own.Copied, target.Copied)}})
-}
-
-// firstCount returns the first count that is known, or nil.
-func firstCount(counts ...*int) any {
-	for _, n := range counts {
-		if n != nil {
-			return *n
-		}
-	}
-	return nil
+	return &api.Move{Node: nonZero(host), MovingTo: nonZero(to), Phase: nonZero(string(m.Phase)),
+		Messages:       cmp.Or(own.Messages, source.Messages, target.Messages),
+		MessagesCopied: cmp.Or(own.MessagesCopied, target.MessagesCopied)}, nil
 }
 
 // movingTo returns the field moving_to, which is present only while the queue moves.

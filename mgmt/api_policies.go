@@ -8,6 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 var policyColumns = []column[meta.Policy]{
@@ -83,37 +84,25 @@ func (c *request) deleteUserPolicy() error     { return c.deletePolicy(false) }
 func (c *request) deleteOperatorPolicy() error { return c.deletePolicy(true) }
 
 func (c *request) deletePolicy(operator bool) error {
-	if err := c.checkSeenPolicy(policyChange{Name: c.vars["name"], Operator: operator, Delete: true}); err != nil {
+	if err := c.checkSeenPolicy(api.PolicyChange{Name: c.vars["name"], Operator: operator, Delete: true}); err != nil {
 		return err
 	}
 	return c.respondChange(c.broker().Policies.Delete(c.r.Context(), c.policyName(operator)))
 }
 
 // previewPolicy shows which objects a policy would apply to, and which policies it would replace.
-func (c *request) previewPolicy() error {
-	b, err := c.readObjectInVHost("pattern")
+func (c *request) previewPolicy(in *api.PolicyPreview) (*api.PolicyMatches, error) {
+	if err := c.checkVHost(); err != nil {
+		return nil, err
+	}
+	v, err := c.broker().Policies.Preview(&meta.Policy{PolicyName: meta.PolicyName{VHost: c.vhost(), Name: in.Name},
+		Pattern: in.Pattern, ApplyTo: cmp.Or(in.ApplyTo, "all"), Priority: in.Priority, Definition: in.Definition})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	p := meta.Policy{PolicyName: meta.PolicyName{VHost: c.vhost()}, Definition: b["definition"]}
-	fields := map[string]*string{"name": &p.Name, "pattern": &p.Pattern, "apply-to": &p.ApplyTo}
-	if err := b.getStrings(fields); err != nil {
-		return err
-	}
-	p.ApplyTo = cmp.Or(p.ApplyTo, "all")
-	if _, given := b["priority"]; given {
-		if p.Priority, err = b.getInt("priority"); err != nil {
-			return err
-		}
-	}
-	v, err := c.broker().Policies.Preview(&p)
-	if err != nil {
-		return err
-	}
-	replaced := []object{}
+	m := &api.PolicyMatches{Matches: api.Matches{Queues: v.Queues, Exchanges: v.Exchanges, Names: v.Names}}
 	for _, r := range v.Replaced {
-		replaced = append(replaced, object{{"name", r.Name}, {"priority", r.Priority}, {"count", r.Count}})
+		m.Replaces = append(m.Replaces, api.ReplacedPolicy{Name: r.Name, Priority: r.Priority, Count: r.Count})
 	}
-	return c.respond(object{{"queues", v.Queues}, {"exchanges", v.Exchanges}, {"names", v.Names},
-		{"replaces", replaced}})
+	return m, nil
 }

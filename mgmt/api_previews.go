@@ -13,45 +13,24 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // The endpoints in this file tell a form what a change would do, before the user submits it.
 
 // vhostDefaults responds with the queue type that a declare without x-queue-type gets. The virtual
 // host's own default_queue_type omits the node's default at the compatibility levels before 4.3.
-func (c *request) vhostDefaults() error {
-	if err := c.checkVHost(); err != nil {
-		return err
-	}
-	return c.respond(object{{"queue_type", c.broker().VHosts.DefaultQueueType(c.vhost())}})
+func (c *request) vhostDefaults() (api.VHostDefaults, error) {
+	return api.VHostDefaults{QueueType: c.broker().VHosts.DefaultQueueType(c.vhost())}, c.checkVHost()
 }
 
 // previewPermission counts the queues and exchanges that a permission pattern matches.
-func (c *request) previewPermission() error {
-	b, err := c.readObjectInVHost("pattern")
-	if err != nil {
-		return err
+func (c *request) previewPermission(in *api.PermissionPreview) (*api.Matches, error) {
+	if err := c.checkVHost(); err != nil {
+		return nil, err
 	}
-	pattern, err := b.getString("pattern")
-	if err != nil {
-		return err
-	}
-	m, err := c.broker().Users.PreviewPermission(c.vhost(), pattern)
-	if err != nil {
-		return err
-	}
-	return c.respond(object{{"queues", m.Queues}, {"exchanges", m.Exchanges}, {"names", m.Names}})
-}
-
-// policyChange is one entry of a request for the impact of policies.
-type policyChange struct {
-	Name       string          `json:"name"`
-	Operator   bool            `json:"operator"`
-	Delete     bool            `json:"delete"`
-	Pattern    string          `json:"pattern"`
-	ApplyTo    string          `json:"apply-to"`
-	Priority   int64           `json:"priority"`
-	Definition json.RawMessage `json:"definition"`
+	m, err := c.broker().Users.PreviewPermission(c.vhost(), in.Pattern)
+	return &api.Matches{Queues: m.Queues, Exchanges: m.Exchanges, Names: m.Names}, err
 }
 
 const (
@@ -63,19 +42,18 @@ const (
 const countOnly = "count_only"
 
 // policyImpact shows what setting and deleting policies would do to the messages in the queues.
-func (c *request) policyImpact() error {
-	b, err := c.readObjectInVHost("changes")
-	if err != nil {
-		return err
+func (c *request) policyImpact(in *api.ImpactRequest) (*api.Impact, error) {
+	if err := c.checkVHost(); err != nil {
+		return nil, err
 	}
-	var changes []policyChange
-	if json.Unmarshal(b["changes"], &changes) != nil || len(changes) > maxPolicyChanges {
-		return badField("changes", "must be a list of at most 1000 policies")
+	changes := in.Changes
+	if len(changes) > maxPolicyChanges {
+		return nil, badField("changes", "must be a list of at most 1000 policies")
 	}
 	for i, p := range changes { // a definition that is ignored would appear to remove nothing
 		var keys jsonBody
 		if p.Definition != nil && json.Unmarshal(p.Definition, &keys) != nil {
-			return badField("changes", "must have an object as the definition of each policy")
+			return nil, badField("changes", "must have an object as the definition of each policy")
 		}
 		changes[i].Definition = broker.NormalizePolicy(p.Definition)
 		// So would an invalid key. A form asks before it has any key, and a peer may ask about an import.
@@ -83,16 +61,16 @@ func (c *request) policyImpact() error {
 			body, _ := json.Marshal(map[string]any{"pattern": p.Pattern, "definition": p.Definition}) // cannot fail
 			name := meta.PolicyName{Operator: p.Operator, VHost: c.vhost(), Name: p.Name}
 			if _, err := c.broker().Policies.Parse(name, body); err != nil {
-				return err
+				return nil, err
 			}
 		}
 	}
 	queues, err := c.impactOf(c.vhost(), changes, c.peer == nil || !c.query.Has(countOnly))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if c.peer == nil {
-		return c.respond(impactObject(c.vhost(), queues))
+		return sumImpact(c.vhost(), queues), nil
 	}
 	counts := object{}
 	for _, q := range queues {
@@ -103,12 +81,12 @@ func (c *request) policyImpact() error {
 				{"targets", json.RawMessage(targets)}}})
 		}
 	}
-	return c.respond(counts)
+	return nil, responded(c.respond(counts))
 }
 
 // impactOf returns the queues that the changes affect. Unless a peer sent the request, it asks the
 // other nodes for the counts of their queues. Without routes, it does not tell dropped messages from dead letters.
-func (c *request) impactOf(vhost string, changes []policyChange, routes bool) ([]broker.QueueImpact, error) {
+func (c *request) impactOf(vhost string, changes []api.PolicyChange, routes bool) ([]broker.QueueImpact, error) {
 	var set []meta.Policy
 	var remove []meta.PolicyName
 	for _, p := range changes {
@@ -137,15 +115,15 @@ func (c *request) impactOf(vhost string, changes []policyChange, routes bool) ([
 }
 
 // countRemoteQueues fills in the counts of the queues on other nodes. A queue stays uncounted if
-// its node is unreachable, or runs a release without this endpoint.
-func (c *request) countRemoteQueues(vhost, query string, changes []policyChange, queues []broker.QueueImpact) {
+// its node is unreachable.
+func (c *request) countRemoteQueues(vhost, query string, changes []api.PolicyChange, queues []broker.QueueImpact) {
 	byNode := map[string][]*broker.QueueImpact{}
 	for i := range queues {
 		if q := &queues[i]; !q.Counted {
 			byNode[q.Node] = append(byNode[q.Node], q)
 		}
 	}
-	body, _ := json.Marshal(map[string]any{"changes": changes}) // cannot fail: the definitions are valid JSON
+	body, _ := json.Marshal(api.ImpactRequest{Changes: changes}) // cannot fail: the definitions are valid JSON
 	path := "/api/leveret/policies/" + url.PathEscape(vhost) + "/impact"
 	ctx, cancel := context.WithTimeout(c.r.Context(), peerQueryTimeout)
 	defer cancel()
@@ -169,58 +147,54 @@ func (c *request) countRemoteQueues(vhost, query string, changes []policyChange,
 	all.Wait()
 }
 
-// impactObject sums up the affected queues, and lists those that would lose the most messages.
-func impactObject(vhost string, queues []broker.QueueImpact) object {
-	var dropped, deadLettered, parked, afterRequeue, displaced, uncounted, replicas int
-	type total struct{ queues, messages int }
-	byKey, byPolicy, byOperatorPolicy := map[string]total{}, map[string]int{}, map[string]int{}
+// sumImpact sums up the affected queues, and lists those that would lose the most messages.
+func sumImpact(vhost string, queues []broker.QueueImpact) *api.Impact {
+	sum := &api.Impact{VHost: vhost, Queues: len(queues)}
+	byKey, byPolicy, byOperatorPolicy := map[string]api.StricterKey{}, map[string]int{}, map[string]int{}
 	for _, q := range queues {
-		dropped += q.Surplus - q.DeadLettered - q.Parked
-		deadLettered, parked, afterRequeue = deadLettered+q.DeadLettered, parked+q.Parked, afterRequeue+q.AfterRequeue
-		if displaced += q.Displaced; !q.Counted && len(q.StricterKeys) > 0 {
-			uncounted++
+		sum.Dropped += q.Surplus - q.DeadLettered - q.Parked
+		sum.DeadLettered += q.DeadLettered
+		sum.Parked += q.Parked
+		sum.AfterRequeue += q.AfterRequeue
+		if sum.Displaced += q.Displaced; !q.Counted && len(q.StricterKeys) > 0 {
+			sum.Uncounted++
 		}
 		if q.ReplicasChange {
-			replicas++
+			sum.ReplicaChanges++
 		}
 		for _, key := range q.StricterKeys {
-			byKey[key] = total{byKey[key].queues + 1, byKey[key].messages + q.Messages}
+			byKey[key] = api.StricterKey{Key: key, Queues: byKey[key].Queues + 1, Messages: byKey[key].Messages + q.Messages}
 		}
 		byPolicy[q.Policy]++
 		byOperatorPolicy[q.OperatorPolicy]++
 	}
-	stricter, losing := []object{}, []object{}
 	for _, key := range slices.Sorted(maps.Keys(byKey)) {
-		stricter = append(stricter,
-			object{{"key", key}, {"queues", byKey[key].queues}, {"messages", byKey[key].messages}})
+		sum.Stricter = append(sum.Stricter, byKey[key])
 	}
 	slices.SortStableFunc(queues, func(x, y broker.QueueImpact) int { return cmp.Compare(y.Surplus, x.Surplus) })
 	for _, q := range queues[:min(len(queues), maxImpactQueues)] {
 		if q.Surplus > 0 {
-			losing = append(losing, object{{"name", q.Name}, {"messages", q.Messages}, {"removed", q.Surplus}})
+			sum.Losing = append(sum.Losing, api.LosingQueue{Name: q.Name, Messages: q.Messages, Removed: q.Surplus})
 		}
 	}
-	return object{{"vhost", vhost}, {"queues", len(queues)}, {"dropped", dropped}, {"dead_lettered", deadLettered},
-		{"parked", parked}, {"after_requeue", afterRequeue}, {"displaced", displaced}, {"uncounted", uncounted},
-		{"replica_changes", replicas}, {"stricter", stricter}, {"losing", losing},
-		{"policies", queueCountsByName(byPolicy)}, {"operator_policies", queueCountsByName(byOperatorPolicy)}}
+	sum.Policies, sum.OperatorPolicies = policyUses(byPolicy), policyUses(byOperatorPolicy)
+	return sum
 }
 
-func queueCountsByName(counts map[string]int) []object {
-	all := []object{}
+func policyUses(counts map[string]int) (all []api.PolicyUse) {
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
-		all = append(all, object{{"name", name}, {"queues", counts[name]}})
+		all = append(all, api.PolicyUse{Name: name, Queues: counts[name]})
 	}
 	return all
 }
 
-func changeOf(p *meta.Policy) policyChange {
-	return policyChange{Name: p.Name, Operator: p.Operator, Pattern: p.Pattern, ApplyTo: p.ApplyTo,
+func changeOf(p *meta.Policy) api.PolicyChange {
+	return api.PolicyChange{Name: p.Name, Operator: p.Operator, Pattern: p.Pattern, ApplyTo: p.ApplyTo,
 		Priority: p.Priority, Definition: p.Definition}
 }
 
-func changesByVHost(policies []meta.Policy) map[string][]policyChange {
-	byVHost := map[string][]policyChange{}
+func changesByVHost(policies []meta.Policy) map[string][]api.PolicyChange {
+	byVHost := map[string][]api.PolicyChange{}
 	for _, p := range policies {
 		byVHost[p.VHost] = append(byVHost[p.VHost], changeOf(&p))
 	}
@@ -229,15 +203,15 @@ func changesByVHost(policies []meta.Policy) map[string][]policyChange {
 
 // importImpact returns the impact of an import's policies, for each existing virtual host in which
 // they affect a queue.
-func (c *request) importImpact(policies []meta.Policy) ([]object, error) {
-	all, byVHost := []object{}, changesByVHost(policies)
+func (c *request) importImpact(policies []meta.Policy) (list, error) {
+	all, byVHost := list{}, changesByVHost(policies)
 	for _, vhost := range slices.Sorted(maps.Keys(byVHost)) {
 		queues, err := c.impactOf(vhost, byVHost[vhost], true)
 		if err != nil && !isNotFound(err) {
 			return nil, err
 		}
 		if len(queues) > 0 {
-			all = append(all, impactObject(vhost, queues))
+			all = append(all, tree(sumImpact(vhost, queues)))
 		}
 	}
 	return all, nil
@@ -245,7 +219,7 @@ func (c *request) importImpact(policies []meta.Policy) ([]object, error) {
 
 // countRemovals counts, for checkSeen, the messages that changes of policies remove now, after a requeue, or with a
 // queue that expires.
-func (c *request) countRemovals(byVHost map[string][]policyChange) (n int, unknown string, _ error) {
+func (c *request) countRemovals(byVHost map[string][]api.PolicyChange) (n int, unknown string, _ error) {
 	for vhost, changes := range byVHost {
 		queues, err := c.impactOf(vhost, changes, false)
 		if err != nil && !isNotFound(err) {
@@ -264,8 +238,8 @@ func (c *request) countRemovals(byVHost map[string][]policyChange) (n int, unkno
 }
 
 // checkSeenPolicy is checkSeen for one change in the virtual host of the request.
-func (c *request) checkSeenPolicy(change policyChange) error {
+func (c *request) checkSeenPolicy(change api.PolicyChange) error {
 	return c.checkSeen(func() (int, string, error) {
-		return c.countRemovals(map[string][]policyChange{c.vhost(): {change}})
+		return c.countRemovals(map[string][]api.PolicyChange{c.vhost(): {change}})
 	})
 }

@@ -6,24 +6,17 @@ import (
 	"runtime/pprof"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
-
-// maxProfileSeconds limits the duration of a CPU profile.
-const maxProfileSeconds = 60
 
 // profile records a CPU profile and sends it in the format that "go tool pprof" and the compiler
 // read.
-func (c *request) profile() error {
-	seconds, err := queryQuantity(c.query, "seconds", units.Seconds, 10, maxProfileSeconds)
-	if err != nil {
-		return err
-	}
+func (c *request) profile(in *api.ProfileQuery) error {
 	var buf bytes.Buffer
 	if err := pprof.StartCPUProfile(&buf); err != nil {
 		return badRequest("a CPU profile is already being recorded; retry when it has finished")
 	}
-	end := time.NewTimer(time.Duration(seconds) * time.Second)
+	end := time.NewTimer(time.Duration(in.Seconds) * time.Second)
 	defer end.Stop()
 	select {
 	case <-end.C:
@@ -33,6 +26,6 @@ func (c *request) profile() error {
 	c.w.Header().Set("Content-Type", "application/octet-stream")
 	c.w.Header().Set("Cache-Control", "no-store")
 	c.w.WriteHeader(http.StatusOK)
-	_, err = c.w.Write(buf.Bytes())
+	_, err := c.w.Write(buf.Bytes())
 	return err
 }

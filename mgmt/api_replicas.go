@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // On a standalone node a quorum queue has one replica, and these endpoints respond like a
@@ -68,14 +69,13 @@ func (c *request) findStreamQueue() (broker.QueueView, error) {
 }
 
 // stateQueues lists the hidden queues that store the state of exchanges, schedules, MQTT and Kafka consumer groups.
-func (c *request) stateQueues() error {
-	rows := list{}
+func (c *request) stateQueues() (rows []api.StateQueue, _ error) {
 	for _, q := range c.broker().StateQueues.List() {
 		all, online := c.broker().Nodes.MembersOf(&q)
-		rows = append(rows, object{{"vhost", q.VHost}, {"name", q.Name}, {"type", quorum},
-			{"leader", c.broker().Nodes.LeaderOf(&q)}, {"members", all}, {"online", online}})
+		rows = append(rows, api.StateQueue{VHost: q.VHost, Name: q.Name, Type: quorum,
+			Leader: c.broker().Nodes.LeaderOf(&q), Members: all, Online: online})
 	}
-	return c.respond(rows)
+	return rows, nil
 }
 
 // replicaNode checks that findReplicaOwner succeeds, and returns the member "node" of the request

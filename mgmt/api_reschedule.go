@@ -38,10 +38,3 @@ func parseDueTime(text string, now time.Time) (int64, error) {
 		return ms, nil
 	}
 }
-
-func rescheduleSpec() operationSpec {
-	schema := objectSchema("rescheduled:integer unchanged:integer held:integer unindexed:integer warning:string")
-	setMember(schema, "required", list{"rescheduled", "unchanged", "held", "unindexed"})
-	return operationSpec{query: "id:string", request: objectSchema("at:time"), status: "200",
-		response: schema}
-}

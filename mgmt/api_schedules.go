@@ -2,7 +2,6 @@ package mgmt
 
 import (
 	"errors"
-	"maps"
 	"slices"
 	"strings"
 	"sync"
@@ -10,49 +9,29 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/units"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/schedule"
 )
 
 // scheduleColumns returns the fields of a schedule, with its next times after from.
-func scheduleColumns(c *request, from int64) []column[*schedule.Status] {
-	return []column[*schedule.Status]{
-		{"vhost", func(s *schedule.Status) any { return s.VHost }},
-		{"name", func(s *schedule.Status) any { return s.Name }},
-		{"node", func(s *schedule.Status) any { return orNull(s.Node) }},
-		{"state", func(s *schedule.Status) any { state, _ := s.State(); return state }},
-		{"error", func(s *schedule.Status) any { _, cause := s.State(); return cause }},
-		{"warning", func(s *schedule.Status) any { return s.Warning() }},
-		{"next", func(s *schedule.Status) any { return timeList(s.Next(from)) }},
-		{"last", func(s *schedule.Status) any {
-			if s.Last == 0 {
-				return nil
-			}
-			return object{{"time", s.Last}, {"id", s.LastID()}}
-		}},
-		{"published", func(s *schedule.Status) any { return s.Published }},
-		{"missed", func(s *schedule.Status) any { return s.Missed }},
-		{"skipped", func(s *schedule.Status) any { return s.Skipped }},
-		{"owner", func(s *schedule.Status) any { return orNull(s.User) }},
-		{"value", func(s *schedule.Status) any { return c.broker().Parameters.ValueFor(c.user, s.Parameter) }},
+func (c *request) scheduleOf(s *schedule.Status, from int64) api.Schedule {
+	row := api.Schedule{VHost: s.VHost, Name: s.Name, Node: nonZero(s.Node), Warning: s.Warning(), Next: s.Next(from),
+		Published: s.Published, Missed: s.Missed, Skipped: s.Skipped, Owner: nonZero(s.User),
+		Value: c.broker().Parameters.ValueFor(c.user, s.Parameter)}
+	if row.State, row.Error = s.State(); s.Last != 0 {
+		row.Last = &api.LastRun{Time: s.Last, ID: s.LastID()}
 	}
-}
-
-func timeList(times []int64) list {
-	all := list{}
-	for _, t := range times {
-		all = append(all, t)
-	}
-	return all
+	return row
 }
 
 // checkSchedulePath checks a request about schedules, and returns the time after which it wants the next runs.
-func (c *request) checkSchedulePath() (from int64, err error) {
+func (c *request) checkSchedulePath(after api.Time) (from int64, err error) {
 	if c.srv.opt.Schedules == nil {
 		return 0, notFound()
 	}
-	if from = c.broker().Now().UnixMilli(); c.query.Has("from") {
-		if from, err = units.ParseFutureTime(c.query.Get("from"), c.broker().Now()); err != nil {
+	if from = c.broker().Now().UnixMilli(); after != "" {
+		if from, err = units.ParseFutureTime(string(after), c.broker().Now()); err != nil {
 			return 0, badField("from", err.Error())
 		}
 	}
@@ -66,71 +45,64 @@ func fromScheduleError(err error) error {
 	return err
 }
 
-func (c *request) schedules() error {
-	from, err := c.checkSchedulePath()
+func (c *request) schedules(in *api.ScheduleQuery) (all paged[api.Schedule], _ error) {
+	from, err := c.checkSchedulePath(in.From)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	return respondPage(c, scheduleColumns(c, from), c.srv.opt.Schedules.List(c.r.Context(), c.listScope()))
+	for _, s := range c.srv.opt.Schedules.List(c.r.Context(), c.listScope()) {
+		all = append(all, c.scheduleOf(s, from))
+	}
+	return all, nil
 }
 
-func (c *request) schedule() error {
-	from, err := c.checkSchedulePath()
+func (c *request) schedule(in *api.ScheduleQuery) (*oneRow[api.Schedule], error) {
+	from, err := c.checkSchedulePath(in.From)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	s, err := c.srv.opt.Schedules.Get(c.r.Context(), c.vhost(), c.vars["name"])
 	if err != nil {
-		return fromScheduleError(err)
+		return nil, fromScheduleError(err)
 	}
-	return respondRow(c, scheduleColumns(c, from), s)
+	return &oneRow[api.Schedule]{c.scheduleOf(s, from)}, nil
 }
 
-func (c *request) previewSchedule() error {
-	from, err := c.checkSchedulePath()
+func (c *request) previewSchedule(in *api.SchedulePreview) (runs api.NextRuns, _ error) {
+	from, err := c.checkSchedulePath(in.From)
 	if err != nil {
-		return err
+		return runs, err
 	}
-	b, err := c.readObject("value")
-	if err != nil {
-		return err
-	}
-	p := meta.Parameter{ParameterName: c.parameterName(), Value: b["value"]}
+	p := meta.Parameter{ParameterName: c.parameterName(), Value: in.Value}
 	next, err := c.srv.opt.Schedules.Preview(c.r.Context(), c.user, p, from)
-	if err != nil {
-		return err
-	}
-	millis, local := list{}, list{}
 	for _, t := range next {
-		millis, local = append(millis, t.UnixMilli()), append(local, t.Format("Mon 2006-01-02 15:04:05"))
+		runs.Next = append(runs.Next, t.UnixMilli())
+		runs.NextLocal = append(runs.NextLocal, t.Format("Mon 2006-01-02 15:04:05"))
 	}
-	return c.respond(object{{"next", millis}, {"next_local", local}})
+	return runs, err
 }
 
 func (c *request) pauseSchedule() error  { return c.setSchedulePaused(true) }
 func (c *request) resumeSchedule() error { return c.setSchedulePaused(false) }
 
 func (c *request) setSchedulePaused(paused bool) error {
-	if _, err := c.checkSchedulePath(); err != nil {
+	if _, err := c.checkSchedulePath(""); err != nil {
 		return err
 	}
 	return c.respondChange(c.srv.opt.Schedules.SetPaused(c.r.Context(), c.user, c.vhost(), c.vars["name"], paused))
 }
 
-func (c *request) runSchedule() error {
-	if _, err := c.checkSchedulePath(); err != nil {
-		return err
+func (c *request) runSchedule() (*api.StartedRun, error) {
+	if _, err := c.checkSchedulePath(""); err != nil {
+		return nil, err
 	}
 	s, err := c.newSession(nil)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer s.Close()
 	id, err := c.srv.opt.Schedules.Run(c.r.Context(), s, c.vhost(), c.vars["name"])
-	if err != nil {
-		return fromScheduleError(err)
-	}
-	return c.respond(object{{"id", id}})
+	return &api.StartedRun{ID: id}, fromScheduleError(err)
 }
 
 // scheduleFindings returns one finding for the blocked schedules of each virtual host that this node runs. Every node
@@ -175,21 +147,5 @@ func (d *diagnosis) ambiguousSchedules(doubted []schedule.Progress) (all []diagn
 			all, reported[p.VHost] = append(all, f), true
 		}
 	}
-	return all
-}
-
-// withScheduleSpecs adds the OpenAPI descriptions of the endpoints for schedules.
-func withScheduleSpecs(all map[string]operationSpec) map[string]operationSpec {
-	one := objectSchema("vhost:string name:string node:string? state:string error:string warning:string " +
-		"next:array last:object? published:integer missed:integer skipped:integer owner:string? value:object")
-	maps.Copy(all, map[string]operationSpec{
-		"GET schedules":                         {query: "from:time", response: arraySchema(one)},
-		"GET schedules/{vhost}":                 {query: "from:time", response: arraySchema(one)},
-		"GET schedules/{vhost}/{name}":          {query: "from:time", response: one},
-		"PUT schedules/{vhost}/{name}/pause":    {status: "204"},
-		"PUT schedules/{vhost}/{name}/resume":   {status: "204"},
-		"POST schedules/{vhost}/{name}/run":     {status: "200", response: objectSchema("id:string")},
-		"POST schedules/{vhost}/{name}/preview": {status: "200", query: "from:time", request: objectSchema("value:object"), response: objectSchema("next:array next_local:array")},
-	})
 	return all
 }

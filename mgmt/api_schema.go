@@ -80,7 +80,10 @@ func fieldSchema(f *api.Field) object {
 		}
 	}
 	put := func(name string, value any) {
-		schema = append(slices.DeleteFunc(schema, func(x field) bool { return x.name == name }), field{name, value})
+		if _, exists := schema.get(name); !exists {
+			schema = append(schema, field{name: name})
+		}
+		schema.set(name, value)
 	}
 	if len(kinds) == 1 {
 		put("type", kinds[0])

@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -224,8 +225,8 @@ func (c *request) countSuperStream() (int, string, error) {
 	return c.countQueues(names)
 }
 
-func (c *request) countTopic() (int, string, error) {
-	t, _ := c.findTopic() // the change reports a missing one
+func (c *request) countTopic(in api.TopicQuery) (int, string, error) {
+	t, _ := c.findTopic(in) // the change reports a missing one
 	var names []string
 	for _, p := range t.Partitions {
 		if p.Stream != "" {

@@ -3,11 +3,12 @@ package mgmt
 import (
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
-	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/quote"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 	streams "github.com/leveretmq/leveret/stream"
 )
@@ -30,23 +31,24 @@ func (c *request) withDamage(use func(*broker.Stream, streams.Ranges) error) err
 	return use(st, damage)
 }
 
-func rangeList(ranges []streams.Range) list {
-	rows := list{}
-	for _, d := range ranges {
-		rows = append(rows, object{{"first_offset", d.First}, {"end_offset", d.End}})
-	}
-	return rows
+func offsetRangeOf(r *streams.Range) api.OffsetRange {
+	return api.OffsetRange{FirstOffset: r.First, EndOffset: r.End}
 }
 
-func (c *request) lostMessages() error {
-	return c.withDamage(func(_ *broker.Stream, damage streams.Ranges) error { return c.respond(rangeList(damage)) })
+func rangeList(ranges []streams.Range) any { return tree(mapped(ranges, offsetRangeOf)) }
+
+func (c *request) lostMessages() (all []api.OffsetRange, err error) {
+	err = c.withDamage(func(_ *broker.Stream, damage streams.Ranges) error {
+		all = mapped(damage, offsetRangeOf)
+		return nil
+	})
+	return all, err
 }
 
 // skipLostMessages refuses offsets that are not known to be lost, so that no decision covers later damage.
-func (c *request) skipLostMessages() error {
-	first, err1 := strconv.ParseUint(c.query.Get("first_offset"), 10, 64)
-	end, err2 := strconv.ParseUint(c.query.Get("end_offset"), 10, 64)
-	if err1 != nil || err2 != nil || end <= first {
+func (c *request) skipLostMessages(in *api.SkipQuery) error {
+	first, end := valueOr(in.FirstOffset, math.MaxUint64), in.EndOffset
+	if end <= first {
 		return badRequest("first_offset and end_offset must be offsets, and first_offset must be the lower one")
 	}
 	return c.withDamage(func(st *broker.Stream, damage streams.Ranges) error {

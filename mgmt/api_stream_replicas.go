@@ -6,34 +6,28 @@ import (
 	"sync"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // This file has the endpoints behind stream_status, restart_stream and reset_offset, which RabbitMQ
 // offers only as commands.
 
-// streamReplica is one node's report on its replica of a stream. Nil means that the node has not
-// responded, or has not created the replica yet.
+// streamReplica is one node's report on its replica of a stream. Only the leader knows the epoch, and the nodes of the
+// voters.
 type streamReplica struct {
-	Offset   *int64 `json:"offset"` // of the last message; -1 if there is none
-	Commit   *int64 `json:"committed_offset"`
-	First    *int64 `json:"first_offset"`
-	Readers  *int   `json:"readers"`
-	Segments *int   `json:"segments"`
-	// Only the leader knows the Raft term, and the nodes of the voters.
-	Epoch  *uint64  `json:"epoch"`
+	api.ReplicaStatus
 	Voters []string `json:"voters"`
 }
 
 // streamReplicas lists the replicas of a stream, sorted by node. It asks each node, so it also works
 // while the stream has no leader.
-func (c *request) streamReplicas() error {
+func (c *request) streamReplicas() ([]api.StreamReplica, error) {
 	q, err := c.findStreamQueue()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if c.peer != nil {
-		own := c.localStreamReplica(&q)
-		return c.respond(append(own.fields(), field{"epoch", valueOrNull(own.Epoch)}, field{"voters", own.Voters}))
+		return nil, c.respondPart(c.localStreamReplica(&q))
 	}
 	members, online := c.broker().Nodes.MembersOf(&q.Queue)
 	members = slices.Sorted(slices.Values(members))
@@ -54,33 +48,19 @@ func (c *request) streamReplicas() error {
 	if at := slices.Index(members, leaderName); at >= 0 {
 		leader = reports[at]
 	}
-	rows := list{}
+	rows := make([]api.StreamReplica, len(members))
 	for i, node := range members {
-		role, membership := "replica", any(nil)
-		if node == leaderName {
-			role = "writer"
+		row := api.StreamReplica{Role: "replica", Node: node, Membership: known("promotable", leader.Epoch != nil),
+			ReplicaStatus: reports[i].ReplicaStatus}
+		if row.Epoch = leader.Epoch; node == leaderName {
+			row.Role = "writer"
 		}
 		if slices.Contains(leader.Voters, node) {
-			membership = "voter"
-		} else if leader.Epoch != nil {
-			membership = "promotable"
+			row.Membership = new("voter")
 		}
-		rows = append(rows, append(object{{"role", role}, {"node", node}, {"membership", membership},
-			{"epoch", valueOrNull(leader.Epoch)}}, reports[i].fields()...))
+		rows[i] = row
 	}
-	return c.respond(rows)
-}
-
-func (r *streamReplica) fields() object {
-	return object{{"offset", valueOrNull(r.Offset)}, {"committed_offset", valueOrNull(r.Commit)},
-		{"first_offset", valueOrNull(r.First)}, {"readers", valueOrNull(r.Readers)}, {"segments", valueOrNull(r.Segments)}}
-}
-
-func valueOrNull[T any](p *T) any {
-	if p == nil {
-		return nil
-	}
-	return *p
+	return rows, nil
 }
 
 // localStreamReplica describes this node's replica. Its readers are the node's stream protocol
@@ -90,8 +70,8 @@ func (c *request) localStreamReplica(q *broker.QueueView) streamReplica {
 	if !ok {
 		return streamReplica{}
 	}
-	r := streamReplica{Offset: new(int64(s.End) - 1), Commit: new(int64(s.Committed) - 1), First: new(int64(s.Start)),
-		Readers: new(0), Segments: &s.Segments}
+	r := streamReplica{ReplicaStatus: api.ReplicaStatus{Offset: new(int64(s.End) - 1), FirstOffset: new(int64(s.Start)),
+		CommittedOffset: new(int64(s.Committed) - 1), Readers: new(0), Segments: &s.Segments}}
 	self := c.srv.nodeName()
 	if c.broker().Nodes.LeaderOf(&q.Queue) != self {
 		*r.Readers = c.countSubscriptions(q)
@@ -122,38 +102,22 @@ func (c *request) countSubscriptions(q *broker.QueueView) (n int) {
 
 // restartStream transfers the leadership of a stream to the node in the body, or to any follower,
 // and responds with the new leader.
-func (c *request) restartStream() error {
-	b, err := c.readObject()
-	if err != nil {
-		return err
-	}
-	preferred, err := b.getString("node")
-	if err != nil {
-		return err
-	}
+func (c *request) restartStream(in *api.RestartRequest) (*api.Restarted, error) {
 	q, err := c.findStreamQueue()
 	if err != nil {
-		return err
+		return nil, err
 	}
-	leader, err := c.broker().Replicas.RestartStream(c.r.Context(), &q.Queue, preferred)
+	leader, err := c.broker().Replicas.RestartStream(c.r.Context(), &q.Queue, in.Node)
 	if err != nil {
-		return unavailable(err.Error())
+		return nil, unavailable(err.Error())
 	}
-	return c.respond(object{{"leader", leader}})
+	return &api.Restarted{Leader: leader}, nil
 }
 
 // resetOffset sets a stored offset to 0. Like storing an offset with the stream protocol, it needs
 // the write permission.
-func (c *request) resetOffset() error {
-	b, err := c.readObject("reference")
-	if err != nil {
-		return err
-	}
-	reference, err := b.getString("reference")
-	if err != nil {
-		return err
-	}
-	if len(reference) > maxNameBytes {
+func (c *request) resetOffset(in *api.OffsetReset) error {
+	if len(in.Reference) > maxNameBytes {
 		return badField("reference", "must not be longer than 255 bytes")
 	}
 	s, err := c.openSession()
@@ -165,7 +129,7 @@ func (c *request) resetOffset() error {
 	if err != nil {
 		return fromAMQPError(err)
 	}
-	switch err := st.ResetOffset(c.r.Context(), reference); {
+	switch err := st.ResetOffset(c.r.Context(), in.Reference); {
 	case errors.Is(err, broker.ErrNoStoredOffset):
 		return badRequest("There is no stored offset for this reference, no need to reset") // RabbitMQ's text
 	case err != nil:

@@ -2,10 +2,10 @@ package mgmt
 
 import (
 	"maps"
-	"math"
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // readers returns the number of a stream's consumers by the node that reads for them. The leader
@@ -34,42 +34,36 @@ func (k *consumerRow) position() (offset, lag any) {
 
 // streamTracking responds with the stored offsets and the publisher sequences of a stream. It needs
 // the read permission, like the stream protocol's query for an offset.
-func (c *request) streamTracking() error {
+func (c *request) streamTracking(in *api.TrackingQuery) (all api.Tracking, _ error) {
 	if err := c.checkQueueAccess(broker.Read); err != nil {
-		return err
+		return all, err
 	}
-	limit, err := queryNumber(c.query, "limit", math.MaxInt32, math.MaxInt32)
-	if err != nil {
-		return err
-	}
-	kind := c.query.Get("type")
-	if !slices.Contains([]string{"", "all", "offset", "writer"}, kind) {
-		return badField("type", "must be offset, writer or all")
+	if !slices.Contains([]string{"", "all", "offset", "writer"}, in.Type) {
+		return all, badField("type", "must be offset, writer or all")
 	}
 	q, exists := c.broker().Views.Queue(c.vhost(), c.vars["queue"])
 	if !exists {
-		return notFound()
+		return all, notFound()
 	}
 	if q.Type() != stream {
-		return badRequest("the queue is a " + q.Type() + " queue; only streams store offsets")
+		return all, badRequest("the queue is a " + q.Type() + " queue; only streams store offsets")
 	}
 	tracking, leads := q.Tracking()
 	if !leads {
-		return unavailable("no_leader")
+		return all, unavailable("no_leader")
 	}
-	first := func(byName map[string]uint64) object {
-		names, o := slices.Sorted(maps.Keys(byName)), object{}
-		for _, name := range names[:min(len(names), int(limit))] {
-			o = append(o, field{name, byName[name]})
+	first := func(byName map[string]uint64) map[string]uint64 {
+		names, kept := slices.Sorted(maps.Keys(byName)), map[string]uint64{}
+		for _, name := range names[:min(len(names), in.Limit)] {
+			kept[name] = byName[name]
 		}
-		return o
+		return kept
 	}
-	var o object
-	if kind != "writer" {
-		o = object{{"offsets", first(tracking.Offsets)}, {"amqp_offsets", first(tracking.AMQPOffsets)}}
+	if in.Type != "writer" {
+		all.Offsets, all.AMQPOffsets = first(tracking.Offsets), first(tracking.AMQPOffsets)
 	}
-	if kind != "offset" {
-		o = append(o, field{"writers", first(tracking.Producers)})
+	if in.Type != "offset" {
+		all.Writers = first(tracking.Producers)
 	}
-	return c.respond(o)
+	return all, nil
 }

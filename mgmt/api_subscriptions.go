@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // This file describes MQTT and STOMP connections and their subscriptions.
@@ -41,32 +42,20 @@ func consumerProtocol(c *frontend.ConnectionView) any {
 }
 
 // connectionSubscriptions lists the subscriptions of an MQTT or STOMP connection, sorted by destination.
-func (c *request) connectionSubscriptions() error {
+func (c *request) connectionSubscriptions() ([]api.Subscription, error) {
 	v, err := c.findConnection()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if v.Subscriptions == nil {
-		return badRequest("connection does not use MQTT or STOMP")
+		return nil, badRequest("connection does not use MQTT or STOMP")
 	}
 	subscriptions := v.Subscriptions()
 	slices.SortFunc(subscriptions, func(x, y frontend.SubscriptionView) int {
 		return cmp.Or(cmp.Compare(x.Destination, y.Destination), cmp.Compare(x.ID, y.ID))
 	})
-	all := []object{}
-	for _, s := range subscriptions {
-		var qos any
-		if v.MQTT != nil {
-			qos = int(s.QoS)
-		}
-		all = append(all, object{{"destination", s.Destination}, {"queue", s.Queue}, {"id", orNull(s.ID)},
-			{"ack", orNull(s.AckMode)}, {"qos", qos}, {"no_local", s.NoLocal},
-			{"retain_as_published", s.RetainAsPublished}})
-	}
-	return c.respond(all)
-}
-
-func subscriptionsSchema() object {
-	return arraySchema(objectSchema("destination:string queue:string id:string? ack:string? qos:integer? " +
-		"no_local:boolean retain_as_published:boolean"))
+	return mapped(subscriptions, func(s *frontend.SubscriptionView) api.Subscription {
+		return api.Subscription{Destination: s.Destination, Queue: s.Queue, ID: nonZero(s.ID), Ack: nonZero(s.AckMode),
+			QoS: known(int(s.QoS), v.MQTT != nil), NoLocal: s.NoLocal, RetainAsPublished: s.RetainAsPublished}
+	}), nil
 }

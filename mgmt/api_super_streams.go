@@ -10,59 +10,39 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )
 
-// superStreamRow is a row in a list of super streams.
-type superStreamRow struct {
-	broker.SuperStreamView
-	b *broker.Broker
-}
-
-var superStreamColumns = []column[superStreamRow]{
-	{"name", func(s superStreamRow) any { return s.Name }},
-	{"vhost", func(s superStreamRow) any { return s.VHost }},
-	{"partitions", func(s superStreamRow) any { return s.partitions() }},
-}
-
-// partitions describes the partitions with the fields of a queue that every node knows.
-func (s superStreamRow) partitions() []object {
-	all := []object{}
+func (c *request) superStreamOf(s *broker.SuperStreamView) api.SuperStream {
+	b, row := c.broker(), api.SuperStream{Name: s.Name, VHost: s.VHost}
 	for _, p := range s.Partitions {
-		q, exists := s.b.Views.Queue(s.VHost, p.Stream)
-		if !exists {
-			continue
+		if q, exists := b.Views.Queue(s.VHost, p.Stream); exists {
+			members, online := b.Nodes.MembersOf(&q.Queue)
+			row.Partitions = append(row.Partitions, api.SuperStreamPartition{Name: p.Stream, BindingKey: p.BindingKey,
+				Replicas:     api.Replicas{Leader: nonZero(b.Nodes.LeaderOf(&q.Queue)), Members: members, Online: online},
+				Availability: string(b.Replicas.HealthOf(&q.Queue).Availability)})
 		}
-		members, online := s.b.Nodes.MembersOf(&q.Queue)
-		all = append(all, object{{"name", p.Stream}, {"binding_key", p.BindingKey},
-			{"leader", orNull(s.b.Nodes.LeaderOf(&q.Queue))}, {"members", members}, {"online", online},
-			{"availability", string(s.b.Replicas.HealthOf(&q.Queue).Availability)}})
 	}
-	return all
+	return row
 }
 
-func (c *request) superStreams() error {
-	if err := c.checkVHost(); err != nil {
-		return err
-	}
-	var all []superStreamRow
+func (c *request) superStreams() (all paged[api.SuperStream], _ error) {
 	inScope := c.listScope()
 	for _, v := range c.broker().VHosts.List() {
 		if inScope(v.Name) {
-			for _, s := range c.broker().Views.SuperStreams(v.Name) {
-				all = append(all, superStreamRow{s, c.broker()})
-			}
+			all = append(all, mapped(c.broker().Views.SuperStreams(v.Name), c.superStreamOf)...)
 		}
 	}
-	return respondPage(c, superStreamColumns, all)
+	return all, c.checkVHost()
 }
 
-func (c *request) getSuperStream() error {
+func (c *request) getSuperStream() (*oneRow[api.SuperStream], error) {
 	s, exists := c.broker().Views.SuperStream(c.vhost(), c.vars["name"])
 	if !exists {
-		return notFound()
+		return nil, notFound()
 	}
-	return respondRow(c, superStreamColumns, superStreamRow{s, c.broker()})
+	return &oneRow[api.SuperStream]{c.superStreamOf(&s)}, nil
 }
 
 // putSuperStream creates a super stream. As in RabbitMQ, it responds with 204, and refuses a name

@@ -17,10 +17,6 @@ const (
 	taskScanWait = 5 * time.Second // for one of those scans to end
 )
 
-// taskParameters is the query of a scan, in the form of operationSpec.query. The totals have no limit.
-const taskParameters = "name:string name_by:string queue:string result:string since:time until:time " +
-	"before:integer archive:boolean limit:integer"
-
 // listTasks lists the entries of a history stream, newest first.
 func (c *request) listTasks(in *api.TaskQuery) (all api.Tasks, err error) {
 	all.Coverage, err = c.scanTasks(in, func(t *history.Task) bool {
@@ -111,19 +107,4 @@ func completeTaskFilter(f *history.Filter, since, until api.Time, prefix string,
 	}
 	f.NameBy = f.NameBy.Trim()
 	return nil
-}
-
-const taskCoverageFields = "scanned:integer next_before:integer? covered:object? archived:integer"
-
-func tasksSpec() operationSpec {
-	return operationSpec{query: taskParameters, response: objectSchema(taskCoverageFields,
-		field{"items", arraySchema(objectSchema("seq:integer id:string? name:string? queue:string result:string " +
-			"attempts:integer finished_at:integer? processing_ms:integer?"))})}
-}
-
-func taskTotalsSpec() operationSpec {
-	return operationSpec{query: taskParameters, response: objectSchema(taskCoverageFields+" other:object?",
-		field{"items", arraySchema(objectSchema("name:string? count:integer failed:integer",
-			field{"results", objectSchema(strings.Join(history.Results(), ":integer ") + ":integer")},
-			field{"processing_ms", objectSchema("count:integer sum:integer max:integer")}))})}
 }

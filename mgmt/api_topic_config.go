@@ -1,59 +1,44 @@
 package mgmt
 
 import (
-	"encoding/json"
 	"errors"
 	"maps"
 	"slices"
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue/topicconfig"
 )
 
 // getTopicConfig responds with the Kafka configuration keys that were set for a topic.
-func (c *request) getTopicConfig() error {
-	if err := c.checkVHost(); err != nil {
-		return err
-	}
-	if err := c.checkTopicKind(); err != nil {
-		return err
+func (c *request) getTopicConfig(in *api.TopicConfigQuery) (*api.TopicConfig, error) {
+	if err := c.checkTopicPath(in.TopicQuery); err != nil {
+		return nil, err
 	}
 	s, err := c.openSession()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer s.Close()
 	t, err := s.TopicSettings(c.vars["name"])
 	if err != nil {
-		return fromAMQPError(err)
+		return nil, fromAMQPError(err)
 	}
-	config := object{}
-	for _, key := range slices.Sorted(maps.Keys(t.Config)) {
-		config = append(config, field{key, t.Config[key]})
+	config := &api.TopicConfig{Config: t.Config}
+	if in.Count {
+		n, unknown, _ := c.countTopic(in.TopicQuery)
+		config.Messages = known(n, unknown == "")
 	}
-	response := object{{"config", config}, {"legacy", false}, {"awaits_compaction", false}}
-	if c.query.Get("count") == "true" { // it waits for the other nodes
-		if n, unknown, _ := c.countTopic(); unknown == "" {
-			response = append(response, field{"messages", n})
-		}
-	}
-	return c.respond(response)
+	return config, nil
 }
 
 // putTopicConfig changes the keys in the request, and keeps the others.
-func (c *request) putTopicConfig() error {
-	b, err := c.readObjectInVHost("config")
-	if err != nil {
+func (c *request) putTopicConfig(in *api.TopicConfigChange) error {
+	if err := c.checkTopicPath(in.TopicQuery); err != nil {
 		return err
 	}
-	if err := c.checkTopicKind(); err != nil {
-		return err
-	}
-	var values jsonBody
-	if json.Unmarshal(b["config"], &values) != nil || len(values) == 0 {
-		return badField("config", "must be an object; each value is a string or a number, or null for the default")
-	}
+	values := jsonBody(in.Config)
 	var change topicconfig.Change
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		var value *string
@@ -68,10 +53,10 @@ func (c *request) putTopicConfig() error {
 		}
 		change.Edits = append(change.Edits, topicconfig.SetOrDelete(key, value))
 	}
-	if err := c.checkSeen(c.countTopic); err != nil {
+	if err := c.checkSeen(func() (int, string, error) { return c.countTopic(in.TopicQuery) }); err != nil {
 		return err
 	}
-	err = c.changeTopology(func(s *broker.Session, reply func(error)) {
+	err := c.changeTopology(func(s *broker.Session, reply func(error)) {
 		reply(s.ConfigureTopic(c.vars["name"], change, false))
 	})
 	if errors.Is(err, topicconfig.ErrInvalid) {

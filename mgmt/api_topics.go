@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // A topic's response has the maxListedGroups groups with the highest lag, and the samples of the first
@@ -33,49 +34,19 @@ type topicRow struct {
 	lag              int64 // negative if nothing reads the topic
 }
 
-var topicColumns = []column[*topicRow]{
-	{"name", func(t *topicRow) any { return t.Name }},
-	{"vhost", func(t *topicRow) any { return t.VHost }},
-	{"super_stream", func(t *topicRow) any { return t.Super }},
-	{"availability", func(t *topicRow) any { return string(t.availability) }},
-	{"partition_count", func(t *topicRow) any { return len(t.Partitions) }},
-	{"partitions_missing", func(t *topicRow) any { return t.missing }},
-	{"partitions_unknown", func(t *topicRow) any { return t.unknown }},
-	{"numbering_error", func(t *topicRow) any {
-		if t.Misnumbered == nil {
-			return nil
-		}
-		return t.Misnumbered.Error()
-	}},
-	{"messages", func(t *topicRow) any { return t.ifReported(t.sum.Messages) }},
-	{"bytes", func(t *topicRow) any { return t.ifReported(t.sum.Bytes) }},
-	{"archived_bytes", func(t *topicRow) any { return t.ifReported(t.sum.ArchivedBytes) }},
-	{"publish_rate", func(t *topicRow) any { return t.ifReported(t.sum.In) }},
-	{"deliver_rate", func(t *topicRow) any { return t.ifReported(t.sum.Out) }},
-	{"consumers", func(t *topicRow) any { return t.ifReported(t.sum.Consumers) }},
-	{"retention", func(t *topicRow) any {
-		return t.ifReported(object{{"max_age_ms", offsetOrNull(t.sum.Retention.Millis)},
-			{"max_bytes", offsetOrNull(t.sum.Retention.Bytes)}, {"mixed", t.mixedRetention},
-			{"compacted", t.compacted}})
-	}},
-	{"group_count", func(t *topicRow) any { return knownOrNull(int64(len(t.groups)), t.groupsKnown) }},
-	{"lag", func(t *topicRow) any { return offsetOrNull(t.lag) }},
-}
-
-var topicDetails = slices.Concat(topicColumns, []column[*topicRow]{
-	{"partitions", func(t *topicRow) any { return t.partitionObjects() }},
-	{"groups", func(t *topicRow) any { return t.groupObjects() }},
-})
-
-func (t *topicRow) ifReported(v any) any {
-	if t.reported == 0 {
-		return nil
-	}
-	return v
+func (t *topicRow) summary() api.Topic {
+	s, has := &t.sum, t.reported > 0
+	return api.Topic{Name: t.Name, VHost: t.VHost, SuperStream: t.Super, Availability: string(t.availability),
+		PartitionCount: len(t.Partitions), PartitionsMissing: t.missing, PartitionsUnknown: t.unknown,
+		NumberingError: errorText(t.Misnumbered), Messages: known(s.Messages, has), Bytes: known(s.Bytes, has),
+		ArchivedBytes: known(s.ArchivedBytes, has), PublishRate: known(s.In, has), DeliverRate: known(s.Out, has),
+		Consumers: known(s.Consumers, has), GroupCount: known(len(t.groups), t.groupsKnown), Lag: notNegative(t.lag),
+		Retention: known(api.Retention{MaxAgeMillis: notNegative(s.Retention.Millis),
+			MaxBytes: notNegative(s.Retention.Bytes), Mixed: t.mixedRetention, Compacted: t.compacted}, has)}
 }
 
 // topicRows completes this node's part with those of the other nodes.
-func (c *request) topicRows(topics []broker.TopicView, own *topicPart) []*topicRow {
+func (c *request) topicRows(topics []broker.TopicView, own *topicPart) []topicRow {
 	parts := gatherParts(c, own)
 	known, groups := mergeTopicParts(parts), map[topicKey][]*groupLag{}
 	slices.SortFunc(known.Groups, func(x, y *groupLag) int {
@@ -85,9 +56,9 @@ func (c *request) topicRows(topics []broker.TopicView, own *topicPart) []*topicR
 	for _, g := range known.Groups {
 		groups[g.Key.Topic] = append(groups[g.Key.Topic], g)
 	}
-	rows := make([]*topicRow, len(topics))
+	rows := make([]topicRow, len(topics))
 	for i, t := range pointers(topics) {
-		rows[i] = &topicRow{TopicView: t, c: c, known: known, groups: groups[keyOfTopic(t)],
+		rows[i] = topicRow{TopicView: t, c: c, known: known, groups: groups[keyOfTopic(t)],
 			groupsKnown: parts[c.kafkaCoordinator(t.VHost)] != nil}
 		rows[i].summarize()
 	}
@@ -131,65 +102,55 @@ func (t *topicRow) summarize() {
 	}
 }
 
-func (t *topicRow) partitionObjects() []object {
-	all := []object{}
+func (t *topicRow) details() api.TopicDetails {
+	d := api.TopicDetails{Topic: t.summary()}
 	var q broker.QueueView
 	for n, p := range t.Partitions {
 		if p.IsMissing() {
-			all = append(all, object{{"partition", n}, {"availability", "missing"}})
+			d.Partitions = append(d.Partitions, api.Partition{Partition: n, Availability: "missing"})
 			continue
 		}
 		p.Ref.View(&q)
 		health := p.Ref.Health()
 		members, online := t.c.broker().Nodes.MembersOf(&q.Queue)
-		o := object{{"partition", n}, {"availability", string(health.Availability)}, {"name", p.Stream},
-			{"binding_keys", p.BindingKeys}, {"leader", orNull(health.Leader)}, {"members", members}, {"online", online}}
+		row := api.Partition{Partition: n, Availability: string(health.Availability),
+			PartitionStream: &api.PartitionStream{Name: p.Stream, BindingKeys: p.BindingKeys,
+				Replicas: api.Replicas{Leader: nonZero(health.Leader), Members: members, Online: online}}}
 		if f := t.known.Streams[p.ID]; f != nil {
 			lag, hasGroups := t.known.GroupLags[p.ID]
-			o = append(o, object{{"start_offset", f.Start}, {"end_offset", f.End}, {"messages", f.Messages},
-				{"bytes", f.Bytes}, {"publish_rate", f.In}, {"deliver_rate", f.Out}, {"consumers", f.Consumers},
-				{"lag", knownOrNull(int64(max(lag, t.known.ReaderLags[p.ID])), hasGroups || f.Consumers > 0)}}...)
+			row.PartitionStats = &api.PartitionStats{StartOffset: f.Start, EndOffset: f.End, Messages: f.Messages,
+				Bytes: f.Bytes, PublishRate: f.In, DeliverRate: f.Out, Consumers: f.Consumers,
+				Lag: known(max(lag, t.known.ReaderLags[p.ID]), hasGroups || f.Consumers > 0)}
 		}
-		all = append(all, o)
+		d.Partitions = append(d.Partitions, row)
 	}
-	return all
-}
-
-func (t *topicRow) groupObjects() []object {
-	all := []object{}
 	for i, g := range t.groups[:min(len(t.groups), maxListedGroups)] {
-		var samples []object
+		d.Groups = append(d.Groups, api.TopicGroup{Name: g.Key.Name, Protocol: g.Key.Protocol, State: nonZero(g.State),
+			MemberCount: known(g.Members, g.State != ""), PartitionCount: g.Partitions,
+			Lag: known(g.Lag, g.Partitions > 0 && !g.Incomplete)})
 		if i < maxChartedGroups {
-			samples = mergeLagSamples(g, t.known.History)
+			d.Groups[i].Samples = mergeLagSamples(g, t.known.History)
 		}
-		all = append(all, object{{"name", g.Key.Name}, {"protocol", g.Key.Protocol}, {"state", orNull(g.State)},
-			{"member_count", knownOrNull(int64(g.Members), g.State != "")}, {"partition_count", g.Partitions},
-			{"lag", knownOrNull(int64(g.Lag), g.Partitions > 0 && !g.Incomplete)}, {"samples", samples}})
 	}
-	return all
+	return d
 }
 
-func (c *request) topics() error {
+func (c *request) topics() (paged[api.Topic], error) {
 	if err := c.checkVHost(); err != nil {
-		return err
+		return nil, err
 	}
 	topics := c.broker().Views.Topics(c.listScope())
 	own := c.localTopicPart(topics, false)
 	if c.wantsPart() {
-		writePeerResponse(c.w, own)
-		return nil
+		return nil, c.respondPart(own)
 	}
-	return respondPage(c, topicColumns, c.topicRows(topics, own))
+	return mapped(c.topicRows(topics, own), (*topicRow).summary), nil
 }
 
 // findTopic returns the topic in the path. As for Kafka clients, a super stream hides a stream of the same name,
 // unless the query selects one of them.
-func (c *request) findTopic() (broker.TopicView, error) {
-	kinds, valid := map[string][]bool{"": {true, false}, "true": {true}, "false": {false}}[c.query.Get("super_stream")]
-	if !valid {
-		return broker.TopicView{}, badField("super_stream", "must be true or false")
-	}
-	for _, super := range kinds {
+func (c *request) findTopic(in api.TopicQuery) (broker.TopicView, error) {
+	for _, super := range []bool{valueOr(in.SuperStream, true), valueOr(in.SuperStream, false)} {
 		if t, exists := c.broker().Views.Topic(c.vhost(), c.vars["name"], super); exists {
 			return t, nil
 		}
@@ -197,12 +158,13 @@ func (c *request) findTopic() (broker.TopicView, error) {
 	return broker.TopicView{}, notFound()
 }
 
-// checkTopicKind refuses a query that selects another topic than a session finds by the name alone.
-func (c *request) checkTopicKind() error {
-	if !c.query.Has("super_stream") {
-		return nil
+// checkTopicPath refuses a missing virtual host, and a query that selects another topic than a session finds by the
+// name alone.
+func (c *request) checkTopicPath(in api.TopicQuery) error {
+	if err := c.checkVHost(); err != nil || in.SuperStream == nil {
+		return err
 	}
-	t, err := c.findTopic()
+	t, err := c.findTopic(in)
 	if _, hides := c.broker().Views.Topic(c.vhost(), c.vars["name"], true); err == nil && hides && !t.Super {
 		return badRequest(fmt.Sprintf("stream '%s' is not a Kafka topic, because a super stream has the same name; "+
 			"configure the stream with a policy", t.Name))
@@ -210,35 +172,26 @@ func (c *request) checkTopicKind() error {
 	return err
 }
 
-func (c *request) getTopic() error {
-	t, err := c.findTopic()
+func (c *request) getTopic(in *api.TopicQuery) (*oneRow[api.TopicDetails], error) {
+	t, err := c.findTopic(*in)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	topics := []broker.TopicView{t}
 	own := c.localTopicPart(topics, true)
 	if c.wantsPart() {
-		writePeerResponse(c.w, own)
-		return nil
+		return nil, c.respondPart(own)
 	}
-	return respondRow(c, topicDetails, c.topicRows(topics, own)[0])
+	return &oneRow[api.TopicDetails]{c.topicRows(topics, own)[0].details()}, nil
 }
 
 // growTopic raises the number of a super stream's partitions.
-func (c *request) growTopic() error {
-	b, err := c.readObjectInVHost()
-	if err != nil {
+func (c *request) growTopic(in *api.GrowRequest) error {
+	if err := c.checkTopicPath(in.TopicQuery); err != nil {
 		return err
 	}
-	if err := c.checkTopicKind(); err != nil {
-		return err
-	}
-	total, err := b.getInt("partitions")
-	if err != nil || total < 1 || total > broker.MaxPartitions {
-		return badField("partitions", fmt.Sprintf("must be a number from 1 to %d", broker.MaxPartitions))
-	}
-	err = c.changeTopology(func(s *broker.Session, reply func(error)) {
-		reply(s.GrowTopic(c.vars["name"], int(total), false))
+	err := c.changeTopology(func(s *broker.Session, reply func(error)) {
+		reply(s.GrowTopic(c.vars["name"], in.Partitions, false))
 	})
 	if errors.Is(err, broker.ErrTopicSize) || errors.Is(err, broker.ErrTopicFixedSize) ||
 		errors.Is(err, broker.ErrSuperStreamExists) {
@@ -249,56 +202,22 @@ func (c *request) growTopic() error {
 
 // kafkaGroupLag responds with the lag samples of a Kafka group in each topic. Earlier coordinators have the older
 // samples.
-func (c *request) kafkaGroupLag() error {
+func (c *request) kafkaGroupLag() (rows []api.TopicLag, _ error) {
 	if err := c.checkVHost(); err != nil {
-		return err
+		return nil, err
 	}
 	own := &topicPart{History: c.srv.lags.matching(func(k groupKey) bool {
 		return k.Protocol == groupOfKafka && k.Topic.VHost == c.vhost() && k.Name == c.vars["group"]
 	})}
 	if c.wantsPart() {
-		writePeerResponse(c.w, own)
-		return nil
+		return nil, c.respondPart(own)
 	}
-	all, rows := mergeTopicParts(gatherParts(c, own)).History, []object{}
+	all := mergeTopicParts(gatherParts(c, own)).History
 	slices.SortFunc(all, func(x, y lagSeries) int { return cmp.Compare(x.Key.Topic.Name, y.Key.Topic.Name) })
 	for i, s := range all {
 		if i == 0 || all[i-1].Key.Topic.Name != s.Key.Topic.Name {
-			rows = append(rows, object{{"topic", s.Key.Topic.Name}, {"samples", mergeLagSamples(&groupLag{Key: s.Key}, all)}})
+			rows = append(rows, api.TopicLag{Topic: s.Key.Topic.Name, Samples: mergeLagSamples(&groupLag{Key: s.Key}, all)})
 		}
 	}
-	return c.respond(rows)
-}
-
-// withTopicSpecs adds the OpenAPI descriptions of the endpoints for topics.
-func withTopicSpecs(specs map[string]operationSpec) map[string]operationSpec {
-	const summary = "name:string vhost:string super_stream:boolean availability:string partition_count:integer " +
-		"partitions_missing:integer partitions_unknown:integer messages:integer? bytes:integer? archived_bytes:integer? " +
-		"numbering_error:string? " +
-		"publish_rate:number? deliver_rate:number? consumers:integer? retention:object? group_count:integer? lag:integer?"
-	samples := field{"samples", arraySchema(objectSchema("timestamp:integer sample:integer"))}
-	specs["GET streams"] = operationSpec{response: arraySchema(objectSchema(summary))}
-	specs["GET streams/{vhost}"] = specs["GET streams"]
-	specs["GET streams/{vhost}/{name}"] = operationSpec{query: "super_stream:boolean",
-		response: objectSchema(summary,
-			field{"partitions", arraySchema(withoutRequired(objectSchema("partition:integer availability:string " +
-				"name:string binding_keys:array leader:string? members:array online:array start_offset:integer " +
-				"end_offset:integer messages:integer bytes:integer publish_rate:number deliver_rate:number " +
-				"consumers:integer lag:integer?")))},
-			field{"groups", arraySchema(objectSchema("name:string protocol:string state:string? member_count:integer? "+
-				"partition_count:integer lag:integer?", samples))})}
-	specs["GET streams/{vhost}/{name}/messages"] = operationSpec{wildcard: true,
-		query: "super_stream:boolean before:string* until:time partition:integer limit:integer truncate:integer text:string",
-		response: objectSchema("next:string? scanned:integer unavailable:array refused:array",
-			field{"items", browsedItemsSchema("partition:integer stream:string stored_at:integer")})}
-	specs["PUT streams/{vhost}/{name}/partitions"] = operationSpec{status: "204", query: "super_stream:boolean",
-		request: objectSchema("partitions:integer")}
-	config := objectSchema("config:object legacy:boolean awaits_compaction:boolean messages:integer")
-	setMember(config, "required", list{"config", "legacy", "awaits_compaction"})
-	specs["GET streams/{vhost}/{name}/config"] = operationSpec{query: "super_stream:boolean count:boolean", response: config}
-	specs["PUT streams/{vhost}/{name}/config"] = operationSpec{status: "204", query: "super_stream:boolean",
-		request: objectSchema("config:object")}
-	specs["GET kafka/groups/{vhost}/{group}/lag"] = operationSpec{
-		response: arraySchema(objectSchema("topic:string", samples))}
-	return specs
+	return rows, nil
 }

@@ -94,7 +94,7 @@ func (c *request) readTopicQuery(t *broker.TopicView, in *api.TopicBrowseQuery) 
 
 // browseTopic lists the messages of all partitions.
 func (c *request) browseTopic(in *api.TopicBrowseQuery) (*api.TopicMessages, error) {
-	t, err := c.findTopic()
+	t, err := c.findTopic(in.TopicQuery)
 	if err != nil {
 		return nil, err
 	}

@@ -123,11 +123,3 @@ func groupOf(g *queue.GroupInfo) api.Group {
 		Scheduled: g.Scheduled, InFlight: g.InFlight, BlockedBy: nonZero(blockedNames[g.Blocked]),
 		BlockedSince: millis(g.BlockedSince)}
 }
-
-// groupsSpec describes the endpoint of listGroups.
-func groupsSpec() operationSpec {
-	groups := arraySchema(objectSchema("name:string? name_encoding:string unkeyed:boolean ready:integer scheduled:integer " +
-		"in_flight:integer blocked_by:string? blocked_since:integer?"))
-	return operationSpec{query: "limit:integer", response: objectSchema("by:string? mode:string? total:integer blocked:integer",
-		field{"largest", groups}, field{"longest_blocked", groups})}
-}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // Spreader moves replicas between zones on request. cluster.Node implements and documents it.
@@ -63,11 +64,11 @@ func nodesByZone(nodes []meta.Node, tag string) map[string][]string {
 
 // checkZoneCritical fails if stopping all nodes of a zone would leave the metadata store or a replicated queue without
 // a quorum.
-func (c *request) checkZoneCritical() error {
+func (c *request) checkZoneCritical(in *api.ZoneQuery) (*api.ZoneCheck, error) {
 	b, zone := c.broker(), c.vars["zone"]
-	tag, members := cmp.Or(c.query.Get("tag"), b.Nodes.PlacementTag()), b.Nodes.List()
+	tag, members := cmp.Or(in.Tag, b.Nodes.PlacementTag()), b.Nodes.List()
 	if tag == "" {
-		return &apiError{http.StatusNotFound, "unknown_zone",
+		return nil, &apiError{http.StatusNotFound, "unknown_zone",
 			"the cluster has no default placement tag; name a tag, or set quorum_queue.member_placement_tag"}
 	}
 	var ids []uint64
@@ -77,75 +78,55 @@ func (c *request) checkZoneCritical() error {
 		}
 	}
 	if ids == nil {
-		return &apiError{http.StatusNotFound, "unknown_zone",
+		return nil, &apiError{http.StatusNotFound, "unknown_zone",
 			fmt.Sprintf("no cluster node has the tag %q with the value %q; `leveret ctl cluster_status` lists the tags", tag, zone)}
 	}
 	queues, metadata := b.Views.QuorumCritical(c.r.Context(), ids)
-	result := object{{"tag", tag}, {"nodes", nodesByZone(members, tag)[zone]}, {"metadata", metadata},
-		{"queues", sortedHealthQueues(queues)}, {"unreplicated", sortedHealthQueues(b.Views.UnreplicatedOn(ids...))}}
+	result := &api.ZoneCheck{Status: "ok", Tag: tag, Nodes: nodesByZone(members, tag)[zone], Metadata: metadata,
+		Queues: sortedHealthQueues(queues), Unreplicated: sortedHealthQueues(b.Views.UnreplicatedOn(ids...))}
 	if metadata || len(queues) > 0 {
-		return c.respondUnhealthy("Queues or the metadata store would lose their quorum if the zone is shut down", result...)
+		details := tree(result).(object)[1:] // without the status
+		return nil, responded(c.respondUnhealthy(
+			"Queues or the metadata store would lose their quorum if the zone is shut down", details...))
 	}
-	return c.respond(append(object{{"status", "ok"}}, result...))
+	return result, nil
 }
 
-func sortedHealthQueues(refs []broker.QueueRef) list {
-	all := list{}
-	for _, ref := range refs {
-		all = append(all, healthQueueObject(ref))
-	}
-	slices.SortFunc(all, func(x, y any) int {
-		return cmp.Compare(stringMember(x, "readable_name"), stringMember(y, "readable_name"))
-	})
+func sortedHealthQueues(refs []broker.QueueRef) []api.HealthQueue {
+	all := mapped(refs, healthQueueOf)
+	slices.SortFunc(all, func(x, y api.HealthQueue) int { return cmp.Compare(x.ReadableName, y.ReadableName) })
 	return all
 }
 
-func replicaMoveObject(m *broker.ReplicaMove) object {
-	return object{{"vhost", m.Queue.VHost}, {"queue", m.Queue.Name}, {"from", m.From}, {"to", m.To}}
+func replicaMoveOf(m *broker.ReplicaMove) api.ReplicaMove {
+	return api.ReplicaMove{VHost: m.Queue.VHost, Queue: m.Queue.Name, From: m.From, To: m.To}
 }
 
 // planSpread lists the moves that would spread all replicas across their zones.
-func (c *request) planSpread() error {
-	var moves []broker.ReplicaMove
-	rows, moving := list{}, false
+func (c *request) planSpread() (plan api.SpreadPlan, _ error) {
 	if s := c.srv.opt.Spreader; s != nil {
-		moves, moving = s.PlanSpread()
+		moves, moving := s.PlanSpread()
+		plan.Moves, plan.Moving = mapped(moves, replicaMoveOf), moving
 	}
-	for i := range moves {
-		rows = append(rows, replicaMoveObject(&moves[i]))
-	}
-	return c.respond(object{{"moves", rows}, {"moving", moving}})
+	return plan, nil
 }
 
 // spreadQueue starts the next move of planSpread for one queue. The caller drives the whole repair, so that no node has
 // a job to store or hand over.
-func (c *request) spreadQueue() error {
+func (c *request) spreadQueue() (started api.ReplicaMoves, _ error) {
 	name := meta.Name{VHost: c.vhost(), Name: c.vars["queue"]}
 	if _, ok := c.broker().Views.QueueOrState(name.VHost, name.Name); !ok {
-		return notFound()
+		return started, notFound()
 	}
-	started := list{}
 	if s := c.srv.opt.Spreader; s != nil {
 		switch move, err := s.SpreadQueue(c.r.Context(), name); {
 		case errors.Is(err, broker.ErrUnhealthy):
-			return unavailable(err.Error())
+			return started, unavailable(err.Error())
 		case err != nil:
-			return &apiError{http.StatusConflict, "conflict", err.Error()}
+			return started, &apiError{http.StatusConflict, "conflict", err.Error()}
 		case move != nil:
-			started = append(started, replicaMoveObject(move))
+			started.Moves = []api.ReplicaMove{replicaMoveOf(move)}
 		}
 	}
-	return c.respond(object{{"moves", started}})
-}
-
-// withZoneSpecs adds the endpoints of this file to specs.
-func withZoneSpecs(specs map[string]operationSpec) map[string]operationSpec {
-	queues := arraySchema(objectSchema("name:string readable_name:string virtual_host:string type:string"))
-	moves := field{"moves", arraySchema(objectSchema("vhost:string queue:string from:string to:string"))}
-	specs["GET zones/{zone}/quorum-critical"] = operationSpec{query: "tag:string*",
-		response: objectSchema("status:string tag:string metadata:boolean",
-			field{"nodes", arraySchema(typeSchema("string"))}, field{"queues", queues}, field{"unreplicated", queues})}
-	specs["GET replicas/spread"] = operationSpec{response: objectSchema("moving:boolean", moves)}
-	specs["POST replicas/spread/{vhost}/{queue}"] = operationSpec{status: "200", response: objectSchema("", moves)}
-	return specs
+	return started, nil
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // The management UI logs in with a user name and password and gets a session cookie. Scripts cannot
@@ -89,30 +90,22 @@ func (c *request) challenge() {
 }
 
 // beginSession logs in to the management UI and sets the session cookie.
-func (c *request) beginSession() error {
+func (c *request) beginSession(in *api.Credentials) (*api.Session, error) {
 	// Otherwise another site could log the browser in as a different user.
 	if c.r.Header.Get("Sec-Fetch-Site") == "cross-site" {
-		return &apiError{http.StatusForbidden, "csrf", "cross-site login requests are not allowed"}
+		return nil, &apiError{http.StatusForbidden, "csrf", "cross-site login requests are not allowed"}
 	}
-	b, err := c.readObject("username", "password")
-	if err != nil {
-		return err
-	}
-	var name, password string
-	if err := b.getStrings(map[string]*string{"username": &name, "password": &password}); err != nil {
-		return err
-	}
-	if err := c.loginWithPassword(name, password); err != nil {
-		return err
+	if err := c.loginWithPassword(in.Username, in.Password); err != nil {
+		return nil, err
 	}
 	if err := c.authorize(accessAnyTag); err != nil {
-		return err
+		return nil, err
 	}
 	ttl := cmp.Or(c.srv.opt.API.SessionFor, defaultSessionTTL)
 	expiresAt := c.broker().Now().Add(ttl)
 	token, err := c.sessionToken(expiresAt)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	c.web = newWebSession(token, expiresAt)
 	c.setCookie(token, int(ttl/time.Second))
@@ -141,37 +134,34 @@ func (c *request) setCookie(token string, seconds int) {
 }
 
 // getSession responds with the current user and that user's permissions, for the management UI.
-func (c *request) getSession() error {
-	var csrf string
+func (c *request) getSession() (*api.Session, error) {
+	s := &api.Session{Name: c.user.Name(), Tags: c.user.Tags(), Node: c.srv.nodeName(), Version: broker.Version,
+		Nodes: len(c.srv.peerNames()) + 1}
 	if c.web != nil {
-		csrf = c.web.csrf
+		s.CSRF = c.web.csrf
 	}
-	permissions := []object{}
 	for _, p := range c.broker().Users.PermissionsOf(c.user.Name()) {
 		if !c.user.IsOperator() && !c.user.IsExternal() {
-			permissions = append(permissions,
-				object{{"vhost", p.VHost}, {"configure", p.Configure}, {"write", p.Write}, {"read", p.Read}})
+			s.Permissions = append(s.Permissions,
+				api.Permission{VHost: p.VHost, Configure: p.Configure, Write: p.Write, Read: p.Read})
 		}
 	}
-	canSee, vhosts := c.vhostFilter(), []string{}
+	canSee := c.vhostFilter()
 	for _, v := range c.broker().VHosts.List() {
 		if canSee(v.Name) {
-			vhosts = append(vhosts, v.Name)
+			s.VHosts = append(s.VHosts, v.Name)
 			if c.user.IsExternal() { // the backend authorizes each operation when it happens
-				permissions = append(permissions,
-					object{{"vhost", v.Name}, {"configure", ".*"}, {"write", ".*"}, {"read", ".*"}})
+				s.Permissions = append(s.Permissions, api.Permission{VHost: v.Name, Configure: ".*", Write: ".*", Read: ".*"})
 			}
 		}
 	}
-	return c.respond(object{{"name", c.user.Name()}, {"tags", c.user.Tags()}, {"csrf", csrf},
-		{"node", c.srv.nodeName()}, {"version", broker.Version},
-		{"permissions", permissions}, {"vhosts", vhosts}, {"nodes", len(c.srv.peerNames()) + 1}})
+	return s, nil
 }
 
 // endSession logs out of the management UI. The CSRF check keeps other sites from doing so. With
 // the query provider=true, the response has the URL that also ends the login at the identity
 // provider, if there is one.
-func (c *request) endSession() error {
+func (c *request) endSession(in *api.LogoutQuery) error {
 	if c.r.Header.Get("Authorization") == "" && c.loginWithCookie() {
 		if err := c.checkCSRF(); err != nil {
 			return err
@@ -190,7 +180,7 @@ func (c *request) endSession() error {
 	if err := c.revokeTokens(); err != nil {
 		return err
 	}
-	if logoutURL != "" && c.query.Get("provider") == "true" {
+	if logoutURL != "" && in.Provider {
 		return c.respond(object{{"logout_url", logoutURL}})
 	}
 	return c.respondNoContent()

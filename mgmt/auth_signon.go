@@ -10,6 +10,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // SingleSignOn obtains tokens for browsers from identity providers, using the OAuth 2.0
@@ -49,15 +51,15 @@ const (
 )
 
 // signOnOptions lists the login methods that the management UI should offer.
-func (c *request) signOnOptions() error {
-	providers, passwords, idpInitiated := list{}, !c.srv.opt.API.NoPasswords, false
+func (c *request) signOnOptions() (api.SignOn, error) {
+	o := api.SignOn{Passwords: !c.srv.opt.API.NoPasswords}
 	if s := c.srv.opt.SignOn; s != nil {
-		passwords, idpInitiated = passwords && s.AllowsPasswords(), s.IsIdPInitiated()
+		o.Passwords, o.IdPInitiated = o.Passwords && s.AllowsPasswords(), s.IsIdPInitiated()
 		for _, w := range s.Providers() {
-			providers = append(providers, object{{"name", w[0]}, {"label", w[1]}})
+			o.Providers = append(o.Providers, api.Provider{Name: w[0], Label: w[1]})
 		}
 	}
-	return c.respond(object{{"passwords", passwords}, {"ways", providers}, {"idp_initiated", idpInitiated}})
+	return o, nil
 }
 
 // beginSignOn redirects a browser to a provider's login page. A cookie stores the state and the

@@ -10,7 +10,7 @@ func (r *route) checkQuorumCritical(c *request) error {
 			{"virtual_host", "(not applicable)"}}}
 	}
 	for _, ref := range queues {
-		found = append(found, healthQueueObject(ref))
+		found = append(found, tree(healthQueueOf(&ref)))
 	}
 	if len(found) == 0 {
 		return c.respondHealthy()
@@ -26,7 +26,7 @@ func (r *route) checkMirrorSyncCritical(c *request) error {
 	queues, _ := c.broker().Views.QuorumCritical(c.r.Context(), []uint64{c.broker().Nodes.LocalID()})
 	for _, ref := range queues {
 		if _, _, kind := ref.Identity(); kind == classic {
-			found = append(found, healthQueueObject(ref))
+			found = append(found, tree(healthQueueOf(&ref)))
 		}
 	}
 	if len(found) == 0 {
@@ -41,7 +41,7 @@ func (c *request) syncHealth() error {
 	var found list
 	for _, ref := range c.broker().Views.CatchingUp() {
 		if _, _, kind := ref.Identity(); kind == quorum {
-			found = append(found, healthQueueObject(ref))
+			found = append(found, tree(healthQueueOf(&ref)))
 		}
 	}
 	if len(found) == 0 {

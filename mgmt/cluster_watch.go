@@ -93,7 +93,7 @@ func (o object) set(name string, v any) {
 
 // compareRows orders decoded rows as the query requests, and breaks ties by virtual host and name.
 func (w *watcher) compareRows(x, y any) int {
-	by := cmp.Or(w.c.query.Get("sort"), "name")
+	by := cmp.Or(w.in.Sort, "name")
 	key := func(row any) sortKey {
 		if by == "severity" {
 			return sortKey{number: float64(diagnose.Severity(stringMember(row, by)).Weight())}
@@ -101,7 +101,7 @@ func (w *watcher) compareRows(x, y any) int {
 		return sortKeyOf(member(row, by))
 	}
 	order := key(x).compare(key(y))
-	if w.c.query.Get("desc") == "1" {
+	if w.in.Desc == "1" {
 		order = -order
 	}
 	return cmp.Or(order, strings.Compare(stringMember(x, "vhost"), stringMember(y, "vhost")),

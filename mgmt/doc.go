@@ -10,8 +10,11 @@
 // bindings through a broker.Session with the user's permissions, as an AMQP client does. They
 // change users, policies and other settings through the broker's administrative methods.
 //
-// A list is a slice of rows and a table of columns, so that all lists share the code for sorting,
-// pagination and encoding. Values are read from the broker on each request. Only rates, sample
+// Below /api/leveret, a handler takes and returns types of package mgmt/api; see http_typed.go. On
+// RabbitMQ's routes, a list is a slice of rows and a table of columns. All lists share the code for
+// sorting, pagination and encoding.
+//
+// Values are read from the broker on each request. Only rates, sample
 // histories and message ages come from the sampler, which runs in the background.
 //
 // # Files

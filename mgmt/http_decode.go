@@ -95,7 +95,7 @@ func decodeBody(b jsonBody, in reflect.Value, prefix string) error {
 		return err
 	}
 	for _, f := range fields {
-		if f.InQuery || b[f.Key] == nil {
+		if f.InQuery || f.Optional && b[f.Key] == nil {
 			continue
 		}
 		if err := decodeMember(b, &f, allocated(in.FieldByIndex(f.Index)), prefix+f.Key); err != nil {

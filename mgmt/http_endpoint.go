@@ -10,9 +10,6 @@ import (
 	"github.com/gorilla/mux"
 )
 
-// handler writes the response to a request, or returns an error.
-type handler func(c *request) error
-
 // route is an entry in the route table.
 type route struct {
 	method  string // GET also serves HEAD; every path serves OPTIONS

@@ -39,7 +39,7 @@ func fillPath(path, name string) string {
 		case "{kind}":
 			return "q"
 		case "{component}":
-			if strings.Contains(path, linkPath) {
+			if strings.Contains(path, "links/{component}/{vhost}/{name}") {
 				return "shovel"
 			}
 			return "vhost-limits"
@@ -97,6 +97,7 @@ var validBodies = map[string]string{
 	"move":                         `{"node":"n"}`, "republish": `{"seq":1,"routing_key":"n","headers":{"a":1}}`,
 	"impact":       `{"changes":[{"name":"p","pattern":"","definition":{"max-length":1}}]}`,
 	"partitions":   `{"partitions":3}`,
+	"advance":      `{"ms":0}`,
 	"}/config":     `{"config":{"retention.ms":"1"}}`,
 	"reschedule":   `{"at":"now"}`,
 	"/attach":      `{"store":"n","id":"5f0c1e6a9b2d4c7e8a3f1b6d0e9c2a47","from_offset":1,"to_offset":2,"dry_run":true}`,
@@ -194,7 +195,7 @@ func TestFuzzSeedsAreAccepted(t *testing.T) {
 		case strings.HasSuffix(r.path, "/backup/cluster") && strings.Contains(w.Body.String(), "runs in memory"):
 		case strings.Contains(r.path, "/schedules/") && !strings.HasSuffix(r.path, "/preview") && w.Code == 404: // or schedule
 		case strings.Contains(r.path, "/take-over/") && w.Code == 404: // or link
-		case strings.Contains(r.path, linkPath) && strings.Contains(w.Body.String(), "rabbitmq_shovel is not enabled"):
+		case strings.Contains(r.path, "links/{component}/{vhost}/{name}") && strings.Contains(w.Body.String(), "rabbitmq_shovel is not enabled"):
 		case !ok:
 			t.Errorf("%s %s: %d %s", r.method, r.path, w.Code, w.Body)
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// request is the state of one HTTP request. Handlers are its methods. A handler either writes a
-// response or returns an error, which fail turns into one.
+// request is the state of one HTTP request. Handlers are its methods. http_typed.go has their
+// forms. fail turns a handler's error into a response.
 type request struct {
 	srv         *Server
 	w           http.ResponseWriter

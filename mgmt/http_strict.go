@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync"
 
 	"github.com/leveretmq/leveret/mgmt/api"
 )
@@ -20,9 +19,6 @@ import (
 // know, because its clients send back what they have read.
 
 const extensionPrefix = "/api/leveret/"
-
-// allExtensionSpecs returns the description of each route below extensionPrefix. The result is read-only.
-var allExtensionSpecs = sync.OnceValue(func() map[string]operationSpec { return withAttachSpecs(extensionSpecs()) })
 
 func (r *route) isExtension() bool { return strings.HasPrefix(r.path, extensionPrefix) }
 

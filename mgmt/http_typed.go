@@ -79,12 +79,12 @@ type table interface {
 type (
 	paged[T any]   []T
 	unpaged[T any] []T
-	oneRow[T any]  struct{ value *T }
+	oneRow[T any]  struct{ value T }
 )
 
 func (l paged[T]) respond(c *request) error   { return respondPage(c, columnsOf[T](), pointers(l)) }
 func (l unpaged[T]) respond(c *request) error { return respondRows(c, columnsOf[T](), pointers(l)) }
-func (r oneRow[T]) respond(c *request) error  { return respondRow(c, columnsOf[T](), r.value) }
+func (r oneRow[T]) respond(c *request) error  { return respondRow(c, columnsOf[T](), &r.value) }
 
 func (paged[T]) bodyType() reflect.Type   { return reflect.TypeFor[[]T]() }
 func (unpaged[T]) bodyType() reflect.Type { return reflect.TypeFor[[]T]() }
@@ -165,6 +165,8 @@ func known[T any](v T, isKnown bool) *T {
 }
 
 func nonZero[T comparable](v T) *T { return known(v, v != *new(T)) }
+
+func notNegative(n int64) *int64 { return known(n, n >= 0) }
 
 func millis(t time.Time) *int64 { return known(t.UnixMilli(), !t.IsZero()) }
 

@@ -47,7 +47,7 @@ func (c *request) streamEvents(subscribers *atomic.Int32, compress bool, run fun
 	es := &eventStream{c: c, out: http.NewResponseController(c.w)}
 	// At shutdown, unblock a write to a client that is not reading.
 	defer context.AfterFunc(s.shutdownCtx, func() { _ = es.out.SetWriteDeadline(time.Unix(1, 0)) })()
-	c.w.Header().Set("Content-Type", "text/event-stream")
+	c.w.Header().Set("Content-Type", eventStreamType)
 	c.w.Header().Set("Cache-Control", "no-cache")
 	c.w.Header().Set("X-Accel-Buffering", "no") // stops nginx from buffering events
 	if compress && acceptsGzip(c.r) {

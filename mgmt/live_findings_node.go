@@ -247,19 +247,14 @@ func (c *request) explain() (out explanation, _ error) {
 }
 
 // deadLetters lists where each queue routes its dead-lettered messages.
-func (c *request) deadLetters() error {
+func (c *request) deadLetters() (all []api.DeadLetterRoute, _ error) {
 	routes, ok := c.broker().Views.DeadLetterRoutes(c.vhost())
 	if !ok {
-		return notFound()
+		return nil, notFound()
 	}
-	all := make([]object, 0, len(routes))
 	for _, r := range routes {
-		var key any
-		if r.RoutingKey != nil {
-			key = *r.RoutingKey
-		}
-		all = append(all, object{{"queue", r.Queue}, {"exchange", r.Exchange}, {"routing_key", key},
-			{"targets", r.Targets}})
+		all = append(all,
+			api.DeadLetterRoute{Queue: r.Queue, Exchange: r.Exchange, RoutingKey: r.RoutingKey, Targets: r.Targets})
 	}
-	return c.respond(all)
+	return all, nil
 }

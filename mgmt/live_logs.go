@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // LogTail is a ring buffer of the node's most recent log lines, for the logs endpoint. The zero
@@ -168,8 +170,8 @@ func (t *LogTail) oldest() uint64 {
 
 // logs streams the buffered log lines, and then each new one, as Server-Sent Events. If the client
 // reads too slowly, the event "lost" gives the number of lines that it missed.
-func (c *request) logs() error {
-	name := cmp.Or(c.query.Get("level"), "info")
+func (c *request) logs(in *api.LogQuery) error {
+	name := cmp.Or(in.Level, "info")
 	for _, known := range logLevels {
 		if known.name == name {
 			return c.streamEvents(&c.srv.opt.Log.readers, true, func(es *eventStream) {

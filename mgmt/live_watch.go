@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 )
@@ -18,12 +19,12 @@ import (
 // findings. The node sorts and filters, so that 10,000 queues cost the UI no more than 60 do.
 // Identical requests share one rendered event. With once=true it sends a single JSON response
 // instead, for clients that cannot receive event streams.
-func (c *request) watch() error {
-	w, err := c.newWatcher()
+func (c *request) watch(in *api.WatchQuery) error {
+	w, err := c.newWatcher(in)
 	if err != nil {
 		return err
 	}
-	if c.query.Get("once") == "true" {
+	if in.Once {
 		return c.respond(w.response(c.srv.feed.snapshot(false)))
 	}
 	// Internal users with the same name and tags see the same data. External users may not, because
@@ -47,6 +48,7 @@ func (c *request) watch() error {
 // watcher holds the parameters of one watch request.
 type watcher struct {
 	c           *request
+	in          *api.WatchQuery
 	vhost       string // a filter; empty matches all
 	nameFilter  func() *page
 	filter      func(q *feedRow) bool
@@ -103,13 +105,13 @@ var watchOrders = map[string]func(x, y *feedRow) int{
 func (c *queueCounts) messages() int { return c.ready + c.unacked + c.delayed }
 
 // newWatcher parses the query.
-func (c *request) newWatcher() (*watcher, error) {
-	w := &watcher{c: c, vhost: c.query.Get("vhost")}
+func (c *request) newWatcher(in *api.WatchQuery) (*watcher, error) {
+	w := &watcher{c: c, in: in, vhost: in.VHost}
 	var err error
-	if w.nameFilter, err = c.watchNameFilter(); err != nil {
+	if w.nameFilter, err = watchNameFilter(in); err != nil {
 		return nil, err
 	}
-	kind := cmp.Or(c.query.Get("show"), "all")
+	kind := cmp.Or(in.Show, "all")
 	if c.peer != nil && c.broker().Version.MixedCluster() { // the previous release passes four filters by other names
 		kind = cmp.Or(c.query.Get(availabilityParameter), c.query.Get("kind"), kind)
 	}
@@ -119,7 +121,7 @@ func (c *request) newWatcher() (*watcher, error) {
 			"must be all, messages, growing, unconsumed, dead, paused, degraded, down, backlog or mqtt")
 	}
 	w.filter = watchFilters[i].matches
-	by := cmp.Or(c.query.Get("sort"), "name")
+	by := cmp.Or(in.Sort, "name")
 	w.order = watchOrders[by]
 	if by == "node" {
 		w.order = func(x, y *feedRow) int { return strings.Compare(w.nodeOf(x), w.nodeOf(y)) }
@@ -127,24 +129,20 @@ func (c *request) newWatcher() (*watcher, error) {
 	if w.order == nil {
 		return nil, badField("sort", "must be name, ready, unacked, in, out, growth, consumers, type, node or severity")
 	}
-	if c.query.Get("desc") == "1" {
+	if in.Desc == "1" {
 		ascending := w.order
 		w.order = func(x, y *feedRow) int { return ascending(y, x) }
-	}
-	from, err := queryNumber(c.query, "from", 0, 1<<31)
-	if err != nil {
-		return nil, err
 	}
 	maxLimit := uint64(maxWatchLimit)
 	if c.peer != nil { // the coordinator needs all rows up to the end of its range
 		maxLimit = 1 << 32
 	}
-	limit, err := queryNumber(c.query, "limit", defaultWatchLimit, maxLimit)
+	limit, err := parseNumber("limit", in.Limit, defaultWatchLimit, maxLimit)
 	if err != nil {
 		return nil, err
 	}
-	w.from, w.limit = int(from), int(limit)
-	if q := c.query.Get("queue"); q != "" {
+	w.from, w.limit = in.From, int(limit)
+	if q := in.Queue; q != "" {
 		vhost, name, ok := strings.Cut(q, "/")
 		vhost, err := url.PathUnescape(vhost)
 		name, err2 := url.PathUnescape(name)
@@ -230,7 +228,7 @@ func (w *watcher) selectRows(all []feedRow) (rows []*feedRow, sums, counts objec
 	sums = object{{"ready", sum.ready}, {"unacked", sum.unacked}, {"delayed", sum.delayed}, {"in", round1(rates.in)},
 		{"out", round1(rates.out)}, {"ack", round1(rates.ack)},
 		{"queues", queues}, {"connections", connections}, {"channels", channels}, {"consumers", sum.consumers}}
-	if w.c.query.Get("breakdown") == "true" {
+	if w.in.Breakdown {
 		sums = append(sums, w.breakdown()...)
 	}
 	return rows, sums, counts
@@ -316,10 +314,10 @@ func (f *liveFeed) cachedEvent(r *scan, key string, render func() []byte) []byte
 
 // watchNameFilter parses the query parameters "name" and "use_regex" of a watch request. It returns
 // a constructor, because each scan of a stream gets its own time limit for the regular expression.
-func (c *request) watchNameFilter() (newFilter func() *page, err error) {
-	name := c.query.Get("name")
+func watchNameFilter(in *api.WatchQuery) (newFilter func() *page, err error) {
+	name := in.Name
 	var match func(string) bool
-	if name != "" && c.query.Get("use_regex") == "true" {
+	if name != "" && in.UseRegex {
 		if len(name) > maxRegexBytes {
 			return nil, badField("name", "is longer than 1024 bytes")
 		}

@@ -235,7 +235,7 @@ var routes = []route{
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/lost-messages", (*request).lostMessages, accessAdmin, (*route).forwardToLeader},
 	{"DELETE", "/api/leveret/queues/{vhost}/{queue}/lost-messages", (*request).skipLostMessages, accessAdmin, (*route).forwardToLeader},
 	{"POST", "/api/leveret/queues/{vhost}/{queue}/reset-offset", (*request).resetOffset, accessVHost, nil},
-	{"GET", "/api/leveret/kafka/groups", (*request).kafkaGroups, accessAnyTag, (*route).mergeLists},
+	{"GET", "/api/leveret/kafka/groups", (*request).allKafkaGroups, accessAnyTag, (*route).mergeLists},
 	{"GET", "/api/leveret/kafka/groups/{vhost}", (*request).kafkaGroups, accessVHost, (*route).mergeLists},
 	{"GET", "/api/leveret/kafka/groups/{vhost}/{group}", (*request).getKafkaGroup, accessVHost, (*route).forwardToCoordinator},
 	{"DELETE", "/api/leveret/kafka/groups/{vhost}/{group}", (*request).deleteKafkaGroup, accessVHost, (*route).forwardToCoordinator},

@@ -2,7 +2,6 @@ package mgmt
 
 import (
 	"fmt"
-	"maps"
 	"net/http"
 	"os"
 	"regexp"
@@ -73,25 +72,6 @@ func TestRoutesAreUnique(t *testing.T) {
 		if len(e.methods) == 0 || !strings.HasSuffix(e.allow, http.MethodOptions) {
 			t.Errorf("%s allows %q", e.path, e.allow)
 		}
-	}
-}
-
-// TestExtensionRoutesHaveSpecs checks that extensionSpecs and the routes below /api/leveret match
-// each other.
-func TestExtensionRoutesHaveSpecs(t *testing.T) {
-	left := maps.Clone(allExtensionSpecs())
-	for _, r := range routes {
-		rest, isExtension := strings.CutPrefix(r.path, "/api/leveret/")
-		if !isExtension {
-			continue
-		}
-		if _, ok := left[r.method+" "+rest]; !ok {
-			t.Errorf("%s %s is missing from extensionSpecs", r.method, r.path)
-		}
-		delete(left, r.method+" "+rest)
-	}
-	for name := range left {
-		t.Errorf("%s is in extensionSpecs but has no route", name)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // A consumer group is a Kafka group, or a name under which other clients store offsets. The coordinator knows the
@@ -199,7 +200,7 @@ func (h *lagHistory) reset() {
 
 // mergeLagSamples combines the nodes' samples of a group. It drops a sum that covers another number of partitions
 // than the group has now, because a node's part is then missing or counted twice.
-func mergeLagSamples(g *groupLag, all []lagSeries) []object {
+func mergeLagSamples(g *groupLag, all []lagSeries) (merged []api.LagSample) {
 	isWhole, sums := g.Key.Protocol == groupOfKafka, map[int64]lagSample{}
 	for _, series := range all {
 		if series.Key != g.Key {
@@ -212,10 +213,9 @@ func mergeLagSamples(g *groupLag, all []lagSeries) []object {
 			sums[s.At] = s
 		}
 	}
-	merged := []object{}
 	for _, at := range slices.Sorted(maps.Keys(sums)) {
 		if isWhole || !g.Incomplete && sums[at].Partitions == g.Partitions {
-			merged = append(merged, object{{"timestamp", at}, {"sample", sums[at].Lag}})
+			merged = append(merged, api.LagSample{Timestamp: at, Sample: sums[at].Lag})
 		}
 	}
 	return merged

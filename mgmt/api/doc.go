@@ -20,7 +20,7 @@
 //	unit       an integer of bytes, seconds or milliseconds, which can also be given as 1kB or 1h30m
 //	invalid    the error for a value of the wrong type or range; one that starts with "must" follows the name
 //	empty      "ok" if an empty string, list or object has a meaning
-//	missing    "ok" if the handler, and not the decoder, refuses a request without this required member
+//	missing    "invalid" if a request without this required member gets the error of an invalid value
 //	type       the JSON types, separated by commas, if the Go type does not tell them
 //
 // This package is not part of Leveret's Go API; see package server.

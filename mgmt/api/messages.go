@@ -128,7 +128,7 @@ type Cancellation struct {
 // RescheduleRequest is the request of POST queues/{vhost}/{queue}/messages/reschedule.
 type RescheduleRequest struct {
 	ID string `json:"-" query:"id"`
-	At Time   `json:"at" missing:"ok"`
+	At Time   `json:"at" missing:"invalid"`
 }
 
 // Rescheduling is the response to a RescheduleRequest.
