@@ -169,7 +169,8 @@ func (c *Coordinator) makeRoom() bool {
 	}
 	for c.isOverLimit() {
 		switch {
-		case c.idle.Len() > 0 && !c.opt.MixedCluster() && (int64(c.idle.Len())*valueCost > c.cost/8 || len(c.pages) == 0):
+		case c.idle.Len() > 0 && !c.opt.MixedCluster() &&
+			(int64(c.idle.Len())*valueCost > c.cost/8 || len(c.pages) == 0):
 			c.pack(math.MinInt64)
 		case len(c.pages) > 0:
 			oldest, newest := c.pages.span()
