@@ -163,7 +163,7 @@ func (q *Queue) finishKeyRestore(w *workspace) {
 	if !q.logged {
 		return
 	}
-	all := q.logMissingKeys(w, restored)
+	all := logMissingKeys(q, w, restored)
 	for seq, e := range restored {
 		all = append(all, keyRecord{seq, *e})
 	}

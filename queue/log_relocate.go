@@ -72,7 +72,7 @@ var liveRefsPool = sync.Pool{New: func() any { return new([]uint64) }}
 // record, which has just been copied to the end of the log.
 func (q *Queue) rewriteControl(seq uint64, e *entry) {
 	if q.stream != nil {
-		q.rewriteOldOffset(seq)
+		rewriteOldOffset(q, seq)
 		return
 	}
 	if seq >= auxIndexBase {

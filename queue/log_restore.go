@@ -94,7 +94,7 @@ func (q *Queue) RestoreControl(kind uint8, a, b uint64) {
 	case ControlDeadLettered:
 		q.Parked().restoreCause(a, b)
 	case controlOldOffset:
-		q.restoreOldOffset(a, b)
+		restoreOldOffset(q, a, b)
 	}
 }
 

@@ -18,7 +18,7 @@ func oldOffsetKey(attr []byte) stateKey {
 }
 
 // restoreOldOffset replays a controlOldOffset. seq is the sequence number to resume at.
-func (q *Queue) restoreOldOffset(index, seq uint64) {
+func restoreOldOffset(q *Queue, index, seq uint64) {
 	if q.stream == nil {
 		return
 	}
@@ -29,7 +29,7 @@ func (q *Queue) restoreOldOffset(index, seq uint64) {
 
 // rewriteOldOffset is rewriteControl for a record of a stream. It writes only if recovery has not replaced a tracked
 // offset yet.
-func (q *Queue) rewriteOldOffset(index uint64) {
+func rewriteOldOffset(q *Queue, index uint64) {
 	if r := q.stream.table.byIndex[index]; r != nil && index < StreamStateBase {
 		a := q.opt.Log.Begin()
 		a.Control(controlOldOffset, q.opt.ID, index, r.value+1)
@@ -48,7 +48,7 @@ func (t *stateTable) convertOldOffset(r *stateRecord) {
 }
 
 // logMissingKeys writes a record for each deduplication key in the window that was stored only with its message.
-func (q *Queue) logMissingKeys(w *workspace, restored map[uint64]*entry) (added []keyRecord) {
+func logMissingKeys(q *Queue, w *workspace, restored map[uint64]*entry) (added []keyRecord) {
 	if d := q.state.dedup; d != nil {
 		for i := range d.window.n {
 			if s := d.window.at(i); restored[s.seq] == nil {
