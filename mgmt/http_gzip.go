@@ -2,50 +2,31 @@ package mgmt
 
 import (
 	"bytes"
-	"compress/flate"
-	"encoding/binary"
-	"hash/crc32"
 	"net/http"
 	"strconv"
 	"strings"
-	"sync"
+
+	"github.com/klauspost/compress/gzip"
 )
 
-// gzipStream produces one gzip member (RFC 1952) in chunks. It does not keep a compressor between
-// chunks, because a compressor takes almost a megabyte.
+// gzipStream produces one gzip member in chunks. It compresses without state between the chunks, because a compressor
+// takes almost a megabyte. The zero value is ready for use.
 type gzipStream struct {
-	pool    *sync.Pool // of *flate.Writer
-	started bool
-	crc     uint32 // CRC-32 of the input so far
-	size    uint32 // input size so far, modulo 2^32
+	z   *gzip.Writer
+	out bytes.Buffer
 }
-
-// gzipHeader specifies deflate, no timestamp, no file name and an unknown operating system.
-const gzipHeader = "\x1f\x8b\x08\x00\x00\x00\x00\x00\x00\xff"
 
 // compress returns the compressed form of the next chunk. If last is true, it also ends the stream.
 func (g *gzipStream) compress(b []byte, last bool) []byte {
-	out := bytes.NewBuffer(make([]byte, 0, 64+len(b)/8))
-	if !g.started {
-		g.started = true
-		out.WriteString(gzipHeader)
+	if g.z == nil {
+		g.z, _ = gzip.NewWriterLevel(&g.out, gzip.StatelessCompression) // cannot fail: the level is valid
 	}
-	z, ok := g.pool.Get().(*flate.Writer)
-	if !ok {
-		z, _ = flate.NewWriter(nil, flate.BestSpeed) // cannot fail: the level is valid
-	}
-	z.Reset(out)
-	_, _ = z.Write(b) // cannot fail: it writes to memory
-	g.crc, g.size = crc32.Update(g.crc, crc32.IEEETable, b), g.size+uint32(len(b))
+	_, _ = g.z.Write(b) // cannot fail: it writes to memory
 	if last {
-		_ = z.Close()
-		out.Write(binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(nil, g.crc), g.size))
-	} else {
-		_ = z.Flush() // aligns to a byte, so that the next chunk is independent
+		_ = g.z.Close()
 	}
-	z.Reset(nil)
-	g.pool.Put(z)
-	return out.Bytes()
+	b, g.out = g.out.Bytes(), bytes.Buffer{}
+	return b
 }
 
 // acceptsGzip reports whether the client accepts gzip (RFC 9110, section 12.5.3). A coding with

@@ -6,7 +6,6 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"sync"
 	"testing"
 )
 
@@ -20,7 +19,7 @@ func TestGzipStreamIsOneMember(t *testing.T) {
 		{nil}, {[]byte("short")}, {nil, nil, nil},
 		{random, nil, bytes.Repeat([]byte("x"), 1<<20), []byte("y"), random[:77]},
 	} {
-		p := &gzipStream{pool: &sync.Pool{}}
+		p := &gzipStream{}
 		var file, want bytes.Buffer
 		for i, part := range parts {
 			file.Write(p.compress(part, i == len(parts)-1))

@@ -65,7 +65,7 @@ func (c *request) writeJSON(status int, body []byte) {
 	h.Set("Content-Type", "application/json")
 	if len(body) >= minGzipBytes && acceptsGzip(c.r) {
 		h.Set("Content-Encoding", "gzip")
-		body = (&gzipStream{pool: &c.srv.compressors}).compress(body, true)
+		body = new(gzipStream).compress(body, true)
 	}
 	if len(c.finishers) == 0 { // otherwise the client must not see the end before they have run
 		h.Set("Content-Length", strconv.Itoa(len(body)))

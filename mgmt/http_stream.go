@@ -40,7 +40,7 @@ func (cw *chunkWriter) release() {
 func (cw *chunkWriter) negotiateGzip(r *http.Request) {
 	if acceptsGzip(r) {
 		cw.w.Header().Set("Content-Encoding", "gzip")
-		cw.gzip = &gzipStream{pool: &cw.s.compressors}
+		cw.gzip = &gzipStream{}
 	}
 }
 

@@ -52,7 +52,7 @@ func (c *request) streamEvents(subscribers *atomic.Int32, compress bool, run fun
 	c.w.Header().Set("X-Accel-Buffering", "no") // stops nginx from buffering events
 	if compress && acceptsGzip(c.r) {
 		c.w.Header().Set("Content-Encoding", "gzip")
-		es.gzip = &gzipStream{pool: &s.compressors}
+		es.gzip = &gzipStream{}
 	}
 	c.w.WriteHeader(http.StatusOK)
 	if run(es); es.gzip != nil && es.err == nil {

@@ -32,7 +32,6 @@ type Server struct {
 	feed                   liveFeed
 	samples                *sampler
 	lags                   lagHistory
-	compressors            sync.Pool          // of *flate.Writer
 	limiter                *renderLimiter     // limits concurrent rendering of long responses
 	uploads, bodies        bodyMemory         // separate, so that slow clients cannot hold the memory for decoding
 	taskScans              chan struct{}      // has an element for each running scan of a history stream

@@ -48,7 +48,7 @@ var libraries = map[string][]string{
 	"github.com/google/uuid":              {"schedule"},
 	"github.com/gorilla/mux":              {"mgmt"},
 	"github.com/hashicorp/memberlist":     {"cluster/gossip"},
-	"github.com/klauspost/compress":       {"archive/export", "stream/entries"},
+	"github.com/klauspost/compress":       {"archive/export", "mgmt", "stream/entries"},
 	"github.com/minio/minio-go":           {"archive/s3"},
 	"github.com/netresearch/go-cron":      {"schedule"},
 	"github.com/pierrec/lz4":              {"stream/entries"},
