@@ -36,7 +36,8 @@ func (ps *Parameters) ownedRecords(user string) (all []ownedRecord) {
 	}
 	for _, p := range ps.meta.Policies {
 		n := meta.ParameterName{Component: componentOf(p.PolicyName), VHost: p.VHost, Name: p.Name}
-		if record := ps.meta.Parameters[meta.LinkRecordName(n)]; record != nil && ps.links.policyAuthor(p).User == user {
+		record := ps.meta.Parameters[meta.LinkRecordName(n)]
+		if record != nil && ps.links.policyAuthor(p).User == user {
 			if values, _ := decodeObject(p.Definition); namesUpstreams(values) { // other policies outlive their author
 				all = append(all, ownedRecord{n, record})
 			}

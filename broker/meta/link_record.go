@@ -15,7 +15,7 @@ func LinkRecordName(n ParameterName) ParameterName {
 	return ParameterName{Component: LinkRecordComponent, VHost: n.VHost, Name: n.Component + "/" + n.Name}
 }
 
-// LinkDigest returns the digest by which a record approves a parameter's value. That of an AMQP 1.0 shovel has a prefix.
+// LinkDigest returns the digest by which a record approves a parameter's value. AMQP 1.0 adds a prefix.
 func LinkDigest(value []byte) string {
 	sum := sha256.Sum256(value)
 	var keys map[string]any

@@ -46,7 +46,8 @@ func migratePolicy(p *pass, old *meta.Policy) {
 	removeIf(meta.CompactionFlag, func(key string) bool { return key == queue.CompactionKey })
 	removeIf(meta.DedupFlag, func(key string) bool { return key == queue.DedupHeaderKey || key == queue.DedupTTLKey })
 	removeIf(meta.WorkFlag, func(key string) bool {
-		return queue.IsWorkKey(key) && (slices.Contains(riskyWorkKeys, key) || !queue.FindPolicyKey(key).Valid(values[key]))
+		return queue.IsWorkKey(key) &&
+			(slices.Contains(riskyWorkKeys, key) || !queue.FindPolicyKey(key).Valid(values[key]))
 	})
 	if queue.CheckWorkPolicy(values) != nil || p.matchesStream(old, values) {
 		removeIf(meta.WorkFlag, queue.IsWorkKey)
@@ -124,8 +125,9 @@ func ImportedPolicy(state *meta.State, n meta.PolicyName, body json.RawMessage) 
 	var fields map[string]json.RawMessage
 	stored, record := state.Policies[n], state.Parameters[policyRecordName(n)]
 	equal := func(x, y json.RawMessage) bool { return reflect.DeepEqual(decodeDefinition(x), decodeDefinition(y)) }
-	if stored == nil || record == nil || json.Unmarshal(record.Value, &r) != nil || json.Unmarshal(body, &fields) != nil ||
-		!equal(r.Before, fields["definition"]) || !equal(r.After, stored.Definition) {
+	if stored == nil || record == nil || json.Unmarshal(record.Value, &r) != nil ||
+		json.Unmarshal(body, &fields) != nil || !equal(r.Before, fields["definition"]) ||
+		!equal(r.After, stored.Definition) {
 		return body
 	}
 	fields["definition"] = stored.Definition

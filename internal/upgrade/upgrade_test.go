@@ -196,7 +196,8 @@ func TestLinks(t *testing.T) {
 		old, name := meta.New(), meta.ParameterName{Component: c.component, VHost: "/", Name: "l"}
 		cs := old.PutParameter(&meta.Parameter{ParameterName: name, Value: value})
 		if c.record != "" {
-			cs = append(cs, old.PutParameter(&meta.Parameter{ParameterName: meta.LinkRecordName(name), Value: []byte(c.record)})...)
+			record := &meta.Parameter{ParameterName: meta.LinkRecordName(name), Value: []byte(c.record)}
+			cs = append(cs, old.PutParameter(record)...)
 		}
 		state, log := migrated(t, cs)
 		got := ""
@@ -216,7 +217,10 @@ func TestUnrecordedImport(t *testing.T) {
 		stored     *meta.User
 		hash       string
 		want       bool
-	}{{true, stored, "hash", true}, {true, stored, "other", false}, {true, nil, "", false}, {false, stored, "hash", false}} {
+	}{
+		{true, stored, "hash", true}, {true, stored, "other", false},
+		{true, nil, "", false}, {false, stored, "hash", false},
+	} {
 		i := UnrecordedImport{FirstStart: c.firstStart}
 		if i.NoteUser(c.stored, new("password"), &c.hash); i.Found != c.want {
 			t.Errorf("%+v: got %t", c, i.Found)
