@@ -156,7 +156,12 @@ const messageCountTimeout = 3 * time.Second
 // may block. It receives the number of ready messages, or 0 if no node could report it. The count
 // is also set with a not-found error, because a replicated queue cannot respond once it is deleted.
 func (b *Broker) deleteRemote(q *queueRef, by string, m *QueueDelete, reply func(int, error)) {
-	respond := func(n int, err error) { b.scheduler.spawn(func() { reply(n, err) }) }
+	respond := func(n int, err error) {
+		if q.IsStream() { // as in queue.Queue.Delete
+			n = 0
+		}
+		b.scheduler.spawn(func() { reply(n, err) })
+	}
 	conditional := m.IfUnused || m.IfEmpty
 	switch {
 	case q.replicated == nil:
