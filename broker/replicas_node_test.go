@@ -7,7 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/remote"
-	trials "github.com/leveretmq/leveret/internal/trial"
+	"github.com/leveretmq/leveret/internal/testkit/memorylog"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -19,7 +19,7 @@ type singleNodeCluster struct {
 	*remote.Loopback
 
 	mu            sync.Mutex // guards the following fields
-	memoryLogs    map[uint64]*trials.MemoryLog
+	memoryLogs    map[uint64]*memorylog.Log
 	updated       []meta.Queue
 	placement     Placement // of the last update
 	removed       []uint64
@@ -59,7 +59,7 @@ func (s *singleNodeCluster) Remote(q *meta.Queue) queue.Remote {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.memoryLogs[q.ID] == nil {
-		s.memoryLogs[q.ID] = trials.NewMemoryLog()
+		s.memoryLogs[q.ID] = memorylog.New()
 	}
 	return s.Loopback.Remote(q.ID, q.VHost, q.Name)
 }
@@ -112,7 +112,7 @@ func newReplicaRig(t *testing.T, change ...func(*Options)) *replicaRig {
 	t.Helper()
 	s := &replicaRig{
 		singleNodeCluster: &singleNodeCluster{
-			Loopback: remote.NewLoopback(), memoryLogs: map[uint64]*trials.MemoryLog{},
+			Loopback: remote.NewLoopback(), memoryLogs: map[uint64]*memorylog.Log{},
 		}, clock: newFakeClock(),
 	}
 	s.node = newNode(t, append([]func(*Options){

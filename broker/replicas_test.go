@@ -12,7 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/remote"
-	trials "github.com/leveretmq/leveret/internal/trial"
+	"github.com/leveretmq/leveret/internal/testkit/memorylog"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -393,7 +393,7 @@ func TestDeadLettersSurviveLeaderChanges(t *testing.T) {
 // Changes that another node makes to a replicated queue reach the node that leads it.
 func TestAppliedReplicas(t *testing.T) {
 	there := newMember(t, true, func(o *Options) {
-		o.Cluster = &singleNodeCluster{Loopback: remote.NewLoopback(), memoryLogs: map[uint64]*trials.MemoryLog{}}
+		o.Cluster = &singleNodeCluster{Loopback: remote.NewLoopback(), memoryLogs: map[uint64]*memorylog.Log{}}
 	})
 	j := &fakeMetadataLog{memoryMeta: &memoryMeta{kv: map[string][]byte{}}}
 	s := newReplicaRig(t, func(o *Options) { o.Meta, o.MetadataLog, o.FirstBoot.Nothing = j, j, true })

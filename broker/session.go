@@ -149,7 +149,7 @@ func (s *Session) DeleteExclusiveQueues() {
 
 // Clustered reports whether the session's topology changes involve other nodes. If so, the changes
 // are applied asynchronously, in the order of the calls.
-func (s *Session) Clustered() bool { return s.b.opt.MetadataLog != nil || s.b.opt.Cluster != nil }
+func (s *Session) Clustered() bool { return s.b.opt.Cluster != nil }
 
 // DiskBacklogged reports whether the log or the segment files of streams have fallen behind the
 // publishers. A connection should then call WaitForDisk before it reads more, or messages pile up in

@@ -48,7 +48,6 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
-	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/history"
@@ -83,8 +82,7 @@ type Server struct {
 	idIndex      *history.Index       // nil without a data directory
 	backups      *backup.Service      // nil on an in-memory node
 	broker       *broker.Broker
-	loopback     *loopbackCluster // nil except in tests; see trial.Options
-	clusterNode  *cluster.Node    // nil on a standalone node
+	clusterNode  *cluster.Node // nil on a standalone node
 	frontends    frontend.Registry
 	amqp         *amqp.Server
 	listeners    []net.Listener     // in the order of opt.Listeners
@@ -225,20 +223,12 @@ func (s *Server) open(ctx context.Context) error {
 	if err := s.checkClaimed(state.claimed); err != nil {
 		return err
 	}
-	if s.opt.Trial.Elsewhere {
-		s.loopback = &loopbackCluster{Loopback: remote.NewLoopback(), inMemory: s.opt.DataDir == "",
-			mirrored: s.opt.Trial.Mirrored, logger: s.opt.Logger, queues: map[uint64]*loopbackQueue{}}
-		o.Cluster = s.loopback
-	}
 	if s.broker, err = broker.Open(o); err != nil {
 		return err
 	}
 	s.openGroups()
 	if err := s.openLinks(); err != nil {
 		return err
-	}
-	if s.loopback != nil {
-		s.loopback.start(s.broker)
 	}
 	if log == nil {
 		return nil
@@ -364,9 +354,6 @@ func (s *Server) Settle() {
 	for range maxSettleRounds {
 		before := done
 		done = s.frontends.Settle() + s.schedules.Settle() + s.broker.Settle()
-		if s.loopback != nil {
-			done += s.loopback.Settle()
-		}
 		if done == before {
 			return
 		}
@@ -568,9 +555,6 @@ func (s *Server) release(ctx context.Context) error {
 	}
 	if s.idIndex != nil { // before the streams that it reads
 		s.idIndex.Close()
-	}
-	if s.loopback != nil {
-		s.loopback.Close()
 	}
 	if s.clusterNode != nil {
 		errs = append(errs, s.clusterNode.Close())

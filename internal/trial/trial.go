@@ -1,4 +1,4 @@
-// Package trial holds the server options and fakes that only Leveret's own tests use. It is not
+// Package trial holds the server options that only Leveret's own tests use. It is not
 // part of Leveret's Go API; see package server.
 package trial
 
@@ -11,12 +11,6 @@ import (
 
 // Options are part of server.Options and servertest.Options. The zero value changes nothing.
 type Options struct {
-	// Elsewhere makes clients reach every queue through the remote path, as if another node hosted
-	// it. On a server without a data directory, quorum queues are also replicated, using a
-	// MemoryLog.
-	Elsewhere bool
-	// Mirrored replicates classic queues too. It needs Elsewhere and no data directory.
-	Mirrored bool
 	// Shun makes a cluster node place its new queues on other nodes.
 	Shun bool
 	// FS is the file system for the log; nil means the operating system's.

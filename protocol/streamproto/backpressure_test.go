@@ -11,14 +11,14 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/internal/trial"
+	"github.com/leveretmq/leveret/internal/testkit/memorylog"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
 
 // slowDisk is a message store whose syncs and free space the test controls.
 type slowDisk struct {
-	*trial.LeaderLog
+	*memorylog.LeaderLog
 	backlogged, full, tiny atomic.Bool
 	waits                  atomic.Int64 // calls of Wait
 
@@ -28,7 +28,7 @@ type slowDisk struct {
 }
 
 func startSlowNode(t *testing.T) (*node, *slowDisk) {
-	d := &slowDisk{LeaderLog: trial.NewMemoryLog().Lead()}
+	d := &slowDisk{LeaderLog: memorylog.New().Lead()}
 	return startNodeWith(t, broker.Options{Log: d}, streamproto.Options{}), d
 }
 

@@ -95,7 +95,7 @@ var table = []row{ // read-only
 	{fullSim, "", "go test ./queue -run=TestWorkModel -work-seeds=200 &"},
 
 	{fullE2E, "", suite + "./mutants -timeout=2h -parallel=2 -run=TestMutants$"}, // the Makefile sets LEVERET_BASE,
-	{fullE2E, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m -skip=@full"},
+	{fullE2E, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m -skip=@full|@norace"},
 	{fullE2E, "", "LEVERET_SEED=1 test/loopback-only.sh test/conformance/oracle.sh -run=TestRandomSessions"},
 	{fullE2E, "", suite + "./bench ./streamload -race -cpu=2"},
 	{fullE2E, "logins", suite + "./login -race"},

@@ -451,3 +451,19 @@ func testAMQP10DeclareNamesLeader(t *testing.T) {
 		}
 	}
 }
+
+// A queue on another node would assign the message to the detaching link again, if that still had credit, and then
+// count the loss of the consumer.
+func TestAMQP10DetachWithCreditLeftCountsNoDelivery(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startClusterWith(t, 2, "compatibility = 4.3\n")
+		nodes[0].open().Declare("q", true, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 1})
+		nodes[1].sender("/queues/q").publish(amqp10test.Message{ID: "1"})
+		for range 5 {
+			l := nodes[1].receiver("q")
+			l.Grant(10)
+			l.expect(amqp10test.Message{ID: "1"})
+			l.Detach()
+		}
+	})
+}

@@ -3,42 +3,76 @@ package conformance
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"os"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/server"
 )
 
-// TestTwoNodes replays the recorded scenarios against a real two-node cluster. Clients connect to
-// one node, and the other node hosts all queues.
-func TestTwoNodes(t *testing.T) {
-	t.Parallel()
+func TestMain(m *testing.M) {
+	iolock.Simulate()
+	os.Exit(m.Run())
+}
+
+const clusterLevel = "3.13"
+
+// TestRemoteQueues replays the scenarios in virtual time against a cluster in which another node hosts every queue,
+// and again with every queue replicated where possible. Clients must not see a difference.
+//
+//tier:norace
+func TestRemoteQueues(t *testing.T) {
 	skipIfExternal(t, "the test starts its own cluster")
-	const level = "3.13"
-	list, err := loadDifferences(testdata, "testdata/levels/recorded.json")
+	c, err := newCodec()
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.level = clusterLevel
+	scenarios := append(clusterScenarios(t, "testdata", "recorded.json"), clusterScenarios(t, "testdata/own", "own.json")...)
+	for _, mirrored := range []bool{false, true} {
+		testkit.RunVirtualCase(t, fmt.Sprint("mirrored=", mirrored), func(t *testing.T) {
+			b := startTwoNodes(t, testkit.FreeAddress(t), testkit.FreeAddress(t))
+			if mirrored {
+				policy := httpStep{Method: http.MethodPut, Status: http.StatusCreated}
+				if err := policy.attempt(b.management+"/api/policies/%2F/mirror",
+					[]byte(`{"pattern":"","apply-to":"queues","priority":-100,"definition":{"ha-mode":"all"}}`)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for _, s := range scenarios {
+				if err := runScenario(b, c, s); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+}
+
+func clusterScenarios(t *testing.T, dir, differences string) []scenario {
+	list, err := loadDifferences(testdata, "testdata/levels/"+differences)
 	if err != nil {
 		t.Fatal(err)
 	}
 	_, rerecorded := loadNewest(t)
-	scenarios, err := scenariosAtLevel(level, mustLoad(t, "testdata"), list, rerecorded)
+	scenarios, err := scenariosAtLevel(clusterLevel, mustLoad(t, dir), list, rerecorded)
 	if err != nil {
 		t.Fatal(err)
 	}
-	b := startTwoNodes(t, level)
-	runScenarios(t, level, scenarios, func(*testing.T, scenario) broker { return b })
+	return scenarios
 }
 
-// startTwoNodes starts a two-node cluster and returns the node that hosts no queues.
-func startTwoNodes(t *testing.T, level string) broker {
+// startTwoNodes starts a cluster on the given inter-node addresses, and returns the node that hosts no queues.
+func startTwoNodes(t *testing.T, seeds ...string) broker {
 	t.Helper()
-	seeds := []string{"127.0.0.1:" + testkit.ReservePort(t), "127.0.0.1:" + testkit.ReservePort(t)}
 	started := make(chan error)
 	var nodes [2]*server.Server
 	for i := range nodes {
-		o := server.Options{DataDir: t.TempDir(), HTTP: "127.0.0.1:0", NodeName: fmt.Sprintf("n%d@127.0.0.1", i), Compatibility: level,
-			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
-			Trial:   trial.Options{Shun: i == 0}}
+		o := server.Options{DataDir: t.TempDir(), HTTP: "127.0.0.1:0", NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
+			Compatibility: clusterLevel, Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
+			Trial: trial.Options{Shun: i == 0, Network: testkit.ServerNetwork()}}
 		go func() {
 			var err error
 			nodes[i], err = server.Start(t.Context(), o)
@@ -57,5 +91,5 @@ func startTwoNodes(t *testing.T, level string) broker {
 			}
 		}
 	})
-	return broker{address: nodes[0].Addr(), management: "http://" + nodes[0].HTTPAddr(), level: level}
+	return broker{address: nodes[0].Addr(), management: "http://" + nodes[0].HTTPAddr(), level: clusterLevel}
 }

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -65,30 +64,6 @@ func TestNewestScenarios(t *testing.T) {
 func TestOwnScenarios(t *testing.T) {
 	t.Parallel()
 	runAtAllLevels(t, mustLoad(t, "testdata/own"), "levels/own.json", loadSkipList(t, "own-not-yet.txt"))
-}
-
-// TestRemoteQueues runs all scenarios with every queue accessed as if another node hosted it, and
-// again with every queue replicated where possible. Clients must not see a difference.
-func TestRemoteQueues(t *testing.T) {
-	t.Parallel()
-	skipIfExternal(t, "these options require an in-process broker")
-	for _, k := range []struct{ scenarios, differences, skipped string }{
-		{"testdata", "levels/recorded.json", "not-yet.txt"},
-		{"testdata/own", "levels/own.json", "own-not-yet.txt"},
-	} {
-		list, err := loadDifferences(testdata, "testdata/"+k.differences)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_, rerecorded := loadNewest(t)
-		changed, err := scenariosAtLevel("3.13", mustLoad(t, k.scenarios), list, rerecorded)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, o := range []trial.Options{{Elsewhere: true}, {Elsewhere: true, Mirrored: true}} {
-			runUnlessSkipped(t, servertest.Options{Compatibility: "3.13", Trial: o}, changed, loadSkipList(t, k.skipped))
-		}
-	}
 }
 
 // runAtAllLevels runs scenarios at every compatibility level. An external broker is tested only at

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 const eventBacklog = 4096
@@ -28,7 +30,7 @@ type conn struct {
 }
 
 func dial(c *codec, address string) (*conn, error) {
-	sock, err := net.DialTimeout("tcp", address, wallTimeout)
+	sock, err := testkit.Dial(address)
 	if err != nil {
 		return nil, err
 	}

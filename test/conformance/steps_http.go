@@ -9,6 +9,8 @@ import (
 	"net/http"
 	"reflect"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 const (
@@ -100,7 +102,7 @@ func (s *httpStep) request(url string, body []byte) (status int, response []byte
 	}
 	req.SetBasicAuth(user, pass)
 	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
+	resp, err := testkit.HTTPClient(0).Do(req)
 	if err != nil {
 		return 0, nil, err
 	}

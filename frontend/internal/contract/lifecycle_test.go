@@ -18,7 +18,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/internal/trial"
+	"github.com/leveretmq/leveret/internal/testkit/memorylog"
 )
 
 // These tests cover the rules of the connection lifecycle for every protocol. They use the default timeouts.
@@ -337,7 +337,7 @@ func TestRoutineClosesLogNoWarning(t *testing.T) {
 
 // fullDisk is a message store that has no space for a large message until it is freed.
 type fullDisk struct {
-	*trial.LeaderLog
+	*memorylog.LeaderLog
 	freed  atomic.Bool
 	refuse func() // raises the disk alarm
 }
@@ -367,7 +367,7 @@ func TestLargeMessageWaitsForDiskSpace(t *testing.T) {
 		}
 		t.Run(p.label, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				disk := &fullDisk{LeaderLog: trial.NewMemoryLog().Lead()}
+				disk := &fullDisk{LeaderLog: memorylog.New().Lead()}
 				n := startNodeWith(t, p, broker.Options{Log: disk}, p)
 				disk.refuse = func() { n.broker.Alarms.Set(broker.DiskAlarm, true) }
 				n.broker.SetMaxMessageSize(2 << 20)

@@ -1,4 +1,5 @@
-package trial
+// Package memorylog stands in for Raft in the unit tests of replicated queues. It is not part of Leveret's Go API.
+package memorylog
 
 import (
 	"encoding/binary"
@@ -8,9 +9,9 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// MemoryLog is an in-memory stand-in for the replicated log of one queue. It outlives leaders: each
-// new leader rebuilds its queue.Queue from the MemoryLog with Restore.
-type MemoryLog struct {
+// Log is an in-memory stand-in for the replicated log of one queue. It outlives leaders: each
+// new leader rebuilds its queue.Queue from the Log with Restore.
+type Log struct {
 	mu      sync.Mutex // guards the fields below
 	leader  *LeaderLog
 	end     uint64 // position of the next append
@@ -34,11 +35,11 @@ type controlRecord struct {
 // package queue.
 const firstPosition = 1 << 32
 
-// NewMemoryLog returns an empty log.
-func NewMemoryLog() *MemoryLog { return &MemoryLog{end: firstPosition, records: map[uint64]record{}} }
+// New returns an empty log.
+func New() *Log { return &Log{end: firstPosition, records: map[uint64]record{}} }
 
 // Lead starts a new leadership. Later appends by the previous leader are discarded.
-func (l *MemoryLog) Lead() *LeaderLog {
+func (l *Log) Lead() *LeaderLog {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.leader = &LeaderLog{l}
@@ -46,12 +47,12 @@ func (l *MemoryLog) Lead() *LeaderLog {
 }
 
 // Restore replays the log into a new queue.
-func (l *MemoryLog) Restore(q *queue.Queue) {
+func (l *Log) Restore(q *queue.Queue) {
 	l.restore(q)
 	q.FinishRestore(true)
 }
 
-func (l *MemoryLog) restore(q *queue.Queue) {
+func (l *Log) restore(q *queue.Queue) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, x := range l.history {
@@ -71,7 +72,7 @@ func (l *MemoryLog) restore(q *queue.Queue) {
 }
 
 // LeaderLog is the queue.Log of one leader.
-type LeaderLog struct{ *MemoryLog }
+type LeaderLog struct{ *Log }
 
 var errNoRecord = errors.New("the log has no such record")
 
@@ -146,7 +147,7 @@ func (e *pendingAppend) Release(pos uint64, _ uint32) { e.released = append(e.re
 
 // Commit implements queue.Append.
 func (e *pendingAppend) Commit() (base uint64) {
-	l := e.leadership.MemoryLog
+	l := e.leadership.Log
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	base = l.end
