@@ -5,13 +5,13 @@ import (
 	"context"
 	"errors"
 	"runtime/debug"
-	"slices"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -20,8 +20,8 @@ import (
 type fakeBackend struct {
 	t           testing.TB
 	nonBlocking bool
-	clock       *steppedClock // nil means the wall clock
-	delay       time.Duration // how far clock advances during each request
+	clock       *testkit.ManualClock // nil means the wall clock
+	delay       time.Duration        // how far clock advances during each request
 
 	mu       sync.Mutex // guards the following fields
 	requests int
@@ -54,7 +54,7 @@ func (b *fakeBackend) Authorize(_ context.Context, q broker.AccessRequest) error
 	revoked, looping := b.revoked, b.delay > 0 && b.requests > 20
 	b.mu.Unlock()
 	if b.delay > 0 && !looping {
-		b.clock.advance(b.delay)
+		b.advance(b.delay)
 	}
 	if q.Permission == "write" && (revoked || q.Name == "amq.fanout" || q.Kind == "topic" && q.Key != "q") {
 		return errors.New("refused")
@@ -82,54 +82,10 @@ func (b *fakeBackend) takeRequestCount() (n int) {
 	return n
 }
 
-// steppedClock advances only when a test tells it to.
-type steppedClock struct {
-	mu     sync.Mutex // guards the following fields
-	now    time.Time
-	timers []*steppedTimer
-}
-
-type steppedTimer struct {
-	at time.Time
-	f  func()
-}
-
-func newSteppedClock() *steppedClock { return &steppedClock{now: time.Now()} }
-
-func (c *steppedClock) Now() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.now
-}
-
-func (c *steppedClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	t := &steppedTimer{c.now.Add(d), f}
-	c.timers = append(c.timers, t)
-	return func() bool { return c.remove(t) }
-}
-
-func (c *steppedClock) remove(t *steppedTimer) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	before := len(c.timers)
-	c.timers = slices.DeleteFunc(c.timers, func(other *steppedTimer) bool { return other == t })
-	return len(c.timers) < before
-}
-
-// advance moves the clock in steps of a second, and runs the timers that are due.
-func (c *steppedClock) advance(d time.Duration) {
+// advance moves the clock in steps of a second.
+func (b *fakeBackend) advance(d time.Duration) {
 	for range d / time.Second {
-		c.mu.Lock()
-		c.now = c.now.Add(time.Second)
-		now, timers := c.now, slices.Clone(c.timers)
-		c.mu.Unlock()
-		for _, t := range timers {
-			if !t.at.After(now) && c.remove(t) {
-				t.f()
-			}
-		}
+		b.clock.Advance(time.Second)
 	}
 }
 
@@ -154,7 +110,7 @@ func publishOnFastPath(c *client, exchange, key string) uint16 {
 
 func TestFastPathAuthorizesEveryPublish(t *testing.T) {
 	for _, nonBlocking := range []bool{false, true} {
-		backend := &fakeBackend{t: t, nonBlocking: nonBlocking, clock: newSteppedClock()}
+		backend := &fakeBackend{t: t, nonBlocking: nonBlocking, clock: testkit.NewManualClock(time.Now())}
 		c := dial(t, startServerWith(t, Options{}, backend.install)).open(0).channel(1)
 		expect := func(exchange, key string, code message.Code) {
 			t.Helper()
@@ -168,7 +124,7 @@ func TestFastPathAuthorizesEveryPublish(t *testing.T) {
 		expect("amq.fanout", "q", message.AccessRefused)
 		expect("amq.direct", "q", 0)
 		backend.revoke()
-		backend.clock.advance(3 * time.Second)
+		backend.advance(3 * time.Second)
 		expect("amq.direct", "q", message.AccessRefused)
 	}
 }
@@ -177,7 +133,7 @@ func TestFastPathAuthorizesEveryPublish(t *testing.T) {
 // than its lifetime.
 func TestSlowBackendIsAskedOnce(t *testing.T) {
 	for _, delay := range []time.Duration{3 * time.Second, 2 * time.Minute} {
-		backend := &fakeBackend{t: t, clock: newSteppedClock(), delay: delay}
+		backend := &fakeBackend{t: t, clock: testkit.NewManualClock(time.Now()), delay: delay}
 		c := dial(t, startServerWith(t, Options{}, backend.install)).open(0).channel(1)
 		expect := func(method string, requests int) {
 			t.Helper()
@@ -201,14 +157,14 @@ func TestSlowBackendIsAskedOnce(t *testing.T) {
 // TestPublishStaysAuthorizedAfterCacheExpiry checks that a message stays authorized while its body
 // arrives, and that the next message is checked again.
 func TestPublishStaysAuthorizedAfterCacheExpiry(t *testing.T) {
-	backend := &fakeBackend{t: t, clock: newSteppedClock()}
+	backend := &fakeBackend{t: t, clock: testkit.NewManualClock(time.Now())}
 	c := dial(t, startServerWith(t, Options{}, backend.install)).open(0).channel(1).channel(2)
 	publishOnFastPath(c, "amq.topic", "q")
 	c.send(1, &wire.BasicPublish{Exchange: "amq.topic", RoutingKey: "q"})
 	c.send(2, &wire.BasicQos{})
 	want[*wire.BasicQosOk](c)
 	backend.revoke()
-	backend.clock.advance(3 * time.Second)
+	backend.advance(3 * time.Second)
 	c.write(wire.AppendHeader(nil, 1, 0, []byte{0, 0}))
 	c.send(1, &wire.BasicQos{})
 	want[*wire.BasicQosOk](c)

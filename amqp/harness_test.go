@@ -2,34 +2,19 @@ package amqp
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
 	"log/slog"
 	"net"
 	"runtime"
 	"testing"
-	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/message"
 )
-
-// nopMetaStore is a metadata store that stores nothing.
-type nopMetaStore struct{}
-
-func (nopMetaStore) Load(func(key, value []byte) error) error { return nil }
-func (nopMetaStore) Commit([]meta.Change) error               { return nil }
-
-type wallClock struct{}
-
-func (wallClock) Now() time.Time { return time.Now() }
-func (wallClock) AfterFunc(d time.Duration, f func()) func() bool {
-	return time.AfterFunc(d, f).Stop
-}
 
 // startServer starts a server on an in-memory broker. Both stop when the test ends.
 func startServer(t testing.TB, opt Options) *Server {
@@ -40,15 +25,9 @@ func startServer(t testing.TB, opt Options) *Server {
 // startServerWith is like startServer, but lets change modify the broker's options.
 func startServerWith(t testing.TB, opt Options, change func(*broker.Options)) *Server {
 	t.Helper()
-	o := broker.Options{
-		Meta: nopMetaStore{}, Clock: wallClock{}, Rand: rand.Reader, Logger: slog.New(slog.DiscardHandler),
-		Compatibility: "3.10", NodeName: "test",
-	}
+	o := broker.Options{Compatibility: "3.10"}
 	change(&o)
-	b, err := broker.Open(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	b := brokertest.Open(t, o)
 	opt.Broker = b
 	if opt.Logger == nil {
 		opt.Logger = slog.New(slog.DiscardHandler)

@@ -1,13 +1,13 @@
 package amqp
 
 import (
-	"context"
 	"fmt"
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -140,14 +140,7 @@ func TestMustWait(t *testing.T) {
 		{&wire.ChannelClose{}, true},
 	}
 	b := startServer(t, Options{}).opt.Broker
-	user, err := b.Auth.Login(context.Background(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	standalone, err := b.OpenSession(broker.SessionOptions{User: user, VHost: "/", Close: func(*message.Error) {}})
-	if err != nil {
-		t.Fatal(err)
-	}
+	standalone := brokertest.Session(t, b, broker.SessionOptions{Close: func(*message.Error) {}})
 	defer standalone.Close()
 	free, busy := &channel{}, &channel{conn: &conn{session: standalone}, park: parking{replies: []*pendingReply{{}}}}
 	for _, k := range cases {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -51,7 +52,7 @@ type rollbackRig struct {
 
 func newRollbackRig(t *testing.T) rollbackRig {
 	j := &fakeMetadataLog{memoryMeta: &memoryMeta{kv: map[string][]byte{}}}
-	s := newReplicaRig(t, func(o *Options) { o.Meta, o.MetadataLog, o.Clock = j, j, systemClock{} })
+	s := newReplicaRig(t, func(o *Options) { o.Meta, o.MetadataLog, o.Clock = j, j, testkit.SystemClock{} })
 	s.must(s.InitCluster(t.Context(), nil))
 	s.c = s.node.client("guest", "/")
 	s.must(s.c.declareExchange(ExchangeDeclare{Exchange: "x", Type: "fanout", Arguments: evidence("alternate-exchange", "amq.fanout")}))

@@ -50,13 +50,13 @@ func TestDeclaresShareTheCountOfLeaders(t *testing.T) {
 	if c.leaderCalls > declares*queuesPerDriftUse {
 		t.Errorf("%d declares looked up %d leaders", declares, c.leaderCalls)
 	}
-	s.clock.advance(maxDriftAge)
+	s.clock.Advance(maxDriftAge)
 	count()
 	s.quorum("new")
 	if got := count(); got[0] != 1 {
 		t.Errorf("got %v, want the new queue on its home node", got)
 	}
-	s.clock.advance(maxDriftAge)
+	s.clock.Advance(maxDriftAge)
 	if got := count(); got[1] != scanTestQueues+1 {
 		t.Errorf("got %v after %v, want all queues on their leader's node", got, maxDriftAge)
 	}

@@ -10,17 +10,18 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // autoAdvanceClock advances by step at each call of Now.
 type autoAdvanceClock struct {
-	*fakeClock
+	*testkit.ManualClock
 	step time.Duration
 }
 
 func (c autoAdvanceClock) Now() time.Time {
-	c.advance(c.step)
-	return c.fakeClock.Now()
+	c.Advance(c.step)
+	return c.ManualClock.Now()
 }
 
 // progressHandler is a log handler that calls onProgress for each progress line of an import.
@@ -64,7 +65,7 @@ func TestImportDoesNotBlockClients(t *testing.T) {
 	var l progressHandler
 	n := newNode(t, func(o *Options) {
 		l.Handler = o.Logger.Handler()
-		o.Logger, o.Clock = slog.New(&l), autoAdvanceClock{newFakeClock(), time.Minute}
+		o.Logger, o.Clock = slog.New(&l), autoAdvanceClock{testkit.NewManualClock(clockStart), time.Minute}
 	})
 	clients := map[string]int{}
 	l.onProgress = func(what, section string, done int64) {
@@ -97,7 +98,7 @@ func TestImportStopsWhenCancelled(t *testing.T) {
 	var l progressHandler
 	n := newNode(t, func(o *Options) {
 		l.Handler = o.Logger.Handler()
-		o.Logger, o.Clock = slog.New(&l), autoAdvanceClock{newFakeClock(), time.Minute}
+		o.Logger, o.Clock = slog.New(&l), autoAdvanceClock{testkit.NewManualClock(clockStart), time.Minute}
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	l.onProgress = func(what, _ string, _ int64) {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -49,6 +50,9 @@ func (m *memoryMeta) Commit(cs []meta.Change) error {
 	return nil
 }
 
+// clockStart is the time at which a manual clock starts.
+var clockStart = time.UnixMilli(1_000_000_000_000)
+
 // node is a broker together with a store that outlives it.
 type node struct {
 	*Broker
@@ -61,7 +65,7 @@ func newNode(t *testing.T, change ...func(*Options)) *node {
 	t.Helper()
 	n := &node{t: t, store: &memoryMeta{kv: map[string][]byte{}}}
 	n.opt = Options{
-		Meta: n.store, Clock: systemClock{}, Rand: rand.Reader, Logger: slog.New(slog.DiscardHandler),
+		Meta: n.store, Clock: testkit.SystemClock{}, Rand: rand.Reader, Logger: slog.New(slog.DiscardHandler),
 		NodeName: "leveret@test",
 	}
 	for _, f := range change {
@@ -258,13 +262,6 @@ type noMeta struct{}
 
 func (noMeta) Load(func(key, value []byte) error) error { return nil }
 func (noMeta) Commit([]meta.Change) error               { return nil }
-
-type systemClock struct{}
-
-func (systemClock) Now() time.Time { return time.Now() }
-func (systemClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
-	return time.AfterFunc(d, f).Stop
-}
 
 // blockedSink is a consumer whose socket accepts no deliveries.
 type blockedSink struct{}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // A part that held the Broker, or a later part, could reach everything again.
@@ -34,7 +35,8 @@ func TestPartsReferOnlyToEarlierParts(t *testing.T) {
 }
 
 func partOptions() *Options {
-	return &Options{Meta: &memoryMeta{kv: map[string][]byte{}}, Clock: newFakeClock(), Rand: rand.Reader,
+	return &Options{Meta: &memoryMeta{kv: map[string][]byte{}}, Clock: testkit.NewManualClock(clockStart),
+		Rand:   rand.Reader,
 		Logger: slog.New(slog.DiscardHandler)}
 }
 
@@ -50,7 +52,7 @@ func newUpdater(t *testing.T) *updater {
 
 func TestLoginTokenEnds(t *testing.T) {
 	for name, end := range map[string]func(*Users) error{
-		"expiry":   func(us *Users) error { us.opt.Clock.(*fakeClock).advance(time.Hour); return nil },
+		"expiry":   func(us *Users) error { us.opt.Clock.(*testkit.ManualClock).Advance(time.Hour); return nil },
 		"deletion": func(us *Users) error { return us.Delete(t.Context(), "ann") },
 		"new password": func(us *Users) error {
 			_, err := us.Put(t.Context(), UserOptions{Name: "ann", Password: new("other")})

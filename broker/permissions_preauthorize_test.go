@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -124,7 +125,7 @@ func TestPreauthorizeInternalUser(t *testing.T) {
 }
 
 func TestFurtherRequestsDoNotRenewPreauthorizedDecisions(t *testing.T) {
-	clock := newFakeClock()
+	clock := testkit.NewManualClock(clockStart)
 	n := newNode(t, func(o *Options) { o.Clock = clock })
 	s, err := n.OpenSession(SessionOptions{User: NewExternalUser("ann", nil, &recordingAuthorizer{}), VHost: "/"})
 	n.must(err)
@@ -132,7 +133,7 @@ func TestFurtherRequestsDoNotRenewPreauthorizedDecisions(t *testing.T) {
 	var c Preauthorization
 	for _, name := range []string{"first", "second", "third"} {
 		s.Preauthorize(&QueueGet{Queue: name}, &c)(t.Context())
-		clock.advance(authzCacheTTL * 2 / 3)
+		clock.Advance(authzCacheTTL * 2 / 3)
 	}
 	if len(c.decisions) != 1 {
 		t.Errorf("got the decisions %+v, want only the last", c.decisions)

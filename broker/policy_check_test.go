@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -105,7 +106,7 @@ func TestPolicyTimeoutOnNewQueueIsLogged(t *testing.T) {
 // A pattern has one time budget for all virtual hosts. Otherwise a startup with the same slow
 // pattern in hundreds of them would take minutes.
 func TestPatternBudgetSpansVHosts(t *testing.T) {
-	n := newNode(t, func(o *Options) { o.Clock = autoAdvanceClock{newFakeClock(), time.Second} })
+	n := newNode(t, func(o *Options) { o.Clock = autoAdvanceClock{testkit.NewManualClock(clockStart), time.Second} })
 	checker := n.Policies.newPolicyCostChecker()
 	checker.extraTargets = func(string) []policyTarget { return []policyTarget{{"my-dlq", "classic_queues"}} }
 	def := slowPolicy(false)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -78,7 +79,7 @@ func TestPauseSurvivesRestart(t *testing.T) {
 //
 //tier:slow
 func TestIdleQueuesCostNothing(t *testing.T) {
-	clock := newFakeClock()
+	clock := testkit.NewManualClock(clockStart)
 	n := newNode(t, func(o *Options) { o.Clock = clock })
 	n.user("u", "/")
 	s := n.client("u", "/").Session
@@ -89,8 +90,8 @@ func TestIdleQueuesCostNothing(t *testing.T) {
 	if got := runtime.NumGoroutine(); got > goroutines+1 { // one is the committer's
 		t.Errorf("%d additional goroutines", got-goroutines)
 	}
-	clock.advance(time.Minute) // the TTL deadlines fire once, and find no messages
-	clock.expect(t, 1)
+	clock.Advance(time.Minute) // the TTL deadlines fire once, and find no messages
+	testkit.Equal(t, "running timers", clock.Pending(), 1)
 	idle := (heapInUse() - before) / queues
 	if t.Logf("%d bytes per queue, %d after the TTL deadlines", used, idle); idle > 3000 {
 		t.Errorf("%d bytes per queue", idle)
@@ -98,16 +99,16 @@ func TestIdleQueuesCostNothing(t *testing.T) {
 	if got := len(n.scheduler.timers); got != queues/2 {
 		t.Errorf("%d deadlines, want %d", got, queues/2)
 	}
-	fired := clock.fired
+	fired := clock.Fired()
 	for range 58 {
-		clock.advance(time.Minute)
+		clock.Advance(time.Minute)
 	}
-	if got := clock.fired - fired; got != 0 {
+	if got := clock.Fired() - fired; got != 0 {
 		t.Errorf("%d wake-ups in an hour", got)
 	}
-	clock.advance(time.Minute)
+	clock.Advance(time.Minute)
 	n.Settle()
-	clock.expect(t, 0)
+	testkit.Equal(t, "running timers", clock.Pending(), 0)
 	if got := len(n.queuesByID); got != queues/2 {
 		t.Errorf("%d queues are left, want %d", got, queues/2)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -44,7 +45,7 @@ func TestReceipt(t *testing.T) {
 			if c.undecided {
 				r.c.trackPeerChanges(nil)
 			}
-			q, batch := queue.NewProxy(queue.Options{ID: 1, Clock: systemClock{}}, r.peer), queue.NewBatch()
+			q, batch := queue.NewProxy(queue.Options{ID: 1, Clock: testkit.SystemClock{}}, r.peer), queue.NewBatch()
 			batch.Publish(queue.Message{Tag: 7, TTL: -1}, []*queue.Queue{q})
 			r.commit(batch)
 			r.pos = 1 // as if a local queue had logged the message too

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -264,7 +265,7 @@ func TestRedriveChecksTopicPermissionForEveryKey(t *testing.T) {
 func TestRedriveRate(t *testing.T) { synctest.Test(t, testRedriveRate) }
 
 func testRedriveRate(t *testing.T) {
-	clock := newFakeClock()
+	clock := testkit.NewManualClock(clockStart)
 	n := newNode(t, trustDeathHeaders, func(o *Options) { o.Clock = clock })
 	fillDeadLetters(n, strings.Split("abcdefghijklmnopqrstuvwxyz", "")...)
 	id, err := n.client("guest", "/").Redrive("dlq", RedriveOptions{Rate: 20})
@@ -281,7 +282,7 @@ func testRedriveRate(t *testing.T) {
 	expectAMQPError(t, err, message.PreconditionFailed, fmt.Sprintf("queue 'dlq' in vhost '/' is already being redriven by job %d", id))
 	_, err = n.client("guest", "/").Redrive("dlq", RedriveOptions{DryRun: true}) // moves nothing
 	n.must(err)
-	clock.advance(100 * time.Millisecond)
+	clock.Advance(100 * time.Millisecond)
 	moved(4)
 	if n.Redrives.Cancel("/", "q", id) || !n.Redrives.Cancel("/", "dlq", id) {
 		t.Error("the wrong job was found")
@@ -320,7 +321,7 @@ func TestRedriveFailsWhenAccessIsLost(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				clock := newFakeClock()
+				clock := testkit.NewManualClock(clockStart)
 				n := newNode(t, trustDeathHeaders, func(o *Options) { o.Clock = clock })
 				fillDeadLetters(n, "a", "b", "c", "d")
 				n.user("u")
@@ -330,7 +331,7 @@ func TestRedriveFailsWhenAccessIsLost(t *testing.T) {
 				n.must(err)
 				synctest.Wait()
 				n.must(c.do(n))
-				clock.advance(time.Second)
+				clock.Advance(time.Second)
 				synctest.Wait()
 				j := n.Redrives.List("/", "dlq")[0]
 				if j.State != "failed" || j.Moved != 1 || !strings.HasSuffix(j.Reason, c.reason) || j.Ended.IsZero() {
@@ -344,7 +345,7 @@ func TestRedriveFailsWhenAccessIsLost(t *testing.T) {
 // The broker remembers all running jobs and the latest finished ones, and limits how many run.
 func TestRedrivesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		clock := newFakeClock()
+		clock := testkit.NewManualClock(clockStart)
 		n := newNode(t, trustDeathHeaders, func(o *Options) { o.Clock = clock })
 		cl := fillDeadLetters(n, "a", "b")
 		slow, err := n.client("guest", "/").Redrive("dlq", RedriveOptions{Rate: 1})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/memorylog"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
@@ -104,7 +105,7 @@ func (s *singleNodeCluster) notifications() (replicas [][]meta.Replica, removed 
 type replicaRig struct {
 	*node
 	*singleNodeCluster
-	clock *fakeClock
+	clock *testkit.ManualClock
 	c     *client
 }
 
@@ -113,7 +114,7 @@ func newReplicaRig(t *testing.T, change ...func(*Options)) *replicaRig {
 	s := &replicaRig{
 		singleNodeCluster: &singleNodeCluster{
 			Loopback: remote.NewLoopback(), memoryLogs: map[uint64]*memorylog.Log{},
-		}, clock: newFakeClock(),
+		}, clock: testkit.NewManualClock(clockStart),
 	}
 	s.node = newNode(t, append([]func(*Options){
 		func(o *Options) { o.Cluster, o.Clock = s.singleNodeCluster, s.clock },

@@ -67,17 +67,17 @@ func TestDeadLettersWaitForReplicas(t *testing.T) {
 			s.send("q", "a", "b")
 			s.Loopback.Settle()
 			slow.acknowledge()
-			s.clock.advance(time.Second)
+			s.clock.Advance(time.Second)
 			slow.acknowledge() // confirms that the node still leads
 			s.expect("dead", "a b")
 			s.send("q", "c")
 			s.Loopback.Settle()
-			s.clock.advance(time.Second)
+			s.clock.Advance(time.Second)
 			s.CloseLeaderQueue(first.ID(), first)
 			slow.acknowledge()
 			s.expect("dead", "a b")
 			s.lead("q")
-			s.clock.advance(time.Second)
+			s.clock.Advance(time.Second)
 			s.expect("dead", "a b c")
 			s.expect("q", "")
 		})
@@ -98,7 +98,7 @@ func TestDeadLettersToReplicatedQueue(t *testing.T) {
 	s.awaitIdle()
 	s.lead("q")
 	s.Heal()
-	s.clock.advance(time.Second)
+	s.clock.Advance(time.Second)
 	s.expect("q", "a b")
 }
 
@@ -122,7 +122,7 @@ func TestAtLeastOnceFromReplicated(t *testing.T) {
 	if _, err := s.c.purge("full"); err != nil {
 		t.Fatal(err)
 	}
-	s.clock.advance(time.Second)
+	s.clock.Advance(time.Second)
 	s.expect("full", "b")
 	s.expect("open", "a b")
 	s.expect("far", "a b")
@@ -189,11 +189,11 @@ func TestRequestWithoutLeaderTimesOut(t *testing.T) {
 		return done
 	}
 	lost := ask()
-	s.clock.advance(leaderTimeout)
+	s.clock.Advance(leaderTimeout)
 	expectAMQPError(t, <-lost, message.InternalError, "queue 'q' in vhost '/' is unavailable: it has no leader; a majority of its replicas must be online")
 	found := ask()
 	s.lead("q")
-	s.clock.advance(leaderRetryInterval)
+	s.clock.Advance(leaderRetryInterval)
 	s.must(<-found)
 }
 
@@ -204,7 +204,7 @@ func TestDeleteWithoutLeader(t *testing.T) {
 	done := make(chan error, 1)
 	s.c.DeleteQueue(&QueueDelete{Queue: "q"}, func(_ int, err error) { done <- err })
 	s.Loopback.Settle()
-	s.clock.advance(messageCountTimeout)
+	s.clock.Advance(messageCountTimeout)
 	s.must(<-done)
 	if _, exists := s.node.Views.Queue("/", "q"); exists {
 		t.Error("the queue is still there")
@@ -362,7 +362,7 @@ func TestDeadLettersSurviveLeaderChanges(t *testing.T) {
 		}
 		s.Loopback.Settle() // "first" has them
 		var over sync.WaitGroup
-		over.Go(func() { s.clock.advance(time.Second) })
+		over.Go(func() { s.clock.Advance(time.Second) })
 		for name, q := range leaders {
 			s.CloseLeaderQueue(q.ID(), q)
 			leaders[name] = s.lead(name)
@@ -374,7 +374,7 @@ func TestDeadLettersSurviveLeaderChanges(t *testing.T) {
 		over.Wait()
 	}
 	for range 100 {
-		s.clock.advance(time.Second)
+		s.clock.Advance(time.Second)
 		s.awaitIdle()
 		s.Break() // fails the batches in flight to an earlier leader
 		s.Heal()
@@ -431,7 +431,7 @@ func TestReplicatedExpiry(t *testing.T) {
 	q := s.lead("q")
 	s.CloseLeaderQueue(q.ID(), q)
 	exists := func() bool {
-		s.clock.advance(time.Second)
+		s.clock.Advance(time.Second)
 		s.awaitIdle()
 		_, exists := s.node.Views.Queue("/", "q")
 		return exists

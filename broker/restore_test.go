@@ -7,13 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 
 // Queues expire as soon as they are restored, while other queues are still being restored.
 func TestQueuesExpireWhileOthersAreRestored(t *testing.T) {
-	clock := newFakeClock()
+	clock := testkit.NewManualClock(clockStart)
 	n := newNode(t, func(o *Options) { o.Clock = clock })
 	c := n.client("guest", "/")
 	for i := range 500 {
@@ -22,7 +23,7 @@ func TestQueuesExpireWhileOthersAreRestored(t *testing.T) {
 		}))
 	}
 	n.restart()
-	clock.advance(time.Second)
+	clock.Advance(time.Second)
 	n.FinishRestore(true)
 	n.Settle()
 	if queues, _ := n.Views.Count(func(string) bool { return true }); queues != 0 {

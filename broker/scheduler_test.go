@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -36,13 +37,13 @@ func expiringQueues(clock queue.Clock, h queue.Scheduler, names ...string) (qs [
 // Each queue has one deadline, the one set last. The broker has one timer, for the earliest
 // deadline, so an idle broker does not wake up.
 func TestSchedulerUsesOneTimer(t *testing.T) {
-	clock, expired := newFakeClock(), &expiryRecorder{}
+	clock, expired := testkit.NewManualClock(clockStart), &expiryRecorder{}
 	h := newScheduler(&Broker{opt: Options{Clock: clock}})
 	qs := expiringQueues(clock, expired, "a", "b", "c", "d")
 	at := func(ms int) time.Time { return clock.Now().Add(time.Duration(ms) * time.Millisecond) }
 	timers := func(want int) {
 		t.Helper()
-		if n := len(clock.timers); n != want {
+		if n := clock.Pending(); n != want {
 			t.Fatalf("%d timers of the clock, want %d", n, want)
 		}
 	}
@@ -63,14 +64,14 @@ func TestSchedulerUsesOneTimer(t *testing.T) {
 		want string
 		left int
 	}{{4, "", 1}, {1, "a", 1}, {14, "", 1}, {1, "c", 1}, {100, "b", 0}, {100, "", 0}} {
-		clock.advance(step.ms * time.Millisecond)
+		clock.Advance(step.ms * time.Millisecond)
 		if got := expired.take(); got != step.want {
 			t.Fatalf("ticked %q after %d ms, want %q", got, step.ms, step.want)
 		}
 		timers(step.left)
 	}
 	h.ScheduleTick(qs[3], at(-5)) // already in the past
-	clock.advance(0)
+	clock.Advance(0)
 	if got := expired.take(); got != "d" {
 		t.Fatalf("ticked %q, want d, whose deadline was already past", got)
 	}
@@ -83,7 +84,7 @@ func TestSchedulerUsesOneTimer(t *testing.T) {
 
 // One wake-up ticks all queues whose deadlines have passed.
 func TestSchedulerTicksDueQueuesTogether(t *testing.T) {
-	clock, expired := newFakeClock(), &expiryRecorder{}
+	clock, expired := testkit.NewManualClock(clockStart), &expiryRecorder{}
 	h := newScheduler(&Broker{opt: Options{Clock: clock}})
 	defer h.close()
 	h.start()
@@ -91,14 +92,14 @@ func TestSchedulerTicksDueQueuesTogether(t *testing.T) {
 	for i, q := range expiringQueues(clock, expired, names...) {
 		h.ScheduleTick(q, clock.Now().Add(time.Duration(i)*time.Millisecond))
 	}
-	clock.advance(time.Second)
+	clock.Advance(time.Second)
 	if got := expired.take(); got != strings.Join(names, " ") {
 		t.Fatalf("ticked %q, want all in the order of their deadlines", got)
 	}
 }
 
 func TestWorklist(t *testing.T) {
-	qs := expiringQueues(newFakeClock(), &expiryRecorder{}, "a", "b", "c")
+	qs := expiringQueues(testkit.NewManualClock(clockStart), &expiryRecorder{}, "a", "b", "c")
 	a, b, c := qs[0], qs[1], qs[2]
 	for _, k := range []struct {
 		name   string

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -45,13 +46,13 @@ func TestDedupCache(t *testing.T) {
 		{"size as a string", "a b c a", "a b c a", message.Table{{Name: "x-cache-size", Value: "2"}}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			clock := newFakeClock()
+			clock := testkit.NewManualClock(clockStart)
 			d := newCache(t, clock, c.args)
 			var passed []string
 			for _, word := range strings.Fields(c.script) {
 				var ms int
 				if _, err := fmt.Sscan(word, &ms); err == nil {
-					clock.advance(time.Duration(ms) * time.Millisecond)
+					clock.Advance(time.Duration(ms) * time.Millisecond)
 					continue
 				}
 				if _, fresh := d.findOrAdd(word, d.ttl, false); fresh {
@@ -69,13 +70,13 @@ func TestDedupCache(t *testing.T) {
 }
 
 func TestDedupKeysExpireWithoutTraffic(t *testing.T) {
-	clock := newFakeClock()
+	clock := testkit.NewManualClock(clockStart)
 	d := newCache(t, clock, message.Table{{Name: "x-cache-size", Value: int32(10)}})
 	for i, ttl := range []time.Duration{0, time.Hour, time.Second} {
 		d.findOrAdd(fmt.Sprint(i), ttl, false)
 	}
 	for i, wait := range []time.Duration{2 * dedupSweepDelay, time.Hour} {
-		if clock.advance(wait); len(d.entries) != 2-i {
+		if clock.Advance(wait); len(d.entries) != 2-i {
 			t.Fatalf("%d keys are left after %v", len(d.entries), wait)
 		}
 	}

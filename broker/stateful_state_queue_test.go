@@ -75,7 +75,7 @@ func (s *replicaRig) elect() *queue.Queue {
 
 func (s *replicaRig) advanceTime(d time.Duration) {
 	s.awaitIdle()
-	s.clock.advance(d)
+	s.clock.Advance(d)
 	s.awaitIdle()
 }
 

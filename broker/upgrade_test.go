@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -64,7 +65,7 @@ func TestStoredWorkSettingsTakeEffect(t *testing.T) {
 // A node of the previous release must find its definitions as it has stored them, and can store them again.
 func TestMigratedDefinitionsAreStoredWithTheClusterVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newMember(t, true, func(o *Options) { o.Clock = systemClock{} })
+		m := newMember(t, true, func(o *Options) { o.Clock = testkit.SystemClock{} })
 		args := message.Table{{Name: "x-queue-type", Value: "stream"}, {Name: "x-stream-compaction", Value: true}}
 		old := meta.New().PutQueue(&meta.Queue{ID: 9000, VHost: "/", Name: "s", Durable: true, Arguments: args,
 			Unflagged: meta.CompactionFlag})

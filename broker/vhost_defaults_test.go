@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // The first virtual host, and those that are created or imported later, get the defaults that match
@@ -69,7 +70,7 @@ func TestBadVHostDefaults(t *testing.T) {
 	} {
 		n := &node{t: t, store: &memoryMeta{kv: map[string][]byte{}}}
 		if _, err := Open(Options{
-			Meta: n.store, Clock: systemClock{}, Rand: strings.NewReader(strings.Repeat("x", 1000)),
+			Meta: n.store, Clock: testkit.SystemClock{}, Rand: strings.NewReader(strings.Repeat("x", 1000)),
 			NodeName: "n", VHosts: d,
 		}); err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)

@@ -100,7 +100,7 @@ func TestCompletelyFullDisk(t *testing.T) {
 				addKeys(first, first+90, r, original)
 				addKeys(0, 10, r, original)
 			}
-			check(t, r.Flush())
+			testkit.Check(t, r.Flush())
 			if disk.leave(0); restart {
 				r.Stores().Close()
 				r = openOn(t, disk, testSegment)
@@ -126,7 +126,7 @@ func TestOnlySegmentIsNotFlushedOnAFullDisk(t *testing.T) {
 		r := openOn(t, disk, testSegment)
 		for i := range 60 {
 			if addKeys(0, 1, r); i == 50 {
-				check(t, r.Flush())
+				testkit.Check(t, r.Flush())
 				disk.leave(0)
 			}
 		}
@@ -146,7 +146,7 @@ func TestLaterSegmentsShrinkFirst(t *testing.T) {
 		for range 100 {
 			addKeys(0, 3, base, original)
 		}
-		check(t, base.Flush())
+		testkit.Check(t, base.Flush())
 		end := base.Status().End
 		for at, failed := 1, true; failed; at++ {
 			disk := newSmallDisk(base.fs.Crash(rng))
@@ -226,7 +226,7 @@ func testRandomHistoryOnASmallDisk(t *testing.T, seed uint64) {
 				aborts = append(aborts, stream.Outcome{ProducerID: -1, State: stream.Aborted, First: end - 1, End: end})
 			}
 		}
-		check(t, r.Flush())
+		testkit.Check(t, r.Flush())
 		known = max(known, end-rng.Uint64N(min(end, 3)))
 		original.RestoreOutcomes(slices.Clone(aborts), known)
 		r.RestoreOutcomes(slices.Clone(aborts), known)
@@ -265,12 +265,12 @@ func TestCurrentStreamsLeaveTheReserve(t *testing.T) {
 		for range 10 {
 			addKeys(0, 10, r)
 		}
-		check(t, r.Flush())
+		testkit.Check(t, r.Flush())
 		synctest.Wait()
 		disk.leave(0)
 		for id := range uint64(40) {
 			s, err := r.Stores().Open(id+2, stream.Name{}, false)
-			check(t, err)
+			testkit.Check(t, err)
 			s.SetLimits(stream.Limits{SegmentBytes: testSegment, SegmentAge: time.Hour, Compacted: true})
 			other := &replica{Store: s, t: t, node: r.node}
 			addKeys(0, 3, other)
@@ -298,7 +298,7 @@ func TestNewestSegmentShrinksFirst(t *testing.T) {
 			for range 3 {
 				addKeys(20, 21, r, original)
 			}
-			check(t, r.Flush())
+			testkit.Check(t, r.Flush())
 			disk.leave(margin + segment/2)
 			disk.SetFault(func(_ int, op, name string) error {
 				if op == "remove" && strings.HasSuffix(name, ".seg") {

@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -23,13 +24,6 @@ import (
 )
 
 var discard = slog.New(slog.DiscardHandler)
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // replica is a Store with its own node and disk.
 type replica struct {
@@ -54,11 +48,11 @@ func openOn(t testing.TB, fs persistence.FS, segmentBytes int64) *replica {
 			Logger: discard})}
 	if fs != nil {
 		dir, err := persistence.OpenStreams(fs, false, discard)
-		check(t, err)
+		testkit.Check(t, err)
 		stores := stream.NewStores(stream.Options{Directory: dir, Logger: discard})
 		t.Cleanup(stores.Close)
 		r.Store, err = stores.Open(1, stream.Name{}, false)
-		check(t, err)
+		testkit.Check(t, err)
 	}
 	t.Cleanup(r.node.Close)
 	r.SetLimits(stream.Limits{SegmentBytes: segmentBytes, SegmentAge: time.Hour, Compacted: true})
@@ -158,7 +152,7 @@ func randomBatch(rng *rand.Rand) stream.Batch {
 func (r *replica) add(batches ...stream.Batch) uint64 {
 	for _, b := range batches {
 		b.Offset, b.Time = r.Status().End, time.Now().UnixMilli()
-		check(r.t, r.Append(new(b.Record(nil))))
+		testkit.Check(r.t, r.Append(new(b.Record(nil))))
 		r.Commit(math.MaxUint64)
 	}
 	return r.Status().End
@@ -198,7 +192,7 @@ func (r *replica) read() (all []seen) {
 				add(b.Offset, 0, c.FromAMQP091(m.Route, m.Props, m.Body, b.Time))
 			case stream.FormatKafka:
 				var last uint64
-				check(r.t, kafka.Records(func(rec records.Record) bool {
+				testkit.Check(r.t, kafka.Records(func(rec records.Record) bool {
 					last = uint64(rec.OffsetDelta)
 					return add(b.Offset+last, 0, &rec)
 				}))
@@ -208,7 +202,7 @@ func (r *replica) read() (all []seen) {
 			case stream.FormatEntries:
 				for i, at, data := 0, b.Offset, b.Data; i < int(b.Entries); i++ {
 					e, size, _ := entries.Cut(data)
-					check(r.t, e.Messages(func(encoded []byte) {
+					testkit.Check(r.t, e.Messages(func(encoded []byte) {
 						add(at, b.Filter(i), c.FromAMQP10(encoded, b.Time))
 						at++
 					}))

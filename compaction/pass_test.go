@@ -43,7 +43,7 @@ func TestRandomHistories(t *testing.T) {
 				}
 				end, purge := r.Status().End, rng.Uint64N(r.Progress().Cleaned+1)
 				original.RestoreOutcomes(aborts, end)
-				if check(t, r.Flush()); r.fs != nil && rng.IntN(3) == 0 {
+				if testkit.Check(t, r.Flush()); r.fs != nil && rng.IntN(3) == 0 {
 					r = open(t, r.fs.Crash(rng), 4000)
 				}
 				original.Trim(rng.Uint64N(end/8 + 1))
@@ -112,7 +112,7 @@ func TestFailureAtEveryFileOperation(t *testing.T) {
 			original.add(b)
 			base.add(b)
 		}
-		check(t, base.Flush())
+		testkit.Check(t, base.Flush())
 		end := base.Status().End
 		finish := func(r *replica) {
 			segments, _ := r.Layout()
@@ -165,12 +165,12 @@ func TestCorruptChunkIsNotRewritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := open(t, persistence.NewMemoryFS(), 1)
 		r.add(set("a", "1"), set("a", "2"), set("a", "3"))
-		check(t, r.Flush())
+		testkit.Check(t, r.Flush())
 		names, _ := r.fs.ReadDir("stream")
 		file, err := r.fs.OpenFile("stream/"+names[0], false)
-		check(t, err)
+		testkit.Check(t, err)
 		_, err = file.WriteAt([]byte("garbage"), 100)
-		check(t, errors.Join(err, file.Close()))
+		testkit.Check(t, errors.Join(err, file.Close()))
 		if r.compact(3); !strings.Contains(r.Progress().Failure, names[0]) || r.node.Stats().Failures != 1 {
 			t.Fatalf("got %+v, want a failure that names the file", r.Progress())
 		}
@@ -200,7 +200,7 @@ func TestCatchUpFromChangingLeaders(t *testing.T) {
 				from := []*replica{original, leader}[rng.IntN(2)]
 				for _, offset := range []uint64{max(next, 1) - 1, next} {
 					page, err := from.ReadLocal(offset, new([]byte))
-					check(t, errors.Join(err, follower.AppendPage(page.Before(offset+1))))
+					testkit.Check(t, errors.Join(err, follower.AppendPage(page.Before(offset+1))))
 				}
 			}
 			follower.verify(original)
@@ -242,7 +242,7 @@ func TestValueBelowTheStartDoesNotOutliveItsTombstone(t *testing.T) {
 		r := open(t, persistence.NewMemoryFS(), 1000)
 		r.compact(r.add(set("a", "old"), set("b", strings.Repeat("x", 600))))
 		r.Trim(1)
-		check(t, r.Flush())
+		testkit.Check(t, r.Flush())
 		r.compact(r.add(set("a", "-")))
 		r = open(t, r.fs, 1000)
 		r.SetPurge(3)
@@ -301,7 +301,7 @@ func TestManyKeysNeedSeveralPasses(t *testing.T) {
 		left := 0
 		for next, buf := uint64(0), new([]byte); next < r.Status().End; {
 			page, err := r.Read(next, buf)
-			check(t, err)
+			testkit.Check(t, err)
 			for b := range page.Batches() {
 				if next = b.End(); b.Format == stream.FormatKafka {
 					left += records.Batch(b.Data).Count()
@@ -319,10 +319,10 @@ func TestSparseBatchKeepsItsCodec(t *testing.T) {
 		r, value := open(t, nil, 1), strings.Repeat("v", 100_000)
 		r.Compact(r.add(kafkaBatch(codec, update("a", "latest timestamp"), update("b", value), update("a", value))))
 		r.node.pausedAt = time.Now()
-		check(t, r.node.runPass(r.Store))
+		testkit.Check(t, r.node.runPass(r.Store))
 		r.expectOffsets(1, 2)
 		page, err := r.Read(0, new([]byte))
-		check(t, err)
+		testkit.Check(t, err)
 		for b := range page.Batches() {
 			if got := records.Batch(b.Data); got.Codec() != codec || got.MaxTimestamp() > b.Time-int64(len(value)) {
 				t.Errorf("a batch with %v has %v and the timestamp %d", codec, got.Codec(), got.MaxTimestamp())
@@ -338,7 +338,7 @@ func TestJumpBelowTheStartStaysSmall(t *testing.T) {
 		r.SetOutcome(stream.Outcome{State: stream.Jumped, First: j.First, End: j.End})
 		r.add(stream.JumpBatch(j, 0), set("a", "new"), set("b", "new"))
 		r.Trim(j.End + 1)
-		check(t, r.Flush())
+		testkit.Check(t, r.Flush())
 		r.compact(j.End + 2)
 		r.expectOffsets(j.End + 1)
 		if p, size := r.Progress(), r.Status().Bytes; p.Cleaned != j.End+2 || size > 1000 {

@@ -5,15 +5,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
 
 const month = 720 * time.Hour
-
-type systemClock struct{}
-
-func (systemClock) Now() time.Time { return time.Now() }
 
 // timedStore has two messages in each segment.
 type timedStore struct {
@@ -30,7 +27,7 @@ func (s *timedStore) restart() {
 	}
 	s.Store = newNode(s.t, s.fs, 1<<20).open(1)
 	s.SetLimits(stream.Limits{SegmentBytes: 200})
-	s.SetClock(systemClock{})
+	s.SetClock(testkit.SystemClock{})
 }
 
 // add appends n messages, an hour apart, from a leader whose clock is ahead.

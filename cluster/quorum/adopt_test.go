@@ -27,7 +27,7 @@ func newStandaloneBroker(kind string, ids ...uint64) *standaloneBroker {
 		args, _ := queue.ParseArguments("/", "work", nil) // cannot fail without arguments
 		args.Type = kind
 		n.queues[id] = queue.New(queue.Options{ID: id, VHost: "/", Name: "work", Durable: true,
-			Arguments: args, Log: n, Clock: wallClock{}, Scheduler: noopScheduler{},
+			Arguments: args, Log: n, Clock: testkit.SystemClock{}, Scheduler: noopScheduler{},
 			Memory: new(queue.MemoryPool), DeliveryLimit: -1})
 	}
 	return n

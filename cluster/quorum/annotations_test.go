@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/persistence"
@@ -27,7 +28,8 @@ func newAnnotator(t *testing.T, q *queue.Queue) *annotator { return &annotator{t
 
 // annotatorAt returns an annotator on a node of the cluster.
 func annotatorAt(t *testing.T, tn *testNode) *annotator {
-	return newAnnotator(t, queue.NewProxy(queue.Options{ID: testQueueID, VHost: "/", Name: "work", Clock: wallClock{}},
+	return newAnnotator(t, queue.NewProxy(queue.Options{ID: testQueueID, VHost: "/", Name: "work",
+		Clock: testkit.SystemClock{}},
 		tn.node.Remote(testQueueID, "/", "work")))
 }
 

@@ -13,11 +13,13 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
-	"go.etcd.io/raft/v3"
-	"go.etcd.io/raft/v3/tracker"
 )
 
 // testCluster is up to three nodes in one process, with one replicated queue, in-memory disks that
@@ -151,7 +153,7 @@ func (tc *testCluster) start(id uint64, fs *persistence.MemoryFS, lost bool) {
 	args, _ := queue.ParseArguments("/", "work", nil) // cannot fail without arguments
 	args.Type = tc.kind
 	front := queue.NewProxy(queue.Options{ID: testQueueID, VHost: "/", Name: "work",
-		Arguments: args, Clock: wallClock{}}, tn.node.Remote(testQueueID, "/", "work"))
+		Arguments: args, Clock: testkit.SystemClock{}}, tn.node.Remote(testQueueID, "/", "work"))
 	own := newStandaloneBroker(tc.kind)
 	if tc.standalone != nil {
 		own = tc.standalone()
@@ -299,7 +301,7 @@ func (tn *testNode) OpenLeaderQueue(id uint64, log queue.Log) (*queue.Queue, err
 	args.Type = tn.tc.kind
 	tn.tc.note("node %d opens the queue", tn.id)
 	return queue.New(queue.Options{ID: id, VHost: "/", Name: "work", Durable: true,
-		Arguments: args, Log: log, Clock: wallClock{}, Scheduler: noopScheduler{},
+		Arguments: args, Log: log, Clock: testkit.SystemClock{}, Scheduler: noopScheduler{},
 		Memory: new(queue.MemoryPool), DeliveryLimit: -1, Replicated: true}), err
 }
 
@@ -462,12 +464,6 @@ func (tc *testCluster) awaitConvergence() []*appliedState {
 	}
 	return nil
 }
-
-type wallClock struct{}
-
-func (wallClock) Now() time.Time { return time.Now() }
-
-func (wallClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
 
 type noopScheduler struct{}
 

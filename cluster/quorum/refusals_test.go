@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -36,7 +37,7 @@ func startWithClientNode(arguments message.Table) (*testCluster, *queue.Queue) {
 		tc.boot(id, persistence.NewMemoryFS())
 	}
 	wait(time.Second)
-	return tc, queue.NewProxy(queue.Options{ID: testQueueID, Clock: wallClock{}},
+	return tc, queue.NewProxy(queue.Options{ID: testQueueID, Clock: testkit.SystemClock{}},
 		tc.at(2).node.Remote(testQueueID, "/", "work"))
 }
 

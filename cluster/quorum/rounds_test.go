@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -27,7 +28,8 @@ func startSlowRounds(arguments message.Table) (*testCluster, *replica, *queue.Qu
 	}
 	tn.node.mu.Unlock()
 	return tc, tn.node.replica(testQueueID),
-		queue.NewProxy(queue.Options{ID: testQueueID, Clock: wallClock{}}, tn.node.Remote(testQueueID, "/", "work"))
+		queue.NewProxy(queue.Options{ID: testQueueID, Clock: testkit.SystemClock{}},
+			tn.node.Remote(testQueueID, "/", "work"))
 }
 
 // publishSingly sends one batch for each message, as separate clients would. All have the tag 7.

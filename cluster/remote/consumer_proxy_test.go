@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -25,7 +26,7 @@ func TestNoAckGetSettlesFirst(t *testing.T) {
 	var to kindRecorder
 	r := NewClient("b", &to)
 	r.OnUp()
-	q := queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: bubbleClock{}}, r.Remote(7, "/", "q"))
+	q := queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: testkit.SystemClock{}}, r.Remote(7, "/", "q"))
 	c := q.NewGetter()
 	given := false
 	q.Get(c, true, func(_ queue.Delivery, _ int, ok bool) {
@@ -45,7 +46,7 @@ func TestNoAckGetSettlesFirst(t *testing.T) {
 func TestConsumerIDsAreUniqueAfterWraparound(t *testing.T) {
 	r := NewClient("b", new(kindRecorder))
 	r.OnUp()
-	q := queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: bubbleClock{}}, r.Remote(7, "/", "q"))
+	q := queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: testkit.SystemClock{}}, r.Remote(7, "/", "q"))
 	first := q.NewGetter().RemoteID()
 	r.channels["open"] = &channel{id: first + 1} // its first consumer has been cancelled
 	r.lastNumber = 1<<32 - 1
@@ -89,7 +90,7 @@ func TestNoAckDeliveriesAreSettledBeforeRelease(t *testing.T) {
 			remote, handle, settlement = leaderClient.Remote(), leaderClient.remote.Handle, msgBatch
 		}
 		sink := &closingSink{released: make(chan struct{})}
-		q := queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: bubbleClock{}}, remote)
+		q := queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: testkit.SystemClock{}}, remote)
 		q.AttachAsync(queue.ConsumerOptions{NoAck: true, Sink: sink}, func(c *queue.Consumer, _ error) {
 			sink.consumer = c
 			c.Start()

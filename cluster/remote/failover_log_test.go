@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -75,7 +76,7 @@ func (w *world) electLeader() {
 	o := &leadership{w: w, deliveredAt: map[uint64]uint64{}, lastBatch: map[int]uint64{},
 		awaited: map[*clientNode]bool{}}
 	o.q = queue.New(queue.Options{ID: 7, VHost: "/", Name: "q", Durable: true, Replicated: true,
-		Arguments: w.args, Log: o, Clock: bubbleClock{}, Scheduler: nopScheduler{}, DeliveryLimit: 0})
+		Arguments: w.args, Log: o, Clock: testkit.SystemClock{}, Scheduler: nopScheduler{}, DeliveryLimit: 0})
 	for i, e := range w.entries {
 		if e.batch != 0 {
 			o.lastBatch[e.node] = max(o.lastBatch[e.node], e.batch)

@@ -98,7 +98,7 @@ func newWorld(t *testing.T, seed uint64, args message.Table) *world {
 		now: time.Unix(1e9, 0), messages: map[uint64]*simMessage{}}
 	for i := range 3 {
 		n := &clientNode{w: w, number: i, client: NewLeaderClient(7, "/", "q", new(NodeState))}
-		n.q = queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Arguments: a, Clock: bubbleClock{}},
+		n.q = queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Arguments: a, Clock: testkit.SystemClock{}},
 			n.client.Remote())
 		w.nodes = append(w.nodes, n)
 		n.newGetter()

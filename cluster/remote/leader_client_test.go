@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -16,7 +17,7 @@ import (
 // newTestLeaderClient returns a LeaderClient and the proxy of its queue.
 func newTestLeaderClient() (*LeaderClient, *queue.Queue) {
 	l := NewLeaderClient(7, "/", "q", new(NodeState))
-	return l, queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: bubbleClock{}}, l.Remote())
+	return l, queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: testkit.SystemClock{}}, l.Remote())
 }
 
 // expireAt does what a node's driver does on a tick.
@@ -255,7 +256,8 @@ type stableLeader struct {
 
 func newStableLeader() *stableLeader {
 	q := queue.New(queue.Options{ID: 7, VHost: "/", Name: "q", Durable: true, Replicated: true,
-		Log: &instantLog{payloads: map[uint64][]byte{}, end: 1 << 32}, Clock: bubbleClock{}, Scheduler: nopScheduler{}})
+		Log: &instantLog{payloads: map[uint64][]byte{},
+			end: 1 << 32}, Clock: testkit.SystemClock{}, Scheduler: nopScheduler{}})
 	k := &stableLeader{oneQueue: oneQueue{q}, unclaimed: q.HoldUnclaimed(nil)}
 	q.FinishRestore(true)
 	k.unclaimed.Release()

@@ -23,14 +23,6 @@ var (
 	seed  = flag.Uint64("seed", 0, "first seed of the simulations")
 )
 
-// bubbleClock is the real clock, which is virtual inside a synctest bubble.
-type bubbleClock struct{}
-
-func (bubbleClock) Now() time.Time { return time.Now() }
-func (bubbleClock) AfterFunc(d time.Duration, f func()) func() bool {
-	return time.AfterFunc(d, f).Stop
-}
-
 // nopScheduler ignores all requests. A queue without limits needs no background work.
 type nopScheduler struct{}
 
@@ -76,7 +68,7 @@ type sim struct {
 }
 
 func queueOptions(scheduler queue.Scheduler) queue.Options {
-	return queue.Options{ID: 7, VHost: "/", Name: "q", Clock: bubbleClock{}, Scheduler: scheduler}
+	return queue.Options{ID: 7, VHost: "/", Name: "q", Clock: testkit.SystemClock{}, Scheduler: scheduler}
 }
 
 // peer returns the Peer for p, whose clients may use q.

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -23,7 +24,7 @@ type windowLeader struct {
 func newWindowLeader(t *testing.T, node *NodeState) *windowLeader {
 	w := &windowLeader{t: t, client: NewLeaderClient(7, "/", "q", node), window: windowSize}
 	w.client.Connect(w)
-	q := queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: bubbleClock{}}, w.client.Remote())
+	q := queue.NewProxy(queue.Options{ID: 7, VHost: "/", Name: "q", Clock: testkit.SystemClock{}}, w.client.Remote())
 	q.AttachAsync(queue.ConsumerOptions{Sink: w}, func(c *queue.Consumer, _ error) { w.c = c })
 	w.handle(msgAttachResult, appendAttachResult(nil, 1, nil))
 	w.c.Start()

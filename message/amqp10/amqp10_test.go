@@ -9,16 +9,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-)
 
-func unhex(t testing.TB, s string) []byte {
-	t.Helper()
-	b, err := hex.DecodeString(strings.ReplaceAll(s, " ", ""))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
+	"github.com/leveretmq/leveret/internal/testkit"
+)
 
 var typeNames = strings.Fields("null bool ubyte ushort uint ulong byte short int long float double decimal char " +
 	"timestamp uuid binary string symbol list map array")
@@ -75,7 +68,7 @@ var values = map[string]string{
 
 func TestCut(t *testing.T) {
 	for encoded, want := range values {
-		b := unhex(t, encoded)
+		b := testkit.Unhex(t, encoded)
 		v, rest, err := Cut(append(b, "next"...))
 		if err != nil || format(v) != want || string(rest) != "next" {
 			t.Errorf("%s: got %s, %q, %v; want %s", encoded, format(v), rest, err, want)
@@ -99,7 +92,7 @@ var malformedValues = map[string]error{
 
 func TestCutRefusesMalformedValues(t *testing.T) {
 	for encoded, want := range malformedValues {
-		if _, _, err := Cut(unhex(t, encoded)); !errors.Is(err, want) {
+		if _, _, err := Cut(testkit.Unhex(t, encoded)); !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", encoded, err, want)
 		}
 	}
@@ -151,7 +144,7 @@ func TestAppend(t *testing.T) {
 		{list(254), "c0ff01 a0fc", 257},
 		{list(255), "d00000010300000001 a0fd", 264},
 	} {
-		if !bytes.HasPrefix(c.got, unhex(t, c.prefix)) || len(c.got) != c.size {
+		if !bytes.HasPrefix(c.got, testkit.Unhex(t, c.prefix)) || len(c.got) != c.size {
 			t.Errorf("got %x, want %d bytes that start with %s", c.got, c.size, c.prefix)
 		}
 	}
@@ -166,7 +159,7 @@ func metadata(m *Message) []Value {
 }
 
 func TestParse(t *testing.T) {
-	encoded := unhex(t, allSections)
+	encoded := testkit.Unhex(t, allSections)
 	var m Message
 	if err := m.Parse(encoded); err != nil {
 		t.Fatal(err)
@@ -199,7 +192,7 @@ func TestParseRefusesMalformedMessages(t *testing.T) {
 		"005375 a000 005373 45 005375 a000": errSplitBody,
 		"005377 c00202 40":                  errCount,
 	} {
-		if err := new(Message).Parse(unhex(t, encoded)); !errors.Is(err, want) {
+		if err := new(Message).Parse(testkit.Unhex(t, encoded)); !errors.Is(err, want) {
 			t.Errorf("%s: got %v, want %v", encoded, err, want)
 		}
 	}
@@ -207,7 +200,7 @@ func TestParseRefusesMalformedMessages(t *testing.T) {
 
 func TestMetadataLimit(t *testing.T) {
 	parse := func(size int) error {
-		b, start := Begin(AppendDescriptor(unhex(t, "005378 c10100"), SectionProperties))
+		b, start := Begin(AppendDescriptor(testkit.Unhex(t, "005378 c10100"), SectionProperties))
 		b = EndList(AppendBinary(b, make([]byte, size-len(b)-5)), start, 1)
 		return new(Message).Parse(AppendBinary(AppendDescriptor(b, SectionData), make([]byte, 2*MaxMetadataSize)))
 	}
@@ -231,10 +224,10 @@ func countValues(v Value) int {
 
 func FuzzCut(f *testing.F) {
 	for encoded := range values {
-		f.Add(unhex(f, encoded))
+		f.Add(testkit.Unhex(f, encoded))
 	}
 	for encoded := range malformedValues {
-		f.Add(unhex(f, encoded))
+		f.Add(testkit.Unhex(f, encoded))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
 		v, rest, err := Cut(b)
@@ -252,8 +245,8 @@ func FuzzCut(f *testing.F) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add(unhex(f, allSections))
-	f.Add(unhex(f, "005376 c0020141 005377 e00402540102"))
+	f.Add(testkit.Unhex(f, allSections))
+	f.Add(testkit.Unhex(f, "005376 c0020141 005377 e00402540102"))
 	f.Add(AppendBinary(AppendSymbol([]byte{codeDescribed}, "amqp:data:binary"), "body"))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var m, body Message

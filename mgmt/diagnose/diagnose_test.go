@@ -1,8 +1,6 @@
 package diagnose
 
 import (
-	"crypto/rand"
-	"log/slog"
 	"slices"
 	"strings"
 	"testing"
@@ -11,6 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -22,26 +21,11 @@ type diagnosisRig struct {
 	c *broker.Session
 }
 
-// host is a metadata store that keeps nothing, and a clock.
-type host struct{}
-
-func (host) Load(func(key, value []byte) error) error        { return nil }
-func (host) Commit([]meta.Change) error                      { return nil }
-func (host) Now() time.Time                                  { return time.Now() }
-func (host) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
-
 func withRig(t *testing.T, test func(t *testing.T, s *diagnosisRig)) {
 	synctest.Test(t, func(t *testing.T) {
-		b, err := broker.Open(broker.Options{Meta: host{}, Clock: host{}, Rand: rand.Reader,
-			Logger: slog.New(slog.DiscardHandler), ConsumerTimeout: time.Hour})
-		s := &diagnosisRig{Broker: b, t: t}
-		s.must(err)
+		b := brokertest.Open(t, broker.Options{ConsumerTimeout: time.Hour})
 		defer b.Close()
-		user, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
-		s.must(err)
-		s.c, err = b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
-		s.must(err)
-		test(t, s)
+		test(t, &diagnosisRig{Broker: b, t: t, c: brokertest.Session(t, b, broker.SessionOptions{})})
 	})
 }
 

@@ -1,22 +1,17 @@
 package metrics
 
 import (
-	"crypto/rand"
-	"log/slog"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 )
 
 func TestKafkaRequestsAreExported(t *testing.T) {
-	b, err := broker.Open(broker.Options{Meta: nopMeta{}, Clock: wallClock{}, Rand: rand.Reader,
-		Logger: slog.New(slog.DiscardHandler), NodeName: "test"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	b := brokertest.Open(t, broker.Options{})
 	defer b.Close()
 	var clients frontend.Registry
 	k := &clients.Counters().Kafka

@@ -1,10 +1,8 @@
 package metrics
 
 import (
-	"crypto/rand"
 	"flag"
 	"fmt"
-	"log/slog"
 	"maps"
 	"net/http/httptest"
 	"os"
@@ -15,8 +13,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/link"
 )
 
@@ -84,11 +82,7 @@ func tableOf(name string, tables [][]string) string {
 // metricRows scrapes every endpoint of an idle broker, and returns the table row of each metric by its name.
 func metricRows(t *testing.T) map[string]string {
 	t.Helper()
-	b, err := broker.Open(broker.Options{Meta: nopMeta{}, Clock: wallClock{}, Rand: rand.Reader,
-		Logger: slog.New(slog.DiscardHandler), NodeName: "test"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	b := brokertest.Open(t, broker.Options{})
 	defer b.Close()
 	e := NewExporter(Sources{
 		Broker:      b,
@@ -122,14 +116,3 @@ func metricRows(t *testing.T) map[string]string {
 	}
 	return rows
 }
-
-type nopMeta struct{}
-
-func (nopMeta) Load(func(key, value []byte) error) error { return nil }
-func (nopMeta) Commit([]meta.Change) error               { return nil }
-
-type wallClock struct{}
-
-func (wallClock) Now() time.Time { return time.Now() }
-
-func (wallClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }

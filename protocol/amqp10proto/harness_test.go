@@ -3,7 +3,6 @@ package amqp10proto
 import (
 	"bytes"
 	"context"
-	"crypto/rand"
 	"encoding/binary"
 	"log/slog"
 	"math"
@@ -14,8 +13,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
@@ -30,16 +29,6 @@ type testNode struct {
 	log      bytes.Buffer // may be read after synctest.Wait
 }
 
-type nopMetaStore struct{}
-
-func (nopMetaStore) Load(func(key, value []byte) error) error { return nil }
-func (nopMetaStore) Commit([]meta.Change) error               { return nil }
-
-type bubbleClock struct{}
-
-func (bubbleClock) Now() time.Time                                  { return time.Now() }
-func (bubbleClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
-
 // withNode runs test in a synctest bubble, which fails if a goroutine remains. It also checks that the connections
 // have returned their memory budgets.
 func withNode(t *testing.T, test func(n *testNode)) { withBackend(t, nil, test) }
@@ -49,14 +38,9 @@ func withBackend(t *testing.T, auth broker.AuthProvider, test func(n *testNode))
 	synctest.Test(t, func(t *testing.T) {
 		n := &testNode{t: t}
 		logger := slog.New(slog.NewTextHandler(&n.log, nil))
-		b, err := broker.Open(broker.Options{Meta: nopMetaStore{}, Clock: bubbleClock{}, Rand: rand.Reader,
-			Logger: logger, NodeName: "test", Auth: auth})
-		n.must(err)
+		b := brokertest.Open(t, broker.Options{Logger: logger, Auth: auth})
 		defer b.Close()
-		user, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
-		n.must(err)
-		n.session, err = b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
-		n.must(err)
+		n.session = brokertest.Session(t, b, broker.SessionOptions{})
 		defer n.session.Close()
 		n.broker, n.acceptor = b, New(Options{Broker: b, Logger: logger, Mechanisms: []string{"PLAIN"},
 			FrameMax: 128 << 10, InitialFrameMax: 8 << 10,

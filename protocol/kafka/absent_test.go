@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestClientQuotasAreRefused(t *testing.T) {
@@ -11,6 +13,6 @@ func TestClientQuotasAreRefused(t *testing.T) {
 		got := call[*kmsg.AlterClientQuotasResponse](f.connect(), &kmsg.AlterClientQuotasRequest{Version: 1,
 			Entries: []kmsg.AlterClientQuotasRequestEntry{
 				{Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "user", Name: new("u")}}}}}).Entries[0]
-		equal(t, "result", [2]any{got.ErrorCode, *got.Entity[0].Name}, [2]any{codeInvalidRequest, "u"})
+		testkit.Equal(t, "result", [2]any{got.ErrorCode, *got.Entity[0].Name}, [2]any{codeInvalidRequest, "u"})
 	})
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/stream/records"
 )
 
@@ -42,19 +43,19 @@ func TestAlterConfigs(t *testing.T) {
 					Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "segment.ms", Value: new("7")}}}},
 			}).Resources[0].ErrorCode
 		}
-		equal(t, "set", alter(c, "retention.ms=5000"), "NONE")
+		testkit.Equal(t, "set", alter(c, "retention.ms=5000"), "NONE")
 		f.setUser("partial", "^t-[01]$", ".*", ".*")
-		equal(t, "forbidden", alter(f.connectAs("partial"), "retention.ms=1"), "TOPIC_AUTHORIZATION_FAILED")
-		equal(t, "unknown key", alter(c, "retention.ms=1", "retention.hours=1"), "INVALID_CONFIG")
-		equal(t, "broker", replace(kmsg.ConfigResourceTypeBroker, false), codeInvalidRequest)
-		equal(t, "validate", replace(kmsg.ConfigResourceTypeTopic, true), codeNone)
-		equal(t, "unchanged", describe(), "NONE retention.ms=5000* segment.ms=5000")
-		equal(t, "replace", replace(kmsg.ConfigResourceTypeTopic, false), codeNone)
-		equal(t, "replaced", describe(), "NONE retention.ms=-1 segment.ms=7*")
+		testkit.Equal(t, "forbidden", alter(f.connectAs("partial"), "retention.ms=1"), "TOPIC_AUTHORIZATION_FAILED")
+		testkit.Equal(t, "unknown key", alter(c, "retention.ms=1", "retention.hours=1"), "INVALID_CONFIG")
+		testkit.Equal(t, "broker", replace(kmsg.ConfigResourceTypeBroker, false), codeInvalidRequest)
+		testkit.Equal(t, "validate", replace(kmsg.ConfigResourceTypeTopic, true), codeNone)
+		testkit.Equal(t, "unchanged", describe(), "NONE retention.ms=5000* segment.ms=5000")
+		testkit.Equal(t, "replace", replace(kmsg.ConfigResourceTypeTopic, false), codeNone)
+		testkit.Equal(t, "replaced", describe(), "NONE retention.ms=-1 segment.ms=7*")
 
 		made := call[*kmsg.CreateTopicsResponse](c, &kmsg.CreateTopicsRequest{Version: 7,
 			Topics: []kmsg.CreateTopicsRequestTopic{topicToCreate("new", 2)}}).Topics[0]
-		equal(t, "CreateTopics",
+		testkit.Equal(t, "CreateTopics",
 			fmt.Sprint(made.NumPartitions, made.ReplicationFactor, len(made.Configs), made.TopicID != [16]byte{}), "2 1 36 true")
 	})
 }
@@ -69,12 +70,12 @@ func TestNewTopicsRefuseFutureTimestamps(t *testing.T) {
 		describe := func() string { return requestConfig(c, kmsg.ConfigResourceTypeTopic, "t", key) }
 		c.expectProduce("t", 0, batchAt(now+hour, "a"), "0")
 		for _, change := range []string{"retention.ms=5000", key} {
-			equal(t, "default", describe(), "NONE "+key+"=3600000")
+			testkit.Equal(t, "default", describe(), "NONE "+key+"=3600000")
 			c.expectProduce("t", 0, batchAt(now+hour, "a", "b"), "INVALID_TIMESTAMP")
 			alter(c, change)
 		}
 		alter(c, key+"=7200000")
-		equal(t, "set", describe(), "NONE "+key+"=7200000*")
+		testkit.Equal(t, "set", describe(), "NONE "+key+"=7200000*")
 		c.expectProduce("t", 0, batchAt(now+2*hour, "a"), "1")
 		alter(c, key)
 		c.expectProduce("t", 0, batchAt(now+2*hour, "a"), "INVALID_TIMESTAMP")
@@ -99,12 +100,12 @@ func TestOpenConnectionsFollowTheConfiguration(t *testing.T) {
 		alter(admin, "message.timestamp.type=LogAppendTime")
 		time.Sleep(time.Minute)
 		result := call[*kmsg.ProduceResponse](c, produceRequest("t", 0, batchOf("a"))).Topics[0].Partitions[0]
-		equal(t, "append time", result.LogAppendTime, now+60_000)
-		equal(t, "search", c.offsetAt(now+60_000), 3)
+		testkit.Equal(t, "append time", result.LogAppendTime, now+60_000)
+		testkit.Equal(t, "search", c.offsetAt(now+60_000), 3)
 
 		alter(admin, "cleanup.policy=compact")
 		c.expectProduce("t", 0, batchOf("a"), "INVALID_RECORD")
-		equal(t, "DeleteRecords", call[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Version: 2,
+		testkit.Equal(t, "DeleteRecords", call[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Version: 2,
 			Topics: []kmsg.DeleteRecordsRequestTopic{
 				{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}}}},
 		}).Topics[0].Partitions[0].ErrorCode, codePolicyViolation)

@@ -10,19 +10,20 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/stream/records"
 )
 
 func (f *fixture) setTopicPolicy(definition string) {
 	_, err := f.broker.Policies.Put(f.t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
 		Pattern: "^t", ApplyTo: "queues", Definition: []byte(definition)})
-	check(f.t, err)
+	testkit.Check(f.t, err)
 }
 
 func (f *fixture) expectStartAfter(d time.Duration, want int64) {
 	f.t.Helper()
 	time.Sleep(d)
-	equal(f.t, fmt.Sprint("start after ", d), f.connect().offsetAt(-2), want)
+	testkit.Equal(f.t, fmt.Sprint("start after ", d), f.connect().offsetAt(-2), want)
 }
 
 func TestPolicyAgeCountsFromArrival(t *testing.T) {
@@ -44,11 +45,11 @@ func TestGroupOffsetLastsAsLongAsItsRecord(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		c := f.connect()
 		c.expectProduce("t", 0, batchAt(time.Now().UnixMilli(), "a"), "0")
-		equal(t, "coordinator", c.locateGroup("g").ErrorCode, codeNone)
-		equal(t, "commit", c.commitOffset(7, "t", 0, 0, ""), codeNone)
+		testkit.Equal(t, "coordinator", c.locateGroup("g").ErrorCode, codeNone)
+		testkit.Equal(t, "commit", c.commitOffset(7, "t", 0, 0, ""), codeNone)
 		expectAfterSweep := func(what, want string) {
 			f.server.opt.Groups.Sweep(t.Context())
-			equal(t, what, f.connect().committedOffsets(5, "t", 0), want)
+			testkit.Equal(t, what, f.connect().committedOffsets(5, "t", 0), want)
 		}
 		time.Sleep(8 * 24 * time.Hour)
 		expectAfterSweep("offset of a retained record", "t/0=0,,0")
@@ -76,7 +77,7 @@ func TestRetentionWaitsForTheMetadata(t *testing.T) {
 		var log lossyLog
 		f := newFixture(t, broker.Options{MetadataLog: &log}, Options{})
 		f.addTopic("t", 1)
-		equal(t, "set", alter(f.connect(), "retention.ms=1000"), "NONE")
+		testkit.Equal(t, "set", alter(f.connect(), "retention.ms=1000"), "NONE")
 		f.connect().expectProduce("t", 0, batchOf("a"), "0")
 		log.lost.Store(true)
 		f.expectStartAfter(5*time.Minute, 0)
@@ -108,7 +109,7 @@ func TestCompactionWithRetention(t *testing.T) {
 		for first, stale := range []bool{true, false} {
 			log.lost.Store(stale)
 			time.Sleep(5 * time.Minute)
-			equal(t, "the first record", f.connect().offsetAt(1), int64(first))
+			testkit.Equal(t, "the first record", f.connect().offsetAt(1), int64(first))
 		}
 		f.expectStartAfter(51*time.Minute, 2)
 	})
@@ -117,7 +118,7 @@ func TestCompactionWithRetention(t *testing.T) {
 func TestPoliciesAreDescribedAsDefaults(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		f.setTopicPolicy(`{"max-age":"1h","stream-compaction":true}`)
-		equal(t, "keys",
+		testkit.Equal(t, "keys",
 			requestConfig(f.connect(), kmsg.ConfigResourceTypeTopic, "t", "cleanup.policy", "retention.ms"),
 			"NONE cleanup.policy=compact,delete retention.ms=3600000")
 	})
@@ -135,11 +136,11 @@ func TestDeletionSparesARecreatedTopic(t *testing.T) {
 				_, err := awaitLeader(t.Context(), func(done func(int, error)) { f.admin.DeleteTopic(old, done) })
 				return codeOf(err)
 			}
-			equal(t, name, remove(), codeNone)
+			testkit.Equal(t, name, remove(), codeNone)
 			create()
-			equal(t, name, remove(), codeUnknownTopicOrPartition)
+			testkit.Equal(t, name, remove(), codeUnknownTopicOrPartition)
 			_, exists := f.admin.Topic(name)
-			equal(t, name+" exists", exists, true)
+			testkit.Equal(t, name+" exists", exists, true)
 		}
 	})
 }
@@ -156,7 +157,7 @@ func TestRetentionFollowsTimestamps(t *testing.T) {
 		}
 		for _, step := range [][2]int64{{4, 0}, {6, 1}, {29, 1}, {31, 2}, {59, 2}, {61, 3}, {119, 3}, {121, 5}} {
 			time.Sleep(time.Until(begin.Add(time.Duration(step[0]) * time.Minute)))
-			equal(t, fmt.Sprint("start in minute ", step[0]), f.connect().offsetAt(-2), step[1])
+			testkit.Equal(t, fmt.Sprint("start in minute ", step[0]), f.connect().offsetAt(-2), step[1])
 		}
 		f.connect().expectProduce("t", 0, batchOf("a"), "5")
 	})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue/topicconfig"
 )
@@ -61,7 +62,7 @@ func requestConfig(c *testClient, kind kmsg.ConfigResourceType, name string, key
 	resource := kmsg.DescribeConfigsRequestResource{ResourceType: kind, ResourceName: name, ConfigNames: keys}
 	resp := call[*kmsg.DescribeConfigsResponse](c, &kmsg.DescribeConfigsRequest{Version: 3,
 		Resources: []kmsg.DescribeConfigsRequestResource{resource, resource}})
-	equal(c.t, "responses for a repeated resource", len(resp.Resources), 1)
+	testkit.Equal(c.t, "responses for a repeated resource", len(resp.Resources), 1)
 	text := codeNames[resp.Resources[0].ErrorCode]
 	for _, e := range resp.Resources[0].Configs {
 		if text += " " + e.Name + "=" + *e.Value; e.Source != kmsg.ConfigSourceDefaultConfig {
@@ -76,7 +77,7 @@ func (f *fixture) declareQueueOfType(name, kind string) {
 	done := make(chan error, 1)
 	f.admin.DeclareQueue(&broker.QueueDeclare{Queue: name, Durable: true,
 		Arguments: message.Table{{Name: "x-queue-type", Value: kind}}}, func(_ broker.QueueInfo, err error) { done <- err })
-	check(f.t, <-done)
+	testkit.Check(f.t, <-done)
 }
 
 func (f *fixture) queueTotal() int {
@@ -125,51 +126,51 @@ func TestRefusedTopicsChangeNothing(t *testing.T) {
 			expectPrefix(t, fmt.Sprint("case ", n), requestTopics(c, validateOnly, test.topic), test.want)
 		}
 	}
-	equal(t, "a repeated name", requestTopics(c, false, topicToCreate("t", 1), topicToCreate("t", 2)),
+	testkit.Equal(t, "a repeated name", requestTopics(c, false, topicToCreate("t", 1), topicToCreate("t", 2)),
 		"INVALID_REQUEST: the request names the topic more than once;")
 	var large []kmsg.CreateTopicsRequestTopic
 	for n := range 11 {
 		large = append(large, topicToCreate("t"+strconv.Itoa(n), 1000))
 	}
-	equal(t, "refusals of 11,000 partitions", strings.Count(requestTopics(c, false, large...), "POLICY_VIOLATION"), 11)
-	equal(t, "validation", requestTopics(c, true, topicToCreate(strings.Repeat("x", 249), 1000)), "NONE;")
-	equal(t, "validation of more partitions", requestPartitions(c, true, "orders", 3), "NONE")
+	testkit.Equal(t, "refusals of 11,000 partitions", strings.Count(requestTopics(c, false, large...), "POLICY_VIOLATION"), 11)
+	testkit.Equal(t, "validation", requestTopics(c, true, topicToCreate(strings.Repeat("x", 249), 1000)), "NONE;")
+	testkit.Equal(t, "validation of more partitions", requestPartitions(c, true, "orders", 3), "NONE")
 
 	reader := f.connectAs("reader")
 	const refused = "TOPIC_AUTHORIZATION_FAILED"
 	expectPrefix(t, "create", requestTopics(reader, false, topicToCreate("t", 1)), refused)
 	expectPrefix(t, "extend", requestPartitions(reader, false, "orders", 3), refused)
-	equal(t, "delete", requestDeletion(reader, "orders")+requestDeletion(reader, "single"), refused+refused)
+	testkit.Equal(t, "delete", requestDeletion(reader, "orders")+requestDeletion(reader, "single"), refused+refused)
 	trimmed := call[*kmsg.DeleteRecordsResponse](reader, &kmsg.DeleteRecordsRequest{
 		Topics: []kmsg.DeleteRecordsRequestTopic{
 			{Topic: "orders", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}})
-	equal(t, "delete records", codeNames[trimmed.Topics[0].Partitions[0].ErrorCode], refused)
-	equal(t, "queues", f.queueTotal(), before)
+	testkit.Equal(t, "delete records", codeNames[trimmed.Topics[0].Partitions[0].ErrorCode], refused)
+	testkit.Equal(t, "queues", f.queueTotal(), before)
 }
 
 func TestTopicIsNeverAPartitionOfAnother(t *testing.T) {
 	f := startFixture(t, Options{Settings: Settings{AutoCreateTopics: true, DefaultPartitions: 3}})
 	c := f.connect()
-	equal(t, "create", requestTopics(c, false, topicToCreate("orders", 2)), "NONE;")
-	equal(t, "delete a partition", requestDeletion(c, "orders-1"), "UNKNOWN_TOPIC_OR_PARTITION")
+	testkit.Equal(t, "create", requestTopics(c, false, topicToCreate("orders", 2)), "NONE;")
+	testkit.Equal(t, "delete a partition", requestDeletion(c, "orders-1"), "UNKNOWN_TOPIC_OR_PARTITION")
 	asked := &kmsg.MetadataRequest{Version: 8, AllowAutoTopicCreation: true,
 		Topics: []kmsg.MetadataRequestTopic{{Topic: new("orders-1")}, {Topic: new("a b")}}}
-	equal(t, "automatic creation", topicSummary(call[*kmsg.MetadataResponse](c, asked)),
+	testkit.Equal(t, "automatic creation", topicSummary(call[*kmsg.MetadataResponse](c, asked)),
 		"orders-1 3 NONE;a b 0 INVALID_TOPIC_EXCEPTION;")
-	equal(t, "delete", requestDeletion(c, "orders-1"), "NONE")
-	equal(t, "topics", topicSummary(metadataOf(c)), "orders 2 NONE;")
+	testkit.Equal(t, "delete", requestDeletion(c, "orders-1"), "NONE")
+	testkit.Equal(t, "topics", topicSummary(metadataOf(c)), "orders 2 NONE;")
 	f.declareQueueOfType("single", "stream")
-	equal(t, "delete the rest", requestDeletion(c, "single")+requestDeletion(c, "orders"), "NONENONE")
-	equal(t, "queues", f.queueTotal(), 0)
+	testkit.Equal(t, "delete the rest", requestDeletion(c, "single")+requestDeletion(c, "orders"), "NONENONE")
+	testkit.Equal(t, "queues", f.queueTotal(), 0)
 }
 
 func TestCreatePartitions(t *testing.T) {
 	f := startFixture(t, Options{})
 	c := f.connect()
-	equal(t, "create", requestTopics(c, false, topicToCreate("orders", 2, "retention.bytes=1000")), "NONE;")
+	testkit.Equal(t, "create", requestTopics(c, false, topicToCreate("orders", 2, "retention.bytes=1000")), "NONE;")
 	f.declareQueueOfType("single", "stream")
 	f.declareQueueOfType("orders-20", "classic")
-	check(t, f.admin.CreateSuperStream("regions", []string{"regions-eu"}, []string{"eu"}, nil))
+	testkit.Check(t, f.admin.CreateSuperStream("regions", []string{"regions-eu"}, []string{"eu"}, nil))
 	for _, test := range []struct {
 		topic string
 		count int32
@@ -193,12 +194,12 @@ func TestCreatePartitions(t *testing.T) {
 	}
 	requests.Wait()
 	view, _ := f.broker.Views.SuperStream("/", "orders")
-	equal(t, "partitions", len(view.Partitions), 12)
+	testkit.Equal(t, "partitions", len(view.Partitions), 12)
 	for n, p := range view.Partitions {
-		equal(t, "partition", p, broker.Partition{Stream: "orders-" + strconv.Itoa(n), BindingKey: strconv.Itoa(n)})
+		testkit.Equal(t, "partition", p, broker.Partition{Stream: "orders-" + strconv.Itoa(n), BindingKey: strconv.Itoa(n)})
 		q, _ := f.broker.Views.Queue("/", p.Stream)
 		limit, _ := q.Arguments.Get("x-max-length-bytes")
-		equal(t, "retention of "+p.Stream, limit, any(int64(1000)))
+		testkit.Equal(t, "retention of "+p.Stream, limit, any(int64(1000)))
 	}
 }
 
@@ -221,34 +222,34 @@ func TestTopicConfiguration(t *testing.T) {
 		name, entries := "t"+strconv.Itoa(n), strings.Fields(test.config)
 		expectPrefix(t, test.config, requestTopics(c, false, topicToCreate(name, -1, entries...)), test.outcome)
 		q, exists := f.broker.Views.Queue("/", name+"-1")
-		equal(t, "the second partition exists", exists, true)
+		testkit.Equal(t, "the second partition exists", exists, true)
 		derived := q.Arguments[1 : len(q.Arguments)-2] // without type, keys and locator
-		equal(t, test.config, fmt.Sprint([]message.Field(derived)), test.arguments)
+		testkit.Equal(t, test.config, fmt.Sprint([]message.Field(derived)), test.arguments)
 		for _, entry := range entries {
 			key, _, _ := strings.Cut(entry, "=")
-			equal(t, "echo", requestConfig(c, kmsg.ConfigResourceTypeTopic, name, key), "NONE "+entry+"*")
+			testkit.Equal(t, "echo", requestConfig(c, kmsg.ConfigResourceTypeTopic, name, key), "NONE "+entry+"*")
 		}
 	}
 	describe := func(topic string) string {
 		return requestConfig(c, kmsg.ConfigResourceTypeTopic, topic, "cleanup.policy", "retention.bytes", "retention.ms")
 	}
 	f.declareQueueOfType("single", "stream")
-	equal(t, "defaults", describe("single"), "NONE cleanup.policy=delete retention.bytes=-1 retention.ms=-1")
-	equal(t, "missing", describe("missing"), "UNKNOWN_TOPIC_OR_PARTITION")
+	testkit.Equal(t, "defaults", describe("single"), "NONE cleanup.policy=delete retention.bytes=-1 retention.ms=-1")
+	testkit.Equal(t, "missing", describe("missing"), "UNKNOWN_TOPIC_OR_PARTITION")
 	_, err := f.broker.Policies.Put(t.Context(), meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"},
 		Pattern: "^t[13]", ApplyTo: "queues",
 		Definition: []byte(`{"max-age":"1h","max-length-bytes":5}`)})
-	check(t, err)
-	equal(t, "a longer policy", describe("t1"), "NONE cleanup.policy=delete retention.bytes=9* retention.ms=1500*")
-	equal(t, "a shorter policy", describe("t3"),
+	testkit.Check(t, err)
+	testkit.Equal(t, "a longer policy", describe("t1"), "NONE cleanup.policy=delete retention.bytes=9* retention.ms=1500*")
+	testkit.Equal(t, "a shorter policy", describe("t3"),
 		"NONE cleanup.policy=delete retention.bytes=5 retention.ms=9223372036854775807*")
 
-	equal(t, "broker", requestConfig(c, kmsg.ConfigResourceTypeBroker, "0", "num.partitions"), "NONE num.partitions=2*")
-	equal(t, "all brokers", requestConfig(c, kmsg.ConfigResourceTypeBroker, ""), "NONE")
-	equal(t, "another broker", requestConfig(c, kmsg.ConfigResourceTypeBroker, "7"), "INVALID_REQUEST")
-	equal(t, "logger", requestConfig(c, kmsg.ConfigResourceTypeBrokerLogger, "0"), "INVALID_REQUEST")
+	testkit.Equal(t, "broker", requestConfig(c, kmsg.ConfigResourceTypeBroker, "0", "num.partitions"), "NONE num.partitions=2*")
+	testkit.Equal(t, "all brokers", requestConfig(c, kmsg.ConfigResourceTypeBroker, ""), "NONE")
+	testkit.Equal(t, "another broker", requestConfig(c, kmsg.ConfigResourceTypeBroker, "7"), "INVALID_REQUEST")
+	testkit.Equal(t, "logger", requestConfig(c, kmsg.ConfigResourceTypeBrokerLogger, "0"), "INVALID_REQUEST")
 	f.setUser("stranger", "", "", "")
-	equal(t, "forbidden", requestConfig(f.connectAs("stranger"), kmsg.ConfigResourceTypeTopic, "t1"), "TOPIC_AUTHORIZATION_FAILED")
+	testkit.Equal(t, "forbidden", requestConfig(f.connectAs("stranger"), kmsg.ConfigResourceTypeTopic, "t1"), "TOPIC_AUTHORIZATION_FAILED")
 }
 
 func TestTopicKeepsAtLeastRetentionBytes(t *testing.T) {
@@ -261,17 +262,17 @@ func TestTopicKeepsAtLeastRetentionBytes(t *testing.T) {
 		q, _ := f.broker.Views.Queue("/", "t-0")
 		kept = append(kept, q.Ready)
 	}
-	equal(t, "records", fmt.Sprint(kept), "[1 2 3 4 5 6 7 4 5]")
+	testkit.Equal(t, "records", fmt.Sprint(kept), "[1 2 3 4 5 6 7 4 5]")
 }
 
 func TestTopicLimitsTheSizeOfBatches(t *testing.T) {
 	c := startFixture(t, Options{}).connect()
 	expectPrefix(t, "invalid", requestTopics(c, false, topicToCreate("t", 1, "max.message.bytes=-1")), "INVALID_CONFIG")
 	limit := "max.message.bytes=" + strconv.Itoa(len(batchOf("four")))
-	equal(t, "create", requestTopics(c, false, topicToCreate("t", 1, limit)), "NONE;")
+	testkit.Equal(t, "create", requestTopics(c, false, topicToCreate("t", 1, limit)), "NONE;")
 	produce := func(value string) string {
 		return produceResult(call[*kmsg.ProduceResponse](c, produceRequest("t", 0, batchOf(value))))
 	}
-	equal(t, "at the limit", produce("four"), "0")
-	equal(t, "above the limit", produce("fifth"), "MESSAGE_TOO_LARGE")
+	testkit.Equal(t, "at the limit", produce("four"), "0")
+	testkit.Equal(t, "above the limit", produce("fifth"), "MESSAGE_TOO_LARGE")
 }

@@ -76,7 +76,7 @@ func TestCloseAcknowledgesBatchesInFlight(t *testing.T) {
 				end(f)
 				time.Sleep(lastBatchesTimeout / 2)
 				(<-log.held)()
-				equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
+				testkit.Equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
 				// The second fsync takes too long. Its batch will be stored, so it must not get an error.
 				c.expectDisconnect()
 			})
@@ -88,7 +88,7 @@ func TestCloseAcknowledgesBatchesInFlight(t *testing.T) {
 func TestCloseWithUnreadRequestsDoesNotReset(t *testing.T) {
 	f, log := newSlowFixture(t)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	testkit.Check(t, err)
 	f.serve(l)
 	c, r := f.connect(), produceRequest("t", 0, batchOf("a"))
 	c.send(r)
@@ -99,7 +99,7 @@ func TestCloseWithUnreadRequestsDoesNotReset(t *testing.T) {
 	testkit.Eventually(t, "the connection is closed", func() bool { return len(f.registry.Connections()) == 0 })
 	sync()
 	_, err = io.Copy(io.Discard, c.nc)
-	check(t, err)
+	testkit.Check(t, err)
 }
 
 // An acknowledgement can also be on its way when no batch is in flight any more.
@@ -110,7 +110,7 @@ func TestCloseAfterTheLastAcknowledgementDoesNotReset(t *testing.T) {
 	c.expectProduce("t", 0, batchOf("a"), "0")
 	c.write(append(requestStart(math.MaxUint32, kmsg.Metadata), make([]byte, 2*baseBufferSize)...))
 	_, err := io.Copy(io.Discard, c.nc)
-	check(t, err)
+	testkit.Check(t, err)
 }
 
 func TestUnansweredRequestsShareMemory(t *testing.T) {
@@ -133,9 +133,9 @@ func TestUnansweredRequestsShareMemory(t *testing.T) {
 			(<-log.held)()
 		}
 		synctest.Wait()
-		equal(t, "confirmed records", f.produced().Confirmed, clients*requests)
+		testkit.Equal(t, "confirmed records", f.produced().Confirmed, clients*requests)
 		f.broker.Budgets.SetWatermark(1)
-		equal(t, "bytes remain counted", f.broker.Budgets.Unconfirmed.Exhausted(), false)
+		testkit.Equal(t, "bytes remain counted", f.broker.Budgets.Unconfirmed.Exhausted(), false)
 	})
 }
 
@@ -145,13 +145,13 @@ func TestPausedPartitionStaysInUse(t *testing.T) {
 			t.Helper()
 			synctest.Wait()
 			q, _ := f.broker.Views.Queue("/", "t-1")
-			equal(t, "consumers", q.Consumers, consumers)
-			equal(t, "in use", f.broker.PeerBackend().HasReaders(q.ID), inUse)
+			testkit.Equal(t, "consumers", q.Consumers, consumers)
+			testkit.Equal(t, "in use", f.broker.PeerBackend().HasReaders(q.ID), inUse)
 		}
 		c := f.connect()
 		c.expectFetch(fetchRequest("t", 0, 0), ";;")
 		c.expectProduce("t", 1, batchOf("a", "b"), "0")
-		equal(t, "lag", f.registry.Channels()[0].Consumers[1].Status.Lag, 2)
+		testkit.Equal(t, "lag", f.registry.Channels()[0].Consumers[1].Status.Lag, 2)
 		for _, consumers := range []int{1, 0} {
 			time.Sleep(partitionLifetime / 2)
 			c.expectFetch(fetchRequest("t", 0), ";")
@@ -160,7 +160,7 @@ func TestPausedPartitionStaysInUse(t *testing.T) {
 		c.expectFetch(fetchRequest("t", 0, 2), ";;")
 		time.Sleep(partitionLifetime)
 		expect(1, true)
-		equal(t, "an idle consumer is active", f.registry.Channels()[0].Consumers[1].Active, false)
+		testkit.Equal(t, "an idle consumer is active", f.registry.Channels()[0].Consumers[1].Active, false)
 		f.registry.CloseConnections("")
 		time.Sleep(time.Minute)
 		expect(0, false)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // requestStart returns the size and the API key of a request.
@@ -29,13 +30,13 @@ func TestClientWithoutSASLIsToldImmediately(t *testing.T) {
 			c, start := f.connect(), time.Now()
 			resp := call[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{Version: 8, AllowAutoTopicCreation: true,
 				Topics: []kmsg.MetadataRequestTopic{{Topic: new("t")}}})
-			equal(t, "Metadata", resp.Topics[0].ErrorCode, codeTopicAuthorizationFailed)
-			equal(t, "delay", time.Since(start), 0)
+			testkit.Equal(t, "Metadata", resp.Topics[0].ErrorCode, codeTopicAuthorizationFailed)
+			testkit.Equal(t, "delay", time.Since(start), 0)
 			c.expectDisconnect()
 
 			c = f.connect()
 			found := call[*kmsg.FindCoordinatorResponse](c, &kmsg.FindCoordinatorRequest{Version: 2})
-			equal(t, "FindCoordinator", found.ErrorCode, codeGroupAuthorizationFailed)
+			testkit.Equal(t, "FindCoordinator", found.ErrorCode, codeGroupAuthorizationFailed)
 			c.expectDisconnect()
 
 			c = f.connect()
@@ -50,27 +51,27 @@ func TestLogin(t *testing.T) {
 		f := newFixture(t, broker.Options{}, Options{Mechanisms: []string{"PLAIN"}})
 		f.setUser("a:b", "", "", "")
 		_, err := f.broker.VHosts.Put(t.Context(), broker.VHostOptions{Name: "v"})
-		check(t, err)
+		testkit.Check(t, err)
 		_, err = f.broker.Users.PutPermission(t.Context(), meta.Permission{User: "a:b", VHost: "v"})
-		check(t, err)
+		testkit.Check(t, err)
 		for name, vhost := range map[string]string{"a:b": "/", "v:a:b": "v"} {
 			c := f.connect()
-			equal(t, "login", c.authenticate(name, "a:b").ErrorCode, codeNone)
+			testkit.Equal(t, "login", c.authenticate(name, "a:b").ErrorCode, codeNone)
 			v := f.registry.Connections()[0]
 			id, _ := v.Properties.Get("client_id")
-			equal(t, "connection", [4]any{v.Protocol, v.User, v.VHost, id}, [4]any{"Kafka", "a:b", vhost, "test"})
-			equal(t, "renewal", c.authenticate(name, "a:b").ErrorCode, codeNone)
-			equal(t, "another user", c.authenticate("guest", "guest").ErrorCode, codeSASLAuthenticationFailed)
+			testkit.Equal(t, "connection", [4]any{v.Protocol, v.User, v.VHost, id}, [4]any{"Kafka", "a:b", vhost, "test"})
+			testkit.Equal(t, "renewal", c.authenticate(name, "a:b").ErrorCode, codeNone)
+			testkit.Equal(t, "another user", c.authenticate("guest", "guest").ErrorCode, codeSASLAuthenticationFailed)
 			c.expectDisconnect()
 		}
 
 		c := f.connect()
-		equal(t, "wrong password", c.authenticate("guest", "wrong").ErrorCode, codeSASLAuthenticationFailed)
+		testkit.Equal(t, "wrong password", c.authenticate("guest", "wrong").ErrorCode, codeSASLAuthenticationFailed)
 		c.expectDisconnect()
 
 		c = f.connect()
 		resp := call[*kmsg.SASLHandshakeResponse](c, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "SCRAM-SHA-256"})
-		equal(t, "SCRAM", resp.ErrorCode, codeUnsupportedSASLMechanism)
+		testkit.Equal(t, "SCRAM", resp.ErrorCode, codeUnsupportedSASLMechanism)
 
 		c = f.connect()
 		c.send(&kmsg.MetadataRequest{})
@@ -79,8 +80,8 @@ func TestLogin(t *testing.T) {
 		c = f.connect()
 		call[*kmsg.SASLHandshakeResponse](c, &kmsg.SASLHandshakeRequest{Mechanism: "PLAIN"})
 		c.write([]byte("\x00\x00\x00\x11guest\x00guest\x00guest"))
-		equal(t, "size of the response to a raw token", len(c.read()), 0)
-		equal(t, "brokers", len(metadataOf(c).Brokers), 1)
+		testkit.Equal(t, "size of the response to a raw token", len(c.read()), 0)
+		testkit.Equal(t, "brokers", len(metadataOf(c).Brokers), 1)
 	})
 }
 
@@ -89,9 +90,9 @@ func TestUnsupportedRequests(t *testing.T) {
 		c := f.connect()
 		c.send(&kmsg.ApiVersionsRequest{Version: 5})
 		versions := receive[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{})
-		equal(t, "ApiVersions", versions.ErrorCode, codeUnsupportedVersion)
-		equal(t, "listed APIs", len(versions.ApiKeys), len(apiTable()))
-		equal(t, "Vote", call[*kmsg.VoteResponse](c, &kmsg.VoteRequest{}).ErrorCode, codeUnsupportedVersion)
+		testkit.Equal(t, "ApiVersions", versions.ErrorCode, codeUnsupportedVersion)
+		testkit.Equal(t, "listed APIs", len(versions.ApiKeys), len(apiTable()))
+		testkit.Equal(t, "Vote", call[*kmsg.VoteResponse](c, &kmsg.VoteRequest{}).ErrorCode, codeUnsupportedVersion)
 		c.send(&kmsg.ListOffsetsRequest{Version: 10}) // the response has no field for the error
 		c.expectDisconnect()
 	})
@@ -125,7 +126,7 @@ func TestBadRequestsCloseTheConnection(t *testing.T) {
 				c, start := f.connect(), time.Now()
 				c.write(request)
 				c.expectDisconnect()
-				equal(t, "delay", time.Since(start), 0)
+				testkit.Equal(t, "delay", time.Since(start), 0)
 			})
 		})
 	}
@@ -136,7 +137,7 @@ func TestTimeouts(t *testing.T) {
 		f := newFixture(t, broker.Options{}, Options{IdleTimeout: 20 * time.Second})
 		start := time.Now()
 		f.connect().expectDisconnect()
-		equal(t, "handshake timeout", time.Since(start), 10*time.Second)
+		testkit.Equal(t, "handshake timeout", time.Since(start), 10*time.Second)
 
 		f.addTopic("t", 1)
 		c, r := f.connect(), fetchRequest("t", 0)
@@ -144,7 +145,7 @@ func TestTimeouts(t *testing.T) {
 		c.expectFetch(r, ";") // waiting for the server is not idle
 		start = time.Now()
 		c.expectDisconnect()
-		equal(t, "idle timeout", time.Since(start).Truncate(5*time.Second), 20*time.Second)
+		testkit.Equal(t, "idle timeout", time.Since(start).Truncate(5*time.Second), 20*time.Second)
 	})
 }
 
@@ -156,7 +157,7 @@ func TestSpareConnectionLogsNoWarning(t *testing.T) {
 		call[*kmsg.ApiVersionsResponse](c, &kmsg.ApiVersionsRequest{})
 		c.expectDisconnect()
 	})
-	equal(t, "warnings", log.String(), "")
+	testkit.Equal(t, "warnings", log.String(), "")
 }
 
 func TestSilentClientsCannotKeepTheMemoryBudget(t *testing.T) {
@@ -177,9 +178,9 @@ func TestSilentClientReleasesExhaustedBudget(t *testing.T) {
 		f.connect().write(encodeRequest(produceRequest("t", 0, batchOf(strings.Repeat("x", 4<<20))), 1)[:2<<20])
 		time.Sleep(time.Second)
 		f.broker.Budgets.SetWatermark(1 << 20)
-		equal(t, "exhausted at first", f.broker.Budgets.PartialBodies.Exhausted(), true)
+		testkit.Equal(t, "exhausted at first", f.broker.Budgets.PartialBodies.Exhausted(), true)
 		time.Sleep(11 * time.Second)
-		equal(t, "exhausted after two intervals", f.broker.Budgets.PartialBodies.Exhausted(), false)
+		testkit.Equal(t, "exhausted after two intervals", f.broker.Budgets.PartialBodies.Exhausted(), false)
 	})
 }
 
@@ -190,9 +191,9 @@ func TestWaitingFetchHoldsNoDecodeBudget(t *testing.T) {
 		r.MaxWaitMillis = 30_000
 		c.send(r)
 		synctest.Wait()
-		equal(t, "used budget", f.server.decoded.Load(), 0)
+		testkit.Equal(t, "used budget", f.server.decoded.Load(), 0)
 		f.connect().expectProduce("wide", 999, batchOf("a"), "0")
-		equal(t, "records", fetchResult(t, receive[*kmsg.FetchResponse](c, r)), strings.Repeat(";", 999)+"0a;")
+		testkit.Equal(t, "records", fetchResult(t, receive[*kmsg.FetchResponse](c, r)), strings.Repeat(";", 999)+"0a;")
 	})
 }
 
@@ -200,8 +201,8 @@ func TestOperatorEndsWaitingConnections(t *testing.T) {
 	for name, end := range map[string]func(*fixture){
 		"close":        func(f *fixture) { f.registry.CloseConnection(f.registry.Connections()[0].Name, "test") },
 		"maintenance":  func(f *fixture) { f.registry.CloseConnections("maintenance") },
-		"delete user":  func(f *fixture) { check(f.t, f.broker.Users.Delete(f.t.Context(), "app")) },
-		"delete vhost": func(f *fixture) { check(f.t, f.broker.VHosts.Delete(f.t.Context(), "/")) },
+		"delete user":  func(f *fixture) { testkit.Check(f.t, f.broker.Users.Delete(f.t.Context(), "app")) },
+		"delete vhost": func(f *fixture) { testkit.Check(f.t, f.broker.VHosts.Delete(f.t.Context(), "/")) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T, f *fixture) {
@@ -213,7 +214,7 @@ func TestOperatorEndsWaitingConnections(t *testing.T) {
 				end(f)
 				go io.Copy(io.Discard, c.nc) // the Fetch may be answered with an error first
 				synctest.Wait()
-				equal(t, "connections", len(f.registry.Connections()), 0)
+				testkit.Equal(t, "connections", len(f.registry.Connections()), 0)
 			})
 		})
 	}
@@ -222,9 +223,9 @@ func TestOperatorEndsWaitingConnections(t *testing.T) {
 func TestConnectionLimit(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		f.setUser("app", "", "", "")
-		check(t, f.broker.Users.SetLimit(t.Context(), "app", "max-connections", []byte("1")))
+		testkit.Check(t, f.broker.Users.SetLimit(t.Context(), "app", "max-connections", []byte("1")))
 		f.connectAs("app")
-		equal(t, "second login", f.connect().authenticate("app", "app").ErrorCode, codeSASLAuthenticationFailed)
+		testkit.Equal(t, "second login", f.connect().authenticate("app", "app").ErrorCode, codeSASLAuthenticationFailed)
 	})
 }
 
@@ -248,8 +249,8 @@ func FuzzRequest(f *testing.F) {
 			// The server may close the connection before it has read everything.
 			_, _ = c.nc.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(request))), request...))
 			synctest.Wait()
-			check(t, f.server.Shutdown(t.Context()))
-			equal(t, "used budget", f.server.decoded.Load(), 0)
+			testkit.Check(t, f.server.Shutdown(t.Context()))
+			testkit.Equal(t, "used budget", f.server.decoded.Load(), 0)
 		})
 	})
 }
@@ -259,10 +260,10 @@ func TestInitialFrameMaxAdmitsLargeCredentials(t *testing.T) {
 	f.addTopic("t", 1)
 	f.setUser("u", ".*", ".*", ".*")
 	_, err := f.broker.Users.Put(t.Context(), broker.UserOptions{Name: "u", Password: &password})
-	check(t, err)
+	testkit.Check(t, err)
 	c := f.connect()
-	equal(t, "login", c.authenticate("u", password).ErrorCode, codeNone)
-	equal(t, "topics", len(call[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{Version: 8}).Topics), 1)
+	testkit.Equal(t, "login", c.authenticate("u", password).ErrorCode, codeNone)
+	testkit.Equal(t, "topics", len(call[*kmsg.MetadataResponse](c, &kmsg.MetadataRequest{Version: 8}).Topics), 1)
 
 	c = f.connect()
 	call[*kmsg.SASLHandshakeResponse](c, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})

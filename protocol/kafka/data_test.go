@@ -14,6 +14,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/stream/records"
 )
 
@@ -71,7 +72,7 @@ func produceResult(resp *kmsg.ProduceResponse) string {
 
 func (c *testClient) expectProduce(topic string, partition int32, batch []byte, want string) {
 	c.t.Helper()
-	equal(c.t, "Produce", produceResult(call[*kmsg.ProduceResponse](c, produceRequest(topic, partition, batch))), want)
+	testkit.Equal(c.t, "Produce", produceResult(call[*kmsg.ProduceResponse](c, produceRequest(topic, partition, batch))), want)
 }
 
 // fetchRequest asks for the first partitions of a topic, from the given offsets on.
@@ -94,10 +95,10 @@ func fetchResult(t testing.TB, resp *kmsg.FetchResponse) (s string) {
 		}
 		for rest := p.RecordBatches; len(rest) > 0; {
 			b, after, err := records.Cut(rest)
-			check(t, err)
+			testkit.Check(t, err)
 			_, err = records.Validate(b)
-			check(t, err)
-			check(t, b.Records(func(r records.Record) bool {
+			testkit.Check(t, err)
+			testkit.Check(t, b.Records(func(r records.Record) bool {
 				s += fmt.Sprintf("%d%.1s", b.BaseOffset()+int64(r.OffsetDelta), r.Value)
 				return true
 			}))
@@ -110,7 +111,7 @@ func fetchResult(t testing.TB, resp *kmsg.FetchResponse) (s string) {
 
 func (c *testClient) expectFetch(r *kmsg.FetchRequest, want string) {
 	c.t.Helper()
-	equal(c.t, "Fetch", fetchResult(c.t, call[*kmsg.FetchResponse](c, r)), want)
+	testkit.Equal(c.t, "Fetch", fetchResult(c.t, call[*kmsg.FetchResponse](c, r)), want)
 }
 
 func TestFetchReturnsProducedBatchesUnchanged(t *testing.T) {
@@ -123,18 +124,18 @@ func TestFetchReturnsProducedBatchesUnchanged(t *testing.T) {
 			r := fetchRequest("t", 1, 0)
 			r.Version, r.IsolationLevel, r.Topics[0].TopicID = version, 1, c.idOf("t")
 			resp := call[*kmsg.FetchResponse](c, r)
-			equal(t, "records", fetchResult(t, resp), "0a1b2d;;")
+			testkit.Equal(t, "records", fetchResult(t, resp), "0a1b2d;;")
 			p := resp.Topics[0].Partitions[0]
-			equal(t, "ends", [2]int64{p.HighWatermark, p.LastStableOffset}, [2]int64{3, 3})
+			testkit.Equal(t, "ends", [2]int64{p.HighWatermark, p.LastStableOffset}, [2]int64{3, 3})
 		}
 		got := call[*kmsg.FetchResponse](c, fetchRequest("t", 3, 0, 0)).Topics[0].Partitions[2].RecordBatches
-		equal(t, "the first batch exceeds the limit and is unchanged", bytes.Equal(got, large), true)
+		testkit.Equal(t, "the first batch exceeds the limit and is unchanged", bytes.Equal(got, large), true)
 		c.expectFetch(fetchRequest("t", 2, 0, 0), "2d;;;")
 		c.expectFetch(fetchRequest("t", 4, -1, 1, 0), "OFFSET_OUT_OF_RANGE;OFFSET_OUT_OF_RANGE;;UNKNOWN_TOPIC_OR_PARTITION;")
 		k := f.produced()
-		equal(t, "received and confirmed", [2]uint64{k.Published, k.Confirmed}, [2]uint64{4, 4})
+		testkit.Equal(t, "received and confirmed", [2]uint64{k.Published, k.Confirmed}, [2]uint64{4, 4})
 		q, _ := f.broker.Views.Queue("/", "t-2")
-		equal(t, "the stream's counters", [2]uint64{q.Published, q.Delivered}, [2]uint64{1, 1})
+		testkit.Equal(t, "the stream's counters", [2]uint64{q.Published, q.Delivered}, [2]uint64{1, 1})
 	})
 }
 
@@ -144,24 +145,24 @@ func TestFetchWaitsForMinBytes(t *testing.T) {
 		r.MaxWaitMillis, r.MinBytes = 5000, 100
 		start := time.Now()
 		consumer.expectFetch(r, ";;;")
-		equal(t, "wait", time.Since(start), 5*time.Second)
+		testkit.Equal(t, "wait", time.Since(start), 5*time.Second)
 
 		consumer.send(r)
 		for _, partition := range []int32{2, 1} {
 			synctest.Wait()
 			producer.expectProduce("t", partition, batchOf("a"), "0")
 		}
-		equal(t, "records", fetchResult(t, receive[*kmsg.FetchResponse](consumer, r)), ";0a;0a;")
+		testkit.Equal(t, "records", fetchResult(t, receive[*kmsg.FetchResponse](consumer, r)), ";0a;0a;")
 
 		r.Topics[0].Partitions = r.Topics[0].Partitions[:1]
 		consumer.send(r)
 		synctest.Wait()
-		check(t, f.admin.DeleteSuperStream("t"))
+		testkit.Check(t, f.admin.DeleteSuperStream("t"))
 		// The session with the stream can end before the deletion is committed.
 		code := receive[*kmsg.FetchResponse](consumer, r).Topics[0].Partitions[0].ErrorCode
-		equal(t, "the wait has failed", code == codeUnknownTopicOrPartition || code == codeNotLeaderOrFollower, true)
+		testkit.Equal(t, "the wait has failed", code == codeUnknownTopicOrPartition || code == codeNotLeaderOrFollower, true)
 		consumer.expectFetch(r, "UNKNOWN_TOPIC_OR_PARTITION;")
-		equal(t, "no further wait", time.Since(start), 5*time.Second)
+		testkit.Equal(t, "no further wait", time.Since(start), 5*time.Second)
 
 		f.addTopic("t", 4)
 		producer.expectProduce("t", 1, batchOf("new"), "0")
@@ -180,9 +181,9 @@ func TestPipelinedRequestsAreAnsweredInOrder(t *testing.T) {
 		c.send(r)
 	}
 	for _, want := range []string{"1", "UNKNOWN_TOPIC_OR_PARTITION", "2"} {
-		equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, good)), want)
+		testkit.Equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, good)), want)
 	}
-	equal(t, "records", fetchResult(t, receive[*kmsg.FetchResponse](c, read)), "0c1a2a;")
+	testkit.Equal(t, "records", fetchResult(t, receive[*kmsg.FetchResponse](c, read)), "0c1a2a;")
 	bad.Acks = 0
 	c.send(bad)
 	c.expectDisconnect()
@@ -235,11 +236,11 @@ func TestProduceRefusals(t *testing.T) {
 		} {
 			r := produceRequest("t", 0, batchOf("a"))
 			edit(r)
-			equal(t, "Produce", produceResult(call[*kmsg.ProduceResponse](c, r)), want)
+			testkit.Equal(t, "Produce", produceResult(call[*kmsg.ProduceResponse](c, r)), want)
 		}
 		c.expectFetch(fetchRequest("t", 0), ";")
 		_, errors := f.server.counters.Requests()
-		equal(t, "counted errors", errors[frontend.KafkaError{API: "Produce", Code: "CORRUPT_MESSAGE"}], 2)
+		testkit.Equal(t, "counted errors", errors[frontend.KafkaError{API: "Produce", Code: "CORRUPT_MESSAGE"}], 2)
 	})
 }
 
@@ -263,10 +264,10 @@ func TestAlarmBlocksProduceButNotFetch(t *testing.T) {
 		f.broker.Alarms.Set(broker.DiskAlarm, true)
 		c.send(r)
 		time.Sleep(time.Hour)
-		equal(t, "state", f.registry.Connections()[0].State, "blocked")
+		testkit.Equal(t, "state", f.registry.Connections()[0].State, "blocked")
 		f.connect().expectFetch(fetchRequest("t", 0), ";")
 		f.broker.Alarms.Set(broker.DiskAlarm, false)
-		equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
+		testkit.Equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
 	})
 }
 
@@ -278,12 +279,12 @@ func TestDiskBacklogDelaysTheNextProduce(t *testing.T) {
 		log.backlogged.Store(true)
 		c, r := f.connect(), produceRequest("t", 0, batchOf("a"))
 		c.write(append(encodeRequest(r, 1), encodeRequest(r, 2)...))
-		equal(t, "first Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
+		testkit.Equal(t, "first Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
 		stored := log.end.Load()
 		time.Sleep(5 * time.Second)
-		equal(t, "appends during the backlog", log.end.Load(), stored)
+		testkit.Equal(t, "appends during the backlog", log.end.Load(), stored)
 		log.backlogged.Store(false)
-		equal(t, "second Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "1")
+		testkit.Equal(t, "second Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "1")
 	})
 }
 
@@ -294,10 +295,10 @@ func TestAlarmDoesNotBlockALargeProduceThatHasBegun(t *testing.T) {
 		c.write(request[:2<<20])
 		f.broker.Alarms.Set(broker.MemoryAlarm, true)
 		c.write(request[2<<20:])
-		equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
+		testkit.Equal(t, "Produce", produceResult(receive[*kmsg.ProduceResponse](c, r)), "0")
 		c.send(produceRequest("t", 0, batchOf("a")))
 		synctest.Wait()
-		equal(t, "state", f.registry.Connections()[0].State, "blocked")
+		testkit.Equal(t, "state", f.registry.Connections()[0].State, "blocked")
 	})
 }
 
@@ -313,7 +314,7 @@ func TestListOffsets(t *testing.T) {
 				{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}},
 			}}
 			p := call[*kmsg.ListOffsetsResponse](c, r).Topics[0].Partitions[0]
-			equal(t, fmt.Sprint("error and offset at ", timestamp), [2]int64{int64(p.ErrorCode), p.Offset}, [2]int64{0, want})
+			testkit.Equal(t, fmt.Sprint("error and offset at ", timestamp), [2]int64{int64(p.ErrorCode), p.Offset}, [2]int64{0, want})
 		}
 	})
 }

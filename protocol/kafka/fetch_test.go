@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/records"
@@ -27,9 +28,9 @@ func (c *testClient) batchesWithVersion(version int16, offset int64, isolation i
 	r.Version, r.IsolationLevel, r.MaxWaitMillis = version, isolation, 5000
 	for rest := call[*kmsg.FetchResponse](c, r).Topics[0].Partitions[0].RecordBatches; len(rest) > 0; {
 		b, after, err := records.Cut(rest)
-		check(c.t, err)
+		testkit.Check(c.t, err)
 		if attributes := b[22]; attributes&0x20 != 0 {
-			equal(c.t, "size of a marker", len(b), records.MarkerSize)
+			testkit.Equal(c.t, "size of a marker", len(b), records.MarkerSize)
 			s += "marker "
 		}
 		s, rest = s+fmt.Sprintf("%d-%d:%d;", b.BaseOffset(), b.NextOffset(), b.Count()), after
@@ -46,14 +47,14 @@ func TestFetchContinuesThroughGaps(t *testing.T) {
 		}
 		store.SetOutcome(stream.Outcome{ProducerID: 7, State: stream.Aborted, End: 6})
 		store.SetOutcome(stream.Outcome{ProducerID: 8, State: stream.Open, First: 6})
-		equal(t, "all batches", c.batchesFrom(0, readCommitted), "1-2:1;3-4:1;marker 5-6:1;")
-		equal(t, "only a gap", c.batchesFrom(4, readCommitted), "marker 5-6:1;")
-		equal(t, "delay", time.Since(start), 0)
+		testkit.Equal(t, "all batches", c.batchesFrom(0, readCommitted), "1-2:1;3-4:1;marker 5-6:1;")
+		testkit.Equal(t, "only a gap", c.batchesFrom(4, readCommitted), "marker 5-6:1;")
+		testkit.Equal(t, "delay", time.Since(start), 0)
 		q, _ := f.broker.Views.Queue("/", "t-0")
-		equal(t, "deliveries", q.Delivered, 2)
-		equal(t, "old version", c.batchesWithVersion(10, 3, readCommitted), "3-4:1;4-6:0;")
-		equal(t, "old version, only a gap", c.batchesWithVersion(10, 4, readCommitted), "marker 3-6:1;")
-		equal(t, "read_uncommitted", c.batchesFrom(5, 0), "5-6:1;6-7:1;")
+		testkit.Equal(t, "deliveries", q.Delivered, 2)
+		testkit.Equal(t, "old version", c.batchesWithVersion(10, 3, readCommitted), "3-4:1;4-6:0;")
+		testkit.Equal(t, "old version, only a gap", c.batchesWithVersion(10, 4, readCommitted), "marker 3-6:1;")
+		testkit.Equal(t, "read_uncommitted", c.batchesFrom(5, 0), "5-6:1;6-7:1;")
 
 		for timestamp, want := range map[int64][2]int64{latestTimestamp: {7, 6}, maxTimestamp: {6, 0}, 9: {6, -1}} {
 			for isolation, offset := range want {
@@ -61,7 +62,7 @@ func TestFetchContinuesThroughGaps(t *testing.T) {
 					Topics: []kmsg.ListOffsetsRequestTopic{
 						{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}},
 					}}
-				equal(t, "ListOffsets", call[*kmsg.ListOffsetsResponse](c, r).Topics[0].Partitions[0].Offset, offset)
+				testkit.Equal(t, "ListOffsets", call[*kmsg.ListOffsetsResponse](c, r).Topics[0].Partitions[0].Offset, offset)
 			}
 		}
 	})
@@ -76,9 +77,9 @@ func TestFetchReadsALimitedPartOfALongGap(t *testing.T) {
 		}
 		c.expectProduce("t", 0, batchOf("a"), fmt.Sprint(aborted))
 		f.leader().Store().SetOutcome(stream.Outcome{ProducerID: 7, State: stream.Aborted, End: aborted})
-		equal(t, "first response", c.batchesFrom(0, readCommitted), "marker 64-65:1;")
-		equal(t, "old version", c.batchesWithVersion(10, 0, readCommitted), "0-65:0;")
-		equal(t, "second response", c.batchesFrom(65, readCommitted), "67-68:1;")
+		testkit.Equal(t, "first response", c.batchesFrom(0, readCommitted), "marker 64-65:1;")
+		testkit.Equal(t, "old version", c.batchesWithVersion(10, 0, readCommitted), "0-65:0;")
+		testkit.Equal(t, "second response", c.batchesFrom(65, readCommitted), "67-68:1;")
 	})
 }
 
@@ -107,7 +108,7 @@ func TestFetchFromASlowDiskRespondsInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const pages = 300
 		dir, err := persistence.OpenStreams(slowFS{persistence.NewMemoryFS()}, false, quiet)
-		check(t, err)
+		testkit.Check(t, err)
 		stores := stream.NewStores(stream.Options{Directory: dir, Logger: quiet})
 		t.Cleanup(func() { stores.Close() })
 		f := newFixture(t, broker.Options{Streams: stores}, Options{})
@@ -116,7 +117,7 @@ func TestFetchFromASlowDiskRespondsInParts(t *testing.T) {
 		var got, want string
 		for i := range pages {
 			c.expectProduce("t", 0, batchOf("a"), fmt.Sprint(i))
-			check(t, store.Flush())
+			testkit.Check(t, store.Flush())
 			want += fmt.Sprintf("%d-%d:1;", i, i+1)
 		}
 		for len(got) < len(want) {
@@ -126,7 +127,7 @@ func TestFetchFromASlowDiskRespondsInParts(t *testing.T) {
 				t.Fatalf("a response took %v", took)
 			}
 		}
-		equal(t, "batches", got, want)
+		testkit.Equal(t, "batches", got, want)
 	})
 }
 

@@ -3,7 +3,6 @@ package kafka
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
 	"log/slog"
@@ -18,6 +17,8 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
@@ -26,20 +27,7 @@ import (
 // TestMain fails if a goroutine of a connection outlives its server.
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// patience limits every wait.
-const patience = 60 * time.Second
-
 var quiet = slog.New(slog.DiscardHandler)
-
-type nopMetaStore struct{}
-
-func (nopMetaStore) Load(func(key, value []byte) error) error { return nil }
-func (nopMetaStore) Commit([]meta.Change) error               { return nil }
-
-type wallClock struct{}
-
-func (wallClock) Now() time.Time                                  { return time.Now() }
-func (wallClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
 
 // fixture is an in-memory broker with a Kafka server.
 type fixture struct {
@@ -56,7 +44,7 @@ func startFixture(t testing.TB, o Options) *fixture {
 	t.Helper()
 	f := newFixture(t, broker.Options{}, o)
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	testkit.Check(t, err)
 	f.serve(l)
 	return f
 }
@@ -65,12 +53,10 @@ func startFixture(t testing.TB, o Options) *fixture {
 // bubble.
 func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	t.Helper()
-	bo.Meta, bo.Clock, bo.Rand, bo.Logger, bo.NodeName = nopMetaStore{}, wallClock{}, rand.Reader, quiet, "test"
-	b, err := broker.Open(bo)
-	check(t, err)
+	b := brokertest.Open(t, bo)
 	t.Cleanup(func() { b.Close() })
 	if bo.MetadataLog != nil {
-		check(t, b.InitCluster(t.Context(), nil))
+		testkit.Check(t, b.InitCluster(t.Context(), nil))
 	}
 	o.Broker, o.Logger, o.Timeouts.RefusedLogin = b, cmp.Or(o.Logger, quiet), time.Millisecond
 	o.Groups = group.NewService(b, group.Options{Logger: quiet})
@@ -78,13 +64,9 @@ func newFixture(t testing.TB, bo broker.Options, o Options) *fixture {
 	t.Cleanup(o.Transactions.Close)
 	f := &fixture{t: t, broker: b, server: New(o)}
 	f.registry.Add(f.server.Acceptor)
-	guest, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
-	check(t, err)
-	f.admin, err = b.OpenSession(broker.SessionOptions{User: guest, VHost: "/", Name: "admin",
-		Close: func(*message.Error) {}})
-	check(t, err)
+	f.admin = brokertest.Session(t, b, broker.SessionOptions{Name: "admin", Close: func(*message.Error) {}})
 	t.Cleanup(func() {
-		check(t, f.server.Shutdown(context.Background()))
+		testkit.Check(t, f.server.Shutdown(context.Background()))
 		f.admin.Close()
 	})
 	return f
@@ -110,17 +92,17 @@ func (f *fixture) addTopic(name string, partitions int) {
 	for i := range partitions {
 		streams, keys = append(streams, name+"-"+strconv.Itoa(i)), append(keys, strconv.Itoa(i))
 	}
-	check(f.t, f.admin.CreateSuperStream(name, streams, keys, nil))
+	testkit.Check(f.t, f.admin.CreateSuperStream(name, streams, keys, nil))
 }
 
 // setUser creates or changes a user whose password is its name.
 func (f *fixture) setUser(name, configure, write, read string) {
 	f.t.Helper()
 	_, err := f.broker.Users.Put(context.Background(), broker.UserOptions{Name: name, Password: &name})
-	check(f.t, err)
+	testkit.Check(f.t, err)
 	_, err = f.broker.Users.PutPermission(context.Background(),
 		meta.Permission{User: name, VHost: "/", Configure: configure, Write: write, Read: read})
-	check(f.t, err)
+	testkit.Check(f.t, err)
 }
 
 // testClient sends requests and reads their responses.
@@ -141,7 +123,7 @@ func (f *fixture) connect() *testClient {
 	} else {
 		var err error
 		c.nc, err = net.Dial("tcp", f.addr)
-		check(f.t, err)
+		testkit.Check(f.t, err)
 	}
 	f.t.Cleanup(func() { c.nc.Close() })
 	return c
@@ -151,14 +133,14 @@ func (f *fixture) connect() *testClient {
 func (f *fixture) connectAs(user string) *testClient {
 	f.t.Helper()
 	c := f.connect()
-	equal(f.t, "login", c.authenticate(user, user).ErrorCode, codeNone)
+	testkit.Equal(f.t, "login", c.authenticate(user, user).ErrorCode, codeNone)
 	return c
 }
 
 func (c *testClient) authenticate(user, password string) *kmsg.SASLAuthenticateResponse {
 	c.t.Helper()
 	handshake := call[*kmsg.SASLHandshakeResponse](c, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
-	equal(c.t, "SaslHandshake", handshake.ErrorCode, codeNone)
+	testkit.Equal(c.t, "SaslHandshake", handshake.ErrorCode, codeNone)
 	return call[*kmsg.SASLAuthenticateResponse](c,
 		&kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: []byte("\x00" + user + "\x00" + password)})
 }
@@ -177,21 +159,21 @@ func (c *testClient) send(r kmsg.Request) {
 
 func (c *testClient) write(b []byte) {
 	c.t.Helper()
-	check(c.t, c.nc.SetWriteDeadline(time.Now().Add(patience)))
+	testkit.Check(c.t, c.nc.SetWriteDeadline(time.Now().Add(testkit.WaitLimit)))
 	_, err := c.nc.Write(b)
-	check(c.t, err)
+	testkit.Check(c.t, err)
 }
 
 // read returns the next response without its size.
 func (c *testClient) read() []byte {
 	c.t.Helper()
-	check(c.t, c.nc.SetReadDeadline(time.Now().Add(patience)))
+	testkit.Check(c.t, c.nc.SetReadDeadline(time.Now().Add(testkit.WaitLimit)))
 	var size [4]byte
 	_, err := io.ReadFull(c.nc, size[:])
-	check(c.t, err)
+	testkit.Check(c.t, err)
 	b := make([]byte, int32At(size[:]))
 	_, err = io.ReadFull(c.nc, b)
-	check(c.t, err)
+	testkit.Check(c.t, err)
 	return b
 }
 
@@ -200,11 +182,11 @@ func receive[Resp kmsg.Response](c *testClient, r kmsg.Request) Resp {
 	c.t.Helper()
 	b, resp := c.read(), r.ResponseKind()
 	c.received++
-	equal(c.t, "correlation ID", int32At(b), c.received)
+	testkit.Equal(c.t, "correlation ID", int32At(b), c.received)
 	if b = b[4:]; resp.IsFlexible() && r.Key() != int16(kmsg.ApiVersions) {
 		b = b[1:]
 	}
-	check(c.t, resp.ReadFrom(b))
+	testkit.Check(c.t, resp.ReadFrom(b))
 	return resp.(Resp)
 }
 
@@ -218,23 +200,9 @@ func call[Resp kmsg.Response](c *testClient, r kmsg.Request) Resp {
 // expectDisconnect fails unless the server closes the connection without sending anything more.
 func (c *testClient) expectDisconnect() {
 	c.t.Helper()
-	_ = c.nc.SetReadDeadline(time.Now().Add(patience)) // a pipe refuses that once it is closed
+	_ = c.nc.SetReadDeadline(time.Now().Add(testkit.WaitLimit)) // a pipe refuses that once it is closed
 	if n, err := c.nc.Read(make([]byte, 1)); n > 0 || err != io.EOF && !frontend.IsReset(err) {
 		c.t.Fatalf("expected a disconnect, but read %d bytes with the error %v", n, err)
-	}
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func equal[T comparable](t testing.TB, what string, got, want T) {
-	t.Helper()
-	if got != want {
-		t.Fatalf("%s: got %v, want %v", what, got, want)
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -23,16 +24,16 @@ func (c *testClient) offsetAt(timestamp int64) int64 {
 		{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp}}},
 	}}
 	p := call[*kmsg.ListOffsetsResponse](c, r).Topics[0].Partitions[0]
-	equal(c.t, "ListOffsets", p.ErrorCode, codeNone)
+	testkit.Equal(c.t, "ListOffsets", p.ErrorCode, codeNone)
 	return p.Offset
 }
 
 // leader returns a session with the stream "t-0".
 func (f *fixture) leader() stream.LocalLeader {
 	st, err := f.admin.Stream("t-0", broker.Read)
-	check(f.t, err)
+	testkit.Check(f.t, err)
 	leader, err := st.ConnectLocal(f.t.Context(), trimEvents{})
-	check(f.t, err)
+	testkit.Check(f.t, err)
 	f.t.Cleanup(leader.Close)
 	return leader
 }
@@ -60,23 +61,23 @@ func TestSearchByTimestampReadsLittleOfAPartition(t *testing.T) {
 			c.expectProduce("t", 0, batchAt(start-100_000+i, value), decimal(1+i))
 		}
 		c.expectProduce("t", 0, batchAt(future-1, "retained"), decimal(batches+1))
-		equal(t, "the first record that is late enough", c.offsetAt(start-99_980), 0)
+		testkit.Equal(t, "the first record that is late enough", c.offsetAt(start-99_980), 0)
 
 		leader := f.leader()
 		_, err := awaitLeader(t.Context(), func(done func(uint64, error)) { leader.DeleteBefore(1, done) })
-		check(t, err)
+		testkit.Check(t, err)
 		a, err := (&partition{leader: leader}).ask(stream.QueryTimestampLead).wait(t.Context())
-		check(t, err)
+		testkit.Check(t, err)
 		for ms, want := range map[int64]int64{
 			0: 1, start - 99_980: 21, start - 99_961: batches,
 			start: batches + 1, future - 1: batches + 1, future: -1,
 		} {
 			got, _, err := findTime(&pageLimit{t.Context(), 18}, leader, a, ms) // two spans
-			check(t, err)
-			equal(t, "offset at "+decimal(ms), got, want)
+			testkit.Check(t, err)
+			testkit.Equal(t, "offset at "+decimal(ms), got, want)
 		}
 		_, _, err = findTime(&pageLimit{t.Context(), 0}, leader, a, 0)
-		equal(t, "a search after the request's timeout", err, context.DeadlineExceeded)
+		testkit.Equal(t, "a search after the request's timeout", err, context.DeadlineExceeded)
 	})
 }
 
@@ -88,7 +89,7 @@ func TestSearchByTimestampFindsMessagesOfOtherProtocols(t *testing.T) {
 			time.Sleep(time.Second)
 			const entry = "\x00\x00\x00\x06" + "\x00\x53\x75\xa0\x01m" // an AMQP 1.0 data section
 			leader.Append(&stream.Append{Batch: stream.Batch{Format: stream.FormatEntries, Count: 1, Entries: 1,
-				Data: []byte(entry)}}, func(err error) { check(t, err) })
+				Data: []byte(entry)}}, func(err error) { testkit.Check(t, err) })
 			synctest.Wait()
 		}
 		appendMessage()
@@ -97,7 +98,7 @@ func TestSearchByTimestampFindsMessagesOfOtherProtocols(t *testing.T) {
 		c.expectProduce("t", 0, batchAt(2, "old"), "3")
 		appendMessage()
 		for after, want := range map[int64]int64{1000: 0, 1001: 2, 2001: 4, 3001: -1} {
-			equal(t, "offset after "+decimal(after), c.offsetAt(start+after), want)
+			testkit.Equal(t, "offset after "+decimal(after), c.offsetAt(start+after), want)
 		}
 	})
 }
@@ -117,13 +118,13 @@ func TestSearchByTimestampAgreesWithAScan(t *testing.T) {
 			timestamps = append(timestamps, time.Now().UnixMilli()+skews[random.IntN(len(skews))])
 			c.expectProduce("t", 0, batchAt(timestamps[i], value), decimal(i))
 			if i%7 == 0 {
-				equal(t, "latest", c.offsetAt(maxTimestamp), int64(slices.Index(timestamps, slices.Max(timestamps))))
+				testkit.Equal(t, "latest", c.offsetAt(maxTimestamp), int64(slices.Index(timestamps, slices.Max(timestamps))))
 			}
 		}
 		for _, timestamp := range timestamps {
 			for _, ms := range []int64{timestamp, timestamp + 1} {
 				want := slices.IndexFunc(timestamps, func(other int64) bool { return other >= ms })
-				equal(t, "offset at "+decimal(ms), c.offsetAt(ms), int64(want))
+				testkit.Equal(t, "offset at "+decimal(ms), c.offsetAt(ms), int64(want))
 			}
 		}
 	})
@@ -132,24 +133,24 @@ func TestSearchByTimestampAgreesWithAScan(t *testing.T) {
 func TestSpecialTimestamps(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		c, leader, value := f.connect(), f.leader(), strings.Repeat("x", 1<<20)
-		equal(t, "maximum of an empty partition", c.offsetAt(maxTimestamp), -1)
+		testkit.Equal(t, "maximum of an empty partition", c.offsetAt(maxTimestamp), -1)
 		c.expectProduce("t", 0, batchAt(math.MaxInt64-1, "a", "b"), "0")
 		for i := range 30 {
 			time.Sleep(time.Second)
 			c.expectProduce("t", 0, batchAt(time.Now().UnixMilli(), value), decimal(2+i))
 		}
 		c.expectProduce("t", 0, batchAt(time.Now().UnixMilli(), "equal"), "32")
-		equal(t, "maximum", c.offsetAt(maxTimestamp), 1)
+		testkit.Equal(t, "maximum", c.offsetAt(maxTimestamp), 1)
 
 		_, err := awaitLeader(t.Context(), func(done func(uint64, error)) { leader.DeleteBefore(2, done) })
-		check(t, err)
+		testkit.Check(t, err)
 		for end, want := range map[uint64]int64{33: 31, 20: 19, 2: -1} {
 			got, _, err := findMaxTime(&pageLimit{t.Context(), 12}, leader, end)
-			check(t, err)
-			equal(t, "maximum of the retained records", got, want)
+			testkit.Check(t, err)
+			testkit.Equal(t, "maximum of the retained records", got, want)
 		}
-		equal(t, "earliest local offset", c.offsetAt(earliestLocalTimestamp), 2)
-		equal(t, "latest archived offset", c.offsetAt(latestArchivedTimestamp), -1)
+		testkit.Equal(t, "earliest local offset", c.offsetAt(earliestLocalTimestamp), 2)
+		testkit.Equal(t, "latest archived offset", c.offsetAt(latestArchivedTimestamp), -1)
 	})
 }
 
@@ -168,13 +169,13 @@ func TestMaxTimestampReadsLittleBeforeAJump(t *testing.T) {
 		now = now.Add(time.Minute)
 		b := stream.Batch{Offset: uint64(i), Time: now.UnixMilli(), Count: 1, Entries: 1, Format: stream.FormatKafka,
 			Data: batchAt(now.UnixMilli(), strings.Repeat("x", 1<<18))}
-		check(t, store.Append(new(b.Record(nil))))
+		testkit.Check(t, store.Append(new(b.Record(nil))))
 	}
 	j := stream.JumpFrom(30, now)
 	store.SetOutcome(stream.Outcome{State: stream.Jumped, First: j.First, End: j.End})
-	check(t, store.Append(new(new(stream.JumpBatch(j, now.UnixMilli())).Record(nil))))
+	testkit.Check(t, store.Append(new(new(stream.JumpBatch(j, now.UnixMilli())).Record(nil))))
 	store.Commit(j.End)
 	got, _, err := findMaxTime(&pageLimit{t.Context(), 12}, jumpedLeader{store: store}, j.End)
-	check(t, err)
-	equal(t, "maximum", got, int64(29))
+	testkit.Check(t, err)
+	testkit.Equal(t, "maximum", got, int64(29))
 }

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // metadataOf asks for the given topics, or for all if there are none.
@@ -34,13 +36,13 @@ func TestMetadataDescribesTopicsThatTheUserMayUse(t *testing.T) {
 	f.setUser("reader", "", "", "^orders")
 
 	resp := metadataOf(f.connect())
-	equal(t, "all topics", topicSummary(resp), "orders 3 NONE;secret 1 NONE;")
-	equal(t, "address", net.JoinHostPort(resp.Brokers[0].Host, strconv.Itoa(int(resp.Brokers[0].Port))), f.addr)
-	equal(t, "leader", resp.Topics[0].Partitions[2].Leader, resp.Brokers[0].NodeID)
+	testkit.Equal(t, "all topics", topicSummary(resp), "orders 3 NONE;secret 1 NONE;")
+	testkit.Equal(t, "address", net.JoinHostPort(resp.Brokers[0].Host, strconv.Itoa(int(resp.Brokers[0].Port))), f.addr)
+	testkit.Equal(t, "leader", resp.Topics[0].Partitions[2].Leader, resp.Brokers[0].NodeID)
 
 	c := f.connectAs("reader")
-	equal(t, "permitted topics", topicSummary(metadataOf(c)), "orders 3 NONE;")
-	equal(t, "named topics", topicSummary(metadataOf(c, "orders-1", "orders-1", "orders2", "secret", "other", "")),
+	testkit.Equal(t, "permitted topics", topicSummary(metadataOf(c)), "orders 3 NONE;")
+	testkit.Equal(t, "named topics", topicSummary(metadataOf(c, "orders-1", "orders-1", "orders2", "secret", "other", "")),
 		"orders-1 0 UNKNOWN_TOPIC_OR_PARTITION;orders2 0 UNKNOWN_TOPIC_OR_PARTITION;secret 0 TOPIC_AUTHORIZATION_FAILED;"+
 			"other 0 TOPIC_AUTHORIZATION_FAILED; 0 INVALID_TOPIC_EXCEPTION;")
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
@@ -20,54 +21,54 @@ import (
 func TestPartitionsKeepTheirNumbersWhenAStreamIsDeleted(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		c := f.connect()
-		equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
+		testkit.Equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
 		for partition, value := range []string{"a", "b", "c"} {
 			c.expectProduce("t", int32(partition), batchOf(value), "0")
-			equal(t, "commit", c.commitOffset(7, "t", int32(partition), int64(partition), ""), codeNone)
+			testkit.Equal(t, "commit", c.commitOffset(7, "t", int32(partition), int64(partition), ""), codeNone)
 		}
 		_, err := awaitLeader(t.Context(), func(done func(int, error)) {
 			f.admin.DeleteQueue(&broker.QueueDelete{Queue: "t-1"}, done)
 		})
-		check(t, err)
+		testkit.Check(t, err)
 
 		c.expectFetch(fetchRequest("t", 0, 0, 0), "0a;UNKNOWN_TOPIC_OR_PARTITION;0c;")
 		c.expectProduce("t", 1, batchOf("d"), "UNKNOWN_TOPIC_OR_PARTITION")
 		resp := metadataOf(c)
-		equal(t, "topics", topicSummary(resp), "t 3 NONE;")
-		equal(t, "the missing partition", resp.Topics[0].Partitions[1].ErrorCode, codeLeaderNotAvailable)
-		equal(t, "commit", c.commitOffset(7, "t", 1, 9, ""), codeUnknownTopicOrPartition)
-		equal(t, "offsets", c.committedOffsets(5, ""), "t/0=0,,0 t/2=2,,0")
+		testkit.Equal(t, "topics", topicSummary(resp), "t 3 NONE;")
+		testkit.Equal(t, "the missing partition", resp.Topics[0].Partitions[1].ErrorCode, codeLeaderNotAvailable)
+		testkit.Equal(t, "commit", c.commitOffset(7, "t", 1, 9, ""), codeUnknownTopicOrPartition)
+		testkit.Equal(t, "offsets", c.committedOffsets(5, ""), "t/0=0,,0 t/2=2,,0")
 		cut := call[*kmsg.DeleteRecordsResponse](c, &kmsg.DeleteRecordsRequest{Topics: []kmsg.DeleteRecordsRequestTopic{
 			{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Partition: 1, Offset: highWatermark}}},
 		}})
-		equal(t, "DeleteRecords", cut.Topics[0].Partitions[0].ErrorCode, codeUnknownTopicOrPartition)
+		testkit.Equal(t, "DeleteRecords", cut.Topics[0].Partitions[0].ErrorCode, codeUnknownTopicOrPartition)
 
 		groups := f.server.opt.Groups
 		view, err := groups.View(t.Context(), "/", "g")
-		check(t, err)
-		equal(t, "the last partition of the group", view.Partitions[1].Partition, 2)
+		testkit.Check(t, err)
+		testkit.Equal(t, "the last partition of the group", view.Partitions[1].Partition, 2)
 		reset := &group.Reset{VHost: "/", Group: "g", To: group.ToLatest, Topic: "t",
 			CheckAccess: func(string) error { return nil }}
 		moves, err := groups.Reset(t.Context(), reset)
-		check(t, err)
-		equal(t, "moves", len(moves), 2)
+		testkit.Check(t, err)
+		testkit.Equal(t, "moves", len(moves), 2)
 		reset.Partitions = []int32{1}
 		_, err = groups.Reset(t.Context(), reset)
 		_, refused := err.(group.SelectionError)
-		equal(t, "a reset of the missing partition is refused", refused, true)
+		testkit.Equal(t, "a reset of the missing partition is refused", refused, true)
 	})
 }
 
 func TestPartitionNumbersAreThoseOfTheBindings(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
-		check(t, f.admin.CreateSuperStream("sales", []string{"us", "eu", "asia"}, []string{"US", "EU", "AS"}, nil))
+		testkit.Check(t, f.admin.CreateSuperStream("sales", []string{"us", "eu", "asia"}, []string{"US", "EU", "AS"}, nil))
 		c := f.connect()
-		equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
+		testkit.Equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
 		c.expectProduce("sales", 2, batchOf("a"), "0")
 		_, err := awaitLeader(t.Context(), func(done func(int, error)) {
 			f.admin.DeleteQueue(&broker.QueueDelete{Queue: "eu"}, done)
 		})
-		check(t, err)
+		testkit.Check(t, err)
 		f.connect().expectFetch(fetchRequest("sales", 0, 0, 0), ";UNKNOWN_TOPIC_OR_PARTITION;0a;")
 
 		for _, test := range []struct {
@@ -90,14 +91,14 @@ func TestPartitionNumbersAreThoseOfTheBindings(t *testing.T) {
 			}
 			done := make(chan error, 1)
 			f.admin.BindQueue(&bd, func(err error) { done <- err })
-			check(t, <-done)
-			equal(t, fmt.Sprint(test), topicSummary(metadataOf(c, "sales")), test.want)
+			testkit.Check(t, <-done)
+			testkit.Equal(t, fmt.Sprint(test), topicSummary(metadataOf(c, "sales")), test.want)
 			if strings.Contains(test.want, "INVALID") {
-				equal(t, "offsets", c.committedOffsets(5, "sales", 0), "sales/0=-1,,14")
+				testkit.Equal(t, "offsets", c.committedOffsets(5, "sales", 0), "sales/0=-1,,14")
 			}
 			f.admin.UnbindQueue(&broker.QueueUnbind{Exchange: bd.Exchange, Queue: bd.Queue, RoutingKey: bd.RoutingKey,
 				Arguments: bd.Arguments}, func(err error) { done <- err })
-			check(t, <-done)
+			testkit.Check(t, <-done)
 		}
 	})
 }
@@ -129,18 +130,18 @@ func TestLookupsWithoutAMetadataMajority(t *testing.T) {
 		f := newFixture(t, broker.Options{MetadataLog: &log}, Options{})
 		f.addTopic("t", 1)
 		c := f.connect()
-		equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
+		testkit.Equal(t, "FindCoordinator", c.locateGroup("g").ErrorCode, codeNone)
 		log.lost.Store(true)
 
 		start := time.Now()
-		equal(t, "topics", topicSummary(metadataOf(c, "a", "b", "t")),
+		testkit.Equal(t, "topics", topicSummary(metadataOf(c, "a", "b", "t")),
 			"a 0 LEADER_NOT_AVAILABLE;b 0 LEADER_NOT_AVAILABLE;t 1 NONE;")
-		equal(t, "wait of one request", time.Since(start), metadataTimeout)
+		testkit.Equal(t, "wait of one request", time.Since(start), metadataTimeout)
 
 		// The partition may be new. The offset -1 would make its consumer reset its position.
-		equal(t, "unknown partition", c.committedOffsets(5, "t", 1), "t/1=-1,,14")
-		equal(t, "known partition", c.committedOffsets(5, "t", 0), "t/0=-1,,0")
+		testkit.Equal(t, "unknown partition", c.committedOffsets(5, "t", 1), "t/1=-1,,14")
+		testkit.Equal(t, "known partition", c.committedOffsets(5, "t", 0), "t/0=-1,,0")
 		log.lost.Store(false)
-		equal(t, "missing partition", c.committedOffsets(5, "t", 1), "t/1=-1,,0")
+		testkit.Equal(t, "missing partition", c.committedOffsets(5, "t", 1), "t/1=-1,,0")
 	})
 }

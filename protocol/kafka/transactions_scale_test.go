@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
 )
 
@@ -36,7 +37,7 @@ func TestFlinkForEightDays(t *testing.T) {
 		f.broker.Budgets.SetWatermark(1 << 30 * 4 / 10)
 		_, code := f.connect().initTransactions()
 		c, err := f.server.opt.Transactions.Coordinator(ctx, "/")
-		if check(t, err); code != codeNone {
+		if testkit.Check(t, err); code != codeNone {
 			t.Fatal(codeNames[code])
 		}
 		name := func(subtask, checkpoint int) string { return fmt.Sprintf("orders-sink-%d-%d", subtask, checkpoint) }
@@ -48,9 +49,9 @@ func TestFlinkForEightDays(t *testing.T) {
 			for subtask := range subtasks {
 				id := name(subtask, checkpoint)
 				p, err := c.Init(ctx, id, time.Hour, txn.NoProducer)
-				check(t, err)
-				check(t, c.Add(ctx, id, p, nil))
-				check(t, c.End(ctx, id, p, true))
+				testkit.Check(t, err)
+				testkit.Check(t, c.Add(ctx, id, p, nil))
+				testkit.Check(t, c.End(ctx, id, p, true))
 				if checkpoint%perDay == 0 {
 					firstOfDay[day] = append(firstOfDay[day], p)
 				}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // transactor is a producer with the transactional ID "tx", which uses the topic "t" and the group "g".
@@ -42,7 +44,7 @@ func (x transactor) expectBatch(sequence int32, want string) {
 	x.t.Helper()
 	r := produceRequest("t", 0, x.batch(sequence))
 	r.TransactionID = new("tx")
-	equal(x.t, "Produce", produceResult(call[*kmsg.ProduceResponse](x.testClient, r)), want)
+	testkit.Equal(x.t, "Produce", produceResult(call[*kmsg.ProduceResponse](x.testClient, r)), want)
 }
 
 func (x transactor) stage(member string, generation int32) int16 {
@@ -64,24 +66,24 @@ func TestTimeoutReleasesAWaitingFetch(t *testing.T) {
 		c := f.connect()
 		x, _ := c.initTransactions()
 		x.expectBatch(0, "INVALID_TXN_STATE")
-		equal(t, "AddPartitionsToTxn", x.add(0), "NONE;")
+		testkit.Equal(t, "AddPartitionsToTxn", x.add(0), "NONE;")
 		x.expectBatch(0, "0")
 		c.expectProduce("t", 0, batchOf("plain"), "1")
 		r := fetchRequest("t", 0)
 		r.IsolationLevel = readCommitted
 		p := call[*kmsg.FetchResponse](c, r).Topics[0].Partitions[0]
-		equal(t, "open", fmt.Sprint(p.LastStableOffset, p.HighWatermark, len(p.RecordBatches)), "0 2 0")
-		equal(t, "latest offset", call[*kmsg.ListOffsetsResponse](c, &kmsg.ListOffsetsRequest{Version: 2,
+		testkit.Equal(t, "open", fmt.Sprint(p.LastStableOffset, p.HighWatermark, len(p.RecordBatches)), "0 2 0")
+		testkit.Equal(t, "latest offset", call[*kmsg.ListOffsetsResponse](c, &kmsg.ListOffsetsRequest{Version: 2,
 			IsolationLevel: readCommitted, Topics: []kmsg.ListOffsetsRequestTopic{{Topic: "t",
 				Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: -1}}}},
 		}).Topics[0].Partitions[0].Offset, 0)
 		began := time.Now()
 		r.MaxWaitMillis = 30_000
 		c.expectFetch(r, "1p;")
-		equal(t, "wait", time.Since(began), 5*time.Second)
+		testkit.Equal(t, "wait", time.Since(began), 5*time.Second)
 		c.expectFetch(fetchRequest("t", 0), "0x1p;")
 		x.expectBatch(1, "INVALID_PRODUCER_EPOCH")
-		equal(t, "EndTxn", [2]int16{x.commit(1), x.commit(2)}, [2]int16{codeInvalidProducerEpoch, codeProducerFenced})
+		testkit.Equal(t, "EndTxn", [2]int16{x.commit(1), x.commit(2)}, [2]int16{codeInvalidProducerEpoch, codeProducerFenced})
 	})
 }
 
@@ -90,9 +92,9 @@ func TestTransactionPermissions(t *testing.T) {
 		f.setUser("writer", "", "^(tx|t-0)$", "^t-")
 		f.setUser("stranger", ".*", "^t-", ".*")
 		x, _ := f.connectAs("writer").initTransactions()
-		equal(t, "forbidden partition", x.add(0, 1), "OPERATION_NOT_ATTEMPTED;TOPIC_AUTHORIZATION_FAILED;")
-		equal(t, "allowed partition", x.add(0), "NONE;")
-		equal(t, "forbidden group", x.stage("", -1), codeGroupAuthorizationFailed)
+		testkit.Equal(t, "forbidden partition", x.add(0, 1), "OPERATION_NOT_ATTEMPTED;TOPIC_AUTHORIZATION_FAILED;")
+		testkit.Equal(t, "allowed partition", x.add(0), "NONE;")
+		testkit.Equal(t, "forbidden group", x.stage("", -1), codeGroupAuthorizationFailed)
 		c := f.connectAs("stranger")
 		_, code := c.initTransactions()
 		x.testClient = c
@@ -100,9 +102,9 @@ func TestTransactionPermissions(t *testing.T) {
 		c.expectProduce("t", 0, x.batch(0), "TRANSACTIONAL_ID_AUTHORIZATION_FAILED")
 		for _, code := range []int16{code, x.stage("", -1), x.commit(0), call[*kmsg.DescribeTransactionsResponse](c,
 			&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"tx"}}).TransactionStates[0].ErrorCode} {
-			equal(t, "forbidden ID", code, codeTransactionalIDAuthorizationFailed)
+			testkit.Equal(t, "forbidden ID", code, codeTransactionalIDAuthorizationFailed)
 		}
-		equal(t, "listed", len(call[*kmsg.ListTransactionsResponse](c,
+		testkit.Equal(t, "listed", len(call[*kmsg.ListTransactionsResponse](c,
 			&kmsg.ListTransactionsRequest{}).TransactionStates), 0)
 	})
 }
@@ -111,17 +113,17 @@ func TestTransactionPermissions(t *testing.T) {
 func TestOpenTransactionIsListedAndResumed(t *testing.T) {
 	inBubble(t, func(t *testing.T, f *fixture) {
 		x, _ := f.connect().initTransactions()
-		equal(t, "before the transaction", x.stage("", -1), codeInvalidTxnState)
+		testkit.Equal(t, "before the transaction", x.stage("", -1), codeInvalidTxnState)
 		x.add(0, 1)
 		x.expectBatch(0, "0")
-		equal(t, "offsets", [2]int16{x.stage("", -1), x.stage("zombie", 3)}, [2]int16{codeNone, codeUnknownMemberID})
+		testkit.Equal(t, "offsets", [2]int16{x.stage("", -1), x.stage("zombie", 3)}, [2]int16{codeNone, codeUnknownMemberID})
 		x.nc.Close()
 		c := f.connect()
 		x.testClient = c
 		producer := call[*kmsg.DescribeProducersResponse](c, &kmsg.DescribeProducersRequest{
 			Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "t", Partitions: []int32{0}}},
 		}).Topics[0].Partitions[0].ActiveProducers[0]
-		equal(t, "first offset", producer.CurrentTxnStartOffset, 0)
+		testkit.Equal(t, "first offset", producer.CurrentTxnStartOffset, 0)
 		state := func() string {
 			listed := call[*kmsg.ListTransactionsResponse](c, &kmsg.ListTransactionsRequest{
 				StateFilters: []string{"Ongoing"}, ProducerIDFilters: []int64{producer.ProducerID}})
@@ -133,8 +135,8 @@ func TestOpenTransactionIsListedAndResumed(t *testing.T) {
 				}).Topics[0].Partitions[0]
 			return fmt.Sprintln(len(listed.TransactionStates), d.State, len(d.Topics), o.Offset, codeNames[o.ErrorCode])
 		}
-		equal(t, "open", state(), "1 Ongoing 1 -1 UNSTABLE_OFFSET_COMMIT\n")
-		equal(t, "commits", [2]int16{x.commit(3), x.commit(3)}, [2]int16{})
-		equal(t, "committed", state(), "0 CompleteCommit 0 7 NONE\n")
+		testkit.Equal(t, "open", state(), "1 Ongoing 1 -1 UNSTABLE_OFFSET_COMMIT\n")
+		testkit.Equal(t, "commits", [2]int16{x.commit(3), x.commit(3)}, [2]int16{})
+		testkit.Equal(t, "committed", state(), "0 CompleteCommit 0 7 NONE\n")
 	})
 }

@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // everyVersion yields an empty request of each advertised version of each API.
@@ -59,8 +61,8 @@ func TestEveryAdvertisedVersionGetsAResponse(t *testing.T) {
 					produce.Acks, produce.Topics[0].Partitions[0].Records = -1, batchOf("a")
 				}
 				if resp, ok := call[kmsg.Response](f.connect(), r).(*kmsg.ProduceResponse); ok && resp.Version >= 3 {
-					equal(t, "Produce", produceResult(resp), "0")
-					equal(t, "leader hint", resp.Topics[0].Partitions[0].CurrentLeader.LeaderID, -1)
+					testkit.Equal(t, "Produce", produceResult(resp), "0")
+					testkit.Equal(t, "leader hint", resp.Topics[0].Partitions[0].CurrentLeader.LeaderID, -1)
 				}
 			})
 		})
@@ -73,16 +75,16 @@ func TestTaggedFieldsStayWithinTheDecodeBudget(t *testing.T) {
 	r := &kmsg.MetadataRequest{Version: 9, // its elements are the smallest possible
 		Topics: slices.Repeat([]kmsg.MetadataRequestTopic{{UnknownTags: tags}}, 20_000)}
 	h, _, body, err := parseHeader(encodeRequest(r, 1)[4:])
-	check(t, err)
+	testkit.Check(t, err)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	decoded, err := decode(h, body)
 	runtime.ReadMemStats(&after)
-	check(t, err)
+	testkit.Check(t, err)
 	if factor := int(after.TotalAlloc-before.TotalAlloc) / len(body); factor > peakExpansion {
 		t.Errorf("the request has expanded %d times", factor)
 	}
-	equal(t, "retained fields", decoded.(*kmsg.MetadataRequest).Topics[0].UnknownTags.Len(), 0)
+	testkit.Equal(t, "retained fields", decoded.(*kmsg.MetadataRequest).Topics[0].UnknownTags.Len(), 0)
 }
 
 func (c *testClient) describeOne(asked kmsg.MetadataRequestTopic) kmsg.MetadataResponseTopic {
@@ -111,25 +113,25 @@ func TestTopicIDNamesOneIncarnation(t *testing.T) {
 		fetch.Topics[0].TopicID = id
 		c.expectProduce("t", 0, batchOf("a"), "0")
 		c.expectFetch(fetch, "0a;")
-		equal(t, "name", *c.describeOne(byID).Topic, "t")
+		testkit.Equal(t, "name", *c.describeOne(byID).Topic, "t")
 
 		stranger.expectFetch(fetch, "TOPIC_AUTHORIZATION_FAILED;")
 		refused := remove(stranger)
-		equal(t, "DeleteTopics", refused.ErrorCode, codeTopicAuthorizationFailed)
-		equal(t, "revealed names", [3]*string{stranger.describeOne(byID).Topic, refused.Topic, refused.ErrorMessage},
+		testkit.Equal(t, "DeleteTopics", refused.ErrorCode, codeTopicAuthorizationFailed)
+		testkit.Equal(t, "revealed names", [3]*string{stranger.describeOne(byID).Topic, refused.Topic, refused.ErrorMessage},
 			[3]*string{})
 
-		equal(t, "deleted topic", *remove(c).Topic, "t")
+		testkit.Equal(t, "deleted topic", *remove(c).Topic, "t")
 		f.addTopic("t", 1)
 		f.connect().expectProduce("t", 0, batchOf("b"), "0")
 		c.expectFetch(fetch, "UNKNOWN_TOPIC_ID;")
-		equal(t, "Metadata", c.describeOne(byID).ErrorCode, codeUnknownTopicID)
-		equal(t, "DeleteTopics", remove(c).ErrorCode, codeUnknownTopicID)
+		testkit.Equal(t, "Metadata", c.describeOne(byID).ErrorCode, codeUnknownTopicID)
+		testkit.Equal(t, "DeleteTopics", remove(c).ErrorCode, codeUnknownTopicID)
 		fetch.Topics[0].TopicID = c.idOf("t")
 		c.expectFetch(fetch, "0b;")
 
 		f.declareQueueOfType("single", "stream")
-		equal(t, "name", *c.describeOne(kmsg.MetadataRequestTopic{TopicID: c.idOf("single")}).Topic, "single")
+		testkit.Equal(t, "name", *c.describeOne(kmsg.MetadataRequestTopic{TopicID: c.idOf("single")}).Topic, "single")
 	})
 }
 
@@ -138,7 +140,7 @@ func TestSessionEpochDecidesWhetherAFetchIsFull(t *testing.T) {
 		c, r := f.connect(), fetchRequest("t", 0)
 		for epoch, want := range map[int32]int16{-1: codeNone, 0: codeNone, 1: codeFetchSessionIDNotFound} {
 			r.SessionID, r.SessionEpoch = -1, epoch
-			equal(t, "Fetch", call[*kmsg.FetchResponse](c, r).ErrorCode, want)
+			testkit.Equal(t, "Fetch", call[*kmsg.FetchResponse](c, r).ErrorCode, want)
 		}
 	})
 }
@@ -158,22 +160,22 @@ func TestOversizedBatchSparesItsNeighbours(t *testing.T) {
 			data := append(encodeRequest(r, 1), encodeRequest(next, 2)...)
 			f.broker.Budgets.SetWatermark(1 << 20)
 			c.write(data[:len(huge)])
-			equal(t, "the discarded batch takes memory", f.broker.Budgets.PartialBodies.Exhausted(), false)
+			testkit.Equal(t, "the discarded batch takes memory", f.broker.Budgets.PartialBodies.Exhausted(), false)
 			c.write(data[len(huge):])
 			var codes []string
 			for _, p := range receive[*kmsg.ProduceResponse](c, r).Topics[0].Partitions {
 				codes = append(codes, codeNames[p.ErrorCode])
 			}
-			equal(t, "results", fmt.Sprint(codes), "[NONE MESSAGE_TOO_LARGE NONE NOT_LEADER_OR_FOLLOWER NONE]")
-			equal(t, "next request", produceResult(receive[*kmsg.ProduceResponse](c, next)), "0")
+			testkit.Equal(t, "results", fmt.Sprint(codes), "[NONE MESSAGE_TOO_LARGE NONE NOT_LEADER_OR_FOLLOWER NONE]")
+			testkit.Equal(t, "next request", produceResult(receive[*kmsg.ProduceResponse](c, next)), "0")
 			f.connect().expectFetch(fetchRequest("wide", 0, 0, 1, 0, 0), "0a;0c;;;0b;")
-			equal(t, "the request keeps memory", f.broker.Budgets.PartialBodies.Exhausted(), false)
+			testkit.Equal(t, "the request keeps memory", f.broker.Budgets.PartialBodies.Exhausted(), false)
 
 			c.write(data[:len(huge)+len(half)])
-			equal(t, "a kept batch takes memory", f.broker.Budgets.PartialBodies.Exhausted(), true)
+			testkit.Equal(t, "a kept batch takes memory", f.broker.Budgets.PartialBodies.Exhausted(), true)
 			c.nc.Close()
 			synctest.Wait()
-			equal(t, "a closed connection keeps memory", f.broker.Budgets.PartialBodies.Exhausted(), false)
+			testkit.Equal(t, "a closed connection keeps memory", f.broker.Budgets.PartialBodies.Exhausted(), false)
 		})
 	}
 }
@@ -193,20 +195,21 @@ func TestClusterAdministration(t *testing.T) {
 			}
 			return s
 		}
-		equal(t, "all sizes", sizes(), "t-0 0 kB;t-1 5 kB;t-2 0 kB;")
-		equal(t, "named sizes", sizes(kmsg.DescribeLogDirsRequestTopic{Topic: "t", Partitions: []int32{-1, 1, 1, 3}},
+		testkit.Equal(t, "all sizes", sizes(), "t-0 0 kB;t-1 5 kB;t-2 0 kB;")
+		testkit.Equal(t, "named sizes", sizes(kmsg.DescribeLogDirsRequestTopic{Topic: "t", Partitions: []int32{-1, 1, 1, 3}},
 			kmsg.DescribeLogDirsRequestTopic{Topic: "secret", Partitions: []int32{0}}), "t-1 5 kB;")
 
 		cluster := call[*kmsg.DescribeClusterResponse](c, &kmsg.DescribeClusterRequest{})
-		equal(t, "cluster", [2]any{cluster.ClusterID, len(cluster.Brokers)}, [2]any{*metadataOf(c).ClusterID, 1})
+		testkit.Equal(t, "cluster", [2]any{cluster.ClusterID, len(cluster.Brokers)}, [2]any{*metadataOf(c).ClusterID, 1})
 		elected := call[*kmsg.ElectLeadersResponse](c, &kmsg.ElectLeadersRequest{
 			Topics: []kmsg.ElectLeadersRequestTopic{{Topic: "t", Partitions: []int32{0, 3}}}}).Topics[0].Partitions
-		equal(t, "elections", [2]int16{elected[0].ErrorCode, elected[1].ErrorCode},
+		testkit.Equal(t, "elections", [2]int16{elected[0].ErrorCode, elected[1].ErrorCode},
 			[2]int16{codeElectionNotNeeded, codeUnknownTopicOrPartition})
-		equal(t, "ACLs", call[*kmsg.DescribeACLsResponse](c, &kmsg.DescribeACLsRequest{}).ErrorCode, codeSecurityDisabled)
+		testkit.Equal(t, "ACLs", call[*kmsg.DescribeACLsResponse](c, &kmsg.DescribeACLsRequest{}).ErrorCode,
+			codeSecurityDisabled)
 		group := call[*kmsg.ConsumerGroupHeartbeatResponse](c, &kmsg.ConsumerGroupHeartbeatRequest{Version: 1})
 		share := call[*kmsg.ShareGroupHeartbeatResponse](c, &kmsg.ShareGroupHeartbeatRequest{})
-		equal(t, "other group protocols", [2]int16{group.ErrorCode, share.ErrorCode},
+		testkit.Equal(t, "other group protocols", [2]int16{group.ErrorCode, share.ErrorCode},
 			[2]int16{codeUnsupportedVersion, codeUnsupportedVersion})
 	})
 }

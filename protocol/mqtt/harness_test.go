@@ -2,7 +2,6 @@ package mqtt
 
 import (
 	"context"
-	"crypto/rand"
 	"log/slog"
 	"net"
 	"sync/atomic"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
@@ -48,11 +48,6 @@ func (s *nopMetaStore) Commit([]meta.Change) error {
 	return nil
 }
 
-type bubbleClock struct{}
-
-func (bubbleClock) Now() time.Time                                  { return time.Now() }
-func (bubbleClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
-
 // withNode runs test in a synctest bubble, which fails if a goroutine remains. It also checks that the connections
 // have returned their memory budgets.
 func withNode(t *testing.T, opt Settings, test func(n *testNode)) {
@@ -63,14 +58,9 @@ func withNode(t *testing.T, opt Settings, test func(n *testNode)) {
 func withAuthNode(t *testing.T, settings Settings, auth broker.AuthProvider, test func(n *testNode)) {
 	synctest.Test(t, func(t *testing.T) {
 		n, logger := &testNode{t: t}, slog.New(slog.DiscardHandler)
-		b, err := broker.Open(broker.Options{Meta: &n.meta, Clock: bubbleClock{}, Rand: rand.Reader,
-			Logger: logger, NodeName: "test", Auth: auth})
-		n.must(err)
+		b := brokertest.Open(t, broker.Options{Meta: &n.meta, Auth: auth})
 		defer b.Close()
-		user, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
-		n.must(err)
-		n.session, err = b.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
-		n.must(err)
+		n.session = brokertest.Session(t, b, broker.SessionOptions{})
 		defer n.session.Close()
 		opt := Options{Settings: settings, Broker: b, Logger: logger}
 		opt.AnonymousUser, opt.AnonymousPassword = "guest", "guest"

@@ -2,7 +2,6 @@ package stomp
 
 import (
 	"context"
-	"crypto/rand"
 	"log/slog"
 	"net"
 	"testing"
@@ -10,8 +9,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 )
 
@@ -26,21 +25,10 @@ type node struct {
 	registry frontend.Registry
 }
 
-type memoryOnly struct{}
-
-func (memoryOnly) Commit([]meta.Change) error                      { return nil }
-func (memoryOnly) Load(func(key, value []byte) error) error        { return nil }
-func (memoryOnly) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
-func (memoryOnly) Now() time.Time                                  { return time.Now() }
-
 // startNode starts a node. When the test ends, it checks that the connections have returned their memory budgets.
 func startNode(t testing.TB, settings Settings) *node {
-	opt := Options{Settings: settings, Logger: slog.New(slog.DiscardHandler)}
-	b, err := broker.Open(broker.Options{NodeName: "n", Logger: opt.Logger, Rand: rand.Reader, Meta: memoryOnly{},
-		Clock: memoryOnly{}})
-	if opt.Broker = b; err != nil {
-		t.Fatal(err)
-	}
+	b := brokertest.Open(t, broker.Options{NodeName: "n"})
+	opt := Options{Settings: settings, Broker: b, Logger: slog.New(slog.DiscardHandler)}
 	n := &node{Server: New(opt), t: t, broker: b}
 	n.registry.Add(n.Acceptor)
 	t.Cleanup(func() {

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
@@ -53,7 +54,7 @@ func withSlowBackend(t *testing.T, heartbeat uint32, test func(*testing.T, *slow
 		n := newNode(t, broker.Options{Auth: backend}, streamproto.Options{})
 		ours, theirs := net.Pipe()
 		n.server.ServeConn(theirs)
-		defer func() { check(t, n.server.Shutdown(context.Background())) }()
+		defer func() { testkit.Check(t, n.server.Shutdown(context.Background())) }()
 		defer ours.Close()
 		c := &client{t: t, nc: ours}
 		c.authenticate("PLAIN", plain("app", "app")).is(wire.OK)
@@ -84,9 +85,9 @@ func TestHeartbeatsDuringSlowAuthorization(t *testing.T) {
 				for range 4 {
 					c.next(wire.Heartbeat)
 				}
-				equal(t, "the heartbeats precede the decision", time.Since(start) < delay, true)
+				testkit.Equal(t, "the heartbeats precede the decision", time.Since(start) < delay, true)
 				c.next(response)
-				equal(t, "requests", backend.requests.Load()-before, 1)
+				testkit.Equal(t, "requests", backend.requests.Load()-before, 1)
 			})
 		})
 	}
@@ -101,12 +102,12 @@ func TestSlowAuthorizationDelaysOnlyItsStream(t *testing.T) {
 			c.request(wire.Subscribe).Uint8(0).Text("other").OffsetSpec(next).Uint16(0), credit(0, 10),
 			publishFrame(1, 8, "after"), c.request(wire.QueryPublisherSequence).Text("app").Text("other"))
 		c.publish(0, 1, "m")
-		equal(t, "delay of the other stream", time.Since(start), 0)
+		testkit.Equal(t, "delay of the other stream", time.Since(start), 0)
 		c.expectConfirms(1, 7, 8)
 		c.expectMessages(1, "after")
 		r := c.next(wire.QueryPublisherSequence | wire.Response)
 		r.Raw(4 + 2) // the correlation ID and the code
-		equal(t, "sequence", r.Uint64(), 8)
+		testkit.Equal(t, "sequence", r.Uint64(), 8)
 	})
 }
 
@@ -115,7 +116,7 @@ func TestSlowSecretUpdateDoesNotDelayPublishers(t *testing.T) {
 		start, secret := time.Now(), plain("app", "slow")
 		c.send(c.request(wire.SASLAuthenticate).Text("PLAIN").Count(len(secret)).Raw([]byte(secret)))
 		c.publish(0, 1, "m")
-		equal(t, "the confirm precedes the login", time.Since(start) < time.Second, true)
+		testkit.Equal(t, "the confirm precedes the login", time.Since(start) < time.Second, true)
 		c.next(wire.SASLAuthenticate | wire.Response)
 	})
 }
@@ -130,7 +131,7 @@ func TestDecisionThatOutlastsTheCacheExpires(t *testing.T) {
 		c.next(wire.StreamStats | wire.Response)
 		backend.delay.Store(0)
 		c.stats("s")
-		equal(t, "requests", backend.requests.Load()-before, 2)
+		testkit.Equal(t, "requests", backend.requests.Load()-before, 2)
 	})
 }
 
@@ -141,7 +142,7 @@ func TestBusyPublisherKeepsItsAuthorization(t *testing.T) {
 			c.publish(0, id, "m")
 			time.Sleep(500 * time.Millisecond)
 		}
-		equal(t, "requests in 90 s", backend.requests.Load()-before, 1)
+		testkit.Equal(t, "requests in 90 s", backend.requests.Load()-before, 1)
 	})
 }
 
@@ -163,9 +164,9 @@ func TestLookupPermissions(t *testing.T) {
 		all := c.metadata("x-0", "unknown")
 		got := [3]wire.Code{all["x-0"].code, c.call(c.request(wire.Partitions).Text("x")).code,
 			c.call(c.request(wire.Route).Text("x-0").Text("x")).code}
-		equal(t, fmt.Sprint(test), got, test.want)
-		equal(t, "Metadata names the leader", all["x-0"].leader.Port != 0, got[0] == ok)
-		equal(t, "Metadata hides that a stream is unknown", all["unknown"].code == refused, test.level == "4.3")
+		testkit.Equal(t, fmt.Sprint(test), got, test.want)
+		testkit.Equal(t, "Metadata names the leader", all["x-0"].leader.Port != 0, got[0] == ok)
+		testkit.Equal(t, "Metadata hides that a stream is unknown", all["unknown"].code == refused, test.level == "4.3")
 	}
 }
 
@@ -174,8 +175,8 @@ func TestLookupPermissions(t *testing.T) {
 func TestMetadataOfUnknownStreamNeedsNoPermission(t *testing.T) {
 	withSlowBackend(t, 0, func(t *testing.T, backend *slowBackend, c *client) {
 		before := backend.requests.Load()
-		equal(t, "code", c.metadata("unknown")["unknown"].code, wire.StreamDoesNotExist)
-		equal(t, "requests", backend.requests.Load(), before)
+		testkit.Equal(t, "code", c.metadata("unknown")["unknown"].code, wire.StreamDoesNotExist)
+		testkit.Equal(t, "requests", backend.requests.Load(), before)
 	})
 }
 

@@ -100,7 +100,7 @@ func testUnconfirmedBytes(t *testing.T, watermark int64, limit uint64) {
 	}
 	disk.freeze(false)
 	c.expectConfirms(0, ids...)
-	check(t, <-written)
+	testkit.Check(t, <-written)
 	n.broker.Budgets.SetWatermark(1)
 	testkit.Eventually(t, "the count is 0", func() bool { return !n.broker.Budgets.Unconfirmed.Exhausted() })
 }
@@ -115,7 +115,7 @@ func TestPublishersWaitForDisk(t *testing.T) {
 	c.publish(0, 1, "a")
 	c.send(publishFrame(0, 2, "b"))
 	testkit.Eventually(t, "the reader keeps waiting", func() bool { return disk.waits.Load() > 2 })
-	equal(t, "messages read during the backlog", published(), 1)
+	testkit.Equal(t, "messages read during the backlog", published(), 1)
 	disk.backlogged.Store(false)
 	c.expectConfirms(0, 2)
 
@@ -123,7 +123,7 @@ func TestPublishersWaitForDisk(t *testing.T) {
 	disk.full.Store(true)
 	c.send(publishFrame(0, 3, large))
 	testkit.Eventually(t, "the publisher is blocked", func() bool { return n.view(c).State == "blocked" })
-	equal(t, "messages read while the disk is full", published(), 2)
+	testkit.Equal(t, "messages read while the disk is full", published(), 2)
 	disk.full.Store(false)
 	c.expectConfirms(0, 3)
 	disk.tiny.Store(true)
@@ -166,5 +166,5 @@ func TestForcedCloseOfPublisherDoesNotReset(t *testing.T) {
 	c.send(publishFrame(0, 2, "unread"))
 	n.registry.CloseConnections("test")
 	_, err := io.Copy(io.Discard, c.nc)
-	check(t, err)
+	testkit.Check(t, err)
 }

@@ -1,47 +1,23 @@
 package streamproto_test
 
 import (
-	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/server"
 )
 
 func startCluster(t *testing.T) (nodes []*server.Server, dirs []string) {
-	seeds := testkit.ReserveAddresses(t, 3)
-	nodes = make([]*server.Server, len(seeds))
-	var starting sync.WaitGroup
-	for i := range nodes {
-		dirs = append(dirs, t.TempDir())
-		o := server.Options{DataDir: dirs[i], NodeName: fmt.Sprintf("n%d@127.0.0.1", i), Logger: quiet,
-			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
-			Stream:  server.Stream{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}}}
-		starting.Go(func() {
-			s, err := server.Start(t.Context(), o)
-			if nodes[i] = s; err != nil {
-				t.Error(err)
-			}
-		})
+	options := nodetest.Cluster(t, 3, server.Options{Logger: quiet,
+		Stream: server.Stream{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}}})
+	for _, o := range options {
+		dirs = append(dirs, o.DataDir)
 	}
-	starting.Wait()
-	t.Cleanup(func() {
-		var stopping sync.WaitGroup
-		for _, s := range nodes {
-			if s != nil {
-				stopping.Go(func() { _ = s.Shutdown(context.Background()) }) // the test may have stopped it
-			}
-		}
-		stopping.Wait()
-	})
-	if t.Failed() {
-		t.FailNow()
-	}
-	return nodes, dirs
+	return nodetest.StartAll(t, options...), dirs
 }
 
 // createReplicated creates the stream "s" with three replicas, and returns the index of its leader.
@@ -75,11 +51,11 @@ func TestFailover(t *testing.T) {
 	consumer.subscribe(0, "s", first, 10).is(wire.OK)
 	consumer.expectMessages(0, "before")
 	consumer.send(storeOffset("app", "s", 1))
-	equal(t, "offset", consumer.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 1)
+	testkit.Equal(t, "offset", consumer.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 1)
 	member.subscribe(0, "s", first, 10, inGroup...).is(wire.OK)
 	member.expectUpdate(0, true)
 
-	check(t, nodes[leader].Shutdown(t.Context()))
+	testkit.Check(t, nodes[leader].Shutdown(t.Context()))
 	consumer.send(storeOffset("app", "s", 2))
 	publisher.expectMetadataUpdate("s")
 	member.expectMetadataUpdate("s")
@@ -88,7 +64,7 @@ func TestFailover(t *testing.T) {
 	testkit.Eventually(t, "the stream has a new leader", func() bool { return publisher.declare(0, "app", "s").code == wire.OK })
 	publisher.publish(0, 1, "before", "after")
 	consumer.expectMessages(1, "after")
-	equal(t, "offset", consumer.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 2)
+	testkit.Equal(t, "offset", consumer.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 2)
 	consumer.expectNothing()
 	member.subscribe(0, "s", first, 10, inGroup...).is(wire.OK)
 	member.expectUpdate(0, true)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream"
@@ -36,17 +37,17 @@ func (n *node) produce(values ...string) (encoded []string) {
 	}
 	w.Finish(data)
 	session, err := n.broker.OpenSession(broker.SessionOptions{User: broker.Operator(), VHost: "/"})
-	check(n.t, err)
+	testkit.Check(n.t, err)
 	defer session.Close()
 	st, err := session.Stream("s", broker.Write)
-	check(n.t, err)
+	testkit.Check(n.t, err)
 	leader, err := st.ConnectLocal(n.t.Context(), noEvents{})
-	check(n.t, err)
+	testkit.Check(n.t, err)
 	defer leader.Close()
 	done := make(chan error, 1)
 	leader.Produce(&stream.Produce{Data: data, Count: uint32(len(values)), ProducerID: -1},
 		func(_ stream.Produced, err error) { done <- err })
-	check(n.t, <-done)
+	testkit.Check(n.t, <-done)
 	return encoded
 }
 
@@ -59,7 +60,7 @@ func TestKafkaRecordsFromAnyOffset(t *testing.T) {
 			c := n.connectWithFrameMax(0)
 			c.subscribe(0, "s", at(uint64(offset)), 10).is(wire.OK)
 			c.expectMessages(uint64(offset), want[offset:]...)
-			check(t, c.nc.Close())
+			testkit.Check(t, c.nc.Close())
 		}
 	})
 }
@@ -92,9 +93,9 @@ func TestIdleDeliveryResumesInKafkaBatch(t *testing.T) {
 		c.subscribe(0, "s", first, 1).is(wire.OK)
 		for offset := 0; offset < len(want); c.send(credit(0, 1)) {
 			chunk, bodies := c.chunk()
-			equal(t, "offset", chunk.Offset, uint64(offset))
-			equal(t, "the chunk fits", len(chunk.Data[0])+wire.DeliverOverhead <= frameMax, true)
-			equal(t, "the bodies match", slices.Equal(bodies, want[offset:][:len(bodies)]), true)
+			testkit.Equal(t, "offset", chunk.Offset, uint64(offset))
+			testkit.Equal(t, "the chunk fits", len(chunk.Data[0])+wire.DeliverOverhead <= frameMax, true)
+			testkit.Equal(t, "the bodies match", slices.Equal(bodies, want[offset:][:len(bodies)]), true)
 			offset += len(bodies)
 			time.Sleep(time.Minute)
 			synctest.Wait()
@@ -137,7 +138,7 @@ func TestCompactedStreamFromAnyOffset(t *testing.T) {
 					c.expectMessages(uint64(from), all[from:run[1]]...)
 				}
 			}
-			check(t, c.nc.Close())
+			testkit.Check(t, c.nc.Close())
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
 
@@ -56,12 +57,12 @@ func TestChunksFitInFrameMax(t *testing.T) {
 		c.subscribe(0, "s", first, 1).is(wire.OK)
 		for offset := 0; offset < len(want); c.send(credit(0, 1)) {
 			chunk, bodies := c.chunk()
-			equal(t, "offset", chunk.Offset, uint64(offset))
+			testkit.Equal(t, "offset", chunk.Offset, uint64(offset))
 			if size := len(chunk.Data[0]) + wire.DeliverOverhead; size > frameMax && len(bodies) > 1 {
 				t.Fatalf("a frame with %d messages has %d bytes", len(bodies), size)
 			}
 			for _, body := range bodies {
-				equal(t, "body", body, want[offset])
+				testkit.Equal(t, "body", body, want[offset])
 				offset++
 			}
 			if offset > 30 { // from here on, the delivery releases its page in the middle of the batch

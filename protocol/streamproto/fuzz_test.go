@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream/entries"
 )
@@ -32,9 +33,9 @@ func FuzzConnection(f *testing.F) {
 		c.subscribe(1, "s", first, 1, inGroup...).is(wire.OK)
 		_, _ = c.nc.Write(input) // the server may have closed the socket
 		_ = c.nc.(*net.TCPConn).CloseWrite()
-		check(t, c.nc.SetReadDeadline(time.Now().Add(patience)))
+		testkit.Check(t, c.nc.SetReadDeadline(time.Now().Add(testkit.WaitLimit)))
 		_, _ = io.Copy(io.Discard, c.nc) // ends with EOF or a reset
-		equal(t, "listed", n.view(c), nil)
+		testkit.Equal(t, "listed", n.view(c), nil)
 		n.connect().create("other stream").is(wire.OK)
 	})
 }

@@ -16,6 +16,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/server"
@@ -29,17 +31,17 @@ func TestHandshake(t *testing.T) {
 	})
 	c := dial(t, n.addr)
 	server := c.call(c.request(wire.PeerProperties).Properties(properties("connection_name", "app"))).is(wire.OK)
-	equal(t, "version", server.Properties().Get("version"), "4.3.0")
+	testkit.Equal(t, "version", server.Properties().Get("version"), "4.3.0")
 	offered := c.call(c.request(wire.SASLHandshake)).is(wire.OK).Texts()
-	equal(t, "mechanisms", strings.Join(offered, " "), "PLAIN ANONYMOUS")
-	check(t, c.authenticate("ANONYMOUS", "").is(wire.OK).Finish())
+	testkit.Equal(t, "mechanisms", strings.Join(offered, " "), "PLAIN ANONYMOUS")
+	testkit.Check(t, c.authenticate("ANONYMOUS", "").is(wire.OK).Finish())
 	tune := c.next(wire.Tune)
-	equal(t, "frame size", tune.Uint32(), 1<<20)
-	equal(t, "heartbeat", tune.Uint32(), 60)
+	testkit.Equal(t, "frame size", tune.Uint32(), 1<<20)
+	testkit.Equal(t, "heartbeat", tune.Uint32(), 60)
 	c.send(command(wire.Tune).Uint32(0).Uint32(30))
 	opened := c.call(c.request(wire.Open).Text("/")).is(wire.OK).Properties()
 	_, port, _ := net.SplitHostPort(n.addr)
-	equal(t, "advertised address", opened.Get("advertised_host")+":"+opened.Get("advertised_port"), "broker.example:"+port)
+	testkit.Equal(t, "advertised address", opened.Get("advertised_host")+":"+opened.Get("advertised_port"), "broker.example:"+port)
 
 	v := n.view(c)
 	name, _ := v.Properties.Get("connection_name")
@@ -48,9 +50,9 @@ func TestHandshake(t *testing.T) {
 		t.Errorf("the connection is listed as %+v", v)
 	}
 	versions := c.call(c.request(wire.ExchangeCommandVersions).Count(0)).is(wire.OK).Versions()
-	equal(t, "versions of Publish", versions[1], wire.VersionRange{Key: wire.Publish, Min: 1, Max: 2})
+	testkit.Equal(t, "versions of Publish", versions[1], wire.VersionRange{Key: wire.Publish, Min: 1, Max: 2})
 	c.close()
-	equal(t, "listed after Close", n.view(c), nil)
+	testkit.Equal(t, "listed after Close", n.view(c), nil)
 }
 
 // remoteListener makes its clients appear to be on another machine.
@@ -80,7 +82,7 @@ func TestRefusedLogins(t *testing.T) {
 		c := dial(t, test.addr)
 		c.authenticate(test.mechanism, test.data).is(test.code)
 		c.expectDisconnect()
-		equal(t, "count of "+test.code.String(), n.registry.Counters().Stream.Errors[test.code].Load(), 1)
+		testkit.Equal(t, "count of "+test.code.String(), n.registry.Counters().Stream.Errors[test.code].Load(), 1)
 	}
 	c := dial(t, n.addr)
 	c.authenticate("PLAIN", plain("guest", "guest")).is(wire.OK)
@@ -111,15 +113,15 @@ func TestCertificateLogin(t *testing.T) {
 	n.setUser("app", "", "", ".*")
 	ca := servertest.NewAuthority(t, "CA")
 	cert, err := tls.LoadX509KeyPair(ca.Issue("app", x509.Certificate{}))
-	check(t, err)
+	testkit.Check(t, err)
 	config := &tls.Config{Certificates: []tls.Certificate{cert}, RootCAs: ca.Pool(), ServerName: "localhost",
 		ClientCAs: ca.Pool(), ClientAuth: tls.RequireAndVerifyClientCert}
 	c := dial(t, n.serve(n.server.Acceptor, tls.NewListener(listen(t), config)))
 	c.nc = tls.Client(c.nc, config)
 	c.authenticate("EXTERNAL", "").is(wire.OK)
 	c.open("/", 0).is(wire.OK)
-	equal(t, "user", n.view(c).User, "app")
-	equal(t, "leader", c.metadata("s")["s"].leader, streamproto.Address{Host: "tls.example", Port: 5551})
+	testkit.Equal(t, "user", n.view(c).User, "app")
+	testkit.Equal(t, "leader", c.metadata("s")["s"].leader, streamproto.Address{Host: "tls.example", Port: 5551})
 	c.close()
 }
 
@@ -129,9 +131,7 @@ func TestInitialFrameMax(t *testing.T) {
 	o := server.Options{DataDir: t.TempDir(), Logger: quiet,
 		Stream: server.Stream{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}}}
 	o.Protocol.InitialFrameMax = 100 << 10
-	s, err := server.Start(t.Context(), o)
-	check(t, err)
-	t.Cleanup(func() { check(t, s.Shutdown(context.Background())) })
+	s := nodetest.Start(t, o)
 	c := dial(t, s.StreamAddr())
 	c.authenticate("PLAIN", plain("guest", strings.Repeat("x", 90<<10))).is(wire.AuthenticationFailure)
 	c.nc.Close()
@@ -251,7 +251,7 @@ func TestHeartbeatsDuringBlockedCommand(t *testing.T) {
 		close(backend.blocked)
 		r := c.next(wire.DeclarePublisher | wire.Response)
 		r.Uint32()
-		equal(t, "code", r.Code(), wire.StreamDoesNotExist)
+		testkit.Equal(t, "code", r.Code(), wire.StreamDoesNotExist)
 	})
 }
 
@@ -264,11 +264,11 @@ func TestForcedClose(t *testing.T) {
 		c.declare(0, "", "s").is(wire.OK)
 		c.subscribe(0, "s", first, 1).is(wire.OK)
 	}
-	equal(t, "found", n.registry.CloseConnection(n.view(c).Name, "test"), true)
+	testkit.Equal(t, "found", n.registry.CloseConnection(n.view(c).Name, "test"), true)
 	c.expectDisconnect()
 	other.expectNothing()
-	check(t, n.server.Shutdown(t.Context()))
+	testkit.Check(t, n.server.Shutdown(t.Context()))
 	other.expectDisconnect()
 	q, _ := n.broker.Views.Queue("/", "s")
-	equal(t, "publishers and consumers", len(n.registry.Channels())+q.Consumers, 0)
+	testkit.Equal(t, "publishers and consumers", len(n.registry.Channels())+q.Consumers, 0)
 }

@@ -2,7 +2,6 @@ package streamproto_test
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -19,6 +18,7 @@ import (
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/stream/entries"
@@ -30,20 +30,7 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
-// patience limits every wait.
-const patience = 60 * time.Second
-
 var quiet = slog.New(slog.DiscardHandler)
-
-type nopMetaStore struct{}
-
-func (nopMetaStore) Load(func(key, value []byte) error) error { return nil }
-func (nopMetaStore) Commit([]meta.Change) error               { return nil }
-
-type wallClock struct{}
-
-func (wallClock) Now() time.Time                                  { return time.Now() }
-func (wallClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
 
 // node is an in-memory broker with a stream protocol server.
 type node struct {
@@ -71,9 +58,7 @@ func startNodeWith(t testing.TB, bo broker.Options, so streamproto.Options) *nod
 // newNode returns a node without a listener and without a stream.
 func newNode(t testing.TB, bo broker.Options, so streamproto.Options) *node {
 	t.Helper()
-	bo.Meta, bo.Clock, bo.Rand, bo.Logger, bo.NodeName = nopMetaStore{}, wallClock{}, rand.Reader, quiet, "test"
-	b, err := broker.Open(bo)
-	check(t, err)
+	b := brokertest.Open(t, bo)
 	t.Cleanup(func() { b.Close() })
 	so.Broker, so.Logger, so.Timeouts.RefusedLogin = b, quiet, time.Millisecond
 	n := &node{t: t, broker: b}
@@ -86,7 +71,7 @@ func newNode(t testing.TB, bo broker.Options, so streamproto.Options) *node {
 func listen(t testing.TB) net.Listener {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, err)
+	testkit.Check(t, err)
 	return l
 }
 
@@ -95,7 +80,7 @@ func (n *node) serve(a *frontend.Acceptor, l net.Listener) string {
 	done := make(chan error)
 	go func() { done <- a.Serve(l) }()
 	n.t.Cleanup(func() {
-		check(n.t, a.Shutdown(context.Background()))
+		testkit.Check(n.t, a.Shutdown(context.Background()))
 		if err := <-done; !errors.Is(err, net.ErrClosed) {
 			n.t.Errorf("Serve returned %v", err)
 		}
@@ -107,10 +92,10 @@ func (n *node) serve(a *frontend.Acceptor, l net.Listener) string {
 func (n *node) setUser(name, configure, write, read string) {
 	n.t.Helper()
 	_, err := n.broker.Users.Put(context.Background(), broker.UserOptions{Name: name, Password: &name})
-	check(n.t, err)
+	testkit.Check(n.t, err)
 	_, err = n.broker.Users.PutPermission(context.Background(),
 		meta.Permission{User: name, VHost: "/", Configure: configure, Write: write, Read: read})
-	check(n.t, err)
+	testkit.Check(n.t, err)
 }
 
 // view returns what the management API knows about a client's connection, or nil.
@@ -143,23 +128,9 @@ func (n *node) dial() *client {
 		return dial(n.t, n.addr)
 	}
 	nc, err := n.network.Dialer("127.0.0.1:1")(n.t.Context(), n.addr)
-	check(n.t, err)
+	testkit.Check(n.t, err)
 	n.t.Cleanup(func() { nc.Close() })
 	return &client{t: n.t, nc: nc}
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func equal[T comparable](t testing.TB, what string, got, want T) {
-	t.Helper()
-	if got != want {
-		t.Fatalf("%s: got %v, want %v", what, got, want)
-	}
 }
 
 // client sends and receives single frames.
@@ -185,14 +156,14 @@ type response struct {
 
 func (r response) is(want wire.Code) response {
 	r.t.Helper()
-	equal(r.t, "response code", r.code, want)
+	testkit.Equal(r.t, "response code", r.code, want)
 	return r
 }
 
 func dial(t testing.TB, addr string) *client {
 	t.Helper()
 	nc, err := testkit.Dial(addr)
-	check(t, err)
+	testkit.Check(t, err)
 	t.Cleanup(func() { nc.Close() })
 	return &client{t: t, nc: nc}
 }
@@ -217,14 +188,14 @@ func (c *client) send(frames ...wire.Frame) {
 
 func (c *client) write(b []byte) {
 	c.t.Helper()
-	check(c.t, c.nc.SetWriteDeadline(time.Now().Add(patience)))
+	testkit.Check(c.t, c.nc.SetWriteDeadline(time.Now().Add(testkit.WaitLimit)))
 	_, err := c.nc.Write(b)
-	check(c.t, err)
+	testkit.Check(c.t, err)
 }
 
 func (c *client) read() (received, error) {
 	var head [wire.HeaderSize]byte
-	_ = c.nc.SetReadDeadline(time.Now().Add(patience)) // the read reports a closed socket
+	_ = c.nc.SetReadDeadline(time.Now().Add(testkit.WaitLimit)) // the read reports a closed socket
 	if _, err := io.ReadFull(c.nc, head[:]); err != nil {
 		return received{}, err
 	}
@@ -256,7 +227,7 @@ func (c *client) call(f wire.Frame) response {
 	c.t.Helper()
 	c.send(f)
 	r := c.next(wire.Key(binary.BigEndian.Uint16(f.End()[4:])) | wire.Response)
-	equal(c.t, "correlation ID", r.Uint32(), c.correlation)
+	testkit.Equal(c.t, "correlation ID", r.Uint32(), c.correlation)
 	return response{c.t, r.Code(), r.Decoder}
 }
 
@@ -278,7 +249,7 @@ func (c *client) expectDisconnect() {
 			c.nc.Close()
 			return
 		}
-		if check(c.t, err); f.key == wire.Close {
+		if testkit.Check(c.t, err); f.key == wire.Close {
 			c.t.Fatal("the server sent Close")
 		}
 	}
@@ -289,7 +260,7 @@ func (c *client) expectClose(code wire.Code) {
 	c.t.Helper()
 	f := c.next(wire.Close)
 	f.Uint32()
-	equal(c.t, "code of Close", f.Code(), code)
+	testkit.Equal(c.t, "code of Close", f.Code(), code)
 	c.expectDisconnect()
 }
 
@@ -379,11 +350,11 @@ func (c *client) expectConfirms(publisher uint8, want ...uint64) {
 	var got []uint64
 	for len(got) < len(want) {
 		f := c.next(wire.PublishConfirm)
-		equal(c.t, "publisher", f.Uint8(), publisher)
+		testkit.Equal(c.t, "publisher", f.Uint8(), publisher)
 		for range f.Count(8) {
 			got = append(got, f.Uint64())
 		}
-		check(c.t, f.Finish())
+		testkit.Check(c.t, f.Finish())
 	}
 	if !slices.Equal(got, want) {
 		c.t.Fatalf("confirms %v, want %v", got, want)
@@ -394,18 +365,18 @@ func (c *client) expectPublishError(code wire.Code, ids ...uint64) {
 	c.t.Helper()
 	f := c.next(wire.PublishError)
 	f.Uint8()
-	equal(c.t, "refused messages", f.Count(10), len(ids))
+	testkit.Equal(c.t, "refused messages", f.Count(10), len(ids))
 	for _, id := range ids {
-		equal(c.t, "publishing ID", f.Uint64(), id)
-		equal(c.t, "code of PublishError", f.Code(), code)
+		testkit.Equal(c.t, "publishing ID", f.Uint64(), id)
+		testkit.Equal(c.t, "code of PublishError", f.Code(), code)
 	}
 }
 
 func (c *client) expectMetadataUpdate(stream string) {
 	c.t.Helper()
 	f := c.next(wire.MetadataUpdate)
-	equal(c.t, "code of MetadataUpdate", f.Code(), wire.StreamNotAvailable)
-	equal(c.t, "stream of MetadataUpdate", f.Text(), stream)
+	testkit.Equal(c.t, "code of MetadataUpdate", f.Code(), wire.StreamNotAvailable)
+	testkit.Equal(c.t, "stream of MetadataUpdate", f.Text(), stream)
 }
 
 var (
@@ -437,16 +408,16 @@ func (c *client) chunk() (chunk wire.Chunk, bodies []string) {
 		f.Uint64()
 	}
 	chunk = f.Chunk()
-	check(c.t, f.Finish())
+	testkit.Check(c.t, f.Finish())
 	data := chunk.Data[0]
 	for range chunk.Entries {
 		e, size, ok := entries.Cut(data)
-		equal(c.t, "the chunk holds its entries", ok, true)
-		check(c.t, e.Messages(func(m []byte) { bodies = append(bodies, string(m)) }))
+		testkit.Equal(c.t, "the chunk holds its entries", ok, true)
+		testkit.Check(c.t, e.Messages(func(m []byte) { bodies = append(bodies, string(m)) }))
 		data = data[size:]
 	}
-	equal(c.t, "bytes after the entries", len(data), 0)
-	equal(c.t, "records", int(chunk.Records), len(bodies))
+	testkit.Equal(c.t, "bytes after the entries", len(data), 0)
+	testkit.Equal(c.t, "records", int(chunk.Records), len(bodies))
 	return chunk, bodies
 }
 
@@ -456,7 +427,7 @@ func (c *client) expectMessages(offset uint64, want ...string) {
 	var got []string
 	for len(got) < len(want) {
 		chunk, bodies := c.chunk()
-		equal(c.t, "offset", chunk.Offset, offset+uint64(len(got)))
+		testkit.Equal(c.t, "offset", chunk.Offset, offset+uint64(len(got)))
 		got = append(got, bodies...)
 	}
 	if !slices.Equal(got, want) {
@@ -498,7 +469,7 @@ func (c *client) metadata(streams ...string) map[string]placement {
 		}
 		all[name] = p
 	}
-	check(c.t, f.Finish())
+	testkit.Check(c.t, f.Finish())
 	return all
 }
 
@@ -507,8 +478,8 @@ func (c *client) expectUpdate(id uint8, active bool) uint32 {
 	c.t.Helper()
 	f := c.next(wire.ConsumerUpdate)
 	correlation := f.Uint32()
-	equal(c.t, "subscription", f.Uint8(), id)
-	equal(c.t, "active", f.Uint8() == 1, active)
+	testkit.Equal(c.t, "subscription", f.Uint8(), id)
+	testkit.Equal(c.t, "active", f.Uint8() == 1, active)
 	return correlation
 }
 

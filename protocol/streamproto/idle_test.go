@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
@@ -19,7 +20,7 @@ func withVirtualTime(t *testing.T, test func(*testing.T, *node, *client)) {
 		n := newNode(t, broker.Options{}, streamproto.Options{})
 		ours, theirs := net.Pipe()
 		n.server.ServeConn(theirs)
-		defer func() { check(t, n.server.Shutdown(context.Background())) }()
+		defer func() { testkit.Check(t, n.server.Shutdown(context.Background())) }()
 		defer ours.Close()
 		c := (&client{t: t, nc: ours}).login("guest")
 		c.create("s").is(wire.OK)
@@ -53,7 +54,7 @@ func TestIdleHandleIsReopened(t *testing.T) {
 		c.call(c.request(wire.DeletePublisher).Uint8(0)).is(wire.OK)
 		c.send(storeOffset("app", "s", 7))
 		time.Sleep(time.Minute)
-		equal(t, "offset", c.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 7)
+		testkit.Equal(t, "offset", c.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 7)
 		c.expectNothing()
 	})
 }
@@ -62,9 +63,9 @@ func TestStalledFrameIsDroppedOnlyIfMemoryIsLow(t *testing.T) {
 	withVirtualTime(t, func(t *testing.T, n *node, c *client) {
 		c.write(publishFrame(0, 1, strings.Repeat("x", 900<<10)).End()[:500<<10])
 		time.Sleep(10 * time.Minute)
-		equal(t, "connections", len(n.registry.Connections()), 1)
+		testkit.Equal(t, "connections", len(n.registry.Connections()), 1)
 		n.broker.Alarms.Set(broker.MemoryAlarm, true)
 		time.Sleep(2 * time.Minute)
-		equal(t, "connections", len(n.registry.Connections()), 0)
+		testkit.Equal(t, "connections", len(n.registry.Connections()), 0)
 	})
 }

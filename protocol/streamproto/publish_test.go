@@ -26,7 +26,7 @@ func TestPublishers(t *testing.T) {
 	c.declare(1, "", "s").is(wire.PreconditionFailed)
 	c.declare(2, "app", "s").is(wire.PreconditionFailed)
 	c.publish(1, 1, "a", "", "c")
-	equal(t, "view", n.view(c).Stream.Publishers[0],
+	testkit.Equal(t, "view", n.view(c).Stream.Publishers[0],
 		frontend.StreamPublisherView{ID: 1, Stream: "s", Reference: "app", Published: 3, Confirmed: 3})
 
 	c.call(c.request(wire.DeletePublisher).Uint8(1)).is(wire.OK)
@@ -35,7 +35,7 @@ func TestPublishers(t *testing.T) {
 	c.expectPublishError(wire.PublisherDoesNotExist, 4, 5)
 	c.subscribe(0, "s", first, 10).is(wire.OK)
 	c.expectMessages(0, "a", "", "c")
-	equal(t, "last offset", c.stats("s")["committed_offset"], 2)
+	testkit.Equal(t, "last offset", c.stats("s")["committed_offset"], 2)
 }
 
 func TestPublishersOfOneConnectionKeepTheirOrder(t *testing.T) {
@@ -67,15 +67,15 @@ func TestOnlyLargeFramesEarnAStoredCRC(t *testing.T) {
 			c.expectConfirms(0, ids...)
 
 			session, err := n.broker.OpenSession(broker.SessionOptions{User: broker.Operator(), VHost: "/"})
-			check(t, err)
+			testkit.Check(t, err)
 			defer session.Close()
 			st, err := session.Stream("s", broker.Read)
-			check(t, err)
+			testkit.Check(t, err)
 			page, err := st.LocalStore().Read(100, new([]byte))
-			check(t, err)
+			testkit.Check(t, err)
 			for b := range page.Batches() {
 				if _, stored := b.CRC(); len(b.Data) >= 8<<10 {
-					equal(t, "the merged batch has a CRC", stored, want)
+					testkit.Equal(t, "the merged batch has a CRC", stored, want)
 					return
 				}
 			}
@@ -87,10 +87,10 @@ func TestOnlyLargeFramesEarnAStoredCRC(t *testing.T) {
 func TestDeduplication(t *testing.T) {
 	c := startNode(t).connect()
 	c.declare(0, "app", "s").is(wire.OK)
-	equal(t, "sequence", c.query(wire.QueryPublisherSequence, "app", "s").is(wire.OK).Uint64(), 0)
+	testkit.Equal(t, "sequence", c.query(wire.QueryPublisherSequence, "app", "s").is(wire.OK).Uint64(), 0)
 	c.send(publishFrame(0, 0, "0", "1"), publishFrame(0, 1, "again", "2"), publishFrame(0, 9, "9"), publishFrame(0, 5, "late"))
 	c.expectConfirms(0, 0, 1, 1, 2, 9, 5)
-	equal(t, "sequence", c.query(wire.QueryPublisherSequence, "app", "s").is(wire.OK).Uint64(), 9)
+	testkit.Equal(t, "sequence", c.query(wire.QueryPublisherSequence, "app", "s").is(wire.OK).Uint64(), 9)
 	c.query(wire.QueryPublisherSequence, "app", "missing").is(wire.StreamDoesNotExist)
 
 	c.declare(1, "", "s").is(wire.OK) // a publisher without a reference is not deduplicated
@@ -144,9 +144,9 @@ func TestSilentClientReleasesExhaustedBudget(t *testing.T) {
 		c.write(publishFrame(0, 1, strings.Repeat("x", 900<<10)).End()[:100<<10])
 		time.Sleep(time.Second)
 		n.broker.Budgets.SetWatermark(8 << 10)
-		equal(t, "exhausted at first", n.broker.Budgets.PartialBodies.Exhausted(), true)
+		testkit.Equal(t, "exhausted at first", n.broker.Budgets.PartialBodies.Exhausted(), true)
 		time.Sleep(2 * time.Minute)
-		equal(t, "exhausted after two intervals", n.broker.Budgets.PartialBodies.Exhausted(), false)
+		testkit.Equal(t, "exhausted after two intervals", n.broker.Budgets.PartialBodies.Exhausted(), false)
 	})
 }
 
@@ -161,8 +161,8 @@ func subBatch(t testing.TB, codec entries.Codec, count uint16, bodies ...string)
 		var compressed bytes.Buffer
 		w := gzip.NewWriter(&compressed)
 		_, err := w.Write(data)
-		check(t, err)
-		check(t, w.Close())
+		testkit.Check(t, err)
+		testkit.Check(t, w.Close())
 		data = compressed.Bytes()
 	}
 	header := command(0).Uint8(0x80 | uint8(codec)<<4).Uint16(count).Count(size).Count(len(data))
@@ -196,7 +196,7 @@ func TestSubBatchesAndRefusedEntries(t *testing.T) {
 		c.expectPublishError(wire.PreconditionFailed, id+1)
 	}
 	c.expectConfirms(0, 0, 8)
-	equal(t, "errored", n.view(c).Stream.Publishers[0].Errored, 7)
+	testkit.Equal(t, "errored", n.view(c).Stream.Publishers[0].Errored, 7)
 	c.subscribe(0, "s", first, 10).is(wire.OK)
 	c.expectMessages(0, "a", "b", "c", large[1:])
 }
@@ -245,7 +245,7 @@ func TestMalformedFrames(t *testing.T) {
 	c := n.connect()
 	c.write([]byte{0xff, 0xff, 0xff, 0xff})
 	c.expectClose(wire.FrameTooLarge)
-	equal(t, "last offset", bystander.stats("s")["committed_offset"], -1)
+	testkit.Equal(t, "last offset", bystander.stats("s")["committed_offset"], -1)
 }
 
 func TestAlarmBlocksOnlyPublishers(t *testing.T) {
@@ -258,12 +258,12 @@ func TestAlarmBlocksOnlyPublishers(t *testing.T) {
 	testkit.Eventually(t, "the publisher is blocked", func() bool { return n.view(publisher).State == "blocked" })
 	consumer.subscribe(0, "s", first, 10).is(wire.OK)
 	consumer.expectMessages(0, "before")
-	equal(t, "last offset", consumer.stats("s")["committed_offset"], 0)
+	testkit.Equal(t, "last offset", consumer.stats("s")["committed_offset"], 0)
 
 	n.broker.Alarms.Set(broker.MemoryAlarm, false)
 	publisher.expectConfirms(0, 2)
 	consumer.expectMessages(1, "during")
-	equal(t, "state", n.view(publisher).State, "running")
+	testkit.Equal(t, "state", n.view(publisher).State, "running")
 }
 
 func TestPermissions(t *testing.T) {
@@ -276,7 +276,7 @@ func TestPermissions(t *testing.T) {
 	c.call(c.request(wire.CreateSuperStream).Text("x").Texts(names).Texts(names).Count(0)).is(wire.AccessRefused)
 	c.call(c.request(wire.DeleteSuperStream).Text("x")).is(wire.AccessRefused)
 	c.declare(0, "", "s").is(wire.AccessRefused)
-	equal(t, "Metadata", c.metadata("s")["s"].code, wire.OK)
+	testkit.Equal(t, "Metadata", c.metadata("s")["s"].code, wire.OK)
 
 	n.setUser("app", "", "^s$", "")
 	c.declare(0, "", "s").is(wire.OK)
@@ -308,5 +308,5 @@ func TestRevokedPermissions(t *testing.T) {
 	admin.publish(0, 1, "secret")
 	consumer.expectMetadataUpdate("s")
 	consumer.expectNothing()
-	equal(t, "last offset", admin.stats("s")["committed_offset"], 1)
+	testkit.Equal(t, "last offset", admin.stats("s")["committed_offset"], 1)
 }

@@ -63,18 +63,18 @@ func checkSalvage(t *testing.T, createStandalone bool) {
 	connect := func() *client { return dial(t, nodes[0].StreamAddr()).login("guest") }
 	stop := func(c *client) {
 		c.close()
-		check(t, nodes[0].Shutdown(t.Context()))
+		testkit.Check(t, nodes[0].Shutdown(t.Context()))
 	}
 	if o := options[0]; createStandalone {
 		o.Cluster = server.Cluster{}
-		check(t, start(0, o))
+		testkit.Check(t, start(0, o))
 		c := connect()
 		c.create(name).is(wire.OK)
 		stop(c)
 	}
 	errs := make([]error, len(nodes))
 	eachNode(func(i int) { errs[i] = start(i, options[i]) })
-	check(t, errors.Join(errs...))
+	testkit.Check(t, errors.Join(errs...))
 	testkit.Eventually(t, "the other nodes can form a majority", func() bool { return !isQuorumCritical(t, nodes[0]) })
 	c := connect()
 	if !createStandalone {
@@ -89,7 +89,7 @@ func checkSalvage(t *testing.T, createStandalone bool) {
 	corruptDefinition(t, options[0].DataDir, name)
 	o := options[0]
 	o.Salvage = true
-	check(t, start(0, o))
+	testkit.Check(t, start(0, o))
 	c = connect()
 	testkit.Eventually(t, "the node has the definition", func() bool {
 		code := c.metadata(name)[name].code
@@ -103,11 +103,11 @@ func checkSalvage(t *testing.T, createStandalone bool) {
 	}
 	stop(c)
 
-	check(t, start(0, options[0]))
+	testkit.Check(t, start(0, options[0]))
 	c = connect()
 	c.subscribe(0, name, first, 1).is(wire.OK)
-	equal(t, "offset", c.query(wire.QueryOffset, "app", name).is(wire.OK).Uint64(), 1)
-	equal(t, "sequence", c.query(wire.QueryPublisherSequence, "app", name).is(wire.OK).Uint64(), 3)
+	testkit.Equal(t, "offset", c.query(wire.QueryOffset, "app", name).is(wire.OK).Uint64(), 1)
+	testkit.Equal(t, "sequence", c.query(wire.QueryPublisherSequence, "app", name).is(wire.OK).Uint64(), 3)
 	c.expectMessages(0, "a", "b", "c")
 	c.declare(0, "app", name).is(wire.OK)
 	c.publish(0, 4, "d")
@@ -118,16 +118,16 @@ func checkSalvage(t *testing.T, createStandalone bool) {
 func corruptDefinition(t *testing.T, dir, name string) {
 	path := filepath.Join(dir, "meta.db")
 	data, err := os.ReadFile(path)
-	check(t, err)
+	testkit.Check(t, err)
 	key := func(length int) []byte { return append([]byte{'/', 0, byte(length)}, name...) }
-	equal(t, "the file has the key", bytes.Contains(data, key(len(name))), true)
-	check(t, os.WriteFile(path, bytes.ReplaceAll(data, key(len(name)), key(255)), 0o600))
+	testkit.Equal(t, "the file has the key", bytes.Contains(data, key(len(name))), true)
+	testkit.Check(t, os.WriteFile(path, bytes.ReplaceAll(data, key(len(name)), key(255)), 0o600))
 }
 
 func isQuorumCritical(t *testing.T, s *server.Server) bool {
-	client := testkit.HTTPClient(patience)
+	client := testkit.HTTPClient(testkit.WaitLimit)
 	r, err := client.Get("http://guest:guest@" + s.HTTPAddr() + "/api/health/checks/node-is-quorum-critical")
-	check(t, err)
-	check(t, r.Body.Close())
+	testkit.Check(t, err)
+	testkit.Check(t, r.Body.Close())
 	return r.StatusCode != http.StatusOK
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -18,6 +17,8 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/server"
 )
@@ -55,25 +56,20 @@ func (c *client) publishLarge() {
 // startWithSegment starts a node whose stream "s" has a segment file.
 func startWithSegment(t *testing.T, o server.Stream) (s *server.Server, dir string) {
 	dir, o.Listeners = t.TempDir(), []server.Listener{{Addr: "127.0.0.1:0"}}
-	start := func() *server.Server {
-		s, err := server.Start(t.Context(), server.Options{DataDir: dir, Logger: quiet, Stream: o, HTTP: "127.0.0.1:0"})
-		check(t, err)
-		return s
-	}
-	s = start()
-	t.Cleanup(func() { check(t, s.Shutdown(context.Background())) })
+	options := server.Options{DataDir: dir, Logger: quiet, Stream: o, HTTP: "127.0.0.1:0"}
+	s = nodetest.Start(t, options)
 	c := loginWith(t, s)
 	c.create("s").is(wire.OK)
 	c.publishLarge()
-	check(t, s.Shutdown(t.Context())) // waits for the flush
-	return start(), dir
+	testkit.Check(t, s.Shutdown(t.Context())) // waits for the flush
+	return nodetest.Start(t, options), dir
 }
 
 func firstSegment(t *testing.T, dir string) (string, []byte) {
 	names, err := filepath.Glob(filepath.Join(dir, "stream", "*.seg"))
-	check(t, err)
+	testkit.Check(t, err)
 	data, err := os.ReadFile(names[0])
-	check(t, err)
+	testkit.Check(t, err)
 	return names[0], data
 }
 
@@ -82,11 +78,11 @@ func damageSegment(t *testing.T, dir string, truncate bool) {
 	name, data := firstSegment(t, dir)
 	at := bytes.Index(data, []byte(largeBody(corruptOffset)))
 	f, err := os.OpenFile(name, os.O_WRONLY, 0) // in place, because the node may be appending
-	check(t, err)
+	testkit.Check(t, err)
 	defer f.Close()
 	_, err = f.WriteAt([]byte{data[at] + 1}, int64(at))
-	if check(t, err); truncate {
-		check(t, f.Truncate(int64(at+100)))
+	if testkit.Check(t, err); truncate {
+		testkit.Check(t, f.Truncate(int64(at+100)))
 	}
 }
 
@@ -113,7 +109,7 @@ func (c *client) checkLarge(chunk wire.Chunk) uint64 {
 	for i := range uint64(chunk.Entries) {
 		want = append(want, simpleEntry(largeBody(chunk.Offset+i))...)
 	}
-	equal(c.t, "the chunk is intact", bytes.Equal(chunk.Data[0], want), true)
+	testkit.Equal(c.t, "the chunk is intact", bytes.Equal(chunk.Data[0], want), true)
 	return chunk.Offset + uint64(chunk.Records)
 }
 
@@ -161,7 +157,7 @@ func TestWhoGetsUnverifiedBatches(t *testing.T) {
 			damageSegment(t, dir, false)
 			skipWhenLost(t, s)
 			fails := func() bool { return loginWith(t, s, c.client...).getsCorruptChunk(c.subscription...) }
-			equal(t, "the client gets the corrupt chunk", fails(), c.unverified)
+			testkit.Equal(t, "the client gets the corrupt chunk", fails(), c.unverified)
 			testkit.Eventually(t, "the node has found the corruption", func() bool { return !fails() })
 		})
 	}
@@ -176,7 +172,7 @@ func TestTailIsVerifiedWhenCreditStops(t *testing.T) {
 		_, corrupt := loginWith(t, s, verifyingClient...).readUntilCorrupt()
 		return corrupt
 	}
-	equal(t, "the client gets the corrupt chunk", stalls(), true)
+	testkit.Equal(t, "the client gets the corrupt chunk", stalls(), true)
 	testkit.Eventually(t, "the node has found the corruption", func() bool {
 		time.Sleep(300 * time.Millisecond) // a client beyond stream.MaxExtentReaders would get verified reads anyway
 		return !stalls()
@@ -201,11 +197,11 @@ func TestSendfileFromACorruptFollower(t *testing.T) {
 		c := loginWith(t, nodes[follower], verifyingClient...)
 		defer c.nc.Close()
 		intact, corrupt := c.readUntilCorrupt()
-		equal(t, "messages were skipped", !corrupt && intact != storedBatches, false)
+		testkit.Equal(t, "messages were skipped", !corrupt && intact != storedBatches, false)
 		return corrupt
 	}
 	testkit.Eventually(t, "the follower has written the message", hasMessage)
-	equal(t, "an intact file yields a wrong CRC", fails(), false)
+	testkit.Equal(t, "an intact file yields a wrong CRC", fails(), false)
 	damageSegment(t, dirs[follower], false)
 	testkit.Eventually(t, "the follower sends from its file", fails)
 	testkit.Eventually(t, "the client gets all messages", func() bool { return !fails() })
@@ -224,13 +220,10 @@ func TestTruncatedSegmentClosesTheConnection(t *testing.T) {
 			c.send(credit(0, 1))
 		}
 	}
-	equal(t, "the connection is closed", err != nil && !errors.Is(err, os.ErrDeadlineExceeded), true)
+	testkit.Equal(t, "the connection is closed", err != nil && !errors.Is(err, os.ErrDeadlineExceeded), true)
 	testkit.Eventually(t, "the node has found the corruption", func() bool {
-		r, err := http.Get("http://guest:guest@" + s.HTTPAddr() + "/api/leveret/queues/%2f/s/lost-messages")
-		check(t, err)
-		defer r.Body.Close()
-		body, err := io.ReadAll(r.Body)
-		return err == nil && bytes.Contains(body, fmt.Appendf(nil, `"first_offset":%d,`, corruptOffset))
+		r := apitest.Guest(s.HTTPAddr()).Send(t, "GET", "leveret/queues/%2f/s/lost-messages", "")
+		return strings.Contains(r.Text, fmt.Sprintf(`"first_offset":%d,`, corruptOffset))
 	})
 }
 
@@ -246,8 +239,8 @@ func TestSubscriptionsShareASmallSocket(t *testing.T) {
 	for min(offsets[0], offsets[1], offsets[2]) < storedBatches {
 		f := c.next(wire.Deliver)
 		id, chunk := f.Uint8(), f.Chunk()
-		check(t, f.Finish())
-		equal(t, "offset", chunk.Offset, offsets[id])
+		testkit.Check(t, f.Finish())
+		testkit.Equal(t, "offset", chunk.Offset, offsets[id])
 		offsets[id] = c.checkLarge(chunk)
 	}
 	c.close()
@@ -294,7 +287,7 @@ func TestScanReplacesCorruptReplica(t *testing.T) {
 			starting.Go(func() { nodes[i], errs[i] = server.Start(t.Context(), o) })
 		}
 		starting.Wait()
-		check(t, errors.Join(errs...))
+		testkit.Check(t, errors.Join(errs...))
 		defer time.Sleep(time.Minute) // the last gossip probes outlive their nodes
 		for _, s := range nodes {
 			defer s.Shutdown(context.Background())
@@ -307,6 +300,6 @@ func TestScanReplacesCorruptReplica(t *testing.T) {
 		damageSegment(t, dirs[0], false)
 		time.Sleep(2 * time.Minute)
 		_, data := firstSegment(t, dirs[0])
-		equal(t, "the replica has the message again", bytes.Contains(data, []byte(largeBody(corruptOffset))), true)
+		testkit.Equal(t, "the replica has the message again", bytes.Contains(data, []byte(largeBody(corruptOffset))), true)
 	})
 }

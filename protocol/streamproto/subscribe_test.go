@@ -32,19 +32,19 @@ func TestRefusedSubscriptions(t *testing.T) {
 	c.call(c.request(wire.Unsubscribe).Uint8(0)).is(wire.OK)
 	c.call(c.request(wire.Unsubscribe).Uint8(0)).is(wire.SubscriptionIDDoesNotExist)
 	c.send(credit(0, 1))
-	equal(t, "code", c.next(wire.Credit|wire.Response).Code(), wire.SubscriptionIDDoesNotExist)
+	testkit.Equal(t, "code", c.next(wire.Credit|wire.Response).Code(), wire.SubscriptionIDDoesNotExist)
 }
 
 func TestOffsetSpecifications(t *testing.T) {
 	n := startNode(t)
 	publisher := n.connect()
-	equal(t, "first offset of an empty stream", publisher.stats("s")["first_chunk_id"], -1)
+	testkit.Equal(t, "first offset of an empty stream", publisher.stats("s")["first_chunk_id"], -1)
 	publisher.declare(0, "", "s").is(wire.OK)
 	publisher.publish(0, 0, "0", "1")
 	between := time.Now().UnixMilli() + 1
 	testkit.Eventually(t, "the clock has advanced", func() bool { return time.Now().UnixMilli() >= between })
 	publisher.publish(0, 2, "2", "3")
-	equal(t, "stats", fmt.Sprint(publisher.stats("s")),
+	testkit.Equal(t, "stats", fmt.Sprint(publisher.stats("s")),
 		"map[committed_chunk_id:3 committed_offset:3 first_chunk_id:0 last_chunk_id:3]")
 
 	since := func(ms int64) wire.OffsetSpec { return wire.OffsetSpec{Type: wire.OffsetTimestamp, Value: uint64(ms)} }
@@ -55,7 +55,7 @@ func TestOffsetSpecifications(t *testing.T) {
 	} {
 		c := n.connect()
 		resolved := c.call(c.request(wire.ResolveOffsetSpec).Text("s").OffsetSpec(spec).Count(0)).is(wire.OK)
-		equal(t, fmt.Sprint("resolved ", spec), resolved.OffsetSpec(), at(want))
+		testkit.Equal(t, fmt.Sprint("resolved ", spec), resolved.OffsetSpec(), at(want))
 		c.subscribe(0, "s", spec, 10).is(wire.OK)
 		starts[c] = want
 	}
@@ -134,20 +134,20 @@ func TestStoredOffsets(t *testing.T) {
 	c.send(storeOffset("app", "missing", 1), storeOffset(strings.Repeat("x", 256), "s", 1))
 	for _, offset := range []uint64{10, 0, 3} {
 		c.send(storeOffset("app", "s", offset))
-		equal(t, "offset", c.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), offset)
+		testkit.Equal(t, "offset", c.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), offset)
 	}
 	var burst []wire.Frame
 	for i := range uint64(10_000) {
 		burst = append(burst, storeOffset(fmt.Sprint("app", i), "s", i))
 	}
 	c.send(burst...)
-	equal(t, "offset", c.query(wire.QueryOffset, "app9999", "s").is(wire.OK).Uint64(), 9999)
+	testkit.Equal(t, "offset", c.query(wire.QueryOffset, "app9999", "s").is(wire.OK).Uint64(), 9999)
 
 	leaving := n.connect()
 	leaving.send(storeOffset("app", "s", 42))
 	leaving.close()
-	equal(t, "offset stored just before Close", c.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 42)
-	equal(t, "last offset", c.stats("s")["committed_offset"], -1) // a stored offset is no message
+	testkit.Equal(t, "offset stored just before Close", c.query(wire.QueryOffset, "app", "s").is(wire.OK).Uint64(), 42)
+	testkit.Equal(t, "last offset", c.stats("s")["committed_offset"], -1) // a stored offset is no message
 }
 
 func TestFilters(t *testing.T) {
@@ -184,11 +184,11 @@ func TestMessagesFromAMQP(t *testing.T) {
 	n := startNode(t)
 	conn, err := amqp091.Dial("amqp://guest:guest@" +
 		n.serve(amqp.New(amqp.Options{Broker: n.broker, Logger: quiet}).Acceptor, listen(t)))
-	check(t, err)
+	testkit.Check(t, err)
 	defer conn.Close()
 	ch, err := conn.Channel()
-	check(t, err)
-	check(t, ch.Confirm(false))
+	testkit.Check(t, err)
+	testkit.Check(t, ch.Confirm(false))
 	c := n.connect()
 	c.declare(0, "", "s").is(wire.OK)
 	want := []string{"red 0", "blue 1", "native 2", "red 3", "red 4"}
@@ -200,8 +200,8 @@ func TestMessagesFromAMQP(t *testing.T) {
 		}
 		sent, err := ch.PublishWithDeferredConfirm("", "s", false, false,
 			amqp091.Publishing{Body: []byte(body), Headers: amqp091.Table{"x-stream-filter-value": value}})
-		check(t, err)
-		equal(t, "confirmed", sent.Wait(), true)
+		testkit.Check(t, err)
+		testkit.Equal(t, "confirmed", sent.Wait(), true)
 	}
 	for filter, offsets := range map[string]string{"ignored": "01234", "filter.0": "034"} {
 		c, got := n.connect(), ""
@@ -210,18 +210,18 @@ func TestMessagesFromAMQP(t *testing.T) {
 			chunk, bodies := c.chunk()
 			for i, body := range bodies {
 				offset := chunk.Offset + uint64(i)
-				equal(t, "the message ends with its body", strings.HasSuffix(body, want[offset]), true)
+				testkit.Equal(t, "the message ends with its body", strings.HasSuffix(body, want[offset]), true)
 				got += fmt.Sprint(offset)
 			}
 		}
-		equal(t, "offsets", got, offsets)
+		testkit.Equal(t, "offsets", got, offsets)
 	}
 	_, err = ch.QueueDeclare("classic", true, false, false, false, nil)
-	check(t, err)
+	testkit.Check(t, err)
 	c.declare(1, "", "classic").is(wire.StreamDoesNotExist)
 	c.call(c.request(wire.Delete).Text("classic")).is(wire.StreamDoesNotExist)
 	c.create("classic").is(wire.PreconditionFailed)
-	equal(t, "Metadata", c.metadata("classic")["classic"].code, wire.StreamDoesNotExist)
+	testkit.Equal(t, "Metadata", c.metadata("classic")["classic"].code, wire.StreamDoesNotExist)
 }
 
 func TestSingleActiveConsumer(t *testing.T) {
@@ -238,8 +238,8 @@ func TestSingleActiveConsumer(t *testing.T) {
 	a.send(updated(update, wire.OffsetSpec{}))
 	a.expectMessages(0, "0")
 	b.expectNothing()
-	equal(t, "status", n.view(a).Stream.Consumers[0].ActivityStatus, "single_active")
-	equal(t, "status", n.view(b).Stream.Consumers[0].ActivityStatus, "waiting")
+	testkit.Equal(t, "status", n.view(a).Stream.Consumers[0].ActivityStatus, "single_active")
+	testkit.Equal(t, "status", n.view(b).Stream.Consumers[0].ActivityStatus, "waiting")
 
 	a.send(storeOffset("group", "s", 0))
 	a.call(a.request(wire.Unsubscribe).Uint8(1)).is(wire.OK)

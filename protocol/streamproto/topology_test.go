@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
 
@@ -29,11 +30,11 @@ func TestCreate(t *testing.T) {
 		"max-length-bytes": "much", "max-age": "soon", "initial-cluster-size": "0", "queue-leader-locator": "here",
 		"stream-filter-size-bytes": "15", "stream-max-segment-size-bytes": "4000000000",
 	} {
-		equal(t, key, c.create("bad", key, value).code, wire.PreconditionFailed)
+		testkit.Equal(t, key, c.create("bad", key, value).code, wire.PreconditionFailed)
 	}
 	all := c.metadata("new", "bad")
-	equal(t, "leader", fmt.Sprintf("%s:%d", all["new"].leader.Host, all["new"].leader.Port), n.addr)
-	equal(t, "code", all["bad"].code, wire.StreamDoesNotExist)
+	testkit.Equal(t, "leader", fmt.Sprintf("%s:%d", all["new"].leader.Host, all["new"].leader.Port), n.addr)
+	testkit.Equal(t, "code", all["bad"].code, wire.StreamDoesNotExist)
 }
 
 // TestMetadataNamesEachStreamOnce repeats a name. The .NET client fails if the response does that too.
@@ -42,9 +43,9 @@ func TestMetadataNamesEachStreamOnce(t *testing.T) {
 	c.send(c.request(wire.Metadata).Texts([]string{"a", "b", "a"}))
 	f := c.next(wire.Metadata | wire.Response)
 	f.Uint32()
-	equal(t, "nodes", f.Count(8), 0)
-	equal(t, "streams", f.Count(10), 2)
-	equal(t, "first stream", f.Text(), "a")
+	testkit.Equal(t, "nodes", f.Count(8), 0)
+	testkit.Equal(t, "streams", f.Count(10), 2)
+	testkit.Equal(t, "first stream", f.Text(), "a")
 }
 
 func TestDeletionEndsPublishersAndConsumers(t *testing.T) {
@@ -86,9 +87,9 @@ func TestSuperStreams(t *testing.T) {
 	create("x", "x-eu s", "eu us").is(wire.StreamAlreadyExists)
 	create("x", "x-us x-eu", "us eu").is(wire.OK)
 	create("x", "x-us x-eu", "us eu").is(wire.StreamAlreadyExists)
-	equal(t, "partitions", list(c.request(wire.Partitions).Text("x")), "x-us x-eu")
-	equal(t, "route", list(c.request(wire.Route).Text("eu").Text("x")), "x-eu")
-	equal(t, "route", list(c.request(wire.Route).Text("asia").Text("x")), "")
+	testkit.Equal(t, "partitions", list(c.request(wire.Partitions).Text("x")), "x-us x-eu")
+	testkit.Equal(t, "route", list(c.request(wire.Route).Text("eu").Text("x")), "x-eu")
+	testkit.Equal(t, "route", list(c.request(wire.Route).Text("asia").Text("x")), "")
 
 	c.declare(0, "", "x-eu").is(wire.OK)
 	c.call(c.request(wire.DeleteSuperStream).Text("x")).is(wire.OK)

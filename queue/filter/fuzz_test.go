@@ -8,6 +8,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message/amqp10"
 )
 
@@ -41,7 +42,7 @@ func FuzzFilterAndMessage(f *testing.F) {
 	r, _ := loadRecording(f)
 	for i, c := range r.Cases {
 		if i%8 == 0 {
-			f.Add(c.encodedFilters(f)[0], unhex(f, r.Messages[i%len(r.Messages)]))
+			f.Add(c.encodedFilters(f)[0], testkit.Unhex(f, r.Messages[i%len(r.Messages)]))
 		}
 	}
 	f.Fuzz(func(t *testing.T, encodedFilter, encodedMessage []byte) {

@@ -1,12 +1,12 @@
 package filter
 
 import (
-	"encoding/hex"
 	"encoding/json"
 	"os"
 	"slices"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 )
@@ -60,17 +60,9 @@ func loadRecording(t testing.TB) (r recording, messages []*amqp10.Message) {
 		t.Fatal(err)
 	}
 	for _, text := range r.Messages {
-		messages = append(messages, parseMessage(t, unhex(t, text)))
+		messages = append(messages, parseMessage(t, testkit.Unhex(t, text)))
 	}
 	return r, messages
-}
-
-func unhex(t testing.TB, text string) []byte {
-	b, err := hex.DecodeString(text)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
 }
 
 func parseMessage(t testing.TB, encoded []byte) *amqp10.Message {
@@ -86,7 +78,7 @@ func (c *recordedCase) encodedFilters(t testing.TB) (set [][]byte) {
 		return [][]byte{amqp10.AppendString(amqp10.AppendDescriptor(nil, 0x120), *c.SQL)}
 	}
 	for _, text := range c.Filters {
-		set = append(set, unhex(t, text))
+		set = append(set, testkit.Unhex(t, text))
 	}
 	return set
 }

@@ -5,6 +5,8 @@ package entries
 import (
 	"runtime"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestUncompressedEntriesDoNotAllocate(t *testing.T) {
@@ -21,9 +23,9 @@ func TestUncompressedEntriesDoNotAllocate(t *testing.T) {
 
 func TestDeclaredSizesAreNotAllocated(t *testing.T) {
 	bad := []Entry{
-		sampleEntry(Snappy, unhex(t, "ffffff7f0000000000")),               // a block of 256 MiB
-		sampleEntry(Zstd, unhex(t, "28b52ffda0000000070100000000000000")), // a frame of 112 MiB
-		sampleEntry(Zstd, unhex(t, "28b52ffd0088010000")),                 // an empty frame with a window of 128 MiB
+		sampleEntry(Snappy, testkit.Unhex(t, "ffffff7f0000000000")),               // a block of 256 MiB
+		sampleEntry(Zstd, testkit.Unhex(t, "28b52ffda0000000070100000000000000")), // a frame of 112 MiB
+		sampleEntry(Zstd, testkit.Unhex(t, "28b52ffd0088010000")),                 // an empty frame with a window of 128 MiB
 	}
 	for _, c := range allCodecs {
 		e := subBatch(t, c, sample...)

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"compress/gzip"
 	"encoding/binary"
-	"encoding/hex"
 	"errors"
 	"hash/crc32"
 	"io"
@@ -20,6 +19,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 	"github.com/pierrec/lz4/v4"
 	"go.uber.org/goleak"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -48,15 +49,6 @@ var recorded = []struct {
 }
 
 var allCodecs = []Codec{None, Gzip, Snappy, LZ4, Zstd}
-
-func unhex(t testing.TB, s string) []byte {
-	t.Helper()
-	b, err := hex.DecodeString(s)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return b
-}
 
 func join(messages ...string) (data []byte) {
 	for _, m := range messages {
@@ -142,7 +134,7 @@ func TestCut(t *testing.T) {
 		}
 	}
 	for _, s := range []string{"7fffffff00", "80000100000001ffffffff00"} {
-		if _, _, ok := Cut(unhex(t, s)); ok {
+		if _, _, ok := Cut(testkit.Unhex(t, s)); ok {
 			t.Errorf("Cut accepted %s", s)
 		}
 	}
@@ -150,7 +142,7 @@ func TestCut(t *testing.T) {
 
 func TestSubBatchesOfOtherPrograms(t *testing.T) {
 	for _, r := range recorded {
-		wantMessages(t, r.name, sampleEntry(r.codec, unhex(t, r.data)), sample)
+		wantMessages(t, r.name, sampleEntry(r.codec, testkit.Unhex(t, r.data)), sample)
 	}
 }
 
@@ -223,7 +215,7 @@ func TestBadSubBatches(t *testing.T) {
 
 func TestChecksumsAreVerified(t *testing.T) {
 	for _, r := range recorded {
-		data := unhex(t, r.data)
+		data := testkit.Unhex(t, r.data)
 		at := map[Codec]int{Gzip: len(data) - 5, Snappy: len(snappyMagic) + 4, LZ4: len(data) - 1, Zstd: len(data) - 1}
 		data[at[r.codec]] ^= 1
 		wantError(t, r.name, sampleEntry(r.codec, data), "cannot decompress "+r.codec.String())
@@ -309,7 +301,7 @@ func FuzzEntry(f *testing.F) {
 	f.Add(encode(subBatch(f, None, sample...)))
 	f.Add(encode(sampleEntry(Snappy, snappy.Encode(nil, join(sample...)))))
 	for _, r := range recorded {
-		f.Add(encode(sampleEntry(r.codec, unhex(f, r.data))))
+		f.Add(encode(sampleEntry(r.codec, testkit.Unhex(f, r.data))))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		e, size, ok := Cut(data)

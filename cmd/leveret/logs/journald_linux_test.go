@@ -15,7 +15,7 @@ func TestJournald(t *testing.T) {
 		t.Errorf("without a journal: %v", l.Problems())
 	}
 	c, err := net.ListenPacket("unixgram", o.Journald.Socket)
-	check(t, err)
+	testkit.Check(t, err)
 	defer c.Close()
 	log, _, _ := openConfigured(t, o)
 	log.Warn("full", "queue", "q\rPRIORITY=0")

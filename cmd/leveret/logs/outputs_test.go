@@ -17,22 +17,16 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server/servertest"
 )
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // configure returns the log options of a configuration file with the given text.
 func configure(t *testing.T, text string) config.Log {
 	t.Helper()
 	src := config.Sources{File: filepath.Join(t.TempDir(), "rabbitmq.conf"), Default: config.Default()}
 	src.Default.DataDir = filepath.Dir(src.File)
-	check(t, os.WriteFile(src.File, []byte(text), 0o600))
+	testkit.Check(t, os.WriteFile(src.File, []byte(text), 0o600))
 	o, err := config.Load(src)
 	if err != nil || len(o.Warnings)+len(o.Problems) > 0 {
 		t.Fatal(err, o.Warnings, o.Problems)
@@ -78,7 +72,7 @@ func TestCategoryFiles(t *testing.T) {
 	for _, domain := range []string{"connection", "channel", "queue"} {
 		log.With("domain", domain).Info(domain)
 	}
-	check(t, l.Rotate())
+	testkit.Check(t, l.Rotate())
 	for name, want := range map[string]string{"main.log.0": "queue\n", "c.log.0": "connection\nchannel\n"} {
 		if got, err := os.ReadFile(filepath.Join(o.Dir, name)); string(got) != want {
 			t.Errorf("%s: %q, %v", name, got, err)
@@ -102,9 +96,9 @@ func TestExchangeHandler(t *testing.T) {
 func readDatagram(t *testing.T, c net.PacketConn) string {
 	t.Helper()
 	b := make([]byte, 1<<16)
-	check(t, c.SetDeadline(time.Now().Add(time.Minute)))
+	testkit.Check(t, c.SetDeadline(time.Now().Add(time.Minute)))
 	n, _, err := c.ReadFrom(b)
-	check(t, err)
+	testkit.Check(t, err)
 	return string(b[:n])
 }
 
@@ -115,7 +109,7 @@ func syslogAt(a net.Addr) string {
 
 func TestSyslogUDP(t *testing.T) {
 	c, err := net.ListenPacket("udp", "127.0.0.1:0")
-	check(t, err)
+	testkit.Check(t, err)
 	defer c.Close()
 	log, _, _ := openConfigured(t, configure(t, syslogAt(c.LocalAddr())+"log.syslog.level = warning"))
 	log.Info("skipped")
@@ -130,9 +124,9 @@ func TestSyslogUDP(t *testing.T) {
 func TestSyslogTLS(t *testing.T) {
 	a := servertest.NewAuthority(t, "ca")
 	cert, err := tls.LoadX509KeyPair(a.Issue("syslog", x509.Certificate{}))
-	check(t, err)
+	testkit.Check(t, err)
 	listener, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{cert}})
-	check(t, err)
+	testkit.Check(t, err)
 	messages := make(chan string)
 	go func() { // reads one message from each of two connections
 		defer close(messages)

@@ -3,7 +3,6 @@ package contract_test
 import (
 	"bufio"
 	"context"
-	"crypto/rand"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -26,6 +25,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt"
 )
@@ -220,16 +220,6 @@ type node struct {
 	serving  sync.WaitGroup
 }
 
-type nopMetaStore struct{}
-
-func (nopMetaStore) Load(func(key, value []byte) error) error { return nil }
-func (nopMetaStore) Commit([]meta.Change) error               { return nil }
-
-type wallClock struct{}
-
-func (wallClock) Now() time.Time                                  { return time.Now() }
-func (wallClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
-
 // expiringLogins accepts every login and allows every request. Each login expires after lifetime.
 type expiringLogins struct{ lifetime time.Duration }
 
@@ -257,11 +247,7 @@ func startNodeWith(t *testing.T, tested protocol, o broker.Options, frontEnds ..
 	if frontEnds == nil {
 		frontEnds = protocols
 	}
-	o.Meta, o.Clock, o.Rand, o.Logger, o.NodeName = nopMetaStore{}, wallClock{}, rand.Reader, quiet, "test"
-	b, err := broker.Open(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	b := brokertest.Open(t, o)
 	t.Cleanup(func() { b.Close() })
 	n := &node{t: t, stream: tested.pulls, broker: b, queue: "q", addrs: map[string]string{},
 		piped: map[string]*frontend.Acceptor{}}
@@ -312,15 +298,7 @@ func startNodeWith(t *testing.T, tested protocol, o broker.Options, frontEnds ..
 
 func (n *node) openSession() *broker.Session {
 	n.t.Helper()
-	user, err := n.broker.Auth.Login(n.t.Context(), broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	session, err := n.broker.OpenSession(broker.SessionOptions{User: user, VHost: "/"})
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	return session
+	return brokertest.Session(n.t, n.broker, broker.SessionOptions{})
 }
 
 // declareQueue declares the queue "q" and returns its counts.

@@ -168,13 +168,6 @@ func expect(t *testing.T, what string, got, want error) {
 	}
 }
 
-func equal[T comparable](t *testing.T, what string, got, want T) {
-	t.Helper()
-	if got != want {
-		t.Fatalf("%s: got %v, want %v", what, got, want)
-	}
-}
-
 // call is a request that may still be waiting.
 type call chan error
 

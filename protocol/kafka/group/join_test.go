@@ -10,13 +10,15 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestRebalance(t *testing.T) {
 	withRig(t, 0, func(t *testing.T, r *rig) {
 		a, b := r.consumer("a"), r.consumer("b")
 		r.stabilize(a)
-		equal(t, "first generation", a.result.Generation, 1)
+		testkit.Equal(t, "first generation", a.result.Generation, 1)
 		expect(t, "heartbeat", r.heartbeat(a.id()), nil)
 
 		joining := b.join()
@@ -27,9 +29,9 @@ func TestRebalance(t *testing.T) {
 		old := a.id()
 		a.join().expectDone(t, nil)
 		joining.expectDone(t, nil)
-		equal(t, "leader", b.result.Leader, a.result.MemberID)
-		equal(t, "members told to the follower", len(b.result.Members), 0)
-		equal(t, "metadata told to the leader", string(a.result.Members[1].Metadata), "b range")
+		testkit.Equal(t, "leader", b.result.Leader, a.result.MemberID)
+		testkit.Equal(t, "members told to the follower", len(b.result.Members), 0)
+		testkit.Equal(t, "metadata told to the leader", string(a.result.Members[1].Metadata), "b range")
 
 		syncing := b.sync()
 		syncing.expectWaiting(t)
@@ -37,15 +39,15 @@ func TestRebalance(t *testing.T) {
 		expect(t, "heartbeat of the old generation", r.heartbeat(old), ErrGeneration)
 		a.sync().expectDone(t, nil)
 		syncing.expectDone(t, nil)
-		equal(t, "assignments", a.assignment+b.assignment, "ab")
+		testkit.Equal(t, "assignments", a.assignment+b.assignment, "ab")
 
 		expect(t, "leave", r.Leave(a.id()), nil)
 		expect(t, "second leave", r.Leave(a.id()), ErrUnknownMember)
 		r.stabilize(b)
-		equal(t, "new leader", b.result.Leader, b.result.MemberID)
+		testkit.Equal(t, "new leader", b.result.Leader, b.result.MemberID)
 		expect(t, "leave", r.Leave(b.id()), nil)
 		r.expectState(Empty, 0)
-		equal(t, "memory of members", r.memberBytes, 0)
+		testkit.Equal(t, "memory of members", r.memberBytes, 0)
 	})
 }
 
@@ -75,7 +77,7 @@ func TestMemberIDRequired(t *testing.T) {
 			c.join().expectDone(t, ErrMemberIDRequired)
 		}
 		r.expectState(Empty, 0)
-		equal(t, "the ID starts with the client ID", strings.HasPrefix(a.result.MemberID, "a-"), true)
+		testkit.Equal(t, "the ID starts with the client ID", strings.HasPrefix(a.result.MemberID, "a-"), true)
 		r.stabilize(a)
 		r.keepAlive(session, a)
 		late.join().expectDone(t, ErrUnknownMember)
@@ -134,8 +136,8 @@ func TestRepeatedJoin(t *testing.T) {
 		b.join().expectDone(t, nil)
 		second.expectDone(t, nil)
 		leader.join().expectDone(t, nil)
-		equal(t, "generation", leader.result.Generation, 2)
-		equal(t, "members told to the leader", len(leader.result.Members), 2)
+		testkit.Equal(t, "generation", leader.result.Generation, 2)
+		testkit.Equal(t, "members told to the leader", len(leader.result.Members), 2)
 	})
 }
 
@@ -143,11 +145,11 @@ func TestProtocolSelection(t *testing.T) {
 	withRig(t, time.Second, func(t *testing.T, r *rig) {
 		a, b := r.consumer("a", "own", "range", "sticky"), r.consumer("b", "sticky", "range")
 		r.stabilize(a, b)
-		equal(t, "protocol after a tie", b.result.Protocol, "range")
+		testkit.Equal(t, "protocol after a tie", b.result.Protocol, "range")
 		c := r.consumer("c", "sticky", "range")
 		r.stabilize(c, a, b)
-		equal(t, "protocol of the majority", a.result.Protocol, "sticky")
-		equal(t, "metadata", string(a.result.Members[2].Metadata), "c sticky")
+		testkit.Equal(t, "protocol of the majority", a.result.Protocol, "sticky")
+		testkit.Equal(t, "metadata", string(a.result.Members[2].Metadata), "c sticky")
 
 		r.consumer("d", "own").join().expectDone(t, ErrProtocol)
 		connect := r.consumer("e")
@@ -176,8 +178,8 @@ func TestCooperativeRebalance(t *testing.T) {
 		expect(t, "commit of a revoked partition", r.commitAs(b.id(), 7), nil)
 		b.request.Protocols = []Protocol{{"range", []byte("owns less")}}
 		r.stabilize(b, a, c)
-		equal(t, "generation", c.result.Generation, 3)
-		equal(t, "offset", r.offset(1), 7)
+		testkit.Equal(t, "generation", c.result.Generation, 3)
+		testkit.Equal(t, "offset", r.offset(1), 7)
 	})
 }
 
@@ -194,10 +196,10 @@ func TestStaticMemberRestarts(t *testing.T) {
 		restarted := r.static("a")
 		restarted.request.Protocols = subscription("y", "x")
 		restarted.join().expectDone(t, nil)
-		equal(t, "generation", restarted.result.Generation, 1)
-		equal(t, "leader", restarted.result.Leader, a.result.MemberID)
+		testkit.Equal(t, "generation", restarted.result.Generation, 1)
+		testkit.Equal(t, "leader", restarted.result.Leader, a.result.MemberID)
 		restarted.sync().expectDone(t, nil)
-		equal(t, "assignment", restarted.assignment, "a")
+		testkit.Equal(t, "assignment", restarted.assignment, "a")
 		expect(t, "heartbeat of the other member", r.heartbeat(b.id()), nil)
 
 		expect(t, "heartbeat of the old process", r.heartbeat(a.id()), ErrFenced)
@@ -258,7 +260,7 @@ func TestAbsentStaticMemberStaysUntilItsSessionExpires(t *testing.T) {
 		a.request.RebalanceTimeout, b.request.RebalanceTimeout = 10*time.Second, 10*time.Second
 		r.stabilize(a)
 		expect(t, "join", <-b.join(), nil)
-		equal(t, "leader", b.result.Leader, b.result.MemberID)
+		testkit.Equal(t, "leader", b.result.Leader, b.result.MemberID)
 		b.sync().expectDone(t, nil)
 		r.keepAlive(session-11*time.Second, b)
 		r.expectState(Stable, 2)
@@ -290,7 +292,7 @@ func TestInvalidJoins(t *testing.T) {
 			_, err := r.Join(t.Context(), &request)
 			expect(t, "join", err, c.want)
 		}
-		equal(t, "groups", len(r.groups), 0)
+		testkit.Equal(t, "groups", len(r.groups), 0)
 	})
 }
 
@@ -306,7 +308,7 @@ func TestMemberLimits(t *testing.T) {
 		expect(t, "join of a full group", err, ErrGroupFull)
 		r.pass(session)
 		r.expectState(Dead, 0)
-		equal(t, "memory of members", r.memberBytes, 0)
+		testkit.Equal(t, "memory of members", r.memberBytes, 0)
 
 		a := r.consumer("a")
 		a.join().expectDone(t, nil)
@@ -374,15 +376,15 @@ func TestLargeGroup(t *testing.T) {
 		owners := map[int32]bool{}
 		for i := range d.Members {
 			partitions := d.Assigned(&d.Members[i])[0].Partitions
-			equal(t, "partitions of a member", len(partitions), 10)
+			testkit.Equal(t, "partitions of a member", len(partitions), 10)
 			for _, p := range partitions {
 				owners[p] = true
 			}
 		}
-		equal(t, "assigned partitions", len(owners), 1000)
+		testkit.Equal(t, "assigned partitions", len(owners), 1000)
 		close(stop)
 		all.Wait()
 		r.expectState(Empty, 0)
-		equal(t, "memory of members", r.memberBytes, 0)
+		testkit.Equal(t, "memory of members", r.memberBytes, 0)
 	})
 }

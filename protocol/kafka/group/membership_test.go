@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -22,14 +23,14 @@ func TestMembersSurviveFailovers(t *testing.T) {
 			}
 			before := snapshot()
 			r.failOver(time.Hour)
-			equal(t, "the group is unchanged", snapshot() == before, true)
+			testkit.Equal(t, "the group is unchanged", snapshot() == before, true)
 		}
 		r.stabilize(a, b)
 		failOver()
 		r.keepAlive(2*rebalance, a, b)
 		expect(t, "commit", r.commitAs(a.id(), 1), nil)
 		b.sync().expectDone(t, nil)
-		equal(t, "assignment", b.assignment, "b")
+		testkit.Equal(t, "assignment", b.assignment, "b")
 
 		joining := a.join()
 		failOver()
@@ -49,8 +50,8 @@ func TestMembersSurviveFailovers(t *testing.T) {
 		expect(t, "commit of an evicted member", r.commitAs(b.id(), 3), ErrUnknownMember)
 		expect(t, "leave", r.Leave(a.id()), nil)
 		failOver()
-		equal(t, "stored values", r.stream.size(), 2)
-		equal(t, "size of members", r.memberBytes+r.storedMemberBytes, 0)
+		testkit.Equal(t, "stored values", r.stream.size(), 2)
+		testkit.Equal(t, "size of members", r.memberBytes+r.storedMemberBytes, 0)
 	})
 }
 
@@ -83,10 +84,10 @@ func TestFailoverAfterEveryValue(t *testing.T) {
 			if n >= formed && (!has(a) || has(b) == has(newB)) || n >= replaced && has(b) || n >= left && has(c) {
 				t.Fatalf("after %d values, the members are a: %t, b: %t, new b: %t, c: %t", n, has(a), has(b), has(newB), has(c))
 			}
-			equal(t, "stored values", r.stream.size(), len(r.groups)+3*len(d.Members))
+			testkit.Equal(t, "stored values", r.stream.size(), len(r.groups)+3*len(d.Members))
 			for _, m := range d.Members {
 				if d.State == Stable {
-					equal(t, "assignment", string(m.Assignment), m.ClientID)
+					testkit.Equal(t, "assignment", string(m.Assignment), m.ClientID)
 				}
 				if d.State != CompletingRebalance {
 					expect(t, "commit", r.commitAs(Identity{"g", m.ID, m.InstanceID, d.Generation}, 1), nil)
@@ -130,7 +131,7 @@ func TestGroupWithoutRoomContinuesInMemory(t *testing.T) {
 		r.storedMemberBytes += maxStoredMemberBytes
 		r.static("a").join().expectDone(t, nil)
 		expect(t, "heartbeat", r.heartbeat(b.id()), nil)
-		equal(t, "stored values", r.stream.size(), 1)
+		testkit.Equal(t, "stored values", r.stream.size(), 1)
 		r.failOver(0)
 		expect(t, "replaced member", r.heartbeat(a.id()), ErrUnknownMember)
 		r.stabilize(r.static("a"), r.consumer("b"))
@@ -146,7 +147,7 @@ func TestStaticLeaderSkipsTheAssignment(t *testing.T) {
 			c := r.static(name)
 			c.request.CanSkipAssignment = true
 			c.join().expectDone(t, nil)
-			equal(t, name, fmt.Sprint(c.result.SkipAssignment, c.result.Leader == c.result.MemberID,
+			testkit.Equal(t, name, fmt.Sprint(c.result.SkipAssignment, c.result.Leader == c.result.MemberID,
 				len(c.result.Members)), want)
 		}
 		r.expectState(Stable, 2)

@@ -6,12 +6,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/stream"
 )
 
 func TestWhoMayCommit(t *testing.T) {
 	withRig(t, 0, func(t *testing.T, r *rig) {
-		equal(t, "offset of an unknown group", r.offset(1), -1)
+		testkit.Equal(t, "offset of an unknown group", r.offset(1), -1)
 		expect(t, "member of an unknown group", r.commitAs(Identity{Group: "g", MemberID: "m", Generation: 1}, 1), ErrUnknownMember)
 		r.expectState(Dead, 0)
 		expect(t, "simple consumer", r.commitAs(simple, 2), nil)
@@ -25,7 +26,7 @@ func TestWhoMayCommit(t *testing.T) {
 		expect(t, "earlier generation", r.commitAs(old, 4), ErrGeneration)
 		expect(t, "reset", r.Reset(t.Context(), "g", []Offset{{Stream: 1}}), ErrNotEmpty)
 		expect(t, "delete", r.Delete(t.Context(), "g"), ErrNotEmpty)
-		equal(t, "offset", r.offset(1), 2)
+		testkit.Equal(t, "offset", r.offset(1), 2)
 
 		for i := range 3 { // a commit renews the session
 			r.pass(session - time.Second)
@@ -34,11 +35,11 @@ func TestWhoMayCommit(t *testing.T) {
 		expect(t, "leave", r.Leave(a.id()), nil)
 		expect(t, "former member", r.commitAs(a.id(), 9), ErrUnknownMember)
 		expect(t, "reset", r.Reset(t.Context(), "g", []Offset{{Stream: 1}}), nil)
-		equal(t, "offset", r.offset(1), 0)
+		testkit.Equal(t, "offset", r.offset(1), 0)
 		expect(t, "delete", r.Delete(t.Context(), "g"), nil)
 		expect(t, "second delete", r.Delete(t.Context(), "g"), ErrNotFound)
-		equal(t, "stored values", r.stream.size(), 0)
-		equal(t, "size of offsets", r.offsetBytes, 0)
+		testkit.Equal(t, "stored values", r.stream.size(), 0)
+		testkit.Equal(t, "size of offsets", r.offsetBytes, 0)
 	})
 }
 
@@ -62,7 +63,7 @@ func TestResponsesWaitForTheStore(t *testing.T) {
 			}
 			expect(t, "later fetch", fetch(), c.want)
 			r.failOver(0)
-			equal(t, "offset", r.offset(1), c.offset)
+			testkit.Equal(t, "offset", r.offset(1), c.offset)
 		})
 	}
 }
@@ -80,11 +81,11 @@ func TestFailoverFromAnEarlierReleaseFencesMembers(t *testing.T) {
 			protocolType: consumerProtocol}
 		r.save(record.value("g"))
 		r.failOver(time.Second)
-		equal(t, "stored values", r.stream.size(), 2)
+		testkit.Equal(t, "stored values", r.stream.size(), 2)
 		waiting.expectDone(t, ErrNotCoordinator)
 		all, err := r.Offsets(t.Context(), "g")
 		expect(t, "fetch", err, nil)
-		equal(t, "offset", all[7], want)
+		testkit.Equal(t, "offset", all[7], want)
 
 		expect(t, "old member", r.commitAs(oldA, 1), ErrUnknownMember)
 		expect(t, "old static member", r.commitAs(oldB, 1), ErrUnknownMember)
@@ -96,13 +97,13 @@ func TestFailoverFromAnEarlierReleaseFencesMembers(t *testing.T) {
 		joining.expectWaiting(t) // b may still be consuming its partitions
 		b.join().expectDone(t, nil)
 		joining.expectDone(t, nil)
-		equal(t, "generation", a.result.Generation, oldA.Generation+1)
+		testkit.Equal(t, "generation", a.result.Generation, oldA.Generation+1)
 		a.sync().expectDone(t, nil)
 
 		oldA.Generation, oldB.Generation = a.result.Generation, a.result.Generation
 		expect(t, "old member with the new generation", r.commitAs(oldA, 1), ErrUnknownMember)
 		expect(t, "old static member with the new generation", r.commitAs(oldB, 1), ErrFenced)
-		equal(t, "offset", r.offset(1), -1)
+		testkit.Equal(t, "offset", r.offset(1), -1)
 	})
 }
 
@@ -152,14 +153,14 @@ func TestOffsetsExpire(t *testing.T) {
 				}
 				r.pass(Retention - idle(t, r, a) - time.Millisecond)
 				r.expire(map[uint64]int64{1: 6})
-				equal(t, "offset before it is overdue", r.offset(1), 5)
+				testkit.Equal(t, "offset before it is overdue", r.offset(1), 5)
 				r.pass(time.Millisecond)
-				equal(t, "streams with overdue offsets", len(r.overdueStreams()), 1)
+				testkit.Equal(t, "streams with overdue offsets", len(r.overdueStreams()), 1)
 				r.expire(map[uint64]int64{1: 5})
-				equal(t, "offset of a retained record", r.offset(1), 5)
+				testkit.Equal(t, "offset of a retained record", r.offset(1), 5)
 				r.expire(map[uint64]int64{1: 6})
 				r.expectState(Dead, 0)
-				equal(t, "stored values", r.stream.size(), 0)
+				testkit.Equal(t, "stored values", r.stream.size(), 0)
 			})
 		})
 	}
@@ -181,10 +182,10 @@ func TestOverdueGroupsMakeRoom(t *testing.T) {
 		for i := range MaxGroups - 2 {
 			expect(t, "commit", commit(strconv.Itoa(i)), nil)
 		}
-		equal(t, "overdue offsets below the limit", kept("oldest")+kept("old"), 2)
+		testkit.Equal(t, "overdue offsets below the limit", kept("oldest")+kept("old"), 2)
 		expect(t, "commit", commit("one too many"), nil)
-		equal(t, "offsets of the oldest group", kept("oldest"), 0)
-		equal(t, "offsets of the other overdue group", kept("old"), 1)
+		testkit.Equal(t, "offsets of the oldest group", kept("oldest"), 0)
+		testkit.Equal(t, "offsets of the other overdue group", kept("old"), 1)
 		expect(t, "commit", commit("two too many"), nil)
 		expect(t, "commit without an overdue group", commit("three too many"), ErrLimit)
 	})
@@ -199,12 +200,12 @@ func TestOffsetsOfDeletedStreamsAreRemoved(t *testing.T) {
 		expect(t, "commit", r.Commit(t.Context(), simple, offsets), nil)
 		r.forgetStreams([]uint64{9, 1})
 		r.failOver(0)
-		equal(t, "offset of a deleted stream", r.offset(1), -1)
-		equal(t, "streams", len(r.streams()), len(offsets)-2)
+		testkit.Equal(t, "offset of a deleted stream", r.offset(1), -1)
+		testkit.Equal(t, "streams", len(r.streams()), len(offsets)-2)
 		r.forgetStreams(r.streams())
 		r.pass(unusedRetention)
 		r.expectState(Dead, 0)
-		equal(t, "stored values", r.stream.size(), 0)
+		testkit.Equal(t, "stored values", r.stream.size(), 0)
 	})
 }
 
@@ -242,8 +243,8 @@ func TestUnknownAndTruncatedRecordsAreIgnored(t *testing.T) {
 		}
 		r.stream.values[groupKey("h")] = []byte{2}
 		r.failOver(0)
-		equal(t, "offset", r.offset(1), 5)
-		equal(t, "streams", len(r.streams()), 1)
-		equal(t, "groups", len(r.groups), 1)
+		testkit.Equal(t, "offset", r.offset(1), 5)
+		testkit.Equal(t, "streams", len(r.streams()), 1)
+		testkit.Equal(t, "groups", len(r.groups), 1)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestGroupsStayWithinTheShareOfTheirVHost(t *testing.T) {
@@ -23,18 +24,18 @@ func TestGroupsStayWithinTheShareOfTheirVHost(t *testing.T) {
 			t.Fatalf("%d groups use %d of %d bytes", n, used, limit)
 		}
 		expect(t, "existing offset", commit("0"), nil)
-		equal(t, "room for another virtual host", ledger.Admits(quota.KafkaOffsets, "b", limit/16), true)
+		testkit.Equal(t, "room for another virtual host", ledger.Admits(quota.KafkaOffsets, "b", limit/16), true)
 		r.stabilize(r.consumer("member"))
-		equal(t, "members are counted", ledger.Used(quota.KafkaMembers, "a") > 0, true)
+		testkit.Equal(t, "members are counted", ledger.Used(quota.KafkaMembers, "a") > 0, true)
 
 		ledger.Add(quota.KafkaOffsets, "b", limit/3)
 		r.giveWay()
-		equal(t, "recent groups stay", len(r.groups) > n, true)
+		testkit.Equal(t, "recent groups stay", len(r.groups) > n, true)
 		r.pass(2 * Retention)
 		r.giveWay()
-		equal(t, "excess", ledger.Excess(quota.KafkaOffsets, "a"), 0)
-		equal(t, "overdue groups within the share stay", len(r.groups) > n/2, true)
+		testkit.Equal(t, "excess", ledger.Excess(quota.KafkaOffsets, "a"), 0)
+		testkit.Equal(t, "overdue groups within the share stay", len(r.groups) > n/2, true)
 		r.Close()
-		equal(t, "after Close", ledger.Used(quota.KafkaOffsets, "a")+ledger.Used(quota.KafkaMembers, "a"), 0)
+		testkit.Equal(t, "after Close", ledger.Used(quota.KafkaOffsets, "a")+ledger.Used(quota.KafkaMembers, "a"), 0)
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestUnreadOffsetsExpire(t *testing.T) {
@@ -20,9 +22,9 @@ func TestUnreadOffsetsExpire(t *testing.T) {
 			r.markUnread(func(string) []uint64 { return []uint64{1} })
 			before := len(r.streams())
 			r.expire(map[uint64]int64{0: 0, 1: 0, 2: 0, 3: 0, 4: 0, 5: 0})
-			equal(t, "offsets of retained records", len(r.streams()), before)
+			testkit.Equal(t, "offsets of retained records", len(r.streams()), before)
 			r.expire(map[uint64]int64{0: 1, 1: 1, 2: 1, 3: 1, 4: 1, 5: 1})
-			equal(t, "streams with offsets", fmt.Sprint(slices.Sorted(slices.Values(r.streams()))), want)
+			testkit.Equal(t, "streams with offsets", fmt.Sprint(slices.Sorted(slices.Values(r.streams()))), want)
 		}
 		var offsets []Offset
 		for i, topic := range []string{"read", "alias", "unread", "committed", "staged", "resumed"} {
@@ -55,7 +57,7 @@ func TestDeleteOffsets(t *testing.T) {
 			_, err := r.DeleteOffsets(t.Context(), "g", offsets)
 			expect(t, "delete", err, wantErr)
 			r.failOver(0)
-			equal(t, "offsets", len(r.streams()), kept)
+			testkit.Equal(t, "offsets", len(r.streams()), kept)
 		}
 		remove(ErrNotFound, 0)
 		expect(t, "commit", r.Commit(t.Context(), simple, offsets), nil)
@@ -69,7 +71,7 @@ func TestDeleteOffsets(t *testing.T) {
 		a.request.Protocols = subscription("x")
 		r.stabilize(a)
 		remove(nil, 1)
-		equal(t, "offset in the subscribed topic", r.offset(1), 0)
+		testkit.Equal(t, "offset in the subscribed topic", r.offset(1), 0)
 		expect(t, "leave", r.Leave(a.id()), nil)
 		remove(nil, 0)
 	})

@@ -20,12 +20,12 @@ func TestLargeSessionEndsInSteps(t *testing.T) {
 		old := c.load()
 		n.must(c.dismantle(t.Context(), old.all(), c.bindingsOf(old.all())[:1]))
 		n.restart()
-		before := n.store.commits
+		before := n.store.Commits
 		if n.open(Options{Expiry: 60}).present {
 			t.Error("a part of a session was resumed")
 		}
-		if n.expectQueues(); n.store.commits-before < 3 {
-			t.Errorf("the session ended in %d changes, want two steps and the deletion", n.store.commits-before)
+		if n.expectQueues(); n.store.Commits-before < 3 {
+			t.Errorf("the session ended in %d changes, want two steps and the deletion", n.store.Commits-before)
 		}
 	})
 }

@@ -1,14 +1,10 @@
 package session
 
 import (
-	"crypto/rand"
 	"errors"
 	"fmt"
-	"log/slog"
-	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,56 +12,22 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
-
-// store is a metadata store that outlives a broker.
-type store struct {
-	mu      sync.Mutex // guards the following fields
-	values  map[string][]byte
-	commits int
-}
-
-func (s *store) Load(visit func(key, value []byte) error) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, key := range slices.Sorted(maps.Keys(s.values)) {
-		if err := visit([]byte(key), s.values[key]); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (s *store) Commit(cs []meta.Change) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.commits++
-	for _, c := range cs {
-		if s.values[string(c.Key)] = c.Value; c.Value == nil {
-			delete(s.values, string(c.Key))
-		}
-	}
-	return nil
-}
-
-type bubbleClock struct{}
-
-func (bubbleClock) Now() time.Time                                  { return time.Now() }
-func (bubbleClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
 
 // node is an in-memory broker in a synctest bubble.
 type node struct {
 	*broker.Broker
 	t       *testing.T
-	store   *store
+	store   *brokertest.MemoryMeta
 	cluster broker.Cluster // usually nil
 }
 
 func withNode(t *testing.T, test func(t *testing.T, n *node)) {
 	synctest.Test(t, func(t *testing.T) {
-		n := &node{t: t, store: &store{values: map[string][]byte{}}}
+		n := &node{t: t, store: new(brokertest.MemoryMeta)}
 		n.start()
 		defer func() { n.Close() }()
 		test(t, n)
@@ -73,10 +35,7 @@ func withNode(t *testing.T, test func(t *testing.T, n *node)) {
 }
 
 func (n *node) start() {
-	var err error
-	n.Broker, err = broker.Open(broker.Options{Meta: n.store, Clock: bubbleClock{}, Rand: rand.Reader,
-		Logger: slog.New(slog.DiscardHandler), NodeName: "test", Cluster: n.cluster})
-	n.must(err)
+	n.Broker = brokertest.Open(n.t, broker.Options{Meta: n.store, Cluster: n.cluster})
 }
 
 // restart also stands for a crash, because it closes no session.

@@ -39,9 +39,9 @@ func TestMetadataChangesPerRequest(t *testing.T) {
 	withNode(t, func(t *testing.T, n *node) {
 		expect := func(want int, what string, f func()) {
 			t.Helper()
-			before := n.store.commits
-			if f(); n.store.commits-before != want {
-				t.Errorf("%s made %d metadata changes, want %d", what, n.store.commits-before, want)
+			before := n.store.Commits
+			if f(); n.store.Commits-before != want {
+				t.Errorf("%s made %d metadata changes, want %d", what, n.store.Commits-before, want)
 			}
 		}
 		subs := []wire.Subscription{sub("a", 0), sub("b", 1), sub("$share/g/c", 1)}

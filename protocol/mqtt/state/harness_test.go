@@ -1,17 +1,16 @@
 package state
 
 import (
-	"crypto/rand"
 	"log/slog"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
@@ -20,67 +19,17 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-type nopMetaStore struct{}
-
-func (nopMetaStore) Load(func(key, value []byte) error) error { return nil }
-func (nopMetaStore) Commit([]meta.Change) error               { return nil }
-
-// testClock moves only in advance.
-type testClock struct {
-	mu     sync.Mutex // guards the fields below
-	now    time.Time
-	timers map[*func()]time.Time
-}
-
-func (c *testClock) Now() time.Time {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.now
-}
-
-func (c *testClock) AfterFunc(d time.Duration, f func()) func() bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.timers[&f] = c.now.Add(d)
-	return func() bool {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		_, pending := c.timers[&f]
-		delete(c.timers, &f)
-		return pending
-	}
-}
-
-func (c *testClock) advance(d time.Duration) {
-	var due []func()
-	c.mu.Lock()
-	c.now = c.now.Add(d)
-	for f, at := range c.timers {
-		if !at.After(c.now) {
-			due = append(due, *f)
-			delete(c.timers, f)
-		}
-	}
-	c.mu.Unlock()
-	for _, f := range due {
-		f()
-	}
-}
-
 // fixture is a Store on a broker without disks.
 type fixture struct {
 	*Store
 	t     testing.TB
-	clock *testClock
+	clock *testkit.ManualClock
 }
 
 func newFixture(t testing.TB, o Options) *fixture {
-	f := &fixture{t: t, clock: &testClock{now: time.Unix(1_700_000_000, 0), timers: map[*func()]time.Time{}}}
+	f := &fixture{t: t, clock: testkit.NewManualClock(time.Unix(1_700_000_000, 0))}
 	o.Logger, o.ClientIDs = slog.New(slog.DiscardHandler), takeover.New(takeover.Options{})
-	var err error
-	o.Broker, err = broker.Open(broker.Options{Meta: nopMetaStore{}, Clock: f.clock, Rand: rand.Reader,
-		Logger: o.Logger, NodeName: "test"})
-	f.check(err)
+	o.Broker = brokertest.Open(t, broker.Options{Clock: f.clock})
 	o.Broker.FinishRestore(true)
 	f.Store = New(o)
 	t.Cleanup(func() { f.Close(); o.Broker.Close() })
@@ -152,7 +101,7 @@ func (f *fixture) eventually(what string, reached func() bool) {
 	for !reached() {
 		select {
 		case <-poll.C:
-			f.clock.advance(10 * time.Millisecond)
+			f.clock.Advance(10 * time.Millisecond)
 		case <-timeout:
 			f.t.Fatal("timed out waiting for " + what)
 		}

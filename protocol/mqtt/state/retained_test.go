@@ -113,9 +113,9 @@ func TestRetainedMessagesExpire(t *testing.T) {
 	f := newFixture(t, Options{})
 	f.check(errors.Join(f.retain("expires", "1", expiresInTenSeconds...),
 		f.retain("renewed", "1", expiresInTenSeconds...), f.retain("renewed", "2")))
-	f.clock.advance(9 * time.Second)
+	f.clock.Advance(9 * time.Second)
 	equal(t, "#", f.match("#"), "expires=1", "renewed=2")
-	f.clock.advance(time.Second)
+	f.clock.Advance(time.Second)
 	equal(t, "#", f.match("#"), "renewed=2")
 	f.eventually("the row to be removed", func() bool { return f.rows(broker.RetainedTable) == 1 })
 }

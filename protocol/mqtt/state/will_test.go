@@ -67,13 +67,13 @@ func TestWillIsPublishedWhenDue(t *testing.T) {
 	received := f.subscribe()
 	f.check(errors.Join(f.delay("a", "replaced", time.Second, false), f.delay("a", "first", time.Hour, true),
 		f.delay("b", "second", 2*time.Hour, false)))
-	f.clock.advance(time.Hour - time.Second)
+	f.clock.Advance(time.Hour - time.Second)
 	f.reopen()
 	equal(t, "wills", []int{f.stats().Wills.Count, len(received())}, 2, 0)
-	f.clock.advance(time.Second)
+	f.clock.Advance(time.Second)
 	f.awaitWills(1)
 	equal(t, "published", received(), "first")
-	f.clock.advance(time.Hour)
+	f.clock.Advance(time.Hour)
 	f.awaitWills(0)
 	equal(t, "published", received(), "first", "second")
 	equal(t, "retained", f.match("#"), "a=first")
@@ -98,7 +98,7 @@ func TestNewLeaderHoldsOverdueWills(t *testing.T) {
 	received := f.subscribe()
 	f.check(errors.Join(f.delay("back", "cancelled", time.Second, false), f.delay("gone", "bye", time.Second, false)))
 	f.Close()
-	f.clock.advance(time.Minute)
+	f.clock.Advance(time.Minute)
 	f.reopen()
 	f.reconnect("back", false)
 	f.awaitWills(0)
@@ -110,7 +110,7 @@ func TestWillsAreLimited(t *testing.T) {
 	received := f.subscribe()
 	equal(t, "results", []error{f.retain("full", "x"), f.delay("a", "bye", time.Hour, true),
 		f.delay("b", "refused", time.Hour, false)}, nil, nil, ErrLimit)
-	f.clock.advance(time.Hour)
+	f.clock.Advance(time.Hour)
 	f.awaitWills(0)
 	equal(t, "published", received(), "bye")
 	equal(t, "retained", f.match("#"), "full=x")
@@ -121,7 +121,7 @@ func TestManyWillsAtOnce(t *testing.T) {
 	for i := range 3 * maxFlights {
 		f.check(f.delay(fmt.Sprint(i), "bye", time.Hour, true))
 	}
-	f.clock.advance(time.Hour)
+	f.clock.Advance(time.Hour)
 	f.awaitWills(0)
 	equal(t, "retained", []int{f.stats().Retained.Count}, 3*maxFlights)
 }
@@ -196,7 +196,7 @@ func TestHangingBackendDelaysOnlyItsOwnWills(t *testing.T) {
 	f.eventually("the checked will", func() bool { return f.stats().Sessions.Count == maxFlights })
 	close(backend.release)
 	f.eventually("the end of the retries", func() bool {
-		f.clock.advance(backendPatience)
+		f.clock.Advance(backendPatience)
 		return f.stats().Sessions.Count == 0
 	})
 	equal(t, "published", received(), strconv.Itoa(maxFlights))
