@@ -14,8 +14,9 @@ import (
 func sessionOf(ch *channelRow) api.AMQP10Session {
 	s := ch.Session
 	row := api.AMQP10Session{ChannelNumber: ch.Number, HandleMax: s.HandleMax, NextIncomingID: s.NextIncomingID,
-		IncomingWindow: s.IncomingWindow, NextOutgoingID: s.NextOutgoingID, RemoteIncomingWindow: s.RemoteIncomingWindow,
-		RemoteOutgoingWindow: s.RemoteOutgoingWindow, OutgoingUnsettledDeliveries: ch.Unacked}
+		IncomingWindow: s.IncomingWindow, NextOutgoingID: s.NextOutgoingID,
+		RemoteIncomingWindow: s.RemoteIncomingWindow, RemoteOutgoingWindow: s.RemoteOutgoingWindow,
+		OutgoingUnsettledDeliveries: ch.Unacked}
 	for _, l := range s.Links {
 		size := json.RawMessage(`"unlimited"`)
 		if l.MaxMessageSize != 0 {
@@ -57,8 +58,9 @@ func (c *request) sessionRows() []*channelRow {
 
 func (c *request) allSessions() (all unpaged[api.ConnectionSession], _ error) {
 	for _, s := range c.sessionRows() {
-		all = append(all, api.ConnectionSession{ConnectionName: s.Connection.Name, ContainerID: s.Connection.ContainerID,
-			User: s.Connection.User, VHost: s.Connection.VHost, Node: c.srv.nodeName(), AMQP10Session: sessionOf(s)})
+		v := s.Connection
+		all = append(all, api.ConnectionSession{ConnectionName: v.Name, ContainerID: v.ContainerID, User: v.User,
+			VHost: v.VHost, Node: c.srv.nodeName(), AMQP10Session: sessionOf(s)})
 	}
 	return all, nil
 }

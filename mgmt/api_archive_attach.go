@@ -85,7 +85,8 @@ func archiveOf(s *archive.Summary) api.Archive {
 }
 
 func attachedRangeOf(r *archive.Range) api.AttachedRange {
-	return api.AttachedRange{Store: r.Store, ID: r.ID, OffsetRange: api.OffsetRange{FirstOffset: r.First, EndOffset: r.End}}
+	return api.AttachedRange{Store: r.Store, ID: r.ID, OffsetRange: api.OffsetRange{FirstOffset: r.First,
+		EndOffset: r.End}}
 }
 
 func fromStoreError(err error) error {
@@ -98,7 +99,8 @@ func fromStoreError(err error) error {
 // attachArchive starts the job. It declares a missing stream only once the request has passed all checks.
 func (c *request) attachArchive(in *api.AttachRequest) (*api.AttachJob, error) {
 	r := archive.AttachRequest{Location: archive.Location{Store: in.Store, ID: in.ID}, From: in.FromOffset,
-		To: valueOr(in.ToOffset, archive.MaxOffset), UntilEpoch: valueOr(in.UntilEpoch, archive.MaxOffset), DryRun: in.DryRun}
+		To: valueOr(in.ToOffset, archive.MaxOffset), UntilEpoch: valueOr(in.UntilEpoch, archive.MaxOffset),
+		DryRun: in.DryRun}
 	node, name, err := c.broker().Archives.Node(), c.vars["queue"], c.checkVHost()
 	switch {
 	case err != nil:

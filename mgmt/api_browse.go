@@ -174,7 +174,8 @@ func messageOf(m *queue.BrowsedMessage, now time.Time) api.Message {
 	exchange, key := message.SplitRoute(m.Route)
 	p, _ := message.ParseProperties(slices.Clone(m.Props)) // validated when the message was published
 	v := api.Message{Seq: m.Seq, State: m.State, Exchange: string(exchange), RoutingKey: string(key),
-		Redelivered: m.Redelivered, DeliveryCount: int(m.RequeueCount), ExpiresAt: millis(m.Expires), DueAt: millis(m.Due),
+		Redelivered: m.Redelivered, DeliveryCount: int(m.RequeueCount), ExpiresAt: millis(m.Expires),
+		DueAt:      millis(m.Due),
 		Properties: appendJSON(nil, propertiesObject(&p)), Payload: payloadOf(m.Body, m.BodyBytes), Marked: m.Marked,
 		Checksum: nonZero(messageChecksum(m))}
 	switch {

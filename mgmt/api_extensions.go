@@ -26,9 +26,10 @@ func (c *request) traceRoute(in *api.RouteRequest) (*api.Route, error) {
 	if !ok {
 		return nil, notFound()
 	}
-	return &api.Route{Queues: r.Queues, Exchanges: r.Exchanges, Via: mapped(r.Via, func(b *meta.Binding) api.RouteBinding {
+	via := mapped(r.Via, func(b *meta.Binding) api.RouteBinding {
 		return api.RouteBinding{Queue: b.Dest, Exchange: b.Source, RoutingKey: b.Key, PropertiesKey: propertiesKey(b)}
-	})}, nil
+	})
+	return &api.Route{Queues: r.Queues, Exchanges: r.Exchanges, Via: via}, nil
 }
 
 // raiseAlarm and clearAlarm set and clear a memory or disk alarm manually.

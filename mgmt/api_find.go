@@ -69,7 +69,8 @@ func (c *request) find(in *api.BrowseQuery) (*api.Messages, error) {
 			query.Queue = q.Options().Name
 			finished, err := c.findInHistory(s, name, query)
 			if found.History = (&api.HistorySearch{Stream: name, Error: errorText(err)}); finished != nil {
-				found.Items, found.Truncated = append(found.Items, finished.Items...), found.Truncated || finished.Truncated
+				found.Items = append(found.Items, finished.Items...)
+				found.Truncated = found.Truncated || finished.Truncated
 				found.History.Unindexed = finished.Unindexed
 			}
 		}

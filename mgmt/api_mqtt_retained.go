@@ -51,13 +51,16 @@ func (c *request) listRetained(in *api.RetainedQuery) (*api.RetainedMessages, er
 	items, next, err := c.readableRetained(s,
 		state.Query{Filter: in.Filter, After: in.After, Limit: in.Limit, Truncate: *in.Truncate})
 	maxMessages, maxBytes := st.Limits()
-	return &api.RetainedMessages{Items: items, Next: nonZero(next), Count: stats.Retained.Count, Wills: stats.Wills.Count,
+	return &api.RetainedMessages{Items: items, Next: nonZero(next), Count: stats.Retained.Count,
+		Wills: stats.Wills.Count,
 		Bytes: stats.Retained.Bytes, MaxCount: maxMessages, MaxBytes: maxBytes}, fromStateError(err)
 }
 
 // readableRetained returns one page of a listing. next is its last topic if more may follow, so it never reveals
 // a topic that the user may not read.
-func (c *request) readableRetained(s *broker.Session, q state.Query) (items []api.RetainedMessage, next string, _ error) {
+func (c *request) readableRetained(
+	s *broker.Session, q state.Query,
+) (items []api.RetainedMessage, next string, _ error) {
 	for limit, bytes := q.Limit, 0; limit > 0; q.Limit = state.MaxPageMessages {
 		page, more, err := c.srv.opt.MQTTState.List(c.r.Context(), c.vhost(), q)
 		if err != nil {
@@ -85,8 +88,9 @@ func retainedOf(m *state.Message) api.RetainedMessage {
 	var published convert.MQTT
 	convert.AppendMQTTDelivery(nil, &convert.Stored{Props: m.Props, Native: m.Native}, &published, string(exchange),
 		false, func() int64 { return 0 })
-	return api.RetainedMessage{Topic: m.Topic, QoS: int(published.QoS), Exchange: string(exchange), RoutingKey: string(key),
-		ExpiresAt: nonZero(m.Expires), Payload: payloadOf(m.Body, m.PayloadBytes)}
+	return api.RetainedMessage{Topic: m.Topic, QoS: int(published.QoS), Exchange: string(exchange),
+		RoutingKey: string(key),
+		ExpiresAt:  nonZero(m.Expires), Payload: payloadOf(m.Body, m.PayloadBytes)}
 }
 
 // deleteRetained deletes the retained messages that match a filter. A client deletes one by publishing to its

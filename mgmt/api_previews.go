@@ -163,7 +163,8 @@ func sumImpact(vhost string, queues []broker.QueueImpact) *api.Impact {
 			sum.ReplicaChanges++
 		}
 		for _, key := range q.StricterKeys {
-			byKey[key] = api.StricterKey{Key: key, Queues: byKey[key].Queues + 1, Messages: byKey[key].Messages + q.Messages}
+			byKey[key] = api.StricterKey{Key: key, Queues: byKey[key].Queues + 1,
+				Messages: byKey[key].Messages + q.Messages}
 		}
 		byPolicy[q.Policy]++
 		byOperatorPolicy[q.OperatorPolicy]++

@@ -20,7 +20,8 @@ func (c *request) superStreamOf(s *broker.SuperStreamView) api.SuperStream {
 		if q, exists := b.Views.Queue(s.VHost, p.Stream); exists {
 			members, online := b.Nodes.MembersOf(&q.Queue)
 			row.Partitions = append(row.Partitions, api.SuperStreamPartition{Name: p.Stream, BindingKey: p.BindingKey,
-				Replicas:     api.Replicas{Leader: nonZero(b.Nodes.LeaderOf(&q.Queue)), Members: members, Online: online},
+				Replicas: api.Replicas{Leader: nonZero(b.Nodes.LeaderOf(&q.Queue)), Members: members,
+					Online: online},
 				Availability: string(b.Replicas.HealthOf(&q.Queue).Availability)})
 		}
 	}

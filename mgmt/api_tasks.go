@@ -53,7 +53,8 @@ func taskTotalOf(t *history.Total) api.TaskTotal {
 // scanTasks scans the stream in the path.
 func (c *request) scanTasks(in *api.TaskQuery, visit func(*history.Task) bool) (none api.Coverage, err error) {
 	query := history.ScanQuery{Before: in.Before, Archive: in.Archive,
-		Filter: history.Filter{Name: in.Name, NameBy: keyselector.Selector(in.NameBy), Queue: in.Queue, Result: in.Result}}
+		Filter: history.Filter{Name: in.Name, NameBy: keyselector.Selector(in.NameBy), Queue: in.Queue,
+			Result: in.Result}}
 	if err := completeTaskFilter(&query.Filter, in.Since, in.Until, "", c.broker().Now()); err != nil {
 		return none, err
 	}

@@ -216,7 +216,8 @@ func (c *request) kafkaGroupLag() (rows []api.TopicLag, _ error) {
 	slices.SortFunc(all, func(x, y lagSeries) int { return cmp.Compare(x.Key.Topic.Name, y.Key.Topic.Name) })
 	for i, s := range all {
 		if i == 0 || all[i-1].Key.Topic.Name != s.Key.Topic.Name {
-			rows = append(rows, api.TopicLag{Topic: s.Key.Topic.Name, Samples: mergeLagSamples(&groupLag{Key: s.Key}, all)})
+			rows = append(rows, api.TopicLag{Topic: s.Key.Topic.Name,
+				Samples: mergeLagSamples(&groupLag{Key: s.Key}, all)})
 		}
 	}
 	return rows, nil

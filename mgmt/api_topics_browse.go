@@ -175,8 +175,8 @@ func (c *request) localTopicPage(t *broker.TopicView, q *topicQuery) (*topicPage
 				deadline = time.Now().Add(topicScanTimeout)
 			}
 			if m != nil {
-				page.Items = append(page.Items, topicItem{at, api.TopicMessage{Message: r.view(m), Partition: at.Partition,
-					Stream: t.Partitions[at.Partition].Stream, StoredAt: at.Time}})
+				page.Items = append(page.Items, topicItem{at, api.TopicMessage{Message: r.view(m),
+					Partition: at.Partition, Stream: t.Partitions[at.Partition].Stream, StoredAt: at.Time}})
 			}
 		} else if err := r.fill(ctx, q, &bytes); ctx.Err() != nil {
 			return nil, ctx.Err()

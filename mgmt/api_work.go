@@ -114,7 +114,8 @@ func (c *request) listGroups(in *api.GroupQuery) (*api.Groups, error) {
 	w := cmp.Or(q.Stats().Work, &queue.WorkStats{})
 	by, l := string(w.Settings.GroupBy), q.Groups(c.r.Context(), in.Limit)
 	return &api.Groups{By: nonZero(by), Mode: known(groupMode(&w.Settings), by != ""), Total: w.Groups,
-		Blocked: w.BlockedGroups, Largest: mapped(l.Largest, groupOf), LongestBlocked: mapped(l.LongestBlocked, groupOf)}, nil
+		Blocked: w.BlockedGroups, Largest: mapped(l.Largest, groupOf),
+		LongestBlocked: mapped(l.LongestBlocked, groupOf)}, nil
 }
 
 func groupOf(g *queue.GroupInfo) api.Group {

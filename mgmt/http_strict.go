@@ -15,7 +15,7 @@ import (
 
 // A request below /api/leveret must match its operationSpec before its handler runs. A handler that ignored a misspelt,
 // null or empty value would select more than the user has asked for, or turn a dry run into a real one. This file
-// checks names, nulls and emptiness, and http_decode.go checks types and ranges. RabbitMQ's routes ignore what they do not
+// checks names, nulls and emptiness, and http_decode.go types and ranges. RabbitMQ's routes ignore what they do not
 // know, because its clients send back what they have read.
 
 const extensionPrefix = "/api/leveret/"
