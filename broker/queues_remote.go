@@ -157,7 +157,7 @@ const messageCountTimeout = 3 * time.Second
 // is also set with a not-found error, because a replicated queue cannot respond once it is deleted.
 func (b *Broker) deleteRemote(q *queueRef, by string, m *QueueDelete, reply func(int, error)) {
 	respond := func(n int, err error) {
-		if q.IsStream() { // as in queue.Queue.Delete
+		if isStream(q.def) { // as in queue.Queue.Delete
 			n = 0
 		}
 		b.scheduler.spawn(func() { reply(n, err) })
