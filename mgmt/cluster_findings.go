@@ -20,7 +20,8 @@ func (c *request) mergeFindings(reported []diagnose.Finding, unreachable []strin
 	since := cmp.Or(c.srv.feed.unreachableSince(len(unreachable) > 0), c.broker().Now())
 	var outages []*trackedFinding
 	if len(unreachable) > 0 {
-		outages = append(outages, &trackedFinding{Finding: c.unreachableNodesFinding(unreachable, vhost).StartedAt(since)})
+		f := c.unreachableNodesFinding(unreachable, vhost).StartedAt(since)
+		outages = append(outages, &trackedFinding{Finding: f})
 	}
 	for _, ref := range c.downQueues(unreachable) {
 		h := ref.Health()

@@ -13,7 +13,9 @@ const minZones = 3
 
 // zoneFindings returns the problems of zone-aware placement. They follow from the metadata, so every node reports the
 // same ones.
-func zoneFindings(nodes []meta.Node, defaultTag string, risks map[string]map[string]broker.ZoneRisk) (all []diagnose.Finding) {
+func zoneFindings(
+	nodes []meta.Node, defaultTag string, risks map[string]map[string]broker.ZoneRisk,
+) (all []diagnose.Finding) {
 	var differing []string
 	for _, n := range nodes {
 		if n.PlacementTag != defaultTag {

@@ -56,11 +56,11 @@ var streamKinds = []Kind{
 		Advice: "Turn off compaction, or use `export` instead of `archive`. **Compaction starts only after retention " +
 			"has deleted the archived messages**"},
 	{Code: "compaction_inactive", Severity: Warn, Title: "Compaction inactive", Audience: Monitoring,
-		Text: theStream + " is not compacted, because an earlier build has stored the setting",
-		Fix: "upgrade all nodes, then set stream-compaction in a policy; compaction then permanently deletes all " +
+		Text: theStream + " is not compacted, because its setting has not started the compactors",
+		Fix: "set stream-compaction in a policy; compaction then permanently deletes all " +
 			"but the latest message of each key",
 		When: "The definition of a compacted topic was imported into a build without compaction",
-		Advice: "Upgrade all nodes, then set the key in a policy. **Compaction deletes all but the latest message of " +
+		Advice: "Set the key in a policy. **Compaction deletes all but the latest message of " +
 			"each key**"},
 	{Code: "partition_lost", Severity: Bad, Title: "Partition lost", Shared: true,
 		Text: theTopic + " has no stream for " + missingPartitions,

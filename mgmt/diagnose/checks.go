@@ -176,7 +176,9 @@ func findStalledSocket(d *facts) (f Finding) {
 	if consumers == nil {
 		return f
 	}
-	first := slices.MinFunc(consumers, func(x, y queue.ConsumerStatus) int { return x.StalledSince.Compare(y.StalledSince) })
+	first := slices.MinFunc(consumers, func(x, y queue.ConsumerStatus) int {
+		return x.StalledSince.Compare(y.StalledSince)
+	})
 	return d.findingAbout(consumers, "consumer_socket_stalled").StartedAt(first.StalledSince)
 }
 

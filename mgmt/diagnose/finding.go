@@ -102,9 +102,9 @@ func compareUrgency(x, y *Finding, causes []string) int {
 
 // Compare orders a list of findings, worst first.
 func Compare(x, y *Finding) int {
-	return cmp.Or(compareUrgency(x, y, wideCauses), cmp.Compare(y.Messages, x.Messages), strings.Compare(x.Code, y.Code),
-		strings.Compare(x.VHost, y.VHost), strings.Compare(x.Queue, y.Queue), strings.Compare(x.Exchange, y.Exchange),
-		strings.Compare(x.Node, y.Node), strings.Compare(x.Key, y.Key))
+	return cmp.Or(compareUrgency(x, y, wideCauses), cmp.Compare(y.Messages, x.Messages),
+		strings.Compare(x.Code, y.Code), strings.Compare(x.VHost, y.VHost), strings.Compare(x.Queue, y.Queue),
+		strings.Compare(x.Exchange, y.Exchange), strings.Compare(x.Node, y.Node), strings.Compare(x.Key, y.Key))
 }
 
 // CompareInQueue orders the findings of one queue, most urgent first.

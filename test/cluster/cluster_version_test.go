@@ -41,6 +41,14 @@ func awaitClusterVersion(t *testing.T, nodes []*node) {
 	}
 }
 
+// expectFindingsOfBothVersions checks that each node lists the other's findings. Those of the release have no title.
+func expectFindingsOfBothVersions(current, released *node) {
+	released.declareFilled("doomed", amqp.Table{"x-dead-letter-exchange": "nowhere"}, 0)
+	current.awaitResponse(":15672/api/leveret/watch?once=true&name=doomed", `"node":"`+released.name(0)+`"`,
+		`"title":"Dead-lettering fails"}]`, `"summary":"queue \"doomed\"`)
+	released.awaitResponse(":15672/api/leveret/attention", `"text":"the cluster version waits for`)
+}
+
 // TestClusterVersionWaitsForLastNode keeps one member on the latest release. The cluster must admit it until it has run
 // the current version, even if no other node has seen it since its own start, and must refuse the release afterwards.
 //
@@ -66,6 +74,7 @@ func TestClusterVersionWaitsForLastNode(t *testing.T) {
 	expectOldClusterVersion(t, "while a member ran the release", nodes)
 	output, _ := nodes[0].runCommand("leveret doctor --data-dir " + nodes[0].Dir())
 	expectText(t, output, "upgrade_pending")
+	expectFindingsOfBothVersions(nodes[0], last)
 	askWithRelease := func() (string, error) {
 		return last.StartCLI(harness.Program{Binary: harness.Released(t, harness.LatestRelease),
 			Arguments: []string{"ctl", "-n", nodes[0].name(0), "--erlang-cookie", "secret", "list_vhosts"}})()

@@ -217,13 +217,11 @@ func (d *diagnosis) checkResources() {
 // addNodeFindings adds the problems that the node itself reports. It skips alarms, which
 // checkResources reports in more detail.
 func (d *diagnosis) addNodeFindings() error {
-	all, err := d.list("leveret/attention?all=true")
-	if err != nil {
+	var all []diagnose.Finding
+	if err := d.get("leveret/attention?all=true", &all); err != nil {
 		return err
 	}
-	for _, row := range all {
-		f := diagnose.Finding{Code: row.text("code"), Severity: diagnose.Severity(row.text("severity")),
-			Text: row.text("text"), Fix: row.text("fix")}
+	for _, f := range all {
 		switch asNote := diagnose.KindOf(f.Code).AsNote; {
 		case f.Code == "alarm":
 		case f.Severity != diagnose.Note || asNote == diagnose.Fails:
