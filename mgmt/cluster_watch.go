@@ -56,7 +56,8 @@ func (w *watcher) clusterResponse(snap feedSnapshot) object {
 
 // withTitle adds the title of its finding to a row from the previous release.
 func withTitle(row any) any {
-	if o, ok := row.(object); ok && member(o, "title") == nil {
+	o, _ := row.(object)
+	if _, has := o.get("title"); o != nil && !has {
 		return append(o, field{"title", diagnose.KindOf(stringMember(o, "code")).Title})
 	}
 	return row

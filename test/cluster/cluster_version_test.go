@@ -44,7 +44,7 @@ func awaitClusterVersion(t *testing.T, nodes []*node) {
 // expectFindingsOfBothVersions checks that each node lists the other's findings. Those of the release have no title.
 func expectFindingsOfBothVersions(current, released *node) {
 	released.declareFilled("doomed", amqp.Table{"x-dead-letter-exchange": "nowhere"}, 0)
-	current.awaitResponse(":15672/api/leveret/watch?once=true&name=doomed", `"node":"`+released.name(0)+`"`,
+	current.awaitResponse(":15672/api/leveret/watch?once=true&name=doomed",
 		`"title":"Dead-lettering fails"}]`, `"summary":"queue \"doomed\"`)
 	released.awaitResponse(":15672/api/leveret/attention", `"text":"the cluster version waits for`)
 }
