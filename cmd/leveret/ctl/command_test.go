@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"math"
 	"regexp"
 	"strings"
 	"testing"
@@ -43,6 +44,18 @@ func TestNodeReasons(t *testing.T) {
 		_, exit := execute(t, n.serve(t), "", "ctl", "force_gc")
 		if exit == nil || !strings.Contains(strings.ToLower(exit.Text), want) {
 			t.Errorf("%s: got %v, want %q", sent, exit, want)
+		}
+	}
+}
+
+func TestArgumentCountFollowsTheUsage(t *testing.T) {
+	const many = math.MaxInt
+	for use, want := range map[string][2]int{
+		"a": {0, 0}, "a X y|z": {2, 2}, "a [FILE|-]": {0, 1}, "a X [Y Z]": {1, 3}, "a --stream S": {0, 0},
+		"a X ...": {1, many}, "a X [Y ...]": {1, many}, "a X K=V...": {2, many}, "a X Y [X Y ...]": {2, many},
+	} {
+		if least, most := (&command{use: use}).argCount(); [2]int{least, most} != want {
+			t.Errorf("%s: got %d to %d, want %v", use, least, most, want)
 		}
 	}
 }
