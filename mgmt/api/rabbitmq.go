@@ -73,6 +73,14 @@ type NodeStatus struct {
 	NetTickSeconds *int64  `json:"net_ticktime"`
 }
 
+// MemoryUser is the largest category in /api/nodes/{node}/memory.
+type MemoryUser struct {
+	Name        string `json:"name"`
+	Bytes       int64  `json:"bytes"`
+	Description string `json:"description"`
+	Fix         string `json:"fix"`
+}
+
 // QueueStatus is a row of /api/queues. The counts are absent while the queue is down.
 type QueueStatus struct {
 	VHost     string `json:"vhost"`
@@ -97,11 +105,26 @@ type QueueStatus struct {
 	Scheduled int64  `json:"messages_scheduled"`
 	Parked    *int64 `json:"messages_parked"`
 
-	Archive struct {
+	Compaction *CompactionStatus `json:"compaction"` // nil unless a stream is compacted
+	Archive    struct {
 		ObjectCount
 		Attached      ObjectCount `json:"attached"` // part of the totals
 		ExportBacklog int64       `json:"export_backlog"`
 	} `json:"archive"`
+}
+
+// CompactionStatus says how far a stream is compacted. The first replica is the leader.
+type CompactionStatus struct {
+	State           string `json:"state"`
+	TargetOffset    uint64 `json:"target_offset"`
+	TombstoneOffset uint64 `json:"tombstone_offset"`
+	Bytes           int64  `json:"bytes"`
+	DirtyBytes      int64  `json:"dirty_bytes"`
+	Replicas        []struct {
+		Node            string `json:"node"`
+		CompactedOffset uint64 `json:"compacted_offset"`
+		Error           string `json:"error"`
+	} `json:"replicas"`
 }
 
 // ObjectCount measures a part of an archive.
@@ -130,20 +153,12 @@ type LinkStatus struct {
 	Node  string `json:"node"`
 }
 
-// SuperStreamStatus is a row of /api/stream/super-streams.
-type SuperStreamStatus struct {
-	Name       string  `json:"name"`
-	Partitions []Named `json:"partitions"`
-}
-
 // FailedCheck is the response with which an endpoint below /api/health/checks fails. Each check has some of the
 // members.
 type FailedCheck struct {
-	Online int  `json:"online"`
-	Target *int `json:"target"`
-	Queues []struct {
-		ReadableName string `json:"readable_name"`
-	} `json:"queues"`
+	Online  int           `json:"online"`
+	Target  *int          `json:"target"`
+	Queues  []HealthQueue `json:"queues"`
 	Expired []struct {
 		Listener
 		ExpiresOn string `json:"certfile_expires_on"`

@@ -172,9 +172,3 @@ func (r *run) exists(path string) (bool, error) {
 	}
 	return err == nil, err
 }
-
-// object sends a request whose response is a JSON object.
-func (r *run) object(method, path string, body any) (t Table, err error) {
-	_, err = r.fetch(method, path, body, &t)
-	return t, err
-}

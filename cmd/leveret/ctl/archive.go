@@ -27,11 +27,11 @@ func resumeArchive(f *pflag.FlagSet) action {
 	deleteUnknown := f.Bool("delete-unknown", false, "delete the objects that only other copies know, with their messages")
 	return func(r *run) error {
 		r.banner("Resuming the archive on node %s ...", r.nodeName())
-		nodes, err := r.list("leveret/archive")
-		if err != nil {
+		var nodes []api.ArchiveNode
+		if err := r.get("leveret/archive", &nodes); err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(nodes, func(n Table) bool { return n.get("read_only") == true }) {
+		if !slices.ContainsFunc(nodes, func(n api.ArchiveNode) bool { return n.ReadOnly }) {
 			r.printResult("The archive is not read-only; nothing was changed")
 			return nil
 		}
@@ -70,19 +70,19 @@ func flushExport(r *run) error {
 		return err
 	}
 	where, query := "leveret/"+api.Path("queues", r.vhost, r.args[0], "flush-export"), ""
-	var progress Table
+	var progress api.Flush
 	timeout := r.await(func() bool {
-		if progress, err = r.object(http.MethodPost, where+query, nil); err != nil {
+		if _, err = r.fetch(http.MethodPost, where+query, nil, &progress); err != nil {
 			return err.Error() != "no_leader" // wait for the election
 		}
-		query = fmt.Sprint("?end_offset=", progress.get("end_offset")) // so publishers do not extend the wait
-		return fmt.Sprint(progress.get("remaining")) == "0"
+		query = fmt.Sprint("?end_offset=", progress.EndOffset) // so publishers do not extend the wait
+		return progress.Remaining == 0
 	})
 	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUnavailable, "the stream was deleted")
 	}
 	if err = cmp.Or(err, timeout); err == nil {
-		r.printResult(fmt.Sprint("The export has reached offset ", progress.get("end_offset")))
+		r.printResult(fmt.Sprint("The export has reached offset ", progress.EndOffset))
 	}
 	return err
 }

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"slices"
@@ -24,19 +25,20 @@ var listArchivesCommand = command{
 
 func listArchives(r *run) error {
 	r.banner("Listing the archives in store %s ...", r.args[0])
-	rows, err := r.list("leveret/" + api.Path("archive", r.args[0], "streams"))
+	var all []api.Archive
+	raw, err := r.fetch(http.MethodGet, "leveret/"+api.Path("archive", r.args[0], "streams"), nil, &all)
 	if err != nil {
 		return err
 	}
 	columns := "id vhost stream objects bytes first_offset end_offset first_time last_time used_by"
 	if r.formatter == "json" {
-		fmt.Fprintf(r.out, "%s\n", appendJSON(nil, list(rows))) // columns would turn each null into ""
+		v, _ := Parse(raw)                             // fetch has checked it
+		fmt.Fprintf(r.out, "%s\n", appendJSON(nil, v)) // columns would turn each null into ""
 		return nil
 	}
-	for _, row := range rows {
-		for i, p := range row {
-			row[i].Value = archiveCell(row, p.Name)
-		}
+	var rows []Table
+	for _, a := range all {
+		rows = append(rows, append(archiveCells(&a), tableOf(a)...))
 	}
 	for _, name := range []string{"attached", "sample", "error"} {
 		if slices.ContainsFunc(rows, func(row Table) bool { return row.text(name) != "" }) {
@@ -47,36 +49,27 @@ func listArchives(r *run) error {
 	return nil
 }
 
-// archiveCell formats a field of an archive for people.
-func archiveCell(row Table, name string) any {
-	v := row.get(name)
-	var parts []string
-	switch sample, _ := v.(Table); {
-	case v == nil && name == "used_by":
-		return "unknown"
-	case v == nil:
-	case strings.HasSuffix(name, "_time"):
-		return time.UnixMilli(row.integer(name)).UTC().Format(time.RFC3339)
-	case name == "sample":
-		return fmt.Sprintf("exchange %q, routing key %q: %q", sample.text("exchange"), sample.text("routing_key"),
-			sample.text("body"))
-	case name == "used_by":
-		for _, user := range tables(v) {
-			parts = append(parts, user.text("stream")+" in "+user.text("vhost"))
-		}
-	case name == "attached":
-		for _, source := range tables(v) {
-			parts = append(parts, offsetsOf(source)+" of "+source.text("id"))
-		}
-	default:
-		return v
+// archiveCells formats some fields of an archive for people. They hide the later members of the same names.
+func archiveCells(a *api.Archive) Table {
+	var users, attached []string
+	if a.UsedBy == nil {
+		users = []string{"unknown"}
 	}
-	return strings.Join(parts, ", ")
+	for _, user := range orZero(a.UsedBy) {
+		users = append(users, user.Stream+" in "+user.VHost)
+	}
+	for _, source := range a.Attached {
+		attached = append(attached, offsets(source.FirstOffset, source.EndOffset)+" of "+source.ID)
+	}
+	sample := ""
+	if s := a.Sample; s != nil {
+		sample = fmt.Sprintf("exchange %q, routing key %q: %q", s.Exchange, s.RoutingKey, s.Body)
+	}
+	return Table{{"first_time", formatMillis(a.FirstTime)}, {"last_time", formatMillis(a.LastTime)},
+		{"used_by", strings.Join(users, ", ")}, {"attached", strings.Join(attached, ", ")}, {"sample", sample}}
 }
 
-func offsetsOf(t Table) string {
-	return fmt.Sprintf("offsets %v to %d", t.get("first_offset"), t.integer("end_offset")-1)
-}
+func offsets(first, end uint64) string { return fmt.Sprintf("offsets %d to %d", first, int64(end)-1) }
 
 var attachArchiveCommand = command{
 	use:   "attach_archive STORE ID STREAM",
@@ -94,32 +87,36 @@ const attachCaveats = "Note: messages that were never uploaded, consumer offsets
 	"cluster."
 
 func attachArchive(f *pflag.FlagSet) action {
-	f.Uint64("from-offset", 0, "the first offset to attach (default: the oldest)")
-	f.Uint64("to-offset", 0, "the last offset to attach, with the rest of its batch (default: the newest)")
-	f.Uint64("until-epoch", 0, "ignore the objects of later epochs, if two copies of the stream have written")
-	dryRun := f.Bool("dry-run", false, "verify the archive, but declare and attach nothing")
+	var request api.AttachRequest
+	f.Uint64Var(&request.FromOffset, "from-offset", 0, "the first offset to attach (default: the oldest)")
+	last := f.Uint64("to-offset", 0, "the last offset to attach, with the rest of its batch (default: the newest)")
+	epoch := f.Uint64("until-epoch", 0, "ignore the objects of later epochs, if two copies of the stream have written")
+	f.BoolVar(&request.DryRun, "dry-run", false, "verify the archive, but declare and attach nothing")
 	return func(r *run) error {
-		body := Table{{"store", r.args[0]}, {"id", r.args[1]}, {"dry_run", *dryRun}}
-		for _, name := range []string{"from-offset", "to-offset", "until-epoch"} {
-			if given := f.Lookup(name); given.Changed {
-				body = append(body, Pair{strings.ReplaceAll(name, "-", "_"), given.Value.String()})
-			}
+		request.Store, request.ID = r.args[0], r.args[1]
+		if f.Changed("to-offset") {
+			request.ToOffset = last
+		}
+		if f.Changed("until-epoch") {
+			request.UntilEpoch = epoch
 		}
 		r.banner("Verifying archive %s for stream %s ...", r.args[1], r.args[2])
-		job, err := awaitAttach(r, body)
+		var job api.AttachJob
+		raw, err := awaitAttach(r, &request, &job)
+		attached := offsets(orZero(job.FirstOffset), orZero(job.EndOffset))
 		switch e, _ := err.(*api.StatusError); {
 		case api.HasStatus(err, http.StatusNotFound) && (e.Reason == "Not Found" || e.Reason == ""): // it names no cause
 			return failed(exitUnavailable, "the stream or its virtual host does not exist")
 		case err != nil:
 			return err
-		case job.text("state") == "cancelled":
+		case job.State == "cancelled":
 			return failed(exitUnavailable, "the job was cancelled; repeat the command to resume it")
-		case job.text("state") != "done":
-			return failed(exitData, "nothing was attached: "+job.text("error"))
-		case *dryRun:
-			r.printValue(job, "Dry run: "+offsetsOf(job)+" can be attached; nothing was changed")
+		case job.State != "done":
+			return failed(exitData, "nothing was attached: "+orZero(job.Error))
+		case request.DryRun:
+			r.printValue(tableOf(raw), "Dry run: "+attached+" can be attached; nothing was changed")
 		default:
-			r.printValue(job, fmt.Sprintf("Attached %s to stream %q", offsetsOf(job), r.args[2]))
+			r.printValue(tableOf(raw), fmt.Sprintf("Attached %s to stream %q", attached, r.args[2]))
 		}
 		fmt.Fprintln(r.errOut, attachCaveats)
 		return nil
@@ -127,29 +124,27 @@ func attachArchive(f *pflag.FlagSet) action {
 }
 
 // awaitAttach starts the job and prints its progress until it has ended. It starts the job again after a failover.
-func awaitAttach(r *run, body Table) (job Table, err error) {
+func awaitAttach(r *run, request *api.AttachRequest, job *api.AttachJob) (raw json.RawMessage, err error) {
 	where := "leveret/" + api.Path("queues", r.vhost, r.args[2], "attach")
 	for printedAt, started := time.Now(), false; ; time.Sleep(movePollInterval) {
 		if timeout := r.await(func() bool {
 			if started {
-				job, err = r.object(http.MethodGet, where, nil)
+				raw, err = r.fetch(http.MethodGet, where, nil, job)
 			} else {
-				job, err = r.object(http.MethodPost, where, body)
+				raw, err = r.fetch(http.MethodPost, where, request, job)
 			}
 			e, ok := err.(*api.StatusError)
 			return !ok || e.Reason != "no_leader" && e.Code != "node_unreachable"
 		}); timeout != nil {
 			return nil, timeout
 		}
-		state := job.text("state")
-		started = state != "none" && job.get("id") == body.get("id") && job.get("dry_run") == body.get("dry_run")
-		if err != nil || started && state != "running" {
-			return job, err
+		started = job.State != "none" && orZero(job.ID) == request.ID && job.DryRun == request.DryRun
+		if err != nil || started && job.State != "running" {
+			return raw, err
 		}
 		if started && time.Since(printedAt) >= moveProgressInterval {
 			printedAt = time.Now()
-			r.banner("Verified %v of %v objects (%d MB)", job.get("objects_verified"), job.get("objects"),
-				job.integer("bytes_verified")/1e6)
+			r.banner("Verified %v of %v objects (%d MB)", job.ObjectsVerified, job.Objects, job.BytesVerified/1e6)
 		}
 	}
 }

@@ -8,8 +8,11 @@
 // socket (process.go).
 //
 // A tool is a list of commands (command.go). Each invocation creates a run (run.go), which holds
-// the flags and the API client (api.go) and prints the result (format.go). exit.go maps errors to
-// RabbitMQ's texts and exit codes.
+// the shared flags and the client of package api (api.go) and prints the result (format.go). exit.go
+// maps errors to RabbitMQ's texts and exit codes.
+//
+// A command decodes a response into a struct of package api. A listing names its columns, so its
+// rows are Tables (value.go): to show another member, add its name to the columns.
 //
 // This package is not part of Leveret's Go API; see package server.
 package ctl

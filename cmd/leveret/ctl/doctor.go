@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -16,6 +15,7 @@ import (
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/quote"
+	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
@@ -236,17 +236,16 @@ func (d *diagnosis) addNodeFindings() error {
 // checkVHostAccess reports the virtual hosts that the user cannot access. The node's findings do
 // not cover them.
 func (d *diagnosis) checkVHostAccess() error {
-	session, err := d.object(http.MethodGet, "leveret/session", nil)
+	var session api.Session
+	if err := d.get("leveret/session", &session); err != nil {
+		return err
+	}
+	all, err := d.names("vhosts")
 	if err != nil {
 		return err
 	}
-	all, err := d.list("vhosts?columns=name")
-	if err != nil {
-		return err
-	}
-	seen, _ := session.get("vhosts").([]any)
-	for _, v := range all {
-		if name := v.text("name"); !slices.Contains(seen, any(name)) {
+	for _, name := range all {
+		if !slices.Contains(session.VHosts, name) {
 			d.add(diagnose.New("not_seen", "vhost", name))
 		}
 	}

@@ -3,8 +3,6 @@ package ctl
 import (
 	"fmt"
 	"net/http"
-	"strconv"
-	"time"
 
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/mgmt/api"
@@ -34,13 +32,13 @@ func faultCommands() []command {
 
 func listFaults(r *run) error {
 	r.banner("Listing fault rules for vhost %q ...", r.vhost)
-	faults, err := r.object(http.MethodGet, api.Path("leveret", "faults", r.vhost), nil)
-	if err != nil {
+	var faults api.Faults
+	if err := r.get(api.Path("leveret", "faults", r.vhost), &faults); err != nil {
 		return r.settingError(err)
 	}
 	r.printRows([]column{{name: "name", field: "name"}, {name: "matches", field: "matches"},
 		{name: "hits", field: "hits"}, {name: "value", field: "value", shape: shapeJSON},
-		{name: "error", field: "error"}}, tables(faults.get("rules")))
+		{name: "error", field: "error"}}, rowsOf(faults.Rules))
 	return nil
 }
 
@@ -54,11 +52,11 @@ func advanceClock(r *run) error {
 		return failed(exitUsage, fmt.Sprintf("invalid duration %q: the value %v", r.args[0], err))
 	}
 	r.banner("Advancing the clock of node %s by %v ...", r.nodeName(), d)
-	clock, err := r.object(http.MethodPost, "leveret/clock/advance", Table{{"ms", d.Milliseconds()}})
+	var clock api.Clock
+	raw, err := r.fetch(http.MethodPost, "leveret/clock/advance", api.ClockAdvance{Millis: d.Milliseconds()}, &clock)
 	if err != nil {
 		return validationError(err)
 	}
-	now, _ := strconv.ParseInt(fmt.Sprint(clock.get("now")), 10, 64)
-	r.printValue(clock, "The node's time is now "+time.UnixMilli(now).UTC().Format(time.RFC3339))
+	r.printValue(tableOf(raw), "The node's time is now "+formatMillis(&clock.Now))
 	return nil
 }

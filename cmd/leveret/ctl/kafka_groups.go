@@ -60,16 +60,16 @@ func (r *run) kafkaGroupError(err error) error {
 func kafkaGroupStatus(f *pflag.FlagSet) action {
 	members := f.Bool("members", false, "list the members instead")
 	return func(r *run) error {
-		g, err := r.object(http.MethodGet, r.kafkaGroupPath(), nil)
-		if err != nil {
+		g := api.KafkaGroup{KafkaGroupDetails: &api.KafkaGroupDetails{}}
+		if err := r.get(r.kafkaGroupPath(), &g); err != nil {
 			return r.kafkaGroupError(err)
 		}
-		r.banner("Kafka consumer group %s is %s, with the coordinator %s", r.args[0], g.text("state"), g.text("node"))
+		r.banner("Kafka consumer group %s is %s, with the coordinator %s", r.args[0], g.State, g.Node)
 		if *members {
-			r.printBoxedList(plainColumns("member_id instance_id client_id host leader"), tables(g.get("members")))
+			r.printBoxedList(plainColumns("member_id instance_id client_id host leader"), rowsOf(g.Members))
 		} else {
 			r.printBoxedList(plainColumns("topic partition committed_offset end_offset lag member_id"),
-				tables(g.get("partitions")))
+				rowsOf(g.Partitions))
 		}
 		return nil
 	}
@@ -114,15 +114,15 @@ func resetKafkaGroup(f *pflag.FlagSet) action {
 			body = append(body, Pair{"partitions", *partitions})
 		}
 		r.banner("Resetting the offsets of Kafka consumer group %s ...", r.args[0])
-		result, err := r.object(http.MethodPost, r.kafkaGroupPath()+"/reset", body)
-		if err != nil {
+		var result api.GroupMoves
+		if _, err := r.fetch(http.MethodPost, r.kafkaGroupPath()+"/reset", body, &result); err != nil {
 			return r.kafkaGroupError(err)
 		}
-		r.printBoxedList(plainColumns("topic partition old_offset new_offset end_offset"), tables(result.get("partitions")))
-		for _, p := range tables(result.get("partitions")) {
-			if p.get("adjusted") == true {
+		r.printBoxedList(plainColumns("topic partition old_offset new_offset end_offset"), rowsOf(result.Partitions))
+		for _, p := range result.Partitions {
+			if p.Adjusted {
 				fmt.Fprintf(r.errOut, "Warning: partition %v of topic %q does not have that offset; the nearest is %v\n",
-					p.get("partition"), p.text("topic"), p.get("new_offset"))
+					p.Partition, p.Topic, p.NewOffset)
 			}
 		}
 		if !*execute {

@@ -67,9 +67,10 @@ func (c linkComponent) edit(r *run, force bool) error {
 		return failed(exitUsage, `The changes must be a JSON object, such as '{"reconnect-delay": 30}'.`)
 	}
 	owner := func() string {
-		link, _ := r.object(http.MethodGet, api.Path("leveret", "links", c.name, r.vhost, r.args[0]), nil)
-		if user, ok := link.get("user").(string); ok {
-			return fmt.Sprintf("the permissions of user %q", user)
+		var link api.Link
+		_ = r.get(api.Path("leveret", "links", c.name, r.vhost, r.args[0]), &link) // the edit reports any error
+		if link.User != nil {
+			return fmt.Sprintf("the permissions of user %q", *link.User)
 		}
 		return "all permissions"
 	}

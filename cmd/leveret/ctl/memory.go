@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -48,14 +47,13 @@ func memoryBreakdown(f *pflag.FlagSet) action {
 			return err
 		}
 		r.banner("Reporting memory breakdown on node %s...", r.nodeName())
-		o, err := r.object(http.MethodGet, api.Path("nodes", r.nodeName(), "memory"), nil)
-		if err != nil {
+		var o struct{ Memory Table }
+		if err := r.get(api.Path("nodes", r.nodeName(), "memory"), &o); err != nil {
 			return err
 		}
 		var parts Table // excludes the totals
 		sum := int64(0)
-		memory, _ := o.get("memory").(Table)
-		for _, p := range memory {
+		for _, p := range o.Memory {
 			// these overlap the other categories
 			if n, ok := p.Value.(json.Number); ok && p.Name != "heap" && p.Name != "stacks" {
 				amount, _ := n.Int64()
@@ -78,12 +76,12 @@ func memoryBreakdown(f *pflag.FlagSet) action {
 
 // largestMemoryUser returns what uses most of the node's memory and how to reduce it, or nil if the node does not say.
 func (d *diagnosis) largestMemoryUser() diagnose.Evidence {
-	o, _ := d.object(http.MethodGet, api.Path("nodes", d.nodeName(), "memory"), nil) // the alarm is reported in any case
-	memory, _ := o.get("memory").(Table)
-	largest, found := memory.get("largest").(Table)
-	if !found {
-		return nil
+	var o struct {
+		Memory struct{ Largest *api.MemoryUser }
 	}
-	return diagnose.Evidence{"name": largest.text("name"), "bytes": largest.get("bytes"),
-		"description": largest.text("description"), "fix": largest.text("fix")}
+	_ = d.get(api.Path("nodes", d.nodeName(), "memory"), &o) // the alarm is reported in any case
+	if u := o.Memory.Largest; u != nil {
+		return diagnose.Evidence{"name": u.Name, "bytes": u.Bytes, "description": u.Description, "fix": u.Fix}
+	}
+	return nil
 }

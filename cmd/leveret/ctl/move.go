@@ -55,7 +55,7 @@ func (m *queueMove) explain(err error) error {
 }
 
 func (m *queueMove) start(r *run) error {
-	_, err := r.call(http.MethodPost, m.path(), Table{{"node", m.to}})
+	_, err := r.call(http.MethodPost, m.path(), api.MoveRequest{Node: m.to})
 	return err
 }
 
@@ -79,11 +79,12 @@ func isPast(deadline time.Time) bool { return !deadline.IsZero() && time.Now().A
 // target.
 func (m *queueMove) await(r *run, deadline time.Time) error {
 	for ; ; time.Sleep(movePollInterval) {
-		status, err := r.object(http.MethodGet, m.path(), nil)
-		switch node := status.text("node"); {
+		var status api.Move
+		err := r.get(m.path(), &status)
+		switch node := orZero(status.Node); {
 		case err != nil:
 			return m.explain(err)
-		case status.get("moving_to") == m.to:
+		case orZero(status.MovingTo) == m.to:
 		case node == m.to:
 			r.banner("Moved %s to node %s", m, m.to)
 			return nil
@@ -99,14 +100,14 @@ func (m *queueMove) await(r *run, deadline time.Time) error {
 	}
 }
 
-func (m *queueMove) printProgress(r *run, status Table) {
-	phase := status.text("phase")
+func (m *queueMove) printProgress(r *run, status api.Move) {
+	phase := orZero(status.Phase)
 	if phase == m.phase && time.Since(m.printedAt) < moveProgressInterval {
 		return
 	}
 	m.phase, m.printedAt = phase, time.Now()
-	if copied, all := status.get("messages_copied"), status.get("messages"); phase == "copying" && copied != nil && all != nil {
-		phase += fmt.Sprintf(", %v of %v messages", copied, all)
+	if copied, all := status.MessagesCopied, status.Messages; phase == "copying" && copied != nil && all != nil {
+		phase += fmt.Sprintf(", %v of %v messages", *copied, *all)
 	}
 	r.banner("  %q: %s", m.name, phase)
 }

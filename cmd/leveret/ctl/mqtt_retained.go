@@ -40,51 +40,48 @@ func retainedCommands() []command {
 }
 
 // callRetained sends a request about the retained messages of the selected virtual host.
-func (r *run) callRetained(method string, query url.Values) (Table, error) {
-	t, err := r.object(method, "leveret/"+api.Path("mqtt", "retained", r.vhost)+"?"+query.Encode(), nil)
+func (r *run) callRetained(method string, query url.Values, result any) error {
+	_, err := r.fetch(method, "leveret/"+api.Path("mqtt", "retained", r.vhost)+"?"+query.Encode(), nil, result)
 	if api.HasStatus(err, http.StatusNotFound) {
-		return nil, noVHost(r.vhost)
+		return noVHost(r.vhost)
 	}
-	return t, err
+	return err
 }
 
 func listRetained(r *run, filter string) (all []Table, _ error) {
-	for query := (url.Values{"filter": {filter}, "limit": {"1000"}}); ; {
-		page, err := r.callRetained(http.MethodGet, query)
-		if err != nil {
+	for query := (api.RetainedQuery{Filter: filter, Limit: 1000}); ; {
+		var page api.RetainedMessages
+		if err := r.callRetained(http.MethodGet, api.Query(query), &page); err != nil {
 			return nil, err
 		}
-		all = append(all, tables(page.get("items"))...)
-		next, more := page.get("next").(string)
-		if !more {
+		if all = append(all, rowsOf(page.Items)...); page.Next == nil {
 			return all, nil
 		}
-		query.Set("after", next)
+		query.After = *page.Next
 	}
 }
 
 func deleteRetained(r *run) error {
-	plan, err := r.callRetained(http.MethodDelete, url.Values{"filter": {r.args[0]}, "dry_run": {"true"}})
-	if err != nil {
+	var result api.DeletedRetained
+	plan := api.DeleteRetainedQuery{Filter: r.args[0], DryRun: true}
+	if err := r.callRetained(http.MethodDelete, api.Query(plan), &result); err != nil {
 		return err
 	}
-	result := plan
-	if n := plan.integer("deleted"); n > 0 {
+	if n := int64(result.Deleted); n > 0 {
 		fmt.Fprintf(r.errOut, "Warning: %s deletes the retained messages that match %q in vhost %q (messages: %d)\n",
 			r.command.name(), r.args[0], r.vhost, n)
 		if err := r.askToContinue(); err != nil {
 			return err
 		}
-		if err := r.removeSeen(n, func(query url.Values) (err error) {
+		if err := r.removeSeen(n, func(query url.Values) error {
 			query.Set("filter", r.args[0])
-			result, err = r.callRetained(http.MethodDelete, query)
-			return err
+			return r.callRetained(http.MethodDelete, query, &result)
 		}); err != nil {
 			return err
 		}
 	}
-	r.printMessage(fmt.Sprint("Retained messages deleted: ", result.integer("deleted")))
-	if n := result.integer("refused"); n > 0 {
+	r.printMessage(fmt.Sprint("Retained messages deleted: ", result.Deleted))
+	if n := result.Refused; n > 0 {
 		return failed(exitUnavailable, fmt.Sprint("Retained messages kept because you lack write permission: ", n))
 	}
 	return nil

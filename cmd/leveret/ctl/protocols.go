@@ -3,6 +3,8 @@ package ctl
 import (
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // mqttListings returns the listings of MQTT connections, with RabbitMQ's columns.
@@ -160,19 +162,21 @@ func amqp10Sessions(r *run) ([]Table, error) {
 
 // amqp10Links returns the links of both directions with the same fields, followed by those of their session.
 func amqp10Links(r *run) (all []Table, err error) {
-	sessions, err := r.list(amqp10SessionsPath)
+	var sessions []api.ConnectionSession
+	err = r.get(amqp10SessionsPath, &sessions)
 	for _, s := range sessions {
-		for _, l := range tables(s.get("incoming_links")) {
-			all = append(all, slices.Concat(l, Table{{"direction", "incoming"}, {"address", l.get("target_address")},
-				{"unsettled", l.get("unconfirmed_messages")}, {"filter", []any{}}}, s))
+		session := tableOf(s)
+		for _, l := range s.IncomingLinks {
+			all = append(all, slices.Concat(tableOf(l), Table{{"direction", "incoming"},
+				{"address", orZero(l.TargetAddress)}, {"unsettled", l.UnconfirmedMessages}, {"filter", []any{}}}, session))
 		}
-		for _, l := range tables(s.get("outgoing_links")) {
+		for _, l := range s.OutgoingLinks {
 			mode := "unsettled"
-			if l.get("send_settled") == true {
+			if l.SendSettled {
 				mode = "settled"
 			}
-			all = append(all, slices.Concat(l, Table{{"direction", "outgoing"}, {"address", l.get("source_address")},
-				{"unsettled", l.get("unsettled_deliveries")}, {"snd_settle_mode", mode}}, s))
+			all = append(all, slices.Concat(tableOf(l), Table{{"direction", "outgoing"}, {"address", l.SourceAddress},
+				{"unsettled", l.UnsettledDeliveries}, {"snd_settle_mode", mode}}, session))
 		}
 	}
 	return all, err

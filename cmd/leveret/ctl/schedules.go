@@ -31,34 +31,31 @@ func scheduleCommands() []command {
 
 func listSchedules(r *run) error {
 	r.banner("Listing schedules for vhost %q ...", r.vhost)
-	all, err := r.list(api.Path("leveret", "schedules", r.vhost))
-	if err != nil {
+	var all []api.Schedule
+	if err := r.get(api.Path("leveret", "schedules", r.vhost), &all); err != nil {
 		return r.settingError(err)
 	}
+	rows := rowsOf(all)
 	for i, s := range all {
-		var next any
-		if times, _ := s.get("next").([]any); len(times) > 0 && s.get("state") != "paused" {
-			next = times[0]
+		if len(s.Next) > 0 && s.State != "paused" {
+			rows[i] = append(rows[i], Pair{"next_run", formatMillis(&s.Next[0])})
 		}
-		if s.text("error") == "" && s.text("warning") != "" {
-			fmt.Fprintf(r.errOut, "Warning: schedule %q probably does not run as it was meant: %s\n",
-				s.text("name"), s.text("warning"))
+		if s.Last != nil {
+			rows[i] = append(rows[i], Pair{"last_run", formatMillis(&s.Last.Time)})
 		}
-		last, _ := s.get("last").(Table)
-		all[i] = append(s, Table{{"next_run", formatJSONMillis(next)}, {"last_run", formatJSONMillis(last.get("time"))}}...)
+		if s.Error == "" && s.Warning != "" {
+			fmt.Fprintf(r.errOut, "Warning: schedule %q probably does not run as it was meant: %s\n", s.Name, s.Warning)
+		}
 	}
-	var columns []column
-	for _, name := range []string{"name", "state", "next_run", "last_run", "published", "missed", "skipped", "node", "error"} {
-		columns = append(columns, column{name: name, field: name})
-	}
-	r.printRows(columns, all)
+	r.printRows(plainColumns("name state next_run last_run published missed skipped node error"), rows)
 	return nil
 }
 
 // printNextRuns shows when a schedule that was just set will run, so that its author can check the expression.
-func (r *run) printNextRuns(name string, value any) {
-	preview, err := r.object(http.MethodPost, api.Path("leveret", "schedules", r.vhost, name, "preview"), Table{{"value", value}})
-	if err != nil {
+func (r *run) printNextRuns(name string, value json.RawMessage) {
+	var preview api.NextRuns
+	where := api.Path("leveret", "schedules", r.vhost, name, "preview")
+	if _, err := r.fetch(http.MethodPost, where, api.SchedulePreview{Value: value}, &preview); err != nil {
 		fmt.Fprintf(r.errOut, "Warning: the schedule is set, but its next runs are unknown: %v\n", err)
 		return
 	}
@@ -66,41 +63,30 @@ func (r *run) printNextRuns(name string, value any) {
 		Timezone string
 		Paused   bool
 	}
-	text, _ := json.Marshal(value) // the node has accepted it
-	_ = json.Unmarshal(text, &keys)
+	_ = json.Unmarshal(value, &keys) // the node has accepted it
 	if keys.Paused {
 		r.banner("The schedule is paused. If you resume it now, its next runs are:")
 	} else {
 		r.banner("Next runs:")
 	}
-	times, _ := preview.get("next").([]any)
-	local, _ := preview.get("next_local").([]any)
-	for i, t := range times {
-		if keys.Timezone != "" && i < len(local) {
-			r.banner("  %v (%v in %s)", formatJSONMillis(t), local[i], keys.Timezone)
+	for i, t := range preview.Next {
+		if keys.Timezone != "" && i < len(preview.NextLocal) {
+			r.banner("  %v (%v in %s)", formatMillis(&t), preview.NextLocal[i], keys.Timezone)
 		} else {
-			r.banner("  %v", formatJSONMillis(t))
+			r.banner("  %v", formatMillis(&t))
 		}
 	}
 }
 
 func runSchedule(r *run) error {
 	r.banner("Running schedule %q in vhost %q ...", r.args[0], r.vhost)
-	result, err := r.object(http.MethodPost, api.Path("leveret", "schedules", r.vhost, r.args[0], "run"), Table{})
+	var result api.StartedRun
+	raw, err := r.fetch(http.MethodPost, api.Path("leveret", "schedules", r.vhost, r.args[0], "run"), Table{}, &result)
 	if api.HasStatus(err, http.StatusNotFound) {
 		return failed(exitUsage, fmt.Sprintf("schedule %q does not exist in vhost %q; see list_schedules", r.args[0], r.vhost))
 	} else if err != nil {
 		return validationError(err)
 	}
-	r.printValue(result, fmt.Sprint(result.get("id")))
+	r.printValue(tableOf(raw), result.ID)
 	return nil
-}
-
-func formatJSONMillis(v any) string {
-	n, _ := v.(json.Number)
-	ms, err := n.Int64()
-	if err != nil {
-		return ""
-	}
-	return formatMillis(&ms)
 }

@@ -162,8 +162,8 @@ func (f *nodeInfo) statusText(vhosts int, size unit) string {
 			fmt.Sprintf("Sockets: %d, limit: %d", orZero(f.SocketsUsed), orZero(f.SocketsLimit))) +
 		statusSection("Free Disk Space", "Low free disk space watermark: "+size.format(orZero(f.DiskFreeLimit)),
 			"Free disk space: "+size.format(orZero(f.DiskFree))) +
-		statusSection("Totals", fmt.Sprintf("Connection count: %d", orZero(o.Totals.Connections)),
-			fmt.Sprintf("Queue count: %d", orZero(o.Totals.Queues)),
+		statusSection("Totals", fmt.Sprintf("Connection count: %v", orNil(o.Totals.Connections)),
+			fmt.Sprintf("Queue count: %v", orNil(o.Totals.Queues)),
 			fmt.Sprintf("Virtual host count: %d", vhosts)) +
 		statusSection("Listeners", toStrings(f.listeners())...)
 }

@@ -127,12 +127,12 @@ func restartStream(f *pflag.FlagSet) action {
 		if err := r.checkStream("{:not_supported_for_type, :rabbit_%s_queue}"); err != nil {
 			return err
 		}
-		result, err := r.object(http.MethodPost, "leveret/"+api.Path("queues", r.vhost, r.args[0], "replicas", "restart"),
-			Table{{"node", *preferred}})
-		if err != nil {
+		var result api.Restarted
+		where := "leveret/" + api.Path("queues", r.vhost, r.args[0], "replicas", "restart")
+		if _, err := r.fetch(http.MethodPost, where, api.RestartRequest{Node: *preferred}, &result); err != nil {
 			return err
 		}
-		r.printResult(result.text("leader"))
+		r.printResult(result.Leader)
 		return nil
 	}
 }

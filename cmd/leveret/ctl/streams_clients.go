@@ -141,7 +141,7 @@ func consumerGroups(r *run) (rows []Table, err error) {
 	if err != nil || len(groups) == 0 {
 		return nil, err
 	}
-	var superStreams []api.SuperStreamStatus
+	var superStreams []api.SuperStream
 	err = r.get(api.Path("stream", "super-streams", r.vhost), &superStreams)
 	indexes := map[[2]string]int{} // by super stream and partition
 	for _, s := range superStreams {

@@ -26,12 +26,12 @@ func compactionStatus(r *run) error {
 	var rows []Table
 	var found bool
 	for _, name := range streams {
-		q, err := r.object(http.MethodGet, api.Path("queues", r.vhost, name)+"?columns=compaction", nil)
+		q, err := r.queue(name, "compaction")
 		if err != nil {
 			return err
 		}
-		if status, ok := q.get("compaction").(Table); ok {
-			rows, found = append(rows, compactionRows(name, status)...), true
+		if q.Compaction != nil {
+			rows, found = append(rows, compactionRows(name, q.Compaction)...), true
 		} else {
 			rows = append(rows, Table{{"stream", name}, {"error", "the stream " + unknown}})
 		}
@@ -50,36 +50,28 @@ func streamOrPartitions(r *run) (names []string, err error) {
 	if noStream == nil {
 		return r.args[:1], nil
 	}
-	topic, err := r.object(http.MethodGet, "leveret/"+api.Path("streams", r.vhost, r.args[0])+"?columns=partitions", nil)
+	var topic api.TopicDetails
+	err = r.get("leveret/"+api.Path("streams", r.vhost, r.args[0])+"?columns=partitions", &topic)
 	if api.HasStatus(err, http.StatusNotFound) {
 		return nil, noStream
 	}
-	partitions, _ := topic.get("partitions").([]any)
-	for _, v := range partitions {
-		if p, _ := v.(Table); p.get("name") != nil { // a missing partition has none
-			names = append(names, p.text("name"))
+	for _, p := range topic.Partitions {
+		if p.PartitionStream != nil { // a missing partition has none
+			names = append(names, p.Name)
 		}
 	}
 	return names, err
 }
 
 // compactionRows returns a row for each replica of a stream.
-func compactionRows(stream string, status Table) (rows []Table) {
-	replicas, _ := status.get("replicas").([]any)
-	for i, v := range replicas {
-		replica, _ := v.(Table)
-		ofLeader := func(name string) any {
-			if i > 0 {
-				return ""
-			}
-			return status.get(name)
+func compactionRows(stream string, s *api.CompactionStatus) (rows []Table) {
+	for i, replica := range s.Replicas {
+		row := append(tableOf(replica), Table{{"stream", stream}, {"target_offset", s.TargetOffset},
+			{"tombstone_offset", s.TombstoneOffset}}...)
+		if i == 0 {
+			row = append(row, Table{{"state", s.State}, {"bytes", s.Bytes}, {"dirty_bytes", s.DirtyBytes}}...)
 		}
-		failure, _ := replica.get("error").(string)
-		rows = append(rows, Table{{"stream", stream}, {"node", replica.get("node")},
-			{"compacted_offset", replica.get("compacted_offset")},
-			{"target_offset", status.get("target_offset")}, {"tombstone_offset", status.get("tombstone_offset")},
-			{"state", ofLeader("state")}, {"bytes", ofLeader("bytes")}, {"dirty_bytes", ofLeader("dirty_bytes")},
-			{"error", failure}})
+		rows = append(rows, row)
 	}
 	return rows
 }

@@ -24,7 +24,8 @@ func skipLostMessages(r *run) error {
 		return err
 	}
 	where := "leveret/" + api.Path("queues", r.vhost, r.args[0], "lost-messages")
-	lost, err := r.list(where)
+	var lost []api.OffsetRange
+	err := r.get(where, &lost)
 	if api.HasStatus(err, http.StatusNotFound) { // MixedCluster: the leader lacks the endpoint
 		return failed(exitUnavailable, "the stream's leader runs a version without skip_lost_messages; "+
 			"finish the rolling upgrade first")
@@ -37,13 +38,13 @@ func skipLostMessages(r *run) error {
 	}
 	for _, d := range lost {
 		fmt.Fprintf(r.errOut, "Warning: consumers will permanently skip the messages from offset %v, and continue at "+
-			"offset %v.\n", d.get("first_offset"), d.get("end_offset"))
+			"offset %v.\n", d.FirstOffset, d.EndOffset)
 	}
 	if err := r.askToContinue(); err != nil {
 		return err
 	}
 	for _, d := range lost {
-		query := fmt.Sprintf("?first_offset=%v&end_offset=%v", d.get("first_offset"), d.get("end_offset"))
+		query := fmt.Sprintf("?first_offset=%v&end_offset=%v", d.FirstOffset, d.EndOffset)
 		if _, err := r.call(http.MethodDelete, where+query, nil); err != nil {
 			return err
 		}

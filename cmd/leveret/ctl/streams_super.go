@@ -135,7 +135,7 @@ func maxAgeArgument(text string) (any, bool) {
 func deleteSuperStream(r *run) error {
 	r.banner("Deleting a super stream...")
 	at := api.Path("stream", "super-streams", r.vhost, r.args[0])
-	var superStream api.SuperStreamStatus
+	var superStream api.SuperStream
 	err := r.get(at, &superStream)
 	var seen int64
 	if err == nil {
@@ -155,7 +155,7 @@ func deleteSuperStream(r *run) error {
 
 // confirmPartitions lists the streams that delete_super_stream deletes, and asks for confirmation. It returns the
 // number of messages that it has shown.
-func (r *run) confirmPartitions(partitions []api.Named) (seen int64, _ error) {
+func (r *run) confirmPartitions(partitions []api.SuperStreamPartition) (seen int64, _ error) {
 	var queues []api.QueueStatus
 	_ = r.get(api.Path("queues", r.vhost)+"?columns=name,messages,archive", &queues) // after an error they are unknown
 	byName := map[string]api.QueueStatus{}

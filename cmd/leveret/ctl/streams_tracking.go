@@ -92,7 +92,7 @@ func resetOffset(f *pflag.FlagSet) action {
 		}
 		r.banner("Resetting stored offset ...")
 		_, err := r.call(http.MethodPost, "leveret/"+api.Path("queues", r.vhost, k.stream, "reset-offset"),
-			Table{{"reference", k.reference}})
+			api.OffsetReset{Reference: k.reference})
 		if api.HasStatus(err, http.StatusNotFound) {
 			return failed(exitUnavailable, "The stream does not exist")
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -49,15 +50,14 @@ func topicError(r *run, err error) error {
 }
 
 func showTopicConfig(r *run) error {
-	topic, err := r.object(http.MethodGet, topicConfigPath(r), nil)
-	if err != nil {
+	var topic api.TopicConfig
+	if err := r.get(topicConfigPath(r), &topic); err != nil {
 		return topicError(r, err)
 	}
 	r.banner("Configuration of topic %s", r.args[0])
 	var rows []Table
-	config, _ := topic.get("config").(Table)
-	for _, p := range config {
-		rows = append(rows, Table{{"key", p.Name}, {"value", p.Value}})
+	for _, key := range slices.Sorted(maps.Keys(topic.Config)) {
+		rows = append(rows, Table{{"key", key}, {"value", topic.Config[key]}})
 	}
 	r.printBoxedList(plainColumns("key value"), rows)
 	return nil
@@ -75,9 +75,10 @@ func setTopicConfig(r *run) error {
 			config = append(config, Pair{key, value})
 		}
 	}
-	topic, _ := r.object(http.MethodGet, topicConfigPath(r)+"?count=true", nil) // the change reports any error
+	var topic api.TopicConfig
+	_ = r.get(topicConfigPath(r)+"?count=true", &topic) // the change reports any error
 	fmt.Fprintf(r.errOut, "Warning: lower limits and compaction permanently delete messages of topic %q (messages: %v).\n",
-		r.args[0], cmp.Or(topic.get("messages"), any("unknown")))
+		r.args[0], cmp.Or(orNil(topic.Messages), "unknown"))
 	if slices.ContainsFunc(config, func(p Pair) bool { return p.Name == "cleanup.policy" && p.Value != "compact" }) {
 		fmt.Fprintln(r.errOut, "Warning: this cleanup.policy applies any stored retention.ms and retention.bytes, "+
 			"which delete even the latest record of a key. topic_config shows them.")
@@ -86,7 +87,7 @@ func setTopicConfig(r *run) error {
 		return err
 	}
 	r.banner("Changing the configuration of topic %s ...", r.args[0])
-	return topicError(r, r.removeSeen(topic.integer("messages"), func(query url.Values) error {
+	return topicError(r, r.removeSeen(int64(orZero(topic.Messages)), func(query url.Values) error {
 		return r.put(withQuery(topicConfigPath(r), query), Table{{"config", config}})
 	}))
 }

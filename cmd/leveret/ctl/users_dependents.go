@@ -65,14 +65,15 @@ func takeOverFrom(r *run) error {
 // warnAboutDependents names the links and schedules that a change of the user r.args[0] can stop. RabbitMQ has no such
 // list, and the change itself reports any other error.
 func (r *run) warnAboutDependents(change url.Values) {
-	rows, _ := r.list(withQuery(api.Path("leveret", "users", r.args[0], "dependents"), change))
-	for _, d := range rows {
+	var all []api.Dependent
+	_ = r.get(withQuery(api.Path("leveret", "users", r.args[0], "dependents"), change), &all)
+	for _, d := range all {
 		cause := "it runs with the permissions of user %q. To keep it running, use `leveret ctl take_over_from`"
-		if d.text("role") == "login" {
+		if d.Role == "login" {
 			cause = "it logs in as user %q. To keep it running, change its URI"
 		}
 		fmt.Fprintf(r.errOut, "Warning: %s can stop %s %q in vhost %q, because "+cause+".\n",
-			r.command.name(), d.text("component"), d.text("name"), d.text("vhost"), r.args[0])
+			r.command.name(), d.Component, d.Name, d.VHost, r.args[0])
 	}
 }
 

@@ -66,17 +66,6 @@ func list[T any](all []T) []any {
 	return out
 }
 
-// tables returns the objects of a JSON array. An element that is not an object becomes an empty
-// Table.
-func tables(array any) []Table {
-	all, _ := array.([]any)
-	out := make([]Table, len(all))
-	for i, v := range all {
-		out[i], _ = v.(Table)
-	}
-	return out
-}
-
 // tableOf returns the members of a struct or of a json.RawMessage, or nil if v is no JSON object.
 func tableOf(v any) (t Table) {
 	_ = t.UnmarshalJSON(appendJSON(nil, v))
@@ -98,6 +87,14 @@ func orZero[T any](p *T) (v T) {
 		v = *p
 	}
 	return v
+}
+
+// orNil returns an optional member for printing.
+func orNil[T any](p *T) any {
+	if p == nil {
+		return nil
+	}
+	return *p
 }
 
 // UnmarshalJSON implements json.Unmarshaler.

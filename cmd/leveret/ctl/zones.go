@@ -26,24 +26,20 @@ func checkZoneCritical(f *pflag.FlagSet) action {
 	return func(r *run) error {
 		zone := r.args[0]
 		r.banner("Checking if zone %s is critical for the quorum of any queue or the metadata store ...", zone)
-		result, err := r.object(http.MethodGet, api.Path("leveret", "zones", zone, "quorum-critical")+"?tag="+url.QueryEscape(*tag), nil)
-		switch {
-		case api.HasStatus(err, http.StatusNotFound):
+		var result api.ZoneCheck
+		where := api.Path("leveret", "zones", zone, "quorum-critical") + "?tag=" + url.QueryEscape(*tag)
+		err := r.get(where, &result)
+		if api.HasStatus(err, http.StatusNotFound) {
 			return failed(exitUsage, fmt.Sprintf("Unknown zone %q: %v", zone, err))
-		case api.HasStatus(err, http.StatusServiceUnavailable):
-			parsed, _ := Parse(err.(*api.StatusError).Body)
-			result, _ = parsed.(Table)
 		}
-		if err != nil && result.get("queues") == nil { // the node could not run the check
+		if failedCheck(err, &result); err != nil && result.Queues == nil { // the node could not run the check
 			return err
 		}
-		var details []Pair
-		for _, name := range []string{"nodes", "metadata", "queues", "unreplicated"} {
-			details = append(details, Pair{name, result.get(name)})
-		}
+		details := Table{{"nodes", result.Nodes}, {"metadata", result.Metadata}, {"queues", result.Queues},
+			{"unreplicated", result.Unreplicated}}
 		if r.formatter != "json" {
-			for _, q := range tables(result.get("unreplicated")) {
-				fmt.Fprintf(r.errOut, "Warning: %s exists only in zone %s\n", EscapeLine(q.text("readable_name")), zone)
+			for _, q := range result.Unreplicated {
+				fmt.Fprintf(r.errOut, "Warning: %s exists only in zone %s\n", EscapeLine(q.ReadableName), zone)
 			}
 		}
 		if err == nil {
@@ -52,11 +48,11 @@ func checkZoneCritical(f *pflag.FlagSet) action {
 		}
 		var lines []string
 		consequence := " would lose quorum if zone " + zone + " is stopped"
-		if result.get("metadata") == true {
+		if result.Metadata {
 			lines = append(lines, "the metadata store"+consequence)
 		}
-		for _, q := range tables(result.get("queues")) {
-			lines = append(lines, EscapeLine(q.text("readable_name"))+consequence)
+		for _, q := range result.Queues {
+			lines = append(lines, EscapeLine(q.ReadableName)+consequence)
 		}
 		return r.checkFailed(failed(exitUnavailable, strings.Join(lines, "\n")), details...)
 	}
@@ -83,9 +79,10 @@ func spreadReplicas(f *pflag.FlagSet) action {
 		columns := plainColumns("vhost queue from to")
 		if *dry {
 			r.banner("Listing the moves that would spread replicas across zones ...")
-			plan, err := r.object(http.MethodGet, spreadPath, nil)
+			var plan api.SpreadPlan
+			err := r.get(spreadPath, &plan)
 			if err == nil {
-				r.printRows(columns, tables(plan.get("moves")))
+				r.printRows(columns, rowsOf(plan.Moves))
 			}
 			return err
 		}
@@ -95,11 +92,12 @@ func spreadReplicas(f *pflag.FlagSet) action {
 		if err != nil {
 			return err
 		}
-		var moved, left []Table
+		var moved, left []api.ReplicaMove
 		for i, m := range planned {
-			queue := fmt.Sprintf("queue %q in vhost %q", m.text("queue"), m.text("vhost"))
+			queue := fmt.Sprintf("queue %q in vhost %q", m.Queue, m.VHost)
 			r.banner("Moving a replica of %s (%d of %d) ...", queue, i+1, len(planned))
-			started, err := r.object(http.MethodPost, spreadPath+"/"+api.Path(m.text("vhost"), m.text("queue")), nil)
+			var started api.ReplicaMoves
+			_, err := r.fetch(http.MethodPost, spreadPath+"/"+api.Path(m.VHost, m.Queue), nil, &started)
 			switch {
 			case api.HasStatus(err, http.StatusConflict):
 				fmt.Fprintf(r.errOut, "Skipped %s: %v\n", queue, err)
@@ -108,12 +106,12 @@ func spreadReplicas(f *pflag.FlagSet) action {
 			case err != nil && !api.HasStatus(err, http.StatusNotFound): // the queue may have been deleted since
 				return err
 			}
-			moved = append(moved, tables(started.get("moves"))...)
+			moved = append(moved, started.Moves...)
 			if left, err = r.awaitSpreadPlan(deadline); err != nil {
 				return err
 			}
 		}
-		if r.printRows(columns, moved); len(left) > 0 {
+		if r.printRows(columns, rowsOf(moved)); len(left) > 0 {
 			return failed(exitUnavailable, fmt.Sprintf("Moves left: %d. Fix any cause above, and repeat the command", len(left)))
 		}
 		return nil
@@ -121,11 +119,11 @@ func spreadReplicas(f *pflag.FlagSet) action {
 }
 
 // awaitSpreadPlan waits until no replica is moving, and returns the remaining moves.
-func (r *run) awaitSpreadPlan(deadline time.Time) ([]Table, error) {
+func (r *run) awaitSpreadPlan(deadline time.Time) ([]api.ReplicaMove, error) {
 	for notice := time.Now().Add(spreadNoticeInterval); !isPast(deadline); time.Sleep(movePollInterval) {
-		plan, err := r.object(http.MethodGet, spreadPath, nil)
-		if err != nil || plan.get("moving") != true {
-			return tables(plan.get("moves")), err
+		var plan api.SpreadPlan
+		if err := r.get(spreadPath, &plan); err != nil || !plan.Moving {
+			return plan.Moves, err
 		}
 		if isPast(notice) {
 			fmt.Fprintln(r.errOut, "Still waiting for a replica to be copied or removed; `leveret doctor` shows whether a node is down")
