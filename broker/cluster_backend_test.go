@@ -378,6 +378,7 @@ func TestNoConfirmWhileRoutingIsPaused(t *testing.T) {
 // doubtSpare deletes the queue "spare" with an outcome that stays unknown until the returned log admits the node.
 func (r rollbackRig) doubtSpare() *lockedOutLog {
 	log := &lockedOutLog{fakeMetadataLog: r.metaLog}
+	log.marks.Store(true)
 	r.commits.deletions.log = log
 	r.c.DeleteQueue(&QueueDelete{Queue: "spare", IfEmpty: true}, func(int, error) {})
 	synctest.Wait()
@@ -387,15 +388,15 @@ func (r rollbackRig) doubtSpare() *lockedOutLog {
 	return log
 }
 
-// lockedOutLog commits a deletion's mark, and leaves the deletion undecided. It then refuses the write lock until
-// admitted is set.
+// lockedOutLog refuses the write lock until admitted is set. If marks is set, it first commits a deletion's mark, and
+// leaves the deletion undecided.
 type lockedOutLog struct {
 	*fakeMetadataLog
-	marked, admitted atomic.Bool
+	marks, admitted atomic.Bool
 }
 
 func (l *lockedOutLog) WithWriteLock(f func(error)) {
-	if !l.marked.Swap(true) {
+	if l.marks.Swap(false) {
 		l.fakeMetadataLog.WithWriteLock(func(err error) {
 			f(err)
 			l.mu.Lock()
