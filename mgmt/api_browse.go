@@ -175,9 +175,8 @@ func messageOf(m *queue.BrowsedMessage, now time.Time) api.Message {
 	p, _ := message.ParseProperties(slices.Clone(m.Props)) // validated when the message was published
 	v := api.Message{Seq: m.Seq, State: m.State, Exchange: string(exchange), RoutingKey: string(key),
 		Redelivered: m.Redelivered, DeliveryCount: int(m.RequeueCount), ExpiresAt: millis(m.Expires),
-		DueAt:      millis(m.Due),
-		Properties: appendJSON(nil, propertiesObject(&p)), Payload: payloadOf(m.Body, m.BodyBytes), Marked: m.Marked,
-		Checksum: nonZero(messageChecksum(m))}
+		DueAt: millis(m.Due), Properties: appendJSON(nil, propertiesObject(&p)),
+		Payload: payloadOf(m.Body, m.BodyBytes), Marked: m.Marked, Checksum: nonZero(messageChecksum(m))}
 	switch {
 	case !m.PublishedAt.IsZero():
 		v.AgeMillis, v.Offset = new(max(0, now.Sub(m.PublishedAt).Milliseconds())), new(m.Seq-1)

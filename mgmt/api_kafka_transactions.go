@@ -58,8 +58,7 @@ func (t *transactionRow) describe() api.KafkaTransaction {
 	names := mapped(t.holds, func(h *transactionHold) string { return h.Stream })
 	slices.Sort(names)
 	return api.KafkaTransaction{TransactionalID: nonZero(t.ID), VHost: t.VHost, State: t.State,
-		ProducerID: t.ProducerID,
-		StartedAt:  t.Since, AgeMillis: max(time.Now().UnixMilli()-t.Since, 0),
+		ProducerID: t.ProducerID, StartedAt: t.Since, AgeMillis: max(time.Now().UnixMilli()-t.Since, 0),
 		TimeoutMillis: known(t.TimeoutMillis, t.ID != ""), OutcomeLost: t.ID == "" && t.holds[0].Lost,
 		Streams: slices.Compact(names)} // during a failover, two leaders may report a stream
 }

@@ -89,8 +89,7 @@ func retainedOf(m *state.Message) api.RetainedMessage {
 	convert.AppendMQTTDelivery(nil, &convert.Stored{Props: m.Props, Native: m.Native}, &published, string(exchange),
 		false, func() int64 { return 0 })
 	return api.RetainedMessage{Topic: m.Topic, QoS: int(published.QoS), Exchange: string(exchange),
-		RoutingKey: string(key),
-		ExpiresAt:  nonZero(m.Expires), Payload: payloadOf(m.Body, m.PayloadBytes)}
+		RoutingKey: string(key), ExpiresAt: nonZero(m.Expires), Payload: payloadOf(m.Body, m.PayloadBytes)}
 }
 
 // deleteRetained deletes the retained messages that match a filter. A client deletes one by publishing to its
