@@ -24,7 +24,7 @@ type naiveKey struct {
 }
 
 func newNaiveKeys(args message.Table) *naiveKeys {
-	d := readDedup(args)
+	d := readArguments(args).Dedup
 	if !d.Enabled {
 		return nil
 	}

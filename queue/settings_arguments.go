@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/queue/filter"
 )
 
 // Arguments holds the validated x-arguments of a queue.
@@ -45,59 +46,74 @@ func ParseArguments(vhost, name string, t message.Table) (Arguments, error) {
 				"invalid type '%s' for arg 'x-dead-letter-exchange' in %s", message.TypeName(v), qn)
 		}
 	}
-	if err := qn.checkArg(&queueTypeArgument, t); err != nil {
+	if err := qn.checkArg(settingsByName["queue-type"], t); err != nil {
 		return Arguments{}, err
 	}
 	kind := "classic"
-	if v, ok := t.Get(queueTypeArgument.key); ok {
+	if v, ok := t.Get("x-queue-type"); ok {
 		kind = v.(string)
 	}
-	if err := qn.checkArgs(declareArguments, t, kind); err != nil {
+	given := settingsIn(t, make([]*setting, 0, usualArguments))
+	if err := qn.checkArgs(given, t, kind); err != nil {
 		return Arguments{}, err
 	}
-	if err := qn.checkWorkArguments(t); err != nil {
+	if err := qn.checkCombinations(given, t); err != nil {
 		return Arguments{}, err
 	}
-	a := readArguments(t)
 	if err := checkLocator(t); err != nil {
 		return Arguments{}, err
 	}
-	if n := optionalInt(t, segmentArgument); n != nil && *n > maxSegmentBytes {
+	if intOrZero(t, segmentArgument) > maxSegmentBytes {
 		return Arguments{}, message.Errorf(message.PreconditionFailed, "Exceeded max value for %s", segmentArgument)
 	}
-	return a, nil
+	return readArguments(t), nil
 }
 
 // CheckTimeout returns RabbitMQ 4.3's error if x-consumer-timeout is negative or not an integer.
 // Earlier versions do not know the argument, so ParseArguments ignores such values.
 func CheckTimeout(vhost, name string, t message.Table) error {
-	return queueName{vhost, name}.checkArg(&argument{key: "x-consumer-timeout", valueSpec: durationValue(0)}, t)
+	return queueName{vhost, name}.checkArg(settingsByName["consumer-timeout"], t)
 }
 
-// checkArg validates argument a if it is present in t.
-func (qn queueName) checkArg(a *argument, t message.Table) error {
-	v, ok := t.Get(a.key)
-	if !ok || a.check == nil {
-		return nil
-	}
-	if why := a.check(v, t); why != "" {
-		return qn.errInvalidArg(a.key, why)
+// CheckNames is CheckName for the arguments of a declaration. It returns error 406.
+func CheckNames(vhost, name string, t message.Table) error {
+	for _, f := range t {
+		if key, ok := strings.CutPrefix(f.Name, "x-"); ok {
+			if err := CheckName(key, f.Value); err != nil {
+				return queueName{vhost: vhost, name: name}.errInvalidArg(f.Name, err.Error())
+			}
+		}
 	}
 	return nil
 }
 
-// readArguments extracts the Arguments from a validated table.
-func readArguments(t message.Table) Arguments {
-	a := Arguments{Settings: readSettings(t), Type: "classic", Table: t}
-	if v, ok := t.Get("x-queue-type"); ok {
-		a.Type = v.(string)
+// checkArg validates the argument of k if it is present in t.
+func (qn queueName) checkArg(k *setting, t message.Table) error {
+	v, ok := t.Get(k.argument)
+	if !ok || k.value.check == nil {
+		return nil
 	}
-	if n := optionalInt(t, "x-max-priority"); n != nil {
-		a.MaxPriority = uint8(*n)
+	if why := k.value.check(v, t); why != "" {
+		return qn.errInvalidArg(k.argument, why)
 	}
-	single, _ := t.Get("x-single-active-consumer")
-	a.SingleActive = single == true
-	return a
+	return nil
+}
+
+// checkCombinations returns error 406 for valid arguments that have no clear meaning together.
+func (qn queueName) checkCombinations(given []*setting, t message.Table) error {
+	get := func(key string) any {
+		v, _ := t.Get("x-" + key)
+		return v
+	}
+	for _, k := range given {
+		if k.requires != "" && get(k.name) != false && get(k.requires) == nil {
+			return qn.errInvalidArg(k.argument, "requires x-"+k.requires)
+		}
+	}
+	if key, why := groupConflict("x-", get); key != "" {
+		return qn.errInvalidArg(key, why)
+	}
+	return nil
 }
 
 // CheckFlags returns error 406 if the queue type does not allow the given flags. As in RabbitMQ,
@@ -121,10 +137,10 @@ func (a *Arguments) CheckFlags(vhost, name string, durable, exclusive, autoDelet
 
 // checkArgs validates the arguments that the queue type supports, and then rejects the first
 // argument that only other queue types support.
-func (qn queueName) checkArgs(known []argument, t message.Table, kind string) error {
-	for i := range known {
-		if known[i].appliesTo(kind) {
-			if err := qn.checkArg(&known[i], t); err != nil {
+func (qn queueName) checkArgs(known []*setting, t message.Table, kind string) error {
+	for _, k := range known {
+		if k.appliesTo(kind) && !k.unchecked {
+			if err := qn.checkArg(k, t); err != nil {
 				return err
 			}
 		}
@@ -136,8 +152,8 @@ func (qn queueName) checkArgs(known []argument, t message.Table, kind string) er
 			}
 			continue
 		}
-		for i := range known {
-			if known[i].key == f.Name && !known[i].appliesTo(kind) {
+		for _, k := range known {
+			if k.argument == f.Name && !k.appliesTo(kind) {
 				return qn.errUnsupportedArg(f.Name, kind)
 			}
 		}
@@ -145,18 +161,36 @@ func (qn queueName) checkArgs(known []argument, t message.Table, kind string) er
 	return nil
 }
 
+// enablesRetry reports whether the arguments turn on delayed retry. They need not be validated.
+func enablesRetry(t message.Table) bool {
+	kind, _ := t.Get("x-delayed-retry-type")
+	return intOrZero(t, "x-delayed-retry-min") > 0 && kind != "disabled"
+}
+
+// intOrZero returns an integer argument, or 0 if it is absent.
+func intOrZero(t message.Table, key string) int64 {
+	v, _ := t.Get(key)
+	n, _ := message.Int(v)
+	return n
+}
+
 // checkLocator validates x-queue-master-locator. RabbitMQ resolves the locator only when it places
 // the queue, so an invalid value is an internal error that closes the connection.
 func checkLocator(t message.Table) error {
-	v, ok := t.Get("x-queue-master-locator")
-	if !ok {
-		return nil
-	}
-	switch v {
-	case "min-masters", "client-local", "random":
+	if (queueName{}).checkArg(settingsByName["queue-master-locator"], t) == nil {
 		return nil
 	}
 	return message.Errorf(message.InternalError, "x-queue-master-locator must be min-masters, client-local or random")
+}
+
+// consumeArguments lists the arguments of basic.consume in validation order. It is read-only.
+var consumeArguments = []*setting{
+	{argument: "x-priority", types: Classic | Quorum, value: valueSpec{check: checkInt}},
+	{argument: "x-cancel-on-ha-failover", types: Classic, value: boolValue},
+	{argument: offsetArgument, types: Stream},
+	{argument: filter.SQLArgument, types: Stream},
+	{argument: filter.PropertiesArgument, types: Stream},
+	{argument: filter.ApplicationPropertiesArgument, types: Stream},
 }
 
 // parse validates the arguments of basic.consume for the given queue type and applies x-priority.
@@ -164,8 +198,9 @@ func (o *ConsumerOptions) parse(qn queueName, kind string) error {
 	if err := qn.checkArgs(consumeArguments, o.Arguments, kind); err != nil {
 		return err
 	}
-	if n := optionalInt(o.Arguments, "x-priority"); n != nil {
-		o.Priority = int32(min(max(*n, minPriority), maxPriority))
+	v, _ := o.Arguments.Get("x-priority")
+	if n, ok := message.Int(v); ok {
+		o.Priority = int32(min(max(n, minPriority), maxPriority))
 	}
 	return nil
 }
@@ -190,17 +225,16 @@ type ArgumentInfo struct {
 
 // DeclareArguments describes all arguments that queue.declare validates.
 func DeclareArguments() (all []ArgumentInfo) {
-	for i := range declareArguments {
-		a := &declareArguments[i]
-		v := ArgumentInfo{Name: a.key, Kind: a.kind, Min: a.min, Max: a.max, Choices: a.choices,
-			Description: a.description}
-		for _, name := range queueTypeArgument.choices {
-			if a.appliesTo(name) {
+	for _, k := range declareArguments {
+		v := ArgumentInfo{Name: k.argument, Kind: k.value.kind, Min: k.value.min, Max: k.value.max,
+			Choices: k.value.choices, Description: k.help}
+		for _, name := range queueTypes {
+			if k.appliesTo(name) {
 				v.Types = append(v.Types, name)
 			}
 		}
-		if k := FindPolicyKey(strings.TrimPrefix(a.key, "x-")); k != nil && k.merge != nil {
-			v.Policy = k.Name
+		if k.only != asArgument && k.set != nil {
+			v.Policy = k.name
 		}
 		all = append(all, v)
 	}

@@ -261,7 +261,7 @@ func TestConsumerArguments(t *testing.T) {
 func TestDeclareArguments(t *testing.T) {
 	unchecked := map[string]bool{"x-delivery-limit": true, "x-consumer-timeout": true} // as in RabbitMQ
 	requires := map[string]message.Field{}
-	for _, k := range workKeys {
+	for _, k := range settingTable {
 		if strings.HasSuffix(k.requires, "-by") {
 			requires[k.name] = message.Field{Name: "x-" + k.requires, Value: "type"}
 		} else if k.requires != "" {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -23,36 +22,8 @@ const (
 	defaultCompactedSegmentAge   = time.Hour
 )
 
-// readCompaction returns the settings from the arguments and a policy, or nil if compaction is off.
-func readCompaction(t message.Table, policy map[string]any) *stream.CompactionPolicy {
-	value := func(key string) any {
-		if v, given := t.Get("x-" + key); given {
-			return v
-		}
-		if v, given := policy[key]; given && FindPolicyKey(key).Valid(v) {
-			return v
-		}
-		return nil
-	}
-	if value(CompactionKey) != true {
-		return nil
-	}
-	number := func(key string, otherwise int64) int64 {
-		if n, ok := message.Int(value(key)); ok {
-			return n
-		}
-		return otherwise
-	}
-	return &stream.CompactionPolicy{
-		MinLag:             Milliseconds(number(CompactionMinLagKey, 0)),
-		MaxLag:             Milliseconds(number(CompactionMaxLagKey, 0)),
-		TombstoneRetention: Milliseconds(number(TombstoneRetentionKey, 24*time.Hour.Milliseconds())),
-		DirtyPercent:       number(CompactionDirtyPercentKey, 50),
-	}
-}
-
-// mergeCompaction leaves a key to readCompaction, which needs all of them together.
-func mergeCompaction(*Settings, any) {}
+// defaultCompaction is read-only.
+var defaultCompaction = stream.CompactionPolicy{TombstoneRetention: 24 * time.Hour, DirtyPercent: 50}
 
 // adjustToCompaction applies the settings of compaction to the limits of a stream's segments.
 func (s *Settings) adjustToCompaction(l *stream.Limits) {

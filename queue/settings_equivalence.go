@@ -67,9 +67,9 @@ func (a Arguments) comparedKeys() (keys []string) {
 		keys = slices.Clone(quorumCompareOrder)
 	}
 	for _, known := range declareArguments {
-		applies := known.appliesTo(a.Type) || known.key == "x-delivery-limit" && a.Retry.active() != nil
-		if applies && !slices.Contains(keys, known.key) {
-			keys = append(keys, known.key)
+		applies := known.appliesTo(a.Type) || known.argument == "x-delivery-limit" && a.Retry.active() != nil
+		if applies && !slices.Contains(keys, known.argument) {
+			keys = append(keys, known.argument)
 		}
 	}
 	return keys

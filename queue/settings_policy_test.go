@@ -1,7 +1,6 @@
 package queue
 
 import (
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -9,10 +8,26 @@ import (
 	"github.com/leveretmq/leveret/message"
 )
 
-func TestPolicyKeysAreSorted(t *testing.T) {
-	if !slices.IsSortedFunc(policyKeys, func(x, y PolicyKey) int { return strings.Compare(x.Name, y.Name) }) {
-		t.Fatal("policyKeys is not sorted by name")
+func TestSettingTableIsConsistent(t *testing.T) {
+	for i := range settingTable {
+		switch k := &settingTable[i]; {
+		case settingsByName[k.name] != k:
+			t.Errorf("%s has two rows", k.name)
+		case k.types == 0:
+			t.Errorf("%s has no queue types", k.name)
+		case k.requires != "" && findArgument("x-"+k.requires) == nil:
+			t.Errorf("%s requires an unknown argument", k.name)
+		case k.set == nil && (k.merge != argumentWins || k.part != 0):
+			t.Errorf("%s has a merge rule or a part, but sets no field", k.name)
+		}
 	}
+}
+
+// The broker sets Expires when an MQTT client changes the expiry of its session.
+func TestPolicyMergesWithAChangedExpiry(t *testing.T) {
+	a := readArguments(table("x-expires", 1000))
+	a.Expires = time.Hour
+	equal(t, a.WithPolicy(map[string]any{"expires": int64(60_000)}).Expires, time.Minute)
 }
 
 func TestExtensionPolicyKeysRejectBadValues(t *testing.T) {
@@ -36,7 +51,7 @@ func TestExtensionPolicyKeysRejectBadValues(t *testing.T) {
 
 func TestZeroJitterArgumentOverridesPolicy(t *testing.T) {
 	args := table("x-delayed-retry-min", int32(5), "x-delayed-retry-jitter", int32(0))
-	a := Arguments{Table: args, Settings: readSettings(args)}
+	a := readArguments(args)
 	if s := a.WithPolicy(map[string]any{"delayed-retry-jitter": int64(10)}); s.Retry.Jitter != 0 {
 		t.Errorf("the jitter is %d, want 0", s.Retry.Jitter)
 	}
@@ -48,19 +63,19 @@ func TestSegmentAge(t *testing.T) {
 	if err != nil || a.SegmentAge != 0 || a.WithPolicy(policy).SegmentAge != 10*time.Minute {
 		t.Errorf("without the argument: got %v, and %v with a policy (%v)", a.SegmentAge, a.WithPolicy(policy).SegmentAge, err)
 	}
-	a, err = ParseArguments("v", "n", table("x-queue-type", "stream", segmentAgeArgument, "1h"))
+	a, err = ParseArguments("v", "n", table("x-queue-type", "stream", "x-stream-max-segment-age", "1h"))
 	if got := a.WithPolicy(policy).SegmentAge; err != nil || got != time.Hour {
 		t.Errorf("got %v (%v), want the argument's 1h", got, err)
 	}
 	for _, v := range []any{"", "5", "0s", "-1h", "1w", int64(60)} {
-		if _, err := ParseArguments("v", "n", table("x-queue-type", "stream", segmentAgeArgument, v)); err == nil {
+		if _, err := ParseArguments("v", "n", table("x-queue-type", "stream", "x-stream-max-segment-age", v)); err == nil {
 			t.Errorf("the argument accepts %#v", v)
 		}
 		if FindPolicyKey("stream-max-segment-age").Valid(v) {
 			t.Errorf("the policy key accepts %#v", v)
 		}
 	}
-	if _, err := ParseArguments("v", "n", table(segmentAgeArgument, "1h")); err == nil {
+	if _, err := ParseArguments("v", "n", table("x-stream-max-segment-age", "1h")); err == nil {
 		t.Error("a classic queue accepts the argument")
 	}
 }
@@ -82,7 +97,7 @@ func TestHeaderNamesMeanWhatTheirAuthorMeant(t *testing.T) {
 	}
 	p := message.Properties{Flags: message.FlagHeaders, Headers: table("key", "1")}
 	props := p.Append(nil)
-	if d := readDedup(table(dedupHeader, "header: key")); d.key(props) == "" {
+	if d := readArguments(table(dedupHeader, "header: key")).Dedup; d.key(props) == "" {
 		t.Error("the message has no deduplication key")
 	}
 	for _, args := range []message.Table{table("x-group-by", "header: "), table("x-history-stream", "done ")} {

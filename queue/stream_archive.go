@@ -43,10 +43,9 @@ func (s *Settings) editArchive() *ArchiveSettings {
 	return s.Archive
 }
 
-// isStoreName reports whether v could name a store. Whether one exists depends on each node's
+// isStoreName reports whether name could name a store. Whether one exists depends on each node's
 // configuration.
-func isStoreName(v any) bool {
-	name, _ := v.(string)
+func isStoreName(name string) bool {
 	for _, c := range []byte(name) {
 		if !('a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '_' || c == '-') {
 			return false
@@ -54,17 +53,6 @@ func isStoreName(v any) bool {
 	}
 	return name != "" && len(name) <= maxStoreNameBytes
 }
-
-const storeNameHint = "expected the name of a configured store: 1 to 64 letters, digits, hyphens or underscores"
-
-func mergeArchive(s *Settings, v any) { s.editArchive().Store = v.(string) }
-func mergeExport(s *Settings, v any)  { s.editArchive().Export = v.(string) }
-func mergeLocalMaxAge(s *Settings, v any) {
-	s.editArchive().LocalMaxAge, _ = units.ParseAge(v.(string))
-}
-func localBytes(s *Settings) **int64 { return &s.editArchive().LocalBytes }
-
-func mergeArchiveOverflow(s *Settings, v any) { s.editArchive().Overflow = v.(string) }
 
 // extendArchive lets the limits of a policy with an archive exceed the arguments, which then limit the local
 // disk. A declared argument cannot change, so its stream could otherwise never have a longer archive. s has the lower

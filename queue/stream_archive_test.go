@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"testing"
-	"time"
 
 	"github.com/leveretmq/leveret/stream"
 )
@@ -76,7 +75,7 @@ func TestFullStreamRefusesSessions(t *testing.T) {
 }
 
 func TestArchivePolicyExceedsArguments(t *testing.T) {
-	args := Arguments{Type: "stream", Settings: Settings{MaxAge: time.Hour, MaxLengthBytes: new(int64(5))}}
+	args := readArguments(table("x-queue-type", "stream", "x-max-age", "1h", "x-max-length-bytes", 5))
 	for want, policy := range map[string]map[string]any{
 		"1h0m0s 5, local 0s 0, { false}":     {"export": "x", "max-age": "9h", "max-length-bytes": int64(9)},
 		"1s 1, local 0s 0, { false}":         {"archive": "x", "max-age": "1s", "max-length-bytes": int64(1)},

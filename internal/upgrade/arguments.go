@@ -19,10 +19,27 @@ var (
 	riskyWorkKeys  = []string{"cancel-by-publish", "group-max-length", "history-stream"}
 	compactionKeys = []string{queue.CompactionKey, queue.CompactionDirtyPercentKey, queue.CompactionMaxLagKey,
 		queue.CompactionMinLagKey, queue.TombstoneRetentionKey}
-	// lateKeys have no flag that vouches for their values.
-	lateKeys = append([]string{segmentAgeKey, queue.KeepDeadLettersKey, queue.TimeHistogramsKey, queue.PlacementTagKey},
-		compactionKeys...)
+	// vouchedKeys are the arguments that every build has checked, or whose values a flag vouches for. The list is final.
+	vouchedKeys = strings.Fields(`expires message-ttl dead-letter-exchange dead-letter-routing-key dead-letter-strategy
+		max-length max-length-bytes max-in-memory-length max-in-memory-bytes max-priority overflow queue-mode queue-version
+		single-active-consumer queue-type quorum-initial-group-size max-age stream-max-segment-size-bytes
+		initial-cluster-size queue-leader-locator queue-master-locator delivery-limit consumer-timeout expire-anywhere
+		consumer-timeout-action delayed-retry-type delayed-retry-min delayed-retry-max delayed-retry-multiplier
+		delayed-retry-jitter message-deduplication cache-size cache-ttl deduplication-header schedule-header max-in-flight
+		delivery-rate delivery-rate-period delivery-burst group-by group-mode group-max-in-flight group-rate
+		group-rate-period group-burst group-max-length id-by cancel-by-publish history-stream`)
+	// lateKeys are all other arguments, including each new one. A stored queue can have them with any value.
+	lateKeys = findLateKeys()
 )
+
+func findLateKeys() (keys []string) {
+	for _, a := range queue.DeclareArguments() {
+		if key := strings.TrimPrefix(a.Name, "x-"); !slices.Contains(vouchedKeys, key) {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
 
 const segmentAgeKey = "stream-max-segment-age"
 
