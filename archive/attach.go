@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -196,7 +197,7 @@ func (n *Node) runJob(j *attachJob, name stream.Name) {
 		j.target.Wake() // for dropStaged
 		return
 	}
-	pause(n.ctx, dryRunLifetime, nil)
+	clocks.Sleep(dryRunLifetime, n.ctx.Done())
 	n.attachMu.Lock()
 	defer n.attachMu.Unlock()
 	if n.dryRuns[name] == j {

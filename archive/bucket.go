@@ -7,6 +7,8 @@ import (
 	"errors"
 	"sync"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 const (
@@ -141,7 +143,7 @@ func (b *bucket) write(ctx context.Context, f func(*bytes.Buffer) error) error {
 			buffers.Put(buf)
 		}
 		if _, failed := errors.AsType[*storeError](err); failed {
-			pause(ctx, minBackoff, nil)
+			clocks.Sleep(minBackoff, ctx.Done())
 		}
 		return err
 	})

@@ -211,7 +211,7 @@ func signal(c chan struct{}) {
 	}
 }
 
-// pause waits for d, a signal on wake, which may be nil, or the end of ctx.
+// pause waits for d, a signal on wake, or the end of ctx.
 func pause(ctx context.Context, d time.Duration, wake <-chan struct{}) {
 	t := time.NewTimer(d)
 	defer t.Stop()

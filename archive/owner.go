@@ -9,6 +9,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // Nothing on a disk tells a clone from its original, but the original is still running. Each node therefore keeps
@@ -93,7 +95,7 @@ func (n *Node) checkOwner(ctx context.Context, b *bucket) (wait time.Duration, _
 
 // keepOwnership watches or renews the marker of a store while the cluster has objects there, until the Node is closed.
 func (n *Node) keepOwnership(b *bucket) {
-	for failing := false; n.ctx.Err() == nil; pause(n.ctx, renewalInterval, nil) {
+	for failing := false; n.ctx.Err() == nil; clocks.Sleep(renewalInterval, n.ctx.Done()) {
 		if !n.meta.UsesStore(b.name) {
 			continue
 		}
@@ -134,7 +136,7 @@ func (n *Node) awaitOwnership(ctx context.Context, b *bucket) error {
 		if wait == 0 {
 			return nil
 		}
-		pause(ctx, wait, nil)
+		clocks.Sleep(wait, ctx.Done())
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/records"
 )
@@ -59,7 +60,7 @@ func (j *attachJob) retry(f func() error) error {
 		if backoff > maxBackoff {
 			return fmt.Errorf("%w; repeat the command to resume", err)
 		}
-		pause(j.ctx, backoff, nil)
+		clocks.Sleep(backoff, j.ctx.Done())
 	}
 }
 

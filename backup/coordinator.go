@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/persistence"
 )
@@ -156,7 +157,7 @@ func (c *coordinator) connect(name string) (*peer, error) {
 		p.conn.close()
 	})
 	c.tasks.Go(func() {
-		for sleep(c.ctx, pingInterval) && p.conn.send(command{Step: stepPing}, nil) == nil {
+		for clocks.Sleep(pingInterval, c.ctx.Done()) && p.conn.send(command{Step: stepPing}, nil) == nil {
 		}
 	})
 	return p, nil
@@ -237,7 +238,7 @@ func (c *coordinator) cut() error {
 				"of node %s, which took %v to respond", maxCuts, c.peers[i].Name, c.peers[i].last.Invalid, slowest.Name,
 				slowest.took.Round(time.Millisecond))
 		}
-		sleep(c.ctx, cutInterval)
+		clocks.Sleep(cutInterval, c.ctx.Done())
 	}
 }
 
@@ -311,14 +312,4 @@ func (c *coordinator) complete() error {
 		return err
 	}
 	return c.file.Close()
-}
-
-// sleep reports whether d has passed before the end of ctx.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -123,7 +124,7 @@ func (m *member) follow(ctx context.Context, commands <-chan command) error {
 func (m *member) run(ctx context.Context, c command) (r reply, err error) {
 	if m.opt.StepDelay > 0 {
 		m.opt.Logger.Info("delaying a step of a cluster backup", "step", c.Step)
-		sleep(ctx, m.opt.StepDelay)
+		clocks.Sleep(m.opt.StepDelay, ctx.Done())
 	}
 	switch {
 	case c.Step == stepPrepare && isID(c.ID) && m.endTurn == nil:

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/archive"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // maxRetryDelay ends the repetitions of a request after about half of stallTimeout.
@@ -24,7 +25,7 @@ func retry(ctx context.Context, request func() error) error {
 	for delay := time.Second / 4; ; delay *= 2 {
 		err := request()
 		if err == nil || !slices.Contains(temporary, archive.CauseOf(err)) && !archive.IsTransient(err) ||
-			delay > maxRetryDelay || !sleep(ctx, delay) {
+			delay > maxRetryDelay || !clocks.Sleep(delay, ctx.Done()) {
 			return err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/history"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -55,12 +56,10 @@ func (b *Broker) awaitHistory(ctx context.Context, q *queue.Queue) bool {
 		return stats.HistoryCopied+stats.HistoryDropped < until && stats.Work != nil && stats.Work.PendingHistory > 0
 	}
 	for delay := time.Millisecond; waits(); delay += time.Millisecond {
-		select {
-		case <-time.After(delay):
-			stats = q.Stats()
-		case <-ctx.Done():
+		if !clocks.Sleep(delay, ctx.Done()) {
 			return false
 		}
+		stats = q.Stats()
 	}
 	return true
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -151,7 +152,7 @@ func (b *Broker) ConvertQueues(stop <-chan struct{}, convert func(*queue.Queue) 
 			b.opt.Logger.Error("cannot mirror or move a queue because one of its messages is unreadable; purge the queue or restart the node",
 				"vhost", o.VHost, "queue", o.Name, "err", err)
 		case convert(q):
-			for !b.recordFirstReplica(q) && b.sleep(stop, retryInterval) {
+			for !b.recordFirstReplica(q) && clocks.Sleep(retryInterval, stop) {
 			}
 			if now, ok := b.Views.Queue(o.VHost, o.Name); ok && now.Effective["ha-mode"] != nil { // else moved or restored
 				b.opt.Logger.Info("queue is now replicated because of a policy", "vhost", o.VHost, "queue", o.Name)
@@ -192,21 +193,11 @@ func (b *Broker) persist(stop <-chan struct{}, q *queue.Queue) (err error) {
 		} else {
 			from, err = q.Persist(from)
 		}
-		if !b.sleep(stop, pause) {
+		if !clocks.Sleep(pause, stop) {
 			return errStopped
 		}
 	}
 	return err
-}
-
-// sleep waits for d. It returns false if stop is closed.
-func (b *Broker) sleep(stop <-chan struct{}, d time.Duration) bool {
-	select {
-	case <-stop:
-		return false
-	case <-time.After(d):
-		return true
-	}
 }
 
 // recordFirstReplica is step 4. It returns false if it must be repeated.

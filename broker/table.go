@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -158,12 +159,7 @@ func (t Table) Load(ctx context.Context, index queue.TableIndex) (unreadable int
 		if retries--; retries < 0 {
 			return false
 		}
-		select {
-		case <-time.After(time.Second):
-			return true
-		case <-ctx.Done():
-			return false
-		}
+		return clocks.Sleep(time.Second, ctx.Done())
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -38,9 +39,7 @@ func (n *Node) convert(q *queue.Queue) bool {
 		}
 	}
 	for !n.replicas.Convert(q) {
-		select {
-		case <-time.After(time.Millisecond):
-		case <-n.stop:
+		if !clocks.Sleep(time.Millisecond, n.stop) {
 			return false
 		}
 		if q.Deleted() {

@@ -19,6 +19,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cluster/metalog"
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -207,9 +208,7 @@ func (n *Node) requestNewEpoch(ctx context.Context, loss string, metadataIntact 
 				"err", err)
 			n.opt.OnWaiting("a majority of the other nodes, because its data is stale or corrupt: " + text)
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
+		if !clocks.Sleep(retryInterval, ctx.Done()) {
 			return fmt.Errorf("resynchronize after data loss: %w", err)
 		}
 	}
@@ -324,10 +323,7 @@ func (n *Node) queryDiskGeneration(parent context.Context, generation uint64) (k
 		wg.Go(func() {
 			a := ask(p.Address)
 			for !a.member && a.forgotten == "" && ctx.Err() == nil { // the peer may still be starting
-				select {
-				case <-time.After(peerQueryTimeout / 20):
-				case <-ctx.Done():
-				}
+				clocks.Sleep(peerQueryTimeout/20, ctx.Done())
 				a = ask(p.Address)
 			}
 			responses <- a

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -204,9 +205,7 @@ func (n *Node) forgetAbandoned() {
 			return
 		}
 		n.opt.Logger.Warn("cannot remove the lost nodes from the cluster yet; retrying", "err", err)
-		select {
-		case <-time.After(retryInterval):
-		case <-n.stop:
+		if !clocks.Sleep(retryInterval, n.stop) {
 			return
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/nodecall"
 	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/persistence"
@@ -105,9 +106,8 @@ func (n *Node) forceSingleVoter(ctx context.Context, name string) error {
 	}
 	for deadline := time.Now().Add(metadataTimeout); n.group.Status().Leader != n.ownRaftID() &&
 		time.Now().Before(deadline); {
-		select { // the election needs one fsync; without a leader a change would be refused
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
+		// The election needs one fsync; without a leader a change would be refused.
+		if !clocks.Sleep(10*time.Millisecond, ctx.Done()) {
 			return ctx.Err()
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // joinPath is the endpoint at which a node asks to join the cluster.
@@ -64,9 +65,7 @@ func (n *Node) joinCluster(ctx context.Context, clusterID, first string) error {
 		}
 		n.opt.Logger.Warn("cannot join the cluster yet; retrying", "member", address, "err", err)
 		n.opt.OnWaiting(fmt.Sprintf("%s to accept its join request: %v", address, err))
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
+		if !clocks.Sleep(retryInterval, ctx.Done()) {
 			return fmt.Errorf("join the cluster of %s: %w", address, err)
 		}
 	}

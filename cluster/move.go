@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 const (
@@ -19,12 +21,7 @@ const (
 // moveLoop advances the moves of queues from and to this node; see broker.Replicas.AdvanceMoves.
 func (n *Node) moveLoop() {
 	unreachableSince := map[uint64]time.Time{}
-	for interval := replicaLoopInterval; ; {
-		select {
-		case <-time.After(interval):
-		case <-n.stop:
-			return
-		}
+	for interval := replicaLoopInterval; clocks.Sleep(interval, n.stop); {
 		unfit := n.unfitMoveTargets(unreachableSince, time.Now())
 		ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
 		active, err := n.broker.Replicas.AdvanceMoves(ctx, func(node uint64) string {

@@ -21,6 +21,7 @@ import (
 	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/cluster/remotestream"
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
@@ -387,12 +388,7 @@ func (n *Node) becomeWritable() {
 
 // retryInit calls initialize until it succeeds or the node stops.
 func (n *Node) retryInit(initialize func(context.Context) error) {
-	for initialize(context.Background()) != nil {
-		select {
-		case <-time.After(retryInterval):
-		case <-n.stop:
-			return
-		}
+	for initialize(context.Background()) != nil && clocks.Sleep(retryInterval, n.stop) {
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/nodecall"
 	"github.com/leveretmq/leveret/persistence"
 )
@@ -109,9 +110,7 @@ func requestMembership(ctx context.Context, tr *transport.Transport, t Target) (
 			interrupted > maxInterruptedJoins {
 			return got, err
 		}
-		select {
-		case <-time.After(joinRetryInterval):
-		case <-ctx.Done():
+		if !clocks.Sleep(joinRetryInterval, ctx.Done()) {
 			return got, fmt.Errorf("the other node was not ready in time; check its log, and run join_cluster again: %w", err)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
@@ -143,10 +144,7 @@ func (p *Port) acceptLoop(l net.Listener) {
 		}
 		if err != nil { // too many open files, for example
 			p.opt.Logger.Error("cannot accept inter-node connections; retrying in 1s", "err", err)
-			select {
-			case <-time.After(time.Second):
-			case <-p.ctx.Done():
-			}
+			clocks.Sleep(time.Second, p.ctx.Done())
 			continue
 		}
 		p.mu.Lock()
@@ -210,9 +208,7 @@ func (p *Port) dialControlSocket() (net.Conn, error) {
 		if err == nil {
 			return c, nil
 		}
-		select {
-		case <-time.After(20 * time.Millisecond):
-		case <-ctx.Done():
+		if !clocks.Sleep(20*time.Millisecond, ctx.Done()) {
 			return nil, err
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -70,12 +71,7 @@ func (n *Node) awaitsOlderJoiner() bool {
 
 // versionLoop raises the cluster version after a rolling upgrade. It ends then, or at Close.
 func (n *Node) versionLoop() {
-	for n.broker.Version.MixedCluster() {
-		select {
-		case <-time.After(membershipInterval):
-		case <-n.stop:
-			return
-		}
+	for n.broker.Version.MixedCluster() && clocks.Sleep(membershipInterval, n.stop) {
 		if leads, _ := n.Role(); leads && !n.awaitsOlderJoiner() {
 			ctx, cancel := context.WithTimeout(context.Background(), metadataTimeout)
 			if err := n.broker.Version.Raise(ctx); err != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/balance"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/nodecall"
 )
 
@@ -111,9 +112,7 @@ func (n *Node) Rebalance(ctx context.Context, o RebalanceOptions) {
 				r.nextPlan = now.Add(min(rebalanceIdle, r.gate.Delay))
 			}
 		}
-		select {
-		case <-time.After(rebalanceTick):
-		case <-ctx.Done():
+		if !clocks.Sleep(rebalanceTick, ctx.Done()) {
 			return
 		}
 	}

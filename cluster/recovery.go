@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // A backup holds the definitions, but not the metadata Raft log. When all nodes are restored from
@@ -108,9 +108,7 @@ func (n *Node) awaitRestored(ctx context.Context, ask func() error) error {
 			n.opt.Logger.Warn("this node was restored from a backup; waiting for the other nodes", "reason", text)
 			n.opt.OnWaiting("the other nodes, after a restore from a backup: " + text)
 		}
-		select {
-		case <-time.After(retryInterval):
-		case <-ctx.Done():
+		if !clocks.Sleep(retryInterval, ctx.Done()) {
 			return fmt.Errorf("wait for the other restored nodes: %w", ctx.Err())
 		}
 	}

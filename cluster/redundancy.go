@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // A node completes its startup only when the cluster would survive the loss of any one node. Every sign of readiness
@@ -57,9 +58,7 @@ func (n *Node) AwaitRedundancy(ctx context.Context) error {
 		}
 		n.delaysClients.Store(true)
 		n.opt.OnWaiting(missing)
-		select {
-		case <-time.After(redundancyInterval):
-		case <-limited.Done():
+		if !clocks.Sleep(redundancyInterval, limited.Done()) {
 			if ctx.Err() == nil {
 				n.opt.Logger.Warn("accepting clients, although the cluster may not tolerate the loss of a node yet; "+
 					"run `leveret queues check_if_node_is_quorum_critical` on a node before you stop it",

@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cluster/quorum"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // surveyPath is the endpoint that reports which voters are in sync.
@@ -87,10 +88,7 @@ func (n *Node) localSurvey(ctx context.Context, applied uint64) *surveyResponse 
 	defer cancel()
 	queues := n.replicas.VoterStatuses(ctx)
 	for n.appliedIndex() < applied && ctx.Err() == nil {
-		select {
-		case <-time.After(inSyncTimeout / 30):
-		case <-ctx.Done():
-		}
+		clocks.Sleep(inSyncTimeout/30, ctx.Done())
 	}
 	return &surveyResponse{n.appliedIndex(), queues}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/balance"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // This file implements RabbitMQ's continuous membership reconciliation. Without it, reconcile.go
@@ -82,9 +83,7 @@ func (n *Node) ReconcileMembership(ctx context.Context, o Reconciliation) {
 			}
 			scans.suspend()
 		}
-		select {
-		case <-time.After(replicaLoopInterval):
-		case <-ctx.Done():
+		if !clocks.Sleep(replicaLoopInterval, ctx.Done()) {
 			return
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // A replica that catches up fetches responses of about 1 MiB, or of one message of any size. The
@@ -70,9 +72,7 @@ func (t *transfer) run() ([]byte, error) {
 		if final || t.furthest == 0 || time.Since(t.lastProgress) >= transferIdleTimeout {
 			return nil, fmt.Errorf("transfer from node %s failed after %d bytes: %w", t.node, len(t.received), err)
 		}
-		select {
-		case <-time.After(transferBackoff):
-		case <-t.stop:
+		if !clocks.Sleep(transferBackoff, t.stop) {
 			return nil, err
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -39,7 +40,7 @@ func (n *Node) Lead(id uint64, name stream.Name, leader stream.CompactionLeader)
 	}
 	n.led[id] = l
 	n.running.Go(func() {
-		for n.sleep(checkInterval) && l.check() {
+		for clocks.Sleep(checkInterval, n.ctx.Done()) && l.check() {
 		}
 		n.mu.Lock()
 		defer n.mu.Unlock()

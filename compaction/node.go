@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -120,20 +121,10 @@ func (n *Node) work() {
 // pace makes the worker pause if it has used its share. It returns false when the node closes.
 func (n *Node) pace() bool {
 	if worked := time.Since(n.pausedAt); worked >= workSlice {
-		n.sleep(min(worked*cpuShare/time.Duration(runtime.GOMAXPROCS(0))-worked, maxPause))
+		clocks.Sleep(min(worked*cpuShare/time.Duration(runtime.GOMAXPROCS(0))-worked, maxPause), n.ctx.Done())
 		n.pausedAt = time.Now()
 	}
 	return n.ctx.Err() == nil
-}
-
-// sleep returns false when the node closes.
-func (n *Node) sleep(d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-n.ctx.Done():
-		return false
-	}
 }
 
 // Stats counts the work of a node since its start, on leaders and followers.

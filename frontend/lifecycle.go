@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -160,10 +161,7 @@ func (c *Conn) RefuseLogin() {
 		return
 	}
 	c.out.Flush()
-	select {
-	case <-time.After(c.Timeouts().RefusedLogin):
-	case <-c.acceptor.ctx.Done():
-	}
+	clocks.Sleep(c.Timeouts().RefusedLogin, c.acceptor.ctx.Done())
 }
 
 // owesDelay reports whether the socket must stay open because of a refused login.

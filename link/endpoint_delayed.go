@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/selector"
@@ -106,7 +107,7 @@ func (t *delayedTransport) consume(ctx context.Context, m *wire.BasicConsume, pr
 			if !found { // a long queue whose delayed messages cannot move must not occupy a core
 				pause = max(pause, 10*time.Since(began))
 			}
-			if err != nil || !sleep(ctx, pause) {
+			if err != nil || !clocks.Sleep(pause, ctx.Done()) {
 				return
 			}
 		}

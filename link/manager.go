@@ -16,6 +16,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/iolock"
 )
@@ -180,7 +181,7 @@ func (m *Manager) run(ctx context.Context) {
 			started := time.Now()
 			stale = !m.load(ctx)
 			m.reconcile(ctx)
-			sleep(ctx, min(time.Since(started)*planShare, clusterInterval))
+			clocks.Sleep(min(time.Since(started)*planShare, clusterInterval), ctx.Done())
 		}
 	}
 }

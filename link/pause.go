@@ -6,6 +6,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -122,10 +123,10 @@ func (r *runner) inherit(old *runner) {
 // stayPaused runs the job of a paused link until ctx ends. Its errors are no failures, and reconnect-delay does not
 // apply to them.
 func (r *runner) stayPaused(ctx context.Context, j job) {
-	for r.saveRemaining(ctx) != nil && sleep(ctx, limitInterval) {
+	for r.saveRemaining(ctx) != nil && clocks.Sleep(limitInterval, ctx.Done()) {
 	}
 	r.status.set(Paused, "")
-	for delays := (backoff{limit: sourceCheckInterval}); ctx.Err() == nil; sleep(ctx, delays.next()) {
+	for delays := (backoff{limit: sourceCheckInterval}); ctx.Err() == nil; clocks.Sleep(delays.next(), ctx.Done()) {
 		if err := j.run(ctx); ctx.Err() == nil && err != nil && err != errRepositioned {
 			r.status.set(Paused, describe(err))
 		}
@@ -147,7 +148,7 @@ func (r *runner) saveRemaining(ctx context.Context) error {
 // keepAlive looks up the queues of a paused link until ctx ends, which postpones their expiry. It skips empty names.
 func (r *runner) keepAlive(ctx context.Context, source *endpoint, queues ...string) error {
 	r.everUp = true
-	for delay := time.Duration(0); sleep(ctx, delay); delay = sourceCheckInterval {
+	for delay := time.Duration(0); clocks.Sleep(delay, ctx.Done()); delay = sourceCheckInterval {
 		for _, name := range queues {
 			if name == "" {
 				continue

@@ -12,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -116,10 +117,8 @@ func (r *runner) run(ctx context.Context) {
 	timer.Add(1)
 	context.AfterFunc(ctx, func() { // ctx always ends, because retry returns only then
 		defer timer.Done()
-		select {
-		case <-time.After(stopTimeout):
+		if clocks.Sleep(stopTimeout, stopped) {
 			r.abortNow()
-		case <-stopped:
 		}
 	})
 	if r.def.paused {
@@ -214,16 +213,6 @@ func alongside(ctx context.Context, task, work func(context.Context) error) erro
 	cancel(nil)
 	wg.Wait()
 	return err
-}
-
-// sleep waits for d, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // backoff yields delays that double from firstRetry up to limit.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -181,7 +182,7 @@ func (j *shovelJob) prepareSource(ctx context.Context, e *endpoint) (queue strin
 // awaitEmpty returns errFinished if the shovel is idle and its queue is empty, because the remaining messages have
 // expired or gone to other consumers.
 func (j *shovelJob) awaitEmpty(ctx context.Context, source *endpoint, queue string) error {
-	for last := j.r.status.get(); sleep(ctx, emptyCheckInterval); {
+	for last := j.r.status.get(); clocks.Sleep(emptyCheckInterval, ctx.Done()); {
 		now := j.r.status.get()
 		if now.Pending == 0 && now.Forwarded == last.Forwarded {
 			q, err := source.inspectQueue(ctx, queue)

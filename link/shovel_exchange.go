@@ -7,6 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -212,7 +213,7 @@ func (j *shovelJob) forwardExchangeQueue(
 // deleteOldQueue deletes the replaced queue, if there is one, once it is empty, and postpones its expiry until then.
 // It returns errRepositioned if a message there becomes ready.
 func (j *shovelJob) deleteOldQueue(ctx context.Context, source *endpoint) error {
-	for delay := firstBindingCheck; j.names.old != "" && sleep(ctx, delay); delay = bindingCheckInterval {
+	for delay := firstBindingCheck; j.names.old != "" && clocks.Sleep(delay, ctx.Done()); delay = bindingCheckInterval {
 		switch q, err := source.inspectQueue(ctx, j.names.old); {
 		case err != nil:
 			return inStep(atSource, err)
@@ -230,7 +231,7 @@ func (j *shovelJob) deleteOldQueue(ctx context.Context, source *endpoint) error 
 // keepBound binds the queue again from time to time, because deleting the exchange removes the binding, and AMQP does
 // not report that. Leveret restores the binding by itself, unless it has restarted.
 func (j *shovelJob) keepBound(ctx context.Context, source *endpoint) error {
-	for delay := firstBindingCheck; sleep(ctx, delay); delay = bindingCheckInterval {
+	for delay := firstBindingCheck; clocks.Sleep(delay, ctx.Done()); delay = bindingCheckInterval {
 		if err := source.run(ctx, j.binding(j.names.bound)); err != nil {
 			return inStep(atSource, err)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	client10 "github.com/leveretmq/leveret/protocol/amqp10proto/client"
@@ -204,7 +205,7 @@ func (s *streamReader) forward(ctx context.Context, p *pump, consume *wire.Basic
 	}
 	s.track(p)
 	err := alongside(ctx, func(ctx context.Context) error {
-		for s.save(ctx); sleep(ctx, positionInterval); {
+		for s.save(ctx); clocks.Sleep(positionInterval, ctx.Done()); {
 			s.save(ctx)
 		}
 		return nil
@@ -213,7 +214,7 @@ func (s *streamReader) forward(ctx context.Context, p *pump, consume *wire.Basic
 		err = errRepositioned
 	}
 	if ctx.Err() != nil { // timestamps have whole seconds, so the next owner would repeat the messages of this second
-		sleep(s.r.abort, min(time.Until(time.Unix(s.movedAt+1, 0)), time.Second))
+		clocks.Sleep(min(time.Until(time.Unix(s.movedAt+1, 0)), time.Second), s.r.abort.Done())
 	}
 	saveCtx, cancel := context.WithTimeout(s.r.abort, time.Second)
 	defer cancel()

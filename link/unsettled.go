@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/queue"
@@ -230,14 +231,14 @@ func (r *runner) guardLimit(ctx context.Context, run func()) {
 		r.logger.Warn("link does not start", "reason", reason)
 		r.status.set(Stopped, reason)
 		for r.isMarked() { // the previous owner may still forward the messages
-			if !sleep(ctx, limitInterval) {
+			if !clocks.Sleep(limitInterval, ctx.Done()) {
 				return
 			}
 		}
 	}
 	r.limit.near.Store(anyNearLimit(r.unsettled.items))
 	_ = alongside(ctx, func(ctx context.Context) error {
-		for r.saveMark(ctx); sleep(ctx, limitInterval); r.saveMark(ctx) {
+		for r.saveMark(ctx); clocks.Sleep(limitInterval, ctx.Done()); r.saveMark(ctx) {
 			select {
 			case <-r.limit.changed:
 			case <-ctx.Done():

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
@@ -81,9 +82,7 @@ func (c *request) pauseLink(in *api.ForceQuery) error {
 		}
 		started := time.Now()
 		for time.Since(started) < pauseWait && slices.ContainsFunc(c.clusterLinks(), isActive) {
-			select {
-			case <-time.After(20*time.Millisecond + time.Since(started)/4):
-			case <-c.r.Context().Done():
+			if !clocks.Sleep(20*time.Millisecond+time.Since(started)/4, c.r.Context().Done()) {
 				return nil
 			}
 		}

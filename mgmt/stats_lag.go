@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
@@ -150,9 +151,7 @@ type lagHistory struct {
 func (s *Server) sampleLags(ctx context.Context) {
 	for {
 		at := time.Now().Truncate(lagInterval).Add(lagInterval)
-		select {
-		case <-time.After(time.Until(at)):
-		case <-ctx.Done():
+		if !clocks.Sleep(time.Until(at), ctx.Done()) {
 			return
 		}
 		l := s.surveyLags(ctx, s.opt.Broker.Views.Topics(allVHosts), func(_, _ string) bool { return true })

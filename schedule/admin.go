@@ -14,6 +14,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // ErrUnavailable is the cause of the errors after which a request may succeed later.
@@ -293,7 +294,7 @@ func (m *Manager) describe(ctx context.Context, names map[string][]string, only 
 				delete(pending, vhost)
 			}
 		}
-		if len(pending) == 0 || !sleep(asking, wait) {
+		if len(pending) == 0 || !clocks.Sleep(wait, asking.Done()) {
 			return all
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -121,7 +122,8 @@ func (l *leader) fly(ctx context.Context, f *flight) {
 // write stores rows, unless the leadership ends first.
 func (l *leader) write(rows []queue.Content) {
 	for len(rows) > 0 {
-		if refused, err := l.table.Write(l.ctx, rows); err == nil && len(refused) == 0 || !sleep(l.ctx, minRetry) {
+		refused, err := l.table.Write(l.ctx, rows)
+		if err == nil && len(refused) == 0 || !clocks.Sleep(minRetry, l.ctx.Done()) {
 			return
 		}
 	}
@@ -194,14 +196,4 @@ func (m *Manager) checkIndex(d *definition) error {
 	}
 	return fmt.Errorf("overlap is skip, but queue %q does not index the run ID; set its policy key id-by to "+
 		"message-id, or to correlation-id for Celery, unless it is a stream, which cannot skip", d.key)
-}
-
-// sleep waits on the system clock, and returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -98,7 +99,7 @@ func (l *leader) run() {
 		err := l.step()
 		next := l.endStep(err)
 		if err != nil {
-			sleep(l.ctx, minRetry/4)
+			clocks.Sleep(minRetry/4, l.ctx.Done())
 			continue
 		}
 		stop, recheck := func() bool { return false }, (<-chan time.Time)(nil)
@@ -131,7 +132,7 @@ func (l *leader) load() bool {
 	// A node that lags behind the metadata would take the row of a new schedule for that of a deleted one.
 	l.noteChange(l.m.b.Schedules.NamesIn(l.table.VHost)...)
 	for l.m.b.StateQueues.CatchUpTables(l.ctx) != nil || l.m.b.Schedules.MayBeStale() || l.reload() != nil {
-		if !sleep(l.ctx, minRetry/4) {
+		if !clocks.Sleep(minRetry/4, l.ctx.Done()) {
 			return false
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -203,7 +204,7 @@ func (m *Manager) createSuspectTables() {
 			continue
 		}
 		if err := m.b.StateQueues.CreateTable(m.ctx, vhost, broker.ScheduleTable); err != nil &&
-			sleep(m.ctx, minRetry) {
+			clocks.Sleep(minRetry, m.ctx.Done()) {
 			m.log.Warn("cannot create the state queue of schedules; retrying", "vhost", vhost, "err", err)
 			m.suspectTable(vhost)
 		}

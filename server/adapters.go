@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -90,13 +91,8 @@ func (m *metaAdapter) Commit(cs []meta.Change) error {
 		m.logger.Warn("cannot write metadata because the disk is full; retrying every second until space is freed",
 			"err", err)
 	}
-	for persistence.IsNoSpace(err) {
-		select {
-		case <-time.After(fullDiskRetryInterval):
-			err = m.Meta.Commit(out)
-		case <-m.stop:
-			return err
-		}
+	for persistence.IsNoSpace(err) && clocks.Sleep(fullDiskRetryInterval, m.stop) {
+		err = m.Meta.Commit(out)
 	}
 	return err
 }

@@ -20,6 +20,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/redact"
 )
 
@@ -211,9 +212,7 @@ func (s *Server) awaitNodesForImport(ctx context.Context, sources []definitionSo
 				"running", running, "expected", expected)
 			break
 		}
-		select {
-		case <-time.After(nodeWaitInterval):
-		case <-ctx.Done():
+		if !clocks.Sleep(nodeWaitInterval, ctx.Done()) {
 			return ctx.Err()
 		}
 	}
@@ -228,9 +227,7 @@ func importWhenSupported(ctx context.Context, im *broker.StartupImport, source d
 		if _, outdated := errors.AsType[*broker.OutdatedNodesError](err); !outdated || time.Now().After(deadline) {
 			return err
 		}
-		select {
-		case <-time.After(10 * nodeWaitInterval):
-		case <-ctx.Done():
+		if !clocks.Sleep(10*nodeWaitInterval, ctx.Done()) {
 			return ctx.Err()
 		}
 	}

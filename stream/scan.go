@@ -9,6 +9,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 const (
@@ -78,23 +80,15 @@ func (n *Stores) StartScan(rate int64, bookmark Bookmark) (stop func()) {
 	}
 }
 
-func sleep(ctx context.Context, d time.Duration) (completed bool) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
-
 func (c *scan) run(ctx context.Context) {
-	if !sleep(ctx, scanDelay) {
+	if !clocks.Sleep(scanDelay, ctx.Done()) {
 		return
 	}
 	c.load()
 	c.recheck(ctx)
 	for ctx.Err() == nil {
 		if !c.running {
-			if !sleep(ctx, min(time.Until(time.Unix(c.began, 0).Add(scanInterval)), scanInterval)) {
+			if !clocks.Sleep(min(time.Until(time.Unix(c.began, 0).Add(scanInterval)), scanInterval), ctx.Done()) {
 				return
 			}
 			c.scanPosition = scanPosition{began: time.Now().Unix(), running: true}
@@ -168,7 +162,7 @@ func (c *scan) verify(ctx context.Context, s *Store, buf *[]byte) {
 			if time.Since(c.savedAt) >= scanSaveInterval {
 				c.save()
 			}
-			sleep(ctx, c.owed)
+			clocks.Sleep(c.owed, ctx.Done())
 			c.owed = 0
 		}
 	}

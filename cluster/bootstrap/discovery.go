@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // Path is the HTTP path at which a Discovery serves other nodes. It is part of the inter-node
@@ -175,9 +176,7 @@ func (d *Discovery) pollSeed(ctx context.Context, n int, address string) {
 		if outcome == outcomeSelf {
 			return
 		}
-		select {
-		case <-time.After(pollInterval):
-		case <-ctx.Done():
+		if !clocks.Sleep(pollInterval, ctx.Done()) {
 			return
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/transport"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // AwaitsFirstSeed reports whether a request to Path comes from an empty node whose first seed is
@@ -33,9 +34,7 @@ func (d *Discovery) CheckSeeds(ctx context.Context) {
 		if len(unchecked) == 0 {
 			return
 		}
-		select {
-		case <-time.After(seedCheckInterval):
-		case <-ctx.Done():
+		if !clocks.Sleep(seedCheckInterval, ctx.Done()) {
 			return
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -274,9 +275,7 @@ func (w *WAL) retryWhileFull(step func() error) error {
 		if !persistence.IsNoSpace(err) {
 			return err
 		}
-		select {
-		case <-time.After(fullDiskRetryInterval):
-		case <-w.closing:
+		if !clocks.Sleep(fullDiskRetryInterval, w.closing) {
 			return err
 		}
 	}

@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/tracker"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // A plain Raft leadership transfer looks like a failover to clients. The next leader may commit a
@@ -234,9 +236,7 @@ func (n *Node) pollUntil(deadline time.Time, done func() bool) bool {
 		if time.Now().After(deadline) {
 			return false
 		}
-		select {
-		case <-time.After(handoverPollInterval):
-		case <-n.stop:
+		if !clocks.Sleep(handoverPollInterval, n.stop) {
 			return false
 		}
 	}

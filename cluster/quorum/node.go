@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -553,12 +554,7 @@ func (n *Node) isClosed() bool {
 
 // pause sleeps for two beats before a retry. It returns false if the node is closed first.
 func (n *Node) pause() bool {
-	select {
-	case <-time.After(2 * beatInterval):
-		return true
-	case <-n.stop:
-		return false
-	}
+	return clocks.Sleep(2*beatInterval, n.stop)
 }
 
 // tick does the driver's work for one Raft tick.

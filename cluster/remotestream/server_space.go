@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/internal/codec"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -49,10 +50,7 @@ func (c *servedSession) handleWaiting(leader stream.Leader) {
 		if fits {
 			c.handle(leader, r.op, new(codec.NewReader(r.args)), new(stream.Append))
 		} else {
-			select {
-			case <-s.ctx.Done():
-			case <-time.After(spacePollInterval):
-			}
+			clocks.Sleep(spacePollInterval, s.ctx.Done())
 		}
 		if s.mu.Lock(); fits {
 			c.waiting[0], c.waiting = request{}, c.waiting[1:]

@@ -1,10 +1,11 @@
 package transport
 
 import (
-	"context"
 	"errors"
 	"net"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // The delay between failed dials doubles from minDialBackoff to maxDialBackoff.
@@ -45,21 +46,11 @@ func (p *Peer) dialLoop() {
 			p.reportDialError(err)
 		}
 		if _, network := errors.AsType[*net.OpError](err); network {
-			sleep(p.ctx, max(minDialBackoff, min(wait, maxRedialInterval)-time.Since(began)))
+			clocks.Sleep(max(minDialBackoff, min(wait, maxRedialInterval)-time.Since(began)), p.ctx.Done())
 		} else {
-			sleep(p.ctx, wait)
+			clocks.Sleep(wait, p.ctx.Done())
 		}
 		wait = min(2*wait, maxDialBackoff)
-	}
-}
-
-// sleep waits for d, or until ctx is canceled.
-func sleep(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
 	}
 }
 

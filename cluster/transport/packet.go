@@ -8,6 +8,8 @@ import (
 	"net"
 	"sync"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 const (
@@ -92,7 +94,7 @@ func (t *Transport) packetSendLoop(address string, queue chan []byte) {
 		if c == nil {
 			conn, err := t.dial(t.ctx, address, ForPackets)
 			if err != nil {
-				sleep(t.ctx, minDialBackoff) // packets queued meanwhile go into the next attempt
+				clocks.Sleep(minDialBackoff, t.ctx.Done()) // packets queued meanwhile go into the next attempt
 				continue
 			}
 			since = time.Now()

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // Options configures a Transport.
@@ -284,10 +286,7 @@ func (t *Transport) acceptLoop() {
 			return
 		default: // too many open files, for example
 			t.opts.Logger.Error("cannot accept inter-node connections; retrying in 1s", "err", err)
-			select {
-			case <-time.After(time.Second):
-			case <-t.ctx.Done():
-			}
+			clocks.Sleep(time.Second, t.ctx.Done())
 		}
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 	"github.com/leveretmq/leveret/queue"
@@ -136,9 +137,7 @@ func (c *conn) awaitRetained(ctx context.Context) {
 		if stored {
 			return
 		}
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
+		if !clocks.Sleep(10*time.Millisecond, ctx.Done()) {
 			return
 		}
 	}

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // Net is an in-memory network. Each address represents one machine.
@@ -85,10 +87,7 @@ func (n *Net) dial(ctx context.Context, h *Host, dir direction, local, remote ne
 		if err != nil {
 			return nil, &net.OpError{Op: "dial", Net: remote.Network(), Addr: remote, Err: err}
 		}
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-		}
+		clocks.Sleep(time.Second, ctx.Done())
 	}
 	return nil, &net.OpError{Op: "dial", Net: remote.Network(), Addr: remote, Err: ctx.Err()}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
@@ -57,12 +58,8 @@ func (m *migration) watch(ctx context.Context) error {
 // pause waits until the next poll is due, and reports whether ctx is still live. A slow poll gets as long a pause, so
 // that polling leaves a busy broker time for its messages.
 func (m *migration) pause(ctx context.Context, began time.Time) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(max(min(m.quietPeriod/10, maxPollInterval), min(time.Since(began), m.quietPeriod/2))):
-		return true
-	}
+	d := max(min(m.quietPeriod/10, maxPollInterval), min(time.Since(began), m.quietPeriod/2))
+	return clocks.Sleep(d, ctx.Done())
 }
 
 func (m *migration) leastState() state {

@@ -9,6 +9,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // dnsDiscovery finds the nodes of a cluster through a DNS name that resolves to all of them.
@@ -46,9 +48,7 @@ func (d dnsDiscovery) find(ctx context.Context) ([]string, error) {
 				"name", d.name, "addresses", current, "nodes", d.size, "err", err)
 			lastLogged = time.Now()
 		}
-		select {
-		case <-time.After(resolveInterval):
-		case <-ctx.Done():
+		if !clocks.Sleep(resolveInterval, ctx.Done()) {
 			return nil, fmt.Errorf("cluster_formation.dns.hostname: stopped waiting for %s, which resolves to %v: %w",
 				d.name, current, cmp.Or(err, ctx.Err()))
 		}

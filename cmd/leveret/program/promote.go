@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -64,9 +65,7 @@ func (n *node) promote(ctx context.Context, joining string) error {
 	_ = os.WriteFile(marker, nil, 0o600)            // without the marker, the CLI tools fail instead of waiting
 	_ = os.Chtimes(marker, time.Time{}, time.Now()) // the file system may have another clock
 	defer os.Remove(marker)
-	select {
-	case <-time.After(commandGrace):
-	case <-ctx.Done():
+	if !clocks.Sleep(commandGrace, ctx.Done()) {
 		return ctx.Err()
 	}
 	stopRefusing := n.refuseCommands()

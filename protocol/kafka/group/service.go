@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -96,9 +97,7 @@ func (s *Service) awaitElection(ctx context.Context, st *broker.Stream) {
 		if n := st.Nodes(); n.HasLeader && (n.Leader == s.b.Nodes.LocalID() || s.b.Nodes.IsReachable(n.Leader)) {
 			return
 		}
-		select {
-		case <-time.After(electionPoll):
-		case <-ctx.Done():
+		if !clocks.Sleep(electionPoll, ctx.Done()) {
 			return
 		}
 	}

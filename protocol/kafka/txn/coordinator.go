@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/stream"
@@ -253,7 +254,7 @@ func (c *Coordinator) complete(t *transaction, m stream.Marker, streams []uint64
 			c.opt.Logger.Warn("a Kafka transaction cannot complete, so its producer and group wait; start a majority of the "+
 				"partition's nodes", "transactional_id", t.id, "topic", p.Topic, "partition", p.Index)
 		}
-		if !pause(c.ctx, retryDelay) {
+		if !clocks.Sleep(retryDelay, c.ctx.Done()) {
 			return
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
@@ -120,7 +121,7 @@ func (s *Service) serve(one *slot, groups *group.Coordinator, vhost string) {
 		return
 	}
 	defer one.c.Close()
-	for pause(ctx, checkInterval) {
+	for clocks.Sleep(checkInterval, ctx.Done()) {
 		one.c.Expire()
 	}
 }
@@ -128,22 +129,12 @@ func (s *Service) serve(one *slot, groups *group.Coordinator, vhost string) {
 // Run starts the coordinators that no client has asked for, until ctx is cancelled. Their transactions would otherwise
 // hold up readers after a failover.
 func (s *Service) Run(ctx context.Context) {
-	for interval := checkInterval; pause(ctx, interval); {
+	for interval := checkInterval; clocks.Sleep(interval, ctx.Done()); {
 		if interval = unusedInterval; s.b.Transactions.IsOn() {
 			interval = checkInterval
 			for _, vhost := range s.b.StateQueues.LocalGroupStreams() {
 				_, _ = s.start(ctx, vhost) // the next round tries again
 			}
 		}
-	}
-}
-
-// pause waits for d, and returns false if ctx ends first.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

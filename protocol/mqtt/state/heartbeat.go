@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 )
@@ -69,7 +70,7 @@ func (st *Store) removeHandle(h *Handle) {
 
 // sendHeartbeats runs until Close.
 func (st *Store) sendHeartbeats() {
-	for sleep(st.ctx, heartbeatInterval) {
+	for clocks.Sleep(heartbeatInterval, st.ctx.Done()) {
 		for vhost, leader := range st.dueHeartbeats() {
 			st.heartbeat(vhost, leader, false)
 		}

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -206,7 +207,7 @@ func (st *Store) writeOnce(id tableID, ops []*op) (refused []uint32, err error) 
 	}
 	// A leader checks the limits only once it has loaded its index, and answers no earlier.
 	ready, cancel := context.WithTimeout(st.ctx, leaderTimeout)
-	for _, err := st.ask(ready, id, nil); err != nil && sleep(ready, retryInterval); {
+	for _, err := st.ask(ready, id, nil); err != nil && clocks.Sleep(retryInterval, ready.Done()); {
 		_, err = st.ask(ready, id, nil)
 	}
 	cancel()
@@ -245,7 +246,7 @@ func (st *Store) send(id tableID, ops []*op) {
 		if err == nil {
 			answers, err = st.ask(st.ctx, id, calls)
 		}
-		if err != nil && !sleep(st.ctx, retryInterval) {
+		if err != nil && !clocks.Sleep(retryInterval, st.ctx.Done()) {
 			finish(ops, ErrClosed)
 			return
 		}
@@ -275,14 +276,4 @@ func (st *Store) orClosed(err error) error {
 		return ErrClosed
 	}
 	return err
-}
-
-// sleep waits for d. It returns false if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/nodecall"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 )
@@ -72,7 +73,7 @@ func (st *Store) ask(ctx context.Context, id tableID, calls []*call) ([]answer, 
 	defer watcher.Wait()
 	defer cancel()
 	watcher.Go(func() { // a leader that is partitioned never answers
-		for sleep(ctx, retryInterval) {
+		for clocks.Sleep(retryInterval, ctx.Done()) {
 			if now, _ := st.b.StateQueues.Table(id.VHost, id.Kind); now.Leader != t.Leader {
 				cancel()
 			}

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
@@ -228,7 +229,7 @@ func (r *records) watchOwners() {
 				return
 			}
 		}
-		if l.st.opt.Peers == nil || !sleep(l.ctx, checkInterval) {
+		if l.st.opt.Peers == nil || !clocks.Sleep(checkInterval, l.ctx.Done()) {
 			return
 		}
 	}
