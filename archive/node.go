@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -21,12 +22,6 @@ type Options struct {
 	Stores map[string]ObjectStore // by the name that policies use
 	Export ExportFormat
 	Logger *slog.Logger
-}
-
-// Clock is the source of the times of messages.
-type Clock interface {
-	Now() time.Time
-	AfterFunc(d time.Duration, f func()) (stop func() bool)
 }
 
 // Location is where a stream has objects.
@@ -77,7 +72,7 @@ type Node struct {
 	// These fields are immutable.
 	opt     Options
 	meta    Metadata
-	clock   Clock
+	clock   clocks.Clock
 	buckets map[string]*bucket
 	ctx     context.Context // ends at Close
 	cancel  context.CancelFunc
@@ -97,7 +92,7 @@ type Node struct {
 }
 
 // New returns a Node. It starts no goroutine before Start or Open.
-func New(o Options, meta Metadata, clock Clock) *Node {
+func New(o Options, meta Metadata, clock clocks.Clock) *Node {
 	n := &Node{opt: o, meta: meta, clock: clock, buckets: map[string]*bucket{}, changed: make(chan struct{}, 1),
 		streams: map[*streamArchive]bool{}, dryRuns: map[stream.Name]*attachJob{}}
 	if o.Logger == nil {

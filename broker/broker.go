@@ -16,6 +16,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/compaction"
 	"github.com/leveretmq/leveret/history"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/message"
@@ -88,7 +89,7 @@ type Options struct {
 	SaveLossRecord func([]byte) error
 	// StreamCluster is nil on a standalone node.
 	StreamCluster StreamCluster
-	Clock         queue.Clock
+	Clock         clocks.Clock
 	// Rand is the source of generated names and salts.
 	Rand   io.Reader
 	Logger *slog.Logger

@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -349,7 +350,7 @@ func isUncommitted(err error) bool {
 }
 
 // sleep waits for d. It returns false if stop is closed first.
-func sleep(clock queue.Clock, d time.Duration, stop <-chan struct{}) bool {
+func sleep(clock clocks.Clock, d time.Duration, stop <-chan struct{}) bool {
 	due := make(chan struct{})
 	cancel := clock.AfterFunc(d, func() { close(due) })
 	select {

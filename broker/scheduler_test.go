@@ -25,7 +25,7 @@ func (h *expiryRecorder) take() string {
 
 // expiringQueues creates queues that report to their scheduler at their first tick, because they
 // have expired.
-func expiringQueues(clock queue.Clock, h queue.Scheduler, names ...string) (qs []*queue.Queue) {
+func expiringQueues(clock clocks.Clock, h queue.Scheduler, names ...string) (qs []*queue.Queue) {
 	for i, name := range names {
 		o := queue.Options{ID: uint64(i + 1), Name: name, Clock: clock, Scheduler: h}
 		o.Arguments.Settings.Expires = 1
@@ -141,7 +141,7 @@ func TestWorklist(t *testing.T) {
 
 // hookedClock calls a function whenever it is read.
 type hookedClock struct {
-	queue.Clock
+	clocks.Clock
 	call func()
 }
 

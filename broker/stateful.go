@@ -6,6 +6,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -163,12 +164,12 @@ func (b *Broker) exchangeOfBackingQueue(q *queue.Queue) *exchangeRef {
 // it, so nothing happens early or late. It includes the time during which the machine was
 // suspended.
 type monotonicClock struct {
-	source    queue.Clock
+	source    clocks.Clock
 	epoch     time.Time    // when start was called
 	suspended atomic.Int64 // nanoseconds during which the machine was suspended
 }
 
-func (c *monotonicClock) start(clock queue.Clock) { c.source, c.epoch = clock, clock.Now() }
+func (c *monotonicClock) start(clock clocks.Clock) { c.source, c.epoch = clock, clock.Now() }
 
 // read returns the time since the start, and the wall time in Unix milliseconds. Stored times are
 // wall times, because only the wall clock advances while the node is down. They must be derived

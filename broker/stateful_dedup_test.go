@@ -17,7 +17,7 @@ import (
 )
 
 // newCache returns a deduplication cache without a running broker.
-func newCache(t *testing.T, clock queue.Clock, args message.Table) *dedup {
+func newCache(t *testing.T, clock clocks.Clock, args message.Table) *dedup {
 	t.Helper()
 	b := &Broker{opt: Options{Clock: clock}}
 	d, err := b.newDedup(&meta.Exchange{Arguments: args})

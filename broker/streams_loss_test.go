@@ -5,12 +5,12 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/stream"
 )
 
 type stoppedClock struct {
-	queue.Clock
+	clocks.Clock
 	at time.Time
 }
 

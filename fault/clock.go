@@ -16,7 +16,7 @@ const (
 	maxOffset = 100 * 365 * 24 * time.Hour
 )
 
-// Clock runs with the system clock, plus an offset that Advance increases. It implements queue.Clock. The
+// Clock runs with the system clock, plus an offset that Advance increases. It implements clocks.Clock. The
 // offset applies to both the wall time and the monotonic reading.
 type Clock struct {
 	offset atomic.Int64  // in nanoseconds; written with mu held

@@ -9,16 +9,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-)
 
-// Timers measures the durations of actions. It is the broker's clock, so advancing that ends them.
-type Timers interface {
-	AfterFunc(d time.Duration, f func()) (stop func() bool)
-}
+	"github.com/leveretmq/leveret/internal/clocks"
+)
 
 // Injector holds the fault rules of one node. It is safe for concurrent use.
 type Injector struct {
-	timers Timers
+	timers clocks.Clock // the broker's, so advancing it ends the actions
 	log    *slog.Logger
 	hits   map[Action]*atomic.Uint64 // has a fixed set of keys
 
@@ -27,7 +24,7 @@ type Injector struct {
 }
 
 // NewInjector returns an Injector without rules.
-func NewInjector(timers Timers, log *slog.Logger) *Injector {
+func NewInjector(timers clocks.Clock, log *slog.Logger) *Injector {
 	in := &Injector{timers: timers, log: log, hits: map[Action]*atomic.Uint64{}, sets: map[string]*Set{}}
 	for _, actions := range actionsByEvent {
 		for _, a := range actions {

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -45,7 +46,7 @@ type Options struct {
 	// Stream holds the messages of an unreplicated stream. It may be nil only if Log is nil.
 	Stream    *stream.Store
 	Retention *RetentionOptions // nil for queues other than streams, and optional for streams
-	Clock     Clock
+	Clock     clocks.Clock
 	Scheduler Scheduler
 	Memory    *MemoryPool // shared by the queues of a broker; if nil, the queue creates its own
 	// ArenaBytes limits the bytes of transient messages that the queue keeps in memory. Further

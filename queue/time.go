@@ -6,14 +6,6 @@ import (
 	"github.com/leveretmq/leveret/stream"
 )
 
-// Clock is the source of time. Tests substitute their own.
-type Clock interface {
-	// Now must include a monotonic reading, so that nothing expires early when the wall clock is
-	// changed.
-	Now() time.Time
-	AfterFunc(d time.Duration, f func()) (stop func() bool)
-}
-
 // State machine time is measured in nanoseconds since the queue's epoch, on the monotonic clock, so
 // changing the system clock makes nothing early or late. Times that are stored or shown to users
 // are wall-clock times, because only the wall clock keeps running while the node is down. They are

@@ -12,15 +12,14 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/queue"
 )
 
 // Options configures a Manager.
 type Options struct {
 	Broker *broker.Broker
 	Logger *slog.Logger
-	Clock  queue.Clock // the broker's
-	Zones  *Zones      // those of broker.Options.CheckSchedule
+	Clock  clocks.Clock // the broker's
+	Zones  *Zones       // those of broker.Options.CheckSchedule
 	// Peers sends a request to the node that its Host names. It is nil on a standalone node.
 	Peers http.RoundTripper
 }
@@ -33,7 +32,7 @@ type testClock interface{ AdvancingTo() time.Time }
 type Manager struct {
 	b      *broker.Broker
 	log    *slog.Logger
-	clock  queue.Clock
+	clock  clocks.Clock
 	zones  *Zones
 	peers  http.RoundTripper
 	ctx    context.Context // ends in Close

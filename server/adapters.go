@@ -157,14 +157,3 @@ func nextIncarnation(m persistence.Meta, hasLog bool) (state startupState, err e
 	}
 	return state, m.Commit(cs)
 }
-
-// wallClock implements queue.Clock with the system clock.
-type wallClock struct{}
-
-// Now calls time.Now.
-func (wallClock) Now() time.Time { return time.Now() }
-
-// AfterFunc calls time.AfterFunc.
-func (wallClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
-	return time.AfterFunc(d, f).Stop
-}

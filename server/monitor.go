@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/internal/sysmem"
@@ -166,7 +167,7 @@ func (s *Server) startMonitor() {
 	}
 	s.monitor.log, s.monitor.dir = s.opt.Logger, s.opt.DataDir
 	s.monitor.suspendTime, s.monitor.onResume = totalSuspendTime, func(after time.Duration) {
-		if s.opt.Clock == (wallClock{}) {
+		if s.opt.Clock == (clocks.System{}) {
 			s.broker.AdjustForSuspend(after)
 		}
 	}

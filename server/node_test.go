@@ -15,6 +15,7 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -72,7 +73,7 @@ func (n *node) start() {
 	}
 	n.stores = stream.NewStores(stream.Options{Directory: streams, Logger: slog.New(slog.DiscardHandler)})
 	n.b, err = broker.Open(broker.Options{Log: throttledLog{adapter, n}, Streams: n.stores, Archive: n.archive,
-		Meta: &metaAdapter{Meta: n.meta}, Clock: wallClock{}, Rand: rand.Reader, Logger: logger})
+		Meta: &metaAdapter{Meta: n.meta}, Clock: clocks.System{}, Rand: rand.Reader, Logger: logger})
 	if err != nil {
 		n.t.Fatalf("open broker: %v", err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/certs"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/login"
@@ -23,7 +24,6 @@ import (
 	"github.com/leveretmq/leveret/protocol/mqtt"
 	"github.com/leveretmq/leveret/protocol/stomp"
 	"github.com/leveretmq/leveret/protocol/streamproto"
-	"github.com/leveretmq/leveret/queue"
 )
 
 // Options configures a node. The zero value is an in-memory broker that listens on a free port of
@@ -137,7 +137,7 @@ type Options struct {
 	Salvage bool
 	// Clock is the time source for TTLs, delays and other timers of messages and queues. Nil means
 	// the system clock.
-	Clock queue.Clock
+	Clock Clock
 	// Testing turns testing mode on, as the flag --testing does: fault rules and the header x-fault take effect,
 	// and, if Clock is nil, the HTTP API can advance the clock. Never set it in production.
 	Testing bool
@@ -177,7 +177,7 @@ func (o Options) withDefaults() Options {
 		*vhost = cmp.Or(*vhost, o.FirstBoot.VHost)
 	}
 	if o.Clock == nil {
-		o.Clock = wallClock{}
+		o.Clock = clocks.System{}
 	}
 	if o.Trial.Disk != nil {
 		o.Trial.FS = o.Trial.Disk
@@ -189,6 +189,8 @@ func (o Options) withDefaults() Options {
 
 // The package that uses a setting declares its field, its documentation and its default.
 type (
+	// Clock is a source of time, such as a servertest.Clock.
+	Clock = clocks.Clock
 	// Listener is an address on which the node accepts the connections of a messaging protocol.
 	Listener = frontend.Listener
 	// Sockets holds the TCP options of client connections.

@@ -52,6 +52,7 @@ import (
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/internal/certs"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/internal/trial"
@@ -262,7 +263,7 @@ func (s *Server) open(ctx context.Context) error {
 }
 
 // openStreams lists the segment files of streams, and starts the workers that write them.
-func (s *Server) openStreams(clock stream.Clock) (err error) {
+func (s *Server) openStreams(clock clocks.Clock) (err error) {
 	if s.streams, err = persistence.OpenStreams(s.opt.Trial.FS, s.opt.Salvage, s.opt.Logger); err != nil {
 		return err
 	}

@@ -6,13 +6,13 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/fault"
-	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // brokerClock returns the clock for the broker, which can be advanced in testing mode. Logins keep
 // Options.Clock, so that fresh tokens are still valid after an advance.
-func (s *Server) brokerClock() queue.Clock {
-	if s.opt.Testing && s.opt.Clock == (wallClock{}) {
+func (s *Server) brokerClock() clocks.Clock {
+	if s.opt.Testing && s.opt.Clock == (clocks.System{}) {
 		s.clock = fault.NewClock()
 		return s.clock
 	}

@@ -19,14 +19,14 @@ type settableClock struct {
 	timers map[*time.Time]func()
 }
 
-// Now implements queue.Clock.
+// Now implements clocks.Clock.
 func (c *settableClock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.now
 }
 
-// AfterFunc implements queue.Clock.
+// AfterFunc implements clocks.Clock.
 func (c *settableClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

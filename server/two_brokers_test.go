@@ -19,6 +19,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -101,7 +102,7 @@ func newPairedBroker(t *testing.T, prefix string, bootstrap bool) *pairedBroker 
 	n := &pairedBroker{prefix: prefix, link: remote.NewLoopback()}
 	quiet := slog.New(slog.DiscardHandler)
 	var err error
-	if n.Broker, err = broker.Open(broker.Options{Meta: n, Cluster: n, Clock: wallClock{}, Rand: rand.Reader,
+	if n.Broker, err = broker.Open(broker.Options{Meta: n, Cluster: n, Clock: clocks.System{}, Rand: rand.Reader,
 		Logger:   quiet,
 		NodeName: prefix, FirstBoot: broker.FirstBoot{Nothing: !bootstrap}}); err != nil {
 		t.Fatal(err)

@@ -8,6 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // Options configures Stores.
@@ -25,7 +27,7 @@ type Options struct {
 	// block or call the Store. It may be nil.
 	OnChange func(id uint64, flushed Page)
 	Logger   *slog.Logger
-	Clock    Clock // see Store.SetClock; it may be nil
+	Clock    clocks.Clock // see Store.SetClock; it may be nil
 }
 
 const (

@@ -3,6 +3,8 @@ package stream
 import (
 	"slices"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // A batch has the time of its leader's wall clock, which can be wrong. Times never decrease within a segment. If the
@@ -18,9 +20,6 @@ const MaxClockSkew = 60_000
 // maxSteps limits the steps that a Store remembers. Without its step, a message counts with its stored time.
 const maxSteps = 64
 
-// Clock is the source of the times of messages. Its results must include a monotonic reading.
-type Clock interface{ Now() time.Time }
-
 // sighting says that the offsets from first to end had arrived at a time.
 type sighting struct {
 	first, end uint64
@@ -30,14 +29,14 @@ type sighting struct {
 
 // clockState is the part of a Store that judges stored times. Store.mu guards it.
 type clockState struct {
-	clock   Clock // if nil, all stored times count
-	highest int64 // the latest time of any message since the Store was opened
+	clock   clocks.Clock // if nil, all stored times count
+	highest int64        // the latest time of any message since the Store was opened
 	last    sighting
 	steps   []sighting // ascending by end
 }
 
 // SetClock lets the Store detect wrong times, including those in its files.
-func (s *Store) SetClock(c Clock) {
+func (s *Store) SetClock(c clocks.Clock) {
 	s.mu.Lock()
 	s.clock = c
 	s.mu.Unlock()

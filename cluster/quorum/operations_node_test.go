@@ -303,10 +303,10 @@ func (p *process) applyClockStep() error {
 		Value: binary.BigEndian.AppendUint64(nil, uint64(p.Now().UnixMilli())<<20)}})
 }
 
-// Now implements queue.Clock.
+// Now implements clocks.Clock.
 func (m *machine) Now() time.Time { return time.Now().Add(time.Duration(m.clockStep.Load())) }
 
-// AfterFunc implements queue.Clock.
+// AfterFunc implements clocks.Clock.
 func (m *machine) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
 
 // metaStore is meta.db on the machine's disk.

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/records"
@@ -47,7 +48,7 @@ func TestFollowerCompactsOnlyWithCompleteOutcomes(t *testing.T) {
 
 // idleQueue is the clock and the scheduler of a queue that never runs.
 type idleQueue struct {
-	queue.Clock
+	clocks.Clock
 	queue.Scheduler
 }
 

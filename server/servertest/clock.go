@@ -34,7 +34,7 @@ func NewClock(now time.Time) *Clock {
 	return &Clock{now: now.Round(0)} // strip the monotonic reading, which Advance cannot control
 }
 
-// Now returns the clock's current time. It implements queue.Clock.
+// Now returns the clock's current time. It implements server.Clock.
 func (c *Clock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -42,7 +42,7 @@ func (c *Clock) Now() time.Time {
 }
 
 // AfterFunc schedules f to be called by Advance once the clock has moved forward by d. Calling stop
-// cancels the call and reports whether it was still pending. AfterFunc implements queue.Clock.
+// cancels the call and reports whether it was still pending. AfterFunc implements server.Clock.
 func (c *Clock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

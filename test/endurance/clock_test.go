@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // calendar lets time pass for the brokers' clocks, without running the heartbeats and polls of that time.
@@ -38,7 +38,7 @@ func (c *calendar) skip(d time.Duration) {
 
 // skippingClock is a machine's clock plus the time that a calendar has skipped.
 type skippingClock struct {
-	machine queue.Clock
+	machine clocks.Clock
 	*calendar
 }
 

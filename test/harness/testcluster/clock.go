@@ -6,7 +6,7 @@ import (
 	"unsafe"
 )
 
-// offsetClock implements queue.Clock in virtual time. Like a real clock that is set, it steps the wall time but not
+// offsetClock implements clocks.Clock in virtual time. Like a real clock that is set, it steps the wall time but not
 // the monotonic reading.
 type offsetClock struct{ offset *atomic.Int64 }
 
