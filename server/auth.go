@@ -3,7 +3,6 @@ package server
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -165,14 +164,12 @@ func clientTLS(o login.TLS) (*tls.Config, error) {
 		CipherSuites: o.Ciphers, InsecureSkipVerify: o.NoVerify}
 	var err error
 	if o.CAFile != "" {
-		if c.RootCAs, err = certs.LoadPool(o.CAFile); err != nil {
+		if c.RootCAs, err = certs.LoadPool(o.CAFile, os.ReadFile); err != nil {
 			return nil, fmt.Errorf("TLS CA certificates: %w", err)
 		}
 	}
 	if !o.NoVerify && (o.AnyHost || o.Depth != nil) {
-		c.InsecureSkipVerify, c.VerifyConnection = o.AnyHost, func(s tls.ConnectionState) error {
-			return verifyChain(s, c.RootCAs, o.Depth)
-		}
+		c.InsecureSkipVerify, c.VerifyConnection = o.AnyHost, certs.VerifyChain(c.RootCAs, o.Depth)
 	}
 	if o.CertFile == "" {
 		return c, nil
@@ -183,25 +180,6 @@ func clientTLS(o login.TLS) (*tls.Config, error) {
 	}
 	c.Certificates = []tls.Certificate{cert}
 	return c, nil
-}
-
-// verifyChain verifies a server's certificate chain without checking its host name. If depth is not
-// nil, the chain may have at most that many intermediate CAs.
-func verifyChain(s tls.ConnectionState, roots *x509.CertPool, depth *int) error {
-	o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-	for _, c := range s.PeerCertificates[1:] {
-		o.Intermediates.AddCert(c)
-	}
-	chains, err := s.PeerCertificates[0].Verify(o)
-	if err != nil || depth == nil {
-		return err
-	}
-	for _, chain := range chains {
-		if len(chain)-2 <= *depth { // neither the server's certificate nor the root counts
-			return nil
-		}
-	}
-	return fmt.Errorf("the server's certificate chain has more than %d intermediate CAs; raise the TLS option depth", *depth)
 }
 
 // LoginTrial describes a login attempt for [TryLogin].

@@ -3,7 +3,6 @@ package client
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -12,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/certs"
 )
 
 // Defaults for the query parameters of a URI.
@@ -200,12 +201,9 @@ func (u URI) tlsConfig() (*tls.Config, error) {
 	c := &tls.Config{ServerName: cmp.Or(u.serverName, u.Host), InsecureSkipVerify: skipVerify,
 		MinVersion: u.minVersion, MaxVersion: u.maxVersion}
 	if u.caFile != "" {
-		pem, err := os.ReadFile(u.caFile)
-		if err != nil {
+		var err error
+		if c.RootCAs, err = certs.LoadPool(u.caFile, os.ReadFile); err != nil {
 			return nil, fmt.Errorf("cannot read cacertfile: %w", err)
-		}
-		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, fmt.Errorf("cacertfile %s holds no PEM certificate", u.caFile)
 		}
 	}
 	if u.certFile != "" {
@@ -218,17 +216,8 @@ func (u URI) tlsConfig() (*tls.Config, error) {
 	if u.serverName == "disable" { // as in Erlang: verify the chain, but not the host name
 		c.ServerName, c.InsecureSkipVerify = "", true
 		if !skipVerify {
-			c.VerifyConnection = func(s tls.ConnectionState) error { return verifyChain(s, c.RootCAs) }
+			c.VerifyConnection = certs.VerifyChain(c.RootCAs, nil)
 		}
 	}
 	return c, nil
-}
-
-func verifyChain(s tls.ConnectionState, roots *x509.CertPool) error {
-	o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-	for _, cert := range s.PeerCertificates[1:] { // crypto/tls refuses a server without a certificate
-		o.Intermediates.AddCert(cert)
-	}
-	_, err := s.PeerCertificates[0].Verify(o)
-	return err
 }

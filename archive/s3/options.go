@@ -3,7 +3,6 @@ package s3
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net/url"
@@ -15,6 +14,8 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"github.com/leveretmq/leveret/internal/certs"
 )
 
 // Options configures a Store. The comments name each field's key below archive.NAME in a
@@ -169,12 +170,9 @@ func (o *Options) tlsConfig(endpoint *url.URL) (*tls.Config, error) {
 	if endpoint.Scheme != "https" {
 		return nil, errors.New("cacertfile needs an endpoint that starts with https://")
 	}
-	text, err := os.ReadFile(o.CAFile)
-	if err != nil {
+	var err error
+	if config.RootCAs, err = certs.LoadPool(o.CAFile, os.ReadFile); err != nil {
 		return nil, fmt.Errorf("cacertfile cannot be read: %w", err)
-	}
-	if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("cacertfile %s has no certificate in PEM format", o.CAFile)
 	}
 	return config, nil
 }

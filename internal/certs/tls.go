@@ -81,7 +81,7 @@ func (o TLS) config(checker *revocationChecker) (*tls.Config, error) {
 		return c, nil
 	}
 	if o.CAFile != "" {
-		if c.ClientCAs, err = LoadPool(o.CAFile); err != nil {
+		if c.ClientCAs, err = LoadPool(o.CAFile, os.ReadFile); err != nil {
 			return nil, fmt.Errorf("TLS CA certificates: %w", err)
 		}
 	}
@@ -164,29 +164,47 @@ func findIssuer(c *x509.Certificate, text []byte) (found *x509.Certificate) {
 	return found
 }
 
-// LoadPool reads a file of CA certificates.
-func LoadPool(name string) (*x509.CertPool, error) {
-	text, err := readPEM(name)
+// LoadPool reads a file of CA certificates with read, which is os.ReadFile or a function like it.
+func LoadPool(name string, read func(name string) ([]byte, error)) (*x509.CertPool, error) {
+	text, err := read(name)
 	if err != nil {
 		return nil, err
 	}
 	p := x509.NewCertPool()
-	if !p.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("%s: no PEM certificate found", name)
+	if !p.AppendCertsFromPEM(bytes.TrimPrefix(text, []byte("\ufeff"))) {
+		return nil, fmt.Errorf("%s contains no PEM certificate", name)
 	}
 	return p, nil
+}
+
+// VerifyChain returns a function for tls.Config.VerifyConnection that verifies a server's certificate chain without
+// checking its host name. If depth is not nil, the chain may have at most that many intermediate CAs.
+func VerifyChain(roots *x509.CertPool, depth *int) func(tls.ConnectionState) error {
+	return func(s tls.ConnectionState) error {
+		o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
+		for _, c := range s.PeerCertificates[1:] { // crypto/tls refuses a server without a certificate
+			o.Intermediates.AddCert(c)
+		}
+		chains, err := s.PeerCertificates[0].Verify(o)
+		if err != nil || depth == nil || withinDepth(chains, *depth) {
+			return err
+		}
+		return fmt.Errorf(
+			"the server's certificate chain has more than %d intermediate CAs; raise the TLS option depth", *depth)
+	}
+}
+
+// withinDepth reports whether one of the chains has at most depth certificates between its leaf and its root.
+func withinDepth(chains [][]*x509.Certificate, depth int) bool {
+	return slices.ContainsFunc(chains, func(chain []*x509.Certificate) bool { return len(chain)-2 <= depth })
 }
 
 // checkDepth rejects the peer's certificate if all of its verified chains are longer than Depth
 // allows.
 func (o TLS) checkDepth(s tls.ConnectionState) error {
-	for _, chain := range s.VerifiedChains {
-		if len(chain)-2 <= o.Depth {
-			return nil
-		}
-	}
-	if len(s.VerifiedChains) == 0 {
-		return nil // the client sent no certificate and none is required
+	// There is no chain if the client sent no certificate and none is required.
+	if len(s.VerifiedChains) == 0 || withinDepth(s.VerifiedChains, o.Depth) {
+		return nil
 	}
 	return fmt.Errorf("certificate chain has more than %d intermediate certificates", o.Depth)
 }
@@ -284,7 +302,7 @@ func (o TLS) ClientConfig() (*tls.Config, error) {
 	c := &tls.Config{InsecureSkipVerify: !o.VerifyPeer, MinVersion: o.MinVersion, MaxVersion: o.MaxVersion,
 		CipherSuites: o.Ciphers, CurvePreferences: o.Groups, VerifyConnection: o.checkDepth}
 	if o.CAFile != "" {
-		pool, err := LoadPool(o.CAFile)
+		pool, err := LoadPool(o.CAFile, os.ReadFile)
 		if err != nil {
 			return nil, fmt.Errorf("CA certificates: %w", err)
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"math"
 	"net"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
@@ -86,12 +86,9 @@ func (r *run) dial(ctx context.Context, network, addr string) (net.Conn, error) 
 func tlsConfig(s settings) (*tls.Config, error) {
 	c := &tls.Config{}
 	if file := s["ssl_ca_cert_file"]; file != "" {
-		pem, err := rootfile.Read(file)
-		if err != nil {
+		var err error
+		if c.RootCAs, err = certs.LoadPool(file, rootfile.Read); err != nil {
 			return nil, failed("Could not read the CA certificates: %v", err)
-		}
-		if c.RootCAs = x509.NewCertPool(); !c.RootCAs.AppendCertsFromPEM(pem) {
-			return nil, failed("%s contains no PEM certificate", file)
 		}
 	}
 	if file := s["ssl_cert_file"]; file != "" {
@@ -106,21 +103,9 @@ func tlsConfig(s settings) (*tls.Config, error) {
 		c.InsecureSkipVerify = true
 	case s.on("ssl_disable_hostname_verification"):
 		c.InsecureSkipVerify = true // VerifyConnection checks everything but the host name
-		c.VerifyConnection = func(state tls.ConnectionState) error {
-			return verifyChain(state.PeerCertificates, c.RootCAs)
-		}
+		c.VerifyConnection = certs.VerifyChain(c.RootCAs, nil)
 	}
 	return c, nil
-}
-
-// verifyChain verifies a certificate chain without checking the host name.
-func verifyChain(chain []*x509.Certificate, roots *x509.CertPool) error {
-	o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-	for _, c := range chain[1:] {
-		o.Intermediates.AddCert(c)
-	}
-	_, err := chain[0].Verify(o)
-	return err
 }
 
 // call sends a request to path, which begins with a slash and excludes /api, and returns the response body.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"os"
 	"slices"
+
+	"github.com/leveretmq/leveret/internal/certs"
 )
 
 // ClusterTLS configures TLS for inter-node connections. Either all fields are set, or none.
@@ -20,14 +22,11 @@ func (t *ClusterTLS) Config() (*tls.Config, error) {
 	if t.CertFile == "" {
 		return nil, nil
 	}
-	text, err := os.ReadFile(t.CAFile)
+	roots, err := certs.LoadPool(t.CAFile, os.ReadFile)
 	if err != nil {
 		return nil, fmt.Errorf("cluster.tls.cacertfile: %w", err)
 	}
-	c := &tls.Config{RootCAs: x509.NewCertPool()}
-	if !c.RootCAs.AppendCertsFromPEM(text) {
-		return nil, fmt.Errorf("cluster.tls.cacertfile: %s contains no PEM certificate", t.CAFile)
-	}
+	c := &tls.Config{RootCAs: roots}
 	c.GetCertificate = func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return t.certificate() }
 	c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return t.certificate() }
 	_, err = t.certificate()

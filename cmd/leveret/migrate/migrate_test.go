@@ -412,7 +412,7 @@ func TestBadInput(t *testing.T) {
 		{good, "--uri " + other.URL, "not the management API of a Leveret node"},
 		{good, "--uri http://guest:s3cret@" + p.target.HTTPAddr(), "needs the login of an administrator"},
 		{good, "--uri " + closed.URL, "cannot reach Leveret"},
-		{good, "--ca-file " + os.DevNull, "holds no PEM certificate"},
+		{good, "--ca-file " + os.DevNull, "contains no PEM certificate"},
 		{good, "--include (", "invalid --include"},
 		{good, "--exclude=", "must not be empty"},
 		{good, "--leave-behind all", "expected delayed, retained, skipped or streams"},

@@ -19,6 +19,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/quote"
 	"github.com/leveretmq/leveret/message"
@@ -55,8 +56,8 @@ func newRabbit(address, amqpURI, caFile string, prompt func(user string) (string
 	}
 	config := &tls.Config{}
 	if caFile != "" {
-		if config.RootCAs, err = readCA(caFile); err != nil {
-			return nil, err
+		if config.RootCAs, err = certs.LoadPool(caFile, rootfile.Read); err != nil {
+			return nil, fmt.Errorf("cannot read --ca-file: %w", err)
 		}
 		if r.caFile, err = filepath.Abs(caFile); err != nil {
 			return nil, err
@@ -65,18 +66,6 @@ func newRabbit(address, amqpURI, caFile string, prompt func(user string) (string
 	r.api = api.NewClient(r.base.String(), r.login, &http.Transport{TLSClientConfig: config, DialContext: hostnet.Dial},
 		requestTimeout)
 	return r, nil
-}
-
-func readCA(file string) (*x509.CertPool, error) {
-	pem, err := rootfile.Read(file)
-	if err != nil {
-		return nil, fmt.Errorf("cannot read --ca-file: %w", err)
-	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(pem) {
-		return nil, fmt.Errorf("--ca-file %s holds no PEM certificate", file)
-	}
-	return pool, nil
 }
 
 func (r *rabbit) close() {
