@@ -15,6 +15,8 @@ import (
 	"unicode/utf8"
 
 	"filippo.io/age"
+
+	"github.com/leveretmq/leveret/internal/bom"
 )
 
 // Reader reads a cluster backup once.
@@ -53,7 +55,7 @@ func keyLines(data []byte) string {
 			text = string(utf16.Decode(units))
 		}
 	}
-	lines := strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n")
+	lines := strings.Split(bom.Trim(text), "\n")
 	for i, line := range lines {
 		lines[i] = strings.TrimSpace(line)
 	}

@@ -17,6 +17,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/bom"
 	"github.com/leveretmq/leveret/link"
 )
 
@@ -98,7 +99,7 @@ func dropUnsafeFilenameRune(r rune) rune {
 // importDefinitions imports into the virtual host in the path, or into the whole broker if the path
 // has none.
 func (c *request) importDefinitions() error {
-	raw := json.RawMessage(bytes.TrimPrefix(c.body, []byte("\ufeff"))) // some editors write a byte order mark
+	raw := json.RawMessage(bom.Trim(c.body))
 	if err := cmp.Or(c.checkVHost(), c.checkImport(c.vhost(), raw)); err != nil {
 		return err
 	}

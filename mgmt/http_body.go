@@ -12,6 +12,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/bom"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt/api"
@@ -33,7 +34,7 @@ func (c *request) readObject(required ...string) (jsonBody, error) {
 }
 
 // trimBody also removes the byte order mark that PowerShell sends.
-func trimBody(raw []byte) []byte { return bytes.TrimSpace(bytes.TrimPrefix(raw, []byte("\ufeff"))) }
+func trimBody(raw []byte) []byte { return bytes.TrimSpace(bom.Trim(raw)) }
 
 var errTooDeep = badRequest(fmt.Sprintf("the request body is nested deeper than %d levels", broker.MaxJSONDepth))
 

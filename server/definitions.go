@@ -20,6 +20,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/bom"
 	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/redact"
 )
@@ -141,7 +142,7 @@ func readDefinitions(name string) ([]byte, error) {
 	}
 	defer f.Close()
 	data, err := io.ReadAll(io.LimitReader(f, broker.MaxDefinitionsBytes+1))
-	return bytes.TrimPrefix(data, []byte("\ufeff")), err // some editors write a byte order mark
+	return bom.Trim(data), err
 }
 
 // definitionFiles returns path if it is a file, or else the files in that directory, sorted by
@@ -299,7 +300,7 @@ func (r RemoteDefinitions) fetch(ctx context.Context) ([]byte, error) {
 		return nil, fmt.Errorf("%s returned %s", redact.URL(r.URL), resp.Status)
 	}
 	data, err := io.ReadAll(io.LimitReader(resp.Body, broker.MaxDefinitionsBytes+1))
-	return bytes.TrimPrefix(data, []byte("\ufeff")), err
+	return bom.Trim(data), err
 }
 
 func (r RemoteDefinitions) tlsConfig() (*tls.Config, error) {

@@ -17,6 +17,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/bom"
 )
 
 // TLS configures TLS for a listener. All files are in PEM format. They may be replaced while the
@@ -104,11 +106,10 @@ func (o TLS) config(checker *revocationChecker) (*tls.Config, error) {
 	return c, nil
 }
 
-// readPEM reads a PEM file and strips the byte order mark that some editors write, which would hide
-// the first line from the parser.
+// readPEM reads a PEM file, without its byte order mark.
 func readPEM(name string) ([]byte, error) {
 	text, err := os.ReadFile(name)
-	return bytes.TrimPrefix(text, []byte("\ufeff")), err
+	return bom.Trim(text), err
 }
 
 // Certificate loads CertFile and KeyFile.
@@ -171,7 +172,7 @@ func LoadPool(name string, read func(name string) ([]byte, error)) (*x509.CertPo
 		return nil, err
 	}
 	p := x509.NewCertPool()
-	if !p.AppendCertsFromPEM(bytes.TrimPrefix(text, []byte("\ufeff"))) {
+	if !p.AppendCertsFromPEM(bom.Trim(text)) {
 		return nil, fmt.Errorf("%s contains no PEM certificate", name)
 	}
 	return p, nil

@@ -12,6 +12,8 @@ import (
 
 	"mvdan.cc/sh/v3/expand"
 	"mvdan.cc/sh/v3/syntax"
+
+	"github.com/leveretmq/leveret/internal/bom"
 )
 
 // script evaluates the assignments of rabbitmq-env.conf, which RabbitMQ runs with a shell. It never runs a command.
@@ -68,7 +70,7 @@ func (l *loader) getenv(name string) (string, bool) {
 
 // read evaluates a file. conditional means that a shell might not read it.
 func (s *script) read(name, text string, depth int, conditional bool) {
-	text = lineEnds.Replace(strings.TrimPrefix(text, "\ufeff"))
+	text = lineEnds.Replace(bom.Trim(text))
 	file, err := syntax.NewParser().Parse(strings.NewReader(text), name)
 	if err != nil {
 		s.l.fail(fmt.Errorf("%w; the file must be a shell script in UTF-8", err))

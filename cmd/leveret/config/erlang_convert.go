@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/leveretmq/leveret/internal/bom"
 )
 
 // applications maps each Erlang application whose settings are read to the prefix of its keys in
@@ -44,7 +46,7 @@ func (l *loader) readErlangFile(name string) []Setting {
 		return nil
 	}
 	l.options.Files = append(l.options.Files, name)
-	terms := strings.TrimPrefix(string(text), "\ufeff")
+	terms := bom.Trim(string(text))
 	if strings.TrimSpace(terms) == "" {
 		return nil
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/leveretmq/leveret/internal/bom"
 	"github.com/leveretmq/leveret/internal/quote"
 )
 
@@ -131,7 +132,7 @@ func (l *loader) readOptional(variable, root, base string) (name, text string) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		l.fail(err)
 	}
-	return name, strings.TrimPrefix(string(b), "\ufeff") // some editors write a byte order mark
+	return name, bom.Trim(string(b))
 }
 
 // readPlugins reads the enabled_plugins file, an Erlang list of names.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/leveretmq/leveret/internal/bom"
 	"github.com/leveretmq/leveret/internal/redact"
 )
 
@@ -62,8 +63,7 @@ var lineEnds = strings.NewReplacer("\r\n", "\n", "\r", "\n")
 // parse parses a rabbitmq.conf file. Each line must be empty, a comment, an include directive or
 // `key = value` with an optional comment. parse returns one error for every other line.
 func parse(file, text string) (settings []Setting, errs []error) {
-	text = strings.TrimPrefix(text, "\ufeff") // some editors write a byte order mark
-	lines := strings.Split(lineEnds.Replace(text), "\n")
+	lines := strings.Split(lineEnds.Replace(bom.Trim(text)), "\n")
 	for n := 0; n < len(lines); n++ {
 		origin := fmt.Sprintf("%s:%d", file, n+1)
 		line := strings.TrimSpace(lines[n])

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/internal/bom"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -135,7 +136,7 @@ func openPluginsFile(name string) (*os.File, error) {
 	}
 	const maxBytes = 1 << 20
 	text, err := io.ReadAll(io.NewSectionReader(f, 0, maxBytes)) // leaves the offset at 0
-	if _, ok := pluginNames(strings.TrimPrefix(string(text), "\ufeff")); err == nil && !ok {
+	if _, ok := pluginNames(bom.Trim(string(text))); err == nil && !ok {
 		err = fmt.Errorf("%s does not contain a list of plugins", name)
 	}
 	if err != nil {

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/leveretmq/leveret/internal/bom"
 )
 
 // variable is an environment variable that sets a key. Its name omits the prefix RABBITMQ_.
@@ -138,7 +140,7 @@ func (l *loader) secretVariables() (all []Setting) {
 			continue
 		}
 		text, err := os.ReadFile(file)
-		value := strings.TrimRight(strings.TrimPrefix(string(text), "\ufeff"), "\r\n")
+		value := strings.TrimRight(bom.Trim(string(text)), "\r\n")
 		if err == nil && value == "" {
 			err = fmt.Errorf("%s is empty", file)
 		}

@@ -1,7 +1,6 @@
 package ctl
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,6 +14,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/internal/bom"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
@@ -140,7 +140,7 @@ func importDefinitions(r *run, skipIfUnchanged bool) error {
 	if err != nil {
 		return failed(exitUnavailable, err.Error())
 	}
-	text = bytes.TrimPrefix(text, []byte("\ufeff")) // some editors write a byte order mark
+	text = bom.Trim(text)
 	if problem := meta.DescribeJSONError(text); problem != "" {
 		return failed(exitUnavailable, badJSON+", "+problem)
 	}
