@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -202,27 +203,18 @@ func hiddenDataOf(c *queue.Content) (h hiddenData) {
 func appendKeys(dst []byte, keys []string) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(keys)))
 	for _, key := range keys {
-		dst = append(binary.AppendUvarint(dst, uint64(len(key))), key...)
+		dst = codec.AppendBytes(dst, key)
 	}
 	return dst
 }
 
 // parseKeys reads what appendKeys wrote, and returns the remaining bytes.
 func parseKeys(b []byte) (keys []string, rest []byte, ok bool) {
-	n, size := binary.Uvarint(b)
-	if size <= 0 {
-		return nil, nil, false
+	r := codec.NewReader(b)
+	for n := r.Uvarint(); n > 0 && !r.Failed(); n-- {
+		keys = append(keys, string(r.Bytes()))
 	}
-	b = b[size:]
-	for range n {
-		length, size := binary.Uvarint(b)
-		if size <= 0 || length > uint64(len(b)-size) {
-			return nil, nil, false
-		}
-		keys = append(keys, string(b[size:size+int(length)]))
-		b = b[size+int(length):]
-	}
-	return keys, b, true
+	return keys, r.Rest(), !r.Failed()
 }
 
 // stripBCC returns the properties without the BCC header, which consumers must not see.

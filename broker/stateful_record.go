@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -50,19 +51,12 @@ func parseRecordPrefix(b []byte) (e recordPrefix, props []byte, err error) {
 		return e, nil, errCorruptRecord
 	}
 	e.republished = b[0] == recordBrokerMessage
-	n, size := binary.Uvarint(b[1:])
-	if size <= 0 {
-		return e, nil, errCorruptRecord
-	}
-	for b = b[1+size:]; n > 0; n-- {
-		id, size := binary.Uvarint(b)
-		if size <= 0 {
-			return e, nil, errCorruptRecord
-		}
-		e.visited, b = append(e.visited, id), b[size:]
+	r := codec.NewReader(b[1:])
+	for n := r.Uvarint(); n > 0 && !r.Failed(); n-- {
+		e.visited = append(e.visited, r.Uvarint())
 	}
 	var ok bool
-	if e.extraKeys, props, ok = parseKeys(b); !ok {
+	if e.extraKeys, props, ok = parseKeys(r.Rest()); !ok { // also after a failure of r, which leaves no input
 		return e, nil, errCorruptRecord
 	}
 	return e, props, nil

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/cluster/internal/codec"
+	"github.com/leveretmq/leveret/internal/codec"
 )
 
 // These frames let a node check a limit that applies to the whole cluster. They

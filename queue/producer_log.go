@@ -4,6 +4,8 @@ import (
 	"encoding/binary"
 	"maps"
 	"slices"
+
+	"github.com/leveretmq/leveret/internal/codec"
 )
 
 // Each producerEpoch has an auxiliary record or, in a stream, a state record. A record for the whole producer would
@@ -80,13 +82,12 @@ func (t *timing) parseEpoch(b []byte) *producerEpoch {
 	e := &producerEpoch{producer: le.Uint64(b), epoch: le.Uint64(b[8:])}
 	// A time in the future would delay the expiry of all later epochs.
 	e.usedAt, e.floor = min(t.fromUnixMilli(int64(le.Uint64(b[16:]))), 0), le.Uint64(b[24:])
-	for at, b := e.floor/64, b[epochHeaderSize:]; ; {
-		gap, n := binary.Uvarint(b)
-		missing, m := binary.Uvarint(b[max(n, 0):])
-		if n <= 0 || m <= 0 {
+	for at, r := e.floor/64, codec.NewReader(b[epochHeaderSize:]); ; {
+		gap, missing := r.Uvarint(), r.Uvarint()
+		if r.Failed() {
 			return e
 		}
-		at, b = at+gap, b[n+m:]
+		at += gap
 		e.words = append(e.words, numberWord{at, ^missing})
 	}
 }

@@ -1,8 +1,9 @@
 package meta
 
 import (
-	"encoding/binary"
 	"errors"
+
+	"github.com/leveretmq/leveret/internal/codec"
 )
 
 // Changes are encoded one after another for other nodes. Each consists of a flags byte, the key
@@ -25,9 +26,9 @@ func AppendChanges(dst []byte, cs []Change) []byte {
 			flags |= changeHasValue
 		}
 		dst = append(dst, flags)
-		dst = append(binary.AppendUvarint(dst, uint64(len(c.Key))), c.Key...)
+		dst = codec.AppendBytes(dst, c.Key)
 		if c.Value != nil {
-			dst = append(binary.AppendUvarint(dst, uint64(len(c.Value))), c.Value...)
+			dst = codec.AppendBytes(dst, c.Value)
 		}
 	}
 	return dst
@@ -35,28 +36,16 @@ func AppendChanges(dst []byte, cs []Change) []byte {
 
 // ParseChanges parses what AppendChanges wrote. The keys and values alias b.
 func ParseChanges(b []byte) (cs []Change, err error) {
-	for len(b) > 0 {
-		flags := b[0]
-		c := Change{Transient: flags&changeTransient != 0}
-		ok := flags < changeHasValue<<1
-		if c.Key, b, ok = cutPart(b[1:], ok); ok && flags&changeHasValue != 0 {
-			c.Value, b, ok = cutPart(b, ok)
+	for r := codec.NewReader(b); r.More(); {
+		flags := r.Byte()
+		c := Change{Transient: flags&changeTransient != 0, Key: r.Bytes()}
+		if flags&changeHasValue != 0 {
+			c.Value = r.Bytes() // not nil, even if it is empty
 		}
-		if !ok {
+		if r.Failed() || flags >= changeHasValue<<1 {
 			return nil, errCorruptChanges
 		}
 		cs = append(cs, c)
 	}
 	return cs, nil
-}
-
-// cutPart cuts a length-prefixed part, which is never nil, from the start of b. It returns false if
-// b is too short, or if okSoFar is false.
-func cutPart(b []byte, okSoFar bool) (part, rest []byte, ok bool) {
-	n, size := binary.Uvarint(b)
-	if !okSoFar || size <= 0 || n > uint64(len(b)-size) {
-		return nil, nil, false
-	}
-	end := size + int(n)
-	return b[size:end:end], b[end:], true
 }

@@ -5,9 +5,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
 	"github.com/leveretmq/leveret/cluster/internal/framing"
 	"github.com/leveretmq/leveret/cluster/internal/raftutil"
+	"github.com/leveretmq/leveret/internal/codec"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"

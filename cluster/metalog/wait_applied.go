@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
+	"github.com/leveretmq/leveret/internal/codec"
 )
 
 // appliedWaitTimeout is how long WaitApplied waits for other nodes. It outlasts their leases.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
+	"github.com/leveretmq/leveret/internal/codec"
 )
 
 // The data of a normal Raft entry is one append of the leader's queue: the ID of the batch that

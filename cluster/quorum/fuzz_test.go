@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 	pb "go.etcd.io/raft/v3/raftpb"

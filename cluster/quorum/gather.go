@@ -4,8 +4,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/internal/iolock"
 )
 

@@ -1,7 +1,7 @@
 package quorum
 
 import (
-	"github.com/leveretmq/leveret/cluster/internal/codec"
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/persistence"
 	pb "go.etcd.io/raft/v3/raftpb"
 )

@@ -45,25 +45,20 @@ func (rs refusals) add(batch uint64, tags []uint32) refusals {
 
 // trim enforces the limits, given the number of the newest batch.
 func (rs refusals) trim(newest uint64) refusals {
-	b := []byte(rs)
-	next := func() uint64 {
-		v, n := binary.Uvarint(b)
-		b = b[min(max(n, 1), len(b)):]
-		return v
-	}
-	first := next()
-	before := len(b)
-	for len(b) > 0 {
-		batch, _ := binary.Uvarint(b)
-		if batch >= first && len(b) <= maxRefusalBytes && newest-batch < maxRefusalAge {
+	r := newReader([]byte(rs))
+	first := r.Uvarint()
+	before, kept := len(r.Rest()), r.Rest()
+	for r.More() {
+		batch, _, _ := r.Uvarint(), r.Uvarint(), r.Uvarint()
+		if batch >= first && len(kept) <= maxRefusalBytes && newest-batch < maxRefusalAge {
 			break
 		}
-		first, _, _ = max(first, next()+1), next(), next()
+		first, kept = max(first, batch+1), r.Rest()
 	}
-	if len(b) == before {
+	if len(kept) == before {
 		return rs
 	}
-	return refusalsFrom(first) + refusals(b)
+	return refusalsFrom(first) + refusals(kept)
 }
 
 // of returns those of a batch's tags that were refused. covered is false if rs does not know.

@@ -3,7 +3,7 @@ package quorum
 import (
 	"encoding/binary"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
+	"github.com/leveretmq/leveret/internal/codec"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"

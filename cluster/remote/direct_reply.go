@@ -3,7 +3,7 @@ package remote
 import (
 	"encoding/binary"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/queue"
 )
 

@@ -5,7 +5,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/queue"
 )
 

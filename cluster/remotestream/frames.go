@@ -4,8 +4,8 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
 	"github.com/leveretmq/leveret/cluster/internal/framing"
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/stream"
 )
 

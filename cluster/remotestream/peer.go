@@ -4,8 +4,8 @@ import (
 	"context"
 	"sync"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
 	"github.com/leveretmq/leveret/cluster/internal/framing"
+	"github.com/leveretmq/leveret/internal/codec"
 )
 
 // Peer is the stream RPC in both directions with one other node. Handle, OnUp, OnDown and Close must

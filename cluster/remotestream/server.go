@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
 	"github.com/leveretmq/leveret/cluster/internal/framing"
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/stream"
 )
 

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/leveretmq/leveret/cluster/internal/codec"
 	"github.com/leveretmq/leveret/internal/clocks"
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/stream"
 )
 

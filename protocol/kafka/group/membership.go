@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -61,17 +62,17 @@ func (m *member) encode() []byte {
 
 // decodeMember returns nil if data is incomplete.
 func decodeMember(data []byte) *member {
-	r := recordReader{rest: data}
-	if size := r.int(); size != int64(len(r.rest)) {
+	r := recordReader{codec.NewReader(data)}
+	if size := r.Varint(); size != int64(len(r.Rest())) {
 		return nil
 	}
-	m := &member{order: uint64(r.int()), MemberInfo: MemberInfo{r.string(), r.string(), r.string(), r.string()},
-		sessionTimeout:   time.Duration(r.int()) * time.Millisecond,
-		rebalanceTimeout: time.Duration(r.int()) * time.Millisecond, assignment: []byte(r.string())}
-	for range min(r.int(), MaxProtocols) {
+	m := &member{order: uint64(r.Varint()), MemberInfo: MemberInfo{r.string(), r.string(), r.string(), r.string()},
+		sessionTimeout:   time.Duration(r.Varint()) * time.Millisecond,
+		rebalanceTimeout: time.Duration(r.Varint()) * time.Millisecond, assignment: []byte(r.string())}
+	for range min(r.Varint(), MaxProtocols) {
 		m.protocols = append(m.protocols, Protocol{r.string(), []byte(r.string())})
 	}
-	if r.truncated {
+	if r.Failed() {
 		return nil
 	}
 	return m

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -69,37 +70,15 @@ func appendString[S ~string | []byte](b []byte, s S) []byte {
 }
 
 // recordReader reads the fields of a record. After a field is cut short, it returns zero values.
-type recordReader struct {
-	rest      []byte
-	truncated bool
-}
+type recordReader struct{ codec.Reader }
 
-func (r *recordReader) int() int64 {
-	n, size := binary.Varint(r.rest)
-	if size <= 0 {
-		r.rest, r.truncated = nil, true
-		return 0
-	}
-	r.rest = r.rest[size:]
-	return n
-}
-
-func (r *recordReader) string() string {
-	n := r.int()
-	if n < 0 || n > int64(len(r.rest)) {
-		r.rest, r.truncated = nil, true
-		return ""
-	}
-	s := string(r.rest[:n])
-	r.rest = r.rest[n:]
-	return s
-}
+func (r *recordReader) string() string { return string(r.Take(uint64(r.Varint()))) }
 
 func (r *recordReader) offset(streamID string) Offset {
-	o := Offset{Stream: binary.BigEndian.Uint64([]byte(streamID)), Offset: r.int(), Time: time.UnixMilli(r.int()),
-		Partition: int32(r.int()), Topic: r.string(), Metadata: r.string()}
-	if len(r.rest) > 0 {
-		if since := r.int(); since > 0 {
+	o := Offset{Stream: binary.BigEndian.Uint64([]byte(streamID)), Offset: r.Varint(), Time: time.UnixMilli(r.Varint()),
+		Partition: int32(r.Varint()), Topic: r.string(), Metadata: r.string()}
+	if r.More() {
+		if since := r.Varint(); since > 0 {
 			o.unreadSince = notAhead(time.UnixMilli(since))
 		}
 	}
@@ -108,30 +87,30 @@ func (r *recordReader) offset(streamID string) Offset {
 
 // load adds a stored value to the coordinator's memory, or to membership. mu must be held.
 func (c *Coordinator) load(v stream.Value, membership *loadedMembership) error {
-	r := recordReader{rest: v.Data}
+	r := recordReader{codec.NewReader(v.Data)}
 	switch key := v.Key; {
 	case len(key) > 1 && key[0] == kindGroup:
-		record := groupRecord{generation: int32(r.int()), members: int(r.int()), idleSince: time.UnixMilli(r.int()),
-			protocolType: r.string()}
-		if len(r.rest) > 0 {
+		record := groupRecord{generation: int32(r.Varint()), members: int(r.Varint()),
+			idleSince: time.UnixMilli(r.Varint()), protocolType: r.string()}
+		if r.More() {
 			record.state, record.protocol = State(r.string()), r.string()
-			record.leader, record.replaced = uint64(r.int()), r.int() != 0
+			record.leader, record.replaced = uint64(r.Varint()), r.Varint() != 0
 		}
-		if !r.truncated {
+		if !r.Failed() {
 			membership.records[key[1:]] = record
 		}
 	case len(key) > memberKeyPrefix && key[0] == kindMember:
 		membership.parts = append(membership.parts, v)
 	case len(key) > 9 && key[0] == kindOffset:
-		if o := r.offset(key[1:9]); !r.truncated {
+		if o := r.offset(key[1:9]); !r.Failed() {
 			c.groupNamed(key[9:]).setOffset(o)
 		}
 	case len(key) > 17 && key[0] == kindStaged:
-		if o := r.offset(key[9:17]); !r.truncated {
+		if o := r.offset(key[9:17]); !r.Failed() {
 			c.groupNamed(key[17:]).stage(int64(binary.BigEndian.Uint64([]byte(key[1:9]))), o)
 		}
 	}
-	if r.truncated {
+	if r.Failed() {
 		return fmt.Errorf("the record %q is truncated", v.Key)
 	}
 	return nil

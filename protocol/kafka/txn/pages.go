@@ -9,6 +9,7 @@ import (
 	"sort"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -88,18 +89,13 @@ func (p *packedID) appendTo(b []byte, last *packedID) []byte {
 
 // advance replaces p with the ID at the start of b, which must not be empty, and returns the rest of b.
 func (p *packedID) advance(b []byte) (rest []byte, valid bool) {
-	head := b[0]
-	rest, valid = b[1:], Phase(head&phaseBits) <= Aborted && !Phase(head&phaseBits).IsActive()
-	next := func() int64 {
-		n, size := binary.Varint(rest)
-		rest, valid = rest[max(size, 0):], valid && size > 0
-		return n
-	}
-	shared, own := next(), next()
-	if uint64(shared) > uint64(len(p.id)) || uint64(own) > uint64(len(rest)) {
+	head, r := b[0], codec.NewReader(b[1:])
+	next := r.Varint
+	shared, own := next(), r.Take(uint64(next()))
+	if uint64(shared) > uint64(len(p.id)) {
 		return nil, false
 	}
-	p.id, rest = append(p.id[:shared], rest[:own]...), rest[own:]
+	p.id = append(p.id[:shared], own...)
 	p.producer = Producer{ID: p.producer.ID + next()}
 	p.used += next()
 	p.phase, p.previous, p.ahead = Phase(head&phaseBits), NoProducer, 0
@@ -115,7 +111,7 @@ func (p *packedID) advance(b []byte) (rest []byte, valid bool) {
 	if head&hasAhead != 0 {
 		p.ahead = next()
 	}
-	return rest, valid
+	return r.Rest(), !r.Failed() && p.phase <= Aborted && !p.phase.IsActive()
 }
 
 // loadPage checks a stored page.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -42,12 +43,8 @@ func (t *transaction) partitionValue(p Partition) stream.Value {
 
 // load adds a stored value to the coordinator's memory.
 func (c *Coordinator) load(v stream.Value) error {
-	rest, valid := v.Data, true
-	next := func() int64 {
-		n, size := binary.Varint(rest)
-		rest, valid = rest[max(size, 0):], valid && size > 0
-		return n
-	}
+	r, valid := codec.NewReader(v.Data), true
+	next := r.Varint
 	switch key := v.Key; {
 	case key == string(kindGaveWay):
 		c.gaveWay = next()
@@ -62,16 +59,16 @@ func (c *Coordinator) load(v stream.Value) error {
 			previous: Producer{next(), int16(next())},
 			number:   uint64(next()), phase: Phase(next()), timeout: time.Duration(next()) * time.Millisecond,
 			since: time.UnixMilli(next())}
-		if valid = valid && t.phase <= Aborted; valid {
+		if valid = !r.Failed() && t.phase <= Aborted; valid {
 			c.byID[t.id] = t
 		}
 	case len(key) > 9 && key[0] == kindPartition:
 		t, p := c.byID[key[9:]], Partition{Stream: binary.BigEndian.Uint64([]byte(key[1:9])), Index: int32(next())}
-		if p.Topic, valid = string(rest), valid && t != nil; valid {
+		if p.Topic, valid = string(r.Rest()), !r.Failed() && t != nil; valid {
 			c.addPartition(t, p)
 		}
 	}
-	if !valid {
+	if !valid || r.Failed() {
 		return fmt.Errorf("the record %q is incomplete", v.Key)
 	}
 	return nil

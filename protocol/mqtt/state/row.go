@@ -3,6 +3,7 @@ package state
 import (
 	"encoding/binary"
 
+	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -35,8 +36,7 @@ func (h *header) wrap(c queue.Content) queue.Content {
 	}
 	b := make([]byte, 0, 1+4*binary.MaxVarintLen64+len(h.key)+len(h.topic)+c.Size())
 	b = binary.AppendVarint(binary.AppendVarint(append(b, byte(h.kind)), h.deadline), h.stamp)
-	b = append(binary.AppendUvarint(b, uint64(len(h.key))), h.key...)
-	b = append(binary.AppendUvarint(b, uint64(len(h.topic))), h.topic...)
+	b = codec.AppendBytes(codec.AppendBytes(b, h.key), h.topic)
 	start := 0
 	add := func(part []byte) (added []byte) {
 		b = append(b, part...)
@@ -48,25 +48,11 @@ func (h *header) wrap(c queue.Content) queue.Content {
 
 // unwrap reverses wrap. The results alias the row. It returns false if the row is corrupt.
 func unwrap(row queue.Content) (h header, c queue.Content, ok bool) {
-	b := row.Props
-	if len(b) == 0 || rowType(b[0]) < rowRetained || rowType(b[0]) > rowRecord {
-		return h, c, false
+	r := codec.NewReader(row.Props)
+	h = header{kind: rowType(r.Byte()), deadline: r.Varint(), stamp: r.Varint(), key: r.Bytes(), topic: r.Bytes()}
+	if r.Failed() || h.kind < rowRetained || h.kind > rowRecord {
+		return header{}, c, false
 	}
-	h.kind, b = rowType(b[0]), b[1:]
-	for _, number := range [...]*int64{&h.deadline, &h.stamp} {
-		n, size := binary.Varint(b)
-		if size <= 0 {
-			return h, c, false
-		}
-		*number, b = n, b[size:]
-	}
-	for _, text := range [...]*[]byte{&h.key, &h.topic} {
-		n, size := binary.Uvarint(b)
-		if size <= 0 || n > uint64(len(b)-size) {
-			return h, c, false
-		}
-		*text, b = b[size:size+int(n)], b[size+int(n):]
-	}
-	row.Props = b
+	row.Props = r.Rest()
 	return h, row, true
 }

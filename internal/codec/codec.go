@@ -1,6 +1,5 @@
-// Package codec reads and writes the primitives of the cluster's frames and Raft entries: bytes,
-// varints and length-prefixed byte strings. The packages that use it define their own formats,
-// limits and errors.
+// Package codec reads and writes the primitives of stored records, inter-node frames and Raft entries: bytes, varints
+// and length-prefixed byte strings. The packages that use it define their own formats, limits and errors.
 //
 // This package is not part of Leveret's Go API; see package server.
 package codec
@@ -68,8 +67,10 @@ func (r *Reader) Varint() int64 {
 }
 
 // Bytes reads a byte string that AppendBytes wrote. The result aliases the input.
-func (r *Reader) Bytes() []byte {
-	n := r.Uvarint()
+func (r *Reader) Bytes() []byte { return r.Take(r.Uvarint()) }
+
+// Take reads n bytes. The result aliases the input.
+func (r *Reader) Take(n uint64) []byte {
 	if n > uint64(len(r.b)) {
 		r.Fail()
 		return nil
