@@ -43,7 +43,7 @@ func newPipedProducer(t *testing.T, l loadOptions) (*producer, *countingConn, ne
 		t.Fatal(err)
 	}
 	p := &producer{conn: cn, nextBatch: tm.nextBatch, batch: tm.batch,
-		limit: newLimiter(l.Rate, wallClock{}), wake: make(chan struct{}, 1)}
+		limit: limiter{rate: l.Rate}, wake: make(chan struct{}, 1)}
 	p.conn.scan.before, p.conn.scan.after = p.beforeRead, p.afterRead
 	if l.Confirm > 0 {
 		p.window = newWindow(l.Confirm)
@@ -116,20 +116,21 @@ func TestWindowOfOneWritesEachMessageSeparately(t *testing.T) {
 }
 
 func TestRateLimitedWritesWhatIsDue(t *testing.T) {
-	p, counting, far := newPipedProducer(t, loadOptions{Size: 128, Rate: 100})
-	clock := newFakeClock()
-	p.limit = newLimiter(100, clock)
-	go func() { _, _ = io.Copy(io.Discard, far) }()
-	p.assignment = assignment{context.Background(), 20, func() {}}
-	if err := p.publish(); err != nil {
-		t.Fatal(err)
-	}
-	if len(counting.writes) != 20 {
-		t.Errorf("%d writes for 20 messages due one by one", len(counting.writes))
-	}
-	if d := clock.now.Sub(time.Unix(1000, 0)); d < 180*time.Millisecond || d > 200*time.Millisecond {
-		t.Errorf("20 messages at 100 per second took %v", d)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		p, counting, far := newPipedProducer(t, loadOptions{Size: 128, Rate: 100})
+		go func() { _, _ = io.Copy(io.Discard, far) }()
+		p.assignment = assignment{context.Background(), 20, func() {}}
+		start := time.Now()
+		if err := p.publish(); err != nil {
+			t.Fatal(err)
+		}
+		if len(counting.writes) != 20 {
+			t.Errorf("%d writes for 20 messages due one by one", len(counting.writes))
+		}
+		if d := time.Since(start); d < 180*time.Millisecond || d > 200*time.Millisecond {
+			t.Errorf("20 messages at 100 per second took %v", d)
+		}
+	})
 }
 
 func TestPublishEndsWithStop(t *testing.T) {

@@ -22,7 +22,7 @@ type producer struct {
 	nextBatch func(n int, now int64) (data []byte, count int)
 	batch     int      // the most publishes in one write, without confirms
 	seqs      []uint64 // the number of messages published in each stream; nextBatch updates it
-	limit     *limiter
+	limit     limiter
 	window    *window // nil without confirms
 	assignment
 	sent uint64
@@ -51,7 +51,7 @@ func newProducer(ctx context.Context, o *options, p *plan, i int) (*producer, er
 	if err != nil {
 		return nil, err
 	}
-	pr := &producer{conn: c, limit: newLimiter(o.Load.Rate, wallClock{}), wake: make(chan struct{}, 1)}
+	pr := &producer{conn: c, limit: limiter{rate: o.Load.Rate}, wake: make(chan struct{}, 1)}
 	if c.isStream {
 		err = pr.declarePublishers(o, p, i)
 	} else {

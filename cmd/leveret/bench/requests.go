@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -185,7 +186,7 @@ func measure(ctx context.Context, o *options, name string, do func() error) (pha
 	if o.Mode.Hold == 0 {
 		return ph, nil
 	}
-	_ = wallClock{}.Sleep(ctx, o.Mode.Hold) // an interrupt ends it early
+	clocks.Sleep(o.Mode.Hold, ctx.Done()) // an interrupt ends it early
 	held, err := m.sample()
 	if err != nil {
 		return phase{}, err

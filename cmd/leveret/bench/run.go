@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // run runs the measurement that the options select, until it is complete or ctx is done. Cancelling
@@ -200,7 +202,7 @@ func (f *flow) run(ctx context.Context, s stage) (phase, error) {
 		return phase{}, err
 	}
 	f.startStage(c, m, stop)
-	w := &watcher{flow: f, group: c, meter: m, clock: wallClock{}, stage: s, from: from}
+	w := &watcher{flow: f, group: c, meter: m, clock: clocks.System{}, stage: s, from: from}
 	to, err := w.watch(ctx)
 	cancel()
 	if err == nil {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // A watcher decides when a stage is over, and takes the samples at the start and the end of the
@@ -12,7 +14,7 @@ type watcher struct {
 	flow        *flow
 	group       *connGroup
 	meter       *meter
-	clock       clock // measures stalls
+	clock       clocks.Clock // measures stalls
 	stage       stage
 	from        *sample // the start of the measured period
 	interrupted bool    // if set, simulated work is not waited for
@@ -157,7 +159,7 @@ func (w *watcher) stallError() error {
 // A stallDetector measures how long the counters have been unchanged.
 type stallDetector struct {
 	meter *meter
-	clock clock
+	clock clocks.Clock
 	count uint64    // the last progressCount
 	since time.Time // when it last changed
 }

@@ -4,11 +4,16 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/clocks"
 )
 
 // A steppingClock advances by one second whenever it is read, so that a deadline can fall between
 // any two reads.
-type steppingClock struct{ fakeClock }
+type steppingClock struct {
+	clocks.System
+	now time.Time
+}
 
 func (c *steppingClock) Now() time.Time {
 	c.now = c.now.Add(time.Second)
@@ -24,7 +29,7 @@ func stalledWatcher(grace time.Duration, unconfirmed int) *watcher {
 	f.o.Length.Grace = grace
 	f.producersDone.Store(1)
 	return &watcher{flow: f, group: newConnGroup(), meter: &meter{producers: f.producers},
-		clock: &steppingClock{*newFakeClock()}, stage: stage{"run", true, true}}
+		clock: &steppingClock{}, stage: stage{"run", true, true}}
 }
 
 // TestOnlyMissingConfirmsAreAStall checks that missing deliveries are left to the verifier at
@@ -43,7 +48,7 @@ func TestOnlyMissingConfirmsAreAStall(t *testing.T) {
 
 func TestProgressResetsStallDetector(t *testing.T) {
 	p := &producer{}
-	s := stallDetector{meter: &meter{producers: []*producer{p}}, clock: &steppingClock{*newFakeClock()}}
+	s := stallDetector{meter: &meter{producers: []*producer{p}}, clock: &steppingClock{}}
 	for _, want := range []time.Duration{0, time.Second, 2 * time.Second} {
 		if idle := s.idle(); idle != want {
 			t.Errorf("idle = %v, want %v", idle, want)
