@@ -5,7 +5,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // TestCompaction checks the warning of the policy form, and the progress on the stream's page.

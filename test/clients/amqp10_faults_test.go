@@ -12,9 +12,9 @@ import (
 
 	"github.com/Azure/go-amqp"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 const faultRulePath = "/parameters/fault/%2F/r"

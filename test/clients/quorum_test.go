@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/server"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // skippedForQuorumQueues lists the clients and tests that use features which quorum queues do not

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 const toolsPackage = "amqp-tools"

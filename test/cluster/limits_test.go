@@ -3,7 +3,7 @@ package cluster
 import (
 	"testing"
 
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 

@@ -16,8 +16,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // load runs one workload: a publisher on every node, and two consumers that reconnect to random nodes. It records

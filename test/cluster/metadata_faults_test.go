@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 

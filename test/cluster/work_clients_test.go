@@ -15,7 +15,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 var workScale = flag.Float64("work-scale", 0, "size of the TestWork tests, as a fraction of their full size; 0 is a few seconds")

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/test/harness"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // TestAMQP10FullDisk sends a message that is larger than a segment to a full disk. The message must be rejected, and

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 const (

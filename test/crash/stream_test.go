@@ -10,8 +10,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 const streamQueue = "crash.stream"

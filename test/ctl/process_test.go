@@ -11,8 +11,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // toolCase is a command line with its expected result. Standard output must contain stdout, or be

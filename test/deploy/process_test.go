@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // process is a broker whose standard output is read line by line.

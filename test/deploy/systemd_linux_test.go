@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // TestSystemdUnit checks the unit file, and that the node notifies systemd when it starts, when it is ready and

@@ -11,8 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	amqpclient "github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
-	amqpclient "github.com/leveretmq/leveret/test/harness/client"
 )
 
 // TestConsumersAfterDeleteRecords deletes the start of a compressed batch, which stays whole on the disk.

@@ -7,8 +7,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	amqpclient "github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
-	amqpclient "github.com/leveretmq/leveret/test/harness/client"
 )
 
 // TestServertest uses a broker in the test's process as an application's test would, with a client that has

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 //go:embed testdata

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // accessMatrix is the recorded status of each call for each user.

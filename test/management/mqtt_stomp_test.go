@@ -7,11 +7,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 	"github.com/leveretmq/leveret/internal/testkit/wstest"
 	"github.com/leveretmq/leveret/server/servertest"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 // The expected fields, labels and events in this file are those of RabbitMQ 4.2.5, unless they are extensions.

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 var pageRabbitMQ4 = flag.Bool("page-rabbitmq4", false, "follow the page with RabbitMQ 4 instead of 3.10")

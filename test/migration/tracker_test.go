@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // tracker counts how often each message was received, to detect losses and duplicates. mu guards

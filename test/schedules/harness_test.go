@@ -15,9 +15,9 @@ import (
 
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 func TestMain(m *testing.M) {

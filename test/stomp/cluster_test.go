@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 	"github.com/leveretmq/leveret/server"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 func startThreeNodes(t *testing.T) (nodes [3]*server.Server) {

@@ -16,7 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 const (

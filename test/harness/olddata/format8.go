@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // format8Features returns the features that harness.Release3 lacks.

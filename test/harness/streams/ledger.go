@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/leveretmq/leveret/test/harness/client"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // messageID identifies a message. A publisher numbers its messages from 1, and the stream protocol

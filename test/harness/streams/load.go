@@ -13,8 +13,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
-	"github.com/leveretmq/leveret/test/harness/client"
 )
 
 const timeFormat = "15:04:05.000"

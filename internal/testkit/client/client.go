@@ -21,7 +21,7 @@ import (
 // broker exceeds it, even on a busy machine.
 const Timeout = time.Minute
 
-// Channel is a channel on its own connection. For calls that are allowed to fail, use the methods
+// Channel is a channel with its connection. For calls that are allowed to fail, use the methods
 // of the embedded channel, which return errors.
 type Channel struct {
 	*amqp.Channel
@@ -65,10 +65,14 @@ func Open(t testing.TB, url string) *Channel {
 			t.Errorf("close: %v", err)
 		}
 	})
+	return OpenOn(t, connection)
+}
+
+// OpenOn opens a channel on a connection that the caller closes.
+func OpenOn(t testing.TB, connection *amqp.Connection) *Channel {
+	t.Helper()
 	channel, err := connection.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.Check(t, err)
 	return &Channel{Channel: channel, Connection: connection, t: t}
 }
 
@@ -99,6 +103,18 @@ func (c *Channel) Exchange(name, kind string) {
 	c.check(c.ExchangeDeclare(name, kind, false, true, false, false, nil))
 }
 
+// DurableExchange declares a durable exchange.
+func (c *Channel) DurableExchange(name, kind string, arguments amqp.Table) {
+	c.t.Helper()
+	c.check(c.ExchangeDeclare(name, kind, true, false, false, false, arguments))
+}
+
+// Bind binds a queue to an exchange.
+func (c *Channel) Bind(queue, key, exchange string) {
+	c.t.Helper()
+	c.check(c.QueueBind(queue, key, exchange, false, nil))
+}
+
 // Temporary declares a server-named exclusive queue, binds it to the exchange with each key, and
 // returns its name.
 func (c *Channel) Temporary(exchange string, keys ...string) string {
@@ -106,7 +122,7 @@ func (c *Channel) Temporary(exchange string, keys ...string) string {
 	q, err := c.QueueDeclare("", false, false, true, false, nil)
 	c.check(err)
 	for _, key := range keys {
-		c.check(c.QueueBind(q.Name, key, exchange, false, nil))
+		c.Bind(q.Name, key, exchange)
 	}
 	return q.Name
 }
@@ -126,6 +142,14 @@ func (c *Channel) Ready(queue string) (messages int, exists bool) {
 	return q.Messages, true
 }
 
+// Passive returns the counts of a queue that must exist. The reply follows all that the channel has sent before.
+func (c *Channel) Passive(queue string) amqp.Queue {
+	c.t.Helper()
+	q, err := c.QueueDeclarePassive(queue, false, false, false, false, nil)
+	c.check(err)
+	return q
+}
+
 // Send publishes one message without waiting for a confirm.
 func (c *Channel) Send(exchange, key string, m amqp.Publishing) {
 	c.t.Helper()
@@ -136,12 +160,20 @@ func (c *Channel) Send(exchange, key string, m amqp.Publishing) {
 // channel into confirm mode.
 func (c *Channel) Publish(queue string, mode uint8, bodies ...string) {
 	c.t.Helper()
+	var messages []amqp.Publishing
+	for _, body := range bodies {
+		messages = append(messages, amqp.Publishing{DeliveryMode: mode, Body: []byte(body)})
+	}
+	c.PublishTo("", queue, true, messages...)
+}
+
+// PublishTo is like Publish, for any exchange and any messages.
+func (c *Channel) PublishTo(exchange, key string, mandatory bool, messages ...amqp.Publishing) {
+	c.t.Helper()
 	c.check(c.Confirm(false))
 	var confirms []*amqp.DeferredConfirmation
-	for _, body := range bodies {
-		confirm, err := c.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{
-			DeliveryMode: mode, Body: []byte(body),
-		})
+	for _, m := range messages {
+		confirm, err := c.PublishWithDeferredConfirm(exchange, key, mandatory, false, m)
 		c.check(err)
 		confirms = append(confirms, confirm)
 	}
@@ -149,7 +181,7 @@ func (c *Channel) Publish(queue string, mode uint8, bodies ...string) {
 	defer cancel()
 	for n, confirm := range confirms {
 		if ok, err := confirm.WaitContext(ctx); !ok || err != nil {
-			c.t.Fatalf("publish of %q: confirmed %v, %v", bodies[n], ok, err)
+			c.t.Fatalf("publish %d, of %.100q: confirmed %v, %v", n, messages[n].Body, ok, err)
 		}
 	}
 }
@@ -163,7 +195,13 @@ func (c *Channel) Prefetch(count int) {
 // Deliveries starts a consumer.
 func (c *Channel) Deliveries(queue string, autoAck bool) <-chan amqp.Delivery {
 	c.t.Helper()
-	deliveries, err := c.Consume(queue, "", autoAck, false, false, false, nil)
+	return c.Subscribe(queue, "", autoAck, nil)
+}
+
+// Subscribe is like Deliveries, with a consumer tag and arguments.
+func (c *Channel) Subscribe(queue, tag string, autoAck bool, arguments amqp.Table) <-chan amqp.Delivery {
+	c.t.Helper()
+	deliveries, err := c.Consume(queue, tag, autoAck, false, false, false, arguments)
 	c.check(err)
 	return deliveries
 }
@@ -210,6 +248,20 @@ func Take(t testing.TB, deliveries <-chan amqp.Delivery, count int) []amqp.Deliv
 		}
 	}
 	return got
+}
+
+// Next waits for the next delivery.
+func Next(t testing.TB, deliveries <-chan amqp.Delivery) amqp.Delivery {
+	t.Helper()
+	return Take(t, deliveries, 1)[0]
+}
+
+// ReplyCode returns the AMQP reply code of err, or 0 if err is not an AMQP error.
+func ReplyCode(err error) int {
+	if e, ok := errors.AsType[*amqp.Error](err); ok {
+		return e.Code
+	}
+	return 0
 }
 
 // Bodies returns the bodies of deliveries, separated by spaces. An asterisk follows each body that
