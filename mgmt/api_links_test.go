@@ -17,6 +17,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/link"
 )
 
@@ -25,7 +26,7 @@ const localShovel = `{"src-uri":"amqp://","src-queue":"a","dest-uri":"amqp://","
 // newLinkServer returns a Server whose link manager is not started, so that the states of its links do not change.
 func newLinkServer(t *testing.T, m broker.Meta, plugins link.Plugins) *Server {
 	t.Helper()
-	s, stop := newServerWithMeta(t, m)
+	s, stop := newMemoryServer(t, func(o *broker.Options) { o.Meta = m })
 	t.Cleanup(stop)
 	links, err := link.NewManager(link.Options{Broker: s.opt.Broker, Logger: s.opt.Logger, Plugins: plugins,
 		Clients: new(frontend.Registry)})
@@ -111,7 +112,7 @@ func (p *linkPeers) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestLinksOfPeers(t *testing.T) {
-	s := newLinkServer(t, nopMeta{}, link.Plugins{Shovel: true})
+	s := newLinkServer(t, brokertest.NoMeta{}, link.Plugins{Shovel: true})
 	s.expect(t, "PUT", "/api/parameters/shovel/%2F/s", `{"value":`+localShovel+`}`, 201, "")
 	for _, name := range []string{"test", "owner", "old", "down"} {
 		if _, err := s.opt.Broker.Nodes.Add(t.Context(), name, ""); err != nil {
@@ -136,7 +137,7 @@ func TestLinksOfPeers(t *testing.T) {
 }
 
 func TestNodeWithoutPluginsAnswersPeers(t *testing.T) {
-	peers := httptest.NewServer(newLinkServer(t, nopMeta{}, link.Plugins{}).PeerHandler())
+	peers := httptest.NewServer(newLinkServer(t, brokertest.NoMeta{}, link.Plugins{}).PeerHandler())
 	defer peers.Close()
 	for _, c := range []struct{ method, body, want string }{
 		{"GET", "", "200 []"}, {"POST", `{"Name":"s"}`, "200 false"}, {"POST", "{", "400 "},
@@ -188,7 +189,7 @@ func TestLinkStateFindings(t *testing.T) {
 }
 
 func TestFederationPolicyFindings(t *testing.T) {
-	s := newLinkServer(t, nopMeta{}, link.Plugins{Federation: true})
+	s := newLinkServer(t, brokertest.NoMeta{}, link.Plugins{Federation: true})
 	s.expect(t, "PUT", "/api/parameters/federation-upstream/%2F/u", `{"value":{"uri":"amqp://"}}`, 201, "")
 	s.expect(t, "PUT", "/api/parameters/federation-upstream-set/%2F/good", `{"value":[{"upstream":"u"}]}`, 201, "")
 	s.expect(t, "PUT", "/api/parameters/federation-upstream-set/%2F/bad", `{"value":[{"upstream":"x"}]}`, 201, "")

@@ -10,7 +10,7 @@ import (
 // TestProfile checks that a profile is gzip-compressed, as pprof expects, and that only one runs at
 // a time.
 func TestProfile(t *testing.T) {
-	s, stop := newServerWithMeta(t, nopMeta{})
+	s, stop := newMemoryServer(t)
 	defer stop()
 	if w := s.asOperator(t, "GET", "/api/leveret/profile?seconds=0", nil); w.Code != 200 ||
 		!strings.HasPrefix(w.Body.String(), "\x1f\x8b") {

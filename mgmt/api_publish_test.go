@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 )
 
@@ -28,7 +29,7 @@ func newServerWithBlockingMeta(t *testing.T) (s *Server, stored blockingMeta, st
 	for range 50 { // for the commits of the first boot
 		stored <- struct{}{}
 	}
-	s, end := newServerWithMeta(t, stored)
+	s, end := newMemoryServer(t, func(o *broker.Options) { o.Meta = stored })
 	s.asOperator(t, "PUT", "/api/queues/%2F/q", nil)
 	synctest.Wait()
 	for len(stored) > 0 {
@@ -105,7 +106,7 @@ func TestPublishConfirmTimesOut(t *testing.T) {
 // TestHeadTimestamp checks head_message_timestamp, from which monitoring tools compute the age of
 // the oldest message.
 func TestHeadTimestamp(t *testing.T) {
-	s, stop := newServerWithMeta(t, nopMeta{})
+	s, stop := newMemoryServer(t)
 	defer stop()
 	shown := func(want string) {
 		t.Helper()

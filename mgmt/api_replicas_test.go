@@ -49,7 +49,7 @@ func (leaderlessCluster) Place(q *meta.Queue, _ broker.Placement, _ func() map[u
 // TestLeaderlessQueueIsReportedDown checks that a queue without a leader is reported as down and
 // fails the health check.
 func TestLeaderlessQueueIsReportedDown(t *testing.T) {
-	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
+	s, stop := newMemoryServer(t, func(o *broker.Options) {
 		o.Cluster = leaderlessCluster{}
 	})
 	defer stop()
@@ -128,7 +128,7 @@ func (catchingUpCluster) IsHomeDown(*meta.Queue) bool { return false }
 func TestChecksCountOnlySyncedReplicas(t *testing.T) {
 	var voters []uint64
 	var id uint64
-	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
+	s, stop := newMemoryServer(t, func(o *broker.Options) {
 		o.Cluster = catchingUpCluster{voters: &voters, queue: &id}
 	})
 	defer stop()
@@ -174,7 +174,7 @@ func (unbalancedCluster) Place(q *meta.Queue, _ broker.Placement, _ func() map[u
 // classic queues.
 func TestRebalance(t *testing.T) {
 	var moved []uint64
-	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
+	s, stop := newMemoryServer(t, func(o *broker.Options) {
 		o.Cluster = unbalancedCluster{catchingUpCluster{voters: new([]uint64)}, &moved}
 	})
 	defer stop()
@@ -207,7 +207,7 @@ func TestRebalance(t *testing.T) {
 // TestStandaloneNodeHasNoMirrors checks that a queue with an ha-mode policy has empty mirror lists
 // on a standalone node, as in RabbitMQ.
 func TestStandaloneNodeHasNoMirrors(t *testing.T) {
-	s, stop := newServerWithClock(t, nopMeta{}, wallClock{})
+	s, stop := newMemoryServer(t)
 	defer stop()
 	requestAsGuest(t, s, "PUT", "/api/policies/%2F/all", `{"pattern":"^m","definition":{"ha-mode":"all"}}`)
 	for queue, want := range map[string]string{"m": `{"slave_nodes":[],"synchronised_slave_nodes":[],"recoverable_slaves":[]}`, "other": `{"recoverable_slaves":null}`} {
@@ -228,7 +228,7 @@ func (unresponsivePeerCluster) IsResponsive(node uint64) bool { return node == 0
 // TestRemovalDoesNotRelyOnUnresponsiveNode checks that a replica is not removed if the remaining one
 // is on a node that the metrics and health checks report as unreachable.
 func TestRemovalDoesNotRelyOnUnresponsiveNode(t *testing.T) {
-	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
+	s, stop := newMemoryServer(t, func(o *broker.Options) {
 		o.Cluster = unresponsivePeerCluster{unbalancedCluster{
 			catchingUpCluster: catchingUpCluster{voters: &[]uint64{0, 1}, queue: new(uint64)}}}
 	})

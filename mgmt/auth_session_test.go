@@ -3,17 +3,15 @@ package mgmt
 import (
 	"cmp"
 	"encoding/json"
-	"maps"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 )
 
 // browser simulates a browser that keeps its cookies and the CSRF token.
@@ -144,7 +142,7 @@ func TestWebSessionRefused(t *testing.T) {
 // machines.
 func TestWebSessionStaysLocal(t *testing.T) {
 	withBrowser(t, func(b *browser) {
-		// newServerWithClock configures this user as loopback-only.
+		// newMemoryServer configures this user as loopback-only.
 		_, err := b.s.opt.Broker.Users.Put(b.t.Context(),
 			broker.UserOptions{Name: "nobody", Password: new("p"), Tags: []string{"management"}})
 		if err != nil {
@@ -208,11 +206,11 @@ func TestWebSessionIsInvalidated(t *testing.T) {
 // metadata and after a restart, and that other clusters use a different cookie.
 func TestWebSessionIsValidClusterWide(t *testing.T) {
 	withBrowser(t, func(b *browser) {
-		store := storedMeta{}
+		store := new(brokertest.MemoryMeta)
 		other := &browser{t: t, s: b.s}
 		other.expect(other.login("guest", "guest"), 200, "")
 		for range 2 {
-			s, stop := newServerWithMeta(t, store)
+			s, stop := newMemoryServer(t, func(o *broker.Options) { o.Meta = store })
 			if b.s = s; b.cookies == nil {
 				b.expect(b.login("guest", "guest"), 200, "")
 			}
@@ -223,27 +221,6 @@ func TestWebSessionIsValidClusterWide(t *testing.T) {
 			t.Error("the cookies of two clusters have the same name: a login to one would end the other's session")
 		}
 	})
-}
-
-// storedMeta keeps metadata in memory across servers.
-type storedMeta map[string][]byte
-
-func (m storedMeta) Load(visit func(key, value []byte) error) error {
-	for _, k := range slices.Sorted(maps.Keys(m)) {
-		if err := visit([]byte(k), m[k]); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (m storedMeta) Commit(cs []meta.Change) error {
-	for _, c := range cs {
-		if m[string(c.Key)] = c.Value; c.Value == nil {
-			delete(m, string(c.Key))
-		}
-	}
-	return nil
 }
 
 // A single sign-on session is valid even if login by password is disabled.

@@ -31,7 +31,7 @@ func (p *partPeer) RoundTrip(*http.Request) (*http.Response, error) {
 func TestQueueIsListedOnceWhileItsLeaderChanges(t *testing.T) {
 	const self, other, noLeader = 0, 1, 2
 	leader, peer := uint64(noLeader), &partPeer{}
-	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
+	s, stop := newMemoryServer(t, func(o *broker.Options) {
 		o.Cluster = electedCluster{leader: &leader}
 	})
 	defer stop()

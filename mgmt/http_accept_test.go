@@ -8,7 +8,7 @@ import (
 )
 
 func TestGetNeedsAClientThatAcceptsJSON(t *testing.T) {
-	s, stop := newServerWithMeta(t, nopMeta{})
+	s, stop := newMemoryServer(t)
 	defer stop()
 	for accept, want := range map[string]int{"": http.StatusOK, "text/html, */*;q=0.8": http.StatusOK,
 		"application/bigint": http.StatusOK, "text/html": http.StatusNotAcceptable} {

@@ -351,7 +351,7 @@ func TestSlowUploadsBlockNoOthers(t *testing.T) {
 }
 
 func TestOneVHostCannotUseUpTheSchedules(t *testing.T) {
-	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
+	s, stop := newMemoryServer(t, func(o *broker.Options) {
 		o.Rules.Parameters = map[string]int{"schedule": 80}
 	})
 	defer stop()

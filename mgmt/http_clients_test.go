@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/rand"
 	"fmt"
 	"io"
 	"log/slog"
@@ -18,25 +17,12 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/schedule"
 )
-
-// nopMeta is a metadata store that starts empty and discards all changes.
-type nopMeta struct{}
-
-func (nopMeta) Load(func(key, value []byte) error) error { return nil }
-func (nopMeta) Commit([]meta.Change) error               { return nil }
-
-// wallClock is the machine's clock plus an offset.
-type wallClock struct{ ahead time.Duration }
-
-func (c wallClock) Now() time.Time { return time.Now().Add(c.ahead) }
-func (wallClock) AfterFunc(d time.Duration, f func()) func() bool {
-	return time.AfterFunc(d, f).Stop
-}
 
 // pipeListener accepts in-memory connections, which follow the fake time of a synctest bubble.
 type pipeListener struct {
@@ -81,24 +67,13 @@ func withTestServer(t *testing.T, test func(ts *testServer)) {
 }
 
 // newMemoryServer returns a Server for an in-memory broker.
-func newMemoryServer(t *testing.T) (s *Server, stop func()) { return newServerWithMeta(t, nopMeta{}) }
-
-// newServerWithMeta is newMemoryServer with the given metadata store.
-func newServerWithMeta(t *testing.T, m broker.Meta) (s *Server, stop func()) {
-	return newServerWithClock(t, m, wallClock{})
-}
-
-func newServerWithClock(t *testing.T, m broker.Meta, clock wallClock,
-	change ...func(*broker.Options)) (s *Server, stop func()) {
-	o := broker.Options{Meta: m, Clock: clock, Rand: rand.Reader, Logger: slog.New(slog.DiscardHandler),
-		NodeName: "test", LoopbackUsers: []string{"nobody"}}
+func newMemoryServer(t *testing.T, change ...func(*broker.Options)) (s *Server, stop func()) {
+	o := broker.Options{Clock: testkit.SystemClock{}, Logger: slog.New(slog.DiscardHandler),
+		LoopbackUsers: []string{"nobody"}}
 	for _, f := range change {
 		f(&o)
 	}
-	k, err := broker.Open(o)
-	if err != nil {
-		t.Fatal(err)
-	}
+	k := brokertest.Open(t, o)
 	schedules := schedule.New(schedule.Options{Broker: k, Logger: o.Logger, Clock: o.Clock,
 		Zones: schedule.NewZones("")})
 	s = New(Options{Broker: k, Clients: new(frontend.Registry), Logger: o.Logger, Schedules: schedules, Node: Node{

@@ -67,7 +67,7 @@ func TestShortTransactionsDoNotSeemToHang(t *testing.T) {
 func TestDeposedLeaderReportsNoHangingTransaction(t *testing.T) {
 	const self, other = 0, 1
 	var leader uint64
-	s, stop := newServerWithClock(t, nopMeta{}, wallClock{}, func(o *broker.Options) {
+	s, stop := newMemoryServer(t, func(o *broker.Options) {
 		o.Cluster = electedCluster{leader: &leader}
 	})
 	defer stop()

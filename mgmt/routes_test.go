@@ -78,7 +78,7 @@ func TestRoutesAreUnique(t *testing.T) {
 // TestNewerFeatureFlagsCanBeEnabled checks that upgrade scripts can enable newer flags at any
 // compatibility level.
 func TestNewerFeatureFlagsCanBeEnabled(t *testing.T) {
-	s, stop := newServerWithMeta(t, nopMeta{})
+	s, stop := newMemoryServer(t)
 	defer stop()
 	for name, want := range map[string]int{"khepri_db": 204, "rabbitmq_4.0.0": 204,
 		"quorum_queue": 204, "nosuch": 400} {

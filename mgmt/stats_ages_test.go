@@ -3,6 +3,9 @@ package mgmt
 import (
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 func TestAgeTrackerEstimatesAges(t *testing.T) {
@@ -41,7 +44,7 @@ func TestAgeTrackerEstimatesAges(t *testing.T) {
 // TestAgesUseBrokerClock checks that ages are correct when the broker's clock differs from the
 // machine's.
 func TestAgesUseBrokerClock(t *testing.T) {
-	s, stop := newServerWithClock(t, nopMeta{}, wallClock{24 * time.Hour})
+	s, stop := newMemoryServer(t, func(o *broker.Options) { o.Clock = testkit.SystemClock{Offset: 24 * time.Hour} })
 	defer stop()
 	ts := testServer{Server: s, t: t}
 	ts.do("PUT", "/api/queues/%2F/q", "")

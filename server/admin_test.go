@@ -10,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // TestDeletingVHostRemovesItsMessages checks that deleting a virtual host closes its connections
@@ -24,7 +25,7 @@ func TestDeletingVHostRemovesItsMessages(t *testing.T) {
 	}
 	defer conn.Close()
 	closed := conn.NotifyClose(make(chan *amqp.Error, 1))
-	ch := openChannel(t, conn)
+	ch := client.OpenOn(t, conn)
 	confirms := ch.NotifyPublish(make(chan amqp.Confirmation, 10))
 	if err := ch.Confirm(false); err != nil {
 		t.Fatal(err)
@@ -56,7 +57,7 @@ func TestDeletingVHostRemovesItsMessages(t *testing.T) {
 	}
 	defer conn.Close()
 	var missing *amqp.Error
-	if _, err := openChannel(t, conn).QueueDeclarePassive("q", true, false, false, false, nil); !errors.As(err,
+	if _, err := client.OpenOn(t, conn).QueueDeclarePassive("q", true, false, false, false, nil); !errors.As(err,
 		&missing) || missing.Code != 404 {
 		t.Fatal(err)
 	}
@@ -70,7 +71,7 @@ func TestPolicyAppliesToRecoveredQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ch := openChannel(t, conn)
+	ch := client.OpenOn(t, conn)
 	for _, q := range []string{"q", "dead"} {
 		if _, err := ch.QueueDeclare(q, true, false, false, false, nil); err != nil {
 			t.Fatal(err)
@@ -94,7 +95,7 @@ func TestPolicyAppliesToRecoveredQueue(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	ch = openChannel(t, conn)
+	ch = client.OpenOn(t, conn)
 	dead, err := ch.Consume("dead", "", true, false, false, false, nil)
 	if err != nil {
 		t.Fatal(err)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"strconv"
 	"strings"
 	"sync/atomic"
@@ -15,6 +13,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/persistence"
 )
@@ -42,7 +42,7 @@ func TestFullDiskBlocksPublishersButNotConsumers(t *testing.T) {
 	}
 	defer conn.Close()
 	blocked := conn.NotifyBlocked(make(chan amqp.Blocking, 2))
-	pub, sub := openChannel(t, conn), openChannel(t, conn)
+	pub, sub := client.OpenOn(t, conn), client.OpenOn(t, conn)
 	if _, err := pub.QueueDeclare("q", true, false, false, false, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -87,15 +87,6 @@ func TestFullDiskBlocksPublishersButNotConsumers(t *testing.T) {
 	}
 }
 
-func openChannel(t *testing.T, c *amqp.Connection) *amqp.Channel {
-	t.Helper()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return ch
-}
-
 // smallDisk is a file system that reports only 8 MiB of free space.
 type smallDisk struct{ *persistence.MemoryFS }
 
@@ -117,7 +108,7 @@ func TestPublishLargerThanDiskIsRejected(t *testing.T) {
 	defer conn.Close()
 	m := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: make([]byte, 5<<20)}
 	for _, transaction := range []bool{false, true} {
-		ch := openChannel(t, conn)
+		ch := client.OpenOn(t, conn)
 		closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 		if transaction {
 			if err := ch.Tx(); err != nil {
@@ -147,16 +138,11 @@ func TestPublishLargerThanDiskIsRejected(t *testing.T) {
 // publishByHTTP publishes a persistent message of the given size to queue q.
 func publishByHTTP(s *Server, size int) error {
 	m := fmt.Sprintf(`{"properties":{"delivery_mode":2},"routing_key":"q","payload":"%s","payload_encoding":"string"}`, strings.Repeat("x", size))
-	r, err := http.Post("http://guest:guest@"+s.HTTPAddr()+"/api/exchanges/%2F/amq.default/publish",
-		"application/json", strings.NewReader(m))
-	if err != nil {
-		return err
+	response, err := apitest.Guest(s.HTTPAddr()).Try("POST", "exchanges/%2F/amq.default/publish", m)
+	if err == nil && response != `{"routed":true}` {
+		err = errors.New(response)
 	}
-	defer r.Body.Close()
-	if response, err := io.ReadAll(r.Body); string(response) != `{"routed":true}` {
-		return fmt.Errorf("%s: %s, %v", r.Status, response, err)
-	}
-	return nil
+	return err
 }
 
 // TestLargePublishWaitsForDiskSpace checks that a transaction and an HTTP publish wait while the
@@ -180,14 +166,14 @@ func TestLargePublishWaitsForDiskSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	ch := openChannel(t, conn)
+	ch := client.OpenOn(t, conn)
 	if _, err := ch.QueueDeclare("q", true, false, false, false, nil); err != nil {
 		t.Fatal(err)
 	}
 	body := make([]byte, 700<<10) // a transaction needs space for the sum of its messages
 	for name, publish := range map[string]func() error{
 		"tx.commit": func() error {
-			tx := openChannel(t, conn)
+			tx := client.OpenOn(t, conn)
 			for range 5 {
 				m := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body}
 				if err := errors.Join(tx.Tx(),
@@ -238,7 +224,7 @@ func TestTransientBodyLimitSpansQueues(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	ch := openChannel(t, conn)
+	ch := client.OpenOn(t, conn)
 	body := make([]byte, 100<<10)
 	for i := range 40 {
 		name := strconv.Itoa(i)

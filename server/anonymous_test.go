@@ -3,7 +3,7 @@ package server_test
 import (
 	"testing"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
@@ -35,8 +35,8 @@ func TestAnonymousLogin(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s := start(t, server.Options{Compatibility: "4.3", FirstBoot: c.first,
 				Protocol: amqp.Options{Anonymous: c.anonymous, SilentClose: 1}})
-			conn, err := client.DialConfig("amqp://"+s.Addr()+"/",
-				client.Config{SASL: []client.Authentication{anonymousAuth{}}})
+			conn, err := amqp091.DialConfig("amqp://"+s.Addr()+"/",
+				amqp091.Config{SASL: []amqp091.Authentication{anonymousAuth{}}})
 			if (err == nil) != c.in {
 				t.Errorf("%v, want a connection: %t", err, c.in)
 			}

@@ -2,10 +2,7 @@ package server_test
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"net/http/httptest"
 	"strconv"
 	"strings"
@@ -14,9 +11,11 @@ import (
 	"testing"
 	"time"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
 )
@@ -27,19 +26,7 @@ const rebalancingDelay = 2 * time.Second
 // changeByAPI sends a request with a JSON body to a node's management API, and requires success.
 func changeByAPI(t *testing.T, n *server.Server, method, path, body string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+n.HTTPAddr()+path, strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.SetBasicAuth("guest", "guest")
-	response, err := apiClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer response.Body.Close()
-	if text, _ := io.ReadAll(response.Body); response.StatusCode >= 300 {
-		t.Fatalf("%s %s: %s: %s", method, path, response.Status, text)
-	}
+	apitest.Client{URL: "http://guest:guest@" + n.HTTPAddr()}.Call(t, method, path, body)
 }
 
 // placedQueue is where the management API says that a queue is.
@@ -105,8 +92,8 @@ func sumOfMetric(t *testing.T, nodes []*server.Server, name string) (sum int) {
 type numberedStream struct {
 	queue               string
 	confirmed, received atomic.Int64
-	consumer            *client.Channel
-	connections         []*client.Connection
+	consumer            *amqp091.Channel
+	connections         []*amqp091.Connection
 	publishing          sync.WaitGroup
 	consuming           sync.WaitGroup
 }
@@ -116,13 +103,11 @@ const heldMessages = 5
 // startNumberedStream starts a stream that publishes until ctx is cancelled.
 func startNumberedStream(ctx context.Context, t *testing.T, queue string, from, to *server.Server) *numberedStream {
 	t.Helper()
-	out, publisher := dialNode(t, from)
-	in, consumer := dialNode(t, to)
-	s := &numberedStream{queue: queue, consumer: consumer, connections: []*client.Connection{out, in}}
-	deliveries, err := consumer.Consume(queue, "", false, false, false, false, nil)
-	if err = errors.Join(err, publisher.Confirm(false)); err != nil {
-		t.Fatal(err)
-	}
+	publisher, consumer := client.Open(t, from.URL()), client.Open(t, to.URL())
+	s := &numberedStream{queue: queue, consumer: consumer.Channel,
+		connections: []*amqp091.Connection{publisher.Connection, consumer.Connection}}
+	deliveries := consumer.Deliveries(queue, false)
+	testkit.Check(t, publisher.Confirm(false))
 	s.consuming.Go(func() {
 		for d := range deliveries {
 			want := s.received.Load()
@@ -140,7 +125,7 @@ func startNumberedStream(ctx context.Context, t *testing.T, queue string, from, 
 		pace := time.Tick(testkit.Size[time.Duration](10, 250, 250) * time.Millisecond)
 		for ctx.Err() == nil {
 			sent, err := publisher.PublishWithDeferredConfirm("", queue, false, false,
-				client.Publishing{Body: fmt.Append(nil, s.confirmed.Load())})
+				amqp091.Publishing{Body: fmt.Append(nil, s.confirmed.Load())})
 			if err != nil || !sent.Wait() {
 				t.Errorf("%s: a message was not confirmed: %v", queue, err)
 				return

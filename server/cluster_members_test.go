@@ -8,12 +8,13 @@ import (
 	"strings"
 	"testing"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -134,9 +135,9 @@ func testClusterDrain(t *testing.T) {
 	nodes := startCluster(t, 3)
 	declare := func(n *server.Server, name, locator string) {
 		t.Helper()
-		_, ch := dialNode(t, n)
+		ch := client.Open(t, n.URL())
 		if _, err := ch.QueueDeclare(name, true, false, false, false,
-			client.Table{"x-queue-type": "quorum", "x-queue-leader-locator": locator}); err != nil {
+			amqp091.Table{"x-queue-type": "quorum", "x-queue-leader-locator": locator}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -8,11 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -29,30 +30,21 @@ func startPair(t *testing.T) (first, second server.Options, a, b *server.Server)
 }
 
 // declareWith declares a durable queue through a node, and publishes count confirmed messages to it.
-func declareWith(t *testing.T, n *server.Server, name string, arguments client.Table, count int) {
+func declareWith(t *testing.T, n *server.Server, name string, arguments amqp091.Table, count int) {
 	t.Helper()
-	c, ch := dialNode(t, n)
-	defer c.Close()
-	_, err := ch.QueueDeclare(name, true, false, false, false, arguments)
-	if err = errors.Join(err, ch.Confirm(false)); err != nil {
-		t.Fatal(err)
-	}
-	for range count {
-		sent, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "", name, true, false,
-			client.Publishing{DeliveryMode: client.Persistent})
-		if err != nil || !sent.Wait() {
-			t.Fatal("the message was not confirmed", err)
-		}
-	}
+	ch := client.Open(t, n.URL())
+	defer ch.Close()
+	ch.Declare(name, true, arguments)
+	ch.Publish(name, amqp091.Persistent, make([]string, count)...)
 }
 
 // messagesIn returns the number of ready messages in a queue, or -1 if the queue does not exist.
 func messagesIn(t *testing.T, n *server.Server, name string) int {
 	t.Helper()
-	c, ch := dialNode(t, n)
-	defer c.Close()
+	ch := client.Open(t, n.URL())
+	defer ch.Close()
 	q, err := ch.QueueDeclarePassive(name, true, false, false, false, nil)
-	if e, ok := errors.AsType[*client.Error](err); ok && strings.Contains(e.Reason, "no queue") {
+	if e, ok := errors.AsType[*amqp091.Error](err); ok && strings.Contains(e.Reason, "no queue") {
 		return -1
 	} else if err != nil {
 		t.Fatal(err)
@@ -60,8 +52,8 @@ func messagesIn(t *testing.T, n *server.Server, name string) int {
 	return q.Messages
 }
 
-func quorumArgs(size int) client.Table {
-	return client.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": size}
+func quorumArgs(size int) amqp091.Table {
+	return amqp091.Table{"x-queue-type": "quorum", "x-quorum-initial-group-size": size}
 }
 
 func expectLosses(t *testing.T, want string, losses []broker.QueueLoss, err error) {

@@ -1,19 +1,16 @@
 package server_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"log/slog"
-	"net"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
-	client "github.com/rabbitmq/amqp091-go"
-
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -86,29 +83,7 @@ var (
 // getJSON sends a GET request to a node's management API and decodes the response.
 func getJSON[T any](t *testing.T, n *server.Server, path string) (response T) {
 	t.Helper()
-	resp, body := fetch(t, apiClient, "GET", "http://"+n.HTTPAddr()+path, true, nil)
-	if resp.StatusCode != 200 {
-		t.Fatalf("%s: status %d: %s", path, resp.StatusCode, body)
-	}
-	if err := json.Unmarshal([]byte(body), &response); err != nil {
-		t.Fatalf("%s: %v: %s", path, err, body)
-	}
-	return response
-}
-
-// dialNode opens a connection and a channel.
-func dialNode(t *testing.T, n *server.Server) (*client.Connection, *client.Channel) {
-	t.Helper()
-	c, err := client.DialConfig(n.URL(), client.Config{
-		Dial: func(_, address string) (net.Conn, error) { return testkit.Dial(address) }})
-	if err != nil {
-		t.Fatal(err)
-	}
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return c, ch
+	return apitest.Get[T](t, apitest.Client{URL: "http://guest:guest@" + n.HTTPAddr()}, path)
 }
 
 // TestMemberRefusesToStartStandalone checks that a member does not start without its cluster

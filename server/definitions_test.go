@@ -14,9 +14,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -44,7 +45,7 @@ func TestDefinitions(t *testing.T) {
 	s := start(t, server.Options{DataDir: t.TempDir(), Definitions: dir, LoopbackUsers: []string{},
 		FirstBoot: broker.FirstBoot{VHost: "/", Users: []broker.FirstUser{guest}}})
 	shop := "amqp://alice:s3cret@" + s.Addr() + "/shop"
-	c, err := client.Dial(shop)
+	c, err := amqp091.Dial(shop)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +57,7 @@ func TestDefinitions(t *testing.T) {
 	if _, err := ch.QueueDeclarePassive("orders", true, false, false, false, nil); err != nil {
 		t.Error(err)
 	}
-	if err := login(s.URL()); replyCode(err) != client.AccessRefused {
+	if err := login(s.URL()); client.ReplyCode(err) != amqp091.AccessRefused {
 		t.Errorf("guest: %v, want 403", err)
 	}
 	put("20.json", `{"users":[{"name":"bob","password":"b","tags":""}],"permissions":[{"user":"bob","vhost":"shop","configure":"","write":"","read":""}]}`)
@@ -128,7 +129,7 @@ func TestRemoteDefinitions(t *testing.T) {
 	if err := login("amqp://alice:s3cret@" + s.Addr() + "/shop"); err != nil {
 		t.Error(err)
 	}
-	if err := login(s.URL()); replyCode(err) != client.AccessRefused {
+	if err := login(s.URL()); client.ReplyCode(err) != amqp091.AccessRefused {
 		t.Errorf("guest: %v, want 403", err)
 	}
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 )
 
 // TestConnectionsLeaveDescriptors checks that clients cannot use up the file descriptors that the
@@ -24,7 +24,7 @@ func TestConnectionsLeaveDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Shutdown(t.Context())
-	conn, err := client.Dial(s.URL())
+	conn, err := amqp091.Dial(s.URL())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +41,7 @@ func TestConnectionsLeaveDescriptors(t *testing.T) {
 	}
 	connected := 0
 	for ; connected < 200; connected++ {
-		c, err := client.Dial(s.URL())
+		c, err := amqp091.Dial(s.URL())
 		if err != nil {
 			break
 		}
@@ -90,7 +90,7 @@ func TestConnectionsLeaveDescriptors(t *testing.T) {
 	}
 	for range 40 { // several segments
 		c, err := ch.PublishWithDeferredConfirm("", "q", false, false,
-			client.Publishing{DeliveryMode: 2, Body: make([]byte, 1<<20)})
+			amqp091.Publishing{DeliveryMode: 2, Body: make([]byte, 1<<20)})
 		if err != nil || !c.Wait() {
 			t.Fatalf("not confirmed: %v", err)
 		}
@@ -98,7 +98,7 @@ func TestConnectionsLeaveDescriptors(t *testing.T) {
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &old); err != nil {
 		t.Fatal(err)
 	}
-	last, err := client.Dial(s.URL())
+	last, err := amqp091.Dial(s.URL())
 	if err != nil {
 		t.Fatal(err)
 	}

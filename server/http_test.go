@@ -14,9 +14,10 @@ import (
 	"testing"
 	"time"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/amqp"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -26,26 +27,15 @@ import (
 func fetch(t *testing.T, c *http.Client, method, url string, login bool, headers map[string]string) (*http.Response,
 	string) {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, url, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	api := apitest.Client{HTTP: c}
 	if login {
-		req.SetBasicAuth("guest", "guest")
+		api = api.As("guest", "guest")
 	}
 	for name, value := range headers {
-		req.Header.Set(name, value)
+		api = api.With(name, value)
 	}
-	resp, err := c.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return resp, string(body)
+	r := api.Send(t, method, url, "")
+	return r.Response, r.Text
 }
 
 // TestHTTPS checks that the API is served over TLS, lists its listener, reports the certificate's
@@ -134,7 +124,7 @@ func TestWebSettings(t *testing.T) {
 	if resp, _ := fetch(t, c, "GET", metrics+"/m", false, nil); resp.StatusCode != 401 {
 		t.Errorf("metrics without login: status %d", resp.StatusCode)
 	}
-	conn, err := client.Dial(s.URL())
+	conn, err := amqp091.Dial(s.URL())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -154,7 +144,7 @@ func TestSecureConnectionIsShown(t *testing.T) {
 	a := servertest.NewAuthority(t, "ca")
 	s := startWithTLS(t, a, server.Options{HTTP: "127.0.0.1:0",
 		TLS: server.TLS{VerifyPeer: true, Depth: 1, MinVersion: tls.VersionTLS13}})
-	c, err := client.DialTLS(s.URL(), clientTLSConfig(t, a, a, x509.Certificate{}))
+	c, err := amqp091.DialTLS(s.URL(), clientTLSConfig(t, a, a, x509.Certificate{}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -303,16 +293,7 @@ func TestUIAddressIsLogged(t *testing.T) {
 
 func TestAPIServesStartupLog(t *testing.T) {
 	s := start(t, server.Options{HTTP: "127.0.0.1:0", Logger: slog.New(slog.NewTextHandler(io.Discard, nil))})
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.HTTPAddr()+"/api/leveret/logs", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	req.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
+	resp := apitest.Guest(s.HTTPAddr()).Open(t, "GET", "leveret/logs", "")
 	lines := bufio.NewScanner(resp.Body)
 	for lines.Scan() {
 		if strings.Contains(lines.Text(), `"text":"Ready to start client connection listeners"`) {

@@ -159,7 +159,8 @@ func TestTopicConfigurationSurvivesABackup(t *testing.T) {
 	changeByAPI(t, s, "PUT", path, `{"config":{"cleanup.policy":"compact,delete","retention.ms":"5000"}}`)
 	var backup bytes.Buffer
 	o.Dir = t.TempDir()
-	succeed(t, cmp.Or(s.Backup(t.Context(), &backup), s.Shutdown(t.Context()), persistence.Restore(o.Dir, &backup)))
+	testkit.Check(t, cmp.Or(s.Backup(t.Context(), &backup), s.Shutdown(t.Context()),
+		persistence.Restore(o.Dir, &backup)))
 	const want = "map[awaits_compaction:false config:map[cleanup.policy:compact,delete flush.ms:1 " +
 		"retention.ms:5000] legacy:false]"
 	if got := fmt.Sprint(getJSON[map[string]any](t, servertest.Start(t, o), path)); got != want {

@@ -146,7 +146,7 @@ func TestKafkaCanBeSwitched(t *testing.T) {
 		if got := kafkaBrokers(nc); !slices.Equal(got, s.Addrs("kafka")) {
 			t.Errorf("Metadata lists %v", got)
 		}
-		succeed(t, s.SwitchListeners(t.Context(), "leveret_kafka", false))
+		testkit.Check(t, s.SwitchListeners(t.Context(), "leveret_kafka", false))
 		await(t, "the connection is closed", func() bool { return kafkaBrokers(nc) == nil })
 	}
 }

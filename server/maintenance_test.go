@@ -5,7 +5,9 @@ import (
 	"net/http"
 	"testing"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 )
 
 // TestSuspendListeners checks that suspended listeners refuse new clients on all ports, while
@@ -17,7 +19,7 @@ func TestSuspendListeners(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Shutdown(t.Context())
-	before, err := client.Dial(s.URL())
+	before, err := amqp091.Dial(s.URL())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,16 +44,12 @@ func TestSuspendListeners(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	after, err := client.Dial(s.URL())
+	after, err := amqp091.Dial(s.URL())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer after.Close()
-	res, err := http.Get("http://" + s.MetricsAddr() + "/metrics")
-	if err != nil || res.StatusCode != http.StatusOK {
-		t.Fatalf("%v %v", res, err)
-	}
-	res.Body.Close()
+	apitest.Fetch(t, "http://"+s.MetricsAddr()+"/metrics")
 }
 
 // TestResumeListenersWithPortInUse checks that the other ports are reopened, and that a later call
@@ -89,29 +87,22 @@ func TestDrain(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Shutdown(t.Context()) // while it is drained
-	conn, err := client.Dial(s.URL())
+	conn, err := amqp091.Dial(s.URL())
 	if err != nil {
 		t.Fatal(err)
 	}
-	closed := conn.NotifyClose(make(chan *client.Error, 1))
+	closed := conn.NotifyClose(make(chan *amqp091.Error, 1))
 	s.Drain()
 	if err := <-closed; err == nil || err.Code != 320 ||
 		err.Reason != "CONNECTION_FORCED - Node was put into maintenance mode" {
 		t.Errorf("the connection was closed with %v", err)
 	}
-	if _, err := client.Dial(s.URL()); err == nil {
+	if _, err := amqp091.Dial(s.URL()); err == nil {
 		t.Error("a drained node accepts a connection")
 	}
 	inService := func(want int) {
 		t.Helper()
-		res, err := http.Get("http://" + s.HTTPAddr() + "/api/health/checks/is-in-service")
-		if err != nil {
-			t.Fatal(err)
-		}
-		res.Body.Close()
-		if res.StatusCode != want {
-			t.Errorf("is-in-service: %d, want %d", res.StatusCode, want)
-		}
+		apitest.Guest(s.HTTPAddr()).As("", "").Expect(t, want, "GET", "health/checks/is-in-service", "")
 	}
 	if err := s.ResumeListeners(t.Context()); err != nil {
 		t.Fatal(err)
@@ -121,7 +112,7 @@ func TestDrain(t *testing.T) {
 		t.Fatal(err)
 	}
 	inService(http.StatusOK)
-	if _, err = client.Dial(s.URL()); err != nil {
+	if _, err = amqp091.Dial(s.URL()); err != nil {
 		t.Fatal(err)
 	}
 	s.Drain()

@@ -128,7 +128,7 @@ func TestMQTTAndSTOMPCanBeSwitched(t *testing.T) {
 			t.Errorf("listeners %q, want AMQP, HTTP and %s", got, k.name)
 		}
 		nc := k.mustLogIn(t, k.dial(t, s))
-		succeed(t, s.SwitchListeners(t.Context(), k.plugin, false))
+		testkit.Check(t, s.SwitchListeners(t.Context(), k.plugin, false))
 		awaitEnd(t, nc)
 	}
 }

@@ -43,7 +43,7 @@ func bindToTopic(t *testing.T, c *server.NativeClient, name, key string) {
 	t.Helper()
 	done := make(chan error, 1)
 	c.BindQueue(&broker.QueueBind{Queue: name, Exchange: "amq.topic", RoutingKey: key}, func(err error) { done <- err })
-	succeed(t, <-done)
+	testkit.Check(t, <-done)
 }
 
 func awaitReadyMessage(t *testing.T, c *server.NativeClient, name string) {
@@ -66,7 +66,7 @@ func checkMQTTPaths(t *testing.T, owner, from, to *server.Server) {
 		awaitReadyMessage(t, c, name)
 		_, err := server.NewNativeClient(t, owner).Redrive(name, // the job closes the session
 			broker.RedriveOptions{Exchange: new("amq.topic"), RoutingKey: new("out.redriven")})
-		succeed(t, err)
+		testkit.Check(t, err)
 	}
 	// Dead-lettering removes the interval.
 	expiry := mqtttest.Int(mqtttest.MessageExpiry, 3600)
@@ -88,7 +88,7 @@ func checkMQTTPaths(t *testing.T, owner, from, to *server.Server) {
 	done := make(chan error, 1)
 	c.BindExchange(&broker.ExchangeBind{Source: "amq.topic", Destination: "delayed", RoutingKey: "in.delayed"},
 		func(err error) { done <- err })
-	succeed(t, <-done)
+	testkit.Check(t, <-done)
 	publishRepeated(publisher, "in/delayed", mqtttest.User("x-delay", "1"))
 	redrive("delayed")
 	expectRepeated(t, "delayed", subscriber, mqtttest.User("x-delay", "1"))
@@ -115,7 +115,7 @@ func testMQTTPropertiesInCluster(t *testing.T) {
 	publishRepeated(connectSession(t, nodes[1], "publisher"), "failover")
 	awaitVoter(t, nodes[1])
 	awaitVoter(t, nodes[2])
-	succeed(t, nodes[0].Shutdown(t.Context()))
+	testkit.Check(t, nodes[0].Shutdown(t.Context()))
 	awaitReadyMessage(t, server.NewNativeClient(t, nodes[2]), "mqtt-subscription-failoverqos1")
 	expectRepeated(t, "after a failover", connectSession(t, nodes[2], "failover"))
 }
@@ -130,7 +130,7 @@ func TestMQTTPropertiesSurviveRestart(t *testing.T) {
 		publisher := connectSession(t, s, "publisher")
 		publishRepeated(publisher, "a.b/c")
 		publisher.Disconnect()
-		succeed(t, s.Shutdown(t.Context()))
+		testkit.Check(t, s.Shutdown(t.Context()))
 		expectRepeated(t, "after a restart", connectSession(t, start(t, o), "subscriber"))
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
@@ -22,23 +23,17 @@ import (
 
 // These tests follow the envelope of an AMQP 1.0 message along each path that copies or stores a message.
 
-func succeed(t *testing.T, err error) {
-	if t.Helper(); err != nil {
-		t.Fatal(err)
-	}
-}
-
 // bindNewExchange declares a durable exchange, and binds a queue with the same name to it.
 func bindNewExchange(t *testing.T, c *server.NativeClient, name, kind string, args message.Table, beforeBind func()) {
 	t.Helper()
 	done := make(chan error, 1)
 	reply := func(err error) { done <- err }
 	c.DeclareExchange(&broker.ExchangeDeclare{Exchange: name, Type: kind, Durable: true, Arguments: args}, reply)
-	succeed(t, <-done)
+	testkit.Check(t, <-done)
 	c.Declare(name)
 	beforeBind()
 	c.BindQueue(&broker.QueueBind{Queue: name, Exchange: name}, reply)
-	succeed(t, <-done)
+	testkit.Check(t, <-done)
 }
 
 // checkEnvelopePaths declares through owner, publishes through from and consumes through to.
@@ -61,7 +56,7 @@ func checkEnvelopePaths(t *testing.T, owner, from, to *server.NativeClient) {
 	to.Declare("target")
 	from.Publish("", "source", plain)
 	_, err := owner.Redrive("source", broker.RedriveOptions{Exchange: new(""), RoutingKey: new("target")})
-	succeed(t, err)
+	testkit.Check(t, err)
 	to.ExpectOriginal("target")
 
 	bindNewExchange(t, owner, "delayed", "x-delayed-message", message.Table{{Name: "x-delayed-type", Value: "fanout"}},
@@ -83,7 +78,7 @@ func checkEnvelopePaths(t *testing.T, owner, from, to *server.NativeClient) {
 	p.SelectTx()
 	clear(from.Add(p, "", "target", plain))
 	p.Commit(func(*queue.Batch) {}, func(err error) { committed <- err })
-	succeed(t, <-committed)
+	testkit.Check(t, <-committed)
 	to.ExpectOriginal("target")
 }
 
@@ -104,7 +99,7 @@ func testEnvelopeInCluster(t *testing.T) {
 		owner.Declare("failover."+kind, "x-queue-type", kind, "x-queue-leader-locator", "client-local")
 		from.Publish("", "failover."+kind, server.EncodeNative())
 	}
-	succeed(t, nodes[0].Shutdown(t.Context()))
+	testkit.Check(t, nodes[0].Shutdown(t.Context()))
 	to.ExpectOriginal("failover.quorum")
 	to.ExpectOriginal("failover.stream", server.FromFirst)
 }
@@ -118,7 +113,8 @@ func TestEnvelopeSurvivesRestartAndBackup(t *testing.T) {
 		c.Publish("", kind, server.EncodeNative())
 	}
 	var backup bytes.Buffer
-	succeed(t, cmp.Or(s.Backup(t.Context(), &backup), s.Shutdown(t.Context()), persistence.Restore(restored, &backup)))
+	testkit.Check(t, cmp.Or(s.Backup(t.Context(), &backup), s.Shutdown(t.Context()),
+		persistence.Restore(restored, &backup)))
 	for _, dir := range []string{dir, restored} {
 		c := server.NewNativeClient(t, start(t, server.Options{DataDir: dir}))
 		c.ExpectOriginal("classic")
@@ -135,7 +131,7 @@ func TestEnvelopeAndStreamProtocol(t *testing.T) {
 	c.Declare("in", "x-queue-type", "stream")
 	c.Publish("", "out", server.EncodeNative("x-stream-filter-value", "other", "x-order", "first"))
 	c.Publish("", "out", server.EncodeNative("x-stream-filter-value", "wanted", "x-order", "second"))
-	succeed(t, cmp.Or(client.Call(streamtest.DeclarePublisher, uint8(0), "", "in"),
+	testkit.Check(t, cmp.Or(client.Call(streamtest.DeclarePublisher, uint8(0), "", "in"),
 		client.Publish(string(server.EncodeNative())), client.Subscribe("out")))
 	if chunk, err := client.Chunk(); !strings.HasSuffix(chunk, server.BareMessage) {
 		t.Errorf("a stream protocol consumer got %q, %v", chunk, err)
@@ -187,15 +183,8 @@ func TestEnvelopeInHTTPAPI(t *testing.T) {
 		{`"properties":{"message_id":"new"}`, false},
 	}
 	for _, edit := range edits {
-		req, err := http.NewRequestWithContext(t.Context(), "POST",
-			"http://guest:guest@"+s.HTTPAddr()+"/api/leveret/queues/%2F/q/republish",
-			strings.NewReader(`{"seq":1,`+edit.members+`}`))
-		succeed(t, err)
-		resp, err := http.DefaultClient.Do(req)
-		succeed(t, err)
-		if _ = resp.Body.Close(); resp.StatusCode != http.StatusOK {
-			t.Fatalf("%s: status %d", edit.members, resp.StatusCode)
-		}
+		apitest.Guest(s.HTTPAddr()).Expect(t, http.StatusOK, "POST", "leveret/queues/%2F/q/republish",
+			`{"seq":1,`+edit.members+`}`)
 	}
 	items := getJSON[struct {
 		Items []struct {
@@ -212,19 +201,6 @@ func TestEnvelopeInHTTPAPI(t *testing.T) {
 			(got.Protocol != "") != edit.keeps {
 			t.Errorf("%s: got %+v", edit.members, got)
 		}
-	}
-}
-
-// put sends a PUT request to the HTTP API.
-func put(t *testing.T, s *server.Server, path, body string) {
-	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), "PUT", "http://guest:guest@"+s.HTTPAddr()+"/api/"+path,
-		strings.NewReader(body))
-	succeed(t, err)
-	resp, err := http.DefaultClient.Do(req)
-	succeed(t, err)
-	if _ = resp.Body.Close(); resp.StatusCode >= 300 {
-		t.Fatalf("PUT %s: status %d", path, resp.StatusCode)
 	}
 }
 
@@ -245,9 +221,9 @@ func TestFederationAndEnvelope(t *testing.T) {
 		c.Declare(name)
 		c.Declare(name + ".upstream")
 		c.Publish("", name+".upstream", server.EncodeNative())
-		put(t, s, "parameters/federation-upstream/%2F/"+name,
+		apitest.Guest(s.HTTPAddr()).Call(t, "PUT", "parameters/federation-upstream/%2F/"+name,
 			`{"value":{"uri":"`+uri+`","queue":"`+name+`.upstream"}}`)
-		put(t, s, "policies/%2F/"+name, `{"pattern":"^`+name+`$","definition":{"federation-upstream":"`+name+`"}}`)
+		apitest.Guest(s.HTTPAddr()).Call(t, "PUT", "policies/%2F/"+name, `{"pattern":"^`+name+`$","definition":{"federation-upstream":"`+name+`"}}`)
 	}
 	c.ExpectOriginal("local")
 	checkConverted(t, c.Receive("remote", (*queue.Batch).Settle))
@@ -261,13 +237,13 @@ func TestTraceHasTheConvertedMessage(t *testing.T) {
 	done := make(chan error, 1)
 	c.BindQueue(&broker.QueueBind{Queue: "trace", Exchange: "amq.rabbitmq.trace", RoutingKey: "publish.#"},
 		func(err error) { done <- err })
-	succeed(t, <-done)
-	put(t, s, "vhosts/%2F", `{"tracing":true}`)
+	testkit.Check(t, <-done)
+	apitest.Guest(s.HTTPAddr()).Call(t, "PUT", "vhosts/%2F", `{"tracing":true}`)
 	c.Publish("", "q", server.EncodeNative())
 	c.ExpectOriginal("q")
 	trace := c.Receive("trace", (*queue.Batch).Settle)
 	p, err := message.ParseProperties(trace.Props)
-	succeed(t, err)
+	testkit.Check(t, err)
 	traced, _ := p.Headers.Get("properties")
 	table, _ := traced.(message.Table)
 	if id, _ := table.Get("message_id"); id != "id" || string(trace.Body) != "body" || len(trace.Native) > 0 {
@@ -283,11 +259,11 @@ func TestKafkaConsumerGetsTheConvertedMessage(t *testing.T) {
 	resp, err := askKafka(dialKafka(t, s.KafkaAddr()), &kmsg.FetchRequest{Version: 4, ReplicaID: -1,
 		MaxWaitMillis: 30_000, MinBytes: 1, MaxBytes: 1 << 20, Topics: []kmsg.FetchRequestTopic{{Topic: "topic",
 			Partitions: []kmsg.FetchRequestTopicPartition{{PartitionMaxBytes: 1 << 20}}}}})
-	succeed(t, err)
+	testkit.Check(t, err)
 	var batch kmsg.RecordBatch
 	var r kmsg.Record
-	succeed(t, batch.ReadFrom(resp.(*kmsg.FetchResponse).Topics[0].Partitions[0].RecordBatches))
-	succeed(t, r.ReadFrom(batch.Records))
+	testkit.Check(t, batch.ReadFrom(resp.(*kmsg.FetchResponse).Topics[0].Partitions[0].RecordBatches))
+	testkit.Check(t, r.ReadFrom(batch.Records))
 	if string(r.Key) != "key" || string(r.Value) != "body" ||
 		!slices.ContainsFunc(r.Headers, func(h kmsg.Header) bool { return h.Key == "k" && string(h.Value) == "7" }) {
 		t.Errorf("got the record %+v", r)

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -16,6 +15,7 @@ import (
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/clocks"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -33,7 +33,7 @@ type node struct {
 	b           *broker.Broker
 	incarnation uint64
 	open        bool
-	errors      *logBuffer
+	errors      *testkit.Log
 	// throttled makes ThrottleMove return true regardless of the log's real state.
 	throttled atomic.Bool
 }
@@ -64,7 +64,7 @@ func newNode(t *testing.T) *node {
 func (n *node) start() {
 	n.t.Helper()
 	n.incarnation++
-	n.errors = new(logBuffer)
+	n.errors = new(testkit.Log)
 	logger := slog.New(slog.NewTextHandler(n.errors, &slog.HandlerOptions{Level: slog.LevelError}))
 	adapter := &logAdapter{}
 	streams, err := persistence.OpenStreams(n.fs, false, slog.New(slog.DiscardHandler))
@@ -117,24 +117,6 @@ func (n *node) audit(after string) {
 func (n *node) isPoweredOff() bool {
 	_, err := n.fs.OpenFile("format", false)
 	return errors.Is(err, persistence.ErrPowerCut)
-}
-
-// logBuffer collects log output. It is safe for concurrent use.
-type logBuffer struct {
-	mu   sync.Mutex // guards text
-	text strings.Builder
-}
-
-func (c *logBuffer) Write(b []byte) (int, error) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.text.Write(b)
-}
-
-func (c *logBuffer) String() string {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.text.String()
 }
 
 func (n *node) session() *broker.Session {

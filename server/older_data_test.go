@@ -11,8 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -34,18 +35,9 @@ func TestOpensDataOfFirstRelease(t *testing.T) {
 // declareDurable makes a durable metadata change through the default user.
 func declareDurable(t *testing.T, url, name string) {
 	t.Helper()
-	c, err := client.Dial(url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ch, err := c.Channel()
-	if err == nil {
-		_, err = ch.QueueDeclare(name, true, false, false, false, nil)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, url)
+	defer ch.Close()
+	ch.Declare(name, true, nil)
 }
 
 // checkOlderData starts a node, declares a queue, checks all old queues, and stops the node.
@@ -60,7 +52,7 @@ func checkOlderData(t *testing.T, dir string, start int) {
 		}
 	}()
 	declareDurable(t, s.URL(), fmt.Sprint("declared at start ", start))
-	c, err := client.Dial(strings.TrimSuffix(strings.Replace(s.URL(), "guest:guest", "api:s3cret", 1), "/") + "/shop")
+	c, err := amqp091.Dial(strings.TrimSuffix(strings.Replace(s.URL(), "guest:guest", "api:s3cret", 1), "/") + "/shop")
 	if err != nil {
 		t.Fatal(err)
 	}

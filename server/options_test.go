@@ -4,13 +4,15 @@ import (
 	"context"
 	"errors"
 	"net"
-	"net/http"
 	"testing"
 	"time"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -18,33 +20,16 @@ import (
 func start(t *testing.T, o server.Options) *server.Server {
 	t.Helper()
 	o.Protocol.SilentClose = time.Millisecond // do not delay failed logins
-	s, err := server.Start(t.Context(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := s.Shutdown(context.Background()); err != nil { // t.Context() is already cancelled
-			t.Error(err)
-		}
-	})
-	return s
+	return nodetest.Start(t, o)
 }
 
 // login connects and disconnects.
 func login(url string) error {
-	c, err := client.Dial(url)
+	c, err := amqp091.Dial(url)
 	if err == nil {
 		err = c.Close()
 	}
 	return err
-}
-
-func replyCode(err error) int {
-	var e *client.Error
-	if errors.As(err, &e) {
-		return e.Code
-	}
-	return 0
 }
 
 // TestNoListener checks that the node runs without an AMQP listener, as RabbitMQ can.
@@ -53,11 +38,7 @@ func TestNoListener(t *testing.T) {
 	if s.Addr() != "" || s.URL() != "" || s.Addrs("amqp") != nil {
 		t.Errorf("%q, %q, %q", s.Addr(), s.URL(), s.Addrs("amqp"))
 	}
-	response, err := http.Get("http://" + s.HTTPAddr() + "/")
-	if err != nil {
-		t.Fatal(err)
-	}
-	response.Body.Close()
+	apitest.Fetch(t, "http://"+s.HTTPAddr()+"/")
 }
 
 func TestFirstBoot(t *testing.T) {
@@ -72,8 +53,8 @@ func TestFirstBoot(t *testing.T) {
 	}{
 		{"amqp://alice:s3cret@" + s.Addr() + "/apps", nil},
 		{"amqp://bob:b@" + s.Addr() + "/apps", nil},
-		{"amqp://alice:s3cret@" + s.Addr() + "/", client.ErrVhost}, // the default vhost was not created
-		{"amqp://guest:guest@" + s.Addr() + "/apps", client.ErrCredentials},
+		{"amqp://alice:s3cret@" + s.Addr() + "/", amqp091.ErrVhost}, // the default vhost was not created
+		{"amqp://guest:guest@" + s.Addr() + "/apps", amqp091.ErrCredentials},
 	} {
 		if err := login(c.url); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", c.url, err, c.want)
@@ -87,7 +68,7 @@ func TestFirstBoot(t *testing.T) {
 	if err := login("amqp://alice:s3cret@" + s.Addr() + "/apps"); err != nil {
 		t.Error(err)
 	}
-	if err := login(s.URL()); replyCode(err) != client.AccessRefused {
+	if err := login(s.URL()); client.ReplyCode(err) != amqp091.AccessRefused {
 		t.Errorf("guest: %v, want 403", err)
 	}
 }
@@ -98,7 +79,7 @@ func TestQueueType(t *testing.T) {
 		server.Options{VHosts: broker.VHostDefaults{QueueType: "none"}}); err == nil {
 		t.Error("started with an unknown queue type")
 	}
-	c, err := client.Dial(start(t, server.Options{VHosts: broker.VHostDefaults{QueueType: "quorum"}}).URL())
+	c, err := amqp091.Dial(start(t, server.Options{VHosts: broker.VHostDefaults{QueueType: "quorum"}}).URL())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -107,7 +88,7 @@ func TestQueueType(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, args := range []client.Table{nil, {"x-queue-type": "quorum"}} {
+	for _, args := range []amqp091.Table{nil, {"x-queue-type": "quorum"}} {
 		if _, err := ch.QueueDeclare("q", true, false, false, false, args); err != nil {
 			t.Fatal(err)
 		}
@@ -162,7 +143,7 @@ func TestPortInUseFailsStartup(t *testing.T) {
 
 func TestServerProperties(t *testing.T) {
 	s := start(t, server.Options{Version: "4.0.1", ClusterName: "the \"cluster\""})
-	c, err := client.Dial(s.URL())
+	c, err := amqp091.Dial(s.URL())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -179,8 +160,8 @@ func TestServerProperties(t *testing.T) {
 // balancer's.
 func TestProxy(t *testing.T) {
 	s := start(t, server.Options{Sockets: server.Sockets{Proxy: true}})
-	for from, want := range map[string]int{"127.0.0.1": 0, "10.0.0.1": client.AccessRefused} {
-		c, err := client.DialConfig(s.URL(), client.Config{Dial: func(network, addr string) (net.Conn, error) {
+	for from, want := range map[string]int{"127.0.0.1": 0, "10.0.0.1": amqp091.AccessRefused} {
+		c, err := amqp091.DialConfig(s.URL(), amqp091.Config{Dial: func(network, addr string) (net.Conn, error) {
 			c, err := net.Dial(network, addr)
 			if err == nil {
 				_, err = c.Write([]byte("PROXY TCP4 " + from + " 10.0.0.9 1 5672\r\n"))
@@ -190,7 +171,7 @@ func TestProxy(t *testing.T) {
 		if err == nil {
 			err = c.Close()
 		}
-		if replyCode(err) != want || want == 0 && err != nil {
+		if client.ReplyCode(err) != want || want == 0 && err != nil {
 			t.Errorf("guest from %s: %v, want code %d", from, err, want)
 		}
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -65,14 +66,7 @@ func TestControlThroughTLSPort(t *testing.T) {
 			return cluster.DialCLI(ctx, target, o.Cluster.Secret, o.Cluster.TLS)
 		}}}
 	for request, want := range map[[2]string]int{{"GET", "/api/users"}: 200, {"POST", "/join"}: 404} {
-		r, _ := http.NewRequest(request[0], "http://node"+request[1], nil)
-		response, err := client.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if response.Body.Close(); response.StatusCode != want {
-			t.Errorf("%s: %s", request, response.Status)
-		}
+		apitest.Client{URL: "http://node", HTTP: &client}.Expect(t, want, request[0], request[1], "")
 	}
 }
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/testkit"
@@ -55,7 +55,7 @@ func nodeWithData(t *testing.T, member bool) (o server.Options) {
 		n = start(t, o)
 	}
 	declareWith(t, n, "old", nil, 2)
-	declareWith(t, n, "events", client.Table{"x-queue-type": "stream"}, 2)
+	declareWith(t, n, "events", amqp091.Table{"x-queue-type": "stream"}, 2)
 	stop(t, n)
 	return o
 }

@@ -9,11 +9,11 @@ import (
 	"net/http"
 	"runtime"
 	"runtime/debug"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 )
 
 // TestScrapeAllocatesLittlePerQueue bounds the bytes that each metrics endpoint allocates per
@@ -66,11 +66,7 @@ func TestScrapeAllocatesLittlePerQueue(t *testing.T) {
 // scrapeAll reads a whole metrics response.
 func scrapeAll(t *testing.T, s *Server, path string) {
 	t.Helper()
-	resp, err := http.Get("http://" + s.MetricsAddr() + path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
+	resp := apitest.Client{HTTP: http.DefaultClient}.Open(t, "GET", "http://"+s.MetricsAddr()+path, "")
 	if n, err := io.Copy(io.Discard, resp.Body); err != nil || n == 0 || resp.StatusCode != http.StatusOK {
 		t.Fatalf("%s: %d bytes, status %d, %v", path, n, resp.StatusCode, err)
 	}
@@ -88,18 +84,5 @@ func declareMany(t *testing.T, s *Server, from, to int) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	req, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+s.HTTPAddr()+"/api/definitions",
-		strings.NewReader(string(raw)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	req.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp.Body.Close()
-	if resp.StatusCode != http.StatusNoContent {
-		t.Fatalf("status %d", resp.StatusCode)
-	}
+	apitest.Guest(s.HTTPAddr()).Expect(t, http.StatusNoContent, "POST", "definitions", string(raw))
 }

@@ -4,12 +4,12 @@ import (
 	"bytes"
 	"crypto/x509"
 	"errors"
-	"net/http"
 	"regexp"
 	"slices"
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -42,14 +42,8 @@ func TestAccessLog(t *testing.T) {
 		{"wrong", "whoami", `- \[.*\] "GET /api/whoami HTTP/1.1" 401`},
 		{"guest", "auth/hash_password/x", `guest \[.*\] "GET /api/auth/hash_password/\.\.\. HTTP/1.1" 200`},
 	} {
-		r, _ := http.NewRequest("GET", "http://guest:"+c.password+"@"+s.HTTPAddr()+"/api/"+c.path, nil)
-		r.Header.Set("Referer", "/page?code=x")
-		r.Header.Set("User-Agent", `a" "b`)
-		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp.Body.Close()
+		api := apitest.Guest(s.HTTPAddr()).As("guest", c.password)
+		api.With("Referer", "/page?code=x").With("User-Agent", `a" "b`).Send(t, "GET", c.path, "")
 		want := regexp.MustCompile(`^127.0.0.1 - ` + c.want + ` [1-9]\d+ "/page" "a\\" \\"b"\n$`)
 		if line := <-lines; !want.Match(line) {
 			t.Errorf("got %s", line)

@@ -9,6 +9,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/persistence"
 )
@@ -37,7 +38,7 @@ func TestStalledDiskFailsReadiness(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	ch := openChannel(t, conn)
+	ch := client.OpenOn(t, conn)
 	if _, err = ch.QueueDeclare("q", true, false, false, false, nil); err == nil {
 		err = ch.Confirm(false)
 	}

@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
@@ -165,7 +166,7 @@ func TestSalvageWithoutMetadata(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, "meta.db")); err != nil {
 		t.Fatal(err)
 	}
-	logged := new(logBuffer)
+	logged := new(testkit.Log)
 	s := startNode(t, Options{DataDir: dir, Salvage: true, Logger: slog.New(slog.NewTextHandler(logged, nil))})
 	if n := s.log.Stats().Orphans; n != 100 {
 		t.Errorf("%d records are kept, want 100", n)

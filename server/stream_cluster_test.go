@@ -40,7 +40,7 @@ func testStreamMetadataNamesReachableNodes(t *testing.T) {
 		})
 	}
 	awaitMembers("at first", nodes...)
-	succeed(t, nodes[1].SwitchListeners(t.Context(), "rabbitmq_stream", false))
+	testkit.Check(t, nodes[1].SwitchListeners(t.Context(), "rabbitmq_stream", false))
 	awaitMembers("after the plugin is disabled", nodes[0], nodes[2])
 	if err := nodes[1].SwitchListeners(t.Context(), "rabbitmq_stream", true); err != nil {
 		t.Fatal(err)

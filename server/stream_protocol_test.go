@@ -128,7 +128,7 @@ func TestStreamCanBeSwitched(t *testing.T) {
 		stop  func()
 		start func() error
 	}{
-		"disabled": {func() { succeed(t, s.SwitchListeners(t.Context(), "rabbitmq_stream", false)) },
+		"disabled": {func() { testkit.Check(t, s.SwitchListeners(t.Context(), "rabbitmq_stream", false)) },
 			func() error { return s.SwitchListeners(t.Context(), "rabbitmq_stream", true) }},
 		"drained": {s.Drain, func() error { return s.Revive(t.Context()) }},
 	} {
@@ -153,7 +153,7 @@ func TestStreamCanBeSwitched(t *testing.T) {
 		_ = mustOpenStream(t, addr).Close()
 	}
 
-	succeed(t, s.SwitchListeners(t.Context(), "rabbitmq_stream", false))
+	testkit.Check(t, s.SwitchListeners(t.Context(), "rabbitmq_stream", false))
 	s.Drain()
 	if err := s.SwitchListeners(t.Context(), "rabbitmq_stream", true); err != nil {
 		t.Fatal(err)

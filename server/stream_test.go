@@ -124,7 +124,7 @@ func checkStreamAfterPowerCut(t *testing.T, cut int) {
 // and that orphaned files without a tombstone are kept and logged.
 func TestStreamFiles(t *testing.T) {
 	dir := t.TempDir()
-	log := new(logBuffer)
+	log := new(testkit.Log)
 	start := func() *Server {
 		s, err := Start(t.Context(), Options{DataDir: dir, Logger: slog.New(slog.NewTextHandler(log, nil))})
 		if err != nil {

@@ -9,6 +9,8 @@ import (
 	"unsafe"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // settableClock is a clock whose wall time can be stepped like a machine's. A step affects neither
@@ -100,7 +102,7 @@ func TestClockWrongAtStart(t *testing.T) {
 				clock := &settableClock{now: time.Now(), timers: map[*time.Time]func(){}}
 				o := Options{DataDir: t.TempDir(), Clock: clock}
 				s := startNode(t, o)
-				k.declare(t, dialWithConfirms(t, s))
+				k.declare(t, client.Open(t, s.URL()))
 				restart := func() {
 					if err := s.Shutdown(t.Context()); err != nil {
 						t.Fatal(err)
@@ -110,9 +112,9 @@ func TestClockWrongAtStart(t *testing.T) {
 				clock.shiftWallTime(wrong)
 				restart()
 				clock.shiftWallTime(-wrong)
-				k.begin(t, dialWithConfirms(t, s))
+				k.begin(t, client.Open(t, s.URL()))
 				restart()
-				ch := dialWithConfirms(t, s)
+				ch := client.Open(t, s.URL())
 				clock.advance(59*time.Minute, s)
 				k.check(t, ch, false)
 				clock.advance(2*time.Minute, s)
@@ -129,7 +131,7 @@ func TestTimersCatchUpAfterSuspend(t *testing.T) {
 		t.Run(k.name, func(t *testing.T) {
 			clock := &settableClock{now: time.Now(), timers: map[*time.Time]func(){}}
 			s := startNode(t, Options{DataDir: t.TempDir(), Clock: clock})
-			ch := dialWithConfirms(t, s)
+			ch := client.Open(t, s.URL())
 			k.declare(t, ch)
 			k.begin(t, ch)
 			for range 2 {
@@ -143,21 +145,7 @@ func TestTimersCatchUpAfterSuspend(t *testing.T) {
 	}
 }
 
-func dialWithConfirms(t *testing.T, s *Server) *amqp.Channel {
-	t.Helper()
-	conn, err := amqp.Dial(s.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = conn.Close() }) // the server may have closed it
-	ch := openChannel(t, conn)
-	if err := ch.Confirm(false); err != nil {
-		t.Fatal(err)
-	}
-	return ch
-}
-
-func (k *timeCase) declare(t *testing.T, ch *amqp.Channel) {
+func (k *timeCase) declare(t *testing.T, ch *client.Channel) {
 	t.Helper()
 	_, err := ch.QueueDeclare("q", true, false, false, false, k.queue)
 	err = errors.Join(err, ch.ExchangeDeclare("x", k.kind, true, false, false, false, k.exchange),
@@ -168,7 +156,7 @@ func (k *timeCase) declare(t *testing.T, ch *amqp.Channel) {
 }
 
 // begin publishes the message.
-func (k *timeCase) begin(t *testing.T, ch *amqp.Channel) {
+func (k *timeCase) begin(t *testing.T, ch *client.Channel) {
 	t.Helper()
 	k.publish(t, ch)
 	if !k.nack {
@@ -184,7 +172,7 @@ func (k *timeCase) begin(t *testing.T, ch *amqp.Channel) {
 	k.check(t, ch, false) // the reply proves that the nack was processed
 }
 
-func (k *timeCase) publish(t *testing.T, ch *amqp.Channel) {
+func (k *timeCase) publish(t *testing.T, ch *client.Channel) {
 	t.Helper()
 	c, err := ch.PublishWithDeferredConfirm("x", "", false, false,
 		amqp.Publishing{DeliveryMode: amqp.Persistent, Headers: k.headers})
@@ -194,7 +182,7 @@ func (k *timeCase) publish(t *testing.T, ch *amqp.Channel) {
 }
 
 // check verifies that the message is ready if and only if the hour has elapsed.
-func (k *timeCase) check(t *testing.T, ch *amqp.Channel, elapsed bool) {
+func (k *timeCase) check(t *testing.T, ch *client.Channel, elapsed bool) {
 	t.Helper()
 	want := 0
 	if k.dedup {

@@ -16,12 +16,13 @@ import (
 	"testing"
 	"time"
 
-	client "github.com/rabbitmq/amqp091-go"
+	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -54,11 +55,11 @@ func clientTLSConfig(t *testing.T, a, issuer *servertest.Authority, c x509.Certi
 
 // roundTrip logs in and declares a queue.
 func roundTrip(url string, o *tls.Config, external bool) error {
-	config := client.Config{TLSClientConfig: o, Heartbeat: time.Minute}
+	config := amqp091.Config{TLSClientConfig: o, Heartbeat: time.Minute}
 	if external {
-		config.SASL = []client.Authentication{&client.ExternalAuth{}}
+		config.SASL = []amqp091.Authentication{&amqp091.ExternalAuth{}}
 	}
-	c, err := client.DialConfig(url, config)
+	c, err := amqp091.DialConfig(url, config)
 	if err != nil {
 		return err
 	}
@@ -185,11 +186,11 @@ func TestExternalLogin(t *testing.T) {
 		{"first DNS name", frontend.CertificateName{From: "subject_alternative_name"}, "one", alice, 0},
 		{"second DNS name", frontend.CertificateName{From: "subject_alternative_name", SANIndex: 1}, "two", alice, 0},
 		{"no third DNS name", frontend.CertificateName{From: "subject_alternative_name", SANIndex: 2}, "two", alice,
-			client.AccessRefused},
+			amqp091.AccessRefused},
 		{"mail address", frontend.CertificateName{From: "subject_alternative_name", SANType: "email"}, "alice@x", alice, 0},
 		{"URI", frontend.CertificateName{From: "subject_alternative_name", SANType: "uri"}, "spiffe://x/alice", alice, 0},
 		{"IP address", frontend.CertificateName{From: "subject_alternative_name", SANType: "ip"}, "10.0.0.1", alice, 0},
-		{"no such user", frontend.CertificateName{From: "common_name"}, "bob", alice, client.AccessRefused},
+		{"no such user", frontend.CertificateName{From: "common_name"}, "bob", alice, amqp091.AccessRefused},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := startWithTLS(t, a, server.Options{
@@ -198,12 +199,12 @@ func TestExternalLogin(t *testing.T) {
 				FirstBoot: broker.FirstBoot{Users: []broker.FirstUser{{Name: c.user, Password: "x", Configure: ".*",
 					Write: ".*", Read: ".*"}}},
 			})
-			if err := roundTrip(s.URL(), clientTLSConfig(t, a, a, c.client), true); replyCode(err) != c.code ||
+			if err := roundTrip(s.URL(), clientTLSConfig(t, a, a, c.client), true); client.ReplyCode(err) != c.code ||
 				c.code == 0 && err != nil {
 				t.Errorf("%v, want code %d", err, c.code)
 			}
 			if err := roundTrip(s.URL(), clientTLSConfig(t, a, nil, x509.Certificate{}),
-				true); replyCode(err) != client.AccessRefused {
+				true); client.ReplyCode(err) != amqp091.AccessRefused {
 				t.Errorf("without a certificate: %v, want 403", err)
 			}
 		})
@@ -214,8 +215,8 @@ func TestExternalIsNotOfferedWithoutTLS(t *testing.T) {
 	a := servertest.NewAuthority(t, "ca")
 	s := startWithTLS(t, a, server.Options{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}},
 		Protocol: amqp.Options{Mechanisms: []string{"EXTERNAL", "PLAIN"}}})
-	if err := roundTrip(s.URL(), nil, true); !errors.Is(err, client.ErrSASL) {
-		t.Errorf("EXTERNAL without TLS: %v, want %v", err, client.ErrSASL)
+	if err := roundTrip(s.URL(), nil, true); !errors.Is(err, amqp091.ErrSASL) {
+		t.Errorf("EXTERNAL without TLS: %v, want %v", err, amqp091.ErrSASL)
 	}
 	if err := roundTrip(s.URL(), nil, false); err != nil {
 		t.Errorf("PLAIN without TLS: %v", err)
@@ -260,7 +261,7 @@ func TestReload(t *testing.T) {
 	cert, key := first.Issue("server", x509.Certificate{})
 	s := start(t, server.Options{Listeners: []server.Listener{{Addr: "127.0.0.1:0", TLS: true}},
 		TLS: server.TLS{CertFile: cert, KeyFile: key}})
-	open, err := client.DialTLS(s.URL(), &tls.Config{RootCAs: first.Pool()})
+	open, err := amqp091.DialTLS(s.URL(), &tls.Config{RootCAs: first.Pool()})
 	if err != nil {
 		t.Fatal(err)
 	}

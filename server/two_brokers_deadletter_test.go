@@ -6,25 +6,9 @@ import (
 	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
-
-// must fails the test if err is not nil.
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// publishConfirmed publishes a message and waits for its confirm.
-func publishConfirmed(t *testing.T, ch *amqp091.Channel, exchange, key string, p amqp091.Publishing) {
-	t.Helper()
-	confirm, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), exchange, key, true, false, p)
-	must(t, err)
-	if !confirm.Wait() {
-		t.Fatalf("the message for %s was not confirmed", key)
-	}
-}
 
 // TestDeadLetterWaitsForRemoteQueue checks that a dead-lettered or delayed message waits while its
 // target queue's node is down, and cannot be consumed in the meantime.
@@ -43,27 +27,27 @@ func TestDeadLetterWaitsForRemoteQueue(t *testing.T) {
 				a, b := newBrokerPair(t)
 				_, here := a.client(t)
 				_, there := b.client(t)
-				must(t, here.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
+				testkit.Check(t, here.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
 					amqp091.Table{"x-delayed-type": "direct"}))
-				must(t, here.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false,
+				testkit.Check(t, here.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false,
 					amqp091.Table{"x-cache-size": 10}))
 				for q, args := range map[string]amqp091.Table{"b.dead": nil,
 					"a.q":    {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "b.dead"},
 					"a.once": {"x-dead-letter-exchange": "once"}} {
 					_, err := here.QueueDeclare(q, true, false, false, false, args)
-					must(t, err)
+					testkit.Check(t, err)
 				}
-				must(t, here.QueueBind("b.dead", "a.q", "later", false, nil))
-				must(t, here.QueueBind("b.dead", "", "once", false, nil))
+				testkit.Check(t, here.QueueBind("b.dead", "a.q", "later", false, nil))
+				testkit.Check(t, here.QueueBind("b.dead", "", "once", false, nil))
 				k.m.Body = []byte("m")
-				publishConfirmed(t, here, k.exchange, k.key, k.m)
+				here.PublishTo(k.exchange, k.key, true, k.m)
 				a.link.Break()
 				time.Sleep(10 * time.Second)
 				if _, ok, err := here.Get(k.key, true); ok || err != nil {
 					t.Fatalf("a consumer gets the message: %v, %v", ok, err)
 				}
 				got, err := there.Consume("b.dead", "", true, false, false, false, nil)
-				must(t, err)
+				testkit.Check(t, err)
 				a.link.Heal()
 				if d := <-got; string(d.Body) != "m" {
 					t.Errorf("got %q", d.Body)

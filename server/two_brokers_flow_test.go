@@ -6,6 +6,8 @@ import (
 	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestBackpressureParksOneChannel checks that an unresponsive node blocks only the channel that
@@ -17,18 +19,19 @@ func TestBackpressureParksOneChannel(t *testing.T) {
 			_, admin := a.client(t)
 			conn, flood := a.client(t)
 			other, err := conn.Channel()
-			must(t, err)
+			testkit.Check(t, err)
 			for _, name := range []string{"a.local", "b.stalled"} {
 				_, err := admin.QueueDeclare(name, true, false, false, false, nil)
-				must(t, err)
+				testkit.Check(t, err)
 			}
-			publishConfirmed(t, admin, "", "a.local", amqp091.Publishing{Body: []byte("held")})
+			admin.PublishTo("", "a.local", true, amqp091.Publishing{Body: []byte("held")})
 			a.link.DropResponses()
-			must(t, flood.Publish("", "b.stalled", false, false, amqp091.Publishing{Body: make([]byte, 16<<20)}))
+			testkit.Check(t, flood.Channel.Publish("", "b.stalled", false, false,
+				amqp091.Publishing{Body: make([]byte, 16<<20)}))
 			<-time.After(time.Second)
 			parked, err := flood.PublishWithDeferredConfirm("", "a.local", false, false,
 				amqp091.Publishing{Body: []byte("parked")})
-			must(t, err)
+			testkit.Check(t, err)
 			if d, ok, err := other.Get("a.local", false); !ok || err != nil || d.MessageCount != 0 {
 				t.Fatalf("the other channel gets a message: %v, with %d more, error %v", ok, d.MessageCount, err)
 			}

@@ -8,6 +8,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestRedriveToRemoteQueue moves messages to a queue on the other node. They cannot be consumed
@@ -31,26 +32,26 @@ func TestRedriveToRemoteQueue(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b := newBrokerPair(t)
 				_, here := a.client(t)
-				must(t, here.ExchangeDeclare("both", "fanout", true, false, false, false, nil))
+				testkit.Check(t, here.ExchangeDeclare("both", "fanout", true, false, false, false, nil))
 				for _, q := range []string{"a.dead", "a.too", "b.q"} {
 					_, err := here.QueueDeclare(q, true, false, false, false, nil)
-					must(t, err)
+					testkit.Check(t, err)
 					if q != "a.dead" {
-						must(t, here.QueueBind(q, "", "both", false, nil))
+						testkit.Check(t, here.QueueBind(q, "", "both", false, nil))
 					}
 				}
 				for range 3 {
-					publishConfirmed(t, here, "", "a.dead", amqp091.Publishing{Body: []byte("m")})
+					here.PublishTo("", "a.dead", true, amqp091.Publishing{Body: []byte("m")})
 				}
 				k.before(a)
 				u, err := a.Auth.Login(context.Background(),
 					broker.LoginAttempt{User: "guest", Password: "guest", Loopback: true})
-				must(t, err)
+				testkit.Check(t, err)
 				s, err := a.OpenSession(broker.SessionOptions{User: u, VHost: "/"})
-				must(t, err)
+				testkit.Check(t, err)
 				to := "both"
 				_, err = s.Redrive("a.dead", broker.RedriveOptions{Exchange: &to, Copy: k.copies})
-				must(t, err)
+				testkit.Check(t, err)
 				synctest.Wait()
 				if job := a.Redrives.List("/", "a.dead")[0]; job.State == "running" {
 					if _, ok, err := here.Get("a.dead", true); ok || err != nil {

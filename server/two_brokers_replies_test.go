@@ -7,6 +7,8 @@ import (
 	"testing/synctest"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestDirectReplyAcrossNodes checks direct reply-to with the requester and the replier on different
@@ -17,24 +19,24 @@ func TestDirectReplyAcrossNodes(t *testing.T) {
 		conn, requester := a.client(t)
 		repliers, replier := b.client(t)
 		_, err := requester.QueueDeclare("b.requests", true, false, false, false, nil)
-		must(t, err)
+		testkit.Check(t, err)
 		replies, err := requester.Consume("amq.rabbitmq.reply-to", "", true, false, false, false, nil)
-		must(t, err)
-		publishConfirmed(t, requester, "", "b.requests", amqp091.Publishing{ReplyTo: "amq.rabbitmq.reply-to"})
+		testkit.Check(t, err)
+		requester.PublishTo("", "b.requests", true, amqp091.Publishing{ReplyTo: "amq.rabbitmq.reply-to"})
 		request, ok, err := replier.Get("b.requests", true)
 		if err != nil || !ok || !strings.HasSuffix(request.ReplyTo, ".97") {
 			t.Fatalf("got a request with reply-to %q, %v", request.ReplyTo, err)
 		}
 		reply := func(body string) {
 			t.Helper()
-			must(t, replier.PublishWithContext(t.Context(), "", request.ReplyTo, false, false,
+			testkit.Check(t, replier.PublishWithContext(t.Context(), "", request.ReplyTo, false, false,
 				amqp091.Publishing{Body: []byte(body)}))
 			synctest.Wait()
 		}
 		expectRequester := func(want bool) {
 			t.Helper()
 			ch, err := repliers.Channel()
-			must(t, err)
+			testkit.Check(t, err)
 			_, err = ch.QueueDeclarePassive(request.ReplyTo, false, false, false, false, nil)
 			if e := new(amqp091.Error); (err == nil) != want ||
 				err != nil && !(errors.As(err, &e) && e.Code == amqp091.NotFound) {
@@ -53,9 +55,9 @@ func TestDirectReplyAcrossNodes(t *testing.T) {
 				t.Errorf("got %q, want %s", d.Body, want)
 			}
 		}
-		must(t, conn.Close())
+		testkit.Check(t, conn.Close())
 		expectRequester(false)
 		// A mandatory reply to a requester that has gone is confirmed, as on a standalone node.
-		publishConfirmed(t, replier, "", request.ReplyTo, amqp091.Publishing{})
+		replier.PublishTo("", request.ReplyTo, true, amqp091.Publishing{})
 	})
 }

@@ -20,6 +20,8 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/internal/clocks"
+	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -140,7 +142,7 @@ func newBrokerPair(t *testing.T) (a, b *pairedBroker) {
 }
 
 // client opens a connection and a channel with confirms.
-func (n *pairedBroker) client(t *testing.T) (*amqp091.Connection, *amqp091.Channel) {
+func (n *pairedBroker) client(t *testing.T) (*amqp091.Connection, *client.Channel) {
 	t.Helper()
 	here, there := net.Pipe()
 	go n.amqp.ServeConn(there) // exits with the connection; Shutdown waits for it
@@ -149,13 +151,8 @@ func (n *pairedBroker) client(t *testing.T) (*amqp091.Connection, *amqp091.Chann
 	if err != nil {
 		t.Fatal(err)
 	}
-	ch, err := c.Channel()
-	if err == nil {
-		err = ch.Confirm(false)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.OpenOn(t, c)
+	testkit.Check(t, ch.Confirm(false))
 	return c, ch
 }
 
@@ -165,22 +162,22 @@ func TestDefinitionsAreSharedBetweenBrokers(t *testing.T) {
 	a, b := newBrokerPair(t)
 	_, here := a.client(t)
 	_, there := b.client(t)
-	must(t, here.ExchangeDeclare("all", "fanout", true, false, false, false, nil))
+	testkit.Check(t, here.ExchangeDeclare("all", "fanout", true, false, false, false, nil))
 	for _, q := range []string{"a.q", "b.q"} {
 		_, err := here.QueueDeclare(q, true, false, false, false, nil)
-		must(t, err)
-		must(t, here.QueueBind(q, "", "all", false, nil))
+		testkit.Check(t, err)
+		testkit.Check(t, here.QueueBind(q, "", "all", false, nil))
 	}
-	for _, ch := range []*amqp091.Channel{here, there} {
+	for _, ch := range []*client.Channel{here, there} {
 		confirm, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "all", "", true, false,
 			amqp091.Publishing{Body: []byte("m")})
-		must(t, err)
+		testkit.Check(t, err)
 		if !confirm.Wait() {
 			t.Fatal("the message was not confirmed")
 		}
 	}
 	for _, q := range []string{"a.q", "b.q"} {
-		for _, ch := range []*amqp091.Channel{here, there} {
+		for _, ch := range []*client.Channel{here, there} {
 			if d, ok, err := ch.Get(q, true); err != nil || !ok || string(d.Body) != "m" {
 				t.Fatalf("%s has %q, %v, %v", q, d.Body, ok, err)
 			}
@@ -201,7 +198,7 @@ func TestRecentHistoryAcrossNodes(t *testing.T) {
 	if err := here.ExchangeDeclare("h", "x-recent-history", true, false, false, false, nil); err != nil {
 		t.Fatal(err)
 	}
-	for _, ch := range []*amqp091.Channel{here, there} {
+	for _, ch := range []*client.Channel{here, there} {
 		confirm, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "h", "", false, false,
 			amqp091.Publishing{Body: []byte("m")})
 		if err != nil || !confirm.Wait() {
@@ -262,7 +259,7 @@ func TestGetFromRemoteQueue(t *testing.T) {
 		a, _ := newBrokerPair(t)
 		conn, here := a.client(t)
 		_, err := here.QueueDeclare("b.q", true, false, false, false, nil)
-		must(t, err)
+		testkit.Check(t, err)
 		expectNodeDown := func(err error) {
 			t.Helper()
 			e := new(amqp091.Error)
@@ -272,7 +269,7 @@ func TestGetFromRemoteQueue(t *testing.T) {
 		}
 		for _, before := range []func(){a.link.Break, a.link.DropResponses} {
 			ch, err := conn.Channel()
-			must(t, err)
+			testkit.Check(t, err)
 			if _, ok, err := ch.Get("b.q", true); ok || err != nil {
 				t.Fatal(ok, err)
 			}
@@ -288,9 +285,9 @@ func TestGetFromRemoteQueue(t *testing.T) {
 			a.link.Heal()
 		}
 		ch, err := conn.Channel()
-		must(t, err)
+		testkit.Check(t, err)
 		for range 2 {
-			publishConfirmed(t, here, "", "b.q", amqp091.Publishing{Body: []byte("m")})
+			here.PublishTo("", "b.q", true, amqp091.Publishing{Body: []byte("m")})
 			if d, ok, err := ch.Get("b.q", false); !ok || err != nil || d.Ack(false) != nil {
 				t.Fatal(ok, err)
 			}
@@ -308,11 +305,11 @@ func TestClientsWaitForHomeNode(t *testing.T) {
 		conn, here := a.client(t)
 		declare := func() error {
 			ch, err := conn.Channel()
-			must(t, err)
+			testkit.Check(t, err)
 			_, err = ch.QueueDeclare("b.q", true, false, false, false, nil)
 			return err
 		}
-		must(t, declare())
+		testkit.Check(t, declare())
 		for _, downtime := range []time.Duration{50 * time.Second, 70 * time.Second} {
 			a.link.Break()
 			began := time.Now()
@@ -335,7 +332,7 @@ func TestClientsWaitForHomeNode(t *testing.T) {
 				}
 			}
 			if downtime < time.Minute {
-				publishConfirmed(t, here, "", "b.q", amqp091.Publishing{Body: []byte("m")})
+				here.PublishTo("", "b.q", true, amqp091.Publishing{Body: []byte("m")})
 				if d := <-deliveries; string(d.Body) != "m" {
 					t.Errorf("got %q", d.Body)
 				}

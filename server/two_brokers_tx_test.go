@@ -6,6 +6,8 @@ import (
 	"testing/synctest"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestTransactionAcrossNodes moves a message between queues on different nodes in a transaction.
@@ -31,18 +33,19 @@ func TestTransactionAcrossNodes(t *testing.T) {
 				conn, here := a.client(t)
 				for _, q := range []string{"a.q", "b.q"} {
 					_, err := here.QueueDeclare(q, true, false, false, false, nil)
-					must(t, err)
+					testkit.Check(t, err)
 				}
-				publishConfirmed(t, here, "", k.from, amqp091.Publishing{Body: []byte("m")})
+				here.PublishTo("", k.from, true, amqp091.Publishing{Body: []byte("m")})
 				tx, err := conn.Channel()
-				must(t, err)
-				must(t, tx.Tx())
+				testkit.Check(t, err)
+				testkit.Check(t, tx.Tx())
 				d, ok, err := tx.Get(k.from, false)
 				if err != nil || !ok {
 					t.Fatal("basic.get returned no message:", err)
 				}
-				must(t, tx.PublishWithContext(t.Context(), "", k.to, false, false, amqp091.Publishing{Body: d.Body}))
-				must(t, d.Ack(false))
+				testkit.Check(t, tx.PublishWithContext(t.Context(), "", k.to, false, false,
+					amqp091.Publishing{Body: d.Body}))
+				testkit.Check(t, d.Ack(false))
 				if k.before != nil {
 					k.before(a)
 				}

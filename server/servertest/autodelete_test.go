@@ -3,6 +3,7 @@ package servertest_test
 import (
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -10,7 +11,7 @@ import (
 // queue.
 func TestGetKeepsAutoDeleteQueue(t *testing.T) {
 	s := servertest.Start(t)
-	ch := open(t, s)
+	ch := client.Open(t, s.URL())
 	if _, err := ch.QueueDeclare("stays", false, true, false, false, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -18,10 +19,10 @@ func TestGetKeepsAutoDeleteQueue(t *testing.T) {
 	if _, ok, err := ch.Get("stays", false); !ok || err != nil {
 		t.Fatalf("get: %t, %v", ok, err)
 	}
-	if err := ch.Close(); err != nil {
+	if err := ch.Channel.Close(); err != nil {
 		t.Fatal(err)
 	}
-	q, err := open(t, s).QueueDeclarePassive("stays", false, true, false, false, nil)
+	q, err := client.Open(t, s.URL()).QueueDeclarePassive("stays", false, true, false, false, nil)
 	if err != nil || q.Messages != 1 {
 		t.Fatalf("%d messages, %v; want the requeued message", q.Messages, err)
 	}

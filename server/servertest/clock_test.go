@@ -2,68 +2,37 @@ package servertest_test
 
 import (
 	"fmt"
-	"io"
-	"net/http"
-	"strings"
 	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
 var startTime = time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 
 // startWithClock starts a broker with a fake clock and opens a channel.
-func startWithClock(t *testing.T) (*servertest.Clock, *amqp.Channel) {
+func startWithClock(t *testing.T) (*servertest.Clock, *client.Channel) {
 	t.Helper()
 	clock := servertest.NewClock(startTime)
 	began := time.Now()
 	t.Cleanup(func() { t.Logf("took %v", time.Since(began)) })
-	return clock, open(t, servertest.Start(t, servertest.Options{Clock: clock}))
-}
-
-func declareWith(t *testing.T, ch *amqp.Channel, name string, args amqp.Table) {
-	t.Helper()
-	if _, err := ch.QueueDeclare(name, true, false, false, false, args); err != nil {
-		t.Fatal(err)
-	}
-}
-
-func consumeFrom(t *testing.T, ch *amqp.Channel, name string) <-chan amqp.Delivery {
-	t.Helper()
-	all, err := ch.Consume(name, "", false, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return all
-}
-
-// publishToQueue publishes a persistent message to a queue and waits for the confirm.
-func publishToQueue(t *testing.T, ch *amqp.Channel, name, body string, change func(*amqp.Publishing)) {
-	t.Helper()
-	p := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte(body)}
-	change(&p)
-	if err := ch.Confirm(false); err != nil {
-		t.Fatal(err)
-	}
-	c, err := ch.PublishWithDeferredConfirm("", name, false, false, p)
-	if err != nil || !c.Wait() {
-		t.Fatalf("%s is not confirmed: %v", body, err)
-	}
+	return clock, client.Open(t, servertest.Start(t, servertest.Options{Clock: clock}).URL())
 }
 
 // TestAdvanceExpiresMessageTTL checks that a 24-hour TTL expires to the millisecond, and that
 // x-death records that time.
 func TestAdvanceExpiresMessageTTL(t *testing.T) {
 	clock, ch := startWithClock(t)
-	declareWith(t, ch, "dead", nil)
-	declareWith(t, ch, "q", amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
-	publishToQueue(t, ch, "q", "m", func(p *amqp.Publishing) { p.Expiration = "86400000" })
+	ch.Declare("dead", true, nil)
+	ch.Declare("q", true, amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
+	ch.PublishTo("", "q", false,
+		amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("m"), Expiration: "86400000"})
 	clock.Advance(24*time.Hour - time.Millisecond)
-	if n := countReady(t, ch, "dead"); n != 0 {
+	if n := ch.Passive("dead").Messages; n != 0 {
 		t.Fatalf("%d dead letters a millisecond early", n)
 	}
 	clock.Advance(time.Millisecond)
@@ -81,12 +50,12 @@ func TestAdvanceExpiresMessageTTL(t *testing.T) {
 // time.
 func TestDeadlinesInOrder(t *testing.T) {
 	clock, ch := startWithClock(t)
-	declareWith(t, ch, "dead", nil)
+	ch.Declare("dead", true, nil)
 	for _, hours := range []int{5, 1, 4, 2, 3} {
 		name := fmt.Sprint(hours)
-		declareWith(t, ch, name, amqp.Table{"x-message-ttl": hours * 3_600_000, "x-dead-letter-exchange": "",
+		ch.Declare(name, true, amqp.Table{"x-message-ttl": hours * 3_600_000, "x-dead-letter-exchange": "",
 			"x-dead-letter-routing-key": "dead"})
-		publishToQueue(t, ch, name, name, func(*amqp.Publishing) {})
+		ch.Publish(name, amqp.Persistent, name)
 	}
 	dead, err := ch.Consume("dead", "", true, false, false, false, nil) // auto-ack avoids the consumer timeout
 	if err != nil {
@@ -94,7 +63,7 @@ func TestDeadlinesInOrder(t *testing.T) {
 	}
 	clock.Advance(5 * time.Hour)
 	for hours := 1; hours <= 5; hours++ {
-		d := receive(t, dead)
+		d := client.Next(t, dead)
 		at := d.Headers["x-death"].([]any)[0].(amqp.Table)["time"].(time.Time)
 		if string(d.Body) != fmt.Sprint(hours) || !at.Equal(startTime.Add(time.Duration(hours)*time.Hour)) {
 			t.Errorf("dead letter %d is %s, dead-lettered at %v", hours, d.Body, at)
@@ -105,22 +74,22 @@ func TestDeadlinesInOrder(t *testing.T) {
 // TestTenRetries checks that each retry waits a minute longer, until the message is dead-lettered.
 func TestTenRetries(t *testing.T) {
 	clock, ch := startWithClock(t)
-	declareWith(t, ch, "dead", nil)
-	declareWith(t, ch, "q", amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 10, "x-delayed-retry-type": "all",
+	ch.Declare("dead", true, nil)
+	ch.Declare("q", true, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": 10, "x-delayed-retry-type": "all",
 		"x-delayed-retry-min": 60_000, "x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
-	publishToQueue(t, ch, "q", "m", func(*amqp.Publishing) {})
-	work := consumeFrom(t, ch, "q")
+	ch.Publish("q", amqp.Persistent, "m")
+	work := ch.Deliveries("q", false)
 	for n := range 11 {
-		d := receive(t, work)
+		d := client.Next(t, work)
 		if n > 0 && fmt.Sprint(d.Headers["x-delivery-count"]) != fmt.Sprint(n) {
 			t.Errorf("delivery %d has count %v", n, d.Headers["x-delivery-count"])
 		}
 		if err := d.Nack(false, true); err != nil {
 			t.Fatal(err)
 		}
-		countReady(t, ch, "q") // the reply proves that the nack was processed
+		ch.Passive("q") // the reply proves that the nack was processed
 		clock.Advance(time.Duration(n+1)*time.Minute - time.Millisecond)
-		if n := countReady(t, ch, "q"); n != 0 {
+		if n := ch.Passive("q").Messages; n != 0 {
 			t.Fatalf("%d messages are ready too early", n)
 		}
 		clock.Advance(time.Millisecond)
@@ -134,42 +103,42 @@ func TestTenRetries(t *testing.T) {
 func TestDelayAndTimeout(t *testing.T) {
 	clock := servertest.NewClock(startTime)
 	s := servertest.Start(t, servertest.Options{Clock: clock})
-	ch := open(t, s)
+	ch := client.Open(t, s.URL())
 	if err := ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
 		amqp.Table{"x-delayed-type": "fanout"}); err != nil {
 		t.Fatal(err)
 	}
-	declareWith(t, ch, "q", nil)
+	ch.Declare("q", true, nil)
 	if err := ch.QueueBind("q", "", "later", false, nil); err != nil {
 		t.Fatal(err)
 	}
 	send(t, ch, "later", amqp.Publishing{Body: []byte("week"), Headers: amqp.Table{"x-delay": 7 * 24 * 3_600_000}},
 		amqp.Publishing{Body: []byte("now")})
-	if n := countReady(t, ch, "q"); n != 1 {
+	if n := ch.Passive("q").Messages; n != 1 {
 		t.Fatalf("%d messages before the delay, want 1", n)
 	}
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	held := receive(t, consumeFrom(t, ch, "q"))
+	held := client.Next(t, ch.Deliveries("q", false))
 	clock.Advance(32 * time.Minute) // the 30-minute timeout is checked once a minute
 	if err := <-closed; err == nil || err.Code != amqp.PreconditionFailed {
 		t.Fatalf("with %q unacknowledged: %v, want 406", held.Body, err)
 	}
-	ch = open(t, s)
+	ch = client.Open(t, s.URL())
 	clock.Advance(7*24*time.Hour - 32*time.Minute - time.Millisecond)
-	if n := countReady(t, ch, "q"); n != 1 {
+	if n := ch.Passive("q").Messages; n != 1 {
 		t.Fatalf("%d messages, want only the requeued one", n)
 	}
 	clock.Advance(time.Millisecond)
-	if n := countReady(t, ch, "q"); n != 2 {
+	if n := ch.Passive("q").Messages; n != 2 {
 		t.Fatalf("%d messages after a week", n)
 	}
 }
 
 func TestAdvanceExpiresUnusedQueue(t *testing.T) {
 	clock, ch := startWithClock(t)
-	declareWith(t, ch, "leased", amqp.Table{"x-expires": 3_600_000})
+	ch.Declare("leased", true, amqp.Table{"x-expires": 3_600_000})
 	clock.Advance(time.Hour - time.Millisecond)
-	countReady(t, ch, "leased") // a passive declare renews the queue's TTL
+	ch.Passive("leased") // a passive declare renews the queue's TTL
 	clock.Advance(time.Hour)
 	if _, err := ch.QueueDeclarePassive("leased", true, false, false, false, nil); err == nil {
 		t.Error("the queue still exists after x-expires")
@@ -180,72 +149,51 @@ func TestAdvanceExpiresUnusedQueue(t *testing.T) {
 func TestClockAcrossRestart(t *testing.T) {
 	clock, dir := servertest.NewClock(startTime), t.TempDir()
 	s := servertest.Start(t, servertest.Options{Dir: dir, Clock: clock})
-	ch := open(t, s)
-	declareWith(t, ch, "dead", nil)
-	declareWith(t, ch, "q", amqp.Table{"x-message-ttl": 3_600_000, "x-dead-letter-exchange": "",
+	ch := client.Open(t, s.URL())
+	ch.Declare("dead", true, nil)
+	ch.Declare("q", true, amqp.Table{"x-message-ttl": 3_600_000, "x-dead-letter-exchange": "",
 		"x-dead-letter-routing-key": "dead"})
-	publishToQueue(t, ch, "q", "m", func(*amqp.Publishing) {})
+	ch.Publish("q", amqp.Persistent, "m")
 	clock.Advance(30 * time.Minute)
 	if err := s.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	clock.Advance(29 * time.Minute)
-	ch = open(t, servertest.Start(t, servertest.Options{Dir: dir, Clock: clock}))
-	if n := countReady(t, ch, "q"); n != 1 {
+	ch = client.Open(t, servertest.Start(t, servertest.Options{Dir: dir, Clock: clock}).URL())
+	if n := ch.Passive("q").Messages; n != 1 {
 		t.Fatalf("%d messages after the restart", n)
 	}
 	clock.Advance(time.Minute)
-	if n := countReady(t, ch, "dead"); n != 1 {
+	if n := ch.Passive("dead").Messages; n != 1 {
 		t.Fatalf("%d dead letters after an hour", n)
 	}
-}
-
-// callAPI sends a request to the management API and returns the response body.
-func callAPI(t *testing.T, s *server.Server, method, path, body string) (response string) {
-	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, "http://guest:guest@"+s.HTTPAddr()+"/api/"+path,
-		strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := http.DefaultClient.Do(r)
-	if err != nil || resp.StatusCode > 299 {
-		t.Fatalf("%s %s: %v, %v", method, path, resp, err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Error(err)
-	}
-	return string(text)
 }
 
 // TestDelayByPolicySurvivesRestart checks that a message delayed by a policy is delivered on time
 // after a restart, even if the policy was deleted.
 func TestDelayByPolicySurvivesRestart(t *testing.T) {
-	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	for name, change := range map[string]string{"kept": "", "gone": "DELETE"} {
 		t.Run(name, func(t *testing.T) {
 			clock, dir := servertest.NewClock(startTime), t.TempDir()
 			s := servertest.Start(t, servertest.Options{Dir: dir, Clock: clock, HTTP: "127.0.0.1:0"})
-			ch := open(t, s)
+			ch := client.Open(t, s.URL())
 			declareTopology(t, ch, "direct", map[string]amqp.Table{"x": nil})
-			callAPI(t, s, "PUT", "policies/%2F/d",
+			apitest.Guest(s.HTTPAddr()).Call(t, "PUT", "policies/%2F/d",
 				`{"pattern":"^x$","apply-to":"exchanges","definition":{"delayed":true}}`)
 			send(t, ch, "x", amqp.Publishing{Headers: amqp.Table{"x-delay": 3_600_000}})
 			if change != "" {
-				callAPI(t, s, change, "policies/%2F/d", "")
+				apitest.Guest(s.HTTPAddr()).Call(t, change, "policies/%2F/d", "")
 			}
 			if err := s.Shutdown(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			ch = open(t, servertest.Start(t, servertest.Options{Dir: dir, Clock: clock}))
+			ch = client.Open(t, servertest.Start(t, servertest.Options{Dir: dir, Clock: clock}).URL())
 			clock.Advance(time.Hour - time.Millisecond)
-			if n := countReady(t, ch, "x"); n != 0 {
+			if n := ch.Passive("x").Messages; n != 0 {
 				t.Fatalf("%d messages early", n)
 			}
 			clock.Advance(time.Millisecond)
-			if n := countReady(t, ch, "x"); n != 1 {
+			if n := ch.Passive("x").Messages; n != 1 {
 				t.Fatalf("%d messages after an hour", n)
 			}
 		})

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"os"
 	"testing"
 	"time"
@@ -12,29 +11,22 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
 // send publishes persistent messages and waits for their confirms.
-func send(t *testing.T, ch *amqp.Channel, exchange string, messages ...amqp.Publishing) {
+func send(t *testing.T, ch *client.Channel, exchange string, messages ...amqp.Publishing) {
 	t.Helper()
-	if err := ch.Confirm(false); err != nil {
-		t.Fatal(err)
-	}
-	for i, m := range messages {
+	for _, m := range messages {
 		m.DeliveryMode = amqp.Persistent
-		d, err := ch.PublishWithDeferredConfirm(exchange, "key", false, false, m)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if ok, err := d.WaitContext(t.Context()); err != nil || !ok {
-			t.Fatalf("message %d: confirmed %t, %v", i, ok, err)
-		}
+		ch.PublishTo(exchange, "key", false, m)
 	}
 }
 
 // declareTopology declares durable exchanges, each bound to a durable queue of the same name.
-func declareTopology(t *testing.T, ch *amqp.Channel, kind string, exchanges map[string]amqp.Table) {
+func declareTopology(t *testing.T, ch *client.Channel, kind string, exchanges map[string]amqp.Table) {
 	t.Helper()
 	for name, args := range exchanges {
 		if err := ch.ExchangeDeclare(name, kind, true, false, false, false, args); err != nil {
@@ -47,15 +39,6 @@ func declareTopology(t *testing.T, ch *amqp.Channel, kind string, exchanges map[
 			t.Fatal(err)
 		}
 	}
-}
-
-func countReady(t *testing.T, ch *amqp.Channel, queue string) int {
-	t.Helper()
-	q, err := ch.QueueDeclarePassive(queue, true, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return q.Messages
 }
 
 // copyRunning copies the directory of a running broker, whose log may rename a spare file meanwhile.
@@ -88,7 +71,7 @@ func stoppedDirs(t *testing.T, dir string, clean func() error) map[string]string
 func TestDeduplicationRestart(t *testing.T) {
 	dir := t.TempDir()
 	s := servertest.Start(t, servertest.Options{Dir: dir})
-	ch := open(t, s)
+	ch := client.Open(t, s.URL())
 	declareTopology(t, ch, "x-message-deduplication", map[string]amqp.Table{
 		"disk":   {"x-cache-size": int32(50), "x-cache-persistence": "disk"},
 		"memory": {"x-cache-size": int32(50)},
@@ -105,13 +88,13 @@ func TestDeduplicationRestart(t *testing.T) {
 	}
 	for how, dir := range stoppedDirs(t, dir, func() error { return s.Shutdown(context.Background()) }) {
 		t.Run(how, func(t *testing.T) {
-			ch := open(t, servertest.Start(t, servertest.Options{Dir: dir}))
+			ch := client.Open(t, servertest.Start(t, servertest.Options{Dir: dir}).URL())
 			for exchange, want := range map[string]int{"disk": 85, "memory": 130, "short": 130} {
 				send(t, ch, exchange, keyed(30, 80)...)
 				if exchange == "disk" {
 					send(t, ch, exchange, keyed(80, 85)...)
 				}
-				if got := countReady(t, ch, exchange); got != want {
+				if got := ch.Passive(exchange).Messages; got != want {
 					t.Errorf("%s: %d messages, want %d", exchange, got, want)
 				}
 			}
@@ -127,10 +110,10 @@ func TestDeduplicationDeleted(t *testing.T) {
 	args := amqp.Table{"x-cache-size": int32(50), "x-cache-persistence": "disk"}
 	key := amqp.Publishing{Headers: amqp.Table{"x-deduplication-header": "k"}}
 	for round := range 3 {
-		ch := open(t, s)
+		ch := client.Open(t, s.URL())
 		declareTopology(t, ch, "x-message-deduplication", map[string]amqp.Table{"disk": args})
 		send(t, ch, "disk", key, key)
-		if got := countReady(t, ch, "disk"); got != round+1 {
+		if got := ch.Passive("disk").Messages; got != round+1 {
 			t.Fatalf("round %d: %d messages, want %d", round, got, round+1)
 		}
 		if err := ch.ExchangeDelete("disk", false, false); err != nil {
@@ -150,7 +133,7 @@ func TestDeduplicationDeleted(t *testing.T) {
 func TestDelayedRestart(t *testing.T) {
 	dir := t.TempDir()
 	s := servertest.Start(t, servertest.Options{Dir: dir, Clock: servertest.NewClock(startTime)})
-	ch := open(t, s)
+	ch := client.Open(t, s.URL())
 	declareTopology(t, ch, "x-delayed-message", map[string]amqp.Table{"later": {"x-delayed-type": "direct"}})
 	var messages []amqp.Publishing
 	const n = 3000
@@ -159,14 +142,14 @@ func TestDelayedRestart(t *testing.T) {
 		messages = append(messages, amqp.Publishing{Headers: amqp.Table{"x-delay": int64(ms)},
 			Body: fmt.Append(nil, ms, " ", i)})
 	}
-	publishPipelined(t, ch, "later", messages)
-	if got := countReady(t, ch, "later"); got != 0 {
+	ch.PublishTo("later", "key", true, messages...)
+	if got := ch.Passive("later").Messages; got != 0 {
 		t.Fatalf("%d messages arrived before their delay", got)
 	}
 	for how, dir := range stoppedDirs(t, dir, func() error { return s.Shutdown(context.Background()) }) {
 		t.Run(how, func(t *testing.T) {
 			clock := servertest.NewClock(startTime)
-			ch := open(t, servertest.Start(t, servertest.Options{Dir: dir, Clock: clock}))
+			ch := client.Open(t, servertest.Start(t, servertest.Options{Dir: dir, Clock: clock}).URL())
 			ds, err := ch.Consume("later", "", true, false, false, false, nil)
 			if err != nil {
 				t.Fatal(err)
@@ -174,7 +157,7 @@ func TestDelayedRestart(t *testing.T) {
 			clock.Advance(2 * time.Second)
 			last := [2]int{}
 			for range n - n/3 {
-				d := receive(t, ds)
+				d := client.Next(t, ds)
 				var m [2]int
 				if _, err := fmt.Sscan(string(d.Body), &m[0], &m[1]); err != nil {
 					t.Fatal(err)
@@ -193,33 +176,12 @@ func TestDelayedRestart(t *testing.T) {
 	}
 }
 
-// publishPipelined publishes all messages and then waits for their confirms.
-func publishPipelined(t *testing.T, ch *amqp.Channel, exchange string, messages []amqp.Publishing) {
-	t.Helper()
-	if err := ch.Confirm(false); err != nil {
-		t.Fatal(err)
-	}
-	var confirms []*amqp.DeferredConfirmation
-	for _, m := range messages {
-		d, err := ch.PublishWithDeferredConfirm(exchange, "key", true, false, m)
-		if err != nil {
-			t.Fatal(err)
-		}
-		confirms = append(confirms, d)
-	}
-	for i, d := range confirms {
-		if ok, err := d.WaitContext(t.Context()); err != nil || !ok {
-			t.Fatalf("message %d: confirmed %t, %v", i, ok, err)
-		}
-	}
-}
-
 // A broker that is killed while it releases delayed messages recovers each message exactly once,
 // either in the exchange's backing queue or in the target queue.
 func TestDelayedKilledWhileReleasing(t *testing.T) {
 	dir := t.TempDir()
 	s := servertest.Start(t, servertest.Options{Dir: dir})
-	ch := open(t, s)
+	ch := client.Open(t, s.URL())
 	declareTopology(t, ch, "x-delayed-message", map[string]amqp.Table{"later": {"x-delayed-type": "direct"}})
 	const n = 3000
 	messages := make([]amqp.Publishing, n)
@@ -227,10 +189,10 @@ func TestDelayedKilledWhileReleasing(t *testing.T) {
 		messages[i] = amqp.Publishing{Headers: amqp.Table{"x-delay": int32(300 + i/10)}, Body: fmt.Append(nil, i),
 			DeliveryMode: amqp.Persistent}
 	}
-	publishPipelined(t, ch, "later", messages)
+	ch.PublishTo("later", "key", true, messages...)
 	var killed []string
 	for _, part := range []int{1, n / 3, n * 2 / 3} {
-		for countReady(t, ch, "later") < part {
+		for ch.Passive("later").Messages < part {
 			if t.Context().Err() != nil {
 				t.Fatal("nothing is released")
 			}
@@ -238,20 +200,20 @@ func TestDelayedKilledWhileReleasing(t *testing.T) {
 		killed = append(killed, copyRunning(t, dir))
 	}
 	for _, dir := range killed {
-		ch := open(t, servertest.Start(t, servertest.Options{Dir: dir}))
+		ch := client.Open(t, servertest.Start(t, servertest.Options{Dir: dir}).URL())
 		ds, err := ch.Consume("later", "", true, false, false, false, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		seen := map[string]bool{}
 		for range n {
-			d := receive(t, ds)
+			d := client.Next(t, ds)
 			if seen[string(d.Body)] {
 				t.Fatalf("message %s was delivered twice", d.Body)
 			}
 			seen[string(d.Body)] = true
 		}
-		if got := countReady(t, ch, "later"); got != 0 {
+		if got := ch.Passive("later").Messages; got != 0 {
 			t.Fatalf("%d messages too many", got)
 		}
 	}
@@ -260,20 +222,19 @@ func TestDelayedKilledWhileReleasing(t *testing.T) {
 // TestDelayedAreCounted checks that the count of delayed messages is correct immediately after
 // startup, while they are still being loaded.
 func TestDelayedAreCounted(t *testing.T) {
-	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	o := servertest.Options{Dir: t.TempDir(), HTTP: "127.0.0.1:0"}
 	s := servertest.Start(t, o)
-	ch := open(t, s)
+	ch := client.Open(t, s.URL())
 	declareTopology(t, ch, "x-delayed-message", map[string]amqp.Table{"later": {"x-delayed-type": "direct"}})
 	messages := make([]amqp.Publishing, 20_000)
 	for i := range messages {
 		messages[i].Headers = amqp.Table{"x-delay": 3_600_000}
 	}
-	publishPipelined(t, ch, "later", messages)
+	ch.PublishTo("later", "key", true, messages...)
 	if err := s.Shutdown(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if got := callAPI(t, servertest.Start(t, o), "GET", "exchanges/%2F/later?columns=messages_delayed",
+	if got := apitest.Guest(servertest.Start(t, o).HTTPAddr()).Call(t, "GET", "exchanges/%2F/later?columns=messages_delayed",
 		""); got != `{"messages_delayed":20000}` {
 		t.Error(got)
 	}

@@ -7,53 +7,20 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/server"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
-func open(t *testing.T, s *server.Server) *amqp.Channel {
-	t.Helper()
-	c, err := amqp.Dial(s.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() }) // the broker may have closed it
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return ch
-}
-
 // publish publishes n persistent messages and waits for their confirms.
-func publish(t *testing.T, ch *amqp.Channel, queue string, n int) {
+func publish(t *testing.T, ch *client.Channel, queue string, n int) {
 	t.Helper()
-	if err := ch.Confirm(false); err != nil {
-		t.Fatal(err)
-	}
 	for i := range n {
-		d, err := ch.PublishWithDeferredConfirm("", queue, true, false,
-			amqp.Publishing{DeliveryMode: amqp.Persistent, Body: fmt.Append(nil, i)})
-		if err != nil {
-			t.Fatal(err)
-		}
-		if !d.Wait() {
-			t.Fatalf("publish %d is not confirmed", i)
-		}
+		ch.Publish(queue, amqp.Persistent, fmt.Sprint(i))
 	}
-}
-
-func receive(t *testing.T, ds <-chan amqp.Delivery) amqp.Delivery {
-	t.Helper()
-	d, ok := <-ds
-	if !ok {
-		t.Fatal("consumer ended")
-	}
-	return d
 }
 
 func TestRoundTrip(t *testing.T) {
-	ch := open(t, servertest.Start(t))
+	ch := client.Open(t, servertest.Start(t).URL())
 	q, err := ch.QueueDeclare("jobs", true, false, false, false, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -67,7 +34,7 @@ func TestRoundTrip(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 20 {
-		d := receive(t, ds)
+		d := client.Next(t, ds)
 		if string(d.Body) != fmt.Sprint(i) {
 			t.Fatalf("delivery %d is %q", i, d.Body)
 		}
@@ -80,7 +47,7 @@ func TestRoundTrip(t *testing.T) {
 func TestRestartKeepsDurable(t *testing.T) {
 	dir := t.TempDir()
 	s := servertest.Start(t, servertest.Options{Dir: dir})
-	ch := open(t, s)
+	ch := client.Open(t, s.URL())
 	if _, err := ch.QueueDeclare("kept", true, false, false, false, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -98,7 +65,7 @@ func TestRestartKeepsDurable(t *testing.T) {
 	if err := s.Shutdown(context.Background()); err != nil {
 		t.Fatal(err)
 	}
-	ch = open(t, servertest.Start(t, servertest.Options{Dir: dir}))
+	ch = client.Open(t, servertest.Start(t, servertest.Options{Dir: dir}).URL())
 	for i := 1; i < 10; i++ {
 		d, ok, err := ch.Get("kept", true)
 		if err != nil || !ok || string(d.Body) != fmt.Sprint(i) || d.Redelivered {
@@ -111,7 +78,7 @@ func TestRestartKeepsDurable(t *testing.T) {
 }
 
 func TestRoutingAndDeadLetter(t *testing.T) {
-	ch := open(t, servertest.Start(t))
+	ch := client.Open(t, servertest.Start(t).URL())
 	dead := amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
 	for name, args := range map[string]amqp.Table{"dead": nil, "work": dead} {
 		if _, err := ch.QueueDeclare(name, true, false, false, false, args); err != nil {
@@ -133,10 +100,10 @@ func TestRoutingAndDeadLetter(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := receive(t, work).Reject(false); err != nil {
+	if err := client.Next(t, work).Reject(false); err != nil {
 		t.Fatal(err)
 	}
-	d := receive(t, ds)
+	d := client.Next(t, ds)
 	deaths, _ := d.Headers["x-death"].([]any)
 	if len(deaths) != 1 || deaths[0].(amqp.Table)["reason"] != "rejected" ||
 		deaths[0].(amqp.Table)["count"] != int64(1) {

@@ -1,12 +1,13 @@
 package servertest_test
 
 import (
-	"net/http"
 	"testing"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -18,12 +19,12 @@ const raceRounds = 100
 // client sends a nack.
 func TestAdvanceRightAfterNack(t *testing.T) {
 	clock, ch := startWithClock(t)
-	declareWith(t, ch, "q", amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": -1,
+	ch.Declare("q", true, amqp.Table{"x-queue-type": "quorum", "x-delivery-limit": -1,
 		"x-delayed-retry-min": 1000, "x-delayed-retry-max": 1000})
-	publishToQueue(t, ch, "q", "m", func(*amqp.Publishing) {})
-	work := consumeFrom(t, ch, "q")
+	ch.Publish("q", amqp.Persistent, "m")
+	work := ch.Deliveries("q", false)
 	for range raceRounds {
-		if err := receive(t, work).Nack(false, true); err != nil {
+		if err := client.Next(t, work).Nack(false, true); err != nil {
 			t.Fatal(err)
 		}
 		clock.Advance(time.Second)
@@ -35,24 +36,21 @@ func TestAdvanceRightAfterNack(t *testing.T) {
 func TestAdvancePastConsumerTimeout(t *testing.T) {
 	clock := servertest.NewClock(startTime)
 	s := servertest.Start(t, servertest.Options{Clock: clock})
-	ch := open(t, s)
+	ch := client.Open(t, s.URL())
 	consumers, err := amqp.Dial(s.URL())
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer consumers.Close()
-	declareWith(t, ch, "dead", nil)
-	declareWith(t, ch, "q", amqp.Table{"x-message-ttl": 3_600_000, "x-dead-letter-exchange": "",
+	ch.Declare("dead", true, nil)
+	ch.Declare("q", true, amqp.Table{"x-message-ttl": 3_600_000, "x-dead-letter-exchange": "",
 		"x-dead-letter-routing-key": "dead"})
 	for range raceRounds {
 		began := clock.Now()
-		work, err := consumers.Channel()
-		if err != nil {
-			t.Fatal(err)
-		}
-		publishToQueue(t, ch, "q", "m", func(*amqp.Publishing) {})
+		work := client.OpenOn(t, consumers)
+		ch.Publish("q", amqp.Persistent, "m")
 		closed := work.NotifyClose(make(chan *amqp.Error, 1))
-		receive(t, consumeFrom(t, work, "q"))
+		client.Next(t, work.Deliveries("q", false))
 		clock.Advance(3 * time.Hour)
 		if err := <-closed; err == nil || err.Code != amqp.PreconditionFailed {
 			t.Fatal(err)
@@ -70,19 +68,18 @@ func TestAdvancePastConsumerTimeout(t *testing.T) {
 // TestAdvancePacesRedrive checks that a redrive with rate 1 moves one message per second of the
 // fake clock.
 func TestAdvancePacesRedrive(t *testing.T) {
-	t.Cleanup(http.DefaultClient.CloseIdleConnections)
 	clock := servertest.NewClock(startTime)
 	s := servertest.Start(t, servertest.Options{Clock: clock, HTTP: "127.0.0.1:0"})
-	ch := open(t, s)
-	declareWith(t, ch, "from", nil)
-	declareWith(t, ch, "to", nil)
+	ch := client.Open(t, s.URL())
+	ch.Declare("from", true, nil)
+	ch.Declare("to", true, nil)
 	for range 10 {
-		publishToQueue(t, ch, "from", "m", func(*amqp.Publishing) {})
+		ch.Publish("from", amqp.Persistent, "m")
 	}
-	callAPI(t, s, "POST", "leveret/queues/%2F/from/redrive", `{"rate":1,"to":{"exchange":"","routing_key":"to"}}`)
+	apitest.Guest(s.HTTPAddr()).Call(t, "POST", "leveret/queues/%2F/from/redrive", `{"rate":1,"to":{"exchange":"","routing_key":"to"}}`)
 	for moved := 1; moved <= 10; moved++ {
 		clock.Advance(0)
-		if n := countReady(t, ch, "to"); n != moved {
+		if n := ch.Passive("to").Messages; n != moved {
 			t.Fatalf("%d messages moved after %d s", n, moved-1)
 		}
 		clock.Advance(time.Second)

@@ -4,13 +4,13 @@ package amqp10_test
 
 import (
 	"fmt"
-	"io"
 	"net"
-	"net/http"
 	"regexp"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 )
 
 const (
@@ -116,21 +116,8 @@ func (r *scenarioRun) step(line string) {
 // request calls the HTTP API. VHOST in the path stands for the virtual host and for its user.
 func (r *scenarioRun) request(method, path, body string) {
 	r.t.Helper()
-	url := "http://guest:guest@" + r.broker.http + "/api/" + strings.ReplaceAll(path, "VHOST", r.vhost)
-	req, err := http.NewRequestWithContext(r.t.Context(), method, url, strings.NewReader(body))
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	req.Header.Set("Content-Type", "application/json")
-	req.Close = true
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode >= 300 {
-		r.t.Fatalf("%s %s: %s %s %v", method, path, resp.Status, text, err)
-	}
+	apitest.Guest(r.broker.http).With("Content-Type", "application/json").
+		Call(r.t, method, strings.ReplaceAll(path, "VHOST", r.vhost), body)
 }
 
 // api calls the HTTP API as a step of the scenario.

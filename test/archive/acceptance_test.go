@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/seaweed"
 )
 
@@ -51,7 +52,7 @@ func TestClusterArchivesThroughFailures(t *testing.T) {
 		written = next
 		killed.Start()
 		if proxy.Set(seaweed.None); round%8 == 2 {
-			must(t, store.Restart())
+			testkit.Check(t, store.Restart())
 		}
 		s := n.await(events, "the archive catches up", func(s status) bool { return written-s.Archive.LocalFirst <= 2**localMB*perMB })
 		t.Logf("%v: round %d: %+v", time.Since(began).Round(time.Second), round, s)

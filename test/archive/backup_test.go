@@ -10,6 +10,7 @@ import (
 
 	"filippo.io/age"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/seaweed"
 )
 
@@ -31,15 +32,15 @@ func TestClusterBackup(t *testing.T) {
 	}
 
 	key, err := age.GenerateX25519Identity()
-	must(t, err)
+	testkit.Check(t, err)
 	dir := t.TempDir()
 	keyFile, file := filepath.Join(dir, "key.txt"), filepath.Join(dir, "cluster.tar")
-	must(t, os.WriteFile(keyFile, []byte(key.String()), 0o600))
+	testkit.Check(t, os.WriteFile(keyFile, []byte(key.String()), 0o600))
 	id := strings.TrimSpace(first.tool("ctl", "-q", "backup_cluster", "--store", "cold", "--recipient", key.Recipient().String()))
 	expectText(t, nodes[1].tool("ctl", "backup_cluster", file), "is complete")
 	for _, n := range nodes {
 		n.Kill()
-		must(t, os.RemoveAll(n.Dir()))
+		testkit.Check(t, os.RemoveAll(n.Dir()))
 	}
 	before := objects(t, store, "backup/")
 	expectText(t, first.tool("ctl", "list_backups", "--store", "cold", "--config", first.configFile), id+"\tcomplete\t")

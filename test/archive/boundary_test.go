@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/seaweed"
 )
 
@@ -22,7 +23,7 @@ func TestSearchByTime(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	c, err := n.kafkaClient(kgo.DefaultProduceTopic(events), kgo.ProducerBatchCompression(kgo.NoCompression()))
-	must(t, err)
+	testkit.Check(t, err)
 	defer c.Close()
 	base := time.Now().UnixMilli() // each record is 1 ms later than the one before
 	for first := 0; first < end; first += batch {
@@ -31,7 +32,7 @@ func TestSearchByTime(t *testing.T) {
 			at := time.UnixMilli(base + int64(offset))
 			records = append(records, &kgo.Record{Value: bodyAt(offset), Timestamp: at})
 		}
-		must(t, c.ProduceSync(ctx, records...).FirstErr())
+		testkit.Check(t, c.ProduceSync(ctx, records...).FirstErr())
 	}
 	s := n.await(events, "the oldest messages leave the disk", func(s status) bool { return s.Archive.LocalFirst > perMB })
 	admin := kadm.NewClient(c)
@@ -40,7 +41,7 @@ func TestSearchByTime(t *testing.T) {
 		local := s.Archive.LocalFirst
 		for _, at := range []int{-60_000, 0, 749, 750, 751, local - 1, local, local + 1, end - 1, end, 3_600_000} {
 			found, err := admin.ListOffsetsAfterMilli(ctx, base+int64(at), events)
-			must(t, err)
+			testkit.Check(t, err)
 			if got, want := found[events][0], min(max(at, first), end); got.Err != nil || got.Offset != int64(want) {
 				t.Errorf("with the first offset %d, the time of offset %d gave %+v, want offset %d", first, at, got, want)
 			}
@@ -48,8 +49,8 @@ func TestSearchByTime(t *testing.T) {
 	}
 	search(0)
 	deleted, err := admin.DeleteRecords(ctx, kadm.Offsets{events: {0: {Topic: events, At: 750}}})
-	must(t, err)
-	must(t, deleted.Error())
+	testkit.Check(t, err)
+	testkit.Check(t, deleted.Error())
 	search(750)
 	n.Restart()
 	search(750)
@@ -60,24 +61,24 @@ func TestSlowReaderContinuesInArchive(t *testing.T) {
 	t.Parallel()
 	a := startArchived(t, seaweed.Start(t), "slow", smallPolicy)
 	conn, err := amqp.Dial(a.URL())
-	must(t, err)
+	testkit.Check(t, err)
 	defer conn.Close()
 	ch, err := conn.Channel()
-	must(t, err)
-	must(t, ch.Qos(100, 0, false))
+	testkit.Check(t, err)
+	testkit.Check(t, ch.Qos(100, 0, false))
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	r := &reader{next: a.end - 1, end: a.end + 4*perMB, progress: time.NewTimer(patience)}
 	deliveries, err := ch.ConsumeWithContext(ctx, events, "", false, false, false, false,
 		amqp.Table{"x-stream-offset": int64(r.next)})
-	must(t, err)
+	testkit.Check(t, err)
 	a.write(4)
 	a.await(events, "the consumer is overtaken", func(s status) bool { return s.Archive.LocalFirst > r.next+2*perMB })
 	for d := range deliveries {
 		if offset, _ := d.Headers["x-stream-offset"].(int64); !r.receive(offset, d.Body) {
 			break
 		}
-		must(t, d.Ack(false))
+		testkit.Check(t, d.Ack(false))
 	}
 	if r.next != r.end {
 		t.Errorf("the consumer stopped at offset %d of %d: %v", r.next, r.end, r.wrong)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/seaweed"
 )
@@ -76,19 +77,19 @@ func inObject(change func([]byte) []byte) fault {
 		t, c := a.t, a.store.Client
 		key := slices.Min(slices.Collect(maps.Keys(objects(t, a.store, a.prefix+"/cold/streams/"))))
 		object, err := c.GetObject(t.Context(), seaweed.Bucket, key, minio.GetObjectOptions{})
-		must(t, err)
+		testkit.Check(t, err)
 		defer object.Close()
 		whole, err := io.ReadAll(object)
-		must(t, err)
+		testkit.Check(t, err)
 		put := func(data []byte) {
 			_, err := c.PutObject(t.Context(), seaweed.Bucket, key, bytes.NewReader(data), int64(len(data)),
 				minio.PutObjectOptions{})
-			must(t, err)
+			testkit.Check(t, err)
 		}
 		if changed := change(slices.Clone(whole)); changed != nil {
 			put(changed)
 		} else {
-			must(t, c.RemoveObject(t.Context(), seaweed.Bucket, key, minio.RemoveObjectOptions{}))
+			testkit.Check(t, c.RemoveObject(t.Context(), seaweed.Bucket, key, minio.RemoveObjectOptions{}))
 		}
 		return func() { put(whole) }
 	}
@@ -149,7 +150,7 @@ func TestStoreFaults(t *testing.T) {
 // expectNoCredentials searches everything that the node shows or stores for the credentials of its stores.
 func (n *node) expectNoCredentials() {
 	check, err := harness.Command(n.t, "config", "check", n.configFile).CombinedOutput()
-	must(n.t, err)
+	testkit.Check(n.t, err)
 	shown := map[string]string{"log": n.Output(), "config check": string(check), "metrics": n.scrape("/metrics/per-object"),
 		"doctor": n.tool("doctor"), "environment": n.tool("ctl", "environment"), "report": n.tool("ctl", "report"),
 		"status": n.tool("ctl", "status"), "export_definitions": n.tool("ctl", "export_definitions", "-")}
@@ -157,7 +158,7 @@ func (n *node) expectNoCredentials() {
 		"leveret/attention?all=true", "leveret/backup"} {
 		shown[path] = n.api(http.MethodGet, path, "")
 	}
-	must(n.t, filepath.WalkDir(n.Dir(), func(path string, entry fs.DirEntry, err error) error {
+	testkit.Check(n.t, filepath.WalkDir(n.Dir(), func(path string, entry fs.DirEntry, err error) error {
 		if err == nil && entry.Type().IsRegular() {
 			data, _ := os.ReadFile(path) // the node may have deleted the file
 			shown[path] = string(data)

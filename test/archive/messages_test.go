@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness/streams"
 )
@@ -93,7 +94,7 @@ func (n *node) kafkaClient(options ...kgo.Opt) (*kgo.Client, error) {
 
 func (n *node) writeKafka(from, end int) {
 	c, err := n.kafkaClient(kgo.DefaultProduceTopic(events), kgo.ProducerBatchCompression(kgo.ZstdCompression()))
-	must(n.t, err)
+	testkit.Check(n.t, err)
 	defer c.Close()
 	var records []*kgo.Record
 	for offset := from; offset < end; offset++ {
@@ -101,7 +102,7 @@ func (n *node) writeKafka(from, end int) {
 	}
 	ctx, cancel := context.WithTimeout(n.t.Context(), patience)
 	defer cancel()
-	must(n.t, c.ProduceSync(ctx, records...).FirstErr())
+	testkit.Check(n.t, c.ProduceSync(ctx, records...).FirstErr())
 }
 
 // reader checks that one client receives every offset below end, in order.

@@ -3,7 +3,6 @@ package archive
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"maps"
 	"net/http"
 	"net/url"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/seaweed"
@@ -84,14 +84,7 @@ func startClusterOf(t *testing.T, binary, config string) (nodes []*node) {
 
 // configure writes the configuration for the next start.
 func (n *node) configure(text string) {
-	must(n.t, os.WriteFile(n.configFile, []byte(n.baseConfig+text), 0o600))
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
+	testkit.Check(n.t, os.WriteFile(n.configFile, []byte(n.baseConfig+text), 0o600))
 }
 
 // eventually polls check until it succeeds.
@@ -115,35 +108,21 @@ func unless(ok bool, state ...any) error {
 }
 
 func request(method, url, body string) (string, error) {
-	r, err := http.NewRequest(method, url, strings.NewReader(body))
-	if err != nil {
-		return "", err
-	}
-	r.SetBasicAuth("guest", "guest")
-	response, err := (&http.Client{Timeout: patience}).Do(r)
-	if err != nil {
-		return "", err
-	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	if err == nil && response.StatusCode >= 300 {
-		err = fmt.Errorf("%s %s: %s %s", method, url, response.Status, text)
-	}
-	return string(text), err
+	return apitest.Client{User: "guest", Password: "guest", HTTP: &http.Client{Timeout: patience}}.Try(method, url, body)
 }
 
 // api sends a request to a path below /api.
 func (n *node) api(method, path, body string) string {
 	n.t.Helper()
 	text, err := request(method, "http://"+n.http+"/api/"+path, body)
-	must(n.t, err)
+	testkit.Check(n.t, err)
 	return text
 }
 
 func (n *node) scrape(path string) string {
 	n.t.Helper()
 	text, err := request(http.MethodGet, "http://"+n.metrics+path, "")
-	must(n.t, err)
+	testkit.Check(n.t, err)
 	return text
 }
 
@@ -152,7 +131,7 @@ func (n *node) tool(arguments ...string) string {
 	n.t.Helper()
 	out, err := harness.Command(n.t, append(arguments, "--data-dir", n.Dir())...).CombinedOutput()
 	if _, hasRun := err.(*exec.ExitError); !hasRun {
-		must(n.t, err)
+		testkit.Check(n.t, err)
 	}
 	return string(out)
 }
@@ -233,7 +212,7 @@ func (n *node) await(stream, what string, condition func(status) bool) (s status
 func objects(t *testing.T, store *seaweed.Server, prefix string) map[string]int64 {
 	t.Helper()
 	sizes, err := store.Objects(t.Context(), prefix)
-	must(t, err)
+	testkit.Check(t, err)
 	maps.DeleteFunc(sizes, func(key string, _ int64) bool { return strings.Contains(key, archive.OwnersPrefix) })
 	return sizes
 }
@@ -256,14 +235,14 @@ func (n *node) awaitNoOrphans(store *seaweed.Server, prefix string) {
 func query(t *testing.T, store *seaweed.Server, prefix, sql string) string {
 	t.Helper()
 	duckdb, err := seaweed.Program("duckdb")
-	must(t, err)
+	testkit.Check(t, err)
 	cmd := exec.CommandContext(t.Context(), duckdb, "-csv", "-noheader", "-c", fmt.Sprintf(`
 		SET autoinstall_known_extensions = false;
 		CREATE VIEW exported AS FROM read_json('%s/vhost=*/*/*/*.jsonl.gz', hive_partitioning = true, filename = true);
 		%s`, prefix, sql))
 	cmd.Dir = t.TempDir()
 	for key := range objects(t, store, prefix+"/") {
-		must(t, store.Client.FGetObject(t.Context(), seaweed.Bucket, key, filepath.Join(cmd.Dir, key),
+		testkit.Check(t, store.Client.FGetObject(t.Context(), seaweed.Bucket, key, filepath.Join(cmd.Dir, key),
 			minio.GetObjectOptions{}))
 	}
 	cmd.Env = []string{"HOME=" + cmd.Dir}

@@ -14,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/archive/s3"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/seaweed"
@@ -93,7 +94,7 @@ func testClone(t *testing.T, store *seaweed.Server) {
 	a.write(3)
 	a.await(events, "old messages leave the disk", func(s status) bool { return s.Archive.LocalFirst > 0 })
 	a.Stop()
-	must(t, os.CopyFS(copied, os.DirFS(dir)))
+	testkit.Check(t, os.CopyFS(copied, os.DirFS(dir)))
 	inCopy := a.end
 	a.Start()
 	a.write(3)
@@ -222,7 +223,7 @@ func testExport(t *testing.T, store *seaweed.Server) {
 func testChecksum(t *testing.T, store *seaweed.Server) {
 	s, err := s3.New(s3.Options{Endpoint: store.URL(), Bucket: seaweed.Bucket, Prefix: "checksum",
 		AccessKeyID: seaweed.AccessKey, SecretAccessKey: seaweed.SecretKey})
-	must(t, err)
+	testkit.Check(t, err)
 	defer s.Close()
 	err = s.Put(t.Context(), "object", []byte("changed on the way"), md5.Sum([]byte("original")))
 	if left := objects(t, store, "checksum/"); err == nil || !strings.Contains(err.Error(), "arrived corrupt") || len(left) > 0 {

@@ -1,7 +1,6 @@
 package browser
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"log/slog"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -32,24 +32,16 @@ func newCluster(t *testing.T) []*node {
 // startCluster starts the nodes concurrently, because each waits for the others.
 func startCluster(t *testing.T, nodes []*node) {
 	t.Helper()
-	started := make(chan error)
+	var options []server.Options
 	for _, n := range nodes {
-		go func() {
-			s, err := server.Start(context.Background(), n.options)
-			n.server = s
-			started <- err
-		}()
+		options = append(options, n.options)
 	}
-	for range nodes {
-		if err := <-started; err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, n := range nodes {
+	for i, s := range nodetest.StartAll(t, options...) {
+		n := nodes[i]
 		t.Cleanup(n.stop)
-		n.options.HTTP, n.options.AMQP = n.server.HTTPAddr(), n.server.Addr()
+		n.server, n.options.HTTP, n.options.AMQP = s, s.HTTPAddr(), s.Addr()
 		client.AwaitNodes(t, n.options.HTTP, len(nodes))
-		n.Channel = client.Open(t, n.server.URL())
+		n.Channel = client.Open(t, s.URL())
 	}
 }
 

@@ -190,17 +190,8 @@ func TestLoginAsAnotherUserClearsPage(t *testing.T) {
 func TestTakeOverFromUser(t *testing.T) {
 	n := start(t)
 	n.addUser("clerk", "policymaker", ".*", ".*", ".*")
-	r, err := http.NewRequestWithContext(t.Context(), "PUT", n.uiURL()+"api/parameters/schedule/%2F/nightly",
-		strings.NewReader(`{"value":{"every":"1h","queue":"jobs","payload":"x"}}`))
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.SetBasicAuth("clerk", "clerk")
-	response, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	response.Body.Close()
+	n.api().As("clerk", "clerk").Call(t, "PUT", "parameters/schedule/%2F/nightly",
+		`{"value":{"every":"1h","queue":"jobs","payload":"x"}}`)
 	p := n.openUI("#/users/clerk")
 	p.click("Delete…")
 	p.see("This can stop schedule nightly in /.")

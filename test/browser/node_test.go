@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"log/slog"
-	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -15,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 )
@@ -116,21 +116,11 @@ func (p *page) login(user, password string) {
 // callAPI sends an HTTP API request as guest and returns the response body.
 func (n *node) callAPI(method, path, body string) string {
 	n.t.Helper()
-	r, err := http.NewRequestWithContext(n.t.Context(), method, n.uiURL()+"api/"+path, strings.NewReader(body))
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	r.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(r)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode >= 300 {
-		n.t.Fatalf("%s %s: %s %s %v", method, path, resp.Status, text, err)
-	}
-	return string(text)
+	return n.api().Call(n.t, method, path, body)
+}
+
+func (n *node) api() apitest.Client {
+	return apitest.Client{URL: n.uiURL() + "api/", User: "guest", Password: "guest"}
 }
 
 // awaitAPI waits until the response to a GET matches a regular expression.
@@ -164,7 +154,7 @@ func (n *node) addUser(name, tags, configure, write, read string) {
 }
 
 // namedChannel opens a channel on a new connection with a client-provided name.
-func (n *node) namedChannel(name string) *amqp.Channel {
+func (n *node) namedChannel(name string) *client.Channel {
 	n.t.Helper()
 	c, err := amqp.DialConfig(n.server.URL(),
 		amqp.Config{Properties: amqp.Table{"connection_name": name, "product": "amqp091-go", "version": "1.10.0"}})
@@ -172,11 +162,7 @@ func (n *node) namedChannel(name string) *amqp.Channel {
 		n.t.Fatal(err)
 	}
 	n.t.Cleanup(func() { _ = c.Close() }) // the test may have closed it already
-	ch, err := c.Channel()
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	return ch
+	return client.OpenOn(n.t, c)
 }
 
 // consume starts a consumer on a new connection. clientName is both the connection name and the

@@ -39,13 +39,8 @@ func forEachQueueType(t *testing.T, arguments amqp.Table, test func(t *testing.T
 // publishTask publishes a message to the queue tasks, and waits for the confirm.
 func (n *node) publishTask(id, body string, headers amqp.Table) {
 	n.t.Helper()
-	n.must(n.Confirm(false))
-	confirm, err := n.PublishWithDeferredConfirm("", "tasks", true, false,
+	n.PublishTo("", "tasks", true,
 		amqp.Publishing{DeliveryMode: amqp.Persistent, CorrelationId: id, Headers: headers, Body: []byte(body)})
-	n.must(err)
-	if !confirm.Wait() {
-		n.t.Fatalf("%q was nacked", body)
-	}
 }
 
 // setTaskPolicy gives the queue tasks a policy with the given JSON members.

@@ -3,7 +3,6 @@ package clients
 import (
 	"bytes"
 	"encoding/json"
-	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -12,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -209,14 +209,10 @@ func checkSameDefinitions(t *testing.T, nodes []*adminNode) {
 func TestAdminDownload(t *testing.T) {
 	t.Parallel()
 	n := startAdmin(t, filepath.Join(t.TempDir(), "rabbitmqadmin"))
-	resp, err := http.Get("http://127.0.0.1:" + n.port + "/cli/rabbitmqadmin")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	raw, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusOK || int64(len(raw)) != resp.ContentLength {
-		t.Fatalf("status %d, %d bytes of %d, %v", resp.StatusCode, len(raw), resp.ContentLength, err)
+	resp := apitest.Client{HTTP: http.DefaultClient}.Send(t, "GET", "http://127.0.0.1:"+n.port+"/cli/rabbitmqadmin", "")
+	raw := []byte(resp.Text)
+	if resp.StatusCode != http.StatusOK || int64(len(raw)) != resp.ContentLength {
+		t.Fatalf("status %d, %d bytes of %d", resp.StatusCode, len(raw), resp.ContentLength)
 	}
 	if err := os.WriteFile(n.program, raw, 0o700); err != nil {
 		t.Fatal(err)

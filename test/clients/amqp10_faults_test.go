@@ -4,14 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/Azure/go-amqp"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -64,18 +63,7 @@ func (f *amqp10Faults) connect() error {
 
 func (f *amqp10Faults) api(method, path, body string) string {
 	f.Helper()
-	r, err := http.NewRequestWithContext(f.ctx, method, "http://guest:guest@"+f.broker.HTTPAddr()+"/api"+path,
-		strings.NewReader(body))
-	f.check(err)
-	r.Header.Set("Content-Type", "application/json")
-	response, err := http.DefaultClient.Do(r)
-	f.check(err)
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode >= 300 {
-		f.Fatalf("%s %s: %s %s %v", method, path, response.Status, text, err)
-	}
-	return string(text)
+	return apitest.Client{URL: "http://guest:guest@" + f.broker.HTTPAddr() + "/api"}.Call(f, method, path, body)
 }
 
 // setRule sets a rule for q that hits once.

@@ -18,6 +18,7 @@ import (
 	"github.com/Azure/go-amqp"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -82,14 +83,7 @@ ssl_cert_login_from = common_name
 			"request-response", "many-messages", "drain", "large-messages", "idle-timeout", "tls", "stream", "amqp-0-9-1",
 			"reconnect"},
 		handlers: map[string]func(){"close-connections": func() {
-			request, _ := http.NewRequest("DELETE", "http://guest:guest@"+api+"/api/connections/username/guest", nil)
-			response, err := http.DefaultClient.Do(request)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _ = response.Body.Close(); response.StatusCode != http.StatusNoContent {
-				t.Fatalf("close the connections: %s", response.Status)
-			}
+			apitest.Guest(api).Expect(t, http.StatusNoContent, "DELETE", "connections/username/guest", "")
 		}},
 	}.run(t)
 }

@@ -3,8 +3,6 @@ package clients
 import (
 	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +12,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -70,17 +70,9 @@ var samplePattern = regexp.MustCompile(`(?m)^(rabbitmq_\w+)(?:\{(.*)\})? (\S+)$`
 // Prometheus adds.
 func scrape(t *testing.T, addr string) map[string]string {
 	t.Helper()
-	resp, err := http.Get("http://" + addr + "/metrics")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
+	text := apitest.Fetch(t, "http://"+addr+"/metrics")
 	all := map[string]string{}
-	for _, m := range samplePattern.FindAllStringSubmatch(string(text), -1) {
+	for _, m := range samplePattern.FindAllStringSubmatch(text, -1) {
 		all[fmt.Sprintf(`%s{instance="broker:15692",job="leveret",namespace="ours",%s}`, m[1], m[2])] = m[3]
 	}
 	return all
@@ -89,24 +81,9 @@ func scrape(t *testing.T, addr string) map[string]string {
 // publishOnce sends a message, and waits for its confirm.
 func publishOnce(t *testing.T, url string) {
 	t.Helper()
-	c, err := amqp.Dial(url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := ch.Confirm(false); err != nil {
-		t.Fatal(err)
-	}
-	d, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "amq.fanout", "", false, false,
-		amqp.Publishing{Body: []byte("message")})
-	if err != nil {
-		t.Fatal(err)
-	}
-	<-d.Done()
+	ch := client.Open(t, url)
+	defer ch.Close()
+	ch.PublishTo("amq.fanout", "", false, amqp.Publishing{Body: []byte("message")})
 }
 
 // panel is a panel in a dashboard exported from Grafana, or the dashboard itself.

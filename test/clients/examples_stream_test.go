@@ -10,11 +10,11 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -68,50 +68,10 @@ func TestSuperStreamExample(t *testing.T) {
 // startExampleCluster starts three nodes with stream listeners, and waits until all are members.
 func startExampleCluster(t *testing.T) []*server.Server {
 	t.Helper()
-	seeds := testkit.ReserveAddresses(t, 3)
-	nodes := make([]*server.Server, len(seeds))
-	var starting sync.WaitGroup
-	for i := range nodes {
-		o := server.Options{DataDir: t.TempDir(), NodeName: fmt.Sprintf("n%d@127.0.0.1", i), HTTP: "127.0.0.1:0",
-			Stream:  server.Stream{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}},
-			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")}}
-		starting.Go(func() {
-			s, err := server.Start(t.Context(), o)
-			if nodes[i] = s; err != nil {
-				t.Error(err)
-				return
-			}
-			t.Cleanup(func() { _ = s.Shutdown(context.Background()) }) // other tests check shutdowns
-		})
-	}
-	if starting.Wait(); t.Failed() {
-		t.FailNow()
-	}
+	nodes := nodetest.StartAll(t, nodetest.Cluster(t, 3, server.Options{HTTP: "127.0.0.1:0",
+		Stream: server.Stream{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}}})...)
 	for _, n := range nodes {
-		for deadline := time.Now().Add(time.Minute); runningNodes(t, n) < len(nodes); {
-			if time.Sleep(20 * time.Millisecond); time.Now().After(deadline) {
-				t.Fatal("the cluster has not formed")
-			}
-		}
+		client.AwaitNodes(t, n.HTTPAddr(), len(nodes))
 	}
 	return nodes
-}
-
-func runningNodes(t *testing.T, n *server.Server) (count int) {
-	t.Helper()
-	resp, err := http.Get("http://guest:guest@" + n.HTTPAddr() + "/api/nodes")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	var rows []struct{ Running bool }
-	if err := json.NewDecoder(resp.Body).Decode(&rows); err != nil {
-		t.Fatal(err)
-	}
-	for _, row := range rows {
-		if row.Running {
-			count++
-		}
-	}
-	return count
 }

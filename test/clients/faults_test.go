@@ -2,11 +2,11 @@ package clients
 
 import (
 	"flag"
-	"net/http"
 	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -37,11 +37,7 @@ func TestFaultActions(t *testing.T) {
 			b := startTestingBroker(t)
 			definitions := strings.ReplaceAll(`{"vhosts":[{"name":"NAME"}],
 				"permissions":[{"user":"guest","vhost":"NAME","configure":".*","write":".*","read":".*"}]}`, "NAME", c.name)
-			url := "http://guest:guest@" + b.HTTPAddr() + "/api/definitions"
-			r, err := http.Post(url, "application/json", strings.NewReader(definitions))
-			if err != nil || r.Body.Close() != nil || r.StatusCode >= 300 {
-				t.Fatalf("create the virtual host: %+v, %v", r, err)
-			}
+			apitest.Guest(b.HTTPAddr()).Call(t, "POST", "definitions", definitions)
 			command := append(c.command, b.Addr(), b.HTTPAddr(), strconv.Itoa(*faultRepetitions))
 			script{command: command, steps: c.steps}.run(t)
 		})

@@ -3,15 +3,13 @@ package clients
 import (
 	"context"
 	"encoding/json"
-	"fmt"
-	"io"
-	"net/http"
 	"testing"
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
-	"github.com/leveretmq/leveret/internal/trial"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -53,32 +51,18 @@ func TestQuorumQueues(t *testing.T) {
 // connect to the first node, which leads no queue.
 type testCluster struct {
 	t       testing.TB
-	options [3]server.Options
-	nodes   [3]*server.Server
+	options []server.Options
+	nodes   []*server.Server
 }
 
 func startCluster(t testing.TB) *testCluster {
 	t.Helper()
-	c := &testCluster{t: t}
-	var seeds []string
-	for range c.nodes {
-		seeds = append(seeds, "127.0.0.1:"+testkit.ReservePort(t))
+	c := &testCluster{t: t, options: nodetest.Cluster(t, 3, server.Options{HTTP: "127.0.0.1:0"})}
+	for i, address := range testkit.ReserveAddresses(t, 3) {
+		c.options[i].AMQP, c.options[i].Trial.Shun = address, i == 0
+		c.options[i].VHosts.QueueType = "quorum"
 	}
-	started := make(chan error)
-	for i := range c.nodes {
-		o := &c.options[i]
-		*o = server.Options{DataDir: t.TempDir(), AMQP: "127.0.0.1:" + testkit.ReservePort(t), HTTP: "127.0.0.1:0",
-			NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
-			Cluster:  server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")},
-			Trial:    trial.Options{Shun: i == 0}}
-		o.VHosts.QueueType = "quorum"
-		go func() { started <- c.start(i) }()
-	}
-	for range c.nodes {
-		if err := <-started; err != nil {
-			t.Fatal(err)
-		}
-	}
+	c.nodes = nodetest.StartAll(t, c.options...)
 	t.Cleanup(func() {
 		for i := range c.nodes {
 			c.stop(i)
@@ -140,19 +124,5 @@ func (c *testCluster) checkQuorumDefault() {
 
 func (c *testCluster) get(path string) []byte {
 	c.t.Helper()
-	r, err := http.NewRequestWithContext(c.t.Context(), http.MethodGet, "http://"+c.nodes[0].HTTPAddr()+path, nil)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	r.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(r)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return body
+	return []byte(apitest.Fetch(c.t, "http://guest:guest@"+c.nodes[0].HTTPAddr()+path))
 }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -13,7 +12,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -38,17 +37,7 @@ func (n *node) deleteByAPI(path, body string) {
 // startRequest returns a response of the management API with any status. Its body is open until the test ends.
 func (n *node) startRequest(method, path, body string, header http.Header) *http.Response {
 	n.t.Helper()
-	r, err := http.NewRequest(method, "http://guest:guest@"+n.API()+path, strings.NewReader(body))
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	maps.Copy(r.Header, header)
-	response, err := testkit.HTTPClient(testkit.WaitLimit).Do(r)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() { response.Body.Close() })
-	return response
+	return apitest.Client{URL: "http://guest:guest@" + n.API(), Header: header}.Open(n.t, method, path, body)
 }
 
 func (n *node) getWithHeader(path, name, value string) (*http.Response, string) {

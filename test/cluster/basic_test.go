@@ -44,7 +44,7 @@ func declareConcurrently(t *testing.T, nodes []*node) {
 			ch := n.open()
 			all.Go(func() {
 				_, err := ch.QueueDeclare(fmt.Sprint("same", i), true, false, false, false, amqp.Table{"x-max-length": k + 1})
-				codes[k] = replyCode(err)
+				codes[k] = client.ReplyCode(err)
 			})
 		}
 		all.Wait()
@@ -147,7 +147,7 @@ func testExclusiveQueueNameIsFreedWhenItsNodeDies(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = nodes[0].open().QueueDeclare("mine", false, false, true, false, nil)
-	if replyCode(err) != amqp.ResourceLocked {
+	if client.ReplyCode(err) != amqp.ResourceLocked {
 		t.Fatalf("the declare on another connection returned %v, want 405", err)
 	}
 	nodes[2].Kill()
@@ -187,7 +187,7 @@ func testTransientQueuesAreDeletedWithTheirNode(t *testing.T) {
 	})
 	eventually(t, "the auto-delete exchange is deleted", func() bool {
 		err := nodes[1].open().ExchangeDeclarePassive("news", "fanout", false, true, false, false, nil)
-		return replyCode(err) == amqp.NotFound
+		return client.ReplyCode(err) == amqp.NotFound
 	})
 	if queues := string(nodes[0].get(":15672/api/queues?columns=name")); queues != "[]" {
 		t.Errorf("the queues are %s, want none", queues)

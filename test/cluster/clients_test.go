@@ -168,7 +168,8 @@ func (k clientKind) checkConsumer(t *testing.T, nodes []*node) {
 		}
 		output, _ := n.CLI("ctl", "list_consumers", "--data-dir", n.Dir())
 		expectText(t, output, "\n"+k.queue+"\t")
-		if _, err := n.open().QueueDelete(k.queue, true, false, false); replyCode(err) != amqp.PreconditionFailed {
+		if _, err := n.open().QueueDelete(k.queue, true, false,
+			false); client.ReplyCode(err) != amqp.PreconditionFailed {
 			t.Fatalf("deleting the queue with if-unused: %v, want 406", err)
 		}
 	}

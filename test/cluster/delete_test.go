@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness/streams"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -43,7 +44,7 @@ func testDeleteUnavailableQueues(t *testing.T) {
 	publishRange(lost, "all-never-used", 0, 1)
 
 	lost.Kill()
-	if _, err := survivor.open().QueueDelete("classic", false, true, false); replyCode(err) != amqp.NotFound {
+	if _, err := survivor.open().QueueDelete("classic", false, true, false); client.ReplyCode(err) != amqp.NotFound {
 		t.Errorf("queue.delete with if-empty returned %v, want 404", err)
 	}
 	if _, err := survivor.Request(http.MethodDelete, ":15672/api/queues/%2f/mirrored", ""); err != nil {
@@ -140,7 +141,8 @@ func testEveryReaderKeepsAStreamInUse(t *testing.T) {
 		ch.Publish(name, amqp.Persistent, "event")
 		stop := read(name)
 		for i, n := range nodes {
-			if _, err := n.open().QueueDelete(name, true, false, false); replyCode(err) != amqp.PreconditionFailed {
+			if _, err := n.open().QueueDelete(name, true, false,
+				false); client.ReplyCode(err) != amqp.PreconditionFailed {
 				t.Errorf("%s: deleting the stream through node %d: %v, want 406", name, i, err)
 			}
 		}

@@ -375,7 +375,7 @@ func testPausedGroupMemberOfAStandaloneNode(t *testing.T) {
 	c.PauseFetchTopics("paused")
 	n.awaitLog("has rebalanced")
 	_, err := client.Open(t, n.URL()).QueueDelete("paused", true, false, false)
-	if replyCode(err) != amqp.PreconditionFailed {
+	if client.ReplyCode(err) != amqp.PreconditionFailed {
 		t.Errorf("deleting the stream: %v, want 406", err)
 	}
 	c.Close()

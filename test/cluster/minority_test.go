@@ -108,7 +108,7 @@ func refuseTransaction(t *testing.T, n *node) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := ch.TxCommit(); replyCode(err) != amqp.PreconditionFailed {
+	if err := ch.TxCommit(); client.ReplyCode(err) != amqp.PreconditionFailed {
 		t.Errorf("tx.commit of an unroutable message returned %v, want 406", err)
 	}
 	consumeRange(n, "input", 1)

@@ -182,10 +182,10 @@ func declareShortLivedMirrors(t *testing.T, doomed, survivor *node) (check func(
 	last := survivor.open()
 	last.Prefetch(1)
 	held := client.Take(t, last.Deliveries("all-auto", false), 1)[0]
-	if _, err := survivor.open().QueueDelete("all-auto", true, false, false); replyCode(err) != amqp.PreconditionFailed {
+	if _, err := survivor.open().QueueDelete("all-auto", true, false, false); client.ReplyCode(err) != amqp.PreconditionFailed {
 		t.Errorf("if-unused delete of a queue with a consumer returned %v, want 406", err)
 	}
-	if _, err := survivor.open().QueueDelete("all-transient", true, true, false); replyCode(err) != amqp.PreconditionFailed {
+	if _, err := survivor.open().QueueDelete("all-transient", true, true, false); client.ReplyCode(err) != amqp.PreconditionFailed {
 		t.Errorf("if-empty delete of a queue with messages returned %v, want 406", err)
 	}
 	return func() {

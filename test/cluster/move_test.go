@@ -331,7 +331,7 @@ func testDrainMovesQueues(t *testing.T) {
 	})
 	eventually(t, "a purge fails as for any unreplicated queue", func() bool {
 		_, err := other.open().QueuePurge("classic", false)
-		return replyCode(err) == amqp.NotFound && strings.Contains(err.Error(), "home node '"+classic.Node+"'")
+		return client.ReplyCode(err) == amqp.NotFound && strings.Contains(err.Error(), "home node '"+classic.Node+"'")
 	})
 	host.removeData("")
 	host.mustRun("ctl", "restore "+host.backupFile())

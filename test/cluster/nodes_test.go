@@ -7,8 +7,6 @@ import (
 	"reflect"
 	"testing"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
@@ -134,12 +132,4 @@ func awaitSameDefinitions(t testing.TB, nodes []*node) {
 		}
 		return true
 	})
-}
-
-// replyCode returns the AMQP reply code of err, or 0 if err is not an AMQP error.
-func replyCode(err error) int {
-	if e, ok := err.(*amqp.Error); ok {
-		return e.Code
-	}
-	return 0
 }

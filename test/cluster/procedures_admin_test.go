@@ -113,13 +113,13 @@ func testAccessControlProcedures(t *testing.T) {
 	if _, err := ch.QueueDeclare("orders.new", true, false, false, false, nil); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ch.QueueDeclare("billing", true, false, false, false, nil); replyCode(err) != amqp.AccessRefused {
+	if _, err := ch.QueueDeclare("billing", true, false, false, false, nil); client.ReplyCode(err) != amqp.AccessRefused {
 		t.Errorf("declaring a queue outside the permissions returned %v, want 403", err)
 	}
 
 	expectText(t, n.runProcedure(page, "Reset a password", "new"), "Success")
 	eventually(t, "the connection with the old password is closed", conn.IsClosed)
-	if _, err := dial("old"); replyCode(err) != amqp.AccessRefused {
+	if _, err := dial("old"); client.ReplyCode(err) != amqp.AccessRefused {
 		t.Errorf("logging in with the old password returned %v, want 403", err)
 	}
 	renewed, err := dial("new")

@@ -9,10 +9,8 @@ import (
 	"crypto/x509/pkix"
 	"encoding/pem"
 	"fmt"
-	"io"
 	"math/big"
 	"net"
-	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -24,6 +22,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -190,13 +189,8 @@ func (p *production) startClients() {
 func (p *production) awaitVoters() {
 	url := "http://admin:replace-with-a-long-random-string@" + p.nodes[0].API() + "/api/nodes"
 	eventually(p.t, "all nodes vote", func() bool {
-		response, err := http.Get(url)
-		if err != nil {
-			return false
-		}
-		defer response.Body.Close()
-		body, _ := io.ReadAll(response.Body)
-		return strings.Count(string(body), `"voter"`) == len(p.nodes)
+		body, err := apitest.Client{}.Try("GET", url, "")
+		return err == nil && strings.Count(body, `"voter"`) == len(p.nodes)
 	})
 }
 

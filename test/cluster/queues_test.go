@@ -37,7 +37,7 @@ func testQueuesAreSharedAcrossNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := channels[1].QueueDeclarePassive("mine", false, false, true, false, nil)
-	if replyCode(err) != amqp.ResourceLocked {
+	if client.ReplyCode(err) != amqp.ResourceLocked {
 		t.Fatalf("the exclusive queue of another node: %v", err)
 	}
 	channels[0].Close()

@@ -65,7 +65,7 @@ func TestRemovedNodeStopsServingWhenItFindsOut(t *testing.T) {
 			}
 			closed := c.NotifyClose(make(chan *amqp.Error, 1))
 			removed.Heal()
-			if err := <-closed; replyCode(err) != amqp.ConnectionForced {
+			if err := <-closed; client.ReplyCode(err) != amqp.ConnectionForced {
 				t.Errorf("the connection closed with %v, want 320", err)
 			}
 			removed.awaitRemoved()

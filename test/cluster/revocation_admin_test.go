@@ -14,26 +14,14 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 // sendAs sends a request to the management API. login is "USER:PASSWORD@" or empty.
 func (n *node) sendAs(login, method, path, body string, header http.Header) *http.Response {
 	n.t.Helper()
-	r, err := http.NewRequest(method, "http://"+login+n.API()+"/api/"+path, strings.NewReader(body))
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	if header != nil {
-		r.Header = header
-	}
-	response, err := testkit.HTTPClient(testkit.WaitLimit).Do(r)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() { response.Body.Close() })
-	return response
+	return apitest.Client{URL: "http://" + login + n.API() + "/api/", Header: header}.Open(n.t, method, path, body)
 }
 
 func (n *node) expectStatusAs(want int, login, method, path, body string) {

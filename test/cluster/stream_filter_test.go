@@ -46,7 +46,7 @@ func testStreamFilterThroughFailover(t *testing.T) {
 	invalid := other.open()
 	invalid.Prefetch(1)
 	_, err = invalid.Consume("events", "", false, false, false, false, amqp.Table{"x-stream-sql-filter": "n ="})
-	if replyCode(err) != 406 || !strings.Contains(err.Error(), "at character 4: expected a value") {
+	if client.ReplyCode(err) != 406 || !strings.Contains(err.Error(), "at character 4: expected a value") {
 		t.Errorf("an invalid filter: got %v", err)
 	}
 

@@ -105,7 +105,7 @@ func (r *traffic) consume(ch *client.Channel) {
 			return
 		}
 		deliveries, err := work.Consume(r.queue, "", false, false, false, false, nil)
-		if replyCode(err) == amqp.NotFound { // the queue's node is down
+		if client.ReplyCode(err) == amqp.NotFound { // the queue's node is down
 			select {
 			case <-r.drained:
 				return

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -276,7 +277,8 @@ func testZonesByPolicy(t *testing.T) {
 	n.expectQueuesCommand("delete_member pinned "+c.nodes[0].name(0), 0)
 	n.expectQueuesCommand("add_member pinned "+c.nodes[0].name(0), 0)
 	for _, invalid := range []any{"", 1} {
-		if _, err := n.open().QueueDeclare("bad", true, false, false, false, tagged(invalid)); replyCode(err) != 406 {
+		if _, err := n.open().QueueDeclare("bad", true, false, false, false,
+			tagged(invalid)); client.ReplyCode(err) != 406 {
 			t.Errorf("the argument %#v: %v", invalid, err)
 		}
 		body, _ := n.Request(http.MethodPut, ":15672/api/policies/%2f/bad",

@@ -2,12 +2,11 @@ package conformance
 
 import (
 	"encoding/json"
-	"io"
 	"net/http"
 	"reflect"
-	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -33,22 +32,8 @@ type definitions struct {
 // an error status.
 func callAPI(t *testing.T, method, url, body string) []byte {
 	t.Helper()
-	req, err := http.NewRequestWithContext(t.Context(), method, url, strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	req.SetBasicAuth("guest", "guest")
-	req.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	response, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode >= 300 {
-		t.Fatalf("%s %s: status %d, %v: %s", method, url, resp.StatusCode, err, response)
-	}
-	return response
+	api := apitest.Client{User: "guest", Password: "guest"}.With("Content-Type", "application/json")
+	return []byte(api.Call(t, method, url, body))
 }
 
 func exportDefinitions(t *testing.T, url string) (text string, d definitions) {

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 )
 
@@ -33,12 +34,8 @@ func publishAMQP091(m amqp.Publishing) func(*run) {
 }
 
 func (r *run) consumeAMQP091(queue string) receiver {
-	c, err := amqp.Dial("amqp://guest:guest@" + r.amqp)
-	r.must(err)
-	r.t.Cleanup(func() { _ = c.Close() })
-	ch, err := c.Channel()
-	r.must(err)
-	r.must(ch.Qos(1, 0, false))
+	ch := client.Open(r.t, "amqp://guest:guest@"+r.amqp)
+	ch.Prefetch(1)
 	arguments := amqp.Table{}
 	if isStream(queue) {
 		arguments["x-stream-offset"] = "first"

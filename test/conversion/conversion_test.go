@@ -24,6 +24,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/server"
@@ -193,14 +194,7 @@ func (r *run) shovel(stream string) {
 	definition := fmt.Sprintf(`{"value":{"src-uri":"amqp://","src-queue":%q,"src-predeclared":true,
 		"src-consumer-args":{"x-stream-offset":"first"},
 		"dest-uri":"amqp://","dest-exchange":"amq.topic","dest-exchange-key":%q}}`, stream, r.key)
-	req, err := http.NewRequestWithContext(r.t.Context(), "PUT",
-		"http://guest:guest@"+r.http+"/api/parameters/shovel/%2F/"+r.name, strings.NewReader(definition))
-	r.must(err)
-	resp, err := http.DefaultClient.Do(req)
-	r.must(err)
-	if _ = resp.Body.Close(); resp.StatusCode != http.StatusCreated {
-		r.t.Fatalf("declare the shovel: status %d", resp.StatusCode)
-	}
+	apitest.Guest(r.http).Expect(r.t, http.StatusCreated, "PUT", "parameters/shovel/%2F/"+r.name, definition)
 }
 
 // The times in the samples are before 2020, and start with 15. The others are the broker's, in seconds or milliseconds.

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
@@ -24,14 +25,14 @@ func TestAMQP10FullDisk(t *testing.T) {
 	s := beginAMQP10(t, broker)
 	l, err := s.Sender("/queues/q")
 	small, large := amqp10test.Message{Body: "small"}, amqp10test.Message{Body: strings.Repeat("x", 17<<20)}
-	must(t, errors.Join(err, l.Publish(small)))
+	testkit.Check(t, errors.Join(err, l.Publish(small)))
 	filling := fmt.Sprintf("/proc/%d/root%s/filling", broker.PID(), broker.Dir())
 	fillDisk(t, filling)
 	if err := l.Publish(large); amqp10test.Condition(err) != wire.ResourceLimitExceeded {
 		t.Fatalf("a large message on a full disk: %v", err)
 	}
 	expectBare(t, s, "q", wire.Accepted, []amqp10test.Message{small})
-	must(t, os.Remove(filling))
-	must(t, l.Publish(large))
+	testkit.Check(t, os.Remove(filling))
+	testkit.Check(t, l.Publish(large))
 	expectBare(t, s, "q", wire.Accepted, []amqp10test.Message{large})
 }

@@ -9,6 +9,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
@@ -18,7 +19,7 @@ import (
 func beginAMQP10(t *testing.T, b *harness.Broker) *amqp10test.Session {
 	t.Helper()
 	c, err := amqp10test.Dial(b.Address(), amqp10test.Guest)
-	must(t, err)
+	testkit.Check(t, err)
 	t.Cleanup(c.Close)
 	return c.Begin()
 }
@@ -27,7 +28,7 @@ func beginAMQP10(t *testing.T, b *harness.Broker) *amqp10test.Session {
 func expectBare(t *testing.T, s *amqp10test.Session, queue string, outcome uint64, want []amqp10test.Message) {
 	t.Helper()
 	l, err := s.Receiver("/queues/" + queue)
-	must(t, err)
+	testkit.Check(t, err)
 	l.Grant(len(want))
 	for _, m := range want {
 		d, err := l.Receive()
@@ -47,7 +48,7 @@ func TestAMQP10BareMessage(t *testing.T) {
 	t.Parallel()
 	broker := harness.Start(t)
 	c := client.Open(t, broker.URL())
-	must(t, c.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+	testkit.Check(t, c.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
 	for _, kind := range []string{"classic", "quorum"} {
 		c.Declare(kind+".dead", true, nil)
 		c.Declare(kind, true,
@@ -55,7 +56,7 @@ func TestAMQP10BareMessage(t *testing.T) {
 	}
 	c.Declare("stream", true, amqp.Table{"x-queue-type": "stream"})
 	c.Declare("delayed", true, nil)
-	must(t, c.QueueBind("delayed", "", "later", false, nil))
+	testkit.Check(t, c.QueueBind("delayed", "", "later", false, nil))
 	messages := []amqp10test.Message{{ID: "empty"}, {ID: "small", Subject: "subject", GroupID: "group", Body: "body"},
 		{ID: "several frames", Body: strings.Repeat("0123456789", 100_000)}}
 	delayed := messages[1]
@@ -63,10 +64,10 @@ func TestAMQP10BareMessage(t *testing.T) {
 	s := beginAMQP10(t, broker)
 	for _, address := range []string{"/queues/classic", "/queues/quorum", "/queues/stream"} {
 		l, err := s.Sender(address)
-		must(t, errors.Join(err, l.Publish(messages...)))
+		testkit.Check(t, errors.Join(err, l.Publish(messages...)))
 	}
 	l, err := s.Sender("/exchanges/later")
-	must(t, errors.Join(err, l.Publish(delayed)))
+	testkit.Check(t, errors.Join(err, l.Publish(delayed)))
 	broker.Kill()
 
 	broker.Start()

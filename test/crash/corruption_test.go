@@ -90,13 +90,6 @@ func firstBodyOffset(t *testing.T, name string) int64 {
 	return int64(i)
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // TestCorruption checks that corruption is never ignored silently. The broker either refuses to
 // start and names the file, or logs the corrupt message and withholds it. In some of these cases
 // RabbitMQ starts with fewer messages.
@@ -113,27 +106,27 @@ func TestCorruption(t *testing.T) {
 	}{
 		{"untouched", func(*testing.T, string) {}, nil},
 		{"unknown files", func(t *testing.T, dir string) {
-			must(t, os.WriteFile(filepath.Join(dir, "notes.txt"), []byte("x"), 0o600))
-			must(t, os.WriteFile(filepath.Join(dir, "log", "notes.txt"), []byte("x"), 0o600))
+			testkit.Check(t, os.WriteFile(filepath.Join(dir, "notes.txt"), []byte("x"), 0o600))
+			testkit.Check(t, os.WriteFile(filepath.Join(dir, "log", "notes.txt"), []byte("x"), 0o600))
 		}, nil},
 		{"segment header", func(t *testing.T, dir string) { flipBit(t, segmentsOf(t, dir)[1], 2) }, []string{".seg", "offset"}},
 		{"sealed segment truncated", truncateSegment, []string{".seg", "offset"}},
-		{"segment missing", func(t *testing.T, dir string) { must(t, os.Remove(segmentsOf(t, dir)[1])) }, []string{"segment"}},
-		{"oldest segment missing", func(t *testing.T, dir string) { must(t, os.Remove(segmentsOf(t, dir)[0])) }, []string{"segment is missing"}},
-		{"metadata missing", func(t *testing.T, dir string) { must(t, os.Remove(filepath.Join(dir, "meta.db"))) }, []string{"meta.db"}},
-		{"metadata truncated", func(t *testing.T, dir string) { must(t, os.Truncate(filepath.Join(dir, "meta.db"), 100)) }, []string{"meta.db"}},
+		{"segment missing", func(t *testing.T, dir string) { testkit.Check(t, os.Remove(segmentsOf(t, dir)[1])) }, []string{"segment"}},
+		{"oldest segment missing", func(t *testing.T, dir string) { testkit.Check(t, os.Remove(segmentsOf(t, dir)[0])) }, []string{"segment is missing"}},
+		{"metadata missing", func(t *testing.T, dir string) { testkit.Check(t, os.Remove(filepath.Join(dir, "meta.db"))) }, []string{"meta.db"}},
+		{"metadata truncated", func(t *testing.T, dir string) { testkit.Check(t, os.Truncate(filepath.Join(dir, "meta.db"), 100)) }, []string{"meta.db"}},
 		{"metadata overwritten", func(t *testing.T, dir string) {
-			must(t, os.WriteFile(filepath.Join(dir, "meta.db"), bytes.Repeat([]byte("?"), 1<<16), 0o600))
+			testkit.Check(t, os.WriteFile(filepath.Join(dir, "meta.db"), bytes.Repeat([]byte("?"), 1<<16), 0o600))
 		}, []string{"meta.db"}},
 		{"newer format", func(t *testing.T, dir string) {
-			must(t, os.WriteFile(filepath.Join(dir, "format"), []byte("99\n"), 0o600))
+			testkit.Check(t, os.WriteFile(filepath.Join(dir, "format"), []byte("99\n"), 0o600))
 		}, []string{"format", "99"}},
 		{"invalid format file", func(t *testing.T, dir string) {
-			must(t, os.WriteFile(filepath.Join(dir, "format"), []byte("x"), 0o600))
+			testkit.Check(t, os.WriteFile(filepath.Join(dir, "format"), []byte("x"), 0o600))
 		}, []string{"format"}},
 		{"log is a file", func(t *testing.T, dir string) {
-			must(t, os.RemoveAll(filepath.Join(dir, "log")))
-			must(t, os.WriteFile(filepath.Join(dir, "log"), nil, 0o600))
+			testkit.Check(t, os.RemoveAll(filepath.Join(dir, "log")))
+			testkit.Check(t, os.WriteFile(filepath.Join(dir, "log"), nil, 0o600))
 		}, []string{"log"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -159,8 +152,8 @@ func truncateSegment(t *testing.T, dir string) {
 	t.Helper()
 	name := segmentsOf(t, dir)[3]
 	info, err := os.Stat(name)
-	must(t, err)
-	must(t, os.Truncate(name, info.Size()/2))
+	testkit.Check(t, err)
+	testkit.Check(t, os.Truncate(name, info.Size()/2))
 }
 
 func copyDataDir(t *testing.T, dir string) string {

@@ -3,7 +3,6 @@ package crash
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -16,6 +15,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -53,21 +53,7 @@ func startLinkBroker(t *testing.T, o harness.Options, definitions string) *linkB
 // call sends a request to the management API, and returns the body of a successful response.
 func (b *linkBroker) call(method, path, body string) []byte {
 	b.t.Helper()
-	request, err := http.NewRequest(method, "http://guest:guest@"+b.api+"/api/"+path, strings.NewReader(body))
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	request.Close = true // a connection must not outlive the broker's process
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode >= 300 {
-		b.t.Fatalf("%s %s: %s: %s (%v)", method, path, response.Status, text, err)
-	}
-	return text
+	return []byte(apitest.Guest(b.api).Call(b.t, method, path, body))
 }
 
 func (b *linkBroker) setParameter(component, name, value string) {

@@ -20,7 +20,7 @@ func TestMQTTKill(t *testing.T) {
 	t.Parallel()
 	file, address := filepath.Join(t.TempDir(), "leveret.conf"), "127.0.0.1:"+testkit.ReservePort(t)
 	config := "enabled_plugins = rabbitmq_mqtt\nmqtt.listeners.tcp.default = " + address + "\n"
-	must(t, os.WriteFile(file, []byte(config), 0o600))
+	testkit.Check(t, os.WriteFile(file, []byte(config), 0o600))
 	broker := harness.StartWith(t, harness.Options{Arguments: []string{"--config", file}})
 	for _, v := range []mqtttest.Version{mqtttest.V311, mqtttest.V5} {
 		session := mqtttest.Packet{ClientID: fmt.Sprint("device", v),

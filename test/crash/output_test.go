@@ -3,7 +3,6 @@ package crash
 import (
 	"bufio"
 	"errors"
-	"io"
 	"net/http"
 	"os"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -59,19 +59,7 @@ func startPiped(t *testing.T) *pipedBroker {
 func (p *pipedBroker) fillPipe() {
 	p.t.Helper()
 	for range 8 {
-		req, err := http.NewRequest(http.MethodGet, "http://"+p.api+"/api/whoami", nil)
-		if err != nil {
-			p.t.Fatal(err)
-		}
-		req.SetBasicAuth(strings.Repeat("x", 16<<10), "")
-		resp, err := (&http.Client{Timeout: client.Timeout}).Do(req)
-		if err != nil {
-			p.t.Fatal(err)
-		}
-		if _, err := io.Copy(io.Discard, resp.Body); err != nil || resp.StatusCode != http.StatusUnauthorized {
-			p.t.Errorf("got status %d: %v", resp.StatusCode, err)
-		}
-		resp.Body.Close()
+		apitest.Guest(p.api).As(strings.Repeat("x", 16<<10), "").Expect(p.t, http.StatusUnauthorized, "GET", "whoami", "")
 	}
 }
 

@@ -99,7 +99,7 @@ func serveAllProtocols(t *testing.T) (olddata.Node, []string) {
 	n := olddata.Node{HTTP: "127.0.0.1:" + testkit.ReservePort(t), Stream: listen("stream"), Kafka: listen("kafka"),
 		MQTT: listen("mqtt"), STOMP: listen("stomp")}
 	file := filepath.Join(t.TempDir(), "leveret.conf")
-	must(t, os.WriteFile(file, []byte(config), 0o600))
+	testkit.Check(t, os.WriteFile(file, []byte(config), 0o600))
 	return n, []string{"--config", file, "--http", n.HTTP}
 }
 

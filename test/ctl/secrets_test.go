@@ -21,6 +21,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -119,24 +120,9 @@ func (k *secretsNode) call(t *testing.T, method, path, body string, header http.
 	if header != nil {
 		c, base = http.DefaultClient, "http://"+k.api
 	}
-	r, err := http.NewRequestWithContext(t.Context(), method, base+path, strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	if header != nil {
-		r.Header = header
-	}
-	resp, err := c.Do(r)
-	if err != nil {
-		t.Fatalf("%s %s: %v", method, path, err)
-	}
-	defer resp.Body.Close()
-	raw, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatalf("%s %s: %v", method, path, err)
-	}
-	k.checkNoLeak(t, method+" "+path, fmt.Sprint(resp.Header, string(raw)), k.allowedSecrets(method, path)...)
-	return resp.StatusCode, string(raw)
+	r := apitest.Client{URL: base, Header: header, HTTP: c}.Send(t, method, path, body)
+	k.checkNoLeak(t, method+" "+path, fmt.Sprint(r.Header, r.Text), k.allowedSecrets(method, path)...)
+	return r.StatusCode, r.Text
 }
 
 // allowedSecrets returns the secrets that a response may contain. An administrator gets URI passwords
@@ -422,16 +408,11 @@ func (k *secretsNode) readAllEndpoints(t *testing.T) {
 // read returns the response body, or the first event if the response is an event stream.
 func (k *secretsNode) read(t *testing.T, c *http.Client, url string) string {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), "GET", url, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	resp, err := c.Do(r)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		t.Fatal(url, resp, err)
-	}
+	resp := apitest.Client{HTTP: c}.Open(t, "GET", url, "")
 	defer resp.Body.Close()
+	testkit.Equal(t, url, resp.StatusCode, http.StatusOK)
 	var text strings.Builder
+	var err error
 	for lines := bufio.NewReader(resp.Body); err == nil && !strings.HasSuffix(text.String(), "}\n\n"); {
 		var line string
 		line, err = lines.ReadString('\n')

@@ -16,6 +16,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -180,40 +182,19 @@ func TestImageAdmitsGuestFromPrivateAddresses(t *testing.T) {
 	p := startProcess(t, containerCommand(t, tree, false, "RABBITMQ_NODE_PORT="+testkit.ReservePort(t)))
 	p.await("Server startup complete")
 	for from, want := range map[string]int{"172.17.0.1": http.StatusOK, "192.0.2.7": http.StatusUnauthorized} {
-		r, err := http.NewRequestWithContext(t.Context(), "GET", "http://guest:guest@127.0.0.1:"+api+"/api/whoami", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		r.Header.Set("X-Forwarded-For", from)
-		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _ = resp.Body.Close(); resp.StatusCode != want {
-			t.Errorf("guest from %s: %s", from, resp.Status)
-		}
+		apitest.Guest("127.0.0.1:"+api).With("X-Forwarded-For", from).Expect(t, want, "GET", "whoami", "")
 	}
 	p.stop()
 }
 
 func declareQueue(t *testing.T, url string, passive bool) {
 	t.Helper()
-	c, err := amqp.Dial(url)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, url)
+	defer ch.Close()
 	if passive {
-		_, err = ch.QueueDeclarePassive("kept", true, false, false, false, nil)
+		ch.Passive("kept")
 	} else {
-		_, err = ch.QueueDeclare("kept", true, false, false, false, nil)
-	}
-	if err != nil {
-		t.Error(err)
+		ch.Declare("kept", true, nil)
 	}
 }
 

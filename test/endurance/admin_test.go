@@ -3,16 +3,15 @@ package endurance
 import (
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/http/cookiejar"
 	"os"
 	"path/filepath"
-	"strings"
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
@@ -53,22 +52,14 @@ func temporaryTenant(v *visit) {
 // browse opens the management UI. Every other user logs out.
 func browse(v *visit) {
 	jar, _ := cookiejar.New(nil) // cannot fail
-	browser := http.Client{Jar: jar, Transport: &http.Transport{DialContext: testkit.DialContext}}
+	browser := http.Client{Jar: jar, Timeout: patience, Transport: &http.Transport{DialContext: testkit.DialContext}}
 	defer browser.CloseIdleConnections()
 	var session struct{ CSRF string }
 	call := func(method, path, body string) []byte {
-		r, err := http.NewRequestWithContext(v.context(), method, "http://"+v.node.API()+"/api/"+path,
-			strings.NewReader(body))
+		api := apitest.Client{URL: "http://" + v.node.API() + "/api/", HTTP: &browser}
+		text, err := api.With("X-CSRF-Token", session.CSRF).Try(method, path, body)
 		v.check(err)
-		r.Header.Set("X-CSRF-Token", session.CSRF)
-		response, err := browser.Do(r)
-		v.check(err)
-		defer response.Body.Close()
-		text, err := io.ReadAll(response.Body)
-		if v.check(err); response.StatusCode >= 300 {
-			v.Fatalf("client %d: %s %s: %s: %s", v.number, method, path, response.Status, text)
-		}
-		return text
+		return []byte(text)
 	}
 	v.check(json.Unmarshal(call("POST", "leveret/session", `{"username":"guest","password":"guest"}`), &session))
 	call("GET", "overview", "")

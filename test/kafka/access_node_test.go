@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
@@ -70,15 +71,8 @@ func (n *accessNode) createVHost() {
 
 func (n *accessNode) send(method, url, body string) (status int, response string) {
 	n.t.Helper()
-	r, err := http.NewRequestWithContext(limited(n.t), method, url, strings.NewReader(body))
-	must(n.t, "create a request", err)
-	r.SetBasicAuth("guest", "guest")
-	resp, err := http.DefaultClient.Do(r)
-	must(n.t, method+" "+url, err)
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	must(n.t, method+" "+url, err)
-	return resp.StatusCode, string(text)
+	r := apitest.Client{User: "guest", Password: "guest"}.Send(n.t, method, url, body)
+	return r.StatusCode, r.Text
 }
 
 // call sends a request to the HTTP API, which must succeed.

@@ -1,11 +1,9 @@
 package kafka
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -14,7 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -23,36 +21,18 @@ import (
 // timeouts once every node lists all of them.
 func startEmbeddedCluster(t *testing.T) *kgo.Client {
 	t.Helper()
-	seeds := testkit.ReserveAddresses(t, 3)
-	addrs := make([]string, len(seeds))
-	var starting sync.WaitGroup
-	for i := range seeds {
-		o := server.Options{DataDir: t.TempDir(), NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
-			Kafka:   server.Kafka{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}, AllowAnonymous: new(true)},
-			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret")}}
-		starting.Go(func() {
-			s, err := server.Start(t.Context(), o)
-			if err != nil {
-				t.Error(err)
-				return
-			}
-			addrs[i] = s.KafkaAddr()
-			t.Cleanup(func() { _ = s.Shutdown(context.Background()) }) // other tests check shutdowns
-		})
-	}
-	if starting.Wait(); t.Failed() {
-		t.FailNow()
-	}
+	nodes := nodetest.StartAll(t, nodetest.Cluster(t, 3, server.Options{
+		Kafka: server.Kafka{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}, AllowAnonymous: new(true)}})...)
 	var c *kgo.Client
-	for _, addr := range addrs {
+	for _, n := range nodes {
 		var err error
-		c, err = kgo.NewClient(kgo.SeedBrokers(addr), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		c, err = kgo.NewClient(kgo.SeedBrokers(n.KafkaAddr()), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 			kgo.MetadataMinAge(50*time.Millisecond))
 		must(t, "create a client", err)
 		t.Cleanup(c.Close)
 		eventually(t, "a node lists all brokers", func() error {
 			brokers, err := kadm.NewClient(c).ListBrokers(t.Context())
-			if err == nil && len(brokers) != len(seeds) {
+			if err == nil && len(brokers) != len(nodes) {
 				err = fmt.Errorf("the brokers are %v", brokers)
 			}
 			return err

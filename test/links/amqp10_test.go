@@ -9,6 +9,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/test/harness/raw10"
 )
 
@@ -109,11 +110,11 @@ func testAMQP10RefusalsLoseNothing(t *testing.T, b brokers) {
 	from.publish(sent...)
 	from.awaitReason("cannot route a message")
 	to.ch.Declare("full", true, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
-	check(t, to.ch.QueueBind("full", "k", "amq.direct", false, nil))
+	testkit.Check(t, to.ch.QueueBind("full", "k", "amq.direct", false, nil))
 	from.awaitReason("rejected a message")
-	check(t, to.ch.QueueUnbind("full", "k", "amq.direct", nil))
+	testkit.Check(t, to.ch.QueueUnbind("full", "k", "amq.direct", nil))
 	to.ch.Declare("dest", true, nil)
-	check(t, to.ch.QueueBind("dest", "k", "amq.direct", false, nil))
+	testkit.Check(t, to.ch.QueueBind("dest", "k", "amq.direct", false, nil))
 	from.awaitForwarded(len(sent))
 	to.awaitReady("dest", len(sent))
 
@@ -121,7 +122,7 @@ func testAMQP10RefusalsLoseNothing(t *testing.T, b brokers) {
 	from.awaitField("shovels", "dest_address", "/queues/dest")
 	from.awaitField("shovels", "link_state", "running")
 	_, err := to.ch.QueueDelete("dest", false, false, false)
-	check(t, err)
+	testkit.Check(t, err)
 	from.publish(sent...)
 	from.awaitReason("amqp:not-found")
 	to.ch.Declare("dest", true, nil)

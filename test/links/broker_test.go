@@ -1,10 +1,8 @@
 package links
 
 import (
-	"bytes"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"os"
@@ -18,6 +16,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -73,29 +72,14 @@ func (b *broker) request(t *testing.T, method, path string, body, result any) {
 	if body != nil {
 		var err error
 		content, err = json.Marshal(body)
-		check(t, err)
+		testkit.Check(t, err)
 	}
-	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+b.http+"/api/"+path, bytes.NewReader(content))
-	check(t, err)
-	r.SetBasicAuth("guest", "guest")
-	r.Header.Set("Content-Type", "application/json")
-	response, err := (&http.Client{Timeout: client.Timeout}).Do(r)
-	check(t, err)
-	defer response.Body.Close()
-	content, err = io.ReadAll(response.Body)
-	check(t, err)
-	if response.StatusCode >= 300 {
-		t.Fatalf("%s: %s %s: %s: %s", b.name, method, path, response.Status, content)
+	text, err := apitest.Guest(b.http).With("Content-Type", "application/json").Try(method, path, string(content))
+	if err != nil {
+		t.Fatalf("%s: %v", b.name, err)
 	}
 	if result != nil {
-		check(t, json.Unmarshal(content, result))
-	}
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
+		testkit.Check(t, json.Unmarshal([]byte(text), result))
 	}
 }
 

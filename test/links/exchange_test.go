@@ -10,6 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -34,10 +35,10 @@ func (v *vhost) putUpstream(value object) {
 // declareExchange declares the exchange fx, and the queue q with a binding for each key.
 func (v *vhost) declareExchange(kind string, keys ...string) {
 	v.t.Helper()
-	check(v.t, v.ch.ExchangeDeclare("fx", kind, true, false, false, false, nil))
+	testkit.Check(v.t, v.ch.ExchangeDeclare("fx", kind, true, false, false, false, nil))
 	v.ch.Declare("q", true, nil)
 	for _, key := range keys {
-		check(v.t, v.ch.QueueBind("q", key, "fx", false, nil))
+		testkit.Check(v.t, v.ch.QueueBind("q", key, "fx", false, nil))
 	}
 }
 
@@ -70,7 +71,7 @@ func testExchangeLinkMatchesRabbitMQ(t *testing.T, b brokers) {
 		t.Run(name, func(t *testing.T) {
 			compare(t, b, func(t *testing.T, up, down *vhost) string {
 				down.declareExchange("topic", "a.*")
-				check(t, down.ch.QueueBind("q", "b", "fx", false, amqp.Table{"note": "kept"}))
+				testkit.Check(t, down.ch.QueueBind("q", "b", "fx", false, amqp.Table{"note": "kept"}))
 				down.federate(up, options)
 				up.awaitLinkBindings("a.*", "b")
 				source, named := options["exchange"].(string)
@@ -116,20 +117,20 @@ func testBindingsPropagate(t *testing.T, b brokers) {
 
 		// Two local bindings with one key share a binding on the upstream, which stays until both are removed.
 		down.ch.Declare("second", true, nil)
-		check(t, down.ch.QueueBind("second", "new", "fx", false, nil))
-		check(t, down.ch.QueueBind("q", "new", "fx", false, nil))
+		testkit.Check(t, down.ch.QueueBind("second", "new", "fx", false, nil))
+		testkit.Check(t, down.ch.QueueBind("q", "new", "fx", false, nil))
 		up.awaitLinkBindings("new", "old")
 		up.publish(persistent("fx", "old", "1"), persistent("fx", "unbound", "2"), persistent("fx", "new", "3"))
 		q.expect("1", "3")
 
-		check(t, down.ch.QueueUnbind("second", "new", "fx", nil))
-		check(t, down.ch.QueueUnbind("q", "old", "fx", nil))
+		testkit.Check(t, down.ch.QueueUnbind("second", "new", "fx", nil))
+		testkit.Check(t, down.ch.QueueUnbind("q", "old", "fx", nil))
 		up.awaitLinkBindings("new")
 		up.publish(persistent("fx", "old", "4"), persistent("fx", "new", "5"))
 		q.expect("5")
 
 		_, err := down.ch.QueueDelete("q", false, false, false)
-		check(t, err)
+		testkit.Check(t, err)
 		up.awaitLinkBindings()
 	})
 }
@@ -163,7 +164,7 @@ func testBacklogIsInherited(t *testing.T, b brokers) {
 func (v *vhost) consumers(queue string) int {
 	v.t.Helper()
 	q, err := v.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
-	check(v.t, err)
+	testkit.Check(v.t, err)
 	return q.Consumers
 }
 

@@ -7,6 +7,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -40,7 +41,7 @@ func testDestinationQueueDeleted(t *testing.T, b brokers) {
 			from.publish(numbered("src", 0, 1)...)
 			from.awaitForwarded(1)
 			_, err := to.ch.QueueDelete("dest", false, false, false)
-			check(t, err)
+			testkit.Check(t, err)
 
 			sent := numbered("src", 1, 201)
 			from.publish(sent...)
@@ -59,7 +60,7 @@ func testDestinationQueueDeletedWithCC(t *testing.T, b brokers) {
 	from.shovel(from, to, nil)
 	from.awaitField("shovels", "link_state", "running")
 	_, err := to.ch.QueueDelete("dest", false, false, false)
-	check(t, err)
+	testkit.Check(t, err)
 
 	from.publish(persistent("", "src", "m").withHeaders(message.Table{{Name: "CC", Value: message.Array{"copy"}}}))
 	from.awaitForwarded(1)
@@ -112,7 +113,7 @@ func testFullDestination(t *testing.T, b brokers) {
 			to.awaitReady("dest", capacity) // the rest of the shovel's messages are rejected
 			for range capacity {
 				d := to.ch.Pull("dest")
-				check(t, d.Ack(false))
+				testkit.Check(t, d.Ack(false))
 				received[string(d.Body)]++
 				if _, redelivered := d.Headers["x-delivery-count"]; redelivered || received[string(d.Body)] > 1 {
 					t.Fatalf("message %s was requeued or duplicated: %v", d.Body, d.Headers)

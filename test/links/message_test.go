@@ -14,6 +14,7 @@ import (
 
 	rawclient "github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/message"
 )
@@ -91,10 +92,10 @@ type conn struct {
 func dial(t *testing.T, uri string) *conn {
 	t.Helper()
 	u, err := rawclient.ParseURI(uri, "/")
-	check(t, err)
+	testkit.Check(t, err)
 	c := &conn{t: t, changed: make(chan struct{}, 1), confirmed: map[uint64]bool{}}
 	c.Conn, err = rawclient.Dial(t.Context(), u, rawclient.Options{Handler: c, Name: t.Name()})
-	check(t, err)
+	testkit.Check(t, err)
 	t.Cleanup(func() { c.Abort(rawclient.ErrClosed) })
 	return c
 }
@@ -170,13 +171,13 @@ func publishTo(t *testing.T, uri string, all ...msg) {
 	t.Helper()
 	c := dial(t, uri)
 	_, err := c.Call(t.Context(), &wire.ConfirmSelect{})
-	check(t, err)
+	testkit.Check(t, err)
 	for _, m := range all {
-		check(t, c.Publish(message.AppendRoute(nil, m.exchange, m.key), m.props.Append(nil), m.body))
+		testkit.Check(t, c.Publish(message.AppendRoute(nil, m.exchange, m.key), m.props.Append(nil), m.body))
 	}
 	c.Flush()
 	c.wait("confirms", len(all), func() int { return len(c.confirmed) })
-	check(t, c.Close())
+	testkit.Check(t, c.Close())
 }
 
 // consume starts a consumer with automatic acknowledgements.
@@ -184,7 +185,7 @@ func (v *vhost) consume(queue string) *conn {
 	v.t.Helper()
 	c := dial(v.t, v.uri())
 	_, err := c.Call(v.t.Context(), &wire.BasicConsume{Queue: queue, ConsumerTag: "test", NoAck: true})
-	check(v.t, err)
+	testkit.Check(v.t, err)
 	return c
 }
 

@@ -5,6 +5,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -16,7 +17,7 @@ func testQueueLinkMatchesRabbitMQ(t *testing.T, b brokers) {
 				down.federate(up, nil)
 				up.awaitReady("fq", 0) // the link declares the queue
 				topology := up.topology()
-				check(t, up.ch.QueueBind("fq", "k", "amq.direct", false, nil))
+				testkit.Check(t, up.ch.QueueBind("fq", "k", "amq.direct", false, nil))
 				visit := message.Table{{Name: "uri", Value: "amqp://" + up.broker.amqp + "/" + up.name},
 					{Name: "queue", Value: "fq"}, {Name: "redelivered", Value: false}, {Name: "visit-count", Value: int64(2)}}
 				up.publish(persistent("", "fq", "plain"),
@@ -51,7 +52,7 @@ func testQueuePullsOnlyForConsumers(t *testing.T, b brokers) {
 
 		consumer := down.consume("fq")
 		consumer.expect("0", "1", "2")
-		check(t, consumer.Close())
+		testkit.Check(t, consumer.Close())
 		await(t, "consumers on the upstream", 0, func() int { return up.consumers("fq") })
 		up.publish(numbered("fq", 3, 5)...)
 		expectIdle(2)

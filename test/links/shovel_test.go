@@ -11,6 +11,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/message"
 )
 
@@ -117,7 +118,7 @@ func testShovelHeadersMatchRabbitMQ(t *testing.T, b brokers) {
 			compare(t, b, func(t *testing.T, from, to *vhost) string {
 				from.ch.Declare("src", true, nil)
 				to.ch.Declare("dest", true, nil)
-				check(t, to.ch.QueueBind("dest", "k", "amq.direct", false, nil))
+				testkit.Check(t, to.ch.QueueBind("dest", "k", "amq.direct", false, nil))
 				from.publish(persistent("", "src", "m").withHeaders(everyType))
 				options := maps.Clone(options)
 				maps.Copy(options, object{"dest-uri": to.uri(), "dest-add-forward-headers": true,
@@ -175,23 +176,23 @@ func testReturnsCauseNoDuplicates(t *testing.T, b brokers) {
 		from, to := b.leveret.newVHost(t), b.rabbit.newVHost(t)
 		from.ch.Declare("src", true, nil)
 		to.ch.Declare("dest", true, nil)
-		check(t, to.ch.ExchangeDeclare("x", kind, true, false, false, false, nil))
+		testkit.Check(t, to.ch.ExchangeDeclare("x", kind, true, false, false, false, nil))
 		if kind == "headers" {
-			check(t, to.ch.QueueBind("dest", "", "x", false, amqp.Table{"routed": true}))
+			testkit.Check(t, to.ch.QueueBind("dest", "", "x", false, amqp.Table{"routed": true}))
 		}
 		for i := range 5 {
-			check(t, from.ch.Channel.PublishWithContext(t.Context(), "", "src", false, false,
+			testkit.Check(t, from.ch.Channel.PublishWithContext(t.Context(), "", "src", false, false,
 				amqp.Publishing{Headers: amqp.Table{"routed": i > 0, "z": 1, "a": amqp.Table{"y": 1.5, "b": "c"}}}))
 		}
 		from.awaitReady("src", 5)
 		from.shovel(from, to, object{"dest-queue": nil, "dest-exchange": "x", "src-delete-after": 5})
 		if kind == "headers" {
 			from.awaitField("shovels", "link_state", "blocked")
-			check(t, to.ch.QueueBind("dest", "", "x", false, amqp.Table{"routed": false}))
+			testkit.Check(t, to.ch.QueueBind("dest", "", "x", false, amqp.Table{"routed": false}))
 		}
 		await(t, "the number of shovels", 0, func() int { return len(from.list("parameters/shovel")) })
 		if kind != "headers" {
-			check(t, to.ch.QueueBind("dest", "", "x", false, nil))
+			testkit.Check(t, to.ch.QueueBind("dest", "", "x", false, nil))
 		}
 		to.awaitReady("dest", 5)
 	}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -143,9 +144,9 @@ func TestLDAPEscapesSpecialCharacters(t *testing.T) {
 
 // A user name cannot inject lines or escape sequences into the log.
 func TestUserNamesAreSanitizedInLog(t *testing.T) {
-	web, log := newAuthService(t, func(string, url.Values) (int, string) { return http.StatusOK, "deny" }), &lockedBuffer{}
+	web, log := newAuthService(t, func(string, url.Values) (int, string) { return http.StatusOK, "deny" }), &testkit.Log{}
 	s := startNode(t, server.Options{
-		Logins: login.Options{Backends: onlyBackend("http"), HTTP: web.options()}, Logger: log.logger(),
+		Logins: login.Options{Backends: onlyBackend("http"), HTTP: web.options()}, Logger: log.Logger(),
 	})
 	for _, name := range []string{"eve\nguest has logged in", "eve\x1b[2J", "eve 🐇", strings.Repeat("e", 255)} {
 		if err := withChannel(s, name, "x", nil); err == nil {

@@ -113,17 +113,7 @@ func TestCacheIsCleared(t *testing.T) {
 			t.Errorf("%d, want %d requests", status, want)
 		}
 	}
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodDelete, "http://"+s.HTTPAddr()+"/api/leveret/logins", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.SetBasicAuth("ann", "pw")
-	r.Close = true
-	resp, err := http.DefaultClient.Do(r)
-	if err != nil || resp.StatusCode != http.StatusNoContent {
-		t.Fatal(resp, err)
-	}
-	_ = resp.Body.Close()
+	account{"ann", "pw"}.api(s).Expect(t, http.StatusNoContent, "DELETE", "leveret/logins", "")
 	if status, _ := whoami(t, s, "ann", "pw"); status != http.StatusOK || len(web.takeRequests()) != 1 {
 		t.Errorf("after clearing the cache: status %d, want 200 and exactly one backend request", status)
 	}

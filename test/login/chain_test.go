@@ -230,9 +230,9 @@ func internalUsers(t *testing.T) (file string) {
 // one accepts the user.
 func TestBackendErrorsAreLogged(t *testing.T) {
 	web := newAuthService(t, func(string, url.Values) (int, string) { return http.StatusInternalServerError, "" })
-	log := &lockedBuffer{}
+	log := &testkit.Log{}
 	o := login.Options{Backends: append(onlyBackend("http"), onlyBackend("internal")...), HTTP: web.options()}
-	s := startNode(t, server.Options{Logins: o, Logger: log.logger()})
+	s := startNode(t, server.Options{Logins: o, Logger: log.Logger()})
 	for _, password := range []string{"guest", "wrong"} {
 		if err := withChannel(s, "guest", password, nil); (err == nil) != (password == "guest") {
 			t.Errorf("%s: %v", password, err)

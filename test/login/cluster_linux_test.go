@@ -2,7 +2,6 @@ package login_test
 
 import (
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/url"
@@ -28,20 +27,13 @@ func TestBackendsInCluster(t *testing.T) {
 	for i, n := range nodes {
 		account{"ann", "pw"}.must(t, n, "PUT", fmt.Sprint("queues/%2F/q", i), `{"durable": true}`)
 	}
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://ann:pw@"+nodes[0].HTTPAddr()+"/api/queues?columns=name", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	api := account{"ann", "pw"}.api(nodes[0])
 	denied := &http.Transport{
 		DisableKeepAlives: true,
 		DialContext:       (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}).DialContext,
 	}
-	resp, err := (&http.Client{Transport: denied}).Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	if queues, _ := io.ReadAll(resp.Body); string(queues) != "[]" {
+	api.HTTP = &http.Client{Transport: denied}
+	if queues := api.Call(t, "GET", "queues?columns=name", ""); queues != "[]" {
 		t.Errorf("a client from a denied address sees %s", queues)
 	}
 

@@ -1,12 +1,12 @@
 package login_test
 
 import (
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/login"
 )
 
@@ -30,21 +30,9 @@ func TestExternalUserSeesAllNodes(t *testing.T) {
 		}
 	}
 	for _, path := range []string{"connections", "queues"} {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+nodes[0].HTTPAddr()+"/api/"+path, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		r.SetBasicAuth("ann", "pw")
-		r.Close = true
-		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer resp.Body.Close()
-		var rows []struct{ Node string }
-		if err := json.NewDecoder(resp.Body).Decode(&rows); err != nil || len(rows) != 2 ||
-			rows[0].Node == rows[1].Node {
-			t.Errorf("%s: %v, %v, want one row from each node", path, rows, err)
+		rows := apitest.Get[[]struct{ Node string }](t, account{"ann", "pw"}.api(nodes[0]), path)
+		if len(rows) != 2 || rows[0].Node == rows[1].Node {
+			t.Errorf("%s: %v, want one row from each node", path, rows)
 		}
 	}
 }

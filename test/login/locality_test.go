@@ -1,39 +1,23 @@
 package login_test
 
 import (
-	"io"
 	"net/http"
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/server"
 )
 
 // getWith sends a request with one more header, such as "Host: name". The zero account sends no credentials.
 func (a account) getWith(t *testing.T, url, header string) (status int, body string) {
 	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+url, nil)
-	if err != nil {
-		t.Fatal(err)
+	api := apitest.Client{URL: "http://", User: a.name, Password: a.password}
+	if name, value, _ := strings.Cut(header, ": "); name != "" {
+		api = api.With(name, value)
 	}
-	if r.Close = true; a.name != "" {
-		r.SetBasicAuth(a.name, a.password)
-	}
-	if name, value, _ := strings.Cut(header, ": "); name == "Host" {
-		r.Host = value
-	} else if name != "" {
-		r.Header.Set(name, value)
-	}
-	resp, err := http.DefaultClient.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return resp.StatusCode, string(text)
+	r := api.Send(t, "GET", url, "")
+	return r.StatusCode, r.Text
 }
 
 func TestEveryHTTPListenerHasTheSameLocalhost(t *testing.T) {

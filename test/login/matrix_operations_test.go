@@ -329,7 +329,7 @@ func eventStreams() []operation {
 			// The node samples its queues once a second, and v may be newer than the latest sample.
 			for next := administrator.events(a.t, a.m.entry, path); shows != "" && !strings.Contains(next(), shows); {
 			}
-			resp := a.send(a.t, a.m.entry, "GET", "leveret/"+path, "")
+			resp := a.api(a.m.entry).Open(a.t, "GET", "leveret/"+path, "")
 			defer resp.Body.Close()
 			var event []byte
 			for part := make([]byte, 4096); !strings.Contains(string(event), "\n\n"); {

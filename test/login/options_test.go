@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -33,19 +34,9 @@ func TestSessionCookieIsSecureBehindTLSProxy(t *testing.T) {
 		`Forwarded: for="[::1]";proto=https, proto=http`: true, `Forwarded: Proto="https"`: true,
 		"Forwarded: host=https;proto=http": false,
 	} {
-		r, err := http.NewRequestWithContext(t.Context(), "POST", "http://"+s.HTTPAddr()+"/api/leveret/session",
-			strings.NewReader(`{"username": "guest", "password": "guest"}`))
-		if err != nil {
-			t.Fatal(err)
-		}
 		name, value, _ := strings.Cut(header, ": ")
-		r.Header.Set(name, value)
-		r.Close = true
-		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = resp.Body.Close()
+		resp := apitest.Guest(s.HTTPAddr()).As("", "").With(name, value).
+			Send(t, "POST", "leveret/session", `{"username": "guest", "password": "guest"}`)
 		if cookies := resp.Cookies(); len(cookies) != 1 || cookies[0].Secure != secure {
 			t.Errorf("%s: %v", header, cookies)
 		}

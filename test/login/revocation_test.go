@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
@@ -24,50 +24,32 @@ type account struct{ name, password string }
 
 var administrator = account{"guest", "guest"}
 
-// send returns the response to a request. The caller closes its body.
-func (a account) send(t *testing.T, s *server.Server, method, path, body string) *http.Response {
-	t.Helper()
-	r, err := http.NewRequestWithContext(t.Context(), method, "http://"+s.HTTPAddr()+"/api/"+path, strings.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
+// api returns a client that logs in with the account. An account without a name has a bearer token.
+func (a account) api(s *server.Server) apitest.Client {
+	api := apitest.Guest(s.HTTPAddr()).As(a.name, a.password)
+	if a.name == "" {
+		return api.With("Authorization", "Bearer "+a.password)
 	}
-	if r.SetBasicAuth(a.name, a.password); a.name == "" {
-		r.Header.Set("Authorization", "Bearer "+a.password)
-	}
-	r.Close = true
-	resp, err := testkit.HTTPClient(time.Minute).Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return resp
+	return api
 }
 
 func (a account) call(t *testing.T, s *server.Server, method, path, body string) (status int, answer string) {
 	t.Helper()
-	resp := a.send(t, s, method, path, body)
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return resp.StatusCode, string(text)
+	r := a.api(s).Send(t, method, path, body)
+	return r.StatusCode, r.Text
 }
 
 // must is call for a request that has to succeed.
 func (a account) must(t *testing.T, s *server.Server, method, path, body string) string {
 	t.Helper()
-	status, answer := a.call(t, s, method, path, body)
-	if status >= http.StatusMultipleChoices {
-		t.Fatalf("%s %s: %d %s", method, path, status, answer)
-	}
-	return answer
+	return a.api(s).Call(t, method, path, body)
 }
 
 // events opens an event stream. It returns a function that reads the data of the next event, or ""
 // at the end.
 func (a account) events(t *testing.T, s *server.Server, path string) (next func() string) {
 	t.Helper()
-	resp := a.send(t, s, "GET", "leveret/"+path, "")
+	resp := a.api(s).Open(t, "GET", "leveret/"+path, "")
 	t.Cleanup(func() { _ = resp.Body.Close() })
 	if resp.StatusCode != http.StatusOK {
 		t.Fatalf("%s: %s", path, resp.Status)
@@ -151,12 +133,7 @@ func TestCancelledRequestDoesNotExtendSession(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	web.setResponder(func(string, url.Values) (int, string) { cancel(); return -1, "" })
 	clock.Advance(time.Minute)
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+s.HTTPAddr()+"/api/whoami", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if resp, err := (&http.Client{Jar: p.jar}).Do(r); err == nil {
-		_ = resp.Body.Close()
+	if resp, err := p.api().Do(ctx, "GET", "whoami", ""); err == nil {
 		t.Fatalf("the cancelled request: %s", resp.Status)
 	}
 	web.setResponder(denyAll)

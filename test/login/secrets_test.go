@@ -1,47 +1,22 @@
 package login_test
 
 import (
-	"bytes"
 	"encoding/base64"
 	"fmt"
-	"log/slog"
 	"net/http"
 	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
-
-// lockedBuffer is a log buffer that is safe for concurrent use.
-type lockedBuffer struct {
-	mu sync.Mutex // guards b
-	b  bytes.Buffer
-}
-
-func (l *lockedBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.Write(p)
-}
-
-func (l *lockedBuffer) String() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.b.String()
-}
-
-// logger returns a debug-level logger that writes to l.
-func (l *lockedBuffer) logger() *slog.Logger {
-	return slog.New(slog.NewTextHandler(l, &slog.HandlerOptions{Level: slog.LevelDebug}))
-}
 
 // checkNoSecrets fails the test if text contains a secret, verbatim or encoded as in a URL or a
 // basic auth header.
@@ -103,8 +78,8 @@ func TestNoSecretIsLogged(t *testing.T) {
 		by.token("ann", -time.Hour), stranger.token("ann", time.Hour),
 		by.tokenFor("other", "ann", time.Hour)}
 	for name, file := range files {
-		log := &lockedBuffer{}
-		s := startNode(t, server.Options{Logins: mustParseConfig(t, "rabbitmq.conf", file), Logger: log.logger()})
+		log := &testkit.Log{}
+		s := startNode(t, server.Options{Logins: mustParseConfig(t, "rabbitmq.conf", file), Logger: log.Logger()})
 		for i, secret := range secrets {
 			conn, err := dial(s, "ann", secret)
 			if err == nil {
@@ -129,7 +104,7 @@ func TestNoSecretIsLogged(t *testing.T) {
 // or returns an invalid token.
 func TestNoClientSecretIsLogged(t *testing.T) {
 	for _, wrong := range []string{"secret", "token"} {
-		by, log := newProvider(t), &lockedBuffer{}
+		by, log := newProvider(t), &testkit.Log{}
 		o := by.options()
 		secrets := []string{"c0de", o.Page.Secret}
 		if wrong == "secret" {
@@ -138,7 +113,7 @@ func TestNoClientSecretIsLogged(t *testing.T) {
 		} else {
 			by.tokenLifetime = -time.Hour
 		}
-		s := startNode(t, server.Options{Logins: o, Logger: log.logger()})
+		s := startNode(t, server.Options{Logins: o, Logger: log.Logger()})
 		p := newUISession(t, s)
 		browser := &http.Client{Jar: p.jar}
 		resp, err := browser.Get("http://" + s.HTTPAddr() + "/sign-on?way=mq")

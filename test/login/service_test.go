@@ -1,7 +1,6 @@
 package login_test
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -24,6 +23,7 @@ import (
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
@@ -137,16 +137,7 @@ func startNode(t testing.TB, o server.Options) *server.Server {
 	o.MQTT.Listeners, o.WebMQTT.Listeners = listener, listener
 	o.STOMP.Listeners, o.WebSTOMP.Listeners = listener, listener
 	o.MQTT.Exchange, o.STOMP.TopicExchange = "topic", "topic" // as in matrixTopology
-	s, err := server.Start(t.Context(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := s.Shutdown(context.Background()); err != nil { // t.Context is already cancelled
-			t.Error(err)
-		}
-	})
-	return s
+	return nodetest.Start(t, o)
 }
 
 // onlyBackend returns a chain with the named backend as its only step.

@@ -220,20 +220,7 @@ func TestBearer(t *testing.T) {
 		by.token("ann", time.Hour, "tag:management"): http.StatusOK, by.token("ann", time.Hour, allScopes...): http.StatusUnauthorized,
 		by.token("ann", -time.Hour, "tag:management"): http.StatusUnauthorized, "": http.StatusUnauthorized,
 	} {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+s.HTTPAddr()+"/api/whoami", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		r.Header.Set("Authorization", "Bearer "+token)
-		r.Close = true
-		resp, err := http.DefaultClient.Do(r)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = resp.Body.Close()
-		if resp.StatusCode != want {
-			t.Errorf("%d, want %d", resp.StatusCode, want)
-		}
+		account{"", token}.api(s).Expect(t, want, "GET", "whoami", "")
 	}
 }
 

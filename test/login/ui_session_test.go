@@ -5,10 +5,11 @@ import (
 	"net/http"
 	"net/http/cookiejar"
 	"net/url"
-	"strings"
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -34,19 +35,15 @@ func newUISession(t *testing.T, s *server.Server) *uiSession {
 // call returns the status and the decoded response body, if there is one.
 func (p *uiSession) call(method, path, body string) (status int, answer map[string]any) {
 	p.t.Helper()
-	r, err := http.NewRequestWithContext(p.t.Context(), method, "http://"+p.s.HTTPAddr()+"/api/"+path, strings.NewReader(body))
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	r.Header.Set("X-CSRF-Token", p.csrf)
-	r.Close = true
-	resp, err := (&http.Client{Jar: p.jar}).Do(r)
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	_ = json.NewDecoder(resp.Body).Decode(&answer) // some responses have no body
-	return resp.StatusCode, answer
+	r := p.api().With("X-CSRF-Token", p.csrf).Send(p.t, method, path, body)
+	_ = json.Unmarshal([]byte(r.Text), &answer) // some responses have no body
+	return r.StatusCode, answer
+}
+
+func (p *uiSession) api() apitest.Client {
+	browser := testkit.HTTPClient(testkit.WaitLimit)
+	browser.Jar = p.jar
+	return apitest.Client{URL: "http://" + p.s.HTTPAddr() + "/api/", HTTP: browser}
 }
 
 // The UI session of an external user lasts as long as the backend still accepts the login.

@@ -17,6 +17,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -37,12 +38,12 @@ func startAMQP10Client(t *testing.T) *amqp10Client {
 		c.must(t, "PUT", "/api/queues/%2F/"+name, `{"durable":true,"arguments":{"x-queue-type":"`+kind+`"}}`)
 	}
 	conn, err := amqp10.Dial(t.Context(), s.URL(), &amqp10.ConnOptions{ContainerID: "my-container"})
-	noError(t, err)
+	testkit.Check(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
 	first, err := conn.NewSession(t.Context(), nil)
-	noError(t, err)
+	testkit.Check(t, err)
 	second, err := conn.NewSession(t.Context(), nil)
-	noError(t, err)
+	testkit.Check(t, err)
 	publishOverAMQP10(t, first)
 	c.receiver = consumeOverAMQP10(t, first)
 	attachSpecialLinks(t, second)
@@ -52,22 +53,15 @@ func startAMQP10Client(t *testing.T) *amqp10Client {
 	return c
 }
 
-func noError(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // publishOverAMQP10 publishes five messages to each queue, and three that are unroutable.
 func publishOverAMQP10(t *testing.T, s *amqp10.Session) {
 	const nowhere = "/exchanges/amq.direct/none"
 	send := func(address string, o amqp10.SenderOptions, to *string, count int) {
 		sender, err := s.NewSender(t.Context(), address, &o)
-		noError(t, err)
+		testkit.Check(t, err)
 		for range count {
 			m := &amqp10.Message{Data: [][]byte{{'x'}}, Properties: &amqp10.MessageProperties{To: to}}
-			noError(t, sender.Send(t.Context(), m, nil))
+			testkit.Check(t, sender.Send(t.Context(), m, nil))
 		}
 	}
 	for _, q := range []string{"q", "qq", "st"} {
@@ -80,15 +74,15 @@ func publishOverAMQP10(t *testing.T, s *amqp10.Session) {
 // consumeOverAMQP10 receives three messages from q. It accepts the first and releases the second.
 func consumeOverAMQP10(t *testing.T, s *amqp10.Session) *amqp10.Receiver {
 	r, err := s.NewReceiver(t.Context(), "/queues/q", &amqp10.ReceiverOptions{Name: "from-q", Credit: -1})
-	noError(t, err)
-	noError(t, r.IssueCredit(3))
+	testkit.Check(t, err)
+	testkit.Check(t, r.IssueCredit(3))
 	var all [3]*amqp10.Message
 	for i := range all {
 		all[i], err = r.Receive(t.Context(), nil)
-		noError(t, err)
+		testkit.Check(t, err)
 	}
-	noError(t, r.AcceptMessage(t.Context(), all[0]))
-	noError(t, r.ReleaseMessage(t.Context(), all[1]))
+	testkit.Check(t, r.AcceptMessage(t.Context(), all[0]))
+	testkit.Check(t, r.ReleaseMessage(t.Context(), all[1]))
 	return r
 }
 
@@ -97,7 +91,7 @@ func attachSpecialLinks(t *testing.T, s *amqp10.Session) {
 	settled, paired := amqp10.SenderSettleModeSettled.Ptr(), map[string]any{"paired": true}
 	receive := func(address string, o amqp10.ReceiverOptions) {
 		_, err := s.NewReceiver(t.Context(), address, &o)
-		noError(t, err)
+		testkit.Check(t, err)
 	}
 	receive("/queues/qq", amqp10.ReceiverOptions{Name: "from-qq", Credit: 10, RequestedSenderSettleMode: settled,
 		MaxMessageSize: 1000})
@@ -109,7 +103,7 @@ func attachSpecialLinks(t *testing.T, s *amqp10.Session) {
 		Filters: []amqp10.LinkFilter{amqp10.NewLinkFilter("sql-filter", 0x120, "a = 1")}})
 	_, err := s.NewSender(t.Context(), "/management",
 		&amqp10.SenderOptions{Name: "m", SettlementMode: settled, Properties: paired})
-	noError(t, err)
+	testkit.Check(t, err)
 	receive("/management", amqp10.ReceiverOptions{Name: "m", RequestedSenderSettleMode: settled, Properties: paired})
 }
 
@@ -120,7 +114,7 @@ func (b *node) await(t *testing.T, path string, parts ...string) response {
 	testkit.Await(t, fmt.Sprint(parts, " in ", path), func() string {
 		var err error
 		last, err = b.request(t.Context(), http.MethodGet, path, "guest", nil, nil)
-		noError(t, err)
+		testkit.Check(t, err)
 		return string(last.body)
 	}, func(got string) bool {
 		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(got, part) })
@@ -131,7 +125,7 @@ func (b *node) await(t *testing.T, path string, parts ...string) response {
 // comparableSessions decodes sessions without what depends on the broker's flow control and defaults. It sorts links
 // and filters, whose order is unspecified.
 func comparableSessions(t *testing.T, raw []byte) (all []map[string]any) {
-	noError(t, json.Unmarshal(raw, &all))
+	testkit.Check(t, json.Unmarshal(raw, &all))
 	for _, s := range all {
 		s["incoming_window"], s["remote_incoming_window"] = kindOf(s["incoming_window"]), kindOf(s["remote_incoming_window"])
 		for _, l := range s["incoming_links"].([]any) {
@@ -157,7 +151,7 @@ func TestAMQP10Sessions(t *testing.T) {
 		`"queue_name":"","send_settled":true,"max_message_size":"unlimited","filter":[],"delivery_count":0,"credit":1`)
 	c.checkConforms(t, "GET", path, a)
 	recorded, err := os.ReadFile("testdata/amqp10_sessions.json")
-	noError(t, err)
+	testkit.Check(t, err)
 	if got, want := comparableSessions(t, a.body), comparableSessions(t, recorded); !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}
@@ -175,7 +169,7 @@ func TestAMQP10Sessions(t *testing.T) {
 
 func TestOtherConnectionsHaveNoSessions(t *testing.T) {
 	s := startNode(t)
-	s.openAMQP091Channel(t)
+	client.Open(t, s.URL())
 	connection := s.first(t, "/api/connections")
 	if _, has := connection["container_id"]; has {
 		t.Error("an AMQP 0-9-1 connection has a container_id")
@@ -229,10 +223,10 @@ func TestAMQP10ConsumerInSessionZero(t *testing.T) {
 // host are deleted.
 func TestMetricsSeparateProtocols(t *testing.T) {
 	c := startAMQP10Client(t)
-	ch := c.openAMQP091Channel(t)
-	noError(t, ch.PublishWithContext(t.Context(), "", "q", false, false, amqp.Publishing{Body: []byte("four")}))
+	ch := client.Open(t, c.URL())
+	testkit.Check(t, ch.PublishWithContext(t.Context(), "", "q", false, false, amqp.Publishing{Body: []byte("four")}))
 	_, _, err := ch.Get("q", true)
-	noError(t, err)
+	testkit.Check(t, err)
 	c.await(t, "/api/overview", `"publish":19`)
 	check := func(lines ...string) {
 		t.Helper()
@@ -266,13 +260,4 @@ func TestMetricsSeparateProtocols(t *testing.T) {
 	c.must(t, "DELETE", "/api/queues/%2F/q", "")
 	c.must(t, "DELETE", "/api/vhosts/%2F", "")
 	check(counters...)
-}
-
-func (b *node) openAMQP091Channel(t *testing.T) *amqp.Channel {
-	conn, err := amqp.Dial(b.URL())
-	noError(t, err)
-	t.Cleanup(func() { _ = conn.Close() })
-	ch, err := conn.Channel()
-	noError(t, err)
-	return ch
 }

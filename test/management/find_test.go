@@ -49,9 +49,7 @@ func (b *taskNode) declareTasks(args amqp.Table) {
 func (b *taskNode) submit(m amqp.Publishing) {
 	b.t.Helper()
 	m.DeliveryMode = amqp.Persistent
-	if confirm, err := b.PublishWithDeferredConfirm("", "q", true, false, m); err != nil || !confirm.Wait() {
-		b.t.Fatalf("the message %q was not confirmed: %v", m.MessageId, err)
-	}
+	b.PublishTo("", "q", true, m)
 }
 
 // finish takes the next message of q, settles it, and waits until the broker has processed that.

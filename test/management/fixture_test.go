@@ -7,6 +7,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // fixture recreates the connections, channels and consumers that existed when the calls were
@@ -49,7 +51,7 @@ func (f *fixture) startClients(t *testing.T) {
 }
 
 // publish publishes messages for the consumers, and some that are not consumed.
-func (f *fixture) publish(t *testing.T, ch *amqp.Channel) {
+func (f *fixture) publish(t *testing.T, ch *client.Channel) {
 	t.Helper()
 	for _, to := range [][2]string{{"orders", "order.eu.created"}, {"orders", "order.us.created"}, {"orders", "nothing"},
 		{"", "backlog"}, {"", "backlog"}, {"", "backlog"}, {"", "prio.jobs"}} {
@@ -65,7 +67,7 @@ func (f *fixture) publish(t *testing.T, ch *amqp.Channel) {
 
 // channel opens a channel on the connection that had this client port in the recording. It opens
 // the connection on first use.
-func (f *fixture) channel(t *testing.T, port, user, vhost string) *amqp.Channel {
+func (f *fixture) channel(t *testing.T, port, user, vhost string) *client.Channel {
 	t.Helper()
 	c := f.conns[port]
 	if c == nil {
@@ -82,15 +84,11 @@ func (f *fixture) channel(t *testing.T, port, user, vhost string) *amqp.Channel 
 		f.names = append(f.names, url.PathEscape(recorded), url.PathEscape(name),
 			strings.ReplaceAll(url.PathEscape(recorded), ":", "%3A"), url.PathEscape(name))
 	}
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return ch
+	return client.OpenOn(t, c)
 }
 
 // consume starts a consumer that acknowledges every delivery.
-func (f *fixture) consume(t *testing.T, ch *amqp.Channel, queue, tag string, args amqp.Table) {
+func (f *fixture) consume(t *testing.T, ch *client.Channel, queue, tag string, args amqp.Table) {
 	t.Helper()
 	if err := ch.Qos(20, 0, false); err != nil {
 		t.Fatal(err)

@@ -4,12 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"log/slog"
-	"net/http"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
@@ -17,6 +14,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -47,17 +46,12 @@ func newKafkaNodes(t *testing.T, count int) (all []*kafkaNode) {
 
 func startKafkaNodes(t *testing.T, nodes ...*kafkaNode) {
 	t.Helper()
-	var all sync.WaitGroup
+	var options []server.Options
 	for _, n := range nodes {
-		all.Go(func() {
-			var err error
-			if n.Server, err = server.Start(t.Context(), n.options); err != nil {
-				t.Error(err)
-			}
-		})
+		options = append(options, n.options)
 	}
-	if all.Wait(); t.Failed() {
-		t.FailNow()
+	for i, s := range nodetest.StartAll(t, options...) {
+		nodes[i].Server = s
 	}
 }
 
@@ -77,15 +71,7 @@ func (n *kafkaNode) send(user, method, path, body string) string {
 	if strings.HasPrefix(path, "/metrics") {
 		address = n.MetricsAddr()
 	}
-	r, err := http.NewRequestWithContext(n.t.Context(), method, "http://"+address+path, strings.NewReader(body))
-	n.must(err)
-	r.SetBasicAuth(user, user)
-	resp, err := http.DefaultClient.Do(r)
-	n.must(err)
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	n.must(err)
-	return fmt.Sprint(resp.StatusCode, " ", string(text))
+	return apitest.Client{URL: "http://" + address}.As(user, user).Send(n.t, method, path, body).String()
 }
 
 func (n *kafkaNode) must(err error) {

@@ -3,9 +3,10 @@ package management
 import (
 	"bufio"
 	"encoding/json"
-	"net/http"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 )
 
 func TestUnroutable(t *testing.T) {
@@ -39,17 +40,8 @@ func TestUnroutable(t *testing.T) {
 func TestLiveEvents(t *testing.T) {
 	b := startNode(t)
 	b.must(t, "PUT", "/api/queues/%2F/still", "{}")
-	r, err := http.NewRequestWithContext(t.Context(), "GET", b.url+"/api/leveret/live", nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.SetBasicAuth("guest", "guest")
-	r.Header.Set("Accept", "text/event-stream") // as browsers do
-	resp, err := b.client.Do(r)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
+	api := apitest.Client{URL: b.url, HTTP: b.client}.As("guest", "guest")
+	resp := api.With("Accept", "text/event-stream").Open(t, "GET", "/api/leveret/live", "") // as browsers do
 	if kind := resp.Header.Get("Content-Type"); resp.StatusCode != 200 || kind != "text/event-stream" {
 		t.Fatal(resp.Status, kind)
 	}

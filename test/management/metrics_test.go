@@ -1,8 +1,6 @@
 package management
 
 import (
-	"io"
-	"net/http"
 	"regexp"
 	"strings"
 	"testing"
@@ -10,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -17,16 +16,7 @@ import (
 // scrape returns the response body of a metrics endpoint.
 func scrape(t *testing.T, s *server.Server, path string) string {
 	t.Helper()
-	resp, err := http.Get("http://" + s.MetricsAddr() + path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	raw, err := io.ReadAll(resp.Body)
-	if err != nil || resp.StatusCode != http.StatusOK {
-		t.Fatalf("%s: status %d, %v", path, resp.StatusCode, err)
-	}
-	return string(raw)
+	return apitest.Fetch(t, "http://"+s.MetricsAddr()+path)
 }
 
 // startWithTraffic starts a broker and generates some traffic.

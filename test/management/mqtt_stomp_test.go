@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
@@ -140,7 +141,7 @@ func TestSTOMPConnection(t *testing.T) {
 
 func TestSubscriptionsNeedAVisibleMQTTOrSTOMPConnection(t *testing.T) {
 	b := startWithPlugins(t)
-	b.openAMQP091Channel(t)
+	client.Open(t, b.URL())
 	b.must(t, "PUT", "/api/users/other", `{"password":"other","tags":"management"}`)
 	for user, want := range map[string]int{"guest": http.StatusBadRequest, "other": http.StatusUnauthorized} {
 		a, err := b.request(t.Context(), "GET", "/api/leveret"+b.connectionPath(t)+"/subscriptions", user, nil, nil)
@@ -157,11 +158,11 @@ func TestWebSocketConnectionsListenersAndEvents(t *testing.T) {
 	events := ch.Deliveries(ch.Temporary("amq.rabbitmq.event", "connection.closed"), true)
 
 	ws, err := wstest.Dial(b.WebMQTTAddr(), "mqtt")
-	noError(t, err)
+	testkit.Check(t, err)
 	lamp := mqtttest.New(t, ws, mqtttest.V5).Connect(mqtttest.Packet{ClientID: "lamp"})
 	old := mqtttest.Dial(t, b.MQTTAddr(), mqtttest.V31).Connect(mqtttest.Packet{ClientID: "old"})
 	ws, err = wstest.Dial(b.WebSTOMPAddr(), "v12.stomp")
-	noError(t, err)
+	testkit.Check(t, err)
 	page := stomptest.New(t, ws).Connect()
 	b.await(t, "/api/connections", `"protocol":"Web MQTT 5-0"`, `"protocol":"Web STOMP 1.2"`)
 	b.await(t, "/api/auth/attempts/rabbit@host", `{"protocol":"mqtt","auth_attempts":2,`,

@@ -1,7 +1,6 @@
 package management
 
 import (
-	"context"
 	"encoding/json"
 	"net/http"
 	"net/url"
@@ -9,6 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -16,15 +16,7 @@ import (
 func startWithOptions(t *testing.T, o server.Options) *node {
 	t.Helper()
 	o.HTTP = "127.0.0.1:0"
-	s, err := server.Start(t.Context(), o)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := s.Shutdown(context.Background()); err != nil { // t.Context is already cancelled
-			t.Error(err)
-		}
-	})
+	s := nodetest.Start(t, o)
 	b := &node{Server: s, url: "http://" + s.HTTPAddr(), client: &http.Client{}}
 	t.Cleanup(b.client.CloseIdleConnections)
 	return b

@@ -8,6 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
@@ -30,7 +31,7 @@ func TestRemovalsFromQueueCheckSeenMessages(t *testing.T) {
 		path, redrive := "/api/queues/%2F/"+kind, "/api/leveret/queues/%2F/"+kind+"/redrive"
 		fill := func() { // 1 parked, 1 unacknowledged and 3 ready
 			ch.Publish(kind, amqp.Persistent, "p", "u", "a", "b", "b")
-			noError(t, ch.Pull(kind).Reject(false))
+			testkit.Check(t, ch.Pull(kind).Reject(false))
 			ch.Pull(kind)
 			b.await(t, path, `"messages_parked":1`, `"messages_ready":3`)
 		}

@@ -6,7 +6,6 @@
 package mqtt
 
 import (
-	"context"
 	"net"
 	"slices"
 	"strings"
@@ -14,6 +13,7 @@ import (
 	"time"
 
 	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -79,15 +79,7 @@ func start(t *testing.T, v m.Version, options func(*server.Options)) *node {
 	}
 	o := server.Options{MQTT: server.MQTT{Listeners: []server.Listener{{Addr: anyPort}}}}
 	options(&o)
-	var err error
-	if b.Server, err = server.Start(t.Context(), o); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := b.Shutdown(context.Background()); err != nil {
-			t.Error(err)
-		}
-	})
+	b.Server = nodetest.Start(t, o)
 	return b
 }
 

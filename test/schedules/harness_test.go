@@ -5,8 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
@@ -69,20 +68,13 @@ func (n *node) expectAs(user, request, body string, parts ...string) (response s
 	if path == "metrics" {
 		url = "http://" + n.MetricsAddr() + "/metrics"
 	}
-	r, err := http.NewRequest(method, url, strings.NewReader(body))
-	n.check(err)
-	r.SetBasicAuth(user, user)
-	resp, err := testkit.HTTPClient(testkit.WaitLimit).Do(r)
-	n.check(err)
-	defer resp.Body.Close()
-	b, err := io.ReadAll(resp.Body)
-	n.check(err)
+	r := apitest.Client{}.As(user, user).Send(n.t, method, url, body)
 	for i, part := range parts {
-		if at := strings.Index(fmt.Sprint(resp.StatusCode, " ", string(b)), part); at < 0 || i == 0 && at > 0 {
-			n.t.Fatalf("%s: %d %.1000s\nwant %s", request, resp.StatusCode, b, part)
+		if at := strings.Index(r.String(), part); at < 0 || i == 0 && at > 0 {
+			n.t.Fatalf("%s: %.1000v\nwant %s", request, r, part)
 		}
 	}
-	return string(b)
+	return r.Text
 }
 
 // call expects a success whose body has the parts.

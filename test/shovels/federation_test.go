@@ -184,7 +184,7 @@ func testFederatedQueuePullsOnlyOnDemand(t *testing.T) {
 	if _, got, _ := n.ch.Get("fq", true); got || up.ready("fq") != 100 {
 		t.Fatalf("the link has pulled without demand: %d messages are left", up.ready("fq"))
 	}
-	n.check(low.Close())
+	n.check(low.Channel.Close())
 
 	ch := n.channel("")
 	n.check(ch.Qos(1, 0, false))

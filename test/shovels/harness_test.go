@@ -4,13 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"log/slog"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -18,6 +15,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 )
@@ -31,25 +29,8 @@ func TestMain(m *testing.M) {
 type node struct {
 	*server.Server
 	t   *testing.T
-	ch  *amqp.Channel
-	log logBuffer
-}
-
-type logBuffer struct {
-	mu   sync.Mutex
-	text strings.Builder
-}
-
-func (b *logBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.Write(p)
-}
-
-func (b *logBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.text.String()
+	ch  *client.Channel
+	log testkit.Log
 }
 
 func start(t *testing.T, change ...func(*server.Options)) *node {
@@ -91,10 +72,10 @@ func (n *node) check(err error) {
 	}
 }
 
-func (n *node) channel(vhost string) *amqp.Channel {
+func (n *node) channel(vhost string) *client.Channel {
 	conn := must(client.Dial("amqp://guest:guest@" + n.Addr() + "/" + vhost))
 	n.t.Cleanup(func() { _ = conn.Close() })
-	ch := must(conn.Channel())
+	ch := client.OpenOn(n.t, conn)
 	n.check(ch.Confirm(false))
 	return ch
 }
@@ -104,20 +85,13 @@ func (n *node) uri() string { return "amqp://guest:guest@" + n.Addr() + "/%2F" }
 
 // callAs sends a request as a user whose password is the user name.
 func (n *node) callAs(user, method, path, body string) (status int, response string) {
-	r := must(http.NewRequest(method, "http://"+n.HTTPAddr()+"/api/"+path, strings.NewReader(body)))
-	r.SetBasicAuth(user, user)
-	resp := must(testkit.HTTPClient(testkit.WaitLimit).Do(r))
-	defer resp.Body.Close()
-	return resp.StatusCode, string(must(io.ReadAll(resp.Body)))
+	r := apitest.Guest(n.HTTPAddr()).As(user, user).Send(n.t, method, path, body)
+	return r.StatusCode, r.Text
 }
 
 func (n *node) call(method, path, body string) string {
 	n.t.Helper()
-	status, response := n.callAs("guest", method, path, body)
-	if status > 299 {
-		n.t.Fatalf("%s %s: %d %s", method, path, status, response)
-	}
-	return response
+	return apitest.Guest(n.HTTPAddr()).Call(n.t, method, path, body)
 }
 
 // shovel sets the shovel "s".
@@ -166,15 +140,7 @@ func (n *node) declare(name string, args amqp.Table) {
 // send publishes messages and waits for their confirms.
 func (n *node) send(exchange, key string, ms ...amqp.Publishing) {
 	n.t.Helper()
-	var confirms []*amqp.DeferredConfirmation
-	for _, m := range ms {
-		confirms = append(confirms, must(n.ch.PublishWithDeferredConfirm(exchange, key, false, false, m)))
-	}
-	for _, c := range confirms {
-		if !c.Wait() {
-			n.t.Fatal("a publish was not confirmed")
-		}
-	}
+	n.ch.PublishTo(exchange, key, false, ms...)
 }
 
 // numbered returns persistent messages whose bodies are the numbers from from to to-1.

@@ -469,17 +469,10 @@ func TestExpiringRemoteQueueIsReplaced(t *testing.T) {
 	}
 }
 
-// lateClock is an hour behind.
-type lateClock struct{}
-
-func (lateClock) Now() time.Time { return time.Now().Add(-time.Hour) }
-
-func (lateClock) AfterFunc(d time.Duration, f func()) func() bool { return time.AfterFunc(d, f).Stop }
-
 func TestRecreatedStreamNeedsNoSynchronizedClocks(t *testing.T) {
 	for name, keys := range map[string]string{"0-9-1": aToB, "1.0": pull10, "both 1.0": both10} {
 		testkit.RunVirtualCase(t, name, func(t *testing.T) {
-			from, n := start(t, func(o *server.Options) { o.Clock = lateClock{} }), start(t)
+			from, n := start(t, func(o *server.Options) { o.Clock = testkit.SystemClock{Offset: -time.Hour} }), start(t)
 			from.declare("a", streamType)
 			n.declare("b", nil)
 			n.shovel(from.uri(), n.uri(), keys)
@@ -503,7 +496,7 @@ func TestRecreatedStreamNeedsNoSynchronizedClocks(t *testing.T) {
 func TestNewStreamShovelNeedsNoSynchronizedClocks(t *testing.T) {
 	for name, keys := range map[string]string{"0-9-1": aToB, "1.0": pull10} {
 		testkit.RunVirtualCase(t, name, func(t *testing.T) {
-			from, n := start(t, func(o *server.Options) { o.Clock = lateClock{} }), start(t)
+			from, n := start(t, func(o *server.Options) { o.Clock = testkit.SystemClock{Offset: -time.Hour} }), start(t)
 			from.declare("a", streamType)
 			from.send("", "a", numbered(9, 10)...)
 			n.declare("b", capacity(1))
@@ -523,7 +516,7 @@ func TestNewStreamShovelNeedsNoSynchronizedClocks(t *testing.T) {
 
 func TestDeletedStreamNeedsNoSynchronizedClocks(t *testing.T) {
 	testkit.RunVirtual(t, func(t *testing.T) {
-		n := start(t, func(o *server.Options) { o.Clock = lateClock{} })
+		n := start(t, func(o *server.Options) { o.Clock = testkit.SystemClock{Offset: -time.Hour} })
 		n.declare("a", streamType)
 		n.shovel(n.uri(), "amqp://", aToB+`,"src-predeclared":true`)
 		n.await("running", "")

@@ -5,8 +5,6 @@ package stomp_test
 import (
 	"encoding/json"
 	"fmt"
-	"io"
-	"net/http"
 	"net/url"
 	"regexp"
 	"slices"
@@ -14,6 +12,8 @@ import (
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 )
 
 // messages are what the action "publish" sends.
@@ -61,18 +61,8 @@ func (r *run) must(err error) {
 }
 
 func (r *run) request(method, path, body string) []byte {
-	address := "http://guest:guest@" + r.at.http + "/api/" + strings.ReplaceAll(path, "VHOST", r.vhost)
-	req, err := http.NewRequestWithContext(r.t.Context(), method, address, strings.NewReader(body))
-	r.must(err)
-	req.Header, req.Close = http.Header{"Content-Type": {"application/json"}}, true
-	resp, err := http.DefaultClient.Do(req)
-	r.must(err)
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	if r.must(err); resp.StatusCode >= 300 {
-		r.t.Fatalf("%s %s: %s %s", method, path, resp.Status, text)
-	}
-	return text
+	api := apitest.Guest(r.at.http).With("Content-Type", "application/json")
+	return []byte(api.Call(r.t, method, strings.ReplaceAll(path, "VHOST", r.vhost), body))
 }
 
 var subscriptionQueue = regexp.MustCompile(`^stomp-subscription-[\w-]{22}$`)

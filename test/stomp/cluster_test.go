@@ -2,50 +2,21 @@ package stomp_test
 
 import (
 	"context"
-	"errors"
-	"fmt"
 	"log/slog"
 	"strconv"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
+	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 	"github.com/leveretmq/leveret/server"
 )
 
-func startThreeNodes(t *testing.T) (nodes [3]*server.Server) {
-	seeds, results := testkit.ReserveAddresses(t, len(nodes)), make(chan error)
-	// A node's start, and its shutdown, wait for the others.
-	onAll := func(f func(i int) error) (err error) {
-		for i := range nodes {
-			go func() { results <- f(i) }()
-		}
-		for range nodes {
-			err = errors.Join(err, <-results)
-		}
-		return err
-	}
-	dirs := [...]string{t.TempDir(), t.TempDir(), t.TempDir()}
-	t.Cleanup(func() {
-		_ = onAll(func(i int) error { // the test has stopped one
-			if nodes[i] == nil {
-				return nil
-			}
-			return nodes[i].Shutdown(context.Background())
-		})
-	})
-	if err := onAll(func(i int) (err error) {
-		o := server.Options{NodeName: fmt.Sprintf("n%d@127.0.0.1", i),
-			STOMP:   server.STOMP{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}},
-			Cluster: server.Cluster{Seeds: seeds, Listen: seeds[i], Secret: []byte("secret")},
-			DataDir: dirs[i], HTTP: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler)}
-		o.Cluster.Placement.ClassicReplicas = 1 // so that a queue can be down
-		nodes[i], err = server.Start(t.Context(), o)
-		return err
-	}); err != nil {
-		t.Fatal(err)
-	}
+func startThreeNodes(t *testing.T) []*server.Server {
+	o := server.Options{HTTP: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
+		STOMP: server.STOMP{Listeners: []server.Listener{{Addr: "127.0.0.1:0"}}}}
+	o.Cluster.Placement.ClassicReplicas = 1 // so that a queue can be down
+	nodes := nodetest.StartAll(t, nodetest.Cluster(t, 3, o)...)
 	for _, n := range nodes {
 		client.AwaitNodes(t, n.HTTPAddr(), len(nodes))
 	}

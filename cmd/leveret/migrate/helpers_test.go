@@ -3,9 +3,9 @@ package migrate
 import (
 	"context"
 	"encoding/json"
-	"io"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +14,8 @@ import (
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -33,34 +35,10 @@ func startNode(t *testing.T, name string, links server.Links) node {
 	return node{servertest.Start(t, servertest.Options{NodeName: name, HTTP: "127.0.0.1:0", Links: links}), t}
 }
 
-// request sends a request as guest, and returns the status and the body.
-func (n node) request(method, path, body string) (int, string) {
-	n.t.Helper()
-	req, err := http.NewRequest(method, "http://guest:guest@"+n.HTTPAddr()+"/api/"+path, strings.NewReader(body))
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	req.Close = true
-	res, err := http.DefaultClient.Do(req)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	defer res.Body.Close()
-	raw, err := io.ReadAll(res.Body)
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	return res.StatusCode, string(raw)
-}
-
-// do is like request, but fails the test if the request fails.
+// do sends a request as guest, and fails the test if the request fails.
 func (n node) do(method, path, body string) string {
 	n.t.Helper()
-	status, response := n.request(method, path, body)
-	if status >= http.StatusBadRequest {
-		n.t.Fatalf("%s %s: %d %s", method, path, status, response)
-	}
-	return response
+	return apitest.Guest(n.HTTPAddr()).Call(n.t, method, path, body)
 }
 
 // await waits until the response from a path contains a text.
@@ -74,42 +52,27 @@ func (n node) await(path, text string) {
 func (n node) expect(paths map[string]bool) {
 	n.t.Helper()
 	for path, want := range paths {
-		if status, _ := n.request("GET", path, ""); (status == http.StatusOK) != want {
+		status := apitest.Guest(n.HTTPAddr()).Send(n.t, "GET", path, "").StatusCode
+		if (status == http.StatusOK) != want {
 			n.t.Errorf("GET %s: status %d, want it to exist: %v", path, status, want)
 		}
 	}
 }
 
-func (n node) channel(vhost string) *amqp.Channel {
+func (n node) channel(vhost string) *client.Channel {
 	n.t.Helper()
-	c, err := amqp.DialConfig(n.URL(), amqp.Config{Vhost: vhost})
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	n.t.Cleanup(func() { _ = c.Close() })
-	ch, err := c.Channel()
-	if err != nil {
-		n.t.Fatal(err)
-	}
-	return ch
+	return client.Open(n.t, n.URL()+url.PathEscape(vhost))
 }
 
 // fill declares a queue, and publishes messages to it.
 func (n node) fill(vhost, queue string, arguments amqp.Table, messages int) {
 	n.t.Helper()
 	ch := n.channel(vhost)
-	if _, err := ch.QueueDeclare(queue, true, false, false, false, arguments); err != nil || ch.Confirm(false) != nil {
-		n.t.Fatal(err)
-	}
-	for range messages {
-		c, err := ch.PublishWithDeferredConfirm("", queue, false, false, amqp.Publishing{Body: []byte("body")})
-		if err != nil || !c.Wait() {
-			n.t.Fatal("publish:", err)
-		}
-	}
+	ch.Declare(queue, true, arguments)
+	ch.Publish(queue, 0, slices.Repeat([]string{"body"}, messages)...)
 }
 
-func (n node) consume(queue string) *amqp.Channel {
+func (n node) consume(queue string) *client.Channel {
 	n.t.Helper()
 	ch := n.channel("/")
 	if _, err := ch.Consume(queue, "", true, false, false, false, nil); err != nil {

@@ -65,12 +65,12 @@ func TestFinishRefusesQueueInUse(t *testing.T) {
 	consumer := p.source.consume("q")
 	p.succeeds("--until caught-up", "q switch consumers 0 0 1")
 	p.fails("--finish", "q switch consumers")
-	if err := consumer.Close(); err != nil {
+	if err := consumer.Channel.Close(); err != nil {
 		t.Fatal(err)
 	}
 	p.fails("--finish", "has not acknowledged 1 message")
 	p.target.expectShovels(1)
-	if err := holder.Close(); err != nil {
+	if err := holder.Channel.Close(); err != nil {
 		t.Fatal(err)
 	}
 	p.succeeds("")
@@ -290,7 +290,7 @@ func TestShovelWaitsWhileLeveretWouldDrop(t *testing.T) {
 	p.target.do("PUT", "policies/%2F/p", `{"pattern": "short", "definition": {"max-length": 5}}`)
 	p.source.fill("/", "short", nil, 1)
 	p.succeeds("--dry-run", "exceed max-length 5")
-	if err := consumer.Close(); err != nil {
+	if err := consumer.Channel.Close(); err != nil {
 		t.Fatal(err)
 	}
 	p.succeeds("--allow-drops", "short done 1")

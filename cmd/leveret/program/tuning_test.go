@@ -18,6 +18,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -51,28 +53,12 @@ func (n tunedNode) check(err error) {
 	}
 }
 
-func (n tunedNode) channel() *amqp.Channel {
-	n.t.Helper()
-	c, err := amqp.Dial(n.URL())
-	n.check(err)
-	n.t.Cleanup(func() { _ = c.Close() })
-	ch, err := c.Channel()
-	n.check(err)
-	return ch
-}
-
 // request returns the status and the body of the response as one string.
 func (n tunedNode) request(method, address, body string) (string, *http.Response) {
 	n.t.Helper()
-	r, err := http.NewRequest(method, "http://guest:guest@"+address, strings.NewReader(body))
-	n.check(err)
-	r.Header.Set("Content-Type", "application/json")
-	resp, err := http.DefaultClient.Do(r)
-	n.check(err)
-	defer resp.Body.Close()
-	text, err := io.ReadAll(resp.Body)
-	n.check(err)
-	return resp.Status + " " + string(text), resp
+	c := apitest.Client{URL: "http://guest:guest@", HTTP: http.DefaultClient} // with keep-alive and compression
+	r := c.With("Content-Type", "application/json").Send(n.t, method, address, body)
+	return r.Status + " " + r.Text, r.Response
 }
 
 func (n tunedNode) expect(method, address, body string, parts ...string) {
@@ -94,7 +80,7 @@ func TestRelaxedRedeclare(t *testing.T) {
 	for _, relaxed := range []bool{true, false} {
 		n := startTuned(t, fmt.Sprint("quorum_queue.property_equivalence.relaxed_checks_on_redeclaration = ", relaxed))
 		declare := func(args amqp.Table) error {
-			_, err := n.channel().QueueDeclare("q", true, false, false, false, args)
+			_, err := client.Open(t, n.URL()).QueueDeclare("q", true, false, false, false, args)
 			return err
 		}
 		n.check(declare(amqp.Table{"x-queue-type": "quorum", "x-expires": 60000, "x-delivery-limit": 3}))
@@ -115,12 +101,12 @@ func TestInterceptors(t *testing.T) {
 	for _, overwrite := range []bool{true, false} {
 		n := startTuned(t, fmt.Sprintf("node_name = n@h\nmessage_interceptors.incoming.set_header_timestamp.overwrite = %t\n"+
 			"message_interceptors.incoming.set_header_routing_node.overwrite = %[1]t", overwrite))
-		ch, start := n.channel(), time.Now().Truncate(time.Second)
+		ch, start := client.Open(t, n.URL()), time.Now().Truncate(time.Second)
 		_, err := ch.QueueDeclare("q", true, false, false, false, nil)
 		n.check(errors.Join(err, ch.QueueBind("q", "", "amq.match", false, amqp.Table{"timestamp_in_ms": nil})))
-		n.check(ch.Publish("amq.match", "", false, false, amqp.Publishing{}))
-		n.check(ch.Publish("", "q", false, false, amqp.Publishing{Timestamp: time.Unix(1, 0),
-			Headers: amqp.Table{"x-routed-by": "forged", "timestamp_in_ms": int64(1), "other": "kept"}}))
+		ch.Send("amq.match", "", amqp.Publishing{})
+		ch.Send("", "q", amqp.Publishing{Timestamp: time.Unix(1, 0),
+			Headers: amqp.Table{"x-routed-by": "forged", "timestamp_in_ms": int64(1), "other": "kept"}})
 		for _, stamped := range []bool{true, overwrite} {
 			d, ok, err := ch.Get("q", true)
 			ms, _ := d.Headers["timestamp_in_ms"].(int64)
@@ -135,12 +121,12 @@ func TestInterceptors(t *testing.T) {
 
 func TestTransactionMessageLimit(t *testing.T) {
 	n := startTuned(t, "channel_tx_message_max = 2")
-	ch := n.channel()
+	ch := client.Open(t, n.URL())
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 	n.check(ch.Tx())
 	for _, count := range []int{2, 2, 3} {
 		for range count {
-			n.check(ch.Publish("", "none", false, false, amqp.Publishing{}))
+			ch.Send("", "none", amqp.Publishing{})
 		}
 		if err := ch.TxCommit(); (err == nil) != (count == 2) {
 			t.Fatalf("%d messages: %v", count, err)
@@ -154,10 +140,10 @@ func TestTransactionMessageLimit(t *testing.T) {
 func TestConsumerTimeoutResponse(t *testing.T) {
 	for response, level := range map[string]string{"notify_consumer": "3.13", "close_channel": "4.3"} {
 		n := startTuned(t, "consumer_timeout = 1\ncompatibility = "+level+"\nconsumer_timeout_response = "+response)
-		ch := n.channel()
+		ch := client.Open(t, n.URL())
 		closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 		_, err := ch.QueueDeclare("q", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
-		n.check(errors.Join(err, ch.Publish("", "q", false, false, amqp.Publishing{})))
+		n.check(errors.Join(err, ch.Channel.Publish("", "q", false, false, amqp.Publishing{})))
 		deliveries, err := ch.Consume("q", "", false, false, false, false, nil)
 		n.check(err)
 		for range deliveries { // ends with the consumer or the channel
@@ -201,7 +187,7 @@ func TestTagsAndHostNames(t *testing.T) {
 	n := startTuned(t, "product.name = Own\ncluster_tags.env = test\nnode_tags.rack = 7\nreverse_dns_lookups = true")
 	n.expect("GET", n.HTTPAddr()+"/api/overview", "", `"product_name":"Own"`, `"cluster_tags":{"env":"test"}`,
 		`"node_tags":{"rack":"7"}`)
-	n.channel()
+	client.Open(t, n.URL())
 	names, err := net.LookupAddr("127.0.0.1") // from the hosts file
 	n.check(err)
 	for _, list := range []string{"connections", "channels"} {

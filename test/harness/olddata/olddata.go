@@ -9,7 +9,6 @@ import (
 	"bytes"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"reflect"
 	"slices"
@@ -19,6 +18,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
 )
@@ -162,17 +162,7 @@ func (s *session) api(method, path string, body object) []byte {
 	if body != nil {
 		s.must(json.NewEncoder(&encoded).Encode(body))
 	}
-	request, err := http.NewRequest(method, "http://guest:guest@"+s.node.HTTP+"/api/"+path, &encoded)
-	s.must(err)
-	request.Close = true // a connection must not outlive the node's process
-	response, err := (&http.Client{Timeout: client.Timeout}).Do(request)
-	s.must(err)
-	defer response.Body.Close()
-	text, err := io.ReadAll(response.Body)
-	if err != nil || response.StatusCode >= 300 {
-		s.t.Fatalf("%s %s: %s: %s (%v)", method, path, response.Status, text, err)
-	}
-	return text
+	return []byte(apitest.Guest(s.node.HTTP).Call(s.t, method, path, encoded.String()))
 }
 
 func (s *session) get(path string, into any) {

@@ -88,20 +88,13 @@ func offer[T any](c chan T, v T) {
 	}
 }
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 func dial(t testing.TB, uri string, l client.Link, messages int) (*client.Conn, *handler) {
 	t.Helper()
 	u, err := amqp091.ParseURI(uri, "/")
-	check(t, err)
+	testkit.Check(t, err)
 	h := &handler{make(chan []byte, messages), make(chan int, messages), make(chan struct{}, 1), make(chan error, 1)}
 	c, err := client.Dial(testkit.WithNetwork(t.Context()), u, client.Options{Link: l, Handler: h})
-	check(t, err)
+	testkit.Check(t, err)
 	return c, h
 }
 
@@ -124,7 +117,7 @@ func Send(t testing.TB, uri, address string, bare ...[]byte) {
 	defer c.Close()
 	for i := 0; i < len(bare); {
 		blocked, err := c.Send([]byte(Head), bare[i])
-		check(t, err)
+		testkit.Check(t, err)
 		if c.Flush(); blocked == "" {
 			i++
 		} else {
@@ -145,7 +138,7 @@ func Receive(t testing.TB, uri, address string, n int) []Message {
 	all := make([]Message, n)
 	for i := range all {
 		all[i].Encoded = await(t, h, h.messages)
-		check(t, all[i].Parse(all[i].Encoded))
+		testkit.Check(t, all[i].Parse(all[i].Encoded))
 	}
 	c.Cancel() // or Accept would renew the credit
 	c.Accept(uint64(n))
