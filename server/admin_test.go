@@ -30,14 +30,10 @@ func TestDeletingVHostRemovesItsMessages(t *testing.T) {
 	if err := ch.Confirm(false); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ch.QueueDeclare("q", true, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch.Declare("q", true, nil)
 	for range 10 {
-		if err := ch.PublishWithContext(t.Context(), "", "q", false, false,
-			amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("m")}); err != nil {
-			t.Fatal(err)
-		}
+		ch.Send("", "q",
+			amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("m")})
 		<-confirms
 	}
 	if err := s.broker.VHosts.Delete(t.Context(), "v"); err != nil {
@@ -73,9 +69,7 @@ func TestPolicyAppliesToRecoveredQueue(t *testing.T) {
 	}
 	ch := client.OpenOn(t, conn)
 	for _, q := range []string{"q", "dead"} {
-		if _, err := ch.QueueDeclare(q, true, false, false, false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Declare(q, true, nil)
 	}
 	_, err = s.broker.Policies.Put(t.Context(),
 		meta.Policy{PolicyName: meta.PolicyName{VHost: "/", Name: "p"}, Pattern: "^q$", ApplyTo: "queues",
@@ -83,10 +77,8 @@ func TestPolicyAppliesToRecoveredQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := ch.PublishWithContext(t.Context(), "", "q", false, false,
-		amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("m")}); err != nil {
-		t.Fatal(err)
-	}
+	ch.Send("", "q",
+		amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("m")})
 	if err := conn.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -96,10 +88,7 @@ func TestPolicyAppliesToRecoveredQueue(t *testing.T) {
 	}
 	defer conn.Close()
 	ch = client.OpenOn(t, conn)
-	dead, err := ch.Consume("dead", "", true, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	dead := ch.Deliveries("dead", true)
 	d, ok, err := ch.Get("q", false)
 	if err != nil || !ok {
 		t.Fatal(ok, err)

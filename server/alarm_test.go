@@ -43,19 +43,13 @@ func TestFullDiskBlocksPublishersButNotConsumers(t *testing.T) {
 	defer conn.Close()
 	blocked := conn.NotifyBlocked(make(chan amqp.Blocking, 2))
 	pub, sub := client.OpenOn(t, conn), client.OpenOn(t, conn)
-	if _, err := pub.QueueDeclare("q", true, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	pub.Declare("q", true, nil)
 	publish := func(n int) {
 		t.Helper()
 		m := amqp.Publishing{DeliveryMode: amqp.Persistent, MessageId: strconv.Itoa(n), Body: make([]byte, 4<<10)}
-		if err := pub.PublishWithContext(t.Context(), "", "q", false, false, m); err != nil {
-			t.Fatal(err)
-		}
+		pub.Send("", "q", m)
 		// If the publish is blocked, connection.blocked precedes this reply.
-		if err := sub.Qos(0, 0, false); err != nil {
-			t.Fatal(err)
-		}
+		sub.Prefetch(0)
 	}
 	publish(0)
 	full.Store(true)
@@ -66,10 +60,7 @@ func TestFullDiskBlocksPublishersButNotConsumers(t *testing.T) {
 	if b := <-blocked; !b.Active || b.Reason != "low on disk" {
 		t.Fatalf("blocked %+v", b)
 	}
-	deliveries, err := sub.Consume("q", "", false, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	deliveries := sub.Deliveries("q", false)
 	for i := range n {
 		if i == n-1 { // only the blocked message is left, and another program frees disk space
 			full.Store(false)
@@ -115,9 +106,7 @@ func TestPublishLargerThanDiskIsRejected(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := ch.PublishWithContext(t.Context(), "", "q", false, false, m); err != nil {
-			t.Fatal(err)
-		}
+		ch.Send("", "q", m)
 		if transaction && ch.TxCommit() == nil {
 			t.Error("committed")
 		}
@@ -161,19 +150,13 @@ func TestLargePublishWaitsForDiskSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Shutdown(context.Background())
-	conn, err := amqp.Dial(s.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	ch := client.OpenOn(t, conn)
-	if _, err := ch.QueueDeclare("q", true, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, s.URL())
+	defer ch.Close()
+	ch.Declare("q", true, nil)
 	body := make([]byte, 700<<10) // a transaction needs space for the sum of its messages
 	for name, publish := range map[string]func() error{
 		"tx.commit": func() error {
-			tx := client.OpenOn(t, conn)
+			tx := client.OpenOn(t, ch.Connection)
 			for range 5 {
 				m := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: body}
 				if err := errors.Join(tx.Tx(),
@@ -219,27 +202,17 @@ func TestTransientBodyLimitSpansQueues(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Shutdown(context.Background())
-	conn, err := amqp.Dial(s.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	ch := client.OpenOn(t, conn)
+	ch := client.Open(t, s.URL())
+	defer ch.Close()
 	body := make([]byte, 100<<10)
 	for i := range 40 {
 		name := strconv.Itoa(i)
-		if _, err := ch.QueueDeclare(name, true, false, false, false, nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := ch.PublishWithContext(t.Context(), "", name, false, false, amqp.Publishing{Body: body}); err != nil {
-			t.Fatal(err)
-		}
+		ch.Declare(name, true, nil)
+		ch.Send("", name, amqp.Publishing{Body: body})
 	}
 	inMemory := int64(0)
 	for i := range 40 {
-		if _, err := ch.QueueDeclarePassive(strconv.Itoa(i), true, false, false, false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Passive(strconv.Itoa(i))
 		q, ok := s.broker.Views.Queue("/", strconv.Itoa(i))
 		if !ok || q.Ready != 1 {
 			t.Fatalf("queue %d: %d ready", i, q.Ready)

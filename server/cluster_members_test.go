@@ -136,10 +136,8 @@ func testClusterDrain(t *testing.T) {
 	declare := func(n *server.Server, name, locator string) {
 		t.Helper()
 		ch := client.Open(t, n.URL())
-		if _, err := ch.QueueDeclare(name, true, false, false, false,
-			amqp091.Table{"x-queue-type": "quorum", "x-queue-leader-locator": locator}); err != nil {
-			t.Fatal(err)
-		}
+		ch.Declare(name, true,
+			amqp091.Table{"x-queue-type": "quorum", "x-queue-leader-locator": locator})
 	}
 	leads := func() (count int) { // -1 means that some queue has no leader yet
 		for _, q := range getJSON[[]struct{ Leader string }](t, nodes[1], "/api/queues?columns=leader") {

@@ -45,15 +45,7 @@ func TestDefinitions(t *testing.T) {
 	s := start(t, server.Options{DataDir: t.TempDir(), Definitions: dir, LoopbackUsers: []string{},
 		FirstBoot: broker.FirstBoot{VHost: "/", Users: []broker.FirstUser{guest}}})
 	shop := "amqp://alice:s3cret@" + s.Addr() + "/shop"
-	c, err := amqp091.Dial(shop)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, shop)
 	if _, err := ch.QueueDeclarePassive("orders", true, false, false, false, nil); err != nil {
 		t.Error(err)
 	}

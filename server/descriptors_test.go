@@ -14,6 +14,8 @@ import (
 	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // TestConnectionsLeaveDescriptors checks that clients cannot use up the file descriptors that the
@@ -78,22 +80,14 @@ func TestConnectionsLeaveDescriptors(t *testing.T) {
 	}
 	http.DefaultClient.CloseIdleConnections()
 
-	ch, err := conn.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ch.QueueDeclare("q", true, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch := client.OpenOn(t, conn)
+	ch.Declare("q", true, nil)
 	if err := ch.Confirm(false); err != nil {
 		t.Fatal(err)
 	}
 	for range 40 { // several segments
-		c, err := ch.PublishWithDeferredConfirm("", "q", false, false,
+		ch.PublishTo("", "q", false,
 			amqp091.Publishing{DeliveryMode: 2, Body: make([]byte, 1<<20)})
-		if err != nil || !c.Wait() {
-			t.Fatalf("not confirmed: %v", err)
-		}
 	}
 	if err := syscall.Setrlimit(syscall.RLIMIT_NOFILE, &old); err != nil {
 		t.Fatal(err)

@@ -11,8 +11,6 @@ import (
 	"strings"
 	"testing"
 
-	amqp091 "github.com/rabbitmq/amqp091-go"
-
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 )
@@ -52,15 +50,7 @@ func checkOlderData(t *testing.T, dir string, start int) {
 		}
 	}()
 	declareDurable(t, s.URL(), fmt.Sprint("declared at start ", start))
-	c, err := amqp091.Dial(strings.TrimSuffix(strings.Replace(s.URL(), "guest:guest", "api:s3cret", 1), "/") + "/shop")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, strings.TrimSuffix(strings.Replace(s.URL(), "guest:guest", "api:s3cret", 1), "/")+"/shop")
 	for _, q := range []struct {
 		name, first, last string
 		messages          int

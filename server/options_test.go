@@ -79,19 +79,9 @@ func TestQueueType(t *testing.T) {
 		server.Options{VHosts: broker.VHostDefaults{QueueType: "none"}}); err == nil {
 		t.Error("started with an unknown queue type")
 	}
-	c, err := amqp091.Dial(start(t, server.Options{VHosts: broker.VHostDefaults{QueueType: "quorum"}}).URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, start(t, server.Options{VHosts: broker.VHostDefaults{QueueType: "quorum"}}).URL())
 	for _, args := range []amqp091.Table{nil, {"x-queue-type": "quorum"}} {
-		if _, err := ch.QueueDeclare("q", true, false, false, false, args); err != nil {
-			t.Fatal(err)
-		}
+		ch.Declare("q", true, args)
 	}
 }
 

@@ -33,12 +33,7 @@ func TestStalledDiskFailsReadiness(t *testing.T) {
 	}
 	defer s.Shutdown(context.Background())
 	defer heal()
-	conn, err := amqp.Dial(s.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	ch := client.OpenOn(t, conn)
+	ch := client.Open(t, s.URL())
 	if _, err = ch.QueueDeclare("q", true, false, false, false, nil); err == nil {
 		err = ch.Confirm(false)
 	}

@@ -174,11 +174,8 @@ func (k *timeCase) begin(t *testing.T, ch *client.Channel) {
 
 func (k *timeCase) publish(t *testing.T, ch *client.Channel) {
 	t.Helper()
-	c, err := ch.PublishWithDeferredConfirm("x", "", false, false,
+	ch.PublishTo("x", "", false,
 		amqp.Publishing{DeliveryMode: amqp.Persistent, Headers: k.headers})
-	if err != nil || !c.Wait() {
-		t.Fatalf("not confirmed: %v", err)
-	}
 }
 
 // check verifies that the message is ready if and only if the hour has elapsed.

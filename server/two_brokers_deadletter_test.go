@@ -6,8 +6,6 @@ import (
 	"time"
 
 	amqp091 "github.com/rabbitmq/amqp091-go"
-
-	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // TestDeadLetterWaitsForRemoteQueue checks that a dead-lettered or delayed message waits while its
@@ -27,18 +25,17 @@ func TestDeadLetterWaitsForRemoteQueue(t *testing.T) {
 				a, b := newBrokerPair(t)
 				_, here := a.client(t)
 				_, there := b.client(t)
-				testkit.Check(t, here.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
-					amqp091.Table{"x-delayed-type": "direct"}))
-				testkit.Check(t, here.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false,
-					amqp091.Table{"x-cache-size": 10}))
+				here.DurableExchange("later", "x-delayed-message",
+					amqp091.Table{"x-delayed-type": "direct"})
+				here.DurableExchange("once", "x-message-deduplication",
+					amqp091.Table{"x-cache-size": 10})
 				for q, args := range map[string]amqp091.Table{"b.dead": nil,
 					"a.q":    {"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "b.dead"},
 					"a.once": {"x-dead-letter-exchange": "once"}} {
-					_, err := here.QueueDeclare(q, true, false, false, false, args)
-					testkit.Check(t, err)
+					here.Declare(q, true, args)
 				}
-				testkit.Check(t, here.QueueBind("b.dead", "a.q", "later", false, nil))
-				testkit.Check(t, here.QueueBind("b.dead", "", "once", false, nil))
+				here.Bind("b.dead", "a.q", "later")
+				here.Bind("b.dead", "", "once")
 				k.m.Body = []byte("m")
 				here.PublishTo(k.exchange, k.key, true, k.m)
 				a.link.Break()
@@ -46,8 +43,7 @@ func TestDeadLetterWaitsForRemoteQueue(t *testing.T) {
 				if _, ok, err := here.Get(k.key, true); ok || err != nil {
 					t.Fatalf("a consumer gets the message: %v, %v", ok, err)
 				}
-				got, err := there.Consume("b.dead", "", true, false, false, false, nil)
-				testkit.Check(t, err)
+				got := there.Deliveries("b.dead", true)
 				a.link.Heal()
 				if d := <-got; string(d.Body) != "m" {
 					t.Errorf("got %q", d.Body)

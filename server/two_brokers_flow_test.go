@@ -8,6 +8,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // TestBackpressureParksOneChannel checks that an unresponsive node blocks only the channel that
@@ -18,11 +19,9 @@ func TestBackpressureParksOneChannel(t *testing.T) {
 			a, _ := newBrokerPair(t)
 			_, admin := a.client(t)
 			conn, flood := a.client(t)
-			other, err := conn.Channel()
-			testkit.Check(t, err)
+			other := client.OpenOn(t, conn)
 			for _, name := range []string{"a.local", "b.stalled"} {
-				_, err := admin.QueueDeclare(name, true, false, false, false, nil)
-				testkit.Check(t, err)
+				admin.Declare(name, true, nil)
 			}
 			admin.PublishTo("", "a.local", true, amqp091.Publishing{Body: []byte("held")})
 			a.link.DropResponses()

@@ -32,12 +32,11 @@ func TestRedriveToRemoteQueue(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				a, b := newBrokerPair(t)
 				_, here := a.client(t)
-				testkit.Check(t, here.ExchangeDeclare("both", "fanout", true, false, false, false, nil))
+				here.DurableExchange("both", "fanout", nil)
 				for _, q := range []string{"a.dead", "a.too", "b.q"} {
-					_, err := here.QueueDeclare(q, true, false, false, false, nil)
-					testkit.Check(t, err)
+					here.Declare(q, true, nil)
 					if q != "a.dead" {
-						testkit.Check(t, here.QueueBind(q, "", "both", false, nil))
+						here.Bind(q, "", "both")
 					}
 				}
 				for range 3 {

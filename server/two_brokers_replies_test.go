@@ -9,6 +9,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // TestDirectReplyAcrossNodes checks direct reply-to with the requester and the replier on different
@@ -18,10 +19,8 @@ func TestDirectReplyAcrossNodes(t *testing.T) {
 		a, b := newBrokerPair(t)
 		conn, requester := a.client(t)
 		repliers, replier := b.client(t)
-		_, err := requester.QueueDeclare("b.requests", true, false, false, false, nil)
-		testkit.Check(t, err)
-		replies, err := requester.Consume("amq.rabbitmq.reply-to", "", true, false, false, false, nil)
-		testkit.Check(t, err)
+		requester.Declare("b.requests", true, nil)
+		replies := requester.Deliveries("amq.rabbitmq.reply-to", true)
 		requester.PublishTo("", "b.requests", true, amqp091.Publishing{ReplyTo: "amq.rabbitmq.reply-to"})
 		request, ok, err := replier.Get("b.requests", true)
 		if err != nil || !ok || !strings.HasSuffix(request.ReplyTo, ".97") {
@@ -29,14 +28,13 @@ func TestDirectReplyAcrossNodes(t *testing.T) {
 		}
 		reply := func(body string) {
 			t.Helper()
-			testkit.Check(t, replier.PublishWithContext(t.Context(), "", request.ReplyTo, false, false,
-				amqp091.Publishing{Body: []byte(body)}))
+			replier.Send("", request.ReplyTo,
+				amqp091.Publishing{Body: []byte(body)})
 			synctest.Wait()
 		}
 		expectRequester := func(want bool) {
 			t.Helper()
-			ch, err := repliers.Channel()
-			testkit.Check(t, err)
+			ch := client.OpenOn(t, repliers)
 			_, err = ch.QueueDeclarePassive(request.ReplyTo, false, false, false, false, nil)
 			if e := new(amqp091.Error); (err == nil) != want ||
 				err != nil && !(errors.As(err, &e) && e.Code == amqp091.NotFound) {

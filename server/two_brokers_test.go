@@ -162,11 +162,10 @@ func TestDefinitionsAreSharedBetweenBrokers(t *testing.T) {
 	a, b := newBrokerPair(t)
 	_, here := a.client(t)
 	_, there := b.client(t)
-	testkit.Check(t, here.ExchangeDeclare("all", "fanout", true, false, false, false, nil))
+	here.DurableExchange("all", "fanout", nil)
 	for _, q := range []string{"a.q", "b.q"} {
-		_, err := here.QueueDeclare(q, true, false, false, false, nil)
-		testkit.Check(t, err)
-		testkit.Check(t, here.QueueBind(q, "", "all", false, nil))
+		here.Declare(q, true, nil)
+		here.Bind(q, "", "all")
 	}
 	for _, ch := range []*client.Channel{here, there} {
 		confirm, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "all", "", true, false,
@@ -195,19 +194,12 @@ func TestRecentHistoryAcrossNodes(t *testing.T) {
 	a, b := newBrokerPair(t)
 	_, here := a.client(t)
 	_, there := b.client(t)
-	if err := here.ExchangeDeclare("h", "x-recent-history", true, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	here.DurableExchange("h", "x-recent-history", nil)
 	for _, ch := range []*client.Channel{here, there} {
-		confirm, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "h", "", false, false,
+		ch.PublishTo("h", "", false,
 			amqp091.Publishing{Body: []byte("m")})
-		if err != nil || !confirm.Wait() {
-			t.Fatal(err)
-		}
 	}
-	if _, err := here.QueueDeclare("b.q", true, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	here.Declare("b.q", true, nil)
 	got, err := there.Consume("b.q", "", true, false, false, false, nil)
 	if err == nil {
 		err = here.QueueBind("b.q", "", "h", false, nil)
@@ -258,8 +250,7 @@ func TestGetFromRemoteQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := newBrokerPair(t)
 		conn, here := a.client(t)
-		_, err := here.QueueDeclare("b.q", true, false, false, false, nil)
-		testkit.Check(t, err)
+		here.Declare("b.q", true, nil)
 		expectNodeDown := func(err error) {
 			t.Helper()
 			e := new(amqp091.Error)
@@ -268,8 +259,7 @@ func TestGetFromRemoteQueue(t *testing.T) {
 			}
 		}
 		for _, before := range []func(){a.link.Break, a.link.DropResponses} {
-			ch, err := conn.Channel()
-			testkit.Check(t, err)
+			ch := client.OpenOn(t, conn)
 			if _, ok, err := ch.Get("b.q", true); ok || err != nil {
 				t.Fatal(ok, err)
 			}
@@ -284,8 +274,7 @@ func TestGetFromRemoteQueue(t *testing.T) {
 			expectNodeDown(<-done)
 			a.link.Heal()
 		}
-		ch, err := conn.Channel()
-		testkit.Check(t, err)
+		ch := client.OpenOn(t, conn)
 		for range 2 {
 			here.PublishTo("", "b.q", true, amqp091.Publishing{Body: []byte("m")})
 			if d, ok, err := ch.Get("b.q", false); !ok || err != nil || d.Ack(false) != nil {
@@ -304,9 +293,7 @@ func TestClientsWaitForHomeNode(t *testing.T) {
 		a, _ := newBrokerPair(t)
 		conn, here := a.client(t)
 		declare := func() error {
-			ch, err := conn.Channel()
-			testkit.Check(t, err)
-			_, err = ch.QueueDeclare("b.q", true, false, false, false, nil)
+			_, err := client.OpenOn(t, conn).QueueDeclare("b.q", true, false, false, false, nil)
 			return err
 		}
 		testkit.Check(t, declare())

@@ -8,6 +8,7 @@ import (
 	amqp091 "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // TestTransactionAcrossNodes moves a message between queues on different nodes in a transaction.
@@ -32,19 +33,17 @@ func TestTransactionAcrossNodes(t *testing.T) {
 				a, b := newBrokerPair(t)
 				conn, here := a.client(t)
 				for _, q := range []string{"a.q", "b.q"} {
-					_, err := here.QueueDeclare(q, true, false, false, false, nil)
-					testkit.Check(t, err)
+					here.Declare(q, true, nil)
 				}
 				here.PublishTo("", k.from, true, amqp091.Publishing{Body: []byte("m")})
-				tx, err := conn.Channel()
-				testkit.Check(t, err)
+				tx := client.OpenOn(t, conn)
 				testkit.Check(t, tx.Tx())
 				d, ok, err := tx.Get(k.from, false)
 				if err != nil || !ok {
 					t.Fatal("basic.get returned no message:", err)
 				}
-				testkit.Check(t, tx.PublishWithContext(t.Context(), "", k.to, false, false,
-					amqp091.Publishing{Body: d.Body}))
+				tx.Send("", k.to,
+					amqp091.Publishing{Body: d.Body})
 				testkit.Check(t, d.Ack(false))
 				if k.before != nil {
 					k.before(a)

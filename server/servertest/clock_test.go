@@ -104,14 +104,10 @@ func TestDelayAndTimeout(t *testing.T) {
 	clock := servertest.NewClock(startTime)
 	s := servertest.Start(t, servertest.Options{Clock: clock})
 	ch := client.Open(t, s.URL())
-	if err := ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false,
-		amqp.Table{"x-delayed-type": "fanout"}); err != nil {
-		t.Fatal(err)
-	}
+	ch.DurableExchange("later", "x-delayed-message",
+		amqp.Table{"x-delayed-type": "fanout"})
 	ch.Declare("q", true, nil)
-	if err := ch.QueueBind("q", "", "later", false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch.Bind("q", "", "later")
 	send(t, ch, "later", amqp.Publishing{Body: []byte("week"), Headers: amqp.Table{"x-delay": 7 * 24 * 3_600_000}},
 		amqp.Publishing{Body: []byte("now")})
 	if n := ch.Passive("q").Messages; n != 1 {

@@ -29,15 +29,9 @@ func send(t *testing.T, ch *client.Channel, exchange string, messages ...amqp.Pu
 func declareTopology(t *testing.T, ch *client.Channel, kind string, exchanges map[string]amqp.Table) {
 	t.Helper()
 	for name, args := range exchanges {
-		if err := ch.ExchangeDeclare(name, kind, true, false, false, false, args); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := ch.QueueDeclare(name, true, false, false, false, nil); err != nil {
-			t.Fatal(err)
-		}
-		if err := ch.QueueBind(name, "key", name, false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.DurableExchange(name, kind, args)
+		ch.Declare(name, true, nil)
+		ch.Bind(name, "key", name)
 	}
 }
 
@@ -150,10 +144,7 @@ func TestDelayedRestart(t *testing.T) {
 		t.Run(how, func(t *testing.T) {
 			clock := servertest.NewClock(startTime)
 			ch := client.Open(t, servertest.Start(t, servertest.Options{Dir: dir, Clock: clock}).URL())
-			ds, err := ch.Consume("later", "", true, false, false, false, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			ds := ch.Deliveries("later", true)
 			clock.Advance(2 * time.Second)
 			last := [2]int{}
 			for range n - n/3 {
@@ -201,10 +192,7 @@ func TestDelayedKilledWhileReleasing(t *testing.T) {
 	}
 	for _, dir := range killed {
 		ch := client.Open(t, servertest.Start(t, servertest.Options{Dir: dir}).URL())
-		ds, err := ch.Consume("later", "", true, false, false, false, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
+		ds := ch.Deliveries("later", true)
 		seen := map[string]bool{}
 		for range n {
 			d := client.Next(t, ds)

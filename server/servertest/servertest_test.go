@@ -21,18 +21,10 @@ func publish(t *testing.T, ch *client.Channel, queue string, n int) {
 
 func TestRoundTrip(t *testing.T) {
 	ch := client.Open(t, servertest.Start(t).URL())
-	q, err := ch.QueueDeclare("jobs", true, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	q := ch.Declare("jobs", true, nil)
 	publish(t, ch, q.Name, 20)
-	if err := ch.Qos(5, 0, false); err != nil {
-		t.Fatal(err)
-	}
-	ds, err := ch.Consume(q.Name, "", false, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch.Prefetch(5)
+	ds := ch.Deliveries(q.Name, false)
 	for i := range 20 {
 		d := client.Next(t, ds)
 		if string(d.Body) != fmt.Sprint(i) {
@@ -48,9 +40,7 @@ func TestRestartKeepsDurable(t *testing.T) {
 	dir := t.TempDir()
 	s := servertest.Start(t, servertest.Options{Dir: dir})
 	ch := client.Open(t, s.URL())
-	if _, err := ch.QueueDeclare("kept", true, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch.Declare("kept", true, nil)
 	publish(t, ch, "kept", 10)
 	d, ok, err := ch.Get("kept", false)
 	if err != nil || !ok {
@@ -81,25 +71,13 @@ func TestRoutingAndDeadLetter(t *testing.T) {
 	ch := client.Open(t, servertest.Start(t).URL())
 	dead := amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"}
 	for name, args := range map[string]amqp.Table{"dead": nil, "work": dead} {
-		if _, err := ch.QueueDeclare(name, true, false, false, false, args); err != nil {
-			t.Fatal(err)
-		}
+		ch.Declare(name, true, args)
 	}
-	if err := ch.QueueBind("work", "job.*", "amq.topic", false, nil); err != nil {
-		t.Fatal(err)
-	}
-	ds, err := ch.Consume("dead", "", true, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := ch.PublishWithContext(t.Context(), "amq.topic", "job.a", false, false,
-		amqp.Publishing{Body: []byte("x")}); err != nil {
-		t.Fatal(err)
-	}
-	work, err := ch.Consume("work", "", false, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch.Bind("work", "job.*", "amq.topic")
+	ds := ch.Deliveries("dead", true)
+	ch.Send("amq.topic", "job.a",
+		amqp.Publishing{Body: []byte("x")})
+	work := ch.Deliveries("work", false)
 	if err := client.Next(t, work).Reject(false); err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness/seaweed"
 )
 
@@ -60,12 +61,8 @@ func TestSearchByTime(t *testing.T) {
 func TestSlowReaderContinuesInArchive(t *testing.T) {
 	t.Parallel()
 	a := startArchived(t, seaweed.Start(t), "slow", smallPolicy)
-	conn, err := amqp.Dial(a.URL())
-	testkit.Check(t, err)
-	defer conn.Close()
-	ch, err := conn.Channel()
-	testkit.Check(t, err)
-	testkit.Check(t, ch.Qos(100, 0, false))
+	ch := client.Open(t, a.URL())
+	ch.Prefetch(100)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	r := &reader{next: a.end - 1, end: a.end + 4*perMB, progress: time.NewTimer(patience)}

@@ -8,6 +8,8 @@ import (
 
 	"github.com/chromedp/chromedp"
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // dial opens an AMQP connection as a user whose password equals the username.
@@ -23,11 +25,7 @@ func (n *node) dial(user, vhost string) (*amqp.Connection, error) {
 // canDeclare reports whether a connection may declare a queue.
 func canDeclare(t *testing.T, c *amqp.Connection, queue string) bool {
 	t.Helper()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, err = ch.QueueDeclare(queue, true, false, false, false, nil)
+	_, err := client.OpenOn(t, c).QueueDeclare(queue, true, false, false, false, nil)
 	return err == nil
 }
 

@@ -117,9 +117,9 @@ func TestCluster(t *testing.T) {
 // queue, and offers no Delayed tab, which could not list them.
 func checkDeduplicationBacklog(n *node, p *page) {
 	n.Declare("full", true, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
-	n.must(n.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false,
-		amqp.Table{"x-cache-size": 1}))
-	n.must(n.QueueBind("full", "", "once", false, nil))
+	n.DurableExchange("once", "x-message-deduplication",
+		amqp.Table{"x-cache-size": 1})
+	n.Bind("full", "", "once")
 	n.Send("once", "", amqp.Publishing{Headers: amqp.Table{"x-deduplication-header": "k"}})
 	p.navigate("#/exchanges")
 	await[bool](p, "the waiting message", `[...document.querySelectorAll("tr")]

@@ -21,9 +21,7 @@ func TestPublish(t *testing.T) {
 	p.seeAtField("Body", "JSON")
 	p.click("Publish")
 	p.see("The message was unroutable and was dropped.")
-	if err := n.QueueBind("orders", "order.eu", "amq.direct", false, nil); err != nil {
-		t.Fatal(err)
-	}
+	n.Bind("orders", "order.eu", "amq.direct")
 	p.click("Advanced settings")
 	p.fill("Headers", "tenant = eu-1\nretry = 2")
 	p.fill("content_type", "application/json")
@@ -87,7 +85,7 @@ func TestParkedMessages(t *testing.T) {
 	for range 2 {
 		n.must(n.Pull("orders").Reject(false))
 	}
-	n.must(n.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "direct"}))
+	n.DurableExchange("later", "x-delayed-message", amqp.Table{"x-delayed-type": "direct"})
 	n.Send("later", "typo", amqp.Publishing{Headers: amqp.Table{"x-delay": 1}})
 	n.awaitAPI("exchanges/%2F/later", `"messages_parked":1`)
 	p := n.openUI("#/")
@@ -143,9 +141,7 @@ func TestDelayedExchange(t *testing.T) {
 	p.selectOption("Delayed type", "fanout")
 	p.click("Add exchange")
 	p.see("Added later.")
-	if err := n.QueueBind("reminders", "", "later", false, nil); err != nil {
-		t.Fatal(err)
-	}
+	n.Bind("reminders", "", "later")
 	for _, body := range []string{"first", "second"} {
 		n.Send("later", body, amqp.Publishing{Headers: amqp.Table{"x-delay": 36_000_000}, Body: []byte(body)})
 	}

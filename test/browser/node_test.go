@@ -170,13 +170,8 @@ func (n *node) namedChannel(name string) *client.Channel {
 func (n *node) consume(clientName, queue string, prefetch int) <-chan amqp.Delivery {
 	n.t.Helper()
 	ch := n.namedChannel(clientName)
-	if err := ch.Qos(prefetch, 0, false); err != nil {
-		n.t.Fatal(err)
-	}
-	deliveries, err := ch.Consume(queue, clientName, false, false, false, false, nil)
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	ch.Prefetch(prefetch)
+	deliveries := ch.Subscribe(queue, clientName, false, nil)
 	return deliveries
 }
 

@@ -20,10 +20,10 @@ func startShop(t *testing.T) *node {
 	n.callAPI("PUT", "vhosts/billing", `{"description":"invoices and payments"}`)
 	for name, kind := range map[string]string{"orders": "topic", "payments": "direct", "dead-letters": "direct",
 		"events": "fanout", "nowhere": "fanout", "by-country": "headers"} {
-		n.must(n.ExchangeDeclare(name, kind, true, false, false, false, nil))
+		n.DurableExchange(name, kind, nil)
 	}
-	n.must(n.ExchangeDeclare("reminders", "x-delayed-message", true, false, false, false,
-		amqp.Table{"x-delayed-type": "topic"}))
+	n.DurableExchange("reminders", "x-delayed-message",
+		amqp.Table{"x-delayed-type": "topic"})
 	for name, arguments := range map[string]amqp.Table{
 		"orders.created": {"x-queue-type": "quorum"}, "orders.search-index": nil, "emails.send": nil,
 		"reports.nightly": nil, "orders.invoice.failed": nil,
@@ -42,7 +42,7 @@ func startShop(t *testing.T) *node {
 		{"orders.invoice", "order.paid.#", "orders"}, {"payments.capture", "capture", "payments"},
 		{"audit.log", "", "events"}, {"emails.send", "#", "reminders"},
 	} {
-		n.must(n.QueueBind(b[0], b[1], b[2], false, nil))
+		n.Bind(b[0], b[1], b[2])
 	}
 	n.must(n.QueueBind("emails.send", "", "by-country", false, amqp.Table{"x-match": "all", "country": "NL"}))
 	n.callAPI("PUT", "policies/%2F/limit-reports", `{"pattern":"^reports",

@@ -155,12 +155,8 @@ func TestAdmin(t *testing.T) {
 	nodes := []*adminNode{ours, startAdmin(t, script)}
 	for _, n := range nodes {
 		ch := client.Open(t, n.URL())
-		if _, err := ch.QueueDeclare("work", false, false, false, false, nil); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := ch.Consume("work", "w", false, false, false, false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Declare("work", false, nil)
+		ch.Subscribe("work", "w", false, nil)
 	}
 	for _, s := range adminSteps {
 		out, errOut, exit := ours.run(t, strings.Fields(s.args)...)

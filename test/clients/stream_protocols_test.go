@@ -133,10 +133,7 @@ func checkAMQPRead(t *testing.T, url, name string, from int, bodies []string) {
 	ch := client.Open(t, url)
 	defer ch.Close()
 	ch.Prefetch(math.MaxUint16)
-	deliveries, err := ch.Consume(name, "", false, false, false, false, amqp.Table{"x-stream-offset": int64(from)})
-	if err != nil {
-		t.Fatal(err)
-	}
+	deliveries := ch.Subscribe(name, "", false, amqp.Table{"x-stream-offset": int64(from)})
 	for offset := from; offset < len(bodies); offset++ {
 		d := receive(t, deliveries)
 		if got := d.Headers["x-stream-offset"]; got != int64(offset) || string(d.Body) != bodies[offset] {

@@ -100,9 +100,7 @@ func testClusterAPIMergesLists(t *testing.T) {
 		name := fmt.Sprintf("q%d", i)
 		ch.Declare(name, true, nil)
 		ch.Publish(name, amqp.Transient, slices.Repeat([]string{name}, 3-i)...)
-		if _, err := ch.Consume("q0", name, false, false, false, false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Subscribe("q0", name, false, nil)
 	}
 	for _, n := range nodes {
 		q := getJSON[struct {
@@ -195,18 +193,10 @@ func testClusterDelayedMessages(t *testing.T) {
 	nodes := startCluster(t, 2)
 	for i, n := range nodes {
 		ch := n.open()
-		if err := ch.ExchangeDeclare("late", "x-delayed-message", true, false, false, false,
-			amqp.Table{"x-delayed-type": "fanout"}); err != nil {
-			t.Fatal(err)
-		}
-		if err := ch.Confirm(false); err != nil {
-			t.Fatal(err)
-		}
-		sent, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "late", "", false, false,
+		ch.DurableExchange("late", "x-delayed-message",
+			amqp.Table{"x-delayed-type": "fanout"})
+		ch.PublishTo("late", "", false,
 			amqp.Publishing{Headers: amqp.Table{"x-delay": int32(3_600_000 * (2 - i))}})
-		if err != nil || !sent.Wait() {
-			t.Fatal("the message was not confirmed", err)
-		}
 	}
 	type delayed struct {
 		Items []struct {

@@ -139,10 +139,7 @@ func testExclusiveQueueNameIsFreedWhenItsNodeDies(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first, err := ch.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	first := client.OpenOn(t, ch)
 	if _, err := first.QueueDeclare("mine", false, false, true, false, nil); err != nil {
 		t.Fatal(err)
 	}

@@ -37,10 +37,7 @@ var clientKinds = []clientKind{
 		ch := n.open()
 		ch.Publish("q", amqp.Persistent, "m")
 		ch.Prefetch(1)
-		_, err := ch.Consume("q", "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
-		if err != nil {
-			t.Fatal(err)
-		}
+		ch.Subscribe("q", "", false, amqp.Table{"x-stream-offset": "first"})
 		return func() { ch.Close() }
 	}},
 	{name: "AMQP 1.0", label: "amqp10", use: func(t *testing.T, n *node) func() {

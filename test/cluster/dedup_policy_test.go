@@ -59,9 +59,7 @@ func testDeduplicationByPolicy(t *testing.T) {
 
 	ch = nodes[0].open()
 	arguments := amqp.Table{"x-cache-size": 10}
-	if err := ch.ExchangeDeclare("jobs", "x-message-deduplication", true, false, false, false, arguments); err != nil {
-		t.Fatal(err)
-	}
+	ch.DurableExchange("jobs", "x-message-deduplication", arguments)
 	target := ch.Temporary("jobs", "")
 	for _, key := range []string{"1", "2"} {
 		ch.Send("jobs", "", amqp.Publishing{MessageId: "a", Headers: amqp.Table{"x-deduplication-header": key},

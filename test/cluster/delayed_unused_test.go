@@ -31,7 +31,7 @@ func testDelayedMessagesKeepTheirExchange(t *testing.T) {
 		path := "/api/exchanges/%2f/" + name
 		nodes[0].put("exchanges/%2f/"+name, definition)
 		ch.Declare("jobs", true, nil)
-		must(ch.QueueBind("jobs", "k", name, false, nil))
+		ch.Bind("jobs", "k", name)
 		ch.Send(name, "k", amqp.Publishing{Body: []byte("a"), Headers: amqp.Table{"x-delay": 1000}})
 		must(ch.QueueUnbind("jobs", "k", name, nil))
 		for _, state := range []string{`"messages_delayed":1`, `"messages_parked":1`} {
@@ -41,7 +41,7 @@ func testDelayedMessagesKeepTheirExchange(t *testing.T) {
 				t.Fatalf("if-unused with %s: %v", state, err)
 			}
 		}
-		must(ch.QueueBind("jobs", "k", name, false, nil))
+		ch.Bind("jobs", "k", name)
 		n.awaitResponse(":15672"+path, `"messages_delayed":0`)
 		expectBodies(t, ch, "jobs", "a")
 		must(ch.QueueUnbind("jobs", "k", name, nil))
@@ -53,7 +53,7 @@ func testDelayedMessagesKeepTheirExchange(t *testing.T) {
 		})
 		nodes[0].put("exchanges/%2f/"+name, definition)
 		must(ch.ExchangeDelete(name, true, true)) // the declaration must not overtake it
-		must(ch.ExchangeDeclare(name, "fanout", true, false, false, false, nil))
+		ch.DurableExchange(name, "fanout", nil)
 		must(ch.ExchangeDeclarePassive(name, "fanout", true, false, false, false, nil))
 	}
 }

@@ -34,9 +34,7 @@ func declareStateful(t *testing.T, ch *client.Channel) {
 func bindQuorum(t *testing.T, ch *client.Channel, name string) {
 	t.Helper()
 	ch.Declare(name, true, amqp.Table{"x-queue-type": "quorum"})
-	if err := ch.QueueBind(name, "", name, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch.Bind(name, "", name)
 }
 
 // publishStateful sends one confirmed message to each exchange of declareStateful. The last digit of the body orders
@@ -48,12 +46,9 @@ func publishStateful(t *testing.T, ch *client.Channel, body, key string) {
 	}
 	delay := 3_600_000 + 1000*int(body[len(body)-1]-'0')
 	for exchange, headers := range map[string]amqp.Table{"later": {"x-delay": delay}, "once": {"x-deduplication-header": key}, "history": nil} {
-		sent, err := ch.PublishWithDeferredConfirm(exchange, "", false, false, amqp.Publishing{
+		ch.PublishTo(exchange, "", false, amqp.Publishing{
 			DeliveryMode: amqp.Persistent, Headers: headers, Body: []byte(body),
 		})
-		if err != nil || !sent.Wait() {
-			t.Fatalf("%s did not confirm %s: %v", exchange, body, err)
-		}
 	}
 }
 
@@ -163,9 +158,7 @@ func testStateQueuesFollowOperatorCommands(t *testing.T) {
 	const state = "amq.state.delayed.later"
 	nodes := startCluster(t, 3)
 	ch := nodes[0].open()
-	if err := ch.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}); err != nil {
-		t.Fatal(err)
-	}
+	ch.DurableExchange("later", "x-delayed-message", amqp.Table{"x-delayed-type": "fanout"})
 	for i, n := range nodes[:2] {
 		output, err := nodes[1].runCommand(fmt.Sprintf("leveret queues --data-dir %s shrink %s", nodes[1].Dir(), n.name(i)))
 		if want := fmt.Sprintf("%s\t%d\tok", state, 2-i); err != nil || !strings.Contains(output, want) {
@@ -181,14 +174,8 @@ func testStateQueuesFollowOperatorCommands(t *testing.T) {
 		}
 		return err == nil
 	})
-	if err := ch.Confirm(false); err != nil {
-		t.Fatal(err)
-	}
-	sent, err := ch.PublishWithDeferredConfirm("later", "", false, false, amqp.Publishing{
+	ch.PublishTo("later", "", false, amqp.Publishing{
 		Headers: amqp.Table{"x-delay": 3_600_000},
 	})
-	if err != nil || !sent.Wait() {
-		t.Fatalf("the exchange accepts no message after the loss of its state: %v", err)
-	}
 	nodes[1].delayedIDs(1, inStateQueue)
 }

@@ -44,9 +44,7 @@ func testJoinWithCookieOnly(t *testing.T) {
 	}
 	queues := []string{"quorum", "durable", "transient"}
 	for _, q := range queues {
-		if err := ch.QueueBind(q, "", "fan", false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Bind(q, "", "fan")
 		ch.Publish(q, amqp.Transient, "a", "b")
 		ch.Publish(q, amqp.Persistent, "c")
 		client.Take(t, ch.Deliveries(q, false), 3) // unacknowledged when the broker restarts

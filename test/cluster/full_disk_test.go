@@ -203,10 +203,7 @@ func expectForwarded(t *testing.T, n *node, arguments amqp.Table) {
 	t.Helper()
 	ch := n.open()
 	ch.Prefetch(10)
-	deliveries, err := ch.Consume("target", "", false, false, false, false, arguments)
-	if err != nil {
-		t.Fatal(err)
-	}
+	deliveries := ch.Subscribe("target", "", false, arguments)
 	if got := client.Take(t, deliveries, 2); string(got[0].Body) != largeBody || string(got[1].Body) != "next" {
 		t.Errorf("the messages have %d and %d bytes", len(got[0].Body), len(got[1].Body))
 	}

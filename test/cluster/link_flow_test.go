@@ -55,14 +55,10 @@ func (n *node) declareFanout(exchange string, queues ...string) {
 	n.t.Helper()
 	ch := n.open()
 	defer ch.Close()
-	if err := ch.ExchangeDeclare(exchange, amqp.ExchangeFanout, true, false, false, false, nil); err != nil {
-		n.t.Fatal(err)
-	}
+	ch.DurableExchange(exchange, amqp.ExchangeFanout, nil)
 	for _, queue := range queues {
 		ch.Declare(queue, true, quorumArguments(3))
-		if err := ch.QueueBind(queue, "", exchange, false, nil); err != nil {
-			n.t.Fatal(err)
-		}
+		ch.Bind(queue, "", exchange)
 	}
 }
 

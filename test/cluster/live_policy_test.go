@@ -34,9 +34,7 @@ func startOrderedTraffic(t *testing.T, nodes []*node) *orderedTraffic {
 	for _, queue := range []string{"busy", "ordered"} {
 		ch := nodes[0].open()
 		ch.Declare(queue, true, nil)
-		if err := ch.QueueBind(queue, "", "amq.fanout", false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Bind(queue, "", "amq.fanout")
 	}
 	go o.consume("ordered", nodes[1].open().Deliveries("ordered", false), false) // exits when the channel closes
 	for i, n := range nodes {

@@ -98,12 +98,9 @@ func testMinorityIsNotReadyAndPauses(t *testing.T) {
 func refuseTransaction(t *testing.T, n *node) {
 	t.Helper()
 	ch := n.open()
-	deliveries, err := ch.Consume("input", "worker", false, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	deliveries := ch.Subscribe("input", "worker", false, nil)
 	input := client.Take(t, deliveries, 1)[0]
-	err = errors.Join(ch.Cancel("worker", false), ch.Tx(), input.Ack(false),
+	err := errors.Join(ch.Cancel("worker", false), ch.Tx(), input.Ack(false),
 		ch.Channel.Publish("", "declared elsewhere", false, false, amqp.Publishing{}))
 	if err != nil {
 		t.Fatal(err)
@@ -144,9 +141,7 @@ func TestNoConfirmByStaleBindings(t *testing.T) {
 				t.Error("no confirm before the partition")
 			}
 			nodes[2].Partition()
-			if err := majority.QueueBind("new", "", "amq.fanout", false, nil); err != nil {
-				t.Fatal(err)
-			}
+			majority.Bind("new", "", "amq.fanout")
 			if confirms(t, minority, "amq.fanout", "") {
 				t.Error("a message that misses its queue was confirmed")
 			}
@@ -249,9 +244,7 @@ func TestDeadLetterWaitsForBindings(t *testing.T) {
 			majority, minority := nodes[0].open(), nodes[2].open()
 			bind := func(ch *client.Channel, queue string) {
 				ch.Declare(queue, true, nil)
-				if err := ch.QueueBind(queue, "", "amq.fanout", false, nil); err != nil {
-					t.Fatal(err)
-				}
+				ch.Bind(queue, "", "amq.fanout")
 			}
 			bind(minority, "old")
 			for name, arguments := range map[string]amqp.Table{"classic": {}, "quorum": quorumArguments(1)} {

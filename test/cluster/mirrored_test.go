@@ -91,12 +91,9 @@ func testMirroredQueuesSurviveFailover(t *testing.T) {
 	}
 	for _, queue := range []string{"all", "nodes"} {
 		for i := range 10 { // all messages are transient
-			confirm, err := ch.PublishWithDeferredConfirm("", queue, true, false, amqp.Publishing{
+			ch.PublishTo("", queue, true, amqp.Publishing{
 				Priority: uint8(i), Body: []byte(fmt.Sprint(i)),
 			})
-			if err != nil || !confirm.Wait() {
-				t.Fatal(err)
-			}
 		}
 	}
 	worker := nodes[2].open()
@@ -220,9 +217,7 @@ func testPolicyMirrorsExistingQueue(t *testing.T) {
 	nodes := startCluster(t, 3)
 	ch := nodes[1].open()
 	ch.Declare("work", true, nil)
-	if err := ch.QueueBind("work", "key", "amq.direct", false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch.Bind("work", "key", "amq.direct")
 	var bodies []string
 	for i := range 300 {
 		bodies = append(bodies, fmt.Sprint(i))
@@ -237,13 +232,7 @@ func testPolicyMirrorsExistingQueue(t *testing.T) {
 	eventually(t, "the queue has mirrors", func() bool { return len(nodes[2].queueInfo("work").InSync) == 2 })
 	nodes[1].Kill()
 	ch = nodes[2].open()
-	if err := ch.Confirm(false); err != nil {
-		t.Fatal(err)
-	}
-	confirm, err := ch.PublishWithDeferredConfirm("amq.direct", "key", true, false, amqp.Publishing{Body: []byte("last")})
-	if err != nil || !confirm.Wait() {
-		t.Fatal(err)
-	}
+	ch.PublishTo("amq.direct", "key", true, amqp.Publishing{Body: []byte("last")})
 	for i, d := range client.Take(t, nodes[0].open().Deliveries("work", true), 301) {
 		if want := append(bodies, "last")[i]; string(d.Body) != want {
 			t.Fatalf("message %d is %s, want %s", i, d.Body, want)

@@ -10,6 +10,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
@@ -82,10 +83,7 @@ func testMQTTQoS0QueueIsUnavailable(t *testing.T, first int, outage func(*node) 
 		"x-dead-letter-exchange": "amq.topic", "x-dead-letter-routing-key": "plant",
 		"x-dead-letter-strategy": "at-least-once", "x-overflow": "reject-publish"})
 	nodes[0].awaitVoterCount("expiring", 3)
-	tx, err := confirms.Connection.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	tx := client.OpenOn(t, confirms.Connection)
 	if err := errors.Join(tx.Tx(), confirms.Confirm(false)); err != nil {
 		t.Fatal(err)
 	}
@@ -93,14 +91,9 @@ func testMQTTQoS0QueueIsUnavailable(t *testing.T, first int, outage func(*node) 
 	end := outage(nodes[2])
 	expectNoWait(t, func() {
 		publish("plant", "mqtt")
-		confirm, err := confirms.PublishWithDeferredConfirm("amq.topic", "plant", false, false,
+		confirms.PublishTo("amq.topic", "plant", false,
 			amqp.Publishing{Body: []byte("confirm")})
-		if err != nil || !confirm.Wait() {
-			t.Fatalf("the publish was not confirmed: %v", err)
-		}
-		if err := tx.Publish("amq.topic", "plant", false, false, amqp.Publishing{Body: []byte("tx")}); err != nil {
-			t.Fatal(err)
-		}
+		tx.Send("amq.topic", "plant", amqp.Publishing{Body: []byte("tx")})
 		if err := tx.TxCommit(); err != nil {
 			t.Fatal(err)
 		}
@@ -221,9 +214,7 @@ func testMQTTFullQoS0Queue(t *testing.T) {
 		"mqtt-subscription-cqos0":     {"x-message-ttl": 600_000},
 	} {
 		ch.Declare(name, true, arguments)
-		if err := ch.QueueBind(name, name, "amq.topic", false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Bind(name, name, "amq.topic")
 		p := mqtttest.Packet{Topic: name, QoS: 1}
 		if max(c.TryPublish(p), c.TryPublish(p), c.TryPublish(p)) < 0x80 {
 			t.Errorf("the full queue %s has refused nothing, although it is not a qos0 queue", name)

@@ -67,9 +67,7 @@ func (n *node) bindToTopic(queue, key string, arguments amqp.Table) {
 	ch := n.open()
 	defer ch.Close()
 	ch.Declare(queue, true, arguments)
-	if err := ch.QueueBind(queue, key, "amq.topic", false, nil); err != nil {
-		n.t.Fatal(err)
-	}
+	ch.Bind(queue, key, "amq.topic")
 }
 
 func (l *qos2Load) note(format string, a ...any) {

@@ -41,9 +41,7 @@ func testParkedMessagesMoveOnWithTheirRoute(t *testing.T) {
 	ch, other := nodes[0].open(), nodes[1].open()
 	bind := func(queue, exchange string) {
 		other.Declare(queue, true, nil)
-		if err := other.QueueBind(queue, "", exchange, false, nil); err != nil {
-			t.Fatal(err)
-		}
+		other.Bind(queue, "", exchange)
 	}
 	for _, kind := range []string{"classic", "quorum"} {
 		for name, addRoute := range map[string]func(dlx, target string){
@@ -129,9 +127,7 @@ func testEachTargetOnce(t *testing.T, size int) {
 	n, ch := nodes[0], nodes[0].open()
 	bind := func(queue string, args amqp.Table) {
 		ch.Declare(queue, true, args)
-		if err := ch.QueueBind(queue, "", "amq.fanout", false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Bind(queue, "", "amq.fanout")
 	}
 	restart := func() {
 		n.Stop()
@@ -255,9 +251,7 @@ func testDueMessagesWaitForABinding(t *testing.T, size int) {
 	n.awaitResponse(":15672/api/leveret/attention", "parked_messages", "purge_parked --exchange later")
 	ch = n.open()
 	ch.Declare("reminders", true, nil)
-	if err := ch.QueueBind("reminders", "remind", "later", false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch.Bind("reminders", "remind", "later")
 	awaitParked(1)
 	expectBodies(t, ch, "reminders", "remind")
 	expectText(t, n.mustRun("ctl", "list_parked --exchange later"), "unroutable\ttypo\t4")
@@ -279,9 +273,7 @@ func testPartlyAcceptedDueMessageJoinsACluster(t *testing.T) {
 		}
 		for queue, args := range map[string]amqp.Table{"open": nil, "full": {"x-max-length": 1, "x-overflow": "reject-publish"}} {
 			ch.Declare(queue, true, args)
-			if err := ch.QueueBind(queue, "", "later", false, nil); err != nil {
-				t.Fatal(err)
-			}
+			ch.Bind(queue, "", "later")
 		}
 		ch.Publish("full", amqp.Persistent, "first")
 		ch.Send("later", "", amqp.Publishing{Body: []byte("due"), DeliveryMode: amqp.Persistent, Headers: amqp.Table{"x-delay": 10}})

@@ -106,13 +106,8 @@ func testAccessControlProcedures(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	ch, err := conn.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ch.QueueDeclare("orders.new", true, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch := client.OpenOn(t, conn)
+	ch.Declare("orders.new", true, nil)
 	if _, err := ch.QueueDeclare("billing", true, false, false, false, nil); client.ReplyCode(err) != amqp.AccessRefused {
 		t.Errorf("declaring a queue outside the permissions returned %v, want 403", err)
 	}

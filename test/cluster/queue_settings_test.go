@@ -22,10 +22,7 @@ func testCancelOnFailover(t *testing.T) {
 	eventually(t, "both mirrors are in sync", func() bool { return len(nodes[1].queueInfo("work").InSync) == 2 })
 	asking, other := nodes[0].open(), nodes[2].open()
 	cancelled := asking.NotifyCancel(make(chan string, 1))
-	deliveries, err := asking.Consume("work", "asking", false, false, false, false, amqp.Table{"x-cancel-on-ha-failover": true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	deliveries := asking.Subscribe("work", "asking", false, amqp.Table{"x-cancel-on-ha-failover": true})
 	held := client.Take(t, deliveries, 1)[0]
 	remaining := other.Deliveries("work", true)
 

@@ -59,18 +59,14 @@ func testHistoryPrecedesBindOk(t *testing.T) {
 	}
 	nodes := startCluster(t, 2)
 	channels := []*client.Channel{nodes[0].open(), nodes[1].open()}
-	must(channels[0].ExchangeDeclare("h", "x-recent-history", true, false, false, false, nil))
+	channels[0].DurableExchange("h", "x-recent-history", nil)
 	must(channels[0].Confirm(false))
-	sent, err := channels[0].PublishWithDeferredConfirmWithContext(t.Context(), "h", "", false, false,
+	channels[0].PublishTo("h", "", false,
 		amqp.Publishing{})
-	if err != nil || !sent.Wait() {
-		t.Fatal("the message was not confirmed", err)
-	}
 	for i := range 40 {
 		home, binder, name := channels[i%2], channels[i/2%2], fmt.Sprint("q", i)
-		_, err := home.QueueDeclare(name, true, false, false, false, nil)
-		must(err)
-		must(binder.QueueBind(name, "", "h", false, nil))
+		home.Declare(name, true, nil)
+		binder.Bind(name, "", "h")
 		if _, found, err := home.Get(name, true); !found {
 			t.Fatalf("queue %s is empty after the bind (error: %v)", name, err)
 		}

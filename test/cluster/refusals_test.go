@@ -45,17 +45,11 @@ func TestRefusedTransaction(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer conn.Close()
-			worker, err := conn.Channel()
-			if err != nil {
-				t.Fatal(err)
-			}
-			tasks, err := worker.Consume("tasks", "worker", false, false, false, false, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
+			worker := client.OpenOn(t, conn)
+			tasks := worker.Subscribe("tasks", "worker", false, nil)
 			task := <-tasks
 			for _, err := range []error{worker.Cancel("worker", false), worker.Tx(), task.Ack(false),
-				worker.Publish("", "results", false, false, amqp.Publishing{})} {
+				worker.Channel.Publish("", "results", false, false, amqp.Publishing{})} {
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -80,12 +74,8 @@ func TestDeduplicationKeyNeedsItsMessage(t *testing.T) {
 		ch := n.open()
 		declareFull(ch, "jobs", "classic")
 		arguments := amqp.Table{"x-cache-size": 100, "x-cache-persistence": "disk"}
-		if err := ch.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false, arguments); err != nil {
-			t.Fatal(err)
-		}
-		if err := ch.QueueBind("jobs", "", "once", false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.DurableExchange("once", "x-message-deduplication", arguments)
+		ch.Bind("jobs", "", "once")
 		send := func(key string, mode uint8) {
 			if err := ch.Confirm(false); err != nil {
 				t.Fatal(err)
@@ -125,12 +115,8 @@ func TestDeadLetterIsNoDuplicateOfItself(t *testing.T) {
 		ch := n.open()
 		ch.Declare("jobs", true, amqp.Table{"x-queue-type": "quorum", "x-dead-letter-exchange": "once"})
 		arguments := amqp.Table{"x-cache-size": 100}
-		if err := ch.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false, arguments); err != nil {
-			t.Fatal(err)
-		}
-		if err := ch.QueueBind("jobs", "", "once", false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.DurableExchange("once", "x-message-deduplication", arguments)
+		ch.Bind("jobs", "", "once")
 		ch.Send("once", "", amqp.Publishing{Headers: amqp.Table{"x-deduplication-header": "k"}, Body: []byte("job")})
 		eventually(t, "the message has arrived", func() bool { ready, _ := ch.Ready("jobs"); return ready == 1 })
 		if err := ch.Pull("jobs").Reject(false); err != nil {
@@ -148,9 +134,7 @@ func TestDeadLetterIsNoDuplicateOfItself(t *testing.T) {
 			Headers: amqp.Table{"x-deduplication-header": "k", "x-death": []any{amqp.Table{"reason": "expired"}}}})
 		expectDeliveries(t, ch, "jobs", "resent")
 
-		if err := ch.QueueBind("delay", "", "once", false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Bind("delay", "", "once")
 		ch.Send("once", "", amqp.Publishing{Headers: amqp.Table{"x-deduplication-header": "expires"}})
 		eventually(t, "the dead letter follows", func() bool { ready, _ := ch.Ready("jobs"); return ready == 2 })
 	})

@@ -188,9 +188,7 @@ func testCopyLeavesLinksAndArchiveAlone(t *testing.T) {
 	original.Start()
 	original.declareFilled("out", nil, 0)
 	original.declareFanout("events")
-	if err := original.open().QueueBind("out", "", "events", false, nil); err != nil {
-		t.Fatal(err)
-	}
+	original.open().Bind("out", "", "events")
 	original.setLink("federation-upstream", "up", object{"uri": peer.URL()})
 	original.runCtl(`set_policy federate ^events$ {"federation-upstream":"up"}`)
 	original.setLink("shovel", "self",

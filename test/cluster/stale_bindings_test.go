@@ -121,9 +121,7 @@ func testPublishWaitsForBindings(t *testing.T) {
 		publish := p.connect(t, nodes[2])
 		majority.Declare(p.name, true, nil)
 		nodes[2].Partition()
-		if err := majority.QueueBind(p.name, "#", "amq.topic", false, nil); err != nil {
-			t.Fatal(err)
-		}
+		majority.Bind(p.name, "#", "amq.topic")
 		var healed sync.WaitGroup
 		healed.Go(func() {
 			time.Sleep(time.Second)
@@ -280,9 +278,7 @@ func testShovelWaitsForBindings(t *testing.T) {
 		t.Fatalf("the shovel runs on %s", owner)
 	}
 	n.Partition()
-	if err := majority.QueueBind("new", "#", "amq.topic", false, nil); err != nil {
-		t.Fatal(err)
-	}
+	majority.Bind("new", "#", "amq.topic")
 	ch.Publish("source", amqp.Persistent, "m")
 	time.Sleep(30 * time.Second)
 	n.Heal()

@@ -128,18 +128,14 @@ func testSingleReplicaQueueGrowsWhenNodeJoins(t *testing.T) {
 func fillQueues(n *node) (left []string) {
 	n.t.Helper()
 	ch := n.open()
-	if err := ch.ExchangeDeclare("all", "fanout", true, false, false, false, nil); err != nil {
-		n.t.Fatal(err)
-	}
+	ch.DurableExchange("all", "fanout", nil)
 	for _, queue := range []string{"work", "copy", "classic"} {
 		kind := "quorum"
 		if queue == "classic" {
 			kind = queue
 		}
 		ch.Declare(queue, true, amqp.Table{"x-queue-type": kind})
-		if err := ch.QueueBind(queue, "", "all", false, nil); err != nil {
-			n.t.Fatal(err)
-		}
+		ch.Bind(queue, "", "all")
 	}
 	if err := ch.Confirm(false); err != nil {
 		n.t.Fatal(err)

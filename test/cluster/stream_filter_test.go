@@ -24,11 +24,8 @@ func testStreamFilterThroughFailover(t *testing.T) {
 	ch := other.open()
 	ch.Prefetch(10)
 	const sql = "n % 10 = 3"
-	deliveries, err := ch.Consume("events", "", false, false, false, false,
+	deliveries := ch.Subscribe("events", "", false,
 		amqp.Table{"x-stream-offset": "first", "x-stream-sql-filter": sql})
-	if err != nil {
-		t.Fatal(err)
-	}
 	publishAndExpect := func(from int) {
 		for n := from; n < from+20; n++ {
 			ch.Send("", "events", amqp.Publishing{Headers: amqp.Table{"n": n}, Body: fmt.Append(nil, n)})
@@ -45,7 +42,7 @@ func testStreamFilterThroughFailover(t *testing.T) {
 
 	invalid := other.open()
 	invalid.Prefetch(1)
-	_, err = invalid.Consume("events", "", false, false, false, false, amqp.Table{"x-stream-sql-filter": "n ="})
+	_, err := invalid.Consume("events", "", false, false, false, false, amqp.Table{"x-stream-sql-filter": "n ="})
 	if client.ReplyCode(err) != 406 || !strings.Contains(err.Error(), "at character 4: expected a value") {
 		t.Errorf("an invalid filter: got %v", err)
 	}

@@ -113,10 +113,7 @@ func expectResumed(t *testing.T, nodes []*node, seeds []string, position int64, 
 	for _, n := range nodes {
 		ch := n.open()
 		ch.Prefetch(1)
-		deliveries, err := ch.Consume("s", "", false, false, false, false, amqp.Table{"x-stream-offset": position})
-		if err != nil {
-			t.Fatal(err)
-		}
+		deliveries := ch.Subscribe("s", "", false, amqp.Table{"x-stream-offset": position})
 		reader, err := streams.Dial(ctx, n.streamAddress())
 		if err != nil {
 			t.Fatal(err)

@@ -38,10 +38,7 @@ func (n *node) readFromFirstOffset(stream string) *offsetReader {
 	n.t.Helper()
 	ch := n.open()
 	ch.Prefetch(100)
-	deliveries, err := ch.Consume(stream, "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	deliveries := ch.Subscribe(stream, "", false, amqp.Table{"x-stream-offset": "first"})
 	return &offsetReader{t: n.t, deliveries: deliveries}
 }
 

@@ -82,9 +82,6 @@ func (n *node) readStream(name string, prefetch int) <-chan amqp.Delivery {
 	n.t.Helper()
 	ch := n.open()
 	ch.Prefetch(prefetch)
-	deliveries, err := ch.Consume(name, "reader", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	deliveries := ch.Subscribe(name, "reader", false, amqp.Table{"x-stream-offset": "first"})
 	return deliveries
 }

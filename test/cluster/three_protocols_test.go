@@ -231,8 +231,7 @@ func (s *mixedStream) readAMQP(n *node, from int64) {
 	ch := n.open()
 	defer ch.Close()
 	ch.Prefetch(math.MaxUint16)
-	deliveries, err := ch.Consume(mixedName, "", false, false, false, false, amqp.Table{"x-stream-offset": from})
-	s.check(err)
+	deliveries := ch.Subscribe(mixedName, "", false, amqp.Table{"x-stream-offset": from})
 	s.expect("AMQP 0-9-1", from, func() mixedMessage {
 		d := receiveMixed(s.t, deliveries)
 		offset, _ := d.Headers["x-stream-offset"].(int64)

@@ -44,9 +44,7 @@ func testEveryNodeReportsUnackedMessages(t *testing.T) {
 		for i, n := range nodes {
 			ch := n.open()
 			ch.Prefetch(i + 1)
-			if _, err := ch.Consume(queue, fmt.Sprint(queue, i), false, false, false, false, nil); err != nil {
-				t.Fatal(err)
-			}
+			ch.Subscribe(queue, fmt.Sprint(queue, i), false, nil)
 		}
 		home.Publish(queue, amqp.Persistent, "a", "b", "c", "d", "e", "f", "g")
 		eventually(t, "all nodes report the unacknowledged messages of "+queue, func() bool {

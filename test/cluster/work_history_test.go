@@ -66,10 +66,7 @@ func testWorkPendingHistorySurvives(t *testing.T) {
 			t.Errorf("%s has delivered the finished message %q again", queue, d.Body)
 		}
 	}
-	copies, err := ch.Consume("history", "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	copies := ch.Subscribe("history", "", false, amqp.Table{"x-stream-offset": "first"})
 	for seen := map[string]bool{}; len(seen) < len(want); { // a failover may duplicate a copy
 		d := client.Take(t, copies, 1)[0]
 		outcome, _ := d.Headers["x-outcome"].(amqp.Table)

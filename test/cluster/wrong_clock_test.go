@@ -33,10 +33,7 @@ func (n *node) expectStart(at any, want int64) {
 	ch := n.open()
 	defer ch.Close()
 	ch.Prefetch(1)
-	deliveries, err := ch.Consume("s", "", false, false, false, false, amqp.Table{"x-stream-offset": at})
-	if err != nil {
-		n.t.Fatal(err)
-	}
+	deliveries := ch.Subscribe("s", "", false, amqp.Table{"x-stream-offset": at})
 	if got := client.Take(n.t, deliveries, 1)[0].Headers["x-stream-offset"]; got != want {
 		n.t.Fatalf("a consumer that starts at %v gets offset %v, want %d", at, got, want)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/rabbitmq/rabbitmq-stream-go-client/pkg/stream"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // patience only detects a hang.
@@ -34,8 +35,7 @@ func open(t *testing.T, url string) *amqp.Channel {
 	c, err := amqp.Dial(url)
 	testkit.Check(t, err)
 	t.Cleanup(func() { _ = c.CloseDeadline(time.Now().Add(time.Second)) }) // the node may be gone
-	ch, err := c.Channel()
-	testkit.Check(t, err)
+	ch := client.OpenOn(t, c)
 	testkit.Check(t, ch.Confirm(false))
 	return ch
 }
@@ -43,8 +43,7 @@ func open(t *testing.T, url string) *amqp.Channel {
 // publish stores a message in a queue that is named after its type.
 func publish(t *testing.T, ch *amqp.Channel, kind, body string) {
 	t.Helper()
-	_, err := ch.QueueDeclare(kind, true, false, false, false, amqp.Table{"x-queue-type": kind})
-	testkit.Check(t, err)
+	ch.Declare(kind, true, amqp.Table{"x-queue-type": kind})
 	confirm, err := ch.PublishWithDeferredConfirm("", kind, false, false,
 		amqp.Publishing{Body: []byte(body), DeliveryMode: amqp.Persistent})
 	testkit.Check(t, err)

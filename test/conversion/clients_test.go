@@ -40,8 +40,7 @@ func (r *run) consumeAMQP091(queue string) receiver {
 	if isStream(queue) {
 		arguments["x-stream-offset"] = "first"
 	}
-	deliveries, err := ch.Consume(queue, "", false, false, false, false, arguments)
-	r.must(err)
+	deliveries := ch.Subscribe(queue, "", false, arguments)
 	return func() (string, error) {
 		select {
 		case d, ok := <-deliveries:

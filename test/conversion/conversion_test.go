@@ -60,7 +60,7 @@ func (r *run) topic() string { return strings.ReplaceAll(r.key, ".", "/") }
 func (r *run) queue(suffix string, arguments amqp.Table) string {
 	name := r.name + "." + suffix
 	r.ch.Declare(name, true, arguments)
-	r.must(r.ch.QueueBind(name, "out."+r.name, "amq.topic", false, nil))
+	r.ch.Bind(name, "out."+r.name, "amq.topic")
 	return name
 }
 
@@ -156,7 +156,7 @@ func runSample(t *testing.T, broker listeners, s sample) map[string]string {
 		r.ch.Declare(r.name, true, amqp.Table{"x-message-ttl": 0, "x-dead-letter-exchange": "amq.topic",
 			"x-dead-letter-routing-key": r.key})
 		r.key = "in." + r.name
-		r.must(r.ch.QueueBind(r.name, r.key, "amq.topic", false, nil))
+		r.ch.Bind(r.name, r.key, "amq.topic")
 	}
 	receivers := map[string]receiver{
 		"amqp091": r.consumeAMQP091(queue("amqp091")), "amqp10": r.consumeAMQP10(queue("amqp10")),

@@ -48,7 +48,7 @@ func TestAMQP10BareMessage(t *testing.T) {
 	t.Parallel()
 	broker := harness.Start(t)
 	c := client.Open(t, broker.URL())
-	testkit.Check(t, c.ExchangeDeclare("later", "x-delayed-message", true, false, false, false, amqp.Table{"x-delayed-type": "fanout"}))
+	c.DurableExchange("later", "x-delayed-message", amqp.Table{"x-delayed-type": "fanout"})
 	for _, kind := range []string{"classic", "quorum"} {
 		c.Declare(kind+".dead", true, nil)
 		c.Declare(kind, true,
@@ -56,7 +56,7 @@ func TestAMQP10BareMessage(t *testing.T) {
 	}
 	c.Declare("stream", true, amqp.Table{"x-queue-type": "stream"})
 	c.Declare("delayed", true, nil)
-	testkit.Check(t, c.QueueBind("delayed", "", "later", false, nil))
+	c.Bind("delayed", "", "later")
 	messages := []amqp10test.Message{{ID: "empty"}, {ID: "small", Subject: "subject", GroupID: "group", Body: "body"},
 		{ID: "several frames", Body: strings.Repeat("0123456789", 100_000)}}
 	delayed := messages[1]

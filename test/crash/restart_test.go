@@ -228,18 +228,13 @@ func checkAcked(t *testing.T, c *client.Channel, killed bool) {
 func prepareFanout(t *testing.T, c *client.Channel) {
 	for _, queue := range []string{"fanout.1", "fanout.2", "fanout.3"} {
 		c.Declare(queue, true, nil)
-		if err := c.QueueBind(queue, "", "amq.fanout", false, nil); err != nil {
-			t.Fatal(err)
-		}
+		c.Bind(queue, "", "amq.fanout")
 	}
 	if err := c.Confirm(false); err != nil {
 		t.Fatal(err)
 	}
 	m := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: []byte("all")}
-	confirm, err := c.PublishWithDeferredConfirm("amq.fanout", "", true, false, m)
-	if err != nil || !confirm.Wait() {
-		t.Fatalf("publish: %v", err)
-	}
+	c.PublishTo("amq.fanout", "", true, m)
 	c.Drain("fanout.2")
 }
 
@@ -260,13 +255,7 @@ func contentMessage() amqp.Publishing {
 
 func prepareContent(t *testing.T, c *client.Channel) {
 	c.Declare("content.work", true, nil)
-	if err := c.Confirm(false); err != nil {
-		t.Fatal(err)
-	}
-	confirm, err := c.PublishWithDeferredConfirm("", "content.work", true, false, contentMessage())
-	if err != nil || !confirm.Wait() {
-		t.Fatalf("publish: %v", err)
-	}
+	c.PublishTo("", "content.work", true, contentMessage())
 }
 
 func checkContent(t *testing.T, c *client.Channel, _ bool) {

@@ -118,10 +118,7 @@ func readWholeStream(t *testing.T, url string) (bodies []string) {
 	defer c.Close()
 	n, _ := c.Ready(streamQueue)
 	c.Prefetch(500)
-	deliveries, err := c.Consume(streamQueue, "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
-	if err != nil {
-		t.Fatal(err)
-	}
+	deliveries := c.Subscribe(streamQueue, "", false, amqp.Table{"x-stream-offset": "first"})
 	for len(bodies) < n {
 		d := client.Take(t, deliveries, 1)[0]
 		if at := d.Headers["x-stream-offset"].(int64); at != int64(len(bodies)) || d.Redelivered {
@@ -170,10 +167,7 @@ func prepareStream(t *testing.T, c *client.Channel) {
 func consumeTracked(t *testing.T, c *client.Channel, tag string) <-chan amqp.Delivery {
 	t.Helper()
 	c.Prefetch(10)
-	deliveries, err := c.Consume("stream.work", tag, false, false, false, false, amqp.Table{"x-stream-offset": "first", "x-stream-automatic-offset-tracking": true})
-	if err != nil {
-		t.Fatal(err)
-	}
+	deliveries := c.Subscribe("stream.work", tag, false, amqp.Table{"x-stream-offset": "first", "x-stream-automatic-offset-tracking": true})
 	return deliveries
 }
 

@@ -213,10 +213,7 @@ func (m *upgradeModel) verifyAll(b *harness.Broker) {
 			continue
 		}
 		c.Prefetch(len(want))
-		deliveries, err := c.Consume(name, "", false, false, false, false, amqp.Table{"x-stream-offset": "first"})
-		if err != nil {
-			m.t.Fatal(err)
-		}
+		deliveries := c.Subscribe(name, "", false, amqp.Table{"x-stream-offset": "first"})
 		for _, d := range client.Take(m.t, deliveries, len(want)) {
 			m.expectNext(name, d)
 		}

@@ -75,14 +75,9 @@ func TestWatermarks(t *testing.T) {
 	}
 	defer conn.Close()
 	blocked := conn.NotifyBlocked(make(chan amqp.Blocking, 10))
-	ch, err := conn.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.OpenOn(t, conn)
 	// RabbitMQ notifies only publishers
-	if err := ch.Publish("", "nowhere", false, false, amqp.Publishing{}); err != nil {
-		t.Fatal(err)
-	}
+	ch.Send("", "nowhere", amqp.Publishing{})
 	for _, c := range []struct {
 		words  string
 		active bool
@@ -97,9 +92,7 @@ func TestWatermarks(t *testing.T) {
 			t.Errorf("%s: %+v", c.words, r)
 		}
 		if c.active {
-			if err := ch.Publish("", "nowhere", false, false, amqp.Publishing{}); err != nil {
-				t.Fatal(err)
-			}
+			ch.Send("", "nowhere", amqp.Publishing{})
 		}
 		select {
 		case b := <-blocked:
@@ -143,26 +136,11 @@ func TestLogLevel(t *testing.T) {
 // unacknowledged.
 func TestConsumerTimeout(t *testing.T) {
 	cli := startNode(t)
-	conn, err := amqp.Dial(cli.node.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer conn.Close()
-	ch, err := conn.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ch.QueueDeclare("tasks", false, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, cli.node.URL())
+	ch.Declare("tasks", false, nil)
 	closed := ch.NotifyClose(make(chan *amqp.Error, 1))
-	deliveries, err := ch.Consume("tasks", "", false, false, false, false, nil)
-	if err == nil {
-		err = ch.Publish("", "tasks", false, false, amqp.Publishing{})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	deliveries := ch.Deliveries("tasks", false)
+	ch.Send("", "tasks", amqp.Publishing{})
 	<-deliveries
 	for _, c := range [][2]string{
 		{"application:get_env(rabbit, consumer_timeout).", "{ok,1800000}\n"},

@@ -50,8 +50,7 @@ func (v *visit) send(ch *client.Channel, exchange, key string, mode uint8, heade
 // take consumes count messages from the shared queue under a new consumer tag.
 func (v *visit) take(ch *client.Channel, count int, arguments amqp.Table, settle func(amqp.Delivery) error) {
 	ch.Prefetch(100)
-	deliveries, err := ch.Consume(shared, v.id, false, false, false, false, arguments)
-	v.check(err)
+	deliveries := ch.Subscribe(shared, v.id, false, arguments)
 	for range count {
 		v.check(settle(client.Take(v, deliveries, 1)[0]))
 	}
@@ -74,8 +73,7 @@ func consume(v *visit) {
 func publishAndRead(v *visit) {
 	ch := v.channel()
 	ch.Prefetch(100)
-	deliveries, err := ch.Consume(shared, v.id, false, false, false, false, amqp.Table{"x-stream-offset": "next"})
-	v.check(err)
+	deliveries := ch.Subscribe(shared, v.id, false, amqp.Table{"x-stream-offset": "next"})
 	v.send(ch, "", shared, amqp.Persistent, nil)
 	client.Take(v, deliveries, v.messages)
 }
@@ -95,8 +93,8 @@ func temporaryQueue(v *visit) {
 	ch := v.channel()
 	ch.Declare(v.id, true, amqp.Table{"x-queue-type": []string{classic, quorum, "stream"}[v.number/3%3]})
 	ch.Exchange(v.id, "topic")
-	v.check(ch.QueueBind(v.id, v.id+".#", v.id, false, nil))
-	v.check(ch.QueueBind(v.id, v.id+".*", "amq.topic", false, nil))
+	ch.Bind(v.id, v.id+".#", v.id)
+	ch.Bind(v.id, v.id+".*", "amq.topic")
 	ch.Prefetch(1)
 	ch.Deliveries(v.id, false)
 	v.send(ch, v.id, v.id, amqp.Persistent, nil)

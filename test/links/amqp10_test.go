@@ -110,11 +110,11 @@ func testAMQP10RefusalsLoseNothing(t *testing.T, b brokers) {
 	from.publish(sent...)
 	from.awaitReason("cannot route a message")
 	to.ch.Declare("full", true, amqp.Table{"x-max-length": 0, "x-overflow": "reject-publish"})
-	testkit.Check(t, to.ch.QueueBind("full", "k", "amq.direct", false, nil))
+	to.ch.Bind("full", "k", "amq.direct")
 	from.awaitReason("rejected a message")
 	testkit.Check(t, to.ch.QueueUnbind("full", "k", "amq.direct", nil))
 	to.ch.Declare("dest", true, nil)
-	testkit.Check(t, to.ch.QueueBind("dest", "k", "amq.direct", false, nil))
+	to.ch.Bind("dest", "k", "amq.direct")
 	from.awaitForwarded(len(sent))
 	to.awaitReady("dest", len(sent))
 

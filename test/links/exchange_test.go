@@ -35,10 +35,10 @@ func (v *vhost) putUpstream(value object) {
 // declareExchange declares the exchange fx, and the queue q with a binding for each key.
 func (v *vhost) declareExchange(kind string, keys ...string) {
 	v.t.Helper()
-	testkit.Check(v.t, v.ch.ExchangeDeclare("fx", kind, true, false, false, false, nil))
+	v.ch.DurableExchange("fx", kind, nil)
 	v.ch.Declare("q", true, nil)
 	for _, key := range keys {
-		testkit.Check(v.t, v.ch.QueueBind("q", key, "fx", false, nil))
+		v.ch.Bind("q", key, "fx")
 	}
 }
 
@@ -117,8 +117,8 @@ func testBindingsPropagate(t *testing.T, b brokers) {
 
 		// Two local bindings with one key share a binding on the upstream, which stays until both are removed.
 		down.ch.Declare("second", true, nil)
-		testkit.Check(t, down.ch.QueueBind("second", "new", "fx", false, nil))
-		testkit.Check(t, down.ch.QueueBind("q", "new", "fx", false, nil))
+		down.ch.Bind("second", "new", "fx")
+		down.ch.Bind("q", "new", "fx")
 		up.awaitLinkBindings("new", "old")
 		up.publish(persistent("fx", "old", "1"), persistent("fx", "unbound", "2"), persistent("fx", "new", "3"))
 		q.expect("1", "3")
@@ -163,8 +163,7 @@ func testBacklogIsInherited(t *testing.T, b brokers) {
 
 func (v *vhost) consumers(queue string) int {
 	v.t.Helper()
-	q, err := v.ch.QueueDeclarePassive(queue, true, false, false, false, nil)
-	testkit.Check(v.t, err)
+	q := v.ch.Passive(queue)
 	return q.Consumers
 }
 

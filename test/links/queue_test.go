@@ -17,7 +17,7 @@ func testQueueLinkMatchesRabbitMQ(t *testing.T, b brokers) {
 				down.federate(up, nil)
 				up.awaitReady("fq", 0) // the link declares the queue
 				topology := up.topology()
-				testkit.Check(t, up.ch.QueueBind("fq", "k", "amq.direct", false, nil))
+				up.ch.Bind("fq", "k", "amq.direct")
 				visit := message.Table{{Name: "uri", Value: "amqp://" + up.broker.amqp + "/" + up.name},
 					{Name: "queue", Value: "fq"}, {Name: "redelivered", Value: false}, {Name: "visit-count", Value: int64(2)}}
 				up.publish(persistent("", "fq", "plain"),

@@ -118,7 +118,7 @@ func testShovelHeadersMatchRabbitMQ(t *testing.T, b brokers) {
 			compare(t, b, func(t *testing.T, from, to *vhost) string {
 				from.ch.Declare("src", true, nil)
 				to.ch.Declare("dest", true, nil)
-				testkit.Check(t, to.ch.QueueBind("dest", "k", "amq.direct", false, nil))
+				to.ch.Bind("dest", "k", "amq.direct")
 				from.publish(persistent("", "src", "m").withHeaders(everyType))
 				options := maps.Clone(options)
 				maps.Copy(options, object{"dest-uri": to.uri(), "dest-add-forward-headers": true,
@@ -176,7 +176,7 @@ func testReturnsCauseNoDuplicates(t *testing.T, b brokers) {
 		from, to := b.leveret.newVHost(t), b.rabbit.newVHost(t)
 		from.ch.Declare("src", true, nil)
 		to.ch.Declare("dest", true, nil)
-		testkit.Check(t, to.ch.ExchangeDeclare("x", kind, true, false, false, false, nil))
+		to.ch.DurableExchange("x", kind, nil)
 		if kind == "headers" {
 			testkit.Check(t, to.ch.QueueBind("dest", "", "x", false, amqp.Table{"routed": true}))
 		}
@@ -192,7 +192,7 @@ func testReturnsCauseNoDuplicates(t *testing.T, b brokers) {
 		}
 		await(t, "the number of shovels", 0, func() int { return len(from.list("parameters/shovel")) })
 		if kind != "headers" {
-			testkit.Check(t, to.ch.QueueBind("dest", "", "x", false, nil))
+			to.ch.Bind("dest", "", "x")
 		}
 		to.awaitReady("dest", 5)
 	}

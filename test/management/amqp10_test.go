@@ -224,7 +224,7 @@ func TestAMQP10ConsumerInSessionZero(t *testing.T) {
 func TestMetricsSeparateProtocols(t *testing.T) {
 	c := startAMQP10Client(t)
 	ch := client.Open(t, c.URL())
-	testkit.Check(t, ch.PublishWithContext(t.Context(), "", "q", false, false, amqp.Publishing{Body: []byte("four")}))
+	ch.Send("", "q", amqp.Publishing{Body: []byte("four")})
 	_, _, err := ch.Get("q", true)
 	testkit.Check(t, err)
 	c.await(t, "/api/overview", `"publish":19`)

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"testing"
 
-	amqp "github.com/rabbitmq/amqp091-go"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // TestCancelConsumer checks that a user who may close a connection may also cancel its consumers.
@@ -15,20 +15,9 @@ func TestCancelConsumer(t *testing.T) {
 	b.addLimitedUser(t)
 	const tag = "Größe/<1> %2F"
 	b.must(t, "PUT", "/api/queues/%2F/q", "{}")
-	c, err := amqp.Dial(b.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, b.URL())
 	cancelled := ch.NotifyCancel(make(chan string, 1))
-	ds, err := ch.Consume("q", tag, false, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ds := ch.Subscribe("q", tag, false, nil)
 	b.publish(t, "amq.default", "q", "{}", "held")
 	unacked := <-ds
 	details := b.first(t, "/api/consumers")["channel_details"].(map[string]any)

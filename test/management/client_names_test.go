@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // TestClientNamesAndDeadLetterTargets checks that unacknowledged messages and consumers show their
@@ -17,14 +19,8 @@ func TestClientNamesAndDeadLetterTargets(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	ds, err := ch.Consume("q", "tag", false, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.OpenOn(t, c)
+	ds := ch.Subscribe("q", "tag", false, nil)
 	b.publish(t, "amq.default", "q", "{}", "held")
 	<-ds
 	items, _ := b.must(t, "GET", "/api/leveret/queues/%2F/q/messages?state=unacked", "")["items"].([]any)

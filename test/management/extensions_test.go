@@ -208,13 +208,8 @@ func TestManualAlarm(t *testing.T) {
 	}
 	defer connection.Close()
 	blocked := connection.NotifyBlocked(make(chan amqp.Blocking, 2))
-	channel, err := connection.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := channel.PublishWithContext(t.Context(), "", "q", false, false, amqp.Publishing{}); err != nil {
-		t.Fatal(err)
-	}
+	channel := client.OpenOn(t, connection)
+	channel.Send("", "q", amqp.Publishing{})
 	if b := <-blocked; !b.Active || b.Reason != "low on memory" {
 		t.Errorf("%+v", b)
 	}

@@ -90,13 +90,8 @@ func (f *fixture) channel(t *testing.T, port, user, vhost string) *client.Channe
 // consume starts a consumer that acknowledges every delivery.
 func (f *fixture) consume(t *testing.T, ch *client.Channel, queue, tag string, args amqp.Table) {
 	t.Helper()
-	if err := ch.Qos(20, 0, false); err != nil {
-		t.Fatal(err)
-	}
-	ds, err := ch.Consume(queue, tag, false, false, false, false, args)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch.Prefetch(20)
+	ds := ch.Subscribe(queue, tag, false, args)
 	go func() { // exits when the channel closes
 		for d := range ds {
 			_ = d.Ack(false) // fails only if the channel has closed

@@ -9,6 +9,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -23,29 +24,15 @@ func scrape(t *testing.T, s *server.Server, path string) string {
 func startWithTraffic(t *testing.T) *server.Server {
 	t.Helper()
 	s := servertest.Start(t, servertest.Options{NodeName: "rabbit@host", Metrics: "127.0.0.1:0"})
-	c, err := amqp.Dial(s.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, s.URL())
 	if err := ch.Confirm(false); err != nil {
 		t.Fatal(err)
 	}
 	for _, name := range []string{"plain", "o\"dd\\"} {
-		if _, err := ch.QueueDeclare(name, true, false, false, false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Declare(name, true, nil)
 		for range 3 {
-			d, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "", name, false, false,
+			ch.PublishTo("", name, false,
 				amqp.Publishing{Body: []byte("four")})
-			if err != nil {
-				t.Fatal(err)
-			}
-			<-d.Done()
 		}
 	}
 	if _, ok, err := ch.Get("plain", false); !ok || err != nil {

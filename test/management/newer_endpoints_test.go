@@ -11,6 +11,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -91,13 +92,8 @@ func TestUserQueues(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ch.QueueDeclare("of.eve.too", false, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch := client.OpenOn(t, c)
+	ch.Declare("of.eve.too", false, nil)
 	names := func(b *node, path string) (all []string) {
 		a, err := b.request(t.Context(), "GET", path, "guest", nil, nil)
 		if err != nil || a.status != http.StatusOK {

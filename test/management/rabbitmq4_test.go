@@ -8,6 +8,7 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/server/servertest"
 )
 
@@ -40,21 +41,9 @@ func TestRabbitMQ4Responses(t *testing.T) {
 	t.Cleanup(b.client.CloseIdleConnections)
 	b.must(t, "PUT", "/api/queues/%2F/classic", `{"durable":true}`)
 	b.must(t, "PUT", "/api/queues/%2F/stream", `{"durable":true,"arguments":{"x-queue-type":"stream"}}`)
-	c, err := amqp.Dial(s.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ch.QueueDeclare("quorum", true, false, false, false, amqp.Table{"x-queue-type": "quorum"}); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ch.Consume("quorum", "patient", false, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, s.URL())
+	ch.Declare("quorum", true, amqp.Table{"x-queue-type": "quorum"})
+	ch.Subscribe("quorum", "patient", false, nil)
 	b.must(t, "PUT", "/api/global-parameters/cluster_tags", `{"value":{"region":"eu"}}`)
 	for _, want := range []struct{ path, field, value string }{
 		{"/api/overview", "cluster_tags.region", "eu"},

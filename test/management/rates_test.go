@@ -6,8 +6,7 @@ import (
 	"net/url"
 	"testing"
 
-	amqp "github.com/rabbitmq/amqp091-go"
-
+	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/server"
 )
@@ -51,18 +50,8 @@ func TestRatesMode(t *testing.T) {
 		var o server.Options
 		o.Web.API.NoRates = noRates
 		b := startWithOptions(t, o)
-		c, err := amqp.Dial(b.URL())
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
-		ch, err := c.Channel()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if _, err := ch.QueueDeclare("q", false, false, false, false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch := client.Open(t, b.URL())
+		ch.Declare("q", false, nil)
 		b.publish(t, "amq.default", "q", "{}", "one")
 		b.publish(t, "amq.default", "q", "{}", "two")
 		if _, ok, err := ch.Get("q", false); err != nil || !ok {

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // get returns the decoded response to a GET as guest.
@@ -44,28 +46,19 @@ func TestStatisticsAreCurrent(t *testing.T) {
 	if v := b.get(t, "/api/connections/"+name); v["user_provided_name"] != "current" || v["channels"] != 0.0 || v["state"] != "running" {
 		t.Errorf("connection %v", v)
 	}
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.OpenOn(t, c)
 	if err := ch.Confirm(false); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ch.QueueDeclare("q", true, false, false, false, nil); err != nil {
-		t.Fatal(err)
-	}
+	ch.Declare("q", true, nil)
 	q := b.get(t, "/api/queues/%2F/q")
 	for path, want := range map[string]any{"messages": 0.0, "consumers": 0.0, "state": "running", "policy": nil, "type": "classic"} {
 		if got, ok := q[path]; !ok || got != want {
 			t.Errorf("new queue: %s is %v (%t), want %v", path, got, ok, want)
 		}
 	}
-	d, err := ch.PublishWithDeferredConfirmWithContext(t.Context(), "", "q", false, false,
+	ch.PublishTo("", "q", false,
 		amqp.Publishing{Body: []byte("four")})
-	if err != nil {
-		t.Fatal(err)
-	}
-	<-d.Done()
 	q = b.get(t, "/api/queues/%2F/q")
 	if q["messages"] != 1.0 || q["message_bytes"] != 4.0 || lookup(q, "message_stats", "publish") != 1.0 {
 		t.Errorf("published queue: %v", q)
@@ -135,10 +128,7 @@ func TestExclusiveQueueOwner(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.OpenOn(t, c)
 	for name, exclusive := range map[string]bool{"own": true, "shared": false} {
 		if _, err := ch.QueueDeclare(name, false, false, exclusive, false, nil); err != nil {
 			t.Fatal(err)
@@ -214,22 +204,10 @@ func TestDefinitionsRoundTrip(t *testing.T) {
 // is active.
 func TestSingleActiveConsumer(t *testing.T) {
 	b := startNode(t)
-	c, err := amqp.Dial(b.URL())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := ch.QueueDeclare("q", true, false, false, false, amqp.Table{"x-single-active-consumer": true}); err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, b.URL())
+	ch.Declare("q", true, amqp.Table{"x-single-active-consumer": true})
 	for _, tag := range []string{"first", "second"} {
-		if _, err := ch.Consume("q", tag, false, false, false, false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Subscribe("q", tag, false, nil)
 	}
 	q := b.get(t, "/api/queues/%2F/q")
 	if q["single_active_consumer_tag"] != "first" || q["consumers"] != 2.0 {

@@ -187,10 +187,7 @@ func TestWaitingAndRemovedMessages(t *testing.T) {
 	checkText(t, "counts", pick(b.must(t, "GET", queue, ""), "messages_ready", "messages", "messages_stored"), "0 2 3")
 	b.checkStatus(t, "POST", redrive, "guest", `{"filter":{"state":"unacked"}}`, http.StatusBadRequest)
 	b.must(t, "POST", redrive, `{"filter":{"state":"delayed"},"limit":1,"to":{"exchange":"","routing_key":"to"}}`)
-	moved, err := c.Consume("to", "", true, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	moved := c.Deliveries("to", true)
 	select {
 	case <-moved:
 	case <-time.After(time.Minute):

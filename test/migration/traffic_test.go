@@ -237,10 +237,7 @@ func (tr *traffic) serve(c *client.Channel, queue string, restartAt func(string)
 	tr.t.Helper()
 	c.Prefetch(burstSize)
 	const tag = "worker"
-	deliveries, err := c.Consume(queue, tag, false, false, false, false, nil)
-	if err != nil {
-		tr.t.Fatal(err)
-	}
+	deliveries := c.Subscribe(queue, tag, false, nil)
 	return tr.run(c, restartAt, func() error { return c.Cancel(tag, false) }, func() error {
 		for d := range deliveries {
 			if err := errors.Join(do(d), d.Ack(false)); err != nil {

@@ -168,8 +168,8 @@ func TestBlockedScheduleDelaysNoOther(t *testing.T) {
 
 		n.ch.Declare("small", true, amqp.Table{"x-max-length": 1, "x-overflow": "reject-publish"})
 		n.ch.Declare("large", true, nil)
-		n.check(n.ch.QueueBind("small", "", "x", false, nil))
-		n.check(n.ch.QueueBind("large", "", "x", false, nil))
+		n.ch.Bind("small", "", "x")
+		n.ch.Bind("large", "", "x")
 		n.Advance(3 * time.Minute)
 		n.expectStatus("s", `blocked 1/0/0 exchange "x" with routing key "" has refused`)
 		n.expectRuns("small", "00:01")
@@ -240,7 +240,7 @@ func TestPermissions(t *testing.T) {
 			n.call("PUT topic-permissions/%2F/ann", `{"exchange":"amq.topic","read":"","write":"^ok$"}`)
 		}
 		grant()
-		n.check(n.ch.QueueBind("q", "#", "amq.topic", false, nil))
+		n.ch.Bind("q", "#", "amq.topic")
 		for _, keys := range []string{minutely, allowed + `,"routing-key":"no"`, allowed + `,"properties":{"headers":{"BCC":["no"]}}`} {
 			n.expectAs("ann", put+"s", value(keys), "400", "refused")
 		}

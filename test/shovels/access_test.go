@@ -63,7 +63,7 @@ func testLinkRunsWithItsUsersCurrentPermissions(t *testing.T) {
 	// Without a destination, a message keeps its exchange, which only the running link can check.
 	n.addUser("pol", "policymaker", "^[ab]$", `^amq\.default$`, "^a$")
 	n.setAs("pol", "shovel", shovelBody("amqp://", "amqp://", `"src-queue":"a"`))
-	n.check(n.ch.QueueBind("a", "", "amq.fanout", false, nil))
+	n.ch.Bind("a", "", "amq.fanout")
 	n.eventually("the new shovel", func() bool { return !strings.Contains(n.call("GET", "shovels", ""), "dest_queue") })
 	n.send("amq.fanout", "", amqp.Publishing{})
 	n.await("failed", "access to exchange 'amq.fanout'")

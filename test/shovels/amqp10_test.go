@@ -132,8 +132,8 @@ func TestAMQP10SourceKeepsTheOriginalRoute(t *testing.T) {
 
 func testAMQP10SourceKeepsTheOriginalRoute(t *testing.T) {
 	from, n := startWithQueues(t), startWithQueues(t)
-	from.check(from.ch.QueueBind("a", "k", "amq.direct", false, nil))
-	n.check(n.ch.QueueBind("b", "k", "amq.direct", false, nil))
+	from.ch.Bind("a", "k", "amq.direct")
+	n.ch.Bind("b", "k", "amq.direct")
 	from.send("amq.direct", "k", numbered(0, 1)...)
 	n.shovel(from.uri(), "amqp://", source10)
 	n.expect("b", 0, 1)
@@ -173,7 +173,7 @@ func testAMQP10ReleasedMessages(t *testing.T) {
 	n.shovel("amqp://", n.uri(), keys)
 	n.awaitHeld(3)
 	n.await("blocked", "the address '/exchanges/amq.direct/k' cannot route a message")
-	n.check(n.ch.QueueBind("b", "k", "amq.direct", false, nil))
+	n.ch.Bind("b", "k", "amq.direct")
 	n.awaitForwarded(3)
 	n.awaitReady("b", 3)
 
@@ -196,7 +196,7 @@ func TestAMQP10ShovelHoldsOnlyWhatIsUnroutable(t *testing.T) {
 		n.shovel("amqp://", n.uri(), strings.Replace(push10, "/queues/b", "/exchanges/amq.headers", 1))
 		n.awaitHeld(1)
 		n.expectOnly("b", 0, 4)
-		n.check(n.ch.QueueBind("b", "", "amq.headers", false, nil))
+		n.ch.Bind("b", "", "amq.headers")
 		n.awaitForwarded(5)
 		n.await("running", "")
 		n.awaitReady("b", 1)

@@ -21,9 +21,9 @@ func (n *node) addUpstream(name, uri, keys string) {
 
 // federateExchange federates the exchange fx with all upstreams, and binds the queue q to it with the key k.
 func (n *node) federateExchange() {
-	n.check(n.ch.ExchangeDeclare("fx", "topic", true, false, false, false, nil))
+	n.ch.DurableExchange("fx", "topic", nil)
 	n.declare("q", nil)
-	n.check(n.ch.QueueBind("q", "k", "fx", false, nil))
+	n.ch.Bind("q", "k", "fx")
 	n.call("PUT", "policies/%2F/p", `{"pattern":"^f","definition":{"federation-upstream-set":"all"}}`)
 }
 
@@ -56,8 +56,8 @@ func testFederatedExchange(t *testing.T) {
 		}
 
 		n.declare("q2", nil)
-		n.check(n.ch.QueueBind("q2", "k", "fx", false, nil))
-		n.check(n.ch.QueueBind("q2", "k2", "fx", false, nil))
+		n.ch.Bind("q2", "k", "fx")
+		n.ch.Bind("q2", "k2", "fx")
 		up.awaitBindings(2)
 		must(n.ch.QueueDelete("q2", false, false, false))
 		up.awaitBindings(1)
@@ -79,7 +79,7 @@ func testReconnectKeepsBacklogAndClearsStaleBindings(t *testing.T) {
 	up, n := start(t, named("up")), start(t, named("down"))
 	n.addUpstream("u", up.uri(), "")
 	n.federateExchange()
-	n.check(n.ch.QueueBind("q", "stale", "fx", false, nil))
+	n.ch.Bind("q", "stale", "fx")
 	n.await("running", "")
 	up.awaitBindings(2)
 	n.SetLinkPlugins(true, false)
@@ -174,20 +174,20 @@ func testFederatedQueuePullsOnlyOnDemand(t *testing.T) {
 	n.addUpstream("u", up.uri(), `,"prefetch-count":5`)
 	n.call("PUT", "policies/%2F/p", `{"pattern":"^fq","definition":{"federation-upstream":"u"}}`)
 	n.await("running", "")
-	up.check(up.ch.QueueBind("fq", "k", "amq.direct", false, nil))
+	up.ch.Bind("fq", "k", "amq.direct")
 	ms := numbered(0, 100)
 	ms[0].Headers = amqp.Table{"CC": []any{"x"}}
 	up.send("amq.direct", "k", ms...)
 
 	low := n.channel("")
-	must(low.Consume("fq", "low", false, false, false, false, amqp.Table{"x-priority": -1}))
+	low.Subscribe("fq", "low", false, amqp.Table{"x-priority": -1})
 	if _, got, _ := n.ch.Get("fq", true); got || up.ready("fq") != 100 {
 		t.Fatalf("the link has pulled without demand: %d messages are left", up.ready("fq"))
 	}
 	n.check(low.Channel.Close())
 
 	ch := n.channel("")
-	n.check(ch.Qos(1, 0, false))
+	ch.Prefetch(1)
 	deliveries := must(ch.Consume("fq", "", false, false, false, false, nil))
 	d := <-deliveries
 	if hop := d.Headers["x-received-from"].([]any)[0].(amqp.Table); hop["visit-count"] != int64(1) || d.Headers["CC"] != nil ||

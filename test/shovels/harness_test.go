@@ -134,7 +134,7 @@ func (n *node) eventually(what string, cond func() bool) {
 }
 
 func (n *node) declare(name string, args amqp.Table) {
-	must(n.ch.QueueDeclare(name, true, false, false, false, args))
+	n.ch.Declare(name, true, args)
 }
 
 // send publishes messages and waits for their confirms.

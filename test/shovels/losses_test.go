@@ -213,9 +213,9 @@ func TestRecreatedExchangeLeavesNoGap(t *testing.T) {
 		n.shovel(up.uri(), "amqp://", `"src-exchange":"fx","src-exchange-key":"k","dest-queue":"b"`)
 		n.await("running", "")
 		up.declare("app", nil)
-		up.check(up.ch.QueueBind("app", "k", "fx", false, nil))
+		up.ch.Bind("app", "k", "fx")
 		up.check(up.ch.ExchangeDelete("fx", false, false))
-		up.check(up.ch.ExchangeDeclare("fx", "topic", true, false, false, false, nil))
+		up.ch.DurableExchange("fx", "topic", nil)
 		up.send("fx", "k", numbered(0, 1)...)
 		n.expect("b", 0, 1)
 		n.expect("q", 0, 1)
@@ -224,7 +224,7 @@ func TestRecreatedExchangeLeavesNoGap(t *testing.T) {
 		up.check(up.ch.ExchangeDelete("fx", false, false))
 		n.shovel(up.uri(), "amqp://", `"src-exchange":"amq.fanout","dest-queue":"b"`)
 		time.Sleep(time.Second)
-		up.check(up.ch.ExchangeDeclare("fx", "topic", true, false, false, false, nil))
+		up.ch.DurableExchange("fx", "topic", nil)
 		up.send("fx", "k", numbered(1, 2)...)
 		n.expectOnly("b", 0, 0)
 	})
@@ -279,7 +279,7 @@ func TestLinkDoesNotDeleteAnAutoDeleteUpstream(t *testing.T) {
 			deliveries := must(n.ch.Consume("fq", "", true, false, false, false, nil))
 			n.await("failed", "is auto-delete")
 			up.awaitReady("fq", 5)
-			up.check(up.ch.Qos(1, 0, false))
+			up.ch.Prefetch(1)
 			<-must(up.ch.Consume("fq", "", false, false, false, false, nil))
 			n.awaitForwarded(4)
 			for range 4 {
@@ -533,14 +533,14 @@ func TestUpstreamThatMayBeAutoDeleteIsKept(t *testing.T) {
 		n.addUser("app", "", "^$", ".*", ".*")
 		must(n.ch.QueueDeclare("up", true, true, false, false, nil))
 		n.send("", "up", numbered(0, 5)...)
-		must(n.ch.QueueDeclare("fq", true, false, false, false, nil))
+		n.ch.Declare("fq", true, nil)
 		host, reason := n.Addr(), "configure permission"
 		if uri == "amqp://" {
 			host, reason = "", "is auto-delete"
 		}
 		n.addUpstream("u", "amqp://app:app@"+host+"/%2F", `,"queue":"up"`)
 		n.call("PUT", "policies/%2F/p", `{"pattern":"^fq","definition":{"federation-upstream":"u"}}`)
-		must(n.ch.Consume("fq", "", true, false, false, false, nil))
+		n.ch.Deliveries("fq", true)
 		n.await("failed", reason)
 		n.awaitReady("up", 5)
 	})
@@ -601,7 +601,7 @@ func TestAbandonedInternalQueueIsNamed(t *testing.T) {
 		},
 		"in use": func(up, n *node) {
 			for _, queue := range up.names("queues", "x-internal-purpose") {
-				must(up.ch.Consume(queue, "", false, false, false, false, nil))
+				up.ch.Deliveries(queue, false)
 			}
 			remove(n)
 		},

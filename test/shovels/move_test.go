@@ -20,7 +20,7 @@ func TestMovedMessageIsDeadLetteredByItsOwnKeys(t *testing.T) {
 		for _, name := range []string{"a", "work", "copy"} {
 			n.declare(name, nil)
 		}
-		n.check(n.ch.QueueBind("a", "", "amq.fanout", false, nil))
+		n.ch.Bind("a", "", "amq.fanout")
 		n.shovel("amqp://", uri, keepRoute+`,"dest-queue-args":{"x-message-ttl":1000,"x-dead-letter-exchange":""}`)
 		n.await("running", "")
 		for range 2 { // the second message finds the queue deleted
@@ -43,7 +43,7 @@ func TestKeptRouteNeedsItsPermissions(t *testing.T) {
 func testKeptRouteNeedsItsPermissions(t *testing.T) {
 	n := start(t)
 	n.declare("a", nil)
-	n.check(n.ch.QueueBind("a", "#", "amq.topic", false, nil))
+	n.ch.Bind("a", "#", "amq.topic")
 	n.send("amq.topic", "key", amqp.Publishing{Headers: amqp.Table{"CC": []any{"copy"}}})
 	allowTopics := func(pattern string) {
 		n.call("PUT", "topic-permissions/%2F/pol", `{"exchange":"amq.topic","read":"","write":"`+pattern+`"}`)
@@ -169,14 +169,14 @@ func TestMovedMessageIsNoDuplicateOfItself(t *testing.T) {
 	for name, keys := range map[string]string{"plain": aToB, "kept route": keepRoute, "delayed": moveDelayed} {
 		testkit.RunVirtualCase(t, name, func(t *testing.T) {
 			n := start(t)
-			n.check(n.ch.ExchangeDeclare("once", "x-message-deduplication", true, false, false, false,
-				amqp.Table{"x-cache-size": 9}))
+			n.ch.DurableExchange("once", "x-message-deduplication",
+				amqp.Table{"x-cache-size": 9})
 			n.declare("a", amqp.Table{"x-schedule-header": "eta"})
 			n.declare("b", amqp.Table{"x-message-ttl": 1000, "x-dead-letter-exchange": "once"})
 			n.declare("late", nil)
 			n.check(n.ch.ExchangeBind("once", "", "amq.direct", false, nil))
-			n.check(n.ch.QueueBind("b", "b", "amq.direct", false, nil))
-			n.check(n.ch.QueueBind("a", "", "once", false, nil))
+			n.ch.Bind("b", "b", "amq.direct")
+			n.ch.Bind("a", "", "once")
 			ms := numbered(0, 2)
 			for i := range ms {
 				ms[i].Headers = amqp.Table{"x-deduplication-header": "key", "eta": time.Now().UnixMilli() + 10_000}
@@ -184,7 +184,7 @@ func TestMovedMessageIsNoDuplicateOfItself(t *testing.T) {
 			n.send("amq.direct", "", ms[0])
 			n.send("", "a", ms[1]) // a real duplicate, which has not passed the exchange
 			n.check(n.ch.QueueUnbind("a", "", "once", nil))
-			n.check(n.ch.QueueBind("late", "", "once", false, nil))
+			n.ch.Bind("late", "", "once")
 			n.shovel("amqp://", "amqp://", keys)
 			time.Sleep(time.Minute)
 			n.awaitReady("late", 1)

@@ -74,13 +74,13 @@ func TestBindingsReturnAfterTheSourceExchangeIsRecreated(t *testing.T) {
 
 func testBindingsReturnAfterTheSourceExchangeIsRecreated(t *testing.T) {
 	up, n := start(t, named("up")), start(t, named("down"))
-	up.check(up.ch.ExchangeDeclare("fx", "topic", true, false, false, false, nil))
+	up.ch.DurableExchange("fx", "topic", nil)
 	n.shovel(up.uri(), "amqp://", `"src-exchange":"fx","src-exchange-key":"k","dest-queue":"b"`)
 	n.addUpstream("u", up.uri(), "")
 	n.federateExchange()
 	n.await("running", "")
 	up.check(up.ch.ExchangeDelete("fx", false, false))
-	up.check(up.ch.ExchangeDeclare("fx", "topic", true, false, false, false, nil))
+	up.ch.DurableExchange("fx", "topic", nil)
 	n.eventually("both bindings", func() bool {
 		return strings.Count(up.call("GET", "exchanges/%2F/fx/bindings/source", ""), `"source"`) == 2
 	})
@@ -99,7 +99,7 @@ func testBindingsPropagateWhileTheBufferIsFull(t *testing.T) {
 	up.sendLarge("fx", "k", 20)
 	n.eventually("a full buffer", func() bool { return n.await("blocked", "").Pending == 15 })
 	for i := range 3 {
-		n.check(n.ch.QueueBind("q", fmt.Sprint(i), "fx", false, nil))
+		n.ch.Bind("q", fmt.Sprint(i), "fx")
 		up.awaitBindings(2 + i)
 	}
 }

@@ -84,7 +84,7 @@ func TestPausedShovelKeepsItsSource(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
 				n.declare("a", c.args)
-				n.check(n.ch.QueueBind("a", "", "amq.fanout", false, nil))
+				n.ch.Bind("a", "", "amq.fanout")
 				n.shovel(uri, uri, c.keys)
 				n.await("running", "")
 				n.send("amq.fanout", "", numbered(0, 2)...)
@@ -109,7 +109,7 @@ func TestPausedUpstreamFollowsNewBindings(t *testing.T) {
 		n.await("running", "")
 		n.call("PUT", theUpstream+"/pause", "")
 		n.declare("b", nil)
-		n.check(n.ch.QueueBind("b", "new", "amq.topic", false, nil))
+		n.ch.Bind("b", "new", "amq.topic")
 		time.Sleep(time.Second)
 		n.send("amq.direct", "new", numbered(0, 3)...)
 		n.expectEmptyForAMinute("b")

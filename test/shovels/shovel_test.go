@@ -61,7 +61,7 @@ func TestShovelRewritesRouteAndProperties(t *testing.T) {
 func testShovelRewritesRouteAndProperties(t *testing.T) {
 	n := start(t)
 	n.declare("b", nil)
-	n.check(n.ch.QueueBind("b", "#", "amq.topic", false, nil))
+	n.ch.Bind("b", "#", "amq.topic")
 	n.shovel(n.uri(), "amqp://", `"src-exchange":"amq.direct","src-exchange-key":"k","dest-exchange":"amq.topic",
 		"add-forward-headers":true,"dest-add-timestamp-header":true,"publish-properties":{"app_id":"x","delivery_mode":2}`)
 	n.await("running", "")

@@ -18,7 +18,7 @@ const aToDirect = `"src-queue":"a","dest-exchange":"amq.direct"`
 
 func (n *node) bind(queue, exchange string, keys ...string) {
 	for _, key := range keys {
-		n.check(n.ch.QueueBind(queue, key, exchange, false, nil))
+		n.ch.Bind(queue, key, exchange)
 	}
 }
 
@@ -104,7 +104,7 @@ func TestHistoryStoresEachMessageOnce(t *testing.T) {
 		forEachEndpoint(t, func(t *testing.T, n *node, uri string) {
 			n.declare("a", nil)
 			n.declare("b", nil)
-			n.check(n.ch.ExchangeDeclare("history", "x-recent-history", true, false, false, false, nil))
+			n.ch.DurableExchange("history", "x-recent-history", nil)
 			n.check(n.ch.ExchangeBind("history", "", "amq.fanout", false, nil))
 			all := numbered(0, 6)
 			all[5].Headers = amqp.Table{"x-recent-history-no-store": true}

@@ -14,6 +14,7 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit/apitest"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // messages are what the action "publish" sends.
@@ -94,18 +95,10 @@ func (r *run) describeQueues(name string) string {
 }
 
 func (r *run) useAMQP(words []string) string {
-	conn, err := amqp.Dial("amqp://guest:guest@" + r.at.amqp + "/" + r.vhost)
-	r.must(err)
-	defer conn.Close()
-	ch, err := conn.Channel()
-	r.must(err)
+	ch := client.Open(r.t, "amqp://guest:guest@"+r.at.amqp+"/"+r.vhost)
+	defer ch.Connection.Close()
 	r.must(ch.Confirm(false))
-	publish := func(exchange, key string, m amqp.Publishing) {
-		confirm, err := ch.PublishWithDeferredConfirm(exchange, key, false, false, m)
-		if r.must(err); !confirm.Wait() {
-			r.t.Fatal("a publish was refused")
-		}
-	}
+	publish := func(exchange, key string, m amqp.Publishing) { ch.PublishTo(exchange, key, false, m) }
 	if words[0] == "publish" {
 		exchange, _ := url.PathUnescape(strings.TrimPrefix(words[2], "-"))
 		key, _ := url.PathUnescape(strings.TrimPrefix(words[3], "-"))

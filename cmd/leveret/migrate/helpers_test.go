@@ -75,9 +75,7 @@ func (n node) fill(vhost, queue string, arguments amqp.Table, messages int) {
 func (n node) consume(queue string) *client.Channel {
 	n.t.Helper()
 	ch := n.channel("/")
-	if _, err := ch.Consume(queue, "", true, false, false, false, nil); err != nil {
-		n.t.Fatal(err)
-	}
+	ch.Deliveries(queue, true)
 	return ch
 }
 

@@ -18,6 +18,7 @@ import (
 
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // testNode is a node that runs in the test process. Its output is read line by line.
@@ -198,29 +199,16 @@ func TestLogExchange(t *testing.T) {
 	r := startNode(t, ephemeralPorts+"log.exchange = true\nenabled_plugins = rabbitmq_event_exchange")
 	line := r.await("started TCP listener on ")
 	r.await("Server startup complete")
-	c, err := amqp.Dial("amqp://guest:guest@" + line[strings.LastIndex(line, " ")+1:] + "/")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	ch, err := c.Channel()
-	if err != nil {
-		t.Fatal(err)
-	}
+	ch := client.Open(t, "amqp://guest:guest@"+line[strings.LastIndex(line, " ")+1:]+"/")
 	q, err := ch.QueueDeclare("", false, true, true, false, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for exchange, key := range map[string]string{"amq.rabbitmq.log": "info",
 		"amq.rabbitmq.event": "connection.created"} {
-		if err := ch.QueueBind(q.Name, key, exchange, false, nil); err != nil {
-			t.Fatal(err)
-		}
+		ch.Bind(q.Name, key, exchange)
 	}
-	deliveries, err := ch.Consume(q.Name, "", true, false, false, false, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
+	deliveries := ch.Deliveries(q.Name, true)
 	other, err := amqp.Dial("amqp://guest:guest@" + line[strings.LastIndex(line, " ")+1:] + "/")
 	if err != nil {
 		t.Fatal(err)

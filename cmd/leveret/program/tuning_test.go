@@ -144,8 +144,7 @@ func TestConsumerTimeoutResponse(t *testing.T) {
 		closed := ch.NotifyClose(make(chan *amqp.Error, 1))
 		_, err := ch.QueueDeclare("q", true, false, false, false, amqp.Table{"x-queue-type": "quorum"})
 		n.check(errors.Join(err, ch.Channel.Publish("", "q", false, false, amqp.Publishing{})))
-		deliveries, err := ch.Consume("q", "", false, false, false, false, nil)
-		n.check(err)
+		deliveries := ch.Deliveries("q", false)
 		for range deliveries { // ends with the consumer or the channel
 		}
 		if response == "close_channel" {

@@ -17,9 +17,9 @@ func exchangeFeatures() []feature {
 // declareBound declares an exchange and a queue with the feature's name, and binds them.
 func (s *session) declareBound(kind string, arguments amqp.Table) {
 	s.t.Helper()
-	s.must(s.ExchangeDeclare(s.name, kind, true, false, false, false, arguments))
+	s.DurableExchange(s.name, kind, arguments)
 	s.Declare(s.name, true, nil)
-	s.must(s.QueueBind(s.name, s.name, s.name, false, nil))
+	s.Bind(s.name, s.name, s.name)
 }
 
 func delayedExchange() feature {
@@ -58,7 +58,7 @@ func deduplicationExchange() feature {
 
 func recentHistoryExchange() feature {
 	return feature{"recent-history-exchange", func(s *session) {
-		s.must(s.ExchangeDeclare(s.name, "x-recent-history", true, false, false, false, nil))
+		s.DurableExchange(s.name, "x-recent-history", nil)
 	}, func(s *session) {
 		s.publish(s.name, s.body("m"), amqp.Publishing{})
 	}, func(s *session) { s.expect(s.Temporary(s.name, ""), s.bodies("m")...) }}
@@ -103,7 +103,7 @@ func federatedQueue() feature {
 
 func federatedExchange() feature {
 	return feature{"federated-exchange", func(s *session) {
-		s.must(s.ExchangeDeclare(s.name+".in", "direct", true, false, false, false, nil))
+		s.DurableExchange(s.name+".in", "direct", nil)
 		s.declareBound("direct", nil)
 		s.setParameter("federation-upstream",
 			object{"uri": "amqp://", "exchange": s.name + ".in", "queue-type": "quorum", "reconnect-delay": 1})

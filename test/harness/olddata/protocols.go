@@ -36,7 +36,7 @@ func (k queueKind) amqp091() feature {
 		UserId: "guest", AppId: "a", Headers: amqp.Table{"nested": amqp.Table{"list": []any{int64(1), "two", true}}}}
 	return feature{"amqp091", func(s *session) {
 		k.declare(s, nil, nil)
-		s.must(s.QueueBind(s.name, s.name, "amq.direct", false, nil))
+		s.Bind(s.name, s.name, "amq.direct")
 	}, func(s *session) { s.publish("amq.direct", s.body("m"), want) }, func(s *session) {
 		for _, d := range s.expect(s.name, s.bodies("m")...) {
 			s.equal("route", d.Exchange+" "+d.RoutingKey, "amq.direct "+s.name)
