@@ -12,19 +12,20 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
 
 // smallDisk limits the size of the files of streams.
 type smallDisk struct {
-	*persistence.MemoryFS
+	*memfs.FS
 	capacity  atomic.Int64
 	noReserve atomic.Bool // the reserve neither grows nor has space to lend
 }
 
-func newSmallDisk(fs *persistence.MemoryFS) *smallDisk {
-	d := &smallDisk{MemoryFS: fs}
+func newSmallDisk(fs *memfs.FS) *smallDisk {
+	d := &smallDisk{FS: fs}
 	d.capacity.Store(1 << 40)
 	return d
 }
@@ -32,7 +33,7 @@ func newSmallDisk(fs *persistence.MemoryFS) *smallDisk {
 func (d *smallDisk) used() (sum int64) {
 	names, _ := d.ReadDir("stream")
 	for _, name := range names {
-		if f, err := d.MemoryFS.OpenFile("stream/"+name, false); err == nil {
+		if f, err := d.FS.OpenFile("stream/"+name, false); err == nil {
 			size, _ := f.Size()
 			sum, _ = sum+size, f.Close()
 		}
@@ -47,7 +48,7 @@ func (d *smallDisk) OpenFile(name string, create bool) (persistence.File, error)
 	if d.noReserve.Load() && strings.Contains(name, "reserve") {
 		return nil, syscall.ENOSPC
 	}
-	f, err := d.MemoryFS.OpenFile(name, create)
+	f, err := d.FS.OpenFile(name, create)
 	return smallFile{f, d}, err
 }
 
@@ -94,7 +95,7 @@ func addKeys(first, end int, to ...*replica) {
 func TestCompletelyFullDisk(t *testing.T) {
 	for _, restart := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			disk := newSmallDisk(persistence.NewMemoryFS())
+			disk := newSmallDisk(memfs.New())
 			r, original := openOn(t, disk, testSegment), open(t, nil, 1<<30)
 			for first := 10; first < 400; first += 90 {
 				addKeys(first, first+90, r, original)
@@ -122,7 +123,7 @@ func TestCompletelyFullDisk(t *testing.T) {
 
 func TestOnlySegmentIsNotFlushedOnAFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := newSmallDisk(persistence.NewMemoryFS())
+		disk := newSmallDisk(memfs.New())
 		r := openOn(t, disk, testSegment)
 		for i := range 60 {
 			if addKeys(0, 1, r); i == 50 {
@@ -138,7 +139,7 @@ func TestOnlySegmentIsNotFlushedOnAFullDisk(t *testing.T) {
 // The disk never had space for a reserve. The oldest segment does not fit, and has a value whose tombstone is due.
 func TestLaterSegmentsShrinkFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		rng, original, base := rand.New(rand.NewPCG(1, 0)), open(t, nil, 1<<30), open(t, persistence.NewMemoryFS(), 0)
+		rng, original, base := rand.New(rand.NewPCG(1, 0)), open(t, nil, 1<<30), open(t, memfs.New(), 0)
 		base.SetLimits(stream.Limits{SegmentBytes: testSegment})
 		addKeys(0, 110, base, original)
 		base.add(set("50", "-"))
@@ -159,7 +160,7 @@ func TestLaterSegmentsShrinkFirst(t *testing.T) {
 					syncs++
 				}
 				if failed = syncs >= at; failed {
-					return persistence.ErrPowerCut
+					return memfs.ErrPowerCut
 				}
 				return nil
 			})
@@ -199,7 +200,7 @@ func TestRandomHistoriesOnASmallDisk(t *testing.T) {
 func testRandomHistoryOnASmallDisk(t *testing.T, seed uint64) {
 	const segment = 20_000
 	rng, original := rand.New(rand.NewPCG(seed, 0)), open(t, nil, 1<<30)
-	disk := newSmallDisk(persistence.NewMemoryFS())
+	disk := newSmallDisk(memfs.New())
 	r := openOn(t, disk, segment)
 	var aborts []stream.Outcome
 	var end, known uint64 // the transactions from known on are open
@@ -242,7 +243,7 @@ func testRandomHistoryOnASmallDisk(t *testing.T, seed uint64) {
 				steps--
 			}
 			if steps < 0 && round < 7 {
-				return persistence.ErrPowerCut
+				return memfs.ErrPowerCut
 			}
 			return nil
 		})
@@ -260,7 +261,7 @@ func testRandomHistoryOnASmallDisk(t *testing.T, seed uint64) {
 // Streams whose messages are all current borrow for their flushes, and have nothing to give back.
 func TestCurrentStreamsLeaveTheReserve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := newSmallDisk(persistence.NewMemoryFS())
+		disk := newSmallDisk(memfs.New())
 		r := openOn(t, disk, testSegment)
 		for range 10 {
 			addKeys(0, 10, r)
@@ -288,7 +289,7 @@ func TestNewestSegmentShrinksFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const segment = 100_000
 		rng, original := rand.New(rand.NewPCG(1, 0)), open(t, nil, 1<<30)
-		disk := newSmallDisk(persistence.NewMemoryFS())
+		disk := newSmallDisk(memfs.New())
 		for round := range 2 {
 			disk.noReserve.Store(true)
 			r := openOn(t, disk, segment)
@@ -302,7 +303,7 @@ func TestNewestSegmentShrinksFirst(t *testing.T) {
 			disk.leave(margin + segment/2)
 			disk.SetFault(func(_ int, op, name string) error {
 				if op == "remove" && strings.HasSuffix(name, ".seg") {
-					return persistence.ErrPowerCut
+					return memfs.ErrPowerCut
 				}
 				return nil
 			})

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -29,11 +30,11 @@ var discard = slog.New(slog.DiscardHandler)
 type replica struct {
 	*stream.Store
 	t    testing.TB
-	fs   *persistence.MemoryFS // nil for a Store without a disk
+	fs   *memfs.FS // nil for a Store without a disk
 	node *Node
 }
 
-func open(t testing.TB, fs *persistence.MemoryFS, segmentBytes int64) *replica {
+func open(t testing.TB, fs *memfs.FS, segmentBytes int64) *replica {
 	if fs == nil {
 		return openOn(t, nil, segmentBytes)
 	}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/entries"
@@ -29,7 +29,7 @@ func TestRandomHistories(t *testing.T) {
 			t.Log("seed", seed)
 			rng, original, r := rand.New(rand.NewPCG(seed, 0)), open(t, nil, 1<<30), open(t, nil, 4000)
 			if seed%4 != 0 {
-				r = open(t, persistence.NewMemoryFS(), 4000)
+				r = open(t, memfs.New(), 4000)
 			}
 			var aborts []stream.Outcome
 			for range 15 {
@@ -76,7 +76,7 @@ func set(key, value string) stream.Batch { return kafkaBatch(entries.None, updat
 
 func TestOnlyCommittedMessagesSupersede(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := open(t, persistence.NewMemoryFS(), 4000)
+		r := open(t, memfs.New(), 4000)
 		r.SetOutcome(stream.Outcome{ProducerID: -1, State: stream.Open, First: 2})
 		r.compact(r.add(set("a", "old"), set("a", "committed"), set("a", "open")))
 		r.expectOffsets(1)
@@ -106,7 +106,7 @@ func TestEmptyBodyIsNoTombstone(t *testing.T) {
 func TestFailureAtEveryFileOperation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 0))
-		original, base := open(t, nil, 1<<30), open(t, persistence.NewMemoryFS(), 2000)
+		original, base := open(t, nil, 1<<30), open(t, memfs.New(), 2000)
 		for range 25 {
 			b := randomBatch(rng)
 			original.add(b)
@@ -130,7 +130,7 @@ func TestFailureAtEveryFileOperation(t *testing.T) {
 				t.Fatalf("%d messages remain for %d keys, in the files %v", len(got), len(table(got)), names)
 			}
 		}
-		for _, fault := range []error{persistence.ErrPowerCut, syscall.ENOSPC} {
+		for _, fault := range []error{memfs.ErrPowerCut, syscall.ENOSPC} {
 			for at, failed := 1, true; failed; at++ {
 				r := open(t, base.fs.Crash(rng), 2000)
 				failing := r.fs.Calls() + at
@@ -151,7 +151,7 @@ func TestFailureAtEveryFileOperation(t *testing.T) {
 					}
 					finish(restarted)
 				}
-				if !errors.Is(fault, persistence.ErrPowerCut) {
+				if !errors.Is(fault, memfs.ErrPowerCut) {
 					time.Sleep(retryInterval)
 					finish(r)
 				}
@@ -163,7 +163,7 @@ func TestFailureAtEveryFileOperation(t *testing.T) {
 
 func TestCorruptChunkIsNotRewritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := open(t, persistence.NewMemoryFS(), 1)
+		r := open(t, memfs.New(), 1)
 		r.add(set("a", "1"), set("a", "2"), set("a", "3"))
 		testkit.Check(t, r.Flush())
 		names, _ := r.fs.ReadDir("stream")
@@ -185,7 +185,7 @@ func TestCorruptChunkIsNotRewritten(t *testing.T) {
 func TestCatchUpFromChangingLeaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(2, 0))
-		original, leader := open(t, nil, 1<<30), open(t, persistence.NewMemoryFS(), 4000)
+		original, leader := open(t, nil, 1<<30), open(t, memfs.New(), 4000)
 		for range 100 {
 			time.Sleep(time.Millisecond)
 			b := randomBatch(rng)
@@ -239,7 +239,7 @@ func TestSizeLimitRemovesOnlyAPartOfMergedSegments(t *testing.T) {
 // The start offset of an unreplicated stream is durable only as far as its files are deleted.
 func TestValueBelowTheStartDoesNotOutliveItsTombstone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := open(t, persistence.NewMemoryFS(), 1000)
+		r := open(t, memfs.New(), 1000)
 		r.compact(r.add(set("a", "old"), set("b", strings.Repeat("x", 600))))
 		r.Trim(1)
 		testkit.Check(t, r.Flush())
@@ -282,7 +282,7 @@ func TestSizeFollowsTheLiveData(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const keys, valueBytes = 10_000, 1000
 		updates, segmentBytes := testkit.Size(1_000_000, 80_000, 80_000), testkit.Size(64<<20, 2<<20, 2<<20)
-		r := open(t, persistence.NewMemoryFS(), int64(segmentBytes))
+		r := open(t, memfs.New(), int64(segmentBytes))
 		r.lead(stream.CompactionPolicy{DirtyPercent: 50})
 		r.fill(updates, keys, strings.Repeat("v", valueBytes), func() {
 			if time.Sleep(100 * time.Millisecond); r.Status().Bytes >= int64(3*keys*valueBytes+2*segmentBytes) {
@@ -294,7 +294,7 @@ func TestSizeFollowsTheLiveData(t *testing.T) {
 
 func TestManyKeysNeedSeveralPasses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		keys, r := testkit.Size(10_000_000, 30_000, 30_000), open(t, persistence.NewMemoryFS(), 16<<20)
+		keys, r := testkit.Size(10_000_000, 30_000, 30_000), open(t, memfs.New(), 16<<20)
 		r.node.maxSlots = testkit.Size(maxSlots, 1<<13, 1<<13)
 		r.fill(keys+1000, keys, "", func() {})
 		r.compact(r.Status().End)
@@ -333,7 +333,7 @@ func TestSparseBatchKeepsItsCodec(t *testing.T) {
 
 func TestJumpBelowTheStartStaysSmall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := open(t, persistence.NewMemoryFS(), 1000)
+		r := open(t, memfs.New(), 1000)
 		j := stream.JumpFrom(r.add(set("a", "old")), time.Now())
 		r.SetOutcome(stream.Outcome{State: stream.Jumped, First: j.First, End: j.End})
 		r.add(stream.JumpBatch(j, 0), set("a", "new"), set("b", "new"))

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -194,7 +195,7 @@ func TestStaleFilesAreReplaced(t *testing.T) {
 	withTwoRuns(t, func(t *testing.T, old *node, index persistence.FS) {
 		old.stop()
 		streams := persistence.OS(t.TempDir())
-		n := startNode(t, streams, persistence.NewMemoryFS())
+		n := startNode(t, streams, memfs.New())
 		n.add("b", maxRunOffsets+10, nil)
 		n.stop()
 		n = startNode(t, streams, index)
@@ -211,7 +212,7 @@ func TestStaleFilesAreReplaced(t *testing.T) {
 
 func TestFindReturnsNewestMatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := persistence.NewMemoryFS()
+		fs := memfs.New()
 		n := startNode(t, fs, fs)
 		for _, store := range []*stream.Store{n.store, stream.NewMemoryStore()} {
 			for i := range uint64(8) {
@@ -240,7 +241,7 @@ func TestFindReturnsNewestMatches(t *testing.T) {
 
 func TestOtherStreamsAreNotIndexed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := persistence.NewMemoryFS()
+		fs := memfs.New()
 		n := startNode(t, fs, fs)
 		err := n.store.Append(&stream.Record{Count: 1, Route: []byte{0, 0}, Props: []byte{0, 0}})
 		n.store.Commit(1)

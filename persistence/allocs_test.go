@@ -2,11 +2,15 @@
 
 package persistence
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
+)
 
 // The file has a build tag because sync.Pool drops items on purpose under the race detector.
 func TestAppendDoesNotAllocate(t *testing.T) {
-	l, _ := open(t, Options{FS: NewMemoryFS(), CacheBytes: 1 << 20})
+	l, _ := open(t, Options{FS: memfs.New(), CacheBytes: 1 << 20})
 	defer l.Close()
 	refs, route, body := []uint64{300, 0}, []byte("\x00\x05queue"), make([]byte, 128)
 	var pos uint64

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // newTestStore combines l with a new metadata file and the streams of fs.
@@ -59,7 +60,7 @@ func restoredLog(t *testing.T, backup []byte) (*Log, *owner, string) {
 // Messages are published and settled, and segments are reclaimed, during a backup. The backup must
 // hold exactly the messages that were live when it started.
 func TestBackupDuringAppends(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 64 << 10})
 	defer l.Close()
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -109,7 +110,7 @@ func TestBackupDuringAppends(t *testing.T) {
 // While a backup waits for a slow reader, appends continue and the segments that the backup needs
 // are not reclaimed.
 func TestBackupPinsSegments(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 64 << 10})
 	defer l.Close()
 	for i := uint64(1); i <= 1000; i++ {
@@ -144,7 +145,7 @@ func TestBackupPinsSegments(t *testing.T) {
 
 // Stream files are deleted only after the backup, and a concurrent second backup is refused.
 func TestBackupPinsStreamFiles(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, _ := open(t, Options{FS: fs})
 	defer l.Close()
 	s := newTestStore(t, fs, l)
@@ -242,7 +243,7 @@ func TestMetaSnapshot(t *testing.T) {
 }
 
 func TestBackupStopsOnCancelOrClose(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 64 << 10})
 	for i := uint64(1); i <= 1000; i++ {
 		w.publish([]uint64{1, i}, 0, "", 300)
@@ -263,7 +264,7 @@ func TestBackupStopsOnCancelOrClose(t *testing.T) {
 
 // Restore refuses a corrupt backup and leaves no files behind.
 func TestRestoreRejectsCorruptBackup(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 64 << 10})
 	defer l.Close()
 	for i := uint64(1); i <= 100; i++ {

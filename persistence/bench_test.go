@@ -6,6 +6,8 @@ import (
 	"os"
 	"sync"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // discardOwner is an Owner that keeps nothing, so that benchmarks measure only the log.
@@ -29,10 +31,10 @@ func (d *discardOwner) open(b *testing.B, fs FS, size int64) *Log {
 }
 
 // discardFS is a file system that discards all writes.
-type discardFS struct{ *MemoryFS }
+type discardFS struct{ *memfs.FS }
 
 func (s discardFS) OpenFile(name string, create bool) (File, error) {
-	f, err := s.MemoryFS.OpenFile(name, create)
+	f, err := s.FS.OpenFile(name, create)
 	return discardFile{f}, err
 }
 
@@ -45,7 +47,7 @@ func (discardFile) WriteAt(b []byte, _ int64) (int, error) { return len(b), nil 
 func BenchmarkAppend(b *testing.B) {
 	for _, batch := range []int{1, 10, 400} {
 		b.Run(fmt.Sprintf("batch=%d", batch), func(b *testing.B) {
-			l := (&discardOwner{}).open(b, discardFS{NewMemoryFS()}, 0)
+			l := (&discardOwner{}).open(b, discardFS{memfs.New()}, 0)
 			defer l.Close()
 			route, props, body := []byte("\x00\x05queue"), make([]byte, 3), make([]byte, 128)
 			refs := []uint64{300, 0}

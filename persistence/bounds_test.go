@@ -11,11 +11,13 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // reclaimedLog returns a killed log whose first segments were reclaimed, and whose other segments have live messages.
-func reclaimedLog(t *testing.T) (fs *MemoryFS, live int) {
-	fs = NewMemoryFS()
+func reclaimedLog(t *testing.T) (fs *memfs.FS, live int) {
+	fs = memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 	defer l.Close()
 	for i := uint64(1); i <= 900; i++ {
@@ -26,7 +28,7 @@ func reclaimedLog(t *testing.T) (fs *MemoryFS, live int) {
 	if synctest.Wait(); oldestSegment(l) == 1 {
 		t.Fatal("no segment was reclaimed")
 	}
-	return cloneSynced(fs), 600
+	return fs.CloneSynced(), 600
 }
 
 func expectMissing(t *testing.T, fs FS) {
@@ -48,9 +50,9 @@ func TestMissingSegmentsAtEitherEnd(t *testing.T) {
 			losses = append(losses, names[:i], names[i-1:])
 		}
 		for _, lost := range losses {
-			fs := cloneSynced(base)
+			fs := base.CloneSynced()
 			for _, name := range lost {
-				delete(fs.names, name)
+				delete(fs.Names, name)
 			}
 			expectMissing(t, fs)
 			checkSalvage(t, fs, 0, true)
@@ -62,9 +64,9 @@ func TestMissingSegmentsAtEitherEnd(t *testing.T) {
 func TestBoundsAreAddedToOldSegments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs, live := reclaimedLog(t)
-		delete(fs.names, inUseName)
+		delete(fs.Names, inUseName)
 		for _, name := range segmentsOf(t, fs) {
-			fs.names[name].write(make([]byte, boundsEnd-oldestOffset), oldestOffset)
+			fs.Names[name].Write(make([]byte, boundsEnd-oldestOffset), oldestOffset)
 		}
 		l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 		defer l.Close()
@@ -73,9 +75,9 @@ func TestBoundsAreAddedToOldSegments(t *testing.T) {
 		}
 		names := segmentsOf(t, fs)
 		for _, lost := range [][]string{names[:1], names[2:]} {
-			damaged := cloneSynced(fs)
+			damaged := fs.CloneSynced()
 			for _, name := range lost {
-				delete(damaged.names, name)
+				delete(damaged.Names, name)
 			}
 			expectMissing(t, damaged)
 		}
@@ -89,7 +91,7 @@ func TestCrashWhileReclaimingLosesNoSegment(t *testing.T) {
 		l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 		defer l.Close()
 		synctest.Wait()
-		crashes := make(chan *MemoryFS, 4096)
+		crashes := make(chan *memfs.FS, 4096)
 		fs.SetFault(func(call int, _, _ string) error {
 			for seed := range uint64(4) {
 				crashes <- fs.Crash(rand.New(rand.NewPCG(uint64(call), seed)))
@@ -106,7 +108,7 @@ func TestCrashWhileReclaimingLosesNoSegment(t *testing.T) {
 			for crashed, start := <-crashes, 0; start < 2; start++ {
 				again, _ := open(t, Options{FS: crashed, SegmentSize: 16 << 10})
 				synctest.Wait()
-				crashed = cloneSynced(crashed)
+				crashed = crashed.CloneSynced()
 				again.Close()
 			}
 		}
@@ -133,14 +135,14 @@ func TestSegmentIsReclaimedWithoutItsBound(t *testing.T) {
 		if synctest.Wait(); oldestSegment(l) == oldest || l.Err() != nil {
 			t.Fatalf("no segment was reclaimed: %v", l.Err())
 		}
-		if err := inspectLog(cloneSynced(fs)); err != nil {
+		if err := inspectLog(fs.CloneSynced()); err != nil {
 			t.Fatal(err)
 		}
 		fs.SetFault(nil)
 		await(t, l, w.settle(1, 1, 800))
 		synctest.Wait()
-		damaged := cloneSynced(fs)
-		delete(damaged.names, segmentsOf(t, damaged)[0])
+		damaged := fs.CloneSynced()
+		delete(damaged.Names, segmentsOf(t, damaged)[0])
 		expectMissing(t, damaged)
 	})
 }

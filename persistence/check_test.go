@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -50,7 +51,7 @@ func TestBackupFindsCorruptRecords(t *testing.T) {
 		{"newest, although consumed", 300, 60, true, "[7]"}, // recovery would refuse the batch
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			fs := NewMemoryFS()
+			fs := memfs.New()
 			l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 			defer l.Close()
 			for i := uint64(1); i <= 300; i++ {
@@ -74,7 +75,7 @@ func TestBackupFindsCorruptRecords(t *testing.T) {
 func TestCheckOfStreamFile(t *testing.T) {
 	const chunks, chunkSize = 3, chunkHeaderSize + 100
 	for _, sealed := range []bool{false, true} {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		streams, _ := OpenStreams(fs, false, slog.New(slog.DiscardHandler))
 		files, err := streams.Open(1, false)
 		for i := uint64(0); err == nil && (i < chunks || sealed && i == chunks); i++ {

@@ -12,13 +12,14 @@ import (
 	"testing/synctest"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // One message that is never acknowledged must not keep later segments from being reclaimed.
 func TestUnackedMessageDoesNotPinDiskSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const segment = 256 << 10
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		l, w := open(t, Options{FS: fs, SegmentSize: segment})
 		w.publish([]uint64{1, 0}, 0, "", 200)
 		maximum := int64(0)
@@ -53,7 +54,7 @@ func TestUnackedMessageDoesNotPinDiskSpace(t *testing.T) {
 func TestSpaceAndWriteAmplificationAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const segment = 64 << 10
-		l, w := open(t, Options{FS: NewMemoryFS(), SegmentSize: segment})
+		l, w := open(t, Options{FS: memfs.New(), SegmentSize: segment})
 		defer l.Close()
 		published := int64(0)
 		for i := uint64(1); i <= 20_000; i++ {
@@ -79,7 +80,7 @@ func TestSpaceAndWriteAmplificationAreBounded(t *testing.T) {
 
 func TestFanOutRelocation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		l, w := open(t, Options{FS: fs, SegmentSize: 32 << 10})
 		for i := uint64(1); i <= 300; i++ {
 			w.publish([]uint64{1, i, 2, i, 3, i}, 0, "attr", 300)
@@ -119,7 +120,7 @@ func TestFanOutRelocation(t *testing.T) {
 // has a tombstone.
 func TestOrphansSurviveUntilTombstone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		o := Options{FS: fs, SegmentSize: 32 << 10}
 		l, w := open(t, o)
 		for i := uint64(1); i <= 10; i++ {
@@ -197,7 +198,7 @@ func TestManyOrphansReplayQuickly(t *testing.T) {
 
 // While the cleaner relocates records, a reader gets either the right payload or ErrMoved.
 func TestReadDuringRelocation(t *testing.T) {
-	l, w := open(t, Options{FS: NewMemoryFS(), SegmentSize: 16 << 10, CacheBytes: 1})
+	l, w := open(t, Options{FS: memfs.New(), SegmentSize: 16 << 10, CacheBytes: 1})
 	defer l.Close()
 	const keep = 50
 	for i := range uint64(keep) {
@@ -264,7 +265,7 @@ func TestRelocatedCorruptRecordStaysCorrupt(t *testing.T) {
 	for _, part := range []int64{2, 100} { // offsets in the header and in the payload
 		t.Run(fmt.Sprint(part), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fs := NewMemoryFS()
+				fs := memfs.New()
 				l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10, CacheBytes: 1})
 				defer l.Close()
 				reported := &annotatingOwner{owner: w}
@@ -303,7 +304,7 @@ func TestRelocatedCorruptRecordStaysCorrupt(t *testing.T) {
 
 // However many sealed segments there are, only maxOpenFiles files stay open.
 func TestOpenFilesAreBounded(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10, CacheBytes: 1})
 	defer l.Close()
 	for i := range uint64(1500) {
@@ -341,7 +342,7 @@ func TestReclaimRebuildsCorruptFooter(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var log strings.Builder
-				fs := NewMemoryFS()
+				fs := memfs.New()
 				l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10, CacheBytes: 1,
 					Logger: slog.New(slog.NewTextHandler(&log, nil))})
 				defer l.Close()

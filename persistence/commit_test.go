@@ -6,13 +6,15 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // TrySyncInline syncs immediately for a single publisher, but not when several publishers share
 // fsyncs.
 func TestTrySyncInline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, w := open(t, Options{FS: NewMemoryFS()})
+		l, w := open(t, Options{FS: memfs.New()})
 		defer l.Close()
 		next := uint64(0)
 		publish := func() uint64 {
@@ -51,7 +53,7 @@ func TestTrySyncInline(t *testing.T) {
 // An error in TrySyncInline fails the log, and OnError is called once.
 func TestTrySyncInlineErrorFailsLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		var reported []error
 		l, w := open(t, Options{FS: fs, OnError: func(err error) { reported = append(reported, err) }})
 		await(t, l, w.publish([]uint64{1, 1}, 0, "", 100))

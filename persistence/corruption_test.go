@@ -10,25 +10,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
-
-// cloneSynced returns a copy of the file system in which everything is synced, as after a process
-// kill.
-func cloneSynced(m *MemoryFS) *MemoryFS {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	out := NewMemoryFS()
-	for name, f := range m.names {
-		f.mu.RLock()
-		c := &memFile{syncedPages: map[int64][]byte{}, size: f.size, syncedSize: f.size}
-		for _, b := range f.blocks {
-			c.blocks = append(c.blocks, append([]byte(nil), b...))
-		}
-		f.mu.RUnlock()
-		out.names[name], out.stable[name] = c, c
-	}
-	return out
-}
 
 // flipBit flips one bit of a file.
 func flipBit(t testing.TB, fs FS, name string, off int64) {
@@ -48,7 +31,7 @@ func flipBit(t testing.TB, fs FS, name string, off int64) {
 }
 
 // segmentsOf returns the names of the segments, oldest first.
-func segmentsOf(t testing.TB, m *MemoryFS) []string {
+func segmentsOf(t testing.TB, m *memfs.FS) []string {
 	t.Helper()
 	names, err := m.ReadDir(logDir)
 	if err != nil {
@@ -65,23 +48,23 @@ func segmentsOf(t testing.TB, m *MemoryFS) []string {
 
 // writeBatches writes n batches of two messages each. It returns the file system as a process kill
 // would leave it, the name of the segment, and the end offset of each batch.
-func writeBatches(t testing.TB, n int) (fs *MemoryFS, name string, ends []uint32) {
+func writeBatches(t testing.TB, n int) (fs *memfs.FS, name string, ends []uint32) {
 	t.Helper()
-	fs = NewMemoryFS()
+	fs = memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 32 << 10, SyncInterval: time.Hour}) // only await ends a batch
 	for i := range uint64(n) {
 		w.publish([]uint64{1, 2*i + 1}, 0, "", 40)
 		await(t, l, w.publish([]uint64{1, 2*i + 2}, 0, "12345678", 60))
 		ends = append(ends, offsetOf(l.Durable()))
 	}
-	fs = cloneSynced(fs)
+	fs = fs.CloneSynced()
 	l.Close()
 	return fs, segmentName(1), ends
 }
 
 // countRecoveredBatches opens the log and returns the number of complete batches, or -1 if Open
 // reports corruption. Any other outcome fails the test.
-func countRecoveredBatches(t testing.TB, fs *MemoryFS, o Options) int {
+func countRecoveredBatches(t testing.TB, fs *memfs.FS, o Options) int {
 	t.Helper()
 	w := newOwner()
 	o.FS, o.Owner, o.SegmentSize = fs, w, 32<<10
@@ -107,14 +90,14 @@ func countRecoveredBatches(t testing.TB, fs *MemoryFS, o Options) int {
 func TestBitFlips(t *testing.T) {
 	const n = 5
 	fs, name, ends := writeBatches(t, n)
-	if got := countRecoveredBatches(t, cloneSynced(fs), Options{}); got != n {
+	if got := countRecoveredBatches(t, fs.CloneSynced(), Options{}); got != n {
 		t.Fatalf("%d batches without corruption, want %d", got, n)
 	}
 	for off := uint32(0); off < ends[n-1]; off++ {
 		if off == 40 {
 			off = segHeaderSize
 		}
-		m := cloneSynced(fs)
+		m := fs.CloneSynced()
 		flipBit(t, m, name, int64(off))
 		got := countRecoveredBatches(t, m, Options{})
 		switch {
@@ -139,15 +122,15 @@ func TestTornTail(t *testing.T) {
 			want++
 		}
 		for _, how := range []string{"zeros", "short", "noise"} {
-			m := cloneSynced(fs)
-			f := m.names[name]
+			m := fs.CloneSynced()
+			f := m.Names[name]
 			switch how {
 			case "zeros":
-				f.write(make([]byte, ends[n-1]-cut), int64(cut))
+				f.Write(make([]byte, ends[n-1]-cut), int64(cut))
 			case "short":
-				f.resize(int64(cut))
+				f.Resize(int64(cut))
 			case "noise":
-				f.write([]byte(strings.Repeat("\xa5", int(ends[n-1]-cut))), int64(cut))
+				f.Write([]byte(strings.Repeat("\xa5", int(ends[n-1]-cut))), int64(cut))
 			}
 			if got := countRecoveredBatches(t, m, Options{}); got != want {
 				t.Fatalf("%s from %d: %d batches, want %d", how, cut, got, want)
@@ -192,7 +175,7 @@ func TestMissingBatchIsCorruptionOnlyIfSynced(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			fs := NewMemoryFS()
+			fs := memfs.New()
 			l, w := open(t, Options{FS: fs, SegmentSize: 32 << 10})
 			c := stopWorkers(l)
 			ends := []uint32{segHeaderSize}
@@ -206,8 +189,8 @@ func TestMissingBatchIsCorruptionOnlyIfSynced(t *testing.T) {
 				}
 				ends = append(ends, offsetOf(l.end))
 			}
-			m := cloneSynced(fs)
-			m.names[segmentName(1)].write(make([]byte, ends[tt.hole+1]-ends[tt.hole]), int64(ends[tt.hole]))
+			m := fs.CloneSynced()
+			m.Names[segmentName(1)].Write(make([]byte, ends[tt.hole+1]-ends[tt.hole]), int64(ends[tt.hole]))
 			if got := countRecoveredBatches(t, m, Options{}); got != tt.want {
 				t.Errorf("%d batches, want %d", got, tt.want)
 			}
@@ -216,9 +199,9 @@ func TestMissingBatchIsCorruptionOnlyIfSynced(t *testing.T) {
 }
 
 // fillSegments fills several segments with 600 live messages.
-func fillSegments(t testing.TB) (*MemoryFS, *owner) {
+func fillSegments(t testing.TB) (*memfs.FS, *owner) {
 	t.Helper()
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 	for i := uint64(1); i <= 600; i++ {
 		w.publish([]uint64{1, i}, 0, "", 100)
@@ -227,7 +210,7 @@ func fillSegments(t testing.TB) (*MemoryFS, *owner) {
 		}
 	}
 	await(t, l, everything)
-	fs = cloneSynced(fs)
+	fs = fs.CloneSynced()
 	l.Close()
 	return fs, w
 }
@@ -240,34 +223,34 @@ func TestCorruptSegments(t *testing.T) {
 	}
 	tests := []struct {
 		name       string
-		corruption func(m *MemoryFS)
+		corruption func(m *memfs.FS)
 		reason     string // expected in the error; empty if Open must succeed
 		minimum    int    // minimum number of messages that Salvage must recover
 	}{
-		{"sealed segment missing", func(m *MemoryFS) { delete(m.names, names[2]) }, "missing", 450},
-		{"header of a sealed segment", func(m *MemoryFS) { flipBit(t, m, names[1], 3) }, "header", 450},
-		{"version of a segment", func(m *MemoryFS) {
+		{"sealed segment missing", func(m *memfs.FS) { delete(m.Names, names[2]) }, "missing", 450},
+		{"header of a sealed segment", func(m *memfs.FS) { flipBit(t, m, names[1], 3) }, "header", 450},
+		{"version of a segment", func(m *memfs.FS) {
 			b := newSegmentHeader(2, 9, 1)
 			b[8] = 2
 			sum := checksum(b[:32])
 			b[32], b[33], b[34], b[35] = byte(sum), byte(sum>>8), byte(sum>>16), byte(sum>>24)
-			m.names[names[1]].write(b, 0)
+			m.Names[names[1]].Write(b, 0)
 		}, "version 2", 450},
-		{"segment under the wrong name", func(m *MemoryFS) { m.names[names[2]] = m.names[names[1]] }, "number", 450},
-		{"trailer of a sealed segment", func(m *MemoryFS) { flipBit(t, m, names[1], m.names[names[1]].size-5) }, "", 600},
-		{"footer of a sealed segment", func(m *MemoryFS) { flipBit(t, m, names[1], m.names[names[1]].size-trailerSize-3) }, "", 600},
-		{"footer and a record", func(m *MemoryFS) {
-			flipBit(t, m, names[1], m.names[names[1]].size-5)
+		{"segment under the wrong name", func(m *memfs.FS) { m.Names[names[2]] = m.Names[names[1]] }, "number", 450},
+		{"trailer of a sealed segment", func(m *memfs.FS) { flipBit(t, m, names[1], m.Names[names[1]].Size-5) }, "", 600},
+		{"footer of a sealed segment", func(m *memfs.FS) { flipBit(t, m, names[1], m.Names[names[1]].Size-trailerSize-3) }, "", 600},
+		{"footer and a record", func(m *memfs.FS) {
+			flipBit(t, m, names[1], m.Names[names[1]].Size-5)
 			flipBit(t, m, names[1], segHeaderSize+200)
 		}, "synced is corrupt", 450},
-		{"footer and the last records", func(m *MemoryFS) {
-			f := m.names[names[1]]
-			f.write(make([]byte, f.size-segHeaderSize-5000), segHeaderSize+5000)
+		{"footer and the last records", func(m *memfs.FS) {
+			f := m.Names[names[1]]
+			f.Write(make([]byte, f.Size-segHeaderSize-5000), segHeaderSize+5000)
 		}, "records are missing between", 450},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			m := cloneSynced(base)
+			m := base.CloneSynced()
 			tt.corruption(m)
 			w := newOwner()
 			l, err := Open(Options{FS: m, Owner: w, SegmentSize: 16 << 10})
@@ -286,7 +269,7 @@ func TestCorruptSegments(t *testing.T) {
 }
 
 // checkSalvage opens a corrupt log with Salvage, appends to it, and reopens it without Salvage.
-func checkSalvage(t *testing.T, m *MemoryFS, minimum int, corrupt bool) {
+func checkSalvage(t *testing.T, m *memfs.FS, minimum int, corrupt bool) {
 	t.Helper()
 	l, w := open(t, Options{FS: m, SegmentSize: 16 << 10, Salvage: true})
 	if n := len(w.live); n < minimum {
@@ -361,17 +344,17 @@ func (f countingFile) ReadAt(b []byte, off int64) (int, error) {
 // To resume after a corrupt batch, Salvage searches for all later COMMIT records. It must read the
 // segment only a few times, not once per record.
 func TestSalvageReadVolumeIsBounded(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 8 << 20})
 	const n = 2000
 	for i := range uint64(n) {
 		await(t, l, w.publish([]uint64{1, i}, 0, "", 1000))
 	}
-	fs = cloneSynced(fs)
+	fs = fs.CloneSynced()
 	l.Close()
 	name := segmentsOf(t, fs)[1]
 	flipBit(t, fs, name, segHeaderSize+100)
-	size := fs.names[name].size
+	size := fs.Names[name].Size
 	r := countingFS{fs, new(atomic.Int64)}
 	l, w = open(t, Options{FS: r, Salvage: true})
 	defer l.Close()
@@ -385,7 +368,7 @@ func TestSalvageReadVolumeIsBounded(t *testing.T) {
 
 // Stale batches in a recycled file are never mistaken for part of the log.
 func TestRecycledSegmentIgnoresStaleBatches(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 	for i := uint64(1); oldestSegment(l) < 3; i++ {
 		w.publish([]uint64{1, i}, 0, "", 100)
@@ -395,14 +378,14 @@ func TestRecycledSegmentIgnoresStaleBatches(t *testing.T) {
 		await(t, l, everything)
 	}
 	await(t, l, w.publish([]uint64{2, 1}, 0, "", 100))
-	m := cloneSynced(fs)
+	m := fs.CloneSynced()
 	l.Close()
 	names := segmentsOf(t, m)
 	stale := 0
 	for _, name := range names {
-		f := m.names[name]
-		b := make([]byte, f.size)
-		f.read(b, 0)
+		f := m.Names[name]
+		b := make([]byte, f.Size)
+		f.Read(b, 0)
 		stale += strings.Count(string(b), "1/")
 	}
 	if stale == 0 {
@@ -423,15 +406,15 @@ func TestRandomCorruption(t *testing.T) {
 	base, published := fillSegments(t)
 	rng := rand.New(rand.NewPCG(7, 7))
 	for range testkit.Size(300, 150, 20) {
-		m := cloneSynced(base)
+		m := base.CloneSynced()
 		names := segmentsOf(t, m)
 		for range 1 + rng.IntN(3) {
-			f := m.names[names[rng.IntN(len(names))]]
+			f := m.Names[names[rng.IntN(len(names))]]
 			b := make([]byte, 1+rng.IntN(64))
 			for i := range b {
 				b[i] = byte(rng.Uint32())
 			}
-			f.write(b, rng.Int64N(f.size-64))
+			f.Write(b, rng.Int64N(f.Size-64))
 		}
 		w := newOwner()
 		l, err := Open(Options{FS: m, Owner: w, SegmentSize: 16 << 10, Salvage: rng.IntN(2) == 0})

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 func TestLockDir(t *testing.T) {
@@ -38,9 +40,9 @@ func TestLockDir(t *testing.T) {
 }
 
 func TestLockInMemory(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, _ := open(t, Options{FS: fs})
-	if _, err := Open(Options{FS: fs, Owner: newOwner()}); !errors.Is(err, ErrLocked) {
+	if _, err := Open(Options{FS: fs, Owner: newOwner()}); !errors.Is(err, memfs.ErrLocked) {
 		t.Errorf("second log: %v", err)
 	}
 	l.Close()

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // diskFullFault fails allocations with ENOSPC while full is set.
@@ -28,7 +29,7 @@ func (d *diskFullFault) fault(_ int, op, _ string) error {
 func TestDiskFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var d diskFullFault
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		fs.SetFault(d.fault)
 		var full []bool
 		l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10, OnFull: func(b bool) { full = append(full, b) }})
@@ -76,7 +77,7 @@ func TestDiskFull(t *testing.T) {
 }
 
 func TestFormatIsRaisedOnceDiskHasSpace(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	if err := writeFile(fs, formatName, []byte("2\n")); err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +105,7 @@ func TestFormatIsRaisedOnceDiskHasSpace(t *testing.T) {
 func TestAppendsWaitInMemoryWhenReserveIsExhausted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var d diskFullFault
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		fs.SetFault(d.fault)
 		l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 		d.full.Store(true)
@@ -139,7 +140,7 @@ func TestAppendsWaitInMemoryWhenReserveIsExhausted(t *testing.T) {
 }
 
 // On some file systems, writes and fsyncs can hit a full disk although the file was preallocated.
-// The kernel then drops the pages that it could not write (see memFile.failedPages). The log must
+// The kernel then drops the pages that it could not write (see memfs.Contents). The log must
 // repeat both, so that a power failure loses nothing that was confirmed.
 func TestDiskFullAtWriteAndSync(t *testing.T) {
 	for _, op := range []string{"write", "sync"} {
@@ -154,7 +155,7 @@ func TestDiskFullAtWriteAndSync(t *testing.T) {
 					defer mu.Unlock()
 					return chance.IntN(10) > 0
 				}
-				fs := NewMemoryFS()
+				fs := memfs.New()
 				l, w := open(t, Options{FS: fs, SegmentSize: 64 << 10, CacheBytes: 1})
 				defer l.Close()
 				fs.SetFault(func(_ int, o, name string) error {
@@ -199,7 +200,7 @@ func TestDiskFullAtWriteAndSync(t *testing.T) {
 func TestDiskFullForLargeRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var d diskFullFault
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		fs.SetFault(d.fault)
 		l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 		defer l.Close()
@@ -220,7 +221,7 @@ func TestDiskFullForLargeRecord(t *testing.T) {
 }
 
 // failOnce makes the next call of kind op fail. failed reports whether that has happened.
-func failOnce(fs *MemoryFS, op string) (failed *atomic.Bool) {
+func failOnce(fs *memfs.FS, op string) (failed *atomic.Bool) {
 	failed = new(atomic.Bool)
 	fs.SetFault(func(_ int, o, name string) error {
 		if o != op || failed.Swap(true) {
@@ -236,7 +237,7 @@ func TestWriteErrors(t *testing.T) {
 	for _, op := range []string{"write", "sync"} {
 		t.Run(op, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fs := NewMemoryFS()
+				fs := memfs.New()
 				var reported []error
 				l, w := open(t, Options{FS: fs, OnError: func(err error) { reported = append(reported, err) }})
 				await(t, l, w.publish([]uint64{1, 1}, 0, "", 100))
@@ -300,7 +301,7 @@ func checkFailedLog(t *testing.T, l *Log, w *owner) {
 func TestPrepareErrors(t *testing.T) {
 	for _, op := range []string{"create", "allocate", "rename", "syncdir"} {
 		t.Run(op, func(t *testing.T) {
-			fs := NewMemoryFS()
+			fs := memfs.New()
 			l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 			await(t, l, w.publish([]uint64{1, 0}, 0, "", 100))
 			failed := failOnce(fs, op)
@@ -326,7 +327,7 @@ func TestPrepareErrors(t *testing.T) {
 // Every failed attempt to preallocate a segment must delete its file, or the files fill the disk.
 func TestPrepareErrorsLeaveNoFiles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		l, w := open(t, Options{FS: fs})
 		defer l.Close()
 		await(t, l, w.publish([]uint64{1, 0}, 0, "", 100))
@@ -353,7 +354,7 @@ func TestPrepareErrorsLeaveNoFiles(t *testing.T) {
 func TestOpenErrors(t *testing.T) {
 	base, _ := fillSegments(t)
 	for n := 1; ; n++ {
-		m := cloneSynced(base)
+		m := base.CloneSynced()
 		first := 0
 		m.SetFault(func(call int, _, _ string) error {
 			if first == 0 {
@@ -385,7 +386,7 @@ func TestOpenErrors(t *testing.T) {
 }
 
 func TestReadErrors(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10, CacheBytes: 1})
 	defer l.Close()
 	for i := uint64(1); i <= 100; i++ {

@@ -5,7 +5,7 @@ import "io"
 // FS is the file system that holds a data directory. Names are slash-separated paths relative to
 // that directory. An implementation must be safe for concurrent use.
 //
-// OS returns the real file system. MemoryFS is an implementation for tests that can simulate a
+// OS returns the real file system. Tests use internal/testkit/memfs, which can simulate a
 // power failure between any two calls.
 type FS interface {
 	// OpenFile opens a file for reading and writing. If the file does not exist and create is
@@ -31,8 +31,9 @@ type FS interface {
 	Free() (int64, error)
 }
 
-// File is an open file of an FS. ReadAt and WriteAt may be called concurrently.
-type File interface {
+// File is an open file of an FS. ReadAt and WriteAt may be called concurrently. The type is unnamed, so that
+// package memfs can return it without an import cycle in the tests.
+type File = interface {
 	io.ReaderAt
 	io.WriterAt
 	io.Closer
@@ -74,8 +75,8 @@ func (f *uncachedFile) ReadAt(p []byte, off int64) (int, error) {
 // user of file.
 func readUncached(file File, from, to int64, buf *[]byte) ([]byte, error) {
 	b, err := readDirect(file, from, to, buf)
-	if simulated, ok := file.(*memHandle); ok {
-		simulated.f.hideFailedPages(b, from)
+	if simulated, ok := file.(interface{ HideFailedPages(b []byte, off int64) }); ok {
+		simulated.HideFailedPages(b, from)
 	}
 	return b, err
 }

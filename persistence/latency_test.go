@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 func TestLatency(t *testing.T) {
@@ -46,7 +47,7 @@ func TestLatency(t *testing.T) {
 // The management API reads Stats, and must respond while the disk hangs. An idle committer has no
 // slow round that would reveal the stall.
 func TestStatsDoesNotWaitForPreallocation(t *testing.T) {
-	l, _ := open(t, Options{FS: NewMemoryFS()})
+	l, _ := open(t, Options{FS: memfs.New()})
 	before := l.Stats().Bytes
 	if err := l.files.ensureReserve(8 << 20); err != nil {
 		t.Fatal(err)

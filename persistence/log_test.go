@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/iolock"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 func TestMain(m *testing.M) {
@@ -23,7 +24,7 @@ func TestReopen(t *testing.T) {
 		fs   func() FS
 	}{
 		{"disk", func() FS { return OS(t.TempDir()) }},
-		{"memory", func() FS { return NewMemoryFS() }},
+		{"memory", func() FS { return memfs.New() }},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			fs := tt.fs()
@@ -60,7 +61,7 @@ func TestReopen(t *testing.T) {
 // records and a clean shutdown.
 func TestCloseDuringConcurrentUse(t *testing.T) {
 	for range 10 {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10, CacheBytes: 1})
 		var wg sync.WaitGroup
 		stop := make(chan struct{})
@@ -113,9 +114,9 @@ func TestOptions(t *testing.T) {
 		want string
 	}{
 		{"no file system", Options{Owner: newOwner()}, "must be set"},
-		{"no owner", Options{FS: NewMemoryFS()}, "must be set"},
-		{"small segments", Options{FS: NewMemoryFS(), Owner: newOwner(), SegmentSize: 100}, "SegmentSize"},
-		{"huge segments", Options{FS: NewMemoryFS(), Owner: newOwner(), SegmentSize: 4 << 30}, "SegmentSize"},
+		{"no owner", Options{FS: memfs.New()}, "must be set"},
+		{"small segments", Options{FS: memfs.New(), Owner: newOwner(), SegmentSize: 100}, "SegmentSize"},
+		{"huge segments", Options{FS: memfs.New(), Owner: newOwner(), SegmentSize: 4 << 30}, "SegmentSize"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -127,7 +128,7 @@ func TestOptions(t *testing.T) {
 }
 
 func TestPositions(t *testing.T) {
-	l, w := open(t, Options{FS: NewMemoryFS(), SegmentSize: 16 << 10})
+	l, w := open(t, Options{FS: memfs.New(), SegmentSize: 16 << 10})
 	defer l.Close()
 	last := uint64(0)
 	for i := uint64(1); i < 300; i++ {
@@ -146,7 +147,7 @@ func TestPositions(t *testing.T) {
 // An append without a waiter is synced after SyncInterval. After that the idle log does no I/O.
 func TestSyncInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		l, w := open(t, Options{FS: fs})
 		defer l.Close()
 		start := time.Now()
@@ -178,7 +179,7 @@ func TestSyncInterval(t *testing.T) {
 // Volatile records alone cause no fsync, and a later incarnation ignores them.
 func TestVolatileRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		l, w := open(t, Options{FS: fs, Incarnation: 5, CacheBytes: 1})
 		synctest.Wait()
 		for i := range uint64(30) {
@@ -208,7 +209,7 @@ func TestVolatileRecords(t *testing.T) {
 // All appends made during an fsync share the next one.
 func TestGroupCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		l, w := open(t, Options{FS: fs})
 		defer l.Close()
 		await(t, l, w.publish([]uint64{1, 1}, 0, "", 100))
@@ -247,7 +248,7 @@ func TestGroupCommit(t *testing.T) {
 
 func TestNotify(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, w := open(t, Options{FS: NewMemoryFS()})
+		l, w := open(t, Options{FS: memfs.New()})
 		defer l.Close()
 		done := make(durableChan, 10)
 		if !l.Notify(0, done) || !l.Notify(l.Durable(), done) {
@@ -279,7 +280,7 @@ func TestNotify(t *testing.T) {
 // Waiting for all appends also succeeds when the log has just rolled to an empty segment.
 func TestNotifyAtSegmentEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, w := open(t, Options{FS: NewMemoryFS()})
+		l, w := open(t, Options{FS: memfs.New()})
 		defer l.Close()
 		w.publish([]uint64{1, 1}, 0, "", 100)
 		l.mu.Lock()
@@ -293,7 +294,7 @@ func TestNotifyAtSegmentEnd(t *testing.T) {
 }
 
 func TestWaitForBacklog(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs})
 	defer l.Close()
 	gate := make(chan struct{})
@@ -333,7 +334,7 @@ func TestWaitForBacklog(t *testing.T) {
 
 func TestFirstSegmentsAreSmall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		l, w := open(t, Options{FS: fs})
 		defer l.Close()
 		synctest.Wait()
@@ -356,7 +357,7 @@ func TestFirstSegmentsAreSmall(t *testing.T) {
 }
 
 func TestAppendLargerThanAnySegment(t *testing.T) {
-	l, w := open(t, Options{FS: NewMemoryFS(), SegmentSize: 16 << 10})
+	l, w := open(t, Options{FS: memfs.New(), SegmentSize: 16 << 10})
 	pos := w.publish([]uint64{1, 1}, 0, "", 10)
 	l.mu.Lock()
 	s := l.rollLocked(10, maxSegmentSize)

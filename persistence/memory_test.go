@@ -9,6 +9,8 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 func mustCreate(t *testing.T, fsys FS, name string) File {
@@ -29,7 +31,7 @@ func mustWrite(t *testing.T, f File, s string, off int64) {
 
 // The in-memory and the real file system behave alike.
 func TestFileSystems(t *testing.T) {
-	for name, fsys := range map[string]FS{"memory": NewMemoryFS(), "disk": OS(t.TempDir())} {
+	for name, fsys := range map[string]FS{"memory": memfs.New(), "disk": OS(t.TempDir())} {
 		t.Run(name, func(t *testing.T) {
 			if _, err := fsys.OpenFile("log/a", false); !errors.Is(err, fs.ErrNotExist) {
 				t.Errorf("missing file: %v", err)
@@ -83,7 +85,7 @@ func TestFileSystems(t *testing.T) {
 
 // Synced data survives every crash; unsynced data is kept, lost or torn.
 func TestCrashKeepsWhatWasSynced(t *testing.T) {
-	m := NewMemoryFS()
+	m := memfs.New()
 	f := mustCreate(t, m, "log/a")
 	mustWrite(t, f, strings.Repeat("s", 10_000), 0)
 	f.Datasync()
@@ -118,7 +120,7 @@ func TestCrashKeepsWhatWasSynced(t *testing.T) {
 }
 
 func TestCrashKeepsOrLosesDirectoryChanges(t *testing.T) {
-	m := NewMemoryFS()
+	m := memfs.New()
 	mustCreate(t, m, "log/kept")
 	mustCreate(t, m, "log/renamed")
 	mustCreate(t, m, "log/removed")
@@ -141,7 +143,7 @@ func TestCrashKeepsOrLosesDirectoryChanges(t *testing.T) {
 }
 
 func TestFaultInjection(t *testing.T) {
-	m := NewMemoryFS()
+	m := memfs.New()
 	f := mustCreate(t, m, "a")
 	broken := errors.New("broken")
 	var ops []string
@@ -151,7 +153,7 @@ func TestFaultInjection(t *testing.T) {
 		case 3:
 			return broken
 		case 5:
-			return ErrPowerCut
+			return memfs.ErrPowerCut
 		}
 		return nil
 	})
@@ -166,7 +168,7 @@ func TestFaultInjection(t *testing.T) {
 	if err := f.Datasync(); err != nil {
 		t.Error(err)
 	}
-	if _, err := f.WriteAt([]byte("z"), 0); !errors.Is(err, ErrPowerCut) {
+	if _, err := f.WriteAt([]byte("z"), 0); !errors.Is(err, memfs.ErrPowerCut) {
 		t.Errorf("call 5: %v", err)
 	}
 	_, openErr := m.OpenFile("a", false)
@@ -175,7 +177,7 @@ func TestFaultInjection(t *testing.T) {
 	for i, err := range []error{
 		f.Datasync(), f.Truncate(0), f.Allocate(9), m.SyncDir("."), m.Rename("a", "b"), openErr, dirErr, lockErr,
 	} {
-		if !errors.Is(err, ErrPowerCut) {
+		if !errors.Is(err, memfs.ErrPowerCut) {
 			t.Errorf("%d without power: %v", i, err)
 		}
 	}
@@ -185,7 +187,7 @@ func TestFaultInjection(t *testing.T) {
 }
 
 func TestMemoryFSRefusesToReplaceAnOpenFile(t *testing.T) {
-	m := NewMemoryFS()
+	m := memfs.New()
 	first, second := mustCreate(t, m, "a"), mustCreate(t, m, "a")
 	defer mustCreate(t, m, "b").Close()
 	if err := errors.Join(first.Close(), first.Close(), m.Rename("a", "c")); err != nil {

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // op is the effect of one append on the set of live messages.
@@ -78,7 +79,7 @@ func (m *model) difference(w *owner) string {
 type driver struct {
 	t         testing.TB
 	rng       *rand.Rand
-	fs        *MemoryFS
+	fs        *memfs.FS
 	o         Options
 	l         *Log
 	w         *owner
@@ -94,7 +95,7 @@ type driver struct {
 }
 
 func newDriver(t testing.TB, seed uint64) *driver {
-	d := &driver{t: t, rng: rand.New(rand.NewPCG(seed, 1)), sizeFactor: 1, fs: NewMemoryFS(), next: map[uint64]uint64{}}
+	d := &driver{t: t, rng: rand.New(rand.NewPCG(seed, 1)), sizeFactor: 1, fs: memfs.New(), next: map[uint64]uint64{}}
 	d.o = Options{SegmentSize: 16 << 10 << d.rng.IntN(3), CacheBytes: 64 << 10, Incarnation: 1}
 	d.m.base = map[pair]uint64{}
 	for i := range d.groups {
@@ -108,7 +109,7 @@ func newDriver(t testing.TB, seed uint64) *driver {
 func (d *driver) cutPowerAt(call int) {
 	d.fs.SetFault(func(n int, _, _ string) error {
 		if n >= call {
-			return ErrPowerCut
+			return memfs.ErrPowerCut
 		}
 		return nil
 	})
@@ -132,7 +133,7 @@ func (d *driver) start(durable uint64) {
 	d.t.Helper()
 	err := d.open()
 	d.restarted = false
-	for errors.Is(err, ErrPowerCut) { // the power failed during recovery
+	for errors.Is(err, memfs.ErrPowerCut) { // the power failed during recovery
 		d.restarted = true
 		d.fs = d.fs.Crash(d.rng)
 		err = d.open()

@@ -3,10 +3,12 @@ package persistence
 import (
 	"errors"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 func TestRecoveredSegmentIsNeverReplaced(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs})
 	for i := range uint64(100) {
 		w.publish([]uint64{1, i}, 0, "", 100)

@@ -5,11 +5,13 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 func TestCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, w := open(t, Options{FS: NewMemoryFS(), CacheBytes: 1 << 20})
+		l, w := open(t, Options{FS: memfs.New(), CacheBytes: 1 << 20})
 		defer l.Close()
 		count := func() (n int) {
 			for _, e := range w.live {
@@ -47,7 +49,7 @@ func TestCached(t *testing.T) {
 }
 
 func TestLargeRecords(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, SegmentSize: 64 << 10})
 	sizes := []int{10, 100_000, 10, 10, 3 << 20, 10, 65_000, 60_000, 200_000}
 	for i, size := range sizes {
@@ -68,7 +70,7 @@ func TestLargeRecords(t *testing.T) {
 }
 
 func TestReadBatch(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs, CacheBytes: 1, SegmentSize: 1 << 20})
 	defer l.Close()
 	refs := make([]uint64, 400)
@@ -118,7 +120,7 @@ func TestReadBatch(t *testing.T) {
 }
 
 func TestStoreCopiesPayload(t *testing.T) {
-	l, _ := open(t, Options{FS: NewMemoryFS()})
+	l, _ := open(t, Options{FS: memfs.New()})
 	defer l.Close()
 	buf := []byte("body that the caller uses again")
 	a := l.Begin()

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 func TestStoreRoundTrip(t *testing.T) {
@@ -111,7 +113,7 @@ func TestCommitRoundTrip(t *testing.T) {
 }
 
 func TestUnknownControlKindPanics(t *testing.T) {
-	l, _ := open(t, Options{FS: NewMemoryFS()})
+	l, _ := open(t, Options{FS: memfs.New()})
 	defer l.Close()
 	defer func() {
 		if r := recover(); r == nil || !strings.Contains(r.(string), "kind 8") {

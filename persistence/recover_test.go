@@ -5,17 +5,19 @@ import (
 	"math/rand/v2"
 	"testing"
 	"testing/synctest"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // After a process kill, recovery finds everything that was written.
 func TestRecoveryAfterKill(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, w := open(t, Options{FS: fs})
 	for i := range uint64(100) {
 		w.publish([]uint64{1, i}, 0, "", 100)
 	}
 	await(t, l, everything)
-	m := cloneSynced(fs)
+	m := fs.CloneSynced()
 	l.Close()
 	for range 2 {
 		l, w = open(t, Options{FS: m})
@@ -25,7 +27,7 @@ func TestRecoveryAfterKill(t *testing.T) {
 		if len(w.live) != 100 {
 			t.Fatalf("%d messages", len(w.live))
 		}
-		m2 := cloneSynced(m)
+		m2 := m.CloneSynced()
 		l.Close()
 		m = m2
 	}
@@ -33,7 +35,7 @@ func TestRecoveryAfterKill(t *testing.T) {
 
 // The clean shutdown marker lets recovery detect that the end of the log is missing.
 func TestShutdownMarker(t *testing.T) {
-	base := NewMemoryFS()
+	base := memfs.New()
 	l, w := open(t, Options{FS: base, SegmentSize: 16 << 10})
 	for i := range uint64(100) {
 		w.publish([]uint64{1, i}, 0, "", 1000)
@@ -44,24 +46,24 @@ func TestShutdownMarker(t *testing.T) {
 	names := segmentsOf(t, base)
 	tests := []struct {
 		name       string
-		corruption func(m *MemoryFS)
+		corruption func(m *memfs.FS)
 		refuse     bool
 		clean      bool
 	}{
-		{"untouched", func(*MemoryFS) {}, false, true},
-		{"last segment missing", func(m *MemoryFS) { delete(m.names, names[len(names)-1]) }, true, false},
-		{"all segments missing", func(m *MemoryFS) {
+		{"untouched", func(*memfs.FS) {}, false, true},
+		{"last segment missing", func(m *memfs.FS) { delete(m.Names, names[len(names)-1]) }, true, false},
+		{"all segments missing", func(m *memfs.FS) {
 			for _, n := range names {
-				delete(m.names, n)
+				delete(m.Names, n)
 			}
 		}, true, false},
-		{"marker corrupt", func(m *MemoryFS) { m.names[markerName].write([]byte{0}, 9) }, false, false},
-		{"marker truncated", func(m *MemoryFS) { m.names[markerName].resize(10) }, false, false},
-		{"marker missing", func(m *MemoryFS) { delete(m.names, markerName); delete(m.stable, markerName) }, false, false},
+		{"marker corrupt", func(m *memfs.FS) { m.Names[markerName].Write([]byte{0}, 9) }, false, false},
+		{"marker truncated", func(m *memfs.FS) { m.Names[markerName].Resize(10) }, false, false},
+		{"marker missing", func(m *memfs.FS) { delete(m.Names, markerName); delete(m.Stable, markerName) }, false, false},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			m := cloneSynced(base)
+			m := base.CloneSynced()
 			tt.corruption(m)
 			l, err := Open(Options{FS: m, Owner: newOwner(), SegmentSize: 16 << 10})
 			if bad := (*CorruptionError)(nil); tt.refuse != errors.As(err, &bad) {
@@ -78,7 +80,7 @@ func TestShutdownMarker(t *testing.T) {
 				t.Errorf("CleanShutdown is %v", l.CleanShutdown())
 			}
 			keepNothing := rand.New(rand.NewPCG(1, 1))
-			if m.Crash(keepNothing).names[markerName] != nil {
+			if m.Crash(keepNothing).Names[markerName] != nil {
 				t.Error("the shutdown marker was not removed durably")
 			}
 		})
@@ -86,7 +88,7 @@ func TestShutdownMarker(t *testing.T) {
 }
 
 func TestEmptyLog(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	for i := range 3 {
 		l, w := open(t, Options{FS: fs})
 		if !l.CleanShutdown() || len(w.live) != 0 {
@@ -101,7 +103,7 @@ func TestEmptyLog(t *testing.T) {
 // If all messages are removed before each shutdown, the log stays small across restarts.
 func TestDrainedLogStaysSmall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := NewMemoryFS()
+		fs := memfs.New()
 		for i := range uint64(3) {
 			l, w := open(t, Options{FS: fs, SegmentSize: 16 << 10})
 			if len(w.live) != 0 {

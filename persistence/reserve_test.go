@@ -5,6 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // Reserve refuses a message that is larger than the free space, and raises the disk alarm. The
@@ -43,7 +45,7 @@ func TestReserveRefusesLargeAppendOnSmallDisk(t *testing.T) {
 // A new log allocates files for an append of any size.
 func TestReserveInNewLog(t *testing.T) {
 	for _, n := range []int{1, maxSmallAppend - 1, maxSmallAppend, maxSmallAppend + 1, 10 << 20} {
-		l, _ := open(t, Options{FS: NewMemoryFS()})
+		l, _ := open(t, Options{FS: memfs.New()})
 		if !l.Reserve(n) {
 			t.Errorf("Reserve refused %d bytes", n)
 		}
@@ -54,7 +56,7 @@ func TestReserveInNewLog(t *testing.T) {
 // An I/O error is no reason to wait for space. The committer hits the error too, and fails the log
 // if it persists.
 func TestReserveOnBrokenDisk(t *testing.T) {
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, _ := open(t, Options{FS: fs})
 	defer l.Close()
 	fs.SetFault(func(_ int, op, _ string) error {

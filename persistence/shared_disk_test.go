@@ -10,6 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // sharedDisk is a small disk that other processes fill and free at random, and that is occasionally
@@ -30,10 +32,10 @@ func (d *sharedDisk) randIntN(n int) int {
 }
 
 // mount puts the files of m on the disk.
-func (d *sharedDisk) mount(m *MemoryFS) {
+func (d *sharedDisk) mount(m *memfs.FS) {
 	small := &smallDisk{FS: m, left: d.size, size: d.size, sizes: map[string]*int64{}}
-	for name, f := range m.names {
-		size := f.size
+	for name, f := range m.Names {
+		size := f.Size
 		small.sizes[name] = &size
 		small.left -= size
 	}
@@ -51,7 +53,7 @@ func (d *sharedDisk) fault(call int, op, name string) error {
 	cut := d.powerCutAt > 0 && call >= d.powerCutAt
 	d.mu.Unlock()
 	if cut {
-		return ErrPowerCut
+		return memfs.ErrPowerCut
 	}
 	if left, _ := d.Free(); d.isCOW && left == 0 && (op == "write" || op == "sync") && d.randIntN(3) >= d.writeSuccesses {
 		return fmt.Errorf("%s %s: %w", op, name, syscall.ENOSPC)
@@ -151,7 +153,7 @@ func (d *driver) crashOnDisk() {
 
 // copyOnWrite makes every later write and fsync need free space.
 func (d *smallDisk) copyOnWrite() {
-	d.FS.(*MemoryFS).SetFault(func(_ int, op, name string) error {
+	d.FS.(*memfs.FS).SetFault(func(_ int, op, name string) error {
 		if d.free() == 0 && (op == "write" || op == "sync") {
 			return fmt.Errorf("%s %s: %w", op, name, syscall.ENOSPC)
 		}

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -41,7 +42,7 @@ func (f streamReadFile) ReadAt(b []byte, at int64) (int, error) {
 
 func TestTrimSkipsOnlyExpiredUnreadablePayloads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fsys := &streamReadFS{FS: NewMemoryFS()}
+		fsys := &streamReadFS{FS: memfs.New()}
 		m := busyModel(t, fsys)
 		fsys.onRead = func() error { return syscall.EIO }
 		if err := m.files.Trim(4); !errors.Is(err, syscall.EIO) {
@@ -58,7 +59,7 @@ func TestTrimSkipsOnlyExpiredUnreadablePayloads(t *testing.T) {
 
 func TestCorruptChunkHeaderBeforeTail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fsys := NewMemoryFS()
+		fsys := memfs.New()
 		m := busyModel(t, fsys)
 		m.must(m.log.Close())
 		file, err := fsys.OpenFile(streamName(1, 1), false)
@@ -83,7 +84,7 @@ func TestCorruptChunkHeaderBeforeTail(t *testing.T) {
 
 func TestFillingSealedSegmentLetsRoundsRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fsys := &streamReadFS{FS: NewMemoryFS()}
+		fsys := &streamReadFS{FS: memfs.New()}
 		m, reads := busyModel(t, fsys), 0
 		m.recover(fsys) // Close seals the segment
 		m.add(100)
@@ -104,7 +105,7 @@ func TestFillingSealedSegmentLetsRoundsRun(t *testing.T) {
 
 func TestCancelledBackupFillsNoHoles(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fsys := NewMemoryFS()
+		fsys := memfs.New()
 		m := busyModel(t, fsys)
 		store := newTestStore(t, fsys, m.log)
 		store.Streams = m.streams

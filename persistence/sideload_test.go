@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -209,7 +210,7 @@ func TestSideloadingSurvivesCrashes(t *testing.T) {
 					t.Log("seed", seed)
 				}
 			}()
-			rng, fsys := rand.New(rand.NewPCG(seed, 53)), NewMemoryFS()
+			rng, fsys := rand.New(rand.NewPCG(seed, 53)), memfs.New()
 			m := newSideloadModel(t, fsys, 16<<10<<(seed%4), true)
 			for range 6 {
 				var off atomic.Bool
@@ -218,7 +219,7 @@ func TestSideloadingSurvivesCrashes(t *testing.T) {
 					switch {
 					case call >= cutAt:
 						off.Store(true)
-						return ErrPowerCut
+						return memfs.ErrPowerCut
 					case seed%3 == 0 && call%5 == 0 && op == "sync" && strings.HasPrefix(name, streamDir):
 						return syscall.EIO
 					case call%period != 0:
@@ -269,7 +270,7 @@ func TestOnlyBusyStreamsAreSideloaded(t *testing.T) {
 		"low disk":       func(m *sideloadModel) { m.log.space.low.Store(true); m.add(400<<10, 400<<10) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			m := busyModel(t, NewMemoryFS())
+			m := busyModel(t, memfs.New())
 			add(m)
 			if m.sync(); m.log.Stats().Sideloaded != 4 {
 				t.Errorf("%s: sideloaded", name)
@@ -280,7 +281,7 @@ func TestOnlyBusyStreamsAreSideloaded(t *testing.T) {
 
 func TestModerateRoundsBeginNoTail(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newSideloadModel(t, NewMemoryFS(), 16<<20, false)
+		m := newSideloadModel(t, memfs.New(), 16<<20, false)
 		for range 3 {
 			m.flush(m.acknowledged, false)
 			m.add(700<<10, 700<<10)
@@ -294,7 +295,7 @@ func TestModerateRoundsBeginNoTail(t *testing.T) {
 
 func TestAdoptionWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fsys := NewMemoryFS()
+		fsys := memfs.New()
 		m := busyModel(t, fsys)
 		fsys.SetFault(func(_ int, op, name string) error {
 			if op == "write" && strings.HasPrefix(name, streamDir) {
@@ -315,7 +316,7 @@ func TestAdoptionWritesNothing(t *testing.T) {
 // succeeds, and the power fails during the next append.
 func TestDroppedTailDoesNotReturn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fsys := NewMemoryFS()
+		fsys := memfs.New()
 		m := newSideloadModel(t, fsys, 64<<10, true)
 		for range 2 {
 			m.flush(m.acknowledged, false)
@@ -325,7 +326,7 @@ func TestDroppedTailDoesNotReturn(t *testing.T) {
 		m.truncate(3)
 		m.add(400, 400, 400, 400)
 		m.sync()
-		syncs := []error{syscall.EIO, nil, ErrPowerCut} // two truncations and the append
+		syncs := []error{syscall.EIO, nil, memfs.ErrPowerCut} // two truncations and the append
 		fsys.SetFault(func(_ int, op, name string) (err error) {
 			if op == "sync" && strings.HasPrefix(name, streamDir) && len(syncs) > 0 {
 				err, syncs = syncs[0], syncs[1:]
@@ -376,7 +377,7 @@ func TestRecoveryFindsOnlyDurableData(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				fsys := NewMemoryFS()
+				fsys := memfs.New()
 				m := newSideloadModel(t, fsys, 1<<20, false)
 				m.add(900)
 				m.sync()
@@ -417,7 +418,7 @@ func TestRecoveryFindsOnlyDurableData(t *testing.T) {
 // The marker has moved although its directory's fsync has failed. The power then fails while the tail is truncated.
 func TestPowerCutAfterFailedAdoption(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fsys := NewMemoryFS()
+		fsys := memfs.New()
 		m := newSideloadModel(t, fsys, 64<<10, true)
 		for range 2 {
 			m.flush(m.acknowledged, false)
@@ -437,7 +438,7 @@ func TestPowerCutAfterFailedAdoption(t *testing.T) {
 		fsys.SetFault(func(_ int, op, name string) error {
 			if off.Load() || op == "sync" && name == streamName(1, 1) {
 				off.Store(true)
-				return ErrPowerCut
+				return memfs.ErrPowerCut
 			}
 			return nil
 		})
@@ -454,7 +455,7 @@ func TestPowerCutAfterFailedAdoption(t *testing.T) {
 
 func TestBackupHasSideloadedBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fsys := NewMemoryFS()
+		fsys := memfs.New()
 		m := busyModel(t, fsys)
 		store, dir := newTestStore(t, fsys, m.log), filepath.Join(t.TempDir(), "data")
 		store.Streams = m.streams

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // smallDisk is a file system with a limited capacity.
@@ -33,7 +35,7 @@ func (d *smallDisk) setExternalUse(n int64) {
 }
 
 func newSmallDisk(capacity int64) *smallDisk {
-	return &smallDisk{FS: NewMemoryFS(), size: capacity, left: capacity, sizes: map[string]*int64{}}
+	return &smallDisk{FS: memfs.New(), size: capacity, left: capacity, sizes: map[string]*int64{}}
 }
 
 func (d *smallDisk) OpenFile(name string, create bool) (File, error) {
@@ -217,7 +219,7 @@ func TestSetLowDiskReleasesSpace(t *testing.T) {
 // truncate the file.
 func TestSegmentGrowsWhileItIsShrunk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := NewMemoryFS()
+		disk := memfs.New()
 		l, w := open(t, Options{FS: disk})
 		defer func() { l.Close() }()
 		w.publish([]uint64{1, 1}, 0, "", 100)
@@ -254,7 +256,7 @@ func TestSegmentGrowsWhileItIsShrunk(t *testing.T) {
 // committer would put the trailer at the planned size, where recovery does not look for it.
 func TestSegmentKeepsItsSizeWhileItIsCreated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := NewMemoryFS()
+		disk := memfs.New()
 		l, _ := open(t, Options{FS: disk})
 		defer l.Close()
 		synctest.Wait()
@@ -279,7 +281,7 @@ func TestSegmentKeepsItsSizeWhileItIsCreated(t *testing.T) {
 // The committer finds the disk full, but the cleaner then creates the file. The committer must not wait for space.
 func TestFileIsCreatedWhileShrinkWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := NewMemoryFS()
+		disk := memfs.New()
 		l, _ := open(t, Options{FS: disk})
 		defer l.Close()
 		synctest.Wait()
@@ -306,7 +308,7 @@ func TestFileIsCreatedWhileShrinkWaits(t *testing.T) {
 // A spare must not pass for a smaller file, or the trailer of its next segment would lie in its middle.
 func TestUnusedSegmentIsRecycledAtItsRealSize(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l, _ := open(t, Options{FS: NewMemoryFS()})
+		l, _ := open(t, Options{FS: memfs.New()})
 		defer l.Close()
 		synctest.Wait()
 		s := &segment{number: 100, size: 8 * minSegmentSize}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // meteredFS counts the calls that open or list stream files, and gives each of them a duration.
@@ -100,7 +101,7 @@ func (m *sideloadModel) expectFiles(fsys FS, firsts []uint64, next uint64) {
 // The hold neither touches a file nor waits for the append that is in progress, which the backup still includes.
 func TestHoldDoesNoWork(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fsys := &meteredFS{FS: NewMemoryFS()}
+		fsys := &meteredFS{FS: memfs.New()}
 		m := newSideloadModel(t, fsys, 1<<20, false)
 		for range 50 {
 			m.add(100)
@@ -137,7 +138,7 @@ func TestHoldDoesNoWork(t *testing.T) {
 // A coordinator that hangs never calls Release, and the snapshot must not block commits for as long.
 func TestMetadataIsCopiedWhenHoldExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fsys := NewMemoryFS()
+		fsys := memfs.New()
 		m := fiveFiles(t, fsys)
 		s := m.store(fsys)
 		meta := &meteredMeta{Meta: s.Meta}
@@ -155,7 +156,7 @@ func TestMetadataIsCopiedWhenHoldExpires(t *testing.T) {
 func TestBackupIgnoresChangesAfterCut(t *testing.T) {
 	for seed := range uint64(testkit.Size(60, 10, 4)) {
 		synctest.Test(t, func(t *testing.T) {
-			fsys, rng := NewMemoryFS(), rand.New(rand.NewPCG(seed, 1))
+			fsys, rng := memfs.New(), rand.New(rand.NewPCG(seed, 1))
 			m := newSideloadModel(t, fsys, 1<<20, seed%2 == 0)
 			change := func() {
 				switch all := m.files.Segments(); {
@@ -195,7 +196,7 @@ func TestBackupIgnoresChangesAfterCut(t *testing.T) {
 func TestBackupHasStreamsThatAreNotOpen(t *testing.T) {
 	for _, corrupt := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			fsys := NewMemoryFS()
+			fsys := memfs.New()
 			m := fiveFiles(t, fsys)
 			s := newTestStore(t, fsys, m.log)
 			if corrupt {

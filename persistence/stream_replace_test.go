@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -16,7 +17,7 @@ func TestReplacementWaitsForBackup(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	fs := NewMemoryFS()
+	fs := memfs.New()
 	l, _ := open(t, Options{FS: fs, SegmentSize: 64 << 10})
 	defer l.Close()
 	s := newTestStore(t, fs, l)
@@ -45,12 +46,12 @@ func TestReplacementWaitsForBackup(t *testing.T) {
 	}
 }
 
-type almostFullFS struct{ *MemoryFS }
+type almostFullFS struct{ *memfs.FS }
 
 func (almostFullFS) Free() (int64, error) { return replacementMargin + 2, nil }
 
 func TestReplacementLeavesSpaceForTheLog(t *testing.T) {
-	dir, err := OpenStreams(almostFullFS{NewMemoryFS()}, false, slog.New(slog.DiscardHandler))
+	dir, err := OpenStreams(almostFullFS{memfs.New()}, false, slog.New(slog.DiscardHandler))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,13 +12,14 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/stream"
 )
 
 // streamTest holds a stream and its expected contents.
 type streamTest struct {
 	t        *testing.T
-	fs       *MemoryFS
+	fs       *memfs.FS
 	s        *Stream
 	payloads map[uint64][]byte
 	times    map[uint64]int64
@@ -26,7 +27,7 @@ type streamTest struct {
 }
 
 func newStreamTest(t *testing.T) *streamTest {
-	x := &streamTest{t: t, fs: NewMemoryFS(), payloads: map[uint64][]byte{}, times: map[uint64]int64{}, next: 1}
+	x := &streamTest{t: t, fs: memfs.New(), payloads: map[uint64][]byte{}, times: map[uint64]int64{}, next: 1}
 	x.s = x.open()
 	return x
 }
@@ -239,7 +240,7 @@ func TestStreamPowerCut(t *testing.T) {
 		x := newStreamTest(t)
 		x.fs.SetFault(func(call int, _, _ string) error {
 			if call == cut {
-				return ErrPowerCut
+				return memfs.ErrPowerCut
 			}
 			return nil
 		})
@@ -355,7 +356,7 @@ func TestStreamAppendAfterFileIsDeleted(t *testing.T) {
 func TestStreamOpenSyncsLastAppend(t *testing.T) {
 	x := newStreamTest(t)
 	x.mustAppend(10, 100, true)
-	written, running := make([]byte, x.s.last().size), NewMemoryFS()
+	written, running := make([]byte, x.s.last().size), memfs.New()
 	from, _ := x.fs.OpenFile(streamName(7, 1), false)
 	to, _ := running.OpenFile(streamName(7, 1), true)
 	_, _ = from.ReadAt(written, 0)
@@ -565,7 +566,7 @@ func FuzzStream(f *testing.F) {
 	f.Add(grab(1))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		fsys := NewMemoryFS()
+		fsys := memfs.New()
 		file, _ := fsys.OpenFile(streamName(7, 1), true)
 		file.WriteAt(b, 0)
 		s, err := openStream(fsys, false)

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"testing/synctest"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // fiveFiles returns a stream with one batch in each of five files.
@@ -24,7 +26,7 @@ func fiveFiles(t *testing.T, fsys FS) *sideloadModel {
 func TestTrimLeavesNoGap(t *testing.T) {
 	for _, backup := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			fsys, rng := NewMemoryFS(), rand.New(rand.NewPCG(1, 1))
+			fsys, rng := memfs.New(), rand.New(rand.NewPCG(1, 1))
 			m, failed := fiveFiles(t, fsys), false
 			all, _ := fsys.ReadDir(streamDir)
 			fsys.SetFault(func(_ int, _, name string) error {
@@ -59,7 +61,7 @@ func TestTrimLeavesNoGap(t *testing.T) {
 func TestStreamDeletionSyncsOnce(t *testing.T) {
 	for _, backup := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			fsys := NewMemoryFS()
+			fsys := memfs.New()
 			m, syncs, release := fiveFiles(t, fsys), 0, func() {}
 			fsys.SetFault(func(_ int, op, name string) error {
 				if op == "syncdir" && name == streamDir {

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/persistence"
 )
 
 // memoryLog is an in-memory Log. It keeps every record and control record in order, counts live
@@ -360,7 +360,7 @@ type fixture struct {
 	sched *testScheduler
 	log   *memoryLog
 	q     *Queue
-	files *persistence.MemoryFS // the segment files of streams; created on first use
+	files *memfs.FS // the segment files of streams; created on first use
 	// rules applies to the fixture's queues. With Rules43, quorum queues also get priorities.
 	rules      Rules
 	replicated bool
@@ -392,7 +392,7 @@ func (f *fixture) queue(id uint64, durable bool, args message.Table) *Queue {
 	}
 	if a.Type == "stream" {
 		if f.files == nil {
-			f.files = persistence.NewMemoryFS()
+			f.files = memfs.New()
 		}
 		o.Stream = f.openStore(id)
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
@@ -39,7 +40,7 @@ func (f *fixture) openStore(id uint64) *stream.Store {
 
 // newFilesFixture creates a stream with segment files.
 func newFilesFixture(t *testing.T, args ...any) *fixture {
-	f := &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog(), files: persistence.NewMemoryFS()}
+	f := &fixture{t: t, sched: newTestScheduler(), log: newMemoryLog(), files: memfs.New()}
 	f.q = f.queue(1, true, table(append([]any{"x-queue-type", "stream"}, args...)...))
 	return f
 }
@@ -288,7 +289,7 @@ func (u *unreadableFS) OpenFile(name string, create bool) (persistence.File, err
 // TestStreamRetriesTemporaryReadError checks that temporarily unreadable messages are read later
 // instead of being skipped.
 func TestStreamRetriesTemporaryReadError(t *testing.T) {
-	f, fs := newFilesFixture(t), &unreadableFS{FS: persistence.NewMemoryFS()}
+	f, fs := newFilesFixture(t), &unreadableFS{FS: memfs.New()}
 	stores := newStores(t, fs, 0)
 	stores.Close()
 	store, _ := stores.Open(1, stream.Name{}, false)
@@ -369,7 +370,7 @@ func TestMissingStreamMessagesAreReported(t *testing.T) {
 func TestConcurrentStream(t *testing.T) {
 	const publishers, batches, size = 3, 60, 10
 	const total = publishers * batches * size
-	sched, log, stores := &asyncScheduler{}, newMemoryLog(), newStores(t, persistence.NewMemoryFS(), 1000)
+	sched, log, stores := &asyncScheduler{}, newMemoryLog(), newStores(t, memfs.New(), 1000)
 	store, _ := stores.Open(1, stream.Name{}, false)
 	a, err := ParseArguments("/", "q", table("x-queue-type", "stream", segmentArgument, int32(5000)))
 	if err != nil {

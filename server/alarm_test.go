@@ -15,8 +15,8 @@ import (
 
 	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/internal/trial"
-	"github.com/leveretmq/leveret/persistence"
 )
 
 // TestFullDiskBlocksPublishersButNotConsumers checks that a full disk blocks the publisher with
@@ -24,7 +24,7 @@ import (
 // arrives once space is free.
 func TestFullDiskBlocksPublishersButNotConsumers(t *testing.T) {
 	var full atomic.Bool
-	fs := persistence.NewMemoryFS()
+	fs := memfs.New()
 	fs.SetFault(func(_ int, op, _ string) error {
 		if full.Load() && op == "allocate" {
 			return syscall.ENOSPC
@@ -79,7 +79,7 @@ func TestFullDiskBlocksPublishersButNotConsumers(t *testing.T) {
 }
 
 // smallDisk is a file system that reports only 8 MiB of free space.
-type smallDisk struct{ *persistence.MemoryFS }
+type smallDisk struct{ *memfs.FS }
 
 func (smallDisk) Free() (int64, error) { return 8 << 20, nil }
 
@@ -87,7 +87,7 @@ func (smallDisk) Free() (int64, error) { return 8 << 20, nil }
 // raising an alarm.
 func TestPublishLargerThanDiskIsRejected(t *testing.T) {
 	s, err := Start(t.Context(), Options{DataDir: t.TempDir(),
-		Trial: trial.Options{FS: smallDisk{persistence.NewMemoryFS()}}, HTTP: "127.0.0.1:0"})
+		Trial: trial.Options{FS: smallDisk{memfs.New()}}, HTTP: "127.0.0.1:0"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -138,7 +138,7 @@ func publishByHTTP(s *Server, size int) error {
 // disk has no space for them.
 func TestLargePublishWaitsForDiskSpace(t *testing.T) {
 	var full atomic.Bool
-	fs := persistence.NewMemoryFS()
+	fs := memfs.New()
 	fs.SetFault(func(_ int, op, _ string) error {
 		if full.Load() && op == "allocate" {
 			return syscall.ENOSPC

@@ -16,7 +16,7 @@ import (
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -178,7 +178,7 @@ func testLeadersSpreadWithoutRedeliveries(t *testing.T) {
 	}
 	// The followers of the first node sync faster than it does. A plain Raft transfer would therefore
 	// commit deliveries that this node has not sent yet, and they would be redelivered.
-	slowDisk := persistence.NewMemoryFS()
+	slowDisk := memfs.New()
 	slowDisk.SetFault(func(_ int, op, _ string) error {
 		if op == "sync" {
 			<-time.After(40 * time.Millisecond)

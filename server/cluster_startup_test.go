@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/server"
 )
 
@@ -17,7 +17,7 @@ func TestDiskFailsDuringWaitForRedundancy(t *testing.T) {
 		options := seededOptions(t, 3, server.Balancing{DisableLeaderRebalancing: true})
 		startTogether(t, options[:2])
 		var broken atomic.Bool
-		fs := persistence.NewMemoryFS()
+		fs := memfs.New()
 		fs.SetFault(func(int, string, string) error {
 			if broken.Load() {
 				return syscall.EIO

@@ -16,6 +16,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -27,7 +28,7 @@ type node struct {
 	stores      *stream.Stores
 	archive     archive.Options
 	t           *testing.T
-	fs          *persistence.MemoryFS
+	fs          *memfs.FS
 	meta        *persistence.MemoryMeta
 	log         *persistence.Log
 	b           *broker.Broker
@@ -50,7 +51,7 @@ func (l throttledLog) ThrottleMove(n int) bool {
 }
 
 func newNode(t *testing.T) *node {
-	n := &node{t: t, fs: persistence.NewMemoryFS(), meta: persistence.NewMemoryMeta()}
+	n := &node{t: t, fs: memfs.New(), meta: persistence.NewMemoryMeta()}
 	n.start()
 	t.Cleanup(func() {
 		if n.open { // the test has failed
@@ -116,7 +117,7 @@ func (n *node) audit(after string) {
 // next write; until then the broker logs read errors.
 func (n *node) isPoweredOff() bool {
 	_, err := n.fs.OpenFile("format", false)
-	return errors.Is(err, persistence.ErrPowerCut)
+	return errors.Is(err, memfs.ErrPowerCut)
 }
 
 func (n *node) session() *broker.Session {

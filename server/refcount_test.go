@@ -11,8 +11,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -400,13 +400,13 @@ func TestEveryRefIsReleasedOnceAfterCrash(t *testing.T) {
 					last := m.fs.Calls() + 1 + m.rng.IntN(400)
 					m.fs.SetFault(func(call int, _, _ string) error {
 						if call >= last {
-							return persistence.ErrPowerCut
+							return memfs.ErrPowerCut
 						}
 						return nil
 					})
 					m.run(400)
 					m.disconnect()
-					if err := m.stop(); err == nil || !errors.Is(err, persistence.ErrPowerCut) {
+					if err := m.stop(); err == nil || !errors.Is(err, memfs.ErrPowerCut) {
 						t.Logf("the power did not fail: %v", err)
 					}
 					m.fs, m.meta = m.fs.Crash(m.rng), m.meta.Clone()
@@ -434,12 +434,12 @@ func TestCrashWhileReclaiming(t *testing.T) {
 			n, rng := newNode(t), rand.New(rand.NewPCG(uint64(last), 1))
 			n.fs.SetFault(func(call int, _, _ string) error {
 				if call >= last {
-					return persistence.ErrPowerCut
+					return memfs.ErrPowerCut
 				}
 				return nil
 			})
 			n.publishWithPartialAcks(rng, func() bool { return n.log.Err() == nil })
-			if err := n.stop(); !errors.Is(err, persistence.ErrPowerCut) {
+			if err := n.stop(); !errors.Is(err, memfs.ErrPowerCut) {
 				t.Fatal(err)
 			}
 			n.fs, n.meta = n.fs.Crash(rng), n.meta.Clone()

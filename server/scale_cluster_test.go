@@ -20,6 +20,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/cluster/transport"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/server"
@@ -56,7 +57,7 @@ func startSimCluster(t *testing.T, size int) *simCluster {
 			AMQP: "none", Protocol: amqp.Options{Heartbeat: -1}, LoopbackUsers: []string{},
 			Cluster: server.Cluster{Listen: seeds[i], Seeds: seeds, Secret: []byte("secret"),
 				Placement: broker.PlacementDefaults{LeaderLocator: "balanced"}},
-			Trial: trial.Options{FS: persistence.NewMemoryFS(), Meta: persistence.NewMemoryMeta(), Network: n.host}})
+			Trial: trial.Options{FS: memfs.New(), Meta: persistence.NewMemoryMeta(), Network: n.host}})
 		return err
 	})
 	time.Sleep(20 * time.Second) // the metadata Raft group promotes its learners

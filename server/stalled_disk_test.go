@@ -10,8 +10,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/internal/testkit/client"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/internal/trial"
-	"github.com/leveretmq/leveret/persistence"
 )
 
 // TestStalledDiskFailsReadiness checks that a node is not ready while an fsync hangs, and is ready
@@ -20,7 +20,7 @@ func TestStalledDiskFailsReadiness(t *testing.T) {
 	t.Parallel()
 	var stalled atomic.Bool
 	healed, heal := context.WithCancel(t.Context())
-	fs := persistence.NewMemoryFS()
+	fs := memfs.New()
 	fs.SetFault(func(_ int, op, _ string) error {
 		if op == "sync" && stalled.Load() {
 			<-healed.Done()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
@@ -182,7 +183,7 @@ func TestSalvageWithoutMetadata(t *testing.T) {
 // The first write error fails the node: Err reports it, pending operations fail, and Shutdown
 // returns.
 func TestWriteErrorFailsTheNode(t *testing.T) {
-	fs := persistence.NewMemoryFS()
+	fs := memfs.New()
 	s := startNode(t, Options{DataDir: t.TempDir(), Trial: trial.Options{FS: fs}})
 	n := &node{t: t, b: s.broker}
 	c := n.session()

@@ -15,8 +15,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -74,7 +74,7 @@ func checkStreamAfterPowerCut(t *testing.T, cut int) {
 	firstCall := n.fs.Calls()
 	n.fs.SetFault(func(call int, _, _ string) error {
 		if call-firstCall == cut {
-			return persistence.ErrPowerCut
+			return memfs.ErrPowerCut
 		}
 		return nil
 	})

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -61,7 +62,7 @@ func expectExtent(t *testing.T, r *stream.ExtentReader, offset uint64, want bool
 }
 
 func TestExtentsAreWholeReadableBatches(t *testing.T) {
-	n := newNode(t, persistence.NewMemoryFS(), 1<<30)
+	n := newNode(t, memfs.New(), 1<<30)
 	s := n.filled(1, 6)
 	old := batchAt(60, 10, largeBatch)
 	if !stream.IsBatchRoute(old.Route) {
@@ -90,7 +91,7 @@ func TestExtentsAreWholeReadableBatches(t *testing.T) {
 }
 
 func TestExtentsFollowCompaction(t *testing.T) {
-	fsys := persistence.NewMemoryFS()
+	fsys := memfs.New()
 	fsys.AllowReplacingOpenFiles() // only Linux reads extents
 	n := newNode(t, fsys, 1<<30)
 	n.filled(1, 4)
@@ -119,7 +120,7 @@ func TestExtentsFollowCompaction(t *testing.T) {
 
 //tier:slow
 func TestExtentsVerifyEveryBitBeforeTheData(t *testing.T) {
-	n := newNode(t, persistence.NewMemoryFS(), 1<<30)
+	n := newNode(t, memfs.New(), 1<<30)
 	r := n.filled(1, 2).Extents(0)
 	defer r.Close()
 	e, _ := r.Next(0)
@@ -133,7 +134,7 @@ func TestExtentsVerifyEveryBitBeforeTheData(t *testing.T) {
 }
 
 func TestExtentReadersAreLimited(t *testing.T) {
-	s := newNode(t, persistence.NewMemoryFS(), 1<<30).filled(1, 1)
+	s := newNode(t, memfs.New(), 1<<30).filled(1, 1)
 	for range stream.MaxExtentReaders {
 		s.Extents(0).Close()
 		defer s.Extents(0).Close()
@@ -144,7 +145,7 @@ func TestExtentReadersAreLimited(t *testing.T) {
 }
 
 func TestCopiedPageKeepsItsStamps(t *testing.T) {
-	n, replica := newNode(t, persistence.NewMemoryFS(), 1<<30), stream.NewMemoryStore()
+	n, replica := newNode(t, memfs.New(), 1<<30), stream.NewMemoryStore()
 	p, err := n.filled(1, 2).Read(0, new([]byte))
 	n.must(err)
 	n.must(replica.AppendPage(p))
@@ -171,7 +172,7 @@ func (o *countingOwner) Corrupt(uint64, error) bool { return o.reports.Add(1) > 
 // TestScanContinuesAfterRestarts gives each run the time for two chunks, while the first stream grows faster than that.
 func TestScanContinuesAfterRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, owner := newNode(t, persistence.NewMemoryFS(), 1<<30), new(countingOwner)
+		n, owner := newNode(t, memfs.New(), 1<<30), new(countingOwner)
 		n.filled(1, 8)
 		s := n.filled(2, 8)
 		s.SetOwner(owner)
@@ -202,7 +203,7 @@ func TestScanContinuesAfterRestarts(t *testing.T) {
 
 func TestScanWithoutFilesWritesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newNode(t, persistence.NewMemoryFS(), 1<<30)
+		n := newNode(t, memfs.New(), 1<<30)
 		bookmark := persistence.ScanBookmark{FS: n.fs}
 		defer n.StartScan(stream.DefaultScanRate, bookmark)()
 		if time.Sleep(48 * time.Hour); bookmark.Load() != nil {

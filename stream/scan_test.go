@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -21,7 +22,7 @@ func (n *node) segmented() *stream.Store {
 }
 
 func TestVerifyReportsAMissingSegment(t *testing.T) {
-	n, owner := newNode(t, persistence.NewMemoryFS(), 1<<30), new(countingOwner)
+	n, owner := newNode(t, memfs.New(), 1<<30), new(countingOwner)
 	n.segmented()
 	n.must(n.fs.Remove("stream/" + n.files()[1]))
 	s := newNode(t, n.fs, 1<<30).open(1)
@@ -61,7 +62,7 @@ func (f faultyFile) ReadAt(b []byte, at int64) (int, error) {
 }
 
 func newFaultyNode(t *testing.T) (*node, *faultyFS) {
-	n, logger := &node{t: t, fs: persistence.NewMemoryFS()}, slog.New(slog.DiscardHandler)
+	n, logger := &node{t: t, fs: memfs.New()}, slog.New(slog.DiscardHandler)
 	fs := &faultyFS{FS: n.fs}
 	dir, err := persistence.OpenStreams(fs, false, logger)
 	n.must(err)
@@ -89,7 +90,7 @@ func TestVerifyAcceptsRemovedMessages(t *testing.T) {
 	verifyAll(s)
 	verifyAll(s)
 
-	n = newNode(t, persistence.NewMemoryFS(), 1<<30)
+	n = newNode(t, memfs.New(), 1<<30)
 	s = n.segmented()
 	s.SetLimits(stream.Limits{SegmentBytes: 2 * largeBatch, Compacted: true})
 	s.KnowOutcomes(60)
@@ -128,7 +129,7 @@ func TestVerifyClassifiesReadErrors(t *testing.T) {
 // TestRestartFindsCorruptionAgain gives each run the time for one of two corrupt streams.
 func TestRestartFindsCorruptionAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newNode(t, persistence.NewMemoryFS(), 1<<30)
+		n := newNode(t, memfs.New(), 1<<30)
 		for id := uint64(1); id <= 2; id++ {
 			n.filled(id, 2)
 			n.filled(id, 2) // startup verifies only the last append

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -21,11 +22,11 @@ import (
 type node struct {
 	*stream.Stores
 	t       *testing.T
-	fs      *persistence.MemoryFS
+	fs      *memfs.FS
 	blocked atomic.Bool
 }
 
-func newNode(t *testing.T, fs *persistence.MemoryFS, flushBytes int) *node {
+func newNode(t *testing.T, fs *memfs.FS, flushBytes int) *node {
 	t.Helper()
 	n, logger := &node{t: t, fs: fs}, slog.New(slog.DiscardHandler)
 	dir, err := persistence.OpenStreams(fs, false, logger)
@@ -104,7 +105,7 @@ func offsetsFrom(t *testing.T, s *stream.Store, offset uint64) (offsets []uint64
 func TestStoreAgainstModel(t *testing.T) {
 	for seed := range uint64(20) {
 		random := rand.New(rand.NewPCG(seed, 0))
-		s := newNode(t, persistence.NewMemoryFS(), 20_000).open(1)
+		s := newNode(t, memfs.New(), 20_000).open(1)
 		if seed%4 == 0 {
 			s = stream.NewMemoryStore()
 		}
@@ -203,7 +204,7 @@ func (keepingOwner) Corrupt(uint64, error) bool { return false }
 // only if the owner agrees.
 func TestMissingFile(t *testing.T) {
 	for missing := range 3 {
-		n := newNode(t, persistence.NewMemoryFS(), 0)
+		n := newNode(t, memfs.New(), 0)
 		s := n.open(1)
 		s.SetLimits(stream.Limits{SegmentBytes: 1})
 		add(t, s, 3, 8)
@@ -230,7 +231,7 @@ func TestMissingFile(t *testing.T) {
 // TestReadersStopAtDamage covers a missing file, and messages that were stored as lost.
 func TestReadersStopAtDamage(t *testing.T) {
 	for _, stored := range []bool{false, true} {
-		n := newNode(t, persistence.NewMemoryFS(), 0)
+		n := newNode(t, memfs.New(), 0)
 		s, lost := n.open(1), stream.Range{First: 10, End: 20}
 		if !stored {
 			s.SetLimits(stream.Limits{SegmentBytes: 1})
@@ -280,7 +281,7 @@ func TestReadersStopAtDamage(t *testing.T) {
 // TestMemoryBudget checks that streams that are too small to be flushed are flushed when there are many.
 func TestMemoryBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newNode(t, persistence.NewMemoryFS(), 1000)
+		n := newNode(t, memfs.New(), 1000)
 		for id := range uint64(100) {
 			add(t, n.open(id), 1, 500)
 		}
@@ -294,7 +295,7 @@ func TestMemoryBudget(t *testing.T) {
 // Publishers wait meanwhile, so no later commit would schedule it.
 func TestFlushLeavesNothingDue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newNode(t, persistence.NewMemoryFS(), 1000)
+		n := newNode(t, memfs.New(), 1000)
 		s := n.open(1)
 		s.SetLimits(stream.Limits{SegmentBytes: 100})
 		_ = s.Append(batchAt(0, 10, 200))
@@ -309,7 +310,7 @@ func TestFlushLeavesNothingDue(t *testing.T) {
 // TestOverlappingForcedFlushes forces a flush while another forced flush is writing.
 func TestOverlappingForcedFlushes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newNode(t, persistence.NewMemoryFS(), 1<<20)
+		n := newNode(t, memfs.New(), 1<<20)
 		s := n.open(1)
 		add(t, s, 1, 8)
 		overlap := sync.OnceFunc(func() {
@@ -330,7 +331,7 @@ func TestOverlappingForcedFlushes(t *testing.T) {
 // that the flush is retried.
 func TestFailingFlushRaisesAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, release := newNode(t, persistence.NewMemoryFS(), 1000), make(chan struct{})
+		n, release := newNode(t, memfs.New(), 1000), make(chan struct{})
 		s := n.open(1)
 		n.fs.SetFault(func(int, string, string) error { return errors.New("no space") })
 		s.SetOwner(keepingOwner{})
@@ -354,7 +355,7 @@ func TestFailingFlushRaisesAlarm(t *testing.T) {
 
 // TestCreateReplacesFiles checks that a late Delete of the old Store leaves the files of the new one.
 func TestCreateReplacesFiles(t *testing.T) {
-	n := newNode(t, persistence.NewMemoryFS(), 0)
+	n := newNode(t, memfs.New(), 0)
 	old := n.open(1)
 	add(t, old, 3, 8)
 	if err := old.Flush(); err != nil {
@@ -373,7 +374,7 @@ func TestCreateReplacesFiles(t *testing.T) {
 
 // TestOpenReplacesClosedStore declares a stream again before its deletion is durable.
 func TestOpenReplacesClosedStore(t *testing.T) {
-	n := newNode(t, persistence.NewMemoryFS(), 0)
+	n := newNode(t, memfs.New(), 0)
 	old := n.open(1)
 	add(t, old, 3, 8)
 	if err := old.Flush(); err != nil {
@@ -416,7 +417,7 @@ func FuzzPage(f *testing.F) {
 
 // TestStartWithinBatch is the recovery of a replica, which learns its start before it gets its records.
 func TestStartWithinBatch(t *testing.T) {
-	s := newNode(t, persistence.NewMemoryFS(), 1<<20).open(1)
+	s := newNode(t, memfs.New(), 1<<20).open(1)
 	s.Trim(12)
 	if err := errors.Join(s.Flush(), s.Append(batchAt(10, 5, 10))); err != nil {
 		t.Fatal(err)

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/stream"
 )
 
@@ -16,7 +16,7 @@ const month = 720 * time.Hour
 type timedStore struct {
 	*stream.Store
 	t  *testing.T
-	fs *persistence.MemoryFS
+	fs *memfs.FS
 }
 
 func (s *timedStore) restart() {
@@ -57,7 +57,7 @@ func (s *timedStore) expect(age time.Duration, found, retained uint64) {
 
 func TestTimesAfterAClockThatWasAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &timedStore{t: t, fs: persistence.NewMemoryFS()}
+		s := &timedStore{t: t, fs: memfs.New()}
 		s.restart()
 		s.add(2, 0)
 		wrong := s.add(3, month)
@@ -81,7 +81,7 @@ func TestTimesAfterAClockThatWasAhead(t *testing.T) {
 // TestOnlyFutureTimes has the files of an earlier release, which gave every message the time of the wrong clock.
 func TestOnlyFutureTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &timedStore{t: t, fs: persistence.NewMemoryFS()}
+		s := &timedStore{t: t, fs: memfs.New()}
 		s.restart()
 		s.add(5, month)
 		s.restart()

@@ -10,9 +10,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/leveretmq/leveret/persistence"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 func marshal(m *pb.Message) []byte {
@@ -64,7 +65,7 @@ func FuzzWAL(f *testing.F) {
 		f.Add(b)
 	}
 	f.Fuzz(func(t *testing.T, contents []byte) {
-		fsys := persistence.NewMemoryFS()
+		fsys := memfs.New()
 		file, err := fsys.OpenFile("changes", true)
 		if err == nil {
 			_, err = file.WriteAt(contents, 0)
@@ -121,7 +122,7 @@ func FuzzGroup(f *testing.F) {
 	f.Add([]byte(nil), KindProposal, changes)
 	f.Fuzz(func(t *testing.T, record []byte, kind byte, body []byte) {
 		synctest.Test(t, func(t *testing.T) {
-			j, err := OpenWAL(persistence.NewMemoryFS(), "changes")
+			j, err := OpenWAL(memfs.New(), "changes")
 			if err != nil {
 				t.Fatal(err)
 			}

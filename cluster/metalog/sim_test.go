@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/metalog"
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // change increments a replicated counter. It carries the value that its proposer computed, so the
@@ -62,7 +62,7 @@ func (w *world) start(nodes int) *world {
 		n := &node{w: w, id: uint64(i + 1),
 			maxThinkTime: []time.Duration{100 * time.Millisecond, time.Second, 20 * time.Second}[w.rng.IntN(3)]}
 		w.nodes = append(w.nodes, n)
-		n.boot(persistence.NewMemoryFS(), nil)
+		n.boot(memfs.New(), nil)
 	}
 	for _, n := range w.nodes {
 		w.connect(n.id)
@@ -171,7 +171,7 @@ type node struct {
 // metalog.StateMachine.
 type process struct {
 	*node
-	fs    *persistence.MemoryFS
+	fs    *memfs.FS
 	wal   *metalog.WAL
 	disk  *slowDisk
 	group *metalog.Group
@@ -228,7 +228,7 @@ func (d *slowDisk) run() {
 }
 
 // boot starts a node from its disk and from a checkpoint of its previous process, if any.
-func (n *node) boot(fs *persistence.MemoryFS, before *process) {
+func (n *node) boot(fs *memfs.FS, before *process) {
 	p := &process{node: n, fs: fs}
 	if before != nil { // the stored state machine may lag behind the commit index
 		if i := len(before.history) - 1 - n.w.random(5); i >= 0 {
@@ -258,9 +258,9 @@ func (n *node) boot(fs *persistence.MemoryFS, before *process) {
 }
 
 // powerCut stops the process and returns what survives on its disk.
-func (p *process) powerCut() *persistence.MemoryFS {
+func (p *process) powerCut() *memfs.FS {
 	p.dead.Store(true)
-	p.fs.SetFault(func(int, string, string) error { return persistence.ErrPowerCut })
+	p.fs.SetFault(func(int, string, string) error { return memfs.ErrPowerCut })
 	_ = p.fs.Remove("none") // this call triggers the power cut
 	p.node.process.Store(nil)
 	p.group.Close()

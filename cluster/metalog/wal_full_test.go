@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -15,7 +16,7 @@ import (
 func TestWALWaitsForDiskSpace(t *testing.T) {
 	for first, reached := 1, true; reached; first++ {
 		synctest.Test(t, func(t *testing.T) {
-			disk := persistence.NewMemoryFS()
+			disk := memfs.New()
 			j, _ := openWAL(t, disk)
 			defer j.Close()
 			full := disk.Calls() + first
@@ -42,7 +43,7 @@ func TestWALWaitsForDiskSpace(t *testing.T) {
 // Deletions must reach the log of a full disk, although it has no space for a snapshot.
 func TestCompactionDoesNotWaitForDiskSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := persistence.NewMemoryFS()
+		disk := memfs.New()
 		j, _ := openWAL(t, disk)
 		defer j.Close()
 		appendAndSync(t, j, "a")
@@ -71,7 +72,7 @@ func TestCompactionDoesNotWaitForDiskSpace(t *testing.T) {
 
 func TestWALClosesOnFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := persistence.NewMemoryFS()
+		disk := memfs.New()
 		j, _ := openWAL(t, disk)
 		disk.SetFault(func(int, string, string) error { return syscall.ENOSPC })
 		synced := make(chan error, 1)

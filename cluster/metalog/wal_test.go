@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/metalog"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -42,7 +43,7 @@ func appendAndSync(t *testing.T, j *metalog.WAL, record string) {
 }
 
 func TestWALSurvivesReopen(t *testing.T) {
-	for name, fsys := range map[string]persistence.FS{"memory": persistence.NewMemoryFS(), "disk": persistence.OS(t.TempDir())} {
+	for name, fsys := range map[string]persistence.FS{"memory": memfs.New(), "disk": persistence.OS(t.TempDir())} {
 		j, _ := openWAL(t, fsys)
 		j.Append([]byte("a"), nil)
 		appendAndSync(t, j, "b")
@@ -78,7 +79,7 @@ func TestWALSurvivesReopen(t *testing.T) {
 func TestWALKeepsSyncedRecordsAfterPowerCuts(t *testing.T) {
 	for seed := range testkit.Seeds[uint64](0, 300, 60) {
 		rng := rand.New(rand.NewPCG(seed, 1))
-		fsys := persistence.NewMemoryFS()
+		fsys := memfs.New()
 		synced, next := -1, 0
 		replaced := map[int]bool{}
 		for range 4 {
@@ -106,7 +107,7 @@ func TestWALKeepsSyncedRecordsAfterPowerCuts(t *testing.T) {
 			at := fsys.Calls() + 1 + rng.IntN(20)
 			fsys.SetFault(func(call int, _, _ string) error {
 				if call >= at {
-					return persistence.ErrPowerCut
+					return memfs.ErrPowerCut
 				}
 				return nil
 			})
@@ -135,7 +136,7 @@ func TestWALKeepsSyncedRecordsAfterPowerCuts(t *testing.T) {
 func TestWALReplaysOnlyDurableRecords(t *testing.T) {
 	record := strings.Repeat("b", 10_000)
 	for failing, want := range map[string]string{"write": "a " + record, "sync": "a"} {
-		fsys := persistence.NewMemoryFS()
+		fsys := memfs.New()
 		j, _ := openWAL(t, fsys)
 		appendAndSync(t, j, "a")
 		_ = j.Close()
@@ -169,7 +170,7 @@ func TestWALReplaysOnlyDurableRecords(t *testing.T) {
 // The loss of a synced record must be reported, because the node has acknowledged that record to
 // other nodes.
 func TestWALReportsCorruption(t *testing.T) {
-	fsys := persistence.NewMemoryFS()
+	fsys := memfs.New()
 	j, _ := openWAL(t, fsys)
 	for _, r := range []string{"a", "turn", "c"} {
 		appendAndSync(t, j, r)
@@ -192,7 +193,7 @@ func TestWALReportsCorruption(t *testing.T) {
 // Synced increases with every fsync, including across Replace, and is lower if the WAL has lost a
 // record.
 func TestWALSyncedPositionIncreases(t *testing.T) {
-	fsys := persistence.NewMemoryFS()
+	fsys := memfs.New()
 	last := uint64(0)
 	for round := range 5 {
 		j, _ := openWAL(t, fsys)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -36,7 +37,7 @@ func newStandaloneBroker(kind string, ids ...uint64) *standaloneBroker {
 func (n *standaloneBroker) Begin() queue.Append { return n.Log.Begin() }
 
 // open opens the message store. owner is either n itself or a Node that passes records on to n.
-func (n *standaloneBroker) open(fs *persistence.MemoryFS, incarnation uint64, owner persistence.Owner) (err error) {
+func (n *standaloneBroker) open(fs *memfs.FS, incarnation uint64, owner persistence.Owner) (err error) {
 	n.Log, err = persistence.Open(persistence.Options{FS: fs, Owner: owner, SegmentSize: 16 << 10,
 		CacheBytes: 32 << 10, Incarnation: incarnation})
 	return err
@@ -99,7 +100,7 @@ func runAdoption(t *testing.T, seed uint64) {
 		at := fs.Calls() + 1 + tc.random(12)
 		fs.SetFault(func(call int, _, _ string) error {
 			if call >= at {
-				return persistence.ErrPowerCut
+				return memfs.ErrPowerCut
 			}
 			return nil
 		})
@@ -111,8 +112,8 @@ func runAdoption(t *testing.T, seed uint64) {
 	pause(time.Duration(tc.random(5000)) * time.Millisecond)
 	tc.boot(1, tc.crash(1))
 	tc.standalone = nil
-	tc.boot(2, persistence.NewMemoryFS())
-	tc.boot(3, persistence.NewMemoryFS())
+	tc.boot(2, memfs.New())
+	tc.boot(3, memfs.New())
 	tc.replicate(Replica{Node: 1, ID: testQueueID}, Replica{Node: 2, ID: 12, Added: true},
 		Replica{Node: 3, ID: 13, Added: true})
 	pause(time.Duration(2000+tc.random(5000)) * time.Millisecond)
@@ -125,9 +126,9 @@ func runAdoption(t *testing.T, seed uint64) {
 
 // runStandalone uses both queues on a standalone node, and then shuts the node down or crashes it.
 // It returns the disk and the number of messages in the queue that stays unreplicated.
-func (tc *testCluster) runStandalone(t *testing.T, clean bool) (after *persistence.MemoryFS, kept int) {
+func (tc *testCluster) runStandalone(t *testing.T, clean bool) (after *memfs.FS, kept int) {
 	t.Helper()
-	fs := persistence.NewMemoryFS()
+	fs := memfs.New()
 	tc.incarnations++
 	n := newStandaloneBroker(tc.kind, testQueueID, otherQueueID)
 	if err := n.open(fs, tc.incarnations, n); err != nil {
@@ -159,7 +160,7 @@ func (tc *testCluster) runStandalone(t *testing.T, clean bool) (after *persisten
 	}
 	tn.crashed.Store(true)
 	if !clean {
-		fs.SetFault(func(int, string, string) error { return persistence.ErrPowerCut })
+		fs.SetFault(func(int, string, string) error { return memfs.ErrPowerCut })
 		after = fs.Crash(tc.rng)
 		_ = n.Log.Close()
 		return after, kept
@@ -180,7 +181,7 @@ type durableChan chan struct{}
 func (c durableChan) OnDurable(uint64) { close(c) }
 
 // tryAdopt starts a node whose power is about to fail.
-func (tc *testCluster) tryAdopt(t *testing.T, fs *persistence.MemoryFS) {
+func (tc *testCluster) tryAdopt(t *testing.T, fs *memfs.FS) {
 	t.Helper()
 	tc.incarnations++
 	own := newStandaloneBroker(tc.kind, otherQueueID)
@@ -190,7 +191,7 @@ func (tc *testCluster) tryAdopt(t *testing.T, fs *persistence.MemoryFS) {
 	node.SetBroker(tn)
 	node.UpdateQueue(tc.queue)
 	if err := own.open(fs, tc.incarnations, node); err != nil {
-		if !errors.Is(err, persistence.ErrPowerCut) {
+		if !errors.Is(err, memfs.ErrPowerCut) {
 			t.Error(err)
 		}
 		return

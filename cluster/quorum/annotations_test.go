@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/persistence"
@@ -143,7 +144,7 @@ func TestAnnotationsAreReplicated(t *testing.T) {
 			t.Error("the replica that has caught up is not the leader")
 		}
 
-		var disks [4]*persistence.MemoryFS
+		var disks [4]*memfs.FS
 		for id := uint64(1); id <= 3; id++ {
 			disks[id] = tc.crash(id)
 		}
@@ -226,7 +227,7 @@ func fillAnnotated(t *testing.T, q *queue.Queue) {
 func TestStandaloneAnnotationsSurvive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const want = "1 a=1 b=2, 3"
-		tc, fs := newTestCluster(1), persistence.NewMemoryFS()
+		tc, fs := newTestCluster(1), memfs.New()
 		own := openAnnotated(t, fs, 1)
 		fillAnnotated(t, own.queues[testQueueID])
 		for incarnation, when := range []string{"after a power cut", "after relocation and a power cut"} {
@@ -252,7 +253,7 @@ func TestStandaloneAnnotationsSurvive(t *testing.T) {
 	})
 }
 
-func backupOf(t *testing.T, fs *persistence.MemoryFS, log *persistence.Log) *bytes.Buffer {
+func backupOf(t *testing.T, fs *memfs.FS, log *persistence.Log) *bytes.Buffer {
 	t.Helper()
 	meta, err := persistence.OpenMeta(filepath.Join(t.TempDir(), "meta.db"))
 	if err != nil {
@@ -274,7 +275,7 @@ func backupOf(t *testing.T, fs *persistence.MemoryFS, log *persistence.Log) *byt
 func TestAnnotationsSurviveConversion(t *testing.T) {
 	for _, running := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			tc, fs := newTestCluster(1), persistence.NewMemoryFS()
+			tc, fs := newTestCluster(1), memfs.New()
 			tc.noClients, tc.lacksQueue = true, true
 			var own *standaloneBroker
 			tc.standalone = func() *standaloneBroker {
@@ -308,7 +309,7 @@ func bootThreeWithoutClients() *testCluster {
 	tc := newTestCluster(1)
 	tc.noClients = true
 	for id := uint64(1); id <= 3; id++ {
-		tc.boot(id, persistence.NewMemoryFS())
+		tc.boot(id, memfs.New())
 	}
 	wait(time.Second)
 	return tc

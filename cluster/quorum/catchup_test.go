@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -55,7 +55,7 @@ func TestReplicaDownSinceDeclareDoesNotLead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.queue.Replicas = []Replica{{Node: 1, ID: 21, Added: true}, {Node: 2, ID: 12}, {Node: 3, ID: 23, Added: true}}
-		tc.boot(2, persistence.NewMemoryFS())
+		tc.boot(2, memfs.New())
 		wait(20 * time.Second)
 		if tc.leader() != nil {
 			t.Error("a replica without any of the queue's state became the leader")
@@ -75,7 +75,7 @@ func TestCatchUpFreesSpaceOnFullDisk(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.noClients = true
 		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
+			tc.boot(id, memfs.New())
 		}
 		wait(time.Second)
 		r := tc.leader().node.replica(testQueueID)

@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
@@ -58,7 +59,7 @@ type testNode struct {
 	tc                *testCluster
 	node              *Node
 	log               *persistence.Log
-	fs                *persistence.MemoryFS
+	fs                *memfs.FS
 	id                uint64
 	incarnation       uint64
 	out               map[uint64]*pipe
@@ -131,11 +132,11 @@ func (tc *testCluster) running() (all []*testNode) {
 }
 
 // boot starts a node on a disk.
-func (tc *testCluster) boot(id uint64, fs *persistence.MemoryFS) { tc.start(id, fs, false) }
+func (tc *testCluster) boot(id uint64, fs *memfs.FS) { tc.start(id, fs, false) }
 
 // start starts a node with its client, and connects it to the running nodes. lost is passed to
 // Node.RestoreReplicas.
-func (tc *testCluster) start(id uint64, fs *persistence.MemoryFS, lost bool) {
+func (tc *testCluster) start(id uint64, fs *memfs.FS, lost bool) {
 	tc.mu.Lock()
 	tc.incarnations++
 	tn := &testNode{Owner: noopOwner{}, tc: tc, id: id, incarnation: tc.incarnations,
@@ -251,10 +252,10 @@ func (tc *testCluster) allowError(text string) {
 }
 
 // crash cuts the power of a node, and returns what is left on its disk.
-func (tc *testCluster) crash(id uint64) *persistence.MemoryFS {
+func (tc *testCluster) crash(id uint64) *memfs.FS {
 	tn := tc.at(id)
 	tn.crashed.Store(true)
-	tn.fs.SetFault(func(int, string, string) error { return persistence.ErrPowerCut })
+	tn.fs.SetFault(func(int, string, string) error { return memfs.ErrPowerCut })
 	tc.mu.Lock()
 	fs := tn.fs.Crash(tc.rng)
 	tc.mu.Unlock()

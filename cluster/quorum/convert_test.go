@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -17,7 +17,7 @@ import (
 // restart arrives at the same messages and deliveries.
 func TestConvertTakesOverRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, fs := newTestCluster(1), persistence.NewMemoryFS()
+		tc, fs := newTestCluster(1), memfs.New()
 		definition := Queue{ID: testQueueID, Replicas: []Replica{{Node: 1, ID: testQueueID}}}
 		open := func(own *standaloneBroker, incarnation uint64, replicated ...Queue) *Node {
 			n := New(Options{NodeID: 1, Incarnation: incarnation, MetadataIndex: tc.metadataIndex,

@@ -6,8 +6,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -33,7 +33,7 @@ func (tc *testCluster) expectRecords(t *testing.T, when string, want int) {
 }
 
 func (tc *testCluster) cutPower() {
-	var disks [4]*persistence.MemoryFS
+	var disks [4]*memfs.FS
 	for id := uint64(1); id <= 3; id++ {
 		disks[id] = tc.crash(id)
 	}
@@ -55,7 +55,7 @@ func TestEvictedKeysAreRemovedFromReplicas(t *testing.T) {
 		}
 		setWindow(10)
 		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
+			tc.boot(id, memfs.New())
 		}
 		wait(time.Second)
 		a := annotatorAt(t, tc.at(1))

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // TestNewReplicaWaitsForItsDefinition checks that a replica created on a running node writes and
@@ -14,8 +14,8 @@ func TestNewReplicaWaitsForItsDefinition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.queue.Replicas = tc.queue.Replicas[:1]
-		tc.boot(1, persistence.NewMemoryFS())
-		tc.boot(2, persistence.NewMemoryFS())
+		tc.boot(1, memfs.New())
+		tc.boot(2, memfs.New())
 		wait(time.Second)
 		tc.stopClients()
 		var stored func()

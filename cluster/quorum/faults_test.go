@@ -5,13 +5,13 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // faults injects faults into a testCluster, one after the other.
 type faults struct {
 	*testCluster
-	disks map[uint64]*persistence.MemoryFS // the disks of the crashed nodes
+	disks map[uint64]*memfs.FS // the disks of the crashed nodes
 }
 
 // injectRandom injects a fault or restarts a crashed node, as the seed chooses.
@@ -49,7 +49,7 @@ func (f *faults) heal() {
 }
 
 // failPower cuts the power of a node at one of its next disk accesses, and returns its disk.
-func (tc *testCluster) failPower(id uint64) *persistence.MemoryFS {
+func (tc *testCluster) failPower(id uint64) *memfs.FS {
 	tn, off := tc.at(id), make(chan struct{}, 1)
 	last := tn.fs.Calls() + tc.random(60)
 	tn.fs.SetFault(func(call int, _, _ string) error {
@@ -59,7 +59,7 @@ func (tc *testCluster) failPower(id uint64) *persistence.MemoryFS {
 		if !tn.crashed.Swap(true) {
 			off <- struct{}{}
 		}
-		return persistence.ErrPowerCut
+		return memfs.ErrPowerCut
 	})
 	select {
 	case <-off:

@@ -9,17 +9,17 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
-
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // staggeredBackups stops three nodes and returns their backups. That of node 3 is the newest, and
 // newest is its hard state.
-func staggeredBackups() (tc *testCluster, backups map[uint64]*persistence.MemoryFS, newest hardState) {
+func staggeredBackups() (tc *testCluster, backups map[uint64]*memfs.FS, newest hardState) {
 	tc, _ = startThreeNodes()
 	rng := rand.New(rand.NewPCG(1, 1)) // the running clients use tc.rng
-	backups = map[uint64]*persistence.MemoryFS{1: tc.at(1).fs.Crash(rng), 2: tc.at(2).fs.Crash(rng)}
+	backups = map[uint64]*memfs.FS{1: tc.at(1).fs.Crash(rng), 2: tc.at(2).fs.Crash(rng)}
 	wait(2 * time.Second)
 	r := tc.at(3).node.replica(testQueueID)
 	r.withRaft(func() { newest.commit = r.hard.commit })
@@ -38,7 +38,7 @@ func staggeredBackups() (tc *testCluster, backups map[uint64]*persistence.Memory
 	return tc, backups, newest
 }
 
-func (tc *testCluster) restore(backups map[uint64]*persistence.MemoryFS, nodes ...uint64) {
+func (tc *testCluster) restore(backups map[uint64]*memfs.FS, nodes ...uint64) {
 	for _, id := range nodes {
 		tc.boot(id, backups[id])
 		tc.at(id).stopClient()
@@ -180,7 +180,7 @@ func TestDiscardedCopyStaysDiscarded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.replicate(Replica{Node: 1, ID: 11})
-		tc.boot(1, persistence.NewMemoryFS())
+		tc.boot(1, memfs.New())
 		wait(5 * time.Second)
 		n := tc.at(1).node
 		tc.replicate(Replica{Node: 2, ID: 12, Added: true})

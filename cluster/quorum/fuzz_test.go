@@ -9,11 +9,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/codec"
-	"github.com/leveretmq/leveret/persistence"
-	"github.com/leveretmq/leveret/queue"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/leveretmq/leveret/internal/codec"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // addExtremes adds the valid inputs as seeds, along with variants that have a very large number in
@@ -108,7 +109,7 @@ func onNode(t *testing.T, isLeader bool, f func(r *replica)) {
 		if isLeader {
 			tc.queue.Replicas = tc.queue.Replicas[:1]
 		}
-		tc.boot(1, persistence.NewMemoryFS())
+		tc.boot(1, memfs.New())
 		tc.stopClients()
 		r := tc.at(1).node.replica(testQueueID)
 		r.n.OnPeerUp(2, 1, muteSender{})

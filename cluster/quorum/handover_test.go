@@ -7,10 +7,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/persistence"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
+	"github.com/leveretmq/leveret/message"
 )
 
 // startForHandover starts a mirrored queue that rejects publishes when it is full, which it never
@@ -21,7 +22,7 @@ func startForHandover(lag time.Duration) *testCluster {
 	tc.arguments = message.Table{{Name: "x-overflow", Value: "reject-publish"}}
 	tc.consumerArgs = message.Table{{Name: "x-cancel-on-ha-failover", Value: true}}
 	for id := uint64(1); id <= 3; id++ {
-		tc.boot(id, persistence.NewMemoryFS())
+		tc.boot(id, memfs.New())
 	}
 	pause(2 * time.Second)
 	return tc

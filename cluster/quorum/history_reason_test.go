@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -19,7 +19,7 @@ func TestLaterDeadLetterReasonWins(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.noClients = true // the test proposes entries that bypass the leader's queue
 		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
+			tc.boot(id, memfs.New())
 		}
 		wait(time.Second)
 		propose := func(ops ...op) {
@@ -65,7 +65,7 @@ func TestLaterDeadLetterReasonWins(t *testing.T) {
 		if check("after a snapshot") == first {
 			t.Error("the cleaner has not moved the leader's record")
 		}
-		var disks [4]*persistence.MemoryFS
+		var disks [4]*memfs.FS
 		for id := uint64(1); id <= 3; id++ {
 			disks[id] = tc.crash(id)
 		}

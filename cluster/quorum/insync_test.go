@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // TestVoterStatusesReportInSyncFollowers checks that, under load, followers that keep up are in
@@ -16,7 +16,7 @@ func TestVoterStatusesReportInSyncFollowers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)
 		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
+			tc.boot(id, memfs.New())
 		}
 		defer tc.shutDown(t)
 		expect := func(nodes ...uint64) {

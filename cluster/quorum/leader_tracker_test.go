@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -22,8 +22,8 @@ func TestRestoredOnlyReplica(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.queue.Replicas = tc.queue.Replicas[:1]
-		tc.boot(1, persistence.NewMemoryFS())
-		tc.boot(2, persistence.NewMemoryFS())
+		tc.boot(1, memfs.New())
+		tc.boot(2, memfs.New())
 		wait(time.Second)
 		tc.stopClients()
 		disk := tc.crash(1)

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -47,7 +48,7 @@ func TestOnlyReplicaSurvivesLostDefinition(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.queue.Replicas = tc.queue.Replicas[:1]
 		tc.allowError("queue is unavailable, because its definition was missing")
-		tc.boot(1, persistence.NewMemoryFS())
+		tc.boot(1, memfs.New())
 		pause(3 * time.Second)
 		tn := startWithoutDefinition(tc, tc.queue.Replicas...)
 		if compacts(tn.log) || tc.leader() != nil {
@@ -76,7 +77,7 @@ func TestLogIsCompactedAfterLostDefinition(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)
 		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
+			tc.boot(id, memfs.New())
 		}
 		pause(3 * time.Second)
 		if tn := startWithoutDefinition(tc, tc.queue.Replicas[1:]...); !compacts(tn.log) {

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // TestIdleQueueRequiresItsWorkPolicy changes the policy of a queue that writes no entries. A successor that
@@ -15,7 +15,7 @@ func TestIdleQueueRequiresItsWorkPolicy(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.noClients = true
 		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
+			tc.boot(id, memfs.New())
 		}
 		wait(time.Minute)
 		leader, changed := tc.leader(), tc.queue

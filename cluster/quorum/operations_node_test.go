@@ -21,6 +21,7 @@ import (
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/cluster/quorum"
 	"github.com/leveretmq/leveret/internal/iolock"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/stream"
@@ -33,11 +34,11 @@ func TestMain(m *testing.M) {
 
 // disk is a node's data directory.
 type disk struct {
-	files *persistence.MemoryFS
+	files *memfs.FS
 	meta  *persistence.MemoryMeta
 }
 
-func emptyDisk() disk { return disk{persistence.NewMemoryFS(), persistence.NewMemoryMeta()} }
+func emptyDisk() disk { return disk{memfs.New(), persistence.NewMemoryMeta()} }
 
 // machine is a host with a disk and a clock. A supervisor restarts its node, unless the operator
 // keeps it off.
@@ -169,7 +170,7 @@ func (p *process) access(op, name string) error {
 	}
 	switch {
 	case p.crashed.Load():
-		return persistence.ErrPowerCut
+		return memfs.ErrPowerCut
 	// Segments are preallocated.
 	case p.full.Load() && (op == "create" || op == "allocate" || op == "write" && strings.HasPrefix(name, "cluster/")):
 		return fmt.Errorf("%s %s: %w", op, name, syscall.ENOSPC)
@@ -203,7 +204,7 @@ func (p *process) run() {
 // its supervisor restarts it.
 func (p *process) failed(err error) {
 	// The simulation is crashing this node, and restarts it.
-	if p.ctx.Err() != nil || errors.Is(err, persistence.ErrPowerCut) {
+	if p.ctx.Err() != nil || errors.Is(err, memfs.ErrPowerCut) {
 		return
 	}
 	p.cancel()

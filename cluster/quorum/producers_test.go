@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -72,7 +73,7 @@ func TestResendThroughAnotherNodeIsDropped(t *testing.T) {
 
 func TestProducersSurviveCleaningAndBackup(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs, dir := persistence.NewMemoryFS(), filepath.Join(t.TempDir(), "data")
+		fs, dir := memfs.New(), filepath.Join(t.TempDir(), "data")
 		own := openAnnotated(t, fs, 1)
 		a := newAnnotator(t, own.queues[testQueueID])
 		a.publishOnce(1)

@@ -7,9 +7,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/persistence"
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // TestQuiescedLeaderStepsDownWithoutMajority checks that quiescence does not
@@ -290,11 +291,11 @@ func TestIdleGroupUnderFaults(t *testing.T) {
 			tc := newTestCluster(seed)
 			tc.noClients = true
 			for id := uint64(1); id <= 3; id++ {
-				tc.boot(id, persistence.NewMemoryFS())
+				tc.boot(id, memfs.New())
 			}
 			defer tc.crashAll()
 			for step := 0; step < 8 && !t.Failed(); step++ {
-				f := faults{tc, map[uint64]*persistence.MemoryFS{}}
+				f := faults{tc, map[uint64]*memfs.FS{}}
 				tc.loss.Store(int64(tc.random(2) * tc.random(400)))
 				for range 1 + tc.random(3) {
 					if tn := tc.leader(); tn != nil && tc.random(2) == 0 {

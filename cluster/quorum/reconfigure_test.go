@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // idleGroup starts three nodes with replicas on the first count of them, and waits until the group
@@ -18,7 +18,7 @@ func idleGroup(count int) *testCluster {
 	tc := newTestCluster(1)
 	tc.queue.Replicas = tc.queue.Replicas[:count]
 	for id := uint64(1); id <= 3; id++ {
-		tc.boot(id, persistence.NewMemoryFS())
+		tc.boot(id, memfs.New())
 	}
 	wait(2 * time.Second)
 	tc.stopClients()

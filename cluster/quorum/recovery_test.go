@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -16,7 +16,7 @@ func TestRestartKeepsRequeueFromSnapshot(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.noClients = true // the test proposes entries that bypass the leader's queue
 		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
+			tc.boot(id, memfs.New())
 		}
 		wait(time.Second)
 		r := tc.leader().node.replica(testQueueID)

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -34,7 +34,7 @@ func startWithClientNode(arguments message.Table) (*testCluster, *queue.Queue) {
 	tc := newTestCluster(1)
 	tc.noClients, tc.arguments, tc.queue.Replicas = true, arguments, tc.queue.Replicas[:1]
 	for id := uint64(1); id <= 3; id++ {
-		tc.boot(id, persistence.NewMemoryFS())
+		tc.boot(id, memfs.New())
 	}
 	wait(time.Second)
 	return tc, queue.NewProxy(queue.Options{ID: testQueueID, Clock: testkit.SystemClock{}},

@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // TestRestoredFromBeforeTheMove moves a queue to node 2, and then restores that node from a backup
@@ -17,11 +17,11 @@ func TestRestoredFromBeforeTheMove(t *testing.T) {
 			tc := newTestCluster(1)
 			first, second := Replica{Node: 1, ID: 11}, Replica{Node: 2, ID: 12, Added: true}
 			tc.queue.Replicas = []Replica{first}
-			tc.boot(1, persistence.NewMemoryFS())
-			tc.boot(2, persistence.NewMemoryFS())
+			tc.boot(1, memfs.New())
+			tc.boot(2, memfs.New())
 			wait(time.Second)
 			tc.stopClients()
-			backup := persistence.NewMemoryFS()
+			backup := memfs.New()
 			tc.replicate(first, second)
 			if wait(3 * time.Second); during {
 				backup = tc.at(2).fs.Crash(tc.rng)

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -18,7 +18,7 @@ func startSlowRounds(arguments message.Table) (*testCluster, *replica, *queue.Qu
 	tc := newTestCluster(1)
 	tc.noClients, tc.arguments, tc.lag = true, arguments, 0
 	for id := uint64(1); id <= 3; id++ {
-		tc.boot(id, persistence.NewMemoryFS())
+		tc.boot(id, memfs.New())
 	}
 	wait(5*time.Second + time.Millisecond)
 	tn := tc.leader()

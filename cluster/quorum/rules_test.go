@@ -8,9 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
-	"github.com/leveretmq/leveret/queue"
 	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
+	"github.com/leveretmq/leveret/queue"
 )
 
 // The tests in this file construct situations that are too rare for the simulations to find. Most
@@ -35,7 +36,7 @@ func (tc *testCluster) stopClients() {
 func startThreeNodes() (tc *testCluster, leader *replica) {
 	tc = newTestCluster(1)
 	for id := uint64(1); id <= 3; id++ {
-		tc.boot(id, persistence.NewMemoryFS())
+		tc.boot(id, memfs.New())
 	}
 	wait(time.Second)
 	return tc, tc.leader().node.replica(testQueueID)
@@ -45,7 +46,7 @@ func startThreeNodes() (tc *testCluster, leader *replica) {
 // returns the data of an entry that stores 20 messages.
 func startOneOfThree() (tc *testCluster, r *replica, stores []byte) {
 	tc = newTestCluster(1)
-	tc.boot(1, persistence.NewMemoryFS())
+	tc.boot(1, memfs.New())
 	tc.stopClients()
 	stores = batchID{}.append(nil)
 	for seq := range uint64(20) {
@@ -164,7 +165,7 @@ func TestUnappliedControlRecordsCountAsLive(t *testing.T) {
 		fs.SetFault(func(call int, _, _ string) error {
 			if call > maxCalls { // otherwise virtual time would stand still
 				busy.Store(true)
-				return persistence.ErrPowerCut
+				return memfs.ErrPowerCut
 			}
 			return nil
 		})

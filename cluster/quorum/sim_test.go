@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -49,7 +50,7 @@ func TestReplicasChangeUnderLoad(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.queue.Replicas = tc.queue.Replicas[:1]
 		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
+			tc.boot(id, memfs.New())
 		}
 		pause(2 * time.Second)
 		tc.replicate(Replica{Node: 1, ID: 11}, Replica{Node: 2, ID: 12, Added: true},
@@ -73,7 +74,7 @@ func TestWithdrawnReplicaDoesNotBlockSuccessor(t *testing.T) {
 		two := tc.queue.Replicas[:2]
 		tc.queue.Replicas = two
 		for id := uint64(1); id <= 3; id++ {
-			tc.boot(id, persistence.NewMemoryFS())
+			tc.boot(id, memfs.New())
 		}
 		pause(2 * time.Second)
 		for id := uint64(13); id <= 15; id++ {
@@ -93,7 +94,7 @@ func TestFetchReportsUnreadableMessage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.queue.Replicas = tc.queue.Replicas[:1]
-		tc.boot(1, persistence.NewMemoryFS())
+		tc.boot(1, memfs.New())
 		pause(2 * time.Second)
 		tn := tc.at(1)
 		tn.stopClient()
@@ -121,9 +122,9 @@ func simulate(t *testing.T, seed uint64) {
 	tc := newTestCluster(seed)
 	tc.loss.Store(int64(max(0, tc.random(100)-40)))
 	for id := uint64(1); id <= 3; id++ {
-		tc.boot(id, persistence.NewMemoryFS())
+		tc.boot(id, memfs.New())
 	}
-	f := faults{tc, map[uint64]*persistence.MemoryFS{}}
+	f := faults{tc, map[uint64]*memfs.FS{}}
 	for range 8 + tc.random(16) {
 		pause(time.Duration(tc.random(600)) * time.Millisecond)
 		tc.writeGenerations()
@@ -288,7 +289,7 @@ func TestOnlyReplicaResumesAfterDataLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.queue.Replicas = tc.queue.Replicas[:1]
-		tc.boot(1, persistence.NewMemoryFS())
+		tc.boot(1, memfs.New())
 		pause(3 * time.Second)
 		tc.at(1).stopClient()
 		tc.start(1, tc.crash(1), true)

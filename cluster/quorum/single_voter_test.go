@@ -6,10 +6,11 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // TestSurvivorOfTwoContinuesAlone loses one of two replicas with its node. The survivor must wait
@@ -24,7 +25,7 @@ func TestSurvivorOfTwoContinuesAlone(t *testing.T) {
 			tc := newTestCluster(1)
 			tc.queue.Replicas = tc.queue.Replicas[:2]
 			for id := uint64(1); id <= 3; id++ {
-				tc.boot(id, persistence.NewMemoryFS())
+				tc.boot(id, memfs.New())
 			}
 			pause(3 * time.Second)
 			tc.crash(dies)

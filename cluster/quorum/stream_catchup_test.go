@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -107,7 +108,7 @@ func (d stalledDirectory) Remove(id uint64) error {
 
 // startStreamNode starts a node without queues on a stalledDirectory.
 func startStreamNode(t *testing.T, resume chan struct{}) *Node {
-	tc, fs, own := newTestCluster(1), persistence.NewMemoryFS(), newStandaloneBroker("classic")
+	tc, fs, own := newTestCluster(1), memfs.New(), newStandaloneBroker("classic")
 	files, err := persistence.OpenStreams(fs, false, discardLogger)
 	if err != nil {
 		t.Fatal(err)

@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 )
@@ -31,7 +32,7 @@ func corruptInLog(t *testing.T, fs persistence.FS, data []byte) {
 // One of two voters has a corrupt batch in an unapplied entry, so no leader can replace it.
 func TestCorruptUnappliedBatchWithoutLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		tc, fs, incarnation := newTestCluster(1), persistence.NewMemoryFS(), uint64(0)
+		tc, fs, incarnation := newTestCluster(1), memfs.New(), uint64(0)
 		run := func(replicas []Replica, forgotten bool, f func(*replica, *standaloneBroker)) {
 			incarnation++
 			own := newStandaloneBroker("classic", otherQueueID)

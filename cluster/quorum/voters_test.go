@@ -6,9 +6,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/persistence"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 )
 
 // receiveChange writes a membership entry as if a leader had sent it. r.mu must be held.
@@ -100,8 +101,8 @@ func TestRemovalIsReportedWhenDurable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tc := newTestCluster(1)
 		tc.queue.Replicas = tc.queue.Replicas[:2]
-		tc.boot(1, persistence.NewMemoryFS())
-		tc.boot(2, persistence.NewMemoryFS())
+		tc.boot(1, memfs.New())
+		tc.boot(2, memfs.New())
 		wait(2 * time.Second)
 		tc.stopClients()
 		wait(time.Second)

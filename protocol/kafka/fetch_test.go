@@ -11,6 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/stream/records"
@@ -107,7 +108,7 @@ func (f slowFile) ReadAt(b []byte, offset int64) (int, error) {
 func TestFetchFromASlowDiskRespondsInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const pages = 300
-		dir, err := persistence.OpenStreams(slowFS{persistence.NewMemoryFS()}, false, quiet)
+		dir, err := persistence.OpenStreams(slowFS{memfs.New()}, false, quiet)
 		testkit.Check(t, err)
 		stores := stream.NewStores(stream.Options{Directory: dir, Logger: quiet})
 		t.Cleanup(func() { stores.Close() })

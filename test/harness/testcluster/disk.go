@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 )
 
@@ -23,7 +24,7 @@ const syncTime = 2 * time.Millisecond
 
 // disk simulates fsyncs, free space and power cuts on a real directory. Real files let reset, restore
 // and tests that damage a file work as they do on processes. Directory changes, truncations and the
-// writes of a process that has exited by itself are durable; persistence.MemoryFS can lose those too.
+// writes of a process that has exited by itself are durable; memfs.FS can lose those too.
 type disk struct {
 	dir string
 
@@ -87,7 +88,7 @@ func (m *mount) do(operation func() error) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.off {
-		return persistence.ErrPowerCut
+		return memfs.ErrPowerCut
 	}
 	return operation()
 }

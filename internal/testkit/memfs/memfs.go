@@ -1,4 +1,8 @@
-package persistence
+// Package memfs is a file system in memory that simulates power cuts. It implements persistence.FS without importing
+// it, because the tests of package persistence use it too.
+//
+// This package is not part of Leveret's Go API; see package server.
+package memfs
 
 import (
 	"errors"
@@ -14,16 +18,33 @@ import (
 	"sync"
 )
 
-// ErrPowerCut is returned by the calls of a MemoryFS after a simulated power failure.
+// ErrPowerCut is returned by the calls of an FS after a simulated power failure.
 var ErrPowerCut = errors.New("power is off")
 
-// MemoryFS is an in-memory FS. It tracks which writes and directory changes have been synced, so
+// ErrLocked stands for persistence.ErrLocked.
+var ErrLocked = errors.New("locked")
+
+// File is the same type as persistence.File.
+type File = interface {
+	io.ReaderAt
+	io.WriterAt
+	io.Closer
+	Datasync() error
+	Truncate(size int64) error
+	Allocate(size int64) error
+	Unshare() error
+	Size() (int64, error)
+}
+
+// FS is an in-memory persistence.FS. It tracks which writes and directory changes have been synced, so
 // that Crash can simulate what a power failure leaves behind. Like Windows, it refuses to replace an open file.
-type MemoryFS struct {
+//
+// To corrupt it, a test may change Names, Stable and their files while nothing else uses them.
+type FS struct {
 	mu         sync.Mutex
-	names      map[string]*memFile // current directory entries
-	stable     map[string]*memFile // entries as of the last SyncDir of their directory
-	ops        []dirOp             // unsynced directory changes, oldest first
+	Names      map[string]*Contents // current directory entries
+	Stable     map[string]*Contents // entries as of the last SyncDir of their directory
+	ops        []dirOp              // unsynced directory changes, oldest first
 	locked     map[string]bool
 	fault      func(call int, op, name string) error
 	calls      int
@@ -35,16 +56,16 @@ type MemoryFS struct {
 // empty).
 type dirOp struct {
 	from, to string
-	file     *memFile // the new file of a creation
+	file     *Contents // the new file of a creation
 }
 
-// NewMemoryFS returns an empty file system.
-func NewMemoryFS() *MemoryFS {
-	return &MemoryFS{names: map[string]*memFile{}, stable: map[string]*memFile{}, locked: map[string]bool{}}
+// New returns an empty file system.
+func New() *FS {
+	return &FS{Names: map[string]*Contents{}, Stable: map[string]*Contents{}, locked: map[string]bool{}}
 }
 
 // AllowReplacingOpenFiles lets Rename replace an open file, for tests of code that never runs on Windows.
-func (m *MemoryFS) AllowReplacingOpenFiles() {
+func (m *FS) AllowReplacingOpenFiles() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.posix = true
@@ -55,14 +76,14 @@ func (m *MemoryFS) AllowReplacingOpenFiles() {
 // returns an error, the call fails and has no effect. ErrPowerCut simulates a power failure: that
 // call may still take effect, but nothing is synced from then on. f may block and may be called
 // concurrently.
-func (m *MemoryFS) SetFault(f func(call int, op, name string) error) {
+func (m *FS) SetFault(f func(call int, op, name string) error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.fault = f
 }
 
 // Calls returns the number of mutating calls so far.
-func (m *MemoryFS) Calls() int {
+func (m *FS) Calls() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.calls
@@ -70,7 +91,7 @@ func (m *MemoryFS) Calls() int {
 
 // injectFault runs the fault hook at the start of every mutating call. If skip is true, the call
 // must have no effect.
-func (m *MemoryFS) injectFault(op, name string) (skip bool, err error) {
+func (m *FS) injectFault(op, name string) (skip bool, err error) {
 	m.mu.Lock()
 	if m.poweredOff {
 		m.mu.Unlock()
@@ -92,8 +113,8 @@ func (m *MemoryFS) injectFault(op, name string) (skip bool, err error) {
 	return err != nil, err
 }
 
-// OpenFile implements FS.
-func (m *MemoryFS) OpenFile(name string, create bool) (File, error) {
+// OpenFile implements persistence.FS.
+func (m *FS) OpenFile(name string, create bool) (File, error) {
 	f, err := m.lookup(name)
 	if f == nil && err == nil && create {
 		f, err = m.create(name)
@@ -104,40 +125,40 @@ func (m *MemoryFS) OpenFile(name string, create bool) (File, error) {
 		return nil, err
 	}
 	f.handles.Add(1)
-	return &memHandle{m: m, f: f, name: name}, nil
+	return &handle{m: m, f: f, name: name}, nil
 }
 
-func (m *MemoryFS) lookup(name string) (*memFile, error) {
+func (m *FS) lookup(name string) (*Contents, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.poweredOff {
 		return nil, ErrPowerCut
 	}
-	return m.names[name], nil
+	return m.Names[name], nil
 }
 
-func (m *MemoryFS) create(name string) (*memFile, error) {
+func (m *FS) create(name string) (*Contents, error) {
 	skip, err := m.injectFault("create", name)
 	if skip {
 		return nil, err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	f := &memFile{syncedPages: map[int64][]byte{}}
-	m.names[name] = f
+	f := &Contents{syncedPages: map[int64][]byte{}}
+	m.Names[name] = f
 	m.ops = append(m.ops, dirOp{to: name, file: f})
 	return f, err
 }
 
-// ReadDir implements FS.
-func (m *MemoryFS) ReadDir(dir string) ([]string, error) {
+// ReadDir implements persistence.FS.
+func (m *FS) ReadDir(dir string) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.poweredOff {
 		return nil, ErrPowerCut
 	}
 	var names []string
-	for name := range m.names {
+	for name := range m.Names {
 		if path.Dir(name) == path.Clean(dir) {
 			names = append(names, path.Base(name))
 		}
@@ -146,15 +167,15 @@ func (m *MemoryFS) ReadDir(dir string) ([]string, error) {
 	return names, nil
 }
 
-// Rename implements FS.
-func (m *MemoryFS) Rename(from, to string) error {
+// Rename implements persistence.FS.
+func (m *FS) Rename(from, to string) error {
 	return m.applyDirOp("rename", dirOp{from: from, to: to})
 }
 
-// Remove implements FS.
-func (m *MemoryFS) Remove(name string) error { return m.applyDirOp("remove", dirOp{from: name}) }
+// Remove implements persistence.FS.
+func (m *FS) Remove(name string) error { return m.applyDirOp("remove", dirOp{from: name}) }
 
-func (m *MemoryFS) applyDirOp(op string, d dirOp) error {
+func (m *FS) applyDirOp(op string, d dirOp) error {
 	if f, err := m.lookup(d.from); err != nil {
 		return err
 	} else if f == nil {
@@ -164,16 +185,16 @@ func (m *MemoryFS) applyDirOp(op string, d dirOp) error {
 	if !skip {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if old := m.names[d.to]; old != nil && d.to != d.from && old.handles.Load() > 0 && !m.posix {
+		if old := m.Names[d.to]; old != nil && d.to != d.from && old.handles.Load() > 0 && !m.posix {
 			return fmt.Errorf("rename %s: %s is open: %w", d.from, d.to, fs.ErrPermission)
 		}
-		d.apply(m.names)
+		d.apply(m.Names)
 		m.ops = append(m.ops, d)
 	}
 	return err
 }
 
-func (d dirOp) apply(names map[string]*memFile) {
+func (d dirOp) apply(names map[string]*Contents) {
 	f := d.file
 	if d.from != "" {
 		f = names[d.from]
@@ -187,11 +208,11 @@ func (d dirOp) apply(names map[string]*memFile) {
 	}
 }
 
-// Free implements FS. A MemoryFS never fills up.
-func (m *MemoryFS) Free() (int64, error) { return math.MaxInt64 / 2, nil }
+// Free implements persistence.FS. An FS never fills up.
+func (m *FS) Free() (int64, error) { return math.MaxInt64 / 2, nil }
 
-// SyncDir implements FS.
-func (m *MemoryFS) SyncDir(dir string) error {
+// SyncDir implements persistence.FS.
+func (m *FS) SyncDir(dir string) error {
 	if skip, err := m.injectFault("syncdir", dir); skip || err != nil {
 		return err
 	}
@@ -201,14 +222,14 @@ func (m *MemoryFS) SyncDir(dir string) error {
 		if path.Dir(d.from+d.to) != path.Clean(dir) && !strings.HasPrefix(d.from+d.to, path.Clean(dir)+"/") {
 			return false
 		}
-		d.apply(m.stable)
+		d.apply(m.Stable)
 		return true
 	})
 	return nil
 }
 
-// Lock implements FS.
-func (m *MemoryFS) Lock(name string) (io.Closer, error) {
+// Lock implements persistence.FS.
+func (m *FS) Lock(name string) (io.Closer, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.poweredOff {
@@ -222,7 +243,7 @@ func (m *MemoryFS) Lock(name string) (io.Closer, error) {
 }
 
 type unlocker struct {
-	m    *MemoryFS
+	m    *FS
 	name string
 }
 
@@ -237,40 +258,40 @@ func (u unlocker) Close() error {
 // data always survives. Each 512-byte sector of an unsynced write is kept, lost or torn. Each
 // unsynced creation, rename, removal or size change is kept or lost. rng makes all these choices,
 // and m is not modified.
-func (m *MemoryFS) Crash(rng *rand.Rand) *MemoryFS {
+func (m *FS) Crash(rng *rand.Rand) *FS {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	out := NewMemoryFS()
+	out := New()
 	out.posix = m.posix
-	for name, f := range m.stable {
-		out.names[name] = f
+	for name, f := range m.Stable {
+		out.Names[name] = f
 	}
 	keep := [...]float64{0, 0.1, 0.5, 0.9, 1}[rng.IntN(5)]
 	for _, op := range m.ops {
 		if rng.Float64() < keep {
-			op.apply(out.names)
+			op.apply(out.Names)
 		}
 	}
-	copies := map[*memFile]*memFile{}
-	for _, name := range sortedNames(out.names) { // sorted, so that a seed is reproducible
-		f := out.names[name]
+	copies := map[*Contents]*Contents{}
+	for _, name := range sortedNames(out.Names) { // sorted, so that a seed is reproducible
+		f := out.Names[name]
 		if copies[f] == nil {
 			copies[f] = f.crash(rng, keep)
 		}
-		out.names[name] = copies[f]
-		out.stable[name] = copies[f]
+		out.Names[name] = copies[f]
+		out.Stable[name] = copies[f]
 	}
 	return out
 }
 
 // crash returns a copy of the file as a power failure might leave it. keep is the probability that
 // an unsynced change survives.
-func (f *memFile) crash(rng *rand.Rand, keep float64) *memFile {
+func (f *Contents) crash(rng *rand.Rand, keep float64) *Contents {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
-	c := &memFile{syncedPages: map[int64][]byte{}, size: f.size}
+	c := &Contents{syncedPages: map[int64][]byte{}, Size: f.Size}
 	if rng.Float64() >= keep {
-		c.size = f.syncedSize
+		c.Size = f.syncedSize
 	}
 	for _, b := range f.blocks {
 		if b != nil {
@@ -278,38 +299,56 @@ func (f *memFile) crash(rng *rand.Rand, keep float64) *memFile {
 		}
 		c.blocks = append(c.blocks, b)
 	}
-	old, now := make([]byte, memPageSize), make([]byte, memPageSize)
+	old, now := make([]byte, pageSize), make([]byte, pageSize)
 	for _, p := range sortedPages(f.syncedPages) {
 		clear(old)
 		copy(old, f.syncedPages[p])
-		f.read(now, p*memPageSize)
-		for s := 0; s < memPageSize; s += memSectorSize {
+		f.Read(now, p*pageSize)
+		for s := 0; s < pageSize; s += sectorSize {
 			cut := s // bytes before this offset have the new contents
 			if x := rng.Float64(); x < keep*0.95 {
-				cut = s + memSectorSize
+				cut = s + sectorSize
 			} else if x < keep {
-				cut = s + rng.IntN(memSectorSize)
+				cut = s + rng.IntN(sectorSize)
 			}
 			copy(old[s:cut], now[s:cut])
 		}
-		c.write(old, p*memPageSize)
+		c.Write(old, p*pageSize)
 	}
-	if blocks := (c.size + memBlockSize - 1) / memBlockSize; blocks < int64(len(c.blocks)) {
+	if blocks := (c.Size + blockSize - 1) / blockSize; blocks < int64(len(c.blocks)) {
 		c.blocks = c.blocks[:blocks]
 	}
-	c.clearFrom(c.size)
-	c.syncedSize = c.size
+	c.clearFrom(c.Size)
+	c.syncedSize = c.Size
 	return c
 }
 
 // clearFrom zeroes the part of the last block that lies beyond size.
-func (f *memFile) clearFrom(size int64) {
-	i := size / memBlockSize
+func (f *Contents) clearFrom(size int64) {
+	i := size / blockSize
 	if i < int64(len(f.blocks)) && f.blocks[i] != nil {
-		clear(f.blocks[i][size%memBlockSize:])
+		clear(f.blocks[i][size%blockSize:])
 	}
 }
 
-func sortedNames(m map[string]*memFile) []string { return slices.Sorted(maps.Keys(m)) }
+func sortedNames(m map[string]*Contents) []string { return slices.Sorted(maps.Keys(m)) }
 
 func sortedPages(m map[int64][]byte) []int64 { return slices.Sorted(maps.Keys(m)) }
+
+// CloneSynced returns a copy of the file system in which everything is synced, as after a process
+// kill.
+func (m *FS) CloneSynced() *FS {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	out := New()
+	for name, f := range m.Names {
+		f.mu.RLock()
+		c := &Contents{syncedPages: map[int64][]byte{}, Size: f.Size, syncedSize: f.Size}
+		for _, b := range f.blocks {
+			c.blocks = append(c.blocks, append([]byte(nil), b...))
+		}
+		f.mu.RUnlock()
+		out.Names[name], out.Stable[name] = c, c
+	}
+	return out
+}

@@ -1,4 +1,4 @@
-package persistence
+package memfs
 
 import (
 	"io"
@@ -7,50 +7,51 @@ import (
 )
 
 const (
-	memBlockSize  = 64 << 10 // unit of storage; a missing block reads as zeros
-	memPageSize   = 4 << 10  // unit in which synced contents are saved before an overwrite
-	memSectorSize = 512      // unit that a power failure keeps, loses or tears
+	blockSize  = 64 << 10 // unit of storage; a missing block reads as zeros
+	pageSize   = 4 << 10  // unit in which synced contents are saved before an overwrite
+	sectorSize = 512      // unit that a power failure keeps, loses or tears
 )
 
-// memFile holds the contents of a file of a MemoryFS.
-type memFile struct {
+// Contents holds the contents of a file of an FS.
+type Contents struct {
 	handles atomic.Int32 // those that are open
 
 	mu          sync.RWMutex
 	blocks      [][]byte
-	size        int64
+	Size        int64
 	syncedSize  int64            // size at the last sync
 	syncedPages map[int64][]byte // synced contents of each dirty page, by page number; nil means zeros
 	freePages   [][]byte         // buffers to reuse in syncedPages
 	failedPages map[int64]bool   // pages whose sync failed; they reach the disk only if written again
 }
 
-// memHandle is an open file.
-type memHandle struct {
-	m      *MemoryFS
-	f      *memFile
+// handle is an open file.
+type handle struct {
+	m      *FS
+	f      *Contents
 	name   string
 	closed atomic.Bool
 }
 
-func (h *memHandle) ReadAt(b []byte, off int64) (int, error) {
+func (h *handle) ReadAt(b []byte, off int64) (int, error) {
 	h.f.mu.RLock()
 	defer h.f.mu.RUnlock()
-	if off >= h.f.size {
+	if off >= h.f.Size {
 		return 0, io.EOF
 	}
-	n := int(min(int64(len(b)), h.f.size-off))
-	h.f.read(b[:n], off)
+	n := int(min(int64(len(b)), h.f.Size-off))
+	h.f.Read(b[:n], off)
 	if n < len(b) {
 		return n, io.EOF
 	}
 	return n, nil
 }
 
-func (f *memFile) read(b []byte, off int64) {
+// Read fills b with the bytes at off. It takes no lock.
+func (f *Contents) Read(b []byte, off int64) {
 	for len(b) > 0 {
-		i, at := off/memBlockSize, off%memBlockSize
-		n := int(min(int64(len(b)), memBlockSize-at))
+		i, at := off/blockSize, off%blockSize
+		n := int(min(int64(len(b)), blockSize-at))
 		if i < int64(len(f.blocks)) && f.blocks[i] != nil {
 			copy(b[:n], f.blocks[i][at:])
 		} else {
@@ -60,13 +61,14 @@ func (f *memFile) read(b []byte, off int64) {
 	}
 }
 
-// hideFailedPages takes the bytes b that were read at off, and replaces those whose sync has failed by the synced ones.
-func (f *memFile) hideFailedPages(b []byte, off int64) {
+// HideFailedPages takes the bytes b that were read at off, and replaces those whose sync has failed by the synced ones.
+func (h *handle) HideFailedPages(b []byte, off int64) {
+	f := h.f
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	for p := range f.failedPages {
-		start := p * memPageSize
-		if from, to := max(start, off), min(start+memPageSize, off+int64(len(b))); from < to {
+		start := p * pageSize
+		if from, to := max(start, off), min(start+pageSize, off+int64(len(b))); from < to {
 			if clear(b[from-off : to-off]); f.syncedPages[p] != nil {
 				copy(b[from-off:to-off], f.syncedPages[p][from-start:])
 			}
@@ -74,7 +76,7 @@ func (f *memFile) hideFailedPages(b []byte, off int64) {
 	}
 }
 
-func (h *memHandle) WriteAt(b []byte, off int64) (int, error) {
+func (h *handle) WriteAt(b []byte, off int64) (int, error) {
 	skip, err := h.m.injectFault("write", h.name)
 	if skip {
 		return 0, err
@@ -82,19 +84,20 @@ func (h *memHandle) WriteAt(b []byte, off int64) (int, error) {
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
 	h.f.save(off, off+int64(len(b)))
-	h.f.write(b, off)
-	h.f.size = max(h.f.size, off+int64(len(b)))
+	h.f.Write(b, off)
+	h.f.Size = max(h.f.Size, off+int64(len(b)))
 	return len(b), err
 }
 
-func (f *memFile) write(b []byte, off int64) {
+// Write stores b at off, and leaves Size unchanged. It takes no lock.
+func (f *Contents) Write(b []byte, off int64) {
 	for len(b) > 0 {
-		i, at := off/memBlockSize, off%memBlockSize
+		i, at := off/blockSize, off%blockSize
 		for i >= int64(len(f.blocks)) {
 			f.blocks = append(f.blocks, nil)
 		}
 		if f.blocks[i] == nil {
-			f.blocks[i] = make([]byte, memBlockSize)
+			f.blocks[i] = make([]byte, blockSize)
 		}
 		n := copy(f.blocks[i][at:], b)
 		b, off = b[n:], off+int64(n)
@@ -102,13 +105,13 @@ func (f *memFile) write(b []byte, off int64) {
 }
 
 // save records the synced contents of the pages that cover from..to, before they are modified.
-func (f *memFile) save(from, to int64) {
-	for p := from / memPageSize; p*memPageSize < to; p++ {
+func (f *Contents) save(from, to int64) {
+	for p := from / pageSize; p*pageSize < to; p++ {
 		delete(f.failedPages, p)
 		if _, ok := f.syncedPages[p]; ok {
 			continue
 		}
-		if i := p * memPageSize / memBlockSize; i >= int64(len(f.blocks)) || f.blocks[i] == nil {
+		if i := p * pageSize / blockSize; i >= int64(len(f.blocks)) || f.blocks[i] == nil {
 			f.syncedPages[p] = nil
 			continue
 		}
@@ -116,18 +119,18 @@ func (f *memFile) save(from, to int64) {
 	}
 }
 
-func (f *memFile) page(p int64) []byte {
+func (f *Contents) page(p int64) []byte {
 	var b []byte
 	if n := len(f.freePages); n > 0 {
 		b, f.freePages = f.freePages[n-1], f.freePages[:n-1]
 	} else {
-		b = make([]byte, memPageSize)
+		b = make([]byte, pageSize)
 	}
-	f.read(b, p*memPageSize)
+	f.Read(b, p*pageSize)
 	return b
 }
 
-func (h *memHandle) Datasync() error {
+func (h *handle) Datasync() error {
 	skip, err := h.m.injectFault("sync", h.name)
 	h.f.mu.Lock()
 	defer h.f.mu.Unlock()
@@ -139,7 +142,7 @@ func (h *memHandle) Datasync() error {
 		return err
 	}
 	for p, b := range h.f.syncedPages {
-		if h.f.failedPages[p] && p*memPageSize < h.f.size { // a durable truncation frees the pages beyond the end
+		if h.f.failedPages[p] && p*pageSize < h.f.Size { // a durable truncation frees the pages beyond the end
 			continue
 		}
 		delete(h.f.syncedPages, p)
@@ -148,52 +151,53 @@ func (h *memHandle) Datasync() error {
 			h.f.freePages = append(h.f.freePages, b)
 		}
 	}
-	h.f.syncedSize = h.f.size
+	h.f.syncedSize = h.f.Size
 	return nil
 }
 
-func (h *memHandle) Truncate(size int64) error {
+func (h *handle) Truncate(size int64) error {
 	skip, err := h.m.injectFault("truncate", h.name)
 	if !skip {
-		h.f.resize(size)
+		h.f.Resize(size)
 	}
 	return err
 }
 
-func (h *memHandle) Allocate(size int64) error {
+func (h *handle) Allocate(size int64) error {
 	skip, err := h.m.injectFault("allocate", h.name)
 	if !skip {
-		h.f.resize(size)
+		h.f.Resize(size)
 	}
 	return err
 }
 
-func (h *memHandle) Unshare() error { return nil }
+func (h *handle) Unshare() error { return nil }
 
-func (f *memFile) resize(size int64) {
+// Resize cuts or extends the file. It takes no lock.
+func (f *Contents) Resize(size int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if size < f.size { // truncated data reads as zeros if the file grows again
-		end := min(f.size, int64(len(f.blocks))*memBlockSize)
+	if size < f.Size { // truncated data reads as zeros if the file grows again
+		end := min(f.Size, int64(len(f.blocks))*blockSize)
 		f.save(size, end)
-		whole := (size + memBlockSize - 1) / memBlockSize
-		if edge := min(whole*memBlockSize, end); edge > size {
-			f.write(make([]byte, edge-size), size)
+		whole := (size + blockSize - 1) / blockSize
+		if edge := min(whole*blockSize, end); edge > size {
+			f.Write(make([]byte, edge-size), size)
 		}
 		if whole < int64(len(f.blocks)) {
 			f.blocks = f.blocks[:whole]
 		}
 	}
-	f.size = size
+	f.Size = size
 }
 
-func (h *memHandle) Size() (int64, error) {
+func (h *handle) Size() (int64, error) {
 	h.f.mu.RLock()
 	defer h.f.mu.RUnlock()
-	return h.f.size, nil
+	return h.f.Size, nil
 }
 
-func (h *memHandle) Close() error {
+func (h *handle) Close() error {
 	if !h.closed.Swap(true) {
 		h.f.handles.Add(-1)
 	}
