@@ -39,6 +39,7 @@ var (
 // libraries lists the packages that may import each third-party module. A new entry is a design decision.
 var libraries = map[string][]string{
 	"filippo.io/age":                      {"backup"},
+	"github.com/agnivade/levenshtein":     {"internal/spelling"},
 	"github.com/dlclark/regexp2":          {"internal/pcre"},
 	"github.com/go-asn1-ber/asn1-ber":     {"login"},
 	"github.com/go-jose/go-jose":          {"login"},
@@ -61,6 +62,7 @@ var libraries = map[string][]string{
 	"golang.org/x/crypto":                 {"internal/sealed"},
 	"golang.org/x/sys":                    {"cmd", "frontend", "persistence"},
 	"golang.org/x/term":                   {"cmd"},
+	"golang.org/x/time":                   {"cmd/leveret/bench"},
 	"google.golang.org/protobuf":          {"cluster"},
 	"mvdan.cc/sh":                         {"cmd/leveret/config"},
 }
