@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/service/backup"
 )
 
 // backupWriteTimeout is how long a client may take to read one chunk of a backup. A running backup

@@ -18,7 +18,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/bom"
-	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/service/link"
 )
 
 func (c *request) definitions() error { return c.export(c.broker().Export()) }

@@ -8,9 +8,9 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/metrics"
+	"github.com/leveretmq/leveret/service/link"
 )
 
 // This file serves the status of shovels and federation links, with the paths and fields of RabbitMQ's plugins

@@ -10,8 +10,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/api"
+	"github.com/leveretmq/leveret/service/link"
 )
 
 // This file serves Leveret's endpoints that show, edit, pause and resume a shovel or an upstream.

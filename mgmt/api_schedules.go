@@ -11,7 +11,7 @@ import (
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
-	"github.com/leveretmq/leveret/schedule"
+	"github.com/leveretmq/leveret/service/schedule"
 )
 
 // scheduleColumns returns the fields of a schedule, with its next times after from.

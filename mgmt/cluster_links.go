@@ -7,7 +7,7 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/service/link"
 )
 
 // linksPath is the path below PeerPath at which a node lists the links that it runs (GET), and restarts one of them

@@ -21,7 +21,7 @@ import (
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/schedule"
+	"github.com/leveretmq/leveret/service/schedule"
 )
 
 // pipeListener accepts in-memory connections, which follow the fake time of a synctest bubble.

@@ -10,10 +10,10 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/diskwait"
-	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/mgmt/metrics"
-	"github.com/leveretmq/leveret/schedule"
+	"github.com/leveretmq/leveret/service/link"
+	"github.com/leveretmq/leveret/service/schedule"
 )
 
 // findingSet holds the current findings of the node, and those that cleared a moment ago, so that

@@ -9,8 +9,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
+	"github.com/leveretmq/leveret/service/link"
 )
 
 // Each node reports the links that it runs. Every node reports the links that none runs, and the federation policies

@@ -4,7 +4,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/service/link"
 )
 
 // protocolFamilies maps a part of frontend.ConnectionView.Protocol to the name of its total.

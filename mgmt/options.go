@@ -9,15 +9,15 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
-	"github.com/leveretmq/leveret/schedule"
+	"github.com/leveretmq/leveret/service/backup"
+	"github.com/leveretmq/leveret/service/link"
+	"github.com/leveretmq/leveret/service/schedule"
 )
 
 // Options configure a Server.

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"io"
 
-	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/persistence"
+	"github.com/leveretmq/leveret/service/backup"
 )
 
 // startBackups lets a node with a data directory take backups, and take part in those of its cluster.

@@ -5,8 +5,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/link"
-	"github.com/leveretmq/leveret/schedule"
+	"github.com/leveretmq/leveret/service/link"
+	"github.com/leveretmq/leveret/service/schedule"
 )
 
 // Links configures shovels and federation. The zero value runs neither.

@@ -16,7 +16,6 @@ import (
 	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/trial"
-	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/protocol/amqp10proto"
@@ -24,6 +23,7 @@ import (
 	"github.com/leveretmq/leveret/protocol/mqtt"
 	"github.com/leveretmq/leveret/protocol/stomp"
 	"github.com/leveretmq/leveret/protocol/streamproto"
+	"github.com/leveretmq/leveret/service/link"
 )
 
 // Options configures a node. The zero value is an in-memory broker that listens on a free port of

@@ -44,7 +44,6 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/amqp"
-	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
@@ -56,7 +55,6 @@ import (
 	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/internal/trial"
-	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
@@ -64,7 +62,9 @@ import (
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/schedule"
+	"github.com/leveretmq/leveret/service/backup"
+	"github.com/leveretmq/leveret/service/link"
+	"github.com/leveretmq/leveret/service/schedule"
 	"github.com/leveretmq/leveret/stream"
 )
 

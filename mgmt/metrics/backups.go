@@ -3,7 +3,7 @@ package metrics
 import (
 	"time"
 
-	"github.com/leveretmq/leveret/backup"
+	"github.com/leveretmq/leveret/service/backup"
 )
 
 // backups writes the age of the node's last backups, which is a Leveret extension.

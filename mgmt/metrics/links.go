@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/service/link"
 )
 
 // LinkStatus returns RabbitMQ's name for the state of a link, as in the HTTP API and the label "status".

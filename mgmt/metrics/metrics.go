@@ -26,14 +26,14 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/link"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/schedule"
+	"github.com/leveretmq/leveret/service/backup"
+	"github.com/leveretmq/leveret/service/link"
+	"github.com/leveretmq/leveret/service/schedule"
 )
 
 // Sources are the data sources of an Exporter. All fields are required, and must be safe for

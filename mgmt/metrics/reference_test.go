@@ -15,7 +15,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
-	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/service/link"
 )
 
 var update = flag.Bool("update", false, "rewrite the generated tables of the metrics reference")

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/leveretmq/leveret/schedule"
+	"github.com/leveretmq/leveret/service/schedule"
 )
 
 // schedules writes the metrics of the schedules that this node runs, which are Leveret extensions.

@@ -23,12 +23,12 @@ const (
 	inProcess = "./conformance ./login ./management ./amqp10 ./conversion ./mqtt ./schedules ./shovels ./stomp " +
 		"./harness/testcluster"
 	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker ./fault ./frontend/... ./history " +
-		"./compaction ./link ./login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
-		"./protocol/kafka/isr ./protocol/kafka/txn ./backup " +
+		"./compaction ./service/link ./login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
+		"./protocol/kafka/isr ./protocol/kafka/txn ./service/backup " +
 		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover ./protocol/stomp " +
 		"./protocol/streamproto ./queue ./stream"
 	lessConcurrent = "./cmd/... ./archive/export ./archive/s3 ./broker/meta ./exchange ./internal/... ./mgmt/metrics " +
-		"./protocol/amqp10proto/client ./schedule"
+		"./protocol/amqp10proto/client ./service/schedule"
 
 	// systemFaults are the kinds of TestFaults that the operating system causes in another way than the simulation.
 	systemFaults = "kill,freeze,partition,slow-link,stalled-disk,full-disk,clock-step"

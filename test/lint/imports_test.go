@@ -16,7 +16,7 @@ var layers = [][]string{
 	{"server"},
 	{"internal/datadir"},
 	{"mgmt", "cluster", "internal/trial"},
-	{"backup", "link", "schedule"},
+	{"service/backup", "service/link", "service/schedule"},
 	{"amqp", "protocol/amqp10proto", "protocol/kafka", "protocol/mqtt", "protocol/stomp", "protocol/streamproto"},
 	{"frontend"},
 	{"broker"},
@@ -38,7 +38,7 @@ var (
 
 // libraries lists the packages that may import each third-party module. A new entry is a design decision.
 var libraries = map[string][]string{
-	"filippo.io/age":                      {"backup"},
+	"filippo.io/age":                      {"service/backup"},
 	"github.com/agnivade/levenshtein":     {"internal/spelling"},
 	"github.com/dlclark/regexp2":          {"internal/pcre"},
 	"github.com/go-asn1-ber/asn1-ber":     {"login"},
@@ -46,12 +46,12 @@ var libraries = map[string][]string{
 	"github.com/go-ldap/ldap":             {"login"},
 	"github.com/gobwas/ws":                {"frontend", "internal/testkit"},
 	"github.com/google/btree":             {"broker", "protocol/mqtt/state"},
-	"github.com/google/uuid":              {"schedule"},
+	"github.com/google/uuid":              {"service/schedule"},
 	"github.com/gorilla/mux":              {"mgmt"},
 	"github.com/hashicorp/memberlist":     {"cluster/gossip"},
 	"github.com/klauspost/compress":       {"archive/export", "mgmt", "stream/entries"},
 	"github.com/minio/minio-go":           {"archive/s3"},
-	"github.com/netresearch/go-cron":      {"schedule"},
+	"github.com/netresearch/go-cron":      {"service/schedule"},
 	"github.com/pierrec/lz4":              {"stream/entries"},
 	"github.com/prometheus/client_golang": {"mgmt/metrics"},
 	"github.com/spf13/cobra":              {"cmd"},

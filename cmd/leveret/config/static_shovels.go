@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/link"
+	"github.com/leveretmq/leveret/service/link"
 )
 
 // This file translates the static shovels of advanced.config to the JSON of a dynamic shovel. It checks the structure

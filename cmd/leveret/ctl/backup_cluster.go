@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/leveretmq/leveret/backup"
+	"github.com/leveretmq/leveret/service/backup"
 )
 
 var backupClusterCommand = command{

@@ -15,10 +15,10 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/archive/s3"
-	"github.com/leveretmq/leveret/backup"
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 	"github.com/leveretmq/leveret/internal/datadir"
 	"github.com/leveretmq/leveret/internal/quote"
+	"github.com/leveretmq/leveret/service/backup"
 )
 
 var restoreClusterCommand = command{
