@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/fault"
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/queue"
 )
 

@@ -5,9 +5,9 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/fault"
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // maxDelayedConfirms limits the confirms of a channel that have a timer of their own. Further confirms wait

@@ -11,9 +11,9 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // startServer starts a server on an in-memory broker. Both stop when the test ends.

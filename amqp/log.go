@@ -11,8 +11,8 @@ import (
 	"unicode"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // Log messages about connections have the text of RabbitMQ 3.10, because people and tools search

@@ -4,8 +4,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // A large body arrives in many frames, and its memory is allocated as they arrive. Package frontend decides

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // Describe implements frontend.Handler.

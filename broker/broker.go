@@ -14,13 +14,13 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/compaction"
-	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/compaction"
+	"github.com/leveretmq/leveret/queue/history"
 	"github.com/leveretmq/leveret/stream"
 )
 

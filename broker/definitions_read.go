@@ -7,9 +7,9 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
-	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"

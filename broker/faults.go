@@ -3,8 +3,8 @@ package broker
 import (
 	"bytes"
 
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/history"
 )
 
 // A queue with x-history-stream keeps its finished messages until a historyCopier has stored them in the

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/history"
 	"github.com/leveretmq/leveret/stream"
 )
 

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/exchange"
-	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/internal/units"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/fault"
 	"github.com/leveretmq/leveret/internal/upgrade"
 )
 

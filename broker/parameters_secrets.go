@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"encoding/json"
 
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/fault"
 )
 
 // The passwords of a link and the message of a schedule are secrets. Administrators and the parameter's owner may read

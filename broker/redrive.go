@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/history"
 )
 
 // RedriveOptions selects the messages of a queue that a redrive moves, and their destination. If

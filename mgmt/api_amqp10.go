@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 	"slices"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt/api"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // This file lists the sessions and links of AMQP 1.0 connections.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt/metrics"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // channelRow is a row in a list of channels or AMQP 1.0 sessions.

@@ -1,8 +1,8 @@
 package mgmt
 
 import (
-	"github.com/leveretmq/leveret/compaction"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
+	"github.com/leveretmq/leveret/queue/compaction"
 )
 
 // compactionStatus returns the field "compaction", which only a compacted stream has.

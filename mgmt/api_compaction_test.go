@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/compaction"
+	"github.com/leveretmq/leveret/queue/compaction"
 	streams "github.com/leveretmq/leveret/stream"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // connectionRow is a row in a list of connections.

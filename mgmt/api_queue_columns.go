@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/diskwait"
 	"github.com/leveretmq/leveret/mgmt/metrics"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // queueRow is a row in a list of queues. Data that only a few columns need is fetched on first use.

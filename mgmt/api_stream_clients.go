@@ -3,7 +3,7 @@ package mgmt
 import (
 	"slices"
 
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // This file lists the connections, publishers and consumers of the stream protocol, with the paths

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 type ignoredEvents struct{}

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // fixedConnections is a list of connections that records which of them are closed.

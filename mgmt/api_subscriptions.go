@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt/api"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // This file describes MQTT and STOMP connections and their subscriptions.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/history"
 	"github.com/leveretmq/leveret/mgmt/api"
+	"github.com/leveretmq/leveret/queue/history"
 	keyselector "github.com/leveretmq/leveret/queue/selector"
 )
 

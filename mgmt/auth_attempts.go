@@ -4,7 +4,7 @@ import (
 	"net/url"
 	"sync/atomic"
 
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // loginCounters counts HTTP logins. The front ends count their own.

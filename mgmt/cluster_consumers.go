@@ -10,9 +10,9 @@ import (
 	"strconv"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
+	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/queue"
 )
 

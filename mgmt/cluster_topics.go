@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/compaction"
+	"github.com/leveretmq/leveret/queue/compaction"
 )
 
 // The partitions of a topic have different leaders, and its readers may use any node. Each node therefore

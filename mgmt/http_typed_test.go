@@ -12,10 +12,10 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/fault"
-	"github.com/leveretmq/leveret/history"
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
+	"github.com/leveretmq/leveret/queue/history"
 )
 
 func TestHandlersHaveKnownForms(t *testing.T) {

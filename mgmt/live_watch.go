@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/mgmt/metrics"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // watch streams what the management UI displays, once per second: the visible queues, totals and

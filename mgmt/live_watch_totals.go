@@ -3,7 +3,7 @@ package mgmt
 import (
 	"strings"
 
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/service/link"
 )
 

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/nodecall"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 const (

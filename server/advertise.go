@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // SetAdvertisedAddress changes the address that this node tells the clients of a protocol, "kafka" or "stream", on

@@ -12,9 +12,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/mgmt"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // pluginListeners holds the listeners of a protocol that can be enabled and disabled at run time. If the

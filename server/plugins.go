@@ -4,8 +4,8 @@ import (
 	"context"
 	"strings"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/mgmt"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // pluginOptions describes the listeners of a protocol that a plugin enables. The fields of Stream explain the settings.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/leveretmq/leveret/fault"
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/internal/clocks"
 )
 

@@ -2,7 +2,7 @@ package metrics
 
 import (
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 var channelGauges = []metric[*frontend.ChannelView]{

@@ -1,6 +1,6 @@
 package metrics
 
-import "github.com/leveretmq/leveret/compaction"
+import "github.com/leveretmq/leveret/queue/compaction"
 
 // All metrics of compaction are Leveret extensions.
 

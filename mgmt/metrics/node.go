@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // usage is the resource usage of the process.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 func TestKafkaRequestsAreExported(t *testing.T) {

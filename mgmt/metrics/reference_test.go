@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
+	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/service/link"
 )
 

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // streamErrors writes how often the stream protocol has responded with each error code.

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // conn is one connection, and implements frontend.Handler. The reader owns the fields that name no other guard.

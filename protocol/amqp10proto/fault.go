@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/fault"
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/queue"
 )

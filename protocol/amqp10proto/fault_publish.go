@@ -1,10 +1,10 @@
 package amqp10proto
 
 import (
-	"github.com/leveretmq/leveret/fault"
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // publisherFaults is the state of fault injection for one publisherLink. The lock guards it. Only the reader changes

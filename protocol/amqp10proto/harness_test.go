@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // testNode is an in-memory broker with the classic queues "a" and "b" and the stream "s".

@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // A message in several frames does not announce its size, so its buffer doubles as they arrive. These buffers count

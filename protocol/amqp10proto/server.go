@@ -39,8 +39,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // Options configures the server. Fields without a stated default are required; package amqp has their defaults.

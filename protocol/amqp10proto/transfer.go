@@ -5,11 +5,11 @@ import (
 	"errors"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // incoming is a complete message from the client.

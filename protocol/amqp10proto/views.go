@@ -2,8 +2,8 @@ package amqp10proto
 
 import (
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 var settleModes = [...]string{wire.SettleUnsettled: "unsettled", wire.SettleSettled: "settled", wire.SettleMixed: "mixed"}

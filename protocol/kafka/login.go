@@ -10,7 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // loginStage is what a connection expects next in a SASL exchange.

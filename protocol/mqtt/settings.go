@@ -5,8 +5,8 @@ import (
 	"math"
 	"time"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/certs"
+	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 )
 

@@ -3,7 +3,7 @@ package mqtt
 import (
 	"strconv"
 
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"io"
 
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/stomp/wire"
 )
 

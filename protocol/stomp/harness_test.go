@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // The errors and conversions are compared with RabbitMQ's in test/stomp. The tests here need a fake clock, alarms or

@@ -3,8 +3,8 @@ package stomp
 import (
 	"sync"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/stomp/wire"
 )
 

@@ -3,7 +3,7 @@ package stomp
 import (
 	"encoding/binary"
 
-	"github.com/leveretmq/leveret/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/stomp/wire"
 )
 

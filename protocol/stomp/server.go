@@ -18,8 +18,8 @@ import (
 	"log/slog"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // Options configures the server. Broker and Logger are required. A zero value elsewhere selects the stated default.

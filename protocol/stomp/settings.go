@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/certs"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // Settings configures STOMP 1.0, 1.1 and 1.2. The zero value does not serve it. The fields from RefuseAnonymous on also

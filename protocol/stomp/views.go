@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // channelNumber is the one channel as which the management API shows a connection, as in RabbitMQ.

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/certs"
+	"github.com/leveretmq/leveret/protocol/frontend"
 )
 
 // Settings configures the RabbitMQ stream protocol. The zero value does not serve it. The SASL

@@ -22,8 +22,8 @@ const (
 
 	inProcess = "./conformance ./login ./management ./amqp10 ./conversion ./mqtt ./schedules ./shovels ./stomp " +
 		"./harness/testcluster"
-	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker ./fault ./frontend/... ./history " +
-		"./compaction ./service/link ./login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
+	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker ./broker/fault ./protocol/frontend/... ./queue/history " +
+		"./queue/compaction ./service/link ./login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
 		"./protocol/kafka/isr ./protocol/kafka/txn ./service/backup " +
 		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover ./protocol/stomp " +
 		"./protocol/streamproto ./queue ./stream"

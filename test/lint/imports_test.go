@@ -18,11 +18,11 @@ var layers = [][]string{
 	{"mgmt", "cluster", "internal/trial"},
 	{"service/backup", "service/link", "service/schedule"},
 	{"amqp", "protocol/amqp10proto", "protocol/kafka", "protocol/mqtt", "protocol/stomp", "protocol/streamproto"},
-	{"frontend"},
+	{"protocol/frontend"},
 	{"broker"},
 	{"internal/upgrade"},
-	{"broker/meta", "history", "compaction", "archive/export", "archive/s3", "amqp/client"},
-	{"queue", "exchange", "archive", "fault", "persistence", "login", "amqp/wire"},
+	{"broker/meta", "queue/history", "queue/compaction", "archive/export", "archive/s3", "amqp/client"},
+	{"queue", "exchange", "archive", "broker/fault", "persistence", "login", "amqp/wire"},
 	{"stream", "message"},
 	{"stream/records"},
 	{"stream/entries"},
@@ -32,7 +32,7 @@ var layers = [][]string{
 // The core knows no wire format, storage or login backend, although these are in lower layers. Package server
 // supplies them through interfaces.
 var (
-	core     = []string{"frontend", "broker", "history", "compaction"}
+	core     = []string{"protocol/frontend", "broker", "queue/history", "queue/compaction"}
 	adapters = []string{"amqp", "persistence", "archive/s3", "login"}
 )
 
@@ -44,7 +44,7 @@ var libraries = map[string][]string{
 	"github.com/go-asn1-ber/asn1-ber":     {"login"},
 	"github.com/go-jose/go-jose":          {"login"},
 	"github.com/go-ldap/ldap":             {"login"},
-	"github.com/gobwas/ws":                {"frontend", "internal/testkit"},
+	"github.com/gobwas/ws":                {"protocol/frontend", "internal/testkit"},
 	"github.com/google/btree":             {"broker", "protocol/mqtt/state"},
 	"github.com/google/uuid":              {"service/schedule"},
 	"github.com/gorilla/mux":              {"mgmt"},
@@ -60,7 +60,7 @@ var libraries = map[string][]string{
 	"go.etcd.io/bbolt":                    {"persistence"},
 	"go.etcd.io/raft":                     {"cluster"},
 	"golang.org/x/crypto":                 {"internal/sealed"},
-	"golang.org/x/sys":                    {"cmd", "frontend", "persistence"},
+	"golang.org/x/sys":                    {"cmd", "protocol/frontend", "persistence"},
 	"golang.org/x/term":                   {"cmd"},
 	"golang.org/x/time":                   {"cmd/leveret/bench"},
 	"google.golang.org/protobuf":          {"cluster"},
@@ -91,7 +91,7 @@ func TestImportRuleRefuses(t *testing.T) {
 		{"queue", module + "/persistence"},
 		{"broker", module + "/persistence"},
 		{"broker/meta", module + "/cluster/remote"},
-		{"frontend", module + "/amqp/wire"},
+		{"protocol/frontend", module + "/amqp/wire"},
 		{"protocol/mqtt", module + "/protocol/stomp/wire"},
 		{"server", module + "/internal/testkit/mqtttest"},
 		{"broker", "go.etcd.io/bbolt"},

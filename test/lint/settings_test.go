@@ -20,7 +20,7 @@ const configPackage = "cmd/leveret/config"
 
 // configReaders are the packages that act on the fields of Options.
 var configReaders = []string{configPackage, "cmd/leveret/program", "cmd/leveret/logs", "login", "server",
-	"mgmt", "broker", "frontend", "internal/sealed", "internal/certs", "archive/s3", "amqp", "amqp/client", "service/link",
+	"mgmt", "broker", "protocol/frontend", "internal/sealed", "internal/certs", "archive/s3", "amqp", "amqp/client", "service/link",
 	"cluster", "protocol/amqp10proto", "protocol/kafka", "protocol/mqtt", "protocol/stomp", "protocol/streamproto"}
 
 // notSettings are the fields of server.Options that hold parts of a running process.

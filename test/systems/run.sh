@@ -34,7 +34,7 @@ check() {
 	go vet ./cmd/... ./server/... ./persistence/...
 	[ $# != 0 ] || return 0
 	go test -c -o "$work/log.exe" ./persistence
-	go test -c -o "$work/frontend.exe" ./frontend
+	go test -c -o "$work/frontend.exe" ./protocol/frontend
 	go test -c -o "$work/nodes.exe" ./server/servertest
 	go test -c -o "$work/logs.exe" ./cmd/leveret/logs
 	run cmd/leveret/logs "$@" "$work/logs.exe" -test.run 'Rotat|Reopen'

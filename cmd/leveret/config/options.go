@@ -11,9 +11,9 @@ import (
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
 	"github.com/leveretmq/leveret/internal/sysmem"
 	"github.com/leveretmq/leveret/mgmt"
+	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/server"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/fault"
+	"github.com/leveretmq/leveret/broker/fault"
 )
 
 // This file has the socket operations of fault injection.

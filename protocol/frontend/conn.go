@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/fault"
+	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/internal/locality"
 	"github.com/leveretmq/leveret/internal/nonblock"
 )

@@ -17,9 +17,9 @@ import (
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/frontend"
-	"github.com/leveretmq/leveret/frontend/internal/lineproto"
 	"github.com/leveretmq/leveret/protocol/amqp10proto"
+	"github.com/leveretmq/leveret/protocol/frontend"
+	"github.com/leveretmq/leveret/protocol/frontend/internal/lineproto"
 )
 
 const maxMessageBytes = 1000
