@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // TestMessagesAllocateNothing sends messages through publish, queue, deliver and ack.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func TestErrorsNameTheMethod(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // shortReadConn returns fewer bytes per read than an ack has, so that the read buffer never holds a

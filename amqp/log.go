@@ -11,7 +11,7 @@ import (
 	"unicode"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/frontend"
 )
 

@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // logRecorder records the level and text of each log line, with the pid replaced by PID.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // TestDelayedRetryDistinguishesNackFromReject checks that, with delayed-retry-type=failed, a

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // defaultMechanisms are in RabbitMQ's order.

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // TestVersion8 covers AMQP 0-8, which Graphite's carbon and python3-amqplib use. The frames follow

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Attaching gives an empty stream the objects of another. The leader verifies each object and stages its descriptor

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 const (

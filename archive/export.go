@@ -8,7 +8,7 @@ import (
 	"io"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // maxExportInput ends a file whose messages compress well. A file also ends at objectBytes.

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"sort"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // readAheadBlocks is how many blocks are downloaded ahead of a reader.

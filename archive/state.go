@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The keys of a stream's values, whose data is JSON.

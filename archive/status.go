@@ -3,7 +3,7 @@ package archive
 import (
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // StreamStatus describes the archive and the export of a stream. Only the stream's leader has it.

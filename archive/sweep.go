@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 const (

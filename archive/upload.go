@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 var errTooManyObjects = errors.New("the stream has the maximum number of archived objects; lower its total retention")

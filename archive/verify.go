@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/records"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/records"
 )
 
 const (

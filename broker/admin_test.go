@@ -10,7 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func TestVHosts(t *testing.T) {

@@ -15,13 +15,13 @@ import (
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/clocks"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/upgrade"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/compaction"
 	"github.com/leveretmq/leveret/queue/history"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // Log is the node's shared message log. It extends queue.Log with the methods that the broker

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // A passive declare needs no configure permission, because consumers use it to check that their

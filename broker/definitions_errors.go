@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // DefinitionError reports which item made an import fail. Err keeps RabbitMQ's wording, which often

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Definitions is the JSON document that an export writes and an import reads, with RabbitMQ's field

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Import creates the objects that definitions describe. It accepts the output of Export and of

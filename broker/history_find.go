@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/history"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // Errors of searches and cancellations that a retry may not have.

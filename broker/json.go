@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/internal/lazyregexp"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // decodeJSON decodes a JSON value as nil, bool, int64, float64, string, []any or map[string]any. It

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/units"
-	"github.com/leveretmq/leveret/message"
 )
 
 // ParseProperties converts the JSON properties of a message to publish. Like RabbitMQ, it ignores unknown names.

@@ -6,8 +6,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/exchange"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/units"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 

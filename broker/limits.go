@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // NodeLimits holds the node-wide resource limits. 0 means no limit. In rabbitmq.conf they are

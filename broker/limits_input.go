@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"encoding/json"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/pcre"
-	"github.com/leveretmq/leveret/message"
 )
 
 // What arrives as JSON must not be larger than what an AMQP frame can carry. These checks apply to input only: stored

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/pcre"
-	"github.com/leveretmq/leveret/message"
 )
 
 // Rules holds the rules for clients that the operator has configured. The zero value restricts and

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // The password rules apply wherever a password is set, but not to a password hash.

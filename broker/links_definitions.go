@@ -8,7 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // LinkDefinitions is the part of the metadata from which links are derived.

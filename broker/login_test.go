@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // The internal operator needs no permission. A regular user with the same name gets no such

@@ -15,8 +15,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/pcre"
-	"github.com/leveretmq/leveret/message"
 )
 
 // Access is a kind of permission.

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func TestTopicPermissionsCoverCCAndBCC(t *testing.T) {

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // An authorization backend may be slow, so a caller that must not block preauthorizes each method

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
 )
 
 // preauthorizedKey marks the context of access requests that are made before an operation.

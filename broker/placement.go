@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Placer decides how many replicas a queue should have, and chooses the nodes of new queues.

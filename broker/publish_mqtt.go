@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/exchange"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/queue"
 )
 

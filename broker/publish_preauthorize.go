@@ -3,7 +3,7 @@ package broker
 import (
 	"context"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Publish checks the permissions of every message itself, so for an external user it may have to

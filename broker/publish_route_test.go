@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // script builds a topology from a short script. Each word is one command:

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/upgrade"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // QueueInfo is the content of queue.declare-ok. Messages counts the ready messages.

@@ -3,7 +3,7 @@ package broker
 import (
 	"slices"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The replicas of a stream are managed like those of a quorum queue (replicas_admin.go), with one

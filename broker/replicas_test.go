@@ -12,8 +12,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit/memorylog"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue"
 )
 

@@ -1,6 +1,6 @@
 package broker
 
-import "github.com/leveretmq/leveret/message"
+import "github.com/leveretmq/leveret/internal/message"
 
 // The requests below are the arguments of Session's topology methods. Their fields follow AMQP
 // 0-9-1, whose front end converts a decoded method by casting its pointer, without a copy.

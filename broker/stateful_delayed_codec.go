@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // DelayOf returns a message's x-delay in milliseconds, or 0 if it has none. The header may be of any numeric type, or

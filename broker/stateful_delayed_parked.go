@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
 )
 

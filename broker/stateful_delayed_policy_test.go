@@ -5,7 +5,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Any exchange delays messages while a policy enables it. Messages that still wait when the policy

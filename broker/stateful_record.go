@@ -6,7 +6,7 @@ import (
 
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/internal/codec"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // For max-age and max-length-bytes, the lower of argument and policy applies. For the segment size,

@@ -11,8 +11,8 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The archive keeps global parameters, which users can neither see nor change. Each stream

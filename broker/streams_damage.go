@@ -3,7 +3,7 @@ package broker
 import (
 	"context"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // DamagedStream is a stream whose consumers wait at corrupt or missing messages.

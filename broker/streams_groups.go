@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // A virtual host keeps the offsets of its Kafka consumer groups as values of its group stream, whose

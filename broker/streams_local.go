@@ -3,8 +3,8 @@ package broker
 import (
 	"context"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // StreamCluster is the broker's interface to the streams of other nodes, and to the replicas on this

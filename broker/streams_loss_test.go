@@ -6,7 +6,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 type stoppedClock struct {

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Topic is what a Kafka client knows by a name: the super stream of that name, or else a stream as a

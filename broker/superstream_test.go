@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // numberedPartitions returns the partition names and binding keys that RabbitMQ's tools generate.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Administrative changes publish the keys and headers that RabbitMQ 3.10.8 sent for the same calls.

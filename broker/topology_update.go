@@ -6,7 +6,7 @@ import (
 	"sync"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // updater runs all changes of the topology that start on this node: it applies them, has them stored or replicated,

@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Users keeps the users and permissions in the metadata, and applies their changes to open sessions.

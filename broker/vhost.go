@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // VHosts creates, changes and deletes virtual hosts.

@@ -23,8 +23,8 @@ import (
 	"github.com/leveretmq/leveret/cluster/transport"
 	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/persistence"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // Options configures Open and the functions that act for a stopped node.

@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // StreamPeer implements broker.StreamCluster.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // TestDeclareArguments checks that the descriptions agree with what CheckDeclare accepts.

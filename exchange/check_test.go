@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // replyText returns the text of a 406 error, or "" if err is nil.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 const (

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
 )
 
 // standardTypes returns the exchange types of the specification.

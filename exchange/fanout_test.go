@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func TestFanout(t *testing.T) {

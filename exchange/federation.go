@@ -1,6 +1,6 @@
 package exchange
 
-import "github.com/leveretmq/leveret/message"
+import "github.com/leveretmq/leveret/internal/message"
 
 // FederationUpstream is the type of the internal exchange that a federation link declares on its upstream. It is a
 // fanout exchange that drops the messages that the downstream would drop. Types does not list it, because only

@@ -3,7 +3,7 @@ package exchange
 import (
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func TestFederationUpstreamDropsWhatTheDownstreamWouldDrop(t *testing.T) {

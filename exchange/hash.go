@@ -3,7 +3,7 @@ package exchange
 import (
 	"encoding/binary"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // The hashes in this file decide which queue a message goes to. They must stay

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // headers routes by matching a message's headers against the arguments of each binding (spec:

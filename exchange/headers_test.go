@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
 )
 
 func field(name string, v any) message.Field { return message.Field{Name: name, Value: v} }

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Kinds of header values. RabbitMQ compares values as Erlang terms, so 1 as a byte equals 1 as a

@@ -5,7 +5,7 @@ import (
 	"math"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Values are equal within a class and differ between classes, as observed with RabbitMQ 3.10.8 for

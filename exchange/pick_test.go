@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // countRoutes routes n messages and counts them by destination. Each must have exactly one

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // recordedCase is one session with RabbitMQ 3.10.8 from testdata/matching.json: the bindings, the

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // entry is a binding as stored in a set. match is set only in a headers exchange.

@@ -12,9 +12,9 @@ import (
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/archive/export"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
+	streams "github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/mgmt/api"
-	streams "github.com/leveretmq/leveret/stream"
 )
 
 // A request to attach waits for the first election of its stream.

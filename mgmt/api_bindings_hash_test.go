@@ -4,7 +4,7 @@ import (
 	"math"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // TestArgumentsHash compares the hashes with those of RabbitMQ 4.2.

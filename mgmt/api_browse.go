@@ -10,9 +10,9 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/internal/units"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/queue"

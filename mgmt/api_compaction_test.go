@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
+	streams "github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue/compaction"
-	streams "github.com/leveretmq/leveret/stream"
 )
 
 func TestDownNodeHidesNoOtherCompactionProblem(t *testing.T) {

@@ -12,10 +12,10 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	streams "github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
-	streams "github.com/leveretmq/leveret/stream"
 )
 
 const (

@@ -5,8 +5,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/topic"

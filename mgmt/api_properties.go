@@ -1,6 +1,6 @@
 package mgmt
 
-import "github.com/leveretmq/leveret/message"
+import "github.com/leveretmq/leveret/internal/message"
 
 // propertiesObject formats properties in RabbitMQ's order. Like RabbitMQ, it returns an empty array
 // if there are none.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/history"

@@ -11,8 +11,8 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )

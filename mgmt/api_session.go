@@ -2,7 +2,7 @@ package mgmt
 
 import (
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // openSession opens a broker session in the path's virtual host, with the user's permissions. The

@@ -8,9 +8,9 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/quote"
+	streams "github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
-	streams "github.com/leveretmq/leveret/stream"
 )
 
 // withDamage calls use with the stream of the request, and the offsets at which its consumers wait.

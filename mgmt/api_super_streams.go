@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/queue"
 )

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // column is one field of the rows in a list. value computes the field for a row.

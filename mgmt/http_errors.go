@@ -9,9 +9,9 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/lazyregexp"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
+	streams "github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue"
-	streams "github.com/leveretmq/leveret/stream"
 )
 
 // apiError is an error response in RabbitMQ's format, {"error":kind,"reason":reason}. If kind is

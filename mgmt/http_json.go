@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // object is a JSON object that keeps the order of its fields.

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // respondRows responds with a list, sorted and reduced to the columns that the query selects. It

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/queue"
 )

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	streams "github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/mgmt/diagnose"
-	streams "github.com/leveretmq/leveret/stream"
 )
 
 const (

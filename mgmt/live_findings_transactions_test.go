@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	streams "github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
-	streams "github.com/leveretmq/leveret/stream"
 )
 
 func TestTransactionFindings(t *testing.T) {

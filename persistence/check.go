@@ -10,7 +10,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Checker verifies the records' own checksums in the files of one backup, in the order of the backup. The checksums of

@@ -13,7 +13,7 @@ import (
 	"syscall"
 
 	"github.com/leveretmq/leveret/internal/iolock"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Sideloading writes the large batches of a busy stream once instead of twice. Their records enter the log like any

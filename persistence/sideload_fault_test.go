@@ -10,8 +10,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // streamReadFS calls onRead, if it is set, before each read of a stream's file.

@@ -15,9 +15,9 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // sideloadModel drives a log and the files of stream 1 as a Raft replica does. Each batch has one message, and all have

@@ -14,7 +14,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/internal/iolock"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 const streamDir = "stream"

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sort"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Open implements stream.Directory. It truncates an append that a crash has torn, and returns a

@@ -8,7 +8,7 @@ import (
 	"sort"
 	"syscall"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Read implements stream.Files. The error for corrupt messages is a *CorruptionError.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"syscall"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Compaction writes a temporary file, fsyncs it, and renames it over the first of the files that it replaces. That

@@ -3,7 +3,7 @@ package persistence
 import (
 	"errors"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // ScanFile is the file of ScanBookmark.

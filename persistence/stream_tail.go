@@ -12,7 +12,7 @@ import (
 	"sync"
 
 	"github.com/leveretmq/leveret/internal/iolock"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The tail of a stream's newest file holds batches that the log has sideloaded (sideload.go), one in each chunk. They

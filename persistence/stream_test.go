@@ -12,8 +12,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // streamTest holds a stream and its expected contents.

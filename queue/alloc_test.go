@@ -9,7 +9,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // TestRoundTripAllocatesNothing checks that publish, deliver and ack do not allocate in steady

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 	"github.com/leveretmq/leveret/queue/selector"
 )
 

@@ -3,7 +3,7 @@ package queue
 import (
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // TestSplitByLog checks that each queue with its own log gets its own batch, and that no message is

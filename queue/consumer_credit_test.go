@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // link is a consumer with link credit. It records its deliveries, replies and activity in one sequence.

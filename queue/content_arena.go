@@ -1,6 +1,6 @@
 package queue
 
-import "github.com/leveretmq/leveret/message"
+import "github.com/leveretmq/leveret/internal/message"
 
 const (
 	smallChunkSize    = 4 << 10 // size of the first chunk of an empty arena

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
 )
 
 const deliveryCountHeader = "x-delivery-count"

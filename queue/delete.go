@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Purge removes all ready and waiting messages. As in RabbitMQ, they are not dead-lettered. It returns the number of

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
 )
 
 // directSide is one of two queues that receive the same operations.

@@ -1,6 +1,6 @@
 package queue
 
-import "github.com/leveretmq/leveret/message"
+import "github.com/leveretmq/leveret/internal/message"
 
 // getRequest is a basic.get that has not been answered yet.
 type getRequest struct {

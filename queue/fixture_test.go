@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/quota"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
-	"github.com/leveretmq/leveret/message"
 )
 
 // memoryLog is an in-memory Log. It keeps every record and control record in order, counts live

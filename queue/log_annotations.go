@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 // A message's record never changes, because replicas that catch up compare only which indexes they

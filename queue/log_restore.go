@@ -1,6 +1,6 @@
 package queue
 
-import "github.com/leveretmq/leveret/stream"
+import "github.com/leveretmq/leveret/internal/stream"
 
 // Restore adds a record found in the log during recovery. It may be called again for the same index
 // with the position of a newer copy. Until FinishRestore, only one goroutine may use the queue.

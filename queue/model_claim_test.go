@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
 )
 
 // TestClaimsAgainstNaiveModel checks that consumers keep their unacknowledged messages across a

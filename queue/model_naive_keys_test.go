@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // naiveKeys is the reference model for deduplication. It lists every keyed message that the queue

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // naiveQueue is the reference model that the real queue is compared with: a slice of messages and a

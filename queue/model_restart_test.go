@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
 )
 
 // randomRun applies random operations to a queue. The same seed produces the same operations.

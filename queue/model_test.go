@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // modelRunner applies random operations to a real queue and to the reference model, and compares

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
 )
 
 // TestWorkModel applies random operations to queues with random work queue settings, and compares

@@ -3,7 +3,7 @@ package queue
 import (
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // TestPause checks that a paused queue delivers nothing to consumers or basic.get, and that all

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Message is a message being published. The caller must not modify the bytes of its Content until

@@ -4,8 +4,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue/topicconfig"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // Settings holds the queue arguments that policies can also set, and that can therefore change

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The policy keys of compaction. The corresponding arguments take precedence.

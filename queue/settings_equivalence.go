@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"slices"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue/topicconfig"
 )
 

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"sync"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue/topicconfig"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // draft collects the values of a queue's arguments, or those of a policy on top of them. The parts that Settings holds

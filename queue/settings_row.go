@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // setting is a row of settingTable. It declares a policy key, and the queue argument that has its name with the prefix

@@ -3,8 +3,8 @@ package queue
 import (
 	"errors"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/units"
-	"github.com/leveretmq/leveret/message"
 )
 
 // NormalizeSetting converts a duration or size such as "7d" to the form in which a policy key, or the argument

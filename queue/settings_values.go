@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/units"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/queue/selector"
 )
 

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // atLeastOnceArgs returns the arguments for at-least-once dead-lettering, followed by more.

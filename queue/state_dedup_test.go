@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func newDedupFixture(t *testing.T, more ...message.Field) *fixture {

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 var expireAnywhereArg = message.Field{Name: "x-expire-anywhere", Value: true}

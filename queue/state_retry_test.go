@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // newRetryFixture creates a queue with delayed retry and a first delay of one second.

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // newRules43 creates a quorum queue that follows RabbitMQ 4.3.

@@ -3,7 +3,7 @@ package queue
 import (
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func newSingleActive(t *testing.T, more ...message.Field) *fixture {

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // newTimeoutFixture creates a queue with a consumer timeout of three seconds.

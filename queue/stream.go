@@ -3,8 +3,8 @@ package queue
 import (
 	"sync/atomic"
 
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // A stream is a queue that keeps messages after consumers have read them. The Queue is the stream's

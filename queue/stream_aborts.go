@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // An abort begins as a stateAbort, which the next aborts of a retry loop extend. It then moves into a stateAbortPack,

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/units"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // A stream whose settings name a store, or have ever done so, hands its retention to a stream.Archive

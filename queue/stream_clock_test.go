@@ -6,7 +6,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 const wrongBy = 720 * time.Hour

@@ -3,7 +3,7 @@ package queue
 import (
 	"math"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The state records of a stream.Purge. They are read-only.

@@ -3,7 +3,7 @@ package queue
 import (
 	"testing"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 func TestAbortsEndWhenAllReplicasHaveCompacted(t *testing.T) {

@@ -1,10 +1,10 @@
 package queue
 
 import (
-	"github.com/leveretmq/leveret/message/convert"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/entries"
-	"github.com/leveretmq/leveret/stream/records"
+	"github.com/leveretmq/leveret/internal/message/convert"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/entries"
+	"github.com/leveretmq/leveret/internal/stream/records"
 )
 
 // MessageContent returns the contents of a stream.FormatMessage batch. They alias b.Data.

@@ -3,8 +3,8 @@ package queue
 import (
 	"testing"
 
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/records"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/records"
 )
 
 // produceValues stores a Kafka batch of count values, each of which starts with its offset.

@@ -3,11 +3,11 @@ package queue
 import (
 	"slices"
 
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/amqp10"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/convert"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue/filter"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // A stream consumer can filter messages by their x-stream-filter-value header (RabbitMQ 4.x).

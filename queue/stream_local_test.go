@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 func (s *testSession) local() stream.LocalLeader { return s.Leader.(stream.LocalLeader) }

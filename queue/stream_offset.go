@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/units"
-	"github.com/leveretmq/leveret/message"
 )
 
 const offsetArgument = "x-stream-offset"

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // newLedger returns a ledger in which a single virtual host can use the given bytes of a kind that gets 1/16.

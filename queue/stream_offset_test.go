@@ -4,8 +4,8 @@ import (
 	"errors"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // attachTracked attaches and starts a stream consumer whose offset is tracked under tag.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // modelProducer is a client together with what its coordinator knows.

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The leader of a stream decides when the state of a producer ends, on a timer and whenever a new producer arrives.

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // pass lets time pass in steps, so that the Ticks in between take place.

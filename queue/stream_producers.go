@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // An idempotent Kafka producer numbers its records for each stream. The stream remembers the

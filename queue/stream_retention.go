@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue/topicconfig"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // When a stream exceeds its size or age limit, its oldest segments are removed; see

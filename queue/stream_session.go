@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"sync"
 
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/entries"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/entries"
 )
 
 // streamSession is a stream.LocalLeader for a stream that this node hosts or leads. It is bound to one

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // testSession is a session with a stream that records its callbacks.

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/internal/shrink"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // A stream keeps named numbers and byte strings besides its messages: consumer offsets, producer

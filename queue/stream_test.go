@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // streamSink is a testSink that also records the x-stream-offset header of each delivery.

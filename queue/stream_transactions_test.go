@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/records"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/records"
 )
 
 func (s *testSession) mark(kind stream.MarkerKind, id int64, epoch int16, number uint64) (err error) {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 var _ stream.LocalLeader = (*streamSession)(nil)

@@ -3,7 +3,7 @@ package queue
 import (
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // State machine time is measured in nanoseconds since the queue's epoch, on the monotonic clock, so

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Browsing reads messages without consuming them. It does not affect their order, their redelivered

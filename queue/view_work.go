@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // WorkStats is a snapshot of the work queue features of one queue.

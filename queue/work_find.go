@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/internal/iolock"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue/selector"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue/selector"
 )
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // TestMessagesAllocateNothing sends messages along the whole path: socket, channel, routing, queue,

@@ -10,9 +10,9 @@ import (
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/archive/export"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit/archivetest"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/stream"
 )
 
 func (n *archivedNode) listArchives() []*archive.Summary {

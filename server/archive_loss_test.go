@@ -11,8 +11,8 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit/archivetest"
-	"github.com/leveretmq/leveret/message"
 )
 
 // These tests cover the ways in which an archive could lose messages although its store works.

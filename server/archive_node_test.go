@@ -15,9 +15,9 @@ import (
 	"github.com/leveretmq/leveret/archive/export"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit/archivetest"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 )

@@ -13,7 +13,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/certs"
-	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/mgmt"
 )
 

@@ -6,10 +6,10 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/amqp10"
-	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
 )
 

@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"

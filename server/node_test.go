@@ -15,12 +15,12 @@ import (
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/clocks"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // node is a broker on the real log, with an in-memory file system and no network.

@@ -51,9 +51,10 @@ import (
 	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/datadir"
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/trial"
-	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
@@ -65,7 +66,6 @@ import (
 	"github.com/leveretmq/leveret/service/backup"
 	"github.com/leveretmq/leveret/service/link"
 	"github.com/leveretmq/leveret/service/schedule"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // Server is a running node. Create one with [Start], and stop it with [Server.Shutdown].

@@ -13,10 +13,10 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/internal/trial"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/persistence"
 )
 

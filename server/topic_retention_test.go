@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/queue/topicconfig"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 // retainForAnHour gives a stream retention.ms, and segments that outlast it.

@@ -11,7 +11,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

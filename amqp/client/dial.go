@@ -11,7 +11,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/internal/hostnet"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // maxFrameBytes is the largest frame_max that the client accepts, which bounds what one frame makes it allocate.

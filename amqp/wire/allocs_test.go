@@ -7,7 +7,7 @@ import (
 	"io"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // The per-message paths do not allocate. The race detector does, hence the build tag.

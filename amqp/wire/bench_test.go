@@ -5,7 +5,7 @@ import (
 	"io"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func BenchmarkParsePublish(b *testing.B) {

@@ -3,7 +3,7 @@ package wire
 import (
 	"errors"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // ErrUnknownMethod is returned for a class or method ID that the protocol does not define. RabbitMQ

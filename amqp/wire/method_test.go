@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // allMethods returns a zero value of each generated method.

@@ -2,7 +2,7 @@
 
 package wire
 
-import "github.com/leveretmq/leveret/message"
+import "github.com/leveretmq/leveret/internal/message"
 
 func newMethod(id uint32) Method {
 	switch id {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // The expected texts are the replies of RabbitMQ 3.10.8. Cases named frame-* come from the recorded

@@ -15,10 +15,10 @@ import (
 	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/archive"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/records"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/records"
 )
 
 var file = archive.ExportFile{VHost: "/", Stream: "orders", ID: "1f", First: 7, Time: time.UnixMilli(86_400_001)}

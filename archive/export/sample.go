@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/archive"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 const sampleBytes = 100

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // The headers with which a publisher applies an action to one message.

@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func newSet() *Set { return NewInjector(NewClock(), slog.New(slog.DiscardHandler)).VHost("/") }

@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // The first byte of a definition's key is its kind; see docs/internals/storage-format.md. The store is loaded in key

@@ -17,7 +17,7 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Change sets the value of one key in the metadata store. A nil value deletes the key.

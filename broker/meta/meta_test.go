@@ -8,7 +8,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // store is an in-memory metadata store.

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // After any sequence of changes, the index equals one that is built from the remaining queues.

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/cluster/remote"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // leadership is one period in which this node serves a queue as its leader. It begins when

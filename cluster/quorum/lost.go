@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 	"go.etcd.io/raft/v3"
 )
 

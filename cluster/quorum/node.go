@@ -13,9 +13,9 @@ import (
 	"github.com/leveretmq/leveret/cluster/remote"
 	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // Options configures a Node.

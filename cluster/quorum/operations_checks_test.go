@@ -8,7 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/quorum"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // healTimeout is how much virtual time a cluster without faults may need to recover. Dead letters

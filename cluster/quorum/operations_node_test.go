@@ -21,10 +21,10 @@ import (
 	"github.com/leveretmq/leveret/cluster"
 	"github.com/leveretmq/leveret/cluster/quorum"
 	"github.com/leveretmq/leveret/internal/iolock"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
 )
 
 func TestMain(m *testing.M) {

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"math"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // A replicated stream is a Raft group like that of a queue, with two differences. Each replica passes

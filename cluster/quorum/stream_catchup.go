@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The manifest of a stream lists only its state records. Before the follower fetches those, it copies

@@ -13,9 +13,9 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // TestCatchUpsShareTheRetainedEntries checks that the memory of a leader does not grow with the number

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The leader of a compacted stream tells its followers how far to compact, and asks for their progress, outside the

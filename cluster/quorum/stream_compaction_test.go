@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/clocks"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 // startCompactedFollower returns a replica with five messages whose leader never appears.

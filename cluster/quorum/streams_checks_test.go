@@ -9,9 +9,9 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/entries"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/entries"
 )
 
 // streamHistory is what the clients have done to one stream, and what they and the checks have read

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/cluster/quorum"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // The tests in this file construct situations that TestStreams reaches only in some seeds. They end

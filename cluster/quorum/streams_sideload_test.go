@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // loseSideloadedEntry restarts m without the file that has the payload of its last entry. The commit index that m has

@@ -16,7 +16,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // TestStreams is TestOperations for streams. Their segments and flushes are so small that rolling,

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/leveretmq/leveret/internal/codec"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
 )
 

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
 )
 
 // simLink is the link credit of a simConsumer, as its client sees it.

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/leveretmq/leveret/internal/codec"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
 )
 

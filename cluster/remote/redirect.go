@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
 )
 

@@ -6,7 +6,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
 	"github.com/leveretmq/leveret/internal/codec"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Kinds of frames.

@@ -8,7 +8,7 @@ import (
 
 	"github.com/leveretmq/leveret/cluster/internal/framing"
 	"github.com/leveretmq/leveret/internal/codec"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Backend finds the streams that this node hosts or leads. Its methods fail with

@@ -6,7 +6,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/codec"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // An append that does not fit on the disk waits in memory, and the later requests of its session wait behind it. The

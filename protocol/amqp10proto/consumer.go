@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message/amqp10"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/queue"

@@ -2,7 +2,7 @@ package amqp10proto
 
 import (
 	"github.com/leveretmq/leveret/broker/fault"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/protocol/frontend"
 )

@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/protocol/frontend"
 )

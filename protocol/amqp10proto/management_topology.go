@@ -9,9 +9,9 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/amqp10"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/protocol/frontend"
 )

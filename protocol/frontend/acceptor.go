@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Options configures an Acceptor. Broker, Logger, Protocol, Label and NewHandler are required.

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Authenticator authenticates clients with the SASL mechanisms PLAIN, EXTERNAL and ANONYMOUS, and

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // checks lists the checks that all protocols share. To add one, add it here, and test it in

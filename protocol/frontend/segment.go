@@ -3,7 +3,7 @@ package frontend
 import (
 	"net"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // MinRefBytes is the size from which a body should be written directly from its shared memory, with

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // written returns what s writes to a socket.

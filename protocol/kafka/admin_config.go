@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/topicconfig"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // This file describes the configuration of topics and nodes.

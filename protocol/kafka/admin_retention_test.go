@@ -10,8 +10,8 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 func (f *fixture) setTopicPolicy(definition string) {

@@ -11,9 +11,9 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/frontend"
-	"github.com/leveretmq/leveret/stream"
 )
 
 const errIdle = frontend.Routine("the connection was idle")

@@ -13,9 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/frontend"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 // inBubble runs a test in virtual time, with the topic "t" of three partitions.

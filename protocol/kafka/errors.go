@@ -10,9 +10,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/frontend"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // codedError is an error that knows its Kafka error code.

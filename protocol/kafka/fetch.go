@@ -13,10 +13,10 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/kafka/recordset"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 const (

@@ -10,11 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 // batchesFrom lists the offsets and the record count of each batch that a Fetch of the partition "t-0" returns.

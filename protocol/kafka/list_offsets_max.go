@@ -5,8 +5,8 @@ import (
 	"context"
 	"slices"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/kafka/recordset"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // maxSearch finds the first record with the latest timestamp. Outside the time spans, no record is much later than

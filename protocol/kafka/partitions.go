@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/frontend"
-	"github.com/leveretmq/leveret/stream"
 )
 
 const (

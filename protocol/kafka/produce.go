@@ -10,11 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/entries"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/queue/topicconfig"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/entries"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 const (

@@ -6,7 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/leveretmq/leveret/stream/records"
+	"github.com/leveretmq/leveret/internal/stream/records"
 )
 
 // A Produce request above maxProduceRequest is oversized. Closing the connection would make the client repeat it

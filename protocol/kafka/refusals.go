@@ -1,6 +1,6 @@
 package kafka
 
-import "github.com/leveretmq/leveret/stream/records"
+import "github.com/leveretmq/leveret/internal/stream/records"
 
 // A leader lets an unknown producer start with the earliest batch that it has seen, once the producer repeats
 // that batch; see stream.ErrUnknownProducer. It does not see the batches that a connection refuses. After

@@ -5,8 +5,8 @@ import (
 	"math"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/queue/topicconfig"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 // This file applies the configuration of a topic to the batches of Kafka producers.

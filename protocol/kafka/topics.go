@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/frontend"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // maxTopicName is the longest name that a stream or an exchange can have.

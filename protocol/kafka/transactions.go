@@ -9,9 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // transactionAPIs lacks the versions of AddPartitionsToTxn that only Kafka's brokers send to each other.

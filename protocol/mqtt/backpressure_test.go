@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/message"
 )
 
 // publishNumbered publishes messages of 4 KiB with QoS 0, whose payloads begin with their numbers.

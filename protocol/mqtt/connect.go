@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"

@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/message"
 	m "github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/record"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"

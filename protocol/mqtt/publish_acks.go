@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 	"github.com/leveretmq/leveret/queue"

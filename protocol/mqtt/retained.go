@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/protocol/mqtt/session"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"weak"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 )

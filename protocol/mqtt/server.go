@@ -36,7 +36,7 @@ import (
 	"math"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/mqtt/state"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"

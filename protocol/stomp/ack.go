@@ -3,7 +3,7 @@ package stomp
 import (
 	"bytes"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/stomp/wire"
 	"github.com/leveretmq/leveret/queue"
 )

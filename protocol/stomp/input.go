@@ -3,7 +3,7 @@ package stomp
 import (
 	"sync"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/stomp/wire"
 )

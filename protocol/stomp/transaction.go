@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/stomp/wire"
 	"github.com/leveretmq/leveret/queue"
 )

@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/entries"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/entries"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 const (

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 type noEvents struct{}

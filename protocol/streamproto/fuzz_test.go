@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream/entries"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
-	"github.com/leveretmq/leveret/stream/entries"
 )
 
 // FuzzConnection sends arbitrary bytes on a connection that has a publisher and two subscriptions. The

@@ -16,12 +16,12 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
+	"github.com/leveretmq/leveret/internal/stream/entries"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
-	"github.com/leveretmq/leveret/stream/entries"
 )
 
 // TestMain fails if a goroutine of a connection outlives its server.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // maxPendingOffsets limits the StoreOffset commands of one handle whose commit is not known yet.

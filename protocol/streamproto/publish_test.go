@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream/entries"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/streamproto"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
-	"github.com/leveretmq/leveret/stream/entries"
 )
 
 func TestPublishers(t *testing.T) {

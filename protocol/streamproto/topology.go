@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/streamproto/wire"
 	"github.com/leveretmq/leveret/queue"
 )

@@ -14,14 +14,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/message/convert"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/entries"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
-	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/entries"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 var discard = slog.New(slog.DiscardHandler)

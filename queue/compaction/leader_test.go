@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // testLeader is the leadership of a replica, and its owner with one follower.

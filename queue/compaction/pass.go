@@ -6,10 +6,10 @@ import (
 	"math"
 	"slices"
 
-	"github.com/leveretmq/leveret/message/convert"
-	"github.com/leveretmq/leveret/stream"
-	"github.com/leveretmq/leveret/stream/entries"
-	"github.com/leveretmq/leveret/stream/records"
+	"github.com/leveretmq/leveret/internal/message/convert"
+	"github.com/leveretmq/leveret/internal/stream"
+	"github.com/leveretmq/leveret/internal/stream/entries"
+	"github.com/leveretmq/leveret/internal/stream/records"
 )
 
 // maxMergedInput limits the input of one new file, in full segments, because none of it is freed before the end.

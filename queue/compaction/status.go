@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // State summarizes the compaction of a stream on its leader. The values are part of the HTTP API.

@@ -3,7 +3,7 @@ package filter
 import (
 	"slices"
 
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 // property describes a field of the properties section.

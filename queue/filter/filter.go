@@ -12,8 +12,8 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 // The consumer arguments.

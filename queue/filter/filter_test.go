@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 func table(pairs ...any) (t message.Table) {

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"unicode/utf8"
 
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message/amqp10"
 )
 
 // FuzzSQL checks that an expression and its negation are valid together, and never both match.

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/amqp10"
 )
 
 // recording holds what a stream of RabbitMQ 4.2.5 delivered to Azure/go-amqp v1.7.0, which attached one link

@@ -1,6 +1,6 @@
 package filter
 
-import "github.com/leveretmq/leveret/message/amqp10"
+import "github.com/leveretmq/leveret/internal/message/amqp10"
 
 // op is the operation of a node.
 type op uint8

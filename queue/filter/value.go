@@ -5,7 +5,7 @@ import (
 	"cmp"
 	"math"
 
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 // kind is the type of a value. Filters know fewer types than AMQP 1.0: as in RabbitMQ, timestamps and

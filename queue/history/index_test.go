@@ -12,9 +12,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit/memfs"
 	"github.com/leveretmq/leveret/persistence"
-	"github.com/leveretmq/leveret/stream"
 )
 
 const streamID = 7

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/selector"
 )

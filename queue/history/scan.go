@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // The budget of one Scan.

@@ -3,8 +3,8 @@ package history
 import (
 	"strings"
 
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/selector"
 )

@@ -7,7 +7,7 @@ import (
 	"iter"
 	"slices"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // streamIndex is the index of one stream.

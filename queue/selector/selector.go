@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
 )
 
 // Selector names the part of a message that holds a key: "header:NAME", "routing-key", or one of

@@ -7,8 +7,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/internal/units"
-	"github.com/leveretmq/leveret/message/convert"
 )
 
 // minSeconds is September 2001 in Unix seconds. From there to units.MinTime, a number is a time in seconds: as

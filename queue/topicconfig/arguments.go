@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/units"
-	"github.com/leveretmq/leveret/message"
 )
 
 const (

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // MaxBytes limits the keys and values of a Config, which each of a topic's partitions stores.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // changeOf parses words such as key=value, key+=item, key-=item, key (which deletes it) and "replace".

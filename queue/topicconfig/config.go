@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Argument holds a Config as a table of strings.

@@ -10,10 +10,10 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/upgrade"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // CorruptError means that a backup is complete, but has data that was corrupt or missing on a node's disk.

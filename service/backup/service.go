@@ -14,8 +14,8 @@ import (
 
 	"github.com/leveretmq/leveret/archive"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/persistence"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // Cluster connects a Service to the other members and to the metadata log.

@@ -9,7 +9,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // Serves reports whether a parameter component defines links, and its plugin is enabled on this node.

@@ -12,7 +12,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // definition describes one link. It is immutable.

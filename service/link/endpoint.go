@@ -9,7 +9,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // transport is a connection to a broker: localTransport, remoteTransport or amqp10Transport. It reports deliveries,

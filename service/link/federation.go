@@ -7,7 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // federation holds what the jobs of federated exchanges and federated queues share.

@@ -9,7 +9,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // queueJob runs the link of a federated queue. It consumes from the upstream queue only while the local queue has

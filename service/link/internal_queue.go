@@ -8,7 +8,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // internalQueue is the queue that a link from an exchange declares on its source. It never expires, so a link that

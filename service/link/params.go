@@ -10,7 +10,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // A pause replaces the link's runner like any change, so the old runner completes or requeues its messages. The new

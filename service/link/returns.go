@@ -9,7 +9,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/exchange"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // basic.return names no publish, and does not always mean that the message is lost. Publishing the wrong message

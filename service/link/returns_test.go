@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 func withHeaders(headers ...message.Field) []byte {

@@ -8,7 +8,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // emptyCheckInterval is how often an idle shovel with delete-after queue-length checks whether other consumers have

@@ -7,7 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	client10 "github.com/leveretmq/leveret/protocol/amqp10proto/client"
 	"github.com/leveretmq/leveret/queue/selector"
 )

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // The default exchange replaces a message's routing key with the name of the queue, but dead-lettering, MQTT and some

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 // sectionEdits is what a shovel changes in the messages for an AMQP 1.0 destination. A section without changes keeps

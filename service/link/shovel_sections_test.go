@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 	client10 "github.com/leveretmq/leveret/protocol/amqp10proto/client"
 )
 

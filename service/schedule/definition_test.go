@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // invalidValues has the members that follow a target, or a target and a timing if they begin with a comma.

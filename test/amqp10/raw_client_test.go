@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 const (

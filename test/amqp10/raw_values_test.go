@@ -10,7 +10,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 // The AMQP types that Go lacks. Other Go types map to their namesakes; an int is a long.

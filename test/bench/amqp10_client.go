@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 

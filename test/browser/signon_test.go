@@ -14,7 +14,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/internal/login"
 )
 
 const signOnSecret = "a secret that the provider and the node share"

@@ -23,10 +23,10 @@ const (
 	inProcess = "./conformance ./login ./management ./amqp10 ./conversion ./mqtt ./schedules ./shovels ./stomp " +
 		"./harness/testcluster"
 	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker ./broker/fault ./protocol/frontend/... ./queue/history " +
-		"./queue/compaction ./service/link ./login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
+		"./queue/compaction ./service/link ./internal/login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
 		"./protocol/kafka/isr ./protocol/kafka/txn ./service/backup " +
 		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover ./protocol/stomp " +
-		"./protocol/streamproto ./queue ./stream"
+		"./protocol/streamproto ./queue ./internal/stream"
 	lessConcurrent = "./cmd/... ./archive/export ./archive/s3 ./broker/meta ./exchange ./internal/... ./mgmt/metrics " +
 		"./protocol/amqp10proto/client ./service/schedule"
 

@@ -8,8 +8,8 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 

@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/persistence"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // This file has the rows that read segment files directly: sendfile and the background scan.

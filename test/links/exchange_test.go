@@ -10,8 +10,8 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/message"
 )
 
 // federate makes up the upstream of the exchange fx and the queue fq, and waits until the link of whichever exists is

@@ -14,9 +14,9 @@ import (
 
 	rawclient "github.com/leveretmq/leveret/amqp/client"
 	"github.com/leveretmq/leveret/amqp/wire"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
-	"github.com/leveretmq/leveret/message"
 )
 
 // msg is a message with typed headers. amqp091-go loses the order of headers and the presence of empty properties.

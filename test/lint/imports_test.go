@@ -22,10 +22,10 @@ var layers = [][]string{
 	{"broker"},
 	{"internal/upgrade"},
 	{"broker/meta", "queue/history", "queue/compaction", "archive/export", "archive/s3", "amqp/client"},
-	{"queue", "exchange", "archive", "broker/fault", "persistence", "login", "amqp/wire"},
-	{"stream", "message"},
-	{"stream/records"},
-	{"stream/entries"},
+	{"queue", "exchange", "archive", "broker/fault", "persistence", "internal/login", "amqp/wire"},
+	{"internal/stream", "internal/message"},
+	{"internal/stream/records"},
+	{"internal/stream/entries"},
 	{"internal"},
 }
 
@@ -33,7 +33,7 @@ var layers = [][]string{
 // supplies them through interfaces.
 var (
 	core     = []string{"protocol/frontend", "broker", "queue/history", "queue/compaction"}
-	adapters = []string{"amqp", "persistence", "archive/s3", "login"}
+	adapters = []string{"amqp", "persistence", "archive/s3", "internal/login"}
 )
 
 // libraries lists the packages that may import each third-party module. A new entry is a design decision.
@@ -41,18 +41,18 @@ var libraries = map[string][]string{
 	"filippo.io/age":                      {"service/backup"},
 	"github.com/agnivade/levenshtein":     {"internal/spelling"},
 	"github.com/dlclark/regexp2":          {"internal/pcre"},
-	"github.com/go-asn1-ber/asn1-ber":     {"login"},
-	"github.com/go-jose/go-jose":          {"login"},
-	"github.com/go-ldap/ldap":             {"login"},
+	"github.com/go-asn1-ber/asn1-ber":     {"internal/login"},
+	"github.com/go-jose/go-jose":          {"internal/login"},
+	"github.com/go-ldap/ldap":             {"internal/login"},
 	"github.com/gobwas/ws":                {"protocol/frontend", "internal/testkit"},
 	"github.com/google/btree":             {"broker", "protocol/mqtt/state"},
 	"github.com/google/uuid":              {"service/schedule"},
 	"github.com/gorilla/mux":              {"mgmt"},
 	"github.com/hashicorp/memberlist":     {"cluster/gossip"},
-	"github.com/klauspost/compress":       {"archive/export", "mgmt", "stream/entries"},
+	"github.com/klauspost/compress":       {"archive/export", "mgmt", "internal/stream/entries"},
 	"github.com/minio/minio-go":           {"archive/s3"},
 	"github.com/netresearch/go-cron":      {"service/schedule"},
-	"github.com/pierrec/lz4":              {"stream/entries"},
+	"github.com/pierrec/lz4":              {"internal/stream/entries"},
 	"github.com/prometheus/client_golang": {"mgmt/metrics"},
 	"github.com/spf13/cobra":              {"cmd"},
 	"github.com/spf13/pflag":              {"cmd"},

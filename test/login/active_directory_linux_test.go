@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/test/harness"
 )
 

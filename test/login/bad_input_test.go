@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
 

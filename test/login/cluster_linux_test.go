@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/internal/login"
 )
 
 // TestBackendsInCluster checks that other nodes get the client's address, and that clearing the

@@ -6,8 +6,8 @@ import (
 	"net/url"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/testkit/apitest"
-	"github.com/leveretmq/leveret/login"
 )
 
 // A node shows an external user the connections and queues on other nodes, as far as the backend

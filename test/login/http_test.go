@@ -14,8 +14,8 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
 

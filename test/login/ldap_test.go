@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server/servertest"
 	"github.com/leveretmq/leveret/test/harness"
 )

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/server"
 )

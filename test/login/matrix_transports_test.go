@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
 	"github.com/leveretmq/leveret/internal/testkit/wstest"
-	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"

@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
-	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
 

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/apitest"
 	"github.com/leveretmq/leveret/internal/testkit/client"
-	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )

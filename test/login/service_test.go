@@ -22,9 +22,9 @@ import (
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/nodetest"
-	"github.com/leveretmq/leveret/login"
 	"github.com/leveretmq/leveret/server"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	sp "github.com/leveretmq/leveret/protocol/streamproto/wire"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // consumeAll runs a consumer on src until it fails, and discards its acks.

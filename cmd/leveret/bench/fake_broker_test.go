@@ -11,7 +11,7 @@ import (
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/internal/hostnet"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // A fakeBroker implements as much of a broker as the tool needs. It completes handshakes, replies

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // options holds the flags of one invocation. If no mode is selected, the tool runs producers and

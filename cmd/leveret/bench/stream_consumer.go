@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/leveretmq/leveret/internal/stream/entries"
 	sp "github.com/leveretmq/leveret/protocol/streamproto/wire"
-	"github.com/leveretmq/leveret/stream/entries"
 )
 
 // subscribe implements open for the stream protocol. It fixes the starting offsets before any producer

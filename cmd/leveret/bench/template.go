@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"github.com/leveretmq/leveret/amqp/wire"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // batchBytes is the maximum size of a write, unless a single message is larger.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp/wire"
 	"github.com/leveretmq/leveret/exchange"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // A plan holds the topology of a run and the routing keys to publish with. It is immutable once the

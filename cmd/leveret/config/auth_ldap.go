@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/internal/login"
 )
 
 // ldapKeys returns the keys of the LDAP backend.

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/internal/login"
 )
 
 // oauth2Keys returns the keys of the OAuth 2 backend.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/internal/login"
 )
 
 func TestAuthBackends(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/login"
+	"github.com/leveretmq/leveret/internal/login"
 )
 
 // knownDifferences lists, by first line, the cases in which Leveret differs from RabbitMQ 3.10.8.

@@ -21,8 +21,8 @@ import (
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
 	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/internal/hostnet"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/quote"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/amqp/client"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 

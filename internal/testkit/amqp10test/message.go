@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 // Message is a durable message. Empty properties are null.

@@ -3,7 +3,7 @@ package client
 import (
 	"slices"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Numbering converts between the offsets of a stream and the numbers of its messages, which count from 0. They differ

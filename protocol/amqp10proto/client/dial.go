@@ -13,7 +13,7 @@ import (
 	"time"
 
 	amqp091 "github.com/leveretmq/leveret/amqp/client"
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 )
 

@@ -3,7 +3,7 @@ package wire
 import (
 	"fmt"
 
-	"github.com/leveretmq/leveret/message/amqp10"
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 )
 
 // The descriptors of the performatives.

@@ -1,6 +1,6 @@
 package wire
 
-import "github.com/leveretmq/leveret/message/amqp10"
+import "github.com/leveretmq/leveret/internal/message/amqp10"
 
 // Terminus is the source or the target of a link.
 type Terminus struct {

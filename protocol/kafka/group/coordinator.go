@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Store is the part of a stream.LocalLeader that a Coordinator uses.

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // A group without an offset starts where auto.offset.reset says, by default at the end. Deleting an offset whose record

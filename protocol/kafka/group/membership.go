@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/codec"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // A member is stored from its first generation on. A group can be too large for one write, so the values are ordered

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Offset is the position of a group in one partition.

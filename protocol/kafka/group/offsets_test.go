@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/stream"
 )
 
 func TestWhoMayCommit(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // State is the state of a group, with Kafka's name.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/codec"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The first byte of a key is the kind of the record. docs/internals/storage-format.md describes the records. A

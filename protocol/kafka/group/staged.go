@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // The offsets of an open transaction are staged: they are stored, and become the group's offsets only if the

@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // subscriptions returns the topics of the group's members. complete is false if the group may read others too.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // Description is a snapshot of a transactional ID.

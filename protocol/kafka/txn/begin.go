@@ -5,8 +5,8 @@ import (
 	"errors"
 	"math"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // ErrPartitionFull is an error of Add. Clients retry after its code.

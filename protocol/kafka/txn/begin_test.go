@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 func TestOnlyAnOpenTransactionPassesAFloor(t *testing.T) {

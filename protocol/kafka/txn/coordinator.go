@@ -14,8 +14,8 @@ import (
 
 	"github.com/leveretmq/leveret/internal/clocks"
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // Phase is the state of a transactional ID. The values are stored.

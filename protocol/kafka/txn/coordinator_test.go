@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // rig is a coordinator with its group stream and partitions.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/codec"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // Flink takes a new ID for every subtask and checkpoint, and needs the outcome again when it restores a checkpoint. A

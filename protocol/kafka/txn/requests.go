@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // partitionWait is how long a request waits for the leaders of partitions. It is below the request timeouts of clients.

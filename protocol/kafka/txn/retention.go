@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/stream"
+	"github.com/leveretmq/leveret/internal/stream"
 )
 
 // An ID is first a transaction in Coordinator.byID, with a value of its own. Once it is idle, it moves to a page, and

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/quota"
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/stream"
 )
 
 // finish commits an empty transaction with a new producer of an ID.

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/topic"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )

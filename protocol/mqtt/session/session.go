@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/protocol/mqtt/topic"
 	"github.com/leveretmq/leveret/protocol/mqtt/wire"
 )

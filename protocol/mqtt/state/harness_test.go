@@ -9,10 +9,10 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
-	"github.com/leveretmq/leveret/message"
-	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
 )

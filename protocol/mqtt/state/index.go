@@ -6,8 +6,8 @@ import (
 
 	"github.com/google/btree"
 
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/internal/quota"
-	"github.com/leveretmq/leveret/message/convert"
 	"github.com/leveretmq/leveret/queue"
 )
 

@@ -5,7 +5,7 @@ import (
 	"context"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/message/convert"
+	"github.com/leveretmq/leveret/internal/message/convert"
 	"github.com/leveretmq/leveret/protocol/mqtt/takeover"
 	"github.com/leveretmq/leveret/queue"
 )

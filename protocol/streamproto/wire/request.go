@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"github.com/leveretmq/leveret/stream/entries"
+	"github.com/leveretmq/leveret/internal/stream/entries"
 )
 
 // ErrUnknownCommand means that a client may not send a frame with this key and version.

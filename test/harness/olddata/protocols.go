@@ -14,11 +14,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/internal/testkit/amqp10test"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"
-	"github.com/leveretmq/leveret/stream"
 	"github.com/leveretmq/leveret/test/harness/kafkaload"
 	"github.com/leveretmq/leveret/test/harness/streams"
 )

@@ -23,9 +23,9 @@ import (
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
-	"github.com/leveretmq/leveret/message"
 	"github.com/leveretmq/leveret/mgmt"
 	"github.com/leveretmq/leveret/protocol/frontend"
 )

@@ -10,11 +10,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/stream/records"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/protocol/kafka"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 	"github.com/leveretmq/leveret/protocol/kafka/txn"
-	"github.com/leveretmq/leveret/stream/records"
 )
 
 func kafkaProtocol(logger *slog.Logger) protocol {
