@@ -21,6 +21,4 @@
 // The reader goroutine owns conn and channel, except for the fields that name a mutex. Locks are
 // taken in this order: the queue's mutex, channel.mu, the frontend.Writer. Code that holds one of
 // the last two must therefore not call anything that locks a queue.
-//
-// This package is not part of Leveret's Go API; see package server.
 package amqp

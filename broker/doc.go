@@ -47,6 +47,4 @@
 // Broker.mu is the mutex of the topology, which the parts share. Its comment lists what its holder may do.
 // In comments, "mu" without a qualifier is the mutex of the receiver if the receiver has one, and
 // otherwise Broker.mu. Publishing takes no broker lock while the publisher's cached route is valid.
-//
-// This package is not part of Leveret's Go API; see package server.
 package broker

@@ -111,6 +111,4 @@
 // # Lock order
 //
 // Broker.mu is acquired before Node.mu, because the broker calls [Node.Remote] with its mutex held.
-//
-// This package is not part of Leveret's Go API; see package server.
 package cluster

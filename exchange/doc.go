@@ -9,6 +9,4 @@
 //
 // The rules are those of RabbitMQ 3.10. testdata holds its recorded results for topic patterns and
 // headers.
-//
-// This package is not part of Leveret's Go API; see package server.
 package exchange

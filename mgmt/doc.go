@@ -27,6 +27,4 @@
 //   - cluster*.go: forwarding requests to other nodes and merging their responses.
 //
 // Package mgmt/metrics writes the Prometheus metrics, and package mgmt/ui serves the management UI.
-//
-// This package is not part of Leveret's Go API; see package server.
 package mgmt

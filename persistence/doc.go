@@ -109,6 +109,4 @@
 //	store.go         backup of all three stores; backup.go and restore.go handle the archive
 //	check.go         verifying the records in a backup
 //	fs*.go           the file system; memory*.go simulates one, with power failures, for tests
-//
-// This package is not part of Leveret's Go API; see package server.
 package persistence

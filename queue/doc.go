@@ -91,6 +91,4 @@
 // those of Sink, Scheduler and Append, and Log.Begin, Log.Cached and Log.Notify. Bodies are read
 // from disk without the mutex, and only by PageIn, TakeTasks, Persist, History().Pending, CancelByID,
 // Reschedule and the methods that return messages for display. Only FinishRestore reads with the mutex held.
-//
-// This package is not part of Leveret's Go API; see package server.
 package queue

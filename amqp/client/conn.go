@@ -4,8 +4,6 @@
 //
 // A connection has one data channel for consuming or publishing, whose failure ends the connection. Declarations
 // use a control channel, which is reopened after an error.
-//
-// This package is not part of Leveret's Go API; see package server.
 package client
 
 import (

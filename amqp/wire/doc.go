@@ -6,8 +6,6 @@
 // encode frames. The method structs in methods_gen.go are generated from the protocol's XML by
 // internal/gen. Publish, deliver, ack and nack also have hand-written codecs that do not allocate,
 // and fastpath.go recognizes whole messages and runs of acks in the read buffer.
-//
-// This package is not part of Leveret's Go API; see package server.
 package wire
 
 //go:generate go run ./internal/gen -o methods_gen.go

@@ -4,8 +4,6 @@
 // Such tools infer a schema from the first lines, and fail on a later line that does not fit. Every line
 // therefore has all fields, and the headers and properties, whose names and types vary, are strings that
 // contain JSON.
-//
-// This package is not part of Leveret's Go API; see package server.
 package export
 
 import (

@@ -5,8 +5,6 @@
 // parameters and mirrors them into an [Injector]; packages amqp and amqp10proto report the events and
 // perform the actions. A node that is not in testing mode has no Injector, so its message path pays only
 // for nil checks. Decisions depend on counters and never on randomness, so that tests are repeatable.
-//
-// This package is not part of Leveret's Go API; see package server.
 package fault
 
 import (

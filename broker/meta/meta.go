@@ -9,8 +9,6 @@
 //
 // State has no lock, so its caller must guard it. A definition in the State is immutable, and an
 // update replaces it. The only exceptions are a Queue's Paused, Replicas, Arguments and DeletionMark.
-//
-// This package is not part of Leveret's Go API; see package server.
 package meta
 
 import (

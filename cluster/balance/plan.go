@@ -3,8 +3,6 @@
 // [Wanted] chooses the nodes of a queue's replicas, and [NextVoterChange] those of the metadata Raft group's voters.
 // Both use [Spread] for the zones.
 // The package does no I/O and reads no clock; package cluster carries the steps out.
-//
-// This package is not part of Leveret's Go API; see package server.
 package balance
 
 import (

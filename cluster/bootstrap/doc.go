@@ -52,6 +52,4 @@
 //	rules.go         the decision, without clock, goroutines or locks
 //	discovery.go     polling the seeds and answering requests
 //	seeds.go         seeds that are standalone nodes, or members of another cluster
-//
-// This package is not part of Leveret's Go API; see package server.
 package bootstrap

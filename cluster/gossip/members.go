@@ -20,8 +20,6 @@
 // implements its callbacks. The package runs four goroutines of its own: two forward packets and
 // streams to memberlist, one calls OnChange, and one tries to rejoin lost members. Members.Close
 // stops them.
-//
-// This package is not part of Leveret's Go API; see package server.
 package gossip
 
 import (

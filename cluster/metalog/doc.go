@@ -63,6 +63,4 @@
 //	members.go       voters, learners and membership changes
 //	force_voter.go   recovery of a two-node group that has lost one node
 //	wal.go           the interface to stable storage, and its implementation
-//
-// This package is not part of Leveret's Go API; see package server.
 package metalog

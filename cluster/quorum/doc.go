@@ -8,8 +8,6 @@
 // Followers run no queue. They store the entries and keep an index of the live messages, from which
 // the next leader builds its queue.
 //
-// This package is not part of Leveret's Go API; see package server.
-//
 // # Terms
 //
 // Leader, follower, voter, learner, term, commit index and snapshot have their Raft meanings. The

@@ -57,6 +57,4 @@
 //	peer.go             Peer
 //	frames.go           frame kinds and their encoding; codec.go has the primitives
 //	loopback.go         a Client and a Server within one node, for tests
-//
-// This package is not part of Leveret's Go API; see package server.
 package remote

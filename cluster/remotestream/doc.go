@@ -11,6 +11,4 @@
 //
 // Both kinds of frames must be delivered once and in order for as long as the inter-node session
 // lasts. frames.go specifies them.
-//
-// This package is not part of Leveret's Go API; see package server.
 package remotestream

@@ -86,6 +86,4 @@
 //	cli.go             connections of CLI tools
 //	packet.go          packets
 //	transporttest/     an in-memory network for tests
-//
-// This package is not part of Leveret's Go API; see package server.
 package transport

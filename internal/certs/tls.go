@@ -1,7 +1,5 @@
 // Package certs loads the certificates, keys and revocation lists of TLS connections, and reloads them when their
 // files change.
-//
-// This package is not part of Leveret's Go API; see package server.
 package certs
 
 import (

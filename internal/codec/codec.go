@@ -1,7 +1,5 @@
 // Package codec reads and writes the primitives of stored records, inter-node frames and Raft entries: bytes, varints
 // and length-prefixed byte strings. The packages that use it define their own formats, limits and errors.
-//
-// This package is not part of Leveret's Go API; see package server.
 package codec
 
 import "encoding/binary"

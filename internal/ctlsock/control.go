@@ -1,6 +1,4 @@
 // Package ctlsock opens the control socket, through which the CLI tools reach a node without a login.
-//
-// This package is not part of Leveret's Go API; see package server.
 package ctlsock
 
 import (

@@ -1,6 +1,4 @@
 // Package datadir inspects and changes the data directory of a stopped node, for the CLI tools.
-//
-// This package is not part of Leveret's Go API; see package server.
 package datadir
 
 import (

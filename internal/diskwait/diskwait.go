@@ -1,7 +1,5 @@
 // Package diskwait keeps a disk that hangs, such as an unreachable NFS share, from blocking the alarms and the
 // endpoints that report it.
-//
-// This package is not part of Leveret's Go API; see package server.
 package diskwait
 
 import (

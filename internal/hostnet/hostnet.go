@@ -1,7 +1,5 @@
 // Package hostnet opens sockets on the operating system's network, or on a simulated one that a
 // test has put into the context.
-//
-// This package is not part of Leveret's Go API; see package server.
 package hostnet
 
 import (

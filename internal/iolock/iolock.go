@@ -3,8 +3,6 @@
 // They are the locks of package sync, except in a test process that has called [Simulate]. The virtual
 // time of testing/synctest stands still while a goroutine waits for a sync.Mutex, so a test would
 // hang if the holder were waiting for simulated I/O. Waiting for a sync.Cond lets time advance.
-//
-// This package is not part of Leveret's Go API; see package server.
 package iolock
 
 import "sync"

@@ -1,7 +1,5 @@
 // Package lazyregexp compiles regular expressions on first use. Compiling one takes about 10 µs,
 // so a binary with many of them starts faster.
-//
-// This package is not part of Leveret's Go API; see package server.
 package lazyregexp
 
 import (

@@ -1,7 +1,5 @@
 // Package listenername resolves the alternative names that RabbitMQ's health checks accept for the listeners of MQTT
 // and STOMP. The HTTP API and the CLI tools share it.
-//
-// This package is not part of Leveret's Go API; see package server.
 package listenername
 
 import "strings"

@@ -1,7 +1,5 @@
 // Package locality decides whether a client is on this machine, in a private network or elsewhere. Every listener that
 // trusts localhost uses it.
-//
-// This package is not part of Leveret's Go API; see package server.
 package locality
 
 import (

@@ -11,6 +11,4 @@
 // A call may block for as long as the external service takes, up to the configured timeouts, but
 // it blocks only its caller: users never wait for each other on a lock or in a queue. Errors never
 // contain a password or a token.
-//
-// This package is not part of Leveret's Go API; see package server.
 package login

@@ -4,6 +4,4 @@
 // Messages are stored and replicated in the encoding of AMQP 0-9-1, so this package uses that
 // encoding and its reply codes. Other protocols convert at their edge. Properties stay encoded
 // inside the broker; ScanProperties extracts the few that the broker needs without allocating.
-//
-// This package is not part of Leveret's Go API; see package server.
 package message

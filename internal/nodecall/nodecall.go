@@ -2,8 +2,6 @@
 // port; package cluster lists the paths, and provides the http.RoundTripper.
 //
 // A json.RawMessage is a body that is not encoded or decoded, and so may be empty.
-//
-// This package is not part of Leveret's Go API; see package server.
 package nodecall
 
 import (

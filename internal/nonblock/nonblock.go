@@ -1,7 +1,5 @@
 // Package nonblock writes to a socket without waiting for it. A goroutine that has produced a small
 // message can then send it itself, which is cheaper than waking a writer goroutine.
-//
-// This package is not part of Leveret's Go API; see package server.
 package nonblock
 
 import (

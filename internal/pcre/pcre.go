@@ -5,8 +5,6 @@
 // very common. [Compile] therefore uses Go's linear-time engine when it can. Otherwise it
 // translates the expression for regexp2, a backtracking engine with .NET syntax, and limits the
 // time of each match.
-//
-// This package is not part of Leveret's Go API; see package server.
 package pcre
 
 import (

@@ -9,8 +9,6 @@
 //
 // A virtual host may use up to eight times what is still free. Alone, it gets 8/9 of the total, and there is always
 // room for the next one. This is the "dynamic threshold" by which network switches share their buffers.
-//
-// This package is not part of Leveret's Go API; see package server.
 package quota
 
 import (

@@ -1,6 +1,4 @@
 // Package quote keeps names and other text that users have chosen from acting as code in a shell or a spreadsheet.
-//
-// This package is not part of Leveret's Go API; see package server.
 package quote
 
 import (

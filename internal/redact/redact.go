@@ -1,6 +1,4 @@
 // Package redact hides the secrets in URLs, for logs, errors and reports.
-//
-// This package is not part of Leveret's Go API; see package server.
 package redact
 
 import "strings"

@@ -1,8 +1,6 @@
 // Package sealed encrypts and decrypts configuration values in the format of `rabbitmqctl encode`.
 // That format is the base64 encoding of a salt, an initialization vector and the encrypted value.
 // The plaintext is an Erlang term, and the key is derived from a passphrase with PBKDF2.
-//
-// This package is not part of Leveret's Go API; see package server.
 package sealed
 
 import (

@@ -1,6 +1,4 @@
 // Package shrink releases the memory that a map keeps after its entries are deleted.
-//
-// This package is not part of Leveret's Go API; see package server.
 package shrink
 
 import "maps"

@@ -54,6 +54,4 @@
 //	flush.go      writing to files
 //	stores.go     Stores: the workers and the memory budget of a node
 //	files.go      the interface to package persistence
-//
-// This package is not part of Leveret's Go API; see package server.
 package stream

@@ -1,6 +1,4 @@
 // Package sysmem measures the memory that the process uses, and the memory that it may use.
-//
-// This package is not part of Leveret's Go API; see package server.
 package sysmem
 
 import (

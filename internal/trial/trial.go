@@ -1,5 +1,4 @@
-// Package trial holds the server options that only Leveret's own tests use. It is not
-// part of Leveret's Go API; see package server.
+// Package trial holds the server options that only Leveret's own tests use.
 package trial
 
 import (

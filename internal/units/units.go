@@ -3,8 +3,6 @@
 //
 // Callers convert a value where it enters, and store only numbers and the format of [ParseAge]. Older nodes and
 // RabbitMQ understand nothing else.
-//
-// This package is not part of Leveret's Go API.
 package units
 
 import (

@@ -6,8 +6,6 @@
 //
 // A migration never starts to delete or move messages. It does not make a redeclaration or an import fail that has
 // succeeded before, because applications and definitions files keep their old text.
-//
-// This package is not part of Leveret's Go API; see package server.
 package upgrade
 
 import (

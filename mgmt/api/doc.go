@@ -22,6 +22,4 @@
 //	empty      "ok" if an empty string, list or object has a meaning
 //	missing    "invalid" if a request without this required member gets the error of an invalid value
 //	type       the JSON types, separated by commas, if the Go type does not tell them
-//
-// This package is not part of Leveret's Go API; see package server.
 package api

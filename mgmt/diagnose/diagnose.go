@@ -9,8 +9,6 @@
 //  3. Run "make generate", which writes docs/reference/findings.md.
 //
 // [Explain] and [Warnings] gather facts about a queue from the broker. Their checks are functions of those facts alone.
-//
-// This package is not part of Leveret's Go API; see package server.
 package diagnose
 
 import (

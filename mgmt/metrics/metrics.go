@@ -9,8 +9,6 @@
 // Most families are rows in the tables of queues.go, replicas.go, clients.go, node.go and totals.go.
 // To add one, add a row, and name a new table in the Write methods or detailedFamilies below. The
 // package also exports the derived values that the HTTP API must report identically; see derived.go.
-//
-// This package is not part of Leveret's Go API; see package server.
 package metrics
 
 //go:generate go test -run ^TestMetricsReference$ . -update

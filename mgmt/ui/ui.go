@@ -2,8 +2,6 @@
 // mgmt. Its HTML, CSS and JavaScript modules are in this directory and are embedded in the binary.
 // There is no build step: on first use, the package strips comments, adds a version to the URLs in
 // index.html and compresses the files.
-//
-// This package is not part of Leveret's Go API; see package server.
 package ui
 
 import (

@@ -27,8 +27,6 @@
 //     frames would slow down small ones.
 //   - An attach that asks for more durability than exists gets a truthful reply instead of a refusal, because clients
 //     ask by default.
-//
-// This package is not part of Leveret's Go API; see package server.
 package amqp10proto
 
 import (

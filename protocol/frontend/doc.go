@@ -86,6 +86,4 @@
 // it calls Session.Preauthorize or Publisher.Preauthorize before a permission check. While a helper
 // fetches the decisions, a protocol with channels parks the channel, and another uses Deferred, or
 // Conn.Authorize if nothing may overtake the frame. Conn.StartRenewal checks a new secret.
-//
-// This package is not part of Leveret's Go API; see package server.
 package frontend

@@ -23,6 +23,4 @@
 //   - A closing connection acknowledges the batches that it has passed to a leader, or does not respond.
 //   - Only a leader that has just committed an entry reports an offset as out of range, or answers
 //     ListOffsets.
-//
-// This package is not part of Leveret's Go API; see package server.
 package kafka

@@ -26,8 +26,6 @@
 //     window, and closing immediately would stop its other messages.
 //   - Receive Maximum is not enforced, because applications that ignore it work with RabbitMQ.
 //   - Subscription options apply at delivery, which also covers messages of other protocols.
-//
-// This package is not part of Leveret's Go API; see package server.
 package mqtt
 
 import (

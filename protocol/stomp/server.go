@@ -10,8 +10,6 @@
 // Queues deliver, and the log confirms, on their own goroutines. Whatever they touch decides what is written next, so
 // the lock of the connection's frontend.Writer guards it. This package calls it "the lock". Methods whose names end
 // in Locked need it, and code that holds it must not call a queue.
-//
-// This package is not part of Leveret's Go API; see package server.
 package stomp
 
 import (

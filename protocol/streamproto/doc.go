@@ -30,6 +30,4 @@
 //   - No confirm or delivery follows the frame that ends its publisher or subscription, because the
 //     client may reuse the ID. The reader marks the end before it appends that frame, and the other
 //     goroutines check the mark with the Writer locked.
-//
-// This package is not part of Leveret's Go API; see package server.
 package streamproto

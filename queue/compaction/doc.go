@@ -24,6 +24,4 @@
 //  4. A tombstone is dropped only when no replica has an older value of its key. Otherwise a replica that was down
 //     would copy the gap and keep the deleted value.
 //  5. A crash or a full disk leaves either the old files or the new one.
-//
-// This package is not part of Leveret's Go API; see package server.
 package compaction

@@ -1,8 +1,6 @@
 // Package due provides a min-heap of messages ordered by due time. A heap may hold millions of
 // entries, so each entry is 16 bytes, contains no pointer and, unlike with container/heap, needs no
 // allocation.
-//
-// This package is not part of Leveret's Go API; see package server.
 package due
 
 // Entry records that message Seq is due at time At. Entries with equal times are ordered by Seq.

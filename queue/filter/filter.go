@@ -4,8 +4,6 @@
 // A filter has three forms. A client sends a described value, which Argument turns into a consumer
 // argument. Arguments reach the stream's node like all others, and Compile turns them into a Filter
 // there. Compile trusts nothing, because an AMQP 0-9-1 client can send the same arguments.
-//
-// This package is not part of Leveret's Go API; see package server.
 package filter
 
 import (

@@ -17,6 +17,4 @@
 //   - The files are not in the directory of the segments, so backups and the archive never see them.
 //   - A file outlasts its local segments for as long as the archive retains its messages. It is not
 //     rebuilt from the archive, so a search reports such messages as unindexed if the file is lost.
-//
-// This package is not part of Leveret's Go API; see package server.
 package history

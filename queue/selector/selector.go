@@ -1,7 +1,5 @@
 // Package selector extracts keys and due times from encoded messages, without decoding the rest of
 // the message and without allocating. It also rewrites due times.
-//
-// This package is not part of Leveret's Go API; see package server.
 package selector
 
 import (

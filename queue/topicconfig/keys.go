@@ -3,8 +3,6 @@
 //
 // Each partition has its configuration in the queue argument [Argument], so the configuration is replicated,
 // exported and rolled back with the arguments that follow from it.
-//
-// This package is not part of Leveret's Go API; see package server.
 package topicconfig
 
 import (

@@ -26,6 +26,4 @@
 // members/NAME/000000 and so on, with NAME percent-encoded. The [Manifest], cluster.json, comes last, and a backup
 // without it is incomplete. A file is a tar archive of these entries, in which the members alternate. A store has
 // them below backups/ID/.
-//
-// This package is not part of Leveret's Go API; see package server.
 package backup

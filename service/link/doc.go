@@ -13,6 +13,4 @@
 //
 // Two nodes may run the same link for a moment, for example during a network partition. They then consume from the
 // same named queue, so messages may be reordered, but none is lost.
-//
-// This package is not part of Leveret's Go API; see package server.
 package link

@@ -12,6 +12,4 @@
 //
 // All times are Unix milliseconds on the broker's clock, except in timing.go. The lock order is the broker's mutex,
 // Manager.mu and leader.mu, so the broker is never called with either of the last two held.
-//
-// This package is not part of Leveret's Go API; see package server.
 package schedule

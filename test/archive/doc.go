@@ -1,5 +1,3 @@
 // Package archive tests the archive and the export of streams with real nodes, SeaweedFS and DuckDB. The
 // programs come from test/conda.sh.
-//
-// This package is not part of Leveret's Go API; see package server.
 package archive

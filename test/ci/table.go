@@ -22,11 +22,12 @@ const (
 
 	inProcess = "./conformance ./login ./management ./amqp10 ./conversion ./mqtt ./schedules ./shovels ./stomp " +
 		"./harness/testcluster"
-	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker ./broker/fault ./protocol/frontend/... ./queue/history " +
-		"./queue/compaction ./service/link ./internal/login ./mgmt ./persistence ./protocol/amqp10proto ./protocol/kafka ./protocol/kafka/group " +
-		"./protocol/kafka/isr ./protocol/kafka/txn ./service/backup " +
-		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover ./protocol/stomp " +
-		"./protocol/streamproto ./queue ./internal/stream"
+	concurrent = "./cluster/... ./server/... ./amqp ./amqp/client ./archive ./broker ./broker/fault ./mgmt " +
+		"./persistence ./queue ./queue/history ./queue/compaction ./service/link ./service/backup " +
+		"./protocol/frontend/... ./protocol/amqp10proto ./protocol/stomp ./protocol/streamproto " +
+		"./protocol/kafka ./protocol/kafka/group ./protocol/kafka/isr ./protocol/kafka/txn " +
+		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover " +
+		"./internal/login ./internal/stream"
 	lessConcurrent = "./cmd/... ./archive/export ./archive/s3 ./broker/meta ./exchange ./internal/... ./mgmt/metrics " +
 		"./protocol/amqp10proto/client ./service/schedule"
 

@@ -3,6 +3,4 @@
 //
 // Most scenarios call startCluster (nodes_test.go). TestFaults (fault_run_test.go) runs faults and
 // operator commands in a seeded order under continuous load.
-//
-// This package is not part of Leveret's Go API; see package server.
 package cluster

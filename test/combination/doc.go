@@ -12,6 +12,4 @@
 // steps.go, audit.go), and its clients (clients.go) record what they see in a ledger, which judges the
 // result (ledger.go). MQTT clients and a schedule beside that topology meet the same faults, and have checks of
 // their own (sessions.go, wills.go, schedules.go).
-//
-// This package is not part of Leveret's Go API; see package server.
 package combination

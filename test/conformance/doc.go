@@ -12,6 +12,4 @@
 // To follow one scenario through the code: scenario.go loads it, runner.go runs its steps,
 // steps*.go implement the steps, conn.go turns frames into events, and match.go compares the events
 // with the scenario's expectations.
-//
-// This package is not part of Leveret's Go API; see package server.
 package conformance

@@ -12,6 +12,4 @@
 // An idle virtual day costs about 1 s of CPU time on a standalone node, and 2 minutes in a cluster, so most nights are
 // skipped; see world.pass. With -v, a test logs its measurements. With -heap, it saves heap profiles, whose difference
 // shows where leaked memory was allocated.
-//
-// This package is not part of Leveret's Go API; see package server.
 package endurance

@@ -10,6 +10,4 @@
 // The command must serve AMQP on 127.0.0.1:PORT with its data in DIR, stay in the foreground, and
 // stop cleanly on SIGTERM. A failure against another broker is a bug in the suite, or a difference
 // that needs an explanation.
-//
-// This package is not part of Leveret's Go API; see package server.
 package harness

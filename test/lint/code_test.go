@@ -55,20 +55,14 @@ func isExportedType(receiver ast.Expr) bool {
 	return false
 }
 
-// A package that users could import must say whether it is part of the supported API.
 func TestPackagesAreDocumented(t *testing.T) {
-	comments, importable := map[string]string{}, map[string]bool{}
+	comments := map[string]string{}
 	for _, f := range load(t).files {
-		comments[f.pkg] += strings.ReplaceAll(f.syntax.Doc.Text(), "\n", " ")
-		if !f.test && f.syntax.Name.Name != "main" && !strings.HasPrefix(f.pkg, "test/") {
-			importable[f.pkg] = true
-		}
+		comments[f.pkg] += f.syntax.Doc.Text()
 	}
 	for pkg, comment := range comments {
 		if comment == "" {
 			t.Errorf("package %s has no package comment", pkg)
-		} else if importable[pkg] && !strings.Contains(comment, "Leveret's Go API") {
-			t.Errorf("package %s does not say whether it is part of Leveret's Go API", pkg)
 		}
 	}
 }

@@ -1,4 +1,4 @@
 // Package login tests the authentication and authorization backends against whole nodes, with mock
 // HTTP and OAuth 2.0 services and a real OpenLDAP server. With -short, the tests that need OpenLDAP
-// are skipped. This package is not part of Leveret's Go API; see package server.
+// are skipped.
 package login

@@ -3,6 +3,4 @@
 // the page does. It runs `leveret migrate` against RabbitMQ 4 with a backlog, under load. It also
 // gives both brokers one authentication configuration and compares their responses to the same
 // credentials.
-//
-// This package is not part of Leveret's Go API; see package server.
 package migration

@@ -4,6 +4,4 @@
 //
 // The mutants are listed in table_test.go and match source text. After a refactoring, update the
 // text so that the mutant breaks the same rule again.
-//
-// This package is not part of Leveret's Go API; see package server.
 package mutants

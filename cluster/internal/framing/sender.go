@@ -1,7 +1,5 @@
 // Package framing declares how packages remote, metalog and quorum send frames to another node, so
 // that they do not depend on the transport.
-//
-// This package is not part of Leveret's Go API; see package server.
 package framing
 
 // Sender sends frames to one other node. Each package that uses a Sender states which delivery

@@ -1,7 +1,5 @@
 // Package raftutil holds what the two Raft drivers, packages metalog and quorum, have in common: a
 // logger for the Raft library, recovery from its panics, and the decoding of a peer's messages.
-//
-// This package is not part of Leveret's Go API; see package server.
 package raftutil
 
 import (

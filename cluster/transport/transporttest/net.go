@@ -1,8 +1,6 @@
 // Package transporttest provides an in-memory network with delays, partitions, stalls and resets.
 // It is for testing code that runs over package transport, and works with the virtual time of
 // testing/synctest.
-//
-// This package is not part of Leveret's Go API; see package server.
 package transporttest
 
 import (

@@ -5,6 +5,4 @@
 // (options.go). Command lines for RabbitMQ 4's tool are translated to that syntax (v4.go). Standard
 // output and exit codes match the script's, which recorded runs in testdata verify. Messages on
 // standard error differ.
-//
-// This package is not part of Leveret's Go API; see package server.
 package admin

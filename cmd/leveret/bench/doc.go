@@ -16,6 +16,4 @@
 //
 // Counters that other goroutines read are atomic, and are updated once per system call, not once
 // per message.
-//
-// This package is not part of Leveret's Go API; see package server.
 package bench

@@ -27,6 +27,4 @@
 // An unknown key is an error that names the file, the line and the most similar valid key. A
 // RabbitMQ key that does not apply to Leveret is ignored with a warning. If the setting is a
 // protection, what it protects stays closed; see scopeOf.
-//
-// This package is not part of Leveret's Go API; see package server.
 package config

@@ -13,6 +13,4 @@
 //
 // A command decodes a response into a struct of package api. A listing names its columns, so its
 // rows are Tables (value.go): to show another member, add its name to the columns.
-//
-// This package is not part of Leveret's Go API; see package server.
 package ctl

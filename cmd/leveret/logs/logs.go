@@ -8,8 +8,6 @@
 //
 // Logging never blocks. Each output has a bounded buffer and its own goroutine (asyncWriter), and
 // drops lines when the buffer is full.
-//
-// This package is not part of Leveret's Go API; see package server.
 package logs
 
 import (

@@ -5,6 +5,4 @@
 // queue in Leveret, and polls both brokers (watch.go) to judge each queue (readiness.go). All state is in Leveret: the
 // shovels, and a record of the definitions that were imported (record.go). So the command can stop at any moment, and
 // run again on any machine.
-//
-// This package is not part of Leveret's Go API; see package server.
 package migrate

@@ -6,8 +6,6 @@
 //
 // The tools are in the packages ctl, admin, bench and migrate. When the binary is invoked through a
 // link such as rabbitmqctl, it acts as that tool.
-//
-// This package is not part of Leveret's Go API; see package server.
 package program
 
 import (

@@ -5,8 +5,6 @@
 // this package for the data directory. In every other process, it adds nothing to package os.
 //
 // Root follows only its own symbolic links, because the broker's user could point one at any file.
-//
-// This package is not part of Leveret's Go API; see package server.
 package rootfile
 
 import (

@@ -1,7 +1,5 @@
 // Package unitflag lets command-line flags accept the spellings of package units. A flag keeps its type, its default
 // and the values that it accepts itself, such as -1 or infinity.
-//
-// This package is not part of Leveret's Go API; see package server.
 package unitflag
 
 import (

@@ -4,8 +4,6 @@
 // Decoding does not allocate. Cut and Message.Parse validate their input completely and return
 // values that point into it, so reading a Value cannot fail. Encoding appends to the caller's
 // buffer. The package knows nothing about frames or links; a performative is a described list.
-//
-// This package is not part of Leveret's Go API; see package server.
 package amqp10
 
 import (

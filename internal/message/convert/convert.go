@@ -7,8 +7,6 @@
 // published, and stored with an envelope that restores the original; see AppendEnvelope and AppendMQTTEnvelope.
 //
 // All conversions append to the caller's buffer, and allocate only for a message with many headers.
-//
-// This package is not part of Leveret's Go API; see package server.
 package convert
 
 import (

@@ -7,8 +7,6 @@
 // The uncompressed data of a sub-batch is a sequence of simple entries. The package does not look
 // inside messages, and it starts no goroutines. It also decompresses Kafka's batches for package
 // records, so that one memory limit covers both protocols.
-//
-// This package is not part of Leveret's Go API; see package server.
 package entries
 
 import (

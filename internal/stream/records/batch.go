@@ -9,8 +9,6 @@
 //
 // The integers of a record are zigzag varints. Keys, names and values follow their size, which is -1
 // for null. A codec compresses all records together.
-//
-// This package is not part of Leveret's Go API; see package server.
 package records
 
 import (

@@ -2,8 +2,6 @@
 // no credit of its own accord, so a test sees every byte and decides about every flow.
 //
 // All methods are safe for concurrent use. An error that the server has sent wraps a *wire.Error.
-//
-// This package is not part of Leveret's Go API; see package server.
 package amqp10test
 
 import (

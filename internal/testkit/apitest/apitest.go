@@ -1,6 +1,4 @@
 // Package apitest is a client of the HTTP API for tests. It shares no code with the client of the CLI tools.
-//
-// This package is not part of Leveret's Go API; see package server.
 package apitest
 
 import (

@@ -1,6 +1,4 @@
 // Package archivetest has an object store in memory, for tests of the archive.
-//
-// This package is not part of Leveret's Go API; see package server.
 package archivetest
 
 import (

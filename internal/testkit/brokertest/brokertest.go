@@ -1,6 +1,4 @@
 // Package brokertest opens a broker in memory, for the unit tests of the packages above package broker.
-//
-// This package is not part of Leveret's Go API; see package server.
 package brokertest
 
 import (

@@ -1,7 +1,5 @@
 // Package client wraps amqp091-go for tests against a running broker. Its helpers fail the test on
 // any error, and wait for expected confirms and deliveries.
-//
-// This package is not part of Leveret's Go API; see package server.
 package client
 
 import (

@@ -1,7 +1,5 @@
 // Package memfs is a file system in memory that simulates power cuts. It implements persistence.FS without importing
 // it, because the tests of package persistence use it too.
-//
-// This package is not part of Leveret's Go API; see package server.
 package memfs
 
 import (

@@ -1,4 +1,4 @@
-// Package memorylog stands in for Raft in the unit tests of replicated queues. It is not part of Leveret's Go API.
+// Package memorylog stands in for Raft in the unit tests of replicated queues.
 package memorylog
 
 import (

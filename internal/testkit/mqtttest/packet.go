@@ -1,8 +1,6 @@
 // Package mqtttest is a raw MQTT 3.1, 3.1.1 and 5.0 client for tests. It sends exactly the packets that a test
 // gives it, valid or not, and fails the test if the server sends an invalid one. It shares no code with the server's
 // codec, so that the two check each other.
-//
-// This package is not part of Leveret's Go API; see package server.
 package mqtttest
 
 import (

@@ -1,7 +1,5 @@
 // Package nearmiss makes the slips of people and scripts in valid input, one at a time, for property tests: a null, an
 // empty or repeated value, a misspelt name, a stray space, or a timestamp in another unit.
-//
-// This package is not part of Leveret's Go API.
 package nearmiss
 
 import (

@@ -1,7 +1,5 @@
 // Package nodetest starts whole nodes in the test's process, with any of their options. Inside testkit.RunVirtual, they
 // use its network. For scenarios with faults, see test/harness/testcluster.
-//
-// This package is not part of Leveret's Go API; see package server.
 package nodetest
 
 import (

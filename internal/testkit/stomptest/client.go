@@ -1,7 +1,5 @@
 // Package stomptest is a raw STOMP client for tests. It shares no code with the server, sends frames exactly as it is
 // told, and does nothing by itself: it neither acknowledges messages nor sends heart-beats.
-//
-// This package is not part of Leveret's Go API.
 package stomptest
 
 import (

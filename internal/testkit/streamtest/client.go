@@ -1,8 +1,6 @@
 // Package streamtest is a minimal, synchronous client of the RabbitMQ stream protocol, for tests. It
 // shares no code with the server's codec. Client sends single commands, and Conn builds publishers and
 // consumers on it.
-//
-// This package is not part of Leveret's Go API; see package server.
 package streamtest
 
 import (

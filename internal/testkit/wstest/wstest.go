@@ -1,7 +1,5 @@
 // Package wstest is a small WebSocket client for tests. Its Conn is a net.Conn, so a test client of any protocol can
 // run over it.
-//
-// This package is not part of Leveret's Go API.
 package wstest
 
 import (

@@ -4,8 +4,6 @@
 //
 // A connection has one session with one link, which either sends or receives. The failure of either ends the
 // connection. Deliveries are numbered from 1 in both directions, and these tags never wrap around.
-//
-// This package is not part of Leveret's Go API; see package server.
 package client
 
 import (

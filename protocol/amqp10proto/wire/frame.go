@@ -3,8 +3,6 @@
 //
 // Decoded byte slices and Raw values point into the frame. Decoding a transfer, a flow or a disposition does not
 // allocate, and encoding appends to the caller's buffer.
-//
-// This package is not part of Leveret's Go API; see package server.
 package wire
 
 import (

@@ -35,6 +35,4 @@
 //	describe.go     snapshots of groups
 //	service.go      Service: the coordinators of a node
 //	admin.go        lag, and resets by an operator
-//
-// This package is not part of Leveret's Go API; see package server.
 package group

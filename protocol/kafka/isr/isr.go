@@ -3,8 +3,6 @@
 // the leaders in the background, for as long as its clients keep asking.
 //
 // The list is only a report: Raft decides what is committed and which replica may lead.
-//
-// This package is not part of Leveret's Go API; see package server.
 package isr
 
 import (

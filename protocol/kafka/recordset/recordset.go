@@ -2,8 +2,6 @@
 // are, and the messages of the other protocols become uncompressed batches with the same offsets.
 //
 // The functions may wait for a decompression slot, so they must be called without locks.
-//
-// This package is not part of Leveret's Go API; see package server.
 package recordset
 
 import (

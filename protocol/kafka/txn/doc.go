@@ -14,6 +14,4 @@
 //  6. Staged offsets become a group's offsets if and only if the transaction commits.
 //  7. Every response follows the commit of a later write, so a deposed coordinator can neither grant nor refuse.
 //  8. An ID that was forgotten before its time has no producer that can recover, because a fenced one looks the same.
-//
-// This package is not part of Leveret's Go API; see package server.
 package txn

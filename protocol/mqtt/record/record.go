@@ -9,8 +9,6 @@
 //   - The epoch of a record only increases, and only the connection with that epoch can change the record.
 //   - A will belongs to the connection with the record's epoch. It is due only if the record has no owner.
 //   - Repeating a connection's calls from any point on has the same result as making them once.
-//
-// This package is not part of Leveret's Go API; see package server.
 package record
 
 import (

@@ -7,8 +7,6 @@
 // as x-expires.
 //
 // A shared subscription consumes from a queue that belongs to its group; see shared.go.
-//
-// This package is not part of Leveret's Go API; see package server.
 package session
 
 import (

@@ -30,6 +30,4 @@
 //	index.go     the keys of a table, and its limits
 //	search.go    the search for the keys that match a filter
 //	row.go       the stored form of a row
-//
-// This package is not part of Leveret's Go API; see package server.
 package state

@@ -12,8 +12,6 @@
 //
 // A claim with [Client.OwnOnly] evicts only the claims of its own user. Each node decides that for itself, under the
 // lock that guards the eviction, so a refused claim closes nothing.
-//
-// This package is not part of Leveret's Go API; see package server.
 package takeover
 
 import (

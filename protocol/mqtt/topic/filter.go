@@ -1,7 +1,5 @@
 // Package topic checks and matches MQTT topic filters, and maps topics and filters to the routing keys and binding
 // keys of a topic exchange.
-//
-// This package is not part of Leveret's Go API; see package server.
 package topic
 
 import (

@@ -3,8 +3,6 @@
 //
 // Decoders take the body of one complete packet and return errors of type *Error. ParsePublish aliases its input;
 // neither it nor ParseAck allocates. Comments cite the normative statements of 5.0 unless they name a version.
-//
-// This package is not part of Leveret's Go API; see package server.
 package wire
 
 import "strconv"

@@ -3,8 +3,6 @@
 // Like RabbitMQ, it treats all versions alike: lines may end with CR LF, and headers are escaped in every frame,
 // including CONNECT. Parsing does not allocate once a Parser has seen a similar frame, and encoding appends to the
 // caller's buffer.
-//
-// This package is not part of Leveret's Go API; see package server.
 package wire
 
 import "bytes"

@@ -1,8 +1,6 @@
 // Package olddata is the data set of the upgrade tests: durable state of every protocol and work queue feature. A
 // release writes it, any versions extend it, and the current version must read all of it back. It needs
 // harness.Release3 or later, and works on a standalone node and in a cluster.
-//
-// This package is not part of Leveret's Go API; see package server.
 package olddata
 
 import (

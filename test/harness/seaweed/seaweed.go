@@ -1,7 +1,5 @@
 // Package seaweed runs SeaweedFS as the S3 store of tests and benchmarks. The server listens only on
 // loopback and has its telemetry switched off. Proxy adds the faults of a store.
-//
-// This package is not part of Leveret's Go API; see package server.
 package seaweed
 
 import (

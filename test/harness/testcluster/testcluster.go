@@ -7,8 +7,6 @@
 // A test passes its scenario to [Run], creates nodes with [NewNode], and connects clients with
 // package testkit. Each node has one address for clients and one for the other nodes, so that a
 // partition leaves its clients connected.
-//
-// This package is not part of Leveret's Go API; see package server.
 package testcluster
 
 import (

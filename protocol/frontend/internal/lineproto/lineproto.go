@@ -1,6 +1,6 @@
 // Package lineproto is a minimal text protocol that only tests use. It proves that a front end needs
 // nothing from package amqp and no change to packages broker and mgmt, and it is the example for
-// adding a protocol. It is not part of Leveret's Go API.
+// adding a protocol.
 //
 // Each frame is one line. A connection has one publisher, which is always in confirm mode, and at
 // most one consumer. The client sends:
