@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/internal/certs"
-	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/mgmt"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/chromedp/chromedp"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 )
 
 const signOnSecret = "a secret that the provider and the node share"

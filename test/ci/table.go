@@ -27,7 +27,7 @@ const (
 		"./protocol/frontend/... ./protocol/amqp10proto ./protocol/stomp ./protocol/streamproto " +
 		"./protocol/kafka ./protocol/kafka/group ./protocol/kafka/isr ./protocol/kafka/txn " +
 		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover " +
-		"./internal/login ./internal/stream"
+		"./broker/login ./internal/stream"
 	lessConcurrent = "./cmd/... ./archive/export ./archive/s3 ./broker/meta ./exchange ./internal/... ./mgmt/metrics " +
 		"./protocol/amqp10proto/client ./service/schedule"
 

@@ -22,7 +22,7 @@ var layers = [][]string{
 	{"broker"},
 	{"internal/upgrade"},
 	{"broker/meta", "queue/history", "queue/compaction", "archive/export", "archive/s3", "amqp/client"},
-	{"queue", "exchange", "archive", "broker/fault", "persistence", "internal/login", "amqp/wire"},
+	{"queue", "exchange", "archive", "broker/fault", "persistence", "broker/login", "amqp/wire"},
 	{"internal/stream", "internal/message"},
 	{"internal/stream/records"},
 	{"internal/stream/entries"},
@@ -33,7 +33,7 @@ var layers = [][]string{
 // supplies them through interfaces.
 var (
 	core     = []string{"protocol/frontend", "broker", "queue/history", "queue/compaction"}
-	adapters = []string{"amqp", "persistence", "archive/s3", "internal/login"}
+	adapters = []string{"amqp", "persistence", "archive/s3", "broker/login"}
 )
 
 // libraries lists the packages that may import each third-party module. A new entry is a design decision.
@@ -41,9 +41,9 @@ var libraries = map[string][]string{
 	"filippo.io/age":                      {"service/backup"},
 	"github.com/agnivade/levenshtein":     {"internal/spelling"},
 	"github.com/dlclark/regexp2":          {"internal/pcre"},
-	"github.com/go-asn1-ber/asn1-ber":     {"internal/login"},
-	"github.com/go-jose/go-jose":          {"internal/login"},
-	"github.com/go-ldap/ldap":             {"internal/login"},
+	"github.com/go-asn1-ber/asn1-ber":     {"broker/login"},
+	"github.com/go-jose/go-jose":          {"broker/login"},
+	"github.com/go-ldap/ldap":             {"broker/login"},
 	"github.com/gobwas/ws":                {"protocol/frontend", "internal/testkit"},
 	"github.com/google/btree":             {"broker", "protocol/mqtt/state"},
 	"github.com/google/uuid":              {"service/schedule"},

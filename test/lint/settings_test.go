@@ -19,7 +19,7 @@ import (
 const configPackage = "cmd/leveret/config"
 
 // configReaders are the packages that act on the fields of Options.
-var configReaders = []string{configPackage, "cmd/leveret/program", "cmd/leveret/logs", "internal/login", "server",
+var configReaders = []string{configPackage, "cmd/leveret/program", "cmd/leveret/logs", "broker/login", "server",
 	"mgmt", "broker", "protocol/frontend", "internal/sealed", "internal/certs", "archive/s3", "amqp", "amqp/client", "service/link",
 	"cluster", "protocol/amqp10proto", "protocol/kafka", "protocol/mqtt", "protocol/stomp", "protocol/streamproto"}
 

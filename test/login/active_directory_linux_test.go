@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/test/harness"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/server"
 )

@@ -10,7 +10,7 @@ import (
 
 	client "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"
 )

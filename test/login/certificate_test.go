@@ -11,7 +11,7 @@ import (
 	client "github.com/rabbitmq/amqp091-go"
 
 	"github.com/leveretmq/leveret/amqp"
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/protocol/frontend"
 	"github.com/leveretmq/leveret/server"
 	"github.com/leveretmq/leveret/server/servertest"

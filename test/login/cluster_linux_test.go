@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 )
 
 // TestBackendsInCluster checks that other nodes get the client's address, and that clearing the

@@ -6,7 +6,7 @@ import (
 	"net/url"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/internal/testkit/apitest"
 )
 

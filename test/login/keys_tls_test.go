@@ -69,7 +69,7 @@ func TestKeysOverTLS(t *testing.T) {
 			Case, Login string
 			Requests    int64 `json:"jwks_requests"`
 		}
-	}](t, "../../../internal/login/testdata/jwks.json").Cases {
+	}](t, "../../../broker/login/testdata/jwks.json").Cases {
 		if strings.HasPrefix(c.Case, "TLS: ") {
 			want[c.Case] = c.Requests
 			if settings[c.Case][0] == "" || (c.Login == "allowed") != (c.Requests == 1) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 )
 
 // The first server accepts connections and never responds, and the second is OpenLDAP. The test

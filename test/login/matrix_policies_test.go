@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/server"

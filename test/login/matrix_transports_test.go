@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
 	"github.com/leveretmq/leveret/internal/testkit/stomptest"

@@ -19,10 +19,10 @@ import (
 	client "github.com/rabbitmq/amqp091-go"
 	"go.uber.org/goleak"
 
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/cluster/transport/transporttest"
 	"github.com/leveretmq/leveret/cmd/leveret/config"
 	"github.com/leveretmq/leveret/internal/hostnet"
-	"github.com/leveretmq/leveret/internal/login"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/nodetest"
 	"github.com/leveretmq/leveret/server"

@@ -14,7 +14,7 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	client "github.com/rabbitmq/amqp091-go"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/server"
 )
 

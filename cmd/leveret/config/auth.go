@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/server"
 )
 

@@ -5,7 +5,7 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 )
 
 // oauth2Keys returns the keys of the OAuth 2 backend.

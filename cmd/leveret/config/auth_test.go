@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 )
 
 func TestAuthBackends(t *testing.T) {

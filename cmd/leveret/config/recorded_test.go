@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/login"
+	"github.com/leveretmq/leveret/broker/login"
 )
 
 // knownDifferences lists, by first line, the cases in which Leveret differs from RabbitMQ 3.10.8.
