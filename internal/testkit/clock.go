@@ -5,19 +5,19 @@ import (
 	"time"
 )
 
-// SystemClock is a queue.Clock that shows the system's time plus Offset. Inside a testing/synctest bubble, that time is
+// SystemClock is a clocks.Clock that shows the system's time plus Offset. Inside a testing/synctest bubble, that time is
 // virtual.
 type SystemClock struct{ Offset time.Duration }
 
-// Now implements queue.Clock.
+// Now implements clocks.Clock.
 func (c SystemClock) Now() time.Time { return time.Now().Add(c.Offset) }
 
-// AfterFunc implements queue.Clock.
+// AfterFunc implements clocks.Clock.
 func (SystemClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	return time.AfterFunc(d, f).Stop
 }
 
-// ManualClock is a queue.Clock that moves only in Advance. Unlike servertest.Clock, it does not wait for a broker, and
+// ManualClock is a clocks.Clock that moves only in Advance. Unlike servertest.Clock, it does not wait for a broker, and
 // it jumps, so that a timer can be late.
 type ManualClock struct {
 	mu     sync.Mutex // guards the following fields
@@ -31,14 +31,14 @@ func NewManualClock(now time.Time) *ManualClock {
 	return &ManualClock{now: now, timers: map[*func()]time.Time{}}
 }
 
-// Now implements queue.Clock.
+// Now implements clocks.Clock.
 func (c *ManualClock) Now() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.now
 }
 
-// AfterFunc implements queue.Clock.
+// AfterFunc implements clocks.Clock.
 func (c *ManualClock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
