@@ -143,7 +143,7 @@ func (r *run) removeSeen(messages int64, remove func(query url.Values) error) er
 			return err
 		}
 	case api.HasStatus(err, http.StatusNotFound): // MixedCluster: the node would ignore the count
-		err = errors.New("the number of messages cannot be checked, because the node is not upgraded")
+		err = errors.New("the number of messages cannot be checked, because the node runs the previous release")
 	case !api.HasStatus(err, http.StatusConflict):
 		return err
 	}
