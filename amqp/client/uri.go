@@ -207,7 +207,7 @@ func (u URI) tlsConfig() (*tls.Config, error) {
 		}
 	}
 	if u.certFile != "" {
-		cert, err := tls.LoadX509KeyPair(u.certFile, cmp.Or(u.keyFile, u.certFile))
+		cert, err := certs.LoadKeyPair(u.certFile, cmp.Or(u.keyFile, u.certFile))
 		if err != nil {
 			return nil, fmt.Errorf("cannot load certfile and keyfile (the key must not be encrypted): %w", err)
 		}

@@ -14,7 +14,6 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -22,6 +21,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
+	"github.com/leveretmq/leveret/internal/certs"
 	"github.com/leveretmq/leveret/internal/redact"
 )
 
@@ -122,7 +122,7 @@ func parseKey(text string) (any, error) {
 		return []byte(secret), nil
 	}
 	if !strings.Contains(text, "-----BEGIN") {
-		file, err := os.ReadFile(text)
+		file, err := certs.ReadPEM(text)
 		if err != nil {
 			return nil, err
 		}

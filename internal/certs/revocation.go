@@ -66,7 +66,7 @@ func (o TLS) revocationChecker(logger *slog.Logger) *revocationChecker {
 	}
 	r := &revocationChecker{mode: o.Revocation, dirs: o.RevocationDirs, fetchTimeout: o.RevocationFetch, logger: logger,
 		urls: map[string]*crlSource{}}
-	text, _ := readPEM(o.CAFile) // config reports the error
+	text, _ := ReadPEM(o.CAFile) // config reports the error
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
 			r.authorities = append(r.authorities, c)

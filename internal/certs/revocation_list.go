@@ -14,8 +14,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
-
-	"github.com/leveretmq/leveret/internal/bom"
 )
 
 // This file parses certificate revocation lists (CRLs; RFC 5280, section 5) and looks certificates up in them.
@@ -64,7 +62,7 @@ func parseCRLs(text []byte) (all []*crl, err error) {
 	if len(text) > maxCRLBytes {
 		return nil, fmt.Errorf("it is larger than %d MiB", maxCRLBytes>>20)
 	}
-	text = bom.Trim(text)
+	text = unmark(text)
 	var encoded [][]byte
 	blocks, announced := 0, bytes.Count(text, []byte("-----BEGIN X509 CRL"))
 	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {

@@ -15,8 +15,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/leveretmq/leveret/internal/bom"
 )
 
 // TLS configures TLS for a listener. All files are in PEM format. They may be replaced while the
@@ -104,19 +102,38 @@ func (o TLS) config(checker *revocationChecker) (*tls.Config, error) {
 	return c, nil
 }
 
-// readPEM reads a PEM file, without its byte order mark.
-func readPEM(name string) ([]byte, error) {
+// ReadPEM reads a PEM file, without its byte order marks.
+func ReadPEM(name string) ([]byte, error) {
 	text, err := os.ReadFile(name)
-	return bom.Trim(text), err
+	return unmark(text), err
+}
+
+// unmark removes the byte order mark before each PEM block, because pem.Decode silently skips a block that has one. A
+// bundle of concatenated files can have several.
+func unmark(text []byte) []byte {
+	return bytes.ReplaceAll(text, []byte("\ufeff-----BEGIN "), []byte("\n-----BEGIN "))
+}
+
+// LoadKeyPair is like tls.LoadX509KeyPair, but accepts byte order marks.
+func LoadKeyPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, err := ReadPEM(certFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := ReadPEM(keyFile)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
 }
 
 // Certificate loads CertFile and KeyFile.
 func (o TLS) Certificate() (tls.Certificate, error) {
-	cert, err := readPEM(o.CertFile)
+	cert, err := ReadPEM(o.CertFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	key, err := readPEM(o.KeyFile)
+	key, err := ReadPEM(o.KeyFile)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
@@ -133,7 +150,7 @@ func (o TLS) Certificate() (tls.Certificate, error) {
 // missingIntermediates returns the intermediate certificates in CAFile that chain lacks. RabbitMQ
 // sends them too, so that clients that have only the root can verify the node.
 func (o TLS) missingIntermediates(chain [][]byte) (more [][]byte) {
-	text, _ := os.ReadFile(o.CAFile) // config reports the error if the file is needed to verify clients
+	text, _ := ReadPEM(o.CAFile) // config reports the error if the file is needed to verify clients
 	last, err := x509.ParseCertificate(chain[len(chain)-1])
 	for err == nil && !isSelfSigned(last) {
 		issuer := findIssuer(last, text)
@@ -170,7 +187,7 @@ func LoadPool(name string, read func(name string) ([]byte, error)) (*x509.CertPo
 		return nil, err
 	}
 	p := x509.NewCertPool()
-	if !p.AppendCertsFromPEM(bom.Trim(text)) {
+	if !p.AppendCertsFromPEM(unmark(text)) {
 		return nil, fmt.Errorf("%s contains no PEM certificate", name)
 	}
 	return p, nil

@@ -173,13 +173,13 @@ func selfSigned(t *testing.T, uses []x509.ExtKeyUsage, hosts ...string) string {
 }
 
 // TestClusterCertificate checks that the certificate must allow both client and server
-// authentication.
+// authentication, and that its file may have a byte order mark.
 func TestClusterCertificate(t *testing.T) {
 	for want, uses := range map[string][]x509.ExtKeyUsage{
 		"": {x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 		"cluster.tls.certfile: a.pem lacks the extended key usage clientAuth; a node needs both serverAuth and clientAuth": {x509.ExtKeyUsageServerAuth},
 	} {
-		dir := writeFiles(t, map[string]string{"a.pem": selfSigned(t, uses)})
+		dir := writeFiles(t, map[string]string{"a.pem": "\ufeff" + selfSigned(t, uses)})
 		name := filepath.Join(dir, "a.pem")
 		c := ClusterTLS{name, name, name}
 		got := ""

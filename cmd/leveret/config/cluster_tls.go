@@ -41,7 +41,7 @@ func (t *ClusterTLS) certificate() (*tls.Certificate, error) {
 			return nil, fmt.Errorf("cluster.tls.%s: %w", key, err)
 		}
 	}
-	cert, err := tls.LoadX509KeyPair(t.CertFile, t.KeyFile)
+	cert, err := certs.LoadKeyPair(t.CertFile, t.KeyFile)
 	if err != nil {
 		return nil, fmt.Errorf("cluster.tls.certfile: cannot load %s with key %s: %w", t.CertFile, t.KeyFile, err)
 	}
