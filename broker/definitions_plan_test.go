@@ -46,6 +46,23 @@ func TestPlanImport(t *testing.T) {
 	}
 }
 
+// A queue without a type equals the one that an earlier import created, under any default type.
+func TestImportAgainWithDefaultQueueType(t *testing.T) {
+	n := newNode(t)
+	const old = `{"vhosts":[{"name":"v"}],"queues":[{"vhost":"v","name":"old","durable":true}]}`
+	const both = `{"vhosts":[{"name":"v","default_queue_type":"quorum"}],
+		"queues":[{"vhost":"v","name":"old","durable":true},{"vhost":"v","name":"new","durable":true}]}`
+	for _, text := range []string{old, both, both} {
+		p, err := n.PlanImport(t.Context(), "", json.RawMessage(text))
+		n.must(err)
+		r, err := n.Import(t.Context(), json.RawMessage(text))
+		n.must(err)
+		if len(p.Unknown)+len(r.Warnings) > 0 {
+			t.Errorf("planned %q, warnings %v", formatItems(p.Unknown), r.Warnings)
+		}
+	}
+}
+
 // The plan reports changed fields by their names in the definitions file.
 func TestPlanReportsChangedFields(t *testing.T) {
 	n := newNode(t)

@@ -374,8 +374,9 @@ func (i *importer) readQueue(item json.RawMessage) error {
 	return nil
 }
 
-// setDefaultTypes gives each new queue without a type the default type of its virtual host, as if a
-// client had declared it. RabbitMQ users migrate to quorum queues this way. mu must be held.
+// setDefaultTypes gives each queue without a type the default type of its virtual host, as if a
+// client had declared it, unless it exists with another type. RabbitMQ users migrate to quorum
+// queues this way. mu must be held.
 func (i *importer) setDefaultTypes() {
 	types := map[string]string{}
 	for vhost := range i.vhostNames {
@@ -392,9 +393,12 @@ func (i *importer) setDefaultTypes() {
 			kind == "classic" || !q.Durable || q.AutoDelete {
 			continue
 		}
-		if i.b.meta.Queues[meta.Name{VHost: q.VHost, Name: q.Name}] == nil {
-			q.Arguments = append(q.Arguments, message.Field{Name: "x-queue-type", Value: kind})
+		if old := i.b.meta.Queues[meta.Name{VHost: q.VHost, Name: q.Name}]; old != nil {
+			if has, _ := old.Arguments.Get("x-queue-type"); has != kind {
+				continue
+			}
 		}
+		q.Arguments = append(q.Arguments, message.Field{Name: "x-queue-type", Value: kind})
 	}
 }
 
