@@ -35,7 +35,16 @@ func (n *node) changePlugins(ctx context.Context, c config.PluginChange) (out co
 	n.suspendedPlugins = slices.DeleteFunc(slices.Clone(o.Plugins), func(name string) bool {
 		return !c.Disables(name) && (!slices.Contains(n.suspendedPlugins, name) || slices.Contains(c.Enable, name))
 	})
-	return out, n.applyRuntimeOptions(ctx, o)
+	before := n.options.Plugins
+	if err = n.applyRuntimeOptions(ctx, o); err != nil || !out.Applied {
+		return out, err
+	}
+	for _, name := range config.ConfigurablePlugins { // retry the listeners that could not open earlier
+		if config.PluginEnabled(c.Enable, name) && config.PluginEnabled(before, name) {
+			err = errors.Join(err, withListenerHint(n.server.SwitchListeners(ctx, name, true)))
+		}
+	}
+	return out, err
 }
 
 // applyPlugins switches to the plugins of o. An error means that a plugin is enabled, but one of its listeners could

@@ -3,11 +3,14 @@
 package program
 
 import (
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // expectCommand runs a command line, and checks its exit code and a part of its output.
@@ -63,6 +66,23 @@ func TestPluginChangesSurviveRestarts(t *testing.T) {
 	expect("ctl stop_app", 0, "")
 	expect("ctl start_app", 0, "")
 	expect("plugins is_enabled federation event-exchange", 0, "")
+}
+
+func TestEnableRetriesClosedListeners(t *testing.T) {
+	other, err := net.Listen("tcp", "127.0.0.1:"+testkit.ReservePort(t))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer other.Close()
+	r := startNode(t, ephemeralPorts+"mqtt.listeners.tcp.1 = "+other.Addr().String())
+	r.await("Server startup complete")
+	at := " --data-dir " + filepath.Join(filepath.Dir(r.file), "data")
+	for range 2 {
+		expectCommand(t, "plugins enable mqtt"+at, 69, "address already in use")
+	}
+	other.Close()
+	expectCommand(t, "plugins enable mqtt"+at, 0, "")
+	expectCommand(t, "diagnostics check_protocol_listener mqtt"+at, 0, "")
 }
 
 func TestPluginsBeforeTheFirstStart(t *testing.T) {
