@@ -20,30 +20,45 @@ const (
 	minLoopRatio        = 10               // redeliveries per message that has left the queue
 )
 
-// allChecks lists the checks of Explain, most severe first. Each check looks for one problem,
-// and returns the zero Finding if it does not apply.
-var allChecks = []func(d *facts) Finding{
-	findSlowConsumer,
-	findStalledSocket,
-	findNoConsumers,
-	findDeadLetters,
-	findRequeueLoop,
-	findUndeliverableDeadLetters,
-	findParked,
-	findRejectingConsumer,
-	findPrefetchFull,
-	findNoLinkCredit,
-	findSingleActiveFull,
-	findOverflow,
-	findPaused,
-	findAlarm,
-	findExclusiveConsumer,
-	findIdleLowPriorityConsumers,
-	findStarvedPriorities,
-	findExpiredBehindHead,
-	findDelayedInExchange,
-	findRetryWaiting,
-	findLongDelivery,
+// check looks for one problem of a queue. Its functions return the zero Finding if the queue does not have it.
+type check struct {
+	find     func(*facts) Finding
+	warns    warnRule
+	stricter func(*facts) Finding // replaces find in Warnings; optional
+}
+
+// warnRule says when Warnings runs a check, so that the doctor and the management UI show its finding unasked.
+type warnRule int
+
+const (
+	never        warnRule = iota
+	unlessPaused          // in a paused queue, the problem would only be a consequence of the pause
+	always
+)
+
+// queueChecks lists the checks for every queue, most severe first. Explain runs them all.
+var queueChecks = []check{
+	{find: findSlowConsumer, warns: unlessPaused},
+	{find: findStalledSocket, warns: unlessPaused, stricter: findLongStall},
+	{find: findNoConsumers, warns: unlessPaused, stricter: findUnconsumedBacklog},
+	{find: findDeadLetters, warns: unlessPaused},
+	{find: findRequeueLoop, warns: unlessPaused},
+	{find: findUndeliverableDeadLetters, warns: always},
+	{find: findParked, warns: always},
+	{find: findRejectingConsumer, warns: unlessPaused},
+	{find: findPrefetchFull, warns: unlessPaused},
+	{find: findNoLinkCredit, warns: unlessPaused},
+	{find: findSingleActiveFull, warns: unlessPaused},
+	{find: findOverflow, warns: always},
+	{find: findPaused, warns: always},
+	{find: findAlarm},
+	{find: findExclusiveConsumer},
+	{find: findIdleLowPriorityConsumers},
+	{find: findStarvedPriorities},
+	{find: findExpiredBehindHead},
+	{find: findDelayedInExchange},
+	{find: findRetryWaiting},
+	{find: findLongDelivery},
 }
 
 func findPaused(d *facts) (f Finding) {

@@ -74,7 +74,11 @@ func TestChecks(t *testing.T) {
 		var got []string
 		for _, f := range d.findings() {
 			describe(t, f)
-			if slices.ContainsFunc(d.warnings(), func(w Finding) bool { return w.Code == f.Code }) {
+			warned := slices.ContainsFunc(d.warnings(), func(w Finding) bool { return w.Code == f.Code })
+			if from := KindOf(f.Code).From; from == OnlyDoctor || warned && from != Both {
+				t.Errorf("%s needs From: Both if it can be a warning, and otherwise From: OnlyExplain", f.Code)
+			}
+			if warned {
 				f.Code += "!"
 			}
 			got = append(got, f.Code)

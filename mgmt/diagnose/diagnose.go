@@ -3,9 +3,11 @@
 // To add a finding:
 //
 //  1. Declare its [Kind] in catalogue_queues.go, catalogue_nodes.go, catalogue_streams.go or catalogue_doctor.go.
-//  2. Write a check that returns [New] with the code and the evidence. For one queue, list it in allChecks, also in
-//     warningChecks if it needs an operator's attention, and add a state to TestChecks. Call any other check from
-//     nodeFindings in mgmt/live_findings_node.go, or from the doctor if it must work without a running node.
+//  2. Write a check that returns [New] with the code and the evidence.
+//     For one queue, add a row to queueChecks or workChecks, and a state to TestChecks. The doctor reports the finding
+//     only if the row has warns; then set [Kind.From] to [Both], and otherwise to [OnlyExplain]. [Warnings] skips most
+//     empty queues. Call any other check from nodeFindings in mgmt/live_findings_node.go, or from
+//     cmd/leveret/ctl/doctor.go if it must work without a running node.
 //  3. Run "make generate", which writes docs/reference/findings.md.
 //
 // [Explain] and [Warnings] gather facts about a queue from the broker. Their checks are functions of those facts alone.
@@ -105,22 +107,35 @@ func Warnings(b *broker.Broker, q broker.QueueRef, v *broker.QueueView, rates Qu
 	return d.warnings()
 }
 
-func (d *facts) findings() []Finding { return append(d.run(allChecks), d.runWork(workChecks)...) }
+func (d *facts) findings() []Finding { return d.run(check.explain) }
 
-func (d *facts) warnings() []Finding {
-	if d.Paused {
-		return d.run(pausedWarningChecks)
+func (d *facts) warnings() []Finding { return d.run(check.warn) }
+
+func (d *facts) run(apply func(check, *facts) Finding) (list []Finding) {
+	tables := [][]check{queueChecks, nil}
+	if d.Work != nil {
+		tables[1] = workChecks
 	}
-	return append(d.run(warningChecks), d.runWork(workWarningChecks)...)
-}
-
-func (d *facts) run(checks []func(*facts) Finding) (list []Finding) {
-	for _, check := range checks {
-		if finding := check(d); finding.Code != "" {
-			list = append(list, d.client.advise(finding))
+	for _, table := range tables {
+		for _, c := range table {
+			if finding := apply(c, d); finding.Code != "" {
+				list = append(list, d.client.advise(finding))
+			}
 		}
 	}
 	return list
+}
+
+func (c check) explain(d *facts) Finding { return c.find(d) }
+
+func (c check) warn(d *facts) Finding {
+	switch {
+	case c.warns == never, c.warns == unlessPaused && d.Paused:
+		return Finding{}
+	case c.stricter != nil:
+		return c.stricter(d)
+	}
+	return c.find(d)
 }
 
 // finding is New with the queue's message counts and rates as further evidence.

@@ -19,27 +19,6 @@ const (
 // even if it does not grow.
 const largeBacklog = 1000
 
-// warningChecks lists the checks for problems that need an operator's attention; compare allChecks.
-// A paused queue uses pausedWarningChecks, because the other findings would only be consequences of
-// the pause.
-var (
-	warningChecks = []func(d *facts) Finding{
-		findSlowConsumer,
-		findLongStall,
-		findUnconsumedBacklog,
-		findDeadLetters,
-		findRequeueLoop,
-		findUndeliverableDeadLetters,
-		findParked,
-		findRejectingConsumer,
-		findPrefetchFull,
-		findNoLinkCredit,
-		findSingleActiveFull,
-		findOverflow,
-	}
-	pausedWarningChecks = []func(d *facts) Finding{findUndeliverableDeadLetters, findParked, findOverflow, findPaused}
-)
-
 // findUnconsumedBacklog is findNoConsumers for a queue that appears to need a consumer. It ignores
 // streams, which are read occasionally, and queues that an application drains every few seconds.
 func findUnconsumedBacklog(d *facts) (f Finding) {

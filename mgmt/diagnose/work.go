@@ -11,35 +11,18 @@ import (
 // retrying returns the number of messages that wait for a delayed retry.
 func (d *facts) retrying() int { return d.Delayed - broker.Scheduled(&d.Stats) }
 
-// workChecks and workWarningChecks continue allChecks and warningChecks for a queue whose Stats have
-// Work.
-var (
-	workChecks = []func(d *facts) Finding{
-		findNoAckConsumer,
-		findMissingHistoryStream,
-		findGroupBacklog,
-		findThrottle,
-		findBlockedGroups,
-		findFullGroups,
-		findScheduled,
-		findPendingCancellations,
-		findPendingHistory,
-		findDroppedHistory,
-	}
-	workWarningChecks = []func(d *facts) Finding{
-		findNoAckConsumer,
-		findMissingHistoryStream,
-		findGroupBacklog,
-		findLongThrottle,
-	}
-)
-
-// runWork is run for checks that require d.Work.
-func (d *facts) runWork(checks []func(*facts) Finding) []Finding {
-	if d.Work == nil {
-		return nil
-	}
-	return d.run(checks)
+// workChecks continues queueChecks for a queue whose Stats have Work.
+var workChecks = []check{
+	{find: findNoAckConsumer, warns: unlessPaused},
+	{find: findMissingHistoryStream, warns: unlessPaused},
+	{find: findGroupBacklog, warns: unlessPaused},
+	{find: findThrottle, warns: unlessPaused, stricter: findLongThrottle},
+	{find: findBlockedGroups},
+	{find: findFullGroups},
+	{find: findScheduled},
+	{find: findPendingCancellations},
+	{find: findPendingHistory},
+	{find: findDroppedHistory},
 }
 
 func (d *facts) hasOrderedGroups() bool {
