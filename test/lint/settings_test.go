@@ -123,6 +123,8 @@ func (r fieldReads) collect(f *ast.File, info *types.Info) {
 	written, returned := map[ast.Expr]bool{}, map[ast.Expr]bool{}
 	ast.Inspect(f, func(n ast.Node) bool {
 		switch n := n.(type) {
+		case *ast.FuncDecl:
+			return !onlyShowsOrDefaults(n)
 		case *ast.AssignStmt:
 			for _, target := range n.Lhs {
 				if index, ok := target.(*ast.IndexExpr); ok {
@@ -151,4 +153,11 @@ func (r fieldReads) collect(f *ast.File, info *types.Info) {
 		}
 		return true
 	})
+}
+
+// onlyShowsOrDefaults reports whether a function lists settings for `leveret ctl environment`, or fills in their
+// defaults. Neither gives a setting an effect.
+func onlyShowsOrDefaults(f *ast.FuncDecl) bool {
+	return f.Name.Name == "WithDefaults" && f.Type.Params.NumFields() == 0 ||
+		f.Type.Results.NumFields() == 1 && types.ExprString(f.Type.Results.List[0].Type) == "Values"
 }
