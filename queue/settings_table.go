@@ -11,9 +11,10 @@ import (
 //
 //  1. Add a row after the last argument; see the type setting. RabbitMQ's arguments come first, in the order in which
 //     it validates them (rabbit_amqqueue:declare_args).
-//  2. Add its field to Settings, and use it. The state machine gets its settings from deriveConfig.
-//  3. Test it, and add it to test/combination/features.go and to the keys in test/login/matrix_policies_test.go.
-//  4. Describe it in docs/reference/queues.md and CHANGELOG.md.
+//  2. Add its field to Settings, and use it. The state machine also needs a field in config, which deriveConfig sets.
+//  3. Test it, and add it to test/combination/features.go and to the keys in test/login/matrix_policies_test.go. A new
+//     feature changes what the seeds draw, so TestSeedsCoverEveryPair can ask for higher weights of other features.
+//  4. Describe it in docs/reference/queues.md and, if it is a major feature, in CHANGELOG.md.
 var settingTable = []setting{
 	// The queue's Expires can be newer than its table of arguments, so set compares the values.
 	{name: "expires", types: Classic | Quorum, value: durationValue(1), operator: true, merge: setCombines,

@@ -21,8 +21,11 @@
 //
 //  1. Add a field to the settings of the package that uses it, such as broker.Rules, mgmt.Settings or mqtt.Settings.
 //     server.Options holds those structs. The field's zero value means the default, which that package applies.
-//  2. Add a row that points a setter of values.go at the field. See zeroMeans if 0 must not select the default.
+//  2. Add a row that points a setter of values.go at the field, in keys.go or the subject's file, such as mqtt.go.
+//     See zeroMeans if 0 must not select the default.
 //  3. List the key in a table in docs/reference, as TestKeysAreDocumented requires.
+//  4. If `leveret ctl environment` should show the key, add it to its application in Options.Applications, such as in
+//     mqttValues. No test requires this.
 //
 // An unknown key is an error that names the file, the line and the most similar valid key. A
 // RabbitMQ key that does not apply to Leveret is ignored with a warning. If the setting is a

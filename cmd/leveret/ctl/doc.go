@@ -12,5 +12,6 @@
 // maps errors to RabbitMQ's texts and exit codes.
 //
 // A command decodes a response into a struct of package api. A listing names its columns, so its
-// rows are Tables (value.go): to show another member, add its name to the columns.
+// rows are Tables (value.go): to show another member, add its name to the columns, and run
+// "make generate", because docs/reference/cli-reference.md lists them.
 package ctl
