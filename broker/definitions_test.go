@@ -186,6 +186,24 @@ func TestImportIsIdempotent(t *testing.T) {
 	}
 }
 
+// Clients declare nested tables in any order, as Kafka topics of earlier builds have them, and an import sorts them.
+func TestImportOfOwnExportSkipsNoExchange(t *testing.T) {
+	n := newNode(t)
+	n.vhost("v")
+	n.user("u", "v")
+	nested := message.Table{{Name: "b", Value: "1"}, {Name: "a", Value: int32(2)}}
+	n.must(n.client("u", "v").declareExchange(ExchangeDeclare{Exchange: "x", Type: "direct", Durable: true,
+		Arguments: message.Table{{Name: "nested", Value: nested}}}))
+	own := exported(t, n.Export())
+	for text, want := range map[string]int{own: 0, strings.Replace(own, `"a": 2`, `"a": 3`, 1): 1} {
+		r, err := n.Import(t.Context(), json.RawMessage(text))
+		n.must(err)
+		if r.CountSkipped() != want {
+			t.Errorf("got the warnings %v, want %d", r.Warnings, want)
+		}
+	}
+}
+
 // One invalid definition makes the import change nothing.
 func TestImportIsAllOrNothing(t *testing.T) {
 	n := newNode(t, func(o *Options) { o.Limits.VHosts = 3 })

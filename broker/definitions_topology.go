@@ -1,9 +1,9 @@
 package broker
 
 import (
-	"bytes"
 	"cmp"
 	"context"
+	"reflect"
 	"strings"
 	"time"
 
@@ -142,8 +142,10 @@ func (i *importer) shouldCreateExchange(v *vhost, def *meta.Exchange) bool {
 
 // compareExchange reports an exchange that differs from the one that has its name.
 func (i *importer) compareExchange(old, def *meta.Exchange) {
+	stored, _ := decodeObject(jsonOfTable(old.Arguments)) // an import loses the types and the order of fields
+	imported, _ := decodeObject(jsonOfTable(def.Arguments))
 	if old.Kind != def.Kind || old.Durable != def.Durable || old.AutoDelete != def.AutoDelete ||
-		old.Internal != def.Internal || !bytes.Equal(jsonOfTable(old.Arguments), jsonOfTable(def.Arguments)) {
+		old.Internal != def.Internal || !reflect.DeepEqual(stored, imported) {
 		i.skip("exchanges", def.VHost, def.Name, "already exists with different properties and was not changed")
 	}
 }
