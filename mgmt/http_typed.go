@@ -124,7 +124,11 @@ func treeOf(v reflect.Value) any {
 			all[i] = treeOf(v.Index(i))
 		}
 		return all
-	case v.Type() == reflect.TypeFor[map[string]any](): // free-form, with values of any type
+	case v.Kind() == reflect.Interface: // a value of a free-form map, which can have any type
+		switch value := v.Interface(); value.(type) {
+		case float64, []string, map[string]any:
+			return tree(value)
+		}
 		raw, _ := json.Marshal(v.Interface()) // null if that fails
 		return tree(json.RawMessage(raw))
 	case v.Kind() == reflect.Map:

@@ -84,6 +84,16 @@ func TestEncodingOfTypes(t *testing.T) {
 	}
 }
 
+// Evidence is a free-form map. A peer's numbers are of type json.Number.
+func TestEncodingOfFreeFormMaps(t *testing.T) {
+	evidence := map[string]any{"count": int32(1), "in": 0.0, "inner": map[string]any{"share": 1.0}, "nan": math.NaN(),
+		"names": []string(nil), "null": nil, "peer": json.Number("9007199254740993")}
+	want := `{"count":1,"in":0.0,"inner":{"share":1.0},"names":[],"nan":null,"null":null,"peer":9007199254740993}`
+	if got := string(appendJSON(nil, tree(evidence))); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+}
+
 // TestRequestsSurviveTheWire sends requests as the CLI tools do.
 func TestRequestsSurviveTheWire(t *testing.T) {
 	for _, sent := range []any{
