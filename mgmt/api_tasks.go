@@ -19,7 +19,7 @@ const (
 
 // listTasks lists the entries of a history stream, newest first.
 func (c *request) listTasks(in *api.TaskQuery) (all api.Tasks, err error) {
-	all.Coverage, err = c.scanTasks(in, func(t *history.Task) bool {
+	all.Coverage, err = c.scanTasks(&in.TaskScan, func(t *history.Task) bool {
 		all.Items = append(all.Items, api.Task{Seq: t.Seq, ID: nonZero(t.ID), Name: nonZero(t.Name), Queue: t.Queue,
 			Result: t.Result, Attempts: t.Attempts, FinishedAt: nonZero(t.FinishedAt),
 			ProcessingMillis: known(t.Processing())})
@@ -29,9 +29,9 @@ func (c *request) listTasks(in *api.TaskQuery) (all api.Tasks, err error) {
 }
 
 // taskTotals sums up the entries of a history stream by name.
-func (c *request) taskTotals(in *api.TaskQuery) (all api.TaskTotals, err error) {
+func (c *request) taskTotals(in *api.TotalsQuery) (all api.TaskTotals, err error) {
 	var totals history.Totals
-	all.Coverage, err = c.scanTasks(in, func(t *history.Task) bool {
+	all.Coverage, err = c.scanTasks(&in.TaskScan, func(t *history.Task) bool {
 		totals.Add(t)
 		return true
 	})
@@ -51,7 +51,7 @@ func taskTotalOf(t *history.Total) api.TaskTotal {
 }
 
 // scanTasks scans the stream in the path.
-func (c *request) scanTasks(in *api.TaskQuery, visit func(*history.Task) bool) (none api.Coverage, err error) {
+func (c *request) scanTasks(in *api.TaskScan, visit func(*history.Task) bool) (none api.Coverage, err error) {
 	query := history.ScanQuery{Before: in.Before, Archive: in.Archive,
 		Filter: history.Filter{Name: in.Name, NameBy: keyselector.Selector(in.NameBy), Queue: in.Queue,
 			Result: in.Result}}

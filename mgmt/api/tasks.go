@@ -1,7 +1,19 @@
 package api
 
-// TaskQuery is the request of GET queues/{vhost}/{queue}/tasks and tasks/totals, where the queue is a history stream.
+// TaskQuery is the request of GET queues/{vhost}/{queue}/tasks, where the queue is a history stream.
 type TaskQuery struct {
+	TaskScan
+	Limit int `query:"limit" default:"100" min:"1" max:"1000"`
+}
+
+// TotalsQuery is the request of GET queues/{vhost}/{queue}/tasks/totals.
+type TotalsQuery struct {
+	TaskScan
+	Limit string `query:"limit" type:"integer" doc:"The totals ignore it."`
+}
+
+// TaskScan selects entries of a history stream.
+type TaskScan struct {
 	Name    string `query:"name"`
 	NameBy  string `query:"name_by" doc:"The header or property that has the name of a task."`
 	Queue   string `query:"queue"`
@@ -10,7 +22,6 @@ type TaskQuery struct {
 	Until   Time   `query:"until"`
 	Before  uint64 `query:"before" min:"1" max:"9223372036854775807" invalid:"must be the value of next_before in the previous response"`
 	Archive bool   `query:"archive" doc:"Also reads archived messages."`
-	Limit   int    `query:"limit" default:"100" min:"1" max:"1000" doc:"The totals have no limit."`
 }
 
 // Coverage says which part of a history stream a response covers.

@@ -55,6 +55,9 @@ func TestFinishedTasks(t *testing.T) {
 	}
 	checkText(t, "cancelled", b.itemFields("h/tasks?limit=1", "seq", "attempts", "processing_ms"), "5 1 <nil>")
 	checkText(t, "totals", b.itemFields("h/tasks/totals", "name", "count", "failed"), "mail 3 1, q 1 0, t 1 1")
+	for _, limit := range []string{"0", "1", "5000"} {
+		checkText(t, "totals ignore limit "+limit, b.itemFields("h/tasks/totals?limit="+limit, "name"), "mail, q, t")
+	}
 	for filter, want := range map[string]float64{`"result":"failed"`: 2, `"name":"mail"`: 3, `"name":"q"`: 1,
 		`"name":"t","name_by":"type"`: 2, `"name":"mail","id":"2"`: 1, `"result":"failed","seq":[1,2,5]`: 1} {
 		if job := b.replay(`{"dry_run":true,"filter":{` + filter + `}}`); job["moved"] != want {
