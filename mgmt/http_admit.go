@@ -8,7 +8,6 @@ import (
 	"io"
 	"net/http"
 	"sync"
-	"time"
 
 	"github.com/leveretmq/leveret/broker"
 )
@@ -36,7 +35,7 @@ const (
 	// The memory that it needs until then. An upload of up to maxPlainBodyBytes costs no more than its headers can.
 	memoryPerUploadedByte = 2
 
-	discardTimeout, maxDiscardedBytes = 5 * time.Second, 1 << 30
+	maxDiscardedBytes = 1 << 30
 )
 
 // bodyKind selects the limits of a body.
@@ -253,6 +252,7 @@ func (c *request) checkDefinitionsShape(s *broker.JSONShape, maxItemBytes, maxIt
 
 // refuse sends an error response. Many clients send their whole body before they read, and would see a broken
 // connection instead. So refuse then discards the unread body of a client that has logged in, or is trying to.
+// The client has as much time as for a body that is accepted.
 func (c *request) refuse(err error) {
 	const discardedByServer = 256 << 10 // package http then keeps the connection
 	conn := http.NewResponseController(c.w)
@@ -267,7 +267,7 @@ func (c *request) refuse(err error) {
 	c.w.Header().Set("Content-Length", "0") // unless the error has a body
 	c.fail(err)
 	c.memory.release()
-	if conn.Flush() == nil && conn.SetReadDeadline(time.Now().Add(discardTimeout)) == nil {
+	if conn.Flush() == nil {
 		_, _ = io.Copy(io.Discard, c.upload) // the response is complete either way
 	}
 }

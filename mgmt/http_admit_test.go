@@ -1,6 +1,7 @@
 package mgmt
 
 import (
+	"bufio"
 	"bytes"
 	"compress/gzip"
 	"context"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // call sends a request as a user whose password is "p", or as the operator if user is empty.
@@ -347,6 +349,30 @@ func TestSlowUploadsBlockNoOthers(t *testing.T) {
 			defer s.stallUpload("app", large[:20_000]).Close()
 		}
 		s.expectCall(t, "app", publishToQ, large, 200, "")
+	})
+}
+
+// Python's clients send the whole body before they read the response, however slow their link is.
+func TestRefusalReachesASlowClient(t *testing.T) {
+	testkit.RunVirtual(t, func(t *testing.T) {
+		s, stop := newMemoryServer(t)
+		defer stop()
+		listener, web := testkit.Listen(t), s.newHTTPServer(s.control.Handler)
+		go func() { _ = web.Serve(listener) }()
+		defer web.Close()
+		conn, err := testkit.Dial(listener.Addr().String())
+		testkit.Check(t, err)
+		defer conn.Close()
+		const parts, size = 20, 50_000
+		fmt.Fprintf(conn, "POST /api/leveret/session HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", parts*size)
+		for range parts {
+			time.Sleep(time.Second)
+			_, err := conn.Write(make([]byte, size))
+			testkit.Check(t, err)
+		}
+		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		testkit.Check(t, err)
+		testkit.Equal(t, "the status", response.StatusCode, http.StatusRequestEntityTooLarge)
 	})
 }
 
