@@ -127,6 +127,8 @@ func TestImprovementsOverScript(t *testing.T) {
 			`Schedule "s" in vhost "/" runs next at 1970-01-01T00:00:01Z`},
 		{testCase{args: words("-N section -q list users"), response: "[]",
 			conf: "[section]\nhostname=127.0.0.1\nport=PORT\nssl=no\nrequest_timeout=5\n\n\n"}, "GET | /api/users"},
+		{testCase{args: words("-N section -q list users"), response: "[]",
+			conf: "\ufeff[section]\r\nhostname=127.0.0.1\r\nport=PORT\r\n"}, "GET | /api/users"},
 	} {
 		if o, errOut := c.run(t, ""); o.Exit != 0 || !strings.Contains(fmt.Sprint(*o), c.want) {
 			t.Errorf("%s: %+v %s\nwant %q", c.name(), o, errOut, c.want)

@@ -92,7 +92,7 @@ func tlsConfig(s settings) (*tls.Config, error) {
 		}
 	}
 	if file := s["ssl_cert_file"]; file != "" {
-		pair, err := tls.LoadX509KeyPair(file, cmp.Or(s["ssl_key_file"], file))
+		pair, err := certs.LoadKeyPair(file, cmp.Or(s["ssl_key_file"], file))
 		if err != nil {
 			return nil, failed("Could not read the client certificate: %v", err)
 		}

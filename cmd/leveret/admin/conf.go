@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
+	"github.com/leveretmq/leveret/internal/bom"
 )
 
 // conf is a parsed configuration file: the settings by section, as Python's ConfigParser reads
@@ -29,7 +30,7 @@ func readConf(given settings, defaultFile string) (settings, error) {
 	case err != nil:
 		return nil, usageError("Could not read config file '%s': %v", file, err)
 	}
-	c, err := parseConf(string(raw))
+	c, err := parseConf(string(bom.Trim(raw)))
 	if err != nil {
 		return nil, usageError("Could not read config file '%s': %v", file, err)
 	}
