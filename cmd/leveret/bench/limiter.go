@@ -21,7 +21,7 @@ const maxCatchUp = 250 * time.Millisecond
 // take waits until at least one message may be published, and returns how many may be published
 // now, up to want.
 func (l *limiter) take(ctx context.Context, want int) (int, error) {
-	if l.rate <= 0 {
+	if l.rate <= 0 || math.IsInf(l.rate, 1) {
 		return want, nil
 	}
 	if l.bucket == nil {
@@ -33,7 +33,7 @@ func (l *limiter) take(ctx context.Context, want int) (int, error) {
 		return 0, err
 	}
 	now := time.Now()
-	more := min(int(l.bucket.TokensAt(now)), want-1)
+	more := max(0, min(int(l.bucket.TokensAt(now)), want-1))
 	l.bucket.AllowN(now, more)
 	return 1 + more, nil
 }
