@@ -14,7 +14,8 @@ type setting struct {
 	name  string
 	types int       // bit set of the queue types that support it
 	value valueSpec // the kind and the valid values
-	// set stores a valid value in its field. If set is nil, package broker applies the setting, or IgnoredKeys lists it.
+	// set stores a valid value in its field. If set is nil, package broker applies the setting, or IgnoredKeys
+	// lists it.
 	set      func(s *draft, v value)
 	merge    mergeRule
 	operator bool   // operator policies may set it too
@@ -23,8 +24,8 @@ type setting struct {
 	only     form
 	part     settingsPart
 	requires string // a setting without whose argument this argument is refused
-	// checkNew refuses a text in a new declaration or policy that cannot be what its author meant. Stored values are not
-	// checked, because their queues must still open.
+	// checkNew refuses a text in a new declaration or policy that cannot be what its author meant. Stored values are
+	// not checked, because their queues must still open.
 	checkNew func(text string) error
 
 	// The remaining columns reproduce RabbitMQ's irregularities and texts.
@@ -101,8 +102,8 @@ func (k *setting) policyKey() PolicyKey {
 	if spec.expected != "" {
 		refusal += "; expected " + spec.expected
 	}
-	return PolicyKey{Name: k.name, Types: cmp.Or(k.policyTypes, k.types), Operator: k.operator, Valid: spec.validInPolicy,
-		ErrorText: cmp.Or(k.refusal, refusal), setting: k}
+	return PolicyKey{Name: k.name, Types: cmp.Or(k.policyTypes, k.types), Operator: k.operator,
+		Valid: spec.validInPolicy, ErrorText: cmp.Or(k.refusal, refusal), setting: k}
 }
 
 // findArgument returns the setting of an argument of queue.declare, or nil if it is unknown.

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// SystemClock is a clocks.Clock that shows the system's time plus Offset. Inside a testing/synctest bubble, that time is
-// virtual.
+// SystemClock is a clocks.Clock that shows the system's time plus Offset. Inside a testing/synctest bubble, that time
+// is virtual.
 type SystemClock struct{ Offset time.Duration }
 
 // Now implements clocks.Clock.

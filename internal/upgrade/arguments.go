@@ -19,7 +19,8 @@ var (
 	riskyWorkKeys  = []string{"cancel-by-publish", "group-max-length", "history-stream"}
 	compactionKeys = []string{queue.CompactionKey, queue.CompactionDirtyPercentKey, queue.CompactionMaxLagKey,
 		queue.CompactionMinLagKey, queue.TombstoneRetentionKey}
-	// vouchedKeys are the arguments that every build has checked, or whose values a flag vouches for. The list is final.
+	// vouchedKeys are the arguments that every build has checked, or whose values a flag vouches for.
+	// The list is final.
 	vouchedKeys = strings.Fields(`expires message-ttl dead-letter-exchange dead-letter-routing-key dead-letter-strategy
 		max-length max-length-bytes max-in-memory-length max-in-memory-bytes max-priority overflow queue-mode queue-version
 		single-active-consumer queue-type quorum-initial-group-size max-age stream-max-segment-size-bytes

@@ -27,8 +27,8 @@ const (
 		"./protocol/frontend/... ./protocol/amqp10proto ./protocol/stomp ./protocol/streamproto " +
 		"./protocol/kafka ./protocol/kafka/group ./protocol/kafka/isr ./protocol/kafka/txn " +
 		"./protocol/mqtt ./protocol/mqtt/session ./protocol/mqtt/state ./protocol/mqtt/takeover " +
-		"./broker/login ./internal/stream"
-	lessConcurrent = "./cmd/... ./archive/export ./archive/s3 ./broker/meta ./exchange ./internal/... ./mgmt/metrics " +
+		"./broker/login ./internal/..."
+	lessConcurrent = "./cmd/... ./archive/export ./archive/s3 ./broker/meta ./exchange ./mgmt/metrics " +
 		"./protocol/amqp10proto/client ./service/schedule"
 
 	// systemFaults are the kinds of TestFaults that the operating system causes in another way than the simulation.
@@ -88,6 +88,7 @@ var table = []row{ // read-only
 	{fullSim, "", "GORACE=atexit_sleep_ms=0 go test " + lessConcurrent + " -p=1 -race -short &"},
 	{fullSim, "", suite + "./combination -timeout=30m -seeds=300 &"},
 	{fullSim, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m &"},
+	{fullSim, "", suite + "./conformance -run=@norace &"},
 	{fullSim, "", suite + "./schedules ./shovels -p=1 -race &"},
 	{fullSim, "", "go test ./cluster/quorum -timeout=20m -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seed=20 -seeds=180 &"},
 	{fullSim, "", "go test ./protocol/kafka -run=TestFlinkForEightDays -whole-job &"},
@@ -95,7 +96,7 @@ var table = []row{ // read-only
 	{fullSim, "", "go test ./cluster/quorum -run=TestArchivedStreams -seed=10 -seeds=10 &"},
 	{fullSim, "", "go test ./queue -run=TestWorkModel -work-seeds=200 &"},
 
-	{fullE2E, "", suite + "./mutants -timeout=2h -parallel=2 -run=TestMutants$"}, // the Makefile sets LEVERET_BASE,
+	{fullE2E, "", suite + "./mutants -timeout=2h -parallel=2 -run=TestMutants$"}, // the Makefile sets LEVERET_BASE
 	{fullE2E, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m -skip=@full|@norace"},
 	{fullE2E, "", "LEVERET_SEED=1 test/loopback-only.sh test/conformance/oracle.sh -run=TestRandomSessions"},
 	{fullE2E, "", suite + "./bench ./streamload -race -cpu=2"},

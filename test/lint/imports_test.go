@@ -54,6 +54,7 @@ var libraries = map[string][]string{
 	"github.com/netresearch/go-cron":      {"service/schedule"},
 	"github.com/pierrec/lz4":              {"internal/stream/entries"},
 	"github.com/prometheus/client_golang": {"mgmt/metrics"},
+	"github.com/rabbitmq/amqp091-go":      {"internal/testkit"},
 	"github.com/spf13/cobra":              {"cmd"},
 	"github.com/spf13/pflag":              {"cmd"},
 	"github.com/twmb/franz-go/pkg/kmsg":   {"protocol/kafka"},

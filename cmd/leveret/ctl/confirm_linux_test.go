@@ -84,7 +84,7 @@ func TestRefusedCountAsksAgain(t *testing.T) {
 			typed, warning string
 			isOld, acts    bool
 		}{{"", "", false, true}, {"y\nn\n", "from 2 to 700", false, false}, {"y\ny\n", "from 2 to 700", false, true},
-			{"y\nn\n", "not upgraded", true, false}} {
+			{"y\nn\n", "previous release", true, false}} {
 			n := &fakeNode{responses: map[string]string{check: `200 {}`,
 				"GET /api/exchanges/%2F/x":            `200 {"messages_parked":2}`,
 				"GET /api/stream/super-streams/%2F/s": `200 {"partitions":[{"name":"s-0"}]}`,

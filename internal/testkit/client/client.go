@@ -28,10 +28,11 @@ type Channel struct {
 }
 
 // isConnectionLost reports whether err means that the connection was already gone. If a test has
-// killed the broker, the client may only find out when it closes the connection.
+// stopped the broker, the client may only find out when it closes the connection.
 func isConnectionLost(err error) bool {
 	var e *amqp.Error // the library reports socket errors as frame errors of its own
-	return errors.Is(err, amqp.ErrClosed) || errors.As(err, &e) && !e.Server && e.Code == amqp.FrameError
+	return errors.Is(err, amqp.ErrClosed) ||
+		errors.As(err, &e) && (e.Code == amqp.ConnectionForced || !e.Server && e.Code == amqp.FrameError)
 }
 
 // Dial is amqp.Dial on the network of package testkit.
