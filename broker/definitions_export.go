@@ -202,14 +202,8 @@ func (b *Broker) export(d *Definitions, only string) {
 	defer b.mu.RUnlock()
 	for _, q := range b.meta.Queues {
 		if (only == "" || q.VHost == only) && !q.Exclusive && !isStateQueue(q) {
-			args := q.Arguments
-			if _, given := args.Get("x-queue-type"); !given {
-				// Without an explicit type, a node with a different default would change it on
-				// import.
-				args = append(slices.Clip(args), message.Field{Name: "x-queue-type", Value: "classic"})
-			}
-			d.Queues = append(d.Queues,
-				DefinedQueue{q.Name, exportedVHostName(only, q.VHost), q.Durable, q.AutoDelete, jsonOfTable(args)})
+			d.Queues = append(d.Queues, DefinedQueue{q.Name, exportedVHostName(only, q.VHost), q.Durable, q.AutoDelete,
+				jsonOfTable(exportedArguments(q))})
 		}
 	}
 	for n, x := range b.meta.Exchanges {
@@ -227,6 +221,14 @@ func (b *Broker) export(d *Definitions, only string) {
 		}
 	}
 	d.sort()
+}
+
+// exportedArguments always includes the type, which a node with another default would otherwise change on import.
+func exportedArguments(q *meta.Queue) message.Table {
+	if _, given := q.Arguments.Get("x-queue-type"); given {
+		return q.Arguments
+	}
+	return append(slices.Clip(q.Arguments), message.Field{Name: "x-queue-type", Value: "classic"})
 }
 
 func definedVHost(v *meta.VHost) DefinedVHost {

@@ -59,7 +59,7 @@ func (b *Broker) newImporter(only string) importer {
 	return importer{b: b, onlyVHost: only, vhostNames: map[string]string{}, lastProgress: b.opt.Clock.Now(),
 		vhosts: map[string]meta.VHost{}, newVHosts: map[string]bool{}, users: map[string]meta.User{},
 		added: map[string]int{}, faultVHosts: map[string]bool{}, firstUse: map[string]definitionItem{},
-		report: ImportReport{Imported: map[string]int{}, Warnings: []ImportWarning{},
+		oldBindings: bindingIndex{}, report: ImportReport{Imported: map[string]int{}, Warnings: []ImportWarning{},
 			Schedules: []ImportedSchedule{}}}
 }
 
@@ -145,6 +145,7 @@ type importer struct {
 	queues      []meta.Queue
 	exchanges   []meta.Exchange
 	bindings    []meta.Binding
+	oldBindings bindingIndex
 	added       map[string]int  // new parameters and policies, by component
 	faultVHosts map[string]bool // the virtual hosts that get fault rules
 

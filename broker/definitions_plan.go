@@ -317,5 +317,5 @@ func (p *planner) planBinding(bd *meta.Binding) (item PlannedItem, isNew bool) {
 		return item, false
 	}
 	item = PlannedItem{Kind: "binding", VHost: bd.VHost, Name: bd.Source + " -> " + bd.Dest, Text: bd.Key}
-	return item, !p.b.meta.HasBinding(bd)
+	return item, !p.hasBinding(bd)
 }

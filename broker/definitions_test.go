@@ -204,6 +204,31 @@ func TestImportOfOwnExportSkipsNoExchange(t *testing.T) {
 	}
 }
 
+// A definitions file has neither the types of AMQP nor bytes that are not UTF-8, and an import sorts nested tables.
+func TestImportOfOwnExportChangesNothing(t *testing.T) {
+	n := newNode(t)
+	n.vhost("v")
+	n.user("u", "v")
+	c := n.client("u", "v")
+	n.must(c.declare(QueueDeclare{Queue: "q", Durable: true, Arguments: message.Table{
+		{Name: "x-dead-letter-exchange", Value: ""}, {Name: "x-dead-letter-routing-key", Value: "\xff"}}}))
+	nested := message.Table{{Name: "b", Value: "1"}, {Name: "a", Value: int64(2)}}
+	for _, value := range []any{nested, message.Array{nested}, int32(7), float32(0.1), []byte("x")} {
+		m := &QueueBind{Queue: "q", Exchange: "amq.headers", Arguments: message.Table{{Name: "h", Value: value}}}
+		n.must(wait(func(reply func(error)) { c.BindQueue(m, reply) }))
+	}
+	own := exported(t, n.Export())
+	for added, text := range []string{own, strings.Replace(own, `"h": 7`, `"h": 7.0`, 1)} {
+		p, err := n.PlanImport(t.Context(), "", json.RawMessage(text))
+		n.must(err)
+		r, err := n.Import(t.Context(), json.RawMessage(text))
+		n.must(err)
+		if got := len(n.Export().Bindings); got != 5+added || len(p.New) != added || len(r.Warnings) > 0 {
+			t.Errorf("got %d bindings, want %d; planned %q, warnings %v", got, 5+added, formatItems(p.New), r.Warnings)
+		}
+	}
+}
+
 // One invalid definition makes the import change nothing.
 func TestImportIsAllOrNothing(t *testing.T) {
 	n := newNode(t, func(o *Options) { o.Limits.VHosts = 3 })

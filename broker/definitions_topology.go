@@ -3,7 +3,6 @@ package broker
 import (
 	"cmp"
 	"context"
-	"reflect"
 	"strings"
 	"time"
 
@@ -140,16 +139,6 @@ func (i *importer) shouldCreateExchange(v *vhost, def *meta.Exchange) bool {
 	return true
 }
 
-// compareExchange reports an exchange that differs from the one that has its name.
-func (i *importer) compareExchange(old, def *meta.Exchange) {
-	stored, _ := decodeObject(jsonOfTable(old.Arguments)) // an import loses the types and the order of fields
-	imported, _ := decodeObject(jsonOfTable(def.Arguments))
-	if old.Kind != def.Kind || old.Durable != def.Durable || old.AutoDelete != def.AutoDelete ||
-		old.Internal != def.Internal || !reflect.DeepEqual(stored, imported) {
-		i.skip("exchanges", def.VHost, def.Name, "already exists with different properties and was not changed")
-	}
-}
-
 // applyQueue creates a queue unless one of that name exists.
 func (i *importer) applyQueue(def *meta.Queue) []meta.Change {
 	b, q := i.b, *def
@@ -171,7 +160,7 @@ func (i *importer) applyQueue(def *meta.Queue) []meta.Change {
 // held, at least for reading.
 func (i *importer) shouldCreateQueue(v *vhost, q *meta.Queue) bool {
 	if old := v.queues[q.Name]; old != nil {
-		i.compareQueue(q, old.CheckEquivalent(q.Durable, q.AutoDelete, q.Arguments))
+		i.compareQueue(q, queueDifference(old, q))
 		return false
 	}
 	if strings.HasPrefix(q.Name, statePrefix) {
@@ -187,14 +176,6 @@ func (i *importer) shouldCreateQueue(v *vhost, q *meta.Queue) bool {
 		i.warnAboutHiddenStream(x.def, q)
 	}
 	return true
-}
-
-// compareQueue reports the difference between a queue and the one that has its name, if there is one.
-func (i *importer) compareQueue(q *meta.Queue, difference error) {
-	if difference != nil {
-		i.skip("queues", q.VHost, q.Name, "already exists with different properties and was not changed: %s",
-			errorText(difference))
-	}
 }
 
 // warnAboutHiddenStream does not skip the stream, because the broker that exported both has clients for both.
@@ -215,17 +196,18 @@ func (i *importer) applyBinding(def *meta.Binding) []meta.Change {
 		i.warnDanglingBinding(&bd)
 		return nil
 	}
-	cs, added := i.b.meta.PutBinding(&bd)
-	if added {
-		i.b.addRoute(&bd)
-		if q := v.queues[bd.Dest]; !bd.ToExchange {
-			if args, _ := upgrade.PartitionArguments(v.exchanges[bd.Source].def, q.def); args != nil {
-				cs = append(cs, setStreamArguments(i.b, q, args)...)
-			}
+	if i.hasBinding(&bd) {
+		return nil
+	}
+	cs, _ := i.b.meta.PutBinding(&bd)
+	i.b.addRoute(&bd)
+	if q := v.queues[bd.Dest]; !bd.ToExchange {
+		if args, _ := upgrade.PartitionArguments(v.exchanges[bd.Source].def, q.def); args != nil {
+			cs = append(cs, setStreamArguments(i.b, q, args)...)
 		}
-		if r := v.replayFor(&bd); r.state != nil {
-			i.b.updates.onCommit(func() { r.send(i.b.commits) })
-		}
+	}
+	if r := v.replayFor(&bd); r.state != nil {
+		i.b.updates.onCommit(func() { r.send(i.b.commits) })
 	}
 	return cs
 }
