@@ -161,7 +161,8 @@ var queueKinds = []Kind{
 		When: "The queue drops its oldest messages on overflow, and is at its length limit, or has ready messages " +
 			"and overflowed in the last second"},
 	{Code: "dead_letters", Severity: Warn, Title: "Dead letters", From: Both, AsNote: Printed,
-		Text: "the queue holds {{count .ready `dead-lettered message`}}{{with .from}}" +
+		Text: "the queue holds {{if .Counted}}dead-lettered messages" +
+			"{{else}}{{count .ready `dead-lettered message`}}{{end}}{{with .from}}" +
 			"{{if lt $.sampled $.ready}}; the oldest {{$.sampled}} are{{end}} from {{names .}}{{end}}",
 		Fix: "check why the messages were dead-lettered, fix the cause, then redrive them",
 		Cases: Cases{

@@ -100,6 +100,15 @@ func describe(t *testing.T, f Finding) Finding {
 	return f
 }
 
+// The management UI shows the summary alone, whereas the text begins with the queue's count.
+func TestDeadLettersAreCountedOnce(t *testing.T) {
+	f := New("dead_letters", "ready", 4)
+	f.Queues, f.Messages = 1, 4
+	if f = describe(t, f); strings.Count(f.Text, "4") != 1 || strings.Count(f.Summary, "4") != 1 {
+		t.Errorf("got the text %q and the summary %q", f.Text, f.Summary)
+	}
+}
+
 func TestHealth(t *testing.T) {
 	for _, c := range []struct {
 		code, text string

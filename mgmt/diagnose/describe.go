@@ -22,7 +22,9 @@ func (f Finding) Describe() Finding {
 	case f.Messages < 0:
 		f.Text = fmt.Sprintf("queue %q in virtual host %q: %s", f.Queue, f.VHost, f.Summary)
 	default:
-		f.Text = fmt.Sprintf("queue %q in virtual host %q, %d messages: %s", f.Queue, f.VHost, f.Messages, f.Summary)
+		data["Counted"] = true // so that a template need not repeat the number
+		f.Text = fmt.Sprintf("queue %q in virtual host %q, %d messages: %s", f.Queue, f.VHost, f.Messages,
+			render(f.text, data))
 	}
 	if f.Queues > 1 {
 		f.Text = fmt.Sprint(f.Queues, groupSeparator, f.Text)
