@@ -137,7 +137,7 @@ func (c *request) findInHistory(s *broker.Session, name string, query history.Qu
 // findOnPeer searches a stream that another node leads.
 func (c *request) findOnPeer(node, name string, query history.Query) (*api.Messages, error) {
 	values := api.Query(api.BrowseQuery{ID: query.ID, Queue: query.Queue,
-		Excerpt: api.Excerpt{Limit: query.Limit, Truncate: known(query.Truncate, query.Truncate >= 0)}})
+		Limit: query.Limit, Truncate: known(query.Truncate, query.Truncate >= 0)})
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	path := "/api/leveret/queues/" + url.PathEscape(c.vhost()) + "/" + url.PathEscape(name) + "/messages"

@@ -64,7 +64,8 @@ type topicQuery struct {
 func (q *topicQuery) includes(partition int) bool { return q.partition < 0 || q.partition == partition }
 
 func (c *request) readTopicQuery(t *broker.TopicView, in *api.TopicBrowseQuery) (*topicQuery, error) {
-	o, err := browseOptions(&api.BrowseQuery{Excerpt: in.Excerpt, Text: in.Text, Headers: in.Headers})
+	o, err := browseOptions(&api.BrowseQuery{Limit: in.Limit, Truncate: in.Truncate, Text: in.Text,
+		Headers: in.Headers})
 	until, untilErr := int64(maxTopicTime), error(nil)
 	if in.Until != "" {
 		until, untilErr = parsePastTime("until", in.Until, c.broker().Now())

@@ -97,7 +97,7 @@ func TestEncodingOfFreeFormMaps(t *testing.T) {
 // TestRequestsSurviveTheWire sends requests as the CLI tools do.
 func TestRequestsSurviveTheWire(t *testing.T) {
 	for _, sent := range []any{
-		&api.BrowseQuery{After: new(int64(0)), Excerpt: api.Excerpt{Limit: 1, Truncate: new(0)},
+		&api.BrowseQuery{After: new(int64(0)), Limit: 1, Truncate: new(0),
 			Headers: api.Headers{"a.b": "c"}},
 		&api.RedriveRequest{To: api.RedriveTarget{Word: "nowhere"}, Filter: api.RedriveFilter{Seq: []uint64{}}},
 		&api.RedriveRequest{To: api.RedriveTarget{Exchange: new("")}, Rate: 5, Filter: api.RedriveFilter{Since: "1h"}},

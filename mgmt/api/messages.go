@@ -72,14 +72,15 @@ type Excerpt struct {
 
 // BrowseQuery is the request of GET queues/{vhost}/{queue}/messages.
 type BrowseQuery struct {
-	State string `query:"state" doc:"ready, unacked, delayed, scheduled or parked."`
-	After *int64 `query:"after" doc:"The value of next in the previous response."`
-	From  string `query:"from" doc:"Where to start in a stream: first, last or a time."`
-	Excerpt
-	Text    string  `query:"text" doc:"Selects the messages whose payload contains this string."`
-	ID      string  `query:"id" doc:"Searches the queue and its history stream for a message ID."`
-	Queue   string  `query:"queue" doc:"With id, selects the messages of one queue in a history stream."`
-	Headers Headers `query:"header" doc:"header.NAME=VALUE selects messages whose header NAME has the value VALUE."`
+	State    string  `query:"state" doc:"ready, unacked, delayed, scheduled or parked."`
+	After    *int64  `query:"after" doc:"The value of next in the previous response."`
+	From     string  `query:"from" doc:"Where to start in a stream: first, last or a time."`
+	Limit    int     `query:"limit" default:"50" max:"500" invalid:"must be an integer from 1 to 500, or 0 without id"`
+	Truncate *int    `query:"truncate" unit:"bytes" max:"2147483647" doc:"The most bytes of each payload."`
+	Text     string  `query:"text" doc:"Selects the messages whose payload contains this string."`
+	ID       string  `query:"id" doc:"Searches the queue and its history stream for a message ID."`
+	Queue    string  `query:"queue" doc:"With id, selects the messages of one queue in a history stream."`
+	Headers  Headers `query:"header" doc:"header.NAME=VALUE selects messages whose header NAME has the value VALUE."`
 }
 
 // Messages is the response to a BrowseQuery. It has Search if the query has an ID, and otherwise Page.
