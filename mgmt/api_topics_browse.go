@@ -74,9 +74,6 @@ func (c *request) readTopicQuery(t *broker.TopicView, in *api.TopicBrowseQuery) 
 	if err = cmp.Or(err, untilErr, partitionErr); err != nil {
 		return nil, err
 	}
-	if o.Limit == 0 {
-		return nil, badField("limit", "must be at least 1")
-	}
 	if o.Truncate < 0 || o.Truncate > maxTopicBodyBytes {
 		o.Truncate = maxTopicBodyBytes
 	}

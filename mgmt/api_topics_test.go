@@ -39,6 +39,7 @@ func TestTopicRoutes(t *testing.T) {
 			{"app", "GET", one + "/messages?before=1-2", "", 400, `value of next`},
 			{"app", "GET", one + "/messages?partition=2", "", 400, `from 0 to 1`},
 			{"app", "GET", one + "/messages?limit=0", "", 400, `at least 1`},
+			{"app", "GET", one + "/messages?limit=-1", "", 400, `at least 1`},
 			{"app", "PUT", one + "/config", `{"config":{"segment.ms":"1"}}`, 401, ``},
 			{"guest", "PUT", one + "/config", `{"config":{"retention.ms":"7 days"}}`, 400, `a duration such as 7d`},
 			{"guest", "PUT", one + "/config", `{"config":{"segment":"1"}}`, 400, `unknown key`},

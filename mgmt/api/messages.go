@@ -64,7 +64,7 @@ type Outcome struct {
 	FinishedAt  *int64  `json:"finished_at"`
 }
 
-// Excerpt limits a list of messages.
+// Excerpt limits the list of scheduled messages.
 type Excerpt struct {
 	Limit    int  `query:"limit" default:"50" max:"500"`
 	Truncate *int `query:"truncate" unit:"bytes" max:"2147483647" doc:"The most bytes of each payload."`

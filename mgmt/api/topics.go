@@ -10,12 +10,13 @@ type TopicQuery struct {
 // TopicBrowseQuery is the request of GET streams/{vhost}/{name}/messages.
 type TopicBrowseQuery struct {
 	TopicQuery
-	Before    string `query:"before" empty:"ok" doc:"The value of next in the previous response."`
-	Until     Time   `query:"until"`
-	Partition string `query:"partition" type:"integer"`
-	Excerpt
-	Text    string  `query:"text" doc:"Selects the messages whose payload contains this string."`
-	Headers Headers `query:"header" doc:"header.NAME=VALUE selects messages whose header NAME has the value VALUE."`
+	Before    string  `query:"before" empty:"ok" doc:"The value of next in the previous response."`
+	Until     Time    `query:"until"`
+	Partition string  `query:"partition" type:"integer"`
+	Limit     int     `query:"limit" default:"50" min:"1" max:"500" invalid:"must be at least 1 and at most 500"`
+	Truncate  *int    `query:"truncate" unit:"bytes" max:"2147483647" doc:"The most bytes of each payload."`
+	Text      string  `query:"text" doc:"Selects the messages whose payload contains this string."`
+	Headers   Headers `query:"header" doc:"header.NAME=VALUE selects messages whose header NAME has the value VALUE."`
 }
 
 // TopicMessages lists the messages of all partitions, newest first.
