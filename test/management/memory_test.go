@@ -3,6 +3,8 @@ package management
 import (
 	"encoding/json"
 	"fmt"
+	"os"
+	"os/exec"
 	"runtime"
 	"runtime/debug"
 	"strings"
@@ -125,7 +127,22 @@ func commitOffsets(n *kafkaNode) {
 	}
 }
 
-// The test measures the heap of the process, so it must not run in parallel with others.
+// runsAlone reports whether the test has its process to itself. If not, it runs the test in a new process, because the
+// timers of earlier tests release their memory at any time.
+func runsAlone(t *testing.T) bool {
+	const variable = "LEVERET_TEST_ALONE"
+	if os.Getenv(variable) != "" {
+		return true
+	}
+	child := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.gocoverdir="+os.Getenv("GOCOVERDIR"),
+		"-test.run=^"+strings.ReplaceAll(t.Name(), "/", "$/^")+"$")
+	child.Env = append(os.Environ(), variable+"=1")
+	if out, err := child.CombinedOutput(); err != nil || !strings.Contains(string(out), "--- PASS: "+t.Name()) {
+		t.Errorf("%v: %s", err, out)
+	}
+	return false
+}
+
 func TestMemoryBreakdownExplainsTheHeap(t *testing.T) {
 	for _, c := range []struct {
 		name, largest string
@@ -143,9 +160,12 @@ func TestMemoryBreakdownExplainsTheHeap(t *testing.T) {
 		{"topology", "metadata_store", declareTopology, "/api/vhosts/%2F"},
 		{"retained", "mqtt_retained", retainMessages, "/api/vhosts/%2F"},
 		{"subscriptions", "mqtt_subscriptions", subscribeOffline, "/api/vhosts/%2F"},
-		{"offsets", "kafka_group_offsets", commitOffsets, ""}, // freed only by the next sweep, after up to a minute,
+		{"offsets", "kafka_group_offsets", commitOffsets, ""}, // freed only by the next sweep, after up to a minute
 	} {
 		t.Run(c.name, func(t *testing.T) {
+			if !runsAlone(t) {
+				return
+			}
 			n := startForMemory(t)
 			before := n.liveMemory()
 			growth := func(now map[string]any, key string) float64 { return now[key].(float64) - before[key].(float64) }
