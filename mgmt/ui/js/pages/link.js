@@ -147,7 +147,7 @@ export default async function page(main, { args, signal }) {
 		const { definition, statuses } = data
 		const parts = isShovel && !isStatic && statuses.length > 0 && shovelStateParts(statuses[0], refresh)
 		return [
-			parts?.restartItem,
+			parts && parts.restartItem,
 			mayChange && !isShovel && { text: 'Add policy…', onSelect: () => showFederationPolicyDialog(id, refresh) },
 			!!definition?.user &&
 				isAdmin() && {
