@@ -54,7 +54,7 @@ type FS struct {
 // empty).
 type dirOp struct {
 	from, to string
-	file     *Contents // the new file of a creation
+	file     *Contents // the file that is created, renamed or removed
 }
 
 // New returns an empty file system.
@@ -186,6 +186,7 @@ func (m *FS) applyDirOp(op string, d dirOp) error {
 		if old := m.Names[d.to]; old != nil && d.to != d.from && old.handles.Load() > 0 && !m.posix {
 			return fmt.Errorf("rename %s: %s is open: %w", d.from, d.to, fs.ErrPermission)
 		}
+		d.file = m.Names[d.from]
 		d.apply(m.Names)
 		m.ops = append(m.ops, d)
 	}
@@ -193,16 +194,16 @@ func (m *FS) applyDirOp(op string, d dirOp) error {
 }
 
 func (d dirOp) apply(names map[string]*Contents) {
-	f := d.file
 	if d.from != "" {
-		f = names[d.from]
-		if f == nil { // the file's creation or last rename did not reach the disk
+		// The file's creation or last rename did not reach the disk. An earlier file may still have the name, but a
+		// rename never moves that one instead.
+		if d.to != "" && names[d.from] != d.file {
 			return
 		}
 		delete(names, d.from)
 	}
 	if d.to != "" {
-		names[d.to] = f
+		names[d.to] = d.file
 	}
 }
 
