@@ -77,6 +77,8 @@ func (a *sessionBuilder) declare(name string) {
 	}
 	if t["x-dead-letter-exchange"] != nil {
 		a.maybe(2, t, "x-dead-letter-routing-key", "S", a.queue(), "a")
+		// By default Leveret parks the dead letters that RabbitMQ drops. RabbitMQ ignores this argument.
+		t["x-dead-letter-at-least-once"] = []any{"t", false}
 	}
 	if quorum {
 		t["x-queue-type"] = []any{"S", "quorum"}
