@@ -101,7 +101,7 @@ func TestSeenMessagesWaitForClusterVersion(t *testing.T) {
 	useRelease(t, harness.LatestRelease, nodes[0])
 	launchCluster(t, nodes)
 	nodes[0].declareFilled("work", quorumType, 5)
-	nodes[1].expectSeenResponse("DELETE", "queues/%2f/work/contents", "", 0, http.StatusConflict, "are upgraded")
+	nodes[1].expectSeenResponse("DELETE", "queues/%2f/work/contents", "", 0, http.StatusConflict, "rolling upgrade")
 	for i, want := range []int{http.StatusNotFound, http.StatusConflict} {
 		if got := nodes[i].startRequest("GET", "/api/leveret/checks/seen-messages", "", nil).StatusCode; got != want {
 			t.Errorf("the check of node %d has the status %d, want %d", i, got, want)
