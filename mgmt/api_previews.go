@@ -56,10 +56,10 @@ func (c *request) policyImpact(in *api.ImpactRequest) (*api.Impact, error) {
 			return nil, badField("changes", "must have an object as the definition of each policy")
 		}
 		changes[i].Definition = broker.NormalizePolicy(p.Definition)
-		// So would an invalid key. A form asks before it has any key, and a peer may ask about an import.
+		// So would an invalid key. A form asks before it has a name or any key, and a peer may ask about an import.
 		if len(keys) > 0 && c.peer == nil {
 			body, _ := json.Marshal(map[string]any{"pattern": p.Pattern, "definition": p.Definition}) // cannot fail
-			name := meta.PolicyName{Operator: p.Operator, VHost: c.vhost(), Name: p.Name}
+			name := meta.PolicyName{Operator: p.Operator, VHost: c.vhost(), Name: cmp.Or(p.Name, "unnamed")}
 			if _, err := c.broker().Policies.Parse(name, body); err != nil {
 				return nil, err
 			}

@@ -65,6 +65,14 @@ func TestPolicyImpactPredictsRemovals(t *testing.T) {
 			b.await(t, "/api/queues/%2F/"+name, fmt.Sprint(`"messages_parked":`, v["parked"]))
 		}
 	}
+	// The UI asks while the form is being filled in, so the policy may not have a name yet.
+	b.must(t, "PUT", "/api/queues/%2F/draft", "")
+	b.fill(t, "draft", 10)
+	draft := b.must(t, "POST", "/api/leveret/policies/%2F/impact",
+		`{"changes":[{"name":"","pattern":"^draft$","definition":{"max-length":3}}]}`)
+	if draft["dropped"] != 7.0 {
+		t.Errorf("the preview of a policy without a name is %v, want 7 dropped messages", draft)
+	}
 	for _, body := range []string{`{}`, `{"changes":1}`, `{"changes":[{"name":"p","pattern":"("}]}`,
 		`{"changes":[{"name":"p","definition":[["max-length",1]]}]}`} {
 		b.checkStatus(t, "POST", "/api/leveret/policies/%2F/impact", "guest", body, http.StatusBadRequest)
