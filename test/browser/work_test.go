@@ -344,7 +344,7 @@ func TestWorkQueueForms(t *testing.T) {
 	p.seeFact("Message IDs", "Cancel by publish", "on, 0 pending")
 }
 
-const allWorkTabs = "Messages|Unacknowledged|Scheduled|Groups|Find by ID|Charts|Settings"
+const allWorkTabs = "Messages|Unacknowledged|Scheduled|Parked|Groups|Find by ID|Charts|Settings"
 
 // startWorkQueue starts a broker with a queue that uses all features. The ID task-42 is in several states.
 func startWorkQueue(t *testing.T) *node {
