@@ -11,13 +11,17 @@ import (
 	amqp "github.com/rabbitmq/amqp091-go"
 	streamamqp "github.com/rabbitmq/rabbitmq-stream-go-client/pkg/amqp"
 	"github.com/rabbitmq/rabbitmq-stream-go-client/pkg/stream"
-
-	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
 // patience only detects a hang.
 const patience = time.Minute
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
 
 func receive[T any](t *testing.T, c <-chan T) (value T) {
 	t.Helper()
@@ -33,20 +37,22 @@ func receive[T any](t *testing.T, c <-chan T) (value T) {
 func open(t *testing.T, url string) *amqp.Channel {
 	t.Helper()
 	c, err := amqp.Dial(url)
-	testkit.Check(t, err)
+	check(t, err)
 	t.Cleanup(func() { _ = c.CloseDeadline(time.Now().Add(time.Second)) }) // the node may be gone
-	ch := client.OpenOn(t, c)
-	testkit.Check(t, ch.Confirm(false))
+	ch, err := c.Channel()
+	check(t, err)
+	check(t, ch.Confirm(false))
 	return ch
 }
 
 // publish stores a message in a queue that is named after its type.
 func publish(t *testing.T, ch *amqp.Channel, kind, body string) {
 	t.Helper()
-	ch.Declare(kind, true, amqp.Table{"x-queue-type": kind})
+	_, err := ch.QueueDeclare(kind, true, false, false, false, amqp.Table{"x-queue-type": kind})
+	check(t, err)
 	confirm, err := ch.PublishWithDeferredConfirm("", kind, false, false,
 		amqp.Publishing{Body: []byte(body), DeliveryMode: amqp.Persistent})
-	testkit.Check(t, err)
+	check(t, err)
 	if receive(t, confirm.Done()); !confirm.Acked() {
 		t.Fatalf("%q was nacked", body)
 	}
@@ -76,17 +82,17 @@ func roundTrip(t *testing.T, protocol, address string) {
 		return
 	}
 	env, err := stream.NewEnvironment(stream.NewEnvironmentOptions().SetUri("rabbitmq-stream://guest:guest@" + address))
-	testkit.Check(t, err)
+	check(t, err)
 	defer env.Close()
-	testkit.Check(t, env.DeclareStream("orders", nil))
+	check(t, env.DeclareStream("orders", nil))
 	producer, err := env.NewProducer("orders", nil)
-	testkit.Check(t, err)
-	testkit.Check(t, producer.Send(streamamqp.NewMessage([]byte("hello"))))
+	check(t, err)
+	check(t, producer.Send(streamamqp.NewMessage([]byte("hello"))))
 	bodies := make(chan string, 1)
 	_, err = env.NewConsumer("orders", func(_ stream.ConsumerContext, m *streamamqp.Message) {
 		bodies <- string(m.GetData())
 	}, stream.NewConsumerOptions().SetOffset(stream.OffsetSpecification{}.First()))
-	testkit.Check(t, err)
+	check(t, err)
 	if body := receive(t, bodies); body != "hello" {
 		t.Errorf("received %q", body)
 	}

@@ -10,8 +10,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/leveretmq/leveret/internal/testkit"
 )
 
 // image is the name under which the release archive loads. TestMain sets it.
@@ -98,7 +96,7 @@ func inside(t *testing.T, script, want string) {
 func directory(t *testing.T, files map[string]string) string {
 	dir := t.TempDir()
 	for name, text := range files {
-		testkit.Check(t, os.WriteFile(dir+"/"+name, []byte(text), 0o644))
+		check(t, os.WriteFile(dir+"/"+name, []byte(text), 0o644))
 	}
 	return dir
 }

@@ -1,15 +1,13 @@
 package containers
 
 import (
+	"net/http"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/testcontainers/testcontainers-go"
 	"github.com/testcontainers/testcontainers-go/modules/rabbitmq"
-
-	"github.com/leveretmq/leveret/internal/testkit"
-	"github.com/leveretmq/leveret/internal/testkit/apitest"
 )
 
 func TestRabbitMQModule(t *testing.T) {
@@ -19,24 +17,28 @@ func TestRabbitMQModule(t *testing.T) {
 		testcontainers.WithAfterReadyCommand(
 			testcontainers.NewRawCommand([]string{"rabbitmq-plugins", "enable", "rabbitmq_shovel"}),
 			testcontainers.NewRawCommand([]string{"rabbitmqadmin", "-u", "app", "-p", "secret", "declare", "vhost", "name=shop"})))
-	testkit.Check(t, err)
+	check(t, err)
 	url, err := c.AmqpURL(ctx)
-	testkit.Check(t, err)
+	check(t, err)
 	ch := open(t, url)
 	publish(t, ch, "quorum", "hello")
 	expect(t, ch, "quorum", "hello")
 
 	url, err = c.HttpURL(ctx)
-	testkit.Check(t, err)
-	// This fails if the plugin or the virtual host is missing.
-	apitest.Fetch(t, strings.Replace(url, "//", "//app:secret@", 1)+"/api/shovels/shop")
-	testkit.Check(t, c.Terminate(ctx))
+	check(t, err)
+	response, err := http.Get(strings.Replace(url, "//", "//app:secret@", 1) + "/api/shovels/shop")
+	check(t, err)
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		t.Errorf("the plugin or the virtual host is missing: %s", response.Status)
+	}
+	check(t, c.Terminate(ctx))
 }
 
 // eachRecipe runs a subtest with the manual's recipe for Kafka, and with the changes that it names for streams.
 func eachRecipe(t *testing.T, language string, run func(t *testing.T, protocol, recipe string)) {
 	page, err := os.ReadFile("../../docs/start/integration-testing.md")
-	testkit.Check(t, err)
+	check(t, err)
 	_, section, _ := strings.Cut(string(page), "# Kafka and stream clients on random ports\n")
 	_, recipe, _ := strings.Cut(section, "```"+language+"\n")
 	recipe, _, found := strings.Cut(recipe, "```")
@@ -68,7 +70,7 @@ import (
 )
 func TestRecipe(t *testing.T) {
 	ctx := t.Context()
-	` + recipe + `testkit.Check(t, err)
+	` + recipe + `check(t, err)
 	roundTrip(t, "` + protocol + `", address)
 }`})
 		sh(t, "cp clients_test.go $1; GOPROXY=off go test -count=1 $1/*.go", dir)
