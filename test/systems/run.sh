@@ -39,7 +39,7 @@ check() {
 	go test -c -o "$work/logs.exe" ./cmd/leveret/logs
 	run cmd/leveret/logs "$@" "$work/logs.exe" -test.run 'Rotat|Reopen'
 	run persistence "$@" "$work/log.exe" -test.short -test.run "$files"
-	run frontend "$@" "$work/frontend.exe" -test.run Socket
+	run protocol/frontend "$@" "$work/frontend.exe" -test.run Socket
 	run server/servertest "$@" "$work/nodes.exe"
 }
 
