@@ -209,8 +209,8 @@ func (r *replica) awaitsSlowVotes() bool {
 	for _, id := range r.conf.GetVoters() {
 		if id == r.self {
 			latencies = append(latencies, r.n.log.Latency().Longest)
-		} else if r.n.isReachable(r.nodeOf[id]) {
-			latencies = append(latencies, r.n.diskLatency(r.nodeOf[id]))
+		} else if node := r.nodeOf[id]; r.n.isReachable(node) || r.n.MayBeStalled(node) { // it may be reconnecting
+			latencies = append(latencies, r.n.diskLatency(node))
 		}
 	}
 	slices.Sort(latencies)

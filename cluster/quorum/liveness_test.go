@@ -252,3 +252,30 @@ func TestElectionWaitsForASlowVoterThatReconnects(t *testing.T) {
 		})
 	}
 }
+
+// If the fast voter stopped waiting whenever the connection is lost, its next term would discard the slow vote.
+func TestWaitForASlowVoteOutlastsTheConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tc, r := startThreeNodes()
+		defer tc.crashAll()
+		tc.stopClients()
+		old := r.n.opts.NodeID
+		slow, fast := tc.at(1+old%3), tc.at(1+(old+1)%3)
+		defer slow.slowSyncs(time.Minute)()
+		tc.crash(old)
+		wait(10 * time.Second)
+		r = fast.node.replica(testQueueID)
+		expectWaiting := func(when string) {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			if !r.awaitsSlowVotes() {
+				t.Errorf("%s, the election does not wait for the slow disk", when)
+			}
+		}
+		expectWaiting("while connected")
+		fast.node.OnPeerDown(slow.id)
+		expectWaiting("while disconnected")
+		fast.node.OnPeerUp(slow.id, slow.incarnation, fast.out[slow.id])
+		expectWaiting("after reconnecting")
+	})
+}

@@ -4,7 +4,11 @@ package quorum
 // sends frames within the session.
 func (n *Node) OnPeerUp(node, incarnation uint64, to Sender) {
 	n.mu.Lock()
-	n.peers[node] = &peer{sender: to, incarnation: incarnation}
+	p := &peer{sender: to, incarnation: incarnation}
+	if old := n.peers[node]; old != nil {
+		p.disk = old.disk // an election that waits for this disk must not time out before the next report
+	}
+	n.peers[node] = p
 	for _, e := range n.elections.leaderless { // a majority may be reachable now, so retry quickly
 		e.attempt, e.beats = min(e.attempt, 0), maxRetryBeats
 	}
