@@ -73,8 +73,11 @@ func TestComposeReleasesClientsOfVanishedNode(t *testing.T) {
 func TestComposeKeepsConsumers(t *testing.T) {
 	startCluster(t)
 	ch := connect(t)
+	// An exclusive queue is not replicated, so it stays available without a majority.
+	_, err := ch.QueueDeclare("exclusive", false, false, true, false, nil)
+	check(t, err)
+	check(t, ch.Publish("", "exclusive", false, false, amqp.Publishing{Body: []byte("second")}))
 	publish(t, ch, "classic", "first")
-	publish(t, ch, "classic", "second")
 	node := connectedNode(t)
 	others := ""
 	for _, one := range []string{"rabbit1", "rabbit2", "rabbit3"} {
@@ -92,7 +95,7 @@ func TestComposeKeepsConsumers(t *testing.T) {
 	sh(t, "podman kill"+others)
 	await(t, haproxyLog+" | grep 'amqp/"+node+" is stopping'")
 	sh(t, checks)
-	expect(t, ch, "classic", "second")
+	expect(t, ch, "exclusive", "second")
 	if c, err := amqp.Dial(clusterURL); err == nil {
 		_ = c.Close()
 		t.Error("a node without a majority has got a new connection")
