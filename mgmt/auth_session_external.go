@@ -24,7 +24,7 @@ type externalSessionStore struct {
 	mu   sync.Mutex // guards the fields below
 	byID map[string]*externalSession
 
-	sweepIsDue bool
+	stopSweep func() bool // nil unless a sweep is scheduled
 }
 
 type externalSession struct {
@@ -65,18 +65,27 @@ func (st *externalSessionStore) add(b *broker.Broker, id string, s *externalSess
 
 // scheduleSweep drops expired sessions, with their credentials, even if no further user logs in. mu must be held.
 func (st *externalSessionStore) scheduleSweep(b *broker.Broker) {
-	if st.sweepIsDue || len(st.byID) == 0 {
+	if st.stopSweep != nil || len(st.byID) == 0 {
 		return
 	}
-	st.sweepIsDue = true
-	b.AfterFunc(10*time.Minute, func() {
+	st.stopSweep = b.AfterFunc(10*time.Minute, func() {
 		now := b.Now()
 		st.mu.Lock()
 		defer st.mu.Unlock()
 		maps.DeleteFunc(st.byID, func(_ string, s *externalSession) bool { return now.After(s.expiresAt) })
-		st.sweepIsDue = false
+		st.stopSweep = nil
 		st.scheduleSweep(b)
 	})
+}
+
+// clear drops all sessions. Otherwise the sweep would keep a stopped node in memory until they expire.
+func (st *externalSessionStore) clear() {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.stopSweep != nil {
+		st.stopSweep()
+	}
+	st.byID, st.stopSweep = nil, nil
 }
 
 func (st *externalSessionStore) remove(id string) {

@@ -5,12 +5,15 @@ import (
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/brokertest"
 )
 
@@ -235,5 +238,20 @@ func TestSignOnSessionWithoutPasswords(t *testing.T) {
 		b.s.externalSessions.add(b.s.opt.Broker, "id", &externalSession{user: user, expiresAt: now.Add(time.Hour)})
 		b.cookies[0].Value, b.s.opt.API.NoPasswords = "id", true
 		b.expect(b.do("GET", "/api/whoami", ""), 200, "guest")
+	})
+}
+
+func TestExternalSessionsDoNotKeepAStoppedServerInMemory(t *testing.T) {
+	s, stop := newMemoryServer(t)
+	b := s.opt.Broker
+	user, err := b.Auth.Login(t.Context(), broker.LoginAttempt{User: "guest", Password: "guest"})
+	testkit.Check(t, err)
+	s.externalSessions.add(b, "id", &externalSession{user: user, expiresAt: b.Now().Add(time.Hour)})
+	stop()
+	s.Wait()
+	stopped := weak.Make(s)
+	testkit.Eventually(t, "the stopped server is freed", func() bool {
+		runtime.GC()
+		return stopped.Value() == nil
 	})
 }

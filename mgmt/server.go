@@ -158,6 +158,7 @@ func (s *Server) Wait() {
 	defer s.peerRequests.Unlock()
 	s.connections.Wait()
 	s.messageReads.Close()
+	s.externalSessions.clear()
 }
 
 // router returns the handler for the route table, the sign-on paths and the management UI.
