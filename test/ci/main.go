@@ -52,8 +52,8 @@ func (r *runner) main(args []string) error {
 	return errors.New(usage)
 }
 
-// runs has the stages of "make ci" and "make ci-full".
-var runs = map[string][]string{"ci": stages[:slices.Index(stages, fullSim)], "ci-full": stages} // read-only
+// runs has the stages of "make ci" and "make ci-full". The latter runs the first stage in test/unprivileged.sh.
+var runs = map[string][]string{"ci": stages[:slices.Index(stages, fullSim)], "ci-full": stages[1:]} // read-only
 
 // rowsOf returns the rows of a run, a stage or a target.
 func rowsOf(name string) (rows []row) {
