@@ -67,6 +67,9 @@ func (a *authzCache) find(q AccessRequest) (allowed, known bool) {
 	if known && got.denial != nil && a.s.b.Now().After(got.expiresAt) {
 		return false, false
 	}
+	if errors.Is(got.denial, ErrUndecided) {
+		a.s.undecided.Store(true)
+	}
 	return known && got.denial == nil, known
 }
 

@@ -16,6 +16,13 @@ import (
 // denied then, but a running consumer continues.
 var ErrUndecided = errors.New("the authorization backend has failed")
 
+// BackendFailsIn calls checks, and reports whether one of them was refused because the authorization backend failed.
+func (s *Session) BackendFailsIn(checks func()) bool {
+	s.undecided.Store(false)
+	checks()
+	return s.undecided.Load()
+}
+
 // Grant is something that keeps running on the strength of an earlier permission check.
 type Grant struct {
 	// Consumer needs the permission to read its queue. If the queue is exclusive, only this connection can have bound

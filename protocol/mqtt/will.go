@@ -66,8 +66,13 @@ func (c *conn) sendWill(ctx context.Context, cause error, end *record.Call) {
 	c.broker.SetContext(ctx) // a shutdown has ended the context in which an authorization backend is asked
 	publisher := c.broker.NewProtocolPublisher(c.protocol(), 1, nil)
 	defer publisher.Close()
-	m, err := c.convertWill(c.will, publisher)
+	var m *converted
+	var err error
+	undecided := c.broker.BackendFailsIn(func() { m, err = c.convertWill(c.will, publisher) })
+	canCheckLater := c.srv.opt.State.CanAuthorize(c.broker.Principal())
 	switch waits := end.WillDelay > 0 || c.acceptor.Alarm() != ""; {
+	case undecided && hasRecord && c.willStored && canCheckLater: // only a stored will has passed the other checks
+		end.PublishWill, err = true, nil // the leader asks the backend again
 	case err != nil:
 	case hasRecord && (waits || c.record.Check(ctx, ownerCheckTimeout) != nil):
 		end.PublishWill = true
@@ -84,7 +89,7 @@ func (c *conn) sendWill(ctx context.Context, cause error, end *record.Call) {
 		end.Will = c.storedWill(c.will, m)
 	}
 	// The user may lose access while the will waits.
-	end.CheckWill = end.PublishWill && c.srv.opt.State.CanAuthorize(c.broker.Principal())
+	end.CheckWill = end.PublishWill && canCheckLater
 	if err != nil {
 		c.warn("cannot publish the will of an MQTT client", err)
 	}

@@ -132,6 +132,41 @@ func TestMQTTWillsOfALostNodeAskTheBackend(t *testing.T) {
 	})
 }
 
+func TestMQTTWillsOutlastABackendOutage(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		var failing, repaired atomic.Bool
+		var failures atomic.Int64
+		nodes := startWillCluster(t, testcluster.StartAuthService(t, func(form url.Values) string {
+			switch {
+			case repaired.Load() && form.Get("routing_key") == "status.revoked":
+				return "deny"
+			case failing.Load() && !repaired.Load():
+				failures.Add(1)
+				return "error"
+			}
+			return "allow"
+		}))
+		nodes[0].connectMQTT5(withWill(cleanConnect("lost"), 0))
+		clients := nodes[1].connectAll(withWill(cleanConnect("closed"), 0), withWill(cleanConnect("revoked"), 0),
+			withWill(cleanConnect("back"), 0))
+		publisher := nodes[1].connectMQTT5(withWill(cleanConnect("publisher"), 0))
+		time.Sleep(5 * time.Second) // the cached decisions expire
+		failing.Store(true)
+		publisher.Send(retainedPublish("other", "refused")) // the check of its will finds this failure in the cache
+		for _, c := range clients {
+			c.Close()
+		}
+		nodes[0].Kill()
+		time.Sleep(11 * time.Minute)
+		repaired.Store(true)
+		nodes[1].connectMQTT5(mqtttest.Packet{ClientID: "back"})
+		nodes[1].expectWills(90*time.Second, "closed", "lost", "publisher")
+		if n := failures.Load(); n < 5 || n > 5*50 {
+			t.Errorf("the failing backend was asked %d times for five wills, want 5 to 250", n)
+		}
+	})
+}
+
 // connectAll connects clients at the same time.
 func (n *node) connectAll(connects ...mqtttest.Packet) (all []*mqtttest.Client) {
 	n.t.Helper()

@@ -25,8 +25,11 @@ const (
 	willGrace = 2 * time.Second
 	// willRetry is the pause before a will is published again to the queues that were unavailable.
 	willRetry = 5 * time.Second
-	// backendPatience is how long a will waits for an authorization backend that fails.
-	backendPatience = 10 * time.Minute
+	// backendPatience is how long a will waits for an authorization backend that fails. Some backends fail for every
+	// deleted user, and those wills must not occupy their session records and client IDs permanently.
+	backendPatience = 24 * time.Hour
+	// maxBackendRetry is the longest pause before an authorization backend that fails is asked again.
+	maxBackendRetry = 5 * time.Minute
 	// alarmRetry is how often the wills that wait for the end of an alarm check for it.
 	alarmRetry = time.Second / 2
 	// memoryAlarmPatience is how long a due will waits for the end of a memory alarm. Only publishing frees the memory
@@ -64,7 +67,7 @@ type willState struct {
 	// deadline, and the fields below belong to the goroutine that publishes it.
 	flight          chan struct{}
 	user, principal string // see record.Head.WillUser
-	firstCheck      int64  // of the permissions, in Unix milliseconds
+	undecidedSince  int64  // when the backend first failed, in Unix milliseconds; 0 unless it still fails
 	retained        bool
 	served          []uint64 // see broker.Table.Forward
 }
@@ -134,7 +137,7 @@ func (l *leader) startFlight(e *entry, awaited bool) {
 	l.flightsDone.Go(func() {
 		defer close(flight)
 		err := l.publishWill(e, awaited)
-		retryAt := l.now() + willRetry.Milliseconds()
+		retryAt := e.will.retryAt(l.now())
 		_, _ = l.q.UseTable(func(t *queue.Table) { // after an error, the next leader publishes the will again
 			e.will.flight, l.flights = nil, limits{l.flights.rows - 1, l.flights.bytes - e.size}
 			if l.index.get(e.key) != e {
@@ -148,6 +151,14 @@ func (l *leader) startFlight(e *entry, awaited bool) {
 		l.wake()
 	})
 }
+
+// retryAt returns the time of a will's next attempt. The pause grows while its backend fails, so that a long outage
+// does not cost a request for every will every few seconds.
+func (w *willState) retryAt(now int64) int64 {
+	return now + min(max(w.undecidedFor(now)/10, willRetry.Milliseconds()), maxBackendRetry.Milliseconds())
+}
+
+func (w *willState) undecidedFor(now int64) int64 { return now - cmp.Or(w.undecidedSince, now) }
 
 // publishWill publishes a will, unless it has been cancelled. After an error it must be called again.
 func (l *leader) publishWill(e *entry, awaited bool) error {
@@ -231,7 +242,6 @@ func (l *leader) mayPublish(e *entry) (bool, error) {
 	if !ok {
 		return false, err
 	}
-	w.firstCheck = cmp.Or(w.firstCheck, l.now())
 	exchange, key := message.SplitRoute(c.Route)
 	q := broker.AccessRequest{VHost: l.table.VHost, Kind: "exchange", Name: string(exchange), Permission: "write",
 		ClientID: e.key}
@@ -242,14 +252,19 @@ func (l *leader) mayPublish(e *entry) (bool, error) {
 	}
 	switch {
 	case err == nil:
-		w.user, w.principal = "", "" // once, as for any other will
+		w.user, w.principal, w.undecidedSince = "", "", 0 // once, as for any other will
 		return true, nil
-	case l.ctx.Err() != nil, !errors.Is(err, login.ErrRefused) && l.now()-w.firstCheck < backendPatience.Milliseconds():
-		return false, err
+	case l.ctx.Err() != nil:
+	case errors.Is(err, login.ErrRefused), w.undecidedFor(l.now()) >= backendPatience.Milliseconds():
+		l.st.opt.Logger.Warn("dropping the will of an MQTT client because its permission check has failed",
+			"vhost", l.table.VHost, "client_id", e.key, "user", cmp.Or(w.user, w.principal), "err", err)
+		return false, nil
+	case w.undecidedSince == 0:
+		w.undecidedSince = l.now()
+		l.st.opt.Logger.Warn("the will of an MQTT client waits because its authorization backend has failed; check the backend",
+			"vhost", l.table.VHost, "client_id", e.key, "err", err)
 	}
-	l.st.opt.Logger.Warn("dropping the will of an MQTT client because its permission check has failed",
-		"vhost", l.table.VHost, "client_id", e.key, "user", cmp.Or(w.user, w.principal), "err", err)
-	return false, nil
+	return false, err
 }
 
 func (l *leader) authorize(w *willState, q broker.AccessRequest) error {
