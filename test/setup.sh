@@ -146,6 +146,7 @@ done
 
 go mod download
 GOWORK=off go -C test mod download
+GOWORK=off go -C test/containers mod download
 go -C deploy/dist mod download
 go -C examples/super-stream mod download
 go -C examples/amqp-1.0 mod download

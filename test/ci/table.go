@@ -31,6 +31,8 @@ const (
 	lessConcurrent = "./cmd/... ./archive/export ./archive/s3 ./broker/meta ./exchange ./mgmt/metrics " +
 		"./protocol/amqp10proto/client ./service/schedule"
 
+	smallModules = "deploy/dist examples/amqp-1.0 examples/super-stream test/containers"
+
 	// systemFaults are the kinds of TestFaults that the operating system causes in another way than the simulation.
 	systemFaults = "kill,freeze,partition,slow-link,stalled-disk,full-disk,clock-step"
 )
@@ -52,6 +54,8 @@ var table = []row{ // read-only
 	{lint, "", "test/go.sh build -C=test -o ../bin/staticcheck honnef.co/go/tools/cmd/staticcheck"},
 	{lint, "", "GOGC=200 bin/staticcheck -tags=integration ./..."},
 	{lint, "", "(cd test && GOGC=200 ../bin/staticcheck ./...)"},
+	{lint, "", "for module in " + smallModules + "; do (root=$PWD && cd $module && export GOWORK=off && " +
+		"$root/test/go.sh vet ./... && $root/bin/staticcheck ./...) || exit; done"},
 	{lint, "", suite + "./lint ./systems ./ci ./mutants -skip=TestMutants$"},
 
 	{race, "", suite + "./cluster -race -short -run=@race &"},

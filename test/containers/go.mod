@@ -1,4 +1,4 @@
-// This suite is a module of its own, so that no other test has to download or compile Testcontainers.
+// This suite is a module of its own, so that no other test depends on Testcontainers.
 module github.com/leveretmq/leveret/test/containers
 
 go 1.26.0
