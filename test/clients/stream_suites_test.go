@@ -67,6 +67,9 @@ func checkGoStreamSuite(t *testing.T) {
 		`(?s)(multiple chunks", .*?messageCount := )500`, "${1}5000",
 		// The spec sleeps for a second, and then expects a chunk to have arrived.
 		`Expect\((len\(consumer.chunkForConsumer\))\)\.To\(`, "Eventually(func() int { return $1 }).Should(",
+		// The spec closes its connection as soon as the management API lists it, but allows no unconfirmed message.
+		`(superProducer\.Send\(msg\)\s+Expect\(err\).*\s+\}\s+)(connectionToDrop := )`,
+		"${1}Eventually(func() bool { return atomic.LoadInt32(&confirmed) == 200 }).Should(BeTrue())\n$2",
 		// Every wait for a condition gets 30 seconds.
 		`\bEventually\(`, `func(actual any, _ ...any) AsyncAssertion { return Eventually(actual, "30s") }(`,
 		`\b(WithTimeout|Within)\([^(),]*\)`, "$1(30 * time.Second)")
