@@ -63,10 +63,10 @@ ci: ## everything that CI runs
 ci-full: ## "make ci", all remaining tests, and the mutants that changed since BASE; must pass before a release
 	@.ci/run ci-full
 
-full-sim: ## the part of ci-full in one process: full sizes, more seeds and more race detection, two rows at a time
+full-sim: ## the part of ci-full in virtual time: full sizes, more seeds and more race detection, two rows at a time
 	@test/ci.sh $@
 
-full-e2e: ## the part of ci-full with real programs, and the mutants that changed since BASE; needs root and "make setup"
+full-e2e: ## the part of ci-full in real time, and the mutants that changed since BASE; needs root and "make setup"
 	LEVERET_BASE='$(MUTANTS_BASE)' test/ci.sh $@
 
 stress: ## repeat the tests that changed since BASE, or those of PKG and RUN, under CPU load (COUNT)

@@ -79,11 +79,10 @@ func printTimes(out io.Writer, results []result) {
 			fmt.Fprintf(out, "  %6.0fs %6.0fs  %-10s %s\n", r.seconds, r.cpuSeconds, r.stage, r.title)
 		} else if r.dir == "" {
 			times[r.stage] += r.seconds
-			times["total"] += r.seconds
 		}
 	}
 	fmt.Fprintln(out, "\nStages:")
-	for _, stage := range slices.Concat(stages, []string{"total"}) {
+	for _, stage := range stages {
 		if seconds, ok := times[stage]; ok {
 			fmt.Fprintf(out, "  %-10s %v\n", stage, time.Duration(seconds+0.5)*time.Second)
 		}

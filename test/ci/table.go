@@ -19,6 +19,9 @@ const (
 	suite = "go test -C=test -count=1 "
 	// isolated keeps other projects' programs away from the network.
 	isolated = " -exec=$PWD/test/loopback-only.sh"
+	// whenIdle ends the rows of fullSim. In ci-full, they get only the CPU time that the other stages leave, so their
+	// tests must have no deadline in real time.
+	whenIdle = " -timeout=2h &"
 
 	inProcess = "./conformance ./login ./management ./amqp10 ./conversion ./mqtt ./schedules ./shovels ./stomp " +
 		"./harness/testcluster"
@@ -39,7 +42,7 @@ const (
 
 // table lists everything that "make ci-full" runs. An alternative such as @slow stands for the tests of a tier; see
 // tier.go. A row in virtual time keeps only one core busy, so the long ones run in the background, longest first. Rows
-// with real processes run alone, and have one package or -p=1, so that no test binary is compiled beside their
+// with real processes run one at a time, and have one package or -p=1, so that no test binary is compiled beside their
 // deadlines.
 var table = []row{ // read-only
 	{unit, "", suite + "./cluster -short -timeout=20m -skip=@processes &"},
@@ -84,22 +87,22 @@ var table = []row{ // read-only
 	{e2e, "kill", "LEVERET_KILL_ROUNDS=5 " + suite + "./crash -parallel=4 -skip=@full"},
 	{e2e, "ui", suite + "./browser -parallel=4 -skip=@full"},
 
-	{fullSim, "", suite + "./cluster -timeout=1h -share=1 -skip=@processes &"},
-	{fullSim, "", suite + "./endurance -cpu=1 -timeout=30m &"},
-	{fullSim, "", "go test ./server ./... -p=1 -timeout=30m &"},
-	{fullSim, "", suite + "./cluster -race -short -timeout=40m -skip=@race|@processes &"},
-	{fullSim, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -p=1 -race -short -timeout=30m -run=^Fuzz|@slow &"},
-	{fullSim, "", "GORACE=atexit_sleep_ms=0 go test " + lessConcurrent + " -p=1 -race -short &"},
-	{fullSim, "", suite + "./combination -timeout=30m -seeds=300 &"},
-	{fullSim, "", suite + "./cluster -timeout=30m -run=TestFaults$ -for=5m &"},
-	{fullSim, "", suite + "./conformance -run=@norace &"},
-	{fullSim, "", suite + "./schedules ./shovels -p=1 -race &"},
-	{fullSim, "", "go test ./cluster/quorum -timeout=20m -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seed=20 -seeds=180 &"},
-	{fullSim, "", "go test ./protocol/kafka -run=TestFlinkForEightDays -whole-job &"},
-	{fullSim, "", "go test ./cluster/quorum -run=TestStreams -seed=10 -seeds=50 &"},
-	{fullSim, "", "go test ./cluster/quorum -run=TestArchivedStreams -seed=10 -seeds=10 &"},
-	{fullSim, "", "go test ./queue -run=TestWorkModel -work-seeds=200 &"},
+	{fullSim, "", suite + "./cluster -race -short -skip=@race|@processes" + whenIdle},
+	{fullSim, "", suite + "./endurance -cpu=1" + whenIdle},
+	{fullSim, "", suite + "./cluster -share=1 -skip=@processes" + whenIdle},
+	{fullSim, "", suite + "./cluster -run=TestFaults$ -for=5m" + whenIdle},
+	{fullSim, "", suite + "./combination -seeds=300" + whenIdle},
+	{fullSim, "", "go test ./protocol/kafka -run=TestFlinkForEightDays -whole-job" + whenIdle},
+	{fullSim, "", "go test ./cluster/quorum -run=TestPowerCuts|TestOperations|TestIdleGroupUnderFaults -seed=20 -seeds=180" + whenIdle},
+	{fullSim, "", "go test ./cluster/quorum -run=TestStreams -seed=10 -seeds=50" + whenIdle},
+	{fullSim, "", "go test ./cluster/quorum -run=TestArchivedStreams -seed=10 -seeds=10" + whenIdle},
+	{fullSim, "", "go test ./queue -run=TestWorkModel -work-seeds=200" + whenIdle},
 
+	{fullE2E, "", "go test ./server ./... -timeout=30m"},
+	{fullE2E, "", "GORACE=atexit_sleep_ms=0 go test " + concurrent + " -race -short -timeout=30m -run=^Fuzz|@slow"},
+	{fullE2E, "", "GORACE=atexit_sleep_ms=0 go test " + lessConcurrent + " -race -short"},
+	{fullE2E, "", suite + "./conformance -run=@norace"},
+	{fullE2E, "", suite + "./schedules ./shovels -race"},
 	{fullE2E, "", suite + "./mutants -timeout=2h -parallel=2 -run=TestMutants$"}, // the Makefile sets LEVERET_BASE
 	{fullE2E, "", suite + "./conformance ./amqp10 ./conversion ./management ./mqtt ./stomp -race -cpu=2 -timeout=20m -skip=@full|@norace"},
 	{fullE2E, "", "LEVERET_SEED=1 test/loopback-only.sh test/conformance/oracle.sh -run=TestRandomSessions"},
