@@ -13,7 +13,7 @@ func TestNotifyReachesSystemd(t *testing.T) {
 	path := filepath.Join(testkit.SocketDir(t), "notify")
 	for _, name := range []string{path, "@" + path} {
 		t.Setenv("NOTIFY_SOCKET", name)
-		notify("STATUS=nobody listens")
+		notify("STATUS=sent before the socket exists")
 		systemd, err := net.ListenPacket("unixgram", name)
 		testkit.Check(t, err)
 		defer systemd.Close()
