@@ -53,7 +53,7 @@ func (c *Conn) Preauthorized(
 	return nil, handle()
 }
 
-// awaitBackend is Stall, except that a failed socket does not discard the frames that have been read.
+// awaitBackend is Stall, except that a failed socket does not discard the frames that have arrived.
 func (c *Conn) awaitBackend(ready <-chan struct{}, cond func() bool) error {
 	err := c.Stall(ready, cond)
 	if !IsDisconnect(err) || err == errAbandoned {

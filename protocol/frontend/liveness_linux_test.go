@@ -64,6 +64,28 @@ func TestStallOutlastsClient(t *testing.T) {
 	}
 }
 
+// A confirm that fails must not discard the publishes that the client sent before it left.
+func TestFailedWriteKeepsInput(t *testing.T) {
+	for name, linger := range map[string]int{"closed": -1, "reset": 0} {
+		t.Run(name, func(t *testing.T) {
+			near, far := loopback(t)
+			_, err := io.WriteString(far, "publish")
+			if err := errors.Join(err, far.(*net.TCPConn).SetLinger(linger), far.Close()); err != nil {
+				t.Fatal(err)
+			}
+			awaitHangUp(t, near)
+			w := newTestWriter(near)
+			for !w.hasFailed() { // the first write to a closed socket succeeds
+				send(w, "confirm")
+				w.running.Wait()
+			}
+			if got, err := io.ReadAll(near); string(got) != "publish" || err != nil {
+				t.Errorf("read %q, %v", got, err)
+			}
+		})
+	}
+}
+
 // awaitHangUp waits until the kernel knows that the peer has left. A read would clear the error of a reset.
 func awaitHangUp(t *testing.T, nc net.Conn) {
 	_ = nc.SetReadDeadline(time.Now().Add(time.Minute)) // fails only on a closed socket, which Read reports

@@ -75,7 +75,7 @@ func (c *Conn) WakeStalled(start time.Time) error {
 	if c.in.stalled = outer; err != nil {
 		return err
 	}
-	if c.out.Flush(); c.out.isClosed() {
+	if c.out.Flush(); c.out.hasFailed() {
 		return net.ErrClosed
 	}
 	if c.abandoned || time.Since(start) < clientCheckDelay {

@@ -1,9 +1,11 @@
 package frontend
 
 import (
+	"errors"
 	"net"
 	"runtime"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
@@ -31,7 +33,7 @@ type Writer struct {
 	partial    *Segment   // the rest of what Flush began, which the goroutine writes first
 	writing    bool       // the goroutine is running, or Flush is writing
 	discarding bool       // all output is dropped
-	closed     bool       // the socket is closed
+	failed     bool       // see hasFailed
 	disowned   bool       // another Writer owns the socket
 	waiting    bool       // the reader waits for drained
 	sent       uint64     // bytes taken from cur to be written
@@ -255,8 +257,8 @@ func (w *Writer) counts() WireCounts {
 func (w *Writer) run() {
 	defer w.running.Done()
 	taken := w.partial
-	if w.partial = nil; taken != nil && taken.writeTo(w.nc) != nil {
-		w.abort()
+	if w.partial = nil; taken != nil {
+		w.write(taken)
 	}
 	for {
 		// The goroutine that started this one often has more to append. Letting it run first makes
@@ -265,10 +267,20 @@ func (w *Writer) run() {
 		if taken = w.swap(taken); taken == nil {
 			return
 		}
-		if err := taken.writeTo(w.nc); err != nil {
-			w.abort()
-		}
+		w.write(taken)
 		w.resumeRefused()
+	}
+}
+
+// write writes s to the socket. If the client has gone, the socket stays open for the reader: what the client sent
+// last, such as publishes and acks, may still be in it. The reader gets an error of its own after that data.
+func (w *Writer) write(s *Segment) {
+	switch err := s.writeTo(w.nc); {
+	case err == nil:
+	case IsReset(err) || errors.Is(err, syscall.EPIPE):
+		w.fail()
+	default:
+		w.abort()
 	}
 }
 
@@ -334,11 +346,11 @@ func (w *Writer) resumeRefused() {
 	}
 }
 
-// isClosed reports whether the socket has been closed, for example after a failed write.
-func (w *Writer) isClosed() bool {
+// hasFailed reports whether a write has failed or the socket has been closed.
+func (w *Writer) hasFailed() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.closed
+	return w.failed
 }
 
 // discard drops the pending output and all future output. The socket stays open.
@@ -365,13 +377,20 @@ func (w *Writer) seal(last []byte) {
 	w.end = &segmentEnd{len(s.b), len(s.refs), s.size}
 }
 
+// fail drops all output, and ends the reader's stalls.
+func (w *Writer) fail() {
+	w.discard()
+	w.mu.Lock()
+	w.failed = true
+	w.mu.Unlock()
+}
+
 // abort closes the socket and drops the pending output. Closing the socket also stops the reader.
 // Any goroutine may call it.
 func (w *Writer) abort() {
-	w.discard()
+	w.fail()
 	w.mu.Lock()
 	owned := !w.disowned
-	w.closed = true
 	w.mu.Unlock()
 	if owned {
 		w.nc.Close()
