@@ -9,6 +9,9 @@ import (
 
 // get handles basic.get. The reply is sent later if the message has to be read from disk.
 func (ch *channel) get(m *wire.BasicGet) error {
+	if ch.conn.out.Discarding() { // the client has gone, so a message taken with no-ack would be lost
+		return nil
+	}
 	name, err := ch.resolveQueue(m.Queue)
 	if err != nil {
 		return err

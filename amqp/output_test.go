@@ -3,6 +3,9 @@ package amqp
 import (
 	"bytes"
 	"io"
+	"net"
+	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -125,4 +128,40 @@ func TestCopiedAndReferencedContentAreEqual(t *testing.T) {
 			}
 		}
 	}
+}
+
+// resettingConn fails every write once gone is set, but still delivers what the client has sent.
+type resettingConn struct {
+	net.Conn
+	gone atomic.Bool
+}
+
+func (c *resettingConn) Write(b []byte) (int, error) {
+	if c.gone.Load() {
+		return 0, syscall.EPIPE
+	}
+	return c.Conn.Write(b)
+}
+
+// The last frames of a client that has gone still add their messages, and remove none.
+func TestFramesAfterFailedWrite(t *testing.T) {
+	withFakeClock(t, Options{}, func(t *testing.T, s *Server) {
+		near, far := net.Pipe()
+		defer far.Close()
+		served := &resettingConn{Conn: near}
+		s.ServeConn(served)
+		c := (&client{t, far, wire.NewReader(far)}).open(0).channel(1)
+		c.declare(1, "q")
+		served.gone.Store(true)
+		c.send(1, &wire.BasicQos{})
+		synctest.Wait() // for the write of the reply
+		c.write(appendPublish(nil, 1, "q", []byte("last")))
+		c.send(1, &wire.BasicGet{Queue: "q", NoAck: true})
+		synctest.Wait()
+		other := pipe(t, s).open(0).channel(1)
+		other.send(1, &wire.QueueDeclare{Queue: "q"})
+		if m := want[*wire.QueueDeclareOk](other); m.MessageCount != 1 {
+			t.Errorf("%d messages, want 1", m.MessageCount)
+		}
+	})
 }

@@ -74,14 +74,23 @@ func TestFailedWriteKeepsInput(t *testing.T) {
 				t.Fatal(err)
 			}
 			awaitHangUp(t, near)
-			w := newTestWriter(near)
-			for !w.hasFailed() { // the first write to a closed socket succeeds
-				send(w, "confirm")
-				w.running.Wait()
-			}
-			if got, err := io.ReadAll(near); string(got) != "publish" || err != nil {
-				t.Errorf("read %q, %v", got, err)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				c := bareConn(t, near)
+				c.in.onWakeup = func() (next time.Time, _ error) { return next, nil }
+				for !c.out.Discarding() { // the first write to a closed socket succeeds
+					send(c.out, "confirm")
+					c.out.running.Wait()
+				}
+				if err := c.WakeStalled(time.Now()); err != nil {
+					t.Errorf("a short stall ended with %v", err)
+				}
+				if err := c.WakeStalled(time.Now().Add(-clientCheckDelay)); !IsDisconnect(err) {
+					t.Errorf("a long stall got %v", err)
+				}
+				if got, err := io.ReadAll(near); string(got) != "publish" || err != nil {
+					t.Errorf("read %q, %v", got, err)
+				}
+			})
 		})
 	}
 }

@@ -75,10 +75,12 @@ func (c *Conn) WakeStalled(start time.Time) error {
 	if c.in.stalled = outer; err != nil {
 		return err
 	}
-	if c.out.Flush(); c.out.hasFailed() {
+	c.out.Flush()
+	short := time.Since(start) < clientCheckDelay
+	if failed, closed := c.out.socketState(); closed || failed && !short {
 		return net.ErrClosed
 	}
-	if c.abandoned || time.Since(start) < clientCheckDelay {
+	if c.abandoned || short {
 		return nil
 	}
 	if gone, err := c.CheckClient(); !gone {

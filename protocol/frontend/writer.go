@@ -33,7 +33,8 @@ type Writer struct {
 	partial    *Segment   // the rest of what Flush began, which the goroutine writes first
 	writing    bool       // the goroutine is running, or Flush is writing
 	discarding bool       // all output is dropped
-	failed     bool       // see hasFailed
+	failed     bool       // a write has found that the client is gone
+	closed     bool       // the socket is closed
 	disowned   bool       // another Writer owns the socket
 	waiting    bool       // the reader waits for drained
 	sent       uint64     // bytes taken from cur to be written
@@ -104,6 +105,13 @@ func (w *Writer) startLocked() {
 // DiscardingLocked reports whether output is dropped, because the socket has failed, discard was
 // called or a WebSocket close frame was sent. A queue.Sink must then accept no deliveries.
 func (w *Writer) DiscardingLocked() bool { return w.discarding || w.end != nil }
+
+// Discarding is DiscardingLocked for a caller that has not locked the Writer.
+func (w *Writer) Discarding() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.DiscardingLocked()
+}
 
 // CountDeliveriesLocked records that the last n bytes appended are deliveries. Deliveries count
 // against the memory budget immediately, and confirms may overtake them.
@@ -278,7 +286,10 @@ func (w *Writer) write(s *Segment) {
 	switch err := s.writeTo(w.nc); {
 	case err == nil:
 	case IsReset(err) || errors.Is(err, syscall.EPIPE):
-		w.fail()
+		w.discard()
+		w.mu.Lock()
+		w.failed = true
+		w.mu.Unlock()
 	default:
 		w.abort()
 	}
@@ -346,11 +357,11 @@ func (w *Writer) resumeRefused() {
 	}
 }
 
-// hasFailed reports whether a write has failed or the socket has been closed.
-func (w *Writer) hasFailed() bool {
+// socketState reports whether a write has found that the client is gone, and whether the socket has been closed.
+func (w *Writer) socketState() (failed, closed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.failed
+	return w.failed, w.closed
 }
 
 // discard drops the pending output and all future output. The socket stays open.
@@ -377,20 +388,13 @@ func (w *Writer) seal(last []byte) {
 	w.end = &segmentEnd{len(s.b), len(s.refs), s.size}
 }
 
-// fail drops all output, and ends the reader's stalls.
-func (w *Writer) fail() {
-	w.discard()
-	w.mu.Lock()
-	w.failed = true
-	w.mu.Unlock()
-}
-
 // abort closes the socket and drops the pending output. Closing the socket also stops the reader.
 // Any goroutine may call it.
 func (w *Writer) abort() {
-	w.fail()
+	w.discard()
 	w.mu.Lock()
 	owned := !w.disowned
+	w.closed = true
 	w.mu.Unlock()
 	if owned {
 		w.nc.Close()
