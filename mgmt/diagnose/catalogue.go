@@ -14,7 +14,7 @@ type Kind struct {
 	Title    string // the label in the management UI
 
 	// Text describes the problem, and Fix the next step. They start in lower case and have no final full stop. Both
-	// are templates of package text/template, with the functions in textFuncs. Their data is the evidence, and also
+	// are templates (see render.go), with the functions in textFuncs. Their data is the evidence, and also
 	// VHost, Exchange and Node. Counted is true if the number of messages precedes the text.
 	Text, Fix string
 	Cases     Cases // the variants that a check can select with Finding.As

@@ -133,7 +133,7 @@ var nodeKinds = []Kind{
 		Advice: "Finish the [rolling upgrade](../operate/upgrading.md#rolling-upgrade)"},
 	{Code: "awaiting_replicas", Severity: Note, Title: "Queues with one copy", Audience: Monitoring, AsNote: Printed,
 		Text: "durable queues with one copy on node {{.Node}}: {{.count}}, such as {{q .queue}} in virtual host " +
-			"{{q .vhost}}; {{or .reason `they are being replicated`}}",
+			"{{q .vhost}}; {{with .reason}}{{.}}{{else}}they are being replicated{{end}}",
 		Fix: "keep all nodes running",
 		Cases: Cases{
 			"blocked": {Severity: Warn, Fix: "{{.fix}}"},

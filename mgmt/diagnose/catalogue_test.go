@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"text/template"
+	"text/template/parse"
 )
 
 var update = flag.Bool("update", false, "rewrite docs/reference/findings.md")
@@ -67,7 +67,7 @@ func TestKindsAreComplete(t *testing.T) {
 			t.Errorf("%s needs Advice for the reference page, because its Fix is a template", k.Code)
 		}
 		for _, c := range append(slices.Collect(maps.Values(k.Cases)), Case{Text: k.Text, Fix: k.Fix}) {
-			if _, err := template.New(k.Code).Funcs(textFuncs).Parse(c.Text + c.Fix); err != nil {
+			if _, err := parse.Parse(k.Code, c.Text+c.Fix, "", "", textFuncs); err != nil {
 				t.Error(err)
 			}
 		}
@@ -99,6 +99,24 @@ func TestChecksMatchTheCatalogue(t *testing.T) {
 	for _, m := range calls.FindAllStringSubmatch(checks, -1) {
 		if _, isCase := cases[m[2]]; !isCase && kindsByCode()[m[1]] == nil {
 			t.Errorf("the catalogue lacks the name in %s", m[0])
+		}
+	}
+}
+
+func TestRender(t *testing.T) {
+	data := Evidence{"n": 2, "list": []string{"a", "b"}, "inner": map[string]string{"name": "x"}, "empty": ""}
+	for source, want := range map[string]string{
+		"{{if gt .n 1}}{{index .list 1}}{{else}}one{{end}}":         "b",
+		"{{with .inner}}{{q .name}} {{$.n}}{{end}}":                 `"x" 2`,
+		"{{with .empty}}{{.}}{{else}}{{more 5 (len .list)}}{{end}}": " and 3 more",
+		"{{if not .missing}}{{.missing}} {{join .list `+`}}{{end}}": "<no value> a+b",
+		"before {{q .n}}":             "before template: reflect: Call using int as type string",
+		"{{range .list}}{{.}}{{end}}": "template: unsupported: {{range .list}}{{.}}{{end}}",
+		"{{.n | size}}":               "template: unsupported: .n | size",
+		"{{typo}}":                    `template: :1: function "typo" not defined`,
+	} {
+		if got := render(source, data); got != want {
+			t.Errorf("%s: got %q, want %q", source, got, want)
 		}
 	}
 }

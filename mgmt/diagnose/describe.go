@@ -6,7 +6,6 @@ import (
 	"reflect"
 	"strconv"
 	"strings"
-	"text/template"
 	"time"
 )
 
@@ -32,21 +31,13 @@ func (f Finding) Describe() Finding {
 	return f
 }
 
-// render shows a mistake in a template as part of the text, so that the finding is still reported.
-func render(source string, data Evidence) string {
-	var text strings.Builder
-	t, err := template.New("").Funcs(textFuncs).Parse(source)
-	if err == nil {
-		err = t.Execute(&text, data)
-	}
-	if err != nil {
-		text.WriteString(err.Error())
-	}
-	return text.String()
-}
-
 // textFuncs are the functions for the templates of the catalogue.
-var textFuncs = template.FuncMap{
+var textFuncs = map[string]any{
+	"not":      func(v any) bool { return !isTrue(v) },
+	"lt":       func(a, b any) bool { return number(a) < number(b) },
+	"gt":       func(a, b any) bool { return number(a) > number(b) },
+	"len":      func(slice any) int { return reflect.ValueOf(slice).Len() },
+	"index":    func(slice any, i int) any { return reflect.ValueOf(slice).Index(i).Interface() },
 	"q":        strconv.Quote,
 	"clause":   func(sentence string) string { return strings.TrimRight(sentence, ":. ") },
 	"join":     join,
