@@ -22,14 +22,15 @@ func TestServerDoesNotLinkS3Client(t *testing.T) {
 
 // One call of a method by a computed name, as in Template.Execute, makes the linker keep every exported method.
 func TestLinkerDropsUnusedMethods(t *testing.T) {
-	out, err := exec.Command("go", "build", "-C", "../..", "-ldflags=-w -dumpdep",
-		"-o", filepath.Join(t.TempDir(), "leveret"), "./cmd/leveret").CombinedOutput()
-	if err != nil || !strings.Contains(string(out), "main.main -> ") {
-		t.Fatalf("%v: %.1000s", err, out)
+	binary := filepath.Join(t.TempDir(), "leveret")
+	if out, err := exec.Command("go", "build", "-C", "../..", "-o", binary, "./cmd/leveret").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
 	}
-	for line := range strings.Lines(string(out)) {
-		if strings.Contains(line, "<ReflectMethod>") {
-			t.Fatalf("the binary grows by about 9 MB because of %s", line)
-		}
+	symbols, err := exec.Command("go", "tool", "nm", binary).Output()
+	if err != nil || !strings.Contains(string(symbols), " main.main\n") {
+		t.Fatalf("cannot list the symbols: %v", err)
+	}
+	if strings.Contains(string(symbols), " reflect.Value.TrySend\n") { // which nothing calls
+		t.Error("the binary keeps 9 MB of unused methods; -ldflags=-dumpdep marks the cause with <ReflectMethod>")
 	}
 }
