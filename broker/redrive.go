@@ -259,6 +259,7 @@ func (r *redrive) run() {
 			state, reason, more = "failed", err.Error(), false
 		}
 	}
+	r.audit(state)
 	r.s.Close()
 	r.manager.mu.Lock()
 	defer r.manager.mu.Unlock()

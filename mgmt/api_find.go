@@ -161,7 +161,7 @@ func (c *request) findOnPeer(node, name string, query history.Query) (*api.Messa
 
 // cancelByID deletes the waiting messages with an ID, and responds once that is durable.
 func (c *request) cancelByID(in *api.CancelQuery) (*api.Cancellation, error) {
-	return withQueueByID(c, in.ID, func(_ *broker.Session, q *queue.Queue) (*api.Cancellation, error) {
+	return withQueueByID(c, in.ID, func(s *broker.Session, q *queue.Queue) (*api.Cancellation, error) {
 		markHeld := in.Held != ""
 		if markHeld && in.Held != "cancel" {
 			return nil, badField("held", "must be cancel")
@@ -170,6 +170,7 @@ func (c *request) cancelByID(in *api.CancelQuery) (*api.Cancellation, error) {
 			return nil, badRequest("messages cannot be deleted from a stream; cancel the ID in the queue instead")
 		}
 		r, err := c.broker().CancelByID(c.r.Context(), q, in.ID, markHeld)
+		s.AuditCancellation(q, in.ID, r, err)
 		if err != nil {
 			return nil, err
 		}

@@ -1,0 +1,114 @@
+package broker
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/queue"
+)
+
+// An Action is an operation that destroys, repeats or exports messages, or stops their delivery. Its log line is
+// "audit: queue purged", and its event has the routing key "audit.queue.purged". docs/reference/logging.md lists all
+// actions.
+type Action string
+
+// The audited actions.
+const (
+	QueuePurged       Action = "queue purged"
+	MessagesCancelled Action = "messages cancelled"
+	MessagesDiscarded Action = "messages discarded"
+	MessagesRedriven  Action = "messages redriven"
+	MessagesReplayed  Action = "messages replayed"
+	FailuresDismissed Action = "failures dismissed"
+)
+
+// Uncounted is the count of an action that has none, or whose count is unknown.
+const Uncounted = -1
+
+// Audit writes one log line and publishes one event for an action of the user by. Only one node may call it for an
+// action, once the action has taken effect. vhost and queue may be empty. details alternates between keys and values;
+// a value that is nil or empty is omitted. Audit may be called with any lock held.
+func (b *Broker) Audit(by string, action Action, vhost, queue string, count int, details ...any) {
+	b.events.operation(by, action, vhost, queue, count, details...)
+}
+
+// Audit is Broker.Audit for the session's user and virtual host. The session may be closed.
+func (s *Session) Audit(action Action, queue string, count int, details ...any) {
+	s.b.Audit(s.opt.User.Name(), action, s.vhost.name, queue, count, append(details, "connection", s.opt.Name)...)
+}
+
+// operation implements Broker.Audit.
+func (e *events) operation(by string, action Action, vhost, queue string, count int, details ...any) {
+	pairs := []any{"vhost", vhost, "queue", queue}
+	if count != Uncounted {
+		pairs = append(pairs, "messages", count)
+	}
+	var attrs []any
+	var fields []message.Field
+	for pairs = append(pairs, details...); len(pairs) >= 2; pairs = pairs[2:] {
+		key, value := fmt.Sprint(pairs[0]), auditValue(pairs[1])
+		if value == "" {
+			continue
+		}
+		fields = append(fields, message.Field{Name: key, Value: value})
+		if text, ok := value.(string); ok {
+			value = EscapeForLog(text)
+		}
+		attrs = append(attrs, key, value)
+	}
+	e.opt.Logger.Info("audit: "+string(action), append(attrs, "by", EscapeForLog(by))...)
+	e.emit("audit."+strings.ReplaceAll(string(action), " ", "."),
+		append(fields, stringHeader("user_who_performed_action", by))...)
+}
+
+// maxAuditBytes limits each text of an action, so that the headers of its event fit into a frame.
+const maxAuditBytes = 512
+
+// auditValue converts a detail to a bool, an int64 or a string.
+func auditValue(v any) any {
+	switch v := v.(type) {
+	case nil:
+		return ""
+	case bool, int64:
+		return v
+	case int:
+		return int64(v)
+	case uint64:
+		return int64(v)
+	}
+	text := fmt.Sprint(v)
+	if len(text) > maxAuditBytes {
+		return string(message.TrimPartialRune([]byte(text[:maxAuditBytes]))) + "..."
+	}
+	return text
+}
+
+// AuditCancellation records the results of Broker.CancelByID.
+func (s *Session) AuditCancellation(q *queue.Queue, id string, r queue.CancelResult, err error) {
+	if n := r.Cancelled + r.Marked; n > 0 {
+		s.Audit(MessagesCancelled, q.Options().Name, n, "id", id, "error", err)
+	}
+}
+
+// audit records what a job has done, whether it has finished, failed or been cancelled.
+func (r *redrive) audit(state string) {
+	if r.DryRun || r.Moved == 0 {
+		return
+	}
+	action, details := MessagesRedriven, []any{"job", r.ID, "state", state, "from", r.opt.State}
+	switch o := &r.opt; {
+	case o.Discard:
+		action = MessagesDiscarded
+	case o.Replay != nil:
+		action, details = MessagesReplayed, append(details, "source_queue", o.Replay.Queue, "id", o.Replay.ID)
+	case o.Copy:
+		details = append(details, "copy", true)
+	}
+	if r.opt.Queue != nil {
+		details = append(details, "to_queue", *r.opt.Queue)
+	} else if r.opt.Exchange != nil {
+		details = append(details, "to_exchange", *r.opt.Exchange)
+	}
+	r.s.Audit(action, r.Queue, r.Moved, details...)
+}
