@@ -21,7 +21,7 @@ func importedForm(args message.Table) string {
 func (i *importer) compareExchange(old, def *meta.Exchange) {
 	if old.Kind != def.Kind || old.Durable != def.Durable || old.AutoDelete != def.AutoDelete ||
 		old.Internal != def.Internal || importedForm(old.Arguments) != importedForm(def.Arguments) {
-		i.skip("exchanges", def.VHost, def.Name, "already exists with different properties and was not changed")
+		i.conflict("exchanges", def.VHost, def.Name, "", diffFields(fieldsOf(old), fieldsOf(def)))
 	}
 }
 
@@ -35,11 +35,15 @@ func queueDifference(old *queueRef, def *meta.Queue) error {
 }
 
 // compareQueue reports the difference between a queue and the one that has its name, if there is one.
-func (i *importer) compareQueue(q *meta.Queue, difference error) {
+func (i *importer) compareQueue(old, q *meta.Queue, difference error) {
 	if difference != nil {
-		i.skip("queues", q.VHost, q.Name, "already exists with different properties and was not changed: %s",
-			errorText(difference))
+		i.conflict("queues", q.VHost, q.Name, ": "+errorText(difference), diffFields(fieldsOf(old), fieldsOf(q)))
 	}
+}
+
+func (i *importer) conflict(section, vhost, name, detail string, changes []PlannedChange) {
+	i.addWarning(ImportWarning{Section: section, VHost: vhost, Name: name, Skipped: true, Conflict: true,
+		Text: "already exists with different properties and was not changed" + detail, Changes: changes})
 }
 
 // bindingIndex has the existing bindings with arguments, so that an import searches each destination only once.
@@ -48,6 +52,10 @@ type bindingIndex map[bindingDest]map[bindingForm]*meta.Binding
 type bindingDest struct {
 	name       meta.Name
 	isExchange bool
+}
+
+func destOfBinding(bd *meta.Binding) bindingDest {
+	return bindingDest{meta.Name{VHost: bd.VHost, Name: bd.Dest}, bd.ToExchange}
 }
 
 type bindingForm struct{ source, key, arguments string }
@@ -61,7 +69,7 @@ func (i *importer) hasBinding(bd *meta.Binding) bool {
 	if exists := i.b.meta.HasBinding(bd); exists || len(bd.Arguments) == 0 {
 		return exists
 	}
-	dest := bindingDest{meta.Name{VHost: bd.VHost, Name: bd.Dest}, bd.ToExchange}
+	dest := destOfBinding(bd)
 	if i.oldBindings[dest] == nil {
 		i.oldBindings[dest] = map[bindingForm]*meta.Binding{}
 		for _, old := range i.b.meta.BindingsTo(dest.name, dest.isExchange) {

@@ -24,27 +24,28 @@ import (
 // parameters, policy keys and exchange types are stored, included in later exports, and reported as
 // warnings. Clients can use the node during the import.
 func (b *Broker) Import(ctx context.Context, definitions json.RawMessage) (ImportReport, error) {
-	return b.importAll(ctx, "", definitions, nil)
+	return b.ImportWith(ctx, definitions, ImportOptions{})
 }
 
-// ImportVHost imports into one virtual host. It ignores the cluster-wide sections, and the virtual
-// host names in the other sections.
-func (b *Broker) ImportVHost(ctx context.Context, vhost string, definitions json.RawMessage) (ImportReport, error) {
-	if _, err := b.VHosts.Get(vhost); err != nil {
-		return ImportReport{}, err
-	}
-	return b.importAll(ctx, vhost, definitions, nil)
+// ImportOptions vary an import.
+type ImportOptions struct {
+	// VHost, unless it is empty, is the only virtual host to import into. The import then ignores the cluster-wide
+	// sections, and the virtual host names in the other sections.
+	VHost string
+	// Pauses are shovels and upstreams to pause before they can start. They need not be part of the definitions.
+	Pauses []meta.ParameterName
+	// Removals come from PlanPruning, for the same definitions.
+	Removals Removals
 }
 
-// ImportPausing is Import, or ImportVHost if vhost is not empty. It pauses the given shovels and upstreams before
-// they can start. They need not be part of the definitions.
-func (b *Broker) ImportPausing(
-	ctx context.Context, vhost string, definitions json.RawMessage, pauses []meta.ParameterName,
-) (ImportReport, error) {
-	if _, err := b.VHosts.Get(vhost); vhost != "" && err != nil {
+// ImportWith is Import with options.
+func (b *Broker) ImportWith(ctx context.Context, definitions json.RawMessage, o ImportOptions) (ImportReport, error) {
+	if _, err := b.VHosts.Get(o.VHost); o.VHost != "" && err != nil {
 		return ImportReport{}, err
 	}
-	return b.importAll(ctx, vhost, definitions, pauses)
+	i := b.newImporter(o.VHost)
+	i.pausedLinks, i.removals = slices.Clone(o.Pauses), o.Removals
+	return i.run(ctx, definitions)
 }
 
 // LastImport returns the report of the last import.
@@ -63,14 +64,6 @@ func (b *Broker) newImporter(only string) importer {
 			Schedules: []ImportedSchedule{}}}
 }
 
-func (b *Broker) importAll(
-	ctx context.Context, only string, definitions json.RawMessage, pauses []meta.ParameterName,
-) (ImportReport, error) {
-	i := b.newImporter(only)
-	i.pausedLinks = slices.Clone(pauses)
-	return i.run(ctx, definitions)
-}
-
 func (i *importer) run(ctx context.Context, definitions json.RawMessage) (ImportReport, error) {
 	b := i.b
 	if err := i.read(ctx, definitions); err != nil {
@@ -86,7 +79,8 @@ func (i *importer) run(ctx context.Context, definitions json.RawMessage) (Import
 			return nil, err
 		}
 		i.access.apply(i)
-		return i.apply(defaults), nil
+		i.abortedBefore = b.updates.commits.lastAborted.Load()
+		return append(i.apply(defaults), i.pruneSettings()...), nil
 	}); err != nil {
 		return ImportReport{}, err
 	}
@@ -117,7 +111,7 @@ func parseDefinitions(definitions json.RawMessage) (doc map[string]json.RawMessa
 //  1. It reads all sections without holding Broker.mu. This step takes the longest.
 //  2. With Broker.mu held, it checks the sections against each other and against the existing
 //     definitions, and applies everything except exchanges, queues and bindings.
-//  3. It creates the exchanges, queues and bindings in chunks.
+//  3. It creates the exchanges, queues and bindings in chunks, and then prunes bindings.
 type importer struct {
 	b            *Broker
 	onlyVHost    string        // import into this virtual host only; empty means a full import
@@ -138,7 +132,7 @@ type importer struct {
 	permissions []meta.Permission
 	topics      []meta.TopicPermission
 	parameters  []meta.Parameter
-	pausedLinks []meta.ParameterName // see checkPause and ImportPausing
+	pausedLinks []meta.ParameterName // see checkPause and ImportOptions
 	schedules   []importedSchedule   // those of parameters that can run
 	globals     []meta.GlobalParameter
 	policies    []meta.Policy
@@ -150,6 +144,10 @@ type importer struct {
 	faultVHosts map[string]bool // the virtual hosts that get fault rules
 
 	pendingSchedules pendingSchedules
+
+	scope         *pruneScope // nil except in PlanPruning
+	removals      Removals
+	abortedBefore uint64 // committer.lastAborted before the first change
 }
 
 // sections lists the sections in the order in which RabbitMQ reads them. An import into one virtual
@@ -192,6 +190,9 @@ func (i *importer) read(ctx context.Context, definitions json.RawMessage) error 
 		if begin, err := d.Token(); err != nil || begin != json.Delim('[') && begin != nil {
 			return invalidf("%s must be a list", s.name)
 		}
+		if i.scope != nil {
+			i.scope.sections[s.name] = raw[0] == '['
+		}
 		for d.More() {
 			var item json.RawMessage
 			if err := cmp.Or(ctx.Err(), d.Decode(&item)); err != nil {
@@ -199,6 +200,9 @@ func (i *importer) read(ctx context.Context, definitions json.RawMessage) error 
 			}
 			if err := i.readItem(definitionItem{s.name, i.report.Imported[s.name], item}, s.read); err != nil {
 				return err
+			}
+			if i.scope != nil {
+				i.scope.note(i.onlyVHost, s.name, item)
 			}
 			i.skipMisspelled(s.name, item)
 			i.skipReplaced(s.name, item, given)

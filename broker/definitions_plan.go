@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/leveretmq/leveret/broker/meta"
+	"github.com/leveretmq/leveret/internal/message"
 )
 
 // ImportPlan describes what an import would do. Each list has at most 1,000 items.
@@ -21,7 +22,17 @@ type ImportPlan struct {
 	Unknown     []PlannedItem `json:"unknown"` // skipped or stored without effect; Text gives the reason
 	More        int           `json:"more"`    // number of items that did not fit in New and Changed
 	MoreUnknown int           `json:"more_unknown"`
-	Skipped     int           `json:"skipped"` // number of unknown items, listed or not, that would not be stored
+	Skipped     int           `json:"skipped"`   // number of unknown items, listed or not, that would not be stored
+	Conflicts   int           `json:"conflicts"` // number of skipped items that are conflicts; see ImportWarning
+
+	// Only PlanPruning fills these in.
+	Pruned       []PlannedItem `json:"pruned"`
+	MorePruned   int           `json:"more_pruned"`
+	Kept         []PlannedItem `json:"kept"` // bindings that the definitions lack, with the Reason why they stay
+	MoreKept     int           `json:"more_kept"`
+	PruneRefused string        `json:"prune_refused,omitempty"` // why the import must not run
+	Removals     Removals      `json:"-"`
+
 	// Policies holds all new and changed policies, for Policies.Impact.
 	Policies []meta.Policy `json:"-"`
 	// Links holds the shovels, upstreams and upstream sets that would exist afterwards, sorted by name.
@@ -57,8 +68,12 @@ type PlannedItem struct {
 	Changes []PlannedChange `json:"changes"`
 	// Patterns lists the regular expressions of a permission or topic permission.
 	Patterns string  `json:"patterns,omitempty"`
-	Skipped  bool    `json:"skipped,omitempty"` // see ImportWarning
-	Next     []int64 `json:"next,omitempty"`    // see ImportedSchedule
+	Skipped  bool    `json:"skipped,omitempty"`  // see ImportWarning
+	Next     []int64 `json:"next,omitempty"`     // see ImportedSchedule
+	Conflict bool    `json:"conflict,omitempty"` // see ImportWarning
+	// Details is the definition of a policy, or the arguments of a queue, exchange or binding.
+	Details json.RawMessage `json:"details,omitempty"`
+	Reason  string          `json:"reason,omitempty"`
 }
 
 // PlannedChange is a field whose value would change. From or To is null if the field is unset.
@@ -70,15 +85,28 @@ type PlannedChange struct {
 
 const maxPlannedItems = 1000 // per list
 
-// PlanImport reports what Import would do, or ImportVHost if vhost is not empty. It changes
-// nothing, and returns the error that the import would return.
+// PlanImport reports what an import would do; see ImportOptions for vhost. It changes nothing, and returns the error
+// that the import would return.
 func (b *Broker) PlanImport(ctx context.Context, vhost string, definitions json.RawMessage) (ImportPlan, error) {
+	return b.planImport(ctx, vhost, definitions, nil)
+}
+
+// PlanPruning is PlanImport for an import that prunes.
+func (b *Broker) PlanPruning(ctx context.Context, vhost string, definitions json.RawMessage) (ImportPlan, error) {
+	return b.planImport(ctx, vhost, definitions,
+		&pruneScope{map[string]bool{}, map[string]bool{}, map[meta.ParameterName]bool{}})
+}
+
+func (b *Broker) planImport(
+	ctx context.Context, vhost string, definitions json.RawMessage, scope *pruneScope,
+) (ImportPlan, error) {
 	if _, err := b.VHosts.Get(vhost); vhost != "" && err != nil {
 		return ImportPlan{}, err
 	}
 	p := planner{importer: b.newImporter(vhost),
-		plan: ImportPlan{New: []PlannedItem{}, Changed: []PlannedItem{}, Unknown: []PlannedItem{}}}
-	p.dryRun = true
+		plan: ImportPlan{New: []PlannedItem{}, Changed: []PlannedItem{}, Unknown: []PlannedItem{},
+			Pruned: []PlannedItem{}, Kept: []PlannedItem{}, Removals: Removals{routing: map[meta.PolicyName]bool{}}}}
+	p.dryRun, p.scope = true, scope
 	if err := p.read(ctx, definitions); err != nil {
 		return ImportPlan{}, err
 	}
@@ -89,15 +117,20 @@ func (b *Broker) PlanImport(ctx context.Context, vhost string, definitions json.
 	p.newExchanges, p.newQueues = map[meta.Name]*meta.Exchange{}, map[meta.Name]*meta.Queue{}
 	err := cmp.Or(planInChunks(ctx, &p, p.exchanges, p.planExchange),
 		planInChunks(ctx, &p, p.queues, p.planQueue), planInChunks(ctx, &p, p.bindings, p.planBinding))
+	if err == nil && scope != nil {
+		p.plan.PruneRefused = p.report.pruneRefusal()
+		if err = scope.checkPrunable(definitions); err == nil {
+			err = p.planRemovals(ctx)
+		}
+	}
 	if err == nil {
 		p.planLinks()
 		err = p.planFederation(ctx)
 	}
-	listed := min(len(p.report.Warnings), maxPlannedItems)
-	p.plan.MoreUnknown, p.plan.Skipped = len(p.report.Warnings)-listed, p.report.CountSkipped()
-	for _, w := range p.report.Warnings[:listed] {
-		p.add(&p.plan.Unknown,
-			PlannedItem{Kind: kindOfSection(w.Section), VHost: w.VHost, Name: w.Name, Text: w.Text, Skipped: w.Skipped})
+	p.plan.Skipped, p.plan.Conflicts = p.report.CountSkipped(), p.report.CountConflicts()
+	for _, w := range p.report.Warnings {
+		addPlanned(&p.plan.Unknown, &p.plan.MoreUnknown, PlannedItem{Kind: kindOfSection(w.Section), VHost: w.VHost,
+			Name: w.Name, Text: w.Text, Skipped: w.Skipped, Conflict: w.Conflict, Changes: w.Changes})
 	}
 	return p.plan, err
 }
@@ -118,9 +151,12 @@ func kindOfSection(section string) string {
 	return strings.TrimSuffix(section, "s")
 }
 
-func (p *planner) add(list *[]PlannedItem, item PlannedItem) {
+func (p *planner) add(list *[]PlannedItem, item PlannedItem) { addPlanned(list, &p.plan.More, item) }
+
+// addPlanned counts the item in more if the list is full.
+func addPlanned(list *[]PlannedItem, more *int, item PlannedItem) {
 	if len(*list) == maxPlannedItems {
-		p.plan.More++
+		*more++
 		return
 	}
 	if item.Changes == nil {
@@ -166,12 +202,28 @@ func (p *planner) planSettings() {
 		planDefinition(p, PlannedItem{Kind: "global_parameter", Name: x.Name}, m.GlobalParameters[x.Name], &x)
 	}
 	for _, x := range p.policies {
-		planDefinition(p, PlannedItem{Kind: componentOf(x.PolicyName), VHost: x.VHost, Name: x.Name, Text: x.Pattern},
-			m.Policies[x.PolicyName], &x)
+		planDefinition(p, plannedPolicy(&x), m.Policies[x.PolicyName], &x)
 		if old := m.Policies[x.PolicyName]; old == nil || !meta.Equal(old, &x) {
 			p.plan.Policies = append(p.plan.Policies, x)
 		}
 	}
+}
+
+func plannedPolicy(x *meta.Policy) PlannedItem {
+	return PlannedItem{Kind: componentOf(x.PolicyName), VHost: x.VHost, Name: x.Name, Text: x.Pattern,
+		Details: x.Definition}
+}
+
+func plannedBinding(bd *meta.Binding) PlannedItem {
+	return PlannedItem{Kind: "binding", VHost: bd.VHost, Name: bd.Source + " -> " + bd.Dest, Text: bd.Key,
+		Details: plannedArguments(bd.Arguments)}
+}
+
+func plannedArguments(args message.Table) json.RawMessage {
+	if len(args) == 0 {
+		return nil
+	}
+	return jsonOfTable(args)
 }
 
 // planDefinition adds a definition to the plan. old is nil if none of that name exists.
@@ -183,8 +235,11 @@ func planDefinition[T any, P meta.Stored[T]](p *planner, item PlannedItem, old, 
 		p.plan.Same++
 	default:
 		item.Changes = diffFields(fieldsOf(old), fieldsOf(now))
-		if x, ok := any(now).(*meta.Parameter); ok && x.Component != ComponentSchedule {
+		switch x := any(now).(type) {
+		case *meta.Parameter:
 			p.b.opt.hideChangedSecrets(x.ParameterName, item.Changes)
+		case *meta.GlobalParameter:
+			p.b.opt.hideChangedSecrets(meta.ParameterName{Name: x.Name}, item.Changes)
 		}
 		p.add(&p.plan.Changed, item)
 	}
@@ -211,6 +266,11 @@ func fieldsOf(def any) map[string]json.RawMessage {
 		nested, def = d.Value, DefinedGlobal{Value: d.Value}
 	case *meta.Policy:
 		nested, def = d.Definition, DefinedPolicy{Pattern: d.Pattern, ApplyTo: d.ApplyTo, Priority: d.Priority}
+	case *meta.Queue:
+		nested, def = jsonOfTable(exportedArguments(d)), DefinedQueue{Durable: d.Durable, AutoDelete: d.AutoDelete}
+	case *meta.Exchange:
+		nested = jsonOfTable(d.Arguments)
+		def = DefinedExchange{Type: d.Kind, Durable: d.Durable, AutoDelete: d.AutoDelete, Internal: d.Internal}
 	}
 	fields, inner := map[string]json.RawMessage{}, map[string]json.RawMessage{}
 	text, _ := json.Marshal(def) // strings, numbers and valid JSON always encode
@@ -279,7 +339,8 @@ func (p *planner) planExchange(x *meta.Exchange) (item PlannedItem, isNew bool) 
 		return item, false
 	}
 	p.newExchanges[at] = x
-	return PlannedItem{Kind: "exchange", VHost: x.VHost, Name: x.Name, Text: x.Kind}, true
+	return PlannedItem{Kind: "exchange", VHost: x.VHost, Name: x.Name, Text: x.Kind,
+		Details: plannedArguments(x.Arguments)}, true
 }
 
 func (p *planner) planQueue(q *meta.Queue) (item PlannedItem, isNew bool) {
@@ -290,7 +351,7 @@ func (p *planner) planQueue(q *meta.Queue) (item PlannedItem, isNew bool) {
 		if first.Durable != q.Durable || first.AutoDelete != q.AutoDelete {
 			difference = errors.New("an earlier entry has another durable or auto_delete")
 		}
-		p.compareQueue(q, difference)
+		p.compareQueue(first, q, difference)
 		return item, false
 	}
 	if v, _ := p.vhostOrEmpty(q.VHost); !p.shouldCreateQueue(v, q) {
@@ -301,7 +362,8 @@ func (p *planner) planQueue(q *meta.Queue) (item PlannedItem, isNew bool) {
 	}
 	kind, _ := q.Arguments.Get("x-queue-type")
 	text, _ := kind.(string)
-	return PlannedItem{Kind: "queue", VHost: q.VHost, Name: q.Name, Text: cmp.Or(text, "classic")}, true
+	return PlannedItem{Kind: "queue", VHost: q.VHost, Name: q.Name, Text: cmp.Or(text, "classic"),
+		Details: plannedArguments(withoutField(q.Arguments, "x-queue-type"))}, true
 }
 
 func (p *planner) planBinding(bd *meta.Binding) (item PlannedItem, isNew bool) {
@@ -316,6 +378,8 @@ func (p *planner) planBinding(bd *meta.Binding) (item PlannedItem, isNew bool) {
 		p.warnDanglingBinding(bd)
 		return item, false
 	}
-	item = PlannedItem{Kind: "binding", VHost: bd.VHost, Name: bd.Source + " -> " + bd.Dest, Text: bd.Key}
-	return item, !p.hasBinding(bd)
+	if p.hasBinding(bd) {
+		return item, false
+	}
+	return plannedBinding(bd), true
 }

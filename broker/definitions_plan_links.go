@@ -46,6 +46,11 @@ func (p *planner) planFederation(ctx context.Context) error {
 				proposed, _ = proposed.withPolicy(def.PolicyName, p.b.Policies.compilePolicy(&def))
 			}
 		}
+		for _, n := range p.plan.Removals.Policies {
+			if n.VHost == l.VHost {
+				proposed, _ = proposed.withPolicy(n, nil)
+			}
+		}
 		listed := map[[2]*policy]bool{}
 		for t, exists := range targets { // mu is not held, because patterns may be slow to match
 			if err := ctx.Err(); err != nil {

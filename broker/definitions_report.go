@@ -16,6 +16,7 @@ type ImportReport struct {
 	Imported  map[string]int     `json:"imported"` // by section
 	Warnings  []ImportWarning    `json:"warnings"`
 	Schedules []ImportedSchedule `json:"schedules"`
+	Pruned    int                `json:"pruned"` // number of deleted definitions
 }
 
 // ImportedSchedule has the next runs of a schedule, in Unix milliseconds. A paused schedule has none.
@@ -33,12 +34,25 @@ type ImportWarning struct {
 	Text    string `json:"text"`
 	// Skipped means that the definition, or a part of it, was not stored.
 	Skipped bool `json:"skipped"`
+	// Conflict means that a queue or exchange was skipped because it exists with other properties, which Changes lists.
+	Conflict bool            `json:"conflict,omitempty"`
+	Changes  []PlannedChange `json:"changes,omitempty"`
 }
 
 // CountSkipped returns the number of warnings about something that was not stored.
 func (r *ImportReport) CountSkipped() (n int) {
 	for _, w := range r.Warnings {
 		if w.Skipped {
+			n++
+		}
+	}
+	return n
+}
+
+// CountConflicts returns the number of warnings about a conflict.
+func (r *ImportReport) CountConflicts() (n int) {
+	for _, w := range r.Warnings {
+		if w.Conflict {
 			n++
 		}
 	}
@@ -56,12 +70,13 @@ func (w ImportWarning) String() string {
 
 // warn reports a definition that is stored, but may not work as its author expects.
 func (i *importer) warn(section, vhost, name, format string, args ...any) {
-	i.addWarning(ImportWarning{section, vhost, name, fmt.Sprintf(format, args...), false})
+	i.addWarning(ImportWarning{Section: section, VHost: vhost, Name: name, Text: fmt.Sprintf(format, args...)})
 }
 
 // skip reports a definition that is not stored as it was given.
 func (i *importer) skip(section, vhost, name, format string, args ...any) {
-	i.addWarning(ImportWarning{section, vhost, name, fmt.Sprintf(format, args...), true})
+	i.addWarning(ImportWarning{Section: section, VHost: vhost, Name: name, Text: fmt.Sprintf(format, args...),
+		Skipped: true})
 }
 
 // addWarning adds a warning to the report and to the log.

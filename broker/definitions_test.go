@@ -150,7 +150,7 @@ func TestExportRoundTrip(t *testing.T) {
 	}
 	third := newNode(t)
 	third.vhost("copy")
-	if _, err := third.ImportVHost(t.Context(), "copy", json.RawMessage(text)); err != nil {
+	if _, err := third.ImportWith(t.Context(), json.RawMessage(text), ImportOptions{VHost: "copy"}); err != nil {
 		t.Fatal(err)
 	}
 	copied, err := third.ExportVHost("copy")
@@ -161,7 +161,7 @@ func TestExportRoundTrip(t *testing.T) {
 	if _, err := n.ExportVHost("none"); kindOf(t, err) != NotFound {
 		t.Error(err)
 	}
-	if _, err := n.ImportVHost(t.Context(), "none", json.RawMessage(`{}`)); kindOf(t, err) != NotFound {
+	if _, err := n.ImportWith(t.Context(), json.RawMessage(`{}`), ImportOptions{VHost: "none"}); kindOf(t, err) != NotFound {
 		t.Error(err)
 	}
 }

@@ -24,6 +24,9 @@ func (i *importer) finish(ctx context.Context) (ImportReport, error) {
 		err = applyInChunks(ctx, i, "bindings", i.bindings, i.applyBinding)
 	}
 	if err == nil {
+		err = i.pruneRoutes(ctx)
+	}
+	if err == nil {
 		err = i.b.updates.administer(ctx, func() ([]meta.Change, error) {
 			i.b.lastImport = i.report
 			return nil, nil
@@ -160,7 +163,7 @@ func (i *importer) applyQueue(def *meta.Queue) []meta.Change {
 // held, at least for reading.
 func (i *importer) shouldCreateQueue(v *vhost, q *meta.Queue) bool {
 	if old := v.queues[q.Name]; old != nil {
-		i.compareQueue(q, queueDifference(old, q))
+		i.compareQueue(old.def, q, queueDifference(old, q))
 		return false
 	}
 	if strings.HasPrefix(q.Name, statePrefix) {

@@ -148,10 +148,15 @@ func (ps *Parameters) Delete(ctx context.Context, n meta.ParameterName) error {
 			return nil, parameterNotFound(n)
 		}
 		if n.Component == ComponentSchedule {
-			return append(ps.removeParameter(n), ps.removeParameter(scheduleRecordName(n))...), nil
+			return ps.removeSchedule(n), nil
 		}
 		return append(ps.removeParameter(n), ps.links.deleteLinkRecord(n)...), nil
 	})
+}
+
+// removeSchedule removes a schedule and its record. mu must be held.
+func (ps *Parameters) removeSchedule(n meta.ParameterName) []meta.Change {
+	return append(ps.removeParameter(n), ps.removeParameter(scheduleRecordName(n))...)
 }
 
 // storeParameter adds or replaces a runtime parameter. mu must be held.

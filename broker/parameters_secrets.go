@@ -63,8 +63,8 @@ func (ps *Parameters) isOwner(user string, p *meta.Parameter) bool {
 	return user != "" && active && r.User == user
 }
 
-// hideChangedSecrets masks the passwords in the changes that an import would make to a parameter. A field that differs
-// only in a password is reported as a user's password is: without values.
+// hideChangedSecrets masks the secrets in the changes that an import would make to a parameter. A field that differs
+// only in a secret is reported as a user's password is: without values.
 func (o *Options) hideChangedSecrets(n meta.ParameterName, changes []PlannedChange) {
 	hide := func(field string, v json.RawMessage) json.RawMessage {
 		if v == nil {
@@ -78,7 +78,9 @@ func (o *Options) hideChangedSecrets(n meta.ParameterName, changes []PlannedChan
 	for i, c := range changes {
 		changes[i] = PlannedChange{c.Field, hide(c.Field, c.From), hide(c.Field, c.To)}
 		if bytes.Equal(changes[i].From, changes[i].To) {
-			changes[i] = PlannedChange{Field: "password in " + c.Field}
+			if changes[i] = (PlannedChange{Field: c.Field}); n.Component != ComponentSchedule {
+				changes[i].Field = "password in " + c.Field
+			}
 		}
 	}
 }

@@ -108,9 +108,14 @@ func (pc *Policies) Delete(ctx context.Context, n meta.PolicyName) error {
 		if pc.meta.Policies[n] == nil {
 			return nil, policyNotFound(n)
 		}
-		cs := pc.meta.DeletePolicy(n)
-		pc.setPolicy(pc.vhosts[n.VHost], n, nil)
-		record := meta.ParameterName{Component: componentOf(n), VHost: n.VHost, Name: n.Name}
-		return append(cs, pc.links.deleteLinkRecord(record)...), nil
+		return pc.removePolicy(n), nil
 	})
+}
+
+// removePolicy removes a policy that exists, and the record of its author. mu must be held.
+func (pc *Policies) removePolicy(n meta.PolicyName) []meta.Change {
+	cs := pc.meta.DeletePolicy(n)
+	pc.setPolicy(pc.vhosts[n.VHost], n, nil)
+	record := meta.ParameterName{Component: componentOf(n), VHost: n.VHost, Name: n.Name}
+	return append(cs, pc.links.deleteLinkRecord(record)...)
 }

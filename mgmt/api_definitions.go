@@ -10,13 +10,13 @@ import (
 	"io"
 	"mime"
 	"mime/multipart"
+	"net/http"
 	"reflect"
 	"slices"
 	"strconv"
 	"strings"
 
 	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/bom"
 	"github.com/leveretmq/leveret/service/link"
 )
@@ -106,33 +106,65 @@ func (c *request) importDefinitions() error {
 	dry, dryErr := c.isDryRun()
 	pauses, pauseErr := c.queryBool("pause_remote_links")
 	wantsReport, reportErr := c.queryBool("report")
-	if err := cmp.Or(dryErr, pauseErr, reportErr); err != nil {
+	prunes, pruneErr := c.queryBool("prune")
+	if err := cmp.Or(dryErr, pauseErr, reportErr, pruneErr); err != nil {
 		return err
-	} else if dry {
-		return c.respondImportPlan(raw)
 	}
 	var plan broker.ImportPlan
-	if pauses || c.seen.IsSet {
+	if dry || prunes || pauses || c.seen.IsSet {
 		var err error
-		if plan, err = c.broker().PlanImport(c.r.Context(), c.vhost(), raw); err != nil {
+		if plan, err = c.planImport(raw, prunes); err != nil {
 			return c.respondImport(err)
 		}
 	}
-	count := func() (int, string, error) { return c.countRemovals(changesByVHost(plan.Policies)) }
+	if dry {
+		return c.respondImportPlan(&plan)
+	} else if plan.PruneRefused != "" {
+		return &apiError{http.StatusBadRequest, "prune_refused", plan.PruneRefused}
+	}
+	count := func() (int, string, error) { return c.countRemovals(changesByVHost(&plan)) }
 	if err := c.checkSeen(count); err != nil {
 		return c.respondImport(err)
 	}
-	var paused []meta.ParameterName
+	o := broker.ImportOptions{VHost: c.vhost(), Removals: plan.Removals}
 	if pauses {
 		for _, s := range link.RemoteSources(&plan) {
-			paused = append(paused, s.ParameterName)
+			o.Pauses = append(o.Pauses, s.ParameterName)
 		}
 	}
-	report, err := c.broker().ImportPausing(c.importContext(), c.vhost(), raw, paused)
+	report, err := c.broker().ImportWith(c.importContext(), raw, o)
 	if c.refreshLinks(); err != nil {
 		return c.respondImport(err)
 	}
 	return c.respondImportReport(report, wantsReport)
+}
+
+// planImport refuses to prune a binding that the user may not delete. An administrator needs no permissions to delete
+// policies and schedules.
+func (c *request) planImport(raw json.RawMessage, prunes bool) (broker.ImportPlan, error) {
+	if !prunes {
+		return c.broker().PlanImport(c.r.Context(), c.vhost(), raw)
+	}
+	plan, err := c.broker().PlanPruning(c.r.Context(), c.vhost(), raw)
+	if err != nil {
+		return plan, err
+	}
+	sessions := map[string]*broker.Session{}
+	for _, bd := range plan.Removals.Bindings {
+		if sessions[bd.VHost] == nil {
+			s, err := c.sessionIn(bd.VHost, nil)
+			if err != nil {
+				return plan, notAuthorised(fmt.Sprintf("user '%s' needs permissions in virtual host '%s' to prune bindings",
+					c.user.Name(), bd.VHost))
+			}
+			defer s.Close()
+			sessions[bd.VHost] = s
+		}
+		if err := sessions[bd.VHost].CheckUnbind(bd); err != nil {
+			return plan, notAuthorised("cannot prune a binding: " + err.Error())
+		}
+	}
+	return plan, nil
 }
 
 // Proxies limit the headers of a response to as little as 4 KiB.
@@ -176,22 +208,18 @@ func (c *request) queryBool(name string) (bool, error) {
 }
 
 // respondImportPlan responds with the changes that an import would make.
-func (c *request) respondImportPlan(raw json.RawMessage) error {
-	p, err := c.broker().PlanImport(c.r.Context(), c.vhost(), raw)
-	if err != nil {
-		return c.respondImport(err)
-	}
-	impact, err := c.importImpact(p.Policies)
+func (c *request) respondImportPlan(p *broker.ImportPlan) error {
+	impact, err := c.importImpact(p)
 	if err != nil {
 		return err
 	}
 	sources := []object{}
-	for _, s := range link.RemoteSources(&p) {
+	for _, s := range link.RemoteSources(p) {
 		sources = append(sources, object{{"component", s.Component}, {"vhost", s.VHost}, {"name", s.Name},
 			{"brokers", s.Brokers}, {"queue", orNull(s.Queue)}, {"exchange", orNull(s.Exchange)}})
 	}
 	text, err := json.Marshal(struct {
-		broker.ImportPlan
+		*broker.ImportPlan
 		Impact      json.RawMessage `json:"impact"`
 		RemoteLinks json.RawMessage `json:"remote_links"`
 	}{p, appendJSON(nil, impact), appendJSON(nil, sources)})

@@ -143,6 +143,7 @@ type (
 	importQuery struct {
 		DryRun           bool `query:"dry_run"`
 		PauseRemoteLinks bool `query:"pause_remote_links"`
+		Prune            bool `query:"prune"`
 		Report           bool `query:"report"`
 	}
 	parameterQuery struct {

@@ -194,18 +194,21 @@ func changeOf(p *meta.Policy) api.PolicyChange {
 		Priority: p.Priority, Definition: p.Definition}
 }
 
-func changesByVHost(policies []meta.Policy) map[string][]api.PolicyChange {
+func changesByVHost(plan *broker.ImportPlan) map[string][]api.PolicyChange {
 	byVHost := map[string][]api.PolicyChange{}
-	for _, p := range policies {
+	for _, p := range plan.Policies {
 		byVHost[p.VHost] = append(byVHost[p.VHost], changeOf(&p))
+	}
+	for _, n := range plan.Removals.Policies {
+		byVHost[n.VHost] = append(byVHost[n.VHost], api.PolicyChange{Name: n.Name, Delete: true})
 	}
 	return byVHost
 }
 
 // importImpact returns the impact of an import's policies, for each existing virtual host in which
 // they affect a queue.
-func (c *request) importImpact(policies []meta.Policy) (list, error) {
-	all, byVHost := list{}, changesByVHost(policies)
+func (c *request) importImpact(plan *broker.ImportPlan) (list, error) {
+	all, byVHost := list{}, changesByVHost(plan)
 	for _, vhost := range slices.Sorted(maps.Keys(byVHost)) {
 		queues, err := c.impactOf(vhost, byVHost[vhost], true)
 		if err != nil && !isNotFound(err) {

@@ -255,6 +255,26 @@ func TestImportShowsWhatItSkips(t *testing.T) {
 	p.see("queue bad in /: skipped: invalid property 'auto-delete'")
 }
 
+func TestImportPrunesOnRequest(t *testing.T) {
+	n := start(t)
+	n.callAPI("PUT", "policies/%2F/retired", `{"pattern":"^old","definition":{"max-length":5}}`)
+	file := filepath.Join(t.TempDir(), "shop.json")
+	if err := os.WriteFile(file, []byte(`{"vhosts":[{"name":"/"}],"policies":[]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p := n.openUI("#/definitions")
+	p.see("Choose a definitions file to preview its changes.")
+	p.do(chromedp.SetUploadFiles("#definitions-file", []string{file}))
+	p.see("Definitions that are not in the file are kept.")
+	p.do(chromedp.Click(".result input[type=checkbox]", chromedp.ByQuery))
+	p.see(`policy retired in /, ^old, {"max-length":5}`)
+	p.click("Import 1 change")
+	p.see("Imported 1 change.")
+	if policies := fmt.Sprintf("%s", n.callAPI("GET", "policies", "")); strings.Contains(policies, "retired") {
+		t.Error(policies)
+	}
+}
+
 func TestNamesWithStraySpacesAreRefused(t *testing.T) {
 	p := start(t).openUI("#/exchanges")
 	p.click("Add exchange")

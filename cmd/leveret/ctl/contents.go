@@ -1,20 +1,12 @@
 package ctl
 
 import (
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"net/http"
 	"strings"
 
 	"github.com/spf13/pflag"
 
-	"github.com/leveretmq/leveret/broker"
-	"github.com/leveretmq/leveret/broker/meta"
-	"github.com/leveretmq/leveret/cmd/leveret/rootfile"
-	"github.com/leveretmq/leveret/internal/bom"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
@@ -42,14 +34,17 @@ func contentCommands() []command {
 			flags:   func(f *pflag.FlagSet) action { return withFormatFlag(f, exportDefinitions) },
 		},
 		{
-			use:     "import_definitions [FILE|-]",
-			short:   "Import definitions from a JSON file or standard input",
-			example: "import_definitions definitions.json",
-			flags: func(f *pflag.FlagSet) action {
-				skip := f.Bool("skip-if-unchanged", false,
-					"skip the import if the last import with this option or definitions.skip_if_unchanged had the same content")
-				return withFormatFlag(f, func(r *run) error { return importDefinitions(r, *skip) })
-			},
+			use:   "import_definitions [FILE|-]",
+			short: "Import definitions from a JSON file or standard input",
+			long: "The import creates and updates definitions, but does not change an existing queue or exchange. If " +
+				"one differs from the file, the command imports the rest and exits with code 65. As rabbitmqctl, it " +
+				"does so only with --strict.\n\n" +
+				"--prune also deletes the policies, schedules and bindings that the file lacks, in the virtual hosts " +
+				"and sections that the file has. It deletes a binding only if the file declares both ends, and never " +
+				"deletes a queue or exchange.",
+			example: "import_definitions definitions.json --prune --dry-run",
+			yes:     "with --prune, do not ask for confirmation, even if the changed policies remove messages",
+			flags:   importDefinitions,
 		},
 	}
 }
@@ -130,93 +125,6 @@ func exportDefinitions(r *run) error {
 		return failed(exitUnavailable, err.Error())
 	}
 	return nil
-}
-
-func importDefinitions(r *run, skipIfUnchanged bool) error {
-	text, err := r.readDefinitions()
-	if errors.Is(err, fs.ErrNotExist) {
-		return r.badArgument("File " + r.args[0] + " does not exist")
-	}
-	if err != nil {
-		return failed(exitUnavailable, err.Error())
-	}
-	text = bom.Trim(text)
-	if problem := meta.DescribeJSONError(text); problem != "" {
-		return failed(exitUnavailable, badJSON+", "+problem)
-	}
-	if skipIfUnchanged {
-		return r.importIfChanged(text)
-	}
-	return r.uploadDefinitions(text)
-}
-
-func (r *run) uploadDefinitions(text []byte) error {
-	report, err := r.call(http.MethodPost, "definitions?report=true", json.RawMessage(text))
-	if err != nil {
-		return validationError(err)
-	}
-	for _, line := range PrintImportWarnings(r.errOut, report) {
-		r.banner("%s", line)
-	}
-	return nil
-}
-
-// PrintImportWarnings prints the warnings in the response to an import with report=true, and returns a line for each
-// schedule. RabbitMQ responds without a report.
-func PrintImportWarnings(w io.Writer, response []byte) (schedules []string) {
-	var report broker.ImportReport
-	if json.Unmarshal(response, &report) != nil {
-		return nil
-	}
-	for _, warning := range report.Warnings {
-		fmt.Fprintln(w, "Warning:", warning)
-	}
-	if n := report.CountSkipped(); n > 0 {
-		fmt.Fprintf(w, "Warning: the import is incomplete (skipped: %d); everything else was imported\n", n)
-	}
-	for _, s := range report.Schedules {
-		next := "is paused"
-		for i, t := range s.Next {
-			if i == 0 {
-				next = fmt.Sprint("runs next at ", formatMillis(&t))
-			} else {
-				next += fmt.Sprint(", ", formatMillis(&t))
-			}
-		}
-		schedules = append(schedules, fmt.Sprintf("Schedule %q in vhost %q %s", s.Name, s.VHost, next))
-	}
-	return schedules
-}
-
-// importIfChanged imports definitions unless the cluster has recorded their checksum. Repeating an
-// import would undo the changes that operators have made since.
-func (r *run) importIfChanged(text []byte) error {
-	where, checksum := api.Path("global-parameters", meta.ImportedHashParameter), meta.DefinitionsChecksum(text)
-	var last struct{ Value string }
-	err := r.get(where, &last)
-	switch {
-	case err != nil && !api.HasStatus(err, http.StatusNotFound):
-		return err
-	case last.Value == checksum:
-		r.banner("The definitions are unchanged since the last import, so they were skipped")
-		return nil
-	}
-	if err := r.uploadDefinitions(text); err != nil {
-		return err
-	}
-	return r.put(where, Table{{"value", checksum}}) // stored last, so that an interrupted import is repeated
-}
-
-func (r *run) readDefinitions() ([]byte, error) {
-	if len(r.args) == 0 || r.args[0] == "-" {
-		r.banner("Importing definitions in JSON from standard input ...")
-		return io.ReadAll(r.in)
-	}
-	text, err := rootfile.Read(r.args[0])
-	if err == nil {
-		r.banner("Importing definitions in JSON from a file at %q ...", r.args[0])
-	}
-	return text, err
 }
 
 // deleteCondition returns the part of the banner for --if-empty and --if-unused.

@@ -18,6 +18,8 @@ import { refreshSession, session } from '../session.js'
  *   patterns?: string,
  *   skipped?: boolean,
  *   next?: number[],
+ *   details?: object,
+ *   reason?: string,
  *   changes?: {field: string, from: any, to: any}[],
  * }} PlanItem
  */
@@ -36,6 +38,11 @@ import { refreshSession, session } from '../session.js'
  *   more?: number,
  *   more_unknown?: number,
  *   skipped?: number,
+ *   pruned?: PlanItem[],
+ *   more_pruned?: number,
+ *   kept?: PlanItem[],
+ *   more_kept?: number,
+ *   prune_refused?: string,
  *   impact: import('../dialogs/policy-impact.js').Impact[],
  *   remote_links: RemoteLink[],
  * }} ImportPlan
@@ -58,16 +65,18 @@ const changeItems = (sign, items) =>
 				h('b', i.name),
 				i.vhost && i.vhost !== i.name && ` in ${i.vhost}`,
 				i.text &&
-					(i.patterns || !i.changes?.length) && // the text of a topic permission is its exchange
+					(i.patterns || i.skipped || !i.changes?.length) && // the text of a topic permission is its exchange
 					`${sign === '?' || sign === '!' ? ': ' : ', '}${i.text}`,
 				i.patterns && !i.changes?.length && `: ${i.patterns}`,
+				i.details && !i.changes?.length && `, ${JSON.stringify(i.details)}`,
 				i.changes?.map(
 					(c, n) =>
-						(n ? ', ' : ': ') +
+						(n ? ', ' : i.skipped ? '; ' : ': ') +
 						(c.from === c.to
 							? `${c.field} changed`
 							: `${c.field} ${formatChange(c.from)} → ${formatChange(c.to)}`),
 				),
+				i.reason && `; kept because ${i.reason}`,
 				i.next && `; runs next at ${i.next.map(t => formatDateTime(t)).join(', ')}`,
 			),
 		),
@@ -120,8 +129,9 @@ const formatChange = v =>
 
 /** Identifies the consequences of an import, so that the import can stop if they differ from the preview. */
 const planKey = (/** @type {ImportPlan} */ plan) =>
-	JSON.stringify([plan.new, plan.changed, plan.unknown, plan.remote_links, plan.impact.map(impactKey)], (key, v) =>
-		key === 'next' ? undefined : v,
+	JSON.stringify(
+		[plan.new, plan.changed, plan.pruned, plan.unknown, plan.remote_links, plan.impact.map(impactKey)],
+		(key, v) => (key === 'next' ? undefined : v),
 	)
 
 /**
@@ -222,24 +232,32 @@ export default function page(main) {
 						session.vhosts.map(v => h('option', { value: v }, v)),
 					)
 				: null
+			const pruneBox = h('input', { type: 'checkbox' })
+			const options = () => [
+				vhostSelect && h('p', 'Virtual host ', vhostSelect),
+				h('p', h('label', pruneBox, ' Prune policies, schedules and bindings that are not in the file')),
+			]
 			/** @param {string} [notice] */
 			const preview = async notice => {
 				const path = vhostSelect ? apiPath`definitions/${vhostSelect.value}` : 'definitions'
+				const prunes = pruneBox.checked
 				/** @returns {Promise<ImportPlan>} */
-				const loadPlan = () => request('POST', path + '?dry_run=true', contents)
+				const loadPlan = () => request('POST', path + `?dry_run=true&prune=${prunes}`, contents)
 				const plan = await loadPlan()
+				if (prunes !== pruneBox.checked) return // a later preview is on its way
 				const removed = plan.impact.reduce((sum, i) => sum + removedBy(i), 0)
 				const omitted = plan.more ?? 0
-				const n = plan.new.length + plan.changed.length + omitted
+				const pruned = (plan.pruned?.length ?? 0) + (plan.more_pruned ?? 0)
+				const n = plan.new.length + plan.changed.length + omitted + pruned
 				const skipped = plan.skipped ?? 0
 				const warnings = plan.unknown.length + (plan.more_unknown ?? 0) - skipped
 				const seen = plan.impact.reduce((sum, i) => sum + seenIn(i), 0)
 				const startBox = h('input', { type: 'checkbox' })
-				const errorText = h('p.error', { role: 'alert' }, notice)
+				const errorText = h('p.error', { role: 'alert' }, plan.prune_refused ?? notice)
 				const importButton = h(
-					removed ? 'button.primary.danger' : 'button.primary',
+					removed || pruned ? 'button.primary.danger' : 'button.primary',
 					{
-						disabled: !n,
+						disabled: !n || !!plan.prune_refused,
 						onclick: async () => {
 							importButton.disabled = true
 							try {
@@ -248,7 +266,7 @@ export default function page(main) {
 										'Nothing was imported, because the preview was out of date. Check it again.',
 									)
 								const pauses = !startBox.checked
-								const query = `?pause_remote_links=${pauses}&report=true`
+								const query = `?pause_remote_links=${pauses}&prune=${prunes}&report=true`
 								const report = await requestSeen(seen, 'POST', path + query, contents)
 								await refreshSession()
 								showOutcome(result, report?.warnings ?? [], n, pauses ? plan.remote_links.length : 0)
@@ -264,26 +282,31 @@ export default function page(main) {
 				)
 				setChildren(
 					result,
-					vhostSelect && h('p', 'Virtual host ', vhostSelect),
+					options(),
 					h(
 						'p',
 						h(
 							'b',
 							`${formatCount(plan.new.length)} new, ${formatCount(plan.changed.length)} changed, ` +
 								`${formatCount(plan.same)} unchanged` +
+								(prunes ? `, ${formatCount(pruned)} pruned` : '') +
 								(skipped ? `, ${formatCount(skipped)} skipped` : '') +
 								(warnings ? `, ${pluralize(warnings, 'warning')}` : '') +
 								'.',
 						),
-						' Definitions that are not in the file are kept.',
+						prunes ? ' Queues and exchanges are kept.' : ' Definitions that are not in the file are kept.',
 					),
 					h(
 						'ul.changes',
 						warningItems(plan.unknown),
 						!!plan.more_unknown && h('li', `and ${pluralize(plan.more_unknown, 'more warning')}`),
+						changeItems('-', plan.pruned ?? []),
+						!!plan.more_pruned && h('li', `and ${formatCount(plan.more_pruned)} more to prune`),
 						changeItems('~', plan.changed),
 						changeItems('+', plan.new),
 						omitted > 0 && h('li', `and ${formatCount(omitted)} more`),
+						changeItems('=', plan.kept ?? []),
+						!!plan.more_kept && h('li', `and ${formatCount(plan.more_kept)} more to keep`),
 					),
 					plan.impact.map(i =>
 						h(
@@ -301,11 +324,12 @@ export default function page(main) {
 				preview().catch(err =>
 					setChildren(
 						result,
-						vhostSelect && h('p', 'Virtual host ', vhostSelect),
+						options(),
 						h('p.error', `${selectedFile.name} cannot be imported: ${err.message}`),
 					),
 				)
 			vhostSelect?.addEventListener('change', tryPreview)
+			pruneBox.addEventListener('change', () => tryPreview().then(() => pruneBox.focus()))
 			await tryPreview()
 		},
 	})
