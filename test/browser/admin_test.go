@@ -270,7 +270,7 @@ func TestImportPrunesOnRequest(t *testing.T) {
 	p.see(`policy retired in /, ^old, {"max-length":5}`)
 	p.click("Import 1 change")
 	p.see("Imported 1 change.")
-	if policies := fmt.Sprintf("%s", n.callAPI("GET", "policies", "")); strings.Contains(policies, "retired") {
+	if policies := n.callAPI("GET", "policies", ""); strings.Contains(policies, "retired") {
 		t.Error(policies)
 	}
 }

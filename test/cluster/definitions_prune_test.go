@@ -11,11 +11,13 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/test/harness"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
 const shopDefinitions = `{"users":[{"name":"shop","password":"hush1","tags":""}],
-	"queues":[{"vhost":"/","name":"jobs","durable":true,"arguments":{"x-message-ttl":900000}},{"vhost":"/","name":"ticks","durable":true}],
+	"queues":[{"vhost":"/","name":"jobs","durable":true,"type":"quorum","arguments":{"x-message-ttl":900000}},
+		{"vhost":"/","name":"ticks","durable":true,"type":"quorum"}],
 	"bindings":[{"vhost":"/","source":"amq.direct","destination":"jobs","destination_type":"queue","routing_key":"old"}],
 	"policies":[{"vhost":"/","name":"wide","pattern":"^jobs","priority":1,"definition":{"max-length":100}},
 		{"vhost":"/","name":"cap","pattern":"^jobs","definition":{"max-length":2}}],
@@ -49,7 +51,7 @@ func TestImportShowsDiffAndConflicts(t *testing.T) {
 
 func testImportShowsDiffAndConflicts(t *testing.T) {
 	n := startCluster(t, 1)[0]
-	n.expectImport(shopDefinitions, "--dry-run", 0, `+ queue "jobs" in vhost "/": classic, {"x-message-ttl":900000}`,
+	n.expectImport(shopDefinitions, "--dry-run", 0, `+ queue "jobs" in vhost "/": quorum, {"x-message-ttl":900000}`,
 		`+ policy "cap" in vhost "/": ^jobs, {"max-length":2}`, `+ schedule "tick" in vhost "/": runs next at`)
 	n.expectImport(shopDefinitions, "--dry-run", 0, "9 new or changed, 0 pruned, 0 conflicting, 0 skipped, 0 unchanged")
 	n.expectImport(shopDefinitions, "", 0)
@@ -128,4 +130,24 @@ func testImportPrunesOnAllNodes(t *testing.T) {
 	// A stricter limit that removes nothing needs no consent, if the queue can be counted.
 	nodes[2].expectImport(strings.Replace(next, `"max-length":2`, `"max-length":1`, 1), "--prune", 0,
 		"because max-length changes")
+}
+
+// A node of the release would ignore prune, but it applies the deletions of another node.
+func TestImportPrunesDuringUpgrade(t *testing.T) {
+	testcluster.NeedProcesses(t, "a released binary")
+	nodes := prepareCluster(t, 3, fixedLeaders)
+	useRelease(t, harness.LatestRelease, nodes[0])
+	launchCluster(t, nodes)
+	nodes[0].declareFilled("jobs", quorumType, 5)
+	nodes[0].put("policies/%2f/wide", `{"pattern":"^jobs","priority":1,"definition":{"max-length":100}}`)
+	nodes[0].put("policies/%2f/cap", `{"pattern":"^jobs","definition":{"max-length":2}}`)
+	const next = `{"policies":[{"vhost":"/","name":"wide","pattern":"^other","definition":{"max-length":100}}]}`
+	nodes[1].expectImport(next, "--prune", 0, "Pruned definitions: 1")
+	nodes[1].awaitCounts("jobs", 5, 0)
+	if got := string(nodes[0].get(":15672/api/policies")); strings.Contains(got, `"cap"`) {
+		t.Error(got)
+	}
+	stricter := strings.Replace(next, "^other", "^jobs", 1)
+	nodes[1].expectImport(stricter, "--prune", 69, "rolling upgrade", "with --yes")
+	nodes[1].expectImport(stricter, "--prune --yes", 0)
 }
