@@ -139,7 +139,8 @@ func TestPruningRefusesDamagedFiles(t *testing.T) {
 		`{}`: "file is complete", `null`: "file is complete", `{"policies":[],"parameters":[]}`: "file is complete",
 		`{` + q + `,"policies":[{"name":"p","pattern":"q","definition":{"max-length":1}}],"policies":[]}`: `"policies" twice`,
 	} {
-		if _, err := n.PlanPruning(t.Context(), "/", json.RawMessage(text)); err == nil || !strings.Contains(err.Error(), want) {
+		_, err := n.PlanPruning(t.Context(), "/", json.RawMessage(text))
+		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %s", text, err, want)
 		}
 	}
@@ -190,7 +191,8 @@ func TestPruningKeepsRoutesIfAnAdditionFails(t *testing.T) {
 	p, err := n.PlanPruning(t.Context(), "/", json.RawMessage(reroutedDefinitions))
 	n.must(err)
 	n.must(n.client("guest", "/").declare(QueueDeclare{Queue: "new", Durable: true}))
-	r, err := n.ImportWith(t.Context(), json.RawMessage(reroutedDefinitions), ImportOptions{VHost: "/", Removals: p.Removals})
+	o := ImportOptions{VHost: "/", Removals: p.Removals}
+	r, err := n.ImportWith(t.Context(), json.RawMessage(reroutedDefinitions), o)
 	if d := n.Export(); err != nil || r.Pruned != 0 || len(d.Bindings) != 2 || len(d.Policies) != 1 {
 		t.Errorf("%+v, %v, %+v", r, err, d)
 	}

@@ -266,7 +266,7 @@ func TestImportPrunesOnRequest(t *testing.T) {
 	p.see("Choose a definitions file to preview its changes.")
 	p.do(chromedp.SetUploadFiles("#definitions-file", []string{file}))
 	p.see("Definitions that are not in the file are kept.")
-	p.do(chromedp.Click(".result input[type=checkbox]", chromedp.ByQuery))
+	p.do(chromedp.Click(".result input[type=checkbox]"))
 	p.see(`policy retired in /, ^old, {"max-length":5}`)
 	p.click("Import 1 change")
 	p.see("Imported 1 change.")
