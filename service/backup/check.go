@@ -67,6 +67,7 @@ func newCheck() *check {
 func (c *check) result(running *stream.Stores) error {
 	var findings []string
 	corruptions, state := c.Corruptions(), meta.New()
+	state.Clustered = true // a cluster also stores the bindings of transient and exclusive queues
 	for _, entry := range c.Meta {
 		if entry.Key[0] == 0 { // the node's own keys
 			continue

@@ -325,3 +325,16 @@ func TestBackupAfterFailedOne(t *testing.T) {
 		})
 	}
 }
+
+// Every Celery worker has such a binding.
+func TestBackupWithBoundTemporaryQueue(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startCluster(t, 3)
+		nodes[0].open().Temporary("amq.topic", "#")
+		awaitSameDefinitions(t, nodes)
+		nodes[1].get(":15672/api/leveret/backup")
+		if _, err := nodes[1].Request("POST", ":15672/api/leveret/backup/cluster", `{"unencrypted":true}`); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
