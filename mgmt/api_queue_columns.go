@@ -253,7 +253,7 @@ var queueColumns = slices.Concat(queueBasicColumns, queueTotalColumns, queueRepl
 	{"messages_removed", func(q *queueRow) any { return q.removals() }},
 	{"messages_delayed", func(q *queueRow) any { return q.forTypes(q.Delayed, classic, quorum) }},
 	{"messages_scheduled", func(q *queueRow) any { return q.forTypes(broker.Scheduled(&q.Stats), classic, quorum) }},
-	{"messages_deliverable", func(q *queueRow) any { return q.forTypes(broker.Deliverable(&q.Stats), classic, quorum) }},
+	{"messages_deliverable", func(q *queueRow) any { return q.forTypes(q.Workload, classic, quorum) }},
 	{"work", func(q *queueRow) any { return q.work() }},
 	{"deduplicated", func(q *queueRow) any { return q.forTypes(q.Deduplicated, classic, quorum) }},
 	{"messages_persistent", func(q *queueRow) any { return q.forTypes(q.Persistent, classic, quorum) }},

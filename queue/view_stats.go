@@ -113,6 +113,9 @@ type Stats struct {
 	// stream.
 	Next, Oldest, OldestUnacked uint64
 	DeliveryLimit               int64 // how often a message may be requeued; negative means no limit
+	// Workload is the work that consumers could have: the unacknowledged messages, plus the ready ones that the limits
+	// and groups release within a second. Users know it as messages_deliverable. It is 0 for a stream.
+	Workload int `json:",omitzero"`
 	// Parked is part of Leaving. Apart from WaitingDeadLetters, it is no part of Persistent, Bytes, PersistentBytes and
 	// Oldest, because those messages are gone as far as clients can tell.
 	Parked ParkedStats `json:",omitzero"`
@@ -166,7 +169,7 @@ func (q *Queue) stats() Stats {
 		Ready: s.ready, Unacked: s.unacked, Leaving: s.leaving, Delayed: s.delayed, Persistent: q.live.persistent,
 		ReadyBytes: s.readyBytes, Bytes: q.live.bytes, PersistentBytes: q.live.persistentBytes,
 		ArenaBytes: q.arena.allocated, Next: s.index.tail, Oldest: oldest, OldestUnacked: unacked,
-		DeliveryLimit: s.config.DeliveryLimit, Work: q.workStats(),
+		DeliveryLimit: s.config.DeliveryLimit, Work: q.workStats(), Workload: workloadOf(q),
 	}
 	hidden, hiddenBytes := s.parked.hidden(&s.config)
 	if stats.Bytes -= hiddenBytes; s.parked != nil {

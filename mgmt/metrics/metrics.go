@@ -161,7 +161,7 @@ func (e *Exporter) WriteAggregated(w io.Writer, r Reader) {
 	x := e.newScrape(w, r)
 	x.collect(everyName)
 	x.node("aggregated")
-	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics(), x.workState()))
+	x.aggregatedQueues(slices.Concat(queueCoarse, x.queueMetrics(), queueDeliverable, x.workState()))
 	x.aggregatedLag()
 	x.aggregatedKafkaGroups()
 	x.aggregatedTransactions()

@@ -9,7 +9,12 @@ import (
 )
 
 // All metrics of the work queue features are Leveret extensions. Only queues that use one of these
-// features have series of their own.
+// features have series of their own, except for queueDeliverable.
+
+var queueDeliverable = []queueMetric{
+	{"queue_messages_deliverable", gauge, "Unacknowledged messages, plus the ready ones that limits and groups release within a second",
+		func(q *broker.QueueView) float64 { return float64(q.Workload) }},
+}
 
 // workGauge returns a gauge that is 0 for a queue without work queue features.
 func workGauge(name, help string, value func(w *queue.WorkStats) int) queueMetric {
@@ -31,8 +36,6 @@ func oneIf(condition bool) int {
 var workGauges = []queueMetric{
 	workGauge("queue_messages_scheduled", "Messages that wait for their due time",
 		func(w *queue.WorkStats) int { return w.Scheduled }),
-	{"queue_messages_deliverable", gauge, "Ready messages that the queue's limits and group order allow now",
-		func(q *broker.QueueView) float64 { return float64(broker.Deliverable(&q.Stats)) }},
 	workGauge("queue_in_flight_limited", "1 while the concurrency limit holds ready messages back",
 		func(w *queue.WorkStats) int { return oneIf(w.Throttle == queue.ThrottleInFlight) }),
 	workGauge("queue_rate_limited", "1 while the rate limit holds ready messages back",
@@ -88,6 +91,11 @@ func (x *scrape) workState() []queueMetric {
 func (x *scrape) eachWorkQueue() {
 	all := x.queues
 	defer func() { x.queues = all }()
+	x.queues = slices.DeleteFunc(slices.Clone(all), func(q broker.QueueRef) bool {
+		_, _, kind := q.Identity()
+		return kind == "stream"
+	})
+	x.eachQueue(queueDeliverable)
 	x.queues = nil
 	var view broker.QueueView
 	var times []queueTimes

@@ -143,7 +143,7 @@ func TestDeliveryLimits(t *testing.T) {
 		client.Take(t, deliveries, 1)
 		p.seeFact("Limits", "State", "Throttled by concurrency")
 		p.seeFact("Limits", "Concurrency", "1 of 1 in flight")
-		p.seeFact("Limits", "Deliverable", "0 of 7 ready")
+		p.seeFact("Limits", "Deliverable", "1 in flight or allowed within 1 s")
 
 		// The policy's rate has the higher count, but it is the slower one.
 		n.setTaskPolicy(`"delivery-rate":4,"delivery-rate-period":86400000,"max-in-flight":9`)

@@ -34,7 +34,7 @@ func testMoveKeepsScheduleAndGroups(t *testing.T) {
 		eventually(t, "the consumer has its deliveries again", func() bool {
 			output, _ := observer.tool("ctl", "-s list_queues messages_unacknowledged messages_scheduled "+
 				"messages_ready messages_deliverable max_in_flight groups_blocked")
-			return output == "2\t1\t1\t0\t5\t1\n"
+			return output == "2\t1\t1\t2\t5\t1\n"
 		})
 		expectText(t, observer.mustRun("queues", "list_scheduled q --formatter json"), strconv.FormatInt(due, 10), "later")
 		expectText(t, observer.mustRun("queues", "list_groups q --blocked"), "\na\t1\t1\tin_flight\t")

@@ -88,10 +88,10 @@ func TestLimitsInForce(t *testing.T) {
 	c := client.Open(t, b.URL())
 	c.Pull("q")
 	c.Pull("q")
-	check("two in flight", `0 2 {"burst":999,"count":5,"period_ms":1000} "max_in_flight"`)
+	check("two in flight", `2 2 {"burst":999,"count":5,"period_ms":1000} "max_in_flight"`)
 	b.must(t, "PUT", "/api/operator-policies/%2F/cap",
 		`{"pattern":"","definition":{"max-in-flight":1,"delivery-rate":60,"delivery-rate-period":60000}}`)
-	check("operator policy", `0 1 {"burst":1,"count":60,"period_ms":60000} "max_in_flight"`)
+	check("operator policy", `2 1 {"burst":1,"count":60,"period_ms":60000} "max_in_flight"`)
 }
 
 func TestGroupList(t *testing.T) {
@@ -112,7 +112,7 @@ func TestGroupList(t *testing.T) {
 		`"/w==" "base64" false 3 0 null; null "string" true 2 0 null; "a" "string" false 1 1 "in_flight"`)
 	checkText(t, "longest blocked", pick(v["longest_blocked"], "name"), `"a"`)
 	checkText(t, "limit", pick(b.must(t, "GET", path+"?limit=1", "")["largest"], "ready"), "3")
-	checkText(t, "counts", pick(b.must(t, "GET", "/api/queues/%2F/q", ""), "messages_ready", "messages_deliverable"), "6 3")
+	checkText(t, "counts", pick(b.must(t, "GET", "/api/queues/%2F/q", ""), "messages_ready", "messages_deliverable"), "6 4")
 	checkText(t, "plain queue", pick(b.must(t, "GET", "/api/leveret/queues/%2F/r/groups", ""), "by", "largest"), "null []")
 	b.checkStatus(t, "GET", path, "limited", "", http.StatusUnauthorized)
 	b.checkStatus(t, "GET", path+"?limit=101", "guest", "", http.StatusBadRequest)
@@ -153,7 +153,7 @@ func TestWorkMetrics(t *testing.T) {
 	c.Pull("q")
 	sums, perObject := scrape(t, s, "/metrics"), scrape(t, s, "/metrics/per-object")
 	detailed := scrape(t, s, "/metrics/detailed?family=queue_work_metrics")
-	for name, value := range map[string]string{"messages_scheduled": "1", "messages_deliverable": "0",
+	for name, value := range map[string]string{"messages_scheduled": "1", "messages_deliverable": "1",
 		"in_flight_limited": "1", "rate_limited": "0", "groups": "2", "groups_blocked": "1", "history_stream_missing": "0",
 		"invalid_due_times_total": "1", "group_messages_refused_total": "1", "max_deliveries_per_second": "0.5",
 	} {
@@ -165,8 +165,8 @@ func TestWorkMetrics(t *testing.T) {
 			t.Errorf("/metrics must have the sum of %s, %s, unless it is a limit", name, value)
 		}
 	}
-	if strings.Contains(detailed, `"plain"`) {
-		t.Error("a queue without work queue settings has series")
+	if strings.Count(detailed, `"plain"`) != 1 {
+		t.Error("a queue without work queue settings must have only the series of its deliverable messages")
 	}
 }
 

@@ -94,7 +94,7 @@ def rate_limit():
         task.delay("hourly")
     wait("one task of each type", lambda: len(events("email")) > tasks and len(events("report")) > tasks)
     q = queue()
-    assert (q["messages_ready"], q["messages_deliverable"]) == (2, 0), q
+    assert (q["messages_ready"], q["messages_deliverable"] - q["messages_unacknowledged"]) == (2, 0), q
     blocked = api("leveret/queues/%2F/celery/groups")["longest_blocked"]
     assert [(g["name"], g["ready"], g["blocked_by"]) for g in blocked] == [("work_tasks.email", 2, "rate")], blocked
 

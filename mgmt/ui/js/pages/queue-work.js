@@ -59,8 +59,7 @@ const warningCount = n => n > 0 && ['warn', pluralize(n, 'message')]
  * @returns {Record<string, Facts | null>}
  */
 function panelsOf(q, { in_flight, schedule, limits, groups, ids, history }) {
-	const deliverable =
-		q.messages_ready > 0 && `${formatCount(q.messages_deliverable)} of ${formatCount(q.messages_ready)} ready`
+	const deliverable = q.messages_ready > 0 && `${formatCount(q.messages_deliverable)} in flight or allowed within 1 s`
 	return {
 		Schedule: schedule && {
 			Header: schedule.header ?? 'none (setting removed)',
