@@ -15,12 +15,34 @@ type Action string
 
 // The audited actions.
 const (
-	QueuePurged       Action = "queue purged"
-	MessagesCancelled Action = "messages cancelled"
-	MessagesDiscarded Action = "messages discarded"
-	MessagesRedriven  Action = "messages redriven"
-	MessagesReplayed  Action = "messages replayed"
-	FailuresDismissed Action = "failures dismissed"
+	QueuePurged        Action = "queue purged"
+	QueueDeleted       Action = "queue deleted"
+	QueuePaused        Action = "queue paused"
+	QueueResumed       Action = "queue resumed"
+	SuperStreamDeleted Action = "superstream deleted"
+	ExchangeDeleted    Action = "exchange deleted"
+	VHostDeleted       Action = "vhost deleted"
+	NodeForgotten      Action = "node forgotten"
+
+	MessagesCancelled   Action = "messages cancelled"
+	MessagesDiscarded   Action = "messages discarded"
+	MessagesSkipped     Action = "messages skipped"
+	MessagesRedriven    Action = "messages redriven"
+	MessagesReplayed    Action = "messages replayed"
+	MessagesRepublished Action = "messages republished"
+	MessagesRescheduled Action = "messages rescheduled"
+	MessagesFetched     Action = "messages fetched"
+	MessagesBrowsed     Action = "messages browsed"
+	FailuresDismissed   Action = "failures dismissed"
+	ScheduleTriggered   Action = "schedule triggered"
+
+	OffsetsReset         Action = "offsets reset"
+	OffsetsDeleted       Action = "offsets deleted"
+	TransactionAborted   Action = "transaction aborted"
+	TransactionCommitted Action = "transaction committed"
+
+	BackupExported      Action = "backup exported"
+	DefinitionsExported Action = "definitions exported"
 )
 
 // Uncounted is the count of an action that has none, or whose count is unknown.
@@ -28,18 +50,25 @@ const Uncounted = -1
 
 // Audit writes one log line and publishes one event for an action of the user by. Only one node may call it for an
 // action, once the action has taken effect. vhost and queue may be empty. details alternates between keys and values;
-// a value that is nil or empty is omitted. Audit may be called with any lock held.
+// a value that is nil or empty is omitted. Without a queue, the first detail names the object. Audit may be called with
+// any lock held, and sums up frequent repetitions; see auditInterval.
 func (b *Broker) Audit(by string, action Action, vhost, queue string, count int, details ...any) {
-	b.events.operation(by, action, vhost, queue, count, details...)
+	subject := auditSubject{by: by, action: action, vhost: vhost, queue: queue}
+	if queue == "" && len(details) >= 2 {
+		subject.kind, subject.name = fmt.Sprint(details[0]), fmt.Sprint(auditValue(details[1]))
+	}
+	if b.events.admit(subject, count) {
+		b.events.record(by, action, vhost, queue, count, details...)
+	}
 }
 
 // Audit is Broker.Audit for the session's user and virtual host. The session may be closed.
 func (s *Session) Audit(action Action, queue string, count int, details ...any) {
-	s.b.Audit(s.opt.User.Name(), action, s.vhost.name, queue, count, append(details, "connection", s.opt.Name)...)
+	s.b.Audit(s.opt.User.Name(), action, s.vhost.name, queue, count, details...)
 }
 
-// operation implements Broker.Audit.
-func (e *events) operation(by string, action Action, vhost, queue string, count int, details ...any) {
+// record writes the line of an action, and publishes its event.
+func (e *events) record(by string, action Action, vhost, queue string, count int, details ...any) {
 	pairs := []any{"vhost", vhost, "queue", queue}
 	if count != Uncounted {
 		pairs = append(pairs, "messages", count)

@@ -419,6 +419,7 @@ func (b *Broker) Close() {
 		leaderSchedulerOf(q).end(q)
 	}
 	restored := b.scheduler.close()
+	b.events.summarize(true)
 	b.events.close()
 	b.mu.RLock()
 	for id, q := range b.queuesByID {

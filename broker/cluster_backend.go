@@ -17,8 +17,8 @@ func (b *Broker) PeerBackend() PeerBackend { return PeerBackend{b} }
 // LocalQueue returns the queue with the given id, or nil if this node neither hosts nor leads it.
 func (pb PeerBackend) LocalQueue(id uint64) *queue.Queue { return pb.b.localQueue(id) }
 
-// Purge removes the ready messages of a queue, and passes their number to reply.
-func (pb PeerBackend) Purge(q *queue.Queue, reply func(messages int, err error)) {
+// Purge removes the ready messages of a queue, and passes the counts of queue.Seen.Purge to reply.
+func (pb PeerBackend) Purge(q *queue.Queue, reply func(messages, parked int, err error)) {
 	pb.b.purge(q, queue.Seen{}, reply)
 }
 

@@ -75,7 +75,8 @@ func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 	}
 	node := nodes[at]
 	keepSubscriptions(ctx, b, b.queuesOnlyOn(node.ID))
-	for chunk := range slices.Chunk(b.queuesOnlyOn(node.ID), chunkSize) {
+	lost := b.queuesOnlyOn(node.ID)
+	for chunk := range slices.Chunk(lost, chunkSize) {
 		if err := b.Archives.abandon(ctx, chunk); err != nil {
 			return err
 		}
@@ -86,9 +87,13 @@ func (b *Broker) ForgetNode(ctx context.Context, name string) error {
 		}
 	}
 	node.Forgotten = true
-	return b.updates.administer(ctx, func() ([]meta.Change, error) {
+	err := b.updates.administer(ctx, func() ([]meta.Change, error) {
 		return append(b.StateQueues.replaceAt(node.ID), b.meta.PutNode(&node)...), nil
 	})
+	if err == nil {
+		b.Audit(actorFrom(ctx), NodeForgotten, "", "", Uncounted, "node", name, "queues", len(lost))
+	}
+	return err
 }
 
 // QueueLoss is a queue whose messages depend on a node that an operator is about to reset or remove.

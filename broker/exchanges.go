@@ -251,12 +251,20 @@ func (s *Session) DeleteExchange(m *ExchangeDelete, reply func(error)) {
 	x := s.vhost.exchanges[m.Exchange]
 	counts := m.IfUnused && accessErr == nil && x != nil && x.stateQueue(delayedState) != nil &&
 		!s.b.meta.HasBindings(x.name())
+	delays := accessErr == nil && x != nil && (x.delayed() != nil || x.stateQueue(delayedState) != nil)
 	s.b.mu.RUnlock()
-	if !counts {
-		s.deleteExchange(m, accessErr, replicatedCount{}, reply)
-		return
+	drop := func(reply func(error)) {
+		if !counts {
+			s.deleteExchange(m, accessErr, replicatedCount{}, reply)
+			return
+		}
+		s.b.scheduler.spawn(func() { s.deleteExchange(m, nil, s.b.countReplicated(x), reply) })
 	}
-	s.b.scheduler.spawn(func() { s.deleteExchange(m, nil, s.b.countReplicated(x), reply) })
+	if delays && !m.IfUnused {
+		s.deleteExchangeAudited(x, reply, drop)
+	} else {
+		drop(reply)
+	}
 }
 
 func (s *Session) deleteExchange(m *ExchangeDelete, accessErr error, count replicatedCount, reply func(error)) {

@@ -452,30 +452,32 @@ func (s *Session) PurgeQueue(m *QueuePurge, reply func(int, error)) {
 	s.PurgeSeenQueue(m, queue.Seen{}, reply)
 }
 
-func (b *Broker) purge(q *queue.Queue, seen queue.Seen, reply func(int, error)) {
-	n, pos, err := seen.Purge(q)
+func (b *Broker) purge(q *queue.Queue, seen queue.Seen, reply func(n, parked int, err error)) {
+	n, parked, pos, err := seen.Purge(q)
 	if err == nil && seen.IsSet && q.Remote() != nil {
 		err = ErrNotCounted
 	}
 	if err != nil {
-		reply(0, err)
+		reply(0, 0, err)
 		return
 	}
 	if q.Remote() != nil { // the queue has just been converted, perhaps before the purge
-		b.callQueue(q, queue.RequestPurge, false, false, func(more, _ int, err error) { reply(n+more, err) })
+		b.callQueue(q, queue.RequestPurge, false, false, func(more, moreParked int, err error) {
+			reply(n+more, parked+moreParked, err)
+		})
 		return
 	}
 	if ls := leaderSchedulerOf(q); ls != nil {
 		b.scheduler.spawn(func() {
 			if !ls.waitReplicated(q) && !q.Deleted() {
-				reply(0, queueNotOnNode()) // the client's node retries with the next leader
+				reply(0, 0, queueNotOnNode()) // the client's node retries with the next leader
 				return
 			}
-			reply(n, nil)
+			reply(n, parked, nil)
 		})
 		return
 	}
-	b.commits.await(pos, func(err error) { reply(n, err) })
+	b.commits.await(pos, func(err error) { reply(n, parked, err) })
 }
 
 // PauseQueue pauses or resumes the deliveries of a queue. It needs configure permission on the
@@ -486,7 +488,7 @@ func (s *Session) PauseQueue(name string, paused bool, reply func(error)) {
 		reply(err)
 		return
 	}
-	stored := make(chan error, 1)
+	stored, changed := make(chan error, 1), false
 	s.updateTopology(func(err error) { stored <- err }, func() ([]meta.Change, error) {
 		q, err := s.findQueue(name)
 		if err != nil {
@@ -495,9 +497,18 @@ func (s *Session) PauseQueue(name string, paused bool, reply func(error)) {
 		if q.Options().Arguments.Type == "stream" {
 			return nil, q.Pause(paused) // always fails, because streams cannot be paused
 		}
+		changed = q.def.Paused != paused
 		return s.b.pauseQueue(q, paused), nil
 	})
-	reply(<-stored)
+	err := <-stored
+	switch {
+	case err != nil || !changed:
+	case paused:
+		s.Audit(QueuePaused, name, Uncounted)
+	default:
+		s.Audit(QueueResumed, name, Uncounted)
+	}
+	reply(err)
 }
 
 // pauseQueue records whether a queue is paused, and applies the setting after mu is released. mu

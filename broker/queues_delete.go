@@ -35,7 +35,7 @@ func (s *Session) deleteQueue(m *QueueDelete, id uint64, seen queue.Seen, reply 
 		return
 	}
 	if q == nil || abandoned {
-		s.deleteMissing(m, id, seen, reply)
+		s.deleteMissing(m, id, seen, func() {}, reply)
 		return
 	}
 	if err := cmp.Or(s.checkOwner(q), checkDeleteConditions(q, m)); err != nil {
@@ -46,11 +46,21 @@ func (s *Session) deleteQueue(m *QueueDelete, id uint64, seen queue.Seen, reply 
 		reply(0, message.Errorf(message.PreconditionFailed, "queue '%s' in vhost '%s' in use", m.Queue, s.vhost.name))
 		return
 	}
+	audit := s.auditQueueDeletion(q)
+	// Another node's response can be lost with the queue. See deleteRemote for the case that needs none.
+	needsResponse := !seen.IsSet && q.clientQueue.Remote() != nil && (q.replicated == nil || m.IfUnused || m.IfEmpty)
 	done := func(n int, err error) {
 		if isNotFound(err) { // another client deleted it first, or the response was lost with the queue
 			s.b.awaitDeletions()
-			s.deleteMissing(m, id, seen, func(more int, err error) { reply(max(n, more), err) })
+			s.deleteMissing(m, id, seen, func() {
+				if needsResponse {
+					audit(n)
+				}
+			}, func(more int, err error) { reply(max(n, more), err) })
 			return
+		}
+		if err == nil {
+			audit(n)
 		}
 		reply(n, err)
 	}
@@ -93,8 +103,9 @@ func deleteHosted(b *Broker, q *queueRef, by string, when queue.DeleteConditions
 	}
 }
 
-// deleteMissing replies to the delete of a queue that does not exist, or no longer exists.
-func (s *Session) deleteMissing(m *QueueDelete, id uint64, seen queue.Seen, reply func(int, error)) {
+// deleteMissing replies to the delete of a queue that does not exist, or no longer exists. In a cluster, it
+// calls gone before the reply, unless the queue turns out to exist.
+func (s *Session) deleteMissing(m *QueueDelete, id uint64, seen queue.Seen, gone func(), reply func(int, error)) {
 	if s.b.opt.MetadataLog == nil {
 		s.b.commits.await(0, func(err error) { reply(0, err) }) // its deletion may not be stored yet
 		return
@@ -104,6 +115,9 @@ func (s *Session) deleteMissing(m *QueueDelete, id uint64, seen queue.Seen, repl
 		if err == errRetry {
 			s.b.scheduler.spawn(func() { s.deleteQueue(m, id, seen, reply) }) // deleteQueue may block
 			return
+		}
+		if err == nil {
+			gone()
 		}
 		reply(0, err)
 	}, func() ([]meta.Change, error) {

@@ -23,29 +23,35 @@ func (s *Session) PurgeSeenQueue(m *QueuePurge, seen queue.Seen, reply func(int,
 	if err == nil {
 		err = q.CheckPurge()
 	}
+	done := func(n, parked int, err error) {
+		if err == nil && !q.Options().Exclusive {
+			s.Audit(QueuePurged, q.Options().Name, n+parked)
+		}
+		reply(n, err)
+	}
 	switch {
 	case err != nil:
 		reply(0, err)
 	case seen.IsSet:
-		s.b.purgeSeen(s.b.localQueue(q.ID()), seen, reply)
+		s.b.purgeSeen(s.b.localQueue(q.ID()), seen, done)
 	case q.Remote() != nil:
-		s.b.callQueue(q, queue.RequestPurge, false, false, func(n, _ int, err error) { reply(n, err) })
+		s.b.callQueue(q, queue.RequestPurge, false, false, done)
 	default:
-		s.b.purge(q, seen, reply)
+		s.b.purge(q, seen, done)
 	}
 }
 
 // purgeSeen is purge for a queue that is nil unless this node hosts or leads it.
-func (b *Broker) purgeSeen(q *queue.Queue, seen queue.Seen, reply func(int, error)) {
+func (b *Broker) purgeSeen(q *queue.Queue, seen queue.Seen, reply func(n, parked int, err error)) {
 	if q == nil {
-		reply(0, ErrNotCounted)
+		reply(0, 0, ErrNotCounted)
 		return
 	}
-	b.purge(q, seen, func(n int, err error) {
+	b.purge(q, seen, func(n, parked int, err error) {
 		if isNotFound(err) {
 			err = ErrNotCounted
 		}
-		reply(n, err)
+		reply(n, parked, err)
 	})
 }
 

@@ -264,7 +264,12 @@ func (s *Session) deleteSuperStream(name string, id uint64) error {
 			err = s.checkSuperStreamAccess(view)
 		}
 		if err == nil {
-			err = s.b.deleteSuperStream(x, streams, s.opt.User.Name())
+			count := s.b.countMessages(streams)
+			count.wait()
+			if err = s.b.deleteSuperStream(x, streams, s.opt.User.Name()); err == nil {
+				n, details := count.result("partitions", len(streams))
+				s.Audit(SuperStreamDeleted, name, n, details...)
+			}
 		}
 		if err != errRetry {
 			return err

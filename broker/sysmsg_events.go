@@ -32,6 +32,7 @@ type events struct {
 	consumers sync.Map               // consumers for which consumer.created was published
 	actor     string                 // the user who makes the current topology change; guarded by Broker.mu
 	audit     auditLines             // of the current topology change; guarded by Broker.mu
+	limiter   auditLimiter
 }
 
 // EnableEvents starts publishing events to the event exchange of a virtual host, and creates the

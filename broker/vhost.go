@@ -36,6 +36,7 @@ type vhostContents interface {
 	dropStateful(*exchangeRef)
 	discard(qs []*queueRef, by string, ifUnused bool)
 	awaitDeletions()
+	auditVHostDeletion(v *vhost, by string) func()
 }
 
 // vhost is a virtual host's entry in the topology. Broker.mu guards its fields, except those that
@@ -283,6 +284,7 @@ func (vs *VHosts) Delete(ctx context.Context, name string) error {
 	v.deleted = true // refuses new sessions
 	sessions := maps.Clone(v.sessions)
 	vs.mu.Unlock()
+	audit := vs.contents.auditVHostDeletion(v, actorFrom(ctx))
 	closeAll(sessions, vhostDeleted(name))
 	for {
 		vs.emptyVHost(ctx, v)
@@ -295,6 +297,9 @@ func (vs *VHosts) Delete(ctx context.Context, name string) error {
 			}
 			return vs.dropVHost(v), nil
 		})
+		if err == nil {
+			audit()
+		}
 		if err != errRetry {
 			return err
 		}

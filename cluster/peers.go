@@ -103,7 +103,7 @@ func (b peerBackend) Store(batch *queue.Batch, stored func([]uint32, bool)) {
 }
 
 // Purge implements remote.Backend.
-func (b peerBackend) Purge(q *queue.Queue, reply func(int, error)) {
+func (b peerBackend) Purge(q *queue.Queue, reply func(int, int, error)) {
 	b.node.broker.PeerBackend().Purge(q, reply)
 }
 

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/persistence"
 	"github.com/leveretmq/leveret/service/backup"
@@ -28,6 +29,9 @@ func (c *request) backup() error {
 	}
 	w := &backupWriter{w: c.w, ctrl: http.NewResponseController(c.w), contentType: tarType}
 	err := c.srv.opt.Node.Backup(c.r.Context(), w)
+	if w.started {
+		c.audit(broker.BackupExported, "", broker.Uncounted, "scope", "node", "error", err)
+	}
 	switch {
 	case err == nil:
 		return nil
@@ -62,6 +66,9 @@ func (c *request) backUpCluster(in *api.BackupRequest) (*api.StoredBackup, error
 		}
 		return nil
 	})
+	if err == nil || w.started {
+		c.audit(broker.BackupExported, "", broker.Uncounted, "scope", "cluster", "store", r.Store, "error", err)
+	}
 	switch {
 	case err != nil && w.started:
 		w.abort(err)

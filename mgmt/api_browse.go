@@ -141,8 +141,17 @@ func payloadOf(body []byte, size int) api.Payload {
 	return api.Payload{PayloadBytes: size, Text: string(text), PayloadEncoding: "string"}
 }
 
-// messageViewer returns a function that describes the messages that browsing or a search has found in q.
+// messageViewer returns a function that describes the messages that browsing or a search has found in q, and records
+// them in the audit log. Only the handler's goroutine may call messageViewer.
 func (c *request) messageViewer(q *queue.Queue) func(*queue.BrowsedMessage) api.Message {
+	view, shown := c.unauditedViewer(q), c.auditBrowsing(q.Options().VHost, q.Options().Name)
+	return func(m *queue.BrowsedMessage) api.Message {
+		shown.Add(1)
+		return view(m)
+	}
+}
+
+func (c *request) unauditedViewer(q *queue.Queue) func(*queue.BrowsedMessage) api.Message {
 	now, ages := c.broker().Now(), &c.srv.samples.ages
 	clients := sync.OnceValue(func() map[consumerKey]consumerClient {
 		return c.queueClients(resourceName{c.vhost(), q.Options().Name}, q.ID())

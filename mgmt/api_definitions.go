@@ -33,6 +33,7 @@ func (c *request) vhostDefinitions() error {
 
 // export responds with definitions. The query parameter "columns" can select sections.
 func (c *request) export(d broker.Definitions) error {
+	c.audit(broker.DefinitionsExported, "", broker.Uncounted)
 	if name := c.query.Get("download"); name != "" {
 		c.w.Header().Set("Content-Disposition",
 			"attachment; filename="+mime.QEncoding.Encode("utf-8", strings.Map(dropUnsafeFilenameRune, name)))

@@ -24,12 +24,18 @@ func (c *request) listDelayed(in *api.DelayedQuery) (*api.Counted[api.DelayedMes
 }
 
 // cancelDelayed deletes a delayed message.
-func (c *request) cancelDelayed() error { return c.applyToDelayed((*broker.Broker).CancelDelayed) }
+func (c *request) cancelDelayed() error {
+	return c.applyToDelayed(broker.MessagesCancelled, (*broker.Broker).CancelDelayed)
+}
 
 // fireDelayed releases a delayed message immediately.
-func (c *request) fireDelayed() error { return c.applyToDelayed((*broker.Broker).FireDelayed) }
+func (c *request) fireDelayed() error {
+	return c.applyToDelayed(broker.MessagesRescheduled, (*broker.Broker).FireDelayed)
+}
 
-func (c *request) applyToDelayed(apply func(b *broker.Broker, vhost, name string, id uint64) error) error {
+func (c *request) applyToDelayed(
+	action broker.Action, apply func(b *broker.Broker, vhost, name string, id uint64) error,
+) error {
 	id, err := strconv.ParseUint(c.vars["id"], 10, 64)
 	if err != nil {
 		return notFound()
@@ -37,7 +43,10 @@ func (c *request) applyToDelayed(apply func(b *broker.Broker, vhost, name string
 	if err := c.checkExchangeAccess(broker.Write); err != nil {
 		return err
 	}
-	return c.respondChange(fromAMQPError(apply(c.broker(), c.vhost(), c.exchangeName(), id&(1<<delayedIDBits-1))))
+	if err = apply(c.broker(), c.vhost(), c.exchangeName(), id&(1<<delayedIDBits-1)); err == nil {
+		c.audit(action, "", 1, "exchange", c.exchangeName(), "id", c.vars["id"])
+	}
+	return c.respondChange(fromAMQPError(err))
 }
 
 // checkExchangeAccess checks the user's permission on the exchange in the path.

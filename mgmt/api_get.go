@@ -62,6 +62,9 @@ func (c *request) get() error {
 	if err != nil {
 		return err
 	}
+	if len(all) > 0 {
+		s.Audit(broker.MessagesFetched, c.vars["queue"], len(all), "ackmode", opts.mode)
+	}
 	return c.respond(all)
 }
 

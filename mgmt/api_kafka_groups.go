@@ -164,8 +164,7 @@ func (c *request) deleteKafkaGroup() error {
 	if err != nil {
 		return fromGroupError(err)
 	}
-	c.srv.opt.Logger.Info("deleted a Kafka consumer group", "vhost", c.vhost(), "group", c.vars["group"],
-		"user", c.user.Name())
+	c.audit(broker.OffsetsDeleted, "", broker.Uncounted, "group", c.vars["group"])
 	return c.respondNoContent()
 }
 
@@ -200,8 +199,7 @@ func (c *request) resetKafkaGroup(in *api.GroupReset) (*api.GroupMoves, error) {
 		return nil, fromGroupError(err)
 	}
 	if !r.DryRun {
-		c.srv.opt.Logger.Info("reset the offsets of a Kafka consumer group", "vhost", r.VHost, "group", r.Group,
-			"to", r.To, "partitions", len(moves), "user", c.user.Name())
+		auditGroupReset(s, r, moves)
 	}
 	all := &api.GroupMoves{DryRun: r.DryRun}
 	for _, m := range pointers(moves) {

@@ -207,7 +207,7 @@ func (c *request) abortKafkaTransaction() error {
 	}
 	return c.abortOnCoordinator(func(ctx context.Context, coordinator *txn.Coordinator) error {
 		return coordinator.Abort(ctx, id)
-	}, "transactional_id", id)
+	}, "", "transactional_id", id)
 }
 
 // hangingTransaction parses the path of a hanging transaction. Ending one discards or reveals the records of another
@@ -271,7 +271,7 @@ func (c *request) abortHangingTransaction() error {
 			return err
 		case lost:
 			return c.decideLost(st, streams.Marker{Kind: streams.MarkAbortLost, ProducerID: producer},
-				"aborted Kafka transactions whose outcome was lost, and discarded their records")
+				broker.TransactionAborted)
 		case c.srv.opt.Groups == nil:
 			return errNoOpenTransaction(c.vars["producer_id"], st)
 		}
@@ -281,7 +281,7 @@ func (c *request) abortHangingTransaction() error {
 	}
 	return c.abortOnCoordinator(func(ctx context.Context, coordinator *txn.Coordinator) error {
 		return coordinator.AbortHanging(ctx, st.ID(), producer)
-	}, "stream", st.Name(), "producer_id", producer)
+	}, st.Name(), "producer_id", producer)
 }
 
 // commitHangingTransaction accepts only a lost outcome. Any other hanging transaction may lack some of its records.
@@ -298,23 +298,25 @@ func (c *request) commitHangingTransaction() error {
 			"can be committed; let its producer end this one, or abort it"}
 	}
 	return c.decideLost(st, streams.Marker{Kind: streams.MarkCommitLost, ProducerID: producer},
-		"committed Kafka transactions whose outcome was lost, so consumers receive their records")
+		broker.TransactionCommitted)
 }
 
 // decideLost needs no coordinator, which has long forgotten these transactions.
-func (c *request) decideLost(st *broker.Stream, m streams.Marker, event string) error {
+func (c *request) decideLost(st *broker.Stream, m streams.Marker, action broker.Action) error {
 	ctx, cancel := context.WithTimeout(c.r.Context(), abortTimeout)
 	defer cancel()
 	if err := st.Mark(ctx, m); err != nil {
 		return errNoStreamLeader(st)
 	}
-	c.srv.opt.Logger.Warn(event, "stream", st.Name(), "producer_id", c.vars["producer_id"], "vhost", c.vhost(),
-		"user", c.user.Name())
+	c.audit(action, st.Name(), broker.Uncounted, "producer_id", m.ProducerID)
 	return c.respondNoContent()
 }
 
-// abortOnCoordinator calls abort, or forwards the request to the coordinator. subject names the transaction in the log.
-func (c *request) abortOnCoordinator(abort func(context.Context, *txn.Coordinator) error, subject ...any) error {
+// abortOnCoordinator calls abort, or forwards the request to the coordinator. stream, which may be empty, and subject
+// name the transaction in the audit log.
+func (c *request) abortOnCoordinator(
+	abort func(context.Context, *txn.Coordinator) error, stream string, subject ...any,
+) error {
 	switch node := c.kafkaCoordinator(c.vhost()); {
 	case c.srv.opt.Transactions == nil || !c.hasKafkaGroups():
 		return notFoundBecause(txn.ErrNotFound.Error())
@@ -337,7 +339,6 @@ func (c *request) abortOnCoordinator(abort func(context.Context, *txn.Coordinato
 	case err != nil:
 		return fromGroupError(err)
 	}
-	c.srv.opt.Logger.Warn("aborted a Kafka transaction, and discarded its records",
-		append(subject, "vhost", c.vhost(), "user", c.user.Name())...)
+	c.audit(broker.TransactionAborted, stream, broker.Uncounted, subject...)
 	return c.respondNoContent()
 }

@@ -50,6 +50,9 @@ func (c *request) listRetained(in *api.RetainedQuery) (*api.RetainedMessages, er
 	}
 	items, next, err := c.readableRetained(s,
 		state.Query{Filter: in.Filter, After: in.After, Limit: in.Limit, Truncate: *in.Truncate})
+	if len(items) > 0 {
+		s.Audit(broker.MessagesBrowsed, "", len(items), "from", "retained", "filter", in.Filter)
+	}
 	maxMessages, maxBytes := st.Limits()
 	return &api.RetainedMessages{Items: items, Next: nonZero(next), Count: stats.Retained.Count,
 		Wills: stats.Wills.Count,
@@ -128,6 +131,9 @@ func (c *request) deleteRetained(in *api.DeleteRetainedQuery) (*api.DeletedRetai
 		return nil, err
 	}
 	deleted, refused, err := remove(in.DryRun)
+	if deleted > 0 && !in.DryRun {
+		s.Audit(broker.MessagesDiscarded, "", deleted, "from", "retained", "filter", in.Filter, "error", err)
+	}
 	return &api.DeletedRetained{Deleted: deleted, Refused: refused, DryRun: in.DryRun}, err
 }
 

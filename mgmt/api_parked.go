@@ -45,18 +45,29 @@ func (c *request) listParkedDelayed(in *api.DelayedQuery) (*api.Counted[api.Park
 }
 
 // purgeParkedDelayed deletes those messages.
-func (c *request) purgeParkedDelayed() error {
-	if err := c.checkParkedPurge(); err != nil {
-		return err
-	}
+func (c *request) purgeParkedDelayed() error { return c.checkAndPurgeParked(c.purgeLocalParked) }
+
+func (c *request) purgeLocalParked() error {
 	return c.respondChange(fromAMQPError(c.broker().PurgeParkedDelayed(c.vhost(), c.exchangeName())))
 }
 
-func (c *request) checkParkedPurge() error {
+// checkAndPurgeParked calls purge. The node that the client has asked counts and records it for the whole cluster.
+func (c *request) checkAndPurgeParked(purge func() error) error {
 	if err := c.checkExchangeAccess(broker.Write); err != nil {
 		return err
 	}
-	return c.checkSeen(c.countParkedDelayed)
+	if c.peer != nil {
+		return purge()
+	}
+	n, unknown, _ := c.countParkedDelayed() // it has no error
+	if err := c.checkSeen(func() (int, string, error) { return n, unknown, nil }); err != nil {
+		return err
+	}
+	err := purge()
+	if n > 0 {
+		c.audit(broker.MessagesDiscarded, "", n, "exchange", c.exchangeName(), "from", queue.StateParked, "error", err)
+	}
+	return err
 }
 
 // parkedExchangeFindings is the finding parked_messages for exchanges. Package diagnose has it for queues.

@@ -35,6 +35,10 @@ func (c *request) republish(in *api.RepublishRequest) (*api.Published, error) {
 		return nil, err
 	}
 	routed, err := c.publishConfirmed(s, m)
+	if err == nil && routed {
+		s.Audit(broker.MessagesRepublished, c.vars["queue"], 1, "seq", in.Seq, "to_exchange", m.exchange,
+			"routing_key", m.key)
+	}
 	return &api.Published{Routed: routed}, err
 }
 

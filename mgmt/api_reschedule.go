@@ -20,6 +20,9 @@ func (c *request) reschedule(in *api.RescheduleRequest) (*api.Rescheduling, erro
 			return nil, err
 		}
 		r, err := s.Reschedule(c.r.Context(), q, in.ID, at)
+		if r.Rescheduled > 0 {
+			s.Audit(broker.MessagesRescheduled, c.vars["queue"], r.Rescheduled, "id", in.ID, "at", in.At, "error", err)
+		}
 		return &api.Rescheduling{Rescheduled: r.Rescheduled, Unchanged: r.Unchanged, Held: r.Held,
 			Unindexed: r.Unindexed, Warning: c.celeryWarning(q)}, err
 	})

@@ -102,6 +102,9 @@ func (c *request) runSchedule() (*api.StartedRun, error) {
 	}
 	defer s.Close()
 	id, err := c.srv.opt.Schedules.Run(c.r.Context(), s, c.vhost(), c.vars["name"])
+	if err == nil {
+		s.Audit(broker.ScheduleTriggered, "", 1, "schedule", c.vars["name"], "id", id)
+	}
 	return &api.StartedRun{ID: id}, fromScheduleError(err)
 }
 

@@ -256,9 +256,7 @@ func (c *request) countParkedDelayed() (int, string, error) {
 
 // purgeParkedOnAllNodes checks the count before any node purges its part.
 func (r *route) purgeParkedOnAllNodes(c *request) error {
-	if err := c.checkParkedPurge(); err != nil {
-		return err
-	}
-	c.seen = queue.Seen{}
-	return r.runOnAllNodes(c)
+	part := *r
+	part.handler = (*request).purgeLocalParked
+	return c.checkAndPurgeParked(func() error { return part.runOnAllNodes(c) })
 }

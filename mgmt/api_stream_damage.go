@@ -60,8 +60,7 @@ func (c *request) skipLostMessages(in *api.SkipQuery) error {
 		if err := st.AcceptDamage(c.r.Context(), d); err != nil {
 			return unavailable(err.Error())
 		}
-		c.srv.opt.Logger.Warn("an operator lets consumers skip lost messages of a stream",
-			"vhost", c.vhost(), "stream", c.vars["queue"], "first_offset", first, "end_offset", end)
+		c.audit(broker.MessagesSkipped, c.vars["queue"], int(end-first), "first_offset", first, "end_offset", end)
 		return c.respondNoContent()
 	})
 }

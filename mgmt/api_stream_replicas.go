@@ -135,5 +135,6 @@ func (c *request) resetOffset(in *api.OffsetReset) error {
 	case err != nil:
 		return unavailable(err.Error())
 	}
+	s.Audit(broker.OffsetsReset, c.vars["queue"], broker.Uncounted, "reference", in.Reference)
 	return c.respondNoContent()
 }

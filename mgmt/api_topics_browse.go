@@ -108,6 +108,7 @@ func (c *request) browseTopic(in *api.TopicBrowseQuery) (*api.TopicMessages, err
 		return nil, c.respondPart(own)
 	}
 	page := mergeTopicPages(gatherParts(c, own), q.Limit)
+	c.auditBrowsing(t.VHost, t.Name).Add(int64(len(page.Items)))
 	all := &api.TopicMessages{Items: mapped(page.Items, func(m *topicItem) api.TopicMessage { return m.JSON }),
 		Scanned: page.Scanned}
 	for n := range t.Partitions {
@@ -219,7 +220,7 @@ func (c *request) partitionReaders(
 			continue
 		}
 		status := store.Status()
-		r := &partitionReader{q: local, view: c.messageViewer(local), start: status.Start, end: status.End, size: 1,
+		r := &partitionReader{q: local, view: c.unauditedViewer(local), start: status.Start, end: status.End, size: 1,
 			head: topicPosition{q.before.Time, n, math.MaxUint64}}
 		if n > q.before.Partition {
 			r.head.Time--

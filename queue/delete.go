@@ -12,12 +12,13 @@ import (
 // those that Stats.Length has counted or that were scheduled, and the log position that must be durable before the
 // client gets a reply.
 func (q *Queue) Purge() (n int, pos uint64) {
-	n, pos, _ = Seen{}.Purge(q)
+	n, _, pos, _ = Seen{}.Purge(q)
 	return n, pos
 }
 
-// Purge is Queue.Purge, unless seen does not cover the ready, delayed and parked messages.
-func (seen Seen) Purge(q *Queue) (n int, pos uint64, err error) {
+// Purge is Queue.Purge, unless seen does not cover the ready, delayed and parked messages. parked is the number
+// of removed messages that n leaves out.
+func (seen Seen) Purge(q *Queue) (n, parked int, pos uint64, err error) {
 	pos = q.runPass(func(w *workspace) {
 		if seen.IsSet {
 			s := q.stats()
@@ -25,10 +26,13 @@ func (seen Seen) Purge(q *Queue) (n int, pos uint64, err error) {
 				return
 			}
 		}
+		before, _ := q.state.parked.hidden(&q.state.config)
 		n = q.removeAll(w, doPurge)
+		after, _ := q.state.parked.hidden(&q.state.config)
+		parked = before - after
 		q.History().endWait(w, doNotCopied, purgedHistoryAge)
 	})
-	return n, pos, err
+	return n, parked, pos, err
 }
 
 // removeAll applies doPurge or doDrop to the whole queue in bounded steps. It returns the number of

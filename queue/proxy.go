@@ -61,7 +61,7 @@ type Request uint8
 // Requests.
 const (
 	RequestTouch  Request = iota + 1 // the queue was redeclared
-	RequestPurge                     // remove the ready messages
+	RequestPurge                     // report the two counts of Seen.Purge as messages and consumers
 	RequestDelete                    // delete the queue if the conditions are met
 	RequestCount                     // report Stats.Stored; needs cluster version 8
 )

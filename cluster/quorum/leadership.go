@@ -471,9 +471,9 @@ func (s *peerClients) Ready(retry func()) bool {
 }
 
 // Purge implements remote.Backend. It replies when the purge is committed.
-func (s *peerClients) Purge(q *queue.Queue, reply func(messages int, err error)) {
-	n, _ := q.Purge()
-	s.afterCommit(func() { reply(n, nil) })
+func (s *peerClients) Purge(q *queue.Queue, reply func(messages, parked int, err error)) {
+	n, parked, _, _ := queue.Seen{}.Purge(q) // fails only with a count
+	s.afterCommit(func() { reply(n, parked, nil) })
 }
 
 // DeleteQueue implements remote.Backend.

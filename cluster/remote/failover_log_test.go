@@ -214,9 +214,9 @@ func (k *simLeaderBackend) MissingReason(uint64) (bool, bool) { return false, fa
 func (k *simLeaderBackend) Store(*queue.Batch, func([]uint32, bool)) {
 	k.w.t.Error("Store was called instead of StoreBatch")
 }
-func (k *simLeaderBackend) Reply([]byte, queue.Content)          {}
-func (k *simLeaderBackend) HasReplyConsumer(string) bool         { return false }
-func (k *simLeaderBackend) Purge(*queue.Queue, func(int, error)) {}
+func (k *simLeaderBackend) Reply([]byte, queue.Content)               {}
+func (k *simLeaderBackend) HasReplyConsumer(string) bool              { return false }
+func (k *simLeaderBackend) Purge(*queue.Queue, func(int, int, error)) {}
 func (k *simLeaderBackend) DeleteQueue(uint64, bool, bool, func(int, error)) {
 }
 

@@ -68,7 +68,7 @@ func (emptyBackend) Store(b *queue.Batch, stored func([]uint32, bool)) {
 	b.Commit(nil)
 	stored(nil, true)
 }
-func (emptyBackend) Purge(*queue.Queue, func(int, error))                    {}
+func (emptyBackend) Purge(*queue.Queue, func(int, int, error))               {}
 func (emptyBackend) DeleteQueue(_ uint64, _, _ bool, reply func(int, error)) { reply(0, nil) }
 
 // A consumer that fails to attach leaves no state in the Server.

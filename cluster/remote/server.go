@@ -26,7 +26,7 @@ type Backend interface {
 	// HasReplyConsumer reports whether a channel has that reply-to name.
 	HasReplyConsumer(to string) bool
 	// Purge removes the ready messages of a queue. reply gets their number.
-	Purge(q *queue.Queue, reply func(messages int, err error))
+	Purge(q *queue.Queue, reply func(messages, parked int, err error))
 	// DeleteQueue deletes a queue. reply gets the number of messages that were ready.
 	DeleteQueue(id uint64, ifUnused, ifEmpty bool, reply func(messages int, err error))
 }
@@ -397,7 +397,7 @@ func (s *Server) handleRequest(p *parser) error {
 	case req.request == queue.RequestCount:
 		reply(new(q.Stats()).Stored(), 0, nil)
 	case req.request == queue.RequestPurge:
-		s.backend.Purge(q, func(n int, err error) { reply(n, 0, err) })
+		s.backend.Purge(q, reply)
 	default:
 		reply(0, 0, errMalformed)
 	}

@@ -3,6 +3,7 @@ package kafka
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -30,6 +31,8 @@ func (c *conn) deleteRecords(r *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecordsRe
 	type lookup struct {
 		topic broker.Topic
 		err   error
+		// deleted counts offsets, which is more than the records of a compacted or transactional topic.
+		deleted *atomic.Uint64
 	}
 	resp, found := kmsg.NewPtrDeleteRecordsResponse(), map[string]lookup{}
 	var trims sync.WaitGroup
@@ -38,6 +41,7 @@ func (c *conn) deleteRecords(r *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecordsRe
 		l, known := found[t.Topic]
 		if !known {
 			l.topic, l.err = c.findTopicToChange(t.Topic, deadline, nil)
+			l.deleted = new(atomic.Uint64)
 			found[t.Topic] = l
 		}
 		results := make([]kmsg.DeleteRecordsResponseTopicPartition, len(t.Partitions))
@@ -58,15 +62,21 @@ func (c *conn) deleteRecords(r *kmsg.DeleteRecordsRequest) *kmsg.DeleteRecordsRe
 				slots <- struct{}{}
 				trims.Go(func() { // exits when ctx ends at the latest
 					defer func() { <-slots }()
-					start, err := trim(ctx, l.topic.Partitions[p.Partition], p.Offset)
+					start, deleted, err := trim(ctx, l.topic.Partitions[p.Partition], p.Offset)
 					if result.ErrorCode = codeOf(err); err == nil {
 						result.LowWatermark = int64(start)
+						l.deleted.Add(deleted)
 					}
 				})
 			}
 		}
 	}
 	trims.Wait()
+	for name, l := range found {
+		if n := l.deleted.Load(); n > 0 {
+			c.session.Audit(broker.MessagesDiscarded, name, int(n))
+		}
+	}
 	return resp
 }
 
@@ -75,25 +85,27 @@ func allowsDeletion(st *broker.Stream) bool {
 	return rules == nil || rules.AllowsDeletion
 }
 
-// trim deletes the records below offset from a stream that this node leads, and returns its new start.
-func trim(ctx context.Context, st *broker.Stream, offset int64) (uint64, error) {
+// trim deletes the records below offset from a stream that this node leads. It returns the new start, and how far the
+// start has moved.
+func trim(ctx context.Context, st *broker.Stream, offset int64) (start, deleted uint64, err error) {
 	if err := ctx.Err(); err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	leader, err := st.ConnectLocal(ctx, trimEvents{})
 	if err != nil {
-		return 0, err
+		return 0, 0, err
 	}
 	defer leader.Close()
+	bounds, err := awaitLeader(ctx, func(done func(stream.Answer, error)) { leader.Query(stream.Query{}, done) })
+	if err != nil {
+		return 0, 0, err
+	}
 	before := uint64(offset)
 	if offset == highWatermark {
-		bounds, err := awaitLeader(ctx, func(done func(stream.Answer, error)) { leader.Query(stream.Query{}, done) })
-		if err != nil {
-			return 0, err
-		}
 		before = bounds.End
 	}
-	return awaitLeader(ctx, func(done func(uint64, error)) { leader.DeleteBefore(before, done) })
+	start, err = awaitLeader(ctx, func(done func(uint64, error)) { leader.DeleteBefore(before, done) })
+	return start, start - min(start, bounds.Start), err
 }
 
 // trimEvents ignores the events of a session, whose pending operations fail when it ends.

@@ -52,9 +52,7 @@ func (c *conn) deleteTopic(name string, ref topicRef, deadline time.Time) error 
 		_, err = awaitLeader(c.ctx, func(done func(int, error)) { c.session.DeleteTopic(t, done) })
 		err = ref.verify(t, err)
 	}
-	if err == nil {
-		c.log.Info("Kafka topic deleted", "topic", name, "partitions", len(t.Partitions))
-	} else if codeOf(err) != codeUnknownTopicOrPartition { // early versions have no field for the reason
+	if err != nil && codeOf(err) != codeUnknownTopicOrPartition { // early versions have no field for the reason
 		c.warnOnce("topic cannot be deleted", "topic", truncate(name, maxTopicName), "err", err)
 	}
 	return err

@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/protocol/kafka/group"
 )
 
@@ -102,7 +103,7 @@ func (c *conn) deleteGroups(r *kmsg.DeleteGroupsRequest) *kmsg.DeleteGroupsRespo
 			err = coordinator.Delete(c.ctx, name)
 		}
 		if err == nil {
-			c.log.Info("deleted a Kafka consumer group", "group", name)
+			c.session.Audit(broker.OffsetsDeleted, "", broker.Uncounted, "group", name)
 		}
 		resp.Groups = append(resp.Groups, kmsg.DeleteGroupsResponseGroup{Group: name, ErrorCode: groupCode(err)})
 	}

@@ -133,10 +133,16 @@ func (c *conn) offsetDelete(r *kmsg.OffsetDeleteRequest) *kmsg.OffsetDeleteRespo
 	if err != nil {
 		return &kmsg.OffsetDeleteResponse{ErrorCode: groupCode(err)}
 	}
+	deleted := map[string]int{} // partitions by topic
 	for i, o := range topics.offsets {
 		if inUse[o.Stream] {
 			*codes[i] = codeGroupSubscribedToTopic
+		} else {
+			deleted[o.Topic]++
 		}
+	}
+	for topic, n := range deleted {
+		c.session.Audit(broker.OffsetsDeleted, topic, broker.Uncounted, "group", r.Group, "partitions", n)
 	}
 	return resp
 }

@@ -177,7 +177,7 @@ func (n *node) runBrokerCommand(ctx context.Context, cmd controlCommand) (any, e
 	case "drain":
 		n.server.Drain()
 	case "forget":
-		return nil, translateNoNode(n.server.ForgetNode(ctx, cmd.node))
+		return nil, translateNoNode(n.server.ForgetNode(broker.WithActor(ctx, broker.Operator().Name()), cmd.node))
 	case "forget_losses":
 		losses, err := n.server.ForgetNodeLosses(cmd.node)
 		return losses, translateNoNode(err)
