@@ -12,8 +12,8 @@ func (c *request) audit(action broker.Action, queue string, count int, details .
 	c.broker().Audit(c.user.Name(), action, c.vhost(), queue, count, details...)
 }
 
-// auditBrowsing returns a counter for the messages of a queue that the response shows, and records them when the request
-// ends. Only the handler's goroutine may call it.
+// auditBrowsing returns a counter for the messages of a queue that the response shows, and records them when the
+// request ends. Only the handler's goroutine may call it.
 func (c *request) auditBrowsing(vhost, queue string) *atomic.Int64 {
 	shown := new(atomic.Int64)
 	c.onResponse(func(bool) {

@@ -76,8 +76,8 @@ func groupWorkload(g *groupSet, now int64) int64 {
 	return sum + extrapolateWorkload(g, slices.Compact(sample), g.throttled, now)
 }
 
-// extrapolateWorkload returns the workload of a number of keyed groups, given a sample of them. Only their rate may keep
-// them from delivering.
+// extrapolateWorkload returns the workload of a number of keyed groups, given a sample of them. Only their rate may
+// keep them from delivering.
 func extrapolateWorkload(g *groupSet, sample []uint32, groups int, now int64) (sum int64) {
 	for _, n := range sample {
 		gr := g.at(n)

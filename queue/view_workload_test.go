@@ -8,8 +8,8 @@ import (
 	"github.com/leveretmq/leveret/internal/message"
 )
 
-// TestWorkload publishes 200 messages each for the keys a and b, and reads the workload before and after a consumer with
-// a prefetch of 3 has started.
+// TestWorkload publishes 200 messages each for the keys a and b, and reads the workload before and after a consumer
+// with a prefetch of 3 has started.
 func TestWorkload(t *testing.T) {
 	fair := func(more ...any) message.Table {
 		return table(append(more, "x-group-by", "header:key", "x-group-mode", "fair")...)

@@ -263,6 +263,11 @@ func (a *auditTrail) checkKafka() {
 	a.must(admin.DeleteGroup(ctx, "billing"))
 	a.expect("offsets deleted vhost=/ group=billing by=guest")
 	a.request("GET leveret/streams/%2f/orders/messages", "", "messages browsed"+at+"messages=7 by=guest")
+	writer := newKafkaClient(a.t, a.seeds, kgo.TransactionalID("job"))
+	a.must(admin.CreateTopic(ctx, 1, -1, nil, "drafts"))
+	a.must(nil, writer.BeginTransaction())
+	a.must(writer.ProduceSync(ctx, &kgo.Record{Topic: "drafts"}).First())
+	a.request("DELETE leveret/kafka/transactions/%2f/job", "", "transaction aborted vhost=/ transactional_id=job by=guest")
 	a.must(admin.DeleteTopic(ctx, "orders"))
 	a.expect("superstream deleted" + at + "messages=7 partitions=2 by=guest")
 }

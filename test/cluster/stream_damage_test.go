@@ -53,6 +53,7 @@ func testConsumersWaitAtLostMessages(t *testing.T) {
 	expectText(t, string(browsed), `"conflict"`, "offsets 0 to 29")
 	other.expectDoctor(t, "stream_messages_lost", "offsets 0 to 29", "skip_lost_messages")
 	expectText(t, other.mustRun("streams", "skip_lost_messages s --yes"), "continue at offset 30")
+	expectText(t, host.Output(), "audit: messages skipped vhost=/ queue=s messages=30 first_offset=0 end_offset=30 by=rmq-cli")
 	expectOffset30 := func(deliveries <-chan amqp.Delivery) {
 		select {
 		case d := <-deliveries:
