@@ -15,6 +15,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/internal/testkit/mqtttest"
+	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
@@ -108,6 +109,7 @@ func TestOperationsAreAuditedOnce(t *testing.T) {
 			a.checkQuietOperations()
 			a.checkTasks()
 			a.checkContainers()
+			a.checkStreamProtocol()
 			a.checkKafka()
 			a.checkExports()
 		})
@@ -238,6 +240,19 @@ func (a *auditTrail) checkContainers() {
 		"messages browsed vhost=/ messages=1 from=retained filter=a by=guest")
 	a.request("DELETE leveret/mqtt/retained/%2f?filter=a", "",
 		"messages discarded vhost=/ messages=1 from=retained filter=a by=guest")
+}
+
+func (a *auditTrail) checkStreamProtocol() {
+	a.nodes[0].declareFilled("s", streamWithReplicas(len(a.nodes)), 7)
+	c, err := streamtest.Dial(a.t.Context(), a.nodes[0].streamAddress())
+	a.must(nil, err)
+	defer c.Close()
+	a.must(nil, c.StoreOffset("s", "app", 5))
+	a.must(c.Offset("s", "app"))
+	a.request("POST leveret/queues/%2f/s/reset-offset", `{"reference":"app"}`,
+		"offsets reset vhost=/ queue=s reference=app by=guest")
+	a.must(nil, c.DeleteStream("s"))
+	a.expect("queue deleted vhost=/ queue=s messages=7 by=guest")
 }
 
 func (a *auditTrail) checkKafka() {

@@ -72,6 +72,9 @@ func (c *Conn) SetTimeout(d time.Duration) {
 	_ = c.client.SetDeadline(time.Now().Add(d)) // a closed connection fails the next call
 }
 
+// DeleteStream deletes a stream.
+func (c *Conn) DeleteStream(stream string) error { return c.client.Call(Delete, stream) }
+
 // DeclarePublisher declares the connection's publisher. A name enables deduplication.
 func (c *Conn) DeclarePublisher(stream, name string) error {
 	return c.client.Call(DeclarePublisher, uint8(0), name, stream)
