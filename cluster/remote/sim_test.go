@@ -44,9 +44,12 @@ func (h oneQueue) Store(b *queue.Batch, stored func([]uint32, bool)) {
 	b.Commit(nil)
 	stored(slices.Clone(b.Refused()), true)
 }
-func (h oneQueue) Reply([]byte, queue.Content)                  {}
-func (h oneQueue) HasReplyConsumer(string) bool                 { return false }
-func (h oneQueue) Purge(q *queue.Queue, reply func(int, int, error)) { n, _ := q.Purge(); reply(n, 0, nil) }
+func (h oneQueue) Reply([]byte, queue.Content)  {}
+func (h oneQueue) HasReplyConsumer(string) bool { return false }
+func (h oneQueue) Purge(q *queue.Queue, reply func(int, int, error)) {
+	n, _ := q.Purge()
+	reply(n, 0, nil)
+}
 func (h oneQueue) DeleteQueue(_ uint64, ifUnused, ifEmpty bool, reply func(int, error)) {
 	n, _, err := h.Delete(ifUnused, ifEmpty)
 	reply(n, err)
