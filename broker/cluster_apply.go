@@ -245,7 +245,7 @@ func (a *changeApplier) putQueue(d *meta.Queue) error {
 			}
 			return a.replicate(q, d)
 		}
-		b.pauseQueue(q, d.Paused)
+		b.pauseQueue(q, d.Pause)
 		if expiresOf(d.Arguments) != expiresOf(q.def.Arguments) {
 			if _, err := b.setQueueArguments(q, d.Arguments); err != nil {
 				return err

@@ -135,8 +135,8 @@ func (b *Broker) addQueue(def *meta.Queue, owner *Session) (*queueRef, error) {
 		vhost: b.vhosts[def.VHost], def: def, owner: owner}
 	if local == nil {
 		q.Queue = q.clientQueue
-	} else if def.Paused {
-		if err := q.Pause(true); err != nil {
+	} else if def.Pause != (meta.Pause{}) {
+		if err := applyPause(local, def.Pause); err != nil {
 			return nil, err
 		}
 	}
@@ -482,7 +482,7 @@ func (b *Broker) purge(q *queue.Queue, seen queue.Seen, reply func(n, parked int
 
 // PauseQueue pauses or resumes the deliveries of a queue. It needs configure permission on the
 // queue. A durable queue stays paused across restarts. PauseQueue returns once the change is stored
-// and applied to the queue.
+// and applied to the queue. It replaces a timed pause.
 func (s *Session) PauseQueue(name string, paused bool, reply func(error)) {
 	if err := s.checkAccess(Configure, "queue", name); err != nil {
 		reply(err)
@@ -497,8 +497,8 @@ func (s *Session) PauseQueue(name string, paused bool, reply func(error)) {
 		if q.Options().Arguments.Type == "stream" {
 			return nil, q.Pause(paused) // always fails, because streams cannot be paused
 		}
-		changed = q.def.Paused != paused
-		return s.b.pauseQueue(q, paused), nil
+		changed = q.def.Paused != paused || int64(q.def.PausedUntil) > s.b.Now().UnixMilli()
+		return s.b.pauseQueue(q, meta.Pause{Paused: paused}), nil
 	})
 	err := <-stored
 	switch {
@@ -513,16 +513,16 @@ func (s *Session) PauseQueue(name string, paused bool, reply func(error)) {
 
 // pauseQueue records whether a queue is paused, and applies the setting after mu is released. mu
 // must be held.
-func (b *Broker) pauseQueue(q *queueRef, paused bool) []meta.Change {
+func (b *Broker) pauseQueue(q *queueRef, p meta.Pause) []meta.Change {
 	b.updates.afterUnlock = append(b.updates.afterUnlock, func() {
 		b.mu.RLock()
-		paused := q.def.Paused
+		latest := q.def.Pause
 		b.mu.RUnlock()
 		if s := q.localQueue(); s != nil { // otherwise the hosting node applies it
-			s.Pause(paused)
+			_ = applyPause(s, latest) // it fails only for a stream, which is never paused
 		}
 	})
-	return b.meta.PauseQueue(q.def, paused)
+	return b.meta.PauseQueue(q.def, p)
 }
 
 // DeclareTemporaryQueue declares an exclusive queue whose name is prefix followed by random characters. The prefix may

@@ -165,9 +165,7 @@ func (s *Session) proposeRecreation(name string, isLost func(QueueState) bool, r
 		if cs = append(cs, created...); err != nil {
 			return 0, cs, err
 		}
-		if old.def.Paused {
-			cs = append(cs, b.pauseQueue(s.vhost.queues[name], true)...)
-		}
+		cs = append(cs, b.pauseQueue(s.vhost.queues[name], old.def.Pause)...)
 		for _, bd := range bindings {
 			bound, bindErr := s.bind(bd, nil)
 			cs, err = append(cs, bound...), errors.Join(err, bindErr)

@@ -265,7 +265,7 @@ func (a *changeApplier) replicateRestored(q *queueRef, def *meta.Queue) error {
 	if def.Durable && len(def.Replicas) == 1 && def.Replicas[0].ID == def.ID {
 		mark := def.Replicas[0]
 		mark.Added = true // only in memory: with the stored definition, a restart adopts the messages
-		b.pauseQueue(q, def.Paused)
+		b.pauseQueue(q, def.Pause)
 		b.Replicas.set(q, []meta.Replica{mark})
 		return nil
 	}

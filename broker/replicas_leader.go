@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/queue"
 )
 
@@ -200,7 +201,7 @@ func (b *Broker) OpenLeaderQueue(id uint64, log queue.Log) (*queue.Queue, error)
 // queueConfig holds the settings of a queue that can change after it is declared.
 type queueConfig struct {
 	policies *appliedPolicies
-	paused   bool
+	pause    meta.Pause
 	expires  time.Duration    // x-expires
 	topic    *queue.Arguments // of a stream with a Kafka configuration; otherwise nil
 }
@@ -208,7 +209,7 @@ type queueConfig struct {
 // config returns the queue's current settings. mu must be held.
 func (q *queueRef) config() queueConfig {
 	args := q.Arguments()
-	c := queueConfig{policies: q.applied, paused: q.def.Paused, expires: args.Expires}
+	c := queueConfig{policies: q.applied, pause: q.def.Pause, expires: args.Expires}
 	if args.Topic != nil {
 		c.topic = new(args)
 	}
@@ -225,8 +226,8 @@ func (c queueConfig) applyTo(q *queue.Queue, before queueConfig) error {
 		args.Expires = c.expires
 		q.Configure(args.WithPolicy(c.policies.settings()))
 	}
-	if c.paused != before.paused {
-		return q.Pause(c.paused)
+	if c.pause != before.pause {
+		return applyPause(q, c.pause)
 	}
 	return nil
 }

@@ -246,6 +246,7 @@ var queueColumns = slices.Concat(queueBasicColumns, queueTotalColumns, queueRepl
 	{"messages_details", func(q *queueRow) any { return q.lengthDetails(statLength) }},
 	{"messages_ready_details", func(q *queueRow) any { return q.lengthDetails(statReady) }},
 	{"messages_unacknowledged_details", func(q *queueRow) any { return q.lengthDetails(statUnacked) }},
+	{"paused_until", func(q *queueRow) any { return q.pausedUntil() }},
 	{"messages_stored", func(q *queueRow) any { return q.Stats.Stored() }},
 	{"messages_parked", func(q *queueRow) any { return q.forTypes(q.Parked.Messages, classic, quorum) }},
 	{"message_bytes_parked", func(q *queueRow) any { return q.forTypes(q.Parked.Bytes, classic, quorum) }},

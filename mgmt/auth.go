@@ -27,6 +27,7 @@ const (
 	accessVHost                             // any tag, and a permission in the virtual host
 	accessVHostOrMonitor                    // accessVHost or accessMonitor
 	accessPolicymaker                       // policymaker with a permission, or administrator
+	accessClient                            // a permission in the virtual host, without a tag, as for AMQP
 
 	// streamed is a flag that a route adds to its access level. It marks a response that is not
 	// JSON, so the Accept header is not checked.
@@ -190,7 +191,8 @@ func (c *request) isMonitor() bool { return c.hasAnyTag("monitoring", "administr
 // authorize checks the user against an access level. Like RabbitMQ, it checks the tags first and
 // then the virtual host.
 func (c *request) authorize(level accessLevel) error {
-	if !c.hasAnyTag("management", "monitoring", "policymaker", "administrator") {
+	if !c.hasAnyTag("management", "monitoring", "policymaker", "administrator") &&
+		(level != accessClient || !c.hasVHostAccess(c.vars["vhost"])) {
 		return notAuthorised("Not management user")
 	}
 	switch {
@@ -201,7 +203,7 @@ func (c *request) authorize(level accessLevel) error {
 	case level == accessPolicymaker && !c.hasAnyTag("policymaker", "administrator"),
 		level == accessPolicymaker && !c.canAccessPathVHost():
 		return notAuthorised("User not authorised to access object")
-	case level == accessVHost && !c.canAccessPathVHost(),
+	case (level == accessVHost || level == accessClient) && !c.canAccessPathVHost(),
 		level == accessVHostOrMonitor && !c.isMonitor() && !c.canAccessPathVHost():
 		return notAuthorised("User not authorised to access virtual host")
 	}

@@ -36,6 +36,8 @@ func fillPath(path, name string) string {
 			return "%2F"
 		case "{node}":
 			return "test"
+		case "{duration}":
+			return "1s"
 		case "{kind}":
 			return "q"
 		case "{component}":

@@ -44,6 +44,7 @@ var accessNames = map[accessLevel]string{
 	accessPublic: "none", accessAnyTag: "any tag", accessMonitor: "monitoring", accessAdmin: "administrator",
 	accessDownload: "administrator", accessVHost: "virtual host",
 	accessVHostOrMonitor: "virtual host, or monitoring", accessPolicymaker: "policymaker",
+	accessClient: "virtual host, without a tag",
 }
 
 // serveReference serves the list of endpoints at RabbitMQ's address for it, /api/index.html.

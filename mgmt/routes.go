@@ -217,6 +217,7 @@ var routes = []route{
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/tasks/totals", (*request).taskTotals, accessVHost, (*route).forwardToLeader},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/explain", (*request).explain, accessVHost, (*route).forwardToLeader},
 	{"PUT", "/api/leveret/queues/{vhost}/{queue}/pause", (*request).pauseQueue, accessVHost, nil},
+	{"PUT", "/api/leveret/queues/{vhost}/{queue}/pause/{duration}", (*request).pauseQueueFor, accessClient, nil},
 	{"PUT", "/api/leveret/queues/{vhost}/{queue}/resume", (*request).resumeQueue, accessVHost, nil},
 	{"GET", "/api/leveret/queues/{vhost}/{queue}/redrive", (*request).redrives, accessVHost, (*route).forwardToLeader},
 	{"POST", "/api/leveret/queues/{vhost}/{queue}/redrive", (*request).redrive, accessVHost, (*route).forwardToLeader},

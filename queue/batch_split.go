@@ -8,7 +8,7 @@ func (b *Batch) SplitByLog(log Log) (parts []*Batch) {
 	var last *Queue
 	separate, several := false, false
 	note := func(q *Queue) {
-		separate, several, last = separate || q.hasOtherLog(log), several || last != nil && last != q, q
+		separate, several, last = separate || q.opt.hasOtherLog(log), several || last != nil && last != q, q
 	}
 	for i := range b.ops {
 		if c := b.ops[i].c; c != nil {
@@ -56,7 +56,7 @@ func (b *Batch) Queue() *Queue {
 	return nil
 }
 
-func (q *Queue) hasOtherLog(log Log) bool { return q.opt.Log != nil && q.opt.Log != log }
+func (o *Options) hasOtherLog(log Log) bool { return o.Log != nil && o.Log != log }
 
 // extractOtherLogs moves the operations of each queue that has a log other than log to a new batch.
 func (b *Batch) extractOtherLogs(log Log) (parts []*Batch) {
@@ -73,7 +73,7 @@ func (b *Batch) extractOtherLogs(log Log) (parts []*Batch) {
 	for _, o := range ops {
 		if o.c != nil {
 			part := b
-			if o.c.q.hasOtherLog(log) {
+			if o.c.q.opt.hasOtherLog(log) {
 				part = partOf(o.c.q)
 			}
 			part.ops = append(part.ops, o)
@@ -81,7 +81,7 @@ func (b *Batch) extractOtherLogs(log Log) (parts []*Batch) {
 		}
 		m, first := b.msgs[o.from], len(b.targets)
 		for _, q := range targets[o.to:o.end] {
-			if !q.hasOtherLog(log) {
+			if !q.opt.hasOtherLog(log) {
 				b.targets = append(b.targets, q)
 				continue
 			}

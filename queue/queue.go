@@ -334,6 +334,20 @@ func (q *Queue) Pause(paused bool) error {
 	return nil
 }
 
+// PauseUntil is Pause for a pause that ends by itself. It replaces any other pause, so a time in the past resumes the
+// queue.
+func (q *Queue) PauseUntil(end time.Time) error {
+	if q.stream != nil {
+		return q.errStream("pausing")
+	}
+	q.runPass(func(w *workspace) {
+		now := q.now(w)
+		left := max(0, end.Sub(w.now))
+		q.apply(w, &command{Kind: doPause, Pause: left > 0, TTL: int64(left), Now: now})
+	})
+	return nil
+}
+
 // Tick performs all timed work that is due. The scheduler calls it at the time requested by
 // ScheduleTick. Calling it early or late is harmless.
 func (q *Queue) Tick(time.Time) {

@@ -99,6 +99,7 @@ type timers struct {
 	now          int64         // time of the current command
 	idleSince    int64         // start of the x-expires timer, which runs while there is no consumer
 	unusedSince  int64         // when the last consumer left
+	resumeAt     int64         // the end of a timed pause, or 0
 	checks       timeoutChecks // schedule of consumer timeout checks
 	expiries     due.Heap      // message deadlines; used only with ExpireAnywhere
 	retries      due.Heap      // times at which delayed messages become ready
@@ -221,7 +222,9 @@ func (s *state) applyConsumer(c *command, fx *effects) {
 	case doSharePrefetch:
 		s.consumers[c.Slot].shared.enabled = true
 	case doPause:
-		s.setPaused(c.Pause, fx)
+		if s.setPaused(c.Pause, fx); c.TTL > 0 {
+			s.resumeAt = c.Now + c.TTL
+		}
 		s.dispatch(c.Now, fx)
 		return
 	}

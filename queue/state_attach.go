@@ -105,7 +105,7 @@ func (s *state) nextActive() (next *consumerState) {
 // setPaused pauses or resumes the queue. Pausing recalls unsent messages, except from consumers
 // with a channel-wide prefetch, whose channel has already granted a credit for each.
 func (s *state) setPaused(on bool, fx *effects) {
-	s.rotation.paused = on
+	s.rotation.paused, s.resumeAt = on, 0
 	for _, cs := range s.consumers {
 		if on && cs != nil && cs.level != nil && !cs.shared.enabled {
 			s.recallUnsent(cs, fx)

@@ -35,7 +35,7 @@ const (
 	doSharePrefetch // Slot: the channel now has a prefetch; see consumerSpec.Shared
 	doGrant         // Slot, To: sets the limit of the link credit, and requeues unsent messages beyond it
 	doEndDrain      // Slot: takes away the remaining link credit; the consumer has no unsent messages
-	doPause         // Pause: pauses or resumes the queue
+	doPause         // Pause: pauses or resumes the queue; a positive TTL is the duration of the pause
 
 	// Other ways for messages to leave. doPurge and doDrop set Seq and More for their next step.
 

@@ -49,6 +49,9 @@ func (s *state) expiresPerPriority() bool {
 
 // tick performs all work that is due at time now.
 func (s *state) tick(now int64, fx *effects) {
+	if s.resumeAt != 0 && s.resumeAt <= now {
+		s.setPaused(false, fx)
+	}
 	if len(s.retries) > 0 {
 		s.resumeDelayed(fx)
 	}
@@ -98,6 +101,9 @@ func (s *state) Deadline() int64 {
 	if s.checks.next != 0 {
 		at = min(at, s.checks.next)
 	}
+	if s.resumeAt != 0 {
+		at = min(at, s.resumeAt)
+	}
 	if len(s.retries) > 0 {
 		at = min(at, s.retries[0].At)
 	}
@@ -122,7 +128,7 @@ func (s *state) Deadline() int64 {
 func (s *state) needsClock() bool {
 	c := &s.config
 	return s.timed > 0 || c.TTL >= 0 || c.Expires > 0 || c.Retry != nil || s.delayed > 0 || s.hasRequests ||
-		s.parked != nil || s.dedup != nil && s.dedup.ttl > 0 || s.work != nil
+		s.parked != nil || s.dedup != nil && s.dedup.ttl > 0 || s.work != nil || s.resumeAt != 0
 }
 
 // expireAnywhere implements expire for a queue with x-expire-anywhere. It expires ready messages in

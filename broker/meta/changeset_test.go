@@ -70,7 +70,7 @@ func TestTransientDefinitionsAreChangesOnlyInCluster(t *testing.T) {
 		bd := &Binding{VHost: "/", Source: "x", Dest: "q"}
 		all = append(s.PutExchange(&Exchange{ID: 1, VHost: "/", Name: "x", Kind: "fanout"}), s.PutQueue(q)...)
 		cs, _ := s.PutBinding(bd)
-		all = append(append(all, cs...), s.PauseQueue(q, true)...)
+		all = append(append(all, cs...), s.PauseQueue(q, Pause{Paused: true})...)
 		_, cs = s.DeleteQueue(Name{"/", "q"})
 		all = append(all, cs...)
 		_, cs = s.DeleteExchange(Name{"/", "x"})

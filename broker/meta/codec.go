@@ -122,8 +122,12 @@ func (q *Queue) code(c *coder) {
 	c.uvarint(&q.ID)
 	c.strings(&q.VHost, &q.Name)
 	marked, compacts := q.DeletionMark != 0, q.Flags()&^q.Unflagged&CompactionFlag != 0
-	if c.flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Paused, &marked, &compacts); marked {
+	timed := q.PausedUntil != 0
+	if c.flags(&q.Durable, &q.Exclusive, &q.AutoDelete, &q.Paused, &marked, &compacts, &timed); marked {
 		c.uvarint(&q.DeletionMark)
+	}
+	if timed {
+		c.uvarint(&q.PausedUntil)
 	}
 	c.table(&q.Arguments)
 	c.strings(&q.User)

@@ -8,7 +8,7 @@
 // with [DecodeChanges] and [State.Compare]. The package does no I/O.
 //
 // State has no lock, so its caller must guard it. A definition in the State is immutable, and an
-// update replaces it. The only exceptions are a Queue's Paused, Replicas, Arguments and DeletionMark.
+// update replaces it. The only exceptions are a Queue's Pause, Replicas, Arguments and DeletionMark.
 package meta
 
 import (
@@ -41,10 +41,10 @@ type Queue struct {
 	VHost, Name                    string
 	Durable, Exclusive, AutoDelete bool
 	Arguments                      message.Table
-	Paused                         bool   // deliveries are paused
-	User                           string // the user who declared it; empty if unknown
-	Owner                          string // in a cluster, the connection that owns an exclusive queue
-	Home                           uint64 // ID of the node that hosts it
+	Pause
+	User  string // the user who declared it; empty if unknown
+	Owner string // in a cluster, the connection that owns an exclusive queue
+	Home  uint64 // ID of the node that hosts it
 	// Replicas lists the replicas of a replicated queue, which runs on its leader's node. It is nil
 	// for a queue that exists only on its home node.
 	Replicas []Replica
@@ -52,6 +52,14 @@ type Queue struct {
 	Unflagged Flags
 	// DeletionMark is not 0 while a node of a cluster may propose a conditional deletion. It is from NextID.
 	DeletionMark uint64
+}
+
+// Pause says whether the deliveries of a queue are paused. At most one field is set.
+type Pause struct {
+	Paused bool // until the queue is resumed
+	// PausedUntil is the end of a timed pause in Unix milliseconds, or 0. It stays when the time has passed, so that
+	// the end of a pause needs no quorum of the metadata.
+	PausedUntil uint64
 }
 
 // Replica is a copy of a replicated queue.
@@ -285,11 +293,11 @@ func (s *State) PutQueue(q *Queue) []Change {
 }
 
 // PauseQueue records whether q is paused. q must be in the state.
-func (s *State) PauseQueue(q *Queue, paused bool) []Change {
-	if q.Paused == paused {
+func (s *State) PauseQueue(q *Queue, p Pause) []Change {
+	if q.Pause == p {
 		return nil
 	}
-	q.Paused = paused
+	q.Pause = p
 	return s.changesToPut(q, q.isPersistent())
 }
 

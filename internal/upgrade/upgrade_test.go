@@ -79,7 +79,7 @@ func TestValues(t *testing.T) {
 			"\x05\x00\x01/\x00\x01x", "\x03\xac\x02\x01/\x01x\x06direct\x01\x00\x00\x00\x00"},
 		{&meta.Queue{ID: 1, VHost: "/", Name: "q", Durable: true, Arguments: table("a", true)},
 			"\x06\x00\x01/\x00\x01q", "\x01\x01\x01/\x01q\x01\x00\x00\x00\x04\x01at\x01"},
-		{&meta.Queue{ID: 1, VHost: "/", Name: "q", Durable: true, Paused: true},
+		{&meta.Queue{ID: 1, VHost: "/", Name: "q", Durable: true, Pause: meta.Pause{Paused: true}},
 			"\x06\x00\x01/\x00\x01q", "\x02\x01\x01/\x01q\x09\x00\x00\x00\x00"},
 		{&meta.Queue{ID: 1, VHost: "/", Name: "q", User: "u"},
 			"\x06\x00\x01/\x00\x01q", "\x03\x01\x01/\x01q\x00\x00\x00\x00\x00\x01u"},

@@ -90,6 +90,9 @@ type QueueStatus struct {
 	Exclusive bool   `json:"exclusive"`
 	Owner     *Named `json:"owner_pid_details"`
 
+	State       string `json:"state"`
+	PausedUntil *int64 `json:"paused_until"`
+
 	Node               string   `json:"node"`
 	MovingTo           string   `json:"moving_to"`
 	Members            []string `json:"members"`

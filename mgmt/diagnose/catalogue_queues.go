@@ -48,8 +48,13 @@ var queueKinds = []Kind{
 		When: "The queue is not replicated, and its node is down"},
 	{Code: "paused", Severity: Note, Title: "Paused", From: Both, Immediate: true, AsNote: Fails,
 		Text: "the queue is paused, with " + readyMessages,
-		Fix:  "resume the queue; until then it accepts new messages but delivers none",
-		When: "The queue is paused"},
+		Fix:  "resume the queue with `leveret queues resume`; until then it accepts new messages but delivers none",
+		Cases: Cases{
+			"timed": {Text: "the queue is paused until {{.until}}, with " + readyMessages,
+				Fix: "no action is needed, because the queue resumes by itself; to end the pause now, run " +
+					"`leveret queues resume`"},
+		},
+		When: "The queue is paused, with or without a duration"},
 	{Code: "no_consumers", Severity: Bad, Title: "No consumers", From: Both,
 		Text: "the queue has no consumers: " + readyMessages + incoming,
 		Fix:  "start a consumer",

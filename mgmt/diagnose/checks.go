@@ -65,6 +65,9 @@ func findPaused(d *facts) (f Finding) {
 	if !d.Paused {
 		return f
 	}
+	if d.pauseEnd != 0 {
+		return d.finding("paused", "until", time.UnixMilli(d.pauseEnd).UTC().Format(time.RFC3339)).As("timed")
+	}
 	return d.finding("paused")
 }
 

@@ -35,8 +35,9 @@ type facts struct {
 	QueueRates
 	isStream, hasReaders bool // the queue does not count the consumers of the stream protocol
 	vhost, name          string
-	historyMissing       bool // the history stream does not exist
-	isDelayQueue         bool // see broker.QueueRef.DelaysMessages
+	pauseEnd             int64 // see broker.QueueView.PauseEnd
+	historyMissing       bool  // the history stream does not exist
+	isDelayQueue         bool  // see broker.QueueRef.DelaysMessages
 	client               clientKind
 	deadLetterExchange   *string
 	deadLetterFault      broker.DeadLetterFault
@@ -55,7 +56,7 @@ func (d *facts) gather(b *broker.Broker, q broker.QueueRef, v *broker.QueueView,
 	d.isStream = v.Type() == "stream"
 	d.hasReaders = d.isStream && v.Consumers > 0
 	d.client, d.isDelayQueue = clientKindOf(v.Name), d.lacksConsumers() && q.DelaysMessages(set)
-	d.vhost, d.name = v.VHost, v.Name
+	d.vhost, d.name, d.pauseEnd = v.VHost, v.Name, v.PauseEnd()
 	d.deadLetterExchange, d.deadLetterFault = set.DeadLetterExchange, q.DeadLetterFault(set)
 	if b.Links.IsPausedSource(v.VHost, v.Name) { // the finding link_paused explains the backlog
 		d.hasReaders = true

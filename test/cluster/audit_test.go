@@ -189,6 +189,8 @@ func (a *auditTrail) checkTasks() {
 		ch.Send("", "tasks", amqp.Publishing{MessageId: fmt.Sprint(i)})
 	}
 	ch.Send("", "tasks", amqp.Publishing{MessageId: "later", Headers: amqp.Table{"at": time.Now().Add(time.Hour)}})
+	a.request("PUT "+tasks+"pause/1h", "", "queue paused"+at+"duration=1h0m0s by=guest")
+	a.request("PUT "+tasks+"resume", "", "queue resumed"+at+"by=guest")
 	a.request("PUT "+tasks+"pause", "", "queue paused"+at+"by=guest")
 	a.request("PUT "+tasks+"resume", "", "queue resumed"+at+"by=guest")
 	a.request("PUT "+tasks+"resume", "")

@@ -72,6 +72,8 @@ func TestClusterVersionWaitsForLastNode(t *testing.T) {
 	data := olddata.WriteSample(t, nodes[0].listeners(), "first-use")
 	data.Extend(t, last.listeners())
 	expectOldClusterVersion(t, "while a member ran the release", nodes)
+	nodes[0].queuesTool(false, "pause work --for 1m", "needs all cluster nodes")
+	nodes[0].queuesTool(false, "pause work --for 1m --uri http://"+last.API(), "does not support this pause")
 	output, _ := nodes[0].runCommand("leveret doctor --data-dir " + nodes[0].Dir())
 	expectText(t, output, "upgrade_pending")
 	expectFindingsOfBothVersions(nodes[0], last)

@@ -30,6 +30,11 @@ func purge(r *run, n *node) error {
 
 func pause(r *run, n *node) error {
 	r.undoLater(r.begin(interference))
+	if r.seed%2 == 1 { // nothing resumes the queue, so messages are missing unless the pause ends by itself
+		const duration = 5 * time.Second
+		r.undoLater(func() { time.Sleep(duration) })
+		return r.request(n, "PUT", "leveret/queues/%2F/"+r.queue+"/pause/"+duration.String(), nil)
+	}
 	r.undoLater(func() { r.define("PUT", "leveret/queues/%2F/"+r.queue+"/resume", nil) })
 	return r.request(n, "PUT", "leveret/queues/%2F/"+r.queue+"/pause", nil)
 }

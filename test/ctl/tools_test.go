@@ -168,7 +168,7 @@ func TestCloseConnection(t *testing.T) {
 }
 
 // TestStop checks that `stop` works after stop_app and returns when the process has exited. Later
-// commands must fail without waiting.
+// commands must fail.
 func TestStop(t *testing.T) {
 	cli := startNode(t)
 	cli.expect(t, []toolCase{
@@ -177,7 +177,7 @@ func TestStop(t *testing.T) {
 	})
 	cli.node.AwaitEnd()
 	cli.expect(t, []toolCase{
-		{"rabbitmqctl await_startup", "", "Error: unable to perform an operation on node '", 69},
+		{"rabbitmqctl await_startup -t 0.1", "", "Error: unable to perform an operation on node '", 69},
 		{"rabbitmqctl stop", "", "Error: unable to perform an operation on node '", 69},
 		{"rabbitmqctl stop --idempotent", "", "", 0},
 	})

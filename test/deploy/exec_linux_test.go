@@ -117,7 +117,7 @@ func TestExec(t *testing.T) {
 	if err := <-exited; err != nil {
 		t.Errorf("stopped: %v", err)
 	}
-	if _, stderr, exit := execInContainer(t, tree, environ, "rabbitmqctl", "await_startup"); exit != 69 ||
+	if _, stderr, exit := execInContainer(t, tree, environ, "rabbitmqctl", "await_startup", "-t", "1"); exit != 69 ||
 		!strings.HasPrefix(stderr, withHost("Error: unable to perform an operation on node 'rabbit@%s'.")) {
 		t.Errorf("await_startup on a stopped node: exit code %d: %s", exit, stderr)
 	}

@@ -114,7 +114,7 @@ var expectedSkips = map[string]string{
 
 	"test/deploy/install_linux_test.go": "two installation methods need other operating systems",
 	"server/options_test.go":            "the machine may have no IPv6",
-	"cmd/leveret/admin/admin_test.go":   "the machine may have no IPv6",
+	"cmd/leveret/ctl/endpoint_test.go":  "the machine may have no IPv6",
 	"test/conformance/random_test.go":   "only oracle.sh starts the RabbitMQ that it compares with",
 	"test/conformance/target_test.go":   "some tests do not apply to the RabbitMQ that oracle.sh starts",
 }

@@ -74,7 +74,8 @@ func startMatrixNode(t *testing.T) *node {
 
 // pathValues name the objects of startMatrixNode. Any other variable becomes "n".
 var pathValues = strings.NewReplacer("{vhost}", "%2F", "{queue}", "q", "{destination}", "q", "{kind}", "q", "{exchange}", "x",
-	"{node}", "rabbit@host", "{component}", "shovel", "{stream}", "n-0", "{producer_id}", "1", "{job}", "1", "{id}", "1")
+	"{node}", "rabbit@host", "{component}", "shovel", "{stream}", "n-0", "{producer_id}", "1", "{job}", "1", "{id}", "1",
+	"{duration}", "1")
 
 // probe returns the status and the body of a response, or only the first event of a stream.
 func (b *node) probe(t *testing.T, method, path, user, body string) (status int, text string) {

@@ -16,7 +16,6 @@ import (
 	"testing"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
-	"github.com/leveretmq/leveret/internal/hostnet"
 )
 
 // TestParse checks that options may appear anywhere and may be abbreviated.
@@ -48,7 +47,7 @@ func TestParse(t *testing.T) {
 		set, words, err := parseV3(strings.Fields(line))
 		switch {
 		case want.err != "":
-			if e, ok := err.(*ctl.Exit); !ok || e.Code != exitOption || !strings.Contains(e.Text, want.err) {
+			if e, ok := err.(*misuse); !ok || e.Code != exitOption || !strings.Contains(e.Text, want.err) {
 				t.Errorf("%s: %v, want %s", line, err, want.err)
 			}
 		case err != nil || !reflect.DeepEqual(set, want.set) || strings.Join(words, " ") != want.words:
@@ -218,27 +217,6 @@ func TestRequestTimeout(t *testing.T) {
 	if exit, _, errOut := runLeveret(t, "", words("-t 1 -P "+port+" list queues")); exit != exitFailed ||
 		!strings.Contains(errOut, "Could not connect: ") {
 		t.Errorf("exit %d, %q", exit, errOut)
-	}
-}
-
-// TestLocalhost checks that localhost reaches both IPv4 and IPv6 loopback without the resolver.
-func TestLocalhost(t *testing.T) {
-	for _, addr := range []string{"127.0.0.1:0", "[::1]:0"} {
-		t.Run(addr, func(t *testing.T) {
-			l, err := net.Listen("tcp", addr)
-			if err != nil && addr == "[::1]:0" {
-				t.Skipf("this machine has no IPv6: %v", err)
-			} else if err != nil {
-				t.Fatal(err)
-			}
-			defer l.Close()
-			_, port, _ := net.SplitHostPort(l.Addr().String())
-			c, err := (&run{network: hostnet.Of(t.Context())}).dial(t.Context(), "tcp", "localhost:"+port)
-			if err != nil {
-				t.Fatal(err)
-			}
-			c.Close()
-		})
 	}
 }
 

@@ -3,14 +3,11 @@ package admin
 import (
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
 	"github.com/leveretmq/leveret/cmd/leveret/ctl"
-	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
@@ -26,9 +23,27 @@ const (
 	exitOption = 2 // invalid options
 )
 
+// AsProgram is the first argument if the binary was started as Program.
+const AsProgram = "--as-" + Program
+
+// misuse is an error in the command line. Its full text needs the name of the tool; see run.exit.
+type misuse struct{ ctl.Exit }
+
 // usageError returns the error for invalid subcommand arguments.
 func usageError(format string, values ...any) error {
-	return &ctl.Exit{Code: exitFailed, Text: fmt.Sprintf("ERROR: "+format+"\n\n"+Program+" --help for help", values...)}
+	return &misuse{ctl.Exit{Code: exitFailed, Text: fmt.Sprintf(format, values...)}}
+}
+
+// exit completes the text of a *misuse, and returns other errors unchanged.
+func (r *run) exit(err error) error {
+	switch e, ok := err.(*misuse); {
+	case !ok:
+		return err
+	case e.Code == exitOption:
+		return &ctl.Exit{Code: e.Code, Text: synopsis(r.name) + "\n" + r.name + ": error: " + e.Text}
+	default:
+		return &ctl.Exit{Code: e.Code, Text: "ERROR: " + e.Text + "\n\n" + r.name + " --help for help"}
+	}
 }
 
 // failed returns the error for a subcommand that did not succeed.
@@ -37,8 +52,8 @@ func failed(format string, values ...any) error {
 }
 
 // Command returns `leveret admin`. The command parses its own options, because they can be
-// abbreviated and mixed with other arguments.
-func Command() *cobra.Command {
+// abbreviated and mixed with other arguments. find locates the node, as for the other tools.
+func Command(find func(asRabbitMQ bool) ctl.NodeLocation) *cobra.Command {
 	return &cobra.Command{
 		Use:                "admin [options] subcommand",
 		Short:              "Declare, list, publish and get through a node's HTTP API (rabbitmqadmin)",
@@ -47,9 +62,12 @@ func Command() *cobra.Command {
 		SilenceErrors:      true,
 		SilenceUsage:       true,
 		RunE: func(c *cobra.Command, words []string) error {
-			r := &run{network: hostnet.Of(c.Context()),
+			r := &run{name: "leveret admin", cmd: c, find: find,
 				in: c.InOrStdin(), out: c.OutOrStdout(), errOut: c.ErrOrStderr(), version: c.Root().Version}
-			return r.execute(words)
+			if len(words) > 0 && words[0] == AsProgram {
+				r.name, words = Program, words[1:]
+			}
+			return r.exit(r.execute(words))
 		},
 	}
 }
@@ -61,7 +79,10 @@ type run struct {
 	version     string // Leveret's version
 	settings    settings
 	args        []string // arguments of the subcommand
-	network     hostnet.Network
+	name        string   // under which the tool was started
+	cmd         *cobra.Command
+	find        func(asRabbitMQ bool) ctl.NodeLocation
+	advice      func() string // not nil if the control socket was tried in vain
 	api         *api.Client
 	host        string // of the node, as the user gave it
 }
@@ -100,7 +121,9 @@ func (r *run) execute(argv []string) error {
 	case err != nil:
 		return err
 	case given.on("help"):
-		return r.print(usage())
+		return r.print(usage(r.name))
+	case given.on("version") && r.name != Program:
+		return r.print(fmt.Sprintf("%s %s, compatible with %s %s\n", r.name, r.version, Program, emulatedVersion))
 	case given.on("version"):
 		return r.print(fmt.Sprintf("%s %s (Leveret %s)\n", Program, emulatedVersion, r.version))
 	case given.on("bash_completion"):
@@ -117,6 +140,7 @@ func (r *run) execute(argv []string) error {
 		if err := r.connect(given); err != nil {
 			return err
 		}
+		defer r.api.HTTP.CloseIdleConnections()
 	}
 	return v.do(r)
 }
@@ -128,21 +152,6 @@ func findVerb(name string) *verb {
 		}
 	}
 	return nil
-}
-
-// connect merges the options with the configuration file and the defaults, and creates the API
-// client.
-func (r *run) connect(given settings) error {
-	var file string
-	home, err := os.UserHomeDir()
-	if err == nil { // without a home directory there is no default file
-		file = filepath.Join(home, ".rabbitmqadmin.conf")
-	}
-	if r.settings, err = given.withDefaults(file); err != nil {
-		return err
-	}
-	r.api, err = r.newClient()
-	return err
 }
 
 // print writes to standard output.

@@ -3,19 +3,20 @@ package admin
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 )
 
-const synopsis = Program + " [options] subcommand"
+func synopsis(name string) string { return heading("Usage") + "  " + name + " [options] subcommand\n" }
 
 // heading underlines a title.
 func heading(title string) string { return title + "\n" + strings.Repeat("=", len(title)) + "\n" }
 
 // usage returns the text for --help.
-func usage() string {
+func usage(program string) string {
 	var b strings.Builder
-	b.WriteString(heading("Usage") + "  " + synopsis + "\n\n" + heading("Options"))
-	for _, o := range options {
+	b.WriteString(synopsis(program) + "\n" + heading("Options"))
+	for _, o := range slices.Concat(options, sharedOptions) {
 		name := "--" + o.name
 		if o.value != "" {
 			name += "=" + o.value
@@ -29,20 +30,20 @@ func usage() string {
 		}
 		fmt.Fprintf(&b, "  %-38s %s\n", name, short)
 	}
-	return b.String() + "\n" + heading("Example") + "  " + Program + " declare queue name=orders durable=true\n" +
-		"\n" + heading("More Help") + "  " + Program + " help subcommands   list the subcommands\n" +
-		"  " + Program + " help config        describe the configuration file\n"
+	return b.String() + "\n" + heading("Example") + "  " + program + " declare queue name=orders durable=true\n" +
+		"\n" + heading("More Help") + "  " + program + " help subcommands   list the subcommands\n" +
+		"  " + program + " help config        describe the configuration file\n"
 }
 
 // help prints the usage or a help topic.
 func (r *run) help() error {
 	switch {
 	case len(r.args) == 0:
-		return r.print(usage())
+		return r.print(usage(r.name))
 	case len(r.args) > 1:
 		return usageError("Exactly one argument required")
 	case r.args[0] == "subcommands":
-		return r.print(subcommands())
+		return r.print(subcommands(r.name))
 	case r.args[0] == "config":
 		return r.print(configHelp)
 	}
@@ -50,9 +51,9 @@ func (r *run) help() error {
 }
 
 // subcommands returns the help topic that lists the subcommands and their arguments.
-func subcommands() string {
+func subcommands(program string) string {
 	var b strings.Builder
-	b.WriteString(heading("Usage") + "  " + synopsis + "\n\n" + heading("Display"))
+	b.WriteString(synopsis(program) + "\n" + heading("Display"))
 	for _, l := range listable {
 		b.WriteString("  list " + l.name + " [<column>...]\n")
 	}

@@ -2,7 +2,6 @@ package admin
 
 import (
 	"fmt"
-	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -49,6 +48,17 @@ var options = []option{
 	{"", "version", "version", "", yes, "print the version and exit"},
 }
 
+// sharedOptions are the flags of ctl.Endpoint that the script lacks. They have no abbreviations, which would make
+// those of the script ambiguous, and the configuration file does not have them.
+var sharedOptions = []option{
+	{"", "data-dir", "data_dir", "DIR", "", "use the control socket in the node's data directory, which needs no login"},
+	{"", "as-rabbitmq", "as_rabbitmq", "", yes, "find the control socket at RabbitMQ's paths"},
+	{"", "uri", "uri", "URL", "", "management API, such as https://user:password@host:15671"},
+	{"", "tls-ca-cert-file", "ssl_ca_cert_file", "FILE", "", "another name for --ssl-ca-cert-file"},
+	{"", "tls-cert-file", "ssl_cert_file", "FILE", "", "another name for --ssl-cert-file"},
+	{"", "tls-key-file", "ssl_key_file", "FILE", "", "another name for --ssl-key-file"},
+}
+
 // yes and no are the values of boolean options, spelled as in the configuration file.
 const (
 	yes = "True"
@@ -89,21 +99,11 @@ func (s settings) put(o *option, shown, value string) error {
 			return optionError("option %s: invalid integer value: '%s'", shown, value)
 		}
 	}
+	if value == "" && (o.key == "data_dir" || o.key == "uri") { // an unset variable must not select another node
+		return optionError("option %s cannot be empty", shown)
+	}
 	s[o.key] = value
 	return nil
-}
-
-// withDefaults returns s merged over the configuration file and the defaults. defaultFile is read
-// unless an option names a file.
-func (s settings) withDefaults(defaultFile string) (settings, error) {
-	all := maps.Clone(defaults)
-	file, err := readConf(s, defaultFile)
-	if err != nil {
-		return nil, err
-	}
-	maps.Copy(all, file)
-	maps.Copy(all, s)
-	return all, nil
 }
 
 // parseV3 separates the options from the other arguments. "--" ends the options.
@@ -153,6 +153,9 @@ func (s settings) parseLong(word string, rest []string) ([]string, error) {
 
 // findOption finds an option by its name or a unique prefix.
 func findOption(name string) (*option, error) {
+	if n := slices.IndexFunc(sharedOptions, func(o option) bool { return "--"+o.name == name }); n >= 0 {
+		return &sharedOptions[n], nil
+	}
 	var found []*option
 	var names []string
 	for i := range options {
@@ -201,6 +204,5 @@ func (s settings) parseShort(word string, rest []string) ([]string, error) {
 
 // optionError returns the error for an invalid option.
 func optionError(format string, values ...any) error {
-	return &ctl.Exit{Code: exitOption,
-		Text: fmt.Sprintf(heading("Usage")+"  "+synopsis+"\n\n"+Program+": error: "+format, values...)}
+	return &misuse{ctl.Exit{Code: exitOption, Text: fmt.Sprintf(format, values...)}}
 }

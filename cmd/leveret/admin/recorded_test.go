@@ -139,12 +139,12 @@ func write(t *testing.T, name, text string) {
 
 func runLeveret(t *testing.T, stdin string, args []string) (exit int, out, errOut string) {
 	t.Helper()
-	c := Command()
+	c := Command(func(bool) ctl.NodeLocation { return ctl.NodeLocation{} })
 	var stdout, stderr bytes.Buffer
 	c.SetIn(strings.NewReader(stdin))
 	c.SetOut(&stdout)
 	c.SetErr(&stderr)
-	c.SetArgs(args)
+	c.SetArgs(append([]string{AsProgram}, args...))
 	if err := c.Execute(); err != nil {
 		e := new(ctl.Exit)
 		if !errors.As(err, &e) {

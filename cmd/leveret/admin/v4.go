@@ -39,8 +39,6 @@ var v4LinkCommands = map[string][]string{
 // v4Options maps the v4 global options to their 3.x names, where the two differ.
 var v4Options = map[string]string{
 	"--hostname": "--host", "--use-tls": "--ssl", "--tls": "--ssl",
-	"--tls-ca-cert-file": "--ssl-ca-cert-file", "--tls-cert-file": "--ssl-cert-file",
-	"--tls-key-file": "--ssl-key-file",
 }
 
 // parseCommandLine parses either syntax, and returns the options and the 3.x subcommand.
@@ -107,7 +105,9 @@ func isV4Syntax(words []string) bool {
 // translateV4 converts a v4 subcommand and its options to 3.x words.
 func (s settings) translateV4(verb, kind string, options []string) ([]string, error) {
 	if verb == "list" {
-		return append([]string{verb, kind}, options...), nil // column names, as in 3.x
+		more, words, err := parseV3(options) // column names, as in 3.x
+		maps.Copy(s, more)
+		return append([]string{verb, kind}, words...), err
 	}
 	if other := map[string]string{"bind": "declare", "unbind": "delete"}[verb]; other != "" {
 		verb, kind = other, "bindings"
@@ -156,12 +156,19 @@ func (s settings) translateV4(verb, kind string, options []string) ([]string, er
 func (s settings) parseV4Options(subcommand string, options []string) (settings, error) {
 	given := settings{}
 	for len(options) > 0 {
-		name, value, hasValue := strings.Cut(options[0], "=")
+		word := options[0]
+		name, value, hasValue := strings.Cut(word, "=")
 		key, isOption := strings.CutPrefix(name, "--")
 		options = options[1:]
 		switch {
 		case !isOption:
-			return nil, usageError("%s %s takes only options such as --name, but got %s", Program, subcommand, name)
+			return nil, usageError("%s takes only options such as --name, but got %s", subcommand, name)
+		case slices.ContainsFunc(sharedOptions, func(o option) bool { return o.name == key }):
+			var err error
+			if options, err = s.parseLong(word, options); err != nil {
+				return nil, err
+			}
+			continue
 		case key == "idempotently":
 			s["idempotent"] = yes
 			continue
@@ -216,7 +223,7 @@ func (s settings) convertStreamOptions() error {
 // healthCheck runs one of the node's health checks, given by its v4 name.
 func (r *run) healthCheck() error {
 	if len(r.args) == 0 {
-		return usageError("Health check not specified; for example: %s health_check local_alarms", Program)
+		return usageError("Health check not specified; for example: %s health_check local_alarms", r.name)
 	}
 	path := "/health/checks/" + url.PathEscape(strings.TrimPrefix(r.args[0], "cluster-wide-"))
 	for _, word := range r.args[1:] {

@@ -15,6 +15,8 @@ import (
 
 const (
 	keyVariablePrefix = "LEVERET_"
+	// CLIVariablePrefix begins the variables of the CLI tools, which set no keys.
+	CLIVariablePrefix = keyVariablePrefix + "CLI_"
 	variableOrigin    = "environment variable "
 )
 
@@ -52,7 +54,8 @@ var serviceLink = lazyregexp.New(`^([A-Z0-9]+_)+ENV_|^[^=]*[^_=]_(SERVICE_HOST=|
 // readKeyVariables adds the settings of the LEVERET_* variables. It must run after the files are read.
 func (l *loader) readKeyVariables() {
 	entries := filter(slices.Concat(l.assigned, l.variables), func(entry string) bool {
-		return strings.HasPrefix(entry, keyVariablePrefix) && !serviceLink().MatchString(entry)
+		return strings.HasPrefix(entry, keyVariablePrefix) && !strings.HasPrefix(entry, CLIVariablePrefix) &&
+			!serviceLink().MatchString(entry)
 	})
 	if len(entries) == 0 { // building the table takes half a millisecond
 		return

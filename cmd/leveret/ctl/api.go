@@ -1,48 +1,47 @@
 package ctl
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
 
-	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
 
 // nodeBase is the placeholder URL of requests through the control socket or the inter-node port.
 const nodeBase = "http://node"
 
+// openClient locates the node, creates the client, and applies --node.
+func (r *run) openClient() error {
+	r.location = r.Locate(r.find, r.asRabbitMQ)
+	if err := r.Resolve(r.location.Environ, r.node != ""); err != nil {
+		return &Exit{exitUsage, "Error (argument validation): " + err.Error()}
+	}
+	if err := r.connect(); err != nil {
+		return err
+	}
+	return r.selectNode()
+}
+
 // connect creates the client for --uri, or else for the control socket.
-func (r *run) connect() error {
-	network, socket := hostnet.Of(r.cmd.Context()), r.location.Socket
-	if r.uri == "" {
-		r.dialWith(func(ctx context.Context) (net.Conn, error) { return dialSocket(ctx, network, socket) })
-		return nil
-	}
-	u, err := url.Parse(r.uri)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-		return &Exit{exitUsage, "Error (argument validation): --uri must have the form http://user:password@host:15672"}
-	}
-	user := cmp.Or(u.User, url.UserPassword("guest", "guest"))
-	u.User = nil
-	// Unlike api.NewClient, this client follows redirects and uses the proxy of the environment.
-	r.api = &api.Client{Base: strings.TrimSuffix(u.String(), "/"), User: user, HTTP: &http.Client{Timeout: r.timeout()}}
-	if hostnet.IsSimulated(r.cmd.Context()) {
-		r.api.HTTP.Transport = &http.Transport{DialContext: network.DialContext}
+func (r *run) connect() (err error) {
+	r.closeClient()
+	r.remote, r.name = nil, ""
+	if r.api, err = r.Client(r.cmd.Context(), r.location.Socket, r.timeout()); err != nil {
+		return failed(exitUnavailable, err.Error())
 	}
 	return nil
 }
 
-// dialWith creates the client for connections that need no login.
-func (r *run) dialWith(dial func(context.Context) (net.Conn, error)) {
-	r.api = api.NewClient(nodeBase, nil, &http.Transport{
-		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return dial(ctx) }}, r.timeout())
+// closeClient closes the idle connections.
+func (r *run) closeClient() {
+	if r.api != nil {
+		r.api.HTTP.CloseIdleConnections()
+	}
 }
 
 // unreachableError reports that the node did not respond, is still starting, or that the response
@@ -82,6 +81,8 @@ func (r *run) classify(raw json.RawMessage, err error) (json.RawMessage, error) 
 	case *url.Error:
 		if r.api.Base == nodeBase {
 			err = e.Err // the user gave no URL, and a long one hides the cause
+		} else {
+			err = WithTLSAdvice(err)
 		}
 	}
 	return nil, &unreachableError{err}

@@ -121,15 +121,15 @@ func (r *run) withBackupFile(name string, use func(io.Reader) error) error {
 }
 
 func restore(r *run) error {
-	if r.dataDir == "" {
+	if r.DataDir == "" {
 		return r.command.argumentError(r.tool, r.args, "--data-dir is required and must name a new or empty directory.")
 	}
 	return r.withBackupFile(r.args[0], func(from io.Reader) error {
 		if err := rootfile.Renounce(); err != nil {
 			return err
 		}
-		r.banner("Restoring a backup to %q ...", r.dataDir)
-		if err := persistence.Restore(r.dataDir, from); err != nil {
+		r.banner("Restoring a backup to %q ...", r.DataDir)
+		if err := persistence.Restore(r.DataDir, from); err != nil {
 			return failed(exitData, err.Error())
 		}
 		return nil

@@ -30,7 +30,7 @@ func clusterCommands() []command {
 			use:   "await_online_nodes COUNT",
 			short: "Wait until at least COUNT cluster nodes are running",
 			long: "From a COUNT of 3, it also waits for new replicas, except with --uri.\n\n" +
-				"The default timeout of this command is 300 seconds.",
+				launchHelp + " Its default timeout is 300 seconds.",
 			example: "await_online_nodes 3",
 			do:      awaitNodes,
 		},

@@ -2,7 +2,6 @@ package ctl
 
 import (
 	"encoding/json"
-	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -121,17 +120,11 @@ func awaitNodes(r *run) error {
 	if err != nil || count < 1 {
 		return r.badArgument("Argument must be a positive integer")
 	}
-	if !r.cmd.Flags().Changed("timeout") {
-		r.timeoutSeconds = 300 // RabbitMQ's default
+	start, err := r.awaitBroker(300)
+	if err != nil {
+		return err
 	}
-	var f *nodeInfo
-	start, wasStarting := time.Now(), false
-	_ = r.await(func() bool { // after a timeout, err says what the node is waiting for
-		f, err = r.nodeInfo()
-		wasStarting = wasStarting || isStarting(err)
-		_, unreachable := errors.AsType[*unreachableError](err)
-		return !wasStarting || !unreachable // the socket is replaced at the end of startup
-	})
+	f, err := r.nodeInfo()
 	if err != nil {
 		return err
 	}
@@ -179,7 +172,7 @@ const (
 
 // missingRedundancy returns the result of server.Server.MissingRedundancy, or "" if the node does not offer it.
 func (r *run) missingRedundancy() (missing string) {
-	if r.uri != "" {
+	if r.URI != "" {
 		return ""
 	}
 	raw, err := r.control(http.MethodGet, "missing_redundancy", nil)

@@ -86,7 +86,7 @@ var tools = []tool{
 	},
 	{
 		name: "queues", program: "rabbitmq-queues", commands: queueCommands,
-		short:   "Manage queue replicas and leaders (rabbitmq-queues)",
+		short:   "Find, replay and redrive tasks; pause queues; manage replicas (rabbitmq-queues)",
 		example: "quorum_status orders",
 	},
 	{
@@ -280,7 +280,8 @@ func help(f *pflag.FlagSet) action {
 // toolHelp is the part of the help that all tools share.
 const toolHelp = "The tool connects to the control socket in the node's data directory, which only " +
 	"root and the node's user can open. Use --data-dir to select a node on this machine, or --uri " +
-	"to use the management API of a remote node.\n\n" +
+	"to use the management API of a remote node. LEVERET_CLI_URI, LEVERET_CLI_PASSWORD and so on set the " +
+	"defaults of --uri, --username, --password and the flags for TLS.\n\n" +
 	"Commands, output and exit codes match those of RabbitMQ's tool."
 
 // helpWidth is the column at which help text is wrapped.

@@ -3,7 +3,8 @@
 // and exit codes match RabbitMQ's, because scripts depend on them.
 //
 // The tools are clients of a node's management API, which they reach through the control socket in
-// the data directory or through a URL. The inter-node port of another node leads to that node's
+// the data directory or through a URL. Endpoint (endpoint.go) owns that choice, the login and TLS,
+// also for `leveret admin` and `leveret migrate`. The inter-node port of another node leads to that node's
 // socket (remote.go). Commands for the process itself, such as stop_app, work only through the
 // socket (process.go).
 //

@@ -78,7 +78,7 @@ func doctor(r *run, configFile string) error {
 		d.add(diagnose.New("not_running", "node", r.fullName(), "error", err.Error(), "fix", remoteAdvice).As("remote"))
 	case down && r.remote != nil:
 		d.add(diagnose.New("not_answering", "error", err.Error(), "fix", startPeersAdvice).As("starting"))
-	case down && r.uri != "":
+	case down && r.URI != "":
 		d.add(diagnose.New("not_running", "uri", r.api.Base, "error", err.Error()).As("uri"))
 	default:
 		d.checkConfig()
@@ -154,9 +154,7 @@ func (d *diagnosis) report() error {
 		}
 		fmt.Fprintln(d.out, string(appendJSON(nil, result)))
 	} else {
-		for _, f := range append(d.findings, d.notes...) {
-			fmt.Fprintf(d.out, "%s: %s. %s.\n", f.Code, EscapeLine(f.Text), EscapeLine(capitalize(f.Fix)))
-		}
+		d.printFindings(append(d.findings, d.notes...))
 		if len(d.findings) == 0 && !d.quiet && !d.silent {
 			fmt.Fprintf(d.out, "Node %s is healthy.\n", d.nodeName())
 		}
@@ -165,6 +163,12 @@ func (d *diagnosis) report() error {
 		return &Exit{1, pluralize(len(d.findings), "finding")}
 	}
 	return nil
+}
+
+func (r *run) printFindings(findings []diagnose.Finding) {
+	for _, f := range findings {
+		fmt.Fprintf(r.out, "%s: %s. %s.\n", f.Code, EscapeLine(f.Text), EscapeLine(capitalize(f.Fix)))
+	}
 }
 
 func findingTables(findings []diagnose.Finding) []any {
@@ -269,7 +273,7 @@ func (d *diagnosis) findNode() (err error) {
 		return err
 	}
 	d.banner("%s does not exist. Checking %s instead ...", here, dir)
-	d.dataDir, d.asRabbitMQ, d.location.Socket = dir, asRabbitMQ, filepath.Join(dir, "ctl.sock")
+	d.DataDir, d.asRabbitMQ, d.location.Socket = dir, asRabbitMQ, filepath.Join(dir, "ctl.sock")
 	if err = d.connect(); err == nil {
 		d.info, err = d.run.nodeInfo()
 	}

@@ -136,7 +136,7 @@ func (r *run) unreachableExit(reason *unreachableError) error {
 		return r.command.usageError(r.tool, r.args,
 			"Error: this command requires the 'rabbit' app to be running on the target node.\n"+
 				capitalize(reason.Error())+"\nSuggestion: "+startPeersAdvice)
-	case r.uri != "":
+	case r.URI != "":
 		return failed(exitUnavailable, reason.Error())
 	case r.command.name() == "ping":
 		text := fmt.Sprintf("Failed to connect and authenticate to %s in %d ms", name, r.timeout().Milliseconds())

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,8 +9,11 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/leveretmq/leveret/internal/hostnet"
 	"github.com/leveretmq/leveret/internal/quote"
@@ -21,7 +25,7 @@ const systemdDataDir = "/var/lib/leveret"
 // otherDataDir returns another data directory that appears to have a control socket, or "".
 // asRabbitMQ is the value of --as-rabbitmq that applies to the node there.
 func (r *run) otherDataDir() (dir string, asRabbitMQ bool) {
-	if !r.isLocal() || r.dataDir != "" {
+	if !r.isLocal() || r.DataDir != "" {
 		return "", r.asRabbitMQ
 	}
 	if other := r.find(!r.asRabbitMQ).Socket; other != r.location.Socket && mayExist(other) {
@@ -39,7 +43,7 @@ func (r *run) otherDataDir() (dir string, asRabbitMQ bool) {
 // as reset must not reach a node that the user did not select.
 func (r *run) otherListener() (dir, advice string) {
 	port := r.location.Port
-	if !r.isLocal() || r.dataDir != "" || port == 0 {
+	if !r.isLocal() || r.DataDir != "" || port == 0 {
 		return "", ""
 	}
 	dir, listens := portOwner(r.cmd.Context(), port)
@@ -93,7 +97,7 @@ func (r *run) connectionAdvice(reason *unreachableError) string {
 	if dir, _ := r.otherDataDir(); dir != "" {
 		return "a node appears to use the data directory " + dir + "; add --data-dir " + quote.Shell(dir)
 	}
-	if errors.Is(reason, syscall.ECONNREFUSED) || r.dataDir != "" && mayExist(filepath.Join(r.dataDir, "format")) {
+	if errors.Is(reason, syscall.ECONNREFUSED) || r.DataDir != "" && mayExist(filepath.Join(r.DataDir, "format")) {
 		return "the node with this data directory is not running or is still starting; check its log, or " +
 			"run \"leveret doctor\""
 	}
@@ -108,6 +112,34 @@ func (r *run) connectionAdvice(reason *unreachableError) string {
 // restarts its broker to become the first node of a cluster. RabbitMQ needs no restart for that, so
 // a provisioning script on the first node does not expect its commands to fail.
 func RestartMarker(socket string) string { return socket + ".restarting" }
+
+// NameFile returns the path of the file beside the control socket in which a node leaves its name. The tools do not
+// know the configuration file of a node that is not running.
+func NameFile(socket string) string { return socket + ".name" }
+
+// localName returns the name of the node on this machine, for when it does not respond.
+func (r *run) localName() string {
+	const maxNameBytes = 512
+	file := NameFile(r.location.Socket)
+	if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() || info.Size() > maxNameBytes || r.URI != "" {
+		return r.location.Node
+	}
+	name, _ := os.ReadFile(file)
+	return cmp.Or(EscapeLine(strings.TrimSpace(string(name))), r.location.Node)
+}
+
+// ProbeSocket returns nil if the control socket accepts connections. Otherwise it returns a function that says how to
+// reach the node.
+func (e *Endpoint) ProbeSocket(c *cobra.Command, find func(bool) NodeLocation, asRabbitMQ bool) func() string {
+	r := &run{settings: settings{Endpoint: *e, find: find, asRabbitMQ: asRabbitMQ}, cmd: c,
+		location: e.Locate(find, asRabbitMQ)}
+	conn, err := dialSocket(c.Context(), hostnet.Of(c.Context()), r.location.Socket)
+	if err != nil {
+		return func() string { return r.connectionAdvice(&unreachableError{err}) }
+	}
+	conn.Close()
+	return nil
+}
 
 // maxRestartWait limits the wait for a restart, because a crash leaves the marker behind.
 const maxRestartWait = 30 * time.Second

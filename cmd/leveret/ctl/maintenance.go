@@ -26,9 +26,10 @@ func upgradeCommands() []command {
 	return []command{
 		targetSizeCommand,
 		{
-			use:     "await_online_quorum_plus_one",
-			short:   "Wait until all quorum queues and the metadata store would keep their quorum without this node",
-			long:    "Run this command before you stop a node in a rolling upgrade. Its default timeout is 120 seconds.",
+			use:   "await_online_quorum_plus_one",
+			short: "Wait until all quorum queues and the metadata store would keep their quorum without this node",
+			long: "Run this command before you stop a node in a rolling upgrade. " + launchHelp +
+				" Its default timeout is 120 seconds.",
 			example: "await_online_quorum_plus_one --timeout 300",
 			do: func(r *run) error {
 				return r.awaitReplicas("node-is-quorum-critical",
@@ -39,7 +40,7 @@ func upgradeCommands() []command {
 		{
 			use:   "await_online_synchronized_mirror",
 			short: "Wait until all mirrored classic queues would keep their quorum without this node",
-			long:  "The default timeout of this command is 120 seconds.",
+			long:  launchHelp + " Its default timeout is 120 seconds.",
 			do: func(r *run) error {
 				return r.awaitReplicas("node-is-mirror-sync-critical",
 					"Will wait for a synchronised mirror be online for all classic mirrored queues for %s seconds...",
@@ -67,18 +68,23 @@ func (r *run) runMaintenance(name, banner string) error {
 // awaitReplicas waits until the given check confirms that a majority remains without this node. It
 // does not apply to a standalone node. timeoutText is the message for a timeout.
 func (r *run) awaitReplicas(check, banner, timeoutText string) error {
-	if _, err := r.fetchName(); err != nil {
+	// A preStop hook calls RabbitMQ's tool with a timeout of days, and must not keep a pod that cannot start.
+	if _, err := r.fetchName(); err != nil && r.asRabbitMQ {
 		return err
 	}
-	if !r.cmd.Flags().Changed("timeout") {
-		r.timeoutSeconds = 120 // RabbitMQ's default
+	start, err := r.awaitBroker(120)
+	if e, ok := err.(*Exit); ok && e.Code == exitTimeout {
+		e.Code = exitUnavailable // as for the timeout below
+	}
+	if err != nil {
+		return err
 	}
 	r.banner(banner, r.timeoutText(0))
 	if nodes, err := r.names("nodes"); err != nil || len(nodes) > 1 {
 		if err != nil {
 			return err
 		}
-		if r.await(func() bool {
+		if r.awaitSince(start, func() bool {
 			_, err := r.call(http.MethodGet, "health/checks/"+check, nil)
 			return err == nil
 		}) != nil {

@@ -1,6 +1,7 @@
 package ctl
 
 import (
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -249,22 +250,11 @@ func replay(f *pflag.FlagSet) action {
 // names the job. It fails unless the job has moved every message that it selected; leftovers formats the numbers of
 // the unroutable and the refused ones.
 func (r *run) redrive(body Table, noun, label, leftovers string) error {
-	where, deadline := "leveret/"+api.Path("queues", r.vhost, r.args[0], "redrive"), r.moveDeadline()
-	var job api.RedriveJob
-	raw, err := r.fetch(http.MethodPost, where, body, &job)
-	for where += fmt.Sprint("/", job.ID); err == nil; time.Sleep(movePollInterval) {
-		if raw, err = r.fetch(http.MethodGet, where, nil, &job); err != nil || job.State != "running" {
-			break
-		}
-		if isPast(deadline) {
-			return &Exit{exitTimeout, "Error: timed out waiting for the " + noun + ", which continues in the " +
-				"background; to stop it, send DELETE /api/" + where}
-		}
-	}
+	job, raw, err := r.awaitRedrive(body, noun)
 	if err != nil {
-		return explainMessageError(err)
+		return err
 	}
-	r.printValue(tableOf(raw), fmt.Sprintf("%s: %v.", label, job.Moved))
+	r.printValue(tableOf(raw), fmt.Sprintf("%s: %v.", label, job.Moved)+r.describeTargets(&job))
 	switch {
 	case job.State == "cancelled":
 		return failed(exitUnavailable, "the "+noun+" was cancelled before its end")
@@ -274,4 +264,20 @@ func (r *run) redrive(body Table, noun, label, leftovers string) error {
 		return failed(exitUnavailable, fmt.Sprintf(leftovers, job.Unroutable, job.Refused))
 	}
 	return nil
+}
+
+// awaitRedrive starts a job on the queue in the first argument, and returns it when it has ended.
+func (r *run) awaitRedrive(body Table, noun string) (job api.RedriveJob, raw json.RawMessage, err error) {
+	where, deadline := "leveret/"+api.Path("queues", r.vhost, r.args[0], "redrive"), r.moveDeadline()
+	raw, err = r.fetch(http.MethodPost, where, body, &job)
+	for where += fmt.Sprint("/", job.ID); err == nil; time.Sleep(movePollInterval) {
+		if raw, err = r.fetch(http.MethodGet, where, nil, &job); err != nil || job.State != "running" {
+			break
+		}
+		if isPast(deadline) {
+			return job, nil, &Exit{exitTimeout, "Error: timed out waiting for the " + noun + ", which continues in the " +
+				"background; to stop it, send DELETE /api/" + where}
+		}
+	}
+	return job, raw, explainMessageError(err)
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
+	"net"
 	"os"
 	"strconv"
 	"strings"
@@ -29,8 +31,8 @@ func ctlCommands() []command {
 		},
 		{
 			use:   "await_startup",
-			short: "Wait until a node that is booting has started; fail if its process does not respond",
-			long:  "The default timeout of this command is 300 seconds.",
+			short: "Wait until the node has started",
+			long:  launchHelp + " Its default timeout is 300 seconds.",
 			do:    awaitStartup,
 		},
 		{
@@ -138,26 +140,62 @@ func version(r *run) error {
 	return nil
 }
 
-// awaitStartup waits for a node that is booting. Like RabbitMQ's command, it fails immediately if
-// there is no process.
 func awaitStartup(r *run) error {
-	_, err := r.fetchName()
-	if !isStarting(err) {
+	_, err := r.awaitBroker(300)
+	return err
+}
+
+// awaitBroker begins every await command. It sets the default timeout, which is RabbitMQ's for each command, and waits
+// for a node that is starting. It returns when the timeout began.
+func (r *run) awaitBroker(defaultSeconds float64) (start time.Time, err error) {
+	if !r.cmd.Flags().Changed("timeout") {
+		r.timeoutSeconds = defaultSeconds
+	}
+	start = time.Now()
+	giveUp := start.Add(launchTime)
+	timeoutErr := r.awaitSince(start, func() bool {
+		var name string
+		switch name, err = r.fetchName(); {
+		case r.node != "" && r.remote == nil && name != "" && !r.selects(name): // it started after selectNode
+		case isStarting(err):
+			giveUp = time.Now().Add(socketHandover)
+			return false
+		case !mayBeLaunching(err) || time.Now().After(giveUp):
+			return true
+		case r.node == "":
+			return false
+		}
+		// The name decides between the control socket and the inter-node port.
+		if selectErr := r.reselectNode(); selectErr != nil {
+			err = selectErr
+			return true
+		}
+		return false
+	})
+	if isStarting(err) && timeoutErr != nil {
+		return start, &Exit{exitTimeout, timeoutErr.Error() + "\n" + capitalize(err.Error()) + "\nSuggestion: " +
+			startPeersAdvice}
+	}
+	return start, cmp.Or(err, timeoutErr)
+}
+
+func (r *run) reselectNode() error {
+	if err := r.connect(); err != nil {
 		return err
 	}
-	if !r.cmd.Flags().Changed("timeout") {
-		r.timeoutSeconds = 300 // RabbitMQ's default
-	}
-	answered := time.Now()
-	timeoutErr := r.await(func() bool {
-		if _, err = r.fetchName(); isStarting(err) {
-			answered = time.Now()
-		}
-		_, unreachable := errors.AsType[*unreachableError](err)
-		return !unreachable || time.Since(answered) > socketHandover
-	})
-	return cmp.Or(timeoutErr, err)
+	return r.selectNode()
 }
+
+// mayBeLaunching reports whether a node that is about to listen can cause the error of a request.
+func mayBeLaunching(err error) bool {
+	return errors.As(cause(err), new(*net.OpError)) && !errors.Is(err, os.ErrPermission) || errors.Is(err, io.EOF)
+}
+
+// launchTime is how long a node that was started in the background may take to open its control socket.
+const launchTime = 10 * time.Second
+
+// launchHelp is part of the help of the commands that call awaitBroker.
+const launchHelp = "The command waits for a node that is starting, and fails after 10 seconds if no node is running."
 
 // socketHandover is how long the control socket may be closed at the end of a node's startup.
 const socketHandover = 5 * time.Second
@@ -168,7 +206,7 @@ const pollInterval = 20 * time.Millisecond
 // stop sends SIGTERM, as systemd does. It asks the kernel which process serves the socket, because
 // the PID that a containerized node reports is not valid outside its container.
 func stop(r *run, idempotent, wait bool) error {
-	if r.uri != "" {
+	if r.URI != "" {
 		return failed(exitUsage, "this command works only on the node's machine, not with --uri")
 	}
 	name, err := r.fetchName()
@@ -231,11 +269,11 @@ func wait(f *pflag.FlagSet) action {
 			}
 			r.banner("pid is %d", *pid)
 		}
-		r.banner("Waiting for erlang distribution on node '%s' while OS process '%d' is running", r.location.Node, *pid)
+		r.banner("Waiting for erlang distribution on node '%s' while OS process '%d' is running", r.nodeName(), *pid)
 		if !isAlive(*pid) {
 			return failed(exitUnavailable, "process_not_running")
 		}
-		r.banner("Waiting for applications 'rabbit_and_plugins' to start on node '%s'", r.location.Node)
+		r.banner("Waiting for applications 'rabbit_and_plugins' to start on node '%s'", r.nodeName())
 		running := true
 		err := r.await(func() bool {
 			running = isAlive(*pid)

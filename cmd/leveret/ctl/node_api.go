@@ -5,7 +5,6 @@ import (
 	"errors"
 	"net"
 	"net/url"
-	"path/filepath"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -20,9 +19,10 @@ func NewNodeAPI(c *cobra.Command, find func(asRabbitMQ bool) NodeLocation) *Node
 		tool: &tool{name: "leveret", program: "leveret"}}
 	all := pflag.NewFlagSet("", pflag.ContinueOnError)
 	r.flags(all)
-	for _, name := range []string{"node", "erlang-cookie", "uri", "data-dir", "as-rabbitmq"} {
+	for _, name := range []string{"node", "erlang-cookie", "as-rabbitmq"} {
 		c.Flags().AddFlag(all.Lookup(name))
 	}
+	r.Flags(c.Flags())
 	return &NodeAPI{r}
 }
 
@@ -30,17 +30,11 @@ func NewNodeAPI(c *cobra.Command, find func(asRabbitMQ bool) NodeLocation) *Node
 func (n *NodeAPI) Open() error {
 	r := n.r
 	r.out, r.errOut, r.in = r.cmd.OutOrStdout(), r.cmd.ErrOrStderr(), r.cmd.InOrStdin()
-	if r.location = r.find(r.asRabbitMQ); r.dataDir != "" {
-		r.location.Socket = filepath.Join(r.dataDir, "ctl.sock")
-	}
-	if err := r.connect(); err != nil {
-		return err
-	}
-	return r.selectNode()
+	return r.openClient()
 }
 
 // Close closes the idle connections.
-func (n *NodeAPI) Close() { n.r.api.HTTP.CloseIdleConnections() }
+func (n *NodeAPI) Close() { n.r.closeClient() }
 
 // User returns the name of the user who logs in, or "" if the node needs no login.
 func (n *NodeAPI) User() string { return n.r.api.User.Username() }
@@ -51,7 +45,7 @@ func (n *NodeAPI) Host() string {
 		host, _, _ := net.SplitHostPort(n.r.remote.Addresses[0]) // the address is canonical
 		return host
 	}
-	u, _ := url.Parse(n.r.uri) // Open has validated it
+	u, _ := url.Parse(n.r.URI) // Open has validated it
 	return u.Hostname()
 }
 
@@ -63,7 +57,7 @@ func (n *NodeAPI) Call(ctx context.Context, method, path string, body any) ([]by
 // Explain returns the tools' report, with advice, if err says that the node does not respond. It returns other errors
 // unchanged.
 func (n *NodeAPI) Explain(err error) error {
-	if e, ok := errors.AsType[*unreachableError](err); ok && n.r.uri == "" && !e.isStarting() {
+	if e, ok := errors.AsType[*unreachableError](err); ok && n.r.URI == "" && !e.isStarting() {
 		return n.r.unreachableExit(e)
 	}
 	return err

@@ -125,7 +125,12 @@ func redriveParked(f *pflag.FlagSet) action {
 			body = append(body, Pair{"to", Table{{"queue", *to}}})
 		}
 		body = append(body, given(f, Table{{"limit", *limit}, {"rate", *rate}})...)
-		if err := r.confirmOverflow(cmp.Or(*to, r.args[0]), *limit); err != nil {
+		source, _ := r.queue(r.args[0], "messages_parked") // the redrive reports an error
+		n := int(orZero(source.Parked))
+		if *limit > 0 {
+			n = min(n, *limit)
+		}
+		if err := r.confirmOverflow(api.QueueMessages{Queue: cmp.Or(*to, r.args[0]), Messages: n}); err != nil {
 			return err
 		}
 		r.banner("Redriving parked messages of queue %q in vhost %q ...", r.args[0], r.vhost)
@@ -133,16 +138,24 @@ func redriveParked(f *pflag.FlagSet) action {
 	}
 }
 
-// confirmOverflow warns and asks for confirmation if redrive_parked could push messages out of its target. It ignores
+// confirmOverflow warns and asks for confirmation if moving messages to the targets could push others out. It ignores
 // errors, which the redrive reports.
-func (r *run) confirmOverflow(target string, limit int) error {
-	source, _ := r.queue(r.args[0], "messages_parked")
+func (r *run) confirmOverflow(targets ...api.QueueMessages) error {
+	warned := false
+	for _, t := range targets {
+		warned = r.warnOfOverflow(t.Queue, int64(t.Messages)) || warned
+	}
+	if !warned {
+		return nil
+	}
+	fmt.Fprintln(r.errOut, "To keep them, move fewer messages with --limit, or choose another queue with --to.")
+	return r.askToContinue()
+}
+
+// warnOfOverflow warns if n more messages could push others out of a queue.
+func (r *run) warnOfOverflow(target string, n int64) (warned bool) {
 	var q Table
 	_ = r.get(api.Path("queues", r.vhost, target)+"?columns=messages_ready,arguments,effective_policy_definition", &q)
-	n := orZero(source.Parked)
-	if limit > 0 {
-		n = min(n, int64(limit))
-	}
 	lowest := func(key string) int64 {
 		limit := int64(math.MaxInt64)
 		for _, at := range []string{"arguments.x-" + key, "effective_policy_definition." + key} {
@@ -155,17 +168,16 @@ func (r *run) confirmOverflow(target string, limit int) error {
 	overflow := cmp.Or(q.text("arguments.x-overflow"), q.text("effective_policy_definition.overflow"), "drop-head")
 	switch surplus := q.integer("messages_ready") + n - lowest("max-length"); {
 	case n == 0 || overflow != "drop-head":
-		return nil
+		return false
 	case surplus > 0:
 		fmt.Fprintf(r.errOut, "Warning: queue %q will exceed max-length and remove its oldest messages (messages: %d).\n",
 			target, surplus)
 	case lowest("max-length-bytes") < math.MaxInt64:
 		fmt.Fprintf(r.errOut, "Warning: queue %q removes its oldest messages if it exceeds max-length-bytes.\n", target)
 	default:
-		return nil
+		return false
 	}
-	fmt.Fprintln(r.errOut, "To keep them, move fewer messages with --limit, or choose another queue with --to.")
-	return r.askToContinue()
+	return true
 }
 
 func purgeParked(f *pflag.FlagSet) action {

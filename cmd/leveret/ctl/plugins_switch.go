@@ -113,7 +113,7 @@ func (s *pluginSwitch) switchPlugins(r *run, done string, configured []string, c
 
 func (r *run) switchOnNode(c config.PluginChange) (out config.PluginOutcome, err error) {
 	raw, err := r.control(http.MethodPost, "plugins", c)
-	if r.uri != "" || api.HasStatus(err, http.StatusNotFound) { // without a process to ask, only a no-op succeeds
+	if r.URI != "" || api.HasStatus(err, http.StatusNotFound) { // without a process to ask, only a no-op succeeds
 		node, infoErr := r.nodeInfo()
 		if infoErr != nil {
 			return out, infoErr
@@ -164,7 +164,7 @@ func (r *run) offlinePlugins() (config.OfflinePlugins, error) {
 
 // knowsDataDir reports whether the directory of the control socket belongs to the node that the command addresses.
 func (r *run) knowsDataDir() bool {
-	return r.isLocal() && (r.dataDir != "" || r.node == "" || r.fullName() == r.location.Node)
+	return r.isLocal() && (r.DataDir != "" || r.node == "" || r.fullName() == r.location.Node)
 }
 
 // reportPlugins prints the closing lines of enable, disable and set.

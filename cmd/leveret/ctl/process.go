@@ -84,7 +84,7 @@ func processCommands() []command {
 
 // control sends a command to the node's process and returns the response.
 func (r *run) control(method, name string, body any) (json.RawMessage, error) {
-	if r.uri != "" {
+	if r.URI != "" {
 		return nil, &Exit{exitUsage,
 			"Error (argument validation): " + r.command.name() + " works only on the node's machine, not with --uri"}
 	}

@@ -16,7 +16,7 @@ import (
 
 // queueCommands returns the commands of rabbitmq-queues.
 func queueCommands() []command {
-	return append(slices.Concat(criticalityCommands(), messageCommands()),
+	return append(slices.Concat(criticalityCommands(), messageCommands(), incidentCommands()),
 		quorumStatusCommand, streamStatusCommand, initialSyncCommand, moveCommand, cancelMoveCommand,
 		listScheduledCommand, listGroupsCommand, zoneCheckCommand, spreadCommand,
 		command{

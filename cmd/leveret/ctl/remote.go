@@ -26,7 +26,7 @@ const (
 var errNoCookie = errors.New("no node runs here, and reaching another node requires its Erlang cookie")
 
 // isLocal reports whether the tool uses the control socket on this machine.
-func (r *run) isLocal() bool { return r.uri == "" && r.remote == nil }
+func (r *run) isLocal() bool { return r.URI == "" && r.remote == nil }
 
 // selectNode makes the API client reach the node that --node names. The control socket has priority,
 // because it needs no secret. A name without a host matches the local node on any host.
@@ -35,15 +35,15 @@ func (r *run) selectNode() error {
 		return nil
 	}
 	local, _ := r.fetchName()
-	if short, _, _ := strings.Cut(local, "@"); local != "" && (r.node == short || r.fullName() == local) {
+	if local != "" && r.selects(local) {
 		return nil
 	}
-	if local != "" && r.uri == "" {
+	if local != "" && r.URI == "" {
 		r.adoptNodeConfig()
 	}
 	secret := cmp.Or(r.cookie, r.location.Secret)
-	canDial := r.uri == "" && secret != "" && r.location.Target != nil
-	if local == "" && (r.uri != "" || r.namesThisHost()) {
+	canDial := r.URI == "" && secret != "" && r.location.Target != nil
+	if local == "" && (r.URI != "" || r.namesThisHost()) {
 		// The node is probably down. These commands then work on this machine's files or processes.
 		if canDial && !slices.Contains([]string{"wait", "force_boot"}, r.command.name()) {
 			r.tryRemote(secret)
@@ -55,7 +55,7 @@ func (r *run) selectNode() error {
 	}
 	reason := fmt.Errorf("%w %s", errOtherNode, local)
 	if local == "" {
-		if r.dataDir != "" { // the directory says where the node is, and the command reports its state
+		if r.DataDir != "" { // the directory says where the node is, and the command reports its state
 			return nil
 		}
 		reason = errNoCookie
@@ -65,6 +65,12 @@ func (r *run) selectNode() error {
 		r.pingBanner()
 	}
 	return r.unreachableExit(&unreachableError{reason})
+}
+
+// selects reports whether --node names the node with a full name.
+func (r *run) selects(name string) bool {
+	short, _, _ := strings.Cut(name, "@")
+	return r.node == short || r.fullName() == name
 }
 
 // adoptNodeConfig takes the secret and the TLS settings from the configuration file of the local
@@ -117,10 +123,10 @@ func (r *run) useRemote(secret string, askLocal bool) error {
 	if askLocal && target.Name == r.fullName() { // the name has no port
 		r.useMemberPort(&target)
 	}
-	r.api.HTTP.CloseIdleConnections()
-	r.dialWith(func(ctx context.Context) (net.Conn, error) {
+	r.closeClient()
+	r.api = clientWithoutLogin(func(ctx context.Context) (net.Conn, error) {
 		return cluster.DialCLI(hostnet.With(ctx, hostnet.Of(r.cmd.Context())), target, []byte(secret), config)
-	})
+	}, r.timeout())
 	r.remote, r.name = &target, ""
 	return nil
 }

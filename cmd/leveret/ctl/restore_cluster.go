@@ -125,7 +125,7 @@ func (o *backupOptions) restoreCluster(r *run) error {
 		return err
 	case (o.id == "") != (o.store == ""):
 		return r.command.argumentError(r.tool, r.args, "--store and --backup need each other; list_backups shows the IDs.")
-	case r.dataDir == "" && !o.verify:
+	case r.DataDir == "" && !o.verify:
 		return r.command.argumentError(r.tool, r.args, "Pass --data-dir with a new or empty directory, or --verify.")
 	}
 	use := func(b *backup.Reader, err error) error {
@@ -210,10 +210,10 @@ func (o *backupOptions) restoreMember(r *run, b *backup.Reader) error {
 	if err = cmp.Or(err, rootfile.Renounce()); err != nil {
 		return err
 	}
-	r.banner("Restoring member %s of the backup %s to %q ...", member, id, r.dataDir)
+	r.banner("Restoring member %s of the backup %s to %q ...", member, id, r.DataDir)
 	var warnings []string
 	if err := b.Read([]string{member}, r.showProgress("Restored"), func(from io.Reader) (err error) {
-		warnings, err = datadir.RestoreMember(r.dataDir, from,
+		warnings, err = datadir.RestoreMember(r.DataDir, from,
 			datadir.RestoreMemberOptions{BackupID: id, Renames: names})
 		return err
 	}); err != nil {

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -26,6 +25,8 @@ type NodeLocation struct {
 	Socket string // path of the control socket in its data directory
 	Node   string // the node's configured name
 	Port   int    // its first AMQP port, or 0
+	// Environ is the environment of the tool.
+	Environ []string
 	// Secret is the configured Erlang cookie or cluster secret, or "".
 	Secret string
 	// TLS loads the configuration for inter-node TLS, which may be nil. Target resolves the name
@@ -43,8 +44,9 @@ type NodeLocation struct {
 
 // settings holds the flags that all commands share.
 type settings struct {
+	Endpoint
 	find                                            func(asRabbitMQ bool) NodeLocation
-	node, vhost, formatter, uri, dataDir, cookie    string
+	node, vhost, formatter, cookie                  string
 	quiet, silent, noHeaders, longNames, asRabbitMQ bool
 	timeoutSeconds                                  float64
 	yes                                             bool // only in the commands that can ask for confirmation
@@ -62,10 +64,7 @@ func (s *settings) flags(f *pflag.FlagSet) {
 	f.BoolVarP(&s.longNames, "longnames", "l", false, "no effect: short and long host names both work")
 	f.Float64VarP(&s.timeoutSeconds, "timeout", "t", 60, "timeout in seconds; 0 or infinity means no timeout")
 	unitflag.Seconds(f, "timeout")
-	f.StringVar(&s.uri, "uri", "",
-		"management API `URL` to use instead of the control socket, such as http://user:password@host:15672")
-	f.StringVar(&s.dataDir, "data-dir", "",
-		"use the control socket ctl.sock in the node's data directory `DIR`")
+	s.Flags(f)
 	f.BoolVar(&s.asRabbitMQ, "as-rabbitmq", false,
 		"find the node at RabbitMQ's paths; implied when invoked under a RabbitMQ tool's name")
 	f.BoolP("help", "?", false, "show this help")
@@ -119,15 +118,8 @@ func (k *command) run(r *run, do action) error {
 	}
 	out := &trackingWriter{Writer: r.cmd.OutOrStdout()}
 	r.out, r.errOut, r.in = out, r.cmd.ErrOrStderr(), r.cmd.InOrStdin()
-	r.location = r.find(r.asRabbitMQ)
-	if r.dataDir != "" {
-		r.location.Socket = filepath.Join(r.dataDir, "ctl.sock")
-	}
-	if err := r.connect(); err != nil {
-		return err
-	}
-	defer func() { r.api.HTTP.CloseIdleConnections() }()
-	if err := r.selectNode(); err != nil {
+	defer r.closeClient()
+	if err := r.openClient(); err != nil {
 		return err
 	}
 	if err := do(r); err != nil {
@@ -227,7 +219,7 @@ func (r *run) fetchName() (string, error) {
 func (r *run) nodeName() string {
 	if r.name == "" {
 		if _, err := r.fetchName(); err != nil && r.name == "" {
-			r.name = r.location.Node
+			r.name = r.localName()
 			if r.node != "" {
 				r.name = r.fullName()
 			}

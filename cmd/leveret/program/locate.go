@@ -32,7 +32,7 @@ func (p Process) locateNode(asRabbit bool) ctl.NodeLocation { return p.locateWit
 
 func (p Process) locateWithConfig(file string, asRabbit bool) ctl.NodeLocation {
 	o, _ := p.loadWithoutFlags(file, asRabbit)
-	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o), Port: amqpPort(o),
+	return ctl.NodeLocation{Socket: controlSocket(o), Node: nodeName(o), Port: amqpPort(o), Environ: p.Environ,
 		Secret: string(o.Cluster.Secret), TLS: o.Peers.TLS.Config,
 		Plugins:    o.PluginSources,
 		Target:     func(node string) cluster.Target { return targetNode(o, node) },

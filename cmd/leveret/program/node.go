@@ -179,6 +179,7 @@ func (n *node) start(ctx context.Context, o config.Options) error {
 	} else if err != nil {
 		return withListenerHint(err)
 	}
+	_ = os.WriteFile(ctl.NameFile(n.socket), []byte(n.name+"\n"), 0o600) // without it, the tools guess the name
 	if first {
 		n.bootData.started(s)
 	}

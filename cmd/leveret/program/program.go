@@ -68,8 +68,8 @@ rabbitmq-upgrade or rabbitmqadmin, it acts as that RabbitMQ program.`,
 	}
 	configuration := config.Command(asRabbitMQ, checkStartup)
 	configuration.AddCommand(loginCommand())
-	root.AddCommand(p.serverCommand(), versionCommand(), configuration, bench.Command(), admin.Command(),
-		namesCommand())
+	root.AddCommand(p.serverCommand(), versionCommand(), configuration, bench.Command(), namesCommand(),
+		admin.Command(p.locateNode))
 	root.AddCommand(ctl.Commands(p.locateNode)...)
 	root.AddCommand(migrate.Command(p.locateNode))
 	return root
@@ -92,7 +92,7 @@ func (p Process) printError(err error) int {
 // leveret arguments. The container image has a link for each name.
 func toolAliases() map[string][]string {
 	all := ctl.Programs()
-	all[admin.Program] = []string{"admin"}
+	all[admin.Program] = []string{"admin", admin.AsProgram}
 	all["rabbitmq-server"] = []string{"server", "--as-rabbitmq"}
 	return all
 }

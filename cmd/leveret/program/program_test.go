@@ -10,6 +10,7 @@ func TestRootArgs(t *testing.T) {
 	for argv, want := range map[string]string{
 		"/usr/bin/leveret ctl ping":             "ctl ping",
 		"/usr/sbin/rabbitmqctl -q ping":         "ctl --as-rabbitmq -q ping",
+		"rabbitmqadmin list queues":             "admin --as-rabbitmqadmin list queues",
 		"rabbitmq-server":                       "server --as-rabbitmq",
 		"rabbitmq-server -detached":             "server --as-rabbitmq --detached",
 		"rabbitmqctl eval -detached":            "ctl --as-rabbitmq eval -detached",

@@ -77,11 +77,14 @@ export default async function page(main, { args: [vhost, name, tab], query, sign
 			onclick: async () => {
 				const setState = (/** @type {string} */ verb) => () => request('PUT', `${path}/${verb}`)
 				const paused = q.state === 'paused'
+				const end = q.paused_until
+				const pauseAgain = () =>
+					setState(end ? `pause/${Math.max(1, Math.ceil((end - Date.now()) / 1000))}` : 'pause')()
 				if (
 					await runAction(
 						setState(paused ? 'resume' : 'pause'),
 						paused ? `Resumed ${name}.` : `Paused ${name}.`,
-						setState(paused ? 'pause' : 'resume'),
+						paused ? pauseAgain : setState('resume'),
 					)
 				)
 					reload()
