@@ -121,7 +121,8 @@ func NameFile(socket string) string { return socket + ".name" }
 func (r *run) localName() string {
 	const maxNameBytes = 512
 	file := NameFile(r.location.Socket)
-	if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() || info.Size() > maxNameBytes || r.URI != "" {
+	info, err := os.Lstat(file)
+	if err != nil || !info.Mode().IsRegular() || info.Size() > maxNameBytes || r.URI != "" {
 		return r.location.Node
 	}
 	name, _ := os.ReadFile(file)
