@@ -324,6 +324,9 @@ func (p *Publisher) publishTxMessage(m *txMessage) {
 		p.batch.Publish(m.Message, targets)
 		return
 	}
+	if !m.isReply {
+		p.noteUnroutable(&m.Message, &m.pub, m.headers)
+	}
 	if m.pub.Mandatory {
 		p.tx.refused = p.tx.refused || p.requiresQueue && !m.isReply // the queue was deleted after checkCommit
 		p.returner.Return(message.NoRoute, "NO_ROUTE", m.Content)

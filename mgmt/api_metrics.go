@@ -99,9 +99,24 @@ func (s *Server) metricsSources() metrics.Sources {
 		MQTTState:   s.localMQTTState,
 		KafkaGroups: func(in func(string) bool) []group.View { return s.kafkaGroupViews(context.Background(), in) },
 
+		Certificates:  s.certificateExpiries,
 		HistoryMemory: s.samples.memoryBytes,
 		ReplicaMemory: s.opt.Node.ReplicaMemory,
 	}
+}
+
+// certificateExpiries is metrics.Sources.Certificates.
+func (s *Server) certificateExpiries() map[string]time.Time {
+	all := map[string]time.Time{}
+	if files := s.opt.Node.CertificateFiles; files != nil {
+		all = files()
+	}
+	for _, l := range s.opt.Node.listeners() {
+		if !l.NotAfter.IsZero() { // the listeners of one protocol share their certificate
+			all[l.Protocol] = l.NotAfter
+		}
+	}
+	return all
 }
 
 // ServeMetrics serves Prometheus scrapes on l until Shutdown. It closes l.

@@ -12,6 +12,7 @@ import (
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 	"github.com/leveretmq/leveret/mgmt/metrics"
 	"github.com/leveretmq/leveret/protocol/frontend"
+	"github.com/leveretmq/leveret/service/backup"
 	"github.com/leveretmq/leveret/service/link"
 	"github.com/leveretmq/leveret/service/schedule"
 )
@@ -65,6 +66,7 @@ type diagnoser struct {
 	node      *Node
 	links     *link.Manager     // may be nil
 	schedules *schedule.Manager // may be nil
+	backups   *backup.Service   // nil on an in-memory node
 	reads     *diskwait.Group
 	memory    func(used int64) []metrics.MemoryCategory
 

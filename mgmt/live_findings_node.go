@@ -26,6 +26,7 @@ func (d *diagnosis) nodeFindings() (all []diagnose.Finding) {
 		d.idleBacklogFindings(),
 		d.parkedExchangeFindings(),
 		d.certificateFindings(),
+		d.backupFindings(),
 		d.configFindings(),
 		d.guestLoginFindings(),
 		d.missingProtectionFindings(),

@@ -82,6 +82,9 @@ type Node struct {
 	Draining              func() bool // reports maintenance mode; nil means never
 	// RevocationProblems describes the certificate revocation lists that cannot be used now. It may be nil.
 	RevocationProblems func() []ConfigProblem
+	// CertificateFiles returns a new map with the expiry of the certificates that belong to no listener, by
+	// configuration key. It may be nil.
+	CertificateFiles func() map[string]time.Time
 	// ReplicaMemory estimates the bytes of the node's replicas. It may be nil.
 	ReplicaMemory func() int64
 	// Kafka describes the Kafka listeners of the cluster. It may be nil.
@@ -107,7 +110,7 @@ func (n *Node) plugins() []string {
 type Listener struct {
 	Protocol string // amqp, amqp/ssl, http, https, http/prometheus
 	Addr     net.Addr
-	// NotAfter is when the listener's certificate expires, or zero if it has none.
+	// NotAfter is when the listener's certificate or its chain expires, or zero if it has none.
 	NotAfter time.Time
 }
 

@@ -72,7 +72,7 @@ func New(opt Options) *Server {
 		s.resourceUsage, s.feed.resetIfIdle
 	s.feed.diagnoser = &diagnoser{broker: opt.Broker, samples: s.samples, conns: opt.Clients, node: &s.opt.Node,
 		links: opt.Links, schedules: opt.Schedules, reads: &s.messageReads, txnTimeout: opt.Transactions.MaxTimeout(),
-		memory: s.memoryCategories}
+		memory: s.memoryCategories, backups: opt.Backups}
 	s.shutdownCtx, s.stop = context.WithCancel(context.Background())
 	s.requestCtx, s.abortRequests = context.WithCancel(context.Background())
 	s.wg.Go(func() { s.samples.run(s.shutdownCtx) })

@@ -35,6 +35,9 @@ type Web struct {
 	ConfigFiles, LogFiles, Plugins []string
 	// ConfigProblems are reported as findings by the management API, and so by `leveret doctor`.
 	ConfigProblems []mgmt.ConfigProblem
+	// CertificateFiles are the CA files and client certificates whose expiry the metrics report, beside that of the
+	// listeners' certificates.
+	CertificateFiles []CertificateFile
 	// Definitions is a URL whose definitions are imported after those of Options.Definitions, and
 	// under the same rules.
 	Definitions RemoteDefinitions
@@ -208,6 +211,7 @@ func (s *Server) mgmtNode() mgmt.Node {
 		NotReady: s.notReadyReason, Backup: s.Backup, Kafka: s.kafkaStatus, AdvanceClock: s.advanceClock,
 		ConfigProblems:     slices.Concat(s.opt.Web.ConfigProblems, s.pluginProblems()),
 		RevocationProblems: s.revocationProblems,
+		CertificateFiles:   watchCertificateFiles(s.opt.Web.CertificateFiles),
 		ReplicaMemory:      func() int64 { return cluster.ReplicaMemory(s.clusterNode) }}
 }
 
@@ -225,7 +229,8 @@ func (s *Server) mgmtListeners() []mgmt.Listener {
 		all = append(all, p.mgmtListeners()...)
 	}
 	if s.clusterNode != nil {
-		all = append(all, mgmt.Listener{Protocol: protocolClustering, Addr: s.clusterNode.Addr()})
+		all = append(all, mgmt.Listener{Protocol: protocolClustering, Addr: s.clusterNode.Addr(),
+			NotAfter: s.clusterCertificateExpiry()})
 	}
 	for _, l := range s.web.listeners {
 		all = append(all, mgmt.Listener{Protocol: l.protocol, Addr: l.Addr(), NotAfter: l.certs.Expiry()})

@@ -30,12 +30,18 @@ groups:
           summary: "Node {{ $labels.instance }} cannot reach a majority, so declarations and other changes fail there"
           next_step: "Start the nodes that are down, or restore the network between the nodes."
 
+      # One node can have thousands of queues, so the next three rules fire once and name up to ten of them. If you
+      # scrape several clusters, they tell them apart by the target label "cluster".
       - alert: LeveretQueueQuorumLost
         expr: max without (instance) (rabbitmq_queues_without_quorum) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} replicated queues have no quorum or no leader, as seen from at least one node"
+          queues: >-
+            {{ range printf `topk(10, group by (vhost, queue) (rabbitmq_detailed_queue_available{cluster=%q} == 0
+            and rabbitmq_detailed_queue_replicas))` $labels.cluster
+            | query | sortByLabel "queue" }}{{ .Labels.queue }} ({{ .Labels.vhost }}) {{ end }}
           next_step: >-
             Start the nodes that are down, or restore the network between the nodes.
             GET /api/queues?availability=down lists the queues.
@@ -46,6 +52,10 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} unreplicated queues are unavailable because their node is down"
+          queues: >-
+            {{ range printf `topk(10, group by (vhost, queue) (rabbitmq_detailed_queue_available{cluster=%q} == 0
+            unless rabbitmq_detailed_queue_replicas))` $labels.cluster
+            | query | sortByLabel "queue" }}{{ .Labels.queue }} ({{ .Labels.vhost }}) {{ end }}
           next_step: "Start the node. GET /api/queues?availability=down lists the queues."
 
       - alert: LeveretQueueUnderReplicated
@@ -54,6 +64,10 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} queues have fewer replicas online than they should have"
+          queues: >-
+            {{ range printf `topk(10, group by (vhost, queue) (rabbitmq_detailed_queue_available{cluster=%q} == 1
+            and rabbitmq_detailed_queue_replicas_online < rabbitmq_detailed_queue_replicas))` $labels.cluster
+            | query | sortByLabel "queue" }}{{ .Labels.queue }} ({{ .Labels.vhost }}) {{ end }}
           next_step: >-
             Start the nodes that are down, and stop no other node until the replicas are in sync.
             GET /api/queues?availability=degraded lists the queues.
@@ -140,6 +154,26 @@ groups:
           summary: "The last backup of node {{ $labels.instance }} is more than 26 hours old"
           next_step: "Check the job that runs `leveret ctl backup_cluster`, and search the logs for `backup failed`."
 
+      # A node without a backup has no age. The ranges keep a restart from beginning the 26 hours again.
+      - alert: LeveretBackupMissing
+        expr: >-
+          max_over_time(up{job="leveret"}[1h]) == 1
+          unless on (job, instance) last_over_time(rabbitmq_backup_age_seconds[2h])
+        for: 26h
+        labels: {severity: warning}
+        annotations:
+          summary: "Node {{ $labels.instance }} has never been backed up"
+          next_step: "Run `leveret ctl backup_cluster` every day. If a job does that, search the logs for `backup failed`."
+
+      - alert: LeveretCertificateExpiring
+        expr: (rabbitmq_certificate_expiry_timestamp_seconds - time()) / 86400 < 14
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The TLS certificate for {{ $labels.certificate }} on {{ $labels.instance }}
+            {{ if gt $value 0.0 }}expires in {{ printf "%.1f" $value }} days{{ else }}has expired{{ end }}
+          next_step: "Replace the certificate file. If the alert continues, check the node's log, and restart the node."
+
       - alert: LeveretArchiveFailing
         expr: rabbitmq_archive_failures > 0
         for: 10m
@@ -166,10 +200,11 @@ groups:
   - name: leveret-queues
     rules:
       # Streams are exempt from the next two rules, because consuming does not remove their messages.
-      # So are the sessions of offline MQTT clients, which have one rule for all of them.
+      # So are the sessions of offline MQTT clients, which have one rule for all of them, and the queues in which
+      # Celery's countdown tasks wait.
       - alert: LeveretQueueWithoutConsumers
         expr: >-
-          max without (instance) (rabbitmq_detailed_queue_messages_ready{queue!~"mqtt-subscription-.*"}) > 0
+          max without (instance) (rabbitmq_detailed_queue_messages_ready{queue!~"mqtt-subscription-.*|celery_delayed_[0-9]+"}) > 0
           and max without (instance) (rabbitmq_detailed_queue_consumers) == 0
           unless on (job, vhost, queue) rabbitmq_detailed_queue_info{queue_type="rabbit_stream_queue"}
         for: 10m
@@ -182,7 +217,7 @@ groups:
 
       - alert: LeveretQueueBacklogGrowing
         expr: >-
-          max without (instance) (rabbitmq_detailed_queue_messages_ready) > 1000
+          max without (instance) (rabbitmq_detailed_queue_messages_ready{queue!~"celery_delayed_[0-9]+"}) > 1000
           and max without (instance) (rabbitmq_detailed_queue_messages_ready)
             > max without (instance) (rabbitmq_detailed_queue_messages_ready offset 5m)
           unless on (job, vhost, queue) rabbitmq_detailed_queue_info{queue_type="rabbit_stream_queue"}
@@ -192,6 +227,71 @@ groups:
         annotations:
           summary: "The backlog of queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has grown to {{ $value }} messages"
           next_step: "Add consumers or speed them up. The queue's page in the management UI shows what limits them."
+
+      # Only queues with history-stream or time-histograms measure the wait, which begins when a scheduled message is due.
+      # The bounds of the buckets include 10, 30, 60, 300 and 1800 seconds.
+      - alert: LeveretQueueWaitingTimeHigh
+        expr: >-
+          1 - sum without (instance, le) (rate(rabbitmq_detailed_queue_wait_seconds_bucket{le=~"300(.0)?"}[10m]))
+            / sum without (instance) (rate(rabbitmq_detailed_queue_wait_seconds_count[10m])) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the messages of queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} wait more than 5 minutes"
+          next_step: "Add consumers or speed them up. The queue's page in the management UI shows what limits them."
+
+      # The rule above sees a message only when it is delivered. Scheduled and retrying messages are not ready.
+      - alert: LeveretQueueStalled
+        expr: >-
+          max without (instance) (rabbitmq_detailed_queue_messages_ready) > 0
+          and max without (instance) (rabbitmq_detailed_queue_consumers) > 0
+          and sum without (instance) (
+            rate(rabbitmq_detailed_queue_messages_delivered_ack_total[5m])
+            + rate(rabbitmq_detailed_queue_messages_delivered_total[5m])) == 0
+          unless on (job, vhost, queue) rabbitmq_detailed_queue_info{queue_type="rabbit_stream_queue"}
+          unless max without (instance) (rabbitmq_detailed_queue_paused)
+          unless max without (instance) (rabbitmq_detailed_queue_rate_limited) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has {{ $value }} ready messages, but its consumers have taken none for 15 minutes"
+          next_step: "Restart the consumers that are stuck, or add more. The queue's page in the management UI shows what limits them."
+
+      - alert: LeveretQueuePaused
+        expr: max without (instance) (rabbitmq_detailed_queue_paused)
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has been paused for more than an hour"
+          next_step: "Resume the queue on its page in the management UI, or silence this alert."
+
+      # The value is failed / (failed + acknowledged), from five failures on.
+      - alert: LeveretQueueFailureRateHigh
+        expr: >-
+          1 / (1 + sum without (instance) (increase(rabbitmq_detailed_queue_messages_acked_total[10m]))
+            / (sum without (instance, reason, outcome) (increase(
+              rabbitmq_detailed_queue_messages_removed_total{reason=~"rejected|delivery_limit"}[10m])) >= 5)) > 0.1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the messages of queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} fail"
+          next_step: "Read the consumers' logs. Pause the queue while you fix the cause, then replay or redrive the failed messages."
+
+      - alert: LeveretUnresolvedFailures
+        expr: max without (instance) (rabbitmq_detailed_queue_unresolved_failures) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has {{ $value }} unresolved failures"
+          next_step: "Run `leveret queues list_failures` on the queue's history stream. Fix the cause, then replay or dismiss the tasks."
+
+      - alert: LeveretHistoryStreamMissing
+        expr: max without (instance) (rabbitmq_detailed_queue_history_stream_missing) == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The history stream of queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} does not exist"
+          next_step: "Run `leveret doctor` for the stream's name, and declare it. The queue keeps only a limited number of finished tasks."
 
       - alert: LeveretOfflineMQTTSessionsLarge
         expr: >-
@@ -229,36 +329,46 @@ groups:
 
       # Raise the threshold if a job commits less often, as Flink does with a longer checkpoint interval.
       - alert: LeveretKafkaTransactionOpenTooLong
-        expr: rabbitmq_kafka_transaction_max_age_seconds > 900
+        expr: max without (instance) (rabbitmq_detailed_kafka_transaction_max_age_seconds) > 900
         for: 1m
         labels: {severity: warning}
         annotations:
-          summary: "A Kafka transaction has held up the consumers of a stream on {{ $labels.instance }} for {{ $value | humanizeDuration }}"
+          summary: "A Kafka transaction has held up the consumers of stream {{ $labels.queue }} in virtual host {{ $labels.vhost }} for {{ $value | humanizeDuration }}"
           next_step: "Run `leveret streams list_kafka_transactions`. Restart the producer, or abort the transaction, which discards its records."
 
+      # The metric leaves out broadcasts without listeners, such as Celery's events and remote control.
       - alert: LeveretUnroutableMessagesDropped
-        expr: increase(rabbitmq_global_messages_unroutable_dropped_total[5m]) > 0
+        expr: min without (instance) (rabbitmq_detailed_exchange_unroutable_age_seconds) < 300
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} dropped messages that matched no binding"
-          next_step: "Run `leveret doctor` for the exchange and routing key, then bind a queue or set an alternate exchange."
+          summary: 'Exchange {{ or $labels.exchange "amq.default" }} in virtual host {{ $labels.vhost }} dropped messages that matched no binding'
+          next_step: "Run `leveret doctor` for the routing key, then bind a queue or set an alternate exchange."
 
+      # A queue's counter appears with its first drop, which increase() cannot see, so the rule compares it with the
+      # scrape of five minutes ago. A history keeps failed messages, and Celery lets its events and remote
+      # control messages expire.
       - alert: LeveretMessagesDropped
         expr: >-
-          increase(rabbitmq_queue_messages_removed_total{
-            outcome="dropped", reason=~"rejected|expired|maxlen|delivery_limit"}[5m]) > 0
+          group without (instance, outcome) (
+            rabbitmq_detailed_queue_messages_removed_total{
+              outcome="dropped", reason=~"rejected|expired|maxlen|delivery_limit", queue!~"celeryev[.].*|.*[.]pidbox"}
+            unless (rabbitmq_detailed_queue_messages_removed_total == rabbitmq_detailed_queue_messages_removed_total offset 5m)
+            and on (instance) (up{job="leveret-queues"} offset 5m == 1 or rabbitmq_erlang_uptime_seconds < 300)
+            unless on (instance, vhost, queue) rabbitmq_detailed_queue_history_enabled == 1)
         labels: {severity: warning}
         annotations:
-          summary: "Queues without a dead-letter exchange on {{ $labels.instance }} dropped messages: {{ $labels.reason }}"
-          next_step: "Find them with `leveret ctl list_queues name messages_removed`, then set a dead-letter exchange."
+          summary: "Queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} dropped messages: {{ $labels.reason }}"
+          next_step: "Give the queue a dead-letter exchange or a history stream."
 
       - alert: LeveretMessagesParked
-        expr: rabbitmq_queue_messages_parked > 0
+        expr: max without (instance) (rabbitmq_detailed_queue_messages_parked) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Node {{ $labels.instance }} has {{ $value }} parked messages: {{ $labels.reason }}"
-          next_step: "Run `leveret doctor` for the queue and the cause, fix it, then redrive or purge the messages that stay parked."
+          summary: >-
+            {{ with $labels.exchange }}Exchange {{ . }}{{ else }}Queue {{ $labels.queue }}{{ end }} in virtual host
+            {{ $labels.vhost }} has {{ $value }} parked messages: {{ $labels.reason }}
+          next_step: "Run `leveret doctor` for the cause, fix it, then redrive or purge the messages that stay parked."
 
   # The label name is a shovel, or a federated exchange or queue. A paused link fires none of these rules.
   - name: leveret-links
@@ -292,10 +402,12 @@ groups:
           summary: "Schedule {{ $labels.schedule }} in virtual host {{ $labels.vhost }} cannot publish"
           next_step: "Run `leveret ctl list_schedules` for the cause."
 
+      # Fires for an hour from when Prometheus learns of the run, however long the outage was, or until a run is published.
       - alert: LeveretScheduleRunsMissed
         expr: >-
-          sum without (instance, result) (increase(rabbitmq_schedule_runs_total{result="missed"}[15m])) > 0
-          unless sum without (instance, result) (increase(rabbitmq_schedule_runs_total{result="published"}[15m])) > 0
+          max without (instance) (rabbitmq_schedule_missed_run_timestamp_seconds)
+          unless max without (instance) (rabbitmq_schedule_missed_run_timestamp_seconds)
+            == max without (instance) (max_over_time(rabbitmq_schedule_missed_run_timestamp_seconds[1d] offset 1h))
         labels: {severity: warning}
         annotations:
           summary: "Schedule {{ $labels.schedule }} in virtual host {{ $labels.vhost }} has missed a run"

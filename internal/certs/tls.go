@@ -334,13 +334,12 @@ func (o TLS) ClientConfig() (*tls.Config, error) {
 	return c, nil
 }
 
-// Expiry returns the certificate's expiry time, or the zero time if there is no certificate. r may
-// be nil.
+// Expiry returns the ChainExpiry of the certificate in use, or the zero time if there is none. r may be nil.
 func (r *Reloadable) Expiry() time.Time {
-	if cert := r.Leaf(); cert != nil {
-		return cert.NotAfter
+	if r == nil || !r.Loaded() {
+		return time.Time{}
 	}
-	return time.Time{}
+	return ChainExpiry(r.latest().Certificates[0].Certificate)
 }
 
 // Leaf returns the listener's own certificate, or nil if there is none. r may be nil.

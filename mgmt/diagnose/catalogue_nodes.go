@@ -52,6 +52,12 @@ var nodeKinds = []Kind{
 		Fix:    "replace the certificate file; new connections then use the new certificate",
 		When:   "A listener's certificate expires within 30 days",
 		Advice: "[Replace it](../operate/tls.md#renew-a-certificate)"},
+	{Code: "no_backup", Severity: Note, Title: "No backup", Audience: Monitoring, Shared: true, AsNote: Printed,
+		Text: "node {{.Node}} has never been backed up, and replication does not protect against a deleted or purged queue",
+		Fix:  "run `leveret ctl backup_cluster FILE` every day",
+		When: "A cluster member, or a standalone node that has run for 26 hours, has never been backed up. The doctor " +
+			"prints this without failing",
+		Advice: "Schedule [backups](../operate/backup-and-recovery.md)"},
 	{Code: "configuration_error", Severity: Warn, Title: "Setting not in effect", Audience: Monitoring,
 		Key:  []string{"origin", "problem"},
 		Text: "{{with .Node}}node {{.}}: {{end}}{{.origin}}: {{.problem}}",

@@ -57,6 +57,8 @@ type Sources struct {
 	Links func() ([]link.Status, link.Plugins)
 	// HistoryMemory and ReplicaMemory estimate the bytes of the statistics and of the replicas. They may be nil.
 	HistoryMemory, ReplicaMemory func() int64
+	// Certificates returns when each certificate expires, by listener protocol or configuration key. It may be nil.
+	Certificates func() map[string]time.Time
 	// Schedules runs the recurring schedules. It may be nil.
 	Schedules *schedule.Manager
 	Backups   *backup.Service // nil on an in-memory node

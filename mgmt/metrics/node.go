@@ -76,6 +76,7 @@ func (x *scrape) node(endpoint string) {
 	x.peers()
 	x.clusterHealth()
 	x.backups()
+	x.certificates()
 	x.identity(endpoint)
 }
 

@@ -29,4 +29,11 @@ func (x *scrape) schedules() {
 	for _, p := range all {
 		x.sample("schedule_overdue_seconds", label("vhost", p.VHost, "schedule", p.Name), float64(p.Overdue)/1000)
 	}
+	const missed = "schedule_missed_run_timestamp_seconds"
+	x.family(missed, gauge, "Unix time of a schedule's latest planned run, while that run is a missed one")
+	for _, p := range all {
+		if p.MissedAt != 0 {
+			x.sample(missed, label("vhost", p.VHost, "schedule", p.Name), float64(p.MissedAt/1000))
+		}
+	}
 }

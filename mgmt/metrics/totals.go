@@ -178,6 +178,26 @@ func (x *scrape) exchanges() {
 			x.sample(m.name, label("vhost", all[i].VHost, "exchange", all[i].Name), m.value(&all[i].PublishCounts))
 		}
 	}
+	x.unroutableAges()
+}
+
+// unroutableAges covers the messages for which the doctor's finding unroutable is a warning.
+func (x *scrape) unroutableAges() {
+	const name = "exchange_unroutable_age_seconds"
+	x.family(name, gauge, "Seconds since an exchange last dropped an unroutable message that was not a broadcast")
+	b := x.src.Broker
+	for _, v := range b.VHosts.List() {
+		if !x.includesVHost(v.Name) {
+			continue
+		}
+		written := map[string]bool{}
+		for _, u := range b.Views.Unroutable(v.Name) { // newest first
+			if !u.Mandatory && !u.Broadcast && !written[u.Exchange] {
+				written[u.Exchange] = true
+				x.sample(name, label("vhost", v.Name, "exchange", u.Exchange), max(0, b.Now().Sub(u.Last).Seconds()))
+			}
+		}
+	}
 }
 
 // The following metrics describe the whole cluster, and have their own prefix.

@@ -65,6 +65,12 @@ var workLimits = []queueMetric{
 	}},
 }
 
+var queueKeepsHistory = workGauge("queue_history_enabled", "1 if the queue copies finished and failed messages to a history stream",
+	func(w *queue.WorkStats) int { return oneIf(w.Settings.HistoryStream != "") })
+
+var queuePaused = queueMetric{"queue_paused", gauge, "1 for a queue that is paused; other queues have no series",
+	func(*broker.QueueView) float64 { return 1 }}
+
 var workCounters = []queueMetric{
 	{"queue_invalid_due_times_total", counter, "Messages whose due time was unparsable or more than ten years ahead",
 		func(q *broker.QueueView) float64 { return float64(q.InvalidSchedules) }},
@@ -99,16 +105,22 @@ func (x *scrape) eachWorkQueue() {
 	x.queues = nil
 	var view broker.QueueView
 	var times []queueTimes
+	var paused []broker.QueueRef
 	for _, q := range all {
 		if q.View(&view); view.Stats.Work != nil {
 			x.queues = append(x.queues, q)
+		}
+		if view.Stats.Paused {
+			paused = append(paused, q)
 		}
 		if view.MeasuresTimes() {
 			times = append(times, queueTimes{[]string{"vhost", view.VHost, "queue", view.Name}, view.Times()})
 		}
 	}
-	x.eachQueue(slices.Concat(x.workState(), workLimits, workCounters))
+	x.eachQueue(slices.Concat(x.workState(), workLimits, workCounters, []queueMetric{queueKeepsHistory}))
 	x.timeHistograms(times)
+	x.queues = paused
+	x.eachQueue([]queueMetric{queuePaused})
 }
 
 // queueTimes holds the histograms of one queue or, without labels, of the node.

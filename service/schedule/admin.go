@@ -170,6 +170,8 @@ type Progress struct {
 	Counts
 	Overdue int64  `json:",omitempty"` // milliseconds since the first planned time that follows the last success
 	Error   string `json:",omitempty"` // why the schedule is blocked
+	// MissedAt is the latest planned time in Unix milliseconds if its run was missed, and otherwise 0.
+	MissedAt int64 `json:"-"`
 	// Doubts is set only by VisitLocal; see broker.ScheduleStore.Warning.
 	Doubts []broker.ScheduleDoubt `json:"-"`
 }

@@ -44,6 +44,17 @@ type entry struct {
 	err       string // why the last attempt has failed
 	retry     time.Duration
 	attempted int64 // the planned time of that attempt
+	hasMissed bool  // this leader has moved the cursor past a missed run, and no further
+}
+
+// missedAt returns Progress.MissedAt. The row tells it to the next leader too, unless the schedule has ever skipped an
+// overlapping run, which also moves the cursor beyond the last published one.
+func (e *entry) missedAt() int64 {
+	r := &e.row
+	if r.Missed == 0 || r.Cursor-e.shift <= max(r.Last, r.Start) || r.Skipped > 0 && !e.hasMissed {
+		return 0
+	}
+	return r.Cursor
 }
 
 // leader runs the schedules of a virtual host while this node hosts or leads its table.
@@ -409,6 +420,9 @@ func (l *leader) land(f *flight) {
 		if e.attempted = 0; r.err != nil {
 			e.attempted = r.planned
 		}
+		if r.row.Cursor != e.row.Cursor {
+			e.hasMissed = r.row.Missed > e.row.Missed && r.row.Skipped == e.row.Skipped
+		}
 		e.row, e.inFlight = r.row, false
 		l.plan(e, now)
 	}
@@ -465,7 +479,7 @@ func (l *leader) visit(name string, f func(Progress)) {
 	defer l.mu.Unlock()
 	add := func(e *entry) {
 		p := Progress{VHost: l.table.VHost, Name: e.name, ID: e.record.ID, Counts: e.row.Counts, Error: e.err,
-			Overdue: max(now-e.dueSince, 0)}
+			Overdue: max(now-e.dueSince, 0), MissedAt: e.missedAt()}
 		if e.def != nil {
 			p.Doubts = e.def.Doubts
 		}

@@ -9,14 +9,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/test/harness"
 )
 
-const (
-	prometheusDir = "../../deploy/prometheus"
-	alertMinutes  = 25 // longer than any rule waits
-)
+const alertMinutes = 25 // longer than most rules wait
 
-// alertTests collects promtool tests of the shipped rules, whose input is scraped from real nodes.
+// alertTests collects promtool tests of the shipped rules, whose input is scraped from real nodes. The suite
+// management has the cases of each single rule.
 type alertTests struct {
 	t     *testing.T
 	nodes []*node
@@ -26,24 +26,11 @@ type alertTests struct {
 }
 
 func newAlertTests(t *testing.T, nodes []*node) *alertTests {
-	read := func(name string) string {
-		text, err := os.ReadFile(filepath.Join(prometheusDir, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
+	rules, err := os.ReadFile(harness.PrometheusDir + "/alerts.yml")
+	if err != nil {
+		t.Fatal(err)
 	}
-	a := &alertTests{t: t, nodes: nodes, rules: read("alerts.yml"), jobs: map[string]string{}}
-	job := regexp.MustCompile(`job_name: (\S+)\s+metrics_path: (\S+)(?:\s+params:\s+family: \[(.*)\])?`)
-	for _, m := range job.FindAllStringSubmatch(read("prometheus.yml"), -1) {
-		if a.jobs[m[1]] = m[2]; m[3] != "" {
-			a.jobs[m[1]] += "?family=" + strings.ReplaceAll(m[3], ", ", "&family=")
-		}
-	}
-	for _, rule := range strings.Split(a.rules, "- alert: ")[1:] {
-		expectText(t, rule, "severity: ", "summary: ", "next_step: ")
-	}
-	return a
+	return &alertTests{t: t, nodes: nodes, rules: string(rules), jobs: harness.ScrapeJobs(t)}
 }
 
 var metricSample = regexp.MustCompile(`(?m)^(rabbitmq_\w+)(?:\{(.*)\})? (\S+)$`)
@@ -72,11 +59,6 @@ func (a *alertTests) scrape() map[string]string {
 // must then fire.
 func (a *alertTests) expect(name string, alerts ...string) {
 	series := a.scrape()
-	for _, metric := range regexp.MustCompile(`rabbitmq_\w+`).FindAllString(a.rules, -1) {
-		if !strings.Contains(fmt.Sprint(series), metric+"{") && len(a.tests) == 0 {
-			a.t.Errorf("the rules use %s, which the scrape jobs do not supply", metric)
-		}
-	}
 	a.expectOver(name, func() map[string]string { return series }, alerts...)
 }
 
@@ -109,13 +91,9 @@ func (a *alertTests) expectOver(name string, next func() map[string]string, aler
 			"expr": `group by (alertname, queue) (ALERTS{alertstate="firing"}) # ` + name}}})
 }
 
-// run checks the configuration and runs the collected tests.
+// run runs the collected tests.
 func (a *alertTests) run() {
 	t := a.t
-	promtool, err := exec.Command("../prometheus.sh").Output()
-	if err != nil {
-		t.Fatalf("Prometheus' promtool is missing: %v (test/setup.sh fetches it)", err)
-	}
 	dir := t.TempDir()
 	text, err := json.Marshal(map[string]any{"rule_files": []string{"alerts.yml"}, "tests": a.tests}) // JSON is YAML
 	if err != nil {
@@ -126,12 +104,8 @@ func (a *alertTests) run() {
 			t.Fatal(err)
 		}
 	}
-	for _, arguments := range [][]string{
-		{"check", "config", filepath.Join(prometheusDir, "prometheus.yml")},
-		{"test", "rules", filepath.Join(dir, "tests.yml")},
-	} {
-		if out, err := exec.Command(strings.TrimSpace(string(promtool)), arguments...).CombinedOutput(); err != nil {
-			t.Errorf("promtool %s: %v\n%s", arguments[0], err, out)
-		}
+	promtool := exec.Command(harness.PrometheusProgram(t, "promtool"), "test", "rules", filepath.Join(dir, "tests.yml"))
+	if out, err := promtool.CombinedOutput(); err != nil {
+		t.Errorf("promtool: %v\n%s", err, out)
 	}
 }

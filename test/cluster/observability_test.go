@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -66,20 +65,10 @@ func TestOperatorsSeeFailures(t *testing.T) {
 	first.awaitLinks("running", "s")
 	first.setSchedule("daily", `{"every":"24h","queue":"outbox"}`)
 	first.awaitResponse(":15692/metrics", "rabbitmq_schedule_overdue_seconds{")
-	first.backUp()
 	provokeGroupAlert(first, alerts)
 	provokeLinkAlerts(first, alerts)
 	provokeSessionAlert(first, alerts)
 	alerts.expect("healthy")
-	aged := alerts.scrape() // a real transaction would take 15 minutes
-	for series := range aged {
-		if strings.HasPrefix(series, "rabbitmq_kafka_transaction_max_age_seconds{") {
-			aged[series] = "901"
-		}
-	}
-	alerts.expectOver("old transaction", func() map[string]string { return aged }, "KafkaTransactionOpenTooLong")
-	expectScanAlert(alerts)
-	expectBackupAlert(alerts)
 	checkAuditLog(t, nodes)
 	provokeLoadAlerts(first, alerts)
 
@@ -120,31 +109,6 @@ func TestOperatorsSeeFailures(t *testing.T) {
 	alerts.run()
 }
 
-// expectBackupAlert requires that the backups of a node count only while it has no cluster backup.
-func expectBackupAlert(alerts *alertTests) {
-	const metric, old = `rabbitmq_backup_age_seconds{instance="n0:15692",job="leveret",scope=%q}`, "94000"
-	series := alerts.scrape()
-	set := func(scope, age string) func() map[string]string {
-		series[fmt.Sprintf(metric, scope)] = age
-		return func() map[string]string { return series }
-	}
-	alerts.expectOver("old node backup", set("node", old), "BackupOverdue")
-	alerts.expectOver("new cluster backup", set("cluster", "5"))
-	set("node", "5")
-	alerts.expectOver("old cluster backup", set("cluster", old), "BackupOverdue")
-}
-
-// expectScanAlert requires that one finding keeps its alert firing. A real scan would begin only after a minute.
-func expectScanAlert(alerts *alertTests) {
-	series, minute := alerts.scrape(), 0
-	alerts.expectOver("corrupt segment", func() map[string]string {
-		if minute++; minute == 2 {
-			series[`rabbitmq_stream_scan_errors_total{instance="n0:15692",job="leveret",}`] = "1"
-		}
-		return series
-	}, "StreamSegmentCorrupt")
-}
-
 // checkAuditLog checks that a change is logged once in the cluster, with the acting user.
 func checkAuditLog(t *testing.T, nodes []*node) {
 	nodes[1].put("users/by-http", `{"password":"hunter2","tags":""}`)
@@ -181,8 +145,9 @@ func provokeLoadAlerts(n *node, alerts *alertTests) {
 	alerts.expectOver("growing backlog", func() map[string]string {
 		ch.Publish("jobs", amqp.Transient, batch...)
 		return alerts.scrape()
-	}, "QueueBacklogGrowing jobs")
-	alerts.expect("steady backlog")
+	}, "QueueBacklogGrowing jobs", "QueueStalled jobs")
+	alerts.expect("steady backlog", "QueueStalled jobs")
+	n.runCtl("purge_queue jobs")
 
 	ch.Deliveries("events", false) // the prefetch limit stops it after one message
 	batch = slices.Repeat([]string{"event"}, 1500)
@@ -196,7 +161,7 @@ func provokeLoadAlerts(n *node, alerts *alertTests) {
 	alerts.expectOver("dropped messages", func() map[string]string {
 		ch.Publish("lossy", amqp.Transient, "lost")
 		return alerts.scrape()
-	}, "MessagesDropped")
+	}, "MessagesDropped lossy")
 	if _, err := ch.QueueDelete("lossy", false, false, false); err != nil {
 		alerts.t.Fatal(err)
 	}

@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"regexp"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -116,4 +118,18 @@ func (n *node) expectRuns(queue, want string) {
 	if strings.Join(got, " ") != want {
 		n.t.Fatalf("%s has the runs %v, want %s", queue, got, want)
 	}
+}
+
+var missedRun = regexp.MustCompile(`(?m)^rabbitmq_schedule_missed_run_timestamp_seconds.*schedule="(.*)"} (\d+)$`)
+
+// expectMissed checks the schedules whose latest run the metrics report as missed, each with the time of that run.
+func (n *node) expectMissed(want string) {
+	n.t.Helper()
+	var got []string
+	for _, m := range missedRun.FindAllStringSubmatch(n.call("GET metrics", ""), -1) {
+		at, err := strconv.ParseInt(m[2], 10, 64)
+		n.check(err)
+		got = append(got, m[1], time.Unix(at, 0).UTC().Format("15:04"))
+	}
+	testkit.Equal(n.t, "missed runs", strings.Join(got, " "), want)
 }

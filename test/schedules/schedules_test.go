@@ -100,6 +100,7 @@ func TestOutage(t *testing.T) {
 			n.expectRuns(c.name, c.runs)
 			n.expectStatus(c.name, "running "+c.status)
 		}
+		n.expectMissed("none 00:05") // which an earlier run of the node has counted
 
 		n.stop()
 		o.Clock = servertest.NewClock(newYear)
@@ -198,12 +199,14 @@ func TestDroppedRunsAreVisible(t *testing.T) {
 		}
 		n.Advance(150 * time.Minute)
 		n.expectStatus("expired", `blocked 0/2/0 it has missed its last run: queue "missing" does not exist`)
+		n.expectMissed("expired 02:00")
 		n.set("respelled", `"cron":"@hourly","queue":"q","missed":"all"`)
 		n.expectStatus("respelled", "running 2/0/0")
 		n.set("paused", `"cron":"0 * * * *","queue":"q","paused":true`)
 		n.ch.Declare("missing", true, nil)
 		n.Advance(time.Hour)
 		n.expectStatus("expired", "running 1/2/0")
+		n.expectMissed("")
 		n.stop()
 		start(t, o).expectStatus("paused", "paused 0/2/0")
 	})
@@ -225,9 +228,15 @@ func TestOverlap(t *testing.T) {
 		n.Advance(time.Minute)
 		n.check(held.Ack(false))
 		n.expectRuns("q", "")
+		n.expectMissed("") // a skipped run is not a missed one
 		n.Advance(time.Minute)
 		n.expectRuns("q", "00:05")
 		n.expectStatus("s", "running 2/1/2")
+
+		n.set("s", minutely+`,"overlap":"skip","catch-up-window":"10s"`)
+		n.call("DELETE queues/%2F/q", "")
+		n.Advance(110 * time.Second)
+		n.expectMissed("s 00:06")
 	})
 }
 

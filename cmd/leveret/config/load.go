@@ -239,6 +239,8 @@ func (l *loader) set(t keyTable, s Setting) {
 			l.warn("%s: %s is ignored: %s", s.Origin, s.Key, out)
 		case err != nil:
 			l.reject(k, s, err)
+		default:
+			l.noteCertificate(s)
 		}
 	}
 }
