@@ -9,8 +9,9 @@ packages='seaweedfs=4.18 duckdb-cli=1.5.1 rclone=1.73.3 python=3.12.15 streamz=0
 python-confluent-kafka=2.14.0 kafka-python=2.3.0 python-snappy=0.7.3 lz4=4.4.5 zstandard=0.25.0 pika=1.3.1'
 # conda-forge has no aiokafka for that Python, so "conda.sh aiokafka" installs another.
 [ "$*" != aiokafka ] || set -- python=3.10.22 aiokafka=0.10.0 cramjam=2.11.0 lz4=4.4.5
-# "conda.sh celery" installs a newer Celery than Debian has.
+# "conda.sh celery" and "conda.sh celery-5.5" install newer versions of Celery than Debian has.
 [ "$*" != celery ] || set -- python=3.12.15 celery=5.6.3
+[ "$*" != celery-5.5 ] || set -- python=3.12.15 celery=5.5.3
 packages=${*:-$packages}
 
 # The name depends on the packages, so a checkout with other versions gets a directory of its own.

@@ -111,6 +111,7 @@ test/prometheus.sh >/dev/null
 test/conda.sh >/dev/null
 test/conda.sh aiokafka >/dev/null
 test/conda.sh celery >/dev/null
+test/conda.sh celery-5.5 >/dev/null
 test/rabbitmq4.sh >/dev/null
 # RabbitMQ is unpacked, not installed. The download fails while the package lists are missing or stale.
 test/rabbitmq.sh >/dev/null 2>&1 || { apt-get update -q >/dev/null; test/rabbitmq.sh >/dev/null; }
