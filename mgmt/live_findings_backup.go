@@ -6,7 +6,8 @@ import (
 	"github.com/leveretmq/leveret/mgmt/diagnose"
 )
 
-// firstBackupPeriod is how long a standalone node runs before it counts as more than a trial. A daily job has run by then.
+// firstBackupPeriod is how long a standalone node runs before it counts as more than a trial.
+// A daily job has run by then.
 const firstBackupPeriod = 26 * time.Hour
 
 // backupFindings reports a node with stored data that was never backed up.

@@ -12,7 +12,8 @@ import (
 type CertificateFile = certs.File
 
 // watchCertificateFiles returns a function that reports the expiry of each file by its key. For a file that the node
-// reads only at startup, that is the expiry of the version in use, so that a renewal without a restart silences no alert.
+// reads only at startup, that is the expiry of the version in use, so that a renewal without a restart silences no
+// alert.
 func watchCertificateFiles(files []CertificateFile) func() map[string]time.Time {
 	atStart := map[string]time.Time{}
 	for _, f := range files {

@@ -92,7 +92,7 @@ func testDoctorMentionsMissingBackup(t *testing.T) {
 	trial := prepareStandalone(t, testcluster.Reserve(t, 1), 0)
 	trial.Start()
 	await(trial, 0)
-	if testcluster.Virtual() {
+	if testcluster.Virtual() && !testing.Short() { // a day costs seconds of CPU time
 		time.Sleep(26 * time.Hour)
 		await(trial, 1)
 	}
