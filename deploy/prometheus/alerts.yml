@@ -226,7 +226,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The backlog of queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has grown to {{ $value }} messages"
-          next_step: "Add consumers or speed them up. The queue's page in the management UI shows what limits them."
+          next_step: "Add consumers or speed them up. `leveret queues explain` shows what limits them."
 
       # Only queues with history-stream or time-histograms measure the wait, which begins when a scheduled message is due.
       # The bounds of the buckets include 10, 30, 60, 300 and 1800 seconds.
@@ -238,7 +238,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the messages of queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} wait more than 5 minutes"
-          next_step: "Add consumers or speed them up. The queue's page in the management UI shows what limits them."
+          next_step: "Add consumers or speed them up. `leveret queues explain` shows what limits them."
 
       # The rule above sees a message only when it is delivered. Scheduled and retrying messages are not ready.
       - alert: LeveretQueueStalled
@@ -255,7 +255,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has {{ $value }} ready messages, but its consumers have taken none for 15 minutes"
-          next_step: "Restart the consumers that are stuck, or add more. The queue's page in the management UI shows what limits them."
+          next_step: "Restart the consumers that are stuck, or add more. `leveret queues explain` shows what limits them."
 
       - alert: LeveretQueuePaused
         expr: max without (instance) (rabbitmq_detailed_queue_paused)
@@ -263,7 +263,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} has been paused for more than an hour"
-          next_step: "Resume the queue on its page in the management UI, or silence this alert."
+          next_step: "Run `leveret queues resume`, or silence this alert."
 
       # The value is failed / (failed + acknowledged), from five failures on.
       - alert: LeveretQueueFailureRateHigh

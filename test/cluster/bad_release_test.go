@@ -109,9 +109,6 @@ func openShop(t *testing.T, celery, queues string) *shop {
 
 	const connect = "### Connect to a production cluster"
 	s.shell(0, s.block(connect, "sh"))
-	p.writeFile(filepath.Join(p.nodes[0].Dir(), ".rabbitmqadmin.conf"), s.typed.Replace("[default]\nhostname = host1\n"+
-		"port = 15671\nssl = True\nssl_ca_cert_file = /etc/leveret/ca.pem\n"+
-		"username = admin\npassword = replace-with-a-long-random-string\n"))
 	s.shell(0, s.block("## Quick start", "sh"))
 	program := "import os\nfrom celery import Celery\n" + s.block("## Configure Celery", "python") + s.block(connect, "python")
 	if queues == "native" {
