@@ -232,7 +232,7 @@ func sortedNumbers(matches [][]string) string {
 	return strings.Trim(fmt.Sprint(all), "[]")
 }
 
-// awaitFinished waits until the history has so many runs of tasks.
+// awaitFinished waits until the history has the given number of entries.
 func (s *shop) awaitFinished(runs int) {
 	s.t.Helper()
 	testkit.Await(s.t, fmt.Sprint(runs, " finished tasks"),
