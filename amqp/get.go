@@ -61,7 +61,7 @@ func (ch *channel) getter(q *queue.Queue) *consumer {
 	if ch.getters == nil {
 		ch.getters = make(map[*queue.Queue]*consumer)
 	}
-	g := &consumer{ch: ch, qc: q.NewGetter(), isGetter: true, exempt: true}
+	g := &consumer{ch: ch, qc: queue.NewWorkerGetter(q, ch.conn.session.Worker()), isGetter: true, exempt: true}
 	g.qc.OnTimeout(g.onTimeout)
 	ch.mu.Lock()
 	g.counts = ch.stats.counts.forQueue(q)

@@ -271,6 +271,7 @@ func (c *conn) tune() error {
 // openVHost handles connection.open. It is the first method whose errors are reported with
 // connection.close.
 func (c *conn) openVHost(user *broker.User, m *wire.ConnectionOpen) error {
+	c.base.SetClientName(c.peer.clientName)
 	session, err := c.base.OpenSession(user, m.VirtualHost)
 	if err == nil {
 		err = c.startFaults(session)

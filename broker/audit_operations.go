@@ -126,6 +126,9 @@ func (r *redrive) audit(state string) {
 		return
 	}
 	action, details := MessagesRedriven, []any{"job", r.ID, "state", state, "from", r.opt.State}
+	if r.opt.Repeat {
+		details = append(details, "repeat", true)
+	}
 	switch o := &r.opt; {
 	case o.Discard:
 		action = MessagesDiscarded

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -69,6 +70,8 @@ type Options struct {
 	Cluster Cluster
 	// MetadataLog is nil on a standalone node.
 	MetadataLog MetadataLog
+	// Peers makes calls to other nodes. It is nil on a standalone node.
+	Peers http.RoundTripper
 	// Bootstrap is true if this node bootstraps the cluster, so no other node has its definitions
 	// yet.
 	Bootstrap bool
@@ -179,6 +182,7 @@ type Broker struct {
 	mixedCluster func() bool // for queue.Options, shared by all queues
 	memory       queue.MemoryPool
 	scheduler    *scheduler
+	Tasks        *Tasks // no part, because it moves messages
 	limitGate    *limitGate
 
 	topology
@@ -322,6 +326,7 @@ func (b *Broker) assemble() {
 		schedules: b.Schedules, policies: b.Policies, hosts: b.VHosts}
 	b.Views = &Views{topology: top, opt: o, totals: &b.totals, nodes: b.Nodes, placer: b.Placer,
 		replication: b.Replicas, asStream: b.asStream}
+	b.Tasks = &Tasks{b: b, deciding: map[uint64]chan struct{}{}, events: eventInbox{userBytes: map[string]int{}}}
 	up.changed, up.afterCommand = b.Links.topologyChanged, b.StateQueues.createWanted
 }
 
@@ -408,6 +413,7 @@ func (b *Broker) Fail() { b.commits.fail() }
 // Close stops the broker's goroutines. If the queues were restored, they write the state that a
 // clean shutdown preserves. The caller must close all sessions first.
 func (b *Broker) Close() {
+	b.Tasks.Close()
 	b.Archives.node.Close()
 	b.Compaction.Close()
 	close(b.closing)

@@ -256,6 +256,11 @@ func (i *importer) addPolicy(section string, n meta.PolicyName, location string,
 		}
 	}
 	p, unknown, err := i.b.Policies.readPolicy(n, body)
+	if err == nil {
+		i.b.mu.RLock()
+		err = i.b.Policies.checkSupported(&p)
+		i.b.mu.RUnlock()
+	}
 	if err != nil {
 		return withLocation(err, location)
 	}

@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -217,18 +218,25 @@ func HistoryStreamOf(q *queue.Queue) string {
 // store publishes the copies, and waits until the stream has stored them.
 func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) error {
 	name, targets := c.q.Options().Name, []*queue.Queue{target}
+	work := cmp.Or(c.q.Settings().Work, new(queue.WorkSettings))
 	buf := historyBufferPool.Get().(*historyBuffers)
 	defer historyBufferPool.Put(buf)
 	buf.props = buf.props[:0]
 	for i := range finished {
-		f, from := &finished[i], len(buf.props)
+		f := &finished[i]
 		outcome := history.Outcome{Queue: name, ID: f.ID, Result: f.Result, Attempts: int64(f.Attempts),
-			Consumer: f.Consumer, PublishedAt: millisOrZero(f.PublishedAt), DeliveredAt: millisOrZero(f.DeliveredAt),
-			FinishedAt: millisOrZero(f.CompletedAt)}
-		buf.props = outcome.AppendProperties(buf.props, f.Props)
-		content := queue.Content{Route: f.Route, Props: buf.props[from:], Body: f.Body, Shared: f.Shared,
-			Native: f.Native}
-		f.Shared = nil // the batch takes over the reference
+			Attempt: history.AttemptOf(&f.Attempt), PublishedAt: millisOrZero(f.PublishedAt),
+			FinishedAt: millisOrZero(f.CompletedAt), BodyOmitted: work.OmitsBodies && !history.IsFailure(f.Result)}
+		if work.KeyBy != "" {
+			outcome.Key = string(work.KeyBy.Key(f.Route, f.Props, f.Native))
+		}
+		for n := range f.Earlier {
+			outcome.Earlier = append(outcome.Earlier, history.AttemptOf(&f.Earlier[n]))
+		}
+		content := outcome.Copy(&buf.props, f.Content)
+		if content.Shared != nil {
+			f.Shared = nil // the batch takes over the reference
+		}
 		buf.batch.Publish(queue.Message{Content: content, Persistent: true, Republished: true, TTL: -1}, targets)
 	}
 	r := c.b.commits.newReceipt()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/clocks"
-	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/history"
@@ -67,7 +66,59 @@ func (b *Broker) awaitHistory(ctx context.Context, q *queue.Queue) bool {
 // FindFinished searches a history stream that this node hosts or leads. It may block on disk I/O.
 func (b *Broker) FindFinished(ctx context.Context, q *queue.Queue, query history.Query) (history.Result, error) {
 	return readHistory(ctx, b, q, func(store *stream.Store) (history.Result, error) {
-		return b.opt.HistoryIndex.Find(ctx, q.ID(), store, query)
+		return b.indexOf(q, store).Find(ctx, q.ID(), store, query)
+	})
+}
+
+// indexOf returns the index of a stream. One without a disk gets its own, which ends with the stream.
+func (b *Broker) indexOf(q *queue.Queue, store *stream.Store) *history.Index {
+	ref := b.findQueueRef(q.Options().VHost, q.Options().Name)
+	switch {
+	case store.Stores() != nil:
+		return b.opt.HistoryIndex
+	case ref == nil || ref.ID() != q.ID():
+		return history.NewMemoryIndex(store, b.opt.Logger)
+	}
+	ref.memoryIndex.CompareAndSwap(nil, history.NewMemoryIndex(store, b.opt.Logger))
+	return ref.memoryIndex.Load()
+}
+
+// walkHistory runs history.Index.Walk on a stream that this node hosts or leads. Unless it fails, it has seen every
+// entry that the stream had confirmed before the call.
+func (b *Broker) walkHistory(
+	ctx context.Context, q *queue.Queue, ids []string, after uint64, visit func(*history.Entry) bool,
+) error {
+	if err := awaitChange(b, q, 0, nil); err != nil || q.StreamStore() == nil {
+		return ErrLeaderChanged
+	}
+	end := q.StreamStore().Status().End
+	_, err := readHistory(ctx, b, q, func(store *stream.Store) (any, error) {
+		if store.Status().Committed < end {
+			return nil, history.ErrIndexing
+		}
+		return nil, b.indexOf(q, store).Walk(ctx, q.ID(), store, ids, after, visit)
+	})
+	return err
+}
+
+// Failures lists the unresolved failures of a history stream that this node hosts or leads.
+func (t *Tasks) Failures(ctx context.Context, q *queue.Queue, query history.FailureQuery) (history.FailurePage, error) {
+	return readHistory(ctx, t.b, q, func(store *stream.Store) (history.FailurePage, error) {
+		return t.b.indexOf(q, store).Failures(ctx, q.ID(), store, query)
+	})
+}
+
+// Summarize runs history.Index.Summarize on a stream that this node hosts or leads.
+func (t *Tasks) Summarize(ctx context.Context, q *queue.Queue, of string, groups int) (history.Summary, error) {
+	return readHistory(ctx, t.b, q, func(store *stream.Store) (history.Summary, error) {
+		return t.b.indexOf(q, store).Summarize(ctx, q.ID(), store, of, groups)
+	})
+}
+
+// Superseded runs history.Index.Superseded on a stream that this node hosts or leads.
+func (t *Tasks) Superseded(ctx context.Context, q *queue.Queue) (func(seq uint64) bool, error) {
+	return readHistory(ctx, t.b, q, func(store *stream.Store) (func(uint64) bool, error) {
+		return t.b.indexOf(q, store).Superseded(ctx, q.ID(), store)
 	})
 }
 
@@ -98,7 +149,7 @@ func readHistory[R any](
 	switch {
 	case errors.Is(err, stream.ErrUnavailable) || errors.Is(err, stream.ErrDeleted):
 		err = ErrLeaderChanged
-	case err != nil && ctx.Err() == nil: // the cause can name files and object stores, so only the log has it
+	case err != nil && ctx.Err() == nil && !errors.Is(err, history.ErrIndexing): // the cause can name files and object stores, so only the log has it
 		b.opt.Logger.Warn("cannot search a history stream", "vhost", q.Options().VHost, "stream", q.Options().Name,
 			"err", err)
 		err = ErrHistoryUnreadable
@@ -123,6 +174,19 @@ func (s *Session) Reschedule(ctx context.Context, q *queue.Queue, id string, at 
 	return result, awaitChange(s.b, q, result.Pos, err)
 }
 
+// commitAsLeader commits a batch for a queue that this node hosts or leads. awaitChange must follow.
+func (b *Broker) commitAsLeader(q *queue.Queue, batch *queue.Batch) (pos uint64, err error) {
+	if ls := leaderSchedulerOf(q); ls == nil {
+		pos = batch.Commit(b.log())
+	} else if !ls.runIfLeader(func() { batch.Commit(nil) }) { // to the queue's own log
+		return 0, ErrLeaderChanged
+	}
+	if q.Deleted() { // it has dropped the messages
+		return 0, ErrLeaderChanged
+	}
+	return pos, nil
+}
+
 // awaitChange waits until a change to q, which was logged at pos and ended with err, is durable.
 func awaitChange(b *Broker, q *queue.Queue, pos uint64, err error) error {
 	switch ls := leaderSchedulerOf(q); {
@@ -134,71 +198,4 @@ func awaitChange(b *Broker, q *queue.Queue, pos uint64, err error) error {
 		return err
 	}
 	return b.commits.waitDurable(pos)
-}
-
-// A replay is a redrive that copies finished messages from a history stream. Like every redrive, it
-// ends at the last message that the stream had at the start, so it never replays its own results.
-
-// maxIndexedReplay is the most messages that a replay selects through the index. With more, it scans
-// the stream.
-const maxIndexedReplay = 1000
-
-// prepareReplay turns Replay, if it is set, into the options that a job applies to each message.
-func (o *RedriveOptions) prepareReplay(q *queue.Queue) error {
-	if o.Replay == nil {
-		return nil
-	}
-	if !q.IsStream() {
-		return message.Errorf(message.PreconditionFailed,
-			"queue '%s' in vhost '%s' is not a stream; start the replay on the stream that its x-history-stream names",
-			q.Options().Name, q.Options().VHost)
-	}
-	filter, others := o.Replay, o.Match
-	o.Copy, o.Match = true, func(c *queue.Content) bool {
-		_, ok := filter.Match(c)
-		return ok && (others == nil || others(c))
-	}
-	return nil
-}
-
-// narrowReplay lets a replay skip the parts of the stream that cannot match. After an error, the job
-// scans the whole stream, and reports the error if it meets it again.
-func (r *redrive) narrowReplay() {
-	f := r.opt.Replay
-	if f == nil || r.opt.Seqs != nil {
-		return
-	}
-	if f.Since > 0 {
-		if seq, err := r.q.SeqAtTime(time.UnixMilli(f.EarliestStored())); err == nil {
-			r.after = seq - 1
-		}
-	}
-	if f.ID == "" {
-		return
-	}
-	found, err := r.s.b.FindFinished(r.ctx, r.q, history.Query{Filter: *f, Limit: maxIndexedReplay})
-	if err != nil || found.Truncated || found.Unindexed > 0 {
-		return
-	}
-	r.opt.Seqs = []uint64{}
-	for _, m := range found.Matches {
-		r.opt.Seqs = append(r.opt.Seqs, m.Seq)
-	}
-	r.opt.Seqs = slices.DeleteFunc(r.opt.Seqs, func(seq uint64) bool { return seq > r.until })
-}
-
-// prepareReplayed removes x-outcome from p, the properties of m, and returns where the message goes. to
-// is the destination of an ordinary redrive.
-func (r *redrive) prepareReplayed(m *queue.BrowsedMessage, p *message.Properties, to destination) destination {
-	p.Headers = history.WithoutOutcome(p.Headers)
-	if r.opt.Exchange != nil || r.opt.Queue != nil {
-		return to
-	}
-	exchange, key := message.SplitRoute(m.Route)
-	to = destination{exchange: string(exchange), keys: []string{string(key)}}
-	if !r.opt.ToExchange {
-		outcome, _ := history.ParseOutcome(m.Props)
-		to.queue = &outcome.Queue
-	}
-	return to
 }

@@ -333,6 +333,7 @@ func (pc *Policies) installPolicy(v *vhost, n meta.PolicyName, p *policy) {
 	}
 	next, old := v.policies.withPolicy(n, p)
 	v.policies = next
+	v.noteEventPolicies(old, p)
 	if old != nil {
 		next.applied.retire(old)
 	}

@@ -76,6 +76,9 @@ func (pc *Policies) Put(ctx context.Context, p meta.Policy) (created bool, err e
 		if _, err := pc.Parse(p.PolicyName, body); err != nil {
 			return nil, false, err
 		}
+		if err := pc.checkSupported(&p); err != nil {
+			return nil, false, err
+		}
 		created := pc.meta.Policies[p.PolicyName] == nil
 		if created {
 			if err := pc.limits.checkNewParameter(componentOf(p.PolicyName), 0); err != nil {

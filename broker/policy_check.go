@@ -209,6 +209,17 @@ func (pc *Policies) definitionProblem(n meta.PolicyName, v any) (problem, unknow
 	return "", erlangPairs(m, names)
 }
 
+// checkSupported refuses a key that a member would not understand. mu must be held.
+func (pc *Policies) checkSupported(p *meta.Policy) error {
+	values, _ := decodeObject(p.Definition)
+	for _, key := range []string{queue.KeyByKey, queue.TaskEventsKey, queue.HistoryBodiesKey} {
+		if values[key] != nil {
+			return pc.version.refuseNewSetting(key)
+		}
+	}
+	return nil
+}
+
 // mirrorKeyPrefix is the prefix of the policy keys for classic queue mirroring.
 const mirrorKeyPrefix = "ha-"
 

@@ -38,6 +38,10 @@ type RedriveOptions struct {
 	// Replay, if not nil, selects finished messages of a history stream. They are copied, by default
 	// to the queue that their x-outcome header names.
 	Replay *history.Filter
+	// Repeat also sends the tasks that have succeeded, or are in their queue; see redrive_tasks.go.
+	Repeat bool
+
+	picked []uint64 // the Seqs that the user has given to a replay
 }
 
 // RedriveJob is the status of a redrive. The most recent jobs are kept until the node stops. IDs
@@ -46,13 +50,14 @@ type RedriveJob struct {
 	ID           uint64
 	VHost, Queue string
 	State        string // running, done, cancelled or failed
-	Reason       string // why the job failed
+	Reason       string // why the job failed, or why a queue could not decide about its tasks
 	DryRun       bool
 	Scanned      int // messages examined
 	Moved        int
-	Unroutable   int // not moved, because no queue would receive them
-	Refused      int // not moved, because a target is full or down, or the user lacks a permission
-	Missed       int // delivered to a consumer before they could be moved
+	Unroutable   int           // not moved, because no queue would receive them
+	Refused      int           // not moved, because a target is full or down, or the user lacks a permission
+	Missed       int           // delivered to a consumer before they could be moved
+	Skipped      [verdicts]int // not moved, because their tasks need no further run
 	Started      time.Time
 	Ended        time.Time // zero while the job is running
 	// Targets lists the queues that a dry run found, sorted by descending message count. Others is
@@ -100,10 +105,13 @@ type redrive struct {
 	batch       *queue.Batch
 	twoPhase    []twoPhaseMove // moves of the current batch that need more than one append
 	router      router
-	counts      map[string]int // in a dry run, the number of messages for each target queue
-	after       uint64         // the next batch starts after this position in the queue
-	until       uint64         // sequence number of the queue's last message when the job started
-	nextBatchAt time.Time      // earliest start of the next batch under the rate limit
+	counts      map[string]int                // in a dry run, the number of messages for each target queue
+	settings    map[string]queue.WorkSettings // of the current batch's targets
+	undecided   map[string]error              // see askToAdmit
+	sent        map[uint64]bool               // see markSent
+	after       uint64                        // the next batch starts after this position in the queue
+	until       uint64                        // sequence number of the queue's last message when the job started
+	nextBatchAt time.Time                     // earliest start of the next batch under the rate limit
 }
 
 // Redrive starts a job that moves the ready messages of a queue in order, and returns the job's ID.
@@ -126,7 +134,8 @@ func (s *Session) Redrive(name string, o RedriveOptions) (id uint64, err error) 
 		}
 	}
 	r := &redrive{opt: o, s: s, q: q, manager: s.b.Redrives, batch: queue.NewBatch(),
-		until: q.LastSeq(), counts: map[string]int{}}
+		until: q.LastSeq(), counts: map[string]int{}, sent: map[uint64]bool{},
+		undecided: map[string]error{}}
 	r.RedriveJob = RedriveJob{VHost: s.vhost.name, Queue: name, State: "running",
 		DryRun: o.DryRun, Started: s.b.opt.Clock.Now()}
 	r.nextBatchAt = r.Started
@@ -264,10 +273,10 @@ func (r *redrive) run() {
 	r.manager.mu.Lock()
 	defer r.manager.mu.Unlock()
 	r.manager.markIdleLocked()
-	r.State, r.Reason, r.Ended = state, reason, r.s.b.opt.Clock.Now()
+	r.State, r.Reason, r.Ended = state, cmp.Or(reason, r.whyRefused()), r.s.b.opt.Clock.Now()
 	r.Targets, r.Others = topTargets(r.counts)
 	// A finished job stays in the list, and must not keep its queue in memory.
-	r.s, r.q, r.batch, r.opt, r.counts = nil, nil, nil, RedriveOptions{}, nil
+	r.s, r.q, r.batch, r.opt, r.counts, r.settings, r.sent = nil, nil, nil, RedriveOptions{}, nil, nil, nil
 }
 
 // topTargets returns the queues with the most messages, and the number of remaining queues.
@@ -335,6 +344,9 @@ func (r *redrive) step() (more bool, err error) {
 	}
 	var tally RedriveJob
 	p, err := r.browse(n, &tally)
+	if err == nil {
+		p.Items, err = r.dropResolved(p.Items, &tally)
+	}
 	if err != nil {
 		return false, err
 	}
@@ -432,6 +444,9 @@ func (r *redrive) addProgress(t *RedriveJob, scanned int) {
 	r.Unroutable += t.Unroutable
 	r.Refused += t.Refused
 	r.Missed += t.Missed
+	for v, n := range t.Skipped {
+		r.Skipped[v] += n
+	}
 }
 
 // addMove routes a message and adds its move to the batch, or to twoPhase.
@@ -461,19 +476,28 @@ func (r *redrive) addMove(m *queue.BrowsedMessage, tally *RedriveJob) {
 	case len(targets) == 0:
 		tally.Unroutable++
 		return
-	case r.opt.DryRun:
-		tally.Moved++
-		for _, q := range targets {
-			r.counts[q.Options().Name]++
-		}
+	}
+	deciding, targets, hasHistory := r.splitTargets(m, &p, targets)
+	if r.opt.DryRun && len(deciding) == 0 {
+		r.countMove(&twoPhaseMove{targets: targets}, tally)
 		return
 	}
-	if out := redrivenMessage(m, &p, &to, r.Queue); r.movesFromReplicated() || slices.ContainsFunc(targets, isRemote) {
-		r.twoPhase = append(r.twoPhase, twoPhaseMove{m.Seq, out, slices.Clone(targets)})
+	out := r.redrivenMessage(m, &p, &to, hasHistory)
+	if len(deciding) > 0 || r.movesFromReplicated() || slices.ContainsFunc(targets, isRemote) {
+		r.twoPhase = append(r.twoPhase, twoPhaseMove{seq: m.Seq, out: out, targets: targets, deciding: deciding})
 	} else if r.opt.Copy {
 		r.batch.Copy(out, targets)
 	} else {
 		r.batch.Move(r.q, m.Seq, out, targets)
+	}
+}
+
+// countMove counts a move that is skipped, or part of a dry run.
+func (r *redrive) countMove(x *twoPhaseMove, tally *RedriveJob) {
+	if tally.countVerdict(x.verdict); x.verdict == verdictDone {
+		for _, q := range x.targets {
+			r.counts[q.Options().Name]++
+		}
 	}
 }
 

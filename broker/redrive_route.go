@@ -5,6 +5,7 @@ import (
 
 	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/history"
 )
 
 // destination is where a redrive sends a message: directly to a queue, or through an exchange.
@@ -140,16 +141,23 @@ const (
 )
 
 // redrivenMessage returns the message to publish. It removes the death and delivery count headers,
-// because a consumer or queue that checks them would give up on the message immediately.
-func redrivenMessage(m *queue.BrowsedMessage, p *message.Properties, d *destination, from string) queue.Message {
+// because a consumer or queue that checks them would give up on the message immediately. If it is signed,
+// it says who has sent it and when, for the history.
+func (r *redrive) redrivenMessage(
+	m *queue.BrowsedMessage, p *message.Properties, d *destination, signed bool,
+) queue.Message {
 	old, _ := p.Headers.Get(redriveCountHeader)
 	count, _ := message.Int(old)
 	kept := slices.DeleteFunc(p.Headers, func(f message.Field) bool {
 		return isDeathHeader(f.Name) || f.Name == "x-delivery-count" || f.Name == redriveCountHeader ||
-			f.Name == redriveFromHeader
+			f.Name == redriveFromHeader || f.Name == history.RedriveByHeader || f.Name == history.RedriveAtHeader
 	})
 	p.Headers = append(kept, message.Field{Name: redriveCountHeader, Value: max(count, 0) + 1},
-		message.Field{Name: redriveFromHeader, Value: from})
+		message.Field{Name: redriveFromHeader, Value: r.Queue})
+	if signed {
+		p.Headers = append(p.Headers, message.Field{Name: history.RedriveByHeader, Value: r.s.opt.User.Name()},
+			message.Field{Name: history.RedriveAtHeader, Value: r.s.b.Now().UnixMilli()})
+	}
 	p.Flags |= message.FlagHeaders
 	c := queue.Content{Route: message.AppendRoute(nil, d.exchange, d.keys[0]), Props: p.Append(nil), Body: m.Body,
 		Native: m.Native}

@@ -9,13 +9,16 @@ import (
 )
 
 // twoPhaseMove is a move that cannot be one atomic append, because a target is on another node or
-// the source is replicated. The first phase publishes the message to the targets that do not share
+// decides about its tasks, or the source is replicated. The first phase publishes the message to the targets that do not share
 // the source's log. The second phase removes it from the source and publishes it to the remaining
 // targets.
 type twoPhaseMove struct {
 	seq     uint64
 	out     queue.Message
 	targets []*queue.Queue
+	// The queues in deciding are not in targets, and come first. The others get the message only if verdict allows it.
+	deciding []taskTarget
+	verdict  Verdict
 }
 
 // isRemote reports whether q is a proxy.
@@ -43,6 +46,7 @@ func (r *redrive) addMoves(items []queue.BrowsedMessage, tally *RedriveJob) erro
 			"the remaining messages stay in the queue, so start the redrive again after the network partition")
 	}
 	lastAborted := r.s.b.commits.lastAborted.Load()
+	r.settings = map[string]queue.WorkSettings{}
 	for i := range items {
 		r.addMove(&items[i], tally)
 	}
@@ -64,30 +68,35 @@ var errRedriveRollback = errors.New("a definition change was rolled back because
 // in the append that removes it from the source. A crash between the phases may duplicate a
 // message. If the first phase fails, the messages stay in the source.
 func (r *redrive) moveTwoPhase(tally *RedriveJob) error {
-	var sent []twoPhaseMove
-	b := queue.NewBatch()
-	for _, x := range r.twoPhase {
-		if !r.opt.Copy && !r.q.Reserve(x.seq) && !r.q.ReserveDelayed(x.seq) {
+	reserves := !r.opt.Copy && !r.opt.DryRun
+	sent := slices.DeleteFunc(r.twoPhase, func(x twoPhaseMove) bool {
+		isMissed := reserves && !r.q.Reserve(x.seq) && !r.q.ReserveDelayed(x.seq)
+		if isMissed {
 			tally.Missed++
-			continue
 		}
-		sent = append(sent, x)
-		x.out.Tag, x.out.Kept = uint32(len(sent)), true
-		b.Publish(x.out, slices.DeleteFunc(slices.Clone(x.targets), func(q *queue.Queue) bool {
-			return !r.isFirstPhase(q)
-		}))
-	}
-	clear(r.twoPhase)
-	r.twoPhase = r.twoPhase[:0]
-	if len(sent) == 0 { // all messages were missed
+		return isMissed
+	})
+	r.twoPhase = nil
+	err := r.admit(sent)
+	sent = slices.DeleteFunc(sent, func(x twoPhaseMove) bool {
+		if err != nil || x.verdict == verdictDone && !r.opt.DryRun {
+			return false
+		} else if reserves {
+			r.q.Unreserve(x.seq)
+		}
+		r.countMove(&x, tally)
+		return true
+	})
+	if len(sent) == 0 {
 		return nil
 	}
-	result, err := r.publish(b)
+	var result *receipt
+	if err == nil {
+		result, err = r.publish(sent)
+	}
 	if err != nil {
-		if !r.opt.Copy {
-			for _, x := range sent {
-				r.q.Unreserve(x.seq)
-			}
+		for i := 0; reserves && i < len(sent); i++ {
+			r.q.Unreserve(sent[i].seq)
 		}
 		return cmp.Or(r.checkQueue(), err) // checkQueue describes a deleted queue better
 	}
@@ -95,9 +104,16 @@ func (r *redrive) moveTwoPhase(tally *RedriveJob) error {
 	return nil
 }
 
-// publish commits a batch and waits until all its queues have responded. An error means that this
+// publish performs the first phase, and waits until all its queues have responded. An error means that this
 // node no longer leads the source queue, or that its log has failed.
-func (r *redrive) publish(b *queue.Batch) (*receipt, error) {
+func (r *redrive) publish(moves []twoPhaseMove) (*receipt, error) {
+	b := queue.NewBatch()
+	for i, x := range moves {
+		x.out.Tag, x.out.Kept = uint32(i+1), true
+		b.Publish(x.out, slices.DeleteFunc(slices.Clone(x.targets), func(q *queue.Queue) bool {
+			return !r.isFirstPhase(q)
+		}))
+	}
 	result := r.s.b.commits.newReceipt()
 	commit := func() { result.commitRouted(b) }
 	if ls := leaderSchedulerOf(r.q); ls == nil {
@@ -120,7 +136,7 @@ func (r *redrive) finishTwoPhase(result *receipt, sent []twoPhaseMove, tally *Re
 			continue
 		}
 		seqs = append(seqs, x.seq)
-		stored := slices.ContainsFunc(x.targets, func(q *queue.Queue) bool {
+		stored := len(x.deciding) > 0 || slices.ContainsFunc(x.targets, func(q *queue.Queue) bool {
 			return r.isFirstPhase(q) && !isBestEffort(q)
 		})
 		if local := slices.DeleteFunc(x.targets, r.isFirstPhase); r.opt.Copy {

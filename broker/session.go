@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"net"
@@ -12,6 +13,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/history"
 )
 
 // SessionOptions identifies the user, virtual host and connection of a session.
@@ -24,6 +26,8 @@ type SessionOptions struct {
 	Protocol string
 	// ClientID is the client ID of an MQTT connection, which topic permissions may refer to.
 	ClientID string
+	// ClientName is the name that the client has given its connection, if any.
+	ClientName string
 	// Context is cancelled when the session's caller stops waiting, which also cancels requests to
 	// the authorization backend and waits for a home node. If it is nil, only their own timeouts apply.
 	Context context.Context
@@ -111,7 +115,23 @@ func (o *SessionOptions) clientIP() string {
 	if host, _, err := net.SplitHostPort(address); err == nil {
 		return host
 	}
-	return "unknown" // RabbitMQ's placeholder
+	return unknownIP
+}
+
+const unknownIP = "unknown" // RabbitMQ's placeholder
+
+// Worker returns how the history names the session's consumers, or nil while another node may not understand that.
+func (s *Session) Worker() *queue.Worker {
+	if s.b.Version.MixedCluster() {
+		return nil
+	}
+	o := &s.opt
+	w := &queue.Worker{Connection: history.Shorten(cmp.Or(o.ClientName, o.ClientID, o.Name), maxNameBytes),
+		User: history.Shorten(o.User.Name(), maxNameBytes)}
+	if ip := o.clientIP(); ip != unknownIP {
+		w.Host = ip
+	}
+	return w
 }
 
 // context returns the context for the session's waits; see SessionOptions.Context.
@@ -258,6 +278,7 @@ func (s *Session) Consume(name string, o queue.ConsumerOptions) (c *queue.Consum
 // ConsumeAsync is like Consume, for callers that must not block. It calls reply once the consumer
 // is attached: immediately for a local queue, or on another goroutine for a remote one.
 func (s *Session) ConsumeAsync(name string, o queue.ConsumerOptions, reply func(*queue.Consumer, error)) {
+	o.Worker = s.Worker()
 	s.retryWhileHomeDown(func(retry func(error) bool) {
 		q, err := s.Queue(name, Read)
 		if err != nil {

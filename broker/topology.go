@@ -10,6 +10,7 @@ import (
 	"github.com/leveretmq/leveret/broker/meta"
 	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/history"
 )
 
 // topology holds the node's virtual hosts, exchanges, queues and sessions, but not the contents of
@@ -54,7 +55,8 @@ type queueRef struct {
 	replicated   *replicatedQueue // nil if the queue has no replicas
 	stream       *streamIdentity  // nil unless the queue is a stream
 
-	usage atomic.Pointer[streamUsage] // nil until a stream has a reader by offset
+	usage       atomic.Pointer[streamUsage]   // nil until a stream has a reader by offset
+	memoryIndex atomic.Pointer[history.Index] // see Broker.indexOf
 }
 
 // localQueue returns the running queue if this node hosts or leads it, and otherwise nil.

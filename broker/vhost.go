@@ -67,6 +67,8 @@ type vhost struct {
 	sorted atomic.Pointer[[]*queueRef]
 	// tracing is true while messages are copied to amq.rabbitmq.trace.
 	tracing atomic.Bool
+	// eventExchanges lists the values of task-events in the policies. It is nil until there is one.
+	eventExchanges atomic.Pointer[[]string]
 
 	counts      [Protocols]publishCounts
 	read        [Protocols]atomic.Uint64

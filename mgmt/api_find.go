@@ -37,7 +37,8 @@ func withQueueByID[T any](c *request, id string, use func(*broker.Session, *queu
 
 // fromSearchError is fromAMQPError with 503 for the errors that a retry may not have.
 func fromSearchError(err error) error {
-	if errors.Is(err, broker.ErrLeaderChanged) || errors.Is(err, broker.ErrHistoryUnreadable) {
+	if errors.Is(err, broker.ErrLeaderChanged) || errors.Is(err, broker.ErrHistoryUnreadable) ||
+		errors.Is(err, broker.ErrQueueUnreachable) || errors.Is(err, history.ErrIndexing) {
 		return unavailable(err.Error())
 	}
 	return fromAMQPError(err)
@@ -102,7 +103,9 @@ func (c *request) findFinished(q *queue.Queue, query history.Query) (*api.Messag
 		m.Consumer = nonZero(o.Consumer)
 		m.Match = &api.Match{Attempts: o.Attempts, Outcome: &api.Outcome{Queue: o.Queue, ID: o.ID, Result: o.Result,
 			Attempts: o.Attempts, Consumer: m.Consumer, PublishedAt: nonZero(o.PublishedAt),
-			DeliveredAt: nonZero(o.DeliveredAt), FinishedAt: nonZero(o.FinishedAt)}}
+			DeliveredAt: nonZero(o.DeliveredAt), FinishedAt: nonZero(o.FinishedAt), Key: nonZero(o.Key),
+			Error: nonZero(o.Error), Traceback: nonZero(o.Traceback), BodyOmitted: o.BodyOmitted,
+			AmendsSeq: nonZero(o.AmendsSeq), Worker: api.Worker(o.Worker)}}
 		found.Items = append(found.Items, m)
 	}
 	return found, err

@@ -48,7 +48,7 @@ func redriveOptions(in *api.RedriveRequest, now time.Time) (o broker.RedriveOpti
 	slices.Sort(f.Seq)
 	o = broker.RedriveOptions{ToExchange: to.Word == "exchange", Discard: to.Word == "nowhere", Queue: to.Queue,
 		Exchange: to.Exchange, RoutingKey: to.RoutingKey, State: parseState(f.State), Limit: in.Limit, Rate: in.Rate,
-		DryRun: in.DryRun, Copy: in.Copy}
+		DryRun: in.DryRun, Copy: in.Copy, Repeat: in.Repeat}
 	switch {
 	case max(len(valueOr(to.Exchange, "")), len(valueOr(to.RoutingKey, ""))) > maxNameBytes:
 		return o, badRequest("to: the exchange name or routing key is longer than 255 bytes")
@@ -60,6 +60,9 @@ func redriveOptions(in *api.RedriveRequest, now time.Time) (o broker.RedriveOpti
 	o.Seqs = slices.Compact(f.Seq) // nil selects all messages
 	finished := history.Filter{ID: f.ID, Queue: f.Queue, Result: f.Result, Name: f.Name,
 		NameBy: keyselector.Selector(f.NameBy), SkipCancelled: f.SkipCancelled}
+	if finished.Group, err = parseGroup("filter.group", f.Group); err != nil {
+		return o, err
+	}
 	if err := completeTaskFilter(&finished, f.Since, f.Until, "filter.", now); err != nil {
 		return o, err
 	}
@@ -123,6 +126,11 @@ func redriveJobOf(j *broker.RedriveJob) api.RedriveJob {
 	job := api.RedriveJob{ID: j.ID, VHost: j.VHost, Queue: j.Queue, State: j.State, Reason: j.Reason, DryRun: j.DryRun,
 		Scanned: j.Scanned, Moved: j.Moved, Unroutable: j.Unroutable, Refused: j.Refused, Missed: j.Missed,
 		StartedAt: j.Started.UnixMilli(), EndedAt: millis(j.Ended), Others: j.Others}
+	n := &j.Skipped
+	job.Skipped = api.SkippedTasks{Succeeded: n[broker.SkipSucceeded], Finished: n[broker.SkipFinished],
+		Cancelled: n[broker.SkipCancelled], Dismissed: n[broker.SkipDismissed], Waiting: n[broker.SkipWaiting],
+		Running: n[broker.SkipRunning], Parked: n[broker.SkipParked], Superseded: n[broker.SkipSuperseded],
+		NoBody: n[broker.SkipNoBody]}
 	for _, t := range j.Targets {
 		job.Targets = append(job.Targets, api.QueueMessages{VHost: j.VHost, Queue: t.Queue, Messages: t.Messages})
 	}

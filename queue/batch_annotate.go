@@ -26,6 +26,20 @@ func (b *Batch) Annotate(c *Consumer, id uint64, annotations []byte) {
 	b.annotations = append(b.annotations, slices.Clone(annotations))
 }
 
+// MaxErrorBytes is the length at which the error of a task is cut.
+const MaxErrorBytes = 1024
+
+// errorKey is the only key of the annotations from ErrorAnnotation.
+const errorKey = "x-leveret-error"
+
+// ErrorAnnotation returns the argument with which Annotate tells the history why a consumer rejects a delivery. The
+// message does not keep it.
+func ErrorAnnotation(text string) []byte {
+	dst, start := amqp10.Begin(nil)
+	text = text[:min(len(text), MaxErrorBytes)]
+	return amqp10.EndMap(amqp10.AppendString(amqp10.AppendSymbol(dst, errorKey), text), start, 1)
+}
+
 // EachAnnotation visits the peer's calls to Batch.Annotate. The peer must apply them before the
 // settlements of Each.
 func (p PeerBatch) EachAnnotation(visit func(c *Consumer, id uint64, annotations []byte)) {
@@ -40,7 +54,7 @@ func (p PeerBatch) EachAnnotation(visit func(c *Consumer, id uint64, annotations
 // annotateDelivery implements Batch.Annotate. Like a settlement, it ignores an ID that is not
 // unacknowledged.
 func (q *Queue) annotateDelivery(w *workspace, c *Consumer, id uint64, encoded []byte) {
-	if q.closed || c.released || !q.isQuorum() {
+	if q.closed || c.released || q.stream != nil {
 		return
 	}
 	cs := q.state.consumers[c.slot]
@@ -50,6 +64,14 @@ func (q *Queue) annotateDelivery(w *workspace, c *Consumer, id uint64, encoded [
 		return
 	}
 	seq := cs.seq(id)
+	if pairs := added.Elements(); pairs.Len() == 2 && string(pairs.Next().Bytes()) == errorKey {
+		if text, work := pairs.Next().Bytes(), q.state.work; work != nil {
+			work.history.noteError(seq, string(text[:min(len(text), MaxErrorBytes)]))
+		}
+		return
+	} else if !q.isQuorum() {
+		return
+	}
 	if ms := deliveryTimeOf(added); ms > 0 {
 		now := q.now(w)
 		if delay := ms - w.now.UnixMilli(); delay > 0 && delay <= maxTTL {

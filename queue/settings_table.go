@@ -231,6 +231,16 @@ var settingTable = []setting{
 		help: "Measures how long messages wait and how long consumers process them. A history stream also turns this on."},
 
 	// The keys below have no argument.
+	{name: KeyByKey, only: inPolicy, part: workPart, types: Classic | Quorum, value: selectorValue, checkNew: hasHeaderName,
+		set:  func(s *draft, v value) { s.work.KeyBy = selector.Selector(v.text).Trim() },
+		help: "Part of a message that contains the business key by which a search finds it: " + selector.Syntax + "."},
+	{name: TaskEventsKey, only: inPolicy, part: workPart, types: Classic | Quorum,
+		value: nameValue("the name of an exchange"), checkNew: isTrimmed,
+		set:  func(s *draft, v value) { s.work.TaskEvents = v.text },
+		help: "Exchange to which Celery workers send their events, usually celeryev. The history records their errors."},
+	{name: HistoryBodiesKey, only: inPolicy, part: workPart, types: Classic | Quorum, value: choiceValue("all", "failed"),
+		set:  func(s *draft, v value) { s.work.OmitsBodies = v.text == "failed" },
+		help: "With failed, the history omits the bodies of acknowledged and cancelled messages."},
 	{name: "archive", only: inPolicy, types: Stream, value: storeValue,
 		set:     func(s *draft, v value) { s.editArchive().Store = v.text },
 		refusal: "is not a valid archive; expected " + storeValue.expected},

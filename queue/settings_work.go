@@ -26,7 +26,17 @@ type WorkSettings struct {
 	CancelByPublish  bool              // cancel-by-publish
 	HistoryStream    string            // history-stream
 	TimeHistograms   bool              // time-histograms
+	KeyBy            selector.Selector // key-by
+	TaskEvents       string            // task-events
+	OmitsBodies      bool              // history-bodies is "failed"
 }
+
+// The policy keys that refine a history. The previous release does not know them.
+const (
+	KeyByKey         = "key-by"
+	TaskEventsKey    = "task-events"
+	HistoryBodiesKey = "history-bodies"
+)
 
 // Rate is a limit of Count deliveries per Period. A Count of 0 means no limit.
 type Rate struct {
@@ -132,6 +142,10 @@ func CheckWorkPolicy(policy map[string]any) error {
 		if get(rate+"-period") != nil && get(rate) == nil {
 			return errors.New(rate + "-period requires " + rate)
 		}
+	}
+	if get(TaskEventsKey) != nil && get(HistoryBodiesKey) == "failed" {
+		return errors.New("history-bodies cannot be failed together with task-events, because a worker can " +
+			"acknowledge a task before its event reports a failure, and a replay then needs the body")
 	}
 	if key, why := groupConflict("", get); key != "" {
 		return errors.New(key + " " + why)

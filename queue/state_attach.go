@@ -19,7 +19,7 @@ func (s *state) attach(c *command, fx *effects) {
 	}
 	cs.noAck, cs.shared.enabled = spec.NoAck, spec.Shared
 	cs.prefetch, cs.ownTimeout = int32(spec.Prefetch), spec.Timeout
-	cs.tag, cs.hasCredit, cs.forwarding = spec.Tag, spec.Credit, spec.Forwarding
+	cs.receiver, cs.hasCredit, cs.forwarding = spec.Receiver, spec.Credit, spec.Forwarding
 	s.setTimeout(cs)
 	cs.passive = s.config.SingleActive && (s.consumerCount > 0 || s.awaitingClaims)
 	s.rotation.attach(cs, spec.Priority)

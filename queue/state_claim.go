@@ -44,7 +44,7 @@ func (s *state) claim(c *command, fx *effects) {
 		cs.outstanding++
 		fx.N = 1
 		if s.work != nil && s.work.History {
-			s.work.history.noteDelivery(c.To, lastDelivery{consumer: cs.tag})
+			s.work.history.noteDelivery(c.To, lastDelivery{to: cs.receiver})
 		}
 	}
 	cs.last = max(cs.last, c.From)

@@ -123,7 +123,7 @@ type dedupKey struct {
 
 // consumerSpec holds the consumer options that the state machine needs.
 type consumerSpec struct {
-	Tag       *string
+	Receiver  *receiver
 	Prefetch  int // 0 means unlimited
 	Priority  int32
 	NoAck     bool

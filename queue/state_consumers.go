@@ -21,7 +21,7 @@ type consumerState struct {
 	unreceived  uint64 // if not 0, the client may lack the deliveries from this ID on
 	attachOrder uint64 // order of attachment, starting at 1
 	shared      sharedPrefetch
-	tag         *string // for history copies; nil for a getter
+	receiver    *receiver // for history copies; nil if there is nothing to say
 
 	// Link credit replaces the prefetch if hasCredit is set.
 	creditLimit uint64 // highest delivery ID that may be assigned

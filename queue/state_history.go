@@ -1,5 +1,7 @@
 package queue
 
+import "slices"
+
 // With x-history-stream, a finished message stays in the index until the broker has copied it to
 // the stream. It no longer counts towards any limit, and blocks neither its group nor its
 // deduplication key. Its result is logged like the reason of a dead letter, so that recovery does
@@ -39,6 +41,15 @@ func (s *state) resultOf(seq uint64) result {
 	return result(s.work.history.results.get(seq))
 }
 
+// finalResult returns the result of a message that has left its place for good, and otherwise 0. Without a history,
+// the result of a dead letter is not known.
+func (s *state) finalResult(seq uint64) result {
+	if r := s.resultOf(seq); r != 0 || s.work == nil || s.isBeingMoved(seq) {
+		return r
+	}
+	return s.work.history.deadLetters[seq]
+}
+
 // loggedResult returns the cause of the ControlDeadLettered record that recovery needs for a
 // message that is not parked, or 0 if it needs none.
 func (s *state) loggedResult(seq uint64) deadLetterReason {
@@ -67,11 +78,33 @@ type history struct {
 	deadLetters map[uint64]result // messages that finish when their dead letter is accepted
 }
 
+// Worker identifies the client of a consumer in history copies. It is immutable.
+type Worker struct {
+	Connection string // the name that the client has given its connection, or else the addresses of both ends
+	Host, User string
+}
+
+// receiver is a consumer or getter as history copies name it. It is immutable.
+type receiver struct {
+	tag    string  // "" for basic.get
+	worker *Worker // nil if unknown
+}
+
+// MaxEarlierAttempts is the number of deliveries before the last one that a history copy describes.
+const MaxEarlierAttempts = 5
+
 // lastDelivery describes the latest delivery of a message.
 type lastDelivery struct {
-	consumer *string // nil for basic.get
-	at       int64
-	hasTime  bool // false if the previous leader made the delivery
+	to      *receiver // nil if unknown
+	at      int64
+	hasTime bool     // false if the previous leader made the delivery
+	mishaps *mishaps // nil for most deliveries
+}
+
+// mishaps is the part of a lastDelivery that only a failing message needs. It is immutable.
+type mishaps struct {
+	err     string         // what the consumer has reported
+	earlier []lastDelivery // oldest first; their own mishaps have no earlier deliveries
 }
 
 // finishedMessage is a message that awaits its copy.
@@ -87,7 +120,26 @@ func (h *history) noteDelivery(seq uint64, d lastDelivery) {
 	if h.deliveries == nil {
 		h.deliveries = map[uint64]lastDelivery{}
 	}
+	if before, ok := h.deliveries[seq]; ok && d.hasTime {
+		var earlier []lastDelivery
+		if m := before.mishaps; m != nil {
+			earlier, before.mishaps = m.earlier[max(0, len(m.earlier)+1-MaxEarlierAttempts):], &mishaps{err: m.err}
+		}
+		d.mishaps = &mishaps{earlier: append(slices.Clip(earlier), before)}
+	}
 	h.deliveries[seq] = d
+}
+
+// noteError records why the consumer has given up the latest delivery of a message.
+func (h *history) noteError(seq uint64, err string) {
+	if d, ok := h.deliveries[seq]; ok {
+		m := mishaps{err: err}
+		if d.mishaps != nil {
+			m.earlier = d.mishaps.earlier
+		}
+		d.mishaps = &m
+		h.deliveries[seq] = d
+	}
 }
 
 func (h *history) noteDeadLetter(seq uint64, why deadLetterReason) {

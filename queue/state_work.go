@@ -271,7 +271,7 @@ func (s *state) assignWork(cs *consumerState, seq uint64, fx *effects) {
 	w.bucket.take(&w.Rate, s.now)
 	s.regroup(seq, memberInFlight)
 	if w.History {
-		w.history.noteDelivery(seq, lastDelivery{cs.tag, s.now, true})
+		w.history.noteDelivery(seq, lastDelivery{to: cs.receiver, at: s.now, hasTime: true})
 	}
 }
 

@@ -68,6 +68,10 @@ type BrowsedMessage struct {
 	DeliveredAt time.Time
 	PublishedAt time.Time   // known only for streams
 	Parked      *ParkedInfo // nil unless the message is parked
+	// EnqueuedAt and the last Deliveries are known only in a queue with a history stream; see Finished.
+	EnqueuedAt  time.Time
+	Deliveries  []Attempt
+	Result      string // of a message that has finished, or is being dead-lettered; see Finished
 	loc         uint64
 	size        uint32
 	annotations []byte // those that consumers have added; readBrowsed does not merge them
@@ -248,6 +252,9 @@ func (q *Queue) newBrowsedMessage(seq uint64, e *entry, state string) BrowsedMes
 		if q.state.resultOf(seq).endsDelivery() {
 			m.Attempts++
 		}
+		if r := q.state.finalResult(seq); r != 0 {
+			m.Result = r.String()
+		}
 	case StateParked:
 		p := q.state.parked.get(seq)
 		m.Parked = &ParkedInfo{p.reason, p.cause.String(), q.wallTime(int64(p.since) * 1e9),
@@ -370,6 +377,7 @@ func (q *Queue) annotate(ctx context.Context, items []BrowsedMessage) {
 			delayed[m.Seq] = m
 		}
 	}
+	q.History().describe(items)
 	for slot, id := 0, uint64(0); len(unacked) > 0 && ctx.Err() == nil; {
 		var more bool
 		if slot, id, more = q.findConsumers(unacked, slot, id); !more {

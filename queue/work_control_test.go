@@ -37,9 +37,9 @@ func TestUnfinishedSeesMessageDuringReschedule(t *testing.T) {
 		case <-time.After(20 * time.Millisecond): // it waits for the search
 		}
 	}
-	found, _ := Unfinished(t.Context(), f.q, []string{"a"})
+	found, _ := Presences(t.Context(), f.q, []string{"a"})
 	<-done
-	equal(t, []any{found, f.drain()}, "[[a] [task]]")
+	equal(t, []any{found["a"].Waiting, f.drain()}, "[true [task]]")
 }
 
 func TestCopyKeepsItsKeyWhenTheCacheIsRemoved(t *testing.T) {

@@ -69,9 +69,18 @@ func (q *Queue) Find(ctx context.Context, id string, limit, truncate int) (r Fin
 	return r, err
 }
 
-// Unfinished returns those of the IDs for which a message is waiting or unacknowledged. It reads the index once for all
-// of them. See also Queue.Find.
-func Unfinished(ctx context.Context, q *Queue, ids []string) (found []string, err error) {
+// Presence says what the messages with an ID do in a queue.
+type Presence struct {
+	Waiting bool // one is ready, scheduled, retrying or being moved
+	Running bool // one is unacknowledged
+	Parked  bool
+	// Result is that of the newest one that has finished, but is still being dead-lettered or copied to the history.
+	Result string
+}
+
+// Presences returns the Presence of those of the IDs that a message in q has. It reads the index once for all of them.
+// See also Queue.Find.
+func Presences(ctx context.Context, q *Queue, ids []string) (found map[string]Presence, err error) {
 	var by selector.Selector
 	if q.WithLock(func() { by, err = q.idSelector() }); err != nil {
 		return nil, err
@@ -79,18 +88,27 @@ func Unfinished(ctx context.Context, q *Queue, ids []string) (found []string, er
 	lock := searchLock(q)
 	lock.RLock()
 	defer lock.RUnlock()
-	wanted := map[string]uint64{}
+	wanted, found := map[string]uint64{}, map[string]Presence{}
 	for _, id := range ids {
 		wanted[id] = ^uint64(0)
 	}
 	_, err = q.search(ctx, wanted, func(matches []BrowsedMessage) bool {
 		for _, m := range matches {
-			if id := string(by.Key(m.Route, m.Props, m.Native)); !hasLeft(m.State) && wanted[id] != 0 {
-				delete(wanted, id)
-				found = append(found, id)
+			id := string(by.Key(m.Route, m.Props, m.Native))
+			p := found[id]
+			switch {
+			case m.State == StateUnacked:
+				p.Running = true
+			case m.State == StateParked:
+				p.Parked = true
+			case m.Result != "":
+				p.Result = m.Result
+			default:
+				p.Waiting = true
 			}
+			found[id] = p
 		}
-		return len(wanted) > 0
+		return true
 	})
 	return found, err
 }

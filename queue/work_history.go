@@ -8,17 +8,49 @@ import (
 )
 
 // Finished is a finished message that awaits its copy in the history stream. Times that are unknown
-// are zero. After a restart or failover, a message that had already finished has no Consumer and no
-// DeliveredAt, and its CompletedAt is the time of the recovery.
+// are zero. After a restart or failover, a message that had already finished has no Attempt,
+// and its CompletedAt is the time of the recovery.
 type Finished struct {
 	Content  // a copy; the caller also owns a reference to Content.Shared
 	Seq      uint64
-	ID       string // the key that x-id-by selects; "" if there is none
-	Result   string // "acked", "rejected", "expired", "maxlen", "delivery_limit" or "cancelled"
-	Attempts int    // number of deliveries
-	Consumer string // tag of the last consumer; "" for basic.get
+	ID       string    // the key that x-id-by selects; "" if there is none
+	Result   string    // "acked", "rejected", "expired", "maxlen", "delivery_limit" or "cancelled"
+	Attempts int       // number of deliveries
+	Attempt            // the last one
+	Earlier  []Attempt // up to MaxEarlierAttempts, oldest first
 	// PublishedAt can be up to 10 ms too early, or more in a long queue; see publishTimes.
-	PublishedAt, DeliveredAt, CompletedAt time.Time
+	PublishedAt, CompletedAt time.Time
+}
+
+// Attempt describes one delivery of a message.
+type Attempt struct {
+	Consumer string // the tag; "" for basic.get
+	Worker
+	DeliveredAt time.Time
+	Error       string // see ErrorAnnotation
+}
+
+// attempt converts a delivery. epoch is the wall-clock time at which the state machine's time was 0.
+func (d *lastDelivery) attempt(epoch time.Time) (a Attempt) {
+	if d.to != nil {
+		if a.Consumer = d.to.tag; d.to.worker != nil {
+			a.Worker = *d.to.worker
+		}
+	}
+	if d.hasTime {
+		a.DeliveredAt = epoch.Add(time.Duration(d.at))
+	}
+	if d.mishaps != nil {
+		a.Error = d.mishaps.err
+	}
+	return a
+}
+
+func (d *lastDelivery) earlierAttempts(epoch time.Time) (all []Attempt) {
+	for i := 0; d.mishaps != nil && i < len(d.mishaps.earlier); i++ {
+		all = append(all, d.mishaps.earlier[i].attempt(epoch))
+	}
+	return all
 }
 
 // HistoryCopies is the part of a queue that hands its finished messages to the history stream.
@@ -74,13 +106,8 @@ func (hc HistoryCopies) peek(max int) (all []Finished, contents []BrowsedMessage
 		m := h.pending.at(i)
 		e := q.state.index.entry(m.seq)
 		f := Finished{Seq: m.seq, Result: m.result.String(), Attempts: int(m.attempts),
+			Attempt: m.delivery.attempt(epoch), Earlier: m.delivery.earlierAttempts(epoch),
 			CompletedAt: epoch.Add(time.Duration(m.at))}
-		if tag := m.delivery.consumer; tag != nil {
-			f.Consumer = *tag
-		}
-		if m.delivery.hasTime {
-			f.DeliveredAt = epoch.Add(time.Duration(m.delivery.at))
-		}
 		if ms := r.published.at(m.seq); ms != 0 {
 			f.PublishedAt = time.UnixMilli(ms)
 		}
@@ -91,6 +118,26 @@ func (hc HistoryCopies) peek(max int) (all []Finished, contents []BrowsedMessage
 		r.published.trim(oldest)
 	}
 	return all, contents
+}
+
+// describe adds what the copies of unfinished messages would say so far.
+func (hc HistoryCopies) describe(items []BrowsedMessage) {
+	q := hc.q
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.state.work == nil || !q.state.work.History {
+		return
+	}
+	epoch := q.wallTime(0)
+	for i := range items {
+		m := &items[i]
+		if ms := q.needRuntime().published.at(m.Seq); ms != 0 {
+			m.EnqueuedAt = time.UnixMilli(ms)
+		}
+		if d, ok := q.state.work.history.deliveries[m.Seq]; ok {
+			m.Deliveries = append(d.earlierAttempts(epoch), d.attempt(epoch))
+		}
+	}
 }
 
 // Finish removes finished messages from the queue because the stream has stored them. copied

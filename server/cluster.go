@@ -171,7 +171,7 @@ func (s *Server) openCluster(ctx context.Context, o *broker.Options, isMember bo
 		return errors.Join(err, nodeOpts.Listener.Close())
 	}
 	o.Cluster, o.MetadataLog, o.Placement = s.clusterNode, s.clusterNode, c.Placement
-	o.StreamCluster = s.clusterNode
+	o.StreamCluster, o.Peers = s.clusterNode, s.clusterNode
 	if err = s.clusterNode.Discover(ctx); err == nil {
 		c.Waiting("its stored data to be loaded")
 	}

@@ -227,6 +227,9 @@ func (s *Server) open(ctx context.Context) error {
 	if s.broker, err = broker.Open(o); err != nil {
 		return err
 	}
+	if s.clusterNode != nil {
+		s.clusterNode.Handle(broker.TasksPeerPath, s.broker.Tasks)
+	}
 	s.openGroups()
 	if err := s.openLinks(); err != nil {
 		return err
@@ -549,6 +552,7 @@ func (s *Server) release(ctx context.Context) error {
 		s.backups.Wait()
 	}
 	if s.broker != nil { // before the cluster, on which its changes wait
+		s.broker.Tasks.Close()
 		s.broker.Archives.Node().Close()
 	}
 	if s.stopScan != nil {

@@ -179,7 +179,7 @@ func (p *parser) settlement() settlement {
 	return settlement{uint32(p.Uvarint()), queue.Kind(p.Byte()), p.Uvarint(), p.Uvarint()}
 }
 
-// attachRequest is the body of msgAttach. A getter has no tag and no options.
+// attachRequest is the body of msgAttach. A getter has no tag, and no options but its Worker.
 type attachRequest struct {
 	consumerID uint32
 	queueID    uint64
@@ -192,9 +192,18 @@ type attachRequest struct {
 // If a client's own arguments start with that name, they follow one that has the real value.
 const selfCountedArg = "x-leveret-self-counted"
 
+// hasWorker is added to the channel's ID if ConsumerOptions.Worker follows it. The byte of flags is full. Consumers
+// have no Worker until all nodes know this bit.
+const hasWorker = 1 << 32
+
 func (a *attachRequest) append(dst []byte) []byte {
 	dst = binary.AppendUvarint(binary.AppendUvarint(dst, uint64(a.consumerID)), a.queueID)
-	dst = binary.AppendUvarint(dst, uint64(a.channelID))
+	if w := a.opt.Worker; w == nil {
+		dst = binary.AppendUvarint(dst, uint64(a.channelID))
+	} else {
+		dst = binary.AppendUvarint(dst, uint64(a.channelID)|hasWorker)
+		dst = codec.AppendBytes(codec.AppendBytes(codec.AppendBytes(dst, w.Connection), w.Host), w.User)
+	}
 	dst = message.AppendBits(dst, a.getter, a.opt.NoAck, a.opt.Exclusive, a.opt.Global, a.opt.Shared, a.opt.Eager,
 		a.opt.Native, a.opt.Credit)
 	if a.getter {
@@ -209,7 +218,11 @@ func (a *attachRequest) append(dst []byte) []byte {
 }
 
 func (p *parser) attachRequest() (a attachRequest) {
-	a.consumerID, a.queueID, a.channelID = uint32(p.Uvarint()), p.Uvarint(), uint32(p.Uvarint())
+	a.consumerID, a.queueID = uint32(p.Uvarint()), p.Uvarint()
+	channel := p.Uvarint()
+	if a.channelID = uint32(channel); channel&hasWorker != 0 {
+		a.opt.Worker = &queue.Worker{Connection: p.string(), Host: p.string(), User: p.string()}
+	}
 	p.bools(&a.getter, &a.opt.NoAck, &a.opt.Exclusive, &a.opt.Global, &a.opt.Shared, &a.opt.Eager, &a.opt.Native,
 		&a.opt.Credit)
 	if !a.getter {

@@ -229,7 +229,7 @@ func (s *Server) attachLocked(q *queue.Queue, a *attachRequest) (rc *remoteConsu
 	case q == nil:
 		err = queueDeleted.err(a.queueID)
 	case a.getter:
-		rc.consumer = q.NewGetter()
+		rc.consumer = queue.NewWorkerGetter(q, a.opt.Worker)
 	default:
 		// A stream keeps the messages that were read.
 		rc.noAck = a.opt.NoAck && q.Options().Arguments.Type != "stream"

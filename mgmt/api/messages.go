@@ -62,6 +62,12 @@ type Outcome struct {
 	PublishedAt *int64  `json:"published_at"`
 	DeliveredAt *int64  `json:"delivered_at"`
 	FinishedAt  *int64  `json:"finished_at"`
+	Key         *string `json:"key"`
+	Error       *string `json:"error"`
+	Traceback   *string `json:"traceback"`
+	BodyOmitted bool    `json:"body_omitted"`
+	AmendsSeq   *int64  `json:"amends_seq" doc:"The earlier entry whose result this one replaces."`
+	Worker
 }
 
 // Excerpt limits the list of scheduled messages.

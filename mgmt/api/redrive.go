@@ -12,6 +12,7 @@ type RedriveRequest struct {
 	DryRun bool          `json:"dry_run,omitzero"`
 	Copy   bool          `json:"copy,omitzero" doc:"Leaves the messages in the queue."`
 	Replay bool          `json:"replay,omitzero" doc:"Publishes the finished messages of a history stream again."`
+	Repeat bool          `json:"repeat,omitzero" doc:"Also sends the tasks that have succeeded, were cancelled, or are waiting or running."`
 	To     RedriveTarget `json:"to,omitzero" type:"string,object" invalid:"to must be \"queue\", \"exchange\", \"nowhere\", or an object with exchange and routing_key, or with only queue" doc:"By default, the queue that has dead-lettered each message."`
 	Filter RedriveFilter `json:"filter,omitzero"`
 }
@@ -53,6 +54,7 @@ type RedriveFilter struct {
 	Text          string          `json:"text,omitzero"`
 	State         string          `json:"state,omitzero" doc:"ready, delayed or parked."`
 	ID            string          `json:"id,omitzero"`
+	Group         string          `json:"group,omitzero" doc:"The id of a group of failures."`
 	Queue         string          `json:"queue,omitzero"`
 	Result        string          `json:"result,omitzero"`
 	Since         Time            `json:"since,omitzero"`
@@ -81,10 +83,24 @@ type RedriveJob struct {
 	Unroutable int             `json:"unroutable"`
 	Refused    int             `json:"refused"`
 	Missed     int             `json:"missed"`
+	Skipped    SkippedTasks    `json:"skipped"`
 	StartedAt  int64           `json:"started_at"`
 	EndedAt    *int64          `json:"ended_at"`
 	Targets    []QueueMessages `json:"targets"`
 	Others     int             `json:"others" doc:"The messages for queues that targets does not list."`
+}
+
+// SkippedTasks counts the messages that a job has not sent, because their tasks need no further run.
+type SkippedTasks struct {
+	Succeeded  int `json:"succeeded"`
+	Finished   int `json:"finished" doc:"A Celery worker has acknowledged the task, and has not reported its result."`
+	Cancelled  int `json:"cancelled"`
+	Dismissed  int `json:"dismissed"`
+	Waiting    int `json:"waiting"`
+	Running    int `json:"running"`
+	Parked     int `json:"parked"`
+	Superseded int `json:"superseded" doc:"Another message stands for the task, or it has run since the job started."`
+	NoBody     int `json:"no_body" doc:"The history has omitted the body."`
 }
 
 // QueueMessages counts the messages that a redrive has sent to a queue.

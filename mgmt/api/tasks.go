@@ -3,7 +3,8 @@ package api
 // TaskQuery is the request of GET queues/{vhost}/{queue}/tasks, where the queue is a history stream.
 type TaskQuery struct {
 	TaskScan
-	Limit int `query:"limit" default:"100" min:"1" max:"1000"`
+	Limit    int  `query:"limit" default:"100" min:"1" max:"1000"`
+	Resolved bool `query:"resolved" doc:"With result=failed, also lists the failures that a later outcome has replaced."`
 }
 
 // TotalsQuery is the request of GET queues/{vhost}/{queue}/tasks/totals.
@@ -54,6 +55,11 @@ type Task struct {
 	Attempts         int64   `json:"attempts"`
 	FinishedAt       *int64  `json:"finished_at"`
 	ProcessingMillis *int64  `json:"processing_ms"`
+	Status           string  `json:"status" doc:"succeeded, failed, finished for a Celery task whose result is unknown, or else the result."`
+	Key              *string `json:"key"`
+	Error            *string `json:"error"`
+	Group            *string `json:"group" doc:"Null unless the task has failed."`
+	Worker
 }
 
 // TaskTotals sums up finished tasks by name.
@@ -80,6 +86,9 @@ type TaskResults struct {
 	MaxLength     int `json:"maxlen"`
 	DeliveryLimit int `json:"delivery_limit"`
 	Cancelled     int `json:"cancelled"`
+	Succeeded     int `json:"succeeded" doc:"The results from here on come from Celery's events."`
+	Raised        int `json:"raised"`
+	Retried       int `json:"retried"`
 }
 
 // ProcessingTimes sums up the processing times that are known, in milliseconds.

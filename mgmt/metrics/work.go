@@ -1,8 +1,10 @@
 package metrics
 
 import (
+	"context"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/leveretmq/leveret/broker"
 	"github.com/leveretmq/leveret/queue"
@@ -121,6 +123,21 @@ func (x *scrape) eachWorkQueue() {
 	x.timeHistograms(times)
 	x.queues = paused
 	x.eachQueue([]queueMetric{queuePaused})
+	x.unresolvedFailures()
+}
+
+// failureCountTime is how long a scrape waits for the indexes of history streams.
+const failureCountTime = 3 * time.Second
+
+// unresolvedFailures writes the series of the queues whose history streams this node hosts or leads.
+func (x *scrape) unresolvedFailures() {
+	const name = "queue_unresolved_failures"
+	ctx, cancel := context.WithTimeout(context.Background(), failureCountTime)
+	defer cancel()
+	x.family(name, gauge, "Tasks whose latest outcome is a failure; reported by the leader of the queue's history stream")
+	for _, f := range x.src.Broker.Tasks.Unresolved(ctx, x.includesVHost) {
+		x.sample(name, label("vhost", f.VHost, "queue", f.Queue), float64(f.Count))
+	}
 }
 
 // queueTimes holds the histograms of one queue or, without labels, of the node.

@@ -1,6 +1,8 @@
 package amqp10proto
 
 import (
+	"strings"
+
 	"github.com/leveretmq/leveret/protocol/amqp10proto/wire"
 	"github.com/leveretmq/leveret/queue"
 )
@@ -85,11 +87,15 @@ func (l *consumerLink) settleLocked(state *wire.State, from, to uint64) {
 		}
 		return
 	}
-	for id := from; state.Annotations != nil && id <= to; id++ {
-		if cy.annotated += len(state.Annotations); cy.annotated > maxAnnotatedBytes {
+	annotations := []byte(state.Annotations)
+	if e := state.Error; e != nil {
+		annotations = queue.ErrorAnnotation(strings.TrimSuffix(e.Condition+": "+e.Description, ": "))
+	}
+	for id := from; annotations != nil && id <= to; id++ {
+		if cy.annotated += len(annotations); cy.annotated > maxAnnotatedBytes {
 			break
 		}
-		b.Annotate(l.consumer, id, state.Annotations)
+		b.Annotate(l.consumer, id, annotations)
 	}
 	switch {
 	case state.Code == wire.Rejected || state.UndeliverableHere:

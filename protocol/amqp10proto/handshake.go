@@ -1,6 +1,7 @@
 package amqp10proto
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -175,6 +176,9 @@ func (c *conn) negotiate(open *wire.Open) error {
 }
 
 func (c *conn) openVHost() error {
+	given, _ := c.peer.properties.Get("connection_name")
+	name, _ := given.(string)
+	c.base.SetClientName(cmp.Or(name, c.peer.containerID))
 	session, err := c.base.OpenSession(c.peer.account, c.peer.vhost)
 	if e, ok := errors.AsType[*message.Error](err); ok && e.Code == message.NotAllowed {
 		if strings.HasSuffix(e.Text, "is reached") { // a connection limit

@@ -67,6 +67,7 @@ type Conn struct {
 	since    time.Time // when the connection was accepted
 	unread   []byte    // see TakeUnread
 	clientID string    // see SetClientID
+	label    string    // see SetClientName
 	version  string    // see SetVersion
 
 	lifecycle
@@ -144,6 +145,9 @@ func (c *Conn) lookUpPeer() {
 // before the login.
 func (c *Conn) SetClientID(id string) { c.clientID = id }
 
+// SetClientName sets the name that the client has given its connection. The reader calls it before OpenSession.
+func (c *Conn) SetClientName(name string) { c.label = name }
+
 // SetVersion sets the version of the protocol that the client uses, such as "5-0". Listings and events append it to
 // Options.Protocol. The reader calls it before OpenSession.
 func (c *Conn) SetVersion(version string) { c.version = version }
@@ -200,7 +204,7 @@ func (c *Conn) OpenSession(user *broker.User, vhost string) (*broker.Session, er
 	c.user, c.vhost = user.Name(), vhost
 	session, err := c.acceptor.opt.Broker.OpenSession(broker.SessionOptions{
 		User: user, VHost: vhost, Name: c.name, Context: c.acceptor.ctx, Close: c.forceClose,
-		ClientID: c.clientID, Protocol: c.versionedProtocol(), AccessChanged: c.Recheck,
+		ClientID: c.clientID, ClientName: c.label, Protocol: c.versionedProtocol(), AccessChanged: c.Recheck,
 	})
 	c.session = session
 	return session, err

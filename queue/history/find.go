@@ -1,7 +1,9 @@
 package history
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -9,15 +11,10 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-const (
-	// updateWait is how long a search waits for the index to catch up with the stream.
-	updateWait = 2 * time.Second
-	// searchTimeout ends a search for an ID that very many messages have, but that fail the rest of the
-	// filter.
-	searchTimeout = 10 * time.Second
-)
+// searchTimeout ends a search for an ID that very many messages have, but that fail the rest of the filter.
+const searchTimeout = 10 * time.Second
 
-// Query describes a search. Its Filter must have an ID.
+// Query describes a search. Its Filter must have an ID or a Term.
 type Query struct {
 	Filter
 	Limit    int // the maximum number of matches; at least 1
@@ -39,155 +36,80 @@ type Result struct {
 }
 
 // Find searches the committed messages of the stream with the given queue ID. It blocks on disk I/O, and
-// on the archive if a match is there. x may be nil if the stream has no disk.
+// on the archive if a match is there.
 func (x *Index) Find(ctx context.Context, id uint64, store *stream.Store, q Query) (Result, error) {
-	s := search{Query: q, ctx: ctx, store: store, deadline: time.Now().Add(searchTimeout)}
-	var err error
-	if store.Stores() == nil {
-		err = s.scan()
-	} else if err = s.lookUp(x, id); err == nil && s.lostFile { // the update rebuilds the file
-		s = search{Query: q, ctx: ctx, store: store, deadline: s.deadline}
-		err = s.lookUp(x, id)
-	}
-	slices.Reverse(s.Matches)
-	return s.Result, err
+	deadline := time.Now().Add(searchTimeout)
+	return search(ctx, x, id, store, func(v *view) (r Result, err error) {
+		wanted, bytes := map[entry]int{hashID(cmp.Or(q.ID, q.Term)): 1}, 0
+		err = v.candidates(wanted, 0, func(offset uint64) error {
+			c, storedAt, err := v.read(offset)
+			outcome, ok := q.Match(&c)
+			isFull := len(r.Matches) >= q.Limit || q.Bytes > 0 && bytes >= q.Bytes
+			if r.Truncated = ok && isFull || time.Now().After(deadline); r.Truncated {
+				clear(wanted)
+			} else if ok {
+				m := queue.BrowsedMessage{Seq: offset + 1, State: queue.StateFinished, BodyBytes: len(c.Body),
+					PublishedAt: time.UnixMilli(storedAt)}
+				if q.Truncate >= 0 {
+					c.Body = c.Body[:min(len(c.Body), q.Truncate)]
+				}
+				m.Content = c.Clone()
+				r.Matches, bytes = append(r.Matches, Match{m, outcome}), bytes+len(c.Props)+len(c.Native)+len(c.Body)
+			}
+			return cmp.Or(err, ctx.Err())
+		})
+		slices.Reverse(r.Matches)
+		r.Unindexed = v.unindexed(0)
+		return r, cmp.Or(err, ctx.Err())
+	})
 }
 
-// search is the state of one Find. It collects the matches newest first.
-type search struct {
-	Query
-	Result
-	ctx      context.Context
-	store    *stream.Store
-	deadline time.Time
-	page     stream.Page // the last one that was read
-	buf      []byte      // holds page
-	bytes    int
-	lostFile bool
+// Entry is an entry of a history stream. Its Content is valid only during the call that receives it.
+type Entry struct {
+	Seq     uint64 // the offset plus 1
+	Outcome Outcome
+	Content queue.Content
 }
 
-// scan searches a stream that is in memory, and so has no index.
-func (s *search) scan() error {
-	var offsets []uint64
-	for b, err := range localBatches(s.ctx, s.store, span{0, s.store.Status().Committed}) {
-		if err != nil {
-			return err
-		}
-		if string(idOf(propertiesOf(b))) == s.ID {
-			offsets = append(offsets, b.Offset)
-		}
-	}
-	for _, offset := range slices.Backward(offsets) {
-		if err := s.verify(offset); err != nil || s.Truncated {
-			return err
-		}
-	}
-	return nil
-}
+// ErrIndexing means that the index does not cover the stream yet.
+var ErrIndexing = errors.New("the index of the history stream is incomplete; if that lasts, see the log of its leader")
 
-// lookUp searches the index.
-func (s *search) lookUp(x *Index, id uint64) error {
-	status := s.store.Status()
-	retained := span{status.Start, max(status.Start, status.Committed)}
-	index, c := x.awaitUpdate(s.ctx, id)
-	if c.store != s.store {
-		c = contents{}
+// Walk calls visit with the entries that have one of the IDs and a higher Seq than after, newest first, until it
+// returns true for each ID. If after is 0, Walk skips archived messages that the index does not cover. Otherwise it has
+// them indexed. Unless it fails, it has missed no committed entry.
+func (x *Index) Walk(
+	ctx context.Context, id uint64, store *stream.Store, ids []string, after uint64, visit func(*Entry) (done bool),
+) error {
+	v, needed := x.view(ctx, id, store), cmp.Or(after, store.Status().LocalStart)
+	if v.unindexed(needed) > 0 {
+		x.mu.Lock()
+		defer x.mu.Unlock()
+		v.index.wantedFrom = &needed
+		return cmp.Or(ctx.Err(), ErrIndexing)
 	}
-	jumps := s.store.Jumps()
-	messagesIn := func(r span) uint64 { return jumps.Messages(max(r.start, retained.start), min(r.end, retained.end)) }
-	s.Unindexed = messagesIn(retained) - messagesIn(c.tail.span)
-	for _, r := range c.runs {
-		s.Unindexed -= messagesIn(r)
-	}
-	hash := hashID(s.ID)
-	err := s.verifyEntries(c.tail.start, c.tail.entries, hash)
-	for _, r := range slices.Backward(c.runs) {
-		if err != nil || s.Truncated {
-			return err
-		}
-		entries, readErr := readEntries(x.dir, fileName(id, r), hash)
-		if readErr != nil {
-			s.Unindexed, s.lostFile = s.Unindexed+messagesIn(r), true
-			x.mu.Lock()
-			index.unreadable = append(index.unreadable, r)
-			x.mu.Unlock()
-		}
-		err = s.verifyEntries(r.start, entries, hash)
-	}
-	if err != nil {
-		return err
-	}
-	return s.ctx.Err()
-}
-
-// awaitUpdate returns the index of a stream after an update, or as it is after updateWait.
-func (x *Index) awaitUpdate(ctx context.Context, id uint64) (*streamIndex, contents) {
-	x.mu.Lock()
-	index, updated := x.requestUpdateLocked(id)
-	x.mu.Unlock()
-	ctx, cancel := context.WithTimeout(ctx, updateWait)
-	defer cancel()
-	select {
-	case <-updated:
-	case <-ctx.Done():
-	}
-	x.mu.Lock()
-	defer x.mu.Unlock()
-	return index, index.contents
-}
-
-// verifyEntries verifies the entries that have the hash, of the run that begins at start.
-func (s *search) verifyEntries(start uint64, entries []entry, hash entry) error {
-	for _, e := range slices.Backward(entries) {
-		if e.hash() != hash {
-			continue
-		}
-		if err := s.verify(start + e.distance()); err != nil || s.Truncated {
-			return err
+	open, wanted := map[string]bool{}, map[entry]int{} // wanted counts the open IDs of each hash
+	for _, id := range ids {
+		if !open[id] {
+			open[id] = true
+			wanted[hashID(id)]++
 		}
 	}
-	return nil
-}
-
-// verify adds the message at offset if it is retained and matches. If the result is full, it sets
-// Truncated instead.
-func (s *search) verify(offset uint64) (err error) {
-	if s.Truncated = time.Now().After(s.deadline); s.Truncated || s.ctx.Err() != nil {
-		return s.ctx.Err()
-	}
-	if offset < s.page.Offset || offset >= s.page.End {
-		if s.page, err = s.store.Read(offset, &s.buf); err != nil {
-			return err
+	err := v.candidates(wanted, after, func(offset uint64) error {
+		c, _, err := v.read(offset)
+		if err = cmp.Or(err, ctx.Err()); err != nil || len(v.lost) > 0 {
+			return cmp.Or(err, ErrIndexing)
 		}
-	}
-	for b := range s.page.Batches() { // the page starts at offset, unless retention has removed it
-		if b.Offset == offset {
-			s.add(b)
+		if o, _ := ParseOutcome(c.Props); open[o.ID] && visit(&Entry{offset + 1, o, c}) {
+			hash := hashID(o.ID)
+			delete(open, o.ID)
+			if wanted[hash]--; wanted[hash] == 0 {
+				delete(wanted, hash)
+			}
 		}
-		if b.Offset >= offset {
-			break
-		}
+		return nil
+	})
+	if len(v.lost) > 0 {
+		err = cmp.Or(err, ErrIndexing)
 	}
-	return nil
-}
-
-func (s *search) add(b *stream.Batch) {
-	if b.Format != stream.FormatMessage {
-		return
-	}
-	c := queue.MessageContent(b)
-	outcome, ok := s.Match(&c)
-	if !ok {
-		return
-	}
-	if s.Truncated = len(s.Matches) >= s.Limit || s.Bytes > 0 && s.bytes >= s.Bytes; s.Truncated {
-		return
-	}
-	m := queue.BrowsedMessage{Seq: b.Offset + 1, State: queue.StateFinished, BodyBytes: len(c.Body),
-		PublishedAt: time.UnixMilli(b.Time)}
-	if s.Truncate >= 0 {
-		c.Body = c.Body[:min(len(c.Body), s.Truncate)]
-	}
-	m.Content = c.Clone()
-	s.Matches, s.bytes = append(s.Matches, Match{m, outcome}), s.bytes+len(c.Props)+len(c.Native)+len(c.Body)
+	return err
 }

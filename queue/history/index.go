@@ -1,7 +1,9 @@
 package history
 
 import (
+	"bytes"
 	"context"
+	"io"
 	"log/slog"
 	"sync"
 
@@ -25,7 +27,7 @@ type Directory interface {
 // flushes a finished message or is searched. It is safe for concurrent use.
 type Index struct {
 	dir    Directory
-	stores *stream.Stores
+	find   func(id uint64) *stream.Store // returns nil for a deleted stream
 	logger *slog.Logger
 	ctx    context.Context // cancelled by Close, with mu held
 	cancel context.CancelFunc
@@ -39,7 +41,39 @@ type Index struct {
 // NewIndex returns the index of the streams in stores. The caller must pass it the calls of
 // stream.Options.OnChange.
 func NewIndex(dir Directory, stores *stream.Stores, logger *slog.Logger) *Index {
-	x := &Index{dir: dir, stores: stores, logger: logger, streams: map[uint64]*streamIndex{}}
+	return newIndex(dir, stores.Find, logger)
+}
+
+// NewMemoryIndex returns the index of one stream that has no disk. It is updated when it is searched, and needs
+// neither Start nor Close.
+func NewMemoryIndex(store *stream.Store, logger *slog.Logger) *Index {
+	return newIndex(new(memoryDirectory), func(uint64) *stream.Store { return store }, logger)
+}
+
+// memoryDirectory is a Directory that starts empty, so that nothing has to be listed.
+type memoryDirectory struct{ files sync.Map }
+
+func (d *memoryDirectory) List() ([]string, error) { return nil, nil }
+
+func (d *memoryDirectory) Write(name string, data []byte) error {
+	d.files.Store(name, data)
+	return nil
+}
+
+func (d *memoryDirectory) ReadAt(name string, buf []byte, at int64) error {
+	file, _ := d.files.Load(name)
+	data, _ := file.([]byte)
+	_, err := io.ReadFull(io.NewSectionReader(bytes.NewReader(data), at, int64(len(buf))), buf)
+	return err
+}
+
+func (d *memoryDirectory) Remove(name string) error {
+	d.files.Delete(name)
+	return nil
+}
+
+func newIndex(dir Directory, find func(uint64) *stream.Store, logger *slog.Logger) *Index {
+	x := &Index{dir: dir, find: find, logger: logger, streams: map[uint64]*streamIndex{}}
 	x.ctx, x.cancel = context.WithCancel(context.Background())
 	return x
 }
@@ -65,7 +99,7 @@ func (x *Index) Start() {
 func (x *Index) StreamChanged(id uint64, flushed stream.Page) {
 	isHistory := false
 	for b := range flushed.Batches() { // one message is enough, and costs other streams next to nothing
-		isHistory = len(idOf(propertiesOf(b))) > 0
+		isHistory = outcomeFields(propertiesOf(b)) != nil
 		break
 	}
 	x.mu.Lock()

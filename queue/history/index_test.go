@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"slices"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -96,12 +97,14 @@ func (n *node) check(prefix string, offset uint64, found bool, unindexed uint64)
 	}
 }
 
-// files returns the index files once the background work is done.
+// files returns the first file of each run once the background work is done.
 func (n *node) files(want int) []string {
 	n.t.Helper()
 	synctest.Wait()
 	names, err := n.dir.List()
-	if err != nil || len(names) != want {
+	all := len(names)
+	names = slices.DeleteFunc(names, func(name string) bool { return !strings.HasSuffix(name, idsSuffix) })
+	if err != nil || len(names) != want || all != 2*want {
 		n.t.Fatalf("the index files are %q, %v; want %d", names, err, want)
 	}
 	return names
@@ -203,8 +206,8 @@ func TestStaleFilesAreReplaced(t *testing.T) {
 		n.files(1)
 
 		n.stop()
-		n.index = NewIndex(n.dir, stream.NewStores(stream.Options{}), n.index.logger) // a node without the stream
-		n.stores = n.index.stores
+		n.stores = stream.NewStores(stream.Options{}) // a node without the stream
+		n.index = NewIndex(n.dir, n.stores, n.index.logger)
 		n.index.Start()
 		n.files(0)
 	})
@@ -214,7 +217,9 @@ func TestFindReturnsNewestMatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fs := memfs.New()
 		n := startNode(t, fs, fs)
-		for _, store := range []*stream.Store{n.store, stream.NewMemoryStore()} {
+		inMemory := stream.NewMemoryStore()
+		for store, index := range map[*stream.Store]*Index{n.store: n.index,
+			inMemory: NewMemoryIndex(inMemory, n.index.logger)} {
 			for i := range uint64(8) {
 				o := Outcome{ID: "7", Queue: fmt.Sprint("q", i%2)}
 				err := store.Append(&stream.Record{Offset: i, Count: 1, Route: []byte{0, 0},
@@ -226,7 +231,7 @@ func TestFindReturnsNewestMatches(t *testing.T) {
 			store.Commit(7)
 			for limit, want := range map[int]string{2: "[3 5] true", 3: "[1 3 5] false"} {
 				query := Query{Filter: Filter{ID: "7", Queue: "q1"}, Limit: limit, Truncate: 1}
-				r, err := n.index.Find(t.Context(), streamID, store, query)
+				r, err := index.Find(t.Context(), streamID, store, query)
 				var bodies []string
 				for _, m := range r.Matches {
 					bodies = append(bodies, string(m.Body))

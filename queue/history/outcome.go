@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"encoding/binary"
 	"slices"
-	"time"
 
 	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
-	"github.com/leveretmq/leveret/queue/selector"
 )
 
 // Header is the name of the table header that holds an Outcome.
@@ -18,72 +16,187 @@ const Header = "x-outcome"
 // and repeating a longer one could make the properties exceed a consumer's frame size.
 const MaxIDBytes = 1024
 
-var results = [...]string{"acked", "rejected", "expired", "maxlen", "delivery_limit", "cancelled"}
+// The results with which a message leaves its queue, besides the reasons of dead letters.
+const (
+	Acked     = "acked"
+	Cancelled = "cancelled"
+)
+
+// The results that only an amendment has.
+const (
+	Succeeded = "succeeded"
+	Raised    = "raised"
+	Retried   = "retried"
+	Dismissed = "dismissed"
+)
+
+var results = [...]string{Acked, "rejected", "expired", "maxlen", "delivery_limit", Cancelled,
+	Succeeded, Raised, Retried, Dismissed}
 
 // Results returns the valid values of Outcome.Result.
 func Results() []string { return slices.Clone(results[:]) }
 
-// Outcome says how a message left its queue. The header omits empty strings and zero times.
-type Outcome struct {
-	Queue, ID, Result string
-	Attempts          int64  // number of deliveries
-	Consumer          string // the consumer tag of the last delivery
-	// The times of the publication, the last delivery and the completion, in Unix milliseconds.
-	PublishedAt, DeliveredAt, FinishedAt int64
+// IsFailure reports whether a task with this result was neither processed nor withdrawn.
+func IsFailure(result string) bool {
+	switch result {
+	case Acked, Cancelled, Succeeded, Retried, Dismissed:
+		return false
+	}
+	return true
 }
 
-// Failed reports whether the message was neither processed nor withdrawn.
-func (o *Outcome) Failed() bool { return o.Result != "acked" && o.Result != "cancelled" }
+// Outcome says how a message left its queue. Times are in Unix milliseconds. The header omits empty strings and zero
+// times.
+type Outcome struct {
+	Queue, ID, Result       string
+	Key                     string    // what key-by selects
+	Attempts                int64     // number of deliveries
+	Attempt                           // the last one
+	Earlier                 []Attempt // oldest first
+	PublishedAt, FinishedAt int64
+	BodyOmitted             bool
+	Amendment
+}
+
+// Attempt describes one delivery.
+type Attempt struct {
+	Consumer string // the tag
+	queue.Worker
+	DeliveredAt int64
+	Error       string
+}
+
+// AttemptOf converts a delivery.
+func AttemptOf(a *queue.Attempt) Attempt {
+	out := Attempt{Consumer: a.Consumer, Worker: a.Worker}
+	if !a.DeliveredAt.IsZero() {
+		out.DeliveredAt = a.DeliveredAt.UnixMilli()
+	}
+	if a.Error != "" {
+		out.Error = Shorten(a.Error, queue.MaxErrorBytes)
+	}
+	return out
+}
+
+// Amendment is the part of an Outcome that is set if it replaces the result of an earlier entry.
+type Amendment struct {
+	AmendsSeq    int64 // the offset of that entry plus 1
+	AmendsResult string
+	AmendedAt    int64
+	By           string // the user who has dismissed the failure, or the name of the worker that has reported the result
+	Traceback    string
+}
+
+// Failed reports whether the result is a failure.
+func (o *Outcome) Failed() bool { return IsFailure(o.Result) }
+
+// Decides reports whether the entry is the latest outcome of its task if no other follows. The event of a retry can
+// arrive after the next run has ended.
+func (o *Outcome) Decides() bool { return o.Result != Retried }
 
 // Processing returns the milliseconds from the last delivery to the completion, or false if they are unknown. An
 // expired, dropped or cancelled message may have waited in its queue since that delivery.
 func (o *Outcome) Processing() (ms int64, ok bool) {
-	endsDelivery := o.Result == "acked" || o.Result == "rejected" || o.Result == "delivery_limit"
+	endsDelivery := slices.Contains([]string{Acked, "rejected", "delivery_limit", Succeeded, Raised, Retried}, o.Result)
 	return o.FinishedAt - o.DeliveredAt, endsDelivery && o.DeliveredAt > 0 && o.FinishedAt >= o.DeliveredAt
 }
 
 // The fields of the header.
 const (
-	fieldQueue       = "queue"
-	fieldID          = "id"
-	fieldResult      = "result"
-	fieldAttempts    = "attempts"
-	fieldConsumer    = "consumer"
-	fieldPublishedAt = "published-at"
-	fieldDeliveredAt = "delivered-at"
-	fieldFinishedAt  = "finished-at"
+	fieldQueue        = "queue"
+	fieldID           = "id"
+	fieldKey          = "key"
+	fieldResult       = "result"
+	fieldAttempts     = "attempts"
+	fieldConsumer     = "consumer"
+	fieldConnection   = "connection"
+	fieldHost         = "host"
+	fieldUser         = "user"
+	fieldError        = "error"
+	fieldEarlier      = "earlier-attempts"
+	fieldPublishedAt  = "published-at"
+	fieldDeliveredAt  = "delivered-at"
+	fieldFinishedAt   = "finished-at"
+	fieldBodyOmitted  = "body-omitted"
+	fieldAmendsSeq    = "amends-seq"
+	fieldAmendsResult = "amends-result"
+	fieldAmendedAt    = "amended-at"
+	fieldBy           = "by"
+	fieldTraceback    = "traceback"
 )
+
+// Copy returns the entry for a message. It appends the properties to *buf, and shares the rest with c.
+func (o *Outcome) Copy(buf *[]byte, c queue.Content) queue.Content {
+	from := len(*buf)
+	*buf = o.AppendProperties(*buf, c.Props)
+	entry := queue.Content{Route: c.Route, Props: (*buf)[from:]}
+	if !o.BodyOmitted { // an envelope is valid only with its body
+		entry.Body, entry.Shared, entry.Native = c.Body, c.Shared, c.Native
+	}
+	return entry
+}
 
 // AppendProperties appends the valid, encoded properties props to dst, with o as the first header. It
 // drops any x-outcome that the publisher has set. It splices the encoding instead of parsing it, because
 // it runs for every finished message.
 func (o *Outcome) AppendProperties(dst, props []byte) []byte {
 	before, headers, after := splitAtHeaders(props)
-	if bytes.Contains(headers, []byte(Header)) {
+	if bytes.Contains(headers, []byte(Header)) || o.BodyOmitted && bytes.Contains(headers, []byte(celeryArgs)) {
 		if t, err := message.ParseFields(headers); err == nil {
-			headers = message.AppendTable(nil, WithoutOutcome(t))[4:]
+			headers = message.AppendTable(nil, slices.DeleteFunc(t, func(f message.Field) bool {
+				return f.Name == Header || o.BodyOmitted && (f.Name == celeryArgs || f.Name == celeryKeywordArgs)
+			}))[4:]
 		}
 	}
 	dst = binary.BigEndian.AppendUint16(dst, binary.BigEndian.Uint16(before)|message.FlagHeaders)
-	dst = append(dst, before[2:]...)
-	outer := len(dst)
-	dst = append(message.AppendShortString(message.AppendUint32(dst, 0), Header), 'F')
-	inner := len(dst)
-	dst = o.appendFields(message.AppendUint32(dst, 0))
-	binary.BigEndian.PutUint32(dst[inner:], uint32(len(dst)-inner-4))
-	dst = append(dst, headers...)
-	binary.BigEndian.PutUint32(dst[outer:], uint32(len(dst)-outer-4))
-	return append(dst, after...)
+	dst, outer := beginSized(append(dst, before[2:]...))
+	dst, inner := beginSized(append(message.AppendShortString(dst, Header), 'F'))
+	dst = endSized(o.appendFields(dst), inner)
+	return append(endSized(append(dst, headers...), outer), after...)
+}
+
+// beginSized and endSized enclose the contents of a table or an array.
+func beginSized(dst []byte) (out []byte, start int) { return message.AppendUint32(dst, 0), len(dst) }
+
+func endSized(dst []byte, start int) []byte {
+	binary.BigEndian.PutUint32(dst[start:], uint32(len(dst)-start-4))
+	return dst
 }
 
 func (o *Outcome) appendFields(dst []byte) []byte {
 	if len(o.ID) <= MaxIDBytes {
-		dst = appendText(dst, fieldID, o.ID) // first, because the index reads nothing else
+		dst = appendText(dst, fieldID, o.ID)
 	}
-	dst = appendText(appendText(dst, fieldQueue, o.Queue), fieldResult, o.Result)
-	dst = appendText(appendInt(dst, fieldAttempts, o.Attempts), fieldConsumer, o.Consumer)
-	dst = appendTime(appendTime(dst, fieldPublishedAt, o.PublishedAt), fieldDeliveredAt, o.DeliveredAt)
-	return appendTime(dst, fieldFinishedAt, o.FinishedAt)
+	if len(o.Key) <= MaxIDBytes {
+		dst = appendText(dst, fieldKey, o.Key)
+	}
+	dst = appendText(appendText(dst, fieldQueue, o.Queue), fieldResult, o.Result) // the index reads no further
+	dst = o.Attempt.appendFields(appendInt(dst, fieldAttempts, o.Attempts))
+	dst = appendTime(appendTime(dst, fieldPublishedAt, o.PublishedAt), fieldFinishedAt, o.FinishedAt)
+	if len(o.Earlier) > 0 {
+		var list, table int
+		dst, list = beginSized(append(message.AppendShortString(dst, fieldEarlier), 'A'))
+		for i := range o.Earlier {
+			dst, table = beginSized(append(dst, 'F'))
+			dst = endSized(o.Earlier[i].appendFields(dst), table)
+		}
+		dst = endSized(dst, list)
+	}
+	if o.BodyOmitted {
+		dst = append(message.AppendShortString(dst, fieldBodyOmitted), 't', 1)
+	}
+	if o.AmendsSeq != 0 {
+		dst = appendText(appendInt(dst, fieldAmendsSeq, o.AmendsSeq), fieldAmendsResult, o.AmendsResult)
+		dst = appendText(appendTime(dst, fieldAmendedAt, o.AmendedAt), fieldBy, o.By)
+		dst = appendText(dst, fieldTraceback, o.Traceback)
+	}
+	return dst
+}
+
+func (a *Attempt) appendFields(dst []byte) []byte {
+	dst = appendText(appendText(dst, fieldConsumer, a.Consumer), fieldConnection, a.Connection)
+	dst = appendText(appendText(dst, fieldHost, a.Host), fieldUser, a.User)
+	return appendText(appendTime(dst, fieldDeliveredAt, a.DeliveredAt), fieldError, a.Error)
 }
 
 func appendText(dst []byte, name, value string) []byte {
@@ -154,55 +267,66 @@ func outcomeFields(props []byte) []byte {
 	return findField(headers, Header, 'F')
 }
 
-// idOf returns the ID in the x-outcome of encoded properties, or nil. It does not allocate.
-func idOf(props []byte) []byte { return findField(outcomeFields(props), fieldID, 'S') }
+// head holds the fields of an x-outcome that the index needs. They alias the properties.
+type head struct{ id, key, queue, result []byte }
+
+// headOf returns the head of the x-outcome in encoded properties. It does not allocate.
+func headOf(props []byte) (h head) {
+	_ = message.ScanTable(outcomeFields(props), func(name []byte, typ byte, value []byte) bool { // see findField
+		if typ == 'S' {
+			switch value = value[4:]; string(name) {
+			case fieldID:
+				h.id = value
+			case fieldKey:
+				h.key = value
+			case fieldQueue:
+				h.queue = value
+			case fieldResult:
+				h.result = value
+			}
+		}
+		return h.id == nil || h.queue == nil || h.result == nil
+	})
+	return h
+}
 
 // ParseOutcome returns the x-outcome in encoded properties, or false if there is none. Any client may
 // publish to a history stream, so a field of the wrong type is left empty.
 func ParseOutcome(props []byte) (o Outcome, ok bool) {
-	fields := outcomeFields(props)
-	t, err := message.ParseFields(fields)
-	if len(fields) == 0 || err != nil {
+	t, err := message.ParseFields(outcomeFields(props))
+	if len(t) == 0 || err != nil {
 		return o, false
 	}
-	text := func(name string) string { return string(findField(fields, name, 'S')) }
-	number := func(name string) int64 {
-		v, _ := t.Get(name)
-		n, _ := message.Int(v)
-		return n
+	o = Outcome{Queue: get[string](t, fieldQueue), ID: get[string](t, fieldID), Key: get[string](t, fieldKey),
+		Result: get[string](t, fieldResult), Attempts: getInt(t, fieldAttempts), Attempt: parseAttempt(t),
+		PublishedAt: getInt(t, fieldPublishedAt), FinishedAt: getInt(t, fieldFinishedAt),
+		BodyOmitted: get[bool](t, fieldBodyOmitted)}
+	for _, v := range get[message.Array](t, fieldEarlier) {
+		if a, ok := v.(message.Table); ok && len(o.Earlier) < queue.MaxEarlierAttempts {
+			o.Earlier = append(o.Earlier, parseAttempt(a))
+		}
 	}
-	return Outcome{Queue: text(fieldQueue), ID: text(fieldID), Result: text(fieldResult),
-		Attempts: number(fieldAttempts), Consumer: text(fieldConsumer), PublishedAt: number(fieldPublishedAt),
-		DeliveredAt: number(fieldDeliveredAt), FinishedAt: number(fieldFinishedAt)}, true
-}
-
-// Failed is the Filter.Result that selects every result for which Outcome.Failed is true.
-const Failed = "failed"
-
-// Filter selects finished messages. A zero field matches any outcome.
-type Filter struct {
-	ID, Queue, Result string
-	Name              string
-	NameBy            selector.Selector // see the function Name
-	Since, Until      int64             // FinishedAt is at least Since and less than Until
-	SkipCancelled     bool
-}
-
-// Match returns the outcome of a message, and reports whether there is one and the message passes f.
-func (f *Filter) Match(c *queue.Content) (Outcome, bool) {
-	if f.ID != "" && string(idOf(c.Props)) != f.ID || f.Name != "" && Name(c, f.NameBy) != f.Name {
-		return Outcome{}, false
+	if seq := getInt(t, fieldAmendsSeq); seq != 0 {
+		o.Amendment = Amendment{seq, get[string](t, fieldAmendsResult), getInt(t, fieldAmendedAt),
+			get[string](t, fieldBy), get[string](t, fieldTraceback)}
 	}
-	o, ok := ParseOutcome(c.Props)
-	return o, ok && (f.Queue == "" || f.Queue == o.Queue) &&
-		(f.Result == "" || f.Result == o.Result || f.Result == Failed && o.Failed()) &&
-		(f.Since == 0 || o.FinishedAt >= f.Since) && (f.Until == 0 || o.FinishedAt < f.Until) &&
-		(!f.SkipCancelled || o.Result != "cancelled")
+	return o, true
 }
 
-// clockSkew is how far the clock of a queue's node may be ahead of that of the stream's node.
-const clockSkew = 10 * time.Minute
+func parseAttempt(t message.Table) Attempt {
+	return Attempt{get[string](t, fieldConsumer), queue.Worker{Connection: get[string](t, fieldConnection),
+		Host: get[string](t, fieldHost), User: get[string](t, fieldUser)},
+		getInt(t, fieldDeliveredAt), get[string](t, fieldError)}
+}
 
-// EarliestStored returns the Unix milliseconds before which the stream has stored no match. Until gives no such
-// bound, because a copy can wait for its stream for any time.
-func (f *Filter) EarliestStored() int64 { return f.Since - clockSkew.Milliseconds() }
+func get[T any](t message.Table, name string) T {
+	v, _ := t.Get(name)
+	typed, _ := v.(T)
+	return typed
+}
+
+func getInt(t message.Table, name string) int64 {
+	v, _ := t.Get(name)
+	n, _ := message.Int(v)
+	return n
+}

@@ -10,8 +10,9 @@ import (
 )
 
 func TestOutcomeKeepsOtherProperties(t *testing.T) {
-	want := Outcome{Queue: "q", ID: "7", Result: "acked", Attempts: 2, Consumer: "c",
-		PublishedAt: 1, DeliveredAt: 2, FinishedAt: 3}
+	want := Outcome{Queue: "q", ID: "7", Result: "acked", Key: "k", Attempts: 2, PublishedAt: 1, FinishedAt: 3,
+		Attempt: Attempt{"c", queue.Worker{Connection: "w", Host: "h", User: "u"}, 2, "e"},
+		Earlier: []Attempt{{Consumer: "first"}}, Amendment: Amendment{5, "rejected", 4, "ann", "trace"}}
 	own := message.Table{{Name: "task", Value: "mentions x-outcome"}}
 	for name, p := range map[string]message.Properties{
 		"none":       {},
@@ -20,7 +21,7 @@ func TestOutcomeKeepsOtherProperties(t *testing.T) {
 		"forged":     {Flags: message.FlagHeaders, Headers: message.Table{own[0], {Name: Header, Value: "forged"}}},
 	} {
 		props := want.AppendProperties([]byte("before"), p.Append(nil))[len("before"):]
-		if got, ok := ParseOutcome(props); !ok || got != want {
+		if got, ok := ParseOutcome(props); !ok || !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: the outcome is %+v, %t", name, got, ok)
 		}
 		got, err := message.ParseProperties(props)
@@ -66,15 +67,15 @@ func FuzzOutcome(f *testing.F) {
 		f.Add(whole[:n])
 	}
 	f.Fuzz(func(t *testing.T, props []byte) {
-		if got, ok := ParseOutcome(props); ok && got.ID != string(idOf(props)) {
-			t.Errorf("the ID is %q, but %q is indexed", got.ID, idOf(props))
+		if got, ok := ParseOutcome(props); ok && got.ID != string(headOf(props).id) {
+			t.Errorf("the ID is %q, but %q is indexed", got.ID, headOf(props).id)
 		}
 		if _, err := message.ScanProperties(props); err != nil {
 			return
 		}
 		props = o.AppendProperties(nil, props)
-		if _, err := message.ScanProperties(props); err != nil || string(idOf(props)) != o.ID {
-			t.Errorf("the copy has the ID %q: %v", idOf(props), err)
+		if _, err := message.ScanProperties(props); err != nil || string(headOf(props).id) != o.ID {
+			t.Errorf("the copy has the ID %q: %v", headOf(props).id, err)
 		}
 	})
 }

@@ -6,20 +6,22 @@ import (
 	"fmt"
 	"hash/crc32"
 	"slices"
+	"sort"
 
 	"github.com/leveretmq/leveret/internal/stream"
 	"github.com/leveretmq/leveret/queue"
 )
 
-// A run is complete at either of these sizes. They bound the memory of the incomplete run (1 MiB), and
+// A run is complete at either of these sizes. They bound the memory of the incomplete run (2 to 7 MiB), and
 // how much of the stream a node reads again after a restart.
 const (
 	runOffsetBits = 17
 	maxRunOffsets = 1 << runOffsetBits
 	maxRunBytes   = 256 << 20
+	maxRunEntries = 3 * maxRunOffsets // for the ID, the key and the trace ID
 )
 
-// An entry holds the upper bits of an ID's hash, and in the lower runOffsetBits the distance of the
+// An entry holds the upper bits of the hash of an ID, key or trace ID, and in the lower runOffsetBits the distance of the
 // message from the start of its run.
 type entry uint64
 
@@ -36,21 +38,42 @@ func (e entry) bucket() int      { return int(e >> 56) }
 // span is the range of offsets from start to end, exclusive.
 type span struct{ start, end uint64 }
 
-// openRun is a run under construction.
+// openRun is a run under construction. Its slices are by ascending offset. They are only appended to, so searches can
+// share their arrays.
 type openRun struct {
 	span
-	entries []entry // by ascending offset; only appended to, so searches can share the array
-	bytes   int
+	entries  []entry
+	tasks    []taskHash // by distance; 0 or missing for a message that decides no task
+	failures []failure
+	bytes    int
 }
 
 func (r *openRun) isComplete() bool { return r.end-r.start >= maxRunOffsets || r.bytes >= maxRunBytes }
 
 // add extends the run by the batch that follows it.
 func (r *openRun) add(b *stream.Batch) {
-	if id := idOf(propertiesOf(b)); len(id) > 0 {
-		r.entries = append(r.entries, hashID(id)|entry(b.Offset-r.start))
-	}
 	r.end, r.bytes = b.End(), r.bytes+len(b.Data)
+	props := propertiesOf(b)
+	h := headOf(props)
+	if h.result == nil && h.id == nil {
+		return
+	}
+	distance, first := b.Offset-r.start, len(r.entries)
+	for _, term := range [...][]byte{h.id, h.key, TraceID(props)} {
+		if e := hashID(term) | entry(distance); len(term) > 0 && !slices.Contains(r.entries[first:], e) {
+			r.entries = append(r.entries, e)
+		}
+	}
+	var task taskHash
+	if len(h.id) > 0 && string(h.result) != Retried {
+		task = hashTask(h.queue, h.id)
+		r.tasks = append(append(r.tasks, make([]taskHash, int(distance)-len(r.tasks))...), task)
+	}
+	if h.result != nil && IsFailure(string(h.result)) {
+		c := queue.MessageContent(b)
+		o, _ := ParseOutcome(props)
+		r.failures = append(r.failures, failure{task, GroupOf(&c, &o), hashQueue(o.Queue), uint32(distance)})
+	}
 }
 
 // propertiesOf returns the properties of an AMQP 0-9-1 message, and nil for any other batch.
@@ -77,16 +100,20 @@ const (
 	buckets    = 256
 	tableAt    = len(fileMagic) + 8
 	headerSize = tableAt + 8*buckets + 4
-	nameFormat = "%016x-%016x-%016x.ids" // the stream's ID, and the run's start and end
+	nameFormat = "%016x-%016x-%016x" // the stream's ID, and the run's start and end
+	idsSuffix  = ".ids"
 )
 
 var errCorrupt = errors.New("the file is corrupt")
 
-func fileName(id uint64, run span) string { return fmt.Sprintf(nameFormat, id, run.start, run.end) }
+func fileName(id uint64, run span) string {
+	return fmt.Sprintf(nameFormat, id, run.start, run.end) + idsSuffix
+}
 
+// parseFileName parses the name of either file of a run.
 func parseFileName(name string) (id uint64, run span, ok bool) {
 	_, err := fmt.Sscanf(name, nameFormat, &id, &run.start, &run.end)
-	return id, run, err == nil && name == fileName(id, run) && run.start < run.end
+	return id, run, err == nil && (name == fileName(id, run) || name == failuresName(id, run)) && run.start < run.end
 }
 
 // encode returns the contents of the run's file. last is the fingerprint of its last batch.
@@ -120,31 +147,40 @@ func readHeader(dir Directory, name string) ([]byte, error) {
 	return header, nil
 }
 
-// readEntries returns the entries of a file that have a hash, by ascending offset.
-func readEntries(dir Directory, name string, hash entry) (found []entry, err error) {
+// readEntries returns the entries of a file that have one of the hashes, which must be sorted.
+func readEntries(dir Directory, name string, hashes []entry) (found []entry, err error) {
 	header, err := readHeader(dir, name)
-	if err != nil {
-		return nil, err
+	var bucket []byte
+	for i := 0; i < len(hashes) && err == nil; i++ {
+		hash := hashes[i]
+		if i == 0 || hash.bucket() != hashes[i-1].bucket() {
+			bucket, err = readBucket(dir, name, header, hash.bucket(), bucket)
+		}
+		at := func(n int) entry { return entry(binary.LittleEndian.Uint64(bucket[8*n:])) }
+		n := sort.Search(len(bucket)/8, func(n int) bool { return at(n) >= hash })
+		for ; n < len(bucket)/8 && at(n).hash() == hash; n++ {
+			found = append(found, at(n))
+		}
 	}
-	at, from := tableAt+8*hash.bucket(), uint32(0)
-	if hash.bucket() > 0 {
+	return found, err
+}
+
+// readBucket reads and verifies the entries of a bucket. It reuses buf.
+func readBucket(dir Directory, name string, header []byte, bucket int, buf []byte) ([]byte, error) {
+	at, from := tableAt+8*bucket, uint32(0)
+	if bucket > 0 {
 		from = binary.LittleEndian.Uint32(header[at-8:])
 	}
 	to := binary.LittleEndian.Uint32(header[at:])
-	if from > to || to > maxRunOffsets {
+	if from > to || to > maxRunEntries {
 		return nil, errCorrupt
 	}
-	bucket := make([]byte, 8*(to-from))
-	if err := dir.ReadAt(name, bucket, int64(headerSize)+8*int64(from)); err != nil {
+	buf = slices.Grow(buf[:0], int(8*(to-from)))[:8*(to-from)]
+	if err := dir.ReadAt(name, buf, int64(headerSize)+8*int64(from)); err != nil {
 		return nil, err
 	}
-	if checksum(bucket) != binary.LittleEndian.Uint32(header[at+4:]) {
+	if checksum(buf) != binary.LittleEndian.Uint32(header[at+4:]) {
 		return nil, errCorrupt
 	}
-	for ; len(bucket) > 0; bucket = bucket[8:] {
-		if e := entry(binary.LittleEndian.Uint64(bucket)); e.hash() == hash {
-			found = append(found, e)
-		}
-	}
-	return found, nil
+	return buf, nil
 }

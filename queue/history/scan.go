@@ -66,6 +66,7 @@ type scanner struct {
 	Coverage
 	store    *stream.Store
 	end      uint64 // the offsets from here on are done
+	first    uint64 // the oldest offset that the scan may reach
 	deadline time.Time
 	bytes    uint64
 	window   []scannedEntry
@@ -85,6 +86,7 @@ func (s *scanner) run(ctx context.Context, visit func(*Task) bool) error {
 		if s.Archive {
 			first = status.Start
 		}
+		s.first = first
 		jumps := s.store.Jumps()
 		run := jumps.RunBefore(s.end)
 		if s.end = run.End; s.end <= first {
@@ -139,8 +141,9 @@ func (s *scanner) readWindow(ctx context.Context, start uint64) (complete bool, 
 				continue
 			}
 			c, e := queue.MessageContent(b), scannedEntry{Task: Task{Seq: b.Offset + 1}, storedAt: b.Time}
-			if e.Outcome, e.matches = s.Match(&c); e.matches {
-				e.Name = Name(&c, s.NameBy)
+			if o, ok := s.Match(&c); ok {
+				e.Task, e.matches = newTask(b.Offset, &c, o, s.NameBy), true
+				e.Replaces = s.Replaces(&o) && uint64(o.AmendsSeq) > s.first
 			}
 			s.window = append(s.window, e)
 		}

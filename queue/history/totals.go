@@ -26,8 +26,20 @@ type Totals struct {
 	Other  Total // the tasks whose names came after the first MaxNames
 }
 
-// Add counts a task.
+func (t *Total) count(result string, n int) {
+	if t.Count += n; IsFailure(result) {
+		t.Failed += n
+	}
+	if i := slices.Index(results[:], result); i >= 0 { // a client can publish any result to the stream
+		t.Results[i] += n
+	}
+}
+
+// Add counts a task. A dismissed failure has still failed.
 func (ts *Totals) Add(task *Task) {
+	if task.Result == Dismissed && task.Replaces {
+		return
+	}
 	if ts.byName == nil {
 		ts.byName = map[string]*Total{}
 	}
@@ -37,12 +49,9 @@ func (ts *Totals) Add(task *Task) {
 		ts.byName[task.Name] = t
 	}
 	t = cmp.Or(t, &ts.Other)
-	t.Count++
-	if task.Failed() {
-		t.Failed++
-	}
-	if i := slices.Index(results[:], task.Result); i >= 0 { // a client can publish any result to the stream
-		t.Results[i]++
+	if t.count(task.Result, 1); task.Replaces { // that entry may be on the next page
+		t.count(task.AmendsResult, -1)
+		return
 	}
 	if ms, ok := task.Processing(); ok {
 		t.Timed++

@@ -20,6 +20,7 @@ type streamIndex struct {
 	// them without the lock.
 	contents
 	unreadable []span        // the runs whose files a search could not read
+	wantedFrom *uint64       // the next update must also read the archive from this offset
 	requested  chan struct{} // closed after the next update; nil if none is requested
 	updating   bool          // a goroutine is in runUpdates
 }
@@ -40,7 +41,7 @@ func (s *streamIndex) publish(c contents) {
 // report logs the first of consecutive failures. The next flush or search tries again.
 func (s *streamIndex) report(err error) {
 	failed := err != nil && !errors.Is(err, stream.ErrDeleted) && s.x.ctx.Err() == nil
-	if store := s.x.stores.Find(s.id); failed && !s.failing && store != nil {
+	if store := s.x.find(s.id); failed && !s.failing && store != nil {
 		s.x.logger.Warn("cannot update the ID index of a history stream; searches skip the unindexed messages "+
 			"until the cause is fixed", "vhost", store.Name().VHost, "stream", store.Name().Stream, "err", err)
 	}
@@ -49,7 +50,7 @@ func (s *streamIndex) report(err error) {
 
 // update makes the index cover the stream's local, committed messages.
 func (s *streamIndex) update() error {
-	if store := s.x.stores.Find(s.id); store != s.store || store == nil {
+	if store := s.x.find(s.id); store != s.store || store == nil {
 		s.publish(contents{})
 		if err := s.load(store); err != nil || store == nil {
 			return err
@@ -57,14 +58,17 @@ func (s *streamIndex) update() error {
 	}
 	status := s.store.Status()
 	s.x.mu.Lock()
-	unreadable := s.unreadable
-	s.unreadable = nil
+	unreadable, wantedFrom := s.unreadable, s.wantedFrom
+	s.unreadable, s.wantedFrom = nil, nil
 	s.x.mu.Unlock()
 	err := s.removeRuns(func(r span) bool { return r.end <= status.Start || slices.Contains(unreadable, r) })
 	if err != nil {
 		return err
 	}
 	from, tail, indexed := status.LocalStart, s.tail, s.runs
+	if wantedFrom != nil {
+		from = min(from, max(*wantedFrom, status.Start))
+	}
 	hasTail := tail.end > max(tail.start, status.Start)
 	if hasTail {
 		indexed = append(slices.Clone(indexed), tail.span)
@@ -88,13 +92,17 @@ func (s *streamIndex) load(store *stream.Store) error {
 	if err != nil {
 		return err
 	}
-	var runs []span
-	var stale []string
+	var runs, stale []span
 	for _, name := range names {
 		switch id, r, ok := parseFileName(name); {
 		case !ok || id != s.id:
-		case store == nil || r.end > store.Status().Committed || len(runs) > 0 && r.start < runs[len(runs)-1].end:
-			stale = append(stale, name)
+		case name != fileName(id, r):
+			if _, ok := slices.BinarySearch(names, fileName(id, r)); !ok {
+				stale = append(stale, r)
+			}
+		case store == nil || r.end > store.Status().Committed || len(runs) > 0 && r.start < runs[len(runs)-1].end,
+			isLocal(store, r) && !slices.Contains(names, failuresName(id, r)): // as the previous release leaves it
+			stale = append(stale, r)
 		default:
 			runs = append(runs, r)
 		}
@@ -107,15 +115,25 @@ func (s *streamIndex) load(store *stream.Store) error {
 		} else if ok {
 			break
 		}
-		runs, stale = runs[:len(runs)-1], append(stale, fileName(s.id, last))
+		runs, stale = runs[:len(runs)-1], append(stale, last)
 	}
-	for _, name := range stale {
-		if err := s.x.dir.Remove(name); err != nil {
+	for _, r := range stale {
+		if err := s.removeFiles(r); err != nil {
 			return err
 		}
 	}
 	s.publish(contents{store: store, runs: runs})
 	return nil
+}
+
+// isLocal reports whether the files of a run can be rebuilt without the archive.
+func isLocal(store *stream.Store, r span) bool {
+	status := store.Status()
+	return max(r.start, status.Start) >= status.LocalStart
+}
+
+func (s *streamIndex) removeFiles(r span) error {
+	return errors.Join(s.x.dir.Remove(fileName(s.id, r)), s.x.dir.Remove(failuresName(s.id, r)))
 }
 
 // describes reports whether the file of a run was built from the messages of store. It trusts a run that
@@ -125,7 +143,7 @@ func (s *streamIndex) describes(store *stream.Store, r span) (bool, error) {
 	if err != nil {
 		return false, nil
 	}
-	for b, err := range localBatches(s.x.ctx, store, span{r.end - 1, r.end}) {
+	for b, err := range batches(s.x.ctx, store, span{r.end - 1, r.end}, false) {
 		return err == nil && fingerprint(b) == binary.LittleEndian.Uint64(header[len(fileMagic):]), err
 	}
 	return true, nil
@@ -138,7 +156,7 @@ func (s *streamIndex) removeRuns(obsolete func(span) bool) (err error) {
 	s.publish(c)
 	for _, r := range before {
 		if obsolete(r) {
-			err = errors.Join(err, s.x.dir.Remove(fileName(s.id, r)))
+			err = errors.Join(err, s.removeFiles(r))
 		}
 	}
 	return err
@@ -147,7 +165,7 @@ func (s *streamIndex) removeRuns(obsolete func(span) bool) (err error) {
 // extend adds the messages below end to r, and writes each run that this completes. The remainder
 // becomes the tail if isTail is set, and is otherwise written too.
 func (s *streamIndex) extend(r openRun, end uint64, isTail bool) error {
-	for b, err := range localBatches(s.x.ctx, s.store, span{r.end, end}) {
+	for b, err := range batches(s.x.ctx, s.store, span{r.end, end}, r.end < s.store.Status().LocalStart) {
 		if err != nil {
 			return err
 		}
@@ -176,9 +194,12 @@ func (s *streamIndex) write(r *openRun, last uint64) error {
 	if r.start == r.end {
 		return nil
 	}
-	name := fileName(s.id, r.span)
-	if err := s.x.dir.Write(name, r.encode(last)); err != nil {
-		return errors.Join(err, s.x.dir.Remove(name))
+	err := s.writeFailures(r)
+	if err == nil {
+		err = s.x.dir.Write(fileName(s.id, r.span), r.encode(last))
+	}
+	if err != nil {
+		return errors.Join(err, s.removeFiles(r.span))
 	}
 	c, at := s.contents, len(s.runs)
 	for at > 0 && c.runs[at-1].start > r.start {
@@ -191,13 +212,17 @@ func (s *streamIndex) write(r *openRun, last uint64) error {
 	return nil
 }
 
-// localBatches iterates over the committed batches that overlap s and are not only in the archive. An
-// error ends the iteration.
-func localBatches(ctx context.Context, store *stream.Store, s span) iter.Seq2[*stream.Batch, error] {
+// batches iterates over the committed batches that overlap s. Unless archived is set, it skips those that are only in
+// the archive. An error ends the iteration.
+func batches(ctx context.Context, store *stream.Store, s span, archived bool) iter.Seq2[*stream.Batch, error] {
 	return func(yield func(*stream.Batch, error) bool) {
 		var buf []byte
 		for s.start < s.end {
-			p, err := store.ReadLocal(s.start, &buf)
+			read := store.ReadLocal
+			if archived && s.start < store.Status().LocalStart {
+				read = store.Read
+			}
+			p, err := read(s.start, &buf)
 			if err = errors.Join(err, ctx.Err()); err != nil {
 				yield(nil, err)
 				return

@@ -119,6 +119,11 @@ func (m *Manager) findLocal(ctx context.Context, req findRequest) (res response,
 	if err != nil {
 		return res, err
 	}
-	res.Unfinished, err = queue.Unfinished(ctx, q, req.IDs)
+	present, err := queue.Presences(ctx, q, req.IDs)
+	for _, id := range req.IDs {
+		if p := present[id]; p.Waiting || p.Running {
+			res.Unfinished = append(res.Unfinished, id)
+		}
+	}
 	return res, err
 }

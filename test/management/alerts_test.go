@@ -91,7 +91,6 @@ func TestAlertRulesAreComplete(t *testing.T) {
 func TestAlertRulesUseScrapedMetrics(t *testing.T) {
 	s := servertest.Start(t, servertest.Options{Metrics: "127.0.0.1:0", Links: bothLinkPlugins})
 	scraped := map[string]bool{}
-	scraped["rabbitmq_detailed_queue_unresolved_failures"] = true // no node exports it yet
 	for _, path := range harness.ScrapeJobs(t) {
 		for _, m := range regexp.MustCompile(`(?m)^# TYPE (\w+) (\w+)`).FindAllStringSubmatch(scrape(t, s, path), -1) {
 			if scraped[m[1]] = true; m[2] == "histogram" {

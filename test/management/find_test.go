@@ -206,8 +206,9 @@ func TestHistoryReplay(t *testing.T) {
 	}
 	b.Send("", "h", amqp.Publishing{Body: []byte("has no outcome")})
 	for request, want := range map[string]float64{
-		`"replay":true`: 3, `"replay":true,"limit":2`: 2, `"replay":true,"filter":{"seq":[2]}`: 1,
-		`"filter":{"id":"1"}`: 1, `"filter":{"id":"1","result":"acked"}`: 0, `"filter":{"id":"none"}`: 0,
+		`"replay":true`: 2, `"replay":true,"repeat":true`: 3, `"replay":true,"limit":1`: 1,
+		`"replay":true,"filter":{"seq":[2]}`: 1,
+		`"filter":{"id":"1"}`:                1, `"filter":{"id":"1","result":"acked"}`: 0, `"filter":{"id":"none"}`: 0,
 		`"filter":{"result":"rejected"}`: 2, `"filter":{"queue":"other"}`: 0,
 		`"filter":{"since":1800003600000}`: 2, `"filter":{"since":1800003600000,"until":1800007200000}`: 1,
 	} {
@@ -368,7 +369,7 @@ func TestHistoryIndexIsRebuiltAfterRestore(t *testing.T) {
 	const tasks = 140_000 // more than one index file holds
 	dir, restored := t.TempDir(), t.TempDir()
 	indexFiles := func(dir string) int {
-		names, _ := filepath.Glob(filepath.Join(dir, "history-index", "*"))
+		names, _ := filepath.Glob(filepath.Join(dir, "history-index", "*.ids"))
 		return len(names)
 	}
 	b := startTaskNode(t, servertest.Options{Dir: dir})

@@ -54,12 +54,14 @@ func messageCommands() []command {
 		{
 			use:   "replay STREAM",
 			short: "Copy finished messages from a history stream to the end of their queues",
-			long: "The command replays the messages that pass all filters. It waits until the replay ends, with no " +
-				"limit unless you set --timeout. If you interrupt the command, the replay continues.",
-			example: "replay tasks.history --result rejected --since 2026-05-01T08:00:00Z",
+			long: "The command runs each task that passes all filters once. It skips the tasks that are waiting or " +
+				"running, and those that have succeeded or were cancelled or dismissed, unless --result asks for that " +
+				"result. It waits until the replay ends, with no limit unless you set --timeout. If you interrupt the " +
+				"command, the replay continues.",
+			example: "replay tasks.history --result failed --since 2h",
 			flags:   replay,
 		},
-		listTasksCommand,
+		listTasksCommand, listFailuresCommand, dismissFailuresCommand, findTaskCommand,
 	}
 }
 
@@ -203,9 +205,9 @@ func cancelMessage(f *pflag.FlagSet) action {
 }
 
 func replay(f *pflag.FlagSet) action {
-	tasks := taskFilterFlags(f)
-	f.StringVar(&tasks.id, "id", "", "only messages with this `ID`")
-	skipCancelled := f.Bool("skip-cancelled", false, "do not replay cancelled messages")
+	tasks := failureFilterFlags(f)
+	repeat := f.Bool("repeat", false, "replay every matching entry, whatever has become of its task")
+	skipCancelled := f.Bool("skip-cancelled", false, "with --repeat, do not replay cancelled messages")
 	all := f.Bool("all", false, "replay the whole stream; required if there is no filter")
 	limit := f.Int("limit", 0, "replay at most this `NUMBER` of messages")
 	rate := f.Int("rate", 0, "replay at most this `NUMBER` of messages per second")
@@ -216,19 +218,19 @@ func replay(f *pflag.FlagSet) action {
 			return err
 		}
 		if *all != (len(filter) == 0) {
-			return r.command.argumentError(r.tool, r.args,
-				"Specify either --all, or at least one of --id, --name, --queue, --result, --since, --until.")
+			return r.command.argumentError(r.tool, r.args, filterRequired)
 		}
 		if *skipCancelled {
 			filter = append(filter, Pair{"skip_cancelled", true})
-		} else if tasks.result == "" {
-			fmt.Fprintln(r.errOut, "Warning: the replay includes cancelled messages; to skip them, add --skip-cancelled")
+		} else if *repeat && tasks.result == "" && tasks.group == "" {
+			fmt.Fprintln(r.errOut, "Warning: --repeat also replays cancelled messages; to skip them, add --skip-cancelled")
 		}
 		body := Table{{"replay", true}}
 		if len(filter) > 0 {
 			body = append(body, Pair{"filter", filter})
 		}
-		body = slices.Concat(body, Table{{"dry_run", *dryRun}}, given(f, Table{{"limit", *limit}, {"rate", *rate}}))
+		body = slices.Concat(body, Table{{"dry_run", *dryRun}},
+			given(f, Table{{"limit", *limit}, {"rate", *rate}, {"repeat", *repeat}}))
 		q, err := r.queue(r.args[0], "type")
 		if err != nil {
 			return explainMessageError(err)
@@ -254,13 +256,15 @@ func (r *run) redrive(body Table, noun, label, leftovers string) error {
 	if err != nil {
 		return err
 	}
-	r.printValue(tableOf(raw), fmt.Sprintf("%s: %v.", label, job.Moved)+r.describeTargets(&job))
+	r.printValue(tableOf(raw), fmt.Sprintf("%s: %v.", label, job.Moved)+r.describeTargets(&job)+
+		describeSkipped(&job.Skipped))
 	switch {
 	case job.State == "cancelled":
 		return failed(exitUnavailable, "the "+noun+" was cancelled before its end")
 	case job.State != "done":
 		return failed(exitUnavailable, "the "+noun+" failed: "+EscapeLine(job.Reason))
 	case job.Unroutable > 0 || job.Refused > 0:
+		r.warnIfIncomplete(job.Reason, 0)
 		return failed(exitUnavailable, fmt.Sprintf(leftovers, job.Unroutable, job.Refused))
 	}
 	return nil

@@ -15,7 +15,8 @@ var redriveCommand = command{
 	short: "Move dead letters from a dead-letter queue back to the queues that they came from",
 	long: "The command moves the messages that pass all filters. It waits until the redrive ends, with no limit " +
 		"unless you set --timeout. If you interrupt the command, the redrive continues. If a target's length limit " +
-		"could remove messages, the command warns, and asks for confirmation on a terminal.",
+		"could remove messages, the command warns, and asks for confirmation on a terminal. If a target has a history, " +
+		"the dead letters of tasks that need no further run stay in QUEUE.",
 	example: "redrive webhooks.dlq --header tenant=acme --rate 50 --dry-run",
 	flags:   redriveDeadLetters,
 	yes:     promptHelp,
@@ -26,6 +27,7 @@ func redriveDeadLetters(f *pflag.FlagSet) action {
 	limit := f.Int("limit", 0, "move at most this `NUMBER` of messages")
 	rate := f.Int("rate", 0, "move at most this `NUMBER` of messages per second")
 	keep := f.Bool("copy", false, "also leave the messages in QUEUE")
+	repeat := f.Bool("repeat", false, "also move the dead letters whose tasks have succeeded, or are waiting or running")
 	dryRun := f.Bool("dry-run", false, "only count the messages for each target queue")
 	return func(r *run) error {
 		to, err := target(r)
@@ -36,7 +38,7 @@ func redriveDeadLetters(f *pflag.FlagSet) action {
 		if err != nil {
 			return err
 		}
-		body := slices.Concat(to, selection, given(f, Table{{"limit", *limit}, {"copy", *keep}}))
+		body := slices.Concat(to, selection, given(f, Table{{"limit", *limit}, {"copy", *keep}, {"repeat", *repeat}}))
 		if q, err := r.queue(r.args[0], "type"); err != nil {
 			return r.explainMissingView(err)
 		} else if q.Type == "stream" {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"net/url"
 	"slices"
 	"time"
 
@@ -22,13 +21,14 @@ var listTasksCommand = command{
 	short: "List the finished tasks in a history stream, newest first, or their totals by name",
 	long: "A task's name is its header task, or else its property type, or else its routing key. Times are in UTC. " +
 		"The command reads the stream backwards until it has enough tasks, or with --totals to its start. " +
-		"Use --since to shorten that.",
+		"Use --since to shorten that. With --result failed, the list omits the failures that have been resolved. " +
+		"The status of an acknowledged Celery task is finished, unless an event has reported its result.",
 	example: "list_tasks celery.history --result failed",
 	flags:   listTasks,
 }
 
 // taskFilter holds the flags that list_tasks and replay share.
-type taskFilter struct{ id, name, nameBy, queue, result, since, until string }
+type taskFilter struct{ id, group, name, nameBy, queue, result, since, until string }
 
 func taskFilterFlags(f *pflag.FlagSet) *taskFilter {
 	t := &taskFilter{}
@@ -36,7 +36,7 @@ func taskFilterFlags(f *pflag.FlagSet) *taskFilter {
 	f.StringVar(&t.nameBy, "name-by", "", "take the name from this `SELECTOR`: "+selector.Syntax)
 	f.StringVar(&t.queue, "queue", "", "only messages from this `QUEUE`")
 	f.StringVar(&t.result, "result", "", "only messages with this `RESULT`: acked, rejected, expired, maxlen, "+
-		"delivery_limit, cancelled, or failed for any but acked and cancelled")
+		"delivery_limit, cancelled, dismissed, succeeded, raised, retried, or failed for any failure")
 	f.StringVar(&t.since, "since", "", "only messages that finished at or after this `TIME`"+pastTimeExamples)
 	f.StringVar(&t.until, "until", "", "only messages that finished before this `TIME`")
 	return t
@@ -44,8 +44,8 @@ func taskFilterFlags(f *pflag.FlagSet) *taskFilter {
 
 // members returns the flags that are set, under their names in the API.
 func (t *taskFilter) members(r *run) (filter Table, err error) {
-	for _, p := range (Table{{"id", t.id}, {"name", t.name}, {"name_by", t.nameBy}, {"queue", t.queue},
-		{"result", t.result}, {"since", t.since}, {"until", t.until}}) {
+	for _, p := range (Table{{"id", t.id}, {"group", t.group}, {"name", t.name}, {"name_by", t.nameBy},
+		{"queue", t.queue}, {"result", t.result}, {"since", t.since}, {"until", t.until}}) {
 		if p.Value == "" {
 			continue
 		}
@@ -96,7 +96,7 @@ func listTasks(f *pflag.FlagSet) action {
 		})
 		if err == nil {
 			r.printMessageRows(rows[:min(len(rows), *limit)],
-				plainColumns("finished_at name id queue result attempts processing_ms seq"))
+				plainColumns("finished_at name id queue result attempts processing_ms seq status error"))
 		}
 		return err
 	}
@@ -110,14 +110,12 @@ type taskScan struct {
 
 // pages calls read with the path of each page of an endpoint, until it returns no coverage.
 func (s *taskScan) pages(r *run, endpoint string, limit int, read func(string) (*api.Coverage, error)) error {
-	filter, err := s.members(r)
+	query, err := s.query(r)
 	if err != nil {
 		return err
 	}
-	query := url.Values{}
-	for _, p := range append(filter, Pair{"archive", s.archive}, Pair{"limit", min(limit, maxTasksPerRequest)}) {
-		query.Set(p.Name, fmt.Sprint(p.Value))
-	}
+	query.Set("archive", fmt.Sprint(s.archive))
+	query.Set("limit", fmt.Sprint(min(limit, maxTasksPerRequest)))
 	for where := "leveret/" + api.Path("queues", r.vhost, r.args[0]) + "/" + endpoint + "?"; ; {
 		page, err := read(where + query.Encode())
 		if err != nil || page == nil {
@@ -143,8 +141,8 @@ func listTaskTotals(r *run, scan *taskScan) error {
 		var page api.TaskTotals
 		err := r.get(where, &page)
 		for _, n := range page.Items {
-			t := totals[orZero(n.Name)]
-			totals[orZero(n.Name)] = total{t.count + n.Count, t.acked + n.Results.Acked, t.failed + n.Failed,
+			t, acked := totals[orZero(n.Name)], n.Results.Acked+n.Results.Succeeded+n.Results.Retried
+			totals[orZero(n.Name)] = total{t.count + n.Count, t.acked + acked, t.failed + n.Failed,
 				t.cancelled + n.Results.Cancelled, t.timed + n.Processing.Count,
 				t.sum + n.Processing.Sum, max(t.longest, n.Processing.Max)}
 		}
