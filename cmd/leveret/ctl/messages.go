@@ -61,7 +61,7 @@ func messageCommands() []command {
 			example: "replay tasks.history --result failed --since 2h",
 			flags:   replay,
 		},
-		listTasksCommand, listFailuresCommand, dismissFailuresCommand, findTaskCommand,
+		enableHistoryCommand, listTasksCommand, listFailuresCommand, dismissFailuresCommand, findTaskCommand,
 	}
 }
 
