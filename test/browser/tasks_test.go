@@ -60,6 +60,7 @@ func TestFinishedTasks(t *testing.T) {
 	p.seeRow("Totals by name", name+"|3|1|1|1|")
 	p.click(name)
 	p.seeRow("Tasks", name+"|b|Rejected|tasks|1|")
+	p.seeRow("Tasks", name+"|a|Finished|tasks|1|") // Celery also acknowledges a task that fails
 
 	replay := func(count int, noun, bodies string) {
 		t.Helper()
@@ -70,10 +71,10 @@ func TestFinishedTasks(t *testing.T) {
 		n.wantMessages("tasks", bodies)
 	}
 	p.click("Replay all matching…")
-	p.see("2 messages will be replayed.")
-	n.finishTask(name, "after-the-preview", "acked")
+	p.see("1 message will be replayed; 1 skipped (finished with an unknown result).")
+	n.finishTask(name, "after-the-preview", "rejected")
 	n.awaitAPI(tasksAPI, `"pending":0,"copied":105`)
-	replay(2, " tasks", "a b")
+	replay(1, " task", "b")
 
 	p.clickNear("Cancelled", "Select row")
 	p.click("Replay 1 selected…")
@@ -83,7 +84,7 @@ func TestFinishedTasks(t *testing.T) {
 	p.click("Failed") // keeps the name
 	p.seeTexts("td button.name", name)
 	p.click("Replay all matching…")
-	replay(1, " task", "b")
+	replay(1, " task", "after-the-preview") // the replay of b has resolved its failure
 
 	p.fill("Task name", "other")
 	p.click("Refresh")

@@ -238,6 +238,9 @@ func findCancelAndReplay(n, viewer *node) {
 
 	p.clickNear("done", "Replay…")
 	p.click("Replay 1 message")
+	p.see("The message was skipped (cancelled).")
+	p.click("Replay even if the task needs no further run")
+	p.click("Replay 1 message")
 	p.seeRow("Matches", "Ready|0|–|–|done|")
 	n.must(running.Ack(false))
 	for _, want := range []string{"bystander", "done"} {

@@ -5,7 +5,7 @@ import { archiveNote, countMessages, countPurged, describeCount, scheduledNote }
 import { showDialog } from './dialog.js'
 import { h, setChildren } from './dom.js'
 import { formatCount, pluralize } from './format.js'
-import { describeOverflow, forEachConcurrently, runBulkJob, runRedrive } from './jobs.js'
+import { describeOverflow, describeSkipped, forEachConcurrently, runBulkJob, runRedrive } from './jobs.js'
 import { fetchAllRows, live } from './live.js'
 import { runAction } from './notifications.js'
 import { describeRefusal, isRefusedCount, requestWithCount, withoutCountLabel, withoutCountNote } from './seen.js'
@@ -13,6 +13,13 @@ import { isDown } from './status.js'
 
 /** @typedef {import('./live.js').Row} Row */
 /** @typedef {{vhost: string, name: string}} QueueRef */
+/** @typedef {import('./jobs.js').Job} Job */
+
+/** @param {Job[]} jobs */
+function skippedSuffix(jobs) {
+	const skipped = describeSkipped(...jobs)
+	return skipped && '; ' + skipped
+}
 
 /**
  * Purges or deletes queues, each with the count that the user saw. It then offers to continue with those whose count
@@ -155,8 +162,8 @@ export function bulkActions(selected, filter, rows, redraw) {
 					d.setStatus('Checking destinations…')
 					await new Promise(done => setTimeout(done, 250))
 					let movable = 0
-					let skipped = 0
-					const targets = /** @type {NonNullable<import('./jobs.js').Job['targets']>} */ ([])
+					const jobs = /** @type {Job[]} */ ([])
+					const targets = /** @type {NonNullable<Job['targets']>} */ ([])
 					await forEachConcurrently(
 						selectedQueues().filter(q => v.destination !== 'to' || q.name !== v.target),
 						signal,
@@ -173,17 +180,12 @@ export function bulkActions(selected, filter, rows, redraw) {
 								else targets.push(t)
 							}
 							movable += job?.moved ?? 0
-							skipped += job ? job.unroutable + job.refused : 0
+							if (job) jobs.push(job)
 						},
 					)
 					const overflow = await describeOverflow(targets, signal)
 					if (signal.aborted) return
-					d.setStatus(
-						overflow,
-						`${pluralize(movable, 'message')} will be moved` +
-							(skipped ? `; ${formatCount(skipped)} will be skipped (unroutable or rejected)` : '') +
-							'.',
-					)
+					d.setStatus(overflow, `${pluralize(movable, 'message')} will be moved${skippedSuffix(jobs)}.`)
 					d.confirm(`Move ${pluralize(movable, 'message')}`, movable > 0)
 				}
 				d.signal.addEventListener('abort', () => preview.abort())
@@ -192,6 +194,7 @@ export function bulkActions(selected, filter, rows, redraw) {
 			},
 			onSubmit(v) {
 				let moved = 0
+				const jobs = /** @type {Job[]} */ ([])
 				run(
 					'Moved messages from',
 					async (q, signal) => {
@@ -203,8 +206,9 @@ export function bulkActions(selected, filter, rows, redraw) {
 							signal,
 						)
 						moved += job.moved
+						jobs.push(job)
 					},
-					() => `${pluralize(moved, 'message')} moved.`,
+					() => `${pluralize(moved, 'message')} moved${skippedSuffix(jobs)}.`,
 				)
 			},
 		})

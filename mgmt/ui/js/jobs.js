@@ -19,6 +19,7 @@ import { requestSeen } from './seen.js'
  *   unroutable: number,
  *   refused: number,
  *   missed: number,
+ *   skipped?: Record<string, number>,
  *   targets?: {vhost: string, queue: string, messages: number}[],
  *   others?: number,
  * }} Job
@@ -34,13 +35,40 @@ export function verbsFor(params) {
 	return params.to === 'nowhere' ? ['Delete', 'Deleted'] : params.copy ? ['Copy', 'Copied'] : ['Move', 'Moved']
 }
 
-/** @param {Job} j */
-export const describeSkipped = j =>
+/** Why a job skips a task, for each count of its field "skipped". */
+const skipReasons = {
+	succeeded: 'already succeeded',
+	finished: 'finished with an unknown result',
+	cancelled: 'cancelled',
+	dismissed: 'dismissed',
+	waiting: 'already waiting',
+	running: 'already running',
+	parked: 'parked in its queue',
+	superseded: 'superseded by another run of the task',
+	no_body: 'no body in the history',
+}
+
+/**
+ * Returns the number of messages that jobs have skipped for each reason, without the zeros.
+ * @param {Job[]} jobs
+ */
+export const skippedTasks = jobs =>
+	Object.entries(skipReasons)
+		.map(([key, reason]) => ({ reason, count: sumOf(jobs, j => j.skipped?.[key] ?? 0) }))
+		.filter(s => s.count > 0)
+
+/** @type {(jobs: Job[], count: (j: Job) => number) => number} */
+const sumOf = (jobs, count) => jobs.reduce((n, j) => n + count(j), 0)
+
+/** @param {Job[]} jobs */
+export const describeSkipped = (...jobs) =>
 	[
-		j.unroutable && `${pluralize(j.unroutable, 'message')} skipped (unroutable)`,
-		j.refused && `${pluralize(j.refused, 'message')} skipped (destination full or down, or permission denied)`,
+		{ reason: 'unroutable', count: sumOf(jobs, j => j.unroutable) },
+		{ reason: 'destination full or down, or permission denied', count: sumOf(jobs, j => j.refused) },
+		...skippedTasks(jobs),
 	]
-		.filter(Boolean)
+		.filter(s => s.count > 0)
+		.map(s => `${pluralize(s.count, 'message')} skipped (${s.reason})`)
 		.join('; ')
 
 /**

@@ -13,7 +13,7 @@ import {
 	localZone,
 	pluralize,
 } from '../format.js'
-import { runRedrive } from '../jobs.js'
+import { runRedrive, skippedTasks } from '../jobs.js'
 import { poll } from '../live.js'
 import { liveTable } from '../live-table.js'
 import { link, updateQuery } from '../location.js'
@@ -61,7 +61,21 @@ export const resultBadges = /** @type {Record<string, [string, string]>} */ ({
 	maxlen: ['warn', 'Length limit'],
 	delivery_limit: ['warn', 'Delivery limit'],
 	cancelled: ['idle', 'Cancelled'],
+	succeeded: ['ok', 'Succeeded'],
+	raised: ['warn', 'Raised'],
+	retried: ['note', 'Retried'],
+	dismissed: ['idle', 'Dismissed'],
 })
+
+/** Celery also acknowledges a task that fails, so an acknowledgement is not shown as a success. */
+const celeryFinished = /** @type {[string, string]} */ (['idle', 'Finished'])
+
+/**
+ * @param {{result: string, status?: string | null}} task
+ * @returns {[string, string]}
+ */
+export const taskBadge = ({ result, status }) =>
+	status === 'finished' ? celeryFinished : (resultBadges[result] ?? ['idle', result])
 
 /**
  * @param {Match} m
@@ -70,7 +84,8 @@ export const resultBadges = /** @type {Record<string, [string, string]>} */ ({
 function badgeOf(m) {
 	if (m.marked && m.state === 'unacknowledged') return ['note', 'Unacknowledged, cancelled']
 	if (!m.outcome) return badges[m.state] ?? ['idle', m.state]
-	const [severity, label] = resultBadges[m.outcome.result] ?? ['idle', m.outcome.result]
+	if (m.outcome.result === 'acked' && m.properties.headers?.task) return celeryFinished
+	const [severity, label] = taskBadge(m.outcome)
 	return [severity, `Finished: ${label.toLowerCase()}`]
 }
 
@@ -230,11 +245,21 @@ const confirmReplay = ({ vhost, queue, id }, stream, m) =>
 			h('p', `A copy will be added to the end of ${queue}, and consumers will process it again.`),
 			h('p.code.preview', bodyPreview(m)),
 		],
-		async onSubmit(_, d) {
+		fields: [
+			{
+				name: 'repeat',
+				label: 'Replay even if the task needs no further run',
+				kind: 'check',
+				help: 'Otherwise it is skipped if it is waiting or running, or has since succeeded or been cancelled.',
+			},
+		],
+		async onSubmit({ repeat }, d) {
 			// With the ID, the node uses the stream's index instead of reading the stream.
-			const params = { replay: true, filter: { id, queue, seq: [m.seq] } }
+			const params = { replay: true, repeat, filter: { id, queue, seq: [m.seq] } }
 			const job = await runRedrive(vhost, stream, params, d.signal)
 			if (job.moved) return notify(`Replayed 1 message to ${queue}.`)
+			const [skipped] = skippedTasks([job])
+			if (skipped) throw new ApiError(0, { reason: `The message was skipped (${skipped.reason}).` })
 			const cause = job.refused
 				? `${queue} is full or down, or you lack the write permission on it`
 				: job.unroutable

@@ -4,7 +4,7 @@ import { h, setText } from '../dom.js'
 import { formatCount, formatDateTime, formatElapsed, pluralize } from '../format.js'
 import { renderCell } from '../live-table.js'
 import { link } from '../location.js'
-import { maxBodyBytes, resultBadges, showMessage } from '../pages/queue-find.js'
+import { maxBodyBytes, resultBadges, showMessage, taskBadge } from '../pages/queue-find.js'
 import { hasPermission } from '../session.js'
 import { linkCell, virtualTable } from '../table.js'
 import { filterSelect, tasksUrl } from './common.js'
@@ -81,7 +81,7 @@ const columnsFor = (stream, signal) => [
 		header: 'Outcome',
 		width: '140px',
 		showOnPhone: true,
-		render: (td, t) => renderCell(td, resultBadges[t.result] ?? ['idle', t.result]),
+		render: (td, t) => renderCell(td, taskBadge(t)),
 	},
 	{
 		name: 'queue',

@@ -14,6 +14,7 @@ import { nonEmpty } from './common.js'
  *   name: string | null,
  *   queue: string,
  *   result: string,
+ *   status: string,
  *   attempts: number,
  *   finished_at: number | null,
  *   processing_ms: number | null,
@@ -35,7 +36,7 @@ function confirmReplay({ vhost, name }, filter, selection) {
 			h('p', selection),
 			h(
 				'p',
-				'Each task is copied to the end of its queue and runs again, even if it has succeeded or been replayed ' +
+				'Each task is copied to the end of its queue once, unless it is waiting, is running or has succeeded ' +
 					'since. Its entry stays in the history.',
 			),
 		],
@@ -92,6 +93,6 @@ export function confirmReplayMatching(stream, { name, name_by, queue, result, si
 		result && result !== 'failed' && ` with the outcome ${result}`,
 		` that finished ${since ? `from ${formatDateTime(since)}` : 'up'} to ${formatDateTime(newest)}, `,
 		'including those that the list has not loaded. ',
-		!result && [h('b', 'This includes successful tasks.'), ' Cancelled tasks are skipped.'],
+		!result && 'A task with an ID runs again only if it has failed.',
 	])
 }

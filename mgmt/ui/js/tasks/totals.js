@@ -26,7 +26,7 @@ function addUp(pages) {
 			name,
 			label: name ?? (isOther ? '(other names)' : '(no name)'),
 			count: sum(t => t.count),
-			acked: sum(t => t.results.acked),
+			acked: sum(t => t.results.acked + t.results.succeeded + t.results.retried),
 			failed: sum(t => t.failed),
 			cancelled: sum(t => t.results.cancelled),
 			mean: sum(t => t.processing_ms.sum) / timed,
