@@ -92,7 +92,11 @@ func finishedRun(l *broker.TaskLayout, stream string, m *history.Match) taskRun 
 		b.Status = status
 	}
 	if o.AmendsSeq != 0 {
-		b.add(o.AmendedAt, o.Result, api.TaskEvent{By: o.By, Error: o.Error, Traceback: o.Traceback})
+		e := api.TaskEvent{By: o.By, Error: o.Error, Traceback: o.Traceback}
+		if o.Result == history.Dismissed {
+			e.Error = "" // the failure's own event has it
+		}
+		b.add(o.AmendedAt, o.Result, e)
 		return b.taskRun
 	}
 	b.addArrival(&m.Content, l.Queues[o.Queue], o.PublishedAt)

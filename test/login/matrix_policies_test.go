@@ -40,7 +40,7 @@ var localKeys = strings.Fields(`
 	message-ttl overflow queue-leader-locator queue-master-locator queue-mode queue-version schedule-header
 	stream-compaction stream-compaction-dirty-percent stream-compaction-max-lag stream-compaction-min-lag
 	stream-filter-size-bytes stream-max-segment-age stream-max-segment-size-bytes stream-tombstone-retention
-	target-group-size time-histograms
+	target-group-size time-histograms history-bodies key-by task-events
 `)
 
 func TestPermissionMatrixKnowsEveryPolicyKey(t *testing.T) {

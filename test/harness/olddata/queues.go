@@ -260,20 +260,26 @@ func (k queueKind) history() feature {
 		awaitResults(s)
 		s.api(http.MethodDelete, s.queuePath()+"/messages?id=m0", nil)
 		awaitResult(s, "m0", "cancelled")
-		failed := s.verifyTasks()
+		s.verifyTasks()
+		var failures, found struct{ Items []struct{ ID string } }
+		s.get(s.queuePath()+".log/failures", &failures)
+		s.equal("the unresolved failures", fmt.Sprint(failures.Items), "[{rejected}]")
+		s.get("leveret/tasks/%2F?q=acked&in=history", &found)
+		s.equal("the search", fmt.Sprint(found.Items), "[{acked}]")
 		s.api(http.MethodPost, s.queuePath()+".log/redrive", object{"filter": object{"result": "failed", "name": s.name}})
 		s.await("the replay is done", func() bool {
 			var jobs []struct{ State string }
 			s.get(s.queuePath()+".log/redrive", &jobs)
 			return len(jobs) == 1 && jobs[0].State == "done"
 		})
-		s.expect(s.name, append(s.bodies("m")[1:], slices.Repeat([]string{"rejected"}, failed)...)...)
+		s.expect(s.name, append(s.bodies("m")[1:], "rejected")...)
 	}}
 }
 
 // verifyTasks compares the pages and the totals of the history's tasks with its messages, which a crash may have
-// duplicated. It returns the number of failed tasks.
-func (s *session) verifyTasks() (failed int) {
+// duplicated.
+func (s *session) verifyTasks() {
+	failed := 0
 	var stored struct{ Items []listed }
 	s.get(s.queuePath()+".log/messages", &stored)
 	var want, got []string
@@ -301,5 +307,4 @@ func (s *session) verifyTasks() (failed int) {
 	var totals struct{ Items []total }
 	s.get(s.queuePath()+".log/tasks/totals", &totals)
 	s.equal("the totals", totals.Items, []total{{s.name, len(want), failed}})
-	return failed
 }

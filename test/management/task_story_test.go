@@ -1,0 +1,124 @@
+package management
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+
+	"github.com/leveretmq/leveret/internal/testkit"
+	"github.com/leveretmq/leveret/internal/testkit/client"
+	"github.com/leveretmq/leveret/mgmt/api"
+	"github.com/leveretmq/leveret/server/servertest"
+)
+
+// story returns the status and the events of each task that a search as guest finds.
+func (b *taskNode) story(term string) string {
+	b.t.Helper()
+	var found api.TaskSearch
+	a, err := b.request(b.t.Context(), "GET", "/api/leveret/tasks/%2F?q="+url.QueryEscape(term), "guest", nil, nil)
+	if err != nil || json.Unmarshal(a.body, &found) != nil || a.status != 200 || len(found.Unsearched) > 0 {
+		b.t.Fatalf("searching for %s: %s, %v", term, a.body, err)
+	}
+	var text strings.Builder
+	for _, s := range found.Items {
+		fmt.Fprintf(&text, "%s %s:", *s.ID, s.Status)
+		for _, e := range s.Timeline {
+			text.WriteString(strings.TrimRight(fmt.Sprintf(" %s %s%s%s", e.Event, e.User, e.By, e.Error), " "))
+		}
+		text.WriteString(";")
+	}
+	return text.String()
+}
+
+func (b *taskNode) awaitStory(term, want string) {
+	b.t.Helper()
+	testkit.Await(b.t, want, func() string { return b.story(term) }, func(got string) bool { return got == want })
+}
+
+func TestSearchTellsTheStoryOfAnOrder(t *testing.T) {
+	const trace = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
+	b := startTaskNode(t, servertest.Options{})
+	b.must(t, "PUT", "/api/policies/%2F/q", `{"pattern":"^q$","definition":{"key-by":"header:order","history-bodies":"failed"}}`)
+	b.declareTasks(amqp.Table{"x-schedule-header": "eta"})
+	b.submit(amqp.Publishing{MessageId: "a", Body: []byte("private"), Headers: amqp.Table{"order": 4711, "traceparent": trace}})
+	b.finish(requeueTask)
+	b.finish(rejectTask)
+	const failed = "published delivered guest delivered guest rejected"
+	b.awaitStory(trace, "a failed: "+failed+";")
+	b.replay(`{"filter":{"result":"failed"}}`)
+	if d := b.finish(ackTask); string(d.Body) != "private" {
+		t.Errorf("the replay has the body %q", d.Body)
+	}
+	b.submit(amqp.Publishing{MessageId: "b", Headers: amqp.Table{"order": "4711", "eta": time.Now().Add(time.Hour)}})
+	b.awaitStory(" 4711 ", "a succeeded: "+failed+" replayed guest delivered guest succeeded;"+
+		"b scheduled: published scheduled waiting;")
+
+	entries := b.must(t, "GET", messagesByID("h", "a"), "")["items"].([]any)
+	if got := entries[1].(map[string]any); got["payload"] != "" {
+		t.Errorf("the history has kept the body of a success: %v", got)
+	}
+	if job := b.replay(`{"filter":{"result":"acked"}}`); job["moved"] != 0.0 || job["skipped"].(map[string]any)["no_body"] != 1.0 {
+		t.Errorf("the replay of an entry without a body: %v", job)
+	}
+	for query, want := range map[string]int{"tasks?result=failed": 0, "tasks?result=failed&resolved=true": 1, "failures": 0} {
+		if got := b.must(t, "GET", "/api/leveret/queues/%2F/h/"+query, "")["items"].([]any); len(got) != want {
+			t.Errorf("%s lists %v", query, got)
+		}
+	}
+}
+
+func TestEventsNeedThePermissionsOfTheTask(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{})
+	b.must(t, "PUT", "/api/policies/%2F/q", `{"pattern":"^q$","definition":{"task-events":"amq.topic"}}`)
+	b.declareTasks(amqp.Table{})
+	for _, id := range []string{"forged", "real"} {
+		b.submit(amqp.Publishing{MessageId: id, Headers: amqp.Table{"task": "charge"}})
+		b.finish(ackTask)
+		b.awaitFound(id, "acked 1")
+	}
+	event := func(id string) amqp.Publishing {
+		return amqp.Publishing{Body: []byte(`{"type":"task-failed","uuid":"` + id + `","exception":"Oops()"}`)}
+	}
+	for user, read := range map[string]string{"stranger": "^other$", "colleague": "."} {
+		b.must(t, "PUT", "/api/users/"+user, `{"password":"`+user+`","tags":"management"}`)
+		b.must(t, "PUT", "/api/permissions/%2F/"+user, `{"configure":"","write":".","read":"`+read+`"}`)
+		ch := client.Open(t, strings.Replace(b.URL(), "guest:guest", user+":"+user, 1))
+		if err := ch.Confirm(false); err != nil {
+			t.Fatal(err)
+		}
+		ch.PublishTo("amq.topic", "task.failed", false, event("forged"))
+	}
+	b.PublishTo("amq.direct", "task.failed", false, event("forged"))
+	b.PublishTo("amq.topic", "task.failed", false, event("real"))
+	b.awaitStory("real", "real failed: published delivered guest finished raised Oops();")
+	b.awaitStory("forged", "forged finished: published delivered guest finished;")
+
+	const failures = "/api/leveret/queues/%2F/h/failures"
+	for _, c := range []struct {
+		user, method, path, body string
+		status                   int
+		text                     string
+	}{
+		{"stranger", "GET", "/api/leveret/tasks/%2F?q=real", "", 200, `"items":[],"unsearched":[{"queue":"q","reason":"you need`},
+		{"stranger", "GET", failures, "", 401, ""},
+		{"stranger", "DELETE", failures + "?all=true", "", 401, ""},
+		{"guest", "DELETE", failures, "", 400, "all=true"},
+		{"guest", "DELETE", failures + "?name_by=type", "", 400, "requires name"},
+		{"guest", "GET", failures + "?group=7", "", 400, "group must"},
+		{"guest", "GET", "/api/leveret/tasks/%2F?q=%20", "", 400, "q must"},
+		{"guest", "PUT", "/api/policies/%2F/q", `{"pattern":"^q$","definition":{"task-events":"e","history-bodies":"failed"}}`,
+			400, "needs the body"},
+		{"colleague", "DELETE", failures + "?all=true", "", 200, `"dismissed":1`},
+	} {
+		a, err := b.request(t.Context(), c.method, c.path, c.user, []byte(c.body), nil)
+		if err != nil || a.status != c.status || !strings.Contains(string(a.body), c.text) {
+			t.Errorf("%s %s as %s: %d %s %v; want %d and %q", c.method, c.path, c.user, a.status, a.body, err, c.status, c.text)
+		}
+	}
+	b.awaitStory("real", "real dismissed: published delivered guest finished raised Oops() dismissed colleague;")
+}
