@@ -149,7 +149,8 @@ func readHistory[R any](
 	switch {
 	case errors.Is(err, stream.ErrUnavailable) || errors.Is(err, stream.ErrDeleted):
 		err = ErrLeaderChanged
-	case err != nil && ctx.Err() == nil && !errors.Is(err, history.ErrIndexing): // the cause can name files and object stores, so only the log has it
+	case errors.Is(err, history.ErrIndexing):
+	case err != nil && ctx.Err() == nil: // the cause can name files and object stores, so only the log has it
 		b.opt.Logger.Warn("cannot search a history stream", "vhost", q.Options().VHost, "stream", q.Options().Name,
 			"err", err)
 		err = ErrHistoryUnreadable

@@ -8,10 +8,9 @@ import (
 	"github.com/leveretmq/leveret/queue"
 )
 
-// twoPhaseMove is a move that cannot be one atomic append, because a target is on another node or
-// decides about its tasks, or the source is replicated. The first phase publishes the message to the targets that do not share
-// the source's log. The second phase removes it from the source and publishes it to the remaining
-// targets.
+// twoPhaseMove is a move that cannot be one atomic append, because a target is on another node or decides about its
+// tasks, or the source is replicated. The first phase publishes the message to the targets that do not share the
+// source's log. The second phase removes it from the source and publishes it to the remaining targets.
 type twoPhaseMove struct {
 	seq     uint64
 	out     queue.Message

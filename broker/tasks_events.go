@@ -109,8 +109,9 @@ func parseEvents(body []byte) (all []amendment) {
 			continue
 		}
 		traceback := e.Traceback[max(0, len(e.Traceback)-maxTracebackBytes):]
+		// A part of a text would keep all of it in memory.
 		all = append(all, amendment{ID: []byte(e.UUID), Result: e.result(),
-			By:        strings.Clone(history.Shorten(e.Hostname, maxNameBytes)), // or the whole text would stay in memory
+			By:        strings.Clone(history.Shorten(e.Hostname, maxNameBytes)),
 			Error:     strings.Clone(history.Shorten(e.Exception, queue.MaxErrorBytes)),
 			Traceback: strings.Clone(strings.ToValidUTF8(traceback, ""))})
 	}
@@ -282,8 +283,8 @@ func (t *Tasks) listeners(ctx context.Context, source eventSource, user *User) (
 	}
 	defer s.Close()
 	for stream, queues := range streams {
-		streams[stream] = slices.DeleteFunc(queues, func(name string) bool { return s.CheckQueueAccess(name, Read) != nil })
-		if len(streams[stream]) == 0 {
+		isForbidden := func(name string) bool { return s.CheckQueueAccess(name, Read) != nil }
+		if streams[stream] = slices.DeleteFunc(queues, isForbidden); len(streams[stream]) == 0 {
 			delete(streams, stream)
 		}
 	}

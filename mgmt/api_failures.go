@@ -52,7 +52,8 @@ func (c *request) failureGroups(in *api.FailureGroupQuery) (all api.FailureGroup
 			Items: mapped(s.Groups, func(g *history.FailureGroup) api.FailureGroup {
 				t := &g.Newest
 				return api.FailureGroup{ID: t.Group.String(), Queue: t.Queue, Name: nonZero(t.Name), Cause: t.Cause(),
-					Count: g.Count, FirstAt: nonZero(g.Oldest.FinishedAt), LastAt: nonZero(t.FinishedAt), Newest: taskOf(t)}
+					Count: g.Count, FirstAt: nonZero(g.Oldest.FinishedAt), LastAt: nonZero(t.FinishedAt),
+					Newest: taskOf(t)}
 			})}
 		return err
 	})

@@ -161,9 +161,8 @@ func storiesOf(runs []taskRun) (stories []api.TaskStory) {
 	return stories
 }
 
+// storyOf merges the runs of one task. In each queue, a queued message decides the status, or else the newest entry.
 func storyOf(runs []taskRun) (s api.TaskStory) {
-	// Finished runs come first, and the runs that began earlier. The clocks of nodes differ, so the events of one run
-	// stay together, and so does the order of one stream. A dead letter follows the failure that caused it.
 	var finished, queued []taskRun
 	for _, r := range runs {
 		if r.IsQueued {
@@ -189,13 +188,14 @@ func storyOf(runs []taskRun) (s api.TaskStory) {
 	}
 	s.Status = cmp.Or(s.Status, history.Finished) // only the event of a retry is left
 	for _, r := range orderRuns(finished, queued) {
-		s.ID, s.Name, s.Key, s.TraceID = r.ID, cmp.Or(s.Name, r.Name), cmp.Or(s.Key, r.Key), cmp.Or(s.TraceID, r.TraceID)
-		s.Timeline = append(s.Timeline, r.Timeline...)
+		s.ID, s.Name, s.Key = r.ID, cmp.Or(s.Name, r.Name), cmp.Or(s.Key, r.Key)
+		s.TraceID, s.Timeline = cmp.Or(s.TraceID, r.TraceID), append(s.Timeline, r.Timeline...)
 	}
 	return s
 }
 
-// orderRuns merges the runs of each stream and each queued message by the times of their first events.
+// orderRuns sorts runs by the times of their first events. The clocks of nodes differ, so the entries of one stream
+// keep its order.
 func orderRuns(finished, queued []taskRun) (all []taskRun) {
 	type timedRun struct {
 		taskRun

@@ -20,8 +20,8 @@ const (
 
 // listTasks lists the entries of a history stream, newest first. An amendment stands in for the entry that it amends.
 func (c *request) listTasks(in *api.TaskQuery) (all api.Tasks, err error) {
-	amended := map[uint64]bool{}
-	all.Coverage, err = c.scanTasks(&in.TaskScan, in.Result == history.Failed && !in.Resolved, func(t *history.Task) bool {
+	amended, unresolved := map[uint64]bool{}, in.Result == history.Failed && !in.Resolved
+	all.Coverage, err = c.scanTasks(&in.TaskScan, unresolved, func(t *history.Task) bool {
 		if amended[uint64(t.AmendsSeq)] = true; !amended[t.Seq] {
 			all.Items = append(all.Items, taskOf(t))
 		}

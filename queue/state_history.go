@@ -41,15 +41,6 @@ func (s *state) resultOf(seq uint64) result {
 	return result(s.work.history.results.get(seq))
 }
 
-// finalResult returns the result of a message that has left its place for good, and otherwise 0. Without a history,
-// the result of a dead letter is not known.
-func (s *state) finalResult(seq uint64) result {
-	if r := s.resultOf(seq); r != 0 || s.work == nil || s.isBeingMoved(seq) {
-		return r
-	}
-	return s.work.history.deadLetters[seq]
-}
-
 // loggedResult returns the cause of the ControlDeadLettered record that recovery needs for a
 // message that is not parked, or 0 if it needs none.
 func (s *state) loggedResult(seq uint64) deadLetterReason {

@@ -1,6 +1,7 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -252,8 +253,10 @@ func (q *Queue) newBrowsedMessage(seq uint64, e *entry, state string) BrowsedMes
 		if q.state.resultOf(seq).endsDelivery() {
 			m.Attempts++
 		}
-		if r := q.state.finalResult(seq); r != 0 {
-			m.Result = r.String()
+		if w := q.state.work; w != nil && !q.state.isBeingMoved(seq) {
+			if r := cmp.Or(q.state.resultOf(seq), w.history.deadLetters[seq]); r != 0 {
+				m.Result = r.String()
+			}
 		}
 	case StateParked:
 		p := q.state.parked.get(seq)

@@ -78,7 +78,8 @@ func (s *streamIndex) writeFailures(r *openRun) error {
 	}
 	file := []byte(failuresMagic)
 	for _, part := range [][]byte{superseded, failures} {
-		file = binary.LittleEndian.AppendUint32(binary.LittleEndian.AppendUint32(file, uint32(len(part))), checksum(part))
+		file = binary.LittleEndian.AppendUint32(file, uint32(len(part)))
+		file = binary.LittleEndian.AppendUint32(file, checksum(part))
 	}
 	file = binary.LittleEndian.AppendUint32(file, checksum(file))
 	return s.x.dir.Write(failuresName(s.id, r.span), slices.Concat(file, superseded, failures))
@@ -128,7 +129,8 @@ func readFailures(dir Directory, name string, r span, superseded offsetSet, buf 
 	header := make([]byte, failuresHeaderSize)
 	err := dir.ReadAt(name, header, 0)
 	field := func(n int) uint32 { return binary.LittleEndian.Uint32(header[len(failuresMagic)+4*n:]) }
-	if err != nil || string(header[:len(failuresMagic)]) != failuresMagic || checksum(header[:len(header)-4]) != field(4) {
+	if err != nil || string(header[:len(failuresMagic)]) != failuresMagic ||
+		checksum(header[:len(header)-4]) != field(4) {
 		return nil, errors.Join(err, errCorrupt)
 	}
 	read := func(at int, size, sum uint32) ([]byte, error) {

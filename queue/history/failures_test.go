@@ -75,7 +75,8 @@ func TestUnresolvedFailuresFollowTheLatestOutcome(t *testing.T) {
 		failed := map[[2]string]uint64{}
 		add := func(count int) {
 			n.addOutcomes(count, []byte{0, 0}, func(offset uint64) Outcome {
-				o := Outcome{Queue: []string{"a", "b"}[random.IntN(2)], ID: strconv.Itoa(random.IntN(60_000)), Result: Acked}
+				o := Outcome{Queue: []string{"a", "b"}[random.IntN(2)], ID: strconv.Itoa(random.IntN(60_000)),
+					Result: Acked}
 				if random.IntN(20) == 0 {
 					o.Result = results[random.IntN(len(results))]
 				}
@@ -235,7 +236,8 @@ func BenchmarkFailures(b *testing.B) {
 	}
 	b.Run("page", func(b *testing.B) {
 		for b.Loop() {
-			if page, err := n.index.Failures(b.Context(), streamID, n.store, FailureQuery{Limit: 100}); len(page.Items) != 100 {
+			page, err := n.index.Failures(b.Context(), streamID, n.store, FailureQuery{Limit: 100})
+			if len(page.Items) != 100 {
 				b.Fatal(len(page.Items), err)
 			}
 		}

@@ -83,7 +83,7 @@ type Amendment struct {
 	AmendsSeq    int64 // the offset of that entry plus 1
 	AmendsResult string
 	AmendedAt    int64
-	By           string // the user who has dismissed the failure, or the name of the worker that has reported the result
+	By           string // the user who has dismissed the failure, or the worker that has reported the result
 	Traceback    string
 }
 

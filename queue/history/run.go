@@ -21,8 +21,8 @@ const (
 	maxRunEntries = 3 * maxRunOffsets // for the ID, the key and the trace ID
 )
 
-// An entry holds the upper bits of the hash of an ID, key or trace ID, and in the lower runOffsetBits the distance of the
-// message from the start of its run.
+// An entry holds the upper bits of the hash of an ID, key or trace ID, and in the lower runOffsetBits the distance of
+// the message from the start of its run.
 type entry uint64
 
 // hashID returns the entry for an ID at distance 0. The multiplication spreads the last bytes of the

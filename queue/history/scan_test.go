@@ -118,7 +118,8 @@ func TestTotals(t *testing.T) {
 		totals.Add(&Task{Name: fmt.Sprint(i), Outcome: Outcome{Result: "acked"}})
 	}
 	for i, result := range append(Results(), "unknown") {
-		totals.Add(&Task{Name: "7", Outcome: Outcome{Result: result, Attempt: Attempt{DeliveredAt: 1}, FinishedAt: 1 + 1<<i}})
+		totals.Add(&Task{Name: "7", Outcome: Outcome{Result: result, Attempt: Attempt{DeliveredAt: 1},
+			FinishedAt: 1 + 1<<i}})
 	}
 	want := Total{Name: "7", Count: 12, Failed: 6, Results: [...]int{2, 1, 1, 1, 1, 1, 1, 1, 1, 1}, Timed: 6,
 		ProcessingSum: 1 + 2 + 16 + 64 + 128 + 256, ProcessingMax: 256}

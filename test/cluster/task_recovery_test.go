@@ -15,7 +15,7 @@ import (
 	"github.com/leveretmq/leveret/test/harness/testcluster"
 )
 
-// startOrderCluster starts three nodes. Node 0 leads the history h, node 1 the queue q, and node 2 its dead-letter queue.
+// startOrderCluster starts three nodes, which lead the history h, the queue q and its dead-letter queue.
 func startOrderCluster(t *testing.T) []*node {
 	nodes := startCluster(t, 3)
 	awaitVoters(t, nodes)
