@@ -278,7 +278,7 @@ func TestTaskRequestsAreChecked(t *testing.T) {
 		{"auditor", "DELETE", queues + "q/messages?id=1", "", 401, ""},
 		{"worker", "DELETE", queues + "q/messages?id=1", "", 200, `"cancelled":0`},
 		{"worker", "POST", queues + "h/redrive", `{"replay":true}`, 401, ""},
-		{"auditor", "POST", queues + "h/redrive", `{"replay":true}`, 202, ""},
+		{"auditor", "POST", queues + "h/redrive", `{"filter":{"result":"acked"}}`, 202, ""},
 		{"writer", "PUT", declare, `{"arguments":{"x-history-stream":"h"}}`, 401, ""},
 		{"reader", "PUT", declare, `{"arguments":{"x-history-stream":"h"}}`, 401, ""},
 		{"guest", "PUT", declare, `{"arguments":{"x-history-stream":"new"}}`, 400, "'new' does not exist"},
@@ -340,7 +340,7 @@ func TestTaskRequestsAreChecked(t *testing.T) {
 	}
 	for { // the auditor's replay
 		a, err := b.request(t.Context(), "GET", queues+"h/redrive", "guest", nil, nil)
-		if err == nil && strings.Contains(string(a.body), `"running"`) {
+		if err == nil && strings.Contains(string(a.body), `"state":"running"`) {
 			continue
 		}
 		if !strings.Contains(string(a.body), `"moved":0,"unroutable":0,"refused":1`) {

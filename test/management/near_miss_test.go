@@ -246,7 +246,7 @@ func (b *missNode) send(r validRequest) (int, string) {
 	return a.status, fmt.Sprint(withoutVarying(v))
 }
 
-var varyingMember = regexp.MustCompile(`^((started|ended|finished|committed|delivered|published)[_-]at|` +
+var varyingMember = regexp.MustCompile(`^((started|ended|finished|committed|delivered|published|x-redrive)[_-]at|` +
 	`(min_)?age_ms|processing_ms|covered|now|csrf|checksum)$`)
 
 func withoutVarying(v any) any {

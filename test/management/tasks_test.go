@@ -60,7 +60,7 @@ func TestFinishedTasks(t *testing.T) {
 	}
 	for filter, want := range map[string]float64{`"result":"failed"`: 2, `"name":"mail"`: 3, `"name":"q"`: 1,
 		`"name":"t","name_by":"type"`: 2, `"name":"mail","id":"2"`: 1, `"result":"failed","seq":[1,2,5]`: 1} {
-		if job := b.replay(`{"dry_run":true,"filter":{` + filter + `}}`); job["moved"] != want {
+		if job := b.replay(`{"dry_run":true,"repeat":true,"filter":{` + filter + `}}`); job["moved"] != want {
 			t.Errorf("%s: got %v, want %v messages", filter, job, want)
 		}
 	}

@@ -53,7 +53,7 @@ func TestMessageCommands(t *testing.T) {
 		t.Errorf("cancel_message warns: %q", warning)
 	}
 	for words, want := range map[string]string{"cancel_message q 7": "--held\nWarning: see Celery",
-		"replay h --all": "--skip-cancelled", "reschedule_message q 7 2030-05-01": "cannot be postponed"} {
+		"replay h --all --repeat": "--skip-cancelled", "reschedule_message q 7 2030-05-01": "cannot be postponed"} {
 		if got, _ := executeStderr(t, dir, strings.Fields("queues -q "+words)...); !strings.Contains(got, want) {
 			t.Errorf("%s warns %q, want %q", words, got, want)
 		}

@@ -17,7 +17,7 @@ func TestListTasks(t *testing.T) {
 			{"name":"b","count":2,"results":{"acked":2},"processing_ms":{"count":2,"sum":20,"max":15}}]}`,
 	}}).serve(t)
 	for words, want := range map[string]string{
-		"h":           "1970-01-01T00:00:01.500Z\t\"a\\x1b[2J\"\t7\tq\tacked\t1\t\t8\nWarning: 5 older entries",
+		"h":           "1970-01-01T00:00:01.500Z\t\"a\\x1b[2J\"\t7\tq\tacked\t1\t\t8\t\t\nWarning: 5 older entries",
 		"h --totals":  "b\t3\t2\t1\t0\t20\t40\na\t1\t0\t0\t1\t\t\nWarning: the totals omit 4 tasks",
 		"h --limit 0": "Invalid value for --limit",
 		"missing":     "was not found",
