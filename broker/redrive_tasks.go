@@ -260,7 +260,7 @@ func (r *redrive) markSent(t taskTarget) bool {
 func (r *redrive) askToAdmit(name string, a *admission) (all []Verdict) {
 	err := r.undecided[name]
 	if err == nil {
-		ctx := context.WithoutCancel(r.ctx) // a job that is cancelled must still learn what it has done
+		ctx := context.WithoutCancel(r.ctx) // a cancelled job must still get the result of the call
 		err = retry(r.ctx, func() error {
 			reply, err := r.s.b.Tasks.call(ctx, taskCall{VHost: r.VHost, Name: name, Admit: a})
 			all = reply.Verdicts

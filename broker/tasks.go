@@ -15,8 +15,8 @@ import (
 )
 
 // A task is the messages that have one ID in one queue, and its latest outcome is its newest entry in the history
-// stream. A message is in its queue until the stream has stored its entry. So whoever looks first at the queue and then
-// at the stream misses no run of a task.
+// stream. A message is in its queue until the stream has stored its entry. So a search of the queue and then
+// of the stream misses no run of a task.
 //
 // Only the queue's leader decides about a task: whether a replay may run it (tasks_admit.go), and whether an event or
 // an operator may amend its outcome (tasks_amend.go). It holds the queue's decision lock from its look at the queue
