@@ -91,6 +91,7 @@ type replayEntry struct {
 	outcome    history.Outcome
 	latest     latestEntry // the zero value if no later entry decides the task
 	superseded bool        // the job also selects a later entry of the task
+	isAmended  bool        // one of those is about the same run, so that nothing is skipped
 }
 
 // dropResolved returns the entries of a replay whose tasks need another run, as far as the stream knows.
@@ -110,10 +111,10 @@ func (r *redrive) dropResolved(items []queue.BrowsedMessage, tally *RedriveJob) 
 	}
 	var kept []queue.BrowsedMessage
 	for i := range entries {
-		if v := r.judgeEntry(&entries[i]); v != verdictDone {
-			tally.Skipped[v]++
-		} else {
+		if v := r.judgeEntry(&entries[i]); v == verdictDone {
 			kept = append(kept, items[i])
+		} else if !entries[i].isAmended {
+			tally.Skipped[v]++
 		}
 	}
 	return kept, nil
@@ -140,6 +141,7 @@ func (r *redrive) findLaterEntries(items []queue.BrowsedMessage, entries []repla
 			if later.Seq > e.Seq && o.Queue == e.outcome.Queue && o.Decides() {
 				e.latest = cmp.Or(e.latest, latestEntry{later.Seq, o.Queue, o.Result})
 				e.superseded = e.superseded || isSelected
+				e.isAmended = e.isAmended || isSelected && uint64(o.AmendsSeq) == e.Seq
 			}
 			done = done && (e.superseded || later.Seq <= e.Seq)
 		}

@@ -93,6 +93,20 @@ func (e *celeryEvent) result() string {
 	return ""
 }
 
+// errorText returns the exception of the event, or "".
+func (e *celeryEvent) errorText() string {
+	switch e.Exception {
+	case "None": // a retry without an exception
+		return ""
+	case "ExceptionWithTraceback()": // billiard's wrapper, as after a hard time limit or a crash of a pool process
+		at := strings.LastIndex(e.Traceback, "\n  ") // the exception follows the last frame
+		if _, text, ok := strings.Cut(e.Traceback[at+1:], "\n"); ok && at >= 0 {
+			return cmp.Or(strings.TrimSpace(strings.TrimSuffix(strings.TrimSpace(text), `"""`)), e.Exception)
+		}
+	}
+	return e.Exception
+}
+
 // parseEvents returns the valid events with a result in a message, which has one event or a list.
 func parseEvents(body []byte) (all []amendment) {
 	list := []json.RawMessage{body}
@@ -112,7 +126,7 @@ func parseEvents(body []byte) (all []amendment) {
 		// A part of a text would keep all of it in memory.
 		all = append(all, amendment{ID: []byte(e.UUID), Result: e.result(),
 			By:        strings.Clone(history.Shorten(e.Hostname, maxNameBytes)),
-			Error:     strings.Clone(history.Shorten(e.Exception, queue.MaxErrorBytes)),
+			Error:     strings.Clone(history.Shorten(e.errorText(), queue.MaxErrorBytes)),
 			Traceback: strings.Clone(strings.ToValidUTF8(traceback, ""))})
 	}
 	return all

@@ -57,16 +57,18 @@ func (c *request) searchTasks(in *api.TaskSearchQuery) (*api.TaskSearch, error) 
 		return nil, errResponded
 	}
 	all := searchPart{Searched: map[string]string{}}
-	var names []string
+	var names, parts []string
 	if in.In != searchStreams {
-		names = slices.Sorted(maps.Keys(search.layout.Queues))
-		search.everywhere(searchQueues, &all)
+		names, parts = slices.Sorted(maps.Keys(search.layout.Queues)), []string{searchQueues}
 	}
 	if in.In != searchQueues {
-		names = append(names, search.layout.Streams...)
-		search.everywhere(searchStreams, &all)
+		names, parts = append(names, search.layout.Streams...), append(parts, searchStreams)
+	}
+	for _, part := range parts {
+		search.everywhere(part, &all)
 	}
 	result := &api.TaskSearch{Items: storiesOf(all.Runs)}
+	search.followRetries(result.Items, parts)
 	for _, name := range names {
 		if reason := search.whyIncomplete(name, all.Searched); reason != "" {
 			result.Unsearched = append(result.Unsearched, api.UnsearchedQueue{Queue: name, Reason: reason})
@@ -82,6 +84,29 @@ type taskSearch struct {
 	layout *broker.TaskLayout
 	term   string
 	limit  int
+}
+
+// maxFollowedRetries bounds the further searches of one request.
+const maxFollowedRetries = 10
+
+// followRetries completes the stories that end with a retry, by their IDs. The next message of such a task may lack the
+// key or the trace ID: Celery 5.2 copies no custom headers into it.
+func (t taskSearch) followRetries(stories []api.TaskStory, parts []string) {
+	term, left := t.term, maxFollowedRetries
+	for i, s := range stories {
+		if left == 0 || s.ID == nil || *s.ID == term || s.Timeline[len(s.Timeline)-1].Event != history.Retried {
+			continue
+		}
+		all := searchPart{Searched: map[string]string{}}
+		t.term, left = *s.ID, left-1
+		for _, part := range parts {
+			t.everywhere(part, &all)
+		}
+		runs := slices.DeleteFunc(all.Runs, func(r taskRun) bool { return valueOr(r.ID, "") != t.term })
+		if len(runs) > 0 {
+			stories[i] = storyOf(runs)
+		}
+	}
 }
 
 // everywhere adds the results of all nodes that respond.

@@ -16,6 +16,8 @@ import (
 type taskRun struct {
 	api.TaskStory
 	IsQueued bool
+	// Celery copies the headers of a replay into the task's retries. These members tell such a copy from a replay.
+	Retries, PublishedAt int64
 }
 
 // The statuses of queued messages.
@@ -23,6 +25,12 @@ const (
 	statusRunning      = "running"
 	statusWaiting      = "waiting"
 	statusDeadLettered = "dead_lettered"
+)
+
+// The events with which a run begins.
+const (
+	eventPublished = "published"
+	eventReplayed  = "replayed"
 )
 
 // statusOrder ranks what a task does in several queues. The first status is the one that an operator needs to know.
@@ -58,10 +66,13 @@ func (b *runBuilder) addArrival(c *queue.Content, work queue.WorkSettings, publi
 		b.add(cmp.Or(publishedAt, 1000*int64(seconds)), statusDeadLettered, e)
 		isDeadLetter = work.HistoryStream == ""
 	} else if at, ok := message.Int(redrivenAt); ok {
-		b.add(at, "replayed", api.TaskEvent{By: textOf(p.Headers, history.RedriveByHeader),
+		retries, _ := p.Headers.Get("retries")
+		b.Retries, _ = message.Int(retries)
+		b.PublishedAt = publishedAt
+		b.add(at, eventReplayed, api.TaskEvent{By: textOf(p.Headers, history.RedriveByHeader),
 			From: textOf(p.Headers, queue.RedriveFromHeader)})
 	} else if publishedAt != 0 {
-		b.add(publishedAt, "published", api.TaskEvent{})
+		b.add(publishedAt, eventPublished, api.TaskEvent{})
 	}
 	if due, ok := keyselector.DueTime(c.Props, work.ScheduleHeader); ok && publishedAt != 0 && due > publishedAt {
 		b.add(publishedAt, queue.StateScheduled, api.TaskEvent{DueAt: due})
@@ -161,8 +172,26 @@ func storiesOf(runs []taskRun) (stories []api.TaskStory) {
 	return stories
 }
 
+// correctRetries turns the replays that a task's retries have only inherited into publishes.
+func correctRetries(runs []taskRun) {
+	fewest := map[int64]int64{} // the retries of the replayed message, by the time of the replay
+	for _, r := range runs {
+		if e := r.Timeline[0]; e.Event == eventReplayed {
+			if n, ok := fewest[valueOr(e.At, 0)]; !ok || r.Retries < n {
+				fewest[valueOr(e.At, 0)] = r.Retries
+			}
+		}
+	}
+	for _, r := range runs {
+		if e := &r.Timeline[0]; e.Event == eventReplayed && r.Retries > fewest[valueOr(e.At, 0)] {
+			e.At, e.Event, e.By, e.From = nonZero(r.PublishedAt), eventPublished, "", ""
+		}
+	}
+}
+
 // storyOf merges the runs of one task. In each queue, a queued message decides the status, or else the newest entry.
 func storyOf(runs []taskRun) (s api.TaskStory) {
+	correctRetries(runs)
 	var finished, queued []taskRun
 	for _, r := range runs {
 		if r.IsQueued {
