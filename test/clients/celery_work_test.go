@@ -35,7 +35,7 @@ func TestCeleryRateLimit(t *testing.T) {
 	runCeleryDriver(t, 2, "rate-limit")
 }
 
-// TestCeleryTaskControl checks schedules, task control and replays with an old and a recent Celery.
+// TestCeleryTaskControl checks schedules, task control, replays and task events with an old and a recent Celery.
 func TestCeleryTaskControl(t *testing.T) {
 	t.Parallel()
 	requireInstalled(t, "python3-celery", python, "/usr/lib/python3/dist-packages/celery")
@@ -53,7 +53,7 @@ func TestCeleryTaskControl(t *testing.T) {
 			t.Cleanup(w.kill)
 			w.start()
 			script{command: []string{python, "-u", "celery/control_driver.py"}, env: w.env(),
-				steps:    []string{"preset", "run-now", "overlap", "cancel-held", "replay"},
+				steps:    []string{"preset", "run-now", "overlap", "cancel-held", "replay", "events"},
 				handlers: map[string]func(){"kill-worker": func() { w.kill(); w.start() }}}.run(t)
 		})
 	}

@@ -25,7 +25,7 @@ const celeryGuide = "guides/celery.md"
 
 // TestBadRelease follows the production checklist, the Celery guide and the shipped Prometheus files together. It
 // changes only their host names, paths and the scrape interval. A release makes some orders fail, and after the
-// rollback and the replay, each order must be charged exactly once.
+// rollback and two replays, each order must be charged exactly once.
 //
 //tier:e2e 5.6-classic
 func TestBadRelease(t *testing.T) {
@@ -53,19 +53,30 @@ func testBadRelease(s *shop) {
 	s.deploy("bad") // fails the even orders
 	s.order(8, 9)
 	s.awaitSeries(`rabbitmq_detailed_queue_messages_removed_total{queue="celery",reason="rejected"}`)
-	s.order(10, 21)
-	s.awaitFinished(21)
+	s.order(10, 20)
+	s.awaitFinished(20)
 	s.awaitSeries(`ALERTS{alertname="LeveretQueueFailureRateHigh",queue="celery"}`)
-	testkit.Equal(t, "failures", s.listed(s.guideCommand("List failures")), "8 10 12 14 16 18 20")
+	const unresolved = `rabbitmq_detailed_queue_unresolved_failures{queue="celery"}`
+	s.awaitSeries(unresolved + " == 7")
+	group := s.awaitOutput(s.guideCommand("Group failures"),
+		`(?m)^([0-9a-f]{12})\t7\tcelery\tshop\.charge\tKeyError\('currency'\)\t`)[1]
+	testkit.Equal(t, "failures", s.listed(s.guideCommand("List unresolved")), "8 10 12 14 16 18 20")
 
 	s.deploy("good")
-	replay := s.guideCommand("Preview a [replay]")
-	replay = strings.Replace(replay, "shop.report", "shop.charge", 1)
-	s.shell(1, replay)
-	s.shell(1, strings.Replace(replay, " --dry-run", "", 1))
-	s.awaitFinished(28)
+	replay := strings.Replace(s.guideCommand("[Replay]"), "GROUP", group, 1)
+	expectText(t, s.shell(1, replay), "Replayed: 7.")
+	expectText(t, s.shell(2, replay), "Replayed: 0.")
+	s.awaitFinished(27)
+	for _, order := range []string{"8", "20"} { // the second has had a countdown
+		s.awaitOutput(strings.Replace(s.guideCommand("Show a task's"), "ID", "order-"+order, 1),
+			`(?s)Task order-`+order+`: succeeded.* raised \(by celery@[^\n]*KeyError\('currency'\).*, in charge\n`+
+				`.* replayed \(by \S+, from celery\.history\).* delivered [^\n]*user shop.* succeeded \(by celery@`)
+	}
+	expectText(t, s.shell(0, replay), "Replayed: 0.")
+	testkit.Equal(t, "failures after the replay", s.listed(s.guideCommand("List unresolved")), "")
+	s.awaitSeries(unresolved + " == 0")
 
-	s.expectChargedOnce(21)
+	s.expectChargedOnce(20)
 	s.expectNoAlertFired()
 }
 
@@ -196,7 +207,7 @@ func (s *shop) deploy(release string) {
 		}
 	}
 	s.worker = s.start(harness.Program{Binary: s.python, Environ: []string{"RELEASE=" + release, "PYTHONPATH=" + s.dir,
-		"C_FORCE_ROOT=1"}, Arguments: strings.Fields("-m celery -A shop worker --concurrency 1 --task-events -l INFO")})
+		"C_FORCE_ROOT=1"}, Arguments: strings.Fields("-m celery -A shop worker --concurrency 1 -l INFO")})
 	eventually(s.t, "the worker consumes", func() bool {
 		return strings.Contains(s.shell(0, "leveret ctl list_queues name consumers"), "\ncelery\t1\n")
 	})
@@ -232,12 +243,21 @@ func sortedNumbers(matches [][]string) string {
 	return strings.Trim(fmt.Sprint(all), "[]")
 }
 
-// awaitFinished waits until the history has the given number of entries.
+// awaitOutput repeats a command until its output matches a pattern, and returns the submatches.
+func (s *shop) awaitOutput(command, pattern string) (match []string) {
+	s.t.Helper()
+	testkit.Await(s.t, command+" prints "+pattern, func() string { return s.shell(2, command) }, func(output string) bool {
+		match = regexp.MustCompile(pattern).FindStringSubmatch(output)
+		return match != nil
+	})
+	return match
+}
+
+// awaitFinished waits until the history has the given number of runs, each with the result from its worker's event.
 func (s *shop) awaitFinished(runs int) {
 	s.t.Helper()
-	testkit.Await(s.t, fmt.Sprint(runs, " finished tasks"),
-		func() string { return s.listed("leveret queues list_tasks celery.history") },
-		func(orders string) bool { return len(strings.Fields(orders)) == runs })
+	s.awaitOutput("leveret queues list_tasks celery.history --silent",
+		fmt.Sprintf(`^(.*\tcelery\t(succeeded|raised)\t.*\n){%d}$`, runs))
 }
 
 // expectChargedOnce waits until no task is left, and checks the charges of the orders from 1 to last.

@@ -4,7 +4,7 @@ import uuid
 from pathlib import Path
 
 from work_driver import api, events, queue, set_policy, wait
-from work_tasks import broken, email, report
+from work_tasks import app, broken, charge, email, report
 
 QUEUE, HISTORY = "leveret/queues/%2F/celery/", "leveret/queues/%2F/history/"
 
@@ -21,6 +21,22 @@ def wait_for(task_id, *states):
     wait(states, lambda: states == tuple(m["outcome"]["result"] if m["outcome"] else m["state"] for m in find(task_id)))
 
 
+def wait_for_results(task_id, status, *results):
+    """Waits for the status of a task, and for what its workers and operators have reported."""
+    def story():
+        [task] = api(f"leveret/tasks/%2F?q={task_id}")["items"] or [{"status": None, "timeline": []}]
+        return task["status"], sorted(e["event"] for e in task["timeline"] if "by" in e)
+
+    wait((status, results), lambda: story() == (status, sorted(results)))
+
+
+def replay(**selection):
+    job = api(HISTORY + "redrive", "POST", {"replay": True, "filter": selection})
+    wait("the replay", lambda: api(f"{HISTORY}redrive/{job['id']}")["state"] == "done")
+    job = api(f"{HISTORY}redrive/{job['id']}")
+    return job["moved"], job["skipped"]["superseded"]
+
+
 def schedule(name, **value):
     api("parameters/schedule/%2F/" + name, "PUT", {"value": {"every": "1s", "queue": "celery", **value}})
 
@@ -28,6 +44,7 @@ def schedule(name, **value):
 api("queues/%2F/history", "PUT", {"durable": True, "arguments": {"x-queue-type": "stream"}})
 # Deduplication must drop neither a retry nor a task without a message ID.
 set_policy({"schedule-header": "eta", "id-by": "correlation-id", "history-stream": "history",
+            "task-events": "celeryev", "key-by": "header:order",
             "message-deduplication": True, "deduplication-header": "message-id", "cache-ttl": 3600000})
 wait("the worker", lambda: queue().get("consumers") == 1)
 
@@ -75,3 +92,34 @@ api(HISTORY + "redrive", "POST", {"filter": {"name": broken.name, "result": "fai
 wait_for(task.id, "rejected", "acked")
 assert keys("fixed") == ["failed"], keys("fixed")
 print("ok replay")
+
+# With Celery's default acknowledgements, only the worker's events tell that a task has failed.
+wait_for_results(task.id, "finished", "replayed")
+assert app.control.enable_events(reply=True, limit=1, timeout=60)
+failing, dismissed = charge.apply_async(("order-1",), headers={"order": "4711"}), charge.delay("order-2")
+for task in (failing, dismissed):
+    wait_for_results(task.id, "failed", "retried", "retried", "raised")
+[group] = api(HISTORY + "failures/groups")["items"]
+assert (group["name"], group["count"]) == (charge.name, 2), group
+# Debian's Celery reports only a wrapper of the exception, so the broker takes the end of the traceback.
+assert group["cause"] in ("ConnectionError('no reply for #')", "ConnectionError: no reply for #"), group
+assert api(f"{HISTORY}failures?id={dismissed.id}", "DELETE")["dismissed"] == 1
+
+assert replay(group=group["id"]) == (1, 0)  # too early, so the task fails again
+wait_for_results(failing.id, "failed", "retried", "retried", "raised", "replayed", "raised")
+Path(os.environ["EVENTS"] + ".reachable").touch()
+task = charge.delay("order-3", passing_errors=1)
+wait_for_results(task.id, "succeeded", "retried", "succeeded")
+assert [replay(name=charge.name)[0], replay(result="failed")[0]] == [1, 0]
+wait_for_results("4711", "succeeded", "retried", "retried", "raised", "replayed", "raised", "replayed", "succeeded")
+assert keys("charged") == ["order-3", "order-1"], keys("charged")
+
+# A rejection and its event are one failure. The retry of a replayed task is no further replay.
+Path(os.environ["EVENTS"] + ".fixed").unlink()
+task = broken.delay("retried", retries=1)
+wait_for_results(task.id, "failed", "raised")
+Path(os.environ["EVENTS"] + ".fixed").touch()
+assert replay(id=task.id, result="failed") == (1, 0)
+wait_for_results(task.id, "succeeded", "raised", "replayed", "retried", "succeeded")
+assert api(HISTORY + "failures")["items"] == []
+print("ok events")

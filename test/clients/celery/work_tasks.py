@@ -38,10 +38,21 @@ def flaky(self, first, second):
 
 
 @app.task(acks_late=True, acks_on_failure_or_timeout=False)
-def broken(key):
+def broken(key, retries=0):
     if not os.path.exists(os.environ["EVENTS"] + ".fixed"):
         raise ValueError(key)
+    if broken.request.retries < retries:
+        raise broken.retry(countdown=0)
     record("fixed", key, os.getpid(), time.time())
+
+
+@app.task(bind=True, max_retries=2)
+def charge(self, key, passing_errors=0):
+    """Has Celery's default: the worker acknowledges the task before it runs."""
+    record("attempt", key, os.getpid(), time.time())
+    if self.request.retries < passing_errors or not os.path.exists(os.environ["EVENTS"] + ".reachable"):
+        raise self.retry(exc=ConnectionError(f"no reply for {key}"), countdown=0)
+    record("charged", key, os.getpid(), time.time())
 
 
 @app.task(acks_late=True)
