@@ -122,12 +122,19 @@ func (s *Session) AuditCancellation(q *queue.Queue, id string, r queue.CancelRes
 
 // audit records what a job has done, whether it has finished, failed or been cancelled.
 func (r *redrive) audit(state string) {
-	if r.DryRun || r.Moved == 0 {
+	skipped := 0
+	for _, n := range r.Skipped {
+		skipped += n
+	}
+	if r.DryRun || r.Moved+skipped == 0 {
 		return
 	}
 	action, details := MessagesRedriven, []any{"job", r.ID, "state", state, "from", r.opt.State}
 	if r.opt.Repeat {
 		details = append(details, "repeat", true)
+	}
+	if skipped > 0 {
+		details = append(details, "skipped", skipped)
 	}
 	switch o := &r.opt; {
 	case o.Discard:

@@ -218,7 +218,8 @@ func HistoryStreamOf(q *queue.Queue) string {
 // store publishes the copies, and waits until the stream has stored them.
 func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) error {
 	name, targets := c.q.Options().Name, []*queue.Queue{target}
-	work := cmp.Or(c.q.Settings().Work, new(queue.WorkSettings))
+	settings := c.q.Settings()
+	work := cmp.Or(settings.Work, new(queue.WorkSettings))
 	buf := historyBufferPool.Get().(*historyBuffers)
 	defer historyBufferPool.Put(buf)
 	buf.props = buf.props[:0]
@@ -227,6 +228,9 @@ func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) er
 		outcome := history.Outcome{Queue: name, ID: f.ID, Result: f.Result, Attempts: int64(f.Attempts),
 			Attempt: history.AttemptOf(&f.Attempt), PublishedAt: millisOrZero(f.PublishedAt),
 			FinishedAt: millisOrZero(f.CompletedAt), BodyOmitted: work.OmitsBodies && !history.IsFailure(f.Result)}
+		if f.Result == "expired" && settings.DeadLetterExchange != nil && wasRejected(f.Props) {
+			outcome.Result = history.Retried // the queue that has rejected the task has its failure
+		}
 		if work.KeyBy != "" {
 			outcome.Key = string(work.KeyBy.Key(f.Route, f.Props, f.Native))
 		}
@@ -249,6 +253,19 @@ func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) er
 		return err
 	}
 	return errHistoryNotStored
+}
+
+// wasRejected reports whether a message is a dead letter that consumers have given up, as those in a retry queue are.
+func wasRejected(props []byte) bool {
+	p, _ := message.ParseProperties(props)
+	deaths, _ := p.Headers.Get("x-death")
+	list, _ := deaths.(message.Array)
+	if len(list) == 0 {
+		return false
+	}
+	newest, _ := list[0].(message.Table)
+	reason, _ := stringField(newest, "reason")
+	return reason == "rejected" || reason == "delivery_limit"
 }
 
 func millisOrZero(t time.Time) int64 {

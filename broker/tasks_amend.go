@@ -19,6 +19,8 @@ type amendment struct {
 	Seq              uint64 // the entry to dismiss; for an event, the task's latest entry or an earlier one
 	At               int64  // Unix milliseconds
 	By               string
+	User             string `json:",omitempty"` // the publisher of an event, as Session.Worker names it
+	DryRun           bool   `json:",omitempty"`
 	Error, Traceback string `json:",omitempty"`
 }
 
@@ -43,6 +45,7 @@ func (t *Tasks) report(ctx context.Context, q *queue.Queue, items []amendment) (
 			all[i] = SkipRunning
 		case p.Waiting && a.Result == history.Dismissed:
 			all[i] = SkipWaiting
+		case a.DryRun:
 		default:
 			sent, ready.Items = append(sent, i), append(ready.Items, a)
 		}
@@ -112,7 +115,7 @@ func (a *amendment) choose(entries []history.Entry) (*history.Entry, Verdict) {
 	if a.Result == history.Retried { // the oldest run of which nothing is known
 		for i, e := range slices.Backward(entries) {
 			isAmended := func(later history.Entry) bool { return uint64(later.Outcome.AmendsSeq) == e.Seq }
-			if e.Outcome.Result == history.Acked && !slices.ContainsFunc(entries[:i], isAmended) {
+			if e.Outcome.Result == history.Acked && a.mayAmend(&e.Outcome) && !slices.ContainsFunc(entries[:i], isAmended) {
 				return &entries[i], verdictDone
 			}
 		}
@@ -133,10 +136,16 @@ func (a *amendment) choose(entries []history.Entry) (*history.Entry, Verdict) {
 	default:
 		applies = result == history.Acked
 	}
-	if !applies {
+	if !applies || !a.mayAmend(&e.Outcome) {
 		return nil, SkipSuperseded
 	}
 	return e, verdictDone
+}
+
+// mayAmend reports whether a is a dismissal, or an event from the user to whom the task was delivered. A failover loses
+// that user.
+func (a *amendment) mayAmend(o *history.Outcome) bool {
+	return a.Result == history.Dismissed || o.Attempts > 0 && (o.User == "" || o.User == a.User)
 }
 
 // applyTo returns the amended outcome of an entry. A message that no replay will need gets no second copy of its body.
@@ -217,15 +226,14 @@ func (s *Session) Dismiss(
 	byQueue := map[string][]amendment{}
 	for _, f := range page.Items {
 		byQueue[f.Queue] = append(byQueue[f.Queue], amendment{ID: []byte(f.ID), Result: history.Dismissed, Seq: f.Seq,
-			At: s.b.Now().UnixMilli(), By: s.opt.User.Name()})
+			At: s.b.Now().UnixMilli(), By: s.opt.User.Name(), DryRun: dryRun})
 	}
 	for name := range byQueue {
 		if err == nil {
 			err = s.CheckQueueAccess(name, Read)
 		}
 	}
-	if d.NextBefore = page.NextBefore; err != nil || dryRun {
-		d.Dismissed = len(page.Items)
+	if d.NextBefore = page.NextBefore; err != nil {
 		return d, err
 	}
 	for name, items := range byQueue {
@@ -235,7 +243,7 @@ func (s *Session) Dismiss(
 		}
 		n := len(all)
 		all = slices.DeleteFunc(all, func(v Verdict) bool { return v != verdictDone })
-		if d.Dismissed, d.Skipped = d.Dismissed+len(all), d.Skipped+n-len(all); len(all) > 0 {
+		if d.Dismissed, d.Skipped = d.Dismissed+len(all), d.Skipped+n-len(all); len(all) > 0 && !dryRun {
 			s.Audit(FailuresDismissed, name, len(all), "stream", st.Options().Name, "id", query.ID)
 		}
 	}
@@ -249,6 +257,9 @@ var ErrQueueUnreachable = errors.New("cannot reach the queue of a task")
 func (t *Tasks) dismiss(ctx context.Context, st *queue.Queue, c amendments) (all []Verdict, err error) {
 	o := st.Options()
 	if t.WorkSettings(o.VHost, c.Queue).HistoryStream != o.Name {
+		if c.Items[0].DryRun {
+			return make([]Verdict, len(c.Items)), nil
+		}
 		return t.amend(ctx, st, &c)
 	}
 	err = retry(ctx, func() error {

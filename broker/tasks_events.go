@@ -160,7 +160,7 @@ func (t *Tasks) addEvents(source eventSource, user *User, all []amendment) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, a := range all {
-		a.At = t.b.Now().UnixMilli()
+		a.At, a.User = t.b.Now().UnixMilli(), history.Shorten(source.user, maxNameBytes)
 		e, share := &taskEvent{amendment: a, source: source, user: user, received: now}, 2
 		if history.IsFailure(a.Result) {
 			share = 1
@@ -319,7 +319,7 @@ func (t *Tasks) locateEvents(
 			return recent == (e.misses == 0 && history.IsFailure(e.Result))
 		})
 		for part := range slices.Chunk(some, maxEventsPerCall) {
-			query := latestQuery{Queues: queues, User: history.Shorten(source.user, maxNameBytes), Recent: recent}
+			query := latestQuery{Queues: queues, User: part[0].User, Recent: recent}
 			for _, e := range part {
 				query.IDs = append(query.IDs, e.ID)
 			}

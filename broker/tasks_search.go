@@ -142,19 +142,28 @@ func (t *Tasks) Unresolved(ctx context.Context, in func(vhost string) bool) (all
 }
 
 func (t *Tasks) unresolvedIn(ctx context.Context, vhost string) (all []UnresolvedFailures) {
-	l, summaries := t.Layout(vhost), map[string]*history.Summary{}
-	for _, name := range l.Streams {
-		if ref := t.b.findQueueRef(vhost, name); ref != nil && ref.IsStream() {
-			if st := t.b.localQueue(ref.ID()); st != nil {
-				if s, err := t.Summarize(ctx, st, "", 0); err == nil {
-					summaries[name] = &s
-				}
+	byStream := map[string][]string{}
+	t.b.mu.RLock()
+	if v := t.b.vhosts[vhost]; v != nil {
+		for name, q := range v.queues {
+			if q.Arguments().Work == nil && q.applied.settings()["history-stream"] == nil { // work would allocate
+				continue
+			} else if stream := q.work().HistoryStream; stream != "" {
+				byStream[stream] = append(byStream[stream], name)
 			}
 		}
 	}
-	for name, work := range l.Queues {
-		if s := summaries[work.HistoryStream]; s != nil {
-			all = append(all, UnresolvedFailures{vhost, name, s.OfQueue(name)})
+	t.b.mu.RUnlock()
+	for stream, queues := range byStream {
+		ref := t.b.findQueueRef(vhost, stream)
+		if ref == nil || !ref.IsStream() {
+			continue
+		}
+		if st := t.b.localQueue(ref.ID()); st != nil {
+			s, err := t.Summarize(ctx, st, "", 0)
+			for i := 0; err == nil && i < len(queues); i++ {
+				all = append(all, UnresolvedFailures{vhost, queues[i], s.OfQueue(queues[i])})
+			}
 		}
 	}
 	slices.SortFunc(all, func(a, b UnresolvedFailures) int { return strings.Compare(a.Queue, b.Queue) })

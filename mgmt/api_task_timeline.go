@@ -64,7 +64,7 @@ func (b *runBuilder) addArrival(c *queue.Content, work queue.WorkSettings, publi
 		seconds, _ := v.(message.Timestamp)
 		e := api.TaskEvent{From: textOf(death, "queue"), Reason: textOf(death, "reason")}
 		b.add(cmp.Or(publishedAt, 1000*int64(seconds)), statusDeadLettered, e)
-		isDeadLetter = work.HistoryStream == ""
+		isDeadLetter = work.HistoryStream == "" || e.Reason != "expired" // or else it is back from a retry queue
 	} else if at, ok := message.Int(redrivenAt); ok {
 		retries, _ := p.Headers.Get("retries")
 		b.Retries, _ = message.Int(retries)

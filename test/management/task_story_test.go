@@ -122,3 +122,45 @@ func TestEventsNeedThePermissionsOfTheTask(t *testing.T) {
 	}
 	b.awaitStory("real", "real dismissed: published delivered guest finished raised Oops() dismissed colleague;")
 }
+
+func TestRetryQueueAddsNoFailure(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{})
+	b.declareTasks(amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "retry"})
+	b.Declare("retry", true, amqp.Table{"x-id-by": "message-id", "x-history-stream": "h", "x-message-ttl": 1,
+		"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "q"})
+	b.submit(amqp.Publishing{MessageId: "1"})
+	b.finish(rejectTask)
+	b.awaitFound("1", "ready 0, rejected 1")
+	const dismiss = "/api/leveret/queues/%2F/h/failures?all=true&dry_run=true"
+	if got := b.must(t, "DELETE", dismiss, ""); got["dismissed"] != 0.0 || got["skipped"] != 1.0 {
+		t.Errorf("a dismissal of a waiting task would have the result %v", got)
+	}
+	b.finish(ackTask)
+	testkit.Eventually(t, "all runs are recorded", func() bool { return strings.Count(b.find("h", "1"), ",") == 2 })
+	if job := b.replay(`{"filter":{"result":"failed"}}`); job["moved"] != 0.0 {
+		t.Errorf("the replay has run the task again: %v", job)
+	}
+}
+
+func TestEventAmendsOnlyTheRunOfItsUser(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{})
+	b.must(t, "PUT", "/api/policies/%2F/q", `{"pattern":"^q$","definition":{"task-events":"amq.topic"}}`)
+	b.must(t, "PUT", "/api/users/other", `{"password":"other","tags":""}`)
+	b.must(t, "PUT", "/api/permissions/%2F/other", `{"configure":"","write":".","read":"."}`)
+	b.declareTasks(amqp.Table{})
+	for _, id := range []string{"shared", "own", "shared"} {
+		b.submit(amqp.Publishing{MessageId: id})
+	}
+	b.finish(rejectTask)
+	b.finish(rejectTask)
+	if err := client.Open(t, strings.Replace(b.URL(), "guest:guest", "other:other", 1)).Pull("q").Reject(false); err != nil {
+		t.Fatal(err)
+	}
+	b.awaitFound("shared", "rejected 1, rejected 1")
+	b.PublishTo("amq.topic", "task.multi", false, amqp.Publishing{
+		Body: []byte(`[{"type":"task-succeeded","uuid":"shared"},{"type":"task-succeeded","uuid":"own"}]`)})
+	b.awaitFound("own", "rejected 1, succeeded 1")
+	if got := b.find("q", "shared"); got != "rejected 1, rejected 1" {
+		t.Errorf("the event has changed another user's run: %s", got)
+	}
+}

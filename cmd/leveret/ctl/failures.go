@@ -147,7 +147,8 @@ func dismissFailures(f *pflag.FlagSet) action {
 		text := fmt.Sprintf("Dismissed: %d.", dismissed)
 		if *dryRun {
 			text = fmt.Sprintf("Dry run, would dismiss: %d.", dismissed)
-		} else if skipped > 0 {
+		}
+		if skipped > 0 {
 			text += fmt.Sprintf(" Skipped, because the task is waiting or has run again: %d.", skipped)
 		}
 		if err == nil || dismissed > 0 {
