@@ -87,6 +87,10 @@ var validRequests = []validRequest{
 	{"POST clock/advance", `{"ms":"1h30m"}`, 200, "", ""},
 	{"POST backup/cluster", `{"store":"s","recipients":["age1"],"unencrypted":false}`, 400, "store recipients", ""},
 	{"POST session", `{"username":"guest","password":"guest"}`, 200, "username password", ""},
+	{"GET " + inHistory + "failures?result=rejected&limit=1&until=" + laterTime, "", 200, "", ""},
+	{"DELETE " + inHistory + "failures?id=2&dry_run=true", "", 200, "id", ""},
+	{"PUT " + inQueue + "history", `{"key_by":"header:n","stream":"h","bodies":"failed","dry_run":true}`, 200,
+		"key_by stream", ""},
 }
 
 // TestNearMisses changes one thing in valid requests. Each must keep its meaning, or be refused without an effect.
@@ -247,7 +251,7 @@ func (b *missNode) send(r validRequest) (int, string) {
 }
 
 var varyingMember = regexp.MustCompile(`^((started|ended|finished|committed|delivered|published|x-redrive)[_-]at|` +
-	`(min_)?age_ms|processing_ms|covered|now|csrf|checksum)$`)
+	`(min_)?age_ms|processing_ms|covered|connection|now|csrf|checksum)$`)
 
 func withoutVarying(v any) any {
 	switch v := v.(type) {
