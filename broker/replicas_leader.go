@@ -157,8 +157,8 @@ func (ls *leaderScheduler) afterReplicated(q *queue.Queue, then func()) (waits b
 	return !log.Notify(q.CommitEmpty(log), durableFunc(then))
 }
 
-// waitReplicated is the blocking form of afterReplicated. It returns false if the leadership ends
-// first.
+// waitReplicated is the blocking form of afterReplicated. It returns false if the leadership ends or the broker
+// closes first. Broker.Close ends the leaderships only after the redrives, which wait here.
 func (ls *leaderScheduler) waitReplicated(q *queue.Queue) bool {
 	done := make(chan struct{})
 	if !ls.afterReplicated(q, func() { close(done) }) {
@@ -168,8 +168,9 @@ func (ls *leaderScheduler) waitReplicated(q *queue.Queue) bool {
 	case <-done:
 		return true
 	case <-ls.done:
-		return false
+	case <-ls.b.closing:
 	}
+	return false
 }
 
 // OpenLeaderQueue creates the running queue when this node becomes the leader of its replicas. log
