@@ -313,7 +313,7 @@ func TestInvalidDueTimeCanBeCancelledAndReplayed(t *testing.T) {
 		ch = nodes[1].open()
 		expectBodies(t, ch, "jobs", "b")
 		nodes[1].awaitResponse(":15672/api/leveret/queues/%2f/done/tasks", `"cancelled"`, `"acked"`)
-		nodes[1].mustRun("queues", "replay done --id b")
+		nodes[1].mustRun("queues", "replay done --id b --result acked")
 		expectBodies(t, ch, "jobs", "b")
 	})
 }
