@@ -115,7 +115,8 @@ func (a *amendment) choose(entries []history.Entry) (*history.Entry, Verdict) {
 	if a.Result == history.Retried { // the oldest run of which nothing is known
 		for i, e := range slices.Backward(entries) {
 			isAmended := func(later history.Entry) bool { return uint64(later.Outcome.AmendsSeq) == e.Seq }
-			if e.Outcome.Result == history.Acked && a.mayAmend(&e.Outcome) && !slices.ContainsFunc(entries[:i], isAmended) {
+			o := &e.Outcome
+			if o.Result == history.Acked && a.mayAmend(o) && !slices.ContainsFunc(entries[:i], isAmended) {
 				return &entries[i], verdictDone
 			}
 		}

@@ -294,11 +294,24 @@ func (r *run) auditRemovals() {
 // an alarm that lasts for minutes drops them.
 func verifyHistory(r *run) {
 	r.await("history", func() error {
-		copies, err := r.browse(historyStream)
+		var finished []*entry
 		for _, e := range r.entries {
 			overdue := span{e.lastSeen() + 4*time.Minute, never}
-			if err == nil && !e.transient && r.settledBefore(e, never) && r.count(alarmed, overdue) == 0 &&
-				!slices.Contains(copies, e) {
+			if !e.transient && r.settledBefore(e, never) && r.count(alarmed, overdue) == 0 {
+				finished = append(finished, e)
+			}
+		}
+		if r.settings["history-bodies"] != nil { // only a body identifies a copy
+			var scan struct{ Scanned int }
+			err := r.get("leveret/queues/%2F/"+historyStream+"/tasks/totals", &scan)
+			if err == nil && scan.Scanned < len(finished) {
+				err = fmt.Errorf("the history has %d entries for %d finished messages", scan.Scanned, len(finished))
+			}
+			return err
+		}
+		copies, err := r.browse(historyStream)
+		for _, e := range finished {
+			if err == nil && !slices.Contains(copies, e) {
 				return fmt.Errorf("#%d is not in the history", e.id)
 			}
 		}

@@ -76,6 +76,14 @@ func mqttSession(p *plan) {
 }
 
 func keepHistory(p *plan) {
+	if p.has("policy") { // these keys have no argument
+		p.settings["key-by"] = "header:" + idHeader
+		if p.has("replay") || pick(p, true, false) {
+			p.settings["task-events"] = "amq.topic"
+		} else {
+			p.settings["history-bodies"] = "failed"
+		}
+	}
 	arguments := object{"x-queue-type": "stream"}
 	if p.has("small-disk") {
 		arguments["x-max-length-bytes"], arguments["x-stream-max-segment-size-bytes"] = 400_000, 200_000
