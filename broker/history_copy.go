@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/leveretmq/leveret/exchange"
 	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/queue/history"
@@ -228,8 +229,8 @@ func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) er
 		outcome := history.Outcome{Queue: name, ID: f.ID, Result: f.Result, Attempts: int64(f.Attempts),
 			Attempt: history.AttemptOf(&f.Attempt), PublishedAt: millisOrZero(f.PublishedAt),
 			FinishedAt: millisOrZero(f.CompletedAt), BodyOmitted: work.OmitsBodies && !history.IsFailure(f.Result)}
-		if f.Result == "expired" && settings.DeadLetterExchange != nil && wasRejected(f.Props) {
-			outcome.Result = history.Retried // the queue that has rejected the task has its failure
+		if f.Overtaken || f.Result == "expired" && f.Unconsumed && c.delaysTasks(&settings, f) {
+			outcome.Result = history.Continued
 		}
 		if work.KeyBy != "" {
 			outcome.Key = string(work.KeyBy.Key(f.Route, f.Props, f.Native))
@@ -255,17 +256,30 @@ func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) er
 	return errHistoryNotStored
 }
 
-// wasRejected reports whether a message is a dead letter that consumers have given up, as those in a retry queue are.
-func wasRejected(props []byte) bool {
-	p, _ := message.ParseProperties(props)
-	deaths, _ := p.Headers.Get("x-death")
-	list, _ := deaths.(message.Array)
-	if len(list) == 0 {
+// delaysTasks reports whether the dead letter of an expired message goes to a queue with a history. A queue without
+// consumers then serves as a delay or a retry, and the outcome of the task is that of the other queue.
+func (c *historyCopier) delaysTasks(settings *queue.Settings, f *queue.Finished) bool {
+	if settings.DeadLetterExchange == nil {
 		return false
 	}
-	newest, _ := list[0].(message.Table)
-	reason, _ := stringField(newest, "reason")
-	return reason == "rejected" || reason == "delivery_limit"
+	_, key := message.SplitRoute(f.Route)
+	if settings.DeadLetterRoutingKey != nil {
+		key = []byte(*settings.DeadLetterRoutingKey)
+	}
+	view, _ := message.ScanProperties(f.Props) // validated when the message was published
+	c.b.mu.RLock()
+	defer c.b.mu.RUnlock()
+	v := c.b.vhosts[c.q.Options().VHost]
+	if v == nil || v.exchanges[*settings.DeadLetterExchange] == nil {
+		return false
+	}
+	rt := router{top: &c.b.topology, skipStateful: true}
+	rt.route(v.exchanges[*settings.DeadLetterExchange],
+		routingInput{Message: exchange.Message{Key: key, Headers: view.Headers, Props: f.Props}}, nil)
+	return slices.ContainsFunc(rt.queues, func(q *queue.Queue) bool {
+		target := v.queues[q.Options().Name]
+		return target != nil && q.ID() != c.q.ID() && target.work().HistoryStream != ""
+	})
 }
 
 func millisOrZero(t time.Time) int64 {

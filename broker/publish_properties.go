@@ -11,6 +11,7 @@ import (
 	"github.com/leveretmq/leveret/internal/codec"
 	"github.com/leveretmq/leveret/internal/message"
 	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/queue/history"
 )
 
 // checkProperties checks user-id and expiration as RabbitMQ does. It returns the expiration in
@@ -81,6 +82,7 @@ type ccKeys struct {
 	bccKeys         []string
 	hasBCC          bool // there is a BCC header, which must be removed
 	hasDeathHeaders bool // the publisher has set x-death or a related header
+	hasOutcome      bool // it has set x-outcome
 }
 
 // parseCC reads the CC and BCC headers of RabbitMQ's sender-selected distribution.
@@ -92,6 +94,7 @@ func parseCC(headers []byte) (cc ccKeys, err error) {
 		isBCC := string(name) == "BCC"
 		if !isBCC && string(name) != "CC" {
 			cc.hasDeathHeaders = cc.hasDeathHeaders || isDeathHeader(string(name))
+			cc.hasOutcome = cc.hasOutcome || string(name) == history.Header
 			return true
 		}
 		to := &cc.keys
@@ -129,6 +132,14 @@ func readKeys(to *[]string, name string, typ byte, value []byte) error {
 		}
 	}
 	return nil
+}
+
+// distrustOutcome keeps a publisher from deciding about the tasks of a queue that it may not read. The message can reach
+// a history stream later, as a dead letter for example, so its present route does not matter.
+func (s *Session) distrustOutcome(props []byte) []byte {
+	return editProperties(props, func(p *message.Properties) {
+		history.Distrust(p.Headers, func(name string) bool { return s.checkAccess(Read, "queue", name) == nil })
+	})
 }
 
 // encodeHidden returns the value for the message's queue.Content.Hidden.

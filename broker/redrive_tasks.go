@@ -37,7 +37,8 @@ func (o *RedriveOptions) prepareReplay(q *queue.Queue) error {
 	filter, others, picked, repeat := o.Replay, o.Match, o.Seqs, o.Repeat
 	o.picked, o.Copy, o.Match = picked, true, func(c *queue.Content) bool {
 		outcome, ok := filter.Match(c)
-		isSameRun := outcome.AmendsSeq != 0 && outcome.BodyOmitted || repeat && filter.Replaces(&outcome)
+		isSameRun := outcome.AmendsSeq != 0 && outcome.BodyOmitted || repeat && filter.Replaces(&outcome) ||
+			outcome.Result == history.Continued && !repeat
 		return ok && (picked != nil || !isSameRun) && (others == nil || others(c))
 	}
 	return nil

@@ -55,7 +55,7 @@ func taskTotalOf(t *history.Total) api.TaskTotal {
 	n := t.Results // in the order of history.Results
 	return api.TaskTotal{Name: nonZero(t.Name), Count: t.Count, Failed: t.Failed,
 		Results: api.TaskResults{Acked: n[0], Rejected: n[1], Expired: n[2], MaxLength: n[3], DeliveryLimit: n[4],
-			Cancelled: n[5], Succeeded: n[6], Raised: n[7], Retried: n[8]},
+			Cancelled: n[5], Succeeded: n[6], Raised: n[7], Retried: n[8], Continued: n[9]},
 		Processing: api.ProcessingTimes{Count: t.Timed, Sum: t.ProcessingSum, Max: t.ProcessingMax}}
 }
 

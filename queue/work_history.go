@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sort"
 	"time"
+
+	"github.com/leveretmq/leveret/queue/selector"
 )
 
 // Finished is a finished message that awaits its copy in the history stream. Times that are unknown
@@ -18,6 +20,11 @@ type Finished struct {
 	Attempts int       // number of deliveries
 	Attempt            // the last one
 	Earlier  []Attempt // up to MaxEarlierAttempts, oldest first
+	// Unconsumed is set if the queue has no consumer, and has delivered nothing since it started or got its history.
+	Unconsumed bool
+	// Overtaken is set for an acknowledged message if one with the same ID was published during its last delivery, and
+	// has failed first. Its consumer has retried the task by publishing it again.
+	Overtaken bool
 	// PublishedAt can be up to 10 ms too early, or more in a long queue; see publishTimes.
 	PublishedAt, CompletedAt time.Time
 }
@@ -83,9 +90,40 @@ func (hc HistoryCopies) Pending(max int) []Finished {
 			all[n].applyAnnotations(nil, contents[n].annotations) // they cannot change the ID
 		}
 		if releaseBodies(contents[n:]); n > 0 {
+			hc.markOvertaken(all[:n])
 			return all[:n]
 		}
 		q.runPass(func(w *workspace) { q.apply(w, &command{Kind: doNotCopied, To: all[0].Seq}) })
+	}
+}
+
+// recentFailure is what markOvertaken remembers about a failed message.
+type recentFailure struct {
+	seq                   uint64
+	publishedAt, failedAt int64 // Unix milliseconds
+}
+
+// maxRecentFailures bounds workRuntime.failures. A consumer acknowledges a task soon after it has published its retry.
+const maxRecentFailures = 4096
+
+// markOvertaken sets Finished.Overtaken. It may be called again for the same messages.
+func (hc HistoryCopies) markOvertaken(all []Finished) {
+	hc.q.mu.Lock()
+	defer hc.q.mu.Unlock()
+	r := hc.q.work
+	for i := 0; r != nil && i < len(all); i++ {
+		switch f := &all[i]; {
+		case f.ID == "" || f.Result == resultCancelled.String():
+		case f.Result != resultAcked.String():
+			if r.failures == nil || len(r.failures) >= maxRecentFailures {
+				r.failures = map[uint64]recentFailure{}
+			}
+			r.failures[selector.Hash([]byte(f.ID))] = recentFailure{f.Seq, f.PublishedAt.UnixMilli(), f.CompletedAt.UnixMilli()}
+		case len(r.failures) > 0 && !f.DeliveredAt.IsZero():
+			retry := r.failures[selector.Hash([]byte(f.ID))]
+			f.Overtaken = retry.seq > f.Seq && retry.failedAt <= f.CompletedAt.UnixMilli() &&
+				retry.publishedAt+publishTimeResolution >= f.DeliveredAt.UnixMilli()
+		}
 	}
 }
 
@@ -107,7 +145,7 @@ func (hc HistoryCopies) peek(max int) (all []Finished, contents []BrowsedMessage
 		e := q.state.index.entry(m.seq)
 		f := Finished{Seq: m.seq, Result: m.result.String(), Attempts: int(m.attempts),
 			Attempt: m.delivery.attempt(epoch), Earlier: m.delivery.earlierAttempts(epoch),
-			CompletedAt: epoch.Add(time.Duration(m.at))}
+			CompletedAt: epoch.Add(time.Duration(m.at)), Unconsumed: h.deliveries == nil && q.state.consumerCount == 0}
 		if ms := r.published.at(m.seq); ms != 0 {
 			f.PublishedAt = time.UnixMilli(ms)
 		}

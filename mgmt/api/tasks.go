@@ -86,9 +86,10 @@ type TaskResults struct {
 	MaxLength     int `json:"maxlen"`
 	DeliveryLimit int `json:"delivery_limit"`
 	Cancelled     int `json:"cancelled"`
-	Succeeded     int `json:"succeeded" doc:"The results from here on come from Celery's events."`
+	Succeeded     int `json:"succeeded"`
 	Raised        int `json:"raised"`
 	Retried       int `json:"retried"`
+	Continued     int `json:"continued"`
 }
 
 // ProcessingTimes sums up the processing times that are known, in milliseconds.

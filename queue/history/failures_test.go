@@ -82,7 +82,7 @@ func TestUnresolvedFailuresFollowTheLatestOutcome(t *testing.T) {
 				}
 				if task := [2]string{o.Queue, o.ID}; o.Failed() {
 					failed[task] = offset + 1
-				} else if o.Result != Retried {
+				} else if o.Decides() {
 					delete(failed, task)
 				}
 				return o

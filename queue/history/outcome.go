@@ -22,6 +22,9 @@ const (
 	Cancelled = "cancelled"
 )
 
+// Continued is the result of a message whose task goes on in another message, which gets its own entry.
+const Continued = "continued"
+
 // The results that only an amendment has.
 const (
 	Succeeded = "succeeded"
@@ -31,7 +34,7 @@ const (
 )
 
 var results = [...]string{Acked, "rejected", "expired", "maxlen", "delivery_limit", Cancelled,
-	Succeeded, Raised, Retried, Dismissed}
+	Succeeded, Raised, Retried, Continued, Dismissed}
 
 // Results returns the valid values of Outcome.Result.
 func Results() []string { return slices.Clone(results[:]) }
@@ -39,7 +42,7 @@ func Results() []string { return slices.Clone(results[:]) }
 // IsFailure reports whether a task with this result was neither processed nor withdrawn.
 func IsFailure(result string) bool {
 	switch result {
-	case Acked, Cancelled, Succeeded, Retried, Dismissed:
+	case Acked, Cancelled, Succeeded, Retried, Continued, Dismissed:
 		return false
 	}
 	return true
@@ -90,9 +93,11 @@ type Amendment struct {
 // Failed reports whether the result is a failure.
 func (o *Outcome) Failed() bool { return IsFailure(o.Result) }
 
-// Decides reports whether the entry is the latest outcome of its task if no other follows. The event of a retry can
-// arrive after the next run has ended.
-func (o *Outcome) Decides() bool { return o.Result != Retried }
+// Decides reports whether the entry is the latest outcome of its task if no other follows.
+func (o *Outcome) Decides() bool { return decides(o.Result) }
+
+// decides is false for the results of runs that had a successor, because they can be stored after its result.
+func decides(result string) bool { return result != Retried && result != Continued }
 
 // Processing returns the milliseconds from the last delivery to the completion, or false if they are unknown. An
 // expired, dropped or cancelled message may have waited in its queue since that delivery.
@@ -261,10 +266,34 @@ func findField(fields []byte, name string, typ byte) (contents []byte) {
 	return contents
 }
 
+// untrustedField starts an x-outcome that a client has published without the permissions of its queue.
+const untrustedField = "untrusted"
+
+var untrustedPrefix = message.AppendShortString(nil, untrustedField)
+
+// Distrust marks each x-outcome in headers whose queue the publisher may not read. Consumers still get the header, but
+// it is no entry of a history.
+func Distrust(headers message.Table, mayRead func(queue string) bool) {
+	isForbidden := func(f message.Field) bool {
+		name, _ := f.Value.(string)
+		return f.Name == fieldQueue && !mayRead(name)
+	}
+	for i, f := range headers {
+		t, ok := f.Value.(message.Table)
+		if ok && f.Name == Header && slices.ContainsFunc(t, isForbidden) {
+			t = slices.DeleteFunc(t, func(f message.Field) bool { return f.Name == untrustedField })
+			headers[i].Value = slices.Insert(t, 0, message.Field{Name: untrustedField, Value: true})
+		}
+	}
+}
+
 // outcomeFields returns the encoded fields of the x-outcome in encoded properties, or nil.
 func outcomeFields(props []byte) []byte {
 	_, headers, _ := splitAtHeaders(props)
-	return findField(headers, Header, 'F')
+	if fields := findField(headers, Header, 'F'); !bytes.HasPrefix(fields, untrustedPrefix) {
+		return fields
+	}
+	return nil
 }
 
 // head holds the fields of an x-outcome that the index needs. They alias the properties.
@@ -274,14 +303,14 @@ type head struct{ id, key, queue, result []byte }
 func headOf(props []byte) (h head) {
 	_ = message.ScanTable(outcomeFields(props), func(name []byte, typ byte, value []byte) bool { // see findField
 		if typ == 'S' {
-			switch value = value[4:]; string(name) {
-			case fieldID:
+			switch value = value[4:]; { // as in ParseOutcome, the first field with a name counts
+			case string(name) == fieldID && h.id == nil:
 				h.id = value
-			case fieldKey:
+			case string(name) == fieldKey && h.key == nil:
 				h.key = value
-			case fieldQueue:
+			case string(name) == fieldQueue && h.queue == nil:
 				h.queue = value
-			case fieldResult:
+			case string(name) == fieldResult && h.result == nil:
 				h.result = value
 			}
 		}
@@ -290,7 +319,7 @@ func headOf(props []byte) (h head) {
 	return h
 }
 
-// ParseOutcome returns the x-outcome in encoded properties, or false if there is none. Any client may
+// ParseOutcome returns the x-outcome in encoded properties, or false if there is none. A client can
 // publish to a history stream, so a field of the wrong type is left empty.
 func ParseOutcome(props []byte) (o Outcome, ok bool) {
 	t, err := message.ParseFields(outcomeFields(props))

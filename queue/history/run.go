@@ -65,7 +65,7 @@ func (r *openRun) add(b *stream.Batch) {
 		}
 	}
 	var task taskHash
-	if len(h.id) > 0 && string(h.result) != Retried {
+	if len(h.id) > 0 && decides(string(h.result)) {
 		task = hashTask(h.queue, h.id)
 		r.tasks = append(append(r.tasks, make([]taskHash, int(distance)-len(r.tasks))...), task)
 	}

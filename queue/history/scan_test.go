@@ -121,7 +121,7 @@ func TestTotals(t *testing.T) {
 		totals.Add(&Task{Name: "7", Outcome: Outcome{Result: result, Attempt: Attempt{DeliveredAt: 1},
 			FinishedAt: 1 + 1<<i}})
 	}
-	want := Total{Name: "7", Count: 12, Failed: 6, Results: [...]int{2, 1, 1, 1, 1, 1, 1, 1, 1, 1}, Timed: 6,
+	want := Total{Name: "7", Count: 13, Failed: 6, Results: [...]int{2, 1, 1, 1, 1, 1, 1, 1, 1, 1, 1}, Timed: 6,
 		ProcessingSum: 1 + 2 + 16 + 64 + 128 + 256, ProcessingMax: 256}
 	if all := totals.ByName(); len(all) != MaxNames || *all[0] != want || totals.Other.Count != 2 {
 		t.Errorf("got %d names, the first %+v, and the others %+v", len(all), all[0], totals.Other)

@@ -87,6 +87,8 @@ func (s Selector) key(buf, route, props, native []byte) []byte {
 		key := property(props, s.flag())
 		if key == nil && s == GroupID { // it may be too long for app-id
 			return convert.GroupID(native)
+		} else if key == nil && len(native) > 0 && (s == "message-id" || s == "correlation-id") {
+			return text(header(props, "x-"+string(s))) // where the conversion puts a binary or long ID
 		}
 		return key
 	}

@@ -33,6 +33,19 @@ func TestGroupIDBeyondAppID(t *testing.T) {
 	}
 }
 
+func TestIDThatIsNoShortString(t *testing.T) {
+	long := strings.Repeat("i", 300)
+	for want, id := range map[string][]byte{"\xff\x00": amqp10.AppendBinary(nil, "\xff\x00"), long: amqp10.AppendString(nil, long)} {
+		encoded, start := amqp10.Begin(amqp10.AppendDescriptor(nil, amqp10.SectionProperties))
+		encoded = amqp10.EndList(append(encoded, id...), start, 1)
+		encoded = amqp10.AppendBinary(amqp10.AppendDescriptor(encoded, amqp10.SectionData), "body")
+		_, route, props, native, _ := convert.AppendStreamEnvelope(nil, encoded, "q")
+		if got := Selector("message-id").Key(route, props, native); string(got) != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
 func TestKey(t *testing.T) {
 	route := message.AppendRoute(nil, "exchange", "key")
 	all := (&message.Properties{Flags: 0xfffc, ContentType: "1", ContentEncoding: "2", DeliveryMode: 2,

@@ -33,6 +33,7 @@ func workRows() (all []row) {
 		{"fair", "10,000 fair groups", fairArgs},
 		{"ids", "message IDs", "x-id-by=routing-key"},
 		{"history", "history stream", "x-history-stream=" + historyStream},
+		{"tasks", "history stream with message IDs", "x-id-by=routing-key,x-history-stream=" + historyStream},
 	} {
 		all = append(all, row{key: "work-" + c[0], title: c[1] + ", relative to a plain queue", fresh: true,
 			leveretOnly: true, measure: withHistoryStream(overhead(keyed, "--queue-args", c[2])),

@@ -200,3 +200,17 @@ func testEventsAmendTheHistory(t *testing.T) {
 	expectOutput(n, "replay h --all", "Replayed: 0.")
 	expectOutput(n, "replay h --result dismissed", "Replayed: 1.")
 }
+
+func TestReplayWarnsBeforeItPushesTasksOut(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		n := startCluster(t, 1)[0]
+		ch := n.open()
+		ch.Declare("h", true, amqp.Table{"x-queue-type": "stream"})
+		ch.Declare("q", true, amqp.Table{"x-id-by": "message-id", "x-history-stream": "h", "x-max-length": 2})
+		submitOrders(n, 2, nil)
+		settleOrders(n, false)
+		awaitUnresolved(n, 2)
+		ch.Publish("q", amqp.Persistent, "waiting")
+		expectOutput(n, "replay h --result failed", `"q" will exceed max-length and remove its oldest messages (messages: 1)`)
+	})
+}

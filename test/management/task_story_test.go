@@ -164,3 +164,57 @@ func TestEventAmendsOnlyTheRunOfItsUser(t *testing.T) {
 		t.Errorf("the event has changed another user's run: %s", got)
 	}
 }
+
+func TestDelayQueueAddsNoFailure(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{})
+	b.declareTasks(amqp.Table{})
+	b.Declare("dead", true, nil)
+	for name, target := range map[string]string{"delay": "q", "unattended": "dead"} {
+		b.Declare(name, true, amqp.Table{"x-id-by": "message-id", "x-history-stream": "h", "x-message-ttl": 1,
+			"x-dead-letter-exchange": "", "x-dead-letter-routing-key": target})
+		b.PublishTo("", name, true, amqp.Publishing{MessageId: name})
+	}
+	testkit.Eventually(t, "both have expired", func() bool { return b.find("h", "delay") != "" && b.find("h", "unattended") != "" })
+	checkText(t, "failures", b.itemFields("h/failures", "id", "result"), "unattended expired")
+}
+
+func TestLateAcknowledgementKeepsTheFailureOfItsRetry(t *testing.T) {
+	clock := servertest.NewClock(time.UnixMilli(1_800_000_000_000))
+	b := startTaskNode(t, servertest.Options{Clock: clock})
+	b.declareTasks(amqp.Table{})
+	for _, id := range []string{"retried", "duplicated"} {
+		if b.submit(amqp.Publishing{MessageId: id}); id == "duplicated" {
+			b.submit(amqp.Publishing{MessageId: id})
+		}
+		clock.Advance(time.Second)
+		original := b.Pull("q")
+		if id == "retried" {
+			b.submit(amqp.Publishing{MessageId: id})
+		}
+		b.finish(rejectTask)
+		if err := original.Ack(false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	b.awaitFound("duplicated", "rejected 1, acked 1")
+	checkText(t, "failures", b.itemFields("h/failures", "id"), "retried")
+}
+
+func TestPublishedOutcomeNeedsTheReadPermission(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{})
+	b.declareTasks(amqp.Table{})
+	b.must(t, "PUT", "/api/users/sender", `{"password":"sender","tags":""}`)
+	b.must(t, "PUT", "/api/permissions/%2F/sender", `{"configure":"","write":".","read":"^own$"}`)
+	sender := client.Open(t, strings.Replace(b.URL(), "guest:guest", "sender:sender", 1))
+	if err := sender.Confirm(false); err != nil {
+		t.Fatal(err)
+	}
+	for id, publisher := range map[string]*client.Channel{"forged": sender, "copied": b.Channel} {
+		b.submit(amqp.Publishing{MessageId: id})
+		b.finish(rejectTask)
+		b.awaitFound(id, "rejected 1")
+		publisher.PublishTo("", "h", true, amqp.Publishing{
+			Headers: amqp.Table{"x-outcome": amqp.Table{"id": id, "queue": "q", "result": "acked"}}})
+	}
+	checkText(t, "failures", b.itemFields("h/failures", "id"), "forged")
+}

@@ -57,9 +57,11 @@ func messageCommands() []command {
 			long: "The command runs each task that passes all filters once. It skips the tasks that are waiting or " +
 				"running, and those that have succeeded or were cancelled or dismissed, unless --result asks for that " +
 				"result. It waits until the replay ends, with no limit unless you set --timeout. If you interrupt the " +
-				"command, the replay continues.",
+				"command, the replay continues. If a queue's length limit could remove messages, the command warns, and " +
+				"asks for confirmation on a terminal.",
 			example: "replay tasks.history --result failed --since 2h",
 			flags:   replay,
+			yes:     promptHelp,
 		},
 		enableHistoryCommand, listTasksCommand, listFailuresCommand, dismissFailuresCommand, findTaskCommand,
 	}
@@ -229,8 +231,7 @@ func replay(f *pflag.FlagSet) action {
 		if len(filter) > 0 {
 			body = append(body, Pair{"filter", filter})
 		}
-		body = slices.Concat(body, Table{{"dry_run", *dryRun}},
-			given(f, Table{{"limit", *limit}, {"rate", *rate}, {"repeat", *repeat}}))
+		body = append(body, given(f, Table{{"limit", *limit}, {"repeat", *repeat}})...)
 		q, err := r.queue(r.args[0], "type")
 		if err != nil {
 			return explainMessageError(err)
@@ -239,12 +240,15 @@ func replay(f *pflag.FlagSet) action {
 			return failed(exitUnavailable, fmt.Sprintf("queue %q is not a stream; name its history stream instead", r.args[0]))
 		}
 		r.banner("Replaying messages from stream %q in vhost %q ...", r.args[0], r.vhost)
-		label := "Replayed"
+		const leftovers = "not replayed: %v messages whose queue no longer exists, and %v whose queue is full, down " +
+			"or not writable for this user; fix the queue and replay them with --queue"
+		preview := slices.Concat(body, Table{{"dry_run", true}})
 		if *dryRun {
-			label = "Dry run, would replay"
+			return r.redrive(preview, "replay", "Dry run, would replay", leftovers)
+		} else if err := r.confirmPreview(preview, "replay"); err != nil {
+			return err
 		}
-		return r.redrive(body, "replay", label, "not replayed: %v messages whose queue no longer exists, and %v whose "+
-			"queue is full, down or not writable for this user; fix the queue and replay them with --queue")
+		return r.redrive(append(body, given(f, Table{{"rate", *rate}})...), "replay", "Replayed", leftovers)
 	}
 }
 

@@ -63,7 +63,7 @@ func TestMessageCommands(t *testing.T) {
 			t.Errorf("no request has the time %s: %q", at, node.requests)
 		}
 	}
-	want := "POST " + queues + `h/redrive {"replay":true,"filter":{"result":"rejected","since":1000000000000},"dry_run":false,"rate":5}`
+	want := "POST " + queues + `h/redrive {"replay":true,"filter":{"result":"rejected","since":1000000000000},"rate":5}`
 	if !slices.Contains(node.requests, want) {
 		t.Errorf("no request is %s: %q", want, node.requests)
 	}

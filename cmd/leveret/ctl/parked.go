@@ -148,7 +148,11 @@ func (r *run) confirmOverflow(targets ...api.QueueMessages) error {
 	if !warned {
 		return nil
 	}
-	fmt.Fprintln(r.errOut, "To keep them, move fewer messages with --limit, or choose another queue with --to.")
+	advice := "To keep them, move fewer messages with --limit, or choose another queue with --to."
+	if r.command.name() == "replay" {
+		advice = "To keep them, replay fewer messages with --limit."
+	}
+	fmt.Fprintln(r.errOut, advice)
 	return r.askToContinue()
 }
 

@@ -52,15 +52,20 @@ func redriveDeadLetters(f *pflag.FlagSet) action {
 		if *dryRun {
 			return r.redrive(preview, "redrive", "Dry run, would redrive", leftovers)
 		}
-		planned, _, err := r.awaitRedrive(preview, "dry run before the redrive")
-		if err == nil {
-			err = r.confirmOverflow(planned.Targets...)
-		}
-		if err != nil {
+		if err := r.confirmPreview(preview, "redrive"); err != nil {
 			return err
 		}
 		return r.redrive(append(body, given(f, Table{{"rate", *rate}})...), "redrive", "Redriven", leftovers)
 	}
+}
+
+// confirmPreview runs the dry run of a job, and warns if the job would push messages out of its target queues.
+func (r *run) confirmPreview(preview Table, noun string) error {
+	planned, _, err := r.awaitRedrive(preview, "dry run before the "+noun)
+	if err != nil {
+		return err
+	}
+	return r.confirmOverflow(planned.Targets...)
 }
 
 // redriveTargetFlags returns a function that gives the member "to" of a request, or nothing for the default.

@@ -36,7 +36,7 @@ func taskFilterFlags(f *pflag.FlagSet) *taskFilter {
 	f.StringVar(&t.nameBy, "name-by", "", "take the name from this `SELECTOR`: "+selector.Syntax)
 	f.StringVar(&t.queue, "queue", "", "only messages from this `QUEUE`")
 	f.StringVar(&t.result, "result", "", "only messages with this `RESULT`: acked, rejected, expired, maxlen, "+
-		"delivery_limit, cancelled, dismissed, succeeded, raised, retried, or failed for any failure")
+		"delivery_limit, cancelled, dismissed, succeeded, raised, retried, continued, or failed for any failure")
 	f.StringVar(&t.since, "since", "", "only messages that finished at or after this `TIME`"+pastTimeExamples)
 	f.StringVar(&t.until, "until", "", "only messages that finished before this `TIME`")
 	return t

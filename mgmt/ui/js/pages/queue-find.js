@@ -64,6 +64,7 @@ export const resultBadges = /** @type {Record<string, [string, string]>} */ ({
 	succeeded: ['ok', 'Succeeded'],
 	raised: ['warn', 'Raised'],
 	retried: ['note', 'Retried'],
+	continued: ['note', 'Continued'],
 	dismissed: ['idle', 'Dismissed'],
 })
 
