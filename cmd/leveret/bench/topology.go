@@ -109,6 +109,10 @@ func (p *plan) makeRoutingKeys(spec string) error {
 	switch {
 	case spec != "" && !generated:
 		p.keys = strings.Split(spec, ",")
+	case n > 0 && p.kind == "fanout": // its bindings have no keys
+		for i := range n {
+			p.keys = append(p.keys, generatedKey(i))
+		}
 	case n > 0:
 		p.generateKeys(n)
 	case p.kind == "fanout":

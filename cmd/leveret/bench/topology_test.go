@@ -33,6 +33,8 @@ func TestPlan(t *testing.T) {
 			[]binding{{0, "q0"}, {1, "q1"}}, []string{"q1", "elsewhere"}, [][]int{{1}, nil}},
 		{"fan-out", routingOptions{Queues: 3, Exchange: "e", Type: "fanout"},
 			[]binding{{0, ""}, {1, ""}, {2, ""}}, []string{""}, [][]int{{0, 1, 2}}},
+		{"fan-out, generated", routingOptions{Queues: 1, Exchange: "e", Type: "fanout", RoutingKeys: "2"},
+			[]binding{{0, ""}}, []string{"k0", "k1"}, [][]int{{0}, {0}}},
 		{"direct, generated", routingOptions{Queues: 2, Exchange: "e", Type: "direct"},
 			[]binding{{0, "k0"}, {1, "k1"}}, []string{"k0", "k1"}, [][]int{{0}, {1}}},
 		{"direct, one key for all queues", routingOptions{Queues: 2, Exchange: "e", Type: "direct", Bindings: "a"},
