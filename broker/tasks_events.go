@@ -59,14 +59,14 @@ func (e *taskEvent) size() int {
 
 // eventInbox holds the node's waiting events. It has a goroutine while there are any.
 type eventInbox struct {
-	wg        sync.WaitGroup
-	mu        sync.Mutex // guards the following fields
-	added     []*taskEvent
-	userBytes map[string]int
-	bytes     int
-	stop      context.CancelFunc // nil without a goroutine
-	closed    bool
-	warnedAt  time.Time
+	wg                           sync.WaitGroup
+	mu                           sync.Mutex // guards the following fields
+	added                        []*taskEvent
+	userBytes                    map[string]int
+	bytes                        int
+	stop                         context.CancelFunc // nil without a goroutine
+	closed                       bool
+	warnedAt, warnedOfEncodingAt time.Time
 }
 
 // celeryEvent is the part of an event that the history needs.
@@ -136,7 +136,23 @@ func parseEvents(body []byte) (all []amendment) {
 func (p *Publisher) noteEvents(body []byte) {
 	s, exchange := p.s, p.x.def.Name
 	if wanted := s.vhost.eventExchanges.Load(); wanted != nil && slices.Contains(*wanted, exchange) {
-		s.b.Tasks.addEvents(eventSource{s.vhost.name, exchange, s.opt.User.Name()}, s.opt.User, parseEvents(body))
+		source := eventSource{s.vhost.name, exchange, s.opt.User.Name()}
+		if len(body) > 0 && body[0] != '[' && body[0] != '{' {
+			s.b.Tasks.warnOfEncoding(source)
+		}
+		s.b.Tasks.addEvents(source, s.opt.User, parseEvents(body))
+	}
+}
+
+// warnOfEncoding logs at most one line an hour.
+func (t *Tasks) warnOfEncoding(source eventSource) {
+	in := &t.events
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if time.Since(in.warnedOfEncodingAt) >= time.Hour {
+		in.warnedOfEncodingAt = time.Now()
+		t.b.opt.Logger.Warn("ignoring Celery events that are not JSON, so the history lacks their results; set the "+
+			"workers' event_serializer to json", "vhost", source.vhost, "user", EscapeForLog(source.user))
 	}
 }
 

@@ -66,7 +66,9 @@ func (l *TaskLayout) Identify(name string, c *queue.Content) (id, key []byte) {
 	}
 	first := func(all []selector.Selector) (value []byte) {
 		for i := 0; i < len(all) && len(value) == 0; i++ {
-			value = all[i].Key(c.Route, c.Props, c.Native)
+			if all[i] != "correlation-id" || history.IsCeleryTask(c) { // otherwise it marks a reply to the task
+				value = all[i].Key(c.Route, c.Props, c.Native)
+			}
 		}
 		return value
 	}

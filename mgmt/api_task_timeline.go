@@ -2,6 +2,7 @@ package mgmt
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/leveretmq/leveret/broker"
@@ -204,7 +205,10 @@ func storyOf(runs []taskRun) (s api.TaskStory) {
 	for _, r := range finished {
 		byQueue[r.Timeline[0].Queue] = cmp.Or(r.Status, byQueue[r.Timeline[0].Queue])
 	}
-	isQueued := map[string]bool{}
+	ordered, isQueued := orderRuns(finished, queued), map[string]bool{}
+	if n := len(ordered); ordered[n-1].Status == history.Succeeded { // Celery retries a task in any queue
+		maps.DeleteFunc(byQueue, func(_, status string) bool { return status == history.Finished })
+	}
 	for _, r := range queued {
 		if name := r.Timeline[0].Queue; !isQueued[name] || rank(r.Status) < rank(byQueue[name]) {
 			byQueue[name], isQueued[name] = r.Status, true
@@ -216,7 +220,7 @@ func storyOf(runs []taskRun) (s api.TaskStory) {
 		}
 	}
 	s.Status = cmp.Or(s.Status, history.Finished) // only the event of a retry is left
-	for _, r := range orderRuns(finished, queued) {
+	for _, r := range ordered {
 		s.ID, s.Name, s.Key = r.ID, cmp.Or(s.Name, r.Name), cmp.Or(s.Key, r.Key)
 		s.TraceID, s.Timeline = cmp.Or(s.TraceID, r.TraceID), append(s.Timeline, r.Timeline...)
 	}

@@ -184,6 +184,8 @@ func testEventsAmendTheHistory(t *testing.T) {
 	send(`[7, {"type":"task-failed","uuid":4}, ` + failed(1) + `,` + failed(2) + `,` + failed(99) +
 		`, {"type":"task-succeeded","uuid":"3"}]`)
 	send(`[` + failed(4))
+	send("\x82\xa4type") // MessagePack
+	n.awaitLogged("event_serializer")
 	awaitUnresolved(n, 3)
 	expectOutput(n, "list_failures h --groups", "\t3\tq\tshop.charge\tKeyError('order #')")
 	expectOutput(n, "find_task 1", "Task 1: failed", "raised (by celery@w1, error KeyError('order 1'))", "  line 7")

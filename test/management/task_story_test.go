@@ -218,3 +218,23 @@ func TestPublishedOutcomeNeedsTheReadPermission(t *testing.T) {
 	}
 	checkText(t, "failures", b.itemFields("h/failures", "id"), "forged")
 }
+
+func TestStoryOfCeleryTaskIgnoresRepliesAndEarlierQueues(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{})
+	b.Declare("h", true, amqp.Table{"x-queue-type": "stream"})
+	b.must(t, "PUT", "/api/policies/%2F/celery", `{"pattern":"^(first|q)$","definition":{"id-by":"correlation-id",
+		"history-stream":"h","task-events":"amq.topic"}}`)
+	for _, name := range []string{"first", "q"} {
+		b.Declare(name, true, nil)
+		b.PublishTo("", name, true, amqp.Publishing{CorrelationId: "7", Headers: amqp.Table{"task": "charge"}})
+		if err := b.Pull(name).Ack(false); err != nil {
+			t.Fatal(err)
+		}
+		testkit.Eventually(t, name+" has its entry", func() bool { return b.find(name, "7") == "acked 1" })
+	}
+	b.Declare("replies", true, nil)
+	b.PublishTo("", "replies", true, amqp.Publishing{CorrelationId: "7"})
+	b.PublishTo("amq.topic", "task.succeeded", false, amqp.Publishing{Body: []byte(`{"type":"task-succeeded","uuid":"7"}`)})
+	const run = " published delivered guest finished"
+	b.awaitStory("7", "7 succeeded:"+run+run+" succeeded;")
+}
