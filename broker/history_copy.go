@@ -53,8 +53,9 @@ type historyCopier struct {
 
 // historyBuffers holds a batch of copies and their properties. Copiers are short-lived, so they share a pool.
 type historyBuffers struct {
-	batch queue.Batch
-	props []byte
+	pending queue.PendingBuffer
+	batch   queue.Batch
+	props   []byte
 }
 
 var historyBufferPool = sync.Pool{New: func() any { return new(historyBuffers) }}
@@ -155,11 +156,14 @@ func (c *historyCopier) step() (more bool, err error) {
 	if err != nil {
 		limit = 1 // only to learn whether anything is still pending
 	}
-	finished, size := c.q.History().Pending(limit), 0
+	buf := historyBufferPool.Get().(*historyBuffers)
+	finished, size := c.q.History().Pending(limit, &buf.pending), 0
 	defer func() {
 		for i := range finished {
 			finished[i].Shared.Release()
 		}
+		buf.pending.Reset()
+		historyBufferPool.Put(buf)
 	}()
 	if len(finished) == 0 {
 		return false, nil
@@ -176,7 +180,7 @@ func (c *historyCopier) step() (more bool, err error) {
 	case !c.b.awaitRoutes(lastAborted, []*queue.Queue{target}):
 		err = errHistoryNotStored
 	default:
-		err = c.store(finished, target)
+		err = c.store(finished, target, buf)
 	}
 	if err == nil {
 		c.q.History().Finish(finished)
@@ -217,12 +221,10 @@ func HistoryStreamOf(q *queue.Queue) string {
 }
 
 // store publishes the copies, and waits until the stream has stored them.
-func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue) error {
+func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue, buf *historyBuffers) error {
 	name, targets := c.q.Options().Name, []*queue.Queue{target}
 	settings := c.q.Settings()
 	work := cmp.Or(settings.Work, new(queue.WorkSettings))
-	buf := historyBufferPool.Get().(*historyBuffers)
-	defer historyBufferPool.Put(buf)
 	buf.props = buf.props[:0]
 	for i := range finished {
 		f := &finished[i]

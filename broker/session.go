@@ -126,7 +126,8 @@ func (s *Session) Worker() *queue.Worker {
 		return nil
 	}
 	o := &s.opt
-	w := &queue.Worker{Connection: history.Shorten(cmp.Or(o.ClientName, o.ClientID, o.Name), maxNameBytes),
+	address, _, _ := strings.Cut(o.Name, " -> ") // every entry of a history repeats it
+	w := &queue.Worker{Connection: history.Shorten(cmp.Or(o.ClientName, o.ClientID, address), maxNameBytes),
 		User: history.Shorten(o.User.Name(), maxNameBytes)}
 	if ip := o.clientIP(); ip != unknownIP {
 		w.Host = ip

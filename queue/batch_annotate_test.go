@@ -193,7 +193,7 @@ func TestAnnotationsReachDeadLetterAndHistory(t *testing.T) {
 		f.crashAndRecover()
 		found, _ := f.q.Find(t.Context(), "task", 1, -1)
 		equal(t, annotated(found.Items[0].Content), want)
-		finished := f.q.History().Pending(10)
+		finished := f.q.History().Pending(10, nil)
 		equal(t, []string{finished[0].ID, annotated(finished[0].Content)}, []string{"task", want})
 		f.q.History().Finish(finished)
 		equal(t, f.log.liveRefs(), 0)

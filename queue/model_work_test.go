@@ -455,7 +455,7 @@ func (p *workRunner) finishDeadLetters() {
 
 func (p *workRunner) copyHistory() {
 	got := map[string]string{}
-	for all := p.q.History().Pending(3); len(all) > 0; all = p.q.History().Pending(3) {
+	for all := p.q.History().Pending(3, nil); len(all) > 0; all = p.q.History().Pending(3, nil) {
 		for _, f := range all {
 			got[string(f.Body)] += f.Result
 			p.expect("has a publish time", f.PublishedAt.After(f.CompletedAt), false)

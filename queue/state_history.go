@@ -71,7 +71,7 @@ type history struct {
 
 // Worker identifies the client of a consumer in history copies. It is immutable.
 type Worker struct {
-	Connection string // the name that the client has given its connection, or else the addresses of both ends
+	Connection string // the name that the client has given its connection, or else its address and port
 	Host, User string
 }
 

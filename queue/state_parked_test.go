@@ -316,10 +316,10 @@ func TestFailedMessagesOutliveTheirWaitForHistory(t *testing.T) {
 			for _, task := range f.q.TakeTasks(10) {
 				equal(t, task.Kind, TaskHistory)
 			}
-			copies := f.q.History().Pending(10)
+			copies := f.q.History().Pending(10, nil)
 			equal(t, []any{len(copies), string(copies[0].Body), copies[0].Result}, "[1 failed rejected]")
 			f.q.History().Finish(copies)
-			equal(t, []any{f.q.History().Pending(10), f.log.liveRefs(), f.q.state.parked == nil}, "[[] 0 true]")
+			equal(t, []any{f.q.History().Pending(10, nil), f.log.liveRefs(), f.q.state.parked == nil}, "[[] 0 true]")
 		})
 	}
 }

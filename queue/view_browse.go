@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/leveretmq/leveret/internal/stream"
@@ -298,7 +299,10 @@ func unsharedBody(c *Content) []byte {
 
 // readBrowsed reads the contents of the messages that are in the log. A message that has been
 // removed or is unreadable is left without contents.
-func (q *Queue) readBrowsed(found []BrowsedMessage) {
+func (q *Queue) readBrowsed(found []BrowsedMessage) { readBrowsedInto(q, nil, found) }
+
+// readBrowsedInto is readBrowsed with a buffer for the contents, which it returns.
+func readBrowsedInto(q *Queue, buf []byte, found []BrowsedMessage) []byte {
 	at, locs, sizes := make([]int, 0, len(found)), make([]uint64, 0, len(found)), make([]uint32, 0, len(found))
 	total := 0
 	for i := range found {
@@ -308,9 +312,9 @@ func (q *Queue) readBrowsed(found []BrowsedMessage) {
 		}
 	}
 	if len(at) == 0 {
-		return
+		return buf
 	}
-	buf := make([]byte, 0, total)
+	buf = slices.Grow(buf[:0], total)
 	// The error can be ignored, because skipped messages are read again below.
 	_ = q.opt.Log.ReadBatch(locs, sizes, nil, func(i int, payload []byte) {
 		from := len(buf)
@@ -322,6 +326,7 @@ func (q *Queue) readBrowsed(found []BrowsedMessage) {
 			q.readMoved(&found[i])
 		}
 	}
+	return buf
 }
 
 // readMoved reads one message, retrying if its record has been relocated, possibly more than once.

@@ -75,7 +75,7 @@ func TestCopyKeepsItsPublishTimeAfterCompaction(t *testing.T) {
 	f.log.order = f.log.order[1:] // the old segment is deleted
 	f.reschedule("a", 0)
 	f.recoverWith(nil, true)
-	equal(t, []any{f.drain(), f.q.History().Pending(1)[0].PublishedAt.UnixMilli() - published}, "[[task] 0]")
+	equal(t, []any{f.drain(), f.q.History().Pending(1, nil)[0].PublishedAt.UnixMilli() - published}, "[[task] 0]")
 }
 
 type returningSink struct{ testSink }

@@ -66,23 +66,44 @@ type HistoryCopies struct{ q *Queue }
 // History returns the HistoryCopies of the queue.
 func (q *Queue) History() HistoryCopies { return HistoryCopies{q} }
 
+// PendingBuffer holds the result of Pending, so that the next call needs no allocation. The zero value is ready for use.
+type PendingBuffer struct {
+	finished []Finished
+	contents []BrowsedMessage
+	payloads []byte
+}
+
+// Reset ends the use of the last result, so that the buffer keeps no message in memory.
+func (b *PendingBuffer) Reset() {
+	clear(b.finished)
+	clear(b.contents)
+	if b.finished, b.contents = b.finished[:0], b.contents[:0]; cap(b.payloads) > 2*maxTaskBytes {
+		b.payloads = nil
+	}
+}
+
 // Pending returns up to max of the oldest finished messages, without removing them. It may
 // block on disk I/O. After a TaskHistory, the broker must alternate between Pending and
 // Finish until Pending returns nothing; there is no further TaskHistory before that.
-func (hc HistoryCopies) Pending(max int) []Finished {
+// The result is valid until buf is used again; buf may be nil.
+func (hc HistoryCopies) Pending(max int, buf *PendingBuffer) []Finished {
 	q := hc.q
+	if buf == nil {
+		buf = new(PendingBuffer)
+	}
 	for {
 		if q.mu.Lock(); q.state.hasCopiesToResume() && q.state.work.history.pending.n == 0 {
 			q.runPassAndUnlock(func(w *workspace) { q.apply(w, &command{Kind: doResumeCopies, To: uint64(max)}) })
 			q.mu.Lock()
 		}
-		all, contents := hc.peek(max)
-		settings := q.settings.Work
+		buf.Reset()
+		hc.peek(max, buf)
+		all, contents, settings := buf.finished, buf.contents, q.settings.Work
 		q.mu.Unlock()
 		if len(all) == 0 {
 			return nil
 		}
-		q.readBrowsed(contents)
+		buf.payloads = readBrowsedInto(q, buf.payloads, contents)
 		n := 0
 		for ; n < len(all) && contents[n].Route != nil; n++ {
 			all[n].Content = contents[n].Content
@@ -127,11 +148,11 @@ func (hc HistoryCopies) markOvertaken(all []Finished) {
 	}
 }
 
-// peek returns the oldest finished messages, and where to read them. q.mu must be held.
-func (hc HistoryCopies) peek(max int) (all []Finished, contents []BrowsedMessage) {
+// peek fills buf with the oldest finished messages, and where to read them. q.mu must be held.
+func (hc HistoryCopies) peek(max int, buf *PendingBuffer) {
 	q := hc.q
 	if q.state.work == nil {
-		return nil, nil
+		return
 	}
 	h, r, now := &q.state.work.history, q.needRuntime(), q.opt.Clock.Now()
 	epoch := now.Add(-now.Sub(q.epoch)) // as in wallTime
@@ -139,7 +160,7 @@ func (hc HistoryCopies) peek(max int) (all []Finished, contents []BrowsedMessage
 	for bytes := 0; n < min(h.pending.n, max) && bytes < maxTaskBytes; n++ {
 		bytes += int(q.state.index.entry(h.pending.at(n).seq).size)
 	}
-	all, contents = make([]Finished, 0, n), make([]BrowsedMessage, 0, n)
+	all, contents := slices.Grow(buf.finished, n), slices.Grow(buf.contents, n)
 	for i := range n {
 		m := h.pending.at(i)
 		e := q.state.index.entry(m.seq)
@@ -155,7 +176,7 @@ func (hc HistoryCopies) peek(max int) (all []Finished, contents []BrowsedMessage
 		oldest, _ := q.state.index.nextLive(1)
 		r.published.trim(oldest)
 	}
-	return all, contents
+	buf.finished, buf.contents = all, contents
 }
 
 // describe adds what the copies of unfinished messages would say so far.

@@ -91,12 +91,12 @@ func TestStaleFinishHistoryRemovesNothing(t *testing.T) {
 	f.q.Configure(on)
 	f.consume(ConsumerOptions{NoAck: true})
 	f.publish("a", "b")
-	inFlight := f.q.History().Pending(10)
+	inFlight := f.q.History().Pending(10, nil)
 	f.q.Configure(f.q.opt.Arguments.WithPolicy(nil))
 	f.q.Configure(on)
 	f.publish("c", "d")
 	f.q.History().Finish(inFlight)
-	equal(t, len(f.q.History().Pending(10)), 2)
+	equal(t, len(f.q.History().Pending(10, nil)), 2)
 }
 
 func TestRequeuesWithGroupsDoNotLeak(t *testing.T) {
@@ -178,7 +178,7 @@ func TestPurgeDropsOverdueHistory(t *testing.T) {
 	f.q.Purge()
 	equal(t, []any{f.q.Stats().HistoryDropped, f.log.liveRefs()}, "[1 1]")
 	f.crashAndRecover()
-	equal(t, string(f.q.History().Pending(1)[0].Body), "on its way")
+	equal(t, string(f.q.History().Pending(1, nil)[0].Body), "on its way")
 }
 
 func TestPendingHistoryIsBoundedInBytes(t *testing.T) {
@@ -229,7 +229,7 @@ func TestKeysOutliveTheirPolicy(t *testing.T) {
 			r, _ := f.q.CancelByID(context.Background(), "refunded", false)
 			_, sink := f.consume(ConsumerOptions{})
 			equal(t, []any{sink.take(), r.Cancelled}, "[[placed] 1]")
-			equal(t, f.q.History().Pending(1)[0].PublishedAt.UnixMilli(), f.sched.now.UnixMilli())
+			equal(t, f.q.History().Pending(1, nil)[0].PublishedAt.UnixMilli(), f.sched.now.UnixMilli())
 		})
 	}
 }
@@ -257,7 +257,7 @@ func TestMarkedMessageIsNotDeliveredAgain(t *testing.T) {
 			equal(t, []int{r.Cancelled, r.HeldCount, r.Marked}, "[0 1 1]")
 			f.send("new", "id", "task", dedupHeader, "task")
 			end(f, c)
-			equal(t, f.q.History().Pending(1)[0].Result == "cancelled", name != "acked")
+			equal(t, f.q.History().Pending(1, nil)[0].Result == "cancelled", name != "acked")
 			equal(t, f.q.Stats().Cancelled == 1, name != "acked")
 			equal(t, []any{f.drain(), f.q.Stats().DeadLetters, f.q.state.waiting()}, "[[new] 0 0]")
 		})

@@ -70,7 +70,7 @@ func TestRescheduleReplacesTheMessage(t *testing.T) {
 		rebuild()
 		equal(t, f.drain(), "[second task]")
 		f.sched.advance(2 * time.Hour)
-		copies := f.q.History().Pending(9)
+		copies := f.q.History().Pending(9, nil)
 		equal(t, []any{f.drain(), len(copies), copies[1].PublishedAt.UnixMilli() - published}, "[[] 2 0]")
 	})
 }

@@ -387,7 +387,7 @@ func TestHistoryDescribesMessage(t *testing.T) {
 	found, _ := f.q.Find(context.Background(), "task", 1, 0)
 	equal(t, []any{f.q.TakeTasks(1)[0].Kind, found.Items[0].State, found.Items[0].Attempts},
 		[]any{TaskHistory, StateFinished, 2})
-	m := f.q.History().Pending(10)[0]
+	m := f.q.History().Pending(10, nil)[0]
 	equal(t, []any{string(m.Body), m.ID, m.Result, m.Attempts, m.Consumer, m.PublishedAt.UnixMilli(),
 		m.DeliveredAt.Sub(start), m.CompletedAt.Sub(start)},
 		[]any{"body", "task", "acked", 2, "worker", start.UnixMilli(), time.Second, 2 * time.Second})
@@ -395,7 +395,7 @@ func TestHistoryDescribesMessage(t *testing.T) {
 	f.crashAndRecover()
 	f.send("again", dedupHeader, "key") // the finished message is not delivered, and has released its key
 	equal(t, f.drain(), "[again]")
-	m = f.q.History().Pending(10)[0]
+	m = f.q.History().Pending(10, nil)[0]
 	equal(t, []any{m.Result, m.Attempts, m.PublishedAt.UnixMilli()}, []any{"acked", 2, start.UnixMilli()})
 }
 
@@ -403,11 +403,11 @@ func TestHistoryNeverStopsWork(t *testing.T) {
 	f := newFixture(t, false, table("x-history-stream", "h"))
 	_, sink := f.consume(ConsumerOptions{NoAck: true})
 	f.publish("first", "second")
-	inFlight := f.q.History().Pending(1)
+	inFlight := f.q.History().Pending(1, nil)
 	f.publish(make([]string, MaxPendingHistory-1)...)
 	f.q.History().Finish(inFlight) // it has been dropped meanwhile, so this removes nothing
 	s := f.q.Stats()
-	equal(t, []any{len(sink.take()), s.Work.PendingHistory, s.HistoryDropped, string(f.q.History().Pending(1)[0].Body)},
+	equal(t, []any{len(sink.take()), s.Work.PendingHistory, s.HistoryDropped, string(f.q.History().Pending(1, nil)[0].Body)},
 		[]any{MaxPendingHistory + 1, MaxPendingHistory, 1, "second"})
 }
 

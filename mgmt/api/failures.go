@@ -116,7 +116,7 @@ type TaskEvent struct {
 
 // Worker is the client to which a task was delivered. A member is absent if it is unknown.
 type Worker struct {
-	Connection string `json:"connection,omitzero" doc:"The name that the client has given its connection, or else its addresses."`
+	Connection string `json:"connection,omitzero" doc:"The name that the client has given its connection, or else its address and port."`
 	Host       string `json:"host,omitzero"`
 	User       string `json:"user,omitzero"`
 }

@@ -24,7 +24,7 @@ type Directory interface {
 }
 
 // Index is the ID index of the history streams on one node. It learns of a stream when the stream
-// flushes a finished message or is searched. It is safe for concurrent use.
+// flushes a finished message with an ID or a key, or is searched. It is safe for concurrent use.
 type Index struct {
 	dir    Directory
 	find   func(id uint64) *stream.Store // returns nil for a deleted stream
@@ -99,7 +99,8 @@ func (x *Index) Start() {
 func (x *Index) StreamChanged(id uint64, flushed stream.Page) {
 	isHistory := false
 	for b := range flushed.Batches() { // one message is enough, and costs other streams next to nothing
-		isHistory = outcomeFields(propertiesOf(b)) != nil
+		h := headOf(propertiesOf(b))
+		isHistory = h.id != nil || h.key != nil
 		break
 	}
 	x.mu.Lock()

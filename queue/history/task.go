@@ -1,7 +1,6 @@
 package history
 
 import (
-	"bytes"
 	"strings"
 
 	"github.com/leveretmq/leveret/internal/message"
@@ -46,15 +45,11 @@ const (
 	RedriveAtHeader = "x-redrive-at"
 )
 
-const traceHeader = "traceparent"
+const traceParent selector.Selector = "header:traceparent"
 
 // TraceID returns the trace ID in the W3C trace context of encoded properties, or nil.
 func TraceID(props []byte) []byte {
-	_, headers, _ := splitAtHeaders(props)
-	if !bytes.Contains(headers, []byte(traceHeader)) {
-		return nil
-	}
-	return ParseTraceParent(selector.Selector("header:"+traceHeader).Key(nil, props, nil))
+	return ParseTraceParent(traceParent.Key(nil, props, nil))
 }
 
 // ParseTraceParent returns the trace ID in "version-traceid-parentid-flags", or nil for any other text.
