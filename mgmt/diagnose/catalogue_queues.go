@@ -49,12 +49,12 @@ var queueKinds = []Kind{
 	{Code: "paused", Severity: Note, Title: "Paused", From: Both, Immediate: true, AsNote: Fails,
 		Text: "the queue is paused, with " + readyMessages,
 		Fix:  "resume the queue with `leveret queues resume`; until then it accepts new messages but delivers none",
-		Cases: Cases{
-			"timed": {Text: "the queue is paused until {{.until}}, with " + readyMessages,
-				Fix: "no action is needed, because the queue resumes by itself; to end the pause now, run " +
-					"`leveret queues resume`"},
-		},
-		When: "The queue is paused, with or without a duration"},
+		When: "The queue is paused without a duration"},
+	{Code: "timed_pause", Severity: Note, Title: "Timed pause", From: Both, Immediate: true, AsNote: Printed,
+		Text: "the queue is paused until {{.until}}, with " + readyMessages,
+		Fix: "no action is needed, because the queue resumes by itself; to end the pause now, run " +
+			"`leveret queues resume`",
+		When: "The queue is [paused for a duration](queues.md#timed-pause). The doctor prints this note without failing"},
 	{Code: "no_consumers", Severity: Bad, Title: "No consumers", From: Both,
 		Text: "the queue has no consumers: " + readyMessages + incoming,
 		Fix:  "start a consumer",

@@ -66,7 +66,7 @@ func findPaused(d *facts) (f Finding) {
 		return f
 	}
 	if d.pauseEnd != 0 {
-		return d.finding("paused", "until", time.UnixMilli(d.pauseEnd).UTC().Format(time.RFC3339)).As("timed")
+		return d.finding("timed_pause", "until", time.UnixMilli(d.pauseEnd).UTC().Format(time.RFC3339))
 	}
 	return d.finding("paused")
 }

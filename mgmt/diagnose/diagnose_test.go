@@ -164,6 +164,10 @@ func TestDiagnoseQueue(t *testing.T) {
 	}{
 		{"no_consumers", func(s *diagnosisRig) { s.queue(); s.publish(1) }, func(s *diagnosisRig) { s.queue(); s.consume(9, largePrefetch); s.publish(1) }},
 		{"paused", func(s *diagnosisRig) { s.queue(); s.pause() }, func(s *diagnosisRig) { s.queue() }},
+		{"timed_pause", func(s *diagnosisRig) {
+			s.queue()
+			s.call(func(reply func(error)) { s.c.PauseQueueFor("q", time.Hour, reply) })
+		}, func(s *diagnosisRig) { s.queue(); s.pause() }},
 		{"prefetch_full", func(s *diagnosisRig) { s.queue(); s.consume(9, one); s.publish(2) }, func(s *diagnosisRig) { s.queue(); s.consume(9, one); s.publish(1) }},
 		{"no_link_credit", func(s *diagnosisRig) {
 			s.queue()

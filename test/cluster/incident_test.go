@@ -54,7 +54,8 @@ func testTimedPauseFailsOver(t *testing.T) {
 	end := time.Now().Add(40 * time.Second)
 	output := other.queuesTool(true, "-q pause jobs --for 40s", "paused until 2")
 	other.queuesTool(true, "pause jobs --for 1s", output)
-	other.queuesTool(true, "explain jobs", "paused: the queue is "+strings.TrimSpace(output[len("The queue is "):len(output)-2]))
+	other.queuesTool(true, "explain jobs",
+		"timed_pause: the queue is "+strings.TrimSpace(output[len("The queue is "):len(output)-2]))
 	other.awaitResponse(":15672/api/queues/%2F/jobs", `"state":"paused"`, `"paused_until":`)
 	movedEnd := time.Now().Add(50 * time.Second)
 	other.queuesTool(true, "pause moved --for 50")
@@ -134,6 +135,30 @@ func testWorkerPausesItsQueue(t *testing.T) {
 	for _, command := range []string{"pause", "pause --for 1m", "resume", "explain", "redrive"} {
 		n.queuesTool(false, command+" none", `queue "none" in vhost "/" was not found`)
 	}
+}
+
+// Workers that back off must neither fail the doctor, nor hide a queue that waits for an operator.
+func TestDoctorTellsPausesApart(t *testing.T) { testcluster.Run(t, testDoctorTellsPausesApart) }
+
+func testDoctorTellsPausesApart(t *testing.T) {
+	n := prepareStandalone(t, testcluster.Reserve(t, 1), 0)
+	n.Start()
+	doctor := func(succeeds bool, want string) {
+		t.Helper()
+		time.Sleep(2 * time.Second) // for the next scan
+		output, err := n.runCommand("leveret doctor --data-dir " + n.Dir())
+		if (err == nil) != succeeds || !strings.Contains(output, want) {
+			t.Errorf("got %v and %q, want %q", err, output, want)
+		}
+	}
+	for _, name := range []string{"a", "b", "c", "d"} {
+		n.declareFilled(name, nil, 2)
+		n.queuesTool(true, "pause --for 1h "+name)
+	}
+	doctor(true, "timed_pause: 4 queues")
+	n.declareFilled("forgotten", nil, 1)
+	n.queuesTool(true, "pause forgotten")
+	doctor(false, "forgotten")
 }
 
 func TestRedriveCommand(t *testing.T) { testcluster.Run(t, testRedriveCommand) }

@@ -44,6 +44,7 @@ const listFilters = /** @type {Record<string, string>} */ ({
 	no_consumers: 'unconsumed',
 	dead_letters: 'dead',
 	paused: 'paused',
+	timed_pause: 'paused',
 	under_replicated: 'degraded',
 	no_quorum: 'down',
 })
