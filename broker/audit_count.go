@@ -96,15 +96,18 @@ func (c *messageCount) result(details ...any) (int, []any) {
 	return c.messages, append(details, "incomplete", true)
 }
 
+// isOwnExclusive reports whether a queue that has passed checkOwner belongs to this session, whose purges and deletions
+// of it are not audited.
+func (s *Session) isOwnExclusive(exclusive bool) bool { return exclusive && !s.opt.User.operator }
+
 // auditQueueDeletion must be called just before a client's request deletes q. It returns a function that records the
 // deletion, given the ready messages that the client is told of. It does not wait: the node of the queue receives
 // the request for the count first, and so responds to it first.
 //
-// Applications delete their temporary queues all the time, so those have a line only if messages are lost, and
-// exclusive queues have none.
+// Applications delete their temporary queues all the time, so those have a line only if messages are lost.
 func (s *Session) auditQueueDeletion(q *queueRef) func(ready int) {
 	o := q.Options()
-	if o.Exclusive {
+	if s.isOwnExclusive(o.Exclusive) {
 		return func(int) {}
 	}
 	count := s.b.countMessages([]*queueRef{q})

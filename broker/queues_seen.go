@@ -24,7 +24,7 @@ func (s *Session) PurgeSeenQueue(m *QueuePurge, seen queue.Seen, reply func(int,
 		err = q.CheckPurge()
 	}
 	done := func(n, parked int, err error) {
-		if err == nil && !q.Options().Exclusive {
+		if err == nil && !s.isOwnExclusive(q.Options().Exclusive) {
 			s.Audit(QueuePurged, q.Options().Name, n+parked)
 		}
 		reply(n, err)

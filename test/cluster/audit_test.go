@@ -168,6 +168,11 @@ func (a *auditTrail) checkQuietOperations() {
 	a.must(nil, ch.Pull(exclusive).Ack(false))
 	a.must(ch.QueuePurge(exclusive, false))
 	ch.Declare("empty", false, nil)
+	for verb, queue := range map[string]string{"purge": exclusive, "delete": ch.Temporary("amq.fanout")} {
+		ch.Publish(queue, amqp.Transient, "a", "b")
+		a.nodes[len(a.nodes)-1].mustRun("ctl", verb+"_queue "+queue) // only an operator can do this to another's queue
+		a.expect("queue " + verb + "d vhost=/ queue=" + queue + " messages=2 by=rmq-cli")
+	}
 	for _, name := range []string{exclusive, "empty", "missing"} {
 		a.must(ch.QueueDelete(name, false, false, false))
 	}
