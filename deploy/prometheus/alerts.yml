@@ -240,7 +240,8 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the messages of queue {{ $labels.queue }} in virtual host {{ $labels.vhost }} wait more than 5 minutes"
           next_step: "Add consumers or speed them up. `leveret queues explain` shows what limits them."
 
-      # The rule above sees a message only when it is delivered. Scheduled and retrying messages are not ready.
+      # The rule above sees a message only when it is delivered. Scheduled and retrying messages are not ready, and
+      # those of a group that waits for its rate or for a retry are not deliverable.
       - alert: LeveretQueueStalled
         expr: >-
           max without (instance) (rabbitmq_detailed_queue_messages_ready) > 0
@@ -251,6 +252,7 @@ groups:
           unless on (job, vhost, queue) rabbitmq_detailed_queue_info{queue_type="rabbit_stream_queue"}
           unless max without (instance) (rabbitmq_detailed_queue_paused)
           unless max without (instance) (rabbitmq_detailed_queue_rate_limited) == 1
+          unless max without (instance) (rabbitmq_detailed_queue_messages_deliverable) == 0
         for: 10m
         labels: {severity: warning}
         annotations:

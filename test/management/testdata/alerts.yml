@@ -191,6 +191,9 @@ LeveretQueueStalled:
       detailed_queue_consumers{queue="q"}: 1x30
       detailed_queue_messages_delivered_ack_total{queue="q"}: 5x30
       detailed_queue_messages_delivered_total{queue="q"}: 0x30
+      detailed_queue_messages_deliverable{queue="q"}: 1x30
+  - quiet: every group waits for its rate or for a retry
+    series: {<<: *stalled, 'detailed_queue_messages_deliverable{queue="q"}': 0x30}
   - {quiet: only scheduled messages, series: {<<: *stalled, 'detailed_queue_messages_ready{queue="q"}': 0x30}}
   - {quiet: jobs of 10 minutes, series: {<<: *stalled, 'detailed_queue_messages_delivered_ack_total{queue="q"}': 1x9 2x9 3x9 4}}
   - {quiet: automatic acknowledgement, series: {<<: *stalled, 'detailed_queue_messages_delivered_total{queue="q"}': 0+1x30}}
