@@ -119,6 +119,8 @@ func (s *Settings) StricterKeys(old *Settings) (keys []string) {
 				(old.DeliveryLimit != nil && *old.DeliveryLimit < 0 || s.Retry.active() != nil && !retried)},
 		{"message-deduplication", s.Dedup.mayDropMore(old.Dedup)},
 		{"cancel-by-publish", s.Work != nil && s.Work.CancelByPublish && (old.Work == nil || !old.Work.CancelByPublish)},
+		{"history-stream", old.Work != nil && old.Work.HistoryStream != "" &&
+			(s.Work == nil || s.Work.HistoryStream == "")},
 		{"dead-letter-exchange", s.DeadLetterExchange == nil && old.DeadLetterExchange != nil},
 		{"dead-letter-strategy", !s.asksForAtLeastOnce() && old.asksForAtLeastOnce() ||
 			s.DeadLetterExchange != nil && s.asksForAtMostOnce() && !old.asksForAtMostOnce()},

@@ -89,6 +89,21 @@ func testImportShowsDiffAndConflicts(t *testing.T) {
 	n.expectImport(`{}`, "--into typo", 65, "Virtual host 'typo' does not exist")
 }
 
+// A file that was written before enable_history lacks its policy.
+func TestPruneWarnsAboutHistory(t *testing.T) { testcluster.Run(t, testPruneWarnsAboutHistory) }
+
+func testPruneWarnsAboutHistory(t *testing.T) {
+	n := startCluster(t, 1)[0]
+	n.declareFilled("jobs", nil, 1)
+	n.queuesTool(true, "enable_history jobs")
+	const warning = "because history-stream changes or no longer applies: 1"
+	n.expectImport(`{"vhosts":[{"name":"/"}],"policies":[]}`, "--prune --dry-run", 0, warning)
+	renamed := `{"policies":[{"vhost":"/","name":"p","pattern":"^jobs$","definition":{"history-stream":"jobs.history"}}]}`
+	if output := n.expectImport(renamed, "--prune", 0, `- policy "jobs.history"`); strings.Contains(output, warning) {
+		t.Errorf("the queue keeps its history:\n%s", output)
+	}
+}
+
 func TestImportPrunesOnAllNodes(t *testing.T) { testcluster.Run(t, testImportPrunesOnAllNodes) }
 
 func testImportPrunesOnAllNodes(t *testing.T) {

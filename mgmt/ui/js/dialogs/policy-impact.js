@@ -32,6 +32,7 @@ const consequences = /** @type {Record<string, (queues: string, messages: string
 	'delivery-limit': q => `${q} will remove messages that are redelivered too often.`,
 	'message-deduplication': q => `${q} will reject duplicates.`,
 	'cancel-by-publish': q => `publishers will be able to delete messages from ${q}, with the header x-cancel-id.`,
+	'history-stream': q => `${q} will no longer keep finished and failed tasks in a history.`,
 	'dead-letter-exchange': q => `${q} will drop dead letters instead of routing them.`,
 	'dead-letter-strategy': q => `${q} will drop dead letters that no queue accepts.`,
 })
