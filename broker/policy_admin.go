@@ -57,38 +57,55 @@ func policyNotFound(n meta.PolicyName) error {
 // it returns. An empty ApplyTo means "all". It returns an *Error if the policy is invalid, or if
 // its pattern takes too long to match the existing names.
 func (pc *Policies) Put(ctx context.Context, p meta.Policy) (created bool, err error) {
-	p.ApplyTo, p.Definition = cmp.Or(p.ApplyTo, "all"), NormalizePolicy(p.Definition)
-	if err := pc.newPolicyCostChecker().check(&p); err != nil {
-		return false, err
-	}
-	author := limitedAuthor(ctx)
-	if err := pc.checkAuthor(author, p); err != nil {
+	if err := pc.prepare(ctx, &p); err != nil {
 		return false, err
 	}
 	return administerResult(ctx, pc.updates, func() ([]meta.Change, bool, error) {
-		if pc.vhosts[p.VHost] == nil {
-			return nil, false, vhostNotFound(p.VHost)
-		}
-		if p.Definition != nil && !json.Valid(p.Definition) {
-			return nil, false, invalidf("not_json")
-		}
-		body := mustJSON(policyValue{p.Pattern, p.Definition, p.Priority, p.ApplyTo})
-		if _, err := pc.Parse(p.PolicyName, body); err != nil {
-			return nil, false, err
-		}
-		if err := pc.checkSupported(&p); err != nil {
+		if err := pc.checkStorable(&p); err != nil {
 			return nil, false, err
 		}
 		created := pc.meta.Policies[p.PolicyName] == nil
-		if created {
-			if err := pc.limits.checkNewParameter(componentOf(p.PolicyName), 0); err != nil {
-				return nil, false, err
-			}
-		}
 		p.Definition, _ = canonicalJSON(p.Definition)
-		cs := pc.recordAuthor(author, &p) // putPolicy reads the record
+		cs := pc.recordAuthor(limitedAuthor(ctx), &p) // putPolicy reads the record
 		return append(cs, pc.putPolicy(&p)...), created, nil
 	})
+}
+
+// Check returns the error with which Put would refuse a policy now.
+func (pc *Policies) Check(ctx context.Context, p meta.Policy) error {
+	if err := pc.prepare(ctx, &p); err != nil {
+		return err
+	}
+	pc.mu.RLock()
+	defer pc.mu.RUnlock()
+	return pc.checkStorable(&p)
+}
+
+// prepare normalizes a policy, and makes the checks that match patterns. mu must not be held.
+func (pc *Policies) prepare(ctx context.Context, p *meta.Policy) error {
+	p.ApplyTo, p.Definition = cmp.Or(p.ApplyTo, "all"), NormalizePolicy(p.Definition)
+	if err := pc.newPolicyCostChecker().check(p); err != nil {
+		return err
+	}
+	return pc.checkAuthor(limitedAuthor(ctx), *p)
+}
+
+// checkStorable makes the checks that follow prepare. mu must be held.
+func (pc *Policies) checkStorable(p *meta.Policy) error {
+	if pc.vhosts[p.VHost] == nil {
+		return vhostNotFound(p.VHost)
+	}
+	if p.Definition != nil && !json.Valid(p.Definition) {
+		return invalidf("not_json")
+	}
+	body := mustJSON(policyValue{p.Pattern, p.Definition, p.Priority, p.ApplyTo})
+	if _, err := pc.Parse(p.PolicyName, body); err != nil {
+		return err
+	}
+	if err := pc.checkSupported(p); err != nil || pc.meta.Policies[p.PolicyName] != nil {
+		return err
+	}
+	return pc.limits.checkNewParameter(componentOf(p.PolicyName), 0)
 }
 
 // putPolicy applies and stores a validated policy. mu must be held.

@@ -51,7 +51,7 @@ func (c *request) enableHistory(in *api.HistoryRequest) (*api.HistorySetup, erro
 	if setup.Stream, err = c.planHistoryStream(s, settings["history-stream"], in.MaxAge); err != nil {
 		return nil, err
 	}
-	if !c.user.HasTag("administrator") { // Policies.Put would refuse only after the stream is declared
+	if !c.user.HasTag("administrator") {
 		err := cmp.Or(s.CheckQueueAccess(q.Name, broker.Read), s.CheckQueueAccess(setup.Stream.Name, broker.Write))
 		if err != nil {
 			return nil, fromAMQPError(err)
@@ -153,17 +153,21 @@ func (c *request) planHistoryPolicy(q *broker.QueueView, changes map[string]stri
 		definition[key], _ = json.Marshal(value) // cannot fail
 	}
 	p.Definition, _ = json.Marshal(definition)
-	body, _ := json.Marshal(p)
-	parsed, err := policies.Parse(meta.PolicyName{VHost: c.vhost(), Name: p.Name}, body)
-	if err != nil {
+	planned := c.storedPolicy(p)
+	if err := policies.Check(broker.WithPolicyUser(c.r.Context(), c.user), planned); err != nil {
 		return nil, err
 	}
-	effect, err := policies.Preview(&parsed)
+	effect, err := policies.Preview(&planned)
 	if err == nil && (effect.Queues != 1 || !slices.Contains(effect.Names, q.Name)) {
 		err = badRequest(fmt.Sprintf("a policy with the pattern %s would not apply to queue '%s' alone; add the keys "+
 			"to a policy yourself", pattern, q.Name))
 	}
 	return p, err
+}
+
+func (c *request) storedPolicy(p *api.HistoryPolicy) meta.Policy {
+	return meta.Policy{PolicyName: meta.PolicyName{VHost: c.vhost(), Name: p.Name}, Pattern: p.Pattern,
+		ApplyTo: p.ApplyTo, Priority: p.Priority, Definition: p.Definition}
 }
 
 // unusedPolicyName returns base, with a number after it if a policy has that name.
@@ -190,8 +194,6 @@ func (c *request) applyHistorySetup(setup *api.HistorySetup) error {
 	if p == nil || p.Action == setupUnchanged {
 		return nil
 	}
-	_, err := c.broker().Policies.Put(broker.WithPolicyUser(c.r.Context(), c.user), meta.Policy{
-		PolicyName: meta.PolicyName{VHost: c.vhost(), Name: p.Name}, Pattern: p.Pattern, ApplyTo: p.ApplyTo,
-		Priority: p.Priority, Definition: p.Definition})
+	_, err := c.broker().Policies.Put(broker.WithPolicyUser(c.r.Context(), c.user), c.storedPolicy(p))
 	return err
 }

@@ -89,9 +89,14 @@ func TestEnableHistoryRefuses(t *testing.T) {
 		b.must(t, "PUT", "/api/permissions/%2F/maker", strings.Replace(all, lacks+`":"`, lacks+`":"no`, 1))
 		b.checkStatus(t, "PUT", historyPath("q"), "maker", "{}", 401)
 	}
+	b.must(t, "PUT", "/api/permissions/%2F/maker", all)
+	b.must(t, "PUT", "/api/policies/%2F/copied", `{"pattern":"","definition":{"dead-letter-exchange":"forbidden"}}`)
+	for _, body := range []string{`{"dry_run":true}`, "{}"} {
+		b.checkStatus(t, "PUT", historyPath("q"), "maker", body, 400)
+	}
+	b.must(t, "DELETE", "/api/policies/%2F/copied", "")
 	b.checkStatus(t, "GET", "/api/queues/%2F/q.history", "guest", "", 404)
 	checkText(t, "policies", strings.TrimSpace(b.bodyFor(t, "guest", "/api/policies")), "[]")
-	b.must(t, "PUT", "/api/permissions/%2F/maker", all)
 	b.checkStatus(t, "PUT", historyPath("q"), "maker", "{}", 200)
 	checkText(t, "with all permissions", b.policyOf("q"), "q.history {history-stream:q.history}")
 }
