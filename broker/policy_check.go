@@ -389,6 +389,8 @@ func (pc *Policies) loadPolicies() {
 			pc.opt.Logger.Error("policy disabled: "+why, "vhost", n.VHost, "policy", n.Name)
 			p.pattern = nil
 		}
-		pc.vhosts[n.VHost].policies, _ = pc.vhosts[n.VHost].policies.withPolicy(n, p)
+		v := pc.vhosts[n.VHost]
+		v.policies, _ = v.policies.withPolicy(n, p)
+		v.noteEventPolicies(nil, p)
 	}
 }

@@ -267,9 +267,11 @@ func (l *Link) ReceiveWithin(timeout time.Duration) (d Delivery, err error) {
 }
 
 // Settle settles a delivery with wire.Accepted, wire.Rejected or wire.Released.
-func (l *Link) Settle(d Delivery, outcome uint64) {
-	settled := wire.Disposition{Receiver: true, First: d.id, Last: d.id, Settled: true,
-		State: wire.State{Code: outcome}}
+func (l *Link) Settle(d Delivery, outcome uint64) { l.SettleWith(d, wire.State{Code: outcome}) }
+
+// SettleWith is Settle for an outcome with details, such as an error.
+func (l *Link) SettleWith(d Delivery, outcome wire.State) {
+	settled := wire.Disposition{Receiver: true, First: d.id, Last: d.id, Settled: true, State: outcome}
 	l.s.c.write(func() []byte { return settled.Append(nil, l.s.channel) })
 }
 
