@@ -59,6 +59,9 @@ func (b *burst) send(limit int, write func(m *message, headers object) error) (s
 		if b.has("compaction") {
 			headers["x-kafka-key"] = m.compactionKey()
 		}
+		if b.has("task-events") {
+			headers["task"] = "shop.charge"
+		}
 		if m.delay > 0 {
 			headers["x-delay"] = int(m.delay.Milliseconds())
 		}
@@ -80,6 +83,7 @@ type worker struct {
 	*run
 	quit        <-chan struct{} // asks for an orderly end
 	unsubscribe func()
+	copyName    string // of the current delivery; see taskRun
 }
 
 func (w *worker) work(ctx context.Context, consume consumer, n *node) {
@@ -111,7 +115,11 @@ func (w *worker) wait(d time.Duration) bool {
 
 // handle records a delivery, and calls settle if the reaction is ack, requeue or reject.
 func (w *worker) handle(body string, settle func(reaction) error) error {
-	switch how := w.recordDelivery(body); how {
+	how := w.recordDelivery(body)
+	if w.has("recover") {
+		w.recordRun(w.identify(body, w.bodySize), w.copyName, how)
+	}
+	switch how {
 	case ignore:
 		return nil
 	case disconnect:
@@ -193,6 +201,7 @@ func publishTransactions(ctx context.Context, b *burst, n *node) error {
 }
 
 func (w *worker) handleAMQP(d *amqp.Delivery) error {
+	w.copyName = nameOfCopy(d.Headers)
 	return w.handle(string(d.Body), func(how reaction) error {
 		switch {
 		case w.has("consume-no-ack"):

@@ -85,6 +85,29 @@ func TestTaskControl(t *testing.T) {
 	check(t, 1, mustComplete(t, "cluster,quorum,reschedule,retry,cancel-held-by-publish,history,kill"))
 }
 
+func TestTaskRecovery(t *testing.T) {
+	check(t, 1, mustComplete(t, "cluster,quorum,dismiss,task-events,dead-letter,kill,partition"))
+}
+
+// TestRepeatedTasksAreNoticed shows that the ledger detects replays that run resolved tasks.
+func TestRepeatedTasksAreNoticed(t *testing.T) {
+	testcluster.RunVirtual(t, 1, func(t *testing.T) {
+		l := newLedger(newPlan(1, mustComplete(t, "recover")))
+		l.repeatsTasks = true
+		for i := 2; i < len(l.rounds); i++ { // so that the copies stay in the queue
+			l.rounds[i].working = false
+		}
+		execute(t, l)
+		for _, want := range []string{"after its acknowledgement", "two copies", "had not failed"} {
+			if !slices.ContainsFunc(l.violations, func(v violation) bool {
+				return v.kind == ranAgain && strings.Contains(v.text, want)
+			}) {
+				t.Errorf("none of %d violations says %q", len(l.violations), want)
+			}
+		}
+	})
+}
+
 func TestDueTimes(t *testing.T) {
 	check(t, 1, mustComplete(t, "cluster,quorum,due-in-seconds,invalid-due-time,reschedule,message-ttl,dedup,kill"))
 }

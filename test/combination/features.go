@@ -272,6 +272,13 @@ var features = combination{ // read-only
 	{name: "delete-if-empty", is: tags{"deletes"}, needs: tags{"classic", "publish-amqp"},
 		excludes: tags{forwarded, "expires"}, weight: 3, apply: deleteIfEmpty, permits: &racedDeletion},
 
+	// The recovery of tasks, which also looks for faults. Nothing else may copy a task, or drop its history for long.
+	{name: "recover", is: tags{forwarded}, needs: tags{"history", "reject"}, weight: 2,
+		excludes: tags{forwarded, "small-disk", "hours"}, set: object{"id-by": "header:" + idHeader}, apply: recoverTasks},
+	{name: "dismiss", needs: tags{"recover"}, apply: dismissFailures},
+	{name: "task-events", needs: tags{"recover", "policy", "properties"},
+		apply: some(4, func(_ *plan, m *message) { m.raises = true })},
+
 	// MQTT clients beside the work queue. They look for the rounds with faults and commands.
 	{name: "wills", apply: wills},
 	{name: "takeovers", apply: takeovers},

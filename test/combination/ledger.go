@@ -63,6 +63,7 @@ type entry struct {
 	death          string        // the reason with which the dead-letter queue delivered it
 	parkedIn       string        // the queue in which it stayed parked, until the operator's final purge
 	browsed        bool          // the audit saw it in some queue
+	task           taskRecord
 }
 
 type delivery struct {
@@ -96,6 +97,7 @@ type ledger struct {
 	events       map[event][]span
 	audited      time.Duration // when all queues were browsed; workers acknowledge everything afterwards
 	transactions []transaction // of Kafka
+	unreported   []*taskRun    // the runs whose events no client has sent yet
 	violations   []violation
 	history      []string
 }
@@ -174,9 +176,9 @@ func (l *ledger) recordAnswer(m *message, accepted bool) {
 }
 
 // identify returns the entry for the first size bytes of a body. If they were not published, it records a violation
-// and returns an entry outside of the ledger. A tombstone also gets such an entry.
+// and returns an entry outside of the ledger. A tombstone or the amendment of a success also gets such an entry.
 func (l *ledger) identify(body string, size int) (e *entry) {
-	if body == "" && l.has("tombstones") {
+	if body == "" && (l.has("tombstones") || l.has("task-events")) {
 		return &entry{message: &message{id: -1}}
 	}
 	number, _, _ := strings.Cut(body, " ")

@@ -48,6 +48,7 @@ type plan struct {
 	shovelKeys     object // of every shovel, besides its ends
 	exchange, key  string // where publishers send
 	bodySize       int
+	repeatsTasks   bool // replays are asked to break the rule of judgeRuns
 	gainsReplicas  bool // the run has removed the ha-mode of gain-replicas
 
 	publish           publisher
@@ -95,6 +96,7 @@ type message struct {
 	invalidDue string        // replaces its due time
 	delay      time.Duration // in an exchange
 	abortLead  time.Duration // from an operator's abort to the commit of the transaction that it begins; 0 for no abort
+	raises     bool          // the event after its first acknowledgement reports a failure
 	reactions  []reaction    // to its first deliveries; later ones are acknowledged
 }
 

@@ -263,9 +263,9 @@ func (r *run) startBurst(round *round) (finish func()) {
 func (r *run) setWorking(on bool) {
 	switch {
 	case on && r.stopWorkers == nil:
-		r.stopWorkers = r.startWorkers(r.workers, func(ctx context.Context, w *worker, n *node) error {
+		r.stopWorkers = inTurn([]func(){r.startWorkers(r.workers, func(ctx context.Context, w *worker, n *node) error {
 			return r.consume(ctx, w, r.forWorker(n))
-		})
+		}), r.startEvents()})
 		time.Sleep(2 * slack)
 	case !on && r.stopWorkers != nil:
 		r.stopWorkers()

@@ -78,8 +78,8 @@ func mqttSession(p *plan) {
 func keepHistory(p *plan) {
 	if p.has("policy") { // these keys have no argument
 		p.settings["key-by"] = "header:" + idHeader
-		if p.has("replay") || pick(p, true, false) {
-			p.settings["task-events"] = "amq.topic"
+		if p.has("replay") || p.has("task-events") || pick(p, true, false) {
+			p.settings["task-events"] = eventExchange
 		} else {
 			p.settings["history-bodies"] = "failed"
 		}
