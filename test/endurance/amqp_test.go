@@ -1,7 +1,10 @@
 package endurance
 
 import (
+	"errors"
+	"fmt"
 	"maps"
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -170,6 +173,36 @@ func runTasks(v *visit) {
 	v.send(ch, "", shared, amqp.Persistent, nil)
 	v.take(ch, v.messages, nil, ack)
 	v.request("GET", "leveret/queues/%2F/"+shared+"/messages?id="+v.key(0), nil)
+}
+
+func taskEvents(v *visit) {
+	taskHistory(v)
+	v.request("PUT", "policies/%2F/events",
+		object{"pattern": "^" + shared + "$", "definition": object{"task-events": "amq.topic"}})
+}
+
+// recoverTasks reports its tasks as failed, and one that never existed. It replays the first, and dismisses the others.
+func recoverTasks(v *visit) {
+	ch, history := v.channel(), "leveret/queues/%2F/"+second
+	v.send(ch, "", shared, amqp.Persistent, nil)
+	v.take(ch, v.messages, nil, ack)
+	v.check(ch.Cancel(v.id, false))
+	for i := range v.messages + 1 {
+		ch.Send("amq.topic", "task.failed", amqp.Publishing{Body: fmt.Appendf(nil,
+			`{"type":"task-failed","uuid":%q,"exception":"Error","traceback":%q}`, v.key(i), strings.Repeat("x", 4000))})
+	}
+	v.check(await(func() error {
+		var failures struct{ Items []struct{} }
+		if v.get(history+"/failures?id="+v.key(v.messages-1), &failures); len(failures.Items) == 0 {
+			return errors.New("the event has not amended its task")
+		}
+		return nil
+	}))
+	for i := 1; i < v.messages; i++ {
+		v.request("DELETE", history+"/failures?id="+v.key(i), nil)
+	}
+	v.request("POST", history+"/redrive", object{"filter": object{"id": v.key(0), "result": "failed"}})
+	v.take(ch, 1, nil, ack)
 }
 
 func stored(queue string) func(*visit) int {

@@ -47,6 +47,7 @@ var habits = []habit{ // read-only
 	{name: "deduplicating-queue", prepare: queueOf(quorum, object{"x-message-deduplication": true, "x-deduplication-header": "id", "x-cache-ttl": hour}), visit: publish, drain: consume, fillsMemory: manyMessages},
 	{name: "deduplicating-exchange", prepare: deduplicatingExchange, visit: publishToExchange, drain: consume, fillsMemory: manyMessages},
 	{name: "task-history", prepare: taskHistory, visit: runTasks, left: stored(second), fillsDisk: true},
+	{name: "task-recovery", prepare: taskEvents, visit: recoverTasks, left: stored(second), cost: 3},
 
 	// AMQP 1.0, MQTT, STOMP and the stream protocol
 	{name: "amqp10", prepare: queueOf(quorum, nil), visit: useAMQP10, drain: consume, fillsDisk: true},
