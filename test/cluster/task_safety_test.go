@@ -174,7 +174,8 @@ func testAMQP10ErrorReachesHistory(t *testing.T) {
 			reader := n.receiver("dead")
 			reader.Grant(1)
 			letter := reader.expect(task)
-			if text := string(letter.Encoded()); !strings.Contains(text, "rejected") || strings.Contains(text, "declined") {
+			text := string(letter.Encoded())
+			if !strings.Contains(text, "rejected") || strings.Contains(text, "declined") {
 				t.Errorf("the dead letter must have its reason, but not the error: %q", text)
 			}
 			reader.Settle(letter, wire.Accepted)

@@ -273,8 +273,8 @@ var features = combination{ // read-only
 		excludes: tags{forwarded, "expires"}, weight: 3, apply: deleteIfEmpty, permits: &racedDeletion},
 
 	// The recovery of tasks, which also looks for faults. Nothing else may copy a task, or drop its history for long.
-	{name: "recover", is: tags{forwarded}, needs: tags{"history", "reject"}, weight: 2,
-		excludes: tags{forwarded, "small-disk", "hours"}, set: object{"id-by": "header:" + idHeader}, apply: recoverTasks},
+	{name: "recover", is: tags{forwarded}, needs: tags{"history", "reject"}, weight: 2, apply: recoverTasks,
+		excludes: tags{forwarded, "small-disk", "hours"}, set: object{"id-by": "header:" + idHeader}},
 	{name: "dismiss", needs: tags{"recover"}, apply: dismissFailures},
 	{name: "task-events", needs: tags{"recover", "policy", "properties"},
 		apply: some(4, func(_ *plan, m *message) { m.raises = true })},
