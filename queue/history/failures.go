@@ -34,9 +34,16 @@ func (v *view) unresolved(visit func(offset uint64, f *failure) bool) {
 func (x *Index) Failures(ctx context.Context, id uint64, store *stream.Store, q FailureQuery) (FailurePage, error) {
 	return search(ctx, x, id, store, func(v *view) (page FailurePage, err error) {
 		queue, deadline, examined := hashQueue(q.Queue), time.Now().Add(maxScanTime), false
+		mayHaveID := map[uint64]bool{}
+		if q.ID != "" {
+			_ = v.candidates(map[entry]int{hashID(q.ID): 1}, 0, func(offset uint64) error { // fails only if this does
+				mayHaveID[offset] = true
+				return nil
+			})
+		}
 		v.unresolved(func(offset uint64, f *failure) bool {
 			if f.task == 0 || q.Before > 0 && offset+1 >= q.Before || q.Queue != "" && f.queue != queue ||
-				q.Group != 0 && f.group != q.Group {
+				q.Group != 0 && f.group != q.Group || q.ID != "" && !mayHaveID[offset] {
 				return true
 			}
 			if len(page.Items) >= q.Limit || examined && time.Now().After(deadline) {

@@ -151,6 +151,9 @@ func TestFailureGroups(t *testing.T) {
 		if seqs := n.unresolved(Filter{Group: group}); !ok || !slices.Equal(seqs, []uint64{3, 2}) {
 			t.Errorf("the largest group has %v", seqs)
 		}
+		if seqs := n.unresolved(Filter{ID: "2"}); !slices.Equal(seqs, []uint64{2}) {
+			t.Errorf("task 2 has the failures %v", seqs)
+		}
 	})
 }
 

@@ -160,23 +160,14 @@ func (r *run) confirmOverflow(targets ...api.QueueMessages) error {
 func (r *run) warnOfOverflow(target string, n int64) (warned bool) {
 	var q Table
 	_ = r.get(api.Path("queues", r.vhost, target)+"?columns=messages_ready,arguments,effective_policy_definition", &q)
-	lowest := func(key string) int64 {
-		limit := int64(math.MaxInt64)
-		for _, at := range []string{"arguments.x-" + key, "effective_policy_definition." + key} {
-			if q.at(at) != nil {
-				limit = min(limit, q.integer(at))
-			}
-		}
-		return limit
-	}
 	overflow := cmp.Or(q.text("arguments.x-overflow"), q.text("effective_policy_definition.overflow"), "drop-head")
-	switch surplus := q.integer("messages_ready") + n - lowest("max-length"); {
+	switch surplus := q.integer("messages_ready") + n - lengthLimit(q, "max-length"); {
 	case n == 0 || overflow != "drop-head":
 		return false
 	case surplus > 0:
 		fmt.Fprintf(r.errOut, "Warning: queue %q will exceed max-length and remove its oldest messages (messages: %d).\n",
 			target, surplus)
-	case lowest("max-length-bytes") < math.MaxInt64:
+	case lengthLimit(q, "max-length-bytes") < noLimit:
 		fmt.Fprintf(r.errOut, "Warning: queue %q removes its oldest messages if it exceeds max-length-bytes.\n", target)
 	default:
 		return false
@@ -220,3 +211,16 @@ func purgeParked(f *pflag.FlagSet) action {
 // stillParked is the text for the messages that a redrive could not move.
 const stillParked = "still parked: %v messages whose target queue does not exist, and %v whose target is full, " +
 	"down or not writable for this user; fix the target, or choose another with --to"
+
+const noLimit = math.MaxInt64
+
+// lengthLimit returns the lower of a queue's argument and its policy key, or noLimit.
+func lengthLimit(q Table, key string) int64 {
+	limit := int64(noLimit)
+	for _, at := range []string{"arguments.x-" + key, "effective_policy_definition." + key} {
+		if q.at(at) != nil {
+			limit = min(limit, q.integer(at))
+		}
+	}
+	return limit
+}

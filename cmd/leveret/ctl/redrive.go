@@ -60,7 +60,15 @@ func redriveDeadLetters(f *pflag.FlagSet) action {
 }
 
 // confirmPreview runs the dry run of a job, and warns if the job would push messages out of its target queues.
+// A dry run reads as much as the job, so there is none if no queue has a length limit.
 func (r *run) confirmPreview(preview Table, noun string) error {
+	var queues []Table
+	err := r.get(api.Path("queues", r.vhost)+"?columns=type,arguments,effective_policy_definition", &queues)
+	if err == nil && !slices.ContainsFunc(queues, func(q Table) bool {
+		return q.text("type") != "stream" && min(lengthLimit(q, "max-length"), lengthLimit(q, "max-length-bytes")) < noLimit
+	}) {
+		return nil
+	}
 	planned, _, err := r.awaitRedrive(preview, "dry run before the "+noun)
 	if err != nil {
 		return err
