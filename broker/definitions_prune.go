@@ -52,6 +52,8 @@ func (s *pruneScope) note(only, section string, item json.RawMessage) {
 		if id.Component == componentPolicy || id.Component == ComponentSchedule {
 			s.vhosts[vhost] = true
 			s.listed[meta.ParameterName{Component: id.Component, VHost: vhost, Name: id.Name}] = true
+		} else if !IsLinkComponent(id.Component) { // such as "schedules", which must not delete the schedule
+			s.listed[meta.ParameterName{Component: ComponentSchedule, VHost: vhost, Name: id.Name}] = true
 		}
 	}
 }

@@ -54,6 +54,7 @@ func TestPruningIsLimitedToTheFile(t *testing.T) {
 			"policy //p ^q; parameter //s schedule"},
 		{"", `{"policies":[],"parameters":[{"vhost":"/","component":"policy","name":"p","value":` + policy + `}]}`,
 			"parameter //s schedule"},
+		{"", `{` + q + `,"parameters":[{"vhost":"/","component":"schedules","name":"s","value":{}}]}`, ""},
 		{"", `{` + q + `,"bindings":[]}`, "binding //amq.topic -> q k"},
 		{"", `{` + x + `,"bindings":[]}`, "binding //amq.topic -> x k"},
 		{"", `{` + q + `,` + x + `,"bindings":[` + bindingText("amq.topic", "queue", "q", "k") + `]}`,

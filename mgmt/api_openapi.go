@@ -166,6 +166,7 @@ const eventStreamType = "text/event-stream"
 var routeNotes = map[string]routeNote{
 	"POST /api/definitions":                          {in: importQuery{}},
 	"POST /api/definitions/{vhost}":                  {in: importQuery{}},
+	"POST /api/all-configuration":                    {in: importQuery{}},
 	"GET /api/parameters":                            {in: parameterQuery{}},
 	"GET /api/parameters/{component}":                {in: parameterQuery{}},
 	"GET /api/parameters/{component}/{vhost}":        {in: parameterQuery{}},

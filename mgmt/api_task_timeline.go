@@ -235,6 +235,7 @@ func orderRuns(finished, queued []taskRun) (all []taskRun) {
 		at int64
 	}
 	var timed []timedRun
+	var lastFinished int64
 	latest := map[string]int64{} // by stream
 	for _, r := range slices.Concat(finished, queued) {
 		first := r.Timeline[0]
@@ -242,8 +243,9 @@ func orderRuns(finished, queued []taskRun) (all []taskRun) {
 		if !r.IsQueued {
 			at = max(valueOr(first.At, 0), latest[first.Stream])
 			latest[first.Stream] = at
-		} else if first.Event == statusDeadLettered && at%1000 == 0 { // x-death has whole seconds
-			at += 999
+			lastFinished = max(lastFinished, valueOr(r.Timeline[len(r.Timeline)-1].At, 0))
+		} else if first.Event == statusDeadLettered && at%1000 == 0 { // x-death has only whole seconds
+			r.Timeline[0].At, at = new(min(at+999, max(at, lastFinished))), at+999
 		}
 		timed = append(timed, timedRun{r, at})
 	}

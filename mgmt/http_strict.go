@@ -22,8 +22,12 @@ const extensionPrefix = "/api/leveret/"
 
 func (r *route) isExtension() bool { return strings.HasPrefix(r.path, extensionPrefix) }
 
-// checkInput refuses a request to an extension that has anything that its handler would ignore.
+// checkInput refuses a request to an extension that has anything that its handler would ignore, and any
+// dry run that would be real.
 func (r *route) checkInput(c *request) error {
+	if !r.isExtension() && r.method != http.MethodGet && c.query.Has("dry_run") && r.note().in != (importQuery{}) {
+		return badField("dry_run", "is not supported by this endpoint, so nothing was changed")
+	}
 	// A node passes on a client's change as it is, and an older node has not checked it. It writes its other requests.
 	if !r.isExtension() || c.peer != nil && (r.method == http.MethodGet || r.inCluster == nil) {
 		return nil

@@ -290,6 +290,7 @@ func TestTaskRequestsAreChecked(t *testing.T) {
 		{"guest", "GET", queues + "q/messages?id=1&state=ready", "", 400, "state cannot"},
 		{"guest", "GET", queues + "q/messages?id=1&limit=0", "", 400, "limit must"},
 		{"guest", "GET", queues + "q/messages?id=1&limit=-1", "", 400, "from 1 to 500"},
+		{"guest", "DELETE", "/api/queues/%2F/q/contents?dry_run=true", "", 400, "nothing was changed"},
 		{"guest", "DELETE", queues + "q/messages", "", 400, "id must"},
 		{"guest", "DELETE", queues + "q/messages?id=1&state=ready", "", 400, "state is an unknown"},
 		{"guest", "DELETE", queues + "q/messages?id=1&limit=1", "", 400, "unknown query parameter"},

@@ -238,3 +238,16 @@ func TestStoryOfCeleryTaskIgnoresRepliesAndEarlierQueues(t *testing.T) {
 	const run = " published delivered guest finished"
 	b.awaitStory("7", "7 succeeded:"+run+run+" succeeded;")
 }
+
+func TestDeadLetterFollowsItsFailureInTheTimeline(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{Clock: servertest.NewClock(time.UnixMilli(1_800_000_000_500))})
+	b.Declare("dead", true, nil)
+	b.declareTasks(amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
+	b.submit(amqp.Publishing{MessageId: "1"})
+	b.finish(rejectTask)
+	b.awaitStory("1", "1 failed: published delivered guest rejected dead_lettered waiting;")
+	story := b.must(t, "GET", "/api/leveret/tasks/%2F?q=1", "")["items"].([]any)[0].(map[string]any)
+	if death := story["timeline"].([]any)[3].(map[string]any); death["at"] != 1_800_000_000_500.0 {
+		t.Errorf("the dead letter has the event %v", death)
+	}
+}

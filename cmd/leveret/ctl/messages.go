@@ -77,7 +77,7 @@ func (r *run) messagesPath() string {
 // the next step.
 func explainMessageError(err error) error {
 	if api.HasStatus(err, http.StatusNotFound) || api.HasStatus(err, http.StatusBadRequest) {
-		return failed(exitUnavailable, EscapeLine(err.Error()))
+		return failed(exitUnavailable, EscapeLine(strings.ReplaceAll(strings.TrimSpace(err.Error()), "\n\n", ": ")))
 	}
 	return err
 }
