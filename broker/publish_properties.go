@@ -134,8 +134,8 @@ func readKeys(to *[]string, name string, typ byte, value []byte) error {
 	return nil
 }
 
-// distrustOutcome keeps a publisher from deciding about the tasks of a queue that it may not read. The message can reach
-// a history stream later, as a dead letter for example, so its present route does not matter.
+// distrustOutcome keeps a publisher from deciding about the tasks of a queue that it may not read. The message can
+// reach a history stream later, as a dead letter for example, so its present route does not matter.
 func (s *Session) distrustOutcome(props []byte) []byte {
 	return editProperties(props, func(p *message.Properties) {
 		history.Distrust(p.Headers, func(name string) bool { return s.checkAccess(Read, "queue", name) == nil })

@@ -220,7 +220,7 @@ func (t *Tasks) WorkSettings(vhost, name string) (work queue.WorkSettings) {
 // latestQuery asks for the latest outcomes of some tasks.
 type latestQuery struct {
 	Queues []string // any of them
-	User   string   `json:",omitempty"` // if set, the entries that name another worker's user do not count
+	User   string   `json:",omitempty"` // of an event; archived entries and those of other users do not count
 	IDs    [][]byte
 	After  uint64 `json:",omitempty"` // only entries with a higher Seq
 	Recent bool   `json:",omitempty"` // only the newest recentEntries
@@ -244,9 +244,11 @@ func (t *Tasks) latest(ctx context.Context, st *queue.Queue, query *latestQuery)
 		queues[name] = true
 	}
 	after := query.After
-	if store := st.StreamStore(); query.Recent && store != nil {
+	if store := st.StreamStore(); query.User != "" && store != nil { // an event must not make the node read the archive
 		status := store.Status()
-		after = max(status.LocalStart, status.End-min(status.End, recentEntries))
+		if after = status.LocalStart; query.Recent {
+			after = max(after, status.End-min(status.End, recentEntries))
+		}
 	}
 	err := t.b.walkHistory(ctx, st, ids, after, func(e *history.Entry) bool {
 		o := &e.Outcome

@@ -43,7 +43,7 @@ func (t *Tasks) report(ctx context.Context, q *queue.Queue, items []amendment) (
 		switch p := present[string(a.ID)]; {
 		case p.Result != "" || p.Running && a.Result != history.Retried: // a retry runs under the same ID
 			all[i] = SkipRunning
-		case p.Waiting && a.Result == history.Dismissed:
+		case (p.Waiting || p.Parked) && a.Result == history.Dismissed:
 			all[i] = SkipWaiting
 		case a.DryRun:
 		default:

@@ -60,7 +60,11 @@ func (c *request) enableHistory(in *api.HistoryRequest) (*api.HistorySetup, erro
 	if setup.Policy, err = c.planHistoryPolicy(&q, changes); err != nil || in.DryRun {
 		return setup, err
 	}
-	return setup, c.applyHistorySetup(setup)
+	err = c.applyHistorySetup(setup)
+	if st, ok := c.broker().Views.Queue(c.vhost(), setup.Stream.Name); ok { // a policy can override the argument
+		setup.Stream.MaxAge = nonZero(maxAgeOf(&st))
+	}
+	return setup, err
 }
 
 // textSetting returns the value of a policy key for a queue, or "", and whether an argument sets it.
@@ -96,6 +100,15 @@ func historySettings(q *broker.QueueView, in *api.HistoryRequest) (all, changes 
 	return all, changes, nil
 }
 
+// maxAgeOf returns the retention of a stream, or "". For a stream, the policy takes precedence.
+func maxAgeOf(st *broker.QueueView) string {
+	age, _ := st.Effective["max-age"].(string)
+	if age == "" {
+		age, _ = textSetting(st, "max-age")
+	}
+	return age
+}
+
 // planHistoryStream checks that a stream exists or that the user may declare it. maxAge may be empty.
 func (c *request) planHistoryStream(s *broker.Session, name, maxAge string) (st api.HistoryStream, _ error) {
 	wanted, isValid := units.ParseAge(cmp.Or(maxAge, defaultHistoryAge))
@@ -111,10 +124,7 @@ func (c *request) planHistoryStream(s *broker.Session, name, maxAge string) (st 
 	} else if old.Type() != "stream" {
 		return st, badRequest(fmt.Sprintf("queue '%s' exists and is not a stream; select another name for the stream", name))
 	}
-	present, _ := old.Effective["max-age"].(string) // for a stream, the policy takes precedence
-	if present == "" {
-		present, _ = textSetting(&old, "max-age")
-	}
+	present := maxAgeOf(&old)
 	if age, _ := units.ParseAge(present); maxAge != "" && age != wanted {
 		return st, badRequest(fmt.Sprintf("stream '%s' exists with max-age %s; omit the maximum age, and change the "+
 			"stream's retention with a policy", name, cmp.Or(present, "unlimited")))

@@ -66,7 +66,7 @@ type HistoryCopies struct{ q *Queue }
 // History returns the HistoryCopies of the queue.
 func (q *Queue) History() HistoryCopies { return HistoryCopies{q} }
 
-// PendingBuffer holds the result of Pending, so that the next call needs no allocation. The zero value is ready for use.
+// PendingBuffer holds the result of Pending, so that the next call needs no allocation.
 type PendingBuffer struct {
 	finished []Finished
 	contents []BrowsedMessage
@@ -139,7 +139,8 @@ func (hc HistoryCopies) markOvertaken(all []Finished) {
 			if r.failures == nil || len(r.failures) >= maxRecentFailures {
 				r.failures = map[uint64]recentFailure{}
 			}
-			r.failures[selector.Hash([]byte(f.ID))] = recentFailure{f.Seq, f.PublishedAt.UnixMilli(), f.CompletedAt.UnixMilli()}
+			failure := recentFailure{f.Seq, f.PublishedAt.UnixMilli(), f.CompletedAt.UnixMilli()}
+			r.failures[selector.Hash([]byte(f.ID))] = failure
 		case len(r.failures) > 0 && !f.DeliveredAt.IsZero():
 			retry := r.failures[selector.Hash([]byte(f.ID))]
 			f.Overtaken = retry.seq > f.Seq && retry.failedAt <= f.CompletedAt.UnixMilli() &&

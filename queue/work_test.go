@@ -407,7 +407,8 @@ func TestHistoryNeverStopsWork(t *testing.T) {
 	f.publish(make([]string, MaxPendingHistory-1)...)
 	f.q.History().Finish(inFlight) // it has been dropped meanwhile, so this removes nothing
 	s := f.q.Stats()
-	equal(t, []any{len(sink.take()), s.Work.PendingHistory, s.HistoryDropped, string(f.q.History().Pending(1, nil)[0].Body)},
+	equal(t, []any{len(sink.take()), s.Work.PendingHistory, s.HistoryDropped,
+		string(f.q.History().Pending(1, nil)[0].Body)},
 		[]any{MaxPendingHistory + 1, MaxPendingHistory, 1, "second"})
 }
 

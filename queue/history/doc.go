@@ -17,6 +17,6 @@
 //   - Each replica builds its own from its committed messages, so nothing is replicated.
 //   - The files are checksummed and never fsynced. A corrupt or missing file is rebuilt.
 //   - The files are not in the directory of the segments, so backups and the archive never see them.
-//   - A file outlasts its local segments for as long as the archive retains its messages. Only a replay
+//   - A file outlasts its local segments for as long as the archive retains its messages. Only [Index.Walk]
 //     has it rebuilt from the archive, so a search reports such messages as unindexed if the file is lost.
 package history

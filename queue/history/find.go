@@ -75,16 +75,16 @@ type Entry struct {
 var ErrIndexing = errors.New("the index of the history stream is incomplete; if that lasts, see the log of its leader")
 
 // Walk calls visit with the entries that have one of the IDs and a higher Seq than after, newest first, until it
-// returns true for each ID. If after is 0, Walk skips archived messages that the index does not cover. Otherwise it has
-// them indexed. Unless it fails, it has missed no committed entry.
+// returns true for each ID. It has the archived messages indexed that the index does not cover. Unless it fails, it has
+// missed no committed entry.
 func (x *Index) Walk(
 	ctx context.Context, id uint64, store *stream.Store, ids []string, after uint64, visit func(*Entry) (done bool),
 ) error {
-	v, needed := x.view(ctx, id, store), cmp.Or(after, store.Status().LocalStart)
-	if v.unindexed(needed) > 0 {
+	v := x.view(ctx, id, store)
+	if v.unindexed(after) > 0 {
 		x.mu.Lock()
 		defer x.mu.Unlock()
-		v.index.wantedFrom = &needed
+		v.index.wantedFrom = &after
 		return cmp.Or(ctx.Err(), ErrIndexing)
 	}
 	open, wanted := map[string]bool{}, map[entry]int{} // wanted counts the open IDs of each hash

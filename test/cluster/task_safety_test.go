@@ -145,6 +145,14 @@ func testReplayIndexesTheArchive(t *testing.T) {
 	expectRuns(n, "0", "2")
 }
 
+func TestRedriveIndexesTheArchive(t *testing.T) { testcluster.Run(t, testRedriveIndexesTheArchive) }
+
+func testRedriveIndexesTheArchive(t *testing.T) {
+	n := startArchivedHistory(t)
+	expectOutput(n, "redrive dead", "Redriven: 2.", "1 succeeded")
+	expectRuns(n, "0", "2")
+}
+
 // TestAMQP10ErrorReachesHistory rejects tasks with an error, on their queue's node and on another one.
 func TestAMQP10ErrorReachesHistory(t *testing.T) { testcluster.Run(t, testAMQP10ErrorReachesHistory) }
 

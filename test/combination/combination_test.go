@@ -66,6 +66,7 @@ var onceFailed = []struct {
 		"small-disk,ordered-groups,cancel-held,history,disk-alarm"},
 	{"will after a takeover that a partition has delayed", 2, "cluster,partition,takeovers"},
 	{"shovel drops unroutable messages", 1, "cluster,remote-shovel,source-limits,shovel-unbound,kill"},
+	{"a parked task is dismissed, and fails afterwards", 1, "dead-full,dismiss"},
 	{"session records that are full of exchanges stay full", 17, "freeze,session-limits"},
 }
 

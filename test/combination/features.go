@@ -275,7 +275,7 @@ var features = combination{ // read-only
 	// The recovery of tasks, which also looks for faults. Nothing else may copy a task, or drop its history for long.
 	{name: "recover", is: tags{forwarded}, needs: tags{"history", "reject"}, weight: 2, apply: recoverTasks,
 		excludes: tags{forwarded, "small-disk", "hours"}, set: object{"id-by": "header:" + idHeader}},
-	{name: "dismiss", needs: tags{"recover"}, excludes: tags{"dead-target"}, apply: dismissFailures},
+	{name: "dismiss", needs: tags{"recover"}, apply: dismissFailures},
 	{name: "task-events", needs: tags{"recover", "policy", "properties"},
 		apply: some(4, func(_ *plan, m *message) { m.raises = true })},
 

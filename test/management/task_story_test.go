@@ -251,3 +251,12 @@ func TestDeadLetterFollowsItsFailureInTheTimeline(t *testing.T) {
 		t.Errorf("the dead letter has the event %v", death)
 	}
 }
+
+func TestEnabledHistoryReportsItsRealRetention(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{})
+	b.Declare("q", true, nil)
+	b.must(t, "PUT", "/api/policies/%2F/short", `{"pattern":"history$","definition":{"max-age":"1h"}}`)
+	if got := b.must(t, "PUT", "/api/leveret/queues/%2F/q/history", `{}`)["stream"]; got.(map[string]any)["max_age"] != "1h" {
+		t.Errorf("the stream is %v", got)
+	}
+}
