@@ -24,6 +24,8 @@ import (
 
 const (
 	historyBatchSize = 4096 // the queue also limits the bytes
+	// historyAppendSize divides a batch, which still waits for one fsync, into appends whose buffers the log reuses.
+	historyAppendSize = 1024
 	// The pause after a failure doubles from minHistoryRetry. It is real time, so that the copies resume
 	// under a stopped test clock too.
 	minHistoryRetry = 50 * time.Millisecond
@@ -226,7 +228,12 @@ func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue, bu
 	settings := c.q.Settings()
 	work := cmp.Or(settings.Work, new(queue.WorkSettings))
 	buf.props = buf.props[:0]
+	r := c.b.commits.newReceipt()
 	for i := range finished {
+		if i > 0 && i%historyAppendSize == 0 {
+			r.commitRouted(&buf.batch)
+			buf.props = buf.props[:0]
+		}
 		f := &finished[i]
 		outcome := history.Outcome{Queue: name, ID: f.ID, Result: f.Result, Attempts: int64(f.Attempts),
 			Attempt: history.AttemptOf(&f.Attempt), PublishedAt: millisOrZero(f.PublishedAt),
@@ -246,7 +253,6 @@ func (c *historyCopier) store(finished []queue.Finished, target *queue.Queue, bu
 		}
 		buf.batch.Publish(queue.Message{Content: content, Persistent: true, Republished: true, TTL: -1}, targets)
 	}
-	r := c.b.commits.newReceipt()
 	r.commitRouted(&buf.batch)
 	var closing, ended <-chan struct{}
 	if isRemote(target) { // the local log is worth waiting for, so that a clean shutdown repeats no copy

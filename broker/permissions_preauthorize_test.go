@@ -110,6 +110,29 @@ func TestPreauthorizeCoversEveryAccessRequest(t *testing.T) {
 	}
 }
 
+func TestPublishedOutcomeIsPreauthorized(t *testing.T) {
+	w, n := &recordingAuthorizer{}, newNode(t)
+	s, err := n.OpenSession(SessionOptions{User: NewExternalUser("ann", nil, w), VHost: "/"})
+	n.must(err)
+	defer s.Close()
+	p, ctx := s.NewPublisher(1, nil), context.WithValue(t.Context(), preauthorizedKey{}, true)
+	defer p.Close()
+	pub := &message.Publish{Route: message.AppendRoute(nil, "", "")}
+	props := (&message.Properties{Flags: message.FlagHeaders,
+		Headers: message.Table{{Name: "x-outcome", Value: message.Table{{Name: "queue", Value: "q"}}}}}).Append(nil)
+	view, err := message.ScanProperties(props)
+	n.must(err)
+	for fetch, _ := p.Preauthorize(pub); fetch != nil; fetch, _ = p.Preauthorize(pub) {
+		fetch(ctx)
+	}
+	for fetch := p.PreauthorizeCC(view.Headers); fetch != nil; fetch = p.PreauthorizeCC(view.Headers) {
+		fetch(ctx)
+	}
+	if n.must(p.Publish(pub, props, &view, nil, nil)); len(w.late) > 0 {
+		t.Errorf("the publish has waited for %+v", w.late)
+	}
+}
+
 // A front end may preauthorize without checking which kind of user it serves.
 func TestPreauthorizeInternalUser(t *testing.T) {
 	n := newNode(t, func(*Options) {})

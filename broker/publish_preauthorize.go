@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/leveretmq/leveret/internal/message"
+	"github.com/leveretmq/leveret/queue/history"
 )
 
 // Publish checks the permissions of every message itself, so for an external user it may have to
@@ -17,7 +18,7 @@ type publishPreauthorization struct {
 	// even if the cache expires while a large message is arriving.
 	active bool
 	x      *exchangeRef      // of the latest Preauthorize
-	cc     *Preauthorization // for the keys in the CC and BCC headers; nil if there are none
+	cc     *Preauthorization // see PreauthorizeCC; nil if the headers need no decision
 }
 
 // find is like Preauthorization.find, but does not allocate for the key. All requests of a
@@ -72,15 +73,18 @@ func (p *Publisher) Preauthorize(pub *message.Publish) (fetch func(context.Conte
 	return fetch, nil
 }
 
-// PreauthorizeCC is Preauthorize for the routing keys in a message's CC and BCC headers. It follows a call of
-// Preauthorize that has returned a nil function.
+// PreauthorizeCC is Preauthorize for the routing keys in a message's CC and BCC headers, and for the queue in its
+// x-outcome. It follows a call of Preauthorize that has returned a nil function.
 func (p *Publisher) PreauthorizeCC(headers []byte) (fetch func(context.Context)) {
 	c := p.preauth
-	if c == nil || c.x.def.Kind != "topic" || !p.s.AsksBackend() {
+	if c == nil || !p.s.AsksBackend() {
 		return nil
 	}
 	cc, err := parseCC(headers)
-	if err != nil || len(cc.keys) == 0 { // Publish reports the error
+	if c.x.def.Kind != "topic" {
+		cc.keys = nil
+	}
+	if err != nil || len(cc.keys) == 0 && !cc.hasOutcome { // Publish reports the error
 		return nil
 	}
 	if c.cc == nil {
@@ -92,17 +96,29 @@ func (p *Publisher) PreauthorizeCC(headers []byte) (fetch func(context.Context))
 			break
 		}
 	}
+	if cc.hasOutcome {
+		t, _ := message.ParseFields(headers) // parseCC has checked them
+		history.Distrust(t, func(name string) bool { return c.cc.collect(p.readRequest(name)) })
+	}
 	return c.cc.fetchFunc()
 }
 
-// checkCCAccess checks the keys in the CC and BCC headers. They route the message, so the topic permission applies.
-func (p *Publisher) checkCCAccess(keys []string) error {
-	if p.x.def.Kind != "topic" {
-		return nil
-	}
-	var decided *Preauthorization
+func (p *Publisher) readRequest(name string) AccessRequest {
+	return AccessRequest{VHost: p.s.vhost.name, Kind: "queue", Name: name, Permission: Read.String()}
+}
+
+// takeHeaderDecisions returns the result of PreauthorizeCC, or nil.
+func (p *Publisher) takeHeaderDecisions() (decided *Preauthorization) {
 	if p.preauth != nil {
 		decided, p.preauth.cc = p.preauth.cc, nil
+	}
+	return decided
+}
+
+// checkCCAccess checks the keys in the CC and BCC headers. They route the message, so the topic permission applies.
+func (p *Publisher) checkCCAccess(keys []string, decided *Preauthorization) error {
+	if p.x.def.Kind != "topic" {
+		return nil
 	}
 	for _, key := range keys {
 		q := p.accessRequest("topic", p.x, nil)

@@ -136,9 +136,14 @@ func readKeys(to *[]string, name string, typ byte, value []byte) error {
 
 // distrustOutcome keeps a publisher from deciding about the tasks of a queue that it may not read. The message can
 // reach a history stream later, as a dead letter for example, so its present route does not matter.
-func (s *Session) distrustOutcome(props []byte) []byte {
-	return editProperties(props, func(p *message.Properties) {
-		history.Distrust(p.Headers, func(name string) bool { return s.checkAccess(Read, "queue", name) == nil })
+func (p *Publisher) distrustOutcome(props []byte, decided *Preauthorization) []byte {
+	return editProperties(props, func(edited *message.Properties) {
+		history.Distrust(edited.Headers, func(name string) bool {
+			if allowed, known := decided.find(p.readRequest(name)); known {
+				return allowed
+			}
+			return p.s.checkAccess(Read, "queue", name) == nil
+		})
 	})
 }
 

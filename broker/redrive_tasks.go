@@ -38,7 +38,7 @@ func (o *RedriveOptions) prepareReplay(q *queue.Queue) error {
 	o.picked, o.Copy, o.Match = picked, true, func(c *queue.Content) bool {
 		outcome, ok := filter.Match(c)
 		isSameRun := outcome.AmendsSeq != 0 && outcome.BodyOmitted || repeat && filter.Replaces(&outcome) ||
-			outcome.Result == history.Continued && !repeat
+			outcome.Result == history.Continued && !repeat && filter.Result == ""
 		return ok && (picked != nil || !isSameRun) && (others == nil || others(c))
 	}
 	return nil
@@ -97,8 +97,13 @@ type replayEntry struct {
 
 // dropResolved returns the entries of a replay whose tasks need another run, as far as the stream knows.
 func (r *redrive) dropResolved(items []queue.BrowsedMessage, tally *RedriveJob) ([]queue.BrowsedMessage, error) {
-	if r.opt.Replay == nil || len(items) == 0 {
+	if r.opt.Replay == nil {
 		return items, nil
+	}
+	// Such a message has not passed distrustOutcome, and the index ignores it too.
+	items = slices.DeleteFunc(items, func(m queue.BrowsedMessage) bool { return m.Converted })
+	if len(items) == 0 {
+		return nil, nil
 	}
 	entries := make([]replayEntry, len(items))
 	err := retry(r.ctx, func() error {

@@ -100,13 +100,15 @@ func historySettings(q *broker.QueueView, in *api.HistoryRequest) (all, changes 
 	return all, changes, nil
 }
 
-// maxAgeOf returns the retention of a stream, or "". For a stream, the policy takes precedence.
+// maxAgeOf returns the lower of a stream's argument and its policy key, or "".
 func maxAgeOf(st *broker.QueueView) string {
-	age, _ := st.Effective["max-age"].(string)
-	if age == "" {
-		age, _ = textSetting(st, "max-age")
+	byPolicy, _ := st.Effective["max-age"].(string)
+	byArgument, _ := textSetting(st, "max-age")
+	a, _ := units.ParseAge(byPolicy)
+	if b, _ := units.ParseAge(byArgument); byPolicy == "" || byArgument != "" && b < a {
+		return byArgument
 	}
-	return age
+	return byPolicy
 }
 
 // planHistoryStream checks that a stream exists or that the user may declare it. maxAge may be empty.

@@ -62,11 +62,12 @@ const (
 
 // history holds the finished messages, and what their copies will say about unfinished ones.
 type history struct {
-	pending     deque[finishedMessage] // oldest first
-	bytes       int64                  // stored size of the messages in pending
-	results     column                 // the result of each message in pending
-	deliveries  map[uint64]lastDelivery
-	deadLetters map[uint64]result // messages that finish when their dead letter is accepted
+	pending          deque[finishedMessage] // oldest first
+	bytes            int64                  // stored size of the messages in pending
+	results          column                 // the result of each message in pending
+	deliveries       map[uint64]lastDelivery
+	deadLetters      map[uint64]result // messages that finish when their dead letter is accepted
+	hasEndedDelivery bool              // a message has finished in the hands of a client
 }
 
 // Worker identifies the client of a consumer in history copies. It is immutable.
@@ -156,6 +157,7 @@ func (s *state) finish(seq uint64, e *entry, r result, fx *effects) {
 	m := finishedMessage{seq: seq, at: s.now, result: r, attempts: st.count + st.uncounted, delivery: h.deliveries[seq]}
 	if r.endsDelivery() {
 		m.attempts++
+		h.hasEndedDelivery = true
 	}
 	h.forget(seq)
 	isLogged := s.loggedCauses[seq].cause == finishedReason+deadLetterReason(r) // true during recovery

@@ -16,6 +16,7 @@ type streamPage struct {
 	end      uint64 // the offset after the last message that was examined
 	// buf holds the stream.Page as it was read, followed by the payloads of converted messages.
 	buf     []byte
+	rawLen  int // the length of the stream.Page in buf
 	scratch []byte
 	native  bool // converted messages get an envelope; see ConsumerOptions.Native
 
@@ -58,6 +59,7 @@ func (p *streamPage) read(store *stream.Store, name string, offset uint64, filte
 		return err
 	}
 	raw := p.buf
+	p.rawLen = len(raw)
 	for b := range in.Batches() {
 		switch b.Format {
 		case stream.FormatMessage:

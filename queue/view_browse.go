@@ -57,6 +57,7 @@ type BrowsedMessage struct {
 	// Redelivered reports whether the message was delivered before. For an unacked message, the
 	// current delivery does not count.
 	Redelivered  bool
+	Converted    bool      // a stream protocol or Kafka client has written it
 	Marked       bool      // it is unacked and cancelled, and will not be delivered again
 	RequeueCount uint32    // how often it was requeued, if the queue counts requeues
 	Attempts     uint32    // its deliveries, including the current one, if the queue counts requeues

@@ -27,7 +27,7 @@ func (q *Queue) scanStream(
 	for i, m := range page.messages {
 		if *scanned++; m.offset < end {
 			found = append(found, BrowsedMessage{Content: page.content(i), Seq: m.offset + 1, State: StateReady,
-				PublishedAt: time.UnixMilli(m.time)})
+				PublishedAt: time.UnixMilli(m.time), Converted: m.from >= page.rawLen})
 		}
 	}
 	return found, page.end, page.end > after && page.end < end, nil

@@ -20,10 +20,11 @@ type Finished struct {
 	Attempts int       // number of deliveries
 	Attempt            // the last one
 	Earlier  []Attempt // up to MaxEarlierAttempts, oldest first
-	// Unconsumed is set if the queue has no consumer, and has delivered nothing since it started or got its history.
+	// Unconsumed is set if the queue has had no consumer since it started, and basic.get has only looked at it.
 	Unconsumed bool
-	// Overtaken is set for an acknowledged message if one with the same ID was published during its last delivery, and
-	// has failed first. Its consumer has retried the task by publishing it again.
+	// Overtaken is set for an acknowledged message if another with the same ID was published during its last delivery,
+	// and was rejected first. Its consumer has then retried the task by publishing it again. An identical message does
+	// not count, because publishers repeat messages too.
 	Overtaken bool
 	// PublishedAt can be up to 10 ms too early, or more in a long queue; see publishTimes.
 	PublishedAt, CompletedAt time.Time
@@ -120,12 +121,17 @@ func (hc HistoryCopies) Pending(max int, buf *PendingBuffer) []Finished {
 
 // recentFailure is what markOvertaken remembers about a failed message.
 type recentFailure struct {
-	seq                   uint64
+	seq, digest           uint64
 	publishedAt, failedAt int64 // Unix milliseconds
 }
 
 // maxRecentFailures bounds workRuntime.failures. A consumer acknowledges a task soon after it has published its retry.
 const maxRecentFailures = 4096
+
+// digest tells messages apart without reading much of a large body, because the queue's mutex is held.
+func (f *Finished) digest() uint64 {
+	return selector.Hash(f.Props[:min(len(f.Props), 4096)]) ^ selector.Hash(f.Body[:min(len(f.Body), 1024)])<<1
+}
 
 // markOvertaken sets Finished.Overtaken. It may be called again for the same messages.
 func (hc HistoryCopies) markOvertaken(all []Finished) {
@@ -134,17 +140,17 @@ func (hc HistoryCopies) markOvertaken(all []Finished) {
 	r := hc.q.work
 	for i := 0; r != nil && i < len(all); i++ {
 		switch f := &all[i]; {
-		case f.ID == "" || f.Result == resultCancelled.String():
-		case f.Result != resultAcked.String():
+		case f.ID == "":
+		case f.Result == reasonRejected.String() || f.Result == reasonDeliveryLimit.String():
 			if r.failures == nil || len(r.failures) >= maxRecentFailures {
 				r.failures = map[uint64]recentFailure{}
 			}
-			failure := recentFailure{f.Seq, f.PublishedAt.UnixMilli(), f.CompletedAt.UnixMilli()}
+			failure := recentFailure{f.Seq, f.digest(), f.PublishedAt.UnixMilli(), f.CompletedAt.UnixMilli()}
 			r.failures[selector.Hash([]byte(f.ID))] = failure
-		case len(r.failures) > 0 && !f.DeliveredAt.IsZero():
+		case len(r.failures) > 0 && f.Result == resultAcked.String() && !f.DeliveredAt.IsZero():
 			retry := r.failures[selector.Hash([]byte(f.ID))]
 			f.Overtaken = retry.seq > f.Seq && retry.failedAt <= f.CompletedAt.UnixMilli() &&
-				retry.publishedAt+publishTimeResolution >= f.DeliveredAt.UnixMilli()
+				retry.publishedAt+publishTimeResolution >= f.DeliveredAt.UnixMilli() && retry.digest != f.digest()
 		}
 	}
 }
@@ -167,7 +173,7 @@ func (hc HistoryCopies) peek(max int, buf *PendingBuffer) {
 		e := q.state.index.entry(m.seq)
 		f := Finished{Seq: m.seq, Result: m.result.String(), Attempts: int(m.attempts),
 			Attempt: m.delivery.attempt(epoch), Earlier: m.delivery.earlierAttempts(epoch),
-			CompletedAt: epoch.Add(time.Duration(m.at)), Unconsumed: h.deliveries == nil && q.state.consumerCount == 0}
+			CompletedAt: epoch.Add(time.Duration(m.at)), Unconsumed: !h.hasEndedDelivery && !q.tasks.wasUsed}
 		if ms := r.published.at(m.seq); ms != 0 {
 			f.PublishedAt = time.UnixMilli(ms)
 		}

@@ -274,13 +274,9 @@ var untrustedPrefix = message.AppendShortString(nil, untrustedField)
 // Distrust marks each x-outcome in headers whose queue the publisher may not read. Consumers still get the header, but
 // it is no entry of a history.
 func Distrust(headers message.Table, mayRead func(queue string) bool) {
-	isForbidden := func(f message.Field) bool {
-		name, _ := f.Value.(string)
-		return f.Name == fieldQueue && !mayRead(name)
-	}
 	for i, f := range headers {
 		t, ok := f.Value.(message.Table)
-		if ok && f.Name == Header && slices.ContainsFunc(t, isForbidden) {
+		if name := get[string](t, fieldQueue); ok && f.Name == Header && (name == "" || !mayRead(name)) {
 			t = slices.DeleteFunc(t, func(f message.Field) bool { return f.Name == untrustedField })
 			headers[i].Value = slices.Insert(t, 0, message.Field{Name: untrustedField, Value: true})
 		}

@@ -10,8 +10,10 @@ import (
 
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/message/amqp10"
 	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
+	"github.com/leveretmq/leveret/internal/testkit/streamtest"
 	"github.com/leveretmq/leveret/mgmt/api"
 	"github.com/leveretmq/leveret/server/servertest"
 )
@@ -166,31 +168,35 @@ func TestEventAmendsOnlyTheRunOfItsUser(t *testing.T) {
 }
 
 func TestDelayQueueAddsNoFailure(t *testing.T) {
-	b := startTaskNode(t, servertest.Options{})
+	clock := servertest.NewClock(time.UnixMilli(1_800_000_000_000))
+	b := startTaskNode(t, servertest.Options{Clock: clock})
 	b.declareTasks(amqp.Table{})
 	b.Declare("dead", true, nil)
 	for name, target := range map[string]string{"delay": "q", "unattended": "dead"} {
-		b.Declare(name, true, amqp.Table{"x-id-by": "message-id", "x-history-stream": "h", "x-message-ttl": 1,
+		b.Declare(name, true, amqp.Table{"x-id-by": "message-id", "x-history-stream": "h", "x-message-ttl": 1000,
 			"x-dead-letter-exchange": "", "x-dead-letter-routing-key": target})
 		b.PublishTo("", name, true, amqp.Publishing{MessageId: name})
+		if err := b.Pull(name).Reject(true); err != nil { // an operator looks at it
+			t.Fatal(err)
+		}
+		b.Ready(name)
 	}
+	clock.Advance(time.Minute)
 	testkit.Eventually(t, "both have expired", func() bool { return b.find("h", "delay") != "" && b.find("h", "unattended") != "" })
 	checkText(t, "failures", b.itemFields("h/failures", "id", "result"), "unattended expired")
 }
 
 func TestLateAcknowledgementKeepsTheFailureOfItsRetry(t *testing.T) {
-	clock := servertest.NewClock(time.UnixMilli(1_800_000_000_000))
-	b := startTaskNode(t, servertest.Options{Clock: clock})
+	b := startTaskNode(t, servertest.Options{})
 	b.declareTasks(amqp.Table{})
 	for _, id := range []string{"retried", "duplicated"} {
-		if b.submit(amqp.Publishing{MessageId: id}); id == "duplicated" {
-			b.submit(amqp.Publishing{MessageId: id})
-		}
-		clock.Advance(time.Second)
+		m := amqp.Publishing{MessageId: id}
+		b.submit(m)
 		original := b.Pull("q")
 		if id == "retried" {
-			b.submit(amqp.Publishing{MessageId: id})
+			m.Headers = amqp.Table{"retries": 1}
 		}
+		b.submit(m)
 		b.finish(rejectTask)
 		if err := original.Ack(false); err != nil {
 			t.Fatal(err)
@@ -258,5 +264,27 @@ func TestEnabledHistoryReportsItsRealRetention(t *testing.T) {
 	b.must(t, "PUT", "/api/policies/%2F/short", `{"pattern":"history$","definition":{"max-age":"1h"}}`)
 	if got := b.must(t, "PUT", "/api/leveret/queues/%2F/q/history", `{}`)["stream"]; got.(map[string]any)["max_age"] != "1h" {
 		t.Errorf("the stream is %v", got)
+	}
+}
+
+func TestReplayIgnoresOutcomesFromTheStreamProtocol(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{Stream: "127.0.0.1:0"})
+	b.declareTasks(amqp.Table{})
+	m, annotations := amqp10.Begin(amqp10.AppendDescriptor(nil, amqp10.SectionMessageAnnotations))
+	m, outcome := amqp10.Begin(amqp10.AppendSymbol(m, "x-outcome"))
+	for _, text := range []string{"queue", "q", "result", "rejected"} {
+		m = amqp10.AppendString(m, text)
+	}
+	m = amqp10.EndMap(amqp10.EndMap(m, outcome, 2), annotations, 1)
+	u, _ := url.Parse(b.StreamURL())
+	c, err := streamtest.Dial(t.Context(), u.Host)
+	testkit.Check(t, err)
+	defer c.Close()
+	testkit.Check(t, c.DeclarePublisher("h", ""))
+	testkit.Check(t, c.PublishEncoded(1, amqp10.AppendBinary(amqp10.AppendDescriptor(m, amqp10.SectionData), "forged")))
+	_, err = c.Confirm()
+	testkit.Check(t, err)
+	if job := b.replay(`{"filter":{"result":"failed"}}`); job["scanned"] != 1.0 || job["moved"] != 0.0 {
+		t.Errorf("the replay has the result %v", job)
 	}
 }

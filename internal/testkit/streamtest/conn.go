@@ -95,6 +95,11 @@ func (c *Conn) PublishWithKey(id uint64, key string, body []byte) error {
 	pairs := appendFields(nil, uint32(2), symbol32, []byte("x-kafka-key"), string32, []byte(key))
 	message := appendFields([]byte{0x00, 0x53, annotations, map32}, pairs)
 	message = appendFields(append(message, 0x00, 0x53, dataSection, 0xb0), body)
+	return c.PublishEncoded(id, message)
+}
+
+// PublishEncoded sends one message in the encoding of AMQP 1.0.
+func (c *Conn) PublishEncoded(id uint64, message []byte) error {
 	return c.client.Send(publish, uint8(0), uint32(1), id, message)
 }
 
