@@ -115,10 +115,10 @@ func (t *Tasks) Summarize(ctx context.Context, q *queue.Queue, of string, groups
 	})
 }
 
-// Superseded runs history.Index.Superseded on a stream that this node hosts or leads.
-func (t *Tasks) Superseded(ctx context.Context, q *queue.Queue) (func(seq uint64) bool, error) {
-	return readHistory(ctx, t.b, q, func(store *stream.Store) (func(uint64) bool, error) {
-		return t.b.indexOf(q, store).Superseded(ctx, q.ID(), store)
+// Resolutions runs history.Index.Resolutions on a stream that this node hosts or leads.
+func (t *Tasks) Resolutions(ctx context.Context, q *queue.Queue) (*history.Resolutions, error) {
+	return readHistory(ctx, t.b, q, func(store *stream.Store) (*history.Resolutions, error) {
+		return t.b.indexOf(q, store).Resolutions(ctx, q.ID(), store)
 	})
 }
 

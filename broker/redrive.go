@@ -107,6 +107,7 @@ type redrive struct {
 	router      router
 	counts      map[string]int                // in a dry run, the number of messages for each target queue
 	settings    map[string]queue.WorkSettings // of the current batch's targets
+	resolutions *history.Resolutions          // from the start of a replay, or nil
 	undecided   map[string]error              // see askToAdmit
 	sent        map[uint64]bool               // see markSent
 	after       uint64                        // the next batch starts after this position in the queue
@@ -276,7 +277,8 @@ func (r *redrive) run() {
 	r.State, r.Reason, r.Ended = state, cmp.Or(reason, r.whyRefused()), r.s.b.opt.Clock.Now()
 	r.Targets, r.Others = topTargets(r.counts)
 	// A finished job stays in the list, and must not keep its queue in memory.
-	r.s, r.q, r.batch, r.opt, r.counts, r.settings, r.sent = nil, nil, nil, RedriveOptions{}, nil, nil, nil
+	r.s, r.q, r.batch, r.opt, r.counts = nil, nil, nil, RedriveOptions{}, nil
+	r.settings, r.sent, r.resolutions = nil, nil, nil
 }
 
 // topTargets returns the queues with the most messages, and the number of remaining queues.

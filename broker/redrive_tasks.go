@@ -51,6 +51,9 @@ func (r *redrive) narrowReplay() {
 	if f == nil || r.opt.Seqs != nil {
 		return
 	}
+	if f.ID == "" && !r.opt.Repeat {
+		r.resolutions, _ = r.s.b.Tasks.Resolutions(r.ctx, r.q)
+	}
 	if f.Since > 0 {
 		if seq, err := r.q.SeqAtTime(time.UnixMilli(f.EarliestStored())); err == nil {
 			r.after = seq - 1
@@ -129,13 +132,28 @@ func (r *redrive) dropResolved(items []queue.BrowsedMessage, tally *RedriveJob) 
 // findLaterEntries fills entries, which has one element for each item.
 func (r *redrive) findLaterEntries(items []queue.BrowsedMessage, entries []replayEntry) error {
 	byID, after := map[string][]*replayEntry{}, ^uint64(0)
+	recent := map[string][]*replayEntry{} // only entries from after the start of the job can supersede these
 	for i := range items {
 		e := &entries[i]
 		*e = replayEntry{BrowsedMessage: &items[i]}
 		if e.outcome, _ = history.ParseOutcome(e.Props); e.outcome.ID != "" && !r.opt.Repeat {
-			byID[e.outcome.ID], after = append(byID[e.outcome.ID], e), min(after, e.Seq)
+			if r.resolutions.IsLatest(e.Seq) {
+				recent[e.outcome.ID] = append(recent[e.outcome.ID], e)
+			} else {
+				byID[e.outcome.ID], after = append(byID[e.outcome.ID], e), min(after, e.Seq)
+			}
 		}
 	}
+	if len(recent) > 0 {
+		if err := r.findEntriesAfter(r.resolutions.Last, recent); err != nil {
+			return err
+		}
+	}
+	return r.findEntriesAfter(after, byID)
+}
+
+// findEntriesAfter updates the selected entries of some tasks by those with a higher Seq than after.
+func (r *redrive) findEntriesAfter(after uint64, byID map[string][]*replayEntry) error {
 	if len(byID) == 0 {
 		return nil
 	}

@@ -70,14 +70,14 @@ func (c *request) scanTasks(
 		return covered, err
 	}
 	err = c.withHistory(func(_ *broker.Session, st *queue.Queue) (err error) {
-		skips := func(uint64) bool { return false }
+		state := new(history.Resolutions)
 		if unresolved {
-			if skips, err = c.broker().Tasks.Superseded(c.r.Context(), st); err != nil {
+			if state, err = c.broker().Tasks.Resolutions(c.r.Context(), st); err != nil {
 				return err
 			}
 		}
 		r, err := broker.ScanFinished(c.r.Context(), c.broker(), st, query, func(t *history.Task) bool {
-			return skips(t.Seq) || visit(t)
+			return state.IsSuperseded(t.Seq) || visit(t)
 		})
 		covered = api.Coverage{Scanned: r.Scanned, NextBefore: nonZero(r.NextBefore), Archived: r.Archived,
 			Covered: known(api.Period{From: r.From, To: r.To}, r.To != 0)}

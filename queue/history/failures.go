@@ -137,17 +137,34 @@ func (v *view) task(offset uint64) (Task, error) {
 	return Task{}, err
 }
 
-// Superseded returns a function that reports whether a later entry is known to decide the task of a failure.
-func (x *Index) Superseded(ctx context.Context, id uint64, store *stream.Store) (func(seq uint64) bool, error) {
-	return search(ctx, x, id, store, func(v *view) (func(uint64) bool, error) {
-		open := offsetSet{}
+// Resolutions says which failures were unresolved at one moment.
+type Resolutions struct {
+	open     offsetSet
+	examined []span // the runs whose failures are known
+	complete bool   // those cover the stream
+	Last     uint64 // the Seq of the last entry at that moment
+}
+
+// Resolutions returns the present state of all failures.
+func (x *Index) Resolutions(ctx context.Context, id uint64, store *stream.Store) (*Resolutions, error) {
+	return search(ctx, x, id, store, func(v *view) (*Resolutions, error) {
+		r := &Resolutions{open: offsetSet{}, Last: v.retained.end}
 		v.unresolved(func(offset uint64, _ *failure) bool {
-			open.page(offset).add(offset)
+			r.open.page(offset).add(offset)
 			return true
 		})
-		return func(seq uint64) bool {
-			covers := func(r span) bool { return r.start < seq && seq <= r.end && !slices.Contains(v.lost, r) }
-			return !open.has(seq-1) && (covers(v.tail.span) || slices.ContainsFunc(v.runs, covers))
-		}, ctx.Err()
+		r.examined = slices.DeleteFunc(append(slices.Clone(v.runs), v.tail.span),
+			func(run span) bool { return slices.Contains(v.lost, run) })
+		r.complete = v.unindexed(0) == 0
+		return r, ctx.Err()
 	})
 }
+
+// IsSuperseded reports whether a later entry was known to decide the task of a failure.
+func (r *Resolutions) IsSuperseded(seq uint64) bool {
+	covers := func(run span) bool { return run.start < seq && seq <= run.end }
+	return !r.open.has(seq-1) && slices.ContainsFunc(r.examined, covers)
+}
+
+// IsLatest reports whether an entry was known to be a failure, and the latest outcome of its task. r may be nil.
+func (r *Resolutions) IsLatest(seq uint64) bool { return r != nil && r.complete && r.open.has(seq-1) }
