@@ -112,7 +112,7 @@ func testImportPrunesOnAllNodes(t *testing.T) {
 	nodes[0].awaitRun("tick")
 	publishRange(nodes[0], "jobs", 0, 5)
 	next := strings.NewReplacer(`"old"`, `"new"`, `"wide","pattern":"^jobs"`, `"other","pattern":"^other"`,
-		`"schedule"`, `"retired"`).Replace(shopDefinitions)
+		`"schedule"`, `"retired"`, `"tick"`, `"retired"`).Replace(shopDefinitions)
 	for _, n := range nodes {
 		n.expectImport(next, "--prune", 69, `- policy "wide"`, `- schedule "tick"`, "dropped immediately: 3", "with --yes",
 			`- binding "amq.direct -> jobs" in vhost "/": routing key "old"`)
