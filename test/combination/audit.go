@@ -297,7 +297,7 @@ func verifyHistory(r *run) {
 		var finished []*entry
 		for _, e := range r.entries {
 			overdue := span{e.lastSeen() + 4*time.Minute, never}
-			if !e.transient && r.settledBefore(e, never) && r.count(alarmed, overdue) == 0 {
+			if !e.transient && r.settledBefore(e, never) && r.count(alarmed, overdue) == 0 && !r.mayBePurgedParked(e) {
 				finished = append(finished, e)
 			}
 		}
@@ -317,6 +317,12 @@ func verifyHistory(r *run) {
 		}
 		return err
 	})
+}
+
+// mayBePurgedParked reports whether a purge can have found a rejected message parked. It then never finishes.
+func (l *ledger) mayBePurgedParked(e *entry) bool {
+	last := e.deliveries[len(e.deliveries)-1]
+	return l.has("dead-target") && last.reaction == reject && l.count(purging, span{last.at - slack, never}) > 0
 }
 
 // exported returns the messages that the export has now.

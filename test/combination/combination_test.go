@@ -47,6 +47,7 @@ var onceFailed = []struct {
 	{"refused by a group, and confirmed after a freeze", 3247, "cluster,quorum,group-length,freeze"},
 	{"a refused copy is parked in the dead-letter queue", 1732,
 		"standalone,classic,max-length,reject-publish-dlx,dead-letter,dead-full-dlx,remote-shovel"},
+	{"a purged parked message is expected in the history", 36, "standalone,classic,reject,history,dead-unbound,purge"},
 	{"history keeps a disk alarm", 418, "small-disk,history"},
 	{"blocked shovel uses up the delivery limit", 140, "reject-publish,remote-shovel,source-limits,hours"},
 	{"due messages dropped beside an idle worker", 273, "schedule,max-length,dead-unbound"},
