@@ -27,7 +27,10 @@ type candidate struct {
 	After uint64 `json:",omitempty"`
 }
 
-var errTargetDiskFull = errors.New("the node of the target queue has no disk space; free some")
+var (
+	errTargetDiskFull = errors.New("the node of the target queue has no disk space; free some")
+	errDeadLettering  = errors.New("a task is still being dead-lettered; check the targets of its dead-letter exchange")
+)
 
 // admit serves an admission. The caller holds the decision lock.
 func (t *Tasks) admit(ctx context.Context, q *queue.Queue, a *admission) ([]Verdict, error) {
@@ -80,6 +83,8 @@ func (t *Tasks) judge(ctx context.Context, q *queue.Queue, a *admission) ([]Verd
 			all[i] = SkipWaiting
 		case p.Parked:
 			all[i] = SkipParked
+		case p.DeadLettering: // the next run could finish first
+			return nil, errDeadLettering
 		case p.Result != "":
 			all[i] = m.verdictAfter(p.Result)
 		default:

@@ -101,11 +101,12 @@ type mishaps struct {
 
 // finishedMessage is a message that awaits its copy.
 type finishedMessage struct {
-	seq      uint64
-	at       int64
-	result   result
-	attempts uint32
-	delivery lastDelivery
+	seq              uint64
+	at               int64
+	result           result
+	besideDeadLetter bool // another message was being dead-lettered, or was parked
+	attempts         uint32
+	delivery         lastDelivery
 }
 
 func (h *history) noteDelivery(seq uint64, d lastDelivery) {
@@ -160,6 +161,7 @@ func (s *state) finish(seq uint64, e *entry, r result, fx *effects) {
 		h.hasEndedDelivery = true
 	}
 	h.forget(seq)
+	m.besideDeadLetter = len(h.deadLetters) > 0
 	isLogged := s.loggedCauses[seq].cause == finishedReason+deadLetterReason(r) // true during recovery
 	h.results.set(seq, uint32(r))
 	s.unschedule(seq, e)

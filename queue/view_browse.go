@@ -72,12 +72,13 @@ type BrowsedMessage struct {
 	PublishedAt time.Time   // known only for streams
 	Parked      *ParkedInfo // nil unless the message is parked
 	// EnqueuedAt and the last Deliveries are known only in a queue with a history stream; see Finished.
-	EnqueuedAt  time.Time
-	Deliveries  []Attempt
-	Result      string // of a message that has finished, or is being dead-lettered; see Finished
-	loc         uint64
-	size        uint32
-	annotations []byte // those that consumers have added; readBrowsed does not merge them
+	EnqueuedAt      time.Time
+	Deliveries      []Attempt
+	Result          string // of a message that has finished, or is being dead-lettered; see Finished
+	loc             uint64
+	size            uint32
+	isDeadLettering bool   // it has a Result, but is not among the pending history copies yet
+	annotations     []byte // those that consumers have added; readBrowsed does not merge them
 }
 
 // ParkedInfo says why and since when a message is parked.
@@ -257,7 +258,7 @@ func (q *Queue) newBrowsedMessage(seq uint64, e *entry, state string) BrowsedMes
 		}
 		if w := q.state.work; w != nil && !q.state.isBeingMoved(seq) {
 			if r := cmp.Or(q.state.resultOf(seq), w.history.deadLetters[seq]); r != 0 {
-				m.Result = r.String()
+				m.Result, m.isDeadLettering = r.String(), q.state.resultOf(seq) == 0
 			}
 		}
 	case StateParked:

@@ -76,6 +76,8 @@ type Presence struct {
 	Parked  bool
 	// Result is that of the newest one that has finished, but is still being dead-lettered or copied to the history.
 	Result string
+	// DeadLettering is set if one has no place in the order of the history yet, because its dead letter is on its way.
+	DeadLettering bool
 }
 
 // Presences returns the Presence of those of the IDs that a message in q has. It reads the index once for all of them.
@@ -102,7 +104,7 @@ func Presences(ctx context.Context, q *Queue, ids []string) (found map[string]Pr
 			case m.State == StateParked:
 				p.Parked = true
 			case m.Result != "":
-				p.Result = m.Result
+				p.Result, p.DeadLettering = m.Result, p.DeadLettering || m.isDeadLettering
 			default:
 				p.Waiting = true
 			}

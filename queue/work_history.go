@@ -22,10 +22,10 @@ type Finished struct {
 	Earlier  []Attempt // up to MaxEarlierAttempts, oldest first
 	// Unconsumed is set if the queue has had no consumer since it started, and basic.get has only looked at it.
 	Unconsumed bool
-	// Overtaken is set for an acknowledged message if another with the same ID was published during its last delivery,
-	// and was rejected first. Its consumer has then retried the task by publishing it again. An identical message does
-	// not count, because publishers repeat messages too.
-	Overtaken bool
+	// Overtaken is set if a newer message with the same ID has finished first, and has the task's outcome; see
+	// markOvertaken.
+	Overtaken        bool
+	besideDeadLetter bool // see finishedMessage
 	// PublishedAt can be up to 10 ms too early, or more in a long queue; see publishTimes.
 	PublishedAt, CompletedAt time.Time
 }
@@ -119,40 +119,60 @@ func (hc HistoryCopies) Pending(max int, buf *PendingBuffer) []Finished {
 	}
 }
 
-// recentFailure is what markOvertaken remembers about a failed message.
-type recentFailure struct {
-	seq, digest           uint64
-	publishedAt, failedAt int64 // Unix milliseconds
+// recentRun is what markOvertaken remembers about a finished message.
+type recentRun struct {
+	seq, digest              uint64
+	publishedAt, completedAt int64 // Unix milliseconds
+	isAcked                  bool
 }
 
-// maxRecentFailures bounds workRuntime.failures. A consumer acknowledges a task soon after it has published its retry.
-const maxRecentFailures = 4096
+// maxRecentRuns bounds workRuntime.recentRuns. An overtaken message usually finishes within milliseconds.
+const maxRecentRuns = 4096
 
 // digest tells messages apart without reading much of a large body, because the queue's mutex is held.
 func (f *Finished) digest() uint64 {
 	return selector.Hash(f.Props[:min(len(f.Props), 4096)]) ^ selector.Hash(f.Body[:min(len(f.Body), 1024)])<<1
 }
 
-// markOvertaken sets Finished.Overtaken. It may be called again for the same messages.
+// markOvertaken sets Finished.Overtaken in two cases, in which the order of the entries would tell the wrong outcome:
+//
+//   - A consumer retries a task by publishing a changed copy, which is rejected before it acknowledges the original.
+//     An identical message does not count, because publishers repeat messages too.
+//   - A failed message is still being dead-lettered when a newer one is acknowledged.
+//
+// It may be called again for the same messages.
 func (hc HistoryCopies) markOvertaken(all []Finished) {
 	hc.q.mu.Lock()
 	defer hc.q.mu.Unlock()
 	r := hc.q.work
 	for i := 0; r != nil && i < len(all); i++ {
-		switch f := &all[i]; {
-		case f.ID == "":
-		case f.Result == reasonRejected.String() || f.Result == reasonDeliveryLimit.String():
-			if r.failures == nil || len(r.failures) >= maxRecentFailures {
-				r.failures = map[uint64]recentFailure{}
+		f := &all[i]
+		isAcked := f.Result == resultAcked.String()
+		mayOvertake := isAcked && f.besideDeadLetter ||
+			f.Result == reasonRejected.String() || f.Result == reasonDeliveryLimit.String()
+		if f.ID == "" || len(r.recentRuns) == 0 && !mayOvertake {
+			continue
+		}
+		key := selector.Hash([]byte(f.ID))
+		switch newer := r.recentRuns[key]; {
+		case newer.seq > f.Seq && newer.completedAt <= f.CompletedAt.UnixMilli():
+			f.Overtaken = newer.overtakes(f)
+		case mayOvertake && newer.seq < f.Seq:
+			if r.recentRuns == nil || len(r.recentRuns) >= maxRecentRuns {
+				r.recentRuns = map[uint64]recentRun{}
 			}
-			failure := recentFailure{f.Seq, f.digest(), f.PublishedAt.UnixMilli(), f.CompletedAt.UnixMilli()}
-			r.failures[selector.Hash([]byte(f.ID))] = failure
-		case len(r.failures) > 0 && f.Result == resultAcked.String() && !f.DeliveredAt.IsZero():
-			retry := r.failures[selector.Hash([]byte(f.ID))]
-			f.Overtaken = retry.seq > f.Seq && retry.failedAt <= f.CompletedAt.UnixMilli() &&
-				retry.publishedAt+publishTimeResolution >= f.DeliveredAt.UnixMilli() && retry.digest != f.digest()
+			r.recentRuns[key] = recentRun{f.Seq, f.digest(), f.PublishedAt.UnixMilli(), f.CompletedAt.UnixMilli(), isAcked}
 		}
 	}
+}
+
+// overtakes reports whether r has the outcome of the task of an older message that has finished after it.
+func (r recentRun) overtakes(f *Finished) bool {
+	if f.Result != resultAcked.String() {
+		return r.isAcked && f.Result != resultCancelled.String()
+	}
+	return !r.isAcked && !f.DeliveredAt.IsZero() && r.publishedAt+publishTimeResolution >= f.DeliveredAt.UnixMilli() &&
+		r.digest != f.digest()
 }
 
 // peek fills buf with the oldest finished messages, and where to read them. q.mu must be held.
@@ -173,7 +193,8 @@ func (hc HistoryCopies) peek(max int, buf *PendingBuffer) {
 		e := q.state.index.entry(m.seq)
 		f := Finished{Seq: m.seq, Result: m.result.String(), Attempts: int(m.attempts),
 			Attempt: m.delivery.attempt(epoch), Earlier: m.delivery.earlierAttempts(epoch),
-			CompletedAt: epoch.Add(time.Duration(m.at)), Unconsumed: !h.hasEndedDelivery && !q.tasks.wasUsed}
+			CompletedAt: epoch.Add(time.Duration(m.at)), Unconsumed: !h.hasEndedDelivery && !q.tasks.wasUsed,
+			besideDeadLetter: m.besideDeadLetter}
 		if ms := r.published.at(m.seq); ms != 0 {
 			f.PublishedAt = time.UnixMilli(ms)
 		}

@@ -214,3 +214,38 @@ func testEnableHistoryInCluster(t *testing.T) {
 	expectOutput(nodes[2], "replay h --result failed", "Replayed: 3.")
 	expectRuns(n, "0", "1", "2")
 }
+
+// TestRedriveWaitsForTheEndOfItsDeadLetter redrives a dead letter that a second target has not accepted yet. The
+// task's failure is not in the history until then, and would follow the result of the next run.
+func TestRedriveWaitsForTheEndOfItsDeadLetter(t *testing.T) {
+	testcluster.Run(t, func(t *testing.T) {
+		nodes := startCluster(t, 3)
+		awaitVoters(t, nodes)
+		n, ch := nodes[1], nodes[1].open()
+		ch.Declare("h", true, streamWithReplicas(1))
+		ch.Declare("q", true, amqp.Table{"x-queue-type": "quorum", "x-id-by": "message-id", "x-history-stream": "h",
+			"x-dead-letter-exchange": "amq.fanout"})
+		for name, home := range map[string]*node{"dead": n, "slow": nodes[2]} {
+			home.open().Declare(name, true, quorumArguments(1))
+			ch.Bind(name, "", "amq.fanout")
+		}
+		submitOrders(n, 1, nil)
+		task := ch.Pull("q")
+		nodes[2].Freeze()
+		if err := task.Reject(false); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(100 * time.Millisecond)
+		const jobs = ":15672/api/leveret/queues/%2F/dead/redrive"
+		if _, err := n.Request("POST", jobs, "{}"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(200 * time.Millisecond)
+		if ids := settleOrders(n, true); len(ids) > 0 {
+			t.Errorf("the redrive has sent %v before the failure was final", ids)
+		}
+		nodes[2].Thaw()
+		n.awaitResponse(jobs, `"state":"done"`)
+		expectOneRunEach(t, settleOrders(n, true), 1)
+	})
+}

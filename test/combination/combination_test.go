@@ -48,6 +48,9 @@ var onceFailed = []struct {
 	{"a refused copy is parked in the dead-letter queue", 1732,
 		"standalone,classic,max-length,reject-publish-dlx,dead-letter,dead-full-dlx,remote-shovel"},
 	{"a purged parked message is expected in the history", 36, "standalone,classic,reject,history,dead-unbound,purge"},
+	{"a redriven task succeeds before its failure is in the history", 260,
+		"cluster,quorum,consume-amqp10,disconnect,reject,expiration,ordered-groups,cancel-held,dead-letter,backup,recover," +
+			"qos2-sessions,bridge"},
 	{"history keeps a disk alarm", 418, "small-disk,history"},
 	{"blocked shovel uses up the delivery limit", 140, "reject-publish,remote-shovel,source-limits,hours"},
 	{"due messages dropped beside an idle worker", 273, "schedule,max-length,dead-unbound"},

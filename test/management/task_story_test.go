@@ -288,3 +288,19 @@ func TestReplayIgnoresOutcomesFromTheStreamProtocol(t *testing.T) {
 		t.Errorf("the replay has the result %v", job)
 	}
 }
+
+func TestSlowDeadLetterDoesNotUndoALaterSuccess(t *testing.T) {
+	b := startTaskNode(t, servertest.Options{})
+	b.declareTasks(amqp.Table{"x-dead-letter-exchange": "", "x-dead-letter-routing-key": "dead"})
+	for _, id := range []string{"done", "open"} {
+		b.submit(amqp.Publishing{MessageId: id})
+		b.finish(rejectTask)
+		b.awaitFound(id, "parked 1")
+	}
+	b.submit(amqp.Publishing{MessageId: "done"})
+	b.finish(ackTask)
+	b.Declare("dead", true, nil)
+	b.awaitFound("open", "rejected 1")
+	checkText(t, "runs", b.find("q", "done"), "acked 1, continued 1")
+	checkText(t, "failures", b.itemFields("h/failures", "id"), "open")
+}
