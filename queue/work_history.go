@@ -161,7 +161,8 @@ func (hc HistoryCopies) markOvertaken(all []Finished) {
 			if r.recentRuns == nil || len(r.recentRuns) >= maxRecentRuns {
 				r.recentRuns = map[uint64]recentRun{}
 			}
-			r.recentRuns[key] = recentRun{f.Seq, f.digest(), f.PublishedAt.UnixMilli(), f.CompletedAt.UnixMilli(), isAcked}
+			r.recentRuns[key] = recentRun{f.Seq, f.digest(), f.PublishedAt.UnixMilli(), f.CompletedAt.UnixMilli(),
+				isAcked}
 		}
 	}
 }
