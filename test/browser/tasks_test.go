@@ -185,16 +185,18 @@ func TestTaskPermissions(t *testing.T) {
 	}
 }
 
-// addTasks adds a failed task, a scheduled task and a schedule. name is also their ID.
+// addTasks adds a failed task that is scheduled again, and a schedule. name is also their ID. A second failed task
+// of that name is left for a replay.
 func (n *node) addTasks(name string) {
 	n.t.Helper()
 	n.recordTasks()
+	n.finishTask(name, "other", "rejected")
 	n.finishTask(name, name, "rejected")
 	headers := dueIn(time.Hour)
 	headers["task"] = name
 	n.publishTask(name, "later", headers)
 	n.setSchedule(name, `"cron":"@yearly","queue":"tasks","celery":{"task":"`+name+`"}`)
-	n.awaitAPI(tasksAPI, `"pending":0,"copied":1`)
+	n.awaitAPI(tasksAPI, `"pending":0,"copied":2`)
 }
 
 // taskViews returns the pages and dialogs for addTasks.
@@ -211,6 +213,6 @@ func taskViews(name string) []view {
 		{prefix + "-schedules", "#/tasks/schedules", nil},
 		{prefix + "-edit", "#/tasks/schedules", func(p *page) { p.scheduleAction(name, "Edit…"); p.see("Next runs in") }},
 		{prefix + "-messages", tasksPage + "/scheduled", func(p *page) { p.see("task ID") }},
-		{prefix + "-times", tasksPage + "/charts", func(p *page) { p.see("1 sample") }},
+		{prefix + "-times", tasksPage + "/charts", func(p *page) { p.see("2 samples") }},
 	}
 }

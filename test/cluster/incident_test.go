@@ -145,6 +145,8 @@ func testDoctorTellsPausesApart(t *testing.T) {
 	n.Start()
 	doctor := func(succeeds bool, want string) {
 		t.Helper()
+		n.runCtl("change_password guest other") // a real node listens beyond loopback, where the default is a finding
+		defer n.runCtl("change_password guest guest")
 		time.Sleep(2 * time.Second) // for the next scan
 		output, err := n.runCommand("leveret doctor --data-dir " + n.Dir())
 		if (err == nil) != succeeds || !strings.Contains(output, want) {
