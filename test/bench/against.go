@@ -111,7 +111,8 @@ type limit struct {
 const (
 	baselineName = "no broker"
 	itself       = "" // the metric is already a ratio of two measurements in one run
-	// lastPlainBuild is the last release without TLS between nodes. It is a column only if -against names it.
+	// lastPlainBuild is the last release without TLS between nodes, and without replicas for classic queues. It is a
+	// column only if -against names it.
 	lastPlainBuild = "5a9d9d8b"
 )
 

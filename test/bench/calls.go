@@ -12,9 +12,9 @@ import (
 // callRows measure a client that waits for each response. Leveret has three nodes, and RabbitMQ one.
 func callRows() []row {
 	return []row{
-		{key: "get", title: "basic.get and ack from a default queue: 3 nodes, RabbitMQ on 1",
+		{key: "get", title: "basic.get and ack from a default queue: 3 nodes, RabbitMQ on 1", defaultQueues: true,
 			measureCluster: calls(getAndAck), limits: []limit{{"elapsed " + micros, 1, rabbitName}}},
-		{key: "rpc", title: "request and reply with transient messages: 3 nodes, RabbitMQ on 1",
+		{key: "rpc", title: "request and reply with transient messages: 3 nodes, RabbitMQ on 1", defaultQueues: true,
 			measureCluster: calls(requestAndReply), limits: []limit{{"elapsed " + micros, 0.5, rabbitName}}},
 	}
 }

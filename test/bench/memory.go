@@ -23,7 +23,7 @@ func memoryRows() []row {
 			with: withStreams, measureNodes: streamMemory},
 	}
 	for i := range all {
-		all[i].nodes, all[i].fresh, all[i].onceOnRabbitMQ = 3, true, true
+		all[i].nodes, all[i].fresh, all[i].onceOnRabbitMQ, all[i].defaultQueues = 3, true, true, all[i].with == amqpOnly
 	}
 	return all
 }

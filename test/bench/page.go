@@ -21,7 +21,9 @@ const leveretColumn, diskColumn = "Leveret", "Without a broker"
 func pageTables() []pageTable {
 	const cost, write, read = "/s,µs", "write /s,write µs,write kB", "read /s,read µs"
 	const confirm = "confirm p50 ms,confirm p99 ms"
+	const delivery = "delivery p50 ms,delivery p99 ms"
 	const sendfile = "sendfile read /s,sendfile read µs"
+	const memory = "peak MB,afterwards MB"
 	all := []string{"Workload", rabbitName, natsName, natsFsyncName, leveretColumn}
 	return []pageTable{
 		{"Disk", []string{"Measurement", diskColumn}, []pageLine{
@@ -33,6 +35,19 @@ func pageTables() []pageTable {
 			{"Receiving, checking and syncing messages of 1 KiB, five batches in flight", "kafka-produce",
 				"produce /s,produce µs"},
 		}},
+		{"Default queues on three nodes", []string{"Workload", rabbitName, leveretColumn}, []pageLine{
+			{"Full speed", "default-full-speed", cost},
+			{"100 queues, each with a waiting publisher and a consumer with prefetch 4", "tasks-classic", cost},
+			{"2,000 persistent messages per second", "default-persistent", micros},
+			{"Confirm latency at that rate, median and p99", "default-persistent", confirm},
+			{"2,000 transient messages per second, without confirms", "default-transient", micros},
+			{"Delivery latency at that rate, median and p99", "default-transient", delivery},
+			{"`basic.get` and ack, elapsed", "get", "elapsed µs"},
+			{"`basic.get` and ack through another node than the leader's", "get", "through another node µs"},
+			{"Request and reply with transient messages, elapsed", "rpc", "elapsed µs"},
+			{"Request and reply through another node than the leader's", "rpc", "through another node µs"},
+			{"Declare and delete a durable queue, elapsed", "short-lived", "empty ms"},
+		}},
 		{"Throughput on one node", []string{"Workload", rabbitName, leveretColumn}, []pageLine{
 			{"Transient messages, auto-ack", "transient", cost},
 			{"Persistent messages, confirms and acks", "persistent", cost},
@@ -42,9 +57,9 @@ func pageTables() []pageTable {
 			{"Transient messages of 64 KiB", "64k", cost},
 			{"Transient messages of 1 MiB", "1m", cost},
 			{"2,000 messages per second: confirm latency, median and p99", "latency", confirm},
-			{"2,000 messages per second: delivery latency, median and p99", "latency", "delivery p50 ms,delivery p99 ms"},
+			{"2,000 messages per second: delivery latency, median and p99", "latency", delivery},
 		}},
-		{"Three nodes", all, []pageLine{
+		{"Three replicas in every product", all, []pageLine{
 			{"Full speed", "replicated", cost},
 			{"Messages of 4 KiB", "replicated-4k", cost},
 			{"One publisher that waits for each confirm", "replicated-window-1", cost},
@@ -67,6 +82,8 @@ func pageTables() []pageTable {
 			{"Read 1 KiB with `verifies_crc` (sendfile), one node", "stream-large", sendfile},
 		}},
 		{"Memory and startup", []string{"Case", rabbitName, leveretColumn}, []pageLine{
+			{"Three saturated nodes together, one replicated queue: peak, and 15 s later", "memory-one", memory},
+			{"Three saturated nodes together, ten replicated queues: peak, and 15 s later", "memory-ten", memory},
 			{"Resident memory with 1,000 idle connections", "idle-connections", "RSS MB"},
 			{"Peak while a million messages of 1 KiB fill and drain a queue", "fill-drain-1k", "RSS MB"},
 			{"Startup until connections are accepted", "cold-start", millis},

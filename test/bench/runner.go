@@ -157,6 +157,7 @@ func (r *runner) round(ctx context.Context, o *outcome, i int) {
 	if w.inProcess {
 		builds = builds[:1]
 	}
+	builds = slices.DeleteFunc(builds, func(p *product) bool { return w.defaultQueues && p.name == lastPlainBuild })
 	if i%2 == 1 {
 		slices.Reverse(builds)
 	}

@@ -13,7 +13,8 @@ import (
 func topologyRows() []row {
 	return []row{
 		{key: "short-lived", title: "declare and delete a durable queue, also with one message: 3 nodes, RabbitMQ on 1",
-			measureCluster: againstOneRabbit(shortLived), limits: []limit{{"empty " + millis, 2, rabbitName}}},
+			defaultQueues: true, measureCluster: againstOneRabbit(shortLived),
+			limits: []limit{{"empty " + millis, 2, rabbitName}}},
 		{key: "wide-fanout", title: "three nodes: one publish to 1,000 and to 10,000 quorum queues, until the confirm",
 			nodes: 3, leveretOnly: true, once: true, measureNodes: wideFanout,
 			limits: []limit{{"large to small " + times, 12, itself}}},
