@@ -36,7 +36,7 @@ var (
 )
 
 // knownBreaks lists, by the release that they affect, the incompatible changes that a later release contains, and
-// that therefore cannot be undone. docs/operate/upgrading.md states each of them.
+// that therefore cannot be undone. docs/reference/upgrade-notes.md states each of them.
 var knownBreaks = map[string][]string{harness.Release1: changedInRelease3, harness.Release2: changedInRelease3}
 
 var changedInRelease3 = []string{"server/servertest.Options: no longer comparable"}

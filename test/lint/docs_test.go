@@ -71,8 +71,9 @@ func TestManualIsShort(t *testing.T) {
 	r := load(t)
 	for pattern, limit := range map[string]int{
 		`^(README|CHANGELOG|docs/(README|start/|guides/|operate/))`: 50_000,
-		`^docs/internals/`: 20_000,
-		`^CHANGELOG`:       800,
+		`^docs/internals/`:        20_000,
+		`^docs/operate/upgrading`: 1_200,
+		`^CHANGELOG`:              800,
 	} {
 		words, part := 0, regexp.MustCompile(pattern)
 		for _, page := range r.pages(t) {
@@ -86,12 +87,15 @@ func TestManualIsShort(t *testing.T) {
 	}
 }
 
-func TestOnlyUpgradePageNamesBuilds(t *testing.T) {
+// The upgrade notes name every release, and the procedure names only the latest.
+func TestOnlyUpgradePagesNameBuilds(t *testing.T) {
 	r := load(t)
 	for _, page := range r.pages(t) {
 		for _, commit := range harness.Releases {
 			named := strings.Contains(r.read(t, page), commit[:7])
-			if want := page == "docs/operate/upgrading.md"; named != want {
+			want := page == "docs/reference/upgrade-notes.md" ||
+				page == "docs/operate/upgrading.md" && commit == harness.LatestRelease
+			if named != want {
 				t.Errorf("%s names build %s: %t, want %t", page, commit, named, want)
 			}
 		}
