@@ -356,7 +356,7 @@ func testRestoreAllNodesFromSnapshots(t *testing.T) {
 		n.Kill()
 	}
 	newestFirst := []*node{nodes[2], nodes[1], nodes[0]}
-	followInOrder(t, "operate/backup-and-recovery.md", "Restore all nodes from snapshots", "", newestFirst, newestFirst[:2])
+	followInOrder(t, "reference/recovery.md", "Restore all nodes from snapshots", "", newestFirst, newestFirst[:2])
 	awaitInSync(t, nodes, "work")
 	consumeRange(nodes[0], "work", 300)
 }

@@ -143,7 +143,7 @@ func testRestoreAsNewCluster(t *testing.T) {
 	nodes[1].declareFilled("work", quorumType, 50)
 	nodes[1].backUp()
 	loseDisks(nodes...)
-	output := follow(t, "operate/backup-and-recovery.md", "Restore one backup as a new cluster", "", nodes[1])
+	output := follow(t, "reference/recovery.md", "Restore one backup as a new cluster", "", nodes[1])
 	expectText(t, output, `queue "lost" in vhost "/"`)
 	if strings.Contains(output, `"work"`) {
 		t.Error("a queue that survives is listed:", output)
