@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -94,7 +95,12 @@ func (t *Tasks) amend(ctx context.Context, st *queue.Queue, c *amendments) ([]Ve
 	if err != nil {
 		return nil, err
 	}
-	all, w := make([]Verdict, len(c.Items)), amendmentWriter{t: t, st: st, batch: queue.NewBatch()}
+	store := st.StreamStore()
+	if store == nil {
+		return nil, ErrLeaderChanged
+	}
+	all := make([]Verdict, len(c.Items))
+	w := amendmentWriter{t: t, st: st, entries: history.NewReader(store), batch: queue.NewBatch()}
 	for i, a := range c.Items {
 		id := string(a.ID)
 		var e *history.Entry
@@ -163,23 +169,21 @@ func (a *amendment) applyTo(e *history.Entry) history.Outcome {
 
 // amendmentWriter appends amendments to a stream that this node leads, in batches of a bounded size.
 type amendmentWriter struct {
-	t     *Tasks
-	st    *queue.Queue
-	batch *queue.Batch
-	size  int
+	t       *Tasks
+	st      *queue.Queue
+	entries *history.Reader
+	batch   *queue.Batch
+	size    int
 }
 
 // add copies the entry seq with another outcome, unless retention has removed it.
 func (w *amendmentWriter) add(ctx context.Context, seq uint64, o history.Outcome) error {
-	browse := queue.BrowseOptions{After: seq - 1, Until: seq, Limit: 1, Truncate: -1}
-	if o.BodyOmitted {
-		browse.Truncate = 0
-	}
-	p, err := w.st.Browse(ctx, browse)
-	if err != nil || len(p.Items) == 0 {
+	c, _, err := w.entries.Read(seq - 1)
+	if err = cmp.Or(err, ctx.Err()); err != nil || len(c.Props) == 0 {
 		return err
 	}
-	c := o.Copy(new([]byte), p.Items[0].Content)
+	c = o.Copy(new([]byte), c)
+	c = c.Clone() // the batch outlives the reader's page
 	w.batch.Publish(queue.Message{Content: c, Persistent: true, Republished: true, TTL: -1}, []*queue.Queue{w.st})
 	if w.size += len(c.Props) + len(c.Body) + len(c.Native); w.size >= redriveBatchBytes {
 		return w.flush(ctx)

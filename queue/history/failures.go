@@ -50,7 +50,7 @@ func (x *Index) Failures(ctx context.Context, id uint64, store *stream.Store, q 
 				page.NextBefore = offset + 2
 				return false
 			}
-			c, storedAt, readErr := v.read(offset)
+			c, storedAt, readErr := v.reader.Read(offset)
 			if o, ok := q.Match(&c); ok {
 				page.Items = append(page.Items, newTask(offset, &c, o, q.NameBy))
 			}
@@ -130,7 +130,7 @@ func (x *Index) Summarize(
 
 // task returns the entry at offset, or nothing if retention has removed it.
 func (v *view) task(offset uint64) (Task, error) {
-	c, _, err := v.read(offset)
+	c, _, err := v.reader.Read(offset)
 	if o, ok := ParseOutcome(c.Props); ok {
 		return newTask(offset, &c, o, ""), nil
 	}

@@ -42,7 +42,7 @@ func (x *Index) Find(ctx context.Context, id uint64, store *stream.Store, q Quer
 	return search(ctx, x, id, store, func(v *view) (r Result, err error) {
 		wanted, bytes := map[entry]int{hashID(cmp.Or(q.ID, q.Term)): 1}, 0
 		err = v.candidates(wanted, 0, func(offset uint64) error {
-			c, storedAt, err := v.read(offset)
+			c, storedAt, err := v.reader.Read(offset)
 			outcome, ok := q.Match(&c)
 			isFull := len(r.Matches) >= q.Limit || q.Bytes > 0 && bytes >= q.Bytes
 			if r.Truncated = ok && isFull || time.Now().After(deadline); r.Truncated {
@@ -95,7 +95,7 @@ func (x *Index) Walk(
 		}
 	}
 	err := v.candidates(wanted, after, func(offset uint64) error {
-		c, _, err := v.read(offset)
+		c, _, err := v.reader.Read(offset)
 		if err = cmp.Or(err, ctx.Err()); err != nil || len(v.lost) > 0 {
 			return cmp.Or(err, ErrIndexing)
 		}

@@ -20,11 +20,17 @@ import (
 
 const streamID = 7
 
-// testDirectory counts the files that are written, and can fail.
+// testDirectory counts reads and writes, and can fail.
 type testDirectory struct {
 	persistence.IndexFiles
+	reads  atomic.Int64
 	writes atomic.Int64
 	full   atomic.Bool
+}
+
+func (d *testDirectory) ReadAt(name string, b []byte, offset int64) error {
+	d.reads.Add(1)
+	return d.IndexFiles.ReadAt(name, b, offset)
 }
 
 func (d *testDirectory) Write(name string, data []byte) error {
@@ -119,6 +125,20 @@ func withTwoRuns(t *testing.T, f func(t *testing.T, n *node, fs persistence.FS))
 		n.add("a", 2*maxRunOffsets+10, nil)
 		n.files(2) // without a search
 		f(t, n, fs)
+	})
+}
+
+func TestWalkSharesReadsBetweenIDs(t *testing.T) {
+	withTwoRuns(t, func(t *testing.T, n *node, _ persistence.FS) {
+		var ids []string
+		for offset := range 1000 {
+			ids = append(ids, fmt.Sprint("a", offset))
+		}
+		found, before := 0, n.dir.reads.Load()
+		err := n.index.Walk(t.Context(), streamID, n.store, ids, 0, func(*Entry) bool { found++; return true })
+		if reads := n.dir.reads.Load() - before; err != nil || found != len(ids) || reads > 20 {
+			t.Errorf("found %d entries with %d reads, error %v", found, reads, err)
+		}
 	})
 }
 

@@ -276,7 +276,8 @@ var untrustedPrefix = message.AppendShortString(nil, untrustedField)
 func Distrust(headers message.Table, mayRead func(queue string) bool) {
 	for i, f := range headers {
 		t, ok := f.Value.(message.Table)
-		if name := get[string](t, fieldQueue); ok && f.Name == Header && (name == "" || !mayRead(name)) {
+		value, _ := t.Get(fieldQueue)
+		if name, _ := value.(string); ok && f.Name == Header && (name == "" || !mayRead(name)) {
 			t = slices.DeleteFunc(t, func(f message.Field) bool { return f.Name == untrustedField })
 			headers[i].Value = slices.Insert(t, 0, message.Field{Name: untrustedField, Value: true})
 		}
@@ -318,40 +319,85 @@ func headOf(props []byte) (h head) {
 // ParseOutcome returns the x-outcome in encoded properties, or false if there is none. A client can
 // publish to a history stream, so a field of the wrong type is left empty.
 func ParseOutcome(props []byte) (o Outcome, ok bool) {
-	t, err := message.ParseFields(outcomeFields(props))
-	if len(t) == 0 || err != nil {
+	var space [20]rawField
+	t := splitFields(space[:0], outcomeFields(props))
+	if len(t) == 0 {
 		return o, false
 	}
-	o = Outcome{Queue: get[string](t, fieldQueue), ID: get[string](t, fieldID), Key: get[string](t, fieldKey),
-		Result: get[string](t, fieldResult), Attempts: getInt(t, fieldAttempts), Attempt: parseAttempt(t),
-		PublishedAt: getInt(t, fieldPublishedAt), FinishedAt: getInt(t, fieldFinishedAt),
-		BodyOmitted: get[bool](t, fieldBodyOmitted)}
-	for _, v := range get[message.Array](t, fieldEarlier) {
-		if a, ok := v.(message.Table); ok && len(o.Earlier) < queue.MaxEarlierAttempts {
-			o.Earlier = append(o.Earlier, parseAttempt(a))
-		}
+	o = Outcome{Queue: t.text(fieldQueue), ID: t.text(fieldID), Key: t.text(fieldKey), Result: t.text(fieldResult),
+		Attempts: t.integer(fieldAttempts), Attempt: t.attempt(), PublishedAt: t.integer(fieldPublishedAt),
+		FinishedAt: t.integer(fieldFinishedAt)}
+	omitted := t.find(fieldBodyOmitted)
+	o.BodyOmitted = omitted.typ == 't' && omitted.value[0] != 0
+	if seq := t.integer(fieldAmendsSeq); seq != 0 {
+		o.Amendment = Amendment{seq, t.text(fieldAmendsResult), t.integer(fieldAmendedAt), t.text(fieldBy),
+			t.text(fieldTraceback)}
 	}
-	if seq := getInt(t, fieldAmendsSeq); seq != 0 {
-		o.Amendment = Amendment{seq, get[string](t, fieldAmendsResult), getInt(t, fieldAmendedAt),
-			get[string](t, fieldBy), get[string](t, fieldTraceback)}
+	if earlier := t.find(fieldEarlier); earlier.typ == 'A' {
+		all, _ := earlier.decode().(message.Array)
+		for _, v := range all {
+			if a, ok := v.(message.Table); ok && len(o.Earlier) < queue.MaxEarlierAttempts {
+				o.Earlier = append(o.Earlier, splitFields(space[:0], message.AppendTable(nil, a)[4:]).attempt())
+			}
+		}
 	}
 	return o, true
 }
 
-func parseAttempt(t message.Table) Attempt {
-	return Attempt{get[string](t, fieldConsumer), queue.Worker{Connection: get[string](t, fieldConnection),
-		Host: get[string](t, fieldHost), User: get[string](t, fieldUser)},
-		getInt(t, fieldDeliveredAt), get[string](t, fieldError)}
+// rawFields are the fields of a table, which alias its encoding. A search reads up to 100,000 entries, and would spend
+// most of its time on the allocations of a message.Table.
+type rawFields []rawField
+
+type rawField struct {
+	name, value []byte
+	typ         byte
 }
 
-func get[T any](t message.Table, name string) T {
-	v, _ := t.Get(name)
-	typed, _ := v.(T)
-	return typed
+// splitFields appends the fields of an encoded table to t. It returns nil if they are malformed.
+func splitFields(t rawFields, encoded []byte) rawFields {
+	if message.ScanTable(encoded, func(name []byte, typ byte, value []byte) bool {
+		t = append(t, rawField{name, value, typ})
+		return true
+	}) != nil {
+		return nil
+	}
+	return t
 }
 
-func getInt(t message.Table, name string) int64 {
-	v, _ := t.Get(name)
-	n, _ := message.Int(v)
+// find returns the first field with a name, or the zero value.
+func (t rawFields) find(name string) rawField {
+	for i := range t {
+		if string(t[i].name) == name {
+			return t[i]
+		}
+	}
+	return rawField{}
+}
+
+// decode returns the value of f, or nil if it is malformed.
+func (f rawField) decode() any {
+	t, _ := message.ParseFields(append([]byte{0, f.typ}, f.value...))
+	v, _ := t.Get("")
+	return v
+}
+
+func (t rawFields) text(name string) string {
+	if f := t.find(name); f.typ == 'S' {
+		return string(f.value[4:])
+	}
+	return ""
+}
+
+func (t rawFields) integer(name string) (n int64) {
+	if f := t.find(name); f.typ == 'l' {
+		n = int64(binary.BigEndian.Uint64(f.value))
+	} else if f.typ != 0 { // a client has published the entry
+		n, _ = message.Int(f.decode())
+	}
 	return n
+}
+
+func (t rawFields) attempt() Attempt {
+	return Attempt{t.text(fieldConsumer), queue.Worker{Connection: t.text(fieldConnection), Host: t.text(fieldHost),
+		User: t.text(fieldUser)}, t.integer(fieldDeliveredAt), t.text(fieldError)}
 }

@@ -35,6 +35,27 @@ func TestOutcomeKeepsOtherProperties(t *testing.T) {
 	}
 }
 
+func TestParseOutcomeAllocatesOnlyItsStrings(t *testing.T) {
+	want := Outcome{Queue: "jobs", ID: "4711", Result: Acked, Attempts: 1, FinishedAt: 1 << 40, BodyOmitted: true}
+	props := want.AppendProperties(nil, []byte{0, 0})
+	var got Outcome
+	if n := testing.AllocsPerRun(10, func() { got, _ = ParseOutcome(props) }); n > 3 || !reflect.DeepEqual(got, want) {
+		t.Errorf("%v allocations for %+v", n, got)
+	}
+}
+
+func TestOutcomeFromAClient(t *testing.T) {
+	fields := message.Table{{Name: fieldQueue, Value: "q"}, {Name: fieldQueue, Value: "second"},
+		{Name: fieldID, Value: true}, {Name: fieldAttempts, Value: int16(2)},
+		{Name: fieldFinishedAt, Value: "now"}, {Name: fieldBodyOmitted, Value: "yes"},
+		{Name: fieldEarlier, Value: message.Array{"text", message.Table{{Name: fieldHost, Value: "h"}}}}}
+	p := message.Properties{Flags: message.FlagHeaders, Headers: message.Table{{Name: Header, Value: fields}}}
+	want := Outcome{Queue: "q", Attempts: 2, Earlier: []Attempt{{Worker: queue.Worker{Host: "h"}}}}
+	if got, ok := ParseOutcome(p.Append(nil)); !ok || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %t", got, ok)
+	}
+}
+
 func TestOutcomeOmitsLongID(t *testing.T) {
 	for size, want := range map[int]int{MaxIDBytes: MaxIDBytes, MaxIDBytes + 1: 0} {
 		o := Outcome{Queue: "q", ID: strings.Repeat("x", size)}

@@ -147,40 +147,50 @@ func readHeader(dir Directory, name string) ([]byte, error) {
 	return header, nil
 }
 
-// readEntries returns the entries of a file that have one of the hashes, which must be sorted.
-func readEntries(dir Directory, name string, hashes []entry) (found []entry, err error) {
+// maxBucketsPerRead lets a search for many IDs share reads, because each read opens the file.
+const maxBucketsPerRead = 32
+
+// readEntries returns the entries of a file that have one of the hashes, which must be sorted. It reuses *buf.
+func readEntries(dir Directory, name string, hashes []entry, buf *[]byte) (found []entry, err error) {
 	header, err := readHeader(dir, name)
-	var bucket []byte
-	for i := 0; i < len(hashes) && err == nil; i++ {
-		hash := hashes[i]
-		if i == 0 || hash.bucket() != hashes[i-1].bucket() {
-			bucket, err = readBucket(dir, name, header, hash.bucket(), bucket)
+	for len(hashes) > 0 && err == nil {
+		first := hashes[0].bucket()
+		count := sort.Search(len(hashes), func(i int) bool { return hashes[i].bucket() >= first+maxBucketsPerRead })
+		*buf, err = readBuckets(dir, name, header, first, hashes[count-1].bucket(), *buf)
+		all := *buf
+		at := func(n int) entry { return entry(binary.LittleEndian.Uint64(all[8*n:])) }
+		for _, hash := range hashes[:count] {
+			n := sort.Search(len(all)/8, func(n int) bool { return at(n) >= hash })
+			for ; n < len(all)/8 && at(n).hash() == hash; n++ {
+				found = append(found, at(n))
+			}
 		}
-		at := func(n int) entry { return entry(binary.LittleEndian.Uint64(bucket[8*n:])) }
-		n := sort.Search(len(bucket)/8, func(n int) bool { return at(n) >= hash })
-		for ; n < len(bucket)/8 && at(n).hash() == hash; n++ {
-			found = append(found, at(n))
-		}
+		hashes = hashes[count:]
 	}
 	return found, err
 }
 
-// readBucket reads and verifies the entries of a bucket. It reuses buf.
-func readBucket(dir Directory, name string, header []byte, bucket int, buf []byte) ([]byte, error) {
-	at, from := tableAt+8*bucket, uint32(0)
-	if bucket > 0 {
-		from = binary.LittleEndian.Uint32(header[at-8:])
+// readBuckets reads and verifies the entries of the buckets from first to last. It reuses buf.
+func readBuckets(dir Directory, name string, header []byte, first, last int, buf []byte) ([]byte, error) {
+	start := func(bucket int) int64 { // in bytes, from the first entry
+		if bucket == 0 {
+			return 0
+		}
+		return 8 * int64(binary.LittleEndian.Uint32(header[tableAt+8*(bucket-1):]))
 	}
-	to := binary.LittleEndian.Uint32(header[at:])
-	if from > to || to > maxRunEntries {
+	from, to := start(first), start(last+1)
+	if from > to || to > 8*maxRunEntries {
 		return nil, errCorrupt
 	}
-	buf = slices.Grow(buf[:0], int(8*(to-from)))[:8*(to-from)]
-	if err := dir.ReadAt(name, buf, int64(headerSize)+8*int64(from)); err != nil {
+	buf = slices.Grow(buf[:0], int(to-from))[:to-from]
+	if err := dir.ReadAt(name, buf, int64(headerSize)+from); err != nil {
 		return nil, err
 	}
-	if checksum(buf) != binary.LittleEndian.Uint32(header[at+4:]) {
-		return nil, errCorrupt
+	for bucket := first; bucket <= last; bucket++ {
+		begin, end, sum := start(bucket), start(bucket+1), binary.LittleEndian.Uint32(header[tableAt+8*bucket+4:])
+		if begin > end || end > to || checksum(buf[begin-from:end-from]) != sum {
+			return nil, errCorrupt
+		}
 	}
 	return buf, nil
 }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/internal/stream"
-	"github.com/leveretmq/leveret/queue"
 )
 
 // updateWait is how long a search waits for the index to catch up with the stream.
@@ -24,15 +23,15 @@ type view struct {
 	index    *streamIndex
 	retained span
 	jumps    stream.Jumps
-	lost     []span      // the runs whose files were unreadable
-	page     stream.Page // the last one that was read
-	buf      []byte      // holds page
+	lost     []span // the runs whose files were unreadable
+	reader   *Reader
 }
 
 // view returns the index of a stream after an update, or as it is after updateWait.
 func (x *Index) view(ctx context.Context, id uint64, store *stream.Store) *view {
 	status := store.Status()
-	v := &view{retained: span{status.Start, max(status.Start, status.Committed)}, jumps: store.Jumps()}
+	v := &view{retained: span{status.Start, max(status.Start, status.Committed)}, jumps: store.Jumps(),
+		reader: NewReader(store)}
 	x.mu.Lock()
 	index, updated := x.requestUpdateLocked(id)
 	x.mu.Unlock()
@@ -104,12 +103,14 @@ func (v *view) candidates(wanted map[entry]int, from uint64, visit func(offset u
 		}
 		return nil
 	}
+	var buf []byte
 	err := visitAll(v.tail.start, v.tail.entries)
 	for _, r := range slices.Backward(v.runs) {
 		if err != nil || len(wanted) == 0 || r.end <= from {
 			break
 		}
-		entries, readErr := readEntries(v.index.x.dir, fileName(v.index.id, r), slices.Sorted(maps.Keys(wanted)))
+		name := fileName(v.index.id, r)
+		entries, readErr := readEntries(v.index.x.dir, name, slices.Sorted(maps.Keys(wanted)), &buf)
 		if readErr != nil {
 			v.lose(r, true)
 			continue
@@ -118,22 +119,4 @@ func (v *view) candidates(wanted map[entry]int, from uint64, visit func(offset u
 		err = visitAll(r.start, entries)
 	}
 	return err
-}
-
-// read returns the message at offset, which is valid until the next read, and when the stream stored it. It has no
-// properties if retention has removed it. read blocks on disk I/O and on the archive.
-func (v *view) read(offset uint64) (c queue.Content, storedAt int64, err error) {
-	if offset < v.page.Offset || offset >= v.page.End {
-		if v.page, err = v.store.Read(offset, &v.buf); err != nil {
-			return c, 0, err
-		}
-	}
-	for b := range v.page.Batches() { // the page starts at offset, unless retention has removed it
-		if b.Offset == offset && b.Format == stream.FormatMessage {
-			return queue.MessageContent(b), b.Time, nil
-		} else if b.Offset >= offset {
-			break
-		}
-	}
-	return c, 0, nil
 }
