@@ -23,6 +23,7 @@ import (
 type Pattern struct {
 	linear       *regexp.Regexp // nil if Go's engine does not support the expression
 	backtracking *regexp2.Regexp
+	required     string // a text that every match of linear contains
 }
 
 // matchTimeout limits the time of one match by the backtracking engine. A match that times out
@@ -34,7 +35,7 @@ const matchTimeout = 50 * time.Millisecond
 func Compile(expr string) (*Pattern, error) {
 	linear, err := regexp.Compile(expr)
 	if err == nil {
-		return &Pattern{linear: linear}, nil
+		return &Pattern{linear: linear, required: requiredText(expr)}, nil
 	}
 	if translated, perlErr := translate(expr); perlErr == nil {
 		if re, perlErr := regexp2.Compile(translated, regexp2.None); perlErr == nil {
@@ -64,7 +65,7 @@ func (p *Pattern) Try(s string) (found, timedOut bool) {
 		return false, false
 	}
 	if p.linear != nil {
-		return p.linear.MatchString(s), false
+		return strings.Contains(s, p.required) && p.linear.MatchString(s), false
 	}
 	found, err := p.backtracking.MatchString(s)
 	return found && err == nil, err != nil
@@ -80,10 +81,32 @@ func (p *Pattern) Prefix() string {
 		return ""
 	}
 	re, err := syntax.Parse(p.linear.String(), syntax.Perl)
-	if err != nil || re.Op != syntax.OpConcat || len(re.Sub) < 2 || re.Sub[0].Op != syntax.OpBeginText ||
-		re.Sub[1].Op != syntax.OpLiteral || re.Sub[1].Flags&syntax.FoldCase != 0 {
+	if err != nil || re.Op != syntax.OpConcat || len(re.Sub) < 2 || re.Sub[0].Op != syntax.OpBeginText {
 		return ""
 	}
-	prefix, _, _ := strings.Cut(string(re.Sub[1].Rune), string(utf8.RuneError)) // which matches any invalid byte
-	return prefix
+	return literalText(re.Sub[1])
+}
+
+// requiredText returns the longest literal of a sequence. Every policy is tried on every name, and a search for that
+// text rejects a name far sooner than the engine does.
+func requiredText(expr string) (longest string) {
+	re, err := syntax.Parse(expr, syntax.Perl)
+	if err != nil || re.Op != syntax.OpConcat {
+		return ""
+	}
+	for _, part := range re.Sub {
+		if text := literalText(part); len(text) > len(longest) {
+			longest = text
+		}
+	}
+	return longest
+}
+
+// literalText returns the bytes with which every match of re begins, if re is a literal.
+func literalText(re *syntax.Regexp) string {
+	if re.Op != syntax.OpLiteral || re.Flags&syntax.FoldCase != 0 {
+		return ""
+	}
+	text, _, _ := strings.Cut(string(re.Rune), string(utf8.RuneError)) // which matches any invalid byte
+	return text
 }

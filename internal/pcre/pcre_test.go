@@ -72,15 +72,17 @@ func TestBacktrackingTimesOut(t *testing.T) {
 	}
 }
 
-// FuzzPattern checks that compiling and matching never panic.
+// FuzzPattern checks that compiling and matching never panic, and that the required text changes no result.
 func FuzzPattern(f *testing.F) {
 	for _, expr := range []string{`(?!a)[[:alnum:]\w-\]]`, `(?!a)[\`, `(?!a)\`, `(?!a)(?#`,
 		`(?=\Qa`, `(?<n>a)(?P=n)\k{n}\g{-1}(?(n)a)`} {
 		f.Add(expr, "a")
 	}
-	f.Fuzz(func(_ *testing.T, expr, name string) {
+	f.Fuzz(func(t *testing.T, expr, name string) {
 		if p, err := Compile(expr); err == nil {
-			p.Match(name)
+			if got := p.Match(name); p.linear != nil && got != p.linear.MatchString(name) {
+				t.Errorf("%q in %q: %t", expr, name, got)
+			}
 		}
 		_, _ = translate(expr)
 	})
@@ -93,6 +95,17 @@ func TestPrefix(t *testing.T) {
 	} {
 		if p, err := Compile(expr); err != nil || p.Prefix() != want {
 			t.Errorf("%s: prefix %q, error %v; want %q", expr, p.Prefix(), err, want)
+		}
+	}
+}
+
+func TestRequiredText(t *testing.T) {
+	for expr, want := range map[string]string{
+		`(^|-)orders\..*`: "orders.", `.*\.dlq$`: ".dlq", `a.bcd?`: "bc", `.a\x{FFFD}b`: "a",
+		``: "", `.*`: "", `ab.|cd`: "", `(?i).ab`: "", `.[aA]`: "", `.(ab)?`: "", `(?!a)bc`: "",
+	} {
+		if p, err := Compile(expr); err != nil || p.required != want {
+			t.Errorf("%s: got %+v, error %v; want %q", expr, p, err, want)
 		}
 	}
 }
