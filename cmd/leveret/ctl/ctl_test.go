@@ -238,3 +238,28 @@ func TestRequestsSent(t *testing.T) {
 		}
 	}
 }
+
+// A request that costs the node as much for one virtual host as for all must not be repeated for each.
+func TestRequestsForAllVHosts(t *testing.T) {
+	const dependents = "GET /api/leveret/users/u/dependents"
+	for _, c := range []struct {
+		words, request, response string
+		want                     int
+	}{
+		{"report", "GET /api/parameters", "[]", 1},
+		{"set_permissions_globally u a b c", dependents, "[]", 1},
+		{"set_permissions_globally u a b c", dependents, `[{"component":"schedule","vhost":"a","name":"s"}]`, 3},
+	} {
+		n := &fakeNode{responses: map[string]string{"GET /api/vhosts": `200 [{"name":"a"},{"name":"b"}]`,
+			"GET /api/nodes/n@h": "200 {}", "GET /process/environment": "200 {}", c.request: "200 " + c.response,
+			"PUT /api/permissions/a/u": "204", "PUT /api/permissions/b/u": "204"}}
+		for _, path := range strings.Fields(`nodes feature-flags connections channels global-parameters policies/a
+			policies/b operator-policies/a operator-policies/b vhosts/a/permissions vhosts/b/permissions`) {
+			n.responses["GET /api/"+path] = "200 []"
+		}
+		_, exit := execute(t, n.serve(t), "", append([]string{"ctl"}, strings.Fields(c.words)...)...)
+		if got := strings.Count(strings.Join(n.requests, "\n")+"\n", c.request+"\n"); exit != nil || got != c.want {
+			t.Errorf("%s: %v, after %d of %q in %q; want %d", c.words, exit, got, c.request, n.requests, c.want)
+		}
+	}
+}

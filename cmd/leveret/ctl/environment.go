@@ -113,7 +113,7 @@ func report(r *run) error {
 		reportListing("list_global_parameters")}
 	inVHost := []action{reportListing("list_queues"), reportListing("list_exchanges"),
 		reportListing("list_bindings"),
-		reportListing("list_permissions"), reportListing("list_policies"), reportParameters}
+		reportListing("list_permissions"), reportListing("list_policies"), reportParameters(r)}
 	for _, part := range node {
 		err = cmp.Or(err, r.reportPart(part, r.vhost))
 	}

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"strings"
+	"sync"
 
 	"github.com/spf13/pflag"
 
@@ -164,14 +165,20 @@ func clearParameter(r *run) error {
 }
 
 // listParameters includes operator policies, because RabbitMQ stores them as parameters.
-func listParameters(r *run) error { return r.printParameters("parameters") }
+func listParameters(r *run) error {
+	return r.printParameters(func() ([]Table, error) { return r.list("parameters") })
+}
 
-// reportParameters is listParameters without passwords and payloads, because reports are shared with other people.
-func reportParameters(r *run) error { return r.printParameters("parameters?hide_secrets=true") }
+// reportParameters returns listParameters without passwords and payloads, because reports are shared with other people.
+// The API cannot list the parameters of one virtual host, so all of them share one request.
+func reportParameters(r *run) action {
+	load := sync.OnceValues(func() ([]Table, error) { return r.list("parameters?hide_secrets=true") })
+	return func(part *run) error { return part.printParameters(load) }
+}
 
-func (r *run) printParameters(source string) error {
+func (r *run) printParameters(load func() ([]Table, error)) error {
 	r.banner("Listing runtime parameters for vhost %q ...", r.vhost)
-	all, err := r.list(source)
+	all, err := load()
 	if err != nil {
 		return err
 	}

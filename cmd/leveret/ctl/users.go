@@ -287,23 +287,27 @@ func (r *run) permissionError(err error, user string) error {
 
 func setPermissions(r *run) error {
 	r.banner("Setting permissions for user %q in vhost %q ...", r.args[0], r.vhost)
-	return r.putPermissions()
+	return r.putPermissions(true)
 }
 
 func setPermissionsGlobally(r *run) error {
 	r.banner("Setting permissions for user %q in all virtual hosts ...", r.args[0])
 	all, err := r.names("vhosts")
+	// The node examines all schedules and links for each such question, and most users have none.
+	hasDependents := len(r.dependents(nil)) > 0
 	for i := 0; err == nil && i < len(all); i++ {
 		r.vhost = all[i]
-		err = r.putPermissions()
+		err = r.putPermissions(hasDependents)
 	}
 	return err
 }
 
 // putPermissions sets the permissions from the arguments in the selected virtual host.
-func (r *run) putPermissions() error {
+func (r *run) putPermissions(mayHaveDependents bool) error {
 	a := r.args
-	r.warnAboutDependents(url.Values{"vhost": {r.vhost}, "configure": {a[1]}, "write": {a[2]}, "read": {a[3]}})
+	if mayHaveDependents {
+		r.warnAboutDependents(url.Values{"vhost": {r.vhost}, "configure": {a[1]}, "write": {a[2]}, "read": {a[3]}})
+	}
 	return r.permissionError(r.put(api.Path("permissions", r.vhost, a[0]),
 		Table{{"configure", a[1]}, {"write", a[2]}, {"read", a[3]}}), a[0])
 }

@@ -65,9 +65,7 @@ func takeOverFrom(r *run) error {
 // warnAboutDependents names the links and schedules that a change of the user r.args[0] can stop. RabbitMQ has no such
 // list, and the change itself reports any other error.
 func (r *run) warnAboutDependents(change url.Values) {
-	var all []api.Dependent
-	_ = r.get(withQuery(api.Path("leveret", "users", r.args[0], "dependents"), change), &all)
-	for _, d := range all {
+	for _, d := range r.dependents(change) {
 		cause := "it runs with the permissions of user %q. To keep it running, use `leveret ctl take_over_from`"
 		if d.Role == "login" {
 			cause = "it logs in as user %q. To keep it running, change its URI"
@@ -75,6 +73,12 @@ func (r *run) warnAboutDependents(change url.Values) {
 		fmt.Fprintf(r.errOut, "Warning: %s can stop %s %q in vhost %q, because "+cause+".\n",
 			r.command.name(), d.Component, d.Name, d.VHost, r.args[0])
 	}
+}
+
+// dependents returns what a change of the user r.args[0] can stop, or without a change all that depends on the user.
+func (r *run) dependents(change url.Values) (all []api.Dependent) {
+	_ = r.get(withQuery(api.Path("leveret", "users", r.args[0], "dependents"), change), &all) // only for warnings
+	return all
 }
 
 // warnAboutExclusiveQueues names the queues whose messages are deleted with the connections of the user r.args[0].
