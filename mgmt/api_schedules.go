@@ -14,20 +14,21 @@ import (
 	"github.com/leveretmq/leveret/service/schedule"
 )
 
-// scheduleColumns returns the fields of a schedule, with its next times after from.
+// scheduleOf returns the fields of a schedule, with its next times after from.
 func (c *request) scheduleOf(s *schedule.Status, from int64) api.Schedule {
 	row := api.Schedule{VHost: s.VHost, Name: s.Name, Node: nonZero(s.Node), Warning: s.Warning(), Next: s.Next(from),
 		Owner: nonZero(s.User), Value: c.broker().Parameters.ValueFor(c.user, s.Parameter)}
-	if s.Node != "" || s.ID == 0 {
+	if hasCounts(s) {
 		row.Published, row.Missed, row.Skipped = &s.Published, &s.Missed, &s.Skipped
-	} else {
-		c.reportUnreachable(api.UnreachableScheduler, s.VHost)
 	}
 	if row.State, row.Error = s.State(); s.Last != 0 {
 		row.Last = &api.LastRun{Time: s.Last, ID: s.LastID()}
 	}
 	return row
 }
+
+// hasCounts is false if the leader of a schedule has not responded.
+func hasCounts(s *schedule.Status) bool { return s.Node != "" || s.ID == 0 }
 
 // checkSchedulePath checks a request about schedules, and returns the time after which it wants the next runs.
 func (c *request) checkSchedulePath(after api.Time) (from int64, err error) {
@@ -49,13 +50,17 @@ func fromScheduleError(err error) error {
 	return err
 }
 
-func (c *request) schedules(in *api.ScheduleQuery) (all paged[api.Schedule], _ error) {
+func (c *request) schedules(in *api.ScheduleQuery) (all lazyPaged[api.Schedule], _ error) {
 	from, err := c.checkSchedulePath(in.From)
 	if err != nil {
 		return nil, err
 	}
 	for _, s := range c.srv.opt.Schedules.List(c.r.Context(), c.listScope()) {
-		all = append(all, c.scheduleOf(s, from))
+		if !hasCounts(s) { // Get fails instead
+			c.reportUnreachable(api.UnreachableScheduler, s.VHost)
+		}
+		build := func() api.Schedule { return c.scheduleOf(s, from) }
+		all = append(all, &namedRow[api.Schedule]{name: s.Name, build: build})
 	}
 	return all, nil
 }

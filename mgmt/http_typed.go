@@ -90,6 +90,32 @@ func (paged[T]) bodyType() reflect.Type   { return reflect.TypeFor[[]T]() }
 func (unpaged[T]) bodyType() reflect.Type { return reflect.TypeFor[[]T]() }
 func (oneRow[T]) bodyType() reflect.Type  { return reflect.TypeFor[T]() }
 
+// lazyPaged is paged for rows that are costly to build. It builds those of the page, or all to sort them.
+type lazyPaged[T any] []*namedRow[T]
+
+// namedRow is a lazyRow of which only the name is known in advance.
+type namedRow[T any] struct {
+	name  string
+	build func() T
+	value *T
+}
+
+func (r *namedRow[T]) peek(column string) (any, bool) { return r.name, column == "name" }
+
+func (r *namedRow[T]) load() {
+	if r.value == nil {
+		r.value = new(r.build())
+	}
+}
+
+func (l lazyPaged[T]) respond(c *request) error {
+	return respondPage(c, mapped(columnsOf[T](), func(of *column[*T]) column[*namedRow[T]] {
+		return column[*namedRow[T]]{of.name, func(r *namedRow[T]) any { return of.value(r.value) }}
+	}), l)
+}
+
+func (lazyPaged[T]) bodyType() reflect.Type { return reflect.TypeFor[[]T]() }
+
 func columnsOf[T any]() (all []column[*T]) {
 	for _, f := range api.Fields(reflect.TypeFor[T]()) {
 		all = append(all, column[*T]{f.Key, func(row *T) any {

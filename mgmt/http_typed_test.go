@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"net/http"
+	"net/http/httptest"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/leveretmq/leveret/archive"
@@ -108,6 +111,32 @@ func TestRequestsSurviveTheWire(t *testing.T) {
 		got := reflect.New(reflect.TypeOf(sent).Elem())
 		if err = cmp.Or(err, c.decode(got.Elem())); err != nil || !reflect.DeepEqual(got.Interface(), sent) {
 			t.Errorf("%s became %+v, %v", raw, got, err)
+		}
+	}
+}
+
+func TestLazyPageBuildsOnlyItsRows(t *testing.T) {
+	for query, want := range map[string]struct {
+		built int
+		items string
+	}{
+		"page=2&page_size=1":            {1, `[{"name":"b"}]`},
+		"page=1&name=c":                 {1, `[{"name":"c"}]`},
+		"page=1&page_size=1&sort=state": {3, `[{"name":"c"}]`},
+		"page=1&page_size=1&sort=name":  {1, `[{"name":"a"}]`},
+	} {
+		var rows lazyPaged[api.Schedule]
+		built := 0
+		for i, name := range []string{"a", "b", "c"} {
+			rows = append(rows, &namedRow[api.Schedule]{name: name, build: func() api.Schedule {
+				built++
+				return api.Schedule{Name: name, State: fmt.Sprint(9 - i)}
+			}})
+		}
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "/?columns=name&"+query, nil)
+		err := rows.respond(&request{srv: &Server{limiter: newRenderLimiter(1)}, w: w, r: r, query: r.URL.Query()})
+		if err != nil || built != want.built || !strings.Contains(w.Body.String(), want.items) {
+			t.Errorf("%s: built %d rows for %s, error %v", query, built, w.Body, err)
 		}
 	}
 }
