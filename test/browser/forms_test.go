@@ -296,6 +296,23 @@ func TestPermissionHintCountsAllQueues(t *testing.T) {
 	n.openUI("#/users/nine").see("111 queues: tenant-9, tenant-90, tenant-900 and 108 more")
 }
 
+// Each pattern on the page costs a request, so a long table has a filter instead of all rows.
+func TestLongPermissionTableIsFiltered(t *testing.T) {
+	n := start(t)
+	var users, permissions []string
+	for i := range 60 {
+		users = append(users, fmt.Sprintf(`{"name":"app-%02d","password_hash":"","tags":[]}`, i))
+		permissions = append(permissions,
+			fmt.Sprintf(`{"user":"app-%02d","vhost":"/","configure":"","write":"","read":"^q%d"}`, i, i/59))
+	}
+	n.callAPI("POST", "definitions", `{"users":[`+strings.Join(users, ",")+`],"permissions":[`+
+		strings.Join(permissions, ",")+`],"queues":[{"vhost":"/","name":"q1-last","durable":true}]}`)
+	p := n.openUI("#/vhosts/%2F")
+	p.see("Showing the first 50 of 61 rows.")
+	p.fill("Filter permissions", "app-59")
+	p.see("Consume from: q1-last.")
+}
+
 func TestFormsAcceptUnits(t *testing.T) {
 	n := start(t)
 	p := n.openUI("#/policies")

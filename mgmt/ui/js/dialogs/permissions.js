@@ -3,7 +3,8 @@ import { adminLink, adminSection } from '../admin/common.js'
 import { apiPath, ask, get, request } from '../api.js'
 import { formatCount, pluralize } from '../format.js'
 import { showDialog } from '../kit/dialog.js'
-import { useLoad } from '../kit/load.js'
+import { nameFilter, readNameFilter } from '../kit/list.js'
+import { mapLoaded, useLoad } from '../kit/load.js'
 import { moreMenu } from '../kit/menu.js'
 import { table } from '../kit/table.js'
 import { h, useSettled } from '../kit/view.js'
@@ -24,6 +25,9 @@ const operations = {
 	write: 'Publish and bind queues',
 	read: 'Consume and bind to exchanges',
 }
+
+/** The rows of the table. A filter finds the others, because each pattern in a row costs a request. */
+const maxShown = 50
 
 const patternsOf = (/** @type {Record<string, any>} */ { configure, write, read }) => ({ configure, write, read })
 
@@ -78,8 +82,7 @@ function PatternHelp({ vhost, kind, pattern }) {
 }
 
 /**
- * Returns a function that describes a pattern of a permission. Patterns are loaded in turn, and each only once, because
- * a virtual host can have hundreds of users.
+ * Returns a function that describes a pattern of a permission. Patterns are loaded in turn, and each only once.
  * @param {Permission[]} all
  * @returns {(p: Permission, kind: Kind) => string | undefined}
  */
@@ -196,7 +199,10 @@ export function Permissions({ user, vhost }) {
 	const names = subjects?.map(s => s.name)
 	const assigned = new Set(all.data?.map(p => p[subject]))
 	const unassigned = all.data && names?.filter(name => !assigned.has(name))
-	const hintOf = usePatternHints(all.data ?? [])
+	const isLong = assigned.size > maxShown
+	const { matches } = readNameFilter()
+	const rows = mapLoaded(all, data => data.filter(p => !isLong || matches?.(p[subject])))
+	const hintOf = usePatternHints(rows.data?.slice(0, maxShown) ?? [])
 	const topicSubjects = new Set(topics.data?.map(t => t[subject]))
 	/** @type {(kind: Kind) => import('../kit/table.js').Column<Permission>} */
 	const patternColumn = kind => [
@@ -221,20 +227,24 @@ export function Permissions({ user, vhost }) {
 	return [
 		adminSection(
 			'Permissions',
-			!!unassigned?.length && h('button', { onClick: add }, 'Set permissions'),
+			[
+				isLong && nameFilter('Filter permissions'),
+				!!unassigned?.length && h('button', { onClick: add }, 'Set permissions'),
+			],
 			table({
 				label: 'Permissions',
 				class: 'permissions',
-				rows: all,
+				rows,
 				key: p => p[subject],
-				limit: Infinity,
+				limit: maxShown,
 				columns: [
 					[subject === 'user' ? 'User' : 'Virtual host', p => adminLink(subject, p[subject])],
 					...kinds.map(patternColumn),
 					['', actions],
 				],
-				empty:
-					subject === 'user'
+				empty: isLong
+					? 'Nothing matches this filter.'
+					: subject === 'user'
 						? 'No user has permissions in this virtual host.'
 						: 'This user has no permissions in any virtual host. Applications cannot connect with it.',
 			}),
