@@ -177,16 +177,14 @@ func (c *request) vhostConnections() error {
 // findConnection returns the connection in the path. As in RabbitMQ, another user's connection
 // yields 401 instead of 404.
 func (c *request) findConnection() (*connectionRow, error) {
-	for _, v := range c.srv.opt.Clients.Connections() {
-		if v.Name != c.vars["connection"] {
-			continue
-		}
-		if !c.canSeeUser(v.User) {
-			return nil, notAuthorised("User not authorised to access object")
-		}
-		return &connectionRow{ConnectionView: v, req: c}, nil
+	v := c.srv.opt.Clients.Connection(c.vars["connection"])
+	if v == nil {
+		return nil, notFound()
 	}
-	return nil, notFound()
+	if !c.canSeeUser(v.User) {
+		return nil, notAuthorised("User not authorised to access object")
+	}
+	return &connectionRow{ConnectionView: *v, req: c}, nil
 }
 
 func (c *request) getConnection() error {

@@ -19,6 +19,15 @@ type fixedConnections struct {
 
 func (f *fixedConnections) Connections() []frontend.ConnectionView { return f.all }
 
+func (f *fixedConnections) Connection(name string) *frontend.ConnectionView {
+	for _, v := range f.all {
+		if v.Name == name {
+			return &v
+		}
+	}
+	return nil
+}
+
 func (f *fixedConnections) Channels() (all []*frontend.ChannelView) {
 	for _, v := range f.all {
 		if v.Stream != nil {
@@ -159,5 +168,18 @@ func TestSuperStreamRoutes(t *testing.T) {
 			{"app", "DELETE", base + "/v/app", "", 404, ""},
 			{"app", "GET", "/api/queues", "", 200, `[]`},
 		})
+	})
+}
+
+// unlistedConnections finds a connection only by its name.
+type unlistedConnections struct{ fixedConnections }
+
+func (*unlistedConnections) Connections() []frontend.ConnectionView { return nil }
+
+// A script that closes thousands of connections must not pay for a list of all of them each time.
+func TestOneConnectionNeedsNoList(t *testing.T) {
+	withTestServer(t, func(ts *testServer) {
+		ts.opt.Clients = &unlistedConnections{fixedConnections{all: []frontend.ConnectionView{{Name: "c", VHost: "/"}}}}
+		ts.checkCalls([]streamCall{{"guest", "DELETE", "/api/connections/c", "", 204, ""}})
 	})
 }

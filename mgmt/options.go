@@ -55,6 +55,8 @@ type Connections interface {
 	// views that have consumers but must not be shown or counted as channels; see ChannelView.IsChannel.
 	Connections() []frontend.ConnectionView
 	Channels() []*frontend.ChannelView
+	// Connection returns one open connection, or nil.
+	Connection(name string) *frontend.ConnectionView
 	// Sample visits the traffic of the connections and, unless channel is nil, the channels that have message rates.
 	Sample(wire func(connection string, n frontend.WireCounts), channel func(*frontend.ChannelView))
 	// CloseConnection closes the named connection, and reports whether it existed.

@@ -66,6 +66,16 @@ func (r *Registry) Connections() []ConnectionView {
 	return all
 }
 
+// Connection returns the open connection with a name, or nil. It builds no view of the others.
+func (r *Registry) Connection(name string) *ConnectionView {
+	for c := range r.open() {
+		if c.name == name {
+			return c.view()
+		}
+	}
+	return nil
+}
+
 // Channels returns all publishers and consumers by channel, sorted by connection name and number.
 func (r *Registry) Channels() []*ChannelView {
 	var all []*ChannelView
