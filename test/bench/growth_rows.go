@@ -3,6 +3,8 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"fmt"
 	"math"
 	"slices"
 	"strings"
@@ -35,6 +37,7 @@ func dimensions() []dimension {
 		{"users", "users", 200, userSteps()},
 		{"policies", "policies with a queue each", 200, policySteps()},
 		{"schedules", "schedules", 1000, scheduleSteps()},
+		{"failures", "unresolved failures", 2000, failureSteps()},
 	}
 }
 
@@ -363,5 +366,40 @@ func scheduleSteps() []growthStep {
 		listing("leveret/schedules?page=1&page_size=100"),
 		{"run", requestEach("POST", "leveret/schedules/%2F/NAME/run", "")},
 		{"delete", requestEach("DELETE", path, "")},
+	}
+}
+
+// failureSteps fails each task by the length limit of its queue.
+func failureSteps() []growthStep {
+	const path = "leveret/queues/%2F/history/failures"
+	declare := func(t *trial) error {
+		_, err := t.channels[0].QueueDeclare("history", true, false, false, false, ofQueueType("stream"))
+		return err
+	}
+	args := amqp.Table{"x-id-by": "message-id", "x-history-stream": "history", "x-max-length": 0}
+	publish := func(ch *amqp.Channel, name string) error {
+		return ch.Publish("", "o0", false, false, amqp.Publishing{MessageId: name, Body: []byte("body")})
+	}
+	awaitTotal := func(t *trial, total int) error {
+		return withOneObject(awaitListed(path+"/groups", fmt.Sprintf(`"total":%d,`, total), 1))(t)
+	}
+	return []growthStep{
+		{"", inOrder(declare, withOneObject(declareQueues(args)), forEachObject(publish),
+			func(t *trial) error { return awaitTotal(t, t.size) })},
+		listing(path, path+"/groups", path+"?name=none", "leveret/queues/%2F/history/tasks/totals"),
+		{"dismiss", func(t *trial) error {
+			for query := ""; ; {
+				var page struct {
+					NextBefore uint64 `json:"next_before"`
+				}
+				reply, err := t.request("DELETE", path+"?all=true"+query, "")
+				if err = cmp.Or(err, json.Unmarshal(reply, &page)); err != nil {
+					return err
+				} else if page.NextBefore == 0 {
+					return awaitTotal(t, 0)
+				}
+				query = fmt.Sprint("&before=", page.NextBefore)
+			}
+		}},
 	}
 }

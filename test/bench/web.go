@@ -1,13 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
 	"io"
 	"net/http"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -19,6 +23,7 @@ func webRows() []row {
 		{key: "boot", title: "boot on an empty directory, management API and metrics on", fresh: true, with: withWeb, measure: coldStart},
 		{key: "api", title: "management API: all of 1,000 queues; until a publish shows", fresh: true, with: withWeb, once: true, measure: webQueues},
 		{key: "api-many", title: "10,000 queues (RabbitMQ: 1,000): a sorted page of 100, metrics, metrics per queue", fresh: true, with: withWeb, once: true, measure: webMany},
+		{key: "api-tools", title: "CLI tools and API lists: 2,000 queues and schedules, 1,000 connections, 200 policies and virtual hosts", fresh: true, with: withWeb, once: true, leveretOnly: true, measure: webTools},
 	}
 }
 
@@ -127,4 +132,42 @@ func webMany(ctx context.Context, r *runner, b *broker) ([]metric, error) {
 	}
 	each, err := b.median(ctx, b.metrics, "/metrics/per-object")
 	return []metric{{"page", millis, page}, {"metrics", millis, metrics}, {"per queue", millis, each}}, err
+}
+
+func webTools(ctx context.Context, r *runner, b *broker) ([]metric, error) {
+	section := func(count int, members string) (all []json.RawMessage) {
+		for i := range r.scaled(count) {
+			all = append(all, json.RawMessage(strings.ReplaceAll(`{"name":"NAME"`+members+"}", "NAME", objectName(i))))
+		}
+		return all
+	}
+	definitions, _ := json.Marshal(map[string]any{ // cannot fail: the items are valid
+		"vhosts":     section(200, ""),
+		"queues":     section(2000, `,"vhost":"/","durable":true`),
+		"policies":   section(200, `,"vhost":"/","pattern":"(^|-)NAME$","definition":{"max-length":1}`),
+		"parameters": section(2000, `,"vhost":"/","component":"schedule","value":{"cron":"@yearly","queue":"NAME"}`),
+	})
+	file := filepath.Join(b.dir, "definitions.json")
+	if err := os.WriteFile(file, definitions, 0o600); err != nil {
+		return nil, err
+	}
+	for range r.scaled(1000) {
+		c, err := amqp.Dial(b.uri())
+		if err != nil {
+			return nil, err
+		}
+		defer c.Close()
+	}
+	var all []metric
+	for _, command := range [][]string{{"import_definitions", file}, {"list_schedules"}, {"report"},
+		{"set_permissions_globally", "guest", ".*", ".*", ".*"}, {"close_all_connections", "bench"}} {
+		began := time.Now()
+		if _, err := b.tool(ctx, append([]string{"ctl"}, command...)...); err != nil {
+			return nil, err
+		}
+		all = append(all, metric{command[0], millis, milliseconds(time.Since(began))})
+	}
+	usage, usageErr := b.median(ctx, b.http, "/api/leveret/policy-usage")
+	page, err := b.median(ctx, b.http, "/api/leveret/schedules?page=1&page_size=50")
+	return append(all, metric{"policy usage", millis, usage}, metric{"schedules", millis, page}), cmp.Or(usageErr, err)
 }
