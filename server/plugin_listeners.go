@@ -3,7 +3,6 @@ package server
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -129,7 +128,7 @@ func (p *pluginListeners) open(ctx context.Context, config Listener) (*pluginLis
 				o.key("max_connections")}
 	}
 	if config.TLS {
-		l = tls.NewListener(l, p.certs.Config())
+		l = frontend.NewTLSListener(l, p.certs.Config())
 	}
 	return &pluginListener{Listener: l, tcp: tcp, config: config}, nil
 }

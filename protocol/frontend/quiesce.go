@@ -111,9 +111,4 @@ func (s *Socket) reportQuiet() (retry time.Time) {
 
 // hasData reports whether the kernel holds bytes that the reader has not read. It also works below
 // TLS, because a TLS read is interrupted only when it has no complete record left.
-func (s *Socket) hasData() (yes bool) {
-	if raw := rawConn(s.nc); raw != nil {
-		_ = raw.Control(func(fd uintptr) { yes = readable(fd) }) // an error means that the socket is closed
-	}
-	return yes
-}
+func (s *Socket) hasData() bool { return kernelHasData(rawConn(s.nc)) }

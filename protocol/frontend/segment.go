@@ -88,7 +88,8 @@ func (s *Segment) truncate(end segmentEnd) {
 
 // writeTo writes the whole segment to nc.
 func (s *Segment) writeTo(nc net.Conn) error {
-	if len(s.refs) == 0 {
+	secure := tlsSocketOf(nc)
+	if len(s.refs) == 0 && secure == nil {
 		_, err := nc.Write(s.b)
 		return err
 	}
@@ -99,9 +100,12 @@ func (s *Segment) writeTo(nc net.Conn) error {
 		at = r.at
 	}
 	s.parts = append(s.parts, s.b[at:])
+	defer clear(s.parts)
+	if secure != nil {
+		return secure.write(s.size, s.parts)
+	}
 	parts := net.Buffers(s.parts) // a copy of the slice header, which WriteTo changes
 	_, err := parts.WriteTo(nc)
-	clear(s.parts)
 	return err
 }
 

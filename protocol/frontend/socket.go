@@ -32,7 +32,8 @@ var longAgo = time.Unix(1, 0)
 type Socket struct {
 	nc       net.Conn
 	raw      syscall.RawConn // if nil, Wait reads one byte instead of peeking
-	reader   *nonblock.Reader
+	secure   *tlsSocket      // may be nil
+	read     func([]byte) (int, error)
 	onWakeup func() (next time.Time, err error) // Conn.wakeup
 	flush    func()                             // writes the reader's output before the reader waits
 
@@ -43,7 +44,7 @@ type Socket struct {
 	stalled       bool      // onWakeup runs for a reader that has stopped reading
 	next          time.Time // when onWakeup must run again
 	cold          bool
-	hasFirst      bool // Wait has read a byte into first, which the next Read returns
+	hasFirst      bool // Wait or HasInput has read a byte into first, which the next Read returns
 	first         [1]byte
 	coldAt        time.Time // when a warm socket becomes cold if no data arrives
 	coldReads     readCount
@@ -74,8 +75,13 @@ const (
 
 // newSocket returns the read side of nc, which counts the calls of Wake in wakes.
 func newSocket(nc net.Conn, wakes *atomic.Uint64) *Socket {
-	s := &Socket{nc: nc, reader: nonblock.NewReader(nc), wakes: wakes, woken: make(chan struct{}, 1), flush: func() {},
+	s := &Socket{nc: nc, secure: tlsSocketOf(nc), wakes: wakes, woken: make(chan struct{}, 1), flush: func() {},
 		cold: true}
+	if s.secure != nil {
+		s.read = s.secure.read
+	} else {
+		s.read = nonblock.NewReader(nc).Read
+	}
 	if sc, ok := nc.(syscall.Conn); ok && canPeek {
 		if raw, err := sc.SyscallConn(); err == nil {
 			s.raw = raw
@@ -87,7 +93,7 @@ func newSocket(nc net.Conn, wakes *atomic.Uint64) *Socket {
 // belowTLS returns the connection that nc wraps if nc uses TLS, and nc itself otherwise.
 func belowTLS(nc net.Conn) net.Conn {
 	if wrapper, ok := nc.(interface{ NetConn() net.Conn }); ok {
-		return wrapper.NetConn()
+		return belowTLS(wrapper.NetConn())
 	}
 	return nc
 }
@@ -165,15 +171,18 @@ func (s *Socket) Read(b []byte) (int, error) {
 func (s *Socket) readRaw(b []byte) (int, error) {
 	if s.hasFirst && len(b) > 0 {
 		s.hasFirst = false
-		return copy(b, s.first[:]), nil
+		n := copy(b, s.first[:])
+		if s.secure != nil {
+			n += s.secure.readArrived(b[n:])
+		}
+		s.countReceived(n)
+		return n, nil
 	}
 	for {
 		s.flush()
-		n, err := s.reader.Read(b)
+		n, err := s.read(b)
 		if n > 0 {
-			s.heard, s.active = true, true
-			s.received.bytes.Add(uint64(n))
-			s.received.reads.Add(1)
+			s.countReceived(n)
 			return n, nil
 		}
 		if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -185,10 +194,16 @@ func (s *Socket) readRaw(b []byte) (int, error) {
 	}
 }
 
+func (s *Socket) countReceived(n int) {
+	s.heard, s.active = true, true
+	s.received.bytes.Add(uint64(n))
+	s.received.reads.Add(1)
+}
+
 // Wait blocks until data can be read, if the socket is cold. The caller needs no read buffer until
 // then. For a warm socket Wait returns immediately, and Read blocks instead.
 func (s *Socket) Wait() error {
-	for s.cold && (s.ws == nil || !s.ws.ready()) {
+	for s.cold && !s.hasFirst && (s.ws == nil || !s.ws.ready()) {
 		s.flush()
 		err := s.awaitReadable()
 		if err == nil {
@@ -210,7 +225,7 @@ func (s *Socket) awaitReadable() error {
 	if s.raw != nil {
 		return s.raw.Read(readable) // calls readable until it returns true
 	}
-	n, err := s.nc.Read(s.first[:])
+	n, err := s.read(s.first[:])
 	if s.hasFirst = n > 0; s.hasFirst {
 		s.heard, s.active = true, true
 		return nil

@@ -28,6 +28,9 @@ func (c *Conn) handshakeTLS(timeout time.Duration) error {
 		c.DisableReset() // so that the client can read the TLS alert
 		return fmt.Errorf("%w: %w", ErrTLS, err)
 	}
+	if c.in.secure != nil {
+		c.in.secure.establish()
+	}
 	return nil
 }
 

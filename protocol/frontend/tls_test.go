@@ -13,8 +13,7 @@ import (
 	"time"
 )
 
-// tlsPipe returns both ends of a TLS connection whose handshake has not begun.
-func tlsPipe(t *testing.T) (server *Conn, client *tls.Conn) {
+func testTLSConfig(t *testing.T) *tls.Config {
 	public, key, err := ed25519.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -23,11 +22,16 @@ func tlsPipe(t *testing.T) (server *Conn, client *tls.Conn) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return &tls.Config{
+		Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: key}}, SessionTicketsDisabled: true,
+	}
+}
+
+// tlsPipe returns both ends of a TLS connection whose handshake has not begun.
+func tlsPipe(t *testing.T) (server *Conn, client *tls.Conn) {
 	near, far := net.Pipe()
 	t.Cleanup(func() { near.Close(); far.Close() })
-	nc := tls.Server(near, &tls.Config{
-		Certificates: []tls.Certificate{{Certificate: [][]byte{cert}, PrivateKey: key}}, SessionTicketsDisabled: true,
-	})
+	nc := tlsServer(near, testTLSConfig(t))
 	a := new(Acceptor)
 	a.ctx, a.cancel = context.WithCancel(t.Context())
 	return &Conn{acceptor: a, nc: nc, in: newSocket(nc, &a.wakes)},

@@ -21,9 +21,10 @@ import (
 // not: code that has locked a Writer must not call a queue. Methods whose names end in Locked must
 // be called between Lock and Unlock, and all others outside.
 type Writer struct {
-	nc    net.Conn
-	pool  *sync.Pool // of *Segment
-	start func()     // w.run, stored so that starting the goroutine does not allocate
+	nc     net.Conn
+	secure *tlsSocket // may be nil
+	pool   *sync.Pool // of *Segment
+	start  func()     // w.run, stored so that starting the goroutine does not allocate
 	// tryWrite writes what the socket accepts without blocking, and returns the number of bytes.
 	tryWrite func([]byte) int
 	running  sync.WaitGroup
@@ -54,6 +55,9 @@ type Writer struct {
 func newWriter(nc net.Conn, pool *sync.Pool, budget *broker.Budget, tryWrite func([]byte) int) *Writer {
 	w := &Writer{
 		nc: nc, pool: pool, usage: outputUsage{budget: budget}, tryWrite: tryWrite, drained: make(chan struct{}, 1),
+	}
+	if w.secure = tlsSocketOf(nc); w.secure != nil {
+		w.tryWrite = w.secure.tryWrite
 	}
 	w.start = w.run
 	return w
@@ -170,7 +174,7 @@ func (w *Writer) Flush() {
 
 // endInlineWriteLocked leaves the unwritten bytes in s, and all later output, to the writer goroutine.
 func (w *Writer) endInlineWriteLocked(s *Segment) {
-	if w.writing = false; len(s.b) == 0 {
+	if w.writing = false; len(s.b) == 0 && !w.secure.hasUnsent() {
 		w.recycle(s)
 		w.usage.writing = 0
 	} else {
