@@ -52,6 +52,7 @@ const (
 	withKafka             // also the stream protocol and Kafka's
 	withShovels           // also the management API, to define shovels
 	withPlugins           // also MQTT and STOMP, over TCP and WebSocket
+	withAll               // every messaging protocol
 )
 
 // streamListener returns the configuration of a stream protocol listener, for both brokers.
@@ -148,6 +149,8 @@ func newBroker(ctx context.Context, p *product, scratch string, with listeners) 
 		free = append(free, &b.stream, &b.kafka)
 	case withPlugins:
 		free = append(free, &b.mqtt, &b.stomp, &b.webMQTT, &b.webSTOMP)
+	case withAll:
+		free = append(free, &b.stream, &b.kafka, &b.mqtt, &b.stomp, &b.webMQTT, &b.webSTOMP)
 	case withShovels:
 		free, b.shovels = append(free, &b.http), true
 	}

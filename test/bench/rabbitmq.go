@@ -120,6 +120,14 @@ func (n rabbitNode) command(dir string, p ports) (*exec.Cmd, func(), error) {
 // writeDistributionTLS writes the TLS options of Erlang's distribution, which RabbitMQ also applies to the replication
 // of streams, and returns their path. The nodes do not verify certificates, which would affect only the handshake.
 func writeDistributionTLS(dir string) (path string, _ error) {
+	certFile, err := writeCertificate(dir)
+	path = filepath.Join(dir, "distribution.config")
+	options := fmt.Sprintf("[{server, [{certfile, %q}]}, {client, [{verify, verify_none}]}].\n", certFile)
+	return path, errors.Join(err, os.WriteFile(path, []byte(options), 0o600))
+}
+
+// writeCertificate writes a self-signed certificate and its key to one file.
+func writeCertificate(dir string) (path string, _ error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return "", err
@@ -129,8 +137,6 @@ func writeDistributionTLS(dir string) (path string, _ error) {
 	private, err2 := x509.MarshalPKCS8PrivateKey(key)
 	both := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}),
 		pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})...)
-	path, certFile := filepath.Join(dir, "distribution.config"), filepath.Join(dir, "node.pem")
-	options := fmt.Sprintf("[{server, [{certfile, %q}]}, {client, [{verify, verify_none}]}].\n", certFile)
-	return path, errors.Join(err1, err2, os.WriteFile(certFile, both, 0o600),
-		os.WriteFile(path, []byte(options), 0o600))
+	path = filepath.Join(dir, "node.pem")
+	return path, errors.Join(err1, err2, os.WriteFile(path, both, 0o600))
 }

@@ -39,10 +39,11 @@ type row struct {
 
 // rows returns all rows. Metrics are per message, or per delivery in rows that have consumers.
 func rows() []row {
-	return slices.Concat(flowRows(), largeRows(), diskRows(), featureRows(), workRows(), countRows(), stateRows(),
+	plain := slices.Concat(flowRows(), largeRows(), diskRows(), featureRows(), workRows(), countRows(), stateRows(),
 		embeddedRows(), webRows(), amqp10Rows(), mqttRows(), stompRows(), streamRows(), kafkaRows(), archiveRows(),
 		shovelRows(), scheduleRows(), backupRows(), clusterRows(), stormRows(), failoverRows(), sizingRows(),
 		memoryRows(), callRows(), growthRows(), topologyRows())
+	return append(plain, tlsRows(plain)...)
 }
 
 func flowRows() []row {
