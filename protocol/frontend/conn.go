@@ -78,7 +78,7 @@ type Conn struct {
 	rechecks  rechecks
 	requeues  requeueRequests
 
-	ackedAtWrites uint64 // Writer.writes when SkipDelayedAck last took effect
+	delayedAcks delayedAcks
 
 	interruption atomic.Pointer[fault.Hit] // see Interrupt
 
@@ -94,7 +94,7 @@ func (a *Acceptor) newConn(nc net.Conn) *Conn {
 		name: nc.RemoteAddr().String() + " -> " + nc.LocalAddr().String(),
 	}
 	c.out = newWriter(nc, &a.segments, &a.opt.Broker.Budgets.Output, nonblock.NewWriter(nc).Write)
-	c.in.flush = c.out.Flush
+	c.in.flush, c.in.onInput = c.beforeRead, c.afterRead
 	c.handler = a.opt.NewHandler(c)
 	c.in.onWakeup = c.wakeup
 	return c
@@ -295,14 +295,4 @@ func (c *Conn) CertificateName(n CertificateName) (string, bool) {
 	}
 	name, err := n.of(cert)
 	return name, err == nil
-}
-
-// SkipDelayedAck is called after a read to which the server will not respond. After the server has written, its kernel
-// expects a response and delays the TCP acknowledgement for 40 ms. A client that uses Nagle's algorithm would hold back
-// its next frame for that long. The call makes a system call only if there has been output since the last one.
-func (c *Conn) SkipDelayedAck() {
-	if n := c.out.counts(); n.Pending == 0 && n.Writes != c.ackedAtWrites {
-		c.ackedAtWrites = n.Writes
-		c.in.sendAck()
-	}
 }

@@ -36,6 +36,7 @@ type Socket struct {
 	read     func([]byte) (int, error)
 	onWakeup func() (next time.Time, err error) // Conn.wakeup
 	flush    func()                             // writes the reader's output before the reader waits
+	onInput  func()                             // follows each read that returns data
 
 	// Owned by the reader.
 	heard         bool      // data has arrived since the last takeHeard
@@ -76,7 +77,7 @@ const (
 // newSocket returns the read side of nc, which counts the calls of Wake in wakes.
 func newSocket(nc net.Conn, wakes *atomic.Uint64) *Socket {
 	s := &Socket{nc: nc, secure: tlsSocketOf(nc), wakes: wakes, woken: make(chan struct{}, 1), flush: func() {},
-		cold: true}
+		onInput: func() {}, cold: true}
 	if s.secure != nil {
 		s.read = s.secure.read
 	} else {
@@ -198,6 +199,7 @@ func (s *Socket) countReceived(n int) {
 	s.heard, s.active = true, true
 	s.received.bytes.Add(uint64(n))
 	s.received.reads.Add(1)
+	s.onInput()
 }
 
 // Wait blocks until data can be read, if the socket is cold. The caller needs no read buffer until

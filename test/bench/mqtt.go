@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"strconv"
 	"sync"
 	"time"
@@ -28,6 +29,8 @@ func mqttRows() []row {
 		{key: "mqtt-fanout", title: "MQTT QoS 0, fan-out 1 to 100 subscribers, per delivery",
 			limits:  []limit{{micros, 1, mosquittoName}},
 			measure: mqttFlow(mqttLoad{name: "fanout"}, false, 100)},
+		{key: "mqtt-nagle", title: "MQTT QoS 1, round trips of a client that uses Nagle's algorithm",
+			leveretOnly: true, measure: nagleRoundTrips},
 		{key: "mqtt-idle", title: "memory per idle MQTT subscriber, QoS 0", fresh: true, once: true,
 			measure: idleSubscribers(0)},
 		{key: "mqtt-idle-qos1", title: "same, QoS 1", fresh: true, once: true,
@@ -68,6 +71,32 @@ func (l mqttLoad) flow(p ports, web bool, subscribers int) messageFlow {
 		return messageFlow{protocol: l, port: p.webMQTT, subprotocol: "mqtt", subscribers: subscribers}
 	}
 	return messageFlow{protocol: l, port: p.mqtt, subscribers: subscribers}
+}
+
+// nagleRoundTrips publishes to the client's own subscription, after it has acknowledged the last delivery in a write of
+// its own. Its kernel holds back the publish until the broker's has acknowledged that write.
+func nagleRoundTrips(ctx context.Context, r *runner, b *broker) ([]metric, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel() // closes the connection
+	c, err := dialRaw(ctx, b.mqtt, "", 4096)
+	if err != nil {
+		return nil, err
+	}
+	l := mqttLoad{name: "nagle", qos: 1}
+	if err := errors.Join(c.nc.(*net.TCPConn).SetNoDelay(false), l.login(c, 0)); err != nil {
+		return nil, err
+	}
+	return cluster{b}.timedReads(r, "round trip", 1, func() (err error) {
+		c.send(l.message(0, flowBody(0)))
+		for i := 0; i < 2 && err == nil; i++ { // the PUBACK and the delivery, in either order
+			if next, _ := c.in.Peek(1); len(next) > 0 && next[0] == mqttPuback {
+				err = l.readConfirm(c)
+			} else {
+				_, err = l.readDelivery(c)
+			}
+		}
+		return errors.Join(err, c.flush())
+	})
 }
 
 var idleSubscriberCounts = []int{1000, 5000, 10_000}
