@@ -303,20 +303,23 @@ func (l *load) consume(ch *amqp.Channel) {
 	last := map[int]int{} // the last number, by the channel that published it
 	tick := time.NewTicker(250 * time.Millisecond)
 	defer tick.Stop()
-	for !l.backlog.Load() {
+	done := make(chan struct{})
+	defer close(done)
+	for arrivals := l.timeArrivals(deliveries, done); !l.backlog.Load(); {
 		select {
-		case d, open := <-deliveries:
+		case d, open := <-arrivals:
 			if !open {
 				return
 			}
-			l.checkWork(&d, subscribed)
-			h, known := l.recordDelivery(&d, last)
+			l.checkWork(&d.Delivery, subscribed)
+			h, known := l.recordDelivery(&d.Delivery, last)
+			h.from = d.at
 			if rand.IntN(100) == 0 {
 				_ = d.Nack(false, true) // an error closes deliveries
 				continue
 			}
 			if l.grouped {
-				l.order.ack(keyOf(&d))
+				l.order.ack(keyOf(&d.Delivery))
 			}
 			if d.Ack(false) == nil && known && l.available {
 				acked = append(acked, h)
@@ -332,6 +335,29 @@ func (l *load) consume(ch *amqp.Channel) {
 			acked = acked[:0]
 		}
 	}
+}
+
+// An arrival is a delivery, and the time at which the client received it.
+type arrival struct {
+	amqp.Delivery
+	at int32
+}
+
+// timeArrivals forwards deliveries until done is closed. A consumer holds a message from its arrival, also while it
+// still waits for the response to an earlier method.
+func (l *load) timeArrivals(deliveries <-chan amqp.Delivery, done <-chan struct{}) <-chan arrival {
+	arrivals := make(chan arrival, 2*window) // a failover can deliver a whole window again
+	go func() {
+		defer close(arrivals)
+		for d := range deliveries {
+			select {
+			case arrivals <- arrival{d, l.now()}:
+			case <-done:
+				return
+			}
+		}
+	}()
+	return arrivals
 }
 
 // recordDelivery records a delivery and checks its flag and order. It returns false for a message
