@@ -7,7 +7,6 @@ import (
 	"errors"
 	"strconv"
 	"strings"
-	"unicode/utf8"
 
 	"github.com/leveretmq/leveret/broker/meta"
 )
@@ -113,70 +112,47 @@ func (t Table) MarshalJSON() ([]byte, error) { return appendJSON(nil, t), nil }
 // Parse decodes JSON into nil, bool, json.Number, string, []any and Table. For a duplicate name,
 // the last value is kept at the position of the first.
 func Parse(raw []byte) (any, error) {
-	if !json.Valid(raw) { // also limits the nesting depth
-		err := json.Unmarshal(raw, new(json.RawMessage))
+	var all json.RawMessage
+	if err := json.Unmarshal(raw, &all); err != nil { // also limits the nesting depth
 		return nil, errors.New(cmp.Or(meta.DescribeJSONError(raw), err.Error()))
 	}
-	return new(validJSON(raw)).value(), nil
+	d := json.NewDecoder(bytes.NewReader(all))
+	d.UseNumber()
+	return parseValue(d)
 }
 
-// validJSON is the unread rest of a valid text. The tokens of a json.Decoder would take most of a long listing's time.
-type validJSON string
-
-const jsonSeparators = " \t\r\n,:"
-
-// skip reads the separators, and then delimiter if that is next.
-func (j *validJSON) skip(delimiter string) bool {
-	rest, found := strings.CutPrefix(strings.TrimLeft(string(*j), jsonSeparators), delimiter)
-	*j = validJSON(rest)
-	return found
-}
-
-func (j *validJSON) value() any {
-	switch {
-	case j.skip(`"`):
-		return j.restOfString()
-	case j.skip("{"):
-		return j.restOfObject()
-	case j.skip("["):
+func parseValue(d *json.Decoder) (any, error) {
+	t, err := d.Token()
+	switch t {
+	case json.Delim('['):
 		all := []any{}
-		for !j.skip("]") {
-			all = append(all, j.value())
+		for d.More() {
+			v, err := parseValue(d)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, v)
 		}
-		return all
-	case j.skip("null"):
-		return nil
-	case j.skip("true"):
-		return true
-	case j.skip("false"):
-		return false
+		_, err = d.Token()
+		return all, err
+	case json.Delim('{'):
+		return parseObject(d)
 	}
-	all := *j
-	*j = validJSON(strings.TrimLeft(string(all), "+-.0123456789Ee"))
-	return json.Number(all[:len(all)-len(*j)])
+	return t, err
 }
 
-func (j *validJSON) restOfString() string {
-	end := 0
-	for ; (*j)[end] != '"'; end++ {
-		if (*j)[end] == '\\' {
-			end++
-		}
-	}
-	text := string((*j)[:end])
-	if *j = (*j)[end+1:]; !strings.Contains(text, `\`) && utf8.ValidString(text) {
-		return text
-	}
-	var decoded string
-	_ = json.Unmarshal([]byte(`"`+text+`"`), &decoded) // it is valid
-	return decoded
-}
-
-func (j *validJSON) restOfObject() Table {
+func parseObject(d *json.Decoder) (any, error) {
 	all, positions := Table{}, map[string]int{}
-	for !j.skip("}") {
-		j.skip(`"`)
-		name, v := j.restOfString(), j.value()
+	for d.More() {
+		t, err := d.Token()
+		if err != nil {
+			return nil, err
+		}
+		v, err := parseValue(d)
+		if err != nil {
+			return nil, err
+		}
+		name, _ := t.(string) // the decoder accepts only a string here
 		if at, twice := positions[name]; twice {
 			all[at].Value = v
 			continue
@@ -184,7 +160,8 @@ func (j *validJSON) restOfObject() Table {
 		positions[name] = len(all)
 		all = append(all, Pair{name, v})
 	}
-	return all
+	_, err := d.Token()
+	return all, err
 }
 
 // appendJSON is the inverse of Parse. It also encodes structs. It writes no spaces, and does not escape < and &.
