@@ -252,11 +252,15 @@ func (c *Conn) DisableReset() {
 }
 
 // closeWrite closes the server's side of the socket. It returns false if the transport cannot be
-// half-closed. TCP, TLS and Unix sockets can.
-func (c *Conn) closeWrite() bool {
+// half-closed. TCP, TLS and Unix sockets can. TLS waits at most timeout for space for its close_notify alert.
+func (c *Conn) closeWrite(timeout time.Duration) bool {
 	half, ok := c.nc.(interface{ CloseWrite() error })
 	if ok {
 		_ = half.CloseWrite() // the next read reports a failed socket
+	}
+	if c.in.secure.hasUnsent() { // no output follows that would send the alert
+		c.nc.SetWriteDeadline(time.Now().Add(timeout))
+		_ = c.in.secure.send()
 	}
 	return ok
 }

@@ -205,7 +205,7 @@ func (c *Conn) HangUp(timeout time.Duration) {
 	c.MarkClosed()
 	c.closeWebSocket()
 	c.DisableReset()
-	if c.out.WaitDrained(0, timeout) && c.closeWrite() {
+	if c.out.WaitDrained(0, timeout) && c.closeWrite(timeout) {
 		c.Drain(timeout)
 	}
 }

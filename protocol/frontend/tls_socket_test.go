@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/leveretmq/leveret/internal/nonblock"
 	"github.com/leveretmq/leveret/internal/testkit"
 )
 
@@ -99,4 +100,18 @@ func TestTLSFlushLeavesUnsentRecordsToTheWriter(t *testing.T) {
 	_, err := io.ReadFull(client, got)
 	testkit.Check(t, err)
 	testkit.Equal(t, "the output is intact", bytes.Equal(got, want), true)
+}
+
+func TestTLSCloseWriteWaitsForAFullSocket(t *testing.T) {
+	near, far := loopback(t)
+	s, client := secureBoth(t, near, far)
+	closed, _ := loopback(t)
+	s.secure.writer = nonblock.NewWriter(closed) // accepts nothing, like a full socket
+	closed.Close()
+	c := &Conn{nc: s.nc, in: s}
+	c.closeWrite(time.Minute)
+	testkit.Equal(t, "close_notify is unsent", s.secure.hasUnsent(), false)
+	testkit.Check(t, client.SetReadDeadline(time.Now().Add(10*time.Second)))
+	_, err := client.Read(make([]byte, 1))
+	testkit.Equal(t, "the end", err, io.EOF)
 }

@@ -121,7 +121,7 @@ func (c *Conn) send(b []byte) {
 // output, so linger discards input until the client closes its side.
 func (c *Conn) linger() {
 	c.DisableReset()
-	if !c.out.WaitDrained(0, farewellTimeout) || !c.closeWrite() {
+	if !c.out.WaitDrained(0, farewellTimeout) || !c.closeWrite(farewellTimeout) {
 		return
 	}
 	c.in.suspendWakeups()
