@@ -285,10 +285,7 @@ const maxSettleRounds = 30
 // its timer only at the end of the pass. Settle therefore first waits for the passes in progress.
 // Passes that start later are part of the background work.
 func (b *Broker) Settle() (done uint64) {
-	b.mu.RLock()
-	all := slices.AppendSeq(b.leaderQueues(), maps.Values(b.queuesByID))
-	b.mu.RUnlock()
-	for _, q := range all {
+	for _, q := range b.runningQueues() {
 		q.WaitForPass()
 	}
 	s := b.scheduler
@@ -300,4 +297,18 @@ func (b *Broker) Settle() (done uint64) {
 		done = now
 	}
 	return done
+}
+
+// VisitBacklogs calls queue.VisitBacklogs for every queue that this node hosts or leads.
+func (b *Broker) VisitBacklogs(visit func(queue.Backlog)) {
+	for _, q := range b.runningQueues() {
+		queue.VisitBacklogs(q, visit)
+	}
+}
+
+// runningQueues returns the unreplicated queues and the queues that this node leads.
+func (top *topology) runningQueues() []*queue.Queue {
+	top.mu.RLock()
+	defer top.mu.RUnlock()
+	return slices.AppendSeq(top.leaderQueues(), maps.Values(top.queuesByID))
 }

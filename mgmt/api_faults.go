@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/consumerwait"
 	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/mgmt/api"
 )
@@ -56,7 +57,11 @@ func (c *request) advanceClock(in *api.ClockAdvance) (*api.Clock, error) {
 	ctx, cancel := context.WithCancel(c.r.Context())
 	defer cancel()
 	defer context.AfterFunc(c.srv.shutdownCtx, cancel)() // Shutdown waits for this request
-	offset, err := c.srv.opt.Node.AdvanceClock(ctx, time.Duration(in.Millis)*time.Millisecond)
+	wait := consumerwait.Default
+	if in.WaitMillis != nil {
+		wait = time.Duration(*in.WaitMillis) * time.Millisecond
+	}
+	offset, err := c.srv.opt.Node.AdvanceClock(ctx, time.Duration(in.Millis)*time.Millisecond, wait)
 	if err != nil {
 		return nil, badRequest(err.Error())
 	}

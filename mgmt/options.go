@@ -100,8 +100,8 @@ type Node struct {
 	// Backup writes the node's data to w. It is nil if the node has no persistent storage.
 	Backup func(ctx context.Context, w io.Writer) error
 	// AdvanceClock moves the broker's clock forward, and returns how far it is then ahead of the system clock.
-	// It is called only in testing mode.
-	AdvanceClock func(ctx context.Context, d time.Duration) (offset time.Duration, err error)
+	// wait is the time for each consumer; see package consumerwait. It is called only in testing mode.
+	AdvanceClock func(ctx context.Context, d, wait time.Duration) (offset time.Duration, err error)
 }
 
 func (n *Node) plugins() []string {

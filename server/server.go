@@ -45,6 +45,7 @@ import (
 
 	"github.com/leveretmq/leveret/amqp"
 	"github.com/leveretmq/leveret/broker"
+	"github.com/leveretmq/leveret/broker/consumerwait"
 	"github.com/leveretmq/leveret/broker/fault"
 	"github.com/leveretmq/leveret/broker/login"
 	"github.com/leveretmq/leveret/broker/meta"
@@ -107,6 +108,7 @@ type Server struct {
 	maintenance  maintenance
 	monitor      resourceMonitor
 	freeSpace    freeSpace
+	waiter       consumerwait.Waiter
 	wg           sync.WaitGroup  // tracks the node's background goroutines
 	clock        *fault.Clock    // nil unless the clock can be advanced
 	failed       chan error      // buffers the error that made the node unusable

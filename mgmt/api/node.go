@@ -21,6 +21,8 @@ type FaultRule struct {
 // ClockAdvance is the request of POST clock/advance.
 type ClockAdvance struct {
 	Millis int64 `json:"ms" unit:"milliseconds" min:"0" max:"315360000000" invalid:"must be an integer from 0 to 315360000000, or a duration such as 1h30m"`
+
+	WaitMillis *int64 `json:"consumer_wait_ms,omitzero" unit:"milliseconds" min:"0" max:"60000" invalid:"must be an integer from 0 to 60000, or a duration such as 5s" doc:"How long to wait for a consumer to acknowledge or reject its next delivery. The default is 1000."`
 }
 
 // Clock is the response to a ClockAdvance.

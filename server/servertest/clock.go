@@ -1,9 +1,14 @@
 package servertest
 
 import (
+	"context"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/leveretmq/leveret/broker/consumerwait"
+	"github.com/leveretmq/leveret/queue"
+	"github.com/leveretmq/leveret/server"
 )
 
 // Clock is a fake clock for a broker under test. Its time changes only when the test calls
@@ -13,11 +18,14 @@ import (
 //
 // Several brokers can share a Clock, either concurrently or across restarts on one data directory.
 type Clock struct {
+	waiter consumerwait.Waiter
+
 	mu      sync.Mutex // guards the fields below
 	now     time.Time
 	end     time.Time // see AdvancingTo
 	timers  []*timer
-	brokers []*settler
+	brokers []*server.Server
+	wait    *time.Duration // nil means consumerwait.Default
 }
 
 // timer is a pending AfterFunc call.
@@ -25,9 +33,6 @@ type timer struct {
 	at time.Time
 	f  func()
 }
-
-// settler wraps a server's Settle method, so that it can be removed from a list by identity.
-type settler struct{ settle func() }
 
 // NewClock returns a clock that is set to now.
 func NewClock(now time.Time) *Clock {
@@ -64,20 +69,38 @@ func (c *Clock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 // then fires the timers in order and waits for all effects of each one. When Advance returns,
 // dead-lettered messages are in their target queues and deliveries are on their way to the clients.
 //
+// Before each timer and before it returns, Advance gives consumers real time to acknowledge or reject their
+// deliveries; see [Clock.SetConsumerWait]. One call therefore runs a worker through all the schedules and retries on
+// the way. Advance(0) waits for no consumer.
+//
 // Advance sees only data that has reached the broker's socket. If the client library writes
 // asynchronously, first wait for a reply, such as a publisher confirm.
 func (c *Clock) Advance(d time.Duration) {
 	c.mu.Lock()
 	end := c.now.Add(max(d, 0))
 	c.end = end
+	wait := consumerwait.Default
+	if c.wait != nil {
+		wait = *c.wait
+	}
 	c.mu.Unlock()
-	for c.settle(); ; c.settle() {
+	pause := c.waiter.Pause(context.Background(), clockUsers{c}, d, wait)
+	for pause(); ; pause() {
 		f := c.popNextTimer(end)
 		if f == nil {
 			return
 		}
 		f()
 	}
+}
+
+// SetConsumerWait sets how long Advance waits for a consumer to acknowledge or reject its next delivery. The default
+// is one second. Advance does not wait twice for the same delivery. Raise the time for slow workers, or set it to 0 in
+// a test that leaves deliveries unacknowledged on purpose.
+func (c *Clock) SetConsumerWait(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.wait = &d
 }
 
 // AdvancingTo returns the time at which the current Advance ends, or the zero time. The broker uses it to limit
@@ -111,25 +134,38 @@ func (c *Clock) popNextTimer(end time.Time) (f func()) {
 	return t.f
 }
 
-// settle waits until all registered brokers are idle.
-func (c *Clock) settle() {
-	c.mu.Lock()
-	all := slices.Clone(c.brokers)
-	c.mu.Unlock()
-	for _, b := range all {
-		b.settle()
+// clockUsers implements consumerwait.Node for the brokers that use a clock.
+type clockUsers struct{ clock *Clock }
+
+func (u clockUsers) list() []*server.Server {
+	u.clock.mu.Lock()
+	defer u.clock.mu.Unlock()
+	return slices.Clone(u.clock.brokers)
+}
+
+// Settle waits until all brokers are idle.
+func (u clockUsers) Settle() {
+	for _, s := range u.list() {
+		s.Settle()
+	}
+}
+
+// VisitBacklogs visits the consumers of all brokers.
+func (u clockUsers) VisitBacklogs(visit func(queue.Backlog)) {
+	for _, s := range u.list() {
+		s.VisitBacklogs(visit)
 	}
 }
 
 // register adds a broker to those that Advance waits for.
-func (c *Clock) register(settle func()) (unregister func()) {
-	b := &settler{settle}
+func (c *Clock) register(s *server.Server) {
 	c.mu.Lock()
-	c.brokers = append(c.brokers, b)
-	c.mu.Unlock()
-	return func() {
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		c.brokers = slices.DeleteFunc(c.brokers, func(x *settler) bool { return x == b })
-	}
+	defer c.mu.Unlock()
+	c.brokers = append(c.brokers, s)
+}
+
+func (c *Clock) unregister(s *server.Server) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.brokers = slices.DeleteFunc(c.brokers, func(x *server.Server) bool { return x == s })
 }

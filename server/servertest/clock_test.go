@@ -18,6 +18,7 @@ var startTime = time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
 func startWithClock(t *testing.T) (*servertest.Clock, *client.Channel) {
 	t.Helper()
 	clock := servertest.NewClock(startTime)
+	clock.SetConsumerWait(0) // these tests consume on the goroutine that advances
 	began := time.Now()
 	t.Cleanup(func() { t.Logf("took %v", time.Since(began)) })
 	return clock, client.Open(t, servertest.Start(t, servertest.Options{Clock: clock}).URL())

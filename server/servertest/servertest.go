@@ -88,7 +88,8 @@ func Start(t testing.TB, o ...Options) *server.Server {
 		t.Fatalf("start broker: %v", err)
 	}
 	if opt.Clock != nil {
-		t.Cleanup(opt.Clock.register(s.Settle))
+		opt.Clock.register(s)
+		t.Cleanup(func() { opt.Clock.unregister(s) })
 	}
 	t.Cleanup(func() {
 		// t.Context() is already cancelled when cleanup functions run.

@@ -35,6 +35,7 @@ func TestAdvanceRightAfterNack(t *testing.T) {
 // expires the requeued message, each at its own time.
 func TestAdvancePastConsumerTimeout(t *testing.T) {
 	clock := servertest.NewClock(startTime)
+	clock.SetConsumerWait(0) // each round has a new consumer that never acknowledges
 	s := servertest.Start(t, servertest.Options{Clock: clock})
 	ch := client.Open(t, s.URL())
 	consumers, err := amqp.Dial(s.URL())

@@ -41,6 +41,7 @@ func target(t *testing.T, o servertest.Options, http bool) broker {
 		return *b
 	}
 	o.Clock = servertest.NewClock(time.Now())
+	o.Clock.SetConsumerWait(0) // the runner acknowledges nothing while it advances the clock
 	b := broker{level: o.Compatibility, clock: o.Clock}
 	if http {
 		o.HTTP = "127.0.0.1:0"

@@ -22,7 +22,8 @@ func faultCommands() []command {
 			use:   "advance_clock DURATION",
 			short: "Move the clock of a standalone node forward; requires testing mode",
 			long: "DURATION is a number of milliseconds, or a number with the unit ms, s, m or h. The command returns " +
-				"when all timers that became due have fired. It affects all virtual hosts: messages and queues " +
+				"when all timers that became due have fired. Before each timer, it waits up to a second for " +
+				"consumers to acknowledge their deliveries. It affects all virtual hosts: messages and queues " +
 				"whose TTL passes are deleted or dead-lettered.",
 			example: "advance_clock 24h",
 			do:      advanceClock,
