@@ -189,6 +189,8 @@ func (o Options) withDefaults() Options {
 
 // The package that uses a setting declares its field, its documentation and its default.
 type (
+	// Alarm names a resource that is running low: "memory" or "disk".
+	Alarm = broker.Alarm
 	// Clock is a source of time, such as a servertest.Clock.
 	Clock = clocks.Clock
 	// Listener is an address on which the node accepts the connections of a messaging protocol.

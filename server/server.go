@@ -346,7 +346,7 @@ func (s *Server) warnAboutOrphans() {
 
 // SetAlarm raises or clears an alarm manually, to test how clients behave during one. While an
 // alarm is raised, publishers are blocked and receive connection.blocked, but consumers continue.
-func (s *Server) SetAlarm(a broker.Alarm, raised bool) { s.broker.Alarms.Force(a, raised) }
+func (s *Server) SetAlarm(a Alarm, raised bool) { s.broker.Alarms.Force(a, raised) }
 
 // Settle waits until the broker is idle. It is meant for tests that control Options.Clock, and has
 // nothing to do with settling (acknowledging) deliveries.

@@ -36,3 +36,7 @@ func (s *Server) advanceClock(ctx context.Context, d, wait time.Duration) (offse
 
 // VisitBacklogs lets the clock of package servertest wait for consumers. It is not part of the Go API.
 func (s *Server) VisitBacklogs(visit func(queue.Backlog)) { s.broker.VisitBacklogs(visit) }
+
+// HasClusterVersion reports whether a new cluster has committed its version, which package servertest waits for: a
+// cluster that loses a node before then refuses the newest settings. It is not part of the Go API.
+func (s *Server) HasClusterVersion() bool { return !s.broker.Version.MixedCluster() }

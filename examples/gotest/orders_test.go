@@ -29,16 +29,16 @@ func declareQueues(channel *amqp.Channel) error {
 func TestUnconsumedOrderExpires(t *testing.T) {
 	// The broker runs in memory on a free port, and stops when the test ends.
 	clock := servertest.NewClock(time.Now())
-	broker := servertest.Start(t, servertest.Options{Clock: clock})
-	channel := openChannel(t, broker.URL())
+	vhost := servertest.NewBroker(t, servertest.Options{Clock: clock}).NewVHost(t)
+	channel := openChannel(t, vhost.URL())
 	if err := declareQueues(channel); err != nil {
 		t.Fatal(err)
 	}
 	publish(t, channel, "orders", "order 1")
 
 	clock.Advance(orderTTL - time.Second)
-	if _, found, err := channel.Get("orders.expired", true); found || err != nil {
-		t.Fatalf("before the TTL: found = %v, err = %v; want an empty queue", found, err)
+	if n := vhost.QueueLength("orders.expired"); n != 0 {
+		t.Fatalf("%d orders have expired before the TTL", n)
 	}
 
 	clock.Advance(time.Second)

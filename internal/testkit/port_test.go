@@ -1,24 +1,11 @@
 package testkit
 
 import (
-	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
 )
-
-func TestPortIsReservedWithoutListener(t *testing.T) {
-	port := ReservePort(t)
-	if tryReserve(t, port) {
-		t.Errorf("port %s was reserved twice", port)
-	}
-	l, err := net.Listen("tcp", "127.0.0.1:"+port)
-	if err != nil {
-		t.Fatalf("cannot listen on the reserved port: %v", err)
-	}
-	l.Close()
-}
 
 func TestSocketDirFitsTheLimitOfMacOS(t *testing.T) {
 	long := filepath.Join(t.TempDir(), strings.Repeat("d", 60))

@@ -44,7 +44,7 @@ func onBothClocks(t *testing.T, test func(*testing.T, *advancing)) {
 			if kind == "fake" {
 				a.clock = servertest.NewClock(time.Now())
 			}
-			const free = "127.0.0.1:0"
+			const free = servertest.FreePort
 			o := servertest.Options{Clock: a.clock, Testing: true, HTTP: free, MQTT: free, STOMP: free}
 			o.Trial.Network = testkit.ServerNetwork()
 			t.Cleanup(a.workers.Wait)
@@ -282,6 +282,7 @@ func TestAdvanceWaitsOnlyForClientsThatAcknowledge(t *testing.T) {
 		a.ch.Bind("q", "", "later")
 		deliveries := a.ch.Deliveries("q", true)
 		a.ch.Send("later", "", amqp.Publishing{Headers: amqp.Table{"x-delay": 3_600_000}})
+		a.ch.Passive("q") // the reply proves that the message has arrived
 		expectDuration(t, a.advance(day), 0)
 		client.Next(t, deliveries)
 	})

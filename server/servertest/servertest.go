@@ -2,10 +2,13 @@
 // web server:
 //
 //	func TestOrders(t *testing.T) {
-//		s := servertest.Start(t)
-//		conn, err := amqp.Dial(s.URL()) // any AMQP 0-9-1 client
+//		vhost := servertest.NewBroker(t).NewVHost(t)
+//		conn, err := amqp.Dial(vhost.URL()) // any AMQP 0-9-1 client
 //		...
 //	}
+//
+// [NewBroker] starts a broker for one test, [OpenBroker] one that the tests of a package share, and [NewCluster] three
+// nodes. A [VHost] has the URLs, loads definitions, reads queue lengths and injects faults.
 //
 // A [Clock] lets a test skip over TTLs and delays, and an [Authority] issues certificates for TLS.
 // For options that [Options] lacks, call [server.Start] directly.
@@ -14,25 +17,29 @@
 package servertest
 
 import (
-	"context"
+	"cmp"
 	"testing"
+	"time"
 
 	"github.com/leveretmq/leveret/internal/trial"
 	"github.com/leveretmq/leveret/server"
 )
 
+// FreePort is the address that makes a listener in [Options] use a free port of the loopback interface.
+const FreePort = "127.0.0.1:0"
+
 // Options configures a test broker. The zero value is an in-memory broker.
 type Options struct {
-	// Dir is the data directory. If it is empty, the broker keeps everything in memory. To test a
-	// restart, shut the broker down and start another one on the same directory.
+	// Dir is the data directory. If it is empty, the broker keeps everything in memory.
+	// [Broker.Restart] needs a directory.
 	Dir string
 	// Compatibility is the compatibility level: the RabbitMQ version whose behaviour the broker
 	// reproduces. It is "3.10", "3.13" or "4.3". Empty means "3.13".
 	Compatibility string
 	// NodeName is the name of the node. Empty means leveret@<hostname>.
 	NodeName string
-	// HTTP is the address of the management API and UI, such as "127.0.0.1:0". Empty disables the
-	// listener.
+	// HTTP is the address of the management API and UI, such as [FreePort]. Empty means a free port, but
+	// disables the listener of a broker that [Start] starts without definitions.
 	HTTP string
 	// Metrics is the address of the Prometheus endpoint. Empty disables the listener.
 	Metrics string
@@ -49,12 +56,19 @@ type Options struct {
 	// WebMQTT and WebSTOMP are the addresses for these protocols over WebSocket. Empty disables the listener.
 	// Clients connect to [server.Server.WebMQTTURL] or [server.Server.WebSTOMPURL].
 	WebMQTT, WebSTOMP string
-	// Links enables shovels and federation, which are set through the HTTP API as in RabbitMQ.
+	// DefinitionsFile is the path of a definitions file, and Definitions is the JSON text of one. The broker imports
+	// both, in this order, at its first start. They add to the virtual host / and the user guest, who must keep the
+	// password guest and the tag administrator.
+	DefinitionsFile, Definitions string
+	// ConsumerTimeout is how long a consumer may leave a delivery unacknowledged. 0 means 30 minutes, and a negative
+	// value means no limit.
+	ConsumerTimeout time.Duration
+	// Links enables shovels and federation, which are set in definitions or through the HTTP API.
 	Links server.Links
 	// Clock is a fake clock for the broker. Nil means the system clock.
 	Clock *Clock
-	// Testing turns testing mode on, so that fault rules and the header x-fault take effect. Rules are set through
-	// the HTTP API.
+	// Testing turns testing mode on, so that fault rules and the header x-fault take effect. Only [Start] needs it,
+	// because a [Broker] is always in testing mode.
 	Testing bool
 	// Trial holds hooks for Leveret's own tests. Leave it unset.
 	Trial trial.Options
@@ -62,42 +76,46 @@ type Options struct {
 
 // Start starts a broker on a free port of the loopback interface and shuts it down when the test
 // ends. It fails the test if the broker cannot start. Only the first Options value is used.
+//
+// Start is enough for a test that only connects to the broker. For virtual hosts, queue lengths and faults, use
+// [NewBroker].
 func Start(t testing.TB, o ...Options) *server.Server {
 	t.Helper()
-	var opt Options
-	if len(o) > 0 {
-		opt = o[0]
+	options, b := first(o), new(Broker)
+	if options.Definitions != "" || options.DefinitionsFile != "" {
+		options.HTTP = cmp.Or(options.HTTP, FreePort)
 	}
-	so := server.Options{DataDir: opt.Dir, Compatibility: opt.Compatibility, HTTP: opt.HTTP, Metrics: opt.Metrics,
-		NodeName: opt.NodeName, Links: opt.Links, Testing: opt.Testing, Trial: opt.Trial}
-	so.Stream.Listeners = listeners(opt.Stream)
+	b.configure(options)
+	b.closeWith(t)
+	check(t, "start broker", b.start(t.Context()))
+	check(t, "start broker", b.loadDefinitions())
+	return b.Server()
+}
+
+func first(o []Options) Options {
+	if len(o) == 0 {
+		return Options{}
+	}
+	return o[0]
+}
+
+func (o Options) serverOptions() server.Options {
+	so := server.Options{DataDir: o.Dir, Compatibility: o.Compatibility, HTTP: o.HTTP, Metrics: o.Metrics,
+		NodeName: o.NodeName, Links: o.Links, ConsumerTimeout: o.ConsumerTimeout, Testing: o.Testing, Trial: o.Trial}
+	so.Stream.Listeners = listeners(o.Stream)
 	graceful := server.Sockets{Linger: -1} // a reset could discard the last packet, which has the error
-	so.MQTT = server.MQTT{Listeners: listeners(opt.MQTT), Sockets: graceful}
-	so.WebMQTT = server.WebSocket{Listeners: listeners(opt.WebMQTT), Sockets: graceful}
-	so.STOMP = server.STOMP{Listeners: listeners(opt.STOMP), Sockets: graceful}
-	so.WebSTOMP = server.WebSocket{Listeners: listeners(opt.WebSTOMP), Sockets: graceful}
-	if opt.Kafka != "" {
-		so.Kafka = server.Kafka{Listeners: listeners(opt.Kafka), AllowAnonymous: new(true),
+	so.MQTT = server.MQTT{Listeners: listeners(o.MQTT), Sockets: graceful}
+	so.WebMQTT = server.WebSocket{Listeners: listeners(o.WebMQTT), Sockets: graceful}
+	so.STOMP = server.STOMP{Listeners: listeners(o.STOMP), Sockets: graceful}
+	so.WebSTOMP = server.WebSocket{Listeners: listeners(o.WebSTOMP), Sockets: graceful}
+	if o.Kafka != "" {
+		so.Kafka = server.Kafka{Listeners: listeners(o.Kafka), AllowAnonymous: new(true),
 			AutoCreateTopics: true, InitialRebalanceDelay: -1}
 	}
-	if opt.Clock != nil {
-		so.Clock = opt.Clock
+	if o.Clock != nil {
+		so.Clock = o.Clock
 	}
-	s, err := server.Start(t.Context(), so)
-	if err != nil {
-		t.Fatalf("start broker: %v", err)
-	}
-	if opt.Clock != nil {
-		opt.Clock.register(s)
-		t.Cleanup(func() { opt.Clock.unregister(s) })
-	}
-	t.Cleanup(func() {
-		// t.Context() is already cancelled when cleanup functions run.
-		if err := s.Shutdown(context.Background()); err != nil {
-			t.Errorf("shut down broker: %v", err)
-		}
-	})
-	return s
+	return so
 }
 
 // listeners returns a listener on addr, or none if addr is empty.
