@@ -68,8 +68,8 @@ rabbitmq-upgrade or rabbitmqadmin, it acts as that RabbitMQ program.`,
 	}
 	configuration := config.Command(asRabbitMQ, checkStartup)
 	configuration.AddCommand(loginCommand())
-	root.AddCommand(p.serverCommand(), versionCommand(), configuration, bench.Command(), namesCommand(),
-		admin.Command(p.locateNode))
+	root.AddCommand(p.serverCommand(), p.testServerCommand(), versionCommand(), configuration, bench.Command(),
+		namesCommand(), admin.Command(p.locateNode))
 	root.AddCommand(ctl.Commands(p.locateNode)...)
 	root.AddCommand(migrate.Command(p.locateNode))
 	return root

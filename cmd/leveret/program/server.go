@@ -117,13 +117,9 @@ func loadConfig(flags *pflag.FlagSet, environ []string, overrides ...config.Sett
 		case "data-dir":
 			s.Key = "data_dir"
 		case "enable":
-			names := config.ResolvePlugins(f.Value.(pflag.SliceValue).GetSlice()...)
-			for _, name := range names {
-				if err := config.CheckPluginName(name); err != nil {
-					errs = append(errs, fmt.Errorf("%s: %w", s.Origin, err))
-				}
-			}
-			s.Key, s.Value = "enabled_plugins", strings.Join(names, ",")
+			var err error
+			s, err = enableFlag(f.Value.(pflag.SliceValue).GetSlice())
+			errs = append(errs, err)
 		case "amqp":
 			s.Key = config.FlagListener
 		case "http":
@@ -156,6 +152,17 @@ func loadConfig(flags *pflag.FlagSet, environ []string, overrides ...config.Sett
 		o.PIDFile = defaultPIDFile(o)
 	}
 	return o, err
+}
+
+// enableFlag converts the values of --enable into a setting.
+func enableFlag(lists []string) (_ config.Setting, err error) {
+	names := config.ResolvePlugins(lists...)
+	for _, name := range names {
+		if unknown := config.CheckPluginName(name); unknown != nil {
+			err = errors.Join(err, fmt.Errorf("--enable: %w", unknown))
+		}
+	}
+	return config.Setting{Key: "enabled_plugins", Value: strings.Join(names, ","), Origin: "--enable"}, err
 }
 
 // testingVariable turns testing mode on where flags are hard to pass, as in a container.
