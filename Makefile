@@ -185,7 +185,7 @@ screenshots: ## save screenshots of every page of the management UI in screensho
 generate: ## regenerate the method codecs and the reference pages
 	$(QUICK) generate ./...
 
-dist: ## build archives for all systems, packages, the image and manifests in dist/
+dist: ## build archives for all systems, packages, wheels, npm packages, the image and manifests in dist/
 	$(GO) run -C deploy/dist . -out $(CURDIR)/dist
 
 release: ## build dist/ for VERSION, with release notes and a bill of materials
@@ -193,7 +193,8 @@ release: ## build dist/ for VERSION, with release notes and a bill of materials
 	$(GO) run -C deploy/dist . -out $(CURDIR)/dist -release -version $(VERSION)
 
 clean: ## remove build output
-	rm -rf bin dist test/clients/node*/node_modules test/kafka/node/node_modules test/browser/types/node_modules test/browser/axe/node_modules
+	rm -rf bin dist test/clients/node*/node_modules test/kafka/node/node_modules test/browser/types/node_modules test/browser/axe/node_modules \
+		test/deploy/node/node_modules
 
 .NOTPARALLEL:
 .PHONY: help build quick run cluster test lint test-race test-e2e ci setup conformance oracle disks logins clients \

@@ -19,6 +19,10 @@ gcc                                         gcc
 /usr/lib/python3/dist-packages/aio_pika     python3-aio-pika
 /usr/lib/python3/dist-packages/celery       python3-celery
 /usr/lib/python3/dist-packages/proton       python3-qpid-proton
+/usr/lib/python3/dist-packages/pip          python3-pip
+/usr/lib/python3/dist-packages/pytest       python3-pytest
+/usr/lib/python3/dist-packages/xdist        python3-pytest-xdist
+/usr/lib/python3/dist-packages/mypy         python3-mypy
 /usr/bin/php                                php-cli
 /usr/share/php/PhpAmqpLib/autoload.php      php-amqplib
 /usr/bin/ruby                               ruby
@@ -126,7 +130,8 @@ cache=${XDG_CACHE_HOME:-$HOME/.cache}/leveret
 mkdir -p "$cache"
 exec 9>"$cache/npm.lock"
 flock 9
-for node in test/clients/node test/clients/node-messaging test/clients/node-stream test/kafka/node test/browser/types test/browser/axe; do
+for node in test/clients/node test/clients/node-messaging test/clients/node-stream test/kafka/node test/browser/types test/browser/axe \
+	test/deploy/node; do
 	# Clones share the packages through the user's cache directory. Each gets a real directory, because Node.js
 	# and the tests resolve paths relative to it.
 	key=npm-$(cat $node/package.json $node/package-lock.json <(node --version) | cksum | cut -d ' ' -f 1)

@@ -105,7 +105,9 @@ func (t tree) zip(at time.Time) ([]byte, error) {
 	var b bytes.Buffer
 	w := zip.NewWriter(&b)
 	for _, name := range slices.Sorted(maps.Keys(t)) {
-		f, err := w.CreateHeader(&zip.FileHeader{Name: name, Modified: at, Method: zip.Deflate})
+		h := &zip.FileHeader{Name: name, Modified: at, Method: zip.Deflate}
+		h.SetMode(t[name].mode)
+		f, err := w.CreateHeader(h)
 		if err != nil {
 			return nil, err
 		}

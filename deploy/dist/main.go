@@ -1,6 +1,6 @@
 // Command dist builds Leveret's release artifacts from a checkout: archives, Debian and RPM
-// packages, the container image and the Kubernetes manifests. The build is reproducible: one commit
-// yields byte-identical files with the same Go version and Debian packages.
+// packages, Python wheels, npm packages, the container image and the Kubernetes manifests. The build is
+// reproducible: one commit yields byte-identical files with the same Go version and Debian packages.
 //
 // It is a separate module, so that the broker's module does not depend on packaging libraries.
 package main
@@ -28,6 +28,8 @@ func main() {
 	flag.StringVar(&d.version, "version", "", "expected version; empty means the binary's version")
 	flag.BoolVar(&d.release, "release", false, "require a clean commit, and also write the release notes and the SBOM")
 	flag.BoolVar(&d.imageOnly, "image", false, "build only the container image for this machine")
+	flag.StringVar(&d.binary, "test-packages", "",
+		"build only the wheel and the npm package for this machine, with this `binary` inside")
 	platforms := flag.String("systems",
 		"linux/amd64,linux/arm64,linux/arm,darwin/amd64,darwin/arm64,windows/amd64,windows/arm64",
 		"comma-separated GOOS/GOARCH pairs to build for")
@@ -42,6 +44,7 @@ func main() {
 type dist struct {
 	root, out, version string
 	release, imageOnly bool
+	binary             string
 
 	work      string    // temporary directory
 	commit    bool      // the sources are a git checkout
@@ -75,6 +78,9 @@ func (d *dist) run(platforms []string) (err error) {
 	}
 	if d.imageOnly {
 		return d.image(host)
+	}
+	if d.binary != "" {
+		return d.testPackages(runtime.GOOS+"/"+runtime.GOARCH, host)
 	}
 	var binaries []string
 	for _, platform := range platforms {
@@ -130,6 +136,9 @@ func (d *dist) writeArtifacts(platform, binaryPath string) error {
 	if err := d.archive(platform, binaryPath); err != nil {
 		return err
 	}
+	if err := d.testPackages(platform, binaryPath); err != nil {
+		return err
+	}
 	if arch, ok := strings.CutPrefix(platform, "linux/"); ok {
 		return d.packages(arch, binaryPath)
 	}
@@ -137,7 +146,12 @@ func (d *dist) writeArtifacts(platform, binaryPath string) error {
 }
 
 // host builds the binary for this machine, which is run to get its command names and help texts.
-func (d *dist) host() (string, error) { return d.build(runtime.GOOS + "/" + runtime.GOARCH) }
+func (d *dist) host() (string, error) {
+	if d.binary != "" {
+		return filepath.Abs(d.binary)
+	}
+	return d.build(runtime.GOOS + "/" + runtime.GOARCH)
+}
 
 // command returns a command that runs in the checkout's root.
 func (d *dist) command(name string, arguments ...string) *exec.Cmd {

@@ -8,58 +8,39 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 	"github.com/leveretmq/leveret/test/harness"
 )
 
-// TestIntegrationTestingPage runs the complete programs in docs/start/integration-testing.md. A Go code
-// block is a complete program if it starts with a package clause.
+// TestIntegrationTestingPage runs the programs in docs/start/integration-testing.md that start the binary. The suite
+// deploy runs those that need a package.
 func TestIntegrationTestingPage(t *testing.T) {
 	if harness.External() {
 		t.Skip("not run against an external broker: the programs start Leveret themselves")
 	}
 	programs := map[string]string{}
 	for _, b := range codeBlocks(t, "../../docs/start/integration-testing.md") {
-		name := b.language
-		if pkg := regexp.MustCompile(`^package (\w+)`).FindStringSubmatch(b.text); pkg != nil {
-			name += " " + pkg[1]
-		}
-		programs[name] = b.text
+		programs[b.language] = b.text
 	}
-	binary := harness.Command(t).Path
+	path := "PATH=" + filepath.Dir(harness.Command(t).Path) + ":" + os.Getenv("PATH")
 	for _, c := range []struct {
 		language, file string
-		inside         string // directory in which the program must be to find its dependencies; "" means any
 		command        []string
 	}{
-		{"go main", "main.go", ".", []string{"go", "run"}},
-		{"go shop_test", "shop_test.go", ".", []string{"go", "test", "-v"}},
-		{"python", "example.py", "", []string{"/usr/bin/python3"}},
-		{"js", "example.mjs", "node", []string{"node"}},
-		{"ruby", "example.rb", "", []string{"/usr/bin/ruby"}},
-		{"php", "example.php", "", []string{"/usr/bin/php"}},
-		{"java", "Example.java", "", []string{"java", "-cp", javaClassPath}},
+		{"ruby", "example.rb", []string{"/usr/bin/ruby"}},
+		{"php", "example.php", []string{"/usr/bin/php"}},
+		{"java", "Example.java", []string{"java", "-cp", javaClassPath}},
 	} {
 		t.Run(c.language, func(t *testing.T) {
 			t.Parallel()
-			dir := t.TempDir()
-			if c.inside != "" {
-				inside, err := os.MkdirTemp(c.inside, "switching-")
-				if err != nil {
-					t.Fatal(err)
-				}
-				dir = inside
-				t.Cleanup(func() { _ = os.RemoveAll(inside) })
-			}
-			file := filepath.Join(dir, c.file)
+			file := filepath.Join(t.TempDir(), c.file)
 			if err := os.WriteFile(file, []byte(programs[c.language]), 0o600); err != nil {
 				t.Fatal(err)
 			}
 			cmd := exec.CommandContext(t.Context(), c.command[0], append(c.command[1:], file)...)
-			cmd.Env = append(os.Environ(), "LEVERET="+binary, "PORT="+testkit.ReservePort(t))
-			out, err := cmd.CombinedOutput()
-			if err != nil || !strings.Contains(string(out), "hello") && !strings.Contains(string(out), "--- PASS: ") {
+			cmd.Env = append(os.Environ(), path)
+			// The broker shares standard error, so this also waits until it has exited.
+			if out, err := cmd.CombinedOutput(); err != nil || !strings.Contains(string(out), "hello\n") {
 				t.Errorf("%v: %s", err, out)
 			}
 		})

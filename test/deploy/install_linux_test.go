@@ -40,6 +40,7 @@ func TestInstallPage(t *testing.T) {
 	}
 	files := buildDistribution(t)
 	t.Run("contents", func(t *testing.T) { testArtifacts(t, files) })
+	t.Run("test packages", func(t *testing.T) { testPackages(t, files) })
 	t.Run("package lifecycle", func(t *testing.T) { testPackageLifecycle(t, files) })
 	for name, commands := range methods {
 		if why := skippedMethods[name]; why != "" {

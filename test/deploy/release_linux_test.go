@@ -39,7 +39,7 @@ func TestRelease(t *testing.T) {
 	if sums[0] != sums[1] {
 		t.Errorf("two builds of one commit differ:\n%s\n%s", sums[0], sums[1])
 	}
-	for _, name := range []string{".tar.gz", ".deb", ".rpm", "_kubernetes.yaml", "_kubernetes_cluster.yaml", ".cdx.json", "NOTES.md"} {
+	for _, name := range []string{".tar.gz", ".deb", ".rpm", ".whl", ".tgz", "_kubernetes.yaml", "_kubernetes_cluster.yaml", ".cdx.json", "NOTES.md"} {
 		if !strings.Contains(sums[0], name+"\n") {
 			t.Errorf("no %s in\n%s", name, sums[0])
 		}

@@ -1,0 +1,227 @@
+// A RabbitMQ-compatible broker for tests. index.d.ts documents the interface. This is a CommonJS module without timers,
+// so that it works with Jest's default loader and with fake timers.
+'use strict'
+const { spawn } = require('node:child_process')
+const { randomBytes } = require('node:crypto')
+const { readFileSync } = require('node:fs')
+const http = require('node:http')
+const { join } = require('node:path')
+
+/** @import * as types from './index.d.ts' */
+/** @import { Socket } from 'node:net' */
+
+const binary = join(__dirname, 'bin', process.platform === 'win32' ? 'leveret.exe' : 'leveret')
+const logLines = 1000
+// An export has these sections, which an import into one virtual host skips.
+const brokerSections = ['vhosts', 'users', 'permissions', 'topic_permissions', 'global_parameters']
+
+/** @type {Set<Broker>} The running brokers, whose logs jest.js prints. */
+const running = Reflect.get(globalThis, Symbol.for('leveret.brokers')) ?? new Set()
+
+/** @type {typeof types.start} */
+async function start(options = {}) {
+  const { enable = [], config = {}, definitions, test } = options
+  const unknown = Object.keys(options).find(key => !['enable', 'config', 'definitions', 'test', 'binary'].includes(key))
+  if (unknown) {
+    throw new TypeError(`unknown option ${unknown}; expected enable, config, definitions, test or binary`)
+  }
+  const flags = [...[enable].flat().map(name => `--enable=${name}`),
+    ...Object.entries(config).map(([key, value]) => `--set=${key}=${value}`)]
+  const broker = new Broker(options.binary ?? binary, flags, definitions && read(definitions))
+  try {
+    await broker.ready()
+  } catch (error) {
+    await broker.stop()
+    throw error
+  }
+  return endWith(test, broker)
+}
+
+/** @param {types.Definitions} definitions */
+function read(definitions) {
+  const isPath = typeof definitions === 'string' || 'href' in definitions
+  return isPath ? readFileSync(/** @type {string | URL} */ (definitions)) : Buffer.from(JSON.stringify(definitions))
+}
+
+/** @param {string[]} segments */
+const path = (...segments) => segments.map(encodeURIComponent).join('/')
+
+/**
+ * Stops a broker or a virtual host at the end of a test, and shows the log if the test has failed.
+ * @template {VirtualHost} T
+ * @param {types.TestContext | undefined} test
+ * @param {T} vhost
+ */
+function endWith(test, vhost) {
+  const log = () => `Leveret's log:\n${vhost.broker.log()}`
+  if (test && 'onTestFinished' in test) {
+    test.onTestFinished(() => vhost.stop())
+    test.onTestFailed(() => console.error(log()))
+  } else if (test) {
+    test.after(async () => {
+      await vhost.stop()
+      if (Reflect.get(test, 'passed') === false) {
+        log().trimEnd().split('\n').forEach(line => test.diagnostic(line))
+      }
+    })
+  }
+  return vhost
+}
+
+/** @implements {types.VirtualHost} */
+class VirtualHost {
+  /**
+   * @param {string} name
+   * @param {Broker} [broker]
+   */
+  constructor(name, broker) {
+    this.name = name
+    /** @type {Broker} */
+    this.broker = broker ?? /** @type {any} */ (this)
+  }
+
+  /** @returns {string} */
+  get url() {
+    return this.broker.urls.amqp.replace(/[^/]*$/, path(this.name))
+  }
+
+  /** @param {types.Definitions} definitions */
+  async loadDefinitions(definitions) {
+    await this.load(read(definitions))
+  }
+
+  /** @param {Buffer} definitions */
+  async load(definitions) {
+    const target = this.name === '/' ? 'definitions' : path('definitions', this.name)
+    /** @type {{warnings: {section: string, name: string, text: string, skipped?: boolean}[]}} */
+    const { warnings } = await this.broker.api('POST', `${target}?report=true`, definitions)
+    const skipped = warnings.filter(w => w.skipped && !(w.section === 'sections' && brokerSections.includes(w.name)))
+      .map(w => `${w.section} ${w.name}: ${w.text}`)
+    if (skipped.length > 0) {
+      throw new Error(`definitions were skipped: ${skipped.join('; ')}`)
+    }
+  }
+
+  /**
+   * @param {string} queue
+   * @returns {Promise<number>}
+   */
+  async queueLength(queue) {
+    await this.broker.advanceClock(0) // the broker first handles what clients have sent
+    return (await this.broker.api('GET', path('queues', this.name, queue))).messages_ready
+  }
+
+  /**
+   * @param {string} name
+   * @param {types.FaultRule} rule
+   */
+  async setFault(name, rule) {
+    await this.broker.api('PUT', path('parameters', 'fault', this.name, name), { value: rule })
+  }
+
+  /** @param {string} name */
+  async clearFault(name) {
+    await this.broker.api('DELETE', path('parameters', 'fault', this.name, name))
+  }
+
+  async stop() {
+    if (running.has(this.broker)) {
+      await this.broker.api('DELETE', path('vhosts', this.name))
+    }
+  }
+}
+
+/** @implements {types.Broker} */
+class Broker extends VirtualHost {
+  urls = /** @type {types.URLs} */ ({})
+  /** @type {string[]} The last one is incomplete or empty. */
+  #lines = ['']
+  #definitions
+  #child
+  /** @type {Promise<unknown>} */
+  #closed
+
+  /**
+   * @param {string} program
+   * @param {string[]} flags
+   * @param {Buffer | '' | undefined} definitions
+   */
+  constructor(program, flags, definitions) {
+    super('/')
+    this.#definitions = definitions
+    this.#child = spawn(program, ['test-server', ...flags]) // it stops when its standard input closes
+    this.#closed = new Promise(resolve => this.#child.on('close', resolve).on('error', resolve))
+    this.#child.stderr.setEncoding('utf8').on('data', text => {
+      this.#lines = this.#lines.concat((this.#lines.pop() + text).split('\n')).slice(-logLines - 1)
+    })
+  }
+
+  async ready() {
+    let line = ''
+    for await (const text of this.#child.stdout.setEncoding('utf8')) {
+      if ((line += text).includes('\n')) {
+        break
+      }
+    }
+    if (!line) {
+      const reason = await this.#closed
+      throw new Error(`the broker did not start:\n${this.log() || reason}`)
+    }
+    this.urls = JSON.parse(line)
+    running.add(this)
+    this.#handles().forEach(handle => handle.unref()) // a broker that nobody stops must not keep the tests running
+    if (this.#definitions) {
+      await this.load(this.#definitions)
+    }
+  }
+
+  #handles() {
+    return [this.#child, /** @type {Socket} */ (this.#child.stdin), /** @type {Socket} */ (this.#child.stderr)]
+  }
+
+  /** @type {types.Broker['vhost']} */
+  async vhost({ test } = {}) {
+    const vhost = new VirtualHost(`test-${randomBytes(6).toString('hex')}`, this)
+    await this.api('PUT', path('vhosts', vhost.name), {}) // gives guest all permissions in it
+    if (this.#definitions) {
+      await vhost.load(this.#definitions)
+    }
+    return endWith(test, vhost)
+  }
+
+  /** @param {number} milliseconds */
+  async advanceClock(milliseconds) {
+    return new Date((await this.api('POST', 'leveret/clock/advance', { ms: Math.round(milliseconds) })).now)
+  }
+
+  /** @type {types.Broker['api']} */
+  async api(method, path, body) {
+    const data = body === undefined || Buffer.isBuffer(body) ? body : JSON.stringify(body)
+    const options = { method, auth: 'guest:guest', agent: false, headers: { 'content-type': 'application/json' } }
+    /** @type {http.IncomingMessage} */
+    const response = await new Promise((resolve, reject) => {
+      http.request(`${this.urls.http}/api/${path}`, options, resolve).on('error', reject).end(data)
+    })
+    let text = ''
+    for await (const chunk of response.setEncoding('utf8')) {
+      text += chunk
+    }
+    if (Number(response.statusCode) >= 400) {
+      throw new Error(`${method} /api/${path}: ${response.statusCode} ${text.trim()}`)
+    }
+    return text ? JSON.parse(text) : undefined
+  }
+
+  log() {
+    return this.#lines.join('\n')
+  }
+
+  async stop() {
+    running.delete(this)
+    this.#handles().forEach(handle => handle.ref())
+    this.#child.stdin.destroy()
+    await this.#closed
+  }
+}
+
+exports.start = start

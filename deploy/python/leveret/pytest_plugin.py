@@ -1,0 +1,61 @@
+"""The pytest fixtures. pytest finds them through the wheel's entry point."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+from typing import Any
+
+import pytest
+
+import leveret
+
+
+@pytest.fixture(scope="session")
+def leveret_options() -> dict[str, Any]:
+    """The arguments of leveret.start(). Override this fixture to enable protocols or to load definitions."""
+    return {}
+
+
+@pytest.fixture
+def leveret_broker(leveret_options: dict[str, Any]) -> Iterator[leveret.Broker]:
+    """A broker for this test alone."""
+    with leveret.start(**leveret_options) as broker:
+        yield broker
+
+
+@pytest.fixture(scope="session")
+def _leveret_shared() -> Iterator[dict[str, leveret.Broker]]:
+    """The shared brokers, by their options."""
+    brokers: dict[str, leveret.Broker] = {}
+    yield brokers
+    for broker in brokers.values():
+        broker.stop()
+
+
+@pytest.fixture
+def leveret_vhost(_leveret_shared: dict[str, leveret.Broker],
+                  leveret_options: dict[str, Any]) -> Iterator[leveret.VirtualHost]:
+    """A clean virtual host, on a broker that the tests of this process share."""
+    key = repr(leveret_options)
+    broker = _leveret_shared.pop(key, None) or leveret.start(**leveret_options)
+    reusable = False
+    try:
+        broker._lines.clear()
+        with broker.vhost() as vhost:
+            yield vhost
+        reusable = not broker._clock_moved  # the next test expects the real time
+    finally:
+        if reusable:
+            _leveret_shared[key] = broker
+        else:
+            broker.stop()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
+    """Add the log of each broker that a fixture has given to a failed test."""
+    report = (yield).get_result()
+    if report.failed:
+        values = (getattr(item, "funcargs", None) or {}).values()
+        for broker in {value.broker for value in values if isinstance(value, leveret.VirtualHost)}:
+            report.sections.append(("Leveret's log", broker.log()))
