@@ -80,7 +80,7 @@ const muchWorse = 1.25
 func (q ratio) change(m metric) change {
 	tolerance, typical, least := 1.03, q.median, q.low
 	switch m.unit {
-	case perSecond:
+	case perSecond, bandwidth:
 		typical, least = 1/q.median, 1/q.high
 	case megabytes, kilobytes, files:
 		tolerance = 1.10

@@ -42,6 +42,10 @@ func (n cluster) measureBackup(ctx context.Context, size int, encrypted bool) ([
 		command = append(command, "--recipient", key.Recipient().String())
 	}
 	var first *amqp.Channel
+	var arguments amqp.Table
+	if len(n) > 1 { // every build then has the same number of replicas to back up
+		arguments = amqp.Table{"x-queue-type": "quorum"}
+	}
 	copying := []string{"-ec", `for d; do cp -r --reflink=never "$d/data/log" "$d/copy"; done; sync -f "$1"`, "sh"}
 	for i, b := range n {
 		c, ch, err := b.channel()
@@ -49,8 +53,8 @@ func (n cluster) measureBackup(ctx context.Context, size int, encrypted bool) ([
 			return nil, err
 		}
 		defer c.Close()
-		_, err = ch.QueueDeclare(objectName(i), true, false, false, false, nil)
-		if err = errors.Join(err, ch.Confirm(false), publishSized(ch, objectName(i), size*20, 50_000)); err != nil {
+		_, err = ch.QueueDeclare(objectName(i), true, false, false, false, arguments)
+		if err = errors.Join(err, ch.Confirm(false), publishSized(ch, objectName(i), size*20/len(n), 50_000)); err != nil {
 			return nil, err
 		}
 		if copying = append(copying, b.dir); i == 0 {

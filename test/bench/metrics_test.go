@@ -47,7 +47,7 @@ func scripted(t *testing.T, w row, unit string, values map[string][]float64) (ta
 
 func TestProductsTakeTurns(t *testing.T) {
 	for want, w := range map[string]row{"RNabRNbaRNab": {nats: true}, "Rab": {once: true},
-		"Rabbaab": {onceOnRabbitMQ: true}, "abbaab": {leveretOnly: true}, "RaRaRa": {inProcess: true}} {
+		"Rabbaab": {onceOnRabbitMQ: true}, "abbaab": {leveretOnly: true}, "RaRaRa": {sourceOnly: true}} {
 		if _, _, order := scripted(t, w, micros, nil); order != want {
 			t.Errorf("the order is %s, want %s", order, want)
 		}
@@ -68,6 +68,7 @@ func TestComparisonWithAnotherBuild(t *testing.T) {
 		{millis, []float64{110, 110, 110, 110, 110, 110, 110, 110, 50}, []float64{100}, "(1.10 to 1.10) | WORSE", 10},
 		{millis, []float64{110, 110, 110, 110, 90}, []float64{100}, "(0.90 to 1.10) | too noisy |", 5},
 		{perSecond, []float64{95}, []float64{100}, "WORSE", 10},
+		{bandwidth, []float64{95}, []float64{100}, "WORSE", 10},
 		{perSecond, []float64{200}, []float64{100}, ") |  |", 3},
 		{megabytes, []float64{109}, []float64{100}, ") |  |", 3},
 		{megabytes, []float64{111}, []float64{100}, "WORSE", 10},
