@@ -15,7 +15,11 @@ import (
 func embeddedRows() []row {
 	return []row{
 		{key: "embedded-start", title: "servertest.Start of this source: in memory, on a directory (medians)",
-			leveretOnly: true, inProcess: true, measure: embeddedStart},
+			leveretOnly: true, sourceOnly: true, measure: embeddedStart},
+		{key: "test-python", title: "the Python package: a broker, a clean virtual host (medians)", sourceOnly: true,
+			fresh: true, with: withWeb, measure: testPackage("python3", "-B", "-c", pythonTimings)},
+		{key: "test-node", title: "the npm package: a broker, a clean virtual host (medians)", sourceOnly: true,
+			fresh: true, with: withWeb, measure: testPackage("node", "-e", nodeTimings)},
 		{key: "binary", title: "size of the binary", leveretOnly: true, once: true, measure: binarySize},
 	}
 }

@@ -244,7 +244,7 @@ func TestKillAndStartAgain(t *testing.T) {
 
 // TestEmbeddedRows checks the rows that measure the broker inside this process, and the binary.
 func TestEmbeddedRows(t *testing.T) {
-	out, progress, err := runBench(t, "-rows", "embedded-start,binary", "-runs", "1")
+	out, progress, err := runBench(t, "-rows", "embedded-start,test-python,test-node,binary", "-runs", "1")
 	if err != nil || strings.Contains(out, "FAILED") || strings.Contains(out, "NOT MEASURED") {
 		t.Fatalf("%v\n%s\n%s", err, out, progress)
 	}

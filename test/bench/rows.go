@@ -32,7 +32,7 @@ type row struct {
 	onceOnRabbitMQ  bool
 	optional        bool // runs only on request, because it needs much disk space or an object store
 	leveretOnly     bool // skips RabbitMQ
-	inProcess       bool // measures the source that this program was built from, so it skips the other builds
+	sourceOnly      bool // measures the source that this program was built from, so it skips the other builds
 	defaultQueues   bool // needs classic queues that are replicated, so it skips lastPlainBuild
 	nats, mosquitto bool // also measures that peer
 }

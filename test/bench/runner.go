@@ -154,7 +154,7 @@ func (r *runner) round(ctx context.Context, o *outcome, i int) {
 		o.runs[name] = append(o.runs[name], metrics)
 	}
 	w, builds := o.row, slices.Clone(r.builds)
-	if w.inProcess {
+	if w.sourceOnly {
 		builds = builds[:1]
 	}
 	builds = slices.DeleteFunc(builds, func(p *product) bool { return w.defaultQueues && p.name == lastPlainBuild })

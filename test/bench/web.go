@@ -30,7 +30,11 @@ func webRows() []row {
 // get sends a GET request to one of the broker's ports. It returns the body and
 // the time in milliseconds until all of it was received.
 func (b *broker) get(ctx context.Context, port int, path string) (body []byte, took float64, err error) {
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+address(port)+path, nil)
+	return b.request(ctx, http.MethodGet, port, path)
+}
+
+func (b *broker) request(ctx context.Context, method string, port int, path string) (body []byte, took float64, _ error) {
+	r, err := http.NewRequestWithContext(ctx, method, "http://"+address(port)+path, nil)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -42,7 +46,7 @@ func (b *broker) get(ctx context.Context, port int, path string) (body []byte, t
 	}
 	defer resp.Body.Close()
 	body, err = io.ReadAll(resp.Body)
-	if resp.StatusCode != http.StatusOK {
+	if resp.StatusCode >= http.StatusMultipleChoices {
 		err = fmt.Errorf("%s: %s", path, resp.Status)
 	}
 	return body, float64(time.Since(began).Microseconds()) / 1e3, err
