@@ -54,7 +54,7 @@ export interface VirtualHost {
   readonly url: string
   /** Creates the queues, exchanges, bindings, policies and schedules of the definitions in this virtual host. */
   loadDefinitions(definitions: Definitions): Promise<void>
-  /** Returns the number of messages that are ready for delivery, without unacknowledged and delayed ones. */
+  /** Returns the number of messages in a queue, including unacknowledged and delayed ones. */
   queueLength(queue: string): Promise<number>
   setFault(name: string, rule: FaultRule): Promise<void>
   /** Deletes a fault rule, which also ends its running action. */
@@ -68,8 +68,11 @@ export interface Broker extends VirtualHost {
   readonly urls: URLs
   /** Creates a virtual host that has only the definitions given to start(). */
   vhost(options?: Pick<Options, 'test'>): Promise<VirtualHost>
-  /** Advances the clock of all virtual hosts, and returns the new time. */
-  advanceClock(milliseconds: number): Promise<Date>
+  /**
+   * Advances the clock of all virtual hosts, and returns the new time. Before each timer, consumers get consumerWait
+   * milliseconds of real time to acknowledge a delivery. The default is 1,000.
+   */
+  advanceClock(milliseconds: number, consumerWait?: number): Promise<Date>
   /** Calls the HTTP API as guest, and returns the decoded response. The path follows "/api/". */
   api(method: string, path: string, body?: unknown): Promise<any>
   /** Returns the last 1,000 lines of the broker's log. */

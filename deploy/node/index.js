@@ -108,7 +108,7 @@ class VirtualHost {
    */
   async queueLength(queue) {
     await this.broker.advanceClock(0) // the broker first handles what clients have sent
-    return (await this.broker.api('GET', path('queues', this.name, queue))).messages_ready
+    return (await this.broker.api('GET', path('queues', this.name, queue))).messages
   }
 
   /**
@@ -189,9 +189,10 @@ class Broker extends VirtualHost {
     return endWith(test, vhost)
   }
 
-  /** @param {number} milliseconds */
-  async advanceClock(milliseconds) {
-    return new Date((await this.api('POST', 'leveret/clock/advance', { ms: Math.round(milliseconds) })).now)
+  /** @type {types.Broker['advanceClock']} */
+  async advanceClock(milliseconds, consumerWait) {
+    const request = { ms: Math.round(milliseconds), consumer_wait_ms: consumerWait }
+    return new Date((await this.api('POST', 'leveret/clock/advance', request)).now)
   }
 
   /** @type {types.Broker['api']} */

@@ -21,10 +21,13 @@ from pathlib import Path
 from typing import IO, Any, Union
 from urllib.parse import quote, urlsplit
 
-__all__ = ["Broker", "Definitions", "LeveretError", "VirtualHost", "start"]
+__all__ = ["Broker", "Definitions", "Duration", "LeveretError", "VirtualHost", "start"]
 
 Definitions = Union[Mapping[str, Any], str, "os.PathLike[str]"]
 """Definitions in the format of RabbitMQ's export, or the path of a JSON file with them."""
+
+Duration = Union[datetime.timedelta, float]
+"""A timedelta, or a number of seconds."""
 
 _BINARY = Path(__file__).parent / "bin" / ("leveret.exe" if os.name == "nt" else "leveret")
 _HEADERS = {"Authorization": "Basic Z3Vlc3Q6Z3Vlc3Q=", "Content-Type": "application/json"}  # guest:guest
@@ -61,6 +64,10 @@ def _read(definitions: Definitions) -> bytes:
     return json.dumps(definitions).encode() if isinstance(definitions, Mapping) else Path(definitions).read_bytes()
 
 
+def _milliseconds(duration: Duration) -> int:
+    return round(1000 * (duration.total_seconds() if isinstance(duration, datetime.timedelta) else duration))
+
+
 def _path(*segments: str) -> str:
     return "/".join(quote(segment, safe="") for segment in segments)
 
@@ -90,9 +97,9 @@ class VirtualHost:
             raise LeveretError("definitions were skipped: " + "; ".join(skipped))
 
     def queue_length(self, queue: str) -> int:
-        """Return the number of messages that are ready for delivery, without unacknowledged and delayed ones."""
+        """Return the number of messages in a queue, including unacknowledged and delayed ones."""
         self.broker.advance_clock(0)  # the broker first handles what clients have sent
-        return int(self.broker.api("GET", _path("queues", self.name, queue))["messages_ready"])
+        return int(self.broker.api("GET", _path("queues", self.name, queue))["messages"])
 
     def set_fault(self, name: str, **rule: object) -> None:
         """Set a fault rule, as in set_fault("flaky", on="publish", do="nack", times=1)."""
@@ -163,11 +170,16 @@ class Broker(VirtualHost):
             vhost._load(self._definitions)
         return vhost
 
-    def advance_clock(self, by: datetime.timedelta | float) -> datetime.datetime:
-        """Advance the clock of all virtual hosts by a timedelta or a number of seconds, and return the new time."""
-        seconds = by.total_seconds() if isinstance(by, datetime.timedelta) else by
-        self._clock_moved |= seconds > 0
-        now = self.api("POST", "leveret/clock/advance", {"ms": round(seconds * 1000)})["now"]
+    def advance_clock(self, by: Duration, consumer_wait: Duration | None = None) -> datetime.datetime:
+        """Advance the clock of all virtual hosts, and return the new time.
+
+        Before each timer, consumers get consumer_wait of real time to acknowledge a delivery. The default is a second.
+        """
+        request = {"ms": _milliseconds(by)}
+        if consumer_wait is not None:
+            request["consumer_wait_ms"] = _milliseconds(consumer_wait)
+        self._clock_moved |= request["ms"] > 0
+        now = self.api("POST", "leveret/clock/advance", request)["now"]
         return datetime.datetime.fromtimestamp(now / 1000, datetime.timezone.utc)
 
     def api(self, method: str, path: str, body: object = None) -> Any:

@@ -51,7 +51,7 @@ def leveret_vhost(_leveret_shared: dict[str, leveret.Broker],
             broker.stop()
 
 
-@pytest.hookimpl(hookwrapper=True)
+@pytest.hookimpl(hookwrapper=True)  # type: ignore[misc]
 def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     """Add the log of each broker that a fixture has given to a failed test."""
     report = (yield).get_result()

@@ -35,7 +35,7 @@ test('a nightly schedule runs three times in three days', async (t) => {
     if (++runs === 3) resolve()
   }, 5)))
   await channel.checkQueue('reports')
-  const now = await broker.advanceClock(3 * 86_400_000)
+  const now = await broker.advanceClock(3 * 86_400_000, 30_000)
   await done
   assert.ok(now > Date.now() + 2 * 86_400_000)
   assert.equal((await channel.checkQueue('reports')).consumerCount, 1)

@@ -60,7 +60,7 @@ def test_nightly_schedule_with_a_working_consumer(leveret_vhost):
     worker.start()
     while not leveret_vhost.broker.api("GET", f"consumers/{leveret_vhost.name}"):
         time.sleep(0.001)
-    leveret_vhost.broker.advance_clock(3 * DAY)
+    leveret_vhost.broker.advance_clock(3 * DAY, consumer_wait=30)
     worker.join()
     assert runs == [b"report"] * 3
     assert channel.queue_declare("reports", passive=True).method.message_count == 0
