@@ -5,6 +5,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	amqp "github.com/rabbitmq/amqp091-go"
@@ -86,6 +87,7 @@ func (a *advancing) work(d time.Duration, next func() (settle func(), ok bool)) 
 			settle()
 		}
 	})
+	synctest.Wait() // until the worker waits for a task, or works on one
 }
 
 // consume starts a worker on the queue q. Its settlements fail only on a closed channel, which ends the deliveries.

@@ -14,6 +14,8 @@ import (
 
 // TestGoPages runs the complete programs in the manual's pages on Go, which are the code blocks that start with a
 // package clause. They are outside the module, so they cannot import its internal packages.
+//
+//tier:full failover_test|shop_test
 func TestGoPages(t *testing.T) {
 	if harness.External() {
 		t.Skip("not run against an external broker: the programs start Leveret themselves")
