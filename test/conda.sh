@@ -12,6 +12,8 @@ python-confluent-kafka=2.14.0 kafka-python=2.3.0 python-snappy=0.7.3 lz4=4.4.5 z
 # "conda.sh celery" and "conda.sh celery-5.5" install newer versions of Celery than Debian has.
 [ "$*" != celery ] || set -- python=3.12.15 celery=5.6.3
 [ "$*" != celery-5.5 ] || set -- python=3.12.15 celery=5.5.3
+# Debian has no OpenTelemetry for Python.
+[ "$*" != opentelemetry ] || set -- python=3.12.15 opentelemetry-sdk=1.44.0 pika=1.3.1
 packages=${*:-$packages}
 
 # The name depends on the packages, so a checkout with other versions gets a directory of its own.

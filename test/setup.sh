@@ -23,6 +23,8 @@ gcc                                         gcc
 /usr/lib/python3/dist-packages/pytest       python3-pytest
 /usr/lib/python3/dist-packages/xdist        python3-pytest-xdist
 /usr/lib/python3/dist-packages/mypy         python3-mypy
+/usr/lib/python3/dist-packages/psycopg2     python3-psycopg2
+/usr/lib/postgresql/*/bin/initdb            postgresql
 /usr/bin/php                                php-cli
 /usr/share/php/PhpAmqpLib/autoload.php      php-amqplib
 /usr/bin/ruby                               ruby
@@ -103,6 +105,9 @@ if [ -n "$packages" ]; then
 	if [[ " $packages " = *" samba "* ]]; then # its services would start at the next boot
 		systemctl disable --quiet smbd nmbd samba-ad-dc || echo "setup: could not disable Samba's services" >&2
 	fi
+	if [[ " $packages " = *" postgresql "* ]]; then
+		systemctl disable --quiet postgresql || echo "setup: could not disable PostgreSQL's service" >&2
+	fi
 	packages=$(missing | xargs)
 	if [ -n "$packages" ]; then
 		echo "setup: could not install: $packages" >&2
@@ -116,6 +121,7 @@ test/conda.sh >/dev/null
 test/conda.sh aiokafka >/dev/null
 test/conda.sh celery >/dev/null
 test/conda.sh celery-5.5 >/dev/null
+test/conda.sh opentelemetry >/dev/null
 test/rabbitmq4.sh >/dev/null
 # RabbitMQ is unpacked, not installed. The download fails while the package lists are missing or stale.
 test/rabbitmq.sh >/dev/null 2>&1 || { apt-get update -q >/dev/null; test/rabbitmq.sh >/dev/null; }

@@ -3,10 +3,8 @@ package clients
 import (
 	"flag"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
 )
@@ -39,11 +37,7 @@ func TestCeleryRateLimit(t *testing.T) {
 func TestCeleryTaskControl(t *testing.T) {
 	t.Parallel()
 	requireInstalled(t, "python3-celery", python, "/usr/lib/python3/dist-packages/celery")
-	conda, err := exec.Command("../conda.sh", "celery").Output()
-	if err != nil {
-		t.Fatalf("test/conda.sh: %v; run test/setup.sh first", err)
-	}
-	interpreters := map[string]string{"debian": python, "conda-forge": strings.TrimSpace(string(conda)) + "/python"}
+	interpreters := map[string]string{"debian": python, "conda-forge": condaPrograms(t, "celery") + "/python"}
 	for name, python := range interpreters {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
