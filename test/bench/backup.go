@@ -54,7 +54,8 @@ func (n cluster) measureBackup(ctx context.Context, size int, encrypted bool) ([
 		}
 		defer c.Close()
 		_, err = ch.QueueDeclare(objectName(i), true, false, false, false, arguments)
-		if err = errors.Join(err, ch.Confirm(false), publishSized(ch, objectName(i), size*20/len(n), 50_000)); err != nil {
+		err = errors.Join(err, ch.Confirm(false), publishSized(ch, objectName(i), size*20/len(n), 50_000))
+		if err != nil {
 			return nil, err
 		}
 		if copying = append(copying, b.dir); i == 0 {

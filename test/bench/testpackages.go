@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// These programs get the checkout and the binary. They print the median milliseconds for a start, and for a virtual host
-// that is created and deleted.
+// These programs get the checkout and the binary. They print the median milliseconds for a start, and for a virtual
+// host that is created and deleted.
 const (
 	pythonTimings = `
 import statistics, sys, time

@@ -33,7 +33,7 @@ func (b *broker) get(ctx context.Context, port int, path string) (body []byte, t
 	return b.request(ctx, http.MethodGet, port, path)
 }
 
-func (b *broker) request(ctx context.Context, method string, port int, path string) (body []byte, took float64, _ error) {
+func (b *broker) request(ctx context.Context, method string, port int, path string) ([]byte, float64, error) {
 	r, err := http.NewRequestWithContext(ctx, method, "http://"+address(port)+path, nil)
 	if err != nil {
 		return nil, 0, err
@@ -45,7 +45,7 @@ func (b *broker) request(ctx context.Context, method string, port int, path stri
 		return nil, 0, err
 	}
 	defer resp.Body.Close()
-	body, err = io.ReadAll(resp.Body)
+	body, err := io.ReadAll(resp.Body)
 	if resp.StatusCode >= http.StatusMultipleChoices {
 		err = fmt.Errorf("%s: %s", path, resp.Status)
 	}
