@@ -91,12 +91,14 @@ func (c *request) replicaNode() (string, error) {
 	return b.getString("node")
 }
 
-// quorumStatus lists the replicas of a queue. An unreplicated queue has no Raft log, so its indexes
-// are 0.
+// quorumStatus lists the replicas of a quorum queue or a replicated classic queue. An unreplicated queue has no Raft
+// log, so its indexes are 0.
 func (c *request) quorumStatus() error {
-	q, err := c.findQuorumQueue()
-	if err != nil {
-		return err
+	q, ok := c.broker().Views.QueueOrState(c.vhost(), c.vars["queue"])
+	if !ok || q.Type() != classic || q.SingleCopy() {
+		if _, err := c.findQuorumQueue(); err != nil {
+			return err
+		}
 	}
 	if rs := c.broker().Nodes.ReplicasOf(&q.Queue); len(rs) > 0 {
 		return c.respond(replicaStatusRows(rs))

@@ -293,3 +293,18 @@ func TestReplicationDoesNotRestAtTwoVoters(t *testing.T) {
 		})
 	}
 }
+
+func TestToolsShowDefaultReplicas(t *testing.T) { testcluster.Run(t, testToolsShowDefaultReplicas) }
+
+func testToolsShowDefaultReplicas(t *testing.T) {
+	nodes := startCluster(t, 3)
+	nodes[0].open().Declare("work", true, nil)
+	nodes[0].awaitOnlineReplicas(3, "work")
+	for command, want := range map[string]int{"ctl list_queues leader": 1, "ctl list_queues members": 3,
+		"ctl list_queues online": 3, "queues quorum_status work": 3} {
+		output, err := nodes[1].runCommand("leveret " + command + " --quiet --data-dir " + nodes[1].Dir())
+		if err != nil || strings.Count(output, "@") != want {
+			t.Errorf("%s does not name %d nodes: %v\n%s", command, want, err, output)
+		}
+	}
+}

@@ -336,9 +336,9 @@ func (l *listing) print(r *run) error {
 		fields += ",state,node"
 	}
 	addLeaders := l.name == "list_queues" && slices.ContainsFunc(columns,
-		func(c column) bool { return c.name == "leader" || c.name == "members" }) && r.isRabbitMQ4()
+		func(c column) bool { return c.name == "leader" || c.name == "members" || c.name == "online" })
 	if addLeaders {
-		fields += ",type,node"
+		fields += ",type,node,state,recoverable_slaves,slave_nodes"
 	}
 	rows, err := r.list(l.path(r) + "?columns=" + url.QueryEscape(fields))
 	switch {
@@ -353,18 +353,24 @@ func (l *listing) print(r *run) error {
 		return err
 	}
 	if addLeaders {
-		addClassicLeaders(rows)
+		addClassicReplicas(rows, r.isRabbitMQ4())
 	}
 	show(columns, rows)
 	return nil
 }
 
-// addClassicLeaders makes the node of each classic queue its leader and only member. RabbitMQ 4's
-// tools report this, although its API does not.
-func addClassicLeaders(rows []Table) {
+// addClassicReplicas fills in the replicas of classic queues, which the API reports as mirrors. RabbitMQ 4's tools also
+// make the node of an unreplicated queue its leader and only member.
+func addClassicReplicas(rows []Table, unreplicatedToo bool) {
 	for i, q := range rows {
-		if q.text("type") == "classic" {
-			rows[i] = append(q, Pair{"leader", q.get("node")}, Pair{"members", []any{q.get("node")}})
+		followers, _ := q.get("recoverable_slaves").([]any)
+		if q.text("type") != "classic" || len(followers) == 0 && !unreplicatedToo {
+			continue
+		}
+		leader := []any{q.get("node")}
+		rows[i] = append(q, Pair{"leader", leader[0]}, Pair{"members", slices.Concat(leader, followers)})
+		if online, ok := q.get("slave_nodes").([]any); ok && q.text("state") != "down" {
+			rows[i] = append(rows[i], Pair{"online", slices.Concat(leader, online)})
 		}
 	}
 }

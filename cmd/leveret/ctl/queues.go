@@ -101,7 +101,7 @@ func (p *queuePatterns) compile(r *run) (matches func(vhost, name string) bool, 
 
 var quorumStatusCommand = command{
 	use:     "quorum_status QUEUE",
-	short:   "Show the Raft state of each replica of a quorum queue",
+	short:   "Show the Raft state of each replica of a queue",
 	example: "quorum_status orders --vhost shop",
 	do:      quorumStatus,
 }
