@@ -4,13 +4,14 @@
 const { spawn } = require('node:child_process')
 const { randomBytes } = require('node:crypto')
 const { readFileSync } = require('node:fs')
-const http = require('node:http')
+const { connect } = require('node:net')
 const { join } = require('node:path')
 
 /** @import * as types from './index.d.ts' */
 /** @import { Socket } from 'node:net' */
 
 const binary = join(__dirname, 'bin', process.platform === 'win32' ? 'leveret.exe' : 'leveret')
+const guest = `Basic ${Buffer.from('guest:guest').toString('base64')}`
 const logLines = 1000
 // An export has these sections, which an import into one virtual host skips.
 const brokerSections = ['vhosts', 'users', 'permissions', 'topic_permissions', 'global_parameters']
@@ -70,6 +71,8 @@ function endWith(test, vhost) {
 
 /** @implements {types.VirtualHost} */
 class VirtualHost {
+  #deleted = false
+
   /**
    * @param {string} name
    * @param {Broker} [broker]
@@ -125,7 +128,8 @@ class VirtualHost {
   }
 
   async stop() {
-    if (running.has(this.broker)) {
+    if (running.has(this.broker) && !this.#deleted) {
+      this.#deleted = true
       await this.broker.api('DELETE', path('vhosts', this.name))
     }
   }
@@ -149,7 +153,8 @@ class Broker extends VirtualHost {
   constructor(program, flags, definitions) {
     super('/')
     this.#definitions = definitions
-    this.#child = spawn(program, ['test-server', ...flags]) // it stops when its standard input closes
+    // The broker stops when its standard input closes. It is detached, so that it still serves the teardown after Ctrl-C.
+    this.#child = spawn(program, ['test-server', ...flags], { detached: true, windowsHide: true })
     this.#closed = new Promise(resolve => this.#child.on('close', resolve).on('error', resolve))
     this.#child.stderr.setEncoding('utf8').on('data', text => {
       this.#lines = this.#lines.concat((this.#lines.pop() + text).split('\n')).slice(-logLines - 1)
@@ -169,7 +174,8 @@ class Broker extends VirtualHost {
     }
     this.urls = JSON.parse(line)
     running.add(this)
-    this.#handles().forEach(handle => handle.unref()) // a broker that nobody stops must not keep the tests running
+    // A broker that nobody stops must not keep the tests running. Bun's pipes lack this method.
+    this.#handles().forEach(handle => handle.unref?.())
     if (this.#definitions) {
       await this.load(this.#definitions)
     }
@@ -197,18 +203,17 @@ class Broker extends VirtualHost {
 
   /** @type {types.Broker['api']} */
   async api(method, path, body) {
-    const data = body === undefined || Buffer.isBuffer(body) ? body : JSON.stringify(body)
-    const options = { method, auth: 'guest:guest', agent: false, headers: { 'content-type': 'application/json' } }
-    /** @type {http.IncomingMessage} */
-    const response = await new Promise((resolve, reject) => {
-      http.request(`${this.urls.http}/api/${path}`, options, resolve).on('error', reject).end(data)
-    })
-    let text = ''
-    for await (const chunk of response.setEncoding('utf8')) {
-      text += chunk
-    }
-    if (Number(response.statusCode) >= 400) {
-      throw new Error(`${method} /api/${path}: ${response.statusCode} ${text.trim()}`)
+    // Tools such as nock and MSW intercept node:http and fetch. An HTTP/1.0 response simply ends with its connection.
+    const data = Buffer.isBuffer(body) ? body : Buffer.from(JSON.stringify(body) ?? '')
+    const url = new URL(`/api/${path}`, this.urls.http)
+    const socket = connect(Number(url.port), url.hostname).setEncoding('utf8')
+    socket.write(Buffer.concat([Buffer.from(`${method} ${url.pathname}${url.search} HTTP/1.0\r\nHost: ${url.host}\r\n` +
+      `Authorization: ${guest}\r\nContent-Type: application/json\r\nContent-Length: ${data.length}\r\n\r\n`), data]))
+    const response = (await socket.toArray()).join('')
+    const status = Number(response.split(' ', 2)[1])
+    const text = response.slice(response.indexOf('\r\n\r\n')).trim()
+    if (!(status < 300)) {
+      throw new Error(`${method} /api/${path}: ${status || 'no response'} ${text}`)
     }
     return text ? JSON.parse(text) : undefined
   }
@@ -219,7 +224,7 @@ class Broker extends VirtualHost {
 
   async stop() {
     running.delete(this)
-    this.#handles().forEach(handle => handle.ref())
+    this.#handles().forEach(handle => handle.ref?.())
     this.#child.stdin.destroy()
     await this.#closed
   }

@@ -39,7 +39,7 @@ func testPackages(t *testing.T, files string) {
 		}
 		expectOutput(t, dir, `/usr/bin/python3 -m venv --system-site-packages --without-pip .venv; . .venv/bin/activate
 			pip() { python -m pip "$@"; }
-			`+blocks["sh"][0]+`python -m pytest -n 2`, "14 passed")
+			`+blocks["sh"][0]+`python -m pytest -n 2`, "15 passed")
 	})
 
 	t.Run("node", func(t *testing.T) {

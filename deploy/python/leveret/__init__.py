@@ -10,13 +10,13 @@ from __future__ import annotations
 
 import collections
 import datetime
-import http.client
 import json
 import os
 import subprocess
 import sys
 import threading
 from collections.abc import Iterable, Mapping
+from http.client import HTTPConnection  # by name, so that vcrpy does not record and replay our requests
 from pathlib import Path
 from typing import IO, Any, Union
 from urllib.parse import quote, urlsplit
@@ -78,6 +78,7 @@ class VirtualHost:
     def __init__(self, broker: Broker, name: str) -> None:
         self.broker = broker
         self.name = name
+        self._stopped = False
 
     @property
     def url(self) -> str:
@@ -111,7 +112,9 @@ class VirtualHost:
 
     def stop(self) -> None:
         """Delete the virtual host with its messages, and close its connections."""
-        self.broker.api("DELETE", _path("vhosts", self.name))
+        if not self._stopped and not self.broker._stopped:
+            self._stopped = True
+            self.broker.api("DELETE", _path("vhosts", self.name))
 
     def __enter__(self) -> VirtualHost:
         return self
@@ -185,7 +188,7 @@ class Broker(VirtualHost):
     def api(self, method: str, path: str, body: object = None) -> Any:
         """Call the HTTP API as guest, and return the decoded response. The path follows "/api/"."""
         data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        connection = http.client.HTTPConnection(urlsplit(self.urls["http"]).netloc)
+        connection = HTTPConnection(urlsplit(self.urls["http"]).netloc)
         try:
             connection.request(method, "/api/" + path, data, _HEADERS)
             response = connection.getresponse()
@@ -202,6 +205,7 @@ class Broker(VirtualHost):
 
     def stop(self) -> None:
         """Stop the broker, which discards its messages."""
+        self._stopped = True
         self._stdin.close()
         _pipes.discard(self._stdin)
         try:

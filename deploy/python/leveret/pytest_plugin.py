@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Generator, Iterator
 from typing import Any
 
@@ -25,7 +26,7 @@ def leveret_broker(leveret_options: dict[str, Any]) -> Iterator[leveret.Broker]:
 
 @pytest.fixture(scope="session")
 def _leveret_shared() -> Iterator[dict[str, leveret.Broker]]:
-    """The shared brokers, by their options."""
+    """The shared brokers, by process and options."""
     brokers: dict[str, leveret.Broker] = {}
     yield brokers
     for broker in brokers.values():
@@ -36,14 +37,14 @@ def _leveret_shared() -> Iterator[dict[str, leveret.Broker]]:
 def leveret_vhost(_leveret_shared: dict[str, leveret.Broker],
                   leveret_options: dict[str, Any]) -> Iterator[leveret.VirtualHost]:
     """A clean virtual host, on a broker that the tests of this process share."""
-    key = repr(leveret_options)
+    key = f"{os.getpid()} {leveret_options}"  # a forked test could not tell its parent that it has moved the clock
     broker = _leveret_shared.pop(key, None) or leveret.start(**leveret_options)
     reusable = False
     try:
         broker._lines.clear()
         with broker.vhost() as vhost:
             yield vhost
-        reusable = not broker._clock_moved  # the next test expects the real time
+        reusable = not broker._stopped and not broker._clock_moved  # the next test expects the real time
     finally:
         if reusable:
             _leveret_shared[key] = broker

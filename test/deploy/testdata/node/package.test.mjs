@@ -2,6 +2,7 @@
 import assert from 'node:assert'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
+import http from 'node:http'
 import { connect } from 'node:net'
 import { test } from 'node:test'
 import amqp from 'amqplib'
@@ -23,7 +24,9 @@ test('virtual hosts are separate', async (t) => {
   await a.clearFault('all')
   channel.sendToQueue('reports', Buffer.from('a'))
   await channel.waitForConfirms()
+  t.mock.method(http, 'request', () => assert.fail('a tool such as nock would refuse this request'))
   assert.deepEqual([await a.queueLength('reports'), await b.queueLength('reports')], [1, 0])
+  await b.stop() // and again when the test ends
 })
 
 test('a nightly schedule runs three times in three days', async (t) => {

@@ -32,6 +32,13 @@ def test_vhost_is_clean_and_has_the_real_time(leveret_vhost, repetition):
     leveret_vhost.broker.advance_clock(repetition * DAY)
 
 
+def test_stop_before_the_teardown(leveret_vhost):
+    leveret_vhost.stop()
+    leveret_vhost.stop()
+    assert [vhost["name"] for vhost in leveret_vhost.broker.api("GET", "vhosts")] == ["/"]
+    leveret_vhost.broker.stop()
+
+
 def test_fault(leveret_vhost):
     channel = channel_of(leveret_vhost)
     channel.confirm_delivery()
