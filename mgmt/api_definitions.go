@@ -101,6 +101,11 @@ func dropUnsafeFilenameRune(r rune) rune {
 // has none.
 func (c *request) importDefinitions() error {
 	raw := json.RawMessage(bom.Trim(c.body))
+	if forTest, err := c.queryBool("for_test"); err != nil {
+		return err
+	} else if forTest {
+		return c.importForTest(raw)
+	}
 	if err := cmp.Or(c.checkVHost(), c.checkImport(c.vhost(), raw)); err != nil {
 		return err
 	}

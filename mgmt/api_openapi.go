@@ -142,6 +142,7 @@ type routeNote struct {
 type (
 	importQuery struct {
 		DryRun           bool `query:"dry_run"`
+		ForTest          bool `query:"for_test"`
 		PauseRemoteLinks bool `query:"pause_remote_links"`
 		Prune            bool `query:"prune"`
 		Report           bool `query:"report"`

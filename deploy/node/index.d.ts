@@ -1,9 +1,9 @@
 /** Definitions in the format of RabbitMQ's export, or the path of a JSON file with them. */
-export type Definitions = string | URL | Record<string, unknown>
+export type Definitions = string | URL | object
 
 /** The context of a test in node:test or in Vitest. */
 export type TestContext =
-  | { after(hook: () => unknown): void, diagnostic(message: string): void }
+  | { after(hook: () => unknown): void, diagnostic(message: string): void, signal: AbortSignal }
   | { onTestFinished(hook: () => any): void, onTestFailed(hook: () => any): void }
 
 export interface Options {
@@ -54,7 +54,7 @@ export interface VirtualHost {
   readonly url: string
   /** Creates the queues, exchanges, bindings, policies and schedules of the definitions in this virtual host. */
   loadDefinitions(definitions: Definitions): Promise<void>
-  /** Returns the number of messages in a queue, including unacknowledged and delayed ones. */
+  /** Returns the number of messages in a queue, including unacknowledged and scheduled ones. */
   queueLength(queue: string): Promise<number>
   setFault(name: string, rule: FaultRule): Promise<void>
   /** Deletes a fault rule, which also ends its running action. */
@@ -66,8 +66,8 @@ export interface VirtualHost {
 /** A running broker. The methods of VirtualHost apply to its virtual host "/". */
 export interface Broker extends VirtualHost {
   readonly urls: URLs
-  /** Creates a virtual host that has only the definitions given to start(). */
-  vhost(options?: Pick<Options, 'test'>): Promise<VirtualHost>
+  /** Creates a virtual host that has only the definitions given to start(), or returns the existing one of a name. */
+  vhost(options?: Pick<Options, 'test'> | string): Promise<VirtualHost>
   /**
    * Advances the clock of all virtual hosts, and returns the new time. Before each timer, consumers get consumerWait
    * milliseconds of real time to acknowledge a delivery. The default is 1,000.

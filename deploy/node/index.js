@@ -13,19 +13,14 @@ const { join } = require('node:path')
 const binary = join(__dirname, 'bin', process.platform === 'win32' ? 'leveret.exe' : 'leveret')
 const guest = `Basic ${Buffer.from('guest:guest').toString('base64')}`
 const logLines = 1000
-// An export has these sections, which an import into one virtual host skips.
-const brokerSections = ['vhosts', 'users', 'permissions', 'topic_permissions', 'global_parameters']
 
 /** @type {Set<Broker>} The running brokers, whose logs jest.js prints. */
 const running = Reflect.get(globalThis, Symbol.for('leveret.brokers')) ?? new Set()
 
 /** @type {typeof types.start} */
 async function start(options = {}) {
+  checkOptions(options, ['enable', 'config', 'definitions', 'test', 'binary'])
   const { enable = [], config = {}, definitions, test } = options
-  const unknown = Object.keys(options).find(key => !['enable', 'config', 'definitions', 'test', 'binary'].includes(key))
-  if (unknown) {
-    throw new TypeError(`unknown option ${unknown}; expected enable, config, definitions, test or binary`)
-  }
   const flags = [...[enable].flat().map(name => `--enable=${name}`),
     ...Object.entries(config).map(([key, value]) => `--set=${key}=${value}`)]
   const broker = new Broker(options.binary ?? binary, flags, definitions && read(definitions))
@@ -36,6 +31,21 @@ async function start(options = {}) {
     throw error
   }
   return endWith(test, broker)
+}
+
+/**
+ * @param {{test?: object}} options
+ * @param {string[]} known
+ */
+function checkOptions(options, known) {
+  const { test } = options
+  if (typeof options === 'function' || test && !('onTestFinished' in test || 'after' in test && 'signal' in test)) {
+    throw new TypeError('pass the context of a single test as { test: t }; in a hook, omit it and call stop() yourself')
+  }
+  const unknown = Object.keys(options).find(key => !known.includes(key))
+  if (unknown) {
+    throw new TypeError(`unknown option ${unknown}; expected ${known.join(', ')}`)
+  }
 }
 
 /** @param {types.Definitions} definitions */
@@ -59,8 +69,12 @@ function endWith(test, vhost) {
     test.onTestFinished(() => vhost.stop())
     test.onTestFailed(() => console.error(log()))
   } else if (test) {
-    test.after(async () => {
-      await vhost.stop()
+    // node:test runs hooks in the order of registration, and those that close connections must come before the stop.
+    // The signal follows all of them. A broker that stops at the same time takes its virtual hosts along.
+    test.signal.addEventListener('abort', () => vhost.stop().catch(error => {
+      if (running.has(vhost.broker)) throw error
+    }))
+    test.after(() => {
       if (Reflect.get(test, 'passed') === false) {
         log().trimEnd().split('\n').forEach(line => test.diagnostic(line))
       }
@@ -96,12 +110,8 @@ class VirtualHost {
   /** @param {Buffer} definitions */
   async load(definitions) {
     const target = this.name === '/' ? 'definitions' : path('definitions', this.name)
-    /** @type {{warnings: {section: string, name: string, text: string, skipped?: boolean}[]}} */
-    const { warnings } = await this.broker.api('POST', `${target}?report=true`, definitions)
-    const skipped = warnings.filter(w => w.skipped && !(w.section === 'sections' && brokerSections.includes(w.name)))
-      .map(w => `${w.section} ${w.name}: ${w.text}`)
-    if (skipped.length > 0) {
-      throw new Error(`definitions were skipped: ${skipped.join('; ')}`)
+    for (const w of (await this.broker.api('POST', `${target}?for_test=true`, definitions)).warnings) {
+      process.emitWarning(`Leveret: ${w.section} ${w.name}: ${w.text}`)
     }
   }
 
@@ -111,7 +121,7 @@ class VirtualHost {
    */
   async queueLength(queue) {
     await this.broker.advanceClock(0) // the broker first handles what clients have sent
-    return (await this.broker.api('GET', path('queues', this.name, queue))).messages
+    return (await this.broker.api('GET', path('queues', this.name, queue))).messages_stored
   }
 
   /**
@@ -186,18 +196,24 @@ class Broker extends VirtualHost {
   }
 
   /** @type {types.Broker['vhost']} */
-  async vhost({ test } = {}) {
+  async vhost(options = {}) {
+    if (typeof options === 'string') {
+      await this.api('GET', path('vhosts', options))
+      return new VirtualHost(options, this)
+    }
+    checkOptions(options, ['test'])
     const vhost = new VirtualHost(`test-${randomBytes(6).toString('hex')}`, this)
     await this.api('PUT', path('vhosts', vhost.name), {}) // gives guest all permissions in it
     if (this.#definitions) {
       await vhost.load(this.#definitions)
     }
-    return endWith(test, vhost)
+    return endWith(options.test, vhost)
   }
 
   /** @type {types.Broker['advanceClock']} */
   async advanceClock(milliseconds, consumerWait) {
-    const request = { ms: Math.round(milliseconds), consumer_wait_ms: consumerWait }
+    const request = { ms: typeof milliseconds === 'number' ? Math.round(milliseconds) : milliseconds,
+      consumer_wait_ms: consumerWait }
     return new Date((await this.api('POST', 'leveret/clock/advance', request)).now)
   }
 

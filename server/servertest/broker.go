@@ -129,18 +129,24 @@ func (b *Broker) loadDefinitions() error {
 	if file := b.options.DefinitionsFile; file != "" {
 		definitions, err := os.ReadFile(file)
 		if err == nil {
-			_, err = b.call(http.MethodPost, "definitions", definitions)
+			err = b.importDefinitions("definitions", definitions)
 		}
 		if err != nil {
 			return fmt.Errorf("load definitions from %s: %w", file, err)
 		}
 	}
 	if definitions := b.options.Definitions; definitions != "" {
-		if _, err := b.call(http.MethodPost, "definitions", []byte(definitions)); err != nil {
+		if err := b.importDefinitions("definitions", []byte(definitions)); err != nil {
 			return fmt.Errorf("load definitions: %w", err)
 		}
 	}
 	return nil
+}
+
+// importDefinitions fails if an entry is skipped. The broker's log has the other warnings.
+func (b *Broker) importDefinitions(path string, definitions []byte) error {
+	_, err := b.call(http.MethodPost, path+"?for_test=true", definitions)
+	return err
 }
 
 // closeWith closes the broker at the end of a test.

@@ -242,10 +242,14 @@ func TestLogAppearsOnlyAfterAFailure(t *testing.T) {
 func TestMistakesFailTheTest(t *testing.T) {
 	b := servertest.NewBroker(t)
 	for want, test := range map[string]func(testing.TB){
-		`queue "missing"`:            func(t testing.TB) { b.NewVHost(t).QueueLength("missing") },
-		"missing: use virtual host":  func(t testing.TB) { b.VHost(t, "missing") },
-		`no fault rule "missing"`:    func(t testing.TB) { b.NewVHost(t).FaultHits("missing") },
-		`"do" must be nack`:          func(t testing.TB) { b.NewVHost(t).SetFault("f", servertest.Fault{On: "publish", Do: "explode"}) },
+		`queue "missing"`:           func(t testing.TB) { b.NewVHost(t).QueueLength("missing") },
+		"missing: use virtual host": func(t testing.TB) { b.VHost(t, "missing") },
+		`no fault rule "missing"`:   func(t testing.TB) { b.NewVHost(t).FaultHits("missing") },
+		`"do" must be nack`:         func(t testing.TB) { b.NewVHost(t).SetFault("f", servertest.Fault{On: "publish", Do: "explode"}) },
+		"skipped":                   func(t testing.TB) { b.NewVHost(t).LoadDefinitions(`{"queus": []}`) },
+		"one copy cannot hold": func(t testing.TB) {
+			b.NewVHost(t).LoadDefinitions(`{"queues": [{"name": "q", "vhost": "a"}, {"name": "q", "vhost": "b"}]}`)
+		},
 		"load definitions: ":         func(t testing.TB) { b.NewVHost(t).LoadDefinitions("{") },
 		"definitions from none.json": func(t testing.TB) { servertest.NewBroker(t, servertest.Options{DefinitionsFile: "none.json"}) },
 		"set Options.Dir":            func(t testing.TB) { b.Restart(t) },
@@ -258,4 +262,26 @@ func TestMistakesFailTheTest(t *testing.T) {
 	} {
 		expectContains(t, record(t, test), want)
 	}
+}
+
+func TestExportOfARealBroker(t *testing.T) {
+	const export = `{"rabbit_version": "4.2.5", "global_parameters": [{"name": "cluster_name", "value": "shop"}],
+		"users": [{"name": "guest", "password": "secret", "tags": []}, {"name": "app", "password": "app", "tags": []}],
+		"vhosts": [{"name": "/"}, {"name": "shop", "metadata": {"default_queue_type": "quorum"}}],
+		"permissions": [{"user": "app", "vhost": "shop", "configure": ".*", "write": ".*", "read": ".*"},
+			{"user": "guest", "vhost": "/", "configure": "", "write": "", "read": ""}],
+		"queues": [{"name": "orders", "vhost": "shop", "durable": true, "auto_delete": false}]}`
+	b := servertest.NewBroker(t, servertest.Options{Definitions: export})
+	client.Open(t, b.Server().URL()).Declare("q", true, nil)
+	client.Open(t, b.Server().URL()+"shop").Declare("q", true, nil)
+
+	v := b.NewVHost(t)
+	v.LoadDefinitions(export)
+	app := client.Open(t, strings.Replace(v.URL(), "guest:guest", "app:app", 1))
+	testkit.Equal(t, "length", v.QueueLength("orders"), 0)
+	app.Declare("orders", true, map[string]any{"x-queue-type": "quorum"}) // fails if it is a classic queue
+
+	b = servertest.NewBroker(t, servertest.Options{Definitions: `{"metadata": {"description": "one virtual host"},
+		"queues": [{"name": "orders", "durable": true, "auto_delete": false}]}`})
+	testkit.Equal(t, "length", b.VHost(t, "/").QueueLength("orders"), 0)
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/leveretmq/leveret/broker/consumerwait"
+	"github.com/leveretmq/leveret/internal/iolock"
 	"github.com/leveretmq/leveret/queue"
 	"github.com/leveretmq/leveret/server"
 )
@@ -18,7 +19,8 @@ import (
 //
 // Several brokers can share a Clock, either concurrently or across restarts on one data directory.
 type Clock struct {
-	waiter consumerwait.Waiter
+	advancing iolock.Mutex // held during an Advance, so that concurrent calls add up
+	waiter    consumerwait.Waiter
 
 	mu      sync.Mutex // guards the fields below
 	now     time.Time
@@ -76,6 +78,8 @@ func (c *Clock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 // Advance sees only data that has reached the broker's socket. If the client library writes
 // asynchronously, first wait for a reply, such as a publisher confirm.
 func (c *Clock) Advance(d time.Duration) {
+	c.advancing.Lock()
+	defer c.advancing.Unlock()
 	c.mu.Lock()
 	end := c.now.Add(max(d, 0))
 	c.end = end

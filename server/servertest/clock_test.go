@@ -2,6 +2,7 @@ package servertest_test
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 	"time"
 
@@ -194,5 +195,17 @@ func TestDelayByPolicySurvivesRestart(t *testing.T) {
 				t.Fatalf("%d messages after an hour", n)
 			}
 		})
+	}
+}
+
+func TestConcurrentAdvancesAddUp(t *testing.T) {
+	clock, _ := startWithClock(t)
+	var advances sync.WaitGroup
+	for range 4 {
+		advances.Go(func() { clock.Advance(time.Hour) })
+	}
+	advances.Wait()
+	if got := clock.Now().Sub(startTime); got != 4*time.Hour {
+		t.Errorf("the clock has moved by %v, want 4h", got)
 	}
 }

@@ -115,11 +115,12 @@ func (v *VHost) Endpoints() Endpoints {
 }
 
 // LoadDefinitions imports queues, exchanges, bindings, policies and parameters, such as schedules, in the JSON format
-// of a definitions file. They go into this virtual host, whichever one they name. Users and permissions are skipped;
-// load them with Options.Definitions.
+// of a definitions file. They go into this virtual host, whichever one they name, and so do permissions. It fails
+// the test if an entry is skipped.
 func (v *VHost) LoadDefinitions(definitions string) {
 	v.t.Helper()
-	v.call("load definitions", http.MethodPost, api.Path("definitions", v.name), []byte(definitions))
+	err := v.broker.importDefinitions(api.Path("definitions", v.name), []byte(definitions))
+	check(v.t, v.name+": load definitions", err)
 }
 
 // LoadDefinitionsFile is like [VHost.LoadDefinitions] for the contents of a file.
@@ -130,8 +131,9 @@ func (v *VHost) LoadDefinitionsFile(path string) {
 	v.LoadDefinitions(string(definitions))
 }
 
-// QueueLength returns the number of messages in a queue that are ready, unacknowledged or waiting for a retry. It is
-// the field messages of the HTTP API. It fails the test if the queue does not exist.
+// QueueLength returns the number of messages in a queue in any state, including unacknowledged and scheduled ones. It
+// is the field messages_stored of the HTTP API.
+// It fails the test if the queue does not exist.
 //
 // A standalone broker first processes everything that has reached its sockets. In a cluster, QueueLength waits for a
 // queue that is failing over, but it may not yet count an acknowledgement that was just sent.
@@ -142,7 +144,9 @@ func (v *VHost) QueueLength(queue string) int {
 		b.Server().Settle()
 	}
 	for deadline := time.Now().Add(timeout); ; time.Sleep(pollInterval) {
-		var q struct{ Messages *int }
+		var q struct {
+			Messages *int `json:"messages_stored"`
+		}
 		response, err := b.call(http.MethodGet, api.Path("queues", v.name, queue), nil)
 		if !api.HasStatus(err, http.StatusServiceUnavailable) {
 			check(v.t, action, err)

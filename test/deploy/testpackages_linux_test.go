@@ -39,7 +39,7 @@ func testPackages(t *testing.T, files string) {
 		}
 		expectOutput(t, dir, `/usr/bin/python3 -m venv --system-site-packages --without-pip .venv; . .venv/bin/activate
 			pip() { python -m pip "$@"; }
-			`+blocks["sh"][0]+`python -m pytest -n 2`, "15 passed")
+			`+blocks["sh"][0]+`python -m pytest -n 2`, "16 passed")
 	})
 
 	t.Run("node", func(t *testing.T) {
@@ -48,7 +48,7 @@ func testPackages(t *testing.T, files string) {
 		writeFile(t, dir, "manual.test.mjs", blocks["js"][0])
 		writeFile(t, dir, "manual-jest.test.js", blocks["js"][1])
 		expectOutput(t, dir, blocks["sh"][1], "added 1 package")
-		expectOutput(t, dir, "node --test manual.test.mjs package.test.mjs", "pass 6")
+		expectOutput(t, dir, "node --test manual.test.mjs package.test.mjs", "pass 7")
 		for command, summary := range map[string]string{
 			"node --test failing-node.test.mjs": "pass 1",
 			"jest jest.test.js":                 "1 failed, 2 passed",

@@ -51,8 +51,9 @@ outlives the test that started it.`,
 	return c
 }
 
-// fixedKeys matches the settings that a test server would have to ignore.
-var fixedKeys = lazyregexp.New(`(^|\.)(listeners?|tcp|ssl)(\.|$)|^(data_dir|cluster\.|cluster_formation\.)`)
+// fixedKeys matches the settings that a test server would have to ignore, or that would make its URLs wrong.
+var fixedKeys = lazyregexp.New(`(^|\.)(listeners?|tcp|ssl)(\.|$)|^(data_dir|log\.(file|dir)|cluster(_formation)?\.|` +
+	`default_(user|pass|permissions|vhost$)|management\.path_prefix|load_definitions|definitions\.)`)
 
 // testServerConfig loads the configuration from the flags alone, so that a test does not depend on its machine.
 func testServerConfig(plugins, settings []string) (config.Options, error) {
@@ -68,8 +69,8 @@ func testServerConfig(plugins, settings []string) (config.Options, error) {
 		case !ok:
 			errs = append(errs, fmt.Errorf("--set %q: expected KEY=VALUE", text))
 		case fixedKeys().MatchString(key):
-			errs = append(errs, fmt.Errorf("--set %s: a test server is one node in memory, on free ports without TLS; "+
-				"use `leveret server --testing` for this setting", key))
+			errs = append(errs, fmt.Errorf("--set %s: a test server has fixed listeners, files, user and virtual "+
+				"host; use `leveret server --testing` for this setting", key))
 		}
 		src.Flags = append(src.Flags, config.Setting{Key: key, Value: strings.TrimSpace(value), Origin: "--set"})
 	}

@@ -55,6 +55,7 @@ func TestTestServerRefusesSettings(t *testing.T) {
 		"mqtt.allow_anonymous=maybe": "mqtt.allow_anonymous",
 		"listeners.tcp.1=5672":       "use `leveret server --testing`",
 		"management.tcp.port=15672":  "use `leveret server --testing`",
+		"default_user=app":           "use `leveret server --testing`",
 		"data_dir=data":              "use `leveret server --testing`",
 	} {
 		if _, err := testServerConfig([]string{"mqtt"}, []string{setting}); err == nil ||

@@ -15,6 +15,7 @@ import os
 import subprocess
 import sys
 import threading
+import warnings
 from collections.abc import Iterable, Mapping
 from http.client import HTTPConnection  # by name, so that vcrpy does not record and replay our requests
 from pathlib import Path
@@ -31,8 +32,6 @@ Duration = Union[datetime.timedelta, float]
 
 _BINARY = Path(__file__).parent / "bin" / ("leveret.exe" if os.name == "nt" else "leveret")
 _HEADERS = {"Authorization": "Basic Z3Vlc3Q6Z3Vlc3Q=", "Content-Type": "application/json"}  # guest:guest
-# An export has these sections, which an import into one virtual host skips.
-_BROKER_SECTIONS = {"vhosts", "users", "permissions", "topic_permissions", "global_parameters"}
 _LOG_LINES = 1000
 _STOP_SECONDS = 5
 
@@ -91,16 +90,13 @@ class VirtualHost:
 
     def _load(self, definitions: bytes) -> None:
         path = "definitions" if self is self.broker else _path("definitions", self.name)
-        report = self.broker.api("POST", path + "?report=true", definitions)
-        skipped = [f"{w['section']} {w['name']}: {w['text']}" for w in report["warnings"]
-                   if w.get("skipped") and not (w["section"] == "sections" and w["name"] in _BROKER_SECTIONS)]
-        if skipped:
-            raise LeveretError("definitions were skipped: " + "; ".join(skipped))
+        for w in self.broker.api("POST", path + "?for_test=true", definitions)["warnings"]:
+            warnings.warn(f"Leveret: {w['section']} {w['name']}: {w['text']}", stacklevel=3)
 
     def queue_length(self, queue: str) -> int:
-        """Return the number of messages in a queue, including unacknowledged and delayed ones."""
+        """Return the number of messages in a queue, including unacknowledged and scheduled ones."""
         self.broker.advance_clock(0)  # the broker first handles what clients have sent
-        return int(self.broker.api("GET", _path("queues", self.name, queue))["messages"])
+        return int(self.broker.api("GET", _path("queues", self.name, queue))["messages_stored"])
 
     def set_fault(self, name: str, **rule: object) -> None:
         """Set a fault rule, as in set_fault("flaky", on="publish", do="nack", times=1)."""
@@ -165,8 +161,11 @@ class Broker(VirtualHost):
             for line in pipe:
                 self._lines.append(line)
 
-    def vhost(self) -> VirtualHost:
-        """Create a virtual host that has only the definitions given to start(). Use it in a with statement."""
+    def vhost(self, name: str | None = None) -> VirtualHost:
+        """Create a virtual host that has only the definitions given to start(), or return the existing one of a name."""
+        if name is not None:
+            self.api("GET", _path("vhosts", name))
+            return VirtualHost(self, name)
         vhost = VirtualHost(self, "test-" + os.urandom(6).hex())
         self.api("PUT", _path("vhosts", vhost.name), {})  # gives guest all permissions in it
         if self._definitions is not None:

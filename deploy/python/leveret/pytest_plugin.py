@@ -10,6 +10,8 @@ import pytest
 
 import leveret
 
+_in_use: set[leveret.Broker] = set()  # by the fixtures below, which a failing fixture may use without the test
+
 
 @pytest.fixture(scope="session")
 def leveret_options() -> dict[str, Any]:
@@ -21,7 +23,9 @@ def leveret_options() -> dict[str, Any]:
 def leveret_broker(leveret_options: dict[str, Any]) -> Iterator[leveret.Broker]:
     """A broker for this test alone."""
     with leveret.start(**leveret_options) as broker:
+        _in_use.add(broker)
         yield broker
+        _in_use.remove(broker)
 
 
 @pytest.fixture(scope="session")
@@ -42,10 +46,12 @@ def leveret_vhost(_leveret_shared: dict[str, leveret.Broker],
     reusable = False
     try:
         broker._lines.clear()
+        _in_use.add(broker)
         with broker.vhost() as vhost:
             yield vhost
         reusable = not broker._stopped and not broker._clock_moved  # the next test expects the real time
     finally:
+        _in_use.discard(broker)
         if reusable:
             _leveret_shared[key] = broker
         else:
@@ -58,5 +64,5 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, None]:
     report = (yield).get_result()
     if report.failed:
         values = (getattr(item, "funcargs", None) or {}).values()
-        for broker in {value.broker for value in values if isinstance(value, leveret.VirtualHost)}:
+        for broker in _in_use | {value.broker for value in values if isinstance(value, leveret.VirtualHost)}:
             report.sections.append(("Leveret's log", broker.log()))

@@ -44,7 +44,13 @@ test('a nightly schedule runs three times in three days', async (t) => {
   assert.equal((await channel.checkQueue('reports')).consumerCount, 1)
 })
 
-test('mistakes are named', async () => {
+test('the hooks of a test run before the broker stops', async (t) => {
+  const connection = await amqp.connect((await (await start({ test: t })).vhost({ test: t })).url)
+  t.after(() => connection.close())
+})
+
+test('mistakes are named', async (t) => {
+  await assert.rejects(start(t), /{ test: t }/)
   await assert.rejects(start({ enable: 'kafak' }), /did you mean kafka/)
   await assert.rejects(start({ plugins: ['kafka'] }), /unknown option plugins/)
   await assert.rejects(start({ binary: '/missing' }), /ENOENT/)

@@ -39,6 +39,19 @@ def test_stop_before_the_teardown(leveret_vhost):
     leveret_vhost.broker.stop()
 
 
+def test_named_vhost_and_scheduled_message():
+    policy = {"vhost": "shop", "name": "p", "pattern": "", "definition": {"schedule-header": "eta", "mesage-ttl": 1}}
+    with pytest.warns(UserWarning, match="mesage-ttl"):
+        broker = leveret.start(definitions={"vhosts": [{"name": "shop"}], "policies": [policy]})
+    with broker:
+        channel = channel_of(broker.vhost("shop"))
+        channel.queue_declare("q")
+        eta = (broker.advance_clock(0) + DAY).isoformat()
+        channel.basic_publish("", "q", b"", pika.BasicProperties(headers={"eta": eta}))
+        assert channel.basic_get("q")[0] is None
+        assert broker.vhost("shop").queue_length("q") == 1
+
+
 def test_fault(leveret_vhost):
     channel = channel_of(leveret_vhost)
     channel.confirm_delivery()
