@@ -33,8 +33,9 @@ var (
 	accessSections  = []string{"permissions", "topic_permissions"}                          // read-only
 )
 
-// adaptForTest returns definitions for the whole broker. They leave user unchanged, and give it all permissions, so
-// that the test keeps its access. If into is not empty, they are a copy of the file's virtual host under that name.
+// adaptForTest returns definitions for the whole broker. They leave user, if not empty, unchanged and with all
+// permissions, so that the test keeps its access. If into is not empty, they are a copy of the file's virtual host
+// under that name.
 func adaptForTest(raw json.RawMessage, user, into string) (json.RawMessage, error) {
 	var sections definitionEntry
 	lists := map[string][]definitionEntry{}
@@ -52,21 +53,31 @@ func adaptForTest(raw json.RawMessage, user, into string) (json.RawMessage, erro
 	keep := func(section, field string, wanted func(string) bool) {
 		lists[section] = slices.DeleteFunc(lists[section], func(e definitionEntry) bool { return !wanted(e.text(field)) })
 	}
-	isOtherUser := func(name string) bool { return name != user }
+	isOtherUser := func(name string) bool { return user == "" || name != user }
 	keep("users", "name", isOtherUser)
-	source, target := "", cmp.Or(into, "/")
+	for _, section := range accessSections {
+		keep(section, "user", isOtherUser)
+	}
+	target := cmp.Or(into, "/")
+	source, err := onlyVHost(lists)
+	if into == "" && !isOneVHostExport(lists) {
+		source = ""
+	} else if err != nil {
+		return nil, err
+	}
+	if fields := takeVHostFields(sections); len(fields) > 0 && len(lists["vhosts"]) == 0 {
+		lists["vhosts"] = []definitionEntry{fields.set("name", cmp.Or(source, target))}
+	}
 	if into != "" {
-		var err error
-		if source, err = onlyVHost(lists); err != nil {
-			return nil, err
-		}
 		delete(sections, "global_parameters")
 		keep("vhosts", "name", func(name string) bool { return name == source })
 		for _, section := range accessSections {
 			keep(section, "vhost", func(name string) bool { return name == source || name == "" })
 		}
-		for _, e := range lists["vhosts"] {
-			e.set("name", into)
+	}
+	if source != "" {
+		for _, e := range lists["vhosts"] { // the test deletes its copy
+			e.set("name", target)["protected_from_deletion"] = json.RawMessage("false")
 		}
 	}
 	for _, section := range slices.Concat(contentSections, accessSections) {
@@ -76,15 +87,11 @@ func adaptForTest(raw json.RawMessage, user, into string) (json.RawMessage, erro
 			}
 		}
 	}
-	if e := takeVHostFields(sections); len(e) > 0 {
-		lists["vhosts"] = append(lists["vhosts"], e.set("name", target))
-	}
-	for _, section := range accessSections {
-		keep(section, "user", isOtherUser)
-	}
 	for _, e := range lists["vhosts"] {
-		lists["permissions"] = append(lists["permissions"], definitionEntry{}.set("user", user).
-			set("vhost", e.text("name")).set("configure", ".*").set("write", ".*").set("read", ".*"))
+		if user != "" {
+			lists["permissions"] = append(lists["permissions"], definitionEntry{}.set("user", user).
+				set("vhost", e.text("name")).set("configure", ".*").set("write", ".*").set("read", ".*"))
+		}
 	}
 	for name, entries := range lists {
 		if delete(sections, name); len(entries) > 0 {
@@ -97,7 +104,7 @@ func adaptForTest(raw json.RawMessage, user, into string) (json.RawMessage, erro
 // takeVHostFields removes the fields that RabbitMQ's export of one virtual host has beside its sections.
 func takeVHostFields(sections definitionEntry) definitionEntry {
 	e := definitionEntry{}
-	for _, field := range []string{"description", "metadata", "limits"} {
+	for _, field := range []string{"description", "metadata"} {
 		if sections[field] != nil {
 			e[field] = sections[field]
 			delete(sections, field)
@@ -106,23 +113,34 @@ func takeVHostFields(sections definitionEntry) definitionEntry {
 	return e
 }
 
-// onlyVHost returns the virtual host that has the file's contents.
+// isOneVHostExport reports whether the file names a virtual host at most in its policies and parameters.
+func isOneVHostExport(lists map[string][]definitionEntry) bool {
+	declared := slices.Concat(lists["queues"], lists["exchanges"], lists["bindings"])
+	return len(lists["vhosts"]) == 0 && len(declared) > 0 &&
+		!slices.ContainsFunc(declared, func(e definitionEntry) bool { return e.text("vhost") != "" })
+}
+
+// onlyVHost returns the virtual host that has the file's contents, or else its permissions, or else the one that the
+// file lists.
 func onlyVHost(lists map[string][]definitionEntry) (string, error) {
-	found := map[string]bool{}
-	for _, section := range contentSections {
-		for _, e := range lists[section] {
-			found[e.text("vhost")] = true
+	for _, sections := range [][]string{contentSections, accessSections, {"vhosts"}} {
+		found := map[string]bool{}
+		for _, section := range sections {
+			for _, e := range lists[section] {
+				if section != "vhosts" {
+					found[e.text("vhost")] = true
+				} else if name := e.text("name"); name != "/" { // every broker exports that one
+					found[name] = true
+				}
+			}
 		}
-	}
-	delete(found, "")
-	switch names := slices.Sorted(maps.Keys(found)); {
-	case len(names) > 1:
-		return "", badRequest(fmt.Sprintf("the definitions fill the virtual hosts %q, which one copy cannot hold; "+
-			"give the test its own broker, and use these virtual hosts by name", names))
-	case len(names) == 1:
-		return names[0], nil
-	case len(lists["vhosts"]) == 1:
-		return lists["vhosts"][0].text("name"), nil
+		delete(found, "")
+		if names := slices.Sorted(maps.Keys(found)); len(names) == 1 {
+			return names[0], nil
+		} else if len(names) > 1 {
+			return "", badRequest(fmt.Sprintf("the definitions use the virtual hosts %q, which one copy cannot hold; "+
+				"give the test its own broker, and use these virtual hosts by name", names))
+		}
 	}
 	return "/", nil
 }
@@ -134,7 +152,11 @@ func (c *request) importForTest(raw json.RawMessage) error {
 	} else if len(c.query) > 1 {
 		return badField("for_test", "cannot be combined with other parameters")
 	}
-	raw, err := adaptForTest(raw, c.user.Name(), c.vhost())
+	user := c.user.Name()
+	if c.user.IsExternal() || c.user.IsOperator() { // its access does not depend on stored permissions
+		user = ""
+	}
+	raw, err := adaptForTest(raw, user, c.vhost())
 	if err = cmp.Or(err, c.checkImport("", raw)); err != nil {
 		return err
 	}

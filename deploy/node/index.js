@@ -70,10 +70,11 @@ function endWith(test, vhost) {
     test.onTestFailed(() => console.error(log()))
   } else if (test) {
     // node:test runs hooks in the order of registration, and those that close connections must come before the stop.
-    // The signal follows all of them. A broker that stops at the same time takes its virtual hosts along.
-    test.signal.addEventListener('abort', () => vhost.stop().catch(error => {
+    // The signal follows them, except at a timeout. A broker that stops at the same time takes its virtual hosts along.
+    const stop = () => vhost.stop().catch(error => {
       if (running.has(vhost.broker)) throw error
-    }))
+    })
+    test.signal.aborted ? stop() : test.signal.addEventListener('abort', stop)
     test.after(() => {
       if (Reflect.get(test, 'passed') === false) {
         log().trimEnd().split('\n').forEach(line => test.diagnostic(line))
@@ -163,7 +164,7 @@ class Broker extends VirtualHost {
   constructor(program, flags, definitions) {
     super('/')
     this.#definitions = definitions
-    // The broker stops when its standard input closes. It is detached, so that it still serves the teardown after Ctrl-C.
+    // The broker stops when its standard input closes. It is detached, to serve the teardown after Ctrl-C.
     this.#child = spawn(program, ['test-server', ...flags], { detached: true, windowsHide: true })
     this.#closed = new Promise(resolve => this.#child.on('close', resolve).on('error', resolve))
     this.#child.stderr.setEncoding('utf8').on('data', text => {
@@ -184,7 +185,7 @@ class Broker extends VirtualHost {
     }
     this.urls = JSON.parse(line)
     running.add(this)
-    // A broker that nobody stops must not keep the tests running. Bun's pipes lack this method.
+    // A forgotten broker must not keep the tests running. Bun's pipes lack this method.
     this.#handles().forEach(handle => handle.unref?.())
     if (this.#definitions) {
       await this.load(this.#definitions)
@@ -199,7 +200,7 @@ class Broker extends VirtualHost {
   async vhost(options = {}) {
     if (typeof options === 'string') {
       await this.api('GET', path('vhosts', options))
-      return new VirtualHost(options, this)
+      return Object.assign(new VirtualHost(options, this), { async stop() {} }) // the caller does not own it
     }
     checkOptions(options, ['test'])
     const vhost = new VirtualHost(`test-${randomBytes(6).toString('hex')}`, this)

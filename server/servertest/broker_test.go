@@ -267,7 +267,8 @@ func TestMistakesFailTheTest(t *testing.T) {
 func TestExportOfARealBroker(t *testing.T) {
 	const export = `{"rabbit_version": "4.2.5", "global_parameters": [{"name": "cluster_name", "value": "shop"}],
 		"users": [{"name": "guest", "password": "secret", "tags": []}, {"name": "app", "password": "app", "tags": []}],
-		"vhosts": [{"name": "/"}, {"name": "shop", "metadata": {"default_queue_type": "quorum"}}],
+		"vhosts": [{"name": "/"}, {"name": "shop", "metadata": {"default_queue_type": "quorum",
+			"protected_from_deletion": true}}],
 		"permissions": [{"user": "app", "vhost": "shop", "configure": ".*", "write": ".*", "read": ".*"},
 			{"user": "guest", "vhost": "/", "configure": "", "write": "", "read": ""}],
 		"queues": [{"name": "orders", "vhost": "shop", "durable": true, "auto_delete": false}]}`
@@ -282,6 +283,12 @@ func TestExportOfARealBroker(t *testing.T) {
 	app.Declare("orders", true, map[string]any{"x-queue-type": "quorum"}) // fails if it is a classic queue
 
 	b = servertest.NewBroker(t, servertest.Options{Definitions: `{"metadata": {"description": "one virtual host"},
+		"policies": [{"vhost": "shop", "name": "p", "pattern": "", "definition": {"max-length": 2}}],
 		"queues": [{"name": "orders", "durable": true, "auto_delete": false}]}`})
-	testkit.Equal(t, "length", b.VHost(t, "/").QueueLength("orders"), 0)
+	publish(t, client.Open(t, b.Server().URL()), "orders", 3)
+	testkit.Equal(t, "length", b.VHost(t, "/").QueueLength("orders"), 2)
+
+	v = b.NewVHost(t)
+	v.LoadDefinitions(export[:strings.Index(export, `"queues"`)] + `"queues": []}`)
+	client.Open(t, strings.Replace(v.URL(), "guest:guest", "app:app", 1)).Declare("q", true, nil)
 }

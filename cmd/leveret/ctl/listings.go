@@ -363,7 +363,10 @@ func (l *listing) print(r *run) error {
 // make the node of an unreplicated queue its leader and only member.
 func addClassicReplicas(rows []Table, unreplicatedToo bool) {
 	for i, q := range rows {
-		followers, _ := q.get("recoverable_slaves").([]any)
+		followers, isDurable := q.get("recoverable_slaves").([]any)
+		if !isDurable {
+			followers, _ = q.get("slave_nodes").([]any)
+		}
 		if q.text("type") != "classic" || len(followers) == 0 && !unreplicatedToo {
 			continue
 		}

@@ -53,7 +53,7 @@ outlives the test that started it.`,
 
 // fixedKeys matches the settings that a test server would have to ignore, or that would make its URLs wrong.
 var fixedKeys = lazyregexp.New(`(^|\.)(listeners?|tcp|ssl)(\.|$)|^(data_dir|log\.(file|dir)|cluster(_formation)?\.|` +
-	`default_(user|pass|permissions|vhost$)|management\.path_prefix|load_definitions|definitions\.)`)
+	`default_(user$|user_tags|pass$|permissions|vhost$)|management\.path_prefix|load_definitions|definitions\.)`)
 
 // testServerConfig loads the configuration from the flags alone, so that a test does not depend on its machine.
 func testServerConfig(plugins, settings []string) (config.Options, error) {

@@ -89,7 +89,7 @@ class VirtualHost:
         self._load(_read(definitions))
 
     def _load(self, definitions: bytes) -> None:
-        path = "definitions" if self is self.broker else _path("definitions", self.name)
+        path = "definitions" if self.name == "/" else _path("definitions", self.name)
         for w in self.broker.api("POST", path + "?for_test=true", definitions)["warnings"]:
             warnings.warn(f"Leveret: {w['section']} {w['name']}: {w['text']}", stacklevel=3)
 
@@ -162,10 +162,15 @@ class Broker(VirtualHost):
                 self._lines.append(line)
 
     def vhost(self, name: str | None = None) -> VirtualHost:
-        """Create a virtual host that has only the definitions given to start(), or return the existing one of a name."""
+        """Create a virtual host that has only the definitions given to start().
+
+        With a name, return that existing virtual host instead. Its stop() does not delete it.
+        """
         if name is not None:
             self.api("GET", _path("vhosts", name))
-            return VirtualHost(self, name)
+            existing = VirtualHost(self, name)
+            existing._stopped = True
+            return existing
         vhost = VirtualHost(self, "test-" + os.urandom(6).hex())
         self.api("PUT", _path("vhosts", vhost.name), {})  # gives guest all permissions in it
         if self._definitions is not None:
