@@ -51,7 +51,8 @@ func adaptForTest(raw json.RawMessage, user, into string) (json.RawMessage, erro
 		lists[name] = entries
 	}
 	keep := func(section, field string, wanted func(string) bool) {
-		lists[section] = slices.DeleteFunc(lists[section], func(e definitionEntry) bool { return !wanted(e.text(field)) })
+		lists[section] = slices.DeleteFunc(lists[section],
+			func(e definitionEntry) bool { return !wanted(e.text(field)) })
 	}
 	isOtherUser := func(name string) bool { return user == "" || name != user }
 	keep("users", "name", isOtherUser)

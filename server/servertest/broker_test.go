@@ -246,7 +246,7 @@ func TestMistakesFailTheTest(t *testing.T) {
 		"missing: use virtual host": func(t testing.TB) { b.VHost(t, "missing") },
 		`no fault rule "missing"`:   func(t testing.TB) { b.NewVHost(t).FaultHits("missing") },
 		`"do" must be nack`:         func(t testing.TB) { b.NewVHost(t).SetFault("f", servertest.Fault{On: "publish", Do: "explode"}) },
-		"skipped":                   func(t testing.TB) { b.NewVHost(t).LoadDefinitions(`{"queus": []}`) },
+		"skipped":                   func(t testing.TB) { b.NewVHost(t).LoadDefinitions(`{"queus": [{}]}`) },
 		"one copy cannot hold": func(t testing.TB) {
 			b.NewVHost(t).LoadDefinitions(`{"queues": [{"name": "q", "vhost": "a"}, {"name": "q", "vhost": "b"}]}`)
 		},

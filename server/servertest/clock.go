@@ -49,7 +49,8 @@ func (c *Clock) Now() time.Time {
 }
 
 // AfterFunc schedules f to be called by Advance once the clock has moved forward by d. Calling stop
-// cancels the call and reports whether it was still pending. f must not call Advance. AfterFunc implements server.Clock.
+// cancels the call and reports whether it was still pending. f must not call Advance.
+// AfterFunc implements server.Clock.
 func (c *Clock) AfterFunc(d time.Duration, f func()) (stop func() bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -57,8 +57,8 @@ type Options struct {
 	// Clients connect to [server.Server.WebMQTTURL] or [server.Server.WebSTOMPURL].
 	WebMQTT, WebSTOMP string
 	// DefinitionsFile is the path of a definitions file, and Definitions is the JSON text of one. The broker imports
-	// both, in this order, at its first start. They add to the virtual host / and the user guest, who must keep the
-	// password guest and the tag administrator.
+	// both, in this order, at its first start. They add to the virtual host /, and leave the user guest unchanged.
+	// They turn on Testing and HTTP.
 	DefinitionsFile, Definitions string
 	// ConsumerTimeout is how long a consumer may leave a delivery unacknowledged. 0 means 30 minutes, and a negative
 	// value means no limit.
@@ -83,7 +83,7 @@ func Start(t testing.TB, o ...Options) *server.Server {
 	t.Helper()
 	options, b := first(o), new(Broker)
 	if options.Definitions != "" || options.DefinitionsFile != "" {
-		options.HTTP = cmp.Or(options.HTTP, FreePort)
+		options.HTTP, options.Testing = cmp.Or(options.HTTP, FreePort), true
 	}
 	b.configure(options)
 	b.closeWith(t)
