@@ -87,8 +87,6 @@ func pageTables() []pageTable {
 			{"Resident memory with 1,000 idle connections", "idle-connections", "RSS MB"},
 			{"Peak while a million messages of 1 KiB fill and drain a queue", "fill-drain-1k", "RSS MB"},
 			{"Startup until connections are accepted", "cold-start", millis},
-			{"In a Python test: start a broker, and create a clean virtual host", "test-python", "start ms,vhost ms"},
-			{"In a Node.js test: start a broker, and create a clean virtual host", "test-node", "start ms,vhost ms"},
 			{"Restart after `kill -9` with a million messages of 1 KiB", "restart", "warm s"},
 		}},
 	}
