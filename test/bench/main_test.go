@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/leveretmq/leveret/test/harness"
 )
 
 // fakeEnv is the environment variable that makes the test binary act as a fake broker and load
@@ -244,7 +246,7 @@ func TestKillAndStartAgain(t *testing.T) {
 
 // TestEmbeddedRows checks the rows that measure the broker inside this process, and the binary.
 func TestEmbeddedRows(t *testing.T) {
-	out, progress, err := runBench(t, "-rows", "embedded-start,test-python,test-node,binary", "-runs", "1")
+	out, progress, err := runBench(t, "-rows", "embedded-start,binary", "-runs", "1")
 	if err != nil || strings.Contains(out, "FAILED") || strings.Contains(out, "NOT MEASURED") {
 		t.Fatalf("%v\n%s\n%s", err, out, progress)
 	}
@@ -258,5 +260,15 @@ func TestEmbeddedRows(t *testing.T) {
 	}
 	if want := formatValue(float64(info.Size())/1e6, megabytes); !strings.Contains(out, "| "+want+" |") {
 		t.Errorf("the table does not contain %q:\n%s", want, out)
+	}
+}
+
+// TestTestPackageRows needs the real binary, which the packages start themselves.
+func TestTestPackageRows(t *testing.T) {
+	var out strings.Builder
+	err := run(t.Context(), []string{"-no-rabbitmq", "-target", "ours=" + harness.Command(t).Path, "-scratch",
+		t.TempDir(), "-rows", "test-*", "-runs", "1"}, &out, &out)
+	if err != nil || strings.Count(out.String(), "| vhost |") != 2 {
+		t.Fatalf("%v\n%s", err, &out)
 	}
 }
