@@ -14,6 +14,7 @@ import (
 	"github.com/chromedp/chromedp"
 	amqp "github.com/rabbitmq/amqp091-go"
 
+	"github.com/leveretmq/leveret/internal/testkit"
 	"github.com/leveretmq/leveret/internal/testkit/client"
 )
 
@@ -121,26 +122,31 @@ func TestQueueDeletedWhileOpen(t *testing.T) {
 }
 
 // TestNewQueueIsNotShownAsDeleted sends the UI an update that predates the queue. The UI must not
-// conclude that the queue was deleted and redeclared, which would render the page twice.
+// conclude that the queue was deleted and redeclared, which would render the page again and lose typed text.
 func TestNewQueueIsNotShownAsDeleted(t *testing.T) {
 	n := start(t)
 	before := n.callAPI("GET", "leveret/watch?once=true&queue=%252F/orders", "")
 	n.Declare("orders", true, nil)
-	var staleSent atomic.Bool
-	var renders atomic.Int32
+	shown := make(chan struct{})
+	var watches atomic.Int32
 	p := n.openUIBehindProxy("#/queues/%2F/orders", func(w http.ResponseWriter, r *http.Request) bool {
-		if strings.HasSuffix(r.URL.Path, "/orders/messages") {
-			renders.Add(1)
-		}
-		if r.URL.Path != "/api/leveret/watch" || r.FormValue("queue") == "" || staleSent.Swap(true) {
+		if r.URL.Path != "/api/leveret/watch" || r.FormValue("queue") == "" || watches.Add(1) > 1 {
 			return false
 		}
-		_, _ = fmt.Fprintf(w, "data: %s\n\n", before)
+		select {
+		case <-shown:
+			_, _ = fmt.Fprintf(w, "data: %s\n\n", before)
+		case <-r.Context().Done():
+		}
 		return true
 	})
-	p.see("Idle") // from a later update
-	if n := renders.Load(); n != 1 {
-		t.Errorf("the page was rendered %d times, want 1", n)
+	await[bool](p, "the message browser", `!!(window.firstBrowser = document.querySelector("section.messages"))`)
+	close(shown)
+	testkit.Eventually(t, "the UI to ask for more updates", func() bool { return watches.Load() > 1 })
+	n.Publish("orders", amqp.Persistent, "1")
+	p.seeTexts("[data-tab=messages] small", "1")
+	if await[string](p, "the first message browser", `String(firstBrowser.isConnected)`) != "true" {
+		t.Error("the page was rendered again")
 	}
 }
 
