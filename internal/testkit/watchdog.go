@@ -1,12 +1,11 @@
 package testkit
 
 import (
+	"bytes"
 	"context"
-	"fmt"
-	"os"
 	"regexp"
 	"runtime"
-	"strings"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -34,11 +33,9 @@ func startWatchdog(test string) *watchdog {
 				seen, suspects = now, ""
 				continue
 			}
-			buffer := make([]byte, 32<<20)
-			all := string(buffer[:runtime.Stack(buffer, true)])
 			before := suspects
-			if suspects = blockers(all); suspects != "" && suspects == before {
-				fmt.Fprintln(os.Stderr, all)
+			if suspects = blockers(); suspects != "" && suspects == before {
+				debug.SetTraceback("all")
 				panic(test + ": virtual time stands still because of these goroutines; use iolock.Mutex for a lock " +
 					"that is held during I/O, testkit.Dial for sockets, and test/go.sh to build franz-go for virtual time:\n\n" + suspects)
 			}
@@ -69,14 +66,22 @@ func (w *watchdog) stop() {
 
 var waitState = regexp.MustCompile(`\[(sync\.|IO wait|chan |select)`)
 
+// stacks is not on the heap, because a slow machine wakes the watchdog while a test measures the heap.
+var stacks struct {
+	sync.Mutex
+	buffer [32 << 20]byte
+}
+
 // blockers returns the stacks of the goroutines that keep a bubble's time from advancing, or "" if
 // one of them can still run. A slow machine therefore never looks like a hang.
-func blockers(stacks string) (found string) {
-	for stack := range strings.SplitSeq(stacks, "\n\n") {
-		switch state, _, _ := strings.Cut(stack, "\n"); {
-		case !strings.Contains(state, "synctest bubble") || strings.Contains(state, "(durable)"):
-		case waitState.MatchString(state):
-			found += stack + "\n\n"
+func blockers() (found string) {
+	stacks.Lock()
+	defer stacks.Unlock()
+	for stack := range bytes.SplitSeq(stacks.buffer[:runtime.Stack(stacks.buffer[:], true)], []byte("\n\n")) {
+		switch state, _, _ := bytes.Cut(stack, []byte("\n")); {
+		case !bytes.Contains(state, []byte("synctest bubble")) || bytes.Contains(state, []byte("(durable)")):
+		case waitState.Match(state):
+			found += string(stack) + "\n\n"
 		default:
 			return ""
 		}

@@ -16,9 +16,8 @@ func TestWatchdogFindsMutexWaiter(t *testing.T) {
 	mu.Lock()
 	observer.Go(func() {
 		defer mu.Unlock()
-		buffer := make([]byte, 1<<20)
 		for began := time.Now(); time.Since(began) < WaitLimit; time.Sleep(time.Millisecond) {
-			if strings.Contains(blockers(string(buffer[:runtime.Stack(buffer, true)])), "sync.Mutex.Lock") {
+			if strings.Contains(blockers(), "sync.Mutex.Lock") {
 				return
 			}
 		}
@@ -26,4 +25,15 @@ func TestWatchdogFindsMutexWaiter(t *testing.T) {
 	})
 	synctest.Test(t, func(*testing.T) { mu.Lock() })
 	observer.Wait()
+}
+
+// Tests that measure the heap would report the watchdog's memory as a leak.
+func TestWatchdogLeavesHeapAlone(t *testing.T) {
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	blockers()
+	runtime.ReadMemStats(&after)
+	if n := after.TotalAlloc - before.TotalAlloc; n > 16<<10 {
+		t.Errorf("the watchdog allocated %d bytes", n)
+	}
 }
