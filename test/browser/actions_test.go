@@ -91,10 +91,16 @@ func (p *page) seeAtField(label, text string) {
 			.some(id => document.getElementById(id)?.innerText.includes(%q))`, label, text))
 }
 
-// navigate changes the URL fragment.
+// navigate changes the URL fragment, and waits until the old page is gone, because it can have the same buttons.
 func (p *page) navigate(hash string) {
 	p.t.Helper()
-	p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf("location.hash = %q", hash)))
+	p.do(chromedp.Evaluate[chromedp.Void](fmt.Sprintf(`{
+		const url = location.href
+		location.hash = %q
+		window.oldPage = location.href !== url && document.querySelector("#main > .page")
+		undefined
+	}`, hash)))
+	await[bool](p, "the old page to disappear", "!window.oldPage?.isConnected")
 }
 
 // hasButton reports whether a button with the given text is visible.
