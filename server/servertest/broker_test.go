@@ -258,7 +258,7 @@ func TestMistakesFailTheTest(t *testing.T) {
 			servertest.NewCluster(t, servertest.Options{Clock: servertest.NewClock(startTime)})
 		},
 		"NodeName is not supported": func(t testing.TB) { servertest.NewCluster(t, servertest.Options{NodeName: "n"}) },
-		"address already in use":    func(t testing.TB) { servertest.NewBroker(t, servertest.Options{HTTP: b.Server().HTTPAddr()}) },
+		"http listener: listen tcp": func(t testing.TB) { servertest.NewBroker(t, servertest.Options{HTTP: b.Server().HTTPAddr()}) },
 	} {
 		expectContains(t, record(t, test), want)
 	}

@@ -63,7 +63,10 @@ x86_64-w64-mingw32-gcc -shared -nostdlib -Wl,--entry=DllMain -o "$WINEPREFIX/dri
 # Wine rejects the first call with a status that Go does not recognize, so add that status.
 removes=$(go env GOROOT)/src/internal/syscall/windows/at_windows.go
 sed 's/STATUS_NOT_SUPPORTED:/NTStatus(0xC0000002), &/' "$removes" >"$work/at_windows.go"
-echo "{\"Replace\": {\"$removes\": \"$work/at_windows.go\"}}" >"$work/overlay.json"
+# Go also sets two options on each UDP socket, and Wine 8 rejects one of them, so skip both.
+sockets=$(go env GOROOT)/src/net/fd_windows.go
+sed 's/case "udp", "udp4", "udp6":/case "":/' "$sockets" >"$work/fd_windows.go"
+echo "{\"Replace\": {\"$removes\": \"$work/at_windows.go\", \"$sockets\": \"$work/fd_windows.go\"}}" >"$work/overlay.json"
 GOFLAGS+=" -overlay=$work/overlay.json"
 go build -o "$WINEPREFIX/drive_c/leveret.exe" ./cmd/leveret
 
