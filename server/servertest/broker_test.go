@@ -2,6 +2,7 @@ package servertest_test
 
 import (
 	"fmt"
+	"net"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -241,6 +242,10 @@ func TestLogAppearsOnlyAfterAFailure(t *testing.T) {
 
 func TestMistakesFailTheTest(t *testing.T) {
 	b := servertest.NewBroker(t)
+	_, inUse := net.Listen("tcp", b.Server().HTTPAddr()) // its wording depends on the operating system
+	if inUse == nil {
+		t.Fatal("the broker does not hold its HTTP port")
+	}
 	for want, test := range map[string]func(testing.TB){
 		`queue "missing"`:           func(t testing.TB) { b.NewVHost(t).QueueLength("missing") },
 		"missing: use virtual host": func(t testing.TB) { b.VHost(t, "missing") },
@@ -258,7 +263,7 @@ func TestMistakesFailTheTest(t *testing.T) {
 			servertest.NewCluster(t, servertest.Options{Clock: servertest.NewClock(startTime)})
 		},
 		"NodeName is not supported": func(t testing.TB) { servertest.NewCluster(t, servertest.Options{NodeName: "n"}) },
-		"http listener: listen tcp": func(t testing.TB) { servertest.NewBroker(t, servertest.Options{HTTP: b.Server().HTTPAddr()}) },
+		inUse.Error():               func(t testing.TB) { servertest.NewBroker(t, servertest.Options{HTTP: b.Server().HTTPAddr()}) },
 	} {
 		expectContains(t, record(t, test), want)
 	}
