@@ -242,7 +242,8 @@ func TestLogAppearsOnlyAfterAFailure(t *testing.T) {
 
 func TestMistakesFailTheTest(t *testing.T) {
 	b := servertest.NewBroker(t)
-	_, inUse := net.Listen("tcp", b.Server().HTTPAddr()) // its wording depends on the operating system
+	taken := b.Server().HTTPAddr()
+	_, inUse := net.Listen("tcp", taken) // its wording depends on the operating system
 	if inUse == nil {
 		t.Fatal("the broker does not hold its HTTP port")
 	}
@@ -263,7 +264,7 @@ func TestMistakesFailTheTest(t *testing.T) {
 			servertest.NewCluster(t, servertest.Options{Clock: servertest.NewClock(startTime)})
 		},
 		"NodeName is not supported": func(t testing.TB) { servertest.NewCluster(t, servertest.Options{NodeName: "n"}) },
-		inUse.Error():               func(t testing.TB) { servertest.NewBroker(t, servertest.Options{HTTP: b.Server().HTTPAddr()}) },
+		inUse.Error():               func(t testing.TB) { servertest.NewBroker(t, servertest.Options{HTTP: taken}) },
 	} {
 		expectContains(t, record(t, test), want)
 	}
