@@ -21,6 +21,7 @@ type amendment struct {
 	At               int64  // Unix milliseconds
 	By               string
 	User             string `json:",omitempty"` // the publisher of an event, as Session.Worker names it
+	Running          []int  `json:",omitempty"` // the history.Retries of the task's unacknowledged messages
 	DryRun           bool   `json:",omitempty"`
 	Error, Traceback string `json:",omitempty"`
 }
@@ -48,6 +49,9 @@ func (t *Tasks) report(ctx context.Context, q *queue.Queue, items []amendment) (
 			all[i] = SkipWaiting
 		case a.DryRun:
 		default:
+			for _, props := range p.RunningProps {
+				a.Running = append(a.Running, history.Retries(props))
+			}
 			sent, ready.Items = append(sent, i), append(ready.Items, a)
 		}
 	}
@@ -72,38 +76,67 @@ func idsOf(items []amendment) []string {
 	return ids
 }
 
-// retryWindow is how many entries before a task's latest one are searched for a run that has been retried.
-const retryWindow = 100_000
+// How many entries before a task's latest one are searched for the run of an event.
+const (
+	retryWindow    = 100_000 // for a retry, whose successor may have finished long after it
+	overtakeWindow = 4096    // for a result, whose run may have been acknowledged just before an earlier one
+)
+
+// searchAfter returns the Seq after which the entry to amend is. An event does not reach into the archive for it.
+func (a *amendment) searchAfter(localStart uint64) uint64 {
+	window := uint64(overtakeWindow)
+	switch a.Result {
+	case history.Dismissed:
+		window = 0
+	case history.Retried:
+		window = retryWindow
+	}
+	return min(a.Seq-1, max(a.Seq-min(a.Seq, window), localStart))
+}
+
+// pastRun is an entry of the history without its message.
+type pastRun struct {
+	Seq     uint64
+	Outcome history.Outcome
+	retries int
+}
+
+// overtook reports whether r is a retry that has finished while an earlier run of its task was unacknowledged. Celery
+// sends the acknowledgements of one pass of its event loop in any order. The times rule out a reuse of the ID.
+func (r *pastRun) overtook(earlier *pastRun) bool {
+	return r.retries > earlier.retries && r.Seq < earlier.Seq && r.Outcome.FinishedAt >= earlier.Outcome.DeliveredAt
+}
 
 // amend serves amendments.
 func (t *Tasks) amend(ctx context.Context, st *queue.Queue, c *amendments) ([]Verdict, error) {
-	after, entries := ^uint64(0), map[string][]history.Entry{} // newest first, without their contents
-	isRetried := map[string]bool{}
+	store := st.StreamStore()
+	if store == nil {
+		return nil, ErrLeaderChanged
+	}
+	after, entries := ^uint64(0), map[string][]pastRun{} // newest first
+	localStart := store.Status().LocalStart
 	for _, a := range c.Items {
-		if after = min(after, a.Seq-1); a.Result == history.Retried {
-			after, isRetried[string(a.ID)] = min(after, a.Seq-min(a.Seq, retryWindow)), true
-		}
+		after = min(after, a.searchAfter(localStart))
 	}
 	err := t.b.walkHistory(ctx, st, idsOf(c.Items), after, func(e *history.Entry) bool {
 		o := &e.Outcome
 		if o.Queue != c.Queue {
 			return false
 		}
-		entries[o.ID] = append(entries[o.ID], history.Entry{Seq: e.Seq, Outcome: *o})
-		return o.Decides() && (!isRetried[o.ID] || o.AmendsSeq == 0 && len(entries[o.ID]) > 2*queue.MaxEarlierAttempts)
+		entries[o.ID] = append(entries[o.ID], pastRun{e.Seq, *o, history.Retries(e.Content.Props)})
+		return o.Decides() && o.AmendsSeq == 0 && len(entries[o.ID]) > 2*queue.MaxEarlierAttempts
 	})
 	if err != nil {
 		return nil, err
 	}
-	store := st.StreamStore()
-	if store == nil {
+	if st.StreamStore() != store {
 		return nil, ErrLeaderChanged
 	}
 	all := make([]Verdict, len(c.Items))
 	w := amendmentWriter{t: t, st: st, entries: history.NewReader(store), batch: queue.NewBatch()}
 	for i, a := range c.Items {
 		id := string(a.ID)
-		var e *history.Entry
+		var e *pastRun
 		if e, all[i] = a.choose(entries[id]); all[i] != verdictDone {
 			continue
 		}
@@ -111,24 +144,27 @@ func (t *Tasks) amend(ctx context.Context, st *queue.Queue, c *amendments) ([]Ve
 		if err := w.add(ctx, e.Seq, o); err != nil {
 			return nil, err
 		}
-		entries[id] = slices.Insert(entries[id], 0, history.Entry{Seq: e.Seq, Outcome: o}) // for the task's next event
+		entries[id] = slices.Insert(entries[id], 0, pastRun{e.Seq, o, e.retries}) // for the task's next event
 	}
 	return all, w.flush(ctx)
 }
 
 // choose returns the entry to amend, from those of the task, which are newest first.
-func (a *amendment) choose(entries []history.Entry) (*history.Entry, Verdict) {
-	if a.Result == history.Retried { // the oldest run of which nothing is known
-		for i, e := range slices.Backward(entries) {
-			isAmended := func(later history.Entry) bool { return uint64(later.Outcome.AmendsSeq) == e.Seq }
-			o := &e.Outcome
-			if o.Result == history.Acked && a.mayAmend(o) && !slices.ContainsFunc(entries[:i], isAmended) {
-				return &entries[i], verdictDone
+func (a *amendment) choose(entries []pastRun) (*pastRun, Verdict) {
+	runs := a.unreported(entries)
+	if a.Result == history.Retried { // the first run, which may be one that is still unacknowledged
+		var first *pastRun
+		for _, r := range runs {
+			if first == nil || first.overtook(r) {
+				first = r
 			}
 		}
-		return nil, SkipRunning
+		if first == nil || len(a.Running) > 0 && slices.Min(a.Running) < first.retries {
+			return nil, SkipRunning
+		}
+		return first, verdictDone
 	}
-	at := slices.IndexFunc(entries, func(e history.Entry) bool { return e.Outcome.Decides() })
+	at := slices.IndexFunc(entries, func(e pastRun) bool { return e.Outcome.Decides() })
 	if at < 0 {
 		return nil, SkipSuperseded
 	}
@@ -146,7 +182,24 @@ func (a *amendment) choose(entries []history.Entry) (*history.Entry, Verdict) {
 	if !applies || !a.mayAmend(&e.Outcome) {
 		return nil, SkipSuperseded
 	}
-	return e, verdictDone
+	last := e
+	for _, r := range runs {
+		if e.Outcome.Result == history.Acked && r.overtook(e) && r.retries > last.retries {
+			last = r
+		}
+	}
+	return last, verdictDone
+}
+
+// unreported returns the acknowledged runs of which nothing else is known, oldest first.
+func (a *amendment) unreported(entries []pastRun) (runs []*pastRun) {
+	for i, e := range slices.Backward(entries) {
+		isAmended := func(later pastRun) bool { return uint64(later.Outcome.AmendsSeq) == e.Seq }
+		if e.Outcome.Result == history.Acked && a.mayAmend(&e.Outcome) && !slices.ContainsFunc(entries[:i], isAmended) {
+			runs = append(runs, &entries[i])
+		}
+	}
+	return runs
 }
 
 // mayAmend reports whether a is a dismissal, or an event from the user to whom the task was delivered. A failover loses
@@ -156,7 +209,7 @@ func (a *amendment) mayAmend(o *history.Outcome) bool {
 }
 
 // applyTo returns the amended outcome of an entry. A message that no replay will need gets no second copy of its body.
-func (a *amendment) applyTo(e *history.Entry) history.Outcome {
+func (a *amendment) applyTo(e *pastRun) history.Outcome {
 	o := e.Outcome
 	o.Amendment = history.Amendment{AmendsSeq: int64(e.Seq), AmendsResult: o.Result, AmendedAt: a.At, By: a.By,
 		Traceback: a.Traceback}

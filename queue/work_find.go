@@ -74,6 +74,8 @@ type Presence struct {
 	Waiting bool // one is ready, scheduled, retrying or being moved
 	Running bool // one is unacknowledged
 	Parked  bool
+	// RunningProps has the encoded properties of the unacknowledged ones.
+	RunningProps [][]byte
 	// Result is that of the newest one that has finished, but is still being dead-lettered or copied to the history.
 	Result string
 	// DeadLettering is set if one has no place in the order of the history yet, because its dead letter is on its way.
@@ -100,7 +102,7 @@ func Presences(ctx context.Context, q *Queue, ids []string) (found map[string]Pr
 			p := found[id]
 			switch {
 			case m.State == StateUnacked:
-				p.Running = true
+				p.Running, p.RunningProps = true, append(p.RunningProps, slices.Clone(m.Props))
 			case m.State == StateParked:
 				p.Parked = true
 			case m.Result != "":

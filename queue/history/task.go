@@ -1,6 +1,7 @@
 package history
 
 import (
+	"strconv"
 	"strings"
 
 	"github.com/leveretmq/leveret/internal/message"
@@ -14,14 +15,21 @@ const MaxNameBytes = 1024
 
 // Celery's headers.
 const (
-	celeryTask selector.Selector = "header:task"
-	celeryID   selector.Selector = "header:id"
+	celeryTask    selector.Selector = "header:task"
+	celeryID      selector.Selector = "header:id"
+	celeryRetries selector.Selector = "header:retries"
 
 	celeryArgs, celeryKeywordArgs = "argsrepr", "kwargsrepr" // they repeat the body
 )
 
 // IsCeleryTask reports whether a message is a task of Celery, whose workers also acknowledge tasks that have failed.
 func IsCeleryTask(c *queue.Content) bool { return len(celeryTask.Key(c.Route, c.Props, c.Native)) > 0 }
+
+// Retries returns the number of runs that precede the Celery task with the given encoded properties.
+func Retries(props []byte) int {
+	n, _ := strconv.Atoi(string(celeryRetries.Key(nil, props, nil))) // 0 without the header
+	return n
+}
 
 // Finished is the Status of a Celery task that was acknowledged, and whose result is unknown.
 const Finished = "finished"

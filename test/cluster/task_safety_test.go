@@ -77,6 +77,51 @@ func testEventAmendsOnlyItsUsersRun(t *testing.T) {
 	expectOutput(n, "find_task 0", "Task 0: finished")
 }
 
+func TestReplaySendsTheLastRetry(t *testing.T) {
+	for _, restart := range []bool{false, true} {
+		for first, name := range []string{"in order", "retry first"} {
+			t.Run(fmt.Sprintf("%s, restart=%t", name, restart), func(t *testing.T) {
+				testcluster.Run(t, func(t *testing.T) { testReplaySendsTheLastRetry(t, first, restart) })
+			})
+		}
+	}
+}
+
+// The worker, the queue's leader and the stream's leader are on three nodes. Run first is acknowledged first.
+func testReplaySendsTheLastRetry(t *testing.T, first int, restart bool) {
+	nodes := startOrderCluster(t)
+	n := nodes[2]
+	ch := n.open()
+	ch.Exchange("celeryev", "topic")
+	deliveries, err := ch.Consume("q", "worker", false, false, false, false, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var runs []amqp.Delivery
+	for retries := range 2 {
+		ch.Send("", "q", amqp.Publishing{MessageId: "t", DeliveryMode: amqp.Persistent,
+			Body: fmt.Append(nil, "run ", retries), Headers: amqp.Table{"task": "shop.charge", "retries": retries}})
+		runs = append(runs, <-deliveries)
+		if time.Sleep(time.Second); restart && retries == 0 { // the next leader does not know when it was delivered
+			nodes[1].Restart()
+			time.Sleep(15 * time.Second)
+		}
+	}
+	for i, event := range []string{"task-retried", "task-failed"} {
+		if err := runs[(first+i)%2].Ack(false); err != nil {
+			t.Fatal(err)
+		}
+		ch.Send("celeryev", "task.multi", amqp.Publishing{Body: []byte(`{"type":"` + event + `","uuid":"t"}`)})
+		time.Sleep(time.Second)
+	}
+	awaitUnresolved(n, 1)
+	n.awaitResponse(":15672/api/leveret/tasks/%2F?q=t", `"event":"retried"`)
+	expectOutput(n, "replay h --result failed", "Replayed: 1.")
+	if body := string((<-deliveries).Body); body != "run 1" {
+		t.Errorf("the replay has sent %q", body)
+	}
+}
+
 func TestEventsAfterRestart(t *testing.T) { testcluster.Run(t, testEventsAfterRestart) }
 
 func testEventsAfterRestart(t *testing.T) {

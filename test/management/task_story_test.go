@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -204,6 +205,57 @@ func TestLateAcknowledgementKeepsTheFailureOfItsRetry(t *testing.T) {
 	}
 	b.awaitFound("duplicated", "rejected 1, acked 1")
 	checkText(t, "failures", b.itemFields("h/failures", "id"), "retried")
+}
+
+// A Celery worker sends the acknowledgements of one pass of its event loop in any order.
+func TestEventsAmendTheRunThatSentThem(t *testing.T) {
+	// A step is an event, a millisecond, or what happens to the run with a name. A name starts with the run's retries.
+	for name, c := range map[string]struct{ steps, want string }{
+		"failure":       {"get 0, get 1, ack 1, ack 0, retried, failed", "0 retried, 1 raised"},
+		"success":       {"get 0, get 1, ack 1, ack 0, retried, succeeded", "0 retried, 1 succeeded"},
+		"early retry":   {"get 0, get 1, ack 1, retried, ack 0, failed", "0 retried, 1 raised"},
+		"late retry":    {"get 0, get 1, ack 1, ack 0, failed, retried", "0 retried, 1 raised"},
+		"reversed runs": {"get 0, get 1, get 2, ack 2, ack 1, ack 0, retried, failed", "0 retried, 1 acked, 2 raised"},
+		"redelivery":    {"get 0, get 1, tick, requeue 0, ack 0, retried, ack 1, failed", "0 retried, 1 raised"},
+		"duplicate":     {"get 0a, get 0b, ack 0b, get 1, retried, ack 0a", "0a acked, 0b retried"},
+		"reused ID":     {"get 1, ack 1, tick, get 0, ack 0, failed", "0 raised, 1 acked"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			clock := servertest.NewClock(time.UnixMilli(1_800_000_000_000))
+			b := startTaskNode(t, servertest.Options{Clock: clock})
+			b.must(t, "PUT", "/api/policies/%2F/q", `{"pattern":"^q$","definition":{"task-events":"amq.topic"}}`)
+			b.declareTasks(amqp.Table{})
+			runs := map[string]amqp.Delivery{}
+			for step := range strings.SplitSeq(c.steps, ", ") {
+				switch step, run, _ := strings.Cut(step, " "); step {
+				case "get":
+					b.submit(amqp.Publishing{MessageId: "t", Headers: amqp.Table{"task": run, "retries": int(run[0] - '0')}})
+					runs[run] = b.Pull("q")
+				case "requeue":
+					testkit.Check(t, runs[run].Reject(true))
+					runs[run] = b.Pull("q")
+				case "ack":
+					testkit.Check(t, runs[run].Ack(false))
+					b.Ready("q")
+				case "tick":
+					clock.Advance(time.Millisecond)
+				default: // the event of another task follows, and shows when the broker has tried this one
+					b.submit(amqp.Publishing{MessageId: step})
+					b.finish(ackTask)
+					testkit.Eventually(t, "the entries are stored", func() bool { return b.find("h", step) != "" })
+					b.PublishTo("amq.topic", "task.multi", false, amqp.Publishing{Body: fmt.Appendf(nil,
+						`[{"type":"task-%s","uuid":"t"},{"type":"task-succeeded","uuid":"%[1]s"}]`, step)})
+					b.awaitFound(step, "acked 1, succeeded 1")
+				}
+			}
+			testkit.Await(t, c.want, func() string {
+				results := strings.Split(b.itemFields("h/tasks", "name", "result"), ", ")
+				results = slices.DeleteFunc(results, func(r string) bool { return strings.HasPrefix(r, "q ") })
+				return strings.Join(slices.Sorted(slices.Values(results)), ", ")
+			}, func(got string) bool { return got == c.want })
+		})
+	}
 }
 
 func TestPublishedOutcomeNeedsTheReadPermission(t *testing.T) {
