@@ -195,6 +195,7 @@ func TestCanFit(t *testing.T) {
 			for ; !l.Full(); n++ {
 				w.publish([]uint64{1, n + 1}, 0, "", 500_000)
 				await(t, l, everything)
+				synctest.Wait() // or else the appends can use up the disk before the cleaner sets Full
 			}
 			fits := l.CanFit(size)
 			if l.Reserve(size) {
