@@ -75,6 +75,7 @@ echo "systems: Windows cluster"
 test/loopback-only.sh test/systems/windows-cluster.sh
 [ "$only" != cluster ] || exit 0
 /usr/lib/wine/wineserver64 -w
+/usr/lib/wine/wineserver64 -p # as in windows-cluster.sh
 
 check wine
 

@@ -4,6 +4,7 @@
 set -euo pipefail
 cd "$WINEPREFIX/drive_c"
 trap '[ $? = 0 ] || tail -n 30 n?.out; /usr/lib/wine/wineserver64 -k || true' EXIT
+/usr/lib/wine/wineserver64 -p # or else it ends after its last program, and resets one that starts just then
 nodes=(1 2 3)
 
 # api NODE METHOD PATH [CURL ARGUMENTS]
