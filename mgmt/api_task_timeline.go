@@ -67,9 +67,7 @@ func (b *runBuilder) addArrival(c *queue.Content, work queue.WorkSettings, publi
 		b.add(cmp.Or(publishedAt, 1000*int64(seconds)), statusDeadLettered, e)
 		isDeadLetter = work.HistoryStream == "" || e.Reason != "expired" // or else it is back from a retry queue
 	} else if at, ok := message.Int(redrivenAt); ok {
-		retries, _ := p.Headers.Get("retries")
-		b.Retries, _ = message.Int(retries)
-		b.PublishedAt = publishedAt
+		b.Retries, b.PublishedAt = int64(history.Retries(c.Props)), publishedAt
 		b.add(at, eventReplayed, api.TaskEvent{By: textOf(p.Headers, history.RedriveByHeader),
 			From: textOf(p.Headers, queue.RedriveFromHeader)})
 	} else if publishedAt != 0 {
